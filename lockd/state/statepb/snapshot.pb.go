@@ -1138,7 +1138,7 @@ var File_snapshot_proto protoreflect.FileDescriptor
 
 const file_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x0esnapshot.proto\x12\x0flockfs.state.v1\x1a\freport.proto\x1a\vstate.proto\"\xfc\x04\n" +
+	"\x0esnapshot.proto\x12\x0flockfs.state.v1\x1a\freport.proto\x1a\rsession.proto\x1a\vstate.proto\"\xfc\x04\n" +
 	"\x06Record\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x17.lockfs.state.v1.HeaderH\x00R\x06header\x129\n" +
 	"\asession\x18\x02 \x01(\v2\x1d.lockfs.state.v1.SavedSessionH\x00R\asession\x120\n" +
@@ -1308,6 +1308,7 @@ func file_snapshot_proto_init() {
 		return
 	}
 	file_report_proto_init()
+	file_session_proto_init()
 	file_state_proto_init()
 	file_snapshot_proto_msgTypes[0].OneofWrappers = []any{
 		(*Record_Header)(nil),

@@ -30,55 +30,6 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type EndReason int32
-
-const (
-	EndReason_EXPIRED EndReason = 0 // by the leader: the session was not renewed in time
-	EndReason_LEAVE   EndReason = 1 // by the host itself, after it has released its locks or reported them as lost
-	EndReason_RESTART EndReason = 2 // by a restarted daemon, which knows that its former process has ended
-)
-
-// Enum value maps for EndReason.
-var (
-	EndReason_name = map[int32]string{
-		0: "EXPIRED",
-		1: "LEAVE",
-		2: "RESTART",
-	}
-	EndReason_value = map[string]int32{
-		"EXPIRED": 0,
-		"LEAVE":   1,
-		"RESTART": 2,
-	}
-)
-
-func (x EndReason) Enum() *EndReason {
-	p := new(EndReason)
-	*p = x
-	return p
-}
-
-func (x EndReason) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (EndReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_state_proto_enumTypes[0].Descriptor()
-}
-
-func (EndReason) Type() protoreflect.EnumType {
-	return &file_state_proto_enumTypes[0]
-}
-
-func (x EndReason) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use EndReason.Descriptor instead.
-func (EndReason) EnumDescriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{0}
-}
-
 type Batch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // the format level that a program must know to read it
@@ -756,275 +707,6 @@ func (x *Format) GetGid() uint32 {
 	return 0
 }
 
-// OpenSession opens the session of a host. The change SessionOpened has the session's ID and the nonce. A repetition with the host
-// and nonce of a live session returns that session again.
-type OpenSession struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
-	Nonce         uint64                 `protobuf:"varint,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	Uid           uint32                 `protobuf:"varint,3,opt,name=uid,proto3" json:"uid,omitempty"` // owner of the root, if this is the first session of the cluster
-	Gid           uint32                 `protobuf:"varint,4,opt,name=gid,proto3" json:"gid,omitempty"`
-	Version       string                 `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`             // of the program
-	BootId        string                 `protobuf:"bytes,6,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"` // of the machine
-	Ttl           int64                  `protobuf:"varint,7,opt,name=ttl,proto3" json:"ttl,omitempty"`                    // ns for which the session lasts without a renewal; 0: 10 s. Values outside 500 ms to 1 h become the nearest of these
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *OpenSession) Reset() {
-	*x = OpenSession{}
-	mi := &file_state_proto_msgTypes[3]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *OpenSession) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*OpenSession) ProtoMessage() {}
-
-func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[3]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
-func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *OpenSession) GetHost() string {
-	if x != nil {
-		return x.Host
-	}
-	return ""
-}
-
-func (x *OpenSession) GetNonce() uint64 {
-	if x != nil {
-		return x.Nonce
-	}
-	return 0
-}
-
-func (x *OpenSession) GetUid() uint32 {
-	if x != nil {
-		return x.Uid
-	}
-	return 0
-}
-
-func (x *OpenSession) GetGid() uint32 {
-	if x != nil {
-		return x.Gid
-	}
-	return 0
-}
-
-func (x *OpenSession) GetVersion() string {
-	if x != nil {
-		return x.Version
-	}
-	return ""
-}
-
-func (x *OpenSession) GetBootId() string {
-	if x != nil {
-		return x.BootId
-	}
-	return ""
-}
-
-func (x *OpenSession) GetTtl() int64 {
-	if x != nil {
-		return x.Ttl
-	}
-	return 0
-}
-
-// EndSession ends a session. With EXPIRED it does nothing if a renewal after renewed_index was applied.
-type EndSession struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	RenewedIndex  uint64                 `protobuf:"varint,2,opt,name=renewed_index,json=renewedIndex,proto3" json:"renewed_index,omitempty"`
-	Reason        EndReason              `protobuf:"varint,3,opt,name=reason,proto3,enum=lockfs.state.v1.EndReason" json:"reason,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *EndSession) Reset() {
-	*x = EndSession{}
-	mi := &file_state_proto_msgTypes[4]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *EndSession) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*EndSession) ProtoMessage() {}
-
-func (x *EndSession) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[4]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use EndSession.ProtoReflect.Descriptor instead.
-func (*EndSession) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{4}
-}
-
-func (x *EndSession) GetSession() uint64 {
-	if x != nil {
-		return x.Session
-	}
-	return 0
-}
-
-func (x *EndSession) GetRenewedIndex() uint64 {
-	if x != nil {
-		return x.RenewedIndex
-	}
-	return 0
-}
-
-func (x *EndSession) GetReason() EndReason {
-	if x != nil {
-		return x.Reason
-	}
-	return EndReason_EXPIRED
-}
-
-// Renew is a command of the leader, with the renewals of several hosts. It carries the time by which lock delays end, of a clock of
-// the leader that nothing can set.
-type Renew struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Renewals      []*Renewal             `protobuf:"bytes,1,rep,name=renewals,proto3" json:"renewals,omitempty"`
-	Clock         uint64                 `protobuf:"varint,2,opt,name=clock,proto3" json:"clock,omitempty"` // identifies the clock; each daemon has its own
-	Now           int64                  `protobuf:"varint,3,opt,name=now,proto3" json:"now,omitempty"`     // its time in ns
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Renew) Reset() {
-	*x = Renew{}
-	mi := &file_state_proto_msgTypes[5]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Renew) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Renew) ProtoMessage() {}
-
-func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[5]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Renew.ProtoReflect.Descriptor instead.
-func (*Renew) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{5}
-}
-
-func (x *Renew) GetRenewals() []*Renewal {
-	if x != nil {
-		return x.Renewals
-	}
-	return nil
-}
-
-func (x *Renew) GetClock() uint64 {
-	if x != nil {
-		return x.Clock
-	}
-	return 0
-}
-
-func (x *Renew) GetNow() int64 {
-	if x != nil {
-		return x.Now
-	}
-	return 0
-}
-
-type Renewal struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	Stamp         int64                  `protobuf:"varint,2,opt,name=stamp,proto3" json:"stamp,omitempty"` // the host's own time when it sent the renewal; returned unchanged
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Renewal) Reset() {
-	*x = Renewal{}
-	mi := &file_state_proto_msgTypes[6]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Renewal) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Renewal) ProtoMessage() {}
-
-func (x *Renewal) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[6]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Renewal.ProtoReflect.Descriptor instead.
-func (*Renewal) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{6}
-}
-
-func (x *Renewal) GetSession() uint64 {
-	if x != nil {
-		return x.Session
-	}
-	return 0
-}
-
-func (x *Renewal) GetStamp() int64 {
-	if x != nil {
-		return x.Stamp
-	}
-	return 0
-}
-
 // Barrier has no effect. Its answer shows that all earlier entries are applied.
 type Barrier struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1034,7 +716,7 @@ type Barrier struct {
 
 func (x *Barrier) Reset() {
 	*x = Barrier{}
-	mi := &file_state_proto_msgTypes[7]
+	mi := &file_state_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1046,7 +728,7 @@ func (x *Barrier) String() string {
 func (*Barrier) ProtoMessage() {}
 
 func (x *Barrier) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[7]
+	mi := &file_state_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1059,7 +741,7 @@ func (x *Barrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Barrier.ProtoReflect.Descriptor instead.
 func (*Barrier) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{7}
+	return file_state_proto_rawDescGZIP(), []int{3}
 }
 
 // SetLimits changes the limits of the cluster. A limit of 0 stays unchanged.
@@ -1081,7 +763,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_state_proto_msgTypes[8]
+	mi := &file_state_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1093,7 +775,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[8]
+	mi := &file_state_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1106,7 +788,7 @@ func (x *SetLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimits.ProtoReflect.Descriptor instead.
 func (*SetLimits) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{8}
+	return file_state_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SetLimits) GetNameLen() uint64 {
@@ -1196,7 +878,7 @@ type Make struct {
 
 func (x *Make) Reset() {
 	*x = Make{}
-	mi := &file_state_proto_msgTypes[9]
+	mi := &file_state_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +890,7 @@ func (x *Make) String() string {
 func (*Make) ProtoMessage() {}
 
 func (x *Make) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[9]
+	mi := &file_state_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +903,7 @@ func (x *Make) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Make.ProtoReflect.Descriptor instead.
 func (*Make) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{9}
+	return file_state_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Make) GetParent() uint64 {
@@ -1293,7 +975,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_state_proto_msgTypes[10]
+	mi := &file_state_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1305,7 +987,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[10]
+	mi := &file_state_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1318,7 +1000,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{10}
+	return file_state_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Remove) GetParent() uint64 {
@@ -1383,7 +1065,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_state_proto_msgTypes[11]
+	mi := &file_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1395,7 +1077,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[11]
+	mi := &file_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1408,7 +1090,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{11}
+	return file_state_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Rename) GetParent() uint64 {
@@ -1489,7 +1171,7 @@ type SetAttr struct {
 
 func (x *SetAttr) Reset() {
 	*x = SetAttr{}
-	mi := &file_state_proto_msgTypes[12]
+	mi := &file_state_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1501,7 +1183,7 @@ func (x *SetAttr) String() string {
 func (*SetAttr) ProtoMessage() {}
 
 func (x *SetAttr) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[12]
+	mi := &file_state_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1514,7 +1196,7 @@ func (x *SetAttr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttr.ProtoReflect.Descriptor instead.
 func (*SetAttr) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{12}
+	return file_state_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SetAttr) GetIno() uint64 {
@@ -1572,7 +1254,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_state_proto_msgTypes[13]
+	mi := &file_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1584,7 +1266,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[13]
+	mi := &file_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1597,7 +1279,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{13}
+	return file_state_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SetXattr) GetIno() uint64 {
@@ -1645,7 +1327,7 @@ type RemoveXattr struct {
 
 func (x *RemoveXattr) Reset() {
 	*x = RemoveXattr{}
-	mi := &file_state_proto_msgTypes[14]
+	mi := &file_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1657,7 +1339,7 @@ func (x *RemoveXattr) String() string {
 func (*RemoveXattr) ProtoMessage() {}
 
 func (x *RemoveXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[14]
+	mi := &file_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1670,7 +1352,7 @@ func (x *RemoveXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveXattr.ProtoReflect.Descriptor instead.
 func (*RemoveXattr) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{14}
+	return file_state_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RemoveXattr) GetIno() uint64 {
@@ -1698,7 +1380,7 @@ type Forget struct {
 
 func (x *Forget) Reset() {
 	*x = Forget{}
-	mi := &file_state_proto_msgTypes[15]
+	mi := &file_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1710,7 +1392,7 @@ func (x *Forget) String() string {
 func (*Forget) ProtoMessage() {}
 
 func (x *Forget) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[15]
+	mi := &file_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1723,7 +1405,7 @@ func (x *Forget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forget.ProtoReflect.Descriptor instead.
 func (*Forget) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{15}
+	return file_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Forget) GetIno() uint64 {
@@ -1746,7 +1428,7 @@ type Keep struct {
 
 func (x *Keep) Reset() {
 	*x = Keep{}
-	mi := &file_state_proto_msgTypes[16]
+	mi := &file_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1758,7 +1440,7 @@ func (x *Keep) String() string {
 func (*Keep) ProtoMessage() {}
 
 func (x *Keep) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[16]
+	mi := &file_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1771,7 +1453,7 @@ func (x *Keep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Keep.ProtoReflect.Descriptor instead.
 func (*Keep) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{16}
+	return file_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Keep) GetIno() uint64 {
@@ -1808,7 +1490,7 @@ type EndedFile struct {
 
 func (x *EndedFile) Reset() {
 	*x = EndedFile{}
-	mi := &file_state_proto_msgTypes[17]
+	mi := &file_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +1502,7 @@ func (x *EndedFile) String() string {
 func (*EndedFile) ProtoMessage() {}
 
 func (x *EndedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[17]
+	mi := &file_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +1515,7 @@ func (x *EndedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedFile.ProtoReflect.Descriptor instead.
 func (*EndedFile) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{17}
+	return file_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EndedFile) GetIndex() uint64 {
@@ -1923,7 +1605,7 @@ type SavedXattr struct {
 
 func (x *SavedXattr) Reset() {
 	*x = SavedXattr{}
-	mi := &file_state_proto_msgTypes[18]
+	mi := &file_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1935,7 +1617,7 @@ func (x *SavedXattr) String() string {
 func (*SavedXattr) ProtoMessage() {}
 
 func (x *SavedXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[18]
+	mi := &file_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1948,7 +1630,7 @@ func (x *SavedXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SavedXattr.ProtoReflect.Descriptor instead.
 func (*SavedXattr) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{18}
+	return file_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SavedXattr) GetName() []byte {
@@ -1980,7 +1662,7 @@ type Acquire struct {
 
 func (x *Acquire) Reset() {
 	*x = Acquire{}
-	mi := &file_state_proto_msgTypes[19]
+	mi := &file_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1992,7 +1674,7 @@ func (x *Acquire) String() string {
 func (*Acquire) ProtoMessage() {}
 
 func (x *Acquire) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[19]
+	mi := &file_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2005,7 +1687,7 @@ func (x *Acquire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acquire.ProtoReflect.Descriptor instead.
 func (*Acquire) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{19}
+	return file_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Acquire) GetSteps() []*Step {
@@ -2042,7 +1724,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_state_proto_msgTypes[20]
+	mi := &file_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2054,7 +1736,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[20]
+	mi := &file_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2067,7 +1749,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{20}
+	return file_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Step) GetIno() uint64 {
@@ -2116,7 +1798,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_state_proto_msgTypes[21]
+	mi := &file_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +1810,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[21]
+	mi := &file_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +1823,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{21}
+	return file_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Release) GetIno() uint64 {
@@ -2168,7 +1850,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_state_proto_msgTypes[22]
+	mi := &file_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2180,7 +1862,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[22]
+	mi := &file_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2193,7 +1875,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{22}
+	return file_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Cancel) GetIno() uint64 {
@@ -2214,7 +1896,7 @@ type InUse struct {
 
 func (x *InUse) Reset() {
 	*x = InUse{}
-	mi := &file_state_proto_msgTypes[23]
+	mi := &file_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2226,7 +1908,7 @@ func (x *InUse) String() string {
 func (*InUse) ProtoMessage() {}
 
 func (x *InUse) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[23]
+	mi := &file_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2239,7 +1921,7 @@ func (x *InUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InUse.ProtoReflect.Descriptor instead.
 func (*InUse) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{23}
+	return file_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *InUse) GetIno() uint64 {
@@ -2269,7 +1951,7 @@ type SetRemovable struct {
 
 func (x *SetRemovable) Reset() {
 	*x = SetRemovable{}
-	mi := &file_state_proto_msgTypes[24]
+	mi := &file_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2281,7 +1963,7 @@ func (x *SetRemovable) String() string {
 func (*SetRemovable) ProtoMessage() {}
 
 func (x *SetRemovable) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[24]
+	mi := &file_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2294,7 +1976,7 @@ func (x *SetRemovable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemovable.ProtoReflect.Descriptor instead.
 func (*SetRemovable) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{24}
+	return file_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SetRemovable) GetIno() uint64 {
@@ -2332,7 +2014,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_state_proto_msgTypes[25]
+	mi := &file_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2344,7 +2026,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[25]
+	mi := &file_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2357,7 +2039,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{25}
+	return file_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Commit) GetIno() uint64 {
@@ -2469,7 +2151,7 @@ type Write struct {
 
 func (x *Write) Reset() {
 	*x = Write{}
-	mi := &file_state_proto_msgTypes[26]
+	mi := &file_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2481,7 +2163,7 @@ func (x *Write) String() string {
 func (*Write) ProtoMessage() {}
 
 func (x *Write) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[26]
+	mi := &file_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2494,7 +2176,7 @@ func (x *Write) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Write.ProtoReflect.Descriptor instead.
 func (*Write) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{26}
+	return file_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Write) GetOffset() uint64 {
@@ -2521,7 +2203,7 @@ type Invalidate struct {
 
 func (x *Invalidate) Reset() {
 	*x = Invalidate{}
-	mi := &file_state_proto_msgTypes[27]
+	mi := &file_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2533,7 +2215,7 @@ func (x *Invalidate) String() string {
 func (*Invalidate) ProtoMessage() {}
 
 func (x *Invalidate) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[27]
+	mi := &file_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2546,7 +2228,7 @@ func (x *Invalidate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invalidate.ProtoReflect.Descriptor instead.
 func (*Invalidate) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{27}
+	return file_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Invalidate) GetIno() uint64 {
@@ -2576,7 +2258,7 @@ type RangeLock struct {
 
 func (x *RangeLock) Reset() {
 	*x = RangeLock{}
-	mi := &file_state_proto_msgTypes[28]
+	mi := &file_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2588,7 +2270,7 @@ func (x *RangeLock) String() string {
 func (*RangeLock) ProtoMessage() {}
 
 func (x *RangeLock) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[28]
+	mi := &file_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2601,7 +2283,7 @@ func (x *RangeLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLock.ProtoReflect.Descriptor instead.
 func (*RangeLock) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{28}
+	return file_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RangeLock) GetIno() uint64 {
@@ -2695,7 +2377,7 @@ type RangeUnlock struct {
 
 func (x *RangeUnlock) Reset() {
 	*x = RangeUnlock{}
-	mi := &file_state_proto_msgTypes[29]
+	mi := &file_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2707,7 +2389,7 @@ func (x *RangeUnlock) String() string {
 func (*RangeUnlock) ProtoMessage() {}
 
 func (x *RangeUnlock) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[29]
+	mi := &file_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2720,7 +2402,7 @@ func (x *RangeUnlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeUnlock.ProtoReflect.Descriptor instead.
 func (*RangeUnlock) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{29}
+	return file_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RangeUnlock) GetIno() uint64 {
@@ -2769,7 +2451,7 @@ type RangeCancel struct {
 
 func (x *RangeCancel) Reset() {
 	*x = RangeCancel{}
-	mi := &file_state_proto_msgTypes[30]
+	mi := &file_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2781,7 +2463,7 @@ func (x *RangeCancel) String() string {
 func (*RangeCancel) ProtoMessage() {}
 
 func (x *RangeCancel) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[30]
+	mi := &file_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2794,7 +2476,7 @@ func (x *RangeCancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeCancel.ProtoReflect.Descriptor instead.
 func (*RangeCancel) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{30}
+	return file_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RangeCancel) GetId() uint64 {
@@ -2811,137 +2493,6 @@ func (x *RangeCancel) GetIno() uint64 {
 	return 0
 }
 
-// SetHost is a command of the leader. It adds a host to the list of the cluster's hosts or replaces its entry. It is refused without
-// any change if another host has the name. It may be applied repeatedly.
-type SetHost struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`            // as in raft's configuration; never used again for another host
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`        // unique in the cluster
-	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`  // TCP, host:port
-	Gossip        string                 `protobuf:"bytes,4,opt,name=gossip,proto3" json:"gossip,omitempty"`    // serf, host:port; empty: none
-	Durable       bool                   `protobuf:"varint,5,opt,name=durable,proto3" json:"durable,omitempty"` // its log is on disk: it may be a voter
-	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`  // of the program
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SetHost) Reset() {
-	*x = SetHost{}
-	mi := &file_state_proto_msgTypes[31]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SetHost) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SetHost) ProtoMessage() {}
-
-func (x *SetHost) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[31]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SetHost.ProtoReflect.Descriptor instead.
-func (*SetHost) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{31}
-}
-
-func (x *SetHost) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
-func (x *SetHost) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
-func (x *SetHost) GetAddress() string {
-	if x != nil {
-		return x.Address
-	}
-	return ""
-}
-
-func (x *SetHost) GetGossip() string {
-	if x != nil {
-		return x.Gossip
-	}
-	return ""
-}
-
-func (x *SetHost) GetDurable() bool {
-	if x != nil {
-		return x.Durable
-	}
-	return false
-}
-
-func (x *SetHost) GetVersion() string {
-	if x != nil {
-		return x.Version
-	}
-	return ""
-}
-
-// RemoveHost is a command of the leader. It removes a host from the list. A session of the host continues.
-type RemoveHost struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *RemoveHost) Reset() {
-	*x = RemoveHost{}
-	mi := &file_state_proto_msgTypes[32]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *RemoveHost) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*RemoveHost) ProtoMessage() {}
-
-func (x *RemoveHost) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[32]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use RemoveHost.ProtoReflect.Descriptor instead.
-func (*RemoveHost) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{32}
-}
-
-func (x *RemoveHost) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
 // RaiseLevel raises the format level of the cluster. The leader sends it once every host reads that level.
 type RaiseLevel struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2952,7 +2503,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_state_proto_msgTypes[33]
+	mi := &file_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2964,7 +2515,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[33]
+	mi := &file_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2977,7 +2528,7 @@ func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLevel.ProtoReflect.Descriptor instead.
 func (*RaiseLevel) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{33}
+	return file_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RaiseLevel) GetLevel() uint32 {
@@ -2991,7 +2542,7 @@ var File_state_proto protoreflect.FileDescriptor
 
 const file_state_proto_rawDesc = "" +
 	"\n" +
-	"\vstate.proto\x12\x0flockfs.state.v1\x1a\freport.proto\x1a\vwatch.proto\"W\n" +
+	"\vstate.proto\x12\x0flockfs.state.v1\x1a\freport.proto\x1a\rsession.proto\x1a\vwatch.proto\"W\n" +
 	"\x05Batch\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x124\n" +
 	"\bcommands\x18\x02 \x03(\v2\x18.lockfs.state.v1.CommandR\bcommands\"\xa5\x0e\n" +
@@ -3042,27 +2593,7 @@ const file_state_proto_rawDesc = "" +
 	"\x02op\",\n" +
 	"\x06Format\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
-	"\x03gid\x18\x02 \x01(\rR\x03gid\"\xa0\x01\n" +
-	"\vOpenSession\x12\x12\n" +
-	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
-	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x10\n" +
-	"\x03uid\x18\x03 \x01(\rR\x03uid\x12\x10\n" +
-	"\x03gid\x18\x04 \x01(\rR\x03gid\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\tR\aversion\x12\x17\n" +
-	"\aboot_id\x18\x06 \x01(\tR\x06bootId\x12\x10\n" +
-	"\x03ttl\x18\a \x01(\x03R\x03ttl\"\x7f\n" +
-	"\n" +
-	"EndSession\x12\x18\n" +
-	"\asession\x18\x01 \x01(\x04R\asession\x12#\n" +
-	"\rrenewed_index\x18\x02 \x01(\x04R\frenewedIndex\x122\n" +
-	"\x06reason\x18\x03 \x01(\x0e2\x1a.lockfs.state.v1.EndReasonR\x06reason\"e\n" +
-	"\x05Renew\x124\n" +
-	"\brenewals\x18\x01 \x03(\v2\x18.lockfs.state.v1.RenewalR\brenewals\x12\x14\n" +
-	"\x05clock\x18\x02 \x01(\x04R\x05clock\x12\x10\n" +
-	"\x03now\x18\x03 \x01(\x03R\x03now\"9\n" +
-	"\aRenewal\x12\x18\n" +
-	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
-	"\x05stamp\x18\x02 \x01(\x03R\x05stamp\"\t\n" +
+	"\x03gid\x18\x02 \x01(\rR\x03gid\"\t\n" +
 	"\aBarrier\"\x94\x02\n" +
 	"\tSetLimits\x12\x19\n" +
 	"\bname_len\x18\x01 \x01(\x04R\anameLen\x12\x14\n" +
@@ -3208,24 +2739,10 @@ const file_state_proto_rawDesc = "" +
 	"\x03all\x18\x05 \x01(\bR\x03all\"/\n" +
 	"\vRangeCancel\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x10\n" +
-	"\x03ino\x18\x02 \x01(\x04R\x03ino\"\x93\x01\n" +
-	"\aSetHost\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x16\n" +
-	"\x06gossip\x18\x04 \x01(\tR\x06gossip\x12\x18\n" +
-	"\adurable\x18\x05 \x01(\bR\adurable\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\x1c\n" +
-	"\n" +
-	"RemoveHost\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\"\n" +
+	"\x03ino\x18\x02 \x01(\x04R\x03ino\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level*0\n" +
-	"\tEndReason\x12\v\n" +
-	"\aEXPIRED\x10\x00\x12\t\n" +
-	"\x05LEAVE\x10\x01\x12\v\n" +
-	"\aRESTART\x10\x02B.Z,github.com/lockfs/lockfs/lockd/state/statepbb\x06proto3"
+	"\x05level\x18\x01 \x01(\rR\x05levelB.Z,github.com/lockfs/lockfs/lockd/state/statepbb\x06proto3"
 
 var (
 	file_state_proto_rawDescOnce sync.Once
@@ -3239,93 +2756,88 @@ func file_state_proto_rawDescGZIP() []byte {
 	return file_state_proto_rawDescData
 }
 
-var file_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_state_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_state_proto_goTypes = []any{
-	(EndReason)(0),       // 0: lockfs.state.v1.EndReason
-	(*Batch)(nil),        // 1: lockfs.state.v1.Batch
-	(*Command)(nil),      // 2: lockfs.state.v1.Command
-	(*Format)(nil),       // 3: lockfs.state.v1.Format
-	(*OpenSession)(nil),  // 4: lockfs.state.v1.OpenSession
-	(*EndSession)(nil),   // 5: lockfs.state.v1.EndSession
-	(*Renew)(nil),        // 6: lockfs.state.v1.Renew
-	(*Renewal)(nil),      // 7: lockfs.state.v1.Renewal
-	(*Barrier)(nil),      // 8: lockfs.state.v1.Barrier
-	(*SetLimits)(nil),    // 9: lockfs.state.v1.SetLimits
-	(*Make)(nil),         // 10: lockfs.state.v1.Make
-	(*Remove)(nil),       // 11: lockfs.state.v1.Remove
-	(*Rename)(nil),       // 12: lockfs.state.v1.Rename
-	(*SetAttr)(nil),      // 13: lockfs.state.v1.SetAttr
-	(*SetXattr)(nil),     // 14: lockfs.state.v1.SetXattr
-	(*RemoveXattr)(nil),  // 15: lockfs.state.v1.RemoveXattr
-	(*Forget)(nil),       // 16: lockfs.state.v1.Forget
-	(*Keep)(nil),         // 17: lockfs.state.v1.Keep
-	(*EndedFile)(nil),    // 18: lockfs.state.v1.EndedFile
-	(*SavedXattr)(nil),   // 19: lockfs.state.v1.SavedXattr
-	(*Acquire)(nil),      // 20: lockfs.state.v1.Acquire
-	(*Step)(nil),         // 21: lockfs.state.v1.Step
-	(*Release)(nil),      // 22: lockfs.state.v1.Release
-	(*Cancel)(nil),       // 23: lockfs.state.v1.Cancel
-	(*InUse)(nil),        // 24: lockfs.state.v1.InUse
-	(*SetRemovable)(nil), // 25: lockfs.state.v1.SetRemovable
-	(*Commit)(nil),       // 26: lockfs.state.v1.Commit
-	(*Write)(nil),        // 27: lockfs.state.v1.Write
-	(*Invalidate)(nil),   // 28: lockfs.state.v1.Invalidate
-	(*RangeLock)(nil),    // 29: lockfs.state.v1.RangeLock
-	(*RangeUnlock)(nil),  // 30: lockfs.state.v1.RangeUnlock
-	(*RangeCancel)(nil),  // 31: lockfs.state.v1.RangeCancel
-	(*SetHost)(nil),      // 32: lockfs.state.v1.SetHost
-	(*RemoveHost)(nil),   // 33: lockfs.state.v1.RemoveHost
-	(*RaiseLevel)(nil),   // 34: lockfs.state.v1.RaiseLevel
-	(*Report)(nil),       // 35: lockfs.state.v1.Report
-	(*Confirm)(nil),      // 36: lockfs.state.v1.Confirm
-	(*Watch)(nil),        // 37: lockfs.state.v1.Watch
-	(*Tell)(nil),         // 38: lockfs.state.v1.Tell
+	(*Batch)(nil),        // 0: lockfs.state.v1.Batch
+	(*Command)(nil),      // 1: lockfs.state.v1.Command
+	(*Format)(nil),       // 2: lockfs.state.v1.Format
+	(*Barrier)(nil),      // 3: lockfs.state.v1.Barrier
+	(*SetLimits)(nil),    // 4: lockfs.state.v1.SetLimits
+	(*Make)(nil),         // 5: lockfs.state.v1.Make
+	(*Remove)(nil),       // 6: lockfs.state.v1.Remove
+	(*Rename)(nil),       // 7: lockfs.state.v1.Rename
+	(*SetAttr)(nil),      // 8: lockfs.state.v1.SetAttr
+	(*SetXattr)(nil),     // 9: lockfs.state.v1.SetXattr
+	(*RemoveXattr)(nil),  // 10: lockfs.state.v1.RemoveXattr
+	(*Forget)(nil),       // 11: lockfs.state.v1.Forget
+	(*Keep)(nil),         // 12: lockfs.state.v1.Keep
+	(*EndedFile)(nil),    // 13: lockfs.state.v1.EndedFile
+	(*SavedXattr)(nil),   // 14: lockfs.state.v1.SavedXattr
+	(*Acquire)(nil),      // 15: lockfs.state.v1.Acquire
+	(*Step)(nil),         // 16: lockfs.state.v1.Step
+	(*Release)(nil),      // 17: lockfs.state.v1.Release
+	(*Cancel)(nil),       // 18: lockfs.state.v1.Cancel
+	(*InUse)(nil),        // 19: lockfs.state.v1.InUse
+	(*SetRemovable)(nil), // 20: lockfs.state.v1.SetRemovable
+	(*Commit)(nil),       // 21: lockfs.state.v1.Commit
+	(*Write)(nil),        // 22: lockfs.state.v1.Write
+	(*Invalidate)(nil),   // 23: lockfs.state.v1.Invalidate
+	(*RangeLock)(nil),    // 24: lockfs.state.v1.RangeLock
+	(*RangeUnlock)(nil),  // 25: lockfs.state.v1.RangeUnlock
+	(*RangeCancel)(nil),  // 26: lockfs.state.v1.RangeCancel
+	(*RaiseLevel)(nil),   // 27: lockfs.state.v1.RaiseLevel
+	(*OpenSession)(nil),  // 28: lockfs.state.v1.OpenSession
+	(*EndSession)(nil),   // 29: lockfs.state.v1.EndSession
+	(*Renew)(nil),        // 30: lockfs.state.v1.Renew
+	(*SetHost)(nil),      // 31: lockfs.state.v1.SetHost
+	(*RemoveHost)(nil),   // 32: lockfs.state.v1.RemoveHost
+	(*Report)(nil),       // 33: lockfs.state.v1.Report
+	(*Confirm)(nil),      // 34: lockfs.state.v1.Confirm
+	(*Watch)(nil),        // 35: lockfs.state.v1.Watch
+	(*Tell)(nil),         // 36: lockfs.state.v1.Tell
 }
 var file_state_proto_depIdxs = []int32{
-	2,  // 0: lockfs.state.v1.Batch.commands:type_name -> lockfs.state.v1.Command
-	3,  // 1: lockfs.state.v1.Command.format:type_name -> lockfs.state.v1.Format
-	4,  // 2: lockfs.state.v1.Command.open_session:type_name -> lockfs.state.v1.OpenSession
-	5,  // 3: lockfs.state.v1.Command.end_session:type_name -> lockfs.state.v1.EndSession
-	6,  // 4: lockfs.state.v1.Command.renew:type_name -> lockfs.state.v1.Renew
-	8,  // 5: lockfs.state.v1.Command.barrier:type_name -> lockfs.state.v1.Barrier
-	9,  // 6: lockfs.state.v1.Command.set_limits:type_name -> lockfs.state.v1.SetLimits
-	10, // 7: lockfs.state.v1.Command.make:type_name -> lockfs.state.v1.Make
-	11, // 8: lockfs.state.v1.Command.remove:type_name -> lockfs.state.v1.Remove
-	12, // 9: lockfs.state.v1.Command.rename:type_name -> lockfs.state.v1.Rename
-	13, // 10: lockfs.state.v1.Command.set_attr:type_name -> lockfs.state.v1.SetAttr
-	14, // 11: lockfs.state.v1.Command.set_xattr:type_name -> lockfs.state.v1.SetXattr
-	15, // 12: lockfs.state.v1.Command.remove_xattr:type_name -> lockfs.state.v1.RemoveXattr
-	16, // 13: lockfs.state.v1.Command.forget:type_name -> lockfs.state.v1.Forget
-	17, // 14: lockfs.state.v1.Command.keep:type_name -> lockfs.state.v1.Keep
-	20, // 15: lockfs.state.v1.Command.acquire:type_name -> lockfs.state.v1.Acquire
-	22, // 16: lockfs.state.v1.Command.release:type_name -> lockfs.state.v1.Release
-	23, // 17: lockfs.state.v1.Command.cancel:type_name -> lockfs.state.v1.Cancel
-	24, // 18: lockfs.state.v1.Command.in_use:type_name -> lockfs.state.v1.InUse
-	25, // 19: lockfs.state.v1.Command.set_removable:type_name -> lockfs.state.v1.SetRemovable
-	26, // 20: lockfs.state.v1.Command.commit:type_name -> lockfs.state.v1.Commit
-	28, // 21: lockfs.state.v1.Command.invalidate:type_name -> lockfs.state.v1.Invalidate
-	29, // 22: lockfs.state.v1.Command.range_lock:type_name -> lockfs.state.v1.RangeLock
-	30, // 23: lockfs.state.v1.Command.range_unlock:type_name -> lockfs.state.v1.RangeUnlock
-	31, // 24: lockfs.state.v1.Command.range_cancel:type_name -> lockfs.state.v1.RangeCancel
-	32, // 25: lockfs.state.v1.Command.set_host:type_name -> lockfs.state.v1.SetHost
-	33, // 26: lockfs.state.v1.Command.remove_host:type_name -> lockfs.state.v1.RemoveHost
-	34, // 27: lockfs.state.v1.Command.raise_level:type_name -> lockfs.state.v1.RaiseLevel
-	35, // 28: lockfs.state.v1.Command.report:type_name -> lockfs.state.v1.Report
-	36, // 29: lockfs.state.v1.Command.confirm:type_name -> lockfs.state.v1.Confirm
-	37, // 30: lockfs.state.v1.Command.watch:type_name -> lockfs.state.v1.Watch
-	38, // 31: lockfs.state.v1.Command.tell:type_name -> lockfs.state.v1.Tell
-	0,  // 32: lockfs.state.v1.EndSession.reason:type_name -> lockfs.state.v1.EndReason
-	7,  // 33: lockfs.state.v1.Renew.renewals:type_name -> lockfs.state.v1.Renewal
-	18, // 34: lockfs.state.v1.Keep.ended:type_name -> lockfs.state.v1.EndedFile
-	19, // 35: lockfs.state.v1.EndedFile.xattrs:type_name -> lockfs.state.v1.SavedXattr
-	21, // 36: lockfs.state.v1.Acquire.steps:type_name -> lockfs.state.v1.Step
-	27, // 37: lockfs.state.v1.Commit.write:type_name -> lockfs.state.v1.Write
-	38, // [38:38] is the sub-list for method output_type
-	38, // [38:38] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	1,  // 0: lockfs.state.v1.Batch.commands:type_name -> lockfs.state.v1.Command
+	2,  // 1: lockfs.state.v1.Command.format:type_name -> lockfs.state.v1.Format
+	28, // 2: lockfs.state.v1.Command.open_session:type_name -> lockfs.state.v1.OpenSession
+	29, // 3: lockfs.state.v1.Command.end_session:type_name -> lockfs.state.v1.EndSession
+	30, // 4: lockfs.state.v1.Command.renew:type_name -> lockfs.state.v1.Renew
+	3,  // 5: lockfs.state.v1.Command.barrier:type_name -> lockfs.state.v1.Barrier
+	4,  // 6: lockfs.state.v1.Command.set_limits:type_name -> lockfs.state.v1.SetLimits
+	5,  // 7: lockfs.state.v1.Command.make:type_name -> lockfs.state.v1.Make
+	6,  // 8: lockfs.state.v1.Command.remove:type_name -> lockfs.state.v1.Remove
+	7,  // 9: lockfs.state.v1.Command.rename:type_name -> lockfs.state.v1.Rename
+	8,  // 10: lockfs.state.v1.Command.set_attr:type_name -> lockfs.state.v1.SetAttr
+	9,  // 11: lockfs.state.v1.Command.set_xattr:type_name -> lockfs.state.v1.SetXattr
+	10, // 12: lockfs.state.v1.Command.remove_xattr:type_name -> lockfs.state.v1.RemoveXattr
+	11, // 13: lockfs.state.v1.Command.forget:type_name -> lockfs.state.v1.Forget
+	12, // 14: lockfs.state.v1.Command.keep:type_name -> lockfs.state.v1.Keep
+	15, // 15: lockfs.state.v1.Command.acquire:type_name -> lockfs.state.v1.Acquire
+	17, // 16: lockfs.state.v1.Command.release:type_name -> lockfs.state.v1.Release
+	18, // 17: lockfs.state.v1.Command.cancel:type_name -> lockfs.state.v1.Cancel
+	19, // 18: lockfs.state.v1.Command.in_use:type_name -> lockfs.state.v1.InUse
+	20, // 19: lockfs.state.v1.Command.set_removable:type_name -> lockfs.state.v1.SetRemovable
+	21, // 20: lockfs.state.v1.Command.commit:type_name -> lockfs.state.v1.Commit
+	23, // 21: lockfs.state.v1.Command.invalidate:type_name -> lockfs.state.v1.Invalidate
+	24, // 22: lockfs.state.v1.Command.range_lock:type_name -> lockfs.state.v1.RangeLock
+	25, // 23: lockfs.state.v1.Command.range_unlock:type_name -> lockfs.state.v1.RangeUnlock
+	26, // 24: lockfs.state.v1.Command.range_cancel:type_name -> lockfs.state.v1.RangeCancel
+	31, // 25: lockfs.state.v1.Command.set_host:type_name -> lockfs.state.v1.SetHost
+	32, // 26: lockfs.state.v1.Command.remove_host:type_name -> lockfs.state.v1.RemoveHost
+	27, // 27: lockfs.state.v1.Command.raise_level:type_name -> lockfs.state.v1.RaiseLevel
+	33, // 28: lockfs.state.v1.Command.report:type_name -> lockfs.state.v1.Report
+	34, // 29: lockfs.state.v1.Command.confirm:type_name -> lockfs.state.v1.Confirm
+	35, // 30: lockfs.state.v1.Command.watch:type_name -> lockfs.state.v1.Watch
+	36, // 31: lockfs.state.v1.Command.tell:type_name -> lockfs.state.v1.Tell
+	13, // 32: lockfs.state.v1.Keep.ended:type_name -> lockfs.state.v1.EndedFile
+	14, // 33: lockfs.state.v1.EndedFile.xattrs:type_name -> lockfs.state.v1.SavedXattr
+	16, // 34: lockfs.state.v1.Acquire.steps:type_name -> lockfs.state.v1.Step
+	22, // 35: lockfs.state.v1.Commit.write:type_name -> lockfs.state.v1.Write
+	36, // [36:36] is the sub-list for method output_type
+	36, // [36:36] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_state_proto_init() }
@@ -3334,6 +2846,7 @@ func file_state_proto_init() {
 		return
 	}
 	file_report_proto_init()
+	file_session_proto_init()
 	file_watch_proto_init()
 	file_state_proto_msgTypes[1].OneofWrappers = []any{
 		(*Command_Format)(nil),
@@ -3368,8 +2881,8 @@ func file_state_proto_init() {
 		(*Command_Watch)(nil),
 		(*Command_Tell)(nil),
 	}
-	file_state_proto_msgTypes[12].OneofWrappers = []any{}
-	file_state_proto_msgTypes[25].OneofWrappers = []any{
+	file_state_proto_msgTypes[8].OneofWrappers = []any{}
+	file_state_proto_msgTypes[21].OneofWrappers = []any{
 		(*Commit_Whole)(nil),
 		(*Commit_Write)(nil),
 		(*Commit_Truncate)(nil),
@@ -3380,14 +2893,13 @@ func file_state_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_proto_rawDesc), len(file_state_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   34,
+			NumEnums:      0,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_state_proto_goTypes,
 		DependencyIndexes: file_state_proto_depIdxs,
-		EnumInfos:         file_state_proto_enumTypes,
 		MessageInfos:      file_state_proto_msgTypes,
 	}.Build()
 	File_state_proto = out.File
