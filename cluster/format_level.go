@@ -66,6 +66,9 @@ func newFormatLevel(level uint32, hosts []HostProgram) FormatLevel {
 			f.Next = level + 1
 		}
 	}
+	if f.Next != 0 { // past several levels, if every member reads them
+		f.Next = max(f.Next, slices.MinFunc(hosts, func(a, b HostProgram) int { return cmp.Compare(a.Reads, b.Reads) }).Reads)
+	}
 	slices.SortFunc(f.Hosts, func(a, b HostProgram) int { return cmp.Compare(a.Host, b.Host) })
 	f.Obstacle = f.findObstacle()
 	return f
@@ -229,8 +232,8 @@ func (n *Node) reviewFormatLevel() time.Duration {
 	return period
 }
 
-// raiseLevel raises the level by one on the leader, if every member reads the next level. Unless now is set, they must have run their
-// programs for long enough.
+// raiseLevel raises the level on the leader, to the highest one that every member reads. Unless now is set, they must have run
+// their programs for long enough.
 func (n *Node) raiseLevel(ctx context.Context, now bool) error {
 	done, err := n.beginMemberChange(ctx) // no host is admitted between the answers of the members and the entry
 	if err != nil {
