@@ -35,11 +35,15 @@ const (
 	// lets it wait; the state refuses it when a host answers that the lock is in use. It excludes NoQueue, which
 	// refuses at once.
 	Try
+	// Persistent lets the lock outlive its process (DLM_LKF_PERSISTENT). The queue ignores it.
+	Persistent
 
-	allFlags = Try<<1 - 1
+	allFlags = Persistent<<1 - 1
 )
 
-var flagNames = [...]string{"noqueue", "expedite", "quecvt", "headque", "altpr", "altcw", "nobast", "nodlckwt", "nodlckblk", "try"}
+var flagNames = [...]string{
+	"noqueue", "expedite", "quecvt", "headque", "altpr", "altcw", "nobast", "nodlckwt", "nodlckblk", "try", "persistent",
+}
 
 // String returns the names of the flags, joined by "|".
 func (f Flags) String() string {

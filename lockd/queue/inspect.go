@@ -40,6 +40,15 @@ func (q *Queue[H]) GroupMode() Mode {
 	return m
 }
 
+// HasOverlap reports whether a granted lock or intent of mode m is incompatible with another one here, which is then of the same owner.
+func (q *Queue[H]) HasOverlap(m Mode) bool {
+	conflicts := q.presentModes & conflictingModes[m]
+	if q.modeCounts[m] == 1 {
+		conflicts &^= m.bit()
+	}
+	return conflicts != 0
+}
+
 // GrantedMode returns the mode that the holder has, or None.
 func (q *Queue[H]) GrantedMode(h H) Mode {
 	if i := q.lockIndex(h); i >= 0 {

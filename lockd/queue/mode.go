@@ -58,6 +58,8 @@ var joinedModes = [modeCount][modeCount]Mode{
 // intentModes maps a mode to the intent that it needs on every ancestor.
 var intentModes = [modeCount]Mode{CR: CR, CW: CW, PR: CR, PW: CW, EX: CW}
 
+var strongestCompatibleModes = [modeCount]Mode{None: EX, NL: EX, CR: PW, CW: CW, PR: PR, PW: CR, EX: NL}
+
 var modeNames = [modeCount]string{"None", "NL", "CR", "CW", "PR", "PW", "EX"}
 
 // Compatible reports whether two locks with these modes can be granted on one resource at the same time.
@@ -69,6 +71,20 @@ func (m Mode) Covers(n Mode) bool { return coveredModes[m][n] }
 
 // Join returns the weakest mode that covers both. Join(CW, PR) is PW.
 func Join(a, b Mode) Mode { return joinedModes[a][b] }
+
+// Meet returns the strongest mode that a and b both cover. One of them covers the other, except for CW and PR, whose meet is CR.
+func Meet(a, b Mode) Mode {
+	switch {
+	case a.Covers(b):
+		return b
+	case b.Covers(a):
+		return a
+	}
+	return CR
+}
+
+// StrongestCompatible returns the mode that is compatible with m and covers all others that are.
+func (m Mode) StrongestCompatible() Mode { return strongestCompatibleModes[m] }
 
 // Intent returns the mode that a holder of m needs on every ancestor of the resource: CR for CR and PR, CW for CW, PW
 // and EX, None for NL and None.

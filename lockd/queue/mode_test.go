@@ -159,7 +159,7 @@ func TestFlagsCheck(t *testing.T) {
 		{Expedite | NoQueue, None, NL, ErrExpedite},
 		{NoQueue | HeadQue | AltPR | AltCW | NoBAST | NoDlckWt | NoDlckBlk, None, EX, nil},
 		{Try, None, EX, nil},
-		{Try << 1, None, EX, ErrFlag},
+		{Persistent << 1, None, EX, ErrFlag},
 	} {
 		if err := c.flags.Check(c.from, c.to); !errors.Is(err, c.want) || err != nil && c.want == nil {
 			t.Errorf("(%v).Check(%v, %v) = %v, want %v", c.flags, c.from, c.to, err, c.want)

@@ -128,6 +128,18 @@ func (s *State) runOperation(c *statepb.Command, done *Change) {
 		s.refuseTry(op.InUse, done)
 	case *statepb.Command_SetRemovable:
 		s.setRemovable(op.SetRemovable, done)
+	case *statepb.Command_Persist:
+		s.persistLock(op.Persist, done)
+	case *statepb.Command_EndPersistence:
+		s.endPersistence(op.EndPersistence, done)
+	case *statepb.Command_LeaveLock:
+		s.leaveLock(op.LeaveLock, done)
+	case *statepb.Command_Adopt:
+		s.adoptLock(op.Adopt, done)
+	case *statepb.Command_RevokeOrphanLock:
+		s.revokeOrphanLock(op.RevokeOrphanLock, done)
+	case *statepb.Command_Update:
+		s.updateValues(op.Update, done)
 	case *statepb.Command_Commit:
 		s.commitValue(op.Commit, done)
 	case *statepb.Command_Invalidate:

@@ -51,6 +51,7 @@ const (
 	SessionOpened  // Session, Host, Nonce, TTL. If it was refused, Session is 0 and Code is TooMany or NameTooLong
 	SessionRenewed // Session, Stamp
 	SessionEnded   // Session, Host, Reason. The changes that follow from the end come after it
+	BatchRenewed   // Nonce (the leader's clock), ID (the batch): Session.Renewed shows which sessions the entry renewed
 
 	RangeGranted     // Session, Ino, Owner, ID: a waiting byte-range lock was granted
 	RangeReleased    // Session, Ino, Owner: byte ranges were unlocked
@@ -89,7 +90,7 @@ var kindNames = [numKinds]string{
 	AttrChanged: "attr", XattrChanged: "xattr",
 	ValueCommitted: "value", ValueInvalidated: "invalidated", HostGranted: "granted", HostLowered: "lowered", HostRefused: "refused",
 	Recall: "recall", RecallCancelled: "recall-cancelled", SessionOpened: "session-opened",
-	SessionRenewed: "session-renewed", SessionEnded: "session-ended", RangeGranted: "range-granted",
+	SessionRenewed: "session-renewed", BatchRenewed: "batch-renewed", SessionEnded: "session-ended", RangeGranted: "range-granted",
 	RangeReleased: "range-released", LockDelayStarted: "delayed", LockDelayEnded: "delay-over", LimitsSet: "limited",
 	CycleSuspected: "suspected", DeadlockFound: "deadlocked", WaitReported: "awaited", WatchesSet: "watched", NoticeRelayed: "told",
 	HostRemovable: "removable", HostSet: "host-set", HostRemoved: "host-removed", SearchDeferred: "put-off", LevelRaised: "level-raised",
@@ -197,7 +198,11 @@ func (c Change) String() string {
 	word("new-name", strconv.Quote(c.NewName), c.NewName != "")
 	word("mode", c.Mode.String(), c.Mode != queue.None || lowered)
 	word("wanted", c.Wanted.String(), c.Wanted != queue.None)
-	number("by", c.OtherSession)
+	if c.OtherSession == OrphanHolder {
+		flag("by-orphan-lock", true)
+	} else {
+		number("by", c.OtherSession)
+	}
 	number("generation", c.Generation)
 	number("raise", c.GrantSeq)
 	number("owner", c.Owner)

@@ -15,7 +15,7 @@ func (s *State) Check() error {
 	if err := s.cur.check(); err != nil {
 		return err
 	}
-	return s.checkReportIndex()
+	return cmp.Or(s.checkReportIndex(), s.checkPersistentModes())
 }
 
 // Check returns an error for a broken invariant, see [State.Check].
@@ -23,7 +23,7 @@ func (v *View) Check() error { return v.check() }
 
 func (v *View) check() error {
 	for _, part := range []func() error{v.checkCounters, v.checkNodes, v.checkTree, v.checkSessions, v.checkLocks, v.checkRanges,
-		v.checkReports, v.checkDelays, v.checkHosts} {
+		v.checkReports, v.checkDelays, v.checkHosts, v.checkPersistentLocks} {
 		if err := part(); err != nil {
 			return err
 		}
@@ -207,6 +207,7 @@ func (v *View) checkSessions() error {
 		delete(locks, x.ID)
 		delete(ranges, x.ID)
 	}
+	delete(locks, OrphanHolder)
 	if len(locks)+len(ranges) > 0 {
 		return fmt.Errorf("%d unknown sessions have locks or ranges", len(locks)+len(ranges))
 	}

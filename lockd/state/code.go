@@ -27,7 +27,7 @@ const (
 	Reserved         // lockfs uses the name itself: .lockfs in the root and, if View.ReservesLockName, .lock
 	Loop             // a directory cannot move below itself
 	TooMany          // the limit of sessions, or of the locks and waits of one session, is reached
-	Deadlock         // the request would close a cycle of byte-range waits
+	Deadlock         // the request would close a cycle of byte-range waits, or persistent locks would exclude each other
 	numCodes
 )
 

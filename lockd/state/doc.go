@@ -15,10 +15,11 @@
 //
 //	log entries             entry.go (encoding), apply.go (which method carries out which command)
 //	results                 change.go, code.go
-//	data                    state.go, view.go, limits.go; check.go and check_reports.go have the invariants
-//	tree                    node.go, tree.go, rename.go, removal_check.go, orphan.go, attr.go, value.go, semaphore.go, diff.go
+//	data                    state.go, view.go, limits.go; check.go and check_*.go have the invariants
+//	tree                    node.go, tree.go, rename.go, removal_check.go, orphan.go, attr.go, value.go, update.go, semaphore.go, diff.go
 //	hosts and sessions      host.go, session.go, watch.go (notices for other hosts)
 //	host locks              lock.go (acquire, release), contended_lock.go, lock_tree.go, recall.go, lock_delay.go, host_lock.go (listings)
+//	persistent locks        persistent.go, orphan_lock.go
 //	byte-range locks        ranges.go, range_deadlock.go
 //	deadlocks of processes  report.go, report_index.go, deadlock_search.go, cycle_finder.go, suspicion.go, deadlock_record.go
 //	snapshots               snapshot.go, snapshot_read.go, snapshot_load.go, snapshot_reports.go, reset.go (restore into a new cluster)

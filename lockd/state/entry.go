@@ -104,6 +104,12 @@ func checkCommand(c *statepb.Command) error {
 		return checkAllFields(op.Tell.Told)
 	case *statepb.Command_Commit:
 		return checkFields(op.Commit.GetWrite())
+	case *statepb.Command_Update:
+		return checkAllFields(op.Update.Files)
+	case *statepb.Command_Persist:
+		return checkFields(op.Persist.Holder)
+	case *statepb.Command_Adopt:
+		return checkFields(op.Adopt.Holder)
 	case *statepb.Command_Keep:
 		if err := checkFields(op.Keep.Ended); err != nil {
 			return err

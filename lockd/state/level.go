@@ -29,11 +29,20 @@ func (v *View) ReservesLockName() bool { return v.level < 2 }
 // ChecksRenameTarget reports whether a Rename can name the node that it replaces.
 func (v *View) ChecksRenameTarget() bool { return v.level >= 2 }
 
+// HasPersistentLocks reports whether locks can outlive their process.
+func (v *View) HasPersistentLocks() bool { return v.level >= 3 }
+
+// HasUpdates reports whether one command can store several values.
+func (v *View) HasUpdates() bool { return v.level >= 3 }
+
 // levelOf returns the lowest format level of an entry that may contain the command.
 func levelOf(c *statepb.Command) uint32 {
 	switch op := c.Op.(type) {
 	case *statepb.Command_Keep, *statepb.Command_SetRemovable:
 		return 2
+	case *statepb.Command_Persist, *statepb.Command_EndPersistence, *statepb.Command_LeaveLock, *statepb.Command_Adopt,
+		*statepb.Command_RevokeOrphanLock, *statepb.Command_Update:
+		return 3
 	case *statepb.Command_Rename:
 		if op.Rename.Target != 0 {
 			return 2

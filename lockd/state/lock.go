@@ -105,6 +105,9 @@ func (s *State) acquireLock(op *statepb.Step, of *statepb.Acquire, session uint6
 	if !have.Covers(keep) {
 		return NotHolder
 	}
+	if !keep.Covers(s.persistentModes.neededMode(op.Ino, session)) {
+		return Invalid
+	}
 	if !l.involves(session) && s.writableSession(session).Locks >= s.cur.limits.HostLocks {
 		return TooMany
 	}
@@ -212,12 +215,12 @@ func (s *State) storeRequest(ino uint64, c *contendedLock, session uint64, had b
 }
 
 // mustRefuseTry reports whether a try would have to wait for more than recalls: for a conflicting request ahead of it that is not a
-// try, or for the end of a lock delay.
+// try, for an orphan lock, or for the end of a lock delay.
 func (s *State) mustRefuseTry(c *contendedLock, session uint64) bool {
 	want := c.q.WantedMode(session)
 	for b := range c.q.Blockers(session) {
 		switch {
-		case b.Ceiling:
+		case b.Ceiling, b.Holder == OrphanHolder:
 			return true
 		case b.Waiting && !queue.Compatible(b.Mode, want) && !c.findWaiter(b.Holder).try:
 			return true
@@ -302,7 +305,7 @@ func (s *State) releaseLock(op *statepb.Release, done *Change) {
 	have := l.grantedMode(done.Session)
 	done.Ino = op.Ino
 	switch keep := queue.Mode(min(op.Keep, 255)); {
-	case keep > queue.EX:
+	case keep > queue.EX, !keep.Covers(s.persistentModes.neededMode(op.Ino, done.Session)):
 		done.Code = Invalid
 	case !have.Covers(keep):
 		done.Code = NotHolder
@@ -342,8 +345,9 @@ func (s *State) withdrawWait(ino, session uint64) {
 	s.scheduleSearchesAt(ino, session) // other waits of this host may now be behind another host
 }
 
-// dropSessionLocks ends all host locks and waits of a session that ended.
+// dropSessionLocks ends all host locks and waits of a session that ended. Its persistent locks become orphan locks.
 func (s *State) dropSessionLocks(session uint64, reason Reason) {
+	orphanLocks := s.leaveSessionLocks(session)
 	var inos []uint64
 	s.cur.locks.Scan(func(ino uint64, l lock) bool {
 		if l.involves(session) {
@@ -353,6 +357,9 @@ func (s *State) dropSessionLocks(session uint64, reason Reason) {
 	})
 	for _, ino := range inos {
 		s.dropSessionLock(ino, session, reason)
+	}
+	for _, p := range orphanLocks {
+		s.refuseTriesFor(p)
 	}
 }
 

@@ -81,6 +81,18 @@ func newCommand(op any) *statepb.Command {
 		c.Op = &statepb.Command_Report{Report: op}
 	case *statepb.Confirm:
 		c.Op = &statepb.Command_Confirm{Confirm: op}
+	case *statepb.Persist:
+		c.Op = &statepb.Command_Persist{Persist: op}
+	case *statepb.EndPersistence:
+		c.Op = &statepb.Command_EndPersistence{EndPersistence: op}
+	case *statepb.LeaveLock:
+		c.Op = &statepb.Command_LeaveLock{LeaveLock: op}
+	case *statepb.Adopt:
+		c.Op = &statepb.Command_Adopt{Adopt: op}
+	case *statepb.RevokeOrphanLock:
+		c.Op = &statepb.Command_RevokeOrphanLock{RevokeOrphanLock: op}
+	case *statepb.Update:
+		c.Op = &statepb.Command_Update{Update: op}
 	default:
 		panic("no such operation")
 	}
@@ -225,6 +237,9 @@ func (g *commandGenerator) randomReport() *statepb.Report {
 }
 
 func (g *commandGenerator) randomOperation() any {
+	if g.state.cur.HasPersistentLocks() && g.chance("persistence") {
+		return g.randomPersistence()
+	}
 	parent, name := g.randomEntry()
 	switch g.uniformNumber("op", 6) {
 	case 0:
@@ -421,8 +436,10 @@ func TestRandomHistories(t *testing.T) {
 		if err := s.Check(); err != nil {
 			t.Fatal(err)
 		}
-		for range s.View().AllHostLocks() {
-			t.Fatal("a lock is left")
+		for h := range s.View().AllHostLocks() {
+			if h.Session != OrphanHolder {
+				t.Fatal("a lock is left")
+			}
 		}
 		for range s.View().Hosts() {
 			t.Fatal("a host is left")

@@ -42,6 +42,9 @@ func (c *contendedLock) recallChange(ino, holder uint64, kind int, r recall) Cha
 
 // requiredRecalls returns the recalls for the first request and the first try that a holder's lock blocks.
 func (c *contendedLock) requiredRecalls(session uint64) (r [2]recall) {
+	if session == OrphanHolder {
+		return r
+	}
 	for by := range c.q.BlockedBy(session) {
 		k := recallWait
 		if c.findWaiter(by).try {

@@ -2,7 +2,7 @@ package state
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// removalCheck finds the locks that forbid a session to remove or move nodes.
+// removalCheck finds the locks that forbid a session to remove or move nodes. A persistent lock always does, so its ancestors never change.
 type removalCheck struct {
 	s       *State
 	session uint64
@@ -33,6 +33,8 @@ func (w *removalCheck) checkOrphan(ino uint64) {
 	l, ok := w.s.cur.locks.Get(ino)
 	switch {
 	case !ok:
+	case w.s.cur.hasPersistentLock(ino):
+		w.busy = true
 	case l.contended == nil:
 		w.askHolder(ino, l.holder, l.removable)
 	default:
@@ -67,6 +69,8 @@ func (w *removalCheck) checkNode(ino uint64, lives bool) {
 	l, ok := w.s.cur.locks.Get(ino)
 	switch {
 	case !ok:
+	case w.s.cur.hasPersistentLock(ino):
+		w.busy = true
 	case l.contended == nil:
 		w.addRecall(ino, l.holder)
 	default:

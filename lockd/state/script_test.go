@@ -26,7 +26,8 @@ import (
 //	HOST release PATH [KEEP]    HOST cancel PATH    HOST inuse PATH WAITER
 //	HOST removable|fixed PATH    HOST forget PATH    HOST keep PATH [copy=INDEX]
 //	HOST commit PATH VALUE [base=]    HOST write PATH OFFSET BYTES    HOST append PATH BYTES    HOST truncate PATH SIZE
-//	HOST invalidate PATH
+//	HOST invalidate PATH    HOST update PATH NAME[@GENERATION][:VALUE]…
+//	HOST persist|adopt PATH id= mode=    HOST unpersist|close PATH id=    HOST revoke PATH
 //	HOST lock PATH OWNER r|w START-END [wait=ID] [ofd]   HOST unlock PATH OWNER START-END|all   HOST rcancel ID
 //	HOST held PATH ID MODE [pid=] [nodlckblk]    HOST gone PATH ID    HOST confirm NUMBER [stuck|wrong] [round=]
 //	HOST waits PATH ID MODE [pid=] [at=PATH] [rank=] [first] [holds=PATH:ID,…] [convert] [range=ID] [nodlckwt] [nodlckblk]
@@ -81,6 +82,10 @@ func (r *script) run(t *testing.T, d *datadriven.TestData) string {
 	case "locks":
 		v := r.state.View()
 		for l := range v.AllHostLocks() {
+			if l.Session == OrphanHolder {
+				fmt.Fprintf(&out, "%s orphan locks mode=%v\n", r.nodeName(v, l.Ino), l.Mode)
+				continue
+			}
 			fmt.Fprintf(&out, "%s session=%d mode=%v", r.nodeName(v, l.Ino), l.Session, l.Mode)
 			if l.Wanted != queue.None {
 				fmt.Fprintf(&out, " wanted=%v place=%d", l.Wanted, l.Place)
@@ -92,6 +97,9 @@ func (r *script) run(t *testing.T, d *datadriven.TestData) string {
 				out.WriteString(" try")
 			}
 			out.WriteByte('\n')
+		}
+		for p := range v.AllPersistentLocks() {
+			fmt.Fprintf(&out, "%s persistent mode=%v by=%s:%d since=%d orphan=%v\n", v.Path(p.Ino), p.Mode, p.Host, p.PID, p.Since/1e9, p.IsOrphan())
 		}
 	case "ranges":
 		v := r.state.View()
@@ -578,6 +586,11 @@ func (r *script) parseCommand(line string) *statepb.Command {
 			Pid: uint32(num("pid")), Token: num("token"), Comm: []byte(opt["comm"]),
 		}
 		c.Op = &statepb.Command_Tell{Tell: &statepb.Tell{Lost: num("lost"), Told: []*statepb.Told{told}}}
+	case "persist", "unpersist", "close", "adopt", "revoke":
+		mode, _ := queue.ParseMode(opt["mode"])
+		c.Op = newCommand(r.parsePersistence(verb, ino(), uint32(num("id")), mode)).Op
+	case "update":
+		c.Op = newCommand(r.parseUpdate(ino(), args[1:])).Op
 	case "rcancel":
 		c.Op = &statepb.Command_RangeCancel{RangeCancel: &statepb.RangeCancel{Id: integer(0)}}
 	default:

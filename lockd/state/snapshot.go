@@ -23,7 +23,8 @@ import (
 //	trailer     0xffffffff u32, number of records u64, CRC-32C of all bytes before it u32
 //
 // with all numbers in little-endian order. The first record is a header. Sessions, nodes, locks, ranges and delays follow, each
-// ordered by number, then hosts ordered by ID, reports, suspicions, deadlocks and deferred searches. Equal states give equal bytes.
+// ordered by number, then hosts ordered by ID, reports, suspicions, deadlocks, deferred searches and persistent locks.
+// Equal states give equal bytes.
 const (
 	snapshotMagic   = "lockfsSS"
 	snapshotVersion = 1
@@ -152,8 +153,21 @@ func (v *View) yieldRecords(yield func(*statepb.Record) bool) {
 		rest = rest && yield(&statepb.Record{Record: &statepb.Record_Host{Host: v.hosts[i].toProto()}})
 	}
 	if rest {
-		v.yieldReportRecords(yield)
+		v.yieldReportRecords(func(r *statepb.Record) bool {
+			rest = yield(r)
+			return rest
+		})
 	}
+	for p := range v.AllPersistentLocks() {
+		rest = rest && yield(persistentRecord(p))
+	}
+}
+
+func persistentRecord(p *PersistentLock) *statepb.Record {
+	return &statepb.Record{Record: &statepb.Record_Persistent{Persistent: &statepb.SavedPersistentLock{
+		Ino: p.Ino, Session: p.Session, Id: p.ID, Mode: uint32(p.Mode), Token: p.Token, Since: p.Since, Host: p.Host,
+		Holder: &statepb.Holder{Pid: p.PID, Uid: p.UID, Comm: []byte(p.Comm)},
+	}}}
 }
 
 func (v *View) header() *statepb.Record {

@@ -52,7 +52,7 @@ func (v *View) loadNode(x *statepb.SavedNode) error {
 // it would have been granted before the snapshot.
 func (v *View) loadLock(x *statepb.SavedLock) error {
 	bad := corruptLock(x.Ino)
-	if len(x.Holds) > len(v.sessions) || len(x.Waits) > len(v.sessions) {
+	if len(x.Holds) > len(v.sessions)+1 || len(x.Waits) > len(v.sessions) { // OrphanHolder is one more
 		return bad
 	}
 	for _, h := range x.Holds {
@@ -177,4 +177,18 @@ func (v *View) addRangeCount(id uint64) {
 	if i, ok := v.findSession(id); ok {
 		v.sessions[i].Ranges++
 	}
+}
+
+func (v *View) loadPersistentLock(x *statepb.SavedPersistentLock) error {
+	if err := checkFields(x.Holder); err != nil {
+		return err
+	}
+	p := &PersistentLock{
+		PersistentKey: PersistentKey{Ino: x.Ino, Session: x.Session, ID: x.Id}, Mode: queue.Mode(min(x.Mode, 255)), Token: x.Token, Since: x.Since,
+	}
+	p.setHolder(x.Host, x.Holder)
+	if _, twice := v.persistent.Set(p); twice || !p.Mode.Valid() || len(p.Comm) > maxComm {
+		return corruptLock(x.Ino)
+	}
+	return nil
 }

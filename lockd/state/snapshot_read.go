@@ -70,9 +70,10 @@ func (r *snapshotReader) read() (*State, error) {
 		return nil, fmt.Errorf("%w: it has no records", ErrCorrupt)
 	}
 	r.s.reportIndex = buildReportIndex(&r.s.cur)
-	if err := r.s.Check(); err != nil {
+	if err := r.s.cur.check(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
+	r.s.persistentModes = countPersistentModes(&r.s.cur) // after the check: it follows the parents of nodes
 	return r.s, nil
 }
 
@@ -201,6 +202,8 @@ func (r *snapshotReader) loadRecord(rec *statepb.Record) error {
 			v.deferredSearches = append(v.deferredSearches, ReportKey{Ino: x.Unsearched.Ino, Session: x.Unsearched.Session, ID: x.Unsearched.Id})
 			return nil
 		})
+	case *statepb.Record_Persistent:
+		return r.loadInOrder(12, uint64(v.persistent.Len()), x.Persistent, func() error { return v.loadPersistentLock(x.Persistent) })
 	}
 	return fmt.Errorf("%w: empty", ErrCorrupt)
 }

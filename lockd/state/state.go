@@ -14,6 +14,8 @@ type State struct {
 	epoch         uint64
 	sessionsEpoch uint64 // the epoch in which the slice cur.sessions may be written to
 
+	persistentModes persistentModes // derived from cur.persistent
+
 	reportIndex    reportIndex // derived from cur.reports
 	searchQueue    []ReportKey // waits from which to search for deadlocks at the end of the command
 	searchSteps    int         // steps that the entry may still spend on searches
@@ -26,7 +28,7 @@ type State struct {
 }
 
 // parts is a set of parts of the state. [State.View] copies only the parts that changed.
-type parts uint8
+type parts uint16
 
 const (
 	partNodes parts = 1 << iota
@@ -36,12 +38,13 @@ const (
 	partOrphans
 	partDelays
 	partReports
+	partPersistent
 	partRest
 )
 
 // New returns the state before the first entry: a root directory with mode 0755 and no owner yet.
 func New() *State {
-	s := &State{epoch: 1, reportIndex: newReportIndex()}
+	s := &State{epoch: 1, reportIndex: newReportIndex(), persistentModes: make(persistentModes)}
 	s.cur = View{
 		level:   FirstLevel,
 		nextIno: Root + 1,
@@ -53,6 +56,8 @@ func New() *State {
 		orphans: btree.NewMap[uint64, []uint64](treeDegree),
 		delays:  btree.NewMap[uint64, lockDelay](treeDegree),
 		reports: newReportTree(),
+
+		persistent: newPersistentTree(),
 	}
 	s.cur.nodes.Set(Root, &Node{Ino: Root, Dir: true, Perm: 0o755})
 	return s
@@ -104,6 +109,11 @@ func (s *State) View() *View {
 		v.reports = old.reports
 	} else {
 		v.reports = s.cur.reports.Copy()
+	}
+	if old != nil && s.changedParts&partPersistent == 0 {
+		v.persistent = old.persistent
+	} else {
+		v.persistent = s.cur.persistent.Copy()
 	}
 	s.lastView, s.changedParts = v, 0
 	s.cur.ended = nil

@@ -27,8 +27,6 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 	}
 	n := *old
 	n.Value = value
-	n.Generation++
-	n.advanceCtime(s.commandTime)
 	switch {
 	case n.Dir: // its mtime is that of its entries
 	case op.Mtime != nil:
@@ -39,9 +37,16 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 	if writer {
 		n.Invalid = false
 	}
-	s.setNode(&n)
+	s.storeValue(&n, done.Session)
 	done.Generation = n.Generation
-	s.emit(Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation, Session: done.Session})
+}
+
+// storeValue stores the copy of a node that has a new value, as the next generation.
+func (s *State) storeValue(n *Node, session uint64) {
+	n.Generation++
+	n.advanceCtime(s.commandTime)
+	s.setNode(n)
+	s.emit(Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation, Session: session})
 }
 
 // newValue returns the value after a commit. A whole new value shares the bytes of the command.

@@ -108,6 +108,8 @@ func (c *checker) countLock(l *Lock) {
 	c.seen++
 	c.require(l.resource != nil && !l.resource.isRemoved && l.resource.ino == l.Ino, "inode %d: a lock belongs to a removed resource", l.Ino)
 	c.require(l.waiting == nil || l.waitResource() != nil, "inode %d: a lock has a wait state but does not wait", l.Ino)
+	c.require(l.IsPersistent() || !l.isRecording && !l.isLeaving, "inode %d: an ordinary lock is recorded or left", l.Ino)
+	c.require(!l.isLeaving || !l.canLeave(), "inode %d: a lock could be left, and stays", l.Ino)
 	if c.err != nil {
 		return
 	}
@@ -193,7 +195,7 @@ func (c *checker) checkResource(r *resource) {
 func (c *checker) checkHead(r *resource) {
 	t := c.t
 	head, waiting := r.q.Head()
-	if !waiting || t.session == 0 || t.isPinned(r) {
+	if !waiting || t.session == 0 || t.isPinned(r) || r.adoptions > 0 {
 		return
 	}
 	switch {

@@ -10,6 +10,9 @@ import (
 type pendingCommand struct {
 	command *statepb.Command
 	steps   []commandStep
+
+	changesRecord bool             // it is about a persistent lock
+	grant         *unrecordedGrant // that waits for the answer, or nil
 }
 
 // commandStep is what a pending command changes on one resource.
@@ -56,7 +59,7 @@ func (t *Table) addNextSteps(l *Lock, r *resource, a *acquireBuilder) {
 			continue
 		}
 		use := s.q.GroupMode()
-		if s.host.raiseMode != queue.None || s.q.WaiterCount() > 0 || s.pins > 0 || !queue.Compatible(use, mode) {
+		if s.host.raiseMode != queue.None || s.q.WaiterCount() > 0 || s.pins > 0 || s.adoptions > 0 || !queue.Compatible(use, mode) {
 			return
 		}
 		t.removeIdle(s)
@@ -69,7 +72,7 @@ func (t *Table) proposeLower(r *resource, keep queue.Mode) {
 	r.host.keptMode = keep
 	r.host.pendingLowers++
 	cmd := &statepb.Command{Op: &statepb.Command_Release{Release: &statepb.Release{Ino: r.ino, Keep: uint32(keep)}}}
-	t.propose(pendingCommand{cmd, []commandStep{{resource: r}}})
+	t.propose(pendingCommand{command: cmd, steps: []commandStep{{resource: r}}})
 	r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: the ceiling falls
 }
 
@@ -103,7 +106,7 @@ func (a *acquireBuilder) addStep(r *resource, l *Lock, use, want queue.Mode, con
 
 // command returns the Acquire command with all steps added.
 func (a *acquireBuilder) command() pendingCommand {
-	return pendingCommand{&statepb.Command{Op: &statepb.Command_Acquire{Acquire: &statepb.Acquire{Steps: a.pbSteps}}}, a.steps}
+	return pendingCommand{command: &statepb.Command{Op: &statepb.Command_Acquire{Acquire: &statepb.Acquire{Steps: a.pbSteps}}}, steps: a.steps}
 }
 
 // applyAnswer processes the answer to the oldest pending command.
@@ -143,6 +146,9 @@ func (t *Table) applyAnswer(c state.Change) {
 		if refusedHere {
 			t.endRefusedRequest(s.lock, r, c.Code)
 		}
+	}
+	if pending.grant != nil {
+		t.finishRecording(pending, c.Code)
 	}
 	t.processChanges()
 }

@@ -10,9 +10,16 @@ import (
 // Otherwise the lock keeps its mode while the conversion waits. The answer is an event.
 func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock) {
 	t.mustBeConvertible(l)
+	oldMode, needsRecord := l.Mode, l.needsRecord(mode, flags)
+	if l.IsPersistent() {
+		flags |= queue.Persistent
+	}
 	switch {
 	case t.convertDown(l, mode):
-		l.Flags = flags
+		if l.Flags = flags; needsRecord {
+			t.beginRecording(l, oldMode)
+			break
+		}
 		t.emit(Event{Kind: Granted, Lock: l, Mode: mode, Token: l.Token, Converted: true})
 	case t.waitCount >= t.cfg.MaxWaiters:
 		t.emit(Event{Kind: Refused, Lock: l, Reason: NoLocks})
@@ -25,8 +32,11 @@ func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock
 // TryConvert converts a lock at once, or changes nothing and returns false. The only event that it emits is Blocking.
 func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	t.mustBeConvertible(l)
+	if l.needsRecord(mode, flags) {
+		return false
+	}
 	if t.convertDown(l, mode) {
-		l.Flags = flags
+		l.setFlags(flags)
 		t.processChanges()
 		return true
 	}
@@ -55,7 +65,7 @@ func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 
 // mustBeConvertible panics if l is not held or is waiting.
 func (t *Table) mustBeConvertible(l *Lock) {
-	if l.resource == nil || l.Mode == queue.None || l.waitResource() != nil {
+	if l.resource == nil || l.Mode == queue.None || l.waitResource() != nil || l.isRecording {
 		panic(fmt.Sprintf("table: conversion of inode %d: the lock is not held, or waits", l.Ino))
 	}
 }
@@ -70,6 +80,9 @@ func (t *Table) convertDown(l *Lock, mode queue.Mode) bool {
 		r.host.lastWriteUse = t.now
 	}
 	t.replaceGrant(l, mode, false)
+	if l.IsPersistent() {
+		t.proposePersist(l, nil)
+	}
 	t.noteGrants(r, r.q.Lower(l, mode))
 	t.afterRelease(r)
 	return true

@@ -16,6 +16,7 @@
 //   - Table.TryRequest (grant.go) is the hot path, and Table.Request (request.go) the one that waits.
 //   - Table.reconcileHostLock (host_lock.go) decides on the host lock of a resource after every change.
 //   - Table.ApplyChange (change.go) receives the decisions of the cluster.
+//   - persistent.go and adopt.go have the locks that outlive their process.
 //   - The scripts in testdata show each rule by an example.
 //
 // # Terms

@@ -15,7 +15,8 @@ const (
 	_ EventKind = iota
 	// Granted means that the request or conversion of Lock was granted in Mode, with Token.
 	Granted
-	// Refused means that the request or conversion of Lock was withdrawn, for Reason. A mode granted before stays.
+	// Refused means that the request or conversion of Lock was withdrawn, for Reason. A mode granted before stays; after
+	// Recording only as much of it as the requested mode covers.
 	Refused
 	// Blocking means that Lock blocks a request for Mode: that of Waiter on this host, or of Requester on another.
 	Blocking
@@ -32,11 +33,16 @@ const (
 	Jeopardy
 	// Safe ends Jeopardy. The event has no Lock.
 	Safe
+	// Recording means that the request of Lock waits in no queue any more, only for its record in the state. Granted, Refused or Lost
+	// follows.
+	Recording
+	// Left means that Lock, a substitute (see Leave), is out of the table and the state is about to make it an orphan lock.
+	Left
 )
 
 var eventNames = [...]string{
 	Granted: "granted", Refused: "refused", Blocking: "blocking", Waiting: "waiting",
-	Deadlock: "deadlock", Lost: "lost", Jeopardy: "jeopardy", Safe: "safe",
+	Deadlock: "deadlock", Lost: "lost", Jeopardy: "jeopardy", Safe: "safe", Recording: "recording", Left: "left",
 }
 
 // String returns the name of the kind.
@@ -55,9 +61,12 @@ const (
 	NoLocks                    // a limit of locks or waiters was reached, here or in the cluster
 	NotFound                   // the resource does not exist
 	NoLease                    // a try while the host may grant nothing
+	Overlap                    // a persistent lock would exclude another persistent lock of its owner
 )
 
-var reasonNames = [...]string{Busy: "busy", NoLocks: "too many locks", NotFound: "no such resource", NoLease: "no lease"}
+var reasonNames = [...]string{
+	Busy: "busy", NoLocks: "too many locks", NotFound: "no such resource", NoLease: "no lease", Overlap: "excludes a persistent lock",
+}
 
 // Error returns the reason in words.
 func (r Reason) Error() string {

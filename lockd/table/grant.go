@@ -11,7 +11,7 @@ import (
 // does not allocate, and the only event that it emits for l is Blocking.
 func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	r := t.resources[l.Ino]
-	if r == nil || t.grantsFrozen || t.lockCount >= t.cfg.MaxLocks {
+	if r == nil || t.grantsFrozen || t.lockCount >= t.cfg.MaxLocks || flags&queue.Persistent != 0 {
 		return false
 	}
 	if l.resource != nil {

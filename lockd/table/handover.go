@@ -130,6 +130,10 @@ func (t *Table) RestoreLock(l *Lock, held HeldLock) bool {
 	}
 	t.updateWriteCounts(l.Ino, queue.None, held.Mode)
 	l.Mode, l.Flags, l.Since, l.Token = held.Mode, held.Flags, held.Since, held.Token
+	l.persistentID, t.lastPersistentID = held.PersistentID, max(t.lastPersistentID, held.PersistentID)
+	if l.isLeaving = held.IsLeaving; l.isLeaving {
+		t.leaving = append(t.leaving, l)
+	}
 	t.markDirty(r)
 	return true
 }
@@ -140,6 +144,14 @@ type HeldLock struct {
 	Flags queue.Flags
 	Since int64
 	Token uint64
+
+	PersistentID uint32
+	IsLeaving    bool
+}
+
+// Export returns a held lock for RestoreLock.
+func (l *Lock) Export() HeldLock {
+	return HeldLock{Mode: l.Mode, Flags: l.Flags, Since: l.Since, Token: l.Token, PersistentID: l.persistentID, IsLeaving: l.isLeaving}
 }
 
 // FinishTakeOver ends the take-over, once every request that waited has been requested again.

@@ -35,7 +35,7 @@ const maxTokenCount = 1<<20 - 1
 // grant no more than this.
 func (h *hostLock) effectiveMode() queue.Mode {
 	if h.pendingLowers > 0 {
-		return meet(h.mode, h.keptMode)
+		return queue.Meet(h.mode, h.keptMode)
 	}
 	return h.mode
 }
@@ -64,6 +64,9 @@ func (t *Table) reconcileHostLock(r *resource) {
 	use, has := r.q.GroupMode(), r.host.effectiveMode()
 	if has.Writes() && !use.Writes() && !r.host.inUnusedWrites {
 		t.noteUnusedWrite(r)
+	}
+	if r.adoptions > 0 {
+		return // again after the answer, see Adopt
 	}
 	next, waiting := t.nextToRaiseFor(r, has)
 	if t.retreatForConversion(r, next, waiting) ||
@@ -102,10 +105,10 @@ func (t *Table) ceilingOf(r *resource) queue.Mode {
 	}
 	m := r.host.effectiveMode()
 	if r.recall.cohortEnded && !r.canConvertHead(m) {
-		m = meet(m, strongestCompatible[r.recall.mode])
+		m = queue.Meet(m, r.recall.mode.StrongestCompatible())
 	}
 	if r.host.tokenCount >= maxTokenCount {
-		m = meet(m, queue.CR)
+		m = queue.Meet(m, queue.CR)
 	}
 	return m
 }
@@ -206,8 +209,8 @@ func (t *Table) requestNull(r *resource) {
 		r.host.nullRequested = true
 		s := &statepb.Step{Ino: r.ino, Want: uint32(queue.NL), Flags: uint32(queue.Expedite)}
 		t.propose(pendingCommand{
-			&statepb.Command{Op: &statepb.Command_Acquire{Acquire: &statepb.Acquire{Steps: []*statepb.Step{s}}}},
-			[]commandStep{{resource: r, lock: l, isNullRequest: true}},
+			command: &statepb.Command{Op: &statepb.Command_Acquire{Acquire: &statepb.Acquire{Steps: []*statepb.Step{s}}}},
+			steps:   []commandStep{{resource: r, lock: l, isNullRequest: true}},
 		})
 	}
 }

@@ -13,6 +13,8 @@ type Lock struct {
 
 	OutlivesName bool // the lock goes on if its file is removed; false: it stands for the name, and forbids the removal
 
+	isRecording, isLeaving bool // see persistent.go
+
 	// Set by the table; the caller may read them.
 	Mode   queue.Mode  // granted, or None
 	Wanted queue.Mode  // requested by the waiting request, or None
@@ -23,6 +25,8 @@ type Lock struct {
 	resource *resource  // nil: the lock is not in the table
 	waiting  *waitState // nil: no request is under way
 	ownRefs  int32      // number of ownLocks lists that contain this lock
+
+	persistentID uint32 // of its record in the state; 0: an ordinary lock
 }
 
 // waitState is the state of a request or conversion until it is granted or withdrawn.

@@ -45,7 +45,7 @@ func (t *Table) isPinned(r *resource) bool {
 
 // isTreeInUse reports whether any lock at r or below is held or waited for on this host.
 func (t *Table) isTreeInUse(r *resource) bool {
-	if r.lockCount > 0 || !r.q.Empty() {
+	if r.lockCount > 0 || r.adoptions > 0 || !r.q.Empty() {
 		return true
 	}
 	for c := r.firstChild; c != nil; c = c.nextSibling {

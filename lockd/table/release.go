@@ -2,7 +2,8 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// Release releases a lock and withdraws its waiting request. It does nothing for a lock that is not in the table.
+// Release releases a lock, also a persistent one, and withdraws its waiting request. It does nothing
+// for a lock that is not in the table.
 func (t *Table) Release(l *Lock) {
 	if l.resource == nil {
 		return
@@ -16,6 +17,7 @@ func (t *Table) Release(l *Lock) {
 
 // releaseGrant releases what l holds and takes l out of the table.
 func (t *Table) releaseGrant(l *Lock) {
+	t.EndPersistence(l)
 	r := l.resource
 	mode := l.Mode
 	l.Mode, l.Token = queue.None, 0

@@ -17,7 +17,7 @@ func (r *resource) outlivesName() bool {
 			return false
 		}
 	}
-	return true
+	return r.adoptions == 0
 }
 
 // permitRemoval lets other hosts remove the name of a file that is locked here.
@@ -46,7 +46,10 @@ func (t *Table) takeBackRemovable(r *resource) {
 func (t *Table) proposeRemovable(r *resource, removable bool) {
 	r.recall.noteRemovable(removable)
 	op := &statepb.SetRemovable{Ino: r.ino, Removable: removable}
-	t.propose(pendingCommand{&statepb.Command{Op: &statepb.Command_SetRemovable{SetRemovable: op}}, []commandStep{{resource: r, setsRemovable: true}}})
+	t.propose(pendingCommand{
+		command: &statepb.Command{Op: &statepb.Command_SetRemovable{SetRemovable: op}},
+		steps:   []commandStep{{resource: r, setsRemovable: true}},
+	})
 }
 
 // noteRemovable follows the proposal of a SetRemovable. The permission begins with the proposal, and ends with the answer.

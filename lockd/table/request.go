@@ -43,6 +43,7 @@ func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock
 func (t *Table) Cancel(l *Lock) (granted bool) {
 	if l.waitResource() != nil {
 		t.withdrawRequest(l)
+		l.setFlags(l.Flags)
 		if l.Mode == queue.None {
 			t.removeUngranted(l)
 		}
@@ -201,7 +202,7 @@ func (t *Table) isBlockedByHolder(l *Lock, r *resource) bool {
 
 // completeRequest grants a request that has passed all resources of its path.
 func (t *Table) completeRequest(l *Lock) {
-	mode, wasConversion := l.Wanted, l.isConversion()
+	mode, oldMode, wasConversion := l.Wanted, l.Mode, l.isConversion()
 	if l.waitResource() != nil {
 		t.removeWaiting(l)
 		l.waiting.resource = nil
@@ -213,7 +214,16 @@ func (t *Table) completeRequest(l *Lock) {
 	if wasConversion {
 		t.markDirty(l.resource) // the new mode may need less of the host lock
 	}
-	t.emit(Event{Kind: Granted, Lock: l, Mode: mode, Token: l.Token, Converted: wasConversion})
+	if l.Flags&queue.Persistent != 0 {
+		t.beginRecording(l, oldMode)
+		return
+	}
+	t.announceGrant(l, wasConversion)
+}
+
+// announceGrant emits the events of a grant.
+func (t *Table) announceGrant(l *Lock, wasConversion bool) {
+	t.emit(Event{Kind: Granted, Lock: l, Mode: l.Mode, Token: l.Token, Converted: wasConversion})
 	t.notifyFirstBlocked(l)
 }
 
@@ -259,6 +269,7 @@ func (t *Table) refuseRequest(l *Lock, reason Reason) {
 		return
 	}
 	t.withdrawRequest(l)
+	l.setFlags(l.Flags)
 	if l.Mode == queue.None {
 		t.removeUngranted(l)
 	}

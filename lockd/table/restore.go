@@ -18,7 +18,7 @@ func (t *Table) RestoreView(v *state.View) {
 		t.processChanges()
 		return
 	}
-	t.dropAnswered(session.Seq)
+	grants := t.dropAnswered(session.Seq)
 	for r := t.firstResource; r != nil; r = r.next {
 		r.host.mode = queue.None
 		r.recall.removable = r.recall.unansweredRemovable > 0
@@ -41,12 +41,26 @@ func (t *Table) RestoreView(v *state.View) {
 	}
 	t.rebuildTree()
 	t.processChanges()
+	for _, pending := range grants {
+		for _, s := range pending.steps {
+			s.resource.host.pendingLowers--
+		}
+		t.finishRecording(pending, pending.grant.findAnswer(v, t.session))
+		t.processChanges()
+	}
 }
 
-// dropAnswered drops the pending commands that the state has applied.
-func (t *Table) dropAnswered(seq uint64) {
+// dropAnswered drops the pending commands that the state has applied. It returns those for which a grant waits, with their steps
+// still counted.
+func (t *Table) dropAnswered(seq uint64) (grants []pendingCommand) {
 	for len(t.unanswered) > 0 && t.unanswered[0].command.Seq != 0 && t.unanswered[0].command.Seq <= seq {
-		for _, s := range t.unanswered[0].steps {
+		pending := t.unanswered[0]
+		t.unanswered = t.unanswered[1:]
+		if pending.grant != nil {
+			grants = append(grants, pending)
+			continue
+		}
+		for _, s := range pending.steps {
 			if s.isNullRequest {
 				s.resource.host.nullRequested = false
 				continue
@@ -60,8 +74,8 @@ func (t *Table) dropAnswered(seq uint64) {
 				s.resource.host.pendingRaises--
 			}
 		}
-		t.unanswered = t.unanswered[1:]
 	}
+	return grants
 }
 
 // rebuildTree brings the tree of resources in line with the state: first it moves nodes, then it removes missing ones

@@ -239,6 +239,14 @@ func (w *world) describe(cmd *statepb.Command) string {
 		return fmt.Sprintf("release %s keep %v", w.path(op.Release.Ino), queue.Mode(op.Release.Keep))
 	case *statepb.Command_Cancel:
 		return "cancel " + w.path(op.Cancel.Ino)
+	case *statepb.Command_Persist:
+		return fmt.Sprintf("persist %s %v", w.path(op.Persist.Ino), queue.Mode(op.Persist.Mode))
+	case *statepb.Command_EndPersistence:
+		return "end-persistence " + w.path(op.EndPersistence.Ino)
+	case *statepb.Command_LeaveLock:
+		return "leave " + w.path(op.LeaveLock.Ino)
+	case *statepb.Command_Adopt:
+		return "adopt " + w.path(op.Adopt.Path[len(op.Adopt.Path)-1])
 	case *statepb.Command_InUse:
 		return "in-use " + w.path(op.InUse.Ino)
 	case *statepb.Command_SetRemovable:
@@ -283,8 +291,8 @@ func (w *world) printEvent(h *host, e Event) {
 			cycle = append(cycle, name(l))
 		}
 		w.printf("  deadlock: %s\n", strings.Join(cycle, " → "))
-	case Lost:
-		w.printf("  %s lost\n", name(e.Lock))
+	case Lost, Recording, Left:
+		w.printf("  %s %v\n", name(e.Lock), e.Kind)
 	default:
 		w.printf("  %s: %v\n", h.name, e.Kind)
 	}
@@ -362,6 +370,16 @@ func (w *world) runCommand(cmd string, args []string) {
 	case "release":
 		n := w.locks[args[0]]
 		n.host.table.Release(&n.Lock)
+	case "leave":
+		n := w.locks[args[0]]
+		substitute := &namedLock{name: "former-" + n.name, host: n.host, Lock: Lock{Ino: n.Ino}}
+		w.locks[substitute.name] = substitute
+		n.host.table.Leave(&n.Lock, &substitute.Lock)
+	case "adopt": // HOST NAME PATH MODE [FLAGS…]
+		n := &namedLock{name: args[1], host: w.host(args[0]), Lock: Lock{Ino: w.ino(args[2])}}
+		w.locks[n.name] = n
+		_, flags := w.flags(args[3:])
+		n.host.table.Adopt(&n.Lock, slices.Collect(w.view.PersistentLocks(n.Ino))[0], flags)
 	case "cancel":
 		n := w.locks[args[0]]
 		w.printf("  has %v\n", map[bool]string{true: "something", false: "nothing"}[n.host.table.Cancel(&n.Lock)])

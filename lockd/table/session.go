@@ -32,6 +32,8 @@ func (t *Table) EndSession() {
 	}
 	t.resetWriteCounts(0)
 	t.session, t.grantsFrozen, t.inJeopardy = 0, true, false
+	t.refuseAdoptions()
+	t.leaving = nil
 	var lost, waiting []*Lock
 	for r := t.firstResource; r != nil; r = r.next {
 		for e := range r.q.All() {

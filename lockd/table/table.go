@@ -27,6 +27,10 @@ type Table struct {
 	lowerChecksLeft           int         // entries of unusedWrites still to be checked this time
 	recalled                  []*resource // every recalled resource, and some whose recall has ended
 
+	lastPersistentID uint32
+	leaving          []*Lock // see Leave
+	adoptionCount    int
+
 	session       uint64 // 0: none
 	tokenBase     uint64 // added to the grant sequence in tokens
 	now           int64
@@ -65,7 +69,12 @@ func (t *Table) TakeOutput() Output {
 }
 
 // emit adds an event to the output.
-func (t *Table) emit(e Event) { t.output.Events = append(t.output.Events, e) }
+func (t *Table) emit(e Event) {
+	if e.Kind == Blocking && e.Lock.isRecording {
+		return // it comes after Granted, see announceGrant
+	}
+	t.output.Events = append(t.output.Events, e)
+}
 
 // noteGrants records the locks that a queue let pass, for advancePassedLocks.
 func (t *Table) noteGrants(r *resource, grants []queue.Grant[*Lock]) {
@@ -89,6 +98,10 @@ func (t *Table) processChanges() {
 	}
 	for d := 0; ; d++ {
 		t.advancePassedLocks()
+		if d == len(t.dirtyResources) && len(t.leaving) > 0 {
+			t.leaveLocks()
+			t.advancePassedLocks()
+		}
 		if d == len(t.dirtyResources) {
 			break
 		}

@@ -1,5 +1,11 @@
 package table
 
+import (
+	"iter"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
 // treeLinks connects a resource with its directory and its children in the table.
 type treeLinks struct {
 	parent      *resource // nil for the root and for an orphan
@@ -7,6 +13,7 @@ type treeLinks struct {
 	prevSibling *resource
 	nextSibling *resource
 	pins        uint32 // see Pin
+	adoptions   uint16 // under way here or below, see Adopt
 	ephemeral   bool   // the directory's files are removed with their last lock: their host locks are not cached after use
 }
 
@@ -52,4 +59,13 @@ func (n *treeLinks) depth() (count int) {
 		count++
 	}
 	return count
+}
+
+// modesOnPath returns r with the mode of a lock, and then each ancestor with the intent of that lock, if it has one.
+func (r *resource) modesOnPath(mode queue.Mode) iter.Seq2[*resource, queue.Mode] {
+	return func(yield func(*resource, queue.Mode) bool) {
+		for a, m := r, mode; a != nil && m != queue.None && yield(a, m); {
+			a, m = a.parent, m.Intent()
+		}
+	}
 }

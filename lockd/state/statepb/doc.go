@@ -2,4 +2,4 @@
 // The meaning of each command is documented in state.proto and implemented in package state.
 package statepb
 
-//go:generate protoc --go_out=. --go_opt=paths=source_relative state.proto session.proto report.proto watch.proto snapshot.proto
+//go:generate protoc --go_out=. --go_opt=paths=source_relative state.proto session.proto persistent.proto report.proto watch.proto snapshot.proto

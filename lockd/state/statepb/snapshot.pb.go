@@ -39,6 +39,7 @@ type Record struct {
 	//	*Record_Suspicion
 	//	*Record_Deadlock
 	//	*Record_Unsearched
+	//	*Record_Persistent
 	Record        isRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -180,6 +181,15 @@ func (x *Record) GetUnsearched() *SavedUnsearched {
 	return nil
 }
 
+func (x *Record) GetPersistent() *SavedPersistentLock {
+	if x != nil {
+		if x, ok := x.Record.(*Record_Persistent); ok {
+			return x.Persistent
+		}
+	}
+	return nil
+}
+
 type isRecord_Record interface {
 	isRecord_Record()
 }
@@ -228,6 +238,10 @@ type Record_Unsearched struct {
 	Unsearched *SavedUnsearched `protobuf:"bytes,11,opt,name=unsearched,proto3,oneof"` // in the order of the searches
 }
 
+type Record_Persistent struct {
+	Persistent *SavedPersistentLock `protobuf:"bytes,12,opt,name=persistent,proto3,oneof"` // by ino, session and id; from level 3 on
+}
+
 func (*Record_Header) isRecord_Record() {}
 
 func (*Record_Session) isRecord_Record() {}
@@ -249,6 +263,8 @@ func (*Record_Suspicion) isRecord_Record() {}
 func (*Record_Deadlock) isRecord_Record() {}
 
 func (*Record_Unsearched) isRecord_Record() {}
+
+func (*Record_Persistent) isRecord_Record() {}
 
 type Header struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1138,7 +1154,7 @@ var File_snapshot_proto protoreflect.FileDescriptor
 
 const file_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x0esnapshot.proto\x12\x0flockfs.state.v1\x1a\freport.proto\x1a\rsession.proto\x1a\vstate.proto\"\xfc\x04\n" +
+	"\x0esnapshot.proto\x12\x0flockfs.state.v1\x1a\x10persistent.proto\x1a\freport.proto\x1a\rsession.proto\x1a\vstate.proto\"\xc4\x05\n" +
 	"\x06Record\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x17.lockfs.state.v1.HeaderH\x00R\x06header\x129\n" +
 	"\asession\x18\x02 \x01(\v2\x1d.lockfs.state.v1.SavedSessionH\x00R\asession\x120\n" +
@@ -1153,7 +1169,10 @@ const file_snapshot_proto_rawDesc = "" +
 	" \x01(\v2\x1e.lockfs.state.v1.SavedDeadlockH\x00R\bdeadlock\x12B\n" +
 	"\n" +
 	"unsearched\x18\v \x01(\v2 .lockfs.state.v1.SavedUnsearchedH\x00R\n" +
-	"unsearchedB\b\n" +
+	"unsearched\x12F\n" +
+	"\n" +
+	"persistent\x18\f \x01(\v2$.lockfs.state.v1.SavedPersistentLockH\x00R\n" +
+	"persistentB\b\n" +
 	"\x06record\"\xb2\x02\n" +
 	"\x06Header\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1c\n" +
@@ -1259,23 +1278,24 @@ func file_snapshot_proto_rawDescGZIP() []byte {
 
 var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_snapshot_proto_goTypes = []any{
-	(*Record)(nil),          // 0: lockfs.state.v1.Record
-	(*Header)(nil),          // 1: lockfs.state.v1.Header
-	(*SavedSession)(nil),    // 2: lockfs.state.v1.SavedSession
-	(*SavedNode)(nil),       // 3: lockfs.state.v1.SavedNode
-	(*SavedLock)(nil),       // 4: lockfs.state.v1.SavedLock
-	(*SavedHold)(nil),       // 5: lockfs.state.v1.SavedHold
-	(*SavedWait)(nil),       // 6: lockfs.state.v1.SavedWait
-	(*SavedRanges)(nil),     // 7: lockfs.state.v1.SavedRanges
-	(*SavedRange)(nil),      // 8: lockfs.state.v1.SavedRange
-	(*SavedDelay)(nil),      // 9: lockfs.state.v1.SavedDelay
-	(*SetHost)(nil),         // 10: lockfs.state.v1.SetHost
-	(*SavedReport)(nil),     // 11: lockfs.state.v1.SavedReport
-	(*SavedSuspicion)(nil),  // 12: lockfs.state.v1.SavedSuspicion
-	(*SavedDeadlock)(nil),   // 13: lockfs.state.v1.SavedDeadlock
-	(*SavedUnsearched)(nil), // 14: lockfs.state.v1.SavedUnsearched
-	(*SetLimits)(nil),       // 15: lockfs.state.v1.SetLimits
-	(*SavedXattr)(nil),      // 16: lockfs.state.v1.SavedXattr
+	(*Record)(nil),              // 0: lockfs.state.v1.Record
+	(*Header)(nil),              // 1: lockfs.state.v1.Header
+	(*SavedSession)(nil),        // 2: lockfs.state.v1.SavedSession
+	(*SavedNode)(nil),           // 3: lockfs.state.v1.SavedNode
+	(*SavedLock)(nil),           // 4: lockfs.state.v1.SavedLock
+	(*SavedHold)(nil),           // 5: lockfs.state.v1.SavedHold
+	(*SavedWait)(nil),           // 6: lockfs.state.v1.SavedWait
+	(*SavedRanges)(nil),         // 7: lockfs.state.v1.SavedRanges
+	(*SavedRange)(nil),          // 8: lockfs.state.v1.SavedRange
+	(*SavedDelay)(nil),          // 9: lockfs.state.v1.SavedDelay
+	(*SetHost)(nil),             // 10: lockfs.state.v1.SetHost
+	(*SavedReport)(nil),         // 11: lockfs.state.v1.SavedReport
+	(*SavedSuspicion)(nil),      // 12: lockfs.state.v1.SavedSuspicion
+	(*SavedDeadlock)(nil),       // 13: lockfs.state.v1.SavedDeadlock
+	(*SavedUnsearched)(nil),     // 14: lockfs.state.v1.SavedUnsearched
+	(*SavedPersistentLock)(nil), // 15: lockfs.state.v1.SavedPersistentLock
+	(*SetLimits)(nil),           // 16: lockfs.state.v1.SetLimits
+	(*SavedXattr)(nil),          // 17: lockfs.state.v1.SavedXattr
 }
 var file_snapshot_proto_depIdxs = []int32{
 	1,  // 0: lockfs.state.v1.Record.header:type_name -> lockfs.state.v1.Header
@@ -1289,17 +1309,18 @@ var file_snapshot_proto_depIdxs = []int32{
 	12, // 8: lockfs.state.v1.Record.suspicion:type_name -> lockfs.state.v1.SavedSuspicion
 	13, // 9: lockfs.state.v1.Record.deadlock:type_name -> lockfs.state.v1.SavedDeadlock
 	14, // 10: lockfs.state.v1.Record.unsearched:type_name -> lockfs.state.v1.SavedUnsearched
-	15, // 11: lockfs.state.v1.Header.limits:type_name -> lockfs.state.v1.SetLimits
-	16, // 12: lockfs.state.v1.SavedNode.xattrs:type_name -> lockfs.state.v1.SavedXattr
-	5,  // 13: lockfs.state.v1.SavedLock.holds:type_name -> lockfs.state.v1.SavedHold
-	6,  // 14: lockfs.state.v1.SavedLock.waits:type_name -> lockfs.state.v1.SavedWait
-	8,  // 15: lockfs.state.v1.SavedRanges.held:type_name -> lockfs.state.v1.SavedRange
-	8,  // 16: lockfs.state.v1.SavedRanges.waits:type_name -> lockfs.state.v1.SavedRange
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	15, // 11: lockfs.state.v1.Record.persistent:type_name -> lockfs.state.v1.SavedPersistentLock
+	16, // 12: lockfs.state.v1.Header.limits:type_name -> lockfs.state.v1.SetLimits
+	17, // 13: lockfs.state.v1.SavedNode.xattrs:type_name -> lockfs.state.v1.SavedXattr
+	5,  // 14: lockfs.state.v1.SavedLock.holds:type_name -> lockfs.state.v1.SavedHold
+	6,  // 15: lockfs.state.v1.SavedLock.waits:type_name -> lockfs.state.v1.SavedWait
+	8,  // 16: lockfs.state.v1.SavedRanges.held:type_name -> lockfs.state.v1.SavedRange
+	8,  // 17: lockfs.state.v1.SavedRanges.waits:type_name -> lockfs.state.v1.SavedRange
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }
@@ -1307,6 +1328,7 @@ func file_snapshot_proto_init() {
 	if File_snapshot_proto != nil {
 		return
 	}
+	file_persistent_proto_init()
 	file_report_proto_init()
 	file_session_proto_init()
 	file_state_proto_init()
@@ -1322,6 +1344,7 @@ func file_snapshot_proto_init() {
 		(*Record_Suspicion)(nil),
 		(*Record_Deadlock)(nil),
 		(*Record_Unsearched)(nil),
+		(*Record_Persistent)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

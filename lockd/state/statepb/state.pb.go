@@ -112,6 +112,7 @@ type Command struct {
 	//	*Command_SetRemovable
 	//	*Command_Commit
 	//	*Command_Invalidate
+	//	*Command_Update
 	//	*Command_RangeLock
 	//	*Command_RangeUnlock
 	//	*Command_RangeCancel
@@ -122,6 +123,11 @@ type Command struct {
 	//	*Command_Confirm
 	//	*Command_Watch
 	//	*Command_Tell
+	//	*Command_Persist
+	//	*Command_EndPersistence
+	//	*Command_LeaveLock
+	//	*Command_Adopt
+	//	*Command_RevokeOrphanLock
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -374,6 +380,15 @@ func (x *Command) GetInvalidate() *Invalidate {
 	return nil
 }
 
+func (x *Command) GetUpdate() *Update {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Update); ok {
+			return x.Update
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetRangeLock() *RangeLock {
 	if x != nil {
 		if x, ok := x.Op.(*Command_RangeLock); ok {
@@ -459,6 +474,51 @@ func (x *Command) GetTell() *Tell {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Tell); ok {
 			return x.Tell
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetPersist() *Persist {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Persist); ok {
+			return x.Persist
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetEndPersistence() *EndPersistence {
+	if x != nil {
+		if x, ok := x.Op.(*Command_EndPersistence); ok {
+			return x.EndPersistence
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetLeaveLock() *LeaveLock {
+	if x != nil {
+		if x, ok := x.Op.(*Command_LeaveLock); ok {
+			return x.LeaveLock
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetAdopt() *Adopt {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Adopt); ok {
+			return x.Adopt
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRevokeOrphanLock() *RevokeOrphanLock {
+	if x != nil {
+		if x, ok := x.Op.(*Command_RevokeOrphanLock); ok {
+			return x.RevokeOrphanLock
 		}
 	}
 	return nil
@@ -552,6 +612,10 @@ type Command_Invalidate struct {
 	Invalidate *Invalidate `protobuf:"bytes,41,opt,name=invalidate,proto3,oneof"`
 }
 
+type Command_Update struct {
+	Update *Update `protobuf:"bytes,42,opt,name=update,proto3,oneof"` // from level 3 on
+}
+
 type Command_RangeLock struct {
 	RangeLock *RangeLock `protobuf:"bytes,50,opt,name=range_lock,json=rangeLock,proto3,oneof"`
 }
@@ -590,6 +654,27 @@ type Command_Watch struct {
 
 type Command_Tell struct {
 	Tell *Tell `protobuf:"bytes,81,opt,name=tell,proto3,oneof"`
+}
+
+type Command_Persist struct {
+	// From level 3 on:
+	Persist *Persist `protobuf:"bytes,90,opt,name=persist,proto3,oneof"`
+}
+
+type Command_EndPersistence struct {
+	EndPersistence *EndPersistence `protobuf:"bytes,91,opt,name=end_persistence,json=endPersistence,proto3,oneof"`
+}
+
+type Command_LeaveLock struct {
+	LeaveLock *LeaveLock `protobuf:"bytes,92,opt,name=leave_lock,json=leaveLock,proto3,oneof"`
+}
+
+type Command_Adopt struct {
+	Adopt *Adopt `protobuf:"bytes,93,opt,name=adopt,proto3,oneof"`
+}
+
+type Command_RevokeOrphanLock struct {
+	RevokeOrphanLock *RevokeOrphanLock `protobuf:"bytes,94,opt,name=revoke_orphan_lock,json=revokeOrphanLock,proto3,oneof"`
 }
 
 func (*Command_Format) isCommand_Op() {}
@@ -634,6 +719,8 @@ func (*Command_Commit) isCommand_Op() {}
 
 func (*Command_Invalidate) isCommand_Op() {}
 
+func (*Command_Update) isCommand_Op() {}
+
 func (*Command_RangeLock) isCommand_Op() {}
 
 func (*Command_RangeUnlock) isCommand_Op() {}
@@ -653,6 +740,16 @@ func (*Command_Confirm) isCommand_Op() {}
 func (*Command_Watch) isCommand_Op() {}
 
 func (*Command_Tell) isCommand_Op() {}
+
+func (*Command_Persist) isCommand_Op() {}
+
+func (*Command_EndPersistence) isCommand_Op() {}
+
+func (*Command_LeaveLock) isCommand_Op() {}
+
+func (*Command_Adopt) isCommand_Op() {}
+
+func (*Command_RevokeOrphanLock) isCommand_Op() {}
 
 // Format sets the owner of the root. Only the first Format or OpenSession does so.
 type Format struct {
@@ -1787,7 +1884,8 @@ func (x *Step) GetConvert() bool {
 	return false
 }
 
-// Release lowers the session's host lock to keep (0: none). A wait continues.
+// Release lowers the session's host lock to keep (0: none). A wait continues. Here and in a Step, keep must cover the session's persistent
+// locks.
 type Release struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
@@ -2193,6 +2291,152 @@ func (x *Write) GetBytes() []byte {
 	return nil
 }
 
+// Update stores the values of several files of a directory, all or none. It makes the files that are missing. The session must hold EX on the
+// directory.
+type Update struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Dir           uint64                 `protobuf:"varint,1,opt,name=dir,proto3" json:"dir,omitempty"`
+	Files         []*FileUpdate          `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"` // no name twice
+	Perm          uint32                 `protobuf:"varint,3,opt,name=perm,proto3" json:"perm,omitempty"`  // of new files, like uid and gid
+	Uid           uint32                 `protobuf:"varint,4,opt,name=uid,proto3" json:"uid,omitempty"`
+	Gid           uint32                 `protobuf:"varint,5,opt,name=gid,proto3" json:"gid,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Update) Reset() {
+	*x = Update{}
+	mi := &file_state_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Update) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Update) ProtoMessage() {}
+
+func (x *Update) ProtoReflect() protoreflect.Message {
+	mi := &file_state_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Update.ProtoReflect.Descriptor instead.
+func (*Update) Descriptor() ([]byte, []int) {
+	return file_state_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *Update) GetDir() uint64 {
+	if x != nil {
+		return x.Dir
+	}
+	return 0
+}
+
+func (x *Update) GetFiles() []*FileUpdate {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *Update) GetPerm() uint32 {
+	if x != nil {
+		return x.Perm
+	}
+	return 0
+}
+
+func (x *Update) GetUid() uint32 {
+	if x != nil {
+		return x.Uid
+	}
+	return 0
+}
+
+func (x *Update) GetGid() uint32 {
+	if x != nil {
+		return x.Gid
+	}
+	return 0
+}
+
+type FileUpdate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Ino           uint64                 `protobuf:"varint,2,opt,name=ino,proto3" json:"ino,omitempty"`                     // the name must still belong to this inode; 0: to none (otherwise Stale)
+	Generation    *uint64                `protobuf:"varint,3,opt,name=generation,proto3,oneof" json:"generation,omitempty"` // that the value must have (otherwise Stale); a missing file has 0
+	Value         []byte                 `protobuf:"bytes,4,opt,name=value,proto3,oneof" json:"value,omitempty"`            // absent: the file stays as it is
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FileUpdate) Reset() {
+	*x = FileUpdate{}
+	mi := &file_state_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FileUpdate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FileUpdate) ProtoMessage() {}
+
+func (x *FileUpdate) ProtoReflect() protoreflect.Message {
+	mi := &file_state_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FileUpdate.ProtoReflect.Descriptor instead.
+func (*FileUpdate) Descriptor() ([]byte, []int) {
+	return file_state_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *FileUpdate) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *FileUpdate) GetIno() uint64 {
+	if x != nil {
+		return x.Ino
+	}
+	return 0
+}
+
+func (x *FileUpdate) GetGeneration() uint64 {
+	if x != nil && x.Generation != nil {
+		return *x.Generation
+	}
+	return 0
+}
+
+func (x *FileUpdate) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
 // Invalidate marks the value invalid, because a process that held PW or EX was killed. The session must hold PW or EX.
 type Invalidate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2203,7 +2447,7 @@ type Invalidate struct {
 
 func (x *Invalidate) Reset() {
 	*x = Invalidate{}
-	mi := &file_state_proto_msgTypes[23]
+	mi := &file_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2215,7 +2459,7 @@ func (x *Invalidate) String() string {
 func (*Invalidate) ProtoMessage() {}
 
 func (x *Invalidate) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[23]
+	mi := &file_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2228,7 +2472,7 @@ func (x *Invalidate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invalidate.ProtoReflect.Descriptor instead.
 func (*Invalidate) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{23}
+	return file_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Invalidate) GetIno() uint64 {
@@ -2258,7 +2502,7 @@ type RangeLock struct {
 
 func (x *RangeLock) Reset() {
 	*x = RangeLock{}
-	mi := &file_state_proto_msgTypes[24]
+	mi := &file_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2270,7 +2514,7 @@ func (x *RangeLock) String() string {
 func (*RangeLock) ProtoMessage() {}
 
 func (x *RangeLock) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[24]
+	mi := &file_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2283,7 +2527,7 @@ func (x *RangeLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLock.ProtoReflect.Descriptor instead.
 func (*RangeLock) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{24}
+	return file_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RangeLock) GetIno() uint64 {
@@ -2377,7 +2621,7 @@ type RangeUnlock struct {
 
 func (x *RangeUnlock) Reset() {
 	*x = RangeUnlock{}
-	mi := &file_state_proto_msgTypes[25]
+	mi := &file_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2389,7 +2633,7 @@ func (x *RangeUnlock) String() string {
 func (*RangeUnlock) ProtoMessage() {}
 
 func (x *RangeUnlock) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[25]
+	mi := &file_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2402,7 +2646,7 @@ func (x *RangeUnlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeUnlock.ProtoReflect.Descriptor instead.
 func (*RangeUnlock) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{25}
+	return file_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RangeUnlock) GetIno() uint64 {
@@ -2451,7 +2695,7 @@ type RangeCancel struct {
 
 func (x *RangeCancel) Reset() {
 	*x = RangeCancel{}
-	mi := &file_state_proto_msgTypes[26]
+	mi := &file_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2463,7 +2707,7 @@ func (x *RangeCancel) String() string {
 func (*RangeCancel) ProtoMessage() {}
 
 func (x *RangeCancel) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[26]
+	mi := &file_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2476,7 +2720,7 @@ func (x *RangeCancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeCancel.ProtoReflect.Descriptor instead.
 func (*RangeCancel) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{26}
+	return file_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RangeCancel) GetId() uint64 {
@@ -2503,7 +2747,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_state_proto_msgTypes[27]
+	mi := &file_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2759,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[27]
+	mi := &file_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +2772,7 @@ func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLevel.ProtoReflect.Descriptor instead.
 func (*RaiseLevel) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{27}
+	return file_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RaiseLevel) GetLevel() uint32 {
@@ -2542,10 +2786,10 @@ var File_state_proto protoreflect.FileDescriptor
 
 const file_state_proto_rawDesc = "" +
 	"\n" +
-	"\vstate.proto\x12\x0flockfs.state.v1\x1a\freport.proto\x1a\rsession.proto\x1a\vwatch.proto\"W\n" +
+	"\vstate.proto\x12\x0flockfs.state.v1\x1a\x10persistent.proto\x1a\freport.proto\x1a\rsession.proto\x1a\vwatch.proto\"W\n" +
 	"\x05Batch\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x124\n" +
-	"\bcommands\x18\x02 \x03(\v2\x18.lockfs.state.v1.CommandR\bcommands\"\xa5\x0e\n" +
+	"\bcommands\x18\x02 \x03(\v2\x18.lockfs.state.v1.CommandR\bcommands\"\x9a\x11\n" +
 	"\aCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12 \n" +
@@ -2576,7 +2820,8 @@ const file_state_proto_rawDesc = "" +
 	"\x06commit\x18( \x01(\v2\x17.lockfs.state.v1.CommitH\x00R\x06commit\x12=\n" +
 	"\n" +
 	"invalidate\x18) \x01(\v2\x1b.lockfs.state.v1.InvalidateH\x00R\n" +
-	"invalidate\x12;\n" +
+	"invalidate\x121\n" +
+	"\x06update\x18* \x01(\v2\x17.lockfs.state.v1.UpdateH\x00R\x06update\x12;\n" +
 	"\n" +
 	"range_lock\x182 \x01(\v2\x1a.lockfs.state.v1.RangeLockH\x00R\trangeLock\x12A\n" +
 	"\frange_unlock\x183 \x01(\v2\x1c.lockfs.state.v1.RangeUnlockH\x00R\vrangeUnlock\x12A\n" +
@@ -2589,7 +2834,13 @@ const file_state_proto_rawDesc = "" +
 	"\x06report\x18F \x01(\v2\x17.lockfs.state.v1.ReportH\x00R\x06report\x124\n" +
 	"\aconfirm\x18G \x01(\v2\x18.lockfs.state.v1.ConfirmH\x00R\aconfirm\x12.\n" +
 	"\x05watch\x18P \x01(\v2\x16.lockfs.state.v1.WatchH\x00R\x05watch\x12+\n" +
-	"\x04tell\x18Q \x01(\v2\x15.lockfs.state.v1.TellH\x00R\x04tellB\x04\n" +
+	"\x04tell\x18Q \x01(\v2\x15.lockfs.state.v1.TellH\x00R\x04tell\x124\n" +
+	"\apersist\x18Z \x01(\v2\x18.lockfs.state.v1.PersistH\x00R\apersist\x12J\n" +
+	"\x0fend_persistence\x18[ \x01(\v2\x1f.lockfs.state.v1.EndPersistenceH\x00R\x0eendPersistence\x12;\n" +
+	"\n" +
+	"leave_lock\x18\\ \x01(\v2\x1a.lockfs.state.v1.LeaveLockH\x00R\tleaveLock\x12.\n" +
+	"\x05adopt\x18] \x01(\v2\x16.lockfs.state.v1.AdoptH\x00R\x05adopt\x12Q\n" +
+	"\x12revoke_orphan_lock\x18^ \x01(\v2!.lockfs.state.v1.RevokeOrphanLockH\x00R\x10revokeOrphanLockB\x04\n" +
 	"\x02op\",\n" +
 	"\x06Format\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
@@ -2714,7 +2965,23 @@ const file_state_proto_rawDesc = "" +
 	"\x06_mtime\"5\n" +
 	"\x05Write\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\fR\x05bytes\"\x1e\n" +
+	"\x05bytes\x18\x02 \x01(\fR\x05bytes\"\x85\x01\n" +
+	"\x06Update\x12\x10\n" +
+	"\x03dir\x18\x01 \x01(\x04R\x03dir\x121\n" +
+	"\x05files\x18\x02 \x03(\v2\x1b.lockfs.state.v1.FileUpdateR\x05files\x12\x12\n" +
+	"\x04perm\x18\x03 \x01(\rR\x04perm\x12\x10\n" +
+	"\x03uid\x18\x04 \x01(\rR\x03uid\x12\x10\n" +
+	"\x03gid\x18\x05 \x01(\rR\x03gid\"\x8b\x01\n" +
+	"\n" +
+	"FileUpdate\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x10\n" +
+	"\x03ino\x18\x02 \x01(\x04R\x03ino\x12#\n" +
+	"\n" +
+	"generation\x18\x03 \x01(\x04H\x00R\n" +
+	"generation\x88\x01\x01\x12\x19\n" +
+	"\x05value\x18\x04 \x01(\fH\x01R\x05value\x88\x01\x01B\r\n" +
+	"\v_generationB\b\n" +
+	"\x06_value\"\x1e\n" +
 	"\n" +
 	"Invalidate\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\"\xdf\x01\n" +
@@ -2756,52 +3023,59 @@ func file_state_proto_rawDescGZIP() []byte {
 	return file_state_proto_rawDescData
 }
 
-var file_state_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_state_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_state_proto_goTypes = []any{
-	(*Batch)(nil),        // 0: lockfs.state.v1.Batch
-	(*Command)(nil),      // 1: lockfs.state.v1.Command
-	(*Format)(nil),       // 2: lockfs.state.v1.Format
-	(*Barrier)(nil),      // 3: lockfs.state.v1.Barrier
-	(*SetLimits)(nil),    // 4: lockfs.state.v1.SetLimits
-	(*Make)(nil),         // 5: lockfs.state.v1.Make
-	(*Remove)(nil),       // 6: lockfs.state.v1.Remove
-	(*Rename)(nil),       // 7: lockfs.state.v1.Rename
-	(*SetAttr)(nil),      // 8: lockfs.state.v1.SetAttr
-	(*SetXattr)(nil),     // 9: lockfs.state.v1.SetXattr
-	(*RemoveXattr)(nil),  // 10: lockfs.state.v1.RemoveXattr
-	(*Forget)(nil),       // 11: lockfs.state.v1.Forget
-	(*Keep)(nil),         // 12: lockfs.state.v1.Keep
-	(*EndedFile)(nil),    // 13: lockfs.state.v1.EndedFile
-	(*SavedXattr)(nil),   // 14: lockfs.state.v1.SavedXattr
-	(*Acquire)(nil),      // 15: lockfs.state.v1.Acquire
-	(*Step)(nil),         // 16: lockfs.state.v1.Step
-	(*Release)(nil),      // 17: lockfs.state.v1.Release
-	(*Cancel)(nil),       // 18: lockfs.state.v1.Cancel
-	(*InUse)(nil),        // 19: lockfs.state.v1.InUse
-	(*SetRemovable)(nil), // 20: lockfs.state.v1.SetRemovable
-	(*Commit)(nil),       // 21: lockfs.state.v1.Commit
-	(*Write)(nil),        // 22: lockfs.state.v1.Write
-	(*Invalidate)(nil),   // 23: lockfs.state.v1.Invalidate
-	(*RangeLock)(nil),    // 24: lockfs.state.v1.RangeLock
-	(*RangeUnlock)(nil),  // 25: lockfs.state.v1.RangeUnlock
-	(*RangeCancel)(nil),  // 26: lockfs.state.v1.RangeCancel
-	(*RaiseLevel)(nil),   // 27: lockfs.state.v1.RaiseLevel
-	(*OpenSession)(nil),  // 28: lockfs.state.v1.OpenSession
-	(*EndSession)(nil),   // 29: lockfs.state.v1.EndSession
-	(*Renew)(nil),        // 30: lockfs.state.v1.Renew
-	(*SetHost)(nil),      // 31: lockfs.state.v1.SetHost
-	(*RemoveHost)(nil),   // 32: lockfs.state.v1.RemoveHost
-	(*Report)(nil),       // 33: lockfs.state.v1.Report
-	(*Confirm)(nil),      // 34: lockfs.state.v1.Confirm
-	(*Watch)(nil),        // 35: lockfs.state.v1.Watch
-	(*Tell)(nil),         // 36: lockfs.state.v1.Tell
+	(*Batch)(nil),            // 0: lockfs.state.v1.Batch
+	(*Command)(nil),          // 1: lockfs.state.v1.Command
+	(*Format)(nil),           // 2: lockfs.state.v1.Format
+	(*Barrier)(nil),          // 3: lockfs.state.v1.Barrier
+	(*SetLimits)(nil),        // 4: lockfs.state.v1.SetLimits
+	(*Make)(nil),             // 5: lockfs.state.v1.Make
+	(*Remove)(nil),           // 6: lockfs.state.v1.Remove
+	(*Rename)(nil),           // 7: lockfs.state.v1.Rename
+	(*SetAttr)(nil),          // 8: lockfs.state.v1.SetAttr
+	(*SetXattr)(nil),         // 9: lockfs.state.v1.SetXattr
+	(*RemoveXattr)(nil),      // 10: lockfs.state.v1.RemoveXattr
+	(*Forget)(nil),           // 11: lockfs.state.v1.Forget
+	(*Keep)(nil),             // 12: lockfs.state.v1.Keep
+	(*EndedFile)(nil),        // 13: lockfs.state.v1.EndedFile
+	(*SavedXattr)(nil),       // 14: lockfs.state.v1.SavedXattr
+	(*Acquire)(nil),          // 15: lockfs.state.v1.Acquire
+	(*Step)(nil),             // 16: lockfs.state.v1.Step
+	(*Release)(nil),          // 17: lockfs.state.v1.Release
+	(*Cancel)(nil),           // 18: lockfs.state.v1.Cancel
+	(*InUse)(nil),            // 19: lockfs.state.v1.InUse
+	(*SetRemovable)(nil),     // 20: lockfs.state.v1.SetRemovable
+	(*Commit)(nil),           // 21: lockfs.state.v1.Commit
+	(*Write)(nil),            // 22: lockfs.state.v1.Write
+	(*Update)(nil),           // 23: lockfs.state.v1.Update
+	(*FileUpdate)(nil),       // 24: lockfs.state.v1.FileUpdate
+	(*Invalidate)(nil),       // 25: lockfs.state.v1.Invalidate
+	(*RangeLock)(nil),        // 26: lockfs.state.v1.RangeLock
+	(*RangeUnlock)(nil),      // 27: lockfs.state.v1.RangeUnlock
+	(*RangeCancel)(nil),      // 28: lockfs.state.v1.RangeCancel
+	(*RaiseLevel)(nil),       // 29: lockfs.state.v1.RaiseLevel
+	(*OpenSession)(nil),      // 30: lockfs.state.v1.OpenSession
+	(*EndSession)(nil),       // 31: lockfs.state.v1.EndSession
+	(*Renew)(nil),            // 32: lockfs.state.v1.Renew
+	(*SetHost)(nil),          // 33: lockfs.state.v1.SetHost
+	(*RemoveHost)(nil),       // 34: lockfs.state.v1.RemoveHost
+	(*Report)(nil),           // 35: lockfs.state.v1.Report
+	(*Confirm)(nil),          // 36: lockfs.state.v1.Confirm
+	(*Watch)(nil),            // 37: lockfs.state.v1.Watch
+	(*Tell)(nil),             // 38: lockfs.state.v1.Tell
+	(*Persist)(nil),          // 39: lockfs.state.v1.Persist
+	(*EndPersistence)(nil),   // 40: lockfs.state.v1.EndPersistence
+	(*LeaveLock)(nil),        // 41: lockfs.state.v1.LeaveLock
+	(*Adopt)(nil),            // 42: lockfs.state.v1.Adopt
+	(*RevokeOrphanLock)(nil), // 43: lockfs.state.v1.RevokeOrphanLock
 }
 var file_state_proto_depIdxs = []int32{
 	1,  // 0: lockfs.state.v1.Batch.commands:type_name -> lockfs.state.v1.Command
 	2,  // 1: lockfs.state.v1.Command.format:type_name -> lockfs.state.v1.Format
-	28, // 2: lockfs.state.v1.Command.open_session:type_name -> lockfs.state.v1.OpenSession
-	29, // 3: lockfs.state.v1.Command.end_session:type_name -> lockfs.state.v1.EndSession
-	30, // 4: lockfs.state.v1.Command.renew:type_name -> lockfs.state.v1.Renew
+	30, // 2: lockfs.state.v1.Command.open_session:type_name -> lockfs.state.v1.OpenSession
+	31, // 3: lockfs.state.v1.Command.end_session:type_name -> lockfs.state.v1.EndSession
+	32, // 4: lockfs.state.v1.Command.renew:type_name -> lockfs.state.v1.Renew
 	3,  // 5: lockfs.state.v1.Command.barrier:type_name -> lockfs.state.v1.Barrier
 	4,  // 6: lockfs.state.v1.Command.set_limits:type_name -> lockfs.state.v1.SetLimits
 	5,  // 7: lockfs.state.v1.Command.make:type_name -> lockfs.state.v1.Make
@@ -2818,26 +3092,33 @@ var file_state_proto_depIdxs = []int32{
 	19, // 18: lockfs.state.v1.Command.in_use:type_name -> lockfs.state.v1.InUse
 	20, // 19: lockfs.state.v1.Command.set_removable:type_name -> lockfs.state.v1.SetRemovable
 	21, // 20: lockfs.state.v1.Command.commit:type_name -> lockfs.state.v1.Commit
-	23, // 21: lockfs.state.v1.Command.invalidate:type_name -> lockfs.state.v1.Invalidate
-	24, // 22: lockfs.state.v1.Command.range_lock:type_name -> lockfs.state.v1.RangeLock
-	25, // 23: lockfs.state.v1.Command.range_unlock:type_name -> lockfs.state.v1.RangeUnlock
-	26, // 24: lockfs.state.v1.Command.range_cancel:type_name -> lockfs.state.v1.RangeCancel
-	31, // 25: lockfs.state.v1.Command.set_host:type_name -> lockfs.state.v1.SetHost
-	32, // 26: lockfs.state.v1.Command.remove_host:type_name -> lockfs.state.v1.RemoveHost
-	27, // 27: lockfs.state.v1.Command.raise_level:type_name -> lockfs.state.v1.RaiseLevel
-	33, // 28: lockfs.state.v1.Command.report:type_name -> lockfs.state.v1.Report
-	34, // 29: lockfs.state.v1.Command.confirm:type_name -> lockfs.state.v1.Confirm
-	35, // 30: lockfs.state.v1.Command.watch:type_name -> lockfs.state.v1.Watch
-	36, // 31: lockfs.state.v1.Command.tell:type_name -> lockfs.state.v1.Tell
-	13, // 32: lockfs.state.v1.Keep.ended:type_name -> lockfs.state.v1.EndedFile
-	14, // 33: lockfs.state.v1.EndedFile.xattrs:type_name -> lockfs.state.v1.SavedXattr
-	16, // 34: lockfs.state.v1.Acquire.steps:type_name -> lockfs.state.v1.Step
-	22, // 35: lockfs.state.v1.Commit.write:type_name -> lockfs.state.v1.Write
-	36, // [36:36] is the sub-list for method output_type
-	36, // [36:36] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	25, // 21: lockfs.state.v1.Command.invalidate:type_name -> lockfs.state.v1.Invalidate
+	23, // 22: lockfs.state.v1.Command.update:type_name -> lockfs.state.v1.Update
+	26, // 23: lockfs.state.v1.Command.range_lock:type_name -> lockfs.state.v1.RangeLock
+	27, // 24: lockfs.state.v1.Command.range_unlock:type_name -> lockfs.state.v1.RangeUnlock
+	28, // 25: lockfs.state.v1.Command.range_cancel:type_name -> lockfs.state.v1.RangeCancel
+	33, // 26: lockfs.state.v1.Command.set_host:type_name -> lockfs.state.v1.SetHost
+	34, // 27: lockfs.state.v1.Command.remove_host:type_name -> lockfs.state.v1.RemoveHost
+	29, // 28: lockfs.state.v1.Command.raise_level:type_name -> lockfs.state.v1.RaiseLevel
+	35, // 29: lockfs.state.v1.Command.report:type_name -> lockfs.state.v1.Report
+	36, // 30: lockfs.state.v1.Command.confirm:type_name -> lockfs.state.v1.Confirm
+	37, // 31: lockfs.state.v1.Command.watch:type_name -> lockfs.state.v1.Watch
+	38, // 32: lockfs.state.v1.Command.tell:type_name -> lockfs.state.v1.Tell
+	39, // 33: lockfs.state.v1.Command.persist:type_name -> lockfs.state.v1.Persist
+	40, // 34: lockfs.state.v1.Command.end_persistence:type_name -> lockfs.state.v1.EndPersistence
+	41, // 35: lockfs.state.v1.Command.leave_lock:type_name -> lockfs.state.v1.LeaveLock
+	42, // 36: lockfs.state.v1.Command.adopt:type_name -> lockfs.state.v1.Adopt
+	43, // 37: lockfs.state.v1.Command.revoke_orphan_lock:type_name -> lockfs.state.v1.RevokeOrphanLock
+	13, // 38: lockfs.state.v1.Keep.ended:type_name -> lockfs.state.v1.EndedFile
+	14, // 39: lockfs.state.v1.EndedFile.xattrs:type_name -> lockfs.state.v1.SavedXattr
+	16, // 40: lockfs.state.v1.Acquire.steps:type_name -> lockfs.state.v1.Step
+	22, // 41: lockfs.state.v1.Commit.write:type_name -> lockfs.state.v1.Write
+	24, // 42: lockfs.state.v1.Update.files:type_name -> lockfs.state.v1.FileUpdate
+	43, // [43:43] is the sub-list for method output_type
+	43, // [43:43] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_state_proto_init() }
@@ -2845,6 +3126,7 @@ func file_state_proto_init() {
 	if File_state_proto != nil {
 		return
 	}
+	file_persistent_proto_init()
 	file_report_proto_init()
 	file_session_proto_init()
 	file_watch_proto_init()
@@ -2870,6 +3152,7 @@ func file_state_proto_init() {
 		(*Command_SetRemovable)(nil),
 		(*Command_Commit)(nil),
 		(*Command_Invalidate)(nil),
+		(*Command_Update)(nil),
 		(*Command_RangeLock)(nil),
 		(*Command_RangeUnlock)(nil),
 		(*Command_RangeCancel)(nil),
@@ -2880,6 +3163,11 @@ func file_state_proto_init() {
 		(*Command_Confirm)(nil),
 		(*Command_Watch)(nil),
 		(*Command_Tell)(nil),
+		(*Command_Persist)(nil),
+		(*Command_EndPersistence)(nil),
+		(*Command_LeaveLock)(nil),
+		(*Command_Adopt)(nil),
+		(*Command_RevokeOrphanLock)(nil),
 	}
 	file_state_proto_msgTypes[8].OneofWrappers = []any{}
 	file_state_proto_msgTypes[21].OneofWrappers = []any{
@@ -2888,13 +3176,14 @@ func file_state_proto_init() {
 		(*Commit_Truncate)(nil),
 		(*Commit_Append)(nil),
 	}
+	file_state_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_proto_rawDesc), len(file_state_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   28,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

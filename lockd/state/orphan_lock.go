@@ -1,0 +1,139 @@
+package state
+
+import (
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// An orphan lock passes between a session and OrphanHolder within one command. The new holder gets its host locks before the old one lowers
+// its own, so no waiting request is granted in between.
+
+func (s *State) leaveLock(op *statepb.LeaveLock, done *Change) {
+	done.Ino = op.Ino
+	p := s.makeOrphanLock(PersistentKey{Ino: op.Ino, Session: done.Session, ID: uint64(op.Id)})
+	if p == nil {
+		done.Code = NotFound
+		return
+	}
+	for ino, mode := range s.cur.modesOnPath(p) {
+		c := s.writableLock(ino)
+		have := c.q.GrantedMode(done.Session)
+		s.lowerLock(ino, c, done.Session, have, queue.Meet(have, mode.StrongestCompatible()))
+		s.storeContended(ino, c)
+	}
+	s.refuseTriesFor(p)
+}
+
+// leaveSessionLocks makes orphan locks of all persistent locks of a session that ends, and returns them.
+func (s *State) leaveSessionLocks(session uint64) (left []*PersistentLock) {
+	for p := range s.cur.AllPersistentLocks() {
+		if p.Session == session {
+			left = append(left, p)
+		}
+	}
+	for i, p := range left {
+		left[i] = s.makeOrphanLock(p.PersistentKey)
+	}
+	return left
+}
+
+// makeOrphanLock gives a persistent lock to OrphanHolder and returns it, or nil if there is none. The caller lowers the session's host locks.
+func (s *State) makeOrphanLock(key PersistentKey) *PersistentLock {
+	p, ok := s.takePersistent(key)
+	if !ok {
+		return nil
+	}
+	p.Session, p.ID, p.Since = OrphanHolder, s.nextGrantSeq(), max(p.Since, s.commandTime)
+	s.addPersistent(&p)
+	for ino := range s.cur.modesOnPath(&p) {
+		c := s.writableLock(ino)
+		c.q.RestoreGrant(queue.Request[uint64]{Holder: OrphanHolder, Mode: s.persistentModes.neededMode(ino, OrphanHolder)})
+		if c.findHolder(OrphanHolder) == nil {
+			c.addHolder(lockHolder{session: OrphanHolder, grantSeq: p.ID})
+		}
+		s.storeContended(ino, c)
+	}
+	return &p
+}
+
+// refuseTriesFor refuses the waiting tries that a new orphan lock blocks, since no host answers for it.
+func (s *State) refuseTriesFor(p *PersistentLock) {
+	for ino := range s.cur.modesOnPath(p) {
+		for _, x := range slices.Collect(s.cur.HostLocks(ino)) {
+			if x.Try && s.cur.HostWaitSince(ino, x.Session) != 0 {
+				s.refuseTry(&statepb.InUse{Ino: ino, Waiter: x.Session}, &Change{Session: OrphanHolder})
+			}
+		}
+	}
+}
+
+func (s *State) adoptLock(op *statepb.Adopt, done *Change) {
+	if len(op.Path) == 0 || op.Id == 0 || len(op.Holder.GetComm()) > maxComm {
+		done.Code = Invalid
+		return
+	}
+	done.Ino = op.Path[len(op.Path)-1]
+	orphan := s.cur.PersistentLock(PersistentKey{Ino: done.Ino, Session: OrphanHolder, ID: op.OrphanId})
+	if done.Code = s.checkAdoption(op, orphan, done.Session); done.Code != OK {
+		return
+	}
+	for ino, mode := range s.cur.modesOnPath(orphan) {
+		s.withdrawWait(ino, done.Session)
+		c := s.writableLock(ino)
+		have := c.q.GrantedMode(done.Session)
+		if ino == orphan.Ino || !have.Covers(mode) { // the resource needs a new token in any case
+			c.q.RestoreGrant(queue.Request[uint64]{Holder: done.Session, Mode: queue.Join(have, mode)})
+			s.recordGrant(ino, c, done.Session, queue.Join(have, mode), false)
+		}
+		s.storeRequest(ino, c, done.Session, have != queue.None)
+	}
+	p := *orphan
+	p.Session, p.ID, p.Since = done.Session, uint64(op.Id), s.commandTime
+	p.setHolder(s.writableSession(done.Session).Host, op.Holder)
+	s.addPersistent(&p)
+	s.endOrphanLock(orphan)
+}
+
+// checkAdoption returns OK if the session may have an orphan lock, which may be nil.
+func (s *State) checkAdoption(op *statepb.Adopt, orphan *PersistentLock, session uint64) Code {
+	switch {
+	case orphan == nil || uint32(orphan.Mode) != op.Mode || !slices.Equal(op.Path, s.cur.Ancestors(nil, orphan.Ino)):
+		return NotFound
+	case s.cur.PersistentLock(PersistentKey{Ino: orphan.Ino, Session: session, ID: uint64(op.Id)}) != nil:
+		return Exists
+	case s.writableSession(session).Locks+uint64(len(op.Path)) > s.cur.limits.HostLocks:
+		return TooMany
+	case orphan.Mode != queue.NL && slices.ContainsFunc(op.Path, s.cur.InLockDelay):
+		return Busy
+	}
+	return OK
+}
+
+func (s *State) revokeOrphanLock(op *statepb.RevokeOrphanLock, done *Change) {
+	done.Ino = op.Ino
+	p := s.cur.PersistentLock(PersistentKey{Ino: op.Ino, Session: OrphanHolder, ID: op.OrphanId})
+	if p == nil {
+		done.Code = NotFound
+		return
+	}
+	if p.Mode.Writes() {
+		s.markInvalid(p.Ino, done.Session)
+	}
+	s.endOrphanLock(p)
+}
+
+// endOrphanLock removes an orphan lock and grants the requests that waited for it.
+func (s *State) endOrphanLock(p *PersistentLock) {
+	s.takePersistent(p.PersistentKey)
+	for ino := range s.cur.modesOnPath(p) {
+		c := s.writableLock(ino)
+		keep := s.persistentModes.neededMode(ino, OrphanHolder)
+		if keep == queue.None {
+			c.dropHolder(OrphanHolder)
+		}
+		s.recordGrants(ino, c, c.q.Lower(OrphanHolder, keep))
+		s.storeContended(ino, c)
+	}
+}

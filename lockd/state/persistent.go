@@ -1,0 +1,199 @@
+package state
+
+import (
+	"cmp"
+	"iter"
+	"math"
+	"slices"
+
+	"github.com/tidwall/btree"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// A persistent lock outlives its process. While the process has it, it is an ordinary lock under the host locks of a session, and the
+// state has a record of it. Afterwards it is an orphan lock (orphan_lock.go).
+//
+//	               Persist                LeaveLock, end of the session
+//	ordinary lock ────────► persistent ──────────────────────────────► orphan lock ── RevokeOrphanLock ──► ends
+//	              ◄────────    lock    ◄──────────────────────────────
+//	            EndPersistence                       Adopt
+
+// OrphanHolder stands in the place of a session for all orphan locks. Its host lock of a resource is the join of the orphan locks there
+// and the intents of those below, so the queues treat them like the locks of any host. It is never recalled.
+const OrphanHolder uint64 = math.MaxUint64
+
+// PersistentKey identifies a persistent lock. The ID of an orphan lock is never used again, and grows with the time of leaving.
+type PersistentKey struct{ Ino, Session, ID uint64 }
+
+// PersistentLock is a persistent lock of a process, or an orphan lock.
+type PersistentLock struct {
+	PersistentKey
+	Mode  queue.Mode
+	Token uint64
+	Since int64 // when it became persistent or, for an orphan lock, when it was left: ns since 1970
+
+	// The process that has the lock or left it.
+	Host     string
+	PID, UID uint32
+	Comm     string
+}
+
+// IsOrphan reports whether no process has the lock.
+func (p *PersistentLock) IsOrphan() bool { return p.Session == OrphanHolder }
+
+// ModeAt returns the lock's mode at its own resource, and its intent at any other.
+func (p *PersistentLock) ModeAt(ino uint64) queue.Mode {
+	if ino == p.Ino {
+		return p.Mode
+	}
+	return p.Mode.Intent()
+}
+
+func (p *PersistentLock) setHolder(host string, h *statepb.Holder) {
+	p.Host, p.PID, p.UID, p.Comm = host, h.GetPid(), h.GetUid(), string(h.GetComm())
+}
+
+func newPersistentTree() *btree.BTreeG[*PersistentLock] {
+	return btree.NewBTreeGOptions(func(a, b *PersistentLock) bool {
+		return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Session, b.Session), cmp.Compare(a.ID, b.ID)) < 0
+	}, btree.Options{NoLocks: true, Degree: treeDegree})
+}
+
+// PersistentLock returns the lock with this key, or nil. It is immutable.
+func (v *View) PersistentLock(k PersistentKey) *PersistentLock {
+	p, _ := v.persistent.Get(&PersistentLock{PersistentKey: k})
+	return p
+}
+
+// PersistentLocks returns the persistent locks of a resource, and then its orphan locks, the oldest first.
+func (v *View) PersistentLocks(ino uint64) iter.Seq[*PersistentLock] {
+	return func(yield func(*PersistentLock) bool) {
+		if v.persistent.Len() > 0 {
+			first := &PersistentLock{PersistentKey: PersistentKey{Ino: ino}}
+			v.persistent.Ascend(first, func(p *PersistentLock) bool { return p.Ino == ino && yield(p) })
+		}
+	}
+}
+
+// AllPersistentLocks returns the persistent locks and orphan locks of all resources.
+func (v *View) AllPersistentLocks() iter.Seq[*PersistentLock] { return v.persistent.Scan }
+
+func (v *View) hasPersistentLock(ino uint64) bool {
+	for range v.PersistentLocks(ino) {
+		return true
+	}
+	return false
+}
+
+// modesOnPath returns the resources at which a lock has an intent, from the root on, and then its own, each with the mode there.
+func (v *View) modesOnPath(p *PersistentLock) iter.Seq2[uint64, queue.Mode] {
+	return func(yield func(uint64, queue.Mode) bool) {
+		for _, ino := range v.Ancestors(nil, p.Ino) {
+			if mode := p.ModeAt(ino); mode != queue.None && !yield(ino, mode) {
+				return
+			}
+		}
+	}
+}
+
+// persistentModes counts by mode the persistent locks and their intents that a session, or OrphanHolder, has at a resource.
+type persistentModes map[hostQueue][queue.EX + 1]int32
+
+func countPersistentModes(v *View) persistentModes {
+	m := make(persistentModes)
+	for p := range v.AllPersistentLocks() {
+		m.add(v, p, 1)
+	}
+	return m
+}
+
+func (m persistentModes) add(v *View, p *PersistentLock, by int32) {
+	for ino, mode := range v.modesOnPath(p) {
+		key := hostQueue{ino, p.Session}
+		counts := m[key]
+		counts[mode] += by
+		if m[key] = counts; slices.Max(counts[:]) == 0 {
+			delete(m, key)
+		}
+	}
+}
+
+// neededMode returns the weakest host lock that covers them all.
+func (m persistentModes) neededMode(ino, session uint64) (needed queue.Mode) {
+	for mode, count := range m[hostQueue{ino, session}] {
+		if count > 0 {
+			needed = queue.Join(needed, queue.Mode(mode))
+		}
+	}
+	return needed
+}
+
+func (s *State) addPersistent(p *PersistentLock) {
+	s.cur.persistent.Set(p)
+	s.persistentModes.add(&s.cur, p, 1)
+	s.changedParts |= partPersistent
+}
+
+// takePersistent removes the record of a lock and returns a copy of it. ok is false if there is none.
+func (s *State) takePersistent(k PersistentKey) (p PersistentLock, ok bool) {
+	old, ok := s.cur.persistent.Delete(&PersistentLock{PersistentKey: k})
+	if !ok {
+		return p, false
+	}
+	s.persistentModes.add(&s.cur, old, -1)
+	s.changedParts |= partPersistent
+	return *old, true
+}
+
+func (s *State) persistLock(op *statepb.Persist, done *Change) {
+	done.Ino = op.Ino
+	mode := queue.Mode(min(op.Mode, 255))
+	if !mode.Valid() || op.Id == 0 || len(op.Holder.GetComm()) > maxComm {
+		done.Code = Invalid
+		return
+	}
+	key := PersistentKey{Ino: op.Ino, Session: done.Session, ID: uint64(op.Id)}
+	p, exists := s.takePersistent(key)
+	if !exists {
+		if uint64(s.cur.persistent.Len()) >= s.cur.limits.HostLocks {
+			done.Code = TooMany
+			return
+		}
+		p = PersistentLock{PersistentKey: key, Since: s.commandTime}
+		p.setHolder(s.writableSession(done.Session).Host, op.Holder)
+	}
+	oldMode := p.Mode
+	p.Mode, p.Token = mode, op.Token
+	if done.Code = s.checkPersistable(&p); done.Code != OK {
+		p.Mode = queue.Meet(oldMode, mode)
+	}
+	if p.Mode != queue.None {
+		s.addPersistent(&p)
+	}
+}
+
+// checkPersistable returns OK if a lock may be recorded. One process can hold a directory and a file below it in modes that exclude each
+// other. As orphan locks they would have no common owner, and neither could be adopted. So only one of them can be persistent.
+func (s *State) checkPersistable(p *PersistentLock) Code {
+	if n := s.cur.Node(p.Ino); n == nil || n.IsOrphan() {
+		return NotFound
+	}
+	for ino, mode := range s.cur.modesOnPath(p) {
+		switch {
+		case !s.cur.HostLock(ino, p.Session).Covers(mode):
+			return NotHolder
+		case !queue.Compatible(s.persistentModes.neededMode(ino, p.Session), mode):
+			return Deadlock
+		}
+	}
+	return OK
+}
+
+func (s *State) endPersistence(op *statepb.EndPersistence, done *Change) {
+	done.Ino = op.Ino
+	if _, ok := s.takePersistent(PersistentKey{Ino: op.Ino, Session: done.Session, ID: uint64(op.Id)}); !ok {
+		done.Code = NotFound
+	}
+}

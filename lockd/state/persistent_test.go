@@ -1,0 +1,86 @@
+package state
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// parsePersistence parses a command of a script about the persistent lock with an ID. An orphan lock is the oldest one of its resource.
+func (r *script) parsePersistence(verb string, ino uint64, id uint32, mode queue.Mode) any {
+	orphan := new(PersistentLock)
+	for p := range r.state.cur.PersistentLocks(ino) {
+		if p.IsOrphan() && orphan.ID == 0 {
+			orphan = p
+		}
+	}
+	switch verb {
+	case "persist":
+		return &statepb.Persist{Ino: ino, Id: id, Mode: uint32(mode), Holder: &statepb.Holder{Pid: 100 + id}}
+	case "unpersist":
+		return &statepb.EndPersistence{Ino: ino, Id: id}
+	case "close":
+		return &statepb.LeaveLock{Ino: ino, Id: id}
+	case "adopt":
+		path := r.state.cur.Ancestors(nil, ino)
+		return &statepb.Adopt{Path: path, OrphanId: orphan.ID, Mode: uint32(mode), Id: id, Holder: &statepb.Holder{Pid: 100 + id}}
+	}
+	return &statepb.RevokeOrphanLock{Ino: ino, OrphanId: orphan.ID}
+}
+
+// parseUpdate parses the files of an update: NAME[@GENERATION][:VALUE].
+func (r *script) parseUpdate(dir uint64, files []string) *statepb.Update {
+	op := &statepb.Update{Dir: dir, Perm: 0o644}
+	for _, text := range files {
+		text, value, sets := strings.Cut(text, ":")
+		name, generation, _ := strings.Cut(text, "@")
+		f := &statepb.FileUpdate{Name: []byte(name)}
+		if sets {
+			f.Value = []byte(value)
+		}
+		if g, err := strconv.ParseUint(generation, 10, 64); err == nil {
+			f.Generation = &g
+		}
+		if n := r.state.cur.Lookup(dir, name); n != nil {
+			f.Ino = n.Ino
+		}
+		op.Files = append(op.Files, f)
+	}
+	return op
+}
+
+// randomPersistence draws an update, or a command about persistent locks. It may choose another sender.
+func (g *commandGenerator) randomPersistence() any {
+	v := &g.state.cur
+	all, id := slices.Collect(v.AllPersistentLocks()), uint32(g.number("id", 3))
+	if len(all) == 0 || g.chance("new") {
+		ino, mode := g.busyNode(), g.randomMode()
+		for h := range v.HostLocks(ino) {
+			if h.Session != OrphanHolder {
+				g.sender, mode = h.Session, uint32(queue.Meet(h.Mode, queue.EX-queue.Mode(mode)))
+			}
+		}
+		if g.chance("update") {
+			return &statepb.Update{Dir: ino, Files: []*statepb.FileUpdate{{Name: g.name(), Value: g.name()}, {Name: g.name(), Value: g.name()}}}
+		}
+		return &statepb.Persist{Ino: ino, Id: 3 - id, Mode: mode}
+	}
+	p := rapid.SampledFrom(all).Draw(g.t, "persistent")
+	if !p.IsOrphan() {
+		g.sender = p.Session
+	}
+	switch ends := g.chance("end"); {
+	case p.IsOrphan() && ends:
+		return &statepb.RevokeOrphanLock{Ino: p.Ino, OrphanId: p.ID}
+	case p.IsOrphan():
+		return &statepb.Adopt{Path: v.Ancestors(nil, p.Ino), OrphanId: p.ID, Mode: uint32(p.Mode), Id: 3 - id}
+	case ends:
+		return &statepb.EndPersistence{Ino: p.Ino, Id: uint32(p.ID)}
+	}
+	return &statepb.LeaveLock{Ino: p.Ino, Id: uint32(p.ID)}
+}

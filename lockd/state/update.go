@@ -1,0 +1,82 @@
+package state
+
+import (
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// updateValues stores the values of several files of a directory, or none. It checks all files before it changes the first.
+func (s *State) updateValues(op *statepb.Update, done *Change) {
+	done.Ino = op.Dir
+	if done.Code = s.checkUpdate(op, done.Session); done.Code != OK {
+		return
+	}
+	for _, f := range op.Files {
+		if f.Value == nil {
+			continue
+		}
+		made := Change{Session: done.Session, Ino: f.Ino}
+		if f.Ino == 0 {
+			s.makeNode(&statepb.Make{Parent: op.Dir, Name: f.Name, Perm: op.Perm, Uid: op.Uid, Gid: op.Gid}, &made)
+		}
+		n := *s.cur.Node(made.Ino)
+		n.Value, n.Mtime, n.Invalid = f.Value, s.commandTime, false
+		s.storeValue(&n, done.Session)
+	}
+}
+
+func (s *State) checkUpdate(op *statepb.Update, session uint64) Code {
+	if code := s.checkDirectory(op.Dir); code != OK {
+		return code
+	}
+	if s.cur.HostLock(op.Dir, session) != queue.EX {
+		return NotHolder
+	}
+	var oldBytes, newBytes, newFiles uint64
+	seen := make(map[string]bool, len(op.Files))
+	for _, f := range op.Files {
+		if seen[string(f.Name)] {
+			return Invalid
+		}
+		seen[string(f.Name)] = true
+		if code := s.cur.CheckFileUpdate(op.Dir, f); code != OK {
+			return code
+		}
+		switch newBytes += uint64(len(f.Value)); {
+		case f.Value == nil:
+		case f.Ino == 0:
+			newFiles++
+		default:
+			oldBytes += uint64(len(s.cur.Node(f.Ino).Value))
+		}
+	}
+	switch {
+	case newFiles > 0 && s.cur.depth(op.Dir)+1 > s.cur.limits.Depth:
+		return TooDeep
+	case newFiles > 0 && uint64(s.cur.nodes.Len())+newFiles > s.cur.limits.Nodes, s.exceedsByteLimit(oldBytes, newBytes):
+		return NoSpace
+	}
+	return OK
+}
+
+// CheckFileUpdate returns the code with which an Update of a directory is refused because of one of its files, or OK.
+func (v *View) CheckFileUpdate(dir uint64, f *statepb.FileUpdate) Code {
+	if code := v.checkName(dir, f.Name); code != OK {
+		return code
+	}
+	var file Node // a missing file has no number and generation 0
+	if n := v.Lookup(dir, string(f.Name)); n != nil {
+		file = *n
+	}
+	switch {
+	case file.Dir:
+		return IsDir
+	case file.Ino != f.Ino, f.Generation != nil && *f.Generation != file.Generation:
+		return Stale
+	case uint64(len(f.Value)) > v.limits.ValueLen:
+		return TooBig
+	case f.Value != nil && v.InLockDelay(file.Ino):
+		return Busy
+	}
+	return OK
+}

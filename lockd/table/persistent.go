@@ -1,0 +1,188 @@
+package table
+
+import (
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// A persistent lock is a lock of this table like any other, of which the state has a record. The table proposes each change of the record
+// before any command that lowers a host lock, so the host locks always cover it.
+//
+//	granted by the queues ── Persist ──► Recording ── answer ──► Granted ──┬─ Release ── EndPersistence
+//	                                                                       └─ Leave ──── LeaveLock ──► Left
+
+// unrecordedGrant is a grant that the caller learns of when the state has recorded it.
+type unrecordedGrant struct {
+	lock          *Lock
+	ino           uint64
+	id            uint32
+	mode, oldMode queue.Mode
+	wasPersistent bool
+	isAdoption    bool
+}
+
+// IsPersistent reports whether the lock outlives its process.
+func (l *Lock) IsPersistent() bool { return l.persistentID != 0 }
+
+// IsRecording reports whether the lock's request waits for nothing but its record in the state. It cannot be cancelled then.
+func (l *Lock) IsRecording() bool { return l.isRecording }
+
+// IsLeaving reports whether the lock has no process and is about to become an orphan lock.
+func (l *Lock) IsLeaving() bool { return l.isLeaving }
+
+// setFlags sets the flags of a held lock. Persistent is among them exactly if the lock is persistent.
+func (l *Lock) setFlags(flags queue.Flags) {
+	if l.Flags = flags &^ queue.Persistent; l.IsPersistent() {
+		l.Flags |= queue.Persistent
+	}
+}
+
+// needsRecord reports whether a conversion is complete only when the state has recorded it.
+func (l *Lock) needsRecord(mode queue.Mode, flags queue.Flags) bool {
+	if l.IsPersistent() {
+		return !l.Mode.Covers(mode)
+	}
+	return flags&queue.Persistent != 0
+}
+
+func (t *Table) nextPersistentID() uint32 {
+	t.lastPersistentID = max(t.lastPersistentID+1, 1)
+	return t.lastPersistentID
+}
+
+// beginRecording proposes the record of a lock that the queues have just granted.
+func (t *Table) beginRecording(l *Lock, oldMode queue.Mode) {
+	g := &unrecordedGrant{lock: l, ino: l.Ino, mode: l.Mode, oldMode: oldMode, wasPersistent: l.IsPersistent()}
+	if !l.IsPersistent() {
+		l.persistentID = t.nextPersistentID()
+	}
+	g.id, l.isRecording = l.persistentID, true
+	t.proposePersist(l, g)
+	t.emit(Event{Kind: Recording, Lock: l})
+}
+
+// proposePersist proposes to record the present mode and token of a lock. g is nil if no request waits for that.
+func (t *Table) proposePersist(l *Lock, g *unrecordedGrant) {
+	op := &statepb.Persist{Ino: l.Ino, Id: l.persistentID, Mode: uint32(l.Mode), Token: l.Token, Holder: &statepb.Holder{Pid: l.PID, Uid: l.UID}}
+	t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_Persist{Persist: op}}, grant: g, changesRecord: true})
+}
+
+// finishRecording ends the request of a command that the state has answered.
+func (t *Table) finishRecording(pending pendingCommand, code state.Code) {
+	g := pending.grant
+	l := g.lock
+	switch {
+	case g.isAdoption:
+		t.finishAdoption(g, pending.steps, code)
+		return
+	case l.persistentID != g.id: // it was released or left meanwhile
+		return
+	}
+	l.isRecording = false
+	if code == state.OK {
+		t.announceGrant(l, g.oldMode != queue.None)
+		return
+	}
+	if !g.wasPersistent {
+		l.persistentID = 0
+	}
+	if g.oldMode == queue.None {
+		t.releaseGrant(l)
+	} else {
+		t.convertDown(l, queue.Meet(g.oldMode, g.mode))
+		l.setFlags(l.Flags)
+	}
+	t.emit(Event{Kind: Refused, Lock: l, Mode: l.Mode, Reason: refusalOf(code)})
+}
+
+// findAnswer returns the answer to the command of a grant, for a host that has missed it.
+func (g *unrecordedGrant) findAnswer(v *state.View, session uint64) state.Code {
+	if p := v.PersistentLock(state.PersistentKey{Ino: g.ino, Session: session, ID: uint64(g.id)}); p != nil && p.Mode == g.mode {
+		return state.OK
+	}
+	return state.Busy
+}
+
+// refusalOf returns the reason for a request whose record the state has refused.
+func refusalOf(code state.Code) Reason {
+	switch code {
+	case state.TooMany:
+		return NoLocks
+	case state.NotFound:
+		return NotFound
+	case state.Deadlock:
+		return Overlap
+	}
+	return Busy
+}
+
+// EndPersistence makes a persistent lock an ordinary one. No conversion of it may be under way.
+func (t *Table) EndPersistence(l *Lock) {
+	if !l.IsPersistent() {
+		return
+	}
+	op := &statepb.EndPersistence{Ino: l.Ino, Id: l.persistentID}
+	t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_EndPersistence{EndPersistence: op}}, changesRecord: true})
+	l.forgetRecord()
+}
+
+func (l *Lock) forgetRecord() {
+	l.persistentID, l.isRecording, l.isLeaving = 0, false, false
+	l.Flags &^= queue.Persistent
+}
+
+// Leave makes an orphan lock of a persistent lock, and takes l out of the table. substitute is an unused Lock of the same resource. It holds
+// the lock until the event Left, which comes late if the owner still has a lock above or below that excludes the orphan lock.
+func (t *Table) Leave(l, substitute *Lock) {
+	held := l.Export()
+	held.Flags, held.IsLeaving = queue.Persistent|queue.NoDlckBlk, true
+	if !l.IsPersistent() || !t.RestoreLock(substitute, held) {
+		panic("table: a lock to leave is not persistent, or not held")
+	}
+	l.forgetRecord()
+	t.Release(l)
+}
+
+// leaveLocks proposes LeaveLock for the locks that are ready for it.
+func (t *Table) leaveLocks() {
+	t.leaving = slices.DeleteFunc(t.leaving, func(l *Lock) bool {
+		if l.isLeaving && l.canLeave() {
+			t.proposeLeave(l)
+		}
+		return !l.isLeaving
+	})
+}
+
+// canLeave reports whether the host locks can be lowered until they are compatible with the lock.
+func (l *Lock) canLeave() bool {
+	for r, mode := range l.resource.modesOnPath(l.Mode) {
+		if r.q.HasOverlap(mode) || r.adoptions > 0 {
+			return false
+		}
+	}
+	return true
+}
+
+func (t *Table) proposeLeave(l *Lock) {
+	op := &statepb.LeaveLock{Ino: l.Ino, Id: l.persistentID}
+	pending := pendingCommand{command: &statepb.Command{Op: &statepb.Command_LeaveLock{LeaveLock: op}}, changesRecord: true}
+	for r, mode := range l.resource.modesOnPath(l.Mode) {
+		r.host.keptMode = queue.Meet(r.host.effectiveMode(), mode.StrongestCompatible())
+		r.host.pendingLowers++
+		r.q.SetCeiling(queue.Meet(r.q.Ceiling(), r.host.keptMode)) // grants nothing: the ceiling falls
+		t.markDirty(r)
+		pending.steps = append(pending.steps, commandStep{resource: r})
+	}
+	t.propose(pending)
+	l.forgetRecord()
+	t.releaseGrant(l)
+	t.emit(Event{Kind: Left, Lock: l})
+}
+
+// IsChangingRecords reports whether a command about a persistent lock has no answer yet. Another table cannot take over then.
+func (t *Table) IsChangingRecords() bool {
+	return slices.ContainsFunc(t.unanswered, func(p pendingCommand) bool { return p.changesRecord })
+}
