@@ -5,6 +5,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -13,8 +14,11 @@ type alias struct {
 	kind  aliasKind
 	mode  queue.Mode    // of aliasMode
 	wait  time.Duration // bounds the wait for the lock; 0: no bound, negative: no wait
-	async bool          // OPEN returns at once, and poll(2) reports the grant
+	flags ioc.Flags     // see aliasOptions
 }
+
+// aliasOptions are the options of a lock mode that have no value.
+var aliasOptions = map[string]ioc.Flags{"async": ioc.Async, "persistent": ioc.Persistent, "adopt": ioc.Adopt}
 
 // aliasKind is the kind of an alias. 0 is a plain name.
 type aliasKind uint8
@@ -63,7 +67,7 @@ func parseAlias(name string) (base string, a alias, errno syscall.Errno) {
 	return name[:at], a, 0
 }
 
-// parseOptions parses the options behind the first comma: wait=DURATION and async, each at most once, for lock modes only.
+// parseOptions parses the options behind the first comma: wait=DURATION and aliasOptions, each at most once, for lock modes only.
 func (a *alias) parseOptions(options string) bool {
 	if a.kind != aliasMode {
 		return false
@@ -78,8 +82,8 @@ func (a *alias) parseOptions(options string) bool {
 				return false
 			}
 			a.wait, hasWait = d, true
-		case option == "async" && !a.async:
-			a.async = true
+		case aliasOptions[option]&^a.flags != 0:
+			a.flags |= aliasOptions[option]
 		default:
 			return false
 		}

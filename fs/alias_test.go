@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -29,8 +30,9 @@ func TestParseAlias(t *testing.T) {
 		{"user@host", "user@host", alias{}, 0},
 		{".lock@cw", ".lock", alias{kind: aliasMode, mode: queue.CW}, 0},
 		{"a@ex,wait=5s", "a", alias{kind: aliasMode, mode: queue.EX, wait: 5 * time.Second}, 0},
-		{"a@ex,async", "a", alias{kind: aliasMode, mode: queue.EX, async: true}, 0},
-		{"a@pw,async,wait=1m30s", "a", alias{kind: aliasMode, mode: queue.PW, async: true, wait: 90 * time.Second}, 0},
+		{"a@ex,async", "a", alias{kind: aliasMode, mode: queue.EX, flags: ioc.Async}, 0},
+		{"a@pr,persistent,adopt", "a", alias{kind: aliasMode, mode: queue.PR, flags: ioc.Persistent | ioc.Adopt}, 0},
+		{"a@pw,async,wait=1m30s", "a", alias{kind: aliasMode, mode: queue.PW, flags: ioc.Async, wait: 90 * time.Second}, 0},
 		{"a@pw,wait=0s", "a", alias{kind: aliasMode, mode: queue.PW, wait: -1}, 0},
 		{"a@events", "a", alias{kind: aliasEvents}, 0},
 		{"a@token", "a", alias{kind: aliasToken}, 0},
@@ -86,7 +88,7 @@ func FuzzAlias(f *testing.F) {
 		if base == "" || (a.kind == aliasMode) != a.mode.Valid() || a.wait > maxAliasWait || a.wait < -1 {
 			t.Fatalf("%q: base %q, %+v", name, base, a)
 		}
-		if a.kind != aliasMode && (a.wait != 0 || a.async) {
+		if a.kind != aliasMode && (a.wait != 0 || a.flags != 0) {
 			t.Fatalf("%q has options: %+v", name, a)
 		}
 	})

@@ -262,6 +262,9 @@ func (l lockFile) open(f *FS, c *lockd.Call, _ uint32) (virtualFile, syscall.Err
 	if lock.Convert {
 		t.add("converting", "1")
 	}
+	if lock.IsOrphan() {
+		t.add("orphan", "1")
+	}
 	t.add("since", formatTime(lock.Since))
 	if lock.Range != nil {
 		t.add("range", lock.Range.String())

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/lockfs/lockfs/fs/fusemount"
+	"github.com/lockfs/lockfs/fs/ioc"
 )
 
 // Export returns what the next daemon needs of a suspended mount, and the descriptor of its device, which must go over with it. The host must
@@ -26,7 +27,8 @@ func (m *Mounted) Export() (h Handover, device int, err error) {
 	}
 	h.LastAlias = f.aliases.each(func(id uint64, a aliasNode, lookups uint64) {
 		h.Aliases = append(h.Aliases, AliasHandover{
-			ID: id, Lookups: lookups, Node: a.node, Kind: uint8(a.kind), Mode: a.mode, Wait: a.wait, Async: a.async,
+			ID: id, Lookups: lookups, Node: a.node, Kind: uint8(a.kind), Mode: a.mode, Wait: a.wait,
+			Async: a.flags&ioc.Async != 0, Flags: a.flags,
 		})
 	})
 	h.LastControl = f.controlIDs.each(func(id uint64, n controlNode, lookups uint64) {

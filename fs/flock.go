@@ -83,7 +83,11 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 	}
 	if h.hasOwnMode() {
 		r.Mode = modes.convert
-		return status(h.convert(c, r, false), forFlock)
+		err := h.convert(c, r, false)
+		if err == nil && in.Lk.Typ == syscall.F_UNLCK {
+			err = h.fs.host.EndPersistence(c, &h.lock)
+		}
+		return status(err, forFlock)
 	}
 	return status(h.flockPlain(c, r), forFlock)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/lockfs/lockfs/fs/conn"
 	"github.com/lockfs/lockfs/fs/fusemount"
 	"github.com/lockfs/lockfs/fs/inotify"
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -44,7 +45,8 @@ type AliasHandover struct {
 	Kind        uint8
 	Mode        queue.Mode
 	Wait        time.Duration
-	Async       bool
+	Async       bool // also in Flags, which version 0.2 does not have
+	Flags       ioc.Flags
 }
 
 // ControlNodeHandover is a node of .lockfs that the kernel knows.

@@ -14,7 +14,7 @@ import (
 
 // Ioctl answers ioctl(2) with the requests of package ioc, which the lockfs command and other programs send. Like OPEN it waits for the
 // last commit of a descriptor that was closed before, and for invalidations.
-func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, _ *fuse.IoctlOut, reply []byte) fuse.Status {
+func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
 	h, _ := f.handles.get(in.Fh).(*handle)
 	if h != nil {
 		if st := f.await(&in.InHeader, cancel, f.hostMounts.closing.doneOf(h.ino)); st != fuse.OK {
@@ -22,6 +22,9 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, _ *
 		}
 	}
 	if st := f.answerIoctl(f.call(&in.InHeader, cancel), in.Cmd, h, payload, reply); st != fuse.OK {
+		if in.Cmd == ioc.CmdUpdate && h != nil && len(payload) == ioc.ValueSize { // the kernel copies the reply only with an error in Result
+			out.Result, st = -int32(st), fuse.OK
+		}
 		return st
 	}
 	f.awaitKernel(&in.InHeader, cancel)
@@ -65,26 +68,28 @@ func (f *FS) answerIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply []
 
 // ioctls are the handlers of the requests that need a descriptor of the tree.
 var ioctls = map[uint32]func(h *handle, c *lockd.Call, payload, reply []byte) syscall.Errno{
-	ioc.CmdRequest:   (*handle).ioctlRequest,
-	ioc.CmdConvert:   (*handle).ioctlConvert,
-	ioc.CmdToken:     (*handle).ioctlToken,
-	ioc.CmdSequencer: (*handle).ioctlSequencer,
-	ioc.CmdNotice:    (*handle).ioctlNotice,
-	ioc.CmdValueGet:  (*handle).ioctlValueGet,
-	ioc.CmdValueSet:  (*handle).ioctlValueSet,
-	ioc.CmdInfo:      (*handle).ioctlInfo,
-	ioc.CmdCancel:    (*handle).ioctlCancel,
-	ioc.CmdInvalid:   (*handle).ioctlInvalid,
+	ioc.CmdRequest:        (*handle).ioctlRequest,
+	ioc.CmdConvert:        (*handle).ioctlConvert,
+	ioc.CmdToken:          (*handle).ioctlToken,
+	ioc.CmdSequencer:      (*handle).ioctlSequencer,
+	ioc.CmdNotice:         (*handle).ioctlNotice,
+	ioc.CmdValueGet:       (*handle).ioctlValueGet,
+	ioc.CmdValueSet:       (*handle).ioctlValueSet,
+	ioc.CmdInfo:           (*handle).ioctlInfo,
+	ioc.CmdCancel:         (*handle).ioctlCancel,
+	ioc.CmdInvalid:        (*handle).ioctlInvalid,
+	ioc.CmdEndPersistence: (*handle).ioctlEndPersistence,
+	ioc.CmdUpdate:         (*handle).ioctlUpdate,
 }
 
-// ioctlFlags pairs the flags of package ioc with those of the lock manager. ioc.Async has no counterpart, because this package handles it.
+// ioctlFlags pairs the flags of package ioc with those of the lock manager. This package handles ioc.Async and ioc.Adopt.
 var ioctlFlags = [...]struct {
 	ioc   ioc.Flags
 	queue queue.Flags
 }{
 	{ioc.NoQueue, queue.NoQueue}, {ioc.Expedite, queue.Expedite}, {ioc.QueCvt, queue.QueCvt}, {ioc.HeadQue, queue.HeadQue},
 	{ioc.AltPR, queue.AltPR}, {ioc.AltCW, queue.AltCW}, {ioc.NoBAST, queue.NoBAST},
-	{ioc.NoDlckWt, queue.NoDlckWt}, {ioc.NoDlckBlk, queue.NoDlckBlk},
+	{ioc.NoDlckWt, queue.NoDlckWt}, {ioc.NoDlckBlk, queue.NoDlckBlk}, {ioc.Persistent, queue.Persistent},
 }
 
 func toQueueFlags(flags ioc.Flags) (result queue.Flags) {
@@ -114,8 +119,7 @@ func (h *handle) ioctlRequest(c *lockd.Call, payload, reply []byte) syscall.Errn
 		return errno
 	}
 	defer h.lockTurn.leave()
-	err = h.requestMode(c, lockd.Request{Mode: queue.Mode(r.Mode), Flags: toQueueFlags(r.Flags), Wait: r.Wait, TTL: r.TTL},
-		r.Flags&ioc.Async != 0)
+	err = h.requestMode(c, lockd.Request{Mode: queue.Mode(r.Mode), Flags: toQueueFlags(r.Flags), Wait: r.Wait, TTL: r.TTL}, r.Flags)
 	if err != nil {
 		return errno(err, forLock)
 	}
@@ -125,8 +129,11 @@ func (h *handle) ioctlRequest(c *lockd.Call, payload, reply []byte) syscall.Errn
 
 func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	r, err := ioc.DecodeRequest(payload)
-	if err != nil || r.Mode == 0 {
+	if err != nil || r.Mode == 0 || r.Flags&ioc.Adopt != 0 {
 		return syscall.EINVAL
+	}
+	if err := h.fs.checkFlags(r.Flags); err != nil {
+		return errno(err, forLock)
 	}
 	if errno := h.lockTurn.take(c, r.Flags&ioc.NoQueue != 0); errno != 0 {
 		return errno
@@ -164,6 +171,18 @@ func (h *handle) ioctlCancel(c *lockd.Call, payload, reply []byte) syscall.Errno
 	}
 	t.Encode(reply)
 	return 0
+}
+
+// ioctlEndPersistence makes the lock one that ends with its descriptor.
+func (h *handle) ioctlEndPersistence(c *lockd.Call, payload, reply []byte) syscall.Errno {
+	if errno := h.lockTurn.take(c, false); errno != 0 {
+		return errno
+	}
+	defer h.lockTurn.leave()
+	if errno := h.ioctlToken(c, payload, reply); errno != 0 {
+		return errno
+	}
+	return errno(h.fs.host.EndPersistence(c, &h.lock), forLock)
 }
 
 // encodeGrant encodes the answer to a request that was granted.
@@ -265,100 +284,6 @@ func (h *handle) ioctlNotice(_ *lockd.Call, payload, reply []byte) syscall.Errno
 		a.PID = n.By.PID
 	}
 	a.Encode(reply)
-	return 0
-}
-
-// ioctlValueGet returns a part of the value that a read(2) of the descriptor would return.
-func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Errno {
-	v, err := ioc.DecodeValue(payload)
-	if err != nil {
-		return syscall.EINVAL
-	}
-	if errno := h.checkRead(0); errno != 0 {
-		return errno
-	}
-	n := h.currentNode()
-	if n == nil {
-		return syscall.ESTALE
-	}
-	value := h.fs.rules.shownValue(n.Value, n.Invalid)
-	h.mu.Lock()
-	if uncommitted, ok := h.work.uncommittedValue(); ok {
-		value = append([]byte(nil), uncommitted...)
-	}
-	h.mu.Unlock()
-	v.Generation, v.Size, v.Valid = n.Generation, uint32(len(value)), !n.Invalid
-	v.Data = value[min(v.Offset, uint64(len(value))):]
-	v.Data = v.Data[:min(len(v.Data), ioc.MaxPiece)]
-	v.Encode(reply)
-	return 0
-}
-
-// ioctlValueSet takes a part of a new value, and commits the value with its last part. The parts come in order.
-func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Errno {
-	v, err := ioc.DecodeValue(payload)
-	if err != nil {
-		return syscall.EINVAL
-	}
-	if h.fs.options.Restrictions.ReadOnly {
-		return syscall.EROFS
-	}
-	if errno := h.checkWrite(0); errno != 0 {
-		return errno
-	}
-	limit := h.writeLimit()
-	if int64(v.Size) > int64(limit.size) {
-		return limit.errno
-	}
-	h.mu.Lock()
-	w := h.ensureWork()
-	if v.Offset == 0 {
-		w.newValue = nil
-	}
-	if v.Offset != uint64(len(w.newValue)) || len(v.Data) == 0 && v.Size != 0 {
-		h.mu.Unlock()
-		return syscall.EINVAL
-	}
-	w.newValue = append(w.newValue, v.Data...)
-	if len(w.newValue) < int(v.Size) {
-		h.mu.Unlock()
-		v.Data = nil
-		v.Encode(reply)
-		return 0
-	}
-	value := w.newValue
-	w.newValue = nil
-	h.mu.Unlock()
-	c.Origin = nil // for an ioctl(2) the kernel raises no inotify event
-	if errno := h.replace(c, value); errno != 0 {
-		return errno
-	}
-	v.Data = nil
-	if n := h.currentNode(); n != nil {
-		v.Generation, v.Valid = n.Generation, !n.Invalid
-	}
-	v.Encode(reply)
-	return 0
-}
-
-// ioctlInvalid marks the value invalid.
-func (h *handle) ioctlInvalid(c *lockd.Call, payload, reply []byte) syscall.Errno {
-	if _, err := ioc.DecodeToken(payload); err != nil {
-		return syscall.EINVAL
-	}
-	if h.fs.options.Restrictions.ReadOnly {
-		return syscall.EROFS
-	}
-	if errno := h.checkWrite(0); errno != 0 {
-		return errno
-	}
-	if !h.lock.Mode().Writes() {
-		return syscall.EACCES
-	}
-	if err := h.fs.host.Invalidate(c, &h.lock, h.ino); err != nil {
-		return errno(err, forLock)
-	}
-	ioc.Token{Token: h.lock.Token(), Mode: uint32(h.lock.Mode())}.Encode(reply)
 	return 0
 }
 

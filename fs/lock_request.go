@@ -4,6 +4,7 @@ import (
 	"errors"
 	"syscall"
 
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -47,7 +48,7 @@ func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) e
 
 // requestMode takes a lock through a handle without one, and makes the mode the handle's own. It serves ioctl(2). The caller has the
 // handle's lockTurn.
-func (h *handle) requestMode(c *lockd.Call, r lockd.Request, async bool) error {
+func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) error {
 	switch {
 	case !h.rights.allow(r.Mode):
 		return syscall.EACCES
@@ -55,11 +56,15 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, async bool) error {
 		return syscall.EINVAL
 	}
 	r.Ino = h.ino
-	var err error
-	if async {
+	err := h.fs.checkFlags(flags)
+	switch {
+	case err != nil:
+	case flags&ioc.Adopt != 0:
+		err = h.adoptLock(c, r, flags)
+	case flags&ioc.Async != 0:
 		h.fs.keepOrphan(c, h.ino) // if it was removed; the answer to LockAsync would come too late for that
 		err = h.fs.host.LockAsync(c, &h.lock, r)
-	} else {
+	default:
 		err = h.fs.requestLock(c, &h.lock, r)
 	}
 	if err == nil {
@@ -67,6 +72,19 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, async bool) error {
 		h.noteGrant()
 	}
 	return err
+}
+
+// checkFlags refuses on a read-only mount the requests whose effect outlasts their process.
+func (f *FS) checkFlags(flags ioc.Flags) error {
+	if f.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0 {
+		return syscall.EROFS
+	}
+	return nil
+}
+
+// adoptLock takes over an orphan lock. A user that may only read the file could otherwise end the locks of all other readers.
+func (h *handle) adoptLock(c *lockd.Call, r lockd.Request, flags ioc.Flags) error {
+	return h.fs.host.Adopt(c, &h.lock, lockd.Adoption{Request: r, OfAnyUser: h.rights&mayWrite != 0, Notify: flags&ioc.Async != 0})
 }
 
 // convert changes the mode of the handle's lock. If the new mode does not permit writing, it first commits what was written. The caller has

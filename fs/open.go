@@ -7,6 +7,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -19,7 +20,7 @@ type openRequest struct {
 	ino    uint64
 	mode   queue.Mode    // of the lock; None: the open takes no lock
 	wait   time.Duration // bounds the wait for the lock; 0: no bound, negative: no wait
-	async  bool          // return before the lock is granted
+	flags  ioc.Flags     // of an alias
 	proven rights        // permissions that the kernel has checked already
 }
 
@@ -38,7 +39,7 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 		if a.kind != aliasMode {
 			return f.openAliasFile(cancel, in, a, out)
 		}
-		o = openRequest{ino: resourceOf(a.node), mode: a.mode, wait: a.wait, async: a.async, proven: a.neededRights()}
+		o = openRequest{ino: resourceOf(a.node), mode: a.mode, wait: a.wait, flags: a.flags, proven: a.neededRights()}
 	} else {
 		access := in.Flags & syscall.O_ACCMODE
 		if access > syscall.O_RDWR {
@@ -51,8 +52,12 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 		return st
 	}
 	h := f.newHandle(in, o.ino)
-	errno := h.open(f.call(&in.InHeader, cancel), in, o)
+	c := f.call(&in.InHeader, cancel)
+	errno := h.open(c, in, o)
 	if errno != 0 {
+		if o.flags&(ioc.Persistent|ioc.Adopt) == ioc.Persistent {
+			_ = f.host.EndPersistence(c, &h.lock) // if this fails too, an orphan lock may stay, as after any loss
+		}
 		h.close()
 		return fuse.Status(errno)
 	}
@@ -124,11 +129,18 @@ func (h *handle) open(c *lockd.Call, in *fuse.OpenIn, o openRequest) syscall.Err
 
 // requestOpenLock takes the lock of an OPEN. With try it does not wait.
 func (h *handle) requestOpenLock(c *lockd.Call, o openRequest, try bool) syscall.Errno {
-	r := lockd.Request{Ino: o.ino, Mode: o.mode, Wait: o.wait, Opens: true}
+	r := lockd.Request{Ino: o.ino, Mode: o.mode, Flags: toQueueFlags(o.flags), Wait: o.wait, Opens: true}
 	if try || o.wait < 0 {
-		r.Flags, r.Wait = queue.NoQueue, 0
+		r.Flags, r.Wait = r.Flags|queue.NoQueue, 0
 	}
-	if o.async && r.Flags&queue.NoQueue == 0 {
+	if err := h.fs.checkFlags(o.flags); err != nil {
+		return errno(err, forLock)
+	}
+	if o.flags&ioc.Adopt != 0 {
+		defer h.noteGrant()
+		return errno(h.adoptLock(c, r, o.flags), forLock)
+	}
+	if o.flags&ioc.Async != 0 && r.Flags&queue.NoQueue == 0 {
 		r.Opens = false // the OPEN does not wait for the lock
 		return errno(h.fs.host.LockAsync(c, &h.lock, r), forLock)
 	}

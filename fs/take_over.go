@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/conn"
 	"github.com/lockfs/lockfs/fs/fusemount"
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -93,7 +94,10 @@ func (f *FS) importState(h Handover) {
 	f.hostMounts.previous = f.host.View()
 	f.stagedCount.Store(h.LastStaged)
 	for _, a := range h.Aliases {
-		node := aliasNode{alias{kind: aliasKind(a.Kind), mode: a.Mode, wait: a.Wait, async: a.Async}, a.Node}
+		node := aliasNode{alias{kind: aliasKind(a.Kind), mode: a.Mode, wait: a.Wait, flags: a.Flags}, a.Node}
+		if a.Async {
+			node.flags |= ioc.Async
+		}
 		f.aliases.restore(a.ID, node, a.Lookups)
 	}
 	f.aliases.last = h.LastAlias

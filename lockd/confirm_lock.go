@@ -16,6 +16,7 @@ import (
 	"fmt"
 
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // HeldLock names a lock by its resource, mode and token, as a sequencer does.
@@ -25,9 +26,15 @@ type HeldLock struct {
 	Token uint64
 }
 
-// ConfirmLock reports whether a process of any host holds a lock. The caller must have passed a [Host.Barrier]. It waits for the answers of
+// ConfirmLock reports whether a process of any host holds a lock, or has left it as an orphan lock.
+// The caller must have passed a [Host.Barrier]. It waits for the answers of
 // other hosts for at most Config.OpTimeout, and then returns ErrNoAnswer. Like a Barrier it is not interrupted.
 func (h *Host) ConfirmLock(c *Call, l HeldLock) (held bool, err error) {
+	for p := range h.View().PersistentLocks(l.Ino) {
+		if p.IsOrphan() && p.Mode == l.Mode && p.Token == l.Token {
+			return true, nil
+		}
+	}
 	c.ParkOnce()
 	ctx, cancel := context.WithTimeout(context.Background(), h.cfg.OpTimeout)
 	defer cancel()
@@ -55,7 +62,7 @@ func (h *Host) ConfirmLock(c *Call, l HeldLock) (held bool, err error) {
 func (h *Host) possibleHolders(l HeldLock) (hosts []string) {
 	v := h.View()
 	for x := range v.HostLocks(l.Ino) {
-		if x.Mode.Covers(l.Mode) && x.Token(v.TokenBase()) >= l.Token&^uint64(maxLocalGrants) {
+		if x.Session != state.OrphanHolder && x.Mode.Covers(l.Mode) && x.Token(v.TokenBase()) >= l.Token&^uint64(maxLocalGrants) {
 			hosts = append(hosts, hostOf(v, x.Session))
 		}
 	}

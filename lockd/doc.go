@@ -18,6 +18,7 @@
 //	a process requests a lock                     request.go
 //	a blocked request sleeps, and is woken        wait.go
 //	a lock is released, lost, or expires          release.go
+//	a lock outlives its process, and is adopted   persistent.go
 //	a command is proposed                         execute.go, then proposer.go
 //	a command is answered                         answers.go
 //	an entry or snapshot of the log is applied    applied.go, snapshot.go
@@ -28,8 +29,8 @@
 //
 // # What blocks
 //
-// Lock, Convert, Execute, Remove, Rename, Commit, Invalidate, LockRange, UnlockRange, ConfirmLock and Barrier may wait. Before the first
-// wait they call Call.Park, once. Release, Token, listings, reads of [Host.View] and grants from the cache never wait. Only a request for a
+// The methods that take a [Call] may wait. Before the first wait
+// they call Call.Park, once. Release, Token, listings, reads of [Host.View] and grants from the cache never wait. Only a request for a
 // lock can wait without end. Other operations end after Config.OpTimeout with [ErrNoQuorum].
 //
 // # Commands

@@ -25,6 +25,12 @@ var (
 	ErrNotHeld = errors.New("the lock is not held any more")
 	// ErrOlderVersion refuses a request that the version of lockfs on another host does not know.
 	ErrOlderVersion = errors.New("the host that has the lock runs an older version of lockfs; upgrade it")
+	// ErrFormatLevel refuses an operation that the log of the cluster cannot express yet.
+	ErrFormatLevel = errors.New("the format level of the cluster is too low for this; see lockfs upgrade")
+	// ErrNoOrphanLock refuses an adoption.
+	ErrNoOrphanLock = errors.New("there is no orphan lock to adopt")
+	// ErrOtherUser refuses the adoption of a lock that another user has left.
+	ErrOtherUser = errors.New("another user has left the lock; its adoption needs permission to write the file")
 	// ErrNoSpace refuses an operation that would make the log or the state larger.
 	ErrNoSpace = errors.New("no space left in the cluster's data directory; remove files, or enlarge the disk")
 	// ErrNoLocks refuses a lock beyond the limit of locks or waiting requests.

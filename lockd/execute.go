@@ -14,9 +14,10 @@ type Result = propose.Result
 
 // waitLimits says how long a caller waits for the answer to its command.
 type waitLimits struct {
-	timeout time.Duration   // then ErrNoQuorum; 0: without end
-	cancel  <-chan struct{} // then ErrInterrupted
-	keep    bool            // the command stays in the queue when its caller gives up
+	timeout   time.Duration   // then ErrNoQuorum; 0: without end
+	cancel    <-chan struct{} // then ErrInterrupted
+	holdsLock bool            // if the caller gives up, its lock excludes others until the fate of the command is known
+	keep      bool            // the command stays in the queue when its caller gives up
 }
 
 // execute proposes a command and waits for the answer. x says what else matters about the command, such as its lock.
@@ -64,6 +65,9 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 	if x.Lock != nil {
 		p.requireLoggedGrant(x.Lock) // the commit may still be applied, but not under the next holder
 	}
+	if limits.holdsLock && x.Lock.t.Held() && p.phase != closed {
+		p.holdUntilApplied(x.Lock, newBarrier())
+	}
 	if !limits.keep {
 		p.withdraw(x)
 	}
@@ -94,7 +98,7 @@ func (p *proposer) submit(x *pendingCommand) (done <-chan struct{}, err error) {
 // needsSpace reports whether a command makes the state larger, so that it is refused while there is no space.
 func needsSpace(cmd *statepb.Command) bool {
 	switch op := cmd.Op.(type) {
-	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_RangeLock:
+	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_RangeLock, *statepb.Command_Update:
 		return true
 	case *statepb.Command_Commit:
 		_, truncates := op.Commit.Change.(*statepb.Commit_Truncate)
@@ -123,7 +127,11 @@ func (h *Host) CheckSpace(bytes int) error {
 // Barrier waits until this host has applied everything that was committed before the call. A read from View after it is linearizable. The
 // barrier passes through the log.
 func (h *Host) Barrier(c *Call) (Result, error) {
-	return h.Execute(c, &statepb.Command{Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}})
+	return h.Execute(c, newBarrier())
+}
+
+func newBarrier() *statepb.Command {
+	return &statepb.Command{Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}}
 }
 
 // Commit stores or changes a value and returns its new generation. The lock is that of the committing descriptor, nil in the posix view.
@@ -138,6 +146,20 @@ func (h *Host) Commit(c *Call, l *Lock, commit *statepb.Commit) (generation uint
 	cmd := &statepb.Command{Op: &statepb.Command_Commit{Commit: commit}}
 	res, err := h.executeUnderLock(c, l, cmd, waitLimits{timeout: h.cfg.OpTimeout})
 	return res.Generation, err
+}
+
+// Update stores the values of several files, all or none. l is a lock of their directory in EX. The errors are those of Commit. After
+// ErrNoQuorum the values may still be stored, but not under any later lock of these files.
+func (h *Host) Update(c *Call, l *Lock, op *statepb.Update) error {
+	if !h.View().HasUpdates() {
+		return ErrFormatLevel
+	}
+	if err := h.CheckLock(l); err != nil {
+		return err
+	}
+	cmd := &statepb.Command{Op: &statepb.Command_Update{Update: op}}
+	_, err := h.executeUnderLock(c, l, cmd, waitLimits{timeout: h.cfg.OpTimeout, holdsLock: true})
+	return err
 }
 
 // executeUnderLock executes a command that makes sense only while a lock is held. The lock may be nil.

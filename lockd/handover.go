@@ -39,6 +39,7 @@ type Handover struct {
 	Watching    []uint64
 	LastJoined  uint64
 	ActingAlone map[uint32]time.Duration
+	Leaving     map[uint64][]LockHandover // locks without a descriptor by resource, see table.Lock.IsLeaving
 }
 
 // CommandHandover is a command without an answer.
@@ -133,6 +134,8 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 		return "notices are being delivered", nil
 	case h.revocations > 0:
 		return "a lock is being taken away", nil
+	case h.table.IsChangingRecords():
+		return "a persistent lock is being recorded", nil
 	case h.reporter.sending:
 		return "locks are being reported", nil
 	}
@@ -183,7 +186,7 @@ func (h *Host) Export() Handover {
 		Session: s.id(), LeaseStart: s.lease.start, Run: s.run, NextSeq: p.queue.Next(), HostLocks: h.table.ExportHostLocks(),
 		LastOrder: h.lastOrder, LastReport: rp.lastID, LastRange: h.ranges.lastID,
 		LastUnseen: h.deadlocks.unseen.lastNumber, Watching: h.notifier.remote.watching,
-		LastJoined: h.notifier.lastJoined,
+		LastJoined: h.notifier.lastJoined, Leaving: make(map[uint64][]LockHandover),
 	}
 	for nonce := range s.opening.stale {
 		x.Stale = append(x.Stale, nonce)
@@ -198,6 +201,8 @@ func (h *Host) Export() Handover {
 	for t := range h.table.AllLocks() {
 		if l := t.User.(*Lock); l.wait != nil && !l.async {
 			x.Waits = append(x.Waits, FormerWait{Thread: l.wait.tid, Ino: t.Ino, Since: l.wait.report.since, ReportID: l.wait.report.id})
+		} else if t.IsLeaving() {
+			x.Leaving[t.Ino] = append(x.Leaving[t.Ino], l.Export())
 		}
 	}
 	for id, w := range h.ranges.waits {
@@ -219,7 +224,7 @@ func (h *Host) Export() Handover {
 // Export returns the lock for ImportLock. The host must be suspended.
 func (l *Lock) Export() LockHandover {
 	x := LockHandover{
-		Held: table.HeldLock{Mode: l.t.Mode, Flags: l.t.Flags, Since: l.t.Since, Token: l.t.Token},
+		Held: l.t.Export(),
 		PID:  l.t.PID, UID: l.t.UID, Process: l.tgid, Unseen: l.unseen(), ReportID: l.reportID, Lost: l.lost.Load(),
 	}
 	if t := l.ttl(); t != nil {

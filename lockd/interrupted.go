@@ -30,9 +30,9 @@ func (g *interruptedWait) matches(r *Request, held queue.Mode) bool {
 }
 
 // keepPlace lets an interrupted request keep its place, and reports whether it does. A conversion that would give up a part of the held
-// mode, as from CW to PR, does not: its grant could not be undone at once.
+// mode, as from CW to PR, does not: its grant could not be undone at once. Nor does that of a persistent lock.
 func (h *Host) keepPlace(l *Lock, w *waiter, r *Request) bool {
-	if r.ResumeWithin <= 0 || w.finished || l.wait != w || h.phase != running || !r.Mode.Covers(l.t.Mode) {
+	if r.ResumeWithin <= 0 || w.finished || l.wait != w || h.phase != running || !r.Mode.Covers(l.t.Mode) || l.t.IsPersistent() {
 		return false
 	}
 	g := &interruptedWait{request: *r}

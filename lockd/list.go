@@ -33,6 +33,7 @@ type LockInfo struct {
 	Listener Listener      // of a lock of this host
 	Range    *ByteRange    // a byte-range lock; nil: a lock of the whole resource
 
+	orphanID     uint64                               // of an orphan lock
 	rangeOwner   uint64                               // of a byte-range lock
 	findBlockers func() (blockedBy, inherits []Party) // nil: the lock does not wait
 	isCurrent    func() bool                          // nil: not known
@@ -52,7 +53,7 @@ func (l *LockInfo) FindBlockers() (blockedBy, inherits []Party) {
 }
 
 // Locks returns the locks of a resource: those that this host holds, those that wait here in their order, those that other hosts hold or
-// await, and the byte-range locks of all hosts. It looks at processes, some 10 µs each.
+// await, orphan locks, and the byte-range locks of all hosts. It looks at processes, some 10 µs each.
 func (h *Host) Locks(ino uint64) []LockInfo {
 	h.lockUpdated()
 	var infos []LockInfo
@@ -68,7 +69,7 @@ func (h *Host) Locks(ino uint64) []LockInfo {
 	h.unlock()
 	h.addProcesses(infos)
 	infos = append(infos, h.remoteLocks(h.View().Reports(ino))...)
-	return append(infos, h.rangeInfos(ino)...)
+	return append(h.withPersistentLocks(infos, ino), h.rangeInfos(ino)...)
 }
 
 // DescribeLock returns the description of one lock; ok is false if it is neither held nor waiting.
@@ -100,7 +101,14 @@ func (h *Host) LocksOf(ino uint64, f func(mode, wanted queue.Mode, token uint64)
 	h.unlock()
 	v := h.View()
 	for x := range v.HostLocks(ino) {
-		locks = append(locks, lock{token: x.Token(v.TokenBase())})
+		if x.Session != state.OrphanHolder {
+			locks = append(locks, lock{token: x.Token(v.TokenBase())})
+		}
+	}
+	for p := range v.PersistentLocks(ino) {
+		if p.IsOrphan() {
+			locks = append(locks, lock{mode: p.Mode, token: p.Token})
+		}
 	}
 	for r := range v.Reports(ino) {
 		switch {
@@ -139,6 +147,9 @@ func (h *Host) EachLockState(f func(ino uint64, held, waits bool)) {
 		if r.Session != own && r.Kind != state.ReportRange && !isReleased(v, r) {
 			f(r.Ino, !r.IsWait(), r.IsWait())
 		}
+	}
+	for p := range v.AllPersistentLocks() {
+		f(p.Ino, true, false)
 	}
 	for ino := range v.RangeFiles() {
 		held, waits := false, false

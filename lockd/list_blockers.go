@@ -52,7 +52,7 @@ func (h *Host) remoteBlockers(t *table.Lock, at uint64) (list []Party) {
 	}
 	list = reportedBlockers(v, w, h.session.id())
 	for x := range v.HostLocks(at) {
-		if x.Session == h.session.id() || x.Mode == queue.None || queue.Compatible(x.Mode, t.Wanted) {
+		if x.Session == h.session.id() || x.Session == state.OrphanHolder || x.Mode == queue.None || queue.Compatible(x.Mode, t.Wanted) {
 			continue
 		}
 		host := hostOf(v, x.Session)
@@ -63,8 +63,9 @@ func (h *Host) remoteBlockers(t *table.Lock, at uint64) (list []Party) {
 	return list
 }
 
-// reportedBlockers names the processes whose reported locks or earlier requests block a wait, except those of one session.
+// reportedBlockers names the processes whose orphan locks, reported locks or earlier requests block a wait, except those of one session.
 func reportedBlockers(v *state.View, w *state.Report, except uint64) (list []Party) {
+	list = orphanBlockers(v, w)
 	add := func(r *state.Report) bool {
 		if r.Session != except {
 			pid := r.Tgid

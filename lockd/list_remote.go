@@ -72,7 +72,17 @@ func unseenNumber(r *state.Report) uint64 {
 // isReleased reports whether a reported lock is released, since its host does not have that much of the resource any more. The report is
 // withdrawn later.
 func isReleased(v *state.View, r *state.Report) bool {
-	return !r.IsWait() && !v.HostLock(r.Ino, r.Session).Covers(r.Mode)
+	return !r.IsWait() && (!v.HostLock(r.Ino, r.Session).Covers(r.Mode) || r.Flags&queue.Persistent != 0 && wasLeft(v, r))
+}
+
+// wasLeft reports whether a reported lock has become an orphan lock.
+func wasLeft(v *state.View, r *state.Report) bool {
+	for p := range v.PersistentLocks(r.Ino) {
+		if p.IsOrphan() && p.Token == r.Token && p.PID == r.PID {
+			return true
+		}
+	}
+	return false
 }
 
 // sortWaits sorts waits by resource, then by the place of their hosts in the state's queue, then by their places in the queues of the

@@ -38,6 +38,7 @@ func (h *Host) connectParts(formerWrites *table.WriteCounts) {
 		sessionID:          h.session.id,
 		flushNotices:       h.notifier.remote.flush,
 		flushDueNotices:    h.notifier.remote.flushDue,
+		holdUntilApplied:   h.holdUntilApplied,
 		requireLoggedGrant: func(l *Lock) { h.table.RequireLoggedGrant(&l.t) },
 		wake:               make(chan struct{}, 1),
 	}

@@ -24,6 +24,7 @@ type proposer struct {
 	flushNotices       func()      // queues the collected notices for other hosts, which must precede the next command
 	flushDueNotices    func()      // does so unless earlier ones are under way
 	requireLoggedGrant func(*Lock) // makes the next grant of the lock's resource an entry of the log
+	holdUntilApplied   func(*Lock, *statepb.Command)
 
 	wake         chan struct{} // wakes run; holds one token
 	pendingBytes atomic.Int64  // length of all commands for which callers wait
@@ -133,7 +134,7 @@ func (p *proposer) queueInternal(cmd *statepb.Command) {
 	}
 	p.flushNotices()
 	x := &pendingCommand{Internal: true}
-	if cmd.GetAcquire() != nil {
+	if cmd.GetAcquire() != nil || cmd.GetPersist() != nil || cmd.GetAdopt() != nil {
 		x.Unencoded = cmd // it gets the name of a process
 	} else {
 		x.Body = propose.EncodeCommand(cmd)
@@ -258,10 +259,17 @@ func (p *proposer) addProcessNames(cmd *statepb.Command) {
 		}
 		return comm
 	}
+	process := func(thread uint32) (uint32, []byte) {
+		pid := cmp.Or(p.cfg.Processes.Tgid(thread), thread)
+		return pid, name(pid)
+	}
 	switch op := cmd.Op.(type) {
 	case *statepb.Command_Acquire:
-		op.Acquire.Pid = cmp.Or(p.cfg.Processes.Tgid(op.Acquire.Pid), op.Acquire.Pid)
-		op.Acquire.Comm = name(op.Acquire.Pid)
+		op.Acquire.Pid, op.Acquire.Comm = process(op.Acquire.Pid)
+	case *statepb.Command_Persist:
+		op.Persist.Holder.Pid, op.Persist.Holder.Comm = process(op.Persist.Holder.Pid)
+	case *statepb.Command_Adopt:
+		op.Adopt.Holder.Pid, op.Adopt.Holder.Comm = process(op.Adopt.Holder.Pid)
 	case *statepb.Command_Tell:
 		for _, t := range op.Tell.Told {
 			if len(t.Comm) == 0 && (len(t.Host) == 0 || string(t.Host) == p.cfg.Name) {

@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Release releases a lock, or withdraws the request that waits. A lost lock becomes the zero value again and can be requested. Release
-// never waits.
+// Release releases a lock, or withdraws the request that waits. A persistent lock stays as an orphan lock. A lost lock becomes the zero
+// value again and can be requested. Release never waits.
 func (h *Host) Release(l *Lock) {
 	h.mu.Lock()
 	if h.table.WaitingCount() > 0 {
@@ -20,15 +20,26 @@ func (h *Host) Release(l *Lock) {
 		h.finishWait(l, ErrInterrupted)
 	}
 	if l.t.Held() {
-		h.recorder.note(NoticeReleased, l, l.t.Mode, l.t.Token, "")
-		if h.notifier.hasSubscribers() {
-			h.notifier.publish(h.lockNotice(NoticeReleased, l))
-		}
+		h.noteRelease(l)
 	}
-	h.table.Release(&l.t)
+	h.releaseOrLeave(l)
 	h.clearLock(l)
 	l.lost.Store(false)
 	h.unlock()
+}
+
+// noteRelease tells the history and the subscribers that a process gives up a lock.
+func (h *Host) noteRelease(l *Lock) {
+	reason := ""
+	if l.outlivesProcess() {
+		reason = leftReason
+	}
+	h.recorder.note(NoticeReleased, l, l.t.Mode, l.t.Token, reason)
+	if h.notifier.hasSubscribers() {
+		n := h.lockNotice(NoticeReleased, l)
+		n.Reason = reason
+		h.notifier.publish(n)
+	}
 }
 
 // ttl is the time to live of a lock.
@@ -78,13 +89,13 @@ func (l *Lock) stopTTL() {
 	}
 }
 
-// revokeLock takes a lock from its holder.
+// revokeLock takes a lock from its holder. A persistent lock stays as an orphan lock.
 func (h *Host) revokeLock(l *Lock, why string) {
-	if !l.t.Held() {
+	if !l.t.Held() || l.t.IsLeaving() {
 		return
 	}
 	n := h.lockNotice(NoticeLost, l)
-	h.table.Release(&l.t)
+	h.releaseOrLeave(l)
 	h.markLost(l, n, why)
 }
 

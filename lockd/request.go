@@ -31,7 +31,7 @@ const Forever time.Duration = math.MaxInt64
 //   - ErrBusy: NoQueue was set and the lock cannot be granted now.
 //   - ErrTimeout, ErrInterrupted: the request is withdrawn.
 //   - ErrDeadlock: the request waits for its own process, or is the youngest of a cycle.
-//   - ErrNoLocks, ErrDraining, ErrClosed, ErrFlags, state.NotFound: the request was not accepted.
+//   - ErrNoLocks, ErrDraining, ErrClosed, ErrFlags, ErrFormatLevel, state.NotFound: the request was not accepted.
 //   - ErrLost: l was lost before and not released.
 func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 	h.mu.Lock()
@@ -136,7 +136,10 @@ func (h *Host) tryConvert(l *Lock, r *Request, now int64) (granted bool, err err
 	if err := h.checkConversion(l, r); err != nil {
 		return false, err
 	}
-	if r.Mode == l.t.Mode {
+	if l.t.IsPersistent() {
+		r.Flags |= queue.Persistent
+	}
+	if r.Mode == l.t.Mode && l.t.IsPersistent() == (r.Flags&queue.Persistent != 0) {
 		l.t.Flags = r.Flags
 		h.setTTL(l, r.TTL)
 		return true, nil
@@ -160,7 +163,7 @@ func (h *Host) checkRequest(l *Lock, r *Request) error {
 	case l.t.Held() || l.wait != nil:
 		return ErrBusy
 	case h.phase == running:
-		return nil
+		return h.checkPersistent(l, r)
 	case h.phase == draining:
 		return ErrDraining
 	}
@@ -181,7 +184,7 @@ func (h *Host) checkConversion(l *Lock, r *Request) error {
 	case h.phase == draining && !l.t.Mode.Covers(r.Mode):
 		return ErrDraining
 	}
-	return nil
+	return h.checkPersistent(l, r)
 }
 
 // beginRequest stores the resource and the requester in a lock.

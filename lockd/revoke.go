@@ -6,8 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/lockd/table"
 )
@@ -28,11 +30,14 @@ const revokeTimeout = 2 * time.Second
 // could write becomes invalid before the next request is served. Revoke returns ErrNotHeld if the process does not have the lock any more,
 // and ErrNoAnswer if its host does not answer. Then the lock ends with the session of that host.
 func (h *Host) Revoke(c *Call, l *LockInfo, reason string) error {
+	if l.IsOrphan() {
+		return h.revokeOrphanLock(c, l, reason)
+	}
 	r := Revocation{
 		HeldLock: HeldLock{Ino: l.Ino, Mode: l.Mode, Token: l.Token}, PID: l.PID, Unseen: l.Unseen, RangeOwner: l.rangeOwner, Reason: reason,
 	}
 	held := false
-	if l.Here {
+	if l.Host == h.cfg.Name && (l.Here || l.Flags&queue.Persistent != 0) {
 		held = h.RevokeHere(r)
 	} else {
 		c.ParkOnce()
@@ -46,10 +51,33 @@ func (h *Host) Revoke(c *Call, l *LockInfo, reason string) error {
 			return fmt.Errorf("%w: %s", ErrNoAnswer, l.Host)
 		}
 	}
+	if l.Flags&queue.Persistent != 0 {
+		return h.finishRevocation(c, l, reason)
+	}
 	if !held {
 		return ErrNotHeld
 	}
 	return nil
+}
+
+// finishRevocation waits until the state has no record of a persistent lock whose host was asked to end it. If its process has closed the
+// lock before, or its host has failed since, it ends the orphan lock.
+func (h *Host) finishRevocation(c *Call, l *LockInfo, reason string) error {
+	for start := time.Now(); time.Since(start) < leavingTime; time.Sleep(leavingPause) {
+		if _, err := h.Barrier(c); err != nil {
+			return err
+		}
+		records := h.withPersistentLocks(nil, l.Ino)
+		i := slices.IndexFunc(records, func(x LockInfo) bool {
+			return x.Host == l.Host && x.Token == l.Token && x.Mode == l.Mode && (x.PID == l.Tgid || x.PID == l.PID)
+		})
+		if i < 0 {
+			return nil
+		} else if records[i].IsOrphan() {
+			return h.revokeOrphanLock(c, &records[i], reason)
+		}
+	}
+	return fmt.Errorf("%w: %s", ErrNoAnswer, l.Host)
 }
 
 // RevokeHere is Revoke for a lock of this host. It reports whether the process had the lock.
@@ -71,24 +99,26 @@ func (h *Host) RevokeHere(r Revocation) (held bool) {
 // takeAway revokes a lock. If its holder could write the value, a lock without a process stays until the value is marked invalid, so nobody
 // gets the lock before that, and no commit of the next holder is marked.
 func (h *Host) takeAway(l *Lock, why string) {
-	if !l.t.Mode.Writes() {
-		h.revokeLock(l, why)
-		return
+	h.table.EndPersistence(&l.t)
+	if l.t.Mode.Writes() {
+		h.holdUntilApplied(l, &statepb.Command{Op: &statepb.Command_Invalidate{Invalidate: &statepb.Invalidate{Ino: l.t.Ino}}})
 	}
-	keeper := &Lock{t: table.Lock{Ino: l.t.Ino, PID: l.t.PID, UID: l.t.UID}, tgid: l.tgid}
-	keeper.t.User = keeper
+	h.revokeLock(l, why)
+}
+
+// holdUntilApplied proposes a command, and keeps a copy of a held lock in the table until that is applied. The caller holds the mutex.
+func (h *Host) holdUntilApplied(l *Lock, cmd *statepb.Command) {
+	keeper := l.newSubstitute()
 	keeper.lost.Store(true)
 	if !h.table.RestoreLock(&keeper.t, table.HeldLock{Mode: l.t.Mode, Flags: l.t.Flags, Since: l.t.Since, Token: l.t.Token}) {
 		panic("lockfs: the host lock does not cover a lock that is held")
 	}
-	h.revokeLock(l, why)
-	invalidate := &statepb.Command{Op: &statepb.Command_Invalidate{Invalidate: &statepb.Invalidate{Ino: keeper.t.Ino}}}
 	h.revocations++
 	session := h.session.id()
 	h.work.Go(func() {
-		_, err := h.proposer.execute(nil, invalidate, &pendingCommand{Session: session}, waitLimits{cancel: h.stopped, keep: true})
+		_, err := h.proposer.execute(nil, cmd, &pendingCommand{Session: session}, waitLimits{cancel: h.stopped, keep: true})
 		if err != nil { // the session is lost, and its end marks the value
-			h.log.Debug("the value of a revoked lock", "err", err)
+			h.log.Debug("the last command under a lock", "err", err)
 		}
 		h.mu.Lock()
 		defer h.unlock()

@@ -18,7 +18,16 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	switch e.Kind {
 	case table.Granted:
 		h.handleGrant(l, e)
+	case table.Recording:
+		if l.wait != nil {
+			h.reporter.endWait(&l.wait.report)
+		}
+	case table.Left:
+		h.clearLock(l)
 	case table.Refused:
+		if l.t.Held() && l.t.Mode != l.Mode() { // see table.Refused
+			h.noteGrant(l, 0, true)
+		}
 		if l.wait != nil {
 			h.finishWait(l, refusalError(e.Reason))
 		}

@@ -69,6 +69,11 @@ func (h *Host) TakeOver(v *state.View, x Handover) error {
 	h.table.SetTime(now)
 	h.table.TakeOver(x.Session, v, x.HostLocks, cmds)
 	h.table.RenewLease(s.lease.halfway, s.lease.end)
+	for ino, locks := range x.Leaving {
+		for _, l := range locks {
+			h.importLockLocked(new(Lock), ino, l)
+		}
+	}
 	return nil
 }
 
@@ -77,6 +82,10 @@ func (h *Host) TakeOver(v *state.View, x Handover) error {
 func (h *Host) ImportLock(l *Lock, ino uint64, x LockHandover) {
 	h.mu.Lock()
 	defer h.unlock()
+	h.importLockLocked(l, ino, x)
+}
+
+func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 	l.lost.Store(x.Lost)
 	if x.Held.Mode == 0 && x.Async == nil {
 		return

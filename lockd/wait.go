@@ -173,6 +173,10 @@ func (h *Host) awaitGrant(c *Call, l *Lock, w *waiter, r Request) error {
 		err = ErrTimeout
 	}
 	h.mu.Lock()
+	if l.wait == w && l.t.IsRecording() {
+		h.unlock()
+		return h.awaitRecord(w)
+	}
 	defer h.unlock()
 	if err == ErrInterrupted && h.keepPlace(l, w, &r) {
 		return err
@@ -183,7 +187,7 @@ func (h *Host) awaitGrant(c *Call, l *Lock, w *waiter, r Request) error {
 
 // withdrawLock withdraws a request unless it is finished, or is being granted at this moment.
 func (h *Host) withdrawLock(l *Lock, w *waiter, err error) {
-	if w.finished || l.wait != w || w.order != 0 && !l.t.Waits() {
+	if w.finished || l.wait != w || w.order != 0 && !l.t.Waits() || l.t.IsRecording() {
 		return
 	}
 	h.table.Cancel(&l.t)
@@ -228,6 +232,8 @@ func refusalError(r table.Reason) error {
 		return ErrBusy
 	case table.NoLocks:
 		return ErrNoLocks
+	case table.Overlap:
+		return ErrDeadlock
 	case table.NotFound:
 		return state.NotFound
 	}

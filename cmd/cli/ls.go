@@ -19,7 +19,9 @@ func lsCommand() *cobra.Command {
 		Long: `ls lists the held locks and waiting requests at PATH and below it, on all hosts, one a line. The requests of a resource follow
 its holders, in the order of the queue. Without PATH it lists all. It shows only files that the caller may stat, and command
 lines only to the owner of the process and root. If this host has no contact with its cluster, ls says so on standard error, and
-lists the locks that it knew of before.`,
+lists the locks that it knew of before.
+
+A lock in the state orphan has outlived its process. The line names that process, and says for how long the lock is left.`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   listed, even if there was none", "64  several mounts and no PATH",
 			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon does not run"),
@@ -67,7 +69,7 @@ func printLocks(w io.Writer, locks []client.Lock, now time.Time) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "PATH\tMODE\tSTATE\tFOR\tPROCESS\tUSER\tCOMMAND")
 	for _, l := range locks {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", client.Printable(l.Path), l.ModeText(), l.State(), client.Age(now, l.Since),
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", client.Printable(l.Path), l.ModeText(), l.StateText(), client.Age(now, l.Since),
 			l.HolderName(), l.User(),
 			l.Command())
 	}

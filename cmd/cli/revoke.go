@@ -23,6 +23,7 @@ func revokeCommand() *cobra.Command {
 		Long: `revoke takes the lock of PATH from the process that holds it, on whatever host, so that the next request is served. It does not end
 the process. The process learns that its lock is lost: lockfs run ends its command, and reading and writing the descriptor
 fails with EIO. What it has written and not committed is dropped, and a value that it could write becomes invalid.
+revoke also ends persistent locks, and the orphan locks that they become.
 
 HOLDER is needed if several processes hold the lock: HOST:PID as lockfs ls shows it, or HOST for all of that host.
 

@@ -107,17 +107,17 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 	b := &strings.Builder{}
 	path := client.Printable(r.Path)
 	for _, l := range r.Held {
-		fmt.Fprintf(b, "%s is held %s by %s%s\n", path, l.ModeText(), describe(l), heldSince(now, l))
+		fmt.Fprintf(b, "%s %s\n", path, describeHeld(now, l))
 	}
 	for _, l := range r.Waiting {
 		fmt.Fprintf(b, "%s waits for %s on %s%s\n", describe(l), l.ModeText(), path, heldSince(now, l))
 		r.printChain(b, now, l, 1, map[string]bool{requestKey(l): true})
 	}
 	for _, l := range r.Above {
-		fmt.Fprintf(b, "%s above it is held %s by %s%s\n", client.Printable(l.Path), l.ModeText(), describe(l), heldSince(now, l))
+		fmt.Fprintf(b, "%s above it %s\n", client.Printable(l.Path), describeHeld(now, l))
 	}
 	for _, l := range r.Below {
-		fmt.Fprintf(b, "%s below it is held %s by %s%s\n", client.Printable(l.Path), l.ModeText(), describe(l), heldSince(now, l))
+		fmt.Fprintf(b, "%s below it %s\n", client.Printable(l.Path), describeHeld(now, l))
 	}
 	if b.Len() == 0 {
 		fmt.Fprintf(b, "%s is free\n", path)
@@ -173,6 +173,14 @@ func describe(l client.Lock) string {
 		who += ", " + c
 	}
 	return who + ")"
+}
+
+// describeHeld returns what follows the path of a lock in a sentence.
+func describeHeld(now time.Time, l client.Lock) string {
+	if l.IsOrphan() {
+		return fmt.Sprintf("has an orphan lock %s, left by %s %s ago; adopt or revoke it", l.ModeText(), describe(l), client.Age(now, l.Since))
+	}
+	return fmt.Sprintf("is held %s by %s%s", l.ModeText(), describe(l), heldSince(now, l))
 }
 
 func heldSince(now time.Time, l client.Lock) string {

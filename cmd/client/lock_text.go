@@ -18,6 +18,17 @@ func (l Lock) State() string {
 	return "held"
 }
 
+// IsOrphan reports whether the lock has outlived its process. Since is then the time at which it was left.
+func (l Lock) IsOrphan() bool { return l.Fields.Get("orphan") != "" }
+
+// StateText returns State, or "orphan" for an orphan lock. Programs that ask for State see such a lock as held.
+func (l Lock) StateText() string {
+	if l.IsOrphan() {
+		return "orphan"
+	}
+	return l.State()
+}
+
 // Command returns the command line of the process, or its program name if the caller may not see the command line. For a
 // process that the daemon cannot see it says so, and "-" if nothing is known.
 func (l Lock) Command() string {

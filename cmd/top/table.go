@@ -25,7 +25,7 @@ func (r row) cells(now time.Time) []string {
 			by += "+" + strconv.Itoa(len(list)-1)
 		}
 	}
-	return []string{client.Printable(r.Path), r.ModeText(), r.State(), client.Printable(r.HolderName()), r.User(),
+	return []string{client.Printable(r.Path), r.ModeText(), r.StateText(), client.Printable(r.HolderName()), r.User(),
 		client.Age(now, r.Since), waiters, by, r.Command()}
 }
 

@@ -40,6 +40,12 @@ func Invalidate(fd int) error {
 	return err
 }
 
+// EndPersistence makes a descriptor's lock an ordinary one, which is released when the descriptor is closed.
+func EndPersistence(fd int) error {
+	_, err := token(fd, CmdEndPersistence)
+	return err
+}
+
 // TokenOf returns the fencing token of a descriptor's lock.
 func TokenOf(fd int) (Token, error) { return token(fd, CmdToken) }
 
@@ -139,16 +145,35 @@ func SetValue(fd int, data []byte) (generation uint64, err error) {
 		return 0, syscall.EFBIG
 	}
 	b := make([]byte, ValueSize)
+	if err := sendPieces(fd, CmdValueSet, b, data); err != nil {
+		return 0, err
+	}
+	v, err := DecodeValue(b)
+	return v.Generation, err
+}
+
+// Commit stores the values of an Update. An error that is due to one file is a *FileError.
+func Commit(fd int, u Update) error {
+	encoding := u.Encode()
+	if len(encoding) > MaxUpdateSize {
+		return syscall.E2BIG
+	}
+	b := make([]byte, ValueSize)
+	err := sendPieces(fd, CmdUpdate, b, encoding)
+	if v, _ := DecodeValue(b); err != nil && v.Size == 0 && v.Offset > 0 && v.Offset <= uint64(len(u.Files)) {
+		return &FileError{Name: u.Files[v.Offset-1].Name, Err: err}
+	}
+	return err
+}
+
+// sendPieces sends data in as many calls as it needs. The last answer is in b.
+func sendPieces(fd int, cmd uint32, b, data []byte) error {
 	for offset := 0; ; {
 		n := min(MaxPiece, len(data)-offset)
 		Value{Offset: uint64(offset), Size: uint32(len(data)), Data: data[offset : offset+n]}.Encode(b)
-		if err := call(fd, CmdValueSet, b); err != nil {
-			return 0, err
+		offset += n
+		if err := call(fd, cmd, b); err != nil || offset == len(data) {
+			return err
 		}
-		if offset += n; offset < len(data) {
-			continue
-		}
-		v, err := DecodeValue(b)
-		return v.Generation, err
 	}
 }

@@ -29,6 +29,8 @@ int main(void) {
 		offsetof(struct lockfs_info, path), offsetof(struct lockfs_check, text),
 		offsetof(struct lockfs_info, valid), offsetof(struct lockfs_request, valid));
 	printf("%d %d %d %d %d %d\n", LOCKFS_ASYNC, LOCKFS_OVERFLOW, LOCKFS_FAILED, LOCKFS_LOST_LOCK, LOCKFS_VIEW_DLMFS, LOCKFS_EX);
+	printf("%u %u %d %d %zu %zu %d %d\n", (unsigned)LOCKFS_IOC_END_PERSISTENCE, (unsigned)LOCKFS_IOC_UPDATE, LOCKFS_PERSISTENT, LOCKFS_ADOPT,
+		sizeof(struct lockfs_update), sizeof(struct lockfs_update_file), LOCKFS_SETS_VALUE, LOCKFS_CHECKS_GENERATION);
 	return 0;
 }
 `
@@ -45,7 +47,8 @@ int main(void) {
 	}
 	want := fmt.Sprintln(CmdRequest, CmdConvert, CmdToken, CmdSequencer, CmdNotice, CmdValueGet, CmdValueSet, CmdInfo, CmdCheck, CmdAlone, CmdCancel, CmdInvalid) +
 		fmt.Sprintln(valueHead, noticeHead, infoHead, checkHead, 52, 40) +
-		fmt.Sprintln(uint32(Async), uint32(Overflow), uint32(Failed), uint32(LostLock), uint32(ViewDlmfs), MaxMode)
+		fmt.Sprintln(uint32(Async), uint32(Overflow), uint32(Failed), uint32(LostLock), uint32(ViewDlmfs), MaxMode) +
+		fmt.Sprintln(CmdEndPersistence, CmdUpdate, uint32(Persistent), uint32(Adopt), updateHead, fileUpdateHead, setsValue, checksGeneration)
 	if string(out) != want {
 		t.Errorf("C says\n%swant\n%s", out, want)
 	}

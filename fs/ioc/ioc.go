@@ -41,13 +41,17 @@ const (
 	CmdCancel    uint32 = readWrite | TokenSize<<16 | 'L'<<8 | 11
 	CmdInvalid   uint32 = readWrite | TokenSize<<16 | 'L'<<8 | 12
 
+	CmdEndPersistence uint32 = readWrite | TokenSize<<16 | 'L'<<8 | 13
+	CmdUpdate         uint32 = readWrite | ValueSize<<16 | 'L'<<8 | 14
+
 	readWrite uint32 = 3 << 30
 )
 
 // Size returns the size of a command's struct in bytes, or 0 for an unknown command.
 func Size(cmd uint32) int {
 	switch cmd {
-	case CmdRequest, CmdConvert, CmdToken, CmdSequencer, CmdNotice, CmdValueGet, CmdValueSet, CmdInfo, CmdCheck, CmdAlone, CmdCancel, CmdInvalid:
+	case CmdRequest, CmdConvert, CmdToken, CmdSequencer, CmdNotice, CmdValueGet, CmdValueSet, CmdInfo, CmdCheck, CmdAlone, CmdCancel, CmdInvalid,
+		CmdEndPersistence, CmdUpdate:
 		return int(cmd >> 16 & 0x3fff)
 	}
 	return 0

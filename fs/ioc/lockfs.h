@@ -18,6 +18,9 @@ enum lockfs_flag {
 	LOCKFS_NODLCKWT = 1 << 7,  /* the deadlock search ignores its wait */
 	LOCKFS_NODLCKBLK = 1 << 8, /* the deadlock search ignores that it blocks others */
 	LOCKFS_ASYNC = 1 << 9,     /* return at once; poll(2) and a notice report the grant, or a notice "failed" the error */
+
+	LOCKFS_PERSISTENT = 1 << 10, /* the lock stays as an orphan lock when its descriptor is closed */
+	LOCKFS_ADOPT = 1 << 11,      /* take over an orphan lock of this mode: ENOENT if there is none, EAGAIN if it has another mode */
 };
 
 #define LOCKFS_FOREVER 0x7fffffffffffffffULL
@@ -34,6 +37,7 @@ struct lockfs_request {
 };
 
 /* LOCKFS_IOC_CANCEL withdraws an asynchronous request or conversion that waits, and tells which lock remains. EINVAL: nothing waits.
+   LOCKFS_IOC_END_PERSISTENCE lets a persistent lock end with its descriptor. EAGAIN: a conversion waits.
    LOCKFS_IOC_INVALID marks the value invalid until the next commit. EACCES: the lock is neither PW nor EX. */
 struct lockfs_token {
 	__u64 token; /* out */
@@ -49,6 +53,23 @@ struct lockfs_value {
 	__u32 valid;      /* out */
 	__u32 pad;
 	char data[16288];
+};
+
+/* LOCKFS_IOC_UPDATE stores several values of a directory that the descriptor has locked in EX, all or none. It takes, in pieces like a value,
+   a struct lockfs_update and then for each file a struct lockfs_update_file, its name and its value, without padding. After an error that is
+   due to one file, size is 0 and offset is the position of that file, from 1. update.go has the errors. */
+struct lockfs_update {
+	__u32 files; /* at most 1024 */
+	__u32 perm;  /* of the files that are made */
+};
+
+enum lockfs_update_flag { LOCKFS_SETS_VALUE = 1 << 0, LOCKFS_CHECKS_GENERATION = 1 << 1 };
+
+struct lockfs_update_file {
+	__u64 generation; /* that the value must have; 0 for a file that is missing or was never written */
+	__u32 size;       /* of the value */
+	__u16 name_length;
+	__u16 flags;
 };
 
 enum lockfs_kind {
@@ -126,5 +147,7 @@ struct lockfs_alone {
 #define LOCKFS_IOC_ALONE _IOWR('L', 10, struct lockfs_alone)
 #define LOCKFS_IOC_CANCEL _IOWR('L', 11, struct lockfs_token)
 #define LOCKFS_IOC_INVALID _IOWR('L', 12, struct lockfs_token)
+#define LOCKFS_IOC_END_PERSISTENCE _IOWR('L', 13, struct lockfs_token)
+#define LOCKFS_IOC_UPDATE _IOWR('L', 14, struct lockfs_value)
 
 #endif

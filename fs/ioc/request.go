@@ -9,16 +9,18 @@ import (
 type Flags uint32
 
 const (
-	NoQueue   Flags = 1 << iota // fail with EAGAIN instead of waiting
-	Expedite                    // for NL only: grant without queueing
-	QueCvt                      // an upward conversion queues behind the waiting conversions
-	HeadQue                     // queue at the head
-	AltPR                       // grant PR if the requested mode is not available at once
-	AltCW                       // grant CW if the requested mode is not available at once
-	NoBAST                      // no blocking notices for this lock
-	NoDlckWt                    // the deadlock search ignores its wait
-	NoDlckBlk                   // the deadlock search ignores that it blocks others
-	Async                       // return at once; poll(2) and a notice report the grant, or the notice Failed the error
+	NoQueue    Flags = 1 << iota // fail with EAGAIN instead of waiting
+	Expedite                     // for NL only: grant without queueing
+	QueCvt                       // an upward conversion queues behind the waiting conversions
+	HeadQue                      // queue at the head
+	AltPR                        // grant PR if the requested mode is not available at once
+	AltCW                        // grant CW if the requested mode is not available at once
+	NoBAST                       // no blocking notices for this lock
+	NoDlckWt                     // the deadlock search ignores its wait
+	NoDlckBlk                    // the deadlock search ignores that it blocks others
+	Async                        // return at once; poll(2) and a notice report the grant, or the notice Failed the error
+	Persistent                   // the lock stays as an orphan lock when its descriptor is closed; it remains persistent through conversions
+	Adopt                        // take over an orphan lock of this mode, at once: ENOENT if there is none, EAGAIN if it has another mode
 
 	allFlags = 1<<iota - 1
 )
@@ -89,6 +91,8 @@ func (r Request) Encode(b []byte) {
 //
 // It is also the struct of CmdCancel, which withdraws an Async request or conversion that waits. Then it says which lock remains: none, or
 // the one that was to be converted. The error is EINVAL if nothing waits; then the notice of the answer was sent or is on its way.
+//
+// It is the struct of CmdEndPersistence, after which a persistent lock ends with its descriptor. The error is EAGAIN while a conversion waits.
 //
 // And it is the struct of CmdInvalid, which marks the value invalid until the next commit. The error is EACCES without PW or EX.
 type Token struct {

@@ -1,0 +1,106 @@
+package fs
+
+import (
+	"syscall"
+
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd"
+)
+
+// ioctlValueGet returns a part of the value that a read(2) of the descriptor would return.
+func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Errno {
+	v, err := ioc.DecodeValue(payload)
+	if err != nil {
+		return syscall.EINVAL
+	}
+	if errno := h.checkRead(0); errno != 0 {
+		return errno
+	}
+	n := h.currentNode()
+	if n == nil {
+		return syscall.ESTALE
+	}
+	value := h.fs.rules.shownValue(n.Value, n.Invalid)
+	h.mu.Lock()
+	if uncommitted, ok := h.work.uncommittedValue(); ok {
+		value = append([]byte(nil), uncommitted...)
+	}
+	h.mu.Unlock()
+	v.Generation, v.Size, v.Valid = n.Generation, uint32(len(value)), !n.Invalid
+	v.Data = value[min(v.Offset, uint64(len(value))):]
+	v.Data = v.Data[:min(len(v.Data), ioc.MaxPiece)]
+	v.Encode(reply)
+	return 0
+}
+
+// ioctlValueSet takes a part of a new value, and commits the value with its last part. The parts come in order.
+func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Errno {
+	v, err := ioc.DecodeValue(payload)
+	if err != nil {
+		return syscall.EINVAL
+	}
+	if h.fs.options.Restrictions.ReadOnly {
+		return syscall.EROFS
+	}
+	if errno := h.checkWrite(0); errno != 0 {
+		return errno
+	}
+	limit := h.writeLimit()
+	if int64(v.Size) > int64(limit.size) {
+		return limit.errno
+	}
+	value, isComplete, errno := h.addPiece(v)
+	if v.Data = nil; !isComplete {
+		v.Encode(reply)
+		return errno
+	}
+	c.Origin = nil // for an ioctl(2) the kernel raises no inotify event
+	if errno := h.replace(c, value); errno != 0 {
+		return errno
+	}
+	if n := h.currentNode(); n != nil {
+		v.Generation, v.Valid = n.Generation, !n.Invalid
+	}
+	v.Encode(reply)
+	return 0
+}
+
+// ioctlInvalid marks the value invalid.
+func (h *handle) ioctlInvalid(c *lockd.Call, payload, reply []byte) syscall.Errno {
+	if _, err := ioc.DecodeToken(payload); err != nil {
+		return syscall.EINVAL
+	}
+	if h.fs.options.Restrictions.ReadOnly {
+		return syscall.EROFS
+	}
+	if errno := h.checkWrite(0); errno != 0 {
+		return errno
+	}
+	if !h.lock.Mode().Writes() {
+		return syscall.EACCES
+	}
+	if err := h.fs.host.Invalidate(c, &h.lock, h.ino); err != nil {
+		return errno(err, forLock)
+	}
+	ioc.Token{Token: h.lock.Token(), Mode: uint32(h.lock.Mode())}.Encode(reply)
+	return 0
+}
+
+// addPiece adds a piece to those that came before. With the last piece it returns all their bytes.
+func (h *handle) addPiece(v ioc.Value) (all []byte, isComplete bool, errno syscall.Errno) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	w := h.ensureWork()
+	if v.Offset == 0 {
+		w.newValue = nil
+	}
+	if v.Offset != uint64(len(w.newValue)) || len(v.Data) == 0 && v.Size != 0 {
+		return nil, false, syscall.EINVAL
+	}
+	w.newValue = append(w.newValue, v.Data...)
+	if len(w.newValue) < int(v.Size) {
+		return nil, false, 0
+	}
+	all, w.newValue = w.newValue, nil
+	return all, true, 0
+}

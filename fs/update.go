@@ -1,0 +1,123 @@
+package fs
+
+import (
+	"errors"
+	"syscall"
+
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// This file commits several values as one, see ioc.Update. The kernel sees none of the names, so all permissions are checked here.
+
+// ioctlUpdate takes a piece of an update, and commits the update with its last piece. The reply counts also after an error.
+func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno {
+	var position int
+	defer func() { ioc.Value{Offset: uint64(position)}.Encode(reply) }()
+	v, err := ioc.DecodeValue(payload)
+	switch {
+	case err != nil:
+		return syscall.EINVAL
+	case h.fs.options.Restrictions.ReadOnly:
+		return syscall.EROFS
+	case v.Size > ioc.MaxUpdateSize:
+		return syscall.E2BIG
+	}
+	if errno := h.lockTurn.take(c, false); errno != 0 { // the lock keeps its mode
+		return errno
+	}
+	defer h.lockTurn.leave()
+	switch {
+	case h.isLost(0):
+		return syscall.EIO
+	case h.lock.Mode() != queue.EX:
+		return syscall.EACCES
+	}
+	encoding, isComplete, errno := h.addPiece(v)
+	if !isComplete {
+		return errno
+	}
+	u, err := ioc.DecodeUpdate(encoding)
+	switch {
+	case err != nil:
+		return syscall.EINVAL
+	case len(u.Files) > ioc.MaxUpdateFiles:
+		return syscall.E2BIG
+	}
+	position, errno = h.commitUpdate(c, u)
+	return errno
+}
+
+// commitUpdate commits an update. position is that of the file to which an error is due, from 1; 0: none.
+func (h *handle) commitUpdate(c *lockd.Call, u ioc.Update) (position int, e syscall.Errno) {
+	c.Origin = nil // for an ioctl(2) the kernel neither raises inotify events nor drops what it has cached
+	// Names, and values in the view posix, change without a lock. So a refusal counts only if this host has applied all earlier changes.
+	for attempt := range maxRepeats {
+		op, position, e := h.prepareUpdate(c, u)
+		if e == 0 {
+			if err := h.fs.host.Update(c, &h.lock, op); !errors.Is(err, state.Stale) {
+				return 0, errno(err, forTree)
+			}
+		} else if attempt > 0 {
+			return position, e
+		} else if _, err := h.fs.host.Barrier(c); err != nil {
+			return 0, errno(err, forTree)
+		}
+	}
+	return 0, syscall.EBUSY
+}
+
+// prepareUpdate returns the command for an update, or the error and the position of its file.
+func (h *handle) prepareUpdate(c *lockd.Call, u ioc.Update) (op *statepb.Update, position int, e syscall.Errno) {
+	v := h.fs.host.View()
+	dir := v.Node(h.ino)
+	switch {
+	case dir == nil || !dir.Dir:
+		return nil, 0, syscall.ENOTDIR
+	case h.fs.rules.hasDomains:
+		return nil, 0, syscall.EPERM
+	case !h.fs.visibilityOf(c).user.maySearch(ownershipOf(dir)):
+		return nil, 0, syscall.EACCES
+	}
+	op = &statepb.Update{Dir: dir.Ino, Perm: u.Perm, Uid: c.UID, Gid: c.GID}
+	if dir.Perm&syscall.S_ISGID != 0 {
+		op.Gid = dir.GID
+	}
+	seen := make(map[string]bool, len(u.Files))
+	for i, file := range u.Files {
+		part, e := h.fs.prepareFileUpdate(c, v, dir, file)
+		if seen[file.Name] {
+			e = syscall.EINVAL
+		}
+		if e != 0 {
+			return nil, i + 1, e
+		}
+		seen[file.Name] = true
+		op.Files = append(op.Files, part)
+	}
+	return op, 0, 0
+}
+
+func (f *FS) prepareFileUpdate(c *lockd.Call, v *state.View, dir *state.Node, file ioc.FileUpdate) (*statepb.FileUpdate, syscall.Errno) {
+	if errno := f.checkName(dir.Ino, file.Name); errno != 0 {
+		return nil, errno
+	}
+	part, needed := &statepb.FileUpdate{Name: []byte(file.Name)}, mayRead
+	if file.SetsValue {
+		part.Value, needed = file.Value, mayWrite
+	}
+	if file.ChecksGeneration {
+		part.Generation = &file.Generation
+	}
+	decisive := dir // the node whose permissions count
+	if n := v.Lookup(dir.Ino, file.Name); n != nil {
+		part.Ino, decisive = n.Ino, n
+	}
+	if f.rightsFor(c, decisive, 0)&needed == 0 {
+		return nil, syscall.EACCES
+	}
+	return part, errno(v.CheckFileUpdate(dir.Ino, part).Err(), forTree)
+}

@@ -1,0 +1,193 @@
+// Locks that outlive their process. The rules are in lockd/table and lockd/state; this file connects them with descriptors and users.
+
+package lockd
+
+import (
+	"context"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/lockd/table"
+)
+
+// leftReason is the reason in the notice that a process has closed a persistent lock.
+const leftReason = "it stays as an orphan lock"
+
+// checkPersistent returns the error for a request or conversion whose lock cannot be persistent. A time to live needs a host that keeps
+// the time, which an orphan lock does not have.
+func (h *Host) checkPersistent(l *Lock, r *Request) error {
+	switch {
+	case r.Flags&queue.Persistent == 0 && !l.t.IsPersistent():
+		return nil
+	case !h.View().HasPersistentLocks():
+		return ErrFormatLevel
+	case r.TTL != Forever && (r.TTL != 0 || l.ttl() != nil):
+		return ErrFlags
+	}
+	return nil
+}
+
+// outlivesProcess reports whether the lock is persistent, and its process knows that it has it. The caller holds the mutex.
+func (l *Lock) outlivesProcess() bool { return l.t.IsPersistent() && l.Mode() != queue.None }
+
+// releaseOrLeave takes a lock out of the table. A persistent one becomes an orphan lock.
+func (h *Host) releaseOrLeave(l *Lock) {
+	if !l.outlivesProcess() {
+		h.table.Release(&l.t)
+		return
+	}
+	substitute := l.newSubstitute()
+	h.table.Leave(&l.t, &substitute.t)
+	h.reporter.locks.add(substitute)
+}
+
+// newSubstitute returns a lock without a descriptor that can take the place of l in the table.
+func (l *Lock) newSubstitute() *Lock {
+	substitute := &Lock{t: table.Lock{Ino: l.t.Ino, PID: l.t.PID, UID: l.t.UID}, tgid: l.tgid}
+	substitute.t.User = substitute
+	return substitute
+}
+
+// EndPersistence makes a persistent lock an ordinary one, and waits until the cluster knows that. It does nothing for other locks. The
+// error is ErrBusy while a conversion waits.
+func (h *Host) EndPersistence(c *Call, l *Lock) error {
+	h.lockUpdated()
+	isPersistent, waits := l.t.IsPersistent(), l.wait != nil
+	if isPersistent && !waits {
+		h.table.EndPersistence(&l.t)
+		h.reporter.locks.add(l) // its flags
+	}
+	h.unlock()
+	switch {
+	case !isPersistent:
+		return l.Err()
+	case waits:
+		return ErrBusy
+	}
+	_, err := h.executeUnderLock(c, l, newBarrier(), waitLimits{timeout: h.cfg.OpTimeout})
+	return err
+}
+
+// Adoption says which orphan lock a process takes over.
+type Adoption struct {
+	Request        // without Persistent in its flags the lock becomes an ordinary one
+	OfAnyUser bool // false: only one that the caller's user has left
+	Notify    bool // the Listener gets a notice of the grant
+}
+
+// leavingTime is the time for which an adoption waits for a persistent lock whose process has just closed it, and leavingPause the pause
+// between two looks.
+const (
+	leavingTime  = time.Second
+	leavingPause = 2 * time.Millisecond
+)
+
+// Adopt takes over an orphan lock of a resource that has the requested mode: the oldest one that was left on this host, or else on any. It
+// never waits for another process. Its errors are those of Lock, and
+//
+//   - ErrNoOrphanLock: the resource has none.
+//   - ErrBusy: they have other modes, the resource is in a lock delay, or the host of a persistent lock does not answer.
+//   - ErrOtherUser: see Adoption.OfAnyUser.
+func (h *Host) Adopt(c *Call, l *Lock, a Adoption) error {
+	if !h.View().HasPersistentLocks() {
+		return ErrFormatLevel
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), leavingTime)
+	defer cancel()
+	for {
+		if _, err := h.Barrier(c); err != nil {
+			return err
+		}
+		v := h.View()
+		orphan, err := h.chooseOrphanLock(v, &a, c.UID)
+		if err == nil {
+			if err := h.adoptLock(c, l, orphan, &a); err != state.NotFound { // else another process was faster
+				return err
+			}
+		} else if !h.mayBeLeaving(ctx, v, &a) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ErrBusy
+		case <-time.After(leavingPause):
+		}
+	}
+}
+
+func (h *Host) chooseOrphanLock(v *state.View, a *Adoption, uid uint32) (oldest *state.PersistentLock, err error) {
+	err = ErrNoOrphanLock
+	for p := range v.PersistentLocks(a.Ino) {
+		switch {
+		case !p.IsOrphan():
+		case p.Mode != a.Mode:
+			err = ErrBusy
+		case !a.OfAnyUser && p.UID != uid:
+			err = ErrOtherUser
+		case p.Host == h.cfg.Name:
+			return p, nil
+		case oldest == nil:
+			oldest = p
+		}
+	}
+	if oldest == nil {
+		return nil, err
+	}
+	return oldest, nil
+}
+
+// mayBeLeaving reports whether the resource has a persistent lock of which its host does not say that a process has it. close(2) does not wait
+// for the daemon, so a program may be sure that the lock was left before the log has that.
+func (h *Host) mayBeLeaving(ctx context.Context, v *state.View, a *Adoption) bool {
+	for p := range v.PersistentLocks(a.Ino) {
+		if !p.IsOrphan() && h.confirmOn(ctx, p.Host, HeldLock{Ino: p.Ino, Mode: p.Mode, Token: p.Token}) != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// adoptLock takes over one orphan lock. It waits for the answer of the log, or for the end of the lease.
+func (h *Host) adoptLock(c *Call, l *Lock, orphan *state.PersistentLock, a *Adoption) error {
+	h.lockUpdated()
+	if err := h.checkRequest(l, &a.Request); err != nil {
+		h.unlock()
+		return err
+	}
+	h.beginRequest(l, c, a.Ino)
+	w := &waiter{done: make(chan struct{}), mode: a.Mode, ttl: a.TTL}
+	l.wait, l.async = w, a.Notify
+	h.table.Adopt(&l.t, orphan, a.Flags)
+	h.unlock()
+	return h.awaitRecord(w)
+}
+
+// awaitRecord waits for the end of a request that cannot be withdrawn, see table.Lock.IsRecording.
+func (h *Host) awaitRecord(w *waiter) error {
+	select {
+	case <-w.done:
+		return w.err
+	case <-h.stopped:
+		return ErrClosed
+	}
+}
+
+// revokeOrphanLock ends an orphan lock of a listing.
+func (h *Host) revokeOrphanLock(c *Call, l *LockInfo, reason string) error {
+	n := Notice{
+		Kind: NoticeLost, Time: h.wall(), Ino: l.Ino, Mode: l.Mode, Token: l.Token, By: Party{Host: l.Host, PID: l.PID, Comm: l.Comm},
+		Path: h.View().Path(l.Ino), Reason: reason,
+	}
+	op := &statepb.RevokeOrphanLock{Ino: l.Ino, OrphanId: l.orphanID}
+	if _, err := h.Execute(c, &statepb.Command{Op: &statepb.Command_RevokeOrphanLock{RevokeOrphanLock: op}}); err == state.NotFound {
+		return ErrNotHeld
+	} else if err != nil {
+		return err
+	}
+	h.mu.Lock()
+	defer h.unlock()
+	h.notifier.publish(n)
+	return nil
+}

@@ -1,0 +1,123 @@
+package lockd_test
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+func (r *rig) raiseLevel() {
+	r.log.Command(&statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: state.NewestLevel}}})
+	synctest.Wait()
+}
+
+func persistent(ino uint64) lockd.Request {
+	return lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.Persistent}
+}
+
+// mustHaveRecords checks for each persistent lock of the state whether it is an orphan lock.
+func (r *rig) mustHaveRecords(areOrphans ...bool) {
+	r.Helper()
+	synctest.Wait()
+	var got []bool
+	for p := range r.h.View().AllPersistentLocks() {
+		got = append(got, p.IsOrphan())
+	}
+	if !slices.Equal(got, areOrphans) {
+		r.Fatalf("persistent locks are orphans: %v, want %v", got, areOrphans)
+	}
+}
+
+func TestPersistentLockNeedsItsLevelAndNoTTL(t *testing.T) {
+	bubble(t, func(r *rig) {
+		req := persistent(r.make("/a"))
+		r.request(1, req).mustEnd(lockd.ErrFormatLevel)
+		r.raiseLevel()
+		req.TTL = time.Second
+		r.request(1, req).mustEnd(lockd.ErrFlags)
+		r.mustBeEmpty()
+	})
+}
+
+// The host has the lock cached, and applies no entries for a while. The time of the request ends meanwhile.
+func TestPersistentGrantWaitsForItsRecord(t *testing.T) {
+	bubble(t, func(r *rig) {
+		r.raiseLevel()
+		req := persistent(r.make("/a"))
+		r.h.Release(r.lock(req.Ino, queue.EX, 1))
+		r.m.SetDeaf(true)
+		req.Wait = 100 * time.Millisecond
+		a := r.request(1, req)
+		time.Sleep(time.Second)
+		r.mode(a.mustWait().l, queue.None)
+		r.m.SetDeaf(false)
+		r.mode(a.mustEnd(nil).l, queue.EX)
+		r.mustHaveRecords(false)
+		r.h.Release(a.l)
+		r.mustHaveRecords(true)
+		r.mustBeEmpty()
+	})
+}
+
+func TestRequestClosedBeforeItsRecordLeavesNothing(t *testing.T) {
+	bubble(t, func(r *rig) {
+		r.raiseLevel()
+		ino, notices := r.make("/a"), new(recorder)
+		r.h.Release(r.lock(ino, queue.EX, 1))
+		r.m.SetDeaf(true)
+		l := &lockd.Lock{Listener: notices}
+		r.must(r.h.LockAsync(call(1), l, persistent(ino)))
+		r.h.Release(l)
+		r.m.SetDeaf(false)
+		r.mustHaveRecords()
+		if got := notices.kinds(); got != "" {
+			t.Errorf("notices: %s", got)
+		}
+	})
+}
+
+// One of the locks is closed, and stays in the table because its process has the directory.
+func TestPersistentLocksAreTakenOver(t *testing.T) {
+	bubble(t, func(r *rig) {
+		r.raiseLevel()
+		dir := r.lock(r.make("/d/"), queue.EX, 1)
+		closed := r.request(1, persistent(r.make("/d/f"))).mustEnd(nil).l
+		held := r.request(2, persistent(r.make("/a"))).mustEnd(nil).l
+		r.h.Release(closed)
+		r.takeOver([]*lockd.Lock{dir, held}, func() {})
+		r.mustHaveRecords(false, false)
+		r.h.Release(dir)
+		r.mustHaveRecords(true, false)
+		r.h.Release(held)
+		r.mustHaveRecords(true, true)
+		r.mustBeEmpty()
+	})
+}
+
+// The host has the file's lock cached. It must not grant that while the fate of the update is unknown.
+func TestUnansweredUpdateExcludesLaterLocks(t *testing.T) {
+	bubbleWith(t, lockd.Config{OpTimeout: time.Second}, func(r *rig) {
+		r.raiseLevel()
+		dirIno, ino := r.make("/d/"), r.make("/d/f")
+		r.h.Release(r.lock(ino, queue.PR, 2))
+		dir := r.lock(dirIno, queue.EX, 1)
+		r.m.SetDeaf(true)
+		op := &statepb.Update{Dir: dirIno, Files: []*statepb.FileUpdate{{Name: []byte("f"), Ino: ino, Value: []byte("new")}}}
+		if err := r.h.Update(call(1), dir, op); err != lockd.ErrNoQuorum {
+			t.Fatalf("update: %v", err)
+		}
+		r.h.Release(dir)
+		reader := r.request(2, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
+		r.m.SetDeaf(false)
+		reader.mustEnd(nil)
+		if value := r.h.View().Node(ino).Value; string(value) != "new" {
+			t.Errorf("the reader sees %q", value)
+		}
+	})
+}
