@@ -49,7 +49,7 @@ spec:
         - operator: Exists
       containers:
         - name: lockfs
-          image: lockfs:0.2.0-dev
+          image: lockfs:0.3.0-dev
           # Declare no ports: two pods of a node could not run at the same time.
           args:
             - mount

@@ -5,12 +5,12 @@ import (
 	"encoding/gob"
 	"os"
 	"os/exec"
-	"slices"
 	"testing"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"pgregory.net/rapid"
 
+	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/tests/released"
 )
 
@@ -36,9 +36,9 @@ type releasedReply struct {
 }
 
 // startReleased builds and starts the state machine of the released version.
-func startReleased(t *testing.T) *releasedState {
+func startReleased(t *testing.T, v released.Version) *releasedState {
 	t.Helper()
-	cmd := exec.Command(released.BuildMain(t, "testdata/released/main.go", "lockd/queue", "lockd/state"))
+	cmd := exec.Command(v.BuildMain(t, "testdata/released/main.go", "testdata/released/names_"+v.Name+".go"))
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -113,10 +113,17 @@ func (g *commandGenerator) damage(entry []byte) []byte {
 	return append(b, byte(g.number("field", 255)), byte(g.number("byte", 255)))
 }
 
-// TestReleasedVersionComesToSameDigests applies the same logs with this version and with the released one: the seed history and
+// TestReleasedVersionComesToSameDigests applies the same logs with this version and with each released one: the seed history and
 // random ones. Hosts of both versions may be in one cluster, which would not notice if their states differed.
 func TestReleasedVersionComesToSameDigests(t *testing.T) {
-	released := startReleased(t)
+	for _, v := range released.All {
+		t.Run(v.Name, func(t *testing.T) { compareWithReleased(t, v) })
+	}
+}
+
+// compareWithReleased compares with one version. The random logs rise through the format levels that it reads.
+func compareWithReleased(t *testing.T, v released.Version) {
+	released := startReleased(t, v)
 	s := New()
 	for i, entry := range seedEntries() {
 		s, _ = released.apply(t, s, uint64(i+1), entry, true)
@@ -128,11 +135,15 @@ func TestReleasedVersionComesToSameDigests(t *testing.T) {
 		g := &commandGenerator{t: t, state: New()}
 		for index := uint64(1); index <= 100; index++ {
 			cmds := g.drawEntry(index)
+			raises := g.state.Level() < v.Level && g.number("raise", 20) == 0
+			if raises {
+				cmds = append(cmds, newCommand(&statepb.RaiseLevel{Level: g.state.Level() + 1}))
+			}
 			for _, c := range cmds {
 				drawn[c.ProtoReflect().WhichOneof(operationField).Name()]++
 			}
 			entry := EncodeEntry(cmds)
-			if g.number("damaged", 30) == 0 {
+			if !raises && g.number("damaged", 30) == 0 { // the present version rightly accepts a higher level
 				entry = g.damage(entry)
 			}
 			t.Logf("entry %d: %v", index, cmds)
@@ -143,11 +154,20 @@ func TestReleasedVersionComesToSameDigests(t *testing.T) {
 		}
 	})
 	for i := range operationField.Fields().Len() {
-		op := operationField.Fields().Get(i).Name()
-		later := slices.Contains([]protoreflect.Name{"raise_level", "keep", "set_removable"}, op)
-		if drawn[op] == 0 && !later && !t.Failed() {
-			t.Errorf("the random logs have no %s", op)
+		op := operationField.Fields().Get(i)
+		if drawn[op.Name()] == 0 && isKnownTo(v, op) && !t.Failed() {
+			t.Errorf("the random logs have no %s", op.Name())
 		}
 	}
 	t.Logf("%d entries refused; commands: %v", refused, drawn)
+}
+
+// isKnownTo reports whether a released version has a kind of command.
+func isKnownTo(v released.Version, op protoreflect.FieldDescriptor) bool {
+	c := &statepb.Command{}
+	c.ProtoReflect().Mutable(op)
+	if c.GetRaiseLevel() != nil {
+		return v.Level > FirstLevel
+	}
+	return levelOf(c) <= v.Level
 }

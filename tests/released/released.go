@@ -1,4 +1,4 @@
-// Package released builds the released version of lockfs, for tests that run it beside the present one. The sources come from the git history
+// Package released builds released versions of lockfs, for tests that run them beside the present one. The sources come from the git history
 // of this checkout and the libraries are those of the present version, so the build needs no network.
 package released
 
@@ -10,27 +10,41 @@ import (
 	"testing"
 )
 
-// commit is the commit of the released version, which hosts in a cluster may still run.
-const commit = "2620714c47979eda3e4e92de91129873a85f590c"
-
-// BuildProgram builds the program lockfs and returns its path. The file is removed at the end of the test.
-func BuildProgram(t testing.TB) string {
-	t.Helper()
-	dir := extract(t, "cluster", "cmd", "fs", "lockd")
-	return build(t, dir, "./cmd/lockfs")
+// A Version is a release that hosts in a cluster may still run.
+type Version struct {
+	Name   string
+	Level  uint32 // the newest format level that it reads
+	commit string
 }
 
-// BuildMain builds the main package in a file of the present version with packages of the released one, which are in some directories. It
-// returns the path of the program, which is removed at the end of the test.
-func BuildMain(t testing.TB, file string, dirs ...string) string {
+// The releases.
+var (
+	V01 = Version{Name: "0.1", Level: 1, commit: "2620714c47979eda3e4e92de91129873a85f590c"}
+	V02 = Version{Name: "0.2", Level: 2, commit: "3864c2886658f17d4468662775d0788e85595e9c"}
+
+	All  = []Version{V01, V02} // the oldest first
+	Last = All[len(All)-1]
+)
+
+// BuildProgram builds the program lockfs and returns its path. The file is removed at the end of the test.
+func (v Version) BuildProgram(t testing.TB) string {
 	t.Helper()
-	dir := extract(t, dirs...)
-	copyFile(t, file, filepath.Join(dir, "main.go"))
+	return build(t, extract(t, v.commit), "./cmd/lockfs")
+}
+
+// BuildMain builds a main package from files of the present version, with the packages of the released one. It returns the path of the
+// program, which is removed at the end of the test.
+func (v Version) BuildMain(t testing.TB, files ...string) string {
+	t.Helper()
+	dir := extract(t, v.commit)
+	for _, file := range files {
+		copyFile(t, file, filepath.Join(dir, filepath.Base(file)))
+	}
 	return build(t, dir, ".")
 }
 
-// extract writes directories of the released version to a new directory, with the module files of the present version.
-func extract(t testing.TB, dirs ...string) string {
+// extract writes the sources of a commit to a new directory, with the module files of the present version.
+func extract(t testing.TB, commit string) string {
 	t.Helper()
 	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), t.TempDir()
 	if out, err := run(top, "git", "cat-file", "-e", commit+"^{commit}"); err != nil {
@@ -38,7 +52,7 @@ func extract(t testing.TB, dirs ...string) string {
 			"with it; get the whole history with git fetch --unshallow (%s)", commit, out)
 	}
 	archive := filepath.Join(dir, "released.tar")
-	mustRun(t, top, "git", append([]string{"archive", "-o", archive, commit}, dirs...)...)
+	mustRun(t, top, "git", "archive", "-o", archive, commit, "cluster", "cmd", "fs", "lockd")
 	mustRun(t, dir, "tar", "-xf", archive)
 	for _, name := range []string{"go.mod", "go.sum"} {
 		copyFile(t, filepath.Join(top, name), filepath.Join(dir, name))

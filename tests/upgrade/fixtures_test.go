@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/lockfs/lockfs/lockd/state"
@@ -20,14 +19,16 @@ import (
 //	snapshot   a snapshot that `lockfs snapshot save` wrote
 //	listing    the tree as that release showed it
 //
-// Each later version must open them all and show the same tree. To add a level, name its last release in package tests/released, name the new
-// directory below, and write it once:
+// Each later version must open them all and show the same tree. To add a level, name its last release in package tests/released, and write
+// the directory once:
 //
 //	go test ./tests/upgrade -run TestFixturesOpen -write
 var write = flag.Bool("write", false, "write the fixtures of the released version")
 
-// releasedFixtures has the fixtures of the version in package tests/released.
-const releasedFixtures = "testdata/level1"
+// releasedFixtures has the fixtures of the last release.
+var releasedFixtures = fixturesOf(released.Last)
+
+func fixturesOf(v released.Version) string { return fmt.Sprint("testdata/level", v.Level) }
 
 // makeTree makes one of each kind of thing that lasts.
 const makeTree = `set -e
@@ -53,7 +54,7 @@ stat -c %.9Y empty`
 
 // writeFixtures writes the fixtures of the released version.
 func writeFixtures(t *testing.T) {
-	program := released.BuildProgram(t)
+	program := released.Last.BuildProgram(t)
 	d := harness.Prepare(t, harness.Options{
 		Views: []string{"posix", "lock"}, Program: program, Args: []string{"--name", "fixture", "--session-ttl", "3s"},
 	})
@@ -77,6 +78,7 @@ func writeFixtures(t *testing.T) {
 	d.Start()
 	holder := d.Shell(t)
 	holder.MustRun("exec 8<$M/text@pr 9<>$M/empty")
+	holder.MustRun("echo open >$P/removed && exec 7<$P/removed && rm $P/removed")
 	d.Kill()
 	save("killed", packDirectory(t, data))
 	holder.Kill()
@@ -87,11 +89,8 @@ func TestFixturesOpen(t *testing.T) {
 	if *write {
 		writeFixtures(t)
 	}
-	levels, err := filepath.Glob("testdata/level*")
-	if err != nil || len(levels) == 0 {
-		t.Fatal("no fixtures: ", err)
-	}
-	for _, level := range levels {
+	for _, v := range released.All {
+		level := fixturesOf(v)
 		read := func(name string) string {
 			b, err := os.ReadFile(filepath.Join(level, name))
 			if err != nil {
@@ -118,7 +117,7 @@ func TestFixturesOpen(t *testing.T) {
 					t.Errorf("the tree is\n%s\nand was\n%s", got, want)
 				}
 				d.MustRunScript(t, "for f in text empty; do flock $P/$f true; done")
-				want := strings.TrimPrefix(filepath.Base(level), "level")
+				want := fmt.Sprint(v.Level)
 				if name == "snapshot" {
 					want = fmt.Sprint(state.NewestLevel) // it is a new cluster
 				}

@@ -1,4 +1,4 @@
-// Package upgrade tests hosts with the released version of lockfs and hosts with the present one in one cluster.
+// Package upgrade tests hosts with a released version of lockfs and hosts with the present one in one cluster.
 package upgrade
 
 import (
@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/tests/harness"
 	"github.com/lockfs/lockfs/tests/released"
 )
@@ -36,10 +37,20 @@ func stop(t *testing.T, d *harness.Daemon) {
 	}
 }
 
-// TestHostsChangeVersionOneByOne begins with three hosts of the released version. Each is replaced by the present version while another one
+// TestHostsChangeVersionOneByOne begins with three hosts of a released version. Each is replaced by the present version while another one
 // holds a lock.
 func TestHostsChangeVersionOneByOne(t *testing.T) {
-	old := released.BuildProgram(t)
+	t.Parallel()
+	for _, v := range released.All {
+		t.Run(v.Name, func(t *testing.T) {
+			t.Parallel()
+			changeVersionOneByOne(t, v)
+		})
+	}
+}
+
+func changeVersionOneByOne(t *testing.T, v released.Version) {
+	old := v.BuildProgram(t)
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 5, Voters: 3})
 	for _, d := range c.Hosts[:3] {
 		d.SetProgram(old)
@@ -63,7 +74,11 @@ func TestHostsChangeVersionOneByOne(t *testing.T) {
 		count++
 	}
 
-	if r := a.RunScript(t, "$BIN upgrade --mount $M", 0); r.Code != 65 || !strings.Contains(r.Out, "restart the daemon with the new version first") {
+	want := harness.Result{Out: fmt.Sprintf("format level %d, the newest that its hosts read", v.Level)}
+	if v == released.V01 {
+		want = harness.Result{Code: 65, Out: "restart the daemon with the new version first"}
+	}
+	if r := a.RunScript(t, "$BIN upgrade --mount $M", 0); r.Code != want.Code || !strings.Contains(r.Out, want.Out) {
 		t.Errorf("exit code %d: %s", r.Code, r.Out)
 	}
 
@@ -89,16 +104,7 @@ func TestHostsChangeVersionOneByOne(t *testing.T) {
 	fifth.SetProgram(old)
 	fifth.Start()
 	works(fifth, "y")
-	harness.WaitUntil(t, exitTime, "the digests of both versions at one index", func() (string, bool) {
-		present, earlier := a.Digest(), fifth.Digest()
-		if present["index"] != earlier["index"] {
-			return fmt.Sprint(present, earlier), false
-		}
-		if present["digest"] != earlier["digest"] {
-			t.Fatalf("the states of the two versions differ: %v, %v", present, earlier)
-		}
-		return "", true
-	})
+	compareStates(t, a, fifth)
 
 	t.Log("the format level waits for them")
 	upgrade := a.RunScript(t, "$BIN upgrade --now --mount $M", 0)
@@ -107,16 +113,13 @@ func TestHostsChangeVersionOneByOne(t *testing.T) {
 	}
 	restart(t, b, "")
 	restart(t, fifth, "")
-	if out := b.MustRunScript(t, "$BIN upgrade --now --mount $M"); !strings.Contains(out, "The cluster has format level 2") {
+	if out := b.MustRunScript(t, "$BIN upgrade --now --mount $M"); !strings.Contains(out, fmt.Sprint("The cluster has format level ", state.NewestLevel)) {
 		t.Error(out)
 	}
 	third.Kill() // it may have applied the new level or not
 	third.Start()
 	for _, d := range c.Hosts {
-		harness.WaitUntil(t, exitTime, "format level 2", func() (string, bool) {
-			level := d.Status()["format-level"]
-			return level, level == "2"
-		})
+		waitForLevel(t, d, state.NewestLevel)
 		works(d, "y")
 	}
 
@@ -124,15 +127,40 @@ func TestHostsChangeVersionOneByOne(t *testing.T) {
 	stop(t, b)
 	before := hashDirectory(t, filepath.Join(b.Dir, "data"))
 	b.SetProgram(old)
-	if r := b.MustRefuse(); !strings.Contains(r.Out, "is of format 2 and this program knows format 1 only") {
+	if r := b.MustRefuse(); !strings.Contains(r.Out, fmt.Sprintf("is of format %d and this program ", state.NewestLevel)) {
 		t.Error(r.Out)
 	}
 	if hashDirectory(t, filepath.Join(b.Dir, "data")) != before {
 		t.Error("the refused program has changed the data directory")
 	}
-	if r := b.MustRefuse("--name", "f", "--data-dir", filepath.Join(b.Dir, "new")); !strings.Contains(r.Out, "reads format level 1 only") {
+	r := b.MustRefuse("--name", "f", "--data-dir", filepath.Join(b.Dir, "new"))
+	if !strings.Contains(r.Out, fmt.Sprintf("reads format level %d only", v.Level)) {
 		t.Error(r.Out)
 	}
+}
+
+// waitForLevel waits until a host has a format level.
+func waitForLevel(t *testing.T, d *harness.Daemon, want uint32) {
+	t.Helper()
+	harness.WaitUntil(t, exitTime, fmt.Sprint("format level ", want), func() (string, bool) {
+		level := d.Status()["format-level"]
+		return level, level == fmt.Sprint(want)
+	})
+}
+
+// compareStates fails the test if two hosts have different states at the same index.
+func compareStates(t *testing.T, a, b *harness.Daemon) {
+	t.Helper()
+	harness.WaitUntil(t, exitTime, "the digests of both versions at one index", func() (string, bool) {
+		first, second := a.Digest(), b.Digest()
+		if first["index"] != second["index"] {
+			return fmt.Sprint(first, second), false
+		}
+		if first["digest"] != second["digest"] {
+			t.Fatalf("the states of the two versions differ: %v, %v", first, second)
+		}
+		return "", true
+	})
 }
 
 // hashDirectory returns a hash of the names and contents of all files below a directory.

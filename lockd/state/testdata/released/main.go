@@ -1,6 +1,6 @@
 // Command released runs the state machine of a released version, for the test that compares the present version with it. It is built
-// with that version's package state, never with the present one, so it uses the names of that version. It answers requests on its
-// standard input.
+// with that version's package state, never with the present one, and with the file names_VERSION.go, which has the names that
+// differ between versions. It answers requests on its standard input.
 package main
 
 import (
@@ -46,7 +46,7 @@ func main() {
 		case q.Index != 0:
 			_, err = s.Apply(q.Index, q.Entry)
 		case q.Snapshot != nil:
-			s, err = state.Read(bytes.NewReader(q.Snapshot))
+			s, err = readSnapshot(bytes.NewReader(q.Snapshot))
 		default:
 			s = state.New()
 		}

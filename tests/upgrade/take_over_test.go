@@ -1,0 +1,66 @@
+package upgrade
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/tests/harness"
+	"github.com/lockfs/lockfs/tests/released"
+)
+
+// TestVersionsTakeOverFromEachOther has the present version take over from the last release on three hosts, give the mounts back, and take
+// them again. All that time one process holds a lock and another one waits for it.
+func TestVersionsTakeOverFromEachOther(t *testing.T) {
+	t.Parallel()
+	old := released.Last.BuildProgram(t)
+	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 3})
+	for _, d := range c.Hosts {
+		d.SetProgram(old)
+		d.Launch()
+	}
+	for _, d := range c.Hosts {
+		d.WaitReady(exitTime)
+	}
+	c.WaitForMembers()
+	a := c.Hosts[0]
+	holder := a.Shell(t)
+	token := holder.MustRun("exec 9<>$M/x && $BIN token 9")
+	waiter := c.Hosts[1].Shell(t).Start("flock $M/x cat $M/x")
+	holder.MustRun("$BIN notices 9 -w 60 | grep blocking")
+	mustHold := func(value string) {
+		t.Helper()
+		if got := holder.MustRun("$BIN value 9 --set " + value + " && $BIN token 9"); got != token {
+			t.Fatalf("the token is %q, and was %q", got, token)
+		}
+		c.Hosts[2].MustRunScript(t, "flock -n $M/x true; test $? = 1")
+	}
+
+	for _, program := range []string{"", old, ""} {
+		for i, d := range c.Hosts {
+			d.SetProgram(program)
+			d.TakeOver()
+			if version := d.Status()["version"]; strings.HasPrefix(version, released.Last.Name+".") != (program == old) {
+				t.Fatalf("version %s serves after %q has taken over", version, program)
+			}
+			mustHold(fmt.Sprint(i))
+			compareStates(t, a, c.Hosts[2])
+		}
+	}
+
+	t.Log("at the next format level the release cannot take over")
+	a.MustRunScript(t, "$BIN upgrade --now --mount $M")
+	waitForLevel(t, a, state.NewestLevel)
+	a.SetProgram(old)
+	before, _ := a.LaunchTakeOver()
+	if code := a.WaitExit(exitTime); code == 0 || !strings.Contains(a.Log(), fmt.Sprint("the cluster has level ", state.NewestLevel)) {
+		t.Errorf("exit code %d:\n%s", code, a.Log())
+	}
+	a.Follow(before)
+	mustHold("last")
+	holder.MustRun("exec 9>&-")
+	if r := waiter.Wait(); r.Code != 0 || strings.TrimSpace(r.Out) != "last" {
+		t.Errorf("the waiting process exits with %d: %s", r.Code, r.Out)
+	}
+}
