@@ -2,6 +2,7 @@ package client
 
 import (
 	"errors"
+	"slices"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -23,4 +24,18 @@ func Descriptor(op, arg string) (fd int, info ioc.Info, err error) {
 		return 0, info, exit.Of(op, exit.FD(fd), err)
 	}
 	return fd, info, nil
+}
+
+// DescriptorsOfDaemon returns those descriptors that are files of this mount, or of another mount of its daemon. It sends no request to
+// other file systems.
+func (m Mount) DescriptorsOfDaemon(op string, descriptors []int) []int {
+	mounts, _ := Mounts() // without them only this mount counts
+	return slices.DeleteFunc(slices.Clone(descriptors), func(fd int) bool {
+		var st unix.Statx_t
+		if unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, 0, &st) != nil {
+			return true
+		}
+		dev := unix.Mkdev(st.Dev_major, st.Dev_minor)
+		return dev != m.dev && !slices.ContainsFunc(mounts, func(c Mount) bool { return c.dev == dev && haveOneDaemon(op, []Mount{m, c}) })
+	})
 }

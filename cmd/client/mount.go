@@ -109,11 +109,11 @@ func haveOneDaemon(op string, mounts []Mount) bool {
 	first := ""
 	for _, m := range mounts {
 		status, err := m.Status(op)
-		pid := status.Get("pid")
-		if err != nil || pid == "" || first != "" && pid != first {
+		daemon := status.Get("pid") + " " + status.Get("cluster") // daemons in containers may have the same PID
+		if err != nil || status.Get("pid") == "" || first != "" && daemon != first {
 			return false
 		}
-		first = pid
+		first = daemon
 	}
 	return true
 }

@@ -23,8 +23,11 @@ func (o *options) runCommand(path string, argv []string) error {
 			Code: exit.Unavailable, Err: err}
 	}
 	acquire := o.acquireLock
-	if o.slots > 0 {
+	switch {
+	case o.slots > 0:
 		acquire = o.acquireSlot
+	case o.reentrant:
+		acquire = o.joinOrAcquireLock
 	}
 	h, err := acquire(path)
 	if err != nil {
@@ -63,9 +66,10 @@ func executeFile(binary string, argv []string, start func(binary string, argv []
 func commandEnvironment(h heldLock, inherits bool) []string {
 	env := slices.DeleteFunc(os.Environ(), func(s string) bool {
 		name, _, _ := strings.Cut(s, "=")
-		return slices.Contains([]string{"LOCKFS_PATH", "LOCKFS_TOKEN", "LOCKFS_MODE", "LOCKFS_FD", "LOCKFS_SLOT"}, name)
+		return slices.Contains([]string{"LOCKFS_PATH", "LOCKFS_TOKEN", "LOCKFS_MODE", "LOCKFS_FD", "LOCKFS_SLOT", runsVariable}, name)
 	})
 	env = append(env, "LOCKFS_PATH="+h.path, "LOCKFS_TOKEN="+strconv.FormatUint(h.token, 10), "LOCKFS_MODE="+h.mode.String())
+	env = append(env, runsVariable+"="+enclosingRunsWith(h.fd))
 	if inherits {
 		env = append(env, "LOCKFS_FD="+strconv.Itoa(h.fd))
 	}

@@ -34,6 +34,10 @@ of DIR, and leaves other names in DIR alone. Commands that wait are queued on DI
 The attribute user.lockfs.slots of DIR stores N. Only the owner of DIR and root can change it; --slots with another N is an
 error. The search for deadlocks ignores a wait for a slot, because any free slot ends it: limit the wait with -w.
 
+With --reentrant, run joins a lock on PATH that it has inherited or that an enclosing run holds, if that lock's mode covers
+the requested one. CMD gets the token and mode of that lock and is ended if it is lost. The lock stays held after CMD, and
+--ttl and request flags do not change it. Commands that have joined one lock do not exclude each other.
+
 To lock a descriptor that the calling shell has open, give its number instead of PATH, and no CMD. If the descriptor already
 holds a lock, run converts it.`
 
@@ -90,6 +94,7 @@ func newCommand() (*cobra.Command, *options) {
 	f.VarPF(fixedMode{o, queue.EX}, "exclusive", "x", "as -m ex").NoOptDefVal = "true"
 	f.Var(slotsFlag{&o.slots}, "slots", "run at most `N` commands at a time under the directory DIR")
 	f.BoolVarP(&o.unlock, "unlock", "u", false, "with FD: release its lock")
+	f.BoolVar(&o.reentrant, "reentrant", false, "join the lock if the caller holds it already")
 	o.waiting.Register(f)
 	f.BoolVarP(&o.closeInChild, "close", "o", false, "do not pass the descriptor to CMD")
 	f.BoolVarP(&o.noFork, "no-fork", "F", false, "execute CMD without a fork; no process then acts if the lock is lost")

@@ -26,7 +26,8 @@ type heldLock struct {
 	token uint64
 	slot  int // number of the slot with --slots, else 0
 
-	events lockEvents
+	isJoined bool // another process took the lock: see --reentrant
+	events   lockEvents
 }
 
 // lockEvents tells what happens to a held lock: see locks.HeldLock.

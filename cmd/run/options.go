@@ -21,6 +21,8 @@ type options struct {
 	ttl     time.Duration
 	slots   int // --slots; 0 if it is not given
 
+	reentrant bool
+
 	closeInChild bool     // -o
 	noFork       bool     // -F
 	shell        []string // command line for -c, else nil
@@ -70,6 +72,10 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 		return nil, exit.Usagef("run", "a slot is always locked in EX: omit other modes, -u, --expedite, --altpr and --altcw")
 	case o.slots > 0 && o.shell == nil && len(rest) == 0:
 		return nil, exit.Usagef("run", "CMD is missing")
+	case o.reentrant && o.slots > 0:
+		return nil, exit.Usagef("run", "a slot cannot be joined: omit --reentrant or --slots")
+	case o.reentrant && o.shell == nil && len(rest) == 0:
+		return nil, exit.Usagef("run", "--reentrant needs PATH and CMD")
 	case o.grace < 0 || o.ttl < 0:
 		return nil, exit.Usagef("run", "--grace and --ttl must not be negative")
 	case o.shell != nil:

@@ -2,6 +2,7 @@ package run
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -131,11 +132,13 @@ func TestEnvironment(t *testing.T) {
 	}
 	t.Setenv("LOCKFS_TOKEN", "of an outer run")
 	t.Setenv("LOCKFS_FD", "99")
+	t.Setenv("LOCKFS_RUNS", "12:99")
 	h := heldLock{fd: 5, path: "/l/a", mode: queue.PR, token: 7}
+	always := fmt.Sprintf("LOCKFS_PATH=/l/a LOCKFS_TOKEN=7 LOCKFS_MODE=PR LOCKFS_RUNS=12:99 %d:5", os.Getpid())
 	for _, c := range []struct {
 		inherits bool
 		want     string
-	}{{true, "LOCKFS_PATH=/l/a LOCKFS_TOKEN=7 LOCKFS_MODE=PR LOCKFS_FD=5"}, {false, "LOCKFS_PATH=/l/a LOCKFS_TOKEN=7 LOCKFS_MODE=PR"}} {
+	}{{true, always + " LOCKFS_FD=5"}, {false, always}} {
 		var ours []string
 		for _, s := range commandEnvironment(h, c.inherits) {
 			if strings.HasPrefix(s, "LOCKFS_") {

@@ -51,13 +51,21 @@ func (o *options) supervise(h heldLock, binary string, argv, env []string) error
 	}
 	defer signal.Stop(signals)
 
+	guard, err := newGroupGuard()
+	if err != nil {
+		return exit.Of("run", h.path, err)
+	}
+	defer guard.close()
 	attr := &syscall.ProcAttr{Env: env, Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Setpgid: true}}
-	err := executeFile(binary, argv, func(binary string, argv []string) (err error) {
+	err = executeFile(binary, argv, func(binary string, argv []string) (err error) {
 		s.pid, err = syscall.ForkExec(binary, argv, attr)
 		return err
 	})
 	if err != nil {
 		return err
+	}
+	if h.isJoined {
+		guard.setGroup(s.pid)
 	}
 	s.tty.commandStarted(s.pid)
 	changes := make(chan syscall.WaitStatus)
@@ -125,6 +133,9 @@ func (s *supervisor) handleLoss() {
 // it, too.
 func (s *supervisor) commandEnded(status syscall.WaitStatus) error {
 	hadTerminal := s.tty.takeBack()
+	if s.lock.isJoined && !s.lockLost && !s.options.onLoss.ignore && s.lock.events.Err() != nil {
+		s.handleLoss() // the enclosing run learned of the loss first, and its signal has ended the command
+	}
 	if s.lockLost {
 		if s.killTime != nil {
 			awaitGroupEnd(s.pid, s.killTime)

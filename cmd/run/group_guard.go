@@ -1,0 +1,49 @@
+package run
+
+import (
+	"errors"
+
+	"golang.org/x/sys/unix"
+)
+
+// A groupGuard has the kernel kill a process group if this process is killed. A run that has joined a lock needs that: after a loss the
+// enclosing run kills it, but does not know the group of its command.
+//
+// The guard is a pipe with signal-driven I/O. When this process ends, the kernel closes one end first, and the other end signals the group.
+type groupGuard struct{ ends [2]int }
+
+// newGroupGuard returns a guard without a group.
+func newGroupGuard() (*groupGuard, error) {
+	g := &groupGuard{}
+	if err := unix.Pipe2(g.ends[:], unix.O_CLOEXEC); err != nil {
+		return nil, err
+	}
+	if err := errors.Join(g.control(unix.F_SETSIG, int(unix.SIGKILL)), g.control(unix.F_SETFL, unix.O_ASYNC)); err != nil {
+		g.close()
+		return nil, err
+	}
+	return g, nil
+}
+
+// setGroup names the group to kill; 0 is none.
+func (g *groupGuard) setGroup(group int) {
+	_ = g.control(unix.F_SETOWN, -group) // fails only if the group has ended
+}
+
+// close ends the guard and leaves the group alone.
+func (g *groupGuard) close() {
+	g.setGroup(0)
+	for _, fd := range g.ends {
+		unix.Close(fd)
+	}
+}
+
+// control calls fcntl(2) for both ends.
+func (g *groupGuard) control(command, argument int) error {
+	for _, fd := range g.ends {
+		if _, err := unix.FcntlInt(uintptr(fd), command, argument); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,96 @@
+package run
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/exit"
+	locks "github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// joinOrAcquireLock is acquireLock for --reentrant. It first looks for the lock among the descriptors of this process and of the runs that
+// enclose it.
+func (o *options) joinOrAcquireLock(path string) (heldLock, error) {
+	file, err := lockFileOf(path)
+	if err != nil {
+		return heldLock{}, err
+	}
+	descriptors, err := ownDescriptors()
+	if err != nil {
+		return heldLock{}, &exit.Error{Op: "run", Path: path, What: "--reentrant cannot list the descriptors of this process: " + err.Error(),
+			Code: exit.OS}
+	}
+	permitNestedRuns()
+	copies := copyEnclosingDescriptors()
+	fd, err := o.findCoveringLock(path, append(descriptors, copies...))
+	for _, c := range copies {
+		if c != fd {
+			unix.Close(c)
+		}
+	}
+	switch {
+	case err != nil:
+		return heldLock{}, err
+	case fd < 0:
+		return o.acquireLock(path)
+	}
+	l, err := locks.Inherited(fd)
+	if err != nil {
+		return heldLock{}, exit.Of("run", file, err)
+	}
+	if o.closeInChild {
+		unix.CloseOnExec(fd)
+	}
+	if o.verbose {
+		fmt.Fprintf(os.Stderr, "lockfs: run %s: joined the lock in %v\n", file, l.Mode())
+	}
+	return heldLock{fd: fd, path: file, mode: queue.Mode(l.Mode()), token: l.Token(), isJoined: true, events: l}, nil
+}
+
+// findCoveringLock returns the descriptor whose lock on path covers the requested mode, or -1. Without one it fails if a descriptor has lost
+// its lock on path, or has one that a new request would wait for.
+func (o *options) findCoveringLock(path string, descriptors []int) (int, error) {
+	m, rel, err := client.Locate("run", path)
+	if err != nil {
+		return -1, err
+	}
+	resource, wanted := filepath.Join("/", rel), o.requestedMode()
+	if client.IsLockFile(path) {
+		resource = filepath.Dir(strings.TrimPrefix(resource, "/.lockfs/tree"))
+	}
+	var obstacle error
+	for _, fd := range m.DescriptorsOfDaemon("run", descriptors) {
+		info, err := WithSignalsBlocked(func() (ioc.Info, error) { return ioc.InfoOf(fd) })
+		switch held := queue.Mode(info.Mode); {
+		case err != nil || info.Path != resource: // not a lock file, or another one
+		case info.State == ioc.LostLock:
+			obstacle = &exit.Error{Op: "run", Path: path, What: "the lock to join was lost", Do: "see lockfs status", Code: exit.Lost}
+		case held.Covers(wanted):
+			return fd, nil
+		case held != queue.None && !queue.Compatible(held, wanted):
+			obstacle = &exit.Error{Op: "run", Path: path, What: fmt.Sprintf("the lock to join has mode %v, which does not cover %v", held, wanted),
+				Do: fmt.Sprintf("take the outer lock in %v", queue.Join(held, wanted)), Code: exit.Refused}
+		}
+	}
+	return -1, obstacle
+}
+
+// ownDescriptors returns the open descriptors of this process.
+func ownDescriptors() ([]int, error) {
+	entries, err := os.ReadDir("/proc/self/fd")
+	var descriptors []int
+	for _, e := range entries {
+		if fd, err := strconv.Atoi(e.Name()); err == nil {
+			descriptors = append(descriptors, fd)
+		}
+	}
+	return descriptors, err
+}
