@@ -12,6 +12,7 @@
 //   - [Lock] waits, [TryLock] does not. [LockSlot] lets N processes work at a time.
 //   - [HeldLock.Value] and [HeldLock.SetValue] read and replace the contents of the locked file, which all hosts see.
 //   - [HeldLock.Convert] changes the mode, for example from EX to PR, without releasing the lock.
+//   - [LockReentrant] is for functions that take a lock and call each other.
 //   - [Campaign] elects a leader, and [Observe] tells the others of it.
 //   - [Watch] tells what happens to locks, values and names on any host.
 //

@@ -168,3 +168,22 @@ func ExampleWatch() {
 	// granted
 	// released
 }
+
+// A function that locks can be called alone, or by one that has the lock already.
+func ExampleLockReentrant() {
+	reindex := func(ctx context.Context) {
+		_, l, err := client.LockReentrant(ctx, "/locks/schema", client.EX)
+		if err != nil {
+			log.Fatal(err)
+		}
+		defer l.Unlock()
+		fmt.Println("reindexed")
+	}
+	ctx, l, err := client.LockReentrant(context.Background(), "/locks/schema", client.EX)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer l.Unlock()
+	reindex(ctx) // joins the lock, and leaves it held
+	// Output: reindexed
+}

@@ -24,3 +24,6 @@ func (m Mode) String() string {
 	}
 	return "unknown"
 }
+
+// covers reports whether a lock in mode m excludes all that one in mode n does.
+func (m Mode) covers(n Mode) bool { return m >= n && (m != PR || n != CW) }
