@@ -81,6 +81,7 @@ tests() {
 packages() {
 	local want=(make gcc libc6-dev git fuse3 attr sqlite3 ocfs2-tools-dev comerr-dev libdlm-dev inotify-tools util-linux iproute2 procps python3 perl dash chromium)
 	local missing=() p
+	[ "$(uname -m)" = aarch64 ] || want+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross) # for libdlm
 	for p in "${want[@]}"; do dpkg -s "$p" 2>/dev/null | grep -q '^Status: .* installed$' || missing+=("$p"); done
 	[ ${#missing[@]} = 0 ] || { apt-get update -q && apt-get install -q -y --no-install-recommends "${missing[@]}"; } || return 1
 	[ -e /dev/fuse ] || modprobe fuse || mknod /dev/fuse c 10 229 || return 1

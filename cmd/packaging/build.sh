@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# make dist: writes a release to build/dist, for each architecture an archive, a .deb, an .rpm and an image for containers, and SHA256SUMS.
-# One commit gives the same bytes in every directory and at any time, if the version of Go is the same.
+# make dist: writes a release to build/dist, for each architecture an archive, a .deb, an .rpm, an image for containers and the two packages
+# of libdlm, and SHA256SUMS. One commit gives the same bytes in every directory and at any time, if the compilers are the same.
 #
 #   cmd/packaging/build.sh [ARCH…]   as in GOARCH (default: amd64 arm64)
 #   OUT=DIR                          write there instead; what is there is replaced
 #   RELEASE=N                        the Nth packages of this version (default: 1)
 #
-# It needs git, GNU tar and Go.
+# It needs git, GNU tar, Go, make, readelf, and gcc for each architecture.
 set -eu
 cd "$(dirname "$0")/../.."
 export LC_ALL=C TZ=UTC CGO_ENABLED=0 GOFLAGS=-trimpath GOAMD64=v1 GOARM64=v8.0 RELEASE=${RELEASE:-1}
@@ -19,6 +19,7 @@ trap 'rm -rf "$work"' EXIT
 main() {
 	local arch
 	[ $# -gt 0 ] || set -- amd64 arm64
+	for arch; do compiler "$arch" >/dev/null; done
 	SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 	export SOURCE_DATE_EPOCH
 	build "" "$work/lockfs"
@@ -30,14 +31,27 @@ main() {
 
 	rm -rf "$out"
 	mkdir -p "$out"
-	for arch; do release "$arch"; done
+	for arch; do
+		release "$arch"
+		release_libdlm "$arch"
+	done
 	(cd "$out" && sha256sum -- * >"$work/sums" && mv "$work/sums" SHA256SUMS && cat SHA256SUMS)
 }
 
 # build makes the program for an architecture, or for this machine if that is empty.
 build() { GOARCH=$1 go build -buildvcs=true -ldflags="-s -w" -o "$2" ./cmd/lockfs; }
 
-# release writes all files for one architecture.
+# compiler prints the C compiler for an architecture.
+compiler() {
+	local machine=${1/amd64/x86_64}
+	machine=${machine/arm64/aarch64}
+	command -v "$machine-linux-gnu-gcc" && return
+	[ "$(uname -m)" = "$machine" ] && command -v gcc && return
+	echo "cannot build libdlm for $1 without $machine-linux-gnu-gcc; on Debian: apt install gcc-${machine/_/-}-linux-gnu libc6-dev-$1-cross" >&2
+	return 1
+}
+
+# release writes the files with the program for one architecture.
 release() {
 	local arch=$1 base=lockfs_${name}_$1
 	export ARCH=$arch
@@ -49,8 +63,27 @@ release() {
 	go run ./cmd/packaging/image --arch "$arch" --name "lockfs:$name" --time "$SOURCE_DATE_EPOCH" --out "$out/$base.image.tar" "$work/$arch/usr/bin/lockfs"
 }
 
-# package writes a package for an architecture. The end of the file's name says which kind.
+# release_libdlm writes the packages of libdlm for one architecture. The library is outside the loader's path: a program that shares locks
+# with users of the kernel's DLM must not move to lockfs just because a package was installed.
+release_libdlm() {
+	local base=lockfs-libdlm_${name}_$1
+	local usr=$work/$base/usr
+	MAKEFLAGS='' make --silent libdlm LIBDLM="$usr/lib/lockfs" CC="$(compiler "$1")" CPPFLAGS=-D_FORTIFY_SOURCE=2 CFLAGS=-fstack-protector-strong \
+		LDFLAGS='-s -Wl,-z,relro,-z,now'
+	chmod 644 "$usr"/lib/lockfs/*.3
+	install -D -m 644 -t "$usr/include/lockfs" fs/libdlm/libdlm.h
+	install -D -m 644 -t "$usr/share/doc/lockfs-libdlm" fs/libdlm/README.md
+	install -m 644 LICENSE "$usr/share/doc/lockfs-libdlm/copyright"
+	install -m 644 cmd/packaging/libdlm.yaml "$work/$base/nfpm.yaml"
+	GLIBC=$(readelf --version-info "$usr/lib/lockfs/libdlm.so.3" | sed -n 's/.*Name: GLIBC_\([0-9.]*\) .*/\1/p' | sort -V | tail -n 1 | grep .)
+	export GLIBC ARCH=$1
+	package "$base" "$out/$base.deb"
+	package "$base" "$out/$base.rpm"
+}
+
+# package writes a package of a directory below $work. The end of the file's name says which kind.
 package() {
+	find "$work/$1" -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +
 	(cd "$work/$1" && go run "$nfpm" package --config nfpm.yaml --packager "${2##*.}" --target "$2") >"$work/log" || { cat "$work/log" >&2; return 1; }
 }
 
@@ -76,7 +109,6 @@ stage() {
 
 	install -m 644 examples/lockfs.toml cmd/packaging/nfpm.yaml "$2"
 	cp -r cmd/packaging/scripts "$2"
-	find "$2" -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +
 }
 
 main "$@"

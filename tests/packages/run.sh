@@ -22,6 +22,7 @@ main() {
 	step reproducible build_elsewhere
 	step contents check_contents
 	step program check_programs
+	step libdlm check_libdlm
 	[ "${1:-}" != quick ] || return 0
 	step next build_next
 	step debian make_root
@@ -50,14 +51,27 @@ build_elsewhere() {
 	copy=$(mktemp -d) || return 1 # not local, for the trap
 	trap 'rm -rf "$copy"' EXIT
 	tar --create --exclude=./build . | tar --extract --directory="$copy" || return 1
-	(umask 077 && TZ=Asia/Tokyo GOAMD64=v3 GOARM64=v9.0 OUT=$dir/elsewhere "$copy/cmd/packaging/build.sh" "$arch") || return 1
+	(umask 077 && TZ=Asia/Tokyo CFLAGS=-g GOAMD64=v3 GOARM64=v9.0 OUT=$dir/elsewhere "$copy/cmd/packaging/build.sh" "$arch") || return 1
 	diff <(grep "_$arch\." "$dir/first/SHA256SUMS") "$dir/elsewhere/SHA256SUMS" && rm -rf "$dir/elsewhere"
+}
+
+# list_package prints the permissions, owners and names of the files of a .deb.
+list_package() { dpkg-deb --contents "$1" | awk '{sub(/^l.*/, "l", $1); print $1, $2, $6, $7, $8}' | sed 's/ *$//'; }
+
+# check_machine ARCH FILE checks the architecture of a program or library.
+check_machine() {
+	local machine
+	machine=$(readelf --file-header "$2" | sed -n 's/^ *Machine: *//p')
+	case $1:$machine in
+	amd64:*X86-64 | arm64:AArch64) ;;
+	*) echo "$2 should be for $1, and is for $machine"; return 1 ;;
+	esac
 }
 
 # check_contents compares what the .deb installs with what it should, and the names of the image.
 check_contents() {
-	local list package=("$dir"/first/*_"$arch".deb) image=("$dir"/first/*_"$arch".image.tar)
-	list=$(dpkg-deb --contents "${package[0]}" | awk '{sub(/^l.*/, "l", $1); print $1, $2, $6, $7, $8}' | sed 's/ *$//') || return 1
+	local list package=("$dir"/first/lockfs_*_"$arch".deb) image=("$dir"/first/*_"$arch".image.tar)
+	list=$(list_package "${package[0]}") || return 1
 	echo "$list"
 	diff <(grep -vE ' \./usr/share/(man|doc)/.' <<<"$list") tests/packages/contents || return 1
 	! grep -vE '^(drwxr-xr-x|-rw-r--r--|-rwxr-xr-x|l) root/root ' <<<"$list" || return 1
@@ -71,18 +85,29 @@ check_contents() {
 
 # check_programs looks at the program in the archive of each architecture, and runs the one of this machine.
 check_programs() {
-	local a program machine
+	local a program
 	for a in "${built[@]}"; do
 		program=$dir/lockfs-$a
 		tar --to-stdout -xzf "$dir"/first/*_"$a".tar.gz --wildcards '*/bin/lockfs' >"$program" && chmod +x "$program" || return 1
-		machine=$(readelf --file-header "$program" | sed -n 's/^ *Machine: *//p')
-		case $a:$machine in
-		amd64:*X86-64 | arm64:AArch64) ;;
-		*) echo "the program for $a is for $machine"; return 1 ;;
-		esac
+		check_machine "$a" "$program" || return 1
 		! readelf --program-headers "$program" | grep -E 'INTERP|DYNAMIC' || return 1 # it is static
 	done
 	"$dir/lockfs-$arch" version | grep -F "($commit"
+}
+
+# check_libdlm looks at the package of libdlm for each architecture, and builds the program `counter` with that of this machine. The library
+# for arm64 must compile even where no package is made of it.
+check_libdlm() {
+	local a package usr=$dir/libdlm-$arch/usr
+	rm -rf "$dir"/libdlm-*
+	for a in "${built[@]}"; do
+		package=("$dir"/first/lockfs-libdlm_*_"$a".deb)
+		diff <(list_package "${package[0]}") tests/packages/libdlm-contents || return 1
+		dpkg-deb --field "${package[0]}" Depends | grep -Ex 'libc6 \(>= 2\.[0-9]+\)' || return 1
+		dpkg-deb --extract "${package[0]}" "$dir/libdlm-$a" && check_machine "$a" "$dir/libdlm-$a/usr/lib/lockfs/libdlm.so.3" || return 1
+	done
+	[ -d "$dir/libdlm-arm64" ] || make libdlm CC=aarch64-linux-gnu-gcc LIBDLM="$dir/libdlm-arm64" || return 1
+	cc -pthread -I"$usr/include/lockfs" -o "$dir/counter" tests/libdlm/testdata/counter.c -L"$usr/lib/lockfs" -ldlm
 }
 
 # build_next packages the same version once more, for an upgrade.
@@ -110,7 +135,7 @@ on_page() { sed -e ':a; /\\$/{N; s/\\\n//; ba}' "$page" | sed -n "s/_amd64/_$arc
 run_inside() {
 	local root=$dir/root
 	rm -rf "$root" && mkdir "$root" && tar --extract --directory="$root" --exclude='./dev/*' <"$dir/root.tar" || return 1
-	install -m 755 tests/packages/inside "$root/inside" && cp -r "$dir/first" "$dir/next" "$root" || return 1
+	install -m 755 tests/packages/inside "$root/inside" && cp -r "$dir/first" "$dir/next" "$dir/counter" "$root" || return 1
 	on_page apt >"$root/apt-install" && on_page dnf >"$root/dnf-install" || return 1
 	timeout -k 10 "${LIMIT:-900}" unshare --mount --net --pid --fork --kill-child --propagation private \
 		sh -c 'mount --bind "$0" "$0" && exec chroot "$0" /inside' "$root" || return 1

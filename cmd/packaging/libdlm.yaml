@@ -1,0 +1,26 @@
+# The contents of the packages of libdlm, for nfpm. build.sh runs it in a directory with the files, and sets the variables.
+name: lockfs-libdlm
+version: ${VERSION}
+release: ${RELEASE}
+arch: ${ARCH}
+platform: linux
+section: libs
+priority: optional
+maintainer: The lockfs authors <https://github.com/lockfs/lockfs>
+vendor: The lockfs authors
+homepage: https://github.com/lockfs/lockfs
+license: MIT
+description: |-
+  libdlm for the locks of a lockfs mount
+  Programs that are linked against the library of Linux's kernel DLM use lockfs when they run with LD_LIBRARY_PATH=/usr/lib/lockfs.
+  Other programs keep the library of the kernel DLM.
+suggests: [lockfs] # a container needs only the mount
+contents:
+  - {type: tree, src: usr, dst: /usr}
+overrides:
+  deb:
+    depends: ["libc6 (>= ${GLIBC})"]
+  rpm:
+    depends: ["glibc >= ${GLIBC}"]
+rpm:
+  buildhost: localhost
