@@ -102,7 +102,11 @@ func (t *Table) restoreUnanswered(cmd *statepb.Command) {
 			r.recall.noteRemovable(op.SetRemovable.Removable)
 			pending.steps = append(pending.steps, commandStep{resource: r, setsRemovable: true})
 		}
-	case *statepb.Command_Cancel, *statepb.Command_InUse:
+	case *statepb.Command_Cancel:
+		if r := t.resources[op.Cancel.Ino]; r != nil {
+			r.host.raiseMode = queue.None
+		}
+	case *statepb.Command_InUse:
 	default:
 		return
 	}

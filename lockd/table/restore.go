@@ -34,6 +34,11 @@ func (t *Table) RestoreView(v *state.View) {
 			t.restoreHostLock(h)
 		}
 	}
+	for _, pending := range t.unanswered { // the view still has the waits that these withdraw
+		if r := t.resources[pending.command.GetCancel().GetIno()]; r != nil && r.host.pendingRaises == 0 {
+			r.host.raiseMode = queue.None
+		}
+	}
 	for r := t.firstResource; r != nil; r = r.next {
 		for c := range v.Recalls(r.ino, t.session) {
 			t.applyRecall(c)

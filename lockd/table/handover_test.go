@@ -1,0 +1,42 @@
+package table
+
+import (
+	"testing"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// A view still has the wait of a host while its Cancel is under way. A table that begins with that view must not take the wait for the raise
+// of a request that needs the same mode: the request would wait for ever.
+func TestWithdrawnWaitOfAViewIsNoRaise(t *testing.T) {
+	for name, begin := range map[string]func(w *world, h *host){
+		"take-over": func(w *world, h *host) {
+			old := h.table
+			h.table = New(old.cfg)
+			h.table.TakeOver(h.session, w.view, old.ExportHostLocks(), h.queued)
+			h.table.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, nil)
+			h.table.FinishTakeOver(w.view)
+		},
+		"snapshot": func(w *world, h *host) {
+			w.runLine("pin h1 x") // the next request waits without a raise
+			h.table.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, nil)
+			h.table.RestoreView(w.view)
+			w.runLine("unpin h1 x")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			for _, line := range []string{"host h1", "host h2", "touch x", "lock h2 H x ex", "run", "lock h1 P x ex", "run", "cancel P"} {
+				w.runLine(line)
+			}
+			h := w.host("h1")
+			begin(w, h)
+			for _, line := range []string{"run", "release H", "run"} {
+				w.runLine(line)
+			}
+			if h.table.WaitingCount() > 0 {
+				w.fatalf("the request still waits")
+			}
+		})
+	}
+}
