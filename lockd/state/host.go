@@ -19,11 +19,32 @@ type Host struct {
 	Durable bool   // its log is on disk: it may be a voter
 }
 
-// maxHosts is the largest length of the list.
-const maxHosts = 1 << 10
+// The largest length of the list, with relays and without them.
+const (
+	maxHosts       = 1 << 14
+	maxDirectHosts = 1 << 10
+)
+
+// relayLevel is the first format level with relays.
+const relayLevel = 3
+
+// HasRelays reports whether a host on the list may be outside raft's configuration and follow a relay. Sessions are then renewed in batches,
+// and the cluster has room for 16,384 hosts and sessions instead of 1,024.
+func (v *View) HasRelays() bool { return v.level >= relayLevel }
+
+// hostLimit returns the largest length of the list at the present format level.
+func (v *View) hostLimit() int {
+	if v.HasRelays() {
+		return maxHosts
+	}
+	return maxDirectHosts
+}
 
 // Hosts returns the list of the cluster's hosts, ordered by ID.
 func (v *View) Hosts() iter.Seq[Host] { return slices.Values(v.hosts) }
+
+// HostCount returns the length of the list.
+func (v *View) HostCount() int { return len(v.hosts) }
 
 // Host returns the host with this ID, if it is in the list.
 func (v *View) Host(id string) (Host, bool) {
@@ -76,7 +97,7 @@ func (s *State) setHost(op *statepb.SetHost) Code {
 	if other, taken := s.cur.HostByName(h.Name); code == OK && taken && other.ID != h.ID {
 		code = Exists
 	}
-	if code == OK && !found && len(s.cur.hosts) >= maxHosts {
+	if code == OK && !found && len(s.cur.hosts) >= s.cur.hostLimit() {
 		code = TooMany
 	}
 	if code == OK {

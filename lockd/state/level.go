@@ -43,6 +43,8 @@ func levelOf(c *statepb.Command) uint32 {
 	case *statepb.Command_Persist, *statepb.Command_EndPersistence, *statepb.Command_LeaveLock, *statepb.Command_Adopt,
 		*statepb.Command_RevokeOrphanLock, *statepb.Command_Update:
 		return 3
+	case *statepb.Command_Renew:
+		return renewLevel(op.Renew)
 	case *statepb.Command_Rename:
 		if op.Rename.Target != 0 {
 			return 2
@@ -55,6 +57,9 @@ func levelOf(c *statepb.Command) uint32 {
 func (s *State) raiseLevel(op *statepb.RaiseLevel) {
 	if op.Level <= s.cur.level {
 		return
+	}
+	if !s.cur.HasRelays() && op.Level >= relayLevel {
+		s.liftSessionLimit()
 	}
 	s.cur.level = op.Level
 	s.changedParts |= partRest

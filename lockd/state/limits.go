@@ -17,7 +17,7 @@ type Limits struct {
 	HostLocks uint64 // host locks of one session, including those for which it only waits
 }
 
-// DefaultLimits are the limits of a new cluster.
+// DefaultLimits are the limits of a new cluster. The limit of sessions rises with the format level (see [View.HasRelays]).
 func DefaultLimits() Limits {
 	return Limits{
 		NameLen: 255, Depth: 64, ValueLen: 256 << 10, Nodes: 1 << 20, Bytes: 1 << 30,
@@ -72,4 +72,11 @@ func (s *State) setLimits(op *statepb.SetLimits) Code {
 	s.cur.limits = l
 	s.emit(Change{Kind: LimitsSet})
 	return OK
+}
+
+// liftSessionLimit makes room for the sessions of relayed hosts, unless a command has set another limit than the default.
+func (s *State) liftSessionLimit() {
+	if s.cur.limits.Sessions == DefaultLimits().Sessions {
+		s.cur.limits.Sessions = maxSessions
+	}
 }

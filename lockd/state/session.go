@@ -64,8 +64,37 @@ func (s *State) renewSessions(op *statepb.Renew) {
 		x.Renewed, x.Stamp = s.entryIndex, r.Stamp
 		s.emit(Change{Kind: SessionRenewed, Session: x.ID, Stamp: r.Stamp})
 	}
+	if op.Batch != 0 {
+		s.renewBatch(op)
+	}
 	s.changedParts |= partRest
 	s.expireLockDelays(op.Clock, op.Now)
+}
+
+// renewBatch renews the sessions of a batch. It makes one change, however many they are.
+func (s *State) renewBatch(op *statepb.Renew) {
+	for _, x := range s.cur.sessions {
+		if x.ID > op.AllUpTo {
+			break
+		}
+		if _, isExcepted := slices.BinarySearch(op.Except, x.ID); !isExcepted {
+			s.writableSession(x.ID).Renewed = s.entryIndex
+		}
+	}
+	for _, id := range op.Sessions {
+		if x := s.writableSession(id); x != nil {
+			x.Renewed = s.entryIndex
+		}
+	}
+	s.emit(Change{Kind: BatchRenewed, Nonce: op.Clock, ID: op.Batch})
+}
+
+// renewLevel returns the lowest format level that has all fields of the command.
+func renewLevel(op *statepb.Renew) uint32 {
+	if op.Batch != 0 || op.AllUpTo != 0 || len(op.Except)+len(op.Sessions) > 0 {
+		return relayLevel
+	}
+	return FirstLevel
 }
 
 // endSession ends a session with all its locks and waits. Unless the host itself ended it, values that the session could write (PW,

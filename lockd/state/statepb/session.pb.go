@@ -230,10 +230,16 @@ func (x *EndSession) GetReason() EndReason {
 // Renew is a command of the leader, with the renewals of several hosts. It carries the time by which lock delays end, of a clock of
 // the leader that nothing can set.
 type Renew struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Renewals      []*Renewal             `protobuf:"bytes,1,rep,name=renewals,proto3" json:"renewals,omitempty"`
-	Clock         uint64                 `protobuf:"varint,2,opt,name=clock,proto3" json:"clock,omitempty"` // identifies the clock; each daemon has its own
-	Now           int64                  `protobuf:"varint,3,opt,name=now,proto3" json:"now,omitempty"`     // its time in ns
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Renewals []*Renewal             `protobuf:"bytes,1,rep,name=renewals,proto3" json:"renewals,omitempty"`
+	Clock    uint64                 `protobuf:"varint,2,opt,name=clock,proto3" json:"clock,omitempty"` // identifies the clock; each daemon has its own
+	Now      int64                  `protobuf:"varint,3,opt,name=now,proto3" json:"now,omitempty"`     // its time in ns
+	// From format level 3 on, renewals come in batches and have no stamps. The leader uses the shorter one of two forms: all_up_to with
+	// except, or sessions.
+	Batch         uint64   `protobuf:"varint,4,opt,name=batch,proto3" json:"batch,omitempty"`                      // counts the batches of the daemon with this clock, from 1 on; 0: the fields below have no effect
+	AllUpTo       uint64   `protobuf:"varint,5,opt,name=all_up_to,json=allUpTo,proto3" json:"all_up_to,omitempty"` // all sessions up to this ID are renewed,
+	Except        []uint64 `protobuf:"varint,6,rep,packed,name=except,proto3" json:"except,omitempty"`             // but not these, in ascending order
+	Sessions      []uint64 `protobuf:"varint,7,rep,packed,name=sessions,proto3" json:"sessions,omitempty"`         // these sessions are renewed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -287,6 +293,34 @@ func (x *Renew) GetNow() int64 {
 		return x.Now
 	}
 	return 0
+}
+
+func (x *Renew) GetBatch() uint64 {
+	if x != nil {
+		return x.Batch
+	}
+	return 0
+}
+
+func (x *Renew) GetAllUpTo() uint64 {
+	if x != nil {
+		return x.AllUpTo
+	}
+	return 0
+}
+
+func (x *Renew) GetExcept() []uint64 {
+	if x != nil {
+		return x.Except
+	}
+	return nil
+}
+
+func (x *Renew) GetSessions() []uint64 {
+	if x != nil {
+		return x.Sessions
+	}
+	return nil
 }
 
 type Renewal struct {
@@ -489,11 +523,15 @@ const file_session_proto_rawDesc = "" +
 	"EndSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12#\n" +
 	"\rrenewed_index\x18\x02 \x01(\x04R\frenewedIndex\x122\n" +
-	"\x06reason\x18\x03 \x01(\x0e2\x1a.lockfs.state.v1.EndReasonR\x06reason\"e\n" +
+	"\x06reason\x18\x03 \x01(\x0e2\x1a.lockfs.state.v1.EndReasonR\x06reason\"\xcb\x01\n" +
 	"\x05Renew\x124\n" +
 	"\brenewals\x18\x01 \x03(\v2\x18.lockfs.state.v1.RenewalR\brenewals\x12\x14\n" +
 	"\x05clock\x18\x02 \x01(\x04R\x05clock\x12\x10\n" +
-	"\x03now\x18\x03 \x01(\x03R\x03now\"9\n" +
+	"\x03now\x18\x03 \x01(\x03R\x03now\x12\x14\n" +
+	"\x05batch\x18\x04 \x01(\x04R\x05batch\x12\x1a\n" +
+	"\tall_up_to\x18\x05 \x01(\x04R\aallUpTo\x12\x16\n" +
+	"\x06except\x18\x06 \x03(\x04R\x06except\x12\x1a\n" +
+	"\bsessions\x18\a \x03(\x04R\bsessions\"9\n" +
 	"\aRenewal\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x03R\x05stamp\"\x93\x01\n" +

@@ -1,0 +1,45 @@
+package state
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+func TestLevelWithRelaysHasRoomForMoreHosts(t *testing.T) {
+	s := New()
+	for _, c := range []struct {
+		level uint32
+		want  int
+	}{{relayLevel - 1, 1024}, {relayLevel, 1030}} {
+		cmds := []*statepb.Command{{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: c.level}}}}
+		for i := s.cur.HostCount(); i < 1030; i++ {
+			name := fmt.Sprint("host", i)
+			cmds = append(cmds, newCommand(&statepb.SetHost{Id: name, Name: name}), newCommand(&statepb.OpenSession{Host: name}))
+		}
+		if _, err := s.Apply(s.cur.index+1, EncodeEntry(cmds)); err != nil {
+			t.Fatal(err)
+		}
+		var snapshot bytes.Buffer
+		_, err := s.View().WriteTo(&snapshot)
+		if err == nil {
+			s, err = ReadSnapshot(&snapshot)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if hosts, sessions := s.cur.HostCount(), len(s.cur.sessions); hosts != c.want || sessions != c.want {
+			t.Errorf("level %d: %d hosts and %d sessions, want %d", c.level, hosts, sessions, c.want)
+		}
+	}
+}
+
+func TestRestoredOldClusterHasRoomForMoreSessions(t *testing.T) {
+	s := New()
+	s.ResetForRestore()
+	if got := s.View().Limits().Sessions; got != maxSessions {
+		t.Errorf("the limit is %d sessions", got)
+	}
+}
