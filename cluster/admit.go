@@ -38,7 +38,7 @@ func refusal(kind clusterpb.ErrorKind, format string, args ...any) *clusterpb.Er
 }
 
 // admit does what remains to be done so that a host is a member as it describes itself: it puts the host on the list in the state, then
-// into raft's configuration, at first without a vote. It may be repeated at any time.
+// into raft's configuration, at first without a vote, unless it must follow a relay. It may be repeated at any time.
 func (n *Node) admit(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.AdmitAnswer {
 	refuse := func(e *clusterpb.Error) *clusterpb.AdmitAnswer {
 		l := n.leader()
@@ -68,20 +68,37 @@ func (n *Node) admit(ctx context.Context, req *clusterpb.AdmitRequest) *clusterp
 		return refuse(refusal(clusterpb.ErrorKind_INVALID, copied, at))
 	}
 	h := state.Host{ID: req.Host, Name: req.Name, Address: req.Address, Gossip: req.Gossip, Version: req.Version, Durable: req.Durable}
+	wasMember := n.isMember(req.Host)
 	if err := n.listHost(ctx, h); err != nil {
 		return refuse(replication.EncodeError(err))
 	}
-	suffrage, err := n.addNonvoter(raft.ServerID(req.Host), raft.ServerAddress(req.Address))
-	if err != nil {
-		return refuse(replication.EncodeError(err))
+	id := raft.ServerID(req.Host)
+	if !n.view().HasRelays() || len(n.book.Configured()) < n.config.rootCount() {
+		if err := n.addNonvoter(id, raft.ServerAddress(req.Address)); err != nil {
+			return refuse(replication.EncodeError(err))
+		}
+	}
+	if !wasMember {
+		n.log.Info("a host has joined the cluster", "host", id, "address", req.Address)
 	}
 	signal(n.programsChanged)
-	n.hints.Remind(raft.ServerID(req.Host))
-	a := &clusterpb.AdmitAnswer{Cluster: n.Identity().Cluster, Suffrage: clusterpb.Suffrage_NONVOTER, Index: n.stateIndex()}
-	if suffrage == raft.Voter {
-		a.Suffrage = clusterpb.Suffrage_VOTER
+	n.hints.Remind(id)
+	return n.describeMember(id)
+}
+
+// describeMember returns the answer for a host that was admitted. The caller has begun a change of the members.
+func (n *Node) describeMember(id raft.ServerID) *clusterpb.AdmitAnswer {
+	a := &clusterpb.AdmitAnswer{
+		Cluster: n.Identity().Cluster, Suffrage: clusterpb.Suffrage_NONVOTER, Index: n.stateIndex(), Committed: n.raft.CommitIndex(),
 	}
-	a.Durable = suffrage == raft.Voter || len(n.voters()) < n.config.Voters
+	switch s, configured := n.configured(id); {
+	case !configured:
+		a.Relayed, a.Roots = true, n.roots()
+	case s.Suffrage == raft.Voter:
+		a.Suffrage, a.Durable = clusterpb.Suffrage_VOTER, true
+	default:
+		a.Durable = len(n.voters()) < n.config.Voters
+	}
 	l := n.leader()
 	a.Leader, a.LeaderHost = string(l.Address), string(l.ID)
 	return a
@@ -205,23 +222,19 @@ func (n *Node) proposeAndWait(ctx context.Context, c *statepb.Command) error {
 	}
 }
 
-// addNonvoter puts a host into raft's configuration without a vote, unless it is there. It returns the host's suffrage.
+// addNonvoter puts a host into raft's configuration without a vote, unless it is there.
 //
 // The address that raft gets never changes afterwards, since raft reads it without its lock while it replicates; the AddressBook knows
 // newer ones. raft accepts no two hosts at one address. So a host that comes to the former address of another one gets a placeholder.
-func (n *Node) addNonvoter(id raft.ServerID, address raft.ServerAddress) (raft.ServerSuffrage, error) {
-	if s, is := n.configured(id); is {
-		return s.Suffrage, nil
+func (n *Node) addNonvoter(id raft.ServerID, address raft.ServerAddress) error {
+	if _, is := n.configured(id); is {
+		return nil
 	}
 	label := address
 	if slices.ContainsFunc(n.book.Configured(), func(s raft.Server) bool { return s.Address == address }) {
 		label = placeholderAddress(id)
 	}
-	if err := n.raft.AddNonvoter(id, label, 0, 0).Error(); err != nil {
-		return 0, explainChangeError(err)
-	}
-	n.log.Info("a host has joined the cluster", "host", id, "address", address)
-	return raft.Nonvoter, nil
+	return explainChangeError(n.raft.AddNonvoter(id, label, 0, 0).Error())
 }
 
 // placeholderAddress returns an address that leads to no host.

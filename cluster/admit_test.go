@@ -193,8 +193,7 @@ func TestAdmittedAndNothingCame(t *testing.T) {
 	}
 	h := state.Host{ID: n.id(), Name: "w", Address: "127.0.11.11:9"}
 	must(t, a.listHost(testContext(t), h))
-	_, err = a.addNonvoter(raft.ServerID(h.ID), raft.ServerAddress(h.Address))
-	must(t, err)
+	must(t, a.addNonvoter(raft.ServerID(h.ID), raft.ServerAddress(h.Address)))
 	w.start().ready()
 	fixture.Eventually(t, "the host notes that it has log entries", func() bool { return w.Identity().Founded })
 	if id := w.Identity(); id.Host != h.ID {

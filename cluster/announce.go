@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -51,11 +52,7 @@ func (n *Node) announce() {
 		if n.requestAdmission(ctx, attempt) {
 			n.noteAnnounced()
 			pause, attempt = minAnnouncePause, -1
-			select {
-			case <-n.reannounce:
-			case <-ctx.Done():
-				return
-			}
+			n.awaitReannouncement(ctx)
 			continue
 		}
 		pause = min(2*pause, maxAnnouncePause)
@@ -64,6 +61,24 @@ func (n *Node) announce() {
 		case <-n.peersChanged:
 		case <-ctx.Done():
 		}
+	}
+}
+
+// awaitReannouncement waits until this host must announce itself again. That includes a loss of contact: the leader may have taken the host out
+// of raft's configuration, or replaced all roots that it knows.
+func (n *Node) awaitReannouncement(ctx context.Context) {
+	check := time.NewTicker(lostAfter * n.config.miss)
+	defer check.Stop()
+	for {
+		select {
+		case <-n.reannounce:
+		case <-ctx.Done():
+		case <-check.C:
+			if n.contactLost().IsZero() {
+				continue
+			}
+		}
+		return
 	}
 }
 
@@ -120,13 +135,21 @@ func (n *Node) admitRequest() *clusterpb.AdmitRequest {
 	return req
 }
 
+// maxTargets is how many hosts a member asks in one attempt, beside the leader and the roots.
+const maxTargets = 16
+
 // admissionTargets returns addresses of members, the leader's first. For a waiting host it also returns the ID of their cluster.
 func (n *Node) admissionTargets() (cluster string, addresses []string) {
 	if n.Identity().Cluster != "" {
 		if l := n.leader(); l.Address != "" && string(l.ID) != n.id() {
 			addresses = append(addresses, string(l.Address))
 		}
-		for _, a := range n.book.Others() {
+		others := n.book.Others()
+		if len(others) > maxTargets {
+			rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+			others = others[:maxTargets]
+		}
+		for _, a := range slices.Concat(others, *n.savedRoots.Load()) {
 			if !slices.Contains(addresses, a) {
 				addresses = append(addresses, a)
 			}
@@ -190,6 +213,7 @@ func (n *Node) handleAdmitAnswer(a *clusterpb.AdmitAnswer) bool {
 	}
 	was := n.Identity()
 	if was.Cluster != "" {
+		n.notePlacement(a)
 		return true
 	}
 	if !a.Durable {
@@ -208,6 +232,7 @@ func (n *Node) handleAdmitAnswer(a *clusterpb.AdmitAnswer) bool {
 		return false
 	}
 	n.log.Info("this host has joined a cluster", "cluster", a.Cluster, "host", was.Host, "name", was.Name)
+	n.notePlacement(a)
 	n.updateGossip()
 	return true
 }

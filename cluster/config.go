@@ -11,6 +11,15 @@ import (
 	"github.com/lockfs/lockfs/fs/mountuse"
 )
 
+// The defaults of Config.Spares and Config.RelayFanout.
+const (
+	DefaultSpares      = 2
+	DefaultRelayFanout = 16
+)
+
+// NoSpares is the value of Config.Spares for a cluster in which all hosts without a vote follow relays.
+const NoSpares = -1
+
 // Config configures a host's part in its cluster. Only Dir is required: without more, the host is a cluster of one on loopback.
 type Config struct {
 	// Dir is the data directory. It is made if it is missing.
@@ -33,6 +42,10 @@ type Config struct {
 	Join []string
 	// Voters is how many voters the cluster should have: an odd number, the same on all hosts. 0: 5.
 	Voters int
+	// Spares is how many hosts without a vote get the log from the leader, the same on all hosts. The others follow relays. 0: DefaultSpares.
+	Spares int
+	// RelayFanout is the most hosts that may follow this one. 0: DefaultRelayFanout.
+	RelayFanout int
 	// Vote is the wish of this host. Empty: VoteIfNeeded.
 	Vote VoteWish
 	// Zone is the place whose failure may end all hosts in it, as a rack or a building. The votes are spread over the zones.
@@ -71,6 +84,12 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Voters == 0 {
 		c.Voters = 5
+	}
+	if c.Spares == 0 {
+		c.Spares = DefaultSpares
+	}
+	if c.RelayFanout == 0 {
+		c.RelayFanout = DefaultRelayFanout
 	}
 	if c.goneAfter == 0 {
 		c.goneAfter = goneAfter

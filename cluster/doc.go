@@ -13,10 +13,13 @@
 //	create a cluster         creation.go
 //	leave, remove a host     leave.go
 //	choose the voters        voters.go
+//	choose the spares        spares.go
 //	elect a leader           election.go
 //	begin and end to lead    leadership.go
 //	mix and raise versions   format_level.go
 //	send entries to a leader leader_link.go
+//	follow a relay           placement.go, relay_link.go; package relay has the rules
+//	be a relay               relay_service.go
 //	answer other hosts       service.go
 //	stop the daemon          shutdown.go
 //	end old sessions         restart.go
@@ -42,6 +45,12 @@
 //
 // The list of hosts in the state has their names and addresses. The newest known address of a host counts, and the host that answers there
 // must be the expected one (replication.AddressBook).
+//
+// # Relays
+//
+// From format level 3 on, raft's configuration has only the voters and a few spares. Every other host follows a relay, which may be any host.
+// Its raft runs all the same, and gets the committed log from that relay (replication.RelayedLog). So it can become a spare or a voter at any
+// time.
 //
 // # Leaders
 //

@@ -15,7 +15,7 @@ type HostStatus struct {
 	Name    string // empty: not known yet
 	ID      string
 	Address string
-	Role    string // leader, voter, nonvoter; empty: it is on the list only
+	Role    string // leader, voter, nonvoter; empty: it has not finished joining
 	State   HostState
 	Session uint64 // ID of its session; 0: it has none
 	Renewed uint64 // entry that last renewed the session
@@ -24,6 +24,7 @@ type HostStatus struct {
 	Vote    VoteWish
 	Zone    string
 
+	Relayed  bool // it is outside raft's configuration, and follows a relay
 	DiskFull bool // the disk with its data directory is full
 }
 
@@ -40,16 +41,21 @@ const (
 
 // Hosts lists the hosts of the cluster, ordered by name. Valid after Start.
 func (n *Node) Hosts() []HostStatus {
-	view, leader := n.view(), n.leader()
+	census, leader, view := n.takeCensus(), n.leader(), n.viewWithHosts()
 	all := map[string]HostStatus{}
-	for h := range n.viewWithHosts().Hosts() {
-		all[h.ID] = HostStatus{ID: h.ID, Name: h.Name, Address: h.Address, Version: h.Version, Durable: h.Durable}
+	for h := range view.Hosts() {
+		s := HostStatus{ID: h.ID, Name: h.Name, Address: h.Address, Version: h.Version, Durable: h.Durable}
+		if view.HasRelays() {
+			s.Role, s.Relayed = "nonvoter", true
+		}
+		all[h.ID] = s
 	}
 	for _, s := range n.book.Configured() {
 		h, listed := all[string(s.ID)]
 		if !listed {
 			h = HostStatus{ID: string(s.ID), Address: string(s.Address)}
 		}
+		h.Relayed = false
 		switch {
 		case s.ID == leader.ID:
 			h.Role = "leader"
@@ -63,14 +69,11 @@ func (n *Node) Hosts() []HostStatus {
 	var list []HostStatus
 	full := n.FullDisks()
 	for id, h := range all {
-		h.State, h.DiskFull = n.hostState(id), slices.Contains(full, h.Name)
-		h.Vote, h.Zone = n.voteWishOf(id)
+		h.State, h.DiskFull = census.hostState(id), slices.Contains(full, h.Name)
+		h.Vote, h.Zone = census.voteWishOf(id)
 		h.Vote = cmp.Or(h.Vote, VoteIfNeeded)
-		for s := range view.Sessions() {
-			if s.Host == h.Name {
-				h.Session, h.Renewed = s.ID, s.Renewed
-			}
-		}
+		s, _ := census.view.Session(census.sessions[h.Name])
+		h.Session, h.Renewed = s.ID, s.Renewed
 		list = append(list, h)
 	}
 	slices.SortFunc(list, func(a, b HostStatus) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
@@ -91,26 +94,7 @@ func (n *Node) DiscoveredHosts() []string {
 }
 
 // hostState returns the state of a host, from gossip and its session.
-func (n *Node) hostState(id string) HostState {
-	if id == n.id() {
-		return StateAlive
-	}
-	state := StateFailed
-	for _, m := range n.otherHosts() {
-		if m.ID == id {
-			state = gossipStates[m.State]
-		}
-	}
-	if state == StateAlive || !n.hasSession(id) {
-		return state
-	}
-	if n.gossip == nil {
-		return StateAlive
-	}
-	return StateSuspect
-}
-
-var gossipStates = map[gossip.State]HostState{gossip.Alive: StateAlive, gossip.Failed: StateFailed, gossip.Left: StateLeft}
+func (n *Node) hostState(id string) HostState { return n.takeCensus().hostState(id) }
 
 // hasSession reports whether a host has a session.
 func (n *Node) hasSession(id string) bool {

@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// While another host leads, this host keeps a link to it: a stream that carries its entries and renewals to the leader.
+// While another host leads, this host keeps a link to it: a stream that carries its entries and renewals to the leader. A host
+// outside raft's configuration has a link to a relay instead (relay_link.go).
 
 const (
 	minLinkPause  = 10 * time.Millisecond  // before the first new attempt to connect to the leader; doubled each time
@@ -29,7 +30,7 @@ func (n *Node) leader() replication.Leader { return n.book.Leader() }
 
 // linkToLeaders is the goroutine that keeps the link. A link ends when raft has another leader, or none.
 func (n *Node) linkToLeaders() {
-	changes := make(chan raft.Observation, 1)
+	changes := n.linkChanged
 	o := raft.NewObserver(changes, false, func(o *raft.Observation) bool {
 		_, is := o.Data.(raft.LeaderObservation)
 		return is
@@ -39,7 +40,11 @@ func (n *Node) linkToLeaders() {
 	var failing time.Time // since when there is no link to this leader
 	pause := time.Duration(0)
 	var followed replication.Leader // the last leader to which a link worked
-	for was := (replication.Leader{}); ; {
+	for was := (replication.Leader{}); !n.isStopped(); {
+		if n.isRelayed() {
+			n.followRelays()
+			continue
+		}
 		leader := n.leader()
 		if leader != was {
 			was, pause, failing = leader, 0, time.Time{}
@@ -77,6 +82,14 @@ func (n *Node) linkToLeaders() {
 	}
 }
 
+// reviewLink makes linkToLeaders check whether this host needs a relay.
+func (n *Node) reviewLink() {
+	select {
+	case n.linkChanged <- raft.Observation{}:
+	default:
+	}
+}
+
 // keepLink keeps a link to a leader until it breaks or there is another leader. It reports whether the link ever worked.
 func (n *Node) keepLink(to replication.Leader, changes <-chan raft.Observation) (worked bool, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
@@ -95,7 +108,7 @@ func (n *Node) keepLink(to replication.Leader, changes <-chan raft.Observation) 
 		case r := <-ended:
 			return r.worked, r.err
 		case <-changes:
-			if n.leader() == to {
+			if n.leader() == to && !n.isRelayed() {
 				continue
 			}
 		case <-n.stop:
@@ -133,16 +146,23 @@ func (n *Node) runLink(ctx context.Context, to replication.Leader) (worked bool,
 	n.log.Debug("sending entries to the leader", "leader", accepted.Name, "address", to.Address, "term", accepted.Term)
 	n.reportLeader(accepted.Name)
 	defer n.reportLeader("")
+	return true, n.forwardEntries(stream, first.Full, accepted.Index)
+}
+
+// forwardEntries sends entries and renewals until a stream breaks that the leader or a relay has accepted. This host is up to date once it has
+// applied the entry with the index.
+func (n *Node) forwardEntries(stream clusterpb.Cluster_ForwardClient, isLeaderFull bool, index uint64) error {
+	ctx, cancel := context.WithCancel(stream.Context())
 	caughtUp := make(chan struct{})
 	go func() {
 		defer close(caughtUp)
-		n.catchUp(ctx, accepted.Index)
+		n.catchUp(ctx, index)
 	}()
-	n.room.leaderFull.Store(first.Full)
-	err = replication.NewLeaderStream(n.proposer, n.expirer, &n.room.leaderFull).Run(stream)
+	n.room.leaderFull.Store(isLeaderFull)
+	err := replication.NewLeaderStream(n.proposer, n.expirer, &n.room.leaderFull).Run(stream)
 	cancel()
 	<-caughtUp
-	return true, err
+	return err
 }
 
 // catchUp waits until an entry was applied here. The raft of the leader may still use a broken connection to a host that was away. It
@@ -173,8 +193,9 @@ type leaderObserver interface {
 	SetLeader(name string)
 }
 
-// reportLeader tells the host the name of the leader.
+// reportLeader tells the host and the followers the name of the leader.
 func (n *Node) reportLeader(name string) {
+	n.relaying.setLeader(name)
 	if h, is := n.host.(leaderObserver); is {
 		h.SetLeader(name)
 	}

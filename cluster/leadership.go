@@ -106,8 +106,8 @@ func (n *Node) startLeading() {
 	n.hints.SetLeading(!n.config.noHints)
 	n.expirer.StartLeading(n.machine.View)
 	n.proposer.SetLeading(true)
-	n.reportLeader(n.Name())
 	n.leadership.set(&leadership{term: n.raft.CurrentTerm(), over: make(chan struct{})})
+	n.reportLeader(n.Name())
 	n.noteCaughtUp()
 	signal(n.reannounce) // to itself
 	signal(n.reviewMembers)

@@ -141,11 +141,11 @@ func (n *Node) transferBeforeLeaving(ctx context.Context) error {
 // promoteSuccessor gives another host a vote, because this one has the only vote.
 func (n *Node) promoteSuccessor(ctx context.Context) error {
 	var errs []error
-	for _, s := range n.book.Configured() {
-		if string(s.ID) == n.id() {
+	for _, h := range n.takeCensus().voteCandidates(n.book.Configured()) {
+		if h.isSelf {
 			continue
 		}
-		err := n.promote(ctx, s.ID)
+		err := n.promote(ctx, h.id)
 		if err == nil {
 			return nil
 		}

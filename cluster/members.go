@@ -14,7 +14,7 @@ import (
 // The members of a cluster are in two places: raft's configuration, and the list of hosts in the state, which has their names and
 // addresses. A new host is put on the list first and into the configuration second, without a vote. A removed host is taken off the list
 // first and out of the configuration second. So if a host is in the configuration and its removal was applied, any leader must take it out
-// there.
+// there. From format level 3 on, the configuration has only voters and spares (spares.go). The other hosts are on the list alone.
 //
 // Only the leader changes the members, one at a time (beginMemberChange).
 
@@ -37,6 +37,7 @@ func (n *Node) watchMembers() {
 			return
 		}
 		n.updatePeers()
+		n.saveRoots()
 		n.dropRemovedHosts()
 		disks.report()
 		l, _ := n.leadership.get()
@@ -54,14 +55,19 @@ func (n *Node) watchMembers() {
 	}
 }
 
+// maxPeers is the most addresses of one kind that a host records for its next start.
+const maxPeers = 64
+
 // updatePeers takes over news about the other hosts from gossip and the state.
 func (n *Node) updatePeers() {
 	view := n.view()
 	n.book.Update(n.otherHosts(), view)
 	var peers []string
-	for h := range view.Hosts() {
-		if h.ID != n.id() && h.Gossip != "" {
-			peers = append(peers, h.Gossip)
+	for _, durable := range []bool{true, false} { // the voters come first
+		for h := range view.Hosts() {
+			if h.Durable == durable && h.ID != n.id() && h.Gossip != "" && len(peers) < maxPeers {
+				peers = append(peers, h.Gossip)
+			}
 		}
 	}
 	// The next start needs them on disk: it can read the list only when entries are applied, for which it may have to find a leader first.

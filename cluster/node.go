@@ -12,11 +12,13 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
 
+	"github.com/lockfs/lockfs/cluster/clusterpb"
 	"github.com/lockfs/lockfs/cluster/gossip"
 	"github.com/lockfs/lockfs/cluster/ratelog"
 	"github.com/lockfs/lockfs/cluster/replication"
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cluster/wire"
+	"github.com/lockfs/lockfs/lockd/expiry"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -60,13 +62,22 @@ type Node struct {
 	hasLeft      atomic.Bool // this host is no longer a member
 	handsOver    atomic.Bool // the next run of this host continues at once
 
+	// Relays.
+	relaying         relayState
+	relayedLog       *replication.RelayedLog
+	admission        atomic.Pointer[clusterpb.AdmitAnswer] // the last one that admitted this host; see placement.go
+	savedRoots       atomic.Pointer[[]string]              // addresses, as on disk
+	renewals, leases atomic.Uint64                         // see relay.Progress
+	relayChanges     atomic.Uint64
+
 	// Signals for goroutines: channels of capacity 1.
-	peersChanged    chan struct{} // for announce: gossip or the list of hosts changed
-	reviewMembers   chan struct{} // for watchMembers: the members or their sessions changed
-	reannounce      chan struct{} // for announce: the leader may not know this host as it is
-	checkLeader     chan struct{} // for watchLeader: the leader may be gone
-	sessionEnded    chan struct{} // for stayForQuorum
-	programsChanged chan struct{} // for watchFormatLevel: a member may run another program, or the level rose
+	linkChanged     chan raft.Observation // for linkToLeaders: there is another leader, or this host may need a relay
+	peersChanged    chan struct{}         // for announce: gossip or the list of hosts changed
+	reviewMembers   chan struct{}         // for watchMembers: the members or their sessions changed
+	reannounce      chan struct{}         // for announce: the leader may not know this host as it is
+	checkLeader     chan struct{}         // for watchLeader: the leader may be gone
+	sessionEnded    chan struct{}         // for stayForQuorum
+	programsChanged chan struct{}         // for watchFormatLevel: a member may run another program, or the level rose
 
 	// Leaders and elections.
 	startTime     time.Time
@@ -99,8 +110,10 @@ func newNode(c Config, was *storage.Contents) *Node {
 		config: c, log: c.Logger, rateLog: ratelog.New(c.Logger), former: formerRuns{record: was.Mounts}, start: was,
 		memberChange: newSignal(), peersChanged: newSignal(), reviewMembers: newSignal(), reannounce: newSignal(), checkLeader: newSignal(),
 		sessionEnded: newSignal(), leads: make(chan bool, 8), stop: make(chan struct{}), ready: make(chan struct{}), failed: make(chan struct{}),
-		programsChanged: newSignal(), removed: map[string]bool{},
+		programsChanged: newSignal(), removed: map[string]bool{}, linkChanged: make(chan raft.Observation, 1),
+		relaying: relayState{stop: make(chan struct{}), followers: map[string]*relayFollower{}},
 	}
+	n.savedRoots.Store(&was.Roots)
 	n.peers.Store(&was.Peers)
 	n.leadership.changed = make(chan struct{})
 	return n
@@ -129,8 +142,9 @@ func (n *Node) Start(host Host) error {
 	n.expirer = replication.NewSessionExpirer(n.rateLog, func(cmds []*statepb.Command) {
 		n.proposer.Propose(state.EncodeEntry(cmds), nil)
 	}, n.proposer.WakeStream)
+	n.expirer.RenewLease = n.renewLease
 	n.machine = replication.NewStateMachine(replication.StateEvents{
-		Host: host, Committed: func(index, term uint64) { n.hints.Committed(index, term) }, Applied: n.applied, Restored: n.restored,
+		Host: host, Committed: n.noteCommit, Applied: n.applied, Restored: n.restored, Published: n.expirer.Published,
 		Raised: n.data.RaiseFormat, Installed: n.data.SnapshotInstalled, Fail: n.fail,
 	})
 	first := state.New()
@@ -174,15 +188,22 @@ func (n *Node) Start(host Host) error {
 	return nil
 }
 
+// noteCommit tells the hosts that get the log from this one of an entry that is about to be applied.
+func (n *Node) noteCommit(index, term uint64) {
+	n.hints.Committed(index, term)
+	n.relaying.noteCommit(index)
+}
+
 // applied handles each batch of applied entries, before the host does. The goroutine that applies entries calls it.
 func (n *Node) applied(b replication.Batch) {
 	if b.MembersChanged {
 		n.hints.MembersChanged()
 		signal(n.reviewMembers)
 		signal(n.checkLeader) // a new voter must watch the leader
+		n.reviewLink()
 	}
 	n.noteChanges(b.Changes)
-	n.expirer.Applied(b.Changes)
+	n.expirer.Applied(b.Changes, n.view())
 	n.appliedWaiters.Wake(n.stateIndex())
 }
 
@@ -198,6 +219,19 @@ func (n *Node) view() *state.View { return n.machine.View() }
 
 // stateIndex returns the last entry that changed this host's state.
 func (n *Node) stateIndex() uint64 { return n.view().Index() }
+
+// leaderIndex returns the last entry that is known to have changed the leader's state.
+func (n *Node) leaderIndex() uint64 { return max(n.stateIndex(), n.proposer.LeaderIndex()) }
+
+// isStopped reports whether the goroutines of the node must end.
+func (n *Node) isStopped() bool {
+	select {
+	case <-n.stop:
+		return true
+	default:
+		return false
+	}
+}
 
 // Identity returns the identity of this host.
 func (n *Node) Identity() storage.Identity { return n.data.Identity() }
@@ -224,9 +258,25 @@ func (n *Node) Propose(entry []byte, done func(error)) {
 	n.proposer.Propose(entry, done)
 }
 
-// Renew renews a session. Its stamp goes into the next entry of renewals, after a tenth of the TTL at the latest. The host learns from a
-// SessionRenewed with this stamp that it was applied, and calls Renew again if it was not.
-func (n *Node) Renew(session uint64, stamp int64) { n.expirer.Renew(session, stamp) }
+// Renew renews a session with the next entry of renewals, after a tenth of the TTL at the latest. The host gets the stamp back when that is
+// applied: by its RenewLease or, below format level 3, in a SessionRenewed. It calls Renew again if the stamp does not come.
+func (n *Node) Renew(session uint64, stamp int64) {
+	n.renewals.Add(1)
+	n.expirer.RenewOwn(expiry.Renewal{Session: session, Stamp: stamp}, n.view())
+}
+
+// leaseHolder is the interface of a Host that calls Renew.
+type leaseHolder interface {
+	// RenewLease lets the lease of a session count from a stamp.
+	RenewLease(session uint64, stamp int64)
+}
+
+func (n *Node) renewLease(session uint64, stamp int64) {
+	n.leases.Add(1)
+	if h, is := n.host.(leaseHolder); is {
+		h.RenewLease(session, stamp)
+	}
+}
 
 // explainProposalError adds to an error of raft that the disk is full, if it is.
 func (n *Node) explainProposalError(err error) error {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,6 +23,7 @@ var (
 	// The optional interfaces.
 	_ leaderObserver = (*lockd.Host)(nil)
 	_ idleReleaser   = (*lockd.Host)(nil)
+	_ leaseHolder    = (*lockd.Host)(nil)
 	_ lockHolder     = (*lockd.Host)(nil)
 )
 
@@ -33,6 +35,7 @@ type testHost struct {
 	view     *state.View
 	index    uint64
 	restored int
+	stamp    atomic.Int64 // of the last lease
 }
 
 func newTestHost() *testHost { return &testHost{changed: make(chan struct{})} }
@@ -54,6 +57,8 @@ func (h *testHost) Restored(view *state.View) {
 	close(h.changed)
 	h.changed = make(chan struct{})
 }
+
+func (h *testHost) RenewLease(_ uint64, stamp int64) { h.stamp.Store(stamp) }
 
 // await waits until something holds of the host's view.
 func (h *testHost) await(t testing.TB, what string, holds func(*state.View) bool) {

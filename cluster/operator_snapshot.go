@@ -54,6 +54,9 @@ func (n *Node) awaitCommitted() {
 		err = <-applied
 		return errors.Is(err, replication.ErrNoLeader) && n.contactLost().IsZero(), err
 	})
+	if err == nil { // the leader's answer may come before the entry
+		err = n.appliedWaiters.Wait(ctx, n.leaderIndex(), n.stateIndex)
+	}
 	if err != nil {
 		n.log.Debug("a snapshot may lack the last changes of other hosts", "err", err)
 	}

@@ -53,6 +53,7 @@ func (n *Node) startRaft() error {
 	if n.raft, err = raft.NewRaft(c, n.machine, cache, votes, n.data.Snapshots, n.trans); err != nil {
 		return err
 	}
+	n.relayedLog = &replication.RelayedLog{Raft: n.raft, Transport: n.trans, Store: cache}
 	n.hints.SetRaft(n.raft)
 	n.book.SetRaft(n.raft)
 	return nil

@@ -15,7 +15,7 @@ import (
 )
 
 // service answers the calls of other hosts. The methods for one matter are in its file: Admit in admit.go, Leave in leave.go, Vacant in
-// election.go, Upgrade in format_level.go and ConfirmLock in confirm.go.
+// election.go, Upgrade in format_level.go, Follow and Relay in relay_service.go and ConfirmLock in confirm.go.
 type service struct {
 	clusterpb.UnimplementedClusterServer
 	node *Node
@@ -49,24 +49,28 @@ func (s *service) Forward(stream clusterpb.Cluster_ForwardServer) error {
 	}
 	from, _ := wire.PeerOf(stream.Context())
 	if _, is := n.configured(raft.ServerID(from.Host)); !is {
-		return status.Error(codes.PermissionDenied, "the host is not a member of the cluster")
+		return status.Error(codes.PermissionDenied, "the host is neither a voter nor a spare")
 	}
-	isFull := func() bool { return n.Room() != nil }
-	full := isFull()
-	err = stream.Send(&clusterpb.ForwardOut{Accepted: &clusterpb.Accepted{Term: l.term, Index: n.stateIndex(), Name: n.Name()}, Full: full})
-	if err != nil {
+	return n.serveFollower(stream, l.over, &clusterpb.Accepted{Term: l.term, Index: n.stateIndex(), Name: n.Name()},
+		replication.FollowerStreamConfig{Propose: n.proposeForwarded, IsFull: func() bool { return n.Room() != nil }})
+}
+
+// serveFollower accepts a stream and takes its entries and renewals, until the stream ends or over is closed. c has Propose and IsFull.
+func (n *Node) serveFollower(stream clusterpb.Cluster_ForwardServer, over <-chan struct{}, accepted *clusterpb.Accepted,
+	c replication.FollowerStreamConfig) error {
+	full := c.IsFull()
+	if err := stream.Send(&clusterpb.ForwardOut{Accepted: accepted, Full: full}); err != nil {
 		return err
 	}
-	f := replication.NewFollowerStream(stream, full, replication.FollowerStreamConfig{
-		Propose: n.proposeForwarded, Renew: n.expirer.Renew, IsFull: isFull, Level: func() uint32 { return n.view().Level() },
-	})
+	c.Expirer, c.Index, c.Level = n.expirer, n.leaderIndex, func() uint32 { return n.view().Level() }
+	f := replication.NewFollowerStream(stream, full, c)
 	ended := make(chan error, 2)
-	n.goroutines.Go(func() { ended <- f.Receive(l.over) })
+	n.goroutines.Go(func() { ended <- f.Receive(over) })
 	n.goroutines.Go(func() { ended <- f.Send() })
 	select {
 	case err := <-ended:
 		return err
-	case <-l.over:
+	case <-over:
 	case <-n.stop:
 	}
 	return replication.ErrNotLeading // this ends the stream, and so both goroutines

@@ -27,6 +27,7 @@ func (n *Node) Close() error {
 		if !n.handsOver.Load() {
 			n.stayForQuorum()
 		}
+		close(n.relaying.stop)
 		n.expirer.Stop()
 		n.transferLeadership()
 		n.proposer.Stop()
@@ -158,7 +159,6 @@ func (n *Node) isNeededForQuorum() (needed, othersHaveSessions bool) {
 	voters, withSession, isVoter := 0, 0, false
 	for _, s := range n.book.Configured() {
 		has := string(s.ID) != n.id() && n.hasSession(string(s.ID))
-		othersHaveSessions = othersHaveSessions || has
 		if s.Suffrage == raft.Voter {
 			voters++
 			isVoter = isVoter || string(s.ID) == n.id()
@@ -167,7 +167,14 @@ func (n *Node) isNeededForQuorum() (needed, othersHaveSessions bool) {
 			}
 		}
 	}
-	return isVoter && voters > 1 && withSession <= voters/2, othersHaveSessions
+	needed = isVoter && voters > 1 && withSession <= voters/2
+	view := n.view()
+	for s := range view.Sessions() {
+		if h, listed := view.HostByName(s.Host); listed && h.ID != n.id() {
+			return needed, true
+		}
+	}
+	return needed, false
 }
 
 // LacksQuorum reports whether so few voters seem to be alive that nothing can be decided.

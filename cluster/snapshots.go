@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -46,9 +47,9 @@ func (n *Node) Snapshot() error {
 	})
 }
 
-// disconnectLeader breaks the connections with the leader, whose snapshot is not to continue.
+// disconnectLeader breaks the connections with the leader or the relay, whose snapshot is not to continue.
 func (n *Node) disconnectLeader(reason string) {
 	l := n.leader()
 	n.rateLog.Warn("snapshot "+reason, "the leader's snapshot is broken off", "leader", l.Address, "reason", reason)
-	n.port.Drop(string(l.ID))
+	n.port.Drop(cmp.Or(n.relaying.relayID(), string(l.ID)))
 }

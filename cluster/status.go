@@ -14,6 +14,9 @@ type Status struct {
 	Voters  int
 	Others  int // members without a vote
 
+	Relay     string // name of the host that this one follows; empty: it has no relay
+	Followers int    // hosts that have this one as their relay
+
 	Durable     bool   // the log is on disk, not in memory
 	First, Last uint64 // entries in the log of this host
 	Committed   uint64
@@ -25,10 +28,11 @@ type Status struct {
 	DiskError   string
 
 	// Since the start:
-	Appended  uint64 // entries that this host gave to its own raft
-	Forwarded uint64 // entries that it sent to the leader
-	Received  uint64 // appended entries that other hosts sent
-	Snapshots uint64 // taken or received
+	Appended     uint64 // entries that this host gave to its own raft
+	Forwarded    uint64 // entries that it sent to the leader
+	Received     uint64 // appended entries that other hosts sent
+	Snapshots    uint64 // taken or received
+	RelayChanges uint64 // links to a relay that have failed
 }
 
 var roles = map[raft.RaftState]string{
@@ -61,5 +65,10 @@ func (n *Node) Status() Status {
 			}
 		}
 	}
+	if view := n.view(); view.HasRelays() {
+		s.Others = max(s.Others, view.HostCount()-s.Voters)
+	}
+	s.Relay, s.Followers = printable(n.nameOf(raft.ServerID(n.relaying.relayID()))), len(n.relaying.followerIDs())
+	s.RelayChanges = n.relayChanges.Load()
 	return s
 }

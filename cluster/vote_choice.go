@@ -21,13 +21,15 @@ var voteRanks = map[VoteWish]int{VoteNever: 0, VoteIfNeeded: 1, "": 1, VotePrefe
 
 // voteCandidate is a host among which votes are distributed.
 type voteCandidate struct {
-	id      raft.ServerID
-	votes   bool
-	alive   bool
-	isSelf  bool // it is the leader, which decides
-	wish    VoteWish
-	zone    string
-	crowded int // voters in its zone, without itself; set by countZones
+	id        raft.ServerID
+	votes     bool
+	alive     bool
+	isGone    bool // for goneAfter
+	isRelayed bool // it is outside raft's configuration
+	isSelf    bool // it is the leader, which decides
+	wish      VoteWish
+	zone      string
+	crowded   int // voters in its zone, without itself; set by countZones
 }
 
 // countZones sets crowded, so that votes can be spread over the zones.

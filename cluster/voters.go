@@ -33,10 +33,11 @@ const goneAfter = 60 * time.Second
 //   - If there are too many voters (the setting was lowered, or a replaced one came back), one loses its vote, an absent one first.
 //   - If a host is in raft's configuration but was not on the list for goneAfter, it was removed: the leader that removed it did not
 //     finish, and this host does not know of the removal because it began with a later snapshot. It is taken out of the configuration.
+//   - If no vote changes, the spares are reviewed (spares.go).
 type voteReviewer struct {
 	node       *Node
 	leadership *leadership
-	gone       since     // voters that are gone
+	gone       since     // voters and spares that are gone
 	unlisted   since     // hosts that are not on the list
 	failing    time.Time // since when changes fail; zero: they do not
 }
@@ -70,23 +71,24 @@ func (v *voteReviewer) review() (again bool) {
 			return true
 		}
 	}
+	census := n.takeCensus()
+	hosts := census.voteCandidates(servers)
 	voters, gone := 0, []raft.ServerID(nil)
-	for _, s := range servers {
-		switch {
-		case s.Suffrage != raft.Voter:
-			delete(v.gone, s.ID)
-		case v.gone.lasts(s.ID, n.isGone(s.ID), n.config.goneAfter):
-			gone = append(gone, s.ID)
-			fallthrough
-		default:
+	for i := range servers {
+		h := &hosts[i]
+		isReplaceable := h.votes || len(hosts) > len(servers)
+		h.isGone = v.gone.lasts(h.id, isReplaceable && census.isGone(string(h.id)), n.config.goneAfter)
+		if h.votes {
 			voters++
+		}
+		if h.votes && h.isGone {
+			gone = append(gone, h.id)
 		}
 	}
 	for _, s := range []since{v.gone, v.unlisted} {
 		maps.DeleteFunc(s, func(id raft.ServerID, _ time.Time) bool { _, is := n.configured(id); return !is })
 	}
 	again = len(v.gone)+len(v.unlisted) > 0
-	hosts := n.voteCandidates(servers)
 	if !n.isLeaving.Load() { // a host that leaves may have given another one a vote
 		if voters > n.config.Voters {
 			surplus := worstVoter(hosts).id
@@ -102,7 +104,7 @@ func (v *voteReviewer) review() (again bool) {
 		}
 	}
 	if voters >= n.config.Voters && len(gone) == 0 && !hasBetterVoter(hosts) {
-		return again
+		return v.reviewSpares(ctx, hosts) || again
 	}
 	for _, next := range nextVoters(hosts) {
 		if err := n.promote(ctx, next.id); err != nil {
@@ -117,32 +119,27 @@ func (v *voteReviewer) review() (again bool) {
 		signal(n.reviewMembers) // there may be more to do
 		return true
 	}
-	return again
+	return v.reviewSpares(ctx, hosts) || again
 }
 
-// voteCandidates returns the members with what decides on their votes.
-func (n *Node) voteCandidates(servers []raft.Server) (list []voteCandidate) {
+// voteCandidates returns the members with what decides on their votes: first the servers of raft's configuration, then the relayed hosts.
+func (c *census) voteCandidates(servers []raft.Server) (list []voteCandidate) {
+	configured := map[string]bool{}
 	for _, s := range servers {
-		h := voteCandidate{
-			id: s.ID, votes: s.Suffrage == raft.Voter, alive: n.hostState(string(s.ID)) == StateAlive, isSelf: string(s.ID) == n.id(),
+		configured[string(s.ID)] = true
+		list = append(list, voteCandidate{id: s.ID, votes: s.Suffrage == raft.Voter})
+	}
+	for h := range c.view.Hosts() {
+		if !configured[h.ID] && c.view.HasRelays() {
+			list = append(list, voteCandidate{id: raft.ServerID(h.ID), isRelayed: true})
 		}
-		h.wish, h.zone = n.voteWishOf(string(s.ID))
-		list = append(list, h)
+	}
+	for i := range list {
+		h, id := &list[i], string(list[i].id)
+		h.alive, h.isSelf = c.hostState(id) == StateAlive, id == c.node.id()
+		h.wish, h.zone = c.voteWishOf(id)
 	}
 	return list
-}
-
-// voteWishOf returns the wish and zone of a host, as far as gossip knows them.
-func (n *Node) voteWishOf(id string) (VoteWish, string) {
-	if id == n.id() {
-		return n.config.Vote, n.config.Zone
-	}
-	for _, m := range n.otherHosts() {
-		if m.ID == id {
-			return VoteWish(m.Vote), m.Zone
-		}
-	}
-	return VoteIfNeeded, ""
 }
 
 // report logs an error only once changes have failed for reportAfter. It is ordinary that a host has yet to catch up.
@@ -160,10 +157,7 @@ func (v *voteReviewer) report(msg string, err error) {
 const reportAfter = 10 * time.Second
 
 // isGone reports whether another host seems to be gone.
-func (n *Node) isGone(id raft.ServerID) bool {
-	state := n.hostState(string(id))
-	return state == StateFailed || state == StateLeft
-}
+func (n *Node) isGone(id raft.ServerID) bool { return n.takeCensus().isGone(string(id)) }
 
 // maxLag is how many entries a host may be behind when it gets a vote. From then on commits may wait for it.
 const maxLag = 256
@@ -202,6 +196,9 @@ func (n *Node) promote(ctx context.Context, id raft.ServerID) error {
 		return err
 	}
 	defer done()
+	if err := n.addSpareLocked(id); err != nil {
+		return err
+	}
 	s, configured := n.configured(id)
 	if !configured || n.isRemoved(string(id)) {
 		return fmt.Errorf("host %s is no longer a member", st.Name)

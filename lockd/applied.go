@@ -28,8 +28,12 @@ func (h *Host) Applied(index uint64, changes []state.Change, view *state.View) {
 	var renewals, own bool
 	for i := range changes {
 		c := &changes[i]
-		if c.Kind == state.SessionRenewed {
+		switch c.Kind {
+		case state.SessionRenewed:
 			renewals, own = true, own || c.Session == h.session.id()
+		case state.BatchRenewed:
+			s, _ := view.Session(h.session.id())
+			renewals = renewals || s.Renewed < c.Index // for a batch with this host's session, RenewLease follows
 		}
 		h.handleChange(c, applyContext{rest: changes[i+1:], old: old, view: view})
 	}
@@ -38,6 +42,19 @@ func (h *Host) Applied(index uint64, changes []state.Change, view *state.View) {
 			h.ticker.wakeDue = true
 		}
 	}
+	h.unlock()
+}
+
+// RenewLease handles a renewal that the log has without its stamp. Package cluster calls it from any goroutine, after Applied of the entry.
+// stamp is the one that Log.Renew got. A lease that has ended stays so.
+func (h *Host) RenewLease(session uint64, stamp int64) {
+	h.mu.Lock()
+	if h.phase == fresh || h.phase == closed || session != h.session.id() || stamp <= h.session.lease.start {
+		h.mu.Unlock()
+		return
+	}
+	h.extendLease(stamp)
+	h.session.followRenewals(h.cfg.Now(), true)
 	h.unlock()
 }
 

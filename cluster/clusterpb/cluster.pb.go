@@ -167,6 +167,7 @@ type ForwardIn struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Entries       []*ForwardEntry        `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	Renewals      []*ForwardRenewal      `protobuf:"bytes,2,rep,name=renewals,proto3" json:"renewals,omitempty"`
+	Batch         *RenewalBatch          `protobuf:"bytes,3,opt,name=batch,proto3" json:"batch,omitempty"` // from format level 3 on
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -215,6 +216,135 @@ func (x *ForwardIn) GetRenewals() []*ForwardRenewal {
 	return nil
 }
 
+func (x *ForwardIn) GetBatch() *RenewalBatch {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
+// RenewalBatch is an expiry.Batch.
+type RenewalBatch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Run           uint64                 `protobuf:"varint,1,opt,name=run,proto3" json:"run,omitempty"`
+	Count         uint64                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	Sessions      []uint64               `protobuf:"varint,3,rep,packed,name=sessions,proto3" json:"sessions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewalBatch) Reset() {
+	*x = RenewalBatch{}
+	mi := &file_cluster_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewalBatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewalBatch) ProtoMessage() {}
+
+func (x *RenewalBatch) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewalBatch.ProtoReflect.Descriptor instead.
+func (*RenewalBatch) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RenewalBatch) GetRun() uint64 {
+	if x != nil {
+		return x.Run
+	}
+	return 0
+}
+
+func (x *RenewalBatch) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *RenewalBatch) GetSessions() []uint64 {
+	if x != nil {
+		return x.Sessions
+	}
+	return nil
+}
+
+// RenewalReceipt is an expiry.Receipt.
+type RenewalReceipt struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Run           uint64                 `protobuf:"varint,1,opt,name=run,proto3" json:"run,omitempty"`
+	Count         uint64                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewalReceipt) Reset() {
+	*x = RenewalReceipt{}
+	mi := &file_cluster_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewalReceipt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewalReceipt) ProtoMessage() {}
+
+func (x *RenewalReceipt) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewalReceipt.ProtoReflect.Descriptor instead.
+func (*RenewalReceipt) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RenewalReceipt) GetRun() uint64 {
+	if x != nil {
+		return x.Run
+	}
+	return 0
+}
+
+func (x *RenewalReceipt) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *RenewalReceipt) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 type ForwardEntry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`      // counts the entries of the stream, from 1 on without gaps
@@ -225,7 +355,7 @@ type ForwardEntry struct {
 
 func (x *ForwardEntry) Reset() {
 	*x = ForwardEntry{}
-	mi := &file_cluster_proto_msgTypes[1]
+	mi := &file_cluster_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -237,7 +367,7 @@ func (x *ForwardEntry) String() string {
 func (*ForwardEntry) ProtoMessage() {}
 
 func (x *ForwardEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[1]
+	mi := &file_cluster_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -250,7 +380,7 @@ func (x *ForwardEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardEntry.ProtoReflect.Descriptor instead.
 func (*ForwardEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{1}
+	return file_cluster_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ForwardEntry) GetId() uint64 {
@@ -277,7 +407,7 @@ type ForwardRenewal struct {
 
 func (x *ForwardRenewal) Reset() {
 	*x = ForwardRenewal{}
-	mi := &file_cluster_proto_msgTypes[2]
+	mi := &file_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -289,7 +419,7 @@ func (x *ForwardRenewal) String() string {
 func (*ForwardRenewal) ProtoMessage() {}
 
 func (x *ForwardRenewal) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[2]
+	mi := &file_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -302,7 +432,7 @@ func (x *ForwardRenewal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardRenewal.ProtoReflect.Descriptor instead.
 func (*ForwardRenewal) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{2}
+	return file_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ForwardRenewal) GetSession() uint64 {
@@ -326,13 +456,15 @@ type ForwardOut struct {
 	Answered      uint64                 `protobuf:"varint,2,opt,name=answered,proto3" json:"answered,omitempty"` // the leader has applied all entries up to this id
 	Failed        []*ForwardFailure      `protobuf:"bytes,3,rep,name=failed,proto3" json:"failed,omitempty"`      // except these, by id
 	Full          bool                   `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`         // the leader's disk has no room for entries that enlarge the state
+	Receipts      []*RenewalReceipt      `protobuf:"bytes,5,rep,name=receipts,proto3" json:"receipts,omitempty"`
+	Index         uint64                 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"` // the leader has applied this entry, and the answered ones are not after it; 0: not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ForwardOut) Reset() {
 	*x = ForwardOut{}
-	mi := &file_cluster_proto_msgTypes[3]
+	mi := &file_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -344,7 +476,7 @@ func (x *ForwardOut) String() string {
 func (*ForwardOut) ProtoMessage() {}
 
 func (x *ForwardOut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[3]
+	mi := &file_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -357,7 +489,7 @@ func (x *ForwardOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardOut.ProtoReflect.Descriptor instead.
 func (*ForwardOut) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{3}
+	return file_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ForwardOut) GetAccepted() *Accepted {
@@ -388,6 +520,466 @@ func (x *ForwardOut) GetFull() bool {
 	return false
 }
 
+func (x *ForwardOut) GetReceipts() []*RenewalReceipt {
+	if x != nil {
+		return x.Receipts
+	}
+	return nil
+}
+
+func (x *ForwardOut) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type FollowRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	After         uint64                 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"` // the caller has all committed entries up to this one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FollowRequest) Reset() {
+	*x = FollowRequest{}
+	mi := &file_cluster_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FollowRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FollowRequest) ProtoMessage() {}
+
+func (x *FollowRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FollowRequest.ProtoReflect.Descriptor instead.
+func (*FollowRequest) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *FollowRequest) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+// Feed is a message of a relay to a host that follows it. It has one of its fields, or term and entries, or term and snapshot.
+type Feed struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Referral      *Referral              `protobuf:"bytes,1,opt,name=referral,proto3" json:"referral,omitempty"` // first and last: the relay does not take the caller
+	Route         *Route                 `protobuf:"bytes,2,opt,name=route,proto3" json:"route,omitempty"`       // first, after each change, and as the heartbeat
+	Term          uint64                 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`        // the entries or the snapshot were committed in this term or before
+	Entries       []*FeedEntry           `protobuf:"bytes,4,rep,name=entries,proto3" json:"entries,omitempty"`
+	Snapshot      *FeedSnapshot          `protobuf:"bytes,5,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Data          []byte                 `protobuf:"bytes,6,opt,name=data,proto3" json:"data,omitempty"` // the next part of the last entry or of the snapshot
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Feed) Reset() {
+	*x = Feed{}
+	mi := &file_cluster_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Feed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Feed) ProtoMessage() {}
+
+func (x *Feed) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Feed.ProtoReflect.Descriptor instead.
+func (*Feed) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Feed) GetReferral() *Referral {
+	if x != nil {
+		return x.Referral
+	}
+	return nil
+}
+
+func (x *Feed) GetRoute() *Route {
+	if x != nil {
+		return x.Route
+	}
+	return nil
+}
+
+func (x *Feed) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *Feed) GetEntries() []*FeedEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *Feed) GetSnapshot() *FeedSnapshot {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
+func (x *Feed) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+type Referral struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Followers     []*Peer                `protobuf:"bytes,1,rep,name=followers,proto3" json:"followers,omitempty"` // hosts to ask instead
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Referral) Reset() {
+	*x = Referral{}
+	mi := &file_cluster_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Referral) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Referral) ProtoMessage() {}
+
+func (x *Referral) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Referral.ProtoReflect.Descriptor instead.
+func (*Referral) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Referral) GetFollowers() []*Peer {
+	if x != nil {
+		return x.Followers
+	}
+	return nil
+}
+
+type Peer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"` // id
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Peer) Reset() {
+	*x = Peer{}
+	mi := &file_cluster_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Peer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Peer) ProtoMessage() {}
+
+func (x *Peer) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Peer.ProtoReflect.Descriptor instead.
+func (*Peer) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Peer) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *Peer) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+// Route is the way from the leader to a relay.
+type Route struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Leader        *Peer                  `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"`
+	LeaderName    string                 `protobuf:"bytes,2,opt,name=leader_name,json=leaderName,proto3" json:"leader_name,omitempty"`  // empty: there is no leader
+	Path          []string               `protobuf:"bytes,3,rep,name=path,proto3" json:"path,omitempty"`                                // ids of the hosts, from a member of raft's configuration down to the relay
+	HasContact    bool                   `protobuf:"varint,4,opt,name=has_contact,json=hasContact,proto3" json:"has_contact,omitempty"` // each of them hears the one before, and the first one the leader
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Route) Reset() {
+	*x = Route{}
+	mi := &file_cluster_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Route) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Route) ProtoMessage() {}
+
+func (x *Route) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Route.ProtoReflect.Descriptor instead.
+func (*Route) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Route) GetLeader() *Peer {
+	if x != nil {
+		return x.Leader
+	}
+	return nil
+}
+
+func (x *Route) GetLeaderName() string {
+	if x != nil {
+		return x.LeaderName
+	}
+	return ""
+}
+
+func (x *Route) GetPath() []string {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *Route) GetHasContact() bool {
+	if x != nil {
+		return x.HasContact
+	}
+	return false
+}
+
+type FeedEntry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
+	Type          uint32                 `protobuf:"varint,3,opt,name=type,proto3" json:"type,omitempty"` // raft's
+	Data          []byte                 `protobuf:"bytes,4,opt,name=data,proto3" json:"data,omitempty"`
+	Rest          uint64                 `protobuf:"varint,5,opt,name=rest,proto3" json:"rest,omitempty"` // so many more bytes of it follow in Feed.data
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FeedEntry) Reset() {
+	*x = FeedEntry{}
+	mi := &file_cluster_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FeedEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FeedEntry) ProtoMessage() {}
+
+func (x *FeedEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FeedEntry.ProtoReflect.Descriptor instead.
+func (*FeedEntry) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *FeedEntry) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *FeedEntry) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *FeedEntry) GetType() uint32 {
+	if x != nil {
+		return x.Type
+	}
+	return 0
+}
+
+func (x *FeedEntry) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *FeedEntry) GetRest() uint64 {
+	if x != nil {
+		return x.Rest
+	}
+	return 0
+}
+
+type FeedSnapshot struct {
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Index              uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of its last entry
+	Term               uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
+	Configuration      []byte                 `protobuf:"bytes,3,opt,name=configuration,proto3" json:"configuration,omitempty"` // raft's
+	ConfigurationIndex uint64                 `protobuf:"varint,4,opt,name=configuration_index,json=configurationIndex,proto3" json:"configuration_index,omitempty"`
+	Size               int64                  `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"` // so many bytes follow in Feed.data
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *FeedSnapshot) Reset() {
+	*x = FeedSnapshot{}
+	mi := &file_cluster_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FeedSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FeedSnapshot) ProtoMessage() {}
+
+func (x *FeedSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FeedSnapshot.ProtoReflect.Descriptor instead.
+func (*FeedSnapshot) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *FeedSnapshot) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *FeedSnapshot) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *FeedSnapshot) GetConfiguration() []byte {
+	if x != nil {
+		return x.Configuration
+	}
+	return nil
+}
+
+func (x *FeedSnapshot) GetConfigurationIndex() uint64 {
+	if x != nil {
+		return x.ConfigurationIndex
+	}
+	return 0
+}
+
+func (x *FeedSnapshot) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
 type Accepted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Term          uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
@@ -399,7 +991,7 @@ type Accepted struct {
 
 func (x *Accepted) Reset() {
 	*x = Accepted{}
-	mi := &file_cluster_proto_msgTypes[4]
+	mi := &file_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -411,7 +1003,7 @@ func (x *Accepted) String() string {
 func (*Accepted) ProtoMessage() {}
 
 func (x *Accepted) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[4]
+	mi := &file_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -424,7 +1016,7 @@ func (x *Accepted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Accepted.ProtoReflect.Descriptor instead.
 func (*Accepted) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{4}
+	return file_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Accepted) GetTerm() uint64 {
@@ -458,7 +1050,7 @@ type ForwardFailure struct {
 
 func (x *ForwardFailure) Reset() {
 	*x = ForwardFailure{}
-	mi := &file_cluster_proto_msgTypes[5]
+	mi := &file_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -470,7 +1062,7 @@ func (x *ForwardFailure) String() string {
 func (*ForwardFailure) ProtoMessage() {}
 
 func (x *ForwardFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[5]
+	mi := &file_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -483,7 +1075,7 @@ func (x *ForwardFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardFailure.ProtoReflect.Descriptor instead.
 func (*ForwardFailure) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{5}
+	return file_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ForwardFailure) GetId() uint64 {
@@ -511,7 +1103,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_cluster_proto_msgTypes[6]
+	mi := &file_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -523,7 +1115,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[6]
+	mi := &file_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -536,7 +1128,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{6}
+	return file_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Error) GetKind() ErrorKind {
@@ -572,7 +1164,7 @@ type AdmitRequest struct {
 
 func (x *AdmitRequest) Reset() {
 	*x = AdmitRequest{}
-	mi := &file_cluster_proto_msgTypes[7]
+	mi := &file_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -584,7 +1176,7 @@ func (x *AdmitRequest) String() string {
 func (*AdmitRequest) ProtoMessage() {}
 
 func (x *AdmitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[7]
+	mi := &file_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -597,7 +1189,7 @@ func (x *AdmitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitRequest.ProtoReflect.Descriptor instead.
 func (*AdmitRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{7}
+	return file_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AdmitRequest) GetHost() string {
@@ -684,15 +1276,18 @@ type AdmitAnswer struct {
 	Suffrage      Suffrage               `protobuf:"varint,3,opt,name=suffrage,proto3,enum=lockfs.cluster.v1.Suffrage" json:"suffrage,omitempty"` // its current one
 	Leader        string                 `protobuf:"bytes,4,opt,name=leader,proto3" json:"leader,omitempty"`                                      // address of the leader, to call after NOT_LEADER; empty: unknown
 	LeaderHost    string                 `protobuf:"bytes,5,opt,name=leader_host,json=leaderHost,proto3" json:"leader_host,omitempty"`
-	Index         uint64                 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`     // of the configuration's entry
-	Durable       bool                   `protobuf:"varint,7,opt,name=durable,proto3" json:"durable,omitempty"` // it is or will be a voter, so it must keep its log on disk
+	Index         uint64                 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`         // of the configuration's entry
+	Durable       bool                   `protobuf:"varint,7,opt,name=durable,proto3" json:"durable,omitempty"`     // it is or will be a voter, so it must keep its log on disk
+	Relayed       bool                   `protobuf:"varint,8,opt,name=relayed,proto3" json:"relayed,omitempty"`     // it is outside raft's configuration, and must follow a relay
+	Committed     uint64                 `protobuf:"varint,9,opt,name=committed,proto3" json:"committed,omitempty"` // relayed and roots are true as of this entry
+	Roots         []*Peer                `protobuf:"bytes,10,rep,name=roots,proto3" json:"roots,omitempty"`         // if relayed, the hosts in raft's configuration
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AdmitAnswer) Reset() {
 	*x = AdmitAnswer{}
-	mi := &file_cluster_proto_msgTypes[8]
+	mi := &file_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -704,7 +1299,7 @@ func (x *AdmitAnswer) String() string {
 func (*AdmitAnswer) ProtoMessage() {}
 
 func (x *AdmitAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[8]
+	mi := &file_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -717,7 +1312,7 @@ func (x *AdmitAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitAnswer.ProtoReflect.Descriptor instead.
 func (*AdmitAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{8}
+	return file_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AdmitAnswer) GetError() *Error {
@@ -769,6 +1364,27 @@ func (x *AdmitAnswer) GetDurable() bool {
 	return false
 }
 
+func (x *AdmitAnswer) GetRelayed() bool {
+	if x != nil {
+		return x.Relayed
+	}
+	return false
+}
+
+func (x *AdmitAnswer) GetCommitted() uint64 {
+	if x != nil {
+		return x.Committed
+	}
+	return 0
+}
+
+func (x *AdmitAnswer) GetRoots() []*Peer {
+	if x != nil {
+		return x.Roots
+	}
+	return nil
+}
+
 type LeaveRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"` // id of the host to remove; empty: name is used
@@ -781,7 +1397,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_cluster_proto_msgTypes[9]
+	mi := &file_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -793,7 +1409,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[9]
+	mi := &file_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -806,7 +1422,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{9}
+	return file_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LeaveRequest) GetHost() string {
@@ -847,7 +1463,7 @@ type LeaveAnswer struct {
 
 func (x *LeaveAnswer) Reset() {
 	*x = LeaveAnswer{}
-	mi := &file_cluster_proto_msgTypes[10]
+	mi := &file_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -859,7 +1475,7 @@ func (x *LeaveAnswer) String() string {
 func (*LeaveAnswer) ProtoMessage() {}
 
 func (x *LeaveAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[10]
+	mi := &file_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -872,7 +1488,7 @@ func (x *LeaveAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveAnswer.ProtoReflect.Descriptor instead.
 func (*LeaveAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{10}
+	return file_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LeaveAnswer) GetError() *Error {
@@ -898,7 +1514,7 @@ type PrepareRequest struct {
 
 func (x *PrepareRequest) Reset() {
 	*x = PrepareRequest{}
-	mi := &file_cluster_proto_msgTypes[11]
+	mi := &file_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -910,7 +1526,7 @@ func (x *PrepareRequest) String() string {
 func (*PrepareRequest) ProtoMessage() {}
 
 func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[11]
+	mi := &file_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -923,7 +1539,7 @@ func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{11}
+	return file_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PrepareRequest) GetHost() string {
@@ -943,7 +1559,7 @@ type PrepareAnswer struct {
 
 func (x *PrepareAnswer) Reset() {
 	*x = PrepareAnswer{}
-	mi := &file_cluster_proto_msgTypes[12]
+	mi := &file_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -955,7 +1571,7 @@ func (x *PrepareAnswer) String() string {
 func (*PrepareAnswer) ProtoMessage() {}
 
 func (x *PrepareAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[12]
+	mi := &file_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -968,7 +1584,7 @@ func (x *PrepareAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareAnswer.ProtoReflect.Descriptor instead.
 func (*PrepareAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{12}
+	return file_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PrepareAnswer) GetError() *Error {
@@ -995,7 +1611,7 @@ type VacantRequest struct {
 
 func (x *VacantRequest) Reset() {
 	*x = VacantRequest{}
-	mi := &file_cluster_proto_msgTypes[13]
+	mi := &file_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1007,7 +1623,7 @@ func (x *VacantRequest) String() string {
 func (*VacantRequest) ProtoMessage() {}
 
 func (x *VacantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[13]
+	mi := &file_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1020,7 +1636,7 @@ func (x *VacantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VacantRequest.ProtoReflect.Descriptor instead.
 func (*VacantRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{13}
+	return file_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *VacantRequest) GetLastTerm() uint64 {
@@ -1048,7 +1664,7 @@ type VacantAnswer struct {
 
 func (x *VacantAnswer) Reset() {
 	*x = VacantAnswer{}
-	mi := &file_cluster_proto_msgTypes[14]
+	mi := &file_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1060,7 +1676,7 @@ func (x *VacantAnswer) String() string {
 func (*VacantAnswer) ProtoMessage() {}
 
 func (x *VacantAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[14]
+	mi := &file_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1073,7 +1689,7 @@ func (x *VacantAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VacantAnswer.ProtoReflect.Descriptor instead.
 func (*VacantAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{14}
+	return file_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *VacantAnswer) GetMissed() bool {
@@ -1108,7 +1724,7 @@ type ConfirmLockRequest struct {
 
 func (x *ConfirmLockRequest) Reset() {
 	*x = ConfirmLockRequest{}
-	mi := &file_cluster_proto_msgTypes[15]
+	mi := &file_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1120,7 +1736,7 @@ func (x *ConfirmLockRequest) String() string {
 func (*ConfirmLockRequest) ProtoMessage() {}
 
 func (x *ConfirmLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[15]
+	mi := &file_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1133,7 +1749,7 @@ func (x *ConfirmLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmLockRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmLockRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{15}
+	return file_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ConfirmLockRequest) GetIno() uint64 {
@@ -1166,7 +1782,7 @@ type ConfirmLockAnswer struct {
 
 func (x *ConfirmLockAnswer) Reset() {
 	*x = ConfirmLockAnswer{}
-	mi := &file_cluster_proto_msgTypes[16]
+	mi := &file_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1794,7 @@ func (x *ConfirmLockAnswer) String() string {
 func (*ConfirmLockAnswer) ProtoMessage() {}
 
 func (x *ConfirmLockAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[16]
+	mi := &file_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1807,7 @@ func (x *ConfirmLockAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmLockAnswer.ProtoReflect.Descriptor instead.
 func (*ConfirmLockAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{16}
+	return file_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ConfirmLockAnswer) GetHeld() bool {
@@ -1216,7 +1832,7 @@ type RevokeLockRequest struct {
 
 func (x *RevokeLockRequest) Reset() {
 	*x = RevokeLockRequest{}
-	mi := &file_cluster_proto_msgTypes[17]
+	mi := &file_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1844,7 @@ func (x *RevokeLockRequest) String() string {
 func (*RevokeLockRequest) ProtoMessage() {}
 
 func (x *RevokeLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[17]
+	mi := &file_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1857,7 @@ func (x *RevokeLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeLockRequest.ProtoReflect.Descriptor instead.
 func (*RevokeLockRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{17}
+	return file_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RevokeLockRequest) GetIno() uint64 {
@@ -1302,7 +1918,7 @@ type RevokeLockAnswer struct {
 
 func (x *RevokeLockAnswer) Reset() {
 	*x = RevokeLockAnswer{}
-	mi := &file_cluster_proto_msgTypes[18]
+	mi := &file_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1314,7 +1930,7 @@ func (x *RevokeLockAnswer) String() string {
 func (*RevokeLockAnswer) ProtoMessage() {}
 
 func (x *RevokeLockAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[18]
+	mi := &file_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1327,7 +1943,7 @@ func (x *RevokeLockAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeLockAnswer.ProtoReflect.Descriptor instead.
 func (*RevokeLockAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{18}
+	return file_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RevokeLockAnswer) GetHeld() bool {
@@ -1347,7 +1963,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_cluster_proto_msgTypes[19]
+	mi := &file_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1359,7 +1975,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[19]
+	mi := &file_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1372,7 +1988,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{19}
+	return file_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *HistoryRequest) GetSinceUnixNs() int64 {
@@ -1400,7 +2016,7 @@ type HistoryAnswer struct {
 
 func (x *HistoryAnswer) Reset() {
 	*x = HistoryAnswer{}
-	mi := &file_cluster_proto_msgTypes[20]
+	mi := &file_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1412,7 +2028,7 @@ func (x *HistoryAnswer) String() string {
 func (*HistoryAnswer) ProtoMessage() {}
 
 func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[20]
+	mi := &file_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1425,7 +2041,7 @@ func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
 func (*HistoryAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{20}
+	return file_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *HistoryAnswer) GetLines() []byte {
@@ -1457,7 +2073,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_cluster_proto_msgTypes[21]
+	mi := &file_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1469,7 +2085,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[21]
+	mi := &file_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1482,7 +2098,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{21}
+	return file_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 type StatusAnswer struct {
@@ -1511,7 +2127,7 @@ type StatusAnswer struct {
 
 func (x *StatusAnswer) Reset() {
 	*x = StatusAnswer{}
-	mi := &file_cluster_proto_msgTypes[22]
+	mi := &file_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1523,7 +2139,7 @@ func (x *StatusAnswer) String() string {
 func (*StatusAnswer) ProtoMessage() {}
 
 func (x *StatusAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[22]
+	mi := &file_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1536,7 +2152,7 @@ func (x *StatusAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusAnswer.ProtoReflect.Descriptor instead.
 func (*StatusAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{22}
+	return file_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StatusAnswer) GetCluster() string {
@@ -1673,7 +2289,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_cluster_proto_msgTypes[23]
+	mi := &file_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1685,7 +2301,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[23]
+	mi := &file_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1698,7 +2314,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{23}
+	return file_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 type UpgradeAnswer struct {
@@ -1711,7 +2327,7 @@ type UpgradeAnswer struct {
 
 func (x *UpgradeAnswer) Reset() {
 	*x = UpgradeAnswer{}
-	mi := &file_cluster_proto_msgTypes[24]
+	mi := &file_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +2339,7 @@ func (x *UpgradeAnswer) String() string {
 func (*UpgradeAnswer) ProtoMessage() {}
 
 func (x *UpgradeAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[24]
+	mi := &file_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +2352,7 @@ func (x *UpgradeAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeAnswer.ProtoReflect.Descriptor instead.
 func (*UpgradeAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{24}
+	return file_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UpgradeAnswer) GetError() *Error {
@@ -1761,7 +2377,7 @@ type HostsRequest struct {
 
 func (x *HostsRequest) Reset() {
 	*x = HostsRequest{}
-	mi := &file_cluster_proto_msgTypes[25]
+	mi := &file_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1773,7 +2389,7 @@ func (x *HostsRequest) String() string {
 func (*HostsRequest) ProtoMessage() {}
 
 func (x *HostsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[25]
+	mi := &file_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1786,7 +2402,7 @@ func (x *HostsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostsRequest.ProtoReflect.Descriptor instead.
 func (*HostsRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{25}
+	return file_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 type HostsAnswer struct {
@@ -1801,7 +2417,7 @@ type HostsAnswer struct {
 
 func (x *HostsAnswer) Reset() {
 	*x = HostsAnswer{}
-	mi := &file_cluster_proto_msgTypes[26]
+	mi := &file_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +2429,7 @@ func (x *HostsAnswer) String() string {
 func (*HostsAnswer) ProtoMessage() {}
 
 func (x *HostsAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[26]
+	mi := &file_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +2442,7 @@ func (x *HostsAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostsAnswer.ProtoReflect.Descriptor instead.
 func (*HostsAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{26}
+	return file_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *HostsAnswer) GetError() *Error {
@@ -1874,7 +2490,7 @@ type HostStatus struct {
 
 func (x *HostStatus) Reset() {
 	*x = HostStatus{}
-	mi := &file_cluster_proto_msgTypes[27]
+	mi := &file_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1886,7 +2502,7 @@ func (x *HostStatus) String() string {
 func (*HostStatus) ProtoMessage() {}
 
 func (x *HostStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[27]
+	mi := &file_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1899,7 +2515,7 @@ func (x *HostStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostStatus.ProtoReflect.Descriptor instead.
 func (*HostStatus) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{27}
+	return file_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *HostStatus) GetHost() string {
@@ -1969,22 +2585,66 @@ var File_cluster_proto protoreflect.FileDescriptor
 
 const file_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\rcluster.proto\x12\x11lockfs.cluster.v1\"\x85\x01\n" +
+	"\rcluster.proto\x12\x11lockfs.cluster.v1\"\xbc\x01\n" +
 	"\tForwardIn\x129\n" +
 	"\aentries\x18\x01 \x03(\v2\x1f.lockfs.cluster.v1.ForwardEntryR\aentries\x12=\n" +
-	"\brenewals\x18\x02 \x03(\v2!.lockfs.cluster.v1.ForwardRenewalR\brenewals\"4\n" +
+	"\brenewals\x18\x02 \x03(\v2!.lockfs.cluster.v1.ForwardRenewalR\brenewals\x125\n" +
+	"\x05batch\x18\x03 \x01(\v2\x1f.lockfs.cluster.v1.RenewalBatchR\x05batch\"R\n" +
+	"\fRenewalBatch\x12\x10\n" +
+	"\x03run\x18\x01 \x01(\x04R\x03run\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x1a\n" +
+	"\bsessions\x18\x03 \x03(\x04R\bsessions\"N\n" +
+	"\x0eRenewalReceipt\x12\x10\n" +
+	"\x03run\x18\x01 \x01(\x04R\x03run\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"4\n" +
 	"\fForwardEntry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05entry\x18\x02 \x01(\fR\x05entry\"@\n" +
 	"\x0eForwardRenewal\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
-	"\x05stamp\x18\x02 \x01(\x03R\x05stamp\"\xb0\x01\n" +
+	"\x05stamp\x18\x02 \x01(\x03R\x05stamp\"\x85\x02\n" +
 	"\n" +
 	"ForwardOut\x127\n" +
 	"\baccepted\x18\x01 \x01(\v2\x1b.lockfs.cluster.v1.AcceptedR\baccepted\x12\x1a\n" +
 	"\banswered\x18\x02 \x01(\x04R\banswered\x129\n" +
 	"\x06failed\x18\x03 \x03(\v2!.lockfs.cluster.v1.ForwardFailureR\x06failed\x12\x12\n" +
-	"\x04full\x18\x04 \x01(\bR\x04full\"H\n" +
+	"\x04full\x18\x04 \x01(\bR\x04full\x12=\n" +
+	"\breceipts\x18\x05 \x03(\v2!.lockfs.cluster.v1.RenewalReceiptR\breceipts\x12\x14\n" +
+	"\x05index\x18\x06 \x01(\x04R\x05index\"%\n" +
+	"\rFollowRequest\x12\x14\n" +
+	"\x05after\x18\x01 \x01(\x04R\x05after\"\x8c\x02\n" +
+	"\x04Feed\x127\n" +
+	"\breferral\x18\x01 \x01(\v2\x1b.lockfs.cluster.v1.ReferralR\breferral\x12.\n" +
+	"\x05route\x18\x02 \x01(\v2\x18.lockfs.cluster.v1.RouteR\x05route\x12\x12\n" +
+	"\x04term\x18\x03 \x01(\x04R\x04term\x126\n" +
+	"\aentries\x18\x04 \x03(\v2\x1c.lockfs.cluster.v1.FeedEntryR\aentries\x12;\n" +
+	"\bsnapshot\x18\x05 \x01(\v2\x1f.lockfs.cluster.v1.FeedSnapshotR\bsnapshot\x12\x12\n" +
+	"\x04data\x18\x06 \x01(\fR\x04data\"A\n" +
+	"\bReferral\x125\n" +
+	"\tfollowers\x18\x01 \x03(\v2\x17.lockfs.cluster.v1.PeerR\tfollowers\"4\n" +
+	"\x04Peer\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"\x8e\x01\n" +
+	"\x05Route\x12/\n" +
+	"\x06leader\x18\x01 \x01(\v2\x17.lockfs.cluster.v1.PeerR\x06leader\x12\x1f\n" +
+	"\vleader_name\x18\x02 \x01(\tR\n" +
+	"leaderName\x12\x12\n" +
+	"\x04path\x18\x03 \x03(\tR\x04path\x12\x1f\n" +
+	"\vhas_contact\x18\x04 \x01(\bR\n" +
+	"hasContact\"q\n" +
+	"\tFeedEntry\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x12\n" +
+	"\x04type\x18\x03 \x01(\rR\x04type\x12\x12\n" +
+	"\x04data\x18\x04 \x01(\fR\x04data\x12\x12\n" +
+	"\x04rest\x18\x05 \x01(\x04R\x04rest\"\xa3\x01\n" +
+	"\fFeedSnapshot\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\x12$\n" +
+	"\rconfiguration\x18\x03 \x01(\fR\rconfiguration\x12/\n" +
+	"\x13configuration_index\x18\x04 \x01(\x04R\x12configurationIndex\x12\x12\n" +
+	"\x04size\x18\x05 \x01(\x03R\x04size\"H\n" +
 	"\bAccepted\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
@@ -2007,7 +2667,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x06wanted\x18\t \x01(\x0e2\x1b.lockfs.cluster.v1.SuffrageR\x06wanted\x12\x16\n" +
 	"\x06gossip\x18\n" +
 	" \x01(\tR\x06gossip\x12\x14\n" +
-	"\x05reads\x18\v \x01(\rR\x05reads\"\xf9\x01\n" +
+	"\x05reads\x18\v \x01(\rR\x05reads\"\xe0\x02\n" +
 	"\vAdmitAnswer\x12.\n" +
 	"\x05error\x18\x01 \x01(\v2\x18.lockfs.cluster.v1.ErrorR\x05error\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x127\n" +
@@ -2016,7 +2676,11 @@ const file_cluster_proto_rawDesc = "" +
 	"\vleader_host\x18\x05 \x01(\tR\n" +
 	"leaderHost\x12\x14\n" +
 	"\x05index\x18\x06 \x01(\x04R\x05index\x12\x18\n" +
-	"\adurable\x18\a \x01(\bR\adurable\"h\n" +
+	"\adurable\x18\a \x01(\bR\adurable\x12\x18\n" +
+	"\arelayed\x18\b \x01(\bR\arelayed\x12\x1c\n" +
+	"\tcommitted\x18\t \x01(\x04R\tcommitted\x12-\n" +
+	"\x05roots\x18\n" +
+	" \x03(\v2\x17.lockfs.cluster.v1.PeerR\x05roots\"h\n" +
 	"\fLeaveRequest\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -2130,9 +2794,11 @@ const file_cluster_proto_rawDesc = "" +
 	"\bSuffrage\x12\b\n" +
 	"\x04NONE\x10\x00\x12\f\n" +
 	"\bNONVOTER\x10\x01\x12\t\n" +
-	"\x05VOTER\x10\x022\xf2\x06\n" +
+	"\x05VOTER\x10\x022\x83\b\n" +
 	"\aCluster\x12J\n" +
-	"\aForward\x12\x1c.lockfs.cluster.v1.ForwardIn\x1a\x1d.lockfs.cluster.v1.ForwardOut(\x010\x01\x12H\n" +
+	"\aForward\x12\x1c.lockfs.cluster.v1.ForwardIn\x1a\x1d.lockfs.cluster.v1.ForwardOut(\x010\x01\x12E\n" +
+	"\x06Follow\x12 .lockfs.cluster.v1.FollowRequest\x1a\x17.lockfs.cluster.v1.Feed0\x01\x12H\n" +
+	"\x05Relay\x12\x1c.lockfs.cluster.v1.ForwardIn\x1a\x1d.lockfs.cluster.v1.ForwardOut(\x010\x01\x12H\n" +
 	"\x05Admit\x12\x1f.lockfs.cluster.v1.AdmitRequest\x1a\x1e.lockfs.cluster.v1.AdmitAnswer\x12H\n" +
 	"\x05Leave\x12\x1f.lockfs.cluster.v1.LeaveRequest\x1a\x1e.lockfs.cluster.v1.LeaveAnswer\x12N\n" +
 	"\aPrepare\x12!.lockfs.cluster.v1.PrepareRequest\x1a .lockfs.cluster.v1.PrepareAnswer\x12K\n" +
@@ -2158,82 +2824,104 @@ func file_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_cluster_proto_goTypes = []any{
 	(ErrorKind)(0),             // 0: lockfs.cluster.v1.ErrorKind
 	(Suffrage)(0),              // 1: lockfs.cluster.v1.Suffrage
 	(*ForwardIn)(nil),          // 2: lockfs.cluster.v1.ForwardIn
-	(*ForwardEntry)(nil),       // 3: lockfs.cluster.v1.ForwardEntry
-	(*ForwardRenewal)(nil),     // 4: lockfs.cluster.v1.ForwardRenewal
-	(*ForwardOut)(nil),         // 5: lockfs.cluster.v1.ForwardOut
-	(*Accepted)(nil),           // 6: lockfs.cluster.v1.Accepted
-	(*ForwardFailure)(nil),     // 7: lockfs.cluster.v1.ForwardFailure
-	(*Error)(nil),              // 8: lockfs.cluster.v1.Error
-	(*AdmitRequest)(nil),       // 9: lockfs.cluster.v1.AdmitRequest
-	(*AdmitAnswer)(nil),        // 10: lockfs.cluster.v1.AdmitAnswer
-	(*LeaveRequest)(nil),       // 11: lockfs.cluster.v1.LeaveRequest
-	(*LeaveAnswer)(nil),        // 12: lockfs.cluster.v1.LeaveAnswer
-	(*PrepareRequest)(nil),     // 13: lockfs.cluster.v1.PrepareRequest
-	(*PrepareAnswer)(nil),      // 14: lockfs.cluster.v1.PrepareAnswer
-	(*VacantRequest)(nil),      // 15: lockfs.cluster.v1.VacantRequest
-	(*VacantAnswer)(nil),       // 16: lockfs.cluster.v1.VacantAnswer
-	(*ConfirmLockRequest)(nil), // 17: lockfs.cluster.v1.ConfirmLockRequest
-	(*ConfirmLockAnswer)(nil),  // 18: lockfs.cluster.v1.ConfirmLockAnswer
-	(*RevokeLockRequest)(nil),  // 19: lockfs.cluster.v1.RevokeLockRequest
-	(*RevokeLockAnswer)(nil),   // 20: lockfs.cluster.v1.RevokeLockAnswer
-	(*HistoryRequest)(nil),     // 21: lockfs.cluster.v1.HistoryRequest
-	(*HistoryAnswer)(nil),      // 22: lockfs.cluster.v1.HistoryAnswer
-	(*StatusRequest)(nil),      // 23: lockfs.cluster.v1.StatusRequest
-	(*StatusAnswer)(nil),       // 24: lockfs.cluster.v1.StatusAnswer
-	(*UpgradeRequest)(nil),     // 25: lockfs.cluster.v1.UpgradeRequest
-	(*UpgradeAnswer)(nil),      // 26: lockfs.cluster.v1.UpgradeAnswer
-	(*HostsRequest)(nil),       // 27: lockfs.cluster.v1.HostsRequest
-	(*HostsAnswer)(nil),        // 28: lockfs.cluster.v1.HostsAnswer
-	(*HostStatus)(nil),         // 29: lockfs.cluster.v1.HostStatus
+	(*RenewalBatch)(nil),       // 3: lockfs.cluster.v1.RenewalBatch
+	(*RenewalReceipt)(nil),     // 4: lockfs.cluster.v1.RenewalReceipt
+	(*ForwardEntry)(nil),       // 5: lockfs.cluster.v1.ForwardEntry
+	(*ForwardRenewal)(nil),     // 6: lockfs.cluster.v1.ForwardRenewal
+	(*ForwardOut)(nil),         // 7: lockfs.cluster.v1.ForwardOut
+	(*FollowRequest)(nil),      // 8: lockfs.cluster.v1.FollowRequest
+	(*Feed)(nil),               // 9: lockfs.cluster.v1.Feed
+	(*Referral)(nil),           // 10: lockfs.cluster.v1.Referral
+	(*Peer)(nil),               // 11: lockfs.cluster.v1.Peer
+	(*Route)(nil),              // 12: lockfs.cluster.v1.Route
+	(*FeedEntry)(nil),          // 13: lockfs.cluster.v1.FeedEntry
+	(*FeedSnapshot)(nil),       // 14: lockfs.cluster.v1.FeedSnapshot
+	(*Accepted)(nil),           // 15: lockfs.cluster.v1.Accepted
+	(*ForwardFailure)(nil),     // 16: lockfs.cluster.v1.ForwardFailure
+	(*Error)(nil),              // 17: lockfs.cluster.v1.Error
+	(*AdmitRequest)(nil),       // 18: lockfs.cluster.v1.AdmitRequest
+	(*AdmitAnswer)(nil),        // 19: lockfs.cluster.v1.AdmitAnswer
+	(*LeaveRequest)(nil),       // 20: lockfs.cluster.v1.LeaveRequest
+	(*LeaveAnswer)(nil),        // 21: lockfs.cluster.v1.LeaveAnswer
+	(*PrepareRequest)(nil),     // 22: lockfs.cluster.v1.PrepareRequest
+	(*PrepareAnswer)(nil),      // 23: lockfs.cluster.v1.PrepareAnswer
+	(*VacantRequest)(nil),      // 24: lockfs.cluster.v1.VacantRequest
+	(*VacantAnswer)(nil),       // 25: lockfs.cluster.v1.VacantAnswer
+	(*ConfirmLockRequest)(nil), // 26: lockfs.cluster.v1.ConfirmLockRequest
+	(*ConfirmLockAnswer)(nil),  // 27: lockfs.cluster.v1.ConfirmLockAnswer
+	(*RevokeLockRequest)(nil),  // 28: lockfs.cluster.v1.RevokeLockRequest
+	(*RevokeLockAnswer)(nil),   // 29: lockfs.cluster.v1.RevokeLockAnswer
+	(*HistoryRequest)(nil),     // 30: lockfs.cluster.v1.HistoryRequest
+	(*HistoryAnswer)(nil),      // 31: lockfs.cluster.v1.HistoryAnswer
+	(*StatusRequest)(nil),      // 32: lockfs.cluster.v1.StatusRequest
+	(*StatusAnswer)(nil),       // 33: lockfs.cluster.v1.StatusAnswer
+	(*UpgradeRequest)(nil),     // 34: lockfs.cluster.v1.UpgradeRequest
+	(*UpgradeAnswer)(nil),      // 35: lockfs.cluster.v1.UpgradeAnswer
+	(*HostsRequest)(nil),       // 36: lockfs.cluster.v1.HostsRequest
+	(*HostsAnswer)(nil),        // 37: lockfs.cluster.v1.HostsAnswer
+	(*HostStatus)(nil),         // 38: lockfs.cluster.v1.HostStatus
 }
 var file_cluster_proto_depIdxs = []int32{
-	3,  // 0: lockfs.cluster.v1.ForwardIn.entries:type_name -> lockfs.cluster.v1.ForwardEntry
-	4,  // 1: lockfs.cluster.v1.ForwardIn.renewals:type_name -> lockfs.cluster.v1.ForwardRenewal
-	6,  // 2: lockfs.cluster.v1.ForwardOut.accepted:type_name -> lockfs.cluster.v1.Accepted
-	7,  // 3: lockfs.cluster.v1.ForwardOut.failed:type_name -> lockfs.cluster.v1.ForwardFailure
-	8,  // 4: lockfs.cluster.v1.ForwardFailure.error:type_name -> lockfs.cluster.v1.Error
-	0,  // 5: lockfs.cluster.v1.Error.kind:type_name -> lockfs.cluster.v1.ErrorKind
-	1,  // 6: lockfs.cluster.v1.AdmitRequest.wanted:type_name -> lockfs.cluster.v1.Suffrage
-	8,  // 7: lockfs.cluster.v1.AdmitAnswer.error:type_name -> lockfs.cluster.v1.Error
-	1,  // 8: lockfs.cluster.v1.AdmitAnswer.suffrage:type_name -> lockfs.cluster.v1.Suffrage
-	8,  // 9: lockfs.cluster.v1.LeaveAnswer.error:type_name -> lockfs.cluster.v1.Error
-	8,  // 10: lockfs.cluster.v1.PrepareAnswer.error:type_name -> lockfs.cluster.v1.Error
-	8,  // 11: lockfs.cluster.v1.UpgradeAnswer.error:type_name -> lockfs.cluster.v1.Error
-	8,  // 12: lockfs.cluster.v1.HostsAnswer.error:type_name -> lockfs.cluster.v1.Error
-	29, // 13: lockfs.cluster.v1.HostsAnswer.hosts:type_name -> lockfs.cluster.v1.HostStatus
-	1,  // 14: lockfs.cluster.v1.HostStatus.suffrage:type_name -> lockfs.cluster.v1.Suffrage
-	2,  // 15: lockfs.cluster.v1.Cluster.Forward:input_type -> lockfs.cluster.v1.ForwardIn
-	9,  // 16: lockfs.cluster.v1.Cluster.Admit:input_type -> lockfs.cluster.v1.AdmitRequest
-	11, // 17: lockfs.cluster.v1.Cluster.Leave:input_type -> lockfs.cluster.v1.LeaveRequest
-	13, // 18: lockfs.cluster.v1.Cluster.Prepare:input_type -> lockfs.cluster.v1.PrepareRequest
-	15, // 19: lockfs.cluster.v1.Cluster.Vacant:input_type -> lockfs.cluster.v1.VacantRequest
-	17, // 20: lockfs.cluster.v1.Cluster.ConfirmLock:input_type -> lockfs.cluster.v1.ConfirmLockRequest
-	19, // 21: lockfs.cluster.v1.Cluster.RevokeLock:input_type -> lockfs.cluster.v1.RevokeLockRequest
-	21, // 22: lockfs.cluster.v1.Cluster.History:input_type -> lockfs.cluster.v1.HistoryRequest
-	25, // 23: lockfs.cluster.v1.Cluster.Upgrade:input_type -> lockfs.cluster.v1.UpgradeRequest
-	23, // 24: lockfs.cluster.v1.Cluster.Status:input_type -> lockfs.cluster.v1.StatusRequest
-	27, // 25: lockfs.cluster.v1.Cluster.Hosts:input_type -> lockfs.cluster.v1.HostsRequest
-	5,  // 26: lockfs.cluster.v1.Cluster.Forward:output_type -> lockfs.cluster.v1.ForwardOut
-	10, // 27: lockfs.cluster.v1.Cluster.Admit:output_type -> lockfs.cluster.v1.AdmitAnswer
-	12, // 28: lockfs.cluster.v1.Cluster.Leave:output_type -> lockfs.cluster.v1.LeaveAnswer
-	14, // 29: lockfs.cluster.v1.Cluster.Prepare:output_type -> lockfs.cluster.v1.PrepareAnswer
-	16, // 30: lockfs.cluster.v1.Cluster.Vacant:output_type -> lockfs.cluster.v1.VacantAnswer
-	18, // 31: lockfs.cluster.v1.Cluster.ConfirmLock:output_type -> lockfs.cluster.v1.ConfirmLockAnswer
-	20, // 32: lockfs.cluster.v1.Cluster.RevokeLock:output_type -> lockfs.cluster.v1.RevokeLockAnswer
-	22, // 33: lockfs.cluster.v1.Cluster.History:output_type -> lockfs.cluster.v1.HistoryAnswer
-	26, // 34: lockfs.cluster.v1.Cluster.Upgrade:output_type -> lockfs.cluster.v1.UpgradeAnswer
-	24, // 35: lockfs.cluster.v1.Cluster.Status:output_type -> lockfs.cluster.v1.StatusAnswer
-	28, // 36: lockfs.cluster.v1.Cluster.Hosts:output_type -> lockfs.cluster.v1.HostsAnswer
-	26, // [26:37] is the sub-list for method output_type
-	15, // [15:26] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	5,  // 0: lockfs.cluster.v1.ForwardIn.entries:type_name -> lockfs.cluster.v1.ForwardEntry
+	6,  // 1: lockfs.cluster.v1.ForwardIn.renewals:type_name -> lockfs.cluster.v1.ForwardRenewal
+	3,  // 2: lockfs.cluster.v1.ForwardIn.batch:type_name -> lockfs.cluster.v1.RenewalBatch
+	15, // 3: lockfs.cluster.v1.ForwardOut.accepted:type_name -> lockfs.cluster.v1.Accepted
+	16, // 4: lockfs.cluster.v1.ForwardOut.failed:type_name -> lockfs.cluster.v1.ForwardFailure
+	4,  // 5: lockfs.cluster.v1.ForwardOut.receipts:type_name -> lockfs.cluster.v1.RenewalReceipt
+	10, // 6: lockfs.cluster.v1.Feed.referral:type_name -> lockfs.cluster.v1.Referral
+	12, // 7: lockfs.cluster.v1.Feed.route:type_name -> lockfs.cluster.v1.Route
+	13, // 8: lockfs.cluster.v1.Feed.entries:type_name -> lockfs.cluster.v1.FeedEntry
+	14, // 9: lockfs.cluster.v1.Feed.snapshot:type_name -> lockfs.cluster.v1.FeedSnapshot
+	11, // 10: lockfs.cluster.v1.Referral.followers:type_name -> lockfs.cluster.v1.Peer
+	11, // 11: lockfs.cluster.v1.Route.leader:type_name -> lockfs.cluster.v1.Peer
+	17, // 12: lockfs.cluster.v1.ForwardFailure.error:type_name -> lockfs.cluster.v1.Error
+	0,  // 13: lockfs.cluster.v1.Error.kind:type_name -> lockfs.cluster.v1.ErrorKind
+	1,  // 14: lockfs.cluster.v1.AdmitRequest.wanted:type_name -> lockfs.cluster.v1.Suffrage
+	17, // 15: lockfs.cluster.v1.AdmitAnswer.error:type_name -> lockfs.cluster.v1.Error
+	1,  // 16: lockfs.cluster.v1.AdmitAnswer.suffrage:type_name -> lockfs.cluster.v1.Suffrage
+	11, // 17: lockfs.cluster.v1.AdmitAnswer.roots:type_name -> lockfs.cluster.v1.Peer
+	17, // 18: lockfs.cluster.v1.LeaveAnswer.error:type_name -> lockfs.cluster.v1.Error
+	17, // 19: lockfs.cluster.v1.PrepareAnswer.error:type_name -> lockfs.cluster.v1.Error
+	17, // 20: lockfs.cluster.v1.UpgradeAnswer.error:type_name -> lockfs.cluster.v1.Error
+	17, // 21: lockfs.cluster.v1.HostsAnswer.error:type_name -> lockfs.cluster.v1.Error
+	38, // 22: lockfs.cluster.v1.HostsAnswer.hosts:type_name -> lockfs.cluster.v1.HostStatus
+	1,  // 23: lockfs.cluster.v1.HostStatus.suffrage:type_name -> lockfs.cluster.v1.Suffrage
+	2,  // 24: lockfs.cluster.v1.Cluster.Forward:input_type -> lockfs.cluster.v1.ForwardIn
+	8,  // 25: lockfs.cluster.v1.Cluster.Follow:input_type -> lockfs.cluster.v1.FollowRequest
+	2,  // 26: lockfs.cluster.v1.Cluster.Relay:input_type -> lockfs.cluster.v1.ForwardIn
+	18, // 27: lockfs.cluster.v1.Cluster.Admit:input_type -> lockfs.cluster.v1.AdmitRequest
+	20, // 28: lockfs.cluster.v1.Cluster.Leave:input_type -> lockfs.cluster.v1.LeaveRequest
+	22, // 29: lockfs.cluster.v1.Cluster.Prepare:input_type -> lockfs.cluster.v1.PrepareRequest
+	24, // 30: lockfs.cluster.v1.Cluster.Vacant:input_type -> lockfs.cluster.v1.VacantRequest
+	26, // 31: lockfs.cluster.v1.Cluster.ConfirmLock:input_type -> lockfs.cluster.v1.ConfirmLockRequest
+	28, // 32: lockfs.cluster.v1.Cluster.RevokeLock:input_type -> lockfs.cluster.v1.RevokeLockRequest
+	30, // 33: lockfs.cluster.v1.Cluster.History:input_type -> lockfs.cluster.v1.HistoryRequest
+	34, // 34: lockfs.cluster.v1.Cluster.Upgrade:input_type -> lockfs.cluster.v1.UpgradeRequest
+	32, // 35: lockfs.cluster.v1.Cluster.Status:input_type -> lockfs.cluster.v1.StatusRequest
+	36, // 36: lockfs.cluster.v1.Cluster.Hosts:input_type -> lockfs.cluster.v1.HostsRequest
+	7,  // 37: lockfs.cluster.v1.Cluster.Forward:output_type -> lockfs.cluster.v1.ForwardOut
+	9,  // 38: lockfs.cluster.v1.Cluster.Follow:output_type -> lockfs.cluster.v1.Feed
+	7,  // 39: lockfs.cluster.v1.Cluster.Relay:output_type -> lockfs.cluster.v1.ForwardOut
+	19, // 40: lockfs.cluster.v1.Cluster.Admit:output_type -> lockfs.cluster.v1.AdmitAnswer
+	21, // 41: lockfs.cluster.v1.Cluster.Leave:output_type -> lockfs.cluster.v1.LeaveAnswer
+	23, // 42: lockfs.cluster.v1.Cluster.Prepare:output_type -> lockfs.cluster.v1.PrepareAnswer
+	25, // 43: lockfs.cluster.v1.Cluster.Vacant:output_type -> lockfs.cluster.v1.VacantAnswer
+	27, // 44: lockfs.cluster.v1.Cluster.ConfirmLock:output_type -> lockfs.cluster.v1.ConfirmLockAnswer
+	29, // 45: lockfs.cluster.v1.Cluster.RevokeLock:output_type -> lockfs.cluster.v1.RevokeLockAnswer
+	31, // 46: lockfs.cluster.v1.Cluster.History:output_type -> lockfs.cluster.v1.HistoryAnswer
+	35, // 47: lockfs.cluster.v1.Cluster.Upgrade:output_type -> lockfs.cluster.v1.UpgradeAnswer
+	33, // 48: lockfs.cluster.v1.Cluster.Status:output_type -> lockfs.cluster.v1.StatusAnswer
+	37, // 49: lockfs.cluster.v1.Cluster.Hosts:output_type -> lockfs.cluster.v1.HostsAnswer
+	37, // [37:50] is the sub-list for method output_type
+	24, // [24:37] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_cluster_proto_init() }
@@ -2247,7 +2935,7 @@ func file_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_proto_rawDesc), len(file_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   28,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

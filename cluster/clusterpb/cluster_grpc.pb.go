@@ -24,6 +24,8 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Cluster_Forward_FullMethodName     = "/lockfs.cluster.v1.Cluster/Forward"
+	Cluster_Follow_FullMethodName      = "/lockfs.cluster.v1.Cluster/Follow"
+	Cluster_Relay_FullMethodName       = "/lockfs.cluster.v1.Cluster/Relay"
 	Cluster_Admit_FullMethodName       = "/lockfs.cluster.v1.Cluster/Admit"
 	Cluster_Leave_FullMethodName       = "/lockfs.cluster.v1.Cluster/Leave"
 	Cluster_Prepare_FullMethodName     = "/lockfs.cluster.v1.Cluster/Prepare"
@@ -45,6 +47,11 @@ type ClusterClient interface {
 	// order in which they were sent. The stream ends with the leadership; entries without an answer may be applied later or never.
 	// A host that is not the leader, and does not become it in time, ends the stream with FAILED_PRECONDITION.
 	Forward(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ForwardIn, ForwardOut], error)
+	// Follow makes the called host the relay of the caller, which is outside raft's configuration. The relay sends the committed log,
+	// and a message without entries whenever there were none for a moment. The stream outlasts leaders.
+	Follow(ctx context.Context, in *FollowRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Feed], error)
+	// Relay is Forward for a caller that follows the called host. That host passes entries and renewals on to whichever host leads.
+	Relay(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ForwardIn, ForwardOut], error)
 	// Admit makes a host a member, or updates the address of a member. The request may go to any host that knows the leader.
 	Admit(ctx context.Context, in *AdmitRequest, opts ...grpc.CallOption) (*AdmitAnswer, error)
 	// Leave removes a host from the cluster: the caller, or another host at an operator's command.
@@ -88,6 +95,38 @@ func (c *clusterClient) Forward(ctx context.Context, opts ...grpc.CallOption) (g
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_ForwardClient = grpc.BidiStreamingClient[ForwardIn, ForwardOut]
+
+func (c *clusterClient) Follow(ctx context.Context, in *FollowRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Feed], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Cluster_ServiceDesc.Streams[1], Cluster_Follow_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[FollowRequest, Feed]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Cluster_FollowClient = grpc.ServerStreamingClient[Feed]
+
+func (c *clusterClient) Relay(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ForwardIn, ForwardOut], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Cluster_ServiceDesc.Streams[2], Cluster_Relay_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ForwardIn, ForwardOut]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Cluster_RelayClient = grpc.BidiStreamingClient[ForwardIn, ForwardOut]
 
 func (c *clusterClient) Admit(ctx context.Context, in *AdmitRequest, opts ...grpc.CallOption) (*AdmitAnswer, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -198,6 +237,11 @@ type ClusterServer interface {
 	// order in which they were sent. The stream ends with the leadership; entries without an answer may be applied later or never.
 	// A host that is not the leader, and does not become it in time, ends the stream with FAILED_PRECONDITION.
 	Forward(grpc.BidiStreamingServer[ForwardIn, ForwardOut]) error
+	// Follow makes the called host the relay of the caller, which is outside raft's configuration. The relay sends the committed log,
+	// and a message without entries whenever there were none for a moment. The stream outlasts leaders.
+	Follow(*FollowRequest, grpc.ServerStreamingServer[Feed]) error
+	// Relay is Forward for a caller that follows the called host. That host passes entries and renewals on to whichever host leads.
+	Relay(grpc.BidiStreamingServer[ForwardIn, ForwardOut]) error
 	// Admit makes a host a member, or updates the address of a member. The request may go to any host that knows the leader.
 	Admit(context.Context, *AdmitRequest) (*AdmitAnswer, error)
 	// Leave removes a host from the cluster: the caller, or another host at an operator's command.
@@ -231,6 +275,12 @@ type UnimplementedClusterServer struct{}
 
 func (UnimplementedClusterServer) Forward(grpc.BidiStreamingServer[ForwardIn, ForwardOut]) error {
 	return status.Error(codes.Unimplemented, "method Forward not implemented")
+}
+func (UnimplementedClusterServer) Follow(*FollowRequest, grpc.ServerStreamingServer[Feed]) error {
+	return status.Error(codes.Unimplemented, "method Follow not implemented")
+}
+func (UnimplementedClusterServer) Relay(grpc.BidiStreamingServer[ForwardIn, ForwardOut]) error {
+	return status.Error(codes.Unimplemented, "method Relay not implemented")
 }
 func (UnimplementedClusterServer) Admit(context.Context, *AdmitRequest) (*AdmitAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method Admit not implemented")
@@ -289,6 +339,24 @@ func _Cluster_Forward_Handler(srv interface{}, stream grpc.ServerStream) error {
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_ForwardServer = grpc.BidiStreamingServer[ForwardIn, ForwardOut]
+
+func _Cluster_Follow_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(FollowRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ClusterServer).Follow(m, &grpc.GenericServerStream[FollowRequest, Feed]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Cluster_FollowServer = grpc.ServerStreamingServer[Feed]
+
+func _Cluster_Relay_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(ClusterServer).Relay(&grpc.GenericServerStream[ForwardIn, ForwardOut]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Cluster_RelayServer = grpc.BidiStreamingServer[ForwardIn, ForwardOut]
 
 func _Cluster_Admit_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(AdmitRequest)
@@ -522,6 +590,17 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Forward",
 			Handler:       _Cluster_Forward_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "Follow",
+			Handler:       _Cluster_Follow_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "Relay",
+			Handler:       _Cluster_Relay_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},

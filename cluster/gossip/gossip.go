@@ -37,7 +37,7 @@ const (
 	forgetAfter       = 24 * time.Hour
 	tcpTimeout        = 3 * time.Second
 	leaveTimeout      = time.Second // for each of the two steps of a leave
-	maxMembers        = 1 << 10     // that Members returns; it bounds what a flood of false members costs
+	maxMembers        = 1 << 15     // that Members returns; it bounds what a flood of false members costs
 )
 
 // Gossip is this host's part in the gossip.

@@ -13,4 +13,7 @@
 // [Transport] is raft's transport. It checks every message from another host, because raft trusts them all. The [CommitHinter] tells
 // followers of a commit at once, which raft does seconds later if there are no further entries. The [StateMachine] applies committed
 // entries to the state.
+//
+// A host outside raft's configuration has a LeaderStream to its relay instead. The relay's [FeedSender] sends it the committed log. Its
+// [FeedReceiver] gives that to its own raft, through the [RelayedLog].
 package replication

@@ -270,7 +270,10 @@ func (*valueList) Restore(io.ReadCloser) error         { return errors.New("ther
 type releasedTransport struct{ *Transport }
 
 func newReleasedTransport(trans *raft.NetworkTransport, book *AddressBook) releasedTransport {
-	d := &Transport{NetworkTransport: trans, book: book, diskHangs: neverHangs, requests: make(chan raft.RPC), stop: make(chan struct{})}
+	d := &Transport{
+		NetworkTransport: trans, book: book, diskHangs: neverHangs,
+		requests: make(chan raft.RPC), turn: make(chan struct{}, 1), stop: make(chan struct{}),
+	}
 	d.ended.Go(func() {
 		for {
 			select {

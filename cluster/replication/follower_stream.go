@@ -8,25 +8,28 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/lockd/expiry"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // FollowerStream is the leader's end of the stream of a follower. It proposes the follower's entries like this host's own, but they never
-// wait for another leader.
+// wait for another leader. A relay has one for each of its followers too, and there entries do wait.
 type FollowerStream struct {
 	stream  clusterpb.Cluster_ForwardServer
 	propose func(entry []byte, done func(error)) error
-	renew   func(session uint64, stamp int64)
+	expirer *SessionExpirer
+	index   func() uint64
 	isFull  func() bool
 	level   func() uint32
 
 	toldFull bool          // the follower knows that the disk is full; used by Send only
-	wake     chan struct{} // capacity 1: the first of answers has arrived
+	wake     chan struct{} // capacity 1: the first of answers has arrived, or a receipt
 	slots    chan struct{} // has a value for each of answers; capacity maxInFlight
 
-	mu      sync.Mutex
-	sent    uint64   // ID of the last entry whose answer was sent
-	answers []answer // to the entries after it
+	mu       sync.Mutex
+	sent     uint64                      // ID of the last entry whose answer was sent
+	answers  []answer                    // to the entries after it
+	receipts []*clusterpb.RenewalReceipt // not sent yet
 }
 
 // answer is the outcome of an entry.
@@ -38,7 +41,8 @@ type answer struct {
 // FollowerStreamConfig has what a FollowerStream needs of the leader.
 type FollowerStreamConfig struct {
 	Propose func(entry []byte, done func(error)) error // as Proposer.ProposeAsLeader
-	Renew   func(session uint64, stamp int64)
+	Expirer *SessionExpirer
+	Index   func() uint64 // returns the index of the leader's state, as far as it is known
 	IsFull  func() bool   // reports whether the leader's disk is full
 	Level   func() uint32 // returns the format level of the cluster
 }
@@ -46,7 +50,7 @@ type FollowerStreamConfig struct {
 // NewFollowerStream returns the leader's end of a stream. The follower knows whether the leader's disk is full.
 func NewFollowerStream(stream clusterpb.Cluster_ForwardServer, full bool, c FollowerStreamConfig) *FollowerStream {
 	return &FollowerStream{
-		stream: stream, propose: c.Propose, renew: c.Renew, isFull: c.IsFull, level: c.Level, toldFull: full,
+		stream: stream, propose: c.Propose, expirer: c.Expirer, index: c.Index, isFull: c.IsFull, level: c.Level, toldFull: full,
 		wake: make(chan struct{}, 1), slots: make(chan struct{}, maxInFlight),
 	}
 }
@@ -56,6 +60,8 @@ var ErrNotLeading = status.Error(codes.FailedPrecondition, "this host is not the
 
 // Receive proposes what arrives, until the stream ends or breaks the protocol, or the leadership is over.
 func (f *FollowerStream) Receive(over <-chan struct{}) error {
+	sender := f.expirer.addSender(f.queueReceipt)
+	defer f.expirer.removeSender(sender)
 	id := uint64(0)
 	for {
 		in, err := f.stream.Recv()
@@ -63,7 +69,10 @@ func (f *FollowerStream) Receive(over <-chan struct{}) error {
 			return err
 		}
 		for _, r := range in.Renewals {
-			f.renew(r.GetSession(), r.GetStamp())
+			f.expirer.Renew(r.GetSession(), r.GetStamp())
+		}
+		if in.Batch != nil {
+			f.expirer.addBatch(sender, in.Batch)
 		}
 		for _, e := range in.Entries {
 			if id++; e.GetId() != id {
@@ -108,6 +117,16 @@ func (f *FollowerStream) setAnswer(id uint64, err error) {
 	}
 }
 
+// queueReceipt queues a receipt for the follower, unless the follower has not read many earlier ones.
+func (f *FollowerStream) queueReceipt(r expiry.Receipt) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.receipts) < maxInFlight {
+		f.receipts = append(f.receipts, &clusterpb.RenewalReceipt{Run: r.Batch.Run, Count: r.Batch.Count, Index: r.Index})
+	}
+	signal(f.wake)
+}
+
 // fullUpdatePeriod is how often a follower that knows of a full disk hears whether it still is. Such a follower sends fewer entries, whose
 // answers would tell it.
 const fullUpdatePeriod = time.Second
@@ -127,7 +146,7 @@ func (f *FollowerStream) Send() error {
 		}
 		out := f.takeAnswers()
 		f.toldFull = f.isFull()
-		out.Full = f.toldFull
+		out.Full, out.Index = f.toldFull, f.index()
 		if err := f.stream.Send(out); err != nil {
 			return err
 		}
@@ -138,7 +157,8 @@ func (f *FollowerStream) Send() error {
 func (f *FollowerStream) takeAnswers() *clusterpb.ForwardOut {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out := &clusterpb.ForwardOut{}
+	out := &clusterpb.ForwardOut{Receipts: f.receipts}
+	f.receipts = nil
 	for len(f.answers) > 0 && f.answers[0].arrived {
 		f.sent++
 		if err := f.answers[0].err; err != nil {

@@ -17,7 +17,7 @@ const (
 	messageBytes     = 1 << 20 // unless a single entry has more
 )
 
-// LeaderStream is this host's stream to the leader. While it runs, it sends the entries of the Proposer and the renewals of the
+// LeaderStream is this host's stream to the leader, or to its relay. While it runs, it sends the entries of the Proposer and the renewals of the
 // SessionExpirer there, in order. It takes no more entries from the Proposer than may be in flight. The outcomes come back in order too.
 //
 // When the stream ends, all entries without an answer fail. The leader may still apply them; lockd sends their commands again.
@@ -81,7 +81,7 @@ func (s *LeaderStream) send(ctx context.Context, stream clusterpb.Cluster_Forwar
 
 // nextMessage returns the next message, or nil if there is nothing to send or too much in flight.
 func (s *LeaderStream) nextMessage() *clusterpb.ForwardIn {
-	in := &clusterpb.ForwardIn{}
+	in := &clusterpb.ForwardIn{Batch: s.expirer.takeBatch()}
 	for session, stamp := range s.expirer.takeRenewals() {
 		in.Renewals = append(in.Renewals, &clusterpb.ForwardRenewal{Session: session, Stamp: stamp})
 	}
@@ -100,7 +100,7 @@ func (s *LeaderStream) nextMessage() *clusterpb.ForwardIn {
 		}
 		s.inFlight = append(s.inFlight, batch...)
 	}
-	if len(in.Entries)+len(in.Renewals) == 0 {
+	if len(in.Entries)+len(in.Renewals) == 0 && in.Batch == nil {
 		return nil
 	}
 	return in
@@ -122,6 +122,8 @@ func (s *LeaderStream) receive(stream clusterpb.Cluster_ForwardClient) error {
 // handleAnswer reports the outcomes that the leader sent.
 func (s *LeaderStream) handleAnswer(out *clusterpb.ForwardOut) error {
 	s.full.Store(out.Full)
+	s.proposer.leaderIndex.Store(max(out.Index, s.proposer.LeaderIndex()))
+	s.expirer.addReceipts(out.Receipts)
 	s.mu.Lock()
 	n := int64(out.Answered - s.answered)
 	if n < 0 || n > int64(len(s.inFlight)) {

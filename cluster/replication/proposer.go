@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -51,6 +52,8 @@ type Proposer struct {
 	sent  chan proposal
 	ended sync.WaitGroup
 
+	leaderIndex atomic.Uint64 // see LeaderIndex; the LeaderStream sets it
+
 	mu       sync.Mutex
 	queue    []proposal
 	bytes    int           // of the entries in queue
@@ -85,6 +88,15 @@ func (p *Proposer) Propose(entry []byte, done func(error)) {
 func (p *Proposer) ProposeAsLeader(entry []byte, done func(error)) error {
 	return p.enqueue(proposal{entry: entry, done: done, forwarded: true})
 }
+
+// ProposeAsRelay proposes an entry of a relayed host like one of this host. If it returns an error, done is not called.
+func (p *Proposer) ProposeAsRelay(entry []byte, done func(error)) error {
+	return p.enqueue(proposal{entry: entry, done: done})
+}
+
+// LeaderIndex returns the highest index of the state that an answer of another leader has named. No answered entry is after it, unless that
+// leader runs an older program.
+func (p *Proposer) LeaderIndex() uint64 { return p.leaderIndex.Load() }
 
 // enqueue gives an entry to raft, or queues it.
 func (p *Proposer) enqueue(e proposal) error {

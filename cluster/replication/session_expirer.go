@@ -13,10 +13,13 @@ import (
 )
 
 // SessionExpirer renews and ends the sessions of all hosts while this host leads. Package lockd/expiry has the rules; this type gives them
-// a clock and a timer. While another host leads, it keeps this host's renewals for the LeaderStream.
+// a clock and a timer. While another host leads, it keeps the renewals of this host and its followers for the LeaderStream.
 //
 // Its clock is CLOCK_MONOTONIC, which stops while the machine sleeps. So a leader that slept ends sessions late, never early.
 type SessionExpirer struct {
+	// RenewLease gets each renewal of this host that was applied in a batch. It must be set before the first one.
+	RenewLease func(session uint64, stamp int64)
+
 	log        *ratelog.Log
 	propose    func(cmds []*statepb.Command)
 	wakeStream func()
@@ -26,21 +29,30 @@ type SessionExpirer struct {
 	tracker *expiry.Tracker
 	timer   *time.Timer // runs while something will be due
 	stopped bool
+
+	// For batches (renewal_batches.go).
+	hostView    *state.View                            // the last view that the host got
+	senders     map[expiry.Sender]func(expiry.Receipt) // the streams of followers
+	lastSender  expiry.Sender
+	isGathering bool // a timer will wake the stream
 }
 
 // NewSessionExpirer returns a SessionExpirer of a host that does not lead. propose proposes commands; wakeStream is called when there are
 // renewals for the leader, and may be nil.
 func NewSessionExpirer(log *ratelog.Log, propose func([]*statepb.Command), wakeStream func()) *SessionExpirer {
-	return &SessionExpirer{log: log, propose: propose, wakeStream: wakeStream, start: time.Now(), tracker: expiry.New(rand.Uint64())}
+	return &SessionExpirer{
+		log: log, propose: propose, wakeStream: wakeStream, start: time.Now(), tracker: expiry.New(rand.Uint64()),
+		senders: map[expiry.Sender]func(expiry.Receipt){},
+	}
 }
 
 func (e *SessionExpirer) now() int64 { return int64(time.Since(e.start)) }
 
-// Applied takes the changes of applied entries. The goroutine that applies entries calls it.
-func (e *SessionExpirer) Applied(changes []state.Change) {
+// Applied takes the changes of applied entries, and the state after them. The goroutine that applies entries calls it.
+func (e *SessionExpirer) Applied(changes []state.Change, view *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.tracker.Applied(e.now(), changes)
+	e.tracker.Applied(e.now(), changes, view)
 	e.proposeDue()
 }
 
@@ -71,7 +83,7 @@ func (e *SessionExpirer) Restored(view *state.View) {
 	}
 }
 
-// Renew puts the renewal of a session into the next entry of renewals.
+// Renew puts the renewal of a session, with its stamp, into the next entry of renewals.
 func (e *SessionExpirer) Renew(session uint64, stamp int64) {
 	e.mu.Lock()
 	e.tracker.Renew(e.now(), session, stamp)

@@ -62,7 +62,7 @@ func (d *expirerTest) apply(cmds ...*statepb.Command) {
 	if err != nil {
 		panic(err)
 	}
-	d.Applied(changes)
+	d.Applied(changes, d.state.View())
 }
 
 func (d *expirerTest) want(t *testing.T, lines ...string) {

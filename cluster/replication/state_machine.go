@@ -40,6 +40,7 @@ type StateEvents struct {
 	Committed func(index, term uint64) // before a batch is applied, with its last entry
 	Applied   func(Batch)              // after that, before Host.Applied
 	Restored  func(*state.View)        // before Host.Restored
+	Published func(*state.View)        // after the host has got the view; may be nil
 	Installed func()                   // after Host.Restored, if the snapshot came from the leader
 	Raised    func(level uint32) error // an entry raises the format level; before that entry is published
 	Fail      func(error)              // an entry or snapshot cannot be applied: the node must stop
@@ -100,8 +101,15 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 		m.applied.Store(last.Index)
 		m.events.Applied(Batch{membersChanged, changes})
 		m.events.Host.Applied(last.Index, changes, view)
+		m.notePublished(view)
 	}
 	return answers
+}
+
+func (m *StateMachine) notePublished(view *state.View) {
+	if m.events.Published != nil {
+		m.events.Published(view)
+	}
 }
 
 func (m *StateMachine) applyEntry(l *raft.Log) ([]state.Change, error) {
@@ -160,6 +168,7 @@ func (m *StateMachine) Continue(s *state.State) {
 	m.view.Store(view)
 	m.applied.Store(view.Index())
 	m.events.Restored(view)
+	m.notePublished(view)
 }
 
 // Replace replaces the whole state and tells the host.
@@ -170,4 +179,5 @@ func (m *StateMachine) Replace(s *state.State) {
 	m.applied.Store(view.Index())
 	m.events.Restored(view)
 	m.events.Host.Restored(view)
+	m.notePublished(view)
 }

@@ -34,6 +34,7 @@ type Transport struct {
 	VoteAnswered func(voter raft.ServerID, term uint64, granted bool)
 
 	requests chan raft.RPC // for raft
+	turn     chan struct{} // capacity 1: has a value while a request of another host goes to raft, or while the RelayedLog uses raft
 	once     sync.Once
 	stop     chan struct{}
 	ended    sync.WaitGroup
@@ -46,7 +47,10 @@ var (
 
 // NewTransport returns a transport that receives requests at once. diskHangs reports whether this host's disk hangs.
 func NewTransport(network *raft.NetworkTransport, book *AddressBook, diskHangs func() bool) *Transport {
-	t := &Transport{NetworkTransport: network, book: book, diskHangs: diskHangs, requests: make(chan raft.RPC), stop: make(chan struct{})}
+	t := &Transport{
+		NetworkTransport: network, book: book, diskHangs: diskHangs,
+		requests: make(chan raft.RPC), turn: make(chan struct{}, 1), stop: make(chan struct{}),
+	}
 	t.ended.Go(t.receive)
 	return t
 }
@@ -75,6 +79,8 @@ func (t *Transport) receive() {
 }
 
 func (t *Transport) passToRaft(rpc raft.RPC) {
+	t.turn <- struct{}{} // every turn ends when the transport is closed
+	defer func() { <-t.turn }()
 	select {
 	case t.requests <- rpc:
 	case <-t.stop:

@@ -181,6 +181,11 @@ func (d *Directory) SavePeers(addresses []string) error {
 	return d.Store.putJSON(bucketDaemon, keyPeers, addresses)
 }
 
+// SaveRoots records the addresses of the other hosts in raft's configuration.
+func (d *Directory) SaveRoots(addresses []string) error {
+	return d.Store.putJSON(bucketDaemon, keyRoots, addresses)
+}
+
 // WriteFirstEntry writes the first entry of a new cluster's log, with its members. It does nothing if the log has an entry. An earlier
 // attempt that a crash cut off may have left raft's term, or the term and the entry.
 func (d *Directory) WriteFirstEntry(config *raft.Config, trans raft.Transport, members raft.Configuration) error {

@@ -11,7 +11,7 @@
 // # What is on disk
 //
 //	lock         flock of the running daemon, and its pid
-//	lockfs.db    the host's identity, raft's term and vote, the list of the log's segments, the mounts of the last run, gossip addresses
+//	lockfs.db    the host's identity, raft's term and vote, the list of the log's segments, the mounts of the last run, addresses
 //	             of other hosts, whether the log is in memory, and the snapshot that last replaced the log
 //	log/         the log's segments, 4 MiB each, and a reserve of two more
 //	snapshots/   the newest snapshot

@@ -31,7 +31,7 @@ const (
 	bucketIdentity = "identity" // keyIdentity
 	bucketRaft     = "raft"     // raft's own keys
 	bucketLog      = "log"      // keySegments, keyKept, keyInstalled
-	bucketDaemon   = "daemon"   // keyMounts, keyPeers, keyStopped
+	bucketDaemon   = "daemon"   // keyMounts, keyPeers, keyRoots, keyStopped
 )
 
 var buckets = []string{bucketIdentity, bucketRaft, bucketLog, bucketDaemon}
@@ -44,6 +44,7 @@ const (
 	keyInstalled = "installed" // installed
 	keyMounts    = "mounts"    // mountuse.Record
 	keyPeers     = "peers"     // []string: gossip addresses of the other hosts
+	keyRoots     = "roots"     // []string: addresses of the other hosts in raft's configuration
 	keyStopped   = "stopped"   // stopped, only after a clean stop
 )
 

@@ -22,6 +22,7 @@ import (
 type Contents struct {
 	Identity Identity
 	Mounts   mountuse.Record // of the run before
+	Roots    []string        // addresses of the other hosts in raft's configuration
 	Peers    []string        // gossip addresses of the other hosts
 	Snapshot *Snapshot       // the newest one; nil: there is none
 	Last     uint64          // last entry of the log, 0 if there is none
@@ -100,6 +101,7 @@ func (c *Contents) readStore(path string) error {
 		bucketLog + "/" + keyInstalled:     &c.installed,
 		bucketDaemon + "/" + keyMounts:     &c.Mounts,
 		bucketDaemon + "/" + keyPeers:      &c.Peers,
+		bucketDaemon + "/" + keyRoots:      &c.Roots,
 		bucketDaemon + "/" + keyStopped:    &c.stopped,
 	} {
 		b, ok := c.values[name]

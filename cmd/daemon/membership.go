@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ func (d *daemon) openNode(ctx context.Context, next *cluster.Continuation) error
 	c := cluster.Config{
 		Dir: o.DataDir, Name: o.Name, Bind: o.Bind, Advertise: o.Advertise, Gossip: o.Gossip, GossipKey: gossipKey,
 		Join: o.Join, Voters: o.Voters, Vote: cluster.VoteWish(o.Vote), Zone: o.Zone, Reset: o.Reset, Version: Version, Continue: next,
+		Spares: cmp.Or(o.Spares, cluster.NoSpares), RelayFanout: o.RelayFanout,
 		OpTimeout: o.OpTimeout, Logger: d.log,
 	}
 	if source != nil {

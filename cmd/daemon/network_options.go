@@ -16,14 +16,16 @@ import (
 
 // Network are the settings for the connections between hosts.
 type Network struct {
-	Bind      string // address for raft and forwarded proposals
-	Advertise string // address that other hosts connect to; empty: Bind
-	Gossip    string // address for gossip (serf)
-	Join      []string
-	Voters    int
-	Vote      string
-	Zone      string
-	Reset     bool
+	Bind        string // address for raft and forwarded proposals
+	Advertise   string // address that other hosts connect to; empty: Bind
+	Gossip      string // address for gossip (serf)
+	Join        []string
+	Voters      int
+	Spares      int
+	RelayFanout int
+	Vote        string
+	Zone        string
+	Reset       bool
 
 	TLS           cert.Files
 	GossipKeyFile string
@@ -43,6 +45,8 @@ func (n *Network) registerNetwork(f *pflag.FlagSet) {
 		"find other hosts by gossip on `ADDR:PORT`, UDP and TCP (default the address of --bind, port "+gossipPort+")")
 	f.StringSliceVar(&n.Join, "join", nil, "join the cluster of the hosts with the gossip addresses `ADDR[:PORT],...`; never create one")
 	f.IntVar(&n.Voters, "voters", 5, "let `N` hosts vote; odd, and the same on all hosts")
+	f.IntVar(&n.Spares, "spares", cluster.DefaultSpares, "let `N` hosts without a vote get the log from the leader, and the others from relays")
+	f.IntVar(&n.RelayFanout, "relay-fanout", cluster.DefaultRelayFanout, "pass the log on to at most `N` other hosts")
 	f.StringVar(&n.Vote, "vote", string(cluster.VoteIfNeeded), "let this host vote never, if-needed or prefer: `WISH`")
 	f.StringVar(&n.Zone, "zone", "", "spread the votes over zones; this host is in `NAME`, as a rack or a building")
 	f.StringVar(&n.TLS.CA, "tls-ca", "", "certificate of the cluster's CA, in `FILE`; lockfs cert makes these three files")

@@ -108,6 +108,8 @@ func (o *Options) bounds() []bound {
 		{"drain", int64(o.Drain), 0, int64(24 * time.Hour), dur},
 		{"deadlock-wait", int64(o.DeadlockWait), 0, int64(24 * time.Hour), dur},
 		{"voters", int64(o.Voters), 1, 15, num},
+		{"spares", int64(o.Spares), 0, 1024, num},
+		{"relay-fanout", int64(o.RelayFanout), 2, 1024, num},
 		{"max-name", int64(o.MaxName), 16, 255, num},
 		{"max-depth", int64(o.MaxDepth), 1, 1024, num},
 		{"max-value", int64(o.MaxValue), 64, 4 << 20, bytes},

@@ -16,6 +16,9 @@ import (
 // logLocation says where a host's copy of the log is, by whether it is durable.
 var logLocation = map[bool]string{true: "disk", false: "memory"}
 
+// logSource says where a host gets the log from, by whether it is relayed.
+var logSource = map[bool]string{true: "relay", false: "leader"}
+
 // diskState is the state of a host's disk, by whether it is full.
 var diskState = map[bool]string{true: "full"}
 
@@ -34,6 +37,7 @@ func (d *daemon) statusFacts() []fs.Fact {
 		{Key: "contact-lost", Value: timeText(contact.Lost)}, {Key: "missing", Value: contact.String()},
 		{Key: "certificate-ends", Value: d.certificateExpiryText()},
 		{Key: "term", Value: number(s.Term)}, {Key: "voters", Value: strconv.Itoa(s.Voters)}, {Key: "nonvoters", Value: strconv.Itoa(s.Others)},
+		{Key: "relay", Value: s.Relay}, {Key: "followers", Value: strconv.Itoa(s.Followers)},
 		{Key: "log", Value: logLocation[s.Durable]},
 		{Key: "log-first", Value: number(s.First)}, {Key: "log-last", Value: number(s.Last)}, {Key: "snapshot", Value: number(s.Snapshot)},
 		{Key: "log-bytes", Value: strconv.FormatInt(s.LogBytes, 10)}, {Key: "disk-left", Value: strconv.FormatInt(s.Free, 10)},
@@ -93,7 +97,7 @@ func (d *daemon) hostFacts() []fs.HostFacts {
 			{Key: "id", Value: h.ID}, {Key: "role", Value: h.Role}, {Key: "state", Value: string(h.State)}, {Key: "address", Value: h.Address},
 			{Key: "session", Value: session}, {Key: "renewed", Value: strconv.FormatUint(h.Renewed, 10)},
 			{Key: "log", Value: logLocation[h.Durable]}, {Key: "disk", Value: diskState[h.DiskFull]}, {Key: "version", Value: h.Version},
-			{Key: "vote", Value: string(h.Vote)}, {Key: "zone", Value: h.Zone},
+			{Key: "vote", Value: string(h.Vote)}, {Key: "zone", Value: h.Zone}, {Key: "log-source", Value: logSource[h.Relayed]},
 		}})
 	}
 	return list

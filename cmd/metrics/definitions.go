@@ -97,6 +97,8 @@ var (
 	appended      = counter("entries_appended", "Entries that this host appended to the log as the leader.")
 	forwarded     = counter("entries_forwarded", "Entries that this host forwarded to the leader.")
 	received      = counter("entries_received", "Entries that this host received from other hosts as the leader.")
+	followers     = gauge("relay_followers", "Hosts that have this host as their relay.")
+	relayChanges  = counter("relay_changes", "Times that this host has lost or left its relay.")
 	certificate   = gauge("certificate_expiry_timestamp_seconds", "Time at which this host's certificate expires.")
 )
 

@@ -18,6 +18,19 @@
 // The command that ends a session names the last renewal that the leader knew. It does nothing if a later renewal was applied, so a late
 // command of a former leader is harmless.
 //
+// # Batches
+//
+// An entry with a stamp for each host grows with the hosts, and goes to all of them. So from format level 3 on, stamps stay on their hosts,
+// and the entry says "all sessions but these":
+//
+//	host ── Batch 7 ──► relay ── Batch 31 ──► leader ── Renew, batch 5 ──► log: entry 900
+//	     ◄─ 7: 900 ────       ◄─ 31: 900 ────        ◄─ BatchRenewed ─────
+//
+// A tracker merges its own renewal and the batches of its followers into its next [Batch]. The leader's batch is an entry. Once that is
+// applied, a [Receipt] goes back along the same way. It proves one thing: the entry was made after the batch was sent. The host then looks
+// into its own state. If that entry or a later one has renewed its session, every leader times the session from a moment after the stamp, and
+// the lease counts from the stamp. So a batch or receipt that is lost, late or repeated can end a lease, but never extends it wrongly.
+//
 // All times are nanoseconds of one monotonic clock of the leader. This clock may stand still while the machine sleeps: then sessions end
 // late, never early.
 package expiry

@@ -87,7 +87,7 @@ func (r *script) apply(t *testing.T, cmds ...*statepb.Command) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.d.Applied(r.now, changes)
+	r.d.Applied(r.now, changes, r.s.View())
 }
 
 func (r *script) line(t *testing.T, line string) {
@@ -117,7 +117,7 @@ func (r *script) line(t *testing.T, line string) {
 		}
 		r.d.Renew(r.now, session, stamp)
 	case "put-off":
-		r.d.Applied(r.now, []state.Change{{Kind: state.SearchDeferred}})
+		r.d.Applied(r.now, []state.Change{{Kind: state.SearchDeferred}}, r.s.View())
 	case "lose", "find":
 		r.lost = verb == "lose"
 	default:

@@ -28,6 +28,12 @@ type Tracker struct {
 	first        int64              // when the first of these arrived
 	lastProposed int64              // when an entry of renewals was last proposed
 	search       int64              // when an entry is due to continue a deferred search, 0: never
+	hasBatches   bool               // the format level permits batches
+	batches      batches
+
+	// These follow from sessions and the pending renewals. With them, an entry that concerns no session costs the same for any number of hosts.
+	firstEnd    int64         // when the first session expires
+	shortestTTL time.Duration // of the sessions with a pending renewal
 }
 
 // session is a session as the leader times it.
@@ -45,26 +51,30 @@ type ExpiredSession struct {
 	TTL     time.Duration
 }
 
-// New returns the tracker of a host that does not lead. Each clock in a cluster needs a number of its own.
+// New returns the tracker of a host that does not lead. Each tracker in a cluster needs a clock number of its own, also after a restart.
 func New(clock uint64) *Tracker {
-	return &Tracker{clock: clock, sessions: map[uint64]session{}, pending: map[uint64]int64{}, lastProposed: math.MinInt64 / 2}
+	return &Tracker{
+		clock: clock, sessions: map[uint64]session{}, pending: map[uint64]int64{}, lastProposed: math.MinInt64 / 2,
+		batches: batches{sessions: map[uint64]bool{}},
+	}
 }
 
 // StartLeading begins a leadership. The view must include all entries of former leaders. Every session gets its full time to live again. On
 // a host that leads already it only replaces the sessions, for a state that was replaced.
 func (t *Tracker) StartLeading(now int64, view *state.View) {
-	t.leading = true
+	t.leading, t.hasBatches = true, view.HasRelays()
 	clear(t.sessions)
 	for s := range view.Sessions() {
 		t.sessions[s.ID] = session{ends: now + int64(s.TTL), renewed: s.Renewed, ttl: s.TTL, host: s.Host}
 	}
+	t.recount()
 	t.search = 0
 	if view.HasDeferredSearch() {
 		t.search = now + searchAfter
 	}
 }
 
-// StopLeading ends a leadership. It keeps the pending renewals for TakeRenewals.
+// StopLeading ends a leadership. It keeps the pending renewals for TakeRenewals and TakeBatch.
 func (t *Tracker) StopLeading() {
 	t.leading = false
 	clear(t.sessions)
@@ -73,36 +83,88 @@ func (t *Tracker) StopLeading() {
 // Leading reports whether this host leads.
 func (t *Tracker) Leading() bool { return t.leading }
 
-// Applied takes note of applied changes, which must come in order.
-func (t *Tracker) Applied(now int64, changes []state.Change) {
-	if !t.leading {
-		return
-	}
+// Applied takes note of applied changes, which must come in order. The view is the state after them.
+func (t *Tracker) Applied(now int64, changes []state.Change, view *state.View) {
+	t.hasBatches = view.HasRelays()
+	sessionsChanged := false
 	for i := range changes {
-		switch c := &changes[i]; c.Kind {
-		case state.SessionOpened:
-			if c.Code == state.OK {
-				t.sessions[c.Session] = session{ends: now + int64(c.TTL), renewed: c.Index, ttl: c.TTL, host: c.Host}
+		c := &changes[i]
+		if c.Kind == state.BatchRenewed {
+			t.AddReceipt(Receipt{Batch: BatchID{Run: c.Nonce, Count: c.ID}, Index: c.Index})
+		}
+		if t.leading && t.timeChange(now, c, view) {
+			sessionsChanged = true
+		}
+	}
+	if sessionsChanged {
+		t.recount()
+	}
+}
+
+// timeChange updates the leader's times by one change. It reports whether the change concerns sessions.
+func (t *Tracker) timeChange(now int64, c *state.Change, view *state.View) bool {
+	switch c.Kind {
+	case state.SessionOpened:
+		if c.Code == state.OK {
+			t.sessions[c.Session] = session{ends: now + int64(c.TTL), renewed: c.Index, ttl: c.TTL, host: c.Host}
+		}
+	case state.SessionRenewed:
+		t.extendSession(now, state.Session{ID: c.Session, Renewed: c.Index})
+	case state.BatchRenewed:
+		for s := range view.Sessions() {
+			if s.Renewed == c.Index {
+				t.extendSession(now, s)
 			}
-		case state.SessionRenewed:
-			if s, ok := t.sessions[c.Session]; ok {
-				s.ends, s.renewed = now+int64(s.ttl), c.Index
-				t.sessions[c.Session] = s
-			}
-		case state.SessionEnded:
-			delete(t.sessions, c.Session)
-		case state.SearchDeferred:
-			t.search = now + searchAfter
+		}
+	case state.SessionEnded:
+		delete(t.sessions, c.Session)
+	case state.SearchDeferred:
+		t.search = now + searchAfter
+		return false
+	default:
+		return false
+	}
+	return true
+}
+
+// extendSession gives a renewed session its full time to live.
+func (t *Tracker) extendSession(now int64, x state.Session) {
+	if s, ok := t.sessions[x.ID]; ok {
+		s.ends, s.renewed = now+int64(s.ttl), x.Renewed
+		t.sessions[x.ID] = s
+	}
+}
+
+// recount sets firstEnd and shortestTTL.
+func (t *Tracker) recount() {
+	t.firstEnd, t.shortestTTL = math.MaxInt64, state.MaxTTL
+	for id, s := range t.sessions {
+		t.firstEnd = min(t.firstEnd, s.ends)
+		if _, isPending := t.pending[id]; isPending || t.batches.sessions[id] {
+			t.shortestTTL = min(t.shortestTTL, s.ttl)
 		}
 	}
 }
 
-// Renew adds a host's renewal. The stamp is the time at which the host sent it, by the host's clock. Of several renewals of one session the
-// newest counts.
-func (t *Tracker) Renew(now int64, session uint64, stamp int64) {
-	if len(t.pending) == 0 {
+// hasPending reports whether there are renewals that a leader can propose.
+func (t *Tracker) hasPending() bool {
+	return len(t.pending) > 0 || t.hasBatches && len(t.batches.sessions) > 0
+}
+
+// notePending is called before the renewal of a session is added.
+func (t *Tracker) notePending(now int64, session uint64) {
+	if !t.hasPending() {
 		t.first = now
 	}
+	if s, ok := t.sessions[session]; ok {
+		t.shortestTTL = min(t.shortestTTL, s.ttl)
+	}
+}
+
+// Renew adds a host's renewal whose stamp goes into the log. The stamp is the time at which the host sent it, by the host's clock. Of several
+// renewals of one session the newest counts.
+func (t *Tracker) Renew(now int64, session uint64, stamp int64) {
+	t.notePending(now, session)
 	if old, exists := t.pending[session]; !exists || stamp > old {
 		t.pending[session] = stamp
 	}
@@ -123,11 +185,8 @@ func (t *Tracker) Next() (at int64, ok bool) {
 	if !t.leading {
 		return 0, false
 	}
-	at = math.MaxInt64
-	for _, s := range t.sessions {
-		at = min(at, s.ends)
-	}
-	if len(t.pending) > 0 {
+	at = t.firstEnd
+	if t.hasPending() {
 		at = min(at, t.renewalsDue())
 	}
 	if t.search != 0 {
@@ -139,13 +198,7 @@ func (t *Tracker) Next() (at int64, ok bool) {
 // renewalsDue returns when the pending renewals are to be proposed: a hundredth of their shortest time to live after the first of them
 // arrived, but not before a tenth of it has passed since renewals were last proposed.
 func (t *Tracker) renewalsDue() int64 {
-	shortest := state.MaxTTL
-	for id := range t.pending {
-		if s, ok := t.sessions[id]; ok {
-			shortest = min(shortest, s.ttl)
-		}
-	}
-	return max(t.first+int64(shortest)/hundredth, t.lastProposed+int64(shortest)/tenth)
+	return max(t.first+int64(t.shortestTTL)/hundredth, t.lastProposed+int64(t.shortestTTL)/tenth)
 }
 
 // TakeDue returns the commands to propose now, in one entry, and the sessions that they end. wall is the time of day in nanoseconds, for
@@ -154,7 +207,7 @@ func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []Exp
 	if !t.leading {
 		return nil, nil
 	}
-	if len(t.pending) > 0 && now >= t.renewalsDue() {
+	if t.hasPending() && now >= t.renewalsDue() {
 		cmds = append(cmds, t.takePending(now, wall))
 		t.lastProposed = now
 	}
@@ -162,11 +215,8 @@ func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []Exp
 		cmds = append(cmds, &statepb.Command{TimeUnixNs: wall, Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}})
 		t.search = 0
 	}
-	for _, id := range slices.Sorted(maps.Keys(t.sessions)) {
+	for _, id := range t.expiredSessions(now) {
 		s := t.sessions[id]
-		if now < s.ends {
-			continue
-		}
 		cmds = append(cmds, &statepb.Command{TimeUnixNs: wall, Op: &statepb.Command_EndSession{EndSession: &statepb.EndSession{
 			Session: id, RenewedIndex: s.renewed, Reason: statepb.EndReason_EXPIRED,
 		}}})
@@ -174,7 +224,19 @@ func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []Exp
 		s.ends = now + int64(s.ttl)/tenth // when to propose it again if this command is not applied
 		t.sessions[id] = s
 	}
+	t.recount()
 	return cmds, ended
+}
+
+// expiredSessions returns the sessions whose time is over, in ascending order.
+func (t *Tracker) expiredSessions(now int64) (ids []uint64) {
+	for id, s := range t.sessions {
+		if now >= s.ends {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
 }
 
 // takePending returns one command with all pending renewals.
@@ -184,5 +246,9 @@ func (t *Tracker) takePending(now, wall int64) *statepb.Command {
 		list = append(list, &statepb.Renewal{Session: id, Stamp: t.pending[id]})
 	}
 	clear(t.pending)
-	return &statepb.Command{TimeUnixNs: wall, Op: &statepb.Command_Renew{Renew: &statepb.Renew{Renewals: list, Clock: t.clock, Now: now}}}
+	op := &statepb.Renew{Renewals: list, Clock: t.clock, Now: now}
+	if t.hasBatches && len(t.batches.sessions) > 0 {
+		t.encodeBatch(op)
+	}
+	return &statepb.Command{TimeUnixNs: wall, Op: &statepb.Command_Renew{Renew: op}}
 }

@@ -23,10 +23,16 @@ func (h *host) catchUpSoon() {
 
 func (h *host) catchUp() {
 	s := h.s
+	defer h.feedFollowers()
 	applied := int(h.view.Index())
 	behind := len(s.raft.log) - applied
+	source := s.raft.view
+	if h.isRelayed() {
+		behind, source = max(0, int(h.progress.Committed)-applied), h.relayView
+	}
 	if behind > 50 && s.raft.leader != h && s.chance(s.cfg.snapshot) {
-		h.catchUpBySnapshot()
+		h.catchUpBySnapshot(source)
+		h.handleReceipts()
 		return
 	}
 	n := behind
@@ -55,8 +61,9 @@ func (h *host) applyEntries(n int) {
 		h.view = h.state.View()
 		h.checkLevel()
 		h.tickIfDue()
-		h.tracker.Applied(h.monotonicTime(), changes)
+		h.tracker.Applied(h.monotonicTime(), changes, h.view)
 		h.handleChanges(changes)
+		h.handleReceipts()
 		if s.chance(0.01) {
 			h.lastSnapshot = h.view
 		}
@@ -150,11 +157,11 @@ func (h *host) commandAnswered(c state.Change) {
 	}
 }
 
-// catchUpBySnapshot replaces the host's state by a snapshot.
-func (h *host) catchUpBySnapshot() {
+// catchUpBySnapshot replaces the host's state by a snapshot of a view.
+func (h *host) catchUpBySnapshot(source *state.View) {
 	h.s.Snapshots++
 	h.s.tracef("%s: a snapshot", h.name)
-	h.state = h.s.rereadSnapshot(h.s.raft.view)
+	h.state = h.s.rereadSnapshot(source)
 	h.view = h.state.View()
 	h.checkLevel()
 	h.lastSnapshot = h.view

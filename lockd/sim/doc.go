@@ -10,7 +10,8 @@
 // (faults_test.go). Hosts crash, lose their network, are stopped as by SIGSTOP, sleep, or apply nothing although they can
 // send. Leaders are deposed, and may be stopped while they propose and continue under the next leader. Entries survive
 // their leader, hosts apply several entries together, or a snapshot in place of entries. Hosts get a newer program, and the leader raises the
-// format level (versions_test.go). So the seed of a failure repeats it:
+// format level (versions_test.go). Hosts follow relays, which have all these faults and may be slow (relay_test.go).
+// So the seed of a failure repeats it:
 //
 //	LOCKFS_SIM_SEED=42 go test ./lockd/sim -run TestSim -v    one seed, with a line for each event
 //	LOCKFS_SIM_SEEDS=10000 go test ./lockd/sim -timeout 0     many seeds (make sim-long); LOCKFS_SIM_FROM is the first
@@ -19,6 +20,7 @@
 //
 //   - No two incompatible locks are granted to descriptors on any hosts, including the intents on ancestors.
 //   - No lease outlives its session, by the host's own clock, even if the host is stopped.
+//   - A lease counts from a moment before the commit of its renewal, whatever happens to batches and receipts.
 //   - A host that applies no renewal loses its lease, whatever the leader receives from it.
 //   - The tokens of a resource grow.
 //   - A lock shows the newest value, also after an abandoned commit. At the end each acknowledged commit is in the value once.

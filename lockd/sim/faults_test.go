@@ -1,11 +1,15 @@
 package sim
 
-import "time"
+import (
+	"time"
+
+	"github.com/lockfs/lockfs/cluster/relay"
+)
 
 // scheduleFaults causes faults of a host at random times, until the simulation drains.
 func (h *host) scheduleFaults() {
 	s, c := h.s, &h.s.cfg
-	rate := c.crash + c.cut + c.pause + c.holdLog + c.takeOver
+	rate := c.crash + c.cut + c.pause + c.holdLog + c.takeOver + c.slow
 	if rate == 0 {
 		return
 	}
@@ -25,7 +29,7 @@ func (h *host) causeFault(x float64) {
 	for _, t := range []struct {
 		rate float64
 		do   func()
-	}{{c.crash, h.crash}, {c.cut, h.cutNetwork}, {c.pause, h.pause}, {c.holdLog, h.holdLog}, {c.takeOver, h.takeOver}} {
+	}{{c.crash, h.crash}, {c.cut, h.cutNetwork}, {c.pause, h.pause}, {c.holdLog, h.holdLog}, {c.takeOver, h.takeOver}, {c.slow, h.slowDown}} {
 		if x -= t.rate; x < 0 {
 			t.do()
 			return
@@ -107,6 +111,7 @@ func (h *host) resume() {
 func (h *host) heal() {
 	s := h.s
 	h.cutUntil, h.logHeldUntil, h.unawareUntil = min(h.cutUntil, s.now), min(h.logHeldUntil, s.now), min(h.unawareUntil, s.now)
+	h.slowUntil = 0
 	if h.pausedUntil > s.now {
 		h.resume()
 	}
@@ -131,6 +136,7 @@ func (h *host) crash() {
 		h.formerSession = h.session
 	}
 	h.table, h.procs = nil, nil
+	h.link, h.progress = nil, relay.Progress{}
 	if s.chance(s.cfg.memory) { // its log was in memory, so it starts from its last snapshot
 		s.Forgotten++
 		h.state = s.rereadSnapshot(h.lastSnapshot)
@@ -168,10 +174,19 @@ func (h *host) runInLife(life int, do func()) {
 	}
 }
 
-// send sends a message to the leader, as far as the host knows it. The message may be lost, late or repeated.
+// send sends a message to the leader, as far as the host or its relays know it.
 func (h *host) send(deliver func(to *host)) {
-	s, to := h.s, h.knownLeader
-	if to == nil || h.cutUntil > s.now {
+	if h.isRelayed() {
+		h.sendTo(h.upstream(), func(to *host) { to.send(deliver) })
+	} else {
+		h.sendTo(h.upstream(), deliver)
+	}
+}
+
+// sendTo sends a message to a host, which may be nil. The message may be lost, late or repeated.
+func (h *host) sendTo(to *host, deliver func(to *host)) {
+	s := h.s
+	if to == nil || !to.up || h.cutUntil > s.now {
 		return
 	}
 	if to == h {
@@ -187,7 +202,7 @@ func (h *host) send(deliver func(to *host)) {
 			to.runInLife(life, func() { deliver(to) })
 		}
 	}
-	d := 50_000 + s.randomTime(300_000)
+	d := h.messageTime()
 	if !s.draining && s.chance(s.cfg.delay) {
 		d += s.randomTime(300 * ms)
 	}

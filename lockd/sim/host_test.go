@@ -3,6 +3,7 @@ package sim
 import (
 	"time"
 
+	"github.com/lockfs/lockfs/cluster/relay"
 	"github.com/lockfs/lockfs/lockd/expiry"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -40,6 +41,13 @@ type host struct {
 	tracker      *expiry.Tracker
 	trackerTimer int64 // for the next due time of the tracker
 
+	link                 *link       // nil: it has no relay
+	relayView            *state.View // of its relay, at the last entry that has arrived
+	lastRelay            string
+	progress             relay.Progress
+	lastCountedRenewal   int64 // local time
+	slowSince, slowUntil int64
+
 	table   *table.Table
 	procs   []*proc
 	orphans []uint64
@@ -68,7 +76,9 @@ type pendingCommand struct {
 }
 
 // localTime returns the time of the host's clock.
-func (h *host) localTime() int64 { return h.offset + int64(float64(h.s.now)*h.rate) }
+func (h *host) localTime() int64 { return h.localTimeAt(h.s.now) }
+
+func (h *host) localTimeAt(at int64) int64 { return h.offset + int64(float64(at)*h.rate) }
 
 // monotonicTime returns the time of the host's monotonic clock, which stops while the machine sleeps.
 func (h *host) monotonicTime() int64 { return h.localTime() - h.slept }
@@ -94,7 +104,7 @@ func (h *host) start() {
 	h.up, h.session, h.seq, h.unacked = true, 0, 0, nil
 	h.resending = false
 	h.view = h.state.View()
-	h.tracker, h.trackerTimer, h.knownLeader = expiry.New(uint64(h.id)), 0, nil
+	h.tracker, h.trackerTimer, h.knownLeader = expiry.New(uint64(h.id)<<32|uint64(h.life)), 0, nil
 	h.orphans, h.ended = nil, map[uint64]*statepb.EndedFile{}
 	h.newTable()
 	h.catchUpSoon()
@@ -102,6 +112,9 @@ func (h *host) start() {
 	h.openSession()
 	h.repeat(10*ms, h.tick)
 	h.repeat(100*ms, h.renew)
+	if s.cfg.voters < s.cfg.hosts {
+		h.repeat(relayTimeout/relay.Heartbeats, h.tendLinks)
+	}
 	h.repeat(200*ms, h.resend)
 	h.repeat(h.s.cfg.reportInterval, h.sendReports)
 	h.repeat(50*ms, h.answerSuspicions)
@@ -182,15 +195,6 @@ func (h *host) tickIfDue() {
 	if h.localTime() >= h.table.Deadline() {
 		h.tick()
 	}
-}
-
-func (h *host) renew() {
-	if h.session == 0 {
-		return
-	}
-	h.tracker.Renew(h.monotonicTime(), h.session, h.localTime())
-	h.proposeDue()
-	h.sendRenewals()
 }
 
 // extendLease extends the lease, which counts from a local time, as lockd does.

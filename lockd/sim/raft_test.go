@@ -12,13 +12,14 @@ import (
 )
 
 // raft simulates the result of raft without its messages: one sequence of committed entries, and one leader at a time, which can
-// commit entries while it reaches a majority. All hosts are voters. A former leader that does not know of its successor can append
+// commit entries while it reaches a majority. A former leader that does not know of its successor can append
 // entries, but they are never committed. Of the entries that a leader had not committed when it was deposed, the last ones are lost,
 // and the next leader commits the others.
 type raft struct {
 	s              *sim
 	log            [][]byte            // the committed entries; entry i has index i+1
 	changes        [][]state.Change    // the changes of each entry, on every host
+	commitTimes    []int64             // of each entry
 	digests        map[uint64][32]byte // digests of the state at some indexes
 	state          *state.State        // after the last entry
 	view           *state.View
@@ -48,12 +49,12 @@ func (h *host) isReachable() bool { return h.up && h.s.now >= h.pausedUntil && h
 
 func (r *raft) hasMajority() bool {
 	n := 0
-	for _, h := range r.s.hosts {
+	for _, h := range r.s.hosts[:r.s.cfg.voters] {
 		if h.isReachable() {
 			n++
 		}
 	}
-	return 2*n > len(r.s.hosts)
+	return 2*n > r.s.cfg.voters
 }
 
 // heartbeat checks the leader regularly, starts elections, and informs the hosts that are reachable.
@@ -97,7 +98,7 @@ func (r *raft) deposeLeader() {
 func (r *raft) electLeader() {
 	s := r.s
 	var all []*host
-	for _, h := range s.hosts {
+	for _, h := range s.hosts[:s.cfg.voters] {
 		if h.isReachable() {
 			all = append(all, h)
 		}
@@ -142,6 +143,7 @@ func (r *raft) commit(n int) {
 func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 	s := r.s
 	r.log = append(r.log, entry)
+	r.commitTimes = append(r.commitTimes, s.now)
 	s.Entries++
 	index := uint64(len(r.log))
 	changes, err := r.state.Apply(index, entry)
@@ -167,6 +169,8 @@ func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 			s.checkVictim(c)
 		case state.SessionRenewed:
 			s.Renewals++
+		case state.BatchRenewed:
+			s.Batches++
 		case state.LevelRaised:
 			s.Raises++
 		case state.SessionEnded:
@@ -178,7 +182,9 @@ func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 		}
 	}
 	for _, h := range s.hosts {
-		h.catchUpSoon()
+		if !h.isRelayed() {
+			h.catchUpSoon()
+		}
 	}
 	return changes
 }
@@ -341,18 +347,4 @@ func (h *host) appendEntry(entry []byte) {
 	if h.isLeading {
 		h.s.raft.appendEntry(h, entry)
 	}
-}
-
-// sendRenewals sends the host's renewals to the leader.
-func (h *host) sendRenewals() {
-	list := h.tracker.TakeRenewals()
-	if len(list) == 0 {
-		return
-	}
-	h.send(func(to *host) {
-		for session, stamp := range list {
-			to.tracker.Renew(to.monotonicTime(), session, stamp)
-		}
-		to.proposeDue()
-	})
 }

@@ -108,6 +108,8 @@ type counts struct {
 	Crashes, Forgotten, Partitions, Pauses, LeaderPauses, LogsHeld, LeasesLost, Elections, Survived, Stale, Snapshots, TakeOvers int
 	Upgrades, Raises                                                                                                             int
 	Renewals, Expired, Delays, Digests, Suspicions, Verdicts, SelfDeadlocks                                                      int
+
+	Batches, RelayedLeases, Referrals, SilentRelays, CutOffRelays, LaggingRelays, SlowRelays, FeedGaps int
 }
 
 func (c *counts) add(d *counts) {

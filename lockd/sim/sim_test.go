@@ -44,6 +44,8 @@ type sim struct {
 // config has the parameters of a run, which follow from the seed.
 type config struct {
 	hosts, procs, files    int
+	voters                 int     // the first hosts
+	slow                   float64 // events in a second: a relay becomes slow
 	length                 int64
 	loss, duplicate, delay float64 // probabilities for a message
 	crash, cut, pause      float64 // events in a second: the host crashes, its network fails, its daemon is stopped
@@ -98,6 +100,11 @@ func newSim(seed uint64) *sim {
 		sleep: pick(0, 0, 0.01, 0.1), idleMax: int(pick(1, 4, 1000)), cohort: int(pick(-1, 1, 8)),
 		waitLimit: int64(pick(300, 2000) * float64(ms)), reportInterval: int64(pick(10, 50) * float64(ms)),
 		takeOver: pick(0, 0.5, 5),
+	}
+	s.cfg.voters = s.cfg.hosts
+	if seed%3 == 1 {
+		s.cfg.hosts, s.cfg.voters, s.cfg.procs = 4+s.rng.IntN(4), int(pick(1, 1, 2, 3)), min(s.cfg.procs, 2)
+		s.cfg.slow = pick(0, 0.2, 0.5)
 	}
 	s.tracef("seed %d: %+v", seed, s.cfg)
 	return s

@@ -18,6 +18,15 @@ func runProgram(t *testing.T, args ...string) {
 	}
 }
 
+// certify makes a certificate of the authority in a directory, and returns the flags for it.
+func certify(t *testing.T, dir, name, address string) []string {
+	t.Helper()
+	host, _, _ := strings.Cut(address, ":")
+	ca := filepath.Join(dir, "ca.pem")
+	runProgram(t, "cert", "host", name, "--address", host, "--dir", dir, "--ca", ca, "--ca-key", filepath.Join(dir, "ca-key.pem"))
+	return []string{"--tls-ca", ca, "--tls-cert", filepath.Join(dir, name+".pem"), "--tls-key", filepath.Join(dir, name+"-key.pem")}
+}
+
 // TestSecuredClusterRefusesStrangers creates a cluster with certificates and a gossip key from `lockfs cert` and `lockfs keygen`. Hosts
 // without one of them, or with one of another origin, cannot join, and their log says why.
 func TestSecuredClusterRefusesStrangers(t *testing.T) {
@@ -31,18 +40,12 @@ func TestSecuredClusterRefusesStrangers(t *testing.T) {
 	other := t.TempDir() // another authority
 	runProgram(t, "cert", "ca", "--dir", other)
 	runProgram(t, "keygen", filepath.Join(other, "gossip.key"))
-	certified := func(dir string, name, address string) []string {
-		host, _, _ := strings.Cut(address, ":")
-		ca := filepath.Join(dir, "ca.pem")
-		runProgram(t, "cert", "host", name, "--address", host, "--dir", dir, "--ca", ca, "--ca-key", filepath.Join(dir, "ca-key.pem"))
-		return []string{"--tls-ca", ca, "--tls-cert", filepath.Join(dir, name+".pem"), "--tls-key", filepath.Join(dir, name+"-key.pem")}
-	}
 	key := []string{"--gossip-key-file", file("gossip.key")}
 	c = harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 3, TTL: ttl, Network: true, Args: func(host int, address string) []string {
 		if host == 2 {
 			return nil // they differ from start to start
 		}
-		return append(certified(dir, harness.HostName(host), address), key...)
+		return append(certify(t, dir, harness.HostName(host), address), key...)
 	}})
 	a, b, d := c.Hosts[0], c.Hosts[1], c.Hosts[2]
 	address := c.Network.Address(2)
@@ -57,8 +60,8 @@ func TestSecuredClusterRefusesStrangers(t *testing.T) {
 	y.MustReturn(`"one"`, "open f rdwr,creat a", "pread f 0 10")
 	waitForRoles(t, a, 2, 0)
 
-	complete := append(certified(dir, "c", address), key...)
-	foreign := certified(other, "c", address)
+	complete := append(certify(t, dir, "c", address), key...)
+	foreign := certify(t, other, "c", address)
 	for _, s := range []struct {
 		name  string
 		args  []string

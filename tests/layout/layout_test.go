@@ -25,14 +25,16 @@ var mayImport = map[string][]string{
 	"lockd/propose": {"lockd/state"},
 	"lockd":         {"lockd/propose", "lockd/table", "lockd/state", "lockd/queue", "lockd/process"},
 
-	"cluster/ratelog":     {},
-	"cluster/clusterpb":   {},
-	"cluster/wire":        {"cluster/ratelog"},
-	"cluster/gossip":      {"cluster/ratelog"},
-	"cluster/storage":     {"fs/mountuse", "lockd/state"},
-	"cluster/replication": {"cluster/storage", "cluster/wire", "cluster/gossip", "cluster/clusterpb", "cluster/ratelog", "lockd/expiry", "lockd/state"},
+	"cluster/ratelog":   {},
+	"cluster/clusterpb": {},
+	"cluster/relay":     {},
+	"cluster/wire":      {"cluster/ratelog"},
+	"cluster/gossip":    {"cluster/ratelog"},
+	"cluster/storage":   {"fs/mountuse", "lockd/state"},
+	"cluster/replication": {"cluster/storage", "cluster/wire", "cluster/gossip", "cluster/clusterpb", "cluster/ratelog", "cluster/relay",
+		"lockd/expiry", "lockd/state"},
 	"cluster": {"cluster/replication", "cluster/storage", "cluster/wire", "cluster/gossip", "cluster/clusterpb", "cluster/ratelog", "fs/mountuse",
-		"lockd", "lockd/state", "lockd/queue"},
+		"cluster/relay", "lockd", "lockd/expiry", "lockd/state", "lockd/queue"},
 
 	"fs/fusectl":      {},
 	"fs/mountinfo":    {},
@@ -53,7 +55,7 @@ var mayImport = map[string][]string{
 // pure are the packages that decide and do no I/O; mustNot is what they may never import, noClock what of package time they
 // may never call (durations are numbers).
 var (
-	pure    = []string{"lockd/queue", "lockd/state", "lockd/table", "lockd/expiry", "lockd/propose"}
+	pure    = []string{"lockd/queue", "lockd/state", "lockd/table", "lockd/expiry", "lockd/propose", "cluster/relay"}
 	mustNot = []string{"os", "net", "math/rand", "math/rand/v2", "sync", "syscall", "golang.org/x/sys/unix", "log", "log/slog"}
 	noClock = regexp.MustCompile(`\btime\.(Now|Since|Until|After|AfterFunc|Sleep|Tick|NewTimer|NewTicker)\b`)
 )

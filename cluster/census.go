@@ -1,0 +1,64 @@
+package cluster
+
+import (
+	"github.com/lockfs/lockfs/cluster/gossip"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// census is what gossip and the state say about all hosts at one moment. Taking it costs time in proportion to the hosts; a question about
+// one host then does not.
+type census struct {
+	node     *Node
+	view     *state.View
+	members  map[string]gossip.Member // by host ID
+	sessions map[string]uint64        // the newest one, by host name
+}
+
+func (n *Node) takeCensus() *census {
+	others := n.otherHosts()
+	c := &census{node: n, view: n.view(), members: make(map[string]gossip.Member, len(others)), sessions: make(map[string]uint64, len(others))}
+	for _, m := range others {
+		c.members[m.ID] = m
+	}
+	for s := range c.view.Sessions() {
+		c.sessions[s.Host] = s.ID
+	}
+	return c
+}
+
+var gossipStates = map[gossip.State]HostState{gossip.Alive: StateAlive, gossip.Failed: StateFailed, gossip.Left: StateLeft}
+
+// hostState returns the state of a host, from gossip and its session.
+func (c *census) hostState(id string) HostState {
+	if id == c.node.id() {
+		return StateAlive
+	}
+	state := StateFailed
+	if m, found := c.members[id]; found {
+		state = gossipStates[m.State]
+	}
+	if h, listed := c.view.Host(id); state == StateAlive || !listed || c.sessions[h.Name] == 0 {
+		return state
+	}
+	if c.node.gossip == nil {
+		return StateAlive
+	}
+	return StateSuspect
+}
+
+// isGone reports whether another host seems to be gone.
+func (c *census) isGone(id string) bool {
+	state := c.hostState(id)
+	return state == StateFailed || state == StateLeft
+}
+
+// voteWishOf returns the wish and zone of a host, as far as gossip knows them.
+func (c *census) voteWishOf(id string) (VoteWish, string) {
+	if id == c.node.id() {
+		return c.node.config.Vote, c.node.config.Zone
+	}
+	if m, found := c.members[id]; found {
+		return VoteWish(m.Vote), m.Zone
+	}
+	return VoteIfNeeded, ""
+}

@@ -1,0 +1,237 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/fixture"
+)
+
+// relayCluster has hosts with one follower each, so that few of them make a deep tree. By default it has one voter and no spare.
+type relayCluster struct {
+	*gossipers
+	net       *fixture.Net // gossip does not use it
+	configure func(*gossiper)
+}
+
+func newRelayCluster(t *testing.T, size int, configure func(*gossiper)) *relayCluster {
+	t.TempDir() // the directories go when the hosts have ended, and not before
+	c := &relayCluster{gossipers: newGossipers(t), net: fixture.NewNet(), configure: configure}
+	t.Cleanup(c.net.Heal)
+	for range size {
+		c.add()
+	}
+	return c
+}
+
+func (c *relayCluster) add() *gossiper {
+	h := c.host(string(rune('a'+len(c.hosts))), c.hosts[:min(1, len(c.hosts))]...)
+	h.config.Voters, h.config.Spares, h.config.RelayFanout = 1, NoSpares, 1
+	ip := h.ip()
+	h.config.dial = func(ctx context.Context, address string) (net.Conn, error) { return c.net.Dial(ctx, ip, address) }
+	if c.configure != nil {
+		c.configure(h)
+	}
+	return h.start().ready()
+}
+
+func (h *gossiper) ip() string {
+	ip, _, _ := net.SplitHostPort(h.config.Bind)
+	return ip
+}
+
+// hasRoots waits until a host knows these hosts as raft's configuration, as "a b".
+func (h *gossiper) hasRoots(want string) {
+	h.all.t.Helper()
+	fixture.Eventually(h.all.t, h.config.Name+" knows the roots "+want, func() bool {
+		var names []string
+		for _, s := range h.Hosts() {
+			if !s.Relayed {
+				names = append(names, s.Name)
+			}
+		}
+		return strings.Join(names, " ") == want
+	})
+}
+
+// awaitRelay waits until a host has a relay, and returns that.
+func (h *gossiper) awaitRelay() *gossiper {
+	h.all.t.Helper()
+	i := -1
+	fixture.Eventually(h.all.t, h.config.Name+" has a relay", func() bool {
+		name := h.Status().Relay
+		i = slices.IndexFunc(h.all.hosts, func(r *gossiper) bool { return r.config.Name == name })
+		return i >= 0
+	})
+	return h.all.hosts[i]
+}
+
+// mustWork checks that hosts can propose and renew, and that they come to the state of the leader.
+func (c *relayCluster) mustWork(hosts ...*gossiper) {
+	c.t.Helper()
+	for _, h := range hosts {
+		h.openSession()
+		stamp := h.host.(*testHost).stamp.Load() + 1
+		fixture.Eventually(c.t, h.Name()+" gets a lease", func() bool { return h.tryRenewal(stamp) })
+	}
+	for _, h := range hosts {
+		fixture.Eventually(c.t, h.Name()+" has the leader's state", func() bool { return h.view().Digest() == c.leader().view().Digest() })
+	}
+}
+
+// tryRenewal opens a short session, whose renewal the leader proposes soon, and reports whether the host gets a lease before it ends.
+func (h *gossiper) tryRenewal(stamp int64) bool {
+	op := &statepb.OpenSession{Host: "short-" + h.Name(), Nonce: uint64(time.Now().UnixNano()), Ttl: int64(state.MinTTL)}
+	if proposeTo(h.Node, &statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: op}}) != nil {
+		return false
+	}
+	must(h.all.t, h.appliedWaiters.Wait(testContext(h.all.t), h.leaderIndex(), h.stateIndex))
+	session, lease := h.takeCensus().sessions[op.Host], &h.host.(*testHost).stamp
+	h.Renew(session, stamp)
+	fixture.Eventually(h.all.t, "a lease, or the end of the session", func() bool {
+		_, lives := h.view().Session(session)
+		return !lives || lease.Load() == stamp
+	})
+	return lease.Load() == stamp
+}
+
+func TestRelayedHostsRestartLeaveAndAreRemoved(t *testing.T) {
+	g := newRelayCluster(t, 5, nil)
+	a, b, c, d, e := g.hosts[0], g.hosts[1], g.hosts[2], g.hosts[3], g.hosts[4]
+	e.are("a:voter b:nonvoter c:nonvoter d:nonvoter e:nonvoter")
+	e.hasRoots("a")
+	g.mustWork(g.hosts...)
+	for _, h := range g.hosts {
+		if s := h.Status(); s.Followers > 1 || s.Others != 4 || s.Durable != (h == a) {
+			t.Errorf("%+v", s)
+		}
+	}
+
+	b.crash()
+	g.mustWork(c, d, e)
+	b.config.GossipKey = make([]byte, 16) // gossip finds no host, and the log in memory is gone
+	g.mustWork(b.start().ready())
+
+	must(t, c.Leave(testContext(t)))
+	must(t, e.RemoveHost(testContext(t), "d", true))
+	fixture.Eventually(t, "the removed host stops", func() bool { return errors.Is(d.Err(), ErrRemoved) })
+	e.are("a:voter b:nonvoter e:nonvoter")
+	g.mustWork(b, e)
+}
+
+func TestHostLeavesSilentRelay(t *testing.T) {
+	g := newRelayCluster(t, 4, func(h *gossiper) { h.config.RelayFanout = 2 })
+	a, d := g.hosts[0], g.hosts[3]
+	var silent *gossiper
+	fixture.Eventually(t, "a host below another relayed one", func() bool {
+		return slices.ContainsFunc(g.hosts[1:], func(h *gossiper) bool { d, silent = h, h.awaitRelay(); return silent != a })
+	})
+	g.net.Freeze(silent.ip())
+	g.mustWork(d)
+	fixture.Eventually(t, "the host that is cut off knows it", func() bool { return !silent.Contact().Lost.IsZero() })
+	g.net.Thaw(silent.ip())
+	g.mustWork(silent)
+}
+
+func TestRelaySendsSnapshotAndLongEntries(t *testing.T) {
+	g := newRelayCluster(t, 2, func(h *gossiper) {
+		h.config.limits = storage.DefaultLimits
+		h.config.limits.TrailingEntries = 1
+	})
+	a, b := g.hosts[0], g.hosts[1]
+	b.openSession()
+	var files []*statepb.Command
+	for i, session := uint64(1), b.takeCensus().sessions["b"]; i <= 1000; i++ {
+		files = append(files, makeFile(session, i, fmt.Sprintf("%0200d", i)))
+	}
+	insist(t, func() error { return propose(b.Node, files...) })
+	g.mustWork(b)
+	must(t, errors.Join(a.Snapshot(), b.Snapshot()))
+	c := g.add()
+	g.mustWork(c)
+	if nodes, _ := c.view().Counts(); nodes != 1001 || c.Status().Snapshot == 0 {
+		t.Errorf("%d nodes, %+v", nodes, c.Status())
+	}
+	c.stop()
+	g.mustWork(c.start().ready())
+}
+
+func TestRelayedHostsReplaceSpareAndVoter(t *testing.T) {
+	g := newRelayCluster(t, 3, func(h *gossiper) { h.config.Voters, h.config.Spares, h.config.goneAfter = 3, 1, time.Second })
+	a, b := g.hosts[0], g.hosts[1]
+	b.are("a:voter b:voter c:voter")
+	b.openSession() // a host with a session is never gone
+	g.hosts[2].openSession()
+	d := g.add()
+	d.hasRoots("a b c d")
+	d.stop()
+	e := g.add()
+	e.openSession()
+	e.hasRoots("a b c e")
+	d.start().ready().awaitRelay()
+	a.stop()
+	d.hasRoots("b c d e")
+	a.start().ready().awaitRelay() // its log says that it is a voter
+	g.mustWork(g.hosts...)
+}
+
+func TestOnlyVoterLeavesItsVoteToRelayedHost(t *testing.T) {
+	g := newRelayCluster(t, 3, nil)
+	must(t, g.hosts[0].Leave(testContext(t)))
+	g.hosts[0].stop()
+	g.mustWork(g.hosts[1:]...)
+}
+
+func TestHostsStayInConfigurationUntilLevelHasRelays(t *testing.T) {
+	g := newRelayCluster(t, 3, func(h *gossiper) {
+		if h.config.Name == "a" {
+			h.createOldCluster()
+		}
+	})
+	a, c := g.hosts[0], g.hosts[2]
+	if roots := a.book.Configured(); len(roots) != 3 {
+		t.Fatalf("at the first level, the configuration is %v", roots)
+	}
+	must(t, c.Upgrade(testContext(t)))
+	c.hasRoots("a")
+	c.awaitRelay()
+	g.mustWork(g.hosts...)
+}
+
+func TestChooseSpares(t *testing.T) {
+	voter, spare := voteCandidate{id: "voter", votes: true}, voteCandidate{id: "spare", alive: true}
+	late, gone := voteCandidate{id: "late"}, voteCandidate{id: "gone", isGone: true}
+	unwilling := voteCandidate{id: "unwilling", alive: true, wish: VoteNever}
+	relayed := []voteCandidate{
+		{id: "laptop", alive: true, wish: VoteNever, isRelayed: true}, {id: "dead", isRelayed: true}, {id: "server", alive: true, isRelayed: true},
+	}
+	for want, cases := range map[string][][]voteCandidate{
+		"out= in=[]":              {{voter, spare}, {voter, late}, {voter, voter, voter}},
+		"out= in=[server laptop]": {{voter}, {voter, gone}},
+		"out= in=[server]":        {{voter, unwilling}},
+		"out=gone in=[]":          {{voter, spare, gone}, {voter, gone, unwilling}},
+		"out=unwilling in=[]":     {{voter, spare, unwilling}},
+	} {
+		for _, roots := range cases {
+			surplus, next := chooseSpares(slices.Concat(roots, relayed), 2)
+			var ids []raft.ServerID
+			for _, h := range next {
+				ids = append(ids, h.id)
+			}
+			if got := fmt.Sprintf("out=%s in=%s", surplus, ids); got != want {
+				t.Errorf("%+v: %s, want %s", roots, got, want)
+			}
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package cluster
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/fixture"
+)
+
+// sessionEntries returns the entries from the index first on, with these terms. Each opens a session whose host is named INDEX/TERM.
+func sessionEntries(first uint64, terms ...uint64) (list []*raft.Log) {
+	for i, term := range terms {
+		index := first + uint64(i)
+		data := state.EncodeEntry([]*statepb.Command{openSession(fmt.Sprintf("%d/%d", index, term), 1)})
+		list = append(list, &raft.Log{Index: index, Term: term, Data: data})
+	}
+	return list
+}
+
+// startWithUncommittedEntries returns a host that has acknowledged five entries of term 1, and knows that the first one is committed.
+func startWithUncommittedEntries(t *testing.T) *Node {
+	config := testConfig(t, t.TempDir()+"/data")
+	config.joins = storage.NewID()
+	n, err := Open(config)
+	must(t, err)
+	t.Cleanup(func() { must(t, n.Close()) })
+	must(t, n.Start(newTestHost()))
+	if !n.trans.InjectRequest(&raft.AppendEntriesRequest{
+		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: 1, Entries: sessionEntries(1, 1, 1, 1, 1, 1), LeaderCommitIndex: 1,
+	}, 6*requestTimeout) {
+		t.Fatal("raft does not answer")
+	}
+	return n
+}
+
+// installFromRelay gives the host a snapshot of the entries.
+func installFromRelay(t *testing.T, n *Node, entries []*raft.Log) {
+	s, last := state.New(), entries[len(entries)-1]
+	for _, e := range entries {
+		_, err := s.Apply(e.Index, e.Data)
+		must(t, err)
+	}
+	var data bytes.Buffer
+	size, err := s.View().WriteTo(&data)
+	must(t, err)
+	must(t, n.relayedLog.Install(replication.Origin{Term: last.Term}, &clusterpb.FeedSnapshot{
+		Index: last.Index, Term: last.Term, Size: size, ConfigurationIndex: 1,
+		Configuration: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "other", Address: "other"}}}),
+	}, &data))
+}
+
+func mustHaveApplied(t *testing.T, n *Node, want string) {
+	t.Helper()
+	fixture.Eventually(t, "the committed entries are applied", func() bool { return n.stateIndex() == n.relayedLog.Committed() })
+	var got []string
+	for s := range n.view().Sessions() {
+		got = append(got, s.Host)
+	}
+	if fmt.Sprint(got) != want {
+		t.Errorf("applied %v, want %s", got, want)
+	}
+}
+
+func TestRelayedEntriesCommitNoOthers(t *testing.T) {
+	n, origin := startWithUncommittedEntries(t), replication.Origin{Term: 2}
+	if n.relayedLog.Append(origin, sessionEntries(4, 2)) == nil {
+		t.Error("an entry after a gap is accepted")
+	}
+	must(t, n.relayedLog.Append(origin, nil))
+	must(t, n.relayedLog.Append(origin, sessionEntries(1, 1, 1)))
+	mustHaveApplied(t, n, "[1/1 2/1]")
+	must(t, n.relayedLog.Append(origin, sessionEntries(3, 2, 2)))
+	mustHaveApplied(t, n, "[1/1 2/1 3/2 4/2]")
+}
+
+func TestRelayedSnapshotKeepsAcknowledgedEntries(t *testing.T) {
+	n := startWithUncommittedEntries(t)
+	installFromRelay(t, n, sessionEntries(1, 1, 1, 1))
+	mustHaveApplied(t, n, "[1/1 2/1 3/1]")
+	if last := n.Status().Last; last != 5 {
+		t.Errorf("the log ends with entry %d", last)
+	}
+}
+
+func TestRelayedSnapshotReplacesEntriesOfDeposedLeader(t *testing.T) {
+	n := startWithUncommittedEntries(t)
+	installFromRelay(t, n, sessionEntries(1, 1, 2, 2))
+	installFromRelay(t, n, sessionEntries(1, 1, 2)) // of a relay that is behind
+	must(t, n.relayedLog.Append(replication.Origin{Term: 2}, sessionEntries(4, 2)))
+	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2]")
+}

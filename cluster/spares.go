@@ -1,0 +1,115 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft"
+)
+
+// A spare is a host in raft's configuration that has no vote. It is a root of the tree of relays, and the first choice for a free vote. Once
+// the format level has relays, the leader keeps the configuration at Config.Voters and Config.Spares hosts. So its work, and that of an
+// election, does not grow with the cluster.
+
+// rootCount returns how many hosts should be in raft's configuration.
+func (c Config) rootCount() int { return c.Voters + max(c.Spares, 0) }
+
+// chooseSpares returns the spare that should leave raft's configuration, or else the relayed hosts of which one should enter it, the best one
+// first. A spare that is gone or must never vote is replaced if there is a better host: that host enters first.
+func chooseSpares(hosts []voteCandidate, rootCount int) (surplus raft.ServerID, next []voteCandidate) {
+	countZones(hosts)
+	var worst voteCandidate
+	roots, isReplaceable := 0, false
+	for _, h := range hosts {
+		if h.isRelayed {
+			if h.alive {
+				next = append(next, h)
+			}
+			continue
+		}
+		roots++
+		if !h.votes && (worst.id == "" || isWorse(h, worst)) {
+			worst = h
+		}
+		isReplaceable = isReplaceable || !h.votes && h.isGone
+	}
+	if roots > rootCount {
+		return worst.id, nil
+	}
+	slices.SortStableFunc(next, compareVotes)
+	switch {
+	case roots < rootCount, isReplaceable:
+		return "", next
+	case worst.alive && worst.wish == VoteNever:
+		return "", slices.DeleteFunc(next, func(h voteCandidate) bool { return h.wish == VoteNever })
+	}
+	return "", nil
+}
+
+// reviewSpares makes the next change of the spares, if one is due. It reports whether one was.
+func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []voteCandidate) (again bool) {
+	n := v.node
+	if !n.view().HasRelays() || n.isLeaving.Load() {
+		return false
+	}
+	surplus, next := chooseSpares(hosts, n.config.rootCount())
+	if surplus != "" {
+		v.report("cannot let a spare follow a relay", n.dismissSpare(ctx, surplus))
+		return true
+	}
+	for _, h := range next {
+		err := n.addSpare(ctx, h.id)
+		if v.report("cannot make a host a spare yet", err); err == nil || ctx.Err() != nil {
+			break
+		}
+	}
+	return len(next) > 0
+}
+
+// addSpare takes a relayed host into raft's configuration, if the leader can reach it.
+func (n *Node) addSpare(ctx context.Context, id raft.ServerID) error {
+	if _, err := n.askStatus(ctx, string(id)); err != nil {
+		return err
+	}
+	done, err := n.beginMemberChange(ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
+	return n.addSpareLocked(id)
+}
+
+// addSpareLocked is addSpare for a caller that has begun a change of the members. It does nothing for a host in the configuration.
+func (n *Node) addSpareLocked(id raft.ServerID) error {
+	if _, configured := n.configured(id); configured {
+		return nil
+	}
+	h, listed := n.view().Host(string(id))
+	if !listed {
+		return fmt.Errorf("host %s is no longer a member", id)
+	}
+	if err := n.addNonvoter(id, raft.ServerAddress(h.Address)); err != nil {
+		return err
+	}
+	n.log.Info("made a host a spare", "host", h.Name)
+	return nil
+}
+
+// dismissSpare takes a spare out of raft's configuration. It stays a member of the cluster.
+func (n *Node) dismissSpare(ctx context.Context, id raft.ServerID) error {
+	done, err := n.beginMemberChange(ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if s, configured := n.configured(id); !configured || s.Suffrage == raft.Voter || !n.mayBeRelayed(string(id)) {
+		return nil
+	}
+	if err := n.raft.RemoveServer(id, 0, 0).Error(); err != nil {
+		return explainChangeError(err)
+	}
+	n.port.Drop(string(id)) // raft may not tell it. Its next link is refused, so it announces itself and learns of the change
+	n.log.Info("a host is no longer a spare, and follows a relay", "host", n.nameOf(id))
+	return nil
+}

@@ -1,0 +1,170 @@
+package expiry
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// Batch is a set of renewals on its way to the leader.
+type Batch struct {
+	ID       BatchID
+	Sessions []uint64
+}
+
+// BatchID names a batch in the whole cluster.
+type BatchID struct {
+	Run   uint64 // the clock number of the tracker that made it
+	Count uint64 // counts the batches of that tracker, from 1 on
+}
+
+// Receipt says that the entry Index was made after a batch was sent, and so after all earlier batches of its tracker.
+type Receipt struct {
+	Batch BatchID
+	Index uint64
+}
+
+// Sender is the caller's number for a follower that sends batches.
+type Sender uint64
+
+// Delivery is a receipt for a follower.
+type Delivery struct {
+	Sender  Sender
+	Receipt Receipt
+}
+
+// Renewal is a renewal of this host's own session. The stamp is the time at which the host sent it.
+type Renewal struct {
+	Session uint64
+	Stamp   int64
+}
+
+// batches remembers which renewals went into which batch of this tracker.
+type batches struct {
+	count      uint64          // of the last batch
+	sessions   map[uint64]bool // of the next one
+	parts      []batchPart     // without a receipt, oldest first
+	renewals   []ownRenewal    // not applied yet, oldest first
+	deliveries []Delivery
+}
+
+// batchPart is a follower's batch that went into a batch of this tracker.
+type batchPart struct {
+	count  uint64 // of this tracker's batch
+	sender Sender
+	id     BatchID
+}
+
+// ownRenewal is a renewal that went into a batch of this tracker.
+type ownRenewal struct {
+	Renewal
+	count uint64 // of the batch
+	index uint64 // of its receipt; 0: there is none yet
+}
+
+// The most parts and own renewals that wait. Beyond that the oldest are forgotten: their hosts have sent newer ones.
+const (
+	maxParts       = 1 << 14
+	maxOwnRenewals = 16
+)
+
+// RenewOwn adds a renewal of this host, whose state is the view. If the format level has batches, TakeLeases returns the renewal once it
+// counts. Otherwise a change SessionRenewed has its stamp.
+func (t *Tracker) RenewOwn(now int64, r Renewal, view *state.View) {
+	if !view.HasRelays() {
+		t.Renew(now, r.Session, r.Stamp)
+		return
+	}
+	b := &t.batches
+	t.notePending(now, r.Session)
+	b.sessions[r.Session] = true
+	b.renewals = keepLast(append(b.renewals, ownRenewal{Renewal: r, count: b.count + 1}), maxOwnRenewals)
+}
+
+// AddBatch merges a follower's batch into the next one of this tracker.
+func (t *Tracker) AddBatch(now int64, sender Sender, batch Batch) {
+	b := &t.batches
+	for _, id := range batch.Sessions {
+		t.notePending(now, id)
+		b.sessions[id] = true
+	}
+	b.parts = keepLast(append(b.parts, batchPart{count: b.count + 1, sender: sender, id: batch.ID}), maxParts)
+}
+
+func keepLast[T any](list []T, n int) []T { return list[max(0, len(list)-n):] }
+
+// TakeBatch returns the batch to send towards the leader. There is none if this host leads or has no renewals.
+func (t *Tracker) TakeBatch() (batch Batch, exists bool) {
+	b := &t.batches
+	if t.leading || len(b.sessions) == 0 {
+		return Batch{}, false
+	}
+	b.count++
+	batch = Batch{ID: BatchID{Run: t.clock, Count: b.count}, Sessions: slices.Sorted(maps.Keys(b.sessions))}
+	clear(b.sessions)
+	return batch, true
+}
+
+// encodeBatch puts the leader's next batch into a command. It lists the sessions without a renewal or those with one, whichever are fewer. A
+// session that is opened later has a higher ID, so the command never renews it.
+func (t *Tracker) encodeBatch(op *statepb.Renew) {
+	b := &t.batches
+	for id := range t.sessions {
+		if b.sessions[id] {
+			op.Sessions = append(op.Sessions, id)
+		} else {
+			op.Except = append(op.Except, id)
+		}
+	}
+	if len(op.Except) < len(op.Sessions) {
+		op.AllUpTo, op.Sessions = slices.Max(op.Sessions), nil
+	} else {
+		op.Except = nil
+	}
+	slices.Sort(op.Except)
+	slices.Sort(op.Sessions)
+	b.count++
+	op.Batch = b.count
+	clear(b.sessions)
+}
+
+// AddReceipt takes the receipt for a batch. It ignores one for a batch that this tracker has not made.
+func (t *Tracker) AddReceipt(r Receipt) {
+	b := &t.batches
+	if r.Batch.Run != t.clock || r.Batch.Count > b.count {
+		return
+	}
+	for ; len(b.parts) > 0 && b.parts[0].count <= r.Batch.Count; b.parts = b.parts[1:] {
+		p := b.parts[0]
+		b.deliveries = append(b.deliveries, Delivery{Sender: p.sender, Receipt: Receipt{Batch: p.id, Index: r.Index}})
+	}
+	for i := range b.renewals {
+		if own := &b.renewals[i]; own.index == 0 && own.count <= r.Batch.Count {
+			own.index = r.Index
+		}
+	}
+}
+
+// TakeDeliveries returns the receipts to send to followers. There may be new ones after Applied and AddReceipt.
+func (t *Tracker) TakeDeliveries() []Delivery {
+	all := t.batches.deliveries
+	t.batches.deliveries = nil
+	return all
+}
+
+// TakeLeases returns the renewals of this host from whose stamps its lease may count. The view is the state that the host acts on. There may
+// be new ones after Applied and AddReceipt.
+func (t *Tracker) TakeLeases(view *state.View) (leases []Renewal) {
+	t.batches.renewals = slices.DeleteFunc(t.batches.renewals, func(own ownRenewal) bool {
+		if own.index == 0 || own.index > view.Index() {
+			return false
+		}
+		if s, lives := view.Session(own.Session); lives && s.Renewed >= own.index {
+			leases = append(leases, own.Renewal)
+		}
+		return true
+	})
+	return leases
+}

@@ -1,0 +1,70 @@
+package sim
+
+import "github.com/lockfs/lockfs/lockd/expiry"
+
+// renew renews the host's session.
+func (h *host) renew() {
+	if h.session == 0 {
+		return
+	}
+	if now := h.localTime(); now-h.lastCountedRenewal >= h.ttl/10 { // lockd renews no more often, and relay.Watch relies on that
+		h.lastCountedRenewal = now
+		h.progress.Renewals++
+	}
+	h.tracker.RenewOwn(h.monotonicTime(), expiry.Renewal{Session: h.session, Stamp: h.localTime()}, h.view)
+	h.proposeDue()
+	h.sendRenewals()
+}
+
+// sendRenewals sends the renewals of the host and its followers towards the leader.
+func (h *host) sendRenewals() {
+	if list := h.tracker.TakeRenewals(); len(list) > 0 {
+		h.send(func(to *host) {
+			for session, stamp := range list {
+				to.tracker.Renew(to.monotonicTime(), session, stamp)
+			}
+			to.proposeDue()
+		})
+	}
+	batch, exists := h.tracker.TakeBatch()
+	if to, isRelayed := h.upstream(), h.isRelayed(); exists && to != h {
+		h.sendTo(to, func(to *host) {
+			to.tracker.AddBatch(to.monotonicTime(), expiry.Sender(h.id), batch)
+			to.proposeDue()
+			if isRelayed {
+				to.schedule(10*ms, to.sendRenewals)
+			}
+		})
+	}
+}
+
+// handleReceipts passes receipts on and extends the lease. A receipt may reach a later life of the host that has sent the batch.
+func (h *host) handleReceipts() {
+	for _, d := range h.tracker.TakeDeliveries() {
+		h.sendTo(h.s.hosts[d.Sender], func(to *host) {
+			to.progress.LeaderIndex = max(to.progress.LeaderIndex, d.Receipt.Index)
+			to.tracker.AddReceipt(d.Receipt)
+			to.handleReceipts()
+		})
+	}
+	for _, r := range h.tracker.TakeLeases(h.view) {
+		if h.tickIfDue(); r.Session != h.session {
+			continue
+		}
+		h.checkStamp(r)
+		h.progress.Leases++
+		if h.isRelayed() {
+			h.s.RelayedLeases++
+		}
+		h.extendLease(r.Stamp)
+		h.flush()
+	}
+}
+
+// checkStamp checks that a lease counts from a moment before the commit of the entry that has last renewed its session.
+func (h *host) checkStamp(r expiry.Renewal) {
+	x, _ := h.view.Session(r.Session)
+	if commit := h.localTimeAt(h.s.raft.commitTimes[x.Renewed-1]); r.Stamp > commit {
+		h.s.failf("%s: its lease counts from %d ns after entry %d, the last renewal of session %d", h.name, r.Stamp-commit, x.Renewed, x.ID)
+	}
+}
