@@ -223,7 +223,7 @@ func TestMemory(t *testing.T) {
 	s, q := newFilledState(t, files, true)
 	locked := heap()
 	v := s.View()
-	for ino := range v.nodes.Keys() {
+	for ino := range v.nodes.Len() {
 		if n := v.Node(uint64(ino + 1)); n != nil && !n.Dir {
 			q.apply(t, s, 1, &statepb.Commit{Ino: n.Ino, Change: &statepb.Commit_Whole{Whole: []byte("16 bytes of text")}})
 		}
@@ -233,8 +233,8 @@ func TestMemory(t *testing.T) {
 	valued := heap()
 	each := (locked - before) / files
 	t.Logf("a file with its name and one host lock: %d bytes; with a value of 16 bytes: %d", each, (valued-before)/files)
-	if each > 360 {
-		t.Errorf("%d bytes a file, at most 360 are to be", each)
+	if each > 220 {
+		t.Errorf("%d bytes a file, at most 220 are to be", each)
 	}
 	runtime.KeepAlive(s)
 }

@@ -96,8 +96,8 @@ func (v *View) checkNode(ino uint64, n *Node) error {
 	if n.IsOrphan() {
 		return v.checkOrphan(n)
 	}
-	if e, ok := v.names.Get(dirent{parent: n.Parent, name: n.Name}); !ok || e.ino != ino {
-		return fmt.Errorf("node %d: %d/%q leads to %d", ino, n.Parent, n.Name, e.ino)
+	if e, ok := v.names.Get(n); !ok || e.Ino != ino || e != n && (!n.Dir || e.size() > 0) {
+		return fmt.Errorf("node %d: %d/%q leads to %+v", ino, n.Parent, n.Name, e)
 	}
 	if p := v.Node(n.Parent); p == nil || !p.Dir || v.checkStoredName(n) != OK {
 		return fmt.Errorf("node %d: %q is not a valid name below %d", ino, n.Name, n.Parent)
@@ -160,12 +160,12 @@ func (v *View) checkTree() error {
 		}
 		var next []uint64
 		for _, dir := range level {
-			v.names.Ascend(dirent{parent: dir}, func(e dirent) bool {
-				if e.parent != dir {
+			v.names.Ascend(&Node{Parent: dir}, func(e *Node) bool {
+				if e.Parent != dir {
 					return false
 				}
 				seen++
-				next = append(next, e.ino)
+				next = append(next, e.Ino)
 				return true
 			})
 		}

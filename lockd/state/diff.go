@@ -7,21 +7,16 @@ import "bytes"
 // and removed in between do not appear, and Session is 0 in all changes. The cost grows with the size of both trees.
 func (v *View) ChangesSince(old *View) []Change {
 	var d treeDiff
-	before, after := old.nodes.Iter(), v.nodes.Iter()
-	hasOld, hasNew := before.First(), after.First()
-	for hasOld || hasNew {
-		switch {
-		case !hasNew || hasOld && before.Key() < after.Key():
-			d.addRemoval(before.Value(), false)
-			hasOld = before.Next()
-		case !hasOld || after.Key() < before.Key():
-			d.addCreation(after.Value())
-			hasNew = after.Next()
-		default:
-			if a, b := before.Value(), after.Value(); a != b {
-				d.addDifferences(a, b)
-			}
-			hasOld, hasNew = before.Next(), after.Next()
+	for ino, before := range old.nodes.Scan {
+		if after := v.Node(ino); after == nil {
+			d.addRemoval(before, false)
+		} else if after != before {
+			d.addDifferences(before, after)
+		}
+	}
+	for ino, n := range v.nodes.Scan {
+		if old.Node(ino) == nil {
+			d.addCreation(n)
 		}
 	}
 	changes := append(append(d.removals, d.moves...), d.others...)

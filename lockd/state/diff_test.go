@@ -17,7 +17,7 @@ type namedTree struct {
 
 func treeOf(v *View) namedTree {
 	t := namedTree{map[dirent]bool{}, map[uint64]string{}}
-	v.names.Scan(func(e dirent) bool { t.names[e] = true; return true })
+	v.names.Scan(func(n *Node) bool { t.names[dirent{n.Parent, n.Ino, n.Name}] = true; return true })
 	v.nodes.Scan(func(ino uint64, n *Node) bool {
 		if !n.IsOrphan() {
 			t.nodes[ino] = describeNode(n)
@@ -92,4 +92,10 @@ func TestChangesSinceLeadToSameTree(t *testing.T) {
 			old = s.View()
 		}
 	})
+}
+
+// dirent is an entry of a directory.
+type dirent struct {
+	parent, ino uint64
+	name        string
 }

@@ -55,11 +55,10 @@
 //
 // # Views and memory
 //
-// The trees are copy-on-write B-trees (tidwall/btree). A copy is O(1), and the next change copies only the tree nodes on its
-// path. Unchanged trees are not copied again, so a view after every entry costs little. (An immutable radix tree would need 320
-// bytes for each element, of which its two channels alone take more than this whole state: a small file with its name and one
-// host lock needs some 330 bytes, see TestMemory.) Contended locks, byte ranges and sessions are written in place. They carry the
-// epoch in which they were made, and are cloned before a write once a view shares them.
+// The trees are copy-on-write: tries for nodes and host locks (inode_map.go), B-trees (tidwall/btree) for all else. A copy is O(1), and
+// the next change copies only the tree nodes on its path, so a view after every entry costs little. TestMemory has the bytes of a file.
+// Contended locks, byte ranges and sessions are written in place. They carry the epoch in which they were made, and are cloned before a
+// write once a view shares them.
 //
 // # Caveats
 //

@@ -1,17 +1,14 @@
 package state
 
 import (
-	"github.com/tidwall/btree"
-
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 // lockTree has the locks by inode number. Most have one holder and no waiting request, and take 16 bytes in the tree. A contended
 // lock is in a tree of its own, and a marker in the tree of all locks keeps the order.
 type lockTree struct {
-	all           *btree.Map[uint64, packedLock]
-	contended     *btree.Map[uint64, *contendedLock]
-	contendedCopy *btree.Map[uint64, *contendedLock] // a copy of contended for views; nil after a change
+	all       inodeMap[packedLock]
+	contended inodeMap[*contendedLock]
 }
 
 // packedLock is a lock with one holder. With mode None it is the marker of a contended lock.
@@ -23,10 +20,6 @@ type packedLock struct {
 const removableBit = 1 << 63
 
 func (x packedLock) mode() queue.Mode { return queue.Mode(x.seqAndMode & 7) }
-
-func newLockTree() *lockTree {
-	return &lockTree{all: btree.NewMap[uint64, packedLock](treeDegree), contended: btree.NewMap[uint64, *contendedLock](treeDegree)}
-}
 
 // Get returns the lock of a node, if there is one.
 func (t *lockTree) Get(ino uint64) (lock, bool) {
@@ -60,10 +53,8 @@ func (t *lockTree) Set(ino uint64, l lock) {
 	switch {
 	case l.contended != nil:
 		t.contended.Set(ino, l.contended)
-		t.contendedCopy = nil
 	case found && old.mode() == queue.None:
 		t.contended.Delete(ino)
-		t.contendedCopy = nil
 	}
 }
 
@@ -71,7 +62,6 @@ func (t *lockTree) Set(ino uint64, l lock) {
 func (t *lockTree) Delete(ino uint64) {
 	if old, found := t.all.Delete(ino); found && old.mode() == queue.None {
 		t.contended.Delete(ino)
-		t.contendedCopy = nil
 	}
 }
 
@@ -80,10 +70,5 @@ func (t *lockTree) Scan(yield func(uint64, lock) bool) {
 	t.all.Scan(func(ino uint64, x packedLock) bool { return yield(ino, t.unpack(ino, x)) })
 }
 
-// Copy returns a copy, in O(1).
-func (t *lockTree) Copy() *lockTree {
-	if t.contendedCopy == nil {
-		t.contendedCopy = t.contended.Copy()
-	}
-	return &lockTree{all: t.all.Copy(), contended: t.contendedCopy}
-}
+// Copy returns a copy that must not be changed, in O(1).
+func (t *lockTree) Copy() lockTree { return lockTree{all: t.all.Copy(), contended: t.contended.Copy()} }

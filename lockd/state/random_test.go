@@ -166,14 +166,12 @@ func (g *commandGenerator) randomNode() uint64 {
 	if g.chance("any") {
 		return g.number("ino", int(g.state.cur.nextIno))
 	}
-	ino, _, _ := g.state.cur.nodes.GetAt(int(g.number("node", g.state.cur.nodes.Len()-1)))
-	return ino
+	return g.state.cur.nodes.keys()[g.number("node", g.state.cur.nodes.Len()-1)]
 }
 
 // busyNode draws one of the first three nodes, so that their locks are contended.
 func (g *commandGenerator) busyNode() uint64 {
-	ino, _, _ := g.state.cur.nodes.GetAt(int(g.number("hot", min(2, g.state.cur.nodes.Len()-1))))
-	return ino
+	return g.state.cur.nodes.keys()[g.number("hot", min(2, g.state.cur.nodes.Len()-1))]
 }
 
 // randomEntry draws a directory and a name in it, mostly of an existing node.

@@ -33,8 +33,8 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	m := *n
 	m.Parent, m.Name = op.NewParent, string(op.NewName)
 	m.advanceCtime(s.commandTime)
-	s.deleteName(n.Parent, n.Name)
-	s.setName(m.Parent, m.Name, m.Ino)
+	s.deleteName(n)
+	s.setName(&m)
 	s.setNode(&m)
 	s.touchDirectory(op.Parent)
 	if op.NewParent != op.Parent {

@@ -35,13 +35,13 @@ func (v *View) loadNode(x *statepb.SavedNode) error {
 	if _, has := n.Xattr(XattrSlots); has {
 		v.semaphores = append(v.semaphores, n.Ino)
 	}
-	v.nodes.Load(n.Ino, n)
+	v.nodes.Set(n.Ino, n)
 	v.bytes += n.size()
 	switch {
 	case x.Orphan != 0 || len(x.Keepers) > 0:
 		v.orphans.Load(n.Ino, append([]uint64{x.Orphan}, x.Keepers...))
 	case n.Ino != Root:
-		if _, twice := v.names.Set(dirent{parent: n.Parent, name: n.Name, ino: n.Ino}); twice {
+		if _, twice := v.names.Set(n); twice {
 			return fmt.Errorf("%w: node %d has the name of another node", ErrCorrupt, n.Ino)
 		}
 	}

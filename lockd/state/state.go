@@ -49,9 +49,7 @@ func New() *State {
 		level:   FirstLevel,
 		nextIno: Root + 1,
 		limits:  DefaultLimits(),
-		nodes:   btree.NewMap[uint64, *Node](treeDegree),
-		names:   btree.NewBTreeGOptions(direntLess, btree.Options{NoLocks: true, Degree: treeDegree}),
-		locks:   newLockTree(),
+		names:   btree.NewBTreeGOptions(nameLess, btree.Options{NoLocks: true, Degree: treeDegree}),
 		ranges:  btree.NewMap[uint64, *fileRanges](treeDegree),
 		orphans: btree.NewMap[uint64, []uint64](treeDegree),
 		delays:  btree.NewMap[uint64, lockDelay](treeDegree),
@@ -75,20 +73,11 @@ func (s *State) View() *View {
 	v := new(View)
 	*v = s.cur
 	old := s.lastView
-	if old != nil && s.changedParts&partNodes == 0 {
-		v.nodes = old.nodes
-	} else {
-		v.nodes = s.cur.nodes.Copy()
-	}
+	v.nodes, v.locks = s.cur.nodes.Copy(), s.cur.locks.Copy()
 	if old != nil && s.changedParts&partNames == 0 {
 		v.names = old.names
 	} else {
 		v.names = s.cur.names.Copy()
-	}
-	if old != nil && s.changedParts&partLocks == 0 {
-		v.locks = old.locks
-	} else {
-		v.locks = s.cur.locks.Copy()
 	}
 	if old != nil && s.changedParts&partRanges == 0 {
 		v.ranges = old.ranges
@@ -128,10 +117,16 @@ func (s *State) emit(c Change) {
 }
 
 // setNode stores a node in place of an earlier one with the same inode number, and updates the byte count.
+//
+// The tree of names needs only Ino, Parent and Name. It gets the new node so that the earlier one takes no memory. That is not worth its
+// time for a directory without contents, which changes with each new file.
 func (s *State) setNode(n *Node) {
 	old, _ := s.cur.nodes.Set(n.Ino, n)
 	if old != nil {
 		s.cur.bytes -= old.size()
+		if n.Parent != 0 && (!n.Dir || old.size() > 0) {
+			s.setName(n)
+		}
 	}
 	s.cur.bytes += n.size()
 	s.changedParts |= partNodes
@@ -149,13 +144,14 @@ func (s *State) deleteNode(ino uint64) {
 	}
 }
 
-func (s *State) setName(parent uint64, name string, ino uint64) {
-	s.cur.names.Set(dirent{parent: parent, name: name, ino: ino})
+// setName enters a node in its directory.
+func (s *State) setName(n *Node) {
+	s.cur.names.Set(n)
 	s.changedParts |= partNames
 }
 
-func (s *State) deleteName(parent uint64, name string) {
-	s.cur.names.Delete(dirent{parent: parent, name: name})
+func (s *State) deleteName(n *Node) {
+	s.cur.names.Delete(n)
 	s.changedParts |= partNames
 }
 

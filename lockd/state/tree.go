@@ -85,7 +85,7 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 	}
 	s.cur.nextIno++
 	s.setNode(n)
-	s.setName(op.Parent, name, n.Ino)
+	s.setName(n)
 	s.touchDirectory(op.Parent)
 	s.emit(Change{Kind: NodeMade, Session: done.Session, Parent: op.Parent, Name: name, Ino: n.Ino, Dir: n.Dir})
 	if op.Lock {
@@ -163,7 +163,7 @@ func (s *State) unlinkNode(n *Node, r removal) {
 	s.emit(Change{
 		Kind: NodeRemoved, Session: r.session, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Orphan: len(keepers) > 0,
 	})
-	s.deleteName(n.Parent, n.Name)
+	s.deleteName(n)
 	if len(keepers) == 0 {
 		s.deleteNode(n.Ino)
 		s.dropNodeLocks(n.Ino)
@@ -181,7 +181,7 @@ func (s *State) unlinkNode(n *Node, r removal) {
 func (s *State) destroyNode(n *Node) {
 	s.emit(Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir})
 	if n.Parent != 0 {
-		s.deleteName(n.Parent, n.Name)
+		s.deleteName(n)
 		s.touchDirectory(n.Parent)
 	} else {
 		s.cur.orphans.Delete(n.Ino)

@@ -23,9 +23,9 @@ type View struct {
 	limits       Limits
 	rangeWaits   uint64
 
-	nodes            *btree.Map[uint64, *Node]
-	names            *btree.BTreeG[dirent]
-	locks            *lockTree
+	nodes            inodeMap[*Node]
+	names            *btree.BTreeG[*Node] // by directory and name, see setNode
+	locks            lockTree
 	ranges           *btree.Map[uint64, *fileRanges]
 	orphans          *btree.Map[uint64, []uint64]  // keepers by inode number, in ascending order; views share the slices
 	delays           *btree.Map[uint64, lockDelay] // by inode number
@@ -42,15 +42,8 @@ type View struct {
 	ended map[uint64]endedNode // nodes that ended after the previous view, by inode number; not a part of snapshots
 }
 
-// dirent is an entry of a directory.
-type dirent struct {
-	parent uint64
-	ino    uint64
-	name   string
-}
-
-func direntLess(a, b dirent) bool {
-	return a.parent < b.parent || a.parent == b.parent && a.name < b.name
+func nameLess(a, b *Node) bool {
+	return a.Parent < b.Parent || a.Parent == b.Parent && a.Name < b.Name
 }
 
 // Session is one run of a host's daemon. All its locks end with it.
@@ -99,24 +92,24 @@ func (v *View) Node(ino uint64) *Node {
 
 // Lookup returns the node with this name in a directory, or nil.
 func (v *View) Lookup(parent uint64, name string) *Node {
-	e, ok := v.names.Get(dirent{parent: parent, name: name})
+	e, ok := v.names.Get(&Node{Parent: parent, Name: name})
 	if !ok {
 		return nil
 	}
-	return v.Node(e.ino)
+	return v.Node(e.Ino)
 }
 
 // ReadDir returns the nodes in a directory whose names follow `after`, in byte order of the names.
 func (v *View) ReadDir(parent uint64, after string) iter.Seq[*Node] {
 	return func(yield func(*Node) bool) {
-		v.names.Ascend(dirent{parent: parent, name: after}, func(e dirent) bool {
-			if e.parent != parent {
+		v.names.Ascend(&Node{Parent: parent, Name: after}, func(e *Node) bool {
+			if e.Parent != parent {
 				return false
 			}
-			if e.name == after { // the first one if after is not ""
+			if e.Name == after { // the first one if after is not ""
 				return true
 			}
-			return yield(v.Node(e.ino))
+			return yield(v.Node(e.Ino))
 		})
 	}
 }
@@ -179,8 +172,8 @@ func (v *View) findSession(id uint64) (int, bool) {
 // HasChildren reports whether a directory has an entry.
 func (v *View) HasChildren(dir uint64) bool {
 	found := false
-	v.names.Ascend(dirent{parent: dir}, func(e dirent) bool {
-		found = e.parent == dir
+	v.names.Ascend(&Node{Parent: dir}, func(e *Node) bool {
+		found = e.Parent == dir
 		return false
 	})
 	return found

@@ -1,0 +1,148 @@
+package state
+
+import (
+	"math/bits"
+	"slices"
+)
+
+// inodeMap is an ordered map by inode number that is copied in O(1). The zero value is empty.
+//
+// Inode numbers are given out one after the other. A B-tree stores each of them, and its nodes stay half empty when keys only grow. This is
+// a trie by the digits of the number: it stores no keys, and a branch has room only for the digits that occur.
+type inodeMap[V any] struct {
+	root  *inodeBranch[V]
+	shift uint // position of the digit by which root branches
+	count int
+	epoch uint64 // branches of this epoch are in no copy, and may be written to
+}
+
+// inodeBranch has the elements whose numbers begin alike. The branch for the last digit has values, all others have children.
+type inodeBranch[V any] struct {
+	epoch    uint64
+	digits   uint32 // a bit for each digit that has a child or value
+	children []*inodeBranch[V]
+	values   []V
+}
+
+const (
+	digitBits = 5
+	digitMask = 1<<digitBits - 1
+)
+
+// findDigit returns the bit of a number's digit, and the position that its child or value has or would have.
+func (b *inodeBranch[V]) findDigit(ino uint64, shift uint) (bit uint32, position int) {
+	bit = 1 << (ino >> shift & digitMask)
+	return bit, bits.OnesCount32(b.digits & (bit - 1))
+}
+
+// Len returns the number of elements.
+func (m *inodeMap[V]) Len() int { return m.count }
+
+// Copy returns a copy, which must not be changed.
+func (m *inodeMap[V]) Copy() inodeMap[V] {
+	m.epoch++
+	return *m
+}
+
+// Get returns the value of an inode, if there is one.
+func (m *inodeMap[V]) Get(ino uint64) (value V, ok bool) {
+	if m.root == nil || ino>>m.shift > digitMask {
+		return value, false
+	}
+	for b, shift := m.root, m.shift; ; shift -= digitBits {
+		switch bit, i := b.findDigit(ino, shift); {
+		case b.digits&bit == 0:
+			return value, false
+		case shift == 0:
+			return b.values[i], true
+		default:
+			b = b.children[i]
+		}
+	}
+}
+
+// Set stores the value of an inode, and returns the one that it replaces.
+func (m *inodeMap[V]) Set(ino uint64, value V) (old V, replaced bool) {
+	for ; ino>>m.shift > digitMask; m.shift += digitBits {
+		if m.root != nil {
+			m.root = &inodeBranch[V]{epoch: m.epoch, digits: 1, children: []*inodeBranch[V]{m.root}}
+		}
+	}
+	b := m.makeWritable(&m.root)
+	for shift := m.shift; shift > 0; shift -= digitBits {
+		bit, i := b.findDigit(ino, shift)
+		if b.digits&bit == 0 {
+			b.digits, b.children = b.digits|bit, insertDigit(b.children, i, nil)
+		}
+		b = m.makeWritable(&b.children[i])
+	}
+	bit, i := b.findDigit(ino, 0)
+	if replaced = b.digits&bit != 0; replaced {
+		old, b.values[i] = b.values[i], value
+	} else {
+		b.digits, b.values = b.digits|bit, insertDigit(b.values, i, value)
+		m.count++
+	}
+	return old, replaced
+}
+
+// insertDigit is slices.Insert, but it never makes room for more elements than there are digits.
+func insertDigit[E any](list []E, i int, e E) []E {
+	if len(list) == cap(list) {
+		list = append(make([]E, 0, min(2*len(list)+1, digitMask+1)), list...)
+	}
+	return slices.Insert(list, i, e)
+}
+
+// makeWritable replaces a branch that is missing or is in a copy, and returns it.
+func (m *inodeMap[V]) makeWritable(link **inodeBranch[V]) *inodeBranch[V] {
+	switch b := *link; {
+	case b == nil:
+		*link = &inodeBranch[V]{epoch: m.epoch}
+	case b.epoch != m.epoch:
+		*link = &inodeBranch[V]{epoch: m.epoch, digits: b.digits, children: slices.Clone(b.children), values: slices.Clone(b.values)}
+	}
+	return *link
+}
+
+// Delete removes the value of an inode and returns it.
+func (m *inodeMap[V]) Delete(ino uint64) (old V, ok bool) {
+	if old, ok = m.Get(ino); ok {
+		m.deleteBelow(&m.root, ino, m.shift)
+		m.count--
+	}
+	return old, ok
+}
+
+// deleteBelow removes an element that exists, and the branches that become empty.
+func (m *inodeMap[V]) deleteBelow(link **inodeBranch[V], ino uint64, shift uint) {
+	b := m.makeWritable(link)
+	bit, i := b.findDigit(ino, shift)
+	if shift == 0 {
+		b.digits, b.values = b.digits&^bit, slices.Delete(b.values, i, i+1)
+	} else if m.deleteBelow(&b.children[i], ino, shift-digitBits); b.children[i] == nil {
+		b.digits, b.children = b.digits&^bit, slices.Delete(b.children, i, i+1)
+	}
+	if b.digits == 0 {
+		*link = nil
+	}
+}
+
+// Scan yields the elements in order of the inode numbers, until yield returns false.
+func (m *inodeMap[V]) Scan(yield func(uint64, V) bool) {
+	if m.root != nil {
+		m.root.scan(0, m.shift, yield)
+	}
+}
+
+func (b *inodeBranch[V]) scan(prefix uint64, shift uint, yield func(uint64, V) bool) (wantsMore bool) {
+	wantsMore = true
+	for i, digits := 0, b.digits; digits != 0 && wantsMore; i, digits = i+1, digits&(digits-1) {
+		if ino := prefix | uint64(bits.TrailingZeros32(digits))<<shift; shift == 0 {
+			wantsMore = yield(ino, b.values[i])
+		} else {
+			wantsMore = b.children[i].scan(ino, shift-digitBits, yield)
+		}
+	}
+	return wantsMore
+}
