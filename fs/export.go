@@ -57,7 +57,10 @@ func (h *handle) export(_ *FS, x *FileHandover) {
 		OwnMode: h.ownMode, PollKey: h.pollWaiters.Key(), Lock: h.lock.Export(),
 	}
 	if w := h.work; w != nil {
-		x.Handle.Batch, x.Handle.NewValue, x.Handle.RangeOwners = w.batch.export(), w.newValue, w.rangeOwners
+		x.Handle.Batch, x.Handle.Pieces, x.Handle.RangeOwners = w.batch.export(), w.pieces, w.rangeOwners
+		if len(w.pieces) == 1 {
+			x.Handle.NewValue = w.pieces[0].Bytes
+		}
 	}
 	if h.reading != nil {
 		x.Handle.Reading, x.Handle.ReadTo = h.reading.value, h.reading.next

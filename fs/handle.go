@@ -47,8 +47,8 @@ type handle struct {
 type handleWork struct {
 	batch       batch
 	committing  chan struct{} // closed at the end of the commit in progress; nil if there is none
-	newValue    []byte        // the parts so far of a value that comes by ioctl(2)
-	rangeOwners []uint64      // owners that took byte-range locks through this handle and have not closed it yet
+	pieces      partialValues
+	rangeOwners []uint64 // owners that took byte-range locks through this handle and have not closed it yet
 }
 
 // ensureWork returns the handle's work, to change it. The caller holds mu.

@@ -82,7 +82,8 @@ type HandleHandover struct {
 	Lock      lockd.LockHandover
 
 	Batch       *BatchHandover
-	NewValue    []byte
+	Pieces      partialValues
+	NewValue    []byte // in place of Pieces, for version 0.2
 	RangeOwners []uint64
 	Reading     []byte // the value that the program is reading in parts
 	ReadTo      uint64

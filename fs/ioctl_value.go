@@ -49,7 +49,7 @@ func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Err
 	if int64(v.Size) > int64(limit.size) {
 		return limit.errno
 	}
-	value, isComplete, errno := h.addPiece(v)
+	value, isComplete, errno := h.addPiece(c, v)
 	if v.Data = nil; !isComplete {
 		v.Encode(reply)
 		return errno
@@ -86,21 +86,10 @@ func (h *handle) ioctlInvalid(c *lockd.Call, payload, reply []byte) syscall.Errn
 	return 0
 }
 
-// addPiece adds a piece to those that came before. With the last piece it returns all their bytes.
-func (h *handle) addPiece(v ioc.Value) (all []byte, isComplete bool, errno syscall.Errno) {
+// addPiece is partialValues.addPiece for the caller's process.
+func (h *handle) addPiece(c *lockd.Call, v ioc.Value) (all []byte, isComplete bool, errno syscall.Errno) {
+	process := h.fs.host.ProcessOf(&h.lock, c.PID)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	w := h.ensureWork()
-	if v.Offset == 0 {
-		w.newValue = nil
-	}
-	if v.Offset != uint64(len(w.newValue)) || len(v.Data) == 0 && v.Size != 0 {
-		return nil, false, syscall.EINVAL
-	}
-	w.newValue = append(w.newValue, v.Data...)
-	if len(w.newValue) < int(v.Size) {
-		return nil, false, 0
-	}
-	all, w.newValue = w.newValue, nil
-	return all, true, 0
+	return h.ensureWork().pieces.addPiece(process, v)
 }

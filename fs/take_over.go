@@ -165,8 +165,11 @@ func (f *FS) importHandle(x *HandleHandover) *handle {
 	h.describeLock(x.Opened)
 	h.pollWaiters.NotePoll(x.PollKey, conn.PollScheduleNotify)
 	f.openNodes.add(x.Ino)
+	if len(x.Pieces) == 0 && len(x.NewValue) > 0 {
+		x.Pieces = partialValues{{Bytes: x.NewValue}}
+	}
 	if x.Batch != nil {
-		h.work = &handleWork{batch: importBatch(x.Batch), newValue: x.NewValue, rangeOwners: x.RangeOwners}
+		h.work = &handleWork{batch: importBatch(x.Batch), pieces: x.Pieces, rangeOwners: x.RangeOwners}
 		if h.work.state() != batchNone {
 			f.writingHandles.add(h)
 		}

@@ -36,7 +36,7 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 	case h.lock.Mode() != queue.EX:
 		return syscall.EACCES
 	}
-	encoding, isComplete, errno := h.addPiece(v)
+	encoding, isComplete, errno := h.addPiece(c, v)
 	if !isComplete {
 		return errno
 	}

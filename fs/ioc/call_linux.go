@@ -1,6 +1,7 @@
 package ioc
 
 import (
+	"math/rand/v2"
 	"syscall"
 	"unsafe"
 
@@ -168,9 +169,9 @@ func Commit(fd int, u Update) error {
 
 // sendPieces sends data in as many calls as it needs. The last answer is in b.
 func sendPieces(fd int, cmd uint32, b, data []byte) error {
-	for offset := 0; ; {
+	for offset, tag := 0, rand.Uint64(); ; {
 		n := min(MaxPiece, len(data)-offset)
-		Value{Offset: uint64(offset), Size: uint32(len(data)), Data: data[offset : offset+n]}.Encode(b)
+		Value{Offset: uint64(offset), Generation: tag, Size: uint32(len(data)), Data: data[offset : offset+n]}.Encode(b)
 		offset += n
 		if err := call(fd, cmd, b); err != nil || offset == len(data) {
 			return err

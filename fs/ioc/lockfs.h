@@ -47,7 +47,7 @@ struct lockfs_token {
 
 struct lockfs_value {
 	__u64 offset;     /* in */
-	__u64 generation; /* out */
+	__u64 generation; /* out; set: also in, any number that is the same in all pieces, to tell them from those of other threads */
 	__u32 size;       /* of the whole value; get: out, set: in */
 	__u32 length;     /* of this piece; get: out, set: in */
 	__u32 valid;      /* out */

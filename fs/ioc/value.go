@@ -12,7 +12,7 @@ package ioc
 // the limit.
 type Value struct {
 	Offset     uint64 // in
-	Generation uint64 // out
+	Generation uint64 // out; set: also in, any number that is the same in all pieces, to tell them from those of other threads
 	Size       uint32 // get: out, set: in; of the whole value
 	Valid      bool   // out
 	Data       []byte // get: out, set: in; decoded it points into the payload
