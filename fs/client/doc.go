@@ -13,6 +13,7 @@
 //   - [HeldLock.Value] and [HeldLock.SetValue] read and replace the contents of the locked file, which all hosts see.
 //   - [HeldLock.Convert] changes the mode, for example from EX to PR, without releasing the lock.
 //   - [LockReentrant] is for functions that take a lock and call each other.
+//   - [Update] changes several values of a directory, all or none.
 //   - [Campaign] elects a leader, and [Observe] tells the others of it.
 //   - [Watch] tells what happens to locks, values and names on any host.
 //
@@ -28,6 +29,13 @@
 //	case <-l.Blocked(): // another process waits for the lock
 //	case job := <-jobs:
 //	}
+//
+// # Locks that outlive their process
+//
+// With the flag ioc.Persistent, in Lock or Convert, a lock stays as an orphan lock if its process ends, its host fails, or [HeldLock.Leave] is
+// called. Unlock releases it, also a deferred one during a panic. Lock with ioc.Adopt takes over an orphan lock of the same mode, on any host
+// and without waiting; the error matches [ErrNoOrphanLock] if there is none, and [ErrBusy] if it has another mode. Give both flags to keep the
+// lock persistent. See fs/PERSISTENT.md.
 //
 // # Goroutines
 //

@@ -20,17 +20,25 @@ var (
 	ErrNotMounted   = lockfile.ErrNotMounted                                  // the path is not in a lockfs mount
 	ErrSlotsNotSet  = errors.New("the number of slots is not set")            // only the owner of the directory and root can set it
 	ErrView         = lockfile.ErrView                                        // the mount has the view dlmfs, which this package does not support
+	ErrNoOrphanLock = errors.New("there is no orphan lock")                   // for ioc.Adopt
+	ErrChanged      = errors.New("the value changed after it was read")       // see Update
+	ErrFormatLevel  = errors.New("the cluster's format level is too low")     // see lockfs upgrade
 	errRequest      = errors.New("the flags do not apply to the requested mode")
 )
 
-// requestErrors are the meanings of an errno for a request, heldErrors those for a lock that is held.
+// requestErrors are the meanings of an errno for a request, heldErrors those for a lock that is held, updateErrors those for Update.
 var (
 	requestErrors = map[unix.Errno]error{
 		unix.EAGAIN: ErrBusy, unix.EDEADLK: ErrDeadlock, unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected,
-		unix.ECONNABORTED: ErrDisconnected, unix.ENOTTY: ErrNotMounted, unix.EINVAL: errRequest,
+		unix.ECONNABORTED: ErrDisconnected, unix.ENOTTY: ErrNotMounted, unix.EINVAL: errRequest, unix.EOPNOTSUPP: ErrFormatLevel,
 	}
 	heldErrors = map[unix.Errno]error{
 		unix.EAGAIN: ErrBusy, unix.EDEADLK: ErrDeadlock, unix.EIO: ErrLost, unix.ENOTCONN: ErrLost, unix.ECONNABORTED: ErrLost,
+		unix.EOPNOTSUPP: ErrFormatLevel,
+	}
+	updateErrors = map[unix.Errno]error{
+		unix.ESTALE: ErrChanged, unix.EIO: ErrLost, unix.ENOTCONN: ErrLost, unix.ECONNABORTED: ErrLost,
+		unix.EOPNOTSUPP: ErrFormatLevel, unix.ENOTTY: ErrFormatLevel, // an older daemon does not know the request
 	}
 )
 

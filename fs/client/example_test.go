@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"os"
 	"strconv"
 	"time"
 
 	"github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/ioc"
 )
 
 func Example() {
@@ -186,4 +188,40 @@ func ExampleLockReentrant() {
 	defer l.Unlock()
 	reindex(ctx) // joins the lock, and leaves it held
 	// Output: reindexed
+}
+
+// A volume stays locked while the program that manages it restarts.
+func ExampleHeldLock_Leave() {
+	ctx := context.Background()
+	l, err := client.Lock(ctx, "/locks/volume", client.EX, ioc.Persistent)
+	if err != nil {
+		log.Fatal(err)
+	}
+	l.Leave() // as if the process had ended
+
+	next, err := client.Lock(ctx, "/locks/volume", client.EX, ioc.Adopt, ioc.Persistent)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer next.Unlock()
+	fmt.Println(next.Token() > l.Token())
+	// Output: true
+}
+
+// Two values change together.
+func ExampleUpdate() {
+	if err := os.MkdirAll("/locks/release", 0o755); err != nil {
+		log.Fatal(err)
+	}
+	err := client.Update(context.Background(), "/locks/release", func(tx *client.Tx) error {
+		current, err := tx.Get("current")
+		if err != nil {
+			return err
+		}
+		tx.Set("previous", current)
+		tx.Set("current", []byte("v42"))
+		return nil
+	})
+	fmt.Println(err)
+	// Output: <nil>
 }

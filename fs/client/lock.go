@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
@@ -18,6 +19,8 @@ type HeldLock struct {
 	slot  int  // of LockSlot, else 0
 	leads bool // Campaign returned it
 	fd    int
+
+	isPersistent atomic.Bool // this process has made it so, and Unlock ends that
 
 	unlocking context.Context // ends with Unlock
 	unlock    context.CancelFunc
@@ -50,7 +53,9 @@ func Lock(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (*Hel
 	if err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
 	}
-	return newHeldLock(fd, file, g), nil
+	l := newHeldLock(fd, file, g)
+	l.isPersistent.Store(join(flags)&ioc.Persistent != 0)
+	return l, nil
 }
 
 // TryLock is Lock without a wait: the error matches ErrBusy if another process holds the lock, or waits for it. It may take a second if
@@ -60,7 +65,7 @@ func TryLock(path string, mode Mode, flags ...ioc.Flags) (*HeldLock, error) {
 }
 
 // Inherited returns the lock of a descriptor that this process was started with, such as LOCKFS_FD of `lockfs run`. Its Unlock closes the
-// descriptor. The lock is released when all processes that have it have closed it.
+// descriptor. The lock is released when all processes that have it have closed it, unless it is persistent.
 func Inherited(fd int) (*HeldLock, error) {
 	info, err := retryInterrupted(func() (ioc.Info, error) { return ioc.InfoOf(fd) })
 	if err == nil && info.State != ioc.Held && info.State != ioc.Converting {
@@ -91,11 +96,16 @@ func newHeldLock(fd int, path string, g grant) *HeldLock {
 }
 
 // Unlock releases the lock. If the lock was lost before, Err says so also afterwards: then another process may have had it at the same time.
-// Calls after the first do nothing.
+// A persistent lock is released too, unless Err says otherwise; see Leave. Calls after the first do nothing.
 func (l *HeldLock) Unlock() {
 	if l.leads {
 		_ = l.SetValue(nil) // fails if the lock was lost, which is noted below, or released
 	}
+	l.close()
+}
+
+// close ends all calls on the descriptor and closes it.
+func (l *HeldLock) close() {
 	l.mu.Lock()
 	if l.unlocking.Err() != nil {
 		l.mu.Unlock()
@@ -105,6 +115,11 @@ func (l *HeldLock) Unlock() {
 	l.mu.Unlock()
 	l.uses.Wait()
 	l.checkLoss()
+	if l.isPersistent.Load() {
+		if err := endPersistence(l.fd); err != nil {
+			l.markLost(fmt.Errorf("%w, and may stay as an orphan lock: %w", ErrLost, err))
+		}
+	}
 	l.watching.Lock()
 	if l.watch != nil {
 		l.watch.stop()
@@ -167,5 +182,8 @@ func (l *HeldLock) Convert(ctx context.Context, mode Mode, flags ...ioc.Flags) e
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.grant = grantOf(granted)
+	if join(flags)&ioc.Persistent != 0 {
+		l.isPersistent.Store(true)
+	}
 	return nil
 }

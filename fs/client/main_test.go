@@ -33,7 +33,7 @@ func TestMain(m *testing.M) {
 	if err := flag.Set("test.run", "^TestOnMounts$"); err != nil {
 		panic(err)
 	}
-	harness.Main(m, nil)
+	harness.MainWithBinary(m, nil)
 }
 
 // enterRoot is a script that runs a command with a root directory like that of the machine, in which the mounts are at the fixed places. It

@@ -36,7 +36,8 @@ type reentrantKey struct{}
 // Unlock a context carries the lock no longer.
 //
 // A join needs a lock whose mode covers the requested one, as EX covers PR. Otherwise the error matches ErrDeadlock; if the lock was lost, it
-// matches ErrLost. Of the flags only ioc.NoQueue applies to a join. With an error the context is returned as it was.
+// matches ErrLost. Of the flags only ioc.NoQueue applies to a join, and ioc.Persistent and ioc.Adopt are refused. With an error
+// the context is returned as it was.
 func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (context.Context, *ReentrantLock, error) {
 	for outer := innermostShare(ctx); outer != nil && ctx.Err() == nil; outer = outer.outer {
 		if outer.isUnlocked.Load() || !outer.lock.isLockOf(path) {
@@ -125,7 +126,7 @@ func (r *ReentrantLock) SetValue(value []byte) error {
 
 // enter joins this share until leave is called. It returns neither that function nor an error if the share was unlocked meanwhile.
 func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (leave func(), err error) {
-	if mode < NL || mode > EX {
+	if mode < NL || mode > EX || flags&persistenceFlags != 0 {
 		return nil, unix.EINVAL
 	}
 	if !r.Mode().covers(mode) {

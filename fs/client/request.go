@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -22,6 +23,9 @@ func grantOf(r ioc.Request) grant { return grant{Mode(r.Mode), r.Token, r.Valid}
 // requestLock opens a lock file and waits for its lock. The context ends the wait. It begins again if the file was removed or replaced
 // meanwhile: the lock would exclude nobody.
 func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, error) {
+	if r.Flags&ioc.Adopt != 0 {
+		return adoptLock(file, r)
+	}
 	for {
 		fd, err := lockfile.Open(file, unix.O_NONBLOCK)
 		if err != nil {
@@ -30,6 +34,9 @@ func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, e
 		g, err := lockDescriptor(ctx, fd, r)
 		if err == nil && !isNamed(fd, file) {
 			err = unix.ESTALE
+			if r.Flags&ioc.Persistent != 0 {
+				err = cmp.Or(endPersistence(fd), err)
+			}
 		}
 		if err == nil {
 			return fd, g, nil
@@ -57,19 +64,22 @@ func lockDescriptor(ctx context.Context, fd int, r ioc.Request) (grant, error) {
 	if err != nil || granted.Mode != 0 {
 		return grantOf(granted), err
 	}
-	answered := make(chan uint32, 1)
+	answered := make(chan uint32, 2) // the watch is armed a second time if ctx ends
 	w, err := newWatch(fd, func(events uint32) { answered <- events })
 	if err != nil {
 		return grant{}, err
 	}
 	defer w.stop()
-	for {
+	for ended := ctx.Done(); ; {
 		if err := w.arm(pollAnswer); err != nil {
 			return grant{}, err
 		}
 		select {
-		case <-ctx.Done():
-			return grant{}, ctx.Err()
+		case <-ended:
+			if r.Flags&ioc.Persistent == 0 || withdrawRequest(fd) {
+				return grant{}, ctx.Err()
+			}
+			ended = nil // the grant counts, because closing the descriptor now would leave an orphan lock
 		case events := <-answered:
 			if g, err := readAnswer(fd, events); !errors.Is(err, errWaiting) {
 				return g, err

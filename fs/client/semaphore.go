@@ -55,6 +55,9 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 	if n < 1 || n > MaxSlots || join(flags)&flagsEX != 0 {
 		return nil, pathError("lock slot", dir, fmt.Errorf("%w: 1 to %d slots, always in EX", unix.EINVAL, MaxSlots), nil)
 	}
+	if join(flags)&persistenceFlags != 0 {
+		return nil, pathError("lock slot", dir, fmt.Errorf("%w: a slot cannot be persistent or adopted", unix.EINVAL), nil)
+	}
 	if err := ctx.Err(); err != nil {
 		return nil, pathError("lock slot", dir, err, nil)
 	}

@@ -1,0 +1,86 @@
+package client_test
+
+import (
+	"context"
+	"os"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/ioc"
+)
+
+// tryAndUnlock returns the error of a try.
+func tryAndUnlock(path string, mode client.Mode, flags ...ioc.Flags) error {
+	l, err := client.TryLock(path, mode, flags...)
+	if err != nil {
+		return err
+	}
+	l.Unlock()
+	return l.Err()
+}
+
+func TestPersistentLockStaysUntilUnlock(t *testing.T) {
+	onViews(t, func(t *testing.T, dir string) {
+		path := dir + "/a"
+		must(t, tryAndUnlock(path, client.EX, ioc.Adopt), client.ErrNoOrphanLock)
+		_, err := os.Stat(path)
+		must(t, err, os.ErrNotExist)
+
+		l := mustLock(t, path, client.NL)
+		must(t, l.Convert(t.Context(), client.EX, ioc.Persistent), nil)
+		l.Leave()
+		l.Unlock()
+		must(t, tryAndUnlock(path, client.EX), client.ErrBusy)
+		must(t, tryAndUnlock(path, client.PR, ioc.Adopt), client.ErrBusy)
+		must(t, tryAndUnlock(path, client.EX, ioc.Adopt, ioc.Persistent), nil)
+		must(t, tryAndUnlock(path, client.EX, ioc.Adopt), client.ErrNoOrphanLock)
+
+		l = mustLock(t, path, client.NL)
+		must(t, l.Convert(t.Context(), client.EX, ioc.Persistent), nil)
+		mustUnlock(t, l)
+		must(t, tryAndUnlock(path, client.EX), nil)
+
+		_, err = client.LockSlot(t.Context(), dir, 2, ioc.Persistent)
+		must(t, err, unix.EINVAL)
+	})
+}
+
+// A lateContext has ended when Lock begins to wait, but only after end has returned.
+type lateContext struct {
+	context.Context
+	end func()
+}
+
+func (c lateContext) Done() <-chan struct{} {
+	c.end()
+	return c.Context.Done()
+}
+
+// The context ends while the request waits, while its grant is on the way, and after the grant.
+func TestEndedContextLeavesNoOrphanLock(t *testing.T) {
+	onViews(t, func(t *testing.T, dir string) {
+		path := dir + "/a"
+		for round := range 30 {
+			holder := mustLock(t, path, client.EX)
+			ctx, cancel := context.WithCancel(t.Context())
+			l, err := client.Lock(lateContext{ctx, func() {
+				if round%3 > 0 {
+					holder.Unlock()
+				}
+				if round%3 > 1 {
+					waitUntil(t, "the grant", func() bool { return len(listing(t, "waiting", path)) == 0 })
+				}
+				cancel()
+			}}, path, client.EX, ioc.Persistent)
+			holder.Unlock()
+			if err == nil {
+				mustUnlock(t, l)
+			} else {
+				must(t, err, context.Canceled)
+			}
+			must(t, tryAndUnlock(path, client.EX, ioc.Adopt), client.ErrNoOrphanLock)
+		}
+	})
+}
