@@ -62,17 +62,6 @@ int dlm_pthread_cleanup(void)
 	return ls ? dlm_close_lockspace(ls) : -1;
 }
 
-/* dlm_ls_purge ends orphan locks, of which there are none. */
-int dlm_ls_purge(dlm_lshandle_t handle, int nodeid, int pid)
-{
-	(void)nodeid, (void)pid;
-	struct lockspace *ls = get_lockspace(handle);
-	if (!ls)
-		return -1;
-	put_lockspace(ls);
-	return 0;
-}
-
 /* The version is that of the interface, which programs compare to know of old faults. */
 void dlm_library_version(uint32_t *major, uint32_t *minor, uint32_t *patch)
 {

@@ -158,11 +158,11 @@ void remove_directory(const char *path)
 }
 
 /* open_resource opens the file of a resource, without a lock. */
-int open_resource(struct lockspace *ls, const char *file)
+int open_resource(struct lockspace *ls, const char *file, bool create)
 {
 	int fd;
 	do
-		fd = openat(ls->dir, file, O_RDONLY | O_CREAT | O_CLOEXEC, 0666);
+		fd = openat(ls->dir, file, O_RDONLY | (create ? O_CREAT : 0) | O_CLOEXEC, 0666);
 	while (fd < 0 && (errno == EINTR || errno == ESTALE));
 	struct stat st;
 	if (fd >= 0 && ls->shared && fstat(fd, &st) == 0 && st.st_uid == geteuid() && (st.st_mode & 0666) != 0666)

@@ -109,7 +109,11 @@ void grant(struct lockspace *ls, struct lock *l, uint32_t mode)
 	if (mode != l->request.mode)
 		answer->flags |= DLM_SBF_ALTMODE;
 	int error = 0;
-	if ((l->request.flags & LKF_VALBLK) && mode > LOCKFS_NL && mode >= old && old < LOCKFS_EX && !(old == LOCKFS_PW && mode == old))
+	if (l->request.flags & LKF_PERSISTENT)
+		l->persistent = true;
+	else
+		error = end_persistence(l); /* as in Linux, the flags of the last conversion count */
+	if (!error && (l->request.flags & LKF_VALBLK) && mode > LOCKFS_NL && mode >= old && old < LOCKFS_EX && !(old == LOCKFS_PW && mode == old))
 		error = read_value(l->fd, answer);
 	finish(ls, l, error);
 }

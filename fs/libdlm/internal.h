@@ -5,6 +5,7 @@
 	events.c     notices of lockfs become ASTs; dlm_dispatch and the waits
 	lockspace.c  open lockspaces, and the thread that delivers ASTs
 	directory.c  the directories of lockspaces, and names
+	purge.c      dlm_ls_purge
 
    Each lock is an open descriptor of a file. A thread that makes calls for a lock claims it first; then all fields are the thread's own,
    but for those that the lockspace's mutex guards. No thread holds a mutex during calls that can wait for the cluster. */
@@ -46,6 +47,7 @@ struct lock {
 	char name[FILE_NAME_SIZE];
 	uint32_t mode; /* held, as in lockfs.h; 0: none. Changes under the mutex */
 	bool lost;
+	bool persistent; /* it stays as an orphan lock when fd is closed */
 	void (*ast)(void *), (*bast)(void *);
 	void *arg;
 
@@ -58,6 +60,9 @@ struct lock {
 
 	bool claimed, polled; /* guarded by the mutex; polled: the descriptor is in the lockspace's epoll set */
 };
+
+/* What the end of a handle does to its persistent locks. */
+enum persistence { END_PERSISTENT, LEAVE_PERSISTENT };
 
 struct lockspace {
 	char *path;
@@ -84,7 +89,7 @@ struct lockspace {
 void encode_name(char file[FILE_NAME_SIZE], const void *name, unsigned int length);
 int open_directory(struct lockspace *ls, const char *name, mode_t mode, uint32_t flags, bool create);
 void remove_directory(const char *path);
-int open_resource(struct lockspace *ls, const char *file);
+int open_resource(struct lockspace *ls, const char *file, bool create);
 
 /* requests.c; they return an errno or 0. */
 int call_lock(int fd, unsigned long command, void *argument);
@@ -92,6 +97,8 @@ int reopen(struct lockspace *ls, struct lock *l);
 int send_request(struct lockspace *ls, struct lock *l);
 int read_value(int fd, struct event *answer);
 int write_value(int fd, const char value[DLM_LVB_LEN]);
+int end_persistence(struct lock *l);
+void withdraw_request(struct lock *l);
 void lower_to_null(struct lock *l);
 
 /* events.c */
@@ -111,6 +118,7 @@ void remove_lock(struct lockspace *ls, struct lock *l);
 /* lockspace.c */
 struct lockspace *get_lockspace(dlm_lshandle_t handle);
 void put_lockspace(struct lockspace *ls);
+void release_locks(struct lockspace *ls, enum persistence persistence);
 dlm_lshandle_t default_lockspace(void);
 
 #endif

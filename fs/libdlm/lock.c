@@ -7,7 +7,7 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
-#define UNSUPPORTED (LKF_PERSISTENT | LKF_ORPHAN | LKF_NOQUEUEBAST)
+#define UNSUPPORTED LKF_NOQUEUEBAST
 #define KNOWN (LKF_TIMEOUT * 2 - 1)
 
 /* add_lock gives a claimed lock its ID: the descriptor, and above it a number that tells it from earlier locks. */
@@ -37,13 +37,12 @@ int add_lock(struct lockspace *ls, struct lock *l)
 	return 0;
 }
 
-/* remove_lock releases a claimed lock, and withdraws its request. */
+/* remove_lock releases a claimed lock, and withdraws its request. A persistent lock stays as an orphan lock. */
 void remove_lock(struct lockspace *ls, struct lock *l)
 {
-	struct lockfs_token remaining = {0};
-	if (l->request.waits)
-		call_lock(l->fd, LOCKFS_IOC_CANCEL, &remaining);
-	lower_to_null(l);
+	withdraw_request(l);
+	if (!l->persistent)
+		lower_to_null(l);
 	pthread_mutex_lock(&ls->mutex);
 	if (l->polled)
 		epoll_ctl(ls->epoll, EPOLL_CTL_DEL, l->fd, NULL);
@@ -79,6 +78,8 @@ static int check(const struct arguments *a)
 		return EINVAL;
 	if ((flags & LKF_CONVDEADLK) && (!converts || (flags & LKF_NOQUEUE)))
 		return EINVAL;
+	if ((flags & LKF_ORPHAN) && converts)
+		return EINVAL;
 	return flags & UNSUPPORTED ? EOPNOTSUPP : 0;
 }
 
@@ -89,7 +90,7 @@ static struct lock *new_lock(struct lockspace *ls, const struct arguments *a)
 	if (!l)
 		return NULL;
 	encode_name(l->name, a->name, a->length);
-	l->fd = open_resource(ls, l->name);
+	l->fd = open_resource(ls, l->name, !(a->flags & LKF_ORPHAN));
 	if (l->fd >= 0 && add_lock(ls, l) == 0)
 		return l;
 	int error = errno;
@@ -184,8 +185,18 @@ static int request(dlm_lshandle_t handle, const struct arguments *a)
 	put_lockspace(ls);
 	if (!error && a->done)
 		error = a->lksb->sb_status;
+	if (error && (a->flags & LKF_ORPHAN))
+		a->lksb->sb_lkid = 0; /* programs unlock what has an ID */
 	errno = error;
 	return error ? -1 : 0;
+}
+
+typedef void ast_function(void *);
+
+/* real_function returns NULL for the address 1, which lvmlockd gives for ASTs that it does not expect. */
+static ast_function *real_function(ast_function *f)
+{
+	return (uintptr_t)f == 1 ? NULL : f;
 }
 
 int dlm_ls_lockx(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *lksb, uint32_t flags, const void *name, unsigned int namelen,
@@ -194,6 +205,12 @@ int dlm_ls_lockx(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *lksb, uint32
 	(void)parent, (void)xid;
 	struct arguments a = {.mode = mode, .flags = flags & ~LKF_WAIT, .lksb = lksb, .name = name, .length = namelen,
 		.ast = ast, .bast = bast, .arg = arg};
+	bool done = false;
+	if (flags & LKF_ORPHAN) { /* as in Linux, the call returns the answer and no completion AST follows */
+		a.done = &done;
+		a.ast = real_function(ast);
+		a.bast = real_function(bast);
+	}
 	if ((flags & LKF_TIMEOUT) && timeout) {
 		const uint64_t centisecond = 10000000, most = INT64_MAX / centisecond;
 		a.wait_ns = (*timeout < most ? *timeout : most) * centisecond;
@@ -245,7 +262,8 @@ static int release(struct lockspace *ls, struct lock *l, uint32_t flags, struct 
 	if (lksb)
 		lksb->sb_status = EINPROG;
 	e->lksb = lksb;
-	e->status = EUNLOCK;
+	withdraw_request(l);
+	e->status = end_persistence(l) ? EIO : EUNLOCK;
 	e->done = done;
 	e->call = l->ast;
 	e->arg = arg ? arg : l->arg;
@@ -283,6 +301,8 @@ static int unlock(dlm_lshandle_t handle, uint32_t id, uint32_t flags, struct dlm
 		error = release(ls, l, flags, lksb, arg, done);
 		if (!error && done)
 			await(ls, done);
+		if (!error && done && lksb && lksb->sb_status != EUNLOCK)
+			error = lksb->sb_status;
 	}
 	put_lockspace(ls);
 	errno = error;

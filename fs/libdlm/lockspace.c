@@ -78,7 +78,7 @@ static struct lockspace *open_lockspace(const char *name, mode_t mode, uint32_t 
 }
 
 /* release_locks releases all locks. Calls that wait for one get ECANCEL. */
-static void release_locks(struct lockspace *ls)
+void release_locks(struct lockspace *ls, enum persistence persistence)
 {
 	for (uint32_t slot = 0;; slot++) {
 		pthread_mutex_lock(&ls->mutex);
@@ -93,6 +93,9 @@ static void release_locks(struct lockspace *ls)
 			continue;
 		struct event *answer = l->request.answer;
 		l->request.answer = NULL;
+		withdraw_request(l);
+		if (persistence == END_PERSISTENT)
+			end_persistence(l); /* fails if the lock is lost */
 		remove_lock(ls, l);
 		if (answer) {
 			answer->status = ECANCEL;
@@ -102,7 +105,7 @@ static void release_locks(struct lockspace *ls)
 }
 
 /* close_lockspace closes a handle that the caller has a reference of, and gives that up. */
-static int close_lockspace(struct lockspace *ls)
+static int close_lockspace(struct lockspace *ls, enum persistence persistence)
 {
 	pthread_mutex_lock(&list_mutex);
 	struct lockspace **place = &list;
@@ -131,7 +134,7 @@ static int close_lockspace(struct lockspace *ls)
 		pthread_detach(ls->thread);
 	else if (threaded)
 		pthread_join(ls->thread, NULL);
-	release_locks(ls);
+	release_locks(ls, persistence);
 	put_lockspace(ls);
 	return 0;
 }
@@ -158,7 +161,7 @@ dlm_lshandle_t dlm_open_lockspace(const char *name)
 int dlm_close_lockspace(dlm_lshandle_t handle)
 {
 	struct lockspace *ls = get_lockspace(handle);
-	return ls ? close_lockspace(ls) : -1;
+	return ls ? close_lockspace(ls, LEAVE_PERSISTENT) : -1;
 }
 
 /* has_locks reports whether this process has locks in a lockspace. */
@@ -187,7 +190,7 @@ int dlm_release_lockspace(const char *name, dlm_lshandle_t handle, int force)
 		errno = error ? error : ENOMEM;
 		return -1;
 	}
-	int result = close_lockspace(ls);
+	int result = close_lockspace(ls, END_PERSISTENT);
 	if (result == 0)
 		remove_directory(path);
 	free(path);

@@ -3,6 +3,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <poll.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/ioctl.h>
@@ -23,7 +24,8 @@ static uint32_t request_flags(const struct lock *l)
 	static const struct { uint32_t dlm, lockfs; } pairs[] = {
 		{LKF_NOQUEUE, LOCKFS_NOQUEUE}, {LKF_QUECVT, LOCKFS_QUECVT}, {LKF_EXPEDITE, LOCKFS_EXPEDITE},
 		{LKF_HEADQUE, LOCKFS_HEADQUE}, {LKF_NOORDER, LOCKFS_HEADQUE}, {LKF_ALTPR, LOCKFS_ALTPR}, {LKF_ALTCW, LOCKFS_ALTCW},
-		{LKF_NODLCKWT, LOCKFS_NODLCKWT}, {LKF_NODLCKBLK, LOCKFS_NODLCKBLK},
+		{LKF_NODLCKWT, LOCKFS_NODLCKWT}, {LKF_NODLCKBLK, LOCKFS_NODLCKBLK}, {LKF_PERSISTENT, LOCKFS_PERSISTENT},
+		{LKF_ORPHAN, LOCKFS_ADOPT},
 	};
 	uint32_t flags = l->bast ? 0 : LOCKFS_NOBAST;
 	for (size_t i = 0; i < sizeof pairs / sizeof *pairs; i++)
@@ -31,7 +33,7 @@ static uint32_t request_flags(const struct lock *l)
 			flags |= pairs[i].lockfs;
 	if (l->mode == 0)
 		flags |= LOCKFS_NODLCKWT; /* as in Linux: only conversions deadlock, since no thread has to wait for a lock */
-	if (!(flags & LOCKFS_NOQUEUE))
+	if (!(flags & (LOCKFS_NOQUEUE | LOCKFS_ADOPT)))
 		flags |= LOCKFS_ASYNC;
 	return flags;
 }
@@ -39,7 +41,7 @@ static uint32_t request_flags(const struct lock *l)
 /* reopen replaces the descriptor of a file that ended with its last lock before this one could have it. */
 int reopen(struct lockspace *ls, struct lock *l)
 {
-	int fd = open_resource(ls, l->name);
+	int fd = open_resource(ls, l->name, true);
 	if (fd < 0)
 		return errno;
 	pthread_mutex_lock(&ls->mutex);
@@ -67,6 +69,8 @@ int send_request(struct lockspace *ls, struct lock *l)
 		}
 		if (error != ESTALE || l->mode)
 			return error;
+		if (l->request.flags & LKF_ORPHAN)
+			return ENOENT;
 		if ((error = reopen(ls, l)))
 			return error;
 	}
@@ -95,6 +99,47 @@ int write_value(int fd, const char value[DLM_LVB_LEN])
 	v.size = v.length = DLM_LVB_LEN;
 	memcpy(v.data, value, DLM_LVB_LEN);
 	return call_lock(fd, LOCKFS_IOC_VALUE_SET, &v);
+}
+
+/* end_persistence lets a lock end with its descriptor. */
+int end_persistence(struct lock *l)
+{
+	struct lockfs_token held = {0};
+	int error = l->persistent ? call_lock(l->fd, LOCKFS_IOC_END_PERSISTENCE, &held) : 0;
+	if (!error)
+		l->persistent = false;
+	return error;
+}
+
+/* skip_to_answer drops the notices of a lock up to the answer to its request. */
+static void skip_to_answer(struct lock *l)
+{
+	for (;;) {
+		struct lockfs_notice n;
+		memset(&n, 0, sizeof n);
+		int error = call_lock(l->fd, LOCKFS_IOC_NOTICE, &n);
+		if (error == EAGAIN) {
+			struct pollfd p = {.fd = l->fd, .events = POLLPRI};
+			if (poll(&p, 1, -1) > 0 && p.revents != POLLPRI)
+				return;
+		} else if (error || n.kind == LOCKFS_GRANTED || n.kind == LOCKFS_CONVERTED || n.kind == LOCKFS_FAILED || n.kind == LOCKFS_LOST) {
+			return;
+		}
+	}
+}
+
+/* withdraw_request withdraws the request of a lock that is about to be removed. If it is too late for that, the grant must not leave an
+   orphan lock of which the program never knew. */
+void withdraw_request(struct lock *l)
+{
+	struct lockfs_token held = {0};
+	bool late = l->request.waits && call_lock(l->fd, LOCKFS_IOC_CANCEL, &held) != 0;
+	l->request.waits = false;
+	if (!late || !(l->persistent || (l->request.flags & LKF_PERSISTENT)))
+		return;
+	skip_to_answer(l);
+	if (!l->persistent)
+		call_lock(l->fd, LOCKFS_IOC_END_PERSISTENCE, &held);
 }
 
 /* lower_to_null converts a lock to NL, so that it excludes nobody even if a child process has inherited the descriptor. */

@@ -28,6 +28,8 @@ func TestLibrary(t *testing.T) {
 	for _, name := range []string{"calls", "counter", "cache"} {
 		run(t, "cc", "-Wall", "-Wextra", "-Werror", "-pthread", "-o", filepath.Join(dir, name), "testdata/"+name+".c", "-L"+dir, "-ldlm")
 	}
+	run(t, "cc", "-Wall", "-Wextra", "-Werror", "-o", filepath.Join(dir, "volume"), "testdata/volume.c", "-L"+dir, "-ldlm_lt")
+	t.Run("persistent locks", func(t *testing.T) { t.Parallel(); testPersistentLocks(t, dir) })
 	t.Run("header", func(t *testing.T) { t.Parallel(); testHeader(t) })
 	t.Run("calls", func(t *testing.T) { t.Parallel(); testCalls(t, dir) })
 	t.Run("three hosts", func(t *testing.T) { t.Parallel(); testThreeHosts(t, dir) })

@@ -78,7 +78,7 @@ static void check_requests(dlm_lshandle_t ls)
 	struct dlm_lksb a = {0}, b = {0}, c = {0};
 	CHECK(lock(ls, LKM_PRMODE, &a, 0, "r") == 0);
 	CHECK(lock(ls, LKM_EXMODE, &b, LKF_NOQUEUE, "r") == -1 && errno == EAGAIN && b.sb_status == EAGAIN);
-	CHECK(lock(ls, LKM_EXMODE, &b, LKF_PERSISTENT, "r") == -1 && errno == EOPNOTSUPP);
+	CHECK(lock(ls, LKM_EXMODE, &b, LKF_NOQUEUEBAST, "r") == -1 && errno == EOPNOTSUPP);
 	CHECK(lock(ls, LKM_EXMODE, &b, LKF_VALBLK, "r") == -1 && errno == EINVAL);
 	CHECK(lock(ls, 6, &b, 0, "r") == -1 && errno == EINVAL);
 	b.sb_lkid = 4711;

@@ -1,0 +1,136 @@
+/* dlm_ls_purge ends orphan locks by removing their files below .lockfs/held. The functions here return an errno or 0. */
+#include "internal.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+/* facts are what a control file says of a lock, or of this host. */
+struct facts {
+	char host[1024];
+	int pid, orphan;
+};
+
+static int read_facts(int dir, const char *name, struct facts *facts)
+{
+	memset(facts, 0, sizeof *facts);
+	int fd = openat(dir, name, O_RDONLY | O_CLOEXEC);
+	if (fd < 0)
+		return errno;
+	FILE *file = fdopen(fd, "r");
+	if (!file) {
+		close(fd);
+		return ENOMEM;
+	}
+	char *line = NULL;
+	size_t size = 0;
+	while (getline(&line, &size, file) > 0) {
+		sscanf(line, "host=%1023[^\n]", facts->host);
+		sscanf(line, "pid=%d", &facts->pid);
+		sscanf(line, "orphan=%d", &facts->orphan);
+	}
+	int error = ferror(file) ? errno : 0;
+	free(line);
+	fclose(file);
+	return error;
+}
+
+typedef int purge_function(int dir, const char *name, const struct facts *wanted);
+
+/* purge_entries calls a function for each entry of a directory. It goes backwards, because the removal of a lock renumbers the later ones
+   of the same process. An entry that has gone meanwhile is no error. */
+static int purge_entries(int parent, const char *name, const struct facts *wanted, purge_function *purge)
+{
+	int dir = openat(parent, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+	if (dir < 0)
+		return errno;
+	struct dirent **entries = NULL;
+	int count = scandirat(dir, ".", &entries, NULL, NULL), first = count < 0 ? errno : 0;
+	while (count-- > 0) {
+		int error = entries[count]->d_name[0] == '.' ? 0 : purge(dir, entries[count]->d_name, wanted);
+		if (!first && error != ENOENT && error != ESTALE)
+			first = error;
+		free(entries[count]);
+	}
+	free(entries);
+	close(dir);
+	return first;
+}
+
+static int purge_lock(int dir, const char *name, const struct facts *wanted)
+{
+	struct facts lock;
+	int error = read_facts(dir, name, &lock);
+	if (error || !lock.orphan || strcmp(lock.host, wanted->host) || (wanted->pid && lock.pid != wanted->pid))
+		return error == EISDIR ? 0 : error; /* a directory in a lockspace is no resource */
+	return unlinkat(dir, name, 0) ? errno : 0;
+}
+
+static int purge_resource(int dir, const char *name, const struct facts *wanted)
+{
+	return purge_entries(dir, name, wanted, purge_lock);
+}
+
+/* describe_lockspace asks for the path of a lockspace in the tree. O_SYNC waits for the log, so that the locks of a process that has just
+   ended are orphan locks afterwards. */
+static int describe_lockspace(struct lockspace *ls, struct lockfs_info *info)
+{
+	memset(info, 0, sizeof *info);
+	int fd = openat(ls->dir, ".lock", O_RDONLY | O_SYNC | O_CLOEXEC);
+	if (fd < 0)
+		return errno;
+	int error = call_lock(fd, LOCKFS_IOC_INFO, info);
+	close(fd);
+	return error;
+}
+
+/* purge_orphans ends the orphan locks that a process of this host has left in a lockspace; with pid 0 those of all its processes. */
+static int purge_orphans(struct lockspace *ls, int pid)
+{
+	struct lockfs_info info;
+	char top[PATH_MAX], path[PATH_MAX + sizeof info.path + sizeof "/.lockfs/status"];
+	int error = describe_lockspace(ls, &info);
+	if (error)
+		return error;
+	if (!realpath(ls->path, top))
+		return errno;
+	size_t whole = strlen(top), below = strnlen(info.path, sizeof info.path);
+	if (below > whole || strcmp(top + whole - below, info.path))
+		return EOPNOTSUPP; /* only a part of the tree is mounted */
+	top[whole - below] = 0;
+
+	struct facts wanted;
+	snprintf(path, sizeof path, "%s/.lockfs/status", top);
+	if ((error = read_facts(AT_FDCWD, path, &wanted)))
+		return error == ENOENT ? EOPNOTSUPP : error;
+	wanted.pid = pid;
+	snprintf(path, sizeof path, "%s/.lockfs/held%s", top, info.path);
+	return purge_entries(AT_FDCWD, path, &wanted, purge_resource);
+}
+
+/* is_this_node reports whether a node ID means this host. Hosts of lockfs have no numbers, and a wrong guess would end the wrong locks. */
+static bool is_this_node(int nodeid)
+{
+	const char *own = secure_getenv("LOCKFS_NODEID");
+	char given[16];
+	snprintf(given, sizeof given, "%d", nodeid);
+	return nodeid == 0 || (own && strcmp(own, given) == 0);
+}
+
+int dlm_ls_purge(dlm_lshandle_t handle, int nodeid, int pid)
+{
+	struct lockspace *ls = get_lockspace(handle);
+	if (!ls)
+		return -1;
+	int error = pid < 0 || !is_this_node(nodeid) ? EINVAL : purge_orphans(ls, pid);
+	if (!error && pid == getpid())
+		release_locks(ls, END_PERSISTENT);
+	put_lockspace(ls);
+	errno = error;
+	return error ? -1 : 0;
+}
