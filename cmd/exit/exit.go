@@ -59,6 +59,12 @@ func FlagText(err error) string {
 // Of wraps the error of a system call on path.
 func Of(op, path string, err error) *Error { return &Error{Op: op, Path: path, Err: err} }
 
+// LevelTooLow returns the error for a request that needs a higher format level than the cluster has.
+func LevelTooLow(op, path string) *Error {
+	return &Error{Op: op, Path: path, What: "the format level of the cluster is too low for this",
+		Do: "lockfs upgrade shows what keeps it from rising", Code: Refused}
+}
+
 // FD names an inherited descriptor in messages.
 func FD(fd int) string { return fmt.Sprintf("FD %d", fd) }
 

@@ -27,6 +27,7 @@ func (o *options) runCommand(path string, argv []string) error {
 	case o.slots > 0:
 		acquire = o.acquireSlot
 	case o.reentrant:
+		permitNestedRuns()
 		acquire = o.joinOrAcquireLock
 	}
 	h, err := acquire(path)
@@ -43,6 +44,7 @@ func (o *options) runCommand(path string, argv []string) error {
 	}
 	env := commandEnvironment(h, !o.closeInChild)
 	if o.noFork {
+		defer o.undoPersistence(h) // exec returns only if it fails
 		return executeFile(binary, argv, func(binary string, argv []string) error { return syscall.Exec(binary, argv, env) })
 	}
 	return o.supervise(h, binary, argv, env)

@@ -38,6 +38,10 @@ With --reentrant, run joins a lock on PATH that it has inherited or that an encl
 the requested one. CMD gets the token and mode of that lock and is ended if it is lost. The lock stays held after CMD, and
 --ttl and request flags do not change it. Commands that have joined one lock do not exclude each other.
 
+With --persistent the lock stays when CMD ends, whatever its exit code, and also if the host fails. It is then an orphan lock.
+--adopt takes over an orphan lock of the same mode, on any host and without waiting, and releases it when CMD ends, unless
+--persistent is given too. If CMD cannot be started, both leave things as they were. lockfs revoke also ends an orphan lock.
+
 To lock a descriptor that the calling shell has open, give its number instead of PATH, and no CMD. If the descriptor already
 holds a lock, run converts it.`
 
@@ -48,7 +52,7 @@ func Command() *cobra.Command {
 }
 
 func newCommand() (*cobra.Command, *options) {
-	o := &options{onLoss: lossAction{signal: unix.SIGTERM}}
+	o := &options{commandName: "run", onLoss: lossAction{signal: unix.SIGTERM}}
 	cmd := &cobra.Command{
 		Use: `run [OPTIONS] PATH [--] CMD [ARG…]
   lockfs run [OPTIONS] PATH -c 'SHELL COMMAND'
@@ -62,10 +66,10 @@ func newCommand() (*cobra.Command, *options) {
   lockfs run /locks/a -c 'echo $LOCKFS_TOKEN'
   lockfs run --slots 2 /locks/restart -- restart-me     # on every host: two at a time`,
 		Annotations: map[string]string{"exit": `  N    exit code of CMD; 128+N if signal N ended it
-  1    the lock was not granted in time (or the code of -E)
+  1    the lock was not granted in time, or the orphan lock has another mode (or the code of -E)
   64   wrong usage, or DIR has another number of slots
-  65   waiting would deadlock, or no permission for the mode
-  66   PATH cannot be opened
+  65   waiting would deadlock, no permission for the mode, or the format level is too low
+  66   PATH cannot be opened, or has no orphan lock to adopt
   69   CMD cannot be executed, or PATH is not in a lockfs mount
   71   out of memory or descriptors
   73   PATH cannot be created

@@ -17,5 +17,6 @@
 //   - taking the lock: lock.go; the message about its holders: holders.go
 //   - running the command: child.go; signals, loss of the lock and exit code: supervise.go, terminal.go
 //   - --reentrant: reentrant.go, enclosing_runs.go, group_guard.go
+//   - --persistent, --adopt: persistent.go
 //   - --slots: semaphore.go; the algorithm is in package fs/client
 package run

@@ -28,7 +28,7 @@ func (o *options) reportHolders(path string, describe func() string) (stop func(
 			case <-time.After(pause):
 			}
 			if now := describe(); now != last {
-				fmt.Fprintf(os.Stderr, "lockfs: run %s: waiting for %s\n", path, now)
+				fmt.Fprintf(os.Stderr, "lockfs: %s %s: waiting for %s\n", o.commandName, path, now)
 				last = now
 			}
 		}
@@ -50,7 +50,7 @@ func describeBlockers(path string) string {
 	if locks, err := m.WaitingHere(rel); err == nil {
 		for _, l := range locks {
 			if by := l.BlockedBy(); l.PID == os.Getpid() && len(by) > 0 {
-				return "blocked by " + client.Printable(joinNames(by))
+				return "blocked by " + client.Printable(joinNames(by)) + adviseOnOrphan(m, rel)
 			}
 		}
 	}
@@ -59,9 +59,20 @@ func describeBlockers(path string) string {
 		for _, l := range locks {
 			names = append(names, describeHolder(l))
 		}
-		return "held by " + joinNames(names)
+		return "held by " + joinNames(names) + adviseOnOrphan(m, rel)
 	}
 	return "behind earlier requests"
+}
+
+// adviseOnOrphan returns a sentence to append if a resource has an orphan lock, for which a request may wait for ever.
+func adviseOnOrphan(m client.Mount, rel string) string {
+	locks, _ := m.HeldHere(rel) // without them there is no advice
+	for _, l := range locks {
+		if l.IsOrphan() {
+			return "; " + l.HolderName() + " has left an orphan lock, which stays until lockfs run --adopt or lockfs revoke"
+		}
+	}
+	return ""
 }
 
 // describeSlotHolders names the holders of a directory's slots.

@@ -92,7 +92,14 @@ func (o *options) openAndLock(path string) (int, ioc.Request, error) {
 // open the file for reading. Then CW, PW and EX are requested through the alias path@MODE; without aliases, as in the
 // view posix, the file is opened for writing, which does not lock it there.
 func (o *options) tryOpenAndLock(path string) (int, ioc.Request, error) {
-	fd, err := lockfile.Open(path, 0)
+	open := lockfile.Open
+	if o.isAdoption() {
+		open = lockfile.OpenExisting
+	}
+	fd, err := open(path, 0)
+	if o.isAdoption() && errors.Is(err, unix.ENOENT) {
+		return 0, ioc.Request{}, o.requestError(path, err)
+	}
 	if isRefusedOpen(err) && (o.requestedMode().Writes() || o.requestedMode() == queue.CW) {
 		if alias := path + "@" + strings.ToLower(o.requestedMode().String()); client.IsAlias(alias) {
 			return o.openAlias(path, alias)
@@ -114,16 +121,22 @@ func (o *options) tryOpenAndLock(path string) (int, ioc.Request, error) {
 	granted, err := WithSoloThread(fd, func() (ioc.Request, error) { return act(fd, o.lockRequest()) })
 	if err != nil {
 		unix.Close(fd)
-		return 0, ioc.Request{}, o.waiting.Error("run", path, err)
+		return 0, ioc.Request{}, o.requestError(path, err)
 	}
 	return fd, granted, nil
 }
 
-// openAlias locks a file by opening its alias PATH@MODE. An alias has no room for request flags and a time to live.
+// openAlias locks a file by opening its alias PATH@MODE. An alias has no room for most request flags and a time to live.
 func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
-	if o.request.Bits() != 0 || o.ttl != 0 {
+	if o.request.Bits()&^(ioc.Persistent|ioc.Adopt) != 0 || o.ttl != 0 {
 		return 0, ioc.Request{}, &exit.Error{Op: "run", Path: path, What: "--ttl and request flags need read permission",
 			Do: "omit them, or ask the owner for read permission", Code: exit.NoInput, Err: unix.EACCES}
+	}
+	if o.isAdoption() {
+		name += ",adopt"
+	}
+	if o.isPersistent() {
+		name += ",persistent"
 	}
 	flags := unix.O_RDONLY | unix.O_NOCTTY | unix.O_CLOEXEC
 	switch {
@@ -134,8 +147,8 @@ func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	}
 	fd, err := WithSignalsBlocked(func() (int, error) { return unix.Open(name, flags, 0) })
 	if err != nil {
-		if isBusy(err) {
-			return 0, ioc.Request{}, o.waiting.Error("run", path, err)
+		if isBusy(err) || o.isAdoption() || errors.Is(err, unix.EOPNOTSUPP) {
+			return 0, ioc.Request{}, o.requestError(path, err)
 		}
 		return 0, ioc.Request{}, openError(path, err)
 	}
@@ -198,10 +211,13 @@ func (o *options) lockDescriptor(arg string) error {
 	}
 	act := ioc.Lock
 	if info.State == ioc.Held || info.State == ioc.Converting {
+		if o.isAdoption() {
+			return exit.Usagef("run", "--adopt needs a descriptor without a lock, as from exec %d<FILE", fd)
+		}
 		act = ioc.Convert
 	}
 	if _, err := WithSoloThread(fd, func() (ioc.Request, error) { return act(fd, o.lockRequest()) }); err != nil {
-		return o.waiting.Error("run", exit.FD(fd), err)
+		return o.requestError(exit.FD(fd), err)
 	}
 	return nil
 }

@@ -14,6 +14,8 @@ import (
 
 // options are the parsed flags of `lockfs run`.
 type options struct {
+	commandName string // for messages: run, or the command that calls JoinOrLock
+
 	mode    queue.Mode
 	unlock  bool
 	waiting WaitFlags
@@ -48,6 +50,9 @@ func (o *options) setShellCommand(command string) {
 // parseArguments checks the flags and returns the command line of CMD: the arguments after PATH, or the shell with
 // the string of -c. It returns nil if args[0] is the number of a descriptor.
 func (o *options) parseArguments(args []string) ([]string, error) {
+	if err := o.checkPersistence(); err != nil {
+		return nil, err
+	}
 	rest := args[1:]
 	if len(rest) > 0 && (rest[0] == "-c" || rest[0] == "--command") {
 		if len(rest) != 2 {

@@ -1,6 +1,7 @@
 package run
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -16,6 +17,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
+// JoinOrLock returns a descriptor with EX on path, as `lockfs run --reentrant` gets it. Messages name the command op.
+func JoinOrLock(op, path string, waiting WaitFlags) (fd int, err error) {
+	o := options{commandName: op, waiting: waiting}
+	h, err := o.joinOrAcquireLock(path)
+	if e, ok := errors.AsType[*exit.Error](err); ok {
+		e.Op = op
+	}
+	return h.fd, err
+}
+
 // joinOrAcquireLock is acquireLock for --reentrant. It first looks for the lock among the descriptors of this process and of the runs that
 // enclose it.
 func (o *options) joinOrAcquireLock(path string) (heldLock, error) {
@@ -25,10 +36,9 @@ func (o *options) joinOrAcquireLock(path string) (heldLock, error) {
 	}
 	descriptors, err := ownDescriptors()
 	if err != nil {
-		return heldLock{}, &exit.Error{Op: "run", Path: path, What: "--reentrant cannot list the descriptors of this process: " + err.Error(),
+		return heldLock{}, &exit.Error{Op: "run", Path: path, What: "cannot list the descriptors of this process: " + err.Error(),
 			Code: exit.OS}
 	}
-	permitNestedRuns()
 	copies := copyEnclosingDescriptors()
 	fd, err := o.findCoveringLock(path, append(descriptors, copies...))
 	for _, c := range copies {

@@ -46,6 +46,9 @@ func (w WaitFlags) Error(op, path string, err error) error {
 			return exit.Status(exit.Busy) // like flock -n, print no message
 		}
 	}
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		return exit.LevelTooLow(op, path)
+	}
 	e := exit.Of(op, path, err)
 	if errors.Is(err, unix.EINVAL) {
 		e.What, e.Do = "the flags do not apply to this mode, or the descriptor holds no lock to convert", "see lockfs "+op+" --help"
@@ -58,7 +61,7 @@ func isBusy(err error) bool {
 	return errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.ETIMEDOUT) || errors.Is(err, unix.ETXTBSY)
 }
 
-// RequestFlags are the flags of a lock request that open(2) cannot express.
+// RequestFlags are the flags of a lock request.
 type RequestFlags struct {
 	set [len(requestFlags)]bool
 }
@@ -78,6 +81,8 @@ var requestFlags = [...]struct {
 	{ioc.AltPR, "altpr", true, "take PR if the requested mode cannot be granted at once"},
 	{ioc.AltCW, "altcw", true, "take CW if the requested mode cannot be granted at once"},
 	{ioc.NoBAST, "nobast", true, "no notices of requests that wait for this lock"},
+	{ioc.Persistent, "persistent", true, "the lock stays as an orphan lock after its process"},
+	{ioc.Adopt, "adopt", false, "take over an orphan lock of this mode"},
 }
 
 // Register adds the flags that apply to a new request, or with conversion those that apply to a conversion.

@@ -53,6 +53,7 @@ func (o *options) supervise(h heldLock, binary string, argv, env []string) error
 
 	guard, err := newGroupGuard()
 	if err != nil {
+		o.undoPersistence(h)
 		return exit.Of("run", h.path, err)
 	}
 	defer guard.close()
@@ -62,6 +63,7 @@ func (o *options) supervise(h heldLock, binary string, argv, env []string) error
 		return err
 	})
 	if err != nil {
+		o.undoPersistence(h)
 		return err
 	}
 	if h.isJoined {

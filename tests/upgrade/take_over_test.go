@@ -49,9 +49,18 @@ func TestVersionsTakeOverFromEachOther(t *testing.T) {
 		}
 	}
 
+	newCommands := []string{"$BIN commit $M/dir a=1", "$BIN run --persistent $M/y true", "$BIN run --adopt $M/y true"}
+	a.MustRunScript(t, "mkdir $M/dir")
+	for _, command := range newCommands {
+		if r := a.RunScript(t, command, 0); r.Code != 65 || !strings.Contains(r.Out, "the format level of the cluster is too low") {
+			t.Errorf("%s: exit code %d: %s", command, r.Code, r.Out)
+		}
+	}
+
 	t.Log("at the next format level the release cannot take over")
 	a.MustRunScript(t, "$BIN upgrade --now --mount $M")
 	waitForLevel(t, a, state.NewestLevel)
+	a.MustRunScript(t, strings.Join(newCommands, " && "))
 	a.SetProgram(old)
 	before, _ := a.LaunchTakeOver()
 	if code := a.WaitExit(exitTime); code == 0 || !strings.Contains(a.Log(), fmt.Sprint("the cluster has level ", state.NewestLevel)) {

@@ -1,0 +1,108 @@
+package cli
+
+import (
+	"io"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/fs/ioc"
+)
+
+// commitArguments are the words of `lockfs commit` that name files.
+type commitArguments struct {
+	values     []string // NAME=VALUE
+	sources    []string // NAME=FILE
+	conditions []string // NAME=GENERATION
+}
+
+// parse returns what is to happen to each file. It reads the values of the sources.
+func (a commitArguments) parse(stdin io.Reader) ([]ioc.FileUpdate, error) {
+	if len(a.values)+len(a.sources) == 0 {
+		return nil, exit.Usagef("commit", "NAME=VALUE is missing")
+	}
+	p := commitParser{positions: map[string]int{}, stdin: stdin, room: ioc.MaxUpdateSize}
+	for _, kind := range []struct {
+		form  string
+		words []string
+		apply func(*ioc.FileUpdate, string) error
+	}{{"NAME=VALUE", a.values, p.addValue}, {"NAME=GENERATION", a.conditions, p.addCondition}, {"NAME=FILE", a.sources, p.addSource}} {
+		for _, word := range kind.words {
+			name, text, found := strings.Cut(word, "=")
+			if !found || name == "" {
+				return nil, exit.Usagef("commit", "%q: expected %s", word, kind.form)
+			}
+			if strings.Contains(name, "/") {
+				return nil, exit.Usagef("commit", "%q has a slash: all files must be directly in DIR", name)
+			}
+			if err := kind.apply(p.fileNamed(name), text); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return p.files, nil
+}
+
+// A commitParser collects the value and the condition of each file.
+type commitParser struct {
+	files     []ioc.FileUpdate
+	positions map[string]int // in files, by name
+	stdin     io.Reader      // nil once it was read
+	room      int64          // bytes that sources may still have
+}
+
+func (p *commitParser) fileNamed(name string) *ioc.FileUpdate {
+	if _, ok := p.positions[name]; !ok {
+		p.positions[name] = len(p.files)
+		p.files = append(p.files, ioc.FileUpdate{Name: name})
+	}
+	return &p.files[p.positions[name]]
+}
+
+func (p *commitParser) addValue(f *ioc.FileUpdate, value string) error {
+	if f.SetsValue {
+		return exit.Usagef("commit", "%q has two values: give one", f.Name)
+	}
+	f.SetsValue, f.Value = true, []byte(value)
+	return nil
+}
+
+func (p *commitParser) addCondition(f *ioc.FileUpdate, generation string) (err error) {
+	if f.ChecksGeneration {
+		return exit.Usagef("commit", "%q has two conditions: give one", f.Name)
+	}
+	if f.Generation, err = strconv.ParseUint(generation, 10, 64); err != nil {
+		return exit.Usagef("commit", "--if %q: the generation must be a whole number, 0 or more", f.Name+"="+generation)
+	}
+	f.ChecksGeneration = true
+	return nil
+}
+
+func (p *commitParser) addSource(f *ioc.FileUpdate, path string) error {
+	if path == "-" && p.stdin == nil {
+		return exit.Usagef("commit", "only one value can come from standard input")
+	}
+	value, err := p.readSource(path)
+	if err != nil {
+		return &exit.Error{Op: "commit", What: "--file: " + err.Error(), Do: "name a file that can be read", Code: exit.NoInput}
+	}
+	p.room -= int64(len(value))
+	return p.addValue(f, string(value))
+}
+
+// readSource reads a file, but no more than it takes to exceed the limit of a commit.
+func (p *commitParser) readSource(path string) ([]byte, error) {
+	source := p.stdin
+	if path == "-" {
+		p.stdin = nil
+	} else {
+		file, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		defer file.Close()
+		source = file
+	}
+	return io.ReadAll(io.LimitReader(source, p.room+1))
+}

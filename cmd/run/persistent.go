@@ -1,0 +1,62 @@
+package run
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/fs/ioc"
+)
+
+func (o *options) isPersistent() bool { return o.request.Bits()&ioc.Persistent != 0 }
+
+func (o *options) isAdoption() bool { return o.request.Bits()&ioc.Adopt != 0 }
+
+// checkPersistence refuses the flags that do not go with --persistent and --adopt.
+func (o *options) checkPersistence() error {
+	switch {
+	case o.isPersistent() && o.ttl != 0:
+		return exit.Usagef("run", "a persistent lock has no time to live: omit --ttl or --persistent")
+	case (o.isPersistent() || o.isAdoption()) && (o.slots > 0 || o.reentrant || o.unlock):
+		return exit.Usagef("run", "--persistent and --adopt do not go with --slots, --reentrant and -u")
+	case o.isAdoption() && (o.waiting.Limit > 0 || o.request.Bits()&(ioc.AltPR|ioc.AltCW) != 0):
+		return exit.Usagef("run", "--adopt takes one mode and never waits: omit -w, --altpr and --altcw")
+	}
+	return nil
+}
+
+// requestError returns the error for a request or adoption that was not granted.
+func (o *options) requestError(path string, err error) error {
+	e := exit.Of("run", path, err)
+	switch {
+	case o.isAdoption() && errors.Is(err, unix.ENOENT):
+		e.What, e.Do = "there is no orphan lock to adopt", "omit --adopt to take a new lock"
+	case o.isAdoption() && isBusy(err) && o.waiting.ConflictCode == exit.Busy:
+		e.What = fmt.Sprintf("no orphan lock in %v can be adopted now", o.requestedMode())
+		e.Do = "give -m with the mode that lockfs ls shows, or try again if its host has just failed"
+	case o.isAdoption() && errors.Is(err, unix.EACCES):
+		e.What, e.Do = "no permission to adopt the lock", "ask a user with write permission for the file"
+	default:
+		return o.waiting.Error(o.commandName, path, err)
+	}
+	return e
+}
+
+// undoPersistence is for a command that could not be started: an adopted lock stays as an orphan lock, and a new one does not.
+func (o *options) undoPersistence(h heldLock) {
+	if o.isAdoption() == o.isPersistent() {
+		return
+	}
+	_, err := WithSignalsBlocked(func() (ioc.Request, error) {
+		if o.isAdoption() {
+			return ioc.Convert(h.fd, ioc.Request{Mode: uint32(h.mode), Flags: ioc.Persistent, TTL: ioc.Forever})
+		}
+		return ioc.Request{}, ioc.EndPersistence(h.fd)
+	})
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "lockfs: run %s: cannot leave the lock as it was: %v; see lockfs ls\n", h.path, err)
+	}
+}
