@@ -37,7 +37,7 @@ func testPersistentLocks(t *testing.T, dir string) {
 	expect(c, "adopt-ex get nl crash", "invalid")
 
 	t.Log("these leave no orphan lock")
-	for _, steps := range []string{"ex unlock", "ex purge-own", "ex nl" + strings.Repeat(" abandon", 20), "ex release"} {
+	for _, steps := range []string{"ex unlock", "ex purge-own", "ex nl" + strings.Repeat(" abandon", 20), "abandon-granted", "ex release"} {
 		expect(c, "adopt-ex "+steps, "ENOENT")
 	}
 	expect(c, "adopt-ex", "ENOENT")

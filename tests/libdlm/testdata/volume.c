@@ -2,6 +2,7 @@
    a crash. It prints a word for each step that fails or returns something. */
 #include "check.h"
 
+#include <poll.h>
 #include <signal.h>
 #include <unistd.h>
 
@@ -26,12 +27,13 @@ static int adopt(int mode)
 	return dlm_ls_lockx(ls, mode, &lksb, LKF_PERSISTENT | LKF_ORPHAN | LKF_VALBLK, "lv", 2, 0, never, (void *)1, never, NULL, NULL);
 }
 
-/* abandon asks for a persistent lock and ends the request at once, whether it waits, is being granted or was granted. */
-static int abandon(void)
+/* abandon asks for a persistent lock and ends the request before its AST: when the answer has come, or after timeout ms. */
+static int abandon(int timeout)
 {
 	struct dlm_lksb other = {0};
-	CHECK(dlm_ls_lock(ls, LKM_EXMODE, &other, LKF_PERSISTENT, "lv", 2, 0, NULL, NULL, NULL, NULL) == 0);
 	CHECK(dlm_dispatch(dlm_ls_get_fd(ls)) == 0);
+	CHECK(dlm_ls_lock(ls, LKM_EXMODE, &other, LKF_PERSISTENT, "lv", 2, 0, NULL, NULL, NULL, NULL) == 0);
+	CHECK(poll(&(struct pollfd){.fd = dlm_ls_get_fd(ls), .events = POLLIN}, 1, timeout) >= 0);
 	CHECK(dlm_ls_unlock_wait(ls, other.sb_lkid, LKF_FORCEUNLOCK, &other) == 0);
 	return dlm_dispatch(dlm_ls_get_fd(ls));
 }
@@ -48,7 +50,9 @@ static int take_step(const char *step)
 	if (!strcmp(step, "unlock"))
 		return dlm_ls_unlock_wait(ls, lksb.sb_lkid, 0, &lksb);
 	if (!strcmp(step, "abandon"))
-		return abandon();
+		return abandon(0);
+	if (!strcmp(step, "abandon-granted"))
+		return abandon(-1);
 	if (sscanf(step, "set=%31s", value) == 1)
 		return 0;
 	if (!strcmp(step, "get"))
