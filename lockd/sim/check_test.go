@@ -65,6 +65,7 @@ func (s *sim) checkExclusion() {
 		if len(a.path) == 0 {
 			s.failf("%v is held, but inode %d is not there", a.lock, a.lock.Ino)
 		}
+		s.checkPersistence(a)
 		v := s.raft.view
 		if n := v.Node(a.lock.Ino); n != nil && !v.HasSlots(n) {
 			a.lock.slotPath = "" // the slots in this directory have moved out of it
@@ -164,6 +165,7 @@ func (s *sim) checkHostLocks() {
 func (s *sim) startDraining() {
 	s.tracef("drain")
 	s.draining = true
+	s.schedule(0, s.revokeLeftLocks)
 	for _, h := range s.hosts {
 		h.heal()
 		for _, p := range h.procs {
@@ -287,7 +289,7 @@ func (s *sim) isQuiet() bool {
 	for range s.raft.view.Sessions() {
 		sessions++
 	}
-	if sessions != len(s.hosts) {
+	if sessions != len(s.hosts) || len(orphanLocks(s.raft.view)) > 0 {
 		return false
 	}
 	for _, h := range s.hosts {
@@ -317,6 +319,9 @@ func (s *sim) checkFinalState() {
 	}
 	for _, h := range s.hosts {
 		h.applyEntries(len(s.raft.log) - int(h.view.Index()))
+	}
+	for p := range s.raft.view.AllPersistentLocks() {
+		s.failf("no process has the persistent lock %+v", *p)
 	}
 	want := s.raft.view.Digest()
 	for _, h := range s.hosts {

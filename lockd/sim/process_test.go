@@ -33,7 +33,8 @@ type lock struct {
 	since        int64      // of the request
 	ended        bool       // released or lost
 	committing   bool       // a commit is under way
-	slotPath     string     // its path, if it is one of a directory with slots
+	isAdopted    bool
+	slotPath     string // its path, if it is one of a directory with slots
 }
 
 func (k *lock) String() string { return fmt.Sprintf("p%d:%s", k.proc.owner, k.name) }
@@ -65,7 +66,9 @@ func (p *proc) takeStep() {
 	}
 	p.h.needsCheck = true
 	p.locks = slices.DeleteFunc(p.locks, func(k *lock) bool { return k.ended })
-	switch {
+	switch orphans := orphanLocks(p.h.view); {
+	case len(orphans) > 0 && p.h.session != 0 && s.chance(0.5):
+		p.endOrphanLock(orphans)
 	case s.chance(s.cfg.nameChanges):
 		p.changeNames()
 	case len(p.openFiles) > 0 && s.chance(0.1):
@@ -165,7 +168,7 @@ func (p *proc) requestLockOf(n *state.Node) {
 	k := &lock{proc: p, name: n.Name}
 	k.Ino, k.PID, k.User, k.OutlivesName = n.Ino, uint32(p.owner), k, p.isPosix
 	mode := modes[h.s.rng.IntN(len(modes))]
-	flags := h.s.randomFlags(queue.None, mode)
+	flags := h.s.randomFlags(queue.None, mode) | h.randomPersistence()
 	if h.table.TryRequest(&k.Lock, mode, flags) {
 		h.s.Cached++
 		h.s.tracef("%s: %v has %v from the cache, token %d.%d", h.name, k, mode, k.Token>>20, k.Token&(1<<20-1))
@@ -181,7 +184,7 @@ func (p *proc) requestLockOf(n *state.Node) {
 
 // ownLocks returns the rivals that belong to the same process.
 func (k *lock) ownLocks(rivals []*table.Lock) []*table.Lock {
-	return slices.DeleteFunc(rivals, func(l *table.Lock) bool { return l.User.(*lock).proc != k.proc })
+	return slices.DeleteFunc(rivals, func(l *table.Lock) bool { return l.User.(*lock).proc != k.proc || l.IsLeaving() })
 }
 
 // startWaiting records that the process waits, and schedules the end of its patience.
@@ -202,7 +205,7 @@ func (k *lock) startWaiting(mode queue.Mode) {
 }
 
 func (k *lock) cancel() {
-	if k.proc.waitingLock != k {
+	if k.proc.waitingLock != k || k.IsRecording() {
 		return
 	}
 	h := k.proc.h
@@ -227,7 +230,7 @@ func (k *lock) waitEnded() {
 func (k *lock) convert() {
 	h := k.proc.h
 	mode := modes[h.s.rng.IntN(len(modes))]
-	flags := h.s.randomFlags(k.Mode, mode)
+	flags := h.s.randomFlags(k.Mode, mode) | h.randomPersistence()
 	if k.committing && !mode.Writes() {
 		return
 	}
@@ -248,6 +251,9 @@ func (k *lock) release() {
 	h := k.proc.h
 	h.s.tracef("%s: %v releases %v", h.name, k, k.Mode)
 	k.ended = true
+	if k.IsPersistent() && !h.s.draining && h.s.chance(0.7) {
+		k.leave()
+	}
 	h.table.Release(&k.Lock)
 	if n := h.view.Node(k.Ino); k.OutlivesName && n != nil && !n.Dir && len(k.proc.openFiles) < 4 && h.s.chance(0.5) {
 		k.proc.openFiles = append(k.proc.openFiles, k.Ino)
@@ -336,6 +342,9 @@ func (k *lock) handleEvent(e table.Event) {
 			return // it was lost at once; the next event says so
 		}
 		k.proc.waitingLock = nil
+		if !e.Converted && k.isAdopted {
+			h.s.Adopted++
+		}
 		if !e.Converted {
 			k.proc.locks = append(k.proc.locks, k)
 		}
@@ -346,6 +355,8 @@ func (k *lock) handleEvent(e table.Event) {
 		k.proc.waitingLock = nil
 		k.ended = k.Mode == queue.None
 		k.waitEnded()
+	case table.Left:
+		h.s.Left++
 	case table.Waiting:
 		if k.proc.waitingLock == k && k.Waits() {
 			h.table.SetOwnLocks(&k.Lock, k.ownLocks(h.table.Rivals(&k.Lock, k.Wanted, h.table.AllLocks())))

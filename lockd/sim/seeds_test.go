@@ -105,6 +105,8 @@ type counts struct {
 	Events, Entries, Grants, Cached, Waits, Refused, Lost, Deadlocks, Cancels, Commits, GivenUp, Removals, Moves, Replaced int
 	SharedOrphans, KeptOrphans, MadeAgain, Removable                                                                       int
 
+	Left, LeftLate, Adopted int // persistent locks
+
 	Crashes, Forgotten, Partitions, Pauses, LeaderPauses, LogsHeld, LeasesLost, Elections, Survived, Stale, Snapshots, TakeOvers int
 	Upgrades, Raises                                                                                                             int
 	Renewals, Expired, Delays, Digests, Suspicions, Verdicts, SelfDeadlocks                                                      int

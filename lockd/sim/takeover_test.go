@@ -18,7 +18,7 @@ func (h *host) takeOver() {
 	}
 	h.tickIfDue()
 	h.flush()
-	if h.session == 0 {
+	if h.session == 0 || h.table.IsChangingRecords() {
 		return
 	}
 	s.TakeOvers++
@@ -37,7 +37,7 @@ func (h *host) takeOver() {
 	for l := range h.table.AllLocks() {
 		k := l.User.(*lock)
 		if l.Held() {
-			held = append(held, heldLock{k, table.HeldLock{Mode: l.Mode, Flags: l.Flags, Since: l.Since, Token: l.Token}})
+			held = append(held, heldLock{k, l.Export()})
 		}
 		if l.Waits() {
 			waiting = append(waiting, request{k, l.Flags, l.Held()})
