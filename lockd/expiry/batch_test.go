@@ -3,6 +3,7 @@ package expiry
 import (
 	"slices"
 	"strconv"
+	"syscall"
 	"testing"
 
 	"github.com/lockfs/lockfs/lockd/state"
@@ -132,6 +133,7 @@ func TestLeaseCountsOnlyFromRenewalInEntry(t *testing.T) {
 func BenchmarkLeader(b *testing.B) {
 	l := newTestLeader(b, 10_000)
 	b.Run("renewals", func(b *testing.B) {
+		defer l.reportCPU(b, cpuTime(b))
 		for b.Loop() {
 			l.AddBatch(l.now, 1, Batch{Sessions: l.ids})
 			l.apply(l.takeNext()...)
@@ -140,10 +142,24 @@ func BenchmarkLeader(b *testing.B) {
 	})
 	var seq uint64
 	b.Run("entry", func(b *testing.B) {
+		defer l.reportCPU(b, cpuTime(b))
 		for b.Loop() {
 			seq++
 			l.apply(&statepb.Command{Session: l.ids[0], Seq: seq, Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}})
 			l.Next()
 		}
 	})
+}
+
+// reportCPU reports the CPU time since a start. It includes the garbage collector, and not the other programs of a busy machine.
+func (l *testLeader) reportCPU(b *testing.B, start int64) {
+	b.ReportMetric(float64(cpuTime(b)-start)/float64(b.N*len(l.ids)), "cpu-ns/session")
+}
+
+func cpuTime(b *testing.B) int64 {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		b.Fatal(err)
+	}
+	return usage.Utime.Nano() + usage.Stime.Nano()
 }

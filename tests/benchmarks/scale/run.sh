@@ -7,7 +7,7 @@
 # files:   creates FILES (1000000) files on one host, 100,000 in a directory. Time, memory, a listing, a second host that receives them all, a restart.
 # waiters: lets WAITERS (10000) processes on three hosts wait for one lock. Each is granted it once.
 # model:   measures what clusters of SAMPLES (15 30 60) hosts cost their leader, and predicts from the first two the cost of 1,000 and 10,000 hosts
-#          (model/model.go).
+#          (model/model.go). It does so twice: with the program of the commit BEFORE (3864c28), which has no relays, and with this one.
 set -u
 cd "$(dirname "$0")/../../.." || exit 1
 bin=${LOCKFS_BIN:-build/lockfs} hosts=${HOSTS:-60} files=${FILES:-1000000} waiters=${WAITERS:-10000} samples=${SAMPLES:-15 30 60} net=${NET:-127.88.0}
@@ -158,10 +158,10 @@ waiters() {
 
 # sample HOSTS measures what a cluster of this size costs its leader, host 1, and prints a line for model.go.
 sample() {
-	local n=$1 i began at idle small large latency
+	local n=$1 i began at idle small large latency relay relay_at entries
+	cpu() { cat "/proc/${pid[$1]}"/task/*/schedstat | awk '{s += $1} END {printf "%.6f", s / 1e9}'; } # HOST: its CPU time so far, in s
 	spent() { # CPU time in s, bytes written and log entries of the leader so far
-		echo "$(cat "/proc/${pid[1]}"/task/*/schedstat | awk '{s += $1} END {printf "%.6f", s / 1e9}')" \
-			"$(awk '/^wchar/ {print $2}' "/proc/${pid[1]}/io")" "$(status 1 log-last)"
+		echo "$(cpu 1)" "$(awk '/^wchar/ {print $2}' "/proc/${pid[1]}/io")" "$(status 1 log-last)"
 	}
 	per() { awk -v was="$1" -v is="$2" -v n="$3" 'BEGIN {split(was, a); split(is, b); printf "%.9f %.0f", (b[1] - a[1]) / n, (b[2] - a[2]) / n}'; }
 	cluster "$n"
@@ -169,26 +169,41 @@ sample() {
 	at=$(spent)
 	sleep 20
 	idle=$(per "$at" "$(spent)" 20)
-	at=$(spent)
+	relay=$(for i in $(seq 2 $((n - 1))); do echo "0$(status "$i" followers) $i"; done | sort -n | awk 'END {print $2}')
+	at=$(spent) relay_at=$(cpu "$relay")
 	latency=$("$bin" bench W6 --processes 1 --rounds 1 --for 5s --json "$dir/m$n" | grep -o '"p50_ns":[0-9]*' | head -n 1 | cut -d: -f2)
 	i=$(spent)
-	small=$(per "$at" "$i" $((${i##* } - ${at##* })))
+	entries=$((${i##* } - ${at##* }))
+	small=$(per "$at" "$i" "$entries") relay=$(per "$relay_at" "$(cpu "$relay")" "$entries")
 	head -c 65536 /dev/zero >"$dir/value"
 	cat "$dir/value" >"$dir/m$n/large"
 	at=$(spent)
 	for i in $(seq 100); do cat "$dir/value" >"$dir/m$n/large"; done
 	large=$(per "$at" "$(spent)" 100)
+	[ "$(status 1 role)" = leader ] || { fail "host 1 has not led all the time"; return 1; }
 	began=$(now)
 	kill -9 "${pid[1]}"
 	touch "$dir/m$n/after" || fail "no new name after the leader was killed"
-	echo "$n $idle $small $large ${latency}e-9 $(since "$began")e-3"
+	echo "$n $idle $small $large ${latency}e-9 $(since "$began")e-3 ${relay% *}"
+}
+
+# predict [FLAG…] takes the samples and runs the model with these flags.
+predict() {
+	local n lines
+	lines=$(for n in $samples; do (dir=$(mktemp -d); trap clear EXIT; sample "$n") || exit; done) || { fail "no samples"; return; }
+	echo "$lines" >&2
+	go run ./tests/benchmarks/scale/model "$@" <<<"$lines" || fail "model"
 }
 
 model() {
-	local n
-	for n in $samples; do (trap clear EXIT; mkdir -p "$dir"; sample "$n") || return; done | tee "$dir.samples" >&2
-	go run ./tests/benchmarks/scale/model <"$dir.samples" || fail "model"
-	rm -f "$dir.samples"
+	local before=${BEFORE:-3864c28} costs
+	git archive "$before" | tar -x -C "$dir" && go build -C "$dir" -buildvcs=false -o before ./cmd/lockfs || { fail "cannot build $before"; return; }
+	echo "model: without relays ($before)"
+	bin=$dir/before predict
+	costs=($(go test -run '^$' -bench Leader ./lockd/expiry | awk '$6 == "cpu-ns/session" {print $5}'))
+	[ ${#costs[@]} = 2 ] || { fail "no costs of sessions"; return; }
+	echo "model: with relays; a session adds ${costs[0]} ns to a round of renewals, and ${costs[1]} ns to any other entry"
+	predict -renewal "${costs[0]}e-9" -entry "${costs[1]}e-9"
 }
 
 for what in "${@:-hosts files waiters model}"; do

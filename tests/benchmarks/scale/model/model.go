@@ -7,10 +7,15 @@
 //	heartbeats ──────────────────┘
 //
 // New locks are requested so often that 93% of all requests are keep-alives, which is the share in Chubby's cells.
+//
+// Without relays the leader serves every host, and two samples show what one more host costs. With relays it serves the same few hosts in every
+// sample. What still grows is its work for the sessions. That is too little to show with 60 hosts, so the flags give it, from a benchmark with
+// 10,000 sessions. Gossip counts as it was in the samples.
 package main
 
 import (
 	"container/heap"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -26,14 +31,18 @@ type sample struct {
 	large      cost    // of an entry with a value of largeBytes
 	latency    float64 // of a new lock, with one request at a time
 	succession float64 // from the death of the leader to the next new lock
+	relayCPU   float64 // of an entry for a new lock, on the host with the most followers
 }
 
 // cost is CPU time of the leader, and the bytes that it writes.
 type cost struct{ cpu, bytes float64 }
 
+func (c cost) plus(d cost) cost { return cost{c.cpu + d.cpu, c.bytes + d.bytes} }
+
 const (
 	largeBytes        = 64 << 10
 	renewalBytes      = 20 // of each host in the entry that renews all sessions
+	sessionBytes      = 4  // of each host in the batches of renewals that the leader receives
 	renewals          = 5  // during the time to live of a session
 	sampledTTL        = 10
 	keepAlives        = 0.93
@@ -63,9 +72,38 @@ type costs struct {
 	idleCPU, idleBytes   linearCost // of an idle second without renewals: heartbeats
 	latency              float64    // without the work of the leader
 	succession           float64    // likewise
+
+	hasRelays  bool
+	renewalCPU float64 // with relays: of each session in a round of renewals
 }
 
-// fitCosts derives the costs from two samples.
+// sessionCosts is the CPU time that each session adds to a round of renewals, and to any other entry.
+type sessionCosts struct{ renewal, entry float64 }
+
+// fitRelayCosts derives the costs of a cluster with relays from the mean of two samples.
+func fitRelayCosts(a, b sample, session sessionCosts) costs {
+	mean := func(of func(sample) float64) float64 { return max(0, (of(a)+of(b))/2) }
+	c := costs{hasRelays: true, renewalCPU: session.renewal}
+	c.entryCPU = linearCost{mean(func(s sample) float64 { return s.small.cpu - session.entry*s.hosts }), session.entry}
+	c.entryBytes.constant = mean(func(s sample) float64 { return s.small.bytes })
+	c.latency = mean(func(s sample) float64 { return s.latency - s.small.cpu/cores/2 })
+	c.succession = mean(func(s sample) float64 { return s.succession - 2*s.small.cpu/cores })
+	renewed := c // with renewals only, since the other idle costs are not known yet
+	c.idleCPU.constant = mean(func(s sample) float64 { return s.idle.cpu - renewed.keepAlive(s.hosts, sampledTTL).cpu })
+	c.idleBytes.constant = mean(func(s sample) float64 { return s.idle.bytes - renewed.keepAlive(s.hosts, sampledTTL).bytes })
+	return c
+}
+
+// renewalCost returns what a round of renewals costs beyond an empty entry.
+func (c *costs) renewalCost(hosts float64) cost {
+	if c.hasRelays {
+		return cost{cpu: c.renewalCPU * hosts, bytes: sessionBytes * hosts}
+	}
+	sent := renewalBytes * hosts * hosts
+	return cost{cpu: c.byteCPU * sent, bytes: c.byteBytes * sent}
+}
+
+// fitCosts derives the costs of a cluster without relays from two samples.
 func fitCosts(a, b sample) (c costs) {
 	c.entryCPU = fitLine(a, b, func(s sample) float64 { return s.small.cpu })
 	c.entryBytes = fitLine(a, b, func(s sample) float64 { return s.small.bytes })
@@ -124,7 +162,7 @@ type leaderModel struct {
 
 // request is an entry that waits to be sent.
 type request struct {
-	bytes float64
+	extra cost // beyond an empty entry
 	done  func()
 }
 
@@ -155,12 +193,12 @@ func (l *leaderModel) startBatch() {
 	n := min(len(l.queue), maxBatch)
 	batch := slices.Clone(l.queue[:n])
 	l.queue = l.queue[n:]
-	var data float64
+	all := l.entryCost(l.hosts, 0)
 	for _, r := range batch {
-		data += r.bytes
+		all = all.plus(r.extra)
 	}
-	all := l.entryCost(l.hosts, data)
 	all.cpu += float64(n-1) * l.entryCPU.constant // the other entries are sent in the same message
+	all.bytes += float64(n-1) * l.entryBytes.constant
 	l.working = true
 	took := l.useResources(all)
 	for _, r := range batch {
@@ -200,7 +238,7 @@ type forecast struct {
 
 // keepAlive returns the cost of renewals and heartbeats in a second.
 func (c *costs) keepAlive(hosts, ttl float64) cost {
-	r := c.entryCost(hosts, renewalBytes*hosts)
+	r := c.entryCost(hosts, 0).plus(c.renewalCost(hosts))
 	return cost{cpu: c.idleCPU.forHosts(hosts) + r.cpu*renewals/ttl, bytes: c.idleBytes.forHosts(hosts) + r.bytes*renewals/ttl}
 }
 
@@ -208,7 +246,7 @@ func (c *costs) keepAlive(hosts, ttl float64) cost {
 func simulate(c costs, hosts, ttl float64) (o forecast) {
 	start := func() *leaderModel {
 		l := &leaderModel{costs: c, hosts: hosts}
-		l.repeat(ttl/renewals, func() { l.addRequest(request{bytes: renewalBytes * hosts, done: func() {}}) })
+		l.repeat(ttl/renewals, func() { l.addRequest(request{extra: c.renewalCost(hosts), done: func() {}}) })
 		l.repeat(heartbeatInterval, func() {
 			l.useResources(cost{cpu: c.idleCPU.forHosts(hosts) * heartbeatInterval, bytes: c.idleBytes.forHosts(hosts) * heartbeatInterval})
 		})
@@ -263,7 +301,7 @@ func readSamples(r io.Reader) (list []sample) {
 	for {
 		var s sample
 		if _, err := fmt.Fscan(r, &s.hosts, &s.idle.cpu, &s.idle.bytes, &s.small.cpu, &s.small.bytes, &s.large.cpu, &s.large.bytes,
-			&s.latency, &s.succession); err != nil {
+			&s.latency, &s.succession, &s.relayCPU); err != nil {
 			return list
 		}
 		list = append(list, s)
@@ -271,12 +309,19 @@ func readSamples(r io.Reader) (list []sample) {
 }
 
 func main() {
+	var session sessionCosts
+	flag.Float64Var(&session.renewal, "renewal", 0, "with relays: CPU `seconds` for each session in a round of renewals")
+	flag.Float64Var(&session.entry, "entry", 0, "with relays: CPU `seconds` for each session in any other entry")
+	flag.Parse()
 	list := readSamples(os.Stdin)
 	if len(list) < 2 {
 		fmt.Fprintln(os.Stderr, "usage: model <SAMPLES, at least two: see run.sh")
 		os.Exit(64)
 	}
 	c := fitCosts(list[0], list[1])
+	if session != (sessionCosts{}) {
+		c = fitRelayCosts(list[0], list[1], session)
+	}
 	w := tabwriter.NewWriter(os.Stdout, 0, 8, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(w, "hosts\tsession-ttl\tCPU for keep-alives\tCPU\tnetwork\tnew lock ms\tnew locks/s\tnext leader s\t")
 	for _, x := range []struct{ hosts, ttl float64 }{{60, 10}, {1000, 10}, {1000, 60}, {10_000, 10}, {10_000, 60}, {10_000, 600}} {
@@ -292,14 +337,19 @@ func main() {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	fmt.Printf("keep-alives alone take all of the leader's %d cores with %.0f hosts, with a session-ttl of 60 s with %.0f\n",
-		cores, maxHosts(c, sampledTTL), maxHosts(c, 60))
+	if !c.hasRelays { // with them, the limit of hosts comes first
+		fmt.Printf("keep-alives alone take all of the leader's %d cores with %.0f hosts, with a session-ttl of 60 s with %.0f\n",
+			cores, maxHosts(c, sampledTTL), maxHosts(c, 60))
+	}
 	for _, s := range list[2:] {
 		keep := c.keepAlive(s.hosts, sampledTTL)
-		fmt.Printf("%.0f hosts, predicted and measured: idle %.1f and %.1f ms of CPU and %.0f and %.0f kB a second; "+
+		fmt.Printf("%.0f hosts, predicted and measured: idle %.1f and %.1f ms of CPU and %.1f and %.1f kB a second; "+
 			"a new lock's entry %.2f and %.2f ms of CPU, "+
-			"%.0f and %.0f kB; a new lock after %.1f and %.1f ms\n", s.hosts, keep.cpu*1e3, s.idle.cpu*1e3, keep.bytes/1e3, s.idle.bytes/1e3,
+			"%.1f and %.1f kB; a new lock after %.1f and %.1f ms\n", s.hosts, keep.cpu*1e3, s.idle.cpu*1e3, keep.bytes/1e3, s.idle.bytes/1e3,
 			c.entryCPU.forHosts(s.hosts)*1e3, s.small.cpu*1e3, c.entryBytes.forHosts(s.hosts)/1e3, s.small.bytes/1e3,
 			(c.latency+c.entryCPU.forHosts(s.hosts)/cores/2)*1e3, s.latency*1e3)
+		if c.hasRelays {
+			fmt.Printf("%.0f hosts, measured: that entry costs the busiest relay %.2f ms of CPU\n", s.hosts, s.relayCPU*1e3)
+		}
 	}
 }

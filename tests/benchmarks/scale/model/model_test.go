@@ -34,9 +34,22 @@ func TestCostsArePredicted(t *testing.T) {
 	}
 }
 
+// TestRelayCostsGrowWithSessionsOnly has two samples that differ by noise. It must not be multiplied by the hosts.
+func TestRelayCostsGrowWithSessionsOnly(t *testing.T) {
+	c := fitRelayCosts(
+		sample{hosts: 10, idle: cost{0.004, 3000}, small: cost{0.0004, 2000}},
+		sample{hosts: 30, idle: cost{0.006, 3000}, small: cost{0.0006, 2000}}, sessionCosts{renewal: 1e-6, entry: 1e-8})
+	entry, idle := c.entryCost(10_020, 0), c.keepAlive(10_020, sampledTTL)
+	for _, x := range [][2]float64{{entry.cpu, 0.0006}, {entry.bytes, 2000}, {idle.cpu, 0.01005}, {idle.bytes, 23_000}} {
+		if math.Abs(x[0]/x[1]-1) > 1e-6 {
+			t.Errorf("%v, want %v", x[0], x[1])
+		}
+	}
+}
+
 // TestReadSamples reads two lines of numbers.
 func TestReadSamples(t *testing.T) {
-	list := readSamples(strings.NewReader("15 0.01 20000 0.0004 9000 0.002 1000000 1500000e-9 300e-3\n30 1 2 3 4 5 6 7 8\n"))
+	list := readSamples(strings.NewReader("15 0.01 20000 0.0004 9000 0.002 1000000 1500000e-9 300e-3 0\n30 1 2 3 4 5 6 7 8 9\n"))
 	if len(list) != 2 || list[0].latency != 0.0015 || list[1].succession != 8 {
 		t.Errorf("%+v", list)
 	}
