@@ -123,8 +123,8 @@ func (n *Node) transferWithin(limit time.Duration) error {
 	return <-result
 }
 
-// maxStay is how long a stopping host stays at most because the others need it. A leader stays for lastEndDelay after the last of them has
-// ended its session, so that this host learns it.
+// maxStay is how long a stopping host stays at most because the others need it. A leader or relay stays for lastEndDelay after the last of
+// them has ended its session, so that this host learns it.
 const (
 	maxStay      = time.Second
 	lastEndDelay = 100 * time.Millisecond
@@ -132,15 +132,16 @@ const (
 
 // stayForQuorum waits a moment if the other voters with a session could decide nothing without this host. Often all hosts are stopped at
 // once, and those others have yet to end their sessions. The log has these ends in one order, so no two hosts take each other for the one
-// that stays.
+// that stays. A relay stays likewise, or its followers would go from one stopping host to the next.
 func (n *Node) stayForQuorum() {
 	for late := time.After(maxStay); n.Err() == nil; {
 		needed, othersHaveSessions := n.isNeededForQuorum()
-		if !needed {
+		isRelay := len(n.relaying.followerIDs()) > 0
+		if !needed && !isRelay {
 			return
 		}
 		if !othersHaveSessions {
-			if n.raft.State() == raft.Leader {
+			if n.raft.State() == raft.Leader || isRelay {
 				time.Sleep(lastEndDelay)
 			}
 			return
