@@ -87,6 +87,14 @@ func (f *FS) namedHosts() []namedHost {
 }
 
 func (f *FS) findHost(fileName string) (namedHost, bool) {
+	if !strings.ContainsAny(fileName, "_#") { // no name was changed into this one, so the names of thousands of other files are not needed
+		for _, h := range f.options.Hosts() {
+			if h.Name == fileName {
+				return namedHost{fileName, h}, true
+			}
+		}
+		return namedHost{}, false
+	}
 	for _, h := range f.namedHosts() {
 		if h.fileName == fileName {
 			return h, true

@@ -50,6 +50,7 @@ type daemon struct {
 	web        *web.Server // nil without --http
 	webSources atomic.Pointer[webSources]
 	leaseWatch leaseWatch // for the status page
+	hostList   hostListCache
 
 	leaveRequests     chan *leaveRequest
 	recordedMounts    []mountuse.Mount // mounts of this run, as recorded for the next one

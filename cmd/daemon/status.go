@@ -83,7 +83,10 @@ func (d *daemon) hostFacts() []fs.HostFacts {
 	if !d.hasLog() {
 		return nil
 	}
-	var list []fs.HostFacts
+	return d.hostList.get(d.listHosts)
+}
+
+func (d *daemon) listHosts() (list []fs.HostFacts) {
 	for _, h := range d.node.Hosts() {
 		name := h.Name
 		if name == "" {

@@ -1,0 +1,26 @@
+package daemon
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lockfs/lockfs/fs"
+)
+
+func TestOnlyLongHostListIsCached(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var cache hostListCache
+		check := func(hosts, want int) {
+			t.Helper()
+			if got := len(cache.get(func() []fs.HostFacts { return make([]fs.HostFacts, hosts) })); got != want {
+				t.Errorf("%d hosts are listed, want %d", got, want)
+			}
+		}
+		check(3, 3)
+		check(1000, 1000)
+		check(1001, 1000)
+		time.Sleep(2 * hostListLifetime)
+		check(1001, 1001)
+	})
+}
