@@ -159,6 +159,7 @@ func (n *Node) forwardEntries(stream clusterpb.Cluster_ForwardClient, isLeaderFu
 		n.catchUp(ctx, index)
 	}()
 	n.room.leaderFull.Store(isLeaderFull)
+	n.expirer.RepeatBatches()
 	err := replication.NewLeaderStream(n.proposer, n.expirer, &n.room.leaderFull).Run(stream)
 	cancel()
 	<-caughtUp

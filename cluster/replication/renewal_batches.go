@@ -22,6 +22,14 @@ func (e *SessionExpirer) RenewOwn(r expiry.Renewal, view *state.View) {
 	e.wake()
 }
 
+// RepeatBatches makes the next LeaderStream send the renewals again that have no receipt.
+func (e *SessionExpirer) RepeatBatches() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.tracker.RepeatBatches(e.now())
+	e.proposeDue()
+}
+
 // Published takes a view that the host has got. The goroutine that applies entries calls it.
 func (e *SessionExpirer) Published(view *state.View) {
 	e.mu.Lock()

@@ -54,7 +54,7 @@ type batches struct {
 type batchPart struct {
 	count  uint64 // of this tracker's batch
 	sender Sender
-	id     BatchID
+	batch Batch
 }
 
 // ownRenewal is a renewal that went into a batch of this tracker.
@@ -66,7 +66,7 @@ type ownRenewal struct {
 
 // The most parts and own renewals that wait. Beyond that the oldest are forgotten: their hosts have sent newer ones.
 const (
-	maxParts       = 1 << 14
+	maxParts       = 1 << 12
 	maxOwnRenewals = 16
 )
 
@@ -78,19 +78,36 @@ func (t *Tracker) RenewOwn(now int64, r Renewal, view *state.View) {
 		return
 	}
 	b := &t.batches
-	t.notePending(now, r.Session)
-	b.sessions[r.Session] = true
+	t.addSessions(now, r.Session)
 	b.renewals = keepLast(append(b.renewals, ownRenewal{Renewal: r, count: b.count + 1}), maxOwnRenewals)
 }
 
 // AddBatch merges a follower's batch into the next one of this tracker.
 func (t *Tracker) AddBatch(now int64, sender Sender, batch Batch) {
 	b := &t.batches
-	for _, id := range batch.Sessions {
-		t.notePending(now, id)
-		b.sessions[id] = true
+	t.addSessions(now, batch.Sessions...)
+	b.parts = keepLast(append(b.parts, batchPart{count: b.count + 1, sender: sender, batch: batch}), maxParts)
+}
+
+// RepeatBatches puts all renewals without a receipt into the next batch. The caller has a new link towards the leader, and the old one may have
+// lost the renewals of many hosts.
+func (t *Tracker) RepeatBatches(now int64) {
+	for _, p := range t.batches.parts {
+		t.addSessions(now, p.batch.Sessions...)
 	}
-	b.parts = keepLast(append(b.parts, batchPart{count: b.count + 1, sender: sender, id: batch.ID}), maxParts)
+	for _, own := range t.batches.renewals {
+		if own.index == 0 {
+			t.addSessions(now, own.Session)
+		}
+	}
+}
+
+// addSessions adds sessions to the next batch.
+func (t *Tracker) addSessions(now int64, ids ...uint64) {
+	for _, id := range ids {
+		t.notePending(now, id)
+		t.batches.sessions[id] = true
+	}
 }
 
 func keepLast[T any](list []T, n int) []T { return list[max(0, len(list)-n):] }
@@ -138,7 +155,7 @@ func (t *Tracker) AddReceipt(r Receipt) {
 	}
 	for ; len(b.parts) > 0 && b.parts[0].count <= r.Batch.Count; b.parts = b.parts[1:] {
 		p := b.parts[0]
-		b.deliveries = append(b.deliveries, Delivery{Sender: p.sender, Receipt: Receipt{Batch: p.id, Index: r.Index}})
+		b.deliveries = append(b.deliveries, Delivery{Sender: p.sender, Receipt: Receipt{Batch: p.batch.ID, Index: r.Index}})
 	}
 	for i := range b.renewals {
 		if own := &b.renewals[i]; own.index == 0 && own.count <= r.Batch.Count {

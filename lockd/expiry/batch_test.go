@@ -126,6 +126,13 @@ func TestLeaseCountsOnlyFromRenewalInEntry(t *testing.T) {
 	sendUp(relay, l.Tracker)
 	commit()
 	want("after the receipt for a later batch", l.state.View())
+
+	renew(30)
+	relay.TakeBatch()
+	relay.RepeatBatches(l.now)
+	sendUp(relay, l.Tracker)
+	commit()
+	want("after a lost batch was repeated", l.state.View(), 30)
 }
 
 // BenchmarkLeader measures the work of the leader that grows with the sessions: a round of renewals, and the entry of one command. The model

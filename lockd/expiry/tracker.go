@@ -68,6 +68,7 @@ func (t *Tracker) StartLeading(now int64, view *state.View) {
 		t.sessions[s.ID] = session{ends: now + int64(s.TTL), renewed: s.Renewed, ttl: s.TTL, host: s.Host}
 	}
 	t.recount()
+	t.RepeatBatches(now)
 	t.search = 0
 	if view.HasDeferredSearch() {
 		t.search = now + searchAfter

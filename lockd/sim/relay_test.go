@@ -107,6 +107,8 @@ func (h *host) searchRelay() {
 				watch: relay.NewWatch(h.monotonicTime(), h.name, time.Duration(relayTimeout), h.progress),
 			}
 			r.sendFeed(h)
+			h.tracker.RepeatBatches(h.monotonicTime())
+			h.sendRenewals()
 			return
 		}
 	}
