@@ -32,8 +32,9 @@ func (h *Host) Applied(index uint64, changes []state.Change, view *state.View) {
 		case state.SessionRenewed:
 			renewals, own = true, own || c.Session == h.session.id()
 		case state.BatchRenewed:
-			s, _ := view.Session(h.session.id())
-			renewals = renewals || s.Renewed < c.Index // for a batch with this host's session, RenewLease follows
+			if h.session.followBatch(h.cfg.Now(), c.Index, view) {
+				h.ticker.wakeDue = true
+			}
 		}
 		h.handleChange(c, applyContext{rest: changes[i+1:], old: old, view: view})
 	}

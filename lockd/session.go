@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/lockd/table"
 )
@@ -118,6 +119,35 @@ func (s *session) followRenewals(now int64, own bool) (renewNow bool) {
 		return true
 	}
 	return false
+}
+
+// followBatch is followRenewals for a batch in the entry with an index. Only the oldest session with this host's time to live sets the
+// rhythm. Otherwise two groups of hosts could follow each other for ever, and the leader would hold back the renewals of both.
+func (s *session) followBatch(now int64, index uint64, view *state.View) (renewNow bool) {
+	l := &s.lease
+	own, lives := view.Session(l.session)
+	if !lives || own.Renewed >= index { // Host.RenewLease follows
+		return false
+	}
+	if oldestSession(view, own.TTL).Renewed != index {
+		return false
+	}
+	l.dueNext = now + int64(s.cfg.SessionTTL/renewals)
+	if l.renewed > l.start { // a renewal is under way
+		return false
+	}
+	l.due = now
+	return true
+}
+
+// oldestSession returns the oldest session with a time to live, or the zero value.
+func oldestSession(view *state.View, ttl time.Duration) state.Session {
+	for s := range view.Sessions() {
+		if s.TTL == ttl {
+			return s
+		}
+	}
+	return state.Session{}
 }
 
 // Name returns the host's name in the cluster.

@@ -17,8 +17,7 @@ var (
 // Heartbeats is how many heartbeats a relay sends within the timeout of a Watch.
 const Heartbeats = 3
 
-// maxRenewals is how many renewals a host sends without success before it leaves its relay. The leader may hold a renewal until the host
-// repeats it, so two are ordinary.
+// maxRenewals is how many renewals a host sends without success before it leaves its relay. Two are ordinary if the leader is busy.
 const maxRenewals = 3
 
 // Watch decides when a host leaves its relay. Times are nanoseconds of a monotonic clock.

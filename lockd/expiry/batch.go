@@ -54,7 +54,7 @@ type batches struct {
 type batchPart struct {
 	count  uint64 // of this tracker's batch
 	sender Sender
-	batch Batch
+	batch  Batch
 }
 
 // ownRenewal is a renewal that went into a batch of this tracker.

@@ -13,6 +13,7 @@ import (
 // Parts of a session's time to live.
 const (
 	tenth     = 10  // at least a tenth of it passes between two entries of renewals, and between two attempts to end the session
+	fortieth  = 40  // in place of a tenth between two batches, so that a receipt comes well before a host repeats its renewal
 	hundredth = 100 // the first renewal waits a hundredth of it for others
 )
 
@@ -197,9 +198,13 @@ func (t *Tracker) Next() (at int64, ok bool) {
 }
 
 // renewalsDue returns when the pending renewals are to be proposed: a hundredth of their shortest time to live after the first of them
-// arrived, but not before a tenth of it has passed since renewals were last proposed.
+// arrived, but not before a tenth or fortieth of it has passed since renewals were last proposed.
 func (t *Tracker) renewalsDue() int64 {
-	return max(t.first+int64(t.shortestTTL)/hundredth, t.lastProposed+int64(t.shortestTTL)/tenth)
+	pause := int64(t.shortestTTL) / tenth
+	if t.hasBatches {
+		pause = int64(t.shortestTTL) / fortieth
+	}
+	return max(t.first+int64(t.shortestTTL)/hundredth, t.lastProposed+pause)
 }
 
 // TakeDue returns the commands to propose now, in one entry, and the sessions that they end. wall is the time of day in nanoseconds, for
