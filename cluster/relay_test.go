@@ -130,13 +130,29 @@ func TestRelayedHostsRestartLeaveAndAreRemoved(t *testing.T) {
 	g.mustWork(b, e)
 }
 
-func TestHostLeavesSilentRelay(t *testing.T) {
-	g := newRelayCluster(t, 4, func(h *gossiper) { h.config.RelayFanout = 2 })
-	a, d := g.hosts[0], g.hosts[3]
-	var silent *gossiper
+// startInnerRelay starts a cluster, and returns a relay that is no root with one of its followers.
+func startInnerRelay(t *testing.T) (g *relayCluster, relay, follower *gossiper) {
+	g = newRelayCluster(t, 4, func(h *gossiper) { h.config.RelayFanout = 2 })
 	fixture.Eventually(t, "a host below another relayed one", func() bool {
-		return slices.ContainsFunc(g.hosts[1:], func(h *gossiper) bool { d, silent = h, h.awaitRelay(); return silent != a })
+		return slices.ContainsFunc(g.hosts[1:], func(h *gossiper) bool {
+			follower, relay = h, h.awaitRelay()
+			return relay != g.hosts[0]
+		})
 	})
+	return g, relay, follower
+}
+
+// The relay sends heartbeats and forwards entries, but applies none.
+func TestHostLeavesRelayThatIsBehind(t *testing.T) {
+	g, relay, follower := startInnerRelay(t)
+	host := relay.host.(*testHost)
+	host.mu.Lock()
+	defer host.mu.Unlock()
+	g.mustWork(follower)
+}
+
+func TestHostLeavesSilentRelay(t *testing.T) {
+	g, silent, d := startInnerRelay(t)
 	g.net.Freeze(silent.ip())
 	g.mustWork(d)
 	fixture.Eventually(t, "the host that is cut off knows it", func() bool { return !silent.Contact().Lost.IsZero() })
