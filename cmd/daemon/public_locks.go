@@ -62,6 +62,7 @@ func publicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 	}
 	l := &web.Locks{Filter: filter, Held: []web.Lock{}, Waiting: []web.Lock{}, Deadlocks: []web.Deadlock{}} // not nil: JSON shows them
 	held, waits := p.find(&l.More)
+	held = append(held, p.findOrphans(&l.More)...)
 	l.HeldTotal, l.WaitingTotal = len(held), len(waits)
 	slices.SortFunc(held, compareAge)
 	for _, r := range held[:min(len(held), pageRows)] {
@@ -138,6 +139,7 @@ func (p *publicReader) wait(r *state.Report) web.Lock {
 	if r.Kind == state.ReportRange {
 		p.addRange(&l, r)
 	} else {
+		p.addOrphanBlockers(&l, r)
 		p.addBlockers(&l, r)
 	}
 	for _, k := range r.HeldLocks[:min(len(r.HeldLocks), pageInherited)] {
@@ -228,6 +230,9 @@ func (p *publicReader) deadlock(x *state.DeadlockRecord) web.Deadlock {
 }
 
 func (p *publicReader) hostOf(r *state.Report) string {
+	if r.Session == state.OrphanHolder {
+		return p.view.PersistentLock(state.PersistentKey{Ino: r.Ino, Session: r.Session, ID: r.ID}).Host
+	}
 	s, _ := p.view.Session(r.Session)
 	return s.Host
 }
@@ -238,7 +243,7 @@ func processOf(r *state.Report, host string) web.Process {
 	if party.PID == 0 {
 		party.Unseen = r.Started
 	}
-	return web.Process{Name: party.String(), Comm: client.Printable(r.Comm)}
+	return web.Process{Name: party.String(), Comm: client.Printable(r.Comm), Orphan: r.Session == state.OrphanHolder}
 }
 
 // timeSince returns the time since ns, in nanoseconds since 1970.

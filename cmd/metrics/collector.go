@@ -158,6 +158,13 @@ func (g collection) sendState(s *Sources) {
 	g.sendCount(stateBytesMax, limits.Bytes)
 	g.sendCount(stateLevel, uint64(v.Level()))
 	g.send(readableLevel, state.NewestLevel)
+	var orphans uint64
+	for x := range v.AllPersistentLocks() {
+		if x.IsOrphan() {
+			orphans++
+		}
+	}
+	g.sendCount(stateOrphans, orphans)
 	sessions := 0
 	type sums struct{ locks, ranges, reports uint64 }
 	of := map[string]sums{} // a host may also have an old session that has not ended

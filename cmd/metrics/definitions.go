@@ -71,6 +71,7 @@ var (
 	stateBytesMax  = gauge("value_bytes_limit", "Limit of the size of all values and attributes of the cluster.")
 	stateLevel     = gauge("format_level", "Format level of the cluster: what its log may contain.")
 	stateSessions  = gauge("sessions", "Sessions of the cluster.")
+	stateOrphans   = gauge("orphan_locks", "Persistent locks of the cluster that no process has.")
 	stateHostLocks = gauge("host_locks", "Locks that a host holds or waits for, including cached locks and intents.", "host")
 	stateRanges    = gauge("host_ranges", "Byte-range locks that a host holds or waits for.", "host")
 	stateReports   = gauge("host_reports", "Locks and waits that a host has reported.", "host")

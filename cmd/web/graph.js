@@ -6,7 +6,7 @@ const maxLines = 3; // locks and requests named in one box
 const gapX = 56, gapY = 12, lineHeight = 18, padding = 12;
 
 // describe names what a process has or wants: the mode, the bytes of a byte-range lock, and the path.
-export const describe = (x) => [x.mode, x.range, "of", x["path-text"]].filter(Boolean).join(" ");
+export const describe = (x) => [x.orphan && "orphan", x.mode, x.range, "of", x["path-text"]].filter(Boolean).join(" ");
 
 // drawGraph draws requests of status.json into an element and returns how many of them it has drawn. It changes nothing if the element
 // shows the same graph already.

@@ -69,8 +69,9 @@ func NewPath(path string) Path {
 
 // Process is a process on some host.
 type Process struct {
-	Name string `json:"process"` // HOST:PID
-	Comm string `json:"comm,omitempty"`
+	Name   string `json:"process"` // HOST:PID
+	Comm   string `json:"comm,omitempty"`
+	Orphan bool   `json:"orphan,omitempty"` // the process has left the lock, which is now an orphan lock
 }
 
 // Mode is what a process has of a file, or asks for.

@@ -48,7 +48,7 @@ function makeRow(cells, bad, hasHeading) {
 const pathCell = (x) => ["a", { href: `?path=${encodeURIComponent(x["path-text"])}`, textContent: x["path-text"], title: "show only this path" }];
 const ageCell = (since) => ["time", { dateTime: since }];
 const modeText = (x) => (x.range ? `${x.mode} ${x.range}` : x.mode);
-const processText = (x) => (x.comm ? `${x.process} ${x.comm}` : x.process);
+const processText = (x) => (x.comm ? `${x.process} ${x.comm}` : x.process) + (x.orphan ? " (orphan)" : "");
 
 // blockerText says what blocks a request. Without blockers it waits for an earlier request of another host.
 function blockerText(wait) {

@@ -1,0 +1,57 @@
+package daemon
+
+import (
+	"slices"
+
+	"github.com/lockfs/lockfs/cmd/web"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// No host reports an orphan lock. The status page makes a report of its record, and then treats it like any other lock.
+
+// findOrphans returns the public orphan locks that match the filter. more is set if there are too many to read.
+func (p *publicReader) findOrphans(more *bool) (held []*state.Report) {
+	read := 0
+	for x := range p.view.AllPersistentLocks() {
+		if read++; read > pageLocksRead {
+			*more = true
+			break
+		}
+		if x.IsOrphan() && p.from.Public(x.Ino) && p.matches(x.Ino) {
+			held = append(held, orphanReport(x))
+		}
+	}
+	return held
+}
+
+func orphanReport(x *state.PersistentLock) *state.Report {
+	return &state.Report{
+		ReportKey: state.ReportKey{Ino: x.Ino, Session: state.OrphanHolder, ID: x.ID}, Kind: state.ReportHeld, Mode: x.Mode, Since: x.Since,
+		Process: &state.Process{Tgid: x.PID, Comm: x.Comm}, WaitDetails: &state.WaitDetails{},
+	}
+}
+
+// addOrphanBlockers adds the orphan locks that block a request.
+func (p *publicReader) addOrphanBlockers(l *web.Lock, r *state.Report) {
+	needed := r.Mode
+	if r.WaitsAt != r.Ino {
+		needed = needed.Intent()
+	}
+	if queue.Compatible(p.view.HostLock(r.WaitsAt, state.OrphanHolder), needed) {
+		return
+	}
+	locks := p.view.PersistentLocks(r.WaitsAt)
+	if n := p.view.Node(r.WaitsAt); n != nil && n.Dir {
+		locks = p.view.AllPersistentLocks()
+	}
+	for x := range locks {
+		if p.dirLocksRead++; p.dirLocksRead > dirLocksRead || len(l.BlockedBy) == pageBlockers {
+			l.MoreBlockers = true
+			return
+		}
+		if x.IsOrphan() && !queue.Compatible(x.ModeAt(r.WaitsAt), needed) && slices.Contains(p.view.Ancestors(nil, x.Ino), r.WaitsAt) {
+			l.BlockedBy = append(l.BlockedBy, p.blocker(orphanReport(x), x.Host, false))
+		}
+	}
+}

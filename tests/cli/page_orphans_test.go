@@ -1,0 +1,31 @@
+package cli
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/lockfs/lockfs/cmd/web"
+)
+
+func TestPageShowsOrphanLocks(t *testing.T) {
+	d, a := startHTTP(t)
+	d.shell(t, `cd $M && mkdir dir && mkdir -m 700 secret && touch {dir,secret}/volume && : <dir/volume@ex,persistent && : <secret/volume@ex,persistent`)
+	a.awaitAnswer("/metrics", http.StatusOK, "lockfs_orphan_locks 2\n")
+	d.runHolder(t, `(: <$M/dir@ex) & true`)
+	a.awaitAnswer("/status.json", http.StatusOK, `"blocked-by"`)
+	text := a.get("/status.json")
+	var page web.Page
+	if err := json.Unmarshal([]byte(text), &page); err != nil {
+		t.Fatal(err)
+	}
+	if blockers := page.Locks.Waiting[0].BlockedBy; !blockers[0].Orphan || !strings.HasPrefix(blockers[0].Name, "host1:") {
+		t.Errorf("the request is blocked by %+v", blockers)
+	}
+	if strings.Count(text, `"orphan":true`) != 2 || strings.Contains(text, "secret") {
+		t.Errorf("want the public orphan lock alone, as held and as a blocker: %s", text)
+	}
+	d.shell(t, `: <$M/dir/volume@ex,adopt`)
+	a.awaitAnswer("/metrics", http.StatusOK, "lockfs_orphan_locks 1\n")
+}
