@@ -64,6 +64,7 @@ type Node struct {
 
 	// Relays.
 	relaying         relayState
+	forwardStreams   streamSet
 	relayedLog       *replication.RelayedLog
 	admission        atomic.Pointer[clusterpb.AdmitAnswer] // the last one that admitted this host; see placement.go
 	savedRoots       atomic.Pointer[[]string]              // addresses, as on disk

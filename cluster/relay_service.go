@@ -57,7 +57,8 @@ func (s *service) Relay(stream clusterpb.Cluster_RelayServer) error {
 	if _, err := s.checkFollower(stream.Context()); err != nil {
 		return err
 	}
-	err := n.serveFollower(stream, n.relaying.stop, &clusterpb.Accepted{Index: n.leaderIndex()}, replication.FollowerStreamConfig{
+	accepted := &clusterpb.Accepted{Index: n.leaderIndex()}
+	err := n.serveFollower(stream.Context(), stream, n.relaying.stop, accepted, replication.FollowerStreamConfig{
 		Propose: n.proposeRelayed,
 		IsFull:  func() bool { return n.room.leaderFull.Load() || n.isLeading() && n.Room() != nil },
 	})

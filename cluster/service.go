@@ -48,15 +48,16 @@ func (s *service) Forward(stream clusterpb.Cluster_ForwardServer) error {
 		return err
 	}
 	from, _ := wire.PeerOf(stream.Context())
+	ctx := n.forwardStreams.add(stream.Context(), from.Host) // before the check, so that no dismissal is missed
 	if _, is := n.configured(raft.ServerID(from.Host)); !is {
 		return status.Error(codes.PermissionDenied, "the host is neither a voter nor a spare")
 	}
-	return n.serveFollower(stream, l.over, &clusterpb.Accepted{Term: l.term, Index: n.stateIndex(), Name: n.Name()},
+	return n.serveFollower(ctx, stream, l.over, &clusterpb.Accepted{Term: l.term, Index: n.stateIndex(), Name: n.Name()},
 		replication.FollowerStreamConfig{Propose: n.proposeForwarded, IsFull: func() bool { return n.Room() != nil }})
 }
 
-// serveFollower accepts a stream and takes its entries and renewals, until the stream ends or over is closed. c has Propose and IsFull.
-func (n *Node) serveFollower(stream clusterpb.Cluster_ForwardServer, over <-chan struct{}, accepted *clusterpb.Accepted,
+// serveFollower accepts a stream and takes its entries and renewals, until ctx ends or over is closed. c has Propose and IsFull.
+func (n *Node) serveFollower(ctx context.Context, stream clusterpb.Cluster_ForwardServer, over <-chan struct{}, accepted *clusterpb.Accepted,
 	c replication.FollowerStreamConfig) error {
 	full := c.IsFull()
 	if err := stream.Send(&clusterpb.ForwardOut{Accepted: accepted, Full: full}); err != nil {
@@ -70,6 +71,7 @@ func (n *Node) serveFollower(stream clusterpb.Cluster_ForwardServer, over <-chan
 	select {
 	case err := <-ended:
 		return err
+	case <-ctx.Done():
 	case <-over:
 	case <-n.stop:
 	}

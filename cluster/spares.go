@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/hashicorp/raft"
 )
@@ -109,7 +110,40 @@ func (n *Node) dismissSpare(ctx context.Context, id raft.ServerID) error {
 	if err := n.raft.RemoveServer(id, 0, 0).Error(); err != nil {
 		return explainChangeError(err)
 	}
-	n.port.Drop(string(id)) // raft may not tell it. Its next link is refused, so it announces itself and learns of the change
+	n.forwardStreams.end(string(id)) // raft may not tell it. Its next link is refused, so it announces itself and learns of the change
 	n.log.Info("a host is no longer a spare, and follows a relay", "host", n.nameOf(id))
 	return nil
+}
+
+// streamSet lets the leader end the Forward streams of one host. Its zero value is ready for use.
+type streamSet struct {
+	mu    sync.Mutex
+	hosts map[*context.CancelFunc]string
+}
+
+// add returns a context that ends with the stream, or by end.
+func (s *streamSet) add(stream context.Context, host string) context.Context {
+	ctx, cancel := context.WithCancel(stream)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.hosts == nil {
+		s.hosts = map[*context.CancelFunc]string{}
+	}
+	s.hosts[&cancel] = host
+	context.AfterFunc(ctx, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.hosts, &cancel)
+	})
+	return ctx
+}
+
+func (s *streamSet) end(host string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for cancel, h := range s.hosts {
+		if h == host {
+			(*cancel)()
+		}
+	}
 }
