@@ -45,6 +45,9 @@ func (n *Node) startRaft() error {
 		return err
 	}
 	n.hints = replication.NewCommitHinter(n.trans, c.LocalID)
+	if !n.config.noHints {
+		n.trans.CommitSent = n.hints.CommitSent
+	}
 	cache, err := raft.NewLogCache(cachedEntries, n.data.Log)
 	if err != nil {
 		return err

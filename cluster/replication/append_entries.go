@@ -36,11 +36,11 @@ func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *
 	}
 	start := time.Now()
 	part, rest := cutMessage(req)
-	err := t.NetworkTransport.AppendEntries(id, at, limitCommit(part), resp) // also here, for followers of older versions
+	err := t.NetworkTransport.AppendEntries(id, at, t.withCommit(id, part), resp)
 	for sent := len(part.Entries); len(rest) > 0 && err == nil && resp.Success; sent += len(part.Entries) {
 		part, rest = cutMessage(nextMessage(part, rest))
 		var next raft.AppendEntriesResponse
-		if time.Since(start) > TransportTimeout || t.diskHangs() || t.NetworkTransport.AppendEntries(id, at, limitCommit(part), &next) != nil ||
+		if time.Since(start) > TransportTimeout || t.diskHangs() || t.NetworkTransport.AppendEntries(id, at, t.withCommit(id, part), &next) != nil ||
 			!next.Success && next.Term <= req.Term {
 			req.Entries = req.Entries[:sent]
 			return nil
@@ -79,7 +79,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, at raft.ServerAddres
 	if err != nil {
 		return nil, err
 	}
-	return &pipeline{AppendPipeline: p, diskHangs: t.diskHangs}, nil
+	return &pipeline{AppendPipeline: p, trans: t, to: id}, nil
 }
 
 // pipeline has at most two messages in flight. After a refused message raft (v1.8.0) takes no further answers, but may still send. That
@@ -87,7 +87,8 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, at raft.ServerAddres
 // answer.
 type pipeline struct {
 	raft.AppendPipeline
-	diskHangs        func() bool
+	trans            *Transport
+	to               raft.ServerID
 	last, beforeLast raft.AppendFuture
 }
 
@@ -105,13 +106,13 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 }
 
 func (p *pipeline) send(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	if p.diskHangs() {
+	if p.trans.diskHangs() {
 		return nil, errDiskHangs
 	}
 	if f := p.beforeLast; f != nil && (f.Error() != nil || !f.Response().Success) {
 		return nil, errRefused
 	}
-	f, err := p.AppendPipeline.AppendEntries(limitCommit(req), resp)
+	f, err := p.AppendPipeline.AppendEntries(p.trans.withCommit(p.to, req), resp)
 	p.beforeLast, p.last = p.last, f
 	return f, err
 }

@@ -2,6 +2,8 @@ package replication
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,7 +39,7 @@ type CommitHinter struct {
 	mu        sync.Mutex
 	leading   bool
 	followers map[raft.ServerID]*hintedFollower
-	wakes     atomic.Pointer[[]chan struct{}] // of the followers
+	list      atomic.Pointer[[]*hintedFollower] // the followers, for readers without mu
 }
 
 // Leadership is the part of *raft.Raft that a CommitHinter needs.
@@ -55,7 +57,14 @@ type hintedFollower struct {
 	server raft.Server
 	wake   chan struct{} // capacity 1
 	stop   context.CancelFunc
-	again  atomic.Bool // send the last hint again
+	again  atomic.Bool            // send the last hint again
+	sent   atomic.Pointer[commit] // see CommitSent; nil: none
+}
+
+// needsHint reports whether no message has told the follower of a commit yet.
+func (f *hintedFollower) needsHint(c *commit) bool {
+	sent := f.sent.Load()
+	return sent == nil || sent.term != c.term || sent.index < c.index
 }
 
 // A refused hint is repeated after minHintPause, then after twice that, and so on up to maxHintPause, for hintPeriod.
@@ -78,9 +87,24 @@ func (h *CommitHinter) Committed(index, term uint64) {
 	if !h.active.Load() {
 		return
 	}
-	h.newest.Store(&commit{index, term})
-	for _, wake := range *h.wakes.Load() {
-		signal(wake)
+	c := &commit{index, term}
+	h.newest.Store(c)
+	for _, f := range *h.list.Load() {
+		if f.needsHint(c) {
+			signal(f.wake)
+		}
+	}
+}
+
+// CommitSent notes that a follower gets an entry together with its commit. If that message is lost, a hint would not help either.
+func (h *CommitHinter) CommitSent(to raft.ServerID, index, term uint64) {
+	if !h.active.Load() {
+		return
+	}
+	for _, f := range *h.list.Load() {
+		if f.server.ID == to {
+			f.sent.Store(&commit{index, term})
+		}
 	}
 }
 
@@ -115,12 +139,9 @@ func (h *CommitHinter) SetLeading(leading bool) {
 			h.ended.Go(func() { h.sendHints(ctx, f) })
 		}
 	}
-	wakes := make([]chan struct{}, 0, len(h.followers))
-	for _, f := range h.followers {
-		wakes = append(wakes, f.wake)
-	}
-	h.wakes.Store(&wakes)
-	h.active.Store(len(wakes) > 0)
+	list := slices.Collect(maps.Values(h.followers))
+	h.list.Store(&list)
+	h.active.Store(len(list) > 0)
 }
 
 // Remind sends a follower the last hint again. A follower that has just started learns from it which host leads, up to a second before raft
@@ -173,7 +194,7 @@ func (h *CommitHinter) sendHints(ctx context.Context, f *hintedFollower) {
 		pause := minHintPause
 		for {
 			c := h.newest.Load()
-			if again := f.again.Swap(false); c == nil || c.index <= done && !again {
+			if again := f.again.Swap(false); c == nil || (c.index <= done || !f.needsHint(c)) && !again {
 				break
 			}
 			if h.sendHint(f.server, c) != hintEarly {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -75,7 +76,7 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 		m.events.Applied(Batch{MembersChanged: true})
 		return answers
 	}
-	var changes []state.Change
+	lists := make([][]state.Change, 0, 8)
 	membersChanged := false
 	for i, l := range logs {
 		membersChanged = membersChanged || l.Type == raft.LogConfiguration
@@ -84,11 +85,7 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 			if err != nil {
 				m.fail(err)
 			}
-			if changes == nil {
-				changes = c
-			} else {
-				changes = append(changes, c...)
-			}
+			lists = append(lists, c)
 		}
 		if m.failure != nil {
 			answers[i] = m.failure
@@ -96,7 +93,7 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 	}
 	if m.failure == nil {
 		m.present = 0
-		view := m.state.View()
+		view, changes := m.state.View(), joinChanges(lists)
 		m.view.Store(view)
 		m.applied.Store(last.Index)
 		m.events.Applied(Batch{membersChanged, changes})
@@ -104,6 +101,14 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 		m.notePublished(view)
 	}
 	return answers
+}
+
+// joinChanges returns the changes of several entries. It copies none if there is only one entry.
+func joinChanges(lists [][]state.Change) []state.Change {
+	if len(lists) == 1 {
+		return lists[0]
+	}
+	return slices.Concat(lists...)
 }
 
 func (m *StateMachine) notePublished(view *state.View) {

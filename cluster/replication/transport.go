@@ -32,6 +32,8 @@ type Transport struct {
 
 	// VoteAnswered, if not nil, gets the answer to each request for a vote. It must be set before raft starts.
 	VoteAnswered func(voter raft.ServerID, term uint64, granted bool)
+	// CommitSent is told of each message that commits its own entries (deciding_voter.go); nil: none does. It must be set before raft starts.
+	CommitSent func(to raft.ServerID, index, term uint64)
 
 	requests chan raft.RPC // for raft
 	turn     chan struct{} // capacity 1: has a value while a request of another host goes to raft, or while the RelayedLog uses raft
