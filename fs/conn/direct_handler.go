@@ -33,6 +33,14 @@ var directHandlers = [opSetlkw + 1]directHandler{
 		func(fs fuse.RawFileSystem, f *frame, body []byte) (int, fuse.Status) {
 			return sizeOf[fuse.AttrOut](), fs.GetAttr(nil, viewAs[fuse.GetAttrIn](f.in[0]), viewAs[fuse.AttrOut](body))
 		}},
+	opMknod: {sizeOf[fuse.MknodIn]() + 1, sizeOf[fuse.EntryOut](), true,
+		func(fs fuse.RawFileSystem, f *frame, body []byte) (int, fuse.Status) {
+			name, ok := cutString(f.in[0][sizeOf[fuse.MknodIn]():])
+			if !ok {
+				return 0, fuse.EIO
+			}
+			return sizeOf[fuse.EntryOut](), fs.Mknod(f.cancel, viewAs[fuse.MknodIn](f.in[0]), name, viewAs[fuse.EntryOut](body))
+		}},
 	opOpen: {sizeOf[fuse.OpenIn](), sizeOf[fuse.OpenOut](), true,
 		func(fs fuse.RawFileSystem, f *frame, body []byte) (int, fuse.Status) {
 			return sizeOf[fuse.OpenOut](), fs.Open(f.cancel, viewAs[fuse.OpenIn](f.in[0]), viewAs[fuse.OpenOut](body))

@@ -45,6 +45,11 @@ func (e *echoFS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOu
 	return e.ask("getattr", *in)
 }
 
+func (e *echoFS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
+	fill(in, out)
+	return e.ask("mknod "+name, *in)
+}
+
 func (e *echoFS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	fill(in, out)
 	return e.ask("open", *in)
@@ -89,8 +94,8 @@ func TestDirectAsGoFuse(t *testing.T) {
 			for i := range request {
 				request[i] = rapid.Byte().Draw(t, "byte")
 			}
-			if op == opLookup {
-				request = append(request[:inHeaderSize], rapid.StringMatching(`[a-z]{1,255}`).Draw(t, "name")+"\x00"...)
+			if op == opLookup || op == opMknod {
+				request = append(request[:len(request)-1], rapid.StringMatching(`[a-z]{1,255}`).Draw(t, "name")+"\x00"...)
 			}
 			if op == opRead {
 				viewAs[fuse.ReadIn](request).Size = uint32(rapid.IntRange(0, 128<<10).Draw(t, "size"))

@@ -13,6 +13,7 @@ const (
 	opLookup      = 1
 	opForget      = 2
 	opGetattr     = 3
+	opMknod       = 8
 	opOpen        = 14
 	opRead        = 15
 	opWrite       = 16

@@ -21,7 +21,7 @@ type readingRole struct {
 
 // maxSpares is how many goroutines without the role are kept to take it over later. A new goroutine has to grow its stack first, which is a
 // twelfth of the cost of a request that parks.
-const maxSpares = 8
+const maxSpares = 64
 
 // await waits for the role as a spare reader. It returns false if there are enough spare readers or the reading has ended.
 func (r *readingRole) await() bool {
