@@ -23,8 +23,9 @@ type recorder struct {
 
 	// Guarded by core.mu.
 	uses    map[lockUseKey]*lockUse
-	ordered []*lockUse // by their first notice
-	dropped uint64     // notices that were too many
+	ordered []*lockUse                         // by their first notice
+	comms   map[uint32]*atomic.Pointer[string] // by process
+	dropped uint64                             // notices that were too many
 }
 
 // recordInterval is the time between two writes to the history.
@@ -43,7 +44,7 @@ type lockUse struct {
 	first  Notice
 	last   Notice // of another kind, or later than the first one; zero: none
 	grants uint64
-	comm   atomic.Pointer[string] // name of the process, which may end soon
+	comm   *atomic.Pointer[string] // name of the process, which may end soon
 }
 
 // note notes that a lock was granted, converted, released or lost. The mode and token are those that it had then.
@@ -76,11 +77,16 @@ func (r *recorder) note(kind NoticeKind, l *Lock, mode queue.Mode, token uint64,
 // begin adds a use. The first one begins the time to the next write.
 func (r *recorder) begin(key lockUseKey, n Notice) *lockUse {
 	if r.uses == nil {
-		r.uses = make(map[lockUseKey]*lockUse)
+		r.uses, r.comms = make(map[lockUseKey]*lockUse), make(map[uint32]*atomic.Pointer[string])
 		r.after(recordInterval, r.write)
 	}
-	u := &lockUse{first: n}
+	u := &lockUse{first: n, comm: r.comms[key.process]}
 	r.uses[key], r.ordered = u, append(r.ordered, u)
+	if u.comm != nil {
+		return u
+	}
+	u.comm = new(atomic.Pointer[string])
+	r.comms[key.process] = u.comm
 	if key.process != 0 {
 		r.callLater(func() {
 			comm := r.cfg.Processes.Comm(key.process)
@@ -100,24 +106,24 @@ func (r *recorder) write() {
 
 // take returns the lines to write, and forgets them. The caller holds the mutex.
 func (r *recorder) take() []byte {
-	var all []Notice
+	all := make([]*Notice, 0, 2*len(r.ordered)+1)
 	for _, u := range r.ordered {
 		if comm := u.comm.Load(); comm != nil {
 			u.first.By.Comm, u.last.By.Comm = *comm, *comm
 		}
-		all = append(all, u.first)
+		all = append(all, &u.first)
 		if u.last.Kind != 0 {
 			if u.grants > 1 {
 				u.last.Count = u.grants
 			}
-			all = append(all, u.last)
+			all = append(all, &u.last)
 		}
 	}
 	if r.dropped > 0 {
-		all = append(all, Notice{Kind: NoticeOverflow, Time: r.wall(), Count: r.dropped, By: Party{Host: r.cfg.Name}})
+		all = append(all, &Notice{Kind: NoticeOverflow, Time: r.wall(), Count: r.dropped, By: Party{Host: r.cfg.Name}})
 	}
-	r.uses, r.ordered, r.dropped = nil, nil, 0
-	slices.SortStableFunc(all, func(a, b Notice) int { return a.Time.Compare(b.Time) })
+	r.uses, r.comms, r.ordered, r.dropped = nil, nil, nil, 0
+	slices.SortStableFunc(all, func(a, b *Notice) int { return a.Time.Compare(b.Time) })
 	var lines []byte
 	for i := range all {
 		lines = all[i].Append(append(history.AppendTime(lines, all[i].Time), ' '))
