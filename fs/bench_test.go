@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"strconv"
 	"syscall"
 	"testing"
 
@@ -29,6 +30,36 @@ func BenchmarkOpenClose(b *testing.B) {
 				r.lock.Release(nil, &release)
 			}
 		})
+	}
+}
+
+// firstLocks returns a function that makes the five requests of a lock on a new file. The log is in memory and has one host.
+func firstLocks(r *rig) func() {
+	files := 0
+	return func() {
+		files++
+		name, dir := strconv.Itoa(files), header(rootIno, 0)
+		r.lock.Lookup(nil, &dir, name, &fuse.EntryOut{})
+		file := header(r.makeFile(r.lock, name), 0)
+		var out fuse.OpenOut
+		r.wantStatus("open", r.lock.Open(nil, &fuse.OpenIn{InHeader: file, Flags: syscall.O_RDWR}, &out), fuse.OK)
+		r.wantStatus("flush", r.lock.Flush(nil, &fuse.FlushIn{InHeader: file, Fh: out.Fh, LockOwner: 1}), fuse.OK)
+		r.lock.Release(nil, &fuse.ReleaseIn{InHeader: file, Fh: out.Fh})
+	}
+}
+
+func BenchmarkFirstLock(b *testing.B) {
+	once := firstLocks(newRig(b))
+	b.ReportAllocs()
+	for b.Loop() {
+		once()
+	}
+}
+
+func TestFirstLockAllocatesLittle(t *testing.T) {
+	const limit = 70 // with room for what the host does in the background
+	if n := testing.AllocsPerRun(2000, firstLocks(newRig(t))); n > limit {
+		t.Errorf("%v allocations, want at most %d", n, limit)
 	}
 }
 

@@ -140,6 +140,19 @@ func BenchmarkMakeLocked(b *testing.B) {
 	}
 }
 
+// TestNewLockedFileAllocatesLittle counts what every host pays for a first lock, and the encoding of its entry.
+func TestNewLockedFileAllocatesLittle(t *testing.T) {
+	const limit = 56
+	s, q := newFilledState(t, 10_000, true)
+	n := testing.AllocsPerRun(1000, func() {
+		q.apply(t, s, 1, &statepb.Make{Parent: Root, Name: fmt.Appendf(nil, "new%d", q.index), Lock: true})
+		s.View()
+	})
+	if n > limit {
+		t.Errorf("%v allocations, want at most %d", n, limit)
+	}
+}
+
 // BenchmarkEndSession ends a session with 30,000 reported locks, as when a host dies. No other entry is applied in the meantime.
 func BenchmarkEndSession(b *testing.B) {
 	const files = 30_000
