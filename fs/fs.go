@@ -70,6 +70,7 @@ type FS struct {
 	stagedCount   atomic.Uint64       // number of staged nodes so far
 	staleSizes    staleSizes
 	changedDirs   changedDirs
+	knownDirs     knownDirs
 	dev           uint64   // st_dev of the mount
 	stop          []func() // called at the unmount
 

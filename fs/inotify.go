@@ -82,7 +82,7 @@ func (f *FS) raiseChanges(t *inotify.ChangeBatch, changes []state.Change, from [
 			t.MarkShown(newName)
 		case own && (c.Kind == state.NodeMade || c.Kind == state.NodeRemoved):
 			t.MarkShown(name)
-		case own:
+		case own, f.isUnseen(c):
 		case c.Kind == state.NodeMade:
 			t.AddName(name, entry)
 		case c.Kind == state.NodeRemoved:

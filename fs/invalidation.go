@@ -21,6 +21,9 @@ func (f *FS) queueInvalidations(index uint64, changes []state.Change, from []any
 	visible := false
 	for i := range changes {
 		c := &changes[i]
+		if f.isUnseen(c) {
+			continue
+		}
 		own := f.isOwnChange(i, from)
 		visible = visible || isVisibleChange(c)
 		switch c.Kind {
@@ -50,6 +53,16 @@ func (f *FS) queueInvalidations(index uint64, changes []state.Change, from []any
 	if f.raiser != nil && visible {
 		f.raiser.AddChanges(index, func(t *inotify.ChangeBatch) { f.raiseChanges(t, changes, from) })
 	}
+	for i := range changes {
+		if c := &changes[i]; c.Kind == state.NodeRemoved && c.Dir {
+			f.knownDirs.remove(c.Ino)
+		}
+	}
+}
+
+// isUnseen reports whether a change only makes a name in a directory that the kernel does not have.
+func (f *FS) isUnseen(c *state.Change) bool {
+	return c.Kind == state.NodeMade && !f.knownDirs.has(c.Parent)
 }
 
 // isOwnChange reports whether a request of this mount made the change with that index.

@@ -96,6 +96,9 @@ const entryAttrTime = time.Second
 
 // fillEntry fills in the reply to a LOOKUP or MKNOD of a node.
 func (f *FS) fillEntry(out *fuse.EntryOut, node uint64, n *state.Node) {
+	if n.Dir {
+		f.knownDirs.add(n.Ino)
+	}
 	out.NodeId = node
 	out.Generation = f.generation(node)
 	valid := f.validFor()

@@ -92,6 +92,7 @@ func (h *handle) isNoticedBlocking() bool {
 
 func (f *FS) importState(h Handover) {
 	f.hostMounts.previous = f.host.View()
+	f.knownDirs.formerEnd = f.host.View().NextIno()
 	f.stagedCount.Store(h.LastStaged)
 	for _, a := range h.Aliases {
 		node := aliasNode{alias{kind: aliasKind(a.Kind), mode: a.Mode, wait: a.Wait, flags: a.Flags}, a.Node}

@@ -78,6 +78,9 @@ func (v *View) TokenBase() uint64 { return v.tokenBase }
 // Formatted reports whether the root has an owner.
 func (v *View) Formatted() bool { return v.formatted }
 
+// NextIno returns the inode number of the next node that is made. All nodes have lower ones.
+func (v *View) NextIno() uint64 { return v.nextIno }
+
 // Limits returns the cluster's limits.
 func (v *View) Limits() Limits { return v.limits }
 
