@@ -102,9 +102,11 @@ func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) f
 	}
 	n, links := f.node(in.NodeId), uint32(maxLink)
 	if n == nil {
-		if n, links = f.removedNode(&in.InHeader, resourceOf(in.NodeId)), 0; n == nil {
-			return fuse.Status(syscall.ESTALE)
+		var errno syscall.Errno
+		if n, errno = f.removedNodeForAttr(&in.InHeader); errno != 0 {
+			return fuse.Status(errno)
 		}
+		links = 0
 	}
 	f.fillAttr(&out.Attr, in.NodeId, n)
 	out.Nlink = min(out.Nlink, links)

@@ -154,6 +154,29 @@ func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
 	return f.nodeOfStaleCall(h, ino)
 }
 
+// removedNodeForAttr is removedNode for a GETATTR.
+//
+// inotify_add_watch(2) checks the permissions after its path walk, and the kernel does not repeat that call. So it gets the removed node at
+// once, as on a local disk. The node has no link, which makes the kernel raise IN_DELETE_SELF for the new watch.
+func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
+	ino := resourceOf(h.NodeId)
+	if n := f.removedNode(h, ino); n != nil {
+		return n, 0
+	}
+	if f.dispatcher().isDaemonThread(h) {
+		return nil, syscall.ESTALE
+	}
+	f.park(h)
+	if !process.AddsWatch(h.Pid) {
+		return nil, syscall.ESTALE
+	}
+	f.staleCalls.remove(h.Pid)()
+	if n := f.openNodes.removedOrRecent(ino); n != nil {
+		return n, 0
+	}
+	return nil, syscall.ENOENT
+}
+
 // nodeOfStaleCall returns a node that was removed since the LOOKUP of the caller's repeated call. Otherwise it returns nil, and the
 // answer is ESTALE.
 func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {

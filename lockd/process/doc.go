@@ -15,7 +15,7 @@
 //   - Killed, Tgid, Groups, Comm and ReadInfo take no lock of the process and do not touch its memory. Any goroutine may
 //     call them.
 //   - Cmdline reads the memory of the process, which may be mapped from a file that this daemon serves.
-//   - Owner, CanRelease, WaitingParents, OpenFlags and WaitsForOFD use kcmp(2) or /proc/TID/syscall, for which the kernel
+//   - Owner, CanRelease, WaitingParents, OpenFlags, AddsWatch and WaitsForOFD use kcmp(2) or /proc/TID/syscall, for which the kernel
 //     takes the exec_update_lock of the process. A process in execve(2) holds this lock while it closes its close-on-exec
 //     descriptors, and such a close may itself wait for this daemon (FLUSH).
 //

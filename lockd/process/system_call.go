@@ -20,6 +20,16 @@ func WaitsForOFD(tid uint32) bool {
 	return nr == unix.SYS_FCNTL && cmd == unix.F_OFD_SETLKW
 }
 
+// AddsWatch reports whether a thread is in inotify_add_watch(2) or fanotify_mark(2). It returns false if the thread cannot be examined. The
+// goroutine that reads the FUSE device must not call it.
+func AddsWatch(tid uint32) bool {
+	if tid == 0 {
+		return false
+	}
+	nr, _, _ := parseSystemCall(readCallerCall(tid))
+	return nr == unix.SYS_INOTIFY_ADD_WATCH || nr == unix.SYS_FANOTIFY_MARK
+}
+
 // sleepDelay is the longest time that a thread may take from sending a request to sleeping until the answer. sleepPoll
 // is the time between two checks for this.
 const (

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -194,6 +195,63 @@ func followFileProgram(args []string) int {
 			}
 		}
 	})
+}
+
+// watchReplacedProgram THERE HERE gets two paths of one file, on different hosts. It finds the file here, replaces it there, adds a watch to
+// the file that it found, and waits for IN_DELETE_SELF.
+func watchReplacedProgram(args []string) int {
+	there, here := args[0], args[1]
+	return client.Run(func() error {
+		watch, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
+		if err != nil {
+			return err
+		}
+		defer unix.Close(watch)
+		switch err := addLateWatch(watch, there, here); {
+		case err == unix.ENOENT: // on a slow machine the daemon has forgotten the file
+			return nil
+		case err != nil:
+			return err
+		}
+		for !inputClosed() {
+			waitReadable(-1, watch, 0)
+			if n, _ := unix.Read(watch, make([]byte, 4096)); n > 0 {
+				return io.EOF
+			}
+		}
+		return nil
+	})
+}
+
+// addLateWatch replaces a file between the two halves of inotify_add_watch(2). A descriptor with O_PATH holds the result of the path walk,
+// and the daemon does not know of it.
+func addLateWatch(watch int, there, here string) error {
+	if err := replaceFile(there, here); err != nil {
+		return err
+	}
+	found, err := client.Open(here, unix.O_PATH)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(found)
+	for range 2 { // the second change shows that the kernel has all invalidations of the first
+		if err := replaceFile(there, here); err != nil {
+			return err
+		}
+	}
+	_, err = unix.InotifyAddWatch(watch, fmt.Sprintf("/proc/self/fd/%d", found), unix.IN_DELETE_SELF)
+	return err
+}
+
+// replaceFile moves a new file to the path there, and waits until the path here leads to it.
+func replaceFile(there, here string) error {
+	var made, seen unix.Stat_t
+	err := errors.Join(unix.Mknod(there+".new", unix.S_IFREG|0o644, 0), unix.Rename(there+".new", there), unix.Stat(there, &made))
+	for err == nil && seen.Ino != made.Ino && !inputClosed() {
+		time.Sleep(time.Millisecond)
+		_ = unix.Stat(here, &seen) // the name may not exist yet
+	}
+	return err
 }
 
 // inputClosed reports whether the test has closed the standard input of this client.

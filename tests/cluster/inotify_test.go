@@ -27,6 +27,7 @@ func TestInotify(t *testing.T) {
 	t.Run("locks", func(t *testing.T) { testLockNoticesAsAttrib(t, c) })
 	t.Run("latency", func(t *testing.T) { testEventDelay(t, c) })
 	t.Run("replaced", func(t *testing.T) { testFollowReplacedFile(t, c) })
+	t.Run("late", func(t *testing.T) { testWatchOfReplacedFile(t, c) })
 	t.Run("moved", func(t *testing.T) { testMovedUnderProcess(t, c) })
 	t.Run("load", func(t *testing.T) { testEventsUnderLoad(t, c) })
 	t.Run("killed", func(t *testing.T) { testDaemonKilledUnderWatch(t, c) })
@@ -207,6 +208,15 @@ func testFollowReplacedFile(t *testing.T, c *harness.Cluster) {
 		}
 		program.Stop()
 		program.Wait()
+	}
+}
+
+// testWatchOfReplacedFile adds a watch to a file that another host has replaced since the path walk. The call succeeds, and the watch
+// reports the end of the file.
+func testWatchOfReplacedFile(t *testing.T, c *harness.Cluster) {
+	makeDirOnAllHosts(t, c, "late")
+	for _, mount := range []string{c.Hosts[1].LockMount, c.Hosts[2].PosixMount} {
+		client.Start(t, "watch-replaced", c.Hosts[0].LockMount+"/late/conf", mount+"/late/conf").MustEnd("done")
 	}
 }
 

@@ -33,6 +33,7 @@ func TestMain(m *testing.M) {
 		"read-cached":      cachedValueProgram,
 		"sequencers":       sequencersProgram,
 		"visibility-delay": visibilityDelayProgram,
+		"watch-replaced":   watchReplacedProgram,
 	})
 }
 
