@@ -157,7 +157,7 @@ func (f *cycleFinder) visitLocks(w *Report) {
 		return
 	}
 	var left []*Report
-	f.state.reportIndex.eachLock(p.ino, func(h *Report) bool {
+	f.state.reportIndex.locks.ScanResource(p.ino, func(h *Report) bool {
 		f.stepsLeft--
 		switch {
 		case h.Flags&queue.NoDlckBlk != 0 || queue.Compatible(h.Mode, p.mode):

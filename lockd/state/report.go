@@ -5,8 +5,6 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/tidwall/btree"
-
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -138,22 +136,12 @@ func (r *Report) ToProto() *statepb.Reported {
 	return p
 }
 
-func newReportTree() *btree.BTreeG[*Report] {
-	return btree.NewBTreeGOptions(func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 },
-		btree.Options{NoLocks: true, Degree: treeDegree})
-}
-
 // Report returns the report with this key, or nil.
-func (v *View) Report(k ReportKey) *Report {
-	r, _ := v.reports.Get(&Report{ReportKey: k})
-	return r
-}
+func (v *View) Report(k ReportKey) *Report { return v.reports.Get(k) }
 
 // Reports returns the reports of a resource, ordered by session.
 func (v *View) Reports(ino uint64) iter.Seq[*Report] {
-	return func(yield func(*Report) bool) {
-		v.reports.Ascend(&Report{ReportKey: ReportKey{Ino: ino}}, func(r *Report) bool { return r.Ino == ino && yield(r) })
-	}
+	return func(yield func(*Report) bool) { v.reports.ScanResource(ino, yield) }
 }
 
 // AllReports returns all reports, ordered by resource and session.
@@ -220,8 +208,8 @@ func (s *State) setReport(r *Report) {
 
 // dropReport removes a report, if it exists, and ends the suspicions that include it.
 func (s *State) dropReport(k ReportKey) {
-	r, ok := s.cur.reports.Delete(&Report{ReportKey: k})
-	if !ok {
+	r := s.cur.reports.Delete(k)
+	if r == nil {
 		return
 	}
 	s.changedParts |= partReports

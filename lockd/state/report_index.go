@@ -11,7 +11,7 @@ import (
 
 // reportIndex finds reports for the deadlock search. It is derived from the reports and is not part of a snapshot.
 type reportIndex struct {
-	locks     *btree.BTreeG[*Report] // locks, by resource
+	locks     reportTree             // locks, by resource
 	waits     *btree.BTreeG[*Report] // waits, by the resource at which they wait, session, and order there
 	byProcess *btree.BTreeG[*Report] // reports with a known process, by session and process, locks before waits
 	heirs     *btree.BTreeG[heir]    // see heir
@@ -30,7 +30,7 @@ type heir struct {
 func newReportIndex() reportIndex {
 	options := btree.Options{NoLocks: true, Degree: treeDegree}
 	return reportIndex{
-		locks:     btree.NewBTreeGOptions(func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 }, options),
+		locks:     newReportTree(),
 		waits:     btree.NewBTreeGOptions(func(a, b *Report) bool { return a.comparePlace(b) < 0 }, options),
 		byProcess: btree.NewBTreeGOptions(func(a, b *Report) bool { return a.compareProcess(b) < 0 }, options),
 		heirs: btree.NewBTreeGOptions(func(a, b heir) bool {
@@ -99,7 +99,7 @@ func (g *reportIndex) remove(r *Report) {
 		g.byProcess.Delete(r)
 	}
 	if !r.IsWait() {
-		g.locks.Delete(r)
+		g.locks.Delete(r.ReportKey)
 		return
 	}
 	if r.Kind != ReportRange {
@@ -110,11 +110,6 @@ func (g *reportIndex) remove(r *Report) {
 	}
 }
 
-// eachLock calls f with each lock of a resource until f returns false.
-func (g *reportIndex) eachLock(ino uint64, f func(*Report) bool) {
-	g.locks.Ascend(&Report{ReportKey: ReportKey{Ino: ino}}, func(h *Report) bool { return h.Ino == ino && f(h) })
-}
-
 // maxDeadEndLocks is the number of locks up to which isDeadEnd checks a resource. A resource with more locks is searched without the
 // check.
 const maxDeadEndLocks = 16
@@ -123,7 +118,7 @@ const maxDeadEndLocks = 16
 // depend only on these holders and on each other in their order, so no cycle passes through them.
 func (g *reportIndex) isDeadEnd(ino uint64, releasable map[ReportKey]bool) bool {
 	n, ends := 0, true
-	g.eachLock(ino, func(h *Report) bool {
+	g.locks.ScanResource(ino, func(h *Report) bool {
 		n++
 		ends = n <= maxDeadEndLocks && (releasable[h.ReportKey] || len(g.waitsOfHolders(h)) == 0)
 		return ends

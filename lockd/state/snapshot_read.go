@@ -40,7 +40,7 @@ type snapshotReader struct {
 	buf        []byte
 	s          *State
 
-	processes map[Process]*Process // of the reports
+	reports loadedReports
 }
 
 func (r *snapshotReader) read() (*State, error) {
@@ -55,7 +55,7 @@ func (r *snapshotReader) read() (*State, error) {
 	case version != snapshotVersion:
 		return nil, fmt.Errorf("%w: snapshot version %d, this program reads version %d", ErrNewerVersion, version, snapshotVersion)
 	}
-	r.s, r.processes = New(), make(map[Process]*Process)
+	r.s, r.reports.processes = New(), make(map[Process]*Process)
 	r.s.cur.nodes.Delete(Root)
 	for {
 		more, err := r.readRecord()
@@ -192,7 +192,7 @@ func (r *snapshotReader) loadRecord(rec *statepb.Record) error {
 			return nil
 		})
 	case *statepb.Record_Report:
-		return r.loadInOrder(8, x.Report.GetReport().GetIno(), x.Report, func() error { return v.loadReport(x.Report, r.processes) })
+		return r.loadInOrder(8, x.Report.GetReport().GetIno(), x.Report, func() error { return v.loadReport(x.Report, &r.reports) })
 	case *statepb.Record_Suspicion:
 		return r.loadInOrder(9, x.Suspicion.Id, x.Suspicion, func() error { return v.loadSuspicion(x.Suspicion) })
 	case *statepb.Record_Deadlock:

@@ -88,8 +88,14 @@ func reportFromProto(p *statepb.SavedReport) (*Report, error) {
 	return r, nil
 }
 
-// loadReport adds a report. It shares the Process of earlier reports, which are in processes.
-func (v *View) loadReport(p *statepb.SavedReport, processes map[Process]*Process) error {
+// loadedReports describes the reports of a snapshot that were read so far.
+type loadedReports struct {
+	last      *Report // nil before the first one
+	processes map[Process]*Process
+}
+
+// loadReport adds a report. It shares the Process of earlier reports.
+func (v *View) loadReport(p *statepb.SavedReport, loaded *loadedReports) error {
 	if err := checkSavedFields(p); err != nil {
 		return err
 	}
@@ -97,15 +103,16 @@ func (v *View) loadReport(p *statepb.SavedReport, processes map[Process]*Process
 	if err != nil {
 		return err
 	}
-	if last, ok := v.reports.Max(); ok && last.compare(r.ReportKey) >= 0 {
+	if loaded.last != nil && loaded.last.compare(r.ReportKey) >= 0 {
 		return fmt.Errorf("%w: reports out of order", ErrCorrupt)
 	}
-	if same := processes[*r.Process]; same != nil {
+	if same := loaded.processes[*r.Process]; same != nil {
 		r.Process = same
 	} else {
-		processes[*r.Process] = r.Process
+		loaded.processes[*r.Process] = r.Process
 	}
-	v.reports.Load(r)
+	v.reports.Set(r)
+	loaded.last = r
 	if i, ok := v.findSession(r.Session); ok {
 		v.sessions[i].Reports++
 	}

@@ -29,7 +29,7 @@ type View struct {
 	ranges           *btree.Map[uint64, *fileRanges]
 	orphans          *btree.Map[uint64, []uint64]  // keepers by inode number, in ascending order; views share the slices
 	delays           *btree.Map[uint64, lockDelay] // by inode number
-	reports          *btree.BTreeG[*Report]
+	reports          reportTree
 	persistent       *btree.BTreeG[*PersistentLock]
 	sessions         []*session        // by id
 	semaphores       []uint64          // directories with user.lockfs.slots, ordered by inode number

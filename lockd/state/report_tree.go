@@ -1,0 +1,90 @@
+package state
+
+import "github.com/tidwall/btree"
+
+// reportTree has reports in the order of their keys. Most resources have one report. It is found by the inode number alone, which takes half
+// the memory of a B-tree and reads no other report.
+type reportTree struct {
+	first  inodeMap[*Report]      // the report with the lowest key of each resource
+	others *btree.BTreeG[*Report] // all further reports
+}
+
+func newReportTree() reportTree {
+	less := func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 }
+	return reportTree{others: btree.NewBTreeGOptions(less, btree.Options{NoLocks: true, Degree: treeDegree})}
+}
+
+// Len returns the number of reports.
+func (t *reportTree) Len() int { return t.first.Len() + t.others.Len() }
+
+// Copy returns a copy that must not be changed, in O(1).
+func (t *reportTree) Copy() reportTree {
+	return reportTree{first: t.first.Copy(), others: t.others.Copy()}
+}
+
+// Get returns the report with a key, or nil.
+func (t *reportTree) Get(k ReportKey) *Report {
+	r, _ := t.first.Get(k.Ino)
+	if r != nil && r.ReportKey != k {
+		r, _ = t.others.Get(&Report{ReportKey: k})
+	}
+	return r
+}
+
+// Set stores a report in place of one with the same key.
+func (t *reportTree) Set(r *Report) {
+	switch first, _ := t.first.Get(r.Ino); {
+	case first == nil || first.ReportKey == r.ReportKey:
+		t.first.Set(r.Ino, r)
+	case first.compare(r.ReportKey) < 0:
+		t.others.Set(r)
+	default:
+		t.others.Set(first)
+		t.first.Set(r.Ino, r)
+	}
+}
+
+// Delete removes the report with a key and returns it, or nil if there is none.
+func (t *reportTree) Delete(k ReportKey) *Report {
+	first, _ := t.first.Get(k.Ino)
+	if first == nil {
+		return nil
+	}
+	if first.ReportKey != k {
+		r, _ := t.others.Delete(&Report{ReportKey: k})
+		return r
+	}
+	var next *Report
+	t.others.Ascend(first, func(r *Report) bool {
+		next = r
+		return false
+	})
+	if next == nil || next.Ino != k.Ino {
+		t.first.Delete(k.Ino)
+	} else {
+		t.others.Delete(next)
+		t.first.Set(k.Ino, next)
+	}
+	return first
+}
+
+// ScanResource yields the reports of a resource in order, until yield returns false.
+func (t *reportTree) ScanResource(ino uint64, yield func(*Report) bool) {
+	if first, ok := t.first.Get(ino); ok && yield(first) {
+		t.others.Ascend(first, func(r *Report) bool { return r.Ino == ino && yield(r) })
+	}
+}
+
+// Scan yields all reports in order, until yield returns false.
+func (t *reportTree) Scan(yield func(*Report) bool) {
+	others := t.others.Iter()
+	defer others.Release()
+	hasOther := others.First()
+	t.first.Scan(func(ino uint64, first *Report) bool {
+		wantsMore := yield(first)
+		for ; wantsMore && hasOther && others.Item().Ino == ino; hasOther = others.Next() {
+			wantsMore = yield(others.Item())
+		}
+		return wantsMore
+	})
+}

@@ -1,0 +1,44 @@
+package state
+
+import (
+	"maps"
+	"slices"
+	"testing"
+
+	"pgregory.net/rapid"
+)
+
+func TestReportTreeAndItsCopiesAgreeWithMaps(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		tree, model := newReportTree(), map[ReportKey]*Report{}
+		number := rapid.Uint64Range(1, 5)
+		for range 200 {
+			earlierTree, earlierModel := tree.Copy(), maps.Clone(model)
+			k := ReportKey{Ino: number.Draw(t, "ino"), Session: number.Draw(t, "session"), ID: number.Draw(t, "id")}
+			got, want := tree.Get(k), model[k]
+			if rapid.Bool().Draw(t, "set") {
+				model[k] = &Report{ReportKey: k}
+				tree.Set(model[k])
+			} else {
+				got = tree.Delete(k)
+				delete(model, k)
+			}
+			if got != want {
+				t.Fatalf("%v had %v, want %v", k, got, want)
+			}
+			checkReportTree(t, &tree, model, k.Ino)
+			checkReportTree(t, &earlierTree, earlierModel, k.Ino)
+		}
+	})
+}
+
+func checkReportTree(t *rapid.T, tree *reportTree, model map[ReportKey]*Report, ino uint64) {
+	want := slices.SortedFunc(maps.Values(model), func(a, b *Report) int { return a.compare(b.ReportKey) })
+	if got := slices.Collect(tree.Scan); !slices.Equal(got, want) || tree.Len() != len(want) {
+		t.Fatalf("%d reports: %v, want %v", tree.Len(), got, want)
+	}
+	want = slices.DeleteFunc(want, func(r *Report) bool { return r.Ino != ino })
+	if got := slices.Collect(func(yield func(*Report) bool) { tree.ScanResource(ino, yield) }); !slices.Equal(got, want) {
+		t.Fatalf("reports of %d: %v, want %v", ino, got, want)
+	}
+}
