@@ -136,7 +136,7 @@ func (o *openNodes) exportRemoved() (list []RemovedHandover) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range o.removed {
-		list = append(list, RemovedHandover{e.node, e.index})
+		list = append(list, RemovedHandover{exportNode(e.node), e.index})
 	}
 	return list
 }

@@ -148,8 +148,40 @@ type SnapshotHandover struct {
 
 // RemovedHandover is a removed node that is open, as it was when it ended in the state.
 type RemovedHandover struct {
-	Node  *state.Node
+	Node  *NodeHandover
 	Index uint64 // of the log entry; 0: not known
+}
+
+// NodeHandover is a state.Node with its contents.
+type NodeHandover struct {
+	Ino, Parent             uint64
+	Name                    string
+	Perm, UID, GID          uint32
+	Dir, Invalid, Ephemeral bool
+	Atime, Mtime, Ctime     int64
+	Generation              uint64
+	Value                   []byte
+	Xattrs                  []state.Attribute
+}
+
+func exportNode(n *state.Node) *NodeHandover {
+	return &NodeHandover{
+		Ino: n.Ino, Parent: n.Parent, Name: n.Name, Perm: n.Perm, UID: n.UID, GID: n.GID,
+		Dir: n.Dir, Invalid: n.Invalid, Ephemeral: n.Ephemeral, Atime: n.Atime, Mtime: n.Mtime, Ctime: n.Ctime,
+		Generation: n.Generation, Value: n.Value, Xattrs: n.Xattrs,
+	}
+}
+
+func importNode(x *NodeHandover) *state.Node {
+	if x == nil {
+		return nil
+	}
+	n := &state.Node{
+		Ino: x.Ino, Parent: x.Parent, Name: x.Name, Perm: x.Perm, UID: x.UID, GID: x.GID,
+		Dir: x.Dir, Invalid: x.Invalid, Ephemeral: x.Ephemeral, Atime: x.Atime, Mtime: x.Mtime, Ctime: x.Ctime,
+	}
+	n.SetContents(state.Contents{Generation: x.Generation, Value: x.Value, Xattrs: x.Xattrs})
+	return n
 }
 
 // RangeOwnerHandover is an owner of byte-range locks.

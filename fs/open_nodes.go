@@ -110,7 +110,7 @@ func (o *openNodes) truncate(ino uint64) syscall.Errno {
 		return syscall.ESTALE
 	}
 	empty := *e.node
-	empty.Value = nil
+	empty.SetContents(state.Contents{Generation: empty.Generation, Xattrs: empty.Xattrs})
 	o.removed[ino] = endedNode{node: &empty} // not the one that ended
 	return 0
 }

@@ -122,7 +122,7 @@ func (f *FS) importState(h Handover) {
 	}
 	f.handles.restore(h.FileUses, files)
 	for _, x := range h.Removed {
-		f.openNodes.noteEnd(endedNode{x.Node, x.Index})
+		f.openNodes.noteEnd(endedNode{importNode(x.Node), x.Index})
 	}
 	for _, node := range h.StaleSizes {
 		f.staleSizes.add(node, func() bool { return f.openNodes.isOpen(f.inoOf(node)) })

@@ -101,7 +101,7 @@ func (s *State) removeXattr(op *statepb.RemoveXattr, done *Change) {
 
 func (s *State) storeXattrs(old *Node, name string, xs []Attribute, done *Change) {
 	n := *old
-	n.Xattrs = xs
+	n.SetContents(Contents{Generation: n.Generation, Value: n.Value, Xattrs: xs})
 	n.advanceCtime(s.commandTime)
 	switch name {
 	case XattrEphemeral:

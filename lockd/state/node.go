@@ -37,9 +37,30 @@ type Node struct {
 	Atime, Mtime int64 // ns since the epoch
 	Ctime        int64 // likewise, and greater after each change, see advanceCtime
 
+	*Contents // never nil; copies of the node share it, so a change needs SetContents
+}
+
+// Contents are the value and the extended attributes of a node. They are allocated apart, since most lock files have neither.
+type Contents struct {
 	Generation uint64 // number of commits
 	Value      []byte
 	Xattrs     []Attribute // ordered by name
+}
+
+// noContents is the Contents of every node that has none.
+var noContents Contents
+
+func (c *Contents) isEmpty() bool {
+	return c.Generation == 0 && len(c.Value) == 0 && len(c.Xattrs) == 0
+}
+
+// SetContents replaces the contents of a node that no view has yet.
+func (n *Node) SetContents(c Contents) {
+	n.Contents = &noContents
+	if !c.isEmpty() {
+		n.Contents = new(Contents)
+		*n.Contents = c
+	}
 }
 
 // Attribute is an extended attribute.

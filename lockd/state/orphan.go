@@ -155,13 +155,8 @@ func CopyEnded(n *Node, index uint64) *statepb.EndedFile {
 
 // makeAgain makes a file that has ended an orphan of the session.
 func (s *State) makeAgain(ino uint64, f *statepb.EndedFile, session uint64) Code {
-	n := &Node{
-		Ino: ino, Perm: f.Perm, UID: f.Uid, GID: f.Gid, Atime: f.Atime, Mtime: f.Mtime, Ctime: f.Ctime,
-		Generation: f.Generation, Invalid: f.Invalid, Value: f.Value,
-	}
-	for _, x := range f.Xattrs {
-		n.Xattrs = append(n.Xattrs, Attribute{Name: string(x.Name), Value: x.Value})
-	}
+	n := &Node{Ino: ino, Perm: f.Perm, UID: f.Uid, GID: f.Gid, Atime: f.Atime, Mtime: f.Mtime, Ctime: f.Ctime, Invalid: f.Invalid}
+	n.SetContents(Contents{Generation: f.Generation, Value: f.Value, Xattrs: xattrsFromProto(f.Xattrs)})
 	switch {
 	case ino <= Root || s.cur.checkContents(n) != nil:
 		return Invalid

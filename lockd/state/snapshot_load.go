@@ -18,17 +18,22 @@ func (v *View) loadSession(x *statepb.SavedSession) error {
 	return nil
 }
 
+func xattrsFromProto(saved []*statepb.SavedXattr) (list []Attribute) {
+	for _, x := range saved {
+		list = append(list, Attribute{Name: string(x.Name), Value: x.Value})
+	}
+	return list
+}
+
 func (v *View) loadNode(x *statepb.SavedNode) error {
 	n := &Node{
 		Ino: x.Ino, Parent: x.Parent, Name: string(x.Name), Dir: x.Dir, Perm: x.Perm, UID: x.Uid, GID: x.Gid,
-		Atime: x.Atime, Mtime: x.Mtime, Ctime: x.Ctime, Generation: x.Generation, Invalid: x.Invalid, Value: x.Value,
+		Atime: x.Atime, Mtime: x.Mtime, Ctime: x.Ctime, Invalid: x.Invalid,
 	}
-	for _, a := range x.Xattrs {
-		if err := checkFields(a); err != nil {
-			return err
-		}
-		n.Xattrs = append(n.Xattrs, Attribute{Name: string(a.Name), Value: a.Value})
+	if err := checkAllFields(x.Xattrs); err != nil {
+		return err
 	}
+	n.SetContents(Contents{Generation: x.Generation, Value: x.Value, Xattrs: xattrsFromProto(x.Xattrs)})
 	if e, _ := n.Xattr(XattrEphemeral); string(e) == "1" {
 		n.Ephemeral = true
 	}

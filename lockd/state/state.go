@@ -57,7 +57,7 @@ func New() *State {
 
 		persistent: newPersistentTree(),
 	}
-	s.cur.nodes.Set(Root, &Node{Ino: Root, Dir: true, Perm: 0o755})
+	s.cur.nodes.Set(Root, &Node{Ino: Root, Dir: true, Perm: 0o755, Contents: &noContents})
 	return s
 }
 

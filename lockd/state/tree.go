@@ -81,7 +81,7 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 	}
 	n := &Node{
 		Ino: s.cur.nextIno, Parent: op.Parent, Name: name, Dir: op.Dir, Perm: op.Perm & 0o7777, UID: op.Uid, GID: op.Gid,
-		Atime: s.commandTime, Mtime: s.commandTime, Ctime: s.commandTime,
+		Atime: s.commandTime, Mtime: s.commandTime, Ctime: s.commandTime, Contents: &noContents,
 	}
 	s.cur.nextIno++
 	s.setNode(n)

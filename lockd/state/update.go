@@ -20,8 +20,8 @@ func (s *State) updateValues(op *statepb.Update, done *Change) {
 			s.makeNode(&statepb.Make{Parent: op.Dir, Name: f.Name, Perm: op.Perm, Uid: op.Uid, Gid: op.Gid}, &made)
 		}
 		n := *s.cur.Node(made.Ino)
-		n.Value, n.Mtime, n.Invalid = f.Value, s.commandTime, false
-		s.storeValue(&n, done.Session)
+		n.Mtime, n.Invalid = s.commandTime, false
+		s.storeValue(&n, f.Value, done.Session)
 	}
 }
 
@@ -64,7 +64,7 @@ func (v *View) CheckFileUpdate(dir uint64, f *statepb.FileUpdate) Code {
 	if code := v.checkName(dir, f.Name); code != OK {
 		return code
 	}
-	var file Node // a missing file has no number and generation 0
+	file := Node{Contents: &noContents} // a missing file has no number and generation 0
 	if n := v.Lookup(dir, string(f.Name)); n != nil {
 		file = *n
 	}

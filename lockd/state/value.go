@@ -26,7 +26,6 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 		return
 	}
 	n := *old
-	n.Value = value
 	switch {
 	case n.Dir: // its mtime is that of its entries
 	case op.Mtime != nil:
@@ -37,13 +36,13 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 	if writer {
 		n.Invalid = false
 	}
-	s.storeValue(&n, done.Session)
+	s.storeValue(&n, value, done.Session)
 	done.Generation = n.Generation
 }
 
-// storeValue stores the copy of a node that has a new value, as the next generation.
-func (s *State) storeValue(n *Node, session uint64) {
-	n.Generation++
+// storeValue stores the copy of a node with a new value, as the next generation.
+func (s *State) storeValue(n *Node, value []byte, session uint64) {
+	n.SetContents(Contents{Generation: n.Generation + 1, Value: value, Xattrs: n.Xattrs})
 	n.advanceCtime(s.commandTime)
 	s.setNode(n)
 	s.emit(Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation, Session: session})

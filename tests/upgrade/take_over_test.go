@@ -11,7 +11,7 @@ import (
 )
 
 // TestVersionsTakeOverFromEachOther has the present version take over from the last release on three hosts, give the mounts back, and take
-// them again. All that time one process holds a lock and another one waits for it.
+// them again. All that time one process holds a lock and has a removed file open, and another one waits for the lock.
 func TestVersionsTakeOverFromEachOther(t *testing.T) {
 	t.Parallel()
 	old := released.Last.BuildProgram(t)
@@ -29,6 +29,7 @@ func TestVersionsTakeOverFromEachOther(t *testing.T) {
 	token := holder.MustRun("exec 9<>$M/x && $BIN token 9")
 	waiter := c.Hosts[1].Shell(t).Start("flock $M/x cat $M/x")
 	holder.MustRun("$BIN notices 9 -w 60 | grep blocking")
+	holder.MustRun("printf 123456789abcdef > $M/removed && exec 8<$M/removed && rm $M/removed")
 	mustHold := func(value string) {
 		t.Helper()
 		if got := holder.MustRun("$BIN value 9 --set " + value + " && $BIN token 9"); got != token {
@@ -47,6 +48,10 @@ func TestVersionsTakeOverFromEachOther(t *testing.T) {
 			mustHold(fmt.Sprint(i))
 			compareStates(t, a, c.Hosts[2])
 		}
+	}
+
+	if got := holder.MustRun("cat <&8"); strings.TrimSpace(got) != "123456789abcdef" {
+		t.Errorf("the removed file has the value %q", got)
 	}
 
 	newCommands := []string{"$BIN commit $M/dir a=1", "$BIN run --persistent $M/y true", "$BIN run --adopt $M/y true"}
