@@ -11,12 +11,15 @@ import (
 // with few locks has so little that it would collect garbage many times a second.
 const heapRoom = 32 << 20
 
-// defaultGCPercent is the default of the Go runtime. With a large heap it is room enough.
+// defaultGCPercent is the default of the Go runtime.
 const defaultGCPercent = 100
+
+// minGCPercent is the room of a large heap. Every host has the whole state, so memory counts for more than the time of the collections.
+const minGCPercent = 50
 
 // gcPercent returns the percentage of a live heap that is at least heapRoom.
 func gcPercent(live uint64) int {
-	return max(defaultGCPercent, int(heapRoom*100/max(live, heapRoom/16)))
+	return max(minGCPercent, int(heapRoom*100/max(live, heapRoom/16)))
 }
 
 // keepHeapRoom sets the percentage after each garbage collection. A GOGC in the environment comes first.

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// TestHeapRoom checks that a small heap may grow by heapRoom, and a large one by its own size.
+// TestHeapRoom checks that a small heap may grow by heapRoom, and a large one by half its size.
 func TestHeapRoom(t *testing.T) {
-	for live, want := range map[uint64]int{0: 1600, 4 << 20: 800, 16 << 20: 200, 32 << 20: 100, 1 << 30: 100} {
+	for live, want := range map[uint64]int{0: 1600, 4 << 20: 800, 16 << 20: 200, 32 << 20: 100, 1 << 30: 50} {
 		if got := gcPercent(live); got != want {
 			t.Errorf("%d bytes: %d%%, want %d%%", live, got, want)
 		}
@@ -25,7 +25,7 @@ func TestHeapRoom(t *testing.T) {
 		return percent
 	}
 	large := [][]byte{make([]byte, 100<<20)}
-	for end := time.Now().Add(time.Minute); set() != defaultGCPercent; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); set() != minGCPercent; time.Sleep(time.Millisecond) {
 		runtime.GC()
 		if time.Now().After(end) {
 			t.Fatalf("with 100 MiB alive: %d%%", set())
