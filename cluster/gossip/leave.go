@@ -2,7 +2,9 @@ package gossip
 
 import (
 	"net"
+	"slices"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/serf/serf"
 )
@@ -10,10 +12,14 @@ import (
 // maxPinged is how many other hosts are pinged while this host leaves. They tell the rest.
 const maxPinged = 8
 
+// pingRoundTime is how long a host that does not answer delays the next round of pings.
+const pingRoundTime = 20 * time.Millisecond
+
 // Leave tells the other hosts that this one stops, so that they do not take it for failed. It still receives their messages until Close. It
 // takes some round trips, and up to two seconds if the hosts that seem to be alive do not answer.
 //
-// Memberlist sends the message with the next gossip or the next ping, whichever comes first. So Leave pings the others until it is done.
+// Memberlist sends the message with the next gossip or the next ping, whichever comes first. So Leave pings the others until it is done. It
+// pings them in rounds: memberlist sends a message only a few times, and the host that answers fastest would get all copies.
 //
 // Leave waits for a join that is under way, because the join ends with the message that this host is alive.
 func (g *Gossip) Leave() {
@@ -22,30 +28,44 @@ func (g *Gossip) Leave() {
 	}
 	g.joining.Lock()
 	defer g.joining.Unlock()
+	others := slices.DeleteFunc(g.serf.Members(), func(m serf.Member) bool { // not memberlist's own list, which changes while it is read
+		return m.Status != serf.StatusAlive || m.Name == g.self.Load().ID
+	})
+	if len(others) == 0 {
+		return
+	}
 	left := make(chan struct{})
 	var pings sync.WaitGroup
-	pinged := 0
-	for _, m := range g.serf.Members() { // not memberlist's own list, which changes while it is read
-		if m.Status != serf.StatusAlive || m.Name == g.self.Load().ID || pinged == maxPinged {
-			continue
+	pings.Go(func() {
+		for !isClosed(left) {
+			g.pingEach(others[:min(len(others), maxPinged)], &pings)
 		}
-		pinged++
-		address := &net.UDPAddr{IP: m.Addr, Port: int(m.Port)}
-		pings.Go(func() {
-			for !isClosed(left) {
-				if _, err := g.serf.Memberlist().Ping(m.Name, address); err != nil {
-					return
-				}
-			}
-		})
-	}
-	if pinged > 0 {
-		if err := g.serf.Leave(); err != nil {
-			g.log.Debug("gossip", "err", err)
-		}
+	})
+	if err := g.serf.Leave(); err != nil {
+		g.log.Debug("gossip", "err", err)
 	}
 	close(left)
 	pings.Wait()
+}
+
+// pingEach pings each host once, and waits up to pingRoundTime for the answers. The pings are added to a group, since they may take longer.
+func (g *Gossip) pingEach(hosts []serf.Member, pings *sync.WaitGroup) {
+	answered := make(chan struct{}, len(hosts))
+	for _, m := range hosts {
+		pings.Go(func() {
+			if _, err := g.serf.Memberlist().Ping(m.Name, &net.UDPAddr{IP: m.Addr, Port: int(m.Port)}); err == nil {
+				answered <- struct{}{}
+			}
+		})
+	}
+	timeout := time.After(pingRoundTime)
+	for range hosts {
+		select {
+		case <-answered:
+		case <-timeout:
+			return
+		}
+	}
 }
 
 func isClosed(ch <-chan struct{}) bool {
