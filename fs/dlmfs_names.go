@@ -194,7 +194,17 @@ func (d *dlmfsNames) acquire(c *lockd.Call, ino uint64, made bool) bool {
 		d.host.Release(&n.lock)
 		return false
 	}
+	if !d.isCurrent(ino, n) { // the name was released before its lock was requested, so nothing else would release that lock
+		d.host.Release(&n.lock)
+	}
 	return true
+}
+
+// isCurrent reports whether an entry is still that of its name.
+func (d *dlmfsNames) isCurrent(ino uint64, n *dlmfsName) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.names[ino] == n
 }
 
 // releaseUnused releases those of the names that no program of this host uses, so that a program can remove or move them through another
