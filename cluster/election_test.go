@@ -113,10 +113,10 @@ func TestLostElection(t *testing.T) {
 	insist(t, func() error { return propose(c.leader().Node, openSession("x", 1)) })
 	c.agree()
 	leader, stands, refuses := c.leader(), c.followers()[0], c.followers()[1]
-	if stands.id < refuses.id {
+	c.net.Freeze(leader.ip())
+	if (candidate{string(refuses.id), refuses.logEnd()}).precedes(candidate{string(stands.id), stands.logEnd()}) {
 		stands, refuses = refuses, stands
 	}
-	c.net.Freeze(leader.ip())
 	term, last := stands.raft.CurrentTerm()+1, leader.raft.LastIndex()
 	vote := raft.RequestVoteRequest{
 		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(leader.address)},
@@ -131,8 +131,7 @@ func TestLostElection(t *testing.T) {
 		n.leaderStopped.Store(&leaderStop{n.leader(), time.Now().Add(time.Hour)}) // as if the port of the leader refused it
 	}
 	signal(stands.checkLeader)
-	fixture.Eventually(t, "a leader", func() bool { t, _ := stands.leadership.get(); return t != nil })
-	if now := stands.raft.CurrentTerm(); now <= term {
+	if now := c.leader().raft.CurrentTerm(); now <= term { // the other voter wins if it has stored a last entry since
 		t.Errorf("elected in term %d, in which another host had a vote", now)
 	}
 	c.net.Thaw(leader.ip())
