@@ -129,6 +129,8 @@ func (h *handle) commitAtOnce(c *lockd.Call, owner uint64, commit *statepb.Commi
 			return err
 		case h.lock.Mode() != queue.None:
 			_, err = h.fs.host.Commit(c, &h.lock, commit)
+		case h.lock.Err() != nil: // the lock has no mode because it was lost since the caller's check
+			err = lockd.ErrLost
 		default:
 			err = h.fs.host.CommitInSession(c, session, commit)
 		}

@@ -117,7 +117,8 @@ type Listener interface {
 // CheckLock returns ErrLost once the lock is lost. It reads the clock itself, so it notices an expired lease at once. Each operation on a
 // descriptor calls it first.
 func (h *Host) CheckLock(l *Lock) error {
-	if l.lost.Load() || h.cfg.Now() >= h.session.leaseEnd.Load() && l.mode.Load() != 0 {
+	// lost is read last. It is set before the mode is cleared and before the next lease begins, so a loss during this call is not missed.
+	if h.cfg.Now() >= h.session.leaseEnd.Load() && l.mode.Load() != 0 || l.lost.Load() {
 		return ErrLost
 	}
 	return nil
