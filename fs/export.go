@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/fusemount"
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // Export returns what the next daemon needs of a suspended mount, and the descriptor of its device, which must go over with it. The host must
@@ -196,4 +197,12 @@ func (f *FS) importControlNode(x ControlNodeHandover) controlNode {
 	}
 	n, _ := controlRoot{}.lookup(f, x.Entry)
 	return n
+}
+
+func exportNode(n *state.Node) *NodeHandover {
+	return &NodeHandover{
+		Ino: n.Ino, Parent: n.Parent, Name: n.Name, Perm: n.Perm, UID: n.UID, GID: n.GID,
+		Dir: n.Dir, Invalid: n.Invalid, Ephemeral: n.Ephemeral, Atime: n.Atime, Mtime: n.Mtime, Ctime: n.Ctime,
+		Generation: n.Generation, Value: n.Value, Xattrs: n.Xattrs,
+	}
 }

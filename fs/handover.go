@@ -152,7 +152,7 @@ type RemovedHandover struct {
 	Index uint64 // of the log entry; 0: not known
 }
 
-// NodeHandover is a state.Node with its contents.
+// NodeHandover is a state.Node with all fields at one level, as daemons of every version encode it. gob would nest the embedded Contents.
 type NodeHandover struct {
 	Ino, Parent             uint64
 	Name                    string
@@ -162,26 +162,6 @@ type NodeHandover struct {
 	Generation              uint64
 	Value                   []byte
 	Xattrs                  []state.Attribute
-}
-
-func exportNode(n *state.Node) *NodeHandover {
-	return &NodeHandover{
-		Ino: n.Ino, Parent: n.Parent, Name: n.Name, Perm: n.Perm, UID: n.UID, GID: n.GID,
-		Dir: n.Dir, Invalid: n.Invalid, Ephemeral: n.Ephemeral, Atime: n.Atime, Mtime: n.Mtime, Ctime: n.Ctime,
-		Generation: n.Generation, Value: n.Value, Xattrs: n.Xattrs,
-	}
-}
-
-func importNode(x *NodeHandover) *state.Node {
-	if x == nil {
-		return nil
-	}
-	n := &state.Node{
-		Ino: x.Ino, Parent: x.Parent, Name: x.Name, Perm: x.Perm, UID: x.UID, GID: x.GID,
-		Dir: x.Dir, Invalid: x.Invalid, Ephemeral: x.Ephemeral, Atime: x.Atime, Mtime: x.Mtime, Ctime: x.Ctime,
-	}
-	n.SetContents(state.Contents{Generation: x.Generation, Value: x.Value, Xattrs: x.Xattrs})
-	return n
 }
 
 // RangeOwnerHandover is an owner of byte-range locks.

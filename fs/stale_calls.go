@@ -154,7 +154,7 @@ func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
 	return f.nodeOfStaleCall(h, ino)
 }
 
-// removedNodeForAttr is removedNode for a GETATTR.
+// removedNodeForAttr returns the removed node with which a GETATTR is answered, or the error.
 //
 // inotify_add_watch(2) checks the permissions after its path walk, and the kernel does not repeat that call. So it gets the removed node at
 // once, as on a local disk. The node has no link, which makes the kernel raise IN_DELETE_SELF for the new watch.

@@ -9,6 +9,7 @@ import (
 	"github.com/lockfs/lockfs/fs/fusemount"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // TakeOver returns a mount that another daemon serves until now, see Mounted.Export. The mount point, the view and the permissions are those
@@ -257,4 +258,16 @@ func (d *dlmfsNames) restore(x DlmfsNameHandover) {
 	if x.Lock.Held.Mode != queue.None || x.Lock.Lost {
 		d.host.ImportLock(&n.lock, x.Ino, x.Lock)
 	}
+}
+
+func importNode(x *NodeHandover) *state.Node {
+	if x == nil {
+		return nil
+	}
+	n := &state.Node{
+		Ino: x.Ino, Parent: x.Parent, Name: x.Name, Perm: x.Perm, UID: x.UID, GID: x.GID,
+		Dir: x.Dir, Invalid: x.Invalid, Ephemeral: x.Ephemeral, Atime: x.Atime, Mtime: x.Mtime, Ctime: x.Ctime,
+	}
+	n.SetContents(state.Contents{Generation: x.Generation, Value: x.Value, Xattrs: x.Xattrs})
+	return n
 }

@@ -4,6 +4,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
 	"testing"
 	"time"
 )
@@ -20,9 +21,9 @@ func TestHeapRoom(t *testing.T) {
 	defer debug.SetGCPercent(before)
 	keepHeapRoom()
 	set := func() int {
-		percent := debug.SetGCPercent(defaultGCPercent)
-		debug.SetGCPercent(percent)
-		return percent
+		percent := []metrics.Sample{{Name: "/gc/gogc:percent"}}
+		metrics.Read(percent)
+		return int(percent[0].Value.Uint64())
 	}
 	large := [][]byte{make([]byte, 100<<20)}
 	for end := time.Now().Add(time.Minute); set() != minGCPercent; time.Sleep(time.Millisecond) {

@@ -108,7 +108,7 @@ func (v *View) checkNode(ino uint64, n *Node) error {
 // checkContents checks the number, mode, value and attributes of a node.
 func (v *View) checkContents(n *Node) error {
 	switch {
-	case n.Contents == nil || n.isEmpty() != (n.Contents == &noContents):
+	case n.Contents == nil || n.hasNoContents() != (n.Contents == &noContents):
 		return fmt.Errorf("the contents of node %d were not set by SetContents", n.Ino)
 	case n.Ino == 0 || n.Ino >= v.nextIno || n.Perm > 0o7777:
 		return fmt.Errorf("node %d (next %d) has mode %o", n.Ino, v.nextIno, n.Perm)

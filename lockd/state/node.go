@@ -50,15 +50,15 @@ type Contents struct {
 // noContents is the Contents of every node that has none.
 var noContents Contents
 
-func (c *Contents) isEmpty() bool {
+func (c *Contents) hasNoContents() bool {
 	return c.Generation == 0 && len(c.Value) == 0 && len(c.Xattrs) == 0
 }
 
 // SetContents replaces the contents of a node that no view has yet.
 func (n *Node) SetContents(c Contents) {
 	n.Contents = &noContents
-	if !c.isEmpty() {
-		n.Contents = new(Contents)
+	if !c.hasNoContents() {
+		n.Contents = new(Contents) // &c would allocate for empty contents too
 		*n.Contents = c
 	}
 }
