@@ -33,6 +33,7 @@ type staleCalls struct {
 // staleCall is a thread's call since its ESTALE.
 type staleCall struct {
 	since       time.Time
+	awaitedName inotify.Name    // see expectLookup; zero: none
 	lookups     [2]lookupResult // the results of its last LOOKUPs and MKNODs of different names, the newest last
 	releaseFile func()          // releases the file that keepUntilOpen keeps for it; nil: none
 }
@@ -73,6 +74,17 @@ func (s *staleCalls) add(thread uint32) {
 	s.count.Store(int64(len(s.calls)))
 }
 
+// expectLookup lets the time of a thread's call begin again at its next LOOKUP of a name. For RMDIR and RENAME the kernel first takes the lock
+// of the directory, which other calls may hold for longer than staleCallTime.
+func (s *staleCalls) expectLookup(thread uint32, name inotify.Name) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if call, ok := s.calls[thread]; ok {
+		call.awaitedName = name
+		s.calls[thread] = call
+	}
+}
+
 // noteLookup notes the answer to a LOOKUP or MKNOD of a thread.
 func (s *staleCalls) noteLookup(thread uint32, name inotify.Name, ino uint64) {
 	if s.count.Load() == 0 {
@@ -81,6 +93,9 @@ func (s *staleCalls) noteLookup(thread uint32, name inotify.Name, ino uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if call, ok := s.calls[thread]; ok {
+		if call.awaitedName == name {
+			call.since, call.awaitedName = time.Now(), inotify.Name{}
+		}
 		if call.lookups[1].Name != name { // the kernel looks a name up twice if its meaning has changed
 			call.lookups[0] = call.lookups[1]
 		}
@@ -249,6 +264,7 @@ func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...
 	}
 	if !repeated {
 		f.staleCalls.add(h.Pid)
+		f.staleCalls.expectLookup(h.Pid, names[0])
 		return syscall.ESTALE
 	}
 	for i, n := range current {

@@ -26,3 +26,19 @@ func TestRmdirAfterStaleCall(t *testing.T) {
 	r.lookup(r.posix, rootIno, "dir")
 	r.wantStatus("the repeated rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.OK)
 }
+
+// TestRepeatedRmdirMayWaitForItsDirectory repeats an rmdir long after its ESTALE, as when other calls hold the kernel's lock of the parent.
+func TestRepeatedRmdirMayWaitForItsDirectory(t *testing.T) {
+	r := newRig(t)
+	h := header(rootIno, 0)
+	r.wantStatus("mkdir", r.posix.Mkdir(nil, &fuse.MkdirIn{InHeader: h, Mode: 0o755}, "dir", new(fuse.EntryOut)), fuse.OK)
+	r.posix.invalidations = invalidation.New(func(*invalidation.Invalidation) {})
+	r.posix.invalidations.Inode(1, rootIno, 0, 0)
+	r.wantStatus("the first rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.Status(syscall.ESTALE))
+
+	call := r.posix.staleCalls.calls[h.Pid]
+	call.since = call.since.Add(-2 * staleCallTime)
+	r.posix.staleCalls.calls[h.Pid] = call
+	r.lookup(r.posix, rootIno, "dir")
+	r.wantStatus("the repeated rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.OK)
+}
