@@ -26,6 +26,7 @@ fails with EIO. What it has written and not committed is dropped, and a value th
 revoke also ends persistent locks, and the orphan locks that they become.
 
 HOLDER is needed if several processes hold the lock: HOST:PID as lockfs ls shows it, or HOST for all of that host.
+Other hosts learn of a holder about 50 ms after its grant. Until then revoke on these hosts says that PATH is free.
 
 If the host of the holder does not answer, revoke waits for the end of its session, after which the host has no lock.
 Root and the owner of PATH may do this.`,
