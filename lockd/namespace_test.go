@@ -75,9 +75,9 @@ func TestRemoveRecalls(t *testing.T) {
 		if err := host2.CheckLock(a.l); err != nil {
 			t.Errorf("its lock: %v", err)
 		}
-		host2.Release(a.l)
 		m2.SetDeaf(true)
 		m2.SetCut(true)
+		host2.Release(a.l) // after the cut, so that the host cannot give up its host lock
 		if d, err := remove(); err != lockd.ErrBusy || d < 900*time.Millisecond || d > 1100*time.Millisecond {
 			t.Errorf("the other host is cut off: %v after %v", err, d)
 		}

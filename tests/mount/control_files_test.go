@@ -2,6 +2,7 @@ package mount
 
 import (
 	"testing"
+	"time"
 
 	"github.com/lockfs/lockfs/tests/harness"
 )
@@ -31,7 +32,12 @@ except OSError: os.write(1, os.read(fd, 4096))
 	}
 	s.MustRun("exec 9<&-")
 
-	s.MustRun("cp $M/.lockfs/snapshot $T/s1 && cat $M/.lockfs/snapshot > $T/s2 && dd if=$M/.lockfs/snapshot of=$T/s3 bs=777 status=none")
+	readIndex := func() string { return s.MustRun("grep ^index= $M/.lockfs/status") }
+	harness.WaitUntil(t, time.Minute, "three snapshots are of one state", func() (string, bool) { // the close above causes entries later
+		index := readIndex()
+		s.MustRun("cp $M/.lockfs/snapshot $T/s1 && cat $M/.lockfs/snapshot > $T/s2 && dd if=$M/.lockfs/snapshot of=$T/s3 bs=777 status=none")
+		return index, index == readIndex()
+	})
 	s.MustRun("test $(stat -c %s $T/s1) -gt 200000 && test $(stat -c %s $T/s1) = $(stat -c %s $T/s2) && test $(stat -c %s $T/s1) = $(stat -c %s $T/s3)")
 	s.MustRun("timeout 20 head -c 10 $M/.lockfs/snapshot >/dev/null && timeout 20 head -c 10 $M/.lockfs/snapshot >/dev/null && cat $M/.lockfs/snapshot >/dev/null")
 

@@ -11,6 +11,8 @@ import (
 
 // prepareApart returns a daemon whose every run is in a mount namespace of its own, as containers are. The directory of its mount points is
 // shared with them if propagation is "shared".
+//
+// Its test must not be parallel. A new namespace gets copies of the mounts of all running tests, whose daemons then find their old mounts in use.
 func prepareApart(t *testing.T, propagation string) *harness.Daemon {
 	t.Helper()
 	d := harness.Prepare(t, harness.Options{
@@ -33,7 +35,6 @@ func prepareApart(t *testing.T, propagation string) *harness.Daemon {
 
 // TestTakeOverInAnotherMountNamespace replaces a daemon by one in another mount namespace, twice, while a lock is held and awaited.
 func TestTakeOverInAnotherMountNamespace(t *testing.T) {
-	t.Parallel()
 	d := prepareApart(t, "shared")
 	d.Start()
 	holder, waiter := d.Shell(t), d.Shell(t)
@@ -63,7 +64,6 @@ func TestTakeOverInAnotherMountNamespace(t *testing.T) {
 
 // TestTakeOverWithoutTheMountIsRefused starts the next run where it does not see the mounts. The running daemon goes on.
 func TestTakeOverWithoutTheMountIsRefused(t *testing.T) {
-	t.Parallel()
 	d := prepareApart(t, "shared")
 	d.Start()
 	s := d.Shell(t)

@@ -1,13 +1,11 @@
 package recovery
 
 import (
-	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/lockfs/lockfs/tests/actor"
-	"github.com/lockfs/lockfs/tests/harness"
 )
 
 // TestOldSessionKeepsLocksInUse kills the daemon while a process holds a lock, and starts it again. The process may still work under the
@@ -64,36 +62,20 @@ func TestOldSessionKeepsLocksInUse(t *testing.T) {
 // that use its mounts.
 func TestOldSessionEndsWithoutProcesses(t *testing.T) {
 	t.Parallel()
-	d := restartWithoutProcesses(t)
+	d := prepareDaemon(t, "--session-ttl", hour, "--log-level", "debug")
+	d.Start()
+	a := actor.Start(t, d.LockMount)
+	a.MustReturn("ok", "open f rdwr,creat a", "write f one", "close f")
+	a.MustReturn("ok", "open f rdwr,creat held", "write f two", "fsync f", "write f three")
+	d.Kill()
+	a.Kill()
+	d.Start()
 	b := actor.Start(t, d.LockMount)
 	b.MustReturn("ok", "open f rdwr held", "open g rdwr a")
 	b.MustReturn(`"two"`, "pread f 0 10")
 	b.MustReturn(`"one"`, "pread g 0 10")
 	b.MustReturn("0", "xattr held user.lockfs.valid")
 	b.MustReturn("1", "xattr a user.lockfs.valid")
-}
-
-// restartWithoutProcesses returns a daemon that was killed with the holder of a lock, and has found no user of its old mounts.
-//
-// Device numbers belong to the machine. If a test in another mount namespace gets that of an old mount, the daemon cannot tell the two
-// apart, and must keep the session. So there are several attempts.
-func restartWithoutProcesses(t *testing.T) *harness.Daemon {
-	t.Helper()
-	for range 3 {
-		d := prepareDaemon(t, "--session-ttl", hour, "--log-level", "debug")
-		d.Start()
-		a := actor.Start(t, d.LockMount)
-		a.MustReturn("ok", "open f rdwr,creat a", "write f one", "close f")
-		a.MustReturn("ok", "open f rdwr,creat held", "write f two", "fsync f", "write f three")
-		d.Kill()
-		a.Kill()
-		d.Start()
-		if !strings.Contains(d.Log(), "can_end=false") {
-			return d
-		}
-	}
-	t.Fatal("each daemon has found a user of its old mounts")
-	return nil
 }
 
 // TestWaitingCallsEndWithTheDaemon kills the daemon while calls of each kind wait for it. Each returns an error, and so does every later
