@@ -97,7 +97,11 @@ func ignoreNotCached(err error) error {
 	return err
 }
 
-// invalidate writes an invalidation of the queue. ENODEV means that the connection has ended, and with it the kernel's cache.
+// isConnected reports whether the kernel accepts notifications. Before INIT and after the end of the connection, recent kernels answer each
+// notification with EINVAL, as if it were malformed. So isConnected sends one that is well-formed and changes nothing: no node has the ID 0.
+func (w *notificationWriter) isConnected() bool { return errors.Is(w.dropAttributes(0), unix.ENOENT) }
+
+// invalidate writes an invalidation of the queue. Without a connection the kernel has no cache, so a failure does not matter then.
 func (w *notificationWriter) invalidate(v *invalidation.Invalidation) {
 	var err error
 	switch v.Kind {
@@ -111,7 +115,7 @@ func (w *notificationWriter) invalidate(v *invalidation.Invalidation) {
 			err = w.InvalEntry(v.Ino, v.Name, v.Flags)
 		}
 	}
-	if err != nil && !errors.Is(err, unix.ENODEV) {
+	if err != nil && !errors.Is(err, unix.ENODEV) && w.isConnected() {
 		w.logger.Error("the kernel refused an invalidation", "node", v.Ino, "name", v.Name, "err", err)
 	}
 }
