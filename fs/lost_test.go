@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"errors"
 	"syscall"
 	"testing"
 	"time"
@@ -8,7 +9,9 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // lease is a host with open files, for tests that end its lease.
@@ -39,6 +42,15 @@ func newLease(t *testing.T) *lease {
 	l.ranged = r.open(r.posix, r.makeFile(r.lock, "d"), syscall.O_RDWR, 0, fuse.OK)
 	r.setRange(l.ranged, syscall.F_WRLCK, 0, 9, rangeOwnerID, fuse.OK)
 	return l
+}
+
+// replaceSession ends the host's session and waits for the next one.
+func (l *lease) replaceSession() {
+	old := l.host.Session()
+	l.log.EndSession(old)
+	for l.host.Session() == old || l.host.CheckLease() != nil {
+		time.Sleep(time.Millisecond)
+	}
 }
 
 // ioctl sends a request whose payload prepare encodes.
@@ -209,11 +221,7 @@ func TestRangesLost(t *testing.T) {
 	second := l.open(l.posix, node, syscall.O_RDWR, 0, fuse.OK) // of the same process
 	heir := l.open(l.posix, node, syscall.O_RDWR, 0, fuse.OK)
 	l.write(l.posix, l.ranged, 0, "under", rangeOwnerID, fuse.OK)
-	old := l.host.Session()
-	l.log.EndSession(old)
-	for l.host.Session() == old || l.host.CheckLease() != nil {
-		time.Sleep(time.Millisecond)
-	}
+	l.replaceSession()
 	l.write(l.posix, l.ranged, 0, "x", rangeOwnerID, fuse.EIO)
 	l.write(l.posix, l.ranged, 0, "x", 5, fuse.EIO) // another owner, through the same descriptor
 	l.write(l.posix, second, 0, "x", rangeOwnerID, fuse.EIO)
@@ -226,4 +234,17 @@ func TestRangesLost(t *testing.T) {
 	l.setRange(l.ranged, syscall.F_WRLCK, 0, 9, rangeOwnerID, fuse.OK)
 	l.write(l.posix, l.ranged, 1, "N", rangeOwnerID, fuse.OK)
 	l.wantValue(node, "UNder")
+}
+
+// TestFlockLostBeforeCommit loses a flock(2) between the check of a write and its commit. The write must not pass as one without a lock.
+func TestFlockLostBeforeCommit(t *testing.T) {
+	l := newLease(t)
+	l.write(l.posix, l.flocked, 0, "under", writer, fuse.OK)
+	l.replaceSession()
+	h, request := l.posix.handles.get(l.flocked).(*handle), header(0, 0)
+	err := h.commitAtOnce(l.posix.call(&request, nil), writer, &statepb.Commit{Change: &statepb.Commit_Whole{Whole: []byte("late")}})
+	if !errors.Is(err, lockd.ErrLost) {
+		t.Errorf("the commit returns %v, want %v", err, lockd.ErrLost)
+	}
+	l.wantValue(h.ino, "under")
 }
