@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"runtime"
 	"testing"
 
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -220,34 +219,4 @@ func BenchmarkSnapshot(b *testing.B) {
 			}
 		}
 	})
-}
-
-// TestMemory logs the memory of a small file with its name, its value and one host lock, and fails if it grows much.
-func TestMemory(t *testing.T) {
-	const files = 100_000
-	heap := func() uint64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.GC()
-		runtime.ReadMemStats(&m)
-		return m.HeapAlloc
-	}
-	before := heap()
-	s, q := newFilledState(t, files, true)
-	locked := heap()
-	v := s.View()
-	for ino := range v.nodes.Len() {
-		if n := v.Node(uint64(ino + 1)); n != nil && !n.Dir {
-			q.apply(t, s, 1, &statepb.Commit{Ino: n.Ino, Change: &statepb.Commit_Whole{Whole: []byte("16 bytes of text")}})
-		}
-	}
-	v = nil
-	s.View()
-	valued := heap()
-	each := (locked - before) / files
-	t.Logf("a file with its name and one host lock: %d bytes; with a value of 16 bytes: %d", each, (valued-before)/files)
-	if each > 220 {
-		t.Errorf("%d bytes a file, at most 220 are to be", each)
-	}
-	runtime.KeepAlive(s)
 }

@@ -162,7 +162,7 @@ func (v *View) checkTree() error {
 		}
 		var next []uint64
 		for _, dir := range level {
-			v.names.Ascend(&Node{Parent: dir}, func(e *Node) bool {
+			v.names.AscendGreaterOrEqual(&Node{Parent: dir}, func(e *Node) bool {
 				if e.Parent != dir {
 					return false
 				}

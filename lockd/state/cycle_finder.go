@@ -205,7 +205,7 @@ func (f *cycleFinder) visitLocksBelow(w *Report) {
 		})
 		return f.canContinue()
 	}
-	f.state.reportIndex.waits.Scan(visit)
+	f.state.reportIndex.waits.Ascend(visit)
 	for ino := range f.state.cur.RangeFiles() {
 		f.eachRangeWait(ino, visit)
 	}

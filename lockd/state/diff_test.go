@@ -17,7 +17,7 @@ type namedTree struct {
 
 func treeOf(v *View) namedTree {
 	t := namedTree{map[dirent]bool{}, map[uint64]string{}}
-	v.names.Scan(func(n *Node) bool { t.names[dirent{n.Parent, n.Ino, n.Name}] = true; return true })
+	v.names.Ascend(func(n *Node) bool { t.names[dirent{n.Parent, n.Ino, n.Name}] = true; return true })
 	v.nodes.Scan(func(ino uint64, n *Node) bool {
 		if !n.IsOrphan() {
 			t.nodes[ino] = describeNode(n)

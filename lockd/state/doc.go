@@ -55,9 +55,10 @@
 //
 // # Views and memory
 //
-// The trees are copy-on-write: tries (inode_map.go) for nodes, host locks and the first report of each resource (report_tree.go),
-// B-trees (tidwall/btree) for all else. A copy is O(1), and
-// the next change copies only the tree nodes on its path, so a view after every entry costs little. TestMemory has the bytes of a file.
+// The trees are copy-on-write: tries (inode_map.go) where the key is an inode number, and B-trees (google/btree) for all else. A copy is
+// O(1), and the next change copies only the tree nodes on its path, so a view after every entry costs little. TestMemory has the bytes of
+// a file. A B-tree whose split nodes share an array, as tidwall/btree, would keep replaced values in memory.
+//
 // Contended locks, byte ranges and sessions are written in place. They carry the epoch in which they were made, and are cloned before a
 // write once a view shares them.
 //

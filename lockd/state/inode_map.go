@@ -128,6 +128,14 @@ func (m *inodeMap[V]) deleteBelow(link **inodeBranch[V], ino uint64, shift uint)
 	}
 }
 
+// Keys returns the inode numbers in order.
+func (m *inodeMap[V]) Keys() (inos []uint64) {
+	for ino := range m.Scan {
+		inos = append(inos, ino)
+	}
+	return inos
+}
+
 // Scan yields the elements in order of the inode numbers, until yield returns false.
 func (m *inodeMap[V]) Scan(yield func(uint64, V) bool) {
 	if m.root != nil {

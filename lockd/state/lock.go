@@ -7,12 +7,12 @@ import (
 
 func (s *State) setLock(ino uint64, l lock) {
 	s.cur.locks.Set(ino, l)
-	s.changedParts |= partLocks
+	s.changedParts |= partRest
 }
 
 func (s *State) deleteLock(ino uint64) {
 	s.cur.locks.Delete(ino)
-	s.changedParts |= partLocks
+	s.changedParts |= partRest
 }
 
 // removeIfEphemeral removes a file without locks if its directory is ephemeral.
@@ -411,6 +411,6 @@ func (s *State) dropNodeLocks(ino uint64) {
 		}
 	}
 	if _, found := s.cur.delays.Delete(ino); found {
-		s.changedParts |= partDelays
+		s.changedParts |= partRest
 	}
 }

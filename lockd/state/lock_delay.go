@@ -15,7 +15,7 @@ func (s *State) startLockDelay(ino, session uint64, d int64) {
 	if _, found := s.cur.delays.Set(ino, lockDelay{duration: d}); !found {
 		s.emit(Change{Kind: LockDelayStarted, Ino: ino, Session: session})
 	}
-	s.changedParts |= partDelays
+	s.changedParts |= partRest
 }
 
 // expireLockDelays ends the lock delays that are over by the leader's clock.
@@ -33,7 +33,7 @@ func (s *State) expireLockDelays(clock uint64, now int64) {
 	for _, ino := range unstarted {
 		d, _ := s.cur.delays.Get(ino)
 		s.cur.delays.Set(ino, lockDelay{duration: d.duration, until: now + d.duration, clockID: clock})
-		s.changedParts |= partDelays
+		s.changedParts |= partRest
 	}
 	s.endLockDelays(expired)
 }
@@ -42,7 +42,7 @@ func (s *State) expireLockDelays(clock uint64, now int64) {
 func (s *State) endLockDelays(inos []uint64) {
 	for _, ino := range inos {
 		s.cur.delays.Delete(ino)
-		s.changedParts |= partDelays
+		s.changedParts |= partRest
 		s.emit(Change{Kind: LockDelayEnded, Ino: ino})
 		c := s.writableLock(ino)
 		s.recordGrants(ino, c, c.q.SetCeiling(queue.EX))

@@ -20,9 +20,6 @@ const (
 
 // Node is a file or directory, and so a resource with its value block. Value, Generation and Invalid of a directory are those of its
 // file `.lock`. A Node is immutable and shared by views; a change makes a new one.
-//
-// Neither Node nor any other type in the trees may have a method Copy or IsoCopy, because the trees would call it for every element
-// that they copy.
 type Node struct {
 	Ino    uint64
 	Parent uint64 // 0 for the root and for orphans

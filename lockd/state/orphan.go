@@ -85,7 +85,7 @@ func (s *State) keepersOf(n *Node, r removal) (keepers []uint64) {
 
 func (s *State) setKeepers(ino uint64, keepers []uint64) {
 	s.cur.orphans.Set(ino, keepers)
-	s.changedParts |= partOrphans
+	s.changedParts |= partRest
 }
 
 func (s *State) forgetOrphan(op *statepb.Forget, done *Change) {

@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/tidwall/btree"
+	"github.com/google/btree"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -56,9 +56,9 @@ func (p *PersistentLock) setHolder(host string, h *statepb.Holder) {
 }
 
 func newPersistentTree() *btree.BTreeG[*PersistentLock] {
-	return btree.NewBTreeGOptions(func(a, b *PersistentLock) bool {
+	return btree.NewG(treeDegree, func(a, b *PersistentLock) bool {
 		return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Session, b.Session), cmp.Compare(a.ID, b.ID)) < 0
-	}, btree.Options{NoLocks: true, Degree: treeDegree})
+	})
 }
 
 // PersistentLock returns the lock with this key, or nil. It is immutable.
@@ -72,13 +72,15 @@ func (v *View) PersistentLocks(ino uint64) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) {
 		if v.persistent.Len() > 0 {
 			first := &PersistentLock{PersistentKey: PersistentKey{Ino: ino}}
-			v.persistent.Ascend(first, func(p *PersistentLock) bool { return p.Ino == ino && yield(p) })
+			v.persistent.AscendGreaterOrEqual(first, func(p *PersistentLock) bool { return p.Ino == ino && yield(p) })
 		}
 	}
 }
 
 // AllPersistentLocks returns the persistent locks and orphan locks of all resources.
-func (v *View) AllPersistentLocks() iter.Seq[*PersistentLock] { return v.persistent.Scan }
+func (v *View) AllPersistentLocks() iter.Seq[*PersistentLock] {
+	return func(yield func(*PersistentLock) bool) { v.persistent.Ascend(yield) }
+}
 
 func (v *View) hasPersistentLock(ino uint64) bool {
 	for range v.PersistentLocks(ino) {
@@ -131,7 +133,7 @@ func (m persistentModes) neededMode(ino, session uint64) (needed queue.Mode) {
 }
 
 func (s *State) addPersistent(p *PersistentLock) {
-	s.cur.persistent.Set(p)
+	s.cur.persistent.ReplaceOrInsert(p)
 	s.persistentModes.add(&s.cur, p, 1)
 	s.changedParts |= partPersistent
 }

@@ -237,7 +237,7 @@ func (s *State) storeRanges(ino uint64, f *fileRanges) {
 			i = 0
 		}
 	}
-	s.changedParts |= partRanges
+	s.changedParts |= partRest
 	if len(f.held) > 0 || len(f.waits) > 0 {
 		s.cur.ranges.Set(ino, f)
 		return
@@ -394,7 +394,7 @@ func (s *State) dropNodeRanges(ino uint64) {
 	if !ok {
 		return
 	}
-	s.changedParts |= partRanges
+	s.changedParts |= partRest
 	for i := range f.held {
 		s.addRangeCount(f.held[i].Session, -1)
 	}

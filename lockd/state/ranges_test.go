@@ -55,7 +55,7 @@ func TestSplitRangesAreCounted(t *testing.T) {
 	if c := code(&statepb.RangeUnlock{Ino: 3, Owner: 1, Start: 1 << 20, End: MaxOffset}); c != OK {
 		t.Errorf("unlocking the end of the last part: %v", c)
 	}
-	if c := code(&statepb.RangeUnlock{Ino: 3, Owner: 1, All: true}); c != OK || len(s.cur.ranges.Keys()) > 0 {
+	if c := code(&statepb.RangeUnlock{Ino: 3, Owner: 1, All: true}); c != OK || s.cur.ranges.Len() > 0 {
 		t.Errorf("unlocking everything: %v", c)
 	}
 	if err := s.Check(); err != nil {

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"iter"
 
-	"github.com/tidwall/btree"
+	"github.com/google/btree"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -28,14 +28,13 @@ type heir struct {
 }
 
 func newReportIndex() reportIndex {
-	options := btree.Options{NoLocks: true, Degree: treeDegree}
 	return reportIndex{
 		locks:     newReportTree(),
-		waits:     btree.NewBTreeGOptions(func(a, b *Report) bool { return a.comparePlace(b) < 0 }, options),
-		byProcess: btree.NewBTreeGOptions(func(a, b *Report) bool { return a.compareProcess(b) < 0 }, options),
-		heirs: btree.NewBTreeGOptions(func(a, b heir) bool {
+		waits:     btree.NewG(treeDegree, func(a, b *Report) bool { return a.comparePlace(b) < 0 }),
+		byProcess: btree.NewG(treeDegree, func(a, b *Report) bool { return a.compareProcess(b) < 0 }),
+		heirs: btree.NewG(treeDegree, func(a, b heir) bool {
 			return cmp.Or(a.lock.compare(b.lock), a.wait.compare(b.wait.ReportKey)) < 0
-		}, options),
+		}),
 	}
 }
 
@@ -80,17 +79,17 @@ func compareBool(a, b bool) int {
 
 func (g *reportIndex) add(r *Report) {
 	if r.Tgid != 0 {
-		g.byProcess.Set(r)
+		g.byProcess.ReplaceOrInsert(r)
 	}
 	if !r.IsWait() {
 		g.locks.Set(r)
 		return
 	}
 	if r.Kind != ReportRange { // its queue is in fileRanges
-		g.waits.Set(r)
+		g.waits.ReplaceOrInsert(r)
 	}
 	for k := range r.delayedKeys() {
-		g.heirs.Set(heir{k, r})
+		g.heirs.ReplaceOrInsert(heir{k, r})
 	}
 }
 
@@ -146,7 +145,7 @@ func (r *Report) delayedKeys() iter.Seq[ReportKey] {
 // the processes for whose exit a holder waits.
 func (g *reportIndex) waitsOfHolders(h *Report) (waits []*Report) {
 	waits = g.waitsOfProcess(h.Session, h.Tgid)
-	g.heirs.Ascend(heir{lock: h.ReportKey, wait: &minReport}, func(x heir) bool {
+	g.heirs.AscendGreaterOrEqual(heir{lock: h.ReportKey, wait: &minReport}, func(x heir) bool {
 		if x.lock != h.ReportKey {
 			return false
 		}
@@ -176,7 +175,7 @@ func (g *reportIndex) findProcess(session uint64, tgid uint32) (p *Process) {
 	if tgid == 0 {
 		return nil
 	}
-	g.byProcess.Ascend(g.processKey(session, tgid, ReportHeld), func(r *Report) bool {
+	g.byProcess.AscendGreaterOrEqual(g.processKey(session, tgid, ReportHeld), func(r *Report) bool {
 		if r.Session == session && r.Tgid == tgid {
 			p = r.Process
 		}
@@ -190,7 +189,7 @@ func (g *reportIndex) waitsOfProcess(session uint64, tgid uint32) (waits []*Repo
 	if tgid == 0 {
 		return nil
 	}
-	g.byProcess.Ascend(g.processKey(session, tgid, ReportWait), func(r *Report) bool {
+	g.byProcess.AscendGreaterOrEqual(g.processKey(session, tgid, ReportWait), func(r *Report) bool {
 		if r.Session != session || r.Tgid != tgid {
 			return false
 		}
@@ -205,7 +204,9 @@ func (g *reportIndex) waitsOfProcess(session uint64, tgid uint32) (waits []*Repo
 func (g *reportIndex) eachDelayedLock(v *View, w *Report, f func(*Report) bool) {
 	more := true
 	if w.Tgid != 0 {
-		g.byProcess.Ascend(g.processKey(w.Session, w.Tgid, ReportHeld), func(r *Report) bool {
+		// Not processKey: f may call it, and the tree reads the key again in each of its nodes.
+		first := &Report{ReportKey: ReportKey{Session: w.Session}, Process: w.Process, Kind: ReportHeld}
+		g.byProcess.AscendGreaterOrEqual(first, func(r *Report) bool {
 			if r.Session != w.Session || r.Tgid != w.Tgid || r.IsWait() {
 				return false
 			}
@@ -233,12 +234,12 @@ func (g *reportIndex) firstWait(at, session uint64) (head *Report) {
 func (g *reportIndex) eachWaitOfSession(at, session uint64, f func(*Report) bool) {
 	first := firstWaitKey(at)
 	first.Session = session
-	g.waits.Ascend(first, func(r *Report) bool { return r.WaitsAt == at && r.Session == session && f(r) })
+	g.waits.AscendGreaterOrEqual(first, func(r *Report) bool { return r.WaitsAt == at && r.Session == session && f(r) })
 }
 
 // eachWaitAhead calls f with each wait ahead of w in the queue of its host, the nearest first, until f returns false.
 func (g *reportIndex) eachWaitAhead(w *Report, f func(*Report) bool) {
-	g.waits.Descend(w, func(r *Report) bool {
+	g.waits.DescendLessOrEqual(w, func(r *Report) bool {
 		return r == w || r.WaitsAt == w.WaitsAt && r.Session == w.Session && f(r)
 	})
 }
@@ -256,7 +257,7 @@ func (g *reportIndex) isFirstWait(w *Report) bool {
 // hasWaits reports whether a resource has waits.
 func (g *reportIndex) hasWaits(at uint64) bool {
 	found := false
-	g.waits.Ascend(firstWaitKey(at), func(r *Report) bool {
+	g.waits.AscendGreaterOrEqual(firstWaitKey(at), func(r *Report) bool {
 		found = r.WaitsAt == at
 		return false
 	})
@@ -267,7 +268,7 @@ func (g *reportIndex) hasWaits(at uint64) bool {
 // there, one of another host.
 func (g *reportIndex) hasFollowers(w *Report) bool {
 	found := false
-	g.waits.Ascend(w, func(r *Report) bool {
+	g.waits.AscendGreaterOrEqual(w, func(r *Report) bool {
 		if r == w {
 			return true
 		}
@@ -277,14 +278,15 @@ func (g *reportIndex) hasFollowers(w *Report) bool {
 	if found || g.firstWait(w.WaitsAt, w.Session) != w {
 		return found
 	}
-	g.waits.Ascend(firstWaitKey(w.WaitsAt), func(r *Report) bool {
+	g.waits.AscendGreaterOrEqual(firstWaitKey(w.WaitsAt), func(r *Report) bool {
 		found = r.WaitsAt == w.WaitsAt && r.Session != w.Session
 		return false
 	})
 	if found {
 		return true
 	}
-	g.waits.Descend(&Report{ReportKey: ReportKey{Session: 1<<64 - 1}, WaitDetails: &WaitDetails{WaitsAt: w.WaitsAt}}, func(r *Report) bool {
+	last := &Report{ReportKey: ReportKey{Session: 1<<64 - 1}, WaitDetails: &WaitDetails{WaitsAt: w.WaitsAt}}
+	g.waits.DescendLessOrEqual(last, func(r *Report) bool {
 		found = r.WaitsAt == w.WaitsAt && r.Session != w.Session
 		return false
 	})

@@ -1,6 +1,6 @@
 package state
 
-import "github.com/tidwall/btree"
+import "github.com/google/btree"
 
 // reportTree has reports in the order of their keys. Most resources have one report. It is found by the inode number alone, which takes half
 // the memory of a B-tree and reads no other report.
@@ -11,7 +11,7 @@ type reportTree struct {
 
 func newReportTree() reportTree {
 	less := func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 }
-	return reportTree{others: btree.NewBTreeGOptions(less, btree.Options{NoLocks: true, Degree: treeDegree})}
+	return reportTree{others: btree.NewG(treeDegree, less)}
 }
 
 // Len returns the number of reports.
@@ -19,7 +19,7 @@ func (t *reportTree) Len() int { return t.first.Len() + t.others.Len() }
 
 // Copy returns a copy that must not be changed, in O(1).
 func (t *reportTree) Copy() reportTree {
-	return reportTree{first: t.first.Copy(), others: t.others.Copy()}
+	return reportTree{first: t.first.Copy(), others: t.others.Clone()}
 }
 
 // Get returns the report with a key, or nil.
@@ -37,9 +37,9 @@ func (t *reportTree) Set(r *Report) {
 	case first == nil || first.ReportKey == r.ReportKey:
 		t.first.Set(r.Ino, r)
 	case first.compare(r.ReportKey) < 0:
-		t.others.Set(r)
+		t.others.ReplaceOrInsert(r)
 	default:
-		t.others.Set(first)
+		t.others.ReplaceOrInsert(first)
 		t.first.Set(r.Ino, r)
 	}
 }
@@ -55,7 +55,7 @@ func (t *reportTree) Delete(k ReportKey) *Report {
 		return r
 	}
 	var next *Report
-	t.others.Ascend(first, func(r *Report) bool {
+	t.others.AscendGreaterOrEqual(first, func(r *Report) bool {
 		next = r
 		return false
 	})
@@ -71,20 +71,18 @@ func (t *reportTree) Delete(k ReportKey) *Report {
 // ScanResource yields the reports of a resource in order, until yield returns false.
 func (t *reportTree) ScanResource(ino uint64, yield func(*Report) bool) {
 	if first, ok := t.first.Get(ino); ok && yield(first) {
-		t.others.Ascend(first, func(r *Report) bool { return r.Ino == ino && yield(r) })
+		t.others.AscendGreaterOrEqual(first, func(r *Report) bool { return r.Ino == ino && yield(r) })
 	}
 }
 
 // Scan yields all reports in order, until yield returns false.
 func (t *reportTree) Scan(yield func(*Report) bool) {
-	others := t.others.Iter()
-	defer others.Release()
-	hasOther := others.First()
-	t.first.Scan(func(ino uint64, first *Report) bool {
-		wantsMore := yield(first)
-		for ; wantsMore && hasOther && others.Item().Ino == ino; hasOther = others.Next() {
-			wantsMore = yield(others.Item())
-		}
+	t.first.Scan(func(ino uint64, _ *Report) bool {
+		wantsMore := true
+		t.ScanResource(ino, func(r *Report) bool {
+			wantsMore = yield(r)
+			return wantsMore
+		})
 		return wantsMore
 	})
 }

@@ -44,9 +44,9 @@ func (v *View) loadNode(x *statepb.SavedNode) error {
 	v.bytes += n.size()
 	switch {
 	case x.Orphan != 0 || len(x.Keepers) > 0:
-		v.orphans.Load(n.Ino, append([]uint64{x.Orphan}, x.Keepers...))
+		v.orphans.Set(n.Ino, append([]uint64{x.Orphan}, x.Keepers...))
 	case n.Ino != Root:
-		if _, twice := v.names.Set(n); twice {
+		if _, twice := v.names.ReplaceOrInsert(n); twice {
 			return fmt.Errorf("%w: node %d has the name of another node", ErrCorrupt, n.Ino)
 		}
 	}
@@ -151,7 +151,7 @@ func (v *View) loadRanges(x *statepb.SavedRanges) error {
 	f, _ := v.ranges.Get(x.Ino)
 	if f == nil {
 		f = new(fileRanges)
-		v.ranges.Load(x.Ino, f)
+		v.ranges.Set(x.Ino, f)
 	}
 	for _, r := range x.Held {
 		if err := checkFields(r); err != nil {
@@ -192,7 +192,7 @@ func (v *View) loadPersistentLock(x *statepb.SavedPersistentLock) error {
 		PersistentKey: PersistentKey{Ino: x.Ino, Session: x.Session, ID: x.Id}, Mode: queue.Mode(min(x.Mode, 255)), Token: x.Token, Since: x.Since,
 	}
 	p.setHolder(x.Host, x.Holder)
-	if _, twice := v.persistent.Set(p); twice || !p.Mode.Valid() || len(p.Comm) > maxComm {
+	if _, twice := v.persistent.ReplaceOrInsert(p); twice || !p.Mode.Valid() || len(p.Comm) > maxComm {
 		return corruptLock(x.Ino)
 	}
 	return nil

@@ -183,7 +183,7 @@ func (r *snapshotReader) loadRecord(rec *statepb.Record) error {
 		return r.loadInOrder(5, x.Ranges.Ino, x.Ranges, func() error { return v.loadRanges(x.Ranges) })
 	case *statepb.Record_Delay:
 		return r.loadInOrder(6, x.Delay.Ino, x.Delay, func() error {
-			v.delays.Load(x.Delay.Ino, lockDelay{duration: x.Delay.Left, until: x.Delay.Until, clockID: x.Delay.Clock})
+			v.delays.Set(x.Delay.Ino, lockDelay{duration: x.Delay.Left, until: x.Delay.Until, clockID: x.Delay.Clock})
 			return nil
 		})
 	case *statepb.Record_Host:

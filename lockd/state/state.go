@@ -3,7 +3,7 @@ package state
 import (
 	"slices"
 
-	"github.com/tidwall/btree"
+	"github.com/google/btree"
 )
 
 // State is the replicated state machine. Only one goroutine may use it; other goroutines read a [View].
@@ -27,16 +27,11 @@ type State struct {
 	pathBuf     []uint64 // buffer for ancestors
 }
 
-// parts is a set of parts of the state. [State.View] copies only the parts that changed.
+// parts is a set of parts of the state. [State.View] clones only the B-trees that changed, since a clone allocates.
 type parts uint16
 
 const (
-	partNodes parts = 1 << iota
-	partNames
-	partLocks
-	partRanges
-	partOrphans
-	partDelays
+	partNames parts = 1 << iota
 	partReports
 	partPersistent
 	partRest
@@ -49,10 +44,7 @@ func New() *State {
 		level:   FirstLevel,
 		nextIno: Root + 1,
 		limits:  DefaultLimits(),
-		names:   btree.NewBTreeGOptions(nameLess, btree.Options{NoLocks: true, Degree: treeDegree}),
-		ranges:  btree.NewMap[uint64, *fileRanges](treeDegree),
-		orphans: btree.NewMap[uint64, []uint64](treeDegree),
-		delays:  btree.NewMap[uint64, lockDelay](treeDegree),
+		names:   btree.NewG(treeDegree, nameLess),
 		reports: newReportTree(),
 
 		persistent: newPersistentTree(),
@@ -74,25 +66,11 @@ func (s *State) View() *View {
 	*v = s.cur
 	old := s.lastView
 	v.nodes, v.locks = s.cur.nodes.Copy(), s.cur.locks.Copy()
+	v.ranges, v.orphans, v.delays = s.cur.ranges.Copy(), s.cur.orphans.Copy(), s.cur.delays.Copy()
 	if old != nil && s.changedParts&partNames == 0 {
 		v.names = old.names
 	} else {
-		v.names = s.cur.names.Copy()
-	}
-	if old != nil && s.changedParts&partRanges == 0 {
-		v.ranges = old.ranges
-	} else {
-		v.ranges = s.cur.ranges.Copy()
-	}
-	if old != nil && s.changedParts&partOrphans == 0 {
-		v.orphans = old.orphans
-	} else {
-		v.orphans = s.cur.orphans.Copy()
-	}
-	if old != nil && s.changedParts&partDelays == 0 {
-		v.delays = old.delays
-	} else {
-		v.delays = s.cur.delays.Copy()
+		v.names = s.cur.names.Clone()
 	}
 	if old != nil && s.changedParts&partReports == 0 {
 		v.reports = old.reports
@@ -102,7 +80,7 @@ func (s *State) View() *View {
 	if old != nil && s.changedParts&partPersistent == 0 {
 		v.persistent = old.persistent
 	} else {
-		v.persistent = s.cur.persistent.Copy()
+		v.persistent = s.cur.persistent.Clone()
 	}
 	s.lastView, s.changedParts = v, 0
 	s.cur.ended = nil
@@ -129,13 +107,13 @@ func (s *State) setNode(n *Node) {
 		}
 	}
 	s.cur.bytes += n.size()
-	s.changedParts |= partNodes
+	s.changedParts |= partRest
 }
 
 func (s *State) deleteNode(ino uint64) {
 	if old, ok := s.cur.nodes.Delete(ino); ok {
 		s.cur.bytes -= old.size()
-		s.changedParts |= partNodes
+		s.changedParts |= partRest
 		s.setSemaphore(ino, false)
 		if s.cur.ended == nil {
 			s.cur.ended = make(map[uint64]endedNode)
@@ -146,7 +124,7 @@ func (s *State) deleteNode(ino uint64) {
 
 // setName enters a node in its directory.
 func (s *State) setName(n *Node) {
-	s.cur.names.Set(n)
+	s.cur.names.ReplaceOrInsert(n)
 	s.changedParts |= partNames
 }
 

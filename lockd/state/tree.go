@@ -185,7 +185,7 @@ func (s *State) destroyNode(n *Node) {
 		s.touchDirectory(n.Parent)
 	} else {
 		s.cur.orphans.Delete(n.Ino)
-		s.changedParts |= partOrphans
+		s.changedParts |= partRest
 		s.noteOrphanEnd(n.Ino)
 	}
 	s.deleteNode(n.Ino)

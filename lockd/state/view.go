@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidwall/btree"
+	"github.com/google/btree"
 )
 
 // View is the state after one entry. It is immutable: any goroutine may read it while further entries are applied.
@@ -26,9 +26,9 @@ type View struct {
 	nodes            inodeMap[*Node]
 	names            *btree.BTreeG[*Node] // by directory and name, see setNode
 	locks            lockTree
-	ranges           *btree.Map[uint64, *fileRanges]
-	orphans          *btree.Map[uint64, []uint64]  // keepers by inode number, in ascending order; views share the slices
-	delays           *btree.Map[uint64, lockDelay] // by inode number
+	ranges           inodeMap[*fileRanges]
+	orphans          inodeMap[[]uint64]  // keepers by inode number, in ascending order; views share the slices
+	delays           inodeMap[lockDelay] // by inode number
 	reports          reportTree
 	persistent       *btree.BTreeG[*PersistentLock]
 	sessions         []*session        // by id
@@ -105,7 +105,7 @@ func (v *View) Lookup(parent uint64, name string) *Node {
 // ReadDir returns the nodes in a directory whose names follow `after`, in byte order of the names.
 func (v *View) ReadDir(parent uint64, after string) iter.Seq[*Node] {
 	return func(yield func(*Node) bool) {
-		v.names.Ascend(&Node{Parent: parent, Name: after}, func(e *Node) bool {
+		v.names.AscendGreaterOrEqual(&Node{Parent: parent, Name: after}, func(e *Node) bool {
 			if e.Parent != parent {
 				return false
 			}
@@ -175,7 +175,7 @@ func (v *View) findSession(id uint64) (int, bool) {
 // HasChildren reports whether a directory has an entry.
 func (v *View) HasChildren(dir uint64) bool {
 	found := false
-	v.names.Ascend(&Node{Parent: dir}, func(e *Node) bool {
+	v.names.AscendGreaterOrEqual(&Node{Parent: dir}, func(e *Node) bool {
 		found = e.Parent == dir
 		return false
 	})

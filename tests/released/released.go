@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	_ "github.com/tidwall/btree" // keeps a library in go.mod that only the released versions use
 )
 
 // A Version is a release that hosts in a cluster may still run.
