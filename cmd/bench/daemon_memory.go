@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -36,7 +37,7 @@ func (p benchDirs) heapSize() (bytes int64, err error) {
 }
 
 // daemonHeapSize returns the live heap of a daemon, from .lockfs/status, after a garbage collection that began after
-// the call. To cause a collection, it lists the held locks, for which the daemon allocates memory.
+// the call.
 func daemonHeapSize(m client.Mount) (bytes int64, err error) {
 	first := int64(-1)
 	for began := time.Now(); time.Since(began) < heapTimeout; {
@@ -55,9 +56,19 @@ func daemonHeapSize(m client.Mount) (bytes int64, err error) {
 		if cycles >= first+2 {
 			return heap, nil
 		}
-		if _, err := os.ReadDir(m.Control("held")); err != nil {
+		if err := causeGarbage(m); err != nil {
 			return 0, err
 		}
 	}
 	return 0, fmt.Errorf("the daemon's memory: no collection within %v", heapTimeout)
+}
+
+// causeGarbage makes a daemon allocate memory, so that its next garbage collection comes sooner. The metrics take much more than the
+// listing of a few locks, but not every user may read them.
+func causeGarbage(m client.Mount) error {
+	_, err := os.ReadFile(m.Control("metrics"))
+	if errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist) {
+		_, err = os.ReadDir(m.Control("held"))
+	}
+	return err
 }
