@@ -137,12 +137,24 @@ func (w *terminal) exitShell(d *daemon) {
 	}
 }
 
+// lineReader is a command that repeats each line. The shell would read input that arrives before the command, so the command says when it
+// has started.
+const lineReader = ` bash -c 'echo now he""re; while read -r l; do echo got $l; done'`
+
+// continueLineReader brings a stopped lineReader to the foreground. The shell has stopped reading when it prints the job. A trap for
+// SIGCONT would not do: if the signal arrives just before read(2), bash runs the trap only after the next line.
+func (w *terminal) continueLineReader() {
+	w.t.Helper()
+	w.typeText("fg\r")
+	w.awaitText("fg\r\n")
+	w.awaitText(lineReader + "\r\n")
+}
+
 // TestTerminal checks that the command of `lockfs run` has the terminal: it can read, Ctrl-C ends it, and Ctrl-Z
 // stops it together with run, as a job of the shell.
 func TestTerminal(t *testing.T) {
 	w, lock, d := promptWithLock(t)
-	// The shell would read input that arrives before the command reads, so the command says when it has started.
-	w.typeText("lockfs run " + lock + ` bash -c 'trap "echo back aga""in" CONT; echo now he""re; while read -r l; do echo got $l; done'` + "\r")
+	w.typeText("lockfs run " + lock + lineReader + "\r")
 	w.awaitText("now here\r\n")
 	w.typeText("hello\r")
 	w.awaitText("got hello\r\n")
@@ -150,8 +162,7 @@ func TestTerminal(t *testing.T) {
 	w.typeText("\x1a") // Ctrl-Z
 	w.awaitText("Stopped")
 	w.awaitText("prompt> ")
-	w.typeText("fg\r")
-	w.awaitText("back again\r\n")
+	w.continueLineReader()
 	w.typeText("there\r")
 	w.awaitText("got there\r\n")
 	w.typeText("\x03") // Ctrl-C
@@ -168,13 +179,12 @@ func TestTerminal(t *testing.T) {
 // foreground.
 func TestTerminalInBackground(t *testing.T) {
 	w, lock, d := promptWithLock(t)
-	reader := "lockfs run " + lock + ` bash -c 'trap "echo back aga""in" CONT; echo now he""re; while read -r l; do echo got $l; done'`
+	reader := "lockfs run " + lock + lineReader
 	stopsForReading := func() {
 		w.typeText("until jobs | grep Stop''ped; do sleep 0.1; done\r")
 		w.awaitText("Stopped")
 		w.awaitText("prompt> ")
-		w.typeText("fg\r")
-		w.awaitText("back again\r\n")
+		w.continueLineReader()
 		w.typeText("hello\r")
 		w.awaitText("got hello\r\n")
 		w.typeText("\x04") // Ctrl-D
