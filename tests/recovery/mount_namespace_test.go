@@ -15,6 +15,7 @@ import (
 // Its test must not be parallel. A new namespace gets copies of the mounts of all running tests, whose daemons then find their old mounts in use.
 func prepareApart(t *testing.T, propagation string) *harness.Daemon {
 	t.Helper()
+	t.Setenv("LOCKFS_TEST_SERIAL", "1") // panics in a parallel test
 	d := harness.Prepare(t, harness.Options{
 		Views: []string{"lock", "posix"}, CommandPrefix: []string{"unshare", "--mount", "--propagation", "unchanged"},
 	})
