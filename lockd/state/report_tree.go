@@ -77,12 +77,19 @@ func (t *reportTree) ScanResource(ino uint64, yield func(*Report) bool) {
 
 // Scan yields all reports in order, until yield returns false.
 func (t *reportTree) Scan(yield func(*Report) bool) {
-	t.first.Scan(func(ino uint64, _ *Report) bool {
-		wantsMore := true
-		t.ScanResource(ino, func(r *Report) bool {
-			wantsMore = yield(r)
-			return wantsMore
-		})
+	next, _ := t.others.Min() // saves a search for each resource with one report
+	t.first.Scan(func(ino uint64, first *Report) bool {
+		wantsMore := yield(first)
+		if wantsMore && next != nil && next.Ino == ino {
+			t.others.AscendGreaterOrEqual(first, func(r *Report) bool {
+				if r.Ino != ino {
+					next = r
+					return false
+				}
+				wantsMore = yield(r)
+				return wantsMore
+			})
+		}
 		return wantsMore
 	})
 }

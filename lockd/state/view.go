@@ -27,8 +27,8 @@ type View struct {
 	names            *btree.BTreeG[*Node] // by directory and name, see setNode
 	locks            lockTree
 	ranges           inodeMap[*fileRanges]
-	orphans          inodeMap[[]uint64]  // keepers by inode number, in ascending order; views share the slices
-	delays           inodeMap[lockDelay] // by inode number
+	orphans          inodeMap[[]uint64] // keepers, in ascending order; views share the slices
+	delays           inodeMap[lockDelay]
 	reports          reportTree
 	persistent       *btree.BTreeG[*PersistentLock]
 	sessions         []*session        // by id

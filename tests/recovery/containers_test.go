@@ -43,7 +43,7 @@ func mustEnd(t *testing.T, r harness.Run) {
 // TestRollingUpdate starts a daemon in its container, then the next one with the same command line, which takes over. The first container
 // stays until it is told to end. If it starts again before, it does not take over again.
 func TestRollingUpdate(t *testing.T) {
-	d := prepareApart(t, "shared")
+	d := prepareApart(t)
 	d.Start(containerArgs("first")...)
 	holder, waiter := d.Shell(t), d.Shell(t)
 	ready := `$BIN ready --data-dir $T/data --instance `
@@ -77,7 +77,7 @@ func TestRollingUpdate(t *testing.T) {
 // TestKilledContainerIsReplaced kills a daemon. The next one sees the dead mount, which its mount namespace has a copy of, and replaces it for
 // all others, too.
 func TestKilledContainerIsReplaced(t *testing.T) {
-	d := prepareApart(t, "shared")
+	d := prepareApart(t)
 	d.Start(containerArgs("first")...)
 	s := d.Shell(t)
 	s.MustRun(`echo kept >$M/value`)
@@ -94,7 +94,7 @@ func TestKilledContainerIsReplaced(t *testing.T) {
 
 // TestContainersStartAtOnce starts two daemons of one host at the same time: one serves, and hands over to the other.
 func TestContainersStartAtOnce(t *testing.T) {
-	d := prepareApart(t, "shared")
+	d := prepareApart(t)
 	d.Launch(containerArgs("a")...)
 	a, b := d.LaunchNext(containerArgs("b")...)
 	harness.WaitUntil(t, margin, "one of two daemons is idle", func() (string, bool) { return d.Log(), isIdle(a) || isIdle(b) })
@@ -110,7 +110,7 @@ func TestContainersStartAtOnce(t *testing.T) {
 // TestContainerStartsWhileAnotherEnds ends a daemon just before the next one starts. It gives the holder of a lock time, and the next one
 // waits for that.
 func TestContainerStartsWhileAnotherEnds(t *testing.T) {
-	d := prepareApart(t, "shared")
+	d := prepareApart(t)
 	d.Start(append(containerArgs("first"), "--drain", hour)...)
 	holder, s := d.Shell(t), d.Shell(t)
 	holder.MustRun(`exec 9<>$M/held`)

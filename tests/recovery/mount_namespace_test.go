@@ -10,10 +10,11 @@ import (
 )
 
 // prepareApart returns a daemon whose every run is in a mount namespace of its own, as containers are. The directory of its mount points is
-// shared with them if propagation is "shared".
+// shared with them.
 //
-// Its test must not be parallel. A new namespace gets copies of the mounts of all running tests, whose daemons then find their old mounts in use.
-func prepareApart(t *testing.T, propagation string) *harness.Daemon {
+// Its test must not be parallel. A new namespace gets copies of the mounts of all running tests, whose daemons then find their
+// old mounts in use.
+func prepareApart(t *testing.T) *harness.Daemon {
 	t.Helper()
 	t.Setenv("LOCKFS_TEST_SERIAL", "1") // panics in a parallel test
 	d := harness.Prepare(t, harness.Options{
@@ -30,13 +31,13 @@ func prepareApart(t *testing.T, propagation string) *harness.Daemon {
 		d.WaitExit(margin)
 		run("umount", "--lazy", d.Dir)
 	})
-	run("mount", "--make-"+propagation, d.Dir)
+	run("mount", "--make-shared", d.Dir)
 	return d
 }
 
 // TestTakeOverInAnotherMountNamespace replaces a daemon by one in another mount namespace, twice, while a lock is held and awaited.
 func TestTakeOverInAnotherMountNamespace(t *testing.T) {
-	d := prepareApart(t, "shared")
+	d := prepareApart(t)
 	d.Start()
 	holder, waiter := d.Shell(t), d.Shell(t)
 	holder.MustRun(`exec 9<>$M/held; $BIN value 9 --set kept`)
@@ -65,7 +66,7 @@ func TestTakeOverInAnotherMountNamespace(t *testing.T) {
 
 // TestTakeOverWithoutTheMountIsRefused starts the next run where it does not see the mounts. The running daemon goes on.
 func TestTakeOverWithoutTheMountIsRefused(t *testing.T) {
-	d := prepareApart(t, "shared")
+	d := prepareApart(t)
 	d.Start()
 	s := d.Shell(t)
 	s.MustRun(`exec 9<>$M/held`)
