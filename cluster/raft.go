@@ -53,7 +53,7 @@ func (n *Node) startRaft() error {
 		return err
 	}
 	votes := n.data.NewVoteStore(c.LocalID, n.trans.EncodePeer(c.LocalID, n.trans.LocalAddr()), n.stop)
-	if n.raft, err = raft.NewRaft(c, n.machine, cache, votes, n.data.Snapshots, n.trans); err != nil {
+	if n.raft, err = raft.NewRaft(c, n.machine, n.trans.LogStore(cache), votes, n.data.Snapshots, n.trans); err != nil {
 		return err
 	}
 	n.relayedLog = &replication.RelayedLog{Raft: n.raft, Transport: n.trans, Store: cache}

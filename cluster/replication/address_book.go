@@ -172,11 +172,16 @@ func (a *AddressBook) Leader() Leader {
 	return Leader{id, address}
 }
 
-// changesTerm reports whether a heartbeat of a term would make this host begin that term or end its candidature. It is false if this host
-// leads.
+// changesTerm reports whether a heartbeat of a term would make this host begin that term, or end its candidature or leadership.
 func (a *AddressBook) changesTerm(term uint64) bool {
 	r := a.raft.Load()
-	return r != nil && r.State() != raft.Leader && (r.State() != raft.Follower || r.CurrentTerm() < term)
+	return r != nil && (r.State() != raft.Follower || r.CurrentTerm() < term)
+}
+
+// isLeader reports whether raft takes this host for the leader.
+func (a *AddressBook) isLeader() bool {
+	r := a.raft.Load()
+	return r != nil && r.State() == raft.Leader
 }
 
 // ServerAddr returns the address to which raft's transport sends a message. For this host it returns the address that the others are told;

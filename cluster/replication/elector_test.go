@@ -9,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -47,6 +48,8 @@ type elector struct {
 	id    raft.ServerID
 	store *storage.Store // its disk, with log
 	log   *raft.InmemStore
+
+	beforeAppend atomic.Pointer[func() error] // may delay an append, or let it fail
 
 	ip       string // now, or when it was stopped
 	released bool   // names candidates as commit 2620714 does: by their addresses
@@ -118,20 +121,22 @@ func (h *elector) start(ip string, calm time.Duration) {
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		ServerAddressProvider: h.book, Stream: h.port.StreamLayer(), MaxPool: TransportPool, Timeout: calm, Logger: log,
 	})
-	votes := raft.StableStore(h.store)
+	votes, entries := raft.StableStore(h.store), raft.LogStore(h.log)
 	if h.released {
 		r := newReleasedTransport(trans, h.book)
 		h.trans, h.in = r, r.requests
 	} else {
 		d := NewTransport(trans, h.book, neverHangs)
 		h.trans, h.in = d, d.requests
-		votes = h.newVoteStore(stop)
+		cache, err := raft.NewLogCache(16, faultyLog{h.log, h})
+		must(t, err)
+		votes, entries = h.newVoteStore(stop), d.LogStore(cache)
 	}
 	c := raft.DefaultConfig()
 	c.LocalID, c.Logger, c.NoLegacyTelemetry = h.id, log, true
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout, c.CommitTimeout = calm, calm, calm, 5*time.Millisecond
 	h.values = &valueList{}
-	h.raft, err = raft.NewRaft(c, h.values, h.log, votes, raft.NewDiscardSnapshotStore(), h.trans)
+	h.raft, err = raft.NewRaft(c, h.values, entries, votes, raft.NewDiscardSnapshotStore(), h.trans)
 	must(t, err)
 	h.raft.RegisterObserver(raft.NewObserver(nil, false, h.observe))
 	h.book.SetRaft(h.raft)
@@ -296,3 +301,60 @@ func (r releasedTransport) DecodePeer(peer []byte) raft.ServerAddress {
 }
 
 func neverHangs() bool { return false }
+
+// startWithLeader starts all hosts and makes the first one their leader.
+func (e *electorate) startWithLeader() *elector {
+	e.t.Helper()
+	for _, h := range e.hosts {
+		h.start(h.ip, patient)
+		e.tell(h)
+	}
+	leader := e.hosts[0]
+	leader.stand(patient)
+	fixture.Eventually(e.t, "a leader", func() bool { return leader.raft.State() == raft.Leader })
+	must(e.t, leader.raft.Barrier(0).Error())
+	return leader
+}
+
+// header is that of the host's requests.
+func (h *elector) header() raft.RPCHeader {
+	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.id), Addr: []byte(at(h.ip))}
+}
+
+// sendHeartbeat has the host claim that it leads in a term.
+func (h *elector) sendHeartbeat(to *elector, term uint64) {
+	h.all.t.Helper()
+	var resp raft.AppendEntriesResponse
+	must(h.all.t, h.trans.AppendEntries(to.id, at(to.ip), &raft.AppendEntriesRequest{RPCHeader: h.header(), Term: term}, &resp))
+	if !resp.Success {
+		h.all.t.Fatalf("the heartbeat of term %d is refused: %+v", term, resp)
+	}
+}
+
+// faultyLog is the log of a host on a disk that a test controls.
+type faultyLog struct {
+	raft.LogStore
+	host *elector
+}
+
+func (l faultyLog) StoreLogs(entries []*raft.Log) error {
+	if fault := l.host.beforeAppend.Load(); fault != nil {
+		if err := (*fault)(); err != nil {
+			return err
+		}
+	}
+	return l.LogStore.StoreLogs(entries)
+}
+
+// hangNextAppend lets the host's next append wait until end gives it a result. began is closed when it waits.
+func (h *elector) hangNextAppend() (began <-chan struct{}, end func(error)) {
+	waits, result := make(chan struct{}), make(chan error, 1)
+	hang := func() error {
+		h.beforeAppend.Store(nil)
+		close(waits)
+		return <-result
+	}
+	h.beforeAppend.Store(&hang)
+	h.all.t.Cleanup(func() { close(result) })
+	return waits, func(err error) { result <- err }
+}

@@ -35,6 +35,8 @@ type Transport struct {
 	// CommitSent is told of each message that commits its own entries (deciding_voter.go); nil: none does. It must be set before raft starts.
 	CommitSent func(to raft.ServerID, index, term uint64)
 
+	appendGate appendGate
+
 	requests chan raft.RPC // for raft
 	turn     chan struct{} // capacity 1: has a value while a request of another host goes to raft, or while the RelayedLog uses raft
 	once     sync.Once
@@ -124,21 +126,26 @@ func (t *Transport) Close() error {
 // SetHeartbeatHandler sets raft's function for heartbeats. They do not pass through Consumer, since raft's main goroutine may be busy with
 // its disk.
 //
-// But raft (v1.8.0) stores the term of a heartbeat while its main goroutine runs. If that goroutine votes in a later term at the same time,
-// the host falls back to the earlier term and follows its leader. An entry that this leader then commits with the host's help is lost under
-// the next leader. So a heartbeat that begins a term or ends a candidature goes through the main goroutine. A leader steps down at once, as
-// its disk may hang.
+// But raft (v1.8.0) changes term and role for a heartbeat while its main goroutine runs:
+//
+//   - If that goroutine votes in a later term at the same time, the host falls back to the earlier term and follows its leader. An entry that
+//     this leader then commits with the host's help is lost under the next leader.
+//   - If it waits for work as the leader, it appends the next proposal with the term of the new leader. It later takes that entry for the one
+//     that the new leader has at this index, and applies it: its state differs from that of the others for good.
+//
+// So a heartbeat that changes term or role goes through the main goroutine. The exception is a leader in an append, whose disk may hang. It
+// steps down at once: the entries have their term already, and raft reads its role again after the append.
 func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
 		if err := t.validateRequest(rpc.Command); err != nil {
 			rpc.Respond(nil, err)
 			return
 		}
-		if r, is := rpc.Command.(*raft.AppendEntriesRequest); is && t.book.changesTerm(r.Term) {
+		if r, is := rpc.Command.(*raft.AppendEntriesRequest); !is || !t.book.changesTerm(r.Term) {
+			handle(rpc)
+		} else if !t.book.isLeader() || !t.appendGate.runInAppend(func() { handle(rpc) }) {
 			t.passToRaft(rpc)
-			return
 		}
-		handle(rpc)
 	})
 }
 

@@ -156,3 +156,39 @@ func TestHeartbeatOfANewTermWaitsForRaft(t *testing.T) {
 		t.Errorf("%d heartbeats went beside raft's main goroutine, want that one which changed nothing", beside)
 	}
 }
+
+// TestDeposedLeaderAppendsNothing: a leader hears of its successor by a heartbeat while raft's main goroutine waits for work. An entry that it
+// appended next would have the successor's term. It would take that entry for the successor's own one, and apply it.
+func TestDeposedLeaderAppendsNothing(t *testing.T) {
+	e := newElectorate(t, 3)
+	old, successor := e.startWithLeader(), e.hosts[1]
+	last := old.raft.LastIndex()
+	successor.sendHeartbeat(old, old.raft.CurrentTerm()+1)
+	if err := old.raft.Apply([]byte("stale"), 0).Error(); err == nil {
+		t.Error("a deposed leader commits an entry")
+	}
+	var appended raft.Log
+	if old.log.GetLog(last+1, &appended) == nil {
+		t.Errorf("a deposed leader has appended an entry of term %d, in which it never led", appended.Term)
+	}
+}
+
+// TestLeaderWithHangingDiskStepsDown: the heartbeat of a successor does not wait for the append, whose entry keeps the term that it has.
+func TestLeaderWithHangingDiskStepsDown(t *testing.T) {
+	e := newElectorate(t, 3)
+	old, successor := e.startWithLeader(), e.hosts[1]
+	term := old.raft.CurrentTerm()
+	began, end := old.hangNextAppend()
+	proposal := old.raft.Apply([]byte("slow"), 0)
+	<-began
+	successor.sendHeartbeat(old, term+1)
+	if role := old.raft.State(); role != raft.Follower {
+		t.Errorf("after the heartbeat of its successor the host is %v", role)
+	}
+	end(nil)
+	_ = proposal.Error() // it may be committed or not
+	var last raft.Log
+	if must(t, old.log.GetLog(old.raft.LastIndex(), &last)); last.Term != term {
+		t.Errorf("the last entry has term %d, want %d", last.Term, term)
+	}
+}
