@@ -35,11 +35,10 @@ func (n *Node) startRaft() error {
 	c.NoLegacyTelemetry = true
 	c.NotifyCh = n.leads
 	c.Logger = n.libraryLogger("raft")
-	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		ServerAddressProvider: n.book, Stream: n.port.StreamLayer(), MaxPool: replication.TransportPool, Timeout: replication.TransportTimeout,
-		Logger: n.libraryLogger("transport"),
+	n.trans = replication.NewTransport(replication.TransportConfig{
+		Port: n.port, Book: n.book, Timeout: replication.TransportTimeout, Logger: n.libraryLogger("transport"),
+		DiskHangs: func() bool { return n.data.Log.AppendTime() > hangFactor*n.config.miss },
 	})
-	n.trans = replication.NewTransport(network, n.book, func() bool { return n.data.Log.AppendTime() > hangFactor*n.config.miss })
 	n.trans.VoteAnswered = n.voteAnswered
 	if err := n.writeFirstEntry(n.trans, c); err != nil {
 		return err

@@ -148,6 +148,11 @@ func (a *AddressBook) Configured() []raft.Server {
 	return f.Configuration().Servers
 }
 
+// isVoter reports whether a host has a vote in raft's configuration.
+func (a *AddressBook) isVoter(id raft.ServerID) bool {
+	return slices.ContainsFunc(a.Configured(), func(s raft.Server) bool { return s.ID == id && s.Suffrage == raft.Voter })
+}
+
 // term returns raft's term, or 0 before raft has started.
 func (a *AddressBook) term() uint64 {
 	if r := a.raft.Load(); r != nil {

@@ -16,7 +16,7 @@ import (
 // then takes what it has up to that index for committed. If it has led before, that can be an entry that no other host has, and it would apply
 // it: its state would differ from that of the others for good.
 func limitCommit(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
-	last := r.PrevLogEntry + uint64(len(r.Entries))
+	last := lastIndex(r)
 	if r.LeaderCommitIndex <= last {
 		return r
 	}
@@ -40,7 +40,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *
 	for sent := len(part.Entries); len(rest) > 0 && err == nil && resp.Success; sent += len(part.Entries) {
 		part, rest = cutMessage(nextMessage(part, rest))
 		var next raft.AppendEntriesResponse
-		if time.Since(start) > TransportTimeout || t.diskHangs() || t.NetworkTransport.AppendEntries(id, at, t.withCommit(id, part), &next) != nil ||
+		if time.Since(start) > t.timeout || t.diskHangs() || t.NetworkTransport.AppendEntries(id, at, t.withCommit(id, part), &next) != nil ||
 			!next.Success && next.Term <= req.Term {
 			req.Entries = req.Entries[:sent]
 			return nil
@@ -73,46 +73,5 @@ func nextMessage(before *raft.AppendEntriesRequest, entries []*raft.Log) *raft.A
 	return &req
 }
 
-// AppendEntriesPipeline returns a connection on which the next message is sent before the last one is answered.
-func (t *Transport) AppendEntriesPipeline(id raft.ServerID, at raft.ServerAddress) (raft.AppendPipeline, error) {
-	p, err := t.NetworkTransport.AppendEntriesPipeline(id, at)
-	if err != nil {
-		return nil, err
-	}
-	return &pipeline{AppendPipeline: p, trans: t, to: id}, nil
-}
-
-// pipeline has at most two messages in flight. After a refused message raft (v1.8.0) takes no further answers, but may still send. That
-// would block forever, so pipeline returns an error. When a message is sent, the message before the last was answered, and raft has that
-// answer.
-type pipeline struct {
-	raft.AppendPipeline
-	trans            *Transport
-	to               raft.ServerID
-	last, beforeLast raft.AppendFuture
-}
-
-var errRefused = errors.New("the follower has refused entries before these")
-
-// AppendEntries sends entries. The answers come through Consumer, one for each message that they took.
-func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	part, rest := cutMessage(req)
-	sent, err := p.send(part, resp)
-	for len(rest) > 0 && err == nil {
-		part, rest = cutMessage(nextMessage(part, rest))
-		sent, err = p.send(part, new(raft.AppendEntriesResponse))
-	}
-	return sent, err
-}
-
-func (p *pipeline) send(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	if p.trans.diskHangs() {
-		return nil, errDiskHangs
-	}
-	if f := p.beforeLast; f != nil && (f.Error() != nil || !f.Response().Success) {
-		return nil, errRefused
-	}
-	f, err := p.AppendPipeline.AppendEntries(p.trans.withCommit(p.to, req), resp)
-	p.beforeLast, p.last = p.last, f
-	return f, err
-}
+// lastIndex returns the last entry that a message vouches for: the last one in it or, without entries, the one before.
+func lastIndex(r *raft.AppendEntriesRequest) uint64 { return r.PrevLogEntry + uint64(len(r.Entries)) }

@@ -2,13 +2,13 @@ package replication
 
 import "github.com/hashicorp/raft"
 
-// With two or three voters, the leader and any other voter are a majority. The leader has an entry on its disk before it sends it. So the
-// entry is committed at the moment at which that voter has stored it, and the leader says so in the message that carries the entry. The voter
-// then needs no hint, and applies the entry one round trip sooner.
+// With two or three voters, the leader and any other voter are a majority. The leader has an entry on its disk before raft sends it. So the
+// entry is committed at the moment at which that voter has stored it, and the leader says so in raft's message of the entry. The voter then
+// needs no hint, and applies the entry one round trip sooner.
 //
 // This is raft's own rule for a commit. It holds for these reasons, read in raft v1.8.0:
 //
-//   - A leader sends only entries that StoreLogs has returned for (dispatchLogs).
+//   - raft sends only entries that StoreLogs has returned for (dispatchLogs). An early message (early_entries.go) commits nothing.
 //   - A follower uses the commit index of a message only if it has no later term, and after it has stored the entries (appendEntries).
 //   - The last entry is of the leader's term. One of an earlier term can be replaced although a majority has it.
 //   - The last entry is a command. So raft's latest configuration is the one that counts for it: raft may send a new configuration a moment
@@ -44,7 +44,7 @@ func (t *Transport) withCommit(to raft.ServerID, req *raft.AppendEntriesRequest)
 		return limitCommit(req) // also here, for followers of older versions
 	}
 	deciding := *req
-	deciding.LeaderCommitIndex = req.PrevLogEntry + uint64(len(req.Entries))
+	deciding.LeaderCommitIndex = lastIndex(req)
 	t.CommitSent(to, deciding.LeaderCommitIndex, req.Term)
 	return &deciding
 }

@@ -38,6 +38,8 @@ type electorate struct {
 	net   *fixture.Net
 	hosts []*elector
 
+	commitTimeout time.Duration // raft's, for the hosts that start
+
 	mu      sync.Mutex
 	leaders map[uint64]raft.ServerID // by term
 }
@@ -67,6 +69,7 @@ func newElectorate(t testing.TB, size int) *electorate {
 	ignore := goleak.IgnoreCurrent()
 	t.Cleanup(func() { fixture.NoLeaks(t, ignore) })
 	e := &electorate{t: t, loop: loopaddr.ReserveNet(), net: fixture.NewNet(), leaders: map[uint64]raft.ServerID{}}
+	e.commitTimeout = 5 * time.Millisecond
 	t.Cleanup(func() {
 		e.net.Heal()
 		for _, h := range e.hosts {
@@ -118,15 +121,14 @@ func (h *elector) start(ip string, calm time.Duration) {
 	h.book.Update(nil, state.New().View())
 	stop := make(chan struct{})
 	log := NewLibraryLogger(logger, "raft", nil, stop)
-	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		ServerAddressProvider: h.book, Stream: h.port.StreamLayer(), MaxPool: TransportPool, Timeout: calm, Logger: log,
-	})
+	config := TransportConfig{Port: h.port, Book: h.book, Timeout: calm, DiskHangs: neverHangs, Logger: log}
 	votes, entries := raft.StableStore(h.store), raft.LogStore(h.log)
 	if h.released {
-		r := newReleasedTransport(trans, h.book)
+		r := newReleasedTransport(config)
 		h.trans, h.in = r, r.requests
 	} else {
-		d := NewTransport(trans, h.book, neverHangs)
+		d := NewTransport(config)
+		d.CommitSent = func(raft.ServerID, uint64, uint64) {}
 		h.trans, h.in = d, d.requests
 		cache, err := raft.NewLogCache(16, faultyLog{h.log, h})
 		must(t, err)
@@ -134,7 +136,7 @@ func (h *elector) start(ip string, calm time.Duration) {
 	}
 	c := raft.DefaultConfig()
 	c.LocalID, c.Logger, c.NoLegacyTelemetry = h.id, log, true
-	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout, c.CommitTimeout = calm, calm, calm, 5*time.Millisecond
+	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout, c.CommitTimeout = calm, calm, calm, h.all.commitTimeout
 	h.values = &valueList{}
 	h.raft, err = raft.NewRaft(c, h.values, entries, votes, raft.NewDiscardSnapshotStore(), h.trans)
 	must(t, err)
@@ -274,17 +276,23 @@ func (*valueList) Restore(io.ReadCloser) error         { return errors.New("ther
 // releasedTransport is the transport of commit 2620714: requests for votes come and go with addresses.
 type releasedTransport struct{ *Transport }
 
-func newReleasedTransport(trans *raft.NetworkTransport, book *AddressBook) releasedTransport {
+func newReleasedTransport(c TransportConfig) releasedTransport {
+	appends := c.Port.AppendLayer()
+	_ = appends.Close() // it has no pipelines
+	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		ServerAddressProvider: c.Book, Stream: c.Port.StreamLayer(), MaxPool: transportPool, Timeout: c.Timeout, Logger: c.Logger,
+	})
 	d := &Transport{
-		NetworkTransport: trans, book: book, diskHangs: neverHangs,
-		requests: make(chan raft.RPC), turn: make(chan struct{}, 1), stop: make(chan struct{}),
+		NetworkTransport: trans, appends: appends, book: c.Book, timeout: c.Timeout, diskHangs: c.DiskHangs,
+		requests: make(chan raft.RPC), turn: make(chan struct{}, 1),
 	}
+	d.running, d.stop = context.WithCancel(context.Background())
 	d.ended.Go(func() {
 		for {
 			select {
 			case rpc := <-trans.Consumer():
 				d.passToRaft(rpc)
-			case <-d.stop:
+			case <-d.running.Done():
 				return
 			}
 		}
@@ -294,6 +302,10 @@ func newReleasedTransport(trans *raft.NetworkTransport, book *AddressBook) relea
 
 func (r releasedTransport) RequestVote(id raft.ServerID, at raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	return retryStaleConn(func() error { return r.NetworkTransport.RequestVote(id, at, req, resp) })
+}
+
+func (r releasedTransport) AppendEntriesPipeline(id raft.ServerID, at raft.ServerAddress) (raft.AppendPipeline, error) {
+	return r.NetworkTransport.AppendEntriesPipeline(id, at)
 }
 
 func (r releasedTransport) DecodePeer(peer []byte) raft.ServerAddress {

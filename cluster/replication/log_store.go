@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"runtime"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -20,6 +21,9 @@ func (s logStore) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.L
 func (s logStore) StoreLogs(entries []*raft.Log) error {
 	s.trans.appendGate.setAppending(true)
 	defer s.trans.appendGate.setAppending(false)
+	if s.trans.offerEarly(entries) {
+		runtime.Gosched() // the senders run first, on this thread; else they would wait until another thread has woken up
+	}
 	return s.LogCache.StoreLogs(entries)
 }
 

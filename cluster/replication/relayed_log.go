@@ -113,7 +113,7 @@ func (l *RelayedLog) call(rpc raft.RPC) error {
 	rpc.RespChan = answer
 	select {
 	case l.Transport.requests <- rpc:
-	case <-l.Transport.stop:
+	case <-l.Transport.running.Done():
 		return ErrClosed
 	}
 	select {
@@ -122,7 +122,7 @@ func (l *RelayedLog) call(rpc raft.RPC) error {
 			return errNotStored
 		}
 		return a.Error
-	case <-l.Transport.stop:
+	case <-l.Transport.running.Done():
 		return ErrClosed
 	}
 }

@@ -1,21 +1,24 @@
 package replication
 
 import (
+	"context"
 	"errors"
 	"io"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/wire"
 )
 
-// TransportTimeout is the time within which a message of raft must be answered. TransportPool is the number of idle connections to each
-// host.
-const (
-	TransportTimeout = 3 * time.Second
-	TransportPool    = 3
-)
+// TransportTimeout is the usual time within which a message of raft must be answered.
+const TransportTimeout = 3 * time.Second
+
+// transportPool is the number of idle connections to each host.
+const transportPool = 3
 
 // Transport is raft's transport. It stands between raft and the network for two reasons:
 //
@@ -24,11 +27,14 @@ const (
 //   - A leader whose disk hangs can commit nothing, but raft would continue to send heartbeats. Transport then sends nothing, so that the
 //     others elect another leader.
 //
-// It also works around faults of raft in votes (vote.go), heartbeats and long messages (append_entries.go).
+// It also works around faults of raft in votes (vote.go), heartbeats and long messages (append_entries.go). Most entries go by a
+// pipeline of its own (pipeline.go), while the leader still stores them (early_entries.go).
 type Transport struct {
 	*raft.NetworkTransport
+	appends   *wire.AppendLayer
 	book      *AddressBook
-	diskHangs func() bool // must be quick
+	timeout   time.Duration
+	diskHangs func() bool
 
 	// VoteAnswered, if not nil, gets the answer to each request for a vote. It must be set before raft starts.
 	VoteAnswered func(voter raft.ServerID, term uint64, granted bool)
@@ -36,11 +42,12 @@ type Transport struct {
 	CommitSent func(to raft.ServerID, index, term uint64)
 
 	appendGate appendGate
+	pipelines  pipelineSet
 
-	requests chan raft.RPC // for raft
-	turn     chan struct{} // capacity 1: has a value while a request of another host goes to raft, or while the RelayedLog uses raft
-	once     sync.Once
-	stop     chan struct{}
+	requests chan raft.RPC   // for raft
+	turn     chan struct{}   // capacity 1: has a value while a request of another host goes to raft, or while the RelayedLog uses raft
+	running  context.Context // done when the transport is closed
+	stop     context.CancelFunc
 	ended    sync.WaitGroup
 }
 
@@ -49,13 +56,27 @@ var (
 	_ raft.WithPreVote = (*Transport)(nil)
 )
 
-// NewTransport returns a transport that receives requests at once. diskHangs reports whether this host's disk hangs.
-func NewTransport(network *raft.NetworkTransport, book *AddressBook, diskHangs func() bool) *Transport {
+// TransportConfig is the configuration of a Transport. All fields are required.
+type TransportConfig struct {
+	Port      *wire.Port
+	Book      *AddressBook
+	Timeout   time.Duration // within which a message must be answered
+	DiskHangs func() bool   // reports whether this host's disk hangs; must be quick
+	Logger    hclog.Logger
+}
+
+// NewTransport returns a transport that receives requests at once.
+func NewTransport(c TransportConfig) *Transport {
 	t := &Transport{
-		NetworkTransport: network, book: book, diskHangs: diskHangs,
-		requests: make(chan raft.RPC), turn: make(chan struct{}, 1), stop: make(chan struct{}),
+		appends: c.Port.AppendLayer(), book: c.Book, timeout: c.Timeout, diskHangs: c.DiskHangs,
+		requests: make(chan raft.RPC), turn: make(chan struct{}, 1),
 	}
+	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		ServerAddressProvider: c.Book, Stream: c.Port.StreamLayer(), MaxPool: transportPool, Timeout: c.Timeout, Logger: c.Logger,
+	})
+	t.running, t.stop = context.WithCancel(context.Background())
 	t.ended.Go(t.receive)
+	t.ended.Go(t.acceptPipelines)
 	return t
 }
 
@@ -76,7 +97,7 @@ func (t *Transport) receive() {
 				rpc.Command = limitCommit(r)
 			}
 			t.passToRaft(rpc)
-		case <-t.stop:
+		case <-t.running.Done():
 			return
 		}
 	}
@@ -87,7 +108,7 @@ func (t *Transport) passToRaft(rpc raft.RPC) {
 	defer func() { <-t.turn }()
 	select {
 	case t.requests <- rpc:
-	case <-t.stop:
+	case <-t.running.Done():
 	}
 }
 
@@ -100,14 +121,14 @@ func (t *Transport) InjectRequest(command any, within time.Duration) bool {
 	case t.requests <- raft.RPC{Command: command, RespChan: answer}:
 	case <-late:
 		return false
-	case <-t.stop:
+	case <-t.running.Done():
 		return false
 	}
 	select {
 	case <-answer:
 		return true
 	case <-late:
-	case <-t.stop:
+	case <-t.running.Done():
 	}
 	return false
 }
@@ -117,10 +138,15 @@ func (t *Transport) Consumer() <-chan raft.RPC { return t.requests }
 
 // Close ends the transport. raft calls it too.
 func (t *Transport) Close() error {
-	err := t.NetworkTransport.Close()
-	t.once.Do(func() { close(t.stop) })
+	err := errors.Join(t.NetworkTransport.Close(), t.appends.Close())
+	t.stop()
 	t.ended.Wait()
 	return err
+}
+
+// closeAtStop closes a connection when the transport is closed, unless cancel is called before.
+func (t *Transport) closeAtStop(conn io.Closer) (cancel func() bool) {
+	return context.AfterFunc(t.running, func() { _ = conn.Close() })
 }
 
 // SetHeartbeatHandler sets raft's function for heartbeats. They do not pass through Consumer, since raft's main goroutine may be busy with
@@ -183,7 +209,7 @@ func (t *Transport) TimeoutNow(id raft.ServerID, at raft.ServerAddress, req *raf
 // Each of them fails once, and an election would be lost with it.
 func retryStaleConn(call func() error) error {
 	err := call()
-	for range TransportPool {
+	for range transportPool {
 		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
 			break
 		}

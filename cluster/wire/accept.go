@@ -100,7 +100,7 @@ func (p *Port) acceptConnection(raw net.Conn) {
 		return
 	}
 	_ = raw.SetDeadline(time.Time{})
-	l := p.listener(c.purpose)
+	l := p.listeners[c.purpose]
 	select {
 	case l.conns <- c:
 	case <-l.closed:
@@ -145,7 +145,11 @@ func (p *Port) handshake(ctx context.Context, raw net.Conn) (*Conn, error) {
 	if !p.add(c) {
 		return nil, p.refuse(conn, Busy, pre, self)
 	}
-	if _, err := conn.Write(answer{version: Version, from: self}.encode()); err != nil {
+	a := answer{version: Version, from: self}
+	if p.listeners[Appends].open.Load() {
+		a.text = appendsOffer
+	}
+	if _, err := conn.Write(a.encode()); err != nil {
 		_ = c.Close()
 		return nil, err
 	}
@@ -164,13 +168,13 @@ func (p *Port) checkPreface(pre preface, self Identity) Code {
 		return SameHost
 	case !isSameCluster && pre.from.Cluster != "" && self.Cluster != "":
 		return OtherCluster
-	case pre.purpose == Raft && pre.from.Cluster == "":
+	case pre.purpose.needsMembers() && pre.from.Cluster == "":
 		return NoMember
-	case pre.purpose == Raft && self.Cluster == "": // the leader's connection came before its message that this host has joined
+	case pre.purpose.needsMembers() && self.Cluster == "": // the leader's connection came before its message that this host has joined
 		return Starting
 	case isSameCluster && self.Cluster != "" && p.config.Removed != nil && p.config.Removed(pre.from.Host):
 		return Removed
-	case !p.listener(pre.purpose).open.Load():
+	case !p.listeners[pre.purpose].open.Load():
 		return Starting
 	}
 	return accepted

@@ -20,7 +20,7 @@ const dialTimeout = 3 * time.Second
 // already.
 func (p *Port) Dial(ctx context.Context, address string, purpose Purpose) (*Conn, error) {
 	self := p.config.Self()
-	if purpose == Raft && self.Cluster == "" {
+	if purpose.needsMembers() && self.Cluster == "" {
 		return nil, &Refused{Code: NoMember, Address: address, Text: "this host is not a member of a cluster yet"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
@@ -50,7 +50,7 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 	}()
 	setUserTimeout(raw)
 	conn := raw
-	if purpose == Raft {
+	if purpose.needsMembers() {
 		conn = &progressConn{Conn: raw}
 	}
 	if p.config.TLS != nil {
@@ -80,7 +80,7 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 	if !stopDeadline() {
 		return nil, fmt.Errorf("connect to %s: %w", address, context.Cause(ctx))
 	}
-	c = &Conn{Conn: conn, port: p, purpose: purpose, peer: a.from, isDialed: true}
+	c = &Conn{Conn: conn, port: p, purpose: purpose, peer: a.from, isDialed: true, offersAppends: a.text == appendsOffer}
 	if !p.add(c) {
 		return nil, fmt.Errorf("connect to %s: %w", address, net.ErrClosed)
 	}
@@ -120,7 +120,7 @@ func checkAnswer(a answer, address string, purpose Purpose, self Identity) error
 		refused.Code = SameHost
 	case a.from.Cluster != self.Cluster && a.from.Cluster != "" && self.Cluster != "":
 		refused.Code = OtherCluster
-	case purpose == Raft && a.from.Cluster == "":
+	case purpose.needsMembers() && a.from.Cluster == "":
 		refused.Code = NoMember
 	default:
 		return nil

@@ -1,8 +1,8 @@
 // Package wire provides the TCP port of a host, which raft and gRPC share, and the connections between the ports of two hosts.
 //
-//	            ┌─ raft.StreamLayer ◄── Raft ──┐
-//	raft, gRPC ─┤                              ├─ preface ◄─ TLS 1.3 (if on) ◄─ accept
-//	            └─ net.Listener     ◄── RPC ───┘
+//	raft's calls ─── raft.StreamLayer ◄── Raft ────┐
+//	raft's entries ─ AppendLayer      ◄── Appends ─┼─ preface ◄─ TLS 1.3 (if on) ◄─ accept
+//	gRPC ─────────── net.Listener     ◄── RPC ─────┘
 //
 // [New] opens a [Port]. [Port.Dial] and [Port.Connect] make connections, [Port.Listen] returns those that other hosts make.
 //

@@ -57,11 +57,12 @@ const (
 
 // Port is the TCP port of a host, with all its connections: those that it accepted and those that it dialed.
 type Port struct {
-	config Config
-	log    *ratelog.Log
-	raft   *listener
-	rpc    *listener
-	run    uint64 // random number that identifies this Port
+	config    Config
+	log       *ratelog.Log
+	listeners map[Purpose]*listener
+	run       uint64 // random number that identifies this Port
+
+	appendOffers sync.Map // by host ID, a bool: Conn.offersAppends of the last connection that raft made to the host
 
 	stop   context.Context // done when the port is closed
 	cancel context.CancelFunc
@@ -104,22 +105,15 @@ func New(c Config) (*Port, error) {
 			return nil, err
 		}
 	}
-	p.raft, p.rpc = newListener(p), newListener(p)
+	p.listeners = map[Purpose]*listener{Raft: newListener(p), RPC: newListener(p), Appends: newListener(p)}
 	p.work.Go(p.acceptConnections)
 	return p, nil
-}
-
-func (p *Port) listener(purpose Purpose) *listener {
-	if purpose == Raft {
-		return p.raft
-	}
-	return p.rpc
 }
 
 // Listen returns a listener for the connections that other hosts make for a purpose. Once it is closed the port refuses such connections;
 // the existing ones stay open.
 func (p *Port) Listen(purpose Purpose) net.Listener {
-	l := p.listener(purpose)
+	l := p.listeners[purpose]
 	l.open.Store(true)
 	return l
 }
@@ -220,12 +214,13 @@ func (p *Port) removePending(c net.Conn) {
 // Conn is a connection between two hosts, after its handshake.
 type Conn struct {
 	net.Conn
-	port     *Port
-	purpose  Purpose
-	peer     Identity
-	isDialed bool // this host dialed; otherwise it accepted
-	once     sync.Once
-	err      error // result of Close
+	port          *Port
+	purpose       Purpose
+	peer          Identity
+	isDialed      bool // this host dialed; otherwise it accepted
+	offersAppends bool // of a dialed connection: see appendsOffer
+	once          sync.Once
+	err           error // result of Close
 }
 
 // Peer returns the identity that the other host gave in its preface or answer. Its Cluster is empty if the host was not a member then.

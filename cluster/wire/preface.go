@@ -18,9 +18,17 @@ const Version = 1
 type Purpose uint8
 
 const (
-	Raft Purpose = 1 // raft's transport
-	RPC  Purpose = 2 // gRPC
+	Raft    Purpose = 1 // raft's transport
+	RPC     Purpose = 2 // gRPC
+	Appends Purpose = 3 // the leader's entries for a follower; an older program does not know it, see appendsOffer
 )
+
+// appendsOffer is the text of an answer that accepts a connection, if the acceptor also accepts connections for Appends. An older program
+// ignores it.
+const appendsOffer = "appends"
+
+// needsMembers reports whether both hosts must be members of the cluster.
+func (p Purpose) needsMembers() bool { return p == Raft || p == Appends }
 
 func (p Purpose) String() string {
 	switch p {
@@ -28,6 +36,8 @@ func (p Purpose) String() string {
 		return "raft"
 	case RPC:
 		return "rpc"
+	case Appends:
+		return "appends"
 	}
 	return fmt.Sprintf("purpose %d", uint8(p))
 }
@@ -128,7 +138,7 @@ func readPreface(r io.Reader) (preface, error) {
 	}
 	var err error
 	p.from, body, err = cutIdentity(body)
-	if err != nil || len(body) != 8 || p.purpose != Raft && p.purpose != RPC {
+	if err != nil || len(body) != 8 || p.purpose < Raft || p.purpose > Appends {
 		return p, errMalformed
 	}
 	p.run = binary.BigEndian.Uint64(body)

@@ -19,11 +19,26 @@ func RaftAddress(host, address string) raft.ServerAddress {
 
 // StreamLayer returns the port in the form that raft's transport needs. It dials only addresses made by RaftAddress, and checks that the
 // host with that ID answers. If another host answered, raft would take its messages, and its vote, for those of the expected host.
-func (p *Port) StreamLayer() raft.StreamLayer { return streamLayer{p.Listen(Raft), p} }
+func (p *Port) StreamLayer() raft.StreamLayer { return streamLayer{p.Listen(Raft), p, Raft} }
+
+// AppendLayer makes and accepts connections for Appends, as a StreamLayer does for Raft.
+type AppendLayer struct{ streamLayer }
+
+// AppendLayer returns the AppendLayer of the port. It must be called before StreamLayer, so that each connection of raft brings the offer.
+func (p *Port) AppendLayer() *AppendLayer {
+	return &AppendLayer{streamLayer{p.Listen(Appends), p, Appends}}
+}
+
+// IsOfferedBy reports whether a host accepted such connections when raft last connected to it.
+func (l *AppendLayer) IsOfferedBy(host raft.ServerID) bool {
+	isOffered, _ := l.port.appendOffers.Load(string(host))
+	return isOffered == true
+}
 
 type streamLayer struct {
 	net.Listener
-	port *Port
+	port    *Port
+	purpose Purpose
 }
 
 // redialInterval is the pause between attempts to reach a daemon that is down.
@@ -33,7 +48,7 @@ const redialInterval = 50 * time.Millisecond
 // ignore a host that comes back for about as long as it was down.
 func (s streamLayer) dialUntilUp(ctx context.Context, address string) (*Conn, error) {
 	for {
-		c, err := s.port.Dial(ctx, address, Raft)
+		c, err := s.port.Dial(ctx, address, s.purpose)
 		if !errors.Is(err, syscall.ECONNREFUSED) && !IsRefusal(err, Starting) {
 			return c, err
 		}
@@ -63,5 +78,6 @@ func (s streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Con
 		_ = c.Close()
 		return nil, fmt.Errorf("connect to %s: expected host %s, but host %s answers", address, host, c.peer.Host)
 	}
+	s.port.appendOffers.Store(host, c.offersAppends)
 	return c, nil
 }

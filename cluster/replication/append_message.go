@@ -1,0 +1,130 @@
+package replication
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file has the messages of a connection for wire.Appends. All numbers are big-endian.
+//
+//	message  bytes after this (u32)  wants an answer (u8)  raft's protocol (u8)  leader's ID  leader's address
+//	         term  index of the previous entry  its term  commit index (u64 each)  entry …
+//	entry    term (u64)  type (u8)  time of the append (u64, ns)  extensions  data
+//	answer   success (u8)  term (u64)  last index of the log (u64)
+//
+// ID, address, extensions and data begin with their length (u32). Another layout needs another wire.Purpose.
+
+const (
+	maxAppendMessage = maxEntry + messageBytes // see cutMessage
+	appendAnswerSize = 17
+)
+
+// appendMessage is a request of the leader to a follower.
+type appendMessage struct {
+	*raft.AppendEntriesRequest
+	wantsAnswer bool
+}
+
+// encode appends the message to b.
+func (m appendMessage) encode(b []byte) []byte {
+	start := len(b)
+	b = append(b, 0, 0, 0, 0, encodeBool(m.wantsAnswer), byte(m.ProtocolVersion))
+	b = appendBytes(appendBytes(b, m.ID), m.Addr)
+	for _, n := range [...]uint64{m.Term, m.PrevLogEntry, m.PrevLogTerm, m.LeaderCommitIndex} {
+		b = binary.BigEndian.AppendUint64(b, n)
+	}
+	for _, l := range m.Entries {
+		appendedAt := int64(0)
+		if !l.AppendedAt.IsZero() {
+			appendedAt = l.AppendedAt.UnixNano()
+		}
+		b = append(binary.BigEndian.AppendUint64(b, l.Term), byte(l.Type))
+		b = binary.BigEndian.AppendUint64(b, uint64(appendedAt))
+		b = appendBytes(appendBytes(b, l.Extensions), l.Data)
+	}
+	binary.BigEndian.PutUint32(b[start:], uint32(len(b)-start-4))
+	return b
+}
+
+// readAppendMessage reads the next message. It checks the layout only: see validateEntries.
+func readAppendMessage(r io.Reader) (appendMessage, error) {
+	var head [4]byte
+	if _, err := io.ReadFull(r, head[:]); err != nil {
+		return appendMessage{}, err
+	}
+	size := binary.BigEndian.Uint32(head[:])
+	if size > maxAppendMessage {
+		return appendMessage{}, fmt.Errorf("%w: it has %d bytes", errMalformed, size)
+	}
+	f := fieldReader{rest: make([]byte, size)}
+	if _, err := io.ReadFull(r, f.rest); err != nil {
+		return appendMessage{}, err
+	}
+	m := appendMessage{new(raft.AppendEntriesRequest), f.number(1) != 0}
+	m.ProtocolVersion, m.ID, m.Addr = raft.ProtocolVersion(f.number(1)), f.bytes(), f.bytes()
+	m.Term, m.PrevLogEntry, m.PrevLogTerm, m.LeaderCommitIndex = f.number(8), f.number(8), f.number(8), f.number(8)
+	for len(f.rest) > 0 && len(m.Entries) < MaxAppendEntries {
+		l := &raft.Log{Index: m.PrevLogEntry + 1 + uint64(len(m.Entries)), Term: f.number(8), Type: raft.LogType(f.number(1))}
+		if appendedAt := f.number(8); appendedAt != 0 {
+			l.AppendedAt = time.Unix(0, int64(appendedAt))
+		}
+		l.Extensions, l.Data = f.bytes(), f.bytes()
+		m.Entries = append(m.Entries, l)
+	}
+	if f.isCutOff || len(f.rest) > 0 {
+		return appendMessage{}, fmt.Errorf("%w: it does not end with its last entry", errMalformed)
+	}
+	return m, nil
+}
+
+// encodeAppendAnswer appends the answer to a message to b.
+func encodeAppendAnswer(b []byte, a *raft.AppendEntriesResponse) []byte {
+	b = append(b, encodeBool(a.Success))
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, a.Term), a.LastLog)
+}
+
+func decodeAppendAnswer(b *[appendAnswerSize]byte) raft.AppendEntriesResponse {
+	f := fieldReader{rest: b[:]}
+	return raft.AppendEntriesResponse{Success: f.number(1) == 1, Term: f.number(8), LastLog: f.number(8)}
+}
+
+func encodeBool(is bool) byte {
+	if is {
+		return 1
+	}
+	return 0
+}
+
+func appendBytes(b, field []byte) []byte {
+	return append(binary.BigEndian.AppendUint32(b, uint32(len(field))), field...)
+}
+
+// fieldReader takes fields from the front of a message. After the end they are all zero.
+type fieldReader struct {
+	rest     []byte
+	isCutOff bool
+}
+
+// number takes a number of so many bytes.
+func (f *fieldReader) number(size uint64) (n uint64) {
+	for _, b := range f.take(size) {
+		n = n<<8 | uint64(b)
+	}
+	return n
+}
+
+// bytes takes a length and so many bytes. They share the memory of the message.
+func (f *fieldReader) bytes() []byte { return f.take(f.number(4)) }
+
+func (f *fieldReader) take(size uint64) (field []byte) {
+	if size > uint64(len(f.rest)) {
+		f.rest, f.isCutOff = nil, true
+	} else if size > 0 {
+		field, f.rest = f.rest[:size:size], f.rest[size:]
+	}
+	return field
+}

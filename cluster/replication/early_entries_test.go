@@ -1,0 +1,152 @@
+package replication
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/fixture"
+)
+
+// startIdleCluster returns hosts whose leader has an idle pipeline to each follower, and sends nothing but heartbeats by itself.
+func startIdleCluster(t *testing.T, size int) (e *electorate, leader *elector) {
+	e = newElectorate(t, size)
+	e.commitTimeout = patient
+	leader = e.startWithLeader()
+	fixture.Eventually(t, "pipelines", func() bool {
+		must(t, leader.raft.Barrier(0).Error())
+		return len(leader.pipelines()) == size-1
+	})
+	must(t, leader.raft.Barrier(0).Error())
+	for _, p := range leader.pipelines() {
+		fixture.Eventually(t, "an idle pipeline", func() bool {
+			p.writing.Lock()
+			defer p.writing.Unlock()
+			return p.last != nil && lastIndex(p.last) == leader.raft.LastIndex() && p.countUnanswered() == 0
+		})
+	}
+	return e, leader
+}
+
+func (h *elector) pipelines() []*pipeline {
+	s := &h.trans.(*Transport).pipelines
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.list)
+}
+
+// proposeEarly proposes a value, and returns when the followers have stored it and the leader still waits for its disk.
+func (e *electorate) proposeEarly(leader *elector, value string) (proposal raft.ApplyFuture, endAppend func(error)) {
+	index := leader.raft.LastIndex() + 1
+	_, endAppend = leader.hangNextAppend()
+	proposal = leader.raft.Apply([]byte(value), 0)
+	for _, h := range e.hosts[1:] {
+		fixture.Eventually(e.t, "the early entry", func() bool { return h.raft.LastIndex() == index })
+		leader.sendRequest(h, &raft.AppendEntriesRequest{PrevLogEntry: 1, PrevLogTerm: 1}) // raft answers it after the early message
+	}
+	for _, h := range e.hosts {
+		if h.raft.CommitIndex() >= index {
+			e.t.Errorf("host %s takes an entry for committed that the leader has not stored", h.id)
+		}
+	}
+	return proposal, endAppend
+}
+
+// sendRequest sends a request in the host's term, and waits for the answer.
+func (h *elector) sendRequest(to *elector, req *raft.AppendEntriesRequest) {
+	req.RPCHeader, req.Term = h.header(), h.raft.CurrentTerm()
+	must(h.all.t, h.trans.AppendEntries(to.id, at(to.ip), req, new(raft.AppendEntriesResponse)))
+}
+
+func (e *electorate) awaitValue(value string) {
+	for _, h := range e.hosts {
+		fixture.Eventually(e.t, "the value on every host", func() bool { return h.values.get()[value] })
+	}
+}
+
+func TestVotersStoreAnEntryWhileTheLeaderDoes(t *testing.T) {
+	e, leader := startIdleCluster(t, 3)
+	proposal, endAppend := e.proposeEarly(leader, "early")
+	endAppend(nil)
+	must(t, proposal.Error())
+	e.awaitValue("early")
+}
+
+func TestNextLeaderCommitsAnEntryThatTheLeaderFailedToStore(t *testing.T) {
+	e, leader := startIdleCluster(t, 3)
+	proposal, endAppend := e.proposeEarly(leader, "early")
+	endAppend(errors.New("the disk is full"))
+	if proposal.Error() == nil {
+		t.Error("the proposal succeeds")
+	}
+	next := e.hosts[1]
+	fixture.Eventually(t, "the leader steps down", func() bool { return e.leader() == nil })
+	next.stand(patient)
+	fixture.Eventually(t, "the value on the former leader", func() bool {
+		return next.raft.Apply([]byte("later"), 0).Error() == nil && leader.values.get()["early"]
+	})
+	e.awaitValue("early")
+}
+
+// The early message has no answer. raft's message must fail in its place.
+func TestEntryThatTheVoterFailedToStoreIsNotCommitted(t *testing.T) {
+	e, leader := startIdleCluster(t, 2)
+	index := leader.raft.LastIndex() + 1
+	_, endLeader := leader.hangNextAppend()
+	began, endVoter := e.hosts[1].hangNextAppend()
+	proposal := leader.raft.Apply([]byte("early"), 0)
+	<-began
+	endVoter(errors.New("the disk is full"))
+	endLeader(nil)
+	fixture.Eventually(t, "the end of the pipeline", func() bool { return len(leader.pipelines()) == 0 })
+	for _, h := range e.hosts {
+		if h.raft.CommitIndex() >= index {
+			t.Errorf("host %s takes an entry for committed that only the leader has", h.id)
+		}
+	}
+	must(t, leader.raft.Apply([]byte("later"), 0).Error())
+	must(t, proposal.Error())
+	e.awaitValue("early")
+}
+
+func TestOnlyTheNextCommandsOfTheTermAreSentEarly(t *testing.T) {
+	last := &raft.AppendEntriesRequest{Term: 5, PrevLogEntry: 6, PrevLogTerm: 3, LeaderCommitIndex: 6, Entries: []*raft.Log{{Index: 7, Term: 4}}}
+	for name, entries := range map[string][]*raft.Log{
+		"after a gap":     {{Index: 9, Term: 5}},
+		"sent already":    {{Index: 7, Term: 5}},
+		"of another term": {{Index: 8, Term: 6}},
+		"a configuration": {{Index: 8, Term: 5}, {Index: 9, Term: 5, Type: raft.LogConfiguration}},
+	} {
+		if req := earlyMessage(last, entries); req != nil {
+			t.Errorf("%s: %+v", name, req)
+		}
+	}
+	var many []*raft.Log // raft appends one entry more than it sends
+	for i := range uint64(MaxAppendEntries + 1) {
+		many = append(many, &raft.Log{Index: 8 + i, Term: 5})
+	}
+	req := earlyMessage(last, many)
+	if req == nil || req.PrevLogEntry != 7 || req.PrevLogTerm != 4 || req.LeaderCommitIndex != 0 || len(req.Entries) != MaxAppendEntries {
+		t.Errorf("the next commands: %+v", req)
+	}
+}
+
+// A message without its first entries vouches for the same last entry, and names the right one before its first.
+func TestDropEntries(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		termOf := func(index uint64) uint64 { return index / 2 }
+		req := &raft.AppendEntriesRequest{PrevLogEntry: 10, PrevLogTerm: termOf(10)}
+		for i := range rapid.Uint64Range(0, 5).Draw(t, "entries") {
+			req.Entries = append(req.Entries, &raft.Log{Index: 11 + i, Term: termOf(11 + i)})
+		}
+		upTo := rapid.Uint64Range(0, 20).Draw(t, "up to")
+		short := dropEntries(req, upTo)
+		if lastIndex(short) != lastIndex(req) || short.PrevLogEntry != min(max(upTo, 10), lastIndex(req)) ||
+			short.PrevLogTerm != termOf(short.PrevLogEntry) || len(short.Entries) > 0 && short.Entries[0].Index != short.PrevLogEntry+1 {
+			t.Fatalf("%+v", short)
+		}
+	})
+}

@@ -1,0 +1,202 @@
+package replication
+
+import (
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// AppendEntriesPipeline returns a connection on which the next message is sent before the last one is answered. A follower with an older
+// program has none. raft then sends each message by AppendEntries.
+func (t *Transport) AppendEntriesPipeline(id raft.ServerID, _ raft.ServerAddress) (raft.AppendPipeline, error) {
+	if !t.appends.IsOfferedBy(id) {
+		return nil, raft.ErrPipelineReplicationNotSupported
+	}
+	address, err := t.book.ServerAddr(id)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := t.appends.Dial(address, t.timeout)
+	if err != nil {
+		return nil, err
+	}
+	p := &pipeline{
+		trans: t, to: id, conn: conn, answers: make(chan raft.AppendFuture), early: make(chan []*raft.Log, 1),
+		progress: make(chan struct{}, 1), broken: make(chan struct{}), closed: make(chan struct{}),
+	}
+	t.pipelines.add(p)
+	p.goroutines.Go(p.receiveAnswers)
+	p.goroutines.Go(p.sendEarlyEntries)
+	return p, nil
+}
+
+// pipeline is the leader's connection to a follower that keeps up with the log. One goroutine of raft sends by it, and another one takes the
+// answers.
+type pipeline struct {
+	trans *Transport
+	to    raft.ServerID
+	conn  net.Conn
+
+	answers    chan raft.AppendFuture
+	early      chan []*raft.Log // capacity 1: entries that the leader is storing, see early_entries.go
+	progress   chan struct{}    // capacity 1: a message was answered
+	broken     chan struct{}    // closed when no further answers are taken
+	closed     chan struct{}    // closed by Close
+	closeOnce  sync.Once
+	goroutines sync.WaitGroup
+
+	writing  sync.Mutex // held during a write, so that each message follows the one that it was made for
+	buf      []byte
+	last     *raft.AppendEntriesRequest // raft's last message; nil: there was none
+	earlyEnd uint64                     // the last entry that was sent early
+
+	mu         sync.Mutex
+	unanswered []*pendingAppend // the oldest first
+}
+
+// pendingAppend is a message of raft and its answer.
+type pendingAppend struct {
+	req   *raft.AppendEntriesRequest
+	resp  *raft.AppendEntriesResponse
+	start time.Time
+	done  chan struct{} // closed when resp and err are set
+	err   error
+}
+
+func (a *pendingAppend) Start() time.Time                      { return a.start }
+func (a *pendingAppend) Request() *raft.AppendEntriesRequest   { return a.req }
+func (a *pendingAppend) Response() *raft.AppendEntriesResponse { return a.resp }
+
+func (a *pendingAppend) Error() error {
+	<-a.done
+	return a.err
+}
+
+var errPipelineBroken = errors.New("the follower has refused entries before these, or the connection has ended")
+
+// AppendEntries sends entries. The answers come through Consumer, one for each message that they took. It returns when only the last message
+// has no answer: raft gathers the entries that come meanwhile into its next message.
+func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	part, rest := cutMessage(req)
+	sent, err := p.send(part, resp)
+	for len(rest) > 0 && err == nil {
+		part, rest = cutMessage(nextMessage(part, rest))
+		sent, err = p.send(part, new(raft.AppendEntriesResponse))
+	}
+	return sent, err
+}
+
+func (p *pipeline) send(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	if p.trans.diskHangs() {
+		return nil, errDiskHangs
+	}
+	a := &pendingAppend{req: req, resp: resp, start: time.Now(), done: make(chan struct{})}
+	if err := p.writeRequest(a); err != nil {
+		return nil, err
+	}
+	for p.countUnanswered() > 1 {
+		select {
+		case <-p.progress:
+		case <-p.broken:
+			return nil, errPipelineBroken
+		}
+	}
+	return a, nil
+}
+
+// writeRequest writes a message of raft, without the entries that the follower has got early.
+func (p *pipeline) writeRequest(a *pendingAppend) error {
+	p.writing.Lock()
+	defer p.writing.Unlock()
+	p.last = a.req
+	p.addUnanswered(a)
+	return p.write(appendMessage{dropEntries(p.trans.withCommit(p.to, a.req), p.earlyEnd), true})
+}
+
+// write writes a message. The caller holds writing.
+func (p *pipeline) write(m appendMessage) error {
+	if cap(p.buf) > receiveBuffer {
+		p.buf = nil // an idle pipeline keeps no large buffer
+	}
+	p.buf = m.encode(p.buf[:0])
+	_ = p.conn.SetWriteDeadline(time.Now().Add(p.trans.timeout)) // fails only if the connection is closed
+	if _, err := p.conn.Write(p.buf); err != nil {
+		_ = p.conn.Close() // a part of the message may be missing
+		return err
+	}
+	return nil
+}
+
+// receiveAnswers is the goroutine that gives the answers to raft. It ends after a refusal, since raft (v1.8.0) takes no answers after one.
+func (p *pipeline) receiveAnswers() {
+	defer close(p.broken)
+	defer p.conn.Close()
+	defer p.trans.closeAtStop(p.conn)()
+	for buf := new([appendAnswerSize]byte); ; {
+		_, err := io.ReadFull(p.conn, buf[:])
+		a := p.takeUnanswered()
+		if a == nil {
+			return
+		}
+		if a.err = err; err == nil {
+			*a.resp = decodeAppendAnswer(buf)
+		}
+		close(a.done)
+		select {
+		case p.answers <- a:
+		case <-p.closed:
+			return
+		}
+		if !a.resp.Success {
+			return
+		}
+		signal(p.progress)
+	}
+}
+
+// addUnanswered notes a message that is about to be sent. The oldest such message must be answered in time.
+func (p *pipeline) addUnanswered(a *pendingAppend) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.unanswered = append(p.unanswered, a); len(p.unanswered) == 1 {
+		_ = p.conn.SetReadDeadline(a.start.Add(p.trans.timeout))
+	}
+}
+
+// takeUnanswered removes and returns the oldest message without an answer, or nil if there is none.
+func (p *pipeline) takeUnanswered() *pendingAppend {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.unanswered) == 0 {
+		return nil
+	}
+	a, deadline := p.unanswered[0], time.Time{}
+	if p.unanswered = slices.Delete(p.unanswered, 0, 1); len(p.unanswered) > 0 {
+		deadline = time.Now().Add(p.trans.timeout)
+	}
+	_ = p.conn.SetReadDeadline(deadline)
+	return a
+}
+
+func (p *pipeline) countUnanswered() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.unanswered)
+}
+
+// Consumer returns the answered messages, in order.
+func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
+
+// Close ends the connection and waits for the goroutines of the pipeline.
+func (p *pipeline) Close() error {
+	p.closeOnce.Do(func() { close(p.closed) })
+	p.trans.pipelines.remove(p)
+	err := p.conn.Close()
+	p.goroutines.Wait()
+	return err
+}

@@ -1,0 +1,85 @@
+package replication
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+// openPipeline starts two hosts that elect no leader, and returns a pipeline from the first to the second.
+func openPipeline(t *testing.T) (p raft.AppendPipeline, from, to *elector) {
+	e := newElectorate(t, 3)
+	from, to = e.hosts[0], e.hosts[1]
+	from.start(from.ip, patient)
+	to.start(to.ip, patient)
+	e.tell(from)
+	from.sendHeartbeat(to, 2)
+	p, err := from.trans.AppendEntriesPipeline(to.id, at(to.ip))
+	must(t, err)
+	t.Cleanup(func() { p.Close() })
+	return p, from, to
+}
+
+// messageAfter returns a message of term 2 with one entry.
+func (h *elector) messageAfter(index, term uint64) *raft.AppendEntriesRequest {
+	return &raft.AppendEntriesRequest{
+		RPCHeader: h.header(), Term: 2, PrevLogEntry: index, PrevLogTerm: term, Entries: []*raft.Log{{Index: index + 1, Term: 2}},
+	}
+}
+
+// raft takes no answer after a refusal, but may still send. That must end with an error.
+func TestPipelineEndsAtARefusal(t *testing.T) {
+	p, from, _ := openPipeline(t)
+	for index, isAccepted := range []bool{true, false} {
+		_, err := p.AppendEntries(from.messageAfter(uint64(index+1), 1), new(raft.AppendEntriesResponse))
+		must(t, err)
+		if a := <-p.Consumer(); a.Error() != nil || a.Response().Success != isAccepted || a.Response().Term != 2 {
+			t.Fatalf("message %d: %+v, %v", index, a.Response(), a.Error())
+		}
+	}
+	_, first := p.AppendEntries(from.messageAfter(2, 2), new(raft.AppendEntriesResponse))
+	_, second := p.AppendEntries(from.messageAfter(3, 2), new(raft.AppendEntriesResponse))
+	if first == nil && second == nil {
+		t.Error("the pipeline takes further messages")
+	}
+}
+
+func TestPipelineChecksMessages(t *testing.T) {
+	p, from, to := openPipeline(t)
+	req := from.messageAfter(1, 1)
+	req.Entries[0].Type = raft.LogConfiguration // without data: raft would panic
+	_, err := p.AppendEntries(req, new(raft.AppendEntriesResponse))
+	must(t, err)
+	if a := <-p.Consumer(); a.Error() == nil || a.Response().Success || to.raft.LastIndex() != 1 {
+		t.Errorf("%+v, %v; the log ends with entry %d", a.Response(), a.Error(), to.raft.LastIndex())
+	}
+}
+
+// See TestMessageCommitsWhatItVouchesFor.
+func TestPipelineCommitsWhatItVouchesFor(t *testing.T) {
+	p, from, to := openPipeline(t)
+	stale := from.messageAfter(1, 1)
+	empty := &raft.AppendEntriesRequest{RPCHeader: from.header(), Term: 3, PrevLogEntry: 1, PrevLogTerm: 1, LeaderCommitIndex: 2}
+	for _, req := range []*raft.AppendEntriesRequest{stale, empty} {
+		_, err := p.AppendEntries(req, new(raft.AppendEntriesResponse))
+		must(t, err)
+		must(t, (<-p.Consumer()).Error())
+	}
+	if commit := to.raft.CommitIndex(); commit != 1 {
+		t.Errorf("the follower takes entry %d for committed", commit)
+	}
+}
+
+func TestHostsWithoutPipelinesGetEntries(t *testing.T) {
+	for _, old := range []int{0, 1} {
+		t.Run(fmt.Sprint("host ", old), func(t *testing.T) {
+			e := newElectorate(t, 2)
+			e.hosts[old].released = true
+			leader := e.startWithLeader()
+			for i := range 10 {
+				must(t, leader.raft.Apply(fmt.Append(nil, i), 0).Error())
+			}
+		})
+	}
+}
