@@ -25,8 +25,9 @@ type busyPoll struct {
 }
 
 const (
-	// pollTime is how long a poll lasts: about as long as it takes to sleep and be woken, so a poll without result at most doubles that.
-	pollTime = 10 * time.Microsecond
+	// pollTime is how long a poll lasts. The client must be woken before it can send its next request. In a virtual machine that takes 20 to
+	// 40 µs if its processor was idle.
+	pollTime = 50 * time.Microsecond
 	// maxPenalty is how many polls are skipped at most.
 	maxPenalty = 63
 	// soleClientStreak is how many requests in a row make a thread count as the only client. Two or three in a row are common among many
