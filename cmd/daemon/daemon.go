@@ -18,6 +18,7 @@ import (
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/metrics"
+	"github.com/lockfs/lockfs/cmd/sysmon"
 	"github.com/lockfs/lockfs/cmd/socket"
 	"github.com/lockfs/lockfs/cmd/web"
 	"github.com/lockfs/lockfs/fs"
@@ -57,6 +58,9 @@ type daemon struct {
 	certificateExpiry func() time.Time // returns when this host's certificate expires; nil without TLS
 }
 
+// monitorSlack is how late the monitor thread of the Go runtime may wake up.
+const monitorSlack = time.Millisecond
+
 // serve starts a daemon and runs it until a signal, a failure, lockfs leave or umount ends it. Then it stops the
 // daemon.
 func serve(o *Options, out, logTo io.Writer) error {
@@ -68,7 +72,7 @@ func serve(o *Options, out, logTo io.Writer) error {
 		d.log.Warn("a variable is ignored: no flag of lockfs mount has this name", "variable", name)
 	}
 	keepHeapRoom()
-	if err := slowRuntimeMonitor(); err != nil {
+	if err := sysmon.SlowDown(monitorSlack); err != nil {
 		d.log.Debug("cannot slow down the monitor thread of the Go runtime", "err", err)
 	}
 	signals := make(chan os.Signal, 4)

@@ -7,9 +7,12 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/sysmon"
 )
 
 // Files returns a client of locks that are files in a directory. For "open:DIR" it opens and closes the file, as with
@@ -29,10 +32,11 @@ func Files(address string) (Client, error) {
 // (RawSyscall), because a worker runs nothing else meanwhile and only the kernel and the daemon are to be measured.
 // Garbage is collected between the rounds (CollectGarbage). With one processor and no goroutine locked to a thread,
 // the runtime continues in the same thread after a long call. With more processors it woke other threads, which took
-// a tenth of the machine with 64 workers.
+// a tenth of the machine with 64 workers. The monitor threads of 64 workers take a twentieth, and have nothing to do here.
 func PrepareProcess() {
 	debug.SetGCPercent(-1)
 	runtime.GOMAXPROCS(1)
+	_ = sysmon.SlowDown(time.Second) // only root may; others measure a little less
 }
 
 // CollectGarbage is called by a prepared process between rounds.

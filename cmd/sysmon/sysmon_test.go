@@ -1,4 +1,4 @@
-package daemon
+package sysmon
 
 import (
 	"errors"
@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// TestSlowRuntimeMonitor checks that the thread with the new slack is the monitor. The monitor wakes up repeatedly while a goroutine
+// TestSlowDown checks that the thread with the new slack is the monitor. The monitor wakes up repeatedly while a goroutine
 // runs; all other threads of this process sleep.
-func TestSlowRuntimeMonitor(t *testing.T) {
-	if err := slowRuntimeMonitor(); errors.Is(err, os.ErrPermission) {
+func TestSlowDown(t *testing.T) {
+	if err := SlowDown(time.Millisecond); errors.Is(err, os.ErrPermission) {
 		t.Log("not permitted here, so nothing was changed:", err)
 		return
 	} else if err != nil {
@@ -31,7 +31,7 @@ func TestSlowRuntimeMonitor(t *testing.T) {
 	var slowed []string
 	for _, name := range names {
 		slack, err := os.ReadFile("/proc/" + name + "/timerslack_ns")
-		if err == nil && strings.TrimSpace(string(slack)) == strconv.Itoa(monitorTimerSlack) {
+		if err == nil && strings.TrimSpace(string(slack)) == "1000000" {
 			slowed = append(slowed, name)
 		}
 	}
