@@ -348,7 +348,7 @@ func (c *crowd) describe() (text string) {
 	}
 	v := c.hosts[0].View()
 	for r := range v.AllReports() {
-		text += fmt.Sprintf("report %+v awaiting %+v\n", *r, *r.WaitDetails)
+		text += fmt.Sprintf("report %v\n", r.ToProto())
 	}
 	for _, x := range v.Suspicions() {
 		text += fmt.Sprintf("suspicion %+v\n", *x)

@@ -47,8 +47,8 @@ func (h *Host) findBlockers(l *Lock) (blockedBy, inherits []Party) {
 func (h *Host) remoteBlockers(t *table.Lock, at uint64) (list []Party) {
 	v := h.View()
 	w := &state.Report{
-		ReportKey: state.ReportKey{Ino: t.Ino, Session: h.session.id()}, Kind: state.ReportWait, Mode: t.Wanted,
-		Process: new(state.Process), WaitDetails: &state.WaitDetails{WaitsAt: at},
+		ReportKey:     state.ReportKey{Ino: t.Ino, Session: h.session.id()},
+		ReportDetails: &state.ReportDetails{Kind: state.ReportWait, Mode: t.Wanted, WaitDetails: &state.WaitDetails{WaitsAt: at}},
 	}
 	list = reportedBlockers(v, w, h.session.id())
 	for x := range v.HostLocks(at) {

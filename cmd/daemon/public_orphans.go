@@ -27,8 +27,10 @@ func (p *publicReader) findOrphans(more *bool) (held []*state.Report) {
 
 func orphanReport(x *state.PersistentLock) *state.Report {
 	return &state.Report{
-		ReportKey: state.ReportKey{Ino: x.Ino, Session: state.OrphanHolder, ID: x.ID}, Kind: state.ReportHeld, Mode: x.Mode, Since: x.Since,
-		Process: &state.Process{Tgid: x.PID, Comm: x.Comm}, WaitDetails: &state.WaitDetails{},
+		ReportKey: state.ReportKey{Ino: x.Ino, Session: state.OrphanHolder, ID: x.ID}, Since: x.Since,
+		ReportDetails: &state.ReportDetails{
+			Kind: state.ReportHeld, Mode: x.Mode, Process: state.Process{Tgid: x.PID, Comm: x.Comm}, WaitDetails: &state.WaitDetails{},
+		},
 	}
 }
 

@@ -92,9 +92,11 @@ func (h *host) addReport(x *reportedItem) *statepb.Reported {
 func (h *host) newReport(x *reportedItem) *statepb.Reported {
 	k := x.lock
 	r := &state.Report{
-		ReportKey: state.ReportKey{Ino: k.Ino, ID: x.id}, Kind: state.ReportHeld, Mode: k.Mode, Flags: k.Flags,
-		PID: uint32(k.proc.owner), Since: h.s.now, Token: k.Token,
-		Process: &state.Process{Tgid: uint32(k.proc.owner)}, WaitDetails: new(state.WaitDetails),
+		ReportKey: state.ReportKey{Ino: k.Ino, ID: x.id}, Since: h.s.now, Token: k.Token,
+		ReportDetails: &state.ReportDetails{
+			Kind: state.ReportHeld, Mode: k.Mode, Flags: k.Flags, PID: uint32(k.proc.owner),
+			Process: state.Process{Tgid: uint32(k.proc.owner)}, WaitDetails: new(state.WaitDetails),
+		},
 	}
 	if x.requestCount == 0 {
 		return r.ToProto()

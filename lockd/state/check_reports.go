@@ -12,12 +12,12 @@ func (v *View) checkReports() error {
 	var bad error
 	v.reports.Scan(func(r *Report) bool {
 		counts[r.Session]++
-		_, ok := parseReport(r.Session, r.ToProto(), r.Process)
+		_, ok := parseReport(r.Session, r.ToProto(), r.ReportDetails)
 		switch {
 		case !ok || v.Node(r.Ino) == nil:
-			bad = fmt.Errorf("report %+v", *r)
+			bad = fmt.Errorf("report %v of session %d", r.ToProto(), r.Session)
 		case r.IsWait() != (r.FirstIndex > 0) || r.FirstIndex > v.index:
-			bad = fmt.Errorf("report %+v at index %d", *r, v.index)
+			bad = fmt.Errorf("report %v of session %d and entry %d at index %d", r.ToProto(), r.Session, r.FirstIndex, v.index)
 		}
 		return bad == nil
 	})
@@ -89,11 +89,11 @@ func (v *View) checkSuspicions() error {
 // checkReportIndex compares the sizes of the index with those of a new one.
 func (s *State) checkReportIndex() error {
 	g := buildReportIndex(&s.cur)
-	has := func(g *reportIndex) [4]int {
-		return [...]int{g.locks.Len(), g.waits.Len(), g.byProcess.Len(), g.heirs.Len()}
+	has := func(g *reportIndex) [3]int {
+		return [...]int{g.waits.Len(), g.byProcess.Len(), g.heirs.Len()}
 	}
 	if has(&s.reportIndex) != has(&g) {
-		return fmt.Errorf("the report index has %d locks, waits, reports by process and heirs instead of %d", has(&s.reportIndex), has(&g))
+		return fmt.Errorf("the report index has %d waits, reports by process and heirs instead of %d", has(&s.reportIndex), has(&g))
 	}
 	return nil
 }

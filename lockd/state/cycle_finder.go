@@ -109,7 +109,7 @@ func (f *cycleFinder) isDeadEnd(at uint64) bool {
 	ends, seen := f.deadEnds[at]
 	if !seen {
 		n := f.state.cur.Node(at)
-		ends = n != nil && !n.Dir && f.state.reportIndex.isDeadEnd(at, f.releasable)
+		ends = n != nil && !n.Dir && f.state.reportIndex.isDeadEnd(&f.state.cur, at, f.releasable)
 		f.deadEnds[at] = ends
 	}
 	return ends
@@ -157,7 +157,7 @@ func (f *cycleFinder) visitLocks(w *Report) {
 		return
 	}
 	var left []*Report
-	f.state.reportIndex.locks.ScanResource(p.ino, func(h *Report) bool {
+	f.state.cur.reports.ScanLocks(p.ino, func(h *Report) bool {
 		f.stepsLeft--
 		switch {
 		case h.Flags&queue.NoDlckBlk != 0 || queue.Compatible(h.Mode, p.mode):

@@ -28,10 +28,10 @@ func (r *Report) withoutHeldLocks() *Report {
 	if r == nil || len(r.HeldLocks)+len(r.HeldByParents) == 0 {
 		return r
 	}
-	b, awaiting := *r, *r.WaitDetails
-	awaiting.HeldLocks, awaiting.HeldByParents = awaiting.HeldLocks[:min(len(awaiting.HeldLocks), 1)], nil
-	b.WaitDetails = &awaiting
-	return &b
+	short, details, wait := *r, *r.ReportDetails, *r.WaitDetails
+	wait.HeldLocks, wait.HeldByParents = wait.HeldLocks[:min(len(wait.HeldLocks), 1)], nil
+	short.ReportDetails, details.WaitDetails = &details, &wait
+	return &short
 }
 
 // describeDeadlock returns the record of a deadlock, with the victim first.
@@ -46,8 +46,9 @@ func (v *View) describeDeadlock(x *Suspicion, victim int) *DeadlockRecord {
 		p := Party{Wait: v.Report(l.Wait).withoutHeldLocks(), Host: host(l.Wait.Session), Cause: l.Cause,
 			Blocker: v.Report(l.Blocker).withoutHeldLocks(), BlockerHost: host(l.Blocker.Session)}
 		if l.Cause == CauseRange {
-			p.Blocker = &Report{ReportKey: l.Blocker, Kind: ReportHeld, Process: &Process{Tgid: l.BlockerPID}, WaitDetails: &noWaitDetails,
-				PID: l.BlockerPID}
+			p.Blocker = &Report{ReportKey: l.Blocker, ReportDetails: &ReportDetails{
+				Kind: ReportHeld, Process: Process{Tgid: l.BlockerPID}, WaitDetails: &noWaitDetails, PID: l.BlockerPID,
+			}}
 		}
 		c.Parties = append(c.Parties, p)
 	}

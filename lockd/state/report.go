@@ -23,10 +23,15 @@ const (
 // is immutable, and small, because there is one for every lock in the cluster.
 type Report struct {
 	ReportKey
-	*Process            // the requesting process, shared by many reports; never nil
-	*WaitDetails        // details of a wait; never nil, all zero for a lock
-	Since        int64  // time of the grant or of the request: ns since 1970, by the host's clock
-	Token        uint64 // of a held lock
+	*ReportDetails        // never nil
+	Since          int64  // time of the grant or of the request: ns since 1970, by the host's clock
+	Token          uint64 // of a held lock
+}
+
+// ReportDetails are the properties in which the locks of a process seldom differ. Reports with equal ones share them.
+type ReportDetails struct {
+	Process
+	*WaitDetails        // never nil; noWaitDetails for a lock
 	PID          uint32 // the requesting process, or its thread if the process had ended
 	Flags        queue.Flags
 	Kind         ReportKind
@@ -92,16 +97,21 @@ const (
 	maxHolds = 4096
 )
 
-// parseReport returns the report that a host sent, or false if it is not valid. The report shares `near`, a process or nil, if its
-// own process is the same.
-func parseReport(session uint64, p *statepb.Reported, near *Process) (*Report, bool) {
-	r := &Report{
-		ReportKey: ReportKey{Ino: p.Ino, Session: session, ID: p.Id}, Process: near, WaitDetails: &noWaitDetails,
-		Kind: ReportKind(min(p.Kind, 255)), Mode: queue.Mode(min(p.Mode, 255)), Flags: queue.Flags(p.Flags),
-		PID: p.Pid, Since: p.Since, Token: p.Token,
+// parseReport returns the report that a host sent, or false if it is not valid. The report shares the details `near` if it is of a lock and
+// has the same ones. They may be nil.
+func parseReport(session uint64, p *statepb.Reported, near *ReportDetails) (*Report, bool) {
+	r := &Report{ReportKey: ReportKey{Ino: p.Ino, Session: session, ID: p.Id}, ReportDetails: near, Since: p.Since, Token: p.Token}
+	details := ReportDetails{
+		Process: Process{Tgid: p.Tgid, UID: p.Uid, Started: p.Started}, WaitDetails: &noWaitDetails,
+		Kind: ReportKind(min(p.Kind, 255)), Mode: queue.Mode(min(p.Mode, 255)), Flags: queue.Flags(p.Flags), PID: p.Pid,
 	}
-	if near == nil || near.Tgid != p.Tgid || near.UID != p.Uid || near.Started != p.Started || near.Comm != string(p.Comm) {
-		r.Process = &Process{Tgid: p.Tgid, UID: p.Uid, Started: p.Started, Comm: string(p.Comm)}
+	if near != nil && near.Comm == string(p.Comm) {
+		details.Comm = near.Comm
+	} else {
+		details.Comm = string(p.Comm)
+	}
+	if near == nil || *near != details || r.IsWait() {
+		r.ReportDetails = new(details)
 	}
 	if r.IsWait() {
 		r.WaitDetails = &WaitDetails{WaitsAt: p.At, AmongConversions: p.First, Rank: p.Rank, RangeID: p.Range}
@@ -162,7 +172,7 @@ func (s *State) applyReport(op *statepb.Report, done *Change) {
 		s.dropReport(ReportKey{Ino: k.GetIno(), Session: done.Session, ID: k.GetId()})
 	}
 	for _, p := range op.Set {
-		r, ok := parseReport(done.Session, p, s.reportIndex.findProcess(done.Session, p.Tgid))
+		r, ok := parseReport(done.Session, p, s.reportIndex.lastLockDetails(done.Session, p.Tgid))
 		code := OK
 		switch {
 		case !ok:

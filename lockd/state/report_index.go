@@ -11,13 +11,12 @@ import (
 
 // reportIndex finds reports for the deadlock search. It is derived from the reports and is not part of a snapshot.
 type reportIndex struct {
-	locks     reportTree             // locks, by resource
 	waits     *btree.BTreeG[*Report] // waits, by the resource at which they wait, session, and order there
 	byProcess *btree.BTreeG[*Report] // reports with a known process, by session and process, locks before waits
 	heirs     *btree.BTreeG[heir]    // see heir
 
 	searchKey     Report // returned by processKey
-	searchProcess Process
+	searchDetails ReportDetails
 }
 
 // An heir links a lock to a wait that delays its release: the waiting process inherited the lock, is converting it, or is a process
@@ -29,7 +28,6 @@ type heir struct {
 
 func newReportIndex() reportIndex {
 	return reportIndex{
-		locks:     newReportTree(),
 		waits:     btree.NewG(treeDegree, func(a, b *Report) bool { return a.comparePlace(b) < 0 }),
 		byProcess: btree.NewG(treeDegree, func(a, b *Report) bool { return a.compareProcess(b) < 0 }),
 		heirs: btree.NewG(treeDegree, func(a, b heir) bool {
@@ -82,7 +80,6 @@ func (g *reportIndex) add(r *Report) {
 		g.byProcess.ReplaceOrInsert(r)
 	}
 	if !r.IsWait() {
-		g.locks.Set(r)
 		return
 	}
 	if r.Kind != ReportRange { // its queue is in fileRanges
@@ -98,7 +95,6 @@ func (g *reportIndex) remove(r *Report) {
 		g.byProcess.Delete(r)
 	}
 	if !r.IsWait() {
-		g.locks.Delete(r.ReportKey)
 		return
 	}
 	if r.Kind != ReportRange {
@@ -115,9 +111,9 @@ const maxDeadEndLocks = 16
 
 // isDeadEnd reports whether no holder of a file's locks waits for anything, except for releasable locks. Then the waits at the file
 // depend only on these holders and on each other in their order, so no cycle passes through them.
-func (g *reportIndex) isDeadEnd(ino uint64, releasable map[ReportKey]bool) bool {
+func (g *reportIndex) isDeadEnd(v *View, ino uint64, releasable map[ReportKey]bool) bool {
 	n, ends := 0, true
-	g.locks.ScanResource(ino, func(h *Report) bool {
+	v.reports.ScanLocks(ino, func(h *Report) bool {
 		n++
 		ends = n <= maxDeadEndLocks && (releasable[h.ReportKey] || len(g.waitsOfHolders(h)) == 0)
 		return ends
@@ -159,29 +155,29 @@ func (g *reportIndex) waitsOfHolders(h *Report) (waits []*Report) {
 
 // firstWaitKey returns a key that sorts before all waits at a resource.
 func firstWaitKey(at uint64) *Report {
-	return &Report{WaitDetails: &WaitDetails{WaitsAt: at, AmongConversions: true, Rank: -1 << 63}}
+	return &Report{ReportDetails: &ReportDetails{WaitDetails: &WaitDetails{WaitsAt: at, AmongConversions: true, Rank: -1 << 63}}}
 }
 
 // processKey returns a key that sorts before the locks (ReportHeld) or the waits (ReportWait) of a process. It is valid until the
 // next call; every reported lock needs one, so the memory is used again.
 func (g *reportIndex) processKey(session uint64, tgid uint32, kind ReportKind) *Report {
-	g.searchProcess.Tgid = tgid
-	g.searchKey = Report{ReportKey: ReportKey{Session: session}, Process: &g.searchProcess, Kind: kind}
+	g.searchDetails.Tgid, g.searchDetails.Kind = tgid, kind
+	g.searchKey = Report{ReportKey: ReportKey{Session: session}, ReportDetails: &g.searchDetails}
 	return &g.searchKey
 }
 
-// findProcess returns the Process of an earlier report of the same process, or nil.
-func (g *reportIndex) findProcess(session uint64, tgid uint32) (p *Process) {
+// lastLockDetails returns the details of the last reported lock of a process, or nil.
+func (g *reportIndex) lastLockDetails(session uint64, tgid uint32) (details *ReportDetails) {
 	if tgid == 0 {
 		return nil
 	}
-	g.byProcess.AscendGreaterOrEqual(g.processKey(session, tgid, ReportHeld), func(r *Report) bool {
+	g.byProcess.DescendLessOrEqual(g.processKey(session, tgid, ReportWait), func(r *Report) bool {
 		if r.Session == session && r.Tgid == tgid {
-			p = r.Process
+			details = r.ReportDetails
 		}
 		return false
 	})
-	return p
+	return details
 }
 
 // waitsOfProcess returns the waits of a process.
@@ -205,7 +201,7 @@ func (g *reportIndex) eachDelayedLock(v *View, w *Report, f func(*Report) bool) 
 	more := true
 	if w.Tgid != 0 {
 		// Not processKey: f may call it, and the tree reads the key again in each of its nodes.
-		first := &Report{ReportKey: ReportKey{Session: w.Session}, Process: w.Process, Kind: ReportHeld}
+		first := &Report{ReportKey: ReportKey{Session: w.Session}, ReportDetails: &ReportDetails{Process: w.Process, Kind: ReportHeld}}
 		g.byProcess.AscendGreaterOrEqual(first, func(r *Report) bool {
 			if r.Session != w.Session || r.Tgid != w.Tgid || r.IsWait() {
 				return false
@@ -285,7 +281,7 @@ func (g *reportIndex) hasFollowers(w *Report) bool {
 	if found {
 		return true
 	}
-	last := &Report{ReportKey: ReportKey{Session: 1<<64 - 1}, WaitDetails: &WaitDetails{WaitsAt: w.WaitsAt}}
+	last := &Report{ReportKey: ReportKey{Session: 1<<64 - 1}, ReportDetails: &ReportDetails{WaitDetails: &WaitDetails{WaitsAt: w.WaitsAt}}}
 	g.waits.DescendLessOrEqual(last, func(r *Report) bool {
 		found = r.WaitsAt == w.WaitsAt && r.Session != w.Session
 		return false

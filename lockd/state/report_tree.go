@@ -7,11 +7,14 @@ import "github.com/google/btree"
 type reportTree struct {
 	first  inodeMap[*Report]      // the report with the lowest key of each resource
 	others *btree.BTreeG[*Report] // all further reports
+
+	// otherLocks are the locks among others, so that ScanLocks need not pass thousands of waits. Copies have none.
+	otherLocks *btree.BTreeG[*Report]
 }
 
 func newReportTree() reportTree {
 	less := func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 }
-	return reportTree{others: btree.NewG(treeDegree, less)}
+	return reportTree{others: btree.NewG(treeDegree, less), otherLocks: btree.NewG(treeDegree, less)}
 }
 
 // Len returns the number of reports.
@@ -37,9 +40,9 @@ func (t *reportTree) Set(r *Report) {
 	case first == nil || first.ReportKey == r.ReportKey:
 		t.first.Set(r.Ino, r)
 	case first.compare(r.ReportKey) < 0:
-		t.others.ReplaceOrInsert(r)
+		t.setOther(r)
 	default:
-		t.others.ReplaceOrInsert(first)
+		t.setOther(first)
 		t.first.Set(r.Ino, r)
 	}
 }
@@ -51,8 +54,7 @@ func (t *reportTree) Delete(k ReportKey) *Report {
 		return nil
 	}
 	if first.ReportKey != k {
-		r, _ := t.others.Delete(&Report{ReportKey: k})
-		return r
+		return t.deleteOther(&Report{ReportKey: k})
 	}
 	var next *Report
 	t.others.AscendGreaterOrEqual(first, func(r *Report) bool {
@@ -62,10 +64,31 @@ func (t *reportTree) Delete(k ReportKey) *Report {
 	if next == nil || next.Ino != k.Ino {
 		t.first.Delete(k.Ino)
 	} else {
-		t.others.Delete(next)
+		t.deleteOther(next)
 		t.first.Set(k.Ino, next)
 	}
 	return first
+}
+
+func (t *reportTree) setOther(r *Report) {
+	if old, _ := t.others.ReplaceOrInsert(r); !r.IsWait() {
+		t.otherLocks.ReplaceOrInsert(r)
+	} else if old != nil {
+		t.otherLocks.Delete(old)
+	}
+}
+
+func (t *reportTree) deleteOther(key *Report) *Report {
+	t.otherLocks.Delete(key)
+	r, _ := t.others.Delete(key)
+	return r
+}
+
+// ScanLocks is ScanResource without the waits. It must not be called for a copy.
+func (t *reportTree) ScanLocks(ino uint64, yield func(*Report) bool) {
+	if first, ok := t.first.Get(ino); ok && (first.IsWait() || yield(first)) {
+		t.otherLocks.AscendGreaterOrEqual(first, func(r *Report) bool { return r.Ino == ino && yield(r) })
+	}
 }
 
 // ScanResource yields the reports of a resource in order, until yield returns false.

@@ -17,7 +17,7 @@ func TestReportTreeAndItsCopiesAgreeWithMaps(t *testing.T) {
 			k := ReportKey{Ino: number.Draw(t, "ino"), Session: number.Draw(t, "session"), ID: number.Draw(t, "id")}
 			got, want := tree.Get(k), model[k]
 			if rapid.Bool().Draw(t, "set") {
-				model[k] = &Report{ReportKey: k}
+				model[k] = &Report{ReportKey: k, ReportDetails: &ReportDetails{Kind: ReportKind(rapid.IntRange(1, 2).Draw(t, "kind"))}}
 				tree.Set(model[k])
 			} else {
 				got = tree.Delete(k)
@@ -40,5 +40,12 @@ func checkReportTree(t *rapid.T, tree *reportTree, model map[ReportKey]*Report, 
 	want = slices.DeleteFunc(want, func(r *Report) bool { return r.Ino != ino })
 	if got := slices.Collect(func(yield func(*Report) bool) { tree.ScanResource(ino, yield) }); !slices.Equal(got, want) {
 		t.Fatalf("reports of %d: %v, want %v", ino, got, want)
+	}
+	if tree.otherLocks == nil {
+		return
+	}
+	want = slices.DeleteFunc(want, (*Report).IsWait)
+	if got := slices.Collect(func(yield func(*Report) bool) { tree.ScanLocks(ino, yield) }); !slices.Equal(got, want) {
+		t.Fatalf("locks of %d: %v, want %v", ino, got, want)
 	}
 }

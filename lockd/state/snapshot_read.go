@@ -55,7 +55,7 @@ func (r *snapshotReader) read() (*State, error) {
 	case version != snapshotVersion:
 		return nil, fmt.Errorf("%w: snapshot version %d, this program reads version %d", ErrNewerVersion, version, snapshotVersion)
 	}
-	r.s, r.reports.processes = New(), make(map[Process]*Process)
+	r.s, r.reports.details = New(), make(map[ReportDetails]*ReportDetails)
 	r.s.cur.nodes.Delete(Root)
 	for {
 		more, err := r.readRecord()

@@ -90,11 +90,11 @@ func reportFromProto(p *statepb.SavedReport) (*Report, error) {
 
 // loadedReports describes the reports of a snapshot that were read so far.
 type loadedReports struct {
-	last      *Report // nil before the first one
-	processes map[Process]*Process
+	last    *Report // nil before the first one
+	details map[ReportDetails]*ReportDetails
 }
 
-// loadReport adds a report. It shares the Process of earlier reports.
+// loadReport adds a report. It shares the details of earlier reports.
 func (v *View) loadReport(p *statepb.SavedReport, loaded *loadedReports) error {
 	if err := checkSavedFields(p); err != nil {
 		return err
@@ -106,10 +106,10 @@ func (v *View) loadReport(p *statepb.SavedReport, loaded *loadedReports) error {
 	if loaded.last != nil && loaded.last.compare(r.ReportKey) >= 0 {
 		return fmt.Errorf("%w: reports out of order", ErrCorrupt)
 	}
-	if same := loaded.processes[*r.Process]; same != nil {
-		r.Process = same
+	if same := loaded.details[*r.ReportDetails]; same != nil {
+		r.ReportDetails = same
 	} else {
-		loaded.processes[*r.Process] = r.Process
+		loaded.details[*r.ReportDetails] = r.ReportDetails
 	}
 	v.reports.Set(r)
 	loaded.last = r

@@ -18,8 +18,11 @@ func TestLargestRecordsCanBeRead(t *testing.T) {
 		keys[i] = ReportKey{Ino: 3, Session: 1, ID: 1<<64 - 1 - uint64(i)}
 	}
 	wait := &Report{
-		ReportKey: ReportKey{Ino: 3, Session: 1, ID: 1}, Kind: ReportWait, Mode: queue.EX,
-		Process: &Process{Tgid: 1, Comm: "c"}, WaitDetails: &WaitDetails{WaitsAt: 3, HeldLocks: keys, HeldByParents: keys},
+		ReportKey: ReportKey{Ino: 3, Session: 1, ID: 1},
+		ReportDetails: &ReportDetails{
+			Kind: ReportWait, Mode: queue.EX, Process: Process{Tgid: 1, Comm: "c"},
+			WaitDetails: &WaitDetails{WaitsAt: 3, HeldLocks: keys, HeldByParents: keys},
+		},
 	}
 	q.apply(t, s, 1, &statepb.Report{Set: []*statepb.Reported{wait.ToProto()}})
 	x := &Suspicion{Links: slices.Repeat([]Link{{Wait: wait.ReportKey, Cause: CauseWait, Blocker: wait.ReportKey}}, maxParties)}
