@@ -126,7 +126,7 @@ func (h *handle) close() {
 		return
 	}
 	c := &lockd.Call{}
-	if !IsAlias(h.node) {
+	if !IsAlias(h.nodeID()) {
 		c.Origin = h.fs
 	}
 	done := h.fs.hostMounts.closing.begin(h.ino)
@@ -134,7 +134,7 @@ func (h *handle) close() {
 		defer done()
 		if errno := h.commit(c); errno != 0 {
 			h.fs.log.Warn("cannot commit the value written before close", "ino", h.ino, "err", errno)
-		} else if process.InOtherNamespace(h.thread) {
+		} else if process.InOtherNamespace(h.lock.Opener) {
 			h.invalidateIfUnsure(c)
 		}
 		h.releaseLock()

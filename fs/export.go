@@ -3,6 +3,7 @@ package fs
 import (
 	"maps"
 	"slices"
+	"syscall"
 
 	"github.com/lockfs/lockfs/fs/fusemount"
 	"github.com/lockfs/lockfs/fs/ioc"
@@ -54,19 +55,21 @@ func (h *handle) export(_ *FS, x *FileHandover) {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	x.Handle = &HandleHandover{
-		Node: h.node, Ino: h.ino, Flags: h.flags, Thread: h.thread, Opened: h.lock.Opened, Rights: uint8(h.rights), Holder: h.holder,
-		OwnMode: h.ownMode, PollKey: h.pollWaiters.Key(), Lock: h.lock.Export(),
+		Node: h.nodeID(), Ino: h.ino, Thread: h.lock.Opener, Opened: h.lock.Opened, Rights: uint8(h.rights), Holder: h.holder,
+		OwnMode: h.ownMode, Lock: h.lock.Export(),
+	}
+	if h.isSync {
+		x.Handle.Flags = syscall.O_SYNC
 	}
 	if w := h.work; w != nil {
+		x.Handle.Reading, x.Handle.ReadTo = w.reading.value, w.reading.next
 		x.Handle.Batch, x.Handle.Pieces, x.Handle.RangeOwners = w.batch.export(), w.pieces, w.rangeOwners
 		if len(w.pieces) == 1 {
 			x.Handle.NewValue = w.pieces[0].Bytes
 		}
 	}
-	if h.reading != nil {
-		x.Handle.Reading, x.Handle.ReadTo = h.reading.value, h.reading.next
-	}
 	if n := h.notices; n != nil {
+		x.Handle.PollKey = n.pollWaiters.Key()
 		for _, notice := range n.queue {
 			x.Handle.Notices = append(x.Handle.Notices, notice.Export())
 		}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/conn"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -22,29 +21,26 @@ import (
 //
 // Locking order: mu, the Host's own mutex, noticesMu. Neither mu nor noticesMu is held while a request waits.
 type handle struct {
-	fs     *FS
-	lock   lockd.Lock
-	node   uint64 // node id that was opened: for an alias its own
-	ino    uint64 // of the resource
-	flags  uint32 // of open(2)
-	thread uint32 // that opened
-	rights rights
+	fs       *FS
+	lock     lockd.Lock
+	ino      uint64    // of the resource
+	lockTurn turnstile // admits one request at a time that changes the lock
+	rights   rights
+	isSync   bool // opened with O_SYNC
 
-	pollWaiters conn.PollWaiters
-	lockTurn    turnstile // admits one request at a time that changes the lock
-
+	// Guarded by mu, which stands behind them so that no bytes are wasted: see TestHandleIsSmall.
+	ownMode bool        // the lock has a mode that flock(2) converts; false: flock(2) takes and releases the lock
+	holder  uint32      // the process that opened, determined by the first grant of a mode that permits writing; 0 before
+	work    *handleWork // nil before the first read, write or byte-range lock
 	mu      sync.Mutex
-	holder  uint32       // the process that opened, determined by the first grant of a mode that permits writing; 0 before
-	ownMode bool         // the lock has a mode that flock(2) converts; false: flock(2) takes and releases the lock
-	work    *handleWork  // nil if nothing is in progress, as in most handles
-	reading *partialRead // nil before the first READ
 
 	noticesMu sync.Mutex
-	notices   *notices // nil before the first notice
+	notices   *notices // nil before the first notice or poll
 }
 
 // handleWork is the work in progress of a handle.
 type handleWork struct {
+	reading     partialRead
 	batch       batch
 	committing  chan struct{} // closed at the end of the commit in progress; nil if there is none
 	pieces      partialValues
@@ -85,18 +81,21 @@ func (w *handleWork) commitDone() chan struct{} {
 
 // newHandle returns a handle for an OPEN. The caller adds it to the table of handles.
 func (f *FS) newHandle(in *fuse.OpenIn, ino uint64) *handle {
-	h := &handle{fs: f, node: in.NodeId, ino: ino, flags: in.Flags, thread: in.Pid}
-	h.describeLock(f.host.Now())
+	h := &handle{fs: f, ino: ino, isSync: in.Flags&syscall.O_SYNC != 0}
+	h.describeLock(in.NodeId, in.Pid, f.host.Now())
 	return h
 }
 
 // describeLock sets the exported fields of the lock, before its first use.
-func (h *handle) describeLock(opened time.Duration) {
+func (h *handle) describeLock(node uint64, thread uint32, opened time.Duration) {
 	h.lock.Listener = h
-	h.lock.File = process.File{Dev: h.fs.dev, Ino: h.node}
-	h.lock.Opener, h.lock.Opened = h.thread, opened
+	h.lock.File = process.File{Dev: h.fs.dev, Ino: node}
+	h.lock.Opener, h.lock.Opened = thread, opened
 	h.lock.OutlivesName = h.fs.rules.hasOrphans
 }
+
+// nodeID returns the node id that was opened: for an alias its own.
+func (h *handle) nodeID() uint64 { return h.lock.File.Ino }
 
 // noteGrant follows each grant. The next READ returns the value that came with the grant. If the lock permits writing, the process that
 // opened the handle becomes the holder, whose death makes the value invalid. In a view that commits at once, programs have protocols of
@@ -110,7 +109,7 @@ func (h *handle) noteGrant() {
 	if known || !writes {
 		return
 	}
-	holder := h.fs.host.ProcessOf(&h.lock, h.thread)
+	holder := h.fs.host.ProcessOf(&h.lock, h.lock.Opener)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.holder = holder

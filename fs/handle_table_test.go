@@ -1,6 +1,9 @@
 package fs
 
-import "testing"
+import (
+	"testing"
+	"unsafe"
+)
 
 func TestHandles(t *testing.T) {
 	var table handleTable
@@ -25,5 +28,12 @@ func TestHandles(t *testing.T) {
 	}
 	if len(table.all()) != 2 {
 		t.Errorf("%d files left", len(table.all()))
+	}
+}
+
+// A held lock needs a handle. The next size that the allocator has is 288 bytes.
+func TestHandleIsSmall(t *testing.T) {
+	if size := unsafe.Sizeof(handle{}); size > 256 {
+		t.Errorf("a handle has %d bytes, want at most 256", size)
 	}
 }

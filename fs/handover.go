@@ -72,7 +72,7 @@ type FileHandover struct {
 // HandleHandover is an open file of the tree.
 type HandleHandover struct {
 	Node, Ino uint64
-	Flags     uint32
+	Flags     uint32 // of open(2); only O_SYNC counts
 	Thread    uint32
 	Opened    time.Duration
 	Rights    uint8

@@ -162,8 +162,8 @@ func (f *FS) sessionLost() {
 	}
 	for _, file := range f.handles.all() {
 		if h, ok := file.(*handle); ok {
-			f.invalidations.Inode(0, h.node, 0, 0)
-			h.pollWaiters.Wake(f.loop)
+			f.invalidations.Inode(0, h.nodeID(), 0, 0)
+			h.wakePollers()
 		}
 	}
 }

@@ -235,7 +235,7 @@ func (f *FS) ValueUnknown(node uint64) { f.staleSizes.forget(node) }
 // written bytes were dropped, or an append went to another place than the end that the kernel knew.
 func (h *handle) refreshSize() {
 	if h.fs.invalidations != nil {
-		h.fs.staleSizes.add(h.node, func() bool { return true })
-		h.fs.invalidations.Inode(0, h.node, 0, 0)
+		h.fs.staleSizes.add(h.nodeID(), func() bool { return true })
+		h.fs.invalidations.Inode(0, h.nodeID(), 0, 0)
 	}
 }

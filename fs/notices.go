@@ -3,6 +3,7 @@ package fs
 import (
 	"slices"
 
+	"github.com/lockfs/lockfs/fs/conn"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -15,6 +16,8 @@ type notices struct {
 
 	blocking bool  // view dlmfs: there was a blocking notice, and the lock may still block a request
 	failed   error // the error of an asynchronous request, after which the handle has no lock
+
+	pollWaiters conn.PollWaiters
 }
 
 // maxNotices is the number of notices that are kept for a handle.
@@ -52,6 +55,14 @@ func (n *notices) take() (t takenNotice, ok bool) {
 	return t, true
 }
 
+// ensureNotices returns the handle's notices, to change them. The caller holds noticesMu.
+func (h *handle) ensureNotices() *notices {
+	if h.notices == nil {
+		h.notices = new(notices)
+	}
+	return h.notices
+}
+
 var _ lockd.Listener = (*handle)(nil)
 
 // Notice takes a notice of the Host on the handle's lock.
@@ -60,9 +71,7 @@ func (h *handle) Notice(n lockd.Notice) {
 		h.noteGrant()
 	}
 	h.noticesMu.Lock()
-	if h.notices == nil {
-		h.notices = new(notices)
-	}
+	h.ensureNotices()
 	switch n.Kind {
 	case lockd.NoticeFailed:
 		if h.lock.Mode() == queue.None { // else a conversion failed
@@ -77,9 +86,7 @@ func (h *handle) Notice(n lockd.Notice) {
 		h.notices.add(n)
 	}
 	h.noticesMu.Unlock()
-	if h.fs.loop != nil {
-		h.pollWaiters.Wake(h.fs.loop)
-	}
+	h.wakePollers()
 }
 
 // dropBlockingNotices follows the release or conversion of the lock. It drops the blocking notices for earlier modes, unless the lock still

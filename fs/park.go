@@ -1,8 +1,6 @@
 package fs
 
 import (
-	"sync"
-	"syscall"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -115,52 +113,4 @@ func (f *FS) awaitOtherMounts(c *lockd.Call, inos ...uint64) (waited bool) {
 		}
 	}
 	return waited
-}
-
-// turnstile admits one request at a time. The others wait without blocking the loop. The zero value is free.
-type turnstile struct {
-	mu    sync.Mutex
-	busy  bool
-	freed chan struct{} // closed when the turnstile becomes free; nil: no request waits
-}
-
-// enter returns nil if the caller is admitted. Otherwise it returns a channel to wait for before the next try.
-func (t *turnstile) enter() <-chan struct{} {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.busy {
-		t.busy = true
-		return nil
-	}
-	if t.freed == nil {
-		t.freed = make(chan struct{})
-	}
-	return t.freed
-}
-
-// take waits until the caller is admitted. It returns EINTR after an interrupt and, with try, EAGAIN instead of waiting.
-func (t *turnstile) take(c *lockd.Call, try bool) syscall.Errno {
-	for {
-		busy := t.enter()
-		if busy == nil {
-			return 0
-		}
-		if try {
-			return syscall.EAGAIN
-		}
-		if !waitIdle(c, busy) {
-			return syscall.EINTR
-		}
-	}
-}
-
-// leave admits the next request.
-func (t *turnstile) leave() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.busy = false
-	if t.freed != nil {
-		close(t.freed)
-		t.freed = nil
-	}
 }

@@ -17,12 +17,29 @@ const (
 func (f *FS) Poll(fh, kh uint64, flags, _ uint32) uint32 {
 	switch file := f.handles.get(fh).(type) {
 	case *handle:
-		file.pollWaiters.NotePoll(kh, flags)
+		file.notePoll(kh, flags)
 		return file.pollEvents()
 	case virtualFile:
 		return file.poll(kh, flags)
 	}
 	return unix.POLLNVAL
+}
+
+// notePoll records a POLL request, before its events are read.
+func (h *handle) notePoll(kh uint64, flags uint32) {
+	h.noticesMu.Lock()
+	defer h.noticesMu.Unlock()
+	h.ensureNotices().pollWaiters.NotePoll(kh, flags)
+}
+
+// wakePollers wakes the programs that poll the handle. The caller holds no mutex.
+func (h *handle) wakePollers() {
+	h.noticesMu.Lock()
+	n := h.notices
+	h.noticesMu.Unlock()
+	if n != nil && h.fs.loop != nil {
+		n.pollWaiters.Wake(h.fs.loop)
+	}
 }
 
 func (h *handle) pollEvents() uint32 {

@@ -47,7 +47,7 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	if st := h.fs.await(&in.InHeader, cancel, h.fs.hostMounts.closing.doneOf(h.ino)); st != fuse.OK {
 		return 0, st
 	}
-	if h.flags&syscall.O_SYNC != 0 {
+	if h.isSync {
 		if _, err := h.fs.host.Barrier(h.fs.call(&in.InHeader, cancel)); err != nil {
 			return 0, status(err, forTree)
 		}
@@ -71,12 +71,10 @@ func (h *handle) readValue(buf []byte, off uint64) (int, fuse.Status) {
 	if v, ok := h.work.uncommittedValue(); ok {
 		return copyFrom(buf, h.fs.rules.shownValue(v, false), off), fuse.OK
 	}
-	if h.reading == nil {
-		h.reading = new(partialRead)
-	}
-	v := h.reading.value
-	if off == 0 || off != h.reading.next || off >= uint64(len(v)) {
-		if off != 0 && off == h.reading.next && v != nil { // the end of the value of the read in progress
+	reading := &h.ensureWork().reading
+	v := reading.value
+	if off == 0 || off != reading.next || off >= uint64(len(v)) {
+		if off != 0 && off == reading.next && v != nil { // the end of the value of the read in progress
 			h.endPartialRead()
 			return 0, fuse.OK
 		}
@@ -89,15 +87,15 @@ func (h *handle) readValue(buf []byte, off uint64) (int, fuse.Status) {
 	n := copyFrom(buf, v, off)
 	h.endPartialRead()
 	if n > 0 && !h.fs.rules.commitsAtOnce {
-		*h.reading = partialRead{value: v, next: off + uint64(n)}
+		*reading = partialRead{value: v, next: off + uint64(n)}
 	}
 	return n, fuse.OK
 }
 
 // endPartialRead makes the next READ return the newest value, whatever its offset. The caller holds mu.
 func (h *handle) endPartialRead() {
-	if h.reading != nil {
-		*h.reading = partialRead{}
+	if h.work != nil {
+		h.work.reading = partialRead{}
 	}
 }
 

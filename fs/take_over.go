@@ -73,7 +73,7 @@ func (f *FS) resumeEvents() {
 	for _, file := range f.handles.all() {
 		switch file := file.(type) {
 		case *handle:
-			file.pollWaiters.Wake(f.loop)
+			file.wakePollers()
 			if file.isNoticedBlocking() {
 				f.hostMounts.raiseBlocking(file)
 			}
@@ -163,9 +163,8 @@ func (f *FS) importFile(x FileHandover) openFile {
 }
 
 func (f *FS) importHandle(x *HandleHandover) *handle {
-	h := &handle{fs: f, node: x.Node, ino: x.Ino, flags: x.Flags, thread: x.Thread, rights: rights(x.Rights), holder: x.Holder, ownMode: x.OwnMode}
-	h.describeLock(x.Opened)
-	h.pollWaiters.NotePoll(x.PollKey, conn.PollScheduleNotify)
+	h := &handle{fs: f, ino: x.Ino, isSync: x.Flags&syscall.O_SYNC != 0, rights: rights(x.Rights), holder: x.Holder, ownMode: x.OwnMode}
+	h.describeLock(x.Node, x.Thread, x.Opened)
 	f.openNodes.add(x.Ino)
 	if len(x.Pieces) == 0 && len(x.NewValue) > 0 {
 		x.Pieces = partialValues{{Bytes: x.NewValue}}
@@ -177,10 +176,11 @@ func (f *FS) importHandle(x *HandleHandover) *handle {
 		}
 	}
 	if x.Reading != nil {
-		h.reading = &partialRead{value: x.Reading, next: x.ReadTo}
+		h.ensureWork().reading = partialRead{value: x.Reading, next: x.ReadTo}
 	}
-	if len(x.Notices) > 0 || x.Blocking || x.FailedErrno != 0 {
+	if len(x.Notices) > 0 || x.Blocking || x.FailedErrno != 0 || x.PollKey != 0 {
 		h.notices = &notices{dropped: x.DroppedNotices, blocking: x.Blocking}
+		h.notices.pollWaiters.NotePoll(x.PollKey, conn.PollScheduleNotify)
 		for _, n := range x.Notices {
 			h.notices.queue = append(h.notices.queue, n.Import())
 		}
