@@ -17,7 +17,8 @@ type observers struct {
 
 // OnChange adds a function that is called with every applied entry, and with the changes of a snapshot. The applying goroutine calls it
 // before the callers of the entry's commands continue, so it must be quick and not block. from[i], if from is that long, is the Call.Origin
-// of the caller whose command made changes[i]; nil: no caller of this host did. OnChange must be called before Start.
+// of the caller whose command made changes[i]; nil: no caller of this host did. Both slices are valid only during the call.
+// OnChange must be called before Start.
 func (h *Host) OnChange(f func(index uint64, changes []state.Change, from []any)) {
 	h.observers.list = append(h.observers.list, f)
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -16,7 +15,8 @@ import (
 // Host is told of every change of the state: *lockd.Host.
 type Host interface {
 	// Applied is called after each batch of entries was applied to this host's state, in order, by the goroutine that applies. index
-	// is the last entry of the batch; changes are those of the whole batch. It must be quick and never block.
+	// is the last entry of the batch; changes are those of the whole batch, and valid only during the call. It must be quick and
+	// never block.
 	Applied(index uint64, changes []state.Change, view *state.View)
 	// Restored is called instead when the whole state was replaced: at the start, and by a snapshot from the leader.
 	Restored(view *state.View)
@@ -26,7 +26,8 @@ type Host interface {
 type StateMachine struct {
 	events  StateEvents
 	state   *state.State
-	failure error // set and read by the applying goroutine only; nothing is applied after it
+	failure error          // set and read by the applying goroutine only; nothing is applied after it
+	changes []state.Change // of the batch that is being applied
 	applied atomic.Uint64
 	view    atomic.Pointer[state.View]
 
@@ -49,8 +50,8 @@ type StateEvents struct {
 
 // Batch is a number of entries that were applied together.
 type Batch struct {
-	MembersChanged bool // raft's configuration may have changed
-	Changes        []state.Change
+	MembersChanged bool           // raft's configuration may have changed
+	Changes        []state.Change // valid only during the call
 }
 
 var _ raft.BatchingFSM = (*StateMachine)(nil)
@@ -76,16 +77,14 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 		m.events.Applied(Batch{MembersChanged: true})
 		return answers
 	}
-	lists := make([][]state.Change, 0, 8)
+	defer m.clearChanges()
 	membersChanged := false
 	for i, l := range logs {
 		membersChanged = membersChanged || l.Type == raft.LogConfiguration
 		if m.failure == nil && l.Type == raft.LogCommand && l.Index > m.present {
-			c, err := m.applyEntry(l)
-			if err != nil {
+			if err := m.applyEntry(l); err != nil {
 				m.fail(err)
 			}
-			lists = append(lists, c)
 		}
 		if m.failure != nil {
 			answers[i] = m.failure
@@ -93,7 +92,7 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 	}
 	if m.failure == nil {
 		m.present = 0
-		view, changes := m.state.View(), joinChanges(lists)
+		view, changes := m.state.View(), m.changes
 		m.view.Store(view)
 		m.applied.Store(last.Index)
 		m.events.Applied(Batch{membersChanged, changes})
@@ -103,12 +102,15 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 	return answers
 }
 
-// joinChanges returns the changes of several entries. It copies none if there is only one entry.
-func joinChanges(lists [][]state.Change) []state.Change {
-	if len(lists) == 1 {
-		return lists[0]
+// keptChanges is the greatest capacity of the list of changes that is kept for the next batch.
+const keptChanges = 1024
+
+// clearChanges empties the list of changes.
+func (m *StateMachine) clearChanges() {
+	clear(m.changes)
+	if m.changes = m.changes[:0]; cap(m.changes) > keptChanges {
+		m.changes = nil
 	}
-	return slices.Concat(lists...)
 }
 
 func (m *StateMachine) notePublished(view *state.View) {
@@ -117,16 +119,16 @@ func (m *StateMachine) notePublished(view *state.View) {
 	}
 }
 
-func (m *StateMachine) applyEntry(l *raft.Log) ([]state.Change, error) {
+// applyEntry applies an entry and adds its changes to those of the batch.
+func (m *StateMachine) applyEntry(l *raft.Log) (err error) {
 	level := m.state.Level()
-	changes, err := m.state.Apply(l.Index, l.Data)
-	if err != nil {
-		return nil, fmt.Errorf("%w (this host stops here, so as not to diverge from the others)", err)
+	if m.changes, err = m.state.AppendApplied(m.changes, l.Index, l.Data); err != nil {
+		return fmt.Errorf("%w (this host stops here, so as not to diverge from the others)", err)
 	}
 	if raised := m.state.Level(); raised > level {
-		return changes, m.events.Raised(raised)
+		return m.events.Raised(raised)
 	}
-	return changes, nil
+	return nil
 }
 
 func (m *StateMachine) fail(err error) {

@@ -3,6 +3,7 @@ package state
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -13,6 +14,12 @@ const changesPerCommand = 3
 // Apply applies a log entry and returns its changes in order. The index must grow from entry to entry. After an error the state is
 // as before, but this program cannot apply the entry and the daemon must stop.
 func (s *State) Apply(index uint64, entry []byte) ([]Change, error) {
+	return s.AppendApplied(nil, index, entry)
+}
+
+// AppendApplied is Apply, but appends the changes to a list. The changes are most of the memory that an entry needs, so a caller that applies
+// many entries uses one list again and again.
+func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) ([]Change, error) {
 	if index <= s.cur.index {
 		return nil, fmt.Errorf("lockfs: apply entry %d: entry %d is applied already; the log and the state do not match: "+
 			"restore this host from a snapshot, or reset it and join again", index, s.cur.index)
@@ -27,15 +34,14 @@ func (s *State) Apply(index uint64, entry []byte) ([]Change, error) {
 	s.entryIndex, s.cur.index = index, index
 	s.suspicionCount, s.searchSteps = 0, maxSteps
 	s.changedParts |= partRest
-	s.changes = make([]Change, 0, changesPerCommand*len(batch.Commands))
+	s.changes = slices.Grow(changes, changesPerCommand*len(batch.Commands))
 	for _, c := range batch.Commands {
 		s.applyCommand(c)
 	}
 	if len(s.searchQueue) > 0 || len(s.cur.deferredSearches) > 0 {
 		s.resumeSearches()
 	}
-	changes := s.changes
-	s.changes = nil
+	changes, s.changes = s.changes, nil
 	return changes, nil
 }
 
