@@ -7,8 +7,8 @@ import (
 	"runtime/metrics"
 )
 
-// heapRoom is how much a daemon may allocate before the next garbage collection, at least. By default that is as much as it has, and a daemon
-// with few locks has so little that it would collect garbage many times a second.
+// heapRoom is how much a daemon with a small heap may allocate before the next garbage collection. By default that is as much as it has, and
+// a daemon with few locks has so little that it would collect garbage many times a second.
 const heapRoom = 32 << 20
 
 // defaultGCPercent is the default of the Go runtime.
@@ -17,9 +17,10 @@ const defaultGCPercent = 100
 // minGCPercent is the room of a large heap. Every host has the whole state, so memory counts for more than the time of the collections.
 const minGCPercent = 50
 
-// gcPercent returns the percentage of a live heap that is at least heapRoom.
+// gcPercent returns the percentage by which a live heap may grow. A quarter of the heap is taken off heapRoom, so that the first locks of a
+// daemon use up room that it has anyway.
 func gcPercent(live uint64) int {
-	return max(minGCPercent, int(heapRoom*100/max(live, heapRoom/16)))
+	return max(minGCPercent, int(heapRoom*100/max(live, heapRoom/16))-25)
 }
 
 // keepHeapRoom sets the percentage after each garbage collection. A GOGC in the environment comes first.
