@@ -69,9 +69,21 @@ func (f *figures) report(b *testing.B) {
 //	follower  the same on a follower
 //
 // The figure that counts is the last beside the first.
-func BenchmarkCluster(b *testing.B) {
+func BenchmarkCluster(b *testing.B) { benchmarkCluster(b, nil) }
+
+// BenchmarkSlowDisks is BenchmarkCluster with disks that take 2 ms longer for each write. It shows for how many writes in a row a commit waits.
+func BenchmarkSlowDisks(b *testing.B) {
+	benchmarkCluster(b, func(op, _ string) error {
+		if op == "sync" {
+			time.Sleep(2 * time.Millisecond)
+		}
+		return nil
+	})
+}
+
+func benchmarkCluster(b *testing.B, fault func(op, name string) error) {
 	c := newTestCluster(b, 3, testOptions{
-		config: func(_ int, c *Config) { c.Logger = slog.New(slog.DiscardHandler) },
+		config: func(_ int, c *Config) { c.Logger, c.fault = slog.New(slog.DiscardHandler), fault },
 		host:   func(*testNode) Host { return moments{make(chan moment, 1024)} },
 	})
 	leader, follower := c.leader(), c.followers()[0]
