@@ -48,6 +48,22 @@ func (l *Loop) SetIdle(unique uint64, idle bool) {
 	}
 }
 
+// SkipPlace notes that the handler of a request will not wait in a queue for a lock. A request that waited in the daemon before keeps all
+// later requests from being read until it has its place again. So a handler must call SkipPlace before it waits for something that needs
+// another request to be answered.
+func (l *Loop) SkipPlace(unique uint64) {
+	if !l.suspension.isOn.Load() {
+		return
+	}
+	p := &l.parked
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.next.Bytes != nil && header(p.next.Bytes).Unique == unique {
+		p.next.Waited = false
+	}
+	p.noteChange(unique)
+}
+
 // awaitResume holds back a handler that was idle while the loop is suspended. After Abandon it ends the goroutine.
 func (l *Loop) awaitResume(unique uint64) {
 	if l.suspension.isOn.Load() {

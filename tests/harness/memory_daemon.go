@@ -39,6 +39,7 @@ const (
 	reconnectLog  = "reconnect-log"
 	holdLog       = "hold-log"
 	restoreLog    = "restore-log"
+	suspendMounts = "suspend-mounts"
 	takeOver      = "take-over"
 
 	commandDoneLine = "done"
@@ -158,6 +159,8 @@ type servedHost struct {
 	config lockd.Config
 	host   *lockd.Host
 	mounts []*fs.Mounted
+
+	isSuspended bool // the mounts are, for the next take-over
 }
 
 func startServedHost(log *lockdtest.Log, name string, logger *slog.Logger, mounts []string) (*servedHost, error) {
@@ -216,6 +219,8 @@ func (s *servedHost) runCommand(command string) error {
 		s.member.SetDeaf(true)
 	case restoreLog:
 		s.member.Restore()
+	case suspendMounts:
+		return s.suspendMounts()
 	case takeOver:
 		return s.takeOver()
 	default:

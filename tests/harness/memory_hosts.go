@@ -57,6 +57,12 @@ func (d *Daemon) RestoreLog() {
 	d.sendCommand(restoreLog)
 }
 
+// BeginTakeOver suspends the mounts of a host of StartHosts. The host goes on with the log until TakeOver does the rest.
+func (d *Daemon) BeginTakeOver() {
+	d.t.Helper()
+	d.sendCommand(suspendMounts)
+}
+
 // TakeOver replaces the host and its mounts by others, as the start of another version of the program does. Programs go on.
 func (d *Daemon) TakeOver() {
 	if Binary() != "" {

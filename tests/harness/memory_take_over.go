@@ -18,13 +18,26 @@ import (
 // takeOverTime is how long the requests of programs may take that have begun before a take-over.
 var takeOverTime = 10 * time.Second * timeScale
 
-// takeOver replaces the host and its mounts by others in the same process. All that goes over is encoded in between, as for another process.
-func (s *servedHost) takeOver() (err error) {
+// suspendMounts is the first step of a take-over. The host still applies entries afterwards.
+func (s *servedHost) suspendMounts() error {
+	if s.isSuspended {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), takeOverTime)
 	defer cancel()
-	if err := fs.Suspend(ctx, s.mounts); err != nil {
+	err := fs.Suspend(ctx, s.mounts)
+	s.isSuspended = err == nil
+	return err
+}
+
+// takeOver replaces the host and its mounts by others in the same process. All that goes over is encoded in between, as for another process.
+func (s *servedHost) takeOver() (err error) {
+	if err := s.suspendMounts(); err != nil {
 		return err
 	}
+	s.isSuspended = false
+	ctx, cancel := context.WithTimeout(context.Background(), takeOverTime)
+	defer cancel()
 	defer func() {
 		for i := 0; err != nil && i < len(s.mounts); i++ {
 			s.mounts[i].Resume()

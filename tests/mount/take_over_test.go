@@ -229,3 +229,24 @@ func TestTakeOver(t *testing.T) {
 		ends[name]()
 	}
 }
+
+// TestGrantDuringATakeOver lets a waiting open get its lock while the mounts are suspended. The value has grown during the wait. So the
+// next daemon must tell the kernel the new size before it answers, and needs its own mount for that.
+func TestGrantDuringATakeOver(t *testing.T) {
+	t.Parallel()
+	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
+	waiter, holder := hosts[0].Shell(t), hosts[1].Shell(t)
+	holder.MustRun("exec 9<>$M/a; echo one >&9")
+	waiter.WaitUntil("test -s $M/a")
+	open := waiter.Start("exec 9>>$M/a; echo three >&9; exec 9>&-; cat $M/a")
+	holder.WaitUntil("ls $M/.lockfs/waiting/a | grep -q @host1:")
+	holder.MustRun("echo two >&9; touch $M/later")
+	hosts[0].Shell(t).WaitUntil("test -e $M/later") // the invalidations are written, and stat(2) brings no size up to date
+	hosts[0].BeginTakeOver()
+	holder.MustRun("exec 9>&-")
+	holder.WaitUntil("ls $M/.lockfs/held/a | grep -q @host1:")
+	hosts[0].TakeOver()
+	if r := open.Wait(); r.Code != 0 || r.Out != "one\ntwo\nthree\n" {
+		t.Errorf("the open that waited: %d %q", r.Code, r.Out)
+	}
+}

@@ -1,0 +1,29 @@
+package cluster
+
+import (
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// TestTakenOverUnderLoadOfOtherHosts replaces daemons while a counter goes from host to host. No step fails or is lost.
+func TestTakenOverUnderLoadOfOtherHosts(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: time.Minute}) // a quarter of it limits a take-over
+	var clients []*client.Process
+	for _, d := range c.Hosts {
+		clients = append(clients, client.Start(t, "count", d.LockMount, "counter"))
+	}
+	for round := range harness.Rounds(9) {
+		client.WaitForMoreLines(t, 4, clients...)
+		c.Hosts[round%len(c.Hosts)].TakeOver()
+	}
+	var history counterHistory
+	for _, p := range clients {
+		p.Stop()
+		history.record(t, "counter", p.MustEnd("stopped"))
+	}
+	history.check(t, c.Hosts[0])
+}
