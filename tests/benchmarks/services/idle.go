@@ -21,35 +21,48 @@ func waitUntilIdle(ctx context.Context) error {
 	defer cancel()
 	step := time.NewTicker(idleStep)
 	defer step.Stop()
-	busy, all, err := processorTime()
+	before, err := readProcessorTime()
 	for err == nil {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-step.C:
 		}
-		b, a, e := processorTime()
-		if e == nil && float64(b-busy) < idleShare*float64(a-all) {
+		var now processorTime
+		now, err = readProcessorTime()
+		if step := now.since(before); err == nil && float64(step.busy) < idleShare*float64(step.all) {
 			return nil
 		}
-		busy, all, err = b, a, e
+		before = now
 	}
 	return err
 }
 
-// processorTime returns the busy and the total time of all processors since the boot, in ticks.
-func processorTime() (busy, all uint64, err error) {
+// processorTime is the time of all processors, in ticks.
+type processorTime struct {
+	all    uint64
+	busy   uint64
+	stolen uint64 // of the busy time: the host of this virtual machine ran something else
+}
+
+func (t processorTime) since(before processorTime) processorTime {
+	return processorTime{all: t.all - before.all, busy: t.busy - before.busy, stolen: t.stolen - before.stolen}
+}
+
+// readProcessorTime returns the time since the boot.
+func readProcessorTime() (processorTime, error) {
 	f, err := os.Open("/proc/stat")
 	if err != nil {
-		return 0, 0, err
+		return processorTime{}, err
 	}
 	defer f.Close()
 	var t [8]uint64 // user nice system idle iowait irq softirq steal
 	if _, err := fmt.Fscanf(f, "cpu %d %d %d %d %d %d %d %d", &t[0], &t[1], &t[2], &t[3], &t[4], &t[5], &t[6], &t[7]); err != nil {
-		return 0, 0, fmt.Errorf("/proc/stat: %w", err)
+		return processorTime{}, fmt.Errorf("/proc/stat: %w", err)
 	}
+	all := uint64(0)
 	for _, n := range t {
 		all += n
 	}
-	return all - t[3] - t[4], all, nil
+	return processorTime{all: all, busy: all - t[3] - t[4], stolen: t[7]}, nil
 }

@@ -216,6 +216,15 @@ func (o options) measure(w load.Workload, n int, s *service) (m measurement, err
 		return m, err
 	}
 	defer c.Close()
-	m.Figures, err = c.Measure(j)
+	before, err := readProcessorTime()
+	if err != nil {
+		return m, err
+	}
+	if m.Figures, err = c.Measure(j); err != nil {
+		return m, err
+	}
+	after, err := readProcessorTime()
+	used := after.since(before)
+	m.StolenShare = float64(used.stolen) / float64(max(used.busy, 1))
 	return m, err
 }

@@ -17,6 +17,7 @@ import (
 type measurement struct {
 	load.Figures
 	BytesPerLock float64 `json:"bytes_per_lock,omitempty"` // W4: additional memory of the servers
+	StolenShare  float64 `json:"stolen_share"`             // of the busy time of the processors, see processorTime
 }
 
 // cell has the rounds of one workload on one service.
@@ -65,6 +66,21 @@ func (r *results) findCell(workload string, clients int, service string) *cell {
 		}
 	}
 	return nil
+}
+
+// disturbedShare is the StolenShare above which a round says more about the machine than about a service.
+const disturbedShare = 0.1
+
+// countDisturbed returns how many rounds were disturbed, and how many there are.
+func (r *results) countDisturbed() (disturbed, all int) {
+	for _, c := range r.Cells {
+		for _, m := range c.Rounds {
+			if all++; m.StolenShare > disturbedShare {
+				disturbed++
+			}
+		}
+	}
+	return disturbed, all
 }
 
 func (r *results) addRound(workload string, clients int, s *service, m measurement) {

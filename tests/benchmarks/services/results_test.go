@@ -91,3 +91,16 @@ func TestFormat(t *testing.T) {
 		t.Errorf("span is %q", got)
 	}
 }
+
+func TestTableCountsDisturbedRounds(t *testing.T) {
+	r, s := &results{}, &service{Name: "lockfs", Kind: ownService}
+	r.add(s)
+	r.addRound("W1", 1, s, measurement{StolenShare: 0.02})
+	if table := r.table(); strings.Contains(table, "took away") {
+		t.Errorf("an undisturbed run:\n%s", table)
+	}
+	r.addRound("W1", 1, s, measurement{StolenShare: 0.4})
+	if table := r.table(); !strings.Contains(table, "In 1 of 2 rounds") {
+		t.Errorf("a disturbed run:\n%s", table)
+	}
+}

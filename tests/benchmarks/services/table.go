@@ -124,6 +124,10 @@ func (r *results) table() string {
 	b := &strings.Builder{}
 	fmt.Fprintf(b, "%s, %d cores, Linux %s; rounds of %s, the middle of %d; all on one machine, in one run, in turns.\n\n", r.Date, r.Cores,
 		r.Kernel, r.For, r.Rounds)
+	if disturbed, all := r.countDisturbed(); disturbed > 0 {
+		fmt.Fprintf(b, "In %d of %d rounds the host of this virtual machine took away more than %.0f%% of the processors' busy time.\n\n",
+			disturbed, all, 100*disturbedShare)
+	}
 	b.WriteString("| workload | clients | |")
 	for _, s := range r.Services {
 		fmt.Fprintf(b, " %s |", s.Name)
