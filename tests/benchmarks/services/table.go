@@ -27,6 +27,9 @@ type goal struct {
 // atMost is an absolute goal: the value of lockfs must not be larger.
 func atMost(v float64) []goal { return []goal{{factor: v}} }
 
+// atLeast is an absolute goal for a row in which more is better.
+func atLeast(v float64) goal { return goal{factor: v} }
+
 // fairWait is the longest permitted wait for a fair lock, in turns.
 const fairWait = 5
 
@@ -43,7 +46,7 @@ var rows = []row{
 		{"the loopback", isLoopback, 1 / 0.7, false}}},
 	{"W2", 16, "pairs/s", perSecond, formatNumber, false, nil},
 	{"W2", 64, "pairs/s", perSecond, formatNumber, false, []goal{
-		{"the best replicated peer", isReplicated, 8, false}, {"Redis in memory", isMemory, 1, false}}},
+		{"the best replicated peer", isReplicated, 8, false}, {"Redis in memory", isMemory, 1.5, false}}},
 	{"W3", 16, "hand-offs/s", handOffs, formatNumber, false, []goal{{"the best fair replicated peer", isReplicated, 10, true}}},
 	{"W3", 16, "longest wait, in fair turns", func(m measurement) float64 { return m.HandOff.WaitToFair }, formatNumber, true,
 		atMost(fairWait)},
@@ -52,12 +55,12 @@ var rows = []row{
 	{"W4", 64, "bytes a lock, all servers", func(m measurement) float64 { return m.BytesPerLock }, formatNumber, true, atMost(1024)},
 	{"W5", 4, "to a new lock", func(m measurement) float64 { return float64(m.Outage.NewLock) }, formatDuration, true, atMost(1e9)},
 	{"W5", 4, "without a warm lock", func(m measurement) float64 { return float64(m.Outage.WarmGap) }, formatDuration, true, nil},
-	{"W6", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1.3, false}}},
-	{"W6", 64, "pairs/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1.3, false}}},
+	{"W6", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1.3, false}, atLeast(2000)}},
+	{"W6", 64, "pairs/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1.3, false}, atLeast(10000)}},
 	{"W7", 64, "reads/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 50, false}}},
 	{"W7", 64, "write to first read", func(m measurement) float64 { return float64(m.News.P50) }, formatDuration, true, nil},
 	{"kept", 64, "reads/s", perSecond, formatNumber, false, []goal{{"the best replicated peer's W7", isReplicated, 50, false}}},
-	{"W8", 2, "hand-offs/s", handOffs, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1, false}}},
+	{"W8", 2, "hand-offs/s", handOffs, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1, false}, atLeast(1500)}},
 	{"W8", 2, "release to grant, p50", func(m measurement) float64 { return float64(m.HandOff.P50) }, formatDuration, true,
 		[]goal{{"the best replicated peer", isReplicated, 1, false}}},
 	{"flock", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the loopback", isLoopback, 1 / 0.7, false}}},
@@ -179,8 +182,12 @@ func (r *results) formatGoal(w row, g goal) string {
 		return ""
 	}
 	if g.includes == nil {
-		return fmt.Sprintf("| %s, %d: %s | at most %s | %s | %s |\n", w.workload, w.clients, w.unit, w.format(g.factor), w.format(us),
-			verdict(us <= g.factor))
+		bound, isMet := "at least", us >= g.factor
+		if w.lowerIsBetter {
+			bound, isMet = "at most", us <= g.factor
+		}
+		return fmt.Sprintf("| %s, %d: %s | %s %s | %s | %s |\n", w.workload, w.clients, w.unit, bound, w.format(g.factor), w.format(us),
+			verdict(isMet))
 	}
 	name, value, ok := r.bestOf(w, g)
 	if !ok {
