@@ -127,7 +127,7 @@ func (s *LeaderStream) handleAnswer(out *clusterpb.ForwardOut) error {
 	s.mu.Lock()
 	n := int64(out.Answered - s.answered)
 	if n < 0 || n > int64(len(s.inFlight)) {
-		s.mu.Unlock()
+		defer s.mu.Unlock()
 		return fmt.Errorf("the leader answered entry %d, but only %d to %d are in flight",
 			out.Answered, s.answered+1, s.answered+uint64(len(s.inFlight)))
 	}
