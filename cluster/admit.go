@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/replication"
 	"github.com/lockfs/lockfs/cluster/wire"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -275,11 +276,11 @@ func checkAdmitRequest(req *clusterpb.AdmitRequest) error {
 	if err := checkHostName(req.Name); err != nil {
 		return err
 	}
-	if err := replication.CheckAddress(req.Address); err != nil {
+	if err := raftadapter.CheckAddress(req.Address); err != nil {
 		return err
 	}
 	if req.Gossip != "" {
-		if err := replication.CheckAddress(req.Gossip); err != nil {
+		if err := raftadapter.CheckAddress(req.Gossip); err != nil {
 			return err
 		}
 	}

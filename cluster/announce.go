@@ -13,7 +13,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
 	"github.com/lockfs/lockfs/cluster/gossip"
-	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cluster/wire"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -115,7 +115,7 @@ func (n *Node) requestAdmission(ctx context.Context, attempt int) bool {
 		if answer.GetError() == nil || answer.GetError().Kind != clusterpb.ErrorKind_NOT_LEADER {
 			return n.handleAdmitAnswer(answer)
 		}
-		if leader := answer.Leader; replication.CheckAddress(leader) == nil && !slices.Contains(targets[:i+1], leader) {
+		if leader := answer.Leader; raftadapter.CheckAddress(leader) == nil && !slices.Contains(targets[:i+1], leader) {
 			targets = slices.Insert(targets, i+1, leader)
 		}
 	}
@@ -158,7 +158,7 @@ func (n *Node) admissionTargets() (cluster string, addresses []string) {
 	}
 	for _, m := range n.otherHosts() {
 		switch {
-		case m.Cluster == "" || m.State != gossip.Alive || replication.CheckAddress(m.Address) != nil:
+		case m.Cluster == "" || m.State != gossip.Alive || raftadapter.CheckAddress(m.Address) != nil:
 			continue
 		case cluster == "":
 			cluster = m.Cluster

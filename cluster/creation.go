@@ -12,7 +12,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
 	"github.com/lockfs/lockfs/cluster/gossip"
-	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
@@ -119,7 +119,7 @@ func (n *Node) claimCreation(cluster string) error {
 	others := n.otherHosts()
 	errs := make([]error, len(others))
 	for i, m := range others {
-		if m.State == gossip.Alive && replication.CheckAddress(m.Address) == nil {
+		if m.State == gossip.Alive && raftadapter.CheckAddress(m.Address) == nil {
 			requests.Go(func() { errs[i] = n.claimCreationFrom(ctx, m, req) })
 		}
 	}

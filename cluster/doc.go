@@ -44,12 +44,12 @@
 // voters has it on disk. A host without a vote keeps its log in memory. Before it may get a vote, its log moves to disk (prepare.go).
 //
 // The list of hosts in the state has their names and addresses. The newest known address of a host counts, and the host that answers there
-// must be the expected one (replication.AddressBook).
+// must be the expected one (raftadapter.AddressBook).
 //
 // # Relays
 //
 // From format level 3 on, raft's configuration has only the voters and a few spares. Every other host follows a relay, which may be any host.
-// Its raft runs all the same, and gets the committed log from that relay (replication.RelayedLog). So it can become a spare or a voter at any
+// Its raft runs all the same, and gets the committed log from that relay (raftadapter.RelayedLog). So it can become a spare or a voter at any
 // time.
 //
 // # Leaders

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
-	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/wire"
 )
 
@@ -41,12 +41,12 @@ const minRetry = 20 * time.Millisecond
 
 // leaderStop is the end of a leader's daemon, as a host that followed it noticed it.
 type leaderStop struct {
-	leader replication.Leader
+	leader raftadapter.Leader
 	at     time.Time
 }
 
 // noteLeaderStopped notes that the daemon of a leader has ended, unless that is noted already and the leader was not heard since.
-func (n *Node) noteLeaderStopped(l replication.Leader) {
+func (n *Node) noteLeaderStopped(l raftadapter.Leader) {
 	if was := n.leaderStopped.Load(); was == nil || was.leader != l || n.raft.LastContact().After(was.at) {
 		n.leaderStopped.Store(&leaderStop{l, time.Now()})
 		signal(n.checkLeader)
@@ -120,7 +120,7 @@ func (n *Node) missesLeader() (missed bool, again time.Duration) {
 		return true, soon
 	}
 	contact := n.raft.LastContact()
-	if s, l := n.leaderStopped.Load(), n.leader(); s != nil && (s.leader == l || l == replication.Leader{}) && !contact.After(s.at) {
+	if s, l := n.leaderStopped.Load(), n.leader(); s != nil && (s.leader == l || l == raftadapter.Leader{}) && !contact.After(s.at) {
 		return true, soon
 	}
 	if contact.IsZero() {

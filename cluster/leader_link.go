@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/replication"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -26,7 +27,7 @@ const (
 )
 
 // leader returns the leader as raft knows it.
-func (n *Node) leader() replication.Leader { return n.book.Leader() }
+func (n *Node) leader() raftadapter.Leader { return n.book.Leader() }
 
 // linkToLeaders is the goroutine that keeps the link. A link ends when raft has another leader, or none.
 func (n *Node) linkToLeaders() {
@@ -39,8 +40,8 @@ func (n *Node) linkToLeaders() {
 	defer n.raft.DeregisterObserver(o)
 	var failing time.Time // since when there is no link to this leader
 	pause := time.Duration(0)
-	var followed replication.Leader // the last leader to which a link worked
-	for was := (replication.Leader{}); !n.isStopped(); {
+	var followed raftadapter.Leader // the last leader to which a link worked
+	for was := (raftadapter.Leader{}); !n.isStopped(); {
 		if n.isRelayed() {
 			n.followRelays()
 			continue
@@ -91,7 +92,7 @@ func (n *Node) reviewLink() {
 }
 
 // keepLink keeps a link to a leader until it breaks or there is another leader. It reports whether the link ever worked.
-func (n *Node) keepLink(to replication.Leader, changes <-chan raft.Observation) (worked bool, err error) {
+func (n *Node) keepLink(to raftadapter.Leader, changes <-chan raft.Observation) (worked bool, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	type result struct {
@@ -120,7 +121,7 @@ func (n *Node) keepLink(to replication.Leader, changes <-chan raft.Observation) 
 }
 
 // runLink connects to a leader and sends entries until the link breaks.
-func (n *Node) runLink(ctx context.Context, to replication.Leader) (worked bool, err error) {
+func (n *Node) runLink(ctx context.Context, to raftadapter.Leader) (worked bool, err error) {
 	c, err := n.port.Connect(ctx, string(to.Address))
 	if err != nil {
 		return false, err
@@ -172,7 +173,7 @@ func (n *Node) forwardEntries(stream clusterpb.Cluster_ForwardClient, isLeaderFu
 func (n *Node) catchUp(ctx context.Context, index uint64) {
 	for pause := firstNudge; ; pause *= 2 {
 		wait, cancel := ctx, func() {}
-		if pause < replication.CommitTimeout {
+		if pause < raftadapter.CommitTimeout {
 			wait, cancel = context.WithTimeout(ctx, pause)
 		}
 		err := n.appliedWaiters.Wait(wait, index, n.stateIndex)

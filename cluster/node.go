@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
 	"github.com/lockfs/lockfs/cluster/gossip"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/ratelog"
 	"github.com/lockfs/lockfs/cluster/replication"
 	"github.com/lockfs/lockfs/cluster/storage"
@@ -46,15 +47,15 @@ type Node struct {
 	expirer        *replication.SessionExpirer
 	proposer       *replication.Proposer
 	raft           *raft.Raft
-	trans          *replication.Transport
-	hints          *replication.CommitHinter
+	trans          *raftadapter.Transport
+	hints          *raftadapter.CommitHinter
 	appliedWaiters replication.AppliedWaiters
 	room           diskRoom
 	received       atomic.Uint64 // entries that other hosts forwarded
 
 	// The other hosts.
 	gossip       *gossip.Gossip // nil: this host takes no part in gossip
-	book         *replication.AddressBook
+	book         *raftadapter.AddressBook
 	peers        atomic.Pointer[[]string] // gossip addresses of other hosts, as on disk
 	memberChange chan struct{}            // capacity 1: has a value during a change of the members
 	creation     creationClaim
@@ -65,7 +66,7 @@ type Node struct {
 	// Relays.
 	relaying         relayState
 	forwardStreams   streamSet
-	relayedLog       *replication.RelayedLog
+	relayedLog       *raftadapter.RelayedLog
 	admission        atomic.Pointer[clusterpb.AdmitAnswer] // the last one that admitted this host; see placement.go
 	savedRoots       atomic.Pointer[[]string]              // addresses, as on disk
 	renewals, leases atomic.Uint64                         // see relay.Progress
@@ -129,7 +130,7 @@ func signal(ch chan struct{}) {
 }
 
 func (n *Node) libraryLogger(name string) hclog.Logger {
-	return replication.NewLibraryLogger(n.log, name, n.rateLog, n.stop)
+	return raftadapter.NewLibraryLogger(n.log, name, n.rateLog, n.stop)
 }
 
 // Start restores the state from the snapshot and tells the host of it. Then the node takes part in the cluster: it applies entries and
@@ -158,7 +159,7 @@ func (n *Node) Start(host Host) error {
 	} else {
 		n.config.Continue = nil
 	}
-	n.book = &replication.AddressBook{Self: n.id(), Own: n.port.Addr().String()}
+	n.book = &raftadapter.AddressBook{Self: n.id(), Own: n.port.Addr().String()}
 	n.book.Update(nil, first.View())
 	if n.config.Continue != nil {
 		n.machine.Continue(first)

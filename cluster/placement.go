@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
-	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
 // A host gets the log from the leader if it is in raft's configuration, and else from a relay. Its own copy of the configuration may be old
@@ -76,7 +76,7 @@ func (n *Node) saveRoots() {
 	}
 	var addresses []string
 	for _, p := range n.roots() {
-		if p.Host != n.id() && replication.CheckAddress(p.Address) == nil && len(addresses) < maxPeers {
+		if p.Host != n.id() && raftadapter.CheckAddress(p.Address) == nil && len(addresses) < maxPeers {
 			addresses = append(addresses, p.Address)
 		}
 	}

@@ -5,12 +5,12 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
 // The timeouts of raft. An idle cluster costs mostly the messages of raft. A leader sends heartbeats every tenth to fifth of its heartbeat
 // timeout, so that is calmTimeout. The voters watch the leader themselves (election.go) and leave it to raft only where they cannot. Every
-// replication.CommitTimeout, or twice that, a message tells of commits, which hints have told before.
+// raftadapter.CommitTimeout, or twice that, a message tells of commits, which hints have told before.
 const (
 	missTimeout = 1200 * time.Millisecond // without the leader, before a voter misses it; without a quorum, before a leader steps down
 	calmTimeout = 4 * time.Second
@@ -26,8 +26,8 @@ func (n *Node) startRaft() error {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(n.id())
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = n.config.calm, n.config.calm, n.config.miss
-	c.CommitTimeout = replication.CommitTimeout
-	c.MaxAppendEntries, c.BatchApplyCh = replication.MaxAppendEntries, true
+	c.CommitTimeout = raftadapter.CommitTimeout
+	c.MaxAppendEntries, c.BatchApplyCh = raftadapter.MaxAppendEntries, true
 	c.TrailingLogs = n.config.limits.TrailingEntries
 	c.SnapshotThreshold, c.SnapshotInterval = 1<<62, 24*time.Hour // raft takes none by itself: takeSnapshots does
 	c.NoSnapshotRestoreOnStart = true                             // Start has restored it
@@ -35,15 +35,15 @@ func (n *Node) startRaft() error {
 	c.NoLegacyTelemetry = true
 	c.NotifyCh = n.leads
 	c.Logger = n.libraryLogger("raft")
-	n.trans = replication.NewTransport(replication.TransportConfig{
-		Port: n.port, Book: n.book, Timeout: replication.TransportTimeout, Logger: n.libraryLogger("transport"),
+	n.trans = raftadapter.NewTransport(raftadapter.TransportConfig{
+		Port: n.port, Book: n.book, Timeout: raftadapter.TransportTimeout, Logger: n.libraryLogger("transport"),
 		DiskHangs: func() bool { return n.data.Log.AppendTime() > hangFactor*n.config.miss },
 	})
 	n.trans.VoteAnswered = n.voteAnswered
 	if err := n.writeFirstEntry(n.trans, c); err != nil {
 		return err
 	}
-	n.hints = replication.NewCommitHinter(n.trans, c.LocalID)
+	n.hints = raftadapter.NewCommitHinter(n.trans, c.LocalID)
 	if !n.config.noHints {
 		n.trans.CommitSent = n.hints.CommitSent
 	}
@@ -55,7 +55,7 @@ func (n *Node) startRaft() error {
 	if n.raft, err = raft.NewRaft(c, n.machine, n.trans.LogStore(cache), votes, n.data.Snapshots, n.trans); err != nil {
 		return err
 	}
-	n.relayedLog = &replication.RelayedLog{Raft: n.raft, Transport: n.trans, Store: cache}
+	n.relayedLog = &raftadapter.RelayedLog{Raft: n.raft, Transport: n.trans, Store: cache}
 	n.hints.SetRaft(n.raft)
 	n.book.SetRaft(n.raft)
 	return nil

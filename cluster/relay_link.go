@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/relay"
 	"github.com/lockfs/lockfs/cluster/replication"
 	"github.com/lockfs/lockfs/cluster/wire"
@@ -69,7 +70,7 @@ func (n *Node) followNextRelay(lastRelay string) (id string, err error) {
 	for next := n.roots(); n.isRelayed(); {
 		var ids []string
 		for _, p := range next {
-			if replication.CheckAddress(p.Address) == nil {
+			if raftadapter.CheckAddress(p.Address) == nil {
 				peers[p.Host], ids = p, append(ids, p.Host)
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
-	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -51,7 +51,7 @@ func installFromRelay(t *testing.T, n *Node, entries []*raft.Log) {
 	var data bytes.Buffer
 	size, err := s.View().WriteTo(&data)
 	must(t, err)
-	must(t, n.relayedLog.Install(replication.Origin{Term: last.Term}, &clusterpb.FeedSnapshot{
+	must(t, n.relayedLog.Install(raftadapter.Origin{Term: last.Term}, &clusterpb.FeedSnapshot{
 		Index: last.Index, Term: last.Term, Size: size, ConfigurationIndex: 1,
 		Configuration: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "other", Address: "other"}}}),
 	}, &data))
@@ -70,7 +70,7 @@ func mustHaveApplied(t *testing.T, n *Node, want string) {
 }
 
 func TestRelayedEntriesCommitNoOthers(t *testing.T) {
-	n, origin := startWithUncommittedEntries(t), replication.Origin{Term: 2}
+	n, origin := startWithUncommittedEntries(t), raftadapter.Origin{Term: 2}
 	if n.relayedLog.Append(origin, sessionEntries(4, 2)) == nil {
 		t.Error("an entry after a gap is accepted")
 	}
@@ -94,6 +94,6 @@ func TestRelayedSnapshotReplacesEntriesOfDeposedLeader(t *testing.T) {
 	n := startWithUncommittedEntries(t)
 	installFromRelay(t, n, sessionEntries(1, 1, 2, 2))
 	installFromRelay(t, n, sessionEntries(1, 1, 2)) // of a relay that is behind
-	must(t, n.relayedLog.Append(replication.Origin{Term: 2}, sessionEntries(4, 2)))
+	must(t, n.relayedLog.Append(raftadapter.Origin{Term: 2}, sessionEntries(4, 2)))
 	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2]")
 }

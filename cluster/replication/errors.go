@@ -9,13 +9,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
 // The errors of a proposal. After any of them the entry may still be applied later. It is harmless to send its commands again, since the
 // state applies each command of a session once.
 var (
-	ErrClosed   = errors.New("this host is stopping")
+	ErrClosed   = raftadapter.ErrClosed
 	ErrNoLeader = errors.New("the cluster has no leader now")
 	ErrTooMany  = errors.New("too many proposals are waiting")
 	ErrTooBig   = errors.New("the entry is too big")

@@ -8,28 +8,29 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
 // FeedReceiver puts the messages of a relay's FeedSender into this host's log.
 type FeedReceiver struct {
-	Log     *RelayedLog
+	Log     *raftadapter.RelayedLog
 	Receive func() (*clusterpb.Feed, error) // returns the next message
 
-	leader Leader // of the last route
+	leader raftadapter.Leader // of the last route
 }
 
 // Handle handles one message, and receives the data that the message announces. After an error the stream must end.
 func (r *FeedReceiver) Handle(m *clusterpb.Feed) error {
 	switch {
 	case m.Route != nil:
-		r.leader = Leader{ID: raft.ServerID(m.Route.Leader.GetHost()), Address: raft.ServerAddress(m.Route.Leader.GetAddress())}
+		r.leader = raftadapter.Leader{ID: raft.ServerID(m.Route.Leader.GetHost()), Address: raft.ServerAddress(m.Route.Leader.GetAddress())}
 		if !m.Route.HasContact {
 			return nil
 		}
-		return r.Log.Append(Origin{Leader: r.leader}, nil)
+		return r.Log.Append(raftadapter.Origin{Leader: r.leader}, nil)
 	case m.Snapshot != nil:
 		data := &feedData{receive: r.Receive, left: m.Snapshot.Size}
-		if err := r.Log.Install(Origin{r.leader, m.Term}, m.Snapshot, data); err != nil {
+		if err := r.Log.Install(raftadapter.Origin{Leader: r.leader, Term: m.Term}, m.Snapshot, data); err != nil {
 			return fmt.Errorf("install the snapshot of entry %d: %w", m.Snapshot.Index, err)
 		}
 		_, err := io.Copy(io.Discard, data) // if the snapshot was not needed
@@ -39,17 +40,17 @@ func (r *FeedReceiver) Handle(m *clusterpb.Feed) error {
 		if err != nil {
 			return err
 		}
-		return r.Log.Append(Origin{r.leader, m.Term}, entries)
+		return r.Log.Append(raftadapter.Origin{Leader: r.leader, Term: m.Term}, entries)
 	}
-	return fmt.Errorf("%w: it has no route, entries or snapshot", errMalformed)
+	return fmt.Errorf("%w: it has no route, entries or snapshot", raftadapter.ErrMalformed)
 }
 
 // completeEntries returns the entries of a message with all their data.
 func (r *FeedReceiver) completeEntries(list []*clusterpb.FeedEntry) ([]*raft.Log, error) {
 	entries := make([]*raft.Log, len(list))
 	for i, e := range list {
-		if e.Rest > maxEntry || e.Type > math.MaxUint8 {
-			return nil, fmt.Errorf("%w: entry %d", errMalformed, e.Index)
+		if e.Rest > raftadapter.MaxEntry || e.Type > math.MaxUint8 {
+			return nil, fmt.Errorf("%w: entry %d", raftadapter.ErrMalformed, e.Index)
 		}
 		data := append(e.Data, make([]byte, e.Rest)...)
 		if _, err := io.ReadFull(&feedData{receive: r.Receive, left: int64(e.Rest)}, data[len(e.Data):]); err != nil {
@@ -86,7 +87,7 @@ func (d *feedData) nextPart() ([]byte, error) {
 		return nil, fmt.Errorf("receive %d more bytes: %w", d.left, err)
 	}
 	if len(m.Data) == 0 || int64(len(m.Data)) > d.left {
-		return nil, fmt.Errorf("%w: %d bytes, where %d are missing", errMalformed, len(m.Data), d.left)
+		return nil, fmt.Errorf("%w: %d bytes, where %d are missing", raftadapter.ErrMalformed, len(m.Data), d.left)
 	}
 	d.left -= int64(len(m.Data))
 	return m.Data, nil

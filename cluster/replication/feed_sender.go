@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
 // feedBytes is the most bytes of entries or of a snapshot in one message. Messages are small, so that a follower can tell a slow network from
@@ -74,7 +75,7 @@ func (s *FeedSender) sendRoute() error {
 
 // sendEntries sends the next entries, or the snapshot if that has replaced them.
 func (s *FeedSender) sendEntries() error {
-	last := min(s.Committed(), s.next+MaxAppendEntries-1)
+	last := min(s.Committed(), s.next+raftadapter.MaxAppendEntries-1)
 	if last < s.next {
 		return nil
 	}

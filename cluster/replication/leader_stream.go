@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
 // The most entries and bytes that may be in flight from one host to the leader, and that one message may have.
@@ -14,7 +15,6 @@ const (
 	maxInFlight      = 1024
 	maxInFlightBytes = 32 << 20
 	messageEntries   = 256
-	messageBytes     = 1 << 20 // unless a single entry has more
 )
 
 // LeaderStream is this host's stream to the leader, or to its relay. While it runs, it sends the entries of the Proposer and the renewals of the
@@ -89,7 +89,7 @@ func (s *LeaderStream) nextMessage() *clusterpb.ForwardIn {
 	defer s.mu.Unlock()
 	entries := min(maxInFlight-len(s.inFlight), messageEntries)
 	if entries > 0 && s.bytes < maxInFlightBytes {
-		batch := s.proposer.takeForStream(s, entries, messageBytes)
+		batch := s.proposer.takeForStream(s, entries, raftadapter.MessageBytes)
 		id := s.answered + uint64(len(s.inFlight))
 		list := make([]clusterpb.ForwardEntry, len(batch))
 		for i, e := range batch {

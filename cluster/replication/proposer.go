@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
 // The most entries and bytes that may wait on one host, for a leader or for raft.
@@ -16,12 +18,6 @@ const (
 	maxWaiting      = 1 << 16
 	maxWaitingBytes = 64 << 20
 )
-
-// maxEntry is the most bytes that one entry may have, on any host.
-const maxEntry = 16 << 20
-
-// MaxAppendEntries is the most entries in one append to the log, and in one message of raft to a follower.
-const MaxAppendEntries = 128
 
 // proposal is an entry on its way to the log.
 type proposal struct {
@@ -107,7 +103,7 @@ func (p *Proposer) enqueue(e proposal) error {
 		return ErrClosed
 	case e.forwarded && !p.leading:
 		return ErrNoLeader
-	case len(e.entry) > maxEntry:
+	case len(e.entry) > raftadapter.MaxEntry:
 		return ErrTooBig
 	case len(p.queue) >= maxWaiting || p.bytes+len(e.entry) > maxWaitingBytes:
 		return ErrTooMany
@@ -130,7 +126,7 @@ func (p *Proposer) enqueue(e proposal) error {
 }
 
 // fewInFlight is the number of entries in flight below which Propose gives an entry to raft itself.
-const fewInFlight = MaxAppendEntries / 2
+const fewInFlight = raftadapter.MaxAppendEntries / 2
 
 func (p *Proposer) wakeFeeder() { signal(p.wake) }
 

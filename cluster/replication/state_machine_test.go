@@ -11,13 +11,14 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/fixture"
 )
 
 // TestUnknownSnapshotStopsTheNode: the leader sent one that a newer version wrote.
 func TestUnknownSnapshotStopsTheNode(t *testing.T) {
 	var b bytes.Buffer
 	_, err := state.New().View().WriteTo(&b)
-	must(t, err)
+	fixture.Must(t, err)
 	newer := b.Bytes()
 	newer[8]++ // the version that follows the magic
 	var failed error

@@ -13,7 +13,7 @@ import (
 //
 //   - It stores the last vote as one value. raft writes the term first and the candidate after it. A crash in between would leave the new
 //     term with the candidate of an older one, and raft would then vote for that candidate without looking at its log.
-//   - It stores this host's vote for itself by the host's ID, not by its address. Package cluster/replication says why (vote.go).
+//   - It stores this host's vote for itself by the host's ID, not by its address. Package raftadapter says why (vote.go).
 //   - It repeats a write that fails until it succeeds, because raft panics when it cannot store its term. lockfs.db has its space
 //     allocated, so only a failing disk causes this.
 type VoteStore struct {

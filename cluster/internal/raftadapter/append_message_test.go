@@ -1,4 +1,4 @@
-package replication
+package raftadapter
 
 import (
 	"bytes"
@@ -51,7 +51,7 @@ func TestMalformedAppendMessageIsRefused(t *testing.T) {
 	for name, b := range map[string][]byte{
 		"empty": {0, 0, 0, 0}, "too large": {0xff, 0, 0, 0}, "cut off": cutOff, "too many entries": long.encode(nil),
 	} {
-		if _, err := readAppendMessage(bytes.NewReader(b)); !errors.Is(err, errMalformed) {
+		if _, err := readAppendMessage(bytes.NewReader(b)); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

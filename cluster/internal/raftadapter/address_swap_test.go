@@ -1,4 +1,4 @@
-package replication
+package raftadapter
 
 import (
 	"fmt"
@@ -38,7 +38,7 @@ func TestHostsSwapAddresses(t *testing.T) {
 func swapAddresses(t *testing.T, seed uint64, released bool) {
 	defer func() {
 		if t.Failed() {
-			t.Logf("run it again: LOCKFS_SWAP_SEED=%d go test -run %s ./cluster/replication", seed, t.Name())
+			t.Logf("run it again: LOCKFS_SWAP_SEED=%d go test -run %s ./cluster/internal/raftadapter", seed, t.Name())
 		}
 	}()
 	random := rand.New(rand.NewPCG(seed, 0))

@@ -1,4 +1,4 @@
-package replication
+package raftadapter
 
 import (
 	"context"
@@ -216,4 +216,15 @@ func retryStaleConn(call func() error) error {
 		err = call()
 	}
 	return err
+}
+
+// ErrClosed is the error of a call that the end of this host has cut off.
+var ErrClosed = errors.New("this host is stopping")
+
+// signal sends to a channel of capacity 1, unless it has a value.
+func signal(ch chan struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
 }

@@ -1,4 +1,4 @@
-package replication
+package raftadapter
 
 import (
 	"slices"
@@ -9,11 +9,11 @@ import (
 )
 
 // TestCutMessage: the parts of a message have its entries in order, each follows the one before, and none but a single entry has more than
-// messageBytes.
+// MessageBytes.
 func TestCutMessage(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		req := &raft.AppendEntriesRequest{Term: 9, PrevLogEntry: 4, PrevLogTerm: 2, LeaderCommitIndex: 5}
-		for i, size := range rapid.SliceOfN(rapid.IntRange(0, messageBytes*3/2), 0, 12).Draw(t, "sizes") {
+		for i, size := range rapid.SliceOfN(rapid.IntRange(0, MessageBytes*3/2), 0, 12).Draw(t, "sizes") {
 			req.Entries = append(req.Entries, &raft.Log{Index: 5 + uint64(i), Term: 3 + uint64(i/4), Data: make([]byte, size)})
 		}
 		var all []*raft.Log
@@ -27,7 +27,7 @@ func TestCutMessage(t *testing.T) {
 				size += len(l.Data)
 				index, term = l.Index, l.Term
 			}
-			if size > messageBytes && len(part.Entries) > 1 {
+			if size > MessageBytes && len(part.Entries) > 1 {
 				t.Fatalf("%d entries of %d bytes in one message", len(part.Entries), size)
 			}
 			all = append(all, part.Entries...)

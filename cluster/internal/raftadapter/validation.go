@@ -1,4 +1,4 @@
-package replication
+package raftadapter
 
 import (
 	"errors"
@@ -9,7 +9,8 @@ import (
 
 // This file checks what other hosts send to raft.
 
-var errMalformed = errors.New("the message is malformed")
+// ErrMalformed is the error for a message that no host of this cluster would send.
+var ErrMalformed = errors.New("the message is malformed")
 
 // maxTerms is how many terms another host may be ahead. There cannot have been more elections while this host was away. After the last
 // possible term there is no further one, and no leader.
@@ -17,7 +18,7 @@ const maxTerms = 1 << 32
 
 func (t *Transport) checkTerm(term uint64) error {
 	if now := t.book.term(); term > now && term-now > maxTerms {
-		return fmt.Errorf("%w: term %d, where this host knows of term %d", errMalformed, term, now)
+		return fmt.Errorf("%w: term %d, where this host knows of term %d", ErrMalformed, term, now)
 	}
 	return nil
 }
@@ -37,7 +38,7 @@ func (t *Transport) validateRequest(command any) error {
 	case *raft.InstallSnapshotRequest:
 		if r.SnapshotVersion != raft.SnapshotVersionMax || r.Size < 0 || r.LastLogIndex == 0 || r.ConfigurationIndex > r.LastLogIndex ||
 			r.LastLogTerm > r.Term {
-			return fmt.Errorf("%w: a snapshot of entry %d", errMalformed, r.LastLogIndex)
+			return fmt.Errorf("%w: a snapshot of entry %d", ErrMalformed, r.LastLogIndex)
 		}
 		if err := validateConfiguration(r.Configuration); err != nil {
 			return err
@@ -51,7 +52,7 @@ func (t *Transport) validateRequest(command any) error {
 func validateEntries(r *raft.AppendEntriesRequest) error {
 	for i, l := range r.Entries {
 		if l == nil || l.Index != r.PrevLogEntry+1+uint64(i) || l.Index == 0 || l.Term > r.Term {
-			return fmt.Errorf("%w: entry %d after entry %d", errMalformed, i, r.PrevLogEntry)
+			return fmt.Errorf("%w: entry %d after entry %d", ErrMalformed, i, r.PrevLogEntry)
 		}
 		switch l.Type {
 		case raft.LogCommand, raft.LogNoop, raft.LogBarrier:
@@ -60,7 +61,7 @@ func validateEntries(r *raft.AppendEntriesRequest) error {
 				return err
 			}
 		default:
-			return fmt.Errorf("%w: entry %d is of type %d", errMalformed, l.Index, l.Type)
+			return fmt.Errorf("%w: entry %d is of type %d", ErrMalformed, l.Index, l.Type)
 		}
 	}
 	return nil
@@ -71,13 +72,13 @@ func validateEntries(r *raft.AppendEntriesRequest) error {
 func validateConfiguration(b []byte) (err error) {
 	defer func() {
 		if r := recover(); r != nil { // raft panics if it cannot decode one
-			err = fmt.Errorf("%w: %v", errMalformed, r)
+			err = fmt.Errorf("%w: %v", ErrMalformed, r)
 		}
 	}()
 	ids, addresses, voters := map[raft.ServerID]bool{}, map[raft.ServerAddress]bool{}, 0
 	for _, s := range raft.DecodeConfiguration(b).Servers {
 		if s.ID == "" || s.Address == "" || ids[s.ID] || addresses[s.Address] || s.Suffrage != raft.Voter && s.Suffrage != raft.Nonvoter {
-			return fmt.Errorf("%w: host %q at %q is none that a cluster may have", errMalformed, s.ID, s.Address)
+			return fmt.Errorf("%w: host %q at %q is none that a cluster may have", ErrMalformed, s.ID, s.Address)
 		}
 		ids[s.ID], addresses[s.Address] = true, true
 		if s.Suffrage == raft.Voter {
@@ -85,7 +86,7 @@ func validateConfiguration(b []byte) (err error) {
 		}
 	}
 	if voters == 0 {
-		return fmt.Errorf("%w: a cluster without voters", errMalformed)
+		return fmt.Errorf("%w: a cluster without voters", ErrMalformed)
 	}
 	return nil
 }

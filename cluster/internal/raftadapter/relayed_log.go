@@ -1,4 +1,4 @@
-package replication
+package raftadapter
 
 import (
 	"errors"
@@ -53,7 +53,7 @@ func (l *RelayedLog) Append(o Origin, entries []*raft.Log) error {
 			}
 			known, follows := relay.CountKnown(committed, first, len(entries))
 			if !follows {
-				return fmt.Errorf("%w: entry %d after entry %d", errMalformed, first, committed)
+				return fmt.Errorf("%w: entry %d after entry %d", ErrMalformed, first, committed)
 			}
 			// The request names no previous entry. That one is committed, and raft may not find it if it is the last one of a snapshot.
 			req.Entries, req.LeaderCommitIndex = entries[known:], entries[len(entries)-1].Index

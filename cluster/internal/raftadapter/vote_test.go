@@ -1,4 +1,4 @@
-package replication
+package raftadapter
 
 import (
 	"testing"

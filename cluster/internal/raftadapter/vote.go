@@ -1,4 +1,4 @@
-package replication
+package raftadapter
 
 import (
 	"fmt"
@@ -60,7 +60,7 @@ func (t *Transport) nameCandidate(command any) error {
 		return nil
 	}
 	if len(header.ID) == 0 {
-		return fmt.Errorf("%w: a candidate without an ID", errMalformed)
+		return fmt.Errorf("%w: a candidate without an ID", ErrMalformed)
 	}
 	t.book.noteAddress(string(header.ID), string(address))
 	header.Addr = header.ID

@@ -1,4 +1,4 @@
-package replication
+package raftadapter
 
 import (
 	"errors"
@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft puts up to MaxAppendEntries entries into one message, whatever their size. The transport splits it into messages of messageBytes,
+// raft puts up to MaxAppendEntries entries into one message, whatever their size. The transport splits it into messages of MessageBytes,
 // each with an answer of its own. So a broken connection costs no more than one of them, a follower applies the first entries while the
 // others are on their way, and a leader that was replaced learns it in between.
 
@@ -57,7 +57,7 @@ func cutMessage(req *raft.AppendEntriesRequest) (part *raft.AppendEntriesRequest
 		if l != nil {
 			bytes += len(l.Data)
 		}
-		if i > 0 && bytes > messageBytes {
+		if i > 0 && bytes > MessageBytes {
 			cut := *req
 			cut.Entries = req.Entries[:i]
 			return &cut, req.Entries[i:]

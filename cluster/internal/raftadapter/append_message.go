@@ -1,4 +1,4 @@
-package replication
+package raftadapter
 
 import (
 	"encoding/binary"
@@ -19,7 +19,7 @@ import (
 // ID, address, extensions and data begin with their length (u32). Another layout needs another wire.Purpose.
 
 const (
-	maxAppendMessage = maxEntry + messageBytes // see cutMessage
+	maxAppendMessage = MaxEntry + MessageBytes // see cutMessage
 	appendAnswerSize = 17
 )
 
@@ -58,7 +58,7 @@ func readAppendMessage(r io.Reader) (appendMessage, error) {
 	}
 	size := binary.BigEndian.Uint32(head[:])
 	if size > maxAppendMessage {
-		return appendMessage{}, fmt.Errorf("%w: it has %d bytes", errMalformed, size)
+		return appendMessage{}, fmt.Errorf("%w: it has %d bytes", ErrMalformed, size)
 	}
 	f := fieldReader{rest: make([]byte, size)}
 	if _, err := io.ReadFull(r, f.rest); err != nil {
@@ -76,7 +76,7 @@ func readAppendMessage(r io.Reader) (appendMessage, error) {
 		m.Entries = append(m.Entries, l)
 	}
 	if f.isCutOff || len(f.rest) > 0 {
-		return appendMessage{}, fmt.Errorf("%w: it does not end with its last entry", errMalformed)
+		return appendMessage{}, fmt.Errorf("%w: it does not end with its last entry", ErrMalformed)
 	}
 	return m, nil
 }

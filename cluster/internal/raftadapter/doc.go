@@ -1,0 +1,2 @@
+// Package raftadapter corrects and extends hashicorp/raft from outside.
+package raftadapter
