@@ -1,0 +1,161 @@
+package simnet
+
+import (
+	"io"
+	"net"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	minRetransmit = 200 * time.Millisecond
+	userTimeout   = 10 * time.Second // as package wire sets it
+)
+
+// conn is one end of a TCP connection. Network.mu guards it.
+type conn struct {
+	process *Process
+	peer    *conn
+	changed *sync.Cond
+
+	received []byte
+	isAtEOF  bool  // nothing comes after received
+	broken   error // not nil: the kernel has forgotten the connection
+	isClosed bool
+
+	unsent    []byte
+	isSending bool      // a timer will call transmit
+	lostUntil time.Time // packets are lost until then
+
+	deadline time.Time // of reads
+	timer    *time.Timer
+}
+
+func (c *conn) Read(b []byte) (int, error) {
+	c.changed.L.Lock()
+	defer c.changed.L.Unlock()
+	for {
+		switch {
+		case c.isClosed:
+			return 0, net.ErrClosed
+		case !c.deadline.IsZero() && !time.Now().Before(c.deadline):
+			return 0, os.ErrDeadlineExceeded
+		case c.broken != nil:
+			return 0, c.broken
+		case len(c.received) > 0:
+			n := copy(b, c.received)
+			c.received = c.received[n:]
+			return n, nil
+		case c.isAtEOF:
+			return 0, io.EOF
+		}
+		c.changed.Wait()
+	}
+}
+
+func (c *conn) Write(b []byte) (int, error) {
+	c.changed.L.Lock()
+	defer c.changed.L.Unlock()
+	switch {
+	case c.isClosed:
+		return 0, net.ErrClosed
+	case c.broken != nil:
+		return 0, c.broken
+	}
+	if loss := c.process.network.loss; loss != nil && len(b) > 0 {
+		if d := loss(c.process.ip, c.peer.process.ip, b); d > 0 {
+			c.lostUntil = time.Now().Add(d)
+		}
+	}
+	c.unsent = append(c.unsent, b...)
+	c.startSending()
+	return len(b), nil
+}
+
+func (c *conn) startSending() {
+	if !c.isSending {
+		c.isSending = true
+		c.transmitAfter(c.process.network.delay(), time.Now())
+	}
+}
+
+func (c *conn) transmitAfter(pause time.Duration, began time.Time) {
+	time.AfterFunc(pause, func() {
+		c.changed.L.Lock()
+		defer c.changed.L.Unlock()
+		switch {
+		case c.broken != nil, c.transmit():
+		case time.Since(began) >= userTimeout:
+			c.abort(syscall.ETIMEDOUT)
+		default:
+			c.transmitAfter(min(max(2*pause, minRetransmit), userTimeout-time.Since(began)), began)
+		}
+	})
+}
+
+// transmit gives the unsent data to the other end, and reports whether a machine has answered.
+func (c *conn) transmit() bool {
+	n, to := c.process.network, c.peer
+	if !n.reaches(c.process.ip, to.process.ip) || time.Now().Before(c.lostUntil) {
+		return false
+	}
+	if to.broken != nil || to.isClosed && len(c.unsent) > 0 {
+		if !n.reaches(to.process.ip, c.process.ip) {
+			return false
+		}
+		c.abort(syscall.ECONNRESET)
+		return true
+	}
+	to.received, to.isAtEOF = append(to.received, c.unsent...), c.isClosed
+	c.unsent, c.isSending = c.unsent[:0], false
+	if c.isClosed {
+		delete(c.process.conns, c)
+	}
+	to.changed.Broadcast()
+	return true
+}
+
+// abort ends the connection at this end, without a word to the other.
+func (c *conn) abort(reason error) {
+	c.broken = reason
+	delete(c.process.conns, c)
+	c.changed.Broadcast()
+}
+
+func (c *conn) Close() error {
+	c.changed.L.Lock()
+	defer c.changed.L.Unlock()
+	c.close()
+	return nil
+}
+
+func (c *conn) close() {
+	if !c.isClosed {
+		c.isClosed = true
+		c.startSending()
+		c.changed.Broadcast()
+	}
+}
+
+func (c *conn) SetReadDeadline(t time.Time) error {
+	c.changed.L.Lock()
+	defer c.changed.L.Unlock()
+	if c.deadline = t; c.timer != nil {
+		c.timer.Stop()
+	}
+	if !t.IsZero() {
+		c.timer = time.AfterFunc(time.Until(t), func() {
+			c.changed.L.Lock()
+			defer c.changed.L.Unlock()
+			c.changed.Broadcast()
+		})
+	}
+	return nil
+}
+
+func (c *conn) SetDeadline(t time.Time) error    { return c.SetReadDeadline(t) }
+func (c *conn) SetWriteDeadline(time.Time) error { return nil }
+func (c *conn) LocalAddr() net.Addr              { return &net.TCPAddr{IP: net.ParseIP(c.process.ip)} }
+func (c *conn) RemoteAddr() net.Addr             { return c.peer.LocalAddr() }
