@@ -140,7 +140,7 @@ func (n *Node) checkAdmissible(req *clusterpb.AdmitRequest) *clusterpb.Error {
 	view := n.view()
 	if n.isRemoved(req.Host) || req.Cluster != "" && !n.isMember(req.Host) {
 		// Another leader may have admitted it. Only the true leader knows that none has.
-		if err := n.raft.VerifyLeader().Error(); err != nil {
+		if err := n.raft.VerifyLeader(); err != nil {
 			return replication.EncodeError(fmt.Errorf("%w (%w)", replication.ErrNoLeader, err))
 		}
 		return refusal(clusterpb.ErrorKind_REMOVED, "it left the cluster or was removed from it")
@@ -235,7 +235,7 @@ func (n *Node) addNonvoter(id raft.ServerID, address raft.ServerAddress) error {
 	if slices.ContainsFunc(n.book.Configured(), func(s raft.Server) bool { return s.Address == address }) {
 		label = placeholderAddress(id)
 	}
-	return explainChangeError(n.raft.AddNonvoter(id, label, 0, 0).Error())
+	return explainChangeError(n.raft.Await(n.raft.AddNonvoter(id, label, 0, 0)))
 }
 
 // placeholderAddress returns an address that leads to no host.

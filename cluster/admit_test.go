@@ -131,7 +131,7 @@ func TestNewLeaderDoesNotAskItself(t *testing.T) {
 	a.are("a:voter b:voter")
 	fixture.Eventually(t, "b follows a", func() bool { return string(b.leader().ID) == a.id() })
 	a.leadership.set(nil)
-	if a.requestAdmission(testContext(t), 0) {
+	if a.requestAdmission(testContext(t)) {
 		t.Error("b answers for the leader")
 	}
 	a.leadership.set(&leadership{term: a.raft.CurrentTerm(), over: make(chan struct{})})

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -43,15 +44,15 @@ func (n *Node) announce() {
 		cancel()
 	}()
 	pause := minAnnouncePause
-	for attempt := 0; ctx.Err() == nil; attempt++ {
+	for ctx.Err() == nil {
 		wait := pause
 		if n.Identity().Cluster == "" {
 			n.answerInitRequest()
 			wait = min(pause, storage.InitPollInterval)
 		}
-		if n.requestAdmission(ctx, attempt) {
+		if n.requestAdmission(ctx) {
 			n.noteAnnounced()
-			pause, attempt = minAnnouncePause, -1
+			pause = minAnnouncePause
 			n.awaitReannouncement(ctx)
 			continue
 		}
@@ -82,44 +83,74 @@ func (n *Node) awaitReannouncement(ctx context.Context) {
 	}
 }
 
+// nextTargetDelay is how long an attempt waits for one host before it asks the next one too. Nothing
+// may answer at an old address, and hosts that have moved together know many of these.
+const nextTargetDelay = 200 * time.Millisecond
+
+// admitOutcome is what came of a request to the host at an address.
+type admitOutcome struct {
+	address string
+	answer  *clusterpb.AdmitAnswer
+	err     error
+}
+
 // requestAdmission makes one attempt and reports whether the leader has agreed.
-func (n *Node) requestAdmission(ctx context.Context, attempt int) bool {
+func (n *Node) requestAdmission(ctx context.Context) bool {
+	var requests sync.WaitGroup
+	defer requests.Wait()
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	id := n.Identity()
 	req := n.admitRequest()
-	if n.isLeading() && id.Cluster != "" {
+	if n.isLeading() && req.Cluster != "" {
 		return n.handleAdmitAnswer(n.admit(ctx, req))
 	}
 	cluster, targets := n.admissionTargets()
-	if len(targets) > 0 { // a host that does not answer costs time, so each attempt begins with another one
-		targets = slices.Concat(targets[attempt%len(targets):], targets[:attempt%len(targets)])
-	}
-	for i := 0; i < len(targets) && ctx.Err() == nil; i++ {
-		if targets[i] == n.book.Own { // a former host had this address, or this host was elected and does not know it yet
-			continue
-		}
-		answer, err := n.sendAdmitRequest(ctx, targets[i], cluster, req)
-		if err != nil {
-			n.log.Debug("cannot ask a member", "at", targets[i], "err", err)
-			switch {
-			case wire.IsRefusal(err, wire.Removed) && id.Cluster != "":
-				n.stopAsRemoved()
-				return false
-			case wire.IsRefusal(err, wire.SameHost) && !n.wasAnnounced(): // the host that was there first continues
-				n.fail(&kindError{ErrRefused, notAdmitted + fmt.Sprintf(copied, targets[i])})
-				return false
+	asked := map[string]bool{n.book.Own: true} // a former host had this address, or this host was elected and does not know it yet
+	outcomes := make(chan admitOutcome)
+	for pending := 0; pending+len(targets) > 0 && !n.isLeading(); {
+		if len(targets) > 0 {
+			address := targets[0]
+			if targets = targets[1:]; asked[address] {
+				continue
 			}
-			continue
+			asked[address], pending = true, pending+1
+			requests.Go(func() {
+				answer, err := n.sendAdmitRequest(ctx, address, cluster, req)
+				select {
+				case outcomes <- admitOutcome{address, answer, err}:
+				case <-ctx.Done():
+				}
+			})
 		}
-		if answer.GetError() == nil || answer.GetError().Kind != clusterpb.ErrorKind_NOT_LEADER {
-			return n.handleAdmitAnswer(answer)
-		}
-		if leader := answer.Leader; raftadapter.CheckAddress(leader) == nil && !slices.Contains(targets[:i+1], leader) {
-			targets = slices.Insert(targets, i+1, leader)
+		select {
+		case o := <-outcomes:
+			if pending--; o.err != nil && n.stopIfRefused(o) {
+				return false
+			} else if o.err == nil && o.answer.GetError().GetKind() != clusterpb.ErrorKind_NOT_LEADER {
+				return n.handleAdmitAnswer(o.answer)
+			} else if leader := o.answer.GetLeader(); raftadapter.CheckAddress(leader) == nil {
+				targets = slices.Insert(targets, 0, leader)
+			}
+		case <-time.After(nextTargetDelay):
+		case <-ctx.Done():
+			return false
 		}
 	}
 	return false
+}
+
+// stopIfRefused stops this host if the error of a request refuses it for good. It reports whether it has.
+func (n *Node) stopIfRefused(o admitOutcome) bool {
+	n.log.Debug("cannot ask a member", "at", o.address, "err", o.err)
+	switch {
+	case wire.IsRefusal(o.err, wire.Removed) && n.Identity().Cluster != "":
+		n.stopAsRemoved()
+	case wire.IsRefusal(o.err, wire.SameHost) && !n.wasAnnounced(): // the host that was there first continues
+		n.fail(&kindError{ErrRefused, notAdmitted + fmt.Sprintf(copied, o.address)})
+	default:
+		return false
+	}
+	return true
 }
 
 // admitRequest returns the request that describes this host.
@@ -145,16 +176,8 @@ func (n *Node) admissionTargets() (cluster string, addresses []string) {
 			addresses = append(addresses, string(l.Address))
 		}
 		others := n.book.Others()
-		if len(others) > maxTargets {
-			rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
-			others = others[:maxTargets]
-		}
-		for _, a := range slices.Concat(others, *n.savedRoots.Load()) {
-			if !slices.Contains(addresses, a) {
-				addresses = append(addresses, a)
-			}
-		}
-		return "", addresses
+		shuffle(others)
+		return "", slices.Concat(addresses, others[:min(len(others), maxTargets)], *n.savedRoots.Load())
 	}
 	for _, m := range n.otherHosts() {
 		switch {
@@ -170,7 +193,12 @@ func (n *Node) admissionTargets() (cluster string, addresses []string) {
 		}
 		addresses = append(addresses, m.Address)
 	}
+	shuffle(addresses)
 	return cluster, addresses
+}
+
+func shuffle(list []string) {
+	rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 }
 
 // sendAdmitRequest asks one host. cluster, if not empty, is the cluster that this host must belong to.

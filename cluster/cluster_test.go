@@ -107,7 +107,7 @@ func (n *testNode) name() string { return n.config.Name }
 func (n *testNode) enlist(as func(*raft.Raft, raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture) {
 	n.cluster.t.Helper()
 	fixture.Eventually(n.cluster.t, n.name()+" is a member", func() bool {
-		return as(n.cluster.leader().raft, n.id, raft.ServerAddress(n.address), 0, 0).Error() == nil
+		return as(n.cluster.leader().raft.Raft, n.id, raft.ServerAddress(n.address), 0, 0).Error() == nil
 	})
 }
 

@@ -7,6 +7,8 @@ import (
 	"net"
 	"time"
 
+	"github.com/hashicorp/memberlist"
+
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/fs/mountuse"
 )
@@ -64,8 +66,8 @@ type Config struct {
 	// The rest is for tests.
 
 	limits        storage.Limits                                 // zero: storage.DefaultLimits
-	snapshotStall time.Duration                                  // see storage.Options.StallTimeout
-	fault         func(op, name string) error                    // see storage.Options.Fault
+	snapshotStall time.Duration                                  // 0: stallTimeout
+	fault         storage.Fault                                  // nil: the disk is the real one
 	findUsers     func([]mountuse.Mount) (mountuse.Users, error) // nil: mountuse.FindUsers
 	bootID        string                                         // empty: mountuse.BootID
 	goneAfter     time.Duration                                  // 0: goneAfter
@@ -76,6 +78,10 @@ type Config struct {
 
 	joins string                                                      // ID of the cluster whose member a new host is; that cluster knows it
 	dial  func(ctx context.Context, address string) (net.Conn, error) // see wire.Config
+
+	listenTCP       func(bind string) (net.Listener, error) // nil: net.Listen
+	gossipTransport memberlist.Transport                    // see gossip.Config.Transport
+	deschedule      func()                                  // see raftadapter.TransportConfig
 }
 
 func (c Config) withDefaults() Config {
@@ -108,6 +114,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.limits == (storage.Limits{}) {
 		c.limits = storage.DefaultLimits
+	}
+	if c.listenTCP == nil {
+		c.listenTCP = func(bind string) (net.Listener, error) { return net.Listen("tcp", bind) }
 	}
 	if c.findUsers == nil {
 		c.findUsers = mountuse.FindUsers

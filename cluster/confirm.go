@@ -36,15 +36,7 @@ func (n *Node) connectTo(ctx context.Context, name string) (*wire.Client, error)
 	if !listed {
 		return nil, fmt.Errorf("host %s is not on the list of hosts", name)
 	}
-	c, err := n.port.Connect(ctx, n.book.AddressOf(h.ID))
-	if err != nil {
-		return nil, err
-	}
-	if got := c.Peer().Host; got != h.ID {
-		_ = c.Close() // it was not used
-		return nil, fmt.Errorf("at the address of host %s is host %s, and not %s", name, got, h.ID)
-	}
-	return c, nil
+	return n.connect(ctx, h.ID)
 }
 
 // ConfirmLock answers another member of the cluster.

@@ -24,7 +24,8 @@
 //	stop the daemon          shutdown.go
 //	end old sessions         restart.go
 //	the log, snapshots       package storage
-//	proposals, raft's faults package replication
+//	proposals                package replication
+//	raft's faults            package internal/raftadapter
 //
 // # Stages of a host
 //
@@ -43,7 +44,7 @@
 // Only the leader changes the members, one at a time. It gives a vote to enough live hosts. An entry is committed once a majority of the
 // voters has it on disk. A host without a vote keeps its log in memory. Before it may get a vote, its log moves to disk (prepare.go).
 //
-// The list of hosts in the state has their names and addresses. The newest known address of a host counts, and the host that answers there
+// The list of hosts in the state has their names and addresses. All known addresses of a host are dialed, and the host that answers
 // must be the expected one (raftadapter.AddressBook).
 //
 // # Relays

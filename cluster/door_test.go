@@ -42,12 +42,12 @@ func TestMalformedIsRefused(t *testing.T) {
 	}
 	for name, r := range appends {
 		r.RPCHeader, r.Term, r.PrevLogEntry, r.PrevLogTerm = header, max(r.Term, term), last, term
-		if err := leader.trans.AppendEntries(victim.id, raft.ServerAddress(victim.address), r, &raft.AppendEntriesResponse{}); err == nil {
+		if err := leader.trans.NetworkTransport.AppendEntries(victim.id, raft.ServerAddress(victim.address), r, &raft.AppendEntriesResponse{}); err == nil {
 			t.Errorf("entries with %s are taken", name)
 		}
 	}
 	at := raft.ServerAddress(victim.address)
-	if leader.trans.AppendEntries(victim.id, at, &raft.AppendEntriesRequest{RPCHeader: header, Term: math.MaxUint64}, &raft.AppendEntriesResponse{}) == nil {
+	if leader.trans.NetworkTransport.AppendEntries(victim.id, at, &raft.AppendEntriesRequest{RPCHeader: header, Term: math.MaxUint64}, &raft.AppendEntriesResponse{}) == nil {
 		t.Error("a heartbeat of the last term is taken")
 	}
 	if leader.trans.RequestVote(victim.id, at, &raft.RequestVoteRequest{RPCHeader: header, Term: math.MaxUint64, LeadershipTransfer: true}, &raft.RequestVoteResponse{}) == nil {

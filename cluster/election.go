@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -69,8 +68,11 @@ func (n *Node) watchLeader() {
 		case <-next.C:
 		}
 		missed, again := n.missesLeader()
+		if !slices.Contains(n.voters(), raft.ServerID(n.id())) {
+			again = 4 * n.config.miss
+		}
 		next.Reset(again)
-		if !missed {
+		if !missed || !n.mayStand() {
 			missing, pause, retry = time.Time{}, 0, 0
 			continue
 		}
@@ -108,15 +110,24 @@ func (n *Node) watchLeader() {
 	}
 }
 
-// missesLeader reports whether this host has a vote and misses the leader, and when to check again. A leader contacts a host that has just
-// started soon.
+// mayStand reports whether this host may start an election. A host that has just failed to append
+// would win, fail again and step down, over and over. So it leaves the election to the others for a
+// while.
+func (n *Node) mayStand() bool {
+	voters := n.voters()
+	return slices.Contains(voters, raft.ServerID(n.id())) && (len(voters) == 1 || !n.data.FailedWithin(failedFactor*n.config.miss))
+}
+
+// failedFactor is how long a host does not stand after a failed append, in multiples of Config.miss.
+const failedFactor = 3
+
+// missesLeader reports whether this host misses the leader, and when to check again. A leader contacts a host that has just started soon.
 func (n *Node) missesLeader() (missed bool, again time.Duration) {
 	soon, late := n.config.miss/2, 4*n.config.miss
-	voters := n.voters()
 	switch state := n.raft.State(); {
-	case !slices.Contains(voters, raft.ServerID(n.id())), state != raft.Follower && state != raft.Candidate:
+	case state != raft.Follower && state != raft.Candidate:
 		return false, late
-	case state == raft.Candidate, len(voters) == 1:
+	case state == raft.Candidate, slices.Equal(n.voters(), []raft.ServerID{raft.ServerID(n.id())}):
 		return true, soon
 	}
 	contact := n.raft.LastContact()
@@ -137,14 +148,7 @@ type logEnd struct{ term, index uint64 }
 
 // logEnd returns the last entry of this host's log, or of its snapshot if that is newer.
 func (n *Node) logEnd() (end logEnd) {
-	stats := n.raft.Stats()
-	for _, last := range []string{"last_log", "last_snapshot"} {
-		term, _ := strconv.ParseUint(stats[last+"_term"], 10, 64) // raft writes numbers
-		index, _ := strconv.ParseUint(stats[last+"_index"], 10, 64)
-		if end.term < term || end.term == term && end.index < index {
-			end = logEnd{term, index}
-		}
-	}
+	end.term, end.index = n.raft.LastEntry()
 	return end
 }
 
@@ -195,7 +199,7 @@ func (n *Node) pollVoters() (majority, isCandidate bool) {
 // askVoter asks one voter whether it misses the leader. It returns nil if it does not, or does not answer. end is the end of this host's
 // log.
 func (n *Node) askVoter(ctx context.Context, id string, end logEnd) *candidate {
-	c, err := n.port.Connect(ctx, n.book.AddressOf(id))
+	c, err := n.connect(ctx, id)
 	if err != nil {
 		n.silent.set(id, true)
 		return nil
@@ -203,13 +207,15 @@ func (n *Node) askVoter(ctx context.Context, id string, end logEnd) *candidate {
 	defer c.Close()
 	a, err := clusterpb.NewClusterClient(c).Vacant(ctx, &clusterpb.VacantRequest{LastTerm: end.term, LastIndex: end.index})
 	n.silent.set(id, err != nil)
-	if err != nil || !a.Missed || c.Peer().Host != id {
+	if err != nil || !a.Missed {
 		return nil
 	}
 	return &candidate{id, logEnd{a.LastTerm, a.LastIndex}}
 }
 
-// Vacant answers a voter that misses the leader.
+// Vacant answers a voter that misses the leader. That one may know of a vote of this host which this
+// host has not learned of yet. A host that may not stand tells no end of its log, so that no voter
+// waits for it.
 func (s *service) Vacant(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
 	if err := s.checkMember(ctx); err != nil {
 		return nil, err
@@ -217,6 +223,9 @@ func (s *service) Vacant(ctx context.Context, req *clusterpb.VacantRequest) (*cl
 	n := s.node
 	from, _ := wire.PeerOf(ctx)
 	missed, _ := n.missesLeader()
+	if !n.mayStand() {
+		return &clusterpb.VacantAnswer{Missed: missed}, nil
+	}
 	self := candidate{n.id(), n.logEnd()}
 	if missed && self.precedes(candidate{from.Host, logEnd{req.LastTerm, req.LastIndex}}) {
 		signal(n.checkLeader)
@@ -224,23 +233,13 @@ func (s *service) Vacant(ctx context.Context, req *clusterpb.VacantRequest) (*cl
 	return &clusterpb.VacantAnswer{Missed: missed, LastTerm: self.term, LastIndex: self.index}, nil
 }
 
-// startElection makes this host a candidate at once, and makes the others vote although their raft may still count on the old leader. raft
-// does the same when a leader transfers its leadership.
+// startElection makes this host a candidate at once.
 func (n *Node) startElection(oldLeader raft.ServerID) {
 	voters := n.voters()
 	if len(voters) > 1 {
 		n.log.Info("there is no leader: this host starts an election")
 	}
-	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.id()), Addr: []byte(n.book.Own)}
-	limit := n.config.miss / 4 // raft may be busy with its disk
-	// A candidate would continue to wait for votes that it does not get. So it becomes a follower first. After an election that this
-	// function started, raft does that only for a later term, and then skips one term.
-	if n.raft.State() == raft.Candidate &&
-		!n.trans.InjectRequest(&raft.AppendEntriesRequest{RPCHeader: header, Term: n.raft.CurrentTerm() + 1}, limit) {
-		return
-	}
-	n.tally.begin(n.raft.CurrentTerm()+1, voters, oldLeader)
-	n.trans.InjectRequest(&raft.TimeoutNowRequest{RPCHeader: header}, limit)
+	n.raft.StartElection(n.config.miss/4, func(term uint64) { n.tally.begin(term, voters, oldLeader) })
 }
 
 // voteAnswered gets the answer to each request for a vote.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/tests/fixture"
@@ -82,7 +83,7 @@ func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 	heal := sync.OnceFunc(func() { close(well) })
 	c := newTestCluster(t, 3, testOptions{config: func(_ int, c *Config) {
 		name := c.Name
-		c.fault = func(string, string) error {
+		c.fault = func(storage.Operation) error {
 			if n := hangs.Load(); n != nil && n.name() == name {
 				<-well
 			}

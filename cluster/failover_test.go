@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -269,7 +270,7 @@ func TestNothingIsLostWhenLeaderChanges(t *testing.T) {
 			name string
 			do   func(n *testNode)
 		}{
-			{"transfer", func(n *testNode) { _ = n.raft.LeadershipTransfer().Error() }},
+			{"transfer", func(n *testNode) { _ = n.raft.LeadershipTransfer(closeTimeout) }},
 			{"stop", func(n *testNode) { n.stop() }},
 			{"crash", func(n *testNode) { n.crash() }},
 			{"cut off", func(n *testNode) { c.net.Freeze(n.ip()) }},
@@ -302,7 +303,7 @@ func TestFollowerDiskFails(t *testing.T) {
 	var fails atomic.Pointer[string]
 	c := newTestCluster(t, 3, testOptions{config: func(_ int, c *Config) {
 		name := c.Name
-		c.fault = func(string, string) error {
+		c.fault = func(storage.Operation) error {
 			if n := fails.Load(); n != nil && *n == name {
 				return unix.EIO
 			}

@@ -180,15 +180,11 @@ func (n *Node) AskFormatLevel(ctx context.Context) FormatLevel {
 func (n *Node) askStatus(ctx context.Context, id string) (*clusterpb.StatusAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, programTimeout)
 	defer cancel()
-	address := n.book.AddressOf(id)
-	c, err := n.port.Connect(ctx, address)
+	c, err := n.connect(ctx, id)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
-	if got := c.Peer().Host; got != id {
-		return nil, fmt.Errorf("at %s is host %s, and not host %s", address, got, id)
-	}
 	return clusterpb.NewClusterClient(c).Status(ctx, &clusterpb.StatusRequest{})
 }
 

@@ -27,8 +27,23 @@ type Continuation struct {
 	State *state.State // with every entry that the run before has applied
 }
 
-// PrepareHandover lets another voter lead, if there is one, so that the others need not wait for this host.
-func (n *Node) PrepareHandover() { n.transferLeadership() }
+// The most entries, and bytes of them, that the next run may have to read again.
+const (
+	maxRepeatedEntries = 1024
+	maxRepeatedBytes   = 1 << 20
+)
+
+// PrepareHandover does before the pause what would make it longer. It takes a snapshot if the log
+// is long, since raft reads all entries after the last one when it starts. It also lets another
+// voter lead, if there is one, so that the others need not wait for this host.
+func (n *Node) PrepareHandover() {
+	if s := n.data.Stats(); s.LastIndex > s.SnapshotIndex+maxRepeatedEntries || s.LogBytes > maxRepeatedBytes {
+		if err := n.Snapshot(); err != nil {
+			n.log.Info("no snapshot could be taken before the take-over, which may take longer", "err", err)
+		}
+	}
+	n.transferLeadership()
+}
 
 // errCompacted says that a snapshot has replaced entries that were asked for.
 var errCompacted = errors.New("a snapshot has replaced them")

@@ -78,3 +78,18 @@ func TestNextRunContinues(t *testing.T) {
 		}
 	}
 }
+
+// The next run reads neither the entries that its state has, nor the snapshot of them.
+func TestNextRunReadsNoOldEntries(t *testing.T) {
+	simulateFault(t, 1, nil, func(s *simulation, h []*simHost) {
+		proposeEmpty(h[0].node(), 2*maxRepeatedEntries)
+		s.awaitCommit(commitLimit)
+		before, reads := h[0].node(), h[0].disk.countReads()
+		signal(h[0].daemon.takeOver)
+		s.within(commitLimit, "the next run", func() bool { return h[0].node() != nil && h[0].node() != before })
+		s.awaitCommit(commitLimit)
+		if reads = h[0].disk.countReads() - reads; reads > 10 {
+			t.Errorf("%d entries are read", reads)
+		}
+	})
+}

@@ -84,19 +84,17 @@ func TestBadSnapshotIsRefused(t *testing.T) {
 		name string
 		size int64
 		body io.Reader
-		dist uint64 // what is taken off the index
 	}{
-		{"a bit", int64(len(good)), bytes.NewReader(flipped(len(good) / 2)), 0},
-		{"the trailer", int64(len(good)), bytes.NewReader(flipped(len(good) - 1)), 0},
-		{"cut off", int64(len(good)) - 100, bytes.NewReader(good[:len(good)-100]), 0},
-		{"more than there is", int64(len(good)) + 1, bytes.NewReader(append(bytes.Clone(good), 0)), 0},
-		{"nothing", 0, bytes.NewReader(nil), 0},
-		{"zeros", 1 << 20, io.LimitReader(zeroReader{}, 1<<20), 0},
-		{"a negative size", -1, bytes.NewReader(nil), 0},
-		{"of a later entry than it says", int64(len(good)), bytes.NewReader(good), 100},
+		{"a bit", int64(len(good)), bytes.NewReader(flipped(len(good) / 2))},
+		{"the trailer", int64(len(good)), bytes.NewReader(flipped(len(good) - 1))},
+		{"cut off", int64(len(good)) - 100, bytes.NewReader(good[:len(good)-100])},
+		{"more than there is", int64(len(good)) + 1, bytes.NewReader(append(bytes.Clone(good), 0))},
+		{"nothing", 0, bytes.NewReader(nil)},
+		{"zeros", 1 << 20, io.LimitReader(zeroReader{}, 1<<20)},
+		{"a negative size", -1, bytes.NewReader(nil)},
 	} {
 		req := installRequest(leader, meta)
-		req.LastLogIndex, req.Size = meta.Index-x.dist, x.size
+		req.Size = x.size
 		var resp raft.InstallSnapshotResponse
 		err := leader.trans.InstallSnapshot(victim.id, raft.ServerAddress(victim.address), req, &resp, x.body)
 		if err == nil && resp.Success {
@@ -147,11 +145,11 @@ func TestStalledSnapshot(t *testing.T) {
 	}
 }
 
-// installRequest is that of a leader which sends a snapshot.
+// installRequest is that of a leader which sends a snapshot. It names an entry that no follower has.
 func installRequest(leader *testNode, meta *raft.SnapshotMeta) *raft.InstallSnapshotRequest {
 	return &raft.InstallSnapshotRequest{
 		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(leader.address)},
-		SnapshotVersion: meta.Version, Term: leader.raft.CurrentTerm(), LastLogIndex: meta.Index, LastLogTerm: meta.Term,
+		SnapshotVersion: meta.Version, Term: leader.raft.CurrentTerm(), LastLogIndex: meta.Index + 1000, LastLogTerm: meta.Term,
 		Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex, Size: meta.Size,
 	}
 }

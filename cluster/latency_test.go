@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -73,15 +74,15 @@ func BenchmarkCluster(b *testing.B) { benchmarkCluster(b, nil) }
 
 // BenchmarkSlowDisks is BenchmarkCluster with disks that take 2 ms longer for each write. It shows for how many writes in a row a commit waits.
 func BenchmarkSlowDisks(b *testing.B) {
-	benchmarkCluster(b, func(op, _ string) error {
-		if op == "sync" {
+	benchmarkCluster(b, func(op storage.Operation) error {
+		if op.Kind == storage.OpSync {
 			time.Sleep(2 * time.Millisecond)
 		}
 		return nil
 	})
 }
 
-func benchmarkCluster(b *testing.B, fault func(op, name string) error) {
+func benchmarkCluster(b *testing.B, fault storage.Fault) {
 	c := newTestCluster(b, 3, testOptions{
 		config: func(_ int, c *Config) { c.Logger, c.fault = slog.New(slog.DiscardHandler), fault },
 		host:   func(*testNode) Host { return moments{make(chan moment, 1024)} },

@@ -26,8 +26,8 @@ const (
 	firstNudge = 30 * time.Millisecond // see catchUp
 )
 
-// leader returns the leader as raft knows it.
-func (n *Node) leader() raftadapter.Leader { return n.book.Leader() }
+// leader returns the leader as this host knows it.
+func (n *Node) leader() raftadapter.Leader { return n.raft.Leader() }
 
 // linkToLeaders is the goroutine that keeps the link. A link ends when raft has another leader, or none.
 func (n *Node) linkToLeaders() {
@@ -122,14 +122,11 @@ func (n *Node) keepLink(to raftadapter.Leader, changes <-chan raft.Observation) 
 
 // runLink connects to a leader and sends entries until the link breaks.
 func (n *Node) runLink(ctx context.Context, to raftadapter.Leader) (worked bool, err error) {
-	c, err := n.port.Connect(ctx, string(to.Address))
+	c, err := n.port.ConnectHost(ctx, string(to.ID), string(to.Address))
 	if err != nil {
 		return false, err
 	}
 	defer c.Close()
-	if got := c.Peer().Host; got != string(to.ID) {
-		return false, fmt.Errorf("at %s is host %s, and the leader is host %s", to.Address, got, to.ID)
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := clusterpb.NewClusterClient(c).Forward(ctx)
@@ -168,7 +165,7 @@ func (n *Node) forwardEntries(stream clusterpb.Cluster_ForwardClient, isLeaderFu
 }
 
 // catchUp waits until an entry was applied here. The raft of the leader may still use a broken connection to a host that was away. It
-// notices that, and connects again, when it sends an entry, or else after several replication.CommitTimeouts. So catchUp proposes entries
+// notices that, and connects again, when it sends an entry, or else after several raftadapter.CommitTimeouts. So catchUp proposes entries
 // without commands.
 func (n *Node) catchUp(ctx context.Context, index uint64) {
 	for pause := firstNudge; ; pause *= 2 {

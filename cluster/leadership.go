@@ -86,10 +86,10 @@ func (n *Node) watchLeadership() {
 			}
 			b := make(chan error, 1)
 			barrier = b
-			n.barriers.Go(func() { b <- n.raft.Barrier(0).Error() })
+			n.goroutines.Go(func() { b <- n.raft.Await(n.raft.Barrier(0)) })
 		case err := <-barrier:
 			barrier = nil
-			if err == nil {
+			if err == nil { // it fails only when raft steps down
 				n.startLeading()
 			}
 		case <-reserveCheck.C:

@@ -132,7 +132,7 @@ func (n *Node) transferBeforeLeaving(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := n.transferWithin(closeTimeout); err != nil {
+	if err := n.raft.LeadershipTransfer(transferTimeout); err != nil {
 		return fmt.Errorf("make another host the leader: %w", err)
 	}
 	return nil
@@ -166,7 +166,9 @@ func (s *service) Leave(ctx context.Context, req *clusterpb.LeaveRequest) (*clus
 	return s.node.removeMember(ctx, from.Host, req), nil
 }
 
-// removeMember takes a host off the list in the state, then out of raft's configuration. It may be repeated at any time. from is the host
+// removeMember takes the vote of a host, then takes the host off the list in the state, then out of
+// raft's configuration. The vote goes first: the host stops for good when it is off the list, and an
+// election must not need it afterwards. removeMember may be repeated at any time. from is the host
 // that asks.
 func (n *Node) removeMember(ctx context.Context, from string, req *clusterpb.LeaveRequest) *clusterpb.LeaveAnswer {
 	refuse := func(err error) *clusterpb.LeaveAnswer {
@@ -184,7 +186,7 @@ func (n *Node) removeMember(ctx context.Context, from string, req *clusterpb.Lea
 	if id == "" {
 		return &clusterpb.LeaveAnswer{} // it is not a member
 	}
-	if err := n.checkQuorumWithout(id); err != nil {
+	if err := n.demoteLocked(id); err != nil {
 		return refuse(err)
 	}
 	if _, listed := n.view().Host(string(id)); listed {
@@ -213,7 +215,7 @@ func (n *Node) findHostToRemove(from string, req *clusterpb.LeaveRequest) (raft.
 		return "", &kindError{replication.ErrUnknown, fmt.Sprintf("no host of the cluster has the name %q; see lockfs hosts",
 			printable(req.Name))}
 	case !isMember: // the caller knows that it was one
-		if err := n.raft.VerifyLeader().Error(); err != nil { // under another leader it may still be one
+		if err := n.raft.VerifyLeader(); err != nil { // under another leader it may still be one
 			return "", explainChangeError(err)
 		}
 		return "", nil

@@ -26,9 +26,10 @@ type dnsAddress string
 func (a dnsAddress) Network() string { return "tcp" }
 func (a dnsAddress) String() string  { return string(a) }
 
-// listen opens the TCP port. advertise is the address that the other hosts use; empty: bind.
-func listen(bind, advertise string) (*listenPort, error) {
-	l, err := net.Listen("tcp", bind)
+// listen opens the TCP port.
+func (c Config) listen() (*listenPort, error) {
+	bind, advertise := c.Bind, c.Advertise
+	l, err := c.listenTCP(bind)
 	if err != nil {
 		return nil, listenError(bind, "--bind", err)
 	}
@@ -87,7 +88,7 @@ func (c Config) listenGossip(l *listenPort) (*gossip.Gossip, error) {
 		}
 	}
 	g, err := gossip.Listen(gossip.Config{
-		Bind: c.Gossip, Advertise: ip, Key: c.GossipKey, Logger: c.Logger, Fast: c.fastGossip,
+		Bind: c.Gossip, Advertise: ip, Key: c.GossipKey, Logger: c.Logger, Fast: c.fastGossip, Transport: c.gossipTransport,
 	})
 	if err != nil {
 		return nil, listenError(c.Gossip, "--gossip", err)

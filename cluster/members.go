@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 
 	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/cluster/wire"
 )
 
 // The members of a cluster are in two places: raft's configuration, and the list of hosts in the state, which has their names and
@@ -194,4 +196,9 @@ func (n *Node) voters() (all []raft.ServerID) {
 		}
 	}
 	return all
+}
+
+// connect connects to the host with an ID, wherever it is.
+func (n *Node) connect(ctx context.Context, id string) (*wire.Client, error) {
+	return n.port.ConnectHost(ctx, id, n.book.Addresses(id)...)
 }

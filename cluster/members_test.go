@@ -431,7 +431,7 @@ func TestACopyIsRefused(t *testing.T) {
 	refused(first)
 	fixture.Eventually(t, "b leads", func() bool {
 		if b.raft.State() != raft.Leader {
-			_ = a.raft.LeadershipTransferToServer(raft.ServerID(b.id()), b.leader().Address).Error()
+			_ = a.raft.LeadershipTransferToServer(transferTimeout, raft.ServerID(b.id()))
 		}
 		return b.raft.State() == raft.Leader
 	})

@@ -46,7 +46,7 @@ type Node struct {
 	machine        *replication.StateMachine
 	expirer        *replication.SessionExpirer
 	proposer       *replication.Proposer
-	raft           *raft.Raft
+	raft           *raftadapter.Raft
 	trans          *raftadapter.Transport
 	hints          *raftadapter.CommitHinter
 	appliedWaiters replication.AppliedWaiters
@@ -66,7 +66,7 @@ type Node struct {
 	// Relays.
 	relaying         relayState
 	forwardStreams   streamSet
-	relayedLog       *raftadapter.RelayedLog
+	relayedLog       raftadapter.RelayedLog
 	admission        atomic.Pointer[clusterpb.AdmitAnswer] // the last one that admitted this host; see placement.go
 	savedRoots       atomic.Pointer[[]string]              // addresses, as on disk
 	renewals, leases atomic.Uint64                         // see relay.Progress
@@ -90,12 +90,10 @@ type Node struct {
 	silent        hostSet                    // voters that did not answer when this host last asked them whether they miss the leader
 	hostsAtLogEnd atomic.Pointer[state.View] // see viewWithHosts
 
-	stop              chan struct{}  // closed by Close
-	leadershipWatcher sync.WaitGroup // the goroutine watchLeadership, which alone adds to barriers
-	barriers          sync.WaitGroup
-	goroutines        sync.WaitGroup // the others
-	ready             chan struct{}  // closed when entries can be proposed for the first time
-	failed            chan struct{}  // closed when the node cannot continue
+	stop       chan struct{} // closed by Close
+	goroutines sync.WaitGroup
+	ready      chan struct{} // closed when entries can be proposed for the first time
+	failed     chan struct{} // closed when the node cannot continue
 
 	mu        sync.Mutex
 	err       error // why failed is closed
@@ -115,6 +113,7 @@ func newNode(c Config, was *storage.Contents) *Node {
 		programsChanged: newSignal(), removed: map[string]bool{}, linkChanged: make(chan raft.Observation, 1),
 		relaying: relayState{stop: make(chan struct{}), followers: map[string]*relayFollower{}},
 	}
+	n.room.start = time.Now()
 	n.savedRoots.Store(&was.Roots)
 	n.peers.Store(&was.Peers)
 	n.leadership.changed = make(chan struct{})
@@ -139,7 +138,7 @@ func (n *Node) Start(host Host) error {
 	n.startTime = time.Now()
 	n.host = host
 	n.proposer = replication.NewProposer(func(entry []byte) raft.ApplyFuture {
-		return n.raft.ApplyLog(raft.Log{Data: entry}, 0)
+		return n.raft.ApplyLog(raft.Log{Data: entry})
 	}, n.explainProposalError, n.config.OpTimeout)
 	n.expirer = replication.NewSessionExpirer(n.rateLog, func(cmds []*statepb.Command) {
 		n.proposer.Propose(state.EncodeEntry(cmds), nil)
@@ -150,7 +149,7 @@ func (n *Node) Start(host Host) error {
 		Raised: n.data.RaiseFormat, Installed: n.data.SnapshotInstalled, Fail: n.fail,
 	})
 	first := state.New()
-	if n.start.Snapshot != nil {
+	if n.start.Snapshot != nil && n.start.Snapshot.State != nil {
 		first = n.start.Snapshot.State
 	}
 	n.start = nil
@@ -174,7 +173,7 @@ func (n *Node) Start(host Host) error {
 		n.proposer.Close()
 		n.proposer = nil
 		if n.raft != nil {
-			_ = n.raft.Shutdown().Error() // err is the reason
+			_ = n.raft.Shutdown(closeTimeout).Error() // err is the reason
 			n.raft = nil
 		}
 		if n.trans != nil {
@@ -182,8 +181,9 @@ func (n *Node) Start(host Host) error {
 		}
 		return fmt.Errorf("lockfs: start this host's part in the cluster: %w", err)
 	}
-	n.leadershipWatcher.Go(n.watchLeadership)
-	for _, f := range []func(){n.takeSnapshots, n.linkToLeaders, n.watchMembers, n.announce, n.watchLeader, n.watchFormatLevel} {
+	for _, f := range []func(){
+		n.watchLeadership, n.takeSnapshots, n.linkToLeaders, n.watchMembers, n.announce, n.watchLeader, n.watchFormatLevel,
+	} {
 		n.goroutines.Go(f)
 	}
 	n.serve()

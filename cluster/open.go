@@ -31,7 +31,11 @@ func open(c Config) (_ *Node, err error) {
 			_ = f() // err is the reason
 		}
 	}
-	dir, err := storage.Lock(c.Dir, storage.LockOptions{Reset: c.Reset, Wait: c.Continue != nil})
+	options := storage.LockOptions{Reset: c.Reset}
+	if c.Continue != nil {
+		options.Continued = c.Continue.State.View()
+	}
+	dir, err := storage.Lock(c.Dir, options)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +46,7 @@ func open(c Config) (_ *Node, err error) {
 			return nil, err
 		}
 	}
-	listener, err := listen(c.Bind, c.Advertise)
+	listener, err := c.listen()
 	if err != nil {
 		return nil, err
 	}
@@ -84,8 +88,7 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 	}()
 	n.data, err = storage.Open(dir, storage.Options{
 		Limits: c.limits, Logger: c.Logger, LibraryLogger: n.libraryLogger, Disconnect: n.disconnectLeader, Fail: n.fail,
-		StallTimeout: c.snapshotStall,
-		Fault:        c.fault,
+		Fault: c.fault,
 	})
 	if err != nil {
 		return nil, err

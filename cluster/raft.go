@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -17,17 +18,16 @@ const (
 
 	// The leader's disk counts as hanging when an append takes longer than hangFactor times missTimeout. The leader then goes silent.
 	hangFactor = 2
-)
 
-// cachedEntries is how many entries are cached for followers that lag a little.
-const cachedEntries = 256
+	stallTimeout = 5 * time.Second // after which a snapshot from the leader is given up if nothing more of it arrives
+)
 
 func (n *Node) startRaft() error {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(n.id())
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = n.config.calm, n.config.calm, n.config.miss
 	c.CommitTimeout = raftadapter.CommitTimeout
-	c.MaxAppendEntries, c.BatchApplyCh = raftadapter.MaxAppendEntries, true
+	c.BatchApplyCh = true
 	c.TrailingLogs = n.config.limits.TrailingEntries
 	c.SnapshotThreshold, c.SnapshotInterval = 1<<62, 24*time.Hour // raft takes none by itself: takeSnapshots does
 	c.NoSnapshotRestoreOnStart = true                             // Start has restored it
@@ -37,7 +37,8 @@ func (n *Node) startRaft() error {
 	c.Logger = n.libraryLogger("raft")
 	n.trans = raftadapter.NewTransport(raftadapter.TransportConfig{
 		Port: n.port, Book: n.book, Timeout: raftadapter.TransportTimeout, Logger: n.libraryLogger("transport"),
-		DiskHangs: func() bool { return n.data.Log.AppendTime() > hangFactor*n.config.miss },
+		HangTime: hangFactor * n.config.miss, StallTime: cmp.Or(n.config.snapshotStall, stallTimeout), Disconnect: n.disconnect,
+		Deschedule: n.config.deschedule,
 	})
 	n.trans.VoteAnswered = n.voteAnswered
 	if err := n.writeFirstEntry(n.trans, c); err != nil {
@@ -47,17 +48,15 @@ func (n *Node) startRaft() error {
 	if !n.config.noHints {
 		n.trans.CommitSent = n.hints.CommitSent
 	}
-	cache, err := raft.NewLogCache(cachedEntries, n.data.Log)
+	r, err := raftadapter.Start(c, raftadapter.Parts{
+		Machine: n.machine, Log: n.data.Log, Snapshots: n.data.Snapshots, Transport: n.trans,
+		Votes: n.data.NewVoteStore(c.LocalID, n.trans.EncodePeer(c.LocalID, n.trans.LocalAddr()), n.stop),
+	})
 	if err != nil {
 		return err
 	}
-	votes := n.data.NewVoteStore(c.LocalID, n.trans.EncodePeer(c.LocalID, n.trans.LocalAddr()), n.stop)
-	if n.raft, err = raft.NewRaft(c, n.machine, n.trans.LogStore(cache), votes, n.data.Snapshots, n.trans); err != nil {
-		return err
-	}
-	n.relayedLog = &raftadapter.RelayedLog{Raft: n.raft, Transport: n.trans, Store: cache}
-	n.hints.SetRaft(n.raft)
-	n.book.SetRaft(n.raft)
+	n.raft, n.relayedLog = r, r.RelayedLog()
+	n.hints.SetRaft(r.Raft)
 	return nil
 }
 

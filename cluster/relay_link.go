@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -120,14 +120,15 @@ func (l *relayLink) run(to *clusterpb.Peer) error {
 	l.silence = time.AfterFunc(n.config.miss, func() { cancel(relay.ErrSilent) })
 	defer l.silence.Stop()
 	defer cancel(nil)
-	c, err := n.port.Connect(ctx, to.Address) // the end of the node closes the connection
+	addresses := n.book.Addresses(to.Host)
+	if !slices.Contains(addresses, to.Address) {
+		addresses = append(addresses, to.Address)
+	}
+	c, err := n.port.ConnectHost(ctx, to.Host, addresses...) // the end of the node closes the connection
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if got := c.Peer().Host; got != to.Host {
-		return fmt.Errorf("at %s is host %s, and not host %s", to.Address, got, to.Host)
-	}
 	if l.feed, err = clusterpb.NewClusterClient(c).Follow(ctx, &clusterpb.FollowRequest{After: n.relayedLog.Committed()}); err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ func (s *service) Follow(req *clusterpb.FollowRequest, stream clusterpb.Cluster_
 	}
 	defer n.relaying.removeFollower(id, f)
 	sender := replication.FeedSender{
-		Stream: stream, Log: n.relayedLog.Store, Snapshots: n.data.Snapshots, Term: n.raft.CurrentTerm,
+		Stream: stream, Log: n.raft.Log(), Snapshots: n.data.Snapshots, Term: n.raft.CurrentTerm,
 		Heartbeat: n.config.miss / relay.Heartbeats, Committed: n.relaying.committed.Load, NewEntries: f.newEntries, NewRoute: f.newRoute,
 		Route: func() (*clusterpb.Route, error) {
 			_, err := s.checkFollower(stream.Context()) // the host may have been removed since

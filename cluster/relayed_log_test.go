@@ -33,11 +33,10 @@ func startWithUncommittedEntries(t *testing.T) *Node {
 	must(t, err)
 	t.Cleanup(func() { must(t, n.Close()) })
 	must(t, n.Start(newTestHost()))
-	if !n.trans.InjectRequest(&raft.AppendEntriesRequest{
+	_, err = n.trans.InjectRequest(&raft.AppendEntriesRequest{
 		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: 1, Entries: sessionEntries(1, 1, 1, 1, 1, 1), LeaderCommitIndex: 1,
-	}, 6*requestTimeout) {
-		t.Fatal("raft does not answer")
-	}
+	}, 6*requestTimeout)
+	must(t, err)
 	return n
 }
 
@@ -96,4 +95,21 @@ func TestRelayedSnapshotReplacesEntriesOfDeposedLeader(t *testing.T) {
 	installFromRelay(t, n, sessionEntries(1, 1, 2)) // of a relay that is behind
 	must(t, n.relayedLog.Append(raftadapter.Origin{Term: 2}, sessionEntries(4, 2)))
 	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2]")
+}
+
+// The leader may repeat entries that the host has meanwhile got from a relay, with a snapshot.
+func TestEntriesBeforeTheSnapshotAreAccepted(t *testing.T) {
+	n := startWithUncommittedEntries(t)
+	installFromRelay(t, n, sessionEntries(1, 1, 2, 2))
+	for _, entries := range [][]*raft.Log{sessionEntries(2, 2, 2, 2), sessionEntries(4, 2, 2)} {
+		before, last := entries[0].Index-1, entries[len(entries)-1].Index
+		answer, err := n.trans.InjectRequest(&raft.AppendEntriesRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: 2,
+			PrevLogEntry: before, PrevLogTerm: min(before, 2), Entries: entries, LeaderCommitIndex: last,
+		}, 6*requestTimeout)
+		if must(t, err); !answer.(*raft.AppendEntriesResponse).Success {
+			t.Errorf("the entries after entry %d are refused", before)
+		}
+	}
+	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2 5/2]")
 }

@@ -91,7 +91,7 @@ func (n *Node) proposeForwarded(entry []byte, done func(error)) error {
 // Status returns the state of this host's part in the cluster.
 func (s *service) Status(context.Context, *clusterpb.StatusRequest) (*clusterpb.StatusAnswer, error) {
 	st := s.node.Status()
-	_, id := s.node.raft.LeaderWithID()
+	id := s.node.leader().ID
 	return &clusterpb.StatusAnswer{
 		Cluster: st.Cluster, Host: st.Host, Name: st.Name, Address: st.Address, Role: st.Role, Term: st.Term,
 		Leader: st.Leader, LeaderHost: string(id), Version: s.node.config.Version, Commands: state.FirstLevel,

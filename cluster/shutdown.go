@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
@@ -45,9 +44,7 @@ func (n *Node) Close() error {
 		if !endsWithin(closeTimeout, n.proposer.Close) {
 			n.log.Warn("the disk does not answer: stopping all the same", "dir", n.config.Dir)
 		}
-		n.leadershipWatcher.Wait()
-		endsWithin(closeTimeout, n.barriers.Wait)
-		shutdown := n.raft.Shutdown()
+		shutdown := n.raft.Shutdown(closeTimeout)
 		n.trans.Close()
 		n.port.Close() // ends every wait for another host
 		n.rpc.Stop()
@@ -93,34 +90,12 @@ const transferTimeout = time.Second
 
 // transferLeadership makes another voter the leader if this host leads. So the others need not notice first that it is gone.
 func (n *Node) transferLeadership() {
-	if n.raft.State() != raft.Leader {
+	if n.raft.State() != raft.Leader || len(n.voters()) < 2 {
 		return
 	}
-	f := n.raft.GetConfiguration()
-	if f.Error() != nil {
-		return
-	}
-	voters := 0
-	for _, s := range f.Configuration().Servers {
-		if s.Suffrage == raft.Voter {
-			voters++
-		}
-	}
-	if voters < 2 {
-		return
-	}
-	if err := n.transferWithin(transferTimeout); err != nil { // often the other host is stopping too
+	if err := n.raft.LeadershipTransfer(transferTimeout); err != nil { // often the other host is stopping too
 		n.log.Info("no other host could be made the leader", "err", err)
 	}
-}
-
-// transferWithin makes another voter the leader, or returns an error.
-func (n *Node) transferWithin(limit time.Duration) error {
-	result := make(chan error, 1)
-	if !endsWithin(limit, func() { result <- n.raft.LeadershipTransfer().Error() }) {
-		return errors.New("it takes too long")
-	}
-	return <-result
 }
 
 // maxStay is how long a stopping host stays at most because the others need it. A leader or relay stays for lastEndDelay after the last of

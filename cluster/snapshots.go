@@ -40,7 +40,7 @@ func (n *Node) Snapshot() error {
 		if err := n.setTrailingLogs(trailing); err != nil {
 			return err
 		}
-		if err := n.raft.Snapshot().Error(); !errors.Is(err, raft.ErrNothingNewToSnapshot) {
+		if err := n.raft.Snapshot(); !errors.Is(err, raft.ErrNothingNewToSnapshot) {
 			return err
 		}
 		return nil
@@ -49,7 +49,11 @@ func (n *Node) Snapshot() error {
 
 // disconnectLeader breaks the connections with the leader or the relay, whose snapshot is not to continue.
 func (n *Node) disconnectLeader(reason string) {
-	l := n.leader()
-	n.rateLog.Warn("snapshot "+reason, "the leader's snapshot is broken off", "leader", l.Address, "reason", reason)
-	n.port.Drop(cmp.Or(n.relaying.relayID(), string(l.ID)))
+	n.disconnect(cmp.Or(raft.ServerID(n.relaying.relayID()), n.trans.Leader().ID), reason)
+}
+
+// disconnect breaks the connections with a host whose snapshot is not to continue.
+func (n *Node) disconnect(sender raft.ServerID, reason string) {
+	n.rateLog.Warn("snapshot "+reason, "the leader's snapshot is broken off", "from", n.nameOf(sender), "reason", reason)
+	n.port.Drop(string(sender))
 }

@@ -13,16 +13,14 @@ import (
 // diskRoom is how much the state may grow before growth is refused. It asks the file system at most every roomPeriod, and counts proposed
 // bytes in between.
 type diskRoom struct {
-	askAgain   atomic.Int64 // when, in ns since roomClock
+	start      time.Time    // of a clock that does not jump when the time of day is set
+	askAgain   atomic.Int64 // when, in ns since start
 	left       atomic.Int64 // bytes
 	leaderFull atomic.Bool  // another host leads, and its disk is full
 	full       atomic.Bool  // the disk of this host is full
 }
 
 const roomPeriod = 250 * time.Millisecond
-
-// roomClock is the start of a clock that does not jump when the time of day is set.
-var roomClock = time.Now()
 
 // spend counts the bytes of an entry twice: in the log and in the next snapshot.
 func (r *diskRoom) spend(n int) { r.left.Add(-2 * int64(n)) }
@@ -31,7 +29,7 @@ func (r *diskRoom) spend(n int) { r.left.Add(-2 * int64(n)) }
 // leader is full. Space for the next segment of the log, the next snapshot and the reserve stays free, so that renewals, releases and
 // removals continue. Room is cheap enough to be called before every such command.
 func (n *Node) Room() error {
-	if now := int64(time.Since(roomClock)); now >= n.room.askAgain.Load() {
+	if now := int64(time.Since(n.room.start)); now >= n.room.askAgain.Load() {
 		n.room.askAgain.Store(now + int64(roomPeriod))
 		left, err := n.data.SpaceLeft()
 		if err != nil {

@@ -107,7 +107,7 @@ func (n *Node) dismissSpare(ctx context.Context, id raft.ServerID) error {
 	if s, configured := n.configured(id); !configured || s.Suffrage == raft.Voter || !n.mayBeRelayed(string(id)) {
 		return nil
 	}
-	if err := n.raft.RemoveServer(id, 0, 0).Error(); err != nil {
+	if err := n.raft.Await(n.raft.RemoveServer(id, 0, 0)); err != nil {
 		return explainChangeError(err)
 	}
 	n.forwardStreams.end(string(id)) // raft may not tell it. Its next link is refused, so it announces itself and learns of the change

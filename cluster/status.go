@@ -42,7 +42,7 @@ var roles = map[raft.RaftState]string{
 // Status returns the present status. Valid after Start.
 func (n *Node) Status() Status {
 	_ = n.Room() // updates n.room
-	leader, _ := n.raft.LeaderWithID()
+	leader := n.leader().Address
 	id, disk := n.Identity(), n.data.Stats()
 	s := Status{
 		Cluster: id.Cluster, Host: id.Host, Name: id.Name,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -12,7 +13,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/replication"
 )
 
-// This file decides which hosts may vote. How a host casts its vote is in package replication (vote.go), and how it stores it in package
+// This file decides which hosts may vote. How a host casts its vote is in package raftadapter (vote.go), and how it stores it in package
 // storage (vote_store.go).
 
 // reviewPeriod is how often the leader reviews the voters while something remains to be done. It also does so whenever there is news about
@@ -164,16 +165,12 @@ const maxLag = 256
 
 // promote gives a host a vote, if it has caught up and its log is on disk.
 func (n *Node) promote(ctx context.Context, id raft.ServerID) error {
-	address := n.book.AddressOf(string(id))
 	index := n.stateIndex()
-	c, err := n.port.Connect(ctx, address)
+	c, err := n.connect(ctx, string(id))
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if got := c.Peer().Host; got != string(id) {
-		return fmt.Errorf("at %s is host %s, and not host %s", address, got, id)
-	}
 	client := clusterpb.NewClusterClient(c)
 	st, err := client.Status(ctx, &clusterpb.StatusRequest{})
 	if err != nil {
@@ -203,7 +200,10 @@ func (n *Node) promote(ctx context.Context, id raft.ServerID) error {
 	if !configured || n.isRemoved(string(id)) {
 		return fmt.Errorf("host %s is no longer a member", st.Name)
 	}
-	if err := n.raft.AddVoter(id, s.Address, 0, 0).Error(); err != nil {
+	if !n.raft.AwaitWriters(1, []raft.ServerID{id}, writerTimeout) {
+		return n.explainMissingWriters(fmt.Errorf("host %s does not store entries", st.Name))
+	}
+	if err := n.raft.Await(n.raft.AddVoter(id, s.Address, 0, 0)); err != nil {
 		return explainChangeError(err)
 	}
 	n.log.Info("gave a host a vote", "host", st.Name)
@@ -225,11 +225,8 @@ func (n *Node) demote(ctx context.Context, id raft.ServerID) error {
 		return err
 	}
 	defer done()
-	if err := n.checkQuorumWithout(id); err != nil {
+	if err := n.demoteLocked(id); err != nil {
 		return err
-	}
-	if err := n.raft.DemoteVoter(id, 0, 0).Error(); err != nil {
-		return explainChangeError(err)
 	}
 	if n.isGone(id) {
 		n.log.Warn("removed the vote of a host that is down", "host", n.nameOf(id))
@@ -237,6 +234,29 @@ func (n *Node) demote(ctx context.Context, id raft.ServerID) error {
 		n.log.Info("removed the vote of a host", "host", n.nameOf(id))
 	}
 	return nil
+}
+
+// demoteLocked takes the vote of another host, if it has one. The caller has begun a change of the members.
+func (n *Node) demoteLocked(id raft.ServerID) error {
+	if err := n.checkQuorumWithout(id); err != nil || !slices.Contains(n.voters(), id) {
+		return err
+	}
+	others := slices.DeleteFunc(n.voters(), func(voter raft.ServerID) bool { return voter == id || string(voter) == n.id() })
+	if !n.raft.AwaitWriters((len(others)+1)/2, others, writerTimeout) { // gossip needs seconds, and knows nothing of disks
+		return n.explainMissingWriters(fmt.Errorf("%w: too few of the %d remaining voters store entries", replication.ErrQuorum, len(others)+1))
+	}
+	return explainChangeError(n.raft.Await(n.raft.DemoteVoter(id, 0, 0)))
+}
+
+// writerTimeout is the time within which a host must store an entry before the voters change.
+const writerTimeout = 2 * time.Second
+
+// explainMissingWriters returns err, unless the end of the leadership is the reason.
+func (n *Node) explainMissingWriters(err error) error {
+	if n.raft.State() != raft.Leader {
+		return replication.ErrNoLeader
+	}
+	return err
 }
 
 // checkQuorumWithout returns an error if the live voters would be no quorum without a host.
@@ -275,7 +295,7 @@ func (n *Node) removeFromRaftLocked(id raft.ServerID) error {
 	if _, configured := n.configured(id); !configured {
 		return nil
 	}
-	if err := n.raft.RemoveServer(id, 0, 0).Error(); err != nil {
+	if err := n.raft.Await(n.raft.RemoveServer(id, 0, 0)); err != nil {
 		return explainChangeError(err)
 	}
 	n.log.Info("removed a host from the cluster", "host", id)

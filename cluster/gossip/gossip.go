@@ -25,6 +25,9 @@ type Config struct {
 	Key       []byte       // encrypts all messages: 16, 24 or 32 bytes; nil: no encryption
 	Logger    *slog.Logger // nil: slog.Default()
 	Fast      bool         // for tests: detect failures within a second or two
+
+	// Transport, if not nil, is a simulated network, in which this host has the address Bind.
+	Transport memberlist.Transport
 }
 
 // The intervals are long, so that idle hosts cost next to nothing: each probes one other host every probeInterval, and sends nothing else.
@@ -46,7 +49,7 @@ type Gossip struct {
 	log       *slog.Logger
 	ratelog   *ratelog.Log
 	libLog    *log.Logger // for serf and memberlist: see logWriter
-	transport *memberlist.NetTransport
+	transport memberlist.Transport
 	advertise net.IP
 	port      int
 
@@ -57,7 +60,7 @@ type Gossip struct {
 	goroutines    sync.WaitGroup
 	serf          *serf.Serf // nil until Start
 	joinAddresses func() []string
-	joining       sync.Mutex // held while this host joins, and while it leaves
+	joining       chan struct{} // capacity 1: has a value while this host joins, and while it leaves
 }
 
 // Listen opens the port. No gossip is sent or received before Start. The caller must call Close.
@@ -80,6 +83,7 @@ func Listen(c Config) (*Gossip, error) {
 	g := &Gossip{
 		config: c, log: c.Logger, ratelog: ratelog.New(c.Logger), advertise: c.Advertise,
 		changed: make(chan struct{}, 1), events: make(chan serf.Event, 256), stop: make(chan struct{}),
+		joining: make(chan struct{}, 1),
 	}
 	if ip.IP == nil {
 		ip.IP = net.IPv4zero
@@ -91,13 +95,17 @@ func Listen(c Config) (*Gossip, error) {
 		return nil, fmt.Errorf("other hosts cannot reach %s", g.advertise)
 	}
 	g.libLog = log.New(logWriter{g}, "", 0)
-	g.transport, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{
+	if c.Transport != nil {
+		g.transport, g.port = c.Transport, int(number)
+		return g, nil
+	}
+	transport, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{
 		BindAddrs: []string{ip.IP.String()}, BindPort: int(number), Logger: g.libLog,
 	})
 	if err != nil {
 		return nil, bindError(ip.IP, int(number), err)
 	}
-	g.port = g.transport.GetAutoBindPort()
+	g.transport, g.port = transport, transport.GetAutoBindPort()
 	return g, nil
 }
 
@@ -159,7 +167,7 @@ func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	}
 	g.serf, g.joinAddresses = s, joinAddresses
 	g.goroutines.Go(g.handleEvents)
-	g.goroutines.Go(g.keepJoined)
+	go g.keepJoined() // Close does not wait for it: a join takes tcpTimeout if the other host is silent
 	return nil
 }
 

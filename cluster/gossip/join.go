@@ -43,9 +43,9 @@ func (g *Gossip) tryJoin(addresses []string) {
 			return
 		default:
 		}
-		g.joining.Lock()
+		g.joining <- struct{}{}
 		_, err := g.serf.Join([]string{address}, true)
-		g.joining.Unlock()
+		<-g.joining
 		switch {
 		case err == nil:
 		case strings.Contains(err.Error(), errOtherCluster.Error()): // memberlist does not wrap the error

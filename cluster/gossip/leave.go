@@ -26,8 +26,8 @@ func (g *Gossip) Leave() {
 	if g.serf == nil {
 		return
 	}
-	g.joining.Lock()
-	defer g.joining.Unlock()
+	g.joining <- struct{}{}
+	defer func() { <-g.joining }()
 	others := slices.DeleteFunc(g.serf.Members(), func(m serf.Member) bool { // not memberlist's own list, which changes while it is read
 		return m.Status != serf.StatusAlive || m.Name == g.self.Load().ID
 	})

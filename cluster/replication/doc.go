@@ -10,10 +10,9 @@
 // them to the leader. There the [FollowerStream] proposes them. The [SessionExpirer] does the same for renewals of sessions, and on the
 // leader it ends the sessions that were not renewed in time.
 //
-// [Transport] is raft's transport. It checks every message from another host, because raft trusts them all. It sends entries by a
-// pipeline to each follower, to a voter while the leader still stores them. The [CommitHinter] tells followers of a commit at once, which
-// raft does seconds later if there are no further entries. The [StateMachine] applies committed entries to the state.
+// The [StateMachine] applies committed entries to the state. Package raftadapter has the transport
+// and all corrections of raft.
 //
 // A host outside raft's configuration has a LeaderStream to its relay instead. The relay's [FeedSender] sends it the committed log. Its
-// [FeedReceiver] gives that to its own raft, through the [RelayedLog].
+// [FeedReceiver] gives that to its own raft, through the raftadapter.RelayedLog.
 package replication

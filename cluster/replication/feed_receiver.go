@@ -13,7 +13,7 @@ import (
 
 // FeedReceiver puts the messages of a relay's FeedSender into this host's log.
 type FeedReceiver struct {
-	Log     *raftadapter.RelayedLog
+	Log     raftadapter.RelayedLog
 	Receive func() (*clusterpb.Feed, error) // returns the next message
 
 	leader raftadapter.Leader // of the last route

@@ -84,7 +84,7 @@ func (s *FeedSender) sendEntries() error {
 	for room := feedBytes; s.next <= last && room > 0; s.next++ {
 		var l raft.Log
 		switch err := s.Log.GetLog(s.next, &l); {
-		case errors.Is(err, raft.ErrLogNotFound), err == nil && isPlaceholder(&l):
+		case errors.Is(err, raft.ErrLogNotFound):
 			return s.sendSnapshot()
 		case err != nil:
 			return fmt.Errorf("read entry %d: %w", s.next, err)
@@ -100,9 +100,6 @@ func (s *FeedSender) sendEntries() error {
 	}
 	return s.sendData(bytes.NewReader(rest), int64(len(rest)))
 }
-
-// isPlaceholder reports whether storage.DiskLog has returned an entry in place of one that a snapshot replaced. No true command is empty.
-func isPlaceholder(l *raft.Log) bool { return l.Type == raft.LogCommand && len(l.Data) == 0 }
 
 func (s *FeedSender) sendSnapshot() error {
 	meta, data, err := s.openSnapshot()

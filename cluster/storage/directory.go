@@ -28,8 +28,8 @@ type Directory struct {
 	identity storedIdentity
 	reserve  *reserve
 	trigger  snapshotTrigger
-	hadLog   bool                  // Open found a log, or a snapshot in its place
-	failure  atomic.Pointer[error] // of the last append to the log on disk; nil if it succeeded
+	hadLog   bool                         // Open found a log, or a snapshot in its place
+	failure  atomic.Pointer[failedAppend] // the last append to the log on disk; nil if it succeeded
 }
 
 // Options configure Open.
@@ -38,14 +38,12 @@ type Options struct {
 	Logger *slog.Logger
 	// LibraryLogger returns the logger for a part of raft or raft-wal.
 	LibraryLogger func(name string) hclog.Logger
-	// Disconnect breaks the connections with the leader, whose snapshot is refused or stalls.
+	// Disconnect breaks the connections with the leader, whose snapshot is refused.
 	Disconnect func(reason string)
-	// Fail is called when a snapshot from the leader was written by a newer version: the node must stop.
+	// Fail is called when an entry is damaged, or when a snapshot from the leader was written by a newer version: the node must stop.
 	Fail func(error)
-	// StallTimeout is the time after which a snapshot from the leader is given up if nothing more of it arrives. 0: 5 s.
-	StallTimeout time.Duration
-	// Fault makes operations on the log's files fail, in tests. op is allocate, open, write or sync. nil: none fails.
-	Fault func(op, name string) error
+	// Fault is for tests. nil: there is none.
+	Fault Fault
 }
 
 // Open opens a data directory for use and repairs what a crash left. After an error the caller still has to Release the locked directory.
@@ -53,12 +51,10 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 	if o.Limits == (Limits{}) {
 		o.Limits = DefaultLimits
 	}
-	if o.StallTimeout == 0 {
-		o.StallTimeout = stallTimeout
-	}
 	was := l.Contents
 	d := &Directory{Path: l.Path, limits: o.Limits, logger: o.Logger, lock: l.lock, hadLog: was.Snapshot != nil || was.kept != nil}
 	d.identity.current.Store(&was.Identity)
+	d.identity.mu, d.trigger.taking = newIOLock(), newIOLock()
 	d.trigger.limits = o.Limits
 	d.trigger.wanted = make(chan struct{}, 1)
 	d.trigger.addEntries(was.entries, was.bytes)
@@ -76,10 +72,14 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 	if err := os.Remove(filepath.Join(d.Path, restoreName)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
+	d.Store.fault = o.Fault
 	if was.stopped != nil {
-		if err := d.Store.delete(bucketDaemon, keyStopped); err != nil {
-			return nil, err
-		}
+		err = d.Store.delete(bucketDaemon, keyStopped)
+	} else { // the run before may have been killed before it synced what this run has just read
+		err = errors.Join(d.Store.db.Sync(), syncDir(filepath.Join(d.Path, snapsName)))
+	}
+	if err != nil {
+		return nil, err
 	}
 	if err := d.openLog(was, o); err != nil {
 		return nil, err
@@ -94,10 +94,11 @@ func (d *Directory) openLog(was *Contents, o Options) (err error) {
 	dir := filepath.Join(d.Path, logName)
 	d.reserve = newReserve(dir, d.limits.SegmentBytes)
 	files := &logFiles{dir: dir, reserve: d.reserve, fault: o.Fault}
-	if d.Log, err = openDiskLog(&segmentList{store: d.Store, files: files}, d.limits.SegmentBytes, o.LibraryLogger("wal")); err != nil {
+	list := &segmentList{store: d.Store, files: files}
+	if d.Log, err = openDiskLog(list, d.limits.SegmentBytes, was.stopped != nil, o.LibraryLogger("wal")); err != nil {
 		return err
 	}
-	d.Log.onAppend, d.Log.onGrowth = d.noteAppend, d.trigger.addEntries
+	d.Log.onAppend, d.Log.onGrowth, d.Log.onDamage = d.noteAppend, d.trigger.addEntries, o.Fail
 	d.Log.droppable = func(last uint64) uint64 {
 		if sent, is := d.Snapshots.outgoing.oldest(time.Now()); is {
 			return d.trigger.droppable(last, sent)
@@ -132,7 +133,7 @@ func (d *Directory) openSnapshots(was *Contents, o Options) (err error) {
 	}
 	s := d.Snapshots
 	s.beforeInstall, s.checkSpace, s.onNewerVersion = d.noteInstall, d.checkSpaceToInstall, o.Fail
-	s.stallTimeout, s.disconnect = o.StallTimeout, o.Disconnect
+	s.disconnect, s.onUnreadable, s.fault = o.Disconnect, d.trigger.want, o.Fault
 	return nil
 }
 
@@ -202,7 +203,7 @@ func (d *Directory) WriteFirstEntry(config *raft.Config, trans raft.Transport, m
 // MarkStopped records where the log ends, so that the next start notices if entries were lost. Nothing may be appended afterwards. It does
 // nothing if the log is in memory or could not be written.
 func (d *Directory) MarkStopped() error {
-	if d.WriteError() != nil || d.Log.inMemory() {
+	if d.Log.isBroken() || d.Log.inMemory() {
 		return nil
 	}
 	var end raft.Log
@@ -240,6 +241,12 @@ func (d *Directory) MoveLogToDisk() error {
 	return nil
 }
 
+// failedAppend is an append to the log on disk that has failed.
+type failedAppend struct {
+	err error
+	at  time.Time
+}
+
 // noteAppend notes the result of an append to the log on disk, and logs it when it changes.
 func (d *Directory) noteAppend(err error) {
 	was := d.failure.Load()
@@ -248,19 +255,25 @@ func (d *Directory) noteAppend(err error) {
 		d.failure.Store(nil)
 		d.logger.Info("the log on disk works again", "dir", d.Path)
 	case err != nil && was == nil:
-		d.failure.Store(&err)
+		d.failure.Store(&failedAppend{err, time.Now()})
 		d.logger.Error("the log on disk cannot be written; nothing can be changed until it can", "dir", d.Path, "err", err)
 	case err != nil:
-		d.failure.Store(&err)
+		d.failure.Store(&failedAppend{err, time.Now()})
 	}
 }
 
 // WriteError returns the error of the last append to the log on disk, or nil if it succeeded.
 func (d *Directory) WriteError() error {
 	if p := d.failure.Load(); p != nil {
-		return *p
+		return p.err
 	}
 	return nil
+}
+
+// FailedWithin reports whether the last append to the log on disk has failed, at most so long ago.
+func (d *Directory) FailedWithin(period time.Duration) bool {
+	p := d.failure.Load()
+	return p != nil && time.Since(p.at) <= period
 }
 
 // FullError returns WriteError if it means that the disk is full, else nil.
@@ -337,7 +350,7 @@ func (d *Directory) noteInstall(by installed, level uint32) error {
 	if err := d.RaiseFormat(level); err != nil {
 		return err
 	}
-	d.Log.noteInstall(by)
+	d.Log.noteInstall()
 	return d.Store.putJSON(bucketLog, keyInstalled, by)
 }
 

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -30,16 +28,14 @@ type DiskLog struct {
 	onAppend    func(error)                       // gets the result of each append to disk; may be nil
 	onGrowth    func(entries uint64, bytes int64) // gets the appended entries; may be nil
 	droppable   func(last uint64) uint64          // returns the last entry that may be dropped, of those up to last; nil: last
+	onDamage    func(error)                       // gets the error for an entry that is not as it was written; may be nil
 
-	appendStart atomic.Pointer[time.Time] // of the append under way; nil: there is none
-
-	mu       sync.RWMutex // held for writing by every method that changes wal or memory
-	memory   *memoryLog   // not nil: it has the entries, and those in wal do not count
-	wal      *wal.WAL     // nil while it cannot be opened
-	broken   error        // not nil: why the next append must reopen wal
-	last     uint64       // last entry that was appended to wal
-	replacer installed    // the snapshot that last replaced the log
-	staleEnd uint64       // not 0: the log is empty, and raft takes this for its last entry; see readReplacedEntry
+	mu     ioLock     // held for writing by every method that changes wal or memory
+	memory *memoryLog // not nil: it has the entries, and those in wal do not count
+	wal    *wal.WAL   // nil while it cannot be opened
+	broken error      // not nil: why the next append must reopen wal
+	last   uint64     // last entry of the log in wal; while that is broken, it may have later ones
+	isUsed bool       // a snapshot has replaced the log
 }
 
 var (
@@ -47,36 +43,42 @@ var (
 	_ raft.MonotonicLogStore = (*DiskLog)(nil)
 )
 
-// openDiskLog opens a log that was verified.
-func openDiskLog(list *segmentList, segmentSize int64, logger hclog.Logger) (*DiskLog, error) {
-	l := &DiskLog{dir: list.files.dir, segmentSize: segmentSize, list: list, logger: logger}
-	l.broken = l.open()
-	if l.wal == nil {
-		return nil, l.broken
+// openDiskLog opens a log that was verified. isWhole says that it was closed with all of it on
+// disk, so that it needs no repair.
+func openDiskLog(list *segmentList, segmentSize int64, isWhole bool, logger hclog.Logger) (*DiskLog, error) {
+	l := &DiskLog{dir: list.files.dir, segmentSize: segmentSize, list: list, logger: logger, mu: newIOLock()}
+	l.broken = l.open(isWhole)
+	if l.wal == nil || l.broken != nil && !isFull(l.broken) {
+		return nil, errors.Join(l.broken, l.Close())
 	}
 	var err error
 	l.last, err = l.wal.LastIndex()
 	return l, err
 }
 
-// open repairs the files and opens them. If there is no space for the next segment, it opens them for reading and for dropping entries, and
-// returns that error.
-func (l *DiskLog) open() error {
-	noSpace := l.repairTail()
-	if noSpace != nil && !isFull(noSpace) {
-		return noSpace
+// open repairs the files and opens them. If the repair fails, it opens them for reading and for
+// dropping entries at the start, and returns that error.
+func (l *DiskLog) open(isWhole bool) error {
+	var unrepaired error
+	if !isWhole {
+		unrepaired = l.repairTail()
 	}
 	w, err := wal.Open(l.dir, wal.WithCodec(entryCodec{}), wal.WithSegmentSize(int(l.segmentSize)), wal.WithMetaStore(l.list),
-		wal.WithSegmentFiler(segmentFiler{segment.NewFiler(l.dir, l.list.files), &l.list.rotation}), wal.WithLogger(l.logger))
+		wal.WithSegmentFiler(segmentFiler{segment.NewFiler(l.dir, l.list.files), l.list.files, &l.list.rotation}), wal.WithLogger(l.logger))
 	if err != nil {
 		return fmt.Errorf("open the log: %w", err)
 	}
 	l.wal = w
-	return noSpace
+	return unrepaired
 }
 
-// repairTail completes what a crash or a failed append left undone in the last segment. It overwrites a torn batch with zeros, so that
-// nothing of it can be taken for entries later. If the segment is full, it starts the next one.
+// repairTail completes what a crash or a failed append left undone in the last segment. If the
+// segment is full, it starts the next one.
+//
+// It overwrites a torn batch with zeros, so that nothing of it can be taken for entries later. It
+// also writes the last whole batch again. That one may be in the page cache only, and raft is about
+// to acknowledge it. A sync alone would not do: after a sync that failed, Linux takes the pages for
+// clean.
 func (l *DiskLog) repairTail() error {
 	list, err := l.list.store.segments()
 	if err != nil || len(list.Segments) == 0 {
@@ -95,8 +97,9 @@ func (l *DiskLog) repairTail() error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	if !isZero(b[s.end:]) {
-		if err := wipe(path, s.end, int64(len(b))); err != nil {
+	if s.end > 0 || s.torn {
+		clear(b[s.end:])
+		if err := l.list.files.rewrite(segment.FileName(*tail), b[s.start:], s.start); err != nil {
 			return err
 		}
 	}
@@ -116,24 +119,10 @@ func (l *DiskLog) repairTail() error {
 	return l.list.CommitState(list)
 }
 
-// wipe overwrites a part of a file with zeros.
-func wipe(path string, from, to int64) error {
-	h, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		return err
-	}
-	_, err = h.WriteAt(make([]byte, to-from), from)
-	return errors.Join(err, h.Sync(), h.Close())
-}
-
 // StoreLogs appends entries. It returns when they are on disk, or at once for a log in memory. raft calls it in one goroutine.
 func (l *DiskLog) StoreLogs(logs []*raft.Log) error {
-	now := time.Now()
-	l.appendStart.Store(&now)
-	defer l.appendStart.Store(nil)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.staleEnd = 0
 	var err error
 	if l.memory != nil {
 		err = l.memory.append(logs)
@@ -151,14 +140,6 @@ func (l *DiskLog) StoreLogs(logs []*raft.Log) error {
 		l.onGrowth(uint64(len(logs)), bytes)
 	}
 	return err
-}
-
-// AppendTime returns how long the append under way has taken so far, or 0 if there is none.
-func (l *DiskLog) AppendTime() time.Duration {
-	if start := l.appendStart.Load(); start != nil {
-		return time.Since(*start)
-	}
-	return 0
 }
 
 // appendWithRetry appends entries to wal. It tries twice: the first append may fail only because it needs a new segment or the reserve.
@@ -180,12 +161,7 @@ func (l *DiskLog) append(logs []*raft.Log) error {
 			return err
 		}
 	}
-	first := logs[0].Index
-	if l.last > 0 && first > l.last+1 && first == l.replacer.Index+1 { // a snapshot replaced the log, and raft could not drop it
-		if err := l.dropAll(); err != nil {
-			return err
-		}
-	}
+	l.list.rotation.await()
 	if err := l.wal.StoreLogs(logs); err != nil {
 		return err
 	}
@@ -196,13 +172,13 @@ func (l *DiskLog) append(logs []*raft.Log) error {
 // reopen closes wal and opens it again, with the entries up to l.last.
 func (l *DiskLog) reopen() error {
 	if l.wal != nil {
+		l.list.rotation.await()
 		if err := l.wal.Close(); err != nil {
 			return err
 		}
 		l.wal = nil
-		l.list.rotation.end() // the closed wal will not end it
 	}
-	if err := l.open(); err != nil {
+	if err := l.open(false); err != nil {
 		return err
 	}
 	last, err := l.wal.LastIndex()
@@ -231,32 +207,38 @@ func (l *DiskLog) drop(first, last uint64) error {
 	return err
 }
 
-// dropAll drops all entries of wal.
-func (l *DiskLog) dropAll() error {
-	first, err := l.wal.FirstIndex()
-	if err == nil && l.last > 0 {
-		err = l.drop(first, l.last)
+// dropFrom drops the entries of wal from an index on. After an error they do not count all the
+// same, and the next append drops them.
+func (l *DiskLog) dropFrom(index uint64) error {
+	if l.wal == nil || l.broken != nil {
+		if err := l.reopen(); err != nil {
+			return err
+		}
 	}
-	if err != nil {
-		l.broken = err
+	first, err := l.wal.FirstIndex()
+	if err != nil || l.last == 0 || index > l.last {
 		return err
 	}
-	l.last = 0
-	return nil
+	end := l.last
+	if l.last = 0; index > first {
+		l.last = index - 1
+	}
+	l.broken = l.drop(index, end)
+	return l.broken
 }
 
 // noteInstall notes that a snapshot is about to replace the log.
-func (l *DiskLog) noteInstall(by installed) {
+func (l *DiskLog) noteInstall() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.replacer = by
+	l.isUsed = true
 }
 
 // clear drops all entries of a log that a snapshot has replaced.
 func (l *DiskLog) clear() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.dropAll()
+	return l.dropFrom(0)
 }
 
 // StoreLog appends one entry, as StoreLogs.
@@ -267,7 +249,7 @@ func (l *DiskLog) IsMonotonic() bool { return true }
 
 // FirstIndex returns the first entry, or 0 if there is none.
 func (l *DiskLog) FirstIndex() (uint64, error) {
-	l.mu.RLock()
+	l.lockForReading()
 	defer l.mu.RUnlock()
 	switch {
 	case l.memory != nil:
@@ -292,37 +274,55 @@ func (l *DiskLog) lastIndexLocked() uint64 {
 	return l.last
 }
 
-// GetLog reads an entry. If a failed append has left wal closed, it opens wal again: the raft of a follower reads before it
-// appends, so no append would do that.
-func (l *DiskLog) GetLog(index uint64, e *raft.Log) error {
+// lockForReading takes mu for reading. If a failed append has left wal closed, it opens wal again
+// before: the raft of a follower reads before it appends, so no append would do that.
+func (l *DiskLog) lockForReading() {
 	l.mu.RLock()
-	if l.needsReopen() {
-		l.mu.RUnlock()
-		l.mu.Lock()
-		if l.needsReopen() {
-			if err := l.reopen(); err != nil {
-				l.broken = err
-			}
-		}
-		l.mu.Unlock()
-		l.mu.RLock()
+	if !l.needsReopen() {
+		return
 	}
+	l.mu.RUnlock()
+	l.mu.Lock()
+	if l.needsReopen() {
+		if err := l.reopen(); err != nil {
+			l.broken = err
+		}
+	}
+	l.mu.Unlock()
+	l.mu.RLock()
+}
+
+// GetLog reads an entry.
+func (l *DiskLog) GetLog(index uint64, e *raft.Log) error {
+	l.lockForReading()
 	defer l.mu.RUnlock()
 	switch {
-	case l.staleEnd > 0:
-		return l.readReplacedEntry(index, e)
 	case l.memory != nil:
 		return l.memory.get(index, e)
+	case index > l.last:
+		return raft.ErrLogNotFound
 	case l.wal == nil:
 		return l.broken
 	}
-	if err := l.wal.GetLog(index, e); err != nil {
+	return l.read(index, e)
+}
+
+// read reads an entry of wal.
+func (l *DiskLog) read(index uint64, e *raft.Log) error {
+	if err := l.list.files.fault.check(Operation{Kind: OpRead}); err != nil {
 		return err
 	}
-	if e.Index != index {
-		return fmt.Errorf("lockfs: read entry %d of the log in %s: entry %d is in its place", index, l.dir, e.Index)
+	err := l.wal.GetLog(index, e)
+	if err == nil && e.Index != index {
+		err = fmt.Errorf("entry %d is in its place: %w", e.Index, wal.ErrCorrupt)
 	}
-	return nil
+	if errors.Is(err, errEntry) || errors.Is(err, wal.ErrCorrupt) {
+		err = &damageError{fmt.Sprintf("entry %d of the log in %s is damaged (%v); check the disk; %s", index, l.dir, err, afterDamage), err}
+		if l.onDamage != nil {
+			l.onDamage(err)
+		}
+	}
+	return err
 }
 
 // DeleteRange drops entries at the start, after a snapshot, or at the end. Dropping at the start frees space on a full disk, so
@@ -330,30 +330,18 @@ func (l *DiskLog) GetLog(index uint64, e *raft.Log) error {
 func (l *DiskLog) DeleteRange(first, last uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.staleEnd > 0 {
-		l.staleEnd = max(first-1, l.replacer.Index)
-		return nil
-	}
-	if last < l.lastIndexLocked() && l.droppable != nil { // entries at the start
+	isAtEnd := last >= l.lastIndexLocked()
+	if !isAtEnd && l.droppable != nil {
 		last = l.droppable(last)
 	}
-	if last < first {
+	switch {
+	case last < first:
 		return nil
-	}
-	if err := l.deleteRange(first, last); err != nil {
-		return err
-	}
-	if l.lastIndexLocked() == 0 && l.replacer.Index > 0 && last > l.replacer.Index {
-		l.staleEnd = last
-	}
-	return nil
-}
-
-func (l *DiskLog) deleteRange(first, last uint64) error {
-	if l.memory != nil {
+	case l.memory != nil:
 		return l.memory.drop(first, last)
-	}
-	if l.wal == nil || l.broken != nil && last >= l.last {
+	case isAtEnd:
+		return l.dropFrom(first)
+	case l.wal == nil:
 		if err := l.reopen(); err != nil {
 			return err
 		}
@@ -365,27 +353,16 @@ func (l *DiskLog) deleteRange(first, last uint64) error {
 	return nil
 }
 
-// readReplacedEntry reads an entry of a log that a snapshot replaced while the log had entries after those of the snapshot. These came from
-// another leader and were never committed.
-//
-// raft (v1.8.0) still takes the last of them for the end of its log. It asks for them when it gets other entries in their place, and
-// without an answer it would have the snapshot sent again and again. So it gets the entry of the snapshot with its true term, and those
-// after it with a term that no leader has. It then drops these and continues.
-func (l *DiskLog) readReplacedEntry(index uint64, e *raft.Log) error {
-	switch {
-	case index == l.replacer.Index:
-		*e = raft.Log{Index: index, Term: l.replacer.Term}
-	case index > l.replacer.Index && index <= l.staleEnd:
-		*e = raft.Log{Index: index}
-	default:
-		return raft.ErrLogNotFound
-	}
-	return nil
-}
-
 // needsReopen reports whether the log on disk is needed and not open.
 func (l *DiskLog) needsReopen() bool {
 	return l.memory == nil && l.wal == nil && !errors.Is(l.broken, wal.ErrClosed)
+}
+
+// isBroken reports whether the files need a repair before the next append.
+func (l *DiskLog) isBroken() bool {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.broken != nil
 }
 
 func (l *DiskLog) inMemory() bool {
@@ -405,7 +382,7 @@ func (l *DiskLog) useMemory(m *memoryLog) {
 func (l *DiskLog) toMemory(m *memoryLog, record func() error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.memory != nil || l.last > 0 || l.replacer.Index > 0 {
+	if l.memory != nil || l.last > 0 || l.isUsed {
 		return nil
 	}
 	if err := record(); err != nil {
@@ -423,12 +400,7 @@ func (l *DiskLog) toDisk(record func() error) error {
 	if l.memory == nil {
 		return nil
 	}
-	if l.wal == nil || l.broken != nil {
-		if err := l.reopen(); err != nil {
-			return err
-		}
-	}
-	if err := l.dropAll(); err != nil { // an earlier attempt may have left some
+	if err := l.dropFrom(0); err != nil { // an earlier attempt may have left some
 		return err
 	}
 	if err := l.memory.forEachBatch(l.appendWithRetry); err != nil {
@@ -448,6 +420,7 @@ func (l *DiskLog) Close() error {
 	if l.wal == nil {
 		return nil
 	}
+	l.list.rotation.await()
 	err := l.wal.Close()
 	l.wal, l.broken = nil, wal.ErrClosed
 	return err

@@ -45,7 +45,7 @@ func (j *testLog) open(t fixture.TB) {
 	must(t, err)
 	log := filepath.Join(j.dir, logName)
 	f := &logFiles{dir: log, reserve: newReserve(log, 16<<10), fault: j.fault}
-	j.DiskLog, err = openDiskLog(&segmentList{store: j.store, files: f}, 16<<10, hclog.NewNullLogger())
+	j.DiskLog, err = openDiskLog(&segmentList{store: j.store, files: f}, 16<<10, false, hclog.NewNullLogger())
 	must(t, err)
 }
 
@@ -54,8 +54,8 @@ func (j *testLog) close(t fixture.TB) {
 	must(t, j.store.Close())
 }
 
-func (j *testLog) fault(op, _ string) error {
-	err, _ := j.fails.Load(op)
+func (j *testLog) fault(op Operation) error {
+	err, _ := j.fails.Load(string(op.Kind))
 	if err == nil {
 		return nil
 	}
@@ -233,6 +233,11 @@ func TestDiskLogModel(t *testing.T) {
 				}
 				n := rapid.IntRange(1, len(model)-1).Draw(r, "n")
 				last := first + uint64(len(model)) - 1
+				if op := rapid.SampledFrom([]string{"", "allocate", "open"}).Draw(r, "fails"); op != "" {
+					j.fails.Store(op, error(unix.EIO))
+					_ = j.DeleteRange(last-uint64(n)+1, last) // it is repeated, as for raft
+					j.fails.Clear()
+				}
 				must(r, j.DeleteRange(last-uint64(n)+1, last))
 				model, maybe = model[:len(model)-n], nil
 			},

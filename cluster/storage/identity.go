@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"os"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -82,7 +81,7 @@ func (id *Identity) Stage() Stage {
 // storedIdentity is the identity on disk, with a copy that can be read without a lock.
 type storedIdentity struct {
 	current atomic.Pointer[Identity]
-	mu      sync.Mutex // held during a change
+	mu      ioLock // held during a change
 }
 
 // change changes the identity, on disk first.

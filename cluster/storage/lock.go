@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // LockedDirectory is a data directory that no other daemon can use. Everything in it was verified, and nothing was changed.
@@ -24,7 +26,10 @@ type LockedDirectory struct {
 // LockOptions are the options of Lock.
 type LockOptions struct {
 	Reset bool // accept any contents, for MoveAside
-	Wait  bool // wait while another daemon uses the directory
+
+	// Continued, if not nil, is the state of a daemon that uses the directory and is about to end.
+	// Lock then waits for it, and does not read again what that daemon had in use until this moment.
+	Continued *state.View
 }
 
 // Lock locks a data directory against other daemons and verifies everything in it. It makes the directory if it is missing. An error says
@@ -54,14 +59,14 @@ func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 	if _, err := isNew(d.Path); err != nil { // before this makes a lock file in another program's directory
 		return nil, err
 	}
-	if d.lock, err = lockDir(d.Path, o.Wait); err != nil {
+	if d.lock, err = lockDir(d.Path, o.Continued != nil); err != nil {
 		return nil, err
 	}
 	if d.isNew, err = isNew(d.Path); err != nil {
 		return nil, err
 	}
 	if !d.isNew && !o.Reset {
-		if d.Contents, err = Verify(d.Path); err != nil {
+		if d.Contents, err = verify(d.Path, o.Continued); err != nil {
 			return nil, err
 		}
 	}

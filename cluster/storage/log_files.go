@@ -19,7 +19,7 @@ import (
 type logFiles struct {
 	dir     string
 	reserve *reserve
-	fault   func(op, name string) error // see Options.Fault
+	fault   Fault
 }
 
 var _ types.VFS = (*logFiles)(nil)
@@ -55,7 +55,7 @@ func (f *logFiles) prepare(info types.SegmentInfo) error {
 }
 
 func (f *logFiles) makeFile(path string, size int64) error {
-	if err := f.check("allocate", path); err != nil {
+	if err := f.fault.check(Operation{Kind: OpAllocate, Name: filepath.Base(path)}); err != nil {
 		return err
 	}
 	h, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
@@ -69,27 +69,32 @@ func (f *logFiles) makeFile(path string, size int64) error {
 	return nil
 }
 
-func (f *logFiles) check(op, path string) error {
-	if f.fault == nil {
-		return nil
-	}
-	return f.fault(op, filepath.Base(path))
-}
-
 // Create opens the file that prepare made.
 func (f *logFiles) Create(dir, name string, _ uint64) (types.WritableFile, error) {
 	return f.OpenWriter(dir, name)
 }
 
 func (f *logFiles) OpenWriter(dir, name string) (types.WritableFile, error) {
-	if err := f.check("open", name); err != nil {
+	if err := f.fault.check(Operation{Kind: OpOpen, Name: name}); err != nil {
 		return nil, err
 	}
 	h, err := os.OpenFile(filepath.Join(dir, name), os.O_RDWR, 0)
 	if err != nil {
 		return nil, err
 	}
-	return &segmentFile{File: h, files: f}, nil
+	return &segmentFile{File: h, name: name, files: f}, nil
+}
+
+// rewrite writes bytes into a segment and syncs it.
+func (f *logFiles) rewrite(name string, b []byte, offset int64) error {
+	h, err := f.OpenWriter(f.dir, name)
+	if err != nil {
+		return err
+	}
+	if _, err = h.WriteAt(b, offset); err == nil {
+		err = h.Sync()
+	}
+	return errors.Join(err, h.Close())
 }
 
 func (f *logFiles) OpenReader(dir, name string) (types.ReadableFile, error) {
@@ -110,11 +115,12 @@ func (f *logFiles) Delete(dir, name string) error {
 // segmentFile is a segment that is open for writing.
 type segmentFile struct {
 	*os.File
+	name  string
 	files *logFiles
 }
 
 func (f *segmentFile) WriteAt(b []byte, off int64) (int, error) {
-	if err := f.files.check("write", f.Name()); err != nil {
+	if err := f.files.fault.check(Operation{Kind: OpWrite, Name: f.name, Offset: off, Data: b}); err != nil {
 		return 0, err
 	}
 	n, err := f.File.WriteAt(b, off)
@@ -130,7 +136,7 @@ const blockSlack = 64 << 10
 // Sync writes the data to the disk, and of the inode only what is needed to read them. The file's times would mean a second write for
 // most commits.
 func (f *segmentFile) Sync() error {
-	if err := f.files.check("sync", f.Name()); err != nil {
+	if err := f.files.fault.check(Operation{Kind: OpSync, Name: f.name}); err != nil {
 		return err
 	}
 	for {

@@ -12,10 +12,12 @@ import (
 type memoryLog struct {
 	entries []*raft.Log // without gaps
 	bytes   int64       // of them, with entryOverhead
+	wasCut  bool        // the end was dropped; raft cannot go on, nor take a snapshot, before its next append
 
 	// The bounds. Snapshots normally keep the log far below them. The leader sends entries again that the log refuses.
 	maxEntries int
 	maxBytes   func() int64
+	onFull     func() // asks for a snapshot; may be nil
 }
 
 // memorySlack is the bound of the log in memory, in multiples of the log between two snapshots. It matters while no snapshot can be
@@ -28,6 +30,7 @@ func newMemoryLog(t *snapshotTrigger) *memoryLog {
 	return &memoryLog{
 		maxEntries: memorySlack * int(t.limits.Entries+t.limits.TrailingEntries),
 		maxBytes:   func() int64 { return memorySlack * (t.maxLogBytes() + t.limits.TrailingBytes) },
+		onFull:     t.want,
 	}
 }
 
@@ -46,9 +49,13 @@ func (m *memoryLog) last() uint64 {
 }
 
 func (m *memoryLog) append(logs []*raft.Log) error {
-	if len(m.entries) >= m.maxEntries || m.bytes >= m.maxBytes() {
+	if !m.wasCut && (len(m.entries) >= m.maxEntries || m.bytes >= m.maxBytes()) {
+		if m.onFull != nil {
+			m.onFull()
+		}
 		return errMemoryFull
 	}
+	m.wasCut = false
 	last := m.last()
 	for _, l := range logs {
 		if last > 0 && l.Index != last+1 {
@@ -86,7 +93,7 @@ func (m *memoryLog) drop(first, last uint64) error {
 	}
 	left := m.entries[to:]
 	if from > 0 {
-		left = m.entries[:from]
+		left, m.wasCut = m.entries[:from], true
 	}
 	m.entries = append([]*raft.Log(nil), left...) // a new array, so that the dropped entries are freed
 	return nil

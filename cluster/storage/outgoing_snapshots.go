@@ -33,6 +33,9 @@ func (s *SnapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	defer s.outgoing.addOpening(-1)
 	meta, r, err := s.FileSnapshotStore.Open(id)
 	if err != nil {
+		if s.onUnreadable != nil { // a host that needs a snapshot would wait until the log has grown enough for the next one
+			s.onUnreadable()
+		}
 		return nil, nil, err
 	}
 	return meta, s.outgoing.add(meta.Index, r), nil

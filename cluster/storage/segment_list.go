@@ -15,7 +15,7 @@ import (
 type segmentList struct {
 	store    *Store
 	files    *logFiles
-	withFile []uint64 // IDs of the segments that have a file
+	withFile []string // names of the files; raft-wal gives an ID to another segment if it could not open the first
 	rotation rotation
 }
 
@@ -25,24 +25,24 @@ func (m *segmentList) Load(string) (types.PersistentState, error) {
 	list, err := m.store.segments()
 	m.withFile = nil
 	for _, s := range list.Segments {
-		m.withFile = append(m.withFile, s.ID)
+		m.withFile = append(m.withFile, segment.FileName(s))
 	}
 	return list, err
 }
 
 // CommitState makes the file of a new segment, then stores the list.
 func (m *segmentList) CommitState(list types.PersistentState) error {
-	m.rotation.end()
-	var withFile []uint64
+	defer m.rotation.end()
+	var withFile []string
 	list.Segments = slices.Clone(list.Segments)
 	for i, s := range list.Segments {
 		list.Segments[i].Codec = codecID
-		if !slices.Contains(m.withFile, s.ID) {
+		if !slices.Contains(m.withFile, segment.FileName(s)) {
 			if err := m.files.prepare(s); err != nil {
 				return err
 			}
 		}
-		withFile = append(withFile, s.ID)
+		withFile = append(withFile, segment.FileName(s))
 	}
 	if err := m.store.putJSON(bucketLog, keySegments, list); err != nil {
 		return err
@@ -62,6 +62,7 @@ func (m *segmentList) Close() error                         { return nil }
 // needs to read the segment at the next start. segmentFiler reads such a segment from start to end, as the last one.
 type segmentFiler struct {
 	*segment.Filer
+	files    *logFiles
 	rotation *rotation
 }
 
@@ -73,14 +74,17 @@ func (f segmentFiler) Create(info types.SegmentInfo) (types.SegmentWriter, error
 	return tailSegment{w, f.rotation}, err
 }
 
+// RecoverTail reads a segment from start to end. raft-wal makes two small reads for each entry.
 func (f segmentFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, error) {
-	w, err := f.Filer.RecoverTail(info)
+	scanned := &scannedFile{logFiles: f.files}
+	defer scanned.endScan()
+	w, err := segment.NewFiler(f.files.dir, scanned).RecoverTail(info)
 	return tailSegment{w, f.rotation}, err
 }
 
 func (f segmentFiler) Open(info types.SegmentInfo) (types.SegmentReader, error) {
 	if info.IndexStart == 0 {
-		return f.Filer.RecoverTail(info)
+		return f.RecoverTail(info)
 	}
 	return f.Filer.Open(info)
 }
@@ -101,7 +105,7 @@ func (t tailSegment) Sealed() (bool, uint64, error) {
 }
 
 // rotation is the start of the next segment. raft-wal lets DeleteRange run between the append that filled a segment and the start of the
-// next one. It would then take a new segment for the full one. So DiskLog waits for the rotation before it deletes.
+// next one. It would then take a new segment for the full one. So DiskLog waits for the rotation before it changes anything.
 type rotation struct {
 	mu   sync.Mutex
 	done chan struct{} // closed at the end of the rotation under way; nil: there is none
@@ -115,7 +119,7 @@ func (r *rotation) begin() {
 	}
 }
 
-// end is called when raft-wal has taken its lock for the rotation.
+// end is called when the rotation has changed the list of segments. raft-wal still holds its lock.
 func (r *rotation) end() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -125,7 +129,7 @@ func (r *rotation) end() {
 	}
 }
 
-// await returns when no rotation waits for raft-wal's lock.
+// await returns when no rotation waits for raft-wal's lock or for the disk.
 func (r *rotation) await() {
 	r.mu.Lock()
 	done := r.done

@@ -39,7 +39,7 @@ type segmentScan struct {
 	last       uint64 // index of the last entry, base-1 if there is none
 	lastTerm   uint64
 	indexStart uint64 // where the index of a full segment starts, else 0
-	end        int64  // of the last valid batch
+	start, end int64  // of the last valid batch
 	torn       bool   // a torn batch follows the last valid one
 	entries    int
 }
@@ -82,7 +82,7 @@ func scanSegment(b []byte, info types.SegmentInfo, visit func(*raft.Log) error) 
 			}
 			s.indexStart = uint64(batch.indexStart)
 		}
-		s.end = batch.end
+		s.start, s.end = s.end, batch.end
 	}
 }
 

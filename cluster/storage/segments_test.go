@@ -23,7 +23,7 @@ func testSegment(t testing.TB, limit uint32, batches ...[]int) ([]byte, types.Se
 	if err := f.prepare(info); err != nil {
 		t.Fatal(err)
 	}
-	w, err := segmentFiler{segment.NewFiler(dir, f), new(rotation)}.Create(info)
+	w, err := segmentFiler{segment.NewFiler(dir, f), f, new(rotation)}.Create(info)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,17 +6,12 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/lockd/state"
 )
-
-// stallTimeout is the default of Options.StallTimeout. While raft waits for more of a snapshot from the leader, it does nothing else:
-// it follows no other leader and casts no vote. If the leader is stopped or cut off then, raft would wait as long as the connection lasts.
-const stallTimeout = 5 * time.Second
 
 // The most bytes that a snapshot from the leader may have, and the step in which the free space is checked.
 const (
@@ -34,7 +29,6 @@ type snapshotSink struct {
 	unsynced int // for a local one: bytes that may not be on disk
 
 	// For one from the leader:
-	stalled      *time.Timer // runs while more is to come; may be nil
 	size         int64
 	checkedSize  int64          // size at the last check of the free space
 	verifier     *io.PipeWriter // leads to the goroutine that verifies the bytes; nil before the first byte
@@ -44,9 +38,6 @@ type snapshotSink struct {
 
 func (s *snapshotSink) Write(b []byte) (int, error) {
 	if !s.local {
-		if s.stalled != nil {
-			s.stalled.Reset(s.store.stallTimeout)
-		}
 		if err := s.verify(b); err != nil {
 			return 0, err
 		}
@@ -71,18 +62,6 @@ func (s *snapshotSink) sync() error {
 	}
 	defer h.Close()
 	return unix.Fdatasync(int(h.Fd()))
-}
-
-// markLocal marks a snapshot that this host writes.
-func (s *snapshotSink) markLocal() {
-	s.local = true
-	s.stopStallTimer()
-}
-
-func (s *snapshotSink) stopStallTimer() {
-	if s.stalled != nil {
-		s.stalled.Stop()
-	}
 }
 
 // verify passes bytes from the leader to the verifier, within the bounds of size and free space.
@@ -129,7 +108,22 @@ func (s *snapshotSink) awaitVerifier() error { return <-s.verification }
 
 // Close puts the snapshot in its place. One from the leader must be complete and valid.
 func (s *snapshotSink) Close() error {
-	s.stopStallTimer()
+	if err := s.prepare(); err != nil {
+		_ = s.SnapshotSink.Cancel() // err is the reason
+		s.removeUnfinished()
+		return err
+	}
+	free := s.store.openReplaced()
+	defer free()
+	err := s.SnapshotSink.Close()
+	if err != nil {
+		s.removeUnfinished()
+	}
+	return err
+}
+
+// prepare does what must be done before a complete snapshot takes its place.
+func (s *snapshotSink) prepare() error {
 	if !s.local {
 		s.startVerifier()
 		s.verifier.Close()
@@ -141,23 +135,17 @@ func (s *snapshotSink) Close() error {
 			err = s.store.beforeInstall(s.snapshot, s.level)
 		}
 		if err != nil {
-			_ = s.SnapshotSink.Cancel() // err is the reason
-			s.removeUnfinished()
 			return err
 		}
 	}
-	free := s.store.openReplaced()
-	defer free()
-	err := s.SnapshotSink.Close()
-	if err != nil {
-		s.removeUnfinished()
+	if err := s.store.fault.check(Operation{Kind: OpSnapshot}); err != nil {
+		return err
 	}
-	return err
+	return syncDir(filepath.Join(s.store.dir, s.ID()+tmpSuffix)) // raft syncs the files, but not their names
 }
 
 // Cancel drops what was written.
 func (s *snapshotSink) Cancel() error {
-	s.stopStallTimer()
 	if s.verifier != nil {
 		s.verifier.CloseWithError(io.ErrUnexpectedEOF)
 		_ = s.awaitVerifier() // it is io.ErrUnexpectedEOF
@@ -183,7 +171,7 @@ var _ raft.FSMSnapshot = StateSnapshot{}
 // Persist writes the view. raft closes the sink afterwards, or cancels it.
 func (s StateSnapshot) Persist(sink raft.SnapshotSink) error {
 	if to, is := sink.(*snapshotSink); is {
-		to.markLocal()
+		to.local = true
 	}
 	if _, err := s.View.WriteTo(sink); err != nil {
 		return fmt.Errorf("write a snapshot: %w", err)

@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -23,8 +22,9 @@ type SnapshotStore struct {
 	beforeInstall  func(by installed, level uint32) error // called just before a snapshot from the leader takes its place
 	checkSpace     func() error                           // returns an error if there is no space for more of one
 	onNewerVersion func(error)                            // called when a newer version of lockfs wrote one
-	stallTimeout   time.Duration                          // see Options.StallTimeout
-	disconnect     func(reason string)                    // see Options.Disconnect; may be nil
+	onUnreadable   func()                                 // called when a snapshot cannot be opened; may be nil
+	fault          Fault
+	disconnect     func(reason string) // see Options.Disconnect; may be nil
 }
 
 var _ raft.SnapshotStore = (*SnapshotStore)(nil)
@@ -45,11 +45,7 @@ func (s *SnapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 		}
 		return nil, err
 	}
-	sink := &snapshotSink{SnapshotSink: to, store: s, snapshot: installed{index, term}}
-	if s.disconnect != nil {
-		sink.stalled = time.AfterFunc(s.stallTimeout, func() { s.disconnect("nothing more comes of it") })
-	}
-	return sink, nil
+	return &snapshotSink{SnapshotSink: to, store: s, snapshot: installed{index, term}}, nil
 }
 
 // freeStep is how much of a replaced snapshot is freed at once. Freeing a large file at once would delay the log, and so every request

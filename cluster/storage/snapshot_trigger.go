@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -12,7 +11,7 @@ import (
 type snapshotTrigger struct {
 	limits  Limits
 	wanted  chan struct{} // capacity 1: a snapshot should be taken
-	taking  sync.Mutex    // held while a snapshot is taken
+	taking  ioLock        // held while a snapshot is taken
 	entries atomic.Uint64 // since the last snapshot
 	bytes   atomic.Int64  // of these entries
 	size    atomic.Int64  // of the last snapshot, 0 if there is none
@@ -24,10 +23,15 @@ type snapshotTrigger struct {
 func (t *snapshotTrigger) addEntries(entries uint64, bytes int64) {
 	e, b := t.entries.Add(entries), t.bytes.Add(bytes)
 	if e >= t.limits.Entries || b >= t.maxLogBytes() {
-		select {
-		case t.wanted <- struct{}{}:
-		default:
-		}
+		t.want()
+	}
+}
+
+// want asks for a snapshot.
+func (t *snapshotTrigger) want() {
+	select {
+	case t.wanted <- struct{}{}:
+	default:
 	}
 }
 

@@ -30,7 +30,7 @@ const retainSnapshots = 1
 // Snapshot is a verified snapshot.
 type Snapshot struct {
 	raft.SnapshotMeta
-	State *state.State
+	State *state.State // nil: it was not read, because the state that is continued has all of it
 }
 
 // snapshotName is the parsed name of a snapshot's directory.
@@ -42,14 +42,14 @@ type snapshotName struct {
 // newestSnapshot verifies the newest snapshot and returns it, or nil if there is none. If raft cannot read the newest one, it takes the
 // next older one and so forgets acknowledged entries; here that is an error. A crash may leave snapshots older than the newest, which
 // were about to be removed.
-func newestSnapshot(dir string) (*Snapshot, error) {
+func newestSnapshot(dir string, continued *state.View) (*Snapshot, error) {
 	names, err := listSnapshots(dir)
 	if err != nil || len(names) == 0 {
 		return nil, err
 	}
 	newest := names[len(names)-1]
 	path := filepath.Join(dir, newest.name)
-	s, err := readSnapshot(path, newest)
+	s, err := readSnapshot(path, newest, continued)
 	if errors.Is(err, state.ErrNewerVersion) {
 		return nil, &versionError{fmt.Sprintf("the snapshot %s cannot be read: %v", path, err)}
 	}
@@ -86,7 +86,7 @@ func listSnapshots(dir string) ([]snapshotName, error) {
 	return names, nil
 }
 
-func readSnapshot(path string, name snapshotName) (*Snapshot, error) {
+func readSnapshot(path string, name snapshotName, continued *state.View) (*Snapshot, error) {
 	b, err := os.ReadFile(filepath.Join(path, snapMeta))
 	if err != nil {
 		return nil, err
@@ -103,6 +103,9 @@ func readSnapshot(path string, name snapshotName) (*Snapshot, error) {
 	}
 	if meta.Version != raft.SnapshotVersionMax {
 		return nil, fmt.Errorf("%s is of version %d, which this program does not know", snapMeta, meta.Version)
+	}
+	if continued != nil && continued.Index() >= meta.Index {
+		return &Snapshot{SnapshotMeta: meta.SnapshotMeta}, nil
 	}
 	h, err := os.Open(filepath.Join(path, snapState))
 	if err != nil {

@@ -23,7 +23,7 @@ func TestReplacedSnapshot(t *testing.T) {
 	write := func(index uint64) (id string, file *os.File) {
 		sink, err := store.Create(raft.SnapshotVersionMax, index, 1, raft.Configuration{}, 1, nil)
 		must(t, err)
-		sink.(*snapshotSink).markLocal()
+		sink.(*snapshotSink).local = true
 		_, err = sink.Write(content)
 		must(t, err)
 		must(t, sink.Close())
@@ -82,6 +82,23 @@ func TestSinkBounds(t *testing.T) {
 	}
 }
 
+func TestSnapshotOfALaterEntryThanItSaysIsRefused(t *testing.T) {
+	d, release := openTestDirectory(t)
+	defer release()
+	s := state.New()
+	_, err := s.Apply(1001, state.EncodeEntry(nil))
+	must(t, err)
+	sink, err := d.Snapshots.Create(1, 1000, 1, raft.Configuration{}, 1, nil)
+	must(t, err)
+	_, _ = s.View().WriteTo(sink) // Close has the error too
+	if err := sink.Close(); err == nil || !strings.Contains(err.Error(), "should be of entry 1000") {
+		t.Error(err)
+	}
+	if left, _ := os.ReadDir(filepath.Join(d.Path, snapsName)); len(left) > 0 {
+		t.Errorf("left: %v", left)
+	}
+}
+
 // TestUnknownSnapshotIsRefused opens a snapshot that a newer version wrote.
 func TestUnknownSnapshotIsRefused(t *testing.T) {
 	var b bytes.Buffer
@@ -97,7 +114,7 @@ func TestUnknownSnapshotIsRefused(t *testing.T) {
 	_, err = sink.Write(newer)
 	must(t, err)
 	must(t, sink.Close())
-	_, err = newestSnapshot(filepath.Join(dir, "snapshots"))
+	_, err = newestSnapshot(filepath.Join(dir, "snapshots"), nil)
 	if v := (*versionError)(nil); !errors.As(err, &v) || !strings.Contains(v.text, "install the version") {
 		t.Errorf("found on the disk: %v", err)
 	}

@@ -21,7 +21,8 @@ import (
 //
 // Its exported methods are raft's stable store.
 type Store struct {
-	db *bbolt.DB
+	db    *bbolt.DB
+	fault Fault
 }
 
 var _ raft.StableStore = (*Store)(nil)
@@ -178,8 +179,16 @@ func (s *Store) get(bucket, key string) (value []byte, err error) {
 	return value, nil
 }
 
+// update changes the value of a key, and returns when that is on disk.
+func (s *Store) update(key string, change func(*bbolt.Tx) error) error {
+	if err := s.fault.check(Operation{Kind: OpStore, Name: key}); err != nil {
+		return err
+	}
+	return s.db.Update(change)
+}
+
 func (s *Store) put(bucket, key string, value []byte) error {
-	err := s.db.Update(func(tx *bbolt.Tx) error {
+	err := s.update(key, func(tx *bbolt.Tx) error {
 		return tx.Bucket([]byte(bucket)).Put([]byte(key), seal(bucket, key, value))
 	})
 	if err != nil {
@@ -189,7 +198,7 @@ func (s *Store) put(bucket, key string, value []byte) error {
 }
 
 func (s *Store) delete(bucket, key string) error {
-	return s.db.Update(func(tx *bbolt.Tx) error { return tx.Bucket([]byte(bucket)).Delete([]byte(key)) })
+	return s.update(key, func(tx *bbolt.Tx) error { return tx.Bucket([]byte(bucket)).Delete([]byte(key)) })
 }
 
 func (s *Store) putJSON(bucket, key string, v any) error {
@@ -225,7 +234,7 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 
 // putVote stores raft's last vote, either both of its values or none.
 func (s *Store) putVote(term uint64, candidate []byte) error {
-	err := s.db.Update(func(tx *bbolt.Tx) error {
+	err := s.update(keyVoteTerm, func(tx *bbolt.Tx) error {
 		b := tx.Bucket([]byte(bucketRaft))
 		number := binary.LittleEndian.AppendUint64(nil, term)
 		if err := b.Put([]byte(keyVoteTerm), seal(bucketRaft, keyVoteTerm, number)); err != nil {

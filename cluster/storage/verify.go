@@ -28,8 +28,9 @@ type Contents struct {
 	Last     uint64          // last entry of the log, 0 if there is none
 	Obsolete bool            // the snapshot replaces the log, which a crash kept from being dropped
 
-	stopped   *stopped  // not nil: the run before stopped cleanly
-	kept      *logPlace // nil: not recorded
+	continued *state.View // see LockOptions.Continued
+	stopped   *stopped    // not nil: the run before stopped cleanly
+	kept      *logPlace   // nil: not recorded
 	installed installed
 	list      types.PersistentState
 	values    map[string][]byte // of lockfs.db, by bucket/key
@@ -42,8 +43,12 @@ type Contents struct {
 }
 
 // Verify reads a whole data directory. An error says what is wrong with it and what to do. It writes nothing.
-func Verify(dir string) (*Contents, error) {
-	c := &Contents{values: map[string][]byte{}}
+func Verify(dir string) (*Contents, error) { return verify(dir, nil) }
+
+// verify is Verify, but see LockOptions.Continued. Locks wait for it in a take-over. Entries and
+// snapshots have checksums, which are checked whenever they are read later.
+func verify(dir string, continued *state.View) (*Contents, error) {
+	c := &Contents{values: map[string][]byte{}, continued: continued}
 	for _, step := range []struct {
 		name, advice string
 		check        func(path string) error
@@ -124,7 +129,7 @@ func (c *Contents) readStore(path string) error {
 
 func (c *Contents) readSnapshots(dir string) error {
 	var err error
-	c.Snapshot, err = newestSnapshot(dir)
+	c.Snapshot, err = newestSnapshot(dir, c.continued)
 	if errors.Is(err, fs.ErrNotExist) && !c.Identity.Founded {
 		return nil
 	}
@@ -133,6 +138,13 @@ func (c *Contents) readSnapshots(dir string) error {
 
 // readLog verifies every segment that lockfs.db lists, and that the log and the snapshot together have every entry.
 func (c *Contents) readLog(dir string) error {
+	if c.continued != nil && c.stopped != nil {
+		c.Last, c.entries = c.stopped.Index, c.stopped.Index
+		if c.Snapshot != nil {
+			c.entries -= min(c.entries, c.Snapshot.Index)
+		}
+		return nil
+	}
 	if _, err := os.Stat(dir); err != nil && (c.Identity.Founded || !errors.Is(err, fs.ErrNotExist)) {
 		return err
 	}

@@ -3,6 +3,7 @@ package storage
 import (
 	"bytes"
 	"fmt"
+	"runtime"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -28,7 +29,7 @@ type VoteStore struct {
 var _ raft.StableStore = (*VoteStore)(nil)
 
 // NewVoteStore returns the stable store for the raft of host id. raft names this host by address in its vote for itself. Once stop is
-// closed, writes that fail are not repeated.
+// closed, a write that fails ends the goroutine of raft that made it.
 func (d *Directory) NewVoteStore(id raft.ServerID, address []byte, stop <-chan struct{}) *VoteStore {
 	return &VoteStore{Store: d.Store, reserve: d.reserve, stop: stop, id: id, address: address}
 }
@@ -75,7 +76,10 @@ func (v *VoteStore) retry(write func() error) error {
 		}
 		select {
 		case <-v.stop:
-			select {} // raft would panic; the process is about to end
+			if write() != nil {
+				runtime.Goexit() // raft would panic if this returned
+			}
+			return nil
 		case <-time.After(retryPause):
 		}
 	}

@@ -65,8 +65,24 @@ func (p *Port) Connect(ctx context.Context, address string) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	return newClient(conn)
+}
+
+// ConnectHost is Connect for the host with an ID, which is at one of the addresses. It is an error
+// if only other hosts answer.
+func (p *Port) ConnectHost(ctx context.Context, host string, addresses ...string) (*Client, error) {
+	conn, err := dialHost(ctx, host, addresses, func(ctx context.Context, address string) (*Conn, error) {
+		return p.Dial(ctx, address, RPC)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return newClient(conn)
+}
+
+func newClient(conn *Conn) (*Client, error) {
 	var used atomic.Bool
-	cc, err := grpc.NewClient("passthrough:///"+address,
+	cc, err := grpc.NewClient("passthrough:///lockfs",
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
 			if used.Swap(true) {
 				return nil, errBroken

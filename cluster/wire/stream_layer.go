@@ -12,9 +12,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// RaftAddress returns the address by which raft knows a host: its ID and its TCP address. The StreamLayer needs both.
-func RaftAddress(host, address string) raft.ServerAddress {
-	return raft.ServerAddress(host + "@" + address)
+// RaftAddress returns the address by which raft knows a host: its ID and the TCP addresses at which
+// it may be. The StreamLayer needs both.
+func RaftAddress(host string, addresses ...string) raft.ServerAddress {
+	return raft.ServerAddress(host + "@" + strings.Join(addresses, " "))
 }
 
 // StreamLayer returns the port in the form that raft's transport needs. It dials only addresses made by RaftAddress, and checks that the
@@ -64,19 +65,15 @@ func (s streamLayer) dialUntilUp(ctx context.Context, address string) (*Conn, er
 
 // Dial implements raft.StreamLayer.
 func (s streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	host, address, ok := strings.Cut(string(to), "@")
+	host, addresses, ok := strings.Cut(string(to), "@")
 	if !ok {
 		return nil, fmt.Errorf("connect to %s: the address has no host ID", to)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	c, err := s.dialUntilUp(ctx, address)
+	c, err := dialHost(ctx, host, strings.Fields(addresses), s.dialUntilUp)
 	if err != nil {
 		return nil, err // not c: a nil *Conn is not a nil net.Conn
-	}
-	if c.peer.Host != host {
-		_ = c.Close()
-		return nil, fmt.Errorf("connect to %s: expected host %s, but host %s answers", address, host, c.peer.Host)
 	}
 	s.port.appendOffers.Store(host, c.offersAppends)
 	return c, nil

@@ -1,8 +1,8 @@
 package raftadapter
 
 import (
+	"cmp"
 	"fmt"
-	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -17,176 +17,134 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// AddressBook knows the addresses of the other hosts. There are three sources for the address of a host: gossip, the list of hosts in the
-// state, and the host itself, which tells it as a candidate. The one that changed last counts. Without any, the address in raft's
-// configuration counts, at which the host joined.
+// AddressBook knows where the other hosts may be. There are three sources for the address of a
+// host: gossip, the list of hosts in the state, and the host itself, which tells it as a candidate.
+// Without any, the address in raft's configuration counts, at which the host joined.
 //
-// A host that moved is on the list at once, while gossip may report its old address for some seconds. If all hosts have moved, only gossip
-// knows the new addresses. So hosts find each other again after their addresses changed, even all at once. The host that answers at an
-// address must be the expected one (wire.RaftAddress).
+// No source is always right. A host that moved is on the list at once, while gossip may report its
+// old address for some seconds. If all hosts have moved, only gossip knows the new addresses, and
+// the list goes through old ones while the log is applied again. So the book does not choose. All
+// addresses are dialed, and the one counts at which the expected host answers.
 type AddressBook struct {
 	Self string // ID of this host
 	Own  string // address of this host, as the others use it
 
 	raft atomic.Pointer[raft.Raft]
-	book atomic.Pointer[map[string]string] // addresses by host ID, from the three sources
 
 	mu      sync.Mutex
-	sources map[string]addressSources // by host ID; book follows from it
+	sources map[string]addressSources // by host ID
 }
 
-// addressSources are the addresses of one host, as the sources have them.
+// addressSources are the addresses of one host. An empty one is not known.
 type addressSources struct {
-	heard, listed string // from gossip, if the host is alive, and from the state; empty: none
-	newest        string // of these two the one that changed newest, gossip's if both did; or the one that the host told since
+	heard  string // from gossip
+	listed string // from the state
+	told   string // from the host itself, until it is listed
 }
 
 var _ raft.ServerAddressProvider = (*AddressBook)(nil)
 
-// SetRaft sets the raft whose configuration and leader the book uses.
-func (a *AddressBook) SetRaft(r *raft.Raft) { a.raft.Store(r) }
-
 // Update takes over the addresses from gossip and from the list of hosts.
 func (a *AddressBook) Update(heard []gossip.Member, view *state.View) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
 	sources := map[string]addressSources{}
 	for h := range view.Hosts() {
-		w := a.sources[h.ID]
-		sources[h.ID] = addressSources{listed: h.Address, heard: w.heard, newest: w.newest}
+		sources[h.ID] = addressSources{listed: h.Address}
 	}
 	for _, m := range heard {
-		if m.State == gossip.Alive && m.Address != "" {
-			w, listed := sources[m.ID]
-			if !listed {
-				w.newest = a.sources[m.ID].newest
-			}
-			w.heard = m.Address
-			sources[m.ID] = w
+		if s := sources[m.ID]; m.State == gossip.Alive && CheckAddress(m.Address) == nil {
+			s.heard = m.Address
+			sources[m.ID] = s
 		}
 	}
-	for _, s := range a.Configured() { // a member that is not listed yet may have told its address
-		id := string(s.ID)
-		w, was := a.sources[id]
-		if _, is := sources[id]; was && !is {
-			sources[id] = addressSources{newest: w.newest}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for id, was := range a.sources {
+		s, isKnown := sources[id]
+		if !isKnown && !a.isConfigured(raft.ServerID(id)) {
+			continue
 		}
+		if s.heard == "" && was.heard != s.listed { // gossip has lost the host before it was listed there
+			s.heard = was.heard
+		}
+		if was.told != s.listed {
+			s.told = was.told
+		}
+		sources[id] = s
 	}
 	delete(sources, a.Self)
-	for id, w := range sources {
-		if w.listed != "" && w.listed != a.sources[id].listed {
-			w.newest = w.listed
-		}
-		if w.heard != "" && w.heard != a.sources[id].heard {
-			w.newest = w.heard
-		}
-		sources[id] = w
-	}
 	a.sources = sources
-	a.publish()
-}
-
-// publish updates book from sources. The caller holds mu.
-func (a *AddressBook) publish() {
-	book := map[string]string{}
-	for id, w := range a.sources {
-		book[id] = w.newest
-	}
-	a.book.Store(&book)
 }
 
 // noteAddress takes over the address that a candidate tells. So the others find a voter that moved even when no leader can list it and
 // gossip does not reach them. Its vote may be the one that an election needs.
 func (a *AddressBook) noteAddress(id, address string) {
-	if id == a.Self || a.AddressOf(id) == address || CheckAddress(address) != nil ||
-		!slices.ContainsFunc(a.Configured(), func(s raft.Server) bool { return string(s.ID) == id }) {
+	if id == a.Self || CheckAddress(address) != nil || !a.isConfigured(raft.ServerID(id)) {
 		return
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	w := a.sources[id]
-	w.newest = address
-	a.sources[id] = w
-	a.publish()
+	if s := a.sources[id]; s.listed != address {
+		s.told = address
+		a.sources[id] = s
+	}
 }
 
-// AddressOf returns the address of a host, or "" if none is known.
-func (a *AddressBook) AddressOf(id string) string {
-	if at := (*a.book.Load())[id]; at != "" {
-		return at
+// Addresses returns the addresses at which a host may be, the most likely one first.
+func (a *AddressBook) Addresses(id string) (list []string) {
+	a.mu.Lock()
+	s := a.sources[id]
+	a.mu.Unlock()
+	for _, address := range []string{s.heard, s.told, s.listed} {
+		if address != "" && !slices.Contains(list, address) {
+			list = append(list, address)
+		}
+	}
+	if len(list) > 0 {
+		return list
 	}
 	for _, s := range a.Configured() {
 		if string(s.ID) == id && CheckAddress(string(s.Address)) == nil { // else it is a placeholder
-			return string(s.Address)
+			return []string{string(s.Address)}
 		}
 	}
-	return ""
+	return nil
 }
 
+// AddressOf returns the most likely address of a host, or "" if none is known.
+func (a *AddressBook) AddressOf(id string) string { return cmp.Or(a.Addresses(id)...) }
+
 // Others returns every known address of the other hosts.
-func (a *AddressBook) Others() []string {
-	all := slices.Collect(maps.Values(*a.book.Load()))
+func (a *AddressBook) Others() (all []string) {
 	for _, s := range a.Configured() {
 		if string(s.ID) != a.Self && CheckAddress(string(s.Address)) == nil {
 			all = append(all, string(s.Address))
 		}
 	}
+	a.mu.Lock()
+	for _, s := range a.sources {
+		all = append(all, s.heard, s.told, s.listed)
+	}
+	a.mu.Unlock()
 	slices.Sort(all)
-	return slices.Compact(all)
+	return slices.DeleteFunc(slices.Compact(all), func(address string) bool { return address == "" })
 }
 
-// Configured returns the members in raft's configuration.
+// Configured returns the members in raft's configuration. There are none before raft has started.
 func (a *AddressBook) Configured() []raft.Server {
 	r := a.raft.Load()
 	if r == nil {
 		return nil
 	}
-	f := r.GetConfiguration()
-	if f.Error() != nil {
-		return nil
-	}
-	return f.Configuration().Servers
+	return r.GetConfiguration().Configuration().Servers
 }
 
-// isVoter reports whether a host has a vote in raft's configuration.
-func (a *AddressBook) isVoter(id raft.ServerID) bool {
-	return slices.ContainsFunc(a.Configured(), func(s raft.Server) bool { return s.ID == id && s.Suffrage == raft.Voter })
+func (a *AddressBook) isConfigured(id raft.ServerID) bool {
+	return slices.ContainsFunc(a.Configured(), func(s raft.Server) bool { return s.ID == id })
 }
 
-// term returns raft's term, or 0 before raft has started.
-func (a *AddressBook) term() uint64 {
-	if r := a.raft.Load(); r != nil {
-		return r.CurrentTerm()
-	}
-	return 0
-}
-
-// Leader is the host that raft takes for the leader, with the address that this host tells. The zero value means that there is none.
-type Leader struct {
-	ID      raft.ServerID
-	Address raft.ServerAddress
-}
-
-// Leader returns the leader as raft knows it.
-func (a *AddressBook) Leader() Leader {
-	r := a.raft.Load()
-	if r == nil {
-		return Leader{}
-	}
-	address, id := r.LeaderWithID()
-	return Leader{id, address}
-}
-
-// changesTerm reports whether a heartbeat of a term would make this host begin that term, or end its candidature or leadership.
-func (a *AddressBook) changesTerm(term uint64) bool {
-	r := a.raft.Load()
-	return r != nil && (r.State() != raft.Follower || r.CurrentTerm() < term)
-}
-
-// isLeader reports whether raft takes this host for the leader.
-func (a *AddressBook) isLeader() bool {
-	r := a.raft.Load()
-	return r != nil && r.State() == raft.Leader
+// hasVote reports whether a host is one of the voters among some servers.
+func hasVote(servers []raft.Server, id raft.ServerID) bool {
+	return slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id && s.Suffrage == raft.Voter })
 }
 
 // ServerAddr returns the address to which raft's transport sends a message. For this host it returns the address that the others are told;
@@ -195,10 +153,7 @@ func (a *AddressBook) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	if string(id) == a.Self {
 		return raft.ServerAddress(a.Own), nil
 	}
-	if at := a.AddressOf(string(id)); at != "" {
-		return wire.RaftAddress(string(id), at), nil
-	}
-	return "", fmt.Errorf("the address of host %s is not known", id)
+	return wire.RaftAddress(string(id), a.Addresses(string(id))...), nil
 }
 
 // maxAddress is the most bytes of an address.

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestNewestAddress: of what gossip and the list say of a host's address that counts which changed last.
-func TestNewestAddress(t *testing.T) {
+// The book keeps every address at which a host may be, in whatever order the sources change.
+func TestAddressesOfAllSources(t *testing.T) {
 	listed := func(address string) *state.View {
 		s := state.New()
 		if address != "" {
@@ -34,19 +34,19 @@ func TestNewestAddress(t *testing.T) {
 		{"", "", ""},
 		{"", "h:1", "h:1"},
 		{"h:1", "h:1", "h:1"},
-		{"h:1", "h:2", "h:2"}, // it moved, and gossip does not know yet
-		{"h:1", "h:2", "h:2"},
-		{"", "h:2", "h:2"},
+		{"h:1", "h:2", "h:1 h:2"}, // it moved, and gossip does not know yet
 		{"h:2", "h:2", "h:2"},
-		{"h:3", "h:2", "h:3"}, // it moved, and there is no leader to list it
-		{"h:3", "h:2", "h:3"},
+		{"", "h:2", "h:2"},
+		{"h:3", "h:2", "h:3 h:2"}, // it moved, and there is no leader to list it
+		{"h:3", "h:1", "h:3 h:1"}, // the log is applied again
+		{"", "h:2", "h:3 h:2"},
 		{"h:3", "", "h:3"}, // removed, or not listed yet
-		{"h:3", "", "h:3"},
-		{"h:3", "h:3", "h:3"},
-		{"h:5", "h:4", "h:5"},
+		{"", "h:3", "h:3"},
+		{"", "h:4", "h:4"},
+		{"", "", ""},
 	} {
 		a.Update(heard(step.heard), listed(step.listed))
-		if got := (*a.book.Load())["b"]; got != step.want {
+		if got := strings.Join(a.Addresses("b"), " "); got != step.want {
 			t.Errorf("step %d, %+v: %q", i, step, got)
 		}
 	}

@@ -2,6 +2,7 @@ package raftadapter
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -25,29 +26,132 @@ func limitCommit(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	return &limited
 }
 
-var errDiskHangs = errors.New("this host's disk does not respond; another host must lead")
+// skipCommitted returns a message without the entries that this host knows to be committed. If the
+// entry before the rest is committed, the message names none. Every leader that raft follows has
+// the same committed entries, so there is nothing to compare. raft would look for them in its log,
+// where a snapshot may have replaced them, and would refuse the message again and again.
+func skipCommitted(r *raft.AppendEntriesRequest, committed uint64) *raft.AppendEntriesRequest {
+	if r.PrevLogEntry > committed {
+		return r
+	}
+	rest := *dropEntries(r, committed)
+	rest.PrevLogEntry, rest.PrevLogTerm = 0, 0
+	return &rest
+}
 
-// AppendEntries sends entries and waits until they are in the follower's log. If only the first of them arrive, or the others would be
-// late, it cuts req.Entries down to these and returns no error. raft then sends the others, or a snapshot if that has replaced them.
+var (
+	errDiskHangs  = errors.New("this host's disk does not respond; another host must lead")
+	errDeposed    = errors.New("there is a later term")
+	errNotWritten = errors.New("the follower cannot write its log")
+)
+
+// The pause between two attempts to send entries grows from minSendPause to maxSendPause.
+const (
+	minSendPause = 5 * time.Millisecond
+	maxSendPause = 250 * time.Millisecond
+)
+
+// AppendEntries sends a message and waits until its entries are in the follower's log. If only the first of them arrive, or the others would
+// be late, it cuts req.Entries down to these and returns no error. raft then sends the others, or a snapshot if that has replaced them.
+//
+// It repeats a message with entries until the follower answers, or is no follower of this host any
+// more. After an error raft would wait for the next entry, and then for up to ten seconds. Nothing
+// would be committed in that time if the majority needs this follower.
 func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
-	if t.diskHangs() {
-		return errDiskHangs
+	for pause := minSendPause; ; pause = min(2*pause, maxSendPause) {
+		err := t.sendParts(id, at, req, resp)
+		if err == nil || len(req.Entries) == 0 || !t.pause(pause) || !t.leads(req.Term) || !t.book.isConfigured(id) {
+			return err
+		}
+		if errors.Is(err, errNotWritten) { // a snapshot can make room for it, of the entries that it knows to be committed
+			empty := *req
+			empty.Entries, empty.LeaderCommitIndex = nil, t.raft().CommitIndex()
+			_ = t.sendPart(id, at, &empty, resp) // the next attempt has the same error
+		}
 	}
+}
+
+// sendParts is one attempt of AppendEntries.
+func (t *Transport) sendParts(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse) error {
 	start := time.Now()
 	part, rest := cutMessage(req)
-	err := t.NetworkTransport.AppendEntries(id, at, t.withCommit(id, part), resp)
+	err := t.sendPart(id, at, part, resp)
 	for sent := len(part.Entries); len(rest) > 0 && err == nil && resp.Success; sent += len(part.Entries) {
 		part, rest = cutMessage(nextMessage(part, rest))
 		var next raft.AppendEntriesResponse
-		if time.Since(start) > t.timeout || t.diskHangs() || t.NetworkTransport.AppendEntries(id, at, t.withCommit(id, part), &next) != nil ||
-			!next.Success && next.Term <= req.Term {
+		if time.Since(start) > t.config.Timeout || t.sendPart(id, at, part, &next) != nil || !next.Success && next.Term <= req.Term {
 			req.Entries = req.Entries[:sent]
 			return nil
 		}
 		*resp = next
 	}
 	return err
+}
+
+// sendPart sends one message.
+func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse) error {
+	if err := t.awaitSendable(id, req); err != nil {
+		return err
+	}
+	if err := t.NetworkTransport.AppendEntries(id, at, t.withCommit(id, req), resp); err != nil {
+		return err
+	}
+	switch {
+	case resp.Term > req.Term:
+		return t.adoptTerm(resp.Term)
+	case !resp.Success && !resp.NoRetryBackoff && len(req.Entries) > 0: // raft would go back in the log, until it sends a snapshot
+		return errNotWritten
+	}
+	return nil
+}
+
+// adoptTerm makes this host a follower in the later term that an answer names. raft ignores the term
+// in the answer to a heartbeat, and after other answers it steps down but keeps its own. A spare
+// that is many terms ahead would then depose one leader after the other.
+func (t *Transport) adoptTerm(term uint64) error {
+	if err := t.checkTerm(term); err != nil {
+		return err
+	}
+	if term > t.raft().CurrentTerm() {
+		_, _ = t.InjectRequest(emptyRequest(term), heartbeatWait) // else the next answer repeats this
+	}
+	return nil
+}
+
+// awaitSendable returns when a message may be sent, or returns the reason why it must not.
+func (t *Transport) awaitSendable(to raft.ServerID, req *raft.AppendEntriesRequest) error {
+	for pause := time.Millisecond; t.takesVoteEarly(to, req); pause = min(2*pause, maxSendPause) {
+		if !t.pause(pause) || !t.leads(req.Term) {
+			return errDeposed
+		}
+	}
+	switch {
+	case t.raft().CurrentTerm() > req.Term: // raft may have read the entries while another leader replaced them
+		return errDeposed
+	case t.log.hangs(): // raft would go on with heartbeats, and the others would elect no leader
+		return errDiskHangs
+	}
+	return nil
+}
+
+// takesVoteEarly reports whether a message leaves its receiver without a vote by a configuration
+// that is not committed yet. Such a message must wait; the commit does not need this receiver.
+//
+// If the leader failed then, the other hosts might need the receiver's vote. It would refuse that,
+// since its log is longer, and raft never lets a host without a vote stand for election.
+func (t *Transport) takesVoteEarly(to raft.ServerID, req *raft.AppendEntriesRequest) bool {
+	for _, l := range slices.Backward(req.Entries) {
+		if l == nil || !isConfiguration(l) {
+			continue
+		}
+		// A configuration of an earlier term may have a successor that gives the vote back.
+		return l.Index > t.raft().CommitIndex() && !hasVote(raft.DecodeConfiguration(l.Data).Servers, to) &&
+			(l.Term == req.Term || !hasVote(t.book.Configured(), to))
+	}
+	return false
 }
 
 // cutMessage returns the message with as many of its entries as fit, at least one, and the other entries.

@@ -1,6 +1,7 @@
 package raftadapter
 
 import (
+	"errors"
 	"slices"
 	"testing"
 
@@ -66,5 +67,16 @@ func TestMessageCommitsWhatItVouchesFor(t *testing.T) {
 				t.Errorf("accepted: %t; the follower takes entry %d for committed", resp.Success, commit)
 			}
 		})
+	}
+}
+
+func TestNothingIsSentInAnEarlierTerm(t *testing.T) {
+	p, from, to := openPipeline(t)
+	_, err := from.trans.(*Transport).InjectRequest(emptyRequest(3), patient)
+	must(t, err)
+	_, piped := p.AppendEntries(from.messageAfter(1, 1), new(raft.AppendEntriesResponse))
+	single := from.trans.AppendEntries(to.id, at(to.ip), from.messageAfter(1, 1), new(raft.AppendEntriesResponse))
+	if !errors.Is(piped, errDeposed) || !errors.Is(single, errDeposed) || to.raft.LastIndex() != 1 {
+		t.Errorf("%v, %v; the follower's log ends with entry %d", piped, single, to.raft.LastIndex())
 	}
 }

@@ -35,7 +35,9 @@ func (t *Transport) servePipeline(conn net.Conn) {
 		if err != nil || t.validateRequest(m.AppendEntriesRequest) != nil {
 			return
 		}
-		t.passToRaft(raft.RPC{Command: limitCommit(m.AppendEntriesRequest), RespChan: results})
+		if t.passToRaft(t.running, raft.RPC{Command: m.AppendEntriesRequest, RespChan: results}) != nil {
+			return
+		}
 		var result raft.RPCResponse
 		select {
 		case result = <-results:

@@ -172,12 +172,17 @@ func (h *CommitHinter) Close() {
 }
 
 // leaderTerm returns the term in which this host leads. leads is false if it does not.
-func (h *CommitHinter) leaderTerm() (term uint64, leads bool) {
-	term = h.raft.CurrentTerm()
-	if h.raft.State() != raft.Leader {
+func leaderTerm(r Leadership) (term uint64, leads bool) {
+	term = r.CurrentTerm()
+	if r.State() != raft.Leader {
 		return 0, false
 	}
-	return term, h.raft.CurrentTerm() == term
+	return term, r.CurrentTerm() == term
+}
+
+// newHint returns the message that commits the log up to an entry, if the follower has that entry.
+func newHint(from raft.RPCHeader, term uint64, c commit) *raft.AppendEntriesRequest {
+	return &raft.AppendEntriesRequest{RPCHeader: from, Term: term, PrevLogEntry: c.index, PrevLogTerm: c.term, LeaderCommitIndex: c.index}
 }
 
 // sendHints is the goroutine for one follower.
@@ -228,21 +233,16 @@ const (
 )
 
 func (h *CommitHinter) sendHint(to raft.Server, c *commit) hintOutcome {
-	term, leads := h.leaderTerm()
+	term, leads := leaderTerm(h.raft)
 	if !leads {
 		return hintUseless
 	}
 	addr := h.trans.EncodePeer(h.self, h.trans.LocalAddr())
-	req := raft.AppendEntriesRequest{
-		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.self), Addr: addr},
-		Term:      term,
-		// The same entry twice: the one that the follower must have, and the one up to which the log is committed.
-		PrevLogEntry: c.index, PrevLogTerm: c.term, LeaderCommitIndex: c.index,
-	}
+	req := newHint(raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.self), Addr: addr}, term, *c)
 	var resp raft.AppendEntriesResponse
-	err := h.trans.AppendEntries(to.ID, to.Address, &req, &resp)
+	err := h.trans.AppendEntries(to.ID, to.Address, req, &resp)
 	if err != nil { // the connection may have been a stale one
-		err = h.trans.AppendEntries(to.ID, to.Address, &req, &resp)
+		err = h.trans.AppendEntries(to.ID, to.Address, req, &resp)
 	}
 	switch {
 	case err != nil:

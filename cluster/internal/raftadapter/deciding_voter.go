@@ -40,7 +40,7 @@ func decidesCommit(r Leadership, to raft.ServerID, req *raft.AppendEntriesReques
 
 // withCommit returns a message for a follower with the highest commit index that the follower may use.
 func (t *Transport) withCommit(to raft.ServerID, req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
-	if r := t.book.raft.Load(); r == nil || t.CommitSent == nil || !decidesCommit(r, to, req) {
+	if t.CommitSent == nil || !decidesCommit(t.raft(), to, req) {
 		return limitCommit(req) // also here, for followers of older versions
 	}
 	deciding := *req

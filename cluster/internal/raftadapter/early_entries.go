@@ -45,7 +45,7 @@ func (t *Transport) offerEarly(entries []*raft.Log) (isOffered bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.list {
-		if p.countUnanswered() > 0 || !t.book.isVoter(p.to) { // a busy follower would delay its answer, and a spare has no disk to wait for
+		if p.countUnanswered() > 0 || !hasVote(t.book.Configured(), p.to) { // a busy follower would delay its answer, and a spare has no disk to wait for
 			continue
 		}
 		select {

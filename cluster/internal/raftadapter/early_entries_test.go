@@ -99,16 +99,18 @@ func TestEntryThatTheVoterFailedToStoreIsNotCommitted(t *testing.T) {
 	began, endVoter := e.hosts[1].hangNextAppend()
 	proposal := leader.raft.Apply([]byte("early"), 0)
 	<-began
+	repeated, endRepeated := e.hosts[1].hangNextAppend()
 	endVoter(errors.New("the disk is full"))
 	endLeader(nil)
-	fixture.Eventually(t, "the end of the pipeline", func() bool { return len(leader.pipelines()) == 0 })
+	<-repeated
 	for _, h := range e.hosts {
 		if h.raft.CommitIndex() >= index {
 			t.Errorf("host %s takes an entry for committed that only the leader has", h.id)
 		}
 	}
-	must(t, leader.raft.Apply([]byte("later"), 0).Error())
+	endRepeated(nil) // no further proposal is needed
 	must(t, proposal.Error())
+	must(t, leader.raft.Apply([]byte("later"), 0).Error()) // tells of the commit
 	e.awaitValue("early")
 }
 

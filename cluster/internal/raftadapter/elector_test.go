@@ -56,6 +56,7 @@ type elector struct {
 	ip       string // now, or when it was stopped
 	released bool   // names candidates as commit 2620714 does: by their addresses
 	raft     *raft.Raft
+	adapted  *Raft           // the same, unless the host runs commit 2620714
 	in       chan<- raft.RPC // to raft
 	trans    raft.Transport
 	port     *wire.Port
@@ -121,27 +122,28 @@ func (h *elector) start(ip string, calm time.Duration) {
 	h.book.Update(nil, state.New().View())
 	stop := make(chan struct{})
 	log := NewLibraryLogger(logger, "raft", nil, stop)
-	config := TransportConfig{Port: h.port, Book: h.book, Timeout: calm, DiskHangs: neverHangs, Logger: log}
-	votes, entries := raft.StableStore(h.store), raft.LogStore(h.log)
-	if h.released {
-		r := newReleasedTransport(config)
-		h.trans, h.in = r, r.requests
-	} else {
-		d := NewTransport(config)
-		d.CommitSent = func(raft.ServerID, uint64, uint64) {}
-		h.trans, h.in = d, d.requests
-		cache, err := raft.NewLogCache(16, faultyLog{h.log, h})
-		must(t, err)
-		votes, entries = h.newVoteStore(stop), d.LogStore(cache)
-	}
+	config := TransportConfig{Port: h.port, Book: h.book, Timeout: calm, HangTime: patient, Logger: log}
 	c := raft.DefaultConfig()
 	c.LocalID, c.Logger, c.NoLegacyTelemetry = h.id, log, true
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout, c.CommitTimeout = calm, calm, calm, h.all.commitTimeout
 	h.values = &valueList{}
-	h.raft, err = raft.NewRaft(c, h.values, entries, votes, raft.NewDiscardSnapshotStore(), h.trans)
-	must(t, err)
+	if h.released {
+		r := newReleasedTransport(config)
+		h.trans, h.in = r, r.requests
+		h.raft, err = raft.NewRaft(c, h.values, h.log, h.store, raft.NewDiscardSnapshotStore(), r)
+		must(t, err)
+		h.book.raft.Store(h.raft)
+	} else {
+		d := NewTransport(config)
+		d.CommitSent = func(raft.ServerID, uint64, uint64) {}
+		h.trans, h.in = d, d.requests
+		h.adapted, err = Start(c, Parts{
+			Machine: h.values, Log: faultyLog{h.log, h}, Votes: h.newVoteStore(stop), Snapshots: raft.NewDiscardSnapshotStore(), Transport: d,
+		})
+		must(t, err)
+		h.raft = h.adapted.Raft
+	}
 	h.raft.RegisterObserver(raft.NewObserver(nil, false, h.observe))
-	h.book.SetRaft(h.raft)
 	h.end = func() {
 		r := h.raft.Shutdown()
 		h.trans.(io.Closer).Close()
@@ -273,46 +275,44 @@ func (v *valueList) get() map[string]bool {
 func (*valueList) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("there are none") }
 func (*valueList) Restore(io.ReadCloser) error         { return errors.New("there are none") }
 
-// releasedTransport is the transport of commit 2620714: requests for votes come and go with addresses.
-type releasedTransport struct{ *Transport }
+// releasedTransport is the transport of commit 2620714: requests for votes come and go with
+// addresses, and it offers no pipelines of its own.
+type releasedTransport struct {
+	*raft.NetworkTransport
+	requests chan raft.RPC
+	stop     context.CancelFunc
+}
 
 func newReleasedTransport(c TransportConfig) releasedTransport {
-	appends := c.Port.AppendLayer()
-	_ = appends.Close() // it has no pipelines
-	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+	running, stop := context.WithCancel(context.Background())
+	r := releasedTransport{raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		ServerAddressProvider: c.Book, Stream: c.Port.StreamLayer(), MaxPool: transportPool, Timeout: c.Timeout, Logger: c.Logger,
-	})
-	d := &Transport{
-		NetworkTransport: trans, appends: appends, book: c.Book, timeout: c.Timeout, diskHangs: c.DiskHangs,
-		requests: make(chan raft.RPC), turn: make(chan struct{}, 1),
-	}
-	d.running, d.stop = context.WithCancel(context.Background())
-	d.ended.Go(func() {
-		for {
+	}), make(chan raft.RPC), stop}
+	go func() {
+		for running.Err() == nil {
 			select {
-			case rpc := <-trans.Consumer():
-				d.passToRaft(rpc)
-			case <-d.running.Done():
-				return
+			case rpc := <-r.NetworkTransport.Consumer():
+				select {
+				case r.requests <- rpc:
+				case <-running.Done():
+				}
+			case <-running.Done():
 			}
 		}
-	})
-	return releasedTransport{d}
+	}()
+	return r
+}
+
+func (r releasedTransport) Consumer() <-chan raft.RPC { return r.requests }
+
+func (r releasedTransport) Close() error {
+	r.stop()
+	return r.NetworkTransport.Close()
 }
 
 func (r releasedTransport) RequestVote(id raft.ServerID, at raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	return retryStaleConn(func() error { return r.NetworkTransport.RequestVote(id, at, req, resp) })
 }
-
-func (r releasedTransport) AppendEntriesPipeline(id raft.ServerID, at raft.ServerAddress) (raft.AppendPipeline, error) {
-	return r.NetworkTransport.AppendEntriesPipeline(id, at)
-}
-
-func (r releasedTransport) DecodePeer(peer []byte) raft.ServerAddress {
-	return r.NetworkTransport.DecodePeer(peer)
-}
-
-func neverHangs() bool { return false }
 
 // startWithLeader starts all hosts and makes the first one their leader.
 func (e *electorate) startWithLeader() *elector {

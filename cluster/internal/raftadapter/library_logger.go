@@ -34,16 +34,15 @@ var _ hclog.Logger = (*LibraryLogger)(nil)
 
 // ordinary are messages at Warn or Error that belong to ordinary operation.
 var ordinary = map[string]bool{
-	"heartbeat timeout reached, starting election":             true,
-	"Election timeout reached, restarting election":            true,
-	"not part of stable configuration, aborting election":      true,
-	"no known peers, aborting election":                        true,
-	"failed to commit logs":                                    true, // storage.Directory logs it once
-	"failed to take snapshot":                                  true, // cluster.Node logs it
-	"skipping application of old log":                          true,
-	"unable to get address for server, using fallback address": true,
-	"failed to decode incoming command":                        true, // a connection broke, and the host that made it logs that
-	"failed to flush response":                                 true,
+	"heartbeat timeout reached, starting election":        true,
+	"Election timeout reached, restarting election":       true,
+	"not part of stable configuration, aborting election": true,
+	"no known peers, aborting election":                   true,
+	"failed to commit logs":                               true, // storage.Directory logs it once
+	"failed to take snapshot":                             true, // cluster.Node logs it
+	"skipping application of old log":                     true,
+	"failed to decode incoming command":                   true, // a connection broke, and the host that made it logs that
+	"failed to flush response":                            true,
 }
 
 // hintRefusals are the messages of a follower that refuses a hint (commit_hinter.go). If it refuses true entries, the leader logs that too.

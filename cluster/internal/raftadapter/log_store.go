@@ -1,50 +1,126 @@
 package raftadapter
 
 import (
+	"errors"
 	"runtime"
-	"sync"
+	"slices"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
 
-// LogStore returns the store that raft must get together with this transport. It tells the transport of each append.
-func (t *Transport) LogStore(cache *raft.LogCache) raft.LogStore { return logStore{cache, t} }
-
+// logStore is the log as raft gets it. raft copes with an append of commands that fails: a leader
+// steps down, and a follower refuses. It does not cope with these failures:
+//
+//   - A leader uses a new configuration although its append failed. It may later lead a majority
+//     that the other hosts do not know of.
+//   - A follower forgets that it has cut its log if the cut, or the append after it, fails. It then
+//     refuses all entries for good.
+//   - A follower keeps its old log after a snapshot if it cannot find or drop the entries. No later
+//     entry then fits.
+//   - raft panics if it cannot read a committed entry.
+//
+// So raft never sees them. The operation is repeated until it succeeds, and the disk counts as
+// hanging meanwhile.
 type logStore struct {
-	*raft.LogCache
+	cache *raft.LogCache
 	trans *Transport
+
+	wasCut      atomic.Bool               // the end of the log was dropped since the last append
+	appendStart atomic.Pointer[time.Time] // of the append under way; nil: there is none
+	failing     atomic.Int32              // operations that are being repeated
 }
 
-func (s logStore) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.Log{entry}) }
+var (
+	_ raft.LogStore          = (*logStore)(nil)
+	_ raft.MonotonicLogStore = (*logStore)(nil)
+)
+
+// diskRetryPause is the time between two attempts of an operation.
+const diskRetryPause = 250 * time.Millisecond
+
+func (s *logStore) IsMonotonic() bool              { return s.cache.IsMonotonic() }
+func (s *logStore) LastIndex() (uint64, error)     { return s.cache.LastIndex() }
+func (s *logStore) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.Log{entry}) }
+
+func (s *logStore) FirstIndex() (first uint64, err error) {
+	s.repeat(func() error {
+		first, err = s.cache.FirstIndex()
+		return err
+	})
+	return first, nil
+}
 
 // StoreLogs is called by raft's main goroutine.
-func (s logStore) StoreLogs(entries []*raft.Log) error {
-	s.trans.appendGate.setAppending(true)
-	defer s.trans.appendGate.setAppending(false)
+func (s *logStore) StoreLogs(entries []*raft.Log) error {
+	s.appendStart.Store(new(time.Now()))
+	defer s.appendStart.Store(nil)
 	if s.trans.offerEarly(entries) {
 		runtime.Gosched() // the senders run first, on this thread; else they would wait until another thread has woken up
 	}
-	return s.LogCache.StoreLogs(entries)
-}
-
-// appendGate can hold raft's main goroutine in an append to the log. The zero value is ready for use.
-type appendGate struct {
-	mu          sync.Mutex
-	isAppending bool
-}
-
-func (g *appendGate) setAppending(isAppending bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.isAppending = isAppending
-}
-
-// runInAppend calls f if an append is under way, and reports whether it did. The append does not return before f.
-func (g *appendGate) runInAppend(f func()) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.isAppending {
-		f()
+	if s.wasCut.Swap(false) || slices.ContainsFunc(entries, isConfiguration) && s.trans.raft().State() == raft.Leader {
+		s.repeat(func() error { return s.cache.StoreLogs(entries) })
+		return nil
 	}
-	return g.isAppending
+	return s.cache.StoreLogs(entries)
+}
+
+func isConfiguration(l *raft.Log) bool { return l.Type == raft.LogConfiguration }
+
+// DeleteRange drops entries at the start or at the end of the log.
+func (s *logStore) DeleteRange(first, last uint64) error {
+	if end, err := s.cache.LastIndex(); err == nil && last < end {
+		return s.cache.DeleteRange(first, last)
+	}
+	s.repeat(func() error { return s.cache.DeleteRange(first, last) })
+	s.wasCut.Store(true)
+	return nil
+}
+
+// GetLog reads an entry.
+//
+// After raft has dropped its log for a snapshot, it still takes the old last entry for its end. If
+// that is after the snapshot, raft asks for the old entries when it gets others in their place, and
+// without an answer it would refuse these for good. So it gets entries with a term that no leader
+// has. It then drops them and continues.
+func (s *logStore) GetLog(index uint64, entry *raft.Log) (err error) {
+	s.repeat(func() error {
+		if err = s.cache.GetLog(index, entry); errors.Is(err, raft.ErrLogNotFound) {
+			return nil
+		}
+		return err
+	})
+	if err != nil && s.isEmpty() && index > s.trans.raft().AppliedIndex() {
+		*entry = raft.Log{Index: index}
+		return nil
+	}
+	return err
+}
+
+func (s *logStore) isEmpty() bool {
+	last, err := s.cache.LastIndex()
+	return err == nil && last == 0
+}
+
+// repeat repeats an operation until it succeeds. If the transport is closed before, it ends the
+// calling goroutine of raft.
+func (s *logStore) repeat(operation func() error) {
+	if operation() == nil {
+		return
+	}
+	s.failing.Add(1)
+	defer s.failing.Add(-1)
+	for s.trans.pause(diskRetryPause) {
+		if operation() == nil {
+			return
+		}
+	}
+	runtime.Goexit()
+}
+
+// hangs reports whether the disk keeps this host from leading.
+func (s *logStore) hangs() bool {
+	start := s.appendStart.Load()
+	return s.failing.Load() > 0 || start != nil && time.Since(*start) > s.trans.config.HangTime
 }

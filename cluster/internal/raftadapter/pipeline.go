@@ -21,7 +21,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, _ raft.ServerAddress
 	if err != nil {
 		return nil, err
 	}
-	conn, err := t.appends.Dial(address, t.timeout)
+	conn, err := t.appends.Dial(address, t.config.Timeout)
 	if err != nil {
 		return nil, err
 	}
@@ -49,6 +49,7 @@ type pipeline struct {
 	closed     chan struct{}    // closed by Close
 	closeOnce  sync.Once
 	goroutines sync.WaitGroup
+	stored     uint64 // the last entry that the follower has acknowledged; receiveAnswers writes it
 
 	writing  sync.Mutex // held during a write, so that each message follows the one that it was made for
 	buf      []byte
@@ -81,19 +82,43 @@ var errPipelineBroken = errors.New("the follower has refused entries before thes
 
 // AppendEntries sends entries. The answers come through Consumer, one for each message that they took. It returns when only the last message
 // has no answer: raft gathers the entries that come meanwhile into its next message.
+//
+// raft sends one message for each append of its own, however far the follower is behind. So after
+// a full message the pipeline sends the rest of the log too. It leaves the last entries that it sent
+// in req, from which raft learns where to continue.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	part, rest := cutMessage(req)
-	sent, err := p.send(part, resp)
-	for len(rest) > 0 && err == nil {
+	end := p.trans.raft().LastIndex()
+	part, rest := cutMessage(new(*req))
+	isFull := len(req.Entries) == MaxAppendEntries
+	for {
+		sent, err := p.send(part, resp)
+		if err == nil && isFull && len(rest) == 0 {
+			rest, err = p.trans.readEntries(lastIndex(part)+1, end)
+		}
+		if err != nil || len(rest) == 0 {
+			req.Entries = part.Entries
+			return sent, err
+		}
 		part, rest = cutMessage(nextMessage(part, rest))
-		sent, err = p.send(part, new(raft.AppendEntriesResponse))
+		resp = new(raft.AppendEntriesResponse)
 	}
-	return sent, err
+}
+
+// readEntries returns the entries from first to last, or as many of them as one message may have.
+func (t *Transport) readEntries(first, last uint64) (entries []*raft.Log, err error) {
+	for i := first; i <= last && len(entries) < MaxAppendEntries; i++ {
+		entry := new(raft.Log)
+		if err := t.log.cache.GetLog(i, entry); err != nil {
+			return nil, err
+		}
+		entries = append(entries, entry)
+	}
+	return entries, nil
 }
 
 func (p *pipeline) send(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	if p.trans.diskHangs() {
-		return nil, errDiskHangs
+	if err := p.trans.awaitSendable(p.to, req); err != nil {
+		return nil, err
 	}
 	a := &pendingAppend{req: req, resp: resp, start: time.Now(), done: make(chan struct{})}
 	if err := p.writeRequest(a); err != nil {
@@ -124,7 +149,7 @@ func (p *pipeline) write(m appendMessage) error {
 		p.buf = nil // an idle pipeline keeps no large buffer
 	}
 	p.buf = m.encode(p.buf[:0])
-	_ = p.conn.SetWriteDeadline(time.Now().Add(p.trans.timeout)) // fails only if the connection is closed
+	_ = p.conn.SetWriteDeadline(time.Now().Add(p.trans.config.Timeout)) // fails only if the connection is closed
 	if _, err := p.conn.Write(p.buf); err != nil {
 		_ = p.conn.Close() // a part of the message may be missing
 		return err
@@ -146,6 +171,9 @@ func (p *pipeline) receiveAnswers() {
 		if a.err = err; err == nil {
 			*a.resp = decodeAppendAnswer(buf)
 		}
+		if a.resp.Success {
+			p.stored = lastIndex(a.req)
+		}
 		close(a.done)
 		select {
 		case p.answers <- a:
@@ -164,7 +192,7 @@ func (p *pipeline) addUnanswered(a *pendingAppend) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.unanswered = append(p.unanswered, a); len(p.unanswered) == 1 {
-		_ = p.conn.SetReadDeadline(a.start.Add(p.trans.timeout))
+		_ = p.conn.SetReadDeadline(a.start.Add(p.trans.config.Timeout))
 	}
 }
 
@@ -177,7 +205,7 @@ func (p *pipeline) takeUnanswered() *pendingAppend {
 	}
 	a, deadline := p.unanswered[0], time.Time{}
 	if p.unanswered = slices.Delete(p.unanswered, 0, 1); len(p.unanswered) > 0 {
-		deadline = time.Now().Add(p.trans.timeout)
+		deadline = time.Now().Add(p.trans.config.Timeout)
 	}
 	_ = p.conn.SetReadDeadline(deadline)
 	return a
@@ -193,10 +221,22 @@ func (p *pipeline) countUnanswered() int {
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
 
 // Close ends the connection and waits for the goroutines of the pipeline.
+//
+// raft repeats the entries without an answer only at its next append, or after CommitTimeout. So
+// the leader appends an empty entry.
 func (p *pipeline) Close() error {
 	p.closeOnce.Do(func() { close(p.closed) })
 	p.trans.pipelines.remove(p)
 	err := p.conn.Close()
 	p.goroutines.Wait()
+	if p.trans.running.Err() != nil { // logStore may have ended the goroutine of raft that ends the taker of the answers
+		select {
+		case p.answers <- &pendingAppend{req: new(raft.AppendEntriesRequest), resp: new(raft.AppendEntriesResponse)}:
+		default:
+		}
+	}
+	if r := p.trans.raft(); r.State() == raft.Leader && p.stored < r.LastIndex() && p.trans.book.isConfigured(p.to) {
+		r.Barrier(time.Millisecond) // if raft has no room for it, an append is coming anyway
+	}
 	return err
 }

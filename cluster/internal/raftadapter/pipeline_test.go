@@ -48,7 +48,7 @@ func TestPipelineEndsAtARefusal(t *testing.T) {
 func TestPipelineChecksMessages(t *testing.T) {
 	p, from, to := openPipeline(t)
 	req := from.messageAfter(1, 1)
-	req.Entries[0].Type = raft.LogConfiguration // without data: raft would panic
+	req.Entries[0].Type = 77 // raft would panic
 	_, err := p.AppendEntries(req, new(raft.AppendEntriesResponse))
 	must(t, err)
 	if a := <-p.Consumer(); a.Error() == nil || a.Response().Success || to.raft.LastIndex() != 1 {

@@ -17,10 +17,17 @@ var ErrMalformed = errors.New("the message is malformed")
 const maxTerms = 1 << 32
 
 func (t *Transport) checkTerm(term uint64) error {
-	if now := t.book.term(); term > now && term-now > maxTerms {
+	if now := t.raft().CurrentTerm(); term > now && term-now > maxTerms {
 		return fmt.Errorf("%w: term %d, where this host knows of term %d", ErrMalformed, term, now)
 	}
 	return nil
+}
+
+func (t *Transport) checkCandidate(id []byte, term uint64) error {
+	if len(id) == 0 {
+		return fmt.Errorf("%w: a candidate without an ID", ErrMalformed)
+	}
+	return t.checkTerm(term)
 }
 
 // validateRequest returns an error if a request is malformed.
@@ -32,9 +39,9 @@ func (t *Transport) validateRequest(command any) error {
 		}
 		return t.checkTerm(r.Term)
 	case *raft.RequestVoteRequest:
-		return t.checkTerm(r.Term)
+		return t.checkCandidate(r.ID, r.Term)
 	case *raft.RequestPreVoteRequest:
-		return t.checkTerm(r.Term)
+		return t.checkCandidate(r.ID, r.Term)
 	case *raft.InstallSnapshotRequest:
 		if r.SnapshotVersion != raft.SnapshotVersionMax || r.Size < 0 || r.LastLogIndex == 0 || r.ConfigurationIndex > r.LastLogIndex ||
 			r.LastLogTerm > r.Term {

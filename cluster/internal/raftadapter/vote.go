@@ -1,8 +1,6 @@
 package raftadapter
 
 import (
-	"fmt"
-
 	"github.com/hashicorp/raft"
 )
 
@@ -15,7 +13,7 @@ import (
 //
 // So the raft of a host never sees an address for a candidate:
 //
-//   - The Addr of an incoming request is replaced by its ID (nameCandidate).
+//   - The Addr of an incoming request is replaced by its ID (correctVoteRequest).
 //   - The Addr of an outgoing request is this host's ID (RequestVote), for voters that run the first release. Its address goes into
 //     Candidate, which they do not read then.
 //   - This host's vote for itself is stored with its ID (storage.VoteStore).
@@ -47,30 +45,53 @@ type voteRequest struct {
 	LeadershipTransfer        bool
 }
 
-// nameCandidate makes a request for a vote, or for a pre-vote, name its sender by ID. It notes the address that the request tells.
-func (t *Transport) nameCandidate(command any) error {
-	var header *raft.RPCHeader
-	var address []byte
-	switch r := command.(type) {
-	case *raft.RequestVoteRequest:
-		header, address = &r.RPCHeader, (*voteRequest)(r).Candidate
-	case *raft.RequestPreVoteRequest:
-		header, address = &r.RPCHeader, r.Addr
-	default:
-		return nil
+// correctVoteRequest makes a request for a vote name its sender by ID, and notes the address that
+// it tells.
+//
+// It also hides the ID from raft's check of the configuration. raft refuses a candidate that has no
+// vote in the voter's own configuration. That one is old if the voter was away while others got
+// their votes, and only a leader can change it. A living majority would then elect no leader.
+func (t *Transport) correctVoteRequest(r *raft.RequestVoteRequest) {
+	t.book.noteAddress(string(r.ID), string((*voteRequest)(r).Candidate))
+	r.Addr, r.ID = r.ID, nil
+}
+
+// correctPreVoteRequest makes a request for a pre-vote name its sender by ID. raft still refuses a
+// candidate that it does not know, but the elections of StartElection need no pre-vote.
+func (t *Transport) correctPreVoteRequest(r *raft.RequestPreVoteRequest) {
+	t.book.noteAddress(string(r.ID), string(r.Addr))
+	r.Addr = r.ID
+}
+
+// RequestVote asks another host for its vote. It names this host by its ID. raft takes over the term of the answer.
+func (t *Transport) RequestVote(id raft.ServerID, at raft.ServerAddress, req *raft.RequestVoteRequest,
+	resp *raft.RequestVoteResponse) error {
+	defer func() {
+		if t.VoteAnswered != nil {
+			t.VoteAnswered(id, req.Term, resp.Granted)
+		}
+	}()
+	named := *req // a copy, since raft reads req meanwhile
+	named.Addr = req.ID
+	if err := retryStaleConn(func() error { return t.NetworkTransport.RequestVote(id, at, &named, resp) }); err != nil {
+		return err
 	}
-	if len(header.ID) == 0 {
-		return fmt.Errorf("%w: a candidate without an ID", ErrMalformed)
+	return t.checkTerm(resp.Term)
+}
+
+// RequestPreVote asks another host whether it would give its vote.
+func (t *Transport) RequestPreVote(id raft.ServerID, at raft.ServerAddress, req *raft.RequestPreVoteRequest,
+	resp *raft.RequestPreVoteResponse) error {
+	if err := retryStaleConn(func() error { return t.NetworkTransport.RequestPreVote(id, at, req, resp) }); err != nil {
+		return err
 	}
-	t.book.noteAddress(string(header.ID), string(address))
-	header.Addr = header.ID
-	return nil
+	return t.checkTerm(resp.Term)
 }
 
 // DecodePeer returns the address of a leader or candidate. A candidate is named by its ID, and raft compares the result with the leader's
 // address: while it has a leader, it refuses its vote to all others.
 func (t *Transport) DecodePeer(peer []byte) raft.ServerAddress {
-	if l := t.book.Leader(); l.ID != "" && string(l.ID) == string(peer) {
+	if l := t.Leader(); l.ID != "" && string(l.ID) == string(peer) {
 		return l.Address
 	}
 	return t.NetworkTransport.DecodePeer(peer)

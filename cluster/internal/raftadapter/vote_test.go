@@ -98,7 +98,7 @@ func TestVotesAreStoredByID(t *testing.T) {
 		}
 	}
 	// A host that has no leader may be asked by any; this one has, and refuses all others.
-	fixture.Eventually(t, "the voter follows", func() bool { return voter.book.Leader().ID == candidate.id })
+	fixture.Eventually(t, "the voter follows", func() bool { return voter.adapted.Leader().ID == candidate.id })
 	if got, want := voter.trans.DecodePeer([]byte(candidate.id)), at(candidate.ip); got != want {
 		t.Errorf("the leader as a candidate is %s, want %s", got, want)
 	}
@@ -132,29 +132,33 @@ func TestVoteIsStoredWhole(t *testing.T) {
 	must(t, vote(v, 6, "y"))
 }
 
-// TestHeartbeatOfANewTermWaitsForRaft: only one goroutine begins terms, or a host that has voted in one could fall back to the
-// term before.
-func TestHeartbeatOfANewTermWaitsForRaft(t *testing.T) {
-	e := newElectorate(t, 2)
+// Only raft's main goroutine changes term and role. While it is busy, heartbeats are answered all
+// the same, and count as contact.
+func TestHeartbeatsWaitForRaftsMainGoroutine(t *testing.T) {
+	e := newElectorate(t, 3)
 	leader, follower := e.hosts[0], e.hosts[1]
 	leader.start(leader.ip, patient)
 	follower.start(follower.ip, patient)
 	e.tell(leader)
-	beside := 0 // heartbeats that do not go by raft's main goroutine
-	follower.trans.(*Transport).SetHeartbeatHandler(func(rpc raft.RPC) {
-		beside++
-		rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
+	began, end := follower.hangNextAppend()
+	appended := make(chan error, 1)
+	go func() {
+		appended <- leader.trans.AppendEntries(follower.id, at(follower.ip), leader.messageAfter(1, 1), new(raft.AppendEntriesResponse))
+	}()
+	<-began
+	leader.sendHeartbeat(follower, 5)
+	if term := follower.raft.CurrentTerm(); term != 2 {
+		t.Errorf("the term has become %d while raft's main goroutine appends in term 2", term)
+	}
+	if follower.adapted.LastContact().IsZero() {
+		t.Error("the heartbeat does not count as contact")
+	}
+	end(nil)
+	must(t, <-appended)
+	fixture.Eventually(t, "the new term", func() bool {
+		leader.sendHeartbeat(follower, 5)
+		return follower.raft.CurrentTerm() == 5
 	})
-	for i, term := range []uint64{5, 5, 6} {
-		req := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(at(leader.ip))}, Term: term}
-		var resp raft.AppendEntriesResponse
-		if must(t, leader.trans.AppendEntries(follower.id, at(follower.ip), req, &resp)); !resp.Success || follower.raft.CurrentTerm() != term {
-			t.Errorf("heartbeat %d: %+v, and the follower is in term %d, want %d", i, resp, follower.raft.CurrentTerm(), term)
-		}
-	}
-	if beside != 1 {
-		t.Errorf("%d heartbeats went beside raft's main goroutine, want that one which changed nothing", beside)
-	}
 }
 
 // TestDeposedLeaderAppendsNothing: a leader hears of its successor by a heartbeat while raft's main goroutine waits for work. An entry that it
@@ -162,8 +166,11 @@ func TestHeartbeatOfANewTermWaitsForRaft(t *testing.T) {
 func TestDeposedLeaderAppendsNothing(t *testing.T) {
 	e := newElectorate(t, 3)
 	old, successor := e.startWithLeader(), e.hosts[1]
-	last := old.raft.LastIndex()
-	successor.sendHeartbeat(old, old.raft.CurrentTerm()+1)
+	last, term := old.raft.LastIndex(), old.raft.CurrentTerm()+1
+	fixture.Eventually(t, "the successor's term", func() bool {
+		successor.sendHeartbeat(old, term)
+		return old.raft.CurrentTerm() == term
+	})
 	if err := old.raft.Apply([]byte("stale"), 0).Error(); err == nil {
 		t.Error("a deposed leader commits an entry")
 	}
@@ -182,7 +189,7 @@ func TestLeaderWithHangingDiskStepsDown(t *testing.T) {
 	proposal := old.raft.Apply([]byte("slow"), 0)
 	<-began
 	successor.sendHeartbeat(old, term+1)
-	if role := old.raft.State(); role != raft.Follower {
+	if role := old.adapted.State(); role != raft.Follower {
 		t.Errorf("after the heartbeat of its successor the host is %v", role)
 	}
 	end(nil)

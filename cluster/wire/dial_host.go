@@ -1,0 +1,50 @@
+package wire
+
+import (
+	"context"
+	"errors"
+	"fmt"
+)
+
+// dialHost dials all addresses at which a host may be, at the same time. It returns the first
+// connection on which that host answers. So an address that the host has left costs no time, even
+// if nothing answers there.
+func dialHost(ctx context.Context, host string, addresses []string, dial func(context.Context, string) (*Conn, error)) (*Conn, error) {
+	if len(addresses) == 0 {
+		return nil, fmt.Errorf("the address of host %s is not known", host)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type attempt struct {
+		conn *Conn
+		err  error
+	}
+	attempts := make(chan attempt)
+	for _, address := range addresses {
+		go func() {
+			c, err := dial(ctx, address)
+			if err == nil && c.peer.Host != host {
+				_ = c.Close() // it was not used
+				err = fmt.Errorf("connect to %s: expected host %s, but host %s answers", address, host, c.peer.Host)
+			}
+			attempts <- attempt{c, err}
+		}()
+	}
+	var first *Conn
+	var errs []error
+	for range addresses {
+		switch a := <-attempts; {
+		case a.err != nil:
+			errs = append(errs, a.err)
+		case first == nil:
+			first = a.conn
+			cancel()
+		default:
+			_ = a.conn.Close() // it was not used
+		}
+	}
+	if first == nil {
+		return nil, errors.Join(errs...)
+	}
+	return first, nil
+}
