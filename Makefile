@@ -6,6 +6,8 @@ SBIN       ?= /sbin
 LINTER      = github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
 FUZZTIME   ?= 1m
 SEEDS      ?= 20000
+CLUSTER_SEEDS ?= 2000
+REMOVE     ?= .
 CHAOS      ?= 10
 PEERS      ?=
 LIBDLM     ?= build/libdlm
@@ -57,8 +59,16 @@ fuzz: ## every fuzz target for FUZZTIME (1m)
 	done
 
 .PHONY: sim-long
-sim-long: ## the simulation with SEEDS (20000) seeds
+sim-long: sim-cluster ## both simulations: that of the cluster, and that of the locks with SEEDS (20000) seeds
 	LOCKFS_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -timeout 0 -run TestSim -v ./lockd/sim
+
+.PHONY: sim-cluster
+sim-cluster: ## the real consensus code in simulated time, with CLUSTER_SEEDS (2000) seeds of random faults
+	LOCKFS_CLUSTER_SEEDS=$(CLUSTER_SEEDS) $(GO) test -count=1 -timeout 0 -run TestRandomFaults -v ./cluster
+
+.PHONY: sim-corrections
+sim-corrections: ## that simulation without each correction of raft whose name matches REMOVE (all): it must notice
+	LOCKFS_CLUSTER_REMOVE='$(REMOVE)' LOCKFS_CLUSTER_SEEDS=$(CLUSTER_SEEDS) $(GO) test -count=1 -timeout 0 -run TestRemovedCorrections -v ./cluster
 
 .PHONY: chaos
 chaos: ## leaders killed, daemons taken over and killed, trees stormed, slots fought for and names watched on several hosts, CHAOS (10) times as often as make test does

@@ -124,6 +124,7 @@ unset LOCKFS_TEST_BINARY
 tests memory -count=1 -timeout 20m -vet=off -parallel 4 -run "^($own)\$" ./tests/mount
 tests pure -count=1 -timeout 20m -vet=off $(go list ./lockd/... | grep -E "$pure")
 tests race -count=1 -timeout 20m -vet=off -race $(go list ./lockd/... ./fs/... ./cmd/... ./cluster/... | grep -vE "$pure|/cluster$")
+step sim-cluster make sim-cluster CLUSTER_SEEDS=40
 step manifests env --chdir=tests/kubernetes go test -count=1 ./...
 joined cluster
 joined lint

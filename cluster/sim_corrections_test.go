@@ -1,0 +1,115 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// removal takes one correction out of the source.
+type removal struct {
+	name  string
+	file  string
+	edits []string // pairs of a text that the file has once, and what replaces it
+}
+
+const adapter = "internal/raftadapter/"
+
+var removals = []removal{
+	{"late snapshot", adapter + "install_snapshot.go", []string{
+		"case req.LastLogIndex <= committed, err == nil && last.Term == req.LastLogTerm:", "case false:"}},
+	{"own snapshot", adapter + "install_snapshot.go", []string{
+		"takeTurn(t.running, t.snapshotTurn)", "error(nil)", "defer func() { <-t.snapshotTurn }()", ""}},
+	{"stalled snapshot", adapter + "install_snapshot.go", []string{"r.limit, r.stalled", "time.Hour, r.stalled"}},
+	{"failed configuration", adapter + "log_store.go", []string{"|| slices.ContainsFunc", "|| false && slices.ContainsFunc"}},
+	{"failed cut", adapter + "log_store.go", []string{"s.wasCut.Store(true)", ""}},
+	{"failed read", adapter + "log_store.go", []string{"errors.Is(err, raft.ErrLogNotFound)", "!errors.Is(err, nil)"}},
+	{"old end of the log", adapter + "log_store.go", []string{"err != nil && s.isEmpty()", "false && s.isEmpty()"}},
+	{"hanging disk", adapter + "append_entries.go", []string{"case t.log.hangs():", "case false:"}},
+	{"commit index", adapter + "append_entries.go", []string{"if r.LeaderCommitIndex <= last {", "if true {"}},
+	{"committed entries", adapter + "append_entries.go", []string{"if r.PrevLogEntry > committed {", "if true {"}},
+	{"pause after errors", adapter + "append_entries.go", []string{"if err == nil || len(req.Entries) == 0", "if true || len(req.Entries) == 0"}},
+	{"later term", adapter + "append_entries.go", []string{"if term > t.raft().CurrentTerm() {", "if false {"}},
+	{"vote taken early", adapter + "append_entries.go", []string{"t.takesVoteEarly(to, req);", "false;"}},
+	{"follower behind", adapter + "pipeline.go", []string{"len(req.Entries) == MaxAppendEntries", "false"}},
+	{"broken pipeline", adapter + "pipeline.go", []string{"r.Barrier(time.Millisecond)", ""}},
+	{"heartbeats", adapter + "heartbeat.go", []string{
+		"SetHeartbeatHandler(func(raft.RPC)) {}", "SetHeartbeatHandler(f func(raft.RPC)) { go func() { t.pause(1); t.NetworkTransport.SetHeartbeatHandler(f) }() }"}},
+	{"vote by address", adapter + "vote.go", []string{"r.Addr, r.ID = r.ID, nil", "r.Addr, r.ID = (*voteRequest)(r).Candidate, nil"}},
+	{"old configuration", adapter + "vote.go", []string{"r.Addr, r.ID = r.ID, nil", "r.Addr = r.ID"}},
+	{"broken connection", adapter + "transport.go", []string{"if !isStaleConn(err) {", "if true {"}},
+	{"verified leader", adapter + "raft.go", []string{"r.Await(r.Barrier(0))", "r.Await(r.Raft.VerifyLeader())"}},
+	{"transfer", adapter + "transfer.go", []string{"go r.handOver(ctx, term, voters)", "r.Raft.LeadershipTransfer()"}},
+	{"late transfer", adapter + "requests.go", []string{"t.checkTransfer(r)", "error(nil)"}},
+	{"working majority", adapter + "writers.go", []string{"if count <= 0 {", "if true {"}},
+	{"several addresses", adapter + "address_book.go", []string{"[]string{s.heard, s.told, s.listed}", "[]string{cmp.Or(s.told, s.listed, s.heard)}"}},
+	{"failing leader", "election.go", []string{"len(voters) == 1 ||", "true ||"}},
+	{"unknown vote", "election.go", []string{"&clusterpb.VacantAnswer{Missed: missed}", "&clusterpb.VacantAnswer{Missed: missed && slices.Contains(n.voters(), raft.ServerID(n.id()))}"}},
+	{"vote before removal", "leave.go", []string{"n.demoteLocked(id)", "n.checkQuorumWithout(id)"}},
+	{"recovered entries", "storage/disk_log.go", []string{"s.end > 0 || s.torn", "s.torn"}},
+	{"whole vote", "storage/vote_store.go", []string{
+		"v.term = value\n\t\treturn nil", "v.term = value", "if v.term <= voted {", "if v.term < voted {"}},
+}
+
+// TestRemovedCorrections checks that each removal fits the source. For those whose names match
+// LOCKFS_CLUSTER_REMOVE, it also builds the simulation without the correction, and runs seeds until
+// one fails. It is an error if none of LOCKFS_CLUSTER_SEEDS does: the simulation then lacks a fault.
+func TestRemovedCorrections(t *testing.T) {
+	pattern := os.Getenv("LOCKFS_CLUSTER_REMOVE")
+	for _, r := range removals {
+		source := r.apply(t)
+		if pattern != "" && regexp.MustCompile(pattern).MatchString(r.name) {
+			t.Run(r.name, func(t *testing.T) { r.runUntilNoticed(t, r.build(t, source)) })
+		}
+	}
+}
+
+// apply returns the source without the correction.
+func (r removal) apply(t *testing.T) string {
+	b, err := os.ReadFile(r.file)
+	must(t, err)
+	for i := 0; i < len(r.edits); i += 2 {
+		if n := strings.Count(string(b), r.edits[i]); n != 1 {
+			t.Errorf("%s: %s has %q %d times", r.name, r.file, r.edits[i], n)
+		}
+	}
+	return strings.NewReplacer(r.edits...).Replace(string(b))
+}
+
+// build returns the path of a test program that has another source in place of the file.
+func (r removal) build(t *testing.T, source string) string {
+	dir := t.TempDir()
+	changed, overlay, program := filepath.Join(dir, "changed.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "test")
+	replace, err := json.Marshal(map[string]any{"Replace": map[string]string{r.file: changed}})
+	must(t, err)
+	must(t, os.WriteFile(overlay, replace, 0o600))
+	must(t, os.WriteFile(changed, []byte(source), 0o600))
+	if out, err := exec.Command("go", "test", "-c", "-vet=off", "-ldflags=-w", "-overlay", overlay, "-o", program).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	return program
+}
+
+func (r removal) runUntilNoticed(t *testing.T, program string) {
+	ctx, notice := context.WithCancel(t.Context())
+	defer notice()
+	var once sync.Once
+	first, count := numberOf(t, "LOCKFS_CLUSTER_FIRST", 1), numberOf(t, "LOCKFS_CLUSTER_SEEDS", 1000)
+	runSeeds(ctx, program, first, count, func(seed uint64, log []byte) {
+		once.Do(func() {
+			notice()
+			keepLog(t, "without "+r.name, log)
+			fmt.Printf("without %q: seed %d: %s\n", r.name, seed, firstFailure(log))
+		})
+	})
+	if ctx.Err() == nil {
+		t.Errorf("%d seeds pass without the correction", count)
+	}
+}

@@ -1,0 +1,310 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/simnet"
+)
+
+// simDaemon is the daemon of a simulated host, from its start over any number of take-overs to its
+// end. In place of lockd it keeps a session and writes.
+//
+// Goroutines cannot be killed. A killed daemon is cut off from the network and from the disk of
+// the next one, and stops in the background. Nothing counts that it does meanwhile.
+type simDaemon struct {
+	sim     *simulation
+	name    string
+	config  Config
+	disk    *simDisk
+	process *simnet.Process
+
+	node     atomic.Pointer[Node] // nil: it starts, or has ended
+	isKilled atomic.Bool
+	stop     context.CancelFunc
+	takeOver chan struct{} // capacity 1
+	ended    chan struct{}
+
+	seen raftProgress // at the last checkRaft
+
+	mu          sync.Mutex
+	view        *state.View // the last one that the node has told
+	applied     uint64      // the last entry that the node has told
+	isSuspended bool        // the view goes to the next run
+	opening     uint64      // the nonce of the session that it asks for
+	openingSent time.Time
+	session     uint64 // 0: it has none
+	leaseEnd    time.Time
+}
+
+// simLease returns how long a lease lasts, as lockd has it.
+func simLease(ttl time.Duration) time.Duration { return ttl - ttl/40 }
+
+// run is the daemon's goroutine.
+func (d *simDaemon) run(ctx context.Context) {
+	defer close(d.ended)
+	defer d.process.Kill()
+	for c := d.config; ; {
+		c.gossipTransport = d.process.ListenGossip(c.Gossip)
+		c.listenTCP = func(bind string) (net.Listener, error) { return d.process.Listen(bind, nil), nil }
+		c.dial, c.fault, c.deschedule = d.process.Dial, d.disk.operate, d.sim.deschedule
+		node, err := Open(c)
+		if err == nil {
+			c.Continue, err = d.serve(ctx, node)
+			d.disk.setClosing(true)
+			err = errors.Join(err, node.Close())
+			d.disk.setClosing(false)
+		}
+		_, hasFailed := d.disk.condition()
+		switch {
+		case err == nil, d.isKilled.Load(), errors.Is(err, ErrRemoved):
+		case !hasFailed || errors.Is(err, storage.ErrDamaged):
+			d.sim.fail("%s cannot go on: %v", d.name, err)
+		default:
+			d.sim.logf("%s ends: %v", d.name, err)
+		}
+		if err != nil || c.Continue == nil {
+			return
+		}
+	}
+}
+
+// serve runs a node until it must end. It returns what the next run continues with, if there is one.
+func (d *simDaemon) serve(ctx context.Context, node *Node) (*Continuation, error) {
+	d.mu.Lock()
+	d.isSuspended = false
+	d.mu.Unlock()
+	if name := d.disk.findUnsynced(); name != "" && node.data.IsLogOnDisk() {
+		d.sim.fail("%s would acknowledge entries of %s that a power failure can take", d.name, name)
+	}
+	d.checkVote(node)
+	if err := node.Start(d); err != nil {
+		return nil, err
+	}
+	node.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
+		if o.Data == raft.Leader && !d.isKilled.Load() {
+			d.checkNewLeader(node)
+		} else if req, is := o.Data.(raft.RequestVoteRequest); is {
+			d.sim.history.noteRequest(string(req.Addr), req.Term)
+		}
+		return false
+	}))
+	d.node.Store(node)
+	defer d.node.Store(nil)
+	renew, write := time.NewTicker(d.sim.options.ttl/10), time.NewTimer(0)
+	defer renew.Stop()
+	defer write.Stop()
+	for {
+		select {
+		case <-renew.C:
+			d.keepSession(node)
+		case <-write.C:
+			if pause := time.Duration(d.sim.writePause.Load()); pause > 0 && node.IsReady() {
+				d.write(node, nil)
+				write.Reset(rand.N(2 * pause))
+			} else {
+				write.Reset(time.Second)
+			}
+		case <-d.takeOver:
+			return d.handOver(node)
+		case <-node.Failed():
+			return nil, node.Err()
+		case <-ctx.Done():
+			if d.isKilled.Load() {
+				node.fail(os.ErrProcessDone) // so that it ends soon
+			}
+			return nil, nil
+		}
+	}
+}
+
+// raftProgress has the numbers that never fall in one raft.
+type raftProgress struct {
+	node                    *Node
+	term, applied, snapshot uint64
+}
+
+// checkRaft checks that a raft has not gone back, and has the members that its log says. The driver
+// calls it.
+func (d *simDaemon) checkRaft(n *Node) {
+	was, now := d.seen, d.seen
+	now.node, now.term, now.applied = n, n.raft.CurrentTerm(), n.raft.AppliedIndex()
+	if now != was { // the rest costs more
+		now.snapshot, _ = strconv.ParseUint(n.raft.Stats()["last_snapshot_index"], 10, 64) // raft writes numbers
+	}
+	if d.seen = now; was.node == n && (now.term < was.term || now.applied < was.applied || now.snapshot < was.snapshot) {
+		d.sim.fail("%s goes back from term %d, entry %d and snapshot %d to %d, %d and %d", d.name,
+			was.term, was.applied, was.snapshot, now.term, now.applied, now.snapshot)
+	}
+	if now.applied > 0 && now.applied == n.raft.LastIndex() {
+		d.sim.history.noteMembers(d.name, now.applied, n.book.Configured())
+	}
+}
+
+// checkVote checks that the stored vote is for a host that has asked for it.
+func (d *simDaemon) checkVote(n *Node) {
+	term, _ := n.data.Store.GetUint64([]byte("LastVoteTerm")) // 0 if it cannot be read
+	candidate, _ := n.data.Store.Get([]byte("LastVoteCand"))
+	if term > 0 && string(candidate) != n.id() && !d.isKilled.Load() && !d.sim.history.hasAsked(string(candidate), term) {
+		d.sim.fail("%s has a vote for %q in term %d, which never asked for it", d.name, candidate, term)
+	}
+}
+
+// checkNewLeader checks a node that has just won an election.
+func (d *simDaemon) checkNewLeader(node *Node) {
+	s, term := d.sim, node.raft.CurrentTerm()
+	s.history.noteLeader(d.name, term, node.logEnd().index)
+	if !slices.Contains(node.voters(), raft.ServerID(node.id())) {
+		s.fail("%s leads without a vote", d.name)
+	}
+	if former := s.lastLeader.Swap(d); former != nil && former != d {
+		s.goroutines.Go(func() {
+			n := former.node.Load()
+			if n != nil && n.raft.VerifyLeader() == nil && n.raft.CurrentTerm() < term && !former.isKilled.Load() {
+				s.fail("%s is sure that it leads, after %s was elected", former.name, d.name)
+			}
+		})
+	}
+}
+
+// handOver prepares the end of a node whose next run keeps the state and the session.
+func (d *simDaemon) handOver(node *Node) (*Continuation, error) {
+	node.PrepareHandover()
+	d.mu.Lock()
+	d.isSuspended = true
+	view := d.view
+	d.applied = view.Index()
+	d.mu.Unlock()
+	node.handsOver.Store(true)
+	s, err := copyState(view)
+	return &Continuation{State: s}, err
+}
+
+// write proposes an entry that all hosts can tell from every other one. done may be nil.
+func (d *simDaemon) write(node *Node, done func(error)) {
+	number, began := d.sim.nonces.Add(1), time.Now()
+	node.Propose(sessionEntry(fmt.Sprint("write", number), number, time.Second), func(err error) {
+		if err == nil && !d.isKilled.Load() {
+			d.sim.history.noteAcknowledged(d.name, number, began)
+		}
+		if done != nil {
+			done(err)
+		}
+	})
+}
+
+func sessionEntry(host string, nonce uint64, ttl time.Duration) []byte {
+	command := openSession(host, nonce)
+	command.GetOpenSession().Ttl = int64(ttl)
+	return state.EncodeEntry([]*statepb.Command{command})
+}
+
+// keepSession renews the session if that is due, or asks for one.
+func (d *simDaemon) keepSession(node *Node) {
+	ttl := d.sim.options.ttl
+	d.mu.Lock()
+	left := time.Until(d.leaseEnd)
+	if left <= 0 {
+		d.session = 0
+	}
+	session := d.session
+	if session == 0 {
+		d.opening, d.openingSent = d.sim.nonces.Add(1), time.Now()
+	}
+	nonce := d.opening
+	d.mu.Unlock()
+	switch {
+	case !node.IsReady():
+	case session == 0:
+		node.Propose(sessionEntry(d.name, nonce, ttl), nil)
+	case left <= simLease(ttl)-ttl/5:
+		node.Renew(session, time.Now().UnixNano())
+	}
+}
+
+// RenewLease extends a lease that has not ended.
+func (d *simDaemon) RenewLease(session uint64, stamp int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if session == d.session && time.Now().Before(d.leaseEnd) {
+		d.setLease(time.Unix(0, stamp))
+	}
+}
+
+// setLease lets the lease count from a time. The caller holds mu.
+func (d *simDaemon) setLease(start time.Time) {
+	if end := start.Add(simLease(d.sim.options.ttl)); end.After(d.leaseEnd) && !d.isKilled.Load() {
+		d.leaseEnd = end
+		d.sim.history.noteLease(d.session, end)
+	}
+}
+
+func (d *simDaemon) Applied(index uint64, changes []state.Change, view *state.View) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.isKilled.Load() {
+		return
+	}
+	d.sim.history.noteState(d.name, view)
+	if d.isSuspended {
+		d.sim.history.noteApplied(d.name, index, index, changes)
+		return
+	}
+	if index <= d.applied {
+		d.sim.fail("%s applies entry %d after entry %d", d.name, index, d.applied)
+	}
+	d.sim.history.noteApplied(d.name, d.applied, index, changes)
+	d.view, d.applied = view, index
+	for _, c := range changes {
+		if c.Kind == state.SessionOpened && c.Code == state.OK && c.Nonce == d.opening {
+			d.session = c.Session
+			d.setLease(d.openingSent)
+		}
+	}
+}
+
+func (d *simDaemon) Restored(view *state.View) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.isKilled.Load() || d.isSuspended {
+		return
+	}
+	if d.view != nil && view.Index() < d.view.Index() {
+		d.sim.fail("%s goes back from entry %d to entry %d", d.name, d.view.Index(), view.Index())
+	}
+	d.sim.history.noteState(d.name, view)
+	d.view, d.applied = view, view.Index()
+}
+
+// currentSession returns the session, or 0 if the lease has ended.
+func (d *simDaemon) currentSession() uint64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if time.Now().After(d.leaseEnd) {
+		return 0
+	}
+	return d.session
+}
+
+func (d *simDaemon) hasEnded() bool {
+	select {
+	case <-d.ended:
+		return true
+	default:
+		return false
+	}
+}

@@ -1,0 +1,240 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/lockfs/lockfs/cluster/storage"
+)
+
+// simDisk is the disk of a simulated host, as one process uses it. The files are real. The disk
+// gives operations their time, lets them fail, and knows which bytes of the log would outlast a
+// power failure.
+type simDisk struct {
+	dir     string
+	latency time.Duration // the most that an operation takes
+
+	mu        sync.Mutex
+	trouble   diskTrouble
+	changed   chan struct{} // closed and replaced when trouble changes
+	trap      *diskTrap
+	hasFailed bool // some operation has failed
+	isClosing bool // the disk works: a node would give up on it, and leave goroutines behind
+	isLeft    bool // the process was killed; what it still does has no effect on the next one
+	reads     int  // of entries
+	segments  map[string]*segmentOnDisk
+}
+
+// diskTrouble is the state of a disk.
+type diskTrouble string
+
+const (
+	diskWorks      diskTrouble = ""
+	diskHangs      diskTrouble = "hangs"
+	diskIsFull     diskTrouble = "is full"
+	diskFails      diskTrouble = "fails"
+	diskFailsWrite diskTrouble = "cannot write the log"
+	diskFailsSync  diskTrouble = "cannot sync the log"
+	diskFailsRead  diskTrouble = "cannot read the log"
+	diskFailsOpen  diskTrouble = "cannot open a segment"
+)
+
+// errorOf returns the error that the trouble gives an operation.
+func (t diskTrouble) errorOf(kind storage.OperationKind) error {
+	switch {
+	case t == diskIsFull && (kind == storage.OpAllocate || kind == storage.OpSnapshot):
+		return syscall.ENOSPC
+	case t == diskFails, t == diskFailsWrite && kind == storage.OpWrite, t == diskFailsSync && kind == storage.OpSync,
+		t == diskFailsRead && kind == storage.OpRead, t == diskFailsOpen && kind == storage.OpOpen:
+		return syscall.EIO
+	}
+	return nil
+}
+
+// diskTrap lets something happen just before the next operation of some sort.
+type diskTrap struct {
+	matches func(storage.Operation) bool
+	spring  func()
+}
+
+// segmentOnDisk is a file of the log.
+type segmentOnDisk struct {
+	durable []byte      // its beginning, as the disk has it; zeros follow
+	dirty   []diskWrite // what the next sync writes
+}
+
+type diskWrite struct {
+	offset int64
+	data   []byte
+}
+
+func newSimDisk(dir string, latency time.Duration) *simDisk {
+	return &simDisk{dir: dir, latency: latency, changed: make(chan struct{}), segments: map[string]*segmentOnDisk{}}
+}
+
+func (d *simDisk) setTrouble(t diskTrouble) { d.change(func() { d.trouble = t }) }
+func (d *simDisk) setClosing(is bool)       { d.change(func() { d.isClosing = is }) }
+
+func (d *simDisk) change(f func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	f()
+	close(d.changed)
+	d.changed = make(chan struct{})
+}
+
+func (d *simDisk) setTrap(t *diskTrap) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.trap = t
+}
+
+// condition returns the trouble, and whether an operation has ever failed.
+func (d *simDisk) condition() (trouble diskTrouble, hasFailed bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.trouble, d.hasFailed
+}
+
+func (d *simDisk) countReads() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.reads
+}
+
+// operate is the storage.Fault.
+func (d *simDisk) operate(op storage.Operation) error {
+	if op.Kind != storage.OpOpen && op.Kind != storage.OpRead {
+		d.wait(op)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.isLeft {
+		return nil
+	}
+	var err error
+	if !d.isClosing {
+		err = d.trouble.errorOf(op.Kind)
+	}
+	d.hasFailed = d.hasFailed || err != nil
+	switch s := d.segments[op.Name]; {
+	case op.Kind == storage.OpRead:
+		d.reads++
+	case op.Kind == storage.OpAllocate && err == nil:
+		d.segments[op.Name] = &segmentOnDisk{}
+	case op.Kind == storage.OpWrite && err == nil:
+		s.dirty = append(s.dirty, diskWrite{op.Offset, bytes.Clone(op.Data)})
+	case op.Kind == storage.OpSync && err == nil:
+		s.sync()
+	case op.Kind == storage.OpSync: // Linux takes the pages for clean, and reads still get them
+		s.dirty = nil
+	}
+	return err
+}
+
+// wait lets the time of an operation pass.
+func (d *simDisk) wait(op storage.Operation) {
+	d.mu.Lock()
+	trap := d.trap
+	if trap != nil && trap.matches(op) {
+		d.trap = nil
+	} else {
+		trap = nil
+	}
+	d.mu.Unlock()
+	if trap != nil {
+		trap.spring()
+	}
+	if op.Kind != storage.OpWrite {
+		time.Sleep(rand.N(d.latency))
+	}
+	if op.Kind == storage.OpSnapshot {
+		time.Sleep(time.Millisecond) // raft names snapshots by the millisecond
+	}
+	for {
+		d.mu.Lock()
+		hangs, changed := d.trouble == diskHangs && !d.isClosing, d.changed
+		d.mu.Unlock()
+		if !hangs {
+			return
+		}
+		<-changed
+	}
+}
+
+func (s *segmentOnDisk) sync() {
+	for _, w := range s.dirty {
+		if missing := int(w.offset) + len(w.data) - len(s.durable); missing > 0 {
+			s.durable = append(s.durable, make([]byte, missing)...)
+		}
+		copy(s.durable[w.offset:], w.data)
+	}
+	s.dirty = nil
+}
+
+// leave copies the files as they are into another directory, and returns the disk for the next
+// process. All goroutines must be blocked.
+func (d *simDisk) leave(dir string) (*simDisk, error) {
+	next := newSimDisk(dir, d.latency)
+	d.mu.Lock()
+	next.trouble, next.segments = d.trouble, d.segments
+	d.isLeft, d.trap = true, nil
+	d.mu.Unlock()
+	err := os.CopyFS(dir, os.DirFS(d.dir))
+	if err == nil {
+		err = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error { return errors.Join(err, os.Chmod(path, 0o700)) })
+	}
+	return next, err
+}
+
+// findUnsynced returns the name of a segment that has bytes which the disk lacks, or "".
+func (d *simDisk) findUnsynced() string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.isLeft {
+		return ""
+	}
+	for name, s := range d.segments {
+		cached, err := os.ReadFile(filepath.Join(d.dir, "log", name))
+		if err == nil && !bytes.Equal(bytes.TrimRight(cached, "\x00"), bytes.TrimRight(s.durable, "\x00")) {
+			return name
+		}
+	}
+	return ""
+}
+
+// sectorSize is the most that a disk writes as one.
+const sectorSize = 512
+
+// losePower drops what was not synced, or some sectors of it. No process uses the disk.
+func (d *simDisk) losePower(keepsSector func() bool) error {
+	for name, s := range d.segments {
+		path := filepath.Join(d.dir, "log", name)
+		cached, err := os.ReadFile(path)
+		if errors.Is(err, fs.ErrNotExist) {
+			delete(d.segments, name)
+			continue
+		} else if err != nil {
+			return err
+		}
+		durable := make([]byte, len(cached))
+		copy(durable, s.durable)
+		for at := 0; at < len(cached); at += sectorSize {
+			if end := min(at+sectorSize, len(cached)); !bytes.Equal(durable[at:end], cached[at:end]) && keepsSector() {
+				copy(durable[at:end], cached[at:end])
+			}
+		}
+		s.durable, s.dirty = durable, nil
+		if err := os.WriteFile(path, durable, 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
+}

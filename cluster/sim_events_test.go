@@ -1,0 +1,374 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/storage"
+)
+
+// This file has the things that happen to the hosts of a random run.
+
+func (r *randomRun) stop(h *simHost) {
+	if !h.isDown() {
+		h.daemon.stop()
+	}
+}
+
+func (r *randomRun) restart(h *simHost) {
+	choose(r.random, h.kill, h.powerOff)()
+	h.start()
+}
+
+func (r *randomRun) takeOver(h *simHost) {
+	if h.node() != nil {
+		signal(h.daemon.takeOver)
+	}
+}
+
+func (r *randomRun) powerOffAll(*simHost) {
+	for _, h := range r.hosts {
+		h.powerOff()
+	}
+	for _, h := range r.hosts {
+		if r.random.IntN(4) > 0 {
+			h.start()
+		}
+	}
+}
+
+// move gives a host a new address, or that of another host.
+func (r *randomRun) move(h *simHost) {
+	r.hasMoved = true
+	h.powerOff()
+	if other := r.anyHost(); r.random.IntN(2) == 0 {
+		other.powerOff()
+		h.ip, other.ip = other.ip, h.ip
+	} else {
+		h.ip = r.newAddress()
+	}
+	h.start()
+}
+
+// takeLeadersAddress lets a host miss an election, and come back where the winner was.
+func (r *randomRun) takeLeadersAddress(h *simHost) {
+	r.hasMoved = true
+	h.powerOff()
+	r.startElection(r.anyHost())
+	r.pause(r.promptly(0))
+	if l := r.leader(); l != nil {
+		l.powerOff()
+		h.ip, l.ip = l.ip, h.ip
+	}
+	h.start()
+	r.pause(r.promptly(0) / 4)
+	r.startElection(h)
+}
+
+// fallBehind lets a host miss entries and snapshots. A leader appends entries of its own meanwhile.
+func (r *randomRun) fallBehind(h *simHost) {
+	r.split([]*simHost{h}, r.hosts)
+	r.burst(h)
+	r.pause(time.Duration(r.random.Int64N(int64(6 * time.Second))))
+	for range r.random.IntN(3) {
+		if l := r.leader(); l != nil && l != h {
+			proposeEmpty(l.node(), 40)
+			r.pause(r.promptly(0))
+			r.snapshot(l)
+		}
+	}
+	switch r.random.IntN(4) {
+	case 0:
+		r.troubleDisk(h)
+	case 1:
+		r.trapDisk(h, endsSnapshot, func() { time.Sleep(rand.N(5 * time.Second)) })
+		r.snapshot(h)
+	}
+	r.network.Heal()
+	r.pause(time.Duration(r.random.Int64N(int64(8 * time.Second))))
+}
+
+// deposeLeader lets another host be elected while the leader goes on writing, and lets the two meet
+// before the old one has stepped down.
+func (r *randomRun) deposeLeader(*simHost) {
+	leader := r.leader()
+	if leader == nil {
+		return
+	}
+	d, n, followers := leader.daemon, leader.node(), r.otherVoters(leader)
+	if len(followers) == 0 {
+		return
+	}
+	r.isBusy.Store(r.random.IntN(3) > 0)
+	if r.random.IntN(2) == 0 {
+		r.split(slices.DeleteFunc(slices.Clone(r.hosts), func(h *simHost) bool { return slices.Contains(followers, h) }), followers)
+	}
+	pace := choose(r.random, 2*r.options.network, missTimeout/20)
+	r.goroutines.Go(func() {
+		for range 50 {
+			d.write(n, nil)
+			time.Sleep(rand.N(pace))
+		}
+	})
+	r.startElection(choose(r.random, followers...))
+	r.pause(time.Duration(r.random.Int64N(int64(missTimeout))))
+	r.network.Heal()
+}
+
+func (r *randomRun) moveAll(*simHost) {
+	r.hasMoved = true
+	for _, h := range r.hosts {
+		h.powerOff()
+		h.ip = r.newAddress()
+	}
+	for _, h := range r.hosts {
+		h.start()
+	}
+}
+
+func (r *randomRun) splitAtRandom(*simHost) {
+	hosts := slices.Clone(r.hosts)
+	r.random.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
+	one, other := hosts[:len(hosts)/2], hosts[len(hosts)/2:]
+	r.logf("%v from %v", one, other)
+	r.network.Heal()
+	r.split(one, other)
+}
+
+func (r *randomRun) isolateButFor(h, spared *simHost) {
+	r.logf("isolate: %s, but for %s", h, spared)
+	r.split([]*simHost{h}, slices.DeleteFunc(slices.Clone(r.hosts), func(o *simHost) bool { return o == spared }))
+}
+
+func (r *randomRun) cutOneWay(h *simHost) {
+	other := r.anyHost()
+	r.logf("to %s", other)
+	r.network.Cut(h.ip, other.ip)
+}
+
+func (r *randomRun) resetConnections(h *simHost) {
+	if !h.isDown() {
+		h.daemon.process.ResetConnections()
+	}
+}
+
+// messageKind is a kind of raft's messages.
+type messageKind struct {
+	name    string
+	oneIn   int // so few of them are delayed
+	matches func(data []byte) bool
+}
+
+// hasField returns whether a message of raft has a field. raft encodes the names of the fields too.
+func hasField(name string) func([]byte) bool {
+	return func(data []byte) bool { return bytes.Contains(data, []byte(name)) }
+}
+
+var (
+	snapshotMessages      = messageKind{"snapshots", 2, hasField("SnapshotVersion")}
+	voteMessages          = messageKind{"votes", 2, hasField("LeadershipTransfer")}
+	transferMessages      = messageKind{"transfers", 1, func(data []byte) bool { return data[0] == 3 && hasField("ProtocolVersion")(data) }}
+	configurationMessages = messageKind{"configurations", 2, hasField("Suffrage")}
+
+	messageKinds = []messageKind{
+		snapshotMessages, voteMessages, transferMessages, configurationMessages,
+		{"heartbeats and entries", 20, hasField("PrevLogEntry")},
+		{"answers", 20, hasField("Success")},
+		{"all messages", 20, hasField("")},
+	}
+)
+
+// delay lets some messages of one kind come seconds late, or never. Their senders give up and repeat
+// them over new connections.
+func (r *randomRun) delay(kind messageKind) {
+	r.logf("delay %s", kind.name)
+	r.network.SetLoss(func(_, _ string, data []byte) time.Duration {
+		if rand.IntN(kind.oneIn) == 0 && kind.matches(data) {
+			return rand.N(8 * time.Second)
+		}
+		return 0
+	})
+}
+
+func (r *randomRun) anyTrouble() diskTrouble {
+	return choose(r.random, diskHangs, diskIsFull, diskFails, diskFailsWrite, diskFailsWrite, diskFailsSync, diskFailsRead, diskFailsOpen)
+}
+
+func (r *randomRun) troubleDisk(h *simHost) {
+	trouble := r.anyTrouble()
+	r.logf("the disk of %s %s", h, trouble)
+	h.disk.setTrouble(trouble)
+}
+
+// diskMoment is a sort of operation before which a fault does much harm.
+type diskMoment struct {
+	name    string
+	matches func(storage.Operation) bool
+}
+
+var (
+	syncsLog            = diskMoment{"syncs the log", func(op storage.Operation) bool { return op.Kind == storage.OpSync }}
+	writesConfiguration = diskMoment{"writes a configuration", func(op storage.Operation) bool { return hasField("Suffrage")(op.Data) }}
+	changesSegments     = diskMoment{"changes its segments", func(op storage.Operation) bool { return op.Name == "segments" }}
+	storesTerm          = diskMoment{"stores a term", func(op storage.Operation) bool { return op.Name == "CurrentTerm" }}
+	storesVote          = diskMoment{"stores a vote", func(op storage.Operation) bool { return op.Name == "LastVoteTerm" }}
+	endsSnapshot        = diskMoment{"ends a snapshot", func(op storage.Operation) bool { return op.Kind == storage.OpSnapshot }}
+
+	diskMoments = []diskMoment{syncsLog, writesConfiguration, changesSegments, storesTerm, storesVote, endsSnapshot}
+)
+
+func (r *randomRun) trapDisk(h *simHost, moment diskMoment, spring func()) {
+	h.disk.setTrap(&diskTrap{moment.matches, spring})
+}
+
+// trapDisks lets a fault hit a host at one of the next such moments in the cluster.
+func (r *randomRun) trapDisks(moment diskMoment) {
+	left := choose(r.random, 1, 1, 2, 3, 5)
+	for _, h := range r.hosts {
+		disk := h.disk
+		var spring func()
+		spring = func() {
+			r.ask(func() {
+				if left--; h.disk == disk && left == 0 {
+					r.logf("%s %s", h, moment.name)
+					r.hit(h)
+				} else if h.disk == disk && left > 0 {
+					r.trapDisk(h, moment, spring)
+				}
+			})
+		}
+		r.trapDisk(h, moment, spring)
+	}
+}
+
+// hit lets something happen to a host in the midst of an operation of its disk.
+func (r *randomRun) hit(h *simHost) {
+	r.victims = []*simHost{h}
+	switch r.random.IntN(6) {
+	case 0, 1:
+		r.logf("restart: %s", h)
+		r.restart(h)
+	case 2:
+		r.isolateButFor(h, choose(r.random, r.hosts...))
+	case 3:
+		if l := r.leader(); l != nil {
+			r.logf("power off: %s", l)
+			l.powerOff()
+			r.victims = []*simHost{l}
+		}
+	default:
+		r.troubleDisk(h)
+		disk := h.disk
+		time.AfterFunc(r.anyTime(), func() { disk.setTrouble(diskWorks) })
+	}
+}
+
+// operate lets an operator do something on a host, in the background.
+func (r *randomRun) operate(h *simHost, f func(context.Context, *Node) error) {
+	if n := h.node(); n != nil && n.IsReady() {
+		r.goroutines.Go(func() {
+			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+			defer cancel()
+			r.logf("the operator on %s gets: %v", h, f(ctx, n))
+		})
+	}
+}
+
+func (r *randomRun) transfer(*simHost) {
+	if l := r.leader(); l != nil {
+		r.operate(l, func(_ context.Context, n *Node) error { return n.raft.LeadershipTransfer(transferTimeout) })
+	}
+}
+
+// startElection is what a voter does that has missed the leader a moment before it heard of it.
+func (r *randomRun) startElection(h *simHost) {
+	if n := h.node(); n != nil && n.raft.State() != raft.Leader {
+		r.goroutines.Go(func() { n.startElection("") })
+	}
+}
+
+func (r *randomRun) changeWish(h *simHost) {
+	h.vote = choose(r.random, VoteNever, VoteNever, VoteIfNeeded, VotePrefer)
+	r.logf("%s", h.vote)
+	h.kill()
+	h.start()
+	r.pause(time.Second) // gossip tells the leader
+}
+
+func (r *randomRun) join(*simHost) {
+	if len(r.hosts) < maxSimHosts {
+		r.addHost()
+	}
+}
+
+// growWhileAway adds hosts while a voter is down. Then the former voters fail.
+func (r *randomRun) growWhileAway(*simHost) {
+	if leader := r.leader(); leader != nil && len(r.otherVoters(leader)) > 0 {
+		followers := r.otherVoters(leader)
+		followers[0].powerOff()
+		r.join(nil)
+		r.join(nil)
+		r.pause(r.promptly(time.Second))
+		r.victims = append(followers[1:], leader)
+	}
+}
+
+// failWhileTakingAVote lets the leader reach only one voter from the moment at which it takes the
+// vote of that one.
+func (r *randomRun) failWhileTakingAVote(*simHost) {
+	leader := r.leader()
+	if leader == nil || len(r.otherVoters(leader)) == 0 {
+		return
+	}
+	n, h := leader.node(), choose(r.random, r.otherVoters(leader)...)
+	r.join(nil)
+	leader.disk.setTrap(&diskTrap{
+		func(op storage.Operation) bool { return writesConfiguration.matches(op) && len(n.voters())%2 == 0 },
+		func() {
+			r.ask(func() {
+				r.isolateButFor(leader, h)
+				r.victims = []*simHost{leader}
+			})
+		},
+	})
+	if r.random.IntN(2) == 0 {
+		r.pause(r.promptly(time.Second))
+		r.leave(h)
+	} else {
+		h.vote = VoteNever
+		r.restart(h)
+	}
+	r.pause(r.promptly(time.Second))
+}
+
+func (r *randomRun) leave(h *simHost) {
+	d := h.daemon
+	r.operate(h, func(ctx context.Context, n *Node) error {
+		err := n.Leave(ctx)
+		if err == nil || n.hasLeft.Load() {
+			d.stop()
+		}
+		return err
+	})
+}
+
+func (r *randomRun) remove(h *simHost) {
+	force := r.random.IntN(2) == 0
+	r.operate(r.anyHost(), func(ctx context.Context, n *Node) error { return n.RemoveHost(ctx, h.name, force) })
+}
+
+// burst proposes more entries than one message has.
+func (r *randomRun) burst(h *simHost) {
+	if n := h.node(); n != nil && n.IsReady() {
+		proposeEmpty(n, choose(r.random, 5, 20, 150))
+	}
+}
+
+func (r *randomRun) snapshot(h *simHost) {
+	r.operate(h, func(_ context.Context, n *Node) error { return n.Snapshot() })
+}

@@ -1,0 +1,359 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
+	"github.com/lockfs/lockfs/cluster/storage"
+)
+
+// Each test in this file leads a simulated cluster into one fault of raft (see
+// internal/raftadapter/README.md). The simulation checks safety by itself meanwhile.
+
+// simulateFault runs a test on a cluster of so many hosts, the first of which leads. change may
+// change the options before; it may be nil.
+func simulateFault(t *testing.T, hosts int, change func(*simOptions), test func(*simulation, []*simHost)) {
+	o := simOptions{
+		seed: 1, voters: 3, spares: 2, goneAfter: time.Minute, ttl: shortestTTL, network: time.Millisecond, disk: time.Millisecond,
+		limits: storage.Limits{Entries: 1 << 20, Bytes: 1 << 30, TrailingEntries: 3, TrailingBytes: 1 << 30, SegmentBytes: 2 << 10},
+	}
+	if change != nil {
+		change(&o)
+	}
+	var log bytes.Buffer
+	defer func() {
+		if t.Failed() {
+			t.Log("the log is in", keepLog(t, filepath.Base(t.Name()), log.Bytes()))
+		}
+	}()
+	simulate(t, o, &log, func(s *simulation) { test(s, s.addHosts(hosts)) })
+}
+
+func fiveVoters(o *simOptions) { o.voters = 5 }
+
+// outrunAbsentHosts lets a leader drop entries that the hosts lack which are away.
+func (s *simulation) outrunAbsentHosts(leader *simHost) {
+	s.awaitCommit(commitLimit)
+	s.pause(2 * raftadapter.TransportTimeout) // the message that the leader repeats for them is made
+	proposeEmpty(leader.node(), 100)
+	s.awaitCommit(commitLimit)
+	must(s.t, leader.node().Snapshot())
+}
+
+func TestPromptRecovery(t *testing.T) {
+	for _, check := range promptChecks {
+		t.Run(check.name, func(t *testing.T) {
+			simulateFault(t, 4, nil, func(s *simulation, _ []*simHost) {
+				if !check.run(s) {
+					t.Error("the cluster does not suit the check")
+				}
+			})
+		})
+	}
+}
+
+// The leader gives up on its first snapshot and sends another one. TCP delivers the first after the
+// receiver has acknowledged further entries, which only the leader has too.
+func TestLateSnapshotKeepsAcknowledgedEntries(t *testing.T) {
+	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
+		leader, receiver, other := h[0], h[1], h[2]
+		receiver.kill()
+		s.outrunAbsentHosts(leader)
+		var delayed atomic.Int32
+		s.network.SetLoss(func(_, _ string, data []byte) time.Duration {
+			if snapshotMessages.matches(data) && delayed.Add(1) == 1 {
+				return 5 * time.Second
+			}
+			return 0
+		})
+		receiver.start()
+		s.awaitCatchUp(commitLimit, receiver)
+		s.split([]*simHost{other}, h)
+		s.awaitCommit(commitLimit)
+		acknowledged := receiver.node().Status().Last
+		s.pause(4 * time.Second)
+		if first, last := receiver.node().Status().First, receiver.node().Status().Last; delayed.Load() != 2 || first == 0 || first > acknowledged || last < acknowledged {
+			t.Errorf("after %d snapshots the log has entries %d to %d, and %d was acknowledged", delayed.Load(), first, last, acknowledged)
+		}
+		leader.powerOff()
+		s.network.Heal()
+		s.awaitCommit(commitLimit)
+	})
+}
+
+func TestLeaderUsesNoConfigurationThatItFailedToStore(t *testing.T) {
+	simulateFault(t, 4, nil, func(s *simulation, h []*simHost) {
+		leader, spare := h[0].node(), h[3]
+		h[0].disk.setTrouble(diskFailsWrite)
+		s.goroutines.Go(func() {
+			_ = leader.raft.Await(leader.raft.AddVoter(spare.id, raft.ServerAddress(spare.node().book.Own), 0, 0))
+		})
+		s.awaitCommit(commitLimit)
+		if slices.Contains(leader.voters(), spare.id) {
+			t.Error("the former leader has a voter that is in no log")
+		}
+		h[0].disk.setTrouble(diskWorks)
+		s.awaitCommit(commitLimit)
+		s.awaitCatchUp(commitLimit, h...)
+		if voters := leader.voters(); len(voters) != 3 {
+			t.Errorf("the former leader has %d voters", len(voters))
+		}
+	})
+}
+
+// A voter is down while two hosts get votes. Later these three are all that is left of five.
+func TestVoterWithOldConfigurationVotes(t *testing.T) {
+	simulateFault(t, 3, fiveVoters, func(s *simulation, h []*simHost) {
+		h[1].kill()
+		s.addHosts(2)
+		h[0].powerOff()
+		h[2].powerOff()
+		h[1].start()
+		s.awaitCommit(s.promptly(3 * missTimeout))
+	})
+}
+
+// A host gets a vote and is cut off before it learns of that. Later the majority needs it.
+func TestVoterThatDoesNotKnowOfItsVoteVotes(t *testing.T) {
+	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
+		third := s.addHost()
+		s.network.SetLoss(func(_, to string, data []byte) time.Duration {
+			if to == third.ip && hasField("Suffrage")(data) && len(h[0].node().voters()) == 3 {
+				return time.Minute
+			}
+			return 0
+		})
+		s.within(commitLimit, "the vote", func() bool { return len(h[1].node().voters()) == 3 })
+		s.awaitCommit(commitLimit)
+		h[0].powerOff()
+		s.network.SetLoss(nil)
+		if slices.Contains(third.node().voters(), third.id) {
+			t.Fatal("the host knows of its vote")
+		}
+		s.awaitCommit(s.promptly(3 * missTimeout))
+	})
+}
+
+// The leader takes the vote of one of four voters and fails. No other voter has got that entry.
+func TestVoterThatIsAboutToLoseItsVoteBlocksNoElection(t *testing.T) {
+	simulateFault(t, 4, fiveVoters, func(s *simulation, h []*simHost) {
+		leader := h[0].node()
+		s.split(h[:1], h[1:3])
+		s.goroutines.Go(func() { _ = leader.raft.Await(leader.raft.DemoteVoter(h[3].id, 0, 0)) })
+		s.pause(missTimeout / 4)
+		h[0].powerOff()
+		s.awaitCommit(commitLimit)
+	})
+}
+
+// One of two voters leaves, and the other one fails as soon as that one has stopped.
+func TestHostThatHasLeftIsNotNeeded(t *testing.T) {
+	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
+		leaver, disk := h[1].node(), h[0].disk
+		disk.setTrap(&diskTrap{
+			func(op storage.Operation) bool { return hasField("Suffrage")(op.Data) && h[1].isRemoved() },
+			func() { disk.setTrouble(diskHangs) },
+		})
+		s.goroutines.Go(func() { _ = leaver.Leave(context.Background()) }) // the answer does not come
+		s.within(commitLimit, "the removal", h[1].isRemoved)
+		s.pause(time.Second)
+		h[1].kill()
+		h[0].kill()
+		h[0].disk.setTrouble(diskWorks)
+		h[0].start()
+		s.awaitCommit(commitLimit)
+	})
+}
+
+// Gossip takes a voter for alive whose disk fails. The vote of a third one must stay then.
+func TestVoteStaysWhileTheOthersAreNoMajority(t *testing.T) {
+	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
+		h[1].disk.setTrouble(diskFailsWrite)
+		h[2].vote = VoteNever
+		h[2].kill()
+		h[2].start()
+		s.pause(20 * time.Second)
+		s.awaitCommit(s.promptly(0))
+		h[1].disk.setTrouble(diskWorks)
+		s.within(commitLimit, "the end of the vote", func() bool { return len(s.leader().node().voters()) == 2 })
+	})
+}
+
+// The leader begins a transfer that cannot succeed, steps down, and is elected again.
+func TestLeaderLeadsAfterAFailedTransfer(t *testing.T) {
+	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
+		leader := h[0].node()
+		h[1].kill()
+		s.split(h[:1], h[2:])
+		proposeEmpty(leader, 1) // so that its log is the longest
+		for range 2 {
+			s.pause(missTimeout / 4)
+			s.goroutines.Go(leader.transferLeadership)
+		}
+		s.within(commitLimit, "the end of the leadership", func() bool { return !leader.isLeading() })
+		s.network.Heal()
+		s.awaitCommit(s.promptly(4 * missTimeout))
+		if s.leader() != h[0] {
+			t.Errorf("%s leads", s.leader())
+		}
+	})
+}
+
+// A deposed leader must cut off the end of its log while its disk fails.
+func TestVoterGoesOnAfterItsDiskFailedAtACut(t *testing.T) {
+	for _, trouble := range []diskTrouble{diskFailsWrite, diskIsFull, diskFailsOpen} {
+		t.Run(string(trouble), func(t *testing.T) {
+			simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
+				s.split(h[:1], h[1:])
+				proposeEmpty(h[0].node(), 50)
+				s.within(commitLimit, "another leader", func() bool { return s.leader() != nil && s.leader() != h[0] })
+				h[0].disk.setTrouble(trouble)
+				s.network.Heal()
+				s.within(commitLimit, "a failure", func() bool { _, hasFailed := h[0].disk.condition(); return hasFailed })
+				s.pause(time.Second)
+				h[0].disk.setTrouble(diskWorks)
+				s.awaitCommit(commitLimit)
+				s.awaitCatchUp(commitLimit, h...)
+			})
+		})
+	}
+}
+
+func TestSpareDoesNotVerifyADeposedLeader(t *testing.T) {
+	simulateFault(t, 4, nil, func(s *simulation, h []*simHost) {
+		s.split([]*simHost{h[0], h[3]}, h[1:3])
+		h[1].node().startElection(h[0].id)
+		s.within(missTimeout/2, "another leader", h[1].node().isLeading)
+		if n := h[0].node(); n.raft.State() != raft.Leader || n.raft.VerifyLeader() == nil {
+			t.Errorf("the deposed leader is %v, or is verified", n.raft.State())
+		}
+	})
+}
+
+// Nothing answers at the old addresses, and the logs have several of them for each host.
+func TestHostsMoveTogether(t *testing.T) {
+	simulateFault(t, 7, nil, func(s *simulation, h []*simHost) {
+		for range 4 {
+			(&randomRun{simulation: s}).moveAll(nil)
+			s.awaitCommit(commitLimit)
+			s.awaitCatchUp(commitLimit, h...)
+		}
+	})
+}
+
+// The only host is killed between a write and its sync, or after a sync that failed. The next run
+// commits that entry, and then the power fails.
+func TestRecoveredEntriesAreOnDisk(t *testing.T) {
+	for _, trouble := range []diskTrouble{diskHangs, diskFailsSync} {
+		t.Run(string(trouble), func(t *testing.T) {
+			simulateFault(t, 1, nil, func(s *simulation, h []*simHost) {
+				disk := h[0].disk
+				disk.setTrap(&diskTrap{func(op storage.Operation) bool { return op.Kind == storage.OpSync }, func() { disk.setTrouble(trouble) }})
+				h[0].daemon.write(h[0].node(), nil)
+				s.pause(100 * time.Millisecond)
+				h[0].kill()
+				if h[0].disk.findUnsynced() == "" {
+					t.Fatal("the entry is on disk already")
+				}
+				h[0].disk.setTrouble(diskWorks)
+				h[0].start()
+				s.awaitCommit(commitLimit)
+				h[0].powerOff()
+				h[0].start()
+				s.awaitCommit(commitLimit)
+			})
+		})
+	}
+}
+
+func TestHostThatCannotReadItsLogGoesOnLater(t *testing.T) {
+	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
+		h[1].kill()
+		h[1].start()
+		s.split(h[1:2], h)
+		s.within(commitLimit, "the start", func() bool { return h[1].node() != nil })
+		h[1].disk.setTrouble(diskFailsRead)
+		s.network.Heal()
+		s.within(commitLimit, "a failure", func() bool { _, hasFailed := h[1].disk.condition(); return hasFailed })
+		s.awaitCommit(commitLimit)
+		h[1].disk.setTrouble(diskWorks)
+		s.awaitCatchUp(commitLimit, h...)
+	})
+}
+
+// A follower writes a snapshot of its own while the leader's arrives.
+func TestOwnSnapshotDoesNotReplaceALaterOne(t *testing.T) {
+	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
+		follower := h[1].node()
+		s.split(h[1:2], h)
+		s.outrunAbsentHosts(h[0])
+		h[1].disk.setTrap(&diskTrap{func(op storage.Operation) bool { return op.Kind == storage.OpSnapshot }, func() { time.Sleep(4 * time.Second) }})
+		s.goroutines.Go(func() { _ = follower.Snapshot() }) // the end of the log shows its effect
+		s.network.Heal()
+		s.pause(8 * time.Second)
+		s.awaitCatchUp(commitLimit, h...)
+		if own, leaders := follower.raft.Stats()["last_snapshot_index"], h[0].node().raft.Stats()["last_snapshot_index"]; own != leaders {
+			t.Errorf("the follower takes the snapshot of entry %s for its last, and has installed that of entry %s", own, leaders)
+		}
+	})
+}
+
+func TestLateTransferIsRefused(t *testing.T) {
+	simulateFault(t, 4, nil, func(s *simulation, h []*simHost) {
+		for _, x := range []struct{ from, to *simHost }{{h[1], h[0]}, {h[1], h[2]}, {h[0], h[3]}} {
+			req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(x.from.id)}}
+			if x.from.node().trans.TimeoutNow(x.to.id, "", req, new(raft.TimeoutNowResponse)) == nil {
+				t.Errorf("%s starts an election for %s", x.to, x.from)
+			}
+		}
+	})
+}
+
+// raft's main goroutine repeats the write of a term, and then the daemon is stopped.
+func TestHostStopsWhileItsDiskFails(t *testing.T) {
+	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
+		h[1].disk.setTrouble(diskFails)
+		h[2].node().startElection(h[0].id)
+		s.within(commitLimit, "another leader", h[2].node().isLeading)
+		must(t, h[1].node().Close())
+	})
+}
+
+// The followers answer heartbeats, but their disks hang. So the change is never committed.
+func TestLeaderStopsDuringAChangeOfTheMembers(t *testing.T) {
+	simulateFault(t, 4, nil, func(s *simulation, h []*simHost) {
+		leader, done := h[0].node(), make(chan error, 1)
+		h[1].disk.setTrouble(diskHangs)
+		h[2].disk.setTrouble(diskHangs)
+		go func() { done <- leader.removeFromRaft(context.Background(), h[3].id) }()
+		s.pause(time.Second)
+		must(t, leader.Close())
+		if err := <-done; err == nil {
+			t.Error("the change succeeds")
+		}
+	})
+}
+
+// The connections that raft keeps for votes are broken, which it notices only when it uses them.
+func TestElectionSucceedsOverBrokenConnections(t *testing.T) {
+	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
+		must(t, h[0].node().raft.LeadershipTransferToServer(transferTimeout, h[1].id))
+		s.awaitCommit(commitLimit)
+		must(t, h[1].node().raft.LeadershipTransferToServer(transferTimeout, h[2].id))
+		s.awaitCommit(commitLimit)
+		h[0].powerOff()
+		h[0].start()
+		s.awaitCatchUp(commitLimit, h...)
+		h[2].powerOff()
+		h[1].node().startElection(h[2].id)
+		s.awaitCommit(s.promptly(missTimeout / 2))
+	})
+}

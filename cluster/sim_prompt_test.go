@@ -1,0 +1,183 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// A cluster that recovers only after ten seconds has lost all locks. So each random run ends with a
+// single ordinary fault, from which the cluster must recover promptly, whatever came before.
+
+var promptChecks = []struct {
+	name string
+	run  func(*simulation) (suits bool) // does nothing if the cluster does not suit it
+}{
+	{"the leader fails", failLeader},
+	{"the leader's disk fails", failLeadersDisk},
+	{"the leader's disk hangs", hangLeadersDisk},
+	{"a follower is cut off in a burst", cutFollowerInBurst},
+	{"a follower is away for long", keepFollowerAway},
+	{"the leader's connections break", breakConnections},
+	{"a transfer meets a dead voter", transferBesideDeadVoter},
+	{"a spare is many terms ahead", putSpareAhead},
+	{"a snapshot stalls", stallSnapshot},
+}
+
+// settle waits until the timeouts of earlier faults are over. It returns the leader and the other voters.
+func (s *simulation) settle() (leader *simHost, followers []*simHost) {
+	s.t.Helper()
+	s.writePause.Store(0)
+	s.pause(12 * time.Second)
+	s.awaitCommit(commitLimit)
+	s.awaitCatchUp(commitLimit, s.hosts...)
+	s.within(commitLimit, "a leader", func() bool { leader = s.leader(); return leader != nil })
+	return leader, s.otherVoters(leader)
+}
+
+// promptly returns a time, and that for some dozen messages and writes.
+func (s *simulation) promptly(d time.Duration) time.Duration {
+	return d + 30*(s.options.network+s.options.disk)
+}
+
+func proposeEmpty(n *Node, entries int) {
+	for range entries {
+		n.Propose(state.EncodeEntry(nil), nil)
+	}
+}
+
+// The shortest sessions that outlive a leader that fails, and one whose disk hangs. FAILURES.md names them.
+const (
+	shortestTTL = 4 * time.Second
+	hangTTL     = 7 * time.Second
+)
+
+// outliveLeader lets the leader fail at any moment between two heartbeats. Another one must commit
+// in time, and the other hosts must keep their sessions.
+func (s *simulation) outliveLeader(limit time.Duration, fail func(leader *simHost)) (suits bool) {
+	s.t.Helper()
+	leader, followers := s.settle()
+	if len(followers) < 2 {
+		return false
+	}
+	s.pause(time.Duration(s.random.Int64N(int64(2 * time.Second))))
+	sessions := map[*simHost]uint64{}
+	for _, h := range s.hosts {
+		if h != leader && !h.isRemoved() {
+			sessions[h] = h.daemon.currentSession()
+		}
+	}
+	fail(leader)
+	s.awaitCommit(s.promptly(limit))
+	s.pause(s.options.ttl)
+	for h, session := range sessions {
+		if s.options.ttl > limit*4/3 && h.daemon.currentSession() != session {
+			s.fail("%s has lost its session of %v with the leader", h, s.options.ttl)
+		}
+	}
+	s.pause(0)
+	return true
+}
+
+func failLeader(s *simulation) bool { return s.outliveLeader(2*missTimeout, (*simHost).powerOff) }
+
+func failLeadersDisk(s *simulation) bool {
+	return s.outliveLeader(2*missTimeout, func(h *simHost) { h.disk.setTrouble(diskFailsWrite) })
+}
+
+func hangLeadersDisk(s *simulation) bool {
+	return s.outliveLeader((hangFactor+2)*missTimeout, func(h *simHost) { h.disk.setTrouble(diskHangs) })
+}
+
+func cutFollowerInBurst(s *simulation) bool {
+	leader, followers := s.settle()
+	if len(followers) < 2 || s.options.limits.Entries < 2000 {
+		return false
+	}
+	s.split([]*simHost{leader}, followers[:1])
+	proposeEmpty(leader.node(), 1500)
+	s.awaitCommit(commitLimit)
+	s.network.Heal()
+	s.awaitCatchUp(s.promptly(2*time.Second), followers[0])
+	return true
+}
+
+// keepFollowerAway is a rolling restart, in which the majority needs a host as soon as it is back.
+func keepFollowerAway(s *simulation) bool {
+	_, followers := s.settle()
+	if len(followers) < 2 {
+		return false
+	}
+	followers[0].kill()
+	s.pause(45*time.Second + time.Duration(s.random.Int64N(int64(10*time.Second))))
+	followers[0].start()
+	s.awaitCatchUp(s.promptly(time.Second), followers[0])
+	return true
+}
+
+func breakConnections(s *simulation) bool {
+	leader, _ := s.settle()
+	leader.daemon.process.ResetConnections()
+	done := make(chan error, 1)
+	leader.daemon.write(leader.node(), func(err error) { done <- err })
+	s.within(s.promptly(100*time.Millisecond), "the answer to a write", func() bool { return len(done) > 0 })
+	return true
+}
+
+func transferBesideDeadVoter(s *simulation) bool {
+	leader, followers := s.settle()
+	if len(followers) < 2 {
+		return false
+	}
+	followers[0].powerOff()
+	s.goroutines.Go(leader.node().transferLeadership)
+	s.within(s.promptly(transferTimeout), "another leader", func() bool { return s.leader() != nil && s.leader() != leader })
+	s.awaitCommit(s.promptly(0))
+	return true
+}
+
+// putSpareAhead gives a spare the term that a voter has after many elections that it has lost.
+func putSpareAhead(s *simulation) bool {
+	leader, followers := s.settle()
+	for _, h := range s.hosts {
+		if _, isConfigured := leader.node().configured(h.id); isConfigured && h != leader && !slices.Contains(followers, h) {
+			_, err := h.node().trans.InjectRequest(&raft.AppendEntriesRequest{
+				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: leader.node().raft.CurrentTerm() + 30,
+			}, time.Second)
+			must(s.t, err)
+			s.pause(s.promptly(3 * missTimeout))
+			s.awaitCommit(s.promptly(missTimeout))
+			s.awaitCatchUp(s.promptly(0), h)
+			return true
+		}
+	}
+	return false
+}
+
+// stallSnapshot lets the leader fail in the midst of a snapshot, whose receiver the majority needs.
+func stallSnapshot(s *simulation) bool {
+	leader, followers := s.settle()
+	if len(followers) != 2 {
+		return false
+	}
+	n := leader.node()
+	must(s.t, n.Snapshot())
+	list, err := n.data.Snapshots.List()
+	must(s.t, err)
+	req := &raft.InstallSnapshotRequest{
+		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(n.book.Own)},
+		SnapshotVersion: raft.SnapshotVersionMax, Term: n.raft.CurrentTerm(), LastLogIndex: n.raft.LastIndex() + 1000, Size: 1 << 20,
+		LastLogTerm: list[0].Term, Configuration: raft.EncodeConfiguration(list[0].Configuration),
+	}
+	s.goroutines.Go(func() { // it has no data, so the receiver waits
+		_ = n.trans.InstallSnapshot(followers[0].id, "", req, new(raft.InstallSnapshotResponse), strings.NewReader(""))
+	})
+	s.pause(s.promptly(0))
+	leader.powerOff()
+	s.awaitCommit(s.promptly(stallTimeout + 4*missTimeout))
+	return true
+}

@@ -1,0 +1,94 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// seedVariable makes TestRandomFaults run this one seed in its own process, and print the log.
+const seedVariable = "LOCKFS_CLUSTER_SEED"
+
+// TestRandomFaults runs the simulation with LOCKFS_CLUSTER_SEEDS seeds, from LOCKFS_CLUSTER_FIRST on.
+func TestRandomFaults(t *testing.T) {
+	if os.Getenv(seedVariable) != "" {
+		simulate(t, randomOptions(numberOf(t, seedVariable, 0)), os.Stdout, runAtRandom)
+		return
+	}
+	first, count := numberOf(t, "LOCKFS_CLUSTER_FIRST", 1), numberOf(t, "LOCKFS_CLUSTER_SEEDS", 3)
+	runSeeds(t.Context(), os.Args[0], first, count, func(seed uint64, log []byte) {
+		t.Errorf("seed %d: %s\nThe log is in %s. Run it again: %s=%d go test ./cluster -run TestRandomFaults", seed, firstFailure(log),
+			keepLog(t, fmt.Sprint("seed-", seed), log), seedVariable, seed)
+	})
+}
+
+// numberOf returns the number in an environment variable.
+func numberOf(t *testing.T, variable string, unset uint64) uint64 {
+	n, err := strconv.ParseUint(cmp.Or(os.Getenv(variable), fmt.Sprint(unset)), 10, 64)
+	if err != nil {
+		t.Fatalf("%s: %v", variable, err)
+	}
+	return n
+}
+
+// seedTimeout is the real time after which a seed counts as hanging. It takes about a second.
+const seedTimeout = time.Minute
+
+// runSeeds runs seeds with a test program, as many at a time as there are processors. Each has a
+// process of its own, since raft may panic. It starts no further seed when ctx has ended.
+func runSeeds(ctx context.Context, program string, first, count uint64, failed func(seed uint64, log []byte)) {
+	var workers sync.WaitGroup
+	var started atomic.Uint64
+	for range runtime.GOMAXPROCS(0) {
+		workers.Go(func() {
+			for i := started.Add(1); i <= count && ctx.Err() == nil; i = started.Add(1) {
+				if log, err := runSeed(program, first+i-1); err != nil {
+					failed(first+i-1, log)
+				}
+			}
+		})
+	}
+	workers.Wait()
+}
+
+func runSeed(program string, seed uint64) (log []byte, err error) {
+	dir, err := os.MkdirTemp("/dev/shm", "lockfs-seed") // a process that panics cannot remove its files
+	if err != nil {
+		return []byte(err.Error()), err
+	}
+	defer os.RemoveAll(dir)
+	cmd := exec.Command(program, "-test.run=^TestRandomFaults$", "-test.timeout="+seedTimeout.String())
+	cmd.Env = append(os.Environ(), fmt.Sprint(seedVariable, "=", seed), simDirVariable+"="+dir, "GOGC=400")
+	if seed%8 != 0 { // one thread is much faster, and two give other orders of events
+		cmd.Env = append(cmd.Env, "GOMAXPROCS=1")
+	}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	return cmd.CombinedOutput()
+}
+
+// firstFailure returns the line of a log that says what went wrong.
+func firstFailure(log []byte) string {
+	line := regexp.MustCompile(`(?m)FAILED: .*|^panic: .*|^fatal error: .*|DATA RACE|^ +\w+_test.go:\d+: .*`).Find(log)
+	return strings.TrimSuffix(string(line), `"`)
+}
+
+// keepLog writes a log to build/sim and returns its path.
+func keepLog(t *testing.T, name string, log []byte) string {
+	path, err := filepath.Abs(filepath.Join("..", "build", "sim", name+".log"))
+	if err := cmp.Or(err, os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, log, 0o644)); err != nil {
+		t.Errorf("%v; the log:\n%s", err, log)
+	}
+	return path
+}

@@ -1,0 +1,404 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/tests/simnet"
+)
+
+// simulation runs this package as it is, with raft, raft-wal, bbolt, gRPC and serf, in simulated
+// time. Only the network and the timing and faults of the disks are made up. One goroutine drives it.
+//
+// A seed chooses the faults. The order of goroutines and the timeouts of the libraries do not come
+// from it, so a run cannot be repeated exactly.
+type simulation struct {
+	t       *testing.T
+	options simOptions
+	random  *rand.Rand
+	network *simnet.Network
+	history *simHistory
+	hosts   []*simHost
+	dir     string
+	log     *slog.Logger
+
+	nonces     atomic.Uint64
+	writePause atomic.Int64 // the mean time between two writes of a daemon; 0: they do not write
+	isBusy     atomic.Bool  // the machines are so busy that goroutines of raft lose the processor
+	lastLeader atomic.Pointer[simDaemon]
+	requests   chan func() // for the driver, from other goroutines
+	goroutines sync.WaitGroup
+	failed     atomic.Bool
+	made       int // directories and addresses
+}
+
+// simOptions describe a simulated cluster.
+type simOptions struct {
+	seed           uint64
+	voters, spares int
+	limits         storage.Limits
+	goneAfter      time.Duration
+	ttl            time.Duration // of the sessions
+	network, disk  time.Duration // latencies
+}
+
+// simHost is a simulated machine.
+type simHost struct {
+	sim    *simulation
+	name   string
+	id     raft.ServerID // empty until it is first seen running
+	ip     string
+	vote   VoteWish
+	disk   *simDisk
+	daemon *simDaemon // nil: it was killed
+
+	// When it was last seen running:
+	voters int // in its configuration
+	logEnd uint64
+}
+
+// simDirVariable names the directory for the files of a simulation.
+const simDirVariable = "LOCKFS_SIM_DIR"
+
+// simulate runs a test on a cluster without hosts. The log of all hosts goes to out.
+func simulate(t *testing.T, o simOptions, out io.Writer, test func(*simulation)) {
+	dir, err := os.MkdirTemp(cmp.Or(os.Getenv(simDirVariable), "/dev/shm"), "lockfs-sim") // a real disk would only cost time
+	must(t, err)
+	defer os.RemoveAll(dir)
+	synctest.Test(t, func(t *testing.T) {
+		s := &simulation{
+			t: t, options: o, random: rand.New(rand.NewPCG(o.seed, 2)), network: simnet.New(o.seed, o.network), dir: dir,
+			log: newSimLogger(out), requests: make(chan func()),
+		}
+		s.history = newSimHistory(s.fail)
+		defer s.end()
+		test(s)
+	})
+}
+
+func newSimLogger(out io.Writer) *slog.Logger {
+	level := slog.LevelInfo
+	if os.Getenv("LOCKFS_TEST_DEBUG") != "" {
+		level = slog.LevelDebug
+	}
+	return slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: level, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == slog.TimeKey && a.Value.Kind() == slog.KindTime {
+			return slog.String(a.Key, a.Value.Time().Format("04:05.0000"))
+		}
+		return a
+	}}))
+}
+
+// end kills all hosts and waits until their goroutines have ended.
+func (s *simulation) end() {
+	s.isBusy.Store(false)
+	for _, h := range s.hosts {
+		h.kill()
+	}
+	for end := time.After(time.Minute); ; { // some goroutines of the libraries end only at their next timeout
+		select {
+		case request := <-s.requests:
+			request()
+		case <-end:
+			s.goroutines.Wait()
+			return
+		}
+	}
+}
+
+func (s *simulation) logf(format string, args ...any) {
+	s.log.Info("== " + fmt.Sprintf(format, args...))
+}
+
+// fail lets the test fail. Any goroutine may call it; the driver stops at its next pause.
+func (s *simulation) fail(format string, args ...any) {
+	if !s.failed.Swap(true) {
+		s.logf("FAILED: "+format, args...)
+		s.t.Errorf(format, args...)
+	}
+}
+
+// deschedule delays the calling goroutine at times, while the machines are busy.
+func (s *simulation) deschedule() {
+	if s.isBusy.Load() && rand.IntN(3) == 0 {
+		time.Sleep(rand.N(10 * (s.options.network + s.options.disk)))
+	}
+}
+
+// observePeriod is the longest time between two looks at the hosts.
+const observePeriod = 100 * time.Millisecond
+
+// pause lets time pass.
+func (s *simulation) pause(d time.Duration) {
+	for end := time.Now().Add(d); ; {
+		select {
+		case request := <-s.requests:
+			request()
+		case <-time.After(min(time.Until(end), observePeriod)):
+		}
+		if s.observe(); s.failed.Load() {
+			s.t.Fatalf("the hosts:\n%s", s.describe())
+		}
+		if !time.Now().Before(end) {
+			return
+		}
+	}
+}
+
+// observe checks what the hosts are like at present, and notes what is needed of a host when it is down.
+func (s *simulation) observe() {
+	synctest.Wait()
+	for _, h := range s.hosts {
+		if n := h.node(); n != nil {
+			h.id, h.voters, h.logEnd = raft.ServerID(n.id()), len(n.voters()), n.raft.LastIndex()
+			h.daemon.checkRaft(n)
+		}
+	}
+}
+
+// ask has the driver call a function, and waits for that.
+func (s *simulation) ask(f func()) {
+	done := make(chan struct{})
+	s.requests <- func() { defer close(done); f() }
+	<-done
+}
+
+// within lets time pass until something holds. It returns the time that this took, and ends the
+// test if that is more than the limit.
+func (s *simulation) within(limit time.Duration, what string, holds func() bool) time.Duration {
+	s.t.Helper()
+	began := time.Now()
+	for !holds() {
+		if time.Since(began) > limit {
+			s.fail("stuck: not within %v: %s", limit, what)
+		}
+		s.pause(20 * time.Millisecond)
+	}
+	return time.Since(began)
+}
+
+// awaitCommit waits until a write is acknowledged that begins after the call.
+func (s *simulation) awaitCommit(limit time.Duration) time.Duration {
+	s.t.Helper()
+	return s.within(limit, "a commit", s.commits())
+}
+
+// commits returns a function that writes from time to time, and reports whether a write is
+// acknowledged that began after this call.
+func (s *simulation) commits() func() bool {
+	began, next := time.Now(), time.Now()
+	return func() bool {
+		if !time.Now().Before(next) {
+			next = time.Now().Add(250 * time.Millisecond)
+			for _, h := range s.hosts {
+				if n := h.node(); n != nil && n.isLeading() {
+					h.daemon.write(n, nil)
+				}
+			}
+		}
+		_, acknowledged := s.history.progress()
+		return !acknowledged.Before(began)
+	}
+}
+
+// awaitCatchUp waits until hosts are ready and have applied what any host had applied before the call.
+func (s *simulation) awaitCatchUp(limit time.Duration, hosts ...*simHost) time.Duration {
+	s.t.Helper()
+	index, _ := s.history.progress()
+	return s.within(limit, fmt.Sprint(hosts, " at entry ", index), func() bool {
+		return !slices.ContainsFunc(hosts, func(h *simHost) bool {
+			n := h.node()
+			return (n == nil || !n.IsReady() || n.stateIndex() < index) && !h.isRemoved()
+		})
+	})
+}
+
+// leader returns the host that leads in the latest term, or nil.
+func (s *simulation) leader() (leader *simHost) {
+	var term uint64
+	for _, h := range s.hosts {
+		if n := h.node(); n != nil && n.isLeading() && n.raft.CurrentTerm() > term {
+			leader, term = h, n.raft.CurrentTerm()
+		}
+	}
+	return leader
+}
+
+// otherVoters returns the voters that a running host knows of, without itself.
+func (s *simulation) otherVoters(of *simHost) (others []*simHost) {
+	for _, h := range s.hosts {
+		if h != of && slices.Contains(of.node().voters(), h.id) {
+			others = append(others, h)
+		}
+	}
+	return others
+}
+
+// split cuts all links between two groups, in both directions.
+func (s *simulation) split(one, other []*simHost) {
+	for _, a := range one {
+		for _, b := range other {
+			s.network.Cut(a.ip, b.ip)
+			s.network.Cut(b.ip, a.ip)
+		}
+	}
+}
+
+func (s *simulation) describe() string {
+	var b strings.Builder
+	for _, h := range s.hosts {
+		trouble, _ := h.disk.condition()
+		fmt.Fprintf(&b, "%s %.6s at %s, disk %q: ", h, h.id, h.ip, trouble)
+		n := h.node()
+		if n == nil {
+			b.WriteString("down\n")
+			continue
+		}
+		members := ""
+		for _, o := range s.hosts {
+			if m, is := n.configured(o.id); is && m.Suffrage == raft.Voter {
+				members += strings.ToUpper(o.name)
+			} else if is {
+				members += o.name
+			}
+		}
+		fmt.Fprintf(&b, "%v in term %d, leads %v, ready %v, members %s, log ends at %v, state at %d, relayed %v\n", n.raft.State(),
+			n.raft.CurrentTerm(), n.isLeading(), n.IsReady(), members, n.logEnd(), n.stateIndex(), n.isRelayed())
+	}
+	return b.String()
+}
+
+func (s *simulation) newAddress() string {
+	s.made++
+	return fmt.Sprintf("10.0.%d.%d", s.made/250, s.made%250+1)
+}
+
+func (s *simulation) newDirectory() string {
+	s.made++
+	return filepath.Join(s.dir, fmt.Sprint(s.made))
+}
+
+// addHost starts a new host. The first one creates the cluster, and the others join it.
+func (s *simulation) addHost() *simHost {
+	h := &simHost{sim: s, name: string(rune('a' + len(s.hosts))), ip: s.newAddress(), disk: newSimDisk(s.newDirectory(), s.options.disk)}
+	must(s.t, os.Mkdir(h.disk.dir, 0o700))
+	s.hosts = append(s.hosts, h)
+	h.start()
+	return h
+}
+
+// addHosts adds hosts one after the other, and waits until as many as possible have a vote.
+func (s *simulation) addHosts(count int) (added []*simHost) {
+	s.t.Helper()
+	for range count {
+		added = append(added, s.addHost())
+		s.awaitCatchUp(time.Minute, added...)
+	}
+	s.within(time.Minute, "the votes", func() bool {
+		l := s.leader()
+		return l != nil && len(l.node().voters()) == min(s.options.voters, len(s.hosts))
+	})
+	s.awaitCommit(time.Minute)
+	return added
+}
+
+func (h *simHost) String() string { return h.name }
+
+// node returns the node, or nil if none is running.
+func (h *simHost) node() *Node {
+	if h.daemon == nil {
+		return nil
+	}
+	return h.daemon.node.Load()
+}
+
+// isDown reports whether the host has no daemon.
+func (h *simHost) isDown() bool { return h.daemon == nil || h.daemon.hasEnded() }
+
+// isRemoved reports whether the cluster has removed the host.
+func (h *simHost) isRemoved() bool { return h.sim.history.isRemoved(string(h.id)) }
+
+// start starts a daemon, unless one runs.
+func (h *simHost) start() {
+	if !h.isDown() {
+		return
+	}
+	s, o := h.sim, h.sim.options
+	ctx, stop := context.WithCancel(context.Background())
+	d := &simDaemon{
+		sim: s, name: h.name, disk: h.disk, process: s.network.Start(h.ip), stop: stop, takeOver: make(chan struct{}, 1), ended: make(chan struct{}),
+	}
+	d.config = Config{
+		Dir: h.disk.dir, Name: h.name, Bind: h.ip + ":7420", Gossip: h.ip + ":7421", Voters: o.voters, Spares: o.spares, RelayFanout: 2,
+		Vote: h.vote, Logger: slog.New(daemonLog{s.log.With("on", h.name).Handler(), d}), limits: o.limits, goneAfter: o.goneAfter, bootID: "boot",
+	}
+	for _, other := range s.hosts {
+		if other != h {
+			d.config.Join = append(d.config.Join, other.ip+":7421")
+		}
+	}
+	h.daemon = d
+	s.goroutines.Go(func() { d.run(ctx) })
+}
+
+// daemonLog leaves out of the log what a killed daemon says, and that the sessions of writes expire.
+type daemonLog struct {
+	slog.Handler
+	daemon *simDaemon
+}
+
+func (l daemonLog) Handle(ctx context.Context, r slog.Record) error {
+	isNoise := l.daemon.isKilled.Load()
+	r.Attrs(func(a slog.Attr) bool {
+		isNoise = isNoise || a.Key == "host" && strings.HasPrefix(a.Value.String(), "write")
+		return !isNoise
+	})
+	if isNoise {
+		return nil
+	}
+	return l.Handler.Handle(ctx, r)
+}
+
+// kill ends the daemon as SIGKILL does.
+func (h *simHost) kill() { h.end(func(d *simDaemon) { d.process.Kill() }) }
+
+// powerOff ends the machine.
+func (h *simHost) powerOff() {
+	s := h.sim
+	h.end(func(*simDaemon) { s.network.PowerOff(h.ip) })
+	s.network.PowerOff(h.ip)
+	keepsSome := s.random.IntN(2) == 0
+	must(s.t, h.disk.losePower(func() bool { return keepsSome && s.random.IntN(2) == 0 }))
+}
+
+// end ends the daemon at once, if there is one. disconnect takes it off the network.
+func (h *simHost) end(disconnect func(*simDaemon)) {
+	h.sim.observe()
+	if h.isDown() {
+		return
+	}
+	d := h.daemon
+	d.isKilled.Store(true)
+	next, err := d.disk.leave(h.sim.newDirectory())
+	must(h.sim.t, err)
+	h.daemon, h.disk = nil, next
+	disconnect(d)
+	d.disk.setTrouble(diskWorks)
+	d.stop()
+}
