@@ -23,8 +23,7 @@ func Main() int {
 		return fstab.Main(os.Args[1:], os.Stdout, os.Stderr)
 	}
 	if daemon.IsIdle() {
-		daemon.WaitIdle()
-		return exit.OK
+		return exit.Report(os.Stderr, daemon.WaitIdle())
 	}
 	awaited := daemon.IsAwaited()
 	root := New()

@@ -60,6 +60,9 @@ cluster.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if o.launcher = takeLauncherPID(); o.needsLauncher() {
+				return launchNextRun()
+			}
 			var err error
 			if o.sources, err = loadSettings(cmd.Flags(), os.Getenv); err != nil {
 				return err

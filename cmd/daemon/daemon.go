@@ -35,6 +35,8 @@ type daemon struct {
 	host   *lockd.Host
 	mounts []*fs.Mounted
 
+	clusterConfig cluster.Config
+
 	socket      *socket.Listener // nil: there is none
 	handingOver sync.Mutex       // held while another run takes over
 	decided     atomic.Bool      // another run serves from here on
@@ -46,6 +48,11 @@ type daemon struct {
 	reloads     sync.WaitGroup   // callers of lockfs reload that wait for the answer
 	pause       time.Duration    // the longest pause of a caller when this run took over
 	logPause    time.Duration    // the longest pause of a caller that needs the cluster
+
+	takeOverWarnings []string    // what has failed after the run before had let go
+	successor        int         // process that has taken over; read it after refuseTakeOvers
+	standbys         standbys    // idle processes of earlier containers
+	givesBack        atomic.Bool // one of them was called to take over
 
 	metrics    *prometheus.Registry
 	web        *web.Server // nil without --http
@@ -82,6 +89,9 @@ func serve(o *Options, out, logTo io.Writer) error {
 
 	starting, cancel := context.WithCancel(context.Background())
 	defer cancel()
+	if err := d.loadClusterConfig(starting); err != nil {
+		return err
+	}
 	started := make(chan error, 1)
 	start := d.start
 	switch o.TakeOver {
@@ -101,26 +111,38 @@ func serve(o *Options, out, logTo io.Writer) error {
 			return errors.Join(err, d.stop(closedChannel))
 		}
 	case sig := <-signals:
-		d.log.Info("ending before the mounts are ready", "signal", sig)
 		cancel()
-		d.log.Debug("the start has ended", "err", <-started)
-		d.refuseTakeOvers()
-		return d.stop(closedChannel)
+		if err := <-started; err != nil || !d.tookOver {
+			d.log.Info("ending before the mounts are ready", "signal", sig)
+			d.log.Debug("the start has ended", "err", err)
+			d.refuseTakeOvers()
+			return d.stop(closedChannel)
+		}
+		go func() { signals <- sig }() // processes hold locks, so this run ends like any other
 	}
 	d.log.Info("ready", "host", d.host.Name(), "data", o.DataDir, "mounts", len(d.mounts))
 	if d.tookOver {
 		fmt.Fprintf(out, "took over; the longest pause was %v, for requests that need the cluster %v\n", d.pause.Round(time.Millisecond),
 			d.logPause.Round(time.Millisecond))
 	}
+	for _, warning := range d.takeOverWarnings {
+		d.log.Warn(warning)
+		fmt.Fprintln(out, "warning:", warning)
+	}
 	fmt.Fprintln(out, readyLine)
 	d.notifyManager("READY=1\nSTATUS=serving")
 
+	stopWatchdog := d.feedWatchdog()
 	end := d.awaitEnd(signals)
+	stopWatchdog()
 	idles := end.handedOver && o.TakeOver == takeOverIfRunning
 	if d.refuseTakeOvers() {
 		err := d.endAfterHandover()
 		if idles && err == nil {
 			err = d.becomeIdle(signals)
+		}
+		if d.isService() && (end.signaled || len(signals) > 0) { // the manager stops the service and knows this process only
+			err = errors.Join(err, signalAndWait(d.successor, unix.SIGTERM))
 		}
 		return err
 	}
@@ -149,15 +171,19 @@ type ending struct {
 	leaver *leaveRequest // the request of `lockfs leave`, or nil
 	drains bool          // processes have time to release their locks
 
+	signaled   bool // a signal has ended the daemon
 	handedOver bool // another run of the program serves
 }
 
 // awaitEnd waits until a signal, `lockfs leave`, the end of the log or the end of a mount ends the daemon.
-func (d *daemon) awaitEnd(signals <-chan os.Signal) ending {
+func (d *daemon) awaitEnd(signals chan os.Signal) ending {
 	select {
 	case sig := <-signals:
+		if d.giveBack(signals) {
+			return ending{signaled: true}
+		}
 		d.log.Info("ending: processes have time to release their locks; a second signal ends this time", "signal", sig, "drain", d.o.Drain)
-		return ending{drains: true}
+		return ending{signaled: true, drains: true}
 	case leaver := <-d.leaveRequests:
 		d.log.Info("leaving the cluster: processes have time to release their locks; a signal ends this time", "drain", d.o.Drain)
 		return ending{leaver: leaver, drains: true}

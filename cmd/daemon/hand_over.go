@@ -23,7 +23,7 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 		return c.Send(takeOverAnswer{Refused: "another run is taking over already", Do: "wait for it", TryAgain: true})
 	}
 	defer d.handingOver.Unlock()
-	answer := d.answerTakeOver(r)
+	answer := d.answerTakeOver(r, c.PeerPID())
 	_ = c.SetDeadline(time.Now().Add(loadTimeout))
 	if err := c.Send(answer); err != nil {
 		return err
@@ -39,6 +39,10 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 		return err
 	}
 	if err := awaitReport(c); err != nil {
+		return err
+	}
+	if _, err := d.host.Barrier(nil); err != nil {
+		_ = c.Send(handover{Failed: "no majority of the cluster answers, and the next daemon would wait for one"}) // err is the reason
 		return err
 	}
 	d.pausing.Lock()
@@ -79,7 +83,8 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 	}
 	d.host.Abandon()
 	d.log.Info("another run of the program has taken over; this one ends", "version", r.Version, "pid", c.PeerPID())
-	d.notifyManager(fmt.Sprintf("MAINPID=%d", c.PeerPID()))
+	d.successor = c.PeerPID()
+	d.notifyManager(successorState(d.successor, r.FeedsWatchdog))
 	close(d.handedOver)
 	return nil
 }
@@ -102,16 +107,19 @@ func (d *daemon) resumeMounts() {
 	}
 }
 
-// answerTakeOver decides whether another run may take over.
-func (d *daemon) answerTakeOver(r *takeOverRequest) takeOverAnswer {
+// answerTakeOver decides whether another run, the process pid, may take over.
+func (d *daemon) answerTakeOver(r *takeOverRequest, pid int) takeOverAnswer {
 	a := takeOverAnswer{Version: Version, Name: d.node.Name(), Host: d.node.Identity().Host, Format: min(handoverFormat, r.Format)}
 	level := d.host.View().Level()
 	switch own := d.o.mountNames(); {
 	case d.webSources.Load() == nil || !d.webSources.Load().mounted:
 		a.Refused, a.Do, a.TryAgain = "the running daemon is not ready yet", "try again when its mounts answer", true
-	case r.Instance != "" && slices.Contains(d.former, r.Instance):
+	case r.Instance != "" && slices.Contains(d.former, r.Instance) && !d.givesBack.Load():
 		a.Refused, a.Do = "the instance "+r.Instance+" has handed over before, and the running daemon is a later one", "give another --instance"
 		a.Superseded = true
+	case d.isService() && isInOtherCgroup(pid):
+		a.Refused = "the running daemon is a service of systemd, which could neither watch nor stop a daemon outside the service"
+		a.Do = "run lockfs reload or systemctl reload lockfs"
 	case r.Format == 0:
 		a.Refused, a.Do = "version "+r.Version+" cannot take over from version "+Version, "stop the daemon and start it again"
 	case r.Level < level:

@@ -33,7 +33,8 @@ type takeOverRequest struct {
 	Level   uint32 // highest format level of the log
 	Mounts  []mountName
 
-	Instance string // see Options
+	Instance      string // see Options
+	FeedsWatchdog bool   // it tells the service manager that it is alive
 }
 
 // mountName names a mount of a daemon.

@@ -24,12 +24,7 @@ func (d *daemon) listenHTTP() error {
 		if inUse := storage.CheckUnused(d.o.DataDir); inUse != nil { // by a daemon that has this port, too
 			return clusterError(fmt.Errorf("open the data directory %s: %w", d.o.DataDir, inUse), exit.NoInput)
 		}
-		code := addressErrorCode(err)
-		if op := (*net.OpError)(nil); errors.As(err, &op) {
-			err = op.Err
-		}
-		return &exit.Error{Op: "mount", Path: "--http " + d.o.HTTP, What: err.Error(), Do: "give a free port of an address of this host",
-			Code: code}
+		return port{"--http", "tcp", d.o.HTTP}.listenError(err)
 	}
 	d.log.Info("HTTP", "address", l.Addr().String())
 	d.web = web.Serve(l, d, d.metrics, d.log)

@@ -3,12 +3,7 @@ package daemon
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
-	"os/signal"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/socket"
@@ -19,7 +14,9 @@ import (
 //	first container    serves ───────────► hands over ── idle ── SIGTERM ── ends
 //	next container           starts ─────► takes over ── serves …
 //
-// The service manager would start a container again that ends by itself, so the first one stays until it is told to end.
+// The service manager would start a container again that ends by itself, so the first one stays
+// until it is told to end (idle.go). If the next one is told to end instead, as when an update is
+// undone, it gives the mounts back to the first one (standbys.go). So either container may end.
 
 // takeOverMode is the value of --take-over.
 type takeOverMode string
@@ -124,31 +121,4 @@ func (d *daemon) formerInstances() []string {
 		list = append(list[:len(list):len(list)], d.o.Instance)
 	}
 	return list[max(0, len(list)-maxFormer):]
-}
-
-// idleEnv is set in the environment of a process that is idle.
-const idleEnv = "LOCKFS_IDLE"
-
-// becomeIdle replaces this process by one that waits for a signal, and returns nil if there was one. So nothing is left open: the mounts must
-// end with the daemon that serves.
-func (d *daemon) becomeIdle(signals chan os.Signal) error {
-	d.log.Info("a later container serves the mounts; this one is idle until SIGTERM")
-	signal.Stop(signals) // from here on a signal ends the process by itself, also while it starts again
-	select {
-	case <-signals:
-		return nil
-	default:
-	}
-	err := unix.Exec("/proc/self/exe", []string{"lockfs", "idle"}, append(os.Environ(), idleEnv+"=1"))
-	return fmt.Errorf("become idle: %w", err)
-}
-
-// IsIdle reports whether this process has nothing to do but to wait: see WaitIdle.
-func IsIdle() bool { return os.Getenv(idleEnv) != "" }
-
-// WaitIdle waits for SIGTERM or SIGINT.
-func WaitIdle() {
-	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, unix.SIGTERM, unix.SIGINT)
-	<-signals
 }

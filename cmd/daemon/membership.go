@@ -13,27 +13,33 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// openNode opens this host's part of the cluster. Its certificate is watched until ctx ends. next is nil unless this run takes over.
-func (d *daemon) openNode(ctx context.Context, next *cluster.Continuation) error {
+// loadClusterConfig reads the certificates and the key, and sets d.clusterConfig. The certificate is
+// watched until ctx ends.
+func (d *daemon) loadClusterConfig(ctx context.Context) error {
 	o := d.o
 	source, gossipKey, err := d.loadSecrets()
 	if err != nil {
 		return err
 	}
-	c := cluster.Config{
+	d.clusterConfig = cluster.Config{
 		Dir: o.DataDir, Name: o.Name, Bind: o.Bind, Advertise: o.Advertise, Gossip: o.Gossip, GossipKey: gossipKey,
-		Join: o.Join, Voters: o.Voters, Vote: cluster.VoteWish(o.Vote), Zone: o.Zone, Reset: o.Reset, Version: Version, Continue: next,
+		Join: o.Join, Voters: o.Voters, Vote: cluster.VoteWish(o.Vote), Zone: o.Zone, Reset: o.Reset, Version: Version,
 		Spares: cmp.Or(o.Spares, cluster.NoSpares), RelayFanout: o.RelayFanout,
 		OpTimeout: o.OpTimeout, Logger: d.log,
 	}
 	if source != nil {
-		c.TLS, d.certificateExpiry = source.TLS, source.Expires
+		d.clusterConfig.TLS, d.certificateExpiry = source.TLS, source.Expires
+		go source.Watch(ctx)
 	}
+	return nil
+}
+
+// openNode opens this host's part of the cluster. next is nil unless this run takes over.
+func (d *daemon) openNode(next *cluster.Continuation) (err error) {
+	c := d.clusterConfig
+	c.Continue = next
 	if d.node, err = cluster.Open(c); err != nil {
 		return clusterError(err, exit.NoInput)
-	}
-	if source != nil {
-		go source.Watch(ctx)
 	}
 	return nil
 }
@@ -80,7 +86,7 @@ func (d *daemon) awaitMembership(ctx context.Context) error {
 		o := d.findObstacle()
 		d.notifyManager("STATUS=waiting " + o.brief)
 		d.log.Log(ctx, o.level, o.text, o.facts...)
-		if IsAwaited() && !d.tookOver {
+		if IsAwaited() {
 			fmt.Fprintln(d.out, WaitingPrefix+o.String())
 		}
 	}

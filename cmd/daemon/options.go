@@ -51,6 +51,8 @@ type Options struct {
 
 	unseenWait time.Duration // DeadlockWait if it is given, else 0: the limit for processes that the daemon cannot see
 
+	launcher int // process ID of the launcher of this run; 0: none
+
 	unknown []string           // variables that look like settings, and are none
 	sources map[string]string  // origin of each setting from the environment or the file
 	limits  *statepb.SetLimits // given limits of the cluster, or nil

@@ -19,13 +19,18 @@ type readyRequest struct{ Instance string }
 // readyAnswer is empty if it is.
 type readyAnswer struct{ Reason string }
 
-// answerReady says whether locks are available. An instance that has handed over counts as ready, one that has yet to take over does not.
+// answerReady says whether locks are available. An instance that does not serve counts as ready
+// only if it would take the mounts back, since a service manager may end the other one then.
 func (d *daemon) answerReady(r *readyRequest) readyAnswer {
 	if err := d.Ready(); err != nil {
 		return readyAnswer{err.Error()}
 	}
-	if r.Instance != "" && r.Instance != d.o.Instance && !slices.Contains(d.former, r.Instance) {
+	switch {
+	case r.Instance == "" || r.Instance == d.o.Instance:
+	case !slices.Contains(d.former, r.Instance):
 		return readyAnswer{fmt.Sprintf("the instance %s has not taken over yet", r.Instance)}
+	case d.standbys.find(r.Instance) == nil:
+		return readyAnswer{fmt.Sprintf("the instance %s has handed over, and cannot take the mounts back", r.Instance)}
 	}
 	return readyAnswer{}
 }

@@ -11,10 +11,14 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/socket"
 )
+
+// reloadTimeout limits the time in which the next run must be ready.
+const reloadTimeout = loadTimeout + 30*time.Second
 
 // reload starts the installed program with the arguments of this daemon, so that it takes over, and answers with the result.
 func (d *daemon) reload(c *socket.Conn) {
@@ -25,7 +29,7 @@ func (d *daemon) reload(c *socket.Conn) {
 	}
 	d.reloads.Add(1)
 	defer d.reloads.Done()
-	_ = c.SetDeadline(time.Now().Add(loadTimeout + requestTimeout)) // an error comes with the answer, too
+	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout)) // an error comes with the answer, too
 	text, code, err := startNextRun()
 	a := reloadAnswer{Text: text, Code: code}
 	if err != nil {
@@ -50,11 +54,7 @@ func startNextRun() (text string, code int, err error) {
 		return "", exit.OS, err
 	}
 	defer r.Close()
-	args := os.Args[1:]
-	if !slices.Contains(args, "--take-over") {
-		args = append([]string{args[0], "--take-over"}, args[1:]...)
-	}
-	next := exec.Command(program, args...)
+	next := exec.Command(program, withTakeOver(os.Args[1:])...)
 	next.Stdout, next.Stderr = w, os.Stderr
 	next.Env = AwaitedEnvironment()
 	err = next.Start()
@@ -67,11 +67,18 @@ func startNextRun() (text string, code int, err error) {
 		return "", exit.NoInput, fmt.Errorf("cannot start %s: %w", program, err)
 	}
 	var lines []string
-	for in := bufio.NewScanner(r); in.Scan(); {
+	_ = r.SetReadDeadline(time.Now().Add(reloadTimeout)) // a pipe has deadlines
+	in := bufio.NewScanner(r)
+	for in.Scan() {
 		if in.Text() == readyLine {
 			return strings.Join(lines, "\n"), 0, nil
 		}
 		lines = append(lines, in.Text())
+	}
+	if in.Err() != nil {
+		_ = next.Process.Signal(unix.SIGTERM) // it may have ended
+		go func() { _ = next.Wait() }()
+		return "", exit.Unavailable, fmt.Errorf("the program %s is not ready: %w", program, in.Err())
 	}
 	err = next.Wait()
 	if text = strings.TrimPrefix(strings.Join(lines, "\n"), "lockfs: "); text == "" {
@@ -81,6 +88,18 @@ func startNextRun() (text string, code int, err error) {
 		}
 	}
 	return "", next.ProcessState.ExitCode(), errors.New(text)
+}
+
+// withTakeOver adds --take-over to the arguments of a daemon, behind its other flags.
+func withTakeOver(args []string) []string {
+	end := slices.Index(args, "--")
+	if end < 0 {
+		end = len(args)
+	}
+	if slices.Contains(args[:end], "--take-over") {
+		return args
+	}
+	return slices.Concat(args[:end], []string{"--take-over"}, args[end:])
 }
 
 // ReloadCommand returns `lockfs reload`.
@@ -118,6 +137,7 @@ reload finds the daemon by its data directory.`,
 				Do: "give the daemon's --data-dir or --config; a daemon of an older version must be stopped and started again", Code: exit.Unavailable}
 		}
 		defer c.Close()
+		_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout)) // an error comes with the next call, too
 		var a reloadAnswer
 		if err = c.Send(request{Reload: &reloadRequest{}}); err == nil {
 			err = c.Receive(&a)

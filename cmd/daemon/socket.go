@@ -16,6 +16,7 @@ type request struct {
 	Ready    *readyRequest
 	Snapshot *snapshotRequest
 	Status   *statusRequest
+	Standby  *standbyRequest
 }
 
 // listenSocket answers on the socket in the data directory until the daemon ends. The node and the host have started.
@@ -56,11 +57,14 @@ func (d *daemon) answerSocket(c *socket.Conn) {
 	case r.Reload != nil:
 		d.reload(c)
 	case r.Ready != nil:
+		_ = c.SetDeadline(time.Now().Add(standbyDelay + requestTimeout))
 		_ = c.Send(d.answerReady(r.Ready)) // the asking process may have ended
 	case r.Snapshot != nil:
 		d.sendSnapshot(c)
 	case r.Status != nil:
 		_ = c.Send(d.statusAnswer())
+	case r.Standby != nil:
+		d.standbys.serve(c, r.Standby)
 	}
 }
 

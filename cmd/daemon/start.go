@@ -23,7 +23,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	if err := o.checkMountPoints(); err != nil {
 		return err
 	}
-	open := []func() error{d.listenHTTP, func() error { return d.openNode(ctx, nil) }}
+	open := []func() error{d.listenHTTP, func() error { return d.openNode(nil) }}
 	if o.TakeOver == takeOverIfRunning {
 		slices.Reverse(open) // another daemon that uses the data directory has the port, too
 	}
@@ -56,6 +56,9 @@ func (d *daemon) start(ctx context.Context) (err error) {
 		if err := d.mount(shared, m); err != nil {
 			return err
 		}
+	}
+	if err := d.checkManagerSeesMounts(); err != nil {
+		return err
 	}
 	d.publishSources(true)
 	return nil

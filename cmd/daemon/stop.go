@@ -48,7 +48,7 @@ func (d *daemon) stop(hurry <-chan struct{}) error {
 	errs = append(errs, results...)
 	if d.host != nil {
 		limit := d.o.OpTimeout
-		if d.host.Session() != 0 && d.node.LacksQuorum() {
+		if d.node == nil || d.host.Session() != 0 && d.node.LacksQuorum() {
 			limit = min(limit, noQuorumTimeout)
 		}
 		err := d.host.CloseWithin(limit)

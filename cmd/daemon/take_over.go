@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,7 +21,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// takeOver takes the mounts of the running daemon over, in place of start. Until the running daemon has decided so, it changes nothing.
+// takeOver takes the mounts of the running daemon over, in place of start. Until the running daemon
+// has decided so, it changes nothing, and ctx can end it. It checks before then all that may keep
+// this run from serving, since nothing can be given back afterwards.
 func (d *daemon) takeOver(ctx context.Context) error {
 	d.o.Reset = false // it was meant for the run that got it first
 	d.tookOver = true
@@ -29,7 +32,7 @@ func (d *daemon) takeOver(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return d.continueLog(ctx, s, log, since)
+	return d.continueLog(s, log, since)
 }
 
 // obtainMounts returns when this run serves the mounts: with the state, and the time at which callers began to wait.
@@ -45,8 +48,9 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.Sta
 		return nil, 0, d.noDaemon(err)
 	}
 	defer c.Close()
-	defer context.AfterFunc(ctx, func() { c.Close() })()
-	answer, s, err := d.requestTakeOver(c)
+	keepOpen := context.AfterFunc(ctx, func() { c.Close() })
+	defer keepOpen()
+	answer, s, err := d.requestTakeOver(ctx, c)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -63,6 +67,9 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.Sta
 	if err != nil {
 		return nil, 0, d.reportFailure(c, err)
 	}
+	if !keepOpen() { // after the report this run must hear the decision
+		return nil, 0, ctx.Err()
+	}
 	if err := c.Send(takeOverReport{}); err != nil {
 		return nil, 0, notTakenOver("the running daemon has ended the take-over: "+err.Error(), "see its log")
 	}
@@ -71,7 +78,7 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.Sta
 		return nil, 0, notTakenOver("the running daemon goes on: it took too long, or it failed", "see its log and try again")
 	}
 	serves = true
-	d.former = h.Former
+	d.former = slices.DeleteFunc(h.Former, func(instance string) bool { return instance == d.o.Instance })
 	d.serveTakenOver()
 	since = time.Duration(h.PausedSince)
 	d.pause = d.host.Now() - since
@@ -100,9 +107,11 @@ func (d *daemon) noDaemon(err error) error {
 		"start without --take-over; if a daemon runs there, it is of an older version: stop it first")
 }
 
-// requestTakeOver announces this run and loads the state, while the running daemon serves.
-func (d *daemon) requestTakeOver(c *socket.Conn) (a takeOverAnswer, s *state.State, err error) {
-	r := takeOverRequest{Version: Version, Format: handoverFormat, Level: state.NewestLevel, Mounts: d.o.mountNames(), Instance: d.o.Instance}
+// requestTakeOver announces this run, loads the state and checks the settings, while the running
+// daemon serves.
+func (d *daemon) requestTakeOver(ctx context.Context, c *socket.Conn) (a takeOverAnswer, s *state.State, err error) {
+	r := takeOverRequest{Version: Version, Format: handoverFormat, Level: state.NewestLevel, Mounts: d.o.mountNames(), Instance: d.o.Instance,
+		FeedsWatchdog: true}
 	if err := c.Send(request{TakeOver: &r}); err != nil {
 		return a, nil, notTakenOver(err.Error(), "")
 	}
@@ -116,7 +125,26 @@ func (d *daemon) requestTakeOver(c *socket.Conn) (a takeOverAnswer, s *state.Sta
 	if s, err = state.ReadSnapshot(parts); err != nil {
 		return a, nil, d.reportFailure(c, err)
 	}
+	if err := d.checkSettings(ctx, c.PeerPID(), a.Host, s.View()); err != nil {
+		_ = c.Send(takeOverReport{Failed: err.Error()}) // the end of the connection says the same
+		return a, nil, err
+	}
+	if err := dismissLauncher(d.o.launcher); err != nil {
+		return a, nil, d.reportFailure(c, err)
+	}
 	return a, s, c.Send(takeOverReport{})
+}
+
+// checkSettings returns an error if this run could not continue for the running daemon, which has
+// this process ID, host ID and state.
+func (d *daemon) checkSettings(ctx context.Context, pid int, host string, v *state.View) error {
+	if err := d.o.checkPorts(pid); err != nil {
+		return err
+	}
+	if err := cluster.CheckNextRun(ctx, d.clusterConfig, host, v); err != nil {
+		return clusterError(err, exit.NoInput)
+	}
+	return nil
 }
 
 // reportFailure tells the running daemon that it must go on, and returns the error.
@@ -179,25 +207,37 @@ func (d *daemon) serveTakenOver() {
 }
 
 // continueLog opens the log once the daemon before has closed it. Until then requests that need the cluster wait.
-func (d *daemon) continueLog(ctx context.Context, s *state.State, log *futureLog, since time.Duration) error {
-	if err := d.openNode(ctx, &cluster.Continuation{State: s}); err != nil {
+// It fails only if this host cannot continue the log, since an error costs all locks.
+func (d *daemon) continueLog(s *state.State, log *futureLog, since time.Duration) error {
+	if err := d.openNode(&cluster.Continuation{State: s}); err != nil {
 		return err
 	}
 	if err := d.node.Start(d.host); err != nil {
 		return err
 	}
 	log.node.Store(d.node)
-	if err := d.awaitMembership(ctx); err != nil {
-		return err
+	// The host goes on without its cluster as the run before would: it must tell holders of a loss.
+	ctx, cancel := context.WithTimeout(context.Background(), min(d.o.OpTimeout, d.o.SessionTTL/4))
+	defer cancel()
+	if err := d.node.Ready(ctx); d.node.Err() != nil {
+		return clusterError(d.node.Err(), exit.Software)
+	} else if err != nil {
+		d.takeOverWarnings = append(d.takeOverWarnings, "the cluster has not answered yet; see lockfs status")
 	}
 	d.host.StartProposing()
+	if d.o.TakeOver == takeOverIfRunning {
+		d.standbys.expect()
+	}
 	d.listenSocket()
 	if err := d.listenHTTP(); err != nil {
-		return err
+		d.takeOverWarnings = append(d.takeOverWarnings, err.Error()+", and reload again")
 	}
 	d.publishSources(true)
 	d.logPause = d.host.Now() - since
-	return d.setLimits()
+	if err := d.setLimits(); err != nil {
+		d.takeOverWarnings = append(d.takeOverWarnings, err.Error()+"; reload again")
+	}
+	return nil
 }
 
 // futureLog is the log of a host whose node is not open yet. Until then the host proposes nothing.

@@ -1,0 +1,103 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/exit"
+)
+
+// systemd waits for the main process of a service only if that process was its own child when it
+// became the main process. It kills any other one right after SIGTERM, without time for a drain.
+// So under a service manager the process that a reload starts is only a launcher:
+//
+//	systemd ── running daemon ── launcher ── next run    while the next run checks its settings
+//	systemd ─┬ running daemon                            after the launcher was dismissed
+//	         └ next run
+//
+// The launcher passes the exit code of a next run that fails on to the running daemon. The next run
+// does all this itself, so it works with a running daemon of any version.
+
+// launcherEnv has the process ID of the launcher in the environment of the next run.
+const launcherEnv = "LOCKFS_LAUNCHER"
+
+// dismissSignal tells a launcher to end.
+const dismissSignal = unix.SIGUSR1
+
+// takeLauncherPID returns the process ID of the launcher of this process, or 0 if there is none. It
+// clears the mark from the environment.
+func takeLauncherPID() int {
+	pid, _ := strconv.Atoi(os.Getenv(launcherEnv))
+	os.Unsetenv(launcherEnv)
+	return pid
+}
+
+// needsLauncher reports whether this process must start the next run instead of being it.
+func (o *Options) needsLauncher() bool {
+	return o.TakeOver == takeOverRequired && IsAwaited() && hasManager() && o.launcher == 0
+}
+
+// launchNextRun runs this program again, and returns when it ends or dismisses this process.
+func launchNextRun() error {
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, dismissSignal, unix.SIGTERM)
+	program, err := ownProgram() // not /proc/self/exe, which would be the name of the process
+	if err != nil {
+		return exit.Of("mount", "--take-over", err)
+	}
+	next := exec.Command(program, os.Args[1:]...)
+	next.Stdout, next.Stderr = os.Stdout, os.Stderr
+	next.Env = append(AwaitedEnvironment(), fmt.Sprint(launcherEnv, "=", os.Getpid()))
+	if err := next.Start(); err != nil {
+		return exit.Of("mount", program, err)
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- next.Wait() }()
+	for {
+		select {
+		case sig := <-signals:
+			if sig == dismissSignal {
+				return exit.Status(exit.Unavailable) // the running daemon reads it only if the take-over fails
+			}
+			_ = next.Process.Signal(sig) // it may have ended
+		case err := <-ended:
+			if code := next.ProcessState.ExitCode(); code >= 0 {
+				return exit.Status(code)
+			}
+			return notTakenOver("the next daemon has ended: "+err.Error(), "")
+		}
+	}
+}
+
+// dismissLauncher ends the launcher of this process, if it has one. When it returns, the service
+// manager is the parent.
+func dismissLauncher(pid int) error {
+	if pid == 0 || os.Getppid() != pid {
+		return nil
+	}
+	return signalAndWait(pid, dismissSignal)
+}
+
+// signalAndWait sends a signal to a process, which need not be a child, and waits until it has ended.
+func signalAndWait(pid int, sig unix.Signal) error {
+	fd, err := unix.PidfdOpen(pid, 0)
+	if err == nil {
+		defer unix.Close(fd)
+		err = unix.PidfdSendSignal(fd, sig, nil, 0)
+	}
+	if err == nil {
+		for err = unix.EINTR; errors.Is(err, unix.EINTR); {
+			_, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1)
+		}
+	}
+	if err != nil && !errors.Is(err, unix.ESRCH) {
+		return fmt.Errorf("end process %d: %w", pid, err)
+	}
+	return nil
+}

@@ -1,0 +1,125 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+
+	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/exit"
+)
+
+// A port is an address on which the daemon listens.
+type port struct {
+	flag    string
+	network string // tcp or udp
+	address string // as in the settings
+}
+
+// ports returns all ports of the options.
+func (o *Options) ports() []port {
+	list := []port{{"--bind", "tcp", o.Bind}, {"--gossip", "tcp", o.Gossip}, {"--gossip", "udp", o.Gossip}}
+	if o.HTTP != "" {
+		list = append(list, port{"--http", "tcp", o.HTTP})
+	}
+	return list
+}
+
+// checkPorts returns an error unless this run can open all its ports once the running daemon, the
+// process pid, has closed its own.
+func (o *Options) checkPorts(pid int) error {
+	ports := o.ports()
+	addresses := make([]*net.TCPAddr, len(ports))
+	for i, p := range ports {
+		a, err := net.ResolveTCPAddr("tcp", p.address)
+		if err != nil {
+			return p.listenError(err)
+		}
+		addresses[i] = a
+		for j, earlier := range ports[:i] {
+			if earlier.network == p.network && overlap(a, addresses[j]) {
+				return p.listenError(fmt.Errorf("%w by %s", unix.EADDRINUSE, earlier.flag))
+			}
+		}
+		err = tryListen(p.network, a.String())
+		if err != nil && (!errors.Is(err, unix.EADDRINUSE) || isUsedByOthers(p.network, a, pid)) {
+			return p.listenError(err)
+		}
+	}
+	return nil
+}
+
+// listenError returns the error for a port that cannot be opened.
+func (p port) listenError(err error) error {
+	code := addressErrorCode(err)
+	if op := (*net.OpError)(nil); errors.As(err, &op) {
+		err = op.Err
+	}
+	return &exit.Error{Op: "mount", Path: p.flag + " " + p.address, What: err.Error(),
+		Do: "give a free port of an address of this host", Code: code}
+}
+
+// tryListen opens a port and closes it again.
+func tryListen(network, address string) (err error) {
+	var socket io.Closer
+	if network == "udp" {
+		socket, err = net.ListenPacket(network, address)
+	} else {
+		socket, err = net.Listen(network, address)
+	}
+	if err != nil {
+		return err
+	}
+	return socket.Close()
+}
+
+// overlap reports whether two sockets cannot listen on these addresses at the same time.
+func overlap(a, b *net.TCPAddr) bool {
+	isWildcard := func(ip net.IP) bool { return ip == nil || ip.IsUnspecified() }
+	return a.Port != 0 && a.Port == b.Port && (a.IP.Equal(b.IP) || isWildcard(a.IP) || isWildcard(b.IP))
+}
+
+// isUsedByOthers reports whether a port that is in use stays so after the end of the process pid.
+// It returns false if /proc does not show the descriptors of that process.
+func isUsedByOthers(network string, a *net.TCPAddr, pid int) bool {
+	process, err := procfs.NewProc(pid)
+	if err != nil {
+		return false
+	}
+	files, err := process.FileDescriptorTargets()
+	if err != nil || !slices.ContainsFunc(files, func(f string) bool { return f != "" }) {
+		return false
+	}
+	listeners := findListeners(network, a)
+	return len(listeners) == 0 || slices.ContainsFunc(listeners, func(s string) bool { return !slices.Contains(files, s) })
+}
+
+// findListeners returns the sockets that listen on an address, as the links in /proc/PID/fd name them.
+func findListeners(network string, a *net.TCPAddr) (sockets []string) {
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return nil
+	}
+	// The tables for IPv6 are missing on a machine without it.
+	var table procfs.NetIPSocket
+	if network == "udp" {
+		v4, _ := proc.NetUDP()
+		v6, _ := proc.NetUDP6()
+		table = procfs.NetIPSocket(append(v4, v6...))
+	} else {
+		v4, _ := proc.NetTCP()  //nolint:staticcheck // netlink is faster, but this is read once
+		v6, _ := proc.NetTCP6() //nolint:staticcheck // likewise
+		table = procfs.NetIPSocket(append(v4, v6...))
+	}
+	for _, s := range table {
+		listens := network == "udp" || s.St == unix.BPF_TCP_LISTEN
+		if listens && overlap(a, &net.TCPAddr{IP: s.LocalAddr, Port: int(s.LocalPort)}) {
+			sockets = append(sockets, fmt.Sprintf("socket:[%d]", s.Inode))
+		}
+	}
+	return sockets
+}

@@ -1,0 +1,102 @@
+package daemon
+
+import (
+	"os"
+	"sync"
+	"time"
+
+	"github.com/lockfs/lockfs/cmd/socket"
+)
+
+// standbyRequest says that an idle process can take the mounts back. It holds while its connection
+// is open.
+type standbyRequest struct{ Instance string }
+
+// standbyCall tells an idle process to take over.
+type standbyCall struct{ TakeOver bool }
+
+const (
+	// standbyDelay is how long the run before may take to become idle and to connect.
+	standbyDelay = 5 * time.Second
+	// giveBackTimeout is how long a daemon that must end waits until an idle process has taken over.
+	giveBackTimeout = 10 * time.Second
+)
+
+// standbys are the idle processes that are connected to this daemon.
+type standbys struct {
+	mu        sync.Mutex
+	instances map[*socket.Conn]string
+	expected  chan struct{} // closed when the run before has connected or is too late; nil: none is expected
+	arrive    func()        // closes expected
+}
+
+// expect makes find wait for the run that has just handed over.
+func (s *standbys) expect() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	expected := make(chan struct{})
+	s.expected, s.arrive = expected, sync.OnceFunc(func() { close(expected) })
+	time.AfterFunc(standbyDelay, s.arrive)
+}
+
+// serve keeps an idle process on the list until its connection ends.
+func (s *standbys) serve(c *socket.Conn, r *standbyRequest) {
+	_ = c.SetDeadline(time.Time{}) // an error comes with the next call, too
+	s.mu.Lock()
+	if s.instances == nil {
+		s.instances = map[*socket.Conn]string{}
+	}
+	s.instances[c] = r.Instance
+	if s.arrive != nil {
+		s.arrive()
+	}
+	s.mu.Unlock()
+	_ = c.Receive(new(request)) // the process sends nothing more
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.instances, c)
+}
+
+// find returns the connection of the idle process of an instance, or of any one if instance is
+// empty. It returns nil if there is none.
+func (s *standbys) find(instance string) *socket.Conn {
+	s.mu.Lock()
+	expected := s.expected
+	s.mu.Unlock()
+	if expected != nil {
+		<-expected
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c, name := range s.instances {
+		if instance == "" || name == instance {
+			return c
+		}
+	}
+	return nil
+}
+
+// giveBack lets an idle process take over from a daemon that was told to end, and reports whether
+// one has. Another signal ends the wait, and stays in signals.
+func (d *daemon) giveBack(signals chan os.Signal) bool {
+	if d.o.TakeOver != takeOverIfRunning {
+		return false
+	}
+	c := d.standbys.find("")
+	if c == nil {
+		return false
+	}
+	d.log.Info("ending: an earlier container still runs, and takes the mounts back", "pid", c.PeerPID())
+	d.givesBack.Store(true)
+	if c.Send(standbyCall{TakeOver: true}) != nil {
+		return false
+	}
+	select {
+	case <-d.handedOver:
+		return true
+	case sig := <-signals:
+		go func() { signals <- sig }()
+	case <-time.After(giveBackTimeout):
+	}
+	return false
+}
