@@ -10,6 +10,7 @@
 set -eu
 cd "$(dirname "$0")/../.."
 export LC_ALL=C TZ=UTC CGO_ENABLED=0 GOFLAGS=-trimpath GOAMD64=v1 GOARM64=v8.0 RELEASE=${RELEASE:-1}
+export MAINTAINER='The lockfs authors <lockfs@users.noreply.github.com>'
 umask 022
 nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 out=$(realpath -m "${OUT:-build/dist}")
@@ -75,10 +76,17 @@ release_libdlm() {
 	install -D -m 644 -t "$usr/share/doc/lockfs-libdlm" fs/libdlm/README.md
 	install -m 644 LICENSE "$usr/share/doc/lockfs-libdlm/copyright"
 	install -m 644 cmd/packaging/libdlm.yaml "$work/$base/nfpm.yaml"
+	changelog lockfs-libdlm "$work/$base"
 	GLIBC=$(readelf --version-info "$usr/lib/lockfs/libdlm.so.3" | sed -n 's/.*Name: GLIBC_\([0-9.]*\) .*/\1/p' | sort -V | tail -n 1 | grep .)
 	export GLIBC ARCH=$1
 	package "$base" "$out/$base.deb"
 	package "$base" "$out/$base.rpm"
+}
+
+# changelog PACKAGE DIR writes the list of changes that every Debian package must have.
+changelog() {
+	printf '%s (%s-%s) unstable; urgency=medium\n\n  * Built from commit %s.\n\n -- %s  %s\n' "$1" "${VERSION/-/\~}" "$RELEASE" \
+		"$(git rev-parse --short=12 HEAD)" "$MAINTAINER" "$(date -R -d "@$SOURCE_DATE_EPOCH")" | gzip -9n >"$2/changelog.gz"
 }
 
 # package writes a package of a directory below $work. The end of the file's name says which kind.
@@ -96,6 +104,7 @@ stage() {
 	ln -s ../bin/lockfs "$usr/sbin/mount.lockfs"
 	install -m 644 fs/ioc/lockfs.h "$usr/include"
 	sed 's,/usr/local/bin/,/usr/bin/,' examples/lockfs.service >"$usr/lib/systemd/system/lockfs.service"
+	install -m 644 examples/locks.mount "$usr/lib/systemd/system"
 
 	"$work/lockfs" man "$2/man"
 	for page in "$2"/man/*; do gzip -9n <"$page" >"$usr/share/man/man${page##*.}/${page##*/}.gz"; done
@@ -107,7 +116,8 @@ stage() {
 	git ls-files -z '*.md' examples | tar --create --null --files-from=- | tar --extract --no-same-owner --no-same-permissions --directory="$usr/share/doc/lockfs"
 	install -m 644 LICENSE "$usr/share/doc/lockfs/copyright"
 
-	install -m 644 examples/lockfs.toml cmd/packaging/nfpm.yaml "$2"
+	install -m 644 examples/lockfs.toml cmd/packaging/{nfpm.yaml,lintian-overrides} "$2"
+	changelog lockfs "$2"
 	cp -r cmd/packaging/scripts "$2"
 }
 

@@ -6,17 +6,19 @@ arch: ${ARCH}
 platform: linux
 section: libs
 priority: optional
-maintainer: The lockfs authors <https://github.com/lockfs/lockfs>
+maintainer: ${MAINTAINER}
 vendor: The lockfs authors
 homepage: https://github.com/lockfs/lockfs
 license: MIT
 description: |-
   libdlm for the locks of a lockfs mount
-  Programs that are linked against the library of Linux's kernel DLM use lockfs when they run with LD_LIBRARY_PATH=/usr/lib/lockfs.
-  Other programs keep the library of the kernel DLM.
+  Programs that are linked against the library of Linux's kernel DLM use lockfs
+  when they run with LD_LIBRARY_PATH=/usr/lib/lockfs. Other programs keep the
+  library of the kernel DLM.
 suggests: [lockfs] # a container needs only the mount
 contents:
   - {type: tree, src: usr, dst: /usr}
+  - {src: changelog.gz, dst: /usr/share/doc/lockfs-libdlm/changelog.Debian.gz, packager: deb}
 overrides:
   deb:
     depends: ["libc6 (>= ${GLIBC})"]

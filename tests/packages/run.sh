@@ -3,13 +3,12 @@
 #
 #   tests/packages/run.sh         make test-packages: all steps, as root on Debian with podman and runc. Types the commands of the page on
 #                                 installing: the packages in a fresh Debian below build/packages, which has a network, processes and mounts of
-#                                 its own, and in one with systemd, the image in a container, and go install from this commit
+#                                 its own, the image in a container, and go install from this commit
 #   tests/packages/run.sh quick   only the steps that need neither root nor the package server, for this architecture
 #   LIMIT=SECONDS                 time limit for the steps in the fresh Debian (default: 900)
 set -u
 cd "$(dirname "$0")/../.." || exit 1
-export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 PATH=$PATH:/usr/sbin:/sbin:/usr/local/go/bin
-keyring=/usr/share/keyrings/debian-archive-keyring.gpg
+. tests/packages/common.bash
 page=cmd/packaging/README.md
 dir=$PWD/build/packages
 arch=$(go env GOHOSTARCH) && commit=$(git rev-parse --short=12 HEAD) || exit 1
@@ -24,24 +23,12 @@ main() {
 	step program check_programs
 	step libdlm check_libdlm
 	[ "${1:-}" != quick ] || return 0
+	step lintian check_lintian
 	step next build_next
-	step debian make_root
+	step debian make_debian "$dir/root.tar" attr,dnf,fuse3,iproute2,mount,rpm
 	step installed run_inside
-	step service with_podman service
 	step container with_podman container
 	step go install_with_go
-}
-
-# step NAME COMMAND… runs a step. Its output is shown if it fails.
-step() {
-	local began=$SECONDS
-	if ("${@:2}") >"$dir/$1.log" 2>&1; then
-		printf 'ok    %-14s %4d s\n' "$1" $((SECONDS - began))
-		return
-	fi
-	printf 'FAIL  %-14s %4d s\n' "$1" $((SECONDS - began))
-	tail -n 60 "$dir/$1.log"
-	exit 1
 }
 
 build_first() { OUT=$dir/first cmd/packaging/build.sh "${built[@]}"; }
@@ -110,33 +97,17 @@ check_libdlm() {
 	cc -pthread -I"$usr/include/lockfs" -o "$dir/counter" tests/libdlm/testdata/counter.c -L"$usr/lib/lockfs" -ldlm
 }
 
+check_lintian() { install_packages lintian && lintian --fail-on error "$dir"/first/*.deb; }
+
 # build_next packages the same version once more, for an upgrade.
 build_next() { OUT=$dir/next RELEASE=2 cmd/packaging/build.sh "$arch"; }
-
-# make_root makes a fresh Debian. It has dnf, too.
-make_root() {
-	local from
-	command -v mmdebstrap >/dev/null || { apt-get update -q && apt-get install -q -y --no-install-recommends mmdebstrap; } || return 1
-	[ ! -e "$dir/root.tar" ] || return 0
-	from=$(server) || { apt-get update -q && from=$(server); } || return 1
-	mmdebstrap --format=tar --variant=minbase --include=attr,dnf,fuse3,iproute2,mount,rpm,systemd --dpkgopt=force-unsafe-io \
-		bookworm "$dir/root.tar.new" "deb [signed-by=$keyring] $from bookworm main" && mv "$dir/root.tar.new" "$dir/root.tar"
-}
-
-# server prints the address of the package server that this machine uses for Debian itself.
-server() {
-	apt-get indextargets --format '$(ORIGIN) $(REPO_URI)' 'Created-By: Packages' | awk '$1 == "Debian" && !/security/ {print $2; exit}' | grep .
-}
-
-# on_page PROGRAM prints the command of the page on installing that begins with a program, for this architecture.
-on_page() { sed -e ':a; /\\$/{N; s/\\\n//; ba}' "$page" | sed -n "s/_amd64/_$arch/; /^\(sudo \)\?$1 /{s/sudo //g;p;q}" | grep .; }
 
 # run_inside runs the script `inside` in that Debian. What it started and mounted ends with it.
 run_inside() {
 	local root=$dir/root
 	rm -rf "$root" && mkdir "$root" && tar --extract --directory="$root" --exclude='./dev/*' <"$dir/root.tar" || return 1
 	install -m 755 tests/packages/inside "$root/inside" && cp -r "$dir/first" "$dir/next" "$dir/counter" "$root" || return 1
-	on_page apt >"$root/apt-install" && on_page dnf >"$root/dnf-install" || return 1
+	on_page "$page" apt >"$root/apt-install" && on_page "$page" dnf >"$root/dnf-install" || return 1
 	timeout -k 10 "${LIMIT:-900}" unshare --mount --net --pid --fork --kill-child --propagation private \
 		sh -c 'mount --bind "$0" "$0" && exec chroot "$0" /inside' "$root" || return 1
 	rm -rf "$root"
@@ -156,7 +127,7 @@ with_podman() {
 	trap 'rm -rf "$work"' EXIT
 	export work packages
 	export -f podman
-	mkdir "$work/tmp" && on_page mkdir >"$work/command" || return 1
+	mkdir "$work/tmp" && on_page "$page" mkdir >"$work/command" || return 1
 	timeout -k 10 300 unshare --mount --net --propagation private \
 		bash -c 'mount --make-rshared / && ip link set lo up && exec "$0"' "tests/packages/$1"
 }
@@ -172,7 +143,7 @@ install_with_go() {
 	mkdir -p "$proxy" && cp go.mod "$proxy/$version.mod" && touch "$proxy/list" &&
 		git archive --format=zip --prefix="$module@$version/" --output="$proxy/$version.zip" "$commit" . "${nested[@]}" &&
 		git log -1 --format="{\"Version\": \"$version\", \"Time\": \"%cI\"}" "$commit" >"$proxy/$version.info" &&
-		cp "$proxy/$version.info" "$proxy/../@latest" && command=$(on_page go) || return 1
+		cp "$proxy/$version.info" "$proxy/../@latest" && command=$(on_page "$page" go) || return 1
 	(cd "$work" && GOBIN=$work GONOSUMDB=$module GOPROXY="file://$work/proxy,$(go env GOPROXY)" sh -c "$command") || return 1
 	"$work/lockfs" version | grep -F "($commit, "
 }

@@ -3,6 +3,7 @@
 # daemon, and no program loses a lock.
 #
 # dpkg calls it with "configure" and the version before, if there was one; rpm with the number of versions that are installed by then.
+set -e
 case "$1:$2" in
 configure:?* | [2-9]:*) upgraded=yes ;;
 configure: | 1:*) upgraded= ;;
@@ -20,8 +21,12 @@ if [ -d /run/systemd/system ] && systemctl --quiet is-active lockfs.service; the
 else
 	reload='lockfs reload --config /etc/lockfs/lockfs.toml'
 fi
+if [ -x /usr/sbin/policy-rc.d ] && { /usr/sbin/policy-rc.d lockfs.service reload; [ $? = 101 ]; }; then
+	echo "lockfs: the version before goes on: policy-rc.d forbids a reload. Run \"$reload\" when it suits." >&2
+	exit 0
+fi
 $reload || cat >&2 <<END
-lockfs: the version before goes on: "$reload" failed, for the reason above.
+lockfs: the version before goes on: "$reload" failed, for the reason above or in the journal.
 Correct that and run it again, with the daemon's --data-dir or --config. Or stop the daemon, which ends its locks, and start it.
 END
 exit 0

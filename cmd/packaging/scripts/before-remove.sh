@@ -1,16 +1,20 @@
 #!/bin/sh
-# Runs before the files of a package are removed, and before an upgrade, when it does nothing. It stops the service.
+# Runs before the files of a package are removed, and before an upgrade, when it does nothing. It stops the service,
+# which stays enabled for the next installation.
 #
 # dpkg calls it with "remove" or another word; rpm with the number of versions that stay installed.
+set -e
 case "$1" in
 remove | 0) ;;
 *) exit 0 ;;
 esac
-if [ -d /run/systemd/system ]; then
-	systemctl --quiet disable --now lockfs.service || true
+if [ -x /usr/sbin/policy-rc.d ] && { /usr/sbin/policy-rc.d lockfs.service stop; [ $? = 101 ]; }; then
+	echo "lockfs: policy-rc.d forbids to stop the service." >&2
+elif [ -d /run/systemd/system ]; then
+	systemctl stop lockfs.service || true
 fi
 if grep -q ' fuse\.lockfs ' /proc/self/mounts 2>/dev/null; then
-	echo "lockfs: a daemon that was not started by the service goes on without its program. Unmount its mount points to end it:" >&2
+	echo "lockfs: a daemon goes on without its program. Unmount its mount points to end it:" >&2
 	grep ' fuse\.lockfs ' /proc/self/mounts | cut -d' ' -f2 >&2
 fi
 exit 0

@@ -1,0 +1,270 @@
+# The steps of run.sh, which defines `on`. Each one continues where the one before has ended.
+install_page=cmd/packaging/README.md
+systemd_page=cmd/daemon/SYSTEMD.md
+
+run_steps() {
+	local name
+	for name in install upgrade stop_drains reload bad_settings from_a_shell going_back policy sandboxes \
+		private_mount stop_order restart crash hang reboot no_majority removal; do
+		step "$name" eval "set -x; test_$name"
+	done
+}
+
+# type_from PAGE START runs a command of a page on the machine.
+type_from() { on bash -c "$(on_page "$1" "$2")"; }
+
+# install_version NAME installs the package in /NAME, as the manual says.
+install_version() { on bash -c "cd /$1 && $(on_page $install_page 'apt install') --allow-downgrades --reinstall"; }
+
+show() { on systemctl show --value --property "$2" "$1"; } # UNIT PROPERTY
+has() { [ "$(show "$1" "$2")" = "$3" ]; }                   # UNIT PROPERTY VALUE
+daemon_pid() { show lockfs MainPID; }
+
+# is_new_daemon PID succeeds if another daemon than this process is ready.
+is_new_daemon() { has lockfs ActiveState active && [ "$(daemon_pid)" != "$1" ] && on lockfs ready; }
+
+# settings N prints the settings of the Nth host. The machine is the first.
+settings() {
+	printf '%s\n' "name = 'host$1'" "bind = '127.0.0.$1:7420'" "join = ['127.0.0.1', '127.0.0.2', '127.0.0.3']" \
+		"session-ttl = '20s'"
+}
+
+start_peers() {
+	local n
+	for n in 2 3; do
+		settings $n >"$dir/peers/$n.toml"
+		"$dir/peers/lockfs" mount --config "$dir/peers/$n.toml" --data-dir "$dir/peers/data$n" --mkdir /run/host$n \
+			>>"$dir/peers/$n.log" 2>&1 &
+		echo $! >"$dir/peers/$n.pid"
+	done
+}
+
+is_held() { exits 99 flock --nonblock --conflict-exit-code 99 "/run/host2/$1" true; } # FILE
+
+# hold starts a process outside all orders of units that holds a lock until /run/release exists.
+# Then it sets the value "released", which is possible only if it still has the lock.
+hold() {
+	on rm -f /run/release
+	install /dev/stdin "$root/usr/local/bin/holder" <<-'END'
+		#!/bin/sh
+		exec 9<>/locks/held
+		lockfs value 9 --set holds
+		until [ -e /run/release ]; do sleep 0.1; done
+		lockfs value 9 --set released
+	END
+	on systemd-run --unit holder --collect /usr/local/bin/holder
+	await prints holds cat /run/host2/held
+}
+
+release() {
+	is_held held
+	on touch /run/release
+	[ "$(flock /run/host2/held cat /run/host2/held)" = released ]
+	await has holder LoadState not-found
+}
+
+# replaces_daemon COMMAND… checks that a command lets another daemon take over.
+replaces_daemon() {
+	local before
+	before=$(daemon_pid)
+	"$@"
+	is_new_daemon "$before"
+	is_held held
+}
+
+# keeps_daemon COMMAND… checks that the daemon goes on after a command.
+keeps_daemon() {
+	local before
+	before=$(daemon_pid)
+	"$@"
+	has lockfs MainPID "$before"
+	on lockfs ready
+}
+
+test_install() {
+	await on systemctl is-active multi-user.target
+	install_version earlier
+	has lockfs UnitFileState disabled
+	has lockfs ActiveState inactive
+	{ settings 1; echo "drain = '2m'"; } >"$root/etc/lockfs/lockfs.toml"
+	start_peers
+	type_from $systemd_page 'systemctl enable'
+	await prints 'waiting to join' show lockfs StatusText
+	type_from cluster/README.md 'lockfs init'
+	await has lockfs ActiveState active
+	await prints 2 on sh -c 'lockfs hosts | grep -c " voter "'
+	hold
+}
+
+test_upgrade() { replaces_daemon install_version present; }
+
+# test_stop_drains stops a daemon that has taken over. It must wait for the holder.
+test_stop_drains() {
+	on systemctl stop --no-block lockfs
+	await has lockfs StatusText draining
+	release
+	await has lockfs ActiveState inactive
+	has lockfs Result success
+	fails prints 'not our child' on journalctl --unit lockfs
+	on systemctl start lockfs
+	hold
+}
+
+test_reload() {
+	local fed
+	replaces_daemon type_from $systemd_page 'systemctl reload'
+	replaces_daemon on lockfs reload
+	has lockfs WatchdogUSec 30s
+	fed=$(show lockfs WatchdogTimestampMonotonic)
+	await fails has lockfs WatchdogTimestampMonotonic "$fed"
+	test_stop_drains
+}
+
+test_bad_settings() {
+	echo "gossip-key-file = '/missing'" >>"$root/etc/lockfs/lockfs.toml"
+	keeps_daemon fails type_from $systemd_page 'systemctl reload'
+	keeps_daemon prints 'the version before goes on' install_version present
+	keeps_daemon exits 66 on lockfs reload
+	sed -i '$d' "$root/etc/lockfs/lockfs.toml"
+	replaces_daemon type_from $systemd_page 'systemctl reload'
+}
+
+test_from_a_shell() {
+	keeps_daemon prints 'run lockfs reload' on timeout 60 lockfs mount --take-over --config /etc/lockfs/lockfs.toml /locks
+}
+
+test_going_back() {
+	replaces_daemon install_version earlier
+	has lockfs WatchdogUSec 0
+	replaces_daemon install_version present
+	await has lockfs WatchdogUSec 30s
+}
+
+test_policy() {
+	printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$root/usr/sbin/policy-rc.d"
+	keeps_daemon prints 'forbids a reload' install_version present
+	rm "$root/usr/sbin/policy-rc.d"
+	release
+}
+
+# sandboxed SETTING… runs a service that makes a file and locks it.
+sandboxed() {
+	on systemd-run --wait --pipe --collect --property RequiresMountsFor=/locks "${@/#/--property=}" \
+		sh -c 'exec 9<>/locks/group/file && lockfs token 9'
+}
+
+test_sandboxes() {
+	local group=(SupplementaryGroups=staff UMask=0002)
+	on install -d -m 2775 -g staff /locks/group
+	sandboxed DynamicUser=yes ReadWritePaths=/locks "${group[@]}"
+	sandboxed DynamicUser=yes ReadWritePaths=/locks "${group[@]}" # another user, the same file
+	prints 'Permission denied' sandboxed DynamicUser=yes ReadWritePaths=/locks
+	prints 'Read-only' sandboxed ProtectSystem=strict
+	sandboxed ProtectSystem=strict ReadWritePaths=/locks
+	sandboxed PrivateTmp=yes ProtectHome=yes ProtectSystem=full
+}
+
+test_private_mount() {
+	on sh -c 'cd /run/systemd/system && mkdir lockfs.service.d && printf "[Service]\nPrivateTmp=yes\n" >lockfs.service.d/x.conf'
+	on systemctl daemon-reload
+	fails on systemctl restart lockfs
+	await prints 'no other program would see the mount' on journalctl --unit lockfs
+	has lockfs ActiveState failed
+	on rm -r /run/systemd/system/lockfs.service.d
+	on systemctl daemon-reload
+}
+
+# The service of the manual runs a job that needs longer for its end than the daemon drains.
+test_stop_order() {
+	sed -i "s/^drain = .*/drain = '0s'/" "$root/etc/lockfs/lockfs.toml"
+	sed -n '/^# job.service$/,/^```$/p' $systemd_page | sed '$d' >"$root/etc/systemd/system/job.service"
+	install /dev/stdin "$root/usr/local/bin/job" <<-'END'
+		#!/bin/bash
+		trap 'sleep 3; lockfs value 3 --set finished; exit 0' TERM
+		lockfs value 3 --set "works $INVOCATION_ID"
+		sleep infinity & wait
+	END
+	on systemctl enable --now job # starts the daemon, too
+	job_finishes type_from $systemd_page 'systemctl stop'
+	has job ActiveState inactive
+	on systemctl start job
+}
+
+# job_works succeeds if the present run of the job has its lock.
+job_works() { [ "$(cat /run/host2/job)" = "works $(show job InvocationID)" ] && has job ActiveState active; }
+
+# job_finishes COMMAND… checks that another host gets the lock of the job only after the job has
+# finished its work.
+job_finishes() {
+	await job_works
+	flock /run/host2/job cat /run/host2/job >"$dir/seen" &
+	local waiter=$!
+	await prints waiting "$dir/peers/lockfs" ls /run/host2
+	"$@"
+	wait $waiter
+	[ "$(cat "$dir/seen")" = finished ]
+}
+
+# job_starts_again COMMAND… checks that the daemon and the job run again after a command.
+job_starts_again() {
+	local daemon job
+	await job_works
+	daemon=$(daemon_pid) job=$(show job InvocationID)
+	"$@"
+	await is_new_daemon "$daemon"
+	await fails has job InvocationID "$job"
+	await job_works
+}
+
+test_restart() { job_starts_again job_finishes on systemctl restart lockfs; }
+
+test_crash() {
+	job_starts_again on kill -KILL "$(daemon_pid)"
+	hold # keeps the dead mount busy
+	job_starts_again on kill -KILL "$(daemon_pid)"
+	await fails is_held held
+	on systemctl stop holder
+}
+
+test_hang() {
+	on systemctl reload lockfs
+	job_starts_again on kill -STOP "$(daemon_pid)"
+	prints 'Watchdog timeout' on journalctl --unit lockfs
+}
+
+reboot_machine() {
+	local before
+	before=$(init_pid)
+	on systemctl reboot || true # the reboot may end the command
+	await fails kill -0 "$before"
+	await on systemctl is-active multi-user.target
+}
+
+test_reboot() {
+	job_finishes reboot_machine
+	await job_works
+	has job NRestarts 0
+}
+
+test_no_majority() {
+	on mkdir /etc/systemd/system/job.service.d
+	printf '[Unit]\nAfter=multi-user.target\n' >"$root/etc/systemd/system/job.service.d/late.conf"
+	kill -STOP $(cat "$dir"/peers/*.pid)
+	prints 'majority' on lockfs reload
+	prints 'the version before goes on' install_version present
+	reboot_machine
+	has lockfs ActiveState activating
+	has job ActiveState inactive
+	kill -CONT $(cat "$dir"/peers/*.pid)
+	await has job ActiveState active
+}
+
+test_removal() {
+	job_finishes on apt remove lockfs
+	has lockfs ActiveState inactive
+	install_version present
+	has lockfs UnitFileState enabled
+	on apt purge lockfs
+	[ ! -e "$root/var/lib/lockfs" ]
+	[ -z "$(find "$root/etc/systemd" -name lockfs.service)" ]
+}
