@@ -98,6 +98,14 @@ kernels: ## the tests on real mounts under Linux 5.10, 6.1 and the newest, emula
 test-containers: ## the daemons of examples/kubernetes in containers, as root with podman: the next one takes over while locks are held
 	@tests/kubernetes/run.sh
 
+.PHONY: test-systemd
+test-systemd: ## the manual's commands in a Debian that boots with systemd, as root: upgrade, reload, crash, stop and reboot while a lock is held
+	@tests/systemd/run.sh
+
+.PHONY: test-kubernetes
+test-kubernetes: ## the commands of examples/kubernetes on a real node, as root with micromamba: updates, undo, crash and reboot; FAMILY=6 for IPv6
+	@tests/kubernetes/cluster.sh
+
 .PHONY: man
 man: build ## manual pages, build/man
 	build/lockfs man build/man

@@ -50,13 +50,14 @@ spec:
       containers:
         - name: lockfs
           image: lockfs:0.3.0-dev
-          # Declare no ports: two pods of a node could not run at the same time.
+          # Declare no ports: two pods of a node could not run at the same time. An IPv6
+          # address needs the brackets, and an IPv4 address may have them.
           args:
             - mount
             - --take-over=if-running
             - --mkdir
-            - --bind=$(HOST_IP):7420
-            - --http=$(HOST_IP):7422
+            - --bind=[$(HOST_IP)]:7420
+            - --http=[$(HOST_IP)]:7422
             - --join=lockfs.lockfs.svc
             - --tls-ca=/etc/lockfs/ca.pem
             - --tls-cert=/etc/lockfs/nodes.pem

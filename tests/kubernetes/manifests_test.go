@@ -13,10 +13,12 @@ import (
 
 // newObject returns an empty object for each kind that the manifests have.
 var newObject = map[string]func() any{
-	"v1 Namespace":      func() any { return &core.Namespace{} },
-	"v1 Service":        func() any { return &core.Service{} },
-	"v1 Pod":            func() any { return &core.Pod{} },
-	"apps/v1 DaemonSet": func() any { return &apps.DaemonSet{} },
+	"v1 Namespace":             func() any { return &core.Namespace{} },
+	"v1 Service":               func() any { return &core.Service{} },
+	"v1 PersistentVolume":      func() any { return &core.PersistentVolume{} },
+	"v1 PersistentVolumeClaim": func() any { return &core.PersistentVolumeClaim{} },
+	"v1 Pod":                   func() any { return &core.Pod{} },
+	"apps/v1 DaemonSet":        func() any { return &apps.DaemonSet{} },
 }
 
 // TestManifestsAreValid decodes each object of each manifest. A field that the API does not have, or that is given twice, is an error.

@@ -1,0 +1,161 @@
+# The steps of cluster.sh, which defines `on`. Each one continues where the one before has ended.
+page=examples/kubernetes/README.md
+locks=/run/lockfs/locks
+
+run_steps() {
+	local name
+	for name in boot install update bad_update undo going_back drain stop crash reboot; do
+		step "$name" eval "set -x; test_$name"
+	done
+}
+
+in_lockfs() { on kubectl -n lockfs "$@"; }
+patch_daemons() { in_lockfs patch daemonset lockfs --type json --patch "[$1]"; }
+add_argument() { patch_daemons '{"op": "add", "path": "/spec/template/spec/containers/0/args/1", "value": "'"$1"'"}'; }
+set_min_ready() { patch_daemons '{"op": "add", "path": "/spec/minReadySeconds", "value": '"$1"'}'; }
+undo() { on bash -c "$(on_page $page 'kubectl -n lockfs rollout undo')"; }
+
+pods() { in_lockfs get pods --output name; }
+has_pods() { [ "$(pods | wc -l)" = "$1" ]; }
+daemon_pid() { on lockfs status $locks | awk '$1 == "pid" {print $2}' | grep .; }
+is_new_daemon() { local pid; pid=$(daemon_pid) && [ "$pid" != "$1" ] && on lockfs ready; } # PID
+
+await_rollout() {
+	in_lockfs rollout status --timeout 3m daemonset/lockfs
+	await has_pods 1
+}
+
+# hold starts a pod that holds a lock until the file /run/lockfs/release exists. Then it writes the
+# value "released", which is possible only if it still has the lock.
+hold() {
+	on rm -f /run/lockfs/release
+	on kubectl delete pod --ignore-not-found holder
+	local script="exec 9<>$locks/held; trap exit TERM; until [ -e /run/lockfs/release ]; do sleep 0.1; done; printf released >\&9"
+	on sh -c "printf before >$locks/held"
+	sed "s/name: nightly/name: holder/; s|command: .*|command: [bash, -c, '$script']|" examples/kubernetes/pod.yaml | on kubectl apply -f -
+	await is_held
+}
+
+is_held() { exits 99 on flock --nonblock --conflict-exit-code 99 $locks/held true; }
+
+release() {
+	on touch /run/lockfs/release
+	on kubectl wait --for=jsonpath='{.status.phase}'=Succeeded --timeout=2m pod/holder
+}
+
+# keeps_lock COMMAND… checks that a pod holds its lock from before a command until after it.
+keeps_lock() {
+	hold
+	"$@"
+	is_held
+	release
+	[ "$(on cat $locks/held)" = released ]
+}
+
+# replaces_daemon COMMAND… checks that a command begins an update, which ends with another daemon.
+replaces_daemon() {
+	local before
+	before=$(daemon_pid)
+	"$@"
+	await_rollout
+	is_new_daemon "$before"
+}
+
+test_boot() {
+	boot_node
+	on ctr -n k8s.io images import /images/earlier.tar
+	on ctr -n k8s.io images tag "docker.io/library/$(sed -n 's/^ *image: //p' examples/kubernetes/lockfs.yaml)" docker.io/library/lockfs:earlier
+	on ctr -n k8s.io images import /images/present.tar
+	on kubectl label namespace default pod-security.kubernetes.io/enforce=baseline
+}
+
+# test_install runs all commands of the first section of the page.
+test_install() {
+	prints 'the job runs' on timeout 180 bash -ec "$(sed -n '/^## Start it/,/^## What/p' $page | sed -n '/^```sh/,/^```$/p' | grep -v '^```')"
+}
+
+test_update() { keeps_lock replaces_daemon add_argument --max-waiters=1000; }
+
+test_bad_update() { keeps_lock bad_update; }
+
+bad_update() {
+	local pid pod
+	pid=$(daemon_pid) pod=$(pods)
+	patch_daemons '{"op": "add", "path": "/spec/template/spec/containers/0/args/-", "value": "--tls-cert=/etc/lockfs/typo.pem"}'
+	await prints 'typo.pem: no such file' in_lockfs logs --selector app=lockfs
+	await prints 'CrashLoopBackOff' in_lockfs get pods
+	prints '1 1' in_lockfs get daemonset lockfs --output jsonpath='{.status.numberReady} {.status.numberAvailable}'
+	fails in_lockfs rollout status --timeout 1s daemonset/lockfs
+	undo
+	await_rollout
+	[ "$(daemon_pid) $(pods)" = "$pid $pod" ]
+}
+
+test_undo() { keeps_lock undo_in_the_middle; }
+
+# undo_in_the_middle undoes an update when the next pod serves and the one before is still there.
+# minReadySeconds keeps both for as long as the test needs.
+undo_in_the_middle() {
+	local pid pod
+	pid=$(daemon_pid) pod=$(pods)
+	set_min_ready 3600
+	add_argument --max-locks=100000
+	await is_new_daemon "$pid"
+	in_lockfs wait --for=condition=Ready --timeout=2m pods --all
+	has_pods 2
+	undo
+	set_min_ready 0
+	await_rollout
+	[ "$(daemon_pid) $(pods)" = "$pid $pod" ]
+}
+
+test_going_back() { keeps_lock back_and_forth; }
+
+back_and_forth() {
+	replaces_daemon in_lockfs set image daemonset/lockfs lockfs=lockfs:earlier
+	replaces_daemon undo
+}
+
+test_drain() {
+	local pid
+	pid=$(daemon_pid)
+	hold
+	on kubectl drain --ignore-daemonsets --force node1
+	on flock --timeout 60 $locks/held true
+	[ "$(daemon_pid)" = "$pid" ]
+	on kubectl uncordon node1
+}
+
+test_stop() {
+	local pid
+	pid=$(daemon_pid)
+	hold
+	in_lockfs delete pods --all --wait=false
+	await prints draining on cat $locks/.lockfs/status
+	release
+	await is_new_daemon "$pid"
+	await_rollout
+	[ "$(on cat $locks/held)" = released ]
+}
+
+test_crash() {
+	local pid
+	pid=$(daemon_pid)
+	hold
+	on kill -KILL "$pid"
+	await is_new_daemon "$pid"
+	await on kubectl exec holder -- flock --nonblock $locks/held true
+	on kubectl delete pod holder
+}
+
+# test_reboot cuts the power: all processes of the node end, and /run is lost.
+test_reboot() {
+	local init
+	init=$(init_pid)
+	on sh -c "echo kept >$locks/value"
+	kill -KILL "$init"
+	await fails kill -0 "$init"
+	boot_node
+	await prints kept on cat $locks/value
+	keeps_lock true
+}
