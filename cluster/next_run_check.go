@@ -20,7 +20,7 @@ import (
 // that it writes.
 func CheckNextRun(ctx context.Context, config Config, id string, view *state.View) error {
 	c := config.withDefaults()
-	// Lock checks the rights before it meets the lock. The running daemon may remove a file meanwhile.
+	// Lock checks the rights before it meets the lock. The daemon may remove a file meanwhile.
 	switch dir, err := storage.Lock(c.Dir, storage.LockOptions{}); {
 	case err == nil:
 		dir.Release()

@@ -17,7 +17,7 @@ import (
 // became the main process. It kills any other one right after SIGTERM, without time for a drain.
 // So under a service manager the process that a reload starts is only a launcher:
 //
-//	systemd ── running daemon ── launcher ── next run    while the next run checks its settings
+//	systemd ── running daemon ── launcher ── next run    while that one checks its settings
 //	systemd ─┬ running daemon                            after the launcher was dismissed
 //	         └ next run
 //
@@ -84,7 +84,7 @@ func dismissLauncher(pid int) error {
 	return signalAndWait(pid, dismissSignal)
 }
 
-// signalAndWait sends a signal to a process, which need not be a child, and waits until it has ended.
+// signalAndWait sends a signal to a process, which need not be a child, and waits for its end.
 func signalAndWait(pid int, sig unix.Signal) error {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err == nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// loadClusterConfig reads the certificates and the key, and sets d.clusterConfig. The certificate is
-// watched until ctx ends.
+// loadClusterConfig reads the certificates and the key, and sets d.clusterConfig. The certificate
+// is watched until ctx ends.
 func (d *daemon) loadClusterConfig(ctx context.Context) error {
 	o := d.o
 	source, gossipKey, err := d.loadSecrets()

@@ -98,7 +98,7 @@ func isUsedByOthers(network string, a *net.TCPAddr, pid int) bool {
 	return len(listeners) == 0 || slices.ContainsFunc(listeners, func(s string) bool { return !slices.Contains(files, s) })
 }
 
-// findListeners returns the sockets that listen on an address, as the links in /proc/PID/fd name them.
+// findListeners returns the sockets that listen on an address, named as in /proc/PID/fd.
 func findListeners(network string, a *net.TCPAddr) (sockets []string) {
 	proc, err := procfs.NewDefaultFS()
 	if err != nil {

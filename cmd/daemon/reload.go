@@ -30,7 +30,7 @@ func (d *daemon) reload(c *socket.Conn) {
 	d.reloads.Add(1)
 	defer d.reloads.Done()
 	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout)) // an error comes with the answer, too
-	text, code, err := startNextRun()
+	text, code, err := d.startNextRun()
 	a := reloadAnswer{Text: text, Code: code}
 	if err != nil {
 		a.Failed = err.Error()
@@ -44,7 +44,7 @@ func (d *daemon) reload(c *socket.Conn) {
 }
 
 // startNextRun starts the installed program and waits until it serves or has ended. It returns what the program printed, and its exit code.
-func startNextRun() (text string, code int, err error) {
+func (d *daemon) startNextRun() (text string, code int, err error) {
 	program, err := ownProgram()
 	if err != nil {
 		return "", exit.OS, err
@@ -76,7 +76,9 @@ func startNextRun() (text string, code int, err error) {
 		lines = append(lines, in.Text())
 	}
 	if in.Err() != nil {
-		_ = next.Process.Signal(unix.SIGTERM) // it may have ended
+		if !d.decided.Load() {
+			_ = next.Process.Signal(unix.SIGTERM) // it may have ended
+		}
 		go func() { _ = next.Wait() }()
 		return "", exit.Unavailable, fmt.Errorf("the program %s is not ready: %w", program, in.Err())
 	}
@@ -86,6 +88,7 @@ func startNextRun() (text string, code int, err error) {
 		if err != nil {
 			text += ": " + err.Error()
 		}
+		text += "; see the daemon's log. A version without the command reload needs a restart of the daemon"
 	}
 	return "", next.ProcessState.ExitCode(), errors.New(text)
 }
@@ -109,15 +112,18 @@ func ReloadCommand() *cobra.Command {
 		Short: "let the installed version of lockfs take over from the running daemon",
 		Long: `reload replaces the daemon of this host by the version of lockfs that is installed now. No process notices: open files, locks and
 waiting requests go on, after a pause that reload prints. The new daemon has the arguments of the old one, and reads its configuration
-file again. If it cannot start, the old one goes on, and reload says why.
+file again. If it cannot start, a setting cannot work, or no majority of the cluster answers, the old one goes on, and reload
+says why.
 
 reload finds the daemon by its data directory.`,
 		Example: `  lockfs reload
   lockfs reload --config /etc/lockfs/lockfs.toml`,
 		Annotations: map[string]string{"exit": `  0    the new daemon serves
   64   the command line, the environment or the file is wrong
-  65   the new version cannot read the data of the old one
-  69   no daemon answers there, or the new one could not take over`},
+  65   the new version cannot read the data of the old one, or the cluster would refuse its settings
+  66   the program, the data directory, a certificate or a key cannot be used
+  69   no daemon answers there, a port is in use, or the new one could not take over
+  75   this machine does not have an address of the settings, or a name is not known`},
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return exit.Usagef("reload", "%q: there are no arguments", args[0])

@@ -219,9 +219,10 @@ func (d *daemon) continueLog(s *state.State, log *futureLog, since time.Duration
 	// The host goes on without its cluster as the run before would: it must tell holders of a loss.
 	ctx, cancel := context.WithTimeout(context.Background(), min(d.o.OpTimeout, d.o.SessionTTL/4))
 	defer cancel()
-	if err := d.node.Ready(ctx); d.node.Err() != nil {
-		return clusterError(d.node.Err(), exit.Software)
-	} else if err != nil {
+	if d.node.Ready(ctx) != nil {
+		if err := d.node.Err(); err != nil {
+			return clusterError(err, exit.Software)
+		}
 		d.takeOverWarnings = append(d.takeOverWarnings, "the cluster has not answered yet; see lockfs status")
 	}
 	d.host.StartProposing()

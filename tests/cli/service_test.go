@@ -37,49 +37,93 @@ func listenAsManager(t *testing.T, dir string) (await func(prefix string) string
 	}
 }
 
-// TestNextMainProcessIsNoChildOfTheDaemon checks what systemd needs to wait for the next daemon at
-// a stop. The daemon after a reload also feeds the watchdog, and one that fails keeps its exit code.
-func TestNextMainProcessIsNoChildOfTheDaemon(t *testing.T) {
+// startService starts a daemon with a watchdog, whose settings are in the file that it returns.
+func startService(t *testing.T) (d *daemon, config string, await func(prefix string) string) {
+	t.Helper()
 	needFUSE(t)
 	bin := publicBinary(t)
-	await := listenAsManager(t, bin)
+	await = listenAsManager(t, bin)
 	t.Setenv("WATCHDOG_USEC", "3600000000")
-	d := &daemon{dir: t.TempDir(), mounts: filepath.Join(bin, "mounts"), path: bin + ":" + os.Getenv("PATH")}
+	d = &daemon{dir: t.TempDir(), mounts: filepath.Join(bin, "mounts"), path: bin + ":" + os.Getenv("PATH")}
 	t.Cleanup(d.kill)
-	config := filepath.Join(d.dir, "lockfs.toml")
+	config = filepath.Join(d.dir, "lockfs.toml")
 	d.shell(t, ": >"+config)
 	if err := d.start([]string{"--config", config}); err != nil {
 		t.Fatal(err)
 	}
 	await("WATCHDOG=1")
-	reload := "lockfs reload --data-dir " + d.data()
-	d.shell(t, fmt.Sprintf("echo 'typo = 1' >%s; %s; test $? = 64 && : >%[1]s", config, reload))
+	return d, config, await
+}
 
-	// The next daemon takes over, but cannot open the log while this lock is held. So the daemon
-	// before it, which answers the reload, is still there.
+// beginReload returns the next main process of a reload that goes no further until finish is
+// called. The next daemon waits for a new lock file of the data directory, and the daemon before
+// waits for the next one.
+func beginReload(t *testing.T, d *daemon, await func(string) string) (next int, finish func()) {
+	t.Helper()
 	lock := filepath.Join(d.data(), "lock")
-	d.shell(t, fmt.Sprintf("rm %s && (umask 077; : >%[1]s)", lock))
-	release := d.runHolder(t, "exec 9<"+lock+" && flock --shared 9")
-	reloading := exec.Command("bash", "-c", reload)
+	release := d.runHolder(t, fmt.Sprintf("rm %s && umask 077 && exec 9>%[1]s && flock 9", lock))
+	reloading := exec.Command("bash", "-c", "lockfs reload --data-dir "+d.data())
 	reloading.Env = append(os.Environ(), "PATH="+d.path)
 	if err := reloading.Start(); err != nil {
 		t.Fatal(err)
 	}
-	var next int
 	if _, err := fmt.Sscanf(await("MAINPID="), "MAINPID=%d", &next); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = syscall.Kill(next, syscall.SIGKILL) })
-	ancestors := d.shell(t, fmt.Sprintf("p=%d; while p=$(ps -o ppid= -p $p) && [ $p != 0 ]; do echo \"<$((p))>\"; done", next))
+	process, err := os.FindProcess(next) // it keeps to this process, also if the number is used again
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = process.Kill() })
+	return next, func() {
+		t.Helper()
+		release()
+		if err := reloading.Wait(); err != nil {
+			t.Errorf("reload: %v\n%s", err, d.logText())
+		}
+	}
+}
+
+// TestNextMainProcessIsNoChildOfTheDaemon checks what systemd needs to wait for the next daemon at
+// a stop. That daemon also feeds the watchdog, and one that fails keeps its exit code.
+func TestNextMainProcessIsNoChildOfTheDaemon(t *testing.T) {
+	d, config, await := startService(t)
+	d.shell(t, fmt.Sprintf("echo 'typo = 1' >%s; lockfs reload --data-dir %s; test $? = 64 && : >%[1]s", config, d.data()))
+	next, finish := beginReload(t, d, await)
+	ancestors := d.shell(t, fmt.Sprintf(`p=%d; while p=$(ps -o ppid= -p $p) && [ $p != 0 ]; do echo "<$((p))>"; done`, next))
 	if strings.Contains(ancestors, fmt.Sprintf("<%d>", d.cmd.Process.Pid)) {
 		t.Errorf("the next main process descends from the daemon %d:\n%s", d.cmd.Process.Pid, ancestors)
 	}
-	release()
-	if err := reloading.Wait(); err != nil {
-		t.Errorf("reload: %v\n%s", err, d.logText())
-	}
+	finish()
 	await("READY=1")
 	await("WATCHDOG=1")
+}
+
+// TestStopDuringReloadDrains sends SIGTERM to one of the two daemons in the middle of a reload. The
+// service must end, but only after a holder has released its lock.
+func TestStopDuringReloadDrains(t *testing.T) {
+	for _, target := range []string{"before", "next"} {
+		t.Run(target, func(t *testing.T) {
+			d, config, await := startService(t)
+			d.shell(t, `echo 'drain = "1h"' >`+config)
+			release := d.runHolder(t, "exec 9<>$M/held")
+			pid, finish := beginReload(t, d, await)
+			if target == "before" {
+				pid = d.cmd.Process.Pid
+			}
+			if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
+				t.Fatal(err)
+			}
+			finish()
+			await("STOPPING=1")
+			d.shell(t, "until grep -q draining $M/.lockfs/status; do sleep 0.02; done")
+			release()
+			d.shell(t, "while grep -q "+d.mounts+" /proc/mounts; do sleep 0.02; done")
+			if err := d.cmd.Wait(); err != nil {
+				t.Errorf("the daemon that handed over ends: %v", err)
+			}
+		})
+	}
 }
 
 // TestServiceRefusesAMountThatNobodySees starts the daemon as systemd does with PrivateTmp.

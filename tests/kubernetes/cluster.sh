@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # make test-kubernetes: types the commands of examples/kubernetes on a real cluster of one node, as
-# root. Kubernetes comes from conda-forge, by micromamba. It prints a line for each step and stops at
-# the first that fails. The logs are in build/kubernetes.
+# root. Kubernetes comes from conda-forge, by micromamba. It prints a line for each step and stops
+# at the first that fails. The logs are in build/kubernetes.
 #
 #   FAMILY=6        the node has an IPv6 address
 #   LIMIT=SECONDS   time limit for the steps on the node (default: 1500)
@@ -41,7 +41,7 @@ unpack_root() {
 	write_debian_image "$root/images/debian.tar"
 }
 
-# write_debian_image FILE makes the image debian:12 of the fresh Debian, so that no registry is needed.
+# write_debian_image FILE makes the image debian:12 of the fresh Debian, without a registry.
 # Its command waits for ever, as the first container of every pod must.
 write_debian_image() {
 	local sum

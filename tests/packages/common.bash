@@ -37,7 +37,7 @@ await() {
 	done
 }
 
-# prints TEXT COMMAND… succeeds if the output of a command contains a text, whatever its exit code.
+# prints TEXT COMMAND… succeeds if a command prints a text, whatever its exit code.
 prints() {
 	local - output
 	set +x

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs before the files of a package are removed, and before an upgrade, when it does nothing. It stops the service,
-# which stays enabled for the next installation.
+# Runs before the files of a package are removed, and before an upgrade, when it does nothing.
+# It stops the service, which stays enabled for the next installation.
 #
 # dpkg calls it with "remove" or another word; rpm with the number of versions that stay installed.
 set -e
