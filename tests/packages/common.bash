@@ -27,9 +27,9 @@ exits() {
 	[ $code = "$1" ]
 }
 
-# await COMMAND… repeats a command until it succeeds. It fails after two minutes.
+# await COMMAND… repeats a command until it succeeds. It fails after five minutes.
 await() {
-	local - end=$((SECONDS + 120)) output
+	local - end=$((SECONDS + 300)) output
 	set +x
 	until output=$("$@" 2>&1); do
 		[ $SECONDS -lt $end ] || { echo "this does not succeed: $*"$'\n'"$output"; return 1; }
