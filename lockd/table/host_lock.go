@@ -114,10 +114,12 @@ func (t *Table) ceilingOf(r *resource) queue.Mode {
 }
 
 // canConvertHead reports whether the first waiter is a conversion that the host lock covers. It goes ahead of a recall,
-// since its holder releases nothing while it waits.
+// since its holder releases nothing while it waits. That is no reason for a holder of NL alone: two
+// processes that convert from NL in turn would keep the host lock for ever.
 func (r *resource) canConvertHead(has queue.Mode) bool {
 	head, waiting := r.q.Head()
-	return waiting && head.Convert && has.Covers(head.Wanted)
+	holdsOnlyNull := head.Mode == queue.NL && len(head.OwnEntries) == 0 && head.OwnIntents == [2]uint32{}
+	return waiting && head.Convert && !holdsOnlyNull && has.Covers(head.Wanted)
 }
 
 // raiseIsFutile reports whether a raise for the request next would be of no use. That is so if the host lock covered it
