@@ -39,8 +39,9 @@
 //
 // A new version of the daemon goes on with the mounts of the running one, with all open files and waiting requests. A handler that waits for
 // a lock, a byte range or a notice is idle meanwhile (lockd.Call.Idle), and must have changed nothing before: the next daemon makes its
-// request again from the beginning. After such a wait it calls lockd.Call.Proceed. New state of a handle or of a mount belongs in [Handover]
-// too.
+// request again from the beginning. After such a wait it calls lockd.Call.Proceed. It must not park before it has its place in the
+// queue, or a later request may overtake it there. [Suspend] pauses the grants first, so an idle request never has a
+// lock that only this daemon knows of. New state of a handle or of a mount belongs in [Handover] too.
 //
 // # Caches of the kernel
 //

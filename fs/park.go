@@ -82,7 +82,6 @@ func (f *FS) awaitInvalidations(h *fuse.InHeader, cancel <-chan struct{}) {
 	if f.invalidations == nil {
 		return
 	}
-	f.loop.SkipPlace(h.Unique) // the kernel may need answers to other requests first, also in awaitSizes
 	f.host.AwaitObservers(func() { f.park(h) })
 	index := f.host.View().Index()
 	for _, g := range f.hostMounts.all() {

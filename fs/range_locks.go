@@ -99,8 +99,11 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 		return fuse.EAGAIN
 	}
 	if wait {
-		c.ParkOnce() // the request waits for the log in any case
-		r.OFD = process.WaitsForOFD(in.Pid)
+		var waited bool // then it must not park before it has its wait again
+		if r, waited = h.fs.host.FormerRange(in.Pid, h.ino, r); !waited {
+			c.ParkOnce() // the request waits for the log in any case
+			r.OFD = process.WaitsForOFD(in.Pid)
+		}
 	}
 	// The owner is noted before the request. If its process is killed while it waits, the close then drops a lock that was granted.
 	h.addRangeOwner(in.Owner)
@@ -108,7 +111,6 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	var session uint64
 	err := h.fs.whileKept(c, h.ino, func() (err error) {
 		session, err = h.fs.host.LockRange(c, h.ino, r, wait)
-		c.Proceed()
 		return err
 	})
 	if err != nil {

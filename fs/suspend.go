@@ -10,6 +10,9 @@ import (
 // Suspend stops the given mounts, which must be all of a host, so that another daemon can take them over. Programs notice nothing but a
 // pause: see [conn.Suspend]. After it the host can be suspended too, and Export describes the mounts. Then either Resume or Abandon must
 // follow for each mount. After an error all mounts go on, and the error says what did not end before the context.
+//
+// Suspend pauses the grants of the host before it stops anything. A request that was granted before
+// is answered here, and every other one is still waiting when the host is suspended.
 func Suspend(ctx context.Context, mounts []*Mounted) (err error) {
 	defer func() {
 		for i := 0; err != nil && i < len(mounts); i++ {
@@ -31,6 +34,7 @@ func Suspend(ctx context.Context, mounts []*Mounted) (err error) {
 	loops := make([]*conn.Loop, len(mounts))
 	for i, m := range mounts {
 		loops[i] = m.loop
+		m.fs.host.PauseGrants()
 	}
 	err = conn.Suspend(ctx, loops, func(ctx context.Context) error {
 		return each(func(f *FS) error { return f.pauseOwnCalls(ctx) })
@@ -83,8 +87,10 @@ func (f *FS) pauseOwnCalls(ctx context.Context) error {
 	return nil
 }
 
-// Resume ends a suspension, or an attempt at one: the mount goes on.
+// Resume ends a suspension, or an attempt at one: the mount goes on, and the host grants locks again. The host
+// must not be suspended.
 func (m *Mounted) Resume() {
+	m.fs.host.ResumeGrants()
 	m.loop.Resume()
 	m.fs.staleSizes.gate.Resume()
 	if m.fs.raiser != nil {

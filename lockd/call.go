@@ -12,7 +12,8 @@ type Call struct {
 
 	// Idle is called with true when the caller begins to wait for a lock, a byte range or a notice, and with false when that wait is over,
 	// before the caller continues. In between the caller has changed nothing that the same call could not do again: a request that is idle
-	// can be handed over to the next daemon. Idle may be called under a mutex and from any goroutine; it must only note the value. May be nil.
+	// can be handed over to the next daemon. A try is never idle, nor is a request for NL.
+	// Idle may be called under a mutex and from any goroutine; it must only note the value. May be nil.
 	Idle   func(idle bool)
 	Origin any // passed to OnChange with the changes that the call makes; must be comparable
 

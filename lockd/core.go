@@ -20,7 +20,7 @@ type core struct {
 	stopped chan struct{}  // closed by Close
 	work    sync.WaitGroup // all goroutines of the host
 
-	suspender atomic.Pointer[chan struct{}] // wakes Host.Suspend; holds one token. nil: it does not wait
+	suspender atomic.Pointer[chan struct{}] // wakes Host.Suspend and Host.AwaitFreshLease; holds one token. nil: it does not wait
 
 	mu     sync.Mutex
 	unlock func() // releases mu and passes on what the parts have put out, see Host.flushAndUnlock

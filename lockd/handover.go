@@ -1,11 +1,17 @@
 // A host can hand its session over to the next run of its daemon, with all locks and waits, so that no process notices a new version. What
 // goes over is the state, the unanswered commands, and what this package and its table know beyond the state:
 //
-//	present run   Suspend ── Export, Lock.Export, Subscription.Export ──► Abandon      or Resume, as if nothing had been
+//	present run   AwaitFreshLease ── PauseGrants ── Suspend ── Export, Lock.Export, … ──► Abandon      or Resume, ResumeGrants
 //	next run      TakeOver ── ImportLock … ── FinishImport ── the waiting requests again ── FinishTakeOver ──► StartProposing
 //
 // A request that waits is not handed over itself. Package fs makes it again with the next run, from the bytes of the kernel's request.
 // FormerWait then gives it back its place, its age and its report.
+//
+// So each request must be either answered by the present run or not granted at all. That is why
+// PauseGrants comes first, before the mounts begin to stop: from then on no request that is idle
+// (Call.Idle) is granted, however long the rest takes. A byte range is granted by the state, which
+// no host can pause. Its wait is handed over all the same, and the next run finds the grant in the
+// state.
 
 package lockd
 
@@ -87,6 +93,37 @@ type AsyncHandover struct {
 	TTL   time.Duration
 	Since int64
 	End   time.Time // when the wait ends by itself; zero: never
+}
+
+// AwaitFreshLease waits, while the host serves, until at most a third of the session's time to live
+// has passed since the last renewal. The rest must last for the hand-over and for the first renewal
+// by the next run. Without this wait, runs that follow each other quickly would all end before they
+// see their renewals, and the session would be lost. It must not be called during Suspend.
+func (h *Host) AwaitFreshLease(ctx context.Context) error {
+	progress := make(chan struct{}, 1)
+	h.suspender.Store(&progress)
+	defer h.suspender.Store(nil)
+	for ttl := h.cfg.SessionTTL; h.LeaseLeft() < ttl-ttl/marginPart-ttl/3; {
+		select {
+		case <-progress:
+		case <-ctx.Done():
+			return fmt.Errorf("the cluster does not renew the session of this host: %w", context.Cause(ctx))
+		}
+	}
+	return nil
+}
+
+// PauseGrants lets all requests for locks that wait go on waiting until ResumeGrants, and those
+// that begin to wait. Tries, requests for NL and all other operations go on.
+func (h *Host) PauseGrants() { h.setPaused(true) }
+
+// ResumeGrants ends PauseGrants. Without a pause it does nothing.
+func (h *Host) ResumeGrants() { h.setPaused(false) }
+
+func (h *Host) setPaused(paused bool) {
+	h.lockUpdated()
+	defer h.unlock()
+	h.table.SetPaused(paused)
 }
 
 // Suspend stops the host: it grants, proposes and applies nothing until Resume. First it waits until no caller waits for an answer of the
@@ -199,18 +236,20 @@ func (h *Host) Export() Handover {
 		x.Commands = append(x.Commands, CommandHandover{c.Seq, c.Body})
 	}
 	for t := range h.table.AllLocks() {
-		if l := t.User.(*Lock); l.wait != nil && !l.async {
-			x.Waits = append(x.Waits, FormerWait{Thread: l.wait.tid, Ino: t.Ino, Since: l.wait.report.since, ReportID: l.wait.report.id})
-		} else if t.IsLeaving() {
+		switch l := t.User.(*Lock); {
+		case t.IsLeaving():
 			x.Leaving[t.Ino] = append(x.Leaving[t.Ino], l.Export())
+		case l.wait == nil:
+		case !l.async:
+			x.Waits = append(x.Waits, FormerWait{Thread: l.wait.tid, Ino: t.Ino, Since: l.wait.report.since, ReportID: l.wait.report.id})
+		case l.wait.report.id != 0: // the next run reports it anew
+			x.Withdrawn = append(x.Withdrawn, ReportHandover{t.Ino, l.wait.report.id})
 		}
 	}
-	for id, w := range h.ranges.waits {
-		if !w.finished {
-			x.Waits = append(x.Waits, FormerWait{
-				Thread: w.tid, Ino: w.ino, Since: w.report.since, ReportID: w.report.id, Range: &RangeHandover{id, w.want},
-			})
-		}
+	for id, w := range h.ranges.waits { // also those that have ended: their callers have not acted on that
+		x.Waits = append(x.Waits, FormerWait{
+			Thread: w.tid, Ino: w.ino, Since: w.report.since, ReportID: w.report.id, Range: &RangeHandover{id, w.want},
+		})
 	}
 	for _, k := range rp.withdrawn {
 		x.Withdrawn = append(x.Withdrawn, ReportHandover{k.Ino, k.Id})

@@ -98,6 +98,6 @@ func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) 
 		w.tid = c.PID
 		h.threads.beginWait(w.tid)
 	}
-	w.beginIdle(c)
+	w.beginIdle(c, l)
 	return w, false
 }

@@ -121,16 +121,21 @@ func (rl *rangeLocks) lock(c *Call, ino uint64, r Range, wait bool) (session uin
 	}
 	rl.handleAnswer(w, id, res, err)
 	c.ParkOnce()
+	isInterrupted := false
 	select {
 	case <-w.done:
-		if w.err == ErrDeadlock {
-			return rl.endVictim(w)
-		}
-		return w.session, w.err
 	case <-c.cancel():
+		isInterrupted = true
 		w.noteIdle(false)
 	}
-	return rl.interrupt(w, id)
+	c.Proceed() // while the wait is still listed, so that Host.Export finds it
+	switch {
+	case isInterrupted:
+		return rl.interrupt(w, id)
+	case w.err == ErrDeadlock:
+		return rl.endVictim(w)
+	}
+	return w.session, w.err
 }
 
 // unlockUnclaimed unlocks a range that was granted after its caller had gone, if its owner has no other lock of the file. Else the lock

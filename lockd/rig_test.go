@@ -144,8 +144,8 @@ func (a *pendingCall) mustWait() *pendingCall {
 		a.r.Fatalf("the request of %d is answered: %v", a.c.PID, a.err)
 	default:
 	}
-	if a.parked != 1 {
-		a.r.Errorf("%d parked %d times", a.c.PID, a.parked)
+	if a.parked == 0 {
+		a.r.Errorf("%d waits and has not parked", a.c.PID)
 	}
 	return a
 }

@@ -21,6 +21,7 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	case table.Recording:
 		if l.wait != nil {
 			h.reporter.endWait(&l.wait.report)
+			l.wait.endIdle() // it is granted, so it cannot be made again
 		}
 	case table.Left:
 		h.clearLock(l)

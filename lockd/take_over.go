@@ -186,8 +186,28 @@ func (h *Host) takeFormerWait(thread uint32, ino uint64, want *Range) *FormerWai
 	return &w
 }
 
-// resumeWait gives a wait the age and the report that it had in the run before.
-func (h *Host) resumeWait(l *Lock) {
+// FormerRange returns a request for a byte range as the thread made it in the run before, if it
+// waited there. r.OFD is ignored. LockRange continues that wait if it is called before
+// FinishTakeOver.
+func (h *Host) FormerRange(thread uint32, ino uint64, r Range) (former Range, ok bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.takingOver == nil {
+		return r, false
+	}
+	for _, w := range h.takingOver.waits {
+		if w.Thread == thread && w.Ino == ino && w.Range != nil {
+			if r.OFD = w.Range.Want.OFD; r == w.Range.Want {
+				return r, true
+			}
+		}
+	}
+	return r, false
+}
+
+// resumeWait gives a wait the age and the report that it had in the run before. It shortens the
+// time limit of the request by that age.
+func (h *Host) resumeWait(l *Lock, r *Request) {
 	if h.takingOver == nil || !l.t.Waits() {
 		return
 	}
@@ -196,6 +216,9 @@ func (h *Host) resumeWait(l *Lock) {
 		h.reporter.resumeReport(&l.wait.report, f)
 		if !l.t.Held() {
 			l.t.Since = f.Since
+		}
+		if r.Wait > 0 {
+			r.Wait = max(1, r.Wait-time.Duration(h.cfg.Now()-f.Since))
 		}
 	}
 }
@@ -224,6 +247,7 @@ func (h *Host) FinishTakeOver() {
 		}
 	}
 	v := h.View()
+	h.reporter.withdrawUnclaimed(v)
 	h.table.FinishTakeOver(v)
 	h.collectTableOutput()
 	for _, l := range t.waiting {
@@ -256,4 +280,22 @@ func (rp *reporter) resumeReport(t *waitReport, w *FormerWait) {
 	t.rank = math.MinInt64 // it is reported again, with its place here
 	rp.reportedWaits.add(t)
 	rp.waitsByID[t.id] = t
+}
+
+// withdrawUnclaimed withdraws the reports of this session that belong to no lock and no wait of this
+// run. Whatever a run before has not handed over is then not listed for ever.
+func (rp *reporter) withdrawUnclaimed(v *state.View) {
+	known := make(map[uint64]bool)
+	for t := range rp.table.AllLocks() {
+		known[t.User.(*Lock).reportID] = true
+	}
+	for _, k := range rp.withdrawn {
+		known[k.Id] = true
+	}
+	session := rp.sessionID()
+	for r := range v.AllReports() {
+		if r.Session == session && !known[r.ID] && rp.waitsByID[r.ID] == nil {
+			rp.withdraw(r.Ino, r.ID)
+		}
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/gob"
 	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -195,5 +196,66 @@ func TestSuspendIsTakenBack(t *testing.T) {
 		waits.mustEnd(nil)
 		r.h.Release(waits.l)
 		r.mustBeEmpty()
+	})
+}
+
+// TestTakeOverKeepsTheTimeLimit takes a request with a time limit over in the middle of that time.
+func TestTakeOverKeepsTheTimeLimit(t *testing.T) {
+	bubble(t, func(r *rig) {
+		request := lockd.Request{Ino: r.make("/a"), Mode: queue.EX, Wait: 4 * time.Second}
+		held := r.lock(request.Ino, queue.EX, 1)
+		former, began := r.request(2, request).mustWait(), time.Now()
+		time.Sleep(3 * time.Second)
+		var again *pendingCall
+		r.takeOver([]*lockd.Lock{held}, func() { again = r.request(2, request) })
+		former.interrupted()
+		<-again.done
+		if took := time.Since(began); again.err != lockd.ErrTimeout || took != request.Wait {
+			t.Errorf("the request ends after %v with %v", took, again.err)
+		}
+		r.h.Release(held)
+	})
+}
+
+// TestTakeOverLeavesNoReports takes over an asynchronous request that was reported. Another
+// reported lock is not handed over at all.
+func TestTakeOverLeavesNoReports(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		held, requested := r.lock(ino, queue.EX, 1), new(lockd.Lock)
+		r.lock(ino, queue.NL, 2)
+		r.must(r.h.LockAsync(call(3), requested, lockd.Request{Ino: ino, Mode: queue.EX}))
+		mustHaveReports := func(want int) {
+			t.Helper()
+			time.Sleep(time.Second)
+			if reports := slices.Collect(r.h.View().AllReports()); len(reports) != want {
+				t.Errorf("%d reports, want %d", len(reports), want)
+			}
+		}
+		mustHaveReports(3)
+		r.takeOver([]*lockd.Lock{held, requested}, func() {})
+		mustHaveReports(2)
+		r.h.Release(requested)
+		r.h.Release(held)
+		mustHaveReports(0)
+	})
+}
+
+// TestHandOverWaitsForARenewal has a host whose renewals do not get through for a while.
+func TestHandOverWaitsForARenewal(t *testing.T) {
+	bubble(t, func(r *rig) {
+		await := func(limit time.Duration) error {
+			ctx, cancel := context.WithTimeout(context.Background(), limit)
+			defer cancel()
+			return r.h.AwaitFreshLease(ctx)
+		}
+		r.must(await(0))
+		r.m.SetCut(true)
+		time.Sleep(4 * time.Second)
+		if await(time.Second) == nil {
+			t.Error("a lease that was not renewed counts as fresh")
+		}
+		r.m.SetCut(false)
+		r.must(await(2 * time.Second))
 	})
 }

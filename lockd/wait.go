@@ -75,13 +75,13 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 	} else {
 		h.table.Request(&l.t, r.Mode, r.Flags, own)
 	}
-	h.resumeWait(l)
+	h.resumeWait(l, &r)
 	h.collectTableOutput()
 	h.deadlocks.limitUnseen(l, r.Flags)
 	w.accepted = true
 	err := w.err
 	if !async {
-		w.beginIdle(c)
+		w.beginIdle(c, l)
 	} else if r.Wait > 0 && !w.finished {
 		h.boundWait(l, w, r.Wait)
 	}
@@ -115,9 +115,10 @@ func (h *Host) boundWait(l *Lock, w *waiter, d time.Duration) {
 	})
 }
 
-// beginIdle notes that the caller has nothing to do until the wait is finished.
-func (w *waiter) beginIdle(c *Call) {
-	if !w.finished {
+// beginIdle notes that the caller has nothing to do until the wait is finished, if
+// Host.PauseGrants holds the request back. Any other request ends soon, and a hand-over waits for it.
+func (w *waiter) beginIdle(c *Call, l *Lock) {
+	if !w.finished && l.t.Waits() && !table.IsShort(w.mode, l.t.Flags) {
 		w.noteIdle = c.noteIdle()
 		w.noteIdle(true)
 	}

@@ -51,6 +51,10 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 		return c.Send(handover{Failed: "it is ending"})
 	}
 	d.node.PrepareHandover()
+	if err := d.awaitFreshLease(); err != nil {
+		_ = c.Send(handover{Failed: err.Error()}) // err is the reason
+		return err
+	}
 
 	// From here on callers wait.
 	limit := d.o.SessionTTL / 4
@@ -59,7 +63,8 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 	_ = c.SetDeadline(time.Now().Add(limit))
 	since := int64(d.host.Now())
 	if err := d.suspend(ctx); err != nil {
-		_ = c.Send(handover{Failed: err.Error()}) // err is the reason
+		_ = c.SetDeadline(time.Now().Add(requestTimeout)) // the limit has usually passed
+		_ = c.Send(handover{Failed: err.Error()})         // err is the reason
 		return err
 	}
 	err := d.sendHandover(c, sent, since)
@@ -87,6 +92,13 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 	d.notifyManager(successorState(d.successor, r.FeedsWatchdog))
 	close(d.handedOver)
 	return nil
+}
+
+// awaitFreshLease waits until the lease is long enough for a pause. Programs do not wait meanwhile.
+func (d *daemon) awaitFreshLease() error {
+	ctx, cancel := context.WithTimeout(context.Background(), min(d.o.SessionTTL/2, loadTimeout/2))
+	defer cancel()
+	return d.host.AwaitFreshLease(ctx)
 }
 
 // suspend stops the mounts, then the host.

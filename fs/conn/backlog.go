@@ -12,7 +12,10 @@ import (
 type Request struct {
 	Bytes       []byte // as read from the device
 	Interrupted bool   // the kernel has sent an INTERRUPT for it, which it does only once
-	Waited      bool   // its handler was idle: the request had its place in a queue
+
+	// Waited says that the request still has its place in a queue. Only earlier versions read it: they
+	// begin no later request until this one is idle again.
+	Waited bool
 }
 
 // mayWaitLong reports whether the handler of a request may wait for a lock, or for notifications to the kernel. The kernel holds no lock
@@ -116,14 +119,16 @@ func (l *Loop) pauseReader() {
 }
 
 // serveBacklog handles the requests of the backlog, unless the loop is suspended. The results are those of serveRequest. After one has
-// parked the next holder of the reading role continues.
+// parked the next holder of the reading role continues. So a handler that takes its place in a queue before it parks
+// keeps its order, and no handler can stop the backlog.
 func (l *Loop) serveBacklog() (holdsRole bool) {
 	for l.suspension.isOn.Load() {
-		l.parked.awaitPlace()
 		r, ok := l.suspension.takeRequest()
-		l.parked.beginNext(r)
 		if !ok {
 			break
+		}
+		if r.Interrupted {
+			l.parked.noteInterrupted(header(r.Bytes).Unique)
 		}
 		if !l.serveRequest((*l.frames.in)[:copy(*l.frames.in, r.Bytes)]) {
 			return false

@@ -40,6 +40,7 @@
 //	  ─► all requests are put aside ─► the last handlers end ─► the reader stops
 //
 // An idle handler waits for a lock or the like and has changed nothing, so its request can be done again from its bytes: see [Loop.SetIdle].
+// The file system must see to it that nothing is given to such a handler during a suspension.
 // Then either [Loop.Resume] lets the loop go on, or [Loop.Export] describes it, [TakeOver] makes the next one from that, and [Loop.Abandon]
 // ends the old one.
 //

@@ -17,8 +17,7 @@ type idleRequests struct {
 	abandoned bool                // handlers that reach the gate end there
 	changed   chan struct{}       // closed when a request ends, or is idle; nil: nothing waits for that
 
-	next      Request // the request of the backlog that is being begun
-	placeless uint64  // one that had a place in a queue and has none yet; 0: none
+	nextInterrupted uint64 // unique of the last interrupted request that was taken from the backlog
 }
 
 // idleWait is a wait of an idle handler.
@@ -39,29 +38,13 @@ func (l *Loop) SetIdle(unique uint64, idle bool) {
 	case idle && !wasIdle:
 		p.lastPlace++
 		p.idle[unique] = idleWait{place: p.lastPlace}
-		p.noteChange(unique)
+		p.noteChange()
 	case idle || wasIdle && p.gate != nil:
 		wait.over = !idle
 		p.idle[unique] = wait
 	default:
 		delete(p.idle, unique)
 	}
-}
-
-// SkipPlace notes that the handler of a request will not wait in a queue for a lock. A request that waited in the daemon before keeps all
-// later requests from being read until it has its place again. So a handler must call SkipPlace before it waits for something that needs
-// another request to be answered.
-func (l *Loop) SkipPlace(unique uint64) {
-	if !l.suspension.isOn.Load() {
-		return
-	}
-	p := &l.parked
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.next.Bytes != nil && header(p.next.Bytes).Unique == unique {
-		p.next.Waited = false
-	}
-	p.noteChange(unique)
 }
 
 // awaitResume holds back a handler that was idle while the loop is suspended. After Abandon it ends the goroutine.
@@ -74,7 +57,6 @@ func (l *Loop) awaitResume(unique uint64) {
 // awaitGate waits until a handler that was idle may go on.
 func (p *parkedRequests) awaitGate(unique uint64) {
 	p.mu.Lock()
-	p.noteChange(unique) // it has its place in the queue, or needs none
 	gate, abandoned := p.gate, p.abandoned
 	f := p.byUnique[unique]
 	if _, isIdle := p.idle[unique]; !isIdle || f == nil || !mayWaitLong(f.in[0]) {
@@ -93,10 +75,7 @@ func (p *parkedRequests) awaitGate(unique uint64) {
 }
 
 // noteChange wakes the goroutines that wait for a change of a request. The caller holds mu.
-func (p *parkedRequests) noteChange(unique uint64) {
-	if p.placeless == unique {
-		p.placeless = 0
-	}
+func (p *parkedRequests) noteChange() {
 	if p.changed != nil {
 		close(p.changed)
 		p.changed = nil
@@ -172,39 +151,15 @@ func (p *parkedRequests) listIdle() []Request {
 	requests := make([]Request, len(uniques))
 	for i, unique := range uniques {
 		f := p.byUnique[unique]
-		requests[i] = Request{Bytes: slices.Clone(f.in[0]), Interrupted: f.interrupted, Waited: true}
+		requests[i] = Request{Bytes: slices.Clone(f.in[0]), Interrupted: f.interrupted, Waited: !p.idle[unique].over}
 	}
 	return requests
 }
 
-// beginNext notes which request of the backlog is about to be begun.
-func (p *parkedRequests) beginNext(r Request) {
+// noteInterrupted notes that an interrupted request of the backlog is about to be begun. It is
+// cancelled when it parks.
+func (p *parkedRequests) noteInterrupted(unique uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.next = r
-}
-
-// addNext handles that a request of the backlog parks. It reports whether the request must be cancelled. The caller holds mu.
-func (p *parkedRequests) addNext(f *frame) (mustCancel bool) {
-	if p.next.Bytes == nil || header(p.next.Bytes).Unique != f.unique {
-		return false
-	}
-	if _, isIdle := p.idle[f.unique]; p.next.Waited && !isIdle {
-		p.placeless = f.unique
-	}
-	return p.next.Interrupted
-}
-
-// awaitPlace waits until the last request of the backlog has its place in the queue where it was before. A handler may park before that.
-func (p *parkedRequests) awaitPlace() {
-	for {
-		p.mu.Lock()
-		if p.placeless == 0 {
-			p.mu.Unlock()
-			return
-		}
-		changed := p.nextChange()
-		p.mu.Unlock()
-		<-changed
-	}
+	p.nextInterrupted = unique
 }

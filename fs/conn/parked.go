@@ -55,7 +55,7 @@ func (p *parkedRequests) add(f *frame) (mustCancel bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.byUnique[f.unique] = f
-	return p.addNext(f) || p.cancelNew
+	return f.unique == p.nextInterrupted || p.cancelNew
 }
 
 // remove follows the reply to a parked request.
@@ -64,7 +64,7 @@ func (p *parkedRequests) remove(f *frame) {
 	defer p.mu.Unlock()
 	delete(p.byUnique, f.unique)
 	delete(p.idle, f.unique)
-	p.noteChange(f.unique)
+	p.noteChange()
 }
 
 // cancel closes the cancel channel of a request. It returns false if the request has not parked. A second call for one request does

@@ -7,7 +7,7 @@ import "slices"
 // grantableMode returns the mode in which the new request w can be granted at once, or None.
 func (q *Queue[H]) grantableMode(w *waiter[H]) Mode {
 	had := q.heldMode(w)
-	if had != None && had.Covers(w.resultingMode(had, w.mode)) {
+	if had != None && !w.isPaused && had.Covers(w.resultingMode(had, w.mode)) {
 		return w.resultingMode(had, w.mode) // nothing new is requested
 	}
 	if q.WaiterCount() > 0 && !q.canOvertake(w, q.waitersAhead(w)) {
@@ -30,13 +30,15 @@ func (q *Queue[H]) waitersAhead(w *waiter[H]) []waiter[H] {
 	return nil // conversions are granted in place (fs/dlm/lock.c, "DCT")
 }
 
-// canOvertake reports whether all waiters ahead have the same owner as w.
+// canOvertake reports whether each waiter ahead has the same owner as w, or is paused and
+// compatible with it.
 func (q *Queue[H]) canOvertake(w *waiter[H], ahead []waiter[H]) bool {
-	if len(ahead) > len(w.ownEntries) {
+	if w.isPaused {
 		return false
 	}
 	for i := range ahead {
-		if !slices.Contains(w.ownEntries, ahead[i].holder) {
+		a := &ahead[i]
+		if !slices.Contains(w.ownEntries, a.holder) && (!a.isPaused || !compatibleModes[a.mode][w.mode]) {
 			return false
 		}
 	}
@@ -59,8 +61,12 @@ func (w *waiter[H]) resultingMode(had, m Mode) Mode {
 	return Join(had, m)
 }
 
-// firstPermittedMode returns the first permitted mode among the one requested and its alternates, or None.
+// firstPermittedMode returns the first permitted mode among the one requested and its alternates, or None. A
+// paused request has none.
 func (q *Queue[H]) firstPermittedMode(w *waiter[H], had Mode) Mode {
+	if w.isPaused {
+		return None
+	}
 	if m := w.resultingMode(had, w.mode); q.isPermitted(w, had, m) {
 		return m
 	}
@@ -153,7 +159,7 @@ func (q *Queue[H]) grantLock(w *waiter[H], m Mode) {
 }
 
 // grantWaiters grants all grantable waiters in order: conversions first, then new requests if no conversion is left.
-// Only requests of the same owner overtake a waiter, and NL as soon as the ceiling covers it.
+// Only requests of the same owner overtake a waiter, and NL as soon as the ceiling covers it. See also SetPaused.
 func (q *Queue[H]) grantWaiters() (grants []Grant[H]) {
 	if q.WaiterCount() == 0 || q.ceiling == None {
 		return nil

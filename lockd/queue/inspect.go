@@ -174,6 +174,7 @@ func (w *waiter[H]) isBlockedBy(had, m Mode) bool {
 
 // Blockers returns what blocks a waiting request in the mode it requests: the ceiling, incompatible locks and intents,
 // and all waiters ahead of it. Its own entries do not count. It returns nothing if the holder does not wait.
+// A paused request counts as blocked by the ceiling.
 func (q *Queue[H]) Blockers(h H) iter.Seq[Blocker[H]] {
 	return func(yield func(Blocker[H]) bool) {
 		if j := q.waiterIndex(h); j >= 0 {
@@ -198,7 +199,8 @@ func (q *Queue[H]) BlockersOf(r Request[H], convert bool) iter.Seq[Blocker[H]] {
 // yieldBlockers yields what blocks w, behind the waiters ahead.
 func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []waiter[H], yield func(Blocker[H]) bool) {
 	had := q.heldMode(w)
-	if m := w.resultingMode(had, w.mode); !q.ceiling.Covers(m) && !yield(Blocker[H]{Mode: q.ceiling, Ceiling: true}) {
+	isAboveCeiling := w.isPaused || !q.ceiling.Covers(w.resultingMode(had, w.mode))
+	if isAboveCeiling && !yield(Blocker[H]{Mode: q.ceiling, Ceiling: true}) {
 		return
 	}
 	for i := range q.granted {

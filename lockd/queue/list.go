@@ -131,9 +131,9 @@ func (q *Queue[H]) insertionIndex(w *waiter[H]) int {
 }
 
 // overtakerCount returns 1 if w might overtake other waiters, or block those ahead of it: if it requests NL, which only
-// the ceiling blocks, or has own entries or intents.
+// the ceiling blocks, or has own entries or intents. A paused request counts too, since others may overtake it.
 func (w *waiter[H]) overtakerCount() uint32 {
-	if w.mode == NL || len(w.ownEntries) > 0 || w.ownIntents != [2]uint32{} {
+	if w.mode == NL || w.isPaused || len(w.ownEntries) > 0 || w.ownIntents != [2]uint32{} {
 		return 1
 	}
 	return 0

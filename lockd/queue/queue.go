@@ -36,6 +36,8 @@ type Request[H comparable] struct {
 	// OwnIntents are the numbers of granted CR and CW intents that belong to the same owner and do not block this
 	// request.
 	OwnIntents [2]uint32
+	// Paused makes the request wait even if it could be granted, see [Queue.SetPaused].
+	Paused bool
 }
 
 // Grant reports that a waiting request was granted.
@@ -84,6 +86,7 @@ type waiter[H comparable] struct {
 	intent       bool
 	isConversion bool // in the conversion queue
 	replacesMode bool // a grant replaces the granted mode (Convert); otherwise it joins it (Request)
+	isPaused     bool // see SetPaused
 	ownIntents   [2]uint32
 	ownEntries   []H
 }
@@ -161,7 +164,7 @@ func (q *Queue[H]) Convert(r Request[H]) (Outcome, Mode, []Grant[H]) {
 // waiter returns the entry under which a request would wait.
 func (q *Queue[H]) waiter(r *Request[H]) waiter[H] {
 	w := waiter[H]{
-		holder: r.Holder, mode: r.Mode, flags: r.Flags, intent: r.Intent,
+		holder: r.Holder, mode: r.Mode, flags: r.Flags, intent: r.Intent, isPaused: r.Paused,
 		ownEntries: r.OwnEntries, ownIntents: r.OwnIntents, isConversion: q.ownerHoldsLock(r),
 	}
 	q.mustBeRequestable(&w)
@@ -295,5 +298,18 @@ func (q *Queue[H]) SetOwn(h H, own []H, shared [2]uint32) []Grant[H] {
 	q.waitList.overtakers -= w.overtakerCount()
 	w.ownEntries, w.ownIntents = slices.Clone(own), shared
 	q.waitList.overtakers += w.overtakerCount()
+	return q.grantWaiters()
+}
+
+// SetPaused pauses the waiting requests for which isPaused returns true, and resumes the others. A
+// paused request keeps its place and is not granted. Compatible requests overtake it, since they
+// would be granted together with it.
+func (q *Queue[H]) SetPaused(isPaused func(H) bool) []Grant[H] {
+	for i := range q.waiters() {
+		w := &q.waiters()[i]
+		q.waitList.overtakers -= w.overtakerCount()
+		w.isPaused = isPaused(w.holder)
+		q.waitList.overtakers += w.overtakerCount()
+	}
 	return q.grantWaiters()
 }

@@ -29,7 +29,7 @@ func (h *host) causeFault(x float64) {
 	for _, t := range []struct {
 		rate float64
 		do   func()
-	}{{c.crash, h.crash}, {c.cut, h.cutNetwork}, {c.pause, h.pause}, {c.holdLog, h.holdLog}, {c.takeOver, h.takeOver}, {c.slow, h.slowDown}} {
+	}{{c.crash, h.crash}, {c.cut, h.cutNetwork}, {c.pause, h.pause}, {c.holdLog, h.holdLog}, {c.takeOver, h.beginTakeOver}, {c.slow, h.slowDown}} {
 		if x -= t.rate; x < 0 {
 			t.do()
 			return
@@ -129,7 +129,7 @@ func (h *host) crash() {
 	}
 	h.stepDown()
 	h.life++
-	h.up, h.catchUpScheduled = false, false
+	h.up, h.catchUpScheduled, h.isHandingOver = false, false, false
 	h.deferred = nil
 	h.pausedUntil, h.unawareUntil = min(h.pausedUntil, s.now), min(h.unawareUntil, s.now)
 	if h.session != 0 {

@@ -33,6 +33,7 @@ type host struct {
 	unawareUntil     int64 // it does not learn which host leads until then
 	deferred         []func()
 	catchUpScheduled bool
+	isHandingOver    bool // its table is paused
 
 	knownLeader  *host // the leader, as far as the host knows
 	leadsTerm    int   // the term for which it was elected; 0: none

@@ -34,6 +34,7 @@ type lock struct {
 	ended        bool       // released or lost
 	committing   bool       // a commit is under way
 	isAdopted    bool
+	isPausable   bool   // its request is not granted during a pause of the table
 	slotPath     string // its path, if it is one of a directory with slots
 }
 
@@ -179,6 +180,7 @@ func (p *proc) requestLockOf(n *state.Node) {
 	h.s.tracef("%s: %v asks for %v %v of inode %d", h.name, k, mode, flags, k.Ino)
 	own := k.ownLocks(h.table.Rivals(&k.Lock, mode, h.table.AllLocks()))
 	k.startWaiting(mode)
+	k.isPausable = !table.IsShort(mode, flags)
 	h.table.Request(&k.Lock, mode, flags, own)
 }
 
@@ -241,6 +243,7 @@ func (k *lock) convert() {
 	}
 	own := k.ownLocks(h.table.Rivals(&k.Lock, mode, h.table.AllLocks()))
 	k.startWaiting(mode)
+	k.isPausable = !table.IsShort(mode, flags) && !k.Mode.Covers(mode)
 	h.table.Convert(&k.Lock, mode, flags, own)
 }
 
@@ -334,7 +337,10 @@ func (k *lock) abandonCommit(commit *pendingCommand) {
 func (k *lock) handleEvent(e table.Event) {
 	h := k.proc.h
 	switch e.Kind {
+	case table.Recording:
+		k.checkPause()
 	case table.Granted:
+		k.checkPause()
 		switch {
 		case k.ended:
 			h.s.failf("%s: %v granted after its end", h.name, k)

@@ -9,6 +9,35 @@ import (
 	"github.com/lockfs/lockfs/lockd/table"
 )
 
+// beginTakeOver pauses the grants of a host. A moment later a new daemon takes over, or the present
+// one goes on.
+func (h *host) beginTakeOver() {
+	if h.isHandingOver {
+		return
+	}
+	h.setHandingOver(true)
+	h.schedule(h.s.randomTime(second/20), func() {
+		h.takeOver()
+		h.setHandingOver(false)
+	})
+}
+
+func (h *host) setHandingOver(on bool) {
+	h.tickIfDue()
+	h.flush()
+	h.isHandingOver, h.needsCheck = on, true
+	h.table.SetPaused(on)
+	h.flush()
+}
+
+// checkPause fails if the queues have granted a request that is paused.
+func (k *lock) checkPause() {
+	if h := k.proc.h; h.isHandingOver && k.isPausable {
+		h.s.failf("%s: %v is granted while the table is paused", h.name, k)
+	}
+	k.isPausable = false // the record of a persistent lock may be answered during a later pause
+}
+
 // takeOver replaces the daemon of a host by a new one that continues its session, with all locks and waits. Processes notice nothing. It
 // does so only while no process waits for the answer to a command, as the daemon does.
 func (h *host) takeOver() {
@@ -51,6 +80,7 @@ func (h *host) takeOver() {
 	hostLocks := h.table.ExportHostLocks()
 
 	h.newTable()
+	h.isHandingOver = false
 	h.table.TakeOver(h.session, h.view, hostLocks, unanswered)
 	start := h.leaseEnd - h.ttl + h.ttl/40
 	h.table.RenewLease(start+h.ttl/2, h.leaseEnd)

@@ -199,6 +199,7 @@ func (c *checker) checkHead(r *resource) {
 		return
 	}
 	switch {
+	case t.isPausedAt(head.Holder, r):
 	case r.host.raiseMode != queue.None, t.grantsFrozen, r.recall.unansweredRemovable > 0, t.isBlockedHere(head.Holder, r):
 	case r.recall.cohortEnded && !queue.Compatible(r.q.GroupMode(), r.recall.mode) && !r.canConvertHead(r.host.effectiveMode()):
 	default:

@@ -17,6 +17,7 @@
 //   - Table.reconcileHostLock (host_lock.go) decides on the host lock of a resource after every change.
 //   - Table.ApplyChange (change.go) receives the decisions of the cluster.
 //   - persistent.go and adopt.go have the locks that outlive their process.
+//   - pause.go and handover.go have the way from one daemon to the next.
 //   - The scripts in testdata show each rule by an example.
 //
 // # Terms

@@ -40,3 +40,25 @@ func TestWithdrawnWaitOfAViewIsNoRaise(t *testing.T) {
 		})
 	}
 }
+
+// A request that is made again during a take-over may be interrupted right after a release has
+// let it pass.
+func TestCancelAfterAReleaseDuringATakeOver(t *testing.T) {
+	w := newWorld(t)
+	for _, line := range []string{"host h1", "touch x", "lock h1 H x ex", "run"} {
+		w.runLine(line)
+	}
+	h, held, waiting := w.host("h1"), &Lock{Ino: w.ino("x")}, &Lock{Ino: w.ino("x")}
+	next := New(h.table.cfg)
+	next.TakeOver(h.session, w.view, h.table.ExportHostLocks(), nil)
+	next.RestoreLock(held, w.locks["H"].Export())
+	next.Request(waiting, queue.EX, 0, nil)
+	next.Release(held)
+	if !next.Cancel(waiting) {
+		t.Error("the request is not granted")
+	}
+	next.FinishTakeOver(w.view)
+	if err := next.Check(); err != nil {
+		t.Error(err)
+	}
+}

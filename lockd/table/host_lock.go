@@ -136,6 +136,11 @@ func (t *Table) raiseIsFutile(r *resource, next queue.Entry[*Lock], unused bool)
 // nextToRaiseFor returns the waiter that needs a raise: the first one, or one that may overtake it because it has the
 // same owner as the locks that block the first.
 func (t *Table) nextToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock], bool) {
+	if t.isPaused {
+		if e, ok := t.firstUnpausedToRaiseFor(r, has); ok {
+			return e, true
+		}
+	}
 	head, waiting := r.q.Head()
 	if t.waitsWithOwn == 0 || !waiting || r.q.WaiterCount() < 2 || !t.isBlockedHere(head.Holder, r) {
 		return head, waiting

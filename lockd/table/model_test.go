@@ -21,7 +21,7 @@ func TestTableAgainstModel(t *testing.T) {
 		m.tab.BeginSession(7, 0)
 		t.Repeat(map[string]func(*rapid.T){
 			"open": m.openLock, "convert": m.convertLock, "release": m.releaseLock, "cancel": m.cancelRequest,
-			"answer": m.answerCommands, "pin": m.togglePin, "": m.checkLocks,
+			"answer": m.answerCommands, "pin": m.togglePin, "pause": m.togglePause, "": m.checkLocks,
 		})
 		m.releaseAll()
 	})
@@ -106,6 +106,11 @@ func (m *tableModel) cancelRequest(t *rapid.T) {
 	if !m.tab.Cancel(l) {
 		m.removeLock(l)
 	}
+	m.processOutput()
+}
+
+func (m *tableModel) togglePause(*rapid.T) {
+	m.tab.SetPaused(!m.tab.isPaused)
 	m.processOutput()
 }
 
@@ -219,7 +224,7 @@ func (m *tableModel) checkLocks(t *rapid.T) {
 			}
 		}
 	}
-	if len(m.queued) > 0 || m.pinned != 0 {
+	if len(m.queued) > 0 || m.pinned != 0 || m.tab.isPaused {
 		return
 	}
 	for _, l := range m.waiting {
@@ -267,6 +272,7 @@ func describe(l *Lock) string {
 
 // releaseAll releases all locks, and checks that nothing is left.
 func (m *tableModel) releaseAll() {
+	m.tab.SetPaused(false)
 	if m.pinned != 0 {
 		m.tab.Unpin(m.pinned)
 	}

@@ -127,6 +127,7 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 	mode := l.modeAt(r)
 	req := queue.Request[*Lock]{Holder: l, Mode: mode, Flags: l.Flags & (queue.QueCvt | queue.HeadQue | deadlockFlags)}
 	req.OwnEntries, req.OwnIntents = t.findExemptions(l, r)
+	req.Paused = t.isPausedAt(l, r)
 	if r != l.resource {
 		req.Intent, req.Flags = true, l.Flags&deadlockFlags
 		if !t.grantsFrozen && r.pins == 0 && t.ownerCoversIntent(l, r, mode) {

@@ -387,6 +387,8 @@ func (w *world) runCommand(cmd string, args []string) {
 		w.printf("  %v\n", w.host(args[0]).table.Pin(w.ino(args[1])))
 	case "unpin":
 		w.host(args[0]).table.Unpin(w.ino(args[1]))
+	case "pause", "resume":
+		w.host(args[0]).table.SetPaused(cmd == "pause")
 	case "tick":
 		d, err := time.ParseDuration(args[0])
 		if err != nil {

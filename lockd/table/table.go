@@ -38,11 +38,12 @@ type Table struct {
 	leaseEnd      int64 // time at which the lease ends
 	inJeopardy    bool
 	grantsFrozen  bool // nothing may be granted: no session, or in jeopardy
+	isPaused      bool // see SetPaused
 
 	unanswered     []pendingCommand // proposed commands without an answer, in order
 	passedLocks    []passedLock     // locks that a queue let pass and that go on down their path
 	dirtyResources []*resource
-	isTakingOver   bool        // changes are not processed until FinishTakeOver
+	isTakingOver   bool        // no resource is reconciled until FinishTakeOver
 	pathBuffer     []*resource // reused by requestPath
 	output         Output
 }
@@ -94,6 +95,7 @@ func (t *Table) markDirty(r *resource) {
 // processChanges completes all that the last input caused: the passed locks first, in order, then the dirty resources.
 func (t *Table) processChanges() {
 	if t.isTakingOver {
+		t.advancePassedLocks() // a passed lock is in no queue, so it could not be cancelled
 		return
 	}
 	for d := 0; ; d++ {

@@ -17,6 +17,8 @@ import (
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/lockdtest"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // This file is the daemon that is this test binary: hosts over one log in memory, and their mounts.
@@ -39,6 +41,7 @@ const (
 	reconnectLog  = "reconnect-log"
 	holdLog       = "hold-log"
 	restoreLog    = "restore-log"
+	raiseLevel    = "raise-level"
 	suspendMounts = "suspend-mounts"
 	takeOver      = "take-over"
 
@@ -219,6 +222,10 @@ func (s *servedHost) runCommand(command string) error {
 		s.member.SetDeaf(true)
 	case restoreLog:
 		s.member.Restore()
+	case raiseLevel:
+		op := &statepb.RaiseLevel{Level: state.NewestLevel}
+		_, err := s.host.Execute(nil, &statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: op}})
+		return err
 	case suspendMounts:
 		return s.suspendMounts()
 	case takeOver:

@@ -57,6 +57,12 @@ func (d *Daemon) RestoreLog() {
 	d.sendCommand(restoreLog)
 }
 
+// RaiseLevel gives the cluster of a host of StartHosts the newest format level.
+func (d *Daemon) RaiseLevel() {
+	d.t.Helper()
+	d.sendCommand(raiseLevel)
+}
+
 // BeginTakeOver suspends the mounts of a host of StartHosts. The host goes on with the log until TakeOver does the rest.
 func (d *Daemon) BeginTakeOver() {
 	d.t.Helper()

@@ -230,7 +230,7 @@ func TestTakeOver(t *testing.T) {
 	}
 }
 
-// TestGrantDuringATakeOver lets a waiting open get its lock while the mounts are suspended. The value has grown during the wait. So the
+// TestGrantDuringATakeOver releases the lock of a waiting open while the mounts are suspended. The value has grown during the wait. So the
 // next daemon must tell the kernel the new size before it answers, and needs its own mount for that.
 func TestGrantDuringATakeOver(t *testing.T) {
 	t.Parallel()
@@ -243,10 +243,52 @@ func TestGrantDuringATakeOver(t *testing.T) {
 	holder.MustRun("echo two >&9; touch $M/later")
 	hosts[0].Shell(t).WaitUntil("test -e $M/later") // the invalidations are written, and stat(2) brings no size up to date
 	hosts[0].BeginTakeOver()
-	holder.MustRun("exec 9>&-")
-	holder.WaitUntil("ls $M/.lockfs/held/a | grep -q @host1:")
+	holder.MustRun("exec 9>&-; touch $M/released")
 	hosts[0].TakeOver()
 	if r := open.Wait(); r.Code != 0 || r.Out != "one\ntwo\nthree\n" {
 		t.Errorf("the open that waited: %d %q", r.Code, r.Out)
+	}
+}
+
+// TestEachKindOfWaitEndsDuringATakeOver releases locks on one host while the mounts of the other
+// one are suspended. The requests that wait there get their locks once, from the next daemon.
+func TestEachKindOfWaitEndsDuringATakeOver(t *testing.T) {
+	t.Parallel()
+	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
+	hosts[0].RaiseLevel()
+	kinds := []struct{ file, hold, prepare, wait, release string }{
+		{"opened", "flock %s ex", "", "open f rdonly opened@ex", "close f"},
+		{"flocked", "flock %s ex", "open f rdonly flocked", "flock f ex", "flock f un"},
+		{"converted", "flock %s ex", "open f rdonly converted@nl", "flock f ex", "flock f un"},
+		{"persistent", "flock %s ex", "", "open f rdonly persistent@ex,persistent", "flock f un"},
+		{"range", "lock %s w 0 1", "open f rdwr range@nl", "lockw f w 0 1", "lock f u 0 1"},
+	}
+	holder, s := actor.Start(t, hosts[1].LockMount), hosts[1].Shell(t)
+	// The next daemon numbers its persistent locks from 1 again. It must not replace a record by chance.
+	actor.Start(t, hosts[0].LockMount).MustReturn("ok", "open f rdwr,creat first", "close f",
+		"open f rdonly first@ex,persistent", "flock f un")
+	var waiters []*actor.Actor
+	for _, k := range kinds {
+		s.MustRun("touch $M/" + k.file)
+		hosts[0].Shell(t).WaitUntil("test -e $M/" + k.file)
+		holder.MustReturn("ok", fmt.Sprintf("open %s rdwr %[1]s@nl", k.file), fmt.Sprintf(k.hold, k.file))
+		w := actor.Start(t, hosts[0].LockMount)
+		if k.prepare != "" {
+			w.MustReturn("ok", k.prepare)
+		}
+		w.StartCall(k.wait)
+		s.WaitUntil("ls $M/.lockfs/waiting/" + k.file + " | grep -q @host1:")
+		waiters = append(waiters, w)
+	}
+	hosts[0].BeginTakeOver()
+	for _, k := range kinds {
+		holder.MustReturn("ok", "close "+k.file)
+	}
+	s.MustRun("touch $M/released")
+	hosts[0].TakeOver()
+	for i, k := range kinds {
+		waiters[i].MustResult("ok")
+		waiters[i].MustReturn("ok", k.release)
+		holder.MustReturn("ok", fmt.Sprintf("open %s rdwr %[1]s@nl", k.file), fmt.Sprintf(k.hold, k.file), "close "+k.file)
 	}
 }
