@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/fusemount"
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -22,8 +23,9 @@ func (m *Mounted) Export() (h Handover, device int, err error) {
 	h = Handover{
 		Mount: mount, Loop: m.loop.Export(), View: f.rules.name,
 		LastStaged: f.stagedCount.Load(), RangeOwners: f.rangeOwners.export(), StaleSizes: f.staleSizes.export(),
-		Removed: f.openNodes.exportRemoved(),
+		StaleCalls: f.staleCalls.export(),
 	}
+	h.Removed = f.openNodes.exportRemoved(h.StaleCalls)
 	if f.raiser != nil {
 		h.Inotify = f.raiser.Export()
 	}
@@ -136,11 +138,32 @@ func (s *staleSizes) export() []uint64 {
 	return slices.Concat(slices.Collect(maps.Keys(s.due)), slices.Collect(maps.Keys(s.deferred)), slices.Collect(maps.Keys(s.updating)))
 }
 
-func (o *openNodes) exportRemoved() (list []RemovedHandover) {
+func (s *staleCalls) export() (list []StaleCallHandover) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for thread, call := range s.calls {
+		x := StaleCallHandover{Thread: thread, Age: call.age(), AwaitedName: call.awaitedName}
+		for i, l := range call.lookups {
+			x.Lookups[i] = LookupHandover{l.Name, l.ino}
+		}
+		if k := call.kept; k != nil && k.lock.Mode() != queue.None {
+			x.KeptIno, x.KeptLock = k.lock.Ino(), k.lock.Export()
+		}
+		list = append(list, x)
+	}
+	return list
+}
+
+func (o *openNodes) exportRemoved(calls []StaleCallHandover) (list []RemovedHandover) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range o.removed {
 		list = append(list, RemovedHandover{exportNode(e.node), e.index})
+	}
+	for _, call := range calls {
+		if e := o.recent.get(call.Lookups[1].Ino); e.node != nil {
+			list = append(list, RemovedHandover{exportNode(e.node), e.index})
+		}
 	}
 	return list
 }

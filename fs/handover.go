@@ -36,6 +36,7 @@ type Handover struct {
 	Removed     []RemovedHandover
 	StaleSizes  []uint64 // node ids
 	DlmfsNames  []DlmfsNameHandover
+	StaleCalls  []StaleCallHandover
 }
 
 // AliasHandover is an alias that the kernel knows.
@@ -146,7 +147,24 @@ type SnapshotHandover struct {
 	Failed bool
 }
 
-// RemovedHandover is a removed node that is open, as it was when it ended in the state.
+// StaleCallHandover is a system call that the kernel repeats after ESTALE. It does so once only, so
+// the next daemon must know that this is the second time.
+type StaleCallHandover struct {
+	Thread      uint32
+	Age         time.Duration
+	AwaitedName inotify.Name
+	Lookups     [2]LookupHandover
+	KeptIno     uint64 // of the file that is kept for the call; 0: none
+	KeptLock    lockd.LockHandover
+}
+
+// LookupHandover is the node that a name was found to be.
+type LookupHandover struct {
+	Name inotify.Name
+	Ino  uint64
+}
+
+// RemovedHandover is a removed node that is open or that a repeated call has found, as it was when it ended in the state.
 type RemovedHandover struct {
 	Node  *NodeHandover
 	Index uint64 // of the log entry; 0: not known

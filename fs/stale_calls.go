@@ -35,7 +35,21 @@ type staleCall struct {
 	since       time.Time
 	awaitedName inotify.Name    // see expectLookup; zero: none
 	lookups     [2]lookupResult // the results of its last LOOKUPs and MKNODs of different names, the newest last
-	releaseFile func()          // releases the file that keepUntilOpen keeps for it; nil: none
+	kept        *keptFile       // see keepUntilOpen; nil: none
+	isOpening   bool            // see holdDuringOpen
+}
+
+// keptFile is a lock in NL that keeps a file from being removed.
+type keptFile struct {
+	lock    lockd.Lock
+	release func()
+	timer   *time.Timer
+}
+
+// limitTime has the lock, which is held, released after staleCallTime at the latest.
+func (k *keptFile) limitTime(host *lockd.Host) {
+	k.release = sync.OnceFunc(func() { host.Release(&k.lock) })
+	k.timer = time.AfterFunc(staleCallTime, k.release)
 }
 
 // lookupResult is the node that a name was found to be. The zero value is no result.
@@ -46,7 +60,8 @@ type lookupResult struct {
 
 const (
 	// staleCallTime bounds the time that the kernel needs to repeat a path walk. After it the entry belongs to a call that has ended.
-	staleCallTime = time.Second
+	// The walk may wait for the lock of a directory during an election, or during a hand-over.
+	staleCallTime = 5 * time.Second
 
 	// maxStaleCalls is the number of entries from which on expired ones are deleted.
 	maxStaleCalls = 64
@@ -125,19 +140,24 @@ func (s *staleCalls) remove(thread uint32) (releaseFile func()) {
 	call := s.calls[thread]
 	delete(s.calls, thread)
 	s.count.Store(int64(len(s.calls)))
-	if call.releaseFile == nil {
+	if call.kept == nil {
 		return doNothing
 	}
-	return call.releaseFile
+	return call.kept.release
 }
 
-// keepFile notes that a file is kept for a thread.
-func (s *staleCalls) keepFile(thread uint32, releaseFile func()) {
+// keepFile notes that a file is kept for a thread, in place of any other one.
+func (s *staleCalls) keepFile(thread uint32, kept *keptFile) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if call, ok := s.calls[thread]; ok {
-		call.releaseFile = releaseFile
+	call, ok := s.calls[thread]
+	former := call.kept
+	if ok {
+		call.kept, call.since = kept, time.Now()
 		s.calls[thread] = call
+	}
+	s.mu.Unlock()
+	if former != nil {
+		former.release()
 	}
 }
 
@@ -148,7 +168,36 @@ func (s *staleCalls) noteReply(thread uint32, st fuse.Status) {
 	}
 }
 
-func (c staleCall) isExpired() bool { return time.Since(c.since) > staleCallTime }
+// holdDuringOpen keeps the call of a thread, and its file, for as long as its OPEN waits for the
+// lock. The next daemon may have to go on with it. The caller calls opened at the end of the OPEN.
+func (s *staleCalls) holdDuringOpen(thread uint32) (opened func()) {
+	call, repeated := s.get(thread)
+	if !repeated {
+		return s.remove(thread)
+	}
+	if call.kept != nil {
+		call.kept.timer.Stop()
+	}
+	call.isOpening = true
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.calls[thread] = call
+	return func() {
+		if call, _ := s.get(thread); call.isOpening { // else the OPEN got ESTALE, which began another call
+			s.remove(thread)()
+		}
+	}
+}
+
+// age returns the time since the call's ESTALE, or 0 during its OPEN.
+func (c staleCall) age() time.Duration {
+	if c.isOpening {
+		return 0
+	}
+	return time.Since(c.since)
+}
+
+func (c staleCall) isExpired() bool { return c.age() > staleCallTime }
 
 // isFor reports whether the call is about this resource: it found the resource by the last name, or looked up no name at all, as by
 // /proc/self/fd.
@@ -214,7 +263,7 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 			return nil, doNothing
 		}
 	}
-	return n, h.fs.staleCalls.remove(in.Pid)
+	return n, h.fs.staleCalls.holdDuringOpen(in.Pid)
 }
 
 // keepUntilOpen protects a file from removal until a repeated call has opened it. It does so only for opens that take a lock, since these
@@ -229,13 +278,13 @@ func (f *FS) keepUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 	if !known || flags&unix.O_EXCL != 0 && !made || access > unix.O_RDWR || f.rules.openModes[access] == queue.None {
 		return true
 	}
-	l := new(lockd.Lock)
-	if err := f.host.Lock(f.call(h, nil), l, lockd.Request{Ino: n.Ino, Mode: queue.NL, Flags: queue.NoQueue}); err != nil {
+	kept := new(keptFile)
+	r := lockd.Request{Ino: n.Ino, Mode: queue.NL, Flags: queue.Expedite, Wait: staleCallTime}
+	if err := f.host.Lock(f.call(h, nil), &kept.lock, r); err != nil {
 		return !errors.Is(err, state.NotFound)
 	}
-	release := sync.OnceFunc(func() { f.host.Release(l) })
-	time.AfterFunc(staleCallTime, release)
-	f.staleCalls.keepFile(h.Pid, release)
+	kept.limitTime(f.host)
+	f.staleCalls.keepFile(h.Pid, kept)
 	return true
 }
 

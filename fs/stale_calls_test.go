@@ -42,3 +42,20 @@ func TestRepeatedRmdirMayWaitForItsDirectory(t *testing.T) {
 	r.lookup(r.posix, rootIno, "dir")
 	r.wantStatus("the repeated rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.OK)
 }
+
+// TestRmdirIsRepeatedWithTheNextDaemon hands a mount over between the LOOKUP of a repeated rmdir and
+// its RMDIR. A second ESTALE would reach the program.
+func TestRmdirIsRepeatedWithTheNextDaemon(t *testing.T) {
+	r := newRig(t)
+	h := header(rootIno, 0)
+	r.wantStatus("mkdir", r.posix.Mkdir(nil, &fuse.MkdirIn{InHeader: h, Mode: 0o755}, "dir", new(fuse.EntryOut)), fuse.OK)
+	r.posix.invalidations = invalidation.New(func(*invalidation.Invalidation) {})
+	r.posix.invalidations.Inode(1, rootIno, 0, 0)
+	r.wantStatus("the first rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.Status(syscall.ESTALE))
+	r.lookup(r.posix, rootIno, "dir")
+
+	calls := r.posix.staleCalls.export()
+	r.posix.staleCalls = staleCalls{}
+	r.posix.staleCalls.restore(r.posix.host, calls)
+	r.wantStatus("the repeated rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.OK)
+}

@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"io"
 	"syscall"
+	"time"
 
 	"github.com/lockfs/lockfs/fs/conn"
 	"github.com/lockfs/lockfs/fs/fusemount"
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -125,6 +127,7 @@ func (f *FS) importState(h Handover) {
 	for _, x := range h.Removed {
 		f.openNodes.noteEnd(endedNode{importNode(x.Node), x.Index})
 	}
+	f.staleCalls.restore(f.host, h.StaleCalls)
 	for _, node := range h.StaleSizes {
 		f.staleSizes.add(node, func() bool { return f.openNodes.isOpen(f.inoOf(node)) })
 	}
@@ -258,6 +261,24 @@ func (d *dlmfsNames) restore(x DlmfsNameHandover) {
 	if x.Lock.Held.Mode != queue.None || x.Lock.Lost {
 		d.host.ImportLock(&n.lock, x.Ino, x.Lock)
 	}
+}
+
+// restore takes over the calls of the daemon before.
+func (s *staleCalls) restore(host *lockd.Host, list []StaleCallHandover) {
+	s.calls = make(map[uint32]staleCall)
+	for _, x := range list {
+		call := staleCall{since: time.Now().Add(-x.Age), awaitedName: x.AwaitedName}
+		for i, l := range x.Lookups {
+			call.lookups[i] = lookupResult{l.Name, l.Ino}
+		}
+		if x.KeptIno != 0 {
+			call.kept = new(keptFile)
+			host.ImportLock(&call.kept.lock, x.KeptIno, x.KeptLock)
+			call.kept.limitTime(host)
+		}
+		s.calls[x.Thread] = call
+	}
+	s.count.Store(int64(len(s.calls)))
 }
 
 func importNode(x *NodeHandover) *state.Node {
