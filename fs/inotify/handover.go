@@ -40,6 +40,9 @@ func (r *Raiser) Export() Handover {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	h := Handover{Names: r.names.Export(), Index: r.index}
+	if r.touched.Node != 0 {
+		h.Events = append(h.Events, r.touched)
+	}
 	for _, node := range r.eventOrder {
 		h.Events = append(h.Events, NodeEvents{node, r.events[node]})
 	}
@@ -56,8 +59,17 @@ func (r *Raiser) Import(h Handover) {
 	})
 }
 
-// Export returns the differences in their order. No step may be under way.
+// Export returns the differences in their order. A step that has begun counts as not shown.
 func (s *ShownNames) Export() (list []Difference) {
+	switch c := s.current; {
+	case c == nil:
+	case c.Kind == Create:
+		list = []Difference{{Name: c.Name, Actual: c.Entry}}
+	case c.Kind == Move:
+		list = []Difference{{Name: c.Name, Shown: c.Entry}, {Name: c.To, Actual: c.Entry}}
+	default:
+		list = []Difference{{Name: c.Name, Shown: c.Entry}}
+	}
 	for _, d := range s.queue {
 		if !s.isObsolete(d) {
 			list = append(list, Difference{d.Name, d.shown, d.actual})

@@ -84,7 +84,7 @@ func (r *Raiser) RemovedEntry(node uint64) (e Entry, ok bool) {
 func (r *Raiser) PermitsTouch(node uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.touchedNode == node
+	return r.touched.Node == node
 }
 
 // permittedStep returns the current step if it has that kind and name, and the kernel has looked up all its names in the current call.

@@ -50,7 +50,7 @@ type Raiser struct {
 	logger *slog.Logger
 	thread *thread.Thread
 
-	gate pause.Gate    // passed before each system call
+	gate pause.Gate    // passed before the system calls of each step
 	wake chan struct{} // capacity 1
 	stop chan struct{}
 	done chan struct{}
@@ -62,7 +62,7 @@ type Raiser struct {
 	blockingLocks map[uint64][]func() bool // by node: see RaiseIfStillBlocking
 	index         uint64                   // of the newest log entry whose changes were added
 	lookedUp      [2]bool                  // whether the kernel has looked up Name and To of the current step in the current call
-	touchedNode   uint64                   // the node whose event is being raised, or 0
+	touched       NodeEvents               // the events that are being raised; zero: none
 	started       bool
 	closed        bool
 }
@@ -205,22 +205,31 @@ const maxBeforeRest = 64
 // raisePending raises pending events: first those of names, so that a created node exists for its own events.
 func (r *Raiser) raisePending() {
 	cached := make(cachedNodes)
-	for n := 0; n < maxBeforeRest && r.work(func() bool { return r.raiseNextName(cached) }); n++ {
+	for n := 0; n < maxBeforeRest && r.raiseNextName(cached); n++ {
 	}
-	for n := 0; n < maxBeforeRest && r.work(func() bool { return r.raiseNextEvent(cached) }); n++ {
+	for n := 0; n < maxBeforeRest && r.raiseNextEvent(cached); n++ {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.wakeIfPending()
 }
 
-// work calls a function, but not while the Raiser is paused. It returns false if the Raiser is stopped.
-func (r *Raiser) work(do func() bool) bool {
+// work makes system calls for the changes of the log up to an index, but not while the Raiser is
+// paused. It returns false if the Raiser is stopped.
+//
+// A program that gets an event must find the change, so the invalidations come first. They may be
+// seconds behind. A Pause does not wait for them: Export includes what was begun and is not raised.
+func (r *Raiser) work(index uint64, do func()) bool {
+	r.mount.AwaitInvalidations(index, r.stop)
 	if !r.gate.Enter(r.stop) {
 		return false
 	}
 	defer r.gate.Leave()
-	return !r.isStopped() && do()
+	if r.isStopped() {
+		return false
+	}
+	do()
+	return true
 }
 
 // cachedNodes are the nodes that the kernel was found to have cached since the last rest.
@@ -241,21 +250,17 @@ func (r *Raiser) raiseNextName(cached cachedNodes) bool {
 	s, ok := r.names.BeginStep()
 	index := r.index
 	r.mu.Unlock()
-	if !ok {
-		return false
-	}
-	// A program that gets an event must find the change, so the invalidations come first.
-	r.mount.AwaitInvalidations(index, r.stop)
-	if r.isWatchable(&s, cached) {
-		if err := r.show(&s); err != nil {
-			r.logger.Debug("inotify: cannot show a change of a name", "name", s.Name.Name, "to", s.To.Name, "err", err)
-			r.addDirectoryEvents(&s)
+	return ok && r.work(index, func() {
+		if r.isWatchable(&s, cached) {
+			if err := r.show(&s); err != nil {
+				r.logger.Debug("inotify: cannot show a change of a name", "name", s.Name.Name, "to", s.To.Name, "err", err)
+				r.addDirectoryEvents(&s)
+			}
 		}
-	}
-	r.mu.Lock()
-	r.names.EndStep()
-	r.mu.Unlock()
-	return true
+		r.mu.Lock()
+		r.names.EndStep()
+		r.mu.Unlock()
+	})
 }
 
 // isWatchable reports whether the kernel has cached a node that gets an event from a step. A node that is not cached has no watchers.
@@ -300,19 +305,19 @@ func (r *Raiser) raiseNextEvent(cached cachedNodes) bool {
 	events := r.events[node]
 	delete(r.events, node)
 	name, hasName := r.tree.NameOf(node)
-	r.touchedNode = node
+	r.touched = NodeEvents{node, events}
 	index := r.index
 	r.mu.Unlock()
-	r.mount.AwaitInvalidations(index, r.stop)
-	if r.isCached(cached, node) || hasName && r.isCached(cached, name.Parent) {
-		if err := r.touch(node, events); err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ESTALE) {
-			r.logger.Debug("inotify: cannot raise an event", "node", node, "err", err)
+	return r.work(index, func() {
+		if r.isCached(cached, node) || hasName && r.isCached(cached, name.Parent) {
+			if err := r.touch(node, events); err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ESTALE) {
+				r.logger.Debug("inotify: cannot raise an event", "node", node, "err", err)
+			}
 		}
-	}
-	r.mu.Lock()
-	r.touchedNode = 0
-	r.mu.Unlock()
-	return true
+		r.mu.Lock()
+		r.touched = NodeEvents{}
+		r.mu.Unlock()
+	})
 }
 
 func (r *Raiser) isStopped() bool {

@@ -1,6 +1,7 @@
 package inotify
 
 import (
+	"context"
 	"log/slog"
 	"slices"
 	"testing"
@@ -41,6 +42,39 @@ func TestBlockingLocksOfOneFile(t *testing.T) {
 			r.Close()
 			if !slices.Contains(m.nodes, 2) {
 				t.Errorf("no event, where these locks still block: %v", blocking)
+			}
+		})
+	}
+}
+
+// laggingMount is a mount whose invalidations are never written.
+type laggingMount struct{ uncachedMount }
+
+func (*laggingMount) AwaitInvalidations(_ uint64, stop <-chan struct{}) { <-stop }
+
+// TestPauseDoesNotWaitForInvalidations pauses a Raiser whose next event waits for invalidations.
+// The event is handed over.
+func TestPauseDoesNotWaitForInvalidations(t *testing.T) {
+	for _, add := range []func(*ChangeBatch){
+		func(b *ChangeBatch) { b.AddName(Name{1, "a"}, Entry{Ino: 2}) },
+		func(b *ChangeBatch) { b.AddEvent(2, Modify) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, err := New(Options{Mount: new(laggingMount), Tree: namelessTree{}, Logger: slog.Default()})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer r.Close()
+			r.AddChanges(1, add)
+			r.Start()
+			synctest.Wait()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			if err := r.Pause(ctx); err != nil {
+				t.Fatal(err)
+			}
+			if h := r.Export(); len(h.Names)+len(h.Events) != 1 {
+				t.Errorf("handed over: %+v", h)
 			}
 		})
 	}

@@ -57,7 +57,10 @@ func checkSteps(t *rapid.T) {
 			actual[to] = e
 		},
 		"show": func(t *rapid.T) { ended = shown.show(t, &names, ended) },
-		"hand over": func(*rapid.T) {
+		"hand over": func(t *rapid.T) {
+			if rapid.Bool().Draw(t, "during a step") {
+				names.BeginStep()
+			}
 			list := names.Export()
 			names = ShownNames{}
 			names.Import(list)
