@@ -208,7 +208,7 @@ func (s *staleSizes) update(nodes map[uint64]struct{}) {
 	for node := range nodes {
 		path := byNumber(node)
 		err := unix.UtimesNanoAt(root, path, times, 0)
-		if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) {
+		if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) {
 			var st unix.Statx_t
 			_ = unix.Statx(root, path, unix.AT_STATX_FORCE_SYNC, unix.STATX_SIZE, &st) // an error means that the file was removed
 		}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/mountinfo"
@@ -156,17 +157,18 @@ func (m *Mount) ConnectionNumber() uint32 { return m.connection }
 // AllowOther reports whether other users may use the mount: Options.AllowOther was set, and the host permits it.
 func (m *Mount) AllowOther() bool { return m.allowOther }
 
-// OpenRoot opens the root directory of the mount with O_PATH, which sends no request to the daemon. ok is false if the mount is not at its
-// mount point, or another one covers it. While the directory is open an unmount does not end the connection, and umount(8) reports that the
-// mount is busy.
+// OpenRoot opens the root directory of the mount with O_PATH, which sends no request to the daemon.
+// ok is false if the mount point does not lead there: the mount was unmounted, or something other
+// than a bind mount of that same directory covers it. While the directory is open an unmount does
+// not end the connection, and umount(8) reports that the mount is busy.
 func (m *Mount) OpenRoot() (fd int, ok bool) {
 	fd, err := unix.Open(m.point, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return -1, false
 	}
 	var st unix.Statx_t
-	err = unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_MNT_ID, &st)
-	if err != nil || st.Mask&unix.STATX_MNT_ID == 0 || st.Mnt_id != m.id {
+	err = unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_INO, &st)
+	if err != nil || st.Dev_major != 0 || st.Dev_minor != m.connection || st.Ino != fuse.FUSE_ROOT_ID {
 		_ = unix.Close(fd)
 		return -1, false
 	}

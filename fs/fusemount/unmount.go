@@ -13,13 +13,20 @@ import (
 )
 
 // Unmount unmounts lazily: programs keep the files that they have open there, and these must be served until the last one is closed. It
-// does nothing if this mount is not at its mount point, or if another one covers it.
+// does nothing if this mount is not at its mount point, or if another file system covers it. Bind mounts of this one that
+// cover it are unmounted too, since they would be dead afterwards.
 func (m *Mount) Unmount() error {
-	if p, err := mountinfo.Find(m.point); err != nil || m.id != 0 && p.Mount.ID != m.id {
-		return nil
-	}
-	if err := unmountLazily(m.point, m.helper); err != nil {
-		return fmt.Errorf("unmount %s: %w", m.point, err)
+	for range maxDeadMounts {
+		p, err := mountinfo.Find(m.point)
+		if err != nil || m.id != 0 && p.Mount.Dev != unix.Mkdev(0, m.connection) {
+			return nil
+		}
+		if err := unmountLazily(m.point, m.helper); err != nil {
+			return fmt.Errorf("unmount %s: %w", m.point, err)
+		}
+		if m.id == 0 || p.Mount.ID == m.id {
+			break
+		}
 	}
 	return nil
 }

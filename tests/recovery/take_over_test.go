@@ -51,6 +51,27 @@ func TestTakeOver(t *testing.T) {
 	}
 }
 
+// TestBindMountOnTheMountPoint covers a mount by a bind mount of itself, as container runtimes do.
+// Inotify events and take-overs go on, and the daemon leaves no dead mount behind.
+func TestBindMountOnTheMountPoint(t *testing.T) {
+	d := harness.Start(t, "lock", "posix")
+	watcher, other := d.Shell(t), d.Shell(t)
+	other.MustRun(`mount --bind $M $M`)
+	watcher.MustRun(`exec 9< <(exec inotifywait -m -e create --format %f $M 2>&1); pid=$!
+		until [[ $line = *established* ]]; do read -u9 line || exit; done`)
+	for _, name := range []string{"before", "after"} {
+		other.MustRun(`touch $P/` + name)
+		if got := watcher.MustRun(`read -u9 line; printf %s $line`); got != name {
+			t.Errorf("an event of %q, want %q", got, name)
+		}
+		d.TakeOver()
+	}
+	watcher.MustRun(`kill $pid`)
+	d.Terminate()
+	d.WaitExit(margin)
+	other.MustExit(1, `grep " $M " /proc/self/mountinfo`)
+}
+
 // TestTakenOverUnderLoad lets the next run take over while clients make changes, and kills one of the two processes at a random moment.
 // Then one of them serves, or none does, as after a crash: never both, and no client hangs. All acknowledged changes are still there.
 func TestTakenOverUnderLoad(t *testing.T) {
