@@ -177,7 +177,8 @@ func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 
 func (s *slotSearch) path(slot int) string { return filepath.Join(s.dir, strconv.Itoa(slot)) }
 
-// shouldRetry reports whether to request a slot again: the file was removed or renamed, or this process confirmed the slot too late.
+// shouldRetry reports whether to request a slot or the first place again: the file was removed or renamed, or the time to live
+// of the grant ended before this process could act on it, as during a slow reload.
 func shouldRetry(err error) bool { return errors.Is(err, unix.ESTALE) || errors.Is(err, unix.EIO) }
 
 // refusal returns the error of a refused request, or nil if a try found the slot busy.
@@ -214,7 +215,7 @@ func awaitQueueHead(ctx context.Context, path string, flags ioc.Flags) (*queuePl
 			return &queuePlace{fd: fd, renewed: time.Now()}, nil
 		}
 		unix.Close(fd)
-		if !errors.Is(err, unix.ESTALE) { // the file was removed before the request
+		if !shouldRetry(err) {
 			return nil, err
 		}
 	}

@@ -1,0 +1,18 @@
+package recovery
+
+import (
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// TestSlotWaiterOutlastsItsPlace gives a stopped process the first place in the queue of a
+// semaphore, until the time to live of that place ends. A slow reload has the same effect. The
+// process queues again.
+func TestSlotWaiterOutlastsItsPlace(t *testing.T) {
+	t.Parallel()
+	s := harness.Start(t, "lock").Shell(t)
+	s.MustRun(`$BIN run --slots 1 $M/pool -- true; exec 9<>$M/pool/.queue`)
+	s.MustRun(`$BIN run --slots 1 $M/pool -- true 9>&- & waiter=$!; $BIN notices 9 -w 180`)
+	s.MustRun(`kill -STOP $waiter; exec 9>&-; flock $M/pool/.queue true; kill -CONT $waiter; wait $waiter`)
+}
