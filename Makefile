@@ -71,7 +71,8 @@ sim-corrections: ## that simulation without each correction of raft whose name m
 	LOCKFS_CLUSTER_REMOVE='$(REMOVE)' LOCKFS_CLUSTER_SEEDS=$(CLUSTER_SEEDS) $(GO) test -count=1 -timeout 0 -run TestRemovedCorrections -v ./cluster
 
 .PHONY: chaos
-chaos: ## leaders killed, daemons taken over and killed, trees stormed, slots fought for and names watched on several hosts, CHAOS (10) times as often as make test does
+chaos: ## every kind of work under every kind of fault, with 1,000 reloads; then leaders killed, trees stormed and names watched; CHAOS (10) sets how often
+	LOCKFS_CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 0 -v ./tests/chaos
 	LOCKFS_CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 0 -v -run 'TestLeaderKilled|TestTree|TestInotify|TestExclusion|TestConcurrentNameChanges|TestTakenOverUnderLoad' ./tests/cluster ./tests/posix ./tests/recovery
 
 .PHONY: deadlocks

@@ -96,7 +96,11 @@ func (p *Process) LineCount() int {
 }
 
 // LastLine returns the last line that the client has printed so far.
-func (p *Process) LastLine() string { return LastLine(p.Lines()) }
+func (p *Process) LastLine() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return LastLine(p.lines)
+}
 
 // Wait waits until the client has ended and returns all its lines.
 func (p *Process) Wait() []string {

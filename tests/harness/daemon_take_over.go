@@ -6,11 +6,28 @@ import (
 	"time"
 )
 
-// takeOverProgram is TakeOver for the lockfs program. It waits until the next run serves and the one before has ended.
+// takeOverProgram is TakeOver for the lockfs program.
 func (d *Daemon) takeOverProgram() {
 	d.t.Helper()
-	before, next := d.LaunchTakeOver()
-	d.WaitReady(startTime)
+	if !d.TryTakeOver() {
+		d.t.Fatalf("the next run exited before it was ready:\n%s", d.log)
+	}
+}
+
+// TryTakeOver starts the next run of the lockfs program, with more flags. It waits until that run
+// serves and the one before has ended. It returns false if the next run gives up. The Daemon then
+// stands for the run before.
+func (d *Daemon) TryTakeOver(args ...string) bool {
+	d.t.Helper()
+	before, next := d.LaunchNext(append([]string{"--take-over"}, args...)...)
+	select {
+	case <-next.Ready:
+	case <-next.Exited:
+		d.Follow(before)
+		return false
+	case <-time.After(startTime):
+		d.failHung("the take-over")
+	}
 	select {
 	case <-before.Exited:
 	case <-time.After(startTime):
@@ -19,7 +36,7 @@ func (d *Daemon) takeOverProgram() {
 	if code := before.cmd.ProcessState.ExitCode(); code != 0 {
 		d.t.Fatalf("the daemon has handed its mounts over and ends with %d:\n%s", code, d.log)
 	}
-	d.Follow(next)
+	return true
 }
 
 // Run is one process of a daemon.

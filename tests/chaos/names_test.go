@@ -1,0 +1,108 @@
+package chaos
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/tests/client"
+)
+
+// This file has the works that change names and watch them.
+
+// moveNames makes, renames and removes a directory, in one that all hosts change.
+func moveNames(p *process) error {
+	path := filepath.Join(p.posixDir, p.name)
+	if err := unix.Mkdir(path, 0o755); err != nil {
+		return os.NewSyscallError("mkdir", err)
+	}
+	if err := unix.Rename(path, path+".done"); err != nil {
+		return os.NewSyscallError("rename", err)
+	}
+	if err := unix.Rmdir(path + ".done"); err != nil {
+		return os.NewSyscallError("rmdir", err)
+	}
+	client.Print(doneLine)
+	return nil
+}
+
+// useLockFile makes and locks a file that all workers remove when they are done with it.
+func useLockFile(p *process) error {
+	path := filepath.Join(p.lockDir, "lock")
+	if err := withFile(path, unix.O_RDWR|unix.O_CREAT, func(int) error { return nil }); err != nil {
+		return err
+	}
+	if err := unix.Unlink(path); err != nil && !errors.Is(err, unix.EBUSY) && !errors.Is(err, unix.ENOENT) {
+		return os.NewSyscallError("unlink", err)
+	}
+	client.Print(doneLine)
+	return nil
+}
+
+// awaitInotify waits for the event of a name that it makes through the other mount. The daemon
+// raises that event, as for a change by another host.
+func awaitInotify(p *process) (err error) {
+	if p.fd == 0 {
+		if err := unix.Mkdir(filepath.Join(p.lockDir, p.name), 0o755); err != nil {
+			return os.NewSyscallError("mkdir", err)
+		}
+		if p.fd, err = unix.InotifyInit1(unix.IN_CLOEXEC); err != nil {
+			return os.NewSyscallError("inotify_init", err)
+		}
+		if _, err := unix.InotifyAddWatch(p.fd, filepath.Join(p.lockDir, p.name), unix.IN_CREATE); err != nil {
+			return os.NewSyscallError("inotify_add_watch", err)
+		}
+	}
+	return p.makeNameAndAwait("\x00")
+}
+
+// awaitNotice does the same with a stream of notices.
+func awaitNotice(p *process) (err error) {
+	if p.fd == 0 {
+		if err := unix.Mkdir(filepath.Join(p.lockDir, p.name), 0o755); err != nil {
+			return os.NewSyscallError("mkdir", err)
+		}
+		if p.fd, err = client.Open(filepath.Join(p.lockDir, p.name+"@events"), unix.O_RDONLY); err != nil {
+			return os.NewSyscallError("open", err)
+		}
+	}
+	return p.makeNameAndAwait("\n")
+}
+
+// makeNameAndAwait makes a file, reads p.fd until that tells its name and the given end, and
+// removes the file.
+func (p *process) makeNameAndAwait(end string) error {
+	name := "step-" + strconv.Itoa(p.steps)
+	path := filepath.Join(p.posixDir, p.name, name)
+	if err := unix.Mknod(path, unix.S_IFREG|0o644, 0); err != nil {
+		return os.NewSyscallError("mknod", err)
+	}
+	for events := make([]byte, 16<<10); ; {
+		// A descriptor of inotify does not end with the daemon, so the mount is checked meanwhile.
+		ready, err := unix.Poll([]unix.PollFd{{Fd: int32(p.fd), Events: unix.POLLIN}}, 500)
+		n := 0
+		if err == nil && ready > 0 {
+			n, err = unix.Read(p.fd, events)
+		} else if err == nil {
+			err = p.checkMount()
+		}
+		if err != nil {
+			return os.NewSyscallError("wait for the event", err)
+		}
+		if bytes.Contains(events[:n], []byte(name+end)) {
+			break
+		}
+	}
+	if err := unix.Unlink(path); err != nil {
+		return os.NewSyscallError("unlink", err)
+	}
+	client.Print(doneLine)
+	return nil
+}
+
+// checkMount returns an error if the mount that the process began with has ended.
+func (p *process) checkMount() error { return unix.Fstatfs(p.dirFD, new(unix.Statfs_t)) }

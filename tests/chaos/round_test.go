@@ -1,0 +1,217 @@
+package chaos
+
+import (
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// round is all works under the faults of one kind.
+type round struct {
+	t        *testing.T
+	cluster  *harness.Cluster
+	kind     faultKind
+	programs string // directory of the C programs
+	workers  []*worker
+
+	lossHost   int  // the host whose workers may get errors at present; -1: none
+	isLevelLow bool // the works that need the newest format level are refused
+	restarts   int  // of workers
+
+	reloads, givenUp int
+	longestReload    time.Duration
+}
+
+// worker is a process that does one work on one host.
+type worker struct {
+	*client.Process
+	work        *work
+	host        int
+	formerLines []string // of the processes before it, which have ended with an error
+}
+
+func (w *worker) String() string { return w.work.name + " on host " + harness.HostName(w.host) }
+
+func (w *worker) hasEnded() bool {
+	select {
+	case <-w.Exited():
+		return true
+	default:
+		return false
+	}
+}
+
+// workerHosts are the hosts of the workers of each work. Two of them pass locks on within a host.
+var workerHosts = []int{0, 0, 1, 2}
+
+// buildPrograms builds libdlm and the worker that uses it, and returns their directory.
+func buildPrograms(t *testing.T) (dir string) {
+	dir = t.TempDir()
+	for _, args := range [][]string{
+		{"make", "-s", "-C", "../..", "libdlm", "LIBDLM=" + dir},
+		{"cc", "-Wall", "-Wextra", "-Werror", "-pthread", "-I../../fs/libdlm", "-o", filepath.Join(dir, "count"),
+			"testdata/count.c", "-L" + dir, "-Wl,-rpath," + dir, "-ldlm"},
+	} {
+		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %v\n%s", args, err, out)
+		}
+	}
+	return dir
+}
+
+// startRound makes the files of all works and starts their workers.
+func startRound(t *testing.T, c *harness.Cluster, kind faultKind) *round {
+	r := &round{t: t, cluster: c, kind: kind, programs: buildPrograms(t), lossHost: -1, isLevelLow: kind == needsOldLevel}
+	script := "set -e; cd $M"
+	for _, w := range works {
+		script += fmt.Sprintf("; mkdir %s; touch %[1]s/%s", w.name, countFile)
+	}
+	c.Hosts[0].MustRunScript(t, script+"; touch ready")
+	for _, d := range c.Hosts {
+		d.MustRunScript(t, "until test -e $M/ready -a -e $P/ready; do sleep 0.01; done")
+	}
+	for i := range works {
+		for _, host := range workerHosts {
+			w := &worker{work: &works[i], host: host}
+			r.start(w)
+			r.workers = append(r.workers, w)
+		}
+	}
+	return r
+}
+
+// start starts the process of a worker.
+func (r *round) start(w *worker) {
+	d := r.cluster.Hosts[w.host]
+	lockDir, posixDir := filepath.Join(d.LockMount, w.work.name), filepath.Join(d.PosixMount, w.work.name)
+	if w.work.program == "" {
+		w.Process = client.Start(r.t, "work", w.work.name, lockDir, posixDir)
+		return
+	}
+	cmd := exec.Command(filepath.Join(r.programs, w.work.program), w.work.name)
+	cmd.Env = []string{"LOCKFS_MOUNT=" + filepath.Dir(lockDir)}
+	w.Process = client.StartCommand(r.t, cmd)
+}
+
+// expectLoss permits errors on a host until all workers have made progress again.
+func (r *round) expectLoss(host int) { r.lossHost = host }
+
+// checkWorkers fails the test if a worker has ended that may not. It starts the others again, and
+// reports whether there were any.
+func (r *round) checkWorkers() (restarted bool) {
+	r.t.Helper()
+	if r.lossHost >= 0 && !r.cluster.Hosts[r.lossHost].IsRunning() {
+		for _, w := range r.workers {
+			if w.host == r.lossHost {
+				w.Wait() // while it has files of the dead mount open, the next daemon waits for the old session
+			}
+		}
+		r.cluster.Hosts[r.lossHost].Start()
+	}
+	for _, w := range r.workers {
+		if !w.hasEnded() {
+			continue
+		}
+		if reason := w.LastLine(); w.host != r.lossHost || strings.Contains(reason, wrongPrefix) {
+			r.t.Fatalf("%v has ended after %d reloads: %s\n%s", w, r.reloads, reason, lastLines(r.cluster.Hosts[w.host].Log()))
+		}
+		lines := w.Lines()
+		w.formerLines = append(w.formerLines, lines[:max(len(lines)-1, 0)]...)
+		r.start(w)
+		r.restarts++
+		restarted = true
+	}
+	return restarted
+}
+
+// awaitProgress waits until each worker has begun and completed a step, with no error of any worker
+// in that time.
+func (r *round) awaitProgress() {
+	r.t.Helper()
+	var before []int
+	harness.WaitUntil(r.t, limit, "each worker makes progress", func() (state string, ok bool) {
+		if r.checkWorkers() || before == nil {
+			before = before[:0]
+			for _, w := range r.workers {
+				before = append(before, w.LineCount())
+			}
+		}
+		for i, w := range r.workers {
+			if w.LineCount() < before[i]+2 || !r.isSuccess(w.LastLine()) {
+				state += w.String() + " makes none\n"
+			}
+		}
+		return state, state == ""
+	})
+	r.lossHost = -1
+}
+
+// isSuccess reports whether a worker prints a line after a step that went as it should.
+func (r *round) isSuccess(line string) bool {
+	return line == doneLine || strings.HasPrefix(line, storedPrefix) || line == refusedLine && r.isLevelLow
+}
+
+// finish stops the workers, and checks what they have done and what they leave behind.
+func (r *round) finish() {
+	for _, w := range r.workers {
+		w.Stop()
+	}
+	lines := map[*work][]string{}
+	for _, w := range r.workers {
+		lines[w.work] = slices.Concat(lines[w.work], w.formerLines, w.MustEnd("stopped"))
+	}
+	var steps []string
+	for i := range works {
+		w := &works[i]
+		r.checkCounts(w, lines[w])
+		steps = append(steps, fmt.Sprintf("%s %d", w.name, len(lines[w])))
+	}
+	for _, d := range r.cluster.Hosts {
+		harness.WaitUntil(r.t, limit, "no lock is held and no request waits", func() (string, bool) {
+			left := d.MustRunScript(r.t, "$BIN ls $M")
+			return left, strings.Count(left, "\n") <= 1 // the heading
+		})
+	}
+	r.t.Logf("steps: %s; %d workers were started again", strings.Join(steps, ", "), r.restarts)
+}
+
+// checkCounts checks that each count of a file was stored once. After the loss of a lock some may
+// be missing, since a commit may be applied although its caller gets an error.
+func (r *round) checkCounts(w *work, lines []string) {
+	counts := map[string][]int{}
+	for _, line := range lines {
+		if line == adoptedLine && r.kind != losesLocks {
+			r.t.Errorf("%s: a lock became an orphan lock", w.name)
+		}
+		if rest, ok := strings.CutPrefix(line, storedPrefix); ok {
+			file, count, _ := strings.Cut(rest, " ")
+			n, _ := strconv.Atoi(count) // 0 is reported below
+			counts[file] = append(counts[file], n)
+		}
+	}
+	for file, list := range counts {
+		slices.Sort(list)
+		last := 0
+		for _, n := range list {
+			if n == last || n != last+1 && r.kind != losesLocks {
+				r.t.Errorf("%s: the file %s got the count %d after %d", w.name, file, n, last)
+				break
+			}
+			last = n
+		}
+	}
+}
+
+// lastLines returns the end of a log.
+func lastLines(log string) string {
+	lines := strings.SplitAfter(log, "\n")
+	return strings.Join(lines[max(len(lines)-30, 0):], "")
+}

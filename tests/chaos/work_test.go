@@ -1,0 +1,141 @@
+package chaos
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	lockfs "github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/tests/client"
+)
+
+// work is something that programs do on a mount, again and again. Most works add one to a count
+// under a lock.
+type work struct {
+	name    string
+	step    func(p *process) error // does it once, and prints at least one line
+	rest    time.Duration          // mean time between two steps
+	program string                 // in place of step: a C program that does the same as workProgram
+}
+
+var works = []work{
+	{name: "open", step: countByOpen},
+	{name: "try", step: countByTry, rest: restTime},
+	{name: "flock", step: countByFlock},
+	{name: "fcntl", step: countByRange(unix.F_SETLKW)},
+	{name: "ofd", step: countByRange(unix.F_OFD_SETLKW)},
+	{name: "ioctl", step: countByIoctl},
+	{name: "async", step: countByAsyncOpen},
+	{name: "conversion", step: countByConversion},
+	{name: "persistent", step: countByPersistentLock},
+	{name: "go-client", step: countByClient},
+	{name: "slots", step: countInSlot},
+	{name: "commit", step: countByUpdate},
+	{name: "libdlm", program: "count"},
+	{name: "holder", step: keepLock, rest: restTime},
+	{name: "names", step: moveNames, rest: restTime},
+	{name: "lock-file", step: useLockFile, rest: restTime},
+	{name: "inotify", step: awaitInotify, rest: restTime},
+	{name: "events", step: awaitNotice, rest: restTime},
+}
+
+// countFile is the name of the file that the directory of each work begins with.
+const countFile = "count"
+
+// The lines that workers print, besides their last one.
+const (
+	storedPrefix = "stored " // then a file and the count that it got
+	doneLine     = "step"
+	adoptedLine  = "adopted"
+	refusedLine  = "refused at this format level"
+	wrongPrefix  = "wrong: " // in an error that not even the loss of a lock explains
+)
+
+// process is the state of a worker's process.
+type process struct {
+	lockDir, posixDir string // the directory of its work in both views
+	dirFD             int    // lockDir, as it was mounted at the start
+	name              string // for files of its own
+	steps             int
+	fd                int    // a descriptor that the work keeps from step to step; 0: none yet
+	token             uint64 // of the lock of fd
+}
+
+// The workers leave the daemons a part of the processors. A work with a lock takes its time under
+// the lock, so that the other workers wait for it most of the time. The others rest between steps.
+const (
+	holdTime = 100 * time.Millisecond
+	restTime = 200 * time.Millisecond
+)
+
+// sleepAbout sleeps for a random time with a mean.
+func sleepAbout(mean time.Duration) { time.Sleep(rand.N(2*mean + 1)) }
+
+// workProgram WORK LOCK-DIRECTORY POSIX-DIRECTORY repeats a work until it is stopped or fails.
+func workProgram(args []string) int {
+	w := works[slices.IndexFunc(works, func(w work) bool { return w.name == args[0] })]
+	p := &process{lockDir: args[1], posixDir: args[2], name: fmt.Sprintf("%x", rand.Uint64())}
+	var err error
+	if p.dirFD, err = client.Open(p.lockDir, unix.O_PATH); err != nil {
+		client.PrintError(err)
+		return 0
+	}
+	return client.Run(func() error {
+		sleepAbout(w.rest)
+		p.steps++
+		switch err := w.step(p); {
+		case errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, lockfs.ErrFormatLevel):
+			client.Print(refusedLine)
+		case err != nil:
+			return errors.New(strings.ReplaceAll(err.Error(), "\n", "; ")) // the whole text, not only its errno
+		}
+		return nil
+	})
+}
+
+// withFile opens a file, calls use and closes the file.
+func withFile(path string, flags int, use func(fd int) error) error {
+	fd, err := client.Open(path, flags)
+	if err != nil {
+		return os.NewSyscallError("open", err)
+	}
+	err = use(fd)
+	return errors.Join(err, os.NewSyscallError("close", unix.Close(fd)))
+}
+
+// nextCount returns the value that follows one, after about holdTime. All have the same length.
+func nextCount(value []byte) ([]byte, error) {
+	sleepAbout(holdTime)
+	n, err := strconv.Atoi(string(value))
+	if err != nil && len(value) > 0 {
+		return nil, fmt.Errorf("%sthe value is %q", wrongPrefix, value)
+	}
+	return fmt.Appendf(nil, "%09d", n+1), nil
+}
+
+// addOne adds one to the count of a file that is locked, and commits it.
+func addOne(fd int) error {
+	value := make([]byte, 64)
+	n, err := unix.Pread(fd, value, 0)
+	if err != nil {
+		return os.NewSyscallError("read", err)
+	}
+	if value, err = nextCount(value[:n]); err != nil {
+		return err
+	}
+	if _, err := unix.Pwrite(fd, value, 0); err != nil {
+		return os.NewSyscallError("write", err)
+	}
+	if err := unix.Fsync(fd); err != nil {
+		return os.NewSyscallError("fsync", err)
+	}
+	client.Print("%s%s %s", storedPrefix, countFile, value)
+	return nil
+}
