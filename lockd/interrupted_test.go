@@ -87,8 +87,8 @@ func TestInterruptedGranted(t *testing.T) {
 			r.mode(first.l, queue.None)
 			if claim {
 				got := r.again(2, first.l, req).mustEnd(nil)
-				if got.parked != 0 || first.l.Token() == 0 {
-					t.Errorf("parked %d, token %d", got.parked, first.l.Token())
+				if got.parked.Load() != 0 || first.l.Token() == 0 {
+					t.Errorf("parked %d, token %d", got.parked.Load(), first.l.Token())
 				}
 				if told := rec.kinds(); told != "blocking:EX" { // who came before the grant waits for this lock, too
 					t.Errorf("told %q", told)

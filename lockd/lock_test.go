@@ -69,16 +69,16 @@ func TestPark(t *testing.T) {
 		ino := r.make("/a")
 		r.h.Release(r.lock(ino, queue.EX, 1))
 		warm := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil)
-		if warm.parked != 0 {
-			t.Errorf("a warm lock parked %d times", warm.parked)
+		if warm.parked.Load() != 0 {
+			t.Errorf("a warm lock parked %d times", warm.parked.Load())
 		}
 		try := r.request(3, lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
-		if try.parked != 0 || r.procs.looks != 0 {
-			t.Errorf("a try of what is held parked %d times, with %d process look-ups", try.parked, r.procs.looks)
+		if try.parked.Load() != 0 || r.procs.looks != 0 {
+			t.Errorf("a try of what is held parked %d times, with %d process look-ups", try.parked.Load(), r.procs.looks)
 		}
 		above := r.request(4, lockd.Request{Ino: state.Root, Mode: queue.EX, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
-		if above.parked != 1 || r.procs.looks != 1 {
-			t.Errorf("a try that had to look at processes parked %d times, with %d look-ups", above.parked, r.procs.looks)
+		if above.parked.Load() != 1 || r.procs.looks != 1 {
+			t.Errorf("a try that had to look at processes parked %d times, with %d look-ups", above.parked.Load(), r.procs.looks)
 		}
 		r.h.Release(warm.l)
 	})

@@ -236,7 +236,7 @@ func TestCommitUnderLostLock(t *testing.T) {
 
 // mustWaitUnparked is mustWait for an operation that does not park.
 func (a *pendingCall) mustWaitUnparked() *pendingCall {
-	a.parked = 1
+	a.parked.Store(1)
 	return a.mustWait()
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -113,7 +114,7 @@ type pendingCall struct {
 	l      *lockd.Lock
 	c      *lockd.Call
 	cancel chan struct{}
-	parked int
+	parked atomic.Int32
 	err    error
 	done   chan struct{}
 }
@@ -126,7 +127,7 @@ func (r *rig) request(pid uint32, req lockd.Request) *pendingCall {
 // callAsync runs an operation that may wait in a goroutine.
 func (r *rig) callAsync(pid uint32, l *lockd.Lock, f func(*lockd.Call, *lockd.Lock) error) *pendingCall {
 	a := &pendingCall{r: r, l: l, cancel: make(chan struct{}), done: make(chan struct{})}
-	a.c = &lockd.Call{PID: pid, UID: 1000 + pid, Cancel: a.cancel, Park: func() { a.parked++ }}
+	a.c = &lockd.Call{PID: pid, UID: 1000 + pid, Cancel: a.cancel, Park: func() { a.parked.Add(1) }}
 	go func() {
 		defer close(a.done)
 		a.err = f(a.c, a.l)
@@ -144,7 +145,7 @@ func (a *pendingCall) mustWait() *pendingCall {
 		a.r.Fatalf("the request of %d is answered: %v", a.c.PID, a.err)
 	default:
 	}
-	if a.parked == 0 {
+	if a.parked.Load() == 0 {
 		a.r.Errorf("%d waits and has not parked", a.c.PID)
 	}
 	return a
