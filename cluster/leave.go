@@ -22,21 +22,58 @@ var errLast = errors.New("it is the only host of its cluster")
 //
 // After an error, or when ctx ends first, the host may or may not have left. Leave can be called again.
 func (n *Node) Leave(ctx context.Context) error {
-	n.isLeaving.Store(true)
+	n.setLeaving(true)
 	if err := n.leave(ctx); err != nil {
-		n.isLeaving.Store(false)
+		n.setLeaving(false)
 		return fmt.Errorf("lockfs: leave the cluster: %w", err)
 	}
 	return nil
 }
 
-// MayLeave returns an error if the leader would not let this host leave now, as far as this host knows. The caller asks before it ends the
-// host's session, because a host without a session must restart if it stays.
+func (n *Node) setLeaving(isLeaving bool) {
+	n.isLeaving.Store(isLeaving)
+	n.updateGossip()
+}
+
+// voteWish returns the wish of this host. A host that leaves wants no vote, or the next leader
+// might give it the vote or the leadership back.
+func (n *Node) voteWish() VoteWish {
+	if n.isLeaving.Load() {
+		return VoteNever
+	}
+	return n.config.Vote
+}
+
+// MayLeave returns an error if the leader would not let this host leave now. The caller asks before
+// it ends the host's session, because a host without a session must restart if it stays. MayLeave
+// asks the other voters, since gossip needs seconds to miss one.
 func (n *Node) MayLeave() error {
-	if len(n.voters()) < 2 { // another host gets a vote first
+	voters := n.voters()
+	if len(voters) < 2 { // another host gets a vote first
 		return nil
 	}
-	return n.checkQuorumWithout(raft.ServerID(n.id()))
+	ctx, cancel := context.WithTimeout(context.Background(), writerTimeout)
+	defer cancel()
+	answers := map[raft.ServerID]chan bool{}
+	for _, id := range voters {
+		if string(id) != n.id() {
+			answer := make(chan bool, 1)
+			answers[id] = answer
+			go func() { answer <- n.isAnswering(ctx, id) }()
+		}
+	}
+	return checkQuorumWithout(raft.ServerID(n.id()), voters, func(id raft.ServerID) bool { return <-answers[id] })
+}
+
+// isAnswering reports whether another host answers a request.
+func (n *Node) isAnswering(ctx context.Context, id raft.ServerID) bool {
+	c, err := n.connect(ctx, string(id))
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	_, err = clusterpb.NewClusterClient(c).Status(ctx, &clusterpb.StatusRequest{})
+	return err == nil
 }
 
 func (n *Node) leave(ctx context.Context) error {

@@ -774,9 +774,9 @@ func TestMayLeave(t *testing.T) {
 	a, b, c := g.three()
 	fixture.Eventually(t, "all have heard of each other", func() bool { return a.MayLeave() == nil && b.MayLeave() == nil })
 	c.stop()
-	fixture.Eventually(t, "c is missed", func() bool {
-		return errors.Is(a.MayLeave(), replication.ErrQuorum) && errors.Is(b.MayLeave(), replication.ErrQuorum)
-	})
+	if errA, errB := a.MayLeave(), b.MayLeave(); !errors.Is(errA, replication.ErrQuorum) || !errors.Is(errB, replication.ErrQuorum) {
+		t.Errorf("right after c has stopped, a is told %v and b %v", errA, errB)
+	}
 	c.start().ready()
 	fixture.Eventually(t, "c is there", func() bool { return a.MayLeave() == nil && b.MayLeave() == nil })
 }

@@ -238,7 +238,10 @@ func (n *Node) demote(ctx context.Context, id raft.ServerID) error {
 
 // demoteLocked takes the vote of another host, if it has one. The caller has begun a change of the members.
 func (n *Node) demoteLocked(id raft.ServerID) error {
-	if err := n.checkQuorumWithout(id); err != nil || !slices.Contains(n.voters(), id) {
+	isAlive := func(voter raft.ServerID) bool {
+		return string(voter) == n.id() || n.hostState(string(voter)) == StateAlive
+	}
+	if err := checkQuorumWithout(id, n.voters(), isAlive); err != nil || !slices.Contains(n.voters(), id) {
 		return err
 	}
 	others := slices.DeleteFunc(n.voters(), func(voter raft.ServerID) bool { return voter == id || string(voter) == n.id() })
@@ -260,21 +263,17 @@ func (n *Node) explainMissingWriters(err error) error {
 }
 
 // checkQuorumWithout returns an error if the live voters would be no quorum without a host.
-func (n *Node) checkQuorumWithout(id raft.ServerID) error {
-	remaining, alive := 0, 0
-	isVoter := false
-	for _, s := range n.book.Configured() {
-		switch {
-		case s.Suffrage != raft.Voter:
-		case s.ID == id:
-			isVoter = true
-		default:
-			if remaining++; string(s.ID) == n.id() || n.hostState(string(s.ID)) == StateAlive {
-				alive++
-			}
+func checkQuorumWithout(id raft.ServerID, voters []raft.ServerID, isAlive func(raft.ServerID) bool) error {
+	if !slices.Contains(voters, id) {
+		return nil
+	}
+	remaining, alive := len(voters)-1, 0
+	for _, voter := range voters {
+		if voter != id && isAlive(voter) {
+			alive++
 		}
 	}
-	if isVoter && alive < remaining/2+1 {
+	if alive < remaining/2+1 {
 		return fmt.Errorf("%w: only %d of the %d remaining voters are alive", replication.ErrQuorum, alive, remaining)
 	}
 	return nil
