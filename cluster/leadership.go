@@ -106,7 +106,9 @@ func (n *Node) startLeading() {
 	n.hints.SetLeading(!n.config.noHints)
 	n.expirer.StartLeading(n.machine.View)
 	n.proposer.SetLeading(true)
-	n.leadership.set(&leadership{term: n.raft.CurrentTerm(), over: make(chan struct{})})
+	l := &leadership{term: n.raft.CurrentTerm(), over: make(chan struct{})}
+	n.leadership.set(l)
+	n.goroutines.Go(func() { n.yieldIfUnreached(l) })
 	n.reportLeader(n.Name())
 	n.noteCaughtUp()
 	signal(n.reannounce) // to itself

@@ -60,6 +60,22 @@ func TestPromptRecovery(t *testing.T) {
 	}
 }
 
+func TestLeaderBehindFirewallHandsOver(t *testing.T) {
+	simulateFault(t, 3, nil, func(s *simulation, _ []*simHost) {
+		leader, _ := s.settle()
+		leader.daemon.process.Shut()
+		leader.daemon.process.ResetConnections()
+		s.within(unreachedLimit+2*time.Second, "another leader", func() bool { return s.leader() != nil && s.leader() != leader })
+		s.pause(s.promptly(0))
+		next := s.leader()
+		s.pause(5 * unreachedLimit)
+		if s.leader() != next {
+			s.fail("%s has not stayed the leader", next)
+		}
+		s.awaitCommit(s.promptly(0))
+	})
+}
+
 // The leader gives up on its first snapshot and sends another one. TCP delivers the first after the
 // receiver has acknowledged further entries, which only the leader has too.
 func TestLateSnapshotKeepsAcknowledgedEntries(t *testing.T) {

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 
@@ -136,6 +137,12 @@ func (s *streamSet) add(stream context.Context, host string) context.Context {
 		delete(s.hosts, &cancel)
 	})
 	return ctx
+}
+
+func (s *streamSet) has(host string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Contains(slices.Collect(maps.Values(s.hosts)), host)
 }
 
 func (s *streamSet) end(host string) {

@@ -17,6 +17,7 @@ type Process struct {
 
 	// Guarded by Network.mu.
 	isDead    bool
+	isShut    bool                 // connections from others get no answer
 	listeners map[string]*Listener // by address
 	conns     map[*conn]bool       // that are open, or have data to send
 }
@@ -77,6 +78,13 @@ func (p *Process) Dial(ctx context.Context, address string) (net.Conn, error) {
 	}
 }
 
+// Shut drops all further attempts to connect to the process, as a firewall does.
+func (p *Process) Shut() {
+	p.network.mu.Lock()
+	defer p.network.mu.Unlock()
+	p.isShut = true
+}
+
 // connect is one attempt of Dial. It returns two nils if there is no answer.
 func (p *Process) connect(to netip.AddrPort) (net.Conn, error) {
 	n, ip := p.network, to.Addr().String()
@@ -86,6 +94,9 @@ func (p *Process) connect(to netip.AddrPort) (net.Conn, error) {
 		return nil, nil
 	}
 	other := n.machines[ip]
+	if other.isShut {
+		return nil, nil
+	}
 	l := other.listeners[to.String()]
 	if l == nil || other.isDead || len(l.Conns) == cap(l.Conns) {
 		return nil, syscall.ECONNREFUSED

@@ -1,0 +1,46 @@
+package cluster
+
+import "time"
+
+// A leader sends raft's messages over connections that it makes, and the other hosts send their
+// entries and renewals over connections that they make. So a leader behind a firewall that lets
+// nothing in would keep its followers, and serve none of them.
+
+// unreachedLimit is how long a leader goes on while the voters with a link to it are no majority.
+const unreachedLimit = 4 * time.Second
+
+// yieldIfUnreached makes another voter the leader whenever too few have had a link to this host for
+// unreachedLimit. It returns when the leadership is over.
+func (n *Node) yieldIfUnreached(l *leadership) {
+	check := time.NewTicker(unreachedLimit / 4)
+	defer check.Stop()
+	reached := time.Now()
+	for {
+		select {
+		case <-check.C:
+		case <-l.over:
+			return
+		case <-n.stop:
+			return
+		}
+		switch {
+		case n.isLinkedToMajority():
+			reached = time.Now()
+		case time.Since(reached) >= unreachedLimit:
+			n.rateLog.Warn("unreached", "the other voters do not connect to this host, so it hands the leadership over; check its firewall",
+				"address", n.book.Own)
+			n.transferLeadership()
+			reached = time.Now()
+		}
+	}
+}
+
+func (n *Node) isLinkedToMajority() bool {
+	voters, linked := n.voters(), 0
+	for _, id := range voters {
+		if string(id) == n.id() || n.forwardStreams.has(string(id)) {
+			linked++
+		}
+	}
+	return linked > len(voters)/2
+}
