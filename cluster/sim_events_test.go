@@ -318,6 +318,24 @@ func (r *randomRun) growWhileAway(*simHost) {
 	}
 }
 
+// hideVote adds a host that does not learn of its vote before the leader fails.
+func (r *randomRun) hideVote() {
+	leader := r.leader()
+	if leader == nil {
+		return
+	}
+	n, address := leader.node(), r.addHost().ip
+	before := len(n.voters())
+	r.network.SetLoss(func(_, to string, data []byte) time.Duration {
+		if to == address && hasField("Suffrage")(data) && len(n.voters()) > before {
+			return time.Minute
+		}
+		return 0
+	})
+	r.pause(r.promptly(time.Second))
+	r.victims = []*simHost{leader}
+}
+
 // failWhileTakingAVote lets the leader reach only one voter from the moment at which it takes the
 // vote of that one.
 func (r *randomRun) failWhileTakingAVote(*simHost) {

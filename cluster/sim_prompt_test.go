@@ -133,6 +133,8 @@ func transferBesideDeadVoter(s *simulation) bool {
 	if len(followers) < 2 {
 		return false
 	}
+	leader.daemon.process.ResetConnections() // the others still have those of earlier elections
+	s.pause(s.promptly(3 * time.Second))
 	followers[0].powerOff()
 	s.goroutines.Go(leader.node().transferLeadership)
 	s.within(s.promptly(transferTimeout), "another leader", func() bool { return s.leader() != nil && s.leader() != leader })

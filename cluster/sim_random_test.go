@@ -108,6 +108,7 @@ func runAtRandom(s *simulation) {
 	s.logf("%+v", s.options)
 	s.addHosts(choose(s.random, 2, 3, 3, 4, 5, 5, 7))
 	s.writePause.Store(int64(choose(s.random, 500*time.Millisecond, 2*time.Second, 5*time.Second)))
+	r.growWithFaults()
 	for range 3 {
 		for range 4 + s.random.IntN(8) {
 			if r.step(); len(r.victims) > 0 && s.random.IntN(3) > 0 {
@@ -119,6 +120,21 @@ func runAtRandom(s *simulation) {
 	check := choose(s.random, promptChecks...)
 	s.logf("check: %s", check.name)
 	check.run(s)
+}
+
+// growWithFaults lets a cluster that lacks voters get them at a bad time. A cluster grows only once,
+// so later steps would seldom meet that.
+func (r *randomRun) growWithFaults() {
+	if len(r.hosts) >= r.options.voters || r.random.IntN(3) == 0 {
+		return
+	}
+	r.logf("grow with faults")
+	if len(r.hosts)%2 == 0 {
+		r.hideVote()
+	} else {
+		r.growWhileAway(nil)
+	}
+	r.recover()
 }
 
 // step lets one thing happen, and some time pass.
