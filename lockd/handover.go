@@ -103,7 +103,7 @@ func (h *Host) AwaitFreshLease(ctx context.Context) error {
 	progress := make(chan struct{}, 1)
 	h.suspender.Store(&progress)
 	defer h.suspender.Store(nil)
-	for ttl := h.cfg.SessionTTL; h.LeaseLeft() < ttl-ttl/marginPart-ttl/3; {
+	for ttl := h.SessionTTL(); h.LeaseLeft() < ttl-ttl/marginPart-ttl/3; {
 		select {
 		case <-progress:
 		case <-ctx.Done():

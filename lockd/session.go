@@ -47,6 +47,7 @@ type session struct {
 // lease says how long this host may act under its session. All times are of CLOCK_BOOTTIME.
 type lease struct {
 	session  uint64 // 0: there is no session
+	ttl      int64  // of the session, as the cluster counts it; after a take-over it may differ from Config.SessionTTL
 	start    int64  // when the last renewal that was applied here was sent
 	halfway  int64  // the lease is in jeopardy from then on
 	end      int64
@@ -70,7 +71,7 @@ func (s *session) clear() {
 
 // setLease starts the lease anew, from the time at which the session's opening or renewal was sent.
 func (s *session) setLease(start int64) {
-	ttl := int64(s.cfg.SessionTTL)
+	ttl := s.lease.ttl
 	s.lease.start = start
 	s.lease.halfway = start + ttl/2
 	s.lease.end = start + ttl - ttl/marginPart
@@ -96,7 +97,7 @@ func (s *session) takeRenewal(now int64, alive bool) uint64 {
 	if l.session == 0 || !alive || now < l.due {
 		return 0
 	}
-	l.renewed, l.due = now, now+int64(s.cfg.SessionTTL/retries)
+	l.renewed, l.due = now, now+l.ttl/retries
 	return l.session
 }
 
@@ -105,7 +106,7 @@ func (s *session) takeRenewal(now int64, alive bool) uint64 {
 // the renewals of all hosts into one entry an interval, and an idle cluster writes no more than that.
 func (s *session) followRenewals(now int64, own bool) (renewNow bool) {
 	l := &s.lease
-	interval := int64(s.cfg.SessionTTL / renewals)
+	interval := l.ttl / renewals
 	switch {
 	case l.session == 0:
 	case own && l.dueNext != 0:
@@ -132,7 +133,7 @@ func (s *session) followBatch(now int64, index uint64, view *state.View) (renewN
 	if oldestSession(view, own.TTL).Renewed != index {
 		return false
 	}
-	l.dueNext = now + int64(s.cfg.SessionTTL/renewals)
+	l.dueNext = now + l.ttl/renewals
 	if l.renewed > l.start { // a renewal is under way
 		return false
 	}
@@ -155,6 +156,14 @@ func (h *Host) Name() string { return h.cfg.Name }
 
 // Session returns the present session, 0 if there is none.
 func (h *Host) Session() uint64 { return h.session.currentID.Load() }
+
+// SessionTTL returns the time to live of the present session, or else of the next one.
+func (h *Host) SessionTTL() time.Duration {
+	if s, lives := h.View().Session(h.Session()); lives {
+		return s.TTL
+	}
+	return h.cfg.SessionTTL
+}
 
 // CheckLease returns nil while the host may answer reads without a lock from its own state, and ErrNoQuorum once its lease has ended.
 func (h *Host) CheckLease() error {

@@ -114,7 +114,8 @@ func (h *Host) sessionOpened(c *state.Change, v *state.View) {
 	start := o.stamp
 	o.retire()
 	*o = opening{stale: o.stale}
-	s.lease = lease{session: c.Session, renewed: start, due: start + int64(h.cfg.SessionTTL/renewals)}
+	ttl := int64(h.cfg.SessionTTL)
+	s.lease = lease{session: c.Session, ttl: ttl, renewed: start, due: start + ttl/renewals}
 	s.currentID.Store(c.Session)
 	s.setLease(start)
 	h.proposer.beginSession(c.Session)

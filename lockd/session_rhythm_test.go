@@ -25,7 +25,7 @@ func TestOldestSessionSetsRhythmOfBatches(t *testing.T) {
 		joins bool
 	}{{[]uint64{2}, true}, {[]uint64{2, 4}, false}, {[]uint64{1, 3}, false}} {
 		apply(&statepb.Command{Op: &statepb.Command_Renew{Renew: &statepb.Renew{Batch: 1, Sessions: c.batch}}})
-		s := session{core: &core{cfg: Config{SessionTTL: ttl}}, lease: lease{session: 4, due: now + 1}}
+		s := session{lease: lease{session: 4, ttl: int64(ttl), due: now + 1}}
 		if got := s.followBatch(now, st.View().Index(), st.View()); got != c.joins || got != (s.lease.dueNext == now+int64(ttl/renewals)) {
 			t.Errorf("after a batch of %v, session 4 renews at once: %v; %+v", c.batch, got, s.lease)
 		}

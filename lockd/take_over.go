@@ -50,8 +50,8 @@ func (h *Host) TakeOver(v *state.View, x Handover) error {
 	for _, nonce := range x.Stale {
 		s.opening.stale[nonce] = true
 	}
-	s.lease = lease{session: x.Session, renewed: x.LeaseStart, due: now}
 	s.currentID.Store(x.Session)
+	s.lease = lease{session: x.Session, ttl: int64(h.SessionTTL()), renewed: x.LeaseStart, due: now}
 	s.setLease(x.LeaseStart)
 	close(s.opened)
 

@@ -27,12 +27,18 @@ func reencode[T any](r *rig, x T) (y T) {
 // takeOver replaces r.h by another run, with the given locks. again makes the requests that waited.
 func (r *rig) takeOver(locks []*lockd.Lock, again func()) {
 	r.Helper()
+	r.takeOverWithTTL(0, locks, again)
+}
+
+// takeOverWithTTL is takeOver by a run with this Config.SessionTTL.
+func (r *rig) takeOverWithTTL(ttl time.Duration, locks []*lockd.Lock, again func()) {
+	r.Helper()
 	old := r.h
 	r.must(old.Suspend(context.Background()))
 	x := reencode(r, old.Export())
 	cfg := lockd.Config{
 		Name: old.Name(), Log: r.m, TakesOver: true, Processes: r.procs, BootID: "boot", Now: func() int64 { return time.Now().UnixNano() },
-		Logger: slog.New(slog.NewTextHandler(r.Output(), nil)),
+		Logger: slog.New(slog.NewTextHandler(r.Output(), nil)), SessionTTL: ttl,
 	}
 	r.h = lockd.New(cfg)
 	r.must(r.h.TakeOver(old.View(), x))
@@ -258,4 +264,20 @@ func TestHandOverWaitsForARenewal(t *testing.T) {
 		r.m.SetCut(false)
 		r.must(await(2 * time.Second))
 	})
+}
+
+// The cluster ends a session after the time with which it was opened. A longer lease would outlast
+// the session, and a shorter one might be over at once.
+func TestTakeOverKeepsTheTTLOfTheSession(t *testing.T) {
+	for _, ttl := range []time.Duration{500 * time.Millisecond, time.Minute} {
+		bubble(t, func(r *rig) {
+			session, opened := r.h.Session(), r.h.SessionTTL()
+			time.Sleep(time.Second)
+			r.takeOverWithTTL(ttl, nil, func() {})
+			time.Sleep(3 * opened)
+			if left := r.h.LeaseLeft(); r.h.Session() != session || left > opened || left < opened/2 {
+				t.Errorf("with %v: session %d has become %d, and %v of %v are left", ttl, session, r.h.Session(), left, opened)
+			}
+		})
+	}
 }

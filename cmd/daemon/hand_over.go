@@ -57,7 +57,7 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 	}
 
 	// From here on callers wait.
-	limit := d.o.SessionTTL / 4
+	limit := d.host.SessionTTL() / 4
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	_ = c.SetDeadline(time.Now().Add(limit))
@@ -96,7 +96,7 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 
 // awaitFreshLease waits until the lease is long enough for a pause. Programs do not wait meanwhile.
 func (d *daemon) awaitFreshLease() error {
-	ctx, cancel := context.WithTimeout(context.Background(), min(d.o.SessionTTL/2, loadTimeout/2))
+	ctx, cancel := context.WithTimeout(context.Background(), min(d.host.SessionTTL()/2, loadTimeout/2))
 	defer cancel()
 	return d.host.AwaitFreshLease(ctx)
 }

@@ -206,9 +206,25 @@ func (d *daemon) serveTakenOver() {
 	d.host.FinishTakeOver()
 }
 
+// keepSessionSettings warns of the settings that the session, which goes on, was opened with.
+func (d *daemon) keepSessionSettings() {
+	warn := func(flag string, kept, wanted any) {
+		d.takeOverWarnings = append(d.takeOverWarnings,
+			fmt.Sprintf("%s is still %v; stop the daemon and start it again to change it to %v", flag, kept, wanted))
+	}
+	if name := d.host.Name(); name != d.o.Name {
+		warn("--name", name, d.o.Name)
+		d.clusterConfig.Name = name
+	}
+	if ttl := d.host.SessionTTL(); ttl != d.o.SessionTTL {
+		warn("--session-ttl", ttl, d.o.SessionTTL)
+	}
+}
+
 // continueLog opens the log once the daemon before has closed it. Until then requests that need the cluster wait.
 // It fails only if this host cannot continue the log, since an error costs all locks.
 func (d *daemon) continueLog(s *state.State, log *futureLog, since time.Duration) error {
+	d.keepSessionSettings()
 	if err := d.openNode(&cluster.Continuation{State: s}); err != nil {
 		return err
 	}
@@ -217,7 +233,7 @@ func (d *daemon) continueLog(s *state.State, log *futureLog, since time.Duration
 	}
 	log.node.Store(d.node)
 	// The host goes on without its cluster as the run before would: it must tell holders of a loss.
-	ctx, cancel := context.WithTimeout(context.Background(), min(d.o.OpTimeout, d.o.SessionTTL/4))
+	ctx, cancel := context.WithTimeout(context.Background(), min(d.o.OpTimeout, d.host.SessionTTL()/4))
 	defer cancel()
 	if d.node.Ready(ctx) != nil {
 		if err := d.node.Err(); err != nil {
