@@ -318,7 +318,8 @@ func (r *randomRun) growWhileAway(*simHost) {
 	}
 }
 
-// hideVote adds a host that does not learn of its vote before the leader fails.
+// hideVote adds a host that does not learn of its vote before the leader fails. The others must
+// elect another one promptly.
 func (r *randomRun) hideVote() {
 	leader := r.leader()
 	if leader == nil {
@@ -333,7 +334,13 @@ func (r *randomRun) hideVote() {
 		return 0
 	})
 	r.pause(r.promptly(time.Second))
-	r.victims = []*simHost{leader}
+	if len(n.voters()) == before {
+		return
+	}
+	r.awaitCommit(commitLimit)
+	leader.powerOff()
+	r.network.SetLoss(nil)
+	r.awaitCommit(r.promptly(3 * missTimeout))
 }
 
 // failWhileTakingAVote lets the leader reach only one voter from the moment at which it takes the
