@@ -44,6 +44,7 @@ var removals = []removal{
 		"SetHeartbeatHandler(func(raft.RPC)) {}", "SetHeartbeatHandler(f func(raft.RPC)) { go func() { t.pause(1); t.NetworkTransport.SetHeartbeatHandler(f) }() }"}},
 	{"vote by address", adapter + "vote.go", []string{"r.Addr, r.ID = r.ID, nil", "r.Addr, r.ID = (*voteRequest)(r).Candidate, nil"}},
 	{"old configuration", adapter + "vote.go", []string{"r.Addr, r.ID = r.ID, nil", "r.Addr = r.ID"}},
+	{"follower that stores nothing", adapter + "heartbeat.go", []string{"t.log.storesNothing()", "false"}},
 	{"broken connection", adapter + "transport.go", []string{"if !isStaleConn(err) {", "if true {"}},
 	{"verified leader", adapter + "raft.go", []string{"r.Await(r.Barrier(0))", "r.Await(r.Raft.VerifyLeader())"}},
 	{"transfer", adapter + "transfer.go", []string{"go r.handOver(ctx, term, voters)", "r.Raft.LeadershipTransfer()"}},

@@ -318,6 +318,18 @@ func (r *randomRun) growWhileAway(*simHost) {
 	}
 }
 
+// leaveBareMajority cuts the leader off from a minority of the voters, and troubles the disk of
+// another one.
+func (r *randomRun) leaveBareMajority(*simHost) {
+	if leader := r.leader(); leader != nil && len(r.otherVoters(leader)) > 1 {
+		followers := r.otherVoters(leader)
+		half := len(followers) / 2
+		r.split([]*simHost{leader}, followers[:half])
+		r.troubleDisk(followers[half])
+		r.victims = []*simHost{leader, followers[half]}
+	}
+}
+
 // hideVote adds a host that does not learn of its vote before the leader fails. The others must
 // elect another one promptly.
 func (r *randomRun) hideVote() {

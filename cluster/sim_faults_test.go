@@ -60,6 +60,22 @@ func TestPromptRecovery(t *testing.T) {
 	}
 }
 
+// The leader reaches only two of the other four voters, and the disk of one of them fails. The
+// other one would vote for nobody as long as it hears the leader.
+func TestVoterThatStoresNothingKeepsNoLeaderInOffice(t *testing.T) {
+	for _, trouble := range []diskTrouble{diskHangs, diskFailsWrite} {
+		t.Run(string(trouble), func(t *testing.T) {
+			simulateFault(t, 5, fiveVoters, func(s *simulation, _ []*simHost) {
+				leader, followers := s.settle()
+				s.split([]*simHost{leader}, followers[:2])
+				followers[2].disk.setTrouble(trouble)
+				s.pause(s.promptly(0))
+				s.awaitCommit(commitLimit)
+			})
+		})
+	}
+}
+
 func TestLeaderBehindFirewallHandsOver(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, _ []*simHost) {
 		leader, _ := s.settle()

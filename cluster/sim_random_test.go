@@ -85,6 +85,7 @@ var simFaults = []simFault{
 	{"let a host fall behind", (*randomRun).fallBehind, catchUp},
 	{"depose the leader", (*randomRun).deposeLeader, nil},
 	{"depose the leader", (*randomRun).deposeLeader, nil},
+	{"leave the leader a bare majority", (*randomRun).leaveBareMajority, nil},
 	{"transfer", (*randomRun).transfer, election},
 	{"start an election", (*randomRun).startElection, election},
 	{"change the wish", (*randomRun).changeWish, change},

@@ -34,17 +34,25 @@ type heartbeat struct {
 // SetHeartbeatHandler ignores raft's function for heartbeats.
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// answerHeartbeat answers a heartbeat within heartbeatWait.
+// answerHeartbeat answers a heartbeat within heartbeatWait. A host that stores no entries answers
+// with an error. It might else keep a leader in office that can commit nothing, beside a majority
+// that could.
 func (t *Transport) answerHeartbeat(rpc raft.RPC) {
-	req := rpc.Command.(*raft.AppendEntriesRequest)
-	if err := t.validateRequest(req); err != nil {
-		rpc.Respond(nil, err)
-		return
+	response, err := t.takeHeartbeat(rpc.Command.(*raft.AppendEntriesRequest))
+	if err == nil && t.log.storesNothing() {
+		response, err = nil, errNotWritten
 	}
-	response, err := t.InjectRequest(req, heartbeatWait)
+	rpc.Respond(response, err)
+}
+
+// takeHeartbeat returns raft's answer to a heartbeat, or one in its place.
+func (t *Transport) takeHeartbeat(req *raft.AppendEntriesRequest) (response any, err error) {
+	if err := t.validateRequest(req); err != nil {
+		return nil, err
+	}
+	response, err = t.InjectRequest(req, heartbeatWait)
 	if !errors.Is(err, ErrClosed) || t.running.Err() != nil {
-		rpc.Respond(response, err)
-		return
+		return response, err
 	}
 	term := t.raft().CurrentTerm()
 	if h := t.heard.Load(); h != nil {
@@ -53,7 +61,7 @@ func (t *Transport) answerHeartbeat(rpc raft.RPC) {
 	if req.Term >= term {
 		t.heard.Store(&heartbeat{Leader{raft.ServerID(req.ID), raft.ServerAddress(req.Addr)}, req.Term, time.Now()})
 	}
-	rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: t.header(), Term: max(term, req.Term), Success: req.Term >= term}, nil)
+	return &raft.AppendEntriesResponse{RPCHeader: t.header(), Term: max(term, req.Term), Success: req.Term >= term}, nil
 }
 
 // Leader is a host that leads, with the address that it tells. The zero value means that there is none.

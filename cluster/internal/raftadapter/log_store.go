@@ -29,6 +29,7 @@ type logStore struct {
 
 	wasCut      atomic.Bool               // the end of the log was dropped since the last append
 	appendStart atomic.Pointer[time.Time] // of the append under way; nil: there is none
+	failedAt    atomic.Pointer[time.Time] // of the last append, if that has failed
 	failing     atomic.Int32              // operations that are being repeated
 }
 
@@ -59,11 +60,20 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	if s.trans.offerEarly(entries) {
 		runtime.Gosched() // the senders run first, on this thread; else they would wait until another thread has woken up
 	}
+	store := func() error {
+		err := s.cache.StoreLogs(entries)
+		if err == nil {
+			s.failedAt.Store(nil)
+		} else {
+			s.failedAt.Store(new(time.Now()))
+		}
+		return err
+	}
 	if s.wasCut.Swap(false) || slices.ContainsFunc(entries, isConfiguration) && s.trans.raft().State() == raft.Leader {
-		s.repeat(func() error { return s.cache.StoreLogs(entries) })
+		s.repeat(store)
 		return nil
 	}
-	return s.cache.StoreLogs(entries)
+	return store()
 }
 
 func isConfiguration(l *raft.Log) bool { return l.Type == raft.LogConfiguration }
@@ -123,4 +133,10 @@ func (s *logStore) repeat(operation func() error) {
 func (s *logStore) hangs() bool {
 	start := s.appendStart.Load()
 	return s.failing.Load() > 0 || start != nil && time.Since(*start) > s.trans.config.HangTime
+}
+
+// storesNothing reports whether the disk keeps this host from being part of a majority.
+func (s *logStore) storesNothing() bool {
+	failed := s.failedAt.Load()
+	return s.hangs() || failed != nil && time.Since(*failed) < s.trans.config.HangTime
 }
