@@ -115,7 +115,7 @@ func (n *Node) watchLeader() {
 // while.
 func (n *Node) mayStand() bool {
 	voters := n.voters()
-	return slices.Contains(voters, raft.ServerID(n.id())) && (len(voters) == 1 || !n.data.FailedWithin(failedFactor*n.config.miss))
+	return slices.Contains(voters, raft.ServerID(n.id())) && (len(voters) == 1 || !n.raft.FailedWithin(failedFactor*n.config.miss))
 }
 
 // failedFactor is how long a host does not stand after a failed append, in multiples of Config.miss.

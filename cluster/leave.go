@@ -52,28 +52,18 @@ func (n *Node) MayLeave() error {
 	if len(voters) < 2 { // another host gets a vote first
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), writerTimeout)
-	defer cancel()
-	answers := map[raft.ServerID]chan bool{}
+	answers := map[raft.ServerID]chan error{}
 	for _, id := range voters {
 		if string(id) != n.id() {
-			answer := make(chan bool, 1)
+			answer := make(chan error, 1)
 			answers[id] = answer
-			go func() { answer <- n.isAnswering(ctx, id) }()
+			go func() {
+				_, err := n.askStatus(context.Background(), string(id))
+				answer <- err
+			}()
 		}
 	}
-	return checkQuorumWithout(raft.ServerID(n.id()), voters, func(id raft.ServerID) bool { return <-answers[id] })
-}
-
-// isAnswering reports whether another host answers a request.
-func (n *Node) isAnswering(ctx context.Context, id raft.ServerID) bool {
-	c, err := n.connect(ctx, string(id))
-	if err != nil {
-		return false
-	}
-	defer c.Close()
-	_, err = clusterpb.NewClusterClient(c).Status(ctx, &clusterpb.StatusRequest{})
-	return err == nil
+	return checkQuorumWithout(raft.ServerID(n.id()), voters, func(id raft.ServerID) bool { return <-answers[id] == nil })
 }
 
 func (n *Node) leave(ctx context.Context) error {

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 
@@ -142,7 +141,12 @@ func (s *streamSet) add(stream context.Context, host string) context.Context {
 func (s *streamSet) has(host string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Contains(slices.Collect(maps.Values(s.hosts)), host)
+	for _, h := range s.hosts {
+		if h == host {
+			return true
+		}
+	}
+	return false
 }
 
 func (s *streamSet) end(host string) {

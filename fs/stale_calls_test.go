@@ -27,14 +27,20 @@ func TestRmdirAfterStaleCall(t *testing.T) {
 	r.wantStatus("the repeated rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.OK)
 }
 
-// TestRepeatedRmdirMayWaitForItsDirectory repeats an rmdir long after its ESTALE, as when other calls hold the kernel's lock of the parent.
-func TestRepeatedRmdirMayWaitForItsDirectory(t *testing.T) {
+// newRigWithStaleRmdir returns a rig in which the rmdir of "dir" with the header has got ESTALE.
+func newRigWithStaleRmdir(t *testing.T) (*rig, fuse.InHeader) {
 	r := newRig(t)
 	h := header(rootIno, 0)
 	r.wantStatus("mkdir", r.posix.Mkdir(nil, &fuse.MkdirIn{InHeader: h, Mode: 0o755}, "dir", new(fuse.EntryOut)), fuse.OK)
 	r.posix.invalidations = invalidation.New(func(*invalidation.Invalidation) {})
 	r.posix.invalidations.Inode(1, rootIno, 0, 0)
 	r.wantStatus("the first rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.Status(syscall.ESTALE))
+	return r, h
+}
+
+// TestRepeatedRmdirMayWaitForItsDirectory repeats an rmdir long after its ESTALE, as when other calls hold the kernel's lock of the parent.
+func TestRepeatedRmdirMayWaitForItsDirectory(t *testing.T) {
+	r, h := newRigWithStaleRmdir(t)
 
 	call := r.posix.staleCalls.calls[h.Pid]
 	call.since = call.since.Add(-2 * staleCallTime)
@@ -46,12 +52,7 @@ func TestRepeatedRmdirMayWaitForItsDirectory(t *testing.T) {
 // TestRmdirIsRepeatedWithTheNextDaemon hands a mount over between the LOOKUP of a repeated rmdir and
 // its RMDIR. A second ESTALE would reach the program.
 func TestRmdirIsRepeatedWithTheNextDaemon(t *testing.T) {
-	r := newRig(t)
-	h := header(rootIno, 0)
-	r.wantStatus("mkdir", r.posix.Mkdir(nil, &fuse.MkdirIn{InHeader: h, Mode: 0o755}, "dir", new(fuse.EntryOut)), fuse.OK)
-	r.posix.invalidations = invalidation.New(func(*invalidation.Invalidation) {})
-	r.posix.invalidations.Inode(1, rootIno, 0, 0)
-	r.wantStatus("the first rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.Status(syscall.ESTALE))
+	r, h := newRigWithStaleRmdir(t)
 	r.lookup(r.posix, rootIno, "dir")
 
 	calls := r.posix.staleCalls.export()

@@ -28,8 +28,8 @@ type Directory struct {
 	identity storedIdentity
 	reserve  *reserve
 	trigger  snapshotTrigger
-	hadLog   bool                         // Open found a log, or a snapshot in its place
-	failure  atomic.Pointer[failedAppend] // the last append to the log on disk; nil if it succeeded
+	hadLog   bool                  // Open found a log, or a snapshot in its place
+	failure  atomic.Pointer[error] // of the last append to the log on disk; nil if it succeeded
 }
 
 // Options configure Open.
@@ -241,12 +241,6 @@ func (d *Directory) MoveLogToDisk() error {
 	return nil
 }
 
-// failedAppend is an append to the log on disk that has failed.
-type failedAppend struct {
-	err error
-	at  time.Time
-}
-
 // noteAppend notes the result of an append to the log on disk, and logs it when it changes.
 func (d *Directory) noteAppend(err error) {
 	was := d.failure.Load()
@@ -255,25 +249,19 @@ func (d *Directory) noteAppend(err error) {
 		d.failure.Store(nil)
 		d.logger.Info("the log on disk works again", "dir", d.Path)
 	case err != nil && was == nil:
-		d.failure.Store(&failedAppend{err, time.Now()})
+		d.failure.Store(&err)
 		d.logger.Error("the log on disk cannot be written; nothing can be changed until it can", "dir", d.Path, "err", err)
 	case err != nil:
-		d.failure.Store(&failedAppend{err, time.Now()})
+		d.failure.Store(&err)
 	}
 }
 
 // WriteError returns the error of the last append to the log on disk, or nil if it succeeded.
 func (d *Directory) WriteError() error {
 	if p := d.failure.Load(); p != nil {
-		return p.err
+		return *p
 	}
 	return nil
-}
-
-// FailedWithin reports whether the last append to the log on disk has failed, at most so long ago.
-func (d *Directory) FailedWithin(period time.Duration) bool {
-	p := d.failure.Load()
-	return p != nil && time.Since(p.at) <= period
 }
 
 // FullError returns WriteError if it means that the disk is full, else nil.

@@ -27,7 +27,8 @@
 //
 // A crash leaves a torn batch at the end of the log, unfinished snapshots, and files that were about to be removed. The package tells
 // these from damage (segments.go) and repairs them. It never works around damage: an older snapshot or a shorter log would silently undo
-// acknowledged changes. Every entry and every value has a checksum, which is checked at each read, and at each start but that of a take-over. One kind of damage
+// acknowledged changes. Every entry and every value has a checksum, which is checked at each read,
+// and at each start but that of a take-over. One kind of damage
 // looks like a crash: after a power failure, sectors of the very last batch that seem never written. After a clean stop even that is
 // noticed.
 //

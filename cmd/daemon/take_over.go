@@ -206,7 +206,8 @@ func (d *daemon) serveTakenOver() {
 	d.host.FinishTakeOver()
 }
 
-// keepSessionSettings warns of the settings that the session, which goes on, was opened with.
+// keepSessionSettings keeps the settings with which the session was opened, and warns if others
+// are given.
 func (d *daemon) keepSessionSettings() {
 	warn := func(flag string, kept, wanted any) {
 		d.takeOverWarnings = append(d.takeOverWarnings,

@@ -137,6 +137,10 @@ func (s *logStore) hangs() bool {
 
 // storesNothing reports whether the disk keeps this host from being part of a majority.
 func (s *logStore) storesNothing() bool {
+	return s.hangs() || s.failedWithin(s.trans.config.HangTime)
+}
+
+func (s *logStore) failedWithin(period time.Duration) bool {
 	failed := s.failedAt.Load()
-	return s.hangs() || failed != nil && time.Since(*failed) < s.trans.config.HangTime
+	return failed != nil && time.Since(*failed) <= period
 }
