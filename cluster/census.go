@@ -55,7 +55,7 @@ func (c *census) isGone(id string) bool {
 // voteWishOf returns the wish and zone of a host, as far as gossip knows them.
 func (c *census) voteWishOf(id string) (VoteWish, string) {
 	if id == c.node.id() {
-		return c.node.voteWish(), c.node.config.Zone
+		return c.node.config.Vote, c.node.config.Zone
 	}
 	if m, found := c.members[id]; found {
 		return VoteWish(m.Vote), m.Zone

@@ -12,8 +12,9 @@ import (
 
 // leadership is a time in which this host leads. It begins at a barrier: by then this host has applied all entries of earlier leaders.
 type leadership struct {
-	term uint64
-	over chan struct{} // closed at its end
+	term  uint64
+	began time.Time
+	over  chan struct{} // closed at its end
 }
 
 // leadershipState is the present leadership of this host, if it leads.
@@ -106,7 +107,7 @@ func (n *Node) startLeading() {
 	n.hints.SetLeading(!n.config.noHints)
 	n.expirer.StartLeading(n.machine.View)
 	n.proposer.SetLeading(true)
-	l := &leadership{term: n.raft.CurrentTerm(), over: make(chan struct{})}
+	l := &leadership{term: n.raft.CurrentTerm(), began: time.Now(), over: make(chan struct{})}
 	n.leadership.set(l)
 	n.goroutines.Go(func() { n.yieldIfUnreached(l) })
 	n.reportLeader(n.Name())

@@ -22,26 +22,12 @@ var errLast = errors.New("it is the only host of its cluster")
 //
 // After an error, or when ctx ends first, the host may or may not have left. Leave can be called again.
 func (n *Node) Leave(ctx context.Context) error {
-	n.setLeaving(true)
+	n.isLeaving.Store(true)
 	if err := n.leave(ctx); err != nil {
-		n.setLeaving(false)
+		n.isLeaving.Store(false)
 		return fmt.Errorf("lockfs: leave the cluster: %w", err)
 	}
 	return nil
-}
-
-func (n *Node) setLeaving(isLeaving bool) {
-	n.isLeaving.Store(isLeaving)
-	n.updateGossip()
-}
-
-// voteWish returns the wish of this host. A host that leaves wants no vote, or the next leader
-// might give it the vote or the leadership back.
-func (n *Node) voteWish() VoteWish {
-	if n.isLeaving.Load() {
-		return VoteNever
-	}
-	return n.config.Vote
 }
 
 // MayLeave returns an error if the leader would not let this host leave now. The caller asks before

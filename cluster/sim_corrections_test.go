@@ -45,6 +45,7 @@ var removals = []removal{
 	{"vote by address", adapter + "vote.go", []string{"r.Addr, r.ID = r.ID, nil", "r.Addr, r.ID = (*voteRequest)(r).Candidate, nil"}},
 	{"old configuration", adapter + "vote.go", []string{"r.Addr, r.ID = r.ID, nil", "r.Addr = r.ID"}},
 	{"follower that stores nothing", adapter + "heartbeat.go", []string{"t.log.storesNothing()", "false"}},
+	{"unreached leader", "unreached_leader.go", []string{"linked > len(voters)/2", "linked > 0"}},
 	{"broken connection", adapter + "transport.go", []string{"if !isStaleConn(err) {", "if true {"}},
 	{"verified leader", adapter + "raft.go", []string{"r.Await(r.Barrier(0))", "r.Await(r.Raft.VerifyLeader())"}},
 	{"transfer", adapter + "transfer.go", []string{"go r.handOver(ctx, term, voters)", "r.Raft.LeadershipTransfer()"}},

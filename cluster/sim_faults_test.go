@@ -78,10 +78,7 @@ func TestVoterThatStoresNothingKeepsNoLeaderInOffice(t *testing.T) {
 
 func TestLeaderBehindFirewallHandsOver(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, _ []*simHost) {
-		leader, _ := s.settle()
-		leader.daemon.process.Shut()
-		leader.daemon.process.ResetConnections()
-		s.within(unreachedLimit+2*time.Second, "another leader", func() bool { return s.leader() != nil && s.leader() != leader })
+		shutLeaderIn(s)
 		s.pause(s.promptly(0))
 		next := s.leader()
 		s.pause(5 * unreachedLimit)
@@ -216,6 +213,24 @@ func TestVoteStaysWhileTheOthersAreNoMajority(t *testing.T) {
 		s.awaitCommit(s.promptly(0))
 		h[1].disk.setTrouble(diskWorks)
 		s.within(commitLimit, "the end of the vote", func() bool { return len(s.leader().node().voters()) == 2 })
+	})
+}
+
+// The successor would rather not lead, and must not hand the leadership back.
+func TestLastVoterLeavesBesideUnwillingHost(t *testing.T) {
+	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
+		h[1].vote = VoteNever
+		h[1].kill()
+		h[1].start()
+		s.within(commitLimit, "the end of the vote", func() bool { return s.leader() == h[0] && len(h[0].node().voters()) == 1 })
+		s.settle()
+		term, left := h[0].node().raft.CurrentTerm(), make(chan error, 1)
+		s.goroutines.Go(func() { left <- h[0].node().Leave(s.t.Context()) })
+		s.within(5*time.Second, "the end of Leave", func() bool { return len(left) > 0 })
+		must(s.t, <-left)
+		if elections := h[1].node().raft.CurrentTerm() - term; elections > 2 {
+			t.Errorf("%d elections", elections)
+		}
 	})
 }
 

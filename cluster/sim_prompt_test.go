@@ -25,6 +25,7 @@ var promptChecks = []struct {
 	{"the leader's connections break", breakConnections},
 	{"a transfer meets a dead voter", transferBesideDeadVoter},
 	{"a spare is many terms ahead", putSpareAhead},
+	{"a firewall shuts the leader in", shutLeaderIn},
 	{"a snapshot stalls", stallSnapshot},
 }
 
@@ -139,6 +140,17 @@ func transferBesideDeadVoter(s *simulation) bool {
 	s.goroutines.Go(leader.node().transferLeadership)
 	s.within(s.promptly(transferTimeout), "another leader", func() bool { return s.leader() != nil && s.leader() != leader })
 	s.awaitCommit(s.promptly(0))
+	return true
+}
+
+func shutLeaderIn(s *simulation) bool {
+	leader, followers := s.settle()
+	if len(followers) < 2 {
+		return false
+	}
+	leader.daemon.process.Shut()
+	leader.daemon.process.ResetConnections()
+	s.within(s.promptly(unreachedLimit+2*time.Second), "another leader", func() bool { return s.leader() != nil && s.leader() != leader })
 	return true
 }
 

@@ -214,10 +214,16 @@ func (n *Node) promote(ctx context.Context, id raft.ServerID) error {
 	return nil
 }
 
+// minLeadership is how long a host leads before it gives up its own vote. The leader before may have
+// handed over in order to leave. It would get the leadership back before it has asked for that.
+const minLeadership = 2 * time.Second
+
 // demote takes the vote of a host, if the other live voters are a quorum.
 func (n *Node) demote(ctx context.Context, id raft.ServerID) error {
 	if string(id) == n.id() { // the next leader takes its vote
-		n.transferLeadership()
+		if l, _ := n.leadership.get(); l != nil && time.Since(l.began) >= minLeadership {
+			n.transferLeadership()
+		}
 		return nil
 	}
 	done, err := n.beginMemberChange(ctx)
