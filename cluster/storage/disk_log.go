@@ -81,8 +81,13 @@ func (l *DiskLog) open(isWhole bool) error {
 // clean.
 func (l *DiskLog) repairTail() error {
 	list, err := l.list.store.segments()
-	if err != nil || len(list.Segments) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(list.Segments) == 0 {
+		// raft-wal notes the files that are not listed, makes the first segment, and deletes the noted
+		// files. If a crash has left one of that name, it would then write to a deleted file.
+		return l.list.files.removeLeftover(types.SegmentInfo{BaseIndex: 1, ID: list.NextSegmentID})
 	}
 	tail := &list.Segments[len(list.Segments)-1]
 	if !tail.SealTime.IsZero() {

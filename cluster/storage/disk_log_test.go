@@ -271,3 +271,18 @@ func TestDiskLogModel(t *testing.T) {
 		}
 	})
 }
+
+// The very first start has made the file of a segment, and crashed before it stored the list.
+func TestFirstSegmentOutlivesACrashedFirstStart(t *testing.T) {
+	dir := t.TempDir()
+	must(t, os.Mkdir(filepath.Join(dir, logName), 0o700))
+	must(t, os.WriteFile(filepath.Join(dir, logName, "00000000000000000001-0000000000000000.wal"), make([]byte, 16<<10), 0o600))
+	j := newTestLog(t, dir)
+	must(t, j.StoreLogs(entries(1, 3, 100, 'a')))
+	j.close(t)
+	j.open(t)
+	defer j.close(t)
+	if last, _ := j.LastIndex(); last != 3 {
+		t.Errorf("the last entry is %d", last)
+	}
+}

@@ -40,10 +40,10 @@ func (f *logFiles) ListDir(dir string) ([]string, error) {
 
 // prepare makes the file of a segment, full of zeros, and syncs it.
 func (f *logFiles) prepare(info types.SegmentInfo) error {
-	path := filepath.Join(f.dir, segment.FileName(info))
-	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) { // a crash may have left one
+	if err := f.removeLeftover(info); err != nil {
 		return err
 	}
+	path := filepath.Join(f.dir, segment.FileName(info))
 	err := f.makeFile(path, int64(info.SizeLimit))
 	if isFull(err) && f.reserve.giveUp(int64(info.SizeLimit)) {
 		err = f.makeFile(path, int64(info.SizeLimit))
@@ -52,6 +52,14 @@ func (f *logFiles) prepare(info types.SegmentInfo) error {
 		return fmt.Errorf("make the next segment of the log, %d bytes: %w", info.SizeLimit, err)
 	}
 	return syncDir(f.dir)
+}
+
+// removeLeftover removes the file of a segment that is not listed yet, if a crash has left one.
+func (f *logFiles) removeLeftover(info types.SegmentInfo) error {
+	if err := os.Remove(filepath.Join(f.dir, segment.FileName(info))); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 func (f *logFiles) makeFile(path string, size int64) error {
