@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -32,24 +34,38 @@ func (n *Node) Leave(ctx context.Context) error {
 
 // MayLeave returns an error if the leader would not let this host leave now. The caller asks before
 // it ends the host's session, because a host without a session must restart if it stays. MayLeave
-// asks the other voters, since gossip needs seconds to miss one.
+// asks the other hosts, since gossip needs seconds to miss one.
 func (n *Node) MayLeave() error {
-	voters := n.voters()
-	if len(voters) < 2 { // another host gets a vote first
-		return nil
+	self, voters := raft.ServerID(n.id()), n.voters()
+	if !slices.Equal(voters, []raft.ServerID{self}) {
+		return checkQuorumWithout(self, voters, n.askHosts(voters))
 	}
-	answers := map[raft.ServerID]chan error{}
-	for _, id := range voters {
-		if string(id) != n.id() {
-			answer := make(chan error, 1)
-			answers[id] = answer
-			go func() {
-				_, err := n.askStatus(context.Background(), string(id))
-				answer <- err
-			}()
+	var successors []raft.ServerID // one of them gets a vote first
+	for _, h := range n.takeCensus().voteCandidates(n.book.Configured()) {
+		if h.alive && !h.isSelf && len(successors) < maxTargets {
+			successors = append(successors, h.id)
 		}
 	}
-	return checkQuorumWithout(raft.ServerID(n.id()), voters, func(id raft.ServerID) bool { return <-answers[id] == nil })
+	if !slices.ContainsFunc(successors, n.askHosts(successors)) {
+		return fmt.Errorf("%w: this host has the only vote, and no other host answers", replication.ErrQuorum)
+	}
+	return nil
+}
+
+// askHosts asks the other ones among some hosts for their status, all at once. answers waits for
+// one of them, and reports whether it has answered.
+func (n *Node) askHosts(ids []raft.ServerID) (answers func(raft.ServerID) bool) {
+	results := map[raft.ServerID]func() bool{}
+	for _, id := range ids {
+		if string(id) != n.id() {
+			results[id] = sync.OnceValue(func() bool {
+				_, err := n.askStatus(context.Background(), string(id))
+				return err == nil
+			})
+			go results[id]()
+		}
+	}
+	return func(id raft.ServerID) bool { return results[id]() }
 }
 
 func (n *Node) leave(ctx context.Context) error {

@@ -781,6 +781,20 @@ func TestMayLeave(t *testing.T) {
 	fixture.Eventually(t, "c is there", func() bool { return a.MayLeave() == nil && b.MayLeave() == nil })
 }
 
+func TestOnlyVoterMayLeaveWhileAnotherHostAnswers(t *testing.T) {
+	g := newGossipers(t)
+	a := g.host("a").start().ready()
+	b := g.host("b", a)
+	b.config.Vote = VoteNever
+	b.start().ready()
+	a.are("a:voter b:nonvoter")
+	fixture.Eventually(t, "a has heard of b", func() bool { return a.MayLeave() == nil })
+	b.stop()
+	if err := a.MayLeave(); !errors.Is(err, replication.ErrQuorum) {
+		t.Errorf("right after b has stopped, a is told %v", err)
+	}
+}
+
 func TestDeadVoterIsReplaced(t *testing.T) {
 	g := newGossipers(t)
 	newHost := func(name string, join ...*gossiper) *gossiper {
