@@ -110,12 +110,11 @@ func (n *Node) watchLeader() {
 	}
 }
 
-// mayStand reports whether this host may start an election. A host that has just failed to append
-// would win, fail again and step down, over and over. So it leaves the election to the others for a
-// while.
+// mayStand reports whether this host may start an election. A host whose log fails would win, fail
+// again and step down, over and over. So it leaves the election to the others for a while.
 func (n *Node) mayStand() bool {
 	voters := n.voters()
-	return slices.Contains(voters, raft.ServerID(n.id())) && (len(voters) == 1 || !n.raft.FailedWithin(failedFactor*n.config.miss))
+	return slices.Contains(voters, raft.ServerID(n.id())) && (len(voters) == 1 || !n.raft.IsLogFailing(failedFactor*n.config.miss))
 }
 
 // failedFactor is how long a host does not stand after a failed append, in multiples of Config.miss.

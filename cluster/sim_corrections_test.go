@@ -44,7 +44,7 @@ var removals = []removal{
 		"SetHeartbeatHandler(func(raft.RPC)) {}", "SetHeartbeatHandler(f func(raft.RPC)) { go func() { t.pause(1); t.NetworkTransport.SetHeartbeatHandler(f) }() }"}},
 	{"vote by address", adapter + "vote.go", []string{"r.Addr, r.ID = r.ID, nil", "r.Addr, r.ID = (*voteRequest)(r).Candidate, nil"}},
 	{"old configuration", adapter + "vote.go", []string{"r.Addr, r.ID = r.ID, nil", "r.Addr = r.ID"}},
-	{"follower that stores nothing", adapter + "heartbeat.go", []string{"t.log.storesNothing()", "false"}},
+	{"follower that stores nothing", adapter + "heartbeat.go", []string{"t.log.isFailing(t.config.HangTime)", "false"}},
 	{"unreached leader", "unreached_leader.go", []string{"linked > len(voters)/2", "linked > 0"}},
 	{"broken connection", adapter + "transport.go", []string{"if !isStaleConn(err) {", "if true {"}},
 	{"verified leader", adapter + "raft.go", []string{"r.Await(r.Barrier(0))", "r.Await(r.Raft.VerifyLeader())"}},

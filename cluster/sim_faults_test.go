@@ -76,6 +76,21 @@ func TestVoterThatStoresNothingKeepsNoLeaderInOffice(t *testing.T) {
 	}
 }
 
+// The leader has the longest log and cannot read it, so it can bring no follower up to date.
+func TestHostThatCannotReadItsLogDoesNotStand(t *testing.T) {
+	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
+		h[1].powerOff()
+		h[2].powerOff()
+		proposeEmpty(h[0].node(), 1000)
+		s.pause(3 * raftadapter.TransportTimeout)
+		h[0].disk.setTrouble(diskFailsRead)
+		h[1].start()
+		h[2].start()
+		s.within(commitLimit, "the host stands back", func() bool { return !h[0].node().mayStand() })
+		s.awaitCommit(commitLimit)
+	})
+}
+
 func TestLeaderBehindFirewallHandsOver(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, _ []*simHost) {
 		shutLeaderIn(s)

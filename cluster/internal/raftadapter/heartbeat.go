@@ -39,7 +39,7 @@ func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 // that could.
 func (t *Transport) answerHeartbeat(rpc raft.RPC) {
 	response, err := t.takeHeartbeat(rpc.Command.(*raft.AppendEntriesRequest))
-	if err == nil && t.log.storesNothing() {
+	if err == nil && t.log.isFailing(t.config.HangTime) {
 		response, err = nil, errNotWritten
 	}
 	rpc.Respond(response, err)

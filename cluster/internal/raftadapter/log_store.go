@@ -135,12 +135,8 @@ func (s *logStore) hangs() bool {
 	return s.failing.Load() > 0 || start != nil && time.Since(*start) > s.trans.config.HangTime
 }
 
-// storesNothing reports whether the disk keeps this host from being part of a majority.
-func (s *logStore) storesNothing() bool {
-	return s.hangs() || s.failedWithin(s.trans.config.HangTime)
-}
-
-func (s *logStore) failedWithin(period time.Duration) bool {
+// isFailing reports whether the disk hangs, or the last append has failed at most so long ago.
+func (s *logStore) isFailing(period time.Duration) bool {
 	failed := s.failedAt.Load()
-	return failed != nil && time.Since(*failed) <= period
+	return s.hangs() || failed != nil && time.Since(*failed) <= period
 }

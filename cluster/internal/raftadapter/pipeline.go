@@ -171,6 +171,9 @@ func (p *pipeline) receiveAnswers() {
 		if a.err = err; err == nil {
 			*a.resp = decodeAppendAnswer(buf)
 		}
+		if a.resp.Term > a.req.Term {
+			a.err = p.trans.adoptTerm(a.resp.Term)
+		}
 		if a.resp.Success {
 			p.stored = lastIndex(a.req)
 		}

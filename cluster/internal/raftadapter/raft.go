@@ -93,8 +93,9 @@ func (r *Raft) LastEntry() (term, index uint64) {
 	return term, index
 }
 
-// FailedWithin reports whether the last append to the log has failed, at most so long ago.
-func (r *Raft) FailedWithin(period time.Duration) bool { return r.trans.log.failedWithin(period) }
+// IsLogFailing reports whether the log hangs or cannot be read, or whether the last append has failed
+// at most so long ago.
+func (r *Raft) IsLogFailing(period time.Duration) bool { return r.trans.log.isFailing(period) }
 
 // VerifyLeader returns nil if this host led at some moment during the call. It commits an entry for
 // that. raft's own method counts the answers of spares, and answers to earlier messages.
