@@ -2,6 +2,8 @@
 
 package lockd
 
+import "github.com/lockfs/lockfs/lockd/quota"
+
 // Call is the caller of an operation, from the header of a FUSE request. The host does not keep it after the call.
 type Call struct {
 	PID    uint32          // ID of the calling thread; 0 if it is not visible in this PID namespace
@@ -42,6 +44,14 @@ func (c *Call) noteIdle() func(bool) {
 		return func(bool) {}
 	}
 	return c.Idle
+}
+
+// user returns the caller's user. Without a caller the daemon itself acts, as root.
+func (c *Call) user() uint32 {
+	if c == nil {
+		return quota.Root
+	}
+	return c.UID
 }
 
 func (c *Call) origin() any {

@@ -72,6 +72,8 @@ type Config struct {
 type Limits struct {
 	Locks       int           // held and waiting; default 1<<20
 	Waiters     int           // the waiting ones of these; default 1<<16
+	UserLocks   int           // Locks for each user but root; default none
+	UserWaiters int           // Waiters for each user but root; default none
 	CohortSize  int           // local grants after a recall; default 4, negative: none
 	CohortTime  time.Duration // time for these; default 50 ms
 	MaxIdle     int           // cached locks; default 10,000

@@ -77,15 +77,17 @@ func New(cfg Config) *Host {
 		}
 	}
 	h.table = table.New(table.Config{
-		WriteCounts: writes,
-		Tree:        tree{&h.core},
-		MaxLocks:    cfg.Limits.Locks,
-		MaxWaiters:  cfg.Limits.Waiters,
-		CohortSize:  cfg.Limits.CohortSize,
-		CohortTime:  cfg.Limits.CohortTime,
-		MaxIdle:     cfg.Limits.MaxIdle,
-		IdleTimeout: cfg.Limits.IdleTimeout,
-		TryTimeout:  cfg.TryTimeout,
+		WriteCounts:    writes,
+		Tree:           tree{&h.core},
+		MaxLocks:       cfg.Limits.Locks,
+		MaxWaiters:     cfg.Limits.Waiters,
+		MaxUserLocks:   cfg.Limits.UserLocks,
+		MaxUserWaiters: cfg.Limits.UserWaiters,
+		CohortSize:     cfg.Limits.CohortSize,
+		CohortTime:     cfg.Limits.CohortTime,
+		MaxIdle:        cfg.Limits.MaxIdle,
+		IdleTimeout:    cfg.Limits.IdleTimeout,
+		TryTimeout:     cfg.TryTimeout,
 	})
 	h.connectParts(formerWrites)
 	if cfg.Processes == nil {

@@ -190,6 +190,7 @@ func (h *Host) checkConversion(l *Lock, r *Request) error {
 // beginRequest stores the resource and the requester in a lock.
 func (h *Host) beginRequest(l *Lock, c *Call, ino uint64) {
 	l.t.Ino, l.t.OutlivesName = ino, l.OutlivesName
+	l.t.UID = c.user() // the table counts the lock for this user until it ends
 	h.setRequester(l, c)
 	if l.t.User == nil {
 		l.t.User = l
@@ -201,14 +202,13 @@ func (h *Host) beginRequest(l *Lock, c *Call, ino uint64) {
 func (h *Host) setRequester(l *Lock, c *Call) {
 	switch {
 	case c == nil:
-		l.t.PID, l.t.UID, l.tgid = 0, 0, 0
+		l.t.PID, l.tgid = 0, 0
 	case c.PID == l.t.PID && l.tgid != 0:
-		l.t.UID = c.UID
 	case c.PID == 0:
-		l.t.PID, l.t.UID, l.tgid = 0, c.UID, 0
+		l.t.PID, l.tgid = 0, 0
 		h.deadlocks.noteUnseen(l)
 	default:
-		l.t.PID, l.t.UID, l.tgid = c.PID, c.UID, h.cfg.Processes.Tgid(c.PID)
+		l.t.PID, l.tgid = c.PID, h.cfg.Processes.Tgid(c.PID)
 	}
 }
 

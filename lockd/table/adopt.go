@@ -16,7 +16,7 @@ import (
 func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) {
 	defer t.processChanges()
 	r := t.findResource(l.Ino)
-	if reason := t.checkAdoption(r); reason != 0 {
+	if reason := t.checkAdoption(l, r); reason != 0 {
 		t.emit(Event{Kind: Refused, Lock: l, Reason: reason})
 		return
 	}
@@ -45,8 +45,8 @@ func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) 
 // maxAdoptions limits the adoptions under way, so that resource.adoptions is small.
 const maxAdoptions = 1<<16 - 1
 
-// checkAdoption returns why no lock of a resource, which may be nil, can be adopted at the moment, or 0.
-func (t *Table) checkAdoption(r *resource) Reason {
+// checkAdoption returns why l cannot adopt a lock of a resource, which may be nil, at the moment, or 0.
+func (t *Table) checkAdoption(l *Lock, r *resource) Reason {
 	if r == nil {
 		return NotFound
 	}
@@ -54,7 +54,7 @@ func (t *Table) checkAdoption(r *resource) Reason {
 	switch {
 	case t.grantsFrozen:
 		return NoLease
-	case t.lockCount >= t.cfg.MaxLocks || t.adoptionCount == maxAdoptions:
+	case !t.hasRoomForLock(l) || t.adoptionCount == maxAdoptions:
 		return NoLocks
 	case t.isPinned(r) || t.isTakingOver:
 		return Busy

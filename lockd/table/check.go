@@ -2,8 +2,10 @@ package table
 
 import (
 	"fmt"
+	"maps"
 
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/quota"
 )
 
 // Check returns an error if an invariant is broken. It is for tests and simulations, which call it between inputs.
@@ -30,8 +32,7 @@ func (t *Table) Check() error {
 // checker computes from the locks what the resources and the table should contain.
 type checker struct {
 	t               *Table
-	seen            int
-	waits           int
+	seen, waits     quota.Counter
 	tries           int
 	owners          int
 	idles           int
@@ -63,7 +64,7 @@ func (c *checker) checkLocks() {
 	for l := c.t.firstWaiting; l != nil; l = l.waiting.next {
 		c.require(l.waiting.prev == last, "the list of waiting locks is broken")
 		last = l
-		c.waits++
+		c.waits.Add(l.UID, 1)
 		if l.isTry() {
 			c.tries++
 		}
@@ -105,7 +106,7 @@ func (c *checker) checkWriteCounts() {
 
 // countLock counts a lock and its intents.
 func (c *checker) countLock(l *Lock) {
-	c.seen++
+	c.seen.Add(l.UID, 1)
 	c.require(l.resource != nil && !l.resource.isRemoved && l.resource.ino == l.Ino, "inode %d: a lock belongs to a removed resource", l.Ino)
 	c.require(l.waiting == nil || l.waitResource() != nil, "inode %d: a lock has a wait state but does not wait", l.Ino)
 	c.require(l.IsPersistent() || !l.isRecording && !l.isLeaving, "inode %d: an ordinary lock is recorded or left", l.Ino)
@@ -215,11 +216,13 @@ func (c *checker) checkTotals() {
 		what      string
 		got, want int
 	}{
-		{"locks", t.lockCount, c.seen}, {"waiting", t.waitCount, c.waits}, {"tries", t.tryCount, c.tries}, {"owners", t.waitsWithOwn, c.owners},
+		{"tries", t.tryCount, c.tries}, {"owners", t.waitsWithOwn, c.owners},
 		{"idle", t.idleCount, c.idles}, {"recalls", t.recallCount, c.recalls},
 	} {
 		c.require(x.got == x.want, "%s: %d counted, want %d", x.what, x.got, x.want)
 	}
+	c.require(maps.Equal(t.lockCount.ByUser(), c.seen.ByUser()), "locks: %v counted, want %v", t.lockCount, c.seen)
+	c.require(maps.Equal(t.waitCount.ByUser(), c.waits.ByUser()), "waiting: %v counted, want %v", t.waitCount, c.waits)
 	for l, n := range c.ownRefs {
 		c.require(l.ownRefs == n && l.resource != nil, "inode %d: in %d lists of own locks by its counter, want %d", l.Ino, l.ownRefs, n)
 	}

@@ -1,6 +1,10 @@
 package table
 
-import "time"
+import (
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/quota"
+)
 
 // Tree answers questions about the tree as of the last change applied. The caller answers them from the state's view.
 type Tree interface {
@@ -16,12 +20,24 @@ type Config struct {
 	WriteCounts        *WriteCounts  // kept up to date by the table; nil: not kept
 	MaxLocks           int           // locks held and waiting; default 1<<20
 	MaxWaiters         int           // locks waiting; default 1<<16
+	MaxUserLocks       int           // MaxLocks for each user but root; default none
+	MaxUserWaiters     int           // MaxWaiters for each user but root; default none
 	CohortSize         int           // local grants after a recall; default 4, negative: none
 	CohortTime         time.Duration // time for these grants; default 50 ms
 	MaxIdle            int           // cached locks; default 10,000
 	IdleTimeout        time.Duration // time for which an unused host lock stays cached; default 5 min
 	UnusedWriteTimeout time.Duration // time for which an unused PW or EX stays cached, see unused_writes.go; default 3 s
 	TryTimeout         time.Duration // time for which a try waits for the answer to a recall; default 1 s
+}
+
+// LockLimit returns the limit of locks, held and waiting.
+func (c *Config) LockLimit() quota.Limit {
+	return quota.Limit{Total: uint64(c.MaxLocks), PerUser: uint64(c.MaxUserLocks)}
+}
+
+// WaitLimit returns the limit of waiting locks.
+func (c *Config) WaitLimit() quota.Limit {
+	return quota.Limit{Total: uint64(c.MaxWaiters), PerUser: uint64(c.MaxUserWaiters)}
 }
 
 // withDefaults replaces each zero value by its default.

@@ -21,7 +21,7 @@ func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock
 			break
 		}
 		t.emit(Event{Kind: Granted, Lock: l, Mode: mode, Token: l.Token, Converted: true})
-	case t.waitCount >= t.cfg.MaxWaiters:
+	case !t.hasRoomForWait(l):
 		t.emit(Event{Kind: Refused, Lock: l, Reason: NoLocks})
 	default:
 		t.beginRequest(l, mode, flags, own, true)

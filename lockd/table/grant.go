@@ -11,7 +11,7 @@ import (
 // does not allocate, and the only event that it emits for l is Blocking.
 func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	r := t.resources[l.Ino]
-	if r == nil || t.grantsFrozen || t.lockCount >= t.cfg.MaxLocks || flags&queue.Persistent != 0 {
+	if r == nil || t.grantsFrozen || !t.hasRoomForLock(l) || flags&queue.Persistent != 0 {
 		return false
 	}
 	if l.resource != nil {
@@ -69,7 +69,7 @@ func (t *Table) returnIntents(r, a *resource, intent queue.Mode) {
 func (t *Table) addLock(l *Lock, r *resource) {
 	l.resource = r
 	r.lockCount++
-	t.lockCount++
+	t.lockCount.Add(l.UID, 1)
 	if r.isIdle {
 		t.removeIdle(r)
 	}

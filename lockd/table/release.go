@@ -48,7 +48,7 @@ func (t *Table) removeLock(l *Lock) {
 	if l.ownLocks() != nil {
 		t.replaceOwnLocks(l, nil)
 	}
-	t.lockCount--
+	t.lockCount.Add(l.UID, -1)
 }
 
 // removeUngranted takes a lock that holds nothing out of the table.

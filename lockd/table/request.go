@@ -24,7 +24,7 @@ func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock
 		panic(fmt.Sprintf("table: request of inode %d: the lock is in use", l.Ino))
 	}
 	var r *resource
-	if t.lockCount >= t.cfg.MaxLocks || t.waitCount >= t.cfg.MaxWaiters {
+	if !t.hasRoomForLock(l) || !t.hasRoomForWait(l) {
 		t.emit(Event{Kind: Refused, Lock: l, Reason: NoLocks})
 		return
 	}
@@ -286,7 +286,7 @@ func (t *Table) addWaiting(l *Lock) {
 		t.firstWaiting = l
 	}
 	t.lastWaiting = l
-	t.waitCount++
+	t.waitCount.Add(l.UID, 1)
 	if l.isTry() {
 		t.tryCount++
 	}
@@ -305,7 +305,7 @@ func (t *Table) removeWaiting(l *Lock) {
 		t.lastWaiting = l.waiting.prev
 	}
 	l.waiting.prev, l.waiting.next = nil, nil
-	t.waitCount--
+	t.waitCount.Add(l.UID, -1)
 	if l.isTry() {
 		t.tryCount--
 	}

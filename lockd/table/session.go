@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/quota"
 )
 
 // BeginSession begins a session with its ID and the state's token base, and proposes what the waiting requests need.
@@ -47,7 +48,7 @@ func (t *Table) EndSession() {
 			waiting = append(waiting, l)
 		}
 	}
-	t.firstWaiting, t.lastWaiting, t.waitCount, t.lockCount = nil, nil, 0, 0
+	t.firstWaiting, t.lastWaiting, t.waitCount, t.lockCount = nil, nil, quota.Counter{}, quota.Counter{}
 	for r := t.firstResource; r != nil; r = r.next {
 		r.isRemoved = true
 	}

@@ -1,6 +1,9 @@
 package table
 
-import "github.com/lockfs/lockfs/lockd/queue"
+import (
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/quota"
+)
 
 // Table is the lock table of one host. It is not safe for concurrent use.
 type Table struct {
@@ -13,9 +16,9 @@ type Table struct {
 	releaseIdleBefore           int64 // resources idle since before this time are to be released
 
 	firstWaiting, lastWaiting *Lock // waiting locks, by rank
-	waitCount                 int
+	waitCount                 quota.Counter
 	pinCount                  int
-	lockCount                 int // held or waiting
+	lockCount                 quota.Counter // held or waiting
 	lastRank                  uint64
 	lastPlace                 int64       // last place given to a waiting lock, see Place
 	recallCount               int         // resources recalled for a waiting request
@@ -54,10 +57,28 @@ func New(cfg Config) *Table {
 }
 
 // Len returns the number of locks held or waiting.
-func (t *Table) Len() int { return t.lockCount }
+func (t *Table) Len() int { return t.lockCount.Total() }
 
 // WaitingCount returns the number of waiting locks.
-func (t *Table) WaitingCount() int { return t.waitCount }
+func (t *Table) WaitingCount() int { return t.waitCount.Total() }
+
+// CountsByUser returns the numbers of Len and WaitingCount for each user that has a lock.
+func (t *Table) CountsByUser() (locks, waiting map[uint32]int) {
+	return t.lockCount.ByUser(), t.waitCount.ByUser()
+}
+
+// hasRoomForLock reports whether the user of l may have one more lock.
+func (t *Table) hasRoomForLock(l *Lock) bool {
+	return t.lockCount.Check(t.cfg.LockLimit(), l.UID, 1) == nil
+}
+
+// hasRoomForWait reports whether the user of l may have one more waiting request.
+func (t *Table) hasRoomForWait(l *Lock) bool {
+	return t.waitCount.Check(t.cfg.WaitLimit(), l.UID, 1) == nil
+}
+
+// Config returns the limits, with their defaults.
+func (t *Table) Config() Config { return t.cfg }
 
 // HasOutput reports whether TakeOutput would return anything.
 func (t *Table) HasOutput() bool { return len(t.output.Proposals)+len(t.output.Events) > 0 }

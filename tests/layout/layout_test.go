@@ -19,11 +19,13 @@ const module = "github.com/lockfs/lockfs/"
 var mayImport = map[string][]string{
 	"lockd/queue":   {},
 	"lockd/process": {},
-	"lockd/state":   {"lockd/queue"},
-	"lockd/table":   {"lockd/state", "lockd/queue"},
+	"lockd/quota":   {},
+	"lockd/memory":  {"lockd/quota"},
+	"lockd/state":   {"lockd/queue", "lockd/quota"},
+	"lockd/table":   {"lockd/state", "lockd/queue", "lockd/quota"},
 	"lockd/expiry":  {"lockd/state"},
 	"lockd/propose": {"lockd/state"},
-	"lockd":         {"lockd/propose", "lockd/table", "lockd/state", "lockd/queue", "lockd/process"},
+	"lockd":         {"lockd/propose", "lockd/table", "lockd/state", "lockd/queue", "lockd/process", "lockd/quota", "lockd/memory"},
 
 	"cluster/ratelog":              {},
 	"cluster/clusterpb":            {},
@@ -43,19 +45,19 @@ var mayImport = map[string][]string{
 	"fs/thread":       {},
 	"fs/fusemount":    {"fs/thread", "fs/fusectl", "fs/mountinfo"},
 	"fs/invalidation": {"fs/pause"},
-	"fs/conn":         {"fs/fusemount", "fs/invalidation", "fs/thread"},
+	"fs/conn":         {"fs/fusemount", "fs/invalidation", "fs/thread", "lockd/memory"},
 	"fs/inotify":      {"fs/pause", "fs/thread"},
 	"fs/ioc":          {"fs/mountinfo"},
 	"fs/lockfile":     {"fs/ioc", "fs/mountinfo"},
 	"fs/client":       {"fs/ioc", "fs/lockfile"},
-	"fs":              {"fs/conn", "fs/fusemount", "fs/invalidation", "fs/inotify", "fs/ioc", "fs/pause", "fs/thread", "lockd", "lockd/state", "lockd/table", "lockd/queue", "lockd/process"},
-	"cmd":             {"fs", "fs/client", "fs/ioc", "fs/lockfile", "fs/mountinfo", "fs/mountuse", "cluster", "cluster/storage", "lockd", "lockd/state", "lockd/queue"},
+	"fs":              {"fs/conn", "fs/fusemount", "fs/invalidation", "fs/inotify", "fs/ioc", "fs/pause", "fs/thread", "lockd", "lockd/state", "lockd/table", "lockd/queue", "lockd/process", "lockd/quota", "lockd/memory"},
+	"cmd":             {"fs", "fs/client", "fs/ioc", "fs/lockfile", "fs/mountinfo", "fs/mountuse", "cluster", "cluster/storage", "lockd", "lockd/state", "lockd/queue", "lockd/quota"},
 }
 
 // pure are the packages that decide and do no I/O; mustNot is what they may never import, noClock what of package time they
 // may never call (durations are numbers).
 var (
-	pure    = []string{"lockd/queue", "lockd/state", "lockd/table", "lockd/expiry", "lockd/propose", "cluster/relay"}
+	pure    = []string{"lockd/queue", "lockd/quota", "lockd/state", "lockd/table", "lockd/expiry", "lockd/propose", "cluster/relay"}
 	mustNot = []string{"os", "net", "math/rand", "math/rand/v2", "sync", "syscall", "golang.org/x/sys/unix", "log", "log/slog"}
 	noClock = regexp.MustCompile(`\btime\.(Now|Since|Until|After|AfterFunc|Sleep|Tick|NewTimer|NewTicker)\b`)
 )

@@ -1,0 +1,40 @@
+package quota
+
+import (
+	"maps"
+	"testing"
+)
+
+func TestRootKeepsAReserveAndHasNoLimitOfItsOwn(t *testing.T) {
+	for _, c := range []struct {
+		limit Limit
+		uid   uint32
+		used  Use
+		more  uint64
+		want  error
+	}{
+		{Limit{Total: 100}, 7, Use{Total: 94, ByUser: 94}, 1, nil},
+		{Limit{Total: 100}, 7, Use{Total: 95}, 1, ErrFull},
+		{Limit{Total: 100}, Root, Use{Total: 95}, 5, nil},
+		{Limit{Total: 100}, Root, Use{Total: 95}, 6, ErrFull},
+		{Limit{Total: 100, PerUser: 10}, 7, Use{Total: 50, ByUser: 9}, 1, nil},
+		{Limit{Total: 100, PerUser: 10}, 7, Use{Total: 50, ByUser: 9}, 2, ErrUserLimit},
+		{Limit{Total: 100, PerUser: 10}, Root, Use{Total: 50, ByUser: 50}, 1, nil},
+		{Limit{Total: 100, PerUser: 10}, 7, Use{Total: 200, ByUser: 200}, 0, nil},
+		{Limit{Total: 1}, 7, Use{}, 1, nil},
+	} {
+		if got := c.limit.Check(c.uid, c.used, c.more); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}
+
+func TestCounterForgetsUsersThatHaveNothing(t *testing.T) {
+	var c Counter
+	c.Add(1, 3)
+	c.Add(2, 4)
+	c.Add(1, -3)
+	if got := c.ByUser(); c.Total() != 4 || !maps.Equal(got, map[uint32]int{2: 4}) {
+		t.Errorf("total %d, by user %v", c.Total(), got)
+	}
+}
