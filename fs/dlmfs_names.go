@@ -88,11 +88,16 @@ func (d *dlmfsNames) releaseMoved() {
 	d.mu.Lock()
 	inos := slices.Collect(maps.Keys(d.names))
 	d.mu.Unlock()
-	view := d.host.View()
 	for _, ino := range inos {
-		if n := view.Node(ino); n != nil && !isInDomain(view, n) {
-			d.release(ino)
-		}
+		d.releaseIfOutside(ino)
+	}
+}
+
+// releaseIfOutside releases the name of a node that is not in a domain.
+func (d *dlmfsNames) releaseIfOutside(ino uint64) {
+	view := d.host.View()
+	if n := view.Node(ino); n != nil && !isInDomain(view, n) {
+		d.release(ino)
 	}
 }
 
@@ -197,6 +202,7 @@ func (d *dlmfsNames) acquire(c *lockd.Call, ino uint64, made bool) bool {
 	if !d.isCurrent(ino, n) { // the name was released before its lock was requested, so nothing else would release that lock
 		d.host.Release(&n.lock)
 	}
+	d.releaseIfOutside(ino) // the node may have been made there, or moved before the host had the name
 	return true
 }
 

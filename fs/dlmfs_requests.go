@@ -21,11 +21,7 @@ func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 	if (dispatcher{FS: f}).isDaemonThread(h) {
 		return !f.hostMounts.dlmfsNames.isRemoved(n.Ino)
 	}
-	acquired := f.hostMounts.dlmfsNames.acquire(f.call(h, nil), n.Ino, false)
-	if view = f.host.View(); acquired && view.Node(n.Ino) != nil && !isInDomain(view, view.Node(n.Ino)) {
-		f.hostMounts.dlmfsNames.release(n.Ino) // the node was moved out of the domain before the host had the name
-	}
-	return acquired
+	return f.hostMounts.dlmfsNames.acquire(f.call(h, nil), n.Ino, false)
 }
 
 // isListed reports whether a listing contains a node: in the view dlmfs only if this host has the name.

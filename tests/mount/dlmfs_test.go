@@ -63,6 +63,14 @@ func TestDlmfsContract(t *testing.T) {
 	b.MustRun("exec 8<&-; rm $D/dom/a; rmdir $D/dom")
 }
 
+// TestDlmfsKeepsNoNameOutsideDomains makes a file in a directory of a domain, which only another view can make.
+func TestDlmfsKeepsNoNameOutsideDomains(t *testing.T) {
+	t.Parallel()
+	s := harness.Start(t, "dlmfs", "lock").Shell(t)
+	s.MustRun("mkdir -p $M/dom/sub; touch $D/dom/sub/a")
+	s.MustRun("test ! -e $M/.lockfs/held/dom/sub/a")
+}
+
 // TestDlmfsInvalidValueIsEmpty kills the holder of an EX lock. The value of its lock reads as empty, until the next one is written.
 func TestDlmfsInvalidValueIsEmpty(t *testing.T) {
 	t.Parallel()
