@@ -9,7 +9,7 @@ import (
 )
 
 // Version is the released version that the binary is built from.
-const Version = "0.3.0-dev"
+const Version = "0.4.0-dev"
 
 // Command returns `lockfs mount`.
 func Command() *cobra.Command {

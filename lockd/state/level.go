@@ -10,7 +10,7 @@ import "github.com/lockfs/lockfs/lockd/state/statepb"
 // The page lockd/README.md has all steps that a new level needs.
 const (
 	FirstLevel  = 1 // up to commit 2620714
-	NewestLevel = 3 // the methods of View that ask for the level say what each one brings
+	NewestLevel = 4 // the methods of View that ask for the level say what each one brings
 )
 
 // Level returns the format level of the cluster.

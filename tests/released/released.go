@@ -23,8 +23,9 @@ type Version struct {
 var (
 	V01 = Version{Name: "0.1", Level: 1, commit: "2620714c47979eda3e4e92de91129873a85f590c"}
 	V02 = Version{Name: "0.2", Level: 2, commit: "3864c2886658f17d4468662775d0788e85595e9c"}
+	V03 = Version{Name: "0.3", Level: 3, commit: "35918027f20fb16d475dd489ffb05072b082993d"}
 
-	All  = []Version{V01, V02} // the oldest first
+	All  = []Version{V01, V02, V03} // the oldest first
 	Last = All[len(All)-1]
 )
 

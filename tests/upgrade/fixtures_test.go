@@ -71,6 +71,7 @@ func writeFixtures(t *testing.T) {
 	d.Start()
 	d.MustRunScript(t, makeTree)
 	save("listing", d.MustRunScript(t, showTree))
+	d.MustRunScript(t, program+" run --shared --persistent $M/dir/moved true")
 	d.MustRunScript(t, "mkdir $T/saved && "+program+" snapshot save --mount $P $T/saved/snapshot")
 	save("snapshot", packDirectory(t, filepath.Join(d.Dir, "saved")))
 	stop(t, d)
@@ -101,7 +102,7 @@ func TestFixturesOpen(t *testing.T) {
 		for _, name := range []string{"stopped", "killed", "snapshot"} {
 			t.Run(filepath.Base(level)+"/"+name, func(t *testing.T) {
 				t.Parallel()
-				d := harness.Prepare(t, harness.Options{Views: []string{"posix"}})
+				d := harness.Prepare(t, harness.Options{Views: []string{"posix", "lock"}})
 				data := filepath.Join(d.Dir, "data")
 				if name == "snapshot" {
 					unpackDirectory(t, d.Dir, read(name))
@@ -117,6 +118,9 @@ func TestFixturesOpen(t *testing.T) {
 					t.Errorf("the tree is\n%s\nand was\n%s", got, want)
 				}
 				d.MustRunScript(t, "for f in text empty; do flock $P/$f true; done")
+				if v.Level >= released.V03.Level && name != "snapshot" { // a restored snapshot has no locks
+					d.MustRunScript(t, "$BIN run --shared --adopt $M/dir/moved true")
+				}
 				want := fmt.Sprint(v.Level)
 				if name == "snapshot" {
 					want = fmt.Sprint(state.NewestLevel) // it is a new cluster

@@ -10,11 +10,20 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// TestVersionsTakeOverFromEachOther has the present version take over from the last release on three hosts, give the mounts back, and take
+// TestVersionsTakeOverFromEachOther has the present version take over from a release on three hosts, give the mounts back, and take
 // them again. All that time one process holds a lock and has a removed file open, and another one waits for the lock.
 func TestVersionsTakeOverFromEachOther(t *testing.T) {
 	t.Parallel()
-	old := released.Last.BuildProgram(t)
+	for _, v := range released.All[1:] { // the first release cannot hand over
+		t.Run(v.Name, func(t *testing.T) {
+			t.Parallel()
+			takeOverFromEachOther(t, v)
+		})
+	}
+}
+
+func takeOverFromEachOther(t *testing.T, v released.Version) {
+	old := v.BuildProgram(t)
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 3})
 	for _, d := range c.Hosts {
 		d.SetProgram(old)
@@ -42,7 +51,7 @@ func TestVersionsTakeOverFromEachOther(t *testing.T) {
 		for i, d := range c.Hosts {
 			d.SetProgram(program)
 			d.TakeOver()
-			if version := d.Status()["version"]; strings.HasPrefix(version, released.Last.Name+".") != (program == old) {
+			if version := d.Status()["version"]; strings.HasPrefix(version, v.Name+".") != (program == old) {
 				t.Fatalf("version %s serves after %q has taken over", version, program)
 			}
 			mustHold(fmt.Sprint(i))
@@ -54,7 +63,9 @@ func TestVersionsTakeOverFromEachOther(t *testing.T) {
 		t.Errorf("the removed file has the value %q", got)
 	}
 
-	newCommands := []string{"$BIN commit $M/dir a=1", "$BIN run --persistent $M/y true", "$BIN run --adopt $M/y true"}
+	newCommands := map[released.Version][]string{
+		released.V02: {"$BIN commit $M/dir a=1", "$BIN run --persistent $M/y true", "$BIN run --adopt $M/y true"},
+	}[v]
 	a.MustRunScript(t, "mkdir $M/dir")
 	for _, command := range newCommands {
 		if r := a.RunScript(t, command, 0); r.Code != 65 || !strings.Contains(r.Out, "the format level of the cluster is too low") {
@@ -65,7 +76,9 @@ func TestVersionsTakeOverFromEachOther(t *testing.T) {
 	t.Log("at the next format level the release cannot take over")
 	a.MustRunScript(t, "$BIN upgrade --now --mount $M")
 	waitForLevel(t, a, state.NewestLevel)
-	a.MustRunScript(t, strings.Join(newCommands, " && "))
+	for _, command := range newCommands {
+		a.MustRunScript(t, command)
+	}
 	a.SetProgram(old)
 	before, _ := a.LaunchTakeOver()
 	if code := a.WaitExit(exitTime); code == 0 || !strings.Contains(a.Log(), fmt.Sprint("the cluster has level ", state.NewestLevel)) {

@@ -2,7 +2,7 @@
 //
 // The file is an OCI image layout, as podman load reads it, and has the list of contents that docker load wants as well.
 //
-//	image --arch amd64 --name lockfs:0.3.0 --time 1766000000 --out lockfs.tar build/lockfs
+//	image --arch amd64 --name lockfs:0.4.0 --time 1766000000 --out lockfs.tar build/lockfs
 package main
 
 import (
