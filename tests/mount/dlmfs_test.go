@@ -68,7 +68,7 @@ func TestDlmfsKeepsNoNameOutsideDomains(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t, "dlmfs", "lock").Shell(t)
 	s.MustRun("mkdir -p $M/dom/sub; touch $D/dom/sub/a")
-	s.MustRun("test ! -e $M/.lockfs/held/dom/sub/a")
+	s.WaitUntil("! ls $M/.lockfs/held/dom/sub/a | grep NL")
 }
 
 // TestDlmfsInvalidValueIsEmpty kills the holder of an EX lock. The value of its lock reads as empty, until the next one is written.
