@@ -34,8 +34,8 @@ func (d *daemon) reload(c *socket.Conn) {
 	a := reloadAnswer{Text: text, Code: code}
 	if err != nil {
 		a.Failed = err.Error()
-		if !d.decided.Load() {
-			a.Failed += "; the running daemon goes on"
+		if !d.decided.Load() && !strings.Contains(a.Failed, goesOn) {
+			a.Failed += "; " + goesOn
 		}
 	}
 	if err := c.Send(a); err != nil {
@@ -90,7 +90,10 @@ func (d *daemon) startNextRun() (text string, code int, err error) {
 		}
 		text += "; see the daemon's log. A version without the command reload needs a restart of the daemon"
 	}
-	return "", next.ProcessState.ExitCode(), errors.New(text)
+	if code = next.ProcessState.ExitCode(); code <= 0 { // it was killed, or is no lockfs
+		code = exit.Unavailable
+	}
+	return "", code, errors.New(text)
 }
 
 // withTakeOver adds --take-over to the arguments of a daemon, behind its other flags.

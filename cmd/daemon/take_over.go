@@ -75,7 +75,7 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.Sta
 	}
 	var now decision
 	if err := c.Receive(&now); err != nil || !now.Serve {
-		return nil, 0, notTakenOver("the running daemon goes on: it took too long, or it failed", "see its log and try again")
+		return nil, 0, notTakenOver(goesOn+": it took too long, or it failed", "see its log and try again")
 	}
 	serves = true
 	d.former = slices.DeleteFunc(h.Former, func(instance string) bool { return instance == d.o.Instance })
@@ -92,6 +92,9 @@ func (d *daemon) dropPrepared() {
 	}
 	d.mounts, d.host, d.tookOver = nil, nil, false
 }
+
+// goesOn tells the operator that a failed take-over has cost nothing.
+const goesOn = "the running daemon goes on"
 
 // notTakenOver is the error of a take-over after which the running daemon goes on.
 func notTakenOver(what, do string) error {
@@ -150,7 +153,7 @@ func (d *daemon) checkSettings(ctx context.Context, pid int, host string, v *sta
 // reportFailure tells the running daemon that it must go on, and returns the error.
 func (d *daemon) reportFailure(c *socket.Conn, err error) error {
 	_ = c.Send(takeOverReport{Failed: err.Error()}) // the end of the connection says the same
-	return notTakenOver(err.Error()+"; the running daemon goes on", "")
+	return notTakenOver(err.Error()+"; "+goesOn, "")
 }
 
 // applyEntries brings the state up to date.
