@@ -3,6 +3,7 @@
 package lockd
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"os"
@@ -74,6 +75,8 @@ type Limits struct {
 	Waiters     int           // the waiting ones of these; default 1<<16
 	UserLocks   int           // Locks for each user but root; default none
 	UserWaiters int           // Waiters for each user but root; default none
+	Memory      int           // bytes of client memory; default 1 KiB for each of Locks, at least 1 GiB
+	UserMemory  int           // Memory for each user but root; default half of it
 	CohortSize  int           // local grants after a recall; default 4, negative: none
 	CohortTime  time.Duration // time for these; default 50 ms
 	MaxIdle     int           // cached locks; default 10,000
@@ -96,6 +99,8 @@ func (c Config) withDefaults() Config {
 	if c.Limits.Notices <= 0 {
 		c.Limits.Notices = 1024
 	}
+	c.Limits.Memory = cmp.Or(c.Limits.Memory, max(c.Limits.Locks, 1<<20)<<10)
+	c.Limits.UserMemory = cmp.Or(c.Limits.UserMemory, c.Limits.Memory/2)
 	if c.Limits.Pending <= 0 {
 		c.Limits.Pending = 128 << 20
 	}

@@ -8,14 +8,16 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // core is what the parts of a [Host] share. Its mutex guards the fields of all parts, where they do not say otherwise.
 type core struct {
-	cfg  Config
-	log  *slog.Logger
-	view atomic.Pointer[state.View] // the state after the last applied entry
+	cfg    Config
+	log    *slog.Logger
+	memory *memory.Ledger
+	view   atomic.Pointer[state.View] // the state after the last applied entry
 
 	stopped chan struct{}  // closed by Close
 	work    sync.WaitGroup // all goroutines of the host
@@ -42,6 +44,9 @@ const (
 
 // View returns the state after the last entry that was applied here.
 func (c *core) View() *state.View { return c.view.Load() }
+
+// Memory returns the ledger of the host's client memory.
+func (c *core) Memory() *memory.Ledger { return c.memory }
 
 // wall returns the time of day.
 func (c *core) wall() time.Time { return time.Now().Round(0) }

@@ -5,7 +5,10 @@ package lockd
 import (
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/lockfs/lockfs/lockd/propose"
+	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
@@ -28,6 +31,19 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 	if cmd.TimeUnixNs == 0 {
 		cmd.TimeUnixNs = p.wall().UnixNano()
 	}
+	var timeout <-chan time.Time
+	if limits.timeout > 0 {
+		timer := time.NewTimer(limits.timeout)
+		defer timer.Stop()
+		timeout = timer.C
+	}
+	if c.user() != quota.Root && !limits.keep { // a command that is kept must be queued whatever happens
+		ticket := p.windows.enter(c.UID, proto.Size(cmd))
+		defer p.windows.leave(ticket)
+		if !awaitAdmission(c, ticket, timeout) {
+			return Result{}, ErrNoQuorum
+		}
+	}
 	x.Body, x.Origin = propose.EncodeCommand(cmd), c.origin()
 	size := int64(len(x.Body))
 	defer p.pendingBytes.Add(-size)
@@ -39,12 +55,6 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 		return Result{}, err
 	}
 	c.ParkOnce()
-	var timeout <-chan time.Time
-	if limits.timeout > 0 {
-		timer := time.NewTimer(limits.timeout)
-		defer timer.Stop()
-		timeout = timer.C
-	}
 	select {
 	case <-done:
 		return x.Answer()
@@ -72,6 +82,22 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 		p.withdraw(x)
 	}
 	return Result{}, err
+}
+
+// awaitAdmission waits until a command may be proposed. It returns false after the timeout.
+func awaitAdmission(c *Call, t *windowTicket, timeout <-chan time.Time) bool {
+	select {
+	case <-t.admitted:
+		return true
+	default:
+	}
+	c.ParkOnce()
+	select {
+	case <-t.admitted:
+		return true
+	case <-timeout:
+		return false
+	}
 }
 
 // submit queues a command for which its caller waits. The channel is closed with the answer.

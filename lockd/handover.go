@@ -167,7 +167,7 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 		return "the host waits for a session", nil
 	case len(p.control) > 0 || p.proposing.Load():
 		return "commands are being proposed", nil
-	case len(h.notifier.outbox) > 0 || h.notifier.delivering:
+	case h.notifier.queuedCount() > 0 || h.notifier.delivering:
 		return "notices are being delivered", nil
 	case h.revocations > 0:
 		return "a lock is being taken away", nil
@@ -190,7 +190,7 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 		}
 	}
 	h.notifier.remote.flush()
-	if h.collectTableOutput(); len(h.notifier.outbox) > 0 {
+	if h.collectTableOutput(); h.notifier.queuedCount() > 0 {
 		return "notices are being delivered", nil
 	}
 	return "", nil

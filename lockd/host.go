@@ -10,7 +10,9 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/table"
 )
@@ -64,6 +66,7 @@ func New(cfg Config) *Host {
 		recalls: make(map[*recallWatch]struct{}),
 	}
 	h.unlock = h.flushAndUnlock
+	h.memory = memory.NewLedger(quota.Limit{Total: uint64(cfg.Limits.Memory), PerUser: uint64(cfg.Limits.UserMemory)})
 	var formerWrites, writes *table.WriteCounts
 	if cfg.Run != "" {
 		var err error
@@ -210,7 +213,7 @@ func (h *Host) close(limit time.Duration) {
 func (h *Host) flushAndUnlock() {
 	h.collectTableOutput()
 	propose := h.hasProposals()
-	if len(h.notifier.outbox) > 0 && !h.notifier.delivering {
+	if h.notifier.queuedCount() > 0 && !h.notifier.delivering {
 		h.notifier.deliver(fewNotices)
 		propose = propose || h.hasProposals()
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 	"unicode"
 	"unicode/utf8"
+	"unsafe"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -81,6 +82,18 @@ type Notice struct {
 
 	above []*state.Node // the directories above Path, the nearest first
 	to    []*state.Node // those above To
+}
+
+// Size returns the bytes of memory that keeping the notice takes.
+func (n *Notice) Size() int {
+	return int(unsafe.Sizeof(*n)) + len(n.Path) + len(n.To) + len(n.By.Comm) + len(n.Reason)
+}
+
+// copyToKeep returns a copy without the directories, which only filters need. They would keep old
+// values in memory.
+func (n Notice) copyToKeep() *Notice {
+	n.above, n.to = nil, nil
+	return &n
 }
 
 // String returns the notice as one line without the line end, as in

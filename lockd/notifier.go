@@ -31,27 +31,43 @@ type notifier struct {
 	// Guarded by core.mu.
 	outbox     []delivery
 	spare      []delivery // the outbox that was delivered last, to be used again
+	published  []Notice   // for the subscriptions
+	lostCount  uint64     // notices for which published had no room
 	delivering bool       // a goroutine delivers the outbox
 	lastJoined uint64     // the last session with a NoticeHostJoined
 }
 
-// delivery is a notice to be delivered: to a lock's listener or, without one, to the subscriptions. Or it is a function to be called.
+// delivery is a notice for a lock's listener, or a function to be called.
 type delivery struct {
 	to   Listener
 	call func()
 	n    Notice
 }
 
-// fewNotices is the number of notices that the goroutine which caused them delivers. More are delivered by a goroutine of their own, so
-// that they do not delay the application of entries, the renewal of the session or the kernel's requests.
-const fewNotices = 64
+const (
+	// fewNotices is the number of notices that the goroutine which caused them delivers, each counted
+	// once for each subscription. More are delivered by a goroutine of their own, so that they do not
+	// delay the application of entries, the renewal of the session or the kernel's requests.
+	fewNotices = 64
+	// maxPublished limits the notices that wait to be offered to the subscriptions. Later ones are lost.
+	maxPublished = 1 << 16
+	// maxBatchOffers is how many times a batch offers a notice to a subscription. The listeners wait
+	// for no more than that, however many subscriptions there are.
+	maxBatchOffers = 1024
+)
 
-// deliver empties the outbox, also of the notices that are added meanwhile. It releases the mutex during the calls. If there are more
+// queuedCount returns the number of deliveries and published notices that wait.
+func (nf *notifier) queuedCount() int { return len(nf.outbox) + len(nf.published) }
+
+// deliver delivers all that is queued, also what is added meanwhile. It releases the mutex during the calls. If there are more
 // notices than most, it leaves the rest to a goroutine of its own.
 func (nf *notifier) deliver(most int) {
 	nf.delivering = true
-	for sent := 0; len(nf.outbox) > 0; {
-		if sent += len(nf.outbox); sent > most && nf.phase != closed {
+	for sent := 0; nf.queuedCount() > 0; {
+		nf.subsMu.Lock()
+		subs := nf.subs
+		nf.subsMu.Unlock()
+		if sent += len(nf.outbox) + len(nf.published)*len(subs); sent > most && nf.phase != closed {
 			nf.work.Go(func() {
 				nf.mu.Lock()
 				nf.deliver(math.MaxInt)
@@ -59,38 +75,58 @@ func (nf *notifier) deliver(most int) {
 			})
 			return
 		}
-		nf.deliverBatch()
+		nf.deliverBatch(subs)
 	}
 	nf.delivering = false
 }
 
-// deliverBatch delivers the present outbox.
-func (nf *notifier) deliverBatch() {
+// deliverBatch delivers the present outbox, and the first of the published notices.
+func (nf *notifier) deliverBatch(subs []*Subscription) {
 	batch := nf.outbox
 	nf.outbox, nf.spare = nf.spare[:0], nil
+	published := nf.takePublished(1 + maxBatchOffers/max(len(subs), 1))
 	nf.mu.Unlock()
-	nf.subsMu.Lock()
-	subs := nf.subs
-	nf.subsMu.Unlock()
 	for i := range batch {
-		d := &batch[i]
-		if by := &d.n.By; by.PID != 0 && by.Comm == "" && by.Host == nf.cfg.Name {
-			by.Comm = nf.cfg.Processes.Comm(by.PID)
-		}
-		switch {
-		case d.call != nil:
+		if d := &batch[i]; d.call != nil {
 			d.call()
-		case d.to != nil:
+		} else {
+			nf.addProcessName(&d.n)
 			d.to.Notice(d.n)
-		default:
-			for _, s := range subs {
-				s.offer(&d.n)
-			}
+		}
+	}
+	for i := range published {
+		n := &published[i]
+		nf.addProcessName(n)
+		shared := n.copyToKeep()
+		for _, s := range subs {
+			s.offer(n, shared)
 		}
 	}
 	clear(batch)
 	nf.mu.Lock()
 	nf.spare = batch
+}
+
+// takePublished removes the oldest published notices. It fills the room with a notice of the lost
+// ones, if there are any.
+func (nf *notifier) takePublished(most int) []Notice {
+	n := min(most, len(nf.published))
+	taken := nf.published[:n]
+	if nf.published = nf.published[n:]; len(nf.published) == 0 {
+		nf.published = nil
+	}
+	if nf.lostCount > 0 {
+		nf.published = append(nf.published, Notice{Kind: NoticeOverflow, Time: nf.wall(), Count: nf.lostCount})
+		nf.lostCount = 0
+	}
+	return taken
+}
+
+// addProcessName fills in the name of a process of this host. It reads /proc.
+func (nf *notifier) addProcessName(n *Notice) {
+	if by := &n.By; by.PID != 0 && by.Comm == "" && by.Host == nf.cfg.Name {
+		by.Comm = nf.cfg.Processes.Comm(by.PID)
+	}
 }
 
 // hasSubscribers reports whether a program on this or another host reads notices.
@@ -114,7 +150,11 @@ func (nf *notifier) publishLocally(n Notice) {
 		return
 	}
 	nf.counts.Notices++
-	nf.outbox = append(nf.outbox, delivery{n: n})
+	if len(nf.published) >= maxPublished {
+		nf.lostCount++
+		return
+	}
+	nf.published = append(nf.published, n)
 }
 
 // notifyListener queues a notice for the listener of a lock.

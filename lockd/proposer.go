@@ -28,7 +28,8 @@ type proposer struct {
 
 	wake         chan struct{} // wakes run; holds one token
 	pendingBytes atomic.Int64  // length of all commands for which callers wait
-	proposing    atomic.Bool   // an entry is being encoded and handed to the log
+	windows      userWindows
+	proposing    atomic.Bool // an entry is being encoded and handed to the log
 
 	// Guarded by core.mu.
 	queue           *commandQueue      // of the present session; nil: there is none

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -24,7 +25,13 @@ type Filter struct {
 	Wake func()
 	// Limit is how many notices are kept for a slow reader; 0: Limits.Notices of the host.
 	Limit int
+	// UID is the user that is charged for the unread notices beyond UnchargedNotices.
+	UID uint32
 }
+
+// UnchargedNotices is how many bytes of notices a subscription keeps even if its user gets no more
+// client memory. The caller of Subscribe charges the user for them.
+const UnchargedNotices = 48 << 10
 
 // Subscription is a stream of notices. A slow reader loses the oldest ones and then gets a notice with their number.
 type Subscription struct {
@@ -32,7 +39,9 @@ type Subscription struct {
 	filter Filter
 
 	mu     sync.Mutex
-	ring   []Notice // grows up to filter.Limit
+	ring   []*Notice // grows up to filter.Limit; subscriptions share the notices
+	bytes  int       // of the notices in ring
+	charge memory.Charge
 	start  int
 	count  int
 	lost   uint64
@@ -49,7 +58,7 @@ func (h *Host) Subscribe(f Filter) *Subscription {
 	if f.Limit <= 0 {
 		f.Limit = h.cfg.Limits.Notices
 	}
-	s := &Subscription{host: h, filter: f, ready: make(chan struct{})}
+	s := &Subscription{host: h, filter: f, charge: memory.Charge{UID: f.UID}, ready: make(chan struct{})}
 	n := &h.notifier
 	n.subsMu.Lock()
 	n.subs = append(slices.Clone(n.subs), s)
@@ -73,6 +82,7 @@ func (s *Subscription) Close() {
 	defer s.mu.Unlock()
 	if !s.closed {
 		s.closed = true
+		s.host.memory.Set(&s.charge, 0)
 		if s.count == 0 && s.lost == 0 {
 			s.wakeWaiters()
 		}
@@ -88,10 +98,10 @@ func (s *Subscription) Next() (n Notice, ok bool) {
 		n = Notice{Kind: NoticeOverflow, Count: s.lost, Time: s.host.wall()}
 		s.lost = 0
 	case s.count > 0:
-		n = s.ring[s.start]
-		s.ring[s.start] = Notice{}
-		s.start = (s.start + 1) % len(s.ring)
-		s.count--
+		n = *s.takeOldest()
+		if !s.closed {
+			s.host.memory.Set(&s.charge, s.chargedBytes())
+		}
 	default:
 		return Notice{}, false
 	}
@@ -157,15 +167,15 @@ func (s *Subscription) Wait(c *Call) error {
 	return nil
 }
 
-// offer adds a notice if the filter accepts it.
-func (s *Subscription) offer(n *Notice) {
-	if s.push(n) && s.filter.Wake != nil {
+// offer adds a notice if the filter accepts it. shared is its copy for all subscriptions to keep.
+func (s *Subscription) offer(n, shared *Notice) {
+	if s.push(n, shared) && s.filter.Wake != nil {
 		s.filter.Wake()
 	}
 }
 
 // push adds a notice if the filter accepts it, and reports whether the stream was empty before.
-func (s *Subscription) push(n *Notice) (first bool) {
+func (s *Subscription) push(n, shared *Notice) (first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed || !s.filter.accepts(n) {
@@ -176,21 +186,46 @@ func (s *Subscription) push(n *Notice) (first bool) {
 		return false
 	}
 	first = s.count == 0 && s.lost == 0
-	switch {
-	case s.count == s.filter.Limit:
-		s.start = (s.start + 1) % len(s.ring)
-		s.count--
-		s.lost++
-	case s.count == len(s.ring):
-		s.grow()
+	if seen.Kind != n.Kind {
+		shared = seen.copyToKeep()
 	}
-	s.ring[(s.start+s.count)%len(s.ring)] = seen
-	s.count++
+	s.keep(shared)
 	if first {
 		s.wakeWaiters()
 	}
 	return first
 }
+
+// keep adds a notice. It drops the oldest ones if there are too many, or if the user gets no memory
+// for them. The caller holds mu.
+func (s *Subscription) keep(n *Notice) {
+	switch {
+	case s.count == s.filter.Limit:
+		s.takeOldest()
+		s.lost++
+	case s.count == len(s.ring):
+		s.grow()
+	}
+	s.ring[(s.start+s.count)%len(s.ring)] = n
+	s.count++
+	s.bytes += n.Size()
+	for s.host.memory.TrySet(&s.charge, s.chargedBytes()) != nil {
+		s.takeOldest()
+		s.lost++
+	}
+}
+
+// takeOldest removes a notice from the ring. The caller holds mu.
+func (s *Subscription) takeOldest() *Notice {
+	n := s.ring[s.start]
+	s.ring[s.start] = nil
+	s.start = (s.start + 1) % len(s.ring)
+	s.count--
+	s.bytes -= n.Size()
+	return n
+}
+
+func (s *Subscription) chargedBytes() int { return max(s.bytes-UnchargedNotices, 0) }
 
 // wakeWaiters closes ready. The caller holds mu.
 func (s *Subscription) wakeWaiters() {
@@ -203,7 +238,7 @@ func (s *Subscription) wakeWaiters() {
 
 // grow doubles the ring.
 func (s *Subscription) grow() {
-	ring := make([]Notice, min(max(2*len(s.ring), 16), s.filter.Limit))
+	ring := make([]*Notice, min(max(2*len(s.ring), 16), s.filter.Limit))
 	for i := range s.count {
 		ring[i] = s.ring[(s.start+i)%len(s.ring)]
 	}

@@ -156,13 +156,9 @@ func (h *Host) ImportSubscription(f Filter, x SubscriptionHandover) *Subscriptio
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, n := range x.Notices {
-		if s.count == len(s.ring) {
-			s.grow()
-		}
-		s.ring[(s.start+s.count)%len(s.ring)] = n.Import()
-		s.count++
+		s.keep(new(n.Import()))
 	}
-	s.lost = x.Lost
+	s.lost += x.Lost
 	if s.count > 0 || s.lost > 0 {
 		s.wakeWaiters()
 	}

@@ -1,0 +1,90 @@
+// Package memory counts, by user, the memory that a daemon keeps for the programs of its host: open
+// files, uncommitted values, unread notices, listings and waiting requests. Locks and the tree have
+// limits of their own.
+//
+// The holder of such a thing asks the [Ledger] before it keeps more. If that is refused, the program
+// gets ENOMEM, or loses its oldest notices. The sizes are estimates from above.
+package memory
+
+import (
+	"errors"
+	"sync"
+
+	"github.com/lockfs/lockfs/lockd/quota"
+)
+
+// ErrLimit refuses memory beyond the limit of a user or of the host.
+var ErrLimit = errors.New("the daemon keeps no more for this user; close files, or raise --max-client-memory")
+
+// Ledger counts the client memory of one host. Any goroutine may use it, also under a mutex.
+type Ledger struct {
+	limit quota.Limit
+
+	mu    sync.Mutex
+	bytes quota.Counter
+}
+
+// Charge is the memory of one thing whose size changes. The mutex of that thing guards it. The
+// holder sets UID before the first use, and sets the charge to 0 when the thing ends.
+type Charge struct {
+	UID   uint32
+	bytes int
+}
+
+// NewLedger returns a ledger with a limit in bytes.
+func NewLedger(limit quota.Limit) *Ledger { return &Ledger{limit: limit} }
+
+// Limit returns the limit in bytes.
+func (l *Ledger) Limit() quota.Limit { return l.limit }
+
+// Take counts more bytes for a user, or returns ErrLimit and counts nothing. A negative number is
+// never refused.
+func (l *Ledger) Take(uid uint32, bytes int) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.bytes.Check(l.limit, uid, max(bytes, 0)) != nil {
+		return ErrLimit
+	}
+	l.bytes.Add(uid, bytes)
+	return nil
+}
+
+// Add counts bytes whatever the limit is: those that are kept already or, if negative, given back.
+func (l *Ledger) Add(uid uint32, bytes int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.bytes.Add(uid, bytes)
+}
+
+// TrySet is Take for the new size of a charge.
+func (l *Ledger) TrySet(c *Charge, bytes int) (err error) {
+	if bytes == c.bytes {
+		return nil
+	}
+	if err = l.Take(c.UID, bytes-c.bytes); err == nil {
+		c.bytes = bytes
+	}
+	return err
+}
+
+// Set is Add for the new size of a charge.
+func (l *Ledger) Set(c *Charge, bytes int) {
+	if bytes != c.bytes {
+		l.Add(c.UID, bytes-c.bytes)
+		c.bytes = bytes
+	}
+}
+
+// Total returns the bytes of all users.
+func (l *Ledger) Total() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.bytes.Total()
+}
+
+// ByUser returns the bytes of each user that has any.
+func (l *Ledger) ByUser() map[uint32]int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.bytes.ByUser()
+}
