@@ -43,7 +43,8 @@ func isUrgent(request []byte) bool {
 func isAnyRequest([]byte) bool { return true }
 
 // putAside adds a request to the backlog if the stage demands that, or if there is a backlog that must come before it.
-func (s *suspension) putAside(request []byte) bool {
+func (s *suspension) putAside(r Request) bool {
+	request := r.Bytes
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -52,7 +53,7 @@ func (s *suspension) putAside(request []byte) bool {
 	case s.stage == serveAll && len(s.backlog) == 0, s.stage == serveShort && !mayWaitLong(request):
 		return false
 	}
-	s.backlog = append(s.backlog, Request{Bytes: slices.Clone(request)})
+	s.backlog = append(s.backlog, Request{Bytes: slices.Clone(request), Interrupted: r.Interrupted})
 	return true
 }
 
@@ -91,11 +92,11 @@ func (s *suspension) takeRequest() (r Request, ok bool) {
 
 // serveSuspended handles a request that was read while the loop is suspended, or while it has a backlog. The results are those of
 // serveRequest.
-func (l *Loop) serveSuspended(request []byte) (holdsRole bool) {
+func (l *Loop) serveSuspended(r Request) (holdsRole bool) {
 	s := &l.suspension
-	if !s.putAside(request) {
-		stops := s.isStopper(request)
-		if !l.serveRequest(request) {
+	if !s.putAside(r) {
+		stops := s.isStopper(r.Bytes)
+		if !l.serveRequest(r) {
 			return false
 		}
 		if stops {
@@ -127,10 +128,8 @@ func (l *Loop) serveBacklog() (holdsRole bool) {
 		if !ok {
 			break
 		}
-		if r.Interrupted {
-			l.parked.noteInterrupted(header(r.Bytes).Unique)
-		}
-		if !l.serveRequest((*l.frames.in)[:copy(*l.frames.in, r.Bytes)]) {
+		r.Bytes = (*l.frames.in)[:copy(*l.frames.in, r.Bytes)]
+		if !l.serveRequest(r) {
 			return false
 		}
 	}

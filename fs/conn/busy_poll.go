@@ -52,7 +52,7 @@ func (p *busyPoll) notePark() { p.thread = 0 }
 // read reads a request. It returns the results of read(2).
 func (p *busyPoll) read(fd int, buf []byte) (int, error) {
 	if p.shouldPoll() {
-		n, err := p.poll(fd, buf)
+		n, err := p.poll(fd, buf, pollTime)
 		if err != unix.EAGAIN {
 			p.penalty = 0
 			return n, err
@@ -65,9 +65,14 @@ func (p *busyPoll) read(fd int, buf []byte) (int, error) {
 	return unix.Read(fd, buf)
 }
 
+// isSoleClient reports whether a thread counts as the only client.
+func (p *busyPoll) isSoleClient(thread uint32) bool {
+	return thread != 0 && thread == p.thread && p.streak >= soleClientStreak
+}
+
 // shouldPoll decides whether to poll before the reader sleeps. It counts down the polls to be skipped.
 func (p *busyPoll) shouldPoll() bool {
-	isSoleClient := p.thread != 0 && p.streak >= soleClientStreak
+	isSoleClient := p.isSoleClient(p.thread)
 	if isSoleClient && p.skip > 0 {
 		p.skip--
 		return false
@@ -81,8 +86,8 @@ func (p *busyPoll) notePollFailed() {
 	p.skip = p.penalty
 }
 
-// poll reads a request that comes within pollTime, else it returns EAGAIN. Its system calls never sleep, so they are raw.
-func (p *busyPoll) poll(fd int, buf []byte) (int, error) {
+// poll reads a request that comes within a time, else it returns EAGAIN. Its system calls never sleep, so they are raw.
+func (p *busyPoll) poll(fd int, buf []byte, limit time.Duration) (int, error) {
 	if err := p.setNonBlocking(fd, true); err != nil {
 		return 0, err
 	}
@@ -91,7 +96,7 @@ func (p *busyPoll) poll(fd int, buf []byte) (int, error) {
 		if errno == 0 {
 			return int(n), nil
 		}
-		if errno != unix.EAGAIN || time.Since(begin) > pollTime {
+		if errno != unix.EAGAIN || time.Since(begin) >= limit {
 			return 0, errno
 		}
 	}

@@ -50,7 +50,7 @@ func TestBusyPollSetsTheMode(t *testing.T) {
 	defer unix.Close(pipe[1])
 	p := busyPoll{thread: 7, penalty: 5}
 	buf := make([]byte, 8)
-	if n, err := p.poll(pipe[0], buf); err != unix.EAGAIN {
+	if n, err := p.poll(pipe[0], buf, pollTime); err != unix.EAGAIN {
 		t.Errorf("an empty pipe: %d, %v, want EAGAIN", n, err)
 	}
 	for _, isSoleClient := range []bool{true, false, true} {

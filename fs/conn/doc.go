@@ -22,6 +22,11 @@
 // this: close(2) does not wait for it, and a try-lock right after a close must not find the lock that was closed. So a handler of RELEASE
 // must not park. Handlers of LOOKUP and GETATTR get a nil cancel channel and must not wait either.
 //
+// # Users take turns
+//
+// If requests of several users wait, the reader begins one of each user in turn (fairQueue). So a request may overtake an earlier one of
+// another user, but never a RELEASE.
+//
 // # Waiting for invalidations
 //
 // Some invalidations block in the kernel: INVAL_ENTRY while the kernel holds the directory's lock for a request of this mount, INVAL_INODE

@@ -12,6 +12,7 @@ type frame struct {
 	in, out      [1][]byte     // the request; room for the reply
 	cancel       chan struct{} // for a request that a directHandler answers
 	interrupted  bool          // cancel is closed; guarded by parkedRequests.mu
+	isOverLimit  bool          // its user got no memory for it when it parked
 
 	largeIn, largeOut bool    // in, out are in the large buffers of the reading role
 	keptIn, keptOut   *[]byte // these buffers, after the request has parked
@@ -19,6 +20,21 @@ type frame struct {
 	_        [0]uint64 // aligns smallIn and smallOut
 	smallIn  [768]byte
 	smallOut [1024]byte
+}
+
+// parkedBytes is the memory of a parked request without large buffers: its frame, the stack of its
+// goroutine, and what its handler has allocated.
+const parkedBytes = 12 << 10
+
+// size returns the memory of a request that has parked.
+func (f *frame) size() int {
+	size := parkedBytes
+	for _, b := range [...]*[]byte{f.keptIn, f.keptOut} {
+		if b != nil {
+			size += len(*b)
+		}
+	}
+	return size
 }
 
 // framePool provides the frames and the large buffers.
@@ -75,6 +91,6 @@ func (p *framePool) put(f *frame) {
 	}
 	f.in[0], f.out[0], f.keptIn, f.keptOut = nil, nil, nil, nil
 	f.largeIn, f.largeOut = false, false
-	f.cancel, f.interrupted = nil, false
+	f.cancel, f.interrupted, f.isOverLimit = nil, false, false
 	p.frames.Put(f)
 }

@@ -29,8 +29,16 @@ type idleWait struct {
 // SetIdle notes that the handler of a request begins or ends to be idle. An idle handler waits for something that may take for ever, such as
 // the release of a lock, and has changed nothing: its request can be done again from the beginning. Any goroutine may call SetIdle, also
 // under a mutex. When the handler itself goes on it calls Park.
+//
+// An idle request for which its user got no memory is cancelled, and fails with ENOMEM.
 func (l *Loop) SetIdle(unique uint64, idle bool) {
-	p := &l.parked
+	if isOverLimit := l.parked.setIdle(unique, idle); idle && isOverLimit {
+		l.parked.cancel(unique)
+	}
+}
+
+// setIdle reports whether the request has parked and is beyond the limit of its user.
+func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	wait, wasIdle := p.idle[unique]
@@ -45,6 +53,8 @@ func (l *Loop) SetIdle(unique uint64, idle bool) {
 	default:
 		delete(p.idle, unique)
 	}
+	f := p.byUnique[unique]
+	return f != nil && f.isOverLimit
 }
 
 // awaitResume holds back a handler that was idle while the loop is suspended. After Abandon it ends the goroutine.

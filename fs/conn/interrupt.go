@@ -20,7 +20,7 @@ func (l *Loop) answerInterrupt(request, out []byte) []byte {
 	if len(request) < interruptSize {
 		return errorReply(out, fuse.EIO, unique)
 	}
-	if l.parked.cancel(native.Uint64(request[inHeaderSize:])) {
+	if target := native.Uint64(request[inHeaderSize:]); l.parked.cancel(target) || l.role.queue.interrupt(target) {
 		return errorReply(out, fuse.OK, unique)
 	}
 	l.interruptRetries.Add(1)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"runtime"
 	"slices"
 	"sync"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/lockfs/lockfs/fs/fusemount"
 	"github.com/lockfs/lockfs/fs/invalidation"
+	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/quota"
 )
 
 // Options are the options of a Loop. The zero value works.
@@ -25,9 +28,13 @@ type Options struct {
 	// invalidated, even if the attributes expired long ago.
 	ExplicitDataCache bool
 
-	// ReplaceUser may change the user and group of a request before it is handled. nil: all stay as they are. A request that is handled by
-	// the next daemon comes there once more.
+	// ReplaceUser may change the user and group of a request before it is handled. nil: all stay as they are. It may be called several times
+	// for one request, also by the next daemon.
 	ReplaceUser func(*fuse.InHeader)
+
+	// Memory is charged for the requests that wait. A request that is beyond the limit of its user fails
+	// with ENOMEM as soon as it is idle: see [Loop.SetIdle]. nil: there is no limit.
+	Memory *memory.Ledger
 
 	settingsDir string // for tests; "": defaultSettingsDir
 }
@@ -84,14 +91,17 @@ func newLoop(fd, maxWrite int, fs fuse.RawFileSystem, poller Poller, o Options) 
 	if o.settingsDir == "" {
 		o.settingsDir = defaultSettingsDir
 	}
+	if o.Memory == nil {
+		o.Memory = memory.NewLedger(quota.Limit{Total: math.MaxInt})
+	}
 	server := fuse.NewProtocolServer(fs, protocolOptions(o, maxWrite))
 	l := &Loop{
 		fs:          fs,
 		server:      server,
 		poller:      poller,
 		replaceUser: o.ReplaceUser,
-		role:        readingRole{handover: make(chan struct{}), ended: make(chan struct{})},
-		parked:      parkedRequests{server: server, byUnique: make(map[uint64]*frame), idleRequests: idleRequests{idle: make(map[uint64]idleWait)}},
+		role:        readingRole{handover: make(chan struct{}), ended: make(chan struct{}), queue: newFairQueue(o.Memory)},
+		parked:      parkedRequests{server: server, memory: o.Memory, byUnique: make(map[uint64]*frame), idleRequests: idleRequests{idle: make(map[uint64]idleWait)}},
 		handshake:   handshake{settingsDir: o.settingsDir},
 		ready:       make(chan struct{}),
 		done:        make(chan struct{}),
@@ -126,6 +136,9 @@ func (l *Loop) Serve() error {
 	l.goroutines.Add(1)
 	go l.runReader() // not by this goroutine: Abandon ends those of readers and handlers
 	l.goroutines.Wait()
+	for !l.role.queue.isEmpty() { // gives their memory back
+		l.role.queue.take()
+	}
 	l.invalidations.Close()
 	if l.directories != nil {
 		l.directories.close()
@@ -144,23 +157,22 @@ func (l *Loop) readRequests() (parked bool) {
 		return true
 	}
 	for {
-		n, err := l.role.busyPoll.read(l.device.fd, *l.frames.in)
+		r, err := l.nextRequest()
 		switch err {
 		case nil:
 			if l.closing.Load() {
 				close(l.role.ended)
 				return false
 			}
-			if n < inHeaderSize {
-				l.logger.Error("read a request that is too short", "bytes", n)
+			if len(r.Bytes) < inHeaderSize {
+				l.logger.Error("read a request that is too short", "bytes", len(r.Bytes))
 				continue
 			}
-			request := (*l.frames.in)[:n]
 			if l.suspension.isOn.Load() {
-				if !l.serveSuspended(request) {
+				if !l.serveSuspended(r) {
 					return true
 				}
-			} else if !l.serveRequest(request) {
+			} else if !l.serveRequest(r) {
 				return true
 			}
 		case unix.EINTR, unix.EAGAIN, unix.ENOENT: // ENOENT: the request was withdrawn while it was being read
@@ -179,8 +191,11 @@ func (l *Loop) readRequests() (parked bool) {
 }
 
 // serveRequest answers one request. It returns false if the handler has parked, so that this goroutine does not hold the reading role.
-func (l *Loop) serveRequest(request []byte) (holdsRole bool) {
-	f := l.beginRequest(request)
+func (l *Loop) serveRequest(r Request) (holdsRole bool) {
+	if r.Interrupted {
+		l.parked.noteInterrupted(header(r.Bytes).Unique)
+	}
+	f := l.beginRequest(r.Bytes)
 	reply := l.handleRequest(f)
 	holdsRole = l.role.current.CompareAndSwap(f.unique, 0)
 	opcode := f.opcode
@@ -200,6 +215,9 @@ func (l *Loop) serveRequest(request []byte) (holdsRole bool) {
 func (l *Loop) writeParkedReply(f *frame, reply []byte) {
 	l.parked.count.Add(-1)
 	l.awaitResume(f.unique)
+	if f.isOverLimit {
+		replaceInterruption(f, reply)
+	}
 	l.writeReply(f, reply)
 	l.parked.remove(f)
 }

@@ -5,11 +5,15 @@ import (
 	"sync/atomic"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/memory"
 )
 
 // parkedRequests are the requests whose handlers have given up the reading role, so that they may wait.
 type parkedRequests struct {
 	server *fuse.ProtocolServer // has the cancel channels of the requests that it answers
+	memory *memory.Ledger
 	count  atomic.Int64
 
 	mu        sync.Mutex
@@ -49,17 +53,37 @@ func (l *Loop) Park(unique uint64) {
 // ParkedCount returns how many requests have parked and are not answered yet.
 func (l *Loop) ParkedCount() int { return int(l.parked.count.Load()) }
 
-// add reports whether the caller must cancel the request: the connection ends, or the request was interrupted before.
+// add reports whether the caller must cancel the request: the connection ends, the request was interrupted before, or it is
+// idle and beyond the limit of its user.
 func (p *parkedRequests) add(f *frame) (mustCancel bool) {
 	p.count.Add(1)
+	uid := header(f.in[0]).Uid
+	if f.isOverLimit = p.memory.Take(uid, f.size()) != nil; f.isOverLimit {
+		p.memory.Add(uid, f.size()) // a request that is not idle ends soon, and must not be cut short
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.byUnique[f.unique] = f
-	return f.unique == p.nextInterrupted || p.cancelNew
+	_, isIdle := p.idle[f.unique]
+	return f.unique == p.nextInterrupted || p.cancelNew || isIdle && f.isOverLimit
+}
+
+// replaceInterruption turns EINTR into ENOMEM in the reply to a request that was cancelled for lack
+// of memory. The reply to an IOCTL may have the error behind its header.
+func replaceInterruption(f *frame, reply []byte) {
+	at := 4
+	if f.opcode == opIoctl && len(reply) > outHeaderSize {
+		at = outHeaderSize
+	}
+	if len(reply) >= at+4 && -native.Uint32(reply[at:]) == uint32(unix.EINTR) {
+		errno := uint32(unix.ENOMEM)
+		native.PutUint32(reply[at:], -errno)
+	}
 }
 
 // remove follows the reply to a parked request.
 func (p *parkedRequests) remove(f *frame) {
+	p.memory.Add(header(f.in[0]).Uid, -f.size())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.byUnique, f.unique)

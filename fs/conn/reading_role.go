@@ -15,6 +15,7 @@ type readingRole struct {
 
 	// These belong to the holder.
 	busyPoll busyPoll
+	queue    fairQueue
 	frame    *frame // of the current request
 	err      error  // why the reading has ended
 }

@@ -45,7 +45,7 @@ var mayImport = map[string][]string{
 	"fs/thread":       {},
 	"fs/fusemount":    {"fs/thread", "fs/fusectl", "fs/mountinfo"},
 	"fs/invalidation": {"fs/pause"},
-	"fs/conn":         {"fs/fusemount", "fs/invalidation", "fs/thread", "lockd/memory"},
+	"fs/conn":         {"fs/fusemount", "fs/invalidation", "fs/thread", "lockd/memory", "lockd/quota"},
 	"fs/inotify":      {"fs/pause", "fs/thread"},
 	"fs/ioc":          {"fs/mountinfo"},
 	"fs/lockfile":     {"fs/ioc", "fs/mountinfo"},
