@@ -16,8 +16,8 @@ import (
 )
 
 // Queue writes the invalidations of one mount in the order in which they were queued, from a goroutine of its own. Queueing never blocks,
-// so it may be done under a mutex and by the goroutine that applies the log. The queue has no limit, but holds at most one invalidation for
-// each inode and each name: a later one is merged into it.
+// so it may be done under a mutex and by the goroutine that applies the log. The queue holds at most one invalidation for each inode and
+// each name: a later one is merged into it. Only those of names can block for long, and they have a limit: see [MaxEntries].
 //
 // Each invalidation carries the index of the log entry that caused it, or 0. Wait waits until all those up to an index have been written.
 type Queue struct {
@@ -31,6 +31,7 @@ type Queue struct {
 	bySubject    map[subject]*Invalidation // the invalidations in queue, without the batch that is being written
 	waiters      []waiter
 	closed       bool
+	entryCount   int             // invalidations of names in queue
 	unwritten    []*Invalidation // the part of the batch whose write has not begun
 
 	gate pause.Gate    // passed before each write
@@ -41,6 +42,10 @@ type Queue struct {
 
 // noIndex stands for the lowest index of no invalidations.
 const noIndex = math.MaxUint64
+
+// MaxEntries is how many invalidations of names may be queued. Further ones are dropped: the queue is seconds behind then, and the kernel
+// looks such a name up again when its time is over.
+const MaxEntries = 1 << 16
 
 // Kind says what an invalidation drops.
 type Kind uint8
@@ -163,6 +168,12 @@ func (q *Queue) add(v *Invalidation) {
 	if queued := q.bySubject[v.subject]; queued != nil {
 		queued.merge(v)
 	} else {
+		if v.Kind == Entry {
+			if q.entryCount == MaxEntries {
+				return
+			}
+			q.entryCount++
+		}
 		q.bySubject[v.subject] = v
 		q.queue = append(q.queue, v)
 	}
@@ -227,7 +238,7 @@ func (q *Queue) takeBatch() []*Invalidation {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	batch := q.queue
-	q.queue, q.unwritten, q.lowestQueued = nil, batch, noIndex
+	q.queue, q.unwritten, q.lowestQueued, q.entryCount = nil, batch, noIndex, 0
 	clear(q.bySubject)
 	lowest := uint64(noIndex)
 	for i := len(batch) - 1; i >= 0; i-- {
