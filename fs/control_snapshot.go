@@ -3,6 +3,7 @@ package fs
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"syscall"
@@ -13,7 +14,10 @@ import (
 const (
 	maxSnapshotReaders = 2         // descriptors of .lockfs/snapshot that a mount has at once: each keeps a whole state in memory
 	snapshotBuffer     = 256 << 10 // bytes of a snapshot that are written before a reader asks for them
+	maxHandedOver      = 64 << 20  // bytes of a snapshot that are kept in memory for the next daemon
 )
+
+var errLargeSnapshot = errors.New("a large snapshot is being read; try again when it is saved")
 
 // snapshotFile is .lockfs/snapshot: the whole state of the cluster, as a file that `lockfs snapshot restore` takes.
 type snapshotFile struct{ privateFile }
@@ -98,13 +102,18 @@ func (s *snapshotStream) read(c *lockd.Call, off uint64, buf []byte) (int, sysca
 
 // buffer reads the rest of the snapshot into memory, so that the next daemon can continue the stream. No program reads meanwhile.
 func (s *snapshotStream) buffer(ctx context.Context) error {
+	if len(s.rest) > maxHandedOver {
+		return errLargeSnapshot
+	}
 	for {
 		select {
 		case piece, ok := <-s.pieces:
 			if !ok {
 				return nil
 			}
-			s.rest = append(s.rest, piece...)
+			if s.rest = append(s.rest, piece...); len(s.rest) > maxHandedOver {
+				return errLargeSnapshot
+			}
 		case <-ctx.Done():
 			return fmt.Errorf("a snapshot is being read: %w", context.Cause(ctx))
 		}

@@ -17,9 +17,19 @@ const defaultGCPercent = 100
 // minGCPercent is the room of a large heap. Every host has the whole state, so memory counts for more than the time of the collections.
 const minGCPercent = 50
 
+// maxHeapRoom is the room of a still larger heap, but at least leastGCPercent of it. Such a heap is mostly values, which the collector need
+// not read.
+const (
+	maxHeapRoom    = 256 << 20
+	leastGCPercent = 15
+)
+
 // gcPercent returns the percentage by which a live heap may grow. A quarter of the heap is taken off heapRoom, so that the first locks of a
 // daemon use up room that it has anyway.
 func gcPercent(live uint64) int {
+	if live > maxHeapRoom*100/minGCPercent {
+		return max(leastGCPercent, int(maxHeapRoom*100/live))
+	}
 	return max(minGCPercent, int(heapRoom*100/max(live, heapRoom/16))-25)
 }
 
