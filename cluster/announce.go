@@ -2,12 +2,14 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -51,6 +53,7 @@ func (n *Node) announce() {
 			wait = min(pause, storage.InitPollInterval)
 		}
 		if n.requestAdmission(ctx) {
+			n.refusal.Store(nil)
 			n.noteAnnounced()
 			pause = minAnnouncePause
 			n.awaitReannouncement(ctx)
@@ -148,6 +151,9 @@ func (n *Node) stopIfRefused(o admitOutcome) bool {
 	case wire.IsRefusal(o.err, wire.SameHost) && !n.wasAnnounced(): // the host that was there first continues
 		n.fail(&kindError{ErrRefused, notAdmitted + fmt.Sprintf(copied, o.address)})
 	default:
+		if refused, ok := errors.AsType[*wire.Refused](o.err); ok && refused.Code != wire.Starting && refused.Code != wire.Itself {
+			n.noteRefusal(refused.Error())
+		}
 		return false
 	}
 	return true
@@ -186,9 +192,9 @@ func (n *Node) admissionTargets() (cluster string, addresses []string) {
 		case cluster == "":
 			cluster = m.Cluster
 		case cluster != m.Cluster:
-			n.rateLog.Warn("two clusters",
-				"--join names hosts of two clusters, so this host cannot tell which one to join; name hosts of one cluster only",
-				"one", cluster, "other", m.Cluster, "host", m.Name)
+			const text = "--join names hosts of two clusters, so this host cannot tell which one to join; name hosts of one cluster only"
+			n.rateLog.Warn("two clusters", text, "one", cluster, "other", m.Cluster, "host", m.Name)
+			n.noteRefusal(text)
 			return "", nil
 		}
 		addresses = append(addresses, m.Address)
@@ -218,7 +224,7 @@ func (n *Node) sendAdmitRequest(ctx context.Context, address, cluster string, re
 	return answer, err
 }
 
-// notAdmitted begins the message of a host that stops because the cluster refuses it for good.
+// notAdmitted begins the message of a host that the cluster refuses.
 const notAdmitted = "the cluster refuses this host: "
 
 // handleAdmitAnswer handles the leader's answer and reports whether the leader has agreed.
@@ -233,6 +239,7 @@ func (n *Node) handleAdmitAnswer(a *clusterpb.AdmitAnswer) bool {
 		return false
 	case clusterpb.ErrorKind_NAME_TAKEN:
 		n.rateLog.Warn("admit", "the cluster refuses this host", "reason", text)
+		n.noteRefusal(notAdmitted + text)
 		return false
 	}
 	if a.GetError() != nil {
@@ -326,7 +333,7 @@ func (n *Node) gossipMember() gossip.Member {
 // printable replaces what a terminal would interpret in a text of another host, and cuts it to 1024 bytes.
 func printable(s string) string {
 	return strings.Map(func(r rune) rune {
-		if r < ' ' || r == 0x7f || r >= 0x80 && r < 0xa0 {
+		if !unicode.IsPrint(r) {
 			return '?'
 		}
 		return r

@@ -34,6 +34,9 @@ type Config struct {
 	Advertise string
 	// TLS, if not nil, returns the configuration for each connection between hosts: see wire.Config.
 	TLS func() *tls.Config
+	// OwnUserOnly makes this host talk by TCP only to processes of its own user and of root. It is the protection of a host without TLS.
+	// Gossip with a key does without it.
+	OwnUserOnly bool
 	// Gossip is the address, UDP and TCP, that serf listens on; port 0 means any free port. Other hosts reach it under the host of
 	// Advertise. Empty: this host takes no part in gossip.
 	Gossip string

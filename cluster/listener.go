@@ -89,6 +89,7 @@ func (c Config) listenGossip(l *listenPort) (*gossip.Gossip, error) {
 	}
 	g, err := gossip.Listen(gossip.Config{
 		Bind: c.Gossip, Advertise: ip, Key: c.GossipKey, Logger: c.Logger, Fast: c.fastGossip, Transport: c.gossipTransport,
+		OwnUserOnly: c.OwnUserOnly && c.GossipKey == nil,
 	})
 	if err != nil {
 		return nil, listenError(c.Gossip, "--gossip", err)

@@ -59,13 +59,13 @@ func isRemoteAddress(address string) bool {
 	return ip != nil && !ip.IsLoopback()
 }
 
-// checkCredentials connects to other hosts with the TLS settings of c. It returns an error if a
+// checkCredentials connects to other hosts with the TLS settings of c, and as this user. It returns an error if a
 // host refuses these settings and none accepts them.
 func checkCredentials(ctx context.Context, c Config, addresses []string) error {
 	self := wire.Identity{Host: storage.NewID()} // a guest, like a host that asks to join
 	port, err := wire.New(wire.Config{
 		Listener: closedListener{}, TLS: c.TLS, Self: func() wire.Identity { return self },
-		Dial: c.dial, Logger: slog.New(slog.DiscardHandler),
+		OwnUserOnly: c.OwnUserOnly, Dial: c.dial, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return err
@@ -85,6 +85,8 @@ func checkCredentials(ctx context.Context, c Config, addresses []string) error {
 			return nil
 		case wire.IsRefusal(err, wire.Certificate), wire.IsRefusal(err, wire.NeedTLS), wire.IsRefusal(err, wire.NoTLS):
 			refused = &kindError{ErrRefused, "no other host accepts the TLS settings: " + err.Error()}
+		case wire.IsRefusal(err, wire.OtherUser):
+			refused = &kindError{ErrRefused, "this host could talk to no other: " + err.Error()}
 		}
 	}
 	return refused

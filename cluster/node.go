@@ -59,9 +59,10 @@ type Node struct {
 	peers        atomic.Pointer[[]string] // gossip addresses of other hosts, as on disk
 	memberChange chan struct{}            // capacity 1: has a value during a change of the members
 	creation     creationClaim
-	isLeaving    atomic.Bool // Leave was called
-	hasLeft      atomic.Bool // this host is no longer a member
-	handsOver    atomic.Bool // the next run of this host continues at once
+	refusal      atomic.Pointer[lastRefusal] // nil since this host was admitted
+	isLeaving    atomic.Bool                 // Leave was called
+	hasLeft      atomic.Bool                 // this host is no longer a member
+	handsOver    atomic.Bool                 // the next run of this host continues at once
 
 	// Relays.
 	relaying         relayState

@@ -98,7 +98,7 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 	}
 	n.port, err = wire.New(wire.Config{
 		Listener: listener.Listener, Advertise: listener.advertise, TLS: c.TLS, Self: n.wireIdentity, Removed: n.isRemoved,
-		Dial: c.dial, Logger: c.Logger,
+		OwnUserOnly: c.OwnUserOnly, Dial: c.dial, Logger: c.Logger,
 	})
 	return n, err
 }

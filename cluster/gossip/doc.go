@@ -9,6 +9,6 @@
 // The gossip of two clusters never merges: a host ignores members of another cluster. A host that is not in a cluster yet sees the members
 // of all clusters.
 //
-// Without a key, any program that reaches the port is trusted. This is safe for the cluster, because the connections between hosts check
-// the identity of the other side (package wire).
+// Without a key, any program that reaches the port by UDP is believed; Config.OwnUserOnly closes TCP to other users. This is safe for the
+// cluster, because the connections between hosts check the other side themselves (package wire).
 package gossip

@@ -26,6 +26,9 @@ type Config struct {
 	Logger    *slog.Logger // nil: slog.Default()
 	Fast      bool         // for tests: detect failures within a second or two
 
+	// OwnUserOnly refuses every TCP connection, accepted or dialed, whose other end is not a process of this user or of root.
+	OwnUserOnly bool
+
 	// Transport, if not nil, is a simulated network, in which this host has the address Bind.
 	Transport memberlist.Transport
 }
@@ -54,6 +57,8 @@ type Gossip struct {
 	port      int
 
 	self          atomic.Pointer[Member]
+	joinError     atomic.Pointer[string] // see JoinError
+	lastAttempt   atomic.Pointer[joinAttempt]
 	changed       chan struct{} // capacity 1
 	events        chan serf.Event
 	stop          chan struct{}
@@ -106,6 +111,9 @@ func Listen(c Config) (*Gossip, error) {
 		return nil, bindError(ip.IP, int(number), err)
 	}
 	g.transport, g.port = transport, transport.GetAutoBindPort()
+	if c.OwnUserOnly {
+		g.transport = newOwnUserTransport(transport, g.ratelog)
+	}
 	return g, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/serf/serf"
@@ -16,14 +17,22 @@ const (
 	maxJoinPause = 10 * time.Second
 )
 
+// JoinError returns why a host that answers at a join address cannot be joined, and what to do. It
+// is empty if the last round of attempts met no such host. Parts of it may come from that host.
+func (g *Gossip) JoinError() string {
+	if text := g.joinError.Load(); text != nil {
+		return *text
+	}
+	return ""
+}
+
 // keepJoined joins the gossip of the hosts at the join addresses, as long as one of these addresses belongs to no living member.
 func (g *Gossip) keepJoined() {
 	pause := minJoinPause
 	for {
-		if missing := g.missingAddresses(); len(missing) > 0 {
-			g.tryJoin(missing)
-			pause = min(2*pause, maxJoinPause)
-		} else {
+		missing := g.missingAddresses()
+		g.tryJoin(missing)
+		if pause = min(2*pause, maxJoinPause); len(missing) == 0 {
 			pause = maxJoinPause
 		}
 		select {
@@ -34,28 +43,60 @@ func (g *Gossip) keepJoined() {
 	}
 }
 
-// tryJoin joins at each of the addresses. It may wait long for a host that does not answer, so it checks for the end of the Gossip in
-// between.
+// tryJoin joins at each of the addresses, and sets joinError. It may wait long for a host that does not answer, so it checks for the end
+// of the Gossip in between.
 func (g *Gossip) tryJoin(addresses []string) {
+	var joinError *string
 	for _, address := range addresses {
 		select {
 		case <-g.stop:
 			return
 		default:
 		}
-		g.joining <- struct{}{}
-		_, err := g.serf.Join([]string{address}, true)
-		<-g.joining
-		switch {
-		case err == nil:
-		case strings.Contains(err.Error(), errOtherCluster.Error()): // memberlist does not wrap the error
-			g.ratelog.Warn("foreign",
-				"a host to join is of another cluster, and two clusters never merge: to join that one, start this host with --reset",
-				"at", address, "own", g.self.Load().Cluster)
-		default:
-			g.log.Debug("gossip: cannot join", "at", address, "err", err)
+		err := g.join(address)
+		if err == nil {
+			continue
+		}
+		g.log.Debug("gossip: cannot join", "at", address, "err", err)
+		if text := explainJoinError(address, err); text != "" && joinError == nil {
+			joinError = &text
+			g.joinError.Store(joinError)
+			g.ratelog.Warn("join", text, "own", g.self.Load().Cluster)
 		}
 	}
+	g.joinError.Store(joinError)
+}
+
+// A joinAttempt is a join that is under way.
+type joinAttempt struct {
+	address   string
+	isForeign atomic.Bool // NotifyMerge has refused the member at address
+}
+
+// join joins the gossip of the host at an address. Serf reports no error for a host of another
+// cluster that knows a host without a cluster; it only leaves the other cluster's members out.
+func (g *Gossip) join(address string) error {
+	g.joining <- struct{}{}
+	defer func() { <-g.joining }()
+	attempt := &joinAttempt{address: address}
+	g.lastAttempt.Store(attempt)
+	_, err := g.serf.Join([]string{address}, true)
+	if err == nil && attempt.isForeign.Load() {
+		return errOtherCluster
+	}
+	return err
+}
+
+// explainJoinError returns the text for JoinError, or "" for an error that may pass by itself. memberlist wraps no errors.
+func explainJoinError(address string, err error) string {
+	if strings.Contains(err.Error(), errOtherCluster.Error()) {
+		return "the host at " + address + " is of another cluster, and two clusters never merge: each grants the same locks by itself; " +
+			"start the host that is in the wrong cluster with --reset and --join, or remove that address from --join"
+	}
+	if _, reason, isRefused := strings.Cut(err.Error(), refusedPrefix); isRefused {
+		return "cannot join the host at " + address + ": " + strings.TrimSpace(reason)
+	}
+	return ""
 }
 
 // missingAddresses returns the join addresses that belong to no living member, as IP addresses.

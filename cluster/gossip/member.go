@@ -103,5 +103,8 @@ func (g *Gossip) NotifyMerge(members []*serf.Member) error {
 			return nil
 		}
 	}
+	if attempt := g.lastAttempt.Load(); attempt != nil && attempt.address == memberOf(*members[0]).Gossip {
+		attempt.isForeign.Store(true)
+	}
 	return errOtherCluster
 }

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/lockfs/lockfs/cluster/peeruser"
 )
 
 // listener is a net.Listener for the accepted connections of one purpose.
@@ -68,12 +70,19 @@ func (p *Port) acceptConnections() {
 		}
 		pause = 0
 		ip := ipOf(c.RemoteAddr())
+		var userErr error
+		if p.config.OwnUserOnly {
+			userErr = peeruser.CheckAccepted(c)
+		}
+		if userErr != nil {
+			ip = netip.Addr{} // on loopback a stranger can choose its address, so all strangers share the limit of one
+		}
 		if !p.addPending(c, ip) {
 			p.log.Warn("pending "+ip.String(), "closed a connection: too many others are still in their handshake", "from", c.RemoteAddr())
 			_ = c.Close()
 			continue
 		}
-		p.work.Go(func() { p.acceptConnection(c) })
+		p.work.Go(func() { p.acceptConnection(c, userErr) })
 	}
 }
 
@@ -86,13 +95,20 @@ func ipOf(a net.Addr) netip.Addr {
 	return ap.Addr().Unmap()
 }
 
-// acceptConnection makes the handshake with a dialer and passes the connection to the listener of its purpose.
-func (p *Port) acceptConnection(raw net.Conn) {
+// acceptConnection makes the handshake with a dialer and passes the connection to the listener of its purpose. userErr is
+// the result of the check of the dialer's user.
+func (p *Port) acceptConnection(raw net.Conn, userErr error) {
 	ctx, cancel := context.WithTimeout(p.stop, p.config.handshakeTimeout)
 	defer cancel()
 	deadline, _ := ctx.Deadline()
 	_ = raw.SetDeadline(deadline) // fails only if the connection is closed
-	c, err := p.handshake(ctx, raw)
+	var c *Conn
+	var err error
+	if userErr != nil {
+		err = refuseUser(raw, userErr)
+	} else {
+		c, err = p.handshake(ctx, raw)
+	}
 	p.removePending(raw)
 	if err != nil {
 		_ = raw.Close()
@@ -193,6 +209,19 @@ func (p *Port) refuse(c net.Conn, code Code, pre preface, self Identity) error {
 	return &Refused{Code: code, Address: c.RemoteAddr().String(), Peer: pre.from, Text: acceptorText}
 }
 
+// refuseUser tells a stranger why this host refuses it, and nothing else. It returns the error for this host's log.
+func refuseUser(c net.Conn, userErr error) error {
+	stranger, ok := errors.AsType[*peeruser.Stranger](userErr)
+	if !ok {
+		return userErr
+	}
+	_, _ = readPreface(c) // the dialer sends it once it has checked the user of this end, which must be open until then
+	if _, err := c.Write(answer{version: Version, code: OtherUser, text: stranger.Answer()}.encode()); err == nil {
+		awaitHangup(c)
+	}
+	return &Refused{Code: OtherUser, Address: c.RemoteAddr().String(), Text: stranger.Error()}
+}
+
 // awaitHangup gives the other side time to read what was written, before the caller closes the connection. To close a connection with
 // unread data resets it, and what was sent is then lost.
 func awaitHangup(c net.Conn) {
@@ -207,7 +236,7 @@ func awaitHangup(c net.Conn) {
 func (p *Port) logFailure(c net.Conn, err error) {
 	var r *Refused
 	switch {
-	case p.stop.Err() != nil || errors.Is(err, io.EOF) || IsRefusal(err, Starting):
+	case p.stop.Err() != nil || errors.Is(err, io.EOF) || errors.Is(err, peeruser.ErrClosed) || IsRefusal(err, Starting):
 	case errors.As(err, &r):
 		p.log.Warn(r.Code.String()+" "+ipOf(c.RemoteAddr()).String()+r.Peer.Host, "a connection is refused: "+r.Text,
 			"from", r.Address, "host", idOrNone(r.Peer.Host), "cluster", idOrNone(r.Peer.Cluster))

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cluster/peeruser"
 )
 
 // dialTimeout bounds the time to make a connection. It is short, so that a host that comes back is found again soon.
@@ -48,6 +50,9 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 			_ = raw.Close()
 		}
 	}()
+	if err := p.checkAcceptorUser(ctx, raw, address); err != nil {
+		return nil, err
+	}
 	setUserTimeout(raw)
 	conn := raw
 	if purpose.needsMembers() {
@@ -85,6 +90,21 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 		return nil, fmt.Errorf("connect to %s: %w", address, net.ErrClosed)
 	}
 	return c, nil
+}
+
+// checkAcceptorUser returns an error if this host must not talk to the user of an acceptor. It comes before the preface, since even a
+// refusal has effects: a host that is told that it was removed stops for good.
+func (p *Port) checkAcceptorUser(ctx context.Context, raw net.Conn, address string) error {
+	if !p.config.OwnUserOnly {
+		return nil
+	}
+	err := peeruser.CheckDialed(ctx, raw)
+	if stranger, ok := errors.AsType[*peeruser.Stranger](err); ok {
+		return &Refused{Code: OtherUser, Address: address, Text: stranger.Error()}
+	} else if err != nil {
+		return fmt.Errorf("connect to %s: %w", address, err)
+	}
+	return nil
 }
 
 // missingAnswerError returns the error for a preface that got no valid answer.

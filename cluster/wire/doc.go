@@ -19,5 +19,6 @@
 //
 // Until the preface is accepted, a connection costs a bounded amount of memory for a bounded time. The number of such connections is
 // bounded too, in all and from one address. After the preface, the other side is a host that knows the ID of the cluster and, with TLS, has
-// a certificate of the cluster's CA. Without TLS, any program that reaches the port and knows the ID is trusted.
+// a certificate of the cluster's CA. With Config.OwnUserOnly it is a process of this user or of root. With neither, any
+// program that reaches the port is trusted.
 package wire

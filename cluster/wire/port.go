@@ -24,6 +24,8 @@ type Config struct {
 	// CA in RootCAs. The Port adds that TLS is mutual and at least version 1.3. Without a ServerName, the certificate of a host must be
 	// valid for the dialed address. nil: no TLS.
 	TLS func() *tls.Config
+	// OwnUserOnly refuses every connection, accepted or dialed, whose other end is not a process of this user or of root.
+	OwnUserOnly bool
 	// Self returns the current identity of this host.
 	Self func() Identity
 	// Removed reports whether a host was removed from the cluster. nil: none was.

@@ -23,12 +23,13 @@ const (
 	Certificate  Code = 11 // one host does not accept the other's certificate; TLS reports it, not an answer
 	NotLockfs    Code = 12 // the other side is not a lockfs daemon
 	Itself       Code = 13 // the dialer is the acceptor
+	OtherUser    Code = 14 // one host talks only to its own user and root, and the other is neither
 )
 
 var codeNames = map[Code]string{
 	accepted: "ok", Malformed: "malformed preface", OtherVersion: "another version", OtherCluster: "another cluster", NoMember: "no member",
 	Removed: "removed", SameHost: "the same host id", NeedTLS: "TLS needed", NoTLS: "no TLS here", Busy: "busy",
-	Starting: "starting", Certificate: "certificate", NotLockfs: "not lockfs", Itself: "this host",
+	Starting: "starting", Certificate: "certificate", NotLockfs: "not lockfs", Itself: "this host", OtherUser: "another user",
 }
 
 func (c Code) String() string {

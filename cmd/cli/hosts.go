@@ -44,6 +44,8 @@ hosts also finds a daemon that waits for its cluster and has no mount yet, by it
 		}
 		if d.waiting != nil {
 			fmt.Fprintln(cmd.ErrOrStderr(), "lockfs: hosts: the daemon waits and has no mount yet:", client.Printable(d.waiting.WaitsFor))
+		} else if status, err := d.status("hosts"); err == nil && status.Get("join-error") != "" {
+			fmt.Fprintln(cmd.ErrOrStderr(), "lockfs: hosts:", client.Printable(status.Get("join-error")))
 		}
 		if *asJSON {
 			return printJSON(cmd.OutOrStdout(), list)

@@ -37,7 +37,8 @@ With --join the host joins a cluster of several: it finds the other hosts by gos
 rejoins at every later start, even with another address or name. It never creates a cluster by itself. If all hosts have
 the same settings, run lockfs init once on one of them. Without --join the daemon creates a cluster of one, which others
 can join. If --bind or --gossip is not a loopback address, TLS and a gossip key are required (lockfs cert, lockfs keygen),
-or --insecure. A stopped host stays a member; lockfs leave removes it.
+or --insecure. With neither, the daemon talks only to daemons of its own user and of root. A stopped host stays a member;
+lockfs leave removes it.
 
 Limits marked "cluster" apply to all hosts. A limit that is not given keeps its value; the defaults are those of a new
 cluster.`,

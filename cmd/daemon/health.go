@@ -69,8 +69,12 @@ func (d *daemon) Warning() string {
 	if a == nil {
 		return ""
 	}
+	var warnings []string
 	if full := a.Node.FullDisks(); len(full) > 0 {
-		return "new files and larger values may be refused: the disk is full on " + strings.Join(full, ", ")
+		warnings = append(warnings, "new files and larger values may be refused: the disk is full on "+strings.Join(full, ", "))
 	}
-	return ""
+	if text := a.Node.JoinError(); text != "" {
+		warnings = append(warnings, text)
+	}
+	return strings.Join(warnings, "; ")
 }

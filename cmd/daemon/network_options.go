@@ -54,7 +54,7 @@ func (n *Network) registerNetwork(f *pflag.FlagSet) {
 	f.StringVar(&n.TLS.Key, "tls-key", "", "private key of --tls-cert, in `FILE`")
 	f.StringVar(&n.GossipKeyFile, "gossip-key-file", "", "encrypt gossip with the key in `FILE`, made by lockfs keygen")
 	f.BoolVar(&n.Insecure, "insecure", false,
-		"allow open ports without TLS and gossip key: anyone on the network can then read and forge the hosts' messages")
+		"admit other users and machines without TLS and gossip key: anyone who can connect can then read and forge the hosts' messages")
 	f.BoolVar(&n.Reset, "reset", false, "move the old data aside and start as a new host (only on the command line)")
 }
 

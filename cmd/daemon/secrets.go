@@ -22,7 +22,7 @@ func (d *daemon) loadSecrets() (source *cert.Source, gossipKey []byte, err error
 			return nil, nil, fileError("TLS", err)
 		}
 	}
-	if o.Insecure && (source == nil && !isLoopback(o.Bind) || gossipKey == nil && !isLoopback(o.Gossip)) {
+	if o.Insecure && (source == nil || gossipKey == nil && !isLoopback(o.Gossip)) {
 		d.log.Warn("--insecure: anyone who can connect to the ports of this host can take, break and read its locks", "bind", o.Bind,
 			"gossip", o.Gossip)
 	}

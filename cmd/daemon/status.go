@@ -35,7 +35,7 @@ func (d *daemon) statusFacts() []fs.Fact {
 	return []fs.Fact{
 		{Key: "cluster", Value: s.Cluster}, {Key: "role", Value: s.Role}, {Key: "address", Value: s.Address},
 		{Key: "contact-lost", Value: timeText(contact.Lost)}, {Key: "missing", Value: contact.String()},
-		{Key: "certificate-ends", Value: d.certificateExpiryText()},
+		{Key: "join-error", Value: d.node.JoinError()}, {Key: "certificate-ends", Value: d.certificateExpiryText()},
 		{Key: "term", Value: number(s.Term)}, {Key: "voters", Value: strconv.Itoa(s.Voters)}, {Key: "nonvoters", Value: strconv.Itoa(s.Others)},
 		{Key: "relay", Value: s.Relay}, {Key: "followers", Value: strconv.Itoa(s.Followers)},
 		{Key: "log", Value: logLocation[s.Durable]},

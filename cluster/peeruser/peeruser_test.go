@@ -1,0 +1,94 @@
+package peeruser
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/fixture"
+)
+
+const otherUser = 61002
+
+// dialAs returns a listener on loopback, and a user's connection to it that is not accepted yet.
+func dialAs(t *testing.T, uid int) (net.Listener, net.Conn) {
+	t.Helper()
+	fixture.NeedRoot(t)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	fixture.Must(t, err)
+	t.Cleanup(func() { _ = l.Close() })
+	c, err := fixture.AsUser(uid, func() (net.Conn, error) { return net.Dial("tcp", l.Addr().String()) })
+	fixture.Must(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+	return l, c
+}
+
+func acceptAs(t *testing.T, uid int, l net.Listener) net.Conn {
+	t.Helper()
+	c, err := fixture.AsUser(uid, l.Accept)
+	fixture.Must(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+func TestEachEndLearnsTheUserOfTheOther(t *testing.T) {
+	for _, users := range []struct{ dialer, acceptor int }{{0, 0}, {otherUser, 0}, {0, otherUser}} {
+		l, dialed := dialAs(t, users.dialer)
+		accepted := acceptAs(t, users.acceptor, l)
+		for _, end := range []struct {
+			err  error
+			peer int
+		}{{CheckAccepted(accepted), users.dialer}, {CheckDialed(t.Context(), dialed), users.acceptor}} {
+			stranger, _ := errors.AsType[*Stranger](end.err)
+			if end.peer == 0 && end.err != nil || end.peer != 0 && (stranger == nil || stranger.UID != otherUser) {
+				t.Errorf("%+v: the check of the end of user %d returns %v", users, end.peer, end.err)
+			}
+		}
+	}
+}
+
+// The kernel shows a socket that no process has as root's.
+func TestSocketWithoutProcessIsNotBelieved(t *testing.T) {
+	l, dialed := dialAs(t, otherUser)
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := CheckDialed(ended, dialed); !errors.Is(err, context.Canceled) {
+		t.Errorf("before the accept: %v", err)
+	}
+	fixture.Must(t, dialed.Close())
+	if err := CheckAccepted(acceptAs(t, 0, l)); !errors.Is(err, ErrClosed) {
+		t.Errorf("after the close: %v", err)
+	}
+}
+
+// madeUpConn has the addresses of a connection that does not exist.
+type madeUpConn struct {
+	net.Conn
+	remote net.Addr
+}
+
+func (c madeUpConn) LocalAddr() net.Addr  { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1} }
+func (c madeUpConn) RemoteAddr() net.Addr { return c.remote }
+
+func TestEndWithoutSocketIsNotBelieved(t *testing.T) {
+	l, _ := dialAs(t, 0)
+	if err := CheckAccepted(madeUpConn{remote: l.Addr()}); !errors.Is(err, ErrClosed) {
+		t.Errorf("only a listener of root has the address: %v", err)
+	}
+	err := CheckAccepted(madeUpConn{remote: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 7420}})
+	if stranger, ok := errors.AsType[*Stranger](err); !ok || !stranger.IsRemote {
+		t.Errorf("another machine has the address: %v", err)
+	}
+}
+
+func TestSockDiagAndProcAgree(t *testing.T) {
+	_, c := dialAs(t, otherUser)
+	for name, find := range map[string]func(local, remote netip.AddrPort) (socket, error){"sock_diag": askSockDiag, "/proc": searchProc} {
+		s, err := find(addressOf(c.LocalAddr()), addressOf(c.RemoteAddr()))
+		if err != nil || s.state != stateEstablished || s.uid != otherUser || s.inode == 0 {
+			t.Errorf("%s: %+v, %v", name, s, err)
+		}
+	}
+}
