@@ -1,6 +1,6 @@
 // Package expiry decides for the leader when sessions are renewed and when they expire. The leader gathers the renewals of all hosts into
-// one entry, and ends each session that was not renewed in time. It also continues a search for deadlocks that an entry deferred, even if
-// no host proposes anything.
+// one entry, and ends each session that was not renewed in time. It also continues the work and the searches for deadlocks that an entry
+// deferred, even if no host proposes anything.
 //
 //	renewals of all hosts ── Renew ──────►┌─────────┐──► TakeDue       commands to propose: one Renew, some EndSession, a Barrier
 //	applied changes ──────── Applied ────►│ Tracker │──► Next          when TakeDue will return something

@@ -20,6 +20,9 @@ const (
 // searchAfter is how long a deferred search for deadlocks waits for another entry that continues it.
 const searchAfter = int64(20 * time.Millisecond)
 
+// workAfter is the pause between two parts of deferred work, in which other entries are applied.
+const workAfter = int64(2 * time.Millisecond)
+
 // Tracker holds the sessions and pending renewals of one host, which may lead or not. Only one goroutine may use it at a time.
 type Tracker struct {
 	clock        uint64 // number of the clock that the times belong to
@@ -28,7 +31,8 @@ type Tracker struct {
 	pending      map[uint64]int64   // renewals not proposed yet: stamps by session
 	first        int64              // when the first of these arrived
 	lastProposed int64              // when an entry of renewals was last proposed
-	search       int64              // when an entry is due to continue a deferred search, 0: never
+	nextPart     int64              // when an entry is due to continue deferred work or a deferred search, 0: never
+	needsClock   bool               // that entry must carry the time
 	hasBatches   bool               // the format level permits batches
 	batches      batches
 
@@ -70,9 +74,20 @@ func (t *Tracker) StartLeading(now int64, view *state.View) {
 	}
 	t.recount()
 	t.RepeatBatches(now)
-	t.search = 0
-	if view.HasDeferredSearch() {
-		t.search = now + searchAfter
+	t.nextPart = 0
+	if view.HasDeferredSearch() || view.HasDeferredWork() {
+		t.planNextPart(now, view)
+	}
+}
+
+// planNextPart sets the time of an entry that continues deferred work or a deferred search. Any entry
+// continues a search, so each one puts that time off.
+func (t *Tracker) planNextPart(now int64, view *state.View) {
+	t.needsClock = view.HasDeferredDelays()
+	if !view.HasDeferredWork() {
+		t.nextPart = now + searchAfter
+	} else if t.nextPart == 0 || t.nextPart > now+workAfter {
+		t.nextPart = now + workAfter
 	}
 }
 
@@ -120,8 +135,8 @@ func (t *Tracker) timeChange(now int64, c *state.Change, view *state.View) bool 
 		}
 	case state.SessionEnded:
 		delete(t.sessions, c.Session)
-	case state.SearchDeferred:
-		t.search = now + searchAfter
+	case state.SearchDeferred, state.WorkDeferred:
+		t.planNextPart(now, view)
 		return false
 	default:
 		return false
@@ -191,8 +206,8 @@ func (t *Tracker) Next() (at int64, ok bool) {
 	if t.hasPending() {
 		at = min(at, t.renewalsDue())
 	}
-	if t.search != 0 {
-		at = min(at, t.search)
+	if t.nextPart != 0 {
+		at = min(at, t.nextPart)
 	}
 	return at, at != math.MaxInt64
 }
@@ -217,9 +232,12 @@ func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []Exp
 		cmds = append(cmds, t.takePending(now, wall))
 		t.lastProposed = now
 	}
-	if t.search != 0 && now >= t.search {
-		cmds = append(cmds, &statepb.Command{TimeUnixNs: wall, Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}})
-		t.search = 0
+	if t.nextPart != 0 && now >= t.nextPart {
+		cmd := &statepb.Command{TimeUnixNs: wall, Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}}
+		if t.needsClock {
+			cmd.Op = &statepb.Command_Renew{Renew: &statepb.Renew{Clock: t.clock, Now: now}}
+		}
+		cmds, t.nextPart = append(cmds, cmd), 0
 	}
 	for _, id := range t.expiredSessions(now) {
 		s := t.sessions[id]

@@ -149,9 +149,13 @@ func (l *Log) applyNext() bool {
 	}
 	l.history = append(l.history, changes)
 	a := applied{index: l.index, changes: changes, view: l.state.View()}
-	members := l.members
+	members, isLast := l.members, len(l.entries) == 0
 	l.mu.Unlock()
 	e.done()
+	if isLast && (a.view.HasDeferredWork() || a.view.HasDeferredSearch()) { // as a leader does
+		now := time.Now().UnixNano()
+		l.Command(&statepb.Command{TimeUnixNs: now, Op: &statepb.Command_Renew{Renew: &statepb.Renew{Now: now}}})
+	}
 	for _, m := range members {
 		m.feed(a)
 	}

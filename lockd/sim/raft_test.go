@@ -41,7 +41,7 @@ type uncommittedEntry struct {
 }
 
 func newRaft(s *sim) *raft {
-	return &raft{s: s, state: state.New(), digests: map[uint64][32]byte{}, endedSessions: map[uint64]bool{}, lockDelayStart: map[uint64]int64{}}
+	return &raft{s: s, state: s.withSteps(state.New()), digests: map[uint64][32]byte{}, endedSessions: map[uint64]bool{}, lockDelayStart: map[uint64]int64{}}
 }
 
 // isReachable reports whether a host can vote, follow and lead.
@@ -268,6 +268,14 @@ func (s *sim) rereadSnapshot(v *state.View) *state.State {
 	}
 	if st.View().Digest() != v.Digest() {
 		s.failf("another state comes out of a snapshot of index %d", v.Index())
+	}
+	return s.withSteps(st)
+}
+
+// withSteps gives the entries of some runs so few steps that sessions end in parts and commands are sent again.
+func (s *sim) withSteps(st *state.State) *state.State {
+	if s.seed%4 == 2 {
+		st.SetStepsPerEntry(300)
 	}
 	return st
 }

@@ -126,7 +126,7 @@ func (s *sim) run() {
 	s.raft = newRaft(s)
 	s.makeTree()
 	for i := range s.cfg.hosts {
-		h := &host{s: s, name: fmt.Sprintf("h%d", i+1), state: state.New(), id: i}
+		h := &host{s: s, name: fmt.Sprintf("h%d", i+1), state: s.withSteps(state.New()), id: i}
 		h.lastSnapshot = h.state.View()
 		h.rate = 1 + (s.rng.Float64()-0.5)*0.02
 		h.ttl = []int64{second, 2 * second, 3 * second}[s.rng.IntN(3)]

@@ -32,13 +32,14 @@ func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) ([]C
 		return nil, fmt.Errorf("lockfs: apply entry %d: %w; install the version of lockfs that the other hosts run", index, err)
 	}
 	s.entryIndex, s.cur.index = index, index
-	s.suspicionCount, s.searchSteps = 0, maxSteps
+	s.suspicionCount, s.searchSteps, s.workSteps = 0, maxSteps, s.stepsPerEntry
 	s.changedParts |= partRest
 	s.changes = slices.Grow(changes, changesPerCommand*len(batch.Commands))
 	for _, c := range batch.Commands {
 		s.applyCommand(c)
 	}
-	if len(s.searchQueue) > 0 || len(s.cur.deferredSearches) > 0 {
+	s.continueWork()
+	if len(s.searchQueue) > 0 || s.cur.HasDeferredSearch() {
 		s.resumeSearches()
 	}
 	changes, s.changes = s.changes, nil
@@ -50,7 +51,7 @@ func (s *State) applyCommand(c *statepb.Command) {
 	s.commandTime = c.TimeUnixNs
 	done := Change{Kind: CommandDone, Session: c.Session, Seq: c.Seq}
 	if c.Session != 0 {
-		x := s.writableSession(c.Session)
+		x := s.liveSession(c.Session)
 		switch {
 		case x == nil:
 			done.Code = NoSession
@@ -58,7 +59,7 @@ func (s *State) applyCommand(c *statepb.Command) {
 			return
 		case c.Seq <= x.Seq:
 			return // a repeated command: it was answered when it was applied
-		case c.Seq > x.Seq+1:
+		case c.Seq > x.Seq+1 || !s.hasSteps():
 			s.emit(Change{Kind: SeqGap, Session: c.Session, Seq: c.Seq, NextSeq: x.Seq + 1})
 			return
 		}

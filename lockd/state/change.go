@@ -19,8 +19,8 @@ const (
 	// command. The answer to Acquire has Ino and Wanted of the step that waits (Code Waiting) or is refused (Busy, TooMany). The answer
 	// to RangeLock has Code Waiting and ID if the request waits. The answer to Make has Ino, with Code Exists that of the existing node.
 	CommandDone
-	// SeqGap refuses a command because commands before it are missing: Session, Seq (of the command), NextSeq (the expected one). The
-	// command changed nothing; the host must send all commands from NextSeq on again, in order.
+	// SeqGap refuses a command because commands before it are missing, or have used up the steps of the entry: Session, Seq (of the
+	// command), NextSeq (the expected one). The command changed nothing; the host must send all commands from NextSeq on again, in order.
 	SeqGap
 
 	NodeMade         // Parent, Name, Ino, Session
@@ -82,6 +82,9 @@ const (
 	SearchDeferred
 	LevelRaised   // the format level is higher, see [View.Level]
 	HostRemovable // Session, Ino: the host lock permits to make the file an orphan, see SetRemovable
+	// WorkDeferred says that the end of a session or of lock delays was too much for this entry. The
+	// leader ensures that a next entry comes soon (package expiry).
+	WorkDeferred
 	numKinds
 )
 
@@ -94,6 +97,7 @@ var kindNames = [numKinds]string{
 	RangeReleased: "range-released", LockDelayStarted: "delayed", LockDelayEnded: "delay-over", LimitsSet: "limited",
 	CycleSuspected: "suspected", DeadlockFound: "deadlocked", WaitReported: "awaited", WatchesSet: "watched", NoticeRelayed: "told",
 	HostRemovable: "removable", HostSet: "host-set", HostRemoved: "host-removed", SearchDeferred: "put-off", LevelRaised: "level-raised",
+	WorkDeferred: "work-deferred",
 }
 
 // ChangesTree reports whether changes of this kind concern names, values or attributes.

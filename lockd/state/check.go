@@ -15,7 +15,7 @@ func (s *State) Check() error {
 	if err := s.cur.check(); err != nil {
 		return err
 	}
-	return cmp.Or(s.checkReportIndex(), s.checkPersistentModes())
+	return cmp.Or(s.checkReportIndex(), s.checkPersistentModes(), s.checkSessionIndex(), s.checkRangeIndex(), s.checkEndProgress())
 }
 
 // Check returns an error for a broken invariant, see [State.Check].
@@ -46,6 +46,9 @@ const maxCounter = 1 << 60
 func (v *View) checkCounters() error {
 	if n := max(v.index, v.nextIno, v.lastGrantSeq, v.lastSession, v.tokenBase); n >= maxCounter {
 		return fmt.Errorf("a counter is at %d", n)
+	}
+	if v.sweep.passes > 2 || v.sweep.passes == 0 && v.sweep != (searchSweep{}) || !v.WorksInParts() && (v.sweep.passes > 0 || v.nextDelay != 0) {
+		return fmt.Errorf("the sweep %+v and the next lock delay %d at level %d", v.sweep, v.nextDelay, v.level)
 	}
 	if n := len(v.orphanEnds); n != 0 && n != orphanEndCount || !v.SharesOrphans() && n > 0 {
 		return fmt.Errorf("%d ends of orphans at level %d", n, v.level)
@@ -200,6 +203,8 @@ func (v *View) checkSessions() error {
 		switch {
 		case x.ID == 0 || x.ID > v.lastSession || i > 0 && v.sessions[i-1].ID == x.ID || x.Renewed > v.index || x.TTL < MinTTL || x.TTL > MaxTTL:
 			return fmt.Errorf("session %d, renewed %d, lasting %v, after %d at index %d", x.ID, x.Renewed, x.TTL, v.lastSession, v.index)
+		case !v.isValidEnd(x):
+			return fmt.Errorf("session %d ends by %+v, and the sessions %v end", x.ID, x.end, v.endingSessions)
 		case !validWatches(x.Watches):
 			return fmt.Errorf("session %d watches %v", x.ID, x.Watches)
 		case x.Locks != locks[x.ID] || x.Ranges != ranges[x.ID]:
@@ -212,6 +217,30 @@ func (v *View) checkSessions() error {
 	delete(locks, OrphanHolder)
 	if len(locks)+len(ranges) > 0 {
 		return fmt.Errorf("%d unknown sessions have locks or ranges", len(locks)+len(ranges))
+	}
+	return nil
+}
+
+// isValidEnd checks the progress of the end of a session.
+func (v *View) isValidEnd(x *session) bool {
+	if _, isListed := slices.BinarySearch(v.endingSessions, x.ID); !isListed {
+		return x.end == sessionEnd{}
+	}
+	return v.WorksInParts() && !x.isAlive() && x.end.stage < stageCount && int(x.end.reason) < len(endReasons)
+}
+
+// checkEndProgress checks that a session has nothing left at a node that a stage of its end has passed.
+func (s *State) checkEndProgress() error {
+	for _, id := range s.cur.endingSessions {
+		i, _ := s.cur.findSession(id)
+		end := s.cur.sessions[i].end
+		for _, ino := range s.sessionIndex.nodes(id) {
+			hasPassed := func(stage endStage) bool { return end.stage > stage || end.stage == stage && ino < end.nextNode }
+			if hasPassed(stageRelease) || hasPassed(stageLeave) && s.cur.firstPersistentLock(ino, id) != nil ||
+				hasPassed(stageProtect) && s.cur.HostWaitSince(ino, id) != 0 {
+				return fmt.Errorf("session %d ends by %+v, and still uses node %d", id, end, ino)
+			}
+		}
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ func (v *View) checkReports() error {
 		counts[r.Session]++
 		_, ok := parseReport(r.Session, r.ToProto(), r.ReportDetails)
 		switch {
-		case !ok || v.Node(r.Ino) == nil:
+		case !ok || r.Ino == 0 || r.Ino >= v.nextIno || v.Node(r.Ino) == nil && !v.WorksInParts(): // see dropNodeReports
 			bad = fmt.Errorf("report %v of session %d", r.ToProto(), r.Session)
 		case r.IsWait() != (r.FirstIndex > 0) || r.FirstIndex > v.index:
 			bad = fmt.Errorf("report %v of session %d and entry %d at index %d", r.ToProto(), r.Session, r.FirstIndex, v.index)
@@ -89,11 +89,11 @@ func (v *View) checkSuspicions() error {
 // checkReportIndex compares the sizes of the index with those of a new one.
 func (s *State) checkReportIndex() error {
 	g := buildReportIndex(&s.cur)
-	has := func(g *reportIndex) [3]int {
-		return [...]int{g.waits.Len(), g.byProcess.Len(), g.heirs.Len()}
+	has := func(g *reportIndex) [7]int {
+		return [...]int{g.waits.Len(), g.byProcess.Len(), g.heirs.Len(), g.allWaits.Len(), len(g.rangeWaits), g.blocking.Len(), g.runHeads.Len()}
 	}
 	if has(&s.reportIndex) != has(&g) {
-		return fmt.Errorf("the report index has %d waits, reports by process and heirs instead of %d", has(&s.reportIndex), has(&g))
+		return fmt.Errorf("the report index has the sizes %d instead of %d", has(&s.reportIndex), has(&g))
 	}
 	return nil
 }

@@ -64,8 +64,16 @@ func newContendedLock(epoch uint64) *contendedLock {
 	return &contendedLock{epoch: epoch, q: queue.New[uint64](queue.EX)}
 }
 
+func (c *contendedLock) holderIndex(session uint64) (int, bool) {
+	return slices.BinarySearchFunc(c.holders, session, func(h lockHolder, s uint64) int { return cmp.Compare(h.session, s) })
+}
+
+func (c *contendedLock) waiterIndex(session uint64) (int, bool) {
+	return slices.BinarySearchFunc(c.waiters, session, func(w lockWaiter, s uint64) int { return cmp.Compare(w.session, s) })
+}
+
 func (c *contendedLock) findHolder(session uint64) *lockHolder {
-	i, ok := slices.BinarySearchFunc(c.holders, session, func(h lockHolder, s uint64) int { return cmp.Compare(h.session, s) })
+	i, ok := c.holderIndex(session)
 	if !ok {
 		return nil
 	}
@@ -73,7 +81,7 @@ func (c *contendedLock) findHolder(session uint64) *lockHolder {
 }
 
 func (c *contendedLock) findWaiter(session uint64) *lockWaiter {
-	i, ok := slices.BinarySearchFunc(c.waiters, session, func(w lockWaiter, s uint64) int { return cmp.Compare(w.session, s) })
+	i, ok := c.waiterIndex(session)
 	if !ok {
 		return nil
 	}
@@ -81,11 +89,15 @@ func (c *contendedLock) findWaiter(session uint64) *lockWaiter {
 }
 
 func (c *contendedLock) dropHolder(session uint64) {
-	c.holders = slices.DeleteFunc(c.holders, func(h lockHolder) bool { return h.session == session })
+	if i, ok := c.holderIndex(session); ok {
+		c.holders = slices.Delete(c.holders, i, i+1)
+	}
 }
 
 func (c *contendedLock) dropWaiter(session uint64) {
-	c.waiters = slices.DeleteFunc(c.waiters, func(w lockWaiter) bool { return w.session == session })
+	if i, ok := c.waiterIndex(session); ok {
+		c.waiters = slices.Delete(c.waiters, i, i+1)
+	}
 }
 
 func (c *contendedLock) involves(session uint64) bool {
@@ -93,12 +105,12 @@ func (c *contendedLock) involves(session uint64) bool {
 }
 
 func (c *contendedLock) addHolder(h lockHolder) {
-	i, _ := slices.BinarySearchFunc(c.holders, h.session, func(x lockHolder, s uint64) int { return cmp.Compare(x.session, s) })
+	i, _ := c.holderIndex(h.session)
 	c.holders = slices.Insert(c.holders, i, h)
 }
 
 func (c *contendedLock) addWaiter(w lockWaiter) {
-	i, _ := slices.BinarySearchFunc(c.waiters, w.session, func(x lockWaiter, s uint64) int { return cmp.Compare(x.session, s) })
+	i, _ := c.waiterIndex(w.session)
 	c.waiters = slices.Insert(c.waiters, i, w)
 }
 
@@ -144,6 +156,7 @@ func (s *State) writableLock(ino uint64) *contendedLock {
 // storeContended stores a lock that was written to, in its shorter form if possible. It updates the recalls of the holders, and
 // removes an ephemeral file that has lost its last lock.
 func (s *State) storeContended(ino uint64, c *contendedLock) {
+	s.spend(stepLookup + len(c.holders) + len(c.waiters))
 	s.updateRecalls(ino, c)
 	switch {
 	case len(c.waiters) == 0 && len(c.holders) == 0 && c.q.Ceiling() == queue.EX:

@@ -120,7 +120,7 @@ func (f *cycleFinder) visitHolders(w, h *Report) {
 	if f.releasable[h.ReportKey] {
 		return
 	}
-	for _, to := range f.state.reportIndex.waitsOfHolders(h) {
+	for to := range f.state.reportIndex.waitsOfHolders(h) {
 		f.stepsLeft--
 		f.visitWait(w, to, Link{Cause: CauseLock, Blocker: h.ReportKey})
 	}
@@ -205,9 +205,13 @@ func (f *cycleFinder) visitLocksBelow(w *Report) {
 		})
 		return f.canContinue()
 	}
-	f.state.reportIndex.waits.Ascend(visit)
-	for ino := range f.state.cur.RangeFiles() {
-		f.eachRangeWait(ino, visit)
+	if f.state.cur.WorksInParts() {
+		f.state.reportIndex.allWaits.Ascend(func(to *Report) bool { return f.canContinue() && visit(to) })
+	} else {
+		f.state.reportIndex.waits.Ascend(visit)
+		for ino := range f.state.cur.RangeFiles() {
+			f.eachRangeWait(ino, visit)
+		}
 	}
 	f.searchedBelow[p] = all
 }
@@ -245,11 +249,22 @@ func (f *cycleFinder) visitWaitsAhead(w *Report) {
 		}
 		return true
 	}
-	ln.skipped = slices.DeleteFunc(ln.skipped, func(a *Report) bool { return a.comparePlace(w) < 0 && visit(a) })
+	if ln.firstSkipped != nil && ln.firstSkipped.comparePlace(w) < 0 {
+		skipped := ln.skipped
+		ln.skipped, ln.firstSkipped = skipped[:0], nil
+		for _, a := range skipped {
+			if a.comparePlace(w) >= 0 {
+				f.stepsLeft -= f.state.cur.boundedSteps(1)
+			} else if visit(a) {
+				continue
+			}
+			ln.skip(a)
+		}
+	}
 	if ln.last == nil || ln.last.comparePlace(w) < 0 {
 		f.state.reportIndex.eachWaitAhead(w, func(a *Report) bool {
 			if !visit(a) {
-				ln.skipped = append(ln.skipped, a)
+				ln.skip(a)
 			}
 			return a != ln.last
 		})
@@ -264,6 +279,15 @@ func (f *cycleFinder) visitWaitsAhead(w *Report) {
 type queueProgress struct {
 	last    *Report   // all waits ahead of this one were visited
 	skipped []*Report // except these: the process's own waits and those of rejected dependencies
+
+	firstSkipped *Report // the one that is ahead of the others
+}
+
+func (p *queueProgress) skip(w *Report) {
+	p.skipped = append(p.skipped, w)
+	if p.firstSkipped == nil || w.comparePlace(p.firstSkipped) < 0 {
+		p.firstSkipped = w
+	}
 }
 
 // hostQueue identifies the queue of a host at a resource.
@@ -276,6 +300,7 @@ func (f *cycleFinder) visitHostsAhead(w *Report) {
 		return
 	}
 	c := l.contended
+	f.stepsLeft -= f.state.cur.boundedSteps((len(c.holders) + len(c.waiters)) / 4)
 	if c.findWaiter(w.Session) != nil {
 		for b := range c.q.Blockers(w.Session) {
 			if b.Waiting {
@@ -304,18 +329,24 @@ func (f *cycleFinder) visitRanges(w *Report) {
 	if files == nil {
 		return
 	}
-	i := slices.IndexFunc(files.waits, func(x RangeWait) bool { return x.Session == w.Session && x.ID == w.RangeID })
+	i := files.findWait(w.Session, w.RangeID)
 	if i < 0 || files.waits[i].OFD {
 		return
 	}
 	f.stepsLeft -= (len(files.held) + i) / 4
-	want := &files.waits[i].Range
+	want, visited := &files.waits[i].Range, map[hostProcess]bool{}
 	for j := range files.held {
 		h := &files.held[j]
 		if h.OFD || !h.conflicts(want) {
 			continue
 		}
-		for _, to := range f.state.reportIndex.waitsOfProcess(h.Session, h.PID) {
+		process := hostProcess{h.Session, h.PID}
+		if visited[process] {
+			continue
+		}
+		visited[process] = true
+		for to := range f.state.reportIndex.waitsOfProcess(h.Session, h.PID) {
+			f.stepsLeft -= f.state.cur.boundedSteps(1)
 			f.visitWait(w, to, Link{Cause: CauseRange, Blocker: ReportKey{Ino: w.Ino, Session: h.Session}, BlockerPID: h.PID})
 		}
 	}

@@ -187,6 +187,10 @@ func TestDeadlockModel(t *testing.T) {
 		for i := range uint64(sessions) {
 			applyTo(t, s, 0, &statepb.OpenSession{Host: "h", Nonce: i})
 		}
+		if rapid.Bool().Draw(t, "newest level") {
+			applyTo(t, s, 0, &statepb.RaiseLevel{Level: NewestLevel})
+			s.queueLimit = rapid.SampledFrom([]int{maxQueuedSearches, 1}).Draw(t, "searches before a sweep")
+		}
 		dir := applyTo(t, s, 1, &statepb.Make{Parent: Root, Name: []byte("d"), Dir: true})[0].Ino
 		inos := []uint64{dir}
 		for _, parent := range []uint64{dir, dir, Root} {

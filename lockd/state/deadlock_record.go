@@ -37,14 +37,10 @@ func (r *Report) withoutHeldLocks() *Report {
 // describeDeadlock returns the record of a deadlock, with the victim first.
 func (v *View) describeDeadlock(x *Suspicion, victim int) *DeadlockRecord {
 	c := &DeadlockRecord{ID: x.ID, LeftOut: max(0, len(x.Links)-maxParties)}
-	host := func(session uint64) string {
-		s, _ := v.Session(session)
-		return s.Host
-	}
 	for i := range min(len(x.Links), maxParties) {
 		l := &x.Links[(victim+i)%len(x.Links)]
-		p := Party{Wait: v.Report(l.Wait).withoutHeldLocks(), Host: host(l.Wait.Session), Cause: l.Cause,
-			Blocker: v.Report(l.Blocker).withoutHeldLocks(), BlockerHost: host(l.Blocker.Session)}
+		p := Party{Wait: v.Report(l.Wait).withoutHeldLocks(), Host: v.HostOf(l.Wait.Session), Cause: l.Cause,
+			Blocker: v.Report(l.Blocker).withoutHeldLocks(), BlockerHost: v.HostOf(l.Blocker.Session)}
 		if l.Cause == CauseRange {
 			p.Blocker = &Report{ReportKey: l.Blocker, ReportDetails: &ReportDetails{
 				Kind: ReportHeld, Process: Process{Tgid: l.BlockerPID}, WaitDetails: &noWaitDetails, PID: l.BlockerPID,

@@ -1,11 +1,19 @@
 package state
 
-import "slices"
+import (
+	"iter"
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
 
 // This file decides from which waits to search for cycles, and when. A new cycle always contains something that has changed, so the
 // search begins from new waits, from the waits of a process that gained a lock, from a request that moved to the end of the state's
 // queue, and from the remaining waits of a suspicion that ended. A wait that blocks no other wait cannot be in a cycle, which spares
 // most waits the search. Searches that would take an entry too long continue with the next entries.
+//
+// With [View.WorksInParts] a change is judged when it happens: a cycle needs a wait that depends on its newest part. If too many searches
+// are due all the same, the state stops listing them and makes a sweep over all waits.
 
 // Steps measure the cost of a search: one step for each report, and stepWait steps (some 4 µs) for each wait from which the search
 // continues. No search begins once the entry has used maxSteps, and a search ends after maxSearch steps, which is more than the
@@ -15,26 +23,88 @@ const (
 	maxSteps      = 1 << 16
 	maxSearch     = 1 << 19
 	maxCycleLinks = 4096
+
+	maxQueuedSearches = 4096
 )
 
-// scheduleSearch requests a search for cycles through a wait, at the end of the command.
-func (s *State) scheduleSearch(w *Report) { s.searchQueue = append(s.searchQueue, w.ReportKey) }
+// searchSweep is a search from every wait, in the order of the keys.
+type searchSweep struct {
+	passes uint32    // that are not complete: 0, 1, or 2 if something has changed behind the present one
+	next   ReportKey // the present pass continues from this key
+}
 
-func (s *State) scheduleSearches(waits []*Report) {
-	for _, w := range waits {
-		s.scheduleSearch(w)
+// startSweep makes sure that a search begins from every wait.
+func (s *State) startSweep() {
+	if s.cur.sweep.passes = 1; s.cur.sweep.next != (ReportKey{}) {
+		s.cur.sweep.passes = 2
+	}
+}
+
+// scheduleSearch requests a search for cycles through a wait, at the end of the command. It returns false if a sweep takes the place
+// of this and all further requests.
+func (s *State) scheduleSearch(w *Report) bool {
+	if s.cur.WorksInParts() && len(s.searchQueue) >= s.queueLimit {
+		s.startSweep()
+		return false
+	}
+	s.spend(stepLookup)
+	s.searchQueue = append(s.searchQueue, w.ReportKey)
+	return true
+}
+
+func (s *State) scheduleSearches(waits iter.Seq[*Report]) {
+	waits(s.scheduleSearch)
+}
+
+// scheduleSearchesFor requests searches for the cycles that a new report may close.
+func (s *State) scheduleSearchesFor(r *Report) {
+	isJudgedLater := !s.cur.WorksInParts()
+	switch {
+	case r.IsWait() && (isJudgedLater || s.mayBlockWaits(r)):
+		s.scheduleSearch(r)
+	case !r.IsWait() && (isJudgedLater || s.reportIndex.waits.Len() > 0 && s.hasWaitsAbove(r.Ino, true)):
+		s.scheduleSearches(s.reportIndex.waitsOfHolders(r))
+	}
+}
+
+// scheduleRangeSearch requests a search from the report of a wait for a byte range, if it has one.
+func (s *State) scheduleRangeSearch(ino uint64, w *RangeWait) {
+	if !s.cur.WorksInParts() || s.isReported(ino, w) {
+		s.scheduleSearches(s.reportIndex.waitsOfProcess(w.Session, w.PID))
+	}
+}
+
+func (s *State) isReported(ino uint64, w *RangeWait) bool {
+	return s.reportIndex.rangeWaits[rangeWaitAt{ino, rangeWaitKey{w.Session, w.ID}}] > 0
+}
+
+// scheduleSearchesBehind requests searches from the waits that have become first ones by the end of another first one.
+func (s *State) scheduleSearchesBehind(ended *Report) {
+	g := &s.reportIndex
+	runContinues := isSameRun(waitAhead(g.blocking, ended), ended) || isSameRun(ended, waitBehind(g.blocking, ended))
+	if !s.cur.WorksInParts() || !runContinues && ended.Flags&queue.NoDlckBlk == 0 {
+		s.scheduleSearchesAt(ended.WaitsAt, ended.Session)
+	} else if head := waitBehind(g.waits, ended); head != nil && waitAhead(g.waits, ended) == nil {
+		s.scheduleSearch(head) // the waits of other hosts depend on this one
 	}
 }
 
 // scheduleSearchesAt requests searches from the first waits of a session at a resource. Only these depend on the session's place in
-// the state's queue.
+// the state's queue, and only if other hosts have waits there.
 func (s *State) scheduleSearchesAt(ino, session uint64) {
-	s.reportIndex.eachWaitOfSession(ino, session, func(w *Report) bool {
-		if !s.reportIndex.isFirstWait(w) {
+	g := &s.reportIndex
+	if g.waits.Len() == 0 || s.cur.WorksInParts() && !g.hasWaitsOfOthers(ino, session) {
+		return
+	}
+	var run *Report // the first wait that blocks others
+	g.eachWaitOfSession(ino, session, func(w *Report) bool {
+		if run != nil && !isSameRun(run, w) {
 			return false
 		}
-		s.scheduleSearch(w)
-		return true
+		if run == nil && w.Flags&queue.NoDlckBlk == 0 {
+			run = w
+		}
+		return s.scheduleSearch(w)
 	})
 }
 
@@ -42,14 +112,16 @@ func (s *State) scheduleSearchesAt(ino, session uint64) {
 func (s *State) runSearches() {
 	var rejected map[waitEdge]bool
 	var releasable map[ReportKey]bool
-	i := 0
+	i, knowsAnswers := 0, false
 	for ; i < len(s.searchQueue) && s.searchSteps > 0; i++ {
+		s.searchSteps -= s.cur.boundedSteps(stepWait)
 		w := s.cur.Report(s.searchQueue[i])
 		if w == nil || !w.IsWait() || slices.Contains(s.searchQueue[:min(i, 64)], w.ReportKey) || !s.mayBlockWaits(w) {
 			continue
 		}
-		if rejected == nil {
-			rejected, releasable = s.rejectedEdges(), s.releasableLocks()
+		if !knowsAnswers {
+			rejected, releasable, knowsAnswers = s.rejectedEdges(), s.releasableLocks(), true
+			s.searchSteps -= s.cur.boundedSteps(len(s.cur.suspicions) + len(rejected))
 		}
 		links := s.findCycle(w, rejected, releasable)
 		if links == nil && len(rejected) > 0 {
@@ -59,7 +131,17 @@ func (s *State) runSearches() {
 			s.addSuspicion(links)
 		}
 	}
-	s.searchQueue = append(s.searchQueue[:0], s.searchQueue[i:]...)
+	if i > 0 {
+		s.searchQueue = append(s.searchQueue[:0], s.searchQueue[i:]...)
+	}
+}
+
+// boundedSteps returns the steps of a search that count only with WorksInParts.
+func (v *View) boundedSteps(steps int) int {
+	if v.WorksInParts() {
+		return steps
+	}
+	return 0
 }
 
 // resumeSearches continues the searches that earlier entries deferred, after all new ones, and defers those for which this entry has
@@ -67,6 +149,11 @@ func (s *State) runSearches() {
 func (s *State) resumeSearches() {
 	s.searchQueue = append(s.searchQueue, s.cur.deferredSearches...)
 	s.runSearches()
+	s.continueSweep()
+	if s.cur.WorksInParts() && len(s.searchQueue) > s.queueLimit {
+		s.searchQueue = s.searchQueue[:s.queueLimit]
+		s.startSweep()
+	}
 	s.cur.deferredSearches = nil
 	seen := make(map[ReportKey]bool, len(s.searchQueue))
 	for _, k := range s.searchQueue {
@@ -76,27 +163,73 @@ func (s *State) resumeSearches() {
 		}
 	}
 	s.searchQueue = s.searchQueue[:0]
-	if len(s.cur.deferredSearches) > 0 {
+	if s.cur.HasDeferredSearch() {
 		s.emit(Change{Kind: SearchDeferred})
 	}
 }
 
+// sweepBatch is the number of waits that a sweep queues at a time.
+const sweepBatch = 64
+
+// continueSweep searches from further waits while the entry has steps.
+func (s *State) continueSweep() {
+	for sweep := &s.cur.sweep; sweep.passes > 0 && s.searchSteps > 0; {
+		from := &Report{ReportKey: sweep.next}
+		sweep.next = ReportKey{}
+		s.reportIndex.allWaits.AscendGreaterOrEqual(from, func(w *Report) bool {
+			if len(s.searchQueue) >= min(sweepBatch, s.queueLimit) {
+				sweep.next = w.ReportKey
+				return false
+			}
+			s.searchQueue = append(s.searchQueue, w.ReportKey)
+			return true
+		})
+		if sweep.next == (ReportKey{}) {
+			sweep.passes--
+		}
+		s.runSearches()
+	}
+}
+
+// maxJudgedLocks is the number of locks of a process above which mayBlockWaits does not look at them.
+const maxJudgedLocks = 16
+
 // mayBlockWaits reports whether a wait, or a lock whose release it delays, may block another wait. It may return true wrongly, but
 // not false.
 func (s *State) mayBlockWaits(w *Report) bool {
-	if w.Kind == ReportRange || s.cur.rangeWaits > 0 || s.reportIndex.hasFollowers(w) {
+	isBounded := s.cur.WorksInParts()
+	switch {
+	case !isBounded && (w.Kind == ReportRange || s.cur.rangeWaits > 0 || w.WaitsAt != w.Ino):
+		return true
+	case s.cur.rangeWaits > 0 && s.rangeIndex.byProcess[hostProcess{w.Session, w.Tgid}] > 0:
+		return true
+	case w.Kind == ReportRange && s.hasRangeFollowers(w):
+		return true
+	case w.Kind != ReportRange && (s.reportIndex.hasFollowers(w) || s.hasWaitsAbove(w.WaitsAt, false)): // it keeps intents above
 		return true
 	}
-	if w.WaitsAt != w.Ino || s.hasWaitsAbove(w.WaitsAt, false) { // it keeps intents above
-		return true
-	}
-	found := false
+	found, looks := false, 0
 	s.reportIndex.eachDelayedLock(&s.cur, w, func(h *Report) bool {
 		s.searchSteps--
-		found = s.hasWaitsAbove(h.Ino, true)
+		looks++
+		found = isBounded && looks > maxJudgedLocks || s.hasWaitsAbove(h.Ino, true)
 		return !found
 	})
 	return found
+}
+
+// hasRangeFollowers reports whether a reported wait is behind a wait for a byte range.
+func (s *State) hasRangeFollowers(w *Report) bool {
+	f, _ := s.cur.ranges.Get(w.Ino)
+	if f == nil {
+		return false
+	}
+	for i := len(f.waits) - 1; i >= 0 && (f.waits[i].Session != w.Session || f.waits[i].ID != w.RangeID); i-- {
+		if s.spend(1); s.isReported(w.Ino, &f.waits[i]) {
+			return true
+		}
+	}
+	return false
 }
 
 // hasWaitsAbove reports whether there are waits at a directory above a resource or, with itself, at the resource.

@@ -13,15 +13,16 @@
 //
 // # Files
 //
-//	log entries             entry.go (encoding), apply.go (which method carries out which command)
+//	log entries             entry.go (encoding), apply.go (which method carries out which command), work.go (the bound of an entry)
 //	results                 change.go, code.go
 //	data                    state.go, view.go, limits.go; check.go and check_*.go have the invariants
 //	tree                    node.go, tree.go, rename.go, removal_check.go, orphan.go, attr.go, value.go, update.go, semaphore.go, diff.go
-//	hosts and sessions      host.go, session.go, watch.go (notices for other hosts)
+//	hosts and sessions      host.go, session.go, session_end.go, session_index.go, watch.go (notices for other hosts)
 //	host locks              lock.go (acquire, release), contended_lock.go, lock_tree.go, recall.go, lock_delay.go, host_lock.go (listings)
 //	persistent locks        persistent.go, orphan_lock.go
-//	byte-range locks        ranges.go, range_deadlock.go
-//	deadlocks of processes  report.go, report_index.go, deadlock_search.go, cycle_finder.go, suspicion.go, deadlock_record.go
+//	byte-range locks        ranges.go, range_grant.go, range_index.go, range_deadlock.go
+//	deadlocks of processes  report.go, report_index.go, report_queue.go, deadlock_search.go, cycle_finder.go, suspicion.go,
+//	                        deadlock_record.go
 //	snapshots               snapshot.go, snapshot_read.go, snapshot_load.go, snapshot_reports.go, reset.go (restore into a new cluster)
 //
 // # Sessions and locks
@@ -40,7 +41,7 @@
 // The sequence number of a session's command must be that of the session's last command plus one. A repeated command is
 // ignored. A command after a gap changes nothing and is answered with [SeqGap], and the host sends all commands from the gap
 // on again. A command of a session that has ended is answered with [CommandDone] and [NoSession]. Commands without a session
-// are harmless when repeated.
+// are harmless when repeated. [SeqGap] also answers the commands for which an entry has no steps left (work.go).
 //
 // # Recalls
 //

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"iter"
 	"math/bits"
 	"slices"
 )
@@ -137,19 +138,26 @@ func (m *inodeMap[V]) Keys() (inos []uint64) {
 }
 
 // Scan yields the elements in order of the inode numbers, until yield returns false.
-func (m *inodeMap[V]) Scan(yield func(uint64, V) bool) {
-	if m.root != nil {
-		m.root.scan(0, m.shift, yield)
+func (m *inodeMap[V]) Scan(yield func(uint64, V) bool) { m.From(0)(yield) }
+
+// From is Scan without the elements below an inode number.
+func (m *inodeMap[V]) From(first uint64) iter.Seq2[uint64, V] {
+	return func(yield func(uint64, V) bool) {
+		if m.root != nil {
+			m.root.scanFrom(first, 0, m.shift, yield)
+		}
 	}
 }
 
-func (b *inodeBranch[V]) scan(prefix uint64, shift uint, yield func(uint64, V) bool) (wantsMore bool) {
+func (b *inodeBranch[V]) scanFrom(first, prefix uint64, shift uint, yield func(uint64, V) bool) (wantsMore bool) {
 	wantsMore = true
 	for i, digits := 0, b.digits; digits != 0 && wantsMore; i, digits = i+1, digits&(digits-1) {
-		if ino := prefix | uint64(bits.TrailingZeros32(digits))<<shift; shift == 0 {
+		switch ino := prefix | uint64(bits.TrailingZeros32(digits))<<shift; {
+		case ino>>shift < first>>shift:
+		case shift == 0:
 			wantsMore = yield(ino, b.values[i])
-		} else {
-			wantsMore = b.children[i].scan(ino, shift-digitBits, yield)
+		default:
+			wantsMore = b.children[i].scanFrom(first, ino, shift-digitBits, yield)
 		}
 	}
 	return wantsMore

@@ -36,9 +36,10 @@ func (s *State) nextGrantSeq() uint64 {
 	return s.cur.lastGrantSeq
 }
 
-// addLockCount adds to the number of a session's locks.
-func (s *State) addLockCount(id uint64, by int) {
-	if x := s.writableSession(id); x != nil {
+// addLockCount counts a host lock of a session that begins (1) or ends (-1).
+func (s *State) addLockCount(session, ino uint64, by int) {
+	s.sessionIndex.add(session, ino, by)
+	if x := s.writableSession(session); x != nil {
 		x.Locks += uint64(by)
 	}
 }
@@ -207,9 +208,9 @@ func (c *contendedLock) requestCode(session uint64) Code {
 // the lock before.
 func (s *State) storeRequest(ino uint64, c *contendedLock, session uint64, had bool) {
 	if has := c.involves(session); has && !had {
-		s.addLockCount(session, 1)
+		s.addLockCount(session, ino, 1)
 	} else if had && !has {
-		s.addLockCount(session, -1)
+		s.addLockCount(session, ino, -1)
 	}
 	s.storeContended(ino, c)
 }
@@ -293,7 +294,7 @@ func (s *State) raiseLock(ino, session uint64, mode queue.Mode) {
 func (s *State) setSoleLock(ino, session uint64, mode queue.Mode) {
 	old, ok := s.cur.locks.Get(ino)
 	if !ok {
-		s.addLockCount(session, 1)
+		s.addLockCount(session, ino, 1)
 	}
 	seq := s.nextGrantSeq()
 	s.setLock(ino, lock{holder: session, grantSeq: seq, mode: mode, removable: old.removable})
@@ -316,7 +317,7 @@ func (s *State) releaseLock(op *statepb.Release, done *Change) {
 		s.emit(Change{Kind: HostLowered, Session: done.Session, Ino: op.Ino, Mode: keep})
 	case l.contended == nil:
 		s.deleteLock(op.Ino)
-		s.addLockCount(done.Session, -1)
+		s.addLockCount(done.Session, op.Ino, -1)
 		s.emit(Change{Kind: HostLowered, Session: done.Session, Ino: op.Ino})
 		s.removeIfEphemeral(op.Ino)
 	default:
@@ -345,49 +346,48 @@ func (s *State) withdrawWait(ino, session uint64) {
 	s.scheduleSearchesAt(ino, session) // other waits of this host may now be behind another host
 }
 
-// dropSessionLocks ends all host locks and waits of a session that ended. Its persistent locks become orphan locks.
-func (s *State) dropSessionLocks(session uint64, reason Reason) {
-	orphanLocks := s.leaveSessionLocks(session)
-	var inos []uint64
-	s.cur.locks.Scan(func(ino uint64, l lock) bool {
-		if l.involves(session) {
-			inos = append(inos, ino)
-		}
-		return true
-	})
-	for _, ino := range inos {
-		s.dropSessionLock(ino, session, reason)
-	}
-	for _, p := range orphanLocks {
-		s.refuseTriesFor(p)
-	}
-}
-
+// dropSessionLock ends the host lock and the wait of a session that ended, if it has any.
 func (s *State) dropSessionLock(ino, session uint64, reason Reason) {
 	l, _ := s.cur.locks.Get(ino)
-	n := s.cur.Node(ino)
-	mode := l.grantedMode(session)
-	if mode.Writes() && reason != ReasonLeft {
-		s.markInvalid(ino, session)
+	if !l.involves(session) {
+		return
 	}
-	delay := n.LockDelay()
-	if reason == ReasonLeft || mode <= queue.NL {
-		delay = 0
-	}
-	if l.contended == nil && delay == 0 {
+	s.addLockCount(session, ino, -1)
+	c := s.protectResource(ino, session, reason)
+	switch {
+	case c != nil:
+	case l.contended == nil:
 		s.deleteLock(ino)
 		s.removeIfEphemeral(ino)
 		return
-	}
-	c := s.writableLock(ino)
-	if delay > 0 {
-		s.startLockDelay(ino, session, int64(delay))
-		c.q.SetCeiling(lockDelayCeiling)
+	default:
+		c = s.writableLock(ino)
 	}
 	c.dropHolder(session)
 	c.dropWaiter(session)
 	s.recordGrants(ino, c, c.q.Release(session))
 	s.storeContended(ino, c)
+}
+
+// protectResource marks the value invalid and begins the lock delay, as far as the host lock of a
+// session that ended calls for that. If a delay begins, it returns the lock, which the caller must
+// pass to storeContended.
+func (s *State) protectResource(ino, session uint64, reason Reason) *contendedLock {
+	mode := s.cur.HostLock(ino, session)
+	if reason == ReasonLeft || mode <= queue.NL {
+		return nil
+	}
+	if mode.Writes() {
+		s.markInvalid(ino, session)
+	}
+	delay := s.cur.Node(ino).LockDelay()
+	if delay == 0 {
+		return nil
+	}
+	c := s.writableLock(ino)
+	s.startLockDelay(ino, session, int64(delay))
+	c.q.SetCeiling(lockDelayCeiling)
+	return c
 }
 
 // dropNodeLocks ends the locks, waits and reports of a node that was removed.
@@ -399,15 +399,15 @@ func (s *State) dropNodeLocks(ino uint64) {
 	}
 	s.deleteLock(ino)
 	if l.contended == nil {
-		s.addLockCount(l.holder, -1)
+		s.addLockCount(l.holder, ino, -1)
 		return
 	}
 	for i := range l.contended.holders {
-		s.addLockCount(l.contended.holders[i].session, -1)
+		s.addLockCount(l.contended.holders[i].session, ino, -1)
 	}
 	for i := range l.contended.waiters {
 		if l.contended.findHolder(l.contended.waiters[i].session) == nil {
-			s.addLockCount(l.contended.waiters[i].session, -1)
+			s.addLockCount(l.contended.waiters[i].session, ino, -1)
 		}
 	}
 	if _, found := s.cur.delays.Delete(ino); found {

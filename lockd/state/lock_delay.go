@@ -18,18 +18,26 @@ func (s *State) startLockDelay(ino, session uint64, d int64) {
 	s.changedParts |= partRest
 }
 
-// expireLockDelays ends the lock delays that are over by the leader's clock.
+// expireLockDelays ends the lock delays that are over by the leader's clock. If the steps of the
+// entry do not suffice, the next renewal continues with the node View.nextDelay.
 func (s *State) expireLockDelays(clock uint64, now int64) {
 	var unstarted, expired []uint64
-	s.cur.delays.Scan(func(ino uint64, d lockDelay) bool {
-		switch {
+	from := s.cur.nextDelay
+	s.cur.nextDelay = 0
+	for ino, d := range s.cur.delays.From(from) {
+		if !s.hasSteps() {
+			s.cur.nextDelay = ino
+			break
+		}
+		switch s.spend(1); {
 		case d.until == 0 || d.clockID != clock:
 			unstarted = append(unstarted, ino)
+			s.spend(stepLookup)
 		case now >= d.until:
 			expired = append(expired, ino)
+			s.spend(stepChange)
 		}
-		return true
-	})
+	}
 	for _, ino := range unstarted {
 		d, _ := s.cur.delays.Get(ino)
 		s.cur.delays.Set(ino, lockDelay{duration: d.duration, until: now + d.duration, clockID: clock})

@@ -83,8 +83,20 @@ func (s *State) keepersOf(n *Node, r removal) (keepers []uint64) {
 	return slices.Compact(keepers)
 }
 
+// setKeepers replaces the keepers of an orphan. Without keepers it is not an orphan.
 func (s *State) setKeepers(ino uint64, keepers []uint64) {
-	s.cur.orphans.Set(ino, keepers)
+	for _, session := range keepers {
+		s.sessionIndex.add(session, ino, 1)
+	}
+	for _, session := range s.cur.Keepers(ino) {
+		s.sessionIndex.add(session, ino, -1)
+	}
+	s.spend(stepLookup * len(keepers))
+	if len(keepers) == 0 {
+		s.cur.orphans.Delete(ino)
+	} else {
+		s.cur.orphans.Set(ino, keepers)
+	}
 	s.changedParts |= partRest
 }
 
@@ -106,23 +118,7 @@ func (s *State) dropKeeper(ino, session uint64) {
 	s.setKeepers(ino, slices.DeleteFunc(slices.Clone(keepers), func(k uint64) bool { return k == session }))
 	s.withdrawWait(ino, session)
 	s.releaseLock(&statepb.Release{Ino: ino}, &Change{Session: session})
-	if f, ok := s.cur.ranges.Get(ino); ok && f.hasSession(session) {
-		s.dropFileRanges(ino, session)
-	}
-}
-
-// dropSessionOrphans follows the end of a session, which keeps no orphan any longer.
-func (s *State) dropSessionOrphans(session uint64) {
-	var orphans []uint64
-	s.cur.orphans.Scan(func(ino uint64, keepers []uint64) bool {
-		if slices.Contains(keepers, session) {
-			orphans = append(orphans, ino)
-		}
-		return true
-	})
-	for _, ino := range orphans {
-		s.dropKeeper(ino, session)
-	}
+	s.dropFileRanges(ino, session)
 }
 
 func (s *State) keepOrphan(op *statepb.Keep, done *Change) {

@@ -12,31 +12,26 @@ import (
 
 func (s *State) leaveLock(op *statepb.LeaveLock, done *Change) {
 	done.Ino = op.Ino
-	p := s.makeOrphanLock(PersistentKey{Ino: op.Ino, Session: done.Session, ID: uint64(op.Id)})
-	if p == nil {
+	if !s.leavePersistentLock(PersistentKey{Ino: op.Ino, Session: done.Session, ID: uint64(op.Id)}) {
 		done.Code = NotFound
-		return
+	}
+}
+
+// leavePersistentLock makes an orphan lock of a persistent lock, and lowers the host locks of its
+// session until they are compatible with it. It reports whether the lock exists.
+func (s *State) leavePersistentLock(key PersistentKey) bool {
+	p := s.makeOrphanLock(key)
+	if p == nil {
+		return false
 	}
 	for ino, mode := range s.cur.modesOnPath(p) {
 		c := s.writableLock(ino)
-		have := c.q.GrantedMode(done.Session)
-		s.lowerLock(ino, c, done.Session, have, queue.Meet(have, mode.StrongestCompatible()))
+		have := c.q.GrantedMode(key.Session)
+		s.lowerLock(ino, c, key.Session, have, queue.Meet(have, mode.StrongestCompatible()))
 		s.storeContended(ino, c)
 	}
 	s.refuseTriesFor(p)
-}
-
-// leaveSessionLocks makes orphan locks of all persistent locks of a session that ends, and returns them.
-func (s *State) leaveSessionLocks(session uint64) (left []*PersistentLock) {
-	for p := range s.cur.AllPersistentLocks() {
-		if p.Session == session {
-			left = append(left, p)
-		}
-	}
-	for i, p := range left {
-		left[i] = s.makeOrphanLock(p.PersistentKey)
-	}
-	return left
+	return true
 }
 
 // makeOrphanLock gives a persistent lock to OrphanHolder and returns it, or nil if there is none. The caller lowers the session's host locks.
@@ -60,7 +55,11 @@ func (s *State) makeOrphanLock(key PersistentKey) *PersistentLock {
 
 // refuseTriesFor refuses the waiting tries that a new orphan lock blocks, since no host answers for it.
 func (s *State) refuseTriesFor(p *PersistentLock) {
+	isTry := func(w lockWaiter) bool { return w.try }
 	for ino := range s.cur.modesOnPath(p) {
+		if l, _ := s.cur.locks.Get(ino); l.contended == nil || !slices.ContainsFunc(l.contended.waiters, isTry) {
+			continue
+		}
 		for _, x := range slices.Collect(s.cur.HostLocks(ino)) {
 			if x.Try && s.cur.HostWaitSince(ino, x.Session) != 0 {
 				s.refuseTry(&statepb.InUse{Ino: ino, Waiter: x.Session}, &Change{Session: OrphanHolder})

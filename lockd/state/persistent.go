@@ -82,6 +82,20 @@ func (v *View) AllPersistentLocks() iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) { v.persistent.Ascend(yield) }
 }
 
+// firstPersistentLock returns the first persistent lock of a session on a resource, or nil.
+func (v *View) firstPersistentLock(ino, session uint64) (first *PersistentLock) {
+	if v.persistent.Len() == 0 {
+		return nil
+	}
+	v.persistent.AscendGreaterOrEqual(&PersistentLock{PersistentKey: PersistentKey{Ino: ino, Session: session}}, func(p *PersistentLock) bool {
+		if p.Ino == ino && p.Session == session {
+			first = p
+		}
+		return false
+	})
+	return first
+}
+
 func (v *View) hasPersistentLock(ino uint64) bool {
 	for range v.PersistentLocks(ino) {
 		return true
@@ -135,6 +149,7 @@ func (m persistentModes) neededMode(ino, session uint64) (needed queue.Mode) {
 func (s *State) addPersistent(p *PersistentLock) {
 	s.cur.persistent.ReplaceOrInsert(p)
 	s.persistentModes.add(&s.cur, p, 1)
+	s.sessionIndex.add(p.Session, p.Ino, 1)
 	s.changedParts |= partPersistent
 }
 
@@ -145,6 +160,7 @@ func (s *State) takePersistent(k PersistentKey) (p PersistentLock, ok bool) {
 		return p, false
 	}
 	s.persistentModes.add(&s.cur, old, -1)
+	s.sessionIndex.add(k.Session, k.Ino, -1)
 	s.changedParts |= partPersistent
 	return *old, true
 }

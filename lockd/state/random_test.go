@@ -384,6 +384,8 @@ func TestRandomHistories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, replica := New(), New()
 		g := &commandGenerator{t: t, state: s, raises: true}
+		steps := rapid.SampledFrom([]int{maxWorkSteps, stepChange}).Draw(t, "steps")
+		s.SetStepsPerEntry(steps)
 		var old *View
 		var oldDigest [32]byte
 		for index := uint64(1); index <= 60; index++ {
@@ -394,6 +396,7 @@ func TestRandomHistories(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			replica.SetStepsPerEntry(steps)
 			again, err := replica.Apply(index, entry)
 			if err != nil {
 				t.Fatal(err)

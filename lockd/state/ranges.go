@@ -90,13 +90,37 @@ func (v *View) RangeFiles() iter.Seq[uint64] {
 	}
 }
 
+// size returns the number of locks and waits.
+func (f *fileRanges) size() int { return len(f.held) + len(f.waits) }
+
+// findConflict returns the index of the first lock that conflicts with a range, or -1.
 func (f *fileRanges) findConflict(want *Range) int {
-	return slices.IndexFunc(f.held, func(r Range) bool { return r.conflicts(want) })
+	for i := 0; i < len(f.held) && f.held[i].Start <= want.End; i++ {
+		if f.held[i].conflicts(want) {
+			return i
+		}
+	}
+	return -1
 }
 
 // hasOwner reports whether the owner has a lock on the file.
 func (f *fileRanges) hasOwner(o rangeOwner) bool {
-	return slices.ContainsFunc(f.held, func(r Range) bool { return r.owner() == o })
+	for i := range f.held {
+		if f.held[i].owner() == o {
+			return true
+		}
+	}
+	return false
+}
+
+// findWait returns the index of a wait, or -1.
+func (f *fileRanges) findWait(session, id uint64) int {
+	for i := range f.waits {
+		if w := &f.waits[i]; w.ID == id && w.Session == session {
+			return i
+		}
+	}
+	return -1
 }
 
 // sessions yields the session of each lock and wait.
@@ -147,114 +171,13 @@ func (f *fileRanges) canGrant(want *Range, n int) bool {
 	return !slices.ContainsFunc(f.waits[:n], func(w RangeWait) bool { return w.conflicts(want) })
 }
 
-// lockRange grants the range r to its owner, in place of the owner's earlier locks in that range. It splits and joins locks as POSIX
-// requires.
-func (f *fileRanges) lockRange(r Range) {
-	f.unlockRange(&r)
-	f.held = slices.DeleteFunc(f.held, func(x Range) bool {
-		if x.owner() != r.owner() || x.Write != r.Write || x.End+1 < r.Start || r.End+1 < x.Start {
-			return false
-		}
-		r.Start, r.End = min(r.Start, x.Start), max(r.End, x.End)
-		return true
-	})
-	f.insert(r)
-}
-
-// unlockRange removes the range from the owner's locks and reports whether the owner had a lock in it.
-func (f *fileRanges) unlockRange(r *Range) bool {
-	var rests [2]Range // the remaining parts of one lock that is split, or of two locks at the ends
-	n, cut := 0, false
-	f.held = slices.DeleteFunc(f.held, func(x Range) bool {
-		if x.owner() != r.owner() || x.End < r.Start || r.End < x.Start {
-			return false
-		}
-		cut = true
-		if x.Start < r.Start {
-			rests[n] = x
-			rests[n].End = r.Start - 1
-			n++
-		}
-		if x.End > r.End {
-			rests[n] = x
-			rests[n].Start = r.End + 1
-			n++
-		}
-		return true
-	})
-	for _, x := range rests[:n] {
-		f.insert(x)
-	}
-	return cut
-}
-
 // splitsLock reports whether unlocking the range splits a lock in two.
 func (f *fileRanges) splitsLock(r *Range) bool {
 	return slices.ContainsFunc(f.held, func(x Range) bool { return x.owner() == r.owner() && x.Start < r.Start && r.End < x.End })
 }
 
-func (f *fileRanges) insert(r Range) {
-	i, _ := slices.BinarySearchFunc(f.held, r, compareRanges)
-	f.held = slices.Insert(f.held, i, r)
-}
-
 func compareRanges(a, b Range) int {
 	return cmp.Or(cmp.Compare(a.Start, b.Start), cmp.Compare(a.Session, b.Session), cmp.Compare(a.Owner, b.Owner))
-}
-
-// writableRanges returns the byte-range locks of a file for writing. The caller must pass them to storeRanges afterwards.
-func (s *State) writableRanges(ino uint64) *fileRanges {
-	f, _ := s.cur.ranges.Get(ino)
-	switch {
-	case f == nil:
-		return &fileRanges{epoch: s.epoch}
-	case f.epoch == s.epoch:
-		return f
-	}
-	return &fileRanges{epoch: s.epoch, held: slices.Clone(f.held), waits: slices.Clone(f.waits)}
-}
-
-// storeRanges grants the waits that have become grantable and stores the locks of the file.
-func (s *State) storeRanges(ino uint64, f *fileRanges) {
-	for i := 0; i < len(f.waits); {
-		w := f.waits[i]
-		if !f.canGrant(&w.Range, i) {
-			i++
-			continue
-		}
-		// The new lock may replace a stronger one of its owner, and with it the owner's earlier waits may overtake others. So the loop
-		// starts again.
-		affects := f.hasOwner(w.owner()) || slices.ContainsFunc(f.waits[:i], func(x RangeWait) bool { return x.owner() == w.owner() })
-		f.waits = slices.Delete(f.waits, i, i+1)
-		s.addRangeWaitCount(w.Session, -1)
-		before := len(f.held)
-		w.Since = s.commandTime
-		f.lockRange(w.Range)
-		s.addRangeCount(w.Session, len(f.held)-before)
-		s.emit(Change{Kind: RangeGranted, Session: w.Session, Ino: ino, Owner: w.Owner, ID: w.ID})
-		s.scheduleSearches(s.reportIndex.waitsOfProcess(w.Session, w.PID))
-		if affects {
-			i = 0
-		}
-	}
-	s.changedParts |= partRest
-	if len(f.held) > 0 || len(f.waits) > 0 {
-		s.cur.ranges.Set(ino, f)
-		return
-	}
-	s.cur.ranges.Delete(ino)
-	s.removeIfEphemeral(ino)
-}
-
-func (s *State) addRangeCount(id uint64, by int) {
-	if x := s.writableSession(id); x != nil && by != 0 {
-		x.Ranges += uint64(by)
-	}
-}
-
-func (s *State) addRangeWaitCount(id uint64, by int) {
-	s.cur.rangeWaits += uint64(by)
-	s.addRangeCount(id, by)
 }
 
 func (s *State) lockRange(op *statepb.RangeLock, done *Change) {
@@ -274,8 +197,8 @@ func (s *State) lockRange(op *statepb.RangeLock, done *Change) {
 		done.Code = TooMany
 		return
 	}
-	f := s.writableRanges(op.Ino)
-	if len(f.held)+len(f.waits)+2 > maxFileRanges {
+	f := s.editRanges(op.Ino)
+	if f.size()+2 > maxFileRanges {
 		done.Code = TooMany
 		return
 	}
@@ -285,26 +208,23 @@ func (s *State) lockRange(op *statepb.RangeLock, done *Change) {
 	}
 	switch {
 	case f.canGrant(&r, ahead):
-		before := len(f.held)
-		f.lockRange(r)
-		s.addRangeCount(r.Session, len(f.held)-before)
-		s.scheduleSearches(s.reportIndex.waitsOfProcess(r.Session, r.PID))
+		f.grant(r)
 	case !op.Wait:
 		done.Code = Busy
 		return
-	case slices.ContainsFunc(f.waits, func(w RangeWait) bool { return w.Session == r.Session && w.ID == op.Id }):
+	case f.findWait(r.Session, op.Id) >= 0:
 		done.Code = Exists
 		return
-	case !op.Ofd && s.closesRangeCycle(f, &r):
+	case !op.Ofd && s.closesRangeCycle(op.Ino, &r):
 		done.Code = Deadlock
 		return
 	default:
 		done.Code = Waiting
 		f.waits = append(f.waits, RangeWait{Range: r, ID: op.Id})
-		s.addRangeWaitCount(r.Session, 1)
-		s.scheduleSearches(s.reportIndex.waitsOfProcess(r.Session, r.PID)) // its report may have arrived before the wait
+		s.countRangeWait(op.Ino, &r, 1)
+		s.scheduleRangeSearch(op.Ino, &f.waits[len(f.waits)-1]) // its report may have arrived before the wait
 	}
-	s.storeRanges(op.Ino, f)
+	f.store()
 }
 
 func (s *State) unlockRange(op *statepb.RangeUnlock, done *Change) {
@@ -317,75 +237,59 @@ func (s *State) unlockRange(op *statepb.RangeUnlock, done *Change) {
 		done.Code = Invalid
 		return
 	}
-	f, ok := s.cur.ranges.Get(op.Ino)
-	if !ok {
+	if _, ok := s.cur.ranges.Get(op.Ino); !ok {
 		return
 	}
-	full := len(f.held)+len(f.waits) >= maxFileRanges || s.writableSession(done.Session).Ranges >= s.cur.limits.Ranges
+	f := s.editRanges(op.Ino)
+	full := f.size() >= maxFileRanges || s.writableSession(done.Session).Ranges >= s.cur.limits.Ranges
 	if full && f.splitsLock(&r) { // as in fcntl(2): unlocking may need one more lock
 		done.Code = TooMany
 		return
 	}
-	f = s.writableRanges(op.Ino)
-	held := len(f.held)
-	if f.unlockRange(&r) {
-		s.addRangeCount(r.Session, len(f.held)-held)
+	if f.unlock(&r) {
 		s.emit(Change{Kind: RangeReleased, Session: r.Session, Ino: op.Ino, Owner: op.Owner})
 	}
 	for i := range f.waits {
 		if w := &f.waits[i]; w.owner() == r.owner() {
-			s.scheduleSearches(s.reportIndex.waitsOfProcess(w.Session, w.PID)) // an owner without a lock on the file may not overtake
+			s.scheduleRangeSearch(op.Ino, w) // an owner without a lock on the file may not overtake
 		}
 	}
-	s.storeRanges(op.Ino, f)
+	f.store()
 }
 
 func (s *State) cancelRangeWait(op *statepb.RangeCancel, done *Change) {
 	done.ID = op.Id
-	ino := op.Ino
-	mine := func(w RangeWait) bool { return w.Session == done.Session && w.ID == op.Id }
-	if ino == 0 {
-		s.cur.ranges.Scan(func(at uint64, f *fileRanges) bool {
-			if slices.ContainsFunc(f.waits, mine) {
-				ino = at
-			}
-			return ino == 0
-		})
+	inos := []uint64{op.Ino}
+	if op.Ino == 0 {
+		inos = s.cur.ranges.Keys()
+		s.spend(stepLookup * len(inos))
 	}
-	if f, _ := s.cur.ranges.Get(ino); f == nil || !slices.ContainsFunc(f.waits, mine) {
-		done.Code = NotFound
+	for _, ino := range inos {
+		if old, _ := s.cur.ranges.Get(ino); old != nil && old.findWait(done.Session, op.Id) >= 0 {
+			done.Ino = ino
+			f := s.editRanges(ino)
+			f.removeWait(f.findWait(done.Session, op.Id))
+			f.store()
+			return
+		}
+	}
+	done.Code = NotFound
+}
+
+// dropFileRanges ends the byte-range locks and waits of a session on one file, if it has any.
+func (s *State) dropFileRanges(ino, session uint64) {
+	if old, _ := s.cur.ranges.Get(ino); old == nil || !old.hasSession(session) {
 		return
 	}
-	done.Ino = ino
-	f := s.writableRanges(ino)
-	f.waits = slices.DeleteFunc(f.waits, mine)
-	s.addRangeWaitCount(done.Session, -1)
-	s.storeRanges(ino, f)
-}
-
-// dropSessionRanges ends all byte-range locks and waits of a session that ended.
-func (s *State) dropSessionRanges(session uint64) {
-	var inos []uint64
-	s.cur.ranges.Scan(func(ino uint64, f *fileRanges) bool {
-		if f.hasSession(session) {
-			inos = append(inos, ino)
+	f := s.editRanges(ino)
+	f.removeLocks(func(r *Range) bool { return r.Session == session })
+	f.waits = slices.DeleteFunc(f.waits, func(w RangeWait) bool {
+		if w.Session == session {
+			f.noteEndedWait(&w.Range)
 		}
-		return true
+		return w.Session == session
 	})
-	for _, ino := range inos {
-		s.dropFileRanges(ino, session)
-	}
-}
-
-// dropFileRanges ends the byte-range locks and waits of a session on one file.
-func (s *State) dropFileRanges(ino, session uint64) {
-	f := s.writableRanges(ino)
-	held, waits := len(f.held), len(f.waits)
-	f.held = slices.DeleteFunc(f.held, func(r Range) bool { return r.Session == session })
-	f.waits = slices.DeleteFunc(f.waits, func(w RangeWait) bool { return w.Session == session })
-	s.addRangeCount(session, len(f.held)-held)
-	s.addRangeWaitCount(session, len(f.waits)-waits)
-	s.storeRanges(ino, f)
+	f.store()
 }
 
 // dropNodeRanges ends the byte-range locks and waits of a file that was removed.
@@ -396,9 +300,9 @@ func (s *State) dropNodeRanges(ino uint64) {
 	}
 	s.changedParts |= partRest
 	for i := range f.held {
-		s.addRangeCount(f.held[i].Session, -1)
+		s.countRangeLock(ino, &f.held[i], -1)
 	}
 	for i := range f.waits {
-		s.addRangeWaitCount(f.waits[i].Session, -1)
+		s.countRangeWait(ino, &f.waits[i].Range, -1)
 	}
 }

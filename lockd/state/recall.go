@@ -7,11 +7,22 @@ import (
 
 // updateRecalls emits Recall and RecallCancelled for each holder whose first blocked request or try has changed.
 func (s *State) updateRecalls(ino uint64, c *contendedLock) {
+	// All holders of one mode block the same requests, unless they wait themselves.
+	var byMode [queue.EX + 1]*[2]recall
 	for i := range c.holders {
 		h := &c.holders[i]
 		var now [2]recall
-		if len(c.waiters) > 0 {
+		switch {
+		case len(c.waiters) == 0 || h.session == OrphanHolder:
+		case c.findWaiter(h.session) != nil:
 			now = c.requiredRecalls(h.session)
+			s.spend(len(c.waiters))
+		default:
+			known := &byMode[c.q.GrantedMode(h.session)]
+			if *known == nil {
+				*known = new(c.requiredRecalls(h.session))
+			}
+			now = **known
 		}
 		if now == h.recalls {
 			continue

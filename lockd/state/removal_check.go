@@ -87,6 +87,7 @@ func (w *removalCheck) checkNode(ino uint64, lives bool) {
 
 // checkTree checks a node and all nodes below it.
 func (w *removalCheck) checkTree(n *Node, lives bool) {
+	w.s.spend(stepLookup)
 	w.checkNode(n.Ino, lives)
 	if !n.Dir || w.busy {
 		return

@@ -74,7 +74,7 @@ func (s *State) checkRename(op *statepb.Rename) (n, target *Node, code Code) {
 			return nil, nil, code
 		}
 	}
-	if to := s.cur.depth(op.NewParent); to > s.cur.depth(op.Parent) && to+1+s.cur.height(n) > s.cur.limits.Depth {
+	if to := s.cur.depth(op.NewParent); to > s.cur.depth(op.Parent) && to+1+s.height(n) > s.cur.limits.Depth {
 		return nil, nil, TooDeep
 	}
 	return n, target, OK
@@ -96,13 +96,14 @@ func (v *View) isWithin(ino, dir uint64) bool {
 }
 
 // height returns the number of levels below a node.
-func (v *View) height(n *Node) uint64 {
+func (s *State) height(n *Node) uint64 {
+	s.spend(stepLookup)
 	if !n.Dir {
 		return 0
 	}
 	var h uint64
-	for c := range v.ReadDir(n.Ino, "") {
-		h = max(h, 1+v.height(c))
+	for c := range s.cur.ReadDir(n.Ino, "") {
+		h = max(h, 1+s.height(c))
 	}
 	return h
 }

@@ -3,7 +3,6 @@ package state
 import (
 	"cmp"
 	"iter"
-	"slices"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -205,15 +204,14 @@ func (s *State) setReport(r *Report) {
 	s.cur.reports.Set(r)
 	s.changedParts |= partReports
 	s.writableSession(r.Session).Reports++
+	s.sessionIndex.add(r.Session, r.Ino, 1)
 	s.reportIndex.add(r)
 	if r.IsWait() {
 		if r.Kind != ReportRange && (old == nil || old.WaitsAt != r.WaitsAt) {
 			s.emit(Change{Kind: WaitReported, Session: r.Session, Ino: r.WaitsAt, Wanted: r.neededMode(), PID: r.PID, Name: r.Comm, ID: r.ID})
 		}
-		s.scheduleSearch(r)
-		return
 	}
-	s.scheduleSearches(s.reportIndex.waitsOfHolders(r))
+	s.scheduleSearchesFor(r)
 }
 
 // dropReport removes a report, if it exists, and ends the suspicions that include it.
@@ -226,26 +224,29 @@ func (s *State) dropReport(k ReportKey) {
 	if x := s.writableSession(k.Session); x != nil {
 		x.Reports--
 	}
+	s.sessionIndex.add(k.Session, k.Ino, -1)
 	wasFirst := r.IsWait() && r.Kind != ReportRange && s.reportIndex.isFirstWait(r)
 	s.reportIndex.remove(r)
 	if wasFirst {
-		s.scheduleSearchesAt(r.WaitsAt, r.Session) // another wait is the first now
+		s.scheduleSearchesBehind(r)
 	}
 	s.endSuspicionsWith(k)
 }
 
-// dropSessionReports removes the reports of a session that ended.
-func (s *State) dropSessionReports(session uint64) {
-	s.dropEachReport(slices.Collect(func(yield func(*Report) bool) {
-		s.cur.reports.Scan(func(r *Report) bool { return r.Session != session || yield(r) })
-	}))
+// firstReport returns the first report of a session about a resource, or nil.
+func (v *View) firstReport(ino, session uint64) *Report {
+	if r := v.reports.Next(ReportKey{Ino: ino, Session: session}); r != nil && r.Session == session {
+		return r
+	}
+	return nil
 }
 
-// dropNodeReports removes the reports of a node that was removed.
-func (s *State) dropNodeReports(ino uint64) { s.dropEachReport(slices.Collect(s.cur.Reports(ino))) }
-
-func (s *State) dropEachReport(list []*Report) {
-	for _, r := range list {
+// dropNodeReports removes the reports of a node that was removed, as far as the steps of the entry
+// suffice. The others stay until their hosts withdraw them.
+func (s *State) dropNodeReports(ino uint64) {
+	first := ReportKey{Ino: ino}
+	for r := s.cur.reports.Next(first); r != nil && s.hasSteps(); r = s.cur.reports.Next(first) {
+		s.spend(stepChange)
 		s.dropReport(r.ReportKey)
 	}
 }

@@ -5,8 +5,6 @@ import (
 	"iter"
 
 	"github.com/google/btree"
-
-	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 // reportIndex finds reports for the deadlock search. It is derived from the reports and is not part of a snapshot.
@@ -14,9 +12,22 @@ type reportIndex struct {
 	waits     *btree.BTreeG[*Report] // waits, by the resource at which they wait, session, and order there
 	byProcess *btree.BTreeG[*Report] // reports with a known process, by session and process, locks before waits
 	heirs     *btree.BTreeG[heir]    // see heir
+	allWaits  *btree.BTreeG[*Report] // by key, with the waits for byte ranges
+
+	rangeWaits counts[rangeWaitAt] // numbers of the reports of each wait for a byte range
+
+	// A run is a series of waits of one process in the queue of a host. Waits with NoDlckBlk do not count.
+	blocking *btree.BTreeG[*Report] // the waits that count, in the order of waits
+	runHeads *btree.BTreeG[*Report] // the first wait of each run, in the same order
 
 	searchKey     Report // returned by processKey
 	searchDetails ReportDetails
+}
+
+// rangeWaitAt identifies a wait for a byte range of a file.
+type rangeWaitAt struct {
+	ino uint64
+	rangeWaitKey
 }
 
 // An heir links a lock to a wait that delays its release: the waiting process inherited the lock, is converting it, or is a process
@@ -27,9 +38,14 @@ type heir struct {
 }
 
 func newReportIndex() reportIndex {
+	isAhead := func(a, b *Report) bool { return a.comparePlace(b) < 0 }
 	return reportIndex{
-		waits:     btree.NewG(treeDegree, func(a, b *Report) bool { return a.comparePlace(b) < 0 }),
-		byProcess: btree.NewG(treeDegree, func(a, b *Report) bool { return a.compareProcess(b) < 0 }),
+		waits:      btree.NewG(treeDegree, isAhead),
+		blocking:   btree.NewG(treeDegree, isAhead),
+		runHeads:   btree.NewG(treeDegree, isAhead),
+		rangeWaits: counts[rangeWaitAt]{},
+		allWaits:   btree.NewG(treeDegree, func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 }),
+		byProcess:  btree.NewG(treeDegree, func(a, b *Report) bool { return a.compareProcess(b) < 0 }),
 		heirs: btree.NewG(treeDegree, func(a, b heir) bool {
 			return cmp.Or(a.lock.compare(b.lock), a.wait.compare(b.wait.ReportKey)) < 0
 		}),
@@ -46,8 +62,17 @@ func buildReportIndex(v *View) reportIndex {
 }
 
 func (r *Report) comparePlace(x *Report) int {
-	return cmp.Or(cmp.Compare(r.WaitsAt, x.WaitsAt), cmp.Compare(r.Session, x.Session), -compareBool(r.AmongConversions, x.AmongConversions),
-		cmp.Compare(r.Rank, x.Rank), cmp.Compare(r.ID, x.ID), cmp.Compare(r.Ino, x.Ino))
+	switch {
+	case r.WaitsAt != x.WaitsAt:
+		return cmp.Compare(r.WaitsAt, x.WaitsAt)
+	case r.Session != x.Session:
+		return cmp.Compare(r.Session, x.Session)
+	case r.AmongConversions != x.AmongConversions:
+		return -compareBool(r.AmongConversions, x.AmongConversions)
+	case r.Rank != x.Rank:
+		return cmp.Compare(r.Rank, x.Rank)
+	}
+	return cmp.Or(cmp.Compare(r.ID, x.ID), cmp.Compare(r.Ino, x.Ino))
 }
 
 // compareProcess compares only as much as it must, because there is an entry for every reported lock.
@@ -82,8 +107,12 @@ func (g *reportIndex) add(r *Report) {
 	if !r.IsWait() {
 		return
 	}
-	if r.Kind != ReportRange { // its queue is in fileRanges
+	g.allWaits.ReplaceOrInsert(r)
+	if r.Kind == ReportRange { // its queue is in fileRanges
+		g.rangeWaits.add(rangeWaitAt{r.Ino, rangeWaitKey{r.Session, r.RangeID}}, 1)
+	} else {
 		g.waits.ReplaceOrInsert(r)
+		g.addToRun(r)
 	}
 	for k := range r.delayedKeys() {
 		g.heirs.ReplaceOrInsert(heir{k, r})
@@ -97,8 +126,12 @@ func (g *reportIndex) remove(r *Report) {
 	if !r.IsWait() {
 		return
 	}
-	if r.Kind != ReportRange {
+	g.allWaits.Delete(r)
+	if r.Kind == ReportRange {
+		g.rangeWaits.add(rangeWaitAt{r.Ino, rangeWaitKey{r.Session, r.RangeID}}, -1)
+	} else {
 		g.waits.Delete(r)
+		g.removeFromRun(r)
 	}
 	for k := range r.delayedKeys() {
 		g.heirs.Delete(heir{k, r})
@@ -115,7 +148,7 @@ func (g *reportIndex) isDeadEnd(v *View, ino uint64, releasable map[ReportKey]bo
 	n, ends := 0, true
 	v.reports.ScanLocks(ino, func(h *Report) bool {
 		n++
-		ends = n <= maxDeadEndLocks && (releasable[h.ReportKey] || len(g.waitsOfHolders(h)) == 0)
+		ends = n <= maxDeadEndLocks && (releasable[h.ReportKey] || isEmpty(g.waitsOfHolders(h)))
 		return ends
 	})
 	return ends
@@ -139,23 +172,24 @@ func (r *Report) delayedKeys() iter.Seq[ReportKey] {
 
 // waitsOfHolders returns the waits that delay the release of a lock: those of its owner, of the processes that inherited it, and of
 // the processes for whose exit a holder waits.
-func (g *reportIndex) waitsOfHolders(h *Report) (waits []*Report) {
-	waits = g.waitsOfProcess(h.Session, h.Tgid)
-	g.heirs.AscendGreaterOrEqual(heir{lock: h.ReportKey, wait: &minReport}, func(x heir) bool {
-		if x.lock != h.ReportKey {
-			return false
+func (g *reportIndex) waitsOfHolders(h *Report) iter.Seq[*Report] {
+	return func(yield func(*Report) bool) {
+		for w := range g.waitsOfProcess(h.Session, h.Tgid) {
+			if !yield(w) {
+				return
+			}
 		}
-		if h.Tgid == 0 || x.wait.Tgid != h.Tgid {
-			waits = append(waits, x.wait)
-		}
-		return true
-	})
-	return waits
+		g.heirs.AscendGreaterOrEqual(heir{lock: h.ReportKey, wait: &minReport}, func(x heir) bool {
+			return x.lock == h.ReportKey && (h.Tgid != 0 && x.wait.Tgid == h.Tgid || yield(x.wait))
+		})
+	}
 }
 
-// firstWaitKey returns a key that sorts before all waits at a resource.
-func firstWaitKey(at uint64) *Report {
-	return &Report{ReportDetails: &ReportDetails{WaitDetails: &WaitDetails{WaitsAt: at, AmongConversions: true, Rank: -1 << 63}}}
+func isEmpty(waits iter.Seq[*Report]) bool {
+	for range waits {
+		return false
+	}
+	return true
 }
 
 // processKey returns a key that sorts before the locks (ReportHeld) or the waits (ReportWait) of a process. It is valid until the
@@ -180,19 +214,15 @@ func (g *reportIndex) lastLockDetails(session uint64, tgid uint32) (details *Rep
 	return details
 }
 
-// waitsOfProcess returns the waits of a process.
-func (g *reportIndex) waitsOfProcess(session uint64, tgid uint32) (waits []*Report) {
-	if tgid == 0 {
-		return nil
-	}
-	g.byProcess.AscendGreaterOrEqual(g.processKey(session, tgid, ReportWait), func(r *Report) bool {
-		if r.Session != session || r.Tgid != tgid {
-			return false
+// waitsOfProcess returns the waits of a process. The loop over them must not call processKey.
+func (g *reportIndex) waitsOfProcess(session uint64, tgid uint32) iter.Seq[*Report] {
+	return func(yield func(*Report) bool) {
+		if tgid != 0 && g.allWaits.Len() > 0 {
+			g.byProcess.AscendGreaterOrEqual(g.processKey(session, tgid, ReportWait), func(r *Report) bool {
+				return r.Session == session && r.Tgid == tgid && yield(r)
+			})
 		}
-		waits = append(waits, r)
-		return true
-	})
-	return waits
+	}
 }
 
 // eachDelayedLock calls f with each lock whose release the wait delays, until f returns false: those of its process, and those of
@@ -215,76 +245,4 @@ func (g *reportIndex) eachDelayedLock(v *View, w *Report, f func(*Report) bool) 
 			more = f(h)
 		}
 	}
-}
-
-// firstWait returns the first wait of a session at a resource, or nil.
-func (g *reportIndex) firstWait(at, session uint64) (head *Report) {
-	g.eachWaitOfSession(at, session, func(r *Report) bool {
-		head = r
-		return false
-	})
-	return head
-}
-
-// eachWaitOfSession calls f with each wait of a session at a resource, in their order, until f returns false.
-func (g *reportIndex) eachWaitOfSession(at, session uint64, f func(*Report) bool) {
-	first := firstWaitKey(at)
-	first.Session = session
-	g.waits.AscendGreaterOrEqual(first, func(r *Report) bool { return r.WaitsAt == at && r.Session == session && f(r) })
-}
-
-// eachWaitAhead calls f with each wait ahead of w in the queue of its host, the nearest first, until f returns false.
-func (g *reportIndex) eachWaitAhead(w *Report, f func(*Report) bool) {
-	g.waits.DescendLessOrEqual(w, func(r *Report) bool {
-		return r == w || r.WaitsAt == w.WaitsAt && r.Session == w.Session && f(r)
-	})
-}
-
-// isFirstWait reports whether no wait in the queue of its host blocks w.
-func (g *reportIndex) isFirstWait(w *Report) bool {
-	first := true
-	g.eachWaitAhead(w, func(a *Report) bool {
-		first = w.Tgid != 0 && a.Tgid == w.Tgid || a.Flags&queue.NoDlckBlk != 0
-		return first
-	})
-	return first
-}
-
-// hasWaits reports whether a resource has waits.
-func (g *reportIndex) hasWaits(at uint64) bool {
-	found := false
-	g.waits.AscendGreaterOrEqual(firstWaitKey(at), func(r *Report) bool {
-		found = r.WaitsAt == at
-		return false
-	})
-	return found
-}
-
-// hasFollowers reports whether w may block another wait: one behind it in the queue of its host or, if w is the first of its host
-// there, one of another host.
-func (g *reportIndex) hasFollowers(w *Report) bool {
-	found := false
-	g.waits.AscendGreaterOrEqual(w, func(r *Report) bool {
-		if r == w {
-			return true
-		}
-		found = r.WaitsAt == w.WaitsAt && r.Session == w.Session
-		return false
-	})
-	if found || g.firstWait(w.WaitsAt, w.Session) != w {
-		return found
-	}
-	g.waits.AscendGreaterOrEqual(firstWaitKey(w.WaitsAt), func(r *Report) bool {
-		found = r.WaitsAt == w.WaitsAt && r.Session != w.Session
-		return false
-	})
-	if found {
-		return true
-	}
-	last := &Report{ReportKey: ReportKey{Session: 1<<64 - 1}, ReportDetails: &ReportDetails{WaitDetails: &WaitDetails{WaitsAt: w.WaitsAt}}}
-	g.waits.DescendLessOrEqual(last, func(r *Report) bool {
-		found = r.WaitsAt == w.WaitsAt && r.Session != w.Session
-		return false
-	})
-	return found
 }

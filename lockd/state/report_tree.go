@@ -34,6 +34,22 @@ func (t *reportTree) Get(k ReportKey) *Report {
 	return r
 }
 
+// Next returns the first report of the key's resource from the key on, or nil.
+func (t *reportTree) Next(k ReportKey) *Report {
+	next, _ := t.first.Get(k.Ino)
+	if next == nil || next.compare(k) >= 0 {
+		return next
+	}
+	next = nil
+	t.others.AscendGreaterOrEqual(&Report{ReportKey: k}, func(r *Report) bool {
+		if r.Ino == k.Ino {
+			next = r
+		}
+		return false
+	})
+	return next
+}
+
 // Set stores a report in place of one with the same key.
 func (t *reportTree) Set(r *Report) {
 	switch first, _ := t.first.Get(r.Ino); {

@@ -1,6 +1,10 @@
 package state
 
-import "github.com/lockfs/lockfs/lockd/state/statepb"
+import (
+	"math"
+
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
 
 // ResetForRestore prepares a state for a new cluster that an operator restores from a snapshot. All sessions, locks and waits end,
 // without lock delays, except persistent locks, which become orphan locks.
@@ -13,8 +17,10 @@ import "github.com/lockfs/lockfs/lockd/state/statepb"
 func (s *State) ResetForRestore() {
 	s.entryIndex, s.commandTime = s.cur.index, 0
 	written := s.cur.reportedWrites()
+	s.workSteps = math.MaxInt
+	s.continueSessionEnds()
 	for len(s.cur.sessions) > 0 {
-		s.endSession(&statepb.EndSession{Session: s.cur.sessions[0].ID, Reason: statepb.EndReason_LEAVE})
+		s.dropSession(s.cur.sessions[0].ID, ReasonLeft)
 	}
 	for _, ino := range written {
 		if s.cur.Node(ino) != nil {
@@ -24,7 +30,7 @@ func (s *State) ResetForRestore() {
 	s.endLockDelays(s.cur.delays.Keys())
 	s.cur.tokenBase += 1 << 36
 	s.cur.hosts, s.cur.deadlocks = nil, nil
-	s.searchQueue, s.cur.deferredSearches = nil, nil
+	s.searchQueue, s.cur.deferredSearches, s.cur.sweep, s.cur.nextDelay = nil, nil, searchSweep{}, 0
 	s.raiseLevel(&statepb.RaiseLevel{Level: NewestLevel})
 	s.changedParts |= partRest
 	s.changes = nil

@@ -36,9 +36,9 @@ import (
 //	- host ID NAME [ADDRESS] [durable]    - unhost ID    - level to=LEVEL
 //
 // `seq=N` replaces the sequence number. PATH may be #INO. The directives `reports`, `suspicions`, `deadlocks`, `tree`, `locks`,
-// `ranges`, `sessions`, `level`, `hosts` and `counts` print the state, and `getlk` asks for a conflicting byte range. After every step the
-// invariants must hold, a replica that was read from the snapshot of the step before must have produced the same changes and digest,
-// and earlier views must be unchanged.
+// `ranges`, `sessions`, `level`, `hosts` and `counts` print the state, and `getlk` asks for a conflicting byte range. `limit steps=N`
+// sets the steps of an entry. After every step the invariants must hold, a replica that was read from the snapshot of the step
+// before must have produced the same changes and digest, and earlier views must be unchanged.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {
 		r := newScript(t)
@@ -149,6 +149,8 @@ func (r *script) run(t *testing.T, d *datadriven.TestData) string {
 	case "counts":
 		nodes, bytes := r.state.View().Counts()
 		fmt.Fprintf(&out, "nodes=%d bytes=%d\n", nodes, bytes)
+	case "limit":
+		d.ScanArgs(t, "steps", &r.state.stepsPerEntry)
 	case "rebase":
 		r.state.ResetForRestore()
 		r.replica.ResetForRestore()
@@ -319,6 +321,7 @@ func (r *script) verify() {
 	if r.replica, err = ReadSnapshot(&snap); err != nil {
 		r.t.Fatalf("index %d: %v", r.index, err)
 	}
+	r.replica.SetStepsPerEntry(r.state.stepsPerEntry)
 	if r.replica.View().Digest() != v.Digest() {
 		r.t.Fatalf("index %d: digest after a snapshot differs", r.index)
 	}

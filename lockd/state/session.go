@@ -26,7 +26,7 @@ func sessionTTL(ns int64) time.Duration {
 // version and boot ID may have 255 bytes each.
 func (s *State) openSession(op *statepb.OpenSession) Code {
 	for _, x := range s.cur.sessions {
-		if x.Host == op.Host && x.Nonce == op.Nonce {
+		if x.Nonce == op.Nonce && x.Host == op.Host && x.isAlive() {
 			s.emit(Change{Kind: SessionOpened, Session: x.ID, Host: x.Host, Nonce: x.Nonce, TTL: x.TTL})
 			return OK
 		}
@@ -57,7 +57,7 @@ func (s *State) openSession(op *statepb.OpenSession) Code {
 // renewSessions records renewals and the time of the leader's clock, by which lock delays expire.
 func (s *State) renewSessions(op *statepb.Renew) {
 	for _, r := range op.Renewals {
-		x := s.writableSession(r.Session)
+		x := s.liveSession(r.Session)
 		if x == nil {
 			continue
 		}
@@ -77,12 +77,12 @@ func (s *State) renewBatch(op *statepb.Renew) {
 		if x.ID > op.AllUpTo {
 			break
 		}
-		if _, isExcepted := slices.BinarySearch(op.Except, x.ID); !isExcepted {
+		if _, isExcepted := slices.BinarySearch(op.Except, x.ID); !isExcepted && x.isAlive() {
 			s.writableSession(x.ID).Renewed = s.entryIndex
 		}
 	}
 	for _, id := range op.Sessions {
-		if x := s.writableSession(id); x != nil {
+		if x := s.liveSession(id); x != nil {
 			x.Renewed = s.entryIndex
 		}
 	}
@@ -95,33 +95,4 @@ func renewLevel(op *statepb.Renew) uint32 {
 		return relayLevel
 	}
 	return FirstLevel
-}
-
-// endSession ends a session with all its locks and waits. Unless the host itself ended it, values that the session could write (PW,
-// EX) become invalid and lock delays begin. A session that was renewed after RenewedIndex does not expire.
-func (s *State) endSession(op *statepb.EndSession) {
-	i, ok := s.cur.findSession(op.Session)
-	if !ok {
-		return
-	}
-	reason := endReasons[op.Reason]
-	x := s.cur.sessions[i]
-	if reason == ReasonExpired && x.Renewed > op.RenewedIndex {
-		return
-	}
-	s.makeSessionsWritable()
-	s.cur.sessions = slices.Delete(s.cur.sessions, i, i+1)
-	s.changes = slices.Grow(s.changes, 1+int(x.Locks))
-	s.emit(Change{Kind: SessionEnded, Session: x.ID, Host: x.Host, Reason: reason})
-	s.dropSessionLocks(x.ID, reason)
-	s.dropSessionRanges(x.ID)
-	s.dropSessionReports(x.ID)
-	s.dropSessionOrphans(x.ID)
-}
-
-// endReasons maps the reasons in the log. checkCommand refuses all others.
-var endReasons = [...]Reason{
-	statepb.EndReason_EXPIRED: ReasonExpired,
-	statepb.EndReason_LEAVE:   ReasonLeft,
-	statepb.EndReason_RESTART: ReasonRestarted,
 }

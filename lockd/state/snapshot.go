@@ -121,7 +121,7 @@ func (v *View) yieldRecords(yield func(*statepb.Record) bool) {
 		return
 	}
 	for _, x := range v.sessions {
-		if !yield(sessionRecord(&x.Session)) {
+		if !yield(sessionRecord(x)) {
 			return
 		}
 	}
@@ -173,7 +173,8 @@ func persistentRecord(p *PersistentLock) *statepb.Record {
 func (v *View) header() *statepb.Record {
 	h := &statepb.Header{
 		Index: v.index, Formatted: v.formatted, NextIno: v.nextIno, LastSession: v.lastSession, Raises: v.lastGrantSeq,
-		TokenBase: v.tokenBase, Limits: v.limits.toProto(),
+		TokenBase: v.tokenBase, Limits: v.limits.toProto(), NextDelay: v.nextDelay,
+		SweepPasses: v.sweep.passes, SweepIno: v.sweep.next.Ino, SweepSession: v.sweep.next.Session, SweepId: v.sweep.next.ID,
 	}
 	if v.level > FirstLevel { // a program of the first level refuses a header with this field
 		h.Level, h.OrphanEnds = v.level, v.orphanEnds
@@ -181,10 +182,11 @@ func (v *View) header() *statepb.Record {
 	return &statepb.Record{Record: &statepb.Record_Header{Header: h}}
 }
 
-func sessionRecord(x *Session) *statepb.Record {
+func sessionRecord(x *session) *statepb.Record {
 	return &statepb.Record{Record: &statepb.Record_Session{Session: &statepb.SavedSession{
 		Id: x.ID, Host: x.Host, Nonce: x.Nonce, Version: x.Version, BootId: x.BootID, Seq: x.Seq, Renewed: x.Renewed,
 		Stamp: x.Stamp, Ttl: int64(x.TTL), Watches: x.Watches,
+		EndStage: uint32(x.end.stage), EndReason: uint32(x.end.reason), EndNextNode: x.end.nextNode,
 	}}}
 }
 

@@ -11,7 +11,11 @@ func (v *View) loadSession(x *statepb.SavedSession) error {
 	if len(v.sessions) == maxSessions {
 		return fmt.Errorf("%w: too many sessions", ErrCorrupt)
 	}
-	v.sessions = append(v.sessions, &session{Session: Session{
+	end := sessionEnd{stage: endStage(min(x.EndStage, 255)), reason: Reason(min(x.EndReason, 255)), nextNode: x.EndNextNode}
+	if end.stage != stageAlive {
+		v.endingSessions = append(v.endingSessions, x.Id)
+	}
+	v.sessions = append(v.sessions, &session{end: end, Session: Session{
 		ID: x.Id, Host: x.Host, Nonce: x.Nonce, Version: x.Version, BootID: x.BootId, Seq: x.Seq, Renewed: x.Renewed,
 		Stamp: x.Stamp, TTL: sessionTTL(x.Ttl), Watches: x.Watches,
 	}})

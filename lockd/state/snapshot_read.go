@@ -69,11 +69,13 @@ func (r *snapshotReader) read() (*State, error) {
 	if r.count == 0 {
 		return nil, fmt.Errorf("%w: it has no records", ErrCorrupt)
 	}
-	r.s.reportIndex = buildReportIndex(&r.s.cur)
 	if err := r.s.cur.check(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	r.s.persistentModes = countPersistentModes(&r.s.cur) // after the check: it follows the parents of nodes
+	r.s.buildIndexes()
+	if err := r.s.checkEndProgress(); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
+	}
 	return r.s, nil
 }
 
@@ -242,5 +244,7 @@ func (r *snapshotReader) loadHeader(h *statepb.Header) error {
 	v.level = max(h.Level, FirstLevel)
 	v.index, v.formatted, v.nextIno, v.lastSession = h.Index, h.Formatted, h.NextIno, h.LastSession
 	v.lastGrantSeq, v.tokenBase, v.limits, v.orphanEnds = h.Raises, h.TokenBase, l, h.OrphanEnds
+	v.nextDelay = h.NextDelay
+	v.sweep = searchSweep{passes: h.SweepPasses, next: ReportKey{Ino: h.SweepIno, Session: h.SweepSession, ID: h.SweepId}}
 	return nil
 }

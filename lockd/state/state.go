@@ -15,6 +15,12 @@ type State struct {
 	sessionsEpoch uint64 // the epoch in which the slice cur.sessions may be written to
 
 	persistentModes persistentModes // derived from cur.persistent
+	sessionIndex    sessionIndex
+	rangeIndex      rangeIndex
+
+	workSteps     int // steps that the entry may still spend, see work.go
+	stepsPerEntry int // see SetStepsPerEntry
+	queueLimit    int // maxQueuedSearches, except in tests
 
 	reportIndex    reportIndex // derived from cur.reports
 	searchQueue    []ReportKey // waits from which to search for deadlocks at the end of the command
@@ -39,7 +45,7 @@ const (
 
 // New returns the state before the first entry: a root directory with mode 0755 and no owner yet.
 func New() *State {
-	s := &State{epoch: 1, reportIndex: newReportIndex(), persistentModes: make(persistentModes)}
+	s := &State{epoch: 1, stepsPerEntry: maxWorkSteps, queueLimit: maxQueuedSearches}
 	s.cur = View{
 		level:   FirstLevel,
 		nextIno: Root + 1,
@@ -50,7 +56,15 @@ func New() *State {
 		persistent: newPersistentTree(),
 	}
 	s.cur.nodes.Set(Root, &Node{Ino: Root, Dir: true, Perm: 0o755, Contents: &noContents})
+	s.buildIndexes()
 	return s
+}
+
+// buildIndexes computes all that is derived from the view, which must satisfy its invariants.
+func (s *State) buildIndexes() {
+	v := &s.cur
+	s.reportIndex, s.rangeIndex, s.sessionIndex = buildReportIndex(v), buildRangeIndex(v), buildSessionIndex(v)
+	s.persistentModes = countPersistentModes(v)
 }
 
 // treeDegree is the degree of the B-trees. After each view, the next change copies the tree nodes on its path, so small ones are
@@ -149,6 +163,14 @@ func (s *State) writableSession(id uint64) *session {
 	y.epoch = s.epoch
 	s.cur.sessions[i] = y
 	return y
+}
+
+// liveSession is writableSession for a session that has not ended.
+func (s *State) liveSession(id uint64) *session {
+	if x := s.writableSession(id); x != nil && x.isAlive() {
+		return x
+	}
+	return nil
 }
 
 // makeSessionsWritable copies the list of sessions if a view shares it.

@@ -64,7 +64,7 @@ const (
 func (v *View) Suspicions() []*Suspicion { return v.suspicions }
 
 // HasDeferredSearch reports whether the next entry continues a search for deadlocks.
-func (v *View) HasDeferredSearch() bool { return len(v.deferredSearches) > 0 }
+func (v *View) HasDeferredSearch() bool { return len(v.deferredSearches) > 0 || v.sweep.passes > 0 }
 
 // Suspicion returns the suspicion with this ID, or nil if it has ended.
 func (v *View) Suspicion(id uint64) *Suspicion {
@@ -140,7 +140,8 @@ func (s *State) replaceSuspicion(x *Suspicion) {
 // endSuspicionsWith ends the suspicions that include a removed report, and schedules searches for other cycles through their
 // remaining waits.
 func (s *State) endSuspicionsWith(k ReportKey) {
-	if len(s.cur.suspicions) == 0 || !slices.ContainsFunc(s.cur.suspicions, func(x *Suspicion) bool { return x.includes(k) }) {
+	s.spend(s.cur.linkCount())
+	if !slices.ContainsFunc(s.cur.suspicions, func(x *Suspicion) bool { return x.includes(k) }) {
 		return
 	}
 	var rest []*Suspicion
@@ -153,6 +154,14 @@ func (s *State) endSuspicionsWith(k ReportKey) {
 		s.searchReleasedLocks(x)
 	}
 	s.setSuspicions(rest)
+}
+
+// linkCount returns the number of links in all suspicions.
+func (v *View) linkCount() (n int) {
+	for _, x := range v.suspicions {
+		n += len(x.Links)
+	}
+	return n
 }
 
 // searchOtherCycles schedules searches for other cycles through the waits of a suspicion.
@@ -284,6 +293,7 @@ func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 // restartRounds begins a new round for each suspicion in which a wait of the session is behind another host's at a resource where
 // the session has just gained a lock. The host may have confirmed its part before it knew of the grant, and the wait may be over.
 func (s *State) restartRounds(ino, session uint64) {
+	s.spend(s.cur.linkCount())
 	doubtful := func(l Link) bool {
 		return l.Cause == CauseWait && l.Wait.Session == session && l.Blocker.Session != session && s.cur.Report(l.Wait).WaitsAt == ino
 	}

@@ -184,8 +184,7 @@ func (s *State) destroyNode(n *Node) {
 		s.deleteName(n)
 		s.touchDirectory(n.Parent)
 	} else {
-		s.cur.orphans.Delete(n.Ino)
-		s.changedParts |= partRest
+		s.setKeepers(n.Ino, nil)
 		s.noteOrphanEnd(n.Ino)
 	}
 	s.deleteNode(n.Ino)

@@ -37,7 +37,10 @@ type View struct {
 	suspicions       []*Suspicion      // by id
 	deadlocks        []*DeadlockRecord // the last ones, oldest first
 	deferredSearches []ReportKey       // waits from which the next entry continues the search for deadlocks
-	orphanEnds       []uint64          // see noteOrphanEnd
+	sweep            searchSweep
+	endingSessions   []uint64 // sessions that have ended and still have locks, in ascending order
+	nextDelay        uint64   // see expireLockDelays
+	orphanEnds       []uint64 // see noteOrphanEnd
 
 	ended map[uint64]endedNode // nodes that ended after the previous view, by inode number; not a part of snapshots
 }
@@ -67,7 +70,10 @@ type Session struct {
 type session struct {
 	Session
 	epoch uint64
+	end   sessionEnd
 }
+
+func (x *session) isAlive() bool { return x.end.stage == stageAlive }
 
 // Index returns the index of the last entry applied.
 func (v *View) Index() uint64 { return v.index }
@@ -151,17 +157,25 @@ func (v *View) Ancestors(buf []uint64, ino uint64) []uint64 {
 // Session returns the session with this ID, if it has not ended.
 func (v *View) Session(id uint64) (Session, bool) {
 	i, ok := v.findSession(id)
-	if !ok {
+	if !ok || !v.sessions[i].isAlive() {
 		return Session{}, false
 	}
 	return v.sessions[i].Session, true
+}
+
+// HostOf returns the host of a session that is alive or still has locks, and "" for any other.
+func (v *View) HostOf(session uint64) string {
+	if i, ok := v.findSession(session); ok {
+		return v.sessions[i].Host
+	}
+	return ""
 }
 
 // Sessions returns the sessions, ordered by ID.
 func (v *View) Sessions() iter.Seq[Session] {
 	return func(yield func(Session) bool) {
 		for _, s := range v.sessions {
-			if !yield(s.Session) {
+			if s.isAlive() && !yield(s.Session) {
 				return
 			}
 		}

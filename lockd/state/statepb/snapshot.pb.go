@@ -267,17 +267,23 @@ func (*Record_Unsearched) isRecord_Record() {}
 func (*Record_Persistent) isRecord_Record() {}
 
 type Header struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	Formatted     bool                   `protobuf:"varint,2,opt,name=formatted,proto3" json:"formatted,omitempty"`
-	NextIno       uint64                 `protobuf:"varint,3,opt,name=next_ino,json=nextIno,proto3" json:"next_ino,omitempty"`
-	LastSession   uint64                 `protobuf:"varint,4,opt,name=last_session,json=lastSession,proto3" json:"last_session,omitempty"`
-	Raises        uint64                 `protobuf:"varint,5,opt,name=raises,proto3" json:"raises,omitempty"`
-	TokenBase     uint64                 `protobuf:"varint,6,opt,name=token_base,json=tokenBase,proto3" json:"token_base,omitempty"`
-	Clock         int64                  `protobuf:"varint,7,opt,name=clock,proto3" json:"clock,omitempty"` // reserved, 0
-	Limits        *SetLimits             `protobuf:"bytes,8,opt,name=limits,proto3" json:"limits,omitempty"`
-	Level         uint32                 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`                                     // the format level; absent: 1
-	OrphanEnds    []uint64               `protobuf:"varint,10,rep,packed,name=orphan_ends,json=orphanEnds,proto3" json:"orphan_ends,omitempty"` // from level 2 on, see state.View; empty: all 0
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Index       uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	Formatted   bool                   `protobuf:"varint,2,opt,name=formatted,proto3" json:"formatted,omitempty"`
+	NextIno     uint64                 `protobuf:"varint,3,opt,name=next_ino,json=nextIno,proto3" json:"next_ino,omitempty"`
+	LastSession uint64                 `protobuf:"varint,4,opt,name=last_session,json=lastSession,proto3" json:"last_session,omitempty"`
+	Raises      uint64                 `protobuf:"varint,5,opt,name=raises,proto3" json:"raises,omitempty"`
+	TokenBase   uint64                 `protobuf:"varint,6,opt,name=token_base,json=tokenBase,proto3" json:"token_base,omitempty"`
+	Clock       int64                  `protobuf:"varint,7,opt,name=clock,proto3" json:"clock,omitempty"` // reserved, 0
+	Limits      *SetLimits             `protobuf:"bytes,8,opt,name=limits,proto3" json:"limits,omitempty"`
+	Level       uint32                 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`                                     // the format level; absent: 1
+	OrphanEnds  []uint64               `protobuf:"varint,10,rep,packed,name=orphan_ends,json=orphanEnds,proto3" json:"orphan_ends,omitempty"` // from level 2 on, see state.View; empty: all 0
+	// From level 4 on: work that the next entries continue.
+	NextDelay     uint64 `protobuf:"varint,20,opt,name=next_delay,json=nextDelay,proto3" json:"next_delay,omitempty"`       // the node from which on the next Renew looks at lock delays
+	SweepPasses   uint32 `protobuf:"varint,21,opt,name=sweep_passes,json=sweepPasses,proto3" json:"sweep_passes,omitempty"` // passes that the search for deadlocks has yet to make over all waits
+	SweepIno      uint64 `protobuf:"varint,22,opt,name=sweep_ino,json=sweepIno,proto3" json:"sweep_ino,omitempty"`          // the key from which on the present pass continues
+	SweepSession  uint64 `protobuf:"varint,23,opt,name=sweep_session,json=sweepSession,proto3" json:"sweep_session,omitempty"`
+	SweepId       uint64 `protobuf:"varint,24,opt,name=sweep_id,json=sweepId,proto3" json:"sweep_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -382,18 +388,57 @@ func (x *Header) GetOrphanEnds() []uint64 {
 	return nil
 }
 
+func (x *Header) GetNextDelay() uint64 {
+	if x != nil {
+		return x.NextDelay
+	}
+	return 0
+}
+
+func (x *Header) GetSweepPasses() uint32 {
+	if x != nil {
+		return x.SweepPasses
+	}
+	return 0
+}
+
+func (x *Header) GetSweepIno() uint64 {
+	if x != nil {
+		return x.SweepIno
+	}
+	return 0
+}
+
+func (x *Header) GetSweepSession() uint64 {
+	if x != nil {
+		return x.SweepSession
+	}
+	return 0
+}
+
+func (x *Header) GetSweepId() uint64 {
+	if x != nil {
+		return x.SweepId
+	}
+	return 0
+}
+
 type SavedSession struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Host          string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
-	Nonce         uint64                 `protobuf:"varint,3,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
-	BootId        string                 `protobuf:"bytes,5,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
-	Seq           uint64                 `protobuf:"varint,6,opt,name=seq,proto3" json:"seq,omitempty"`
-	Renewed       uint64                 `protobuf:"varint,7,opt,name=renewed,proto3" json:"renewed,omitempty"`
-	Stamp         int64                  `protobuf:"varint,8,opt,name=stamp,proto3" json:"stamp,omitempty"`
-	Ttl           int64                  `protobuf:"varint,9,opt,name=ttl,proto3" json:"ttl,omitempty"`                 // ns
-	Watches       []uint64               `protobuf:"varint,10,rep,packed,name=watches,proto3" json:"watches,omitempty"` // strictly ascending
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Id      uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Host    string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
+	Nonce   uint64                 `protobuf:"varint,3,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	Version string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
+	BootId  string                 `protobuf:"bytes,5,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	Seq     uint64                 `protobuf:"varint,6,opt,name=seq,proto3" json:"seq,omitempty"`
+	Renewed uint64                 `protobuf:"varint,7,opt,name=renewed,proto3" json:"renewed,omitempty"`
+	Stamp   int64                  `protobuf:"varint,8,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	Ttl     int64                  `protobuf:"varint,9,opt,name=ttl,proto3" json:"ttl,omitempty"`                 // ns
+	Watches []uint64               `protobuf:"varint,10,rep,packed,name=watches,proto3" json:"watches,omitempty"` // strictly ascending
+	// From level 4 on: the progress of a session that has ended and still has locks.
+	EndStage      uint32 `protobuf:"varint,20,opt,name=end_stage,json=endStage,proto3" json:"end_stage,omitempty"`    // 0: the session has not ended
+	EndReason     uint32 `protobuf:"varint,21,opt,name=end_reason,json=endReason,proto3" json:"end_reason,omitempty"` // a state.Reason
+	EndNextNode   uint64 `protobuf:"varint,22,opt,name=end_next_node,json=endNextNode,proto3" json:"end_next_node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -496,6 +541,27 @@ func (x *SavedSession) GetWatches() []uint64 {
 		return x.Watches
 	}
 	return nil
+}
+
+func (x *SavedSession) GetEndStage() uint32 {
+	if x != nil {
+		return x.EndStage
+	}
+	return 0
+}
+
+func (x *SavedSession) GetEndReason() uint32 {
+	if x != nil {
+		return x.EndReason
+	}
+	return 0
+}
+
+func (x *SavedSession) GetEndNextNode() uint64 {
+	if x != nil {
+		return x.EndNextNode
+	}
+	return 0
 }
 
 type SavedNode struct {
@@ -1173,7 +1239,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"persistent\x18\f \x01(\v2$.lockfs.state.v1.SavedPersistentLockH\x00R\n" +
 	"persistentB\b\n" +
-	"\x06record\"\xb2\x02\n" +
+	"\x06record\"\xd1\x03\n" +
 	"\x06Header\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1c\n" +
 	"\tformatted\x18\x02 \x01(\bR\tformatted\x12\x19\n" +
@@ -1187,7 +1253,13 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x05level\x18\t \x01(\rR\x05level\x12\x1f\n" +
 	"\vorphan_ends\x18\n" +
 	" \x03(\x04R\n" +
-	"orphanEnds\"\xe9\x01\n" +
+	"orphanEnds\x12\x1d\n" +
+	"\n" +
+	"next_delay\x18\x14 \x01(\x04R\tnextDelay\x12!\n" +
+	"\fsweep_passes\x18\x15 \x01(\rR\vsweepPasses\x12\x1b\n" +
+	"\tsweep_ino\x18\x16 \x01(\x04R\bsweepIno\x12#\n" +
+	"\rsweep_session\x18\x17 \x01(\x04R\fsweepSession\x12\x19\n" +
+	"\bsweep_id\x18\x18 \x01(\x04R\asweepId\"\xc9\x02\n" +
 	"\fSavedSession\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x14\n" +
@@ -1199,7 +1271,11 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x05stamp\x18\b \x01(\x03R\x05stamp\x12\x10\n" +
 	"\x03ttl\x18\t \x01(\x03R\x03ttl\x12\x18\n" +
 	"\awatches\x18\n" +
-	" \x03(\x04R\awatches\"\x8c\x03\n" +
+	" \x03(\x04R\awatches\x12\x1b\n" +
+	"\tend_stage\x18\x14 \x01(\rR\bendStage\x12\x1d\n" +
+	"\n" +
+	"end_reason\x18\x15 \x01(\rR\tendReason\x12\"\n" +
+	"\rend_next_node\x18\x16 \x01(\x04R\vendNextNode\"\x8c\x03\n" +
 	"\tSavedNode\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +

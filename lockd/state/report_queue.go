@@ -1,0 +1,123 @@
+package state
+
+import (
+	"github.com/google/btree"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// This file answers questions about the order of the reported waits in the queue of a host.
+
+// firstWaitKey returns a key that sorts before all waits at a resource.
+func firstWaitKey(at uint64) *Report {
+	return &Report{ReportDetails: &ReportDetails{WaitDetails: &WaitDetails{WaitsAt: at, AmongConversions: true, Rank: -1 << 63}}}
+}
+
+// firstWait returns the first wait of a session at a resource, or nil.
+func (g *reportIndex) firstWait(at, session uint64) (head *Report) {
+	g.eachWaitOfSession(at, session, func(r *Report) bool {
+		head = r
+		return false
+	})
+	return head
+}
+
+// eachWaitOfSession calls f with each wait of a session at a resource, in their order, until f returns false.
+func (g *reportIndex) eachWaitOfSession(at, session uint64, f func(*Report) bool) {
+	first := firstWaitKey(at)
+	first.Session = session
+	g.waits.AscendGreaterOrEqual(first, func(r *Report) bool { return r.WaitsAt == at && r.Session == session && f(r) })
+}
+
+// eachWaitAhead calls f with each wait ahead of w in the queue of its host, the nearest first, until f returns false.
+func (g *reportIndex) eachWaitAhead(w *Report, f func(*Report) bool) {
+	g.waits.DescendLessOrEqual(w, func(r *Report) bool {
+		return r == w || r.WaitsAt == w.WaitsAt && r.Session == w.Session && f(r)
+	})
+}
+
+// hasWaits reports whether a resource has waits.
+func (g *reportIndex) hasWaits(at uint64) bool {
+	found := false
+	g.waits.AscendGreaterOrEqual(firstWaitKey(at), func(r *Report) bool {
+		found = r.WaitsAt == at
+		return false
+	})
+	return found
+}
+
+// hasWaitsOfOthers reports whether another session has waits at a resource.
+func (g *reportIndex) hasWaitsOfOthers(at, session uint64) bool {
+	found := false
+	isOther := func(r *Report) bool {
+		found = found || r.WaitsAt == at && r.Session != session
+		return false
+	}
+	g.waits.AscendGreaterOrEqual(firstWaitKey(at), isOther)
+	g.waits.DescendLessOrEqual(firstWaitKey(at+1), isOther)
+	return found
+}
+
+// hasFollowers reports whether w may block another wait: one behind it in the queue of its host or, if w is the first of its host
+// there, one of another host.
+func (g *reportIndex) hasFollowers(w *Report) bool {
+	return waitBehind(g.waits, w) != nil || waitAhead(g.waits, w) == nil && g.hasWaitsOfOthers(w.WaitsAt, w.Session)
+}
+
+// isFirstWait reports whether no wait in the queue of its host blocks w.
+func (g *reportIndex) isFirstWait(w *Report) bool {
+	head := waitAhead(g.runHeads, w)
+	return head == nil || isSameRun(head, w) && waitAhead(g.runHeads, head) == nil
+}
+
+// isSameRun reports whether two neighbours in a queue belong to one process. Each may be nil.
+func isSameRun(a, b *Report) bool { return a != nil && b != nil && a.Tgid != 0 && a.Tgid == b.Tgid }
+
+func (g *reportIndex) addToRun(w *Report) {
+	if w.Flags&queue.NoDlckBlk != 0 {
+		return
+	}
+	g.blocking.ReplaceOrInsert(w)
+	g.updateRunHead(waitAhead(g.blocking, w), w)
+	g.updateRunHead(w, waitBehind(g.blocking, w))
+}
+
+func (g *reportIndex) removeFromRun(w *Report) {
+	if _, found := g.blocking.Delete(w); found {
+		g.runHeads.Delete(w)
+		g.updateRunHead(waitAhead(g.blocking, w), waitBehind(g.blocking, w))
+	}
+}
+
+// updateRunHead records whether w, which is directly behind another wait, begins a run. Each may be nil.
+func (g *reportIndex) updateRunHead(ahead, w *Report) {
+	switch {
+	case w == nil:
+	case isSameRun(ahead, w):
+		g.runHeads.Delete(w)
+	default:
+		g.runHeads.ReplaceOrInsert(w)
+	}
+}
+
+// waitAhead returns the nearest wait of a tree that is ahead of w in the queue of its host, or nil.
+func waitAhead(waits *btree.BTreeG[*Report], w *Report) (ahead *Report) {
+	waits.DescendLessOrEqual(w, findNeighbour(w, &ahead))
+	return ahead
+}
+
+// waitBehind returns the nearest wait of a tree that is behind w in the queue of its host, or nil.
+func waitBehind(waits *btree.BTreeG[*Report], w *Report) (behind *Report) {
+	waits.AscendGreaterOrEqual(w, findNeighbour(w, &behind))
+	return behind
+}
+
+// findNeighbour returns an iterator that stores the first wait other than w, if that is in its queue.
+func findNeighbour(w *Report, neighbour **Report) btree.ItemIteratorG[*Report] {
+	return func(r *Report) bool {
+		if r != w && r.WaitsAt == w.WaitsAt && r.Session == w.Session {
+			*neighbour = r
+		}
+		return r == w
+	}
+}

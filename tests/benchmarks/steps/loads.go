@@ -1,0 +1,201 @@
+package main
+
+import (
+	"fmt"
+	"log"
+	"slices"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// load is a way to fill the state and to empty it.
+type load struct {
+	run         func(c *cluster, size int)
+	limit       int  // the largest size with default settings
+	isQuadratic bool // each command costs in proportion to the size, which the limit keeps small
+}
+
+var loads = map[string]load{
+	"waits-of-one-process": {run: waitsOfOneProcess, limit: 1 << 16},
+	"waits-for-directory":  {run: waitsForDirectory, limit: 1 << 16},
+	"session-with-locks":   {run: sessionWithLocks, limit: 1<<20 - 2},
+	"persistent-locks":     {run: persistentLocks, limit: 1<<20 - 2},
+	"ranges-of-many-files": {run: rangesOfManyFiles, limit: 1<<15 - 2},
+	"ranges-of-one-file":   {run: rangesOfOneFile, limit: 2046, isQuadratic: true},
+	"hosts":                {run: hosts, limit: 1 << 14, isQuadratic: true},
+}
+
+// Reports in one command, as a host sends them.
+const (
+	waitsPerReport       = 64
+	locksPerReport       = 256
+	withdrawalsPerReport = 1024
+)
+
+// waitsOfOneProcess lets one process wait many times for a file for which another host waits too, and end.
+func waitsOfOneProcess(c *cluster, size int) {
+	holder, waiter, other := c.open("holder"), c.open("waiter"), c.open("other")
+	file := c.makeFiles(holder, state.Root, 1)[0]
+	c.report(holder, 1, []*statepb.Reported{reported(state.ReportHeld, file, 1, 1)})
+	c.send(other, acquire(file, queue.EX))
+	c.report(other, 1, []*statepb.Reported{reported(state.ReportWait, file, 1, 1)})
+	c.send(waiter, acquire(file, queue.EX))
+	waits := each(size, func(i int) *statepb.Reported { return reported(state.ReportWait, file, i+1, 1) })
+	c.report(waiter, waitsPerReport, waits)
+	c.withdraw(waiter, waits)
+}
+
+// waitsForDirectory lets many processes wait below a locked directory, until their session ends.
+func waitsForDirectory(c *cluster, size int) {
+	host := c.open("host")
+	file := c.makeFiles(host, state.Root, 1)[0]
+	c.report(host, 1, []*statepb.Reported{reported(state.ReportHeld, state.Root, 1, 1)})
+	c.report(host, waitsPerReport, each(size, func(i int) *statepb.Reported {
+		w := reported(state.ReportWait, file, i+2, i+2)
+		w.At = state.Root
+		return w
+	}))
+	c.expire(host)
+}
+
+// sessionWithLocks ends a session that has many reported locks with lock delays, and then these.
+func sessionWithLocks(c *cluster, size int) {
+	host := c.open("host")
+	files := c.makeFiles(host, state.Root, size)
+	c.send(host, each(size, func(i int) *statepb.Command {
+		op := &statepb.SetXattr{Ino: files[i], Name: []byte(state.XattrLockDelay), Value: []byte("1")}
+		return &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}}
+	})...)
+	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return reported(state.ReportHeld, files[i], i+1, 1) }))
+	c.expire(host)
+	for range 3 {
+		c.send(0, c.renewal())
+		c.now += int64(time.Second)
+	}
+	c.requireNoLocks()
+}
+
+// persistentLocks ends a session that has many persistent locks, and revokes the orphan locks.
+func persistentLocks(c *cluster, size int) {
+	host, other := c.open("host"), c.open("other")
+	files := c.makeFiles(host, state.Root, size)
+	c.send(host, each(size, func(i int) *statepb.Command {
+		op := &statepb.Persist{Ino: files[i], Id: uint32(i + 1), Mode: uint32(queue.EX), Holder: &statepb.Holder{Pid: 1}}
+		return &statepb.Command{Op: &statepb.Command_Persist{Persist: op}}
+	})...)
+	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return reported(state.ReportHeld, files[i], i+1, 1) }))
+	c.expire(host)
+	orphans := slices.Collect(c.state.View().AllPersistentLocks())
+	c.send(other, each(size, func(i int) *statepb.Command {
+		op := &statepb.RevokeOrphanLock{Ino: orphans[i].Ino, OrphanId: orphans[i].ID}
+		return &statepb.Command{Op: &statepb.Command_RevokeOrphanLock{RevokeOrphanLock: op}}
+	})...)
+	c.requireNoLocks()
+}
+
+// rangesOfManyFiles has a byte range and a wait for it on each of many files, until the session ends.
+func rangesOfManyFiles(c *cluster, size int) {
+	host := c.open("host")
+	files := c.makeFiles(host, state.Root, size)
+	c.send(host, each(size, func(i int) *statepb.Command { return lockRange(files[i], 1, 0) })...)
+	c.send(host, each(size, func(i int) *statepb.Command { return lockRange(files[i], i+2, 0) })...)
+	c.expire(host)
+	c.requireNoLocks()
+}
+
+// rangesOfOneFile has a lock and a wait for each of many bytes of a file, and unlocks them one by one.
+func rangesOfOneFile(c *cluster, size int) {
+	host := c.open("host")
+	file := c.makeFiles(host, state.Root, 1)[0]
+	c.send(host, each(2*size, func(i int) *statepb.Command { return lockRange(file, i+1, i%size) })...)
+	c.send(host, each(2*size, func(i int) *statepb.Command {
+		op := &statepb.RangeUnlock{Ino: file, Owner: uint64(i + 1), All: true}
+		return &statepb.Command{Op: &statepb.Command_RangeUnlock{RangeUnlock: op}}
+	})...)
+}
+
+// hosts lets many hosts join and lock a file each, below the same root. Then all sessions expire at once.
+func hosts(c *cluster, size int) {
+	sessions := each(size, func(i int) uint64 {
+		name := fmt.Sprint("host", i)
+		c.send(0, &statepb.Command{Op: &statepb.Command_SetHost{SetHost: &statepb.SetHost{Id: name, Name: name}}})
+		session := c.open(name)
+		c.makeFiles(session, state.Root, 1)
+		return session
+	})
+	c.expire(sessions...)
+	c.requireNoLocks()
+}
+
+func each[T any](size int, element func(i int) T) []T {
+	list := make([]T, size)
+	for i := range list {
+		list[i] = element(i)
+	}
+	return list
+}
+
+func (c *cluster) open(host string) (session uint64) {
+	changes := c.send(0, &statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: host, Nonce: c.index}}})
+	return changes[len(changes)-1].Session
+}
+
+func (c *cluster) expire(sessions ...uint64) {
+	c.send(0, each(len(sessions), func(i int) *statepb.Command {
+		op := &statepb.EndSession{Session: sessions[i], RenewedIndex: c.index, Reason: statepb.EndReason_EXPIRED}
+		return &statepb.Command{Op: &statepb.Command_EndSession{EndSession: op}}
+	})...)
+}
+
+// makeFiles makes files on which the session has EX.
+func (c *cluster) makeFiles(session, dir uint64, count int) []uint64 {
+	first := c.state.View().NextIno()
+	c.send(session, each(count, func(i int) *statepb.Command {
+		op := &statepb.Make{Parent: dir, Name: fmt.Append(nil, first+uint64(i)), Lock: true}
+		return &statepb.Command{Op: &statepb.Command_Make{Make: op}}
+	})...)
+	return each(count, func(i int) uint64 { return first + uint64(i) })
+}
+
+func (c *cluster) report(session uint64, perCommand int, reports []*statepb.Reported) {
+	for part := range slices.Chunk(reports, perCommand) {
+		c.send(session, &statepb.Command{Op: &statepb.Command_Report{Report: &statepb.Report{Set: part}}})
+	}
+}
+
+func (c *cluster) withdraw(session uint64, reports []*statepb.Reported) {
+	for part := range slices.Chunk(reports, withdrawalsPerReport) {
+		gone := each(len(part), func(i int) *statepb.ReportKey { return &statepb.ReportKey{Ino: part[i].Ino, Id: part[i].Id} })
+		c.send(session, &statepb.Command{Op: &statepb.Command_Report{Report: &statepb.Report{Gone: gone}}})
+	}
+}
+
+func (c *cluster) requireNoLocks() {
+	for l := range c.state.View().AllHostLocks() {
+		log.Fatalf("a lock is left: %+v", l)
+	}
+}
+
+func reported(kind state.ReportKind, ino uint64, id, pid int) *statepb.Reported {
+	r := &statepb.Reported{Ino: ino, Id: uint64(id), Kind: uint32(kind), Mode: uint32(queue.EX), Pid: uint32(pid), Tgid: uint32(pid)}
+	if kind == state.ReportWait {
+		r.At, r.Rank = ino, int64(id)
+	}
+	return r
+}
+
+func acquire(ino uint64, mode queue.Mode) *statepb.Command {
+	op := &statepb.Acquire{Steps: []*statepb.Step{{Ino: ino, Want: uint32(mode)}}}
+	return &statepb.Command{Op: &statepb.Command_Acquire{Acquire: op}}
+}
+
+// lockRange locks one byte, or waits for it.
+func lockRange(ino uint64, owner, offset int) *statepb.Command {
+	op := &statepb.RangeLock{
+		Ino: ino, Owner: uint64(owner), Pid: uint32(owner), Id: uint64(owner), Start: uint64(offset), End: uint64(offset), Write: true, Wait: true,
+	}
+	return &statepb.Command{Op: &statepb.Command_RangeLock{RangeLock: op}}
+}
