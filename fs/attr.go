@@ -42,7 +42,7 @@ func (f *FS) fillAttr(a *fuse.Attr, node uint64, n *state.Node) {
 	}
 	switch {
 	case isLockFile(node):
-		a.Mode = syscall.S_IFREG | n.Perm&0o666
+		a.Mode = syscall.S_IFREG | resourcePerm(n)
 	case n.Dir:
 		a.Mode = syscall.S_IFDIR | n.Perm
 		return
@@ -70,7 +70,7 @@ func splitTime(ns int64) (sec uint64, nsec uint32) {
 func (f *FS) fillAliasAttr(a *fuse.Attr, id uint64, al aliasNode, n *state.Node) {
 	f.fillAttr(a, al.node|lockBitOf(n), n)
 	a.Ino = id
-	a.Mode = syscall.S_IFREG | aliasPerm(n.Perm, al.neededRights())
+	a.Mode = syscall.S_IFREG | aliasPerm(resourcePerm(n), al.neededRights())
 	if al.kind != aliasMode {
 		showVirtualSize(a)
 	}
@@ -140,6 +140,9 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 		if !ok {
 			return fuse.Status(syscall.ESTALE)
 		}
+		if !f.mayTouchByAlias(in, a) {
+			return fuse.EACCES
+		}
 		node = a.node
 	}
 	if isLockFile(node) || IsAlias(in.NodeId) {
@@ -175,6 +178,16 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 		get.Flags_ = fuse.FUSE_GETATTR_FH
 	}
 	return f.GetAttr(cancel, &get, out)
+}
+
+// mayTouchByAlias reports whether the caller may change the times or the size of a file through an
+// alias. The kernel has asked the permission bits of the alias, which let a reader write.
+func (f *FS) mayTouchByAlias(in *fuse.SetAttrIn, a aliasNode) bool {
+	if h, ok := f.handles.get(in.Fh).(*handle); ok && in.Valid&fuse.FATTR_FH != 0 {
+		return h.rights.include(mayWrite)
+	}
+	n := f.node(a.node)
+	return n == nil || in.InHeader.Uid == n.UID || f.rightsFor(f.call(&in.InHeader, nil), n, a.neededRights()).include(mayWrite)
 }
 
 // setAttrCommand returns the command for a SETATTR, or nil if at most the size changes.
@@ -225,12 +238,17 @@ func (f *FS) setSize(cancel <-chan struct{}, in *fuse.SetAttrIn, ino uint64) fus
 	switch {
 	case f.rules.truncate == ignoreTruncate:
 		return fuse.OK
-	case f.rules.truncate == truncateAtOnce && h == nil:
-		return f.truncate(f.call(&in.InHeader, nil), ino, in.Size)
-	case f.rules.truncate == truncateAtOnce:
-		return h.resizeAtOnce(f.call(&in.InHeader, nil), in)
-	case h == nil:
+	case f.rules.truncate == truncateInBatch && h == nil:
 		return fuse.EACCES
+	}
+	c := f.call(&in.InHeader, nil)
+	switch _, errno := f.dropSetIDBits(c, ino); {
+	case errno != 0:
+		return fuse.Status(errno)
+	case h == nil:
+		return f.truncate(c, ino, in.Size)
+	case f.rules.truncate == truncateAtOnce:
+		return h.resizeAtOnce(c, in)
 	}
 	return h.resize(cancel, in)
 }

@@ -2,9 +2,11 @@ package fs
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"syscall"
@@ -14,7 +16,6 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/history"
-	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // historyFile is .lockfs/history, which answers questions for what happened to locks. A question is a time, or how long ago that is, and a
@@ -44,26 +45,29 @@ func (f *FS) newHistoryStream(block bool, reader opener) *commandStream {
 }
 
 func (f *FS) answerHistory(line string, reader visibility) (string, error) {
-	since, path, _ := strings.Cut(line, " ")
-	q := history.Query{Path: strings.TrimSuffix(path, "/")}
+	since, resource, _ := strings.Cut(line, " ")
+	q := history.Query{Path: strings.TrimSuffix(resource, "/")}
 	if ago, err := time.ParseDuration(since); err == nil && ago > 0 {
 		q.Since = time.Now().Add(-ago)
 	} else if q.Since, err = time.Parse(time.RFC3339, since); err != nil {
 		return "", fmt.Errorf("expected a time as in 2026-01-31T03:00:00Z or 2h, then a path, and not %q", line)
 	}
-	if path != "" && path[0] != '/' {
+	if resource != "" && resource[0] != '/' {
 		return "", errors.New("the path must begin with a slash, which is the root of the mount")
 	}
 	var lines [][]byte
 	var remarks strings.Builder
+	asked, _ := unescape(q.Path)
+	_, isHidden := reader.resolve(asked)
 	for _, a := range f.host.History(q) {
+		a.Cut = a.Cut && !isHidden
 		lines = append(lines, bytes.SplitAfter(a.Lines, []byte{'\n'})...)
 		remarks.WriteString(missingHistory(&a, q.Since))
 	}
 	slices.SortStableFunc(lines, bytes.Compare) // they begin with the time
 	var text strings.Builder
 	for _, line := range lines {
-		if reader.seesNotice(line) {
+		if line, parent := history.CutParent(line); reader.seesNotice(line, parent) {
 			text.Write(line)
 		}
 	}
@@ -88,28 +92,20 @@ func missingHistory(a *lockd.HostHistory, since time.Time) string {
 	return ""
 }
 
-// seesNotice reports whether the user may see a line: may search every directory above its path. If one does not exist any more, its rights
-// are not known, and only root sees the line.
-func (v visibility) seesNotice(line []byte) bool {
+// seesNotice reports whether the user may see a line, whose resource was in the directory parent.
+// That very directory must still be on the path, and the user must be able to search it and all
+// above it. The permissions of a removed directory are not known, and those of a later one with the
+// same name do not count.
+func (v visibility) seesNotice(line []byte, parent uint64) bool {
 	if v.user.uid == 0 {
 		return true
 	}
-	_, word, found := strings.Cut(string(line), " path=")
-	if !found {
-		return true
+	_, word, hasPath := strings.Cut(string(line), " path=")
+	if !hasPath {
+		return !bytes.Contains(line, []byte(" mode=")) // else it is about the lock of a removed file
 	}
 	word, _, _ = strings.Cut(strings.TrimSpace(word), " ")
-	path, ok := unescape(word)
-	names := strings.Split(strings.TrimPrefix(path, "/"), "/")
-	view := v.fs.host.View()
-	dir := view.Node(state.Root)
-	for _, name := range names[:len(names)-1] {
-		if !v.user.maySearch(ownershipOf(dir)) {
-			return false
-		}
-		if dir = view.Lookup(dir.Ino, name); dir == nil || !dir.Dir {
-			return false
-		}
-	}
-	return ok && v.user.maySearch(ownershipOf(dir))
+	resource, ok := unescape(word)
+	dir, _ := v.resolve(path.Dir(resource))
+	return ok && dir != nil && dir.Ino == cmp.Or(parent, rootIno) && v.user.maySearch(ownershipOf(dir))
 }

@@ -22,6 +22,7 @@ func (statusFile) open(f *FS, _ *lockd.Call, _ uint32) (virtualFile, syscall.Err
 	t.add("lease", s.Lease.String())
 	t.add("leader", s.Leader)
 	t.add("view", f.rules.name)
+	t.add("restrictions", f.options.Restrictions.String())
 	number("index", v.Index())
 	number("nodes", s.Nodes)
 	number("bytes", s.Bytes)

@@ -16,7 +16,7 @@ func (d treeDir) attr(f *FS, a *fuse.Attr) bool {
 	if n == nil {
 		return false
 	}
-	a.Mode, a.Uid, a.Gid = syscall.S_IFDIR|n.Perm&0o555, n.UID, n.GID
+	a.Mode, a.Uid, a.Gid = syscall.S_IFDIR|n.Perm&(0o555|syscall.S_ISVTX), n.UID, n.GID
 	return true
 }
 

@@ -54,6 +54,9 @@ func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool,
 				return st
 			}
 		}
+		if !dir && !f.mayOpenExisting(h, n) {
+			return fuse.EACCES
+		}
 		if f.hostMounts.dlmfsNames.acquire(f.call(h, nil), n.Ino, true) {
 			f.expireAtOtherMounts(h.NodeId, name)
 			f.fillEntry(out, n.Ino, n)

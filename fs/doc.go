@@ -18,6 +18,7 @@
 //	aliases such as db/orders@pr         alias.go (grammar), lookup.go (inodes), alias_files.go (@events, @token, @sequencer)
 //	the files below .lockfs              control_root.go (the table of them), control.go (how to add one)
 //	changes made on other hosts          invalidation.go (caches of the kernel), inotify.go (events for programs)
+//	permissions                          rights.go, visibility.go (hidden names), restrictions.go (read-only, squashed users)
 //	rules that differ between views      view.go
 //	the errno for an error               errno.go
 //	the next daemon takes a mount over   suspend.go, export.go, take_over.go; handover.go has what goes over

@@ -92,15 +92,25 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 	return status(h.flockPlain(c, r), forFlock)
 }
 
+// checkFlock returns the error if the handle has no permission for a plain flock(2). In the view
+// posix any descriptor of a file may take either mode, as on other file systems.
+func (h *handle) checkFlock(mode queue.Mode) error {
+	if h.fs.rules.commitsAtOnce && !isLockFile(h.nodeID()) && !h.isBarredReader() {
+		return nil
+	}
+	return h.checkRequest(mode, 0)
+}
+
 // flockPlain is flock(2) with its usual meaning: to change a lock, it releases the old one first.
 func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
-	held := h.lock.Mode()
-	switch {
-	case !h.fs.rules.commitsAtOnce && !h.rights.allow(r.Mode): // the view posix asks for no permission, like other file systems
-		return syscall.EACCES
-	case r.Mode == queue.None:
+	if r.Mode == queue.None {
 		h.releaseLock()
 		return nil
+	}
+	if err := h.checkFlock(r.Mode); err != nil {
+		return err
+	}
+	switch held := h.lock.Mode(); {
 	case h.fs.host.CheckLock(&h.lock) != nil:
 		return lockd.ErrLost // until LOCK_UN, so that the program notices the loss
 	case held == r.Mode:

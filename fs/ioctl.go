@@ -132,9 +132,6 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 	if err != nil || r.Mode == 0 || r.Flags&ioc.Adopt != 0 {
 		return syscall.EINVAL
 	}
-	if err := h.fs.checkFlags(r.Flags); err != nil {
-		return errno(err, forLock)
-	}
 	if errno := h.lockTurn.take(c, r.Flags&ioc.NoQueue != 0); errno != 0 {
 		return errno
 	}

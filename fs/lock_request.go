@@ -49,16 +49,12 @@ func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) e
 // requestMode takes a lock through a handle without one, and makes the mode the handle's own. It serves ioctl(2). The caller has the
 // handle's lockTurn.
 func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) error {
-	switch {
-	case !h.rights.allow(r.Mode):
-		return syscall.EACCES
-	case h.lock.Mode() != queue.None || h.hasOwnMode():
-		return syscall.EINVAL
-	}
+	err := h.checkRequest(r.Mode, flags)
 	r.Ino = h.ino
-	err := h.fs.checkFlags(flags)
 	switch {
 	case err != nil:
+	case h.lock.Mode() != queue.None || h.hasOwnMode():
+		err = syscall.EINVAL
 	case flags&ioc.Adopt != 0:
 		err = h.adoptLock(c, r, flags)
 	case flags&ioc.Async != 0:
@@ -74,25 +70,52 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) er
 	return err
 }
 
-// checkFlags refuses on a read-only mount the requests whose effect outlasts their process.
-func (f *FS) checkFlags(flags ioc.Flags) error {
-	if f.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0 {
+// checkRequest returns the error if the handle has no permission for a request or conversion. A
+// read-only mount refuses the requests whose effect outlasts their process.
+func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
+	switch {
+	case h.fs.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0:
 		return syscall.EROFS
+	case !h.rights.include(requestNeeds(mode, flags)):
+		return syscall.EACCES
+	case h.lock.Mode() != queue.None && h.lock.Mode().Covers(mode): // a holder can always give way
+	case h.isBarredReader():
+		return syscall.EACCES
 	}
 	return nil
 }
 
-// adoptLock takes over an orphan lock. A user that may only read the file could otherwise end the locks of all other readers.
+// isBarredReader reports whether the handle may not lock at all: it has no write permission, and
+// an owner has turned the locks of readers off. That counts also for files that are open already.
+func (h *handle) isBarredReader() bool {
+	return !h.rights.include(mayWrite) && !h.fs.host.View().LetsReadersLock(h.ino)
+}
+
+// adoptLock takes over an orphan lock.
 func (h *handle) adoptLock(c *lockd.Call, r lockd.Request, flags ioc.Flags) error {
-	return h.fs.host.Adopt(c, &h.lock, lockd.Adoption{Request: r, OfAnyUser: h.rights&mayWrite != 0, Notify: flags&ioc.Async != 0})
+	return h.fs.host.Adopt(c, &h.lock, lockd.Adoption{Request: r, OfAnyUser: h.mayAdoptAny(c.UID), Notify: flags&ioc.Async != 0})
+}
+
+// mayAdoptAny reports whether a user may adopt the orphan locks of other users, and so end them.
+// That needs write permission. In a sticky directory the user must also be one that may remove the
+// file.
+func (h *handle) mayAdoptAny(uid uint32) bool {
+	view := h.fs.host.View()
+	n := view.Node(h.ino)
+	if n == nil || !h.rights.include(mayWrite) {
+		return false
+	}
+	dir := view.Node(n.Parent)
+	return !isSticky(dir) || uid == 0 || uid == n.UID || uid == dir.UID
 }
 
 // convert changes the mode of the handle's lock. If the new mode does not permit writing, it first commits what was written. The caller has
 // the handle's lockTurn. With async it does not wait for the grant.
 func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
+	if err := h.checkRequest(r.Mode, toIocFlags(r.Flags)); err != nil {
+		return err
+	}
 	switch {
-	case !h.rights.allow(r.Mode):
-		return syscall.EACCES
 	case h.fs.host.CheckLock(&h.lock) != nil:
 		return lockd.ErrLost
 	case h.lock.Mode() == queue.None:

@@ -51,10 +51,29 @@ func (f *FS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *
 // parseAliasIn parses a name in a directory as parseAlias does, unless a file has exactly this name: programs that know nothing of lockfs
 // may give their files such names (site@nl). For the same reason the view posix has no aliases.
 func (f *FS) parseAliasIn(parent uint64, name string) (base string, a alias, errno syscall.Errno) {
-	if !f.rules.hasAliases || strings.IndexByte(name, '@') < 0 || f.host.View().Lookup(parent, name) != nil {
+	if !f.rules.hasAliases || strings.IndexByte(name, '@') < 0 {
+		return name, alias{}, 0
+	}
+	view := f.host.View()
+	if n := view.Lookup(parent, name); n != nil && !isAliasOfOtherUser(view, parent, name, n.UID) {
 		return name, alias{}, 0
 	}
 	return parseAlias(name)
+}
+
+// isAliasOfOtherUser reports whether a name in a sticky directory is an alias of something that a
+// user may not remove there. That user cannot make a file with this name, and one that it has made
+// before does not replace the alias: an open of the alias would take no lock then.
+func isAliasOfOtherUser(view *state.View, parent uint64, name string, uid uint32) bool {
+	base, a, errno := parseAlias(name)
+	if a.kind == 0 || errno != 0 {
+		return false
+	}
+	if dir := view.Node(parent); !isSticky(dir) || uid == 0 || uid == dir.UID {
+		return false
+	}
+	n := view.Lookup(parent, base)
+	return base == lockName || n != nil && n.UID != uid
 }
 
 // isLockName reports whether a name leads to the lock file of its directory. An entry of the tree with this name is hidden then: it is listed
@@ -102,7 +121,9 @@ func (f *FS) fillEntry(out *fuse.EntryOut, node uint64, n *state.Node) {
 	out.NodeId = node
 	out.Generation = f.generation(node)
 	valid := f.validFor()
-	out.SetEntryTimeout(valid)
+	if !f.rules.hasAliases || Resource(n.Name) == n.Name { // else a change of another name can make this one an alias
+		out.SetEntryTimeout(valid)
+	}
 	if _, uncommitted := f.sizeOf(n); !uncommitted {
 		out.SetAttrTimeout(min(valid, entryAttrTime))
 	}

@@ -101,10 +101,7 @@ func (h *handle) open(c *lockd.Call, in *fuse.OpenIn, o openRequest) syscall.Err
 	}
 	h.rights = h.fs.rightsFor(c, n, o.proven)
 	truncates := in.Flags&syscall.O_TRUNC != 0
-	switch {
-	case o.mode != queue.None && !h.rights.allow(o.mode):
-		return syscall.EACCES
-	case truncates && h.fs.rules.truncate == truncateInBatch && !o.mode.Writes():
+	if truncates && h.fs.rules.truncate == truncateInBatch && !o.mode.Writes() {
 		return syscall.EACCES // a batch needs PW or EX
 	}
 	if o.mode != queue.None {
@@ -133,7 +130,7 @@ func (h *handle) requestOpenLock(c *lockd.Call, o openRequest, try bool) syscall
 	if try || o.wait < 0 {
 		r.Flags, r.Wait = r.Flags|queue.NoQueue, 0
 	}
-	if err := h.fs.checkFlags(o.flags); err != nil {
+	if err := h.checkRequest(o.mode, o.flags); err != nil {
 		return errno(err, forLock)
 	}
 	if o.flags&ioc.Adopt != 0 {
@@ -161,6 +158,11 @@ func (h *handle) truncateAtOpen(c *lockd.Call) syscall.Errno {
 		}
 		return h.fs.openNodes.truncate(h.ino)
 	}
+	if isNew := n.Generation == 0 && n.UID == c.UID; !isNew && h.fs.rules.truncate != ignoreTruncate {
+		if _, errno := h.fs.dropSetIDBits(c, h.ino); errno != 0 {
+			return errno
+		}
+	}
 	switch h.fs.rules.truncate {
 	case truncateAtOnce:
 		if n.Generation > 0 {
@@ -186,12 +188,9 @@ func (f *FS) truncate(c *lockd.Call, ino, size uint64) fuse.Status {
 	return status(err, forTree)
 }
 
-// rightsFor computes the caller's rights on a file.
+// rightsFor computes the caller's rights on a file, or on the lock file of a directory.
 func (f *FS) rightsFor(c *lockd.Call, n *state.Node, proven rights) rights {
-	file := ownershipOf(n)
-	if n.Dir {
-		file.perm &= 0o666
-	}
+	file := ownership{perm: resourcePerm(n), uid: n.UID, gid: n.GID}
 	return rightsOf(file, opener{uid: c.UID, gid: c.GID, groups: func() []uint32 {
 		if process.InOtherNamespace(c.PID) {
 			return nil

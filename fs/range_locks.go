@@ -78,8 +78,7 @@ func (o *rangeOwners) remove(k rangeOwner) (known bool) {
 	return known
 }
 
-// setRange answers fcntl(2) F_SETLK and F_SETLKW, and the same for open file descriptions (OFD). The kernel has checked that the access
-// mode of the descriptor permits the lock.
+// setRange answers fcntl(2) F_SETLK and F_SETLKW, and the same for open file descriptions (OFD).
 func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
 	c := h.fs.call(&in.InHeader, cancel)
 	r := lockd.Range{
@@ -91,6 +90,9 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	}
 	if in.Lk.Typ == syscall.F_UNLCK {
 		return h.unlockRange(c, r)
+	}
+	if !h.mayLockRange(r) {
+		return fuse.EPERM // programs take EACCES for a range that is held
 	}
 	if _, err := h.checkRanges(in.Owner); err != nil {
 		return status(err, forRange)
@@ -127,6 +129,15 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	h.addRangeOwner(in.Owner)
 	h.fs.awaitKernel(&in.InHeader, cancel)
 	return status(h.fs.host.CheckSession(session), forRange)
+}
+
+// mayLockRange reports whether the handle has permission for a byte-range lock. The kernel has
+// checked the access mode of the descriptor, but an alias can be opened with any.
+func (h *handle) mayLockRange(r lockd.Range) bool {
+	if r.Write {
+		return h.rights.include(mayWrite)
+	}
+	return h.rights.include(mayRead) && !h.isBarredReader()
 }
 
 // unlockRange answers F_UNLCK. Lost locks need no unlocking. When the owner unlocks the whole file it has noticed the loss, and can take

@@ -5,6 +5,16 @@ import "github.com/hanwen/go-fuse/v2/fuse"
 // This file answers the requests that need a permission, for a mount with restrictions. Requests with a handle need none: the OPEN has
 // checked it.
 
+// Lookup checks the names below .lockfs, which the kernel does not cache.
+func (r restrictedFS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+	if isControl(h.NodeId) {
+		if st := r.check(h, h.NodeId, mayExecute); st != fuse.OK {
+			return st
+		}
+	}
+	return r.dispatcher.Lookup(cancel, h, name, out)
+}
+
 func (r restrictedFS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if st := r.checkOpen(in); st != fuse.OK {
 		return st
@@ -80,6 +90,13 @@ func (r restrictedFS) GetXAttr(cancel <-chan struct{}, h *fuse.InHeader, name st
 	return r.dispatcher.GetXAttr(cancel, h, name, dest)
 }
 
+func (r restrictedFS) ListXAttr(cancel <-chan struct{}, h *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
+	if st := r.check(h, h.NodeId, 0); st != fuse.OK {
+		return 0, st
+	}
+	return r.dispatcher.ListXAttr(cancel, h, dest)
+}
+
 func (r restrictedFS) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name string, data []byte) fuse.Status {
 	if st := r.checkXattrChange(&in.InHeader); st != fuse.OK {
 		return st
@@ -97,6 +114,9 @@ func (r restrictedFS) RemoveXAttr(cancel <-chan struct{}, h *fuse.InHeader, name
 func (r restrictedFS) checkXattrChange(h *fuse.InHeader) fuse.Status {
 	if r.isReadOnly(h, h.NodeId) {
 		return readOnlyStatus
+	}
+	if n := r.host.View().Node(h.NodeId); r.isSquashed(h.Uid) && isSticky(n) && h.Uid != n.UID {
+		return fuse.EPERM
 	}
 	return r.check(h, h.NodeId, mayChange)
 }

@@ -1,18 +1,35 @@
 package fs
 
 import (
+	"strings"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// Restrictions limit what programs may do through one mount, as NFS's exports do. The zero value limits nothing.
+// Restrictions limit what programs may do through one mount, as NFS's exports do. The zero value limits nothing. A mount with any
+// restriction takes no commands for the daemon and gives out no snapshot.
 type Restrictions struct {
 	ReadOnly bool // names, values and attributes cannot be changed; locks can be taken
 
 	SquashRoot bool   // root acts as the user below
 	SquashAll  bool   // every user does
 	UID, GID   uint32 // of that user; it has no other groups
+}
+
+// String returns the restrictions by the names of their flags, as "read-only,squash-root".
+func (r Restrictions) String() string {
+	var names []string
+	if r.ReadOnly {
+		names = append(names, "read-only")
+	}
+	if r.SquashRoot {
+		names = append(names, "squash-root")
+	}
+	if r.SquashAll {
+		names = append(names, "squash-all")
+	}
+	return strings.Join(names, ",")
 }
 
 // isSquashed reports whether requests of a user may come from a user that the restrictions have replaced.
@@ -34,7 +51,8 @@ func (r *Restrictions) replaceUser(h *fuse.InHeader) {
 // who may be root. So it checks those of the replacing user itself, also for the directories above a node, which the kernel lets root pass
 // without a request.
 //
-// stat(2) of a known name works even if that user may not search the directory. Everything else is refused there.
+// stat(2) of a known name works even if that user may not search the directory, because the kernel shares its cached names among all users.
+// Everything else is refused there.
 type restrictedFS struct {
 	dispatcher
 	*Restrictions
@@ -109,6 +127,8 @@ func (r restrictedFS) reaches(h *fuse.InHeader, node uint64) bool {
 			ino = c.ino
 		case lockFile:
 			ino = c.dir.ino
+		case treeDir:
+			ino = c.ino
 		default:
 			return true
 		}
@@ -138,13 +158,13 @@ func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) f
 	}
 	view := r.host.View()
 	n, parent := view.Lookup(dir, removed), view.Node(dir)
-	if n != nil && parent.Perm&syscall.S_ISVTX != 0 && h.Uid != n.UID && h.Uid != parent.UID {
+	if n != nil && isSticky(parent) && h.Uid != n.UID && h.Uid != parent.UID {
 		return fuse.EPERM
 	}
 	return fuse.OK
 }
 
-// isReadOnly reports whether a request must not change a node. The files of .lockfs give commands to the daemon, which are no change.
+// isReadOnly reports whether a request must not change a node. A write to a file of .lockfs is no change.
 func (r restrictedFS) isReadOnly(h *fuse.InHeader, node uint64) bool {
 	return r.ReadOnly && !isControl(node) && !r.isDaemonThread(h)
 }
@@ -162,8 +182,9 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 	owns, writes := in.InHeader.Uid == a.Uid, classBits(a, &in.InHeader)&mayChange != 0
 	uid, setsUID := in.GetUID()
 	gid, setsGID := in.GetGID()
+	mode, setsMode := in.GetMode()
 	switch {
-	case !owns && in.Valid&fuse.FATTR_MODE != 0,
+	case !owns && setsMode && (!writes || !dropsOnlySetIDBits(a.Mode, mode)), // the kernel drops them before a truncation
 		setsUID && (!owns || uid != a.Uid),
 		setsGID && (!owns || gid != a.Gid && gid != r.GID),
 		!owns && in.Valid&times != 0 && (!writes || in.Valid&now == 0):
@@ -171,12 +192,21 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 	case in.Valid&(fuse.FATTR_SIZE|fuse.FATTR_FH) == fuse.FATTR_SIZE && !writes:
 		return fuse.EACCES
 	}
+	if owns && a.Gid != r.GID && !setsGID {
+		in.Mode &^= syscall.S_ISGID // as chmod(2) does for a user outside the group
+	}
 	return fuse.OK
 }
 
 // checkOpen returns the error if the user may not open a file in this way. An owner may always, as on NFS: open(2) with O_CREAT permits more
 // than the permission bits of the file that it makes, and the owner could change these.
 func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
+	if isControl(in.NodeId) {
+		switch c, _ := r.controlIDs.get(in.NodeId); c.(type) {
+		case commandFile, snapshotFile:
+			return fuse.EACCES
+		}
+	}
 	need := [4]uint32{mayList, mayChange, mayList | mayChange, mayList | mayChange}[in.Flags&syscall.O_ACCMODE]
 	if in.Flags&syscall.O_TRUNC != 0 {
 		need |= mayChange

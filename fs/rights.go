@@ -2,7 +2,9 @@ package fs
 
 import (
 	"slices"
+	"syscall"
 
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -21,7 +23,39 @@ const (
 var modeNeeds = [...]rights{queue.NL: mayRead, queue.CR: mayRead, queue.PR: mayRead, queue.CW: mayWrite, queue.PW: mayWrite,
 	queue.EX: mayWrite}
 
-func (r rights) allow(m queue.Mode) bool { return r&modeNeeds[m] == modeNeeds[m] }
+// requestNeeds returns the permissions for a request: those of each mode that it may be granted.
+// A persistent lock needs write permission in any mode, since it blocks others without an end.
+func requestNeeds(mode queue.Mode, flags ioc.Flags) rights {
+	need := modeNeeds[mode]
+	if flags&ioc.AltPR != 0 {
+		need |= modeNeeds[queue.PR]
+	}
+	if flags&ioc.AltCW != 0 {
+		need |= modeNeeds[queue.CW]
+	}
+	if flags&ioc.Persistent != 0 {
+		need |= mayWrite
+	}
+	return need
+}
+
+func (r rights) include(need rights) bool { return r&need == need }
+
+// isSticky reports whether a node is a directory with the sticky bit. n may be nil.
+func isSticky(n *state.Node) bool { return n != nil && n.Dir && n.Perm&syscall.S_ISVTX != 0 }
+
+// resourcePerm returns the permission bits for the lock and the value of a node. For a directory
+// they are those of its lock file. The sticky bit lets others make their own files in a directory,
+// and does not let them exclude its other users.
+func resourcePerm(n *state.Node) uint32 {
+	switch {
+	case isSticky(n):
+		return n.Perm & 0o644
+	case n.Dir:
+		return n.Perm & 0o666
+	}
+	return n.Perm
+}
 
 // ownership is the part of a node that decides on permissions.
 type ownership struct {
@@ -56,6 +90,9 @@ func (o opener) listGroups() []uint32 {
 	return o.groups()
 }
 
+// isInGroup reports whether a group is the user's own one or a supplementary one.
+func (o opener) isInGroup(gid uint32) bool { return o.gid == gid || slices.Contains(o.groups(), gid) }
+
 // rightsOf returns the rights of an opener on a file. The kernel has checked those in proven already. They can be more than the permission
 // bits grant, because of capabilities.
 func rightsOf(file ownership, user opener, proven rights) rights {
@@ -79,7 +116,7 @@ func rightsOf(file ownership, user opener, proven rights) rights {
 func aliasPerm(perm uint32, need rights) (bits uint32) {
 	file := ownership{perm: perm}
 	for _, shift := range []uint{0, 3, 6} {
-		if file.classRights(shift)&need == need {
+		if file.classRights(shift).include(need) {
 			bits |= 6 << shift
 		}
 	}

@@ -77,20 +77,17 @@ func (h *handle) sequencer() (sequencer, syscall.Errno) {
 }
 
 // checkSequencer reports whether the lock that a sequencer names is still held with that token. newest is the highest token of the
-// resource that this host knows.
+// resource that this host knows. The error is EACCES if the caller could not stat(2) the path.
 func (f *FS) checkSequencer(c *lockd.Call, s sequencer) (held bool, newest uint64, err error) {
 	if _, err := f.host.Barrier(c); err != nil {
 		return false, 0, err
 	}
-	v := f.host.View()
-	n := v.Node(rootIno)
-	for name := range strings.SplitSeq(strings.Trim(s.path, "/"), "/") {
-		if name == "" {
-			break
-		}
-		if n = v.Lookup(n.Ino, name); n == nil {
-			return false, 0, nil
-		}
+	n, isHidden := f.visibilityOf(c).resolve(s.path)
+	switch {
+	case isHidden:
+		return false, 0, syscall.EACCES
+	case n == nil:
+		return false, 0, nil
 	}
 	held, err = f.host.ConfirmLock(c, lockd.HeldLock{Ino: n.Ino, Mode: s.mode, Token: s.token})
 	return held, f.newestToken(n.Ino), err

@@ -46,9 +46,13 @@ func (f *FS) makeName(h *fuse.InHeader, name string, perm uint32, dir bool, out 
 	if errno := f.rules.checkNewName(name, dir, parent == rootIno); errno != 0 {
 		return fuse.Status(errno)
 	}
-	in := f.host.View().Node(parent)
-	if in == nil {
+	view := f.host.View()
+	in := view.Node(parent)
+	switch {
+	case in == nil:
 		return fuse.ENOENT
+	case isAliasOfOtherUser(view, parent, name, h.Uid):
+		return fuse.EPERM
 	}
 	op := &statepb.Make{
 		Parent: parent, Name: []byte(name), Dir: dir, Perm: perm, Uid: h.Uid, Gid: h.Gid,
@@ -232,7 +236,7 @@ func (f *FS) renameOnce(in *fuse.RenameIn, oldName, newName string) fuse.Status 
 			return fuse.Status(errno)
 		}
 	}
-	if f.rules.hasDomains {
+	if f.rules.hasDomains || isAliasOfOtherUser(f.host.View(), to.Parent, to.Name, in.Uid) {
 		return fuse.EPERM
 	}
 	return f.repeatStale(func() error { return f.renameNode(in, from, to) })

@@ -58,6 +58,9 @@ func (h *handle) commitUpdate(c *lockd.Call, u ioc.Update) (position int, e sysc
 	for attempt := range maxRepeats {
 		op, position, e := h.prepareUpdate(c, u)
 		if e == 0 {
+			if e := h.fs.dropSetIDBitsOfUpdate(c, op); e != 0 {
+				return 0, e
+			}
 			if err := h.fs.host.Update(c, &h.lock, op); !errors.Is(err, state.Stale) {
 				return 0, errno(err, forTree)
 			}
@@ -68,6 +71,19 @@ func (h *handle) commitUpdate(c *lockd.Call, u ioc.Update) (position int, e sysc
 		}
 	}
 	return 0, syscall.EBUSY
+}
+
+// dropSetIDBitsOfUpdate calls dropSetIDBits for each file that gets a value.
+func (f *FS) dropSetIDBitsOfUpdate(c *lockd.Call, op *statepb.Update) syscall.Errno {
+	for _, file := range op.Files {
+		if file.Value == nil {
+			continue
+		}
+		if _, errno := f.dropSetIDBits(c, file.Ino); errno != 0 {
+			return errno
+		}
+	}
+	return 0
 }
 
 // prepareUpdate returns the command for an update, or the error and the position of its file.

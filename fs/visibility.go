@@ -1,7 +1,7 @@
 package fs
 
 import (
-	"slices"
+	"strings"
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -24,11 +24,11 @@ func (f *FS) visibilityOf(c *lockd.Call) visibility {
 	return v
 }
 
-// publicVisibility is that of a user who owns nothing and is in no group.
-func (f *FS) publicVisibility() visibility {
-	const nobody = 1<<32 - 1 // not the ID of any user or group
-	return visibility{fs: f, user: opener{uid: nobody, gid: nobody, groups: func() []uint32 { return nil }}}
-}
+// everybody stands for all users at once. It is not the ID of any user.
+const everybody = 1<<32 - 1
+
+// publicVisibility is what all users see.
+func (f *FS) publicVisibility() visibility { return visibility{fs: f, user: opener{uid: everybody}} }
 
 // Public reports whether every user with access to the mount could stat a node.
 func (f *FS) Public(ino uint64) bool { return f.publicVisibility().reaches(ino) }
@@ -53,6 +53,22 @@ func (v visibility) reaches(ino uint64) bool {
 		}
 	}
 	return true
+}
+
+// resolve returns the node of a path in the tree, nil if there is none. isHidden is true if the user
+// may not search a directory on the way; it does not depend on what is below that directory.
+func (v visibility) resolve(path string) (n *state.Node, isHidden bool) {
+	view := v.fs.host.View()
+	n = view.Node(rootIno)
+	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
+		if n.Dir && !v.user.maySearch(ownershipOf(n)) {
+			return nil, true
+		}
+		if n = view.Lookup(n.Ino, name); n == nil {
+			break
+		}
+	}
+	return n, false
 }
 
 // reachesAll reports whether the user reaches all resources of a deadlock.
@@ -81,9 +97,11 @@ func (o opener) maySearch(dir ownership) bool {
 	switch {
 	case o.uid == 0:
 		return true
+	case o.uid == everybody:
+		return dir.perm&0o111 == 0o111
 	case o.uid == dir.uid:
 		return dir.perm&0o100 != 0
-	case o.gid == dir.gid || slices.Contains(o.groups(), dir.gid):
+	case o.isInGroup(dir.gid):
 		return dir.perm&0o010 != 0
 	}
 	return dir.perm&0o001 != 0

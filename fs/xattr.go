@@ -8,6 +8,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -38,7 +39,7 @@ var computedXattrs = []computedXattr{
 }
 
 // settableXattrs are the attributes below user.lockfs. that the file's owner and root can set.
-var settableXattrs = []string{state.XattrEphemeral, state.XattrLockDelay, state.XattrSlots}
+var settableXattrs = []string{state.XattrEphemeral, state.XattrLockDelay, state.XattrReaderLocks, state.XattrSlots}
 
 // countLocks returns the number of locks that are held on a resource or, with waiting, of requests that wait for one.
 func (f *FS) countLocks(ino uint64, waiting bool) (n int) {
@@ -79,6 +80,17 @@ func (f *FS) xattrNode(h *fuse.InHeader) *state.Node {
 	return f.removedNode(h, resourceOf(node))
 }
 
+// hasXattrRights reports whether the caller has rights on the node of a request for an extended
+// attribute. The kernel has checked them, except for an alias: its permission bits say who may open
+// it, and nothing else.
+func (f *FS) hasXattrRights(h *fuse.InHeader, n *state.Node, need rights) bool {
+	if !IsAlias(h.NodeId) {
+		return true
+	}
+	a, ok := f.aliases.get(h.NodeId)
+	return ok && f.rightsFor(f.call(h, nil), n, a.neededRights()).include(need)
+}
+
 // GetXAttr reads an attribute. For other namespaces it returns EOPNOTSUPP: after that ls(1) asks for access control lists and security
 // labels only once, not for every file.
 func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
@@ -101,6 +113,9 @@ func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []b
 				return replyXattr(dest, []byte(x.value(f, n)))
 			}
 		}
+	}
+	if !f.hasXattrRights(h, n, mayRead) {
+		return 0, fuse.EACCES
 	}
 	v, ok := n.Xattr(name)
 	if !ok {
@@ -133,7 +148,7 @@ func (f *FS) ListXAttr(_ <-chan struct{}, h *fuse.InHeader, dest []byte) (uint32
 	return replyXattr(dest, list)
 }
 
-// checkXattr returns the error if the caller may not set or remove an attribute. The kernel has checked that it may write to the file.
+// checkXattr returns the error if the caller may not set or remove an attribute. The caller may write to the file.
 func checkXattr(h *fuse.InHeader, n *state.Node, name string) syscall.Errno {
 	if !strings.HasPrefix(name, userPrefix) {
 		return syscall.EOPNOTSUPP
@@ -154,8 +169,11 @@ func checkXattr(h *fuse.InHeader, n *state.Node, name string) syscall.Errno {
 
 // SetXAttr sets an attribute.
 func (f *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, data []byte) fuse.Status {
-	if name == state.XattrLockDelay {
+	switch {
+	case name == state.XattrLockDelay:
 		data = secondsOf(data)
+	case name == state.XattrReaderLocks && !f.host.View().HasReaderLocksXattr():
+		return status(lockd.ErrFormatLevel, forTree)
 	}
 	return f.changeXattr(&in.InHeader, name, func(ino uint64) *statepb.Command {
 		return &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: &statepb.SetXattr{
@@ -195,6 +213,9 @@ func (f *FS) changeXattr(h *fuse.InHeader, name string, command func(ino uint64)
 	n := f.xattrNode(h)
 	if n == nil {
 		return fuse.Status(syscall.ESTALE)
+	}
+	if !f.hasXattrRights(h, n, mayWrite) {
+		return fuse.EACCES
 	}
 	if errno := checkXattr(h, n, name); errno != 0 {
 		return fuse.Status(errno)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/history"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // recorder writes notices of the locks of this host to its history, once a second. A program may lock a file ten thousand times a second. So
@@ -44,6 +45,7 @@ type lockUse struct {
 	first  Notice
 	last   Notice // of another kind, or later than the first one; zero: none
 	grants uint64
+	parent uint64                  // the directory of the resource at the first notice; 0: it has none
 	comm   *atomic.Pointer[string] // name of the process, which may end soon
 }
 
@@ -81,6 +83,9 @@ func (r *recorder) begin(key lockUseKey, n Notice) *lockUse {
 		r.after(recordInterval, r.write)
 	}
 	u := &lockUse{first: n, comm: r.comms[key.process]}
+	if node := r.View().Node(key.ino); node != nil {
+		u.parent = node.Parent
+	}
 	r.uses[key], r.ordered = u, append(r.ordered, u)
 	if u.comm != nil {
 		return u
@@ -106,27 +111,34 @@ func (r *recorder) write() {
 
 // take returns the lines to write, and forgets them. The caller holds the mutex.
 func (r *recorder) take() []byte {
-	all := make([]*Notice, 0, 2*len(r.ordered)+1)
+	type record struct {
+		*Notice
+		parent uint64
+	}
+	all := make([]record, 0, 2*len(r.ordered)+1)
 	for _, u := range r.ordered {
 		if comm := u.comm.Load(); comm != nil {
 			u.first.By.Comm, u.last.By.Comm = *comm, *comm
 		}
-		all = append(all, &u.first)
+		all = append(all, record{&u.first, u.parent})
 		if u.last.Kind != 0 {
 			if u.grants > 1 {
 				u.last.Count = u.grants
 			}
-			all = append(all, &u.last)
+			all = append(all, record{&u.last, u.parent})
 		}
 	}
 	if r.dropped > 0 {
-		all = append(all, &Notice{Kind: NoticeOverflow, Time: r.wall(), Count: r.dropped, By: Party{Host: r.cfg.Name}})
+		all = append(all, record{Notice: &Notice{Kind: NoticeOverflow, Time: r.wall(), Count: r.dropped, By: Party{Host: r.cfg.Name}}})
 	}
 	r.uses, r.comms, r.ordered, r.dropped = nil, nil, nil, 0
-	slices.SortStableFunc(all, func(a, b *Notice) int { return a.Time.Compare(b.Time) })
+	slices.SortStableFunc(all, func(a, b record) int { return a.Time.Compare(b.Time) })
 	var lines []byte
 	for i := range all {
 		lines = all[i].Append(append(history.AppendTime(lines, all[i].Time), ' '))
+		if all[i].parent > state.Root {
+			lines = history.AppendParent(lines, all[i].parent)
+		}
 		lines = append(lines, '\n')
 	}
 	return lines

@@ -26,7 +26,8 @@ its session has ended, the lock is no longer held. Locks weaker than PW that one
 token; their sequencers are all valid while one of these locks is held.`,
 		Example: `  lockfs check "$sequencer" && apply_change`,
 		Args:    argumentCount(1, 1, "SEQUENCER"),
-		Annotations: exitCodes("0   the lock is held", "1   the lock is not held", "64  not a sequencer", "69  no daemon answers",
+		Annotations: exitCodes("0   the lock is held", "1   the lock is not held", "64  not a sequencer",
+			"65  the caller may not search a directory above the lock", "69  no daemon answers",
 			"74  this host has no contact with its cluster, or with the host of the lock"),
 	}
 	mount := mountFlag(cmd.Flags())
@@ -45,6 +46,9 @@ token; their sequencers are all valid while one of these locks is held.`,
 		switch {
 		case errors.Is(err, unix.EINVAL):
 			return exit.Usagef("check", "%q is not a sequencer", args[0])
+		case errors.Is(err, unix.EACCES):
+			return &exit.Error{Op: "check", Path: m.Point, Err: err, What: "no permission to see the lock of this sequencer",
+				Do: "ask for permission to search the directories above it"}
 		case errors.Is(err, unix.EHOSTUNREACH):
 			return &exit.Error{Op: "check", Path: m.Point, Err: err, Code: exit.Lost,
 				What: "the host of the lock does not answer, so it is unknown whether the lock is held",

@@ -78,8 +78,18 @@ func (f *daemonFinder) findByDirectory() (d foundDaemon, err error) {
 	case len(s.Mounts) == 0:
 		return d, &exit.Error{Op: f.op, Path: d.dir, What: "the daemon is starting", Do: "try again in a moment", Code: exit.Unavailable}
 	}
-	d.mount, _, err = client.Find(f.op, s.Mounts[0])
-	return d, err
+	var mounts []client.Mount
+	for _, point := range s.Mounts {
+		var m client.Mount
+		if m, _, err = client.Find(f.op, point); err == nil {
+			mounts = append(mounts, m)
+		}
+	}
+	if len(mounts) == 0 {
+		return d, err
+	}
+	d.mount = client.PreferUnrestricted(f.op, mounts)
+	return d, nil
 }
 
 // servesLater reports whether a daemon that waits will serve a path.

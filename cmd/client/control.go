@@ -56,6 +56,10 @@ func (m Mount) privateFileError(op string, err error) error {
 	e := &exit.Error{Op: op, Path: m.Point, Err: err}
 	if errors.Is(err, unix.EACCES) {
 		e.What, e.Do, e.Code = "no permission", "only root and the daemon's own user may do this", exit.Refused
+		if status, err := m.Status(op); err == nil && status.Get("restrictions") != "" {
+			e.What, e.Do = "this mount has --"+strings.ReplaceAll(status.Get("restrictions"), ",", " and --"),
+				"use a mount point of the daemon that has no such flag"
+		}
 	}
 	return e
 }

@@ -91,7 +91,7 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 			return Mount{}, "", &exit.Error{Op: op, What: "mounts of several lockfs daemons on this host",
 				Do: "give a path in one of them, or set LOCKFS_MOUNT", Code: exit.Usage}
 		}
-		return mounts[0], "", nil
+		return PreferUnrestricted(op, mounts), "", nil
 	}
 	real, err := resolvePath(path)
 	if err != nil {
@@ -102,6 +102,19 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 	}
 	return Mount{}, "", &exit.Error{Op: op, Path: path, What: "not in a lockfs mount",
 		Do: "give a path below the mount point of lockfs mount, or set LOCKFS_MOUNT", Code: exit.Unavailable}
+}
+
+// PreferUnrestricted chooses among the mounts of one daemon: the first one that is neither read-only
+// nor squashed, since only such a mount takes all commands, or else the first of all.
+func PreferUnrestricted(op string, mounts []Mount) Mount {
+	if len(mounts) > 1 {
+		for _, m := range mounts {
+			if status, err := m.Status(op); err == nil && status.Get("restrictions") == "" {
+				return m
+			}
+		}
+	}
+	return mounts[0]
 }
 
 // haveOneDaemon reports whether one daemon serves all the mounts, which may have different views.

@@ -133,7 +133,9 @@ func (p *publicReader) wait(r *state.Report) web.Lock {
 	if link, ok := p.cycles[r.ReportKey]; ok {
 		l.Deadlock = true
 		if by := p.view.Report(link.Blocker); by != nil {
-			l.BlockedBy = append(l.BlockedBy, p.blocker(by, p.hostOf(by), true))
+			if p.isPublicBlocker(&l, by.Ino) {
+				l.BlockedBy = append(l.BlockedBy, p.blocker(by, p.hostOf(by), true))
+			}
 		}
 	}
 	if r.Kind == state.ReportRange {
@@ -143,7 +145,7 @@ func (p *publicReader) wait(r *state.Report) web.Lock {
 		p.addBlockers(&l, r)
 	}
 	for _, k := range r.HeldLocks[:min(len(r.HeldLocks), pageInherited)] {
-		if from := p.view.Report(k); from != nil && from.Tgid != r.Tgid {
+		if from := p.view.Report(k); from != nil && from.Tgid != r.Tgid && p.from.Public(from.Ino) {
 			l.Inherits = append(l.Inherits, processOf(from, p.hostOf(from)).Name)
 		}
 	}
@@ -166,6 +168,9 @@ func (p *publicReader) addBlockers(l *web.Lock, r *state.Report) {
 		if looks++; looks > blockersRead || len(l.BlockedBy) == pageBlockers {
 			l.MoreBlockers = true
 			break
+		}
+		if !p.isPublicBlocker(l, by.Ino) {
+			continue
 		}
 		list := &l.BlockedBy
 		if by.IsWait() {
@@ -204,10 +209,18 @@ func rangeMode(r state.Range) web.Mode {
 	return web.Mode{Mode: mode.String(), Range: lockd.ByteRange{Start: r.Start, End: r.End}.String()}
 }
 
-// blocker describes what blocks a request. Its file may be less public than that of the request.
+// isPublicBlocker reports whether the page may name a process that blocks a request by its lock of a
+// resource. If not, the request only says that it has more blockers.
+func (p *publicReader) isPublicBlocker(l *web.Lock, ino uint64) bool {
+	isPublic := p.from.Public(ino)
+	l.MoreBlockers = l.MoreBlockers || !isPublic
+	return isPublic
+}
+
+// blocker describes a public lock or request that blocks a request.
 func (p *publicReader) blocker(r *state.Report, host string, inCycle bool) web.Blocker {
 	b := web.Blocker{Process: processOf(r, host), Waits: r.IsWait(), Deadlock: inCycle}
-	if p.from.Public(r.Ino) && r.Mode != queue.None {
+	if r.Mode != queue.None {
 		b.Path, b.Mode.Mode = web.NewPath(p.view.Path(r.Ino)), r.Mode.String()
 	}
 	return b
@@ -271,7 +284,7 @@ func isPublic(m *fs.Mounted) bool {
 		dir = filepath.Dir(dir)
 		var st unix.Statx_t // use cached attributes: do not wait for a file system
 		err := unix.Statx(unix.AT_FDCWD, dir, unix.AT_STATX_DONT_SYNC|unix.AT_SYMLINK_NOFOLLOW, unix.STATX_MODE, &st)
-		if err != nil || st.Mode&0o001 == 0 {
+		if err != nil || st.Mode&0o011 != 0o011 {
 			return false
 		}
 	}

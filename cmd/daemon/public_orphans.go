@@ -52,7 +52,8 @@ func (p *publicReader) addOrphanBlockers(l *web.Lock, r *state.Report) {
 			l.MoreBlockers = true
 			return
 		}
-		if x.IsOrphan() && !queue.Compatible(x.ModeAt(r.WaitsAt), needed) && slices.Contains(p.view.Ancestors(nil, x.Ino), r.WaitsAt) {
+		if x.IsOrphan() && !queue.Compatible(x.ModeAt(r.WaitsAt), needed) && slices.Contains(p.view.Ancestors(nil, x.Ino), r.WaitsAt) &&
+			p.isPublicBlocker(l, x.Ino) {
 			l.BlockedBy = append(l.BlockedBy, p.blocker(orphanReport(x), x.Host, false))
 		}
 	}

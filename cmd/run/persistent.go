@@ -1,6 +1,7 @@
 package run
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -38,7 +39,9 @@ func (o *options) requestError(path string, err error) error {
 		e.What = fmt.Sprintf("no orphan lock in %v can be adopted now", o.requestedMode())
 		e.Do = "give -m with the mode that lockfs ls shows, or try again if its host has just failed"
 	case o.isAdoption() && errors.Is(err, unix.EACCES):
-		e.What, e.Do = "no permission to adopt the lock", "ask a user with write permission for the file"
+		e.What, e.Do = "no permission to adopt the lock", "ask the user that left it, or the owner of the file"
+	case o.isPersistent() && errors.Is(err, unix.EACCES):
+		e.What, e.Do = "no permission", cmp.Or(permissionAdvice(path), "a persistent lock needs write permission, in every mode")
 	default:
 		return o.waiting.Error(o.commandName, path, err)
 	}

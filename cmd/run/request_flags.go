@@ -4,13 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // WaitFlags are the flags that limit the wait for a lock: -n, -w and -E, as in flock(1).
@@ -50,6 +53,9 @@ func (w WaitFlags) Error(op, path string, err error) error {
 		return exit.LevelTooLow(op, path)
 	}
 	e := exit.Of(op, path, err)
+	if errors.Is(err, unix.EACCES) {
+		e.Do = permissionAdvice(path)
+	}
 	if errors.Is(err, unix.EINVAL) {
 		e.What, e.Do = "the flags do not apply to this mode, or the descriptor holds no lock to convert", "see lockfs "+op+" --help"
 	}
@@ -108,3 +114,20 @@ func (r *RequestFlags) Bits() ioc.Flags {
 
 // Modes are the names of the lock modes, for completion.
 var Modes = []string{"nl", "cr", "cw", "pr", "pw", "ex"}
+
+// permissionAdvice returns the rule by which a lock on a file was refused, if that is not the one
+// of the permission bits. Otherwise it returns "".
+func permissionAdvice(path string) string {
+	for p := path; p != filepath.Dir(p); p = filepath.Dir(p) {
+		var value [1]byte
+		if _, err := unix.Getxattr(p, state.XattrReaderLocks, value[:]); err == nil && value[0] == '0' {
+			return "every mode needs write permission, since " + state.XattrReaderLocks + " is 0"
+		} else if err == nil || errors.Is(err, unix.EOPNOTSUPP) {
+			break
+		}
+	}
+	if dir, err := os.Stat(filepath.Dir(path)); err == nil && dir.Mode()&os.ModeSticky != 0 && client.IsLockFile(path) {
+		return "on a sticky directory itself others may take only NL, CR and PR, and no persistent lock; use a subdirectory"
+	}
+	return ""
+}

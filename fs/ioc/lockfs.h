@@ -19,7 +19,7 @@ enum lockfs_flag {
 	LOCKFS_NODLCKBLK = 1 << 8, /* the deadlock search ignores that it blocks others */
 	LOCKFS_ASYNC = 1 << 9,     /* return at once; poll(2) and a notice report the grant, or a notice "failed" the error */
 
-	LOCKFS_PERSISTENT = 1 << 10, /* the lock stays as an orphan lock when its descriptor is closed */
+	LOCKFS_PERSISTENT = 1 << 10, /* the lock stays as an orphan lock when its descriptor is closed; needs write permission */
 	LOCKFS_ADOPT = 1 << 11,      /* take over an orphan lock of this mode: ENOENT if there is none, EAGAIN if it has another mode */
 };
 

@@ -1,14 +1,19 @@
 // Package history keeps what happened to the locks of a host. It outlives the daemon, in two files of bounded size that people can read, too.
 // Each line is a time and a notice, as notices are written everywhere:
 //
-//	2026-12-21T03:00:12.123456Z granted mode=EX by=host1:4711 comm=backup path=/db/orders token=1234
+//	2026-12-21T03:00:12.123456Z granted mode=EX by=host1:4711 comm=backup path=/db/orders token=1234 parent=7
+//
+// The last word is the inode number of the resource's directory, whose permissions decide who may see the line. It is missing for the top
+// directory, and in lines of versions before 0.4.
 package history
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"sync"
 	"time"
 )
@@ -26,6 +31,24 @@ const timeLayout = "2006-01-02T15:04:05.000000Z"
 
 // AppendTime appends a time as the lines begin with it.
 func AppendTime(buf []byte, t time.Time) []byte { return t.UTC().AppendFormat(buf, timeLayout) }
+
+const parentKey = " parent="
+
+// AppendParent appends the last word of a line: the inode number of the resource's directory.
+func AppendParent(buf []byte, ino uint64) []byte {
+	return strconv.AppendUint(append(buf, parentKey...), ino, 10)
+}
+
+// CutParent returns a line, which ends with a newline, without the word of AppendParent, and the
+// number in that word. The number is 0 if the line has none.
+func CutParent(line []byte) (rest []byte, ino uint64) {
+	rest, number, found := bytes.Cut(line, []byte(parentKey))
+	if !found {
+		return line, 0
+	}
+	ino, _ = strconv.ParseUint(string(bytes.TrimSpace(number)), 10, 64)
+	return append(rest[:len(rest):len(rest)], '\n'), ino
+}
 
 // Log is the history of one host. Any goroutine may call its methods.
 type Log struct {

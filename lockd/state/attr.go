@@ -57,7 +57,7 @@ func (s *State) setXattr(op *statepb.SetXattr, done *Change) {
 		done.Code = Invalid
 	case len(name) > maxNameLen:
 		done.Code = NameTooLong
-	case !checkXattr(n, name, op.Value):
+	case !checkXattr(n, name, op.Value), name == XattrReaderLocks && !s.cur.HasReaderLocksXattr():
 		done.Code = Invalid
 	case op.Create && found:
 		done.Code = Exists

@@ -35,6 +35,9 @@ func (v *View) HasPersistentLocks() bool { return v.level >= 3 }
 // HasUpdates reports whether one command can store several values.
 func (v *View) HasUpdates() bool { return v.level >= 3 }
 
+// HasReaderLocksXattr reports whether a node can have the attribute XattrReaderLocks.
+func (v *View) HasReaderLocksXattr() bool { return v.level >= 4 }
+
 // levelOf returns the lowest format level of an entry that may contain the command.
 func levelOf(c *statepb.Command) uint32 {
 	switch op := c.Op.(type) {

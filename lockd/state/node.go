@@ -1,7 +1,6 @@
 package state
 
 import (
-	"bytes"
 	"slices"
 	"strconv"
 	"time"
@@ -16,6 +15,8 @@ const (
 	XattrEphemeral = "user.lockfs.ephemeral" // of a directory: with "1" its files are removed with their last lock; or "0"
 	XattrLockDelay = "user.lockfs.lockdelay" // seconds, 0 to 60, see [Node.LockDelay]
 	XattrSlots     = "user.lockfs.slots"     // of a directory: the count for `lockfs run --slots`, 1 to 1<<20
+
+	XattrReaderLocks = "user.lockfs.readerlocks" // "0" or "1", see [View.LetsReadersLock]
 )
 
 // Node is a file or directory, and so a resource with its value block. Value, Generation and Invalid of a directory are those of its
@@ -118,7 +119,9 @@ func xattrsSize(xs []Attribute) uint64 {
 func checkXattr(n *Node, name string, value []byte) bool {
 	switch name {
 	case XattrEphemeral:
-		return n.Dir && (bytes.Equal(value, []byte("0")) || bytes.Equal(value, []byte("1")))
+		return n.Dir && isZeroOrOne(value)
+	case XattrReaderLocks:
+		return isZeroOrOne(value)
 	case XattrLockDelay:
 		_, ok := parseNumber(value, 60)
 		return ok
@@ -128,6 +131,8 @@ func checkXattr(n *Node, name string, value []byte) bool {
 	}
 	return len(name) < len(XattrPrefix) || name[:len(XattrPrefix)] != XattrPrefix
 }
+
+func isZeroOrOne(value []byte) bool { return string(value) == "0" || string(value) == "1" }
 
 // parseNumber parses a plain decimal number and reports whether it is at most limit.
 func parseNumber(v []byte, limit uint64) (uint64, bool) {

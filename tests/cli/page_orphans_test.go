@@ -29,3 +29,16 @@ func TestPageShowsOrphanLocks(t *testing.T) {
 	d.shell(t, `: <$M/dir/volume@ex,adopt`)
 	a.awaitAnswer("/metrics", http.StatusOK, "lockfs_orphan_locks 1\n")
 }
+
+// A request for the top directory waits for locks that not every user may see: one below a private
+// directory, and one below a directory that shuts its group out.
+func TestPageHidesBlockersOfHiddenFiles(t *testing.T) {
+	d, a := startHTTP(t)
+	d.shell(t, `cd $M && mkdir -m 700 secret1 && mkdir -m 705 secret2 && touch secret{1,2}/volume && : <secret1/volume@ex,persistent`)
+	d.runHolder(t, `exec 9<>$M/secret2/volume`)
+	d.runHolder(t, `(: <$M/.lock@pr) & true`)
+	a.awaitAnswer("/status.json", http.StatusOK, `"more-blockers":true`)
+	if text := a.get("/status.json"); strings.Contains(text, "blocked-by") || strings.Contains(text, "secret") {
+		t.Errorf("the page tells of hidden locks: %s", text)
+	}
+}

@@ -1,0 +1,291 @@
+package permissions
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// A step is what the user does in an attempt.
+type step func(*attempt) error
+
+// errRefused is a refusal without an errno: a command has failed, or an answer leaves something out.
+var errRefused = errors.New("refused")
+
+// open opens a name and then makes calls on the descriptor, up to the first error.
+func open(name string, flags int, calls ...func(fd int) error) step {
+	return func(a *attempt) error {
+		fd, err := a.open(a.path(name), flags)
+		for i := 0; err == nil && i < len(calls); i++ {
+			err = calls[i](fd)
+		}
+		return err
+	}
+}
+
+// open opens a file until the end of the attempt.
+func (a *attempt) open(path string, flags int) (int, error) {
+	for {
+		fd, err := unix.Open(path, flags|unix.O_CLOEXEC, 0)
+		if err == nil {
+			a.descriptors = append(a.descriptors, fd)
+		}
+		if err != unix.EINTR {
+			return fd, err
+		}
+	}
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+func readValue(fd int) error  { return errorOf(unix.Read(fd, make([]byte, 8))) }
+func writeValue(fd int) error { return errorOf(unix.Write(fd, []byte("new"))) }
+func getValue(fd int) error   { return errorOf(ioc.GetValue(fd)) }
+func setValue(fd int) error   { return errorOf(ioc.SetValue(fd, []byte("new"))) }
+func truncate(fd int) error   { return unix.Ftruncate(fd, 1) }
+
+func flock(how int) func(int) error {
+	return func(fd int) error { return unix.Flock(fd, how) }
+}
+
+func lockRange(kind int16) func(int) error {
+	return func(fd int) error { return unix.FcntlFlock(uintptr(fd), unix.F_SETLK, &unix.Flock_t{Type: kind}) }
+}
+
+func request(mode queue.Mode, flags ioc.Flags) func(int) error {
+	return func(fd int) error { return errorOf(ioc.Lock(fd, ioc.Request{Mode: uint32(mode), Flags: flags})) }
+}
+
+func convert(mode queue.Mode, flags ioc.Flags) func(int) error {
+	return func(fd int) error { return errorOf(ioc.Convert(fd, ioc.Request{Mode: uint32(mode), Flags: flags})) }
+}
+
+// command runs lockfs. An argument that begins with ./ is a name in the attempt's directory.
+func command(args ...string) step {
+	return func(a *attempt) (err error) {
+		cmd := exec.Command(os.Getenv("BIN"), slices.Clone(args)...)
+		for i, arg := range cmd.Args {
+			if name, isPath := strings.CutPrefix(arg, "./"); isPath {
+				cmd.Args[i] = a.path(name)
+			}
+		}
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(a.caller), Gid: uint32(a.caller)}}
+		var out []byte
+		a.asRoot(func() { out, err = cmd.CombinedOutput() })
+		if err == nil {
+			return nil
+		}
+		if text := string(out); strings.Contains(text, "permission") || a.isReadOnly && strings.Contains(text, "read-only") {
+			err = errRefused
+		}
+		return fmt.Errorf("%w: %s", err, out)
+	}
+}
+
+func truncatePath(a *attempt) error { return unix.Truncate(a.path("job"), 1) }
+func removeFile(a *attempt) error   { return unix.Unlink(a.path("job")) }
+func listXattrs(a *attempt) error   { return errorOf(unix.Listxattr(a.path("job"), nil)) }
+
+func chmod(name string) step {
+	return func(a *attempt) error { return unix.Chmod(a.path(name), 0o777) }
+}
+
+func touch(name string) step {
+	return func(a *attempt) error { return unix.Utimes(a.path(name), nil) }
+}
+
+func getXattr(name string) step {
+	return func(a *attempt) error { return errorOf(unix.Getxattr(a.path(name), "user.note", nil)) }
+}
+
+func setXattr(name, attribute string) step {
+	return func(a *attempt) error { return unix.Setxattr(a.path(name), attribute, []byte("1"), 0) }
+}
+
+func removeXattr(name string) step {
+	return func(a *attempt) error { return unix.Removexattr(a.path(name), "user.note") }
+}
+
+func makeFile(name string) step {
+	return func(a *attempt) error { return unix.Mknod(a.path(name), 0o644, 0) }
+}
+
+func rename(from, to string) step {
+	return func(a *attempt) error { return unix.Rename(a.path(from), a.path(to)) }
+}
+
+// dropsSetID adds to a step that the file must have neither set-ID bit after it.
+func dropsSetID(change step) step {
+	return func(a *attempt) error {
+		if err := change(a); err != nil {
+			return err
+		}
+		var st unix.Statx_t // only the mode, which the kernel answers from its cache if it can
+		err := unix.Statx(unix.AT_FDCWD, a.path("job"), 0, unix.STATX_MODE, &st)
+		if err == nil && st.Mode&(unix.S_ISUID|unix.S_ISGID) != 0 {
+			return fmt.Errorf("the mode is still %o", st.Mode)
+		}
+		return err
+	}
+}
+
+// findsNoAlias succeeds if a name leads to a file of the user.
+func findsNoAlias(name string) step {
+	return func(a *attempt) error {
+		fd, err := a.open(a.path(name), read)
+		if err == nil && errorOf(ioc.TokenOf(fd)) == nil {
+			return errRefused // the open has taken a lock
+		}
+		return err
+	}
+}
+
+// findEntry returns the path of the entry of a directory whose name begins with a prefix.
+func findEntry(dir, prefix string) (string, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return "", err
+	}
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), prefix) {
+			return dir + "/" + e.Name(), nil
+		}
+	}
+	return "", fmt.Errorf("%s has no entry %s", dir, prefix)
+}
+
+func list(dir, prefix string) step {
+	return func(a *attempt) error { return errorOf(findEntry(a.path(dir), prefix)) }
+}
+
+func removeHeldEntry(a *attempt) error {
+	entry, err := findEntry(a.path("/.lockfs/held/DIR/job"), "PR@")
+	if err != nil {
+		return err
+	}
+	return unix.Unlink(entry)
+}
+
+// seesEvent succeeds if a stream of notices tells that root has locked the file.
+func seesEvent(stream string) step {
+	return func(a *attempt) error {
+		fd, err := a.open(a.path(stream), read)
+		if err != nil {
+			return err
+		}
+		a.asRoot(func() {
+			a.lockOnce("job@pr")
+			a.lockOnce("/.lock@nl") // every user is told of this one, so a reader of the whole tree does not wait for ever
+		})
+		for text, buf := "", make([]byte, 4096); !strings.Contains(text, a.dirName+"/job"); {
+			if strings.Contains(text, "granted mode=NL") && strings.Contains(text, " path=/ ") {
+				return errRefused
+			}
+			n, err := unix.Read(fd, buf)
+			if err != nil && err != unix.EINTR {
+				return err
+			}
+			text += string(buf[:max(n, 0)])
+		}
+		return nil
+	}
+}
+
+// askHistory returns the history of the attempt's directory.
+func (a *attempt) askHistory(file string) (string, error) {
+	fd, err := a.open(file, readWrite)
+	if err == nil {
+		_, err = unix.Write(fd, []byte("1h /"+a.dirName+"\n"))
+	}
+	for buf := make([]byte, 1<<16); err == nil || err == unix.EINTR; {
+		var n int
+		if n, err = unix.Read(fd, buf); err == nil {
+			return string(buf[:n]), nil
+		}
+	}
+	return "", err
+}
+
+func seesHistory(a *attempt) error {
+	text, err := a.askHistory(a.path("/.lockfs/history"))
+	if err == nil && !strings.Contains(text, "/job") {
+		return errRefused
+	}
+	return err
+}
+
+func checkSequencer(name string) step {
+	return func(a *attempt) error {
+		fd, err := a.open(a.path("/.lockfs/status"), read)
+		if err != nil {
+			return err
+		}
+		return errorOf(ioc.CheckSequencer(fd, "lockfs1:EX:1:/"+a.dirName+"/"+name))
+	}
+}
+
+// The functions below prepare an attempt, as root.
+
+// lockOnce opens an alias and closes it.
+func (a *attempt) lockOnce(alias string) {
+	fd, err := a.open(a.setupPath(alias), read)
+	must(err)
+	a.descriptors = a.descriptors[:len(a.descriptors)-1]
+	must(unix.Close(fd))
+}
+
+// leaveOrphanLock leaves a lock in PR, and waits until its entry in a directory of held says so.
+func (a *attempt) leaveOrphanLock(name, heldDir string) {
+	a.lockOnce(name + "@pr,persistent")
+	for {
+		entry, err := findEntry(a.setupPath(heldDir), "PR@")
+		if err != nil {
+			continue // the lock is on its way from the process to the cluster
+		}
+		if text, err := os.ReadFile(entry); err == nil && strings.Contains(string(text), "orphan=1") {
+			return
+		}
+	}
+}
+
+func leaveLock(a *attempt)    { a.leaveOrphanLock("job", "/.lockfs/held/DIR/job") }
+func leaveDirLock(a *attempt) { a.leaveOrphanLock(".lock", "/.lockfs/held/DIR/.lock") }
+
+func addSetID(a *attempt) {
+	must(unix.Chmod(a.setupPath("job"), a.filePerm|unix.S_ISUID|unix.S_ISGID|unix.S_IXGRP))
+	must(os.WriteFile(a.pathIn("posix", "job"), []byte("old"), 0))
+}
+
+func forbidReading(a *attempt) { must(unix.Chmod(a.setupPath("job"), a.filePerm&0o222)) }
+
+func makeSubdirs(a *attempt) { must(os.MkdirAll(a.setupPath("sub/inner"), 0o755)) }
+
+// giveFile makes a file that belongs to the user.
+func giveFile(name string) func(*attempt) {
+	return func(a *attempt) {
+		path := a.pathIn("posix", name)
+		must(unix.Mknod(path, 0o644, 0))
+		must(unix.Chown(path, user, user))
+	}
+}
+
+func makeHistory(a *attempt) {
+	must(errorOf(a.askHistory(a.setupPath("/.lockfs/history")))) // the host writes its notices down, and has room for more
+	a.lockOnce("job@ex")
+}
+
+func makeHistoryOfFormerDir(a *attempt) {
+	makeHistory(a)
+	must(unix.Unlink(a.setupPath("job")))
+	must(unix.Rmdir(a.setupPath("")))
+	must(unix.Mkdir(a.setupPath(""), 0o777))
+}

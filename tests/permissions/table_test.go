@@ -1,0 +1,153 @@
+package permissions
+
+import (
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// An operation is one row of the table.
+type operation struct {
+	name    string
+	allowed string // a letter for each of roles: y if the operation succeeds, - if it is refused
+	views   string // that have the operation
+	effect  effect
+	prepare func(*attempt) // is called as root; may be nil
+	run     step
+}
+
+// effect says whether a read-only mount refuses an operation.
+type effect bool
+
+const (
+	keeps   effect = false
+	changes effect = true
+)
+
+// Sets of roles. The letters are: owner, writer, neighbour (a writer in a sticky directory), reader,
+// barred reader, stranger (has no permission for the file), outsider (may not search the directory).
+const (
+	nobody       = "-------"
+	owner        = "y------"
+	dirWriters   = "yy-----"
+	writers      = "yyy----"
+	lockers      = "yyyy---"
+	readers      = "yyyyy--"
+	allButHidden = "yyyyyy-"
+)
+
+// Sets of views.
+const (
+	all        = "lock posix dlmfs"
+	notDlmfs   = "lock posix"
+	aliasViews = "lock dlmfs"
+)
+
+const read, write, readWrite = unix.O_RDONLY, unix.O_WRONLY, unix.O_RDWR
+
+var operations = []operation{
+	// Locks of a file.
+	{"open to read", readers, notDlmfs, keeps, nil, open("job", read, readValue)},
+	{"open to read, which takes PR", lockers, "dlmfs", keeps, nil, open("job", read, readValue)},
+	{"open to write", writers, all, changes, nil, open("job", readWrite)},
+	{"alias for NL", lockers, aliasViews, keeps, nil, open("job@nl", read)},
+	{"alias for PR", lockers, aliasViews, keeps, nil, open("job@pr", read)},
+	{"alias for CW", writers, aliasViews, keeps, nil, open("job@cw", read)},
+	{"alias for EX", writers, aliasViews, keeps, nil, open("job@ex,async", read)},
+	{"flock, shared", lockers, all, keeps, nil, open("job", read, flock(unix.LOCK_SH))},
+	{"flock, exclusive", writers, aliasViews, keeps, nil, open("job", read, flock(unix.LOCK_EX))},
+	{"flock, exclusive, as on a disk", lockers, "posix", keeps, nil, open("job", read, flock(unix.LOCK_EX))},
+	{"ioctl for PR", lockers, notDlmfs, keeps, nil, open("job", read, request(queue.PR, 0))},
+	{"ioctl for PW", writers, notDlmfs, keeps, nil, open("job", read, request(queue.PW, 0))},
+	{"ioctl for PR or else CW", writers, notDlmfs, keeps, nil, open("job", read, request(queue.PR, ioc.AltCW))},
+	{"conversion to EX", writers, aliasViews, keeps, nil, open("job@pr", read, convert(queue.EX, 0))},
+	{"range to read", lockers, notDlmfs, keeps, nil, open("job", read, lockRange(unix.F_RDLCK))},
+	{"range to write, by an alias", writers, aliasViews, changes, nil, open("job@nl", readWrite, lockRange(unix.F_WRLCK))},
+	{"run -s", lockers, all, keeps, nil, command("run", "-s", "./job", "true")},
+	{"run", writers, all, keeps, nil, command("run", "./job", "true")},
+
+	// Locks of a directory.
+	{"directory's alias for PR", lockers, aliasViews, keeps, nil, open("/DIR@pr", read)},
+	{"directory's alias for EX", dirWriters, aliasViews, keeps, nil, open("/DIR@ex", read)},
+	{"open .lock to write", dirWriters, aliasViews, changes, nil, open(".lock", write)},
+	{"ioctl for EX on .lock", dirWriters, "lock", keeps, nil, open(".lock", read, request(queue.EX, 0))},
+	{"flock in tree, shared", lockers, "posix", keeps, nil, open("/.lockfs/tree/DIR/.lock", read, flock(unix.LOCK_SH))},
+	{"flock in tree, exclusive", dirWriters, "posix", keeps, nil, open("/.lockfs/tree/DIR/.lock", read, flock(unix.LOCK_EX))},
+
+	// Locks that outlive their process.
+	{"persistent alias", writers, aliasViews, changes, nil, open("job@pr,persistent", read)},
+	{"persistent request", writers, notDlmfs, changes, nil, open("job", read, request(queue.NL, ioc.Persistent))},
+	{"persistent conversion", writers, aliasViews, changes, nil, open("job@pr", read, convert(queue.PR, ioc.Persistent))},
+	{"persistent lock of a directory", dirWriters, aliasViews, changes, nil, open("/DIR@pr,persistent", read)},
+	{"run --persistent on a directory", dirWriters, notDlmfs, changes, nil, command("run", "-s", "--persistent", "./", "true")},
+	{"adopt by an alias", dirWriters, aliasViews, changes, leaveLock, open("job@pr,adopt", read)},
+	{"adopt by ioctl", dirWriters, notDlmfs, changes, leaveLock, open("job", read, request(queue.PR, ioc.Adopt))},
+	{"revoke by rm", owner, all, changes, leaveLock, removeHeldEntry},
+	{"revoke", owner, "lock", changes, leaveLock, command("revoke", "./job")},
+
+	// Values.
+	{"write", writers, all, changes, nil, open("job", write, writeValue)},
+	{"write by an alias", writers, aliasViews, changes, nil, open("job@pr", readWrite, flock(unix.LOCK_EX), writeValue)},
+	{"truncate by an alias", writers, "lock", changes, nil, open("job@nl", readWrite, flock(unix.LOCK_EX), truncate)},
+	{"read by an alias", lockers, aliasViews, keeps, nil, open("job@cr", read, readValue)},
+	{"read by ioctl", readers, notDlmfs, keeps, nil, open("job", read, getValue)},
+	{"write by ioctl", writers, "posix", changes, nil, open("job", read, setValue)},
+	{"invalidate", writers, "posix", changes, nil, open("job", read, flock(unix.LOCK_EX), ioc.Invalidate)},
+	{"commit", dirWriters, notDlmfs, changes, nil, command("commit", "./", "job=new")},
+
+	// A change of the value takes the set-user-ID and set-group-ID bits away.
+	{"set-ID: write", writers, all, changes, addSetID, dropsSetID(open("job", write, writeValue))},
+	{"set-ID: write by an alias", writers, "lock", changes, addSetID, dropsSetID(open("job@ex", write, writeValue))},
+	{"set-ID: O_TRUNC", writers, notDlmfs, changes, addSetID, dropsSetID(open("job", write|unix.O_TRUNC))},
+	{"set-ID: ftruncate", writers, notDlmfs, changes, addSetID, dropsSetID(open("job", write, truncate))},
+	{"set-ID: ftruncate by an alias", writers, "lock", changes, addSetID, dropsSetID(open("job@ex", write, truncate))},
+	{"set-ID: truncate", writers, "posix", changes, addSetID, dropsSetID(truncatePath)},
+	{"set-ID: ioctl", writers, notDlmfs, changes, addSetID, dropsSetID(open("job", write, setValue))},
+	{"set-ID: commit", dirWriters, "lock", changes, addSetID, dropsSetID(command("commit", "./", "job=new"))},
+
+	// Attributes.
+	{"chmod", owner, all, changes, nil, chmod("job")},
+	{"chmod by an alias", nobody, aliasViews, changes, nil, chmod("job@pr")},
+	{"touch", writers, all, changes, nil, touch("job")},
+	{"touch by an alias", writers, aliasViews, changes, nil, touch("job@pr")},
+	{"touch by the alias for events", writers, aliasViews, changes, nil, touch("job@events")},
+	{"touch a directory by an alias", dirWriters, aliasViews, changes, nil, touch("/DIR@pr")},
+	{"get an attribute", readers, all, keeps, nil, getXattr("job")},
+	{"get an attribute by an alias", readers, aliasViews, keeps, nil, getXattr("job@pr")},
+	{"get an attribute without read permission", nobody, aliasViews, keeps, forbidReading, getXattr("job@ex")},
+	{"list attributes", allButHidden, all, keeps, nil, listXattrs},
+	{"set an attribute", writers, all, changes, nil, setXattr("job", "user.new")},
+	{"set an attribute by an alias", writers, aliasViews, changes, nil, setXattr("job@pr", "user.new")},
+	{"remove an attribute by an alias", writers, aliasViews, changes, nil, removeXattr("job@token")},
+	{"set an attribute of a directory", dirWriters, all, changes, nil, setXattr("", "user.new")},
+	{"set an attribute by .lock", dirWriters, aliasViews, changes, nil, setXattr(".lock", "user.new")},
+	{"let readers lock", owner, all, changes, nil, setXattr("job", "user.lockfs.readerlocks")},
+
+	// Names.
+	{"make a file", writers, all, changes, nil, makeFile("new")},
+	{"remove a file", dirWriters, all, changes, nil, removeFile},
+	{"rename a file", dirWriters, notDlmfs, changes, nil, rename("job", "new")},
+	{"make a file named as an alias", dirWriters, "posix", changes, nil, makeFile("job@ex")},
+	{"make a file named as the alias of no file", writers, "posix", changes, nil, makeFile("site@nl")},
+	{"rename a file to an alias", dirWriters, "posix", changes, giveFile("mine"), rename("mine", "job@ex")},
+	{"replace an alias by an older file", "yy-yyy-", "lock", keeps, giveFile("job@nl"), findsNoAlias("job@nl")},
+
+	// What is told of names and locks.
+	{"list a directory", readers, notDlmfs, keeps, nil, list("", "job")},
+	{"list held", allButHidden, all, keeps, leaveLock, list("/.lockfs/held/DIR/job", "PR@")},
+	{"list held of a directory", allButHidden, all, keeps, leaveDirLock, list("/.lockfs/held/DIR/.lock", "PR@")},
+	{"list tree", allButHidden, "posix", keeps, makeSubdirs, list("/.lockfs/tree/DIR/sub", "inner")},
+	{"events of a file", readers, aliasViews, keeps, nil, seesEvent("job@events")},
+	{"events of the tree", allButHidden, all, keeps, nil, seesEvent("/.lockfs/events")},
+	{"history", allButHidden, all, keeps, makeHistory, seesHistory},
+	{"history of a directory that was made again", nobody, all, keeps, makeHistoryOfFormerDir, seesHistory},
+	{"check a sequencer", allButHidden, all, keeps, nil, checkSequencer("job")},
+	{"check the sequencer of no file", allButHidden, all, keeps, nil, checkSequencer("missing")},
+	{"why", allButHidden, "lock", keeps, leaveLock, command("why", "./job")},
+
+	// The daemon.
+	{"open control", nobody, all, keeps, nil, open("/.lockfs/control", readWrite)},
+	{"open snapshot", nobody, all, keeps, nil, open("/.lockfs/snapshot", read)},
+	{"open metrics", nobody, all, keeps, nil, open("/.lockfs/metrics", read)},
+}
