@@ -5,6 +5,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -91,14 +92,14 @@ func (a *alias) parseOptions(options string) bool {
 	return true
 }
 
-// parseWait parses a duration in Go's format ("5s", "1m30s", "250ms") without a sign. For zero it returns a negative duration: no wait.
+// parseWait parses a duration ("5", "1m30s", "250ms") without a sign. For zero it returns a negative duration: no wait.
 func parseWait(s string) (time.Duration, bool) {
 	if s == "" || s[0] == '+' || s[0] == '-' {
 		return 0, false
 	}
-	d, err := time.ParseDuration(s)
+	d, err := duration.Parse(s)
 	switch {
-	case err != nil || d > maxAliasWait:
+	case err != nil || d < 0 || d > maxAliasWait:
 		return 0, false
 	case d == 0:
 		return -1, true

@@ -49,13 +49,14 @@ func modeName(m queue.Mode) string {
 	return m.String()
 }
 
-// formatParties lists processes as host:pid, or host:pid/comm, separated by commas.
+// formatParties lists processes as host:pid, or host:pid/comm, separated by commas. A process chooses its comm, so a comma in that
+// is shown as an underscore.
 func formatParties(list []lockd.Party) string {
 	names := make([]string, len(list))
 	for i, p := range list {
 		names[i] = p.String()
 		if p.Comm != "" {
-			names[i] += "/" + p.Comm
+			names[i] += "/" + strings.ReplaceAll(p.Comm, ",", "_")
 		}
 	}
 	return strings.Join(names, ",")

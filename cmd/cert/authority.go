@@ -9,8 +9,10 @@ import (
 	"encoding/pem"
 	"fmt"
 	"net"
-	"regexp"
+	"strings"
 	"time"
+
+	"github.com/lockfs/lockfs/cmd/input"
 )
 
 // A Pair is a certificate and its key, in PEM.
@@ -62,7 +64,7 @@ func ParseAuthority(p Pair) (*Authority, error) {
 	if !ca.IsCA {
 		return nil, fmt.Errorf("it is not the certificate of a CA but of %s", certName(ca))
 	}
-	block, _ := pem.Decode(p.Key)
+	block, _ := pem.Decode(cleanPEM(p.Key))
 	if block == nil {
 		return nil, fmt.Errorf("the key is not in PEM")
 	}
@@ -102,21 +104,24 @@ func (a *Authority) NewHostCert(name string, addresses []string, days Days, now 
 		BasicConstraintsValid: true,
 	}
 	for _, address := range addresses {
+		if host, _, err := net.SplitHostPort(address); err == nil {
+			address = host // a certificate is valid for all ports
+		}
+		address = strings.Trim(address, "[]")
+		if err := input.CheckHost(address); err != nil {
+			return Pair{}, err
+		}
 		if ip := net.ParseIP(address); ip != nil {
 			if ip.IsUnspecified() {
 				return Pair{}, fmt.Errorf("other hosts cannot connect to %s", address)
 			}
 			c.IPAddresses = append(c.IPAddresses, ip)
-		} else if dnsName.MatchString(address) && len(address) <= 253 {
-			c.DNSNames = append(c.DNSNames, address)
 		} else {
-			return Pair{}, fmt.Errorf("%q is neither an IP address nor a DNS name", address)
+			c.DNSNames = append(c.DNSNames, strings.TrimSuffix(address, "."))
 		}
 	}
 	return signCert(c, key, a.cert, a.key)
 }
-
-var dnsName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?(\.[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?)*$`)
 
 // signCert makes the certificate c for key, signed with the parent's key.
 func signCert(c *x509.Certificate, key *ecdsa.PrivateKey, parent *x509.Certificate, parentKey *ecdsa.PrivateKey) (Pair, error) {

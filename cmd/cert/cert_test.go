@@ -353,9 +353,29 @@ func TestHostEndsWithItsCA(t *testing.T) {
 	if _, err := a.NewHostCert("a", []string{"127.0.0.1"}, HostDays, now.AddDate(1, 0, 0)); err == nil {
 		t.Error("a CA that ended signs")
 	}
-	for _, address := range []string{"0.0.0.0", "a b", "-x", "1.2.3.4:7420", ""} {
+	for _, address := range []string{"0.0.0.0", "a b", "-x", "10.0.04", "10.0.0.256", "10.0.0.1/24", "7420", ""} {
 		if _, err := a.NewHostCert("a", []string{address}, HostDays, now); err == nil {
 			t.Errorf("a certificate for %q", address)
+		}
+	}
+}
+
+func TestFilesAsEditorsSaveThem(t *testing.T) {
+	for name, save := range map[string]func(string) string{
+		"BOM and CRLF":    func(s string) string { return "\ufeff" + strings.ReplaceAll(s, "\n", "\r\n") },
+		"indented":        func(s string) string { return "  " + strings.ReplaceAll(s, "\n", " \n  ") },
+		"no last newline": strings.TrimSpace,
+	} {
+		k := newKit(t)
+		host := k.host(k.ca, "127.0.0.1:7420")
+		k.write(k.files.CA, []byte(save(string(k.newCA().Cert))+save(string(k.ca.Cert))))
+		k.put(Pair{Cert: []byte(save(string(host.Cert))), Key: []byte(save(string(host.Key)))})
+		k.write(filepath.Join(k.dir, "gossip.key"), []byte(save(NewGossipKey())))
+		_, hostErr := loadAt(k.files, "127.0.0.1", slog.New(slog.DiscardHandler), func() time.Time { return k.clock })
+		_, caErr := ParseAuthority(Pair{Cert: []byte(save(string(k.ca.Cert))), Key: []byte(save(string(k.ca.Key)))})
+		_, keyErr := ReadGossipKey(filepath.Join(k.dir, "gossip.key"))
+		if err := errors.Join(hostErr, caErr, keyErr); err != nil {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

@@ -4,7 +4,8 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
-	"strings"
+
+	"github.com/lockfs/lockfs/cmd/input"
 )
 
 // keyBytes is the length of new gossip keys, for AES-256.
@@ -23,7 +24,7 @@ func ReadGossipKey(name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	key, err := base64.StdEncoding.DecodeString(strings.TrimSpace(string(text)))
+	key, err := base64.StdEncoding.DecodeString(input.Value(string(input.FileText(text))))
 	if err != nil {
 		return nil, fmt.Errorf("%s is not base64; lockfs keygen makes a key", name)
 	}

@@ -5,17 +5,34 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
+
+	"github.com/lockfs/lockfs/cmd/input"
 )
 
 // errIsKey says that a file for certificates has a private key instead.
 var errIsKey = errors.New("it contains a private key and no certificate")
 
+var (
+	pemMarker = regexp.MustCompile(`-----(BEGIN|END) [A-Z0-9 ]+-----`)
+	lineEnds  = regexp.MustCompile(`\s*\n\s*`)
+)
+
+// cleanPEM returns a PEM file as package pem needs it. That package skips a block without an error
+// if it is indented, or if anything else shares a line with its markers: a byte order mark, or the
+// end of a file that had no last newline before cat(1) joined it to the next.
+func cleanPEM(contents []byte) []byte {
+	text := pemMarker.ReplaceAll(input.FileText(contents), []byte("\n$0\n"))
+	return lineEnds.ReplaceAll(text, []byte("\n"))
+}
+
 // parseCerts returns all certificates of a PEM text, at least one.
 func parseCerts(text []byte) ([]*x509.Certificate, error) {
 	var certs []*x509.Certificate
 	hasKey := false
+	text = cleanPEM(text)
 	for {
 		var block *pem.Block
 		if block, text = pem.Decode(text); block == nil {

@@ -149,7 +149,7 @@ func (s *Source) readFiles() (p credentials, err error) {
 	if err != nil {
 		return p, err
 	}
-	cert, err := tls.X509KeyPair(text, key)
+	cert, err := tls.X509KeyPair(cleanPEM(text), cleanPEM(key))
 	if err != nil {
 		return p, fmt.Errorf("%s and %s: %s; both must be of one lockfs cert host", s.files.Cert, s.files.Key,
 			strings.TrimPrefix(err.Error(), "tls: "))

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
 	"errors"
 	"io"
 	"io/fs"
@@ -11,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // Functions that the commands share: arguments, flags and output.
@@ -51,12 +51,8 @@ func firstArgument(args []string) string {
 	return args[0]
 }
 
-// printJSON writes v as one line.
-func printJSON(w io.Writer, v any) error {
-	enc := json.NewEncoder(w)
-	enc.SetEscapeHTML(false)
-	return enc.Encode(v)
-}
+// printJSON is output.JSON.
+func printJSON(w io.Writer, v any) error { return output.JSON(w, v) }
 
 // createError returns the error for a file that could not be created.
 func createError(op string, err error) error {

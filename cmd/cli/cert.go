@@ -2,7 +2,6 @@ package cli
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -14,6 +13,8 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/cert"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/input"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 func certCommand() *cobra.Command {
@@ -104,7 +105,7 @@ restart. It warns during the last 30 days of a certificate.`,
 		if err != nil {
 			return err
 		}
-		if len(*addresses) == 0 {
+		if len(input.List(*addresses)) == 0 {
 			return exit.Usagef(op, "--address is missing: a certificate is valid for the address that other hosts connect to")
 		}
 		if args[0] == "" || args[0] == "ca" || strings.ContainsAny(args[0], "/\x00") || strings.HasPrefix(args[0], ".") {
@@ -114,7 +115,7 @@ restart. It warns during the last 30 days of a certificate.`,
 		if err != nil {
 			return err
 		}
-		pair, err := ca.NewHostCert(args[0], *addresses, d, time.Now())
+		pair, err := ca.NewHostCert(args[0], input.List(*addresses), d, time.Now())
 		if err != nil {
 			return &exit.Error{Op: op, Path: args[0], What: err.Error(), Code: exit.Usage}
 		}
@@ -153,6 +154,7 @@ func writePair(cmd *cobra.Command, pair cert.Pair, certFile, keyFile string) err
 	if err := pair.Write(certFile, keyFile); err != nil {
 		return createError(commandName(cmd), err)
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "%s\n%s\n", certFile, keyFile)
+	output.Linef(cmd.OutOrStdout(), "%s", certFile)
+	output.Linef(cmd.OutOrStdout(), "%s", keyFile)
 	return nil
 }

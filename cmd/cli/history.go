@@ -2,12 +2,15 @@ package cli
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/fs/duration"
 )
 
 // pastTime is the value of --since.
@@ -21,24 +24,41 @@ func (t *pastTime) String() string { return "" }
 // Set implements pflag.Value.
 func (t *pastTime) Set(text string) error {
 	now := time.Now()
-	if ago, err := time.ParseDuration(text); err == nil && ago > 0 {
-		t.Time = now.Add(-ago)
-		return nil
+	at, ok := parsePastTime(strings.TrimSpace(text), now)
+	if !ok || at.After(now) {
+		return fmt.Errorf("expected a time in the past, as 2h, 7d, yesterday, 03:00, 2026-01-31 or \"2026-01-31 03:00\"")
 	}
-	if at, err := time.ParseInLocation("15:04", text, time.Local); err == nil {
-		t.Time = time.Date(now.Year(), now.Month(), now.Day(), at.Hour(), at.Minute(), 0, 0, time.Local)
-		if t.After(now) {
-			t.Time = t.AddDate(0, 0, -1)
+	t.Time = at
+	return nil
+}
+
+// parsePastTime parses a time before now, or the duration since then. A time of day is the last such time. It refuses a number alone,
+// which may be seconds, an hour or a year.
+func parsePastTime(text string, now time.Time) (time.Time, bool) {
+	year, month, day := now.Date()
+	if daysAgo := slices.Index([]string{"today", "yesterday"}, strings.ToLower(text)); daysAgo >= 0 {
+		return time.Date(year, month, day-daysAgo, 0, 0, 0, 0, now.Location()), true
+	}
+	length := strings.TrimPrefix(strings.TrimSuffix(text, "ago"), "-")
+	if ago, err := duration.Parse(length); err == nil && ago > 0 && strings.ContainsFunc(length, unicode.IsLetter) {
+		return now.Add(-ago), true
+	}
+	for _, layout := range []string{"15:04", time.TimeOnly} {
+		if clock, err := time.Parse(layout, text); err == nil {
+			at := time.Date(year, month, day, clock.Hour(), clock.Minute(), clock.Second(), clock.Nanosecond(), now.Location())
+			if at.After(now) {
+				at = at.AddDate(0, 0, -1)
+			}
+			return at, true
 		}
-		return nil
 	}
-	for _, layout := range []string{time.DateOnly, "2006-01-02 15:04", time.DateTime, time.RFC3339} {
-		if at, err := time.ParseInLocation(layout, text, time.Local); err == nil && at.Before(now) {
-			t.Time = at
-			return nil
+	text = strings.Replace(text, "T", " ", 1)
+	for _, layout := range []string{time.DateOnly, "2006-01-02 15:04", time.DateTime, time.DateTime + "Z07:00", time.DateTime + "Z0700"} {
+		if at, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
+			return at, true
 		}
 	}
-	return fmt.Errorf("expected a time in the past, as 2h, 03:00, 2026-01-31 or \"2026-01-31 03:00\"")
+	return time.Time{}, false
 }
 
 // printHistory prints what happened to the locks of a path. What is missing goes to standard error.

@@ -1,15 +1,14 @@
 package cli
 
 import (
-	"fmt"
 	"io"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 func lsCommand() *cobra.Command {
@@ -33,7 +32,7 @@ A lock in the state orphan has outlived its process. The line names that process
 			return err
 		}
 		if fault != "" {
-			fmt.Fprintf(cmd.ErrOrStderr(), "lockfs: ls: %s; it lists the locks of then\n", fault)
+			output.Linef(cmd.ErrOrStderr(), "lockfs: ls: %s; it lists the locks of then", fault)
 		}
 		if *asJSON {
 			return printJSON(cmd.OutOrStdout(), locks)
@@ -51,7 +50,7 @@ func listLocks(op, path string) (locks []client.Lock, fault string, err error) {
 		return nil, "", err
 	}
 	fault = m.NoContact()
-	if err := m.Stat(rel); err != nil {
+	if _, err := m.IsDir(rel); err != nil {
 		return nil, "", exit.Of(op, path, err)
 	}
 	held, err := m.Held(rel)
@@ -66,12 +65,9 @@ func listLocks(op, path string) (locks []client.Lock, fault string, err error) {
 }
 
 func printLocks(w io.Writer, locks []client.Lock, now time.Time) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "PATH\tMODE\tSTATE\tFOR\tPROCESS\tUSER\tCOMMAND")
+	rows := [][]string{{"PATH", "MODE", "STATE", "FOR", "PROCESS", "USER", "COMMAND"}}
 	for _, l := range locks {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", client.Printable(l.Path), l.ModeText(), l.StateText(), client.Age(now, l.Since),
-			l.HolderName(), l.User(),
-			l.Command())
+		rows = append(rows, []string{l.Path, l.ModeText(), l.StateText(), client.Age(now, l.Since), l.HolderName(), l.User(), l.Command()})
 	}
-	return t.Flush()
+	return output.Table(w, rows)
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,11 +21,9 @@ func findResource(op, path string) (r resource, err error) {
 	if r.mount, r.path, err = client.Find(op, path); err != nil {
 		return r, err
 	}
-	stat, err := os.Stat(r.mount.PathInMount(r.path))
-	if err != nil {
+	if r.isDir, err = r.mount.IsDir(r.path); err != nil {
 		return r, exit.Of(op, path, err)
 	}
-	r.isDir = stat.IsDir()
 	if client.IsLockFile(r.mount.PathInMount(r.path)) {
 		r.path, r.isDir = strings.TrimPrefix(filepath.Dir("/"+r.path), "/"), true
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/daemon"
 	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/fstab"
+	"github.com/lockfs/lockfs/cmd/input"
 	"github.com/lockfs/lockfs/cmd/run"
 	"github.com/lockfs/lockfs/cmd/top"
 )
@@ -84,6 +85,7 @@ init creates the cluster, lockfs mount --join joins it, lockfs hosts lists its h
 	}
 	for cmd := range allCommands(root) {
 		cmd.DisableFlagsInUseLine = true
+		input.AcceptAsTyped(cmd.Flags())
 	}
 	return root
 }

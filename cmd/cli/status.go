@@ -1,10 +1,9 @@
 package cli
 
 import (
-	"fmt"
-	"text/tabwriter"
-
 	"github.com/spf13/cobra"
+
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 func statusCommand() *cobra.Command {
@@ -34,11 +33,11 @@ A daemon that waits for its cluster has no mount yet. status finds it by its dat
 		if *asJSON {
 			return printJSON(cmd.OutOrStdout(), fields)
 		}
-		t := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
+		var rows [][]string
 		for _, f := range fields {
-			fmt.Fprintf(t, "%s\t%s\n", f.Key, f.Value)
+			rows = append(rows, []string{f.Key, f.Value})
 		}
-		return t.Flush()
+		return output.Table(cmd.OutOrStdout(), rows)
 	}
 	return cmd
 }

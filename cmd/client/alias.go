@@ -3,8 +3,6 @@ package client
 import (
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/lockfs/lockfs/fs"
 )
 
@@ -15,18 +13,21 @@ func IsAlias(path string) bool {
 	if fs.Resource(name) == name {
 		return false
 	}
-	var st unix.Stat_t
-	if unix.Lstat(path, &st) == nil {
+	if st, err := statLongPath(path); err == nil {
 		return fs.IsAlias(st.Ino)
 	}
 	// If the view has aliases, every directory has this one.
-	return unix.Lstat(filepath.Join(dir, ".lock@nl"), &st) == nil && fs.IsAlias(st.Ino)
+	st, err := statLongPath(filepath.Join(dir, ".lock@nl"))
+	return err == nil && fs.IsAlias(st.Ino)
 }
 
 // IsLockFile reports whether a path in a mount is the lock file of a directory. DIR/.lock is, except in the view posix.
 func IsLockFile(path string) bool {
-	var st unix.Stat_t
-	return filepath.Base(path) == ".lock" && unix.Lstat(path, &st) == nil && fs.IsLockFile(st.Ino)
+	if filepath.Base(path) != ".lock" {
+		return false
+	}
+	st, err := statLongPath(path)
+	return err == nil && fs.IsLockFile(st.Ino)
 }
 
 // resourceOf returns the path in the tree for a path in a mount. An alias stands for its file.

@@ -5,9 +5,9 @@ import (
 	"encoding/json"
 	"strconv"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 
+	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
@@ -42,14 +42,8 @@ func ParseWords(line string) (kind string, fs Fields) {
 	return "", fs
 }
 
-// Printable escapes characters that a terminal might interpret.
-func Printable(s string) string {
-	if strings.IndexFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) < 0 && utf8.ValidString(s) {
-		return s
-	}
-	quoted := strconv.Quote(s)
-	return quoted[1 : len(quoted)-1]
-}
+// Printable is output.Printable.
+func Printable(s string) string { return output.Printable(s) }
 
 // Get returns the value of a key, or "".
 func (fs Fields) Get(key string) string {
@@ -70,6 +64,12 @@ func NonUTF8(s string) []byte {
 	return []byte(s)
 }
 
+// textKeys are the fields whose values are names. They are strings also if a name has digits only.
+var textKeys = map[string]bool{
+	"host": true, "leader": true, "relay": true, "missing": true, "disk-full": true, "zone": true, "by": true,
+	"comm": true, "of-comm": true, "command": true,
+}
+
 // MarshalJSON writes the fields as one object in their order, whole numbers as numbers. See NonUTF8 for a value that is not UTF-8.
 func (fs Fields) MarshalJSON() ([]byte, error) {
 	var b bytes.Buffer
@@ -88,7 +88,7 @@ func (fs Fields) MarshalJSON() ([]byte, error) {
 	b.WriteByte('{')
 	for _, f := range fs {
 		value := any(f.Value)
-		if n, err := strconv.ParseInt(f.Value, 10, 64); err == nil && strconv.FormatInt(n, 10) == f.Value {
+		if n, err := strconv.ParseInt(f.Value, 10, 64); err == nil && strconv.FormatInt(n, 10) == f.Value && !textKeys[f.Key] {
 			value = n
 		}
 		if err := add(f.Key, value); err != nil {

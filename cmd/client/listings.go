@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/lockfs/lockfs/cmd/exit"
 )
 
@@ -23,10 +25,10 @@ func (m Mount) Status(op string) (Fields, error) {
 	return ParseLines(string(text)), nil
 }
 
-// Stat returns an error if a path of the tree does not exist or is not visible to the caller.
-func (m Mount) Stat(path string) error {
-	_, err := os.Stat(m.PathInMount(path))
-	return err
+// IsDir reports whether a path of the tree is a directory. It returns an error if the path does not exist or is not visible to the caller.
+func (m Mount) IsDir(path string) (bool, error) {
+	st, err := statLongPath(m.PathInMount(path))
+	return st.Mode&unix.S_IFMT == unix.S_IFDIR, err
 }
 
 // Hosts reads .lockfs/hosts: the fields of each host of the cluster, sorted by name.
@@ -63,33 +65,7 @@ func (m Mount) WaitingHere(path string) ([]Lock, error) { return m.readListing("
 
 // readListing reads .lockfs/held or .lockfs/waiting. A path without locks gives an empty list, not an error.
 func (m Mount) readListing(list, path string, below bool) ([]Lock, error) {
-	top := m.Control(list, path)
-	locks := []Lock{} // not nil: JSON shows it
-	err := filepath.WalkDir(top, func(name string, d fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil // released meanwhile
-		}
-		if errors.Is(err, fs.ErrPermission) && name != top {
-			return fs.SkipDir // the caller may not see these locks
-		}
-		if err != nil {
-			return err
-		}
-		rel, err := filepath.Rel(m.Control(list), name)
-		if err != nil {
-			return err
-		}
-		if d.IsDir() {
-			if !below && name != top {
-				return fs.SkipDir
-			}
-			return nil
-		}
-		if l, ok := m.readEntry(name, "/"+filepath.Dir(rel)); ok {
-			locks = append(locks, l)
-		}
-		return nil
-	})
+	locks, err := m.appendListing([]Lock{}, list, filepath.Join("/", path), below) // not nil: JSON shows it
 	if err != nil {
 		return nil, err
 	}
@@ -99,13 +75,35 @@ func (m Mount) readListing(list, path string, below bool) ([]Lock, error) {
 	return locks, nil
 }
 
+// appendListing appends the entries of one directory of a listing, and with below those of all directories in it.
+func (m Mount) appendListing(locks []Lock, list, path string, below bool) ([]Lock, error) {
+	entries, err := readLongDir(m.Control(list, path))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // else released meanwhile
+		return locks, err
+	}
+	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
+	for _, e := range entries {
+		if !e.IsDir() {
+			if l, ok := m.readEntry(m.Control(list, path, e.Name()), path); ok {
+				locks = append(locks, l)
+			}
+		} else if below {
+			locks, err = m.appendListing(locks, list, filepath.Join(path, e.Name()), below)
+			if err != nil && !errors.Is(err, fs.ErrPermission) { // else the caller may not see these locks
+				return locks, err
+			}
+		}
+	}
+	return locks, nil
+}
+
 // readEntry reads one entry. ok is false if the lock was released meanwhile.
 func (m Mount) readEntry(name, path string) (Lock, bool) {
 	l, ok := parseEntry(filepath.Base(name))
 	if !ok {
 		return Lock{}, false
 	}
-	text, err := os.ReadFile(name)
+	text, err := readLongFile(name)
 	if err != nil {
 		return Lock{}, false
 	}

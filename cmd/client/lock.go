@@ -1,7 +1,6 @@
 package client
 
 import (
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -26,7 +25,7 @@ type Lock struct {
 }
 
 // Revoke takes a held lock from its process, by the removal of its entry.
-func (l Lock) Revoke() error { return os.Remove(l.file) }
+func (l Lock) Revoke() error { return removeLongPath(l.file) }
 
 // Waiting reports whether the lock is requested and not granted.
 func (l Lock) Waiting() bool { return l.Place > 0 }

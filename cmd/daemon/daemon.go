@@ -18,6 +18,7 @@ import (
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/metrics"
+	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/cmd/socket"
 	"github.com/lockfs/lockfs/cmd/sysmon"
 	"github.com/lockfs/lockfs/cmd/web"
@@ -221,7 +222,7 @@ func newLogger(o *Options, to io.Writer) *slog.Logger {
 			}
 			return a
 		}
-		return slog.New(slog.NewJSONHandler(to, options))
+		return slog.New(slog.NewJSONHandler(output.JSONWriter{To: to}, options))
 	}
 	return slog.New(slog.NewTextHandler(to, options))
 }

@@ -1,8 +1,10 @@
 package daemon
 
 import (
-	"fmt"
+	"errors"
 	"log/slog"
+	"math"
+	"regexp"
 	"strconv"
 	"strings"
 )
@@ -26,21 +28,30 @@ func (s *size) String() string {
 	return strconv.FormatInt(int64(*s), 10)
 }
 
-// Set parses numbers such as 65536, 64K, 64KiB or 64k.
+// sizeSyntax matches a size in lower case: the number, the prefix of its unit, and the rest of the unit.
+var sizeSyntax = regexp.MustCompile(`^\+?([0-9][0-9_]*(?:\.[0-9]+)?(?:e\+?[0-9]+)?)\s*(?:([kmgt])(i|ib|b)?|b|bytes)?$`)
+
+// Set parses a number with a unit, in any case, as coreutils do: K and KiB are 1024 bytes, KB is 1000.
 func (s *size) Set(text string) error {
-	number, factor := text, int64(1)
-	for _, u := range sizeUnits {
-		for _, suffix := range []string{u.name, u.name[:1], strings.ToLower(u.name[:1])} {
-			if rest, ok := strings.CutSuffix(text, suffix); ok {
-				number, factor = rest, u.bytes
-			}
-		}
+	errSize := errors.New("expected a number of bytes, as 65536, 64KiB or 1GB")
+	m := sizeSyntax.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
+	if m == nil {
+		return errSize
 	}
-	n, err := strconv.ParseInt(number, 10, 64)
-	if err != nil || n < 0 || n > (1<<62)/factor {
-		return fmt.Errorf("expected a number of bytes, as 65536, 64KiB or 1GiB")
+	number, prefix, base := strings.ReplaceAll(m[1], "_", ""), m[2], 1024.0
+	if m[3] == "b" {
+		base = 1000
 	}
-	*s = size(n * factor)
+	n, err := strconv.ParseFloat(number, 64)
+	if prefix != "" {
+		n *= math.Pow(base, float64(1+strings.Index("kmgt", prefix)))
+	} else if strings.Contains(number, ".") && !strings.Contains(number, "e") {
+		return errSize // 1.000 may be a thousand
+	}
+	if err != nil || n > 1<<62 {
+		return errSize
+	}
+	*s = size(math.Round(n))
 	return nil
 }
 
@@ -60,6 +71,8 @@ func (f levelFlag) Set(s string) error {
 	switch strings.ToLower(s) {
 	case "debug", "info", "warn", "error":
 		return f.level.UnmarshalText([]byte(s))
+	case "warning":
+		return f.Set("warn")
 	}
-	return fmt.Errorf("expected debug, info, warn or error")
+	return errors.New("expected debug, info, warn or error")
 }

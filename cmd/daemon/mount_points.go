@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/input"
 	"github.com/lockfs/lockfs/fs"
 )
 
@@ -35,7 +36,11 @@ func (o *Options) completeMounts(args []string) error {
 		if m.Dir == "" {
 			return &exit.Error{Op: "mount", Path: arg, What: "the mount point is empty", Do: "give a directory", Code: exit.Usage}
 		}
-		abs, err := filepath.Abs(m.Dir)
+		dir, err := input.Path(m.Dir)
+		if err != nil {
+			return &exit.Error{Op: "mount", Path: arg, What: err.Error(), Code: exit.Usage}
+		}
+		abs, err := filepath.Abs(dir)
 		if err != nil {
 			return exit.Of("mount", arg, err)
 		}

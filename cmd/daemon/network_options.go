@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/cert"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/input"
 )
 
 // Network are the settings for the connections between hosts.
@@ -79,8 +80,11 @@ func isUnspecified(address string) bool {
 // addressFault says what is wrong with ADDR:PORT, or returns "".
 func addressFault(address string) string {
 	host, port, err := net.SplitHostPort(address)
-	if err != nil || net.ParseIP(host) == nil && strings.ContainsAny(host, "/ \t\n%") {
+	if err != nil {
 		return "expected ADDR:PORT"
+	}
+	if err := input.CheckHost(host); err != nil && host != "" {
+		return "expected ADDR:PORT: " + err.Error()
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return "expected ADDR:PORT with a port up to 65535"
@@ -88,10 +92,23 @@ func addressFault(address string) string {
 	return ""
 }
 
+// withPort adds a port to an IP address or a name that has none. It returns any other text without the blanks around it.
+func withPort(address, port string) string {
+	address = strings.TrimSpace(address)
+	if host := strings.Trim(address, "[]"); input.CheckHost(host) == nil {
+		return net.JoinHostPort(host, port)
+	}
+	return address
+}
+
 // completeNetwork fills in the default addresses, checks all of them, and refuses ports that are open without
 // protection.
 func (o *Options) completeNetwork() error {
 	n := &o.Network
+	n.Bind, n.Gossip, n.Vote = withPort(n.Bind, bindPort), withPort(n.Gossip, gossipPort), strings.ToLower(n.Vote)
+	if _, port, err := net.SplitHostPort(n.Bind); err == nil {
+		n.Advertise = withPort(n.Advertise, port)
+	}
 	if n.Gossip == "" && addressFault(n.Bind) == "" {
 		host, port, _ := net.SplitHostPort(n.Bind)
 		if port != "0" {
@@ -131,11 +148,13 @@ func (o *Options) completeNetwork() error {
 
 // completeJoin adds the default port to the addresses of --join.
 func (o *Options) completeJoin() error {
+	addresses := input.List(o.Join)
+	if len(addresses) == 0 && len(o.Join) > 0 { // without an address this host would create a cluster
+		addresses = []string{""}
+	}
+	o.Join = addresses
 	for i, a := range o.Join {
-		address := strings.TrimSpace(a)
-		if _, _, err := net.SplitHostPort(address); err != nil {
-			address = net.JoinHostPort(strings.Trim(address, "[]"), gossipPort)
-		}
+		address := withPort(a, gossipPort)
 		if addressFault(address) != "" || isUnspecified(address) || strings.HasSuffix(address, ":0") {
 			return o.settingError("join", a, "expected ADDR or ADDR:PORT, the --gossip of other hosts, separated by commas")
 		}

@@ -152,7 +152,7 @@ func (o *Options) complete(args []string) error {
 			return o.settingError(b.flag, b.show(b.value), "expected %s to %s", b.show(b.least), b.show(b.most))
 		}
 	}
-	if o.LogFormat != "text" && o.LogFormat != "json" {
+	if o.LogFormat = strings.ToLower(o.LogFormat); o.LogFormat != "text" && o.LogFormat != "json" {
 		return o.settingError("log-format", o.LogFormat, "expected text or json")
 	}
 	if what := addressFault(o.HTTP); o.HTTP != "" && what != "" {

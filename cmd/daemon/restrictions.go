@@ -3,6 +3,7 @@ package daemon
 import (
 	"errors"
 	"fmt"
+	"os/user"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/lockfs/lockfs/cmd/input"
 	"github.com/lockfs/lockfs/fs"
 )
 
@@ -77,13 +79,15 @@ func (s *mountSet) String() string {
 // Set adds mount points. "false" removes them all.
 func (s *mountSet) Set(text string) error {
 	for part := range strings.SplitSeq(text, ",") {
+		isSet, boolErr := input.Bool(part)
+		dir, pathErr := input.Path(part)
 		switch {
-		case strings.EqualFold(part, "true"):
+		case boolErr == nil && isSet:
 			s.all = true
-		case strings.EqualFold(part, "false"):
+		case boolErr == nil:
 			*s = mountSet{}
-		case filepath.IsAbs(part):
-			s.dirs = append(s.dirs, filepath.Clean(part))
+		case pathErr == nil && filepath.IsAbs(dir):
+			s.dirs = append(s.dirs, filepath.Clean(dir))
 		default:
 			return errors.New("expected true, false, or absolute paths of mount points")
 		}
@@ -116,9 +120,9 @@ func (s *squashFlag) Set(text string) error {
 		if i >= len(parts) {
 			return errors.New("expected UID:GID, as 65534:65534")
 		}
-		n, err := strconv.ParseUint(parts[i], 10, 32)
+		n, err := strconv.ParseUint(lookUpID(parts[i], i == 1), 10, 32)
 		if err != nil || n == 0 || n == 1<<32-1 {
-			return fmt.Errorf("%q: expected the number of a user and of a group other than root's, as 65534:65534", parts[i])
+			return fmt.Errorf("%q: expected a user and a group of this machine other than root's, as 65534:65534", parts[i])
 		}
 		ids[i] = uint32(n)
 	}
@@ -128,4 +132,19 @@ func (s *squashFlag) Set(text string) error {
 		return nil
 	}
 	return s.mounts.Set(parts[2])
+}
+
+// lookUpID returns the number of a user or a group. It returns a number, or a name that is not known, as it is.
+func lookUpID(name string, isGroup bool) string {
+	if strings.Trim(name, "0123456789") == "" {
+		return name
+	}
+	if isGroup {
+		if g, err := user.LookupGroup(name); err == nil {
+			return g.Gid
+		}
+	} else if u, err := user.Lookup(name); err == nil {
+		return u.Uid
+	}
+	return name
 }

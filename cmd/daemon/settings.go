@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/input"
 )
 
 // maxSettingsFile limits the size of a configuration file.
@@ -21,10 +22,23 @@ const maxSettingsFile = 1 << 20
 // loadSettings sets the flags that the command line does not set, from the environment, else from the configuration
 // file. An empty variable counts as not set. It returns the origin of each value that it set.
 func loadSettings(flags *pflag.FlagSet, env func(string) string) (sources map[string]string, failed error) {
-	config, _ := flags.GetString("config")
-	if value := env(envName("config")); value != "" && !flags.Changed("config") {
-		config = value
+	input.AcceptAsTyped(flags)
+	// setFromVariable reports whether the variable of a flag is set.
+	setFromVariable := func(name string) bool {
+		value := env(envName(name))
+		if input.Value(value) == "" {
+			return false
+		}
+		if err := setFlag(flags, name, value); err != nil {
+			failed = &exit.Error{Op: "mount", Path: fmt.Sprintf("%s=%q", envName(name), value), What: flagErrorText(err),
+				Do: "see lockfs mount --help", Code: exit.Usage}
+		}
+		return true
 	}
+	if !flags.Changed("config") && setFromVariable("config") && failed != nil {
+		return nil, failed
+	}
+	config, _ := flags.GetString("config")
 	file := settingsFile{}
 	if config != "" {
 		var err error
@@ -37,22 +51,27 @@ func loadSettings(flags *pflag.FlagSet, env func(string) string) (sources map[st
 		if failed != nil || f.Changed || !isSetting(f) {
 			return
 		}
-		if value := env(envName(f.Name)); value != "" {
+		if setFromVariable(f.Name) {
 			sources[f.Name] = envName(f.Name)
-			if err := flags.Set(f.Name, value); err != nil {
-				failed = &exit.Error{Op: "mount", Path: fmt.Sprintf("%s=%q", envName(f.Name), value), What: flagErrorText(err),
-					Do: "see lockfs mount --help", Code: exit.Usage}
-			}
 			return
 		}
 		if value, ok := file.values[f.Name]; ok {
 			sources[f.Name] = fmt.Sprintf("%s:%d: %s", file.name, file.lineOf(f.Name), f.Name)
-			if err := flags.Set(f.Name, value); err != nil {
-				failed = file.keyError(f.Name, fmt.Sprintf("%q: %s", value, flagErrorText(err)))
+			if err := setFlag(flags, f.Name, value); err != nil {
+				failed = file.keyError(f.Name, fmt.Sprintf("%q: %s", value, flagErrorText(err)), "see lockfs mount --help")
 			}
 		}
 	})
 	return sources, failed
+}
+
+// setFlag sets a flag to the text of a variable or of the file. A path is left to input.Path, which
+// must see it as it is written.
+func setFlag(flags *pflag.FlagSet, name, text string) error {
+	if !input.IsPath(flags.Lookup(name)) {
+		text = input.Value(text)
+	}
+	return flags.Set(name, text)
 }
 
 // isSetting reports whether the environment and the file may set a flag. They cannot set --reset, which is meant for
@@ -114,6 +133,7 @@ func readSettings(name string, flags *pflag.FlagSet) (settingsFile, error) {
 	if s.text, err = os.ReadFile(name); err != nil {
 		return s, &exit.Error{Op: "mount", Path: "--config " + name, Do: "give a TOML file that this user may read", Err: err}
 	}
+	s.text = input.FileText(s.text)
 	var raw map[string]any
 	if err := toml.Unmarshal(s.text, &raw); err != nil {
 		line, what := 0, err.Error()
@@ -131,15 +151,38 @@ func readSettings(name string, flags *pflag.FlagSet) (settingsFile, error) {
 	slices.SortFunc(keys, func(a, b string) int { return s.lineOf(a) - s.lineOf(b) })
 	for _, key := range keys {
 		if f := flags.Lookup(key); f == nil || !isSetting(f) {
-			return s, s.keyError(key, "no such setting")
+			return s, s.keyError(key, "no such setting", adviseOnKey(key, raw[key], flags))
 		}
 		value, ok := settingText(raw[key])
 		if !ok {
-			return s, s.keyError(key, "expected a string, a number, true or false")
+			return s, s.keyError(key, "expected a string, a number, true or false", "see lockfs mount --help")
 		}
 		s.values[key] = value
 	}
 	return s, nil
+}
+
+// adviseOnKey returns what to do about a key that is no setting.
+func adviseOnKey(key string, value any, flags *pflag.FlagSet) string {
+	if _, isTable := value.(map[string]any); isTable {
+		return "the file has no sections: write each setting at its top level"
+	}
+	if f := FlagMeantBy(key, flags); f != nil && isSetting(f) {
+		return "write " + f.Name
+	}
+	return "the keys are the names of the flags of lockfs mount --help"
+}
+
+// FlagMeantBy returns the flag whose name is written in another style, as data_dir, dataDir or
+// LOCKFS_DATA_DIR, or nil.
+func FlagMeantBy(name string, flags *pflag.FlagSet) (meant *pflag.Flag) {
+	letters := strings.NewReplacer("lockfs_", "", "-", "", "_", "", " ", "")
+	flags.VisitAll(func(f *pflag.Flag) {
+		if letters.Replace(strings.ToLower(name)) == letters.Replace(f.Name) {
+			meant = f
+		}
+	})
+	return meant
 }
 
 // settingText returns a TOML value as the text for a flag. A list of strings is joined with commas.
@@ -162,9 +205,9 @@ func settingText(v any) (string, bool) {
 }
 
 // keyError returns an error about one key.
-func (s settingsFile) keyError(key, what string) error {
+func (s settingsFile) keyError(key, what, do string) error {
 	return &exit.Error{Op: "mount", Path: fmt.Sprintf("%s:%d", s.name, s.lineOf(key)), What: fmt.Sprintf("%s: %s", key, what),
-		Do: "the keys are the names of the flags of lockfs mount --help", Code: exit.Usage}
+		Do: do, Code: exit.Usage}
 }
 
 // lineOf returns the number of the line that sets a key, from 1. The TOML library reports no lines for keys that it

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -81,14 +82,42 @@ func TestDefaultDataDir(t *testing.T) {
 	}
 }
 
+func TestSettingsAsTyped(t *testing.T) {
+	t.Setenv("HOME", "/home/me")
+	file := filepath.Join(t.TempDir(), "lockfs.toml")
+	lines := []string{"\ufeffdata-dir = '~/x'", "insecure = 'no'", "session-ttl = 20", "max-nodes = 1e6", "bind = '127.0.0.2'", "vote = 'Never'"}
+	if err := os.WriteFile(file, []byte(strings.Join(lines, "\r\n")), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	env := map[string]string{
+		"LOCKFS_CONFIG": file + "\r", "LOCKFS_NAME": `"a"` + "\r", "LOCKFS_JOIN": "b c:7, [::1],\r", "LOCKFS_DRAIN": "\r",
+		"LOCKFS_SQUASH_ROOT": "nobody:5", "LOCKFS_READ_ONLY": "yes", "LOCKFS_LOG_FORMAT": "JSON",
+	}
+	o, f := settings()
+	if _, err := loadSettings(f, func(name string) string { return env[name] }); err != nil {
+		t.Fatal(err)
+	}
+	if err := o.complete([]string{"posix:~/m"}); err != nil {
+		t.Fatal(err)
+	}
+	got := fmt.Sprintln(o.DataDir, o.Insecure, o.SessionTTL, o.MaxNodes, o.Bind, o.Vote, o.Name, o.Join, o.Drain,
+		&o.restrictions.squashRoot, &o.restrictions.readOnly, o.LogFormat, o.Mounts[0].Dir)
+	if want := "/home/me/x false 20s 1000000 127.0.0.2:7420 never a [b:7421 c:7 [::1]:7421] 10s 65534:5 true json /home/me/m\n"; got != want {
+		t.Errorf("got  %swant %s", got, want)
+	}
+}
+
 func TestSize(t *testing.T) {
-	for text, want := range map[string]size{"0": 0, "65536": 65536, "64K": 65536, "64KiB": 65536, "64k": 65536, "1GiB": 1 << 30, "2TiB": 2 << 40} {
+	for text, want := range map[string]size{
+		"0": 0, "65536": 65536, "64K": 65536, "64KiB": 65536, "64k": 65536, "1GiB": 1 << 30, "2TiB": 2 << 40,
+		"1MB": 1_000_000, "1 mb": 1_000_000, "1Mi": 1 << 20, "1.5MiB": 3 << 19, "512 B": 512, "1e+06": 1_000_000, "65_536": 65536,
+	} {
 		var s size
 		if err := s.Set(text); err != nil || s != want {
 			t.Errorf("%s: %d, %v", text, s, err)
 		}
 	}
-	for _, text := range []string{"", "-1", "1KB", "KiB", "1.5MiB", "9999999999TiB", "0x10"} {
+	for _, text := range []string{"", "-1", "KiB", "1,5MiB", "1.000", "1iB", "9999999999TiB", "0x10"} {
 		var s size
 		if err := s.Set(text); err == nil {
 			t.Errorf("%q: %d", text, s)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 )
 
 // Name is the name under which the binary acts as mount.lockfs.
@@ -38,7 +39,7 @@ OPTIONS are the flags of lockfs-mount(1) without --, and these:
 
 The value of an option must not contain a comma. Repeat a list option (join=10.0.0.2,join=10.0.0.3), or set it in the
 configuration file. File names are absolute. Options of mount(8) and systemd (_netdev, nofail, x-systemd.…) are accepted,
-except remount. With ro programs can take locks on DIR, but not change names and values.
+except remount. With ro programs can take locks on DIR, but not change names and values. noexec holds for DIR only.
 
 A host with join waits until it is a member of a cluster, and a member until a majority answers. After five seconds
 mount.lockfs prints what the daemon waits for. Ctrl-C ends the wait and the daemon. With systemd, x-systemd.mount-timeout=
@@ -75,5 +76,13 @@ func Main(args []string, out, errs io.Writer) int {
 	if r.fake {
 		return 0
 	}
-	return r.startDaemon(errs)
+	code := r.startDaemon(errs)
+	if code == 0 && r.noExec {
+		// The flag belongs to the mount point, so it stays when another daemon takes over.
+		err := unix.Mount("", r.dir, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_NOEXEC|unix.MS_NOSUID|unix.MS_NODEV, "")
+		if err != nil {
+			fmt.Fprintf(errs, "%s: %s is mounted without noexec, which only root can set: %v\n", Name, r.dir, err)
+		}
+	}
+	return code
 }

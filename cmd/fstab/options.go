@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockfs/lockfs/cmd/daemon"
+	"github.com/lockfs/lockfs/cmd/input"
 	"github.com/lockfs/lockfs/fs"
 )
 
@@ -18,6 +19,7 @@ type request struct {
 	also     []string // VIEW:MOUNTPOINT
 	view     string
 	readOnly bool
+	noExec   bool
 	log      string // file, or "journal"; empty: the default
 	fake     bool
 	verbose  bool
@@ -25,11 +27,13 @@ type request struct {
 
 // ignoredOptions are options of mount(8), systemd and others that have no meaning for lockfs or are always in effect.
 var ignoredOptions = map[string]bool{
-	"defaults": true, "rw": true, "auto": true, "noauto": true, "nofail": true, "_netdev": true, "nosuid": true, "nodev": true, "exec": true,
+	"defaults": true, "auto": true, "noauto": true, "nofail": true, "_netdev": true, "nosuid": true, "nodev": true,
 	"async": true, "atime": true, "noatime": true, "relatime": true, "norelatime": true, "strictatime": true,
 	"nodiratime": true, "diratime": true,
 	"nouser": true, "group": true, "owner": true, "user": true, "users": true, "suid": true, "dev": true,
-	"silent": true, "loud": true, "nolazytime": true,
+	"silent": true, "loud": true, "nolazytime": true, "lazytime": true, "nostrictatime": true, "sync": true, "dirsync": true,
+	"nomand": true, "iversion": true, "noiversion": true, "symfollow": true, "nosymfollow": true,
+	"allow_other": true, "default_permissions": true,
 }
 
 // parse parses the command line from mount(8): SOURCE DIR [-sfnv] [-N NAMESPACE] [-t TYPE] [-o OPTIONS].
@@ -74,6 +78,7 @@ func parse(args []string) (r request, err error) {
 	}
 	r.dir = words[1]
 	for option := range strings.SplitSeq(strings.Join(options, ","), ",") {
+		option = strings.TrimSpace(option)
 		if err := r.addOption(option); err != nil && (!sloppy || !isUnknownOption(option)) {
 			return r, err
 		}
@@ -103,22 +108,25 @@ func isUnknownOption(option string) bool {
 }
 
 // addOption handles one option of -o.
-func (r *request) addOption(option string) error {
+func (r *request) addOption(option string) (err error) {
 	name, value, given := strings.Cut(option, "=")
 	switch {
 	case option == "" || ignoredOptions[option] || strings.HasPrefix(name, "x-") || strings.HasPrefix(name, "X-") || name == "comment" ||
 		name == "user":
 		return nil
-	case name == "ro":
-		r.readOnly = true
+	case option == "ro" || option == "rw":
+		r.readOnly = option == "ro"
+		return nil
+	case option == "noexec" || option == "exec":
+		r.noExec = option == "noexec"
 		return nil
 	case option == "remount":
 		return fmt.Errorf("remount: to change settings, umount and mount")
 	case slices.Contains([]string{"bind", "rbind", "move"}, option):
 		return fmt.Errorf("%s: not supported by mount.lockfs", name)
 	case name == "log" && value != "":
-		r.log = value
-		return nil
+		r.log, err = input.Path(value)
+		return err
 	case name == "view":
 		if _, ok := fs.ParseView(value); !ok {
 			return fmt.Errorf("view=%s: the views are lock, posix and dlmfs", value)
@@ -130,13 +138,20 @@ func (r *request) addOption(option string) error {
 		return nil
 	}
 	f := mountFlagOf(name)
-	switch {
+	switch meant := daemon.FlagMeantBy(name, mountFlags); {
+	case f == nil && meant != nil && mountFlagOf(meant.Name) != nil:
+		return fmt.Errorf("%s: no such option; write %s", name, meant.Name)
+	case f == nil && input.CheckHost(option) == nil && strings.Contains(option, "."):
+		return fmt.Errorf("%s: no such option; a comma ends an option, so repeat it for each value, as in join=A,join=B", name)
 	case f == nil:
 		return fmt.Errorf("%s: no such option; they are the flags of lockfs mount without --, and view=, also=, log=", name)
 	case !given && f.NoOptDefVal == "":
 		return fmt.Errorf("%s: needs a value, %s=…", name, name)
 	case !given:
 		value = f.NoOptDefVal
+	}
+	if !input.IsPath(f) {
+		value = input.Value(value) // mount(8) keeps quotes
 	}
 	r.flags = append(r.flags, "--"+name+"="+value)
 	return nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/client"
 	locks "github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -38,7 +39,13 @@ type fixedMode struct {
 func (f fixedMode) Type() string     { return "bool" }
 func (f fixedMode) String() string   { return "false" }
 func (f fixedMode) IsBoolFlag() bool { return true }
-func (f fixedMode) Set(string) error { return f.o.setMode(f.m) }
+
+func (f fixedMode) Set(s string) error {
+	if s != "true" {
+		return nil
+	}
+	return f.o.setMode(f.m)
+}
 
 type slotsFlag struct{ n *int }
 
@@ -75,7 +82,7 @@ func (f lossFlag) String() string {
 }
 
 func (f lossFlag) Set(s string) error {
-	if s == "ignore" {
+	if strings.EqualFold(s, "ignore") {
 		f.o.onLoss = lossAction{ignore: true}
 		return nil
 	}
@@ -103,7 +110,7 @@ func (f signalFlag) Set(s string) error {
 	return nil
 }
 
-// Seconds is a duration flag: seconds with a fraction, as in flock(1), or a Go duration.
+// Seconds is a duration flag: seconds with a fraction, as in flock(1), or with units.
 type Seconds time.Duration
 
 func (s *Seconds) Type() string   { return "SECONDS" }
@@ -139,19 +146,11 @@ func (f waitFlag) Set(s string) error {
 	return nil
 }
 
-var errWait = errors.New("expected seconds, as 5 or 0.5, or a duration, as 500ms or 2m")
-
-// parseWait parses seconds or a Go duration, at most about 292 years.
+// parseWait parses a duration that is not negative.
 func parseWait(s string) (time.Duration, error) {
-	if sec, err := strconv.ParseFloat(s, 64); err == nil {
-		if !(sec >= 0 && sec < 1<<33) {
-			return 0, errWait
-		}
-		return time.Duration(sec * float64(time.Second)), nil
+	d, err := duration.Parse(s)
+	if d < 0 {
+		return 0, errors.New("expected seconds or a duration that is not negative")
 	}
-	d, err := time.ParseDuration(s)
-	if err != nil || d < 0 {
-		return 0, errWait
-	}
-	return d, nil
+	return d, err
 }

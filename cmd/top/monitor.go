@@ -1,7 +1,6 @@
 package top
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // A monitor shows the locks at and below one path.
@@ -28,7 +28,7 @@ func newWatch(args []string, s selection) (*monitor, error) {
 	if w.mount, w.path, err = client.Find("top", w.givenPath); err != nil {
 		return nil, err
 	}
-	if err := w.mount.Stat(w.path); err != nil {
+	if _, err := w.mount.IsDir(w.path); err != nil {
 		return nil, exit.Of("top", w.givenPath, err)
 	}
 	return w, nil
@@ -58,9 +58,7 @@ func (w *monitor) printRounds(to io.Writer, rounds int, asJSON bool) error {
 		}
 		rows := w.apply(r.rows)
 		if asJSON {
-			enc := json.NewEncoder(to)
-			enc.SetEscapeHTML(false)
-			err = enc.Encode(r.toJSON(rows))
+			err = output.JSON(to, r.toJSON(rows))
 		} else {
 			text := r.summary() + "\n" + strings.Join(table(rows, r.time, 0), "\n") + "\n"
 			if n != rounds {

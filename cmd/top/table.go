@@ -3,11 +3,10 @@ package top
 import (
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // columns are the headings of the table. The first column is cut if the line is too long.
@@ -20,12 +19,12 @@ func (r row) cells(now time.Time) []string {
 		waiters = strconv.Itoa(r.waiters)
 	}
 	if list := r.BlockedBy(); len(list) > 0 {
-		by = client.Printable(list[0])
+		by = output.Printable(list[0])
 		if len(list) > 1 {
 			by += "+" + strconv.Itoa(len(list)-1)
 		}
 	}
-	return []string{client.Printable(r.Path), r.ModeText(), r.StateText(), client.Printable(r.HolderName()), r.User(),
+	return []string{output.Printable(r.Path), r.ModeText(), r.StateText(), output.Printable(r.HolderName()), r.User(),
 		client.Age(now, r.Since), waiters, by, r.Command()}
 }
 
@@ -37,7 +36,7 @@ func (r *sample) summary() string {
 			alive++
 		}
 		if h.Get("role") == "leader" {
-			leader = client.Printable(h.Get("host"))
+			leader = output.Printable(h.Get("host"))
 		}
 	}
 	held, waiting := r.count()
@@ -55,34 +54,16 @@ func table(rows []row, now time.Time, width int) []string {
 	for _, r := range rows {
 		cells = append(cells, r.cells(now))
 	}
-	wide := make([]int, len(columns))
-	for _, line := range cells {
-		for i, c := range line {
-			wide[i] = max(wide[i], utf8.RuneCountInString(c))
-		}
-	}
 	if width > 0 {
 		rest := 0
-		for _, w := range wide[1 : len(wide)-1] {
+		for _, w := range output.ColumnWidths(cells)[1 : len(columns)-1] {
 			rest += w + 2
 		}
-		wide[0] = min(wide[0], max(minResource, width-rest-2-len("COMMAND")))
-	}
-	lines := make([]string, len(cells))
-	for n, line := range cells {
-		var b strings.Builder
-		for i, c := range line {
-			if i == 0 {
-				c = cutStart(c, wide[0])
-			}
-			b.WriteString(c)
-			if i < len(line)-1 {
-				b.WriteString(strings.Repeat(" ", wide[i]-utf8.RuneCountInString(c)+2))
-			}
+		for _, line := range cells {
+			line[0] = cutStart(line[0], min(output.MaxColumnWidth, max(minResource, width-rest-2-len("COMMAND"))))
 		}
-		lines[n] = b.String()
 	}
-	return lines
+	return output.TableLines(cells)
 }
 
 // cutStart shortens a text at its beginning.

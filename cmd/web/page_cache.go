@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // assets are the files of the status page. Only the page itself is a template.
@@ -60,7 +62,7 @@ func (c *pageCache) serveHTML(w http.ResponseWriter, r *http.Request) {
 
 // serveJSON answers with the contents alone.
 func (c *pageCache) serveJSON(w http.ResponseWriter, r *http.Request) {
-	c.serve(w, r, "application/json", func(b *bytes.Buffer, p *Page) error { return json.NewEncoder(b).Encode(p) })
+	c.serve(w, r, "application/json", func(b *bytes.Buffer, p *Page) error { return json.NewEncoder(output.JSONWriter{To: b}).Encode(p) })
 }
 
 func (c *pageCache) serve(w http.ResponseWriter, r *http.Request, contentType string, write func(*bytes.Buffer, *Page) error) {

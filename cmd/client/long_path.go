@@ -1,0 +1,84 @@
+package client
+
+import (
+	"io"
+	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// A path in the tree may be longer than PATH_MAX, the most that one system call takes. The
+// functions of this file work with paths of any length.
+
+// atLongPath calls a system call of the *at family for a path, with a directory from which the rest
+// of the path is short enough.
+func atLongPath(op, path string, call func(dir int, rest string) error) error {
+	dir, rest := unix.AT_FDCWD, path
+	var err error
+	for len(rest) >= unix.PathMax && err == nil {
+		cut := strings.LastIndexByte(rest[:unix.PathMax], '/')
+		if cut <= 0 {
+			break // one name is too long, as the call will say
+		}
+		if dir, err = openAt(dir, rest[:cut], unix.O_PATH|unix.O_DIRECTORY); err == nil {
+			defer unix.Close(dir)
+		}
+		rest = rest[cut+1:]
+	}
+	if err == nil {
+		for err = call(dir, rest); err == unix.EINTR; {
+			err = call(dir, rest)
+		}
+	}
+	if err != nil {
+		return &os.PathError{Op: op, Path: path, Err: err}
+	}
+	return nil
+}
+
+func openAt(dir int, path string, flags int) (int, error) {
+	for {
+		if fd, err := unix.Openat(dir, path, flags|unix.O_CLOEXEC, 0); err != unix.EINTR {
+			return fd, err
+		}
+	}
+}
+
+func openLongPath(path string, flags int) (f *os.File, err error) {
+	err = atLongPath("open", path, func(dir int, rest string) error {
+		fd, err := openAt(dir, rest, flags)
+		if err == nil {
+			f = os.NewFile(uintptr(fd), path)
+		}
+		return err
+	})
+	return f, err
+}
+
+func readLongFile(path string) ([]byte, error) {
+	f, err := openLongPath(path, unix.O_RDONLY)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(f)
+}
+
+func readLongDir(path string) ([]os.DirEntry, error) {
+	f, err := openLongPath(path, unix.O_RDONLY|unix.O_DIRECTORY)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return f.ReadDir(-1)
+}
+
+func statLongPath(path string) (st unix.Stat_t, err error) {
+	err = atLongPath("stat", path, func(dir int, rest string) error { return unix.Fstatat(dir, rest, &st, unix.AT_SYMLINK_NOFOLLOW) })
+	return st, err
+}
+
+func removeLongPath(path string) error {
+	return atLongPath("remove", path, func(dir int, rest string) error { return unix.Unlinkat(dir, rest, 0) })
+}

@@ -1,0 +1,102 @@
+// Package input reads flags, variables and files as people type and save them. What has one
+// meaning is accepted. What could have two is refused with its cause, and never guessed.
+package input
+
+import (
+	"errors"
+	"math"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/lockfs/lockfs/fs/duration"
+)
+
+// AcceptAsTyped makes the flags of pflag's own types accept what people type: see duration.Parse,
+// Bool, wholeNumber and Path. A second call changes nothing.
+func AcceptAsTyped(flags *pflag.FlagSet) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		if _, isDone := f.Value.(typedValue); isDone {
+			return
+		}
+		if normalize := normalizerOf(f); normalize != nil {
+			f.Value = typedValue{f.Value, normalize}
+			if f.DefValue == "0s" {
+				f.DefValue = "0" // the help leaves this default out, but knows 0s for its own type only
+			}
+		}
+	})
+}
+
+// typedValue is the value of a flag that gets its text in the form that it understands.
+type typedValue struct {
+	pflag.Value
+	normalize func(string) (string, error)
+}
+
+func (v typedValue) Set(text string) error {
+	text, err := v.normalize(text)
+	if err != nil {
+		return err
+	}
+	return v.Value.Set(text)
+}
+
+func normalizerOf(f *pflag.Flag) func(string) (string, error) {
+	switch kind := f.Value.Type(); {
+	case kind == "duration":
+		return func(text string) (string, error) {
+			d, err := duration.Parse(text)
+			return d.String(), err
+		}
+	case kind == "bool":
+		return func(text string) (string, error) {
+			b, err := Bool(text)
+			return strconv.FormatBool(b), err
+		}
+	case integerType.MatchString(kind):
+		return wholeNumber
+	case IsPath(f):
+		return Path
+	}
+	return nil
+}
+
+// IsPath reports whether the value of a flag is a path: its usage calls it FILE or DIR.
+func IsPath(f *pflag.Flag) bool {
+	name, _ := pflag.UnquoteUsage(f)
+	return f.Value.Type() == "string" && (name == "FILE" || name == "DIR")
+}
+
+var integerType = regexp.MustCompile(`^u?int[0-9]*$`)
+
+// Bool parses true, yes, on or 1, and their opposites, in any case.
+func Bool(text string) (bool, error) {
+	switch strings.ToLower(strings.TrimSpace(text)) {
+	case "true", "t", "yes", "y", "on", "1":
+		return true, nil
+	case "false", "f", "no", "n", "off", "0":
+		return false, nil
+	}
+	return false, errors.New("expected true or false")
+}
+
+var (
+	leadingZeros = regexp.MustCompile(`^([-+]?)0+([0-9])`)
+	exponentForm = regexp.MustCompile(`^[0-9.]+[eE]\+?[0-9]+$`)
+)
+
+// wholeNumber makes 010 ten, where pflag would read it as octal, and writes 1e6 out. The flag
+// refuses 1,000 and 1.000, which are one or a thousand.
+func wholeNumber(text string) (string, error) {
+	text = strings.TrimSpace(text)
+	if n, err := strconv.ParseFloat(text, 64); err == nil && exponentForm.MatchString(text) && n == math.Trunc(n) {
+		return strconv.FormatFloat(n, 'f', 0, 64), nil
+	}
+	return leadingZeros.ReplaceAllString(text, "$1$2"), nil
+}
+
+// List returns the items of a list flag, split at blanks too, without empty ones.
+func List(items []string) []string { return strings.Fields(strings.Join(items, " ")) }

@@ -1,0 +1,73 @@
+// Package output keeps text from being more than text. Names of files, processes and hosts come
+// from other users, and may contain characters that move the cursor of a terminal, begin a false
+// line, or reverse the direction of writing. Whatever prints such a name goes through this package.
+package output
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// Printable replaces each character that is not printable, and each byte that is not UTF-8, by its
+// escape in Go: \n, \u202e, \xff. A second call changes nothing.
+func Printable(s string) string {
+	return escapeUnprintable(s, func(character string) string { return strings.Trim(strconv.Quote(character), `"`) })
+}
+
+// escapeUnprintable replaces each character that is not printable, and each byte that is not UTF-8.
+func escapeUnprintable(s string, escape func(character string) string) string {
+	var b strings.Builder
+	copied := 0
+	for i := 0; i < len(s); {
+		r, size := utf8.DecodeRuneInString(s[i:])
+		if !unicode.IsPrint(r) || r == utf8.RuneError && size == 1 {
+			b.WriteString(s[copied:i])
+			b.WriteString(escape(s[i : i+size]))
+			copied = i + size
+		}
+		i += size
+	}
+	if copied == 0 {
+		return s
+	}
+	return b.String() + s[copied:]
+}
+
+// Linef prints one line for a person, and adds its end. All of it is made Printable. A message that
+// cannot be written has no other way to its reader, so there is no error.
+func Linef(w io.Writer, format string, args ...any) {
+	fmt.Fprintln(w, Printable(fmt.Sprintf(format, args...)))
+}
+
+// JSON prints a value as one line of JSON, through a JSONWriter.
+func JSON(w io.Writer, value any) error {
+	encoder := json.NewEncoder(JSONWriter{w})
+	encoder.SetEscapeHTML(false)
+	return encoder.Encode(value)
+}
+
+// JSONWriter writes the characters of JSON that are not printable as \uXXXX, which leaves the value
+// as it is. Each Write must have whole lines without indentation.
+type JSONWriter struct{ To io.Writer }
+
+func (w JSONWriter) Write(lines []byte) (int, error) {
+	text := escapeUnprintable(string(lines), func(character string) (escaped string) {
+		if character == "\n" {
+			return character
+		}
+		for _, unit := range utf16.Encode([]rune(character)) {
+			escaped += fmt.Sprintf(`\u%04x`, unit)
+		}
+		return escaped
+	})
+	if _, err := io.WriteString(w.To, text); err != nil {
+		return 0, err
+	}
+	return len(lines), nil
+}

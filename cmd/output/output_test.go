@@ -1,0 +1,55 @@
+package output
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+	"unicode"
+	"unicode/utf8"
+)
+
+var samples = map[string]string{
+	`plain "größe" \ 日本 �`: `plain "größe" \ 日本 �`,
+	"a\x1b]0;x\a\nb\r":     `a\x1b]0;x\a\nb\r`,
+	"\u009b\u202e\x7f\tz":  `\u009b\u202e\x7f\tz`,
+	"\xff\x9b\U000e0041":   `\xff\x9b\U000e0041`,
+}
+
+func TestPrintable(t *testing.T) {
+	for text, want := range samples {
+		if got := Printable(text); got != want {
+			t.Errorf("%q: %s", text, got)
+		}
+	}
+}
+
+func isText(s string) bool {
+	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) })
+}
+
+func FuzzOutputIsOneLineOfText(f *testing.F) {
+	for text := range samples {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		if got := Printable(text); !isText(got) || Printable(got) != got {
+			t.Errorf("Printable: %q", got)
+		}
+		var line strings.Builder
+		if err := JSON(&line, text); err != nil || !isText(strings.TrimSuffix(line.String(), "\n")) {
+			t.Fatalf("JSON: %q, %v", &line, err)
+		}
+		var decoded string
+		if err := json.Unmarshal([]byte(line.String()), &decoded); err != nil || decoded != string([]rune(text)) {
+			t.Errorf("%s is %q, %v", &line, decoded, err)
+		}
+	})
+}
+
+func TestLongCellShiftsOnlyItsOwnRow(t *testing.T) {
+	long := strings.Repeat("x", MaxColumnWidth+1)
+	got := strings.Join(TableLines([][]string{{"PATH", "MODE"}, {long, "EX"}, {"/ä\tb", "PR"}}), "\n")
+	if want := "PATH   MODE\n" + long + "  EX\n/ä\\tb  PR"; got != want {
+		t.Error(got)
+	}
+}

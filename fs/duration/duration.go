@@ -1,0 +1,70 @@
+// Package duration parses a length of time as people write it. All flags, settings, aliases and
+// attributes use it.
+package duration
+
+import (
+	"errors"
+	"math"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+var (
+	errSyntax = errors.New("expected seconds, as 5 or 0.5, or a duration, as 500ms, 2m, 1h30m or 7d")
+	errRange  = errors.New("the duration is too long")
+)
+
+// units has the names of each unit. Months and years have no fixed length.
+var units = map[string]time.Duration{
+	"ns": time.Nanosecond, "us": time.Microsecond, "µs": time.Microsecond, "μs": time.Microsecond,
+	"ms": time.Millisecond, "msec": time.Millisecond, "millisecond": time.Millisecond, "milliseconds": time.Millisecond,
+	"s": time.Second, "sec": time.Second, "secs": time.Second, "second": time.Second, "seconds": time.Second,
+	"m": time.Minute, "min": time.Minute, "mins": time.Minute, "minute": time.Minute, "minutes": time.Minute,
+	"h": time.Hour, "hr": time.Hour, "hrs": time.Hour, "hour": time.Hour, "hours": time.Hour,
+	"d": 24 * time.Hour, "day": 24 * time.Hour, "days": 24 * time.Hour,
+	"w": 7 * 24 * time.Hour, "week": 7 * 24 * time.Hour, "weeks": 7 * 24 * time.Hour,
+}
+
+// term matches a number with its unit, at the beginning of a text.
+var term = regexp.MustCompile(`^([0-9.]+)\s*(\pL+)\s*`)
+
+// Parse parses a number of seconds, or numbers with units: 5, 0.5, 1h30m, 7d, "2 hours 5 min". It
+// accepts all that time.ParseDuration does, with the same result, so the result may be negative.
+// Case does not matter, but M is refused: systemd means months by it.
+func Parse(text string) (time.Duration, error) {
+	text = strings.TrimSpace(text)
+	if d, err := time.ParseDuration(text); err == nil {
+		return d, nil
+	}
+	if seconds, err := strconv.ParseFloat(text, 64); err == nil {
+		return fromNanoseconds(seconds * float64(time.Second))
+	}
+	var sum float64
+	for {
+		m := term.FindStringSubmatch(text)
+		if m == nil {
+			return 0, errSyntax
+		}
+		number, err := strconv.ParseFloat(m[1], 64)
+		unit, isKnown := units[strings.ToLower(m[2])]
+		if err != nil || !isKnown || m[2] == "M" {
+			return 0, errSyntax
+		}
+		sum += number * float64(unit)
+		if text = text[len(m[0]):]; text == "" {
+			return fromNanoseconds(sum)
+		}
+	}
+}
+
+func fromNanoseconds(n float64) (time.Duration, error) {
+	switch {
+	case math.IsNaN(n):
+		return 0, errSyntax
+	case math.Abs(n) >= math.MaxInt64:
+		return 0, errRange
+	}
+	return time.Duration(math.Round(n)), nil
+}
