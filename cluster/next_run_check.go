@@ -40,16 +40,36 @@ func CheckNextRun(ctx context.Context, config Config, id string, view *state.Vie
 		return &kindError{ErrNoAddress, fmt.Sprintf("%s %s: %v", flag, address, err)}
 	}
 	var others []string
+	isNew := c.Advertise != ""
 	for h := range view.Hosts() {
 		if h.ID != id {
 			others = append(others, h.Address)
+		} else if h.Address == address || h.Address == own.String() {
+			isNew = false
 		}
+	}
+	if isNew && len(others) > 0 && !listensAt(c.Bind, own) {
+		return &kindError{ErrRefused, fmt.Sprintf("--advertise %s: this host does not listen there (--bind %s), so a reload cannot "+
+			"tell whether the address leads to it; if it does, stop the daemon and start it again", address, c.Bind)}
 	}
 	if own.IP.IsLoopback() && slices.ContainsFunc(others, isRemoteAddress) {
 		return &kindError{ErrRefused, fmt.Sprintf("%s %s: the other hosts of the cluster cannot connect "+
 			"to a loopback address; give an address that they reach", flag, address)}
 	}
 	return checkCredentials(ctx, c, others[:min(len(others), maxTargets)])
+}
+
+// listensAt reports whether a listener at bind gets the connections to an address without NAT.
+func listensAt(bind string, address *net.TCPAddr) bool {
+	b, err := net.ResolveTCPAddr("tcp", bind)
+	if err != nil || b.Port != address.Port {
+		return false
+	}
+	if b.IP != nil && !b.IP.IsUnspecified() {
+		return b.IP.Equal(address.IP)
+	}
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: address.IP, Zone: address.Zone}) // fails for an address of another machine
+	return err == nil && l.Close() == nil
 }
 
 // isRemoteAddress reports whether ADDR:PORT has an IP address that is not a loopback address.
