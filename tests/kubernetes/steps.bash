@@ -64,17 +64,22 @@ replaces_daemon() {
 test_boot() {
 	boot_node
 	on ctr -n k8s.io images import /images/earlier.tar
-	on ctr -n k8s.io images tag "docker.io/library/$(sed -n 's/^ *image: //p' examples/kubernetes/lockfs.yaml)" docker.io/library/lockfs:earlier
-	on ctr -n k8s.io images import /images/present.tar
+	on ctr -n k8s.io images tag "$(on ctr -n k8s.io images list --quiet | grep /lockfs:)" docker.io/library/lockfs:earlier \
+		"docker.io/library/$(sed -n 's/^ *image: //p' examples/kubernetes/lockfs.yaml)"
 	on kubectl label namespace default pod-security.kubernetes.io/enforce=baseline
 }
 
-# test_install runs all commands of the first section of the page.
+# test_install runs all commands of the first section of the page. The name in the manifest
+# means the earlier version until the first update, so the cluster has a format level that both read.
 test_install() {
 	prints 'the job runs' on timeout 180 bash -ec "$(sed -n '/^## Start it/,/^## What/p' $page | sed -n '/^```sh/,/^```$/p' | grep -v '^```')"
 }
 
-test_update() { keeps_lock replaces_daemon add_argument --max-waiters=1000; }
+test_update() {
+	on ctr -n k8s.io images import /images/present.tar
+	keeps_lock replaces_daemon add_argument --max-waiters=1000
+	prints "$(on lockfs version | cut -d" " -f2)" on lockfs status $locks
+}
 
 test_bad_update() { keeps_lock bad_update; }
 
