@@ -1,6 +1,10 @@
 package fs
 
-import "github.com/hanwen/go-fuse/v2/fuse"
+import (
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+)
 
 // This file answers the requests that need a permission, for a mount with restrictions. Requests with a handle need none: the OPEN has
 // checked it.
@@ -47,6 +51,9 @@ func (r restrictedFS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *f
 func (r restrictedFS) Mknod(cancel <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
 	if st := r.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK {
 		return st
+	}
+	if dir := r.node(in.NodeId); r.isSquashed(in.Uid) && dir != nil && dir.Perm&syscall.S_ISGID != 0 && dir.GID != r.GID {
+		in.Mode &^= syscall.S_ISGID // the file gets a group that the user is not in
 	}
 	return r.dispatcher.Mknod(cancel, in, name, out)
 }

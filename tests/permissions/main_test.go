@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -115,28 +116,36 @@ func TestEveryWayIn(t *testing.T) {
 }
 
 // tableProgram tries all operations through the mount with the name args[0], and prints each wrong
-// result. It runs as root, and changes its effective user for each attempt.
+// result. It runs as root, and acts as another user in each attempt.
 func tableProgram(args []string) (code int) {
 	m := mounts[slices.IndexFunc(mounts, func(m mount) bool { return m.name == args[0] })]
+	runtime.LockOSThread() // see becomeUser
 	unix.Umask(0)
 	must(syscall.Setgroups(nil))
-	for i, op := range operations {
-		if !slices.Contains(strings.Fields(op.views), m.view()) {
-			continue
-		}
-		for j, r := range roles {
-			a := newAttempt(m, r, m.name+"."+strconv.Itoa(i)+"."+strconv.Itoa(j))
+	for j, r := range roles {
+		var a *attempt // nil: the last operation has changed its directory
+		for i, op := range operations {
+			if !slices.Contains(strings.Fields(op.views), m.view()) {
+				continue
+			}
+			if a == nil {
+				a = newAttempt(m, r, m.name+"."+strconv.Itoa(i)+"."+strconv.Itoa(j))
+			}
 			isAllowed := op.allowed[j] == 'y' && (!m.isReadOnly || op.effect == keeps)
-			if fault := a.try(op, isAllowed); fault != "" {
+			fault := a.try(op, isAllowed)
+			if fault != "" {
 				fmt.Printf("%s, as %s: %s\n", op.name, r.name, fault)
 				code = 1
+			}
+			if fault != "" || op.prepare != nil || isAllowed && op.effect == changes {
+				a = nil
 			}
 		}
 	}
 	return code
 }
 
-// An attempt is one operation by one role through one mount. It has a directory of its own.
+// An attempt is a role at a mount, with a directory in which to try an operation.
 type attempt struct {
 	mount
 	role
@@ -164,11 +173,15 @@ func (a *attempt) try(op operation, isAllowed bool) string {
 		op.prepare(a)
 	}
 	before := a.changeTimes()
+	if op.prepare != nil { // an open waits until the kernel knows of all changes, at every mount
+		must(errorOf(a.open(a.setupPath("/.lock"), read)))
+	}
 	becomeUser(a.caller)
 	err := op.run(a)
 	for _, fd := range a.descriptors {
 		err = errors.Join(err, unix.Close(fd))
 	}
+	a.descriptors = nil
 	becomeUser(root)
 	isRefused := errors.Is(err, os.ErrPermission) || errors.Is(err, errRefused) || a.isReadOnly && errors.Is(err, unix.EROFS)
 	switch {
@@ -215,11 +228,11 @@ func (a *attempt) asRoot(f func()) {
 	f()
 }
 
-// becomeUser sets the effective user and group. Only root keeps its capabilities.
+// becomeUser sets the user and group with which this thread uses files. Only root keeps its
+// capabilities for files.
 func becomeUser(id int) {
-	must(syscall.Seteuid(root))
-	must(syscall.Setegid(id))
-	must(syscall.Seteuid(id))
+	must(unix.Setfsgid(id))
+	must(unix.Setfsuid(id))
 }
 
 // must ends the program if a step fails that is not under test.

@@ -71,7 +71,7 @@ func convert(mode queue.Mode, flags ioc.Flags) func(int) error {
 
 // command runs lockfs. An argument that begins with ./ is a name in the attempt's directory.
 func command(args ...string) step {
-	return func(a *attempt) (err error) {
+	return func(a *attempt) error {
 		cmd := exec.Command(os.Getenv("BIN"), slices.Clone(args)...)
 		for i, arg := range cmd.Args {
 			if name, isPath := strings.CutPrefix(arg, "./"); isPath {
@@ -79,8 +79,7 @@ func command(args ...string) step {
 			}
 		}
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(a.caller), Gid: uint32(a.caller)}}
-		var out []byte
-		a.asRoot(func() { out, err = cmd.CombinedOutput() })
+		out, err := cmd.CombinedOutput()
 		if err == nil {
 			return nil
 		}
@@ -95,8 +94,15 @@ func truncatePath(a *attempt) error { return unix.Truncate(a.path("job"), 1) }
 func removeFile(a *attempt) error   { return unix.Unlink(a.path("job")) }
 func listXattrs(a *attempt) error   { return errorOf(unix.Listxattr(a.path("job"), nil)) }
 
+func makeJobAgain(a *attempt) error {
+	if err := removeFile(a); err != nil {
+		return err
+	}
+	return unix.Mknod(a.path("job"), unix.S_ISGID|0o755, 0)
+}
+
 func chmod(name string) step {
-	return func(a *attempt) error { return unix.Chmod(a.path(name), 0o777) }
+	return func(a *attempt) error { return unix.Chmod(a.path(name), unix.S_ISGID|0o777) }
 }
 
 func touch(name string) step {
@@ -263,6 +269,13 @@ func leaveDirLock(a *attempt) { a.leaveOrphanLock(".lock", "/.lockfs/held/DIR/.l
 func addSetID(a *attempt) {
 	must(unix.Chmod(a.setupPath("job"), a.filePerm|unix.S_ISUID|unix.S_ISGID|unix.S_IXGRP))
 	must(os.WriteFile(a.pathIn("posix", "job"), []byte("old"), 0))
+}
+
+// giveForeignGroup gives root's group to the file, and to the files that are made in the directory.
+func giveForeignGroup(a *attempt) {
+	must(unix.Chown(a.setupPath(""), -1, root))
+	must(unix.Chmod(a.setupPath(""), a.dirPerm|unix.S_ISGID))
+	must(unix.Chown(a.setupPath("job"), -1, root))
 }
 
 func forbidReading(a *attempt) { must(unix.Chmod(a.setupPath("job"), a.filePerm&0o222)) }

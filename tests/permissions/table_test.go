@@ -105,6 +105,8 @@ var operations = []operation{
 	{"set-ID: truncate", writers, "posix", changes, addSetID, dropsSetID(truncatePath)},
 	{"set-ID: ioctl", writers, notDlmfs, changes, addSetID, dropsSetID(open("job", write, setValue))},
 	{"set-ID: commit", dirWriters, "lock", changes, addSetID, dropsSetID(command("commit", "./", "job=new"))},
+	{"set-ID: chmod for a foreign group", owner, notDlmfs, changes, giveForeignGroup, dropsSetID(chmod("job"))},
+	{"set-ID: new file of a foreign group", dirWriters, notDlmfs, changes, giveForeignGroup, dropsSetID(makeJobAgain)},
 
 	// Attributes.
 	{"chmod", owner, all, changes, nil, chmod("job")},
