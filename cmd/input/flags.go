@@ -45,13 +45,14 @@ func (v typedValue) Set(text string) error {
 }
 
 func normalizerOf(f *pflag.Flag) func(string) (string, error) {
+	_, isBool := f.Value.(interface{ IsBoolFlag() bool }) // a flag that only calls its type bool has further values
 	switch kind := f.Value.Type(); {
 	case kind == "duration":
 		return func(text string) (string, error) {
 			d, err := duration.Parse(text)
 			return d.String(), err
 		}
-	case kind == "bool":
+	case isBool:
 		return func(text string) (string, error) {
 			b, err := Bool(text)
 			return strconv.FormatBool(b), err
