@@ -14,6 +14,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/history"
 )
@@ -47,7 +48,8 @@ func (f *FS) newHistoryStream(block bool, reader opener) *commandStream {
 func (f *FS) answerHistory(line string, reader visibility) (string, error) {
 	since, resource, _ := strings.Cut(line, " ")
 	q := history.Query{Path: strings.TrimSuffix(resource, "/")}
-	if ago, err := time.ParseDuration(since); err == nil && ago > 0 {
+	var err error
+	if ago, ok := duration.ParseAge(since); ok {
 		q.Since = time.Now().Add(-ago)
 	} else if q.Since, err = time.Parse(time.RFC3339, since); err != nil {
 		return "", fmt.Errorf("expected a time as in 2026-01-31T03:00:00Z or 2h, then a path, and not %q", line)

@@ -26,9 +26,9 @@ func (s sequencer) String() string {
 	return string(lockd.AppendEscaped(b, s.path))
 }
 
-// parseSequencer parses what String returns. A newline may follow.
+// parseSequencer parses what String returns. Blanks and line ends may be around it: those of the path are escaped.
 func parseSequencer(text string) (s sequencer, ok bool) {
-	fields := strings.SplitN(strings.TrimSuffix(text, "\n"), ":", 4)
+	fields := strings.SplitN(strings.Trim(text, " \t\r\n"), ":", 4)
 	if len(fields) != 4 || fields[0] != sequencerVersion {
 		return s, false
 	}

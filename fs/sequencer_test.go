@@ -17,7 +17,7 @@ func TestSequencer(t *testing.T) {
 		if strings.ContainsAny(text, " \n") {
 			t.Errorf("%q is not one word", text)
 		}
-		if got, ok := parseSequencer(text + "\n"); !ok || got != s {
+		if got, ok := parseSequencer(" " + text + "\r\n"); !ok || got != s {
 			t.Errorf("%q: got %+v, %v, want %+v", text, got, ok, s)
 		}
 	}

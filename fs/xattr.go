@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"bytes"
 	"strconv"
 	"strings"
 	"syscall"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -169,6 +171,9 @@ func checkXattr(h *fuse.InHeader, n *state.Node, name string) syscall.Errno {
 
 // SetXAttr sets an attribute.
 func (f *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, data []byte) fuse.Status {
+	if strings.HasPrefix(name, state.XattrPrefix) {
+		data = bytes.TrimSpace(data) // a value from echo(1) or a file ends in a newline
+	}
 	switch {
 	case name == state.XattrLockDelay:
 		data = secondsOf(data)
@@ -186,7 +191,7 @@ func (f *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, data 
 // secondsOf returns a time as the state has it, a number of seconds. People also write it as a flag has it: 5s, 1m. Anything else stays as it is,
 // and the state refuses it.
 func secondsOf(text []byte) []byte {
-	d, err := time.ParseDuration(string(text))
+	d, err := duration.Parse(string(text))
 	if err != nil || d%time.Second != 0 {
 		return text
 	}

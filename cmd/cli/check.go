@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
@@ -60,7 +61,7 @@ token; their sequencers are all valid while one of these locks is held.`,
 		stands := answer.Verdict == ioc.Stands
 		switch {
 		case *asJSON:
-			err = printJSON(cmd.OutOrStdout(), struct {
+			err = output.JSON(cmd.OutOrStdout(), struct {
 				Stands bool   `json:"stands"`
 				Token  uint64 `json:"token"`
 			}{stands, answer.Token})

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/run"
 	"github.com/lockfs/lockfs/fs/ioc"
@@ -87,7 +86,7 @@ func commitError(dir string, err error) error {
 	e := exit.Of("commit", dir, err)
 	file, isOfFile := errors.AsType[*ioc.FileError](err)
 	if isOfFile {
-		e.Path += "/" + client.Printable(file.Name)
+		e.Path += "/" + file.Name
 	}
 	switch errno, _ := errors.AsType[unix.Errno](err); {
 	case errno == unix.ESTALE:

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 func deadlocksCommand() *cobra.Command {
@@ -33,7 +34,7 @@ may stat every file. A request that is blocked only by locks of its own process 
 			return err
 		}
 		if *asJSON {
-			return printJSON(cmd.OutOrStdout(), list)
+			return output.JSON(cmd.OutOrStdout(), list)
 		}
 		return printDeadlocks(cmd.OutOrStdout(), list, time.Now())
 	}
@@ -43,12 +44,12 @@ may stat every file. A request that is blocked only by locks of its own process 
 func printDeadlocks(w io.Writer, list []client.Deadlock, now time.Time) error {
 	b := &strings.Builder{}
 	for _, d := range list {
-		get := func(key string) string { return client.Printable(d.Fields.Get(key)) }
+		get := func(key string) string { return output.Printable(d.Fields.Get(key)) }
 		fmt.Fprintf(b, "%s ago: %s (%s) got EDEADLK for %s\n", client.Age(now, client.ParseTime(d.Fields.Get("time"))), get("victim"),
 			get("comm"),
 			pathText(d.Fields, "path"))
 		for _, wait := range d.Waits {
-			get := func(key string) string { return client.Printable(wait.Get(key)) }
+			get := func(key string) string { return output.Printable(wait.Get(key)) }
 			fmt.Fprintf(b, "    %s (%s) waited for %s of %s, blocked by %s\n", get("by"), get("comm"), get("wanted"),
 				pathText(wait, "path"), blockerText(wait))
 		}
@@ -60,14 +61,14 @@ func printDeadlocks(w io.Writer, list []client.Deadlock, now time.Time) error {
 // pathText returns the path of a file in a deadlock. The file may have been removed since.
 func pathText(f client.Fields, key string) string {
 	if path := f.Get(key); path != "" {
-		return client.Printable(path)
+		return output.Printable(path)
 	}
 	return "a removed file"
 }
 
 // blockerText describes the lock, request or byte range that blocked a wait.
 func blockerText(wait client.Fields) string {
-	get := func(key string) string { return client.Printable(wait.Get(key)) }
+	get := func(key string) string { return output.Printable(wait.Get(key)) }
 	who := get("of")
 	if c := get("of-comm"); c != "" {
 		who += " (" + c + ")"

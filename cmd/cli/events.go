@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/cmd/run"
 	locks "github.com/lockfs/lockfs/fs/client"
 )
@@ -85,7 +86,7 @@ is one line with their number, n. Byte ranges are not kept.`,
 			case err != nil:
 				return exit.Of("events", m.PathInMount(path), err)
 			case *asJSON:
-				err = printJSON(cmd.OutOrStdout(), noticeObject(event.Line))
+				err = output.JSON(cmd.OutOrStdout(), noticeObject(event.Line))
 			default:
 				_, err = fmt.Fprintln(cmd.OutOrStdout(), event.Line)
 			}

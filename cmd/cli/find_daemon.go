@@ -2,7 +2,6 @@ package cli
 
 import (
 	"errors"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -95,7 +94,7 @@ func (f *daemonFinder) findByDirectory() (d foundDaemon, err error) {
 // servesLater reports whether a daemon that waits will serve a path.
 func (d *foundDaemon) servesLater(path string) bool {
 	if path == "" {
-		path = os.Getenv("LOCKFS_MOUNT")
+		path = client.MountVariable()
 	}
 	abs, err := filepath.Abs(path)
 	return path == "" || err == nil && slices.ContainsFunc(d.waiting.Mounts, func(m string) bool { return abs == m || strings.HasPrefix(abs, m+"/") })

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/fs/duration"
 )
 
@@ -32,15 +32,13 @@ func (t *pastTime) Set(text string) error {
 	return nil
 }
 
-// parsePastTime parses a time before now, or the duration since then. A time of day is the last such time. It refuses a number alone,
-// which may be seconds, an hour or a year.
+// parsePastTime parses a time before now, or the duration since then. A time of day is the last such time.
 func parsePastTime(text string, now time.Time) (time.Time, bool) {
 	year, month, day := now.Date()
 	if daysAgo := slices.Index([]string{"today", "yesterday"}, strings.ToLower(text)); daysAgo >= 0 {
 		return time.Date(year, month, day-daysAgo, 0, 0, 0, 0, now.Location()), true
 	}
-	length := strings.TrimPrefix(strings.TrimSuffix(text, "ago"), "-")
-	if ago, err := duration.Parse(length); err == nil && ago > 0 && strings.ContainsFunc(length, unicode.IsLetter) {
+	if ago, ok := duration.ParseAge(text); ok {
 		return now.Add(-ago), true
 	}
 	for _, layout := range []string{"15:04", time.TimeOnly} {
@@ -75,9 +73,9 @@ func printHistory(cmd *cobra.Command, path string, since time.Time, asJSON bool)
 		at, notice, _ := strings.Cut(line, " ")
 		switch {
 		case at == "#":
-			_, err = fmt.Fprintf(cmd.ErrOrStderr(), "lockfs: events: %s\n", notice)
+			output.Linef(cmd.ErrOrStderr(), "lockfs: events: %s", notice)
 		case asJSON:
-			err = printJSON(cmd.OutOrStdout(), append(client.Fields{{Key: "time", Value: at}}, noticeObject(notice)...))
+			err = output.JSON(cmd.OutOrStdout(), append(client.Fields{{Key: "time", Value: at}}, noticeObject(notice)...))
 		default:
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s %s\n", client.ParseTime(at).Local().Format("2006-01-02 15:04:05.000"), notice)
 		}

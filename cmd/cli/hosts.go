@@ -2,12 +2,11 @@ package cli
 
 import (
 	"cmp"
-	"fmt"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 func hostsCommand() *cobra.Command {
@@ -43,25 +42,22 @@ hosts also finds a daemon that waits for its cluster and has no mount yet, by it
 			return err
 		}
 		if d.waiting != nil {
-			fmt.Fprintln(cmd.ErrOrStderr(), "lockfs: hosts: the daemon waits and has no mount yet:", client.Printable(d.waiting.WaitsFor))
+			output.Linef(cmd.ErrOrStderr(), "lockfs: hosts: the daemon waits and has no mount yet: %s", d.waiting.WaitsFor)
 		} else if status, err := d.status("hosts"); err == nil && status.Get("join-error") != "" {
-			fmt.Fprintln(cmd.ErrOrStderr(), "lockfs: hosts:", client.Printable(status.Get("join-error")))
+			output.Linef(cmd.ErrOrStderr(), "lockfs: hosts: %s", status.Get("join-error"))
 		}
 		if *asJSON {
-			return printJSON(cmd.OutOrStdout(), list)
+			return output.JSON(cmd.OutOrStdout(), list)
 		}
-		t := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
-		fmt.Fprintln(t, "NAME\tROLE\tSTATE\tADDRESS\tSESSION\tLOG\tVERSION\tVOTE\tZONE")
+		rows := [][]string{{"NAME", "ROLE", "STATE", "ADDRESS", "SESSION", "LOG", "VERSION", "VOTE", "ZONE"}}
 		for _, h := range list {
-			for i, key := range []string{"host", "role", "state", "address", "session", "log", "version", "vote", "zone"} {
-				if i > 0 {
-					fmt.Fprint(t, "\t")
-				}
-				fmt.Fprint(t, hostText(h, key))
+			var row []string
+			for _, key := range []string{"host", "role", "state", "address", "session", "log", "version", "vote", "zone"} {
+				row = append(row, hostText(h, key))
 			}
-			fmt.Fprintln(t)
+			rows = append(rows, row)
 		}
-		return t.Flush()
+		return output.Table(cmd.OutOrStdout(), rows)
 	}
 	return cmd
 }
@@ -75,5 +71,5 @@ func hostText(h client.Fields, key string) string {
 	case key == "log" && h.Get("disk") == "full":
 		return value + " (disk full)"
 	}
-	return cmp.Or(client.Printable(value), "-")
+	return cmp.Or(value, "-")
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 func leaveCommand() *cobra.Command {
@@ -37,6 +39,9 @@ that is alive must leave by itself, unless --force is given.`,
 	mount := mountFlag(cmd.Flags())
 	finder := newDaemonFinder("leave", cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 && (args[0] == "" || strings.Contains(args[0], " ") || output.Printable(args[0]) != args[0]) {
+			return exit.Usagef("leave", "%q is not the name of a host", args[0]) // the daemon would read a second word as an option
+		}
 		d, err := finder.find(*mount)
 		if err != nil {
 			return err
@@ -60,7 +65,7 @@ that is alive must leave by itself, unless --force is given.`,
 		if _, err := m.Command("leave", line); err != nil {
 			return err
 		}
-		fmt.Fprintf(cmd.OutOrStdout(), "%s is no longer a host of the cluster\n", args[0])
+		output.Linef(cmd.OutOrStdout(), "%s is no longer a host of the cluster", args[0])
 		return nil
 	}
 	return cmd
@@ -76,10 +81,10 @@ func reportHolders(w io.Writer, m client.Mount, status client.Fields) {
 	if len(held) == 0 {
 		return
 	}
-	fmt.Fprintf(w, "lockfs: leave: waiting for the holders of this host's locks, at most %s (--drain):\n", status.Get("drain"))
+	output.Linef(w, "lockfs: leave: waiting for the holders of this host's locks, at most %s (--drain):", status.Get("drain"))
 	const most = 10
 	for _, l := range held[:min(len(held), most)] {
-		fmt.Fprintf(w, "  %s is held %s by %s%s\n", client.Printable(l.Path), l.ModeText(), describe(l), heldSince(time.Now(), l))
+		output.Linef(w, "  %s is held %s by %s%s", l.Path, l.ModeText(), describe(l), heldSince(time.Now(), l))
 	}
 	if len(held) > most {
 		fmt.Fprintf(w, "  and %d more\n", len(held)-most)

@@ -35,7 +35,7 @@ A lock in the state orphan has outlived its process. The line names that process
 			output.Linef(cmd.ErrOrStderr(), "lockfs: ls: %s; it lists the locks of then", fault)
 		}
 		if *asJSON {
-			return printJSON(cmd.OutOrStdout(), locks)
+			return output.JSON(cmd.OutOrStdout(), locks)
 		}
 		return printLocks(cmd.OutOrStdout(), locks, time.Now())
 	}

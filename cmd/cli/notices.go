@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/cmd/run"
 	"github.com/lockfs/lockfs/fs/ioc"
 )
@@ -74,7 +75,7 @@ func printNotices(w io.Writer, fd int, asJSON bool) (n int, err error) {
 			return n, err
 		}
 		if asJSON {
-			err = printJSON(w, noticeObject(notice.Line))
+			err = output.JSON(w, noticeObject(notice.Line))
 		} else {
 			_, err = fmt.Fprintln(w, notice.Line)
 		}

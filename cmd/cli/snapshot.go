@@ -2,7 +2,6 @@ package cli
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cmd/daemon"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 func snapshotCommand() *cobra.Command {
@@ -53,7 +53,7 @@ granted. Then start the daemon as usual, with or without --join. The other hosts
 		defer f.Close()
 		err = storage.Restore(dir, *title, f)
 		if err == nil {
-			fmt.Fprintf(cmd.OutOrStdout(), "%s is the data directory of a new cluster\n", dir)
+			output.Linef(cmd.OutOrStdout(), "%s is the data directory of a new cluster", dir)
 			return nil
 		}
 		e := &exit.Error{Op: op, What: strings.TrimPrefix(err.Error(), "lockfs: "), Code: exit.NoCreate}

@@ -15,6 +15,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/daemon"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/cmd/socket"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -71,9 +72,9 @@ reads the log to its end, and says so: everything is there that the host had rec
 		case err != nil:
 			return createError(op, err)
 		case *asJSON:
-			return printJSON(cmd.OutOrStdout(), info)
+			return output.JSON(cmd.OutOrStdout(), info)
 		}
-		fmt.Fprintf(cmd.OutOrStdout(), "%s: entry %d of cluster %s, %d files and directories\n", args[0], info.Index, info.Cluster, info.Nodes)
+		output.Linef(cmd.OutOrStdout(), "%s: entry %d of cluster %s, %d files and directories", args[0], info.Index, info.Cluster, info.Nodes)
 		if end := info.LogEnd; end != nil {
 			fmt.Fprintf(cmd.OutOrStdout(), "It has the log of this host to its end: entry %d of term %d. Without a majority the host cannot\n"+
 				"tell whether its cluster has accepted the last changes.\n", end.Index, end.Term)

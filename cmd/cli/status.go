@@ -31,7 +31,7 @@ A daemon that waits for its cluster has no mount yet. status finds it by its dat
 			return err
 		}
 		if *asJSON {
-			return printJSON(cmd.OutOrStdout(), fields)
+			return output.JSON(cmd.OutOrStdout(), fields)
 		}
 		var rows [][]string
 		for _, f := range fields {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -43,7 +44,7 @@ one word) for lockfs check.`,
 				_, err = fmt.Fprintln(cmd.OutOrStdout(), seq.Text)
 				return err
 			}
-			return printJSON(cmd.OutOrStdout(), struct {
+			return output.JSON(cmd.OutOrStdout(), struct {
 				Token     uint64 `json:"token"`
 				Mode      string `json:"mode"`
 				Path      string `json:"path"`

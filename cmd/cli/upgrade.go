@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 func upgradeCommand() *cobra.Command {
@@ -49,7 +49,7 @@ afterwards. --now ends this hour at once.
 			return err
 		}
 		if status.Get("format-level") == "" {
-			return &exit.Error{Op: "upgrade", Path: m.Point, What: "its daemon runs lockfs " + client.Printable(status.Get("version")) +
+			return &exit.Error{Op: "upgrade", Path: m.Point, What: "its daemon runs lockfs " + status.Get("version") +
 				", which does not know this command", Do: "restart the daemon with the new version first", Code: exit.Refused}
 		}
 		line := "upgrade"
@@ -65,7 +65,7 @@ afterwards. --now ends this hour at once.
 			return &exit.Error{Op: "upgrade", What: "the answer of the daemon cannot be read: " + err.Error(), Code: exit.Software}
 		}
 		if *asJSON {
-			return printJSON(cmd.OutOrStdout(), f)
+			return output.JSON(cmd.OutOrStdout(), f)
 		}
 		return printFormatLevel(cmd.OutOrStdout(), &f)
 	}
@@ -74,8 +74,7 @@ afterwards. --now ends this hour at once.
 
 // printFormatLevel prints the programs of the hosts, and what keeps the format level of the cluster from rising.
 func printFormatLevel(w io.Writer, f *cluster.FormatLevel) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "NAME\tVERSION\tREADS\tRUNNING")
+	rows := [][]string{{"NAME", "VERSION", "READS", "RUNNING"}}
 	for _, h := range f.Hosts {
 		reads, running := "?", "-"
 		if h.Reads > 0 {
@@ -84,9 +83,9 @@ func printFormatLevel(w io.Writer, f *cluster.FormatLevel) error {
 		if h.Running > 0 {
 			running = roundSeconds(h.Running).String()
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", client.Printable(h.Host), cmp.Or(client.Printable(h.Version), "-"), reads, running)
+		rows = append(rows, []string{h.Host, cmp.Or(h.Version, "-"), reads, running})
 	}
-	if err := t.Flush(); err != nil {
+	if err := output.Table(w, rows); err != nil {
 		return err
 	}
 	var err error
@@ -94,7 +93,7 @@ func printFormatLevel(w io.Writer, f *cluster.FormatLevel) error {
 	case f.Next == 0:
 		_, err = fmt.Fprintf(w, "The cluster has format level %d, the newest that its hosts read.\n", f.Level)
 	case f.Obstacle != "":
-		_, err = fmt.Fprintf(w, "The cluster has format level %d. For level %d: %s.\n", f.Level, f.Next, client.Printable(f.Obstacle))
+		_, err = fmt.Fprintf(w, "The cluster has format level %d. For level %d: %s.\n", f.Level, f.Next, output.Printable(f.Obstacle))
 	default:
 		_, err = fmt.Fprintf(w, "The cluster has format level %d. All hosts read level %d, which it gets in %v, or at once with --now.\n", f.Level, f.Next,
 			roundSeconds(f.Wait))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
@@ -46,7 +47,7 @@ with a warning.`,
 			return exit.Of("value", exit.FD(fd), err)
 		}
 		if *asJSON {
-			return printJSON(cmd.OutOrStdout(), valueObject(v))
+			return output.JSON(cmd.OutOrStdout(), valueObject(v))
 		}
 		if !v.Valid {
 			fmt.Fprintf(cmd.ErrOrStderr(), "lockfs: value FD %d: the value is invalid because its last writer died; write it again\n", fd)

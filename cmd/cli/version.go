@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/buildinfo"
 	"github.com/lockfs/lockfs/cmd/daemon"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 func versionCommand() *cobra.Command {
@@ -23,7 +24,7 @@ func versionCommand() *cobra.Command {
 		commit := buildinfo.Read()
 		revision := commit.String()
 		if *asJSON {
-			return printJSON(cmd.OutOrStdout(), struct {
+			return output.JSON(cmd.OutOrStdout(), struct {
 				Version  string    `json:"version"`
 				Revision string    `json:"revision,omitempty"`
 				Date     time.Time `json:"date,omitzero"`

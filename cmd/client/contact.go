@@ -2,6 +2,8 @@ package client
 
 import (
 	"time"
+
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // NoContact says since when the daemon has had no contact with a majority of its cluster, and which hosts are missing. It returns "" if the
@@ -21,7 +23,7 @@ func (m Mount) NoContact() string {
 	}
 	text := "this host has had no contact with its cluster since " + since.Local().Format(format)
 	if missing := status.Get("missing"); missing != "" {
-		text += "; missing: " + Printable(missing)
+		text += "; missing: " + output.Printable(missing)
 	}
 	return text
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // Locks as text for people: the columns of `lockfs ls` and `lockfs top`.
@@ -34,7 +36,7 @@ func (l Lock) StateText() string {
 func (l Lock) Command() string {
 	for _, key := range []string{"command", "comm"} {
 		if c := l.Fields.Get(key); c != "" {
-			return shorten(Printable(c))
+			return shorten(output.Printable(c))
 		}
 	}
 	if l.Unseen != "" {
@@ -62,7 +64,7 @@ func (l Lock) User() string {
 	}
 	name := l.Owner
 	if u, err := user.LookupId(l.Owner); err == nil {
-		name = Printable(u.Username)
+		name = output.Printable(u.Username)
 	}
 	users.Store(l.Owner, name)
 	return name

@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/input"
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
@@ -70,9 +71,18 @@ func Locate(op, path string) (Mount, string, error) {
 	return m, rel, err
 }
 
+// MountVariable returns the path in LOCKFS_MOUNT, or "".
+func MountVariable() string {
+	text := os.Getenv("LOCKFS_MOUNT")
+	if path, err := input.Path(text); err == nil {
+		return path
+	}
+	return input.Value(text) // the search for its mount says what is wrong
+}
+
 func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 	if path == "" {
-		path = os.Getenv("LOCKFS_MOUNT")
+		path = MountVariable()
 	}
 	if path == "" {
 		if cwd, err := os.Getwd(); err == nil {

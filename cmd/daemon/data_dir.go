@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/input"
 )
 
 // DataDirFlags adds --data-dir and --config to a command that uses the data directory itself. dir returns the
@@ -56,11 +57,16 @@ func defaultDataDir(uid int, env func(string) string) (string, error) {
 	if uid == 0 {
 		return "/var/lib/lockfs", nil
 	}
-	if state := env("XDG_STATE_HOME"); filepath.IsAbs(state) {
-		return filepath.Join(state, "lockfs"), nil
-	}
-	if home := env("HOME"); filepath.IsAbs(home) {
-		return filepath.Join(home, ".local", "state", "lockfs"), nil
+	for _, place := range []struct{ variable, below string }{{"XDG_STATE_HOME", "lockfs"}, {"HOME", ".local/state/lockfs"}} {
+		text := env(place.variable)
+		if !filepath.IsAbs(text) { // the XDG specification ignores such a value
+			continue
+		}
+		dir, err := input.Path(text)
+		if err != nil {
+			return "", &exit.Error{Op: "mount", Path: place.variable + "=" + text, What: err.Error(), Code: exit.Usage}
+		}
+		return filepath.Join(dir, place.below), nil
 	}
 	return "", &exit.Error{Op: "mount", What: "no place for the data: neither XDG_STATE_HOME nor HOME is set",
 		Do: "give --data-dir DIR", Code: exit.Usage}

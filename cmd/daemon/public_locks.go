@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/cmd/web"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
@@ -102,7 +102,7 @@ func (p *publicReader) find(more *bool) (held, waits []*state.Report) {
 }
 
 func (p *publicReader) matches(ino uint64) bool {
-	return p.filter == "" || strings.Contains(client.Printable(p.view.Path(ino)), p.filter)
+	return p.filter == "" || strings.Contains(output.Printable(p.view.Path(ino)), p.filter)
 }
 
 // chooseWaits returns the requests for the page: those in suspected deadlocks, then the oldest ones of each file, then the others.
@@ -195,7 +195,7 @@ func (p *publicReader) addRange(l *web.Lock, r *state.Report) {
 		l.Mode = rangeMode(w.Range)
 		if by, ok := p.view.RangeConflict(r.Ino, w.Range); ok {
 			s, _ := p.view.Session(by.Session)
-			holder := web.Process{Name: lockd.Party{Host: s.Host, PID: by.PID}.String(), Comm: client.Printable(by.Comm)}
+			holder := web.Process{Name: lockd.Party{Host: s.Host, PID: by.PID}.String(), Comm: output.Printable(by.Comm)}
 			l.BlockedBy = []web.Blocker{{Path: l.Path, Process: holder, Mode: rangeMode(by), Deadlock: l.Deadlock}}
 		}
 	}
@@ -256,7 +256,7 @@ func processOf(r *state.Report, host string) web.Process {
 	if party.PID == 0 {
 		party.Unseen = r.Started
 	}
-	return web.Process{Name: party.String(), Comm: client.Printable(r.Comm), Orphan: r.Session == state.OrphanHolder}
+	return web.Process{Name: party.String(), Comm: output.Printable(r.Comm), Orphan: r.Session == state.OrphanHolder}
 }
 
 // timeSince returns the time since ns, in nanoseconds since 1970.

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/input"
 	"github.com/lockfs/lockfs/cmd/socket"
 )
 
@@ -64,7 +65,7 @@ ready finds the daemon by its data directory.`,
 			return err
 		}
 		var a readyAnswer
-		err = ask(dir, request{Ready: &readyRequest{cmp.Or(*instance, os.Getenv(envName("instance")))}}, &a)
+		err = ask(dir, request{Ready: &readyRequest{cmp.Or(*instance, input.Value(os.Getenv(envName("instance"))))}}, &a)
 		switch {
 		case errors.Is(err, socket.ErrNoDaemon):
 			return &exit.Error{Op: "ready", Path: dir, What: err.Error(), Do: "start it, or give its --data-dir or --config", Code: exit.Unavailable}

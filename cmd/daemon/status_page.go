@@ -4,13 +4,13 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/cmd/web"
 )
 
 // Page returns the contents of the status page. names permits names of files and processes; filter selects locks by their paths.
 func (d *daemon) Page(names bool, filter string) *web.Page {
-	p := &web.Page{Host: client.Printable(d.o.Name), State: "starting", Made: time.Now(), Facts: []web.Fact{}, Hosts: []web.Host{}}
+	p := &web.Page{Host: output.Printable(d.o.Name), State: "starting", Made: time.Now(), Facts: []web.Fact{}, Hosts: []web.Host{}}
 	if err := d.Ready(); err != nil {
 		p.NotReady = err.Error()
 	}
@@ -20,10 +20,10 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 	}
 	p.Warning = d.Warning()
 	s, n, v := a.Host.Status(), a.Node.Status(), a.Host.View()
-	p.Host, p.State = client.Printable(s.Name), s.State()
+	p.Host, p.State = output.Printable(s.Name), s.State()
 	number := strconv.Itoa
 	p.Facts = []web.Fact{
-		{Key: "State", Value: s.State()}, {Key: "Cluster", Value: n.Cluster}, {Key: "Role", Value: n.Role}, {Key: "Leader", Value: client.Printable(s.Leader)},
+		{Key: "State", Value: s.State()}, {Key: "Cluster", Value: n.Cluster}, {Key: "Role", Value: n.Role}, {Key: "Leader", Value: output.Printable(s.Leader)},
 		{Key: "Lease left", Value: s.Lease.Round(10 * time.Millisecond).String()},
 		{Key: "Entries applied", Value: strconv.FormatUint(n.Applied, 10)},
 		{Key: "Locks held here", Value: number(s.Locks - s.Waiting)}, {Key: "Waiting here", Value: number(s.Waiting)},
@@ -36,9 +36,9 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 	}
 	for _, h := range a.Node.Hosts() {
 		x, _ := v.Session(h.Session)
-		p.Hosts = append(p.Hosts, web.Host{Name: client.Printable(h.Name), Role: h.Role, State: string(h.State), Address: h.Address,
-			Version: client.Printable(h.Version), Session: h.Session, Lease: leases[h.Session].Round(100 * time.Millisecond).Seconds(),
-			TTL: x.TTL.Seconds(), Zone: client.Printable(h.Zone), DiskFull: h.DiskFull, Reports: x.Reports})
+		p.Hosts = append(p.Hosts, web.Host{Name: output.Printable(h.Name), Role: h.Role, State: string(h.State), Address: h.Address,
+			Version: output.Printable(h.Version), Session: h.Session, Lease: leases[h.Session].Round(100 * time.Millisecond).Seconds(),
+			TTL: x.TTL.Seconds(), Zone: output.Printable(h.Zone), DiskFull: h.DiskFull, Reports: x.Reports})
 	}
 	if names {
 		p.Locks = publicLocks(v, a.Mounts, filter, p.Made)

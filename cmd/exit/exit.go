@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // The codes. A command's help lists those that it uses.
@@ -70,7 +72,10 @@ func FD(fd int) string { return fmt.Sprintf("FD %d", fd) }
 
 // Error returns the message without the leading "lockfs: ".
 func (e *Error) Error() string {
-	head := strings.TrimSpace(e.Op + " " + e.Path)
+	head := e.Op + e.Path
+	if e.Op != "" && e.Path != "" {
+		head = e.Op + " " + e.Path
+	}
 	what, do := e.What, e.Do
 	if m, ok := meaningOf(e.Err); ok && what == "" {
 		what, do = m.what, cmp.Or(do, m.do)
@@ -117,7 +122,8 @@ var meanings = []meaning{
 	{syscall.ENOENT, NoInput, "no such file or directory", "create a lock with touch, or a directory of locks with mkdir"},
 	{syscall.ENOTDIR, NoInput, "a part of the path is not a directory", "name a path below the mount point"},
 	{syscall.EISDIR, NoInput, "is a directory", "to lock a directory, use lockfs run DIR"},
-	{syscall.ENAMETOOLONG, NoInput, "the name is too long", "a name has at most 255 bytes unless the cluster sets another limit"},
+	{syscall.ENAMETOOLONG, NoInput, "the name is too long",
+		"a name has at most 255 bytes unless the cluster sets another limit, and a whole path less than 4096"},
 	{syscall.ELOOP, NoInput, "the path is too deep", "the limit is 64 directories unless the cluster sets another"},
 	{syscall.ENOSPC, NoCreate, "no space left", "the disk is full, or the cluster has reached its limit of files or bytes"},
 	{syscall.EROFS, NoCreate, "read-only", "mount it writable"},
@@ -166,11 +172,22 @@ func Code(err error) int {
 	return Software
 }
 
-// Report prints err to w for the user, and returns the exit code.
+// Report prints err to w for the user, with the control characters of its names as text, and returns the exit code.
 func Report(w io.Writer, err error) int {
 	var status Status
 	if err != nil && !errors.As(err, &status) {
-		fmt.Fprintf(w, "lockfs: %v\n", err)
+		printLines(w, err)
 	}
 	return Code(err)
+}
+
+// printLines prints one line for an error, or for each of the errors of errors.Join.
+func printLines(w io.Writer, err error) {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok && err.Error() == errors.Join(joined.Unwrap()...).Error() {
+		for _, err := range joined.Unwrap() {
+			printLines(w, err)
+		}
+		return
+	}
+	output.Linef(w, "lockfs: %v", err)
 }

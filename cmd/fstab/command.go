@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // Name is the name under which the binary acts as mount.lockfs.
@@ -63,15 +65,15 @@ func Main(args []string, out, errs io.Writer) int {
 	}
 	r, err := parse(args)
 	if err != nil {
-		fmt.Fprintf(errs, "%s: %v; see man mount.lockfs\n", Name, err)
+		output.Linef(errs, "%s: %v; see man mount.lockfs", Name, err)
 		return exitUsage
 	}
 	if r.dir, err = filepath.Abs(r.dir); err != nil {
-		fmt.Fprintf(errs, "%s: %v\n", Name, err)
+		output.Linef(errs, "%s: %v", Name, err)
 		return exitSystem
 	}
 	if r.verbose {
-		fmt.Fprintf(out, "lockfs %s\n", strings.Join(r.daemonArguments(), " "))
+		output.Linef(out, "lockfs %s", strings.Join(r.daemonArguments(), " "))
 	}
 	if r.fake {
 		return 0
@@ -81,7 +83,7 @@ func Main(args []string, out, errs io.Writer) int {
 		// The flag belongs to the mount point, so it stays when another daemon takes over.
 		err := unix.Mount("", r.dir, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_NOEXEC|unix.MS_NOSUID|unix.MS_NODEV, "")
 		if err != nil {
-			fmt.Fprintf(errs, "%s: %s is mounted without noexec, which only root can set: %v\n", Name, r.dir, err)
+			output.Linef(errs, "%s: %s is mounted without noexec, which only root can set: %v", Name, r.dir, err)
 		}
 	}
 	return code

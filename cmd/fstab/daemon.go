@@ -16,6 +16,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/daemon"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // previousRunTimeout is how long mount.lockfs waits for an earlier daemon that still uses the data directory, since
@@ -33,7 +34,7 @@ const (
 func (r request) startDaemon(errs io.Writer) int {
 	log, err := openLog(r.log)
 	if err != nil {
-		fmt.Fprintf(errs, "%s: %v; give another file with -o log=FILE\n", Name, err)
+		output.Linef(errs, "%s: %v; give another file with -o log=FILE", Name, err)
 		return exitUsage
 	}
 	defer log.Close()
@@ -45,7 +46,7 @@ func (r request) startDaemon(errs io.Writer) int {
 	for began := time.Now(); ; time.Sleep(pause) {
 		o, err := r.tryStart(log, errs, signals)
 		if err != nil {
-			fmt.Fprintf(errs, "%s: %v\n", Name, err)
+			output.Linef(errs, "%s: %v", Name, err)
 			return exitSystem
 		}
 		waited := time.Since(began)
@@ -58,7 +59,7 @@ func (r request) startDaemon(errs io.Writer) int {
 		}
 		if o.code == exit.TryLater && waited > networkPatience && !said {
 			said = true
-			fmt.Fprintf(errs, "%s: %s%s\n", Name, daemon.WaitingPrefix, strings.Join(o.output, "; "))
+			output.Linef(errs, "%s: %s%s", Name, daemon.WaitingPrefix, strings.Join(o.output, "; "))
 		}
 	}
 }
@@ -118,7 +119,7 @@ func readOutput(r io.Reader, errs io.Writer) (lines []string) {
 	in := bufio.NewScanner(r)
 	for in.Scan() {
 		if strings.HasPrefix(in.Text(), daemon.WaitingPrefix) {
-			fmt.Fprintf(errs, "%s: %s\n", Name, in.Text())
+			output.Linef(errs, "%s: %s", Name, in.Text())
 			continue
 		}
 		lines = append(lines, in.Text())
@@ -144,7 +145,7 @@ func (o startResult) printErrors(errs io.Writer) int {
 	case o.code == exit.Usage:
 		return exitUsage
 	case len(o.output) == 0:
-		fmt.Fprintf(errs, "%s: the daemon ended before it was ready; see its log\n", Name)
+		output.Linef(errs, "%s: the daemon ended before it was ready; see its log", Name)
 	}
 	return exitNotMounted
 }

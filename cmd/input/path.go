@@ -53,7 +53,7 @@ func expandHome(path string) (string, error) {
 	if !hasTilde {
 		return path, nil
 	}
-	home := os.Getenv("HOME")
+	home := Value(os.Getenv("HOME"))
 	if name != "" || home == "" {
 		u, err := user.Current()
 		if name != "" {

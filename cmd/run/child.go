@@ -2,7 +2,6 @@ package run
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // runCommand takes the lock and runs argv under it.
@@ -35,7 +35,7 @@ func (o *options) runCommand(path string, argv []string) error {
 		return err
 	}
 	if o.verbose {
-		fmt.Fprintf(os.Stderr, "lockfs: run: executing %s\n", argv[0])
+		output.Linef(os.Stderr, "lockfs: run: executing %s", argv[0])
 	}
 	if !o.closeInChild {
 		if _, err := unix.FcntlInt(uintptr(h.fd), unix.F_SETFD, 0); err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // These functions print to standard error what a request waits for.
@@ -28,7 +29,7 @@ func (o *options) reportHolders(path string, describe func() string) (stop func(
 			case <-time.After(pause):
 			}
 			if now := describe(); now != last {
-				fmt.Fprintf(os.Stderr, "lockfs: %s %s: waiting for %s\n", o.commandName, path, now)
+				output.Linef(os.Stderr, "lockfs: %s %s: waiting for %s", o.commandName, path, now)
 				last = now
 			}
 		}
@@ -50,7 +51,7 @@ func describeBlockers(path string) string {
 	if locks, err := m.WaitingHere(rel); err == nil {
 		for _, l := range locks {
 			if by := l.BlockedBy(); l.PID == os.Getpid() && len(by) > 0 {
-				return "blocked by " + client.Printable(joinNames(by)) + adviseOnOrphan(m, rel)
+				return "blocked by " + output.Printable(joinNames(by)) + adviseOnOrphan(m, rel)
 			}
 		}
 	}
@@ -104,7 +105,7 @@ func describeHolder(l client.Lock) string {
 	if comm == "" {
 		comm = l.Fields.Get("command")
 	}
-	return strings.TrimSpace(l.HolderName() + " " + client.Printable(comm))
+	return strings.TrimSpace(l.HolderName() + " " + output.Printable(comm))
 }
 
 // joinNames joins the names of up to five holders.

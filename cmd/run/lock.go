@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 	locks "github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
@@ -56,7 +57,7 @@ func (o *options) acquireLock(path string) (heldLock, error) {
 	}
 	h := heldLock{fd: fd, path: path, mode: queue.Mode(granted.Mode), token: granted.Token, events: l}
 	if o.verbose {
-		fmt.Fprintf(os.Stderr, "lockfs: run %s: %v after %.6f seconds\n", path, h.mode, time.Since(began).Seconds())
+		output.Linef(os.Stderr, "lockfs: run %s: %v after %.6f seconds", path, h.mode, time.Since(began).Seconds())
 	}
 	return h, nil
 }

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
@@ -60,6 +61,6 @@ func (o *options) undoPersistence(h heldLock) {
 		return ioc.Request{}, ioc.EndPersistence(h.fd)
 	})
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "lockfs: run %s: cannot leave the lock as it was: %v; see lockfs ls\n", h.path, err)
+		output.Linef(os.Stderr, "lockfs: run %s: cannot leave the lock as it was: %v; see lockfs ls", h.path, err)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 	locks "github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -60,7 +61,7 @@ func (o *options) joinOrAcquireLock(path string) (heldLock, error) {
 		unix.CloseOnExec(fd)
 	}
 	if o.verbose {
-		fmt.Fprintf(os.Stderr, "lockfs: run %s: joined the lock in %v\n", file, l.Mode())
+		output.Linef(os.Stderr, "lockfs: run %s: joined the lock in %v", file, l.Mode())
 	}
 	return heldLock{fd: fd, path: file, mode: queue.Mode(l.Mode()), token: l.Token(), isJoined: true, events: l}, nil
 }

@@ -2,7 +2,6 @@ package run
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"time"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -39,7 +39,7 @@ func (w *WaitFlags) Register(fs *pflag.FlagSet) {
 func (w WaitFlags) Error(op, path string, err error) error {
 	if isBusy(err) {
 		if fault := noContact(path); fault != "" {
-			fmt.Fprintf(os.Stderr, "lockfs: %s %s: not granted: %s\n", op, path, fault)
+			output.Linef(os.Stderr, "lockfs: %s %s: not granted: %s", op, path, fault)
 			return exit.Status(int(w.ConflictCode))
 		}
 		if w.ConflictCode != exit.Busy {

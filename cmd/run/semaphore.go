@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 	locks "github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -42,7 +43,7 @@ func (o *options) acquireSlot(dir string) (heldLock, error) {
 		}
 	}
 	if o.verbose {
-		fmt.Fprintf(os.Stderr, "lockfs: run %s: slot %d of %d after %.6f seconds\n", dir, l.Slot(), o.slots, time.Since(began).Seconds())
+		output.Linef(os.Stderr, "lockfs: run %s: slot %d of %d after %.6f seconds", dir, l.Slot(), o.slots, time.Since(began).Seconds())
 	}
 	return heldLock{fd: l.FD(), path: l.Path(), mode: queue.EX, token: l.Token(), slot: l.Slot(), events: l}, nil
 }

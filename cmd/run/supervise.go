@@ -2,7 +2,6 @@ package run
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"os/signal"
 	"runtime"
@@ -12,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 	locks "github.com/lockfs/lockfs/fs/client"
 )
 
@@ -120,9 +119,9 @@ func (s *supervisor) forward(sig os.Signal) {
 
 // handleLoss sends the signal of --on-loss.
 func (s *supervisor) handleLoss() {
-	reason := client.Printable(strings.TrimPrefix(s.lock.events.Err().Error(), locks.ErrLost.Error()))
+	reason := output.Printable(strings.TrimPrefix(s.lock.events.Err().Error(), locks.ErrLost.Error()))
 	if s.options.onLoss.ignore {
-		fmt.Fprintf(os.Stderr, "lockfs: run %s: the lock was lost%s; %s continues because of --on-loss ignore\n", s.lock.path, reason, s.name)
+		output.Linef(os.Stderr, "lockfs: run %s: the lock was lost%s; %s continues because of --on-loss ignore", s.lock.path, reason, s.name)
 		return
 	}
 	s.lockLost, s.lossReason = true, reason

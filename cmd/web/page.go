@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // A Page is what the status page shows. As JSON it is /status.json, whose field names are promised to users.
@@ -64,7 +65,7 @@ type Path struct {
 
 // NewPath returns a path with its other forms.
 func NewPath(path string) Path {
-	return Path{Path: path, Bytes: client.NonUTF8(path), Text: client.Printable(path)}
+	return Path{Path: path, Bytes: client.NonUTF8(path), Text: output.Printable(path)}
 }
 
 // Process is a process on some host.

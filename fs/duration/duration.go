@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 )
 
 var (
@@ -57,6 +58,14 @@ func Parse(text string) (time.Duration, error) {
 			return fromNanoseconds(sum)
 		}
 	}
+}
+
+// ParseAge parses how long ago something was: 7d, -7d or "7 days ago". It refuses a number alone,
+// which may be seconds, an hour of the day, a year, or the time since 1970.
+func ParseAge(text string) (age time.Duration, ok bool) {
+	text = strings.TrimPrefix(strings.TrimSuffix(text, "ago"), "-")
+	age, err := Parse(text)
+	return age, err == nil && age > 0 && strings.ContainsFunc(text, unicode.IsLetter)
 }
 
 func fromNanoseconds(n float64) (time.Duration, error) {
