@@ -4,6 +4,7 @@ package input
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"regexp"
 	"strconv"
@@ -18,8 +19,8 @@ import (
 // Bool, wholeNumber and Path. A second call changes nothing.
 func AcceptAsTyped(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
-		if _, isDone := f.Value.(typedValue); isDone {
-			return
+		if !strings.HasPrefix(fmt.Sprintf("%T", f.Value), "*pflag.") {
+			return // a type of this program has its own syntax, even if it calls itself bool
 		}
 		if normalize := normalizerOf(f); normalize != nil {
 			f.Value = typedValue{f.Value, normalize}

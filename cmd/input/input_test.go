@@ -11,6 +11,13 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
+// wordOrBool is a flag with a syntax of its own that the help shows without a value.
+type wordOrBool string
+
+func (w *wordOrBool) Type() string          { return "bool" }
+func (w *wordOrBool) String() string        { return string(*w) }
+func (w *wordOrBool) Set(text string) error { *w = wordOrBool(text); return nil }
+
 func TestFlagsAcceptWhatPeopleType(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("HOME", "/home/me")
@@ -25,6 +32,7 @@ func TestFlagsAcceptWhatPeopleType(t *testing.T) {
 		{"on", "Yes", "true", ""},
 		{"on", "off\r", "false", ""},
 		{"on", "maybe", "", "expected true or false"},
+		{"own", "if-running", "if-running", ""},
 		{"count", "010", "10", ""},
 		{"count", "00", "0", ""},
 		{"count", " 1_000 ", "1000", ""},
@@ -55,6 +63,7 @@ func TestFlagsAcceptWhatPeopleType(t *testing.T) {
 		f.Int("count", 0, "")
 		f.String("name", "", "a `NAME`")
 		f.String("dir", "", "a `DIR`")
+		f.Var(new(wordOrBool), "own", "")
 		AcceptAsTyped(f)
 		err := f.Set(c.flag, c.text)
 		got := f.Lookup(c.flag).Value.String()

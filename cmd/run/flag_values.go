@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/input"
 	locks "github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -41,8 +42,8 @@ func (f fixedMode) String() string   { return "false" }
 func (f fixedMode) IsBoolFlag() bool { return true }
 
 func (f fixedMode) Set(s string) error {
-	if s != "true" {
-		return nil
+	if isSet, err := input.Bool(s); !isSet {
+		return err
 	}
 	return f.o.setMode(f.m)
 }
