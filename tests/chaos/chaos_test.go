@@ -2,7 +2,7 @@
 // daemons. There are two lists: works in work_test.go and faults in faults_test.go. A new feature
 // adds a row to one of them.
 //
-// All works run at the same time, each in several processes, while one fault
+// All works run at the same time, each in several processes of several users, while one fault
 // follows the other. Then:
 //
 //   - No process hangs: each makes progress after the fault.

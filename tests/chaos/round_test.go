@@ -33,8 +33,8 @@ type round struct {
 // worker is a process that does one work on one host.
 type worker struct {
 	*client.Process
+	workerPlace
 	work        *work
-	host        int
 	formerLines []string // of the processes before it, which have ended with an error
 }
 
@@ -49,8 +49,11 @@ func (w *worker) hasEnded() bool {
 	}
 }
 
-// workerHosts are the hosts of the workers of each work. Two of them pass locks on within a host.
-var workerHosts = []int{0, 0, 1, 2}
+// workerPlace is the host and the user of a worker. A C program runs as root.
+type workerPlace struct{ host, uid int }
+
+// workerPlaces are those of the workers of each work. Two of them pass locks on within a host.
+var workerPlaces = []workerPlace{{0, 0}, {0, 61001}, {1, 0}, {2, 61002}}
 
 // buildPrograms builds libdlm and the worker that uses it, and returns their directory.
 func buildPrograms(t *testing.T) (dir string) {
@@ -70,17 +73,17 @@ func buildPrograms(t *testing.T) (dir string) {
 // startRound makes the files of all works and starts their workers.
 func startRound(t *testing.T, c *harness.Cluster, kind faultKind) *round {
 	r := &round{t: t, cluster: c, kind: kind, programs: buildPrograms(t), lossHost: -1, isLevelLow: kind == needsOldLevel}
-	script := "set -e; cd $M"
+	script := "set -e; umask 0; cd $M"
 	for _, w := range works {
 		script += fmt.Sprintf("; mkdir %s; touch %[1]s/%s", w.name, countFile)
 	}
-	c.Hosts[0].MustRunScript(t, script+"; touch ready")
+	c.Hosts[0].MustRunScript(t, script+"; mkdir slots/pool; setfattr -n user.lockfs.slots -v 2 slots/pool; touch ready")
 	for _, d := range c.Hosts {
 		d.MustRunScript(t, "until test -e $M/ready -a -e $P/ready; do sleep 0.01; done")
 	}
 	for i := range works {
-		for _, host := range workerHosts {
-			w := &worker{work: &works[i], host: host}
+		for _, place := range workerPlaces {
+			w := &worker{workerPlace: place, work: &works[i]}
 			r.start(w)
 			r.workers = append(r.workers, w)
 		}
@@ -93,7 +96,7 @@ func (r *round) start(w *worker) {
 	d := r.cluster.Hosts[w.host]
 	lockDir, posixDir := filepath.Join(d.LockMount, w.work.name), filepath.Join(d.PosixMount, w.work.name)
 	if w.work.program == "" {
-		w.Process = client.Start(r.t, "work", w.work.name, lockDir, posixDir)
+		w.Process = client.Start(r.t, "work", w.work.name, lockDir, posixDir, strconv.Itoa(w.uid))
 		return
 	}
 	cmd := exec.Command(filepath.Join(r.programs, w.work.program), w.work.name)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -78,12 +79,19 @@ const (
 // sleepAbout sleeps for a random time with a mean.
 func sleepAbout(mean time.Duration) { time.Sleep(rand.N(2*mean + 1)) }
 
-// workProgram WORK LOCK-DIRECTORY POSIX-DIRECTORY repeats a work until it is stopped or fails.
+// workProgram WORK LOCK-DIRECTORY POSIX-DIRECTORY USER repeats a work until it is stopped or fails.
 func workProgram(args []string) int {
 	w := works[slices.IndexFunc(works, func(w work) bool { return w.name == args[0] })]
 	p := &process{lockDir: args[1], posixDir: args[2], name: fmt.Sprintf("%x", rand.Uint64())}
-	var err error
-	if p.dirFD, err = client.Open(p.lockDir, unix.O_PATH); err != nil {
+	unix.Umask(0)
+	uid, err := strconv.Atoi(args[3])
+	if err == nil {
+		err = errors.Join(syscall.Setgid(uid), syscall.Setuid(uid))
+	}
+	if err == nil {
+		p.dirFD, err = client.Open(p.lockDir, unix.O_PATH)
+	}
+	if err != nil {
 		client.PrintError(err)
 		return 0
 	}

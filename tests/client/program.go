@@ -54,7 +54,7 @@ func PrintError(err error) {
 // Open opens a file, which may wait for a lock. It repeats the call when a signal interrupts it. A new file gets the mode 0644.
 func Open(path string, flags int) (int, error) {
 	for {
-		fd, err := unix.Open(path, flags|unix.O_CLOEXEC, 0o644)
+		fd, err := unix.Open(path, flags|unix.O_CLOEXEC, 0o666)
 		if err != unix.EINTR {
 			return fd, err
 		}
