@@ -23,13 +23,13 @@ func (f *FS) openAliasFile(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode,
 	}
 	c := f.call(&in.InHeader, cancel)
 	if a.kind == aliasEvents {
-		return f.replyVirtual(f.subscribe(c, n.Ino, in.Flags), out)
+		return f.replyVirtual(in, f.subscribe(c, n.Ino, in.Flags), out)
 	}
 	text, errno := f.describeOwnLock(c, a.kind, n)
 	if errno != 0 {
 		return fuse.Status(errno)
 	}
-	return f.replyVirtual(&textFile{text}, out)
+	return f.replyVirtual(in, &textFile{text}, out)
 }
 
 // describeOwnLock returns the text of name@token or name@sequencer for the caller's lock on a resource: see ownLock.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -262,12 +263,16 @@ func (f *FS) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fu
 	limits := v.Limits()
 	nodes, bytes := v.Counts()
 	free := func(limit, used uint64) uint64 { return max(limit, used) - used }
+	available := limits.Bytes
+	if v.HasUserLimits() {
+		available -= quota.Limit{Total: available}.Reserve()
+	}
 	*out = fuse.StatfsOut{
 		Bsize:   blockSize,
 		Frsize:  blockSize,
 		Blocks:  limits.Bytes / blockSize,
 		Bfree:   free(limits.Bytes, bytes) / blockSize,
-		Bavail:  free(limits.Bytes, bytes) / blockSize,
+		Bavail:  free(available, bytes) / blockSize,
 		Files:   limits.Nodes,
 		Ffree:   free(limits.Nodes, nodes),
 		NameLen: uint32(limits.NameLen),

@@ -57,6 +57,7 @@ func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
 	defer h.mu.Unlock()
 	if h.work.state() == batchFailed {
 		h.work.batch.discard()
+		h.settleWork()
 	}
 	return fuse.Status(errno)
 }
@@ -85,6 +86,7 @@ func (h *handle) flushKilled(c *lockd.Call, wrote bool) fuse.Status {
 	held := killed != 0 && killed == h.holder
 	if h.work != nil && (wrote || held) {
 		h.work.batch.discard()
+		h.settleWork()
 	}
 	h.mu.Unlock()
 	if !wrote && !held {
@@ -122,6 +124,7 @@ func (h *handle) close() {
 	h.fs.dropHandleRanges(h.ino, owners)
 	if !commit {
 		h.releaseLock()
+		h.releaseMemory()
 		h.fs.descriptorClosed(h.ino)
 		return
 	}
@@ -138,6 +141,7 @@ func (h *handle) close() {
 			h.invalidateIfUnsure(c)
 		}
 		h.releaseLock()
+		h.releaseMemory()
 		h.fs.descriptorClosed(h.ino)
 	})
 }

@@ -33,6 +33,7 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		w.committing = nil
+		h.settleWork()
 		close(over)
 	}
 	switch w.state() {
@@ -78,7 +79,7 @@ func (h *handle) lockAfterCommit(c *lockd.Call) {
 
 // commitErrno returns the errno of a failed commit. The old value stands.
 func commitErrno(err error) syscall.Errno {
-	if e := errno(err, forTree); e == syscall.ENOSPC || e == syscall.EFBIG || e == syscall.ESTALE {
+	if e := errno(err, forTree); e == syscall.ENOSPC || e == syscall.EDQUOT || e == syscall.EFBIG || e == syscall.ESTALE {
 		return e
 	}
 	return syscall.EIO

@@ -103,7 +103,12 @@ func (f *FS) lookupControl(h *fuse.InHeader, name string, out *fuse.EntryOut) fu
 	if !f.controlAttr(node, &out.Attr) {
 		return fuse.ENOENT
 	}
-	out.NodeId = f.controlIDs.add(controlBit, node)
+	id, err := f.controlIDs.add(controlBit, node, h, name)
+	f.controlIDs.dropOldNames(f.invalidations)
+	if err != nil {
+		return status(err, forTree)
+	}
+	out.NodeId = id
 	out.Generation = 1
 	out.Ino = out.NodeId
 	return fuse.OK
@@ -154,11 +159,12 @@ func (f *FS) openControlFile(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.
 	if errno != 0 {
 		return fuse.Status(errno)
 	}
-	return f.replyVirtual(opened, out)
+	return f.replyVirtual(in, opened, out)
 }
 
-// openControlDir answers OPENDIR of a directory of .lockfs.
-func (f *FS) openControlDir(in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+// openControlDir answers OPENDIR of a directory of .lockfs. A listing can take as long as there are locks. So the
+// request parks, and a user gets one listing at a time.
+func (f *FS) openControlDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	node, ok := f.controlIDs.get(in.NodeId)
 	if !ok {
 		return fuse.Status(syscall.ESTALE)
@@ -167,14 +173,19 @@ func (f *FS) openControlDir(in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if !ok {
 		return fuse.ENOTDIR
 	}
+	c, turn := f.call(&in.InHeader, cancel), &f.hostMounts.listingTurns[in.Uid%uint32(len(f.hostMounts.listingTurns))]
+	c.ParkOnce()
+	if errno := turn.take(c, false); errno != 0 {
+		return fuse.Status(errno)
+	}
+	defer turn.leave()
 	entries := append([]fuse.DirEntry{controlEntry(".", true, 0), controlEntry("..", true, rootIno)}, dir.list(f)...)
 	for i := range entries {
 		if entries[i].Ino == 0 {
 			entries[i].Ino = in.NodeId
 		}
 	}
-	out.Fh = f.handles.add(&controlListing{entries})
-	return fuse.OK
+	return f.addFile(in, &controlListing{entries}, out)
 }
 
 // controlEntry makes an entry of a listing. A control node gets its own inode number only at the LOOKUP. The listing shows the number of

@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/conn"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/memory"
 )
 
 // Limits of .lockfs/control.
@@ -55,9 +56,11 @@ type commandStream struct {
 	reader  *opener // of .lockfs/history; nil: it is .lockfs/control
 	waiters conn.PollWaiters
 
-	mu      sync.Mutex
-	line    []byte          // the beginning of a command
-	command *runningCommand // the last one; nil before the first
+	mu       sync.Mutex
+	line     []byte          // the beginning of a command
+	command  *runningCommand // the last one; nil before the first
+	charge   memory.Charge   // for the last answer
+	isClosed bool
 }
 
 // runningCommand is a command that has started, and its answer.
@@ -120,7 +123,7 @@ func (s *commandStream) start(line string) syscall.Errno {
 			text = append(text, '\n')
 		}
 		s.mu.Lock()
-		command.answer = text
+		command.answer = s.chargeAnswer(text)
 		close(command.done)
 		s.mu.Unlock()
 		if f.loop != nil {
@@ -128,6 +131,21 @@ func (s *commandStream) start(line string) syscall.Errno {
 		}
 	})
 	return 0
+}
+
+// chargeAnswer returns an answer, or an error in its place if the reader gets no memory for it. The
+// caller holds mu.
+func (s *commandStream) chargeAnswer(text []byte) []byte {
+	if s.isClosed {
+		return nil
+	}
+	if s.reader != nil {
+		s.charge.UID = s.reader.uid
+	}
+	if err := s.fs.host.Memory().TrySet(&s.charge, cap(text)); err != nil {
+		return []byte("error " + err.Error() + "\n")
+	}
+	return text
 }
 
 // isRunning reports whether there is a command without an answer.
@@ -173,4 +191,9 @@ func (s *commandStream) poll(kh uint64, flags uint32) uint32 {
 	return pollReadable | pollWritable
 }
 
-func (s *commandStream) release() {}
+func (s *commandStream) release() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.isClosed = true
+	s.fs.host.Memory().Set(&s.charge, 0)
+}

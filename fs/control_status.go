@@ -2,6 +2,9 @@ package fs
 
 import (
 	"bytes"
+	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"syscall"
 
@@ -11,7 +14,7 @@ import (
 // statusFile is .lockfs/status: key=value lines on this host.
 type statusFile struct{ publicFile }
 
-func (statusFile) open(f *FS, _ *lockd.Call, _ uint32) (virtualFile, syscall.Errno) {
+func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualFile, syscall.Errno) {
 	s, v := f.host.Status(), f.host.View()
 	limits := v.Limits()
 	var t keyValueLines
@@ -32,15 +35,31 @@ func (statusFile) open(f *FS, _ *lockd.Call, _ uint32) (virtualFile, syscall.Err
 	number("pending", uint64(s.Pending))
 	number("deadlocks", s.Deadlocks)
 	number("sessions-lost", s.Losses)
-	number("max-nodes", limits.Nodes)
-	number("max-bytes", limits.Bytes)
+	number("client-memory", uint64(f.host.Memory().Total()))
+	for _, l := range f.host.SharedLimits() {
+		if number("max-"+l.Name, l.Total); l.PerUser != 0 {
+			number("max-user-"+l.Name, l.PerUser)
+		}
+	}
 	number("max-value", limits.ValueLen)
 	if f.options.Facts != nil {
 		for _, fact := range f.options.Facts() {
 			t.add(fact.Key, fact.Value)
 		}
 	}
+	f.addUsage(&t, c)
 	return &textFile{t}, 0
+}
+
+// addUsage adds a line for each user that has anything. Only root and the daemon's own user see those of others.
+func (f *FS) addUsage(t *keyValueLines, c *lockd.Call) {
+	byUser := f.host.UsageByUser()
+	for _, uid := range slices.Sorted(maps.Keys(byUser)) {
+		if u := byUser[uid]; uid == c.UID || checkDaemonUser(c) == 0 {
+			t.add(fmt.Sprint("user-", uid), fmt.Sprintf("nodes=%d bytes=%d persistent-locks=%d ranges=%d locks=%d waiters=%d client-memory=%d",
+				u.Nodes, u.Bytes, u.PersistentLocks, u.Ranges, u.Locks, u.Waiting, u.Memory))
+		}
+	}
 }
 
 // digestFile is .lockfs/digest: a hash of the whole state. Hosts that show the same index there must show the same digest.

@@ -7,6 +7,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -46,6 +47,7 @@ var errnos = []struct {
 	{lockd.ErrClosed, errnoRow(syscall.EIO, syscall.EIO, syscall.ENOLCK, syscall.ENOLCK)},
 	{lockd.ErrFlags, errnoRow(syscall.EINVAL, syscall.EINVAL, syscall.EINVAL, syscall.EINVAL)},
 	{lockd.ErrNoLocks, errnoRow(syscall.ENOLCK, syscall.ENOLCK, syscall.ENOLCK, syscall.ENOLCK)},
+	{memory.ErrLimit, errnoRow(syscall.ENOMEM, syscall.ENOMEM, syscall.ENOMEM, syscall.ENOMEM)},
 
 	{state.NotFound, errnoRow(syscall.ENOENT, syscall.ESTALE, syscall.ESTALE, syscall.ESTALE)},
 	{state.Exists, errnoRow(syscall.EEXIST, syscall.EEXIST, syscall.ENOLCK, syscall.ENOLCK)},
@@ -55,6 +57,7 @@ var errnos = []struct {
 	{state.Busy, errnoRow(syscall.EBUSY, syscall.EAGAIN, syscall.EAGAIN, syscall.EAGAIN)},
 	{state.Recalling, errnoRow(syscall.EBUSY, syscall.EAGAIN, syscall.EAGAIN, syscall.EAGAIN)},
 	{state.NoSpace, errnoRow(syscall.ENOSPC, syscall.ENOSPC, syscall.ENOLCK, syscall.ENOLCK)},
+	{state.OverQuota, errnoRow(syscall.EDQUOT, syscall.EDQUOT, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.TooBig, errnoRow(syscall.EFBIG, syscall.EFBIG, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.Stale, errnoRow(syscall.ESTALE, syscall.ESTALE, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.NotHolder, errnoRow(syscall.EIO, syscall.EIO, syscall.ENOLCK, syscall.ENOLCK)},

@@ -43,8 +43,8 @@ func (m *Mounted) Export() (h Handover, device int, err error) {
 	if f.rules.hasDomains {
 		h.DlmfsNames = f.hostMounts.dlmfsNames.export()
 	}
-	h.FileUses = f.handles.each(func(id uint64, file openFile) {
-		x := FileHandover{ID: id}
+	h.FileUses = f.handles.each(func(id uint64, file openFile, uid uint32) {
+		x := FileHandover{ID: id, UID: uid}
 		file.(interface{ export(*FS, *FileHandover) }).export(f, &x)
 		h.Files = append(h.Files, x)
 	})

@@ -9,6 +9,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -29,10 +30,11 @@ type handle struct {
 	isSync   bool // opened with O_SYNC
 
 	// Guarded by mu, which stands behind them so that no bytes are wasted: see TestHandleIsSmall.
-	ownMode bool        // the lock has a mode that flock(2) converts; false: flock(2) takes and releases the lock
-	holder  uint32      // the process that opened, determined by the first grant of a mode that permits writing; 0 before
-	work    *handleWork // nil before the first read, write or byte-range lock
-	mu      sync.Mutex
+	ownMode  bool        // the lock has a mode that flock(2) converts; false: flock(2) takes and releases the lock
+	isClosed bool        // guarded by noticesMu instead: later notices are dropped
+	holder   uint32      // the process that opened, determined by the first grant of a mode that permits writing; 0 before
+	work     *handleWork // nil before the first read, write or byte-range lock
+	mu       sync.Mutex
 
 	noticesMu sync.Mutex
 	notices   *notices // nil before the first notice or poll
@@ -44,13 +46,14 @@ type handleWork struct {
 	batch       batch
 	committing  chan struct{} // closed at the end of the commit in progress; nil if there is none
 	pieces      partialValues
-	rangeOwners []uint64 // owners that took byte-range locks through this handle and have not closed it yet
+	charge      memory.Charge // for the three values above
+	rangeOwners []uint64      // owners that took byte-range locks through this handle and have not closed it yet
 }
 
 // ensureWork returns the handle's work, to change it. The caller holds mu.
 func (h *handle) ensureWork() *handleWork {
 	if h.work == nil {
-		h.work = new(handleWork)
+		h.work = &handleWork{charge: memory.Charge{UID: h.lock.OpenerUID}}
 	}
 	return h.work
 }
@@ -83,6 +86,7 @@ func (w *handleWork) commitDone() chan struct{} {
 func (f *FS) newHandle(in *fuse.OpenIn, ino uint64) *handle {
 	h := &handle{fs: f, ino: ino, isSync: in.Flags&syscall.O_SYNC != 0}
 	h.describeLock(in.NodeId, in.Pid, f.host.Now())
+	h.lock.OpenerUID = in.Uid
 	return h
 }
 
@@ -92,6 +96,14 @@ func (h *handle) describeLock(node uint64, thread uint32, opened time.Duration) 
 	h.lock.File = process.File{Dev: h.fs.dev, Ino: node}
 	h.lock.Opener, h.lock.Opened = thread, opened
 	h.lock.OutlivesName = h.fs.rules.hasOrphans
+	h.countAliasOpen(1)
+}
+
+// countAliasOpen counts the handle for its alias, if it has one.
+func (h *handle) countAliasOpen(by int) {
+	if IsAlias(h.nodeID()) {
+		h.fs.aliases.countOpen(h.nodeID(), by)
+	}
 }
 
 // nodeID returns the node id that was opened: for an alias its own.
@@ -219,6 +231,7 @@ func (h *handle) discard() {
 	defer h.mu.Unlock()
 	if h.work != nil {
 		h.work.batch.discard()
+		h.settleWork()
 	}
 }
 

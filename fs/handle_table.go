@@ -4,13 +4,17 @@ import (
 	"sync"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/memory"
 )
 
 // openFile is the value of a handle id: *handle, *dirHandle, virtualFile or *controlListing.
 type openFile any
 
 // handleTable assigns ids to open files. It never reuses an id, so an id of a closed file finds nothing.
+// It charges the opener of each file for its fixedBytes.
 type handleTable struct {
+	memory *memory.Ledger
+
 	mu    sync.Mutex
 	slots []handleSlot
 	free  []uint32 // slots without a file
@@ -19,11 +23,13 @@ type handleTable struct {
 
 type handleSlot struct {
 	uses uint32 // number of files so far: the upper half of the id
+	uid  uint32 // of the opener
 	file openFile
 }
 
 // add returns a new id, which is not 0.
-func (t *handleTable) add(file openFile) uint64 {
+func (t *handleTable) add(file openFile, uid uint32) uint64 {
+	t.memory.Add(uid, fixedBytes(file))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var index uint32
@@ -35,7 +41,7 @@ func (t *handleTable) add(file openFile) uint64 {
 	}
 	s := &t.slots[index]
 	s.uses++
-	s.file = file
+	s.file, s.uid = file, uid
 	t.count++
 	return uint64(s.uses)<<32 | uint64(index)
 }
@@ -59,6 +65,7 @@ func (t *handleTable) remove(id uint64) openFile {
 		return nil
 	}
 	file := s.file
+	t.memory.Add(s.uid, -fixedBytes(file))
 	s.file = nil
 	t.count--
 	t.free = append(t.free, uint32(id))
@@ -66,28 +73,30 @@ func (t *handleTable) remove(id uint64) openFile {
 }
 
 // each calls yield for every open file. It returns how often each slot was used.
-func (t *handleTable) each(yield func(id uint64, file openFile)) (uses []uint32) {
+func (t *handleTable) each(yield func(id uint64, file openFile, uid uint32)) (uses []uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i, s := range t.slots {
 		uses = append(uses, s.uses)
 		if s.file != nil {
-			yield(uint64(s.uses)<<32|uint64(i), s.file)
+			yield(uint64(s.uses)<<32|uint64(i), s.file, s.uid)
 		}
 	}
 	return uses
 }
 
 // restore fills an empty table with the results of each in the daemon before.
-func (t *handleTable) restore(uses []uint32, files map[uint64]openFile) {
+func (t *handleTable) restore(uses []uint32, files map[uint64]handleSlot) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i, n := range uses {
-		file := files[uint64(n)<<32|uint64(i)]
-		t.slots = append(t.slots, handleSlot{n, file})
-		if file == nil {
+		s := files[uint64(n)<<32|uint64(i)]
+		s.uses = n
+		t.slots = append(t.slots, s)
+		if s.file == nil {
 			t.free = append(t.free, uint32(i))
 		} else {
+			t.memory.Add(s.uid, fixedBytes(s.file))
 			t.count++
 		}
 	}
@@ -133,6 +142,8 @@ func (f *FS) closeFile(file openFile) {
 	switch file := file.(type) {
 	case *handle:
 		file.close()
+	case *dirHandle:
+		file.close(f)
 	case virtualFile:
 		file.release()
 	}

@@ -3,11 +3,14 @@ package fs
 import (
 	"testing"
 	"unsafe"
+
+	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/quota"
 )
 
 func TestHandles(t *testing.T) {
-	var table handleTable
-	a, b := table.add("a"), table.add("b")
+	table := handleTable{memory: memory.NewLedger(quota.Limit{})}
+	a, b := table.add("a", 0), table.add("b", 0)
 	if a == 0 || b == 0 || a == b {
 		t.Fatalf("ids %d, %d", a, b)
 	}
@@ -17,7 +20,7 @@ func TestHandles(t *testing.T) {
 	if table.remove(a) != "a" || table.remove(a) != nil || table.get(a) != nil {
 		t.Fatal("an id lives on after its removal")
 	}
-	c := table.add("c")
+	c := table.add("c", 0)
 	if c == a || table.get(a) != nil || table.get(c) != "c" {
 		t.Fatalf("id %d was given out again", a)
 	}

@@ -62,6 +62,7 @@ type ControlNodeHandover struct {
 // FileHandover is an open file. One of the pointers is set.
 type FileHandover struct {
 	ID       uint64
+	UID      uint32 // of the opener; version 0.3 does not know it, so its files count as root's
 	Handle   *HandleHandover
 	Dir      *DirHandover
 	Text     *TextHandover

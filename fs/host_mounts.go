@@ -13,10 +13,11 @@ import (
 
 // HostMounts is the state that all mounts of one host share. It passes the changes of the log on to each of them.
 type HostMounts struct {
-	host       *lockd.Host
-	dlmfsNames *dlmfsNames
-	closing    closingFiles
-	previous   *state.View // before the changes that are being passed on
+	host         *lockd.Host
+	dlmfsNames   *dlmfsNames
+	closing      closingFiles
+	listingTurns [16]turnstile // by user: see openControlDir
+	previous     *state.View   // before the changes that are being passed on
 
 	mu     sync.Mutex            // held while mounts is replaced
 	mounts atomic.Pointer[[]*FS] // the slice is never changed, only replaced

@@ -28,7 +28,11 @@ func (f *FS) queueInvalidations(index uint64, changes []state.Change, from []any
 		visible = visible || isVisibleChange(c)
 		switch c.Kind {
 		case state.NodeMade:
-			f.invalidateName(index, c.Parent, c.Name, own)
+			if own || f.knownDirs.absentNames.has(c.Parent, c.Name, f.host.Now()) {
+				f.invalidateName(index, c.Parent, c.Name, own)
+			} else {
+				f.invalidations.Inode(index, c.Parent, 0, 0)
+			}
 		case state.NodeRemoved:
 			if !c.Orphan {
 				f.openNodes.noteEnd(f.hostMounts.endedNode(c.Ino))

@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"slices"
 	"syscall"
 
 	"github.com/lockfs/lockfs/fs/ioc"
@@ -91,5 +92,13 @@ func (h *handle) addPiece(c *lockd.Call, v ioc.Value) (all []byte, isComplete bo
 	process := h.fs.host.ProcessOf(&h.lock, c.PID)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.ensureWork().pieces.addPiece(process, v)
+	pieces := &h.ensureWork().pieces
+	all, isComplete, errno = pieces.addPiece(process, v)
+	if errno == 0 && !isComplete {
+		if errno = h.chargeWork(); errno != 0 {
+			*pieces = slices.Delete(*pieces, len(*pieces)-1, len(*pieces))
+		}
+	}
+	h.settleWork()
+	return all, isComplete, errno
 }

@@ -11,6 +11,8 @@ type knownDirs struct {
 	mu   sync.Mutex
 	inos map[uint64]struct{}
 
+	absentNames absentNames // in these directories
+
 	formerEnd uint64 // inodes below it count as known, since a former daemon served the mount; set before the first request
 }
 

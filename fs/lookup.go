@@ -29,7 +29,8 @@ func (f *FS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *
 	}
 	view := f.host.View()
 	if a.kind != 0 {
-		return f.lookupAlias(view, parent, base, a, out)
+		_, n := f.findNode(view, parent, base)
+		return f.lookupAlias(h, name, n, a, out)
 	}
 	node, n := f.findNode(view, parent, name)
 	for n != nil && !f.keepUntilOpen(h, n, false) {
@@ -38,7 +39,7 @@ func (f *FS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *
 	}
 	if n == nil {
 		f.staleCalls.noteLookup(h.Pid, inotify.Name{Parent: parent, Name: name}, 0)
-		return f.replyAbsent(view, name, out)
+		return f.replyAbsent(view, parent, name, out)
 	}
 	f.staleCalls.noteLookup(h.Pid, inotify.Name{Parent: parent, Name: name}, n.Ino)
 	f.fillEntry(out, node, n)
@@ -99,12 +100,16 @@ func (f *FS) findNode(view *state.View, parent uint64, name string) (uint64, *st
 }
 
 // replyAbsent answers that a name does not exist, in a way that the kernel caches.
-func (f *FS) replyAbsent(view *state.View, name string, out *fuse.EntryOut) fuse.Status {
+func (f *FS) replyAbsent(view *state.View, parent uint64, name string, out *fuse.EntryOut) fuse.Status {
 	if uint64(len(name)) > view.Limits().NameLen {
 		return fuse.Status(syscall.ENAMETOOLONG)
 	}
 	out.NodeId = 0
-	out.SetEntryTimeout(f.validFor())
+	valid := f.validFor()
+	f.knownDirs.absentNames.add(parent, name, f.host.Now(), valid)
+	if now := f.host.View(); now == view || now.Lookup(parent, name) == nil { // else its change may have come too early for absentNames
+		out.SetEntryTimeout(valid)
+	}
 	return fuse.OK
 }
 
@@ -130,14 +135,17 @@ func (f *FS) fillEntry(out *fuse.EntryOut, node uint64, n *state.Node) {
 	f.fillAttr(&out.Attr, node, n)
 }
 
-// lookupAlias finds or makes the inode of an alias. The kernel caches neither an alias nor its absence.
-func (f *FS) lookupAlias(view *state.View, parent uint64, base string, a alias, out *fuse.EntryOut) fuse.Status {
-	_, n := f.findNode(view, parent, base)
+// lookupAlias finds or makes the inode of an alias of n, which may be nil. The kernel caches neither an alias nor its absence.
+func (f *FS) lookupAlias(h *fuse.InHeader, name string, n *state.Node, a alias, out *fuse.EntryOut) fuse.Status {
 	if n == nil {
 		return fuse.ENOENT
 	}
 	node := aliasNode{alias: a, node: n.Ino | lockBitOf(n)}
-	id := f.aliases.add(aliasBit, node)
+	id, err := f.aliases.add(aliasBit, node, h, name)
+	f.aliases.dropOldNames(f.invalidations)
+	if err != nil {
+		return status(err, forTree)
+	}
 	out.NodeId = id
 	out.Generation = 1
 	f.fillAliasAttr(&out.Attr, id, node, n)

@@ -69,12 +69,13 @@ func Mount(o MountOptions) (*Mounted, error) {
 // newMounted returns a mount without its loop.
 func newMounted(o MountOptions, mount *fusemount.Mount) *Mounted {
 	f := New(o.Options)
+	f.connectLedger()
 	f.dev = unix.Mkdev(0, mount.ConnectionNumber())
 	return &Mounted{fs: f, mount: mount, done: make(chan struct{})}
 }
 
 func (f *FS) loopOptions() conn.Options {
-	return conn.Options{Logger: f.log, ReplaceUser: f.userReplacer()}
+	return conn.Options{Logger: f.log, Memory: f.host.Memory(), ReplaceUser: f.userReplacer()}
 }
 
 // connect connects the file system with the loop, and with the changes of the log.

@@ -4,6 +4,10 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/invalidation"
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -30,36 +34,95 @@ func isControl(node uint64) bool  { return node>>61 == controlBit>>61 }
 func resourceOf(node uint64) uint64 { return node &^ lockBit }
 
 // nodeIDs assigns node ids to nodes that are not in the tree: aliases and control nodes. A node keeps its id for as long as the kernel
-// knows it.
+// knows it. The kernel forgets unused nodes only when the machine lacks memory, so it is made to drop the oldest ones: see dropOldNames.
 type nodeIDs[T comparable] struct {
 	fileOf func(T) uint64 // the file that a node belongs to; nil if byFile is not needed
+	memory *memory.Ledger
 
 	mu     sync.Mutex
 	last   uint64
 	ids    map[T]uint64
 	nodes  map[uint64]*countedNode[T]
 	byFile map[uint64][]uint64 // ids by the result of fileOf
+	names  []nodeName          // of the first LOOKUPs, the oldest first; the kernel may have forgotten some
+}
+
+// nodeName is a name under which the kernel has got a node.
+type nodeName struct {
+	id, parent uint64
+	name       string
 }
 
 // countedNode is a node that the kernel knows.
 type countedNode[T comparable] struct {
 	node    T
-	lookups uint64 // LOOKUPs that the kernel has not forgotten yet
+	lookups uint64        // LOOKUPs that the kernel has not forgotten yet
+	opens   int           // handles
+	charge  memory.Charge // to the user that looked it up first
 }
 
-// add counts a LOOKUP of a node and returns its id, which has the given bit.
-func (t *nodeIDs[T]) add(bit uint64, node T) uint64 {
+// add counts a LOOKUP of a node and returns its id, which has the given bit. It fails if the node is new and the user
+// gets no memory for it.
+func (t *nodeIDs[T]) add(bit uint64, node T, h *fuse.InHeader, name string) (uint64, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.init()
 	id, ok := t.ids[node]
 	if !ok {
+		charge := memory.Charge{UID: h.Uid}
+		if err := t.memory.TrySet(&charge, nodeIDBytes+len(name)); err != nil {
+			return 0, err
+		}
 		t.last++
 		id = bit | t.last
 		t.set(id, node)
+		t.nodes[id].charge = charge
+		if name != controlName { // the daemon's own calls use it
+			t.names = append(t.names, nodeName{id, h.NodeId, name})
+		}
 	}
 	t.nodes[id].lookups++
-	return id
+	return id, nil
+}
+
+// countOpen counts a handle of a node that is opened (1) or closed (-1).
+func (t *nodeIDs[T]) countOpen(id uint64, by int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if n := t.nodes[id]; n != nil {
+		n.opens += by
+	}
+}
+
+const (
+	// maxKeptNames is how many names of one table the kernel may keep without using them. Under a low
+	// limit of client memory they are fewer, so that they take at most an eighth of a user's.
+	maxKeptNames = 1 << 16
+	// dropsPerLookup is how many old names a LOOKUP looks at.
+	dropsPerLookup = 4
+	// shortQueue is the number of queued invalidations from which on no name is dropped, so that
+	// those that a grant waits for are not delayed.
+	shortQueue = 16
+)
+
+// dropOldNames follows each LOOKUP. If there are too many names, it makes the kernel drop some of the
+// oldest, and so forget their nodes. The name of a handle stays, since programs find it in /proc.
+func (t *nodeIDs[T]) dropOldNames(q *invalidation.Queue) {
+	kept := min(maxKeptNames, int(t.memory.Limit().PerUser/nodeIDBytes/8))
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i := 0; i < dropsPerLookup && len(t.names) > kept && q != nil; i++ {
+		switch old, n := t.names[0], t.nodes[t.names[0].id]; {
+		case n == nil:
+		case n.opens > 0:
+			t.names = append(t.names, old)
+		case q.Len() >= shortQueue:
+			return
+		default:
+			q.Entry(0, old.parent, old.name, 0)
+		}
+		t.names = t.names[1:]
+	}
 }
 
 // init makes the maps. The caller holds mu.
@@ -133,6 +196,7 @@ func (t *nodeIDs[T]) forget(id, lookups uint64) {
 	if n.lookups -= min(lookups, n.lookups); n.lookups > 0 {
 		return
 	}
+	t.memory.Set(&n.charge, 0)
 	delete(t.nodes, id)
 	delete(t.ids, n.node)
 	if t.fileOf == nil {

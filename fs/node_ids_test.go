@@ -1,11 +1,25 @@
 package fs
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/quota"
+)
 
 func TestNodeIDsAreForgotten(t *testing.T) {
-	var table nodeIDs[controlNode]
-	a := table.add(controlBit, statusFile{})
-	if again := table.add(controlBit, statusFile{}); again != a {
+	table := nodeIDs[controlNode]{memory: memory.NewLedger(quota.Limit{Total: nodeIDBytes})}
+	add := func() uint64 {
+		id, err := table.add(controlBit, statusFile{}, &fuse.InHeader{}, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return id
+	}
+	a := add()
+	if again := add(); again != a {
 		t.Fatalf("the same node has ids %#x and %#x", a, again)
 	}
 	table.forget(a, 1)
@@ -16,7 +30,7 @@ func TestNodeIDsAreForgotten(t *testing.T) {
 	if _, ok := table.get(a); ok || len(table.ids) != 0 {
 		t.Fatal("not forgotten")
 	}
-	if b := table.add(controlBit, statusFile{}); b == a {
+	if b := add(); b == a {
 		t.Fatalf("id %#x was given out again", a)
 	}
 	table.forget(1<<61|99, 5) // unknown: nothing happens

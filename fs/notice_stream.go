@@ -33,7 +33,7 @@ func (f *FS) subscribe(c *lockd.Call, ino uint64, flags uint32) *noticeStream {
 
 // filter returns the filter of the stream's subscription.
 func (s *noticeStream) filter() lockd.Filter {
-	return lockd.Filter{Ino: s.ino, IsVisible: visibility{s.fs, s.reader}.canSearch, Wake: func() {
+	return lockd.Filter{Ino: s.ino, UID: s.reader.uid, IsVisible: visibility{s.fs, s.reader}.canSearch, Wake: func() {
 		if s.fs.loop != nil {
 			s.waiters.Wake(s.fs.loop)
 		}

@@ -2,9 +2,11 @@ package fs
 
 import (
 	"slices"
+	"unsafe"
 
 	"github.com/lockfs/lockfs/fs/conn"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -13,6 +15,7 @@ import (
 type notices struct {
 	queue   []lockd.Notice
 	dropped uint64 // notices dropped since the last one was taken
+	charge  memory.Charge
 
 	blocking bool  // view dlmfs: there was a blocking notice, and the lock may still block a request
 	failed   error // the error of an asynchronous request, after which the handle has no lock
@@ -25,11 +28,30 @@ const maxNotices = 64
 
 func (n *notices) add(notice lockd.Notice) {
 	if len(n.queue) == maxNotices {
-		copy(n.queue, n.queue[1:])
-		n.queue = n.queue[:maxNotices-1]
+		n.queue = slices.Delete(n.queue, 0, 1)
 		n.dropped++
 	}
 	n.queue = append(n.queue, notice)
+}
+
+// size returns the memory of the queue.
+func (n *notices) size() int {
+	bytes := (cap(n.queue) - len(n.queue)) * int(unsafe.Sizeof(lockd.Notice{}))
+	for i := range n.queue {
+		bytes += n.queue[i].Size()
+	}
+	return bytes
+}
+
+// settleNotices charges the user for the notices. If it gets no memory, only the newest one stays.
+// The caller holds noticesMu.
+func (h *handle) settleNotices() {
+	ledger, n := h.fs.host.Memory(), h.notices
+	if ledger.TrySet(&n.charge, n.size()) != nil {
+		last := len(n.queue) - 1
+		n.queue, n.dropped = []lockd.Notice{n.queue[last]}, n.dropped+uint64(last)
+		ledger.Set(&n.charge, n.size())
+	}
 }
 
 // takenNotice is a notice with what ioctl(2) tells about the others.
@@ -58,7 +80,7 @@ func (n *notices) take() (t takenNotice, ok bool) {
 // ensureNotices returns the handle's notices, to change them. The caller holds noticesMu.
 func (h *handle) ensureNotices() *notices {
 	if h.notices == nil {
-		h.notices = new(notices)
+		h.notices = &notices{charge: memory.Charge{UID: h.lock.OpenerUID}}
 	}
 	return h.notices
 }
@@ -71,6 +93,10 @@ func (h *handle) Notice(n lockd.Notice) {
 		h.noteGrant()
 	}
 	h.noticesMu.Lock()
+	if h.isClosed {
+		h.noticesMu.Unlock()
+		return
+	}
 	h.ensureNotices()
 	switch n.Kind {
 	case lockd.NoticeFailed:
@@ -85,6 +111,7 @@ func (h *handle) Notice(n lockd.Notice) {
 	default:
 		h.notices.add(n)
 	}
+	h.settleNotices()
 	h.noticesMu.Unlock()
 	h.wakePollers()
 }
@@ -104,6 +131,7 @@ func (h *handle) dropBlockingNotices() {
 	h.notices.queue = slices.DeleteFunc(h.notices.queue, func(n lockd.Notice) bool {
 		return n.Kind == lockd.NoticeBlocking && (mode == queue.None || n.Mode != mode)
 	})
+	h.settleNotices()
 }
 
 // takeNotice removes the oldest notice of the handle. ok is false if there is none.
@@ -113,5 +141,6 @@ func (h *handle) takeNotice() (t takenNotice, ok bool) {
 	if h.notices == nil {
 		return takenNotice{}, false
 	}
+	defer h.settleNotices()
 	return h.notices.take()
 }

@@ -48,6 +48,9 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 		o.mode = f.rules.openModes[access]
 		o.proven = [...]rights{mayRead, mayWrite, mayAll}[access]
 	}
+	if err := f.host.Memory().Check(in.Uid, fileBytes); err != nil {
+		return status(err, forLock)
+	}
 	if st := f.countOpen(cancel, in, o.ino); st != fuse.OK {
 		return st
 	}
@@ -71,7 +74,7 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 	if in.Flags&syscall.O_TRUNC != 0 && f.rules.truncate == truncateAtOnce && n != nil && n.Generation > 0 {
 		h.refreshSize() // after the reply the kernel sets the size to 0, even if other processes have appended since
 	}
-	out.Fh = f.handles.add(h)
+	out.Fh = f.handles.add(h, in.Uid)
 	out.OpenFlags = f.openFlags(o.ino)
 	return fuse.OK
 }
@@ -80,7 +83,7 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 // removal reads the count after it has begun: so one of the two always notices the other.
 func (f *FS) countOpen(cancel <-chan struct{}, in *fuse.OpenIn, ino uint64) fuse.Status {
 	for {
-		f.openNodes.add(ino)
+		f.openNodes.add(ino, in.Uid)
 		done := f.hostMounts.closing.doneOf(ino)
 		if done == nil {
 			return fuse.OK

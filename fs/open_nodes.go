@@ -5,17 +5,32 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // openNodes counts the descriptors of each node. It also keeps removed nodes as they were while they are open here: a program that reads a
 // file, with read(2) or through a mapping, must not fail because another file was moved in its place, on whatever host. It keeps other
 // removed nodes for a moment, because a program may have looked the name up before the removal and open the file after it.
+//
+// The first opener of a removed node is charged for it. If that user gets no memory, the node is not kept, and reads fail with ESTALE.
 type openNodes struct {
+	memory *memory.Ledger
+
 	mu      sync.Mutex
-	counts  map[uint64]int       // descriptors, by inode
-	removed map[uint64]endedNode // removed nodes that are open
-	recent  recentNodes          // removed nodes that are not
+	counts  map[uint64]openCount   // by inode
+	removed map[uint64]removedNode // removed nodes that are open
+	recent  recentNodes            // removed nodes that are not
+}
+
+type openCount struct {
+	descriptors int32
+	uid         uint32 // of the first opener
+}
+
+type removedNode struct {
+	endedNode
+	charge memory.Charge
 }
 
 // endedNode is a node as it was when it ended in the state.
@@ -25,27 +40,34 @@ type endedNode struct {
 }
 
 // add counts one more descriptor.
-func (o *openNodes) add(ino uint64) {
+func (o *openNodes) add(ino uint64, uid uint32) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.counts == nil {
-		o.counts = make(map[uint64]int)
+		o.counts = make(map[uint64]openCount)
 	}
-	o.counts[ino]++
+	c, isOpen := o.counts[ino]
+	if !isOpen {
+		c.uid = uid
+	}
+	c.descriptors++
+	o.counts[ino] = c
 }
 
 // remove counts one descriptor less, and reports whether it was the last one.
 func (o *openNodes) remove(ino uint64) (last bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.counts[ino]--
-	if o.counts[ino] > 0 {
+	if c := o.counts[ino]; c.descriptors > 1 {
+		c.descriptors--
+		o.counts[ino] = c
 		return false
 	}
 	delete(o.counts, ino)
 	if e, ok := o.removed[ino]; ok {
 		delete(o.removed, ino)
-		o.recent.add(e)
+		o.memory.Set(&e.charge, 0)
+		o.recent.add(e.endedNode)
 	}
 	return true
 }
@@ -53,7 +75,7 @@ func (o *openNodes) remove(ino uint64) (last bool) {
 func (o *openNodes) isOpen(ino uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.counts[ino] > 0
+	return o.counts[ino].descriptors > 0
 }
 
 // noteEnd keeps a node that has ended. It is nil if the host never had it.
@@ -62,7 +84,7 @@ func (o *openNodes) noteEnd(e endedNode) {
 	defer o.mu.Unlock()
 	switch {
 	case e.node == nil:
-	case o.counts[e.node.Ino] == 0:
+	case o.counts[e.node.Ino].descriptors == 0:
 		o.recent.add(e)
 	default:
 		o.keepRemoved(e)
@@ -72,9 +94,13 @@ func (o *openNodes) noteEnd(e endedNode) {
 // keepRemoved keeps a removed node for as long as it is open. The caller holds mu.
 func (o *openNodes) keepRemoved(e endedNode) {
 	if o.removed == nil {
-		o.removed = make(map[uint64]endedNode)
+		o.removed = make(map[uint64]removedNode)
 	}
-	o.removed[e.node.Ino] = e
+	charge := o.removed[e.node.Ino].charge
+	charge.UID = o.counts[e.node.Ino].uid
+	if o.memory.TrySet(&charge, int(e.node.Size())) == nil {
+		o.removed[e.node.Ino] = removedNode{e, charge}
+	}
 }
 
 // removedNode returns a removed node that is open here, or nil.
@@ -84,7 +110,7 @@ func (o *openNodes) removedNode(ino uint64) *state.Node { return o.endedNode(ino
 func (o *openNodes) endedNode(ino uint64) endedNode {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.removed[ino]
+	return o.removed[ino].endedNode
 }
 
 // removedOrRecent returns a removed node that is open here or was removed a moment ago, or nil. If it is open now, it is kept from here on.
@@ -95,7 +121,7 @@ func (o *openNodes) removedOrRecent(ino uint64) *state.Node {
 		return e.node
 	}
 	e := o.recent.get(ino)
-	if e.node != nil && o.counts[ino] > 0 {
+	if e.node != nil && o.counts[ino].descriptors > 0 {
 		o.keepRemoved(e)
 	}
 	return e.node
@@ -111,7 +137,7 @@ func (o *openNodes) truncate(ino uint64) syscall.Errno {
 	}
 	empty := *e.node
 	empty.SetContents(state.Contents{Generation: empty.Generation, Xattrs: empty.Xattrs})
-	o.removed[ino] = endedNode{node: &empty} // not the one that ended
+	o.keepRemoved(endedNode{node: &empty}) // not the one that ended
 	return 0
 }
 

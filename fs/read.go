@@ -13,6 +13,9 @@ type partialRead struct {
 	next  uint64 // offset of the end of the last READ
 }
 
+// finishedValue takes the place of a value that was read to its end, which need not stay in memory.
+var finishedValue = []byte{0}
+
 // Read reads from an open file. For a handle it returns the value with the handle's own writes.
 //
 // Only a READ for read(2) names a lock owner. One for a mapping must not wait for the invalidations, because these may be waiting for the
@@ -88,6 +91,13 @@ func (h *handle) readValue(buf []byte, off uint64) (int, fuse.Status) {
 	h.endPartialRead()
 	if n > 0 && !h.fs.rules.commitsAtOnce {
 		*reading = partialRead{value: v, next: off + uint64(n)}
+		if reading.next == uint64(len(v)) {
+			reading.value = finishedValue
+		}
+		if errno := h.chargeWork(); errno != 0 {
+			h.endPartialRead()
+			return 0, fuse.Status(errno)
+		}
 	}
 	return n, fuse.OK
 }
@@ -96,6 +106,7 @@ func (h *handle) readValue(buf []byte, off uint64) (int, fuse.Status) {
 func (h *handle) endPartialRead() {
 	if h.work != nil {
 		h.work.reading = partialRead{}
+		h.settleWork()
 	}
 }
 

@@ -3,13 +3,18 @@ package fs
 import (
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // dirHandle is an open directory of the tree. A listing from its beginning to its end shows the state at its beginning.
+//
+// A view keeps all values of its time in memory. So after maxViewTime the handle copies the listing
+// and drops the view.
 type dirHandle struct {
 	ino uint64
 
@@ -18,8 +23,14 @@ type dirHandle struct {
 	next  uint64 // the offset of the entry behind after
 	after string // the last name listed
 
-	former *controlListing // a listing that began in the daemon before; nil: none
+	viewTimer *time.Timer     // calls dropView; nil before the first listing
+	copied    *controlListing // in place of the view, also if the listing began in the daemon before; nil: none
+	charge    memory.Charge   // for copied
+	isDropped bool            // the user got no memory for the copy, so the listing cannot go on
 }
+
+// maxViewTime is how long a listing keeps its view.
+const maxViewTime = time.Second
 
 // firstEntry is the offset of the first entry in the order of names. 0 is ".", 1 is "..".
 const firstEntry = 2
@@ -42,7 +53,7 @@ func isLarge(view *state.View, dir uint64) bool {
 // OpenDir opens a directory. Unless the directory is large, the kernel caches its listing until an entry changes.
 func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if isControl(in.NodeId) {
-		return f.openControlDir(in, out)
+		return f.openControlDir(cancel, in, out)
 	}
 	n := f.node(in.NodeId)
 	if n == nil {
@@ -58,11 +69,10 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 		return st
 	}
 	f.awaitInvalidations(&in.InHeader, cancel)
-	out.Fh = f.handles.add(&dirHandle{ino: n.Ino})
 	if f.validFor() > 0 && !f.rules.hasDomains && !isLarge(f.host.View(), n.Ino) {
 		out.OpenFlags = fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
-	return fuse.OK
+	return f.addFile(in, &dirHandle{ino: n.Ino, charge: memory.Charge{UID: in.Uid}}, out)
 }
 
 // ReadDir lists a directory. It never lists .lockfs and aliases, and .lock only if the tree has such an entry.
@@ -98,6 +108,9 @@ func (f *FS) readEntries(in *fuse.ReadIn, add addEntry) fuse.Status {
 	case *dirHandle:
 		d.mu.Lock()
 		defer d.mu.Unlock()
+		if d.isDropped && in.Offset > 0 {
+			return status(memory.ErrLimit, forTree)
+		}
 		d.list(f, in.Offset, add)
 		return fuse.OK
 	case *controlListing:
@@ -108,14 +121,15 @@ func (f *FS) readEntries(in *fuse.ReadIn, add addEntry) fuse.Status {
 }
 
 func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
-	if offset > 0 && d.former != nil {
-		d.former.readDir(offset, add)
+	if offset > 0 && d.copied != nil {
+		d.copied.readDir(offset, add)
 		return
 	}
-	d.former = nil
 	if offset == 0 || d.view == nil {
-		d.view = f.host.View()
-		d.next, d.after = firstEntry, ""
+		d.endListing(f)
+		view := f.host.View()
+		d.view, d.next, d.after = view, firstEntry, ""
+		d.viewTimer = time.AfterFunc(maxViewTime, func() { d.dropView(f, view) })
 	}
 	dir := d.view.Node(d.ino)
 	if dir == nil {
@@ -153,8 +167,8 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 // name. The caller holds mu.
 func (d *dirHandle) entries(f *FS) (list []fuse.DirEntry) {
 	switch {
-	case d.former != nil:
-		return d.former.entries
+	case d.copied != nil:
+		return d.copied.entries
 	case d.view == nil:
 		return nil
 	}
@@ -165,6 +179,55 @@ func (d *dirHandle) entries(f *FS) (list []fuse.DirEntry) {
 		return true
 	})
 	return list
+}
+
+// dropView replaces the view of a listing by a copy of the entries. It holds no mutex meanwhile, since
+// a READDIR would wait for it with the reading role.
+func (d *dirHandle) dropView(f *FS, view *state.View) {
+	d.mu.Lock()
+	charge := memory.Charge{UID: d.charge.UID}
+	d.mu.Unlock()
+	var copied *controlListing
+	if chargeListing(f.host.Memory(), &charge, view, d.ino) == nil {
+		copied = &controlListing{(&dirHandle{ino: d.ino, view: view}).entries(f)}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.view == view {
+		d.view, d.copied, d.isDropped = nil, copied, copied == nil
+		if copied != nil {
+			d.charge = charge
+			return
+		}
+	}
+	f.host.Memory().Set(&charge, 0)
+}
+
+// chargeListing sets a charge to the size of a directory's listing. It stops at the user's limit.
+func chargeListing(ledger *memory.Ledger, charge *memory.Charge, view *state.View, dir uint64) error {
+	bytes := 0
+	for n := range view.ReadDir(dir, "") {
+		bytes += entryBytes(n.Name)
+		if err := ledger.TrySet(charge, bytes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// endListing drops what the handle keeps of a listing. The caller holds mu.
+func (d *dirHandle) endListing(f *FS) {
+	if d.viewTimer != nil {
+		d.viewTimer.Stop()
+	}
+	d.view, d.copied, d.isDropped = nil, nil, false
+	f.host.Memory().Set(&d.charge, 0)
+}
+
+func (d *dirHandle) close(f *FS) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.endListing(f)
 }
 
 // seek moves to the entry at an offset. If the program reads on in order, the handle is there already.

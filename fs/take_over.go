@@ -10,6 +10,7 @@ import (
 	"github.com/lockfs/lockfs/fs/fusemount"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -96,6 +97,7 @@ func (h *handle) isNoticedBlocking() bool {
 func (f *FS) importState(h Handover) {
 	f.hostMounts.previous = f.host.View()
 	f.knownDirs.formerEnd = f.host.View().NextIno()
+	f.knownDirs.absentNames.formerEnd = f.host.Now() + maxValid + absentMargin
 	f.stagedCount.Store(h.LastStaged)
 	for _, a := range h.Aliases {
 		node := aliasNode{alias{kind: aliasKind(a.Kind), mode: a.Mode, wait: a.Wait, flags: a.Flags}, a.Node}
@@ -119,9 +121,9 @@ func (f *FS) importState(h Handover) {
 	for _, x := range h.DlmfsNames {
 		f.hostMounts.dlmfsNames.restore(x)
 	}
-	files := make(map[uint64]openFile, len(h.Files))
+	files := make(map[uint64]handleSlot, len(h.Files))
 	for _, x := range h.Files {
-		files[x.ID] = f.importFile(x)
+		files[x.ID] = handleSlot{uid: x.UID, file: f.importFile(x)}
 	}
 	f.handles.restore(h.FileUses, files)
 	for _, x := range h.Removed {
@@ -148,11 +150,11 @@ func (f *FS) inoOf(node uint64) uint64 {
 func (f *FS) importFile(x FileHandover) openFile {
 	switch {
 	case x.Handle != nil:
-		return f.importHandle(x.Handle)
+		return f.importHandle(x.Handle, x.UID)
 	case x.Dir != nil && x.Dir.Ino == 0:
 		return &controlListing{x.Dir.Entries}
 	case x.Dir != nil:
-		return importDir(x.Dir)
+		return f.importDir(x.Dir, x.UID)
 	case x.Text != nil:
 		return &textFile{x.Text.Text}
 	case x.Stream != nil:
@@ -165,15 +167,17 @@ func (f *FS) importFile(x FileHandover) openFile {
 	return &textFile{} // of a kind that this version does not know
 }
 
-func (f *FS) importHandle(x *HandleHandover) *handle {
+func (f *FS) importHandle(x *HandleHandover, uid uint32) *handle {
 	h := &handle{fs: f, ino: x.Ino, isSync: x.Flags&syscall.O_SYNC != 0, rights: rights(x.Rights), holder: x.Holder, ownMode: x.OwnMode}
 	h.describeLock(x.Node, x.Thread, x.Opened)
-	f.openNodes.add(x.Ino)
+	h.lock.OpenerUID = uid
+	f.openNodes.add(x.Ino, uid)
 	if len(x.Pieces) == 0 && len(x.NewValue) > 0 {
 		x.Pieces = partialValues{{Bytes: x.NewValue}}
 	}
 	if x.Batch != nil {
-		h.work = &handleWork{batch: importBatch(x.Batch), pieces: x.Pieces, rangeOwners: x.RangeOwners}
+		w := h.ensureWork()
+		w.batch, w.pieces, w.rangeOwners = importBatch(x.Batch), x.Pieces, x.RangeOwners
 		if h.work.state() != batchNone {
 			f.writingHandles.add(h)
 		}
@@ -181,12 +185,15 @@ func (f *FS) importHandle(x *HandleHandover) *handle {
 	if x.Reading != nil {
 		h.ensureWork().reading = partialRead{value: x.Reading, next: x.ReadTo}
 	}
+	h.settleWork()
 	if len(x.Notices) > 0 || x.Blocking || x.FailedErrno != 0 || x.PollKey != 0 {
-		h.notices = &notices{dropped: x.DroppedNotices, blocking: x.Blocking}
+		h.ensureNotices()
+		h.notices.dropped, h.notices.blocking = x.DroppedNotices, x.Blocking
 		h.notices.pollWaiters.NotePoll(x.PollKey, conn.PollScheduleNotify)
 		for _, n := range x.Notices {
 			h.notices.queue = append(h.notices.queue, n.Import())
 		}
+		h.settleNotices()
 		if x.FailedErrno != 0 {
 			h.notices.failed = syscall.Errno(x.FailedErrno)
 		}
@@ -209,10 +216,11 @@ func importBatch(x *BatchHandover) batch {
 	return b
 }
 
-func importDir(x *DirHandover) *dirHandle {
-	d := &dirHandle{ino: x.Ino}
+func (f *FS) importDir(x *DirHandover, uid uint32) *dirHandle {
+	d := &dirHandle{ino: x.Ino, charge: memory.Charge{UID: uid}}
 	if x.Entries != nil {
-		d.former = &controlListing{x.Entries}
+		d.copied = &controlListing{x.Entries}
+		f.host.Memory().Set(&d.charge, d.copied.size())
 	}
 	return d
 }
@@ -233,7 +241,7 @@ func (f *FS) importCommand(x *CommandHandover) *commandStream {
 	s.line = x.Line
 	s.waiters.NotePoll(x.PollKey, conn.PollScheduleNotify)
 	if x.HasAnswer {
-		s.command = &runningCommand{done: make(chan struct{}), answer: x.Answer}
+		s.command = &runningCommand{done: make(chan struct{}), answer: s.chargeAnswer(x.Answer)}
 		close(s.command.done)
 	}
 	return s

@@ -27,10 +27,9 @@ type writableVirtualFile interface {
 func showVirtualSize(a *fuse.Attr) { a.Size, a.Blocks = blockSize, blockSize/512 }
 
 // replyVirtual answers an OPEN with a virtual file.
-func (f *FS) replyVirtual(file virtualFile, out *fuse.OpenOut) fuse.Status {
-	out.Fh = f.handles.add(file)
+func (f *FS) replyVirtual(in *fuse.OpenIn, file virtualFile, out *fuse.OpenOut) fuse.Status {
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO
-	return fuse.OK
+	return f.addFile(in, file, out)
 }
 
 // textFile is a virtualFile whose text was made at the OPEN.

@@ -62,10 +62,10 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 	b.begin(n.Value, n.Generation)
 	b.addWriter(in.LockOwner, in.WriteFlags&fuse.WRITE_LOCKOWNER != 0)
 	errno := b.write(data, off, atEnd, limit)
-	if errno == 0 && h.fs.host.CheckSpace(len(b.data)-len(n.Value)) != nil {
-		errno = b.fail(syscall.ENOSPC) // at once, because shells ignore an error of the close
+	if err := h.fs.host.CheckSpace(n, len(b.data)); errno == 0 && err != nil {
+		errno = b.fail(commitErrno(err)) // at once, because shells ignore an error of the close
 	}
-	if errno != 0 {
+	if errno = h.chargeBatch(errno); errno != 0 {
 		h.refreshSize()
 		return 0, fuse.Status(errno)
 	}
@@ -143,7 +143,7 @@ func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status 
 	b := &h.ensureWork().batch
 	b.begin(n.Value, n.Generation)
 	b.addWriter(in.LockOwner, in.Valid&fuse.FATTR_LOCKOWNER != 0)
-	return fuse.Status(b.resize(in.Size, h.writeLimit()))
+	return fuse.Status(h.chargeBatch(b.resize(in.Size, h.writeLimit())))
 }
 
 // resizeOwner returns the owner of byte-range locks that an ftruncate(2) names, 0 if it names none.

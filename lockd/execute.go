@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/propose"
 	"github.com/lockfs/lockfs/lockd/quota"
+	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
@@ -31,6 +32,7 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 	if cmd.TimeUnixNs == 0 {
 		cmd.TimeUnixNs = p.wall().UnixNano()
 	}
+	p.addLimits(cmd)
 	var timeout <-chan time.Time
 	if limits.timeout > 0 {
 		timer := time.NewTimer(limits.timeout)
@@ -140,14 +142,13 @@ func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
 	return h.proposer.execute(c, cmd, &pendingCommand{}, waitLimits{timeout: h.cfg.OpTimeout})
 }
 
-// CheckSpace returns ErrNoSpace if a value cannot grow by this number of bytes now. So a write can be refused that would otherwise fail at
-// its commit, where many programs do not check.
-func (h *Host) CheckSpace(bytes int) error {
-	v := h.View()
-	if _, used := v.Counts(); bytes > 0 && used+uint64(bytes) > v.Limits().Bytes || h.cfg.Log.Room() != nil {
+// CheckSpace returns an error if a node cannot get a value of this size now. So a write can be refused that would otherwise fail at its
+// commit, where many programs do not check.
+func (h *Host) CheckSpace(n *state.Node, size int) error {
+	if h.cfg.Log.Room() != nil {
 		return ErrNoSpace
 	}
-	return nil
+	return h.View().CheckRoom(n.UID, 0, size-len(n.Value)).Err()
 }
 
 // Barrier waits until this host has applied everything that was committed before the call. A read from View after it is linearizable. The

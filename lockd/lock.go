@@ -19,8 +19,8 @@ type Lock struct {
 	File     process.File  // the inode as the kernel shows it, to find the processes that have the descriptor
 	Opened   time.Duration // when the descriptor was opened, by Host.Now; 0: not known
 	Opener   uint32        // the thread that opened it; it stands for a requester that has ended, as flock(1) soon does; 0: not known
-	// OutlivesName says that the lock goes on if a posix Remove or Rename removes its file. Otherwise it forbids the removal.
-	OutlivesName bool
+	// OpenerUID is the user that opened it.
+	OpenerUID uint32
 
 	t     table.Lock
 	token atomic.Uint64
@@ -38,6 +38,10 @@ type Lock struct {
 	unreported   bool // in that list
 	selfDeadlock bool // a goroutine looks after its wait, see self_deadlock.go
 	async        bool // the Listener gets a notice of the grant
+
+	// OutlivesName says that the lock goes on if a posix Remove or Rename removes its file. Otherwise it forbids the removal.
+	// It stands here so that no bytes are wasted.
+	OutlivesName bool
 }
 
 // extra holds the fields that few locks need. It goes with the lock's release.

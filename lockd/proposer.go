@@ -136,12 +136,29 @@ func (p *proposer) queueInternal(cmd *statepb.Command) {
 	p.flushNotices()
 	x := &pendingCommand{Internal: true}
 	if cmd.GetAcquire() != nil || cmd.GetPersist() != nil || cmd.GetAdopt() != nil {
+		p.addLimits(cmd)
 		x.Unencoded = cmd // it gets the name of a process
 	} else {
 		x.Body = propose.EncodeCommand(cmd)
 	}
 	p.queue.Add(x)
 	cmd.Session, cmd.Seq = p.queue.Session(), x.Seq
+}
+
+// addLimits puts this host's limits of locks into a command for a lock that the state counts.
+func (p *proposer) addLimits(cmd *statepb.Command) {
+	if !p.View().HasUserLimits() {
+		return
+	}
+	userLimit := uint64(p.cfg.Limits.UserLocks)
+	switch op := cmd.Op.(type) {
+	case *statepb.Command_Persist:
+		op.Persist.Limit, op.Persist.UserLimit = uint64(p.cfg.Limits.Locks), userLimit
+	case *statepb.Command_RangeLock:
+		op.RangeLock.UserLimit = userLimit
+	case *statepb.Command_RangeUnlock:
+		op.RangeUnlock.UserLimit = userLimit
+	}
 }
 
 // queueControl queues a command that opens or ends a session, or that is of a former session.

@@ -116,6 +116,13 @@ func (q *Queue) Entry(index, parent uint64, name string, flags uint32) {
 	q.add(&Invalidation{subject: subject{Kind: Entry, Ino: parent, Name: name}, index: index, Flags: flags})
 }
 
+// Len returns the number of invalidations whose write has not begun.
+func (q *Queue) Len() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.queue) + len(q.unwritten)
+}
+
 // IsWritten reports whether every invalidation up to index has been written. It costs one atomic load.
 func (q *Queue) IsWritten(index uint64) bool {
 	return q.lowestUnwritten.Load() > index

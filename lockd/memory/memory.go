@@ -37,6 +37,16 @@ func NewLedger(limit quota.Limit) *Ledger { return &Ledger{limit: limit} }
 // Limit returns the limit in bytes.
 func (l *Ledger) Limit() quota.Limit { return l.limit }
 
+// Check returns ErrLimit if a user gets no more bytes. It counts nothing.
+func (l *Ledger) Check(uid uint32, bytes int) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.bytes.Check(l.limit, uid, bytes) != nil {
+		return ErrLimit
+	}
+	return nil
+}
+
 // Take counts more bytes for a user, or returns ErrLimit and counts nothing. A negative number is
 // never refused.
 func (l *Ledger) Take(uid uint32, bytes int) error {

@@ -44,19 +44,14 @@ func (l Limit) Check(uid uint32, used Use, more uint64) error {
 		return nil
 	case uid != Root && l.PerUser != 0 && used.ByUser+more > l.PerUser:
 		return ErrUserLimit
-	case used.Total+more > l.TotalFor(uid):
+	case used.Total+more > l.Total, uid != Root && used.Total+more > l.Total-l.Reserve():
 		return ErrFull
 	}
 	return nil
 }
 
-// TotalFor returns the total use at which a user gets no more.
-func (l Limit) TotalFor(uid uint32) uint64 {
-	if uid == Root {
-		return l.Total
-	}
-	return l.Total - l.Total/reserveDivisor
-}
+// Reserve returns the part of the total that only root may use.
+func (l Limit) Reserve() uint64 { return l.Total / reserveDivisor }
 
 // Counter counts one thing by user. The zero value has counted nothing.
 type Counter struct {

@@ -77,8 +77,12 @@ func (s *State) setXattr(op *statepb.SetXattr, done *Change) {
 		xs = slices.Insert(xs, i, x)
 	}
 	before, after := xattrsSize(n.Xattrs), xattrsSize(xs)
-	if after > s.cur.limits.XattrsLen && after > before || s.exceedsByteLimit(before, after) {
+	if after > s.cur.limits.XattrsLen && after > before {
 		done.Code = NoSpace
+		return
+	}
+	changed := Node{Contents: &Contents{Value: n.Value, Xattrs: xs}}
+	if done.Code = s.cur.CheckRoom(n.UID, 0, s.cur.countedBytes(&changed)-s.cur.countedBytes(n)); done.Code != OK {
 		return
 	}
 	s.storeXattrs(n, name, xs, done)
@@ -114,10 +118,4 @@ func (s *State) storeXattrs(old *Node, name string, xs []Attribute, done *Change
 	s.setNode(&n)
 	done.Ino = n.Ino
 	s.emit(Change{Kind: XattrChanged, Ino: n.Ino, Name: name, Session: done.Session})
-}
-
-// exceedsByteLimit reports whether replacing `before` bytes by `after` bytes would exceed the limit for all values and attributes.
-// Fewer or equally many bytes never do.
-func (s *State) exceedsByteLimit(before, after uint64) bool {
-	return after > before && s.cur.bytes-before+after > s.cur.limits.Bytes
 }

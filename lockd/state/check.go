@@ -15,7 +15,7 @@ func (s *State) Check() error {
 	if err := s.cur.check(); err != nil {
 		return err
 	}
-	return cmp.Or(s.checkReportIndex(), s.checkPersistentModes(), s.checkSessionIndex(), s.checkRangeIndex(), s.checkEndProgress())
+	return cmp.Or(s.checkReportIndex(), s.checkPersistentModes(), s.cur.checkUsage(), s.checkSessionIndex(), s.checkRangeIndex(), s.checkEndProgress())
 }
 
 // Check returns an error for a broken invariant, see [State.Check].

@@ -28,6 +28,7 @@ const (
 	Loop             // a directory cannot move below itself
 	TooMany          // the limit of sessions, or of the locks and waits of one session, is reached
 	Deadlock         // the request would close a cycle of byte-range waits, or persistent locks would exclude each other
+	OverQuota        // the owner of the file has reached its own limit of nodes or bytes
 	numCodes
 )
 
@@ -36,7 +37,7 @@ var codeNames = [numCodes]string{
 	NotDir: "not a directory", IsDir: "is a directory", Busy: "busy", Recalling: "recalling", NoSpace: "no space",
 	TooBig: "too big", Stale: "stale", NotHolder: "not the holder", NoSession: "session ended", Invalid: "invalid",
 	NameTooLong: "name too long", TooDeep: "path too deep", NoAttr: "no such attribute", Reserved: "reserved name",
-	Loop: "directory into itself", TooMany: "too many", Deadlock: "deadlock",
+	Loop: "directory into itself", TooMany: "too many", Deadlock: "deadlock", OverQuota: "over quota",
 }
 
 // String returns the code in words.

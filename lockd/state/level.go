@@ -38,8 +38,21 @@ func (v *View) HasUpdates() bool { return v.level >= 3 }
 // HasReaderLocksXattr reports whether a node can have the attribute XattrReaderLocks.
 func (v *View) HasReaderLocksXattr() bool { return v.level >= 4 }
 
+// HasUserLimits reports whether root keeps a reserve of each limit, and other users can have limits of their own: see Usage.
+func (v *View) HasUserLimits() bool { return v.level >= 4 }
+
+// carriesUserLimit reports whether a command has a field that only a state with HasUserLimits knows.
+func carriesUserLimit(c *statepb.Command) bool {
+	limits, persist := c.GetSetLimits(), c.GetPersist()
+	return limits.GetUserNodes()|limits.GetUserBytes()|persist.GetLimit()|persist.GetUserLimit()|
+		c.GetRangeLock().GetUserLimit()|c.GetRangeUnlock().GetUserLimit() != 0
+}
+
 // levelOf returns the lowest format level of an entry that may contain the command.
 func levelOf(c *statepb.Command) uint32 {
+	if carriesUserLimit(c) {
+		return 4
+	}
 	switch op := c.Op.(type) {
 	case *statepb.Command_Keep, *statepb.Command_SetRemovable:
 		return 2

@@ -1,6 +1,10 @@
 package state
 
-import "github.com/lockfs/lockfs/lockd/state/statepb"
+import (
+	"math"
+
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
 
 // Limits are the limits of the cluster. They are part of the state, so they are the same on every host. A SetLimits command changes
 // them; existing data that exceeds a new limit stays.
@@ -15,7 +19,12 @@ type Limits struct {
 	Sessions  uint64
 	Ranges    uint64 // byte-range locks and waits of one session; a new lock needs room for two, because it may split another one
 	HostLocks uint64 // host locks of one session, including those for which it only waits
+	UserNodes uint64 // Nodes for each user but root; 0: no limit of its own
+	UserBytes uint64 // Bytes for each user but root; 0: no limit of its own
 }
+
+// NoUserLimit removes UserNodes or UserBytes. In a SetLimits command 0 means no change.
+const NoUserLimit uint64 = math.MaxUint64
 
 // DefaultLimits are the limits of a new cluster. The limit of sessions rises with the format level (see [View.HasRelays]).
 func DefaultLimits() Limits {
@@ -51,6 +60,9 @@ func (l Limits) merge(op *statepb.SetLimits) (Limits, bool) {
 	set(&l.Sessions, op.Sessions)
 	set(&l.Ranges, op.Ranges)
 	set(&l.HostLocks, op.HostLocks)
+	set(&l.UserNodes, op.UserNodes)
+	set(&l.UserBytes, op.UserBytes)
+	l.UserNodes, l.UserBytes = l.UserNodes%NoUserLimit, l.UserBytes%NoUserLimit
 	return l, l.NameLen <= maxNameLen && l.Depth <= maxDepth && l.ValueLen <= maxValueLen && l.XattrLen <= maxXattrLen &&
 		l.XattrsLen <= maxXattrLen && l.Sessions <= maxSessions
 }
@@ -59,7 +71,7 @@ func (l Limits) merge(op *statepb.SetLimits) (Limits, bool) {
 func (l Limits) toProto() *statepb.SetLimits {
 	return &statepb.SetLimits{
 		NameLen: l.NameLen, Depth: l.Depth, ValueLen: l.ValueLen, Nodes: l.Nodes, Bytes: l.Bytes, XattrLen: l.XattrLen,
-		XattrsLen: l.XattrsLen, Sessions: l.Sessions, Ranges: l.Ranges, HostLocks: l.HostLocks,
+		XattrsLen: l.XattrsLen, Sessions: l.Sessions, Ranges: l.Ranges, HostLocks: l.HostLocks, UserNodes: l.UserNodes, UserBytes: l.UserBytes,
 	}
 }
 

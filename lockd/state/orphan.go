@@ -158,8 +158,9 @@ func (s *State) makeAgain(ino uint64, f *statepb.EndedFile, session uint64) Code
 		return Invalid
 	case f.Index < s.cur.lastEndLike(ino):
 		return Stale
-	case uint64(s.cur.nodes.Len()) >= s.cur.limits.Nodes || s.exceedsByteLimit(0, n.size()):
-		return NoSpace
+	}
+	if code := s.cur.CheckRoom(n.UID, 1, s.cur.countedBytes(n)); code != OK {
+		return code
 	}
 	n.advanceCtime(s.commandTime)
 	s.setNode(n)

@@ -60,6 +60,7 @@ func (x rangeIndex) addWait(ino uint64, r *Range, by int) {
 // countRangeLock counts a byte-range lock that begins (1) or ends (-1).
 func (s *State) countRangeLock(ino uint64, r *Range, by int) {
 	s.rangeIndex.addLock(r, by)
+	s.cur.addUsage(r.UID, Usage{Ranges: 1}, by)
 	s.addRangeCount(r.Session, ino, by)
 }
 
@@ -67,6 +68,7 @@ func (s *State) countRangeLock(ino uint64, r *Range, by int) {
 func (s *State) countRangeWait(ino uint64, r *Range, by int) {
 	s.cur.rangeWaits += uint64(by)
 	s.rangeIndex.addWait(ino, r, by)
+	s.cur.addUsage(r.UID, Usage{Ranges: 1}, by)
 	s.addRangeCount(r.Session, ino, by)
 }
 

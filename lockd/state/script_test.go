@@ -36,7 +36,7 @@ import (
 //	- host ID NAME [ADDRESS] [durable]    - unhost ID    - level to=LEVEL
 //
 // `seq=N` replaces the sequence number. PATH may be #INO. The directives `reports`, `suspicions`, `deadlocks`, `tree`, `locks`,
-// `ranges`, `sessions`, `level`, `hosts` and `counts` print the state, and `getlk` asks for a conflicting byte range. `limit steps=N`
+// `ranges`, `sessions`, `level`, `hosts`, `usage` and `counts` print the state, and `getlk` asks for a conflicting byte range. `limit steps=N`
 // sets the steps of an entry. After every step the invariants must hold, a replica that was read from the snapshot of the step
 // before must have produced the same changes and digest, and earlier views must be unchanged.
 func TestScripts(t *testing.T) {
@@ -151,6 +151,10 @@ func (r *script) run(t *testing.T, d *datadriven.TestData) string {
 		fmt.Fprintf(&out, "nodes=%d bytes=%d\n", nodes, bytes)
 	case "limit":
 		d.ScanArgs(t, "steps", &r.state.stepsPerEntry)
+	case "usage":
+		for uid, u := range r.state.View().Usages() {
+			fmt.Fprintf(&out, "%d %+v\n", uid, u)
+		}
 	case "rebase":
 		r.state.ResetForRestore()
 		r.replica.ResetForRestore()
@@ -439,6 +443,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 		c.Op = &statepb.Command_SetLimits{SetLimits: &statepb.SetLimits{
 			NameLen: num("name"), Depth: num("depth"), ValueLen: num("value"), Nodes: num("nodes"), Bytes: num("bytes"),
 			XattrLen: num("xattr"), XattrsLen: num("xattrs"), Sessions: num("sessions"), Ranges: num("ranges"), HostLocks: num("locks"),
+			UserNodes: num("usernodes"), UserBytes: num("userbytes"),
 		}}
 		return c
 	}
@@ -557,7 +562,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 	case "lock":
 		start, end := parseSpan(r.t, arg(3))
 		c.Op = &statepb.Command_RangeLock{RangeLock: &statepb.RangeLock{Ino: ino(), Owner: integer(1), Write: arg(2) == "w", Start: start, End: end,
-			Pid: uint32(integer(1)) + 100, Id: num("wait"), Wait: is("wait"), Ofd: is("ofd")}}
+			Pid: uint32(integer(1)) + 100, Id: num("wait"), Wait: is("wait"), Ofd: is("ofd"), Uid: uint32(num("uid")), UserLimit: num("userlimit")}}
 	case "unlock":
 		op := &statepb.RangeUnlock{Ino: ino(), Owner: integer(1), All: arg(2) == "all"}
 		if !op.All {
@@ -592,6 +597,9 @@ func (r *script) parseCommand(line string) *statepb.Command {
 	case "persist", "unpersist", "close", "adopt", "revoke":
 		mode, _ := queue.ParseMode(opt["mode"])
 		c.Op = newCommand(r.parsePersistence(verb, ino(), uint32(num("id")), mode)).Op
+		if op := c.GetPersist(); op != nil {
+			op.Holder.Uid, op.Limit, op.UserLimit = uint32(num("uid")), num("limit"), num("userlimit")
+		}
 	case "update":
 		c.Op = newCommand(r.parseUpdate(ino(), args[1:])).Op
 	case "rcancel":

@@ -65,6 +65,7 @@ func (s *State) buildIndexes() {
 	v := &s.cur
 	s.reportIndex, s.rangeIndex, s.sessionIndex = buildReportIndex(v), buildRangeIndex(v), buildSessionIndex(v)
 	s.persistentModes = countPersistentModes(v)
+	v.buildUsage()
 }
 
 // treeDegree is the degree of the B-trees. After each view, the next change copies the tree nodes on its path, so small ones are
@@ -79,7 +80,7 @@ func (s *State) View() *View {
 	v := new(View)
 	*v = s.cur
 	old := s.lastView
-	v.nodes, v.locks = s.cur.nodes.Copy(), s.cur.locks.Copy()
+	v.nodes, v.usage, v.locks = s.cur.nodes.Copy(), s.cur.usage.Copy(), s.cur.locks.Copy()
 	v.ranges, v.orphans, v.delays = s.cur.ranges.Copy(), s.cur.orphans.Copy(), s.cur.delays.Copy()
 	if old != nil && s.changedParts&partNames == 0 {
 		v.names = old.names
@@ -121,12 +122,14 @@ func (s *State) setNode(n *Node) {
 		}
 	}
 	s.cur.bytes += n.size()
+	s.cur.replaceNodeUsage(old, n)
 	s.changedParts |= partRest
 }
 
 func (s *State) deleteNode(ino uint64) {
 	if old, ok := s.cur.nodes.Delete(ino); ok {
 		s.cur.bytes -= old.size()
+		s.cur.addUsage(old.UID, old.usage(), -1)
 		s.changedParts |= partRest
 		s.setSemaphore(ino, false)
 		if s.cur.ended == nil {

@@ -71,12 +71,11 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 		done.Code, done.Ino = Exists, n.Ino
 		return
 	}
-	switch {
-	case s.cur.depth(op.Parent)+1 > s.cur.limits.Depth:
+	if s.cur.depth(op.Parent)+1 > s.cur.limits.Depth {
 		done.Code = TooDeep
 		return
-	case uint64(s.cur.nodes.Len()) >= s.cur.limits.Nodes:
-		done.Code = NoSpace
+	}
+	if done.Code = s.cur.CheckRoom(op.Uid, 1, 0); done.Code != OK {
 		return
 	}
 	n := &Node{

@@ -1,6 +1,9 @@
 package state
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -32,7 +35,7 @@ func (s *State) checkUpdate(op *statepb.Update, session uint64) Code {
 	if s.cur.HostLock(op.Dir, session) != queue.EX {
 		return NotHolder
 	}
-	var oldBytes, newBytes, newFiles uint64
+	growth := make(map[uint32]Usage) // by owner
 	seen := make(map[string]bool, len(op.Files))
 	for _, f := range op.Files {
 		if seen[string(f.Name)] {
@@ -42,19 +45,25 @@ func (s *State) checkUpdate(op *statepb.Update, session uint64) Code {
 		if code := s.cur.CheckFileUpdate(op.Dir, f); code != OK {
 			return code
 		}
-		switch newBytes += uint64(len(f.Value)); {
+		switch n := s.cur.Node(f.Ino); {
 		case f.Value == nil:
-		case f.Ino == 0:
-			newFiles++
+		case n == nil:
+			growth[op.Uid] = growth[op.Uid].plus(Usage{Nodes: 1, Bytes: len(f.Value)}, 1)
 		default:
-			oldBytes += uint64(len(s.cur.Node(f.Ino).Value))
+			growth[n.UID] = growth[n.UID].plus(Usage{Bytes: len(f.Value) - len(n.Value)}, 1)
 		}
 	}
-	switch {
-	case newFiles > 0 && s.cur.depth(op.Dir)+1 > s.cur.limits.Depth:
+	if growth[op.Uid].Nodes > 0 && s.cur.depth(op.Dir)+1 > s.cur.limits.Depth {
 		return TooDeep
-	case newFiles > 0 && uint64(s.cur.nodes.Len())+newFiles > s.cur.limits.Nodes, s.exceedsByteLimit(oldBytes, newBytes):
-		return NoSpace
+	}
+	bytes := 0
+	for _, u := range growth {
+		bytes += u.Bytes
+	}
+	for _, uid := range slices.Sorted(maps.Keys(growth)) {
+		if code := s.cur.checkRoom(uid, growth[uid], bytes-growth[uid].Bytes); code != OK {
+			return code
+		}
 	}
 	return OK
 }

@@ -20,7 +20,7 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 		done.Code = Stale
 		return
 	}
-	value, code := s.newValue(op, old.Value)
+	value, code := s.newValue(op, old)
 	if code != OK {
 		done.Code = code
 		return
@@ -49,13 +49,14 @@ func (s *State) storeValue(n *Node, value []byte, session uint64) {
 }
 
 // newValue returns the value after a commit. A whole new value shares the bytes of the command.
-func (s *State) newValue(op *statepb.Commit, old []byte) ([]byte, Code) {
+func (s *State) newValue(op *statepb.Commit, n *Node) ([]byte, Code) {
+	old := n.Value
 	size, ok := newSize(op, uint64(len(old)), s.cur.limits.ValueLen)
-	switch {
-	case !ok:
+	if !ok {
 		return nil, TooBig
-	case s.exceedsByteLimit(uint64(len(old)), size):
-		return nil, NoSpace
+	}
+	if code := s.cur.CheckRoom(n.UID, 0, int(size)-len(old)); code != OK {
+		return nil, code
 	}
 	if op.Change == nil {
 		return nil, Invalid

@@ -20,11 +20,13 @@ type View struct {
 	lastSession  uint64
 	tokenBase    uint64
 	bytes        uint64 // total of all values and attributes
+	totalUsage   Usage
 	limits       Limits
 	rangeWaits   uint64
 
 	nodes            inodeMap[*Node]
 	names            *btree.BTreeG[*Node] // by directory and name, see setNode
+	usage            inodeMap[Usage]      // by user
 	locks            lockTree
 	ranges           inodeMap[*fileRanges]
 	orphans          inodeMap[[]uint64] // keepers, in ascending order; views share the slices
@@ -91,7 +93,12 @@ func (v *View) NextIno() uint64 { return v.nextIno }
 func (v *View) Limits() Limits { return v.limits }
 
 // Counts returns the number of nodes and the bytes of values and attributes, as they count against the limits.
-func (v *View) Counts() (nodes, bytes uint64) { return uint64(v.nodes.Len()), v.bytes }
+func (v *View) Counts() (nodes, bytes uint64) {
+	if v.HasUserLimits() {
+		return uint64(v.nodes.Len()), uint64(v.totalUsage.Bytes)
+	}
+	return uint64(v.nodes.Len()), v.bytes
+}
 
 // Node returns the node with this inode number, or nil.
 func (v *View) Node(ino uint64) *Node {

@@ -27,12 +27,15 @@ const (
 // and its intents, and it must be compatible with the session's other persistent locks (otherwise Deadlock). If a new mode is refused,
 // the lock has the strongest mode that the old and the new one cover.
 type Persist struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
-	Id            uint32                 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"` // not 0; the host chooses it
-	Mode          uint32                 `protobuf:"varint,3,opt,name=mode,proto3" json:"mode,omitempty"`
-	Token         uint64                 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
-	Holder        *Holder                `protobuf:"bytes,5,opt,name=holder,proto3" json:"holder,omitempty"` // ignored for a lock that is persistent already
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Ino    uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
+	Id     uint32                 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"` // not 0; the host chooses it
+	Mode   uint32                 `protobuf:"varint,3,opt,name=mode,proto3" json:"mode,omitempty"`
+	Token  uint64                 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
+	Holder *Holder                `protobuf:"bytes,5,opt,name=holder,proto3" json:"holder,omitempty"` // ignored for a lock that is persistent already
+	// From level 4 on: the limits of the proposing host, for the persistent locks of the whole cluster.
+	Limit         uint64 `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`                          // 0: the limit of host locks
+	UserLimit     uint64 `protobuf:"varint,7,opt,name=user_limit,json=userLimit,proto3" json:"user_limit,omitempty"` // for each user but root; 0: none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -100,6 +103,20 @@ func (x *Persist) GetHolder() *Holder {
 		return x.Holder
 	}
 	return nil
+}
+
+func (x *Persist) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *Persist) GetUserLimit() uint64 {
+	if x != nil {
+		return x.UserLimit
+	}
+	return 0
 }
 
 // Holder is the process of a persistent lock.
@@ -505,13 +522,16 @@ var File_persistent_proto protoreflect.FileDescriptor
 
 const file_persistent_proto_rawDesc = "" +
 	"\n" +
-	"\x10persistent.proto\x12\x0flockfs.state.v1\"\x86\x01\n" +
+	"\x10persistent.proto\x12\x0flockfs.state.v1\"\xbb\x01\n" +
 	"\aPersist\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\rR\x02id\x12\x12\n" +
 	"\x04mode\x18\x03 \x01(\rR\x04mode\x12\x14\n" +
 	"\x05token\x18\x04 \x01(\x04R\x05token\x12/\n" +
-	"\x06holder\x18\x05 \x01(\v2\x17.lockfs.state.v1.HolderR\x06holder\"@\n" +
+	"\x06holder\x18\x05 \x01(\v2\x17.lockfs.state.v1.HolderR\x06holder\x12\x14\n" +
+	"\x05limit\x18\x06 \x01(\x04R\x05limit\x12\x1d\n" +
+	"\n" +
+	"user_limit\x18\a \x01(\x04R\tuserLimit\"@\n" +
 	"\x06Holder\x12\x10\n" +
 	"\x03pid\x18\x01 \x01(\rR\x03pid\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x12\n" +

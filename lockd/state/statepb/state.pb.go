@@ -854,6 +854,8 @@ type SetLimits struct {
 	Sessions      uint64                 `protobuf:"varint,8,opt,name=sessions,proto3" json:"sessions,omitempty"`
 	Ranges        uint64                 `protobuf:"varint,9,opt,name=ranges,proto3" json:"ranges,omitempty"`                         // byte-range locks and waits of one session
 	HostLocks     uint64                 `protobuf:"varint,10,opt,name=host_locks,json=hostLocks,proto3" json:"host_locks,omitempty"` // host locks and waits of one session
+	UserNodes     uint64                 `protobuf:"varint,11,opt,name=user_nodes,json=userNodes,proto3" json:"user_nodes,omitempty"` // from level 4 on: nodes of each user but root; state.NoUserLimit removes the limit
+	UserBytes     uint64                 `protobuf:"varint,12,opt,name=user_bytes,json=userBytes,proto3" json:"user_bytes,omitempty"` // likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -954,6 +956,20 @@ func (x *SetLimits) GetRanges() uint64 {
 func (x *SetLimits) GetHostLocks() uint64 {
 	if x != nil {
 		return x.HostLocks
+	}
+	return 0
+}
+
+func (x *SetLimits) GetUserNodes() uint64 {
+	if x != nil {
+		return x.UserNodes
+	}
+	return 0
+}
+
+func (x *SetLimits) GetUserBytes() uint64 {
+	if x != nil {
+		return x.UserBytes
 	}
 	return 0
 }
@@ -2496,6 +2512,7 @@ type RangeLock struct {
 	Ofd           bool                   `protobuf:"varint,9,opt,name=ofd,proto3" json:"ofd,omitempty"`  // the owner is an open file description, so there is no search for deadlocks
 	Uid           uint32                 `protobuf:"varint,10,opt,name=uid,proto3" json:"uid,omitempty"` // of the process, for listings; comm too
 	Comm          []byte                 `protobuf:"bytes,11,opt,name=comm,proto3" json:"comm,omitempty"`
+	UserLimit     uint64                 `protobuf:"varint,12,opt,name=user_limit,json=userLimit,proto3" json:"user_limit,omitempty"` // from level 4 on: byte ranges that a user but root may have in the cluster; 0: no limit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2607,6 +2624,13 @@ func (x *RangeLock) GetComm() []byte {
 	return nil
 }
 
+func (x *RangeLock) GetUserLimit() uint64 {
+	if x != nil {
+		return x.UserLimit
+	}
+	return 0
+}
+
 // RangeUnlock unlocks a range, or with all every lock of the owner on the file. The owner's waits continue.
 type RangeUnlock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2615,6 +2639,7 @@ type RangeUnlock struct {
 	Start         uint64                 `protobuf:"varint,3,opt,name=start,proto3" json:"start,omitempty"`
 	End           uint64                 `protobuf:"varint,4,opt,name=end,proto3" json:"end,omitempty"`
 	All           bool                   `protobuf:"varint,5,opt,name=all,proto3" json:"all,omitempty"`
+	UserLimit     uint64                 `protobuf:"varint,6,opt,name=user_limit,json=userLimit,proto3" json:"user_limit,omitempty"` // as in RangeLock
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2682,6 +2707,13 @@ func (x *RangeUnlock) GetAll() bool {
 		return x.All
 	}
 	return false
+}
+
+func (x *RangeUnlock) GetUserLimit() uint64 {
+	if x != nil {
+		return x.UserLimit
+	}
+	return 0
 }
 
 // RangeCancel ends a wait of the session.
@@ -2845,7 +2877,7 @@ const file_state_proto_rawDesc = "" +
 	"\x06Format\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x02 \x01(\rR\x03gid\"\t\n" +
-	"\aBarrier\"\x94\x02\n" +
+	"\aBarrier\"\xd2\x02\n" +
 	"\tSetLimits\x12\x19\n" +
 	"\bname_len\x18\x01 \x01(\x04R\anameLen\x12\x14\n" +
 	"\x05depth\x18\x02 \x01(\x04R\x05depth\x12\x1b\n" +
@@ -2859,7 +2891,11 @@ const file_state_proto_rawDesc = "" +
 	"\x06ranges\x18\t \x01(\x04R\x06ranges\x12\x1d\n" +
 	"\n" +
 	"host_locks\x18\n" +
-	" \x01(\x04R\thostLocks\"\x90\x01\n" +
+	" \x01(\x04R\thostLocks\x12\x1d\n" +
+	"\n" +
+	"user_nodes\x18\v \x01(\x04R\tuserNodes\x12\x1d\n" +
+	"\n" +
+	"user_bytes\x18\f \x01(\x04R\tuserBytes\"\x90\x01\n" +
 	"\x04Make\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x10\n" +
@@ -2984,7 +3020,7 @@ const file_state_proto_rawDesc = "" +
 	"\x06_value\"\x1e\n" +
 	"\n" +
 	"Invalidate\x12\x10\n" +
-	"\x03ino\x18\x01 \x01(\x04R\x03ino\"\xdf\x01\n" +
+	"\x03ino\x18\x01 \x01(\x04R\x03ino\"\xfe\x01\n" +
 	"\tRangeLock\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\x04R\x05owner\x12\x14\n" +
@@ -2997,13 +3033,17 @@ const file_state_proto_rawDesc = "" +
 	"\x03ofd\x18\t \x01(\bR\x03ofd\x12\x10\n" +
 	"\x03uid\x18\n" +
 	" \x01(\rR\x03uid\x12\x12\n" +
-	"\x04comm\x18\v \x01(\fR\x04comm\"o\n" +
+	"\x04comm\x18\v \x01(\fR\x04comm\x12\x1d\n" +
+	"\n" +
+	"user_limit\x18\f \x01(\x04R\tuserLimit\"\x8e\x01\n" +
 	"\vRangeUnlock\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\x04R\x05owner\x12\x14\n" +
 	"\x05start\x18\x03 \x01(\x04R\x05start\x12\x10\n" +
 	"\x03end\x18\x04 \x01(\x04R\x03end\x12\x10\n" +
-	"\x03all\x18\x05 \x01(\bR\x03all\"/\n" +
+	"\x03all\x18\x05 \x01(\bR\x03all\x12\x1d\n" +
+	"\n" +
+	"user_limit\x18\x06 \x01(\x04R\tuserLimit\"/\n" +
 	"\vRangeCancel\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x04R\x03ino\"\"\n" +

@@ -1,0 +1,117 @@
+package fs
+
+import (
+	"syscall"
+	"unsafe"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/lockd"
+)
+
+// This file has the sizes that users are charged in the host's client memory (package memory). The
+// table of handles charges the opener of a file for what the file has from its OPEN to its RELEASE.
+// Whatever grows later has a memory.Charge of its own, for the same user.
+
+const (
+	// fileBytes is the memory of an open file that has no data: for a handle also its handleWork, and
+	// its places in the tables of handles and open nodes.
+	fileBytes = 512
+	// streamBytes is the memory of a stream of notices, with its ring and the first notices.
+	streamBytes = lockd.UnchargedNotices + 16<<10
+	// nodeIDBytes is the memory of an alias or control node that the kernel knows, without its name.
+	nodeIDBytes = 320
+)
+
+// connectLedger gives the tables of a new file system the ledger of its host.
+func (f *FS) connectLedger() {
+	ledger := f.host.Memory()
+	f.handles.memory, f.openNodes.memory, f.aliases.memory, f.controlIDs.memory = ledger, ledger, ledger, ledger
+}
+
+// fixedBytes returns the memory of an open file that does not change until its RELEASE.
+func fixedBytes(file openFile) int {
+	bytes := fileBytes
+	switch file := file.(type) {
+	case *textFile:
+		bytes += cap(file.text)
+	case *controlListing:
+		bytes += file.size()
+	case *noticeStream:
+		bytes += streamBytes
+	case *commandStream:
+		bytes += maxCommandLine
+	}
+	return bytes
+}
+
+// size returns the memory of a listing's entries.
+func (l *controlListing) size() (bytes int) {
+	for i := range l.entries {
+		bytes += entryBytes(l.entries[i].Name)
+	}
+	return bytes
+}
+
+// entryBytes returns the memory of one entry of a listing, with room for the growth of its slice.
+func entryBytes(name string) int { return int(unsafe.Sizeof(fuse.DirEntry{}))*5/4 + len(name) }
+
+// addFile answers an OPEN or OPENDIR with a file, or closes the file if its opener gets no memory.
+func (f *FS) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Status {
+	if err := f.host.Memory().Check(in.Uid, fixedBytes(file)); err != nil {
+		f.closeFile(file)
+		return status(err, forTree)
+	}
+	out.Fh = f.handles.add(file, in.Uid)
+	return fuse.OK
+}
+
+// size returns the memory of the values that a handle writes and reads.
+func (w *handleWork) size() int {
+	bytes := cap(w.batch.data) + len(w.reading.value)
+	for i := range w.pieces {
+		bytes += cap(w.pieces[i].Bytes)
+	}
+	return bytes
+}
+
+// chargeWork follows a growth of the handle's work. After ENOMEM the caller must drop what it has
+// added, and call settleWork. The caller holds mu.
+func (h *handle) chargeWork() syscall.Errno {
+	return errno(h.fs.host.Memory().TrySet(&h.work.charge, h.work.size()), forTree)
+}
+
+// settleWork follows any other change of the handle's work. The caller holds mu.
+func (h *handle) settleWork() {
+	if h.work != nil {
+		h.fs.host.Memory().Set(&h.work.charge, h.work.size())
+	}
+}
+
+// chargeBatch follows a write to the batch, which had an error or not. It makes the batch fail if the
+// user gets no memory for it. The caller holds mu.
+func (h *handle) chargeBatch(errno syscall.Errno) syscall.Errno {
+	if refusal := h.chargeWork(); refusal != 0 {
+		errno = h.work.batch.fail(refusal)
+		h.settleWork()
+	}
+	return errno
+}
+
+// releaseMemory drops the work and the notices of a handle that is closed.
+func (h *handle) releaseMemory() {
+	h.countAliasOpen(-1)
+	h.mu.Lock()
+	if w := h.work; w != nil {
+		w.batch, w.reading, w.pieces = batch{}, partialRead{}, nil
+		h.settleWork()
+	}
+	h.mu.Unlock()
+	h.noticesMu.Lock()
+	defer h.noticesMu.Unlock()
+	h.isClosed = true
+	if h.notices != nil {
+		h.notices.queue = nil
+		h.settleNotices()
+	}
+}

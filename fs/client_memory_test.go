@@ -1,0 +1,55 @@
+package fs
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+)
+
+func TestSlowListingKeepsItsEntriesAndNotTheState(t *testing.T) {
+	r := newRig(t)
+	for i := range 3 {
+		r.makeFile(r.lock, fmt.Sprint("f", i))
+	}
+	var out fuse.OpenOut
+	r.wantStatus("opendir", r.lock.OpenDir(nil, &fuse.OpenIn{InHeader: header(rootIno, 7)}, &out), fuse.OK)
+	list := func(offset uint64) (names []string) {
+		r.wantStatus("readdir", r.lock.readEntries(&fuse.ReadIn{Fh: out.Fh, Offset: offset}, func(e fuse.DirEntry) bool {
+			names = append(names, e.Name)
+			return true
+		}), fuse.OK)
+		return names
+	}
+	list(0)
+	r.makeFile(r.lock, "later")
+	d := r.lock.handles.get(out.Fh).(*dirHandle)
+	d.mu.Lock()
+	view := d.view
+	d.mu.Unlock()
+	if view != nil { // else the timer has done it
+		d.dropView(r.lock, view)
+	}
+	if got := fmt.Sprint(list(3)); got != "[f1 f2]" || d.view != nil || r.host.Memory().ByUser()[7] <= fileBytes {
+		t.Errorf("the rest is %s, the view %p, the charge %v", got, d.view, r.host.Memory().ByUser())
+	}
+	r.lock.ReleaseDir(&fuse.ReleaseIn{Fh: out.Fh})
+	if left := r.host.Memory().Total(); left != 0 {
+		t.Errorf("%d bytes are charged after the close", left)
+	}
+}
+
+func TestAbsentNameIsKnownWhileTheKernelMayCacheIt(t *testing.T) {
+	var a absentNames
+	a.add(1, "x", time.Hour, time.Minute)
+	a.add(1, "x", time.Hour, 0)
+	switch {
+	case !a.has(1, "x", time.Hour+time.Minute):
+		t.Error("it is forgotten too early")
+	case a.has(2, "x", time.Hour):
+		t.Error("it is known in another directory")
+	case a.has(1, "x", time.Hour+time.Minute+absentMargin):
+		t.Error("it is not forgotten")
+	}
+}

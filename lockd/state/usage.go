@@ -1,0 +1,149 @@
+package state
+
+import (
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/quota"
+)
+
+// Usage is what one user has in the state. Nodes and bytes count for the owner of a file, whichever
+// user writes to it. Usage is derived from the rest of the state, so no snapshot has it. It is counted
+// at every format level, and limited from [View.HasUserLimits] on.
+type Usage struct {
+	Nodes           int
+	Bytes           int // see [Node.Size]
+	PersistentLocks int // orphan locks included
+	Ranges          int // byte-range locks and waits
+}
+
+func (u Usage) plus(other Usage, times int) Usage {
+	return Usage{
+		u.Nodes + times*other.Nodes, u.Bytes + times*other.Bytes,
+		u.PersistentLocks + times*other.PersistentLocks, u.Ranges + times*other.Ranges,
+	}
+}
+
+// attributeBytes is the memory of an attribute without its name and value.
+const attributeBytes = 64
+
+// Size returns the bytes that a node counts for: its value, and its attributes with their overhead.
+func (n *Node) Size() int { return int(n.size()) + attributeBytes*len(n.Xattrs) }
+
+func (n *Node) usage() Usage { return Usage{Nodes: 1, Bytes: n.Size()} }
+
+// UsageOf returns what a user has.
+func (v *View) UsageOf(uid uint32) Usage {
+	u, _ := v.usage.Get(uint64(uid))
+	return u
+}
+
+// Usages yields the users that have anything, in ascending order.
+func (v *View) Usages() iter.Seq2[uint32, Usage] {
+	return func(yield func(uint32, Usage) bool) {
+		v.usage.Scan(func(uid uint64, u Usage) bool { return yield(uint32(uid), u) })
+	}
+}
+
+// addUsage counts something that a user gets (times is 1) or gives back (-1).
+func (v *View) addUsage(uid uint32, u Usage, times int) {
+	v.totalUsage = v.totalUsage.plus(u, times)
+	if sum := v.UsageOf(uid).plus(u, times); sum != (Usage{}) {
+		v.usage.Set(uint64(uid), sum)
+	} else {
+		v.usage.Delete(uint64(uid))
+	}
+}
+
+// replaceNodeUsage counts a node in place of its earlier copy, which may be nil.
+func (v *View) replaceNodeUsage(old, n *Node) {
+	if old != nil {
+		if old.UID == n.UID && old.Contents == n.Contents {
+			return
+		}
+		v.addUsage(old.UID, old.usage(), -1)
+	}
+	v.addUsage(n.UID, n.usage(), 1)
+}
+
+// countUsage counts what each user has, from the beginning.
+func (v *View) countUsage() map[uint32]Usage {
+	byUser := make(map[uint32]Usage)
+	add := func(uid uint32, u Usage) { byUser[uid] = byUser[uid].plus(u, 1) }
+	for _, n := range v.nodes.Scan {
+		add(n.UID, n.usage())
+	}
+	for _, f := range v.ranges.Scan {
+		for i := range f.held {
+			add(f.held[i].UID, Usage{Ranges: 1})
+		}
+		for i := range f.waits {
+			add(f.waits[i].UID, Usage{Ranges: 1})
+		}
+	}
+	return byUser
+}
+
+func (v *View) buildUsage() {
+	v.usage, v.totalUsage = inodeMap[Usage]{}, Usage{}
+	byUser := v.countUsage()
+	for _, uid := range slices.Sorted(maps.Keys(byUser)) {
+		v.addUsage(uid, byUser[uid], 1)
+	}
+}
+
+func (v *View) checkUsage() error {
+	var total Usage
+	for _, u := range v.Usages() {
+		total = total.plus(u, 1)
+	}
+	if got, want := maps.Collect(v.Usages()), v.countUsage(); !maps.Equal(got, want) || total != v.totalUsage {
+		return fmt.Errorf("the users have %v, counted %v with the total %v", want, got, v.totalUsage)
+	}
+	return nil
+}
+
+// checkLimit applies the rule of package quota, and returns OK, NoSpace or OverQuota. Below the level
+// that has this rule every user is treated as root.
+func (v *View) checkLimit(l quota.Limit, uid uint32, total uint64, byUser, more int) Code {
+	if !v.HasUserLimits() {
+		uid = quota.Root
+	}
+	switch l.Check(uid, quota.Use{Total: total, ByUser: uint64(byUser)}, uint64(max(more, 0))) {
+	case quota.ErrFull:
+		return NoSpace
+	case quota.ErrUserLimit:
+		return OverQuota
+	}
+	return OK
+}
+
+// CheckRoom returns OK if a user may own more nodes and more bytes, otherwise NoSpace or OverQuota.
+// A number that is 0 or negative is never refused.
+func (v *View) CheckRoom(uid uint32, nodes, bytes int) Code {
+	return v.checkRoom(uid, Usage{Nodes: nodes, Bytes: bytes}, 0)
+}
+
+// checkRoom is CheckRoom for a command that also changes the bytes of other users, by othersBytes.
+func (v *View) checkRoom(uid uint32, more Usage, othersBytes int) Code {
+	l, used := &v.limits, v.UsageOf(uid)
+	nodes, bytes := v.Counts()
+	if code := v.checkLimit(quota.Limit{Total: l.Nodes, PerUser: l.UserNodes}, uid, nodes, used.Nodes, more.Nodes); code != OK {
+		return code
+	}
+	byteLimit := quota.Limit{Total: l.Bytes, PerUser: l.UserBytes}
+	if more.Bytes+othersBytes <= 0 {
+		byteLimit.Total = NoUserLimit // the tree does not grow
+	}
+	return v.checkLimit(byteLimit, uid, bytes+uint64(othersBytes), used.Bytes, more.Bytes)
+}
+
+// countedBytes returns the bytes of a node that count against the limits at the present level.
+func (v *View) countedBytes(n *Node) int {
+	if v.HasUserLimits() {
+		return n.Size()
+	}
+	return int(n.size())
+}
