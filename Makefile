@@ -87,6 +87,14 @@ bench: build ## what calls cost, beside go-fuse's loopback doing the same; then 
 bench-peers: ## lockfs beside etcd, ZooKeeper, Redis and flock(2), on this machine in one run; results in build/peers
 	tests/benchmarks/services/run.sh $(PEERS)
 
+.PHONY: memory
+memory: ## fill the default limits and compare the daemon's memory with the manual; it needs 8 GiB
+	LOCKFS_LIMITS_DIVISOR=$${LOCKFS_LIMITS_DIVISOR:-1} $(GO) test -count=1 -timeout 0 -v -run TestFullLimits ./tests/limits
+
+.PHONY: flood
+flood: ## how much a user that floods a mount slows the locks of another user
+	$(GO) test -timeout 0 -run '^$$' -bench Flood -benchtime 1x ./tests/limits
+
 .PHONY: scale
 scale: build ## what HOSTS (60) hosts, FILES (1000000) files and WAITERS (10000) processes at one lock cost, on this machine, and what 10,000 hosts would
 	LOCKFS_BIN=build/lockfs tests/benchmarks/scale/run.sh

@@ -11,7 +11,7 @@ func statusCommand() *cobra.Command {
 		Use:   "status [PATH]",
 		Short: "show the state of this host and its cluster",
 		Long: `status prints the contents of .lockfs/status: the host, its session and lease, its copy of the log, the numbers of files,
-bytes and locks, and the limits.
+bytes and locks, the limits, and what each user has. Only root and the daemon's own user see what others have.
 
 A daemon that waits for its cluster has no mount yet. status finds it by its data directory, and says what it waits for.`,
 		Args: argumentCount(0, 1, "PATH"),

@@ -72,7 +72,7 @@ cluster.`,
 			if err := o.complete(args); err != nil {
 				return err
 			}
-			o.limits = o.clusterLimits(cmd.Flags().Changed)
+			o.limits, o.userLimits = o.clusterLimits(cmd.Flags().Changed), o.shares.clusterLimits(cmd.Flags().Changed)
 			if cmd.Flags().Changed("deadlock-wait") {
 				o.unseenWait = o.DeadlockWait
 			}

@@ -64,6 +64,8 @@ type daemon struct {
 	leaveRequests     chan *leaveRequest
 	recordedMounts    []mountuse.Mount // mounts of this run, as recorded for the next one
 	certificateExpiry func() time.Time // returns when this host's certificate expires; nil without TLS
+
+	userLimitsWait atomic.Bool // Options.userLimits wait for the format level
 }
 
 // monitorSlack is how late the monitor thread of the Go runtime may wake up.

@@ -42,6 +42,7 @@ type Options struct {
 	MaxWaiters int // waiting requests of this host
 
 	restrictions restrictionOptions
+	shares       shareOptions
 
 	LogFormat string
 	LogLevel  slog.Level
@@ -53,9 +54,10 @@ type Options struct {
 
 	launcher int // process ID of the launcher of this run; 0: none
 
-	unknown []string           // variables that look like settings, and are none
-	sources map[string]string  // origin of each setting from the environment or the file
-	limits  *statepb.SetLimits // given limits of the cluster, or nil
+	unknown    []string           // variables that look like settings, and are none
+	sources    map[string]string  // origin of each setting from the environment or the file
+	limits     *statepb.SetLimits // given limits of the cluster, or nil
+	userLimits *statepb.SetLimits // the same for each user; they need format level 4
 }
 
 // Register adds the flags to f and sets the defaults.
@@ -87,6 +89,7 @@ func (o *Options) Register(f *pflag.FlagSet) {
 	f.Var(&o.MaxBytes, "max-bytes", "cluster: limit all values and attributes together to `SIZE`")
 	f.IntVar(&o.MaxLocks, "max-locks", 1<<20, "limit this host to `N` locks, held or requested")
 	f.IntVar(&o.MaxWaiters, "max-waiters", 1<<16, "limit this host to `N` waiting requests")
+	o.shares.register(f)
 	o.restrictions.register(f)
 	f.StringVar(&o.LogFormat, "log-format", "text", "log in `FORMAT`: text or json")
 	f.Var(levelFlag{&o.LogLevel}, "log-level", "log messages from `LEVEL` up: debug, info, warn or error")
@@ -119,6 +122,12 @@ func (o *Options) bounds() []bound {
 		{"max-bytes", int64(o.MaxBytes), 64, 1 << 40, bytes},
 		{"max-locks", int64(o.MaxLocks), 1, 1 << 30, num},
 		{"max-waiters", int64(o.MaxWaiters), 1, 1 << 30, num},
+		{"max-client-memory", int64(o.shares.memory), 0, 1 << 40, bytes},
+		{"max-user-nodes", int64(o.shares.userNodes), 0, 1 << 32, num},
+		{"max-user-bytes", int64(o.shares.userBytes), 0, 1 << 40, bytes},
+		{"max-user-locks", int64(o.shares.userLocks), 0, 1 << 30, num},
+		{"max-user-waiters", int64(o.shares.userWaiters), 0, 1 << 30, num},
+		{"max-user-client-memory", int64(o.shares.userMemory), 0, 1 << 40, bytes},
 	}
 }
 

@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"os"
 	"slices"
@@ -13,7 +12,6 @@ import (
 	"github.com/lockfs/lockfs/fs/mountuse"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/history"
-	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // start starts all parts, from the log to the mounts. If it fails, stop must stop the parts that have started. ctx
@@ -37,6 +35,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	config := d.hostConfig(d.node.Name(), d.node.Identity().Host, d.node)
 	config.FormerGone = gone
 	d.host = lockd.New(config)
+	d.host.OnChange(d.setWaitingLimits)
 	shared := fs.NewHostMounts(d.host)
 	if err := d.node.Start(d.host); err != nil {
 		return err
@@ -70,7 +69,7 @@ func (d *daemon) hostConfig(name, id string, log lockd.Log) lockd.Config {
 	return lockd.Config{
 		Name: name, Log: log, Version: Version, UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), Run: id, TakesOver: d.tookOver,
 		History: d.openHistory(), SessionTTL: o.SessionTTL, OpTimeout: o.OpTimeout, DeadlockWait: o.deadlockWait(), UnseenWait: o.unseenWait,
-		Limits: lockd.Limits{Locks: o.MaxLocks, Waiters: o.MaxWaiters}, Logger: d.log,
+		Limits: o.hostLimits(), Logger: d.log,
 	}
 }
 
@@ -82,18 +81,6 @@ func (d *daemon) openHistory() *history.Log {
 		return nil
 	}
 	return l
-}
-
-// setLimits changes the given limits of the cluster.
-func (d *daemon) setLimits() error {
-	if d.o.limits == nil {
-		return nil
-	}
-	_, err := d.host.Execute(nil, &statepb.Command{Op: &statepb.Command_SetLimits{SetLimits: d.o.limits}})
-	if err != nil {
-		return fmt.Errorf("set the cluster's limits: %w", err)
-	}
-	return nil
 }
 
 // mount serves one mount point.

@@ -72,6 +72,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	g.sendLocks(s.Host.Status())
 	g.send(longestWait, s.Host.LongestWait().Seconds())
 	g.sendState(s)
+	g.sendUsers(s.Host)
 	g.sendLog(s)
 	for i, m := range s.Mounts {
 		// Anyone may read metrics, so they contain the number of the mount point on the command line, not its path.
@@ -178,6 +179,25 @@ func (g collection) sendState(s *Sources) {
 		g.sendCount(stateHostLocks, h.locks, name)
 		g.sendCount(stateRanges, h.ranges, name)
 		g.sendCount(stateReports, h.reports, name)
+	}
+}
+
+// sendUsers sends what each user has, and the limits that users share.
+func (g collection) sendUsers(h *lockd.Host) {
+	for uid, u := range h.UsageByUser() {
+		for resource, n := range map[string]int{
+			"nodes": u.Nodes, "bytes": u.Bytes, "persistent-locks": u.PersistentLocks, "ranges": u.Ranges,
+			"locks": u.Locks, "waiters": u.Waiting, "client-memory": u.Memory,
+		} {
+			if n != 0 {
+				g.send(userUsage, float64(n), strconv.FormatUint(uint64(uid), 10), resource)
+			}
+		}
+	}
+	for _, l := range h.SharedLimits() {
+		if g.sendCount(totalLimit, l.Total, l.Name); l.PerUser != 0 {
+			g.sendCount(userLimit, l.PerUser, l.Name)
+		}
 	}
 }
 

@@ -78,6 +78,14 @@ var (
 	hosts          = gauge("hosts", "Hosts of the cluster, by role and state.", "role", "state")
 )
 
+// Metrics of what users share. A resource is nodes, bytes, persistent-locks or ranges of the cluster, or locks, waiters or client-memory
+// of this host.
+var (
+	userUsage  = gauge("user_usage", "What a user has of a resource, if anything.", "uid", "resource")
+	userLimit  = gauge("user_limit", "What each user but root may have of a resource, if that is limited.", "resource")
+	totalLimit = gauge("total_limit", "What all users together may have of a resource. The last 5% are for root.", "resource")
+)
+
 // Metrics of the log, the leader and the disk, and of this host's certificate.
 var (
 	leader        = gauge("leader", "1 if this host leads the cluster.")

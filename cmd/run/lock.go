@@ -188,7 +188,7 @@ func openError(path string, err error) error {
 	switch {
 	case errors.Is(err, unix.ENOMEM), errors.Is(err, unix.EMFILE), errors.Is(err, unix.ENFILE):
 		e.Code = exit.OS
-	case errors.Is(err, unix.EROFS), errors.Is(err, unix.ENOSPC):
+	case errors.Is(err, unix.EROFS), errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
 		e.Code = exit.NoCreate
 	case errors.Is(err, unix.ENOTCONN), errors.Is(err, unix.ECONNABORTED):
 		e.Code = exit.Unavailable

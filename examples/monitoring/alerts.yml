@@ -77,7 +77,7 @@ groups:
         annotations:
           summary: 'The tree of {{ $labels.job }} has reached {{ $value | humanizePercentage }} of a limit'
           description: >-
-            At 100% there can be no new files or larger values (ENOSPC). Remove files that are not needed, or start a host with a
+            From 95% on only root gets new files or larger values (ENOSPC). Remove files that are not needed, or start a host with a
             higher --max-nodes or --max-bytes. See the page The daemon of the manual.
 
       - alert: LockfsCertificateEnds

@@ -199,7 +199,7 @@ tests:
             exp_annotations:
                 summary: 'The tree of lockfs has reached 95% of a limit'
                 description: >-
-                  At 100% there can be no new files or larger values (ENOSPC). Remove files that are not needed, or start a host with a
+                  From 95% on only root gets new files or larger values (ENOSPC). Remove files that are not needed, or start a host with a
                   higher --max-nodes or --max-bytes. See the page The daemon of the manual.
 
   - name: LockfsCertificateEnds

@@ -1,0 +1,80 @@
+// Package limits tests that one user cannot take what the others need: memory of the daemon, files,
+// bytes, locks, and the time of a mount.
+package limits
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+func TestMain(m *testing.M) {
+	harness.EnterMountNamespace()
+	harness.MainWithBinary(m, map[string]harness.Program{"take": takeProgram, "flood": floodProgram, "latency": latencyProgram})
+}
+
+// Two ordinary users.
+const userA, userB = 61001, 61002
+
+// startDaemon starts a daemon in whose tree every user can make files.
+func startDaemon(t testing.TB, args ...string) *harness.Daemon {
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: args})
+	d.Start()
+	d.MustRunScript(t, `chmod 755 $T; chmod 1777 $M; install -m 644 /dev/null $M/job; head -c 100000 /dev/zero >$M/large`)
+	return d
+}
+
+// A taker is a process that has taken all that it gets of one thing, and keeps it.
+type taker struct {
+	count int    // how many it has got
+	errno string // why it got no more
+	shell *harness.Shell
+}
+
+// take starts a taker of one of the things, and waits until it gets no more.
+func take(t testing.TB, d *harness.Daemon, uid int, thing string) taker {
+	t.Helper()
+	return takeFrom(t, d, uid, thing, 0)
+}
+
+// takeFrom is take with the number of the first thing.
+func takeFrom(t testing.TB, d *harness.Daemon, uid int, thing string, first int) taker {
+	t.Helper()
+	x := taker{shell: d.Shell(t)}
+	out := x.shell.Start(fmt.Sprintf(`exec 9< <(exec $C take %d %s $M %d); taker=$!; head -1 <&9`, uid, thing, first)).WaitWithin(time.Hour).Out
+	if _, err := fmt.Sscan(out, &x.count, &x.errno); err != nil {
+		t.Fatalf("%s of user %d: %q", thing, uid, out)
+	}
+	return x
+}
+
+func (x taker) end() { x.shell.MustRun(`kill $taker; cat <&9`) }
+
+// usage returns one number of a user's line in the status.
+func usage(d *harness.Daemon, uid int, resource string) int {
+	for word := range strings.FieldsSeq(d.Status()[fmt.Sprint("user-", uid)]) {
+		if value, ok := strings.CutPrefix(word, resource+"="); ok {
+			n, _ := strconv.Atoi(value)
+			return n
+		}
+	}
+	return 0
+}
+
+// peakMemory returns the most that was resident of the daemon, in bytes.
+func peakMemory(t testing.TB, d *harness.Daemon) (bytes int) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", d.PID()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, line, _ := strings.Cut(string(text), "VmHWM:")
+	if _, err := fmt.Sscan(line, &bytes); err != nil {
+		t.Fatal(err)
+	}
+	return bytes << 10
+}

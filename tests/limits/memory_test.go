@@ -1,0 +1,94 @@
+package limits
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+func TestUserIsRefusedAtItsLimitOfMemoryAndOthersGoOn(t *testing.T) {
+	const limit = 1 << 20
+	d := startDaemon(t, "--max-user-client-memory", "1MiB")
+	d.Shell(t).MustRun(`touch $M/held; exec 9<>$M/held`)
+	for _, c := range []struct {
+		thing, errno string
+		most         int
+	}{
+		{"descriptors", "ENOMEM", 2048}, {"streams", "ENOMEM", 16}, {"texts", "ENOMEM", 1024},
+		{"listings", "ENOMEM", 2048}, {"reads", "ENOMEM", 10}, {"writes", "ENOMEM", 10}, {"removed", "ENOMEM", 10}, {"threads", "ENOMEM", 0},
+		{"aliases", "ENOMEM", 3200},
+	} {
+		x := take(t, d, userA, c.thing)
+		if x.errno != c.errno || x.count > c.most || x.count < c.most/4 {
+			t.Errorf("%s: %s after %d, want %s after at most %d", c.thing, x.errno, x.count, c.errno, c.most)
+		}
+		d.MustRunScript(t, fmt.Sprintf(`setpriv --reuid %d --regid %[1]d --clear-groups sh -c 'echo x >$M/other; cat $M/large@pr >/dev/null'`, userB))
+		if c.thing == "writes" {
+			before := usage(d, userA, "client-memory")
+			if !d.TryTakeOver() {
+				t.Fatal(d.Log())
+			}
+			if after := usage(d, userA, "client-memory"); after < before*3/4 || after > limit {
+				t.Errorf("the user is charged %d bytes before a reload, and %d after it", before, after)
+			}
+		}
+		x.end()
+		harness.WaitUntil(t, time.Minute, "the memory for "+c.thing+" is given back", func() (string, bool) {
+			left, cached := usage(d, userA, "client-memory"), 2048 // the kernel keeps a few nodes of .lockfs
+			if c.thing == "aliases" {
+				cached = limit / 4
+				d.MustRunScript(t, `stat $(yes $M/job@pr | head -100) >/dev/null`) // each lookup drops old ones
+			}
+			return strconv.Itoa(left), left <= cached
+		})
+	}
+}
+
+// The figures of the manual: what a daemon needs by itself, and what the default limits add.
+const (
+	ownMemory    = 192 << 20
+	limitsMemory = 4608 << 20
+)
+
+// TestFullLimitsFitIntoTheMemoryOfTheManual fills all limits and saves a snapshot. The limits are the
+// defaults divided by LOCKFS_LIMITS_DIVISOR, which make memory sets to 1.
+func TestFullLimitsFitIntoTheMemoryOfTheManual(t *testing.T) {
+	divisor, err := strconv.Atoi(cmp.Or(os.Getenv("LOCKFS_LIMITS_DIVISOR"), "128"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	part := func(n int) string { return strconv.Itoa(n / divisor) }
+	d := startDaemon(t, "--max-nodes", part(1<<20), "--max-bytes", part(1<<30), "--max-locks", part(1<<20), "--max-waiters", part(1<<16),
+		"--max-client-memory", part(1<<30), "--max-user-client-memory", part(480<<20),
+		"--op-timeout", "1m", "--session-ttl", "1m")
+	d.MustRunScript(t, makeDirs)
+	step := func(uid int, thing, errno string) {
+		x := take(t, d, uid, thing)
+		t.Logf("%d %s, then %s: %d MiB at most", x.count, thing, x.errno, peakMemory(t, d)>>20)
+		if x.errno != errno {
+			t.Fatalf("want %s", errno)
+		}
+	}
+	step(userA, "writes", "ENOMEM")
+	step(0, "files", "ENOSPC")
+	step(0, "bytes", "ENOSPC")
+	locks := 0
+	for x := (taker{errno: "EMFILE"}); x.errno == "EMFILE"; locks += x.count { // one process has too few descriptors
+		x = takeFrom(t, d, 0, "file-locks", locks+locks/100)
+	}
+	if t.Logf("%d locks: %d MiB at most", locks, peakMemory(t, d)>>20); locks < 1<<20/divisor*9/10 {
+		t.Fatal("the locks are not near their limit")
+	}
+	if r := d.RunScript(t, `$BIN snapshot save --mount $M $T/all.snap`, time.Hour); r.Code != 0 {
+		t.Fatal(r.Out)
+	}
+	peak, most := peakMemory(t, d), ownMemory+limitsMemory/divisor
+	if t.Logf("%d MiB at most, of %d", peak>>20, most>>20); peak > most {
+		t.Fail()
+	}
+}

@@ -1,0 +1,187 @@
+package limits
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// The programs run in the mount of the view lock, with the arguments UID KIND MOUNTPOINT.
+
+func becomeUser(args []string) {
+	uid, err := strconv.Atoi(args[0])
+	var files unix.Rlimit
+	err = errors.Join(err, unix.Getrlimit(unix.RLIMIT_NOFILE, &files))
+	files.Cur = files.Max
+	err = errors.Join(err, unix.Setrlimit(unix.RLIMIT_NOFILE, &files), unix.Chdir(args[2]), syscall.Setgid(uid), syscall.Setuid(uid))
+	if err != nil {
+		panic(err)
+	}
+}
+
+// open opens a file, calls use if there is one, and leaves the file open.
+func open(path string, flags int, use func(fd int) error) error {
+	fd, err := unix.Open(path, flags, 0o644)
+	if err != nil || use == nil {
+		return err
+	}
+	return use(fd)
+}
+
+func writeBytes(n int) func(fd int) error {
+	data := make([]byte, n)
+	return func(fd int) error {
+		_, err := unix.Write(fd, data)
+		return err
+	}
+}
+
+func readByte(fd int) error {
+	_, err := unix.Read(fd, make([]byte, 1))
+	return err
+}
+
+func thenClose(use func(fd int) error) func(fd int) error {
+	return func(fd int) error { return errors.Join(use(fd), unix.Close(fd)) }
+}
+
+// ownName returns a name of this user with the greatest length. The kernel makes the names of one
+// directory one after the other, so it lies in one of the directories of makeDirs.
+func ownName(i int) string { return fmt.Sprintf("%d/%010d.%0240d", i%dirs, os.Getuid(), i) }
+
+const (
+	dirs     = 16
+	makeDirs = `mkdir -m 777 $M/{0..15}`
+	create   = unix.O_CREAT | unix.O_WRONLY
+)
+
+// things take one more of something each.
+var things = map[string]func(i int) error{
+	"descriptors": func(int) error { return open("job", unix.O_RDONLY, nil) },
+	"aliases":     func(i int) error { return open(fmt.Sprintf("job@pr,wait=%ds", i+1), unix.O_PATH, nil) },
+	"streams":     func(int) error { return open(".lockfs/events", unix.O_RDONLY, nil) },
+	"texts":       func(int) error { return open(".lockfs/status", unix.O_RDONLY, nil) },
+	"listings":    func(int) error { return open(".lockfs/held", unix.O_RDONLY|unix.O_DIRECTORY, nil) },
+	"reads":       func(int) error { return open("large", unix.O_RDONLY, readByte) },
+	"writes":      func(i int) error { return open(fmt.Sprint("w", os.Getuid(), ".", i), create, writeBytes(100_000)) },
+	"threads":     func(int) error { return open("held@pr", unix.O_RDONLY, nil) },
+	"locks":       func(int) error { return open("job@nl", unix.O_RDONLY, nil) },
+	"waiters":     func(int) error { return open("held@pr,async", unix.O_RDONLY, nil) },
+	"orphans":     func(int) error { return open("shared@pr,persistent", unix.O_RDONLY, unix.Close) },
+	"files":       func(i int) error { return unix.Mknod(ownName(i), unix.S_IFREG|0o644, 0) },
+	"file-locks":  func(i int) error { return open(ownName(i), unix.O_RDWR, nil) },
+	// The allocator wastes the most with a value of this size.
+	"bytes": func(i int) error { return open(ownName(i), create, thenClose(writeBytes(32<<10+1))) },
+	"removed": func(i int) error {
+		name := fmt.Sprint("r", os.Getuid(), ".", i)
+		if err := open(name, create, thenClose(writeBytes(100_000))); err != nil {
+			return err
+		}
+		return open(name, unix.O_RDONLY, func(fd int) error {
+			if err := unix.Unlink(name); err != nil {
+				return err
+			}
+			_, err := unix.Read(fd, make([]byte, 200_000))
+			return err
+		})
+	},
+}
+
+// threadCounts are the things that several threads take at once. Each of "threads" waits for ever.
+var threadCounts = map[string]int{"threads": 200, "files": dirs, "file-locks": 64, "bytes": 8}
+
+// takeProgram takes things until it is refused. It prints their number and the errno, and keeps them.
+// A fourth argument is the number of the first thing.
+func takeProgram(args []string) int {
+	becomeUser(args)
+	var next, taken atomic.Int64
+	first, _ := strconv.ParseInt(args[3], 10, 64)
+	next.Store(first)
+	threads := max(threadCounts[args[1]], 1)
+	refusals := make(chan error, threads)
+	for range threads {
+		go func() {
+			for {
+				if err := things[args[1]](int(next.Add(1) - 1)); err == nil {
+					taken.Add(1)
+				} else if !errors.Is(err, unix.EINTR) {
+					refusals <- err
+					return
+				}
+			}
+		}()
+	}
+	err := <-refusals
+	for i := 1; i < threads && args[1] != "threads"; i++ {
+		<-refusals
+	}
+	var errno unix.Errno
+	errors.As(err, &errno)
+	fmt.Println(taken.Load(), unix.ErrnoName(errno))
+	time.Sleep(time.Hour)
+	return 0
+}
+
+// floods make one request each. thread is the number of the calling thread.
+var floods = map[string]func(thread int) error{
+	"lookups":  func(int) error { return unix.Access("job@pr", unix.F_OK) },
+	"locks":    func(int) error { return open("job@pr", unix.O_RDONLY, unix.Close) },
+	"status":   func(int) error { return open(".lockfs/status", unix.O_RDONLY, unix.Close) },
+	"listings": func(int) error { return open(".lockfs/held", unix.O_RDONLY|unix.O_DIRECTORY, unix.Close) },
+	"commits":  func(thread int) error { return open(ownName(thread), create|unix.O_TRUNC, thenClose(writeBytes(100))) },
+	"values": func(thread int) error {
+		return open(ownName(thread), create|unix.O_TRUNC, thenClose(writeBytes(128<<10)))
+	},
+}
+
+// floodProgram makes requests from many threads for a minute. It prints a line when all have begun.
+func floodProgram(args []string) int {
+	becomeUser(args)
+	var begun sync.WaitGroup
+	for thread := range 256 {
+		begun.Add(1)
+		go func() {
+			_ = floods[args[1]](thread) // a refused request is part of a flood, too
+			begun.Done()
+			for {
+				_ = floods[args[1]](thread)
+			}
+		}()
+	}
+	begun.Wait()
+	fmt.Println("begun")
+	time.Sleep(time.Minute)
+	return 0
+}
+
+// latencyProgram prints the median time of a lock in nanoseconds. A cached lock is always that of one
+// file. For a cold one it locks a byte range, which always goes through the log.
+func latencyProgram(args []string) int {
+	becomeUser(args)
+	times := make([]time.Duration, 201)
+	for i := range times {
+		time.Sleep(time.Millisecond) // as a program that works between its locks
+		begin := time.Now()
+		err := open("own", unix.O_CREAT|unix.O_RDWR, thenClose(func(fd int) (err error) {
+			if args[1] == "cold" {
+				err = unix.FcntlFlock(uintptr(fd), unix.F_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
+			}
+			times[i] = time.Since(begin)
+			return err
+		}))
+		if err != nil && !errors.Is(err, unix.EINTR) {
+			panic(err)
+		}
+	}
+	slices.Sort(times)
+	fmt.Println(int64(times[len(times)/2]))
+	return 0
+}

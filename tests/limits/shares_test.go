@@ -1,0 +1,92 @@
+package limits
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+func TestUsersShareEachLimitAndRootKeepsAReserve(t *testing.T) {
+	// The first user reaches its own limit, the second one the reserve, and root the whole limit.
+	for _, c := range []struct {
+		thing, resource string
+		args            string
+		want            string
+	}{
+		{"files", "nodes", "--max-nodes 100 --max-user-nodes 50", "50 EDQUOT, 24 ENOSPC, 5 ENOSPC"},
+		{"bytes", "bytes", "--max-bytes 1MiB --max-user-bytes 512KiB", "15 EDQUOT, 12 ENOSPC, 1 ENOSPC"},
+		{"locks", "locks", "--max-locks 100 --max-user-locks 60", "60 ENOLCK, 34 ENOLCK, 5 ENOLCK"},
+		{"waiters", "waiters", "--max-waiters 100 --max-user-waiters 60", "60 ENOLCK, 35 ENOLCK, 5 ENOLCK"},
+	} {
+		t.Run(c.thing, func(t *testing.T) {
+			t.Parallel()
+			d := startDaemon(t, strings.Fields(c.args)...)
+			d.Shell(t).MustRun(makeDirs + `; touch $M/held; install -m 666 /dev/null $M/shared; exec 9<>$M/held`)
+			var got []string
+			for _, uid := range []int{userA, userB, 0} {
+				x := take(t, d, uid, c.thing)
+				got = append(got, fmt.Sprint(x.count, " ", x.errno))
+			}
+			if got := strings.Join(got, ", "); got != c.want {
+				t.Errorf("got %s, want %s", got, c.want)
+			}
+			used := usage(d, userA, c.resource)
+			metric := fmt.Sprintf(`lockfs_user_usage{resource="%s",uid="%d"} %d`, c.resource, userA, used)
+			if used == 0 || !strings.Contains(d.MustRunScript(t, `cat $M/.lockfs/metrics`), metric) {
+				t.Errorf("the metrics lack %s", metric)
+			}
+			seen := d.MustRunScript(t, fmt.Sprintf(`setpriv --reuid %d --regid %[1]d --clear-groups grep -o '^user-[0-9]*' $M/.lockfs/status`, userB))
+			if strings.TrimSpace(seen) != fmt.Sprint("user-", userB) {
+				t.Errorf("the second user sees the usage of %q", seen)
+			}
+		})
+	}
+}
+
+func TestLimitOfEachUserStaysUntilItIsSetTo0(t *testing.T) {
+	d := startDaemon(t)
+	for _, c := range []struct{ args, want string }{{"--max-user-nodes 7", "7"}, {"", "7"}, {"--max-user-nodes 0", ""}} {
+		if !d.TryTakeOver(strings.Fields(c.args)...) {
+			t.Fatal(d.Log())
+		}
+		harness.WaitUntil(t, time.Minute, "the limit is "+c.want, func() (string, bool) {
+			got := d.Status()["max-user-nodes"]
+			return got, got == c.want
+		})
+	}
+}
+
+// BenchmarkFlood compares the latency of a user's locks on an idle mount with that while another user
+// floods the mount. It fails above a factor of ten, or if the host loses its session.
+func BenchmarkFlood(b *testing.B) {
+	for _, flood := range slices.Sorted(maps.Keys(floods)) {
+		b.Run(flood, func(b *testing.B) {
+			d := startDaemon(b)
+			d.MustRunScript(b, makeDirs)
+			measure := func(kind string) (ns float64) {
+				if _, err := fmt.Sscan(d.MustRunScript(b, fmt.Sprintf(`$C latency %d %s $M`, userB, kind)), &ns); err != nil {
+					b.Fatal(err)
+				}
+				return ns
+			}
+			idle := map[string]float64{"cached": measure("cached"), "cold": measure("cold")}
+			d.Shell(b).MustRun(fmt.Sprintf(`exec 9< <(exec $C flood %d %s $M); head -1 <&9`, userA, flood))
+			for kind, ns := range idle {
+				factor := measure(kind) / ns
+				b.ReportMetric(ns/1000, kind+"-idle-µs")
+				b.ReportMetric(factor, kind+"-factor")
+				if factor > 10 {
+					b.Errorf("a %s lock takes %.1f times its %.0f µs", kind, factor, ns/1000)
+				}
+			}
+			if s := d.Status(); s["sessions-lost"] != "0" || s["state"] != "safe" {
+				b.Errorf("the host is %s and has lost %s sessions", s["state"], s["sessions-lost"])
+			}
+		})
+	}
+}
