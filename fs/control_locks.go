@@ -74,52 +74,24 @@ func (d lockDir) list(f *FS) (entries []fuse.DirEntry) {
 		for _, l := range locks {
 			entries = append(entries, controlEntry(l.fileName, false, d.ino))
 		}
-		f.lastLockListing.Store(newLockListing(d, locks))
+		f.listings.listed.Store(newLockListing(d, locks))
+		f.listings.looked.Store(nil) // it may lack locks of this listing
 		return entries
 	}
-	own, below := d.lockedBelow(f)
+	locked := f.lockedNodesFor(d)
 	entry := v.Lookup(d.ino, lockName)
-	if own || entry != nil && below[entry.Ino] {
+	if locked[d.ino]&lockedItself != 0 || entry != nil && locked[entry.Ino] != 0 {
 		entries = append(entries, controlEntry(lockName, true, d.ino))
 	}
-	if len(below) == 0 {
+	if locked[d.ino]&lockedBelow == 0 {
 		return entries
 	}
 	for child := range v.ReadDir(d.ino, "") {
-		if below[child.Ino] && child != entry {
+		if locked[child.Ino] != 0 && child != entry {
 			entries = append(entries, controlEntry(child.Name, true, child.Ino))
 		}
 	}
 	return entries
-}
-
-// lockedBelow reports whether a directory has locks of its own, and which of its entries have locks at or below them.
-func (d lockDir) lockedBelow(f *FS) (own bool, entries map[uint64]bool) {
-	v := f.host.View()
-	entries = make(map[uint64]bool)
-	visited := make(map[uint64]bool) // nodes whose ancestors were walked already
-	f.host.EachLockState(func(ino uint64, held, waits bool) {
-		if d.waiting && !waits || !d.waiting && !held {
-			return
-		}
-		if ino == d.ino {
-			own = true
-			return
-		}
-		for ino != 0 && !visited[ino] {
-			visited[ino] = true
-			n := v.Node(ino)
-			if n == nil {
-				return
-			}
-			if n.Parent == d.ino {
-				entries[ino] = true
-				return
-			}
-			ino = n.Parent
-		}
-	})
-	return own, entries
 }
 
 // namedLock is a lock with the name of its file.
@@ -181,48 +153,11 @@ func processID(l lockd.LockInfo) uint32 {
 	return l.PID
 }
 
-// lockListing is the last long listing of a lockDir. A program that lists a directory often opens each of its files next, and each open
-// would compute the whole listing again.
-type lockListing struct {
-	dir   lockDir
-	locks map[string]namedLock // by file name
-}
-
-// minLockListing is the number of locks from which on a listing is kept.
-const minLockListing = 64
-
-// newLockListing returns the listing to keep, nil if it is too short.
-func newLockListing(d lockDir, locks []namedLock) *lockListing {
-	if len(locks) < minLockListing {
-		return nil
-	}
-	l := &lockListing{dir: d, locks: make(map[string]namedLock, len(locks))}
-	for _, lock := range locks {
-		l.locks[lock.fileName] = lock
-	}
-	return l
-}
-
 // lockFile is a file of a lockDir: one lock or waiting request.
 type lockFile struct {
 	publicFile
 	dir  lockDir
 	name string
-}
-
-// find returns the lock. A lock of the last long listing keeps its name for as long as it exists, though its position in the queue changes.
-func (l lockFile) find(f *FS) (namedLock, bool) {
-	if last := f.lastLockListing.Load(); last != nil && last.dir == l.dir {
-		if lock, ok := last.locks[l.name]; ok && lock.IsCurrent() {
-			return lock, true
-		}
-	}
-	for _, lock := range l.dir.locks(f) {
-		if lock.fileName == l.name {
-			return lock, true
-		}
-	}
-	return namedLock{}, false
 }
 
 // attr shows the user of the lock's process as owner, and the time of the grant or request as all times.

@@ -31,8 +31,5 @@ func (f *FS) revokeLock(c *lockd.Call, dir uint64, name string) fuse.Status {
 		user = fmt.Sprintf("user %d", c.UID)
 	}
 	err := f.host.Revoke(c, &lock.LockInfo, "revoked by "+user+" on "+f.host.Name())
-	if err == nil {
-		f.lastLockListing.Store(nil)
-	}
 	return fuse.Status(errno(err, forTree))
 }

@@ -82,11 +82,11 @@ type FS struct {
 	rangeOwners    rangeOwners
 	background     sync.WaitGroup // goroutines that finish the work of closed descriptors, of orphans and of control files
 
-	controlIDs      nodeIDs[controlNode]
-	controlRoot     []controlRootEntry
-	lastLockListing atomic.Pointer[lockListing] // nil: none
-	snapshotCount   atomic.Int32                // open descriptors of .lockfs/snapshot
-	commands        closingFiles                // running commands of .lockfs/control
+	controlIDs    nodeIDs[controlNode]
+	controlRoot   []controlRootEntry
+	listings      listingCache
+	snapshotCount atomic.Int32 // open descriptors of .lockfs/snapshot
+	commands      closingFiles // running commands of .lockfs/control
 }
 
 var (

@@ -17,7 +17,7 @@ func (nf *notifier) publishChange(c *state.Change, at applyContext) {
 		nf.publishValue(c, at)
 		return
 	}
-	if !nf.hasSubs.Load() {
+	if nf.subs.Len() == 0 {
 		return
 	}
 	n := Notice{Time: nf.wall(), Ino: c.Ino, Dir: c.Dir, Index: c.Index, By: nf.sessionHost(c.Session, v)}
@@ -84,7 +84,7 @@ func (nf *notifier) publishValue(c *state.Change, at applyContext) {
 			listening = append(listening, l)
 		}
 	}
-	if listening == nil && !nf.hasSubs.Load() {
+	if listening == nil && nf.subs.Len() == 0 {
 		return
 	}
 	n := Notice{
@@ -111,14 +111,13 @@ func (nf *notifier) sessionHost(session uint64, v *state.View) Party {
 	if session == 0 {
 		return Party{}
 	}
-	s, _ := v.Session(session)
-	return Party{Host: s.Host}
+	return Party{Host: v.HostOf(session)}
 }
 
 // publishReleasedWith sends the notices of the locks that were released by the end of another host's session, since that host cannot send
 // them. Locks that the host held for less than reportAfter are not known here.
 func (nf *notifier) publishReleasedWith(session state.Session, why string, at applyContext) {
-	if !nf.hasSubs.Load() {
+	if nf.subs.Len() == 0 {
 		return
 	}
 	count, rest := 0, uint64(0)
@@ -142,7 +141,7 @@ func (nf *notifier) publishReleasedWith(session state.Session, why string, at ap
 
 // publishRelayed passes a notice of another host to the subscriptions of this one.
 func (nf *notifier) publishRelayed(c *state.Change, at applyContext) {
-	if !nf.hasSubs.Load() || nf.isOwnSession(c.Session) {
+	if nf.subs.Len() == 0 || nf.isOwnSession(c.Session) {
 		return
 	}
 	n := Notice{

@@ -63,7 +63,7 @@ func (h *Host) possibleHolders(l HeldLock) (hosts []string) {
 	v := h.View()
 	for x := range v.HostLocks(l.Ino) {
 		if x.Session != state.OrphanHolder && x.Mode.Covers(l.Mode) && x.Token(v.TokenBase()) >= l.Token&^uint64(maxLocalGrants) {
-			hosts = append(hosts, hostOf(v, x.Session))
+			hosts = append(hosts, v.HostOf(x.Session))
 		}
 	}
 	return hosts

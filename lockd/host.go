@@ -62,7 +62,7 @@ func New(cfg Config) *Host {
 	cfg = cfg.withDefaults()
 	h := &Host{
 		core:    core{cfg: cfg, log: cfg.Logger, stopped: make(chan struct{})},
-		waiting: waitingLocks{byFile: make(locksByFile), byProcess: make(locksByProcess)},
+		waiting: waitingLocks{byFile: make(locksByFile), byProcess: make(locksByProcess), byTarget: make(locksBy[waitTarget])},
 		recalls: make(map[*recallWatch]struct{}),
 	}
 	h.unlock = h.flushAndUnlock

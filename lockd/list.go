@@ -33,6 +33,7 @@ type LockInfo struct {
 	Listener Listener      // of a lock of this host
 	Range    *ByteRange    // a byte-range lock; nil: a lock of the whole resource
 
+	lock         *Lock                                // of this host
 	orphanID     uint64                               // of an orphan lock
 	rangeOwner   uint64                               // of a byte-range lock
 	findBlockers func() (blockedBy, inherits []Party) // nil: the lock does not wait
@@ -227,7 +228,7 @@ func (h *Host) lockInfo(t *table.Lock, base time.Time) LockInfo {
 	l := t.User.(*Lock)
 	info := LockInfo{
 		Ino: t.Ino, Host: h.cfg.Name, Here: true, Listener: l.Listener, Mode: t.Mode, Wanted: t.Wanted, Convert: t.Converts(), Flags: t.Flags,
-		PID: t.PID, Tgid: l.tgid, Unseen: l.unseen(), UID: t.UID, Since: base.Add(time.Duration(t.Since)), Token: t.Token,
+		PID: t.PID, Tgid: l.tgid, Unseen: l.unseen(), UID: t.UID, Since: base.Add(time.Duration(t.Since)), Token: t.Token, lock: l,
 	}
 	if t := l.ttl(); t != nil {
 		info.TTL = max(t.end.Sub(h.wall()), 1)

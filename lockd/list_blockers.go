@@ -10,20 +10,28 @@ import (
 	"github.com/lockfs/lockfs/lockd/table"
 )
 
-// maxBlockers bounds the processes that the description of one request names.
-const maxBlockers = 64
+// maxBlockers bounds the processes that the description of one request names, and maxBlockerLooks the
+// locks and requests that are looked at for that: they may all be of one process.
+const (
+	maxBlockers     = 64
+	maxBlockerLooks = 4 * maxBlockers
+)
 
 // findBlockers returns the processes that block a request of this host, and those whose locks its process has inherited.
 func (h *Host) findBlockers(l *Lock) (blockedBy, inherits []Party) {
 	h.lockUpdated()
+	looks := 0
 	for b := range h.table.Blockers(&l.t) {
 		switch {
 		case b.Lock != nil:
-			blockedBy = append(blockedBy, Party{Host: h.cfg.Name, PID: descriptor(b.Lock).Opener, Unseen: b.Lock.User.(*Lock).unseen()})
+			p := Party{Host: h.cfg.Name, PID: descriptor(b.Lock).Opener, Unseen: b.Lock.User.(*Lock).unseen()}
+			if !slices.Contains(blockedBy, p) {
+				blockedBy = append(blockedBy, p)
+			}
 		case b.Host:
 			blockedBy = append(blockedBy, h.remoteBlockers(&l.t, b.Ino)...)
 		}
-		if len(blockedBy) >= maxBlockers {
+		if looks++; len(blockedBy) >= maxBlockers || looks == maxBlockerLooks {
 			break
 		}
 	}
@@ -52,10 +60,13 @@ func (h *Host) remoteBlockers(t *table.Lock, at uint64) (list []Party) {
 	}
 	list = reportedBlockers(v, w, h.session.id())
 	for x := range v.HostLocks(at) {
-		if x.Session == h.session.id() || x.Session == state.OrphanHolder || x.Mode == queue.None || queue.Compatible(x.Mode, t.Wanted) {
+		if x.Mode == queue.None || len(list) >= maxBlockers {
+			break // only waiting hosts follow, or enough is named
+		}
+		if x.Session == h.session.id() || x.Session == state.OrphanHolder || queue.Compatible(x.Mode, t.Wanted) {
 			continue
 		}
-		host := hostOf(v, x.Session)
+		host := v.HostOf(x.Session)
 		if !slices.ContainsFunc(list, func(p Party) bool { return p.Host == host }) {
 			list = append(list, Party{Host: host})
 		}
@@ -66,17 +77,19 @@ func (h *Host) remoteBlockers(t *table.Lock, at uint64) (list []Party) {
 // reportedBlockers names the processes whose orphan locks, reported locks or earlier requests block a wait, except those of one session.
 func reportedBlockers(v *state.View, w *state.Report, except uint64) (list []Party) {
 	list = orphanBlockers(v, w)
+	looks := 0
 	add := func(r *state.Report) bool {
 		if r.Session != except {
 			pid := r.Tgid
 			if pid == 0 {
 				pid = r.PID
 			}
-			if p := (Party{Host: hostOf(v, r.Session), PID: pid, Unseen: unseenNumber(r), Comm: r.Comm}); !slices.Contains(list, p) {
+			if p := (Party{Host: v.HostOf(r.Session), PID: pid, Unseen: unseenNumber(r), Comm: r.Comm}); !slices.Contains(list, p) {
 				list = append(list, p)
 			}
 		}
-		return len(list) < maxBlockers
+		looks++
+		return len(list) < maxBlockers && looks < maxBlockerLooks
 	}
 	for r := range v.Blockers(w) {
 		if !add(r) {
@@ -93,7 +106,7 @@ func findParents(v *state.View, w *state.Report) (list []Party) {
 		if r == nil || r.Tgid == w.Tgid {
 			continue
 		}
-		p := Party{Host: hostOf(v, r.Session), PID: r.Tgid, Unseen: unseenNumber(r), Comm: r.Comm}
+		p := Party{Host: v.HostOf(r.Session), PID: r.Tgid, Unseen: unseenNumber(r), Comm: r.Comm}
 		if !slices.Contains(list, p) && len(list) < maxBlockers {
 			list = append(list, p)
 		}

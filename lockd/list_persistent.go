@@ -16,25 +16,48 @@ func (l *LockInfo) IsOrphan() bool { return l.orphanID != 0 }
 // withPersistentLocks adds to the locks of a resource its orphan locks, and the persistent locks that are missing because they are not
 // reported yet or are about to be left. So a lock is in every listing from its grant to its end.
 func (h *Host) withPersistentLocks(infos []LockInfo, ino uint64) []LockInfo {
-	listed := len(infos)
+	var listed map[holderKey]bool
 	for p := range h.View().PersistentLocks(ino) {
-		isSame := func(l LockInfo) bool {
-			return l.Mode != queue.None && l.Host == p.Host && (l.Tgid == p.PID || l.Token == p.Token)
+		if listed == nil {
+			listed = holderKeys(infos)
 		}
-		if !p.IsOrphan() && slices.ContainsFunc(infos[:listed], isSame) {
+		if !p.IsOrphan() && (listed[holderKey{host: p.Host, pid: p.PID}] || listed[holderKey{host: p.Host, token: p.Token, isToken: true}]) {
 			continue
 		}
-		info := LockInfo{
-			Ino: ino, Host: p.Host, Mode: p.Mode, Flags: queue.Persistent, PID: p.PID, Tgid: p.PID, UID: p.UID, Comm: p.Comm,
-			Since: time.Unix(0, p.Since), Token: p.Token,
-			isCurrent: func() bool { return h.View().PersistentLock(p.PersistentKey) == p },
-		}
-		if p.IsOrphan() {
-			info.orphanID = p.ID
-		}
-		infos = append(infos, info)
+		infos = append(infos, h.persistentInfo(p))
 	}
 	return infos
+}
+
+func (h *Host) persistentInfo(p *state.PersistentLock) LockInfo {
+	info := LockInfo{
+		Ino: p.Ino, Host: p.Host, Mode: p.Mode, Flags: queue.Persistent, PID: p.PID, Tgid: p.PID, UID: p.UID, Comm: p.Comm,
+		Since: time.Unix(0, p.Since), Token: p.Token,
+		isCurrent: func() bool { return h.View().PersistentLock(p.PersistentKey) == p },
+	}
+	if p.IsOrphan() {
+		info.orphanID = p.ID
+	}
+	return info
+}
+
+// holderKey identifies the holder of a lock by its process or by its token.
+type holderKey struct {
+	host    string
+	pid     uint32
+	token   uint64
+	isToken bool
+}
+
+// holderKeys returns both keys of each held lock.
+func holderKeys(infos []LockInfo) map[holderKey]bool {
+	keys := make(map[holderKey]bool)
+	for i := range infos {
+		if l := &infos[i]; l.Mode != queue.None {
+			keys[holderKey{host: l.Host, pid: l.Tgid}], keys[holderKey{host: l.Host, token: l.Token, isToken: true}] = true, true
+		}
+	}
+	return keys
 }
 
 // orphanBlockers names the processes that left the orphan locks which block a wait.
@@ -46,7 +69,11 @@ func orphanBlockers(v *state.View, w *state.Report) (list []Party) {
 	if queue.Compatible(v.HostLock(w.WaitsAt, state.OrphanHolder), needed) {
 		return nil
 	}
-	for p := range v.AllPersistentLocks() {
+	locks := v.OrphanLocks(w.WaitsAt)
+	if v.HasChildren(w.WaitsAt) {
+		locks = v.AllPersistentLocks()
+	}
+	for p := range locks {
 		if !p.IsOrphan() || queue.Compatible(p.ModeAt(w.WaitsAt), needed) || !slices.Contains(v.Ancestors(nil, p.Ino), w.WaitsAt) {
 			continue
 		}

@@ -46,7 +46,7 @@ func (h *Host) remoteLocks(reports iter.Seq[*state.Report]) (infos []LockInfo) {
 
 func (h *Host) reportInfo(v *state.View, r *state.Report) LockInfo {
 	info := LockInfo{
-		Ino: r.Ino, Host: hostOf(v, r.Session), Convert: r.Kind == state.ReportConversion, Flags: r.Flags, PID: r.PID, Tgid: r.Tgid,
+		Ino: r.Ino, Host: v.HostOf(r.Session), Convert: r.Kind == state.ReportConversion, Flags: r.Flags, PID: r.PID, Tgid: r.Tgid,
 		Unseen: unseenNumber(r), UID: r.UID, Comm: r.Comm, Since: time.Unix(0, r.Since), Token: r.Token,
 		isCurrent: func() bool {
 			v := h.View()
@@ -77,8 +77,8 @@ func isReleased(v *state.View, r *state.Report) bool {
 
 // wasLeft reports whether a reported lock has become an orphan lock.
 func wasLeft(v *state.View, r *state.Report) bool {
-	for p := range v.PersistentLocks(r.Ino) {
-		if p.IsOrphan() && p.Token == r.Token && p.PID == r.PID {
+	for p := range v.OrphanLocks(r.Ino) {
+		if p.Token == r.Token && p.PID == r.PID {
 			return true
 		}
 	}
@@ -97,6 +97,7 @@ func sortWaits(v *state.View, waits []*state.Report) {
 		for x := range v.HostLocks(r.Ino) {
 			places[key{r.Ino, x.Session}] = x.Place
 		}
+		places[key{r.Ino, r.Session}] += 0 // its host may have no request in the state
 	}
 	first := func(r *state.Report) int {
 		if r.AmongConversions {
@@ -108,9 +109,4 @@ func sortWaits(v *state.View, waits []*state.Report) {
 		return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(places[key{a.Ino, a.Session}], places[key{b.Ino, b.Session}]),
 			cmp.Compare(first(a), first(b)), cmp.Compare(a.Rank, b.Rank))
 	})
-}
-
-func hostOf(v *state.View, session uint64) string {
-	s, _ := v.Session(session)
-	return s.Host
 }

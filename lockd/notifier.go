@@ -6,8 +6,6 @@ import (
 	"context"
 	"log/slog"
 	"math"
-	"sync"
-	"sync/atomic"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -24,9 +22,7 @@ type notifier struct {
 	committingLock func(c *state.Change, rest []state.Change) *Lock
 	remote         remoteNotices
 
-	subsMu  sync.Mutex
-	subs    []*Subscription // replaced for each change, never changed
-	hasSubs atomic.Bool     // there are subscriptions
+	subs subscriptionIndex
 
 	// Guarded by core.mu.
 	outbox     []delivery
@@ -64,10 +60,7 @@ func (nf *notifier) queuedCount() int { return len(nf.outbox) + len(nf.published
 func (nf *notifier) deliver(most int) {
 	nf.delivering = true
 	for sent := 0; nf.queuedCount() > 0; {
-		nf.subsMu.Lock()
-		subs := nf.subs
-		nf.subsMu.Unlock()
-		if sent += len(nf.outbox) + len(nf.published)*len(subs); sent > most && nf.phase != closed {
+		if sent += len(nf.outbox) + len(nf.published)*nf.subs.Len(); sent > most && nf.phase != closed {
 			nf.work.Go(func() {
 				nf.mu.Lock()
 				nf.deliver(math.MaxInt)
@@ -75,16 +68,16 @@ func (nf *notifier) deliver(most int) {
 			})
 			return
 		}
-		nf.deliverBatch(subs)
+		nf.deliverBatch()
 	}
 	nf.delivering = false
 }
 
 // deliverBatch delivers the present outbox, and the first of the published notices.
-func (nf *notifier) deliverBatch(subs []*Subscription) {
+func (nf *notifier) deliverBatch() {
 	batch := nf.outbox
 	nf.outbox, nf.spare = nf.spare[:0], nil
-	published := nf.takePublished(1 + maxBatchOffers/max(len(subs), 1))
+	published := nf.takePublished(1 + maxBatchOffers/max(nf.subs.Len(), 1))
 	nf.mu.Unlock()
 	for i := range batch {
 		if d := &batch[i]; d.call != nil {
@@ -96,6 +89,10 @@ func (nf *notifier) deliverBatch(subs []*Subscription) {
 	}
 	for i := range published {
 		n := &published[i]
+		subs := nf.subs.find(n)
+		if len(subs) == 0 {
+			continue
+		}
 		nf.addProcessName(n)
 		shared := n.copyToKeep()
 		for _, s := range subs {
@@ -130,7 +127,7 @@ func (nf *notifier) addProcessName(n *Notice) {
 }
 
 // hasSubscribers reports whether a program on this or another host reads notices.
-func (nf *notifier) hasSubscribers() bool { return nf.hasSubs.Load() || len(nf.remote.watched) > 0 }
+func (nf *notifier) hasSubscribers() bool { return nf.subs.Len() > 0 || len(nf.remote.watched) > 0 }
 
 // publish queues a notice for all subscriptions, here and on other hosts.
 func (nf *notifier) publish(n Notice) {
@@ -146,7 +143,7 @@ func (nf *notifier) publish(n Notice) {
 
 // publishLocally queues a notice for the subscriptions of this host.
 func (nf *notifier) publishLocally(n Notice) {
-	if !nf.hasSubs.Load() {
+	if nf.subs.Len() == 0 {
 		return
 	}
 	nf.counts.Notices++

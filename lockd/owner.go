@@ -4,10 +4,12 @@ package lockd
 
 import (
 	"iter"
+	"maps"
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/table"
 )
 
@@ -47,7 +49,7 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Loc
 		if l.wait != w {
 			break // finished or withdrawn meanwhile
 		}
-		if rivals = h.newRivals(l, mode, h.waiting.ofProcess(files, process), seen); len(rivals) == 0 {
+		if rivals = h.newRivals(l, mode, h.waiting.ofProcess(h.View(), l, files, process), seen); len(rivals) == 0 {
 			break
 		}
 	}
@@ -88,7 +90,22 @@ func (w *waiter) file(l *Lock) process.File {
 type waitingLocks struct {
 	byFile    locksByFile    // the file on which the descriptor is open; without requests of open(2), which has no descriptor yet
 	byProcess locksByProcess // the process of the requester
+	byTarget  locksBy[waitTarget]
 }
+
+// waitTarget is a process with the resource that it requests.
+type waitTarget struct {
+	process uint32
+	ino     uint64
+}
+
+// Each request lists the waiting requests of its process that it meets, and is listed by them. So of
+// a process with more than fewWaits, a request meets only those for directories above its resource or
+// for nodes below it, which would block it, and of these at most maxOwnWaits.
+const (
+	fewWaits    = 16
+	maxOwnWaits = 128
+)
 
 func (w *waitingLocks) add(l *Lock) {
 	if !l.wait.opens {
@@ -96,28 +113,76 @@ func (w *waitingLocks) add(l *Lock) {
 	}
 	l.wait.process = l.tgid
 	w.byProcess.add(l.wait.process, l)
+	w.byTarget.add(waitTarget{l.wait.process, l.t.Ino}, l)
 }
 
 func (w *waitingLocks) drop(l *Lock) {
 	w.byFile.drop(l.File, l)
 	w.byProcess.drop(l.wait.process, l)
+	w.byTarget.drop(waitTarget{l.wait.process, l.t.Ino}, l)
 }
 
-// ofProcess yields the locks that may be of a process, which may have inherited the descriptors that are open on files.
-func (w *waitingLocks) ofProcess(files []process.File, process uint32) iter.Seq[*table.Lock] {
+// ofProcess yields the waiting locks that may be of the process that requests l. It may have inherited
+// the descriptors that are open on files.
+func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, process uint32) iter.Seq[*table.Lock] {
 	return func(yield func(*table.Lock) bool) {
-		if process != 0 {
-			for l := range w.byProcess[process] {
-				if !yield(&l.t) {
+		own := maps.Keys(w.byProcess[process])
+		if len(w.byProcess[process]) > fewWaits {
+			own = w.onSamePath(v, waitTarget{process, l.t.Ino})
+		}
+		count := 0
+		for o := range own {
+			if count++; process == 0 || count > maxOwnWaits {
+				break
+			}
+			if !yield(&o.t) {
+				return
+			}
+		}
+		count = 0
+		for _, file := range files {
+			count += len(w.byFile[file])
+		}
+		for _, file := range files {
+			for o := range w.byFile[file] {
+				if count > fewWaits && !isAbove(v, o.t.Ino, l.t.Ino) && !isAbove(v, l.t.Ino, o.t.Ino) {
+					break // the others request the same resource
+				}
+				if !yield(&o.t) {
 					return
 				}
 			}
 		}
-		for _, file := range files {
-			for l := range w.byFile[file] {
-				if !yield(&l.t) {
+	}
+}
+
+// isAbove reports whether a directory is an ancestor of another node.
+func isAbove(v *state.View, dir, ino uint64) bool {
+	for n := v.Node(ino); n != nil; n = v.Node(n.Parent) {
+		if n.Parent == dir {
+			return true
+		}
+	}
+	return false
+}
+
+// onSamePath yields the waiting locks of a process for the directories above a resource, and for the
+// nodes below it.
+func (w *waitingLocks) onSamePath(v *state.View, of waitTarget) iter.Seq[*Lock] {
+	return func(yield func(*Lock) bool) {
+		for _, dir := range dirsAbove(v, of.ino) {
+			for l := range w.byTarget[waitTarget{of.process, dir.Ino}] {
+				if !yield(l) {
 					return
 				}
+			}
+		}
+		if !v.HasChildren(of.ino) || len(w.byTarget[of]) == len(w.byProcess[of.process]) {
+			return
+		}
+		for l := range w.byProcess[of.process] {
+			if isAbove(v, of.ino, l.t.Ino) && !yield(l) {
+				return
 			}
 		}
 	}

@@ -5,6 +5,7 @@ package lockd
 import (
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -32,15 +33,18 @@ func (h *Host) rangeInfos(ino uint64) (infos []LockInfo) {
 	for r := range v.Ranges(ino) {
 		info := rangeInfo(v, ino, r, own)
 		info.Mode = rangeMode(r)
+		info.isCurrent = func() bool { return h.View().HasRange(ino, r) }
 		infos = append(infos, info)
 	}
+	reports := sync.OnceValue(func() map[rangeWaitKey]*state.Report { return rangeReports(v, ino) })
 	waits := 0
 	for w := range v.RangeWaits(ino) {
 		waits++
 		info := rangeInfo(v, ino, w.Range, own)
 		info.Wanted, info.Place = rangeMode(w.Range), waits
+		info.isCurrent = func() bool { return h.View().HasRangeWait(ino, &w) }
 		info.findBlockers = func() (blockedBy, inherits []Party) {
-			if r := rangeReport(v, ino, w); r != nil {
+			if r := reports()[rangeWaitKey{w.Session, w.ID}]; r != nil {
 				inherits = findParents(v, r)
 			}
 			return conflictingRanges(v, ino, w), inherits
@@ -52,7 +56,7 @@ func (h *Host) rangeInfos(ino uint64) (infos []LockInfo) {
 
 func rangeInfo(v *state.View, ino uint64, r state.Range, own uint64) LockInfo {
 	return LockInfo{
-		Ino: ino, Host: hostOf(v, r.Session), Here: r.Session == own, PID: r.PID, Tgid: r.PID, Unseen: unseenOwner(r), UID: r.UID,
+		Ino: ino, Host: v.HostOf(r.Session), Here: r.Session == own, PID: r.PID, Tgid: r.PID, Unseen: unseenOwner(r), UID: r.UID,
 		Comm: r.Comm, Since: time.Unix(0, r.Since), Range: &ByteRange{Start: r.Start, End: r.End}, rangeOwner: r.Owner,
 	}
 }
@@ -79,8 +83,10 @@ func conflictingRanges(v *state.View, ino uint64, w state.RangeWait) (list []Par
 	add := func(r state.Range) {
 		own := r.Session == w.Session && r.Owner == w.Owner
 		apart := r.Start > w.End || w.Start > r.End || !r.Write && !w.Write
-		p := Party{Host: hostOf(v, r.Session), PID: r.PID, Unseen: unseenOwner(r), Comm: r.Comm}
-		if !own && !apart && !slices.Contains(list, p) && len(list) < maxBlockers {
+		if own || apart || len(list) == maxBlockers {
+			return
+		}
+		if p := (Party{Host: v.HostOf(r.Session), PID: r.PID, Unseen: unseenOwner(r), Comm: r.Comm}); !slices.Contains(list, p) {
 			list = append(list, p)
 		}
 	}
@@ -88,7 +94,7 @@ func conflictingRanges(v *state.View, ino uint64, w state.RangeWait) (list []Par
 		add(r)
 	}
 	for x := range v.RangeWaits(ino) {
-		if x.ID == w.ID && x.Session == w.Session {
+		if x.ID == w.ID && x.Session == w.Session || len(list) == maxBlockers {
 			break
 		}
 		add(x.Range)
@@ -96,12 +102,16 @@ func conflictingRanges(v *state.View, ino uint64, w state.RangeWait) (list []Par
 	return list
 }
 
-// rangeReport returns the report of a wait for a byte range, nil if there is none.
-func rangeReport(v *state.View, ino uint64, w state.RangeWait) *state.Report {
+// rangeWaitKey identifies a wait for a byte range.
+type rangeWaitKey struct{ session, id uint64 }
+
+// rangeReports returns the reports of the waits for byte ranges of a file.
+func rangeReports(v *state.View, ino uint64) map[rangeWaitKey]*state.Report {
+	reports := make(map[rangeWaitKey]*state.Report)
 	for r := range v.Reports(ino) {
-		if r.Kind == state.ReportRange && r.Session == w.Session && r.RangeID == w.ID {
-			return r
+		if r.Kind == state.ReportRange {
+			reports[rangeWaitKey{r.Session, r.RangeID}] = r
 		}
 	}
-	return nil
+	return reports
 }

@@ -99,7 +99,7 @@ func (rl *rangeLocks) lock(c *Call, ino uint64, r Range, wait bool) (session uin
 	w.command.OnLateAnswer = func(res Result) {
 		switch {
 		case res.Code == state.Waiting:
-			rl.queueInternal(cancelRangeCommand(id))
+			rl.queueInternal(cancelRangeCommand(w.ino, w.id))
 		case res.Code != state.OK:
 		case wait && rl.waits[id] == w: // the interrupted caller has no answer yet, see interrupt
 			if res.Session == rl.sessionID() {
@@ -183,7 +183,7 @@ func (rl *rangeLocks) withdraw(w *rangeWait, session uint64) error {
 			rl.unlockUnclaimed(w)
 		}
 	}}
-	_, err := rl.execute(nil, cancelRangeCommand(w.id), p, waitLimits{timeout: rl.cfg.OpTimeout, keep: true})
+	_, err := rl.execute(nil, cancelRangeCommand(w.ino, w.id), p, waitLimits{timeout: rl.cfg.OpTimeout, keep: true})
 	return err
 }
 
@@ -306,8 +306,8 @@ func (h *Host) UnlockRange(c *Call, ino uint64, r Range) error {
 	return err
 }
 
-func cancelRangeCommand(id uint64) *statepb.Command {
-	return &statepb.Command{Op: &statepb.Command_RangeCancel{RangeCancel: &statepb.RangeCancel{Id: id}}}
+func cancelRangeCommand(ino, id uint64) *statepb.Command {
+	return &statepb.Command{Op: &statepb.Command_RangeCancel{RangeCancel: &statepb.RangeCancel{Id: id, Ino: ino}}}
 }
 
 func unlockRangeCommand(ino uint64, r Range) *statepb.Command {
@@ -357,8 +357,7 @@ func (h *Host) TestRange(ino uint64, r Range) (conflict state.Range, host string
 	if !ok {
 		return conflict, "", false
 	}
-	s, _ := v.Session(conflict.Session)
-	return conflict, s.Host, true
+	return conflict, v.HostOf(conflict.Session), true
 }
 
 // loseSession ends the waits in a lost session: their callers request the lock again in the next one. A command that is not answered yet is
@@ -373,10 +372,10 @@ func (rl *rangeLocks) loseSession() {
 
 // refuseAll ends all waits with an error.
 func (rl *rangeLocks) refuseAll(err error) {
-	for id, w := range rl.waits {
+	for _, w := range rl.waits {
 		if !w.finished {
 			w.finish(err)
-			rl.queueInternal(cancelRangeCommand(id))
+			rl.queueInternal(cancelRangeCommand(w.ino, w.id))
 		}
 	}
 }

@@ -10,7 +10,6 @@
 package lockd
 
 import (
-	"maps"
 	"slices"
 	"time"
 
@@ -62,28 +61,10 @@ var noticeKinds = func() map[state.Event]NoticeKind {
 // updateWatches tells the other hosts what this host watches, if that has changed. The caller holds no mutex.
 func (nf *notifier) updateWatches() {
 	nf.mu.Lock()
-	if want := nf.subscribedResources(); !slices.Equal(want, nf.remote.watching) {
+	if want := nf.subs.resources(); !slices.Equal(want, nf.remote.watching) {
 		nf.remote.proposeWatches(want)
 	}
 	nf.unlock()
-}
-
-// subscribedResources returns the resources of all subscriptions, in order. If they are too many it returns the root, which stands for all.
-func (nf *notifier) subscribedResources() []uint64 {
-	nf.subsMu.Lock()
-	defer nf.subsMu.Unlock()
-	inos := make(map[uint64]bool)
-	for _, s := range nf.subs {
-		if s.filter.Ino != 0 {
-			inos[s.filter.Ino] = true
-		} else {
-			inos[state.Root] = true
-		}
-	}
-	if inos[state.Root] || len(inos) > state.MaxWatches {
-		return []uint64{state.Root}
-	}
-	return slices.Sorted(maps.Keys(inos))
 }
 
 func (r *remoteNotices) proposeWatches(want []uint64) {
@@ -94,7 +75,7 @@ func (r *remoteNotices) proposeWatches(want []uint64) {
 // renewWatches repeats in a new session what this host watches. Notices from the time without a session are lost.
 func (nf *notifier) renewWatches(v *state.View) {
 	nf.remote.watching = nil
-	want := nf.subscribedResources()
+	want := nf.subs.resources()
 	if len(want) == 0 {
 		return
 	}

@@ -71,7 +71,10 @@ type waitReport struct {
 }
 
 // waitReportList is a list of waits in the order in which they began. It is guarded by core.mu.
-type waitReportList struct{ first, last *waitReport }
+type waitReportList struct {
+	first, last *waitReport
+	cursor      *waitReport // where a pass over the list continues; nil: none is under way
+}
 
 func (w *waitReportList) add(t *waitReport) {
 	t.list, t.prev, t.next = w, w.last, nil
@@ -88,6 +91,9 @@ func (t *waitReport) drop() {
 	w := t.list
 	if w == nil {
 		return
+	}
+	if w.cursor == t {
+		w.cursor = t.next
 	}
 	if t.prev != nil {
 		t.prev.next = t.next

@@ -50,7 +50,7 @@ type reporter struct {
 	waits         waitReportList // not reported yet
 	reportedWaits waitReportList
 	waitsByID     map[uint64]*waitReport // of these
-	checkedAt     int64                  // when all reported waits were last checked for another place
+	checkedAt     int64                  // when the last check of all reported waits for another place began
 	withdrawn     []*statepb.ReportKey   // reports that are over and not withdrawn yet
 	withdrawalSeq uint64                 // number of the last command that withdrew some
 	lastID        uint64
@@ -197,16 +197,14 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 		list = append(list, rp.draftLockReport(l, base))
 	}
 	n = 0
-	if rp.urgent || now-rp.checkedAt >= int64(recheckTick) {
-		t := rp.reportedWaits.first
-		for ; t != nil && n < maxWaitReports; t = t.next {
-			if t.lock != nil && t.lock.t.Waits() && rp.hasMoved(t) {
-				n++
-				list = append(list, rp.draftWaitReport(t, base))
-			}
-		}
-		if t == nil {
-			rp.checkedAt = now
+	checked := &rp.reportedWaits
+	if checked.cursor == nil && (rp.urgent || now-rp.checkedAt >= int64(recheckTick)) {
+		checked.cursor, rp.checkedAt = checked.first, now
+	}
+	for ; checked.cursor != nil && n < maxWaitReports; checked.cursor = checked.cursor.next {
+		if t := checked.cursor; t.lock != nil && t.lock.t.Waits() && rp.hasMoved(t) {
+			n++
+			list = append(list, rp.draftWaitReport(t, base))
 		}
 	}
 	for t := rp.waits.first; t != nil && n < maxWaitReports && t.since <= before; t = rp.waits.first {

@@ -6,10 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/lockd/table"
 )
@@ -38,7 +38,7 @@ func (h *Host) Revoke(c *Call, l *LockInfo, reason string) error {
 	}
 	held := false
 	if l.Host == h.cfg.Name && (l.Here || l.Flags&queue.Persistent != 0) {
-		held = h.RevokeHere(r)
+		held = h.revokeHere(r, l.lock)
 	} else {
 		c.ParkOnce()
 		ctx, cancel := context.WithTimeout(context.Background(), revokeTimeout)
@@ -67,33 +67,65 @@ func (h *Host) finishRevocation(c *Call, l *LockInfo, reason string) error {
 		if _, err := h.Barrier(c); err != nil {
 			return err
 		}
-		records := h.withPersistentLocks(nil, l.Ino)
-		i := slices.IndexFunc(records, func(x LockInfo) bool {
-			return x.Host == l.Host && x.Token == l.Token && x.Mode == l.Mode && (x.PID == l.Tgid || x.PID == l.PID)
-		})
-		if i < 0 {
+		p := findRecord(h.View(), l)
+		if p == nil {
 			return nil
-		} else if records[i].IsOrphan() {
-			return h.revokeOrphanLock(c, &records[i], reason)
+		} else if p.IsOrphan() {
+			return h.revokeOrphanLock(c, new(h.persistentInfo(p)), reason)
 		}
 	}
 	return fmt.Errorf("%w: %s", ErrNoAnswer, l.Host)
 }
 
-// RevokeHere is Revoke for a lock of this host. It reports whether the process had the lock.
-func (h *Host) RevokeHere(r Revocation) (held bool) {
+// findRecord returns the record of a listed persistent lock, or nil.
+func findRecord(v *state.View, l *LockInfo) *state.PersistentLock {
+	for p := range v.PersistentLocks(l.Ino) {
+		if p.Token == l.Token && p.Mode == l.Mode && (p.PID == l.Tgid || p.PID == l.PID) && p.Host == l.Host {
+			return p
+		}
+	}
+	return nil
+}
+
+// RevokeHere is Revoke for a lock of this host. It reports whether the process had the lock. If it has
+// several that are alike, it loses one of them.
+func (h *Host) RevokeHere(r Revocation) (held bool) { return h.revokeHere(r, nil) }
+
+// revokeHere is RevokeHere for a caller that may know the lock.
+func (h *Host) revokeHere(r Revocation, listed *Lock) (held bool) {
 	if r.RangeOwner != 0 {
 		return h.revokeRanges(r)
 	}
 	h.lockUpdated()
 	defer h.unlock()
-	for t := range h.table.LocksOf(r.Ino) {
-		if l := t.User.(*Lock); r.isHeldBy(l) && (r.PID == t.PID || r.PID == l.tgid) && l.unseen() == r.Unseen {
-			h.takeAway(l, r.Reason)
-			return true
+	l := h.findRevoked(&r, listed)
+	if l != nil {
+		h.takeAway(l, r.Reason)
+	}
+	return l != nil
+}
+
+// findRevoked returns a lock that a revocation means, or nil. The caller holds the mutex.
+func (h *Host) findRevoked(r *Revocation, listed *Lock) *Lock {
+	isMeant := func(l *Lock) bool {
+		return l.t.Ino == r.Ino && r.isHeldBy(l) && (r.PID == l.t.PID || r.PID == l.tgid) && l.unseen() == r.Unseen
+	}
+	if listed != nil && isMeant(listed) {
+		return listed
+	}
+	if reported := h.reporter.byRequester[r.PID]; len(reported) < h.table.HeldCount(r.Ino) {
+		for l := range reported {
+			if isMeant(l) {
+				return l
+			}
 		}
 	}
-	return false
+	for t := range h.table.HeldLocks(r.Ino) {
+		if l := t.User.(*Lock); isMeant(l) {
+			return l
+		}
+	}
+	return nil
 }
 
 // takeAway revokes a lock. If its holder could write the value, a lock without a process stays until the value is marked invalid, so nobody

@@ -69,15 +69,12 @@ func (h *Host) Status() Status {
 	v := h.View()
 	s := Status{Name: h.cfg.Name, Lease: h.LeaseLeft(), Index: v.Index()}
 	s.Nodes, s.Bytes = v.Counts()
-	h.notifier.subsMu.Lock()
-	subscribers := len(h.notifier.subs)
-	h.notifier.subsMu.Unlock()
 	h.lockUpdated()
 	defer h.unlock()
 	s.Session, s.Jeopardy, s.Draining, s.Leader = h.session.id(), h.session.lease.jeopardy, h.phase == draining, h.leader
 	s.Locks, s.Waiting, s.Cached = h.table.Len(), h.table.WaitingCount(), h.table.CachedCount()
 	s.Deadlocks, s.Losses, s.Counters = h.deadlocks.count, h.session.losses, h.counts
-	s.Counters.Subscribers = subscribers
+	s.Counters.Subscribers = h.notifier.subs.Len()
 	s.Pending = h.proposer.pendingCount()
 	return s
 }

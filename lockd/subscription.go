@@ -60,10 +60,7 @@ func (h *Host) Subscribe(f Filter) *Subscription {
 	}
 	s := &Subscription{host: h, filter: f, charge: memory.Charge{UID: f.UID}, ready: make(chan struct{})}
 	n := &h.notifier
-	n.subsMu.Lock()
-	n.subs = append(slices.Clone(n.subs), s)
-	n.hasSubs.Store(true)
-	n.subsMu.Unlock()
+	n.subs.add(s)
 	n.updateWatches()
 	return s
 }
@@ -71,12 +68,7 @@ func (h *Host) Subscribe(f Filter) *Subscription {
 // Close ends the stream; a Wait returns.
 func (s *Subscription) Close() {
 	n := &s.host.notifier
-	n.subsMu.Lock()
-	if i := slices.Index(n.subs, s); i >= 0 {
-		n.subs = slices.Delete(slices.Clone(n.subs), i, i+1)
-		n.hasSubs.Store(len(n.subs) > 0)
-	}
-	n.subsMu.Unlock()
+	n.subs.remove(s)
 	n.updateWatches()
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -239,7 +239,7 @@ func (h *Host) FinishTakeOver() {
 			h.reporter.withdraw(w.Ino, w.ReportID)
 		}
 		if w.Range != nil {
-			h.proposer.queueInternal(cancelRangeCommand(w.Range.ID))
+			h.proposer.queueInternal(cancelRangeCommand(w.Ino, w.Range.ID))
 		}
 	}
 	v := h.View()

@@ -53,26 +53,27 @@ Root and the owner of PATH may do this.`,
 		if len(held) == 0 {
 			fmt.Fprintf(cmd.OutOrStdout(), "%s is free\n", client.Printable("/"+r.path))
 		}
-		for _, l := range held {
-			if err := r.revokeLock(cmd.ErrOrStderr(), l); err != nil {
-				return err
-			}
-			fmt.Fprintf(cmd.OutOrStdout(), "%s: took %s from %s\n", client.Printable("/"+r.path), l.ModeText(), describe(l))
-		}
-		return nil
+		return r.revokeLocks(cmd, held)
 	}
 	return cmd
 }
 
+// maxNamedHolders is the number of holders that an error message names.
+const maxNamedHolders = 20
+
 // chooseHolders returns the locks that the arguments mean.
 func chooseHolders(held []client.Lock, args []string, all bool) ([]client.Lock, error) {
 	var names []string
+	isNamed := make(map[string]bool)
 	for _, l := range held {
-		if !slices.Contains(names, l.HolderName()) {
-			names = append(names, l.HolderName())
+		if name := l.HolderName(); !isNamed[name] {
+			isNamed[name], names = true, append(names, name)
 		}
 	}
-	list := client.Printable(strings.Join(names, ", "))
+	list := client.Printable(strings.Join(names[:min(len(names), maxNamedHolders)], ", "))
+	if len(names) > maxNamedHolders {
+		list += fmt.Sprintf(" and %d more", len(names)-maxNamedHolders)
+	}
 	switch {
 	case len(args) == 2 && all:
 		return nil, exit.Usagef("revoke", "give HOLDER or --all, not both")
@@ -93,24 +94,66 @@ func chooseHolders(held []client.Lock, args []string, all bool) ([]client.Lock, 
 	return held, nil
 }
 
+// revokeLocks takes locks away. A lock may not be found under its name: it was released or converted,
+// or another lock of its process was taken in its place. So revokeLocks lists the locks again, and
+// goes on with those that are left of these processes. It does not touch their new locks.
+func (r resource) revokeLocks(cmd *cobra.Command, locks []client.Lock) error {
+	for isFirst := true; ; isFirst = false {
+		missed := make(map[string][]client.Lock) // by process
+		hasRevoked := false
+		for _, l := range locks {
+			switch err := revokeLock(cmd.ErrOrStderr(), l); {
+			case errors.Is(err, os.ErrNotExist):
+				missed[l.HolderName()] = append(missed[l.HolderName()], l)
+			case err != nil:
+				return err
+			default:
+				hasRevoked = true
+				fmt.Fprintf(cmd.OutOrStdout(), "%s: took %s from %s\n", client.Printable("/"+r.path), l.ModeText(), describe(l))
+			}
+		}
+		if len(missed) == 0 || !hasRevoked && !isFirst {
+			return nil
+		}
+		held, err := r.holders()
+		if err != nil {
+			return exit.Of("revoke", "/"+r.path, err)
+		}
+		locks = leftLocks(held, locks, missed)
+	}
+}
+
+// leftLocks returns the held locks that may be missed ones of the tried locks.
+func leftLocks(held, tried []client.Lock, missed map[string][]client.Lock) []client.Lock {
+	newest := make(map[string]time.Time)
+	for _, l := range tried {
+		if name := l.HolderName(); l.Since.After(newest[name]) {
+			newest[name] = l.Since
+		}
+	}
+	return slices.DeleteFunc(held, func(l client.Lock) bool {
+		ofProcess := missed[l.HolderName()]
+		isConverted := len(ofProcess) > 0 && ofProcess[0].Mode != l.Mode
+		return len(ofProcess) == 0 || !isConverted && l.Since.After(newest[l.HolderName()].Add(clockJitter))
+	})
+}
+
+// clockJitter is by how much the time of one grant may differ between two listings.
+const clockJitter = time.Millisecond
+
 // revokeLimit limits how long revoke waits for the end of a session.
 const revokeLimit = time.Minute
 
-// revokeLock takes a lock away. It returns when the process does not have it any more.
-func (r resource) revokeLock(log io.Writer, l client.Lock) error {
+// revokeLock takes a lock away. It returns when the process does not have it any more, and os.ErrNotExist if it did
+// not have it.
+func revokeLock(log io.Writer, l client.Lock) error {
 	for begin, waits := time.Now(), false; ; waits = true {
 		err := l.Revoke()
 		switch {
-		case err == nil:
+		case err == nil, waits && errors.Is(err, os.ErrNotExist): // the session of its host has ended
 			return nil
 		case errors.Is(err, os.ErrNotExist):
-			held, err := r.holders()
-			converted := slices.IndexFunc(held, func(x client.Lock) bool { return x.HolderName() == l.HolderName() && x.Mode != l.Mode })
-			if err != nil || converted < 0 {
-				return err
-			}
-			l = held[converted]
-			continue
+			return err
 		case errors.Is(err, os.ErrPermission):
 			return &exit.Error{Op: "revoke", Path: l.Path, What: "no permission", Do: "only root and the owner of the file may do this",
 				Code: exit.Refused, Err: err}

@@ -109,9 +109,10 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 	for _, l := range r.Held {
 		fmt.Fprintf(b, "%s %s\n", path, describeHeld(now, l))
 	}
+	chains := newChainPrinter(b, now, r)
 	for _, l := range r.Waiting {
 		fmt.Fprintf(b, "%s waits for %s on %s%s\n", describe(l), l.ModeText(), path, heldSince(now, l))
-		r.printChain(b, now, l, 1, map[string]bool{requestKey(l): true})
+		chains.printBlockers(l)
 	}
 	for _, l := range r.Above {
 		fmt.Fprintf(b, "%s above it %s\n", client.Printable(l.Path), describeHeld(now, l))
@@ -125,46 +126,6 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 	_, err := io.WriteString(w, b.String())
 	return err
 }
-
-// maxChain limits the length of a printed chain.
-const maxChain = 32
-
-// printChain prints what blocks a request. If a blocking process waits too, it continues with that request, indented
-// by level.
-func (r lockSituation) printChain(b *strings.Builder, now time.Time, l client.Lock, level int, seen map[string]bool) {
-	indent := strings.Repeat("    ", level)
-	for _, by := range l.BlockedBy() {
-		fmt.Fprintf(b, "%sblocked by %s\n", indent, client.Printable(by))
-		who, _, _ := strings.Cut(by, "/")
-		for _, next := range r.allWaiting {
-			if !belongsTo(next, who) || level >= maxChain {
-				continue
-			}
-			fmt.Fprintf(b, "%s    %s waits for %s on %s%s\n", indent, next.HolderName(), next.ModeText(), client.Printable(next.Path),
-				heldSince(now, next))
-			if name := requestKey(next); !seen[name] {
-				seen[name] = true
-				r.printChain(b, now, next, level+2, seen)
-			}
-		}
-	}
-}
-
-// belongsTo reports whether a request is of the named process, or of one that inherited its locks.
-func belongsTo(l client.Lock, who string) bool {
-	if l.HolderName() == who {
-		return true
-	}
-	for _, from := range strings.Split(l.Fields.Get("inherits"), ",") {
-		if name, _, _ := strings.Cut(from, "/"); name == who {
-			return true
-		}
-	}
-	return false
-}
-
-// requestKey returns a text that identifies a request.
-func requestKey(l client.Lock) string { return fmt.Sprint(l.Path, " ", l.Place, " ", l.HolderName()) }
 
 // describe names the process of a lock, with its user and command.
 func describe(l client.Lock) string {

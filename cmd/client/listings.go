@@ -63,6 +63,17 @@ func (m Mount) HeldHere(path string) ([]Lock, error) { return m.readListing("hel
 // WaitingHere returns the waiting requests at path only, not below it.
 func (m Mount) WaitingHere(path string) ([]Lock, error) { return m.readListing("waiting", path, false) }
 
+// RequestOf returns the first waiting request of a process at path, on any host. It reads no other entry.
+func (m Mount) RequestOf(path string, pid int) (Lock, bool) {
+	entries, _ := readLongDir(m.Control("waiting", path)) // without them the request is not found
+	for _, e := range entries {
+		if l, ok := parseEntry(e.Name()); ok && l.PID == pid && !e.IsDir() {
+			return m.readEntry(m.Control("waiting", path, e.Name()), filepath.Join("/", path))
+		}
+	}
+	return Lock{}, false
+}
+
 // readListing reads .lockfs/held or .lockfs/waiting. A path without locks gives an empty list, not an error.
 func (m Mount) readListing(list, path string, below bool) ([]Lock, error) {
 	locks, err := m.appendListing([]Lock{}, list, filepath.Join("/", path), below) // not nil: JSON shows it

@@ -48,11 +48,9 @@ func describeBlockers(path string) string {
 	if fault := m.NoContact(); fault != "" {
 		return "but " + fault
 	}
-	if locks, err := m.WaitingHere(rel); err == nil {
-		for _, l := range locks {
-			if by := l.BlockedBy(); l.PID == os.Getpid() && len(by) > 0 {
-				return "blocked by " + output.Printable(joinNames(by)) + adviseOnOrphan(m, rel)
-			}
+	if !isCrowded(m) {
+		if l, ok := m.RequestOf(rel, os.Getpid()); ok && len(l.BlockedBy()) > 0 {
+			return "blocked by " + output.Printable(joinNames(l.BlockedBy())) + adviseOnOrphan(m, rel)
 		}
 	}
 	if locks, err := m.HeldHere(rel); err == nil && len(locks) > 0 {
@@ -63,6 +61,16 @@ func describeBlockers(path string) string {
 		return "held by " + joinNames(names) + adviseOnOrphan(m, rel)
 	}
 	return "behind earlier requests"
+}
+
+// maxListedWaiters is the number of waiting requests of a host up to which run lists them to find its
+// own. A crowd in which each one lists all others would keep the daemon busy.
+const maxListedWaiters = 100
+
+func isCrowded(m client.Mount) bool {
+	status, _ := m.Status("run") // without it there is no number
+	waiting, _ := strconv.Atoi(status.Get("waiting"))
+	return waiting > maxListedWaiters
 }
 
 // adviseOnOrphan returns a sentence to append if a resource has an orphan lock, for which a request may wait for ever.

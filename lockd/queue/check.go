@@ -87,11 +87,14 @@ func (q *Queue[H]) checkGranted() error {
 func (q *Queue[H]) checkWaitList() error {
 	seen := make(map[H]bool)
 	var nconv, passers uint32
+	var modes [modeCount]uint32
 	for i := range q.waiters() {
 		w := &q.waiters()[i]
 		switch {
 		case seen[w.holder]:
 			return fmt.Errorf("%v waits twice", w.holder)
+		case q.waiterIndex(w.holder) != i:
+			return fmt.Errorf("%v waits at index %d, but is found at %d", w.holder, i, q.waiterIndex(w.holder))
 		case w.isConversion && int(nconv) < i:
 			return fmt.Errorf("the conversion of %v waits behind new requests", w.holder)
 		case w.replacesMode && !w.isConversion:
@@ -102,10 +105,14 @@ func (q *Queue[H]) checkWaitList() error {
 			return fmt.Errorf("%v has an own entry twice, or itself", w.holder)
 		}
 		seen[w.holder] = true
+		modes[w.mode]++
 		passers += w.overtakerCount()
 		if w.isConversion {
 			nconv++
 		}
+	}
+	if l := q.waitList; l != nil && (modes != l.modeCounts || l.orders != nil && len(l.orders) != len(seen)) {
+		return fmt.Errorf("waiters by mode are %v, want %v; the index has %d of %d", l.modeCounts, modes, len(l.orders), len(seen))
 	}
 	if l := q.waitList; l != nil && (nconv != l.conversions || passers != l.overtakers || int(l.start) >= len(l.waiters)) {
 		return fmt.Errorf("list of %d from %d: %d conversions, want %d; %d overtakers, want %d",

@@ -17,8 +17,11 @@ import "slices"
 // still release a lock.
 func (q *Queue[H]) Cycle(h H) []H {
 	start := q.waiterIndex(h)
-	n := q.cyclicPrefix()
-	if start < 0 || start >= n {
+	if start < 0 {
+		return nil
+	}
+	n := q.cyclicPrefix(start)
+	if start >= n {
 		return nil
 	}
 	s := cycleSearch[H]{q: q, target: start, seen: make([]bool, n)}
@@ -33,19 +36,20 @@ func (q *Queue[H]) Cycle(h H) []H {
 	return cycle
 }
 
-// cyclicPrefix returns how many of the first waiters can be part of a cycle. New requests can be only if the owner of
-// one of them holds something here: otherwise no conversion waits for them.
-func (q *Queue[H]) cyclicPrefix() int {
-	if q.waitList == nil || q.waitList.overtakers == 0 {
-		return q.conversionCount()
-	}
+// cyclicPrefix returns how many of the first waiters can be part of a cycle, or start if that is
+// more. The last waiter of a cycle blocks one ahead of it, so its owner holds something here.
+func (q *Queue[H]) cyclicPrefix(start int) int {
 	line := q.waiters()
-	for i := q.conversionCount(); i < len(line); i++ {
-		if len(line[i].ownEntries) > 0 || line[i].ownIntents != [2]uint32{} {
-			return len(line)
+	if q.waitList.overtakers == 0 {
+		line = line[:q.conversionCount()]
+	}
+	for i := len(line) - 1; i >= start; i-- {
+		w := &line[i]
+		if w.replacesMode && q.GrantedMode(w.holder) >= CR || q.ownerHoldsLock(&Request[H]{OwnEntries: w.ownEntries, OwnIntents: w.ownIntents}) {
+			return i + 1
 		}
 	}
-	return q.conversionCount()
+	return start
 }
 
 // cycleSearch is a depth-first search from target back to it.

@@ -61,6 +61,5 @@
 // waiting requests (up to 2^31 of each): the host's table and the state count them and refuse.
 //
 // A caller that breaks the rules of a method has a bug, and the method panics: for example, on a conversion without a
-// lock. Only [Queue.Check] finds a second request of a waiting holder, since that needs a search of all waiting
-// requests. The state checks the commands of the log before it calls this package.
+// lock. Only [Queue.Check] finds a second request of a waiting holder. The state checks the commands of the log before it calls this package.
 package queue

@@ -65,6 +65,21 @@ func (q *Queue[H]) WantedMode(h H) Mode {
 	return None
 }
 
+// IsConverting reports whether the holder waits among the conversions.
+func (q *Queue[H]) IsConverting(h H) bool {
+	if q.conversionCount() == 0 {
+		return false
+	}
+	j := q.waiterIndex(h)
+	return j >= 0 && j < q.conversionCount()
+}
+
+// WaitersConflict reports whether the mode that some waiter requests is incompatible with m, or with
+// a granted lock or intent. It uses counts, so its cost does not depend on the number of waiters.
+func (q *Queue[H]) WaitersConflict(m Mode) bool {
+	return q.wantedModes()&(conflictingModes[m]|conflictingModes[q.GroupMode()]) != 0
+}
+
 // IntentCount returns the number of granted intents of mode CR or CW.
 func (q *Queue[H]) IntentCount(m Mode) int { return int(q.intents[intentIndex(m)]) }
 
@@ -203,8 +218,12 @@ func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []waiter[H], yield func(Blo
 	if isAboveCeiling && !yield(Blocker[H]{Mode: q.ceiling, Ceiling: true}) {
 		return
 	}
-	for i := range q.granted {
-		g := &q.granted[i]
+	granted := q.granted
+	if q.presentModes&conflictingModes[w.resultingMode(had, w.mode)] == 0 {
+		granted = nil
+	}
+	for i := range granted {
+		g := &granted[i]
 		if g.holder != w.holder && w.isBlockedBy(had, g.mode) && !slices.Contains(w.ownEntries, g.holder) &&
 			!yield(Blocker[H]{Holder: g.holder, Mode: g.mode}) {
 			return
@@ -242,7 +261,7 @@ func (q *Queue[H]) FirstNullWaiter() (h H, ok bool) {
 // a blocking notice for them.
 func (q *Queue[H]) BlockedBy(h H) iter.Seq[H] {
 	m := q.GrantedMode(h)
-	return q.filterWaiters(func(w *waiter[H]) bool {
+	return q.filterWaiters(m, func(w *waiter[H]) bool {
 		return m != None && w.holder != h && w.isBlockedBy(q.heldMode(w), m) && !slices.Contains(w.ownEntries, h)
 	})
 }
@@ -251,13 +270,17 @@ func (q *Queue[H]) BlockedBy(h H) iter.Seq[H] {
 // leaves out a request whose owner has all these intents.
 func (q *Queue[H]) BlockedByIntents(m Mode) iter.Seq[H] {
 	i := intentIndex(m)
-	return q.filterWaiters(func(w *waiter[H]) bool { return q.intents[i] > w.ownIntents[i] && w.isBlockedBy(q.heldMode(w), m) })
+	return q.filterWaiters(m, func(w *waiter[H]) bool { return q.intents[i] > w.ownIntents[i] && w.isBlockedBy(q.heldMode(w), m) })
 }
 
-// filterWaiters returns the holders of the waiters that match.
-func (q *Queue[H]) filterWaiters(by func(*waiter[H]) bool) iter.Seq[H] {
+// filterWaiters returns the holders of the waiters that match. Only one that a granted lock or intent
+// in mode m blocks may match.
+func (q *Queue[H]) filterWaiters(m Mode, by func(*waiter[H]) bool) iter.Seq[H] {
 	return func(yield func(H) bool) {
 		line := q.waiters()
+		if len(line) == 0 || q.wantedModes()&conflictingModes[m] == 0 && !q.HasOverlap(m) {
+			return
+		}
 		for i := range line {
 			if w := &line[i]; by(w) && !yield(w.holder) {
 				return

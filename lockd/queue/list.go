@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 )
@@ -104,19 +105,33 @@ func (q *Queue[H]) conversionCount() int {
 	return int(q.waitList.conversions)
 }
 
-// waiterIndex returns the index of the holder's waiting request, or -1. It searches from both ends, since most calls
-// are for the first or the last.
+// waiterIndex returns the index of the holder's waiting request, or -1.
 func (q *Queue[H]) waiterIndex(h H) int {
 	line := q.waiters()
-	for i, j := 0, len(line)-1; i <= j; i, j = i+1, j-1 {
-		switch h {
-		case line[i].holder:
-			return i
-		case line[j].holder:
-			return j
+	if len(line) == 0 || q.waitList.orders == nil {
+		for i := range line {
+			if line[i].holder == h {
+				return i
+			}
+		}
+		return -1
+	}
+	order, ok := q.waitList.orders[h]
+	if !ok {
+		return -1
+	}
+	i, _ := slices.BinarySearchFunc(line, order, func(w waiter[H], order int64) int { return cmp.Compare(w.order, order) })
+	return i
+}
+
+// wantedModes returns the modes that waiters request.
+func (q *Queue[H]) wantedModes() (modes modeSet) {
+	for m := NL; m <= EX && q.waitList != nil; m++ {
+		if q.waitList.modeCounts[m] > 0 {
+			modes |= m.bit()
 		}
 	}
-	return -1
+	return modes
 }
 
 // insertionIndex returns the index at which w has to wait.
@@ -139,27 +154,51 @@ func (w *waiter[H]) overtakerCount() uint32 {
 	return 0
 }
 
-// insertWaiter inserts w at index i of the waiters.
-func (q *Queue[H]) insertWaiter(i int, w waiter[H]) {
+// nextOrder returns the order of a new waiter, which puts it at its insertionIndex.
+func (l *waitList[H]) nextOrder(w *waiter[H]) int64 {
+	l.lastOrder++
+	order := l.lastOrder
+	if w.flags&HeadQue != 0 {
+		order = -order
+	}
+	if w.isConversion {
+		order -= 1 << 62
+	}
+	return order
+}
+
+// insertWaiter lets w wait.
+func (q *Queue[H]) insertWaiter(w waiter[H]) {
 	if q.waitList == nil {
 		q.waitList = new(waitList[H])
 		q.waitList.waiters = q.waitList.firstRoom[:0]
 	}
 	l := q.waitList
-	if l.start > 0 && len(l.waiters) == cap(l.waiters) {
+	if len(l.waiters) == cap(l.waiters) && int(l.start) > len(l.waiters)/4 {
 		n := copy(l.waiters, q.waiters())
 		clear(l.waiters[n:])
 		l.waiters, l.start = l.waiters[:n], 0
 	}
-	l.waiters = slices.Insert(l.waiters, int(l.start)+i, w)
+	w.order = l.nextOrder(&w)
+	l.waiters = slices.Insert(l.waiters, int(l.start)+q.insertionIndex(&w), w)
 	if w.isConversion {
 		l.conversions++
 	}
 	l.overtakers += w.overtakerCount()
+	l.modeCounts[w.mode]++
+	switch {
+	case l.orders != nil:
+		l.orders[w.holder] = w.order
+	case q.WaiterCount() > indexAbove:
+		l.orders = make(map[H]int64)
+		for _, x := range q.waiters() {
+			l.orders[x.holder] = x.order
+		}
+	}
 }
 
-// removeWaiter removes the waiter at index i. At the front it moves nothing, and the free entry is used again. Without
-// waiters there is no wait list.
+// removeWaiter removes the waiter at index i. It moves those before it or those behind it, whichever are fewer.
+// Without waiters there is no wait list.
 func (q *Queue[H]) removeWaiter(i int) {
 	l := q.waitList
 	at := int(l.start) + i
@@ -168,11 +207,15 @@ func (q *Queue[H]) removeWaiter(i int) {
 		l.conversions--
 	}
 	l.overtakers -= w.overtakerCount()
+	l.modeCounts[w.mode]--
+	delete(l.orders, w.holder)
 	switch {
 	case q.WaiterCount() == 1:
 		q.waitList = nil
-	case i == 0:
-		*w = waiter[H]{}
+	case i < q.WaiterCount()/2:
+		line := q.waiters()
+		copy(line[1:], line[:i])
+		line[0] = waiter[H]{}
 		l.start++
 	default:
 		l.waiters = slices.Delete(l.waiters, at, at+1)
@@ -185,7 +228,9 @@ func (q *Queue[H]) Clone() Queue[H] {
 	c.granted = slices.Clone(q.granted)
 	c.index = maps.Clone(q.index)
 	if q.waitList != nil {
-		c.waitList = &waitList[H]{waiters: slices.Clone(q.waiters()), conversions: q.waitList.conversions, overtakers: q.waitList.overtakers}
+		l := *q.waitList
+		l.waiters, l.start, l.orders = slices.Clone(q.waiters()), 0, maps.Clone(l.orders)
+		c.waitList = &l
 	}
 	return c
 }

@@ -63,10 +63,13 @@ type Queue[H comparable] struct {
 
 // waitList is the list of waiting requests.
 type waitList[H comparable] struct {
-	waiters     []waiter[H] // from start on: first conversions, then new requests
-	start       uint32      // entries before it are free
-	conversions uint32      // number of conversions
-	overtakers  uint32      // number of waiters that might overtake others, see overtakerCount
+	waiters     []waiter[H]       // from start on: first conversions, then new requests
+	start       uint32            // entries before it are free
+	conversions uint32            // number of conversions
+	overtakers  uint32            // number of waiters that might overtake others, see overtakerCount
+	modeCounts  [modeCount]uint32 // waiters by the mode that they request
+	lastOrder   int64
+	orders      map[H]int64 // holder → order of its waiter; nil for a short list
 	firstRoom   [1]waiter[H]
 }
 
@@ -89,9 +92,10 @@ type waiter[H comparable] struct {
 	isPaused     bool // see SetPaused
 	ownIntents   [2]uint32
 	ownEntries   []H
+	order        int64 // grows from each waiter to the next one
 }
 
-// indexAbove is the number of granted locks above which the queue keeps an index.
+// indexAbove is the number of granted locks, or of waiters, above which the queue keeps an index.
 const indexAbove = 16
 
 // New returns an empty queue with the given ceiling.
@@ -201,7 +205,7 @@ func (q *Queue[H]) grantOrQueue(w *waiter[H]) (Outcome, Mode) {
 		return Refused, None
 	}
 	w.ownEntries = slices.Clone(w.ownEntries)
-	q.insertWaiter(q.insertionIndex(w), *w)
+	q.insertWaiter(*w)
 	return Waiting, None
 }
 

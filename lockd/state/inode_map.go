@@ -151,12 +151,14 @@ func (m *inodeMap[V]) From(first uint64) iter.Seq2[uint64, V] {
 
 func (b *inodeBranch[V]) scanFrom(first, prefix uint64, shift uint, yield func(uint64, V) bool) (wantsMore bool) {
 	wantsMore = true
-	for i, digits := 0, b.digits; digits != 0 && wantsMore; i, digits = i+1, digits&(digits-1) {
-		switch ino := prefix | uint64(bits.TrailingZeros32(digits))<<shift; {
-		case ino>>shift < first>>shift:
-		case shift == 0:
+	var skipped uint32 // the digits below first
+	if first > prefix {
+		skipped = b.digits & uint32(1<<min((first-prefix)>>shift, digitMask+1)-uint64(1))
+	}
+	for i, digits := bits.OnesCount32(skipped), b.digits&^skipped; digits != 0 && wantsMore; i, digits = i+1, digits&(digits-1) {
+		if ino := prefix | uint64(bits.TrailingZeros32(digits))<<shift; shift == 0 {
 			wantsMore = yield(ino, b.values[i])
-		default:
+		} else {
 			wantsMore = b.children[i].scanFrom(first, ino, shift-digitBits, yield)
 		}
 	}

@@ -69,10 +69,19 @@ func (v *View) PersistentLock(k PersistentKey) *PersistentLock {
 
 // PersistentLocks returns the persistent locks of a resource, and then its orphan locks, the oldest first.
 func (v *View) PersistentLocks(ino uint64) iter.Seq[*PersistentLock] {
+	return v.persistentFrom(PersistentKey{Ino: ino})
+}
+
+// OrphanLocks returns the orphan locks of a resource, the oldest first.
+func (v *View) OrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
+	return v.persistentFrom(PersistentKey{Ino: ino, Session: OrphanHolder})
+}
+
+// persistentFrom returns the locks of the key's resource from the key on.
+func (v *View) persistentFrom(k PersistentKey) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) {
 		if v.persistent.Len() > 0 {
-			first := &PersistentLock{PersistentKey: PersistentKey{Ino: ino}}
-			v.persistent.AscendGreaterOrEqual(first, func(p *PersistentLock) bool { return p.Ino == ino && yield(p) })
+			v.persistent.AscendGreaterOrEqual(&PersistentLock{PersistentKey: k}, func(p *PersistentLock) bool { return p.Ino == k.Ino && yield(p) })
 		}
 	}
 }
@@ -83,17 +92,14 @@ func (v *View) AllPersistentLocks() iter.Seq[*PersistentLock] {
 }
 
 // firstPersistentLock returns the first persistent lock of a session on a resource, or nil.
-func (v *View) firstPersistentLock(ino, session uint64) (first *PersistentLock) {
-	if v.persistent.Len() == 0 {
-		return nil
-	}
-	v.persistent.AscendGreaterOrEqual(&PersistentLock{PersistentKey: PersistentKey{Ino: ino, Session: session}}, func(p *PersistentLock) bool {
-		if p.Ino == ino && p.Session == session {
-			first = p
+func (v *View) firstPersistentLock(ino, session uint64) *PersistentLock {
+	for p := range v.persistentFrom(PersistentKey{Ino: ino, Session: session}) {
+		if p.Session != session {
+			break
 		}
-		return false
-	})
-	return first
+		return p
+	}
+	return nil
 }
 
 func (v *View) hasPersistentLock(ino uint64) bool {

@@ -83,6 +83,22 @@ func (v *View) RangeWaits(ino uint64) iter.Seq[RangeWait] {
 	}
 }
 
+// HasRange reports whether a file has exactly this lock.
+func (v *View) HasRange(ino uint64, r Range) bool {
+	f, _ := v.ranges.Get(ino)
+	if f == nil {
+		return false
+	}
+	i, ok := slices.BinarySearchFunc(f.held, r, compareRanges)
+	return ok && f.held[i] == r
+}
+
+// HasRangeWait reports whether a file has a wait of a session.
+func (v *View) HasRangeWait(ino uint64, w *RangeWait) bool {
+	f, _ := v.ranges.Get(ino)
+	return f != nil && f.findWait(w.Session, w.ID) >= 0
+}
+
 // RangeFiles returns the inode numbers of the files with byte-range locks or waits.
 func (v *View) RangeFiles() iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {

@@ -260,7 +260,7 @@ func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 		if w.Kind == ReportRange || w.neededMode() <= queue.NL || n == nil {
 			return
 		}
-		reports := v.Reports(w.WaitsAt)
+		reports := v.locksAndOwnWaits(w)
 		if n.Dir && (!queue.Compatible(w.neededMode(), queue.CR) || !queue.Compatible(w.neededMode(), queue.CW)) {
 			reports = v.ReportsBelow(w.WaitsAt)
 		}
@@ -282,6 +282,23 @@ func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 			if blocks && !yield(r) {
 				return
 			}
+		}
+	}
+}
+
+// locksAndOwnWaits returns the locks of the resource at which a wait is, and then the waits for it
+// that the host of the wait has reported.
+func (v *View) locksAndOwnWaits(w *Report) iter.Seq[*Report] {
+	return func(yield func(*Report) bool) {
+		wantsMore := true
+		v.reports.ScanLocks(w.WaitsAt, func(r *Report) bool {
+			wantsMore = yield(r)
+			return wantsMore
+		})
+		if wantsMore && w.ID != 0 {
+			v.reports.ScanFrom(ReportKey{Ino: w.WaitsAt, Session: w.Session}, func(r *Report) bool {
+				return r.Session == w.Session && (!r.IsWait() || yield(r))
+			})
 		}
 	}
 }

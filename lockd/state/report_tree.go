@@ -8,7 +8,7 @@ type reportTree struct {
 	first  inodeMap[*Report]      // the report with the lowest key of each resource
 	others *btree.BTreeG[*Report] // all further reports
 
-	// otherLocks are the locks among others, so that ScanLocks need not pass thousands of waits. Copies have none.
+	// otherLocks are the locks among others, so that ScanLocks need not pass thousands of waits.
 	otherLocks *btree.BTreeG[*Report]
 }
 
@@ -22,7 +22,7 @@ func (t *reportTree) Len() int { return t.first.Len() + t.others.Len() }
 
 // Copy returns a copy that must not be changed, in O(1).
 func (t *reportTree) Copy() reportTree {
-	return reportTree{first: t.first.Copy(), others: t.others.Clone()}
+	return reportTree{first: t.first.Copy(), others: t.others.Clone(), otherLocks: t.otherLocks.Clone()}
 }
 
 // Get returns the report with a key, or nil.
@@ -35,16 +35,9 @@ func (t *reportTree) Get(k ReportKey) *Report {
 }
 
 // Next returns the first report of the key's resource from the key on, or nil.
-func (t *reportTree) Next(k ReportKey) *Report {
-	next, _ := t.first.Get(k.Ino)
-	if next == nil || next.compare(k) >= 0 {
-		return next
-	}
-	next = nil
-	t.others.AscendGreaterOrEqual(&Report{ReportKey: k}, func(r *Report) bool {
-		if r.Ino == k.Ino {
-			next = r
-		}
+func (t *reportTree) Next(k ReportKey) (next *Report) {
+	t.ScanFrom(k, func(r *Report) bool {
+		next = r
 		return false
 	})
 	return next
@@ -100,18 +93,30 @@ func (t *reportTree) deleteOther(key *Report) *Report {
 	return r
 }
 
-// ScanLocks is ScanResource without the waits. It must not be called for a copy.
+// ScanLocks is ScanResource without the waits.
 func (t *reportTree) ScanLocks(ino uint64, yield func(*Report) bool) {
 	if first, ok := t.first.Get(ino); ok && (first.IsWait() || yield(first)) {
 		t.otherLocks.AscendGreaterOrEqual(first, func(r *Report) bool { return r.Ino == ino && yield(r) })
 	}
 }
 
+// ScanFrom yields the reports of the key's resource from the key on, until yield returns false.
+func (t *reportTree) ScanFrom(k ReportKey, yield func(*Report) bool) {
+	from, _ := t.first.Get(k.Ino)
+	switch {
+	case from == nil:
+		return
+	case from.compare(k) < 0:
+		from = &Report{ReportKey: k}
+	case !yield(from):
+		return
+	}
+	t.others.AscendGreaterOrEqual(from, func(r *Report) bool { return r.Ino == k.Ino && yield(r) })
+}
+
 // ScanResource yields the reports of a resource in order, until yield returns false.
 func (t *reportTree) ScanResource(ino uint64, yield func(*Report) bool) {
-	if first, ok := t.first.Get(ino); ok && yield(first) {
-		t.others.AscendGreaterOrEqual(first, func(r *Report) bool { return r.Ino == ino && yield(r) })
-	}
+	t.ScanFrom(ReportKey{Ino: ino}, yield)
 }
 
 // Scan yields all reports in order, until yield returns false.

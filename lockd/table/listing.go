@@ -26,6 +26,14 @@ func (t *Table) HeldLocks(ino uint64) iter.Seq[*Lock] {
 	}
 }
 
+// HeldCount returns the number of held locks of one resource.
+func (t *Table) HeldCount(ino uint64) int {
+	if r := t.resources[ino]; r != nil {
+		return r.q.HolderCount()
+	}
+	return 0
+}
+
 // AllLocks returns all locks by resource, in order of the first use of each resource on this host. The table must not
 // change during the iteration.
 func (t *Table) AllLocks() iter.Seq[*Lock] {
@@ -47,13 +55,20 @@ func (t *Table) AllLocks() iter.Seq[*Lock] {
 
 // yieldLocks yields the locks of r in the order of LocksOf.
 func (t *Table) yieldLocks(r *resource, yield func(*Lock) bool) {
+	left := r.lockCount
 	for e := range r.q.All() {
-		if e.Holder.resource == r && !yield(e.Holder) {
+		if e.Holder.resource != r {
+			continue
+		}
+		if left--; !yield(e.Holder) {
 			return
 		}
 	}
-	for l := t.firstWaiting; l != nil; l = l.waiting.next {
-		if l.resource == r && l.waitResource() != r && l.Mode == queue.None && !yield(l) {
+	for l := t.firstWaiting; l != nil && left > 0; l = l.waiting.next {
+		if l.resource != r || l.waitResource() == r || l.Mode != queue.None {
+			continue
+		}
+		if left--; !yield(l) {
 			return
 		}
 	}
@@ -65,7 +80,7 @@ func (t *Table) Place(l *Lock) (first bool, rank int64) {
 	if l.waitResource() == nil {
 		return false, 0
 	}
-	return l.waitResource().isConverting(l), l.waiting.place
+	return l.waitResource().q.IsConverting(l), l.waiting.place
 }
 
 // Blocker is one thing that blocks a waiting lock.

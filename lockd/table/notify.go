@@ -2,7 +2,6 @@ package table
 
 import (
 	"iter"
-	"slices"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -17,8 +16,12 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 		case b.Waiting:
 			return // only waiters follow
 		case b.Intent:
+			isOwn := make(map[*Lock]bool, len(l.ownLocks()))
+			for _, o := range l.ownLocks() {
+				isOwn[o] = true
+			}
 			for o := range t.locksBelow(r) {
-				if n := o.intentsAt(r); n[intentIndex(b.Mode)] > 0 && !slices.Contains(l.ownLocks(), o) {
+				if n := o.intentsAt(r); n[intentIndex(b.Mode)] > 0 && !isOwn[o] {
 					t.emit(Event{Kind: Blocking, Lock: o, Mode: mode, Waiter: l, Ino: r.ino})
 				}
 			}
@@ -31,9 +34,11 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 // notifyOfRecall notifies the locks that block a request of another host. There may be many below a directory. They get
 // a notice only for the first request in each mode, not for those that wait behind it.
 func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
-	for l := range r.q.Holders() {
-		if !queue.Compatible(r.q.GrantedMode(l), wanted) {
-			t.emit(Event{Kind: Blocking, Lock: l, Mode: wanted, Requester: by, Ino: r.ino})
+	if !queue.Compatible(r.q.GroupMode(), wanted) {
+		for l := range r.q.Holders() {
+			if !queue.Compatible(r.q.GrantedMode(l), wanted) {
+				t.emit(Event{Kind: Blocking, Lock: l, Mode: wanted, Requester: by, Ino: r.ino})
+			}
 		}
 	}
 	if r.recall.details == nil || r.recall.details.notifiedModes[wanted] {

@@ -111,8 +111,15 @@ func (t *Table) replaceOwnLocks(l *Lock, own []*Lock) {
 		o.ownRefs--
 	}
 	l.waiting.ownLocks = l.waiting.ownLocks[:0]
+	var listed map[*Lock]bool
+	if len(own) > 1 {
+		listed = make(map[*Lock]bool, len(own))
+	}
 	for _, o := range own {
-		if o != l && o.resource != nil && !slices.Contains(l.ownLocks(), o) {
+		if o != l && o.resource != nil && !listed[o] {
+			if listed != nil {
+				listed[o] = true
+			}
 			o.ownRefs++
 			l.waiting.ownLocks = append(l.waiting.ownLocks, o)
 		}
@@ -145,7 +152,7 @@ func (t *Table) recheckWaiting(l *Lock) {
 	r := l.waitResource()
 	t.markDirty(r)
 	own, intents := t.findExemptions(l, r)
-	if !l.ownerHoldsAt(r) || r.isConverting(l) {
+	if !l.ownerHoldsAt(r) || r.q.IsConverting(l) {
 		t.noteGrants(r, r.q.SetOwn(l, own, intents))
 		return
 	}
@@ -157,16 +164,6 @@ func (t *Table) recheckWaiting(l *Lock) {
 		return
 	}
 	t.assignPlace(l, r)
-}
-
-// isConverting reports whether l waits among the conversions of r.
-func (r *resource) isConverting(l *Lock) bool {
-	for e := range r.q.WaitingEntries() {
-		if e.Holder == l || !e.Convert {
-			return e.Convert
-		}
-	}
-	return false
 }
 
 // ownerHoldsAt reports whether another lock of l's owner is held in CR or more at r, or has an intent there, and does

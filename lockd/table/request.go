@@ -181,6 +181,9 @@ func (t *Table) assignPlace(l *Lock, r *resource) {
 // to pass itself. The host lock alone does not count.
 func (t *Table) isBlockedHere(l *Lock, r *resource) bool {
 	mode := l.modeAt(r)
+	if !r.q.WaitersConflict(mode) {
+		return false
+	}
 	for b := range r.q.Blockers(l) {
 		switch {
 		case b.Ceiling:
@@ -194,8 +197,8 @@ func (t *Table) isBlockedHere(l *Lock, r *resource) bool {
 // isBlockedByHolder reports whether a held lock of r blocks the waiter l.
 func (t *Table) isBlockedByHolder(l *Lock, r *resource) bool {
 	for b := range r.q.Blockers(l) {
-		if !b.Ceiling && !b.Waiting {
-			return true
+		if !b.Ceiling {
+			return !b.Waiting // only waiters follow the first one
 		}
 	}
 	return false

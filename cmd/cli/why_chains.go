@@ -1,0 +1,120 @@
+package cli
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lockfs/lockfs/cmd/client"
+)
+
+const (
+	// maxChain limits the indentation of a printed chain.
+	maxChain = 32
+	// fewBlockers is the number of blockers up to which a list is repeated for the next request.
+	fewBlockers = 3
+)
+
+// chainPrinter prints what blocks the requests for one resource. It follows each process and each
+// request once, so its output grows in step with the number of requests.
+type chainPrinter struct {
+	out *strings.Builder
+	now time.Time
+
+	waitsOf      map[string][]client.Lock // by the name of their process, and of each one whose locks that inherited
+	holders      map[string]bool          // processes with a lock of the resource, above it or below it
+	ahead        map[string]bool          // processes of the requests that were printed
+	followed     map[string]bool          // processes whose waits were printed
+	explained    map[requestKey]bool      // requests whose blockers were printed, or will be
+	lastBlockers []string                 // of the request before, without those that only wait ahead
+}
+
+// requestKey identifies a request.
+type requestKey struct {
+	path  string
+	place int
+}
+
+func newChainPrinter(out *strings.Builder, now time.Time, r lockSituation) *chainPrinter {
+	p := &chainPrinter{
+		out: out, now: now, waitsOf: map[string][]client.Lock{},
+		holders: map[string]bool{}, ahead: map[string]bool{}, followed: map[string]bool{}, explained: map[requestKey]bool{},
+	}
+	for _, l := range r.allWaiting {
+		names := []string{l.HolderName()}
+		for from := range strings.SplitSeq(l.Fields.Get("inherits"), ",") {
+			if name := processName(from); name != "" && !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+		for _, name := range names {
+			p.waitsOf[name] = append(p.waitsOf[name], l)
+		}
+	}
+	for _, l := range slices.Concat(r.Held, r.Above, r.Below) {
+		p.holders[l.HolderName()] = true
+	}
+	for _, l := range r.Waiting {
+		p.explained[requestKey{l.Path, l.Place}] = true
+	}
+	return p
+}
+
+// processName returns HOST:PID of HOST:PID/COMMAND.
+func processName(party string) string {
+	name, _, _ := strings.Cut(party, "/")
+	return name
+}
+
+// printBlockers prints what blocks the next request for the resource. The requests ahead of it have
+// lines of their own, so it only names the first of them.
+func (p *chainPrinter) printBlockers(l client.Lock) {
+	var blockers, ahead []string
+	for _, by := range l.BlockedBy() {
+		if name := processName(by); p.ahead[name] && !p.holders[name] {
+			ahead = append(ahead, by)
+		} else {
+			blockers = append(blockers, by)
+		}
+	}
+	if len(blockers) > fewBlockers && slices.Equal(blockers, p.lastBlockers) {
+		p.printLine(1, "blocked by the same %d processes", len(blockers))
+	} else {
+		p.printChains(blockers, 1)
+	}
+	switch {
+	case len(ahead) == 1:
+		p.printLine(1, "blocked by %s", client.Printable(ahead[0]))
+	case len(ahead) > 1:
+		p.printLine(1, "blocked by %s and the other requests ahead of it", client.Printable(ahead[0]))
+	}
+	p.ahead[l.HolderName()], p.lastBlockers = true, blockers
+}
+
+// printChains prints blocking processes. If one of them waits too, it continues with its requests.
+func (p *chainPrinter) printChains(blockers []string, level int) {
+	for _, by := range blockers {
+		name := processName(by)
+		if p.followed[name] {
+			p.printLine(level, "blocked by %s, which waits as shown above", client.Printable(by))
+			continue
+		}
+		p.printLine(level, "blocked by %s", client.Printable(by))
+		if level >= maxChain {
+			continue
+		}
+		for _, next := range p.waitsOf[name] {
+			p.followed[name] = true
+			p.printLine(level+1, "%s waits for %s on %s%s", next.HolderName(), next.ModeText(), client.Printable(next.Path), heldSince(p.now, next))
+			if key := (requestKey{next.Path, next.Place}); !p.explained[key] {
+				p.explained[key] = true
+				p.printChains(next.BlockedBy(), level+2)
+			}
+		}
+	}
+}
+
+func (p *chainPrinter) printLine(level int, format string, args ...any) {
+	fmt.Fprintf(p.out, strings.Repeat("    ", level)+format+"\n", args...)
+}

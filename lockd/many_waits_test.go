@@ -1,0 +1,57 @@
+package lockd_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// TestProcessWithManyWaitsDoesNotBlockItself lets a process with more waits than the host compares
+// one by one wait for a directory and for a file in it, in both orders.
+func TestProcessWithManyWaitsDoesNotBlockItself(t *testing.T) {
+	for _, isDirFirst := range []bool{true, false} {
+		bubble(t, func(r *rig) {
+			const p, stranger = 10, 20
+			busy := r.make("/busy")
+			r.lock(busy, queue.EX, stranger)
+			for range 100 {
+				r.must(r.h.LockAsync(call(p), new(lockd.Lock), lockd.Request{Ino: busy, Mode: queue.PR, Opens: true}))
+			}
+			dir := r.make("/db/")
+			inos := []uint64{dir, r.make("/db/x")}
+			if !isDirFirst {
+				inos[0], inos[1] = inos[1], inos[0]
+			}
+			blocker := r.lock(dir, queue.EX, stranger)
+			first := r.request(p, lockd.Request{Ino: inos[0], Mode: queue.EX}).mustWait()
+			second := r.request(p, lockd.Request{Ino: inos[1], Mode: queue.EX}).mustWait()
+			r.h.Release(blocker)
+			first.mustEnd(nil)
+			second.mustEnd(nil)
+		})
+	}
+}
+
+// TestWaitsBelowDirectoryNeedLittleMemory guards against requests of one process that all list each other.
+func TestWaitsBelowDirectoryNeedLittleMemory(t *testing.T) {
+	bubble(t, func(r *rig) {
+		dir := r.make("/db/")
+		var files []uint64
+		for i := range 100 {
+			files = append(files, r.make(fmt.Sprint("/db/", i)))
+		}
+		r.lock(dir, queue.EX, 20)
+		request := func() {
+			r.must(r.h.LockAsync(call(10), new(lockd.Lock), lockd.Request{Ino: files[0], Mode: queue.PR}))
+			files = files[1:]
+		}
+		testing.AllocsPerRun(20, request)
+		early := testing.AllocsPerRun(9, request)
+		testing.AllocsPerRun(50, request)
+		if late := testing.AllocsPerRun(9, request); late > early+2 {
+			t.Errorf("a request makes %v allocations behind 20 others of its process, and %v behind 80", early, late)
+		}
+	})
+}

@@ -1,0 +1,52 @@
+package queue
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+// TestLongWaitListKeepsItsOrder adds and withdraws requests and conversions at every place of a list
+// that is long enough to have an index.
+func TestLongWaitListKeepsItsOrder(t *testing.T) {
+	const holders, blocker = 100, -1
+	rng := rand.New(rand.NewPCG(1, 2))
+	q := New[int](EX)
+	q.Request(Request[int]{Holder: blocker, Mode: EX})
+	for h := range holders / 2 {
+		q.Request(Request[int]{Holder: h, Mode: NL})
+	}
+	var lists [2][]int // conversions, new requests
+	for step := range 2000 {
+		h := rng.IntN(holders)
+		list := &lists[2*h/holders]
+		r := Request[int]{Holder: h, Mode: PR, Flags: []Flags{0, HeadQue}[rng.IntN(2)]}
+		switch i := slices.Index(*list, h); {
+		case i >= 0:
+			q.Cancel(h)
+			*list = slices.Delete(*list, i, i+1)
+		case r.Flags == HeadQue:
+			*list = slices.Insert(*list, 0, h)
+		default:
+			*list = append(*list, h)
+		}
+		if slices.Contains(*list, h) && q.GrantedMode(h) == NL {
+			q.Convert(r)
+		} else if slices.Contains(*list, h) {
+			q.Request(r)
+		}
+		if step%7 == 0 {
+			q = q.Clone()
+		}
+		var got []int
+		for e := range q.WaitingEntries() {
+			got = append(got, e.Holder)
+		}
+		if want := slices.Concat(lists[:]...); !slices.Equal(got, want) || q.IsConverting(h) != slices.Contains(lists[0], h) {
+			t.Fatalf("step %d: the waiters are %v, want %v", step, got, want)
+		}
+		if err := q.checkWaitList(); err != nil {
+			t.Fatalf("step %d: %v", step, err)
+		}
+	}
+}
