@@ -118,6 +118,9 @@ func (v *View) checkContents(n *Node) error {
 	case len(n.Value) > maxValueLen:
 		return fmt.Errorf("node %d has a value of %d bytes", n.Ino, len(n.Value))
 	}
+	if _, has := n.Xattr(XattrReaderLocks); has && !v.HasReaderLocksXattr() {
+		return fmt.Errorf("node %d has %s at level %d", n.Ino, XattrReaderLocks, v.level)
+	}
 	return n.checkXattrs()
 }
 

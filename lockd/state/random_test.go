@@ -265,7 +265,7 @@ func (g *commandGenerator) randomOperation() any {
 		}
 		return op
 	case 14, 15:
-		name := rapid.SampledFrom([]string{XattrEphemeral, XattrLockDelay, XattrSlots, "user.x"}).Draw(g.t, "xattr")
+		name := rapid.SampledFrom([]string{XattrEphemeral, XattrLockDelay, XattrReaderLocks, XattrSlots, "user.x"}).Draw(g.t, "xattr")
 		return &statepb.SetXattr{Ino: g.randomNode(), Name: []byte(name), Value: []byte{byte('0' + g.number("value", 2))}}
 	case 16:
 		return &statepb.RemoveXattr{Ino: g.randomNode(), Name: []byte(rapid.SampledFrom([]string{XattrEphemeral, XattrSlots}).Draw(g.t, "xattr"))}
