@@ -133,6 +133,8 @@ func (h *Host) Suspend(ctx context.Context) error {
 	progress := make(chan struct{}, 1)
 	h.suspender.Store(&progress)
 	defer h.suspender.Store(nil)
+	h.reporter.isHeldBack.Store(true)
+	defer h.reporter.isHeldBack.Store(false)
 	for {
 		h.applying.Lock()
 		h.mu.Lock()

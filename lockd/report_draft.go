@@ -106,10 +106,10 @@ func (rp *reporter) addProcesses(list []reportDraft) {
 	}
 	rp.noteOwners(list)
 	known := make(map[processLockQuery][]*statepb.ReportKey)
-	locksOf := func(of processLockQuery) []*statepb.ReportKey {
+	locksOf := func(of processLockQuery, requestFile process.File) []*statepb.ReportKey {
 		keys, ok := known[of]
 		if !ok {
-			keys = rp.locksOfProcess(of)
+			keys = rp.locksOfProcess(of, requestFile)
 			known[of] = keys
 		}
 		return keys
@@ -121,7 +121,11 @@ func (rp *reporter) addProcesses(list []reportDraft) {
 			continue
 		}
 		waits := cmp.Or(r.Tgid, r.Pid)
-		r.Holds = append(r.Holds, locksOf(processLockQuery{process: waits, file: list[i].file, except: r.Tgid})...)
+		query := processLockQuery{process: waits, except: r.Tgid}
+		if r.Kind == uint32(state.ReportConversion) {
+			query.converted = list[i].file
+		}
+		r.Holds = append(r.Holds, locksOf(query, list[i].file)...)
 		if list[i].bounded {
 			continue // it ends by itself, and then so do the waits for this process
 		}
@@ -135,7 +139,7 @@ func (rp *reporter) addProcesses(list []reportDraft) {
 			parentsOf[waits] = parents
 		}
 		for _, pid := range parents {
-			for _, k := range locksOf(processLockQuery{process: pid}) {
+			for _, k := range locksOf(processLockQuery{process: pid}, process.File{}) {
 				if !seen[k.Id] && len(r.Stalls) < maxHeldLocks {
 					seen[k.Id] = true
 					r.Stalls = append(r.Stalls, k)
@@ -169,23 +173,24 @@ func (rp *reporter) noteOwners(list []reportDraft) {
 // truncateComm bounds the name of a process.
 func truncateComm(comm string) []byte { return []byte(comm[:min(len(comm), maxCommLength)]) }
 
-// processLockQuery chooses reported locks of a process.
+// processLockQuery chooses reported locks of a process. All requests of a process share one query,
+// however many threads it has: their descriptors have no locks, so they make no difference.
 type processLockQuery struct {
-	process uint32       // or one of its threads
-	file    process.File // of the descriptor for which it requests a lock, see process.OwnerOf
-	except  uint32       // the process whose own requests are left out; 0: none
+	process   uint32       // or one of its threads
+	converted process.File // of the descriptor whose lock it converts; this lock is left out
+	except    uint32       // the process whose own requests are left out; 0: none
 }
 
 // locksOfProcess returns the reported locks that a process has. It looks at the files that the process has open, however many locks the
 // host has. Of a process with many descriptors it only sees those that may be inherited, and the locks that the host knows to be the
-// process's own.
-func (rp *reporter) locksOfProcess(of processLockQuery) (keys []*statepb.ReportKey) {
+// process's own. For requestFile see process.OwnerOf.
+func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) (keys []*statepb.ReportKey) {
 	type candidate struct {
 		key  *statepb.ReportKey
 		desc process.Descriptor
 	}
 	var locks []candidate
-	owner := rp.cfg.Processes.Owner(of.process, of.file)
+	owner := rp.cfg.Processes.Owner(of.process, requestFile)
 	files := slices.Collect(owner.Files())
 	rp.mu.Lock()
 	add := func(l *Lock) {

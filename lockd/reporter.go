@@ -10,6 +10,7 @@ package lockd
 
 import (
 	"iter"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/process"
@@ -44,6 +45,8 @@ type reporter struct {
 	isAnswered    func(seq uint64) bool
 	wake          chan struct{}      // wakes run; holds one token
 	lost          map[*Lock]lostLock // see reportHeirs, which alone uses it
+
+	isHeldBack atomic.Bool // no batch begins, since the host is to be suspended between two of them
 
 	// Guarded by core.mu.
 	locks         unreportedLocks
@@ -157,7 +160,7 @@ func (rp *reporter) run() {
 func (rp *reporter) sendBatch() (more bool) {
 	rp.mu.Lock()
 	session := rp.sessionID()
-	if session == 0 || rp.phase == closed {
+	if session == 0 || rp.phase == closed || rp.isHeldBack.Load() {
 		rp.mu.Unlock()
 		return false
 	}

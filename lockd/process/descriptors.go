@@ -14,7 +14,11 @@ func matchDescriptors(pid uint32, fds []uint32, d Descriptor) (same []uint32, su
 	if opener == 0 {
 		return nil, false
 	}
-	theirs := descriptorsOf(opener, d.File)
+	return matchAmong(pid, fds, opener, descriptorsOf(opener, d.File))
+}
+
+// matchAmong does the same, given the descriptors that the opener has of the file.
+func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same []uint32, sure bool) {
 	for _, ours := range fds {
 		if slices.ContainsFunc(theirs, func(fd uint32) bool { return sameOpenFile(pid, ours, opener, fd) }) {
 			same = append(same, ours)

@@ -23,6 +23,7 @@ type InheritanceCache struct {
 
 	mu        sync.Mutex
 	processes map[uint32]*processFiles // by process ID: processes with many descriptors, and those that are being read
+	openers   map[uint32]*openerFiles  // by process ID
 }
 
 // processFiles are the open files that a process may have inherited.

@@ -3,7 +3,11 @@ package process
 import (
 	"iter"
 	"os"
+	"slices"
 	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // TestInheritanceOfManyDescriptors checks that the inherited files of a process with a thousand descriptors are found,
@@ -41,12 +45,40 @@ func TestInheritanceOfManyDescriptors(t *testing.T) {
 	}
 	parent.send("\n")
 	parent.line()
-	if n := asks(true); n > 1300 {
+	if n := asks(true); n > 3000 { // each question reads the few descriptors of the parent, too
 		t.Errorf("%d descriptors read after the file got another descriptor", n)
 	}
 	parent.send("\n")
 	parent.line()
 	if n := asks(false); n > 1300 {
 		t.Errorf("%d descriptors read after the file was closed", n)
+	}
+}
+
+// TestStrangerWithTheFilesOfAnOpener asks about each of the many files that a process has opened
+// for itself, and its parent too. The descriptors of the parent are not read for each question.
+func TestStrangerWithTheFilesOfAnOpener(t *testing.T) {
+	const count = 200
+	dir := t.TempDir()
+	parent := start(t, "bash", `cd "$1"; open='for i in {20..219}; do eval "exec $i<>$i"; done'
+		eval "$open"; bash -c "$open"'; echo $$; read x'; true`, dir)
+	child := parent.number()
+	waitUntil(t, "the start of the child is surely over", func() bool {
+		var now unix.Timespec
+		return unix.ClockGettime(unix.CLOCK_BOOTTIME, &now) == nil && time.Duration(now.Nano()) > startTime(t, child)+2*startMargin
+	})
+	var held []Descriptor
+	for file := range readDescriptors(parent.pid()) {
+		held = append(held, Descriptor{Opener: parent.pid(), File: file})
+	}
+	in := &InheritanceCache{OpenFiles: func() iter.Seq[Descriptor] { return slices.Values(held) }}
+	owner, inherited := in.Owner(child, File{}), 0
+	for _, d := range held {
+		if owner.Has(d) {
+			inherited++
+		}
+	}
+	if n := in.lookups.Load(); len(held) < count || inherited != len(held)-count || n > 20*count {
+		t.Errorf("%d of %d files are inherited, and %d descriptors were read", inherited, len(held), n)
 	}
 }

@@ -84,13 +84,15 @@ func (o *Owner) Has(d Descriptor) bool {
 	if len(fds) == 0 {
 		return false
 	}
-	if o.isPartial { // an inherited descriptor keeps its number, so try that before reading all descriptors of the opener
-		opener := d.holderProcess()
-		if slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, opener, fd) }) {
-			return true
-		}
+	opener := d.holderProcess()
+	if opener == 0 {
+		return false
 	}
-	matched, sure := matchDescriptors(o.pid, fds, d)
+	// An inherited descriptor keeps its number, so try that before reading all descriptors of the opener.
+	if o.isPartial && slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, opener, fd) }) {
+		return true
+	}
+	matched, sure := matchAmong(o.pid, fds, opener, o.cache.openerDescriptors(opener, d.File, o.startTick))
 	if sure { // these are matched: an open file has one lock
 		o.keepUnmatched(d.File, slices.DeleteFunc(slices.Clone(fds), func(fd uint32) bool { return slices.Contains(matched, fd) }))
 	}
