@@ -61,6 +61,7 @@ cluster.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			_, _ = ownProgram() // a reload reports the error
 			if o.launcher = takeLauncherPID(); o.needsLauncher() {
 				return launchNextRun()
 			}

@@ -1,8 +1,6 @@
 package daemon
 
 import (
-	"os"
-
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
@@ -97,12 +95,3 @@ type reloadAnswer struct {
 	Text   string
 }
 
-// ownProgram returns the path of this program's file. After an upgrade the new version is there.
-func ownProgram() (string, error) {
-	path, err := os.Executable()
-	const deleted = " (deleted)"
-	if n := len(path) - len(deleted); err == nil && n > 0 && path[n:] == deleted {
-		path = path[:n]
-	}
-	return path, err
-}
