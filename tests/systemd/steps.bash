@@ -5,7 +5,7 @@ systemd_page=cmd/daemon/SYSTEMD.md
 run_steps() {
 	local name
 	for name in install upgrade stop_drains reload bad_settings from_a_shell going_back policy sandboxes \
-		private_mount stop_order restart crash hang reboot no_majority removal; do
+		private_mount stop_order restart own_end crash hang reboot no_majority removal; do
 		step "$name" eval "set -x; test_$name"
 	done
 }
@@ -216,7 +216,17 @@ job_starts_again() {
 	await job_works
 }
 
-test_restart() { job_starts_again job_finishes on systemctl restart lockfs; }
+test_restart() {
+	job_starts_again job_finishes on systemctl restart lockfs
+	job_starts_again job_finishes on systemctl restart locks.mount
+}
+
+# test_own_end ends the daemon without systemd, as lockfs leave does.
+test_own_end() {
+	on kill -TERM "$(daemon_pid)"
+	await has job ActiveState inactive
+	on systemctl start job
+}
 
 test_crash() {
 	job_starts_again on kill -KILL "$(daemon_pid)"
