@@ -2,7 +2,6 @@ package cli
 
 import (
 	"errors"
-	"io"
 	"io/fs"
 	"strings"
 
@@ -10,7 +9,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockfs/lockfs/cmd/exit"
-	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // Functions that the commands share: arguments, flags and output.
@@ -50,9 +48,6 @@ func firstArgument(args []string) string {
 	}
 	return args[0]
 }
-
-// printJSON is output.JSON.
-func printJSON(w io.Writer, v any) error { return output.JSON(w, v) }
 
 // createError returns the error for a file that could not be created.
 func createError(op string, err error) error {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 func revokeCommand() *cobra.Command {
@@ -51,7 +52,7 @@ Root and the owner of PATH may do this.`,
 			return err
 		}
 		if len(held) == 0 {
-			fmt.Fprintf(cmd.OutOrStdout(), "%s is free\n", client.Printable("/"+r.path))
+			output.Linef(cmd.OutOrStdout(), "/%s is free", r.path)
 		}
 		return r.revokeLocks(cmd, held)
 	}
@@ -70,7 +71,7 @@ func chooseHolders(held []client.Lock, args []string, all bool) ([]client.Lock, 
 			isNamed[name], names = true, append(names, name)
 		}
 	}
-	list := client.Printable(strings.Join(names[:min(len(names), maxNamedHolders)], ", "))
+	list := output.Printable(strings.Join(names[:min(len(names), maxNamedHolders)], ", "))
 	if len(names) > maxNamedHolders {
 		list += fmt.Sprintf(" and %d more", len(names)-maxNamedHolders)
 	}
@@ -82,7 +83,7 @@ func chooseHolders(held []client.Lock, args []string, all bool) ([]client.Lock, 
 		if len(named) > 0 {
 			return named, nil
 		}
-		e := &exit.Error{Op: "revoke", Path: args[0], What: client.Printable(args[1]) + " does not hold it", Code: exit.NoInput}
+		e := &exit.Error{Op: "revoke", Path: args[0], What: args[1] + " does not hold it", Code: exit.NoInput}
 		if len(names) > 0 {
 			e.Do = "its holders are: " + list
 		}
@@ -109,7 +110,7 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []client.Lock) error {
 				return err
 			default:
 				hasRevoked = true
-				fmt.Fprintf(cmd.OutOrStdout(), "%s: took %s from %s\n", client.Printable("/"+r.path), l.ModeText(), describe(l))
+				output.Linef(cmd.OutOrStdout(), "/%s: took %s from %s", r.path, l.ModeText(), describe(l))
 			}
 		}
 		if len(missed) == 0 || !hasRevoked && !isFirst {
@@ -167,8 +168,8 @@ func revokeLock(log io.Writer, l client.Lock) error {
 				Do: "see lockfs hosts", Code: exit.Unavailable, Err: err}
 		}
 		if !waits {
-			fmt.Fprintf(log, "lockfs: revoke %s: %s does not answer; waiting for the end of its session\n", client.Printable(l.Path),
-				client.Printable(l.Host))
+			output.Linef(log, "lockfs: revoke %s: %s does not answer; waiting for the end of its session", l.Path,
+				l.Host)
 		}
 		time.Sleep(revokeInterval)
 	}

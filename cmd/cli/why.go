@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 func whyCommand() *cobra.Command {
@@ -36,7 +37,7 @@ it waits for, and so on to the end of the chain. A host without contact to its c
 		isFree := len(r.Held)+len(r.Waiting)+len(r.Above)+len(r.Below) == 0
 		switch {
 		case *asJSON:
-			err = printJSON(cmd.OutOrStdout(), r)
+			err = output.JSON(cmd.OutOrStdout(), r)
 		case !isFree || r.fault == "":
 			err = r.print(cmd.OutOrStdout(), time.Now())
 		}
@@ -48,7 +49,7 @@ it waits for, and so on to the end of the chain. A host without contact to its c
 		case isFree:
 			return exit.Status(exit.Busy)
 		case r.fault != "":
-			fmt.Fprintf(cmd.ErrOrStderr(), "lockfs: why: %s; these are the locks of then\n", r.fault)
+			output.Linef(cmd.ErrOrStderr(), "lockfs: why: %s; these are the locks of then", r.fault)
 		}
 		return nil
 	}
@@ -105,7 +106,7 @@ func findBlockers(path string) (r lockSituation, err error) {
 
 func (r lockSituation) print(w io.Writer, now time.Time) error {
 	b := &strings.Builder{}
-	path := client.Printable(r.Path)
+	path := output.Printable(r.Path)
 	for _, l := range r.Held {
 		fmt.Fprintf(b, "%s %s\n", path, describeHeld(now, l))
 	}
@@ -115,10 +116,10 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 		chains.printBlockers(l)
 	}
 	for _, l := range r.Above {
-		fmt.Fprintf(b, "%s above it %s\n", client.Printable(l.Path), describeHeld(now, l))
+		fmt.Fprintf(b, "%s above it %s\n", output.Printable(l.Path), describeHeld(now, l))
 	}
 	for _, l := range r.Below {
-		fmt.Fprintf(b, "%s below it %s\n", client.Printable(l.Path), describeHeld(now, l))
+		fmt.Fprintf(b, "%s below it %s\n", output.Printable(l.Path), describeHeld(now, l))
 	}
 	if b.Len() == 0 {
 		fmt.Fprintf(b, "%s is free\n", path)

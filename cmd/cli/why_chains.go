@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 const (
@@ -85,9 +86,9 @@ func (p *chainPrinter) printBlockers(l client.Lock) {
 	}
 	switch {
 	case len(ahead) == 1:
-		p.printLine(1, "blocked by %s", client.Printable(ahead[0]))
+		p.printLine(1, "blocked by %s", output.Printable(ahead[0]))
 	case len(ahead) > 1:
-		p.printLine(1, "blocked by %s and the other requests ahead of it", client.Printable(ahead[0]))
+		p.printLine(1, "blocked by %s and the other requests ahead of it", output.Printable(ahead[0]))
 	}
 	p.ahead[l.HolderName()], p.lastBlockers = true, blockers
 }
@@ -97,16 +98,16 @@ func (p *chainPrinter) printChains(blockers []string, level int) {
 	for _, by := range blockers {
 		name := processName(by)
 		if p.followed[name] {
-			p.printLine(level, "blocked by %s, which waits as shown above", client.Printable(by))
+			p.printLine(level, "blocked by %s, which waits as shown above", output.Printable(by))
 			continue
 		}
-		p.printLine(level, "blocked by %s", client.Printable(by))
+		p.printLine(level, "blocked by %s", output.Printable(by))
 		if level >= maxChain {
 			continue
 		}
 		for _, next := range p.waitsOf[name] {
 			p.followed[name] = true
-			p.printLine(level+1, "%s waits for %s on %s%s", next.HolderName(), next.ModeText(), client.Printable(next.Path), heldSince(p.now, next))
+			p.printLine(level+1, "%s waits for %s on %s%s", next.HolderName(), next.ModeText(), output.Printable(next.Path), heldSince(p.now, next))
 			if key := (requestKey{next.Path, next.Place}); !p.explained[key] {
 				p.explained[key] = true
 				p.printChains(next.BlockedBy(), level+2)

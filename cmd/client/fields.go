@@ -7,7 +7,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
@@ -41,9 +40,6 @@ func ParseWords(line string) (kind string, fs Fields) {
 	}
 	return "", fs
 }
-
-// Printable is output.Printable.
-func Printable(s string) string { return output.Printable(s) }
 
 // Get returns the value of a key, or "".
 func (fs Fields) Get(key string) string {
