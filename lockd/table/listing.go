@@ -55,20 +55,14 @@ func (t *Table) AllLocks() iter.Seq[*Lock] {
 
 // yieldLocks yields the locks of r in the order of LocksOf.
 func (t *Table) yieldLocks(r *resource, yield func(*Lock) bool) {
-	left := r.lockCount
 	for e := range r.q.All() {
-		if e.Holder.resource != r {
-			continue
-		}
-		if left--; !yield(e.Holder) {
+		if e.Holder.resource == r && !yield(e.Holder) {
 			return
 		}
 	}
-	for l := t.firstWaiting; l != nil && left > 0; l = l.waiting.next {
-		if l.resource != r || l.waitResource() == r || l.Mode != queue.None {
-			continue
-		}
-		if left--; !yield(l) {
+	first := t.firstWaitingFor[r.ino]
+	for l := first; l != nil; l = l.waiting.nextSame {
+		if l.waitResource() != r && l.Mode == queue.None && !yield(l) || l.waiting.nextSame == first {
 			return
 		}
 	}

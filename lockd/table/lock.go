@@ -38,6 +38,8 @@ type waitState struct {
 	tryDeadline  int64     // for a try: time at which it is refused
 	prev         *Lock     // list of waiting locks, by rank
 	next         *Lock
+	prevSame     *Lock // ring of the waiting locks of the same Ino, by rank
+	nextSame     *Lock
 	alternates   queue.Flags // modes to try after the present attempt
 	mainMode     queue.Mode  // the mode requested, while an alternate is tried
 	isConversion bool

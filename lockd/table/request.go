@@ -289,6 +289,13 @@ func (t *Table) addWaiting(l *Lock) {
 		t.firstWaiting = l
 	}
 	t.lastWaiting = l
+	if first := t.firstWaitingFor[l.Ino]; first == nil {
+		t.firstWaitingFor[l.Ino], l.waiting.prevSame, l.waiting.nextSame = l, l, l
+	} else {
+		last := first.waiting.prevSame
+		l.waiting.prevSame, l.waiting.nextSame = last, first
+		last.waiting.nextSame, first.waiting.prevSame = l, l
+	}
 	t.waitCount.Add(l.UID, 1)
 	if l.isTry() {
 		t.tryCount++
@@ -307,7 +314,14 @@ func (t *Table) removeWaiting(l *Lock) {
 	} else {
 		t.lastWaiting = l.waiting.prev
 	}
-	l.waiting.prev, l.waiting.next = nil, nil
+	prev, next := l.waiting.prevSame, l.waiting.nextSame
+	prev.waiting.nextSame, next.waiting.prevSame = next, prev
+	if next == l {
+		delete(t.firstWaitingFor, l.Ino)
+	} else if t.firstWaitingFor[l.Ino] == l {
+		t.firstWaitingFor[l.Ino] = next
+	}
+	l.waiting.prev, l.waiting.next, l.waiting.prevSame, l.waiting.nextSame = nil, nil, nil, nil
 	t.waitCount.Add(l.UID, -1)
 	if l.isTry() {
 		t.tryCount--

@@ -53,6 +53,7 @@ func (t *Table) EndSession() {
 		r.isRemoved = true
 	}
 	clear(t.resources)
+	clear(t.firstWaitingFor)
 	t.firstResource, t.lastResource, t.firstIdle, t.lastIdle, t.idleCount = nil, nil, nil, nil, 0
 	t.unanswered, t.passedLocks, t.dirtyResources, t.recalled = nil, nil, nil, nil
 	t.unusedGrants, t.unusedWrites, t.lowerChecksLeft = nil, nil, 0

@@ -15,7 +15,8 @@ type Table struct {
 	idleCount                   int
 	releaseIdleBefore           int64 // resources idle since before this time are to be released
 
-	firstWaiting, lastWaiting *Lock // waiting locks, by rank
+	firstWaiting, lastWaiting *Lock            // waiting locks, by rank
+	firstWaitingFor           map[uint64]*Lock // the first of them for each Ino
 	waitCount                 quota.Counter
 	pinCount                  int
 	lockCount                 quota.Counter // held or waiting
@@ -53,7 +54,7 @@ type Table struct {
 
 // New returns an empty table without a session. Requests wait until [Table.BeginSession].
 func New(cfg Config) *Table {
-	return &Table{cfg: cfg.withDefaults(), resources: make(map[uint64]*resource), grantsFrozen: true}
+	return &Table{cfg: cfg.withDefaults(), resources: make(map[uint64]*resource), firstWaitingFor: make(map[uint64]*Lock), grantsFrozen: true}
 }
 
 // Len returns the number of locks held or waiting.
