@@ -10,6 +10,8 @@ CLUSTER_SEEDS ?= 2000
 REMOVE     ?= .
 CHAOS      ?= 10
 PEERS      ?=
+LOADS      ?=
+DIVIDE     ?= 1
 LIBDLM     ?= build/libdlm
 
 .DEFAULT_GOAL := build
@@ -98,6 +100,11 @@ flood: ## how much a user that floods a mount slows the locks of another user
 .PHONY: scale
 scale: build ## what HOSTS (60) hosts, FILES (1000000) files and WAITERS (10000) processes at one lock cost, on this machine, and what 10,000 hosts would
 	LOCKFS_BIN=build/lockfs tests/benchmarks/scale/run.sh
+
+.PHONY: limits
+limits: build ## what each limit costs at a tenth and in full, as root; it fails above 15 times the CPU. LOADS names some, DIVIDE (1) makes them smaller
+	LOCKFS_LIMITS=1 $(GO) test -count=1 -timeout 0 -v ./tests/benchmarks/steps
+	$(GO) run ./tests/benchmarks/limits -divide $(DIVIDE) build/lockfs $(LOADS)
 
 .PHONY: kernels
 kernels: ## the tests on real mounts under Linux 5.10, 6.1 and the newest, emulated; RUN names some, LIMIT bounds each kernel's time

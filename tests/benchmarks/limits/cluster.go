@@ -1,0 +1,242 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/tests/loopaddr"
+)
+
+// The two hosts. The leader is the only voter, so the cluster goes on when the worker is killed.
+const (
+	leader = iota
+	worker
+)
+
+// phaseLimit ends a phase that would take hours.
+const phaseLimit = 30 * time.Minute
+
+// cluster is two daemons and the processes that hold locks on them. After the first error its methods
+// do nothing.
+type cluster struct {
+	program string
+	dir     string
+	network string
+	daemons [2]*exec.Cmd
+	holders []*exec.Cmd
+	phases  []phase
+	ended   time.Duration // CPU time of the commands and daemons that have ended
+	err     error
+}
+
+// try calls f unless there was an error.
+func (c *cluster) try(f func() error) {
+	if c.err == nil {
+		c.err = f()
+	}
+}
+
+func (c *cluster) start() {
+	c.dir, c.err = os.MkdirTemp("", "lockfs-limits")
+	c.network = loopaddr.ReserveNet()
+	c.startHost(leader)
+	c.startHost(worker)
+}
+
+// path returns a path in the mount of a host.
+func (c *cluster) path(host int, names ...string) string {
+	return filepath.Join(c.dir, fmt.Sprint("mount", host), filepath.Join(names...))
+}
+
+func (c *cluster) startHost(host int) {
+	c.try(func() error {
+		args := []string{
+			"mount", "--mkdir", "--name", fmt.Sprint("host", host), "--voters", "1", "--data-dir", filepath.Join(c.dir, fmt.Sprint("data", host)),
+			"--bind", fmt.Sprintf("%s.%d:%d", c.network, host+1, loopaddr.Port), "--log-level", "error",
+		}
+		if host != leader {
+			args = append(args, "--join", c.network+".1")
+		}
+		c.daemons[host] = exec.Command(c.program, append(args, c.path(host))...)
+		return startUntilReady(c.daemons[host])
+	})
+}
+
+// startUntilReady starts a process and waits for its first line.
+func startUntilReady(cmd *exec.Cmd) error {
+	cmd.Stderr, cmd.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	if _, err := bufio.NewReader(out).ReadString('\n'); err != nil {
+		return fmt.Errorf("%s is not ready: %w", strings.Join(cmd.Args, " "), err)
+	}
+	return nil
+}
+
+func kill(cmd *exec.Cmd) {
+	if cmd != nil && cmd.Process != nil {
+		_ = cmd.Process.Kill() // it may have ended
+		_ = cmd.Wait()         // it reports the signal
+	}
+}
+
+// killHolders ends the processes that hold locks.
+func (c *cluster) killHolders() {
+	for _, cmd := range c.holders {
+		kill(cmd)
+	}
+	c.holders = nil
+}
+
+// killHost kills a daemon, and the holders after it, so that they release nothing.
+func (c *cluster) killHost(host int) {
+	if cmd := c.daemons[host]; cmd != nil && cmd.Process != nil {
+		c.ended += cpuTime(cmd)
+		kill(cmd)
+	}
+	c.daemons[host] = nil
+	c.killHolders()
+	_ = unix.Unmount(c.path(host), unix.MNT_DETACH) // the daemon may not have mounted it
+}
+
+// endSession kills the worker and waits until its session has expired.
+func (c *cluster) endSession() {
+	c.killHost(worker)
+	c.await("the end of the session", func() (bool, error) {
+		text, err := os.ReadFile(c.path(leader, ".lockfs/hosts", fmt.Sprint("host", worker)))
+		return cmp.Or(client.ParseLines(string(text)).Get("session"), "0") == "0", err
+	})
+}
+
+func (c *cluster) close() {
+	c.killHost(worker)
+	c.killHost(leader)
+	if err := os.RemoveAll(c.dir); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+	}
+}
+
+// cpuTime returns the CPU time of a running process.
+func cpuTime(cmd *exec.Cmd) time.Duration {
+	const scheduledTime = 2 // the kind of clock, as clock_getcpuclockid(3) encodes it
+	var t unix.Timespec
+	if err := unix.ClockGettime(int32(^cmd.Process.Pid<<3|scheduledTime), &t); err != nil {
+		return 0 // it has ended, and the next request to its mount fails
+	}
+	return time.Duration(t.Nano())
+}
+
+// totalCPU returns the CPU time of the daemons and of all lockfs commands.
+func (c *cluster) totalCPU() time.Duration {
+	total := c.ended
+	for _, cmd := range c.daemons {
+		if cmd != nil {
+			total += cpuTime(cmd)
+		}
+	}
+	return total
+}
+
+// measure records the CPU time of a phase, with all the work that follows from it.
+func (c *cluster) measure(name string, f func()) {
+	if c.settle(); c.err != nil {
+		return
+	}
+	before := c.totalCPU()
+	f()
+	if c.settle(); c.err != nil {
+		c.err = fmt.Errorf("%s: %w", name, c.err)
+		return
+	}
+	c.phases = append(c.phases, phase{name, c.totalCPU() - before})
+	if *isVerbose {
+		log.Printf("%s: %v", name, c.phases[len(c.phases)-1].cpu)
+	}
+}
+
+// settle waits until the log has grown by no more than a renewal in half a second.
+func (c *cluster) settle() {
+	last := -2
+	c.await("a quiet log", func() (bool, error) {
+		for host, cmd := range c.daemons {
+			if cmd != nil && c.status(host, "sessions-lost") > 0 {
+				return false, errors.New("a host has lost its session")
+			}
+		}
+		index := c.status(leader, "index")
+		isQuiet := index <= last+1 && (c.daemons[worker] == nil || c.status(worker, "pending") == 0)
+		last = index
+		return isQuiet, nil
+	})
+}
+
+// awaitStatus waits until a number in the worker's status has a value.
+func (c *cluster) awaitStatus(key string, want int) {
+	c.await(fmt.Sprint(key, "=", want), func() (bool, error) { return c.status(worker, key) == want, nil })
+}
+
+func (c *cluster) await(what string, isDone func() (bool, error)) {
+	for began := time.Now(); c.err == nil; time.Sleep(500 * time.Millisecond) {
+		done, err := isDone()
+		if c.err = cmp.Or(c.err, err); done {
+			return
+		}
+		if time.Since(began) > phaseLimit {
+			c.err = fmt.Errorf("waited in vain for %s", what)
+		}
+	}
+}
+
+func (c *cluster) status(host int, key string) (n int) {
+	c.try(func() error {
+		text, err := os.ReadFile(c.path(host, ".lockfs/status"))
+		if err == nil {
+			n, err = strconv.Atoi(client.ParseLines(string(text)).Get(key))
+		}
+		return err
+	})
+	return n
+}
+
+// run runs a lockfs command, which must print at least so many lines.
+func (c *cluster) run(lines int, args ...string) {
+	c.try(func() error {
+		var count lineCounter
+		cmd := exec.Command(c.program, args...)
+		cmd.Stdout, cmd.Stderr = &count, os.Stderr
+		if err := cmd.Run(); err != nil {
+			return fmt.Errorf("lockfs %s: %w", args[0], err)
+		}
+		c.ended += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+		if int(count) < lines {
+			return fmt.Errorf("lockfs %s prints %d lines, want %d", args[0], count, lines)
+		}
+		return nil
+	})
+}
+
+type lineCounter int
+
+func (n *lineCounter) Write(text []byte) (int, error) {
+	*n += lineCounter(bytes.Count(text, []byte("\n")))
+	return len(text), nil
+}

@@ -1,0 +1,208 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// load fills one limit.
+type load struct {
+	name  string
+	limit int // with default settings, less what the load needs besides
+	run   func(c *cluster, size int)
+}
+
+// The limit of hosts has its load in ../steps, since one machine cannot run 16,384 daemons.
+var loads = []load{
+	{"waiters", 1 << 16, waitersForFile},
+	{"waiters-below", 1 << 16, waitersBelowDirectory},
+	{"locks", 1_040_000, func(c *cluster, size int) { locksOfTree(c, "tree", "@ex", size) }},
+	{"persistent-locks", 1_040_000, persistentLocks},
+	{"ranges", 1<<16 - 2, ranges},
+	{"files", 1_040_000, files},
+	{"depth", 60, func(c *cluster, depth int) { locksOfTree(c, strings.Repeat("d/", depth), "@ex", 10_000) }},
+	{"watchers", 15_000, watchers},
+}
+
+// waitersForFile lets requests wait for a file that the other host holds.
+func waitersForFile(c *cluster, size int) {
+	c.makeTree("tree", 1)
+	file := func(host int) string { return treeFile(c.path(host, "tree"), 0) }
+	build := func() {
+		c.hold(sameFile, file(leader), "@ex", 1)
+		c.hold(sameFile, file(worker), "@pr,async", size)
+	}
+	c.measure("build", build)
+	c.measure("ls", func() { c.run(size, "ls", file(worker)) })
+	c.measure("ls on other host", func() { c.run(size, "ls", file(leader)) })
+	c.measure("why", func() { c.run(size, "why", file(worker)) })
+	c.measure("exit", func() { c.exitWaiters() })
+	build()
+	c.measure("grant", func() {
+		c.run(1, "revoke", file(leader))
+		c.awaitStatus("waiting", 0)
+	})
+	c.measure("revoke --all", func() {
+		c.run(size, "revoke", "--all", file(worker))
+		c.awaitStatus("locks", 0)
+	})
+	c.killHolders()
+	c.hold(sameFile, file(worker), "@pr", size)
+	c.measure("revoke from other host", func() {
+		c.run(size, "revoke", "--all", file(leader))
+		c.awaitStatus("locks", 0)
+	})
+	c.killHolders()
+	build()
+	c.measure("session end", c.endSession)
+}
+
+// waitersBelowDirectory lets requests for different files wait for a locked directory.
+func waitersBelowDirectory(c *cluster, size int) {
+	c.makeTree("tree", size)
+	build := func() {
+		c.hold(sameFile, c.path(leader, "tree/.lock"), "@ex", 1)
+		c.hold(treeFiles, c.path(worker, "tree"), "@pr,async", size)
+	}
+	c.measure("build", build)
+	c.measure("ls", func() { c.run(size, "ls", c.path(worker)) })
+	c.measure("exit", func() { c.exitWaiters() })
+	build()
+	c.measure("grant", func() {
+		c.run(1, "revoke", c.path(leader, "tree"))
+		c.awaitStatus("waiting", 0)
+	})
+	c.killHolders()
+	c.awaitStatus("locks", 0)
+	build()
+	c.measure("session end", c.endSession)
+}
+
+// exitWaiters ends all holders, the first one last: it has the lock for which the others wait.
+func (c *cluster) exitWaiters() {
+	blocker := c.holders[:1]
+	c.holders = c.holders[1:]
+	c.killHolders()
+	c.awaitStatus("locks", 0)
+	c.holders = blocker
+	c.killHolders()
+}
+
+// locksOfTree locks each file of a tree.
+func locksOfTree(c *cluster, top, suffix string, size int) {
+	c.makeTree(top, size)
+	holdAndTearDown(c, size, func() { c.hold(treeFiles, c.path(worker, top), suffix, size) })
+}
+
+// ranges locks single bytes, as many as fit into each file.
+func ranges(c *cluster, size int) {
+	c.makeTree("tree", size/rangesPerFile+1)
+	holdAndTearDown(c, size, func() { c.hold(byteRanges, c.path(worker, "tree"), "@nl", size) })
+}
+
+// holdAndTearDown measures the phases of a load of held locks.
+func holdAndTearDown(c *cluster, size int, build func()) {
+	c.measure("build", build)
+	c.measure("ls", func() { c.run(size, "ls", c.path(worker)) })
+	c.measure("ls on other host", func() { c.run(size, "ls", c.path(leader)) })
+	c.measure("exit", func() {
+		c.killHolders()
+		c.awaitStatus("locks", 0)
+	})
+	build()
+	c.measure("revoke", c.revokeAll)
+	c.killHolders()
+	c.awaitStatus("locks", 0)
+	build()
+	c.measure("session end", c.endSession)
+}
+
+// persistentLocks leaves an orphan lock on each file of a tree.
+func persistentLocks(c *cluster, size int) {
+	c.makeTree("tree", size)
+	build := func() { c.hold(treeFiles, c.path(worker, "tree"), "@ex,persistent", size) }
+	c.measure("build", build)
+	c.measure("ls", func() { c.run(size, "ls", c.path(worker)) })
+	c.measure("exit", c.killHolders)
+	c.measure("revoke", c.revokeAll)
+	build()
+	c.measure("session end", c.endSession)
+	c.run(size, "ls", c.path(leader))
+}
+
+// revokeAll takes all locks away, as rm -r of .lockfs/held does.
+func (c *cluster) revokeAll() {
+	c.try(func() error {
+		var held []string
+		err := filepath.WalkDir(c.path(worker, ".lockfs/held"), func(path string, d fs.DirEntry, err error) error {
+			if err == nil && !d.IsDir() {
+				held = append(held, path)
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		return inParallel(len(held), func(i int) error {
+			if err := os.Remove(held[i]); !errors.Is(err, fs.ErrNotExist) { // all byte ranges of an owner end together
+				return err
+			}
+			return nil
+		})
+	})
+}
+
+// files fills the tree.
+func files(c *cluster, size int) {
+	top := c.path(worker, "tree")
+	c.measure("build", func() { c.makeTree("tree", size) })
+	c.measure("list", func() {
+		c.try(func() error {
+			return filepath.WalkDir(top, func(_ string, _ fs.DirEntry, err error) error { return err })
+		})
+	})
+	c.measure("move", func() { c.try(func() error { return errors.Join(os.Rename(top, top+"2"), os.Rename(top+"2", top)) }) })
+	c.measure("remove", func() { c.eachFile(top, size, os.Remove) })
+}
+
+// watchers opens the events of each file of a tree, and causes one for each.
+func watchers(c *cluster, size int) {
+	c.makeTree("tree", size)
+	top := c.path(worker, "tree")
+	build := func() { c.hold(treeFiles, top, "@events", size) }
+	c.measure("build", build)
+	c.measure("notify", func() {
+		c.eachFile(c.path(leader, "tree"), size, func(path string) error { return os.WriteFile(path, []byte("x"), 0) })
+	})
+	c.measure("exit", c.killHolders)
+	build()
+	c.measure("session end", c.endSession)
+}
+
+// makeTree makes so many files, through the worker.
+func (c *cluster) makeTree(name string, size int) {
+	top := c.path(worker, name)
+	for i := 0; i < size; i += filesPerDir {
+		c.try(func() error { return os.MkdirAll(filepath.Dir(treeFile(top, i)), 0o755) })
+	}
+	c.eachFile(top, size, func(path string) error { return os.WriteFile(path, nil, 0o644) })
+}
+
+// eachFile calls f for the files of a tree. Calls at the same time are for different directories,
+// since the kernel changes the names of one directory one after the other.
+func (c *cluster) eachFile(top string, size int, f func(path string) error) {
+	c.try(func() error {
+		return inParallel((size+filesPerDir-1)/filesPerDir, func(dir int) error {
+			for i := dir * filesPerDir; i < min(size, (dir+1)*filesPerDir); i++ {
+				if err := f(treeFile(top, i)); err != nil {
+					return fmt.Errorf("file %d: %w", i, err)
+				}
+			}
+			return nil
+		})
+	})
+}

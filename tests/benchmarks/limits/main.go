@@ -1,0 +1,86 @@
+// Command limits measures whether work grows faster than its job. For each limit of lockfs it builds
+// a load up, lists it and tears it down, at a tenth of the limit and at the limit, on two real
+// daemons. It prints the CPU time of each phase, and fails if ten times the size costs more than
+// fifteen times as much, or if a host loses its session. make limits runs it, as root.
+//
+// Usage: limits [-v] [-divide N] PROGRAM [LOAD…]
+package main
+
+import (
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"slices"
+	"time"
+)
+
+const (
+	maxGrowth = 15
+	// noise is the least cost that is assumed for a phase at a tenth of the limit. Daemons use about as
+	// much for renewals and garbage collection.
+	noise = 30 * time.Millisecond
+)
+
+var isVerbose = flag.Bool("v", false, "print each phase when it ends")
+
+// phase is the cost of one part of a load.
+type phase struct {
+	name string
+	cpu  time.Duration
+}
+
+func main() {
+	log.SetFlags(0)
+	if len(os.Args) > 1 && os.Args[1] == holdCommand {
+		if err := hold(os.Args[2:]); err != nil {
+			log.Fatal(err)
+		}
+		return
+	}
+	divisor := flag.Int("divide", 1, "divide the sizes by `N`, for a short run")
+	flag.Parse()
+	if flag.NArg() == 0 {
+		log.Fatal("usage: limits [-v] [-divide N] PROGRAM [LOAD…]")
+	}
+	hasFailed := false
+	fmt.Printf("%-20s %-22s %8s %10s %10s %7s\n", "LOAD", "PHASE", "SIZE", "A TENTH", "WHOLE", "GROWTH")
+	for _, l := range loads {
+		if flag.NArg() > 1 && !slices.Contains(flag.Args()[1:], l.name) {
+			continue
+		}
+		if err := compare(flag.Arg(0), l, max(l.limit / *divisor, min(l.limit, 1000))); err != nil {
+			log.Printf("WRONG: %s: %v", l.name, err)
+			hasFailed = true
+		}
+	}
+	if hasFailed {
+		os.Exit(1)
+	}
+}
+
+// compare runs a load at a tenth of a size and at the whole.
+func compare(program string, l load, size int) error {
+	tenth, err := measure(program, l, size/10)
+	if err != nil {
+		return err
+	}
+	whole, err := measure(program, l, size)
+	for i, p := range whole {
+		growth := float64(p.cpu) / float64(max(tenth[i].cpu, noise))
+		fmt.Printf("%-20s %-22s %8d %9.2fs %9.2fs %7.1f\n", l.name, p.name, size, tenth[i].cpu.Seconds(), p.cpu.Seconds(), growth)
+		if growth > maxGrowth && err == nil {
+			err = fmt.Errorf("%s: ten times the size costs more than %d times the CPU", p.name, maxGrowth)
+		}
+	}
+	return err
+}
+
+// measure runs a load on a new cluster. After an error it returns the phases before it.
+func measure(program string, l load, size int) ([]phase, error) {
+	c := &cluster{program: program}
+	defer c.close()
+	c.start()
+	l.run(c, size)
+	return c.phases, c.err
+}
