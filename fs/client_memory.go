@@ -23,12 +23,6 @@ const (
 	nodeIDBytes = 320
 )
 
-// connectLedger gives the tables of a new file system the ledger of its host.
-func (f *FS) connectLedger() {
-	ledger := f.host.Memory()
-	f.handles.memory, f.openNodes.memory, f.aliases.memory, f.controlIDs.memory = ledger, ledger, ledger, ledger
-}
-
 // fixedBytes returns the memory of an open file that does not change until its RELEASE.
 func fixedBytes(file openFile) int {
 	bytes := fileBytes

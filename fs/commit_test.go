@@ -111,7 +111,6 @@ func TestUnmountDropsBatch(t *testing.T) {
 	r.release(r.lock, fh)
 	for _, data := range []string{"", "half"} {
 		f := New(Options{Host: r.host, View: ViewLock, HostMounts: r.hostMounts})
-		f.connectLedger()
 		fh := r.open(f, node, syscall.O_WRONLY|syscall.O_TRUNC, 0, fuse.OK)
 		if data != "" {
 			r.write(f, fh, 0, data, writer, fuse.OK)

@@ -22,7 +22,6 @@ import (
 func (r *rig) newMount(o Options) *FS {
 	o.Host, o.HostMounts = r.host, r.hostMounts
 	f := New(o)
-	f.connectLedger()
 	r.tb.Cleanup(f.OnUnmount)
 	return f
 }
@@ -245,7 +244,6 @@ func TestUnmountEndsCommand(t *testing.T) {
 		<-ctx.Done()
 		return "", ctx.Err()
 	}})
-	f.connectLedger()
 	fh := r.openControl(f, "control", syscall.O_WRONLY, 0, fuse.OK)
 	r.write(f, fh, 0, "leave\n", 1, fuse.OK)
 	f.OnUnmount()

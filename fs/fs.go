@@ -109,6 +109,8 @@ func New(o Options) *FS {
 		groups:        o.Groups,
 		controlRoot:   controlRootEntries(&o),
 	}
+	ledger := o.Host.Memory()
+	f.handles.memory, f.openNodes.memory, f.aliases.memory, f.controlIDs.memory = ledger, ledger, ledger, ledger
 	f.aliases.fileOf = func(a aliasNode) uint64 { return a.node }
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	if f.hostMounts == nil {
@@ -141,7 +143,7 @@ func (f *FS) OnUnmount() {
 	}
 	f.cancel()
 	f.host.AwaitObservers(doNothing) // which may start work in the background
-	for _, file := range f.handles.all() {
+	for _, file := range f.handles.removeAll() {
 		f.abandon(file)
 	}
 	f.background.Wait()

@@ -54,7 +54,6 @@ func newRig(tb testing.TB) *rig {
 	})
 	view := func(v View) *FS {
 		f := New(Options{Host: r.host, View: v, HostMounts: r.hostMounts, Logger: logger})
-		f.connectLedger()
 		tb.Cleanup(f.OnUnmount)
 		return f
 	}

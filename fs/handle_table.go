@@ -115,6 +115,16 @@ func (t *handleTable) all() []openFile {
 	return files
 }
 
+// removeAll empties the table and returns its files.
+func (t *handleTable) removeAll() (files []openFile) {
+	var ids []uint64
+	t.each(func(id uint64, _ openFile, _ uint32) { ids = append(ids, id) })
+	for _, id := range ids {
+		files = append(files, t.remove(id))
+	}
+	return files
+}
+
 // slot returns the slot of a valid id, else nil. The caller holds mu.
 func (t *handleTable) slot(id uint64) *handleSlot {
 	index := uint32(id)

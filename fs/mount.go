@@ -69,7 +69,6 @@ func Mount(o MountOptions) (*Mounted, error) {
 // newMounted returns a mount without its loop.
 func newMounted(o MountOptions, mount *fusemount.Mount) *Mounted {
 	f := New(o.Options)
-	f.connectLedger()
 	f.dev = unix.Mkdev(0, mount.ConnectionNumber())
 	return &Mounted{fs: f, mount: mount, done: make(chan struct{})}
 }

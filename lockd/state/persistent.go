@@ -9,6 +9,7 @@ import (
 	"github.com/google/btree"
 
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
@@ -155,6 +156,7 @@ func (m persistentModes) neededMode(ino, session uint64) (needed queue.Mode) {
 func (s *State) addPersistent(p *PersistentLock) {
 	s.cur.persistent.ReplaceOrInsert(p)
 	s.persistentModes.add(&s.cur, p, 1)
+	s.cur.addUsage(p.UID, Usage{PersistentLocks: 1}, 1)
 	s.sessionIndex.add(p.Session, p.Ino, 1)
 	s.changedParts |= partPersistent
 }
@@ -166,6 +168,7 @@ func (s *State) takePersistent(k PersistentKey) (p PersistentLock, ok bool) {
 		return p, false
 	}
 	s.persistentModes.add(&s.cur, old, -1)
+	s.cur.addUsage(old.UID, Usage{PersistentLocks: 1}, -1)
 	s.sessionIndex.add(k.Session, k.Ino, -1)
 	s.changedParts |= partPersistent
 	return *old, true
@@ -181,7 +184,8 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 	key := PersistentKey{Ino: op.Ino, Session: done.Session, ID: uint64(op.Id)}
 	p, exists := s.takePersistent(key)
 	if !exists {
-		if uint64(s.cur.persistent.Len()) >= s.cur.limits.HostLocks {
+		uid, limit := op.Holder.GetUid(), quota.Limit{Total: cmp.Or(op.Limit, s.cur.limits.HostLocks), PerUser: op.UserLimit}
+		if s.cur.checkLimit(limit, uid, uint64(s.cur.persistent.Len()), s.cur.UsageOf(uid).PersistentLocks, 1) != OK {
 			done.Code = TooMany
 			return
 		}

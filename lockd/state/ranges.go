@@ -187,9 +187,9 @@ func (f *fileRanges) canGrant(want *Range, n int) bool {
 	return !slices.ContainsFunc(f.waits[:n], func(w RangeWait) bool { return w.conflicts(want) })
 }
 
-// splitsLock reports whether unlocking the range splits a lock in two.
-func (f *fileRanges) splitsLock(r *Range) bool {
-	return slices.ContainsFunc(f.held, func(x Range) bool { return x.owner() == r.owner() && x.Start < r.Start && r.End < x.End })
+// findSplitLock returns the index of the lock that unlocking the range splits in two, or -1.
+func (f *fileRanges) findSplitLock(r *Range) int {
+	return slices.IndexFunc(f.held, func(x Range) bool { return x.owner() == r.owner() && x.Start < r.Start && r.End < x.End })
 }
 
 func compareRanges(a, b Range) int {
@@ -209,12 +209,9 @@ func (s *State) lockRange(op *statepb.RangeLock, done *Change) {
 	case s.writableNode(op.Ino, done.Session) == nil:
 		done.Code = NotFound
 		return
-	case s.writableSession(done.Session).Ranges+2 > s.cur.limits.Ranges: // a new lock may split another one
-		done.Code = TooMany
-		return
 	}
 	f := s.editRanges(op.Ino)
-	if f.size()+2 > maxFileRanges {
+	if !s.hasRoomForRanges(done.Session, op.Uid, f.size(), 2, op.UserLimit) { // a new lock may split another one
 		done.Code = TooMany
 		return
 	}
@@ -257,8 +254,8 @@ func (s *State) unlockRange(op *statepb.RangeUnlock, done *Change) {
 		return
 	}
 	f := s.editRanges(op.Ino)
-	full := f.size() >= maxFileRanges || s.writableSession(done.Session).Ranges >= s.cur.limits.Ranges
-	if full && f.splitsLock(&r) { // as in fcntl(2): unlocking may need one more lock
+	// As in fcntl(2), unlocking may need one more lock.
+	if i := f.findSplitLock(&r); i >= 0 && !s.hasRoomForRanges(done.Session, f.held[i].UID, f.size(), 1, op.UserLimit) {
 		done.Code = TooMany
 		return
 	}

@@ -75,6 +75,9 @@ func (v *View) countUsage() map[uint32]Usage {
 	for _, n := range v.nodes.Scan {
 		add(n.UID, n.usage())
 	}
+	for p := range v.AllPersistentLocks() {
+		add(p.UID, Usage{PersistentLocks: 1})
+	}
 	for _, f := range v.ranges.Scan {
 		for i := range f.held {
 			add(f.held[i].UID, Usage{Ranges: 1})
@@ -146,4 +149,13 @@ func (v *View) countedBytes(n *Node) int {
 		return n.Size()
 	}
 	return int(n.size())
+}
+
+// hasRoomForRanges reports whether a user may have more byte-range locks, in a session and in a file
+// that has some already. userLimit is 0 for none.
+func (s *State) hasRoomForRanges(session uint64, uid uint32, inFile, more int, userLimit uint64) bool {
+	v := &s.cur
+	inSession := quota.Limit{Total: v.limits.Ranges, PerUser: userLimit}
+	return v.checkLimit(inSession, uid, s.writableSession(session).Ranges, v.UsageOf(uid).Ranges, more) == OK &&
+		v.checkLimit(quota.Limit{Total: maxFileRanges}, uid, uint64(inFile), 0, more) == OK
 }

@@ -22,6 +22,7 @@ func TestUsersShareEachLimitAndRootKeepsAReserve(t *testing.T) {
 		{"bytes", "bytes", "--max-bytes 1MiB --max-user-bytes 512KiB", "15 EDQUOT, 12 ENOSPC, 1 ENOSPC"},
 		{"locks", "locks", "--max-locks 100 --max-user-locks 60", "60 ENOLCK, 34 ENOLCK, 5 ENOLCK"},
 		{"waiters", "waiters", "--max-waiters 100 --max-user-waiters 60", "60 ENOLCK, 35 ENOLCK, 5 ENOLCK"},
+		{"orphans", "persistent-locks", "--max-locks 40 --max-user-locks 25", "25 ENOLCK, 13 ENOLCK, 2 ENOLCK"},
 	} {
 		t.Run(c.thing, func(t *testing.T) {
 			t.Parallel()
