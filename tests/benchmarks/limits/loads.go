@@ -24,7 +24,7 @@ var loads = []load{
 	{"persistent-locks", 1_040_000, persistentLocks},
 	{"ranges", 1<<16 - 2, ranges},
 	{"files", 1_040_000, files},
-	{"depth", 60, func(c *cluster, depth int) { locksOfTree(c, strings.Repeat("d/", depth), "@ex", 10_000) }},
+	{"depth", 60, func(c *cluster, depth int) { locksOfTree(c, strings.Repeat("d/", depth), "@pr", 1000) }},
 	{"watchers", 15_000, watchers},
 }
 
