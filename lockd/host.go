@@ -44,6 +44,10 @@ type Host struct {
 
 	isSuspending bool // Suspend holds core.mu, which guards this
 
+	// searchTurn limits the calls of searchOwnLocks that look at processes at a time. A take-over
+	// begins one for each waiting request, and thousands of them would starve the lease.
+	searchTurn chan struct{}
+
 	writesFile *os.File // in which this run notes the locks for writing, see former_writes.go; nil: it does not
 	closing    sync.Once
 	closeErr   error
@@ -64,6 +68,8 @@ func New(cfg Config) *Host {
 		core:    core{cfg: cfg, log: cfg.Logger, stopped: make(chan struct{})},
 		waiting: waitingLocks{byFile: make(locksByFile), byProcess: make(locksByProcess), byTarget: make(locksBy[waitTarget])},
 		recalls: make(map[*recallWatch]struct{}),
+
+		searchTurn: make(chan struct{}, 2),
 	}
 	h.unlock = h.flushAndUnlock
 	h.memory = memory.NewLedger(quota.Limit{Total: uint64(cfg.Limits.Memory), PerUser: uint64(cfg.Limits.UserMemory)})

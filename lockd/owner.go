@@ -212,6 +212,8 @@ func (h *Host) searchOwnLocks(l *Lock) {
 	h.work.Add(1)
 	go func() {
 		defer h.work.Done()
+		h.searchTurn <- struct{}{}
+		defer func() { <-h.searchTurn }()
 		h.mu.Lock()
 		defer h.unlock()
 		for l.wait == w && w.searchAgain {

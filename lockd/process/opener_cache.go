@@ -2,57 +2,59 @@ package process
 
 import (
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// openerFiles are the descriptors of a process that has many, by inode, at one moment.
+// openerFiles are the descriptors of a process by inode, at one moment.
 type openerFiles struct {
-	readAt time.Duration // since boot, before the reading began
-	files  map[File][]uint32
+	mu      sync.Mutex    // held while they are read, so that a thousand questions wait for one reading
+	readAt  time.Duration // since boot, before the reading began
+	files   map[File][]uint32
+	hasMany bool // else they are read for each question
 }
 
-// The descriptors of at most maxOpeners processes are kept, each for openerTime. Questions about
-// one opener come in bursts: one for each of its locks that another process waits for.
-const (
-	maxOpeners = 8
-	openerTime = 2 * time.Second
-)
+// openerTime is how long the descriptors of an opener are kept. Questions about one opener come in
+// bursts: one for each of its locks that another process waits for.
+const openerTime = 2 * time.Second
 
 // openerDescriptors returns the descriptors of a file that another process may have inherited from
 // an opener. That process began at heirStart, in clock ticks. It can have inherited only what was
 // open by then, so every later reading of the opener will do.
 func (t *InheritanceCache) openerDescriptors(opener uint32, file File, heirStart uint64) []uint32 {
-	t.mu.Lock()
-	kept := t.openers[opener]
-	t.mu.Unlock()
-	if kept != nil && startedBefore(heirStart, kept.readAt) &&
-		!slices.ContainsFunc(kept.files[file], func(fd uint32) bool { return !t.stillRefersTo(opener, fd, file) }) {
-		return kept.files[file]
+	if t.OpenFiles == nil {
+		return t.readFiles(opener)[file]
 	}
-	var now unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &now) // after an error the reading is never used again
-	read := &openerFiles{readAt: time.Duration(now.Nano()), files: t.readFiles(opener)}
-	if t.OpenFiles != nil && len(read.files) > fewDescriptors {
-		t.keepOpener(opener, read)
+	o := t.openerOf(opener)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	isMoved := func(fd uint32) bool { return !t.stillRefersTo(opener, fd, file) }
+	if !o.hasMany || !startedBefore(heirStart, o.readAt) || slices.ContainsFunc(o.files[file], isMoved) {
+		var now unix.Timespec
+		_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &now) // after an error the reading is not used again
+		o.readAt, o.files = time.Duration(now.Nano()), t.readFiles(opener)
+		o.hasMany = countDescriptors(o.files) > fewDescriptors
 	}
-	return read.files[file]
+	return o.files[file]
 }
 
-func (t *InheritanceCache) keepOpener(opener uint32, read *openerFiles) {
+// openerOf returns the entry of an opener, which is kept for openerTime.
+func (t *InheritanceCache) openerOf(pid uint32) *openerFiles {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.openers == nil || len(t.openers) >= maxOpeners {
+	if o := t.openers[pid]; o != nil {
+		return o
+	}
+	if t.openers == nil {
 		t.openers = make(map[uint32]*openerFiles)
 	}
-	t.openers[opener] = read
-	readAt := read.readAt // the timer must not keep the files
+	t.openers[pid] = new(openerFiles)
 	time.AfterFunc(openerTime, func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if kept := t.openers[opener]; kept != nil && kept.readAt == readAt {
-			delete(t.openers, opener)
-		}
+		delete(t.openers, pid)
 	})
+	return t.openers[pid]
 }
