@@ -62,3 +62,24 @@ func TestCancelAfterAReleaseDuringATakeOver(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestTakeOverKeepsRequestsBeyondALoweredLimit(t *testing.T) {
+	w := newWorld(t)
+	for _, line := range []string{"host h1", "touch x", "lock h1 H x ex", "run"} {
+		w.runLine(line)
+	}
+	h := w.host("h1")
+	lowered := h.table.cfg
+	lowered.MaxLocks, lowered.MaxWaiters = 2, 1
+	next := New(lowered)
+	next.TakeOver(h.session, w.view, h.table.ExportHostLocks(), nil)
+	next.RestoreLock(&Lock{Ino: w.ino("x")}, w.locks["H"].Export())
+	for range 3 {
+		next.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, nil)
+	}
+	next.FinishTakeOver(w.view)
+	next.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, nil)
+	if n := next.WaitingCount(); n != 3 {
+		t.Errorf("%d requests wait, want the 3 of the run before", n)
+	}
+}

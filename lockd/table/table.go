@@ -68,14 +68,15 @@ func (t *Table) CountsByUser() (locks, waiting map[uint32]int) {
 	return t.lockCount.ByUser(), t.waitCount.ByUser()
 }
 
-// hasRoomForLock reports whether the user of l may have one more lock.
+// hasRoomForLock reports whether the user of l may have one more lock. The requests that a take-over
+// makes again have room, also if the limits were lowered.
 func (t *Table) hasRoomForLock(l *Lock) bool {
-	return t.lockCount.Check(t.cfg.LockLimit(), l.UID, 1) == nil
+	return t.isTakingOver || t.lockCount.Check(t.cfg.LockLimit(), l.UID, 1) == nil
 }
 
 // hasRoomForWait reports whether the user of l may have one more waiting request.
 func (t *Table) hasRoomForWait(l *Lock) bool {
-	return t.waitCount.Check(t.cfg.WaitLimit(), l.UID, 1) == nil
+	return t.isTakingOver || t.waitCount.Check(t.cfg.WaitLimit(), l.UID, 1) == nil
 }
 
 // Config returns the limits, with their defaults.
