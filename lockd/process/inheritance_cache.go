@@ -56,15 +56,30 @@ func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[F
 			return
 		}
 		p.isPartial = true
-		old := make(map[File]bool)
+		var earlier []Descriptor
 		for d := range t.OpenFiles() {
-			if !startedBefore(start, d.Opened) {
-				old[d.File] = true
+			if p.files[d.File] != nil && !startedBefore(start, d.Opened) {
+				earlier = append(earlier, d)
 			}
+		}
+		old := make(map[File]bool)
+		for _, d := range earlier {
+			old[d.File] = old[d.File] || !t.isOtherOpenFile(pid, start, p.files[d.File], d)
 		}
 		maps.DeleteFunc(p.files, func(f File, _ []uint32) bool { return !old[f] })
 	})
 	return maps.Clone(p.files), p.isPartial
+}
+
+// isOtherOpenFile reports whether the descriptors that a process has of a file are surely not d. So
+// a process that has opened the many files of another one for itself has none in the cache.
+func (t *InheritanceCache) isOtherOpenFile(pid uint32, start uint64, fds []uint32, d Descriptor) bool {
+	opener := d.holderProcess()
+	if len(fds) != 1 || opener == 0 {
+		return false
+	}
+	theirs := t.openerDescriptors(opener, d.File, start)
+	return len(theirs) == 1 && !sameOpenFile(pid, fds[0], opener, theirs[0])
 }
 
 // entryOf returns the cache entry of a process. A new one is still to be filled in.
