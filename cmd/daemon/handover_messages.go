@@ -94,4 +94,3 @@ type reloadAnswer struct {
 	Code   int // exit code of the program that failed
 	Text   string
 }
-
