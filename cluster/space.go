@@ -30,12 +30,12 @@ func (r *diskRoom) spend(n int) { r.left.Add(-2 * int64(n)) }
 // removals continue. Room is cheap enough to be called before every such command.
 func (n *Node) Room() error {
 	if now := int64(time.Since(n.room.start)); now >= n.room.askAgain.Load() {
-		n.room.askAgain.Store(now + int64(roomPeriod))
 		left, err := n.data.SpaceLeft()
 		if err != nil {
 			return fmt.Errorf("lockfs: ask for the room left in %s: %w", n.config.Dir, err)
 		}
 		n.room.left.Store(left)
+		n.room.askAgain.Store(now + int64(roomPeriod)) // not before, or another caller would find no room at first
 		if full := left <= 0 || n.data.FullError() != nil; n.room.full.Swap(full) != full {
 			signal(n.reviewMembers) // reports it
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cluster/replication"
@@ -165,4 +166,18 @@ func TestStartOnFullDisk(t *testing.T) {
 		t.Errorf("room: %v", err)
 	}
 	stop(t, n)
+}
+
+// After a take-over many requests are the first to ask for the room. None may find it unmeasured.
+func TestFirstCallersAtOnceHaveRoom(t *testing.T) {
+	data := newGossipers(t).host("a").start().ready().data
+	for range 20000 {
+		n := &Node{data: data}
+		n.room.start = time.Now()
+		var callers errgroup.Group
+		for range 4 {
+			callers.Go(n.Room)
+		}
+		must(t, callers.Wait())
+	}
 }
