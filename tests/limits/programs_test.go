@@ -121,7 +121,7 @@ func takeProgram(args []string) int {
 	}
 	err := <-refusals
 	for i := 1; i < threads && args[1] != "threads"; i++ {
-		_ = <-refusals
+		err = errors.Join(err, <-refusals)
 	}
 	var errno unix.Errno
 	errors.As(err, &errno)
