@@ -40,7 +40,7 @@ func (s *Stranger) Answer() string {
 const remedy = "run all hosts as one user, give them certificates (lockfs cert), or start them with --insecure"
 
 // ErrClosed is the error for a connection whose other end is not open. The kernel shows such a
-// socket as root's, whoever had it.
+// socket as root's, whichever user had it.
 var ErrClosed = errors.New("it closed the connection")
 
 // errNotAccepted is the error for a connection that waits in the queue of a listener. Its other end

@@ -53,7 +53,7 @@ var roles = []role{
 // A mount is one mount point of the daemon. Its name begins with its view.
 type mount struct {
 	name       string
-	caller     int // the real user, whom the mount makes into user
+	caller     int // the real user, which the mount makes into user
 	isReadOnly bool
 }
 
