@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
 // bootTime returns CLOCK_BOOTTIME in ns. Unlike the clock of package time it continues while the machine is suspended.
@@ -51,10 +51,4 @@ var (
 	clockOffsets atomic.Pointer[offsets]
 )
 
-func readBootTime() int64 {
-	var ts unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		panic("lockd: CLOCK_BOOTTIME: " + err.Error()) // Linux has it since 2.6.39
-	}
-	return ts.Nano()
-}
+func readBootTime() int64 { return int64(boottime.Now()) }

@@ -17,15 +17,17 @@ const module = "github.com/lockfs/lockfs/"
 // mayImport lists, for each part of the tree (a prefix of the import path), the parts of this module
 // that its packages may import beside their own. A part that is not listed may import nothing.
 var mayImport = map[string][]string{
-	"lockd/queue":   {},
-	"lockd/process": {},
-	"lockd/quota":   {},
-	"lockd/memory":  {"lockd/quota"},
-	"lockd/state":   {"lockd/queue", "lockd/quota"},
-	"lockd/table":   {"lockd/state", "lockd/queue", "lockd/quota"},
-	"lockd/expiry":  {"lockd/state"},
-	"lockd/propose": {"lockd/state"},
-	"lockd":         {"lockd/propose", "lockd/table", "lockd/state", "lockd/queue", "lockd/process", "lockd/quota", "lockd/memory"},
+	"lockd/queue":    {},
+	"lockd/process":  {},
+	"lockd/kill":     {},
+	"lockd/boottime": {},
+	"lockd/quota":    {},
+	"lockd/memory":   {"lockd/quota"},
+	"lockd/state":    {"lockd/queue", "lockd/quota"},
+	"lockd/table":    {"lockd/state", "lockd/queue", "lockd/quota"},
+	"lockd/expiry":   {"lockd/state"},
+	"lockd/propose":  {"lockd/state"},
+	"lockd":          {"lockd/boottime", "lockd/propose", "lockd/table", "lockd/state", "lockd/queue", "lockd/process", "lockd/quota", "lockd/memory"},
 
 	"cluster/ratelog":              {},
 	"cluster/clusterpb":            {},
@@ -52,7 +54,7 @@ var mayImport = map[string][]string{
 	"fs/lockfile":     {"fs/ioc", "fs/mountinfo"},
 	"fs/client":       {"fs/ioc", "fs/lockfile"},
 	"fs":              {"fs/conn", "fs/fusemount", "fs/invalidation", "fs/inotify", "fs/ioc", "fs/pause", "fs/thread", "lockd", "lockd/state", "lockd/table", "lockd/queue", "lockd/process", "lockd/quota", "lockd/memory"},
-	"cmd":             {"fs", "fs/client", "fs/ioc", "fs/lockfile", "fs/mountinfo", "fs/mountuse", "cluster", "cluster/storage", "lockd", "lockd/state", "lockd/queue", "lockd/quota"},
+	"cmd":             {"fs", "fs/client", "fs/ioc", "fs/lockfile", "fs/mountinfo", "fs/mountuse", "cluster", "cluster/storage", "lockd", "lockd/boottime", "lockd/kill", "lockd/state", "lockd/queue", "lockd/quota"},
 }
 
 // pure are the packages that decide and do no I/O; mustNot is what they may never import, noClock what of package time they

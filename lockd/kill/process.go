@@ -1,0 +1,205 @@
+package kill
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+
+	"golang.org/x/sys/unix"
+)
+
+// A Process is an open directory of /proc. That is a pidfd: it never stands for another process
+// with the same number.
+//
+// Its facts come from the file status. The file stat may wait for a process in execve(2), which
+// may wait for a stopped daemon.
+type Process struct {
+	PID int
+	dir int
+}
+
+// Open returns the process that has a number now. The caller must close it.
+func Open(pid int) (*Process, error) {
+	dir, err := unix.Open("/proc/"+strconv.Itoa(pid), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, fmt.Errorf("process %d: %w", pid, err)
+	}
+	return &Process{PID: pid, dir: dir}, nil
+}
+
+// OpenSelf is Open for the calling process.
+func OpenSelf() (*Process, error) { return Open(ownPID()) }
+
+// OpenPidfd is Open for the process of a pidfd, which stays open.
+func OpenPidfd(pidfd int) (*Process, error) {
+	readPID := func() int {
+		return readFields(unix.AT_FDCWD, "/proc/self/fdinfo/"+strconv.Itoa(pidfd)).number("Pid")
+	}
+	p, err := Open(readPID())
+	if err == nil && readPID() != p.PID { // it has ended, and another one has its number
+		p.Close()
+		return nil, fmt.Errorf("process %d: %w", p.PID, unix.ENOENT)
+	}
+	return p, err
+}
+
+// Close closes the directory and leaves the process alone.
+func (p *Process) Close() { unix.Close(p.dir) }
+
+// Children returns the PIDs of the children of all threads of the process.
+func (p *Process) Children() (pids []int) {
+	if !hasChildrenFiles() {
+		for _, pid := range readNumbers(unix.AT_FDCWD, "/proc") {
+			if readFields(unix.AT_FDCWD, "/proc/"+strconv.Itoa(pid)+"/status").number("PPid") == p.PID {
+				pids = append(pids, pid)
+			}
+		}
+		return pids
+	}
+	for _, thread := range p.threadDirs() {
+		pids = append(pids, parseNumbers(strings.Fields(readFile(p.dir, thread+"children")))...)
+	}
+	return pids
+}
+
+// IsDead reports whether the process has ended, or whether all its threads are dying and only wait
+// for a FUSE mount. A thread that still writes to another file system is not dead.
+func (p *Process) IsDead() bool {
+	for _, thread := range p.threadDirs() {
+		status := readFields(p.dir, thread+"status")
+		switch status.state() {
+		case 0, 'Z', 'X':
+		case 'S', 'D':
+			if !status.isDying() || !waitsForMount(p.dir, thread) {
+				return false
+			}
+		default:
+			return false
+		}
+	}
+	return true
+}
+
+// waitsForMount reports whether a sleeping thread waits for a FUSE daemon, or may do so: Linux 5.10
+// on x86-64 tells only root where a thread sleeps.
+func waitsForMount(dir int, thread string) bool {
+	place := readFile(dir, thread+"wchan")
+	if place == "0" || place == "" {
+		if place = readFile(dir, thread+"stack"); place == "" {
+			return readFields(dir, thread+"status").state() != 'R' // that has no place either
+		}
+	}
+	return strings.Contains(place, "request_wait_answer") || strings.Contains(place, "fuse_")
+}
+
+// isRunning reports whether a thread of the process may be in the midst of fork(2).
+func (p *Process) isRunning() bool {
+	for _, thread := range p.threadDirs() {
+		if state := readFields(p.dir, thread+"status").state(); state == 'R' || state == 'D' {
+			return true
+		}
+	}
+	return false
+}
+
+// signal sends a signal. It returns unix.ESRCH if the process has ended and was reaped.
+func (p *Process) signal(sig unix.Signal) error {
+	err := unix.PidfdSendSignal(p.dir, sig, nil, 0)
+	if err != nil && !errors.Is(err, unix.ESRCH) && ownPID() == os.Getpid() && p.status() != "" {
+		return unix.Kill(p.PID, sig) // the filter of a container may not know the call
+	}
+	return err
+}
+
+// status returns the file status, or "" if the process has ended and was reaped.
+func (p *Process) status() fields { return readFields(p.dir, "status") }
+
+// threadDirs returns the directories of the threads, each with a final slash.
+func (p *Process) threadDirs() (dirs []string) {
+	for _, tid := range readNumbers(p.dir, "task") {
+		dirs = append(dirs, "task/"+strconv.Itoa(tid)+"/")
+	}
+	return dirs
+}
+
+// ownPID returns the number of this process in /proc, which may be of an outer PID namespace.
+var ownPID = sync.OnceValue(func() int {
+	link, _ := os.Readlink("/proc/self")
+	pid, _ := strconv.Atoi(link) // 0 without /proc, which Open refuses
+	return pid
+})
+
+// hasChildrenFiles reports whether the kernel was built with CONFIG_PROC_CHILDREN.
+var hasChildrenFiles = sync.OnceValue(func() bool {
+	return unix.Access("/proc/thread-self/children", unix.F_OK) == nil
+})
+
+// fields is a text of lines "Name:\tvalue".
+type fields string
+
+func readFields(dir int, name string) fields { return fields(readFile(dir, name)) }
+
+// text returns the value of a field, or "".
+func (f fields) text(name string) string {
+	_, rest, _ := strings.Cut("\n"+string(f), "\n"+name+":")
+	line, _, _ := strings.Cut(rest, "\n")
+	return strings.TrimSpace(line)
+}
+
+// number returns the value of a field, or 0.
+func (f fields) number(name string) int {
+	n, _ := strconv.Atoi(f.text(name))
+	return n
+}
+
+// state returns the letter of a thread's state, or 0.
+func (f fields) state() byte { return (f.text("State") + "\x00")[0] }
+
+// isDying reports whether a thread has given up its memory, or has SIGKILL pending.
+func (f fields) isDying() bool {
+	pending := f.text("SigPnd")
+	low, _ := strconv.ParseUint(pending[max(0, len(pending)-8):], 16, 32)
+	return f.text("VmSize") == "" || low&(1<<(unix.SIGKILL-1)) != 0
+}
+
+// readFile returns the contents of a file, or "" if it cannot be read.
+func readFile(dir int, name string) string {
+	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return ""
+	}
+	defer unix.Close(fd)
+	var text bytes.Buffer
+	for block := make([]byte, 4096); ; {
+		n, err := unix.Read(fd, block)
+		if n <= 0 && !errors.Is(err, unix.EINTR) {
+			return text.String()
+		}
+		text.Write(block[:max(n, 0)])
+	}
+}
+
+// readNumbers returns the names in a directory that are numbers.
+func readNumbers(dir int, name string) []int {
+	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil
+	}
+	f := os.NewFile(uintptr(fd), name)
+	defer f.Close()
+	names, _ := f.Readdirnames(0) // fails if the process ends meanwhile
+	return parseNumbers(names)
+}
+
+func parseNumbers(words []string) (numbers []int) {
+	for _, word := range words {
+		if n, err := strconv.Atoi(word); err == nil && n > 0 {
+			numbers = append(numbers, n)
+		}
+	}
+	return numbers
+}

@@ -1,0 +1,215 @@
+package kill
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// A Tree is some processes with all their descendants. It remembers the processes that it has seen
+// until Close, so they stay members when their parents end. One goroutine at a time may use it.
+type Tree struct {
+	// Roots are members. They stay the caller's to close. The calling process is never signalled:
+	// as a root it stands for its descendants.
+	Roots []*Process
+	// Cgroups are directories of cgroups. Their processes and those of the cgroups below are members.
+	Cgroups []string
+	// Spared are PIDs that are left alone, with their descendants. PID 1 always is.
+	Spared []int
+
+	seen map[int]*Process
+}
+
+// A Survivor is a member that is not dead.
+type Survivor struct {
+	PID       int
+	Name      string // any bytes
+	IsRefused bool   // the caller may not signal it
+}
+
+func (s Survivor) String() string { return fmt.Sprintf("%d (%s)", s.PID, s.Name) }
+
+const (
+	// stopTime limits how long Kill waits for the members to stop. One that has SIGSTOP pending
+	// executes no instruction of its program meanwhile.
+	stopTime = 50 * time.Millisecond
+	// The kernel does not report that a process hangs in its exit, so End looks at these intervals.
+	firstPause, lastPause = 500 * time.Microsecond, 20 * time.Millisecond
+	// spareDescriptors is how many descriptors a Tree leaves free when it remembers processes.
+	spareDescriptors = 256
+)
+
+// Close forgets the processes that the tree has seen.
+func (t *Tree) Close() {
+	for _, p := range t.seen {
+		p.Close()
+	}
+	t.seen = nil
+}
+
+// Signal sends a signal to each member once, parents first. Signal 0 only remembers the members.
+func (t *Tree) Signal(sig unix.Signal) {
+	t.walk(nil, nil)                                    // first, since a parent that dies of the signal hides its children
+	t.walk(func(p *Process) { _ = p.signal(sig) }, nil) // Survivors tells of refusals
+}
+
+// Kill sends SIGKILL to all members, also to those that are being started. It takes 50 ms at most,
+// plus some 100 µs for each member.
+func (t *Tree) Kill() {
+	t.stop()
+	var refused []int
+	// Children come first: the kernel continues a stopped process group when its last parent ends.
+	t.walk(nil, func(p *Process) {
+		if errors.Is(p.signal(unix.SIGKILL), unix.EPERM) && !p.IsDead() {
+			refused = append(refused, p.PID)
+		}
+	})
+	killInCgroup(refused)
+}
+
+// End kills the members and waits until all are dead, all others refuse the signal, or ctx ends. It
+// returns the survivors.
+func (t *Tree) End(ctx context.Context) []Survivor {
+	for pause := firstPause; ; pause = min(2*pause, lastPause) {
+		t.Kill()
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+		left := t.Survivors()
+		mayEnd := slices.ContainsFunc(left, func(s Survivor) bool { return !s.IsRefused })
+		// A process that refuses signals may be dying in a cgroup.
+		if ctx.Err() != nil || len(left) == 0 || !mayEnd && pause == lastPause {
+			return left
+		}
+	}
+}
+
+// Survivors returns the members that are not dead.
+func (t *Tree) Survivors() (left []Survivor) {
+	note := func(p *Process) {
+		if !p.IsDead() {
+			left = append(left, Survivor{p.PID, p.status().text("Name"), errors.Is(p.signal(0), unix.EPERM)})
+		}
+	}
+	// A pass misses a process that changes its parent meanwhile. That parent has died, so the next
+	// pass has other members.
+	for before := t.walk(note, nil); len(left) == 0; {
+		members := t.walk(note, nil)
+		if maps.Equal(before, members) {
+			break
+		}
+		before = members
+	}
+	return left
+}
+
+// stop stops the members until a pass finds no new one and none that may be starting one.
+func (t *Tree) stop() {
+	var before map[int]bool
+	for began, wasStill := time.Now(), false; ; {
+		isStill := true
+		members := t.walk(func(p *Process) {
+			if p.signal(unix.SIGSTOP) == nil && p.isRunning() && !p.status().isDying() {
+				isStill = false
+			}
+		}, nil)
+		if wasStill && maps.Equal(before, members) || time.Since(began) > stopTime {
+			return
+		}
+		if before, wasStill = members, isStill; !isStill {
+			time.Sleep(firstPause)
+		}
+	}
+}
+
+// A pass visits each member once.
+type pass struct {
+	tree          *Tree
+	before, after func(*Process) // called before and after the children of a process; may be nil
+	visited       map[int]bool
+	maxDescriptor int
+}
+
+// walk makes a pass and returns the PIDs that it has visited.
+func (t *Tree) walk(before, after func(*Process)) map[int]bool {
+	var limit unix.Rlimit
+	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) // after an error nothing is remembered
+	w := pass{t, before, after, map[int]bool{}, int(min(limit.Cur, 1<<30)) - spareDescriptors}
+	if t.seen == nil {
+		t.seen = map[int]*Process{}
+	}
+	for pid, p := range t.seen {
+		if p.status() == "" {
+			p.Close()
+			delete(t.seen, pid)
+		}
+	}
+	for _, root := range t.Roots {
+		if root.status() != "" {
+			w.visit(root)
+		}
+	}
+	for _, pid := range slices.Sorted(maps.Keys(t.seen)) {
+		w.visit(t.seen[pid])
+	}
+	for _, dir := range t.Cgroups {
+		for _, pid := range readCgroup(dir) {
+			if pid != ownPID() {
+				w.visitNumber(pid, nil)
+			}
+		}
+	}
+	return w.visited
+}
+
+func (w *pass) visit(p *Process) {
+	isSelf := p.PID == ownPID()
+	if w.visited[p.PID] || !isSelf && w.isSpared(p.PID) {
+		return
+	}
+	w.visited[p.PID] = true
+	if w.before != nil && !isSelf {
+		w.before(p)
+	}
+	for _, child := range p.Children() {
+		if child != ownPID() {
+			w.visitNumber(child, p)
+		}
+	}
+	if w.after != nil && !isSelf {
+		w.after(p)
+	}
+}
+
+func (w *pass) isSpared(pid int) bool { return pid == 1 || slices.Contains(w.tree.Spared, pid) }
+
+// visitNumber visits the process that has a number, if it is a child of parent or parent is nil.
+func (w *pass) visitNumber(pid int, parent *Process) {
+	if w.visited[pid] || w.isSpared(pid) {
+		return
+	}
+	p := w.tree.seen[pid]
+	if p == nil {
+		var err error
+		if p, err = Open(pid); err != nil {
+			return
+		}
+		if parent != nil && (p.status().text("PPid") != strconv.Itoa(parent.PID) || parent.status() == "") {
+			p.Close() // the number may be that of another process by now
+			return
+		}
+		if p.dir < w.maxDescriptor {
+			w.tree.seen[pid] = p
+		} else {
+			defer p.Close()
+		}
+	}
+	w.visit(p)
+}

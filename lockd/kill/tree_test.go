@@ -1,0 +1,127 @@
+package kill
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// TestMain runs the tests as PID 1 of a namespace, so that a fault kills nothing else.
+func TestMain(m *testing.M) {
+	if os.Getpid() == 1 {
+		os.Exit(m.Run())
+	}
+	args := []string{"--pid", "--fork", "--mount-proc", "--kill-child"}
+	if os.Getuid() != 0 {
+		args = append(args, "--map-root-user")
+	}
+	cmd := exec.Command("unshare", append(args, os.Args...)...)
+	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	if err := cmd.Run(); err != nil {
+		fmt.Println(err)
+		os.Exit(1)
+	}
+}
+
+// A script is a shell whose descendants all have its standard output.
+type script struct {
+	*Process
+	output *bufio.Reader
+}
+
+// startScript starts a shell and waits for its first line.
+func startScript(t *testing.T, text string) (s script, line string) {
+	t.Helper()
+	cmd := exec.Command("sh", "-c", text)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	out, err := cmd.StdoutPipe()
+	must(t, err)
+	must(t, cmd.Start())
+	s.output = bufio.NewReader(out)
+	pidfd, err := unix.PidfdOpen(cmd.Process.Pid, 0)
+	must(t, err)
+	defer unix.Close(pidfd)
+	s.Process, err = OpenPidfd(pidfd)
+	must(t, err)
+	t.Cleanup(func() {
+		s.Close()
+		_ = unix.Kill(-cmd.Process.Pid, unix.SIGKILL) // it may have ended
+		_ = cmd.Wait()                                // killed
+	})
+	line, err = s.output.ReadString('\n')
+	must(t, err)
+	return s, line[:len(line)-1]
+}
+
+// end ends a tree, and waits until no process has the output of the script.
+func (s script) end(t *testing.T, tree *Tree) {
+	t.Helper()
+	defer tree.Close()
+	if left := tree.End(t.Context()); left != nil {
+		t.Fatalf("survivors: %v", left)
+	}
+	_, err := io.Copy(io.Discard, s.output)
+	must(t, err)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestEndsProcessesThatStartOthers(t *testing.T) {
+	const spawn = `for i in $(seq 50); do setsid sleep 1000 & done; echo started`
+	s, _ := startScript(t, "setsid sh -c '"+spawn+"; wait' & timeout 1000 sh -c '"+spawn+"; "+spawn+"; wait' & wait")
+	s.end(t, &Tree{Roots: []*Process{s.Process}})
+}
+
+func TestWithoutTheKernelsListOfChildren(t *testing.T) {
+	defer func(f func() bool) { hasChildrenFiles = f }(hasChildrenFiles)
+	hasChildrenFiles = func() bool { return false }
+	s, _ := startScript(t, `setsid sh -c 'sleep 1000 & echo started; wait' & wait`)
+	s.end(t, &Tree{Roots: []*Process{s.Process}})
+}
+
+func TestMemberStaysWhenItsParentEnds(t *testing.T) {
+	s, _ := startScript(t, `setsid sh -c 'trap "" TERM; echo started; exec sleep 1000' & wait`)
+	tree := &Tree{Roots: []*Process{s.Process}}
+	tree.Signal(unix.SIGTERM)
+	must(t, unix.Waitid(unix.P_PID, s.PID, nil, unix.WEXITED|unix.WNOWAIT, nil))
+	if left := tree.Survivors(); len(left) != 1 || left[0].IsRefused {
+		t.Errorf("survivors: %v, want the one that ignores the signal", left)
+	}
+	s.end(t, tree)
+}
+
+func TestCallerAndSparedProcessesLive(t *testing.T) {
+	spared, line := startScript(t, `sleep 1000 & echo $!; wait`)
+	s, _ := startScript(t, `echo started; exec sleep 1000`)
+	self, err := OpenSelf()
+	must(t, err)
+	defer self.Close()
+	s.end(t, &Tree{Roots: []*Process{self}, Spared: []int{spared.PID}})
+	others := Tree{Roots: []*Process{spared.Process}}
+	defer others.Close()
+	left := others.Survivors()
+	if len(left) != 2 || !slices.ContainsFunc(left, func(s Survivor) bool { return strconv.Itoa(s.PID) == line }) {
+		t.Errorf("of the spared process and its child %s these live: %v", line, left)
+	}
+}
+
+func TestProcessesOfACgroupAreMembers(t *testing.T) {
+	s, _ := startScript(t, `sleep 1000 & echo started; wait`)
+	dir := t.TempDir()
+	must(t, os.Mkdir(dir+"/below", 0o755))
+	must(t, os.WriteFile(dir+"/below/cgroup.procs", fmt.Appendf(nil, "1\n%d\n", s.PID), 0o644))
+	s.end(t, &Tree{Cgroups: []string{dir, dir + "/missing"}})
+}
