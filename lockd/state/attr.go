@@ -112,8 +112,7 @@ func (s *State) storeXattrs(old *Node, name string, xs []Attribute, done *Change
 		v, _ := n.Xattr(XattrEphemeral)
 		n.Ephemeral = string(v) == "1"
 	case XattrSlots:
-		_, has := n.Xattr(XattrSlots)
-		s.setSemaphore(n.Ino, has)
+		s.setSemaphore(old, n.isSemaphore())
 	}
 	s.setNode(&n)
 	done.Ino = n.Ino

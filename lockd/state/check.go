@@ -15,7 +15,8 @@ func (s *State) Check() error {
 	if err := s.cur.check(); err != nil {
 		return err
 	}
-	return cmp.Or(s.checkReportIndex(), s.checkPersistentModes(), s.cur.checkUsage(), s.checkSessionIndex(), s.checkRangeIndex(), s.checkEndProgress())
+	return cmp.Or(s.checkReportIndex(), s.checkPersistentModes(), s.cur.checkUsage(), s.checkSessionIndex(), s.checkRangeIndex(),
+		s.checkEndProgress(), s.checkSubtrees(), s.cur.checkSemaphores())
 }
 
 // Check returns an error for a broken invariant, see [State.Check].
@@ -58,14 +59,11 @@ func (v *View) checkCounters() error {
 
 func (v *View) checkNodes() error {
 	var bytes uint64
-	var orphans, semaphores int
+	var orphans int
 	err := firstError(v.nodes.Scan, func(ino uint64, n *Node) error {
 		bytes += n.size()
 		if n.IsOrphan() {
 			orphans++
-		}
-		if _, has := n.Xattr(XattrSlots); has {
-			semaphores++
 		}
 		return v.checkNode(ino, n)
 	})
@@ -78,8 +76,6 @@ func (v *View) checkNodes() error {
 		return fmt.Errorf("%d bytes of values and attributes, counted %d", bytes, v.bytes)
 	case v.orphans.Len() != orphans:
 		return fmt.Errorf("%d orphans, %d listed", orphans, v.orphans.Len())
-	case len(v.semaphores) != semaphores || !slices.IsSorted(v.semaphores):
-		return fmt.Errorf("%d directories with slots, listed %v", semaphores, v.semaphores)
 	case v.names.Len() != v.nodes.Len()-1-orphans:
 		return fmt.Errorf("%d names for %d nodes and %d orphans", v.names.Len(), v.nodes.Len(), orphans)
 	}

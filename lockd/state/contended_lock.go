@@ -158,6 +158,7 @@ func (s *State) writableLock(ino uint64) *contendedLock {
 func (s *State) storeContended(ino uint64, c *contendedLock) {
 	s.spend(stepLookup + len(c.holders) + len(c.waiters))
 	s.updateRecalls(ino, c)
+	s.setMark(ino, markDelay, c.q.Ceiling() != queue.EX)
 	switch {
 	case len(c.waiters) == 0 && len(c.holders) == 0 && c.q.Ceiling() == queue.EX:
 		s.deleteLock(ino)

@@ -39,6 +39,7 @@ func (s *State) nextGrantSeq() uint64 {
 // addLockCount counts a host lock of a session that begins (1) or ends (-1).
 func (s *State) addLockCount(session, ino uint64, by int) {
 	s.sessionIndex.add(session, ino, by)
+	s.setMark(ino, markLock|mark(session), by > 0)
 	if x := s.writableSession(session); x != nil {
 		x.Locks += uint64(by)
 	}

@@ -158,6 +158,7 @@ func (s *State) addPersistent(p *PersistentLock) {
 	s.persistentModes.add(&s.cur, p, 1)
 	s.cur.addUsage(p.UID, Usage{PersistentLocks: 1}, 1)
 	s.sessionIndex.add(p.Session, p.Ino, 1)
+	s.setMark(p.Ino, markPersistent, true)
 	s.changedParts |= partPersistent
 }
 
@@ -170,6 +171,7 @@ func (s *State) takePersistent(k PersistentKey) (p PersistentLock, ok bool) {
 	s.persistentModes.add(&s.cur, old, -1)
 	s.cur.addUsage(old.UID, Usage{PersistentLocks: 1}, -1)
 	s.sessionIndex.add(k.Session, k.Ino, -1)
+	s.setMark(k.Ino, markPersistent, s.cur.hasPersistentLock(k.Ino))
 	s.changedParts |= partPersistent
 	return *old, true
 }

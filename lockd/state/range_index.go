@@ -10,6 +10,7 @@ import (
 type rangeIndex struct {
 	byOwner   counts[rangeOwner]            // locks and waits
 	byProcess counts[hostProcess]           // locks
+	bySession counts[hostQueue]             // locks and waits, by file and session
 	waitFiles map[rangeOwner]counts[uint64] // waits, by owner and file
 }
 
@@ -29,8 +30,13 @@ func (c counts[K]) add(key K, by int) {
 }
 
 func buildRangeIndex(v *View) rangeIndex {
-	x := rangeIndex{byOwner: counts[rangeOwner]{}, byProcess: counts[hostProcess]{}, waitFiles: map[rangeOwner]counts[uint64]{}}
+	x := rangeIndex{
+		byOwner: counts[rangeOwner]{}, byProcess: counts[hostProcess]{}, bySession: counts[hostQueue]{}, waitFiles: map[rangeOwner]counts[uint64]{},
+	}
 	for ino, f := range v.ranges.Scan {
+		for session := range f.sessions() {
+			x.bySession.add(hostQueue{ino, session}, 1)
+		}
 		for i := range f.held {
 			x.addLock(&f.held[i], 1)
 		}
@@ -74,6 +80,8 @@ func (s *State) countRangeWait(ino uint64, r *Range, by int) {
 
 func (s *State) addRangeCount(session, ino uint64, by int) {
 	s.sessionIndex.add(session, ino, by)
+	s.rangeIndex.bySession.add(hostQueue{ino, session}, by)
+	s.setMark(ino, markRanges|mark(session), s.rangeIndex.bySession[hostQueue{ino, session}] > 0)
 	if x := s.writableSession(session); x != nil {
 		x.Ranges += uint64(by)
 	}
@@ -82,7 +90,7 @@ func (s *State) addRangeCount(session, ino uint64, by int) {
 func (s *State) checkRangeIndex() error {
 	has, want := s.rangeIndex, buildRangeIndex(&s.cur)
 	if !maps.Equal(has.byOwner, want.byOwner) || !maps.Equal(has.byProcess, want.byProcess) ||
-		!maps.EqualFunc(has.waitFiles, want.waitFiles, maps.Equal) {
+		!maps.Equal(has.bySession, want.bySession) || !maps.EqualFunc(has.waitFiles, want.waitFiles, maps.Equal) {
 		return errors.New("the byte ranges of owners are miscounted")
 	}
 	return nil

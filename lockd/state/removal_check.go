@@ -1,6 +1,10 @@
 package state
 
-import "github.com/lockfs/lockfs/lockd/queue"
+import (
+	"iter"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
 
 // removalCheck finds the locks that forbid a session to remove or move nodes. A persistent lock always does, so its ancestors never change.
 type removalCheck struct {
@@ -85,15 +89,41 @@ func (w *removalCheck) checkNode(ino uint64, lives bool) {
 	}
 }
 
-// checkTree checks a node and all nodes below it.
+// checkTree checks a node and the nodes below it.
 func (w *removalCheck) checkTree(n *Node, lives bool) {
-	w.s.spend(stepLookup)
+	w.s.spend(stepChange)
 	w.checkNode(n.Ino, lives)
-	if !n.Dir || w.busy {
+	if !n.Dir {
 		return
 	}
-	for c := range w.s.cur.ReadDir(n.Ino, "") {
+	entries := w.markedEntries(n.Ino, lives)
+	if !w.s.cur.WorksInParts() {
+		entries = w.s.cur.ReadDir(n.Ino, "") // all versions must recall the same locks
+	}
+	for c := range entries {
+		if w.busy || len(w.recalls) >= recallsAtOnce && w.s.cur.WorksInParts() {
+			return
+		}
 		w.checkTree(c, lives)
+	}
+}
+
+// markedEntries yields the entries of a directory that lead to a recall or to Busy. A wait of the
+// session itself is among them, since another session or a lock delay blocks it.
+func (w *removalCheck) markedEntries(dir uint64, lives bool) iter.Seq[*Node] {
+	return func(yield func(*Node) bool) {
+		x, seen := w.s.subtreeMarks, map[uint64]bool{}
+		for m := range x.marks(dir) {
+			if m == markLock|mark(w.session) || lives && m == markRanges|mark(w.session) {
+				continue
+			}
+			for ino := range x.entries(dir, m) {
+				if w.s.spend(stepLookup); !seen[ino] && !yield(w.s.cur.Node(ino)) {
+					return
+				}
+				seen[ino] = true
+			}
+		}
 	}
 }
 

@@ -39,11 +39,24 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	s.touchDirectory(op.Parent)
 	if op.NewParent != op.Parent {
 		s.touchDirectory(op.NewParent)
+		s.moveSubtree(n, &m)
 	}
 	s.emit(Change{
 		Kind: NodeMoved, Session: done.Session, Ino: m.Ino, Dir: m.Dir,
 		Parent: n.Parent, Name: n.Name, NewParent: m.Parent, NewName: m.Name,
 	})
+}
+
+// moveSubtree updates the indexes of the tree for a node that has moved into another directory.
+func (s *State) moveSubtree(from, to *Node) {
+	s.spend(stepLookup * int(s.cur.depth(from.Parent)+s.cur.depth(to.Parent)))
+	height := s.subtreeHeights.height(from.Ino)
+	s.countEntry(from.Parent, height, -1)
+	s.countEntry(to.Parent, height, 1)
+	semaphores, _ := s.cur.semaphores.Get(from.Ino)
+	s.cur.addSemaphores(from.Parent, -semaphores)
+	s.cur.addSemaphores(to.Parent, semaphores)
+	s.moveMarks(from, to)
 }
 
 // checkRename returns the node to move and the node that it replaces, if any. It checks everything except locks.
@@ -74,7 +87,7 @@ func (s *State) checkRename(op *statepb.Rename) (n, target *Node, code Code) {
 			return nil, nil, code
 		}
 	}
-	if to := s.cur.depth(op.NewParent); to > s.cur.depth(op.Parent) && to+1+s.height(n) > s.cur.limits.Depth {
+	if to := s.cur.depth(op.NewParent); to > s.cur.depth(op.Parent) && to+1+uint64(s.subtreeHeights.height(n.Ino)) > s.cur.limits.Depth {
 		return nil, nil, TooDeep
 	}
 	return n, target, OK
@@ -93,17 +106,4 @@ func (v *View) isWithin(ino, dir uint64) bool {
 		ino = n.Parent
 	}
 	return false
-}
-
-// height returns the number of levels below a node.
-func (s *State) height(n *Node) uint64 {
-	s.spend(stepLookup)
-	if !n.Dir {
-		return 0
-	}
-	var h uint64
-	for c := range s.cur.ReadDir(n.Ino, "") {
-		h = max(h, 1+s.height(c))
-	}
-	return h
 }

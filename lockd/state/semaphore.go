@@ -1,6 +1,9 @@
 package state
 
-import "slices"
+import (
+	"fmt"
+	"maps"
+)
 
 // The files of a directory with user.lockfs.slots are the slots of `lockfs run --slots`; the name of the directory stands for all of
 // them. If a held slot could be removed, replaced or moved, another one could be made in its place, and one command too many would
@@ -12,23 +15,57 @@ import "slices"
 // HasSlots reports whether a node is a slot, a directory with slots, or a directory that contains one. For these, [statepb.Remove]
 // and [statepb.Rename] with posix are answered Stale, because the host did not know of the slots.
 func (v *View) HasSlots(n *Node) bool {
-	if _, is := slices.BinarySearch(v.semaphores, n.Parent); is {
+	if dir := v.Node(n.Parent); dir != nil && dir.isSemaphore() {
 		return true
 	}
-	return n.Dir && slices.ContainsFunc(v.semaphores, func(dir uint64) bool { return v.isWithin(dir, n.Ino) })
+	_, has := v.semaphores.Get(n.Ino)
+	return has
 }
 
-// setSemaphore records whether a directory has slots.
-func (s *State) setSemaphore(ino uint64, has bool) {
-	i, had := slices.BinarySearch(s.cur.semaphores, ino)
-	if has == had {
+func (n *Node) isSemaphore() bool {
+	_, has := n.findXattr(XattrSlots)
+	return has
+}
+
+// addSemaphores counts directories with slots that a directory, and each one above it, gains or loses.
+func (v *View) addSemaphores(dir uint64, by int) {
+	for ; by != 0 && dir != 0; dir = v.Node(dir).Parent {
+		if count, _ := v.semaphores.Get(dir); count+by == 0 {
+			v.semaphores.Delete(dir)
+		} else {
+			v.semaphores.Set(dir, count+by)
+		}
+	}
+}
+
+// setSemaphore records whether a directory has slots. n is the directory before the change.
+func (s *State) setSemaphore(n *Node, has bool) {
+	if has == n.isSemaphore() {
 		return
 	}
-	list := slices.Clone(s.cur.semaphores) // views share the old list
+	s.spend(stepLookup * int(s.cur.depth(n.Ino)))
 	if has {
-		list = slices.Insert(list, i, ino)
+		s.cur.addSemaphores(n.Ino, 1)
 	} else {
-		list = slices.Delete(list, i, i+1)
+		s.cur.addSemaphores(n.Ino, -1)
 	}
-	s.cur.semaphores = list
+}
+
+// countSemaphores computes View.semaphores from the beginning.
+func (v *View) countSemaphores() inodeMap[int] {
+	counted := View{nodes: v.nodes}
+	for ino, n := range v.nodes.Scan {
+		if n.isSemaphore() {
+			counted.addSemaphores(ino, 1)
+		}
+	}
+	return counted.semaphores
+}
+
+func (v *View) checkSemaphores() error {
+	counted := v.countSemaphores()
+	if got, want := maps.Collect(v.semaphores.Scan), maps.Collect(counted.Scan); !maps.Equal(got, want) {
+		return fmt.Errorf("the directories contain %v directories with slots, counted %v", want, got)
+	}
+	return nil
 }

@@ -41,9 +41,6 @@ func (v *View) loadNode(x *statepb.SavedNode) error {
 	if e, _ := n.Xattr(XattrEphemeral); string(e) == "1" {
 		n.Ephemeral = true
 	}
-	if _, has := n.Xattr(XattrSlots); has {
-		v.semaphores = append(v.semaphores, n.Ino)
-	}
 	v.nodes.Set(n.Ino, n)
 	v.bytes += n.size()
 	switch {

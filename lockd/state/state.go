@@ -17,6 +17,8 @@ type State struct {
 	persistentModes persistentModes // derived from cur.persistent
 	sessionIndex    sessionIndex
 	rangeIndex      rangeIndex
+	subtreeMarks    subtreeMarks
+	subtreeHeights  subtreeHeights
 
 	workSteps     int // steps that the entry may still spend, see work.go
 	stepsPerEntry int // see SetStepsPerEntry
@@ -65,6 +67,7 @@ func (s *State) buildIndexes() {
 	v := &s.cur
 	s.reportIndex, s.rangeIndex, s.sessionIndex = buildReportIndex(v), buildRangeIndex(v), buildSessionIndex(v)
 	s.persistentModes = countPersistentModes(v)
+	s.subtreeMarks, s.subtreeHeights, v.semaphores = buildSubtreeMarks(v), buildSubtreeHeights(v), v.countSemaphores()
 	v.buildUsage()
 }
 
@@ -82,6 +85,7 @@ func (s *State) View() *View {
 	old := s.lastView
 	v.nodes, v.usage, v.locks = s.cur.nodes.Copy(), s.cur.usage.Copy(), s.cur.locks.Copy()
 	v.ranges, v.orphans, v.delays = s.cur.ranges.Copy(), s.cur.orphans.Copy(), s.cur.delays.Copy()
+	v.semaphores = s.cur.semaphores.Copy()
 	if old != nil && s.changedParts&partNames == 0 {
 		v.names = old.names
 	} else {
@@ -131,7 +135,6 @@ func (s *State) deleteNode(ino uint64) {
 		s.cur.bytes -= old.size()
 		s.cur.addUsage(old.UID, old.usage(), -1)
 		s.changedParts |= partRest
-		s.setSemaphore(ino, false)
 		if s.cur.ended == nil {
 			s.cur.ended = make(map[uint64]endedNode)
 		}

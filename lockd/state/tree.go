@@ -85,6 +85,7 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 	s.cur.nextIno++
 	s.setNode(n)
 	s.setName(n)
+	s.countEntry(n.Parent, 0, 1)
 	s.touchDirectory(op.Parent)
 	s.emit(Change{Kind: NodeMade, Session: done.Session, Parent: op.Parent, Name: name, Ino: n.Ino, Dir: n.Dir})
 	if op.Lock {
@@ -162,7 +163,7 @@ func (s *State) unlinkNode(n *Node, r removal) {
 	s.emit(Change{
 		Kind: NodeRemoved, Session: r.session, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Orphan: len(keepers) > 0,
 	})
-	s.deleteName(n)
+	s.removeEntry(n)
 	if len(keepers) == 0 {
 		s.deleteNode(n.Ino)
 		s.dropNodeLocks(n.Ino)
@@ -176,11 +177,21 @@ func (s *State) unlinkNode(n *Node, r removal) {
 	s.setKeepers(o.Ino, keepers)
 }
 
+// removeEntry takes a file or an empty directory out of its directory, and out of the indexes of the tree.
+func (s *State) removeEntry(n *Node) {
+	for _, m := range s.cur.ownMarks(n.Ino) {
+		s.setMark(n.Ino, m, false)
+	}
+	s.setSemaphore(n, false)
+	s.countEntry(n.Parent, 0, -1)
+	s.deleteName(n)
+}
+
 // destroyNode ends an orphan, or an ephemeral file that lost its last lock.
 func (s *State) destroyNode(n *Node) {
 	s.emit(Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir})
 	if n.Parent != 0 {
-		s.deleteName(n)
+		s.removeEntry(n)
 		s.touchDirectory(n.Parent)
 	} else {
 		s.setKeepers(n.Ino, nil)

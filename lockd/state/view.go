@@ -34,7 +34,7 @@ type View struct {
 	reports          reportTree
 	persistent       *btree.BTreeG[*PersistentLock]
 	sessions         []*session        // by id
-	semaphores       []uint64          // directories with user.lockfs.slots, ordered by inode number
+	semaphores       inodeMap[int]     // the number of directories with slots at or below each directory; derived
 	hosts            []Host            // by id
 	suspicions       []*Suspicion      // by id
 	deadlocks        []*DeadlockRecord // the last ones, oldest first

@@ -25,6 +25,8 @@ var loads = map[string]load{
 	"persistent-locks":     {run: persistentLocks, limit: 1<<20 - 2},
 	"ranges-of-many-files": {run: rangesOfManyFiles, limit: 1<<15 - 2},
 	"ranges-of-one-file":   {run: rangesOfOneFile, limit: 2046, isQuadratic: true},
+	"moves":                {run: moves, limit: 1<<20 - 4},
+	"semaphores":           {run: semaphores, limit: 1<<19 - 2},
 	"hosts":                {run: hosts, limit: 1 << 14, isQuadratic: true},
 }
 
@@ -117,6 +119,35 @@ func rangesOfOneFile(c *cluster, size int) {
 	})...)
 }
 
+// moves has a directory full of locked files, and moves it down and up once for each 100 of them.
+// Another host then tries to move it, and recalls locks.
+func moves(c *cluster, size int) {
+	host, other := c.open("host"), c.open("other")
+	dirs := c.makeDirectories(host, 2)
+	c.makeFiles(host, dirs[0], size)
+	for range size / 100 {
+		c.send(host, move(dirs[0], state.Root, dirs[1]), move(dirs[0], dirs[1], state.Root))
+	}
+	c.expected = state.Recalling
+	c.send(other, move(dirs[0], state.Root, dirs[1]))
+}
+
+// semaphores gives slots to many directories. It moves as many others in the view posix, which asks
+// whether they contain one of these.
+func semaphores(c *cluster, size int) {
+	host := c.open("host")
+	dirs := c.makeDirectories(host, 2*size+1)
+	c.send(host, each(size, func(i int) *statepb.Command {
+		op := &statepb.SetXattr{Ino: dirs[i], Name: []byte(state.XattrSlots), Value: []byte("1")}
+		return &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}}
+	})...)
+	c.send(host, each(size, func(i int) *statepb.Command { return move(dirs[size+i], state.Root, dirs[2*size]) })...)
+	c.send(host, each(size, func(i int) *statepb.Command {
+		op := &statepb.Remove{Parent: state.Root, Name: fmt.Append(nil, dirs[i]), Dir: true}
+		return &statepb.Command{Op: &statepb.Command_Remove{Remove: op}}
+	})...)
+}
+
 // hosts lets many hosts join and lock a file each, below the same root. Then all sessions expire at once.
 func hosts(c *cluster, size int) {
 	sessions := each(size, func(i int) uint64 {
@@ -152,9 +183,19 @@ func (c *cluster) expire(sessions ...uint64) {
 
 // makeFiles makes files on which the session has EX.
 func (c *cluster) makeFiles(session, dir uint64, count int) []uint64 {
+	return c.makeNodes(session, dir, count, false)
+}
+
+// makeDirectories makes directories in the root.
+func (c *cluster) makeDirectories(session uint64, count int) []uint64 {
+	return c.makeNodes(session, state.Root, count, true)
+}
+
+// makeNodes makes nodes whose names are their inode numbers.
+func (c *cluster) makeNodes(session, dir uint64, count int, isDir bool) []uint64 {
 	first := c.state.View().NextIno()
 	c.send(session, each(count, func(i int) *statepb.Command {
-		op := &statepb.Make{Parent: dir, Name: fmt.Append(nil, first+uint64(i)), Lock: true}
+		op := &statepb.Make{Parent: dir, Name: fmt.Append(nil, first+uint64(i)), Dir: isDir, Lock: !isDir}
 		return &statepb.Command{Op: &statepb.Command_Make{Make: op}}
 	})...)
 	return each(count, func(i int) uint64 { return first + uint64(i) })
@@ -190,6 +231,12 @@ func reported(kind state.ReportKind, ino uint64, id, pid int) *statepb.Reported 
 func acquire(ino uint64, mode queue.Mode) *statepb.Command {
 	op := &statepb.Acquire{Steps: []*statepb.Step{{Ino: ino, Want: uint32(mode)}}}
 	return &statepb.Command{Op: &statepb.Command_Acquire{Acquire: op}}
+}
+
+func move(ino, from, to uint64) *statepb.Command {
+	name := fmt.Append(nil, ino)
+	op := &statepb.Rename{Parent: from, Name: name, NewParent: to, NewName: name, Posix: true}
+	return &statepb.Command{Op: &statepb.Command_Rename{Rename: op}}
 }
 
 // lockRange locks one byte, or waits for it.

@@ -39,6 +39,8 @@ type cluster struct {
 	seqs  map[uint64]uint64 // the last sequence number of each session
 	now   int64             // the leader's clock
 
+	expected state.Code // a further answer that is no failure
+
 	totalSteps, mostSteps uint64
 }
 
@@ -91,7 +93,7 @@ func (c *cluster) apply(cmds []*statepb.Command) (changes []state.Change) {
 		log.Fatal(err)
 	}
 	for _, x := range changes {
-		if x.Code != state.OK && x.Code != state.Waiting {
+		if x.Code != state.OK && x.Code != state.Waiting && x.Code != c.expected {
 			log.Fatalf("entry %d: %v", c.index, x)
 		}
 	}

@@ -1,0 +1,190 @@
+package state
+
+import (
+	"cmp"
+	"errors"
+	"iter"
+	"math/bits"
+	"slices"
+
+	"github.com/google/btree"
+)
+
+// mark is a use of a node that may forbid to move the node or a directory above it: a kind, and for
+// markRanges and markLock a session in the bits below it.
+type mark uint64
+
+// The kinds of marks. Those that no recall can remove come first.
+const (
+	markDelay      mark = iota * maxCounter // a lock delay
+	markPersistent                          // a persistent lock or an orphan lock
+	markRanges                              // byte-range locks or waits of a session
+	markLock                                // a host lock or a wait of a session
+)
+
+// subtreeMarks leads from a directory to the marked nodes below it, so that a move need not visit
+// the others. For each directory and mark it has the entries that have the mark, or have it below
+// them. A directory that has the mark itself counts as its own entry. The root is left out, since it
+// never moves. The index is derived from the state and is not part of a snapshot.
+//
+//	/a/b/f is locked by session 7:   (a, lock of 7) ──► {b, …}   (b, lock of 7) ──► {f, …}
+type subtreeMarks struct{ blocks *btree.BTreeG[markedBlock] }
+
+// markedBlock has a bit for each of blockLen successive inode numbers, since the files of a directory
+// are often made one after the other. At least one bit is set.
+type markedBlock struct {
+	dir     uint64
+	mark    mark
+	first   uint64 // the inode number of bit 0
+	entries uint64
+}
+
+const blockLen = 64
+
+func buildSubtreeMarks(v *View) subtreeMarks {
+	x := subtreeMarks{btree.NewG(treeDegree, func(a, b markedBlock) bool {
+		if a.dir != b.dir {
+			return a.dir < b.dir
+		}
+		return a.mark < b.mark || a.mark == b.mark && a.first < b.first
+	})}
+	addNode := func(ino uint64) {
+		for _, m := range v.ownMarks(ino) {
+			x.setOwn(v, ino, m, true)
+		}
+	}
+	for ino := range v.locks.Scan {
+		addNode(ino)
+	}
+	for ino := range v.RangeFiles() {
+		addNode(ino)
+	}
+	return x
+}
+
+// ownMarks returns the marks of a node, without those below it.
+func (v *View) ownMarks(ino uint64) (marks []mark) {
+	if v.InLockDelay(ino) {
+		marks = append(marks, markDelay)
+	}
+	if v.hasPersistentLock(ino) {
+		marks = append(marks, markPersistent)
+	}
+	if f, ok := v.ranges.Get(ino); ok {
+		for session := range f.sessions() {
+			marks = append(marks, markRanges|mark(session))
+		}
+	}
+	for h := range v.HostLocks(ino) {
+		if h.Session != OrphanHolder {
+			marks = append(marks, markLock|mark(h.Session))
+		}
+	}
+	return slices.Compact(marks)
+}
+
+// firstMark returns the lowest mark of a directory or below it, from a mark on.
+func (x subtreeMarks) firstMark(dir uint64, from mark) (m mark, ok bool) {
+	x.blocks.AscendGreaterOrEqual(markedBlock{dir: dir, mark: from}, func(b markedBlock) bool {
+		m, ok = b.mark, b.dir == dir
+		return false
+	})
+	return m, ok
+}
+
+func (x subtreeMarks) has(dir uint64, m mark) bool {
+	first, ok := x.firstMark(dir, m)
+	return ok && first == m
+}
+
+// marks yields the marks of a directory and of all nodes below it, in ascending order.
+func (x subtreeMarks) marks(dir uint64) iter.Seq[mark] {
+	return func(yield func(mark) bool) {
+		m, ok := x.firstMark(dir, 0)
+		for ok && yield(m) {
+			m, ok = x.firstMark(dir, m+1)
+		}
+	}
+}
+
+// entries yields the entries of a directory that have a mark or have it below them, in ascending order.
+func (x subtreeMarks) entries(dir uint64, m mark) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		x.blocks.AscendRange(markedBlock{dir: dir, mark: m}, markedBlock{dir: dir, mark: m + 1}, func(b markedBlock) bool {
+			for rest := b.entries; rest != 0; rest &= rest - 1 {
+				if ino := b.first + uint64(bits.TrailingZeros64(rest)); ino != dir && !yield(ino) {
+					return false
+				}
+			}
+			return true
+		})
+	}
+}
+
+// setOwn gives a mark to a node, or takes it away. It returns the number of directories that it has
+// changed. A node that has no name has no marks.
+func (x subtreeMarks) setOwn(v *View, ino uint64, m mark, isSet bool) int {
+	switch n := v.Node(ino); {
+	case n == nil || n.Parent == 0:
+		return 0
+	case n.Dir:
+		return x.setEntry(v, &Node{Ino: ino, Parent: ino}, m, isSet)
+	default:
+		return x.setEntry(v, n, m, isSet)
+	}
+}
+
+// setEntry records in the directories above a node whether a mark is at the node or below it. It
+// returns the number of directories that it has changed.
+func (x subtreeMarks) setEntry(v *View, n *Node, m mark, isSet bool) (changed int) {
+	for ; n.Parent != Root; n = v.Node(n.Parent) {
+		b, bit := markedBlock{dir: n.Parent, mark: m, first: n.Ino - n.Ino%blockLen}, uint64(1)<<(n.Ino%blockLen)
+		old, _ := x.blocks.Get(b)
+		if isSet == (old.entries&bit != 0) {
+			break
+		}
+		changed++
+		if b.entries = old.entries ^ bit; b.entries != 0 {
+			x.blocks.ReplaceOrInsert(b)
+		} else {
+			x.blocks.Delete(b)
+		}
+		if b.entries&^bit != 0 || !isSet && x.has(n.Parent, m) {
+			break // the directory had the mark before, and has it still
+		}
+	}
+	return changed
+}
+
+// setMark gives a mark to a node, or takes it away.
+func (s *State) setMark(ino uint64, m mark, isSet bool) {
+	s.spend(stepLookup * s.subtreeMarks.setOwn(&s.cur, ino, m, isSet))
+}
+
+// moveMarks lets the marks of a node, and those below it, follow the node into another directory.
+func (s *State) moveMarks(from, to *Node) {
+	marks := slices.Collect(s.subtreeMarks.marks(from.Ino))
+	if !from.Dir {
+		marks = s.cur.ownMarks(from.Ino)
+	}
+	for _, m := range marks {
+		s.spend(stepLookup * (s.subtreeMarks.setEntry(&s.cur, from, m, false) + s.subtreeMarks.setEntry(&s.cur, to, m, true)))
+	}
+}
+
+// checkSubtrees checks the marks and the heights.
+func (s *State) checkSubtrees() error {
+	return cmp.Or(
+		checkSameItems(s.subtreeMarks.blocks, buildSubtreeMarks(&s.cur).blocks, "the marks of the directories are wrong"),
+		checkSameItems(s.subtreeHeights.counts, buildSubtreeHeights(&s.cur).counts, "the heights of the directories are miscounted"))
+}
+
+func checkSameItems[T comparable](a, b *btree.BTreeG[T], problem string) error {
+	items := func(t *btree.BTreeG[T]) []T {
+		return slices.Collect(func(yield func(T) bool) { t.Ascend(yield) })
+	}
+	if !slices.Equal(items(a), items(b)) {
+		return errors.New(problem)
+	}
+	return nil
+}
