@@ -2,13 +2,11 @@ package cluster
 
 import (
 	"context"
-	"fmt"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
-	"github.com/lockfs/lockfs/cluster/wire"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -21,22 +19,12 @@ type lockHolder interface {
 
 // ConfirmLock asks another host whether one of its processes has a lock.
 func (n *Node) ConfirmLock(ctx context.Context, host string, l lockd.HeldLock) (held bool, err error) {
-	c, err := n.connectTo(ctx, host)
-	if err != nil {
-		return false, err
-	}
-	defer c.Close()
-	a, err := clusterpb.NewClusterClient(c).ConfirmLock(ctx, &clusterpb.ConfirmLockRequest{Ino: l.Ino, Mode: uint32(l.Mode), Token: l.Token})
-	return a.GetHeld(), err
-}
-
-// connectTo connects to the host with a name.
-func (n *Node) connectTo(ctx context.Context, name string) (*wire.Client, error) {
-	h, listed := n.view().HostByName(name)
-	if !listed {
-		return nil, fmt.Errorf("host %s is not on the list of hosts", name)
-	}
-	return n.connect(ctx, h.ID)
+	err = n.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
+		a, err := c.ConfirmLock(ctx, &clusterpb.ConfirmLockRequest{Ino: l.Ino, Mode: uint32(l.Mode), Token: l.Token})
+		held = a.GetHeld()
+		return err
+	})
+	return held, err
 }
 
 // ConfirmLock answers another member of the cluster.

@@ -19,12 +19,11 @@ type historian interface {
 
 // History asks another host what happened to its locks.
 func (n *Node) History(ctx context.Context, host string, q history.Query) (a history.Answer, err error) {
-	c, err := n.connectTo(ctx, host)
-	if err != nil {
-		return a, err
-	}
-	defer c.Close()
-	x, err := clusterpb.NewClusterClient(c).History(ctx, &clusterpb.HistoryRequest{SinceUnixNs: q.Since.UnixNano(), Path: q.Path})
+	var x *clusterpb.HistoryAnswer
+	err = n.callHost(ctx, host, func(c clusterpb.ClusterClient) (err error) {
+		x, err = c.History(ctx, &clusterpb.HistoryRequest{SinceUnixNs: q.Since.UnixNano(), Path: q.Path})
+		return err
+	})
 	if status.Code(err) == codes.Unimplemented {
 		err = lockd.ErrOlderVersion
 	}

@@ -59,6 +59,7 @@ type Node struct {
 	peers        atomic.Pointer[[]string] // gossip addresses of other hosts, as on disk
 	memberChange chan struct{}            // capacity 1: has a value during a change of the members
 	creation     creationClaim
+	idleClients  idleClients
 	refusal      atomic.Pointer[lastRefusal] // nil since this host was admitted
 	isLeaving    atomic.Bool                 // Leave was called
 	hasLeft      atomic.Bool                 // this host is no longer a member

@@ -19,18 +19,17 @@ type lockRevoker interface {
 
 // RevokeLock takes a lock from a process of another host.
 func (n *Node) RevokeLock(ctx context.Context, host string, r lockd.Revocation) (held bool, err error) {
-	c, err := n.connectTo(ctx, host)
-	if err != nil {
-		return false, err
-	}
-	defer c.Close()
-	a, err := clusterpb.NewClusterClient(c).RevokeLock(ctx, &clusterpb.RevokeLockRequest{
-		Ino: r.Ino, Mode: uint32(r.Mode), Token: r.Token, Pid: r.PID, Unseen: r.Unseen, RangeOwner: r.RangeOwner, Reason: r.Reason,
+	err = n.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
+		a, err := c.RevokeLock(ctx, &clusterpb.RevokeLockRequest{
+			Ino: r.Ino, Mode: uint32(r.Mode), Token: r.Token, Pid: r.PID, Unseen: r.Unseen, RangeOwner: r.RangeOwner, Reason: r.Reason,
+		})
+		held = a.GetHeld()
+		return err
 	})
 	if status.Code(err) == codes.Unimplemented {
 		err = lockd.ErrOlderVersion
 	}
-	return a.GetHeld(), err
+	return held, err
 }
 
 // RevokeLock answers another member of the cluster.

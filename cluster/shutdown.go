@@ -35,6 +35,7 @@ func (n *Node) Close() error {
 		n.gossip.Leave()
 	}
 	close(n.stop)
+	n.idleClients.close()
 	if n.gossip != nil {
 		if err := n.gossip.Close(); err != nil {
 			n.log.Debug("gossip", "err", err)
