@@ -45,8 +45,8 @@ func (q *Queue[H]) checkCounts() error {
 
 // checkIndex checks the index of granted locks.
 func (q *Queue[H]) checkIndex() error {
-	if q.index == nil && len(q.granted) > indexAbove || q.index != nil && len(q.index) != len(q.granted) {
-		return fmt.Errorf("index has %d entries for %d locks", len(q.index), len(q.granted))
+	if q.index == nil && len(q.granted) > indexAbove || q.index != nil && len(q.index.byHolder) != len(q.granted) {
+		return fmt.Errorf("the index does not have %d locks", len(q.granted))
 	}
 	seen := make(map[H]bool)
 	for i := range q.granted {
@@ -55,6 +55,11 @@ func (q *Queue[H]) checkIndex() error {
 			return fmt.Errorf("%v is at index %d, but is found at %d", h, i, q.lockIndex(h))
 		}
 		seen[h] = true
+		for m := NL; m <= EX; m++ {
+			if isFound := q.nextConflict(i, m) == i; isFound == Compatible(q.granted[i].mode, m) {
+				return fmt.Errorf("the index has the wrong mode for %v", h)
+			}
+		}
 	}
 	return nil
 }

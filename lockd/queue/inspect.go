@@ -86,6 +86,24 @@ func (q *Queue[H]) IntentCount(m Mode) int { return int(q.intents[intentIndex(m)
 // HolderCount returns the number of listed locks. Intents are not listed.
 func (q *Queue[H]) HolderCount() int { return len(q.granted) }
 
+// ConflictCount returns the number of granted locks and intents that are incompatible with m.
+func (q *Queue[H]) ConflictCount(m Mode) (n int) {
+	for x := NL; x <= EX; x++ {
+		if !Compatible(x, m) {
+			n += int(q.modeCounts[x])
+		}
+	}
+	return n
+}
+
+// WantedCount returns the number of waiters that request m.
+func (q *Queue[H]) WantedCount(m Mode) int {
+	if q.waitList == nil {
+		return 0
+	}
+	return int(q.waitList.modeCounts[m])
+}
+
 // WaiterCount returns the number of waiting requests and conversions.
 func (q *Queue[H]) WaiterCount() int {
 	if q.waitList == nil {
@@ -136,6 +154,18 @@ func (q *Queue[H]) WaitingEntries() iter.Seq[Entry[H]] {
 func (q *Queue[H]) Holders() iter.Seq[H] {
 	return func(yield func(H) bool) {
 		for i := range q.granted {
+			if !yield(q.granted[i].holder) {
+				return
+			}
+		}
+	}
+}
+
+// ConflictingHolders returns the holders of the listed locks that are incompatible with m. The queue
+// must not change during the iteration.
+func (q *Queue[H]) ConflictingHolders(m Mode) iter.Seq[H] {
+	return func(yield func(H) bool) {
+		for i := q.nextConflict(0, m); i < len(q.granted); i = q.nextConflict(i+1, m) {
 			if !yield(q.granted[i].holder) {
 				return
 			}
@@ -214,18 +244,14 @@ func (q *Queue[H]) BlockersOf(r Request[H], convert bool) iter.Seq[Blocker[H]] {
 // yieldBlockers yields what blocks w, behind the waiters ahead.
 func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []waiter[H], yield func(Blocker[H]) bool) {
 	had := q.heldMode(w)
-	isAboveCeiling := w.isPaused || !q.ceiling.Covers(w.resultingMode(had, w.mode))
+	mode := w.resultingMode(had, w.mode)
+	isAboveCeiling := w.isPaused || !q.ceiling.Covers(mode)
 	if isAboveCeiling && !yield(Blocker[H]{Mode: q.ceiling, Ceiling: true}) {
 		return
 	}
-	granted := q.granted
-	if q.presentModes&conflictingModes[w.resultingMode(had, w.mode)] == 0 {
-		granted = nil
-	}
-	for i := range granted {
-		g := &granted[i]
-		if g.holder != w.holder && w.isBlockedBy(had, g.mode) && !slices.Contains(w.ownEntries, g.holder) &&
-			!yield(Blocker[H]{Holder: g.holder, Mode: g.mode}) {
+	for i := q.nextConflict(0, mode); i < len(q.granted); i = q.nextConflict(i+1, mode) {
+		g := &q.granted[i]
+		if g.holder != w.holder && !slices.Contains(w.ownEntries, g.holder) && !yield(Blocker[H]{Holder: g.holder, Mode: g.mode}) {
 			return
 		}
 	}

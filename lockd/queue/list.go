@@ -11,7 +11,7 @@ import (
 // lockIndex returns the index of the holder's lock in granted, or -1.
 func (q *Queue[H]) lockIndex(h H) int {
 	if q.index != nil {
-		if i, ok := q.index[h]; ok {
+		if i, ok := q.index.byHolder[h]; ok {
 			return int(i)
 		}
 		return -1
@@ -27,15 +27,15 @@ func (q *Queue[H]) lockIndex(h H) int {
 // addToIndex enters the lock at i, the last one, in the index. It creates the index when the list has become long.
 func (q *Queue[H]) addToIndex(i int) {
 	if q.index != nil {
-		q.index[q.granted[i].holder] = int32(i)
+		q.index.add(i, &q.granted[i])
 		return
 	}
 	if len(q.granted) <= indexAbove {
 		return
 	}
-	q.index = make(map[H]int32, 2*len(q.granted))
+	q.index = &longListIndex[H]{byHolder: make(map[H]int32, 2*len(q.granted))}
 	for i := range q.granted {
-		q.index[q.granted[i].holder] = int32(i)
+		q.index.add(i, &q.granted[i])
 	}
 }
 
@@ -43,16 +43,17 @@ func (q *Queue[H]) addToIndex(i int) {
 func (q *Queue[H]) removeLock(i int) {
 	last := len(q.granted) - 1
 	gone := q.granted[i]
+	if q.index != nil {
+		q.index.remove(i, &gone)
+		if i < last {
+			q.index.remove(last, &q.granted[last])
+			q.index.add(i, &q.granted[last])
+		}
+	}
 	q.granted[i] = q.granted[last]
 	q.granted[last] = grantedLock[H]{}
 	q.granted = q.granted[:last]
 	q.uncountGrant(gone.mode)
-	if q.index != nil {
-		delete(q.index, gone.holder)
-		if i < last {
-			q.index[q.granted[i].holder] = int32(i)
-		}
-	}
 	if last == 0 {
 		q.index = nil
 		q.granted = reuseList(q.granted)
@@ -71,8 +72,30 @@ func reuseList[E any](emptied []E) []E {
 // setMode changes the mode of the lock at i.
 func (q *Queue[H]) setMode(i int, m Mode) {
 	q.uncountGrant(q.granted[i].mode)
+	if q.index != nil {
+		q.index.remove(i, &q.granted[i])
+	}
 	q.granted[i].mode = m
+	if q.index != nil {
+		q.index.add(i, &q.granted[i])
+	}
 	q.countGrant(m)
+}
+
+// nextConflict returns the first index in granted, from i on, whose lock is incompatible with m. Without
+// such a lock it returns the length of the list.
+func (q *Queue[H]) nextConflict(i int, m Mode) int {
+	modes := q.presentModes & conflictingModes[m]
+	switch {
+	case modes == 0:
+		return len(q.granted)
+	case q.index != nil:
+		return q.index.next(i, len(q.granted), modes)
+	}
+	for i < len(q.granted) && modes&q.granted[i].mode.bit() == 0 {
+		i++
+	}
+	return i
 }
 
 // countGrant adds a granted lock or intent in mode m to the counts.
@@ -226,7 +249,7 @@ func (q *Queue[H]) removeWaiter(i int) {
 func (q *Queue[H]) Clone() Queue[H] {
 	c := *q
 	c.granted = slices.Clone(q.granted)
-	c.index = maps.Clone(q.index)
+	c.index = q.index.clone()
 	if q.waitList != nil {
 		l := *q.waitList
 		l.waiters, l.start, l.orders = slices.Clone(q.waiters()), 0, maps.Clone(l.orders)

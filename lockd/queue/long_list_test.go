@@ -50,3 +50,28 @@ func TestLongWaitListKeepsItsOrder(t *testing.T) {
 		}
 	}
 }
+
+// TestLongListOfLocksFindsConflicts grants, lowers and releases locks at every place of a list that is
+// long enough to have an index.
+func TestLongListOfLocksFindsConflicts(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	q := New[int](EX)
+	for step := range 2000 {
+		switch h := rng.IntN(300); q.GrantedMode(h) {
+		case None:
+			q.TryGrant(Request[int]{Holder: h, Mode: []Mode{NL, NL, CR, PR}[rng.IntN(4)]})
+		case NL:
+			q.Lower(h, None)
+		default:
+			q.Lower(h, NL)
+		}
+		if step%7 == 0 {
+			q = q.Clone()
+		}
+		m := NL + Mode(step%6)
+		want := slices.DeleteFunc(slices.Collect(q.Holders()), func(h int) bool { return Compatible(q.GrantedMode(h), m) })
+		if got := slices.Collect(q.ConflictingHolders(m)); !slices.Equal(got, want) || q.ConflictCount(m) != len(want) {
+			t.Fatalf("step %d: %v conflict with %v (counted: %d), want %v", step, got, m, q.ConflictCount(m), want)
+		}
+	}
+}

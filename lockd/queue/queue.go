@@ -52,7 +52,7 @@ type Grant[H comparable] struct {
 // [New]. Methods that release something return the grants that this made possible, in their order.
 type Queue[H comparable] struct {
 	granted            []grantedLock[H]  // listed locks, in no particular order
-	index              map[H]int32       // holder → index in granted; nil for a short list
+	index              *longListIndex[H] // of granted; nil for a short list
 	waitList           *waitList[H]      // nil: no request waits
 	modeCounts         [modeCount]uint32 // granted locks and intents by mode
 	intents            [2]uint32         // those of them that are intents: CR, CW

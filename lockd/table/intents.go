@@ -45,5 +45,8 @@ func (o *Lock) intentsAt(r *resource) (n [2]uint32) {
 	return n
 }
 
+// intentCount returns the number of intents on r.
+func (r *resource) intentCount() int { return r.q.IntentCount(queue.CR) + r.q.IntentCount(queue.CW) }
+
 // intentIndex returns the index of an intent's mode in a pair of counts.
 func intentIndex(m queue.Mode) int { return int(m - queue.CR) }

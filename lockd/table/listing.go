@@ -26,6 +26,16 @@ func (t *Table) HeldLocks(ino uint64) iter.Seq[*Lock] {
 	}
 }
 
+// ConflictingLocks returns the held locks of one resource that are incompatible with a mode. The table
+// must not change during the iteration.
+func (t *Table) ConflictingLocks(ino uint64, mode queue.Mode) iter.Seq[*Lock] {
+	return func(yield func(*Lock) bool) {
+		if r := t.resources[ino]; r != nil {
+			r.q.ConflictingHolders(mode)(yield)
+		}
+	}
+}
+
 // HeldCount returns the number of held locks of one resource.
 func (t *Table) HeldCount(ino uint64) int {
 	if r := t.resources[ino]; r != nil {

@@ -8,13 +8,22 @@ import (
 
 // This file emits the blocking notices (VMS: blocking ASTs): the events that tell a lock which request it blocks.
 
+// maxNotifiedAgain is the number of locks up to which each waiting request notifies them. More get a
+// notice only for the first request in each mode, not for those that wait behind it.
+const maxNotifiedAgain = 64
+
 // notifyBlockers notifies the locks that block l at r.
 func (t *Table) notifyBlockers(l *Lock, r *resource) {
 	mode := l.modeAt(r)
+	isFirst := r.q.WantedCount(mode) == 1
+	if !isFirst && r.q.ConflictCount(mode) > maxNotifiedAgain {
+		return
+	}
 	for b := range r.q.Blockers(l) {
 		switch {
 		case b.Waiting:
 			return // only waiters follow
+		case b.Intent && !isFirst && r.intentCount() > maxNotifiedAgain:
 		case b.Intent:
 			isOwn := make(map[*Lock]bool, len(l.ownLocks()))
 			for _, o := range l.ownLocks() {
@@ -34,15 +43,14 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 // notifyOfRecall notifies the locks that block a request of another host. There may be many below a directory. They get
 // a notice only for the first request in each mode, not for those that wait behind it.
 func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
-	if !queue.Compatible(r.q.GroupMode(), wanted) {
-		for l := range r.q.Holders() {
-			if !queue.Compatible(r.q.GrantedMode(l), wanted) {
-				t.emit(Event{Kind: Blocking, Lock: l, Mode: wanted, Requester: by, Ino: r.ino})
-			}
+	isFirst := r.recall.details != nil && !r.recall.details.notifiedModes[wanted] // a recall follows if there is none yet
+	if isFirst || r.q.ConflictCount(wanted) <= maxNotifiedAgain {
+		for l := range r.q.ConflictingHolders(wanted) {
+			t.emit(Event{Kind: Blocking, Lock: l, Mode: wanted, Requester: by, Ino: r.ino})
 		}
 	}
-	if r.recall.details == nil || r.recall.details.notifiedModes[wanted] {
-		return // a recall follows if there is none yet
+	if !isFirst {
+		return
 	}
 	r.recall.details.notifiedModes[wanted] = true
 	for i := range 2 {

@@ -36,11 +36,33 @@ func (t *Table) Rivals(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock]) (rival
 			rivals = append(rivals, o)
 		}
 	}
-	if r.q.IntentCount(queue.CR)+r.q.IntentCount(queue.CW) == 0 {
+	if r.intentCount() == 0 {
 		return rivals
 	}
 	for o := range t.locksBelow(r) {
 		if o != l && o.waitResource() != r && o.intentsAt(r) != [2]uint32{} {
+			rivals = append(rivals, o)
+		}
+	}
+	return rivals
+}
+
+// RivalCount returns about how many locks Rivals would look at.
+func (t *Table) RivalCount(l *Lock, mode queue.Mode) int {
+	if r := t.contestedResource(l, mode); r != nil {
+		return r.q.HolderCount() + r.intentCount()
+	}
+	return 0
+}
+
+// RivalsAmong returns those of the candidates that are Rivals. It looks at no other lock.
+func (t *Table) RivalsAmong(l *Lock, mode queue.Mode, candidates iter.Seq[*Lock]) (rivals []*Lock) {
+	r := t.contestedResource(l, mode)
+	if r == nil {
+		return nil
+	}
+	for o := range candidates {
+		if o != l && (o.resource == r && o.Held() || o.waitResource() == r || o.intentsAt(r) != [2]uint32{}) {
 			rivals = append(rivals, o)
 		}
 	}

@@ -66,10 +66,8 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 
 // retreatForHost does the same for a request of another host for the mode wanted.
 func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
-	for l := range r.q.Holders() {
-		if !queue.Compatible(r.q.GrantedMode(l), wanted) {
-			return false
-		}
+	for range r.q.ConflictingHolders(wanted) {
+		return false
 	}
 	var blocking [2]bool
 	retreating := t.countRetreatingIntents(r, nil)

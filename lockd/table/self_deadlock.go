@@ -1,10 +1,6 @@
 package table
 
-import (
-	"slices"
-
-	"github.com/lockfs/lockfs/lockd/queue"
-)
+import "github.com/lockfs/lockfs/lockd/queue"
 
 // reportDeadlock emits a Deadlock event if l can never be granted at r.
 func (t *Table) reportDeadlock(l *Lock, r *resource) {
@@ -27,15 +23,13 @@ func (t *Table) Cycle(l *Lock) []*Lock {
 
 // SelfDeadlock returns a lock of l's own owner that l waits for, or nil. Only this host can find such a cycle.
 func (t *Table) SelfDeadlock(l *Lock) *Lock {
-	if l.waitResource() == nil || l.Flags&queue.NoDlckWt != 0 || len(l.ownLocks()) == 0 {
-		return nil
+	r := l.waitResource()
+	if r == nil || r != l.resource || l.Flags&queue.NoDlckWt != 0 {
+		return nil // on an ancestor the owner's locks do not block it
 	}
-	for b := range l.waitResource().q.Blockers(l) {
-		if b.Waiting {
-			break // only waiters follow
-		}
-		if !b.Ceiling && !b.Intent && b.Holder.Flags&queue.NoDlckBlk == 0 && slices.Contains(l.ownLocks(), b.Holder) {
-			return b.Holder
+	for _, o := range l.ownLocks() {
+		if o.resource == r && o.Held() && !queue.Compatible(o.Mode, l.Wanted) && o.Flags&queue.NoDlckBlk == 0 {
+			return o
 		}
 	}
 	return nil

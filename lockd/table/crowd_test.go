@@ -1,0 +1,31 @@
+package table
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// TestCrowdIsNotifiedOnceForEachMode lets requests wait for many locks of a file, and for their directory.
+func TestCrowdIsNotifiedOnceForEachMode(t *testing.T) {
+	const dir, file, crowd = 2, 3, maxNotifiedAgain + 1
+	for _, target := range []uint64{dir, file} {
+		tab, _ := newCachedTable(t, 2)
+		seq := uint64(100)
+		countNotices := func(ino uint64, mode queue.Mode) int {
+			tab.Request(&Lock{Ino: ino}, mode, 0, nil)
+			return len(slices.DeleteFunc(grantAll(tab, &seq), func(e Event) bool { return e.Kind != Blocking }))
+		}
+		for range crowd {
+			countNotices(file, queue.CW)
+		}
+		var got []int
+		for _, mode := range []queue.Mode{queue.EX, queue.EX, queue.PR, queue.PR, queue.EX} {
+			got = append(got, countNotices(target, mode))
+		}
+		if want := []int{crowd, 0, crowd, 0, 0}; !slices.Equal(got, want) {
+			t.Errorf("the requests for inode %d cause %v notices, want %v", target, got, want)
+		}
+	}
+}
