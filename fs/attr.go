@@ -22,7 +22,11 @@ const (
 
 // validFor returns for how long the kernel may keep the names and attributes of a reply: at most for the rest of the lease.
 func (f *FS) validFor() time.Duration {
-	return min(max(f.host.LeaseLeft(), 0), maxValid)
+	valid := min(max(f.host.LeaseLeft(), 0), maxValid)
+	if f.invalidations == nil {
+		return valid
+	}
+	return f.invalidations.CacheTime(valid)
 }
 
 // fillAttr writes the attributes of a node: those of the .lock file if the node id is that of a directory's .lock file.

@@ -73,6 +73,7 @@ func waitIdle(c *lockd.Call, done <-chan struct{}) bool {
 }
 
 // settleTime bounds the wait for the kernel to take in notifications. The kernel takes longer only if it waits for a program itself.
+// The wait for invalidations then goes on until the names and attributes in its cache have expired.
 const settleTime = time.Second
 
 // awaitInvalidations waits until the kernel has been told, at all mounts of the host, of every change that this host has applied. After its
@@ -93,9 +94,9 @@ func (f *FS) awaitInvalidations(h *fuse.InHeader, cancel <-chan struct{}) {
 }
 
 // awaitKernel does the same, and then waits until the kernel has the true sizes of the files that are open here. A lock is granted only
-// after it.
+// after it. A signal does not end the wait for invalidations, since the caller gets the lock all the same.
 func (f *FS) awaitKernel(h *fuse.InHeader, cancel <-chan struct{}) {
-	f.awaitInvalidations(h, cancel)
+	f.awaitInvalidations(h, nil)
 	f.awaitSizes(h, cancel)
 }
 

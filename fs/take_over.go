@@ -98,6 +98,7 @@ func (f *FS) importState(h Handover) {
 	f.hostMounts.previous = f.host.View()
 	f.knownDirs.formerEnd = f.host.View().NextIno()
 	f.knownDirs.absentNames.formerEnd = f.host.Now() + maxValid + absentMargin
+	f.validFor() // the queue of invalidations learns for how long the replies of the former daemon are cached
 	f.stagedCount.Store(h.LastStaged)
 	for _, a := range h.Aliases {
 		node := aliasNode{alias{kind: aliasKind(a.Kind), mode: a.Mode, wait: a.Wait, flags: a.Flags}, a.Node}

@@ -3,6 +3,7 @@ package invalidation
 import (
 	"context"
 	"fmt"
+	"time"
 )
 
 // Pause stops the writes. It returns when the one that is under way has ended. If that does not happen before the context ends, the queue
@@ -26,6 +27,7 @@ type Pending struct {
 	Flags          uint32
 	At             Name
 	Index          uint64
+	ExpiresIn      time.Duration // for dropped invalidations: the time until the kernel's cache has expired
 }
 
 // Pending returns what a paused queue has not written, in order.
@@ -34,15 +36,26 @@ func (q *Queue) Pending() (list []Pending) {
 	defer q.mu.Unlock()
 	for _, part := range [][]*Invalidation{q.unwritten, q.queue} {
 		for _, v := range part {
-			list = append(list, Pending{v.Kind, v.Ino, v.Name, v.Offset, v.Length, v.Flags, v.At, v.index})
+			list = append(list, Pending{v.Kind, v.Ino, v.Name, v.Offset, v.Length, v.Flags, v.At, v.index, 0})
 		}
+	}
+	if q.expiry.lowestDropped != noIndex {
+		list = append(list, Pending{Kind: dropped, Index: q.expiry.lowestDropped, ExpiresIn: time.Until(q.expiry.end)})
 	}
 	return list
 }
 
-// Add queues what another Queue of the mount has not written.
+// Add queues what another Queue of the mount has not written. It must be the first call.
 func (q *Queue) Add(list []Pending) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	for _, p := range list {
-		q.add(&Invalidation{subject: subject{p.Kind, p.Ino, p.Name}, Offset: p.Offset, Length: p.Length, Flags: p.Flags, At: p.At, index: p.Index})
+		if p.Kind == dropped {
+			q.expiry.end = time.Now().Add(p.ExpiresIn)
+			q.drop(p.Index)
+			continue
+		}
+		q.push(&Invalidation{subject: subject{p.Kind, p.Ino, p.Name}, Offset: p.Offset, Length: p.Length, Flags: p.Flags, At: p.At, index: p.Index})
 	}
+	q.endWaits() // the dropped ones may have expired
 }

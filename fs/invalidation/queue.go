@@ -3,7 +3,8 @@
 //
 // Some of them block in the kernel: that of a name while the kernel holds the directory's lock for a request of the daemon, that of pages
 // while a cached READ of the file is unanswered. So a [Queue] writes them from a goroutine of its own, and a reply that must not overtake
-// them waits for it with a time limit.
+// them waits for it. If the queue falls behind, the reply waits until the kernel's cache has expired
+// instead: see expiry.go.
 package invalidation
 
 import (
@@ -17,7 +18,7 @@ import (
 
 // Queue writes the invalidations of one mount in the order in which they were queued, from a goroutine of its own. Queueing never blocks,
 // so it may be done under a mutex and by the goroutine that applies the log. The queue holds at most one invalidation for each inode and
-// each name: a later one is merged into it. Only those of names can block for long, and they have a limit: see [MaxEntries].
+// each name: a later one is merged into it. Those of names and attributes have a limit: see [MaxLen].
 //
 // Each invalidation carries the index of the log entry that caused it, or 0. Wait waits until all those up to an index have been written.
 type Queue struct {
@@ -31,8 +32,9 @@ type Queue struct {
 	bySubject    map[subject]*Invalidation // the invalidations in queue, without the batch that is being written
 	waiters      []waiter
 	closed       bool
-	entryCount   int             // invalidations of names in queue
 	unwritten    []*Invalidation // the part of the batch whose write has not begun
+	lowestTaken  uint64          // the lowest index of the batch that is not written yet, or noIndex
+	expiry       expiry
 
 	gate pause.Gate    // passed before each write
 	wake chan struct{} // capacity 1
@@ -43,10 +45,6 @@ type Queue struct {
 // noIndex stands for the lowest index of no invalidations.
 const noIndex = math.MaxUint64
 
-// MaxEntries is how many invalidations of names may be queued. Further ones are dropped: the queue is seconds behind then, and the kernel
-// looks such a name up again when its time is over.
-const MaxEntries = 1 << 16
-
 // Kind says what an invalidation drops.
 type Kind uint8
 
@@ -54,6 +52,8 @@ const (
 	Inode Kind = iota // attributes of an inode, and a range of its pages
 	Entry             // a name in a directory
 	Value             // all pages and the attributes of a file whose value has changed
+
+	dropped // only in a [Pending]: it stands for all invalidations that were dropped
 )
 
 // subject is the object of an invalidation. Two invalidations of one subject are merged.
@@ -94,6 +94,8 @@ func New(write func(*Invalidation)) *Queue {
 		wake:         make(chan struct{}, 1),
 		stop:         make(chan struct{}),
 		lowestQueued: noIndex,
+		lowestTaken:  noIndex,
+		expiry:       expiry{lowestDropped: noIndex},
 	}
 	q.lowestUnwritten.Store(noIndex)
 	return q
@@ -123,13 +125,15 @@ func (q *Queue) Len() int {
 	return len(q.queue) + len(q.unwritten)
 }
 
-// IsWritten reports whether every invalidation up to index has been written. It costs one atomic load.
+// IsWritten reports whether every invalidation up to index has been written, or was dropped and is
+// not needed any more. It costs one atomic load.
 func (q *Queue) IsWritten(index uint64) bool {
 	return q.lowestUnwritten.Load() > index
 }
 
-// Wait waits until every invalidation up to index that was queued before the call has been written. It returns false after the timeout or
-// when cancel is closed.
+// Wait waits until every invalidation up to index that was queued before the call has been written.
+// It returns false when cancel is closed, or when the timeout is over and all names and attributes
+// that the kernel had cached have expired. Pages do not expire.
 //
 // A request handler whose reply shows a change of the log calls Wait with the index of that change. If IsWritten is false it must call
 // conn.Loop.Park first. A handler must not call Wait if the kernel holds a directory's lock for its request (LOOKUP, MKNOD, MKDIR, UNLINK,
@@ -149,38 +153,52 @@ func (q *Queue) Wait(index uint64, cancel <-chan struct{}, timeout time.Duration
 
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
-	select {
-	case <-w.done:
-		return true
-	case <-cancel:
-	case <-timer.C:
+	for {
+		select {
+		case <-w.done:
+			return true
+		case <-cancel:
+			return !q.removeWaiter(w)
+		case <-timer.C:
+		}
+		left := q.fallBehind(index)
+		if left <= 0 {
+			return !q.removeWaiter(w)
+		}
+		timer.Reset(left)
 	}
+}
+
+// removeWaiter reports whether the wait had not ended yet.
+func (q *Queue) removeWaiter(w waiter) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for i := range q.waiters {
 		if q.waiters[i].done == w.done {
 			q.waiters = append(q.waiters[:i], q.waiters[i+1:]...)
-			return false
+			return true
 		}
 	}
-	return true
+	return false
 }
 
 func (q *Queue) add(v *Invalidation) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.closed {
-		return
+	switch {
+	case q.closed:
+	case len(q.queue) >= MaxLen && v.expires() && q.bySubject[v.subject] == nil:
+		q.drop(v.index)
+	default:
+		q.push(v)
 	}
+}
+
+// push queues an invalidation, or merges it into that of the same subject. The caller holds mu.
+func (q *Queue) push(v *Invalidation) {
 	if queued := q.bySubject[v.subject]; queued != nil {
 		queued.merge(v)
 	} else {
-		if v.Kind == Entry {
-			if q.entryCount == MaxEntries {
-				return
-			}
-			q.entryCount++
-		}
 		q.bySubject[v.subject] = v
 		q.queue = append(q.queue, v)
 	}
@@ -229,7 +247,7 @@ func (q *Queue) run() {
 			isOpen := q.beginWrite(batch[i+1:])
 			if isOpen {
 				q.write(v)
-				q.endWaits(v)
+				q.endWrite(v)
 			}
 			q.gate.Leave()
 			if !isOpen {
@@ -245,7 +263,7 @@ func (q *Queue) takeBatch() []*Invalidation {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	batch := q.queue
-	q.queue, q.unwritten, q.lowestQueued, q.entryCount = nil, batch, noIndex, 0
+	q.queue, q.unwritten, q.lowestTaken, q.lowestQueued = nil, batch, q.lowestQueued, noIndex
 	clear(q.bySubject)
 	lowest := uint64(noIndex)
 	for i := len(batch) - 1; i >= 0; i-- {
@@ -265,15 +283,24 @@ func (q *Queue) beginWrite(rest []*Invalidation) bool {
 	return !q.closed
 }
 
-// endWaits ends the waits that were for v, which has been written, and for none after it.
-func (q *Queue) endWaits(v *Invalidation) {
+// endWrite notes that v has been written.
+func (q *Queue) endWrite(v *Invalidation) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.lowestTaken = v.lowestNext
+	q.endWaits()
+}
+
+// endWaits ends the waits for which nothing is left to do. The caller holds mu.
+func (q *Queue) endWaits() {
 	if q.closed {
 		return
 	}
-	lowest := min(v.lowestNext, q.lowestQueued)
+	lowest := min(q.lowestTaken, q.lowestQueued, q.expiry.lowestDropped)
 	q.lowestUnwritten.Store(lowest)
+	if lowest == noIndex && len(q.queue)+len(q.unwritten) == 0 {
+		q.expiry.isBehind = false
+	}
 	kept := q.waiters[:0]
 	for _, w := range q.waiters {
 		if w.index < lowest {

@@ -197,19 +197,3 @@ func BenchmarkQueue(b *testing.B) {
 		q.Inode(index, index%100, 0, 0)
 	}
 }
-
-func TestQueueThatFallsBehindDropsOnlyNames(t *testing.T) {
-	q := New(func(*Invalidation) {})
-	for i := range MaxEntries + 10 {
-		q.Entry(1, 1, fmt.Sprint(i), 0)
-	}
-	q.Inode(2, 7, -1, 0)
-	if list := q.Pending(); len(list) != MaxEntries+1 || list[MaxEntries].Ino != 7 {
-		t.Errorf("%d are queued, the last one is %+v", len(list), list[len(list)-1])
-	}
-	q.takeBatch()
-	q.Entry(3, 1, "later", 0)
-	if list := q.Pending(); list[len(list)-1].Name != "later" {
-		t.Error("the queue stays full after it was emptied")
-	}
-}
