@@ -38,6 +38,7 @@ type deadlocks struct {
 	notifyListener func(*Lock, Notice)
 	publish        func(Notice)
 	logLater       func(level slog.Level, msg string, args ...any)
+	lookTurn       chan struct{} // holds one token, see isStuck
 
 	// Guarded by core.mu.
 	suspicions map[uint64]chan struct{} // suspicions that a goroutine looks after; a token makes it look now
@@ -88,7 +89,8 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 
 		if confirmed < x.Round {
 			old := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
-			stuck := stands && d.processesUnchanged(part) && (old && !part.hasParent || !d.cfg.Processes.CanRelease(part.descriptors, d.threads))
+			stuck := stands && d.processesUnchanged(part) &&
+				(old && !part.hasParent || d.isStuck(d.cfg.Processes.CanRelease, part.descriptors))
 			d.mu.Lock()
 			if stuck {
 				_, stuck = d.localPartOf(x) // check again
@@ -111,6 +113,19 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 		case <-d.stopped:
 			return
 		}
+	}
+}
+
+// isStuck reports whether canRelease says no. It looks at all threads of some processes, so a
+// thousand calls at once would leave no processor for the lease. They take turns. The caller does not
+// hold the mutex.
+func (d *deadlocks) isStuck(canRelease func([]process.Descriptor, process.Threads) bool, descriptors []process.Descriptor) bool {
+	select {
+	case d.lookTurn <- struct{}{}:
+		defer func() { <-d.lookTurn }()
+		return !canRelease(descriptors, d.threads)
+	case <-d.stopped:
+		return false
 	}
 }
 

@@ -49,6 +49,7 @@ func (h *Host) connectParts(formerWrites *table.WriteCounts) {
 		tickFast:      h.ticker.tickFast,
 		queueInternal: h.proposer.queueInternal,
 		isAnswered:    h.proposer.isAnswered,
+		delays:        delayBudget{byUser: make(map[uint32]int)},
 		openFiles:     h.openFiles,
 		wake:          make(chan struct{}, 1),
 		waitsByID:     make(map[uint64]*waitReport),
@@ -75,6 +76,7 @@ func (h *Host) connectParts(formerWrites *table.WriteCounts) {
 		waits:          make(map[uint64]*rangeWait),
 	}
 	h.deadlocks = deadlocks{
+		lookTurn:       make(chan struct{}, 1),
 		core:           &h.core,
 		table:          h.table,
 		threads:        &h.threads,

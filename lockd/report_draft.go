@@ -4,8 +4,6 @@ package lockd
 
 import (
 	"cmp"
-	"iter"
-	"slices"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/process"
@@ -24,6 +22,7 @@ type reportDraft struct {
 	wait    *waitReport
 	bounded bool         // the wait ends by itself after a time
 	file    process.File // of the descriptor for which the process waits
+	delayed delayedLocks
 }
 
 // draftLockReport describes a lock that is held, under a new ID.
@@ -105,48 +104,7 @@ func (rp *reporter) addProcesses(list []reportDraft) {
 		r.Comm = truncateComm(p.Comm)
 	}
 	rp.noteOwners(list)
-	known := make(map[processLockQuery][]*statepb.ReportKey)
-	locksOf := func(of processLockQuery, requestFile process.File) []*statepb.ReportKey {
-		keys, ok := known[of]
-		if !ok {
-			keys = rp.locksOfProcess(of, requestFile)
-			known[of] = keys
-		}
-		return keys
-	}
-	parentsOf := make(map[uint32][]uint32)
-	for i := range list {
-		r := list[i].report
-		if list[i].wait == nil || r.Pid == 0 {
-			continue
-		}
-		waits := cmp.Or(r.Tgid, r.Pid)
-		query := processLockQuery{process: waits, except: r.Tgid}
-		if r.Kind == uint32(state.ReportConversion) {
-			query.converted = list[i].file
-		}
-		r.Holds = append(r.Holds, locksOf(query, list[i].file)...)
-		if list[i].bounded {
-			continue // it ends by itself, and then so do the waits for this process
-		}
-		seen := make(map[uint64]bool)
-		for _, k := range r.Holds {
-			seen[k.Id] = true
-		}
-		parents, ok := parentsOf[waits]
-		if !ok {
-			parents = rp.cfg.Processes.WaitingParents(waits)
-			parentsOf[waits] = parents
-		}
-		for _, pid := range parents {
-			for _, k := range locksOf(processLockQuery{process: pid}, process.File{}) {
-				if !seen[k.Id] && len(r.Stalls) < maxHeldLocks {
-					seen[k.Id] = true
-					r.Stalls = append(r.Stalls, k)
-				}
-			}
-		}
-	}
+	rp.findDelayedLocks(list)
 	for i := range list {
 		r := list[i].report
 		r.Pid = cmp.Or(rp.cfg.Processes.Tgid(r.Pid), r.Pid) // reports name processes, not threads, as notices do
@@ -172,72 +130,6 @@ func (rp *reporter) noteOwners(list []reportDraft) {
 
 // truncateComm bounds the name of a process.
 func truncateComm(comm string) []byte { return []byte(comm[:min(len(comm), maxCommLength)]) }
-
-// processLockQuery chooses reported locks of a process. All requests of a process share one query,
-// however many threads it has: their descriptors have no locks, so they make no difference.
-type processLockQuery struct {
-	process   uint32       // or one of its threads
-	converted process.File // of the descriptor whose lock it converts; this lock is left out
-	except    uint32       // the process whose own requests are left out; 0: none
-}
-
-// locksOfProcess returns the reported locks that a process has. It looks at the files that the process has open, however many locks the
-// host has. Of a process with many descriptors it only sees those that may be inherited, and the locks that the host knows to be the
-// process's own. For requestFile see process.OwnerOf.
-func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) (keys []*statepb.ReportKey) {
-	type candidate struct {
-		key  *statepb.ReportKey
-		desc process.Descriptor
-	}
-	var locks []candidate
-	owner := rp.cfg.Processes.Owner(of.process, requestFile)
-	files := slices.Collect(owner.Files())
-	rp.mu.Lock()
-	add := func(l *Lock) {
-		if l.reportID != 0 && (l.tgid == 0 || l.tgid != of.except) {
-			locks = append(locks, candidate{&statepb.ReportKey{Ino: l.t.Ino, Id: l.reportID}, descriptor(&l.t)})
-		}
-	}
-	for _, file := range files {
-		for l := range rp.openOn(file) {
-			add(l)
-		}
-	}
-	if !owner.Complete() {
-		for l := range rp.byOpener[owner.Process()] {
-			add(l)
-		}
-		if of.except == 0 {
-			for l := range rp.byRequester[owner.Process()] {
-				add(l)
-			}
-		}
-	}
-	rp.mu.Unlock()
-	for _, l := range locks {
-		if len(keys) < maxHeldLocks && owner.Has(l.desc) {
-			keys = append(keys, l.key)
-		}
-	}
-	slices.SortFunc(keys, func(a, b *statepb.ReportKey) int { return cmp.Compare(a.Id, b.Id) })
-	return keys
-}
-
-// openOn returns the held locks whose descriptors are open on a file. The caller holds the mutex.
-func (rp *reporter) openOn(file process.File) iter.Seq[*Lock] {
-	return func(yield func(*Lock) bool) {
-		for t := range rp.table.HeldLocks(file.Ino) {
-			if l := t.User.(*Lock); l.File == file && !yield(l) {
-				return
-			}
-		}
-		for l := range rp.byOtherFile[file] {
-			if !yield(l) {
-				return
-			}
-		}
-	}
-}
 
 // newProcessLookup returns a function that looks at each thread once. It returns no information about thread 0 and threads that have ended.
 func (c *core) newProcessLookup() func(tid uint32) process.Info {

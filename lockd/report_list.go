@@ -63,6 +63,7 @@ type waitReport struct {
 
 	since int64  // when the wait began
 	id    uint64 // of the report; 0: not reported yet
+	share delayShare
 
 	// What was last reported of its place:
 	at    uint64 // resource at which it waits

@@ -29,8 +29,8 @@ const (
 const (
 	maxLockReports = 256
 	maxWaitReports = 64
-	maxWithdrawals = 1024 // no more are sent until these are applied, since a process with a hundred thousand locks may end
-	maxHeldLocks   = 4096 // locks that the report of a wait names
+	maxWithdrawals = 1024                  // no more are sent until these are applied, since a process with a hundred thousand locks may end
+	maxWaitCost    = 256 * fewDelayedLocks // the same for waits, counted in the locks that they may name
 	maxCommLength  = 64
 )
 
@@ -56,6 +56,9 @@ type reporter struct {
 	checkedAt     int64                  // when the last check of all reported waits for another place began
 	withdrawn     []*statepb.ReportKey   // reports that are over and not withdrawn yet
 	withdrawalSeq uint64                 // number of the last command that withdrew some
+	waitCost      int                    // of the waits that were reported since the command waitSeq
+	waitSeq       uint64                 // no wait is reported until this command is applied
+	delays        delayBudget
 	lastID        uint64
 	urgent        bool // report everything at once, however new
 	sending       bool // a batch is being completed
@@ -87,6 +90,7 @@ func (rp *reporter) beginWait(t *waitReport, now int64) {
 // endWait removes a wait that has ended, and withdraws its report.
 func (rp *reporter) endWait(t *waitReport) {
 	t.drop()
+	rp.delays.giveBack(&t.share)
 	if t.id == 0 {
 		return
 	}
@@ -122,13 +126,14 @@ func (rp *reporter) withdraw(ino, id uint64) {
 
 // reset begins anew after the loss of a session, with which all its reports have ended. The locks are lost, but the waits continue.
 func (rp *reporter) reset() {
-	rp.withdrawn, rp.withdrawalSeq = nil, 0
+	rp.withdrawn, rp.withdrawalSeq, rp.waitSeq = nil, 0, 0
 	clear(rp.waitsByID)
 	var waits []*waitReport
 	for _, y := range []*waitReportList{&rp.reportedWaits, &rp.waits} {
 		for t := y.first; t != nil; t = y.first {
 			t.drop()
 			t.id = 0
+			rp.delays.giveBack(&t.share)
 			waits = append(waits, t)
 		}
 	}
@@ -199,6 +204,9 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 		}
 		list = append(list, rp.draftLockReport(l, base))
 	}
+	if !rp.isAnswered(rp.waitSeq) {
+		return withdrawn, list
+	}
 	n = 0
 	checked := &rp.reportedWaits
 	if checked.cursor == nil && (rp.urgent || now-rp.checkedAt >= int64(recheckTick)) {
@@ -239,6 +247,9 @@ func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []reportDr
 			}
 		case x.wait.id != id:
 			continue
+		default:
+			rp.nameDelayedLocks(x)
+			rp.waitCost += fewDelayedLocks + int(x.wait.share.locks)
 		}
 		op.Set = append(op.Set, x.report)
 	}
@@ -250,6 +261,9 @@ func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []reportDr
 	rp.queueInternal(cmd)
 	if len(withdrawn) > 0 {
 		rp.withdrawalSeq = cmd.Seq
+	}
+	if rp.waitCost >= maxWaitCost {
+		rp.waitSeq, rp.waitCost = cmd.Seq, 0
 	}
 }
 

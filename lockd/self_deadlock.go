@@ -76,7 +76,7 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 		looks := l.t.Held() || d.takeLook(own)
 		d.unlock()
 
-		if looks && (!d.cfg.Processes.CanRelease(descs, d.threads) || old && !d.cfg.Processes.OpenerCanRelease(descs, d.threads)) {
+		if looks && (d.isStuck(d.cfg.Processes.CanRelease, descs) || old && d.isStuck(d.cfg.Processes.OpenerCanRelease, descs)) {
 			d.mu.Lock()
 			if own.extra != nil {
 				own.extra.lookedAt = 0 // other waits for this lock may be deadlocks too

@@ -17,8 +17,8 @@ const (
 	hundredth = 100 // the first renewal waits a hundredth of it for others
 )
 
-// searchAfter is how long a deferred search for deadlocks waits for another entry that continues it.
-const searchAfter = int64(20 * time.Millisecond)
+// searchAfter is the pause between two parts of a deferred search for deadlocks.
+const searchAfter = int64(50 * time.Millisecond)
 
 // workAfter is the pause between two parts of deferred work, in which other entries are applied.
 const workAfter = int64(2 * time.Millisecond)
@@ -80,14 +80,15 @@ func (t *Tracker) StartLeading(now int64, view *state.View) {
 	}
 }
 
-// planNextPart sets the time of an entry that continues deferred work or a deferred search. Any entry
-// continues a search, so each one puts that time off.
+// planNextPart sets the time of an entry that continues deferred work or a deferred search.
 func (t *Tracker) planNextPart(now int64, view *state.View) {
 	t.needsClock = view.HasDeferredDelays()
-	if !view.HasDeferredWork() {
-		t.nextPart = now + searchAfter
-	} else if t.nextPart == 0 || t.nextPart > now+workAfter {
-		t.nextPart = now + workAfter
+	due := now + searchAfter
+	if view.HasDeferredWork() {
+		due = now + workAfter
+	}
+	if t.nextPart == 0 || t.nextPart > due {
+		t.nextPart = due
 	}
 }
 

@@ -33,7 +33,7 @@ func ReadInfo(tid uint32) (Info, error) {
 	}
 	var path pathBuffer
 	var buf [statSize]byte
-	n, err := readFile(path.format(tid, "/stat"), buf[:])
+	n, err := readFile(path.formatStat(tid), buf[:])
 	if err != nil {
 		return Info{}, err
 	}

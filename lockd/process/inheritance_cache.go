@@ -2,7 +2,6 @@ package process
 
 import (
 	"iter"
-	"maps"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -43,7 +42,7 @@ const (
 
 // inheritedFiles returns the descriptors by which a process may have inherited open files. For a process with few
 // descriptors these are all of them. many reports that they come from the cache, so that the caller has to check each
-// one before it relies on it.
+// one before it relies on it. The caller must not change the map.
 func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[File][]uint32, many bool) {
 	if t.OpenFiles == nil {
 		return t.readFiles(pid), false
@@ -62,13 +61,15 @@ func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[F
 				earlier = append(earlier, d)
 			}
 		}
-		old := make(map[File]bool)
+		old := make(map[File][]uint32)
 		for _, d := range earlier {
-			old[d.File] = old[d.File] || !t.isOtherOpenFile(pid, start, p.files[d.File], d)
+			if old[d.File] == nil && !t.isOtherOpenFile(pid, start, p.files[d.File], d) {
+				old[d.File] = p.files[d.File]
+			}
 		}
-		maps.DeleteFunc(p.files, func(f File, _ []uint32) bool { return !old[f] })
+		p.files = old
 	})
-	return maps.Clone(p.files), p.isPartial
+	return p.files, p.isPartial
 }
 
 // isOtherOpenFile reports whether the descriptors that a process has of a file are surely not d. So

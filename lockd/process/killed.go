@@ -20,7 +20,8 @@ func Killed(tid uint32) bool {
 		return false
 	}
 	var st stat
-	if st.read(tid) != nil {
+	var path pathBuffer
+	if st.readPath(path.format(tid, "/stat")) != nil { // with the exit code of the whole process
 		return false
 	}
 	return st.flags&pfSignaled != 0 && st.exitCode&sigMask != 0

@@ -2,7 +2,6 @@ package process
 
 import (
 	"iter"
-	"maps"
 	"slices"
 	"time"
 )
@@ -39,7 +38,8 @@ type Owner struct {
 	pid         uint32            // process of the thread; 0: it has ended or is not visible
 	requestFile File              // see OwnerOf
 	threads     map[uint32]bool   // whether each thread belongs to the process
-	files       map[File][]uint32 // descriptors of the process by inode that are not matched yet; nil: not read yet
+	files       map[File][]uint32 // descriptors of the process by inode; nil: not read yet
+	unmatched   map[File][]uint32 // replaces entries of files of which some descriptors are matched
 	isPartial   bool              // files come from the cache and contain only those that may be inherited
 	startTick   uint64            // when the process began, in clock ticks since boot; 0: not read yet
 }
@@ -74,12 +74,12 @@ func (o *Owner) Has(d Descriptor) bool {
 		return false
 	}
 	o.readFiles()
-	fds := o.files[d.File]
+	fds := o.unmatchedOf(d.File)
 	if o.isPartial && slices.ContainsFunc(fds, func(fd uint32) bool { return !o.cache.stillRefersTo(o.pid, fd, d.File) }) {
 		o.cache.forget(o.pid, nil) // the process has closed or replaced the descriptor
-		o.files = nil
+		o.files, o.unmatched = nil, nil
 		o.readFiles()
-		fds = o.files[d.File]
+		fds = o.unmatchedOf(d.File)
 	}
 	if len(fds) == 0 {
 		return false
@@ -135,7 +135,13 @@ func (o *Owner) Files() iter.Seq[File] {
 	if o.pid != 0 {
 		o.readFiles()
 	}
-	return maps.Keys(o.files)
+	return func(yield func(File) bool) {
+		for file := range o.files {
+			if len(o.unmatchedOf(file)) > 0 && !yield(file) {
+				return
+			}
+		}
+	}
 }
 
 // readFiles reads the descriptors of the process.
@@ -155,11 +161,21 @@ func (o *Owner) readFiles() {
 
 // keepUnmatched replaces the descriptors of a file by those that are not matched yet.
 func (o *Owner) keepUnmatched(file File, fds []uint32) {
-	if len(fds) == 0 || len(fds) == 1 && file == o.requestFile {
-		delete(o.files, file)
-		return
+	if len(fds) == 1 && file == o.requestFile {
+		fds = nil
 	}
-	o.files[file] = fds
+	if o.unmatched == nil {
+		o.unmatched = make(map[File][]uint32)
+	}
+	o.unmatched[file] = fds
+}
+
+// unmatchedOf returns the descriptors of a file that are not matched yet.
+func (o *Owner) unmatchedOf(file File) []uint32 {
+	if fds, ok := o.unmatched[file]; ok {
+		return fds
+	}
+	return o.files[file]
 }
 
 // hasThread reports whether a thread belongs to the process.

@@ -9,25 +9,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pathBuffer holds "/proc/TID/name" with its final zero byte on the caller's stack.
+// pathBuffer holds a path below /proc with its final zero byte on the caller's stack.
 type pathBuffer [48]byte
 
 // format writes the path of a file of thread tid. name begins with a slash and has at most 20 bytes.
 func (p *pathBuffer) format(tid uint32, name string) *byte {
-	n := copy(p[:], "/proc/")
-	var digits [10]byte
-	i := len(digits)
-	for {
-		i--
-		digits[i] = byte('0' + tid%10)
-		tid /= 10
-		if tid == 0 {
-			break
-		}
-	}
-	n += copy(p[n:], digits[i:])
-	n += copy(p[n:], name)
-	p[n] = 0
+	path := strconv.AppendUint(append(p[:0], "/proc/"...), uint64(tid), 10)
+	p[len(path)+copy(p[len(path):], name)] = 0
+	return &p[0]
+}
+
+// formatStat writes the path of the status of one thread. In /proc/TID/stat the kernel adds up the
+// times of all threads of the process, so that would cost as much as the process has threads.
+func (p *pathBuffer) formatStat(tid uint32) *byte {
+	path := strconv.AppendUint(append(p[:0], "/proc/"...), uint64(tid), 10)
+	path = strconv.AppendUint(append(path, "/task/"...), uint64(tid), 10)
+	copy(p[len(path):], "/stat\x00")
 	return &p[0]
 }
 

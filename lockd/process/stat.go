@@ -31,10 +31,10 @@ const (
 // statSize is greater than the size of /proc/TID/stat.
 const statSize = 1024
 
-// read fills st from /proc/TID/stat without allocating.
+// read fills st with the status of a thread, without allocating.
 func (st *stat) read(tid uint32) error {
 	var path pathBuffer
-	return st.readPath(path.format(tid, "/stat"))
+	return st.readPath(path.formatStat(tid))
 }
 
 func (st *stat) readPath(path *byte) error {

@@ -40,7 +40,7 @@ func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) ([]C
 	}
 	s.continueWork()
 	if len(s.searchQueue) > 0 || s.cur.HasDeferredSearch() {
-		s.resumeSearches()
+		s.resumeSearches(slices.ContainsFunc(batch.Commands, s.maySearchLong))
 	}
 	changes, s.changes = s.changes, nil
 	return changes, nil
@@ -68,7 +68,7 @@ func (s *State) applyCommand(c *statepb.Command) {
 	}
 	s.runOperation(c, &done)
 	if len(s.searchQueue) > 0 {
-		s.runSearches()
+		s.runSearches(s.maySearchLong(c))
 	}
 	if c.Session != 0 {
 		s.emit(done)

@@ -77,8 +77,8 @@ const (
 	// PID and Name of the process. For EventBlocking, PID and Name are those of the requester, with Host and Wanted. For EventLost,
 	// NewName is the reason. For EventDropped, ID is the number of dropped notices.
 	NoticeRelayed
-	// SearchDeferred says that a search for deadlocks was too long for this entry and continues with the next one. The leader ensures
-	// that a next entry comes (package expiry).
+	// SearchDeferred says that a search for deadlocks was too long for this entry and continues with a later one. The leader ensures
+	// that one comes (package expiry).
 	SearchDeferred
 	LevelRaised   // the format level is higher, see [View.Level]
 	HostRemovable // Session, Ino: the host lock permits to make the file an orphan, see SetRemovable

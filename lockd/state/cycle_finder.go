@@ -123,6 +123,9 @@ func (f *cycleFinder) visitHolders(w, h *Report) {
 	for to := range f.state.reportIndex.waitsOfHolders(h) {
 		f.stepsLeft--
 		f.visitWait(w, to, Link{Cause: CauseLock, Blocker: h.ReportKey})
+		if f.state.cur.WorksInParts() && !f.canContinue() {
+			return
+		}
 	}
 }
 

@@ -296,6 +296,12 @@ func TestDeadlockModel(t *testing.T) {
 					}
 				}
 			}
+			if s.cur.HasDeferredSearch() && n("the leader is late", 1) == 0 {
+				continue
+			}
+			for s.cur.HasDeferredSearch() {
+				applyTo(t, s, 0, &statepb.Barrier{})
+			}
 			compareSuspicions(t, s)
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // This file decides from which waits to search for cycles, and when. A new cycle always contains something that has changed, so the
@@ -13,7 +14,8 @@ import (
 // most waits the search. Searches that would take an entry too long continue with the next entries.
 //
 // With [View.WorksInParts] a change is judged when it happens: a cycle needs a wait that depends on its newest part. If too many searches
-// are due all the same, the state stops listing them and makes a sweep over all waits.
+// are due all the same, the state stops listing them and makes a sweep over all waits. The commands of hosts only get short searches.
+// Long and deferred ones are left to the entries of the leader, which pauses between them. So one user's crowd does not slow every entry.
 
 // Steps measure the cost of a search: one step for each report, and stepWait steps (some 4 µs) for each wait from which the search
 // continues. No search begins once the entry has used maxSteps, and a search ends after maxSearch steps, which is more than the
@@ -22,6 +24,7 @@ const (
 	stepWait      = 8
 	maxSteps      = 1 << 16
 	maxSearch     = 1 << 19
+	shortSteps    = 1 << 12 // all searches of an entry without a command of the leader
 	maxCycleLinks = 4096
 
 	maxQueuedSearches = 4096
@@ -108,12 +111,29 @@ func (s *State) scheduleSearchesAt(ino, session uint64) {
 	})
 }
 
+// maySearchLong reports whether the searches after a command have maxSteps and not shortSteps.
+func (s *State) maySearchLong(c *statepb.Command) bool {
+	return c.Session == 0 || !s.cur.WorksInParts()
+}
+
+// searchLimit returns the steps that the next search may take.
+func (s *State) searchLimit(mayBeLong bool) int {
+	switch {
+	case !mayBeLong:
+		return s.searchSteps - (maxSteps - shortSteps)
+	case s.searchSteps > 0:
+		return maxSearch
+	}
+	return 0
+}
+
 // runSearches searches for the cycles that the command may have closed, until the steps of the entry are used up.
-func (s *State) runSearches() {
+func (s *State) runSearches(mayBeLong bool) {
 	var rejected map[waitEdge]bool
 	var releasable map[ReportKey]bool
 	i, knowsAnswers := 0, false
-	for ; i < len(s.searchQueue) && s.searchSteps > 0; i++ {
+	for ; i < len(s.searchQueue) && s.searchLimit(mayBeLong) > 0; i++ {
+		limit := s.searchLimit(mayBeLong)
 		s.searchSteps -= s.cur.boundedSteps(stepWait)
 		w := s.cur.Report(s.searchQueue[i])
 		if w == nil || !w.IsWait() || slices.Contains(s.searchQueue[:min(i, 64)], w.ReportKey) || !s.mayBlockWaits(w) {
@@ -123,12 +143,14 @@ func (s *State) runSearches() {
 			rejected, releasable, knowsAnswers = s.rejectedEdges(), s.releasableLocks(), true
 			s.searchSteps -= s.cur.boundedSteps(len(s.cur.suspicions) + len(rejected))
 		}
-		links := s.findCycle(w, rejected, releasable)
-		if links == nil && len(rejected) > 0 {
-			links = s.findCycle(w, nil, releasable)
+		links, isComplete := s.findCycle(w, rejected, releasable, limit)
+		if links == nil && len(rejected) > 0 && (isComplete || mayBeLong) {
+			links, isComplete = s.findCycle(w, nil, releasable, limit)
 		}
 		if links != nil {
 			s.addSuspicion(links)
+		} else if !isComplete && !mayBeLong {
+			break
 		}
 	}
 	if i > 0 {
@@ -146,10 +168,16 @@ func (v *View) boundedSteps(steps int) int {
 
 // resumeSearches continues the searches that earlier entries deferred, after all new ones, and defers those for which this entry has
 // no steps left.
-func (s *State) resumeSearches() {
+func (s *State) resumeSearches(mayBeLong bool) {
+	if !mayBeLong && len(s.searchQueue) == 0 {
+		s.emit(Change{Kind: SearchDeferred})
+		return
+	}
 	s.searchQueue = append(s.searchQueue, s.cur.deferredSearches...)
-	s.runSearches()
-	s.continueSweep()
+	if mayBeLong {
+		s.runSearches(true)
+		s.continueSweep()
+	}
 	if s.cur.WorksInParts() && len(s.searchQueue) > s.queueLimit {
 		s.searchQueue = s.searchQueue[:s.queueLimit]
 		s.startSweep()
@@ -187,7 +215,7 @@ func (s *State) continueSweep() {
 		if sweep.next == (ReportKey{}) {
 			sweep.passes--
 		}
-		s.runSearches()
+		s.runSearches(true)
 	}
 }
 
@@ -247,27 +275,27 @@ func (s *State) hasWaitsAbove(ino uint64, itself bool) bool {
 	return false
 }
 
-// findCycle returns a shortest cycle through a wait, or nil. It ignores rejected dependencies and releasable locks.
-func (s *State) findCycle(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool) []Link {
+// findCycle returns a shortest cycle through a wait, or nil. It ignores rejected dependencies and releasable locks. A search that
+// reaches the limit of steps is not complete.
+func (s *State) findCycle(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool, limit int) (links []Link, isComplete bool) {
 	f := s.newCycleFinder(w)
-	f.rejected, f.releasable = rejected, releasable
+	f.rejected, f.releasable, f.stepsLeft = rejected, releasable, limit
 	f.expandWait(w)
 	for f.current = 0; f.current < len(f.visited) && f.canContinue(); f.current++ {
 		f.expandWait(f.visited[f.current].wait)
 	}
-	s.searchSteps -= maxSearch - f.stepsLeft
+	s.searchSteps -= limit - f.stepsLeft
 	if !f.reachedTarget {
-		return nil
+		return nil, f.stepsLeft > 0
 	}
-	var links []Link
 	for i := len(f.visited) - 1; i >= 0; i = f.visited[i].parent {
 		links = append(links, f.visited[i].link)
 	}
 	if len(links) > maxCycleLinks {
-		return nil
+		return nil, true
 	}
 	slices.Reverse(links)
-	return links
+	return links, true
 }
 
 // linkStands reports whether, in the current state, the wait of a link still depends on the next wait.

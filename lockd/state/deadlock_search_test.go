@@ -273,3 +273,30 @@ func TestParentWaitsForManyChildren(t *testing.T) {
 		}
 	}
 }
+
+// TestLongSearchIsLeftToTheLeader checks that the entries of hosts find a short cycle, and neither
+// finish nor continue the search for a long one.
+func TestLongSearchIsLeftToTheLeader(t *testing.T) {
+	const n = 1000
+	x := newWaitingState(t, n+10)
+	x.apply(t, x.State, 0, &statepb.RaiseLevel{Level: NewestLevel})
+	reportCycle := func(first, length int) {
+		for i := range length {
+			x.reportLock(1+first+i, uint64(4+first+i), queue.EX)
+		}
+		for i := range length {
+			x.reportWait(1+first+i, uint64(4+first+(i+1)%length), queue.EX)
+		}
+		x.applyOps(1)
+	}
+	reportCycle(0, n)
+	reportCycle(n, 2)
+	x.apply(t, x.State, 1, &statepb.Barrier{})
+	if list := x.cur.suspicions; len(list) != 1 || len(list[0].Links) != 2 || !x.cur.HasDeferredSearch() {
+		t.Fatalf("%d suspicions before an entry of the leader, want that of the short cycle", len(list))
+	}
+	x.apply(t, x.State, 0, &statepb.Barrier{})
+	if list := x.cur.suspicions; len(list) != 2 || len(list[1].Links) != n {
+		t.Fatalf("%d suspicions after an entry of the leader, want those of both cycles", len(list))
+	}
+}

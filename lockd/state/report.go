@@ -82,6 +82,9 @@ func (k ReportKey) compare(x ReportKey) int {
 // IsWait reports whether the report describes a wait.
 func (r *Report) IsWait() bool { return r.Kind != ReportHeld }
 
+// indexSteps returns the cost of storing or removing the locks that a wait names.
+func (r *Report) indexSteps() int { return 4 * stepLookup * (len(r.HeldLocks) + len(r.HeldByParents)) }
+
 // neededMode returns the mode that a wait needs at the resource at which it waits.
 func (r *Report) neededMode() queue.Mode {
 	if r.WaitsAt == r.Ino {
@@ -206,6 +209,7 @@ func (s *State) setReport(r *Report) {
 	s.writableSession(r.Session).Reports++
 	s.sessionIndex.add(r.Session, r.Ino, 1)
 	s.reportIndex.add(r)
+	s.spend(r.indexSteps())
 	if r.IsWait() {
 		if r.Kind != ReportRange && (old == nil || old.WaitsAt != r.WaitsAt) {
 			s.emit(Change{Kind: WaitReported, Session: r.Session, Ino: r.WaitsAt, Wanted: r.neededMode(), PID: r.PID, Name: r.Comm, ID: r.ID})
@@ -227,6 +231,7 @@ func (s *State) dropReport(k ReportKey) {
 	s.sessionIndex.add(k.Session, k.Ino, -1)
 	wasFirst := r.IsWait() && r.Kind != ReportRange && s.reportIndex.isFirstWait(r)
 	s.reportIndex.remove(r)
+	s.spend(r.indexSteps())
 	if wasFirst {
 		s.scheduleSearchesBehind(r)
 	}

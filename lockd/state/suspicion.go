@@ -63,7 +63,7 @@ const (
 // Suspicions returns the suspicions, ordered by ID.
 func (v *View) Suspicions() []*Suspicion { return v.suspicions }
 
-// HasDeferredSearch reports whether the next entry continues a search for deadlocks.
+// HasDeferredSearch reports whether a search for deadlocks waits for an entry of the leader.
 func (v *View) HasDeferredSearch() bool { return len(v.deferredSearches) > 0 || v.sweep.passes > 0 }
 
 // Suspicion returns the suspicion with this ID, or nil if it has ended.

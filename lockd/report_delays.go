@@ -1,0 +1,222 @@
+// The locks that the report of a wait names: those that its process inherited, and those of the
+// parents that wait for the process to exit. A thousand waits can each delay the same thousand locks,
+// and every host would keep the product. So all waits of a host share a budget.
+
+package lockd
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// The lengths of each of the two lists of a report, and what all reports of a host share.
+const (
+	fewDelayedLocks   = 16 // so many are outside the budget
+	maxDelayedLocks   = 4096
+	delayedLockBudget = 1 << 17
+)
+
+// delayedLocks are the reported locks whose release a wait delays, ordered by ID. Waits share the lists.
+type delayedLocks struct {
+	inherited []*statepb.ReportKey
+	ofParents []*statepb.ReportKey
+	parents   []uint32
+}
+
+// delayBudget counts the locks that reported waits name beyond fewDelayedLocks. It is guarded by core.mu.
+type delayBudget struct {
+	total  int
+	byUser map[uint32]int
+}
+
+// delayShare is the part of a delayBudget that one wait has.
+type delayShare struct {
+	uid   uint32
+	locks int32
+}
+
+// take returns some locks of a list, first those of the resource ino, and adds their cost to a share.
+// A user gets at most half of the budget that the other users leave.
+func (b *delayBudget) take(share *delayShare, locks []*statepb.ReportKey, ino uint64) (keys []*statepb.ReportKey) {
+	left := max(0, delayedLockBudget-b.total-b.byUser[share.uid]) / 2
+	room := min(maxDelayedLocks, fewDelayedLocks+left)
+	for _, isOfResource := range [...]bool{true, false} {
+		for _, k := range locks {
+			if len(keys) == room {
+				break
+			}
+			if (k.Ino == ino) == isOfResource {
+				keys = append(keys, k)
+			}
+		}
+	}
+	if cost := len(keys) - fewDelayedLocks; cost > 0 {
+		share.locks += int32(cost)
+		b.total += cost
+		b.byUser[share.uid] += cost
+	}
+	return keys
+}
+
+// giveBack empties a share.
+func (b *delayBudget) giveBack(share *delayShare) {
+	if share.locks == 0 {
+		return
+	}
+	b.total -= int(share.locks)
+	if b.byUser[share.uid] -= int(share.locks); b.byUser[share.uid] == 0 {
+		delete(b.byUser, share.uid)
+	}
+	share.locks = 0
+}
+
+// nameDelayedLocks puts into the report of a wait as many of its delayed locks as the budget allows.
+// The caller holds the mutex.
+func (rp *reporter) nameDelayedLocks(x *reportDraft) {
+	r, share := x.report, &x.wait.share
+	rp.delays.giveBack(share)
+	share.uid = r.Uid
+	converted := r.Holds
+	r.Holds = slices.Concat(converted, rp.delays.take(share, x.delayed.inherited, r.Ino))
+	r.Holds = r.Holds[:min(len(r.Holds), maxDelayedLocks)]
+	r.Stalls = rp.delays.take(share, x.delayed.ofParents, r.Ino)
+	if k := rp.parentLockOn(r.Ino, x.delayed.parents); k != nil && (len(r.Stalls) == 0 || r.Stalls[0].Ino != r.Ino) {
+		r.Stalls = slices.Insert(r.Stalls[:min(len(r.Stalls), maxDelayedLocks-1)], 0, k)
+	}
+	r.Stalls = slices.DeleteFunc(r.Stalls, func(k *statepb.ReportKey) bool {
+		_, isInherited := slices.BinarySearchFunc(x.delayed.inherited, k, compareReportIDs)
+		return isInherited || len(converted) > 0 && converted[0].Id == k.Id
+	})
+}
+
+// parentLockOn returns the first reported lock of a resource if one of the parents has requested it.
+// The list of a parent with very many locks may lack it. The caller holds the mutex.
+func (rp *reporter) parentLockOn(ino uint64, parents []uint32) *statepb.ReportKey {
+	for t := range rp.table.HeldLocks(ino) {
+		if l := t.User.(*Lock); l.reportID != 0 && slices.Contains(parents, l.tgid) {
+			return &statepb.ReportKey{Ino: ino, Id: l.reportID}
+		}
+		break
+	}
+	return nil
+}
+
+func compareReportIDs(a, b *statepb.ReportKey) int { return cmp.Compare(a.Id, b.Id) }
+
+// findDelayedLocks adds the delayed locks to the drafts of waits. It looks at each process once. The
+// caller does not hold the mutex.
+func (rp *reporter) findDelayedLocks(list []reportDraft) {
+	inherited := make(map[processLockQuery][]*statepb.ReportKey)
+	parentsOf := make(map[uint32][]uint32)
+	ofParents := make(map[uint32][]*statepb.ReportKey) // by the first parent, which determines the others
+	for i := range list {
+		x, r := &list[i], list[i].report
+		if x.wait == nil || r.Pid == 0 {
+			continue
+		}
+		pid := cmp.Or(r.Tgid, r.Pid)
+		query := processLockQuery{process: pid, except: r.Tgid}
+		if r.Kind == uint32(state.ReportConversion) {
+			query.converted = x.file
+		}
+		x.delayed.inherited = cached(inherited, query, func() []*statepb.ReportKey { return rp.locksOfProcess(query, x.file) })
+		if x.bounded {
+			continue // it ends by itself, and then so do the waits for this process
+		}
+		if parents := cached(parentsOf, pid, func() []uint32 { return rp.cfg.Processes.WaitingParents(pid) }); len(parents) > 0 {
+			x.delayed.parents = parents
+			x.delayed.ofParents = cached(ofParents, parents[0], func() []*statepb.ReportKey { return rp.locksOfParents(parents) })
+		}
+	}
+}
+
+// cached returns the value of a key, and computes it if it is not known.
+func cached[K comparable, V any](known map[K]V, key K, compute func() V) V {
+	v, ok := known[key]
+	if !ok {
+		v = compute()
+		known[key] = v
+	}
+	return v
+}
+
+// locksOfParents returns the reported locks that some processes have, each once.
+func (rp *reporter) locksOfParents(parents []uint32) (keys []*statepb.ReportKey) {
+	for _, pid := range parents {
+		keys = append(keys, rp.locksOfProcess(processLockQuery{process: pid}, process.File{})...)
+	}
+	slices.SortFunc(keys, compareReportIDs)
+	return slices.CompactFunc(keys, func(a, b *statepb.ReportKey) bool { return a.Id == b.Id })
+}
+
+// processLockQuery chooses reported locks of a process. All requests of a process share one query,
+// however many threads it has: their descriptors have no locks, so they make no difference.
+type processLockQuery struct {
+	process   uint32       // or one of its threads
+	converted process.File // of the descriptor whose lock it converts; this lock is left out
+	except    uint32       // the process whose own requests are left out; 0: none
+}
+
+// locksOfProcess returns the reported locks that a process has. It looks at the files that the process has open, however many locks the
+// host has. Of a process with many descriptors it only sees those that may be inherited, and the locks that the host knows to be the
+// process's own. For requestFile see process.OwnerOf.
+func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) (keys []*statepb.ReportKey) {
+	type candidate struct {
+		key  *statepb.ReportKey
+		desc process.Descriptor
+	}
+	var locks []candidate
+	owner := rp.cfg.Processes.Owner(of.process, requestFile)
+	files := slices.Collect(owner.Files())
+	rp.mu.Lock()
+	add := func(from iter.Seq[*Lock], most int) {
+		for l := range from {
+			if l.reportID != 0 && (l.tgid == 0 || l.tgid != of.except) {
+				locks = append(locks, candidate{&statepb.ReportKey{Ino: l.t.Ino, Id: l.reportID}, descriptor(&l.t)})
+			}
+			if most--; most == 0 {
+				return
+			}
+		}
+	}
+	for _, file := range files {
+		add(rp.openOn(file), math.MaxInt)
+	}
+	if !owner.Complete() {
+		add(maps.Keys(rp.byOpener[owner.Process()]), maxDelayedLocks)
+		if of.except == 0 {
+			add(maps.Keys(rp.byRequester[owner.Process()]), maxDelayedLocks)
+		}
+	}
+	rp.mu.Unlock()
+	for _, l := range locks {
+		if len(keys) < maxDelayedLocks && owner.Has(l.desc) {
+			keys = append(keys, l.key)
+		}
+	}
+	slices.SortFunc(keys, compareReportIDs)
+	return keys
+}
+
+// openOn returns the held locks whose descriptors are open on a file. The caller holds the mutex.
+func (rp *reporter) openOn(file process.File) iter.Seq[*Lock] {
+	return func(yield func(*Lock) bool) {
+		for t := range rp.table.HeldLocks(file.Ino) {
+			if l := t.User.(*Lock); l.File == file && !yield(l) {
+				return
+			}
+		}
+		for l := range rp.byOtherFile[file] {
+			if !yield(l) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,75 @@
+package lockd_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// namedLocks returns how many locks the reports of waits name, by user.
+func (r *rig) namedLocks() map[uint32]int {
+	time.Sleep(time.Second)
+	named := make(map[uint32]int)
+	for w := range r.h.View().AllReports() {
+		named[w.UID] += len(w.HeldLocks) + len(w.HeldByParents)
+	}
+	return named
+}
+
+// TestCrowdOfWaitsNamesBoundedLocks lets many threads of a child wait while its parent has many locks.
+func TestCrowdOfWaitsNamesBoundedLocks(t *testing.T) {
+	const parent, holder, child, stranger, strangersParent = 1, 2, 3, 4, 5
+	const locks, threads, budget, few = 500, 400, 1 << 17, 16
+	bubble(t, func(r *rig) {
+		var last uint64
+		for i := range locks {
+			last = r.make(fmt.Sprint("/f", i))
+			r.lock(last, queue.PR, parent)
+			r.lock(last, queue.PR, strangersParent)
+		}
+		busy := r.make("/busy")
+		held := r.lock(busy, queue.EX, holder)
+		r.procs.set(func(p *processes) {
+			p.child[parent], p.child[strangersParent] = child, stranger
+			for i := range uint32(threads + 1) {
+				p.of[100+i] = child
+			}
+		})
+		wait := func(thread uint32, req lockd.Request) *pendingCall {
+			return r.callAsync(thread, &lockd.Lock{}, func(c *lockd.Call, l *lockd.Lock) error {
+				c.UID = child
+				return r.h.Lock(c, l, req)
+			})
+		}
+		r.namedLocks()
+		var crowd []*pendingCall
+		for i := range uint32(threads) {
+			crowd = append(crowd, wait(100+i, lockd.Request{Ino: busy, Mode: queue.PR}))
+		}
+		if n := r.namedLocks()[child]; n < budget/3 || n > budget/2+threads*few {
+			t.Errorf("the waits of one user name %d locks, want about half of %d", n, budget)
+		}
+		crowd = append(crowd, r.request(stranger, lockd.Request{Ino: busy, Mode: queue.PR}))
+		if n := r.namedLocks()[1000+stranger]; n != locks {
+			t.Errorf("the wait of another user names %d locks, want %d", n, locks)
+		}
+
+		// The budget is used up, but a wait for a lock of the parent is still a deadlock.
+		wait(100+threads, lockd.Request{Ino: last, Mode: queue.EX}).mustEnd(lockd.ErrDeadlock)
+
+		r.h.Release(held)
+		for _, c := range crowd {
+			r.h.Release(c.mustEnd(nil).l)
+		}
+		held = r.lock(busy, queue.EX, holder)
+		again := wait(100, lockd.Request{Ino: busy, Mode: queue.PR})
+		if n := r.namedLocks()[child]; n != locks {
+			t.Errorf("after the crowd a wait names %d locks, want %d", n, locks)
+		}
+		r.h.Release(held)
+		again.mustEnd(nil)
+	})
+}
