@@ -206,7 +206,7 @@ func (h *Host) WriterListener(ino uint64) Listener {
 func (h *Host) IsBlocking(l *Lock) bool {
 	h.lockUpdated()
 	defer h.unlock()
-	return h.table.BlockedMode(&l.t) != queue.None
+	return h.table.IsBlocking(&l.t)
 }
 
 // Cmdline returns the command line of the process that has a lock of this host, empty if it has ended. It parks: the kernel reads the

@@ -93,25 +93,23 @@ func (t *Table) notifyFirstBlocked(l *Lock) {
 	}
 }
 
-// BlockedMode returns the join of the modes that l blocks, for requests of this host and of others. It is None if l
-// blocks no request.
-func (t *Table) BlockedMode(l *Lock) (wanted queue.Mode) {
+// IsBlocking reports whether l blocks a request of this host or of another.
+func (t *Table) IsBlocking(l *Lock) bool {
 	if l.resource == nil || l.Mode == queue.None {
-		return queue.None
+		return false
 	}
-	addMode := func(r *resource, m queue.Mode, waiting iter.Seq[*Lock]) {
-		if r.recall.mode != queue.None && !queue.Compatible(m, r.recall.mode) {
-			wanted = queue.Join(wanted, r.recall.mode)
+	blocksAt := func(r *resource, m queue.Mode, waiting iter.Seq[*Lock]) bool {
+		for range waiting {
+			return true
 		}
-		for w := range waiting {
-			wanted = queue.Join(wanted, w.modeAt(r))
-		}
+		return r.recall.mode != queue.None && !queue.Compatible(m, r.recall.mode)
 	}
-	addMode(l.resource, l.Mode, l.resource.q.BlockedBy(l))
 	if intent := l.Mode.Intent(); intent != queue.None {
 		for a := l.resource.parent; a != nil; a = a.parent {
-			addMode(a, intent, a.q.BlockedByIntents(intent))
+			if blocksAt(a, intent, a.q.BlockedByIntents(intent)) {
+				return true
+			}
 		}
 	}
-	return wanted
+	return blocksAt(l.resource, l.Mode, l.resource.q.BlockedBy(l))
 }

@@ -427,7 +427,7 @@ func (w *world) runCommand(cmd string, args []string) {
 		w.show(args)
 	case "blocks":
 		n := w.locks[args[0]]
-		w.printf("  %v\n", n.host.table.BlockedMode(&n.Lock))
+		w.printf("  %v\n", n.host.table.IsBlocking(&n.Lock))
 	case "doubt": // LOCK: a change of its value was not answered in time
 		n := w.locks[args[0]]
 		n.host.table.RequireLoggedGrant(&n.Lock)
