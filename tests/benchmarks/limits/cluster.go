@@ -53,8 +53,9 @@ func (c *cluster) try(f func() error) {
 func (c *cluster) start() {
 	c.dir, c.err = os.MkdirTemp("", "lockfs-limits")
 	c.network = loopaddr.ReserveNet()
-	c.startHost(leader)
-	c.startHost(worker)
+	for host := range c.daemons {
+		c.daemons[host] = c.startDaemon(host)
+	}
 }
 
 // path returns a path in the mount of a host.
@@ -62,7 +63,8 @@ func (c *cluster) path(host int, names ...string) string {
 	return filepath.Join(c.dir, fmt.Sprint("mount", host), filepath.Join(names...))
 }
 
-func (c *cluster) startHost(host int) {
+// startDaemon starts the daemon of a host, and waits until it serves its mount.
+func (c *cluster) startDaemon(host int) (cmd *exec.Cmd) {
 	c.try(func() error {
 		args := []string{
 			"mount", "--mkdir", "--name", fmt.Sprint("host", host), "--voters", "1", "--data-dir", filepath.Join(c.dir, fmt.Sprint("data", host)),
@@ -71,9 +73,10 @@ func (c *cluster) startHost(host int) {
 		if host != leader {
 			args = append(args, "--join", c.network+".1")
 		}
-		c.daemons[host] = exec.Command(c.program, append(args, c.path(host))...)
-		return startUntilReady(c.daemons[host])
+		cmd = exec.Command(c.program, append(args, c.path(host))...)
+		return startUntilReady(cmd)
 	})
+	return cmd
 }
 
 // startUntilReady starts a process and waits for its first line.
@@ -121,8 +124,12 @@ func (c *cluster) killHost(host int) {
 // endSession kills the worker and waits until its session has expired.
 func (c *cluster) endSession() {
 	c.killHost(worker)
+	c.awaitSessionEnd(worker)
+}
+
+func (c *cluster) awaitSessionEnd(host int) {
 	c.await("the end of the session", func() (bool, error) {
-		text, err := os.ReadFile(c.path(leader, ".lockfs/hosts", fmt.Sprint("host", worker)))
+		text, err := os.ReadFile(c.path(leader, ".lockfs/hosts", fmt.Sprint("host", host)))
 		return cmp.Or(client.ParseLines(string(text)).Get("session"), "0") == "0", err
 	})
 }

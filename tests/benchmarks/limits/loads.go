@@ -16,16 +16,19 @@ type load struct {
 	run   func(c *cluster, size int)
 }
 
-// The limit of hosts has its load in ../steps, since one machine cannot run 16,384 daemons.
+// One machine cannot run 16,384 daemons. More hosts than here have their load in ../steps.
 var loads = []load{
 	{"waiters", 1 << 16, waitersForFile},
 	{"waiters-below", 1 << 16, waitersBelowDirectory},
+	{"waiters-for-crowd", 1 << 16, waitersForCrowd},
+	{"waiters-above", 1 << 16, waitersAboveCrowd},
 	{"locks", 1_040_000, func(c *cluster, size int) { locksOfTree(c, "tree", "@ex", size) }},
 	{"persistent-locks", 1_040_000, persistentLocks},
 	{"ranges", 1<<16 - 2, ranges},
 	{"files", 1_040_000, files},
 	{"depth", 60, func(c *cluster, depth int) { locksOfTree(c, strings.Repeat("d/", depth), "@pr", 1000) }},
 	{"watchers", 15_000, watchers},
+	{"hosts", 60, hosts},
 }
 
 // waitersForFile lets requests wait for a file that the other host holds.
@@ -80,6 +83,33 @@ func waitersBelowDirectory(c *cluster, size int) {
 	c.awaitStatus("locks", 0)
 	build()
 	c.measure("session end", c.endSession)
+}
+
+// waitersForCrowd lets requests wait for a file that as many locks of their own host hold.
+func waitersForCrowd(c *cluster, size int) {
+	c.makeTree("tree", 1)
+	file := treeFile(c.path(worker, "tree"), 0)
+	c.hold(sameFile, file, "@pr", size)
+	waitBehindHolders(c, file, size)
+}
+
+// waitersAboveCrowd lets requests wait for a directory below which their own host has as many locks.
+func waitersAboveCrowd(c *cluster, size int) {
+	c.makeTree("tree", size)
+	c.hold(treeFiles, c.path(worker, "tree"), "@pr", size)
+	waitBehindHolders(c, c.path(worker, "tree/.lock"), size)
+}
+
+// waitBehindHolders measures requests that the present holders block.
+func waitBehindHolders(c *cluster, path string, size int) {
+	blockers := c.holders
+	c.holders = nil
+	c.measure("build", func() { c.hold(sameFile, path, "@ex,async", size) })
+	c.measure("exit", func() {
+		c.killHolders()
+		c.awaitStatus("waiting", 0)
+	})
+	c.holders = append(c.holders, blockers...)
 }
 
 // exitWaiters ends all holders, the first one last: it has the lock for which the others wait.
