@@ -8,7 +8,9 @@ import (
 	"net"
 	"os"
 	"slices"
+	"time"
 
+	"github.com/lockfs/lockfs/cluster/clusterpb"
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cluster/wire"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -16,8 +18,7 @@ import (
 
 // CheckNextRun returns an error if a run with this configuration could not continue for the host
 // with this ID, whose daemon still runs. view is the state of that daemon. CheckNextRun changes
-// nothing. It does not check the ports, which the running daemon has, or the contents of the files
-// that it writes.
+// nothing. It does not check whether the ports are free, since the running daemon has them.
 func CheckNextRun(ctx context.Context, config Config, id string, view *state.View) error {
 	c := config.withDefaults()
 	// Lock checks the rights before it meets the lock. The daemon may remove a file meanwhile.
@@ -25,6 +26,9 @@ func CheckNextRun(ctx context.Context, config Config, id string, view *state.Vie
 	case err == nil:
 		dir.Release()
 	case !errors.Is(err, ErrInUse) && !errors.Is(err, os.ErrNotExist):
+		return fmt.Errorf("lockfs: open the data directory %s: %w", c.Dir, err)
+	}
+	if err := storage.VerifyInUse(c.Dir, view); err != nil {
 		return fmt.Errorf("lockfs: open the data directory %s: %w", c.Dir, err)
 	}
 	if h, taken := view.HostByName(c.Name); taken && h.ID != id {
@@ -40,7 +44,7 @@ func CheckNextRun(ctx context.Context, config Config, id string, view *state.Vie
 		return &kindError{ErrNoAddress, fmt.Sprintf("%s %s: %v", flag, address, err)}
 	}
 	var others []string
-	isNew := c.Advertise != ""
+	isNew := true
 	for h := range view.Hosts() {
 		if h.ID != id {
 			others = append(others, h.Address)
@@ -48,7 +52,7 @@ func CheckNextRun(ctx context.Context, config Config, id string, view *state.Vie
 			isNew = false
 		}
 	}
-	if isNew && len(others) > 0 && !listensAt(c.Bind, own) {
+	if isNew && c.Advertise != "" && len(others) > 0 && !listensAt(c.Bind, own) {
 		return &kindError{ErrRefused, fmt.Sprintf("--advertise %s: this host does not listen there (--bind %s), so a reload cannot "+
 			"tell whether the address leads to it; if it does, stop the daemon and start it again", address, c.Bind)}
 	}
@@ -56,7 +60,68 @@ func CheckNextRun(ctx context.Context, config Config, id string, view *state.Vie
 		return &kindError{ErrRefused, fmt.Sprintf("%s %s: the other hosts of the cluster cannot connect "+
 			"to a loopback address; give an address that they reach", flag, address)}
 	}
-	return checkCredentials(ctx, c, others[:min(len(others), maxTargets)])
+	self := wire.Identity{Host: storage.NewID()} // a guest, like a host that asks to join
+	port, err := wire.New(wire.Config{
+		Listener: closedListener{}, TLS: c.TLS, Self: func() wire.Identity { return self },
+		OwnUserOnly: c.OwnUserOnly, Dial: c.dial, Logger: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		return err
+	}
+	defer port.Close()
+	others = others[:min(len(others), maxTargets)]
+	if err := checkCredentials(ctx, port, others); err != nil || !isNew || own.Port == 0 || own.IP == nil || own.IP.IsUnspecified() {
+		return err
+	}
+	if err := checkReachable(ctx, port, others, own); err != nil {
+		return &kindError{ErrRefused, fmt.Sprintf("%s %s: %v; open the firewall for it", flag, address, err)}
+	}
+	return nil
+}
+
+// reachTimeout is how long a host tries to connect for Reach.
+const reachTimeout = 2 * time.Second
+
+// checkReachable returns an error if another host says that it cannot connect to a new address of
+// this one. Hosts that are silent, or of an older version, say nothing.
+func checkReachable(ctx context.Context, port *wire.Port, others []string, own *net.TCPAddr) error {
+	if l, err := net.ListenTCP("tcp", own); err == nil { // else the running daemon listens there
+		defer l.Close()
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*reachTimeout)
+	defer cancel()
+	results := make(chan error, len(others))
+	for _, other := range others {
+		go func() { results <- askToReach(ctx, port, other, own.String()) }()
+	}
+	for range others {
+		if err := <-results; err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// askToReach returns an error if the host at the address other cannot connect to the address own.
+func askToReach(ctx context.Context, port *wire.Port, other, own string) error {
+	c, err := port.Connect(ctx, other)
+	if err != nil {
+		return nil
+	}
+	defer c.Close()
+	if a, _ := clusterpb.NewClusterClient(c).Reach(ctx, &clusterpb.ReachRequest{Address: own}); a.GetError() != "" {
+		return fmt.Errorf("the host at %s cannot connect to it: %s", other, a.Error)
+	}
+	return nil
+}
+
+// Reach connects to an address, and sends nothing.
+func (s *service) Reach(ctx context.Context, req *clusterpb.ReachRequest) (*clusterpb.ReachAnswer, error) {
+	c, err := (&net.Dialer{Timeout: reachTimeout}).DialContext(ctx, "tcp", req.Address)
+	if err != nil {
+		return &clusterpb.ReachAnswer{Error: err.Error()}, nil
+	}
+	return &clusterpb.ReachAnswer{}, c.Close()
 }
 
 // listensAt reports whether a listener at bind gets the connections to an address without NAT.
@@ -79,18 +144,9 @@ func isRemoteAddress(address string) bool {
 	return ip != nil && !ip.IsLoopback()
 }
 
-// checkCredentials connects to other hosts with the TLS settings of c, and as this user. It returns an error if a
+// checkCredentials connects to other hosts with the TLS settings of a port, and as this user. It returns an error if a
 // host refuses these settings and none accepts them.
-func checkCredentials(ctx context.Context, c Config, addresses []string) error {
-	self := wire.Identity{Host: storage.NewID()} // a guest, like a host that asks to join
-	port, err := wire.New(wire.Config{
-		Listener: closedListener{}, TLS: c.TLS, Self: func() wire.Identity { return self },
-		OwnUserOnly: c.OwnUserOnly, Dial: c.dial, Logger: slog.New(slog.DiscardHandler),
-	})
-	if err != nil {
-		return err
-	}
-	defer port.Close()
+func checkCredentials(ctx context.Context, port *wire.Port, addresses []string) error {
 	results := make(chan error, len(addresses))
 	for _, address := range addresses {
 		go func() {

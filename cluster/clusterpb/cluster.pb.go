@@ -2581,6 +2581,94 @@ func (x *HostStatus) GetState() string {
 	return ""
 }
 
+type ReachRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReachRequest) Reset() {
+	*x = ReachRequest{}
+	mi := &file_cluster_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReachRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReachRequest) ProtoMessage() {}
+
+func (x *ReachRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReachRequest.ProtoReflect.Descriptor instead.
+func (*ReachRequest) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *ReachRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+type ReachAnswer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Error         string                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"` // empty: a connection was made
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReachAnswer) Reset() {
+	*x = ReachAnswer{}
+	mi := &file_cluster_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReachAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReachAnswer) ProtoMessage() {}
+
+func (x *ReachAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReachAnswer.ProtoReflect.Descriptor instead.
+func (*ReachAnswer) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *ReachAnswer) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 var File_cluster_proto protoreflect.FileDescriptor
 
 const file_cluster_proto_rawDesc = "" +
@@ -2769,7 +2857,11 @@ const file_cluster_proto_rawDesc = "" +
 	"\adurable\x18\x06 \x01(\bR\adurable\x12\x18\n" +
 	"\aversion\x18\a \x01(\tR\aversion\x12\x18\n" +
 	"\asession\x18\b \x01(\x04R\asession\x12\x14\n" +
-	"\x05state\x18\t \x01(\tR\x05state*\xf2\x01\n" +
+	"\x05state\x18\t \x01(\tR\x05state\"(\n" +
+	"\fReachRequest\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"#\n" +
+	"\vReachAnswer\x12\x14\n" +
+	"\x05error\x18\x01 \x01(\tR\x05error*\xf2\x01\n" +
 	"\tErrorKind\x12\t\n" +
 	"\x05OTHER\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -2794,7 +2886,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\bSuffrage\x12\b\n" +
 	"\x04NONE\x10\x00\x12\f\n" +
 	"\bNONVOTER\x10\x01\x12\t\n" +
-	"\x05VOTER\x10\x022\x83\b\n" +
+	"\x05VOTER\x10\x022\xcd\b\n" +
 	"\aCluster\x12J\n" +
 	"\aForward\x12\x1c.lockfs.cluster.v1.ForwardIn\x1a\x1d.lockfs.cluster.v1.ForwardOut(\x010\x01\x12E\n" +
 	"\x06Follow\x12 .lockfs.cluster.v1.FollowRequest\x1a\x17.lockfs.cluster.v1.Feed0\x01\x12H\n" +
@@ -2809,7 +2901,8 @@ const file_cluster_proto_rawDesc = "" +
 	"\aHistory\x12!.lockfs.cluster.v1.HistoryRequest\x1a .lockfs.cluster.v1.HistoryAnswer\x12N\n" +
 	"\aUpgrade\x12!.lockfs.cluster.v1.UpgradeRequest\x1a .lockfs.cluster.v1.UpgradeAnswer\x12K\n" +
 	"\x06Status\x12 .lockfs.cluster.v1.StatusRequest\x1a\x1f.lockfs.cluster.v1.StatusAnswer\x12H\n" +
-	"\x05Hosts\x12\x1f.lockfs.cluster.v1.HostsRequest\x1a\x1e.lockfs.cluster.v1.HostsAnswerB,Z*github.com/lockfs/lockfs/cluster/clusterpbb\x06proto3"
+	"\x05Hosts\x12\x1f.lockfs.cluster.v1.HostsRequest\x1a\x1e.lockfs.cluster.v1.HostsAnswer\x12H\n" +
+	"\x05Reach\x12\x1f.lockfs.cluster.v1.ReachRequest\x1a\x1e.lockfs.cluster.v1.ReachAnswerB,Z*github.com/lockfs/lockfs/cluster/clusterpbb\x06proto3"
 
 var (
 	file_cluster_proto_rawDescOnce sync.Once
@@ -2824,7 +2917,7 @@ func file_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_cluster_proto_goTypes = []any{
 	(ErrorKind)(0),             // 0: lockfs.cluster.v1.ErrorKind
 	(Suffrage)(0),              // 1: lockfs.cluster.v1.Suffrage
@@ -2865,6 +2958,8 @@ var file_cluster_proto_goTypes = []any{
 	(*HostsRequest)(nil),       // 36: lockfs.cluster.v1.HostsRequest
 	(*HostsAnswer)(nil),        // 37: lockfs.cluster.v1.HostsAnswer
 	(*HostStatus)(nil),         // 38: lockfs.cluster.v1.HostStatus
+	(*ReachRequest)(nil),       // 39: lockfs.cluster.v1.ReachRequest
+	(*ReachAnswer)(nil),        // 40: lockfs.cluster.v1.ReachAnswer
 }
 var file_cluster_proto_depIdxs = []int32{
 	5,  // 0: lockfs.cluster.v1.ForwardIn.entries:type_name -> lockfs.cluster.v1.ForwardEntry
@@ -2904,21 +2999,23 @@ var file_cluster_proto_depIdxs = []int32{
 	34, // 34: lockfs.cluster.v1.Cluster.Upgrade:input_type -> lockfs.cluster.v1.UpgradeRequest
 	32, // 35: lockfs.cluster.v1.Cluster.Status:input_type -> lockfs.cluster.v1.StatusRequest
 	36, // 36: lockfs.cluster.v1.Cluster.Hosts:input_type -> lockfs.cluster.v1.HostsRequest
-	7,  // 37: lockfs.cluster.v1.Cluster.Forward:output_type -> lockfs.cluster.v1.ForwardOut
-	9,  // 38: lockfs.cluster.v1.Cluster.Follow:output_type -> lockfs.cluster.v1.Feed
-	7,  // 39: lockfs.cluster.v1.Cluster.Relay:output_type -> lockfs.cluster.v1.ForwardOut
-	19, // 40: lockfs.cluster.v1.Cluster.Admit:output_type -> lockfs.cluster.v1.AdmitAnswer
-	21, // 41: lockfs.cluster.v1.Cluster.Leave:output_type -> lockfs.cluster.v1.LeaveAnswer
-	23, // 42: lockfs.cluster.v1.Cluster.Prepare:output_type -> lockfs.cluster.v1.PrepareAnswer
-	25, // 43: lockfs.cluster.v1.Cluster.Vacant:output_type -> lockfs.cluster.v1.VacantAnswer
-	27, // 44: lockfs.cluster.v1.Cluster.ConfirmLock:output_type -> lockfs.cluster.v1.ConfirmLockAnswer
-	29, // 45: lockfs.cluster.v1.Cluster.RevokeLock:output_type -> lockfs.cluster.v1.RevokeLockAnswer
-	31, // 46: lockfs.cluster.v1.Cluster.History:output_type -> lockfs.cluster.v1.HistoryAnswer
-	35, // 47: lockfs.cluster.v1.Cluster.Upgrade:output_type -> lockfs.cluster.v1.UpgradeAnswer
-	33, // 48: lockfs.cluster.v1.Cluster.Status:output_type -> lockfs.cluster.v1.StatusAnswer
-	37, // 49: lockfs.cluster.v1.Cluster.Hosts:output_type -> lockfs.cluster.v1.HostsAnswer
-	37, // [37:50] is the sub-list for method output_type
-	24, // [24:37] is the sub-list for method input_type
+	39, // 37: lockfs.cluster.v1.Cluster.Reach:input_type -> lockfs.cluster.v1.ReachRequest
+	7,  // 38: lockfs.cluster.v1.Cluster.Forward:output_type -> lockfs.cluster.v1.ForwardOut
+	9,  // 39: lockfs.cluster.v1.Cluster.Follow:output_type -> lockfs.cluster.v1.Feed
+	7,  // 40: lockfs.cluster.v1.Cluster.Relay:output_type -> lockfs.cluster.v1.ForwardOut
+	19, // 41: lockfs.cluster.v1.Cluster.Admit:output_type -> lockfs.cluster.v1.AdmitAnswer
+	21, // 42: lockfs.cluster.v1.Cluster.Leave:output_type -> lockfs.cluster.v1.LeaveAnswer
+	23, // 43: lockfs.cluster.v1.Cluster.Prepare:output_type -> lockfs.cluster.v1.PrepareAnswer
+	25, // 44: lockfs.cluster.v1.Cluster.Vacant:output_type -> lockfs.cluster.v1.VacantAnswer
+	27, // 45: lockfs.cluster.v1.Cluster.ConfirmLock:output_type -> lockfs.cluster.v1.ConfirmLockAnswer
+	29, // 46: lockfs.cluster.v1.Cluster.RevokeLock:output_type -> lockfs.cluster.v1.RevokeLockAnswer
+	31, // 47: lockfs.cluster.v1.Cluster.History:output_type -> lockfs.cluster.v1.HistoryAnswer
+	35, // 48: lockfs.cluster.v1.Cluster.Upgrade:output_type -> lockfs.cluster.v1.UpgradeAnswer
+	33, // 49: lockfs.cluster.v1.Cluster.Status:output_type -> lockfs.cluster.v1.StatusAnswer
+	37, // 50: lockfs.cluster.v1.Cluster.Hosts:output_type -> lockfs.cluster.v1.HostsAnswer
+	40, // 51: lockfs.cluster.v1.Cluster.Reach:output_type -> lockfs.cluster.v1.ReachAnswer
+	38, // [38:52] is the sub-list for method output_type
+	24, // [24:38] is the sub-list for method input_type
 	24, // [24:24] is the sub-list for extension type_name
 	24, // [24:24] is the sub-list for extension extendee
 	0,  // [0:24] is the sub-list for field type_name
@@ -2935,7 +3032,7 @@ func file_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_proto_rawDesc), len(file_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   37,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -36,6 +36,7 @@ const (
 	Cluster_Upgrade_FullMethodName     = "/lockfs.cluster.v1.Cluster/Upgrade"
 	Cluster_Status_FullMethodName      = "/lockfs.cluster.v1.Cluster/Status"
 	Cluster_Hosts_FullMethodName       = "/lockfs.cluster.v1.Cluster/Hosts"
+	Cluster_Reach_FullMethodName       = "/lockfs.cluster.v1.Cluster/Reach"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -73,6 +74,8 @@ type ClusterClient interface {
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusAnswer, error)
 	// Hosts lists the members as the answering host knows them. The leader's answer is the most recent one.
 	Hosts(ctx context.Context, in *HostsRequest, opts ...grpc.CallOption) (*HostsAnswer, error)
+	// Reach tells a host that is about to change its address whether the called host can connect to the new one.
+	Reach(ctx context.Context, in *ReachRequest, opts ...grpc.CallOption) (*ReachAnswer, error)
 }
 
 type clusterClient struct {
@@ -228,6 +231,16 @@ func (c *clusterClient) Hosts(ctx context.Context, in *HostsRequest, opts ...grp
 	return out, nil
 }
 
+func (c *clusterClient) Reach(ctx context.Context, in *ReachRequest, opts ...grpc.CallOption) (*ReachAnswer, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReachAnswer)
+	err := c.cc.Invoke(ctx, Cluster_Reach_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -263,6 +276,8 @@ type ClusterServer interface {
 	Status(context.Context, *StatusRequest) (*StatusAnswer, error)
 	// Hosts lists the members as the answering host knows them. The leader's answer is the most recent one.
 	Hosts(context.Context, *HostsRequest) (*HostsAnswer, error)
+	// Reach tells a host that is about to change its address whether the called host can connect to the new one.
+	Reach(context.Context, *ReachRequest) (*ReachAnswer, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -311,6 +326,9 @@ func (UnimplementedClusterServer) Status(context.Context, *StatusRequest) (*Stat
 }
 func (UnimplementedClusterServer) Hosts(context.Context, *HostsRequest) (*HostsAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method Hosts not implemented")
+}
+func (UnimplementedClusterServer) Reach(context.Context, *ReachRequest) (*ReachAnswer, error) {
+	return nil, status.Error(codes.Unimplemented, "method Reach not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -538,6 +556,24 @@ func _Cluster_Hosts_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_Reach_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReachRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).Reach(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_Reach_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).Reach(ctx, req.(*ReachRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -584,6 +620,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Hosts",
 			Handler:    _Cluster_Hosts_Handler,
+		},
+		{
+			MethodName: "Reach",
+			Handler:    _Cluster_Reach_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/segment"
@@ -44,6 +45,31 @@ type Contents struct {
 
 // Verify reads a whole data directory. An error says what is wrong with it and what to do. It writes nothing.
 func Verify(dir string) (*Contents, error) { return verify(dir, nil) }
+
+// VerifyInUse verifies what a take-over needs of a directory whose daemon still runs, and has this
+// state. Files that change while they are read look damaged, but in another way each time. So only an
+// error that repeats itself is returned.
+func VerifyInUse(dir string, view *state.View) error {
+	const attempts, repeats = 10, 3
+	last, count := "", 0
+	for range attempts {
+		_, err := verify(dir, view)
+		if err == nil {
+			return nil
+		}
+		if err.Error() != last {
+			last, count = err.Error(), 0
+		}
+		if count++; count == repeats {
+			return err
+		}
+		time.Sleep(changeTime)
+	}
+	return nil
+}
+
+// changeTime is enough for a daemon to finish a change of several files.
+const changeTime = 200 * time.Millisecond
 
 // verify is Verify, but see LockOptions.Continued. Locks wait for it in a take-over. Entries and
 // snapshots have checksums, which are checked whenever they are read later.

@@ -50,7 +50,17 @@ func (o *Options) checkPorts(pid int) error {
 			return p.listenError(err)
 		}
 	}
-	return nil
+	return o.checkAdvertisedPort(addresses[0], pid)
+}
+
+// checkAdvertisedPort returns an error if the running daemon listens at --advertise, and this run would not.
+func (o *Options) checkAdvertisedPort(bind *net.TCPAddr, pid int) error {
+	a, err := net.ResolveTCPAddr("tcp", o.Advertise)
+	if err != nil || a.Port == 0 || overlap(a, bind) || !errors.Is(tryListen("tcp", a.String()), unix.EADDRINUSE) || isUsedByOthers("tcp", a, pid) {
+		return nil
+	}
+	return &exit.Error{Op: "mount", Path: "--advertise " + o.Advertise, What: "this host does not listen there (--bind " + o.Bind + ")",
+		Do: "change both settings", Code: exit.Refused}
 }
 
 // listenError returns the error for a port that cannot be opened.
