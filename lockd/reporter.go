@@ -23,6 +23,7 @@ const (
 	reportAfter = 50 * time.Millisecond  // age at which a lock or wait is reported
 	reportAlong = 10 * time.Millisecond  // age at which a lock is reported together with an older one, to have fewer and larger entries
 	recheckTick = 100 * time.Millisecond // how often reported waits are checked for another place in their queue
+	fewRechecks = 1000                   // with more reported waits the pause is longer in proportion, so that the checks cost no more
 )
 
 // Limits of one entry of reports, and of its parts.
@@ -209,7 +210,8 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 	}
 	n = 0
 	checked := &rp.reportedWaits
-	if checked.cursor == nil && (rp.urgent || now-rp.checkedAt >= int64(recheckTick)) {
+	pause := int64(recheckTick) * int64(max(1, len(rp.waitsByID)/fewRechecks))
+	if checked.cursor == nil && (rp.urgent || now-rp.checkedAt >= pause) {
 		checked.cursor, rp.checkedAt = checked.first, now
 	}
 	for ; checked.cursor != nil && n < maxWaitReports; checked.cursor = checked.cursor.next {
