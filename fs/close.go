@@ -20,6 +20,9 @@ func (f *FS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	if !ok {
 		return fuse.OK
 	}
+	if f.host.HasFencedHolders() {
+		f.host.NoteClose(f.call(&in.InHeader, cancel), &h.lock, h.ino, h.rangeOwnersWith(in.LockOwner))
+	}
 	if f.rangeOwners.hasAny() {
 		f.dropRanges(f.call(&in.InHeader, cancel), h, in.LockOwner)
 	}

@@ -26,6 +26,9 @@ func (f *FS) revokeLock(c *lockd.Call, dir uint64, name string) fuse.Status {
 	if n := f.host.View().Node(lock.Ino); checkDaemonUser(c) != 0 && (n == nil || c.UID != n.UID) {
 		return fuse.EPERM
 	}
+	if !f.mayKillHolder(c, &lock.LockInfo) {
+		return fuse.EPERM
+	}
 	user := "root"
 	if c.UID != 0 {
 		user = fmt.Sprintf("user %d", c.UID)

@@ -47,6 +47,7 @@ var errnos = []struct {
 	{lockd.ErrClosed, errnoRow(syscall.EIO, syscall.EIO, syscall.ENOLCK, syscall.ENOLCK)},
 	{lockd.ErrFlags, errnoRow(syscall.EINVAL, syscall.EINVAL, syscall.EINVAL, syscall.EINVAL)},
 	{lockd.ErrNoLocks, errnoRow(syscall.ENOLCK, syscall.ENOLCK, syscall.ENOLCK, syscall.ENOLCK)},
+	{lockd.ErrCannotFence, errnoRow(syscall.ENOLCK, syscall.ENOLCK, syscall.ENOLCK, syscall.ENOLCK)},
 	{memory.ErrLimit, errnoRow(syscall.ENOMEM, syscall.ENOMEM, syscall.ENOMEM, syscall.ENOMEM)},
 
 	{state.NotFound, errnoRow(syscall.ENOENT, syscall.ESTALE, syscall.ESTALE, syscall.ESTALE)},
@@ -67,6 +68,7 @@ var errnos = []struct {
 	{state.TooDeep, errnoRow(syscall.ELOOP, syscall.ELOOP, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.NoAttr, errnoRow(syscall.ENODATA, syscall.ENODATA, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.Reserved, errnoRow(syscall.EPERM, syscall.EPERM, syscall.ENOLCK, syscall.ENOLCK)},
+	{state.NotOfRoot, errnoRow(syscall.EPERM, syscall.EPERM, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.Loop, errnoRow(syscall.EINVAL, syscall.EINVAL, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.TooMany, errnoRow(syscall.ENOLCK, syscall.ENOLCK, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.Deadlock, errnoRow(syscall.EDEADLK, syscall.EDEADLK, syscall.EDEADLK, syscall.EDEADLK)},

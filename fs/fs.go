@@ -144,6 +144,9 @@ func (f *FS) OnUnmount() {
 	f.cancel()
 	f.host.AwaitObservers(doNothing) // which may start work in the background
 	for _, file := range f.handles.removeAll() {
+		if h, ok := file.(*handle); ok {
+			f.host.LoseUnclosed(&h.lock, h.ino, h.rangeOwnersWith())
+		}
 		f.abandon(file)
 	}
 	f.background.Wait()

@@ -107,6 +107,9 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 			r.OFD = process.WaitsForOFD(in.Pid)
 		}
 	}
+	if h.fs.host.View().IsFenced(h.ino) && (r.OFD || !wait && process.WaitsForOFD(in.Pid)) {
+		c.RangeFile = &h.lock
+	}
 	// The owner is noted before the request. If its process is killed while it waits, the close then drops a lock that was granted.
 	h.addRangeOwner(in.Owner)
 	h.fs.rangeOwners.add(rangeOwner{h.ino, in.Owner})
@@ -159,13 +162,7 @@ func (h *handle) checkRanges(owner uint64) (session uint64, err error) {
 	if !h.fs.rangeOwners.hasAny() {
 		return 0, nil
 	}
-	owners := []uint64{owner}
-	h.mu.Lock()
-	if h.work != nil {
-		owners = append(owners, h.work.rangeOwners...)
-	}
-	h.mu.Unlock()
-	for _, owner := range owners {
+	for _, owner := range h.rangeOwnersWith(owner) {
 		s := h.fs.rangeOwners.session(rangeOwner{h.ino, owner})
 		if s == 0 {
 			continue
@@ -176,6 +173,16 @@ func (h *handle) checkRanges(owner uint64) (session uint64, err error) {
 		session = s
 	}
 	return session, nil
+}
+
+// rangeOwnersWith returns some owners, and those that have taken byte ranges through the handle.
+func (h *handle) rangeOwnersWith(owners ...uint64) []uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.work != nil {
+		owners = append(owners, h.work.rangeOwners...)
+	}
+	return owners
 }
 
 // testRange answers F_GETLK. It returns the process of the lock if that is on this host, else 0. (`lockfs why` names it.) The caller may

@@ -204,6 +204,9 @@ func (f *FS) removeNode(h *fuse.InHeader, name string, dir bool) error {
 	if f.isLockName(name) {
 		dir = n.Dir // the program sees a file, whatever the entry is
 	}
+	if f.takesFenceAway(h, n) {
+		return syscall.EPERM
+	}
 	op := &statepb.Remove{Parent: parent, Name: []byte(name), Dir: dir, Ino: n.Ino}
 	removal, done, errno := f.planRemoval(n)
 	if errno != 0 {
@@ -253,6 +256,9 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 		if errno := f.checkKernelDirs(&in.InHeader, []inotify.Name{from, to}, n, target); errno != 0 {
 			return errno
 		}
+	}
+	if f.takesFenceAway(&in.InHeader, n) || f.takesFenceAway(&in.InHeader, target) {
+		return syscall.EPERM
 	}
 	op := &statepb.Rename{
 		Parent: from.Parent, Name: []byte(from.Name), NewParent: to.Parent, NewName: []byte(to.Name),

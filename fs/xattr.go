@@ -106,6 +106,9 @@ func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []b
 	if n == nil {
 		return 0, fuse.Status(syscall.ESTALE)
 	}
+	if name == fencingXattr {
+		return replyXattr(dest, f.describeFencing(f.call(h, nil), n.Ino))
+	}
 	if short, ok := strings.CutPrefix(name, state.XattrPrefix); ok {
 		for _, x := range computedXattrs {
 			if x.name == short {
@@ -165,6 +168,9 @@ func checkXattr(h *fuse.InHeader, n *state.Node, name string) syscall.Errno {
 			}
 			break
 		}
+	}
+	if name == state.XattrFence && h.Uid == 0 { // it has the processes of other users killed
+		return 0
 	}
 	return syscall.EPERM
 }
@@ -230,6 +236,9 @@ func (f *FS) changeXattr(h *fuse.InHeader, name string, command func(ino uint64)
 		c.Origin = nil // the attributes of the directory change too, and the kernel does not know that
 	}
 	err := f.whileKept(c, n.Ino, func() error {
+		if name == state.XattrFence {
+			return f.changeFence(c, n.Ino, command(n.Ino))
+		}
 		_, err := f.host.Execute(c, command(n.Ino))
 		return err
 	})

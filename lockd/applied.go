@@ -96,6 +96,10 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 		if c.Session == h.session.id() {
 			h.ranges.handleGrant(c)
 		}
+	case state.RangeReleased:
+		if c.Session == h.session.id() {
+			h.forgetUnlockedOwner(rangeHolderKey{c.Ino, c.Owner})
+		}
 	case state.HostRefused, state.HostLowered, state.HostRemovable:
 		h.recallAnswered(c, at.view)
 	case state.Recall:

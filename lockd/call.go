@@ -19,6 +19,10 @@ type Call struct {
 	Idle   func(idle bool)
 	Origin any // passed to OnChange with the changes that the call makes; must be comparable
 
+	// RangeFile is the lock of the open file description that owns a requested byte range, for the guard.
+	// nil: a process owns the range, or it is not fenced.
+	RangeFile *Lock
+
 	parked bool // Park was called
 }
 

@@ -43,7 +43,7 @@ type Config struct {
 	UID, GID uint32 // of the mounter: the owner of the root directory if this is the first session ever
 
 	// FormerGone says that no process can still work under a session of a former run on this boot, since none uses its mount. Start then ends
-	// such sessions at once. Sessions of another boot it always ends.
+	// such sessions at once, unless they have fenced locks. Sessions of another boot it always ends.
 	FormerGone bool
 
 	// Run names this daemon among those of the machine. It is the same in each run, and two daemons with one name never run at once. Under
@@ -52,6 +52,9 @@ type Config struct {
 
 	// TakesOver says that this run continues the session of a run that has not ended yet: see Host.TakeOver.
 	TakesOver bool
+
+	// Guard ends the holders of fenced locks. nil: the host refuses these locks.
+	Guard Guard
 
 	// History gets what happens to the locks of this host. nil: nothing keeps it.
 	History *history.Log
@@ -106,6 +109,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Logger == nil {
 		c.Logger = slog.Default()
+	}
+	if c.Guard == nil {
+		c.Guard = noGuard{}
 	}
 	if c.Now == nil {
 		c.Now = bootTime

@@ -19,6 +19,7 @@
 //	a blocked request sleeps, and is woken        wait.go
 //	a lock is released, lost, or expires          release.go
 //	a lock outlives its process, and is adopted   persistent.go
+//	a lock is fenced; its holder is ended         fence.go, fenced_ranges.go, fence_change.go, guard.go; holder_end.go
 //	a command is proposed                         execute.go, then proposer.go
 //	a command is answered                         answers.go
 //	an entry or snapshot of the log is applied    applied.go, snapshot.go

@@ -35,6 +35,8 @@ var (
 	ErrNoSpace = errors.New("no space left in the cluster's data directory; remove files, or enlarge the disk")
 	// ErrNoLocks refuses a lock beyond the limit of locks or waiting requests.
 	ErrNoLocks = errors.New("too many locks or waiting requests on this host or in its session; raise the limit")
+	// ErrCannotFence refuses a fenced lock whose holder this host could not end. It is wrapped with the reason.
+	ErrCannotFence = errors.New("the lock is fenced, and this host cannot fence its holder")
 	// ErrDraining refuses new requests of a host that shuts down.
 	ErrDraining = errors.New("this host is shutting down")
 	// ErrClosed says that a Host was closed or never started.

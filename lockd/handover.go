@@ -46,6 +46,8 @@ type Handover struct {
 	LastJoined  uint64
 	ActingAlone map[uint32]time.Duration
 	Leaving     map[uint64][]LockHandover // locks without a descriptor by resource, see table.Lock.IsLeaving
+
+	FencedRanges []FencedRangesHandover
 }
 
 // CommandHandover is a command without an answer.
@@ -84,6 +86,9 @@ type LockHandover struct {
 	Async    *AsyncHandover // a request whose caller does not wait for it; nil: none
 	// AsyncConversion is the same for a conversion. Versions that have no such conversions ignore it.
 	AsyncConversion *AsyncHandover
+
+	Fenced *FencedHolder // nil: the lock is not fenced
+	Grace  time.Duration // see Host.SetGrace
 }
 
 // AsyncHandover is an asynchronous request that waits.
@@ -98,8 +103,12 @@ type AsyncHandover struct {
 // AwaitFreshLease waits, while the host serves, until at most a third of the session's time to live
 // has passed since the last renewal. The rest must last for the hand-over and for the first renewal
 // by the next run. Without this wait, runs that follow each other quickly would all end before they
-// see their renewals, and the session would be lost. It must not be called during Suspend.
+// see their renewals, and the session would be lost. It also waits for the holders that are being
+// ended, which may need the mounts for that. It must not be called during Suspend.
 func (h *Host) AwaitFreshLease(ctx context.Context) error {
+	if !h.awaitHolders(ctx) {
+		return fmt.Errorf("%s: %w", holderObstacle, context.Cause(ctx))
+	}
 	progress := make(chan struct{}, 1)
 	h.suspender.Store(&progress)
 	defer h.suspender.Store(nil)
@@ -157,6 +166,8 @@ func (h *Host) Suspend(ctx context.Context) error {
 	}
 }
 
+const holderObstacle = "the former holder of a lock is being ended"
+
 // suspendObstacle returns what must end before the host can be suspended, or "". The caller holds the mutex.
 func (h *Host) suspendObstacle() (obstacle string, err error) {
 	p := &h.proposer
@@ -173,6 +184,8 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 		return "notices are being delivered", nil
 	case h.revocations > 0:
 		return "a lock is being taken away", nil
+	case h.holders.pending > 0:
+		return holderObstacle, nil
 	case h.table.IsChangingRecords():
 		return "a persistent lock is being recorded", nil
 	case h.reporter.sending:
@@ -225,7 +238,7 @@ func (h *Host) Export() Handover {
 		Session: s.id(), LeaseStart: s.lease.start, Run: s.run, NextSeq: p.queue.Next(), HostLocks: h.table.ExportHostLocks(),
 		LastOrder: h.lastOrder, LastReport: rp.lastID, LastRange: h.ranges.lastID,
 		LastUnseen: h.deadlocks.unseen.lastNumber, Watching: h.notifier.remote.watching,
-		LastJoined: h.notifier.lastJoined, Leaving: make(map[uint64][]LockHandover),
+		LastJoined: h.notifier.lastJoined, Leaving: make(map[uint64][]LockHandover), FencedRanges: h.holders.exportRanges(),
 	}
 	for nonce := range s.opening.stale {
 		x.Stale = append(x.Stale, nonce)
@@ -267,6 +280,9 @@ func (l *Lock) Export() LockHandover {
 	x := LockHandover{
 		Held: l.t.Export(),
 		PID:  l.t.PID, UID: l.t.UID, Process: l.tgid, Unseen: l.unseen(), ReportID: l.reportID, Lost: l.lost.Load(),
+	}
+	if l.extra != nil {
+		x.Fenced, x.Grace = l.extra.fenced, l.extra.grace
 	}
 	if t := l.ttl(); t != nil {
 		x.TTLEnd = t.end

@@ -31,6 +31,7 @@ type Host struct {
 	deadlocks deadlocks  // confirms and ends deadlocks
 	observers observers  // the OnChange functions
 	mounts    mounts     // the open files
+	holders   holders    // the holders that are sure to be ended
 
 	// Set before Start.
 	onLost          []func()
@@ -68,6 +69,7 @@ func New(cfg Config) *Host {
 		core:    core{cfg: cfg, log: cfg.Logger, stopped: make(chan struct{})},
 		waiting: waitingLocks{byFile: make(locksByFile), byProcess: make(locksByProcess), byTarget: make(locksBy[waitTarget])},
 		recalls: make(map[*recallWatch]struct{}),
+		holders: holders{ranges: make(map[rangeHolderKey]*rangeHolder)},
 
 		searchTurn: make(chan struct{}, 2),
 	}
@@ -152,7 +154,7 @@ func (h *Host) startGoroutines() {
 }
 
 // Drain refuses new locks and waits until all are released, or the context is done: then the remaining locks are lost. Operations on names,
-// commits and releases still work.
+// commits and releases still work. Then Drain waits for the holders that are sure to be ended, at most for one session.
 func (h *Host) Drain(ctx context.Context) {
 	h.mu.Lock()
 	if h.phase != running {
@@ -175,10 +177,11 @@ func (h *Host) Drain(ctx context.Context) {
 	h.mu.Lock()
 	h.loseLocks("the host shuts down")
 	h.unlock()
+	h.awaitHoldersWithin(h.SessionTTL() + h.SessionTTL()/marginPart) // each holder has its own limit of one session
 }
 
 // Close ends the session and all goroutines. It waits at most OpTimeout until the end of the session is applied. Callers that still wait
-// get ErrClosed, ErrDraining or ErrLost.
+// get ErrClosed, ErrDraining or ErrLost. If a holder that is sure to be ended still lives after that time, the session expires instead.
 func (h *Host) Close() error { return h.CloseWithin(h.cfg.OpTimeout) }
 
 // CloseWithin is Close with another limit, for a cluster that has no majority.
@@ -193,10 +196,15 @@ func (h *Host) close(limit time.Duration) {
 	h.phase = draining
 	h.refuseWaiting(ErrDraining)
 	h.loseLocks("the host shuts down")
+	h.unlock()
+	mayLeave := h.awaitHoldersWithin(limit)
+	h.mu.Lock()
 	session := h.session.id()
 	h.session.leaving = true
 	h.unlock()
-	if started && session != 0 {
+	if !mayLeave {
+		h.log.Warn("former holders of locks still live: the session of this host will expire", "session", session)
+	} else if started && session != 0 {
 		if h.closeErr = h.leave(session, limit); h.closeErr == nil && h.cfg.Run != "" {
 			os.Remove(writesPath(h.cfg.Run)) // the next run needs nothing of this one
 		}

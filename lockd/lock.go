@@ -52,6 +52,12 @@ type extra struct {
 	lookedAt        int64            // when it was last checked whether a process can release the lock (self_deadlock.go)
 	unseen          uint64           // number of the unseen process that requested the lock first; 0: none did
 	opener          uint32           // process that opened the descriptor, if it is not the requester; 0: the same, or not reported
+
+	fenced     *FencedHolder // nil: the guard does not know the holder
+	grace      time.Duration // see Host.SetGrace; 0: none
+	end        *holderEnd    // see Lock.holderEnd
+	isInternal bool          // the daemon itself holds the lock
+	isAdopting bool          // the lock was an orphan lock, and its adoption waits for the guard
 }
 
 // extras returns the extra fields of a lock, to be changed. The caller holds core.mu.

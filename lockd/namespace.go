@@ -17,13 +17,13 @@ const maxRecallWait = time.Second
 
 // Remove removes a name. It returns ErrBusy if a process of this host holds or awaits a lock of the node, or one of another host uses it.
 // Locks that other hosts only cache are recalled, for at most a second. With Posix the locks of this host are ignored, and from format level 2
-// on also those of other hosts that outlive the name (Lock.OutlivesName), except those of semaphore slots ([state.View.HasSlots]). If a
+// on also those of other hosts that outlive the name (Lock.OutlivesName), except where [state.View.KeepsName]. If a
 // directory has entries, the error is state.NotEmpty, whatever is locked below it.
 func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 	var r recalled
 	v := h.View()
 	n := v.Lookup(op.Parent, string(op.Name))
-	if n != nil && v.HasSlots(n) {
+	if n != nil && v.KeepsName(n) {
 		op.Posix, op.Drop = false, false
 	}
 	if n != nil {
@@ -40,14 +40,23 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 
 // Rename moves a name, and replaces the target if there is one. The conditions of Remove apply to the source with everything below it and
 // to the target. With Posix the locks of this host move along: then the error is ErrBusy if a mode in which another directory is locked
-// excludes them.
-func (h *Host) Rename(c *Call, op *statepb.Rename) (Result, error) {
+// excludes them. A node with a fence does not move below a directory that is locked in PR, PW or EX.
+func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 	var r recalled
 	v := h.View()
 	from, to := v.Lookup(op.Parent, string(op.Name)), v.Lookup(op.NewParent, string(op.NewName))
-	if from != nil && v.HasSlots(from) || to != nil && v.HasSlots(to) {
+	if from != nil && v.ForbidsPosixRename(from, to, op.NewParent) {
 		op.Posix, op.Drop = false, false
 	}
+	if from != nil && op.Parent != op.NewParent && v.ContainsFence(from) {
+		l, lockErr := h.tryInternalLock(c, op.NewParent, queue.CW)
+		if lockErr != nil {
+			return Result{}, lockErr
+		}
+		defer func() { h.whenDecided(err, func() { h.Release(l) }) }()
+		op.LocksNewParent = true
+	}
+	r.mayGainFence = v.IsFenced(op.NewParent)
 	if from != nil {
 		r.add(from.Ino, !op.Posix)
 	}
@@ -82,6 +91,8 @@ func (h *Host) lockForMove(c *Call, ino, dir uint64) (unlock func(), err error) 
 type recalled struct {
 	inos []uint64 // whose locks on other hosts are recalled
 	pins []uint64 // those of them that must not be locked on this host
+
+	mayGainFence bool // the pins stay for as long as the command may be applied
 }
 
 func (r *recalled) add(ino uint64, pin bool) {
@@ -103,13 +114,19 @@ func (h *Host) proposeWithRecalls(c *Call, r recalled, command *statepb.Command)
 }
 
 // proposeInSession is proposeWithRecalls for one session. If that is lost during a recall it returns errSessionLost.
-func (h *Host) proposeInSession(c *Call, r recalled, command *statepb.Command) (Result, error) {
+func (h *Host) proposeInSession(c *Call, r recalled, command *statepb.Command) (_ Result, err error) {
 	session := h.Session()
 	unpin, err := h.pin(r.pins)
 	if err != nil {
 		return Result{}, err
 	}
-	defer unpin()
+	defer func() {
+		if r.mayGainFence {
+			h.whenDecided(err, unpin)
+		} else {
+			unpin()
+		}
+	}()
 	deadline := time.NewTimer(maxRecallWait)
 	defer deadline.Stop()
 	pause := time.Millisecond

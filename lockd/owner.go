@@ -60,7 +60,7 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Loc
 // waiting.
 func (h *Host) newRivals(l *Lock, mode queue.Mode, waiting iter.Seq[*table.Lock], seen map[*table.Lock]bool) (rivals []rival) {
 	for _, t := range h.table.Rivals(&l.t, mode, waiting) {
-		if !seen[t] && !isAlike(&l.t, t) && !t.IsLeaving() {
+		if !seen[t] && !isAlike(&l.t, t) && !t.IsLeaving() && t.User.(*Lock).holderEnd() == nil {
 			seen[t] = true
 			rivals = append(rivals, rival{lock: t, desc: descriptor(t)})
 		}

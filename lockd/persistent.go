@@ -29,8 +29,11 @@ func (h *Host) checkPersistent(l *Lock, r *Request) error {
 	return nil
 }
 
-// outlivesProcess reports whether the lock is persistent, and its process knows that it has it. The caller holds the mutex.
-func (l *Lock) outlivesProcess() bool { return l.t.IsPersistent() && l.Mode() != queue.None }
+// outlivesProcess reports whether the lock is persistent, and its process knows that it has it or an earlier process did.
+// The caller holds the mutex.
+func (l *Lock) outlivesProcess() bool {
+	return l.t.IsPersistent() && (l.Mode() != queue.None || l.extra != nil && (l.extra.isAdopting || l.extra.end != nil))
+}
 
 // releaseOrLeave takes a lock out of the table. A persistent one becomes an orphan lock.
 func (h *Host) releaseOrLeave(l *Lock) {
@@ -157,9 +160,17 @@ func (h *Host) adoptLock(c *Call, l *Lock, orphan *state.PersistentLock, a *Adop
 		return err
 	}
 	h.beginRequest(l, c, a.Ino)
-	w := &waiter{done: make(chan struct{}), mode: a.Mode, ttl: a.TTL}
+	if err := h.checkFence(c, l, a.Mode); err != nil {
+		h.unlock()
+		return err
+	}
+	w := &waiter{done: make(chan struct{}), mode: a.Mode, ttl: a.TTL, isAdoption: true, isPersistent: a.Flags&queue.Persistent != 0}
 	l.wait, l.async = w, a.Notify
-	h.table.Adopt(&l.t, orphan, a.Flags)
+	flags := a.Flags
+	if h.needsGuard(l, a.Mode) {
+		flags |= queue.Persistent // until the guard has answered: a refusal leaves the lock again
+	}
+	h.table.Adopt(&l.t, orphan, flags)
 	h.unlock()
 	return h.awaitRecord(w)
 }

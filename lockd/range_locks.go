@@ -75,12 +75,18 @@ func (r *rangeWait) isAnswered() bool { return r.command.Seq != 0 && !r.command.
 
 // LockRange locks a byte range and returns the session in which the lock is held. The lock is lost with that session. If wait is false it
 // returns ErrBusy for a conflict, and ErrNoQuorum without an answer in time. Other errors are ErrInterrupted, ErrDeadlock for a cycle of
-// POSIX owners, and ErrNoLocks. A request that waits outlasts the loss of the session; a lock does not.
+// POSIX owners, ErrNoLocks and ErrCannotFence. A request that waits outlasts the loss of the session; a lock does not.
 func (h *Host) LockRange(c *Call, ino uint64, r Range, wait bool) (session uint64, err error) {
+	if err := h.checkRangeFence(c, ino, r, wait); err != nil {
+		return 0, err
+	}
 	for {
-		session, err := h.ranges.lock(c, ino, r, wait)
-		if err != errSessionLost {
-			return session, err
+		switch session, err := h.ranges.lock(c, ino, r, wait); err {
+		case nil:
+			return session, h.fenceRange(c, ino, r, session)
+		case errSessionLost:
+		default:
+			return 0, err
 		}
 	}
 }
@@ -318,17 +324,30 @@ func unlockRangeCommand(ino uint64, r Range) *statepb.Command {
 
 // DropRanges unlocks all ranges of an owner in a file, and reports whether the owner had or awaited any. If there are none and no command
 // is under way, it does nothing and is quick. It does not wait for the answer, which comes before that of any later command of this host.
+// The fenced ranges of an owner that has died stay until its writers are dead.
 func (h *Host) DropRanges(ino, owner uint64) (has bool) {
 	has = h.ranges.hasAny(ino, owner)
 	h.mu.Lock()
-	underWay := h.proposer.hasPending()
-	if (has || underWay) && (h.phase == running || h.phase == draining) {
+	key := rangeHolderKey{ino, owner}
+	if x := h.holders.ranges[key]; x != nil {
+		if e := h.beginRangeHolderEnd(key, x); e != nil {
+			h.endReleasedHolder(e)
+			return has
+		}
+	} else if has || h.proposer.hasPending() {
+		h.unlockAllRanges(ino, owner)
+	}
+	h.unlock()
+	return has
+}
+
+// unlockAllRanges proposes to unlock all ranges of an owner in a file. The caller holds the mutex.
+func (h *Host) unlockAllRanges(ino, owner uint64) {
+	if h.phase == running || h.phase == draining {
 		h.proposer.queueInternal(&statepb.Command{Op: &statepb.Command_RangeUnlock{RangeUnlock: &statepb.RangeUnlock{
 			Ino: ino, Owner: owner, All: true,
 		}}})
 	}
-	h.unlock()
-	return has
 }
 
 // hasAny reports whether an owner has or awaits a lock of a file.

@@ -9,7 +9,7 @@ import (
 )
 
 // Release releases a lock, or withdraws the request that waits. A persistent lock stays as an orphan lock. A lost lock becomes the zero
-// value again and can be requested. Release never waits.
+// value again and can be requested. A fenced lock whose holder has died stays until its writers are dead. Release never waits.
 func (h *Host) Release(l *Lock) {
 	h.mu.Lock()
 	if h.table.WaitingCount() > 0 {
@@ -22,9 +22,21 @@ func (h *Host) Release(l *Lock) {
 	if l.t.Held() {
 		h.noteRelease(l)
 	}
-	h.releaseOrLeave(l)
+	var end *holderEnd
+	switch {
+	case l.fencedHolder() != nil:
+		end = h.beginHolderEnd(l)
+	case l.holderEnd() != nil:
+		close(l.extra.end.closed)
+	default:
+		h.releaseOrLeave(l)
+	}
 	h.clearLock(l)
 	l.lost.Store(false)
+	if end != nil {
+		h.endReleasedHolder(end)
+		return
+	}
 	h.unlock()
 }
 
@@ -91,22 +103,33 @@ func (l *Lock) stopTTL() {
 
 // revokeLock takes a lock from its holder. A persistent lock stays as an orphan lock.
 func (h *Host) revokeLock(l *Lock, why string) {
-	if !l.t.Held() || l.t.IsLeaving() {
-		return
+	switch {
+	case !l.t.Held() || l.t.IsLeaving():
+	case l.holderEnd() != nil:
+		l.extra.end.hurry(why)
+	default:
+		h.markLost(l, h.lockNotice(NoticeLost, l), why)
 	}
-	n := h.lockNotice(NoticeLost, l)
-	h.releaseOrLeave(l)
-	h.markLost(l, n, why)
 }
 
-// markLost marks a lock as lost after it was removed from the table, and sends the notices.
+// markLost takes a lock out of the table if it is there, marks it as lost, and sends the notices.
 func (h *Host) markLost(l *Lock, n Notice, why string) {
+	var end *holderEnd
+	if l.isEndable() {
+		end = h.beginHolderEnd(l)
+	} else if l.t.Held() {
+		h.releaseOrLeave(l)
+	}
 	if l.wait != nil {
 		h.finishWait(l, ErrLost)
 	}
 	l.lost.Store(true)
 	h.counts.LocksLost++
 	h.clearLock(l)
+	if end != nil {
+		l.extras().end = end
+		h.endLostHolder(end, why)
+	}
 	h.recorder.note(NoticeLost, l, n.Mode, n.Token, why)
 	n.Reason = why
 	h.notifier.notifyListener(l, n)

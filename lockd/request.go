@@ -32,6 +32,7 @@ const Forever time.Duration = math.MaxInt64
 //   - ErrTimeout, ErrInterrupted: the request is withdrawn.
 //   - ErrDeadlock: the request waits for its own process, or is the youngest of a cycle.
 //   - ErrNoLocks, ErrDraining, ErrClosed, ErrFlags, ErrFormatLevel, state.NotFound: the request was not accepted.
+//   - ErrCannotFence: the lock is fenced, and the guard has refused its holder.
 //   - ErrLost: l was lost before and not released.
 func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 	h.mu.Lock()
@@ -48,7 +49,7 @@ func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 	}
 	now := h.updateTime()
 	h.beginRequest(l, c, r.Ino)
-	if h.table.TryRequest(&l.t, r.Mode, r.Flags) {
+	if !h.needsGuard(l, r.Mode) && h.table.TryRequest(&l.t, r.Mode, r.Flags) {
 		h.counts.Warm++
 		l.t.Since = now
 		h.noteGrant(l, r.TTL, false)
@@ -70,7 +71,7 @@ func (h *Host) LockAsync(c *Call, l *Lock, r Request) error {
 	}
 	now := h.updateTime()
 	h.beginRequest(l, c, r.Ino)
-	if h.table.TryRequest(&l.t, r.Mode, r.Flags) {
+	if !h.needsGuard(l, r.Mode) && h.table.TryRequest(&l.t, r.Mode, r.Flags) {
 		h.counts.Warm++
 		l.t.Since = now
 		h.noteGrant(l, r.TTL, false)
@@ -144,7 +145,7 @@ func (h *Host) tryConvert(l *Lock, r *Request, now int64) (granted bool, err err
 		h.setTTL(l, r.TTL)
 		return true, nil
 	}
-	if !h.table.TryConvert(&l.t, r.Mode, r.Flags) {
+	if h.needsGuard(l, r.Mode) || !h.table.TryConvert(&l.t, r.Mode, r.Flags) {
 		return false, nil
 	}
 	h.counts.Warm++
@@ -230,6 +231,7 @@ func (h *Host) noteGrant(l *Lock, expires time.Duration, convert bool) {
 	l.token.Store(l.t.Token)
 	if l.extra != nil {
 		l.extra.blockingNotices = nil
+		h.dropUnneededFence(l)
 	}
 	h.counts.Grants++
 	h.reporter.locks.add(l)

@@ -101,8 +101,16 @@ func (h *Host) revokeHere(r Revocation, listed *Lock) (held bool) {
 	l := h.findRevoked(&r, listed)
 	if l != nil {
 		h.takeAway(l, r.Reason)
+		return true
 	}
-	return l != nil
+	for t := range h.table.HeldLocks(r.Ino) { // the lock of a holder that is being ended
+		if l := t.User.(*Lock); l.holderEnd() != nil && t.Token == r.Token && (r.PID == t.PID || r.PID == l.tgid) {
+			h.table.EndPersistence(t)
+			h.revokeLock(l, r.Reason)
+			return true
+		}
+	}
+	return false
 }
 
 // findRevoked returns a lock that a revocation means, or nil. The caller holds the mutex.
@@ -173,16 +181,19 @@ func (h *Host) revokeRanges(r Revocation) (held bool) {
 		for _, f := range h.onRangesRevoked { // first, so that the owner writes nothing more
 			f(r.Ino, r.RangeOwner)
 		}
+		h.mu.Lock()
+		defer h.unlock()
 		h.publishRevokedRange(r)
-		return h.DropRanges(r.Ino, r.RangeOwner)
+		if !h.loseRangeHolder(rangeHolderKey{r.Ino, r.RangeOwner}, r.Reason) {
+			h.unlockAllRanges(r.Ino, r.RangeOwner)
+		}
+		return true
 	}
 	return false
 }
 
 // publishRevokedRange tells subscribers of the loss. Byte-range locks have no notices else, as they have no listener.
 func (h *Host) publishRevokedRange(r Revocation) {
-	h.mu.Lock()
-	defer h.unlock()
 	h.notifier.publish(Notice{
 		Kind: NoticeLost, Time: h.wall(), Ino: r.Ino, Mode: r.Mode, By: Party{Host: h.cfg.Name, PID: r.PID, Unseen: r.Unseen},
 		Path: h.View().Path(r.Ino), Reason: r.Reason,

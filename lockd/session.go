@@ -77,6 +77,7 @@ func (s *session) setLease(start int64) {
 	s.lease.end = start + ttl - ttl/marginPart
 	s.lease.setEdge(s.cfg.Now())
 	s.leaseEnd.Store(s.lease.end)
+	s.cfg.Guard.SetLeaseEnd(s.lease.session, time.Duration(s.lease.end))
 }
 
 // setEdge finds the time at which requests must look at the lease again.

@@ -67,7 +67,8 @@ func (h *Host) loseSession(why string) {
 	h.collectTableOutput()
 	h.proposer.endSession()
 	s.opened = make(chan struct{})
-	s.opening.end = old
+	h.loseRangeHolders(why)
+	s.opening.end, s.opening.awaitsHolders = old, h.holders.pending > 0
 	h.ranges.loseSession()
 	h.notifier.remote.clear()
 	h.reporter.reset()
@@ -109,6 +110,7 @@ func (h *Host) loseLocks(why string) {
 	for _, l := range all {
 		h.revokeLock(l, why)
 	}
+	h.loseRangeHolders(why)
 }
 
 // refuseWaiting ends all waits for locks with an error.

@@ -17,6 +17,8 @@ type opening struct {
 	sent  int64  // when it was last sent
 	end   uint64 // the former session, to be ended before; 0: none
 
+	awaitsHolders bool // holders of the former session are being ended: until they are dead it may only expire
+
 	stale    map[uint64]bool // nonces of ended attempts: a session that one of them opens later is ended
 	attempts uint64          // attempts that were given up
 }
@@ -29,6 +31,9 @@ const maxStale = 256
 func (s *session) open() {
 	now := s.cfg.Now()
 	o := &s.opening
+	if o.end != 0 && o.awaitsHolders {
+		return
+	}
 	if o.nonce == 0 || now-o.stamp > int64(s.cfg.SessionTTL/4) {
 		if o.nonce != 0 {
 			s.giveUpAttempt()
@@ -81,13 +86,14 @@ func (s *session) proposeEnd(id uint64, reason statepb.EndReason) {
 }
 
 // endFormerSessions ends the sessions of former runs of this daemon, if no process can still work under them. The others expire.
+// The writers of a fenced holder need not use the mount, so they may live until the end of the lease.
 func (s *session) endFormerSessions() {
 	v := s.View()
 	for former := range v.Sessions() {
 		if former.Host != s.cfg.Name || former.ID == s.id() {
 			continue
 		}
-		ends := s.cfg.FormerGone || former.BootID != s.cfg.BootID
+		ends := s.cfg.FormerGone && !v.HasFencedLocks(former.ID) || former.BootID != s.cfg.BootID
 		s.lowerFormerLocks(former, v, ends)
 		if ends {
 			s.proposeEnd(former.ID, statepb.EndReason_RESTART)

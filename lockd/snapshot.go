@@ -38,6 +38,9 @@ func (h *Host) Restored(view *state.View) {
 		}
 	}
 	h.ranges.restore(view)
+	for key := range h.holders.ranges {
+		h.forgetUnlockedOwner(key)
+	}
 	h.table.RestoreView(view)
 	h.restoreSessions(own, applyContext{old: old, view: view})
 	h.deadlocks.restore(view)

@@ -33,14 +33,16 @@ func (h *Host) handleTableEvent(e *table.Event) {
 			h.finishWait(l, refusalError(e.Reason))
 		}
 	case table.Blocking:
-		h.notifier.notifyBlocking(l, e)
+		if !l.isFencing() {
+			h.notifier.notifyBlocking(l, e)
+		}
 	case table.Waiting:
 		h.searchOwnLocks(l)
 	case table.Deadlock:
 		h.deadlocks.handleCycle(l)
 	case table.Lost:
 		if l.lost.Load() {
-			return // it was taken away before, see takeAway
+			return // it is a substitute: see takeAway and beginHolderEnd
 		}
 		if g := l.unclaimed(); g != nil && g.heldMode == queue.None {
 			g.timer.Stop()
@@ -67,19 +69,25 @@ func (h *Host) handleGrant(l *Lock, e *table.Event) {
 	l.t.Since = h.cfg.Now()
 	switch {
 	case w == nil && l.unclaimed() == nil && l.Mode() == e.Mode:
-		return // an unclaimed grant was given back
+		// a grant of which the requester did not know was given back
 	case w == nil:
 		h.noteGrant(l, 0, e.Converted)
-		return
+	case h.needsGuard(l, e.Mode):
+		h.fenceGrant(l, e.Converted)
 	case w.interrupted != nil:
 		l.extras().unclaimed = w.interrupted
 		h.finishWait(l, nil)
-		return
+	default:
+		h.finishGrant(l, e.Converted)
 	}
-	h.noteGrant(l, w.ttl, e.Converted)
+}
+
+// finishGrant gives a granted lock to its requester.
+func (h *Host) finishGrant(l *Lock, isConversion bool) {
+	h.noteGrant(l, l.wait.ttl, isConversion)
 	if l.async {
 		kind := NoticeGranted
-		if e.Converted {
+		if isConversion {
 			kind = NoticeConverted
 		}
 		h.notifier.notifyListener(l, h.lockNotice(kind, l))

@@ -65,6 +65,8 @@ func (h *Host) TakeOver(v *state.View, x Handover) error {
 	h.notifier.remote.updateWatched(v, x.Session)
 	h.threads.alone = x.ActingAlone
 
+	h.importRangeHolders(x.FencedRanges)
+
 	h.takingOver = &takeOver{waits: x.Waits}
 	h.table.SetTime(now)
 	h.table.TakeOver(x.Session, v, x.HostLocks, cmds)
@@ -87,6 +89,9 @@ func (h *Host) ImportLock(l *Lock, ino uint64, x LockHandover) {
 
 func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 	l.lost.Store(x.Lost)
+	if x.Grace != 0 {
+		l.extras().grace = x.Grace
+	}
 	if x.Held.Mode == 0 && x.Async == nil {
 		return
 	}
@@ -115,7 +120,7 @@ func (h *Host) FinishImport() {
 	slices.SortStableFunc(list, func(a, b asyncImport) int { return cmp.Compare(a.request.Since, b.request.Since) })
 	for _, x := range list {
 		l, a := x.lock, x.request
-		w := &waiter{mode: a.Mode, ttl: a.TTL, accepted: true, convert: l.t.Held()}
+		w := &waiter{mode: a.Mode, ttl: a.TTL, accepted: true, convert: l.t.Held(), isPersistent: l.t.IsPersistent()}
 		l.async, l.wait = true, w
 		h.beginWait(l, a.Since)
 		if !a.End.IsZero() {
@@ -131,8 +136,12 @@ func (h *Host) FinishImport() {
 }
 
 func (h *Host) importHeld(l *Lock, x LockHandover) {
+	if x.Fenced != nil {
+		l.extras().fenced = x.Fenced
+		h.continueHolder(*x.Fenced)
+	}
 	if !h.table.RestoreLock(&l.t, x.Held) {
-		l.lost.Store(true)
+		h.markLost(l, h.lockNotice(NoticeLost, l), "the next daemon could not take it over")
 		return
 	}
 	l.mode.Store(uint32(l.t.Mode))

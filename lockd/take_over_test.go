@@ -33,12 +33,18 @@ func (r *rig) takeOver(locks []*lockd.Lock, again func()) {
 // takeOverWithTTL is takeOver by a run with this Config.SessionTTL.
 func (r *rig) takeOverWithTTL(ttl time.Duration, locks []*lockd.Lock, again func()) {
 	r.Helper()
+	r.takeOverWithGuard(ttl, nil, locks, again)
+}
+
+// takeOverWithGuard is takeOverWithTTL by a run with this Config.Guard.
+func (r *rig) takeOverWithGuard(ttl time.Duration, guard lockd.Guard, locks []*lockd.Lock, again func()) {
+	r.Helper()
 	old := r.h
 	r.must(old.Suspend(context.Background()))
 	x := reencode(r, old.Export())
 	cfg := lockd.Config{
 		Name: old.Name(), Log: r.m, TakesOver: true, Processes: r.procs, BootID: "boot", Now: func() int64 { return time.Now().UnixNano() },
-		Logger: slog.New(slog.NewTextHandler(r.Output(), nil)), SessionTTL: ttl,
+		Logger: slog.New(slog.NewTextHandler(r.Output(), nil)), SessionTTL: ttl, Guard: guard,
 	}
 	r.h = lockd.New(cfg)
 	r.must(r.h.TakeOver(old.View(), x))

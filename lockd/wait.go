@@ -32,15 +32,28 @@ type waiter struct {
 	interrupted *interruptedWait // the caller was interrupted, and the request keeps its place
 	accepted    bool             // the caller of an asynchronous request knows that it waits
 
+	// For fenceGrant.
+	isFencing    bool // the table has granted the request, and the grant waits for the guard
+	isAdoption   bool
+	isPersistent bool   // the lock is so before the conversion, or after the adoption
+	converter    uint32 // the thread that requested the conversion
+
 	searching   bool // a goroutine searches the locks of the same process
 	searchAgain bool // and has to do so again
 }
 
 // queueRequest lets a request wait that could not be granted at once. The caller holds the mutex, which queueRequest releases.
 func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
+	if err := h.checkFence(c, l, r.Mode); err != nil {
+		h.unlock()
+		return err
+	}
 	l.async = async
 	convert := l.t.Held()
-	w := &waiter{convert: convert, mode: r.Mode, ttl: r.TTL, bounded: r.Wait > 0, opens: r.Opens}
+	w := &waiter{convert: convert, mode: r.Mode, ttl: r.TTL, bounded: r.Wait > 0, opens: r.Opens, isPersistent: l.t.IsPersistent()}
+	if convert && c != nil {
+		w.converter = c.PID
+	}
 	if !async {
 		w.done = make(chan struct{})
 	}
@@ -174,7 +187,7 @@ func (h *Host) awaitGrant(c *Call, l *Lock, w *waiter, r Request) error {
 		err = ErrTimeout
 	}
 	h.mu.Lock()
-	if l.wait == w && l.t.IsRecording() {
+	if l.wait == w && (l.t.IsRecording() || w.isFencing) {
 		h.unlock()
 		return h.awaitRecord(w)
 	}
@@ -188,7 +201,7 @@ func (h *Host) awaitGrant(c *Call, l *Lock, w *waiter, r Request) error {
 
 // withdrawLock withdraws a request unless it is finished, or is being granted at this moment.
 func (h *Host) withdrawLock(l *Lock, w *waiter, err error) {
-	if w.finished || l.wait != w || w.order != 0 && !l.t.Waits() || l.t.IsRecording() {
+	if w.finished || l.wait != w || w.order != 0 && !l.t.Waits() || l.t.IsRecording() || w.isFencing {
 		return
 	}
 	h.table.Cancel(&l.t)

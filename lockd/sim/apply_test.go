@@ -128,7 +128,7 @@ func (h *host) beginSession(id uint64) {
 		return
 	}
 	h.s.tracef("%s: session %d", h.name, id)
-	h.session, h.seq, h.leaseEnd = id, 0, 0
+	h.session, h.seq, h.leaseEnd, h.guardedLease = id, 0, 0, new(guardedLease)
 	h.reported, h.answers = nil, nil
 	h.table.BeginSession(id, h.view.TokenBase())
 	h.extendLease(h.nonceSent)

@@ -66,6 +66,7 @@ func (s *sim) checkExclusion() {
 			s.failf("%v is held, but inode %d is not there", a.lock, a.lock.Ino)
 		}
 		s.checkPersistence(a)
+		s.checkGuarded(a.lock)
 		v := s.raft.view
 		if n := v.Node(a.lock.Ino); n != nil && !v.HasSlots(n) {
 			a.lock.slotPath = "" // the slots in this directory have moved out of it

@@ -57,6 +57,7 @@ type host struct {
 	session       uint64
 	formerSession uint64 // an earlier session of the host, which must end
 	leaseEnd      int64  // local time
+	guardedLease  *guardedLease
 	nonce         uint64
 	firstNonce    uint64 // the first nonce of this life
 	nonceSent     int64  // local time of the first request with this nonce
@@ -161,7 +162,7 @@ func (h *host) openSession() {
 			h.openSession()
 			return
 		}
-		if h.formerSession != 0 {
+		if h.formerSession != 0 && h.s.mayEndSession(h.formerSession) {
 			h.endSession(h.formerSession, statepb.EndReason_RESTART)
 		}
 		h.sendControl(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{
@@ -201,7 +202,7 @@ func (h *host) tickIfDue() {
 // extendLease extends the lease, which counts from a local time, as lockd does.
 func (h *host) extendLease(from int64) {
 	if end := from + h.ttl - h.ttl/40; end > h.leaseEnd {
-		h.leaseEnd = end
+		h.leaseEnd, h.guardedLease.end = end, end
 		h.table.RenewLease(from+h.ttl/2, end)
 	}
 }

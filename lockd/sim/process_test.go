@@ -34,8 +34,10 @@ type lock struct {
 	ended        bool       // released or lost
 	committing   bool       // a commit is under way
 	isAdopted    bool
-	isPausable   bool   // its request is not granted during a pause of the table
-	slotPath     string // its path, if it is one of a directory with slots
+	isPausable   bool    // its request is not granted during a pause of the table
+	slotPath     string  // its path, if it is one of a directory with slots
+	writer       *writer // nil: the guard does not know the holder
+	onGrant      func()  // of a lock of the daemon itself; nil: a process has the lock
 }
 
 func (k *lock) String() string { return fmt.Sprintf("p%d:%s", k.proc.owner, k.name) }
@@ -70,6 +72,8 @@ func (p *proc) takeStep() {
 	switch orphans := orphanLocks(p.h.view); {
 	case len(orphans) > 0 && p.h.session != 0 && s.chance(0.5):
 		p.endOrphanLock(orphans)
+	case s.hasFences() && s.chance(0.05):
+		p.changeFence()
 	case s.chance(s.cfg.nameChanges):
 		p.changeNames()
 	case len(p.openFiles) > 0 && s.chance(0.1):
@@ -79,6 +83,9 @@ func (p *proc) takeStep() {
 	default:
 		k := p.locks[s.rng.IntN(len(p.locks))]
 		switch x := s.rng.IntN(10); {
+		case k.onGrant != nil:
+		case x == 9 && k.writer != nil:
+			k.endFencedHolder()
 		case x < 2 && k.Mode.Writes():
 			k.commit()
 		case x < 4:
@@ -186,7 +193,10 @@ func (p *proc) requestLockOf(n *state.Node) {
 
 // ownLocks returns the rivals that belong to the same process.
 func (k *lock) ownLocks(rivals []*table.Lock) []*table.Lock {
-	return slices.DeleteFunc(rivals, func(l *table.Lock) bool { return l.User.(*lock).proc != k.proc || l.IsLeaving() })
+	return slices.DeleteFunc(rivals, func(l *table.Lock) bool {
+		rival := l.User.(*lock)
+		return rival.proc != k.proc || rival.ended || rival.onGrant != nil || k.onGrant != nil
+	})
 }
 
 // startWaiting records that the process waits, and schedules the end of its patience.
@@ -237,6 +247,9 @@ func (k *lock) convert() {
 		return
 	}
 	h.s.tracef("%s: %v converts %v to %v %v", h.name, k, k.Mode, mode, flags)
+	if k.writer != nil {
+		k.writer.mode = queue.Meet(k.writer.mode, mode) // the holder stops what the new mode does not permit
+	}
 	if h.table.TryConvert(&k.Lock, mode, flags) {
 		k.checkGrant()
 		return
@@ -254,6 +267,7 @@ func (k *lock) release() {
 	h := k.proc.h
 	h.s.tracef("%s: %v releases %v", h.name, k, k.Mode)
 	k.ended = true
+	k.stopWriting()
 	if k.IsPersistent() && !h.s.draining && h.s.chance(0.7) {
 		k.leave()
 	}
@@ -355,6 +369,9 @@ func (k *lock) handleEvent(e table.Event) {
 			k.proc.locks = append(k.proc.locks, k)
 		}
 		k.checkGrant()
+		if k.onGrant != nil {
+			k.onGrant()
+		}
 		k.waitEnded()
 	case table.Refused:
 		h.s.Refused++
@@ -390,6 +407,7 @@ func (k *lock) checkGrant() {
 	if v := k.proc.h.view; v.Node(k.Ino) != nil && v.HasSlots(v.Node(k.Ino)) {
 		k.slotPath = v.Path(k.Ino)
 	}
+	k.startWriting()
 	s.checkToken(k)
 	s.checkValue(k)
 }
@@ -503,7 +521,7 @@ func (p *proc) removeNode(n *state.Node, posix bool) {
 	if n.Parent == 0 || n.Name == "slow" || n.Name == "tmp" {
 		return
 	}
-	posix = posix && !n.Dir && !h.view.HasSlots(n) && !h.namesFile(n)
+	posix = posix && !n.Dir && !h.view.KeepsName(n) && !h.namesFile(n)
 	if !posix && !h.table.Pin(n.Ino) {
 		return
 	}
@@ -538,7 +556,7 @@ func (p *proc) moveNode(n *state.Node, posix bool) {
 	if n.Parent == 0 || n.Name == "slow" || n.Name == "tmp" {
 		return
 	}
-	posix = posix && !h.view.HasSlots(n)
+	posix = posix && !h.view.KeepsName(n)
 	if !posix && !h.table.Pin(n.Ino) {
 		return
 	}
@@ -562,7 +580,7 @@ func (p *proc) replaceFile(n *state.Node, posix bool) {
 	if over == nil || over == n || n.Dir || over.Dir || n.Name == "slow" || over.Name == "slow" {
 		return
 	}
-	posix = posix && !h.view.HasSlots(n) && !h.view.HasSlots(over) && !h.namesFile(over)
+	posix = posix && !h.view.KeepsName(n) && !h.view.KeepsName(over) && !h.namesFile(over)
 	if !posix && !h.table.Pin(n.Ino) {
 		return
 	}

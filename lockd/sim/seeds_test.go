@@ -107,6 +107,8 @@ type counts struct {
 
 	Left, LeftLate, Adopted int // persistent locks
 
+	Fenced, FenceChanges, Kills, LeftToExpire int
+
 	Crashes, Forgotten, Partitions, Pauses, LeaderPauses, LogsHeld, LeasesLost, Elections, Survived, Stale, Snapshots, TakeOvers int
 	Upgrades, Raises                                                                                                             int
 	Renewals, Expired, Delays, Digests, Suspicions, Verdicts, SelfDeadlocks                                                      int

@@ -35,6 +35,7 @@ type sim struct {
 	counters          map[uint64]*commitCounter // by inode number
 	cycles            map[uint64]suspectedCycle // by suspicion
 	victims           map[state.ReportKey]bool
+	writers           []*writer // of fenced locks; some may be dead
 	draining          bool
 	entriesSinceCheck int  // entries since the last check of the host locks
 	grantsSinceCheck  bool // a lock was granted since the last check

@@ -22,6 +22,10 @@ func (s *State) setAttr(op *statepb.SetAttr, done *Change) {
 		done.Code = NotFound
 		return
 	}
+	if op.GetUid() != 0 && old.ownProtection().fence != NoFence {
+		done.Code = NotOfRoot
+		return
+	}
 	n := *old
 	if op.Perm != nil {
 		n.Perm = *op.Perm & 0o7777
@@ -57,7 +61,7 @@ func (s *State) setXattr(op *statepb.SetXattr, done *Change) {
 		done.Code = Invalid
 	case len(name) > maxNameLen:
 		done.Code = NameTooLong
-	case !checkXattr(n, name, op.Value), name == XattrReaderLocks && !s.cur.HasReaderLocksXattr():
+	case !checkXattr(n, name, op.Value), !s.cur.knowsXattr(name):
 		done.Code = Invalid
 	case op.Create && found:
 		done.Code = Exists
@@ -65,6 +69,8 @@ func (s *State) setXattr(op *statepb.SetXattr, done *Change) {
 		done.Code = NoAttr
 	case uint64(len(op.Value)) > l.XattrLen:
 		done.Code = TooBig
+	case name == XattrFence && parseFence(op.Value) != n.ownProtection().fence:
+		done.Code = s.checkFenceChange(n, done.Session, op.HoldsLock)
 	}
 	if done.Code != OK {
 		return
@@ -99,6 +105,11 @@ func (s *State) removeXattr(op *statepb.RemoveXattr, done *Change) {
 	if !found {
 		done.Code = NoAttr
 		return
+	}
+	if name == XattrFence {
+		if done.Code = s.checkFenceChange(n, done.Session, op.HoldsLock); done.Code != OK {
+			return
+		}
 	}
 	s.storeXattrs(n, name, slices.Delete(slices.Clone(n.Xattrs), i, i+1), done)
 }

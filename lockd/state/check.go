@@ -16,7 +16,8 @@ func (s *State) Check() error {
 		return err
 	}
 	return cmp.Or(s.checkReportIndex(), s.checkPersistentModes(), s.cur.checkUsage(), s.checkSessionIndex(), s.checkRangeIndex(),
-		s.checkEndProgress(), s.checkSubtrees(), s.cur.checkSemaphores())
+		s.checkEndProgress(),
+		s.cur.checkProtections(), s.checkSubtrees(), s.cur.checkSemaphores())
 }
 
 // Check returns an error for a broken invariant, see [State.Check].
@@ -114,8 +115,10 @@ func (v *View) checkContents(n *Node) error {
 	case len(n.Value) > maxValueLen:
 		return fmt.Errorf("node %d has a value of %d bytes", n.Ino, len(n.Value))
 	}
-	if _, has := n.Xattr(XattrReaderLocks); has && !v.HasReaderLocksXattr() {
-		return fmt.Errorf("node %d has %s at level %d", n.Ino, XattrReaderLocks, v.level)
+	for _, x := range n.Xattrs {
+		if !v.knowsXattr(x.Name) || x.Name == XattrFence && n.UID != 0 {
+			return fmt.Errorf("node %d of user %d has %s at level %d", n.Ino, n.UID, x.Name, v.level)
+		}
 	}
 	return n.checkXattrs()
 }
@@ -264,6 +267,9 @@ func (v *View) checkLocks() error {
 		if err := l.contended.check(); err != nil {
 			return fmt.Errorf("node %d: %w", ino, err)
 		}
+		if ceiling := v.ceilingOf(ino); ceiling != queue.EX && ceiling != lockDelayCeiling && (!v.DelaysAllWays() || !v.Node(ino).Dir) {
+			return fmt.Errorf("node %d: ceiling %v", ino, ceiling)
+		}
 		if _, delayed := v.delays.Get(ino); delayed != v.InLockDelay(ino) {
 			return fmt.Errorf("node %d: in lock delay is %v", ino, v.InLockDelay(ino))
 		}
@@ -278,8 +284,6 @@ func (c *contendedLock) check() error {
 	}
 	free := c.q.Ceiling() == queue.EX
 	switch {
-	case !free && c.q.Ceiling() != lockDelayCeiling:
-		return fmt.Errorf("ceiling %v", c.q.Ceiling())
 	case free && len(c.waiters) == 0 && len(c.holders) < 2:
 		return fmt.Errorf("a contended lock without contention")
 	case len(c.holders) != c.q.HolderCount() || len(c.waiters) != c.q.WaiterCount():
@@ -346,7 +350,7 @@ func (v *View) checkRanges() error {
 	err := firstError(v.ranges.Scan, func(ino uint64, f *fileRanges) error {
 		waits += uint64(len(f.waits))
 		n := v.Node(ino)
-		if n == nil || len(f.held) == 0 {
+		if n == nil || f.size() == 0 || len(f.held) == 0 && !v.delaysRanges(ino) {
 			return fmt.Errorf("byte ranges of node %d", ino)
 		}
 		if n.IsOrphan() {
@@ -356,7 +360,7 @@ func (v *View) checkRanges() error {
 				}
 			}
 		}
-		if err := f.check(); err != nil {
+		if err := f.check(v.delaysRanges(ino)); err != nil {
 			return fmt.Errorf("byte ranges of node %d: %w", ino, err)
 		}
 		return nil
@@ -367,7 +371,7 @@ func (v *View) checkRanges() error {
 	return err
 }
 
-func (f *fileRanges) check() error {
+func (f *fileRanges) check(isDelayed bool) error {
 	last := map[rangeOwner]Range{}
 	var reach, writes rangeReach
 	for i := range f.held {
@@ -391,7 +395,7 @@ func (f *fileRanges) check() error {
 	for i := range f.waits {
 		w := &f.waits[i]
 		id := rangeOwner{w.Session, w.ID}
-		if w.Start > w.End || w.End > MaxOffset || w.ID == 0 || ids[id] || f.canGrant(&w.Range, i) {
+		if w.Start > w.End || w.End > MaxOffset || w.ID == 0 || ids[id] || !isDelayed && f.canGrant(&w.Range, i) {
 			return fmt.Errorf("%+v is not a valid wait", *w)
 		}
 		ids[id] = true

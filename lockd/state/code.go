@@ -29,6 +29,7 @@ const (
 	TooMany          // the limit of sessions, or of the locks and waits of one session, is reached
 	Deadlock         // the request would close a cycle of byte-range waits, or persistent locks would exclude each other
 	OverQuota        // the owner of the file has reached its own limit of nodes or bytes
+	NotOfRoot        // a node with a fence must belong to root
 	numCodes
 )
 
@@ -38,6 +39,7 @@ var codeNames = [numCodes]string{
 	TooBig: "too big", Stale: "stale", NotHolder: "not the holder", NoSession: "session ended", Invalid: "invalid",
 	NameTooLong: "name too long", TooDeep: "path too deep", NoAttr: "no such attribute", Reserved: "reserved name",
 	Loop: "directory into itself", TooMany: "too many", Deadlock: "deadlock", OverQuota: "over quota",
+	NotOfRoot: "not of root",
 }
 
 // String returns the code in words.

@@ -20,6 +20,7 @@
 //	moves without a walk    subtree_marks.go, subtree_heights.go
 //	hosts and sessions      host.go, session.go, session_end.go, session_index.go, watch.go (notices for other hosts)
 //	host locks              lock.go (acquire, release), contended_lock.go, lock_tree.go, recall.go, lock_delay.go, host_lock.go (listings)
+//	inherited attributes    inherited.go, fence.go
 //	persistent locks        persistent.go, orphan_lock.go
 //	byte-range locks        ranges.go, range_grant.go, range_index.go, range_deadlock.go
 //	deadlocks of processes  report.go, report_index.go, report_queue.go, deadlock_search.go, cycle_finder.go, suspicion.go,

@@ -46,12 +46,6 @@ func (v *View) HostWaitSince(ino, session uint64) uint64 {
 	return w.since
 }
 
-// InLockDelay reports whether the resource is in a lock delay.
-func (v *View) InLockDelay(ino uint64) bool {
-	l, _ := v.locks.Get(ino)
-	return l.contended != nil && l.contended.q.Ceiling() != queue.EX
-}
-
 // HostLocks returns the host locks and waiting requests of one resource: first the holders, ordered by session, then the sessions
 // that only wait, in the order of the queue.
 func (v *View) HostLocks(ino uint64) iter.Seq[HostLock] {

@@ -38,6 +38,18 @@ func (v *View) HasUpdates() bool { return v.level >= 3 }
 // HasReaderLocksXattr reports whether a node can have the attribute XattrReaderLocks.
 func (v *View) HasReaderLocksXattr() bool { return v.level >= 4 }
 
+// HasFenceXattr reports whether a node can have the attribute XattrFence.
+func (v *View) HasFenceXattr() bool { return v.level >= 4 }
+
+// knowsXattr reports whether the format level permits an attribute.
+func (v *View) knowsXattr(name string) bool {
+	return (name != XattrReaderLocks || v.HasReaderLocksXattr()) && (name != XattrFence || v.HasFenceXattr())
+}
+
+// DelaysAllWays reports whether a lock delay is inherited, and holds for byte ranges and for the
+// directories above. Below this level it holds only for the locks of the node that has the attribute.
+func (v *View) DelaysAllWays() bool { return v.level >= 4 }
+
 // HasUserLimits reports whether root keeps a reserve of each limit, and other users can have limits of their own: see Usage.
 func (v *View) HasUserLimits() bool { return v.level >= 4 }
 
@@ -50,7 +62,7 @@ func carriesUserLimit(c *statepb.Command) bool {
 
 // levelOf returns the lowest format level of an entry that may contain the command.
 func levelOf(c *statepb.Command) uint32 {
-	if carriesUserLimit(c) {
+	if carriesUserLimit(c) || c.GetSetXattr().GetHoldsLock() || c.GetRemoveXattr().GetHoldsLock() || c.GetRename().GetLocksNewParent() {
 		return 4
 	}
 	switch op := c.Op.(type) {

@@ -370,24 +370,28 @@ func (s *State) dropSessionLock(ino, session uint64, reason Reason) {
 	s.storeContended(ino, c)
 }
 
-// protectResource marks the value invalid and begins the lock delay, as far as the host lock of a
-// session that ended calls for that. If a delay begins, it returns the lock, which the caller must
-// pass to storeContended.
+// protectResource marks the value invalid and begins the lock delay, as far as the locks of a session
+// that ended call for that. If it returns a lock, the caller must pass that to storeContended.
 func (s *State) protectResource(ino, session uint64, reason Reason) *contendedLock {
 	mode := s.cur.HostLock(ino, session)
-	if reason == ReasonLeft || mode <= queue.NL {
+	if reason == ReasonLeft {
 		return nil
 	}
 	if mode.Writes() {
 		s.markInvalid(ino, session)
 	}
-	delay := s.cur.Node(ino).LockDelay()
+	if s.cur.mayDelayPaths() {
+		s.delayPath(ino, session)
+	}
+	if s.cur.DelaysAllWays() || mode <= queue.NL {
+		return nil
+	}
+	delay := s.cur.Node(ino).ownProtection().delay
 	if delay == 0 {
 		return nil
 	}
 	c := s.writableLock(ino)
-	s.startLockDelay(ino, session, int64(delay))
-	c.q.SetCeiling(lockDelayCeiling)
+	s.startLockDelay(ino, session, c, int64(delay), lockDelayCeiling)
 	return c
 }
 

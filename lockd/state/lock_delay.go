@@ -1,6 +1,19 @@
 package state
 
-import "github.com/lockfs/lockfs/lockd/queue"
+import (
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// When a session ends without its host's leave, a resource with XattrLockDelay stays locked for that
+// time. The delay is a ceiling of the resource's queue, and stands for what the session had there:
+//
+//	a lock or byte range of a file   nothing but NL is granted, and no byte range
+//	PR, PW or EX of a directory      likewise, for the longest delay of the directory and the nodes below
+//	an intent for one of these       the modes that are compatible with the intent are granted
+//
+// So no directory above can be locked in place of the resource, and its other entries stay usable.
 
 // lockDelay is the lock delay of a resource whose holder's session ended. It is measured by the leader's clock, which renewals
 // carry, and begins with the first renewal after the session's end. A new leader has another clock, so the delay then begins anew
@@ -11,10 +24,84 @@ type lockDelay struct {
 	clockID  uint64 // the clock by which until is measured
 }
 
-func (s *State) startLockDelay(ino, session uint64, d int64) {
-	if _, found := s.cur.delays.Set(ino, lockDelay{duration: d}); !found {
+// parseLockDelay returns the time of a value of XattrLockDelay, which may be nil.
+func parseLockDelay(value []byte) time.Duration {
+	seconds, _ := parseNumber(value, 60)
+	return time.Duration(seconds) * time.Second
+}
+
+// InLockDelay reports whether a resource is in a lock delay, or a directory withholds some modes for
+// the lock delay of a node below it.
+func (v *View) InLockDelay(ino uint64) bool { return v.ceilingOf(ino) != queue.EX }
+
+// IsWithheld reports whether a lock delay keeps all locks but NL from a resource, and all byte ranges.
+func (v *View) IsWithheld(ino uint64) bool { return v.ceilingOf(ino) == lockDelayCeiling }
+
+// ceilingOf returns the strongest mode that a resource grants.
+func (v *View) ceilingOf(ino uint64) queue.Mode {
+	if l, _ := v.locks.Get(ino); l.contended != nil {
+		return l.contended.q.Ceiling()
+	}
+	return queue.EX
+}
+
+// delaysRanges reports whether a lock delay keeps byte ranges from a file.
+func (v *View) delaysRanges(ino uint64) bool { return v.DelaysAllWays() && v.IsWithheld(ino) }
+
+// mayDelayPaths reports whether the end of a session may begin lock delays at several nodes for one lock.
+func (v *View) mayDelayPaths() bool { return v.DelaysAllWays() && v.strongestBelow(allNodes).delay > 0 }
+
+// delayPath begins the lock delays for what a session that ended had of a resource.
+func (s *State) delayPath(ino, session uint64) {
+	mode := s.cur.HostLock(ino, session)
+	if f, ok := s.cur.ranges.Get(ino); ok {
+		s.spend(len(f.held))
+		for i := range f.held {
+			if r := &f.held[i]; r.Session == session && r.Write {
+				mode = queue.EX
+			} else if r.Session == session {
+				mode = queue.Join(mode, queue.PR)
+			}
+		}
+	}
+	if mode <= queue.NL {
+		return
+	}
+	s.pathBuf = s.cur.Ancestors(s.pathBuf[:0], ino)
+	s.spend(stepLookup * len(s.pathBuf))
+	delay, ceiling := parseLockDelay(s.cur.inheritedXattr(ino, XattrLockDelay)), lockDelayCeiling
+	switch {
+	case mode.Covers(queue.PR):
+		delay = max(delay, s.cur.strongestBelow(ino).delay)
+	case s.cur.Node(ino).Dir:
+		ceiling = mode.StrongestCompatible()
+	}
+	for ; delay > 0 && ino != 0; ino, ceiling = s.cur.Node(ino).Parent, mode.Intent().StrongestCompatible() {
+		s.extendLockDelay(ino, session, int64(delay), ceiling)
+	}
+}
+
+// extendLockDelay begins a lock delay. If the resource is in one, it gets the longer time and the
+// lower ceiling of the two.
+func (s *State) extendLockDelay(ino, session uint64, duration int64, ceiling queue.Mode) {
+	old, found := s.cur.delays.Get(ino)
+	before := s.cur.ceilingOf(ino)
+	if s.spend(stepLookup); found && old.until == 0 && old.duration >= duration && ceiling.Covers(before) {
+		return
+	}
+	s.spend(stepChange)
+	c := s.writableLock(ino)
+	s.startLockDelay(ino, session, c, max(duration, old.duration), queue.Meet(before, ceiling))
+	s.storeContended(ino, c)
+}
+
+// startLockDelay sets the lock delay of a resource. The caller must pass c to storeContended.
+func (s *State) startLockDelay(ino, session uint64, c *contendedLock, duration int64, ceiling queue.Mode) {
+	s.cur.delays.Set(ino, lockDelay{duration: duration})
+	if ceiling == lockDelayCeiling && c.q.Ceiling() != ceiling {
 		s.emit(Change{Kind: LockDelayStarted, Ino: ino, Session: session})
 	}
+	c.q.SetCeiling(ceiling)
 	s.changedParts |= partRest
 }
 
@@ -51,9 +138,16 @@ func (s *State) endLockDelays(inos []uint64) {
 	for _, ino := range inos {
 		s.cur.delays.Delete(ino)
 		s.changedParts |= partRest
-		s.emit(Change{Kind: LockDelayEnded, Ino: ino})
+		if s.cur.IsWithheld(ino) {
+			s.emit(Change{Kind: LockDelayEnded, Ino: ino})
+		}
 		c := s.writableLock(ino)
 		s.recordGrants(ino, c, c.q.SetCeiling(queue.EX))
 		s.storeContended(ino, c)
+		if _, ok := s.cur.ranges.Get(ino); ok && s.cur.DelaysAllWays() {
+			f := s.editRanges(ino)
+			f.noteFreed(&Range{End: MaxOffset})
+			f.store()
+		}
 	}
 }

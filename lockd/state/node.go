@@ -3,7 +3,6 @@ package state
 import (
 	"slices"
 	"strconv"
-	"time"
 )
 
 // Root is the inode number of the root directory.
@@ -13,10 +12,11 @@ const Root uint64 = 1
 const (
 	XattrPrefix    = "user.lockfs."
 	XattrEphemeral = "user.lockfs.ephemeral" // of a directory: with "1" its files are removed with their last lock; or "0"
-	XattrLockDelay = "user.lockfs.lockdelay" // seconds, 0 to 60, see [Node.LockDelay]
+	XattrLockDelay = "user.lockfs.lockdelay" // seconds, 0 to 60, see lock_delay.go
 	XattrSlots     = "user.lockfs.slots"     // of a directory: the count for `lockfs run --slots`, 1 to 1<<20
 
 	XattrReaderLocks = "user.lockfs.readerlocks" // "0" or "1", see [View.LetsReadersLock]
+	XattrFence       = "user.lockfs.fence"       // "kill" or "reset", see [View.FenceOf]
 )
 
 // Node is a file or directory, and so a resource with its value block. Value, Generation and Invalid of a directory are those of its
@@ -80,16 +80,6 @@ func (n *Node) Xattr(name string) ([]byte, bool) {
 	return n.Xattrs[i].Value, true
 }
 
-// LockDelay returns the time for which the node stays locked after the session of a holder expired or its daemon was restarted.
-func (n *Node) LockDelay() time.Duration {
-	v, ok := n.Xattr(XattrLockDelay)
-	if !ok {
-		return 0
-	}
-	s, _ := parseNumber(v, 60)
-	return time.Duration(s) * time.Second
-}
-
 // size returns the bytes that count against the cluster's limit of bytes.
 func (n *Node) size() uint64 {
 	return uint64(len(n.Value)) + xattrsSize(n.Xattrs)
@@ -122,6 +112,8 @@ func checkXattr(n *Node, name string, value []byte) bool {
 		return n.Dir && isZeroOrOne(value)
 	case XattrReaderLocks:
 		return isZeroOrOne(value)
+	case XattrFence:
+		return parseFence(value) != NoFence
 	case XattrLockDelay:
 		_, ok := parseNumber(value, 60)
 		return ok

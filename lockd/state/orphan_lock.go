@@ -104,8 +104,11 @@ func (s *State) checkAdoption(op *statepb.Adopt, orphan *PersistentLock, session
 		return Exists
 	case s.writableSession(session).Locks+uint64(len(op.Path)) > s.cur.limits.HostLocks:
 		return TooMany
-	case orphan.Mode != queue.NL && slices.ContainsFunc(op.Path, s.cur.InLockDelay):
-		return Busy
+	}
+	for ino, mode := range s.cur.modesOnPath(orphan) {
+		if !s.cur.ceilingOf(ino).Covers(mode) {
+			return Busy
+		}
 	}
 	return OK
 }

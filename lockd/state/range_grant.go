@@ -111,7 +111,7 @@ func (f *rangeEdit) noteEndedWait(r *Range) {
 // store grants the waits that have become grantable and stores the locks of the file.
 func (f *rangeEdit) store() {
 	s := f.state
-	for i := 0; i < len(f.waits); i++ {
+	for i, isDelayed := 0, s.cur.delaysRanges(f.ino); i < len(f.waits) && !isDelayed; i++ {
 		if w := &f.waits[i]; w.End < f.freedStart || f.freedEnd < w.Start {
 			continue
 		}

@@ -220,7 +220,7 @@ func (s *State) lockRange(op *statepb.RangeLock, done *Change) {
 		ahead = len(f.waits)
 	}
 	switch {
-	case f.canGrant(&r, ahead):
+	case !s.cur.delaysRanges(op.Ino) && f.canGrant(&r, ahead):
 		f.grant(r)
 	case !op.Wait:
 		done.Code = Busy

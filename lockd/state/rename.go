@@ -12,7 +12,7 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	if target == n {
 		return // both names lead to the same node
 	}
-	if op.Posix && (s.cur.HasSlots(n) || target != nil && s.cur.HasSlots(target)) {
+	if op.Posix && s.cur.ForbidsPosixRename(n, target, op.NewParent) || !s.mayMoveFence(op, n, done.Session) {
 		done.Code = Stale
 		return
 	}

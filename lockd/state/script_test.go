@@ -35,6 +35,7 @@ import (
 //	- limits NAME=N...   - format uid gid    - barrier
 //	- host ID NAME [ADDRESS] [durable]    - unhost ID    - level to=LEVEL
 //
+// `held` after mv, xattr or rmxattr says that the host holds the lock that a fence needs.
 // `seq=N` replaces the sequence number. PATH may be #INO. The directives `reports`, `suspicions`, `deadlocks`, `tree`, `locks`,
 // `ranges`, `sessions`, `level`, `hosts`, `usage` and `counts` print the state, and `getlk` asks for a conflicting byte range. `limit steps=N`
 // sets the steps of an entry. After every step the invariants must hold, a replica that was read from the snapshot of the step
@@ -480,7 +481,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 		parent, name := r.splitPath(arg(0))
 		newParent, newName := r.splitPath(arg(1))
 		c.Op = &statepb.Command_Rename{Rename: &statepb.Rename{Parent: parent, Name: []byte(name), NewParent: newParent, NewName: []byte(newName),
-			Noreplace: is("noreplace"), Posix: is("posix"), Drop: is("drop"), Ino: num("ino")}}
+			Noreplace: is("noreplace"), Posix: is("posix"), Drop: is("drop"), Ino: num("ino"), LocksNewParent: is("held")}}
 	case "attr":
 		op := &statepb.SetAttr{Ino: ino(), Perm: oct("perm"), Uid: dec("uid"), Gid: dec("gid")}
 		if is("mtime") {
@@ -489,9 +490,10 @@ func (r *script) parseCommand(line string) *statepb.Command {
 		}
 		c.Op = &statepb.Command_SetAttr{SetAttr: op}
 	case "xattr":
-		c.Op = &statepb.Command_SetXattr{SetXattr: &statepb.SetXattr{Ino: ino(), Name: []byte(arg(1)), Value: bytesAt(2), Create: is("create"), Replace: is("replace")}}
+		c.Op = &statepb.Command_SetXattr{SetXattr: &statepb.SetXattr{Ino: ino(), Name: []byte(arg(1)), Value: bytesAt(2), Create: is("create"), Replace: is("replace"),
+			HoldsLock: is("held")}}
 	case "rmxattr":
-		c.Op = &statepb.Command_RemoveXattr{RemoveXattr: &statepb.RemoveXattr{Ino: ino(), Name: []byte(arg(1))}}
+		c.Op = &statepb.Command_RemoveXattr{RemoveXattr: &statepb.RemoveXattr{Ino: ino(), Name: []byte(arg(1)), HoldsLock: is("held")}}
 	case "forget":
 		c.Op = &statepb.Command_Forget{Forget: &statepb.Forget{Ino: ino()}}
 	case "keep":
@@ -611,4 +613,4 @@ func (r *script) parseCommand(line string) *statepb.Command {
 }
 
 // flagOptions are the options without a value.
-var flagOptions = []string{"lock", "posix", "drop", "noreplace", "create", "replace", "noqueue", "try", "headque", "quecvt", "altpr", "altcw", "expedite", "convert", "ofd", "first", "stuck", "wrong", "nodlckwt", "nodlckblk", "durable"}
+var flagOptions = []string{"lock", "posix", "drop", "noreplace", "create", "replace", "noqueue", "try", "headque", "quecvt", "altpr", "altcw", "expedite", "convert", "ofd", "first", "stuck", "wrong", "nodlckwt", "nodlckblk", "durable", "held"}

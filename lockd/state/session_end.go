@@ -13,7 +13,8 @@ import (
 //	EndSession ──► stageProtect ──► stageLeave ──► stageRelease ──► the session is forgotten
 //
 // So no lock passes to another host before all values are invalid and all lock delays have begun,
-// and no directory before the persistent locks below it are orphan locks.
+// and no directory before the persistent locks below it are orphan locks. If lock delays may reach the
+// directories above, every session ends by these stages, a small one within its entry.
 
 // endStage says how far the end of a session has come.
 type endStage uint8
@@ -51,7 +52,7 @@ func (s *State) endSession(op *statepb.EndSession) {
 	}
 	s.emit(Change{Kind: SessionEnded, Session: x.ID, Host: x.Host, Reason: reason})
 	steps := stepChange * s.sessionIndex.useCount(x.ID)
-	if !s.cur.WorksInParts() || steps <= max(s.workSteps, 0) {
+	if !s.cur.WorksInParts() || steps <= max(s.workSteps, 0) && !s.cur.mayDelayPaths() {
 		s.spend(steps)
 		s.dropSession(x.ID, reason)
 		return

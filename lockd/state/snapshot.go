@@ -213,7 +213,9 @@ func lockRecord(ino uint64, l lock) *statepb.Record {
 		s.Holds = []*statepb.SavedHold{{Session: l.holder, Mode: uint32(l.mode), Raise: l.grantSeq, Removable: l.removable}}
 		return r
 	}
-	s.Withheld = c.q.Ceiling() != queue.EX
+	if s.Withheld = c.q.Ceiling() != queue.EX; s.Withheld && c.q.Ceiling() != lockDelayCeiling {
+		s.Ceiling = uint32(c.q.Ceiling())
+	}
 	for i := range c.holders {
 		h := &c.holders[i]
 		s.Holds = append(s.Holds, &statepb.SavedHold{

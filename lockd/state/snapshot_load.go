@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -58,6 +59,9 @@ func (v *View) loadNode(x *statepb.SavedNode) error {
 // it would have been granted before the snapshot.
 func (v *View) loadLock(x *statepb.SavedLock) error {
 	bad := corruptLock(x.Ino)
+	if x.Ceiling != 0 && (!x.Withheld || !v.DelaysAllWays() || x.Ceiling <= uint32(lockDelayCeiling) || x.Ceiling >= uint32(queue.EX)) {
+		return bad
+	}
 	if len(x.Holds) > len(v.sessions)+1 || len(x.Waits) > len(v.sessions) { // OrphanHolder is one more
 		return bad
 	}
@@ -91,7 +95,7 @@ func (v *View) loadLock(x *statepb.SavedLock) error {
 		v.addLockCount(h.Session)
 	}
 	if x.Withheld {
-		c.q.SetCeiling(lockDelayCeiling)
+		c.q.SetCeiling(cmp.Or(queue.Mode(x.Ceiling), lockDelayCeiling))
 	}
 	for _, w := range x.Waits {
 		if err := checkFields(w); err != nil {

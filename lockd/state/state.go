@@ -68,6 +68,7 @@ func (s *State) buildIndexes() {
 	s.reportIndex, s.rangeIndex, s.sessionIndex = buildReportIndex(v), buildRangeIndex(v), buildSessionIndex(v)
 	s.persistentModes = countPersistentModes(v)
 	s.subtreeMarks, s.subtreeHeights, v.semaphores = buildSubtreeMarks(v), buildSubtreeHeights(v), v.countSemaphores()
+	v.protectionsBelow = v.buildProtections()
 	v.buildUsage()
 }
 
@@ -85,7 +86,7 @@ func (s *State) View() *View {
 	old := s.lastView
 	v.nodes, v.usage, v.locks = s.cur.nodes.Copy(), s.cur.usage.Copy(), s.cur.locks.Copy()
 	v.ranges, v.orphans, v.delays = s.cur.ranges.Copy(), s.cur.orphans.Copy(), s.cur.delays.Copy()
-	v.semaphores = s.cur.semaphores.Copy()
+	v.semaphores, v.protectionsBelow = s.cur.semaphores.Copy(), s.cur.protectionsBelow.Copy()
 	if old != nil && s.changedParts&partNames == 0 {
 		v.names = old.names
 	} else {
@@ -127,6 +128,7 @@ func (s *State) setNode(n *Node) {
 	}
 	s.cur.bytes += n.size()
 	s.cur.replaceNodeUsage(old, n)
+	s.replaceProtection(old, n)
 	s.changedParts |= partRest
 }
 
@@ -134,6 +136,7 @@ func (s *State) deleteNode(ino uint64) {
 	if old, ok := s.cur.nodes.Delete(ino); ok {
 		s.cur.bytes -= old.size()
 		s.cur.addUsage(old.UID, old.usage(), -1)
+		s.replaceProtection(old, nil)
 		s.changedParts |= partRest
 		if s.cur.ended == nil {
 			s.cur.ended = make(map[uint64]endedNode)

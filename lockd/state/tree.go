@@ -125,7 +125,7 @@ func (s *State) removeNode(op *statepb.Remove, done *Change) {
 	if code == OK {
 		code = s.checkRemovable(n, op.Dir)
 	}
-	if code == OK && op.Posix && s.cur.HasSlots(n) {
+	if code == OK && op.Posix && s.cur.KeepsName(n) {
 		code = Stale
 	}
 	if code != OK {

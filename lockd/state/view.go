@@ -31,6 +31,7 @@ type View struct {
 	ranges           inodeMap[*fileRanges]
 	orphans          inodeMap[[]uint64] // keepers, in ascending order; views share the slices
 	delays           inodeMap[lockDelay]
+	protectionsBelow inodeMap[[]protectionCount] // by directory, see inherited.go; views share the slices
 	reports          reportTree
 	persistent       *btree.BTreeG[*PersistentLock]
 	sessions         []*session        // by id

@@ -137,10 +137,25 @@ func (l *Lock) forgetRecord() {
 // Leave makes an orphan lock of a persistent lock, and takes l out of the table. substitute is an unused Lock of the same resource. It holds
 // the lock until the event Left, which comes late if the owner still has a lock above or below that excludes the orphan lock.
 func (t *Table) Leave(l, substitute *Lock) {
+	if !l.IsPersistent() {
+		panic("table: a lock to leave is not persistent")
+	}
+	t.substitute(l, substitute, true)
+}
+
+// Substitute takes l out of the table, and lets an unused Lock of the same resource hold the lock in
+// its place, with its token and its record. So the lock can outlast its descriptor until its holder is
+// dead. No process can release it, so it is in no deadlock.
+func (t *Table) Substitute(l, substitute *Lock) { t.substitute(l, substitute, false) }
+
+func (t *Table) substitute(l, substitute *Lock, isLeaving bool) {
 	held := l.Export()
-	held.Flags, held.IsLeaving = queue.Persistent|queue.NoDlckBlk, true
-	if !l.IsPersistent() || !t.RestoreLock(substitute, held) {
-		panic("table: a lock to leave is not persistent, or not held")
+	held.Flags, held.IsLeaving = queue.NoDlckBlk, isLeaving
+	if l.IsPersistent() {
+		held.Flags |= queue.Persistent
+	}
+	if !t.RestoreLock(substitute, held) {
+		panic("table: a lock to substitute is not held")
 	}
 	l.forgetRecord()
 	t.Release(l)

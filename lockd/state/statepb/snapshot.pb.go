@@ -732,8 +732,9 @@ type SavedLock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
 	Withheld      bool                   `protobuf:"varint,2,opt,name=withheld,proto3" json:"withheld,omitempty"`
-	Holds         []*SavedHold           `protobuf:"bytes,3,rep,name=holds,proto3" json:"holds,omitempty"` // by session
-	Waits         []*SavedWait           `protobuf:"bytes,4,rep,name=waits,proto3" json:"waits,omitempty"` // in the order of the queue
+	Holds         []*SavedHold           `protobuf:"bytes,3,rep,name=holds,proto3" json:"holds,omitempty"`      // by session
+	Waits         []*SavedWait           `protobuf:"bytes,4,rep,name=waits,proto3" json:"waits,omitempty"`      // in the order of the queue
+	Ceiling       uint32                 `protobuf:"varint,5,opt,name=ceiling,proto3" json:"ceiling,omitempty"` // from level 4 on: the strongest mode that a withheld lock grants; 0: NL
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -794,6 +795,13 @@ func (x *SavedLock) GetWaits() []*SavedWait {
 		return x.Waits
 	}
 	return nil
+}
+
+func (x *SavedLock) GetCeiling() uint32 {
+	if x != nil {
+		return x.Ceiling
+	}
+	return 0
 }
 
 type SavedHold struct {
@@ -1295,12 +1303,13 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x06orphan\x18\r \x01(\x04R\x06orphan\x12\x14\n" +
 	"\x05value\x18\x0e \x01(\fR\x05value\x123\n" +
 	"\x06xattrs\x18\x0f \x03(\v2\x1b.lockfs.state.v1.SavedXattrR\x06xattrs\x12\x18\n" +
-	"\akeepers\x18\x10 \x03(\x04R\akeepers\"\x9d\x01\n" +
+	"\akeepers\x18\x10 \x03(\x04R\akeepers\"\xb7\x01\n" +
 	"\tSavedLock\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x1a\n" +
 	"\bwithheld\x18\x02 \x01(\bR\bwithheld\x120\n" +
 	"\x05holds\x18\x03 \x03(\v2\x1a.lockfs.state.v1.SavedHoldR\x05holds\x120\n" +
-	"\x05waits\x18\x04 \x03(\v2\x1a.lockfs.state.v1.SavedWaitR\x05waits\"m\n" +
+	"\x05waits\x18\x04 \x03(\v2\x1a.lockfs.state.v1.SavedWaitR\x05waits\x12\x18\n" +
+	"\aceiling\x18\x05 \x01(\rR\aceiling\"m\n" +
 	"\tSavedHold\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +

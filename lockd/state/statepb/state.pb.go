@@ -1072,7 +1072,7 @@ func (x *Make) GetLock() bool {
 // and no process a byte range. With posix, a file that is in use lives on without a name, as an orphan, with its locks, byte ranges
 // and waits. It ends when all its keepers have sent Forget. The keepers are the session, unless drop says that no process of this host
 // has the file open, and at level 2 every session that holds or awaits a lock or a byte range there. At level 1 none of these may be
-// another session. At level 2 the host locks of other sessions must permit it, see SetRemovable. Where View.HasSlots returns true, a
+// another session. At level 2 the host locks of other sessions must permit it, see SetRemovable. Where View.KeepsName returns true, a
 // posix Remove or Rename is answered Stale.
 type Remove struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1162,18 +1162,19 @@ func (x *Remove) GetIno() uint64 {
 // everything below it, and to the replaced node. With posix, a move within one directory does not depend on the locks of the source,
 // and a replaced file becomes an orphan unless drop is set.
 type Rename struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Parent        uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
-	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	NewParent     uint64                 `protobuf:"varint,3,opt,name=new_parent,json=newParent,proto3" json:"new_parent,omitempty"`
-	NewName       []byte                 `protobuf:"bytes,4,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`
-	Noreplace     bool                   `protobuf:"varint,5,opt,name=noreplace,proto3" json:"noreplace,omitempty"`
-	Posix         bool                   `protobuf:"varint,6,opt,name=posix,proto3" json:"posix,omitempty"`
-	Drop          bool                   `protobuf:"varint,7,opt,name=drop,proto3" json:"drop,omitempty"`     // posix only, for the replaced file
-	Ino           uint64                 `protobuf:"varint,8,opt,name=ino,proto3" json:"ino,omitempty"`       // if not 0, the name must still belong to this inode
-	Target        uint64                 `protobuf:"varint,9,opt,name=target,proto3" json:"target,omitempty"` // level 2; if not 0, the new name must still belong to this inode
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Parent         uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
+	Name           []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	NewParent      uint64                 `protobuf:"varint,3,opt,name=new_parent,json=newParent,proto3" json:"new_parent,omitempty"`
+	NewName        []byte                 `protobuf:"bytes,4,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`
+	Noreplace      bool                   `protobuf:"varint,5,opt,name=noreplace,proto3" json:"noreplace,omitempty"`
+	Posix          bool                   `protobuf:"varint,6,opt,name=posix,proto3" json:"posix,omitempty"`
+	Drop           bool                   `protobuf:"varint,7,opt,name=drop,proto3" json:"drop,omitempty"`                                              // posix only, for the replaced file
+	Ino            uint64                 `protobuf:"varint,8,opt,name=ino,proto3" json:"ino,omitempty"`                                                // if not 0, the name must still belong to this inode
+	Target         uint64                 `protobuf:"varint,9,opt,name=target,proto3" json:"target,omitempty"`                                          // level 2; if not 0, the new name must still belong to this inode
+	LocksNewParent bool                   `protobuf:"varint,10,opt,name=locks_new_parent,json=locksNewParent,proto3" json:"locks_new_parent,omitempty"` // level 4; the host has locked new_parent in CW for this command, as the move of a fence needs
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Rename) Reset() {
@@ -1269,6 +1270,13 @@ func (x *Rename) GetTarget() uint64 {
 	return 0
 }
 
+func (x *Rename) GetLocksNewParent() bool {
+	if x != nil {
+		return x.LocksNewParent
+	}
+	return false
+}
+
 // SetAttr changes the attributes that are present. The ctime becomes the time of the command.
 type SetAttr struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1359,8 +1367,9 @@ type SetXattr struct {
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
 	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	Create        bool                   `protobuf:"varint,4,opt,name=create,proto3" json:"create,omitempty"`   // the attribute must not exist (otherwise Exists)
-	Replace       bool                   `protobuf:"varint,5,opt,name=replace,proto3" json:"replace,omitempty"` // the attribute must exist (otherwise NoAttr)
+	Create        bool                   `protobuf:"varint,4,opt,name=create,proto3" json:"create,omitempty"`                        // the attribute must not exist (otherwise Exists)
+	Replace       bool                   `protobuf:"varint,5,opt,name=replace,proto3" json:"replace,omitempty"`                      // the attribute must exist (otherwise NoAttr)
+	HoldsLock     bool                   `protobuf:"varint,6,opt,name=holds_lock,json=holdsLock,proto3" json:"holds_lock,omitempty"` // level 4; the host has locked the node in EX for this command, as the change of a fence needs (otherwise Busy)
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1430,10 +1439,18 @@ func (x *SetXattr) GetReplace() bool {
 	return false
 }
 
+func (x *SetXattr) GetHoldsLock() bool {
+	if x != nil {
+		return x.HoldsLock
+	}
+	return false
+}
+
 type RemoveXattr struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
 	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	HoldsLock     bool                   `protobuf:"varint,3,opt,name=holds_lock,json=holdsLock,proto3" json:"holds_lock,omitempty"` // see SetXattr
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1480,6 +1497,13 @@ func (x *RemoveXattr) GetName() []byte {
 		return x.Name
 	}
 	return nil
+}
+
+func (x *RemoveXattr) GetHoldsLock() bool {
+	if x != nil {
+		return x.HoldsLock
+	}
+	return false
 }
 
 // Forget says that no process of this host has an orphan open. The session is then no keeper of it and has no locks and waits there. The
@@ -2910,7 +2934,7 @@ const file_state_proto_rawDesc = "" +
 	"\x03dir\x18\x03 \x01(\bR\x03dir\x12\x14\n" +
 	"\x05posix\x18\x04 \x01(\bR\x05posix\x12\x12\n" +
 	"\x04drop\x18\x05 \x01(\bR\x04drop\x12\x10\n" +
-	"\x03ino\x18\x06 \x01(\x04R\x03ino\"\xe0\x01\n" +
+	"\x03ino\x18\x06 \x01(\x04R\x03ino\"\x8a\x02\n" +
 	"\x06Rename\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1d\n" +
@@ -2921,7 +2945,9 @@ const file_state_proto_rawDesc = "" +
 	"\x05posix\x18\x06 \x01(\bR\x05posix\x12\x12\n" +
 	"\x04drop\x18\a \x01(\bR\x04drop\x12\x10\n" +
 	"\x03ino\x18\b \x01(\x04R\x03ino\x12\x16\n" +
-	"\x06target\x18\t \x01(\x04R\x06target\"\xc5\x01\n" +
+	"\x06target\x18\t \x01(\x04R\x06target\x12(\n" +
+	"\x10locks_new_parent\x18\n" +
+	" \x01(\bR\x0elocksNewParent\"\xc5\x01\n" +
 	"\aSetAttr\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x17\n" +
 	"\x04perm\x18\x02 \x01(\rH\x00R\x04perm\x88\x01\x01\x12\x15\n" +
@@ -2933,16 +2959,20 @@ const file_state_proto_rawDesc = "" +
 	"\x04_uidB\x06\n" +
 	"\x04_gidB\b\n" +
 	"\x06_atimeB\b\n" +
-	"\x06_mtime\"x\n" +
+	"\x06_mtime\"\x97\x01\n" +
 	"\bSetXattr\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\x12\x16\n" +
 	"\x06create\x18\x04 \x01(\bR\x06create\x12\x18\n" +
-	"\areplace\x18\x05 \x01(\bR\areplace\"3\n" +
+	"\areplace\x18\x05 \x01(\bR\areplace\x12\x1d\n" +
+	"\n" +
+	"holds_lock\x18\x06 \x01(\bR\tholdsLock\"R\n" +
 	"\vRemoveXattr\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\fR\x04name\"\x1a\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1d\n" +
+	"\n" +
+	"holds_lock\x18\x03 \x01(\bR\tholdsLock\"\x1a\n" +
 	"\x06Forget\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\"J\n" +
 	"\x04Keep\x12\x10\n" +

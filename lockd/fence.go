@@ -1,0 +1,225 @@
+// Fenced locks. The guard (guard.go) knows the holder before the grant returns. holder_end.go has
+// the end of a holder, fenced_ranges.go the byte ranges, fence_change.go the changes of fences.
+//
+//	the table grants ──► fenceGrant ── Guard.Hold ──┬─ nil ────► finishGrant
+//	                                                └─ error ──► the grant is undone, ErrCannotFence
+
+package lockd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// holders has what a host knows of the holders that are sure to be ended.
+type holders struct {
+	hasFenced atomic.Bool // there has been a fenced holder; for readers without the mutex
+
+	// Guarded by core.mu.
+	lastID      uint64
+	ranges      map[rangeHolderKey]*rangeHolder
+	pending     int           // calls of the guard that are under way, and holders that are being ended
+	settled     chan struct{} // closed when pending falls to 0
+	lastRefusal string        // the last reason in the log, and when it was logged
+	refusedAt   int64
+}
+
+// refusalLogInterval is the time between two log lines with the same reason for a refusal.
+const refusalLogInterval = time.Minute
+
+var errUnseenHolder = errors.New("its daemon cannot see the process; run the daemon in the PID namespace of the host")
+
+// fencedHolder returns the holder that the guard knows for a lock, or nil. The caller holds core.mu.
+func (l *Lock) fencedHolder() *FencedHolder {
+	if l.extra == nil {
+		return nil
+	}
+	return l.extra.fenced
+}
+
+// isFencing reports whether the table has granted the lock, and the grant waits for the guard.
+func (l *Lock) isFencing() bool { return l.wait != nil && l.wait.isFencing }
+
+// needsGuard reports whether the guard has to learn of the holder before a lock gets a mode.
+func (h *Host) needsGuard(l *Lock, mode queue.Mode) bool {
+	return h.View().FenceOf(l.t.Ino, mode) != state.NoFence && (l.extra == nil || l.extra.fenced == nil && !l.extra.isInternal)
+}
+
+// describeHolder returns a holder of a resource, without its ID and its process.
+func (h *Host) describeHolder(ino uint64, mode queue.Mode, uid uint32) FencedHolder {
+	v := h.View()
+	x := FencedHolder{
+		Session: h.Session(), Fence: v.FenceOf(ino, mode), Ino: ino, Path: v.Path(ino), Mode: mode, UID: uid, Requested: h.Now(),
+	}
+	if n := v.Node(ino); n != nil {
+		x.Parent = n.Parent
+	}
+	return x
+}
+
+// describeLockHolder is describeHolder for a lock and its first requester.
+func (h *Host) describeLockHolder(l *Lock, mode queue.Mode) FencedHolder {
+	x := h.describeHolder(l.t.Ino, mode, l.t.UID)
+	x.File, x.PID, x.Opener, x.Opened = l.File, l.tgid, l.Opener, l.Opened
+	return x
+}
+
+// nextID returns the ID of a new holder. By the clock it differs from those of earlier runs.
+func (hs *holders) nextID(now int64) uint64 {
+	hs.hasFenced.Store(true)
+	hs.lastID = max(hs.lastID+1, uint64(now))
+	return hs.lastID
+}
+
+// askGuard calls Guard.Check or Guard.Hold, unless the host cannot see the process.
+func askGuard(ask func(FencedHolder) error, x FencedHolder) error {
+	if x.PID == 0 {
+		return errUnseenHolder
+	}
+	return ask(x)
+}
+
+// checkFence returns the error for a request whose holder this host cannot fence.
+func (h *Host) checkFence(c *Call, l *Lock, mode queue.Mode) error {
+	if !h.needsGuard(l, mode) {
+		return nil
+	}
+	x := h.describeLockHolder(l, mode)
+	if c == nil || c.PID == 0 {
+		x.PID = 0
+	}
+	return h.refuseHolder(&x, askGuard(h.cfg.Guard.Check, x))
+}
+
+// refuseHolder returns the error for the guard's reason, which may be nil. It logs the reason, since
+// the program gets only an errno. The caller holds the mutex.
+func (h *Host) refuseHolder(x *FencedHolder, reason error) error {
+	if reason == nil {
+		return nil
+	}
+	hs, text, now := &h.holders, reason.Error(), h.cfg.Now()
+	if text != hs.lastRefusal || now-hs.refusedAt >= int64(refusalLogInterval) {
+		hs.lastRefusal, hs.refusedAt = text, now
+		h.notifier.logLater(slog.LevelWarn, "lock refused: this host cannot fence its holder",
+			"path", x.Path, "fence", x.Fence.String(), "pid", x.PID, "why", text)
+	}
+	return fmt.Errorf("%w: %s", ErrCannotFence, text) // an errno in the reason is not that of the request
+}
+
+// ExplainFence returns the fence of a lock in EX, and the reason if the caller would be refused for it.
+func (h *Host) ExplainFence(c *Call, ino uint64) (fence state.Fence, refusal error) {
+	x := h.describeHolder(ino, queue.EX, c.UID)
+	if x.Fence == state.NoFence {
+		return x.Fence, nil
+	}
+	if c.PID != 0 {
+		x.PID = h.cfg.Processes.Tgid(c.PID)
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return x.Fence, askGuard(h.cfg.Guard.Check, x)
+}
+
+// fenceGrant tells the guard of a lock that the table has granted, and then ends its wait. Until then
+// the request cannot be withdrawn.
+func (h *Host) fenceGrant(l *Lock, isConversion bool) {
+	w := l.wait
+	switch {
+	case !l.t.Held(): // the event Lost follows
+		return
+	case w.interrupted != nil: // the guard could kill a process that never claims the grant
+		h.undoGrant(l, ErrInterrupted)
+		return
+	}
+	w.isFencing, l.extras().isAdopting = true, w.isAdoption
+	w.endIdle()
+	h.reporter.endWait(&w.report)
+	x := h.describeLockHolder(l, l.t.Mode)
+	x.ID, x.Token, x.Requested = h.holders.nextID(h.cfg.Now()), l.t.Token, cmp.Or(time.Duration(w.report.since), x.Requested)
+	h.goPending(func() {
+		if w.converter != 0 {
+			x.PID = cmp.Or(h.cfg.Processes.Tgid(w.converter), x.PID)
+		}
+		err := askGuard(h.cfg.Guard.Hold, x)
+		h.lockUpdated()
+		defer h.unlock()
+		switch {
+		case l.wait == w && err != nil:
+			h.undoGrant(l, h.refuseHolder(&x, err))
+		case l.wait == w:
+			l.extras().fenced, l.extra.isAdopting = &x, false
+			if w.isAdoption && !w.isPersistent {
+				h.table.EndPersistence(&l.t)
+			}
+			h.finishGrant(l, isConversion)
+			h.table.NotifyBlocking(&l.t) // there were no notices meanwhile
+		case err == nil: // released or lost meanwhile
+			h.forgetHolder(x.ID)
+		}
+	})
+}
+
+// undoGrant takes back a grant of which the requester does not know, and ends its wait with an error.
+func (h *Host) undoGrant(l *Lock, err error) {
+	held, wasPersistent := l.Mode(), l.wait.isPersistent
+	h.finishWait(l, err)
+	if held == queue.None {
+		h.releaseOrLeave(l)
+		l.extras().isAdopting = false
+		return
+	}
+	if !wasPersistent {
+		h.table.EndPersistence(&l.t)
+	}
+	h.table.Convert(&l.t, queue.Meet(held, l.t.Mode), l.t.Flags&^queue.QueCvt, nil)
+}
+
+// dropUnneededFence lets the guard forget a holder whose lock was converted to a mode without a fence.
+func (h *Host) dropUnneededFence(l *Lock) {
+	if x := l.fencedHolder(); x != nil && h.View().FenceOf(l.t.Ino, l.t.Mode) == state.NoFence {
+		l.extra.fenced = nil
+		h.forgetHolder(x.ID)
+	}
+}
+
+// forgetHolder tells the guard of a holder that has given its lock up, or never got it.
+func (h *Host) forgetHolder(id uint64) {
+	h.goPending(func() { h.cfg.Guard.Release(id) })
+}
+
+// HasFencedHolders reports whether NoteClose may have anything to do. It takes no lock.
+func (h *Host) HasFencedHolders() bool { return h.holders.hasFenced.Load() }
+
+// NoteClose tells the guard that the caller closes a descriptor of a file, which has the lock l and
+// the byte ranges of some owners. It may wait for the guard if one of these is fenced.
+func (h *Host) NoteClose(c *Call, l *Lock, ino uint64, rangeOwners []uint64) {
+	var ids []uint64
+	h.mu.Lock()
+	if x := l.fencedHolder(); x != nil {
+		ids = append(ids, x.ID)
+	}
+	for _, owner := range rangeOwners {
+		if x := h.holders.ranges[rangeHolderKey{ino, owner}]; x != nil && x.isHeld() && !slices.Contains(ids, x.ID) {
+			ids = append(ids, x.ID)
+		}
+	}
+	h.mu.Unlock()
+	for _, id := range ids {
+		c.ParkOnce()
+		h.cfg.Guard.NoteClose(id, c.PID)
+	}
+}
+
+// continueHolder takes a fenced holder over from the run before.
+func (h *Host) continueHolder(x FencedHolder) {
+	h.holders.nextID(int64(x.ID))
+	h.cfg.Guard.Continue(x)
+}

@@ -1,0 +1,59 @@
+// Changes of fences. A holder that is cut off would never learn that its lock has become fenced. So the
+// host excludes all locks that a change concerns by a try of its own, which recalls the cached ones.
+
+package lockd
+
+import (
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// ChangeFence executes a command that sets or removes state.XattrFence of a node. It returns ErrBusy
+// while the node or one below it is locked, or a directory above it in PR, PW or EX.
+func (h *Host) ChangeFence(c *Call, ino uint64, cmd *statepb.Command) error {
+	if !h.View().HasFenceXattr() {
+		return ErrFormatLevel
+	}
+	if _, err := h.Execute(c, cmd); err != state.Busy { // a command that changes nothing needs no lock
+		return err
+	}
+	l, err := h.tryInternalLock(c, ino, queue.EX)
+	if err != nil {
+		return err
+	}
+	if set := cmd.GetSetXattr(); set != nil {
+		set.HoldsLock = true
+	} else {
+		cmd.GetRemoveXattr().HoldsLock = true
+	}
+	_, err = h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, waitLimits{timeout: h.cfg.OpTimeout})
+	h.whenDecided(err, func() { h.Release(l) })
+	return err
+}
+
+// tryInternalLock takes a lock for the daemon itself, without a wait. It has no owner and no fence.
+func (h *Host) tryInternalLock(c *Call, ino uint64, mode queue.Mode) (*Lock, error) {
+	c.ParkOnce()
+	l := &Lock{extra: &extra{isInternal: true}}
+	return l, h.Lock(nil, l, Request{Ino: ino, Mode: mode, Flags: queue.NoQueue})
+}
+
+// whenDecided calls f once a command that has ended with err cannot be applied any more.
+func (h *Host) whenDecided(err error, f func()) {
+	session := h.Session()
+	if err != ErrNoQuorum || session == 0 {
+		f()
+		return
+	}
+	h.mu.Lock()
+	defer h.unlock()
+	if h.phase == closed {
+		return
+	}
+	h.work.Go(func() {
+		defer f()
+		// An error means that the session has ended, and its commands with it.
+		_, _ = h.proposer.execute(nil, newBarrier(), &pendingCommand{Session: session}, waitLimits{cancel: h.stopped, keep: true})
+	})
+}

@@ -1,0 +1,203 @@
+// The byte ranges of a fenced file. The guard knows one holder for each owner that has any. The
+// ranges stay in the state until that holder is dead.
+
+package lockd
+
+import (
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+type rangeHolderKey struct{ ino, owner uint64 }
+
+// rangeHolder is the owner of byte ranges of one fenced file.
+type rangeHolder struct {
+	FencedHolder
+	busy   chan struct{} // closed when Guard.Hold has returned, or the holder's end is over; nil: neither is under way
+	end    *holderEnd    // nil: the holder is not being ended
+	isGone bool          // its ranges ended during Guard.Hold
+}
+
+// isHeld reports whether the guard knows the holder, and it is not being ended.
+func (x *rangeHolder) isHeld() bool { return x.busy == nil }
+
+func (h *Host) describeRangeHolder(c *Call, ino uint64, r Range) FencedHolder {
+	mode := queue.PR
+	if r.Write {
+		mode = queue.EX
+	}
+	x := h.describeHolder(ino, mode, c.user())
+	if x.PID = r.PID; c != nil && c.RangeFile != nil {
+		x.File, x.Opener, x.Opened = c.RangeFile.File, c.RangeFile.Opener, c.RangeFile.Opened
+	}
+	return x
+}
+
+// checkRangeFence returns the error for a request for a byte range whose holder this host cannot
+// fence. The kernel may give the number of a dead owner to a new one, which must not share its ranges.
+// So the request also waits for the end of a holder with that number.
+func (h *Host) checkRangeFence(c *Call, ino uint64, r Range, wait bool) error {
+	if !h.View().IsFenced(ino) {
+		return nil
+	}
+	x := h.describeRangeHolder(c, ino, r)
+	h.mu.Lock()
+	var ended <-chan struct{}
+	if old := h.holders.ranges[rangeHolderKey{ino, r.Owner}]; old != nil && old.end != nil {
+		ended = old.busy
+	}
+	err := h.refuseHolder(&x, askGuard(h.cfg.Guard.Check, x))
+	h.unlock()
+	switch {
+	case err != nil || ended == nil:
+		return err
+	case !wait:
+		return ErrBusy
+	}
+	c.ParkOnce()
+	select {
+	case <-ended:
+		return nil
+	case <-c.cancel():
+		return ErrInterrupted
+	}
+}
+
+// fenceRange tells the guard of an owner that was granted a byte range, unless it knows the owner.
+// After an error the owner has lost the range.
+func (h *Host) fenceRange(c *Call, ino uint64, r Range, session uint64) error {
+	if !h.View().IsFenced(ino) {
+		return nil
+	}
+	key, x := rangeHolderKey{ino, r.Owner}, &rangeHolder{FencedHolder: h.describeRangeHolder(c, ino, r), busy: make(chan struct{})}
+	h.lockUpdated()
+	defer h.unlock()
+	for known := h.holders.ranges[key]; known != nil; known = h.holders.ranges[key] {
+		if known.isHeld() {
+			return nil
+		} else if known.end != nil {
+			return ErrLost
+		}
+		busy := known.busy // another thread of the owner waits for the guard
+		h.unlock()
+		<-busy
+		h.lockUpdated()
+		if h.holders.ranges[key] == nil {
+			return ErrCannotFence // its ranges are being unlocked
+		}
+	}
+	if session != h.session.id() {
+		return ErrLost
+	}
+	return h.holdRangeOwner(key, x)
+}
+
+// holdRangeOwner calls Guard.Hold. The caller holds the mutex, which is released meanwhile.
+func (h *Host) holdRangeOwner(key rangeHolderKey, x *rangeHolder) error {
+	x.ID = h.holders.nextID(h.cfg.Now())
+	h.holders.ranges[key] = x
+	h.beginPending()
+	defer h.endPending()
+	h.unlock()
+	err := askGuard(h.cfg.Guard.Hold, x.FencedHolder)
+	h.lockUpdated()
+	close(x.busy)
+	x.busy = nil
+	switch {
+	case err != nil:
+		h.removeRangeHolder(key, x)
+		return h.refuseHolder(&x.FencedHolder, err)
+	case x.isGone:
+		h.removeRangeHolder(key, x)
+		h.forgetHolder(x.ID)
+		return ErrLost
+	}
+	h.forgetUnlockedOwner(key)
+	return nil
+}
+
+// removeRangeHolder forgets a holder, and unlocks its ranges if their session still exists.
+func (h *Host) removeRangeHolder(key rangeHolderKey, x *rangeHolder) {
+	delete(h.holders.ranges, key)
+	if x.Session == h.session.id() {
+		h.unlockAllRanges(key.ino, key.owner)
+	}
+}
+
+// beginRangeHolderEnd returns the end of a holder. It returns nil if the end has begun, or if the
+// owner does not know of its ranges yet.
+func (h *Host) beginRangeHolderEnd(key rangeHolderKey, x *rangeHolder) *holderEnd {
+	if !x.isHeld() {
+		x.isGone = true
+		return nil
+	}
+	x.busy = make(chan struct{})
+	x.end = h.newHolderEnd(key.ino, x.ID, func() {
+		h.removeRangeHolder(key, x)
+		close(x.busy)
+	})
+	return x.end
+}
+
+// loseRangeHolder ends the owner of fenced byte ranges, and then unlocks these. It reports whether
+// the owner is fenced. The caller holds the mutex.
+func (h *Host) loseRangeHolder(key rangeHolderKey, why string) bool {
+	x := h.holders.ranges[key]
+	if x == nil {
+		return false
+	}
+	if e := h.beginRangeHolderEnd(key, x); e != nil {
+		h.endLostHolder(e, why)
+	} else if x.end != nil {
+		x.end.hurry(why)
+	}
+	return true
+}
+
+// loseRangeHolders ends all owners of fenced byte ranges.
+func (h *Host) loseRangeHolders(why string) {
+	for key := range h.holders.ranges {
+		h.loseRangeHolder(key, why)
+	}
+}
+
+// forgetUnlockedOwner lets the guard forget an owner that has unlocked its last range.
+func (h *Host) forgetUnlockedOwner(key rangeHolderKey) {
+	x := h.holders.ranges[key]
+	if x == nil || !x.isHeld() || holdsRange(h.View(), key, x.Session) {
+		return
+	}
+	if _, lives := h.View().Session(x.Session); lives { // else the owner has lost its ranges, and is about to be ended
+		delete(h.holders.ranges, key)
+		h.forgetHolder(x.ID)
+	}
+}
+
+func holdsRange(v *state.View, key rangeHolderKey, session uint64) bool {
+	for r := range v.Ranges(key.ino) {
+		if r.Owner == key.owner && r.Session == session {
+			return true
+		}
+	}
+	return false
+}
+
+// FencedRangesHandover is an owner of fenced byte ranges.
+type FencedRangesHandover struct {
+	Owner  uint64
+	Holder FencedHolder
+}
+
+func (hs *holders) exportRanges() (list []FencedRangesHandover) {
+	for key, x := range hs.ranges {
+		list = append(list, FencedRangesHandover{Owner: key.owner, Holder: x.FencedHolder})
+	}
+	return list
+}
+
+func (h *Host) importRangeHolders(list []FencedRangesHandover) {
+	for _, x := range list {
+		h.holders.ranges[rangeHolderKey{x.Holder.Ino, x.Owner}] = &rangeHolder{FencedHolder: x.Holder}
+		h.continueHolder(x.Holder)
+	}
+}

@@ -1,0 +1,222 @@
+// The end of a holder that is sure to be ended: its lock is fenced, or it has announced a grace. The
+// holder has its notice at once. A lock without a descriptor takes its place until it is dead:
+//
+//	revoke, time to live, drain ──► grace or last close ──► Guard.Kill ──► dead ──► the lock is free
+//	                            └────────────────── one session ──────────────────► the lock is free
+//	release of a fenced lock ─────► Guard.Release ──► alive, or writers dead ─────► the lock is free
+//
+// While a holder is being ended the host neither hands over nor ends its session.
+
+package lockd
+
+import (
+	"context"
+	"time"
+)
+
+// holderEnd is the end of one holder.
+type holderEnd struct {
+	id     uint64        // for the guard; 0: the holder is not fenced
+	grace  time.Duration // 0: it has announced none
+	path   string
+	closed chan struct{} // closed when the holder has closed or unlocked its descriptor
+	revoke chan string   // gives the reason to kill a holder whose writers outlast it; holds one
+	free   func()        // passes the lock on; it is called under the mutex
+}
+
+func (h *Host) newHolderEnd(ino, id uint64, free func()) *holderEnd {
+	return &holderEnd{id: id, path: h.View().Path(ino), closed: make(chan struct{}), revoke: make(chan string, 1), free: free}
+}
+
+// hurry limits the wait for the writers of a dead holder to one session.
+func (e *holderEnd) hurry(why string) {
+	select {
+	case e.revoke <- why:
+	default:
+	}
+}
+
+// SetGrace announces that the holder of a lock ends its work within a time after it has lost the
+// lock, and then closes the descriptor. A lock that is taken from it passes on only then, or after one
+// session. The lock may still wait. The grace ends with Release, or with a grace of 0.
+func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
+	h.lockUpdated()
+	defer h.unlock()
+	if l.lost.Load() {
+		return ErrLost
+	}
+	l.extras().grace = grace
+	return nil
+}
+
+// holderEnd returns the end that a substitute keeps the lock for, or that waits for the close of a
+// lost lock. It returns nil if there is none.
+func (l *Lock) holderEnd() *holderEnd {
+	if l.extra == nil {
+		return nil
+	}
+	return l.extra.end
+}
+
+// isEndable reports whether the holder of a lock is sure to be ended.
+func (l *Lock) isEndable() bool {
+	return l.extra != nil && (l.extra.fenced != nil || l.extra.grace > 0 && l.Mode() != 0)
+}
+
+// beginHolderEnd returns the end of a lock's holder. If the lock is in the table, a substitute takes
+// its place.
+func (h *Host) beginHolderEnd(l *Lock) *holderEnd {
+	e := h.newHolderEnd(l.t.Ino, 0, func() {})
+	if e.grace = l.extra.grace; l.extra.fenced != nil {
+		e.id = l.extra.fenced.ID
+	}
+	if !l.t.Held() {
+		return e
+	}
+	substitute := l.newSubstitute()
+	substitute.lost.Store(true)
+	substitute.extras().end = e
+	h.table.Substitute(&l.t, &substitute.t)
+	h.reporter.locks.add(substitute)
+	e.free = func() {
+		h.releaseOrLeave(substitute)
+		h.clearLock(substitute)
+	}
+	return e
+}
+
+// endLostHolder ends a holder that has lost its lock, and then frees the lock.
+func (h *Host) endLostHolder(e *holderEnd, why string) {
+	if e.id != 0 && h.session.id() == 0 {
+		e.grace = 0 // the lock passes on with the session
+	}
+	h.goPending(func() {
+		h.awaitDeath(e, why)
+		h.freeLock(e)
+	})
+}
+
+// awaitDeath has a holder killed if it is fenced, and waits for its end, at most for one session.
+func (h *Host) awaitDeath(e *holderEnd, why string) {
+	limit := h.SessionTTL()
+	deadline, timeout := h.Now()+limit, time.NewTimer(limit)
+	defer timeout.Stop()
+	var dead <-chan struct{} = e.closed
+	if e.id != 0 {
+		grace := time.NewTimer(min(e.grace, limit/2))
+		defer grace.Stop()
+		select {
+		case <-e.closed:
+		case <-grace.C:
+		case <-h.stopped:
+		}
+		dead = h.cfg.Guard.Kill(e.id, why, deadline)
+	}
+	select {
+	case <-dead:
+	case <-h.stopped:
+	case <-timeout.C:
+		h.log.Error("the former holder of a lock has not ended within one session; the lock passes on",
+			"path", e.path, "why", why)
+	}
+}
+
+// endReleasedHolder frees a fenced lock that its holder has released: at once, or when the writers
+// of a dead holder are dead too. The caller holds the mutex, which endReleasedHolder releases.
+func (h *Host) endReleasedHolder(e *holderEnd) {
+	h.beginPending()
+	h.unlock()
+	dead := h.cfg.Guard.Release(e.id)
+	h.lockUpdated()
+	defer h.unlock()
+	defer h.endPending()
+	if dead == nil {
+		e.free()
+		return
+	}
+	h.goPending(func() {
+		select {
+		case <-dead:
+		case <-h.stopped:
+		case why := <-e.revoke:
+			e.grace = 0
+			h.awaitDeath(e, why)
+		}
+		h.freeLock(e)
+	})
+}
+
+func (h *Host) freeLock(e *holderEnd) {
+	h.lockUpdated()
+	defer h.unlock()
+	e.free()
+}
+
+// LoseUnclosed is called before Release for a descriptor that its process has not closed, because the
+// mount has ended. A holder that is sure to be ended loses its lock, which stays until it is dead.
+func (h *Host) LoseUnclosed(l *Lock, ino uint64, rangeOwners []uint64) {
+	const why = "its mount has ended"
+	h.lockUpdated()
+	defer h.unlock()
+	if l.isEndable() {
+		h.revokeLock(l, why)
+	}
+	if l.holderEnd() != nil {
+		l.extra.end = nil // the Release that follows says nothing of the holder
+	}
+	for _, owner := range rangeOwners {
+		h.loseRangeHolder(rangeHolderKey{ino, owner}, why)
+	}
+}
+
+// goPending runs f in a goroutine, and counts it as pending. The caller holds the mutex.
+func (h *Host) goPending(f func()) {
+	if h.phase == closed {
+		return // the guard acts by the end of the lease
+	}
+	h.beginPending()
+	h.work.Go(func() {
+		f()
+		h.mu.Lock()
+		defer h.unlock()
+		h.endPending()
+	})
+}
+
+func (h *Host) beginPending() {
+	if h.holders.pending++; h.holders.pending == 1 {
+		h.holders.settled = make(chan struct{})
+	}
+}
+
+func (h *Host) endPending() {
+	if h.holders.pending--; h.holders.pending == 0 {
+		close(h.holders.settled)
+		h.holders.settled = nil
+		h.session.opening.awaitsHolders = false
+	}
+}
+
+// awaitHolders waits until no holder is being ended, and reports whether that came before the
+// context was done.
+func (h *Host) awaitHolders(ctx context.Context) bool {
+	h.mu.Lock()
+	settled := h.holders.settled
+	h.mu.Unlock()
+	if settled == nil {
+		return true
+	}
+	select {
+	case <-settled:
+		return true
+	case <-ctx.Done():
+	case <-h.stopped:
+	}
+	return false
+}
+
+func (h *Host) awaitHoldersWithin(limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	return h.awaitHolders(ctx)
+}

@@ -1,0 +1,151 @@
+package sim
+
+import (
+	"math"
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// In some runs root sets and removes fences. The holder of a fenced lock has a writer, which never
+// looks at the lock and writes until it is dead. It outlives its daemon, and runs while that is
+// stopped. Only the guard ends it: some time after a call, or at the end of the lease.
+
+// writer is what works under a fenced lock.
+type writer struct {
+	lock   *lock
+	mode   queue.Mode
+	path   []uint64 // from the root to the resource
+	name   string   // likewise
+	lease  *guardedLease
+	diesAt int64
+}
+
+// guardedLease is the end of a session's lease as the guard knows it, in local time.
+type guardedLease struct{ end int64 }
+
+func (w *writer) isAlive() bool {
+	h := w.lock.proc.h
+	return h.s.now < w.diesAt && h.localTime() < w.lease.end
+}
+
+func (w *writer) modeAt(ino uint64) queue.Mode {
+	if ino == w.lock.Ino {
+		return w.mode
+	}
+	return w.mode.Intent()
+}
+
+// hasFences reports whether the run has fences. Its cluster has the newest level from the beginning.
+func (s *sim) hasFences() bool { return s.seed%4 < 2 && s.seed%5 < 3 }
+
+// startWriting follows a grant. It checks that no writer of an old holder is left beside the new one,
+// and tells the guard of the new holder if its host sees a fence.
+func (k *lock) startWriting() {
+	h, s := k.proc.h, k.proc.h.s
+	if k.onGrant != nil {
+		return // the daemon's own lock
+	}
+	s.writers = slices.DeleteFunc(s.writers, func(w *writer) bool { return w == k.writer || !w.isAlive() })
+	next := &writer{
+		lock: k, mode: k.Mode, path: h.view.Ancestors(nil, k.Ino), name: h.view.Path(k.Ino), lease: h.guardedLease, diesAt: math.MaxInt64,
+	}
+	for _, old := range s.writers {
+		if old.excludes(next) {
+			s.failf("%s:%v writes under %v of %s after %s:%v has got %v of %s",
+				old.lock.proc.h.name, old.lock, old.mode, old.name, h.name, k, next.mode, next.name)
+		}
+	}
+	if k.writer = nil; h.view.FenceOf(k.Ino, k.Mode) != state.NoFence {
+		s.Fenced++
+		k.writer, s.writers = next, append(s.writers, next)
+	}
+}
+
+// excludes reports whether two writers must not work at one time. Two files of one name count as one.
+func (w *writer) excludes(next *writer) bool {
+	if w.lock.Ino == next.lock.Ino || w.name == next.name && w.name != "" {
+		return !queue.Compatible(w.mode, next.mode)
+	}
+	return w.lock.proc != next.lock.proc && slices.ContainsFunc(w.path, func(ino uint64) bool {
+		return slices.Contains(next.path, ino) && !queue.Compatible(w.modeAt(ino), next.modeAt(ino))
+	})
+}
+
+// stopWriting ends the writer of a holder that gives its lock up.
+func (k *lock) stopWriting() {
+	if k.writer != nil {
+		k.writer.diesAt, k.writer = k.proc.h.s.now, nil
+	}
+}
+
+// checkGuarded checks that the guard knows the holder of each lock that is fenced in the leader's state.
+func (s *sim) checkGuarded(k *lock) {
+	if k.writer == nil && k.onGrant == nil && !k.ended && k.proc.waitingLock != k && s.raft.view.FenceOf(k.Ino, k.Mode) != state.NoFence {
+		s.failf("%s:%v has %v of a fenced resource, and the guard does not know it", k.proc.h.name, k, k.Mode)
+	}
+}
+
+// endFencedHolder takes a fenced lock from its holder, as a revocation, its time to live or the death
+// of its process does. The guard needs some time for the writer, and the lock stays until then.
+func (k *lock) endFencedHolder() {
+	h, s := k.proc.h, k.proc.h.s
+	s.Kills++
+	s.tracef("%s: %v loses %v and is killed", h.name, k, k.Mode)
+	substitute := &lock{proc: k.proc, name: k.name + "(dying)", ended: true}
+	substitute.Ino, substitute.User = k.Ino, substitute
+	k.ended = true
+	h.table.Substitute(&k.Lock, &substitute.Lock)
+	wait := min(s.randomTime(30*ms), h.ttl)
+	k.writer.diesAt = s.now + wait
+	h.schedule(wait, func() {
+		h.tickIfDue()
+		if substitute.IsPersistent() && !s.draining {
+			substitute.leave()
+		}
+		h.table.Release(&substitute.Lock)
+		h.needsCheck = true
+		h.flush()
+	})
+}
+
+// changeFence sets or removes the fence of a node under a lock of the daemon, as Host.ChangeFence does.
+func (p *proc) changeFence() {
+	h, n := p.h, p.randomNode()
+	if h.session == 0 || n == nil {
+		return
+	}
+	name := []byte(state.XattrFence)
+	cmd := &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: &statepb.SetXattr{
+		Ino: n.Ino, Name: name, Value: []byte("kill"), HoldsLock: true,
+	}}}
+	if _, has := n.Xattr(state.XattrFence); has {
+		cmd.Op = &statepb.Command_RemoveXattr{RemoveXattr: &statepb.RemoveXattr{Ino: n.Ino, Name: name, HoldsLock: true}}
+	}
+	k := &lock{proc: p, name: n.Name + "(fence)"}
+	k.Ino, k.PID, k.User = n.Ino, uint32(p.owner), k
+	k.onGrant = func() {
+		k.committing = true
+		p.propose(cmd, func(c state.Change, known bool) {
+			if known && c.Code == state.OK {
+				h.s.FenceChanges++
+			}
+			k.committing = false
+			k.scheduleRelease()
+		})
+	}
+	k.startWaiting(queue.EX)
+	h.table.Request(&k.Lock, queue.EX, queue.NoQueue, nil)
+}
+
+// mayEndSession reports whether a daemon ends a former session of its host, or lets it expire. A new
+// daemon decides that when it has caught up with the log.
+func (s *sim) mayEndSession(id uint64) bool {
+	if s.raft.view.HasFencedLocks(id) {
+		s.LeftToExpire++
+		return false
+	}
+	return true
+}
