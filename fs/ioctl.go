@@ -16,6 +16,9 @@ import (
 // last commit of a descriptor that was closed before, and for invalidations.
 func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
 	h, _ := f.handles.get(in.Fh).(*handle)
+	if in.Cmd == ioc.CmdLease { // its answer depends on neither
+		return f.answerIoctl(nil, in.Cmd, h, payload, reply)
+	}
 	if h != nil {
 		if st := f.await(&in.InHeader, cancel, f.hostMounts.closing.doneOf(h.ino)); st != fuse.OK {
 			return st
@@ -80,6 +83,7 @@ var ioctls = map[uint32]func(h *handle, c *lockd.Call, payload, reply []byte) sy
 	ioc.CmdInvalid:        (*handle).ioctlInvalid,
 	ioc.CmdEndPersistence: (*handle).ioctlEndPersistence,
 	ioc.CmdUpdate:         (*handle).ioctlUpdate,
+	ioc.CmdLease:          (*handle).ioctlLease,
 }
 
 // ioctlFlags pairs the flags of package ioc with those of the lock manager. This package handles ioc.Async and ioc.Adopt.

@@ -30,6 +30,13 @@
 //	case job := <-jobs:
 //	}
 //
+// The context of [HeldLock.Context] ends 2 seconds before the lease does, also if the daemon is stopped. Work that stops within that time
+// has stopped before another host gets the lock of a failed one.
+//
+//	ctx, cancel := l.Context(ctx)
+//	defer cancel()
+//	return work(ctx)
+//
 // # Locks that outlive their process
 //
 // With the flag ioc.Persistent, in Lock or Convert, a lock stays as an orphan lock if its process ends, its host fails, or [HeldLock.Leave] is
@@ -39,8 +46,8 @@
 //
 // # Goroutines
 //
-// Each lock stands for itself: two goroutines exclude each other like two processes. One goroutine serves all waits and channels of a process;
-// it ends with the last of them.
+// Each lock stands for itself: two goroutines exclude each other like two processes. One goroutine serves all waits and channels of a process,
+// and a few for each mount follow the lease; they end with the last lock.
 //
 // The daemon sees processes, not goroutines. If two processes wait for locks of each other, one request gets [ErrDeadlock] after 10 seconds
 // (--deadlock-wait), even if other goroutines would release the locks later. Give such requests the flag ioc.NoDlckWt.

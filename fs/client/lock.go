@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
@@ -19,6 +20,7 @@ type HeldLock struct {
 	slot  int  // of LockSlot, else 0
 	leads bool // Campaign returned it
 	fd    int
+	lease lease.Reading // at the grant
 
 	isPersistent atomic.Bool // this process has made it so, and Unlock ends that
 
@@ -26,15 +28,18 @@ type HeldLock struct {
 	unlock    context.CancelFunc
 	uses      sync.WaitGroup // calls that use fd
 
+	losing   context.Context // ends when the lock is lost; its cause says why
+	markLost context.CancelCauseFunc
+
 	mu    sync.Mutex
 	grant grant
-	err   error // why the lock was lost
+
+	watchLoss, watchBlocking sync.Once
+	blocked                  chan struct{}
 
 	watching sync.Mutex // held while the watch changes
 	watch    *watch     // nil: neither Lost nor Blocked was called
 	events   uint32     // that the watch reports
-	lost     chan struct{}
-	blocked  chan struct{}
 }
 
 // Lock waits for a lock on path and returns it. If ctx ends first, the request is withdrawn, and the error matches that of ctx.
@@ -90,8 +95,10 @@ func join(flags []ioc.Flags) (all ioc.Flags) {
 }
 
 func newHeldLock(fd int, path string, g grant) *HeldLock {
-	l := &HeldLock{path: path, fd: fd, grant: g, lost: make(chan struct{}), blocked: make(chan struct{}, 1)}
+	l := &HeldLock{path: path, fd: fd, grant: g, blocked: make(chan struct{}, 1)}
 	l.unlocking, l.unlock = context.WithCancel(context.Background())
+	l.losing, l.markLost = context.WithCancelCause(context.Background())
+	l.lease, _ = lease.Read(fd, 0) // fails if the daemon has ended, which poll(2) reports
 	return l
 }
 

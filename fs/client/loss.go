@@ -1,8 +1,10 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -12,28 +14,44 @@ import (
 // Lost returns a channel that is closed when the lock is lost: its host has lost contact with the cluster for too long, its daemon has ended,
 // or somebody took the lock away with `lockfs revoke`. Err then says why. The process must stop its work, as another one may get the lock.
 // Unlock does not close the channel.
+//
+// The channel is closed at the deadline at the latest, just before the host's lease ends, also if the daemon is stopped. Context gives
+// notice earlier. A daemon before version 0.4 tells no deadline.
 func (l *HeldLock) Lost() <-chan struct{} {
-	l.watchFor(0)
-	return l.lost
+	l.watchLoss.Do(func() {
+		context.AfterFunc(l.unlocking, l.setAlarm(false, l.markLost))
+		go l.watchFor(0)
+	})
+	return l.losing.Done()
 }
 
 // Blocked returns a channel that receives a value when a request of another process begins to wait for this lock. Several requests may cause
 // one value.
 func (l *HeldLock) Blocked() <-chan struct{} {
-	l.watchFor(unix.EPOLLPRI)
+	l.watchBlocking.Do(func() { go l.watchFor(unix.EPOLLPRI) })
 	return l.blocked
 }
 
 // Err returns nil unless the lock was lost. Then the error matches ErrLost and says why. It asks the daemon, so it tells of a loss before the
-// channel of Lost does. After Unlock it tells whether the lock was held until then.
+// channel of Lost does. After Unlock it tells whether the lock was held until then. If the daemon is stopped, Err waits for it,
+// or until the channel of an earlier call of Lost is closed.
 func (l *HeldLock) Err() error {
-	if done, err := l.use(); err == nil {
-		defer done()
-		l.checkLoss()
+	if l.losing.Err() != nil {
+		return context.Cause(l.losing)
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.err
+	if done, err := l.use(); err == nil {
+		checked := make(chan struct{})
+		go func() {
+			defer close(checked)
+			defer done()
+			l.checkLoss()
+		}()
+		select {
+		case <-checked:
+		case <-l.losing.Done():
+		}
+	}
+	return context.Cause(l.losing)
 }
 
 // checkLoss asks the daemon whether the lock is lost.
@@ -44,8 +62,14 @@ func (l *HeldLock) checkLoss() {
 	}
 }
 
-// watchFor begins to watch the lock for its loss and for more events.
+// firstPolls lets one call of watchFor run at a time. Each would block a thread while the daemon is stopped.
+var firstPolls sync.Mutex
+
+// watchFor begins to watch the lock for its loss and for more events. It waits while the daemon is stopped, so it has a goroutine
+// of its own.
 func (l *HeldLock) watchFor(events uint32) {
+	firstPolls.Lock()
+	defer firstPolls.Unlock()
 	done, err := l.use()
 	if err != nil {
 		return
@@ -114,13 +138,4 @@ func (l *HeldLock) lose() {
 		err = fmt.Errorf("%w: %s", ErrLost, reason)
 	}
 	l.markLost(err)
-}
-
-func (l *HeldLock) markLost(err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.err == nil {
-		l.err = err
-		close(l.lost)
-	}
 }

@@ -97,6 +97,11 @@ func (r *ReentrantLock) Token() uint64 { return r.lock.Token() }
 // Lost is [HeldLock.Lost].
 func (r *ReentrantLock) Lost() <-chan struct{} { return r.lock.Lost() }
 
+// Context is [HeldLock.Context]. It ends with the Unlock of the last share.
+func (r *ReentrantLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
+	return r.lock.Context(parent)
+}
+
 // Blocked is [HeldLock.Blocked]. All shares have the same channel.
 func (r *ReentrantLock) Blocked() <-chan struct{} { return r.lock.Blocked() }
 

@@ -3,6 +3,7 @@ package ioc
 import (
 	"math/rand/v2"
 	"syscall"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -86,6 +87,16 @@ func ActAlone(fd int, alone bool) error {
 	b := make([]byte, AloneSize)
 	Alone{alone}.Encode(b)
 	return call(fd, CmdAlone, b)
+}
+
+// LeaseOf tells how long the lease of a descriptor's host lasts. For the grace see Lease.
+func LeaseOf(fd int, grace time.Duration) (Lease, error) {
+	b := make([]byte, LeaseSize)
+	Lease{Grace: grace}.Encode(b)
+	if err := call(fd, CmdLease, b); err != nil {
+		return Lease{}, err
+	}
+	return DecodeLease(b)
 }
 
 // TakeNotice removes and returns the oldest notice of a descriptor. It returns EAGAIN if none is queued.

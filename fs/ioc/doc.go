@@ -1,6 +1,6 @@
 // Package ioc is the ioctl interface of a lockfs descriptor. It offers what open(2) and flock(2) cannot express: the flags of a lock
-// request, exact tokens, notices, access to the whole value at any file offset, several values as one, and the
-// statement that a thread acts alone.
+// request, exact tokens, notices, access to the whole value at any file offset, several values as one, the time that
+// the lease has left, and the statement that a thread acts alone.
 //
 // Every request is LOCKFS_IOC_x = _IOWR('L', n, struct): one fixed-size struct that the kernel copies in and out, in the machine's byte
 // order, with explicit padding, so that 32- and 64-bit callers agree. lockfs.h beside this file is the same interface for C. Every field

@@ -11,6 +11,7 @@ const (
 	RequestSize = 48
 	TokenSize   = 16
 	AloneSize   = 8
+	LeaseSize   = 40
 	TextSize    = 8192  // structs with a path or a line
 	ValueSize   = 16320 // structs with a piece of a value
 
@@ -43,6 +44,7 @@ const (
 
 	CmdEndPersistence uint32 = readWrite | TokenSize<<16 | 'L'<<8 | 13
 	CmdUpdate         uint32 = readWrite | ValueSize<<16 | 'L'<<8 | 14
+	CmdLease          uint32 = readWrite | LeaseSize<<16 | 'L'<<8 | 15
 
 	readWrite uint32 = 3 << 30
 )
@@ -51,7 +53,7 @@ const (
 func Size(cmd uint32) int {
 	switch cmd {
 	case CmdRequest, CmdConvert, CmdToken, CmdSequencer, CmdNotice, CmdValueGet, CmdValueSet, CmdInfo, CmdCheck, CmdAlone, CmdCancel, CmdInvalid,
-		CmdEndPersistence, CmdUpdate:
+		CmdEndPersistence, CmdUpdate, CmdLease:
 		return int(cmd >> 16 & 0x3fff)
 	}
 	return 0

@@ -29,6 +29,7 @@ var codecs = []codec{
 	{"info", TextSize, of(DecodeInfo)},
 	{"check", TextSize, of(DecodeCheck)},
 	{"alone", AloneSize, of(DecodeAlone)},
+	{"lease", LeaseSize, of(DecodeLease)},
 }
 
 func TestRoundTrip(t *testing.T) {
@@ -40,6 +41,7 @@ func TestRoundTrip(t *testing.T) {
 		Info{Ino: 1, Generation: 2, Token: 3, Since: 4, Mode: 6, Wanted: 4, View: ViewDlmfs, State: Converting, Flags: Async, Valid: true, Notices: 9, Path: "/a/b"},
 		Check{Verdict: Stands, Token: 6, Text: "lockfs1:…"},
 		Alone{Alone: true},
+		Lease{Grace: NoGrace, Left: 2, SessionTTL: 3, Session: 4, State: Held},
 	} {
 		b := bytes.Repeat([]byte{0xff}, codecs[i].size)
 		want.Encode(b)
@@ -75,6 +77,7 @@ func TestMalformed(t *testing.T) {
 		{"verdict", 5, edit(Check{}, TextSize, 0, 9)},
 		{"alone 2", 6, edit(Alone{}, AloneSize, 0, 2)},
 		{"padding of alone", 6, edit(Alone{true}, AloneSize, 4, 1)},
+		{"padding of lease", 7, edit(Lease{}, LeaseSize, 36, 1)},
 	} {
 		if got, err := codecs[c.codec].decode(c.in); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: got %+v, %v; want ErrMalformed", c.name, got, err)

@@ -135,6 +135,17 @@ struct lockfs_alone {
 	__u32 pad;
 };
 
+/* How long this host may still act on its locks. Add left_ns to CLOCK_BOOTTIME as read before the call, and ask again from time to time.
+   Work that has ended by then has ended before another host gets the lock. lease.go has the details. ENOTTY before version 0.4. */
+struct lockfs_lease {
+	__s64 grace_ns;       /* in: over 0 announces that the holder ends its work and closes this long after a loss; -1 withdraws that */
+	__u64 left_ns;        /* out */
+	__u64 session_ttl_ns; /* out */
+	__u64 session;        /* out */
+	__u32 state;          /* out: LOCKFS_HELD, LOCKFS_LOST_LOCK or LOCKFS_UNLOCKED */
+	__u32 pad;
+};
+
 #define LOCKFS_IOC_REQUEST _IOWR('L', 1, struct lockfs_request)
 #define LOCKFS_IOC_CONVERT _IOWR('L', 2, struct lockfs_request)
 #define LOCKFS_IOC_TOKEN _IOWR('L', 3, struct lockfs_token)
@@ -149,5 +160,6 @@ struct lockfs_alone {
 #define LOCKFS_IOC_INVALID _IOWR('L', 12, struct lockfs_token)
 #define LOCKFS_IOC_END_PERSISTENCE _IOWR('L', 13, struct lockfs_token)
 #define LOCKFS_IOC_UPDATE _IOWR('L', 14, struct lockfs_value)
+#define LOCKFS_IOC_LEASE _IOWR('L', 15, struct lockfs_lease)
 
 #endif

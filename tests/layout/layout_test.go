@@ -52,9 +52,10 @@ var mayImport = map[string][]string{
 	"fs/inotify":      {"fs/pause", "fs/thread"},
 	"fs/ioc":          {"fs/mountinfo"},
 	"fs/lockfile":     {"fs/ioc", "fs/mountinfo"},
-	"fs/client":       {"fs/ioc", "fs/lockfile"},
+	"fs/lease":        {"fs/ioc", "lockd/boottime"},
+	"fs/client":       {"fs/ioc", "fs/lease", "fs/lockfile", "lockd/boottime"},
 	"fs":              {"fs/conn", "fs/fusemount", "fs/invalidation", "fs/inotify", "fs/ioc", "fs/pause", "fs/thread", "lockd", "lockd/state", "lockd/table", "lockd/queue", "lockd/process", "lockd/quota", "lockd/memory"},
-	"cmd":             {"fs", "fs/client", "fs/ioc", "fs/lockfile", "fs/mountinfo", "fs/mountuse", "cluster", "cluster/storage", "lockd", "lockd/boottime", "lockd/kill", "lockd/state", "lockd/queue", "lockd/quota"},
+	"cmd":             {"fs", "fs/client", "fs/ioc", "fs/lease", "fs/lockfile", "fs/mountinfo", "fs/mountuse", "cluster", "cluster/storage", "lockd", "lockd/boottime", "lockd/kill", "lockd/process", "lockd/state", "lockd/queue", "lockd/quota"},
 }
 
 // pure are the packages that decide and do no I/O; mustNot is what they may never import, noClock what of package time they

@@ -1,0 +1,151 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/lease"
+	"github.com/lockfs/lockfs/lockd/boottime"
+)
+
+// Context returns a copy of a context for the work under the lock. It ends when the lock is lost, and
+// 2 seconds before the deadline of Lost, or a fifth of the session if that is less. So the work has time
+// to stop before another host can get the lock. context.Cause then matches ErrLost. The context stays
+// ended even if the lease is renewed at the last moment. It also ends with Unlock, with the cause
+// ErrUnlocked.
+func (l *HeldLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
+	ctx, end := context.WithCancelCause(parent)
+	l.Lost()
+	stopLoss := context.AfterFunc(l.losing, func() { end(context.Cause(l.losing)) })
+	stopUnlock := context.AfterFunc(l.unlocking, func() { end(ErrUnlocked) })
+	stopAlarm := l.setAlarm(true, end)
+	context.AfterFunc(ctx, func() {
+		stopLoss()
+		stopUnlock()
+		stopAlarm()
+	})
+	if l.losing.Err() != nil { // no work must begin before the functions above have run
+		end(context.Cause(l.losing))
+	} else if l.unlocking.Err() != nil {
+		end(ErrUnlocked)
+	}
+	return ctx, func() { end(nil) }
+}
+
+// A deadlineKey is the same for all alarms that are due at the same time.
+type deadlineKey struct {
+	device  [2]uint32
+	session uint64 // 0: the daemon was too old to tell
+	isEarly bool   // the alarms are due a grace before the deadline
+}
+
+// A deadlineWatch asks one daemon for its lease, for any number of locks. It exists while it has alarms.
+type deadlineWatch struct {
+	key    deadlineKey
+	stop   context.CancelFunc
+	alarms map[*alarm]bool // guarded by deadlines.mu
+}
+
+// An alarm is a function that is called when time is up for a lock.
+type alarm struct {
+	lock *HeldLock
+	ring func(error)
+}
+
+// deadlines has the watches of this process.
+var deadlines = struct {
+	mu      sync.Mutex
+	watches map[deadlineKey]*deadlineWatch
+}{watches: map[deadlineKey]*deadlineWatch{}}
+
+// setAlarm has ring called at the deadline of the lock, or a grace before it. It does not wait for
+// the daemon.
+func (l *HeldLock) setAlarm(isEarly bool, ring func(error)) (stop func()) {
+	done, err := l.use()
+	if err != nil {
+		return func() {}
+	}
+	defer done()
+	var st unix.Statx_t
+	if err := unix.Statx(l.fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, 0, &st); err != nil {
+		ring(fmt.Errorf("%w: cannot watch it: %w", ErrLost, err))
+		return func() {}
+	}
+	key, a := deadlineKey{[2]uint32{st.Dev_major, st.Dev_minor}, l.lease.Session, isEarly}, &alarm{l, ring}
+	deadlines.mu.Lock()
+	defer deadlines.mu.Unlock()
+	w := deadlines.watches[key]
+	if w == nil {
+		ctx, cancel := context.WithCancel(context.Background())
+		w = &deadlineWatch{key: key, stop: cancel, alarms: map[*alarm]bool{}}
+		deadlines.watches[key] = w
+		go w.run(ctx, l.lease)
+	}
+	w.alarms[a] = true
+	return func() {
+		deadlines.mu.Lock()
+		defer deadlines.mu.Unlock()
+		if delete(w.alarms, a); len(w.alarms) == 0 {
+			w.end()
+		}
+	}
+}
+
+// end ends the watch. The caller holds deadlines.mu.
+func (w *deadlineWatch) end() {
+	w.stop()
+	w.alarms = nil
+	if deadlines.watches[w.key] == w {
+		delete(deadlines.watches, w.key)
+	}
+}
+
+// run rings the alarms when time is up.
+func (w *deadlineWatch) run(ctx context.Context, first lease.Reading) {
+	lead := func(lease.Reading) time.Duration { return 0 }
+	if w.key.isEarly {
+		lead = lease.Reading.DefaultGrace
+	}
+	_, err := lease.Watch{Read: w.read, Lead: lead}.Await(ctx, first)
+	deadlines.mu.Lock()
+	alarms := w.alarms // none if ctx has ended
+	w.end()
+	deadlines.mu.Unlock()
+	for a := range alarms {
+		a.ring(fmt.Errorf("%w: %w", ErrLost, err))
+	}
+}
+
+// errOtherSession says that the host has lost the session of a watch.
+var errOtherSession = errors.New("the host has another session")
+
+// read asks the daemon through the descriptor of any of the locks.
+func (w *deadlineWatch) read() (lease.Reading, error) {
+	l, done := w.useAnyLock()
+	if l == nil {
+		return lease.Reading{}, ErrUnlocked
+	}
+	defer done()
+	r, err := lease.Read(l.fd, 0)
+	if err == nil && w.key.session != 0 && r.Deadline != boottime.Never && r.Session != w.key.session {
+		err = errOtherSession
+	}
+	return r, err
+}
+
+// useAnyLock calls use for one of the locks. It returns nil if all are being unlocked.
+func (w *deadlineWatch) useAnyLock() (l *HeldLock, done func()) {
+	deadlines.mu.Lock()
+	defer deadlines.mu.Unlock()
+	for a := range w.alarms {
+		if done, err := a.lock.use(); err == nil {
+			return a.lock, done
+		}
+	}
+	return nil, nil
+}

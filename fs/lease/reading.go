@@ -1,0 +1,62 @@
+package lease
+
+import (
+	"errors"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/boottime"
+)
+
+// How a session's time to live is divided.
+const (
+	// GracePart is the part that a grace may take. Renewals and a new leader need the rest.
+	GracePart  = 5
+	marginPart = 40  // the deadline is this part before the end of the lease
+	askPart    = 10  // the daemon is asked at this interval
+	tickPart   = 200 // and at this one when time is nearly up
+)
+
+// DefaultGrace is the grace of a holder that names none, if it fits the session.
+const DefaultGrace = 2 * time.Second
+
+// assumedTTL sets the intervals of questions to a daemon that does not tell its lease. A newer one
+// may take its mounts over.
+const assumedTTL = 10 * time.Second
+
+// A Reading is one answer of the daemon. Its times are of package boottime.
+type Reading struct {
+	Asked      time.Duration
+	Deadline   time.Duration // boottime.Never if the daemon is too old to tell
+	SessionTTL time.Duration
+	Session    uint64
+	State      ioc.State // of the descriptor's lock; ioc.Held if the daemon is too old to tell
+}
+
+// Read asks the daemon of a descriptor. It blocks while the daemon is stopped. For the grace see
+// ioc.Lease. With an error the reading has no deadline.
+func Read(fd int, grace time.Duration) (Reading, error) {
+	for {
+		asked := boottime.Now()
+		l, err := ioc.LeaseOf(fd, grace)
+		if err == nil {
+			return Reading{asked, asked + l.Left - l.SessionTTL/marginPart, l.SessionTTL, l.Session, l.State}, nil
+		}
+		if errors.Is(err, unix.EINTR) {
+			continue
+		}
+		if errors.Is(err, unix.ENOTTY) {
+			err = nil
+		}
+		return Reading{Asked: asked, Deadline: boottime.Never, SessionTTL: assumedTTL, State: ioc.Held}, err
+	}
+}
+
+// Fits reports whether a holder can begin a grace before the deadline, and yet outlast the failure
+// of a leader.
+func (r Reading) Fits(grace time.Duration) bool { return grace <= r.SessionTTL/GracePart }
+
+// DefaultGrace returns the constant DefaultGrace, or the longest grace that fits.
+func (r Reading) DefaultGrace() time.Duration { return min(DefaultGrace, r.SessionTTL/GracePart) }
