@@ -1,9 +1,9 @@
 package run
 
 import (
-	"errors"
 	"os"
 	"os/exec"
+	"os/signal"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/run/internal/supervise"
 )
 
 // runCommand takes the lock and runs argv under it.
@@ -34,33 +35,43 @@ func (o *options) runCommand(path string, argv []string) error {
 	if err != nil {
 		return err
 	}
+	return o.execute(h, binary, argv)
+}
+
+// execute runs the command under a lock.
+func (o *options) execute(h heldLock, binary string, argv []string) error {
 	if o.verbose {
 		output.Linef(os.Stderr, "lockfs: run: executing %s", argv[0])
 	}
-	if !o.closeInChild {
-		if _, err := unix.FcntlInt(uintptr(h.fd), unix.F_SETFD, 0); err != nil {
-			return exit.Of("run", path, err)
-		}
-	}
 	env := commandEnvironment(h, !o.closeInChild)
 	if o.noFork {
+		signal.Stop(o.signals)
+	}
+	if o.isCancelled() {
+		o.undoPersistence(h)
+		return errCancelled
+	}
+	if o.noFork {
 		defer o.undoPersistence(h) // exec returns only if it fails
-		return executeFile(binary, argv, func(binary string, argv []string) error { return syscall.Exec(binary, argv, env) })
+		if _, err := unix.FcntlInt(uintptr(h.fd), unix.F_SETFD, 0); err != nil {
+			return exit.Of("run", h.path, err)
+		}
+		return supervise.NotExecuted(argv[0], supervise.ExecuteFile(binary, argv, func(binary string, argv []string) error {
+			return syscall.Exec(binary, argv, env)
+		}))
 	}
-	return o.supervise(h, binary, argv, env)
-}
-
-// executeFile calls start for a file. If the file is neither a binary nor a script with #!, it starts /bin/sh with
-// it, as execvp(3) and so flock(1) do.
-func executeFile(binary string, argv []string, start func(binary string, argv []string) error) error {
-	err := start(binary, argv)
-	if errors.Is(err, unix.ENOEXEC) {
-		err = start("/bin/sh", append([]string{"/bin/sh", binary}, argv[1:]...))
+	job := &supervise.Job{
+		Binary: binary, Argv: argv, Env: env, Path: h.path, FD: h.fd, ClosesFD: o.closeInChild, IsJoined: h.isJoined,
+		OnLoss: o.onLoss, OnBlocking: o.onBlocking, Grace: supervise.DefaultGrace,
 	}
-	if err != nil {
-		return &exit.Error{Op: "run", Path: argv[0], What: "cannot be executed: " + err.Error(), Code: exit.Unavailable, Err: err}
+	if o.hasGrace {
+		job.Grace = o.grace
 	}
-	return nil
+	isStarted, err := supervise.Run(job, h, o.signals)
+	if !isStarted {
+		o.undoPersistence(h)
+	}
+	return err
 }
 
 // commandEnvironment returns the environment of CMD: that of this process with the variables LOCKFS_… of the lock.

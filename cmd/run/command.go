@@ -1,12 +1,11 @@
 package run
 
 import (
-	"time"
-
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -22,10 +21,15 @@ CMD runs in a process group of its own. run forwards HUP INT QUIT TERM CONT to t
 Ctrl-C and Ctrl-Z reach CMD and also the script that calls run. If the caller ignores HUP or INT, CMD ignores them too;
 any other signal CMD must ignore by itself.
 
-If the lock is lost (the host lost contact with its cluster, the --ttl expired, or the daemon ended), run ends the whole
-group: it sends the signal of --on-loss, and SIGKILL to the processes that are left after --grace. With --on-blocking, CMD
-may release its lock when it gets the signal. A deadlock of CMD with others is therefore broken only after the daemon's
---deadlock-wait.
+If the lock is lost, run ends CMD and all its descendants before the next holder starts: it sends the signal of --on-loss,
+and SIGKILL to the processes that are left after --grace. It names those that it may not signal. If the host has no contact
+with its cluster or the daemon hangs, the grace begins so early that it is over before the lease ends. That needs a --grace
+of at most a fifth of the daemon's --session-ttl. After lockfs revoke or the end of --ttl, the next holder waits for the
+grace. If run itself is killed, CMD and its descendants are killed at once. If CMD ends by itself, its children are left
+alone.
+
+With --on-blocking, CMD may release its lock when it gets the signal. A deadlock of CMD with others is therefore broken only
+after the daemon's --deadlock-wait.
 
 With --slots N, at most N commands run under DIR at a time, on all hosts together. Each holds EX on one of the files
 DIR/1 … DIR/N, its slot; LOCKFS_SLOT is the number. run creates DIR and the files as needed, the files with the permissions
@@ -40,7 +44,8 @@ the requested one. CMD gets the token and mode of that lock and is ended if it i
 
 With --persistent the lock stays when CMD ends, whatever its exit code, and also if the host fails. It is then an orphan lock.
 --adopt takes over an orphan lock of the same mode, on any host and without waiting, and releases it when CMD ends, unless
---persistent is given too. If CMD cannot be started, both leave things as they were. lockfs revoke also ends an orphan lock.
+--persistent is given too. If CMD cannot be started, or HUP INT QUIT or TERM ends run before that, both leave things as they
+were. lockfs revoke also ends an orphan lock.
 
 To lock a descriptor that the calling shell has open, give its number instead of PATH, and no CMD. If the descriptor already
 holds a lock, run converts it.`
@@ -52,7 +57,7 @@ func Command() *cobra.Command {
 }
 
 func newCommand() (*cobra.Command, *options) {
-	o := &options{commandName: "run", onLoss: lossAction{signal: unix.SIGTERM}}
+	o := &options{commandName: "run", onLoss: unix.SIGTERM}
 	cmd := &cobra.Command{
 		Use: `run [OPTIONS] PATH [--] CMD [ARG…]
   lockfs run [OPTIONS] PATH -c 'SHELL COMMAND'
@@ -85,10 +90,12 @@ func newCommand() (*cobra.Command, *options) {
 			if err != nil {
 				return err
 			}
+			o.hasGrace = cmd.Flags().Changed("grace")
+			o.catchSignals(o.isPersistent() || o.isAdoption())
 			if argv == nil {
-				return o.lockDescriptor(args[0])
+				return o.endIfCancelled(o.lockDescriptor(args[0]))
 			}
-			return o.runCommand(args[0], argv)
+			return o.endIfCancelled(o.runCommand(args[0], argv))
 		},
 	}
 	f := cmd.Flags()
@@ -108,8 +115,8 @@ func newCommand() (*cobra.Command, *options) {
 	})
 	f.DurationVar(&o.ttl, "ttl", 0, "the lock is lost after `DURATION`")
 	o.request.Register(f, false)
-	f.Var(lossFlag{o}, "on-loss", "if the lock is lost, send `SIGNAL` to the process group of CMD; ignore: do nothing")
-	f.DurationVar(&o.grace, "grace", 2*time.Second, "after --on-loss, wait `DURATION` before SIGKILL")
+	f.Var(lossFlag{o}, "on-loss", "if the lock is lost, send `SIGNAL` to CMD and its descendants; ignore: do nothing")
+	f.DurationVar(&o.grace, "grace", lease.DefaultGrace, "after --on-loss, wait `DURATION` before SIGKILL; unless given, at most a fifth of the session")
 	f.Var(signalFlag{&o.onBlocking}, "on-blocking", "send `SIGNAL` to CMD when another request waits for this lock")
 	f.BoolVar(&o.verbose, "verbose", false, "print how long the lock took and which program is executed")
 	f.BoolVarP(&o.quiet, "quiet", "q", false, "do not print the holders while waiting")

@@ -6,7 +6,8 @@
 //	                                    ▲
 //	signals to run ─────────────────────┤ forwarded
 //	poll(2) POLLPRI: a request waits ───┤ signal of --on-blocking
-//	poll(2) POLLERR: the lock is lost ──┘ signal of --on-loss
+//	poll(2) POLLERR: the lock is lost ──┤ signal of --on-loss, then SIGKILL
+//	the lease is about to end ──────────┘ the same
 //
 // CMD inherits the descriptor of the lock, unless -o is given. The lock is then held until the last process that
 // inherited it has ended.
@@ -15,8 +16,8 @@
 //
 //   - the command and its flags: command.go, options.go, flag_values.go, request_flags.go
 //   - taking the lock: lock.go; the message about its holders: holders.go
-//   - running the command: child.go; signals, loss of the lock and exit code: supervise.go, terminal.go
-//   - --reentrant: reentrant.go, enclosing_runs.go, group_guard.go
-//   - --persistent, --adopt: persistent.go
+//   - running the command: child.go; signals, loss of the lock and exit code: package internal/supervise
+//   - --reentrant: reentrant.go, enclosing_runs.go
+//   - --persistent, --adopt: persistent.go, cancel.go
 //   - --slots: semaphore.go; the algorithm is in package fs/client
 package run

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/run/internal/supervise"
 )
 
 // runsVariable names the runs that enclose a command, as words PID:FD. With it a nested run finds a lock whose descriptor it has not
@@ -46,10 +48,10 @@ func copyEnclosingDescriptors() (copies []int) {
 	return copies
 }
 
-// findAncestors returns the parent of this process, its parent, and so on.
+// findAncestors returns the parent of this process, its parent, and so on. A run that has adopted an orphan is no ancestor of it.
 func findAncestors() (pids []int) {
-	for pid := os.Getppid(); pid > 0 && !slices.Contains(pids, pid); {
-		pids = append(pids, pid)
+	for child, pid := os.Getpid(), os.Getppid(); pid > 0 && !slices.Contains(pids, pid) && !supervise.IsOrphan(child, pid); {
+		pids, child = append(pids, pid), pid
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err != nil {
 			break

@@ -76,19 +76,18 @@ func (f lossFlag) String() string {
 	if f.o == nil {
 		return ""
 	}
-	if f.o.onLoss.ignore {
+	if f.o.onLoss == 0 {
 		return "ignore"
 	}
-	return strings.TrimPrefix(unix.SignalName(f.o.onLoss.signal), "SIG")
+	return strings.TrimPrefix(unix.SignalName(f.o.onLoss), "SIG")
 }
 
 func (f lossFlag) Set(s string) error {
 	if strings.EqualFold(s, "ignore") {
-		f.o.onLoss = lossAction{ignore: true}
+		f.o.onLoss = 0
 		return nil
 	}
-	f.o.onLoss.ignore = false
-	return signalFlag{&f.o.onLoss.signal}.Set(s)
+	return signalFlag{&f.o.onLoss}.Set(s)
 }
 
 type signalFlag struct{ sig *unix.Signal }

@@ -28,14 +28,18 @@ type heldLock struct {
 	slot  int // number of the slot with --slots, else 0
 
 	isJoined bool // another process took the lock: see --reentrant
-	events   lockEvents
+	events   *locks.HeldLock
 }
 
-// lockEvents tells what happens to a held lock: see locks.HeldLock.
-type lockEvents interface {
-	Lost() <-chan struct{}
-	Blocked() <-chan struct{}
-	Err() error
+// Blocked is that of supervise.Lock.
+func (h heldLock) Blocked() <-chan struct{} { return h.events.Blocked() }
+
+// LossReason is that of supervise.Lock.
+func (h heldLock) LossReason() string {
+	if err := h.events.Err(); err != nil {
+		return strings.TrimPrefix(strings.TrimPrefix(err.Error(), locks.ErrLost.Error()), ": ")
+	}
+	return ""
 }
 
 // acquireLock opens the lock file of path, which it creates if needed, and waits for the lock.
@@ -119,12 +123,17 @@ func (o *options) tryOpenAndLock(path string) (int, ioc.Request, error) {
 	if info.State == ioc.Held {
 		act = ioc.Convert // in the view dlmfs every open locks
 	}
-	granted, err := WithSoloThread(fd, func() (ioc.Request, error) { return act(fd, o.lockRequest()) })
+	granted, err := o.requestLock(fd, act)
 	if err != nil {
 		unix.Close(fd)
 		return 0, ioc.Request{}, o.requestError(path, err)
 	}
 	return fd, granted, nil
+}
+
+// requestLock requests or converts the lock of a descriptor, and waits for it.
+func (o *options) requestLock(fd int, act func(int, ioc.Request) (ioc.Request, error)) (ioc.Request, error) {
+	return WithSoloThread(fd, cancellable(&o.cancellation, func() (ioc.Request, error) { return act(fd, o.lockRequest()) }))
 }
 
 // openAlias locks a file by opening its alias PATH@MODE. An alias has no room for most request flags and a time to live.
@@ -146,9 +155,9 @@ func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	case o.waiting.Limit > 0:
 		name += ",wait=" + o.waiting.Limit.String()
 	}
-	fd, err := WithSignalsBlocked(func() (int, error) { return unix.Open(name, flags, 0) })
+	fd, err := WithSignalsBlocked(cancellable(&o.cancellation, func() (int, error) { return unix.Open(name, flags, 0) }))
 	if err != nil {
-		if isBusy(err) || o.isAdoption() || errors.Is(err, unix.EOPNOTSUPP) {
+		if isBusy(err) || o.isAdoption() || errors.Is(err, errCancelled) || errors.Is(err, unix.EOPNOTSUPP) {
 			return 0, ioc.Request{}, o.requestError(path, err)
 		}
 		return 0, ioc.Request{}, openError(path, err)
@@ -217,7 +226,7 @@ func (o *options) lockDescriptor(arg string) error {
 		}
 		act = ioc.Convert
 	}
-	if _, err := WithSoloThread(fd, func() (ioc.Request, error) { return act(fd, o.lockRequest()) }); err != nil {
+	if _, err := o.requestLock(fd, act); err != nil {
 		return o.requestError(exit.FD(fd), err)
 	}
 	return nil

@@ -31,15 +31,12 @@ type options struct {
 	verbose      bool
 	quiet        bool
 
-	onLoss     lossAction
+	onLoss     unix.Signal // 0: ignore
 	grace      time.Duration
+	hasGrace   bool // --grace was given
 	onBlocking unix.Signal
-}
 
-// lossAction is the value of --on-loss: what to do with the command when the lock is lost.
-type lossAction struct {
-	ignore bool
-	signal unix.Signal
+	cancellation
 }
 
 // setShellCommand sets the string that the shell executes.

@@ -34,6 +34,8 @@ func (o *options) checkPersistence() error {
 func (o *options) requestError(path string, err error) error {
 	e := exit.Of("run", path, err)
 	switch {
+	case errors.Is(err, errCancelled):
+		return err
 	case o.isAdoption() && errors.Is(err, unix.ENOENT):
 		e.What, e.Do = "there is no orphan lock to adopt", "omit --adopt to take a new lock"
 	case o.isAdoption() && isBusy(err) && o.waiting.ConflictCode == exit.Busy:

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -12,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/exit"
-	locks "github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -92,37 +90,6 @@ func TestCommandLine(t *testing.T) {
 }
 
 // fakeEvents are the events of a lock that only this test can lose.
-type fakeEvents struct{ lost chan struct{} }
-
-func (e fakeEvents) Lost() <-chan struct{}    { return e.lost }
-func (e fakeEvents) Blocked() <-chan struct{} { return nil }
-func (e fakeEvents) Err() error               { return locks.ErrLost }
-
-// lockLike returns a descriptor in place of a lock. lose makes it look lost.
-func lockLike(t *testing.T) (h heldLock, lose func()) {
-	fd, err := unix.Open("/dev/null", unix.O_RDONLY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { unix.Close(fd) })
-	e := fakeEvents{make(chan struct{})}
-	return heldLock{fd: fd, path: "/l/a", mode: queue.EX, token: 7, events: e}, func() { close(e.lost) }
-}
-
-func watchShell(h heldLock, o *options, script string) error {
-	return o.supervise(h, "/bin/sh", []string{"sh", "-c", script}, commandEnvironment(h, true))
-}
-
-func TestExitCodes(t *testing.T) {
-	h, lose := lockLike(t)
-	defer lose()
-	for script, want := range map[string]int{"true": 0, "exit 3": 3, "kill -TERM $$": 128 + 15} {
-		if err := watchShell(h, &options{}, script); exit.Code(err) != want {
-			t.Errorf("%s: %v", script, err)
-		}
-	}
-}
-
 func TestEnvironment(t *testing.T) {
 	for _, s := range os.Environ() {
 		if name, _, _ := strings.Cut(s, "="); strings.HasPrefix(name, "LOCKFS_") { // variables of the caller
@@ -148,101 +115,6 @@ func TestEnvironment(t *testing.T) {
 		if got := strings.Join(ours, " "); got != c.want {
 			t.Errorf("got %q", got)
 		}
-	}
-}
-
-// TestLossEndsTheGroup checks that a lost lock also ends the children of the shell, and after --grace those that ignore
-// SIGTERM.
-func TestLossEndsTheGroup(t *testing.T) {
-	dir := t.TempDir()
-	pids := filepath.Join(dir, "pids")
-	if err := unix.Mkfifo(pids, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	h, lose := lockLike(t)
-	o := &options{onLoss: lossAction{signal: unix.SIGTERM}, grace: 100 * time.Millisecond}
-	result := make(chan error, 1)
-	go func() {
-		result <- watchShell(h, o, `(trap "" TERM; echo started > `+pids+`; while :; do sleep 60; done) & wait`)
-	}()
-	if _, err := os.ReadFile(pids); err != nil { // returns when the child has started
-		t.Fatal(err)
-	}
-	lose()
-	select {
-	case err := <-result:
-		if exit.Code(err) != exit.Lost || !strings.Contains(err.Error(), "the lock was lost") {
-			t.Errorf("got %v", err)
-		}
-	case <-time.After(time.Minute):
-		t.Fatal("the command goes on")
-	}
-}
-
-// TestLossWithoutInit checks that run does not wait for dead processes of the group. In a container, this process itself can
-// be the one that must reap them.
-func TestLossWithoutInit(t *testing.T) {
-	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0) }()
-	ready := filepath.Join(t.TempDir(), "ready")
-	if err := unix.Mkfifo(ready, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	h, lose := lockLike(t)
-	o := &options{onLoss: lossAction{signal: unix.SIGTERM}, grace: 100 * time.Millisecond}
-	result := make(chan error, 1)
-	go func() { result <- watchShell(h, o, `trap "" TERM; sleep 60 & echo started > `+ready+`; sleep 60; :`) }()
-	if _, err := os.ReadFile(ready); err != nil {
-		t.Fatal(err)
-	}
-	lose()
-	select {
-	case err := <-result:
-		if exit.Code(err) != exit.Lost {
-			t.Errorf("got %v", err)
-		}
-	case <-time.After(30 * time.Second):
-		t.Fatal("it waits for the dead")
-	}
-}
-
-func TestLossIgnored(t *testing.T) {
-	h, lose := lockLike(t)
-	lose()
-	o := &options{onLoss: lossAction{ignore: true}}
-	if err := watchShell(h, o, "sleep 0.2; exit 5"); exit.Code(err) != 5 {
-		t.Errorf("got %v", err)
-	}
-}
-
-// TestSignalsAreHandedOn checks that a signal to this process reaches the command, which has its own process group.
-func TestSignalsAreHandedOn(t *testing.T) {
-	dir := t.TempDir()
-	ready := filepath.Join(dir, "ready")
-	if err := unix.Mkfifo(ready, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	h, lose := lockLike(t)
-	defer lose()
-	result := make(chan error, 1)
-	go func() {
-		result <- watchShell(h, &options{}, `trap 'exit 42' USR1; echo ready > `+ready+`; while :; do sleep 0.05; done`)
-	}()
-	if _, err := os.ReadFile(ready); err != nil {
-		t.Fatal(err)
-	}
-	if err := unix.Kill(os.Getpid(), unix.SIGUSR1); err != nil {
-		t.Fatal(err)
-	}
-	select {
-	case err := <-result:
-		if exit.Code(err) != 42 {
-			t.Errorf("got %v", err)
-		}
-	case <-time.After(time.Minute):
-		t.Fatal("the signal did not arrive")
 	}
 }
 

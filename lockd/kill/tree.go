@@ -18,6 +18,8 @@ type Tree struct {
 	// Roots are members. They stay the caller's to close. The calling process is never signalled:
 	// as a root it stands for its descendants.
 	Roots []*Process
+	// Parents are no members, but their descendants are. One that descends from another comes first.
+	Parents []*Process
 	// Cgroups are directories of cgroups. Their processes and those of the cgroups below are members.
 	Cgroups []string
 	// Spared are PIDs that are left alone, with their descendants. PID 1 always is.
@@ -151,7 +153,7 @@ func (t *Tree) walk(before, after func(*Process)) map[int]bool {
 			delete(t.seen, pid)
 		}
 	}
-	for _, root := range t.Roots {
+	for _, root := range slices.Concat(t.Parents, t.Roots) {
 		if root.status() != "" {
 			w.visit(root)
 		}
@@ -170,12 +172,12 @@ func (t *Tree) walk(before, after func(*Process)) map[int]bool {
 }
 
 func (w *pass) visit(p *Process) {
-	isSelf := p.PID == ownPID()
-	if w.visited[p.PID] || !isSelf && w.isSpared(p.PID) {
+	isMember := p.PID != ownPID() && !slices.Contains(w.tree.Parents, p)
+	if w.visited[p.PID] || isMember && w.isSpared(p.PID) {
 		return
 	}
 	w.visited[p.PID] = true
-	if w.before != nil && !isSelf {
+	if w.before != nil && isMember {
 		w.before(p)
 	}
 	for _, child := range p.Children() {
@@ -183,7 +185,7 @@ func (w *pass) visit(p *Process) {
 			w.visitNumber(child, p)
 		}
 	}
-	if w.after != nil && !isSelf {
+	if w.after != nil && isMember {
 		w.after(p)
 	}
 }

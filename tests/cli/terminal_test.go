@@ -175,6 +175,23 @@ func TestTerminal(t *testing.T) {
 	w.exitShell(d)
 }
 
+// TestTerminalFollowsTheCommand checks commands that leave the process group that they were given.
+func TestTerminalFollowsTheCommand(t *testing.T) {
+	w, lock, d := promptWithLock(t)
+	for _, wrapper := range []string{" timeout 1000", " setsid"} {
+		w.typeText("lockfs run " + lock + wrapper + lineReader + "\r")
+		w.awaitText("now here\r\n")
+		w.typeText("hello\r")
+		w.awaitText("got hello\r\n")
+		w.typeText("\x03") // Ctrl-C
+		w.awaitText("prompt> ")
+		w.typeText("echo code $?\r")
+		w.awaitText("code 130")
+		w.awaitText("prompt> ")
+	}
+	w.exitShell(d)
+}
+
 // TestTerminalInBackground checks that a command in the background gets the terminal when its job is brought to the
 // foreground.
 func TestTerminalInBackground(t *testing.T) {

@@ -1,4 +1,4 @@
-package run
+package supervise
 
 import (
 	"errors"
@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A groupGuard has the kernel kill a process group if this process is killed. A run that has joined a lock needs that: after a loss the
-// enclosing run kills it, but does not know the group of its command.
+// A groupGuard has the kernel kill a process group if this process is killed. That ends most of a command whose supervisor and
+// reaper are killed together.
 //
 // The guard is a pipe with signal-driven I/O. When this process ends, the kernel closes one end first, and the other end signals the group.
 type groupGuard struct{ ends [2]int }

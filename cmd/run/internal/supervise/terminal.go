@@ -1,11 +1,13 @@
-package run
+package supervise
 
 import (
+	"errors"
 	"os"
 	"os/signal"
 	"runtime"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -21,7 +23,11 @@ type terminal struct {
 	fd           int  // -1 without a terminal; then all methods do nothing
 	lendsAtStart bool // lend the terminal when the command starts
 	isLent       bool
-	group        int // process group of the command
+	command      command
+	group        int // process group of the command when the terminal was lent to it
+
+	checkTime  <-chan time.Time // fires when followCommand is due
+	checkPause time.Duration
 }
 
 // openTerminal opens the controlling terminal, if there is one.
@@ -47,9 +53,9 @@ func startedIgnoring(sig unix.Signal) bool {
 	return mask&(1<<(uint(sig)-1)) != 0
 }
 
-// commandStarted notes the process group of the command and lends it the terminal, if that is due at the start.
-func (t *terminal) commandStarted(group int) {
-	t.group = group
+// commandStarted notes the command and lends it the terminal, if that is due at the start.
+func (t *terminal) commandStarted(c command) {
+	t.command = c
 	if t.lendsAtStart {
 		t.lend()
 	}
@@ -58,27 +64,51 @@ func (t *terminal) commandStarted(group int) {
 // continueCommand continues the command after this process was continued, in the foreground or background.
 func (t *terminal) continueCommand() {
 	if !t.lendsAtStart || !t.lend() {
-		signalProcess(-t.group, unix.SIGCONT)
+		t.command.signalGroup(unix.SIGCONT)
 	}
 }
 
 // lend makes the process group of the command the foreground group and continues it, since it may have been stopped
 // for reading too early. It returns false and does nothing if the terminal belongs to another job.
 func (t *terminal) lend() bool {
-	group, err := unix.IoctlGetInt(t.fd, unix.TIOCGPGRP)
-	t.isLent = err == nil && (group == unix.Getpgrp() || group == t.group)
+	foreground, err := unix.IoctlGetInt(t.fd, unix.TIOCGPGRP)
+	group := t.command.group()
+	t.isLent = err == nil && (foreground == unix.Getpgrp() || foreground == t.group || foreground == group)
 	if t.isLent {
-		t.setForeground(t.group)
-		signalProcess(-t.group, unix.SIGCONT)
+		t.group = group
+		t.checkPause = firstCheckPause
+		t.checkTime = time.After(t.checkPause)
+		if group != 0 && t.setForeground(group) != nil { // the command has left the session; its signals come through this process
+			t.takeBack()
+		}
+		t.command.signalGroup(unix.SIGCONT)
+		return true
 	}
-	return t.isLent
+	return false
+}
+
+// The kernel does not tell when a command makes a process group of its own, as timeout(1) does at its start. So followCommand looks at
+// growing intervals.
+const firstCheckPause, lastCheckPause = 2 * time.Millisecond, time.Second
+
+// followCommand passes the terminal on to the new process group of the command, if it has one.
+func (t *terminal) followCommand() {
+	if !t.isLent {
+		return
+	}
+	t.checkPause = min(2*t.checkPause, lastCheckPause)
+	t.checkTime = time.After(t.checkPause)
+	foreground, err := unix.IoctlGetInt(t.fd, unix.TIOCGPGRP)
+	if group := t.command.group(); err == nil && foreground == t.group && group != 0 && group != t.group { // a shell takes it by itself
+		t.lend()
+	}
 }
 
 // takeBack makes this process's own group the foreground group again. It returns false if the terminal was not lent.
 func (t *terminal) takeBack() bool {
 	had := t.isLent
 	if had {
-		t.setForeground(unix.Getpgrp())
+		_ = t.setForeground(unix.Getpgrp()) // fails if the terminal was hung up
 		t.isLent = false
 	}
 	return had
@@ -116,13 +146,13 @@ func (t *terminal) endBySIGINT(pid int) {
 
 // setForeground sets the foreground process group. It blocks SIGTTOU, which the kernel sends to a background process
 // that does this.
-func (t *terminal) setForeground(group int) {
+func (t *terminal) setForeground(group int) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var ttou, old unix.Sigset_t
 	ttou.Val[0] = 1 << (uint(unix.SIGTTOU) - 1)
-	if unix.PthreadSigmask(unix.SIG_BLOCK, &ttou, &old) == nil {
-		_ = unix.IoctlSetPointerInt(t.fd, unix.TIOCSPGRP, group)
-		_ = unix.PthreadSigmask(unix.SIG_SETMASK, &old, nil)
+	if err := unix.PthreadSigmask(unix.SIG_BLOCK, &ttou, &old); err != nil {
+		return err
 	}
+	return errors.Join(unix.IoctlSetPointerInt(t.fd, unix.TIOCSPGRP, group), unix.PthreadSigmask(unix.SIG_SETMASK, &old, nil))
 }

@@ -1,0 +1,106 @@
+package run
+
+import (
+	"errors"
+	"os"
+	"os/signal"
+	"runtime"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/exit"
+)
+
+// A cancellation delays the signals that end run while it takes a persistent lock or adopts one. If
+// the process died right after the grant, it would leave an orphan lock of a command that never ran,
+// or release an adopted one.
+type cancellation struct {
+	signals    chan os.Signal
+	isCatching bool
+	caught     os.Signal // nil: none
+}
+
+// errCancelled says that a signal has ended run before it started its command.
+var errCancelled = errors.New("cancelled by a signal")
+
+const (
+	// interruptSignal ends the wait of a thread. It is a real-time signal without any other use. The Go
+	// runtime has a handler for it that does nothing.
+	interruptSignal = unix.Signal(50)
+	// interruptInterval is the time between two of them. One that arrives before the wait has no effect.
+	interruptInterval = 5 * time.Millisecond
+)
+
+// catchSignals makes the channel of signals, and begins to delay them if that is needed.
+func (c *cancellation) catchSignals(isNeeded bool) {
+	c.signals, c.isCatching = make(chan os.Signal, 16), isNeeded
+	for _, sig := range []os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM} {
+		if isNeeded && !signal.Ignored(sig) {
+			signal.Notify(c.signals, sig)
+		}
+	}
+}
+
+// isCancelled reports whether a signal has arrived.
+func (c *cancellation) isCancelled() bool {
+	if c.caught == nil && len(c.signals) > 0 {
+		c.caught = <-c.signals
+	}
+	return c.caught != nil
+}
+
+// cancellable returns a wait for WithSignalsBlocked that fails with errCancelled after a signal. A
+// grant at the same moment counts.
+func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, error) {
+	if !c.isCatching {
+		return wait
+	}
+	return func() (v T, err error) {
+		var set unix.Sigset_t
+		const wordBits = 1024 / len(set.Val)
+		set.Val[int(interruptSignal-1)/wordBits] = 1 << (int(interruptSignal-1) % wordBits)
+		if err := unix.PthreadSigmask(unix.SIG_UNBLOCK, &set, nil); err != nil {
+			return v, err
+		}
+		thread, returned, ended := unix.Gettid(), make(chan struct{}), make(chan struct{})
+		go func() {
+			defer close(ended)
+			c.interruptAfterSignal(thread, returned)
+		}()
+		v, err = wait()
+		close(returned)
+		if <-ended; err != nil && c.isCancelled() {
+			err = errCancelled
+		}
+		return v, err
+	}
+}
+
+// interruptAfterSignal waits for a signal, and then interrupts a thread until its wait has returned.
+func (c *cancellation) interruptAfterSignal(thread int, returned <-chan struct{}) {
+	for signals, again := c.signals, (<-chan time.Time)(nil); ; again = time.After(interruptInterval) {
+		select {
+		case c.caught = <-signals:
+			signals = nil
+		case <-again:
+		case <-returned:
+			return
+		}
+		_ = unix.Tgkill(os.Getpid(), thread, interruptSignal) // the thread exists, as the wait keeps it
+	}
+}
+
+// endIfCancelled lets a delayed signal end this process if err is errCancelled. It returns other errors.
+func (c *cancellation) endIfCancelled(err error) error {
+	if !errors.Is(err, errCancelled) {
+		return err
+	}
+	sig := c.caught.(unix.Signal)
+	if sig != unix.SIGQUIT { // for that the Go runtime would print its stacks
+		signal.Reset(sig)
+		runtime.LockOSThread() // the thread handles the signal before the call returns
+		_ = unix.Tgkill(os.Getpid(), unix.Gettid(), sig)
+	}
+	return exit.Status(128 + int(sig))
+}

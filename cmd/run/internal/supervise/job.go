@@ -1,0 +1,140 @@
+package supervise
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lease"
+	"github.com/lockfs/lockfs/lockd/boottime"
+)
+
+// A Job is a command to run under a held lock.
+type Job struct {
+	Binary    string
+	Argv, Env []string
+
+	Path       string        // of the lock, for messages
+	FD         int           // of the lock
+	ClosesFD   bool          // the command does not inherit FD
+	IsJoined   bool          // another process took the lock
+	OnLoss     unix.Signal   // 0: a loss is ignored
+	OnBlocking unix.Signal   // 0: none
+	Grace      time.Duration // DefaultGrace, or the time between OnLoss and SIGKILL
+
+	lease lease.Reading // before the start
+}
+
+// DefaultGrace is the Grace that depends on the session.
+const DefaultGrace time.Duration = -1
+
+// grace returns the time between the two signals.
+func (j *Job) grace(r lease.Reading) time.Duration {
+	if j.Grace == DefaultGrace {
+		return r.DefaultGrace()
+	}
+	return j.Grace
+}
+
+// lead returns how long before the deadline the first signal is due. A grace that does not fit
+// begins at the deadline.
+func (j *Job) lead(r lease.Reading) time.Duration {
+	if grace := j.grace(r); r.Fits(grace) {
+		return grace
+	}
+	return 0
+}
+
+// errLostBeforeStart says that a command is not started, since its lock is lost.
+const errLostBeforeStart = unix.ENOLCK
+
+// renewalPause is the time between two readings of a lease that is about to end.
+const renewalPause = 20 * time.Millisecond
+
+// awaitLease returns when the command can start without being ended at once. If the lease is about to
+// end, it waits for its renewal or its loss.
+func (j *Job) awaitLease() (err error) {
+	for isFirst := true; j.OnLoss != 0; isFirst = false {
+		switch {
+		case err != nil || j.lease.State == ioc.LostLock:
+			return errLostBeforeStart
+		case boottime.Now() < j.lease.Deadline-j.lead(j.lease) || !isFirst && j.lease.State == ioc.Unlocked:
+			return nil
+		case !isFirst:
+			time.Sleep(renewalPause)
+		}
+		j.lease, err = lease.Read(j.FD, 0)
+	}
+	return nil
+}
+
+// reaperArgs returns the command line of the reaper. Its environment is that of the command.
+func (j *Job) reaperArgs(socket int) []string {
+	numbers := fmt.Sprintln(socket, j.FD, j.ClosesFD, j.IsJoined, int(j.OnLoss), int(j.OnBlocking), int64(j.Grace),
+		int64(j.lease.Asked), int64(j.lease.Deadline), int64(j.lease.SessionTTL))
+	return append([]string{reaperName, numbers[:len(numbers)-1], j.Binary}, j.Argv...)
+}
+
+// parseReaperArgs is the reverse of reaperArgs.
+func parseReaperArgs(args []string) (j *Job, socket int, err error) {
+	if len(args) < 4 {
+		return nil, 0, errors.New("only lockfs run starts this process")
+	}
+	j = &Job{Binary: args[2], Argv: args[3:]}
+	_, err = fmt.Sscan(args[1], &socket, &j.FD, &j.ClosesFD, &j.IsJoined, &j.OnLoss, &j.OnBlocking, &j.Grace,
+		&j.lease.Asked, &j.lease.Deadline, &j.lease.SessionTTL)
+	return j, socket, err
+}
+
+// A message goes from one of the two processes to the other one.
+type message struct {
+	kind   messageKind
+	number int
+}
+
+type messageKind byte
+
+const (
+	started    messageKind = 'b' // the command has started, with this PID
+	notStarted messageKind = 'f' // with this errno
+	stopped    messageKind = 's' // the command was stopped by this signal
+	ended      messageKind = 'e' // the command has ended by itself, with this wait status
+	losing     messageKind = 'l' // the grace begins, for this lossCause; the only one to the reaper
+	killed     messageKind = 'k' // the reaper has done its killing
+)
+
+// A peer is the socket to the other process.
+type peer int
+
+// send sends a message. It ignores errors: receive tells of the end of the other process.
+func (p peer) send(kind messageKind, number int) {
+	flags := unix.MSG_NOSIGNAL
+	if kind == losing {
+		flags |= unix.MSG_DONTWAIT // nothing may delay the killing
+	}
+	for errors.Is(unix.Send(int(p), strconv.AppendInt([]byte{byte(kind)}, int64(number), 10), flags), unix.EINTR) {
+	}
+}
+
+// receive returns the messages of the other process. The channel is closed when that has ended.
+func (p peer) receive() <-chan message {
+	messages := make(chan message, 4)
+	go func() {
+		defer close(messages)
+		for text := make([]byte, 32); ; {
+			n, err := unix.Read(int(p), text)
+			if errors.Is(err, unix.EINTR) || errors.Is(err, unix.ECONNRESET) { // it has left a message unread; its own ones follow
+				continue
+			} else if n <= 0 {
+				return
+			}
+			number, _ := strconv.Atoi(string(text[1:n]))
+			messages <- message{messageKind(text[0]), number}
+		}
+	}()
+	return messages
+}

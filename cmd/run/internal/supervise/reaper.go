@@ -1,0 +1,255 @@
+package supervise
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lease"
+	"github.com/lockfs/lockfs/lockd/kill"
+)
+
+// reaperName is the name of the reaper. The name of the program is no part of it, so that
+// `pkill -KILL lockfs` leaves a process that ends the command.
+const reaperName = "run-reaper"
+
+// init turns a process that Run started into the reaper.
+func init() {
+	if os.Args[0] != reaperName {
+		return
+	}
+	job, socket, err := parseReaperArgs(os.Args)
+	if err != nil {
+		os.Exit(exit.Report(os.Stderr, &exit.Error{Op: reaperName, Err: err, Code: exit.Usage}))
+	}
+	(&reaper{job: job, supervisor: peer(socket)}).run()
+	os.Exit(0)
+}
+
+// A reaper starts the command and is the subreaper of its descendants. It runs on the main thread,
+// which gets the orphans. The command is the child of another thread.
+type reaper struct {
+	job        *Job
+	supervisor peer
+	command    command
+	guard      *groupGuard
+
+	signals    chan os.Signal
+	childExits chan os.Signal
+	messages   <-chan message          // nil: the supervisor has ended
+	commandEnd chan syscall.WaitStatus // nil: the command has ended
+}
+
+// run returns when the command has ended by itself, or with all its descendants.
+func (r *reaper) run() {
+	r.signals, r.childExits = make(chan os.Signal, 16), make(chan os.Signal, 1)
+	notifyForwarded(r.signals)
+	signal.Notify(r.childExits, unix.SIGCHLD)
+	if err := r.start(); err != nil {
+		errno, _ := errors.AsType[syscall.Errno](err)
+		r.supervisor.send(notStarted, int(errno))
+		return
+	}
+	r.messages = r.supervisor.receive()
+	var losses <-chan loss
+	lose := func(lossCause) {}
+	if r.job.OnLoss != 0 {
+		losses, lose = r.job.watchLoss()
+	}
+	results := make(chan syscall.WaitStatus, 1)
+	for {
+		select {
+		case sig := <-r.signals:
+			if r.commandEnd != nil {
+				r.command.forward(sig)
+			}
+		case <-r.childExits:
+			reapOrphans()
+		case status := <-r.commandEnd:
+			r.commandEnd = nil
+			go r.checkEnd(status, results, lose)
+		case status := <-results:
+			r.guard.close()
+			r.supervisor.send(ended, int(status))
+			return
+		case m, isAlive := <-r.messages:
+			if !isAlive {
+				r.messages = nil
+				r.killAll(descendants(), r.job.lease.SessionTTL)
+				return
+			}
+			lose(lossCause(m.number))
+		case l := <-losses:
+			r.handleLoss(l)
+			return
+		}
+	}
+}
+
+// start starts the command, and the thread that waits for it.
+func (r *reaper) start() (err error) {
+	_ = os.WriteFile("/proc/self/comm", []byte(reaperName), 0) // else lists of processes show "exe"
+	unix.CloseOnExec(int(r.supervisor))
+	if r.job.ClosesFD {
+		unix.CloseOnExec(r.job.FD)
+	}
+	if r.guard, err = newGroupGuard(); err != nil {
+		return err
+	}
+	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
+		return err
+	}
+	if err := r.job.awaitLease(); err != nil { // this process may have been delayed
+		return err
+	}
+	result, end := make(chan error), make(chan syscall.WaitStatus, 1)
+	r.commandEnd = end
+	go func() {
+		runtime.LockOSThread()
+		err := r.forkCommand()
+		if result <- err; err == nil {
+			end <- r.awaitCommand()
+		}
+	}()
+	return <-result
+}
+
+// forkCommand starts the command in a new process group.
+func (r *reaper) forkCommand() error {
+	group, err := newProcessGroup()
+	if err != nil {
+		return err
+	}
+	defer awaitChild(group, 0)
+	r.guard.setGroup(group)
+	attr := &syscall.ProcAttr{
+		Env: os.Environ(), Files: []uintptr{0, 1, 2},
+		Sys: &syscall.SysProcAttr{Setpgid: true, Pgid: group, Pdeathsig: unix.SIGKILL},
+	}
+	return ExecuteFile(r.job.Binary, r.job.Argv, func(binary string, argv []string) error {
+		pid, err := syscall.ForkExec(binary, argv, attr)
+		if err == nil {
+			r.command = command(pid)
+			r.supervisor.send(started, pid)
+		}
+		return err
+	})
+}
+
+// awaitCommand tells the supervisor of each stop of the command, and returns its end.
+func (r *reaper) awaitCommand() syscall.WaitStatus {
+	r.job.actAlone()
+	for {
+		status := awaitChild(int(r.command), unix.WUNTRACED)
+		if !status.Stopped() {
+			return status
+		}
+		r.supervisor.send(stopped, int(status.StopSignal()))
+	}
+}
+
+// actAlone tells the daemon that this process releases nothing while the calling thread waits for
+// a child. Then a deadlock of the command is broken at once.
+func (j *Job) actAlone() {
+	if j.OnBlocking == 0 { // otherwise the command may release the lock when it gets the signal
+		_ = ioc.ActAlone(j.FD, true) // the daemon may not see this process; then it takes longer
+	}
+}
+
+// checkEnd passes the end of the command on, unless a loss has caused it.
+func (r *reaper) checkEnd(status syscall.WaitStatus, results chan<- syscall.WaitStatus, lose func(lossCause)) {
+	switch {
+	case r.job.OnLoss == 0:
+	case r.job.IsJoined && isLost(r.job.FD, 0): // the enclosing run has learned of the loss first
+		lose(reported)
+		return
+	case !r.job.IsJoined && hasChildren(): // they may have the descriptor, and nobody will end them
+		_, _ = lease.Read(r.job.FD, ioc.NoGrace) // after an error a revocation takes one session
+	}
+	results <- status
+}
+
+// handleLoss sends the signal of --on-loss, and kills the processes that are left after the grace.
+func (r *reaper) handleLoss(l loss) {
+	r.supervisor.send(losing, int(l.cause))
+	tree := descendants()
+	tree.Signal(r.job.OnLoss)
+	tree.Signal(unix.SIGCONT) // a stopped process handles signals only after it continues
+	r.awaitAll(l.awaitKillTime())
+	r.killAll(tree, l.patience)
+}
+
+// awaitAll returns when all descendants have exited, the supervisor has ended, or limit is closed.
+func (r *reaper) awaitAll(limit <-chan struct{}) {
+	for reapOrphans(); hasChildren(); reapOrphans() {
+		select {
+		case sig := <-r.signals:
+			if r.commandEnd != nil {
+				r.command.forward(sig)
+			}
+		case <-r.childExits:
+		case <-r.commandEnd:
+			r.commandEnd = nil
+		case _, isAlive := <-r.messages:
+			if !isAlive {
+				r.messages = nil
+				return
+			}
+		case <-limit:
+			return
+		}
+	}
+}
+
+// exitTime limits the wait for the exit of dead processes. They close their descriptors of the lock
+// meanwhile, unless the daemon is stopped.
+const exitTime = time.Second
+
+// killAll kills the descendants.
+func (r *reaper) killAll(tree *kill.Tree, patience time.Duration) {
+	survivors := endTree(tree, patience)
+	r.supervisor.send(killed, 0)
+	if r.messages == nil {
+		signal.Ignore(unix.SIGTTOU) // this process is in the background
+		nameSurvivors(os.Getenv("LOCKFS_PATH"), survivors)
+	} else if survivors == nil {
+		limit := make(chan struct{})
+		time.AfterFunc(exitTime, func() { close(limit) })
+		r.awaitAll(limit)
+	}
+}
+
+// reapOrphans removes the orphans that have exited. Only the main thread may call it.
+func reapOrphans() {
+	for {
+		if pid, err := syscall.Wait4(-1, nil, unix.WNOHANG|unix.WNOTHREAD, nil); pid <= 0 && !errors.Is(err, unix.EINTR) {
+			return
+		}
+	}
+}
+
+// hasChildren reports whether this process has a child that it has not waited for.
+func hasChildren() bool {
+	return !errors.Is(unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil), unix.ECHILD)
+}
+
+// IsOrphan reports whether a process is the child of a reaper because its own parent has ended.
+func IsOrphan(pid, parent int) bool {
+	mainThread := fmt.Sprintf("/proc/%d/task/%[1]d/", parent)
+	if name, _ := os.ReadFile(mainThread + "comm"); string(name) != reaperName+"\n" {
+		return false
+	}
+	children, _ := os.ReadFile(mainThread + "children")
+	return slices.Contains(strings.Fields(string(children)), strconv.Itoa(pid))
+}

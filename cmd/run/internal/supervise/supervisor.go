@@ -1,0 +1,297 @@
+package supervise
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"os/signal"
+	"runtime"
+	"slices"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/fs/lease"
+	"github.com/lockfs/lockfs/lockd/boottime"
+	"github.com/lockfs/lockfs/lockd/kill"
+)
+
+// Lock is the held lock of a job.
+type Lock interface {
+	// Blocked receives a value when a request begins to wait for the lock. It does not block.
+	Blocked() <-chan struct{}
+	// LossReason asks the daemon why the lock was lost. It returns "" if that is unknown.
+	LossReason() string
+}
+
+// A supervisor starts the reaper, forwards signals, lends the command the terminal, and kills the
+// command if the reaper does not.
+type supervisor struct {
+	job  *Job
+	lock Lock
+	tty  *terminal
+
+	reaper     peer
+	reaperPID  int
+	reaperExit chan syscall.WaitStatus
+	tree       *kill.Tree
+	command    command // 0: not started yet
+
+	loss        loss // zero: none
+	interrupted bool // this process received SIGINT
+}
+
+// Run runs a job and returns its exit status as an error. If isStarted is false, the command has
+// surely not run. The caller may have had signals relayed to the channel already. The process must
+// end after Run.
+func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error) {
+	if err := job.prepare(); err != nil {
+		return false, err
+	}
+	s := &supervisor{job: job, lock: lock, tty: openTerminal()}
+	notifyForwarded(signals)
+	signal.Notify(signals, unix.SIGCONT)
+	// A command that has the terminal gets SIGTSTP from it. commandStopped then sends the signal to this process, which must stop.
+	if s.tty.fd >= 0 && !s.tty.lendsAtStart && !signal.Ignored(unix.SIGTSTP) {
+		signal.Notify(signals, unix.SIGTSTP)
+	}
+	if err := s.startReaper(); err != nil {
+		return false, &exit.Error{Op: "run", Path: job.Path, What: "cannot start the process that watches the command: " + err.Error(),
+			Code: exit.OS, Err: err}
+	}
+	return s.supervise(signals)
+}
+
+// prepare announces the grace, and waits until there is time to start the command.
+func (j *Job) prepare() (err error) {
+	if j.lease, err = lease.Read(j.FD, 0); err == nil {
+		j.lease, err = j.announceGrace(j.lease)
+	}
+	r := j.lease
+	switch {
+	case err != nil:
+		return exit.Of("run", j.Path, err)
+	case j.awaitLease() != nil:
+		return j.startError(errLostBeforeStart)
+	case j.OnLoss != 0 && r.Deadline != boottime.Never && !r.Fits(j.grace(r)):
+		output.Linef(os.Stderr, "lockfs: run %s: with --grace %v, %s may still run when the next holder starts; "+
+			"give at most --grace %v, or start the daemon with --session-ttl %v",
+			j.Path, j.Grace, j.Argv[0], r.SessionTTL/lease.GracePart, min(j.Grace, boottime.Never/lease.GracePart)*lease.GracePart)
+	}
+	return nil
+}
+
+// startReaper starts the reaper, and the thread that waits for it.
+func (s *supervisor) startReaper() error {
+	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(ends[1])
+	for _, inherited := range []int{ends[1], s.job.FD} {
+		if _, err := unix.FcntlInt(uintptr(inherited), unix.F_SETFD, 0); err != nil {
+			return err
+		}
+	}
+	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil { // for the case that the reaper dies
+		return err
+	}
+	s.tree = descendants()
+	self := s.tree.Parents
+	if hasChildren() && self != nil {
+		s.tree.Spared = self[0].Children() // of the program that this process was before execve(2)
+	}
+	s.reaper, s.reaperExit = peer(ends[0]), make(chan syscall.WaitStatus, 1)
+	result := make(chan error)
+	go func() {
+		runtime.LockOSThread()
+		var err error
+		s.reaperPID, err = syscall.ForkExec("/proc/self/exe", s.job.reaperArgs(ends[1]), &syscall.ProcAttr{
+			Env: s.job.Env, Files: []uintptr{0, 1, 2},
+			Sys: &syscall.SysProcAttr{Setpgid: true, Pdeathsig: unix.SIGCONT}, // a stopped reaper must act then
+		})
+		if result <- err; err == nil {
+			s.job.actAlone()
+			s.reaperExit <- awaitChild(s.reaperPID, 0)
+		}
+	}()
+	if err := <-result; err != nil {
+		return err
+	}
+	if reaper, err := kill.Open(s.reaperPID); err == nil && self != nil && slices.Contains(self[0].Children(), reaper.PID) {
+		s.tree.Parents = append([]*kill.Process{reaper}, self...) // else it is killed with the command
+	}
+	return nil
+}
+
+// supervise is the loop of the supervisor.
+func (s *supervisor) supervise(signals <-chan os.Signal) (isStarted bool, err error) {
+	messages := s.reaper.receive()
+	losses, lose := s.job.watchLoss()
+	var forwarded <-chan os.Signal
+	var blocked, killTime <-chan struct{}
+	for {
+		select {
+		case m, isAlive := <-messages:
+			switch {
+			case !isAlive:
+				return true, s.reaperDied()
+			case m.kind == notStarted:
+				s.awaitReaper()
+				return false, s.job.startError(unix.Errno(m.number))
+			case m.kind == started:
+				s.command, forwarded = command(m.number), signals
+				s.tty.commandStarted(s.command)
+				if s.job.OnBlocking != 0 { // otherwise the notices are left for the command, which shares the descriptor
+					blocked = s.lock.Blocked()
+				}
+			case m.kind == stopped && s.loss.cause == 0: // after a loss the command is stopped in order to be killed
+				s.tty.commandStopped(unix.Signal(m.number))
+			case m.kind == losing:
+				s.loss.cause = cmp.Or(s.loss.cause, lossCause(m.number))
+				lose(s.loss.cause)
+			case m.kind == killed:
+				return true, s.reportLoss(s.tree.Survivors())
+			case m.kind == ended:
+				return true, s.commandEnded(syscall.WaitStatus(m.number))
+			}
+		case sig := <-forwarded:
+			s.forward(sig)
+		case <-blocked:
+			signalProcess(int(s.command), s.job.OnBlocking)
+		case <-s.tty.checkTime:
+			s.tty.followCommand()
+		case l := <-losses:
+			killTime = s.handleLoss(l)
+		case <-killTime:
+			return true, s.reportLoss(endTree(s.tree, s.loss.patience))
+		}
+	}
+}
+
+// forward sends a signal that this process received to the command.
+func (s *supervisor) forward(sig os.Signal) {
+	s.interrupted = s.interrupted || sig == unix.SIGINT
+	if sig == unix.SIGCONT {
+		s.tty.continueCommand()
+	} else {
+		s.command.forward(sig)
+	}
+}
+
+// handleLoss has the reaper send the signal of --on-loss. It returns a channel that is closed at the
+// kill time, or nil.
+func (s *supervisor) handleLoss(l loss) <-chan struct{} {
+	if s.job.OnLoss == 0 {
+		go func() {
+			output.Linef(os.Stderr, "lockfs: run %s: %s; %s continues because of --on-loss ignore", s.job.Path, s.describe(l.cause), s.job.Argv[0])
+		}()
+		return nil
+	}
+	l.cause = cmp.Or(s.loss.cause, l.cause)
+	s.loss = l
+	s.reaper.send(losing, int(l.cause))
+	signalProcess(s.reaperPID, unix.SIGCONT)
+	return l.awaitKillTime()
+}
+
+// describe returns the message for a loss.
+func (s *supervisor) describe(cause lossCause) string {
+	reason := cause.Error()
+	if cause == reported {
+		answer := make(chan string, 1)
+		go func() { answer <- s.lock.LossReason() }()
+		select {
+		case reason = <-answer:
+		case <-time.After(5 * exitTime): // the daemon was stopped since
+		}
+	}
+	if reason == "" {
+		return "the lock was lost"
+	}
+	return "the lock was lost: " + reason
+}
+
+// reportLoss prints that the command was ended. It does so before it waits for the reaper, whose
+// exit hangs while the daemon is stopped.
+func (s *supervisor) reportLoss(survivors []kill.Survivor) error {
+	s.tty.takeBack()
+	outcome := " was ended"
+	if survivors != nil {
+		outcome = " was not ended completely"
+	}
+	code := exit.Report(os.Stderr, &exit.Error{Op: "run", Path: s.job.Path, What: s.describe(cmp.Or(s.loss.cause, reported)),
+		Do: s.job.Argv[0] + outcome + "; see lockfs status", Code: exit.Lost})
+	nameSurvivors(s.job.Path, survivors)
+	signalProcess(s.reaperPID, unix.SIGCONT)
+	select {
+	case <-s.reaperExit:
+	case <-time.After(2 * exitTime):
+	}
+	return exit.Status(code)
+}
+
+// reaperDied ends the command after its reaper was killed.
+func (s *supervisor) reaperDied() error {
+	survivors := endTree(s.tree, s.job.lease.SessionTTL)
+	status := s.awaitReaper()
+	if s.loss.cause != 0 {
+		return s.reportLoss(survivors)
+	}
+	s.tty.takeBack()
+	code := cmp.Or(exitCode(status), exit.Software)
+	exit.Report(os.Stderr, &exit.Error{Op: "run", Path: s.job.Path,
+		What: fmt.Sprintf("its process %s has died with status %d, so %s was killed", reaperName, code, s.job.Argv[0])})
+	nameSurvivors(s.job.Path, survivors)
+	return exit.Status(code)
+}
+
+// awaitReaper waits until the reaper has exited, and so has closed the lock.
+func (s *supervisor) awaitReaper() syscall.WaitStatus {
+	status := <-s.reaperExit
+	s.reaperExit <- status
+	return status
+}
+
+// commandEnded returns the exit status of the command. If SIGINT ended it, this process ends by it, too.
+func (s *supervisor) commandEnded(status syscall.WaitStatus) error {
+	hadTerminal := s.tty.takeBack()
+	s.awaitReaper()
+	if status.Signaled() && status.Signal() == unix.SIGINT {
+		switch {
+		case s.interrupted:
+			s.tty.endBySIGINT(os.Getpid())
+		case hadTerminal:
+			s.tty.endBySIGINT(0)
+		}
+	}
+	if code := exitCode(status); code != 0 {
+		return exit.Status(code)
+	}
+	return nil
+}
+
+// exitCode returns the exit code of an ended process as a shell reports it: 128+N if signal N ended it.
+func exitCode(status syscall.WaitStatus) int {
+	if status.Signaled() {
+		return 128 + int(status.Signal())
+	}
+	return status.ExitStatus()
+}
+
+// startError returns the error for a command that was not started.
+func (j *Job) startError(errno unix.Errno) error {
+	if errno == errLostBeforeStart {
+		return &exit.Error{Op: "run", Path: j.Path, What: "the lock was lost",
+			Do: j.Argv[0] + " was not started; see lockfs status", Code: exit.Lost}
+	}
+	return NotExecuted(j.Argv[0], errno)
+}
+
+// NotExecuted returns the error for a command that could not be executed.
+func NotExecuted(name string, err error) error {
+	return &exit.Error{Op: "run", Path: name, What: "cannot be executed: " + err.Error(), Code: exit.Unavailable, Err: err}
+}

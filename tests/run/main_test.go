@@ -1,0 +1,104 @@
+// Package run tests that `lockfs run` and the Go client end the work of a holder before the next
+// holder starts, and leave a healthy one alone.
+package run
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	locks "github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+func TestMain(m *testing.M) {
+	harness.EnterPIDNamespace()
+	harness.MainWithBinary(m, map[string]harness.Program{"holder": holderProgram})
+}
+
+// prelude has what the scripts share. They run in a directory of the test.
+const prelude = `
+await() { until "$@"; do sleep 0.02; done; }
+reaper_of() { cat /proc/$1/task/*/children; }
+code() { "$@"; echo "exit code $?"; }
+# A writer appends a line to a file every 20 ms, and ignores SIGTERM.
+export WRITER='trap "" TERM; exec 7<><(:); while echo old >>$0; do read -t 0.02 -u 7; done'
+`
+
+// A site is the directory in which the holders of a test write.
+type site struct {
+	t   *testing.T
+	dir string
+}
+
+func newSite(t *testing.T) site { return site{t, t.TempDir()} }
+
+// shell starts a shell with the prelude on a host.
+func (s site) shell(d *harness.Daemon) *harness.Shell {
+	sh := d.Shell(s.t)
+	sh.MustRun("cd " + s.dir + prelude)
+	return sh
+}
+
+// mustNotOverlap checks that the next holder has written to a file, and the old one not after it.
+func (s site) mustNotOverlap(name string) {
+	s.t.Helper()
+	text, err := os.ReadFile(filepath.Join(s.dir, name))
+	_, after, found := strings.Cut(string(text), "new\n")
+	if late := strings.Count(after, "old"); err != nil || !found || late > 0 {
+		s.t.Errorf("%s: the next holder has written: %v; writes of the old one after that: %d; %v", name, found, late, err)
+	}
+}
+
+// nextHolder is a command that takes a lock, and holds it for longer than a writer pauses.
+func nextHolder(name string) string {
+	return fmt.Sprintf(`$BIN run -q $M/%s -c 'echo new >>%[1]s; sleep 0.2'`, name)
+}
+
+func mustContain(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("%q is missing in:\n%s", part, text)
+		}
+	}
+}
+
+// holderProgram takes a lock with the Go client, and writes to a file until it is told to stop:
+// holder lost|context LOCK FILE. It then prints why.
+func holderProgram(args []string) int {
+	l, err := locks.Lock(context.Background(), args[1], locks.EX)
+	if err != nil {
+		fmt.Println(err)
+		return 1
+	}
+	file, err := os.OpenFile(args[2], os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
+	if err != nil {
+		fmt.Println(err)
+		return 1
+	}
+	stop, cause := l.Lost(), l.Err
+	if args[0] == "context" {
+		ctx, cancel := l.Context(context.Background())
+		defer cancel()
+		stop, cause = ctx.Done(), func() error { return context.Cause(ctx) }
+	}
+	for tick := time.Tick(20 * time.Millisecond); err == nil; {
+		select {
+		case <-stop:
+			err = cause()
+		case <-tick:
+			_, err = file.WriteString("old\n")
+		}
+	}
+	fmt.Println(err)
+	if !errors.Is(err, locks.ErrLost) {
+		return 1
+	}
+	return 0
+}

@@ -1,0 +1,123 @@
+package run
+
+import (
+	"fmt"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// holders are commands that write to the file $n under the lock $M/$n, with what is done to their
+// process $job before the fault.
+var holders = map[string]struct{ command, harm string }{
+	"plain":          {command: `$BIN run $M/$n bash -c "$WRITER" $n`},
+	"closed":         {command: `$BIN run -o $M/$n bash -c "$WRITER" $n`},
+	"timeout":        {command: `$BIN run $M/$n -c 'timeout 1000 bash -c "$WRITER" $n; :'`},
+	"orphan":         {command: `$BIN run -o $M/$n -c 'setsid -f bash -c "$WRITER" $n; sleep 1000'`},
+	"nested":         {command: `$BIN run $M/$n $BIN run --on-loss ignore $M/$n.inner bash -c "$WRITER" $n`},
+	"slot":           {command: `$BIN run --slots 1 $M/$n bash -c "$WRITER" $n`},
+	"run-stopped":    {`$BIN run $M/$n setsid bash -c "$WRITER" $n`, `kill -STOP $job`},
+	"reaper-stopped": {`$BIN run $M/$n setsid bash -c "$WRITER" $n`, `kill -STOP $(reaper_of $job)`},
+	"go-lost":        {command: `$C holder lost $M/$n $n`},
+	"go-context":     {command: `$C holder context $M/$n $n`},
+}
+
+// TestOldHolderIsDeadBeforeTheNextStarts lets each kind of holder meet each fault of its host.
+func TestOldHolderIsDeadBeforeTheNextStarts(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(t *testing.T, c *harness.Cluster, host int){
+		"cut off":        func(_ *testing.T, c *harness.Cluster, host int) { c.Network.CutLink(host) },
+		"daemon stopped": func(t *testing.T, c *harness.Cluster, host int) { c.Hosts[host].Pause(t) },
+		"daemon killed":  func(_ *testing.T, c *harness.Cluster, host int) { c.Hosts[host].Signal(syscall.SIGKILL) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c, s := harness.StartCluster(t, harness.ClusterOptions{TTL: 5 * time.Second, Network: name == "cut off"}), newSite(t)
+			hosts := c.OtherHosts(c.Leader())
+			old, next := s.shell(c.Hosts[hosts[0]]), s.shell(c.Hosts[hosts[1]])
+			for n, h := range holders {
+				old.MustRun(fmt.Sprintf("export n=%s; %s >$n.out 2>&1 & job=$!; await test -s $n\n%s", n, h.command, h.harm))
+			}
+			for n := range holders {
+				next.MustRun(nextHolder(n) + " &") // for the slot this is a lock on its directory
+			}
+			fault(t, c, hosts[0])
+			if out := next.MustRun("wait"); out != "" {
+				t.Error(out)
+			}
+			for n := range holders {
+				s.mustNotOverlap(n)
+			}
+			// The messages do not wait for a stopped daemon.
+			next.MustRun(`for n in plain go-lost go-context; do await grep -q 'the lock was lost' $n.out; done`)
+			if name != "daemon killed" {
+				mustContain(t, next.MustRun("cat plain.out"), "the session was not renewed in time; bash was ended")
+			}
+		})
+	}
+}
+
+// TestCommandEndsWithItsRun kills either process of a run, and the job as a group.
+func TestCommandEndsWithItsRun(t *testing.T) {
+	t.Parallel()
+	d, s := harness.Start(t, "lock"), newSite(t)
+	sh := s.shell(d)
+	const orphan = `-c 'setsid -f bash -c "$WRITER" $n; sleep 1000'`
+	for n, c := range map[string]struct{ command, harm string }{
+		"run":            {orphan, "kill -KILL $job"},
+		"group":          {orphan, "kill -KILL -- -$job"},
+		"reaper":         {orphan, "kill -KILL $(reaper_of $job)"},
+		"stopped-reaper": {orphan, "kill -STOP $(reaper_of $job); kill -KILL $job"},
+		"both":           {`-c 'bash -c "$WRITER" $n; :'`, "kill -STOP $job; kill -KILL $(reaper_of $job) $job"},
+	} {
+		// The command does not have the descriptor, so only run keeps the next holder waiting.
+		sh.MustRun(fmt.Sprintf("export n=%s; setsid $BIN run -o $M/$n %s & job=$!; await test -s $n", n, c.command))
+		sh.MustRun(nextHolder(n) + " & next=$!")
+		sh.MustExit(137, c.harm+"; wait $job")
+		sh.MustRun("wait $next")
+		s.mustNotOverlap(n)
+	}
+}
+
+// TestNextHolderWaitsForTheGrace takes locks from commands that ignore the first signal.
+func TestNextHolderWaitsForTheGrace(t *testing.T) {
+	t.Parallel()
+	d, s := harness.Start(t, "lock"), newSite(t)
+	sh := s.shell(d)
+	const writer = `timeout 1000 bash -c "$WRITER" $n`
+	for n, c := range map[string]struct{ flags, first, harm, reason string }{
+		"revoked": {flags: "-o", harm: "$BIN revoke $M/$n", reason: "revoked"},
+		"stopped": {harm: "kill -STOP $job; $BIN revoke $M/$n; await test ! -d /proc/$(cat $n.pid); kill -CONT $job", reason: "revoked"},
+		"expired": {first: "(until [ -e expire ]; do sleep 0.02; done; $BIN run --ttl 1ms $LOCKFS_FD) &", harm: "touch expire", reason: "time to live"},
+	} {
+		sh.MustRun(fmt.Sprintf(`export n=%s; $BIN run --grace 500ms %s $M/$n -c 'echo $$ >$n.pid; %s %s; :' 2>$n.out & job=$!; await test -s $n`,
+			n, c.flags, c.first, writer))
+		sh.MustRun(nextHolder(n) + " & next=$!")
+		sh.MustExit(74, c.harm+"; wait $job")
+		sh.MustRun("wait $next")
+		s.mustNotOverlap(n)
+		mustContain(t, sh.MustRun("cat $n.out"), c.reason, "was ended")
+	}
+}
+
+// TestProcessOfAnotherUser checks a descendant that run may not signal. It is killed if run may make
+// cgroups, and else named.
+func TestProcessOfAnotherUser(t *testing.T) {
+	t.Parallel()
+	sh := newSite(t).shell(harness.Start(t, "lock"))
+	sh.MustRun(`export job='setsid setpriv --reuid 65534 sleep 1000 & echo $! >pid; until grep -qx sleep /proc/$!/comm; do :; done
+		$BIN revoke $M/a >/dev/null; wait'; run="setpriv --bounding-set -kill $BIN run -o --grace 0 $M/a sh -c"`)
+	out := sh.MustExit(74, `unshare -m sh -c 'mount -t tmpfs none /sys/fs/cgroup 2>/dev/null; exec "$@"' sh $run "$job"`)
+	mustContain(t, out, "sh was not ended completely", sh.MustRun(`printf "may not signal them: $(cat pid) (sleep)"; kill $(cat pid)`))
+
+	if sh.Run(`own=$(findmnt -nfo TARGET -t cgroup2)$(sed -n 's/^0:://p' /proc/self/cgroup)
+		[[ $own = /sys/fs/cgroup* ]] && cgroup=$(mktemp -d -p $own) && { test -e $cgroup/cgroup.kill || ! rmdir $cgroup; }`).Code != 0 {
+		return // the machine has no such cgroups
+	}
+	defer sh.MustRun(`find $cgroup -depth -type d -delete`)
+	out = sh.MustExit(74, `sh -c 'echo $$ >$0/cgroup.procs; exec "$@"' $cgroup $run "$job"`)
+	mustContain(t, out, "sh was ended")
+	sh.WaitUntil(`test ! -d /proc/$(cat pid)`)
+}
