@@ -1,23 +1,23 @@
 package kill
 
 import (
-	"io/fs"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
-// readCgroup returns the processes of a cgroup and of those below it.
-func readCgroup(dir string) (pids []int) {
-	_ = filepath.WalkDir(dir+"/", func(path string, entry fs.DirEntry, err error) error {
-		if err == nil && entry.IsDir() { // a cgroup that is missing has no processes
-			pids = append(pids, parseNumbers(strings.Fields(readFile(unix.AT_FDCWD, path+"/cgroup.procs")))...)
+// readCgroup returns the processes of a cgroup and of those below it. It does without package
+// path/filepath, which is initialized late and would delay the start of each `lockfs run`.
+func readCgroup(dir string) []int {
+	pids := parseNumbers(strings.Fields(readFile(unix.AT_FDCWD, dir+"/cgroup.procs")))
+	entries, _ := os.ReadDir(dir) // a cgroup that is missing has no processes
+	for _, entry := range entries {
+		if entry.IsDir() {
+			pids = append(pids, readCgroup(dir+"/"+entry.Name())...)
 		}
-		return nil
-	})
+	}
 	return pids
 }
 
