@@ -193,11 +193,8 @@ func (v *View) checkSessions() error {
 		locks[l.Session]++
 	}
 	v.ranges.Scan(func(_ uint64, f *fileRanges) bool {
-		for i := range f.held {
-			ranges[f.held[i].Session]++
-		}
-		for i := range f.waits {
-			ranges[f.waits[i].Session]++
+		for session := range f.sessions() {
+			ranges[session]++
 		}
 		return true
 	})
@@ -348,9 +345,9 @@ func (v *View) checkHosts() error {
 func (v *View) checkRanges() error {
 	var waits uint64
 	err := firstError(v.ranges.Scan, func(ino uint64, f *fileRanges) error {
-		waits += uint64(len(f.waits))
+		waits += uint64(f.waits.Len())
 		n := v.Node(ino)
-		if n == nil || f.size() == 0 || len(f.held) == 0 && !v.delaysRanges(ino) {
+		if n == nil || f.size() == 0 || f.locks == nil && !v.delaysRanges(ino) {
 			return fmt.Errorf("byte ranges of node %d", ino)
 		}
 		if n.IsOrphan() {
@@ -374,10 +371,10 @@ func (v *View) checkRanges() error {
 func (f *fileRanges) check(isDelayed bool) error {
 	last := map[rangeOwner]Range{}
 	var reach, writes rangeReach
-	for i := range f.held {
-		r := &f.held[i]
-		if r.Start > r.End || r.End > MaxOffset || i > 0 && compareRanges(f.held[i-1], *r) >= 0 {
-			return fmt.Errorf("%+v is not a valid range or out of order", *r)
+	for e := range f.locks.All {
+		r := &e.Range
+		if r.Start > r.End || r.End > MaxOffset {
+			return fmt.Errorf("%+v is not a valid range", *r)
 		}
 		if l, ok := last[r.owner()]; ok && (r.Start <= l.End || r.Start == l.End+1 && r.Write == l.Write) {
 			return fmt.Errorf("%+v overlaps or continues %+v", *r, l)
@@ -391,14 +388,20 @@ func (f *fileRanges) check(isDelayed bool) error {
 			writes.add(r)
 		}
 	}
-	ids := map[rangeOwner]bool{}
-	for i := range f.waits {
-		w := &f.waits[i]
-		id := rangeOwner{w.Session, w.ID}
-		if w.Start > w.End || w.End > MaxOffset || w.ID == 0 || ids[id] || !isDelayed && f.canGrant(&w.Range, i) {
+	overtakers := map[rangeOwner]bool{}
+	for w := range f.waits.All {
+		blocker, _ := f.findBlocker(&w.Range, w.place)
+		if w.Start > w.End || w.End > MaxOffset || w.ID == 0 || f.findWait(w.Session, w.ID) != w || blocker == nil && !isDelayed {
 			return fmt.Errorf("%+v is not a valid wait", *w)
 		}
-		ids[id] = true
+		if _, hasLock := last[w.owner()]; hasLock {
+			overtakers[w.owner()] = true
+		}
+	}
+	locks, waits := f.locks.Len(), f.waits.Len()
+	got := [...]int{f.locksByOwner.Len(), f.waitsByStart.Len(), f.waitsByOwner.Len(), f.waitsByID.Len(), f.overtakers}
+	if want := [...]int{locks, waits, waits, waits, len(overtakers)}; got != want {
+		return fmt.Errorf("the trees and the overtakers count %v, want %v", got, want)
 	}
 	return nil
 }

@@ -332,14 +332,13 @@ func (f *cycleFinder) visitRanges(w *Report) {
 	if files == nil {
 		return
 	}
-	i := files.findWait(w.Session, w.RangeID)
-	if i < 0 || files.waits[i].OFD {
+	own := files.findWait(w.Session, w.RangeID)
+	if own == nil || own.OFD {
 		return
 	}
-	f.stepsLeft -= (len(files.held) + i) / 4
-	want, visited := &files.waits[i].Range, map[hostProcess]bool{}
-	for j := range files.held {
-		h := &files.held[j]
+	f.stepsLeft -= (files.locks.Len() + files.waits.Rank(own)) / 4
+	want, visited := &own.Range, map[hostProcess]bool{}
+	for h := range files.locks.Search(rangeQuery{want: want, before: anyPlace}) {
 		if h.OFD || !h.conflicts(want) {
 			continue
 		}
@@ -356,8 +355,7 @@ func (f *cycleFinder) visitRanges(w *Report) {
 	if files.hasOwner(want.owner()) {
 		return
 	}
-	for j := range files.waits[:i] {
-		x := &files.waits[j]
+	for _, x := range slices.SortedFunc(files.waitsByStart.Search(rangeQuery{want: want, before: own.place}), waitsByPlace{}.compare) {
 		if x.OFD || !x.conflicts(want) {
 			continue
 		}
@@ -386,8 +384,7 @@ func (f *cycleFinder) rangeWaitReports(ino uint64) map[rangeWaitKey]*Report {
 // eachRangeWait calls visit with the report of each wait for a byte range of a file, in their order, until visit returns false.
 func (f *cycleFinder) eachRangeWait(ino uint64, visit func(*Report) bool) {
 	files, _ := f.state.cur.ranges.Get(ino)
-	for i := range files.waits {
-		w := &files.waits[i]
+	for w := range files.waits.All {
 		if r := f.rangeWaitReports(ino)[rangeWaitKey{w.Session, w.ID}]; r != nil && !visit(r) {
 			return
 		}

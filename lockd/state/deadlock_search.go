@@ -252,8 +252,12 @@ func (s *State) hasRangeFollowers(w *Report) bool {
 	if f == nil {
 		return false
 	}
-	for i := len(f.waits) - 1; i >= 0 && (f.waits[i].Session != w.Session || f.waits[i].ID != w.RangeID); i-- {
-		if s.spend(1); s.isReported(w.Ino, &f.waits[i]) {
+	var behind rangeEntry
+	if own := f.findWait(w.Session, w.RangeID); own != nil {
+		behind.place = own.place + 1
+	}
+	for x := range f.waits.From(&behind) {
+		if s.spend(1); s.isReported(w.Ino, &x.RangeWait) {
 			return true
 		}
 	}

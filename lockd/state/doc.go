@@ -22,7 +22,7 @@
 //	host locks              lock.go (acquire, release), contended_lock.go, lock_tree.go, recall.go, lock_delay.go, host_lock.go (listings)
 //	inherited attributes    inherited.go, fence.go
 //	persistent locks        persistent.go, orphan_lock.go
-//	byte-range locks        ranges.go, range_grant.go, range_index.go, range_deadlock.go
+//	byte-range locks        ranges.go, range_grant.go, range_file.go, range_tree.go, range_index.go, range_deadlock.go
 //	deadlocks of processes  report.go, report_index.go, report_queue.go, deadlock_search.go, cycle_finder.go, suspicion.go,
 //	                        deadlock_record.go
 //	snapshots               snapshot.go, snapshot_read.go, snapshot_load.go, snapshot_reports.go, reset.go (restore into a new cluster)
@@ -62,7 +62,7 @@
 // O(1), and the next change copies only the tree nodes on its path, so a view after every entry costs little. TestMemory has the bytes of
 // a file. A B-tree whose split nodes share an array, as tidwall/btree, would keep replaced values in memory.
 //
-// Contended locks, byte ranges and sessions are written in place. They carry the epoch in which they were made, and are cloned before a
+// Contended locks and sessions are written in place. They carry the epoch in which they were made, and are cloned before a
 // write once a view shares them.
 //
 // # Caveats

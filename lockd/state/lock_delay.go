@@ -55,11 +55,12 @@ func (v *View) mayDelayPaths() bool { return v.DelaysAllWays() && v.strongestBel
 func (s *State) delayPath(ino, session uint64) {
 	mode := s.cur.HostLock(ino, session)
 	if f, ok := s.cur.ranges.Get(ino); ok {
-		s.spend(len(f.held))
-		for i := range f.held {
-			if r := &f.held[i]; r.Session == session && r.Write {
+		for _, e := range f.entriesOfSession(session) {
+			switch s.spend(4); {
+			case e.isWait():
+			case e.Write:
 				mode = queue.EX
-			} else if r.Session == session {
+			default:
 				mode = queue.Join(mode, queue.PR)
 			}
 		}
@@ -146,7 +147,7 @@ func (s *State) endLockDelays(inos []uint64) {
 		s.storeContended(ino, c)
 		if _, ok := s.cur.ranges.Get(ino); ok && s.cur.DelaysAllWays() {
 			f := s.editRanges(ino)
-			f.noteFreed(&Range{End: MaxOffset})
+			f.noteFreed([]*rangeEntry{lockEntry(Range{End: MaxOffset})})
 			f.store()
 		}
 	}

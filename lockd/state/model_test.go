@@ -262,11 +262,11 @@ func TestTreeModel(t *testing.T) {
 
 // rangeModel is a model of the byte-range locks of a file that stores the lock of each single byte.
 type rangeModel struct {
-	held  [4][modelBytes]byte // by owner: 0, 'r' or 'w'
+	held  [modelOwners][modelBytes]byte // by owner: 0, 'r' or 'w'
 	waits []RangeWait
 }
 
-const modelBytes = 12
+const modelOwners, modelBytes = 8, 12
 
 func (m *rangeModel) isFree(owner uint64, kind byte, start, end uint64, ahead []RangeWait) bool {
 	mine := false
@@ -306,7 +306,7 @@ func kindOf(write bool) byte {
 	return 'r'
 }
 
-// grant grants waits in their order until none can be granted. It returns their IDs in ascending order.
+// grant grants waits in their order until none can be granted. It returns their IDs.
 func (m *rangeModel) grant() (ids []uint64) {
 	for again := true; again; {
 		again = false
@@ -320,7 +320,6 @@ func (m *rangeModel) grant() (ids []uint64) {
 			}
 		}
 	}
-	slices.Sort(ids)
 	return ids
 }
 
@@ -332,11 +331,12 @@ func TestRangeModel(t *testing.T) {
 		}
 		ino := applyTo(t, s, 1, &statepb.Make{Parent: Root, Name: []byte("x")})[0].Ino
 		m := new(rangeModel)
+		lastByte := rapid.SampledFrom([]int{1, 3, modelBytes - 1}).Draw(t, "last byte") // few bytes make long lines
 		for id := uint64(1); id < 60; id++ {
-			owner := uint64(rapid.IntRange(0, 3).Draw(t, "owner")) // each session has two owners
-			session := owner/2 + 1
-			start := uint64(rapid.IntRange(0, modelBytes-1).Draw(t, "start"))
-			end := uint64(rapid.IntRange(int(start), modelBytes-1).Draw(t, "end"))
+			owner := uint64(rapid.IntRange(0, modelOwners-1).Draw(t, "owner"))
+			session := owner%2 + 1
+			start := uint64(rapid.IntRange(0, lastByte).Draw(t, "start"))
+			end := uint64(rapid.IntRange(int(start), lastByte).Draw(t, "end"))
 			var op any
 			want := OK
 			switch rapid.IntRange(0, 5).Draw(t, "op") {
@@ -385,11 +385,10 @@ func TestRangeModel(t *testing.T) {
 					ids = append(ids, c.ID)
 				}
 			}
-			slices.Sort(ids)
 			if !slices.Equal(ids, granted) {
 				t.Fatalf("%v: granted %v, want %v", op, ids, granted)
 			}
-			var held [4][modelBytes]byte
+			var held [modelOwners][modelBytes]byte
 			for r := range s.View().Ranges(ino) {
 				for b := r.Start; b <= r.End; b++ {
 					held[r.Owner][b] = kindOf(r.Write)

@@ -15,13 +15,15 @@ func (s *State) closesRangeCycle(ino uint64, want *Range) bool {
 	}
 	search := rangeCycleSearch{state: s, files: map[uint64]*searchedFile{}, reached: map[rangeOwner]bool{}}
 	f := search.file(ino)
-	search.reachBlockers(f, want, len(f.waits))
+	search.reachBlockers(f, want, anyPlace)
 	for i := 0; i < len(search.owners) && !search.reached[want.owner()]; i++ {
 		o := search.owners[i]
 		for _, ino := range slices.Sorted(maps.Keys(s.rangeIndex.waitFiles[o])) {
 			f := search.file(ino)
-			for _, place := range f.places[o] {
-				search.reachBlockers(f, &f.waits[place].Range, place)
+			for w := range f.waitsOf(o) {
+				if s.spend(stepLookup); !w.OFD {
+					search.reachBlockers(f, &w.Range, w.place)
+				}
 			}
 		}
 	}
@@ -40,47 +42,31 @@ type rangeCycleSearch struct {
 // not compared with further ones, so a queue of a thousand waits costs a thousand steps.
 type searchedFile struct {
 	*fileRanges
-	holders   map[rangeOwner]bool
-	places    map[rangeOwner][]int // of the waits of POSIX owners
-	locksLeft []int                // indexes in held
-	waitsLeft []int                // indexes in waits
+	locksLeft *rangeTree[locksByStart]
+	waitsLeft *rangeTree[waitsByStart]
 }
 
 func (c *rangeCycleSearch) file(ino uint64) *searchedFile {
-	if f := c.files[ino]; f != nil {
-		return f
+	if c.files[ino] == nil {
+		f, _ := c.state.cur.ranges.Get(ino)
+		c.files[ino] = &searchedFile{fileRanges: f, locksLeft: f.locks, waitsLeft: f.waitsByStart}
 	}
-	f := &searchedFile{holders: map[rangeOwner]bool{}, places: map[rangeOwner][]int{}}
-	f.fileRanges, _ = c.state.cur.ranges.Get(ino)
-	for i := range f.held {
-		f.holders[f.held[i].owner()] = true
-		f.locksLeft = append(f.locksLeft, i)
-	}
-	for i := range f.waits {
-		if w := &f.waits[i]; !w.OFD {
-			f.places[w.owner()] = append(f.places[w.owner()], i)
-		}
-		f.waitsLeft = append(f.waitsLeft, i)
-	}
-	c.state.spend(stepChange + stepLookup*f.size())
-	c.files[ino] = f
-	return f
+	return c.files[ino]
 }
 
 // reachBlockers reaches the owners of the locks and earlier waits that block a wait at a place.
-func (c *rangeCycleSearch) reachBlockers(f *searchedFile, want *Range, place int) {
-	reach := func(r *Range) bool {
-		if !r.conflicts(want) {
-			return false
-		}
-		if o := r.owner(); !c.reached[o] {
+func (c *rangeCycleSearch) reachBlockers(f *searchedFile, want *Range, place uint64) {
+	reach := func(e *rangeEntry) bool {
+		c.state.spend(stepLookup)
+		o := e.owner()
+		if o != want.owner() && !c.reached[o] {
 			c.reached[o], c.owners = true, append(c.owners, o)
 		}
-		return true
+		return c.reached[o]
 	}
-	c.state.spend(len(f.locksLeft) + len(f.waitsLeft))
-	f.locksLeft = slices.DeleteFunc(f.locksLeft, func(i int) bool { return reach(&f.held[i]) })
-	if !f.holders[want.owner()] {
-		f.waitsLeft = slices.DeleteFunc(f.waitsLeft, func(i int) bool { return i < place && reach(&f.waits[i].Range) })
+	c.state.spend(4*stepLookup + f.waitsLeft.Len()/stepLookup)
+	f.locksLeft = f.locksLeft.Extract(&rangeQuery{want: want, before: anyPlace}, reach)
+	if f.waitsLeft != nil && !f.hasOwner(want.owner()) {
+		f.waitsLeft = f.waitsLeft.Extract(&rangeQuery{want: want, before: place}, reach)
 	}
 }

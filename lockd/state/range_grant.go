@@ -1,145 +1,158 @@
 package state
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+
+	"github.com/google/btree"
+)
 
 // rangeEdit is a change of the byte ranges of one file. It keeps all counts up to date, and notes
-// which bytes were freed, since only the waits for these can have become grantable.
+// the waits that may have become grantable.
+//
+// The waits for the same bytes and the same type of lock form a line. Whatever blocks one of them
+// nearly always blocks those behind it, so an unlock looks at the head of a line and not at a crowd.
 type rangeEdit struct {
-	*fileRanges
-	state                *State
-	ino                  uint64
-	freedStart, freedEnd uint64 // inclusive; the start is beyond the end while nothing was freed
-}
+	fileRanges
+	state *State
+	ino   uint64
 
-// rangePasses is about how often a change looks at each byte range of its file.
-const rangePasses = 4
+	// Each grantable wait is a candidate, or behind one in its line. nil: there is none.
+	candidates *btree.BTreeG[*rangeEntry]
+}
 
 // editRanges begins a change. If the caller changes anything, it must call store afterwards.
 func (s *State) editRanges(ino uint64) *rangeEdit {
-	f, _ := s.cur.ranges.Get(ino)
-	switch {
-	case f == nil:
-		f = &fileRanges{epoch: s.epoch}
-	case f.epoch != s.epoch:
-		f = &fileRanges{epoch: s.epoch, held: slices.Clone(f.held), waits: slices.Clone(f.waits)}
+	edit := &rangeEdit{state: s, ino: ino}
+	if f, ok := s.cur.ranges.Get(ino); ok {
+		edit.fileRanges = *f
 	}
-	s.spend(rangePasses * f.size())
-	return &rangeEdit{fileRanges: f, state: s, ino: ino, freedStart: MaxOffset + 1}
+	return edit
 }
 
-func (f *rangeEdit) noteFreed(r *Range) {
-	f.freedStart, f.freedEnd = min(f.freedStart, r.Start), max(f.freedEnd, r.End)
+// add adds a lock or a wait.
+func (f *rangeEdit) add(e *rangeEntry) {
+	f.state.spend(stepChange)
+	f.insert(e)
+	f.state.countRange(f.ino, e, 1)
+}
+
+// remove removes a lock or a wait.
+func (f *rangeEdit) remove(e *rangeEntry) {
+	f.state.spend(stepChange)
+	f.delete(e)
+	f.state.countRange(f.ino, e, -1)
+}
+
+// blockerOf is findBlocker, and counts its steps. At worst the search passes a part of all waits.
+func (f *rangeEdit) blockerOf(want *Range, place uint64) *rangeEntry {
+	blocker, passed := f.findBlocker(want, place)
+	f.state.spend(4*stepLookup + passed + f.waits.Len()/stepLookup)
+	return blocker
+}
+
+// addCandidate notes a wait, unless it is nil.
+func (f *rangeEdit) addCandidate(w *rangeEntry) {
+	if w == nil {
+		return
+	}
+	if f.candidates == nil {
+		f.candidates = btree.NewG(treeDegree, func(a, b *rangeEntry) bool { return a.place < b.place })
+	}
+	f.state.spend(2 * stepLookup)
+	f.candidates.ReplaceOrInsert(w)
+}
+
+// noteFreed notes the waits for the bytes from the first to the last of some ranges that have ended.
+func (f *rangeEdit) noteFreed(ended []*rangeEntry) {
+	if len(ended) == 0 || f.waits == nil {
+		return
+	}
+	start := slices.MinFunc(ended, func(a, b *rangeEntry) int { return cmp.Compare(a.Start, b.Start) }).Start
+	end := slices.MaxFunc(ended, func(a, b *rangeEntry) int { return cmp.Compare(a.End, b.End) }).End
+	for w := range f.lineHeads(start, end) {
+		f.addCandidate(w)
+	}
+}
+
+// drop ends locks and waits.
+func (f *rangeEdit) drop(entries ...*rangeEntry) {
+	for _, e := range entries {
+		f.remove(e)
+	}
+	f.noteFreed(entries)
 }
 
 // grant gives the range r to its owner, in place of the owner's earlier locks in that range. It
 // splits and joins locks as POSIX requires.
 func (f *rangeEdit) grant(r Range) {
-	f.unlock(&r)
-	f.removeLocks(func(x *Range) bool {
-		if x.owner() != r.owner() || x.Write != r.Write || x.End+1 < r.Start || r.End+1 < x.Start {
-			return false
+	if f.waits != nil && !f.hasOwner(r.owner()) {
+		for w := range f.waitsOf(r.owner()) {
+			f.addCandidate(w) // it may overtake others from now on
 		}
-		r.Start, r.End = min(r.Start, x.Start), max(r.End, x.End)
-		return true
-	})
-	f.insert(r)
-	if f.state.rangeIndex.waitFiles[r.owner()][f.ino] > 0 {
-		f.noteFreed(&Range{End: MaxOffset}) // the waits of the owner may overtake others
 	}
-	if len(f.waits) > 0 || !f.state.cur.WorksInParts() {
+	if replaced := f.unlock(r); !r.Write {
+		f.noteFreed(slices.DeleteFunc(replaced, func(e *rangeEntry) bool { return !e.Write }))
+	}
+	for e := range f.ownLocks(Range{Session: r.Session, Owner: r.Owner, Start: max(r.Start, 1) - 1, End: r.End + 1}) {
+		if e.Write == r.Write {
+			f.remove(e)
+			r.Start, r.End = min(r.Start, e.Start), max(r.End, e.End)
+		}
+	}
+	f.add(lockEntry(r))
+	if f.waits != nil || !f.state.cur.WorksInParts() {
 		f.state.scheduleSearches(f.state.reportIndex.waitsOfProcess(r.Session, r.PID))
 	}
 }
 
-// unlock removes the range from the owner's locks and reports whether the owner had a lock in it.
-func (f *rangeEdit) unlock(r *Range) (hadLock bool) {
-	rests := make([]Range, 0, 2) // the remaining parts of one lock that is split, or of two locks at the ends
-	f.removeLocks(func(x *Range) bool {
-		if x.owner() != r.owner() || x.End < r.Start || r.End < x.Start {
-			return false
+// unlock removes the range from the owner's locks, and returns the parts that it has removed.
+func (f *rangeEdit) unlock(r Range) (removed []*rangeEntry) {
+	for e := range f.ownLocks(r) {
+		f.remove(e)
+		part := func(start, end uint64) *rangeEntry {
+			x := *e
+			x.Start, x.End = start, end
+			return &x
 		}
-		hadLock = true
-		if x.Start < r.Start {
-			rests = append(rests, *x)
-			rests[len(rests)-1].End = r.Start - 1
+		if e.Start < r.Start {
+			f.add(part(e.Start, r.Start-1))
 		}
-		if x.End > r.End {
-			rests = append(rests, *x)
-			rests[len(rests)-1].Start = r.End + 1
+		if e.End > r.End {
+			f.add(part(r.End+1, e.End))
 		}
-		return true
-	})
-	for _, x := range rests {
-		f.insert(x)
+		removed = append(removed, part(max(e.Start, r.Start), min(e.End, r.End)))
 	}
-	return hadLock
+	return removed
 }
 
-func (f *rangeEdit) insert(r Range) {
-	i, _ := slices.BinarySearchFunc(f.held, r, compareRanges)
-	f.held = slices.Insert(f.held, i, r)
-	f.state.countRangeLock(f.ino, &r, 1)
-}
-
-// removeLocks removes the locks that match.
-func (f *rangeEdit) removeLocks(matches func(*Range) bool) {
-	kept := 0
-	for i := range f.held {
-		if r := &f.held[i]; matches(r) {
-			f.noteFreed(r)
-			f.state.countRangeLock(f.ino, r, -1)
-			continue
-		}
-		if kept != i {
-			f.held[kept] = f.held[i]
-		}
-		kept++
-	}
-	f.held = slices.Delete(f.held, kept, len(f.held))
-}
-
-func (f *rangeEdit) removeWait(i int) {
-	f.noteEndedWait(&f.waits[i].Range)
-	f.waits = slices.Delete(f.waits, i, i+1)
-}
-
-func (f *rangeEdit) noteEndedWait(r *Range) {
-	f.noteFreed(r)
-	f.state.countRangeWait(f.ino, r, -1)
-}
-
-// store grants the waits that have become grantable and stores the locks of the file.
+// store grants the first grantable wait until there is none, and stores the locks of the file.
 func (f *rangeEdit) store() {
-	s := f.state
-	for i, isDelayed := 0, s.cur.delaysRanges(f.ino); i < len(f.waits) && !isDelayed; i++ {
-		if w := &f.waits[i]; w.End < f.freedStart || f.freedEnd < w.Start {
-			continue
+	for f.candidates != nil && f.candidates.Len() > 0 && !f.state.cur.delaysRanges(f.ino) {
+		w, _ := f.candidates.DeleteMin()
+		blocker := f.blockerOf(&w.Range, w.place)
+		if blocker == nil || !f.blocksLine(blocker) {
+			f.addCandidate(f.nextInLine(w))
 		}
-		if s.spend(len(f.held)); f.canGrant(&f.waits[i].Range, i) {
-			i = f.grantWait(i) - 1
+		if blocker == nil {
+			f.grantWait(w)
 		}
 	}
+	s := f.state
 	s.changedParts |= partRest
 	if f.size() > 0 {
-		s.cur.ranges.Set(f.ino, f.fileRanges)
+		s.cur.ranges.Set(f.ino, new(f.fileRanges))
 		return
 	}
 	s.cur.ranges.Delete(f.ino)
 	s.removeIfEphemeral(f.ino)
 }
 
-// grantWait grants the wait at an index, and returns the index of the first wait that may be
-// grantable afterwards. The new lock may replace a stronger one of its owner, and with it the
-// owner's earlier waits may overtake others.
-func (f *rangeEdit) grantWait(i int) (next int) {
-	s, w := f.state, f.waits[i]
-	s.spend(rangePasses * f.size())
-	if !f.hasOwner(w.owner()) && !slices.ContainsFunc(f.waits[:i], func(x RangeWait) bool { return x.owner() == w.owner() }) {
-		next = i
-	}
-	f.removeWait(i)
-	w.Since = s.commandTime
-	f.grant(w.Range)
-	s.emit(Change{Kind: RangeGranted, Session: w.Session, Ino: f.ino, Owner: w.Owner, ID: w.ID})
-	return next
+// grantWait grants a wait. Its lock blocks all that the wait has blocked.
+func (f *rangeEdit) grantWait(w *rangeEntry) {
+	f.remove(w)
+	r := w.Range
+	r.Since = f.state.commandTime
+	f.grant(r)
+	f.state.emit(Change{Kind: RangeGranted, Session: w.Session, Ino: f.ino, Owner: w.Owner, ID: w.ID})
 }

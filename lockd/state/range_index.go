@@ -34,27 +34,21 @@ func buildRangeIndex(v *View) rangeIndex {
 		byOwner: counts[rangeOwner]{}, byProcess: counts[hostProcess]{}, bySession: counts[hostQueue]{}, waitFiles: map[rangeOwner]counts[uint64]{},
 	}
 	for ino, f := range v.ranges.Scan {
-		for session := range f.sessions() {
-			x.bySession.add(hostQueue{ino, session}, 1)
-		}
-		for i := range f.held {
-			x.addLock(&f.held[i], 1)
-		}
-		for i := range f.waits {
-			x.addWait(ino, &f.waits[i].Range, 1)
+		for e := range f.all {
+			x.add(ino, e, 1)
 		}
 	}
 	return x
 }
 
-func (x rangeIndex) addLock(r *Range, by int) {
-	x.byOwner.add(r.owner(), by)
-	x.byProcess.add(hostProcess{r.Session, r.PID}, by)
-}
-
-func (x rangeIndex) addWait(ino uint64, r *Range, by int) {
-	o := r.owner()
+func (x rangeIndex) add(ino uint64, e *rangeEntry, by int) {
+	o := e.owner()
 	x.byOwner.add(o, by)
+	x.bySession.add(hostQueue{ino, e.Session}, by)
+	if !e.isWait() {
+		x.byProcess.add(hostProcess{e.Session, e.PID}, by)
+		return
+	}
 	if x.waitFiles[o] == nil {
 		x.waitFiles[o] = counts[uint64]{}
 	}
@@ -63,26 +57,16 @@ func (x rangeIndex) addWait(ino uint64, r *Range, by int) {
 	}
 }
 
-// countRangeLock counts a byte-range lock that begins (1) or ends (-1).
-func (s *State) countRangeLock(ino uint64, r *Range, by int) {
-	s.rangeIndex.addLock(r, by)
-	s.cur.addUsage(r.UID, Usage{Ranges: 1}, by)
-	s.addRangeCount(r.Session, ino, by)
-}
-
-// countRangeWait counts a wait for a byte range that begins (1) or ends (-1).
-func (s *State) countRangeWait(ino uint64, r *Range, by int) {
-	s.cur.rangeWaits += uint64(by)
-	s.rangeIndex.addWait(ino, r, by)
-	s.cur.addUsage(r.UID, Usage{Ranges: 1}, by)
-	s.addRangeCount(r.Session, ino, by)
-}
-
-func (s *State) addRangeCount(session, ino uint64, by int) {
-	s.sessionIndex.add(session, ino, by)
-	s.rangeIndex.bySession.add(hostQueue{ino, session}, by)
-	s.setMark(ino, markRanges|mark(session), s.rangeIndex.bySession[hostQueue{ino, session}] > 0)
-	if x := s.writableSession(session); x != nil {
+// countRange counts a byte-range lock or wait that begins (1) or ends (-1).
+func (s *State) countRange(ino uint64, e *rangeEntry, by int) {
+	if e.isWait() {
+		s.cur.rangeWaits += uint64(by)
+	}
+	s.rangeIndex.add(ino, e, by)
+	s.cur.addUsage(e.UID, Usage{Ranges: 1}, by)
+	s.sessionIndex.add(e.Session, ino, by)
+	s.setMark(ino, markRanges|mark(e.Session), s.rangeIndex.bySession[hostQueue{ino, e.Session}] > 0)
+	if x := s.writableSession(e.Session); x != nil {
 		x.Ranges += uint64(by)
 	}
 }

@@ -246,14 +246,13 @@ func yieldRangeRecords(ino uint64, f *fileRanges, yield func(*statepb.Record) bo
 		s = &statepb.SavedRanges{Ino: ino}
 		return yield(r)
 	}
-	for i := range f.held {
-		s.Held = append(s.Held, rangeToProto(&f.held[i]))
+	for e := range f.locks.All {
+		s.Held = append(s.Held, rangeToProto(&e.Range))
 		if !flush(rangesPerRecord) {
 			return false
 		}
 	}
-	for i := range f.waits {
-		w := &f.waits[i]
+	for w := range f.waits.All {
 		r := rangeToProto(&w.Range)
 		r.Id = w.ID
 		s.Waits = append(s.Waits, r)

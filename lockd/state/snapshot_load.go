@@ -162,14 +162,18 @@ func (v *View) loadRanges(x *statepb.SavedRanges) error {
 		if err := checkFields(r); err != nil {
 			return err
 		}
-		f.held = append(f.held, rangeFromProto(r))
+		e := lockEntry(rangeFromProto(r))
+		if f.locks.Next(e) != nil {
+			return fmt.Errorf("%w: the byte ranges of node %d are out of order", ErrCorrupt, x.Ino)
+		}
+		f.insert(e)
 		v.addRangeCount(r.Session)
 	}
 	for _, r := range x.Waits {
 		if err := checkFields(r); err != nil {
 			return err
 		}
-		f.waits = append(f.waits, RangeWait{Range: rangeFromProto(r), ID: r.Id})
+		f.insert(f.newWait(RangeWait{Range: rangeFromProto(r), ID: r.Id}))
 		v.addRangeCount(r.Session)
 		v.rangeWaits++
 	}

@@ -79,11 +79,8 @@ func (v *View) countUsage() map[uint32]Usage {
 		add(p.UID, Usage{PersistentLocks: 1})
 	}
 	for _, f := range v.ranges.Scan {
-		for i := range f.held {
-			add(f.held[i].UID, Usage{Ranges: 1})
-		}
-		for i := range f.waits {
-			add(f.waits[i].UID, Usage{Ranges: 1})
+		for e := range f.all {
+			add(e.UID, Usage{Ranges: 1})
 		}
 	}
 	return byUser

@@ -24,7 +24,8 @@ var loads = map[string]load{
 	"session-with-locks":   {run: sessionWithLocks, limit: 1<<20 - 2},
 	"persistent-locks":     {run: persistentLocks, limit: 1<<20 - 2},
 	"ranges-of-many-files": {run: rangesOfManyFiles, limit: 1<<15 - 2},
-	"ranges-of-one-file":   {run: rangesOfOneFile, limit: 2046, isQuadratic: true},
+	"ranges-of-one-file":   {run: rangesOfOneFile, limit: 2046},
+	"crowd-for-one-range":  {run: crowdForOneRange, limit: 4092},
 	"moves":                {run: moves, limit: 1<<20 - 4},
 	"semaphores":           {run: semaphores, limit: 1<<19 - 2},
 	"hosts":                {run: hosts, limit: 1 << 14, isQuadratic: true},
@@ -113,10 +114,20 @@ func rangesOfOneFile(c *cluster, size int) {
 	host := c.open("host")
 	file := c.makeFiles(host, state.Root, 1)[0]
 	c.send(host, each(2*size, func(i int) *statepb.Command { return lockRange(file, i+1, i%size) })...)
-	c.send(host, each(2*size, func(i int) *statepb.Command {
-		op := &statepb.RangeUnlock{Ino: file, Owner: uint64(i + 1), All: true}
-		return &statepb.Command{Op: &statepb.Command_RangeUnlock{RangeUnlock: op}}
+	c.send(host, each(2*size, func(i int) *statepb.Command { return unlockRanges(file, i+1) })...)
+}
+
+// crowdForOneRange lets readers hold a byte, with writers and further readers behind them. Each
+// one unlocks in its turn.
+func crowdForOneRange(c *cluster, size int) {
+	host := c.open("host")
+	file := c.makeFiles(host, state.Root, 1)[0]
+	c.send(host, each(size, func(i int) *statepb.Command {
+		cmd := lockRange(file, i+1, 0)
+		cmd.GetRangeLock().Write = 3*i/size == 1
+		return cmd
 	})...)
+	c.send(host, each(size, func(i int) *statepb.Command { return unlockRanges(file, i+1) })...)
 }
 
 // moves has a directory full of locked files, and moves it down and up once for each 100 of them.
@@ -237,6 +248,11 @@ func move(ino, from, to uint64) *statepb.Command {
 	name := fmt.Append(nil, ino)
 	op := &statepb.Rename{Parent: from, Name: name, NewParent: to, NewName: name, Posix: true}
 	return &statepb.Command{Op: &statepb.Command_Rename{Rename: op}}
+}
+
+func unlockRanges(ino uint64, owner int) *statepb.Command {
+	op := &statepb.RangeUnlock{Ino: ino, Owner: uint64(owner), All: true}
+	return &statepb.Command{Op: &statepb.Command_RangeUnlock{RangeUnlock: op}}
 }
 
 // lockRange locks one byte, or waits for it.

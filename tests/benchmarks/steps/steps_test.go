@@ -39,7 +39,7 @@ func TestStepsAreBounded(t *testing.T) {
 			case load.isQuadratic:
 				size = shortSize / 10
 			default:
-				size = shortSize
+				size = min(size, shortSize)
 			}
 			tenth, _ := runLoad(t, program, name, size/10)
 			whole, most := runLoad(t, program, name, size)

@@ -1,0 +1,59 @@
+package state
+
+import (
+	"slices"
+	"testing"
+
+	"pgregory.net/rapid"
+)
+
+// TestRangeTreeAgreesWithList inserts and deletes waits, and compares each query with a sorted list.
+func TestRangeTreeAgreesWithList(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		var tree *rangeTree[waitsByStart]
+		var list []*rangeEntry
+		draw := func(place uint64) *rangeEntry {
+			start := rapid.Uint64Range(0, 40).Draw(t, "start")
+			e := lockEntry(Range{Start: start, End: start + rapid.Uint64Range(0, 9).Draw(t, "length"), Write: rapid.Bool().Draw(t, "write")})
+			e.place = place
+			return e
+		}
+		for place := uint64(1); place <= 80; place++ {
+			if len(list) > 0 && rapid.IntRange(0, 3).Draw(t, "op") == 3 {
+				i := rapid.IntRange(0, len(list)-1).Draw(t, "index")
+				tree = tree.Delete(list[i])
+				list = slices.Delete(list, i, i+1)
+			} else {
+				e := draw(place)
+				i, _ := slices.BinarySearchFunc(list, e, waitsByStart{}.compare)
+				tree, list = tree.Insert(e), slices.Insert(list, i, e)
+			}
+			key := draw(rapid.Uint64Range(0, place).Draw(t, "before"))
+			rank, _ := slices.BinarySearchFunc(list, key, waitsByStart{}.compare)
+			q := rangeQuery{want: &key.Range, before: key.place}
+			var taken []*rangeEntry
+			rest := tree.Extract(&q, func(e *rangeEntry) bool {
+				taken = append(taken, e)
+				return true
+			})
+			switch want := slices.DeleteFunc(slices.Clone(list), func(e *rangeEntry) bool { return !q.matches(e) }); {
+			case !isBalanced(tree):
+				t.Fatal("the tree is out of balance")
+			case tree.Rank(key) != rank || !slices.Equal(slices.Collect(tree.From(key)), list[rank:]):
+				t.Fatalf("wrong entries from %+v on", key)
+			case !slices.Equal(slices.Collect(tree.Search(q)), want) || !slices.Equal(taken, want):
+				t.Fatalf("wrong entries overlap %+v", key)
+			case !slices.Equal(slices.Collect(rest.All), slices.DeleteFunc(slices.Clone(list), q.matches)):
+				t.Fatalf("wrong entries are left beside %+v", key)
+			}
+		}
+	})
+}
+
+func isBalanced[O rangeOrder](t *rangeTree[O]) bool {
+	if t == nil {
+		return true
+	}
+	left, right := t.left.Len()+1, t.right.Len()+1
+	return max(left, right) <= maxImbalance*min(left, right) && isBalanced(t.left) && isBalanced(t.right)
+}
