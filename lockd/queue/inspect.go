@@ -83,6 +83,9 @@ func (q *Queue[H]) WaitersConflict(m Mode) bool {
 // IntentCount returns the number of granted intents of mode CR or CW.
 func (q *Queue[H]) IntentCount(m Mode) int { return int(q.intents[intentIndex(m)]) }
 
+// GrantCount returns the number of granted locks and intents of a mode.
+func (q *Queue[H]) GrantCount(m Mode) int { return int(q.modeCounts[m]) }
+
 // HolderCount returns the number of listed locks. Intents are not listed.
 func (q *Queue[H]) HolderCount() int { return len(q.granted) }
 
@@ -124,6 +127,16 @@ func (q *Queue[H]) Head() (Entry[H], bool) {
 		return Entry[H]{}, false
 	}
 	return q.entry(0), true
+}
+
+// WaitingEntry returns the waiting request of a holder, and a number that grows from each waiter to
+// the next one. Unlike the place, that number stays the same while the request waits.
+func (q *Queue[H]) WaitingEntry(h H) (e Entry[H], order int64, isWaiting bool) {
+	j := q.waiterIndex(h)
+	if j < 0 {
+		return e, 0, false
+	}
+	return q.entry(j), q.waiters()[j].order, true
 }
 
 // entry describes the waiter at index i.
@@ -290,6 +303,12 @@ func (q *Queue[H]) BlockedBy(h H) iter.Seq[H] {
 	return q.filterWaiters(m, func(w *waiter[H]) bool {
 		return m != None && w.holder != h && w.isBlockedBy(q.heldMode(w), m) && !slices.Contains(w.ownEntries, h)
 	})
+}
+
+// BlockedByMode returns the waiting requests that conflict with a granted mode, in their order,
+// whichever holder has it.
+func (q *Queue[H]) BlockedByMode(m Mode) iter.Seq[H] {
+	return q.filterWaiters(m, func(w *waiter[H]) bool { return w.isBlockedBy(q.heldMode(w), m) })
 }
 
 // BlockedByIntents returns the waiting requests that conflict with granted intents of mode CR or CW, in their order. It

@@ -3,7 +3,6 @@ package state
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -15,9 +14,8 @@ func (s *State) Check() error {
 	if err := s.cur.check(); err != nil {
 		return err
 	}
-	return cmp.Or(s.checkReportIndex(), s.checkPersistentModes(), s.cur.checkUsage(), s.checkSessionIndex(), s.checkRangeIndex(),
-		s.checkEndProgress(),
-		s.cur.checkProtections(), s.checkSubtrees(), s.cur.checkSemaphores())
+	return cmp.Or(s.checkQueues(), s.checkReportIndex(), s.checkPersistentModes(), s.cur.checkUsage(), s.checkSessionIndex(), s.checkRangeIndex(),
+		s.checkEndProgress(), s.cur.checkProtections(), s.checkSubtrees(), s.cur.checkSemaphores())
 }
 
 // Check returns an error for a broken invariant, see [State.Check].
@@ -130,7 +128,7 @@ func (v *View) checkOrphan(n *Node) error {
 		return fmt.Errorf("node %d is an orphan of the sessions %v", n.Ino, keepers)
 	}
 	for i, session := range keepers {
-		if _, lives := v.findSession(session); !lives || i > 0 && keepers[i-1] >= session {
+		if v.findSession(session) == nil || i > 0 && keepers[i-1] >= session {
 			return fmt.Errorf("orphan %d has the keepers %v, and session %d is unknown or out of order", n.Ino, keepers, session)
 		}
 	}
@@ -185,9 +183,6 @@ func (v *View) checkTree() error {
 }
 
 func (v *View) checkSessions() error {
-	if !slices.IsSortedFunc(v.sessions, func(a, b *session) int { return cmp.Compare(a.ID, b.ID) }) {
-		return fmt.Errorf("sessions out of order")
-	}
 	locks, ranges := map[uint64]uint64{}, map[uint64]uint64{}
 	for l := range v.AllHostLocks() {
 		locks[l.Session]++
@@ -198,12 +193,12 @@ func (v *View) checkSessions() error {
 		}
 		return true
 	})
-	for i, x := range v.sessions {
+	for _, x := range v.sessions.Scan {
 		switch {
-		case x.ID == 0 || x.ID > v.lastSession || i > 0 && v.sessions[i-1].ID == x.ID || x.Renewed > v.index || x.TTL < MinTTL || x.TTL > MaxTTL:
+		case x.ID == 0 || x.ID > v.lastSession || x.Renewed > v.index || x.TTL < MinTTL || x.TTL > MaxTTL:
 			return fmt.Errorf("session %d, renewed %d, lasting %v, after %d at index %d", x.ID, x.Renewed, x.TTL, v.lastSession, v.index)
 		case !v.isValidEnd(x):
-			return fmt.Errorf("session %d ends by %+v, and the sessions %v end", x.ID, x.end, v.endingSessions)
+			return fmt.Errorf("session %d ends by %+v, and the sessions %v end", x.ID, x.end, v.endingSessions.Keys())
 		case !validWatches(x.Watches):
 			return fmt.Errorf("session %d watches %v", x.ID, x.Watches)
 		case x.Locks != locks[x.ID] || x.Ranges != ranges[x.ID]:
@@ -222,7 +217,7 @@ func (v *View) checkSessions() error {
 
 // isValidEnd checks the progress of the end of a session.
 func (v *View) isValidEnd(x *session) bool {
-	if _, isListed := slices.BinarySearch(v.endingSessions, x.ID); !isListed {
+	if _, isListed := v.endingSessions.Get(x.ID); !isListed {
 		return x.end == sessionEnd{}
 	}
 	return v.WorksInParts() && !x.isAlive() && x.end.stage < stageCount && int(x.end.reason) < len(endReasons)
@@ -230,9 +225,8 @@ func (v *View) isValidEnd(x *session) bool {
 
 // checkEndProgress checks that a session has nothing left at a node that a stage of its end has passed.
 func (s *State) checkEndProgress() error {
-	for _, id := range s.cur.endingSessions {
-		i, _ := s.cur.findSession(id)
-		end := s.cur.sessions[i].end
+	for id := range s.cur.endingSessions.Scan {
+		end := s.cur.findSession(id).end
 		for _, ino := range s.sessionIndex.nodes(id) {
 			hasPassed := func(stage endStage) bool { return end.stage > stage || end.stage == stage && ino < end.nextNode }
 			if hasPassed(stageRelease) || hasPassed(stageLeave) && s.cur.firstPersistentLock(ino, id) != nil ||
@@ -261,9 +255,6 @@ func (v *View) checkLocks() error {
 			}
 			return nil
 		}
-		if err := l.contended.check(); err != nil {
-			return fmt.Errorf("node %d: %w", ino, err)
-		}
 		if ceiling := v.ceilingOf(ino); ceiling != queue.EX && ceiling != lockDelayCeiling && (!v.DelaysAllWays() || !v.Node(ino).Dir) {
 			return fmt.Errorf("node %d: ceiling %v", ino, ceiling)
 		}
@@ -272,49 +263,6 @@ func (v *View) checkLocks() error {
 		}
 		return nil
 	})
-}
-
-// check compares the holders and waiters of a lock with its queue.
-func (c *contendedLock) check() error {
-	if err := c.q.Check(); err != nil {
-		return err
-	}
-	free := c.q.Ceiling() == queue.EX
-	switch {
-	case free && len(c.waiters) == 0 && len(c.holders) < 2:
-		return fmt.Errorf("a contended lock without contention")
-	case len(c.holders) != c.q.HolderCount() || len(c.waiters) != c.q.WaiterCount():
-		return fmt.Errorf("%d holders and %d waiters, in the queue %d and %d",
-			len(c.holders), len(c.waiters), c.q.HolderCount(), c.q.WaiterCount())
-	}
-	again := c.q.Clone()
-	if gs := again.SetCeiling(again.Ceiling()); len(gs) > 0 {
-		return fmt.Errorf("session %d waits for %v, which could be granted", gs[0].Holder, gs[0].Mode)
-	}
-	for i, h := range c.holders {
-		switch {
-		case i > 0 && c.holders[i-1].session >= h.session || c.q.GrantedMode(h.session) == queue.None:
-			return fmt.Errorf("session %d holds nothing in the queue", h.session)
-		case h.recalls != c.requiredRecalls(h.session):
-			return fmt.Errorf("session %d has the recalls %v instead of %v", h.session, h.recalls, c.requiredRecalls(h.session))
-		}
-		for _, x := range c.holders[:i] {
-			if !queue.Compatible(c.q.GrantedMode(h.session), c.q.GrantedMode(x.session)) {
-				return fmt.Errorf("sessions %d and %d hold incompatible locks", x.session, h.session)
-			}
-		}
-	}
-	for i, w := range c.waiters {
-		if i > 0 && c.waiters[i-1].session >= w.session || c.q.WantedMode(w.session) == queue.None {
-			return fmt.Errorf("session %d waits for nothing in the queue", w.session)
-		}
-	}
-	for e := range c.q.WaitingEntries() {
-		if e.Convert != c.findWaiter(e.Holder).convert || e.Convert && e.Mode == queue.None {
-			return fmt.Errorf("session %d waits in the wrong queue", e.Holder)
-		}
-	}
-	return nil
 }
 
 func (v *View) checkDelays() (err error) {
@@ -328,16 +276,13 @@ func (v *View) checkDelays() (err error) {
 }
 
 func (v *View) checkHosts() error {
-	names := map[string]bool{}
-	for i := range v.hosts {
-		h := &v.hosts[i]
-		if i > 0 && v.hosts[i-1].ID >= h.ID || names[h.Name] || h.check() != OK {
+	for h := range v.Hosts() {
+		if named, _ := v.HostByName(h.Name); named != h || h.check() != OK {
 			return fmt.Errorf("host %q, named %q", h.ID, h.Name)
 		}
-		names[h.Name] = true
 	}
-	if len(v.hosts) > maxHosts {
-		return fmt.Errorf("%d hosts", len(v.hosts))
+	if v.hosts.Len() > maxHosts || v.hostIDs.Len() != v.hosts.Len() {
+		return fmt.Errorf("%d hosts with %d names", v.hosts.Len(), v.hostIDs.Len())
 	}
 	return nil
 }

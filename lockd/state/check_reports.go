@@ -24,7 +24,7 @@ func (v *View) checkReports() error {
 	if bad != nil {
 		return bad
 	}
-	for _, x := range v.sessions {
+	for _, x := range v.sessions.Scan {
 		if x.Reports != counts[x.ID] {
 			return fmt.Errorf("session %d counts %d reports, has %d", x.ID, x.Reports, counts[x.ID])
 		}

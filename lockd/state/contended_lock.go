@@ -19,18 +19,28 @@ type lock struct {
 }
 
 // contendedLock is the lock of a resource with several holders, with waiting requests, or in a lock delay.
+//
+// Every host holds an intent on the root, so a change must not copy or visit all holders. Therefore
+// the queue is changed in place and only the State may use it. Views read the other fields, to which
+// storeContended copies what has changed in the queue.
 type contendedLock struct {
-	epoch   uint64 // it may be written to in this epoch, before a view shares it
-	q       queue.Queue[uint64]
-	holders []lockHolder // by session
-	waiters []lockWaiter // by session
+	epoch   uint64                         // it may be written to in this epoch, before a view shares it
+	holders orderedMap[uint64, lockHolder] // by session
+	waiters orderedMap[uint64, lockWaiter] // by session
+	ceiling queue.Mode
+
+	q           *queue.Queue[uint64]
+	changed     []uint64     // the sessions whose entries in the queue may have changed after the last store
+	tries       int          // the number of waiters that are tries
+	modeRecalls *modeRecalls // nil without waiters
 }
 
-// lockHolder has the details of a granted host lock; its mode is in the queue.
+// lockHolder is a granted host lock.
 type lockHolder struct {
 	session  uint64
 	grantSeq uint64
-	recalls  [2]recall // indexes: recallWait, recallTry
+	recalls  [2]recall  // indexes: recallWait, recallTry
+	mode     queue.Mode // a copy from the queue
 
 	removable bool // the lock permits to make the file an orphan, see SetRemovable in state.proto
 }
@@ -47,7 +57,7 @@ const (
 	recallTry
 )
 
-// lockWaiter has the details of a waiting request; its mode and place are in the queue.
+// lockWaiter is a waiting request.
 type lockWaiter struct {
 	session uint64
 	since   uint64 // index of the entry with the request
@@ -55,70 +65,96 @@ type lockWaiter struct {
 	convert bool
 	pid     uint32 // ID of the requesting thread; 0: unknown
 	comm    string // its name
+
+	// Copies from the queue.
+	wanted queue.Mode
+	flags  queue.Flags // only waitFlags
+	order  int64
+}
+
+func (w *lockWaiter) tryCount() int {
+	if w != nil && w.try {
+		return 1
+	}
+	return 0
 }
 
 // lockDelayCeiling is the strongest mode that a resource grants during its lock delay. NL blocks no request.
 const lockDelayCeiling = queue.NL
 
 func newContendedLock(epoch uint64) *contendedLock {
-	return &contendedLock{epoch: epoch, q: queue.New[uint64](queue.EX)}
+	return &contendedLock{epoch: epoch, ceiling: queue.EX, q: new(queue.New[uint64](queue.EX))}
 }
 
-func (c *contendedLock) holderIndex(session uint64) (int, bool) {
-	return slices.BinarySearchFunc(c.holders, session, func(h lockHolder, s uint64) int { return cmp.Compare(h.session, s) })
-}
+// findHolder returns the host lock of a session, or nil. Views share it, so a change needs setHolder.
+func (c *contendedLock) findHolder(session uint64) *lockHolder { return c.holders.Get(session) }
 
-func (c *contendedLock) waiterIndex(session uint64) (int, bool) {
-	return slices.BinarySearchFunc(c.waiters, session, func(w lockWaiter, s uint64) int { return cmp.Compare(w.session, s) })
-}
-
-func (c *contendedLock) findHolder(session uint64) *lockHolder {
-	i, ok := c.holderIndex(session)
-	if !ok {
-		return nil
-	}
-	return &c.holders[i]
-}
-
-func (c *contendedLock) findWaiter(session uint64) *lockWaiter {
-	i, ok := c.waiterIndex(session)
-	if !ok {
-		return nil
-	}
-	return &c.waiters[i]
-}
-
-func (c *contendedLock) dropHolder(session uint64) {
-	if i, ok := c.holderIndex(session); ok {
-		c.holders = slices.Delete(c.holders, i, i+1)
-	}
-}
-
-func (c *contendedLock) dropWaiter(session uint64) {
-	if i, ok := c.waiterIndex(session); ok {
-		c.waiters = slices.Delete(c.waiters, i, i+1)
-	}
-}
+// findWaiter returns the request of a session, or nil. Views share it, so a change needs setWaiter.
+func (c *contendedLock) findWaiter(session uint64) *lockWaiter { return c.waiters.Get(session) }
 
 func (c *contendedLock) involves(session uint64) bool {
 	return c.findHolder(session) != nil || c.findWaiter(session) != nil
 }
 
-func (c *contendedLock) addHolder(h lockHolder) {
-	i, _ := c.holderIndex(h.session)
-	c.holders = slices.Insert(c.holders, i, h)
+// waitersInOrder returns the requests in the order of the queue.
+func (c *contendedLock) waitersInOrder() []*lockWaiter {
+	return slices.SortedFunc(c.waiters.Values, compareOrders)
 }
 
-func (c *contendedLock) addWaiter(w lockWaiter) {
-	i, _ := c.waiterIndex(w.session)
-	c.waiters = slices.Insert(c.waiters, i, w)
+func compareOrders(a, b *lockWaiter) int { return cmp.Compare(a.order, b.order) }
+
+func (c *contendedLock) noteChange(session uint64) { c.changed = append(c.changed, session) }
+
+func (c *contendedLock) setHolder(h lockHolder) {
+	c.holders.Set(h.session, h)
+	c.noteChange(h.session)
+}
+
+func (c *contendedLock) setWaiter(w lockWaiter) {
+	c.tries += w.tryCount() - c.findWaiter(w.session).tryCount()
+	c.waiters.Set(w.session, w)
+	c.noteChange(w.session)
+}
+
+func (c *contendedLock) dropHolder(session uint64) { c.holders.Delete(session) }
+
+func (c *contendedLock) dropWaiter(session uint64) { c.tries -= c.waiters.Delete(session).tryCount() }
+
+// lower lowers a host lock in the queue, and returns the grants that follow.
+func (c *contendedLock) lower(session uint64, keep queue.Mode) []queue.Grant[uint64] {
+	if keep == queue.None {
+		c.dropHolder(session)
+	}
+	c.noteChange(session)
+	return c.q.Lower(session, keep)
+}
+
+// copyQueue copies the ceiling and the entries of the changed sessions from the queue.
+func (c *contendedLock) copyQueue() {
+	c.ceiling = c.q.Ceiling()
+	slices.Sort(c.changed)
+	c.changed = slices.Compact(c.changed)
+	for _, session := range c.changed {
+		if h, mode := c.findHolder(session), c.q.GrantedMode(session); h != nil && h.mode != mode {
+			changed := *h
+			changed.mode = mode
+			c.holders.Set(session, changed)
+		}
+		if e, order, isWaiting := c.q.WaitingEntry(session); isWaiting {
+			w := *c.findWaiter(session)
+			w.wanted, w.flags, w.order = e.Wanted, e.Flags&waitFlags, order
+			c.waiters.Set(session, w)
+		}
+	}
 }
 
 // grantedMode returns the mode that the session holds, or None.
 func (l *lock) grantedMode(session uint64) queue.Mode {
 	switch {
 	case l.contended != nil:
-		return l.contended.q.GrantedMode(session)
+		if h := l.contended.findHolder(session); h != nil {
+			return h.mode
+		}
 	case l.holder == session:
 		return l.mode
 	}
@@ -143,29 +179,30 @@ func (s *State) writableLock(ino uint64) *contendedLock {
 	case l.contended == nil:
 		c := newContendedLock(s.epoch)
 		c.q.TryGrant(queue.Request[uint64]{Holder: l.holder, Mode: l.mode})
-		c.holders = []lockHolder{{session: l.holder, grantSeq: l.grantSeq, removable: l.removable}}
+		c.holders.Set(l.holder, lockHolder{session: l.holder, grantSeq: l.grantSeq, mode: l.mode, removable: l.removable})
 		return c
 	case l.contended.epoch == s.epoch:
 		return l.contended
 	}
-	return &contendedLock{
-		epoch: s.epoch, q: l.contended.q.Clone(), holders: slices.Clone(l.contended.holders), waiters: slices.Clone(l.contended.waiters),
-	}
+	c := *l.contended
+	c.epoch, c.holders, c.waiters = s.epoch, c.holders.Fork(), c.waiters.Fork()
+	return &c
 }
 
 // storeContended stores a lock that was written to, in its shorter form if possible. It updates the recalls of the holders, and
 // removes an ephemeral file that has lost its last lock.
 func (s *State) storeContended(ino uint64, c *contendedLock) {
-	s.spend(stepLookup + len(c.holders) + len(c.waiters))
-	s.updateRecalls(ino, c)
-	s.setMark(ino, markDelay, c.q.Ceiling() != queue.EX)
+	s.spend(stepLookup*(1+len(c.changed)) + c.waiters.Len()/stepLookup) // the queue may have moved its waiters
+	c.copyQueue()
+	s.spend(c.updateRecalls(func(h *lockHolder, before [2]recall) { s.emitRecalls(ino, c, h, before) }))
+	s.setMark(ino, markDelay, c.ceiling != queue.EX)
 	switch {
-	case len(c.waiters) == 0 && len(c.holders) == 0 && c.q.Ceiling() == queue.EX:
+	case c.waiters.Len() == 0 && c.holders.Len() == 0 && c.ceiling == queue.EX:
 		s.deleteLock(ino)
 		s.removeIfEphemeral(ino)
-	case len(c.waiters) == 0 && len(c.holders) == 1 && c.q.Ceiling() == queue.EX:
-		h := &c.holders[0]
-		s.setLock(ino, lock{holder: h.session, grantSeq: h.grantSeq, mode: c.q.GrantedMode(h.session), removable: h.removable})
+	case c.waiters.Len() == 0 && c.holders.Len() == 1 && c.ceiling == queue.EX:
+		h := c.holders.Last()
+		s.setLock(ino, lock{holder: h.session, grantSeq: h.grantSeq, mode: h.mode, removable: h.removable})
 	default:
 		s.setLock(ino, lock{contended: c})
 	}

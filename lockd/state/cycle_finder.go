@@ -303,7 +303,7 @@ func (f *cycleFinder) visitHostsAhead(w *Report) {
 		return
 	}
 	c := l.contended
-	f.stepsLeft -= f.state.cur.boundedSteps((len(c.holders) + len(c.waiters)) / 4)
+	f.stepsLeft -= f.state.cur.boundedSteps((c.holders.Len() + c.waiters.Len()) / 4)
 	if c.findWaiter(w.Session) != nil {
 		for b := range c.q.Blockers(w.Session) {
 			if b.Waiting {

@@ -58,12 +58,13 @@
 //
 // # Views and memory
 //
-// The trees are copy-on-write: tries (inode_map.go) where the key is an inode number, and B-trees (google/btree) for all else. A copy is
+// The trees are copy-on-write: tries (inode_map.go) where the key is a number, interval trees for byte ranges, and B-trees
+// (google/btree, ordered_map.go) for all else. A copy is
 // O(1), and the next change copies only the tree nodes on its path, so a view after every entry costs little. TestMemory has the bytes of
 // a file. A B-tree whose split nodes share an array, as tidwall/btree, would keep replaced values in memory.
 //
 // Contended locks and sessions are written in place. They carry the epoch in which they were made, and are cloned before a
-// write once a view shares them.
+// write once a view shares them. The queue of a contended lock is never cloned, and no view reads it.
 //
 // # Caveats
 //

@@ -1,9 +1,7 @@
 package state
 
 import (
-	"cmp"
 	"iter"
-	"slices"
 
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -41,31 +39,47 @@ func (v *View) hostLimit() int {
 }
 
 // Hosts returns the list of the cluster's hosts, ordered by ID.
-func (v *View) Hosts() iter.Seq[Host] { return slices.Values(v.hosts) }
+func (v *View) Hosts() iter.Seq[Host] {
+	return func(yield func(Host) bool) {
+		v.hosts.Values(func(h *Host) bool { return yield(*h) })
+	}
+}
 
 // HostCount returns the length of the list.
-func (v *View) HostCount() int { return len(v.hosts) }
+func (v *View) HostCount() int { return v.hosts.Len() }
 
 // Host returns the host with this ID, if it is in the list.
 func (v *View) Host(id string) (Host, bool) {
-	i, ok := v.findHost(id)
-	if !ok {
-		return Host{}, false
+	if h := v.hosts.Get(id); h != nil {
+		return *h, true
 	}
-	return v.hosts[i], true
+	return Host{}, false
 }
 
 // HostByName returns the host with this name, if it is in the list.
 func (v *View) HostByName(name string) (Host, bool) {
-	i := slices.IndexFunc(v.hosts, func(h Host) bool { return h.Name == name })
-	if i < 0 {
-		return Host{}, false
+	if id := v.hostIDs.Get(name); id != nil {
+		return v.Host(*id)
 	}
-	return v.hosts[i], true
+	return Host{}, false
 }
 
-func (v *View) findHost(id string) (int, bool) {
-	return slices.BinarySearchFunc(v.hosts, id, func(h Host, id string) int { return cmp.Compare(h.ID, id) })
+// addHost adds a host whose ID and name are free to a list that no view shares.
+func (v *View) addHost(h Host) {
+	v.hosts.Set(h.ID, h)
+	v.hostIDs.Set(h.Name, h.ID)
+}
+
+// takeHost removes a host from the list and returns it, or nil. Afterwards no view shares the list.
+func (s *State) takeHost(id string) *Host {
+	v := &s.cur
+	v.hosts, v.hostIDs = v.hosts.Fork(), v.hostIDs.Fork()
+	s.changedParts |= partRest
+	h := v.hosts.Delete(id)
+	if h != nil {
+		v.hostIDs.Delete(h.Name)
+	}
+	return h
 }
 
 // check returns Invalid for a host without an ID or name, and NameTooLong if one of its strings is too long.
@@ -89,23 +103,19 @@ func (h *Host) toProto() *statepb.SetHost {
 	}
 }
 
-// setHost adds a host to the list or replaces its entry. It copies the list, because views share the old one.
+// setHost adds a host to the list or replaces its entry.
 func (s *State) setHost(op *statepb.SetHost) Code {
 	h := hostFromProto(op)
-	i, found := s.cur.findHost(h.ID)
 	code := h.check()
 	if other, taken := s.cur.HostByName(h.Name); code == OK && taken && other.ID != h.ID {
 		code = Exists
 	}
-	if code == OK && !found && len(s.cur.hosts) >= s.cur.hostLimit() {
+	if code == OK && s.cur.hosts.Get(h.ID) == nil && s.cur.hosts.Len() >= s.cur.hostLimit() {
 		code = TooMany
 	}
 	if code == OK {
-		if s.cur.hosts = slices.Clone(s.cur.hosts); !found {
-			s.cur.hosts = slices.Insert(s.cur.hosts, i, h)
-		}
-		s.cur.hosts[i] = h
-		s.changedParts |= partRest
+		s.takeHost(h.ID)
+		s.cur.addHost(h)
 	}
 	s.emit(Change{Kind: HostSet, Host: h.ID, Name: h.Name, Code: code})
 	return code
@@ -113,12 +123,7 @@ func (s *State) setHost(op *statepb.SetHost) Code {
 
 // removeHost removes a host from the list, if it is there.
 func (s *State) removeHost(op *statepb.RemoveHost) {
-	i, found := s.cur.findHost(op.Id)
-	if !found {
-		return
+	if h := s.takeHost(op.Id); h != nil {
+		s.emit(Change{Kind: HostRemoved, Host: op.Id, Name: h.Name})
 	}
-	name := s.cur.hosts[i].Name
-	s.cur.hosts = slices.Delete(slices.Clone(s.cur.hosts), i, i+1)
-	s.changedParts |= partRest
-	s.emit(Change{Kind: HostRemoved, Host: op.Id, Name: name})
 }

@@ -2,6 +2,7 @@ package state
 
 import (
 	"iter"
+	"slices"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -94,26 +95,23 @@ func (l *lock) eachHostLock(ino uint64, yield func(HostLock) bool) bool {
 	if c == nil {
 		return yield(HostLock{Ino: ino, Session: l.holder, Mode: l.mode, GrantSeq: l.grantSeq, Removable: l.removable})
 	}
-	for i := range c.holders {
-		h := &c.holders[i]
-		x := HostLock{Ino: ino, Session: h.session, Mode: c.q.GrantedMode(h.session), GrantSeq: h.grantSeq, Removable: h.removable}
-		if c.findWaiter(h.session) != nil {
-			for e := range c.q.WaitingEntries() {
-				if e.Holder == h.session {
-					x.setWait(c, e)
-				}
-			}
+	waiters := c.waitersInOrder()
+	for h := range c.holders.Values {
+		x := HostLock{Ino: ino, Session: h.session, Mode: h.mode, GrantSeq: h.grantSeq, Removable: h.removable}
+		if w := c.findWaiter(h.session); w != nil {
+			i, _ := slices.BinarySearchFunc(waiters, w, compareOrders)
+			x.setWait(w, i+1)
 		}
 		if !yield(x) {
 			return false
 		}
 	}
-	for e := range c.q.WaitingEntries() {
-		if c.findHolder(e.Holder) != nil {
+	for i, w := range waiters {
+		if c.findHolder(w.session) != nil {
 			continue
 		}
-		x := HostLock{Ino: ino, Session: e.Holder}
-		x.setWait(c, e)
+		x := HostLock{Ino: ino, Session: w.session}
+		x.setWait(w, i+1)
 		if !yield(x) {
 			return false
 		}
@@ -121,7 +119,6 @@ func (l *lock) eachHostLock(ino uint64, yield func(HostLock) bool) bool {
 	return true
 }
 
-func (x *HostLock) setWait(c *contendedLock, e queue.Entry[uint64]) {
-	w := c.findWaiter(x.Session)
-	x.Wanted, x.Place, x.Since, x.Convert, x.Try = e.Wanted, e.Place, w.since, w.convert, w.try
+func (x *HostLock) setWait(w *lockWaiter, place int) {
+	x.Wanted, x.Place, x.Since, x.Convert, x.Try = w.wanted, place, w.since, w.convert, w.try
 }

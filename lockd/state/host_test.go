@@ -30,7 +30,7 @@ func TestLevelWithRelaysHasRoomForMoreHosts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if hosts, sessions := s.cur.HostCount(), len(s.cur.sessions); hosts != c.want || sessions != c.want {
+		if hosts, sessions := s.cur.HostCount(), s.cur.sessions.Len(); hosts != c.want || sessions != c.want {
 			t.Errorf("level %d: %d hosts and %d sessions, want %d", c.level, hosts, sessions, c.want)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// inodeMap is an ordered map by inode number that is copied in O(1). The zero value is empty.
+// inodeMap is an ordered map by inode number, or by the ID of a user or session, that is copied in O(1). The zero value is empty.
 //
 // Inode numbers are given out one after the other. A B-tree stores each of them, and its nodes stay half empty when keys only grow. This is
 // a trie by the digits of the number: it stores no keys, and a branch has room only for the digits that occur.
@@ -135,6 +135,14 @@ func (m *inodeMap[V]) Keys() (inos []uint64) {
 		inos = append(inos, ino)
 	}
 	return inos
+}
+
+// FirstKey returns the lowest number, or 0 if the map is empty.
+func (m *inodeMap[V]) FirstKey() uint64 {
+	for ino := range m.Scan {
+		return ino
+	}
+	return 0
 }
 
 // Scan yields the elements in order of the inode numbers, until yield returns false.

@@ -48,15 +48,16 @@ func (s *State) addLockCount(session, ino uint64, by int) {
 // recordGrant records a grant to a session and emits HostGranted.
 func (s *State) recordGrant(ino uint64, c *contendedLock, session uint64, mode queue.Mode, converted bool) {
 	seq := s.nextGrantSeq()
-	if h := c.findHolder(session); h != nil {
-		h.grantSeq = seq
-	} else {
-		c.addHolder(lockHolder{session: session, grantSeq: seq})
+	h := lockHolder{session: session, mode: mode}
+	if old := c.findHolder(session); old != nil {
+		h = *old
 	}
+	h.grantSeq = seq
+	c.setHolder(h)
 	c.dropWaiter(session)
 	s.emit(Change{Kind: HostGranted, Session: session, Ino: ino, Mode: mode, GrantSeq: seq, Converted: converted})
 	s.restartRounds(ino, session)
-	if len(c.waiters) > 0 {
+	if c.waiters.Len() > 0 {
 		s.scheduleSearchesAt(ino, session) // their waits may have been behind the one that was granted
 	}
 }
@@ -140,7 +141,9 @@ func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest
 	try := a.flags&queue.Try != 0
 	if w := c.findWaiter(session); w != nil {
 		if c.q.WantedMode(session) == a.want && w.convert == op.Convert && w.try == try {
-			w.pid, w.comm = a.pid, a.comm
+			repeated := *w
+			repeated.pid, repeated.comm = a.pid, a.comm
+			c.setWaiter(repeated)
 			s.lowerLock(op.Ino, c, session, a.have, a.keep) // the request is a repetition and keeps its place
 			code := c.requestCode(session)
 			s.storeRequest(op.Ino, c, session, had)
@@ -165,7 +168,7 @@ func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest
 	case queue.Granted:
 		s.recordGrant(op.Ino, c, session, mode, convert)
 	case queue.Waiting:
-		c.addWaiter(lockWaiter{session: session, since: s.entryIndex, try: try, convert: convert, pid: a.pid, comm: a.comm})
+		c.setWaiter(lockWaiter{session: session, since: s.entryIndex, try: try, convert: convert, pid: a.pid, comm: a.comm})
 		s.scheduleSearchesAt(op.Ino, session)
 		if try && s.mustRefuseTry(c, session) {
 			c.dropWaiter(session)
@@ -192,7 +195,7 @@ func (s *State) grantNullLock(ino, session uint64, have queue.Mode) {
 		panic("lockfs: state: the queue refused a lock of mode NL")
 	}
 	seq := s.nextGrantSeq()
-	c.addHolder(lockHolder{session: session, grantSeq: seq})
+	c.setHolder(lockHolder{session: session, grantSeq: seq})
 	s.emit(Change{Kind: HostGranted, Session: session, Ino: ino, Mode: queue.NL, GrantSeq: seq})
 	s.storeContended(ino, c)
 }
@@ -220,6 +223,7 @@ func (s *State) storeRequest(ino uint64, c *contendedLock, session uint64, had b
 // try, for an orphan lock, or for the end of a lock delay.
 func (s *State) mustRefuseTry(c *contendedLock, session uint64) bool {
 	want := c.q.WantedMode(session)
+	s.spend(c.holders.Len() + c.waiters.Len())
 	for b := range c.q.Blockers(session) {
 		switch {
 		case b.Ceiling, b.Holder == OrphanHolder:
@@ -239,16 +243,15 @@ func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, ke
 	s.emit(Change{Kind: HostLowered, Session: session, Ino: ino, Mode: keep})
 	w := c.findWaiter(session)
 	if keep != queue.None || w == nil || !w.convert {
-		if keep == queue.None {
-			c.dropHolder(session)
-		}
-		s.recordGrants(ino, c, c.q.Lower(session, keep))
+		s.recordGrants(ino, c, c.lower(session, keep))
 		return
 	}
 	// The lock of a waiting conversion was released, so the conversion becomes a new request behind the others.
 	r := queue.Request[uint64]{Holder: session, Mode: c.q.WantedMode(session)}
 	c.dropHolder(session)
-	w.convert = false
+	request := *w
+	request.convert = false
+	c.setWaiter(request)
 	s.recordGrants(ino, c, c.q.Release(session))
 	if out, mode := c.q.Request(r); out == queue.Granted {
 		s.recordGrant(ino, c, session, mode, false)
@@ -266,6 +269,7 @@ func (s *State) canRaise(ino, session uint64, mode queue.Mode) bool {
 		return l.holder == session || queue.Compatible(l.mode, mode)
 	}
 	for range l.contended.q.BlockersOf(queue.Request[uint64]{Holder: session, Mode: mode}, false) {
+		s.spend(l.contended.holders.Len())
 		return false
 	}
 	return true
@@ -407,12 +411,12 @@ func (s *State) dropNodeLocks(ino uint64) {
 		s.addLockCount(l.holder, ino, -1)
 		return
 	}
-	for i := range l.contended.holders {
-		s.addLockCount(l.contended.holders[i].session, ino, -1)
+	for h := range l.contended.holders.Values {
+		s.addLockCount(h.session, ino, -1)
 	}
-	for i := range l.contended.waiters {
-		if l.contended.findHolder(l.contended.waiters[i].session) == nil {
-			s.addLockCount(l.contended.waiters[i].session, ino, -1)
+	for w := range l.contended.waiters.Values {
+		if l.contended.findHolder(w.session) == nil {
+			s.addLockCount(w.session, ino, -1)
 		}
 	}
 	if _, found := s.cur.delays.Delete(ino); found {

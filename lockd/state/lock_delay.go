@@ -40,7 +40,7 @@ func (v *View) IsWithheld(ino uint64) bool { return v.ceilingOf(ino) == lockDela
 // ceilingOf returns the strongest mode that a resource grants.
 func (v *View) ceilingOf(ino uint64) queue.Mode {
 	if l, _ := v.locks.Get(ino); l.contended != nil {
-		return l.contended.q.Ceiling()
+		return l.contended.ceiling
 	}
 	return queue.EX
 }

@@ -15,8 +15,7 @@ import (
 func applyTo(t *rapid.T, s *State, session uint64, op any) []Change {
 	c := newCommand(op)
 	if session != 0 {
-		i, _ := s.cur.findSession(session)
-		c.Session, c.Seq = session, s.cur.sessions[i].Seq+1
+		c.Session, c.Seq = session, s.cur.findSession(session).Seq+1
 	}
 	changes, err := s.Apply(s.cur.index+1, EncodeEntry([]*statepb.Command{c}))
 	if err != nil {

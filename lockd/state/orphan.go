@@ -209,7 +209,9 @@ func (s *State) setRemovable(op *statepb.SetRemovable, done *Change) {
 		s.setLock(op.Ino, l)
 	} else {
 		c := s.writableLock(op.Ino)
-		c.findHolder(done.Session).removable = op.Removable
+		h := *c.findHolder(done.Session)
+		h.removable = op.Removable
+		c.setHolder(h)
 		s.storeContended(op.Ino, c)
 	}
 	if op.Removable {

@@ -46,8 +46,9 @@ func (s *State) makeOrphanLock(key PersistentKey) *PersistentLock {
 		c := s.writableLock(ino)
 		c.q.RestoreGrant(queue.Request[uint64]{Holder: OrphanHolder, Mode: s.persistentModes.neededMode(ino, OrphanHolder)})
 		if c.findHolder(OrphanHolder) == nil {
-			c.addHolder(lockHolder{session: OrphanHolder, grantSeq: p.ID})
+			c.setHolder(lockHolder{session: OrphanHolder, grantSeq: p.ID})
 		}
+		c.noteChange(OrphanHolder)
 		s.storeContended(ino, c)
 	}
 	return &p
@@ -55,9 +56,8 @@ func (s *State) makeOrphanLock(key PersistentKey) *PersistentLock {
 
 // refuseTriesFor refuses the waiting tries that a new orphan lock blocks, since no host answers for it.
 func (s *State) refuseTriesFor(p *PersistentLock) {
-	isTry := func(w lockWaiter) bool { return w.try }
 	for ino := range s.cur.modesOnPath(p) {
-		if l, _ := s.cur.locks.Get(ino); l.contended == nil || !slices.ContainsFunc(l.contended.waiters, isTry) {
+		if l, _ := s.cur.locks.Get(ino); l.contended == nil || l.contended.tries == 0 {
 			continue
 		}
 		for _, x := range slices.Collect(s.cur.HostLocks(ino)) {
@@ -131,11 +131,7 @@ func (s *State) endOrphanLock(p *PersistentLock) {
 	s.takePersistent(p.PersistentKey)
 	for ino := range s.cur.modesOnPath(p) {
 		c := s.writableLock(ino)
-		keep := s.persistentModes.neededMode(ino, OrphanHolder)
-		if keep == queue.None {
-			c.dropHolder(OrphanHolder)
-		}
-		s.recordGrants(ino, c, c.q.Lower(OrphanHolder, keep))
+		s.recordGrants(ino, c, c.lower(OrphanHolder, s.persistentModes.neededMode(ino, OrphanHolder)))
 		s.storeContended(ino, c)
 	}
 }

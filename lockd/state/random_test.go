@@ -155,10 +155,10 @@ func (g *commandGenerator) name() []byte {
 }
 
 func (g *commandGenerator) randomSession() uint64 {
-	if len(g.state.cur.sessions) == 0 {
+	if g.state.cur.sessions.Len() == 0 {
 		return 0
 	}
-	return rapid.SampledFrom(g.state.cur.sessions).Draw(g.t, "session").ID
+	return rapid.SampledFrom(g.state.cur.sessions.Keys()).Draw(g.t, "session")
 }
 
 // randomNode draws an inode number, mostly of an existing node.
@@ -202,8 +202,7 @@ func (g *commandGenerator) command() *statepb.Command {
 		return c
 	}
 	if g.lastSeqs[c.Session] == 0 {
-		x, _ := g.state.cur.findSession(c.Session)
-		g.lastSeqs[c.Session] = g.state.cur.sessions[x].Seq
+		g.lastSeqs[c.Session] = g.state.cur.findSession(c.Session).Seq
 	}
 	c.Seq = g.lastSeqs[c.Session] + 1
 	switch g.number("seq", 30) {

@@ -1,42 +1,101 @@
 package state
 
 import (
+	"iter"
+	"slices"
+
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// updateRecalls emits Recall and RecallCancelled for each holder whose first blocked request or try has changed.
-func (s *State) updateRecalls(ino uint64, c *contendedLock) {
-	// All holders of one mode block the same requests, unless they wait themselves.
-	var byMode [queue.EX + 1]*[2]recall
-	for i := range c.holders {
-		h := &c.holders[i]
-		var now [2]recall
-		switch {
-		case len(c.waiters) == 0 || h.session == OrphanHolder:
-		case c.findWaiter(h.session) != nil:
-			now = c.requiredRecalls(h.session)
-			s.spend(len(c.waiters))
-		default:
-			known := &byMode[c.q.GrantedMode(h.session)]
-			if *known == nil {
-				*known = new(c.requiredRecalls(h.session))
-			}
-			now = **known
+// modeRecalls has for each granted mode the recalls that a lock of this mode gets, unless its holder
+// has made one of these requests itself.
+type modeRecalls [queue.EX + 1][2]recall
+
+// of returns the recalls for a mode. m may be nil.
+func (m *modeRecalls) of(mode queue.Mode) (r [2]recall) {
+	if m != nil {
+		r = m[mode]
+	}
+	return r
+}
+
+// updateRecalls finds the holders whose first blocked request or try has changed, and calls notify
+// for each, in the order of the sessions. It follows copyQueue, and returns its steps.
+func (c *contendedLock) updateRecalls(notify func(h *lockHolder, before [2]recall)) (steps int) {
+	old := c.modeRecalls
+	c.modeRecalls, steps = c.findModeRecalls()
+	for _, h := range c.holdersToRecheck(old) {
+		now := c.modeRecalls.of(h.mode)
+		if steps += 4; now[recallWait].waiter == h.session || now[recallTry].waiter == h.session {
+			var more int
+			now, more = c.firstRecalls(c.q.BlockedBy(h.session))
+			steps += more
 		}
-		if now == h.recalls {
+		if now != h.recalls && h.session != OrphanHolder {
+			changed := *h
+			changed.recalls = now
+			c.holders.Set(h.session, changed)
+			notify(&changed, h.recalls)
+			steps += 4 * stepLookup
+		}
+	}
+	c.changed = nil
+	return steps
+}
+
+func (c *contendedLock) findModeRecalls() (m *modeRecalls, steps int) {
+	if c.waiters.Len() == 0 {
+		return nil, 0
+	}
+	m = new(modeRecalls)
+	for mode := queue.CR; mode <= queue.EX; mode++ {
+		if c.q.GrantCount(mode) > 0 {
+			var more int
+			m[mode], more = c.firstRecalls(c.q.BlockedByMode(mode))
+			steps += more
+		}
+	}
+	return m, steps
+}
+
+// holdersToRecheck returns the holders whose recalls may have changed, ordered by session. These are
+// all only if a holder that has not changed itself has a mode whose recalls have changed.
+func (c *contendedLock) holdersToRecheck(old *modeRecalls) (list []*lockHolder) {
+	sessions := c.changed
+	for mode := queue.CR; mode <= queue.EX; mode++ {
+		for _, r := range c.modeRecalls.of(mode) {
+			if r.waiter != 0 {
+				sessions = append(sessions, r.waiter)
+			}
+		}
+	}
+	slices.Sort(sessions)
+	var byMode [queue.EX + 1]int
+	for _, session := range slices.Compact(sessions) {
+		if h := c.findHolder(session); h != nil {
+			list = append(list, h)
+			byMode[h.mode]++
+		}
+	}
+	for mode := queue.CR; mode <= queue.EX; mode++ {
+		if old.of(mode) != c.modeRecalls.of(mode) && byMode[mode] < c.q.GrantCount(mode) {
+			return slices.Collect(c.holders.Values)
+		}
+	}
+	return list
+}
+
+// emitRecalls emits Recall and RecallCancelled for the recalls of a holder that have changed.
+func (s *State) emitRecalls(ino uint64, c *contendedLock, h *lockHolder, before [2]recall) {
+	for k, r := range h.recalls {
+		if r == before[k] {
 			continue
 		}
-		for k, r := range now {
-			if r == h.recalls[k] {
-				continue
-			}
-			if r.waiter != 0 && k == recallWait {
-				s.scheduleSearchesAt(ino, h.session)
-			}
-			s.emit(c.recallChange(ino, h.session, k, r))
+		if r.waiter != 0 && k == recallWait {
+			s.scheduleSearchesAt(ino, h.session)
 		}
-		h.recalls = now
+		s.emit(c.recallChange(ino, h.session, k, r))
 	}
 }
 
@@ -51,24 +110,24 @@ func (c *contendedLock) recallChange(ino, holder uint64, kind int, r recall) Cha
 	return change
 }
 
-// requiredRecalls returns the recalls for the first request and the first try that a holder's lock blocks.
-func (c *contendedLock) requiredRecalls(session uint64) (r [2]recall) {
-	if session == OrphanHolder {
-		return r
-	}
-	for by := range c.q.BlockedBy(session) {
-		k := recallWait
-		if c.findWaiter(by).try {
+// firstRecalls returns the recalls for the first request and the first try among the blocked ones,
+// and its steps.
+func (c *contendedLock) firstRecalls(blocked iter.Seq[uint64]) (r [2]recall, steps int) {
+	steps = c.waiters.Len() / stepLookup // at worst the queue passes all its waiters
+	for session := range blocked {
+		steps += stepLookup
+		w, k := c.findWaiter(session), recallWait
+		if w.try {
 			k = recallTry
 		}
 		if r[k].waiter == 0 {
-			r[k] = recall{waiter: by, wanted: c.q.WantedMode(by)}
+			r[k] = recall{waiter: session, wanted: w.wanted}
 		}
-		if r[recallWait].waiter != 0 && r[recallTry].waiter != 0 {
+		if (r[recallWait].waiter != 0 || c.tries == c.waiters.Len()) && (r[recallTry].waiter != 0 || c.tries == 0) {
 			break
 		}
 	}
-	return r
+	return r, steps
 }
 
 // refuseTry refuses a try that the session's host lock blocks.
@@ -84,6 +143,7 @@ func (s *State) refuseTry(op *statepb.InUse, done *Change) {
 		s.emit(refused) // for a Remove or Rename, which does not wait in the queue
 		return
 	}
+	s.spend(l.contended.holders.Len())
 	if !l.contended.findWaiter(op.Waiter).try || !lockBlocks(l.contended, done.Session, op.Waiter) {
 		return // it is not a try any longer, or another lock blocks it
 	}

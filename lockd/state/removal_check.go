@@ -42,9 +42,8 @@ func (w *removalCheck) checkOrphan(ino uint64) {
 	case l.contended == nil:
 		w.askHolder(ino, l.holder, l.removable)
 	default:
-		w.busy = w.busy || l.contended.q.Ceiling() != queue.EX
-		for i := range l.contended.holders {
-			h := &l.contended.holders[i]
+		w.busy = w.busy || l.contended.ceiling != queue.EX
+		for h := range l.contended.holders.Values {
 			w.askHolder(ino, h.session, h.removable)
 		}
 	}
@@ -79,12 +78,12 @@ func (w *removalCheck) checkNode(ino uint64, lives bool) {
 		w.addRecall(ino, l.holder)
 	default:
 		c := l.contended
-		w.busy = c.q.Ceiling() != queue.EX
-		for i := range c.waiters {
-			w.busy = w.busy || !lives || c.waiters[i].session != w.session
+		w.busy = c.ceiling != queue.EX
+		for waiter := range c.waiters.Values {
+			w.busy = w.busy || !lives || waiter.session != w.session
 		}
-		for i := range c.holders {
-			w.addRecall(ino, c.holders[i].session)
+		for h := range c.holders.Values {
+			w.addRecall(ino, h.session)
 		}
 	}
 }

@@ -19,8 +19,8 @@ func (s *State) ResetForRestore() {
 	written := s.cur.reportedWrites()
 	s.workSteps = math.MaxInt
 	s.continueSessionEnds()
-	for len(s.cur.sessions) > 0 {
-		s.dropSession(s.cur.sessions[0].ID, ReasonLeft)
+	for _, session := range s.cur.sessions.Keys() {
+		s.dropSession(session, ReasonLeft)
 	}
 	for _, ino := range written {
 		if s.cur.Node(ino) != nil {
@@ -29,7 +29,7 @@ func (s *State) ResetForRestore() {
 	}
 	s.endLockDelays(s.cur.delays.Keys())
 	s.cur.tokenBase += 1 << 36
-	s.cur.hosts, s.cur.deadlocks = nil, nil
+	s.cur.hosts, s.cur.hostIDs, s.cur.deadlocks = orderedMap[string, Host]{}, orderedMap[string, string]{}, nil
 	s.searchQueue, s.cur.deferredSearches, s.cur.sweep, s.cur.nextDelay = nil, nil, searchSweep{}, 0
 	s.raiseLevel(&statepb.RaiseLevel{Level: NewestLevel})
 	s.changedParts |= partRest

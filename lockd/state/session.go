@@ -22,20 +22,33 @@ func sessionTTL(ns int64) time.Duration {
 	return min(max(time.Duration(ns), MinTTL), MaxTTL)
 }
 
+// sessionRequest identifies the request for a session, which its host may repeat.
+type sessionRequest struct {
+	host  string
+	nonce uint64
+}
+
+func (v *View) liveSessionIDs() map[sessionRequest]uint64 {
+	ids := make(map[sessionRequest]uint64)
+	for x := range v.Sessions() {
+		ids[sessionRequest{x.Host, x.Nonce}] = x.ID
+	}
+	return ids
+}
+
 // openSession opens a session. Its ID is the index of the entry or, if that is taken, the next ID that no session ever had. Host,
 // version and boot ID may have 255 bytes each.
 func (s *State) openSession(op *statepb.OpenSession) Code {
-	for _, x := range s.cur.sessions {
-		if x.Nonce == op.Nonce && x.Host == op.Host && x.isAlive() {
-			s.emit(Change{Kind: SessionOpened, Session: x.ID, Host: x.Host, Nonce: x.Nonce, TTL: x.TTL})
-			return OK
-		}
+	request := sessionRequest{op.Host, op.Nonce}
+	if x, ok := s.cur.Session(s.sessionIDs[request]); ok {
+		s.emit(Change{Kind: SessionOpened, Session: x.ID, Host: x.Host, Nonce: x.Nonce, TTL: x.TTL})
+		return OK
 	}
 	code := OK
 	switch {
 	case max(len(op.Host), len(op.Version), len(op.BootId)) > maxNameLen:
 		code = NameTooLong
-	case uint64(len(s.cur.sessions)) >= s.cur.limits.Sessions:
+	case uint64(s.cur.sessions.Len()) >= s.cur.limits.Sessions:
 		code = TooMany
 	}
 	if code != OK {
@@ -45,8 +58,8 @@ func (s *State) openSession(op *statepb.OpenSession) Code {
 	s.formatRoot(op.Uid, op.Gid)
 	id := max(s.entryIndex, s.cur.lastSession+1)
 	s.cur.lastSession = id
-	s.makeSessionsWritable()
-	s.cur.sessions = append(s.cur.sessions, &session{epoch: s.epoch, Session: Session{
+	s.sessionIDs[request] = id
+	s.cur.sessions.Set(id, &session{epoch: s.epoch, Session: Session{
 		ID: id, Host: op.Host, Nonce: op.Nonce, Version: op.Version, BootID: op.BootId, Renewed: s.entryIndex,
 		TTL: sessionTTL(op.Ttl),
 	}})
@@ -73,7 +86,7 @@ func (s *State) renewSessions(op *statepb.Renew) {
 
 // renewBatch renews the sessions of a batch. It makes one change, however many they are.
 func (s *State) renewBatch(op *statepb.Renew) {
-	for _, x := range s.cur.sessions {
+	for _, x := range s.cur.sessions.Scan {
 		if x.ID > op.AllUpTo {
 			break
 		}

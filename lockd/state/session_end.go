@@ -58,8 +58,7 @@ func (s *State) endSession(op *statepb.EndSession) {
 		return
 	}
 	x.end = sessionEnd{stage: stageProtect, reason: reason}
-	i, _ := slices.BinarySearch(s.cur.endingSessions, x.ID)
-	s.cur.endingSessions = slices.Insert(slices.Clip(s.cur.endingSessions), i, x.ID) // views share the old list
+	s.cur.endingSessions.Set(x.ID, struct{}{})
 }
 
 // dropSession removes a session and all that it has at once. Its persistent locks become orphan locks.
@@ -96,15 +95,17 @@ func (s *State) dropSession(session uint64, reason Reason) {
 
 // forgetSession takes a session out of the list.
 func (s *State) forgetSession(session uint64) {
-	i, _ := s.cur.findSession(session)
-	s.makeSessionsWritable()
-	s.cur.sessions = slices.Delete(s.cur.sessions, i, i+1)
+	x, _ := s.cur.sessions.Delete(session)
+	s.cur.endingSessions.Delete(session)
+	if request := (sessionRequest{x.Host, x.Nonce}); s.sessionIDs[request] == session {
+		delete(s.sessionIDs, request)
+	}
 }
 
 // continueSessionEnds goes on with the ends of sessions while the entry has steps.
 func (s *State) continueSessionEnds() {
-	for len(s.cur.endingSessions) > 0 && s.hasSteps() {
-		x := s.writableSession(s.cur.endingSessions[0])
+	for s.cur.endingSessions.Len() > 0 && s.hasSteps() {
+		x := s.writableSession(s.cur.endingSessions.FirstKey())
 		s.spend(stepChange)
 		switch ino := s.sessionIndex.nextNode(x.ID, x.end.nextNode); {
 		case ino != 0:
@@ -115,7 +116,6 @@ func (s *State) continueSessionEnds() {
 			x.end.stage, x.end.nextNode = x.end.stage+1, 0
 		default:
 			s.forgetSession(x.ID)
-			s.cur.endingSessions = s.cur.endingSessions[1:]
 		}
 	}
 }

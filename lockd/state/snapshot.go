@@ -120,7 +120,7 @@ func (v *View) yieldRecords(yield func(*statepb.Record) bool) {
 	if !yield(v.header()) {
 		return
 	}
-	for _, x := range v.sessions {
+	for _, x := range v.sessions.Scan {
 		if !yield(sessionRecord(x)) {
 			return
 		}
@@ -149,8 +149,8 @@ func (v *View) yieldRecords(yield func(*statepb.Record) bool) {
 			return rest
 		})
 	}
-	for i := range v.hosts {
-		rest = rest && yield(&statepb.Record{Record: &statepb.Record_Host{Host: v.hosts[i].toProto()}})
+	for h := range v.hosts.Values {
+		rest = rest && yield(&statepb.Record{Record: &statepb.Record_Host{Host: h.toProto()}})
 	}
 	if rest {
 		v.yieldReportRecords(func(r *statepb.Record) bool {
@@ -213,20 +213,18 @@ func lockRecord(ino uint64, l lock) *statepb.Record {
 		s.Holds = []*statepb.SavedHold{{Session: l.holder, Mode: uint32(l.mode), Raise: l.grantSeq, Removable: l.removable}}
 		return r
 	}
-	if s.Withheld = c.q.Ceiling() != queue.EX; s.Withheld && c.q.Ceiling() != lockDelayCeiling {
-		s.Ceiling = uint32(c.q.Ceiling())
+	if s.Withheld = c.ceiling != queue.EX; s.Withheld && c.ceiling != lockDelayCeiling {
+		s.Ceiling = uint32(c.ceiling)
 	}
-	for i := range c.holders {
-		h := &c.holders[i]
+	for h := range c.holders.Values {
 		s.Holds = append(s.Holds, &statepb.SavedHold{
-			Session: h.session, Mode: uint32(c.q.GrantedMode(h.session)), Raise: h.grantSeq, Removable: h.removable,
+			Session: h.session, Mode: uint32(h.mode), Raise: h.grantSeq, Removable: h.removable,
 		})
 	}
-	for e := range c.q.WaitingEntries() {
-		w := c.findWaiter(e.Holder)
+	for _, w := range c.waitersInOrder() {
 		s.Waits = append(s.Waits, &statepb.SavedWait{
-			Session: w.session, Mode: uint32(e.Wanted), Since: w.since, Try: w.try, Convert: w.convert,
-			Flags: uint32(e.Flags & waitFlags), Pid: w.pid, Comm: []byte(w.comm),
+			Session: w.session, Mode: uint32(w.wanted), Since: w.since, Try: w.try, Convert: w.convert,
+			Flags: uint32(w.flags), Pid: w.pid, Comm: []byte(w.comm),
 		})
 	}
 	return r

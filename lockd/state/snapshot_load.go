@@ -9,17 +9,25 @@ import (
 )
 
 func (v *View) loadSession(x *statepb.SavedSession) error {
-	if len(v.sessions) == maxSessions {
+	if v.sessions.Len() == maxSessions {
 		return fmt.Errorf("%w: too many sessions", ErrCorrupt)
 	}
 	end := sessionEnd{stage: endStage(min(x.EndStage, 255)), reason: Reason(min(x.EndReason, 255)), nextNode: x.EndNextNode}
 	if end.stage != stageAlive {
-		v.endingSessions = append(v.endingSessions, x.Id)
+		v.endingSessions.Set(x.Id, struct{}{})
 	}
-	v.sessions = append(v.sessions, &session{end: end, Session: Session{
+	v.sessions.Set(x.Id, &session{end: end, Session: Session{
 		ID: x.Id, Host: x.Host, Nonce: x.Nonce, Version: x.Version, BootID: x.BootId, Seq: x.Seq, Renewed: x.Renewed,
 		Stamp: x.Stamp, TTL: sessionTTL(x.Ttl), Watches: x.Watches,
 	}})
+	return nil
+}
+
+func (v *View) loadHost(x *statepb.SetHost) error {
+	if last := v.hosts.Last(); last != nil && last.ID >= x.Id {
+		return fmt.Errorf("%w: hosts out of order", ErrCorrupt)
+	}
+	v.addHost(hostFromProto(x))
 	return nil
 }
 
@@ -62,7 +70,7 @@ func (v *View) loadLock(x *statepb.SavedLock) error {
 	if x.Ceiling != 0 && (!x.Withheld || !v.DelaysAllWays() || x.Ceiling <= uint32(lockDelayCeiling) || x.Ceiling >= uint32(queue.EX)) {
 		return bad
 	}
-	if len(x.Holds) > len(v.sessions)+1 || len(x.Waits) > len(v.sessions) { // OrphanHolder is one more
+	if len(x.Holds) > v.sessions.Len()+1 || len(x.Waits) > v.sessions.Len() { // OrphanHolder is one more
 		return bad
 	}
 	for _, h := range x.Holds {
@@ -91,7 +99,7 @@ func (v *View) loadLock(x *statepb.SavedLock) error {
 		if _, ok := c.q.TryGrant(queue.Request[uint64]{Holder: h.Session, Mode: m}); !ok {
 			return bad
 		}
-		c.addHolder(lockHolder{session: h.Session, grantSeq: h.Raise, removable: h.Removable})
+		c.setHolder(lockHolder{session: h.Session, grantSeq: h.Raise, removable: h.Removable})
 		v.addLockCount(h.Session)
 	}
 	if x.Withheld {
@@ -108,9 +116,8 @@ func (v *View) loadLock(x *statepb.SavedLock) error {
 			v.addLockCount(w.Session)
 		}
 	}
-	for i := range c.holders {
-		c.holders[i].recalls = c.requiredRecalls(c.holders[i].session)
-	}
+	c.copyQueue()
+	c.updateRecalls(func(*lockHolder, [2]recall) {})
 	v.locks.Set(x.Ino, lock{contended: c})
 	return nil
 }
@@ -142,13 +149,13 @@ func (c *contendedLock) restoreWaiter(w *statepb.SavedWait) bool {
 	} else {
 		out, _ = c.q.Request(r)
 	}
-	c.addWaiter(lockWaiter{session: w.Session, since: w.Since, try: w.Try, convert: w.Convert, pid: w.Pid, comm: string(w.Comm)})
+	c.setWaiter(lockWaiter{session: w.Session, since: w.Since, try: w.Try, convert: w.Convert, pid: w.Pid, comm: string(w.Comm)})
 	return out == queue.Waiting && len(w.Comm) <= maxComm
 }
 
 func (v *View) addLockCount(id uint64) {
-	if i, ok := v.findSession(id); ok {
-		v.sessions[i].Locks++
+	if x := v.findSession(id); x != nil {
+		x.Locks++
 	}
 }
 
@@ -188,8 +195,8 @@ func rangeFromProto(r *statepb.SavedRange) Range {
 }
 
 func (v *View) addRangeCount(id uint64) {
-	if i, ok := v.findSession(id); ok {
-		v.sessions[i].Ranges++
+	if x := v.findSession(id); x != nil {
+		x.Ranges++
 	}
 }
 

@@ -2,6 +2,7 @@ package state
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -69,7 +70,7 @@ func (r *snapshotReader) read() (*State, error) {
 	if r.count == 0 {
 		return nil, fmt.Errorf("%w: it has no records", ErrCorrupt)
 	}
-	if err := r.s.cur.check(); err != nil {
+	if err := cmp.Or(r.s.cur.check(), r.s.checkQueues()); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	r.s.buildIndexes()
@@ -189,10 +190,7 @@ func (r *snapshotReader) loadRecord(rec *statepb.Record) error {
 			return nil
 		})
 	case *statepb.Record_Host:
-		return r.loadInOrder(7, uint64(len(v.hosts)), x.Host, func() error {
-			v.hosts = append(v.hosts, hostFromProto(x.Host))
-			return nil
-		})
+		return r.loadInOrder(7, uint64(v.hosts.Len()), x.Host, func() error { return v.loadHost(x.Host) })
 	case *statepb.Record_Report:
 		return r.loadInOrder(8, x.Report.GetReport().GetIno(), x.Report, func() error { return v.loadReport(x.Report, &r.reports) })
 	case *statepb.Record_Suspicion:
@@ -211,7 +209,7 @@ func (r *snapshotReader) loadRecord(rec *statepb.Record) error {
 }
 
 // loadInOrder checks the position of a record before it loads it. Kinds follow each other and numbers grow, but one file may have
-// several records of byte ranges and several reports. ([State.Check] checks the order of hosts, whose IDs are not numbers.)
+// several records of byte ranges and several reports. (loadHost checks the order of hosts, whose IDs are not numbers.)
 func (r *snapshotReader) loadInOrder(stage int, number uint64, m proto.Message, load func() error) error {
 	if err := checkFields(m); err != nil {
 		return err

@@ -113,8 +113,8 @@ func (v *View) loadReport(p *statepb.SavedReport, loaded *loadedReports) error {
 	}
 	v.reports.Set(r)
 	loaded.last = r
-	if i, ok := v.findSession(r.Session); ok {
-		v.sessions[i].Reports++
+	if x := v.findSession(r.Session); x != nil {
+		x.Reports++
 	}
 	return nil
 }

@@ -1,21 +1,17 @@
 package state
 
-import (
-	"slices"
-
-	"github.com/google/btree"
-)
+import "github.com/google/btree"
 
 // State is the replicated state machine. Only one goroutine may use it; other goroutines read a [View].
 type State struct {
-	cur           View
-	lastView      *View // the last view that View returned, or nil
-	changedParts  parts // the parts that changed after lastView
-	epoch         uint64
-	sessionsEpoch uint64 // the epoch in which the slice cur.sessions may be written to
+	cur          View
+	lastView     *View // the last view that View returned, or nil
+	changedParts parts // the parts that changed after lastView
+	epoch        uint64
 
 	persistentModes persistentModes // derived from cur.persistent
 	sessionIndex    sessionIndex
+	sessionIDs      map[sessionRequest]uint64 // of the latest session that each request has opened
 	rangeIndex      rangeIndex
 	subtreeMarks    subtreeMarks
 	subtreeHeights  subtreeHeights
@@ -69,6 +65,7 @@ func (s *State) buildIndexes() {
 	s.persistentModes = countPersistentModes(v)
 	s.subtreeMarks, s.subtreeHeights, v.semaphores = buildSubtreeMarks(v), buildSubtreeHeights(v), v.countSemaphores()
 	v.protectionsBelow = v.buildProtections()
+	s.sessionIDs = v.liveSessionIDs()
 	v.buildUsage()
 }
 
@@ -87,6 +84,7 @@ func (s *State) View() *View {
 	v.nodes, v.usage, v.locks = s.cur.nodes.Copy(), s.cur.usage.Copy(), s.cur.locks.Copy()
 	v.ranges, v.orphans, v.delays = s.cur.ranges.Copy(), s.cur.orphans.Copy(), s.cur.delays.Copy()
 	v.semaphores, v.protectionsBelow = s.cur.semaphores.Copy(), s.cur.protectionsBelow.Copy()
+	v.sessions, v.endingSessions = s.cur.sessions.Copy(), s.cur.endingSessions.Copy()
 	if old != nil && s.changedParts&partNames == 0 {
 		v.names = old.names
 	} else {
@@ -158,19 +156,15 @@ func (s *State) deleteName(n *Node) {
 
 // writableSession returns a session that may be written to, or nil if there is none with this ID.
 func (s *State) writableSession(id uint64) *session {
-	i, ok := s.cur.findSession(id)
-	if !ok {
-		return nil
-	}
-	x := s.cur.sessions[i]
-	if x.epoch == s.epoch {
+	x := s.cur.findSession(id)
+	if x == nil || x.epoch == s.epoch {
 		return x
 	}
-	s.makeSessionsWritable()
+	s.changedParts |= partRest
 	y := new(session)
 	*y = *x
 	y.epoch = s.epoch
-	s.cur.sessions[i] = y
+	s.cur.sessions.Set(id, y)
 	return y
 }
 
@@ -180,13 +174,4 @@ func (s *State) liveSession(id uint64) *session {
 		return x
 	}
 	return nil
-}
-
-// makeSessionsWritable copies the list of sessions if a view shares it.
-func (s *State) makeSessionsWritable() {
-	if s.sessionsEpoch != s.epoch {
-		s.cur.sessions = slices.Clone(s.cur.sessions)
-		s.sessionsEpoch = s.epoch
-	}
-	s.changedParts |= partRest
 }

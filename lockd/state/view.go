@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"iter"
 	"slices"
 	"strings"
@@ -34,16 +33,17 @@ type View struct {
 	protectionsBelow inodeMap[[]protectionCount] // by directory, see inherited.go; views share the slices
 	reports          reportTree
 	persistent       *btree.BTreeG[*PersistentLock]
-	sessions         []*session        // by id
-	semaphores       inodeMap[int]     // the number of directories with slots at or below each directory; derived
-	hosts            []Host            // by id
-	suspicions       []*Suspicion      // by id
-	deadlocks        []*DeadlockRecord // the last ones, oldest first
-	deferredSearches []ReportKey       // waits from which the next entry continues the search for deadlocks
+	sessions         inodeMap[*session]         // by ID
+	semaphores       inodeMap[int]              // the number of directories with slots at or below each directory; derived
+	hosts            orderedMap[string, Host]   // by ID
+	hostIDs          orderedMap[string, string] // by name
+	suspicions       []*Suspicion               // by id
+	deadlocks        []*DeadlockRecord          // the last ones, oldest first
+	deferredSearches []ReportKey                // waits from which the next entry continues the search for deadlocks
 	sweep            searchSweep
-	endingSessions   []uint64 // sessions that have ended and still have locks, in ascending order
-	nextDelay        uint64   // see expireLockDelays
-	orphanEnds       []uint64 // see noteOrphanEnd
+	endingSessions   inodeMap[struct{}] // sessions that have ended and still have locks
+	nextDelay        uint64             // see expireLockDelays
+	orphanEnds       []uint64           // see noteOrphanEnd
 
 	ended map[uint64]endedNode // nodes that ended after the previous view, by inode number; not a part of snapshots
 }
@@ -164,17 +164,17 @@ func (v *View) Ancestors(buf []uint64, ino uint64) []uint64 {
 
 // Session returns the session with this ID, if it has not ended.
 func (v *View) Session(id uint64) (Session, bool) {
-	i, ok := v.findSession(id)
-	if !ok || !v.sessions[i].isAlive() {
+	x := v.findSession(id)
+	if x == nil || !x.isAlive() {
 		return Session{}, false
 	}
-	return v.sessions[i].Session, true
+	return x.Session, true
 }
 
 // HostOf returns the host of a session that is alive or still has locks, and "" for any other.
 func (v *View) HostOf(session uint64) string {
-	if i, ok := v.findSession(session); ok {
-		return v.sessions[i].Host
+	if x := v.findSession(session); x != nil {
+		return x.Host
 	}
 	return ""
 }
@@ -182,7 +182,7 @@ func (v *View) HostOf(session uint64) string {
 // Sessions returns the sessions, ordered by ID.
 func (v *View) Sessions() iter.Seq[Session] {
 	return func(yield func(Session) bool) {
-		for _, s := range v.sessions {
+		for _, s := range v.sessions.Scan {
 			if s.isAlive() && !yield(s.Session) {
 				return
 			}
@@ -190,8 +190,10 @@ func (v *View) Sessions() iter.Seq[Session] {
 	}
 }
 
-func (v *View) findSession(id uint64) (int, bool) {
-	return slices.BinarySearchFunc(v.sessions, id, func(s *session, id uint64) int { return cmp.Compare(s.ID, id) })
+// findSession returns a session that is alive or still has locks, or nil.
+func (v *View) findSession(id uint64) *session {
+	x, _ := v.sessions.Get(id)
+	return x
 }
 
 // HasChildren reports whether a directory has an entry.

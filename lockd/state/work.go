@@ -23,7 +23,7 @@ const (
 func (v *View) WorksInParts() bool { return v.level >= 4 }
 
 // HasDeferredWork reports whether the state waits for further entries, see [WorkDeferred].
-func (v *View) HasDeferredWork() bool { return len(v.endingSessions) > 0 || v.HasDeferredDelays() }
+func (v *View) HasDeferredWork() bool { return v.endingSessions.Len() > 0 || v.HasDeferredDelays() }
 
 // HasDeferredDelays reports whether deferred work needs the leader's clock, which a Renew carries.
 func (v *View) HasDeferredDelays() bool { return v.nextDelay != 0 }

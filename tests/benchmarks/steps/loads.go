@@ -13,9 +13,9 @@ import (
 
 // load is a way to fill the state and to empty it.
 type load struct {
-	run         func(c *cluster, size int)
-	limit       int  // the largest size with default settings
-	isQuadratic bool // each command costs in proportion to the size, which the limit keeps small
+	run       func(c *cluster, size int)
+	limit     int // the largest size with default settings
+	shortSize int // the size unless LOCKFS_LIMITS is set; 0: defaultShortSize
 }
 
 var loads = map[string]load{
@@ -28,7 +28,8 @@ var loads = map[string]load{
 	"crowd-for-one-range":  {run: crowdForOneRange, limit: 4092},
 	"moves":                {run: moves, limit: 1<<20 - 4},
 	"semaphores":           {run: semaphores, limit: 1<<19 - 2},
-	"hosts":                {run: hosts, limit: 1 << 14, isQuadratic: true},
+	"hosts":                {run: hosts, limit: 1 << 14, shortSize: 1000},
+	"hosts-in-a-queue":     {run: hostsInQueue, limit: 1 << 14, shortSize: 1000},
 }
 
 // Reports in one command, as a host sends them.
@@ -169,6 +170,28 @@ func hosts(c *cluster, size int) {
 		return session
 	})
 	c.expire(sessions...)
+	c.requireNoLocks()
+}
+
+// hostsInQueue lets half of the hosts read a file, and the others wait to write it. Each one releases
+// the file in its turn.
+func hostsInQueue(c *cluster, size int) {
+	sessions := each(size, func(i int) uint64 { return c.open(fmt.Sprint("host", i)) })
+	file := c.makeFiles(sessions[0], state.Root, 1)[0]
+	release := func(session uint64) {
+		c.send(session, &statepb.Command{Op: &statepb.Command_Release{Release: &statepb.Release{Ino: file}}})
+	}
+	release(sessions[0])
+	for _, session := range sessions[:size/2] {
+		c.send(session, acquire(file, queue.PR))
+	}
+	for _, session := range sessions[size/2:] {
+		c.send(session, acquire(file, queue.EX))
+	}
+	for _, session := range sessions {
+		release(session)
+	}
+	c.expire(sessions[0])
 	c.requireNoLocks()
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -18,8 +19,8 @@ const (
 	// maxGrowth is how many times the steps of a load ten times as large may take.
 	maxGrowth = 15
 
-	// shortSize is the largest size of a load unless LOCKFS_LIMITS is set.
-	shortSize = 10_000
+	// defaultShortSize is the largest size of a load unless LOCKFS_LIMITS is set.
+	defaultShortSize = 10_000
 )
 
 // TestStepsAreBounded runs each load at a tenth of its size and at the whole.
@@ -34,12 +35,8 @@ func TestStepsAreBounded(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			load := loads[name]
 			size := load.limit
-			switch {
-			case os.Getenv("LOCKFS_LIMITS") != "":
-			case load.isQuadratic:
-				size = shortSize / 10
-			default:
-				size = min(size, shortSize)
+			if os.Getenv("LOCKFS_LIMITS") == "" {
+				size = min(size, cmp.Or(load.shortSize, defaultShortSize))
 			}
 			tenth, _ := runLoad(t, program, name, size/10)
 			whole, most := runLoad(t, program, name, size)
@@ -47,7 +44,7 @@ func TestStepsAreBounded(t *testing.T) {
 			if most > maxEntrySteps {
 				t.Errorf("an entry takes %d steps, want at most %d", most, maxEntrySteps)
 			}
-			if !load.isQuadratic && whole > maxGrowth*tenth {
+			if whole > maxGrowth*tenth {
 				t.Errorf("ten times the size takes more than %d times the steps", maxGrowth)
 			}
 		})

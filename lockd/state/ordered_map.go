@@ -1,0 +1,76 @@
+package state
+
+import (
+	"cmp"
+
+	"github.com/google/btree"
+)
+
+// orderedMap is a map that is copied in O(1), for keys that are too sparse for an inodeMap. Views share
+// its values, so a change needs a new value. The zero value is empty.
+type orderedMap[K cmp.Ordered, V any] struct{ tree *btree.BTreeG[mapItem[K, V]] }
+
+type mapItem[K cmp.Ordered, V any] struct {
+	key   K
+	value *V
+}
+
+// Fork returns a copy that may be changed. The original must not be changed afterwards.
+func (m *orderedMap[K, V]) Fork() orderedMap[K, V] {
+	if m.Len() == 0 {
+		return orderedMap[K, V]{}
+	}
+	tree := *m.tree // Clone writes to its receiver, which other goroutines may be reading
+	return orderedMap[K, V]{tree.Clone()}
+}
+
+// Len returns the number of elements.
+func (m *orderedMap[K, V]) Len() int {
+	if m.tree == nil {
+		return 0
+	}
+	return m.tree.Len()
+}
+
+// Get returns the value of a key, or nil.
+func (m *orderedMap[K, V]) Get(key K) *V {
+	if m.tree == nil {
+		return nil
+	}
+	item, _ := m.tree.Get(mapItem[K, V]{key: key})
+	return item.value
+}
+
+// Set stores the value of a key.
+func (m *orderedMap[K, V]) Set(key K, value V) {
+	if m.tree == nil {
+		less := func(a, b mapItem[K, V]) bool { return a.key < b.key }
+		m.tree = btree.NewWithFreeListG(treeDegree, less, btree.NewFreeListG[mapItem[K, V]](0))
+	}
+	m.tree.ReplaceOrInsert(mapItem[K, V]{key, &value})
+}
+
+// Delete removes a key and returns its value, or nil.
+func (m *orderedMap[K, V]) Delete(key K) *V {
+	if m.tree == nil {
+		return nil
+	}
+	item, _ := m.tree.Delete(mapItem[K, V]{key: key})
+	return item.value
+}
+
+// Last returns the value of the highest key, or nil.
+func (m *orderedMap[K, V]) Last() *V {
+	if m.tree == nil {
+		return nil
+	}
+	item, _ := m.tree.Max()
+	return item.value
+}
+
+// Values yields the values in the order of their keys, until yield returns false.
+func (m *orderedMap[K, V]) Values(yield func(*V) bool) {
+	if m.tree != nil {
+		m.tree.Ascend(func(item mapItem[K, V]) bool { return yield(item.value) })
+	}
+}
