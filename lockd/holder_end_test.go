@@ -139,7 +139,12 @@ func TestRevokeLimitsTheWaitForWriters(t *testing.T) {
 		l := r.lock(r.file, queue.EX, 1)
 		r.g.hasDied = true
 		r.h.Release(l)
-		r.revokeFirst(r.file)
+		time.Sleep(time.Second)
+		listed := r.other.Locks(r.file)
+		if len(listed) != 1 || listed[0].PID != 1 || listed[0].Mode != queue.EX {
+			r.Fatalf("another host lists %+v", listed)
+		}
+		r.must(r.other.Revoke(call(5), &listed[0], "revoked"))
 		r.lockOnce(r.other, r.file).mustWait().mustEnd(nil)
 		r.guardSaw("hold 1 /vms/a kill", "release 1 /vms/a kill", "kill 1 /vms/a kill")
 	})

@@ -41,8 +41,9 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	case table.Deadlock:
 		h.deadlocks.handleCycle(l)
 	case table.Lost:
-		if l.lost.Load() {
-			return // it is a substitute: see takeAway and beginHolderEnd
+		if l.lost.Load() { // it is a substitute: see takeAway and beginHolderEnd
+			h.clearLock(l)
+			return
 		}
 		if g := l.unclaimed(); g != nil && g.heldMode == queue.None {
 			g.timer.Stop()
