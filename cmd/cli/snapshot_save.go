@@ -46,6 +46,10 @@ reads the log to its end, and says so: everything is there that the host had rec
 	finder := newDaemonFinder(op, cmd.Flags())
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if old, err := os.Lstat(args[0]); err == nil && !old.Mode().IsRegular() {
+			return &exit.Error{Op: op, Path: args[0], What: "not a regular file, and save would replace it by one",
+				Do: "name a regular file or a new one, not a link, directory, device or pipe", Code: exit.NoCreate}
+		}
 		var source snapshotSource
 		if finder.namesDirectory() && *mount == "" { // no daemon need run there
 			dir, err := finder.dir()

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -157,6 +158,9 @@ func readSettings(name string, flags *pflag.FlagSet) (settingsFile, error) {
 		if !ok {
 			return s, s.keyError(key, "expected a string, a number, true or false", "see lockfs mount --help")
 		}
+		if _, isFloat := raw[key].(float64); isFloat {
+			value = cmp.Or(s.ambiguousNumber(key), value)
+		}
 		s.values[key] = value
 	}
 	return s, nil
@@ -202,6 +206,19 @@ func settingText(v any) (string, bool) {
 		return strings.Join(parts, ","), true
 	}
 	return "", false
+}
+
+// ambiguousSetting matches a line whose number has three digits behind a point.
+var ambiguousSetting = regexp.MustCompile(`^[^=]*=\s*([-+]?[0-9_]+\.[0-9]{3})\s*(#|$)`)
+
+// ambiguousNumber returns the number of a key as it is written, if that is like 10.000, else "". TOML
+// reads it as ten, but it may mean ten thousand. So its flag must see the point.
+func (s settingsFile) ambiguousNumber(key string) string {
+	line := bytes.Split(s.text, []byte{'\n'})[s.lineOf(key)-1]
+	if m := ambiguousSetting.FindSubmatch(line); m != nil {
+		return strings.ReplaceAll(string(m[1]), "_", "")
+	}
+	return ""
 }
 
 // keyError returns an error about one key.

@@ -218,3 +218,20 @@ func FuzzSettings(f *testing.F) {
 		}
 	})
 }
+
+func TestPointThatMayMeanThousandsIsRefused(t *testing.T) {
+	for line, isRefused := range map[string]bool{
+		"max-user-nodes = 10.000": true, "max-user-bytes=1.000 # a thousand\r": true, `"max-locks" = 1_0.000`: true,
+		"max-user-nodes = 10.0": false, "max-user-nodes = 1.000e3": false, "drain = 1.500": false,
+	} {
+		file := filepath.Join(t.TempDir(), "lockfs.toml")
+		if err := os.WriteFile(file, []byte("name = 'a'\n"+line+"\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		_, f := settings()
+		_, err := loadSettings(f, func(name string) string { return map[string]string{"LOCKFS_CONFIG": file}[name] })
+		if (err != nil) != isRefused {
+			t.Errorf("%s: %v", line, err)
+		}
+	}
+}

@@ -123,7 +123,7 @@ var meanings = []meaning{
 	{syscall.ENOTDIR, NoInput, "a part of the path is not a directory", "name a path below the mount point"},
 	{syscall.EISDIR, NoInput, "is a directory", "to lock a directory, use lockfs run DIR"},
 	{syscall.ENAMETOOLONG, NoInput, "the name is too long",
-		"a name has at most 255 bytes unless the cluster sets another limit, and a whole path less than 4096"},
+		"a name has at most 255 bytes unless the cluster sets another limit, and the kernel opens no path of more than 4095"},
 	{syscall.ELOOP, NoInput, "the path is too deep", "the limit is 64 directories unless the cluster sets another"},
 	{syscall.ENOSPC, NoCreate, "no space left", "the disk is full, or the cluster has reached its limit of files or bytes"},
 	{syscall.EDQUOT, NoCreate, "the owner has reached its limit of files or bytes", "remove files; lockfs status shows usage and limits"},
