@@ -27,13 +27,12 @@ type recorder struct {
 	ordered []*lockUse                         // by their first notice
 	comms   map[uint32]*atomic.Pointer[string] // by process
 	dropped uint64                             // notices that were too many
+	isDue   bool                               // the time to the next write has begun
+	shares  historyShares
 }
 
 // recordInterval is the time between two writes to the history.
 const recordInterval = time.Second
-
-// maxUses limits the uses that are written at once. If one program locks a hundred thousand files, the history must not consist of that.
-const maxUses = 1000
 
 type lockUseKey struct {
 	ino, unseen uint64
@@ -45,6 +44,7 @@ type lockUse struct {
 	first  Notice
 	last   Notice // of another kind, or later than the first one; zero: none
 	grants uint64
+	uid    uint32
 	parent uint64                  // the directory of the resource at the first notice; 0: it has none
 	comm   *atomic.Pointer[string] // name of the process, which may end soon
 }
@@ -55,16 +55,21 @@ func (r *recorder) note(kind NoticeKind, l *Lock, mode queue.Mode, token uint64,
 		return
 	}
 	key := lockUseKey{ino: l.t.Ino, unseen: l.unseen(), process: cmp.Or(l.tgid, l.t.PID)}
+	if !r.isDue {
+		r.isDue = true
+		r.after(recordInterval, r.write)
+	}
 	u := r.uses[key]
 	switch {
 	case u != nil:
 		u.last = u.first
 		u.last.Time = r.wall()
-	case len(r.ordered) >= maxUses:
+	case !r.shares.admitUse(l.t.UID):
 		r.dropped++
 		return
 	default:
 		u = r.begin(key, r.lockNotice(kind, l))
+		u.uid = l.t.UID
 	}
 	n := &u.first
 	if u.last.Kind != 0 {
@@ -76,12 +81,12 @@ func (r *recorder) note(kind NoticeKind, l *Lock, mode queue.Mode, token uint64,
 	}
 }
 
-// begin adds a use. The first one begins the time to the next write.
+// begin adds a use.
 func (r *recorder) begin(key lockUseKey, n Notice) *lockUse {
 	if r.uses == nil {
 		r.uses, r.comms = make(map[lockUseKey]*lockUse), make(map[uint32]*atomic.Pointer[string])
-		r.after(recordInterval, r.write)
 	}
+	n.Path = shortenPath(n.Path)
 	u := &lockUse{first: n, comm: r.comms[key.process]}
 	if node := r.View().Node(key.ino); node != nil {
 		u.parent = node.Parent
@@ -111,37 +116,55 @@ func (r *recorder) write() {
 
 // take returns the lines to write, and forgets them. The caller holds the mutex.
 func (r *recorder) take() []byte {
+	lines := r.takeUses()
+	if r.dropped > 0 {
+		lines = appendRecord(lines, &Notice{Kind: NoticeOverflow, Time: r.wall(), Count: r.dropped, By: Party{Host: r.cfg.Name}}, 0)
+	}
+	r.dropped, r.isDue = 0, false
+	r.shares.beginInterval(r.cfg.Now())
+	return lines
+}
+
+// takeUses returns the lines of the uses, and forgets them. The caller holds the mutex.
+func (r *recorder) takeUses() (lines []byte) {
 	type record struct {
 		*Notice
-		parent uint64
+		use *lockUse
 	}
-	all := make([]record, 0, 2*len(r.ordered)+1)
+	all := make([]record, 0, 2*len(r.ordered))
 	for _, u := range r.ordered {
 		if comm := u.comm.Load(); comm != nil {
 			u.first.By.Comm, u.last.By.Comm = *comm, *comm
 		}
-		all = append(all, record{&u.first, u.parent})
+		all = append(all, record{&u.first, u})
 		if u.last.Kind != 0 {
 			if u.grants > 1 {
 				u.last.Count = u.grants
 			}
-			all = append(all, record{&u.last, u.parent})
+			all = append(all, record{&u.last, u})
 		}
 	}
-	if r.dropped > 0 {
-		all = append(all, record{Notice: &Notice{Kind: NoticeOverflow, Time: r.wall(), Count: r.dropped, By: Party{Host: r.cfg.Name}}})
-	}
-	r.uses, r.comms, r.ordered, r.dropped = nil, nil, nil, 0
+	r.uses, r.comms, r.ordered = nil, nil, nil
 	slices.SortStableFunc(all, func(a, b record) int { return a.Time.Compare(b.Time) })
-	var lines []byte
-	for i := range all {
-		lines = all[i].Append(append(history.AppendTime(lines, all[i].Time), ' '))
-		if all[i].parent > state.Root {
-			lines = history.AppendParent(lines, all[i].parent)
+	now := r.cfg.Now()
+	for _, x := range all {
+		before := len(lines)
+		lines = appendRecord(lines, x.Notice, x.use.parent)
+		if r.cfg.Limits.UserLocks > 0 && !r.shares.admitBytes(x.use.uid, len(lines)-before, now) {
+			lines = lines[:before]
+			r.dropped++
 		}
-		lines = append(lines, '\n')
 	}
 	return lines
+}
+
+// appendRecord appends the line of a notice whose resource is in the directory parent.
+func appendRecord(lines []byte, n *Notice, parent uint64) []byte {
+	lines = n.Append(append(history.AppendTime(lines, n.Time), ' '))
+	if parent > state.Root {
+		lines = history.AppendParent(lines, parent)
+	}
+	return append(lines, '\n')
 }
 
 func (r *recorder) append(lines []byte) {
@@ -156,8 +179,8 @@ func (r *recorder) append(lines []byte) {
 // noteStart writes that this run of the daemon begins, without any lock.
 func (r *recorder) noteStart() {
 	if r.cfg.History != nil {
-		n := Notice{Kind: NoticeHostJoined, By: Party{Host: r.cfg.Name}, Reason: "the daemon was started"}
-		r.append(append(n.Append(append(history.AppendTime(nil, r.wall()), ' ')), '\n'))
+		n := Notice{Kind: NoticeHostJoined, Time: r.wall(), By: Party{Host: r.cfg.Name}, Reason: "the daemon was started"}
+		r.append(appendRecord(nil, &n, 0))
 	}
 }
 
@@ -166,7 +189,10 @@ func (h *Host) ReadHistory(q history.Query) (history.Answer, error) {
 	if h.cfg.History == nil {
 		return history.Answer{}, nil
 	}
-	h.recorder.write()
+	h.mu.Lock()
+	lines := h.recorder.takeUses() // without the line overflow, which no user pays for
+	h.mu.Unlock()
+	h.recorder.append(lines)
 	return h.cfg.History.Read(q)
 }
 

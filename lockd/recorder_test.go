@@ -1,6 +1,9 @@
 package lockd_test
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -58,6 +61,42 @@ func TestHistory(t *testing.T) {
 			if got.String() != test.want {
 				t.Errorf("%v ago:\n%swant:\n%s", test.ago, got.String(), test.want)
 			}
+		}
+	})
+}
+
+// TestOneUserLeavesHistoryToOthers floods the history with locks on the longest paths.
+func TestOneUserLeavesHistoryToOthers(t *testing.T) {
+	dir := t.TempDir()
+	log, err := history.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	bubbleWith(t, lockd.Config{History: log, Limits: lockd.Limits{UserLocks: 10}}, func(r *rig) {
+		long := r.make("/flood" + strings.Repeat("/"+strings.Repeat("\x01", 250), 60))
+		use := func(uid, pid uint32, ino uint64) {
+			l := new(lockd.Lock)
+			r.must(r.h.Lock(&lockd.Call{UID: uid, PID: pid}, l, lockd.Request{Ino: ino, Mode: queue.EX}))
+			r.h.Release(l)
+		}
+		for second := range 4 {
+			for pid := range uint32(1100) {
+				use(7, 1+pid, long)
+			}
+			use(0, 2000, r.make(fmt.Sprint("/others/root", second)))
+			use(8, 2001, r.make(fmt.Sprint("/others/user", second)))
+			time.Sleep(2 * time.Second)
+		}
+		a, err := r.h.ReadHistory(history.Query{Path: "/others"})
+		r.must(err)
+		if text := string(a.Lines); strings.Count(text, " path=") != 16 || strings.Count(text, " overflow ") != 4 {
+			t.Errorf("the others find:\n%s", text)
+		}
+		all, err := os.ReadFile(filepath.Join(dir, "history"))
+		r.must(err)
+		if len(all) > 4<<20+64<<10 || !strings.Contains(string(all), `\001/… `) {
+			t.Errorf("the history has %d bytes: %.2000s", len(all), all)
 		}
 	})
 }
