@@ -36,7 +36,7 @@ type publicReader struct {
 	view   *state.View
 	from   *fs.FS
 	now    time.Time
-	filter string                         // part of the path, as people read it; "": all
+	filter string                         // part of the path, as the page shows it; "": all
 	cycles map[state.ReportKey]state.Link // the requests in suspected deadlocks
 
 	locksRead    int // by find
@@ -102,7 +102,7 @@ func (p *publicReader) find(more *bool) (held, waits []*state.Report) {
 }
 
 func (p *publicReader) matches(ino uint64) bool {
-	return p.filter == "" || strings.Contains(output.Printable(p.view.Path(ino)), p.filter)
+	return p.filter == "" || strings.Contains(web.NewPath(p.view.Path(ino)).Text, p.filter)
 }
 
 // chooseWaits returns the requests for the page: those in suspected deadlocks, then the oldest ones of each file, then the others.

@@ -16,19 +16,28 @@ import (
 
 // Printable replaces each character that is not printable, and each byte that is not UTF-8, by its
 // escape in Go: \n, \u202e, \xff. A second call changes nothing.
-func Printable(s string) string {
-	return escapeUnprintable(s, func(character string) string { return strings.Trim(strconv.Quote(character), `"`) })
-}
+func Printable(s string) string { return escapeUnprintable(s, quoteCharacter) }
+
+func quoteCharacter(character string) string { return strings.Trim(strconv.Quote(character), `"`) }
 
 // escapeUnprintable replaces each character that is not printable, and each byte that is not UTF-8.
 func escapeUnprintable(s string, escape func(character string) string) string {
 	var b strings.Builder
+	var escapes map[string]string // a text may have the same character thousands of times
 	copied := 0
 	for i := 0; i < len(s); {
 		r, size := utf8.DecodeRuneInString(s[i:])
-		if !unicode.IsPrint(r) || r == utf8.RuneError && size == 1 {
+		if character := s[i : i+size]; !unicode.IsPrint(r) || r == utf8.RuneError && size == 1 {
+			escaped, isKnown := escapes[character]
+			if !isKnown {
+				if escapes == nil {
+					escapes = make(map[string]string)
+				}
+				escaped = escape(character)
+				escapes[character] = escaped
+			}
 			b.WriteString(s[copied:i])
-			b.WriteString(escape(s[i : i+size]))
+			b.WriteString(escaped)
 			copied = i + size
 		}
 		i += size
@@ -36,7 +45,8 @@ func escapeUnprintable(s string, escape func(character string) string) string {
 	if copied == 0 {
 		return s
 	}
-	return b.String() + s[copied:]
+	b.WriteString(s[copied:])
+	return b.String()
 }
 
 // Linef prints one line for a person, and adds its end. All of it is made Printable. A message that

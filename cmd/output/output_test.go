@@ -2,6 +2,9 @@ package output
 
 import (
 	"encoding/json"
+	"errors"
+	"io"
+	"slices"
 	"strings"
 	"testing"
 	"unicode"
@@ -51,5 +54,18 @@ func TestLongCellShiftsOnlyItsOwnRow(t *testing.T) {
 	got := strings.Join(TableLines([][]string{{"PATH", "MODE"}, {long, "EX"}, {"/ä\tb", "PR"}}), "\n")
 	if want := "PATH   MODE\n" + long + "  EX\n/ä\\tb  PR"; got != want {
 		t.Error(got)
+	}
+}
+
+func TestEscapesAndTablesRepeatNoWork(t *testing.T) {
+	long := strings.Repeat("\x01", 16000)
+	rows := slices.Repeat([][]string{{long, "EX"}}, 100)
+	allocations := testing.AllocsPerRun(1, func() {
+		if err := errors.Join(Table(io.Discard, rows), JSON(io.Discard, strings.Repeat("\x7f", 16000))); err != nil {
+			t.Error(err)
+		}
+	})
+	if allocations > 1000 {
+		t.Errorf("%.0f allocations", allocations)
 	}
 }

@@ -1,7 +1,10 @@
 package output
 
 import (
+	"bufio"
 	"io"
+	"iter"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -17,6 +20,9 @@ func ColumnWidths(rows [][]string) (widths []int) {
 			widths = make([]int, len(row))
 		}
 		for i, cell := range row {
+			if len(cell) > MaxColumnWidth*utf8.UTFMax {
+				continue
+			}
 			if n := utf8.RuneCountInString(Printable(cell)); n <= MaxColumnWidth {
 				widths[i] = max(widths[i], n)
 			}
@@ -26,25 +32,39 @@ func ColumnWidths(rows [][]string) (widths []int) {
 }
 
 // TableLines returns the rows as Printable lines, with the columns aligned and two blanks apart.
-func TableLines(rows [][]string) []string {
-	widths := ColumnWidths(rows)
-	lines := make([]string, len(rows))
-	for n, row := range rows {
-		var b strings.Builder
-		for i, cell := range row {
-			cell = Printable(cell)
-			b.WriteString(cell)
-			if i < len(row)-1 {
-				b.WriteString(strings.Repeat(" ", 2+max(0, widths[i]-utf8.RuneCountInString(cell))))
+func TableLines(rows [][]string) []string { return slices.Collect(tableLines(rows)) }
+
+func tableLines(rows [][]string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		widths := ColumnWidths(rows)
+		above := make([]struct{ cell, text, padding string }, len(widths)) // many rows may have the same long path
+		for n, row := range rows {
+			var b strings.Builder
+			for i, cell := range row {
+				c := &above[i]
+				if n == 0 || cell != c.cell {
+					c.cell, c.text = cell, Printable(cell)
+					c.padding = strings.Repeat(" ", 2+max(0, widths[i]-utf8.RuneCountInString(c.text)))
+				}
+				b.WriteString(c.text)
+				if i < len(row)-1 {
+					b.WriteString(c.padding)
+				}
+			}
+			if !yield(b.String()) {
+				return
 			}
 		}
-		lines[n] = b.String()
 	}
-	return lines
 }
 
-// Table prints TableLines.
+// Table prints TableLines, without keeping them all in memory.
 func Table(w io.Writer, rows [][]string) error {
-	_, err := io.WriteString(w, strings.Join(TableLines(rows), "\n")+"\n")
-	return err
+	out := bufio.NewWriter(w)
+	for line := range tableLines(rows) {
+		if _, err := out.WriteString(line + "\n"); err != nil {
+			return err
+		}
+	}
+	return out.Flush()
 }

@@ -2,6 +2,7 @@ package web
 
 import (
 	"time"
+	"unicode/utf8"
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/output"
@@ -61,11 +62,28 @@ type Path struct {
 	Path  string `json:"path,omitempty"`
 	Bytes []byte `json:"path-bytes,omitempty"` // see client.NonUTF8
 	Text  string `json:"path-text,omitempty"`  // for people: what cannot be printed is escaped
+	Cut   bool   `json:"path-cut,omitempty"`   // the path is too long, and "…" replaces its middle
 }
 
-// NewPath returns a path with its other forms.
+// maxPath limits the bytes of a path on the page, which can name a path some two thousand times.
+const maxPath = 512
+
+// NewPath returns a path with its other forms. A longer one than maxPath loses its middle.
 func NewPath(path string) Path {
-	return Path{Path: path, Bytes: client.NonUTF8(path), Text: output.Printable(path)}
+	isCut := len(path) > maxPath
+	if isCut {
+		head, tail := characterStart(path, maxPath/2), characterStart(path, len(path)-maxPath/2+2*utf8.UTFMax)
+		path = path[:head] + "…" + path[tail:]
+	}
+	return Path{Path: path, Bytes: client.NonUTF8(path), Text: output.Printable(path), Cut: isCut}
+}
+
+// characterStart returns the index of the first byte of the character at an index.
+func characterStart(s string, i int) int {
+	for back := 1; back < utf8.UTFMax && !utf8.RuneStart(s[i]); back++ {
+		i--
+	}
+	return i
 }
 
 // Process is a process on some host.
