@@ -102,8 +102,9 @@ func (f *FS) lockedNodesFor(d lockDir) lockedNodes {
 		}
 	}
 	began := time.Now()
-	t := &lockedTree{waiting: d.waiting, nodes: f.findLockedNodes(d.waiting)}
-	if len(t.nodes) < manyLocks {
+	nodes, locks := f.findLockedNodes(d.waiting)
+	t := &lockedTree{waiting: d.waiting, nodes: nodes}
+	if max(len(nodes), locks) < manyLocks {
 		f.listings.lockedSet.Store(nil)
 		return t.nodes
 	}
@@ -112,9 +113,11 @@ func (f *FS) lockedNodesFor(d lockDir) lockedNodes {
 	return t.nodes
 }
 
-func (f *FS) findLockedNodes(waiting bool) lockedNodes {
+// findLockedNodes also returns the number of locks and requests that it has looked at.
+func (f *FS) findLockedNodes(waiting bool) (_ lockedNodes, locks int) {
 	v, nodes := f.host.View(), make(lockedNodes)
 	f.host.EachLockState(func(ino uint64, held, waits bool) {
+		locks++
 		if waiting && !waits || !waiting && !held {
 			return
 		}
@@ -123,5 +126,5 @@ func (f *FS) findLockedNodes(waiting bool) lockedNodes {
 			nodes[n.Parent] |= lockedBelow
 		}
 	})
-	return nodes
+	return nodes, locks
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // lockDir is a directory of .lockfs/held, which shows locks, or of .lockfs/waiting, which shows waiting requests. Both repeat the
@@ -17,11 +18,20 @@ import (
 //
 //   - The lockDir of a file contains a lockFile for each lock of the file.
 //   - The lockDir of a directory contains a lockDir for each entry that has locks at or below it, and `.lock` with the directory's own
-//     locks, and those of an entry with this name. A lookup also finds the entries without locks.
+//     locks, and those of a file with this name. A lookup also finds the entries without locks.
+//   - If the entry named `.lock` is a directory, its lockDir is `.lock/dir` instead: see HiddenDirName.
 type lockDir struct {
 	ino     uint64 // of the resource
 	waiting bool   // part of .lockfs/waiting
 	own     bool   // the `.lock` of a directory
+}
+
+// hiddenDir returns the directory that has the name of d in the tree, or nil.
+func (d lockDir) hiddenDir(v *state.View) *state.Node {
+	if entry := v.Lookup(d.ino, lockName); d.own && entry != nil && entry.Dir {
+		return entry
+	}
+	return nil
 }
 
 // attr gives the directory of a directory its permissions, so that readers see what they could stat(2) in the tree.
@@ -47,6 +57,9 @@ func (d lockDir) lookup(f *FS, name string) (controlNode, bool) {
 	n := v.Node(d.ino)
 	if n == nil {
 		return nil, false
+	}
+	if hidden := d.hiddenDir(v); hidden != nil && name == HiddenDirName {
+		return lockDir{ino: hidden.Ino, waiting: d.waiting}, true
 	}
 	if !n.Dir || d.own {
 		file := lockFile{dir: d, name: name}
@@ -76,6 +89,9 @@ func (d lockDir) list(f *FS) (entries []fuse.DirEntry) {
 		}
 		f.listings.listed.Store(newLockListing(d, locks))
 		f.listings.looked.Store(nil) // it may lack locks of this listing
+		if hidden := d.hiddenDir(v); hidden != nil {
+			entries = append(entries, controlEntry(HiddenDirName, true, hidden.Ino))
+		}
 		return entries
 	}
 	locked := f.lockedNodesFor(d)
@@ -108,7 +124,7 @@ func (d lockDir) locks(f *FS) []namedLock {
 	count := make(map[string]int)
 	position := 0
 	locks := f.host.Locks(d.ino)
-	if entry := f.host.View().Lookup(d.ino, lockName); d.own && entry != nil {
+	if entry := f.host.View().Lookup(d.ino, lockName); d.own && entry != nil && !entry.Dir {
 		locks = append(locks, f.host.Locks(entry.Ino)...)
 	}
 	for _, l := range locks {

@@ -18,6 +18,9 @@ const (
 	waitingName = "waiting"
 )
 
+// HiddenDirName is the name below .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock that stands for a directory DIR/.lock of the tree.
+const HiddenDirName = "dir"
+
 // controlRootEntry is an entry of .lockfs.
 type controlRootEntry struct {
 	name   string

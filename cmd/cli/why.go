@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bufio"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -34,7 +35,7 @@ it waits for, and so on to the end of the chain. A host without contact to its c
 		if err != nil {
 			return err
 		}
-		isFree := len(r.Held)+len(r.Waiting)+len(r.Above)+len(r.Below) == 0
+		isFree := r.isFree()
 		switch {
 		case *asJSON:
 			err = output.JSON(cmd.OutOrStdout(), r)
@@ -69,6 +70,10 @@ type lockSituation struct {
 	fault      string        // why all this may be old, or empty
 }
 
+func (r lockSituation) isFree() bool {
+	return len(r.Held)+len(r.Waiting)+len(r.Above)+len(r.Below) == 0
+}
+
 // findBlockers reads the locks and requests that concern a path.
 func findBlockers(path string) (r lockSituation, err error) {
 	about, err := findResource("why", path)
@@ -81,7 +86,10 @@ func findBlockers(path string) (r lockSituation, err error) {
 		if r.Below, err = m.Held(rel); err != nil {
 			return r, exit.Of("why", path, err)
 		}
-		r.Below = slices.DeleteFunc(r.Below, func(l client.Lock) bool { return l.Fields.Get("path") == r.Path })
+		r.Below = slices.DeleteFunc(r.Below, func(l client.Lock) bool { // the listing DIR/.lock also has the locks of DIR
+			path := l.Fields.Get("path")
+			return path == r.Path || path == filepath.Dir(r.Path)
+		})
 	}
 	if r.Held, err = about.holders(); err != nil {
 		return r, exit.Of("why", path, err)
@@ -105,7 +113,7 @@ func findBlockers(path string) (r lockSituation, err error) {
 }
 
 func (r lockSituation) print(w io.Writer, now time.Time) error {
-	b := &strings.Builder{}
+	b := bufio.NewWriter(w)
 	path := output.Printable(r.Path)
 	for _, l := range r.Held {
 		fmt.Fprintf(b, "%s %s\n", path, describeHeld(now, l))
@@ -121,11 +129,10 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 	for _, l := range r.Below {
 		fmt.Fprintf(b, "%s below it %s\n", output.Printable(l.Path), describeHeld(now, l))
 	}
-	if b.Len() == 0 {
+	if r.isFree() {
 		fmt.Fprintf(b, "%s is free\n", path)
 	}
-	_, err := io.WriteString(w, b.String())
-	return err
+	return b.Flush()
 }
 
 // describe names the process of a lock, with its user and command.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bufio"
 	"fmt"
 	"slices"
 	"strings"
@@ -20,7 +21,7 @@ const (
 // chainPrinter prints what blocks the requests for one resource. It follows each process and each
 // request once, so its output grows in step with the number of requests.
 type chainPrinter struct {
-	out *strings.Builder
+	out *bufio.Writer
 	now time.Time
 
 	waitsOf      map[string][]client.Lock // by the name of their process, and of each one whose locks that inherited
@@ -37,7 +38,7 @@ type requestKey struct {
 	place int
 }
 
-func newChainPrinter(out *strings.Builder, now time.Time, r lockSituation) *chainPrinter {
+func newChainPrinter(out *bufio.Writer, now time.Time, r lockSituation) *chainPrinter {
 	p := &chainPrinter{
 		out: out, now: now, waitsOf: map[string][]client.Lock{},
 		holders: map[string]bool{}, ahead: map[string]bool{}, followed: map[string]bool{}, explained: map[requestKey]bool{},

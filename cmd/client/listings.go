@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // Status reads .lockfs/status.
@@ -28,6 +29,12 @@ func (m Mount) Status(op string) (Fields, error) {
 // IsDir reports whether a path of the tree is a directory. It returns an error if the path does not exist or is not visible to the caller.
 func (m Mount) IsDir(path string) (bool, error) {
 	st, err := statLongPath(m.PathInMount(path))
+	if errors.Is(err, unix.ENOTDIR) { // the view may hide a directory on the path, as one named .lock; the listings hide none
+		if _, hidden := statLongPath(m.listingDir("held", path)); hidden == nil {
+			_, noLockFile := statLongPath(m.listingDir("held", path+"/"+state.LockName))
+			return noLockFile == nil, nil
+		}
+	}
 	return st.Mode&unix.S_IFMT == unix.S_IFDIR, err
 }
 
@@ -65,10 +72,15 @@ func (m Mount) WaitingHere(path string) ([]Lock, error) { return m.readListing("
 
 // RequestOf returns the first waiting request of a process at path, on any host. It reads no other entry.
 func (m Mount) RequestOf(path string, pid int) (Lock, bool) {
-	entries, _ := readLongDir(m.Control("waiting", path)) // without them the request is not found
+	dir, err := m.openListing("waiting", path)
+	if err != nil {
+		return Lock{}, false
+	}
+	defer dir.file.Close()
+	entries, _ := dir.file.ReadDir(-1) // without them the request is not found
 	for _, e := range entries {
 		if l, ok := parseEntry(e.Name()); ok && l.PID == pid && !e.IsDir() {
-			return m.readEntry(m.Control("waiting", path, e.Name()), filepath.Join("/", path))
+			return dir.readEntry(e.Name())
 		}
 	}
 	return Lock{}, false
@@ -76,53 +88,19 @@ func (m Mount) RequestOf(path string, pid int) (Lock, bool) {
 
 // readListing reads .lockfs/held or .lockfs/waiting. A path without locks gives an empty list, not an error.
 func (m Mount) readListing(list, path string, below bool) ([]Lock, error) {
-	locks, err := m.appendListing([]Lock{}, list, filepath.Join("/", path), below) // not nil: JSON shows it
-	if err != nil {
+	locks := []Lock{} // not nil: JSON shows it
+	dir, err := m.openListing(list, path)
+	if err == nil {
+		defer dir.file.Close()
+		locks, err = dir.appendLocks(locks, below)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // else removed meanwhile
 		return nil, err
 	}
 	slices.SortStableFunc(locks, func(a, b Lock) int {
 		return cmp.Or(strings.Compare(a.Path, b.Path), cmp.Compare(a.Place, b.Place), a.Since.Compare(b.Since))
 	})
 	return locks, nil
-}
-
-// appendListing appends the entries of one directory of a listing, and with below those of all directories in it.
-func (m Mount) appendListing(locks []Lock, list, path string, below bool) ([]Lock, error) {
-	entries, err := readLongDir(m.Control(list, path))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // else released meanwhile
-		return locks, err
-	}
-	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
-	for _, e := range entries {
-		if !e.IsDir() {
-			if l, ok := m.readEntry(m.Control(list, path, e.Name()), path); ok {
-				locks = append(locks, l)
-			}
-		} else if below {
-			locks, err = m.appendListing(locks, list, filepath.Join(path, e.Name()), below)
-			if err != nil && !errors.Is(err, fs.ErrPermission) { // else the caller may not see these locks
-				return locks, err
-			}
-		}
-	}
-	return locks, nil
-}
-
-// readEntry reads one entry. ok is false if the lock was released meanwhile.
-func (m Mount) readEntry(name, path string) (Lock, bool) {
-	l, ok := parseEntry(filepath.Base(name))
-	if !ok {
-		return Lock{}, false
-	}
-	text, err := readLongFile(name)
-	if err != nil {
-		return Lock{}, false
-	}
-	l.Path, l.file = path, name
-	l.Fields = ParseLines(string(text))
-	l.Owner = l.Fields.Get("uid")
-	l.Since = ParseTime(l.Fields.Get("since"))
-	return l, true
 }
 
 // MergeQueues puts the requests of each resource behind its holders. Both lists must be sorted by path.

@@ -21,11 +21,11 @@ type Lock struct {
 	Since  time.Time // time of the grant, or of a waiting request
 	Fields Fields    // contents of the entry
 
-	file string // the entry
+	dir, name string // of the entry
 }
 
 // Revoke takes a held lock from its process, by the removal of its entry.
-func (l Lock) Revoke() error { return removeLongPath(l.file) }
+func (l Lock) Revoke() error { return removeLongPath(l.dir + "/" + l.name) }
 
 // Waiting reports whether the lock is requested and not granted.
 func (l Lock) Waiting() bool { return l.Place > 0 }

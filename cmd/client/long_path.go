@@ -1,7 +1,6 @@
 package client
 
 import (
-	"io"
 	"os"
 	"strings"
 
@@ -54,24 +53,6 @@ func openLongPath(path string, flags int) (f *os.File, err error) {
 		return err
 	})
 	return f, err
-}
-
-func readLongFile(path string) ([]byte, error) {
-	f, err := openLongPath(path, unix.O_RDONLY)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return io.ReadAll(f)
-}
-
-func readLongDir(path string) ([]os.DirEntry, error) {
-	f, err := openLongPath(path, unix.O_RDONLY|unix.O_DIRECTORY)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return f.ReadDir(-1)
 }
 
 func statLongPath(path string) (st unix.Stat_t, err error) {

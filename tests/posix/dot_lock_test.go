@@ -54,3 +54,25 @@ sub"`)
 	nobody.MustRun(`! ls $P/.lockfs/tree/secret/sub`)
 	nobody.MustExit(66, `$BIN run $P/secret -- true`)
 }
+
+// TestLocksBelowDirectoryNamedDotLock finds and revokes locks on files that the view lock hides, through both views.
+func TestLocksBelowDirectoryNamedDotLock(t *testing.T) {
+	t.Parallel()
+	d := startHosts(t)[0]
+	s := d.Shell(t)
+	files := []string{"/d/.lock/.lock", "/d/.lock/EX@h:1", "/d/.lock/dir/.lock/x", "/d/.lockfs/x", "/d/x@ex/x"}
+	s.MustRun(`mkdir -p $P/d/{.lock/dir/.lock,.lockfs,x@ex} && exec 9<$M/d/.lock@cr`)
+	for _, file := range files {
+		s.MustRun(`exec {fd}>$P` + file + ` && flock $fd`)
+	}
+	if out, want := s.MustRun(`$BIN ls $M | tail -n +2 | cut -d' ' -f1`), "/d/.lock\n"+strings.Join(files, "\n")+"\n"; out != want {
+		t.Errorf("ls lists\n%swant\n%s", out, want)
+	}
+	s.MustRun(`test $($BIN why $P/d/.lock | grep -c 'below it') = 3 && test $($BIN why $M/d/.lock/dir | grep -c 'below it') = 1`)
+	s.MustRun(`chmod 700 $P/d/.lock`)
+	d.ShellAs(t, "nobody").MustRun(`test $($BIN ls $M | grep -c ^/d/) = 3`)
+	for i, file := range files {
+		path := []string{"$P", "$M"}[i%2] + file
+		s.MustRun(`$BIN why ` + path + ` | grep -F '` + file + ` is held EX' && $BIN revoke ` + path + ` | grep 'took EX' && flock -n $P` + file + ` true`)
+	}
+}
