@@ -22,8 +22,9 @@ import (
 //	UNLINK, RMDIR        ──► it releases NL ──┬─ no other host has a lock: the resource is deleted, with its value
 //	                                          └─ else it remains, and on this host the name is absent until a program makes it again
 //
-// A listing shows the names that this host has. A program that looks up a name of another host finds it, and then this host has the name
-// too.
+// A listing shows the names that this host has. A program that looks up a name of another host finds it. If the program may write
+// there, this host has the name too from then on. The NL lock counts against the limits of that program's user. Beyond them the host
+// has the name without a lock.
 //
 // The NL locks of a host end with its session. So a host has no names after a crash or restart. Resources whose name only this host had
 // remain in the tree, with their values, until a host looks the name up and removes it.

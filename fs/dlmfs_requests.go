@@ -5,23 +5,37 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // This file answers the requests for names in the view dlmfs, where each host has its own names: see dlmfsNames.
 
-// acquireName gives this host a name that a program looks up. It returns false if the name is removed on this host. The daemon's own calls
-// acquire no names, since they only repeat what other hosts do.
+// acquireName gives this host a name that a program looks up, if the program may keep it. It returns false if the name is removed on this
+// host. The daemon's own calls acquire no names, since they only repeat what other hosts do.
 func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 	view := f.host.View()
 	n := view.Lookup(parent, name)
 	if n == nil || !isInDomain(view, n) {
 		return true // there is no such name to acquire
 	}
-	if (dispatcher{FS: f}).isDaemonThread(h) {
+	c := f.call(h, nil)
+	if (dispatcher{FS: f}).isDaemonThread(h) || !f.mayKeepName(c, n) {
 		return !f.hostMounts.dlmfsNames.isRemoved(n.Ino)
 	}
-	return f.hostMounts.dlmfsNames.acquire(f.call(h, nil), n.Ino, false)
+	return f.hostMounts.dlmfsNames.acquire(c, n.Ino, false)
+}
+
+// mayKeepName reports whether a caller may give this host the name of a node. The lock of a name outlasts the process, as a persistent
+// lock does. So it needs write permission too, and a mount that is not read-only.
+func (f *FS) mayKeepName(c *lockd.Call, n *state.Node) bool {
+	v := f.visibilityOf(c)
+	return !f.options.Restrictions.ReadOnly && v.reaches(n.Ino) && rightsOf(ownershipOf(n), v.user, 0).include(mayWrite)
+}
+
+// awaitsName reports whether the next look at a node must reach the daemon, since it may give this host the name.
+func (f *FS) awaitsName(view *state.View, n *state.Node) bool {
+	return f.rules.hasDomains && !f.options.Restrictions.ReadOnly && isInDomain(view, n) && !f.hostMounts.dlmfsNames.has(n.Ino)
 }
 
 // isListed reports whether a listing contains a node: in the view dlmfs only if this host has the name.

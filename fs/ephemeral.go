@@ -19,6 +19,30 @@ func isEphemeral(v *state.View, n *state.Node) bool {
 	return dir != nil && dir.Ephemeral
 }
 
+// isSpared reports whether a node is an ephemeral file that has no lock yet, as one that was made in the view posix. It stays until a
+// program locks it. Every other ephemeral file is deleted whatever further locks it gets.
+func isSpared(v *state.View, n *state.Node) bool {
+	if !isEphemeral(v, n) {
+		return false
+	}
+	for range v.HostLocks(n.Ino) {
+		return false
+	}
+	for range v.Ranges(n.Ino) {
+		return false
+	}
+	return true
+}
+
+// wouldDeleteReadOnly reports whether a lock through the handle would delete its file, though the mount is read-only.
+func (h *handle) wouldDeleteReadOnly() bool {
+	if !h.fs.options.Restrictions.ReadOnly {
+		return false
+	}
+	v := h.fs.host.View()
+	return isSpared(v, v.Node(h.ino))
+}
+
 // awaitEphemeral waits until the log has decided whether a file of an ephemeral directory is deleted. With an empty name it waits for all
 // files of the directory.
 func (f *FS) awaitEphemeral(h *fuse.InHeader, cancel <-chan struct{}, dir uint64, name string) fuse.Status {

@@ -74,7 +74,7 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) er
 // read-only mount refuses the requests whose effect outlasts their process.
 func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 	switch {
-	case h.fs.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0:
+	case h.fs.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0, h.wouldDeleteReadOnly():
 		return syscall.EROFS
 	case !h.rights.include(requestNeeds(mode, flags)):
 		return syscall.EACCES

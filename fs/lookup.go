@@ -43,7 +43,7 @@ func (f *FS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *
 	}
 	f.staleCalls.noteLookup(h.Pid, inotify.Name{Parent: parent, Name: name}, n.Ino)
 	f.fillEntry(out, node, n)
-	if isEphemeral(view, n) {
+	if isEphemeral(view, n) || f.awaitsName(view, n) {
 		out.SetEntryTimeout(0)
 	}
 	return fuse.OK

@@ -270,7 +270,7 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 // cannot open a removed file. A removal in between finds the file in use. It returns false if the file was removed before. made says that
 // the call has made the file.
 func (f *FS) keepUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
-	if _, repeated := f.staleCalls.get(h.Pid); !repeated || n.Dir {
+	if _, repeated := f.staleCalls.get(h.Pid); !repeated || n.Dir || !made && isSpared(f.host.View(), n) { // its open may be refused
 		return true
 	}
 	flags, known := process.OpenFlags(h.Pid)
