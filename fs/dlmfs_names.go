@@ -189,7 +189,8 @@ func (d *dlmfsNames) acquire(c *lockd.Call, ino uint64, made bool) bool {
 	}
 	c.ParkOnce()
 	d.host.Release(&n.lock) // the lock may be one of an earlier session
-	err := d.host.Lock(nil, &n.lock, lockd.Request{Ino: ino, Mode: queue.NL, Flags: queue.Expedite, Wait: acquireNameTimeout})
+	holder := &lockd.Call{UID: c.UID, IsDaemon: true}
+	err := d.host.Lock(holder, &n.lock, lockd.Request{Ino: ino, Mode: queue.NL, Flags: queue.Expedite, Wait: acquireNameTimeout})
 	if errors.Is(err, state.NotFound) {
 		d.mu.Lock()
 		delete(d.names, ino)

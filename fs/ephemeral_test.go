@@ -27,6 +27,7 @@ func TestReadOnlyMountDeletesNoEphemeralFile(t *testing.T) {
 	}
 	r.open(lock, r.lookup(lock, dir, "644@nl"), syscall.O_RDONLY, 7, readOnlyStatus)
 	r.flock(posix, fh, syscall.F_RDLCK, readOnlyStatus)
+	setRange(syscall.F_RDLCK, readOnlyStatus)
 	setRange(syscall.F_UNLCK, fuse.OK)
 
 	// Beside another user of the file it may lock, and the file goes with the last of them.

@@ -91,6 +91,9 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	if in.Lk.Typ == syscall.F_UNLCK {
 		return h.unlockRange(c, r)
 	}
+	if h.wouldDeleteReadOnly() {
+		return readOnlyStatus
+	}
 	if !h.mayLockRange(r) {
 		return fuse.EPERM // programs take EACCES for a range that is held
 	}

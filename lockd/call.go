@@ -23,6 +23,9 @@ type Call struct {
 	// nil: a process owns the range, or it is not fenced.
 	RangeFile *Lock
 
+	// IsDaemon says that the daemon itself takes a lock, which belongs to no process and only counts for the user.
+	IsDaemon bool
+
 	parked bool // Park was called
 }
 

@@ -202,7 +202,7 @@ func (h *Host) beginRequest(l *Lock, c *Call, ino uint64) {
 // owner of the lock would not be known, nor the deadlocks that it is part of.
 func (h *Host) setRequester(l *Lock, c *Call) {
 	switch {
-	case c == nil:
+	case c == nil || c.IsDaemon:
 		l.t.PID, l.tgid = 0, 0
 	case c.PID == l.t.PID && l.tgid != 0:
 	case c.PID == 0:
