@@ -17,8 +17,12 @@ const (
 	hundredth = 100 // the first renewal waits a hundredth of it for others
 )
 
-// searchAfter is the pause between two parts of a deferred search for deadlocks.
-const searchAfter = int64(50 * time.Millisecond)
+// The pause between two parts of a deferred search for deadlocks is as long as the last part took to
+// be applied, within these limits. So searches leave at least half of the time to other entries.
+const (
+	minSearchPause = int64(50 * time.Millisecond)
+	maxSearchPause = int64(2 * time.Second)
+)
 
 // workAfter is the pause between two parts of deferred work, in which other entries are applied.
 const workAfter = int64(2 * time.Millisecond)
@@ -32,6 +36,7 @@ type Tracker struct {
 	first        int64              // when the first of these arrived
 	lastProposed int64              // when an entry of renewals was last proposed
 	nextPart     int64              // when an entry is due to continue deferred work or a deferred search, 0: never
+	lastPart     int64              // when the last such entry was proposed
 	needsClock   bool               // that entry must carry the time
 	hasBatches   bool               // the format level permits batches
 	batches      batches
@@ -60,7 +65,8 @@ type ExpiredSession struct {
 func New(clock uint64) *Tracker {
 	return &Tracker{
 		clock: clock, sessions: map[uint64]session{}, pending: map[uint64]int64{}, lastProposed: math.MinInt64 / 2,
-		batches: batches{sessions: map[uint64]bool{}},
+		lastPart: math.MinInt64 / 2,
+		batches:  batches{sessions: map[uint64]bool{}},
 	}
 }
 
@@ -83,7 +89,10 @@ func (t *Tracker) StartLeading(now int64, view *state.View) {
 // planNextPart sets the time of an entry that continues deferred work or a deferred search.
 func (t *Tracker) planNextPart(now int64, view *state.View) {
 	t.needsClock = view.HasDeferredDelays()
-	due := now + searchAfter
+	due := now + minSearchPause
+	if took := now - t.lastPart; took <= 2*maxSearchPause { // else it was a part of another search
+		due = max(due, now+min(took, maxSearchPause))
+	}
 	if view.HasDeferredWork() {
 		due = now + workAfter
 	}
@@ -116,6 +125,9 @@ func (t *Tracker) Applied(now int64, changes []state.Change, view *state.View) {
 	}
 	if sessionsChanged {
 		t.recount()
+	}
+	if t.leading && t.nextPart == 0 && view.HasDeferredSearch() && now-t.lastPart > 2*maxSearchPause { // the last part was lost
+		t.planNextPart(now, view)
 	}
 }
 
@@ -238,7 +250,7 @@ func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []Exp
 		if t.needsClock {
 			cmd.Op = &statepb.Command_Renew{Renew: &statepb.Renew{Clock: t.clock, Now: now}}
 		}
-		cmds, t.nextPart = append(cmds, cmd), 0
+		cmds, t.nextPart, t.lastPart = append(cmds, cmd), 0, now
 	}
 	for _, id := range t.expiredSessions(now) {
 		s := t.sessions[id]

@@ -154,7 +154,11 @@ func (l *Log) applyNext() bool {
 	e.done()
 	if isLast && (a.view.HasDeferredWork() || a.view.HasDeferredSearch()) { // as a leader does
 		now := time.Now().UnixNano()
-		l.Command(&statepb.Command{TimeUnixNs: now, Op: &statepb.Command_Renew{Renew: &statepb.Renew{Now: now}}})
+		next := &statepb.Command{TimeUnixNs: now, Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}}
+		if a.view.HasDeferredDelays() {
+			next.Op = &statepb.Command_Renew{Renew: &statepb.Renew{Now: now}}
+		}
+		l.Command(next)
 	}
 	for _, m := range members {
 		m.feed(a)

@@ -31,6 +31,7 @@ func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) ([]C
 	case err != nil:
 		return nil, fmt.Errorf("lockfs: apply entry %d: %w; install the version of lockfs that the other hosts run", index, err)
 	}
+	wasDeferred := s.cur.HasDeferredSearch()
 	s.entryIndex, s.cur.index = index, index
 	s.suspicionCount, s.searchSteps, s.workSteps = 0, maxSteps, s.stepsPerEntry
 	s.changedParts |= partRest
@@ -40,7 +41,7 @@ func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) ([]C
 	}
 	s.continueWork()
 	if len(s.searchQueue) > 0 || s.cur.HasDeferredSearch() {
-		s.resumeSearches(slices.ContainsFunc(batch.Commands, s.maySearchLong))
+		s.resumeSearches(slices.ContainsFunc(batch.Commands, s.maySearchLong), wasDeferred)
 	}
 	changes, s.changes = s.changes, nil
 	return changes, nil

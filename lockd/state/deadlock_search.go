@@ -15,7 +15,7 @@ import (
 //
 // With [View.WorksInParts] a change is judged when it happens: a cycle needs a wait that depends on its newest part. If too many searches
 // are due all the same, the state stops listing them and makes a sweep over all waits. The commands of hosts only get short searches.
-// Long and deferred ones are left to the entries of the leader, which pauses between them. So one user's crowd does not slow every entry.
+// Long and deferred ones are left to Barriers of the leader, which pauses between them. So one user's crowd does not slow every entry.
 
 // Steps measure the cost of a search: one step for each report, and stepWait steps (some 4 µs) for each wait from which the search
 // continues. No search begins once the entry has used maxSteps, and a search ends after maxSearch steps, which is more than the
@@ -24,7 +24,7 @@ const (
 	stepWait      = 8
 	maxSteps      = 1 << 16
 	maxSearch     = 1 << 19
-	shortSteps    = 1 << 12 // all searches of an entry without a command of the leader
+	shortSteps    = 1 << 12 // all searches of an entry without a Barrier of the leader
 	maxCycleLinks = 4096
 
 	maxQueuedSearches = 4096
@@ -113,7 +113,7 @@ func (s *State) scheduleSearchesAt(ino, session uint64) {
 
 // maySearchLong reports whether the searches after a command have maxSteps and not shortSteps.
 func (s *State) maySearchLong(c *statepb.Command) bool {
-	return c.Session == 0 || !s.cur.WorksInParts()
+	return !s.cur.WorksInParts() || c.Session == 0 && c.GetBarrier() != nil && !s.cur.HasDeferredWork()
 }
 
 // searchLimit returns the steps that the next search may take.
@@ -168,9 +168,8 @@ func (v *View) boundedSteps(steps int) int {
 
 // resumeSearches continues the searches that earlier entries deferred, after all new ones, and defers those for which this entry has
 // no steps left.
-func (s *State) resumeSearches(mayBeLong bool) {
+func (s *State) resumeSearches(mayBeLong, wasDeferred bool) {
 	if !mayBeLong && len(s.searchQueue) == 0 {
-		s.emit(Change{Kind: SearchDeferred})
 		return
 	}
 	s.searchQueue = append(s.searchQueue, s.cur.deferredSearches...)
@@ -191,7 +190,7 @@ func (s *State) resumeSearches(mayBeLong bool) {
 		}
 	}
 	s.searchQueue = s.searchQueue[:0]
-	if s.cur.HasDeferredSearch() {
+	if s.cur.HasDeferredSearch() && (mayBeLong || !wasDeferred) { // else the leader knows of it
 		s.emit(Change{Kind: SearchDeferred})
 	}
 }

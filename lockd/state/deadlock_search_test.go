@@ -292,6 +292,11 @@ func TestLongSearchIsLeftToTheLeader(t *testing.T) {
 	reportCycle(0, n)
 	reportCycle(n, 2)
 	x.apply(t, x.State, 1, &statepb.Barrier{})
+	for _, c := range x.applyBatch(t, x.State, 0, &statepb.Renew{}) {
+		if c.Kind == SearchDeferred {
+			t.Error("a renewal asks for one more Barrier")
+		}
+	}
 	if list := x.cur.suspicions; len(list) != 1 || len(list[0].Links) != 2 || !x.cur.HasDeferredSearch() {
 		t.Fatalf("%d suspicions before an entry of the leader, want that of the short cycle", len(list))
 	}
