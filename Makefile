@@ -110,6 +110,10 @@ limits: build ## what each limit costs at a tenth and in full, as root; it fails
 kernels: ## the tests on real mounts under Linux 5.10, 6.1 and the newest, emulated; RUN names some, LIMIT bounds each kernel's time
 	@tests/kernels/run.sh
 
+.PHONY: test-watchdog
+test-watchdog: ## --watchdog in an emulated machine, which its watchdog resets; also with a killed guard
+	@tests/fence/watchdog.sh
+
 .PHONY: test-containers
 test-containers: ## the daemons of examples/kubernetes in containers, as root with podman: the next one takes over while locks are held
 	@tests/kubernetes/run.sh

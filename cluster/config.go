@@ -55,6 +55,8 @@ type Config struct {
 	Vote VoteWish
 	// Zone is the place whose failure may end all hosts in it, as a rack or a building. The votes are spread over the zones.
 	Zone string
+	// Fence returns a word for what this host can fence, which Hosts shows on all hosts. After a change call AnnounceFence. nil: unknown.
+	Fence func() string
 	// Reset moves the contents of the data directory to Dir/old-TIME and starts as a new host.
 	Reset bool
 	// Continue, if not nil, makes this run continue where another run of this host is about to end. Open then waits for the data directory.

@@ -23,6 +23,7 @@ type HostStatus struct {
 	Durable bool // its log is on disk
 	Vote    VoteWish
 	Zone    string
+	Fence   string // see Config.Fence
 
 	Relayed  bool // it is outside raft's configuration, and follows a relay
 	DiskFull bool // the disk with its data directory is full
@@ -71,6 +72,9 @@ func (n *Node) Hosts() []HostStatus {
 	for id, h := range all {
 		h.State, h.DiskFull = census.hostState(id), slices.Contains(full, h.Name)
 		h.Vote, h.Zone = census.voteWishOf(id)
+		if h.Fence = census.members[id].Fence; id == n.id() {
+			h.Fence = n.ownFence()
+		}
 		h.Vote = cmp.Or(h.Vote, VoteIfNeeded)
 		s, _ := census.view.Session(census.sessions[h.Name])
 		h.Session, h.Renewed = s.ID, s.Renewed
@@ -79,6 +83,16 @@ func (n *Node) Hosts() []HostStatus {
 	slices.SortFunc(list, func(a, b HostStatus) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
 	return list
 }
+
+func (n *Node) ownFence() string {
+	if n.config.Fence == nil {
+		return ""
+	}
+	return n.config.Fence()
+}
+
+// AnnounceFence tells the other hosts that the result of Config.Fence has changed. Valid after Start.
+func (n *Node) AnnounceFence() { n.updateGossip() }
 
 // DiscoveredHosts lists the other hosts that gossip finds, members or not, as NAME (ADDRESS). Valid after Start. If a host waits to join a
 // cluster and finds none, its Join has wrong addresses, they cannot be reached, or they use another GossipKey.

@@ -35,6 +35,8 @@ const (
 	NoticeOverflow
 	// NoticeFailed goes only to the listener of an asynchronous request: the request was refused, and Err says why.
 	NoticeFailed
+	// NoticeKilled is only in the history, to which the guard writes it: it has ended the holder of a fenced lock.
+	NoticeKilled
 	numNoticeKinds
 )
 
@@ -43,7 +45,7 @@ var noticeNames = [numNoticeKinds]string{
 	NoticeDeadlock: "deadlock", NoticeLost: "lost", NoticeValue: "value", NoticeInvalid: "invalid",
 	NoticeCreated: "created", NoticeRemoved: "removed", NoticeRenamed: "renamed", NoticeJeopardy: "jeopardy",
 	NoticeSafe: "safe", NoticeLeader: "leader", NoticeHostJoined: "host-joined", NoticeHostLeft: "host-left",
-	NoticeOverflow: "overflow", NoticeFailed: "failed",
+	NoticeOverflow: "overflow", NoticeFailed: "failed", NoticeKilled: "killed",
 }
 
 // String returns the kind's name, as in the lines of @events.

@@ -30,6 +30,7 @@ type Member struct {
 	Durable bool   // its log is on disk
 	Vote    string // whether it should have a vote
 	Zone    string // where it is
+	Fence   string // what it can fence
 	// DiskFull says that the disk with its data directory is full.
 	DiskFull bool
 	Gossip   string // ADDR:PORT of its gossip; only set by Members
@@ -40,7 +41,7 @@ type Member struct {
 func tagsOf(m Member) map[string]string {
 	tags := map[string]string{
 		"cluster": m.Cluster, "name": m.Name, "addr": m.Address, "version": m.Version, "durable": strconv.FormatBool(m.Durable),
-		"reads": strconv.FormatUint(uint64(m.Reads), 10), "vote": m.Vote, "zone": m.Zone,
+		"reads": strconv.FormatUint(uint64(m.Reads), 10), "vote": m.Vote, "zone": m.Zone, "fence": m.Fence,
 	}
 	if m.DiskFull {
 		tags["disk"] = diskFullTag
@@ -60,7 +61,7 @@ func memberOf(m serf.Member) Member {
 		ID: m.Name, Cluster: m.Tags["cluster"], Name: m.Tags["name"], Address: m.Tags["addr"], Version: m.Tags["version"], Reads: uint32(reads),
 		Durable: m.Tags["durable"] == "true", DiskFull: m.Tags["disk"] == diskFullTag,
 		Gossip: net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))), State: states[m.Status],
-		Vote: m.Tags["vote"], Zone: m.Tags["zone"],
+		Vote: m.Tags["vote"], Zone: m.Tags["zone"], Fence: m.Tags["fence"],
 	}
 }
 

@@ -28,6 +28,7 @@ const (
 	socketName     = "daemon.sock" // of the running daemon, see cmd/socket
 	historyName    = "history"     // of the locks, see lockd/history
 	oldHistoryName = "history.old"
+	guardName      = "guard" // see cmd/fence/guard
 
 	oldPrefix = "old-" // begins the names of directories with former contents, see moveAside
 )
@@ -61,7 +62,7 @@ func isNew(dir string) (bool, error) {
 	for _, e := range list {
 		switch name := e.Name(); {
 		case slices.Contains([]string{
-			lockName, storeName + tmpSuffix, initName, initAnswerName, socketName, historyName, oldHistoryName, "lost+found",
+			lockName, storeName + tmpSuffix, initName, initAnswerName, socketName, historyName, oldHistoryName, guardName, "lost+found",
 		}, name), isOld(name):
 		case name == logName, name == snapsName:
 			below, err := os.ReadDir(filepath.Join(dir, e.Name()))

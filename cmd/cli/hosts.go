@@ -23,6 +23,7 @@ func hostsCommand() *cobra.Command {
             "(disk full)" follows if the disk with its data directory is full
   VOTE      whether it should be a voter: never, if-needed or prefer
   ZONE      where it is: the votes are spread over the zones
+  FENCE     the strongest fence that it grants: none, kill or reset; log: it grants reset, but only logs in place of one
 
 hosts also finds a daemon that waits for its cluster and has no mount yet, by its data directory.`,
 		Args: argumentCount(0, 1, "PATH"),
@@ -49,10 +50,10 @@ hosts also finds a daemon that waits for its cluster and has no mount yet, by it
 		if *asJSON {
 			return output.JSON(cmd.OutOrStdout(), list)
 		}
-		rows := [][]string{{"NAME", "ROLE", "STATE", "ADDRESS", "SESSION", "LOG", "VERSION", "VOTE", "ZONE"}}
+		rows := [][]string{{"NAME", "ROLE", "STATE", "ADDRESS", "SESSION", "LOG", "VERSION", "VOTE", "ZONE", "FENCE"}}
 		for _, h := range list {
 			var row []string
-			for _, key := range []string{"host", "role", "state", "address", "session", "log", "version", "vote", "zone"} {
+			for _, key := range []string{"host", "role", "state", "address", "session", "log", "version", "vote", "zone", "fence"} {
 				row = append(row, hostText(h, key))
 			}
 			rows = append(rows, row)

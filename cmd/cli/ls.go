@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,7 +22,9 @@ its holders, in the order of the queue. Without PATH it lists all. It shows only
 lines only to the owner of the process and root. If this host has no contact with its cluster, ls says so on standard error, and
 lists the locks that it knew of before.
 
-A lock in the state orphan has outlived its process. The line names that process, and says for how long the lock is left.`,
+A lock in the state orphan has outlived its process. The line names that process, and says for how long the lock is left.
+
+If a lock is fenced, the column FENCE says what ends its holder at a loss: kill or reset.`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   listed, even if there was none", "64  several mounts and no PATH",
 			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon does not run"),
@@ -66,8 +70,15 @@ func listLocks(op, path string) (locks []client.Lock, fault string, err error) {
 
 func printLocks(w io.Writer, locks []client.Lock, now time.Time) error {
 	rows := [][]string{{"PATH", "MODE", "STATE", "FOR", "PROCESS", "USER", "COMMAND"}}
+	fences := []string{"FENCE"}
 	for _, l := range locks {
 		rows = append(rows, []string{l.Path, l.ModeText(), l.StateText(), client.Age(now, l.Since), l.HolderName(), l.User(), l.Command()})
+		fences = append(fences, cmp.Or(l.Fields.Get("fence"), "-"))
+	}
+	if slices.ContainsFunc(fences[1:], func(fence string) bool { return fence != "-" }) {
+		for i, row := range rows {
+			rows[i] = slices.Insert(row, len(row)-1, fences[i])
+		}
 	}
 	return output.Table(w, rows)
 }

@@ -75,7 +75,7 @@ init creates the cluster, lockfs mount --join joins it, lockfs hosts lists its h
 		run.Command(), convertCommand(), valueCommand(), commitCommand(), noticesCommand(), tokenCommand(), checkCommand(),
 		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), statusCommand(), hostsCommand(),
 		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
-		keygenCommand(),
+		keygenCommand(), daemon.WatchdogCommand(),
 		bench.Command(), versionCommand(), manCommand(),
 	)
 	root.InitDefaultCompletionCmd("mount", "run")

@@ -17,6 +17,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/fence"
 	"github.com/lockfs/lockfs/cmd/metrics"
 	"github.com/lockfs/lockfs/cmd/output"
 	"github.com/lockfs/lockfs/cmd/socket"
@@ -35,6 +36,7 @@ type daemon struct {
 	node   *cluster.Node
 	host   *lockd.Host
 	mounts []*fs.Mounted
+	fence  *fence.Client
 
 	clusterConfig cluster.Config
 
@@ -64,6 +66,8 @@ type daemon struct {
 	leaveRequests     chan *leaveRequest
 	recordedMounts    []mountuse.Mount // mounts of this run, as recorded for the next one
 	certificateExpiry func() time.Time // returns when this host's certificate expires; nil without TLS
+
+	lastReset string // why the watchdog last reset this machine; empty: not known
 
 	userLimitsWait atomic.Bool // Options.userLimits wait for the format level
 }

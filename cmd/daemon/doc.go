@@ -11,6 +11,7 @@
 //   - settings: options.go, network_options.go, mount_points.go, data_dir.go; from the environment and the file: settings.go
 //   - the life of the daemon: daemon.go (serve), start.go, membership.go, obstacle.go, stop.go, leave.go
 //   - what others read of it: status.go (.lockfs/status and hosts), http.go, health.go, status_page.go
+//   - fenced locks and `lockfs watchdog`: fence.go, fence_options.go
 //   - systemd: systemd.go, launcher.go
 //   - from one run to the next: reload.go, hand_over.go, take_over.go, ports.go
 //   - from one container to the next: if_running.go, idle.go, standbys.go, ready.go

@@ -211,6 +211,9 @@ func (d *daemon) sendHandover(c *socket.Conn, sent *state.View, since int64) err
 	now := d.host.View()
 	h := handover{Host: d.host.Export(), PausedSince: since, Former: d.formerInstances()}
 	var err error
+	if h.Fence, err = d.fence.Export(); err != nil {
+		return err
+	}
 	if h.Entries, err = d.node.EntriesAfter(sent.Index(), now.Index()); err != nil {
 		d.log.Debug("sending the whole state", "err", err)
 		var b bytes.Buffer
@@ -237,6 +240,7 @@ func (d *daemon) endAfterHandover() error {
 		err = d.web.Close()
 	}
 	err = errors.Join(err, d.node.CloseForNextRun())
+	d.fence.Close()
 	d.reloads.Wait()
 	return err
 }

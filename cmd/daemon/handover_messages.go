@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"github.com/lockfs/lockfs/cluster"
+	"github.com/lockfs/lockfs/cmd/fence"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
 )
@@ -78,6 +79,7 @@ type handover struct {
 	State       []byte          // the whole state instead, if these entries are no longer in the log
 	Host        lockd.Handover
 	Mounts      []fs.Handover
+	Fence       fence.Handover
 	PausedSince int64 // CLOCK_BOOTTIME
 	Former      []string
 }

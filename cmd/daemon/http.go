@@ -53,7 +53,7 @@ type webSources struct {
 // calls it.
 func (d *daemon) publishSources(mounted bool) {
 	d.webSources.Store(&webSources{
-		Sources: metrics.Sources{Version: Version, Host: d.host, Node: d.node, Mounts: d.mounts, Expires: d.certificateExpiry},
+		Sources: metrics.Sources{Version: Version, Host: d.host, Node: d.node, Mounts: d.mounts, Fence: d.fence, Expires: d.certificateExpiry},
 		mounted: mounted,
 	})
 }

@@ -25,7 +25,7 @@ func (d *daemon) loadClusterConfig(ctx context.Context) error {
 		Dir: o.DataDir, Name: o.Name, Bind: o.Bind, Advertise: o.Advertise, Gossip: o.Gossip, GossipKey: gossipKey,
 		Join: o.Join, Voters: o.Voters, Vote: cluster.VoteWish(o.Vote), Zone: o.Zone, Reset: o.Reset, Version: Version,
 		Spares: cmp.Or(o.Spares, cluster.NoSpares), RelayFanout: o.RelayFanout,
-		OwnUserOnly: source == nil && !o.Insecure, OpTimeout: o.OpTimeout, Logger: d.log,
+		OwnUserOnly: source == nil && !o.Insecure, OpTimeout: o.OpTimeout, Fence: d.fenceAbility, Logger: d.log,
 	}
 	if source != nil {
 		d.clusterConfig.TLS, d.certificateExpiry = source.TLS, source.Expires

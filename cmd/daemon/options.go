@@ -43,6 +43,7 @@ type Options struct {
 
 	restrictions restrictionOptions
 	shares       shareOptions
+	fence        fenceOptions
 
 	LogFormat string
 	LogLevel  slog.Level
@@ -91,6 +92,7 @@ func (o *Options) Register(f *pflag.FlagSet) {
 	f.IntVar(&o.MaxWaiters, "max-waiters", 1<<16, "limit this host to `N` waiting requests")
 	o.shares.register(f)
 	o.restrictions.register(f)
+	o.fence.register(f)
 	f.StringVar(&o.LogFormat, "log-format", "text", "log in `FORMAT`: text or json")
 	f.Var(levelFlag{&o.LogLevel}, "log-level", "log messages from `LEVEL` up: debug, info, warn or error")
 }
@@ -177,6 +179,9 @@ func (o *Options) complete(args []string) error {
 		return err
 	}
 	if err := o.completeMounts(args); err != nil {
+		return err
+	}
+	if err := o.completeFence(); err != nil {
 		return err
 	}
 	return o.checkRestrictions()

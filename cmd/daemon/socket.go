@@ -17,6 +17,8 @@ type request struct {
 	Snapshot *snapshotRequest
 	Status   *statusRequest
 	Standby  *standbyRequest
+
+	Maintenance *maintenanceRequest
 }
 
 // listenSocket answers on the socket in the data directory until the daemon ends. The node and the host have started.
@@ -63,6 +65,9 @@ func (d *daemon) answerSocket(c *socket.Conn) {
 		d.sendSnapshot(c)
 	case r.Status != nil:
 		_ = c.Send(d.statusAnswer())
+	case r.Maintenance != nil:
+		d.noteMaintenance(r.Maintenance)
+		_ = c.Send(r.Maintenance)
 	case r.Standby != nil:
 		d.standbys.serve(c, r.Standby)
 	}

@@ -30,7 +30,14 @@ func (d *daemon) start(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	if err := d.prepareFencing(o.SessionTTL); err != nil {
+		return err
+	}
+	d.fence.Start(d.node.Name(), o.SessionTTL)
 	gone, why := d.node.FormerGone()
+	if d.fence.HasFormerHolders() {
+		gone, why = false, "the guard has not ended all holders of fenced locks"
+	}
 	d.log.Debug("checked whether the session of the previous run can end now", "can_end", gone, "why", why)
 	config := d.hostConfig(d.node.Name(), d.node.Identity().Host, d.node)
 	config.FormerGone = gone
@@ -69,7 +76,7 @@ func (d *daemon) hostConfig(name, id string, log lockd.Log) lockd.Config {
 	return lockd.Config{
 		Name: name, Log: log, Version: Version, UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), Run: id, TakesOver: d.tookOver,
 		History: d.openHistory(), SessionTTL: o.SessionTTL, OpTimeout: o.OpTimeout, DeadlockWait: o.deadlockWait(), UnseenWait: o.unseenWait,
-		Limits: o.hostLimits(), Logger: d.log,
+		Limits: o.hostLimits(), Guard: d.fence, Logger: d.log,
 	}
 }
 

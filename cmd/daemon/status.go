@@ -32,7 +32,7 @@ func (d *daemon) statusFacts() []fs.Fact {
 	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/total:gc-cycles"}}
 	metrics.Read(heap)
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
-	return []fs.Fact{
+	return append([]fs.Fact{
 		{Key: "cluster", Value: s.Cluster}, {Key: "role", Value: s.Role}, {Key: "address", Value: s.Address},
 		{Key: "contact-lost", Value: timeText(contact.Lost)}, {Key: "missing", Value: contact.String()},
 		{Key: "join-error", Value: d.node.JoinError()}, {Key: "certificate-ends", Value: d.certificateExpiryText()},
@@ -48,7 +48,7 @@ func (d *daemon) statusFacts() []fs.Fact {
 		{Key: "format-level", Value: number(uint64(d.host.View().Level()))}, {Key: "format-waits-for", Value: d.formatWaitText()},
 		{Key: "unseen-requests", Value: number(d.host.UnseenRequests())}, // requests of processes in other PID namespaces
 		{Key: "heap", Value: number(heap[0].Value.Uint64())}, {Key: "gc", Value: number(heap[1].Value.Uint64())},
-	}
+	}, d.fenceFacts()...)
 }
 
 // formatWaitText says what keeps the format level of the cluster from rising, or "" if this program reads no higher one.
@@ -101,6 +101,7 @@ func (d *daemon) listHosts() (list []fs.HostFacts) {
 			{Key: "session", Value: session}, {Key: "renewed", Value: strconv.FormatUint(h.Renewed, 10)},
 			{Key: "log", Value: logLocation[h.Durable]}, {Key: "disk", Value: diskState[h.DiskFull]}, {Key: "version", Value: h.Version},
 			{Key: "vote", Value: string(h.Vote)}, {Key: "zone", Value: h.Zone}, {Key: "log-source", Value: logSource[h.Relayed]},
+			{Key: "fence", Value: h.Fence},
 		}})
 	}
 	return list

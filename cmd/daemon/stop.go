@@ -58,6 +58,9 @@ func (d *daemon) stop(hurry <-chan struct{}) error {
 		}
 		errs = append(errs, err)
 	}
+	if d.fence != nil {
+		d.fence.Close()
+	}
 	if d.web != nil {
 		errs = append(errs, d.web.Close())
 	}

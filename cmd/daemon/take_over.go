@@ -79,6 +79,7 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.Sta
 	}
 	serves = true
 	d.former = slices.DeleteFunc(h.Former, func(instance string) bool { return instance == d.o.Instance })
+	d.fence.Start(answer.Name, d.findSessionTTL(s.View(), answer.Name))
 	d.serveTakenOver()
 	since = time.Duration(h.PausedSince)
 	d.pause = d.host.Now() - since
@@ -90,7 +91,7 @@ func (d *daemon) dropPrepared() {
 	for _, m := range d.mounts {
 		m.Abandon()
 	}
-	d.mounts, d.host, d.tookOver = nil, nil, false
+	d.mounts, d.host, d.fence, d.tookOver = nil, nil, nil, false
 }
 
 // goesOn tells the operator that a failed take-over has cost nothing.
@@ -128,7 +129,7 @@ func (d *daemon) requestTakeOver(ctx context.Context, c *socket.Conn) (a takeOve
 	if s, err = state.ReadSnapshot(parts); err != nil {
 		return a, nil, d.reportFailure(c, err)
 	}
-	if err := d.checkSettings(ctx, c.PeerPID(), a.Host, s.View()); err != nil {
+	if err := d.checkSettings(ctx, c.PeerPID(), &a, s.View()); err != nil {
 		_ = c.Send(takeOverReport{Failed: err.Error()}) // the end of the connection says the same
 		return a, nil, err
 	}
@@ -139,15 +140,15 @@ func (d *daemon) requestTakeOver(ctx context.Context, c *socket.Conn) (a takeOve
 }
 
 // checkSettings returns an error if this run could not continue for the running daemon, which has
-// this process ID, host ID and state.
-func (d *daemon) checkSettings(ctx context.Context, pid int, host string, v *state.View) error {
+// this process ID and state, and has given this answer.
+func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeOverAnswer, v *state.View) error {
 	if err := d.o.checkPorts(pid); err != nil {
 		return err
 	}
-	if err := cluster.CheckNextRun(ctx, d.clusterConfig, host, v); err != nil {
+	if err := cluster.CheckNextRun(ctx, d.clusterConfig, a.Host, v); err != nil {
 		return clusterError(err, exit.NoInput)
 	}
-	return nil
+	return d.prepareFencing(d.findSessionTTL(v, a.Name))
 }
 
 // reportFailure tells the running daemon that it must go on, and returns the error.
@@ -196,7 +197,7 @@ func (d *daemon) prepareTakeOver(c *socket.Conn, a takeOverAnswer, h *handover, 
 		d.mounts = append(d.mounts, mounted)
 	}
 	d.host.FinishImport()
-	return nil
+	return d.fence.Import(h.Fence)
 }
 
 // serveTakenOver begins to answer: first the requests that waited.

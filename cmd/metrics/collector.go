@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/buildinfo"
+	"github.com/lockfs/lockfs/cmd/fence"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -24,6 +25,7 @@ type Sources struct {
 	Host    *lockd.Host
 	Node    *cluster.Node
 	Mounts  []*fs.Mounted
+	Fence   *fence.Client
 	Expires func() time.Time // returns when the host's certificate expires; nil without TLS
 }
 
@@ -74,6 +76,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	g.sendState(s)
 	g.sendUsers(s.Host)
 	g.sendLog(s)
+	g.sendFencing(s.Fence.Status())
 	for i, m := range s.Mounts {
 		// Anyone may read metrics, so they contain the number of the mount point on the command line, not its path.
 		at, view := strconv.Itoa(i+1), m.FS().View().String()
@@ -102,6 +105,17 @@ func (g collection) sendBool(f metric, yes bool, labels ...string) {
 		value = 1
 	}
 	g.send(f, value, labels...)
+}
+
+func (g collection) sendFencing(s fence.Status) {
+	for _, ability := range fence.Abilities {
+		g.sendBool(fenceAbility, ability == s.Ability, ability)
+	}
+	g.send(fenceHolders, float64(s.Holders))
+	g.sendCount(fenceKills, s.Kills)
+	g.sendCount(fenceLateKills, s.LateKills)
+	g.sendBool(watchdogArmed, s.IsArmed)
+	g.sendBool(watchdogDisarmed, s.IsDisarmed)
 }
 
 // sendLocks sends the metrics of this host's locks, session and proposals.

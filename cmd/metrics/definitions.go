@@ -54,6 +54,16 @@ var (
 	sessionsLost = counter("sessions_lost", "Sessions that this host lost, and all locks with them.")
 )
 
+// Metrics of this host's fencing.
+var (
+	fenceAbility     = gauge("fence_ability", "1 for the strongest fence that this host grants, 0 for the others.", "fence")
+	fenceHolders     = gauge("fence_holders", "Holders of fenced locks on this host.")
+	fenceKills       = counter("fence_kills", "Holders of fenced locks that the guard has ended.")
+	fenceLateKills   = counter("fence_late_kills", "Holders of fenced locks that were not dead at their deadline.")
+	watchdogArmed    = gauge("watchdog_armed", "1 while the watchdog runs for a lock with the fence reset.")
+	watchdogDisarmed = gauge("watchdog_disarmed", "1 while the watchdog is disarmed for maintenance.")
+)
+
 // Metrics of this host's proposals.
 var (
 	commands = counter("commands", "Commands proposed by this host, including repetitions.")

@@ -95,6 +95,16 @@ func (l *Log) Append(lines []byte) error {
 	return err
 }
 
+// AppendIn adds whole lines to the history in a directory, for a process beside its daemon.
+func AppendIn(dir string, lines []byte) error {
+	l := &Log{dir: dir}
+	if err := l.open(); err != nil {
+		return err
+	}
+	_, err := l.file.Write(append([]byte{'\n'}, lines...)) // a daemon that was killed may have left a torn line
+	return errors.Join(err, l.file.Close())
+}
+
 // rotate begins a new file. The present one replaces the old one.
 func (l *Log) rotate() error {
 	err := os.Rename(filepath.Join(l.dir, name), filepath.Join(l.dir, oldName))

@@ -123,7 +123,7 @@ func (r *reader) noteHeld(line, notice []byte) {
 	switch string(kind) {
 	case "granted", "converted":
 		r.held[holder] = slices.Clone(line)
-	case "released", "lost":
+	case "released", "lost", "killed":
 		delete(r.held, holder)
 	case "host-joined": // a new run of the daemon has none of the locks
 		clear(r.held)

@@ -16,6 +16,7 @@ dir=$PWD/build/kernels
 
 # Each kernel is the one of a Debian release.
 declare -A release=([5.10]=bullseye [6.1]=bookworm [newest]=sid)
+flavour=cloud-amd64 modules='fuse loop'
 
 main() {
 	local kernel failed=0
@@ -40,7 +41,7 @@ prepare() {
 }
 
 prepare_packages() {
-	local want=(qemu-system-x86 mmdebstrap cpio xz-utils) missing=() p
+	local want=(qemu-system-x86 mmdebstrap cpio xz-utils kmod attr iproute2) missing=() p
 	for p in "${want[@]}"; do dpkg -s "$p" 2>/dev/null | grep -q '^Status: .* installed$' || missing+=("$p"); done
 	[ ${#missing[@]} = 0 ] || { apt-get update -q && apt-get install -q -y --no-install-recommends "${missing[@]}"; }
 }
@@ -97,11 +98,11 @@ unpack_kernel() {
 	options=(-q -o "Dir::Etc::SourceList=$to/sources.list" -o Dir::Etc::SourceParts=/dev/null -o "Dir::State::Lists=$to/lists"
 		-o "Dir::Cache=$to/cache" -o APT::Sandbox::User=root)
 	apt-get "${options[@]}" update || return 1
-	packages=$(apt-cache "${options[@]}" depends --recurse --important linux-image-cloud-amd64 |
-		grep -xE 'linux-(image|binary|modules)-[0-9].*-cloud-amd64' | sort -u)
+	packages=$(apt-cache "${options[@]}" depends --recurse --important "linux-image-$flavour" |
+		grep -xE "linux-(image|binary|modules)-[0-9].*-$flavour" | sort -u)
 	(cd "$to/cache" && apt-get "${options[@]}" download $packages) || return 1
 	for file in "$to"/cache/*.deb; do dpkg-deb -x "$file" "$to/unpacked" || return 1; done
-	for module in fuse loop; do # one that is not there is a part of the kernel itself
+	for module in $modules; do # one that is not there is a part of the kernel itself
 		file=$(find "$to/unpacked" -name "$module.ko*")
 		case $file in
 		*.xz) xz -dc "$file" >"$to/modules/$module.ko" || return 1 ;;
@@ -145,4 +146,5 @@ test_kernel() {
 	return 1
 }
 
-main "$@"
+# tests/fence/watchdog.sh uses the functions.
+[ "${BASH_SOURCE[0]}" != "$0" ] || main "$@"

@@ -1,0 +1,175 @@
+package guard
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// A directory is the guard's part of a data directory. It has the socket and these files.
+type directory string
+
+const (
+	disarmedName  = "disarmed"   // exists during maintenance
+	armedName     = "armed"      // a Reset, while the watchdog runs
+	lastResetName = "last-reset" // the file armed of an earlier boot
+)
+
+func directoryIn(dataDir string) directory { return directory(filepath.Join(dataDir, "guard")) }
+
+func (d directory) dataDir() string { return filepath.Dir(string(d)) }
+
+func (d directory) path(name string) string { return filepath.Join(string(d), name) }
+
+func (d directory) create() error {
+	if err := os.Mkdir(string(d), 0o700); !errors.Is(err, os.ErrExist) {
+		return err
+	}
+	return nil
+}
+
+// lock makes this process the only guard until it ends. It returns unix.EWOULDBLOCK if there is another.
+func (d directory) lock() error {
+	if err := d.create(); err != nil {
+		return err
+	}
+	fd, err := unix.Open(string(d), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	return unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB)
+}
+
+// write replaces a file, or removes it if contents is nil. It returns when that is on disk.
+func (d directory) write(name string, contents []byte) error {
+	path := d.path(name)
+	if contents == nil {
+		if err := os.Remove(path); errors.Is(err, os.ErrNotExist) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		return syncFile(string(d))
+	}
+	err := errors.Join(d.create(), os.WriteFile(path+".tmp", contents, 0o600), syncFile(path+".tmp"))
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.Rename(path+".tmp", path), syncFile(string(d)), syncFile(d.dataDir()))
+}
+
+func syncFile(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+func (d directory) isDisarmed() bool { return unix.Access(d.path(disarmedName), unix.F_OK) == nil }
+
+// IsDisarmed reports whether the watchdog of a data directory is disarmed for maintenance.
+func IsDisarmed(dataDir string) bool { return directoryIn(dataDir).isDisarmed() }
+
+// SetMaintenance disarms the watchdog of a data directory, or ends that. It needs no daemon, and
+// returns when a guard that is running has acted on it.
+func SetMaintenance(dataDir string, isDisarmed bool) error {
+	if _, err := os.Stat(dataDir); err != nil {
+		return err
+	}
+	var contents []byte
+	if isDisarmed {
+		contents = []byte("lockfs watchdog arm removes this file\n")
+	}
+	if err := directoryIn(dataDir).write(disarmedName, contents); err != nil {
+		return err
+	}
+	c, err := Dial(dataDir)
+	if errors.Is(err, ErrNotRunning) {
+		return nil
+	}
+	if err == nil {
+		_, err = Ask(c, Request{ReadMaintenance: true})
+	}
+	return err
+}
+
+// A Reset says why the watchdog may reset the machine, or has done so.
+type Reset struct {
+	BootID     string
+	Time       time.Time // of the record
+	Device     string
+	Path, Comm string // of the lock, and of its holder
+	PID        uint32
+	Reason     string
+}
+
+func (r *Reset) String() string {
+	return fmt.Sprintf("%s: %s, held by %d (%s): %s", r.Time.UTC().Format(time.RFC3339), r.Path, r.PID, r.Comm, r.Reason)
+}
+
+// LastReset returns the record of the last boot that ended while the watchdog ran, or nil. isNew is
+// true at the first call after that boot.
+func LastReset(dataDir string) (r *Reset, isNew bool) {
+	d := directoryIn(dataDir)
+	if r := d.readReset(armedName); r != nil && r.BootID != bootID() {
+		_ = os.Rename(d.path(armedName), d.path(lastResetName)) // else it is reported again
+		return r, true
+	}
+	return d.readReset(lastResetName), false
+}
+
+func (d directory) readReset(name string) *Reset {
+	var r Reset
+	if text, err := os.ReadFile(d.path(name)); err != nil || json.Unmarshal(text, &r) != nil {
+		return nil
+	}
+	return &r
+}
+
+func bootID() string {
+	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // without it no reset is reported
+	return strings.TrimSpace(string(id))
+}
+
+// A recordWriter keeps the file armed up to date. It skips the records that are outdated by the time
+// the disk is free.
+type recordWriter struct {
+	dir       directory
+	disk      *worker
+	log       *slog.Logger
+	latest    atomic.Pointer[Reset]
+	isPending atomic.Bool
+}
+
+// set replaces the record, or removes it if r is nil. It does not wait.
+func (w *recordWriter) set(r *Reset) {
+	if w.latest.Store(r); !w.isPending.Swap(true) {
+		w.disk.add(w.write)
+	}
+}
+
+func (w *recordWriter) write() {
+	w.isPending.Store(false)
+	var contents []byte
+	var err error
+	if latest := w.latest.Load(); latest != nil {
+		r := *latest
+		r.BootID = bootID()
+		contents, err = json.Marshal(r)
+	}
+	if err == nil {
+		err = w.dir.write(armedName, contents)
+	}
+	if err != nil {
+		w.log.Warn("cannot record why the watchdog runs", "err", err)
+	}
+}

@@ -1,0 +1,18 @@
+// Package guard is the process that ends the holders of fenced locks. A data directory has at most
+// one. A daemon starts it when it needs it, and it ends when it has neither a holder nor a
+// connection. So it outlives a daemon that is killed or hands over, and the next daemon connects to
+// it again.
+//
+//	daemon ── leases, holders ──► guard ── at the deadline ──► processes, cgroups, commands
+//	       ◄── who is dead ──────       └─ until it is near ─► feeds the watchdog
+//
+// Nothing that may wait is done under the guard's mutex: the log, the disk and the answers to a
+// daemon each have a goroutine. The guard never touches a mount of the daemon.
+//
+// Where to find what:
+//
+//   - the messages: protocol.go; how a daemon reaches the guard: connect.go
+//   - the process and its connections: process.go, requests.go
+//   - the holders and their deadlines: guard.go; how they are ended: ending.go, target.go
+//   - the watchdog: resetter.go; the files beside the socket: directory.go
+package guard

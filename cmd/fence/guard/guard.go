@@ -1,0 +1,236 @@
+package guard
+
+import (
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/boottime"
+)
+
+// A guard is the state of the process.
+type guard struct {
+	dir     directory
+	log     *slog.Logger
+	disk    *worker
+	warning string // what may delay the guard
+	timer   *boottime.Timer
+	idle    chan struct{} // closed when the process ends
+
+	mu          sync.Mutex
+	peers       map[*peer]bool
+	leases      map[uint64]*Lease
+	holders     map[uint64]*holder
+	groups      map[groupKey]map[*holder]bool // the holders that are not ending
+	overdue     map[*holder]bool              // the holders with a watchdog that are ending
+	targets     map[targetKey]*target
+	resetter    resetter
+	isExpecting bool // no peer has connected yet
+	isTracking  bool // see trackDescendants
+	hasEnded    bool
+}
+
+// A holder is a Holder with its processes and cgroups.
+type holder struct {
+	Holder
+	lease   *Lease
+	targets map[*target]bool
+
+	// Set when the holder begins to end.
+	reason    string
+	deadline  time.Duration
+	survivors []string
+}
+
+// A groupKey names holders that are ended at the same time.
+type groupKey struct {
+	lease       *Lease
+	lead        time.Duration // how long before the end of the lease
+	hasWatchdog bool
+}
+
+// killMargin returns the time that the guard has to wake up and to kill, or to close the watchdog.
+func killMargin(ttl time.Duration) time.Duration { return min(ttl/40, time.Second) }
+
+func (h *holder) groupKey() groupKey {
+	lead := killMargin(h.lease.TTL)
+	if h.Watchdog != nil {
+		lead += h.Watchdog.Timeout
+	}
+	if len(h.Commands) > 0 {
+		lead = max(lead, h.lease.TTL/5)
+	}
+	return groupKey{h.lease, lead, h.Watchdog != nil}
+}
+
+func (k groupKey) killTime() time.Duration { return k.lease.End - k.lead }
+
+func (h *holder) isEnding() bool { return h.reason != "" }
+
+// deadBy returns the time at which the lock of an ending holder may pass on.
+func (h *holder) deadBy() time.Duration { return min(h.deadline, h.lease.End) }
+
+func newGuard(dir directory, log *slog.Logger) (*guard, error) {
+	timer, err := boottime.NewTimer()
+	if err != nil {
+		return nil, err
+	}
+	g := &guard{
+		dir: dir, log: log, disk: newWorker(), timer: timer, idle: make(chan struct{}), isExpecting: true,
+		peers: map[*peer]bool{}, leases: map[uint64]*Lease{}, holders: map[uint64]*holder{},
+		groups: map[groupKey]map[*holder]bool{}, overdue: map[*holder]bool{}, targets: map[targetKey]*target{},
+	}
+	g.resetter = resetter{log: log, open: openDevice, isDisarmed: dir.isDisarmed(), record: (&recordWriter{dir: dir, disk: g.disk, log: log}).set}
+	return g, nil
+}
+
+// run acts at each deadline, until the guard is no longer needed.
+func (g *guard) run() {
+	for unused := time.After(startTimeout); ; {
+		select {
+		case <-g.timer.C:
+			g.update(func() {})
+		case <-unused:
+			g.update(func() { g.isExpecting = false })
+		case <-g.idle:
+			return
+		}
+	}
+}
+
+// update makes a change under the mutex, and then does what is due. It does nothing and returns
+// false if the process is ending.
+func (g *guard) update(change func()) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.hasEnded {
+		return false
+	}
+	change()
+	next := g.endDueHolders()
+	g.timer.Set(min(next, g.resetter.update(boottime.Now(), g.findResetDue())))
+	if !g.isTracking && g.hasUnattendedHolders() {
+		g.isTracking = true
+		go g.trackDescendants()
+	}
+	if len(g.holders) == 0 {
+		clear(g.leases) // each holder comes with its lease
+		if g.hasEnded = len(g.peers) == 0 && !g.isExpecting && !g.resetter.isRunning; g.hasEnded {
+			close(g.idle)
+		}
+	}
+	return true
+}
+
+// endDueHolders ends the holders whose lease is about to end, and returns when the next ones are due.
+func (g *guard) endDueHolders() (next time.Duration) {
+	next = boottime.Never
+	for key, group := range g.groups {
+		if boottime.Now() < key.killTime() {
+			next = min(next, key.killTime())
+			continue
+		}
+		for h := range group {
+			g.end(h, "the session was not renewed in time", key.lease.End)
+		}
+	}
+	return next
+}
+
+// findResetDue returns the holder for which the watchdog must reset the machine first, or nil.
+func (g *guard) findResetDue() (first *resetDue) {
+	note := func(h *holder, at time.Duration) {
+		if first == nil || at < first.at || at == first.at && h.isEnding() && h.ID < first.holder.ID {
+			first = &resetDue{at: at, margin: killMargin(h.lease.TTL), holder: h}
+		}
+	}
+	for h := range g.overdue {
+		note(h, h.deadBy())
+	}
+	for key, group := range g.groups {
+		for h := range group {
+			if key.hasWatchdog {
+				note(h, key.lease.End)
+			}
+			break // all have the same deadline
+		}
+	}
+	return first
+}
+
+func (g *guard) extendLease(l Lease) {
+	if known := g.leases[l.Session]; known != nil {
+		known.End = max(known.End, l.End)
+	} else {
+		g.leases[l.Session] = &l
+	}
+}
+
+// admit adds a holder whose lock is about to be granted, or says why it cannot be fenced.
+func (g *guard) admit(spec *Holder) error {
+	if g.holders[spec.ID] != nil {
+		return nil
+	}
+	h := &holder{Holder: *spec, lease: g.leases[spec.Session]}
+	if h.lease == nil || boottime.Now() >= h.groupKey().killTime() {
+		return errors.New("the lease of this host is about to end")
+	}
+	if spec.Watchdog != nil {
+		// If this guard were killed, the daemon would have the next one feed the device, and could not
+		// tell it of the earlier holders.
+		if first := g.findResetDue(); first != nil && first.holder.Session != spec.Session {
+			return errors.New("holders of an earlier session are not dead yet")
+		}
+		if err := g.resetter.arm(*spec.Watchdog); err != nil {
+			return err
+		}
+	}
+	err := g.add(spec)
+	if h := g.holders[spec.ID]; err != nil && h != nil {
+		g.remove(h)
+	}
+	return err
+}
+
+// add adds a holder. A known one keeps its processes, and gets the other settings. After an error
+// the holder lacks some processes.
+func (g *guard) add(spec *Holder) error {
+	h := g.holders[spec.ID]
+	switch {
+	case h == nil && g.leases[spec.Session] == nil:
+		return errors.New("its lease is not known")
+	case h == nil:
+		h = &holder{lease: g.leases[spec.Session], targets: map[*target]bool{}}
+		g.holders[spec.ID] = h
+	case h.isEnding():
+		return nil
+	default:
+		g.leaveGroup(h)
+	}
+	h.Holder = *spec
+	key := h.groupKey()
+	if g.groups[key] == nil {
+		g.groups[key] = map[*holder]bool{}
+	}
+	g.groups[key][h] = true
+	g.setCgroups(h)
+	return g.addProcesses(h, spec.PIDs)
+}
+
+func (g *guard) leaveGroup(h *holder) {
+	key := h.groupKey()
+	if delete(g.groups[key], h); len(g.groups[key]) == 0 {
+		delete(g.groups, key)
+	}
+}
+
+// remove forgets a holder.
+func (g *guard) remove(h *holder) {
+	g.leaveGroup(h)
+	delete(g.overdue, h)
+	delete(g.holders, h.ID)
+	for t := range h.targets {
+		g.dropTarget(h, t)
+	}
+}

@@ -1,0 +1,76 @@
+package guard
+
+import (
+	"log/slog"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/lockd/boottime"
+)
+
+// A modelDevice behaves as the kernel's: each use feeds it, also the close.
+type modelDevice struct {
+	now, timeout time.Duration
+	resetAt      time.Duration
+	isOpen       bool
+}
+
+func (d *modelDevice) open(string) (device, error) {
+	d.isOpen = true
+	return d, d.Feed()
+}
+
+func (d *modelDevice) SetTimeout(time.Duration) (time.Duration, error) { return d.timeout, d.Feed() }
+
+func (d *modelDevice) Feed() error {
+	d.resetAt = d.now + d.timeout
+	return nil
+}
+
+func (d *modelDevice) Abandon() { d.isOpen, d.resetAt = false, d.now+d.timeout }
+
+func (d *modelDevice) Stop() error {
+	d.isOpen, d.resetAt = false, boottime.Never
+	return nil
+}
+
+// While a holder lives the reset is never later than its deadline, however late the guard wakes. A
+// punctual guard lets no reset come before the holder has had a timeout to die, and its own death
+// cannot delay the reset. The death of the holder stops the device.
+func TestResetComesInTimeAndNotEarly(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		const timeout, margin, lease = 2 * time.Second, 250 * time.Millisecond, 9750 * time.Millisecond
+		d := &modelDevice{timeout: timeout, resetAt: boottime.Never}
+		var recorded *Reset
+		r := resetter{log: slog.New(slog.DiscardHandler), open: d.open, record: func(r *Reset) { recorded = r }}
+		settings := Watchdog{Device: "model", Timeout: timeout}
+		due := &resetDue{at: lease, margin: margin, holder: &holder{Holder: Holder{Watchdog: &settings}}}
+		if err := r.arm(settings); err != nil {
+			t.Fatal(err)
+		}
+		isPunctual := rapid.Bool().Draw(t, "isPunctual")
+		for renewals := rapid.IntRange(0, 20).Draw(t, "renewals"); d.now < d.resetAt; renewals-- {
+			if renewals > 0 {
+				due.at = d.now + lease
+			}
+			next := r.update(d.now, due)
+			if d.resetAt > due.at || recorded == nil {
+				t.Fatalf("at %v the reset is due at %v, the deadline is %v, the record %v", d.now, d.resetAt, due.at, recorded)
+			}
+			if next == boottime.Never {
+				break
+			}
+			if d.now = next; !isPunctual {
+				d.now += time.Duration(rapid.Int64Range(0, int64(timeout)).Draw(t, "delay"))
+			}
+		}
+		if isPunctual && (d.isOpen || d.resetAt != due.at-margin) {
+			t.Fatalf("open: %v; the reset is due at %v, the deadline is %v", d.isOpen, d.resetAt, due.at)
+		}
+		if r.update(d.now, nil); d.isOpen || d.resetAt != boottime.Never || recorded != nil {
+			t.Fatalf("without a holder: %+v, the record %v", d, recorded)
+		}
+	})
+}

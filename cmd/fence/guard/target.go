@@ -1,0 +1,208 @@
+package guard
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/kill"
+)
+
+// A target is a process with its descendants, or a cgroup. Holders share it, since one process may
+// have thousands of locks.
+type target struct {
+	key     targetKey
+	process *kill.Process // nil for a cgroup
+
+	// Guarded by guard.mu.
+	users   int
+	attempt *attempt // nil: none is under way
+
+	mu       sync.Mutex
+	tree     kill.Tree
+	isClosed bool
+}
+
+// A targetKey has one of its fields set.
+type targetKey struct {
+	pid    int
+	cgroup string
+}
+
+// An attempt is one try to end a target.
+type attempt struct {
+	done      chan struct{}
+	hasKilled bool
+	survivors []kill.Survivor
+}
+
+// attemptTime limits an attempt. Then the guard notes the survivors, and tries again.
+const attemptTime = 250 * time.Millisecond
+
+// addProcesses adds the processes that have these numbers now, and drops those that have ended.
+func (g *guard) addProcesses(h *holder, pids []int) (failed error) {
+	for t := range h.targets {
+		// While the daemon lives, it names the children of a process before that ends.
+		if t.process != nil && !g.isTracking && errors.Is(unix.Kill(t.key.pid, 0), unix.ESRCH) {
+			g.dropTarget(h, t)
+		}
+	}
+	for _, pid := range pids {
+		t, err := g.findProcess(pid)
+		if err == nil {
+			g.useTarget(h, t)
+		} else if !errors.Is(err, unix.ESRCH) && !errors.Is(err, unix.ENOENT) {
+			failed = fmt.Errorf("the guard cannot kill process %d: %w", pid, err)
+		}
+	}
+	return failed
+}
+
+// findProcess returns the target of a process, which may be new.
+func (g *guard) findProcess(pid int) (*target, error) {
+	if pid <= 1 {
+		return nil, unix.EPERM
+	}
+	if err := unix.Kill(pid, 0); err != nil {
+		return nil, err
+	}
+	key := targetKey{pid: pid}
+	if t := g.targets[key]; t != nil && !t.process.IsDead() { // else the number may be that of a new process
+		return t, nil
+	}
+	p, err := kill.Open(pid)
+	if err != nil {
+		return nil, err
+	}
+	g.targets[key] = &target{key: key, process: p, tree: kill.Tree{Roots: []*kill.Process{p}}}
+	return g.targets[key], nil
+}
+
+// setCgroups gives a holder the targets of its cgroups, and of no others.
+func (g *guard) setCgroups(h *holder) {
+	for t := range h.targets {
+		if t.process == nil && !slices.Contains(h.Cgroups, t.key.cgroup) {
+			g.dropTarget(h, t)
+		}
+	}
+	for _, dir := range h.Cgroups {
+		key := targetKey{cgroup: dir}
+		if g.targets[key] == nil {
+			g.targets[key] = &target{key: key, tree: kill.Tree{Cgroups: []string{dir}}}
+		}
+		g.useTarget(h, g.targets[key])
+	}
+}
+
+func (g *guard) useTarget(h *holder, t *target) {
+	if !h.targets[t] {
+		h.targets[t] = true
+		t.users++
+	}
+}
+
+func (g *guard) dropTarget(h *holder, t *target) {
+	delete(h.targets, t)
+	if t.users--; t.users > 0 {
+		return
+	}
+	if g.targets[t.key] == t {
+		delete(g.targets, t.key)
+	}
+	go t.useTree(func() {
+		t.isClosed = true
+		if t.tree.Close(); t.process != nil {
+			t.process.Close()
+		}
+	})
+}
+
+// useTree calls a function that uses the tree, unless that is closed.
+func (t *target) useTree(use func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.isClosed {
+		use()
+	}
+}
+
+// attemptAll begins to end the targets of a holder, or joins the attempts that are under way.
+func (g *guard) attemptAll(h *holder) (all []*attempt) {
+	spared := g.listPeers()
+	for t := range h.targets {
+		if t.attempt == nil {
+			t.attempt = &attempt{done: make(chan struct{})}
+			go g.carryOutAttempt(t, t.attempt, spared)
+		}
+		all = append(all, t.attempt)
+	}
+	return all
+}
+
+func (g *guard) carryOutAttempt(t *target, a *attempt, spared []int) {
+	t.useTree(func() {
+		t.tree.Spared = spared
+		if a.hasKilled = len(t.tree.Survivors()) > 0; a.hasKilled {
+			ctx, cancel := context.WithTimeout(context.Background(), attemptTime)
+			defer cancel()
+			a.survivors = t.tree.End(ctx)
+		}
+	})
+	g.mu.Lock()
+	t.attempt = nil
+	g.mu.Unlock()
+	close(a.done)
+}
+
+// listPeers returns the processes of the daemons, which the guard never kills.
+func (g *guard) listPeers() (pids []int) {
+	for p := range g.peers {
+		pids = append(pids, p.conn.PeerPID())
+	}
+	return pids
+}
+
+// hasUnattendedHolders reports whether the daemon of any holder has ended.
+func (g *guard) hasUnattendedHolders() bool {
+	for key := range g.groups {
+		isAttended := false
+		for p := range g.peers {
+			isAttended = isAttended || p.session == key.lease.Session
+		}
+		if !isAttended {
+			return true
+		}
+	}
+	return false
+}
+
+// trackInterval is the time between two passes of trackDescendants.
+const trackInterval = 50 * time.Millisecond
+
+// trackDescendants remembers the descendants of all processes while no daemon reports their exits.
+// A holder may well exit when its mount is gone, and its children would get another parent.
+func (g *guard) trackDescendants() {
+	for ; ; time.Sleep(trackInterval) {
+		g.mu.Lock()
+		g.isTracking = g.hasUnattendedHolders()
+		goesOn, targets, spared := g.isTracking, slices.Collect(maps.Values(g.targets)), g.listPeers()
+		g.mu.Unlock()
+		if !goesOn {
+			return
+		}
+		for _, t := range targets {
+			if t.process != nil {
+				t.useTree(func() {
+					t.tree.Spared = spared
+					t.tree.Signal(0)
+				})
+			}
+		}
+	}
+}

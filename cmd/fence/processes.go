@@ -1,0 +1,116 @@
+package fence
+
+import (
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/boottime"
+	"github.com/lockfs/lockfs/lockd/kill"
+	"github.com/lockfs/lockfs/lockd/process"
+)
+
+// Processes are the processes of a holder. The guard adds their descendants. The slices are
+// replaced and never changed, so a copy may be read without the mutex.
+type Processes struct {
+	First   []Process // the requester, and the processes from which it has the descriptor
+	Heirs   []Process // children that these, or other heirs, may have left behind
+	Comm    string    // of the requester
+	HasDied bool      // see dependOn
+}
+
+// A Process is the process that had a number at a time.
+type Process struct {
+	PID  uint32
+	Seen time.Duration
+}
+
+// exists reports whether the number is still that of the process.
+func (p Process) exists() bool {
+	info, err := process.ReadInfo(p.PID)
+	return err == nil && info.Started <= p.Seen
+}
+
+func listPIDs(list []Process) (pids []int) {
+	for _, p := range list {
+		pids = append(pids, int(p.PID))
+	}
+	return pids
+}
+
+// findProcesses returns the processes of a new holder. The requester may be a helper that ends at
+// once, as flock(1) in `exec 9>file; flock 9`. So its ancestors count if they have passed the
+// descriptor down, and the opener counts while it has the file open.
+func findProcesses(f *lockd.FencedHolder) (p Processes) {
+	now := boottime.Now()
+	if (Process{f.PID, f.Requested}).exists() {
+		p.First, p.Comm = []Process{{f.PID, now}}, process.Comm(f.PID)
+	}
+	if f.File == (process.File{}) {
+		return p
+	}
+	others := []uint32{}
+	if opener := process.Tgid(f.Opener); (Process{opener, f.Opened}).exists() && process.HasOpen(opener, f.File) {
+		others = append(others, opener)
+	}
+	if len(p.First) > 0 && !slices.Contains(others, f.PID) {
+		others = append(others, process.FindSharingAncestors(f.PID, f.File, f.Opened)...)
+	}
+	for _, pid := range others {
+		if pid != 1 && !p.has(pid) {
+			p.First = append(p.First, Process{pid, now})
+		}
+	}
+	return p
+}
+
+func (p *Processes) all() []Process { return slices.Concat(p.First, p.Heirs) }
+
+func (p *Processes) has(pid uint32) bool { return containsProcess(p.all(), pid) }
+
+func containsProcess(list []Process, pid uint32) bool {
+	return slices.ContainsFunc(list, func(p Process) bool { return p.PID == pid && p.exists() })
+}
+
+// dependOn reports whether the death of a process is that of the holder. An heir counts only when
+// the first processes have ended: until then it is just a helper of theirs.
+func (p *Processes) dependOn(pid uint32) bool {
+	return containsProcess(p.First, pid) || containsProcess(p.Heirs, pid) && !slices.ContainsFunc(p.First, isAlive)
+}
+
+func isAlive(p Process) bool {
+	open, err := kill.Open(int(p.PID))
+	if err != nil {
+		return false
+	}
+	defer open.Close()
+	return p.exists() && !open.IsDead()
+}
+
+// findHeirs returns the new processes that the guard must know when a process closes a descriptor
+// of the lock, because they will not be descendants of that process for long: all its children if
+// it is being killed, else those that have the file open, as when a program becomes a daemon.
+func (p *Processes) findHeirs(closer uint32, file process.File, isKilled bool) (heirs []Process) {
+	if !isKilled && file == (process.File{}) {
+		return nil
+	}
+	parent, err := kill.Open(int(closer))
+	if err != nil {
+		return nil
+	}
+	defer parent.Close()
+	for _, child := range parent.Children() {
+		if pid := uint32(child); !p.has(pid) && (isKilled || process.HasOpen(pid, file)) {
+			heirs = append(heirs, Process{pid, boottime.Now()})
+		}
+	}
+	return heirs
+}
+
+// addHeirs adds heirs, and drops those that have ended. It does not wait for /proc.
+func (p *Processes) addHeirs(heirs []Process) {
+	hasEnded := func(p Process) bool { return unix.Kill(int(p.PID), 0) == unix.ESRCH }
+	p.Heirs = append(slices.DeleteFunc(slices.Clone(p.Heirs), hasEnded), heirs...)
+}

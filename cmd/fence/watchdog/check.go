@@ -1,0 +1,97 @@
+package watchdog
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// maxTimeout is the longest timeout that Check asks a device for.
+const maxTimeout = 10 * time.Minute
+
+// Check returns an error unless a device is stopped, can be stopped again, and survives the end of
+// its process. It returns the device's shortest timeout that is not below the wanted one, or else
+// the one that it has. The device runs for a moment.
+func Check(path string, wanted time.Duration) (timeout time.Duration, err error) {
+	dir, err := findSysfs(path)
+	if err != nil {
+		return 0, err
+	}
+	if err := checkSysfs(dir); err != nil {
+		return 0, err
+	}
+	d, err := Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, d.Stop()) }()
+	if !d.hasMagicClose() {
+		return 0, errors.New("its driver has no magic close, so a guard that is killed would stop it; use another driver")
+	}
+	for ask := wanted; ask <= maxTimeout; ask += time.Second {
+		if timeout, err = d.SetTimeout(ask); err != nil || timeout == ask {
+			break
+		}
+	}
+	return timeout, err
+}
+
+// HasReset reports whether the driver says that the device has caused the last boot. Many drivers
+// never do. HasReset does not open the device.
+func HasReset(path string) bool {
+	dir, err := findSysfs(path)
+	if err != nil {
+		return false
+	}
+	status, _ := strconv.Atoi(readAttribute(dir, "bootstatus"))
+	return status&unix.WDIOF_CARDRESET != 0
+}
+
+// findSysfs returns the directory in which the kernel describes a device.
+func findSysfs(path string) (string, error) {
+	var st unix.Stat_t
+	if err := unix.Stat(path, &st); err != nil {
+		return "", fmt.Errorf("%w; load the driver of the machine's watchdog, or softdog", err)
+	}
+	if st.Mode&unix.S_IFMT != unix.S_IFCHR {
+		return "", errors.New("it is no device; give one like /dev/watchdog0")
+	}
+	dir := fmt.Sprintf("/sys/dev/char/%d:%d", unix.Major(st.Rdev), unix.Minor(st.Rdev))
+	// /dev/watchdog is another name of the first device, unless a driver of the old kind has it.
+	const first = "/sys/class/watchdog/watchdog0"
+	if st.Rdev == unix.Mkdev(10, 130) && parentDevice(dir) == parentDevice(first) {
+		return first, nil
+	}
+	return dir, nil
+}
+
+// parentDevice returns the hardware of a device in sysfs, or "" if it has none.
+func parentDevice(dir string) string {
+	parent, _ := filepath.EvalSymlinks(dir + "/device")
+	return parent
+}
+
+// checkSysfs returns an error if a device must not be opened.
+func checkSysfs(dir string) error {
+	switch nowayout := readAttribute(dir, "nowayout"); {
+	case nowayout == "":
+		return errors.New("/sys/class/watchdog does not say that it is a watchdog that can be stopped; give a device that is listed there")
+	case nowayout != "0":
+		return errors.New("its driver has nowayout, so it could never be stopped; load the driver with nowayout=0")
+	case readAttribute(dir, "state") != "inactive":
+		return ErrBusy
+	}
+	return nil
+}
+
+// readAttribute returns an attribute in sysfs, or "" if it is missing.
+func readAttribute(dir, name string) string {
+	text, _ := os.ReadFile(filepath.Join(dir, name))
+	return strings.TrimSpace(string(text))
+}

@@ -1,0 +1,129 @@
+package fence
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+func TestRevokedHolderIsDeadBeforeTheNextGrant(t *testing.T) {
+	t.Parallel()
+	_, sh := startHost(t, withArgs())
+	sh.MustRun(`flock $M/plain true; test -z "$(fact guard-pid)"`)
+	sh.MustRun(`hold $M/kill/a`)
+	mustContain(t, sh.MustRun(`cat $M/.lockfs/status`), "\nfence=kill\n", "\nfence-holders=1\n")
+	sh.MustRun(`grep -q '^VmLck:.*[1-9]' /proc/$(fact guard-pid)/status`)
+	sh.MustRun(`$BIN revoke $M/kill/a && flock $M/kill/a true && gone $child`)
+	sh.WaitUntil(`$BIN events --since 1h $M/kill 2>&1 | grep -q " killed mode=EX by=.*:$holder comm=flock path=/kill/a "`)
+	mustContain(t, sh.MustRun(`cat $M/.lockfs/metrics`), "\nlockfs_fence_kills_total 1\n", "\nlockfs_fence_ability{fence=\"kill\"} 1\n")
+}
+
+func TestWritersEndWithAHolderThatIsKilled(t *testing.T) {
+	t.Parallel()
+	cgroup := makeCgroup(t)
+	_, sh := startHost(t, func(d *harness.Daemon) []string {
+		// The command fails at its first call.
+		return []string{"--fence-cgroup", d.PosixMount + "/kill=" + cgroup, "--fence-command",
+			d.LockMount + "/kill/a=cd " + d.Dir + "; echo $LOCKFS_PATH,$LOCKFS_PID >>calls; test $(wc -l <calls) = 2"}
+	})
+	sh.MustRun(`sleep 1000 & writer=$!; disown; echo $writer >` + cgroup + `/cgroup.procs`)
+
+	// A holder that ends by itself leaves all alone, also if one of its helpers was killed.
+	sh.MustExit(1, `flock $M/kill/a false`)
+	sh.MustRun(`exec 9>$P/kill/a; flock 9; yes | head -1; flock -u 9; exec 9>&-`)
+	sh.MustRun(`flock -n $M/kill/a true && alive $writer && test ! -e $T/calls`)
+
+	sh.MustRun(`hold $M/kill/a; kill -KILL $holder; flock $M/kill/a true`)
+	sh.MustRun(`gone $child && gone $writer`)
+	if calls, want := sh.MustRun(`cat $T/calls`), sh.MustRun(`echo /kill/a,$holder`); calls != want+want {
+		t.Errorf("the calls of the command: %q, want %q twice", calls, want)
+	}
+}
+
+func TestGuardSparesTheDaemonInACgroup(t *testing.T) {
+	t.Parallel()
+	cgroup := makeCgroup(t)
+	_, sh := startHost(t, func(d *harness.Daemon) []string { return []string{"--fence-cgroup", d.LockMount + "=" + cgroup} })
+	sh.MustRun(`fact pid >` + cgroup + `/cgroup.procs; hold $M/kill/a; guard=$(fact guard-pid)`)
+	sh.MustRun(`$BIN revoke $M/kill/a && flock $M/kill/a true && gone $child && test $(fact guard-pid) = $guard`)
+}
+
+func TestHolderStaysFencedThroughReloadsAndNewGuards(t *testing.T) {
+	t.Parallel()
+	d, sh := startHost(t, withArgs("--session-ttl", "4s"))
+	// Only the daemon that saw the parent exit can know this holder.
+	sh.MustRun(`flock $M/kill/a setsid -f sh -c 'echo $$ >$T/heir; exec sleep 1000'; await test -s $T/heir; guard=$(fact guard-pid)`)
+	_, next := d.LaunchNext("--take-over", "--session-ttl", "4s")
+	<-next.Ready
+	sh.MustRun(`flock $M/kill/b true; test $(fact guard-pid) = $guard`)
+	for _, signal := range []string{"KILL", "STOP"} {
+		sh.MustRun(`kill -` + signal + ` $guard; flock $M/kill/b true && gone $guard && guard=$(fact guard-pid) && alive $(<$T/heir)`)
+	}
+	sh.MustRun(`kill -TERM $guard; kill -KILL $(fact pid); await gone $(<$T/heir); await gone $guard`)
+}
+
+func TestResetLocksNeedAWatchdog(t *testing.T) {
+	t.Parallel()
+	d, sh := startHost(t, withArgs())
+	const refusal = `! flock $M/reset/b true && getfattr --only-values -n user.lockfs.fencing $M/reset/b`
+	mustContain(t, sh.MustRun(`fence reset; `+refusal), "No locks available", "--watchdog DEVICE")
+
+	if d.TryTakeOver("--watchdog", d.Dir+"/data/history") {
+		t.Fatal("a daemon has taken a file for its watchdog")
+	}
+	mustContain(t, d.Log(), "it is no device")
+	_, next := d.LaunchNext("--take-over", "--watchdog", "log")
+	<-next.Ready
+	sh.MustRun(`hold $M/reset/a; test $(fact fence) = log`)
+	if d.TryTakeOver() {
+		t.Fatal("a daemon without a watchdog has taken a reset lock over")
+	}
+
+	mustContain(t, sh.MustRun(`$BIN watchdog disarm --data-dir $T/data; `+refusal), "lockfs watchdog arm")
+	sh.MustRun(`test $(fact fence),$(fact watchdog-state) = kill,disarmed && alive $holder`)
+	sh.MustRun(`$BIN watchdog arm --data-dir $T/data && flock $M/reset/b true`)
+}
+
+func TestLogOnlyWatchdogNamesWhatSurvives(t *testing.T) {
+	t.Parallel()
+	d, sh := startHost(t, func(d *harness.Daemon) []string {
+		return []string{"--session-ttl", "3s", "--watchdog", "log", "--fence-command", d.LockMount + "=exit 3"}
+	})
+	sh.MustRun(`fence reset; hold $M/reset/a; $BIN revoke $M/reset/a`)
+	sh.WaitUntil(`grep -q '^lockfs_fence_late_kills_total 1' $M/.lockfs/metrics`)
+	harness.WaitUntil(t, time.Minute, "the guard has logged", func() (string, bool) {
+		return d.Log(), strings.Contains(d.Log(), "the watchdog would have reset this machine") && strings.Contains(d.Log(), "exit status 3")
+	})
+}
+
+func TestDaemonWhoseGuardWouldDieWithItRefuses(t *testing.T) {
+	t.Parallel()
+	cgroup := makeCgroup(t)
+	for name, container := range map[string]string{
+		"first process": `exec unshare --pid --fork --kill-child --mount-proc "$@"`,
+		"own root": `echo $$ >` + cgroup + `/cgroup.procs; exec unshare --mount sh -c 'mount -t tmpfs none /mnt; cd /mnt
+			for f in /*; do if test -L $f; then cp -P $f .; elif test -d $f -a $f != /mnt; then mkdir .$f; mount --rbind $f .$f; fi; done
+			exec chroot /mnt "$0" "$@"' "$@"`,
+	} {
+		d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, CommandPrefix: []string{"sh", "-c", container, "sh"}})
+		if r := d.MustRefuse("--watchdog", "log"); !strings.Contains(r.Out, "the guard would die with the container") {
+			t.Errorf("%s: %s", name, r.Out)
+		}
+	}
+}
+
+func TestWrongSettingsAreRefused(t *testing.T) {
+	t.Parallel()
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}})
+	for setting, want := range map[string]string{
+		"--watchdog=watchdog0":                        "expected a device",
+		"--watchdog=" + d.Dir + "/missing":            "load the driver",
+		"--fence-command=/elsewhere=true":             "expected a path in a mount",
+		"--fence-command=" + d.LockMount:              "= and a value",
+		"--fence-cgroup=" + d.LockMount + "=" + d.Dir: "expected the directory of a cgroup",
+	} {
+		mustContain(t, d.MustRefuse(setting).Out, want)
+	}
+}

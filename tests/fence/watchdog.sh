@@ -1,0 +1,53 @@
+#!/usr/bin/env bash
+# make test-watchdog: tests --watchdog in an emulated machine, whose watchdog really resets it. watchdog-init has the steps. No watchdog of
+# this machine is opened. The needs are those of tests/kernels/run.sh.
+#
+#   LIMIT=SECONDS    time limit (default: 1800)
+. "$(dirname "$0")/../kernels/run.sh"
+
+# The kernel for clouds has no driver for the emulated device. The modules are in the order in which they are loaded.
+flavour=amd64
+modules='fuse virtio virtio_ring virtio_pci_modern_dev virtio_pci_legacy_dev virtio_pci virtio_blk crc32c_generic crc16 mbcache jbd2 ext4
+	watchdog i6300esb'
+at=$dir/watchdog
+
+programs='awk bash cat flock grep insmod ip ls mkdir mount rm rmmod sed setfattr sh sleep sync tail timeout touch umount'
+
+# prepare_watchdog makes a root file system of a few programs of this machine, and an unpacked kernel: the machine boots five times.
+prepare_watchdog() {
+	local to=$at/files program offset
+	modules="$modules softdog ib700wdt" unpack_kernel bookworm "$at" || return 1
+	offset=$(LC_ALL=C grep -abo -m1 $'\xfd7zXZ' "$at/vmlinuz" | head -n 1 | cut -d: -f1)
+	[ -s "$at/vmlinux" ] || tail -c "+$((offset + 1))" "$at/vmlinuz" | xz -dc --single-stream >"$at/vmlinux" || return 1
+	rm -rf "$to" "$at/disk" "$at/steps.log"
+	mkdir -p "$to"/{bin,dev,proc,sys} || return 1
+	CGO_ENABLED=0 go build -o "$to/bin/lockfs" ./cmd/lockfs || return 1
+	for program in $programs; do cp "$(type -P "$program")" "$to/bin/$program" || return 1; done
+	ldd "$to"/bin/* | grep -oP '\s\K/\S+(?= \()' | sort -u | xargs cp --parents -t "$to" || return 1
+	install -m 755 tests/fence/watchdog-init "$to/init" && echo "$modules" >"$to/modules" || return 1
+	truncate -s 2G "$at/disk" && mke2fs -q -t ext4 -E lazy_itable_init=0,lazy_journal_init=0 "$at/disk" || return 1
+	{ archive "$to" && archive "$at/modules"; } >"$at/initrd"
+}
+
+mkdir -p "$dir" && prepare packages && prepare watchdog || exit 1
+# With -icount the clocks of the machine count its instructions, so the load of this machine does not make it miss a deadline.
+timeout -k 10 "${LIMIT:-1800}" qemu-system-x86_64 -accel tcg -icount shift=2 -m 512M -nodefaults -nic none -display none \
+	-device i6300esb -device ib700 -drive "file=$at/disk,format=raw,if=virtio,cache=unsafe" \
+	-serial "file:$at/console.log" -serial "file:$at/steps.log" -kernel "$at/vmlinux" -initrd "$at/initrd" \
+	-append "console=ttyS0 quiet mitigations=off cryptomgr.notests init_on_alloc=0" </dev/null >"$at/qemu.log" 2>&1
+rm -rf "$at"/{initrd,disk,files}
+
+# Before each reset the machine prints its deadline, and then its clock for as long as it runs.
+tr -d '\r' <"$at/steps.log" | awk '
+	$1 == "deadline" { deadline = $2; next }
+	$1 == "clock" { if ($2 > clock) clock = $2; next }
+	/^boot / && deadline {
+		printf "%s  the machine was last seen %.2f s before the end of its lease\n", clock < deadline ? "ok  " : "FAIL", deadline - clock
+		failed += clock >= deadline; deadline = clock = 0
+	}
+	/^FAIL/ { failed++ }
+	/^all steps are done/ { done = 1 }
+	{ print }
+	END { exit failed || !done }' && exit
+echo "FAIL  see $at/console.log"
+exit 1
