@@ -31,6 +31,9 @@ func (s *sim) checkStep() {
 	if s.entriesSinceCheck >= 16 {
 		s.entriesSinceCheck = 0
 		s.checkHostLocks()
+		if h := s.hosts[s.Events%len(s.hosts)]; h.up {
+			h.checkUsage()
+		}
 		if err := s.raft.state.Check(); err != nil {
 			s.failf("state: %v", err)
 		}

@@ -29,6 +29,7 @@
 //   - Each entry has the same changes on all hosts, and all states at one index are equal, with or without snapshots in between.
 //   - No host applies an entry or snapshot of a format level that its program does not read.
 //   - The invariants of the tables and of the state hold, and each table agrees with the state on its host locks.
+//   - Each host charges every user with what the user has, also after a snapshot. No user exceeds its limit of files.
 //   - The victim of a deadlock is the youngest wait of a cycle that existed when it was suspected and had no victim before.
 //
 // Processes have one thread. Hosts report locks and waits from time to time, and late. At the end, all faults end and each process

@@ -38,6 +38,7 @@ func (p *proc) lockOpenFile() {
 				s.MadeAgain++
 			}
 			h.orphans = append(h.orphans, ino)
+		case c.Code == state.OverQuota && s.limitsUsers():
 		case c.Code != state.NoSpace && c.Code != state.Stale && c.Code != state.NotFound: // it may have ended once more since the command was sent
 			s.failf("%s: %v: %v", h.name, op, c.Code)
 		}

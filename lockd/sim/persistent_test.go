@@ -44,7 +44,7 @@ func (p *proc) endOrphanLock(orphans []*state.PersistentLock) {
 		return
 	}
 	k := &lock{proc: p, name: "adopted", isAdopted: true}
-	k.Ino, k.PID, k.User, k.OutlivesName = orphan.Ino, uint32(p.owner), k, p.isPosix
+	k.Ino, k.PID, k.UID, k.User, k.OutlivesName = orphan.Ino, uint32(p.owner), p.uid(), k, p.isPosix
 	h.s.tracef("%s: %v adopts %+v", h.name, k, *orphan)
 	p.waitingLock = k
 	h.table.Adopt(&k.Lock, orphan, h.randomPersistence())

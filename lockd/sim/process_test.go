@@ -76,6 +76,8 @@ func (p *proc) takeStep() {
 		p.changeFence()
 	case s.chance(s.cfg.nameChanges):
 		p.changeNames()
+	case s.limitsUsers() && p.h.session != 0 && s.chance(0.05):
+		p.makeFile()
 	case len(p.openFiles) > 0 && s.chance(0.1):
 		p.lockOpenFile()
 	case len(p.locks) == 0 || len(p.locks) < 4 && s.chance(s.cfg.nestedLocks):
@@ -174,7 +176,7 @@ func (p *proc) requestLock() {
 func (p *proc) requestLockOf(n *state.Node) {
 	h := p.h
 	k := &lock{proc: p, name: n.Name}
-	k.Ino, k.PID, k.User, k.OutlivesName = n.Ino, uint32(p.owner), k, p.isPosix
+	k.Ino, k.PID, k.UID, k.User, k.OutlivesName = n.Ino, uint32(p.owner), p.uid(), k, p.isPosix
 	mode := modes[h.s.rng.IntN(len(modes))]
 	flags := h.s.randomFlags(queue.None, mode) | h.randomPersistence()
 	if h.table.TryRequest(&k.Lock, mode, flags) {
@@ -441,7 +443,7 @@ func (p *proc) releaseLocks() {
 	}
 }
 
-// changeNames makes, removes or moves a node.
+// changeNames makes, removes, moves or changes a node.
 func (p *proc) changeNames() {
 	h, s := p.h, p.h.s
 	if h.session == 0 {
@@ -451,7 +453,7 @@ func (p *proc) changeNames() {
 	if n == nil {
 		return
 	}
-	switch s.rng.IntN(7) {
+	switch s.rng.IntN(9) {
 	case 0:
 		p.makeFile()
 	case 1:
@@ -466,6 +468,8 @@ func (p *proc) changeNames() {
 		p.replaceFile(n, true)
 	case 6:
 		p.setEphemeral()
+	default:
+		p.changeUsage(n)
 	}
 }
 
@@ -487,8 +491,8 @@ func (p *proc) makeFile() {
 		return
 	}
 	p.propose(&statepb.Command{Op: &statepb.Command_Make{Make: &statepb.Make{
-		Parent: p.randomDir(), Name: []byte(fmt.Sprintf("n%d", p.h.s.rng.IntN(30))), Lock: p.h.s.chance(0.7),
-	}}}, nil)
+		Parent: p.randomDir(), Name: []byte(fmt.Sprintf("n%d", p.h.s.rng.IntN(30))), Lock: p.h.s.chance(0.7), Uid: p.uid(),
+	}}}, p.h.s.countOverQuota)
 }
 
 // propose sends a command, and lets the process wait for the answer.

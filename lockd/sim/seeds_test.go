@@ -107,6 +107,8 @@ type counts struct {
 
 	Left, LeftLate, Adopted int // persistent locks
 
+	OverQuota, UserBytes, UserRanges, UserLocks int // what users but root had is summed over the checks
+
 	Fenced, FenceChanges, Kills, LeftToExpire int
 
 	Crashes, Forgotten, Partitions, Pauses, LeaderPauses, LogsHeld, LeasesLost, Elections, Survived, Stale, Snapshots, TakeOvers int

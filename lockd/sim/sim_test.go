@@ -204,4 +204,5 @@ func (s *sim) makeTree() {
 	}
 	s.raft.commitCommand(&statepb.Command{Op: &statepb.Command_EndSession{EndSession: &statepb.EndSession{Session: id, Reason: statepb.EndReason_LEAVE}}})
 	s.startVersions()
+	s.startUsers()
 }

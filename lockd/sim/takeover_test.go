@@ -85,14 +85,14 @@ func (h *host) takeOver() {
 	start := h.leaseEnd - h.ttl + h.ttl/40
 	h.table.RenewLease(start+h.ttl/2, h.leaseEnd)
 	for _, x := range held {
-		x.Lock = table.Lock{Ino: x.Ino, PID: x.PID, User: x.lock, OutlivesName: x.OutlivesName}
+		x.Lock = table.Lock{Ino: x.Ino, PID: x.PID, UID: x.UID, User: x.lock, OutlivesName: x.OutlivesName}
 		if !h.table.RestoreLock(&x.Lock, x.held) {
 			s.failf("%s: %v had %v, and the host does not", h.name, x.lock, x.held.Mode)
 		}
 	}
 	for _, x := range waiting {
 		if !x.converts {
-			x.Lock = table.Lock{Ino: x.Ino, PID: x.PID, User: x.lock, OutlivesName: x.OutlivesName}
+			x.Lock = table.Lock{Ino: x.Ino, PID: x.PID, UID: x.UID, User: x.lock, OutlivesName: x.OutlivesName}
 		}
 		own := x.ownLocks(h.table.Rivals(&x.Lock, x.wantedMode, h.table.AllLocks()))
 		if x.converts {
