@@ -34,7 +34,7 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Loc
 		pid = c.PID
 	}
 	seen := make(map[*table.Lock]bool)
-	rivals := h.newRivals(l, mode, noLocks, seen)
+	rivals := h.newRivals(l, mode, nil, seen)
 	for range maxLookups {
 		h.unlock()
 		c.ParkOnce()
@@ -44,22 +44,21 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Loc
 				own = append(own, r.lock)
 			}
 		}
-		files, process := slices.Collect(owner.Files()), owner.Process()
+		by := &requester{process: owner.Process(), files: slices.Collect(owner.Files())}
 		h.mu.Lock()
 		if l.wait != w {
 			break // finished or withdrawn meanwhile
 		}
-		if rivals = h.newRivals(l, mode, h.waiting.ofProcess(h.View(), l, files, process), seen); len(rivals) == 0 {
+		if rivals = h.newRivals(l, mode, by, seen); len(rivals) == 0 {
 			break
 		}
 	}
 	return own
 }
 
-// newRivals returns the rivals of a request that are not in seen, and adds them to it. Of the locks that wait it considers only those in
-// waiting.
-func (h *Host) newRivals(l *Lock, mode queue.Mode, waiting iter.Seq[*table.Lock], seen map[*table.Lock]bool) (rivals []rival) {
-	for _, t := range h.table.Rivals(&l.t, mode, waiting) {
+// newRivals returns the rivals of findRivals that are not in seen, and adds them to it.
+func (h *Host) newRivals(l *Lock, mode queue.Mode, by *requester, seen map[*table.Lock]bool) (rivals []rival) {
+	for _, t := range h.findRivals(l, mode, by) {
 		if !seen[t] && !isAlike(&l.t, t) && !t.IsLeaving() && t.User.(*Lock).holderEnd() == nil {
 			seen[t] = true
 			rivals = append(rivals, rival{lock: t, desc: descriptor(t)})
@@ -73,9 +72,6 @@ func (h *Host) newRivals(l *Lock, mode queue.Mode, waiting iter.Seq[*table.Lock]
 func isAlike(l, rival *table.Lock) bool {
 	return rival.Ino == l.Ino && rival.WaitsAt() == l.Ino && !rival.Held()
 }
-
-// noLocks is an empty list of locks.
-func noLocks(func(*table.Lock) bool) {}
 
 // file returns the file of the descriptor for which a request is made, or the zero value if the process does not have the descriptor yet.
 func (w *waiter) file(l *Lock) process.File {

@@ -61,8 +61,9 @@ type reporter struct {
 	waitSeq       uint64                 // no wait is reported until this command is applied
 	delays        delayBudget
 	lastID        uint64
-	urgent        bool // report everything at once, however new
-	sending       bool // a batch is being completed
+	urgent        bool          // report everything at once, however new
+	sending       bool          // a batch is being completed
+	drafts        []reportDraft // of that batch
 
 	// Reported locks.
 	byRequester locksByProcess // by the process that requested the lock
@@ -171,14 +172,14 @@ func (rp *reporter) sendBatch() (more bool) {
 		return false
 	}
 	withdrawn, list := rp.takeDue()
-	rp.sending = len(withdrawn)+len(list) > 0
+	rp.sending, rp.drafts = len(withdrawn)+len(list) > 0, list
 	rp.mu.Unlock()
 	if len(withdrawn)+len(list) == 0 {
 		return false
 	}
 	rp.addProcesses(list)
 	rp.mu.Lock()
-	rp.sending = false
+	rp.sending, rp.drafts = false, nil
 	if rp.sessionID() == session {
 		rp.queueReports(withdrawn, list)
 	}

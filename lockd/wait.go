@@ -151,8 +151,8 @@ func (h *Host) isHeldIncompatibly(l *Lock, r *Request) bool {
 	if r.Flags&(queue.AltPR|queue.AltCW) != 0 {
 		return false
 	}
-	for t := range h.table.HeldLocks(r.Ino) {
-		if t != &l.t && !queue.Compatible(t.Mode, r.Mode) {
+	for t := range h.table.ConflictingLocks(r.Ino, r.Mode) {
+		if t != &l.t {
 			return true
 		}
 	}

@@ -55,14 +55,22 @@ func (t *Table) RivalCount(l *Lock, mode queue.Mode) int {
 	return 0
 }
 
-// RivalsAmong returns those of the candidates that are Rivals. It looks at no other lock.
-func (t *Table) RivalsAmong(l *Lock, mode queue.Mode, candidates iter.Seq[*Lock]) (rivals []*Lock) {
+// RivalsAmong returns those Rivals that are in waiting or among the candidates. It looks at no other lock.
+func (t *Table) RivalsAmong(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock], candidates []*Lock) (rivals []*Lock) {
 	r := t.contestedResource(l, mode)
 	if r == nil {
 		return nil
 	}
-	for o := range candidates {
-		if o != l && (o.resource == r && o.Held() || o.waitResource() == r || o.intentsAt(r) != [2]uint32{}) {
+	isHolder := func(o *Lock) bool {
+		return o.resource == r && o.Held() || o.waitResource() != r && o.intentsAt(r) != [2]uint32{}
+	}
+	for _, o := range candidates {
+		if o != l && isHolder(o) {
+			rivals = append(rivals, o)
+		}
+	}
+	for o := range waiting {
+		if o != l && (o.waitResource() == r || isHolder(o)) {
 			rivals = append(rivals, o)
 		}
 	}

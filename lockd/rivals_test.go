@@ -1,0 +1,69 @@
+package lockd_test
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// countingProcesses counts the descriptors whose owner a host asks for.
+type countingProcesses struct {
+	*processes
+	count atomic.Int64
+}
+
+func (p *countingProcesses) Owner(tid uint32, file process.File) lockd.Owner {
+	return countingOwner{p.processes.Owner(tid, file), &p.count}
+}
+
+type countingOwner struct {
+	lockd.Owner
+	count *atomic.Int64
+}
+
+func (o countingOwner) Has(d process.Descriptor) bool {
+	o.count.Add(1)
+	return o.Owner.Has(d)
+}
+
+// TestRequestFindsItsOwnLocksInCrowd requests a directory below which there are the locks of many
+// processes. The requester has one of them, which is reported or not yet, and has inherited another.
+func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
+	const p, parent = 10, 11
+	for _, age := range []time.Duration{0, time.Second} {
+		procs := &countingProcesses{processes: newProcesses()}
+		procs.heirs[parent] = []uint32{p}
+		bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {
+			dir := r.make("/db/")
+			lockOwnFile := func(pid uint32) *lockd.Lock {
+				ino := r.make(fmt.Sprint("/db/", pid))
+				l := &lockd.Lock{File: process.File{Ino: ino}}
+				r.must(r.h.Lock(call(pid), l, lockd.Request{Ino: ino, Mode: queue.EX}))
+				return l
+			}
+			var crowd []*lockd.Lock
+			for i := range uint32(100) {
+				crowd = append(crowd, lockOwnFile(1000+i))
+			}
+			r.lock(r.make("/db/inherited"), queue.EX, parent)
+			time.Sleep(time.Second)
+			lockOwnFile(p)
+			time.Sleep(age)
+
+			procs.count.Store(0)
+			request := r.request(p, lockd.Request{Ino: dir, Mode: queue.EX}).mustWait()
+			if n := procs.count.Load(); n > 10 {
+				t.Errorf("the host has looked at %d descriptors", n)
+			}
+			for _, l := range crowd {
+				r.h.Release(l)
+			}
+			request.mustEnd(nil)
+		})
+	}
+}
