@@ -135,7 +135,7 @@ func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, p
 				return
 			}
 		}
-		count = 0
+		count = len(w.byProcess[process]) // the files may be its own, if it opened them as soon as it began
 		for _, file := range files {
 			count += len(w.byFile[file])
 		}

@@ -67,3 +67,21 @@ func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 		})
 	}
 }
+
+// TestManyWaitsDoNotMeetWaitThatMayBeInherited lets a process request many files below a locked
+// directory. The first descriptor is among those that it may have inherited. If each request listed
+// that one, each would make the table look at all waits.
+func TestManyWaitsDoNotMeetWaitThatMayBeInherited(t *testing.T) {
+	procs := &countingProcesses{processes: newProcesses()}
+	bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {
+		r.lock(r.make("/db/"), queue.EX, 20)
+		for i := range uint64(30) {
+			ino := r.make(fmt.Sprint("/db/", i))
+			procs.count.Store(0)
+			r.must(r.h.LockAsync(call(10), &lockd.Lock{File: process.File{Ino: i}}, lockd.Request{Ino: ino, Mode: queue.PR}))
+		}
+		if n := procs.count.Load(); n != 1 {
+			t.Errorf("the last request has looked at %d descriptors, want only that of the directory", n)
+		}
+	})
+}
