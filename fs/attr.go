@@ -102,6 +102,9 @@ func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) f
 	if isControl(in.NodeId) {
 		return f.getControlAttr(in, out)
 	}
+	if st := f.checkStat(&in.InHeader); st != fuse.OK {
+		return st
+	}
 	if IsAlias(in.NodeId) {
 		return f.getAliasAttr(in, out)
 	}

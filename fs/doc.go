@@ -10,6 +10,7 @@
 //
 //	open a file and take its lock        open.go, lock_request.go
 //	flock(2), fcntl(2), ioctl(2)         flock.go, range_locks.go, ioctl.go
+//	look at a file after a lost lock     lost_holders.go
 //	read a value                         read.go
 //	write a value                        write.go; the writes gather in a batch (batch.go) until the commit
 //	commit a value                       commit.go; close.go calls it at each close, such as the end of a shell's `echo v > file`

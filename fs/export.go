@@ -126,8 +126,8 @@ func (s *snapshotStream) export(_ *FS, x *FileHandover) {
 func (o *rangeOwners) export() (list []RangeOwnerHandover) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for k, session := range o.sessions {
-		list = append(list, RangeOwnerHandover{k.ino, k.owner, session})
+	for k, g := range o.grants {
+		list = append(list, RangeOwnerHandover{k.ino, k.owner, g.session, g.pid})
 	}
 	return list
 }

@@ -80,6 +80,7 @@ type FS struct {
 	staleCalls     staleCalls
 	writingHandles writingHandles
 	rangeOwners    rangeOwners
+	rangeRequests  rangeRequests
 	background     sync.WaitGroup // goroutines that finish the work of closed descriptors, of orphans and of control files
 
 	controlIDs    nodeIDs[controlNode]

@@ -184,7 +184,10 @@ type NodeHandover struct {
 }
 
 // RangeOwnerHandover is an owner of byte-range locks.
-type RangeOwnerHandover struct{ Ino, Owner, Session uint64 }
+type RangeOwnerHandover struct {
+	Ino, Owner, Session uint64
+	PID                 uint32 // 0: unknown
+}
 
 // DlmfsNameHandover is a name that the host has through its mounts of the view dlmfs.
 type DlmfsNameHandover struct {

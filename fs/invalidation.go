@@ -170,4 +170,5 @@ func (f *FS) sessionLost() {
 			h.wakePollers()
 		}
 	}
+	f.endLostRangeRequests()
 }

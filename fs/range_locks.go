@@ -1,9 +1,6 @@
 package fs
 
 import (
-	"math"
-	"sync"
-	"sync/atomic"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -12,71 +9,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"
 )
-
-// rangeOwners are the owners of fcntl(2) byte-range locks that were taken through this mount. Each has the session that its locks belong
-// to, 0 while its first request waits. A FLUSH with such an owner ends its locks, and so does the end of the session.
-type rangeOwners struct {
-	count    atomic.Int64
-	mu       sync.Mutex
-	sessions map[rangeOwner]uint64
-}
-
-// rangeOwner is a lock owner on one file. The kernel reuses the numbers of owners, so they have no meaning without the file.
-type rangeOwner struct{ ino, owner uint64 }
-
-func (o *rangeOwners) hasAny() bool { return o.count.Load() > 0 }
-
-func (o *rangeOwners) add(k rangeOwner) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.sessions == nil {
-		o.sessions = make(map[rangeOwner]uint64)
-	}
-	o.sessions[k] += 0
-	o.count.Store(int64(len(o.sessions)))
-}
-
-// noteGrant notes that the owner got a lock in a session. It returns false if the owner has locks of an earlier session. These are lost,
-// and the program must learn of it.
-func (o *rangeOwners) noteGrant(k rangeOwner, session uint64) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	previous := o.sessions[k]
-	if previous == 0 { // the owner may be missing, because another thread has closed the file
-		o.sessions[k] = session
-		o.count.Store(int64(len(o.sessions)))
-	}
-	return previous == 0 || previous == session
-}
-
-// session returns the session of the owner's locks, 0 if it has none.
-func (o *rangeOwners) session(k rangeOwner) uint64 {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.sessions[k]
-}
-
-// markLost makes all locks of an owner lost, if it is known.
-func (o *rangeOwners) markLost(k rangeOwner) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if _, known := o.sessions[k]; known {
-		o.sessions[k] = lostSession
-	}
-}
-
-// lostSession is the number of a session that never was.
-const lostSession = math.MaxUint64
-
-// remove reports whether the owner was known.
-func (o *rangeOwners) remove(k rangeOwner) (known bool) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	_, known = o.sessions[k]
-	delete(o.sessions, k)
-	o.count.Store(int64(len(o.sessions)))
-	return known
-}
 
 // setRange answers fcntl(2) F_SETLK and F_SETLKW, and the same for open file descriptions (OFD).
 func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
@@ -117,14 +49,16 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	h.addRangeOwner(in.Owner)
 	h.fs.rangeOwners.add(rangeOwner{h.ino, in.Owner})
 	var session uint64
-	err := h.fs.whileKept(c, h.ino, func() (err error) {
-		session, err = h.fs.host.LockRange(c, h.ino, r, wait)
-		return err
+	err := h.fs.unlessRangesLost(in.Unique, rangeProcess{h.ino, r.PID}, func() error {
+		return h.fs.whileKept(c, h.ino, func() (err error) {
+			session, err = h.fs.host.LockRange(c, h.ino, r, wait)
+			return err
+		})
 	})
 	if err != nil {
 		return status(err, forRange)
 	}
-	if !h.fs.rangeOwners.noteGrant(rangeOwner{h.ino, in.Owner}, session) {
+	if !h.fs.rangeOwners.noteGrant(rangeOwner{h.ino, in.Owner}, rangeGrant{session, r.PID}) {
 		_ = h.fs.host.UnlockRange(c, h.ino, r) // whatever the answer, the range will be unlocked
 		return status(lockd.ErrLost, forRange)
 	}
@@ -151,7 +85,11 @@ func (h *handle) mayLockRange(r lockd.Range) bool {
 func (h *handle) unlockRange(c *lockd.Call, r lockd.Range) fuse.Status {
 	k := rangeOwner{h.ino, r.Owner}
 	if session := h.fs.rangeOwners.session(k); session == 0 || h.fs.host.CheckSession(session) == nil {
-		return status(h.fs.host.UnlockRange(c, h.ino, r), forRange)
+		err := h.fs.host.UnlockRange(c, h.ino, r)
+		h.fs.rangeOwners.noteUnlock(k, func(session uint64) bool {
+			return err == nil && !h.fs.host.HasRanges(h.ino, r.Owner) && h.fs.host.CheckSession(session) == nil
+		})
+		return status(err, forRange)
 	}
 	if r.Start == 0 && r.End >= state.MaxOffset {
 		h.fs.rangeOwners.remove(k)

@@ -115,9 +115,7 @@ func (f *FS) importState(h Handover) {
 	}
 	f.controlIDs.last = h.LastControl
 	for _, o := range h.RangeOwners {
-		k := rangeOwner{o.Ino, o.Owner}
-		f.rangeOwners.add(k)
-		f.rangeOwners.noteGrant(k, o.Session)
+		f.rangeOwners.noteGrant(rangeOwner{o.Ino, o.Owner}, rangeGrant{o.Session, o.PID})
 	}
 	for _, x := range h.DlmfsNames {
 		f.hostMounts.dlmfsNames.restore(x)

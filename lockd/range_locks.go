@@ -350,6 +350,9 @@ func (h *Host) unlockAllRanges(ino, owner uint64) {
 	}
 }
 
+// HasRanges reports whether an owner has or awaits a lock of a file in the present session. It does not block.
+func (h *Host) HasRanges(ino, owner uint64) bool { return h.ranges.hasAny(ino, owner) }
+
 // hasAny reports whether an owner has or awaits a lock of a file.
 func (rl *rangeLocks) hasAny(ino, owner uint64) bool {
 	v := rl.View()

@@ -10,6 +10,10 @@ import (
 // that reply: without a delay 190 times in 4 ms.
 const interruptRetryDelay = 200 * time.Microsecond
 
+// Interrupt closes the cancel channel of a request that has parked, as a signal to its caller does.
+// The handler must not answer EINTR then, which the kernel expects only after a signal.
+func (l *Loop) Interrupt(unique uint64) { l.parked.cancel(unique) }
+
 // answerInterrupt cancels the request that an INTERRUPT names, and returns the reply.
 //
 // That request has parked in most cases: while a handler that does not park runs, no INTERRUPT is read. If the request is not among the

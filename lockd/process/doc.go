@@ -12,7 +12,7 @@
 //
 // # Which goroutine may call what
 //
-//   - Killed, Tgid, Groups, Comm and ReadInfo take no lock of the process and do not touch its memory. Any goroutine may
+//   - Killed, Tgid, Parent, Groups, Comm and ReadInfo take no lock of the process and do not touch its memory. Any goroutine may
 //     call them.
 //   - Cmdline reads the memory of the process, which may be mapped from a file that this daemon serves.
 //   - Owner, CanRelease, WaitingParents, OpenFlags, AddsWatch and WaitsForOFD use kcmp(2) or /proc/TID/syscall, for which the kernel

@@ -68,6 +68,15 @@ func Tgid(tid uint32) uint32 {
 	return id
 }
 
+// Parent returns the parent of a process, or 0 if there is none.
+func Parent(pid uint32) uint32 {
+	var st stat
+	if st.read(pid) != nil {
+		return 0
+	}
+	return st.ppid
+}
+
 // recentGroups caches the groups of threads that do not lead theirs: the thread in the high half, its group in the low
 // half.
 var recentGroups [1024]atomic.Uint64

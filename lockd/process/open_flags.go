@@ -16,6 +16,10 @@ var openingCalls = map[string]map[uint64]int{
 // creat stands for the flags of creat(2), which has no such argument.
 const creat = -1
 
+// lowestAddress is where the memory of a process begins. A lower first argument is a descriptor and not a path: the
+// numbers of the 32-bit open(2) and creat(2) are also those of fstat(2) and lseek(2) on amd64.
+const lowestAddress = 1 << 16
+
 // OpenFlags returns the flags of a thread's open(2) call. The kernel does not pass them to a file system when it looks
 // a name up or creates a file. They are unknown if the thread is in another system call, in openat2(2), which has them
 // in memory, or in none, as a thread of io_uring(7). They are also unknown if the daemon may not read the call.
@@ -37,7 +41,7 @@ func parseOpenFlags(arch string, words [][]byte) (flags int, known bool) {
 	}
 	at, ok := openingCalls[arch][nr]
 	switch {
-	case !ok:
+	case !ok, at <= 1 && parseHex(words[1]) < lowestAddress:
 		return 0, false
 	case at == creat:
 		return unix.O_CREAT | unix.O_WRONLY | unix.O_TRUNC, true

@@ -1,0 +1,109 @@
+package fs
+
+import (
+	"maps"
+	"sync"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
+)
+
+// This file fails the checks that programs make of a lock which they have lost. They do not use the
+// locked descriptor for that: ActiveMQ compares the time of the file, and a child of CTDB's helper
+// locks another byte. Other processes on the same file get no error, and go on waiting.
+
+// checkStat returns EIO for the GETATTR of a process that has lost a lock of the file, while the
+// host has no lease. With a lease the attributes are true, and show what the next holder did.
+func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
+	if f.host.CheckLease() == nil {
+		return fuse.OK
+	}
+	ino := f.inoOf(in.NodeId)
+	isOnPaths := in.NodeId == ino && f.isDir(ino) // every path below a directory needs its attributes
+	if isOnPaths || !f.openNodes.isOpen(ino) {
+		return fuse.OK
+	}
+	f.park(in)
+	if _, isOpening := process.OpenFlags(in.Pid); isOpening { // the kernel checks the permissions
+		return fuse.OK
+	}
+	if pid := process.Tgid(in.Pid); pid != 0 && f.hasLostLock(ino, pid) {
+		return status(lockd.ErrLost, forTree)
+	}
+	return fuse.OK
+}
+
+// hasLostLock reports whether a process has lost byte ranges of a file, or the lock of a descriptor
+// that it has opened. Inherited locks do not count: cat(1) of coreutils 9.1 crashes if fstat(2) fails.
+func (f *FS) hasLostLock(ino uint64, pid uint32) bool {
+	for _, file := range f.handles.all() {
+		h, ok := file.(*handle)
+		if ok && h.ino == ino && f.host.CheckLock(&h.lock) != nil && f.host.ProcessOf(&h.lock, h.lock.Opener) == pid {
+			return true
+		}
+	}
+	return f.rangeOwners.hasLost(f.host.CheckSession, rangeProcess{ino, pid})
+}
+
+// hasLostRanges reports whether a process or its parent has lost byte ranges of a file.
+func (f *FS) hasLostRanges(p rangeProcess) bool {
+	return f.rangeOwners.hasLost(f.host.CheckSession) &&
+		f.rangeOwners.hasLost(f.host.CheckSession, p, rangeProcess{p.ino, process.Parent(p.pid)})
+}
+
+// rangeRequests are the requests for byte ranges that are in progress, by the number that the
+// kernel gave them.
+type rangeRequests struct {
+	mu        sync.Mutex
+	processes map[uint64]rangeProcess
+}
+
+func (r *rangeRequests) add(unique uint64, p rangeProcess) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.processes == nil {
+		r.processes = make(map[uint64]rangeProcess)
+	}
+	r.processes[unique] = p
+}
+
+// remove reports whether the request was there.
+func (r *rangeRequests) remove(unique uint64) (known bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, known = r.processes[unique]
+	delete(r.processes, unique)
+	return known
+}
+
+func (r *rangeRequests) all() map[uint64]rangeProcess {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return maps.Clone(r.processes)
+}
+
+// unlessRangesLost runs a request for a byte range. It returns ErrLost if the process or its parent
+// has lost byte ranges of the file, before the request or while it waits.
+func (f *FS) unlessRangesLost(unique uint64, p rangeProcess, request func() error) error {
+	f.rangeRequests.add(unique, p)
+	err := lockd.ErrLost
+	if !f.hasLostRanges(p) {
+		err = request()
+	}
+	if isEnded := !f.rangeRequests.remove(unique); isEnded && err != nil {
+		return lockd.ErrLost
+	}
+	return err
+}
+
+// endLostRangeRequests follows the loss of the session. A periodic check has often begun before
+// it, and would wait for as long as the host is cut off.
+func (f *FS) endLostRangeRequests() {
+	for unique, p := range f.rangeRequests.all() {
+		if f.hasLostRanges(p) && f.rangeRequests.remove(unique) {
+			f.loop.Interrupt(unique)
+		}
+	}
+}

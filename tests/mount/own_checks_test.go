@@ -1,0 +1,62 @@
+package mount
+
+import (
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/actor"
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// parentProgram locks the first byte of a file. For each line of its input a child opens the file
+// anew and locks the second byte, as CTDB's helper does. It prints the errno of the child.
+const parentProgram = `import fcntl, os, sys
+def lock(start): fcntl.lockf(os.open(sys.argv[1], os.O_RDWR), fcntl.LOCK_EX, 1, start)
+lock(0)
+print("locked", flush=True)
+for _ in sys.stdin:
+    if os.fork() == 0:
+        try: lock(1); os._exit(0)
+        except OSError as e: os._exit(e.errno)
+    print(os.waitstatus_to_exitcode(os.wait()[1]), flush=True)`
+
+// TestOwnChecksOfALostLockFail disconnects a host from its log. Programs that have lost a lock get
+// errors when they look at its file. Other programs on the same files notice nothing.
+func TestOwnChecksOfALostLockFail(t *testing.T) {
+	t.Parallel()
+	d := harness.StartShort(t, 3*time.Second, "lock", "posix")
+	const check, enolck = "echo >&${COPROC[1]}; read -u ${COPROC[0]} code; (exit $code)", 37
+	parent, shell := d.Shell(t), d.Shell(t)
+	shell.MustRun("touch $P/{range,flock,parent}; mkdir $M/dir; touch $M/dir/file; exec 8<$M/dir/.lock 9<>$M/open; flock 8")
+	parent.MustRun("coproc python3 -SIc '" + parentProgram + "' $P/parent; read -u ${COPROC[0]}; " + check)
+	holder, stranger := actor.Start(t, d.PosixMount), actor.Start(t, d.PosixMount)
+	holder.MustReturn("ok", "open r rdwr range", "lock r w 0 1", "open f rdwr flock", "flock f ex")
+	stranger.MustReturn("ok", "open r rdwr range", "lock r w 5 1", "lock r u 5 1")
+
+	d.DisconnectLog()
+	parent.MustExit(enolck, check) // it begins during the lease
+	parent.MustExit(enolck, check)
+	mustAllReturn(t, holder, "EIO", "size range", "fsize r", "size flock", "fsize f")
+	holder.MustReturn("0", "size parent")
+	holder.MustReturn("ok", "open again rdwr range")
+	mustAllReturn(t, holder, "ENOLCK", "lockw again w 1 1", "olockw again w 1 1")
+	shell.MustRun("test ! -e $M/open -a ! -e $M/dir/.lock -a -e $M/dir/file && stat $M/open")
+	mustAllReturn(t, stranger, "0", "size range", "fsize r", "size flock")
+	stranger.StartCall("lockw r w 0 1")
+	stranger.MustWait()
+
+	d.ReconnectLog()
+	stranger.MustResult("ok")
+	mustAllReturn(t, holder, "0", "size range", "size flock")
+	parent.MustExit(enolck, check)
+	holder.MustReturn("ok", "lock r u 0 0", "olockw again w 1 1")
+}
+
+func mustAllReturn(t *testing.T, a *actor.Actor, want string, calls ...string) {
+	t.Helper()
+	for _, call := range calls {
+		if got := a.Call(call); got != want {
+			t.Errorf("%s: %s, want %s", call, got, want)
+		}
+	}
+}
