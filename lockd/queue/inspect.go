@@ -285,7 +285,7 @@ func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []waiter[H], yield func(Blo
 
 // FirstNullWaiter returns the first waiter for NL. Only the ceiling blocks it.
 func (q *Queue[H]) FirstNullWaiter() (h H, ok bool) {
-	if q.WaiterCount() == 0 || q.waitList.overtakers == 0 {
+	if q.WantedCount(NL) == 0 {
 		return h, false
 	}
 	line := q.waiters()
