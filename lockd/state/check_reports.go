@@ -75,7 +75,7 @@ func (v *View) checkSuspicions() error {
 	}
 	seen := make(map[ReportKey]bool)
 	for _, k := range v.deferredSearches {
-		if v.Report(k) == nil || seen[k] {
+		if v.Report(k) == nil && !v.WorksInParts() || seen[k] { // not every entry looks at them
 			return fmt.Errorf("a search for deadlocks through %v", k)
 		}
 		seen[k] = true

@@ -39,7 +39,7 @@ type View struct {
 	hostIDs          orderedMap[string, string] // by name
 	suspicions       []*Suspicion               // by id
 	deadlocks        []*DeadlockRecord          // the last ones, oldest first
-	deferredSearches []ReportKey                // waits from which the next entry continues the search for deadlocks
+	deferredSearches []ReportKey                // waits from which a later entry continues the search for deadlocks
 	sweep            searchSweep
 	endingSessions   inodeMap[struct{}] // sessions that have ended and still have locks
 	nextDelay        uint64             // see expireLockDelays
