@@ -103,7 +103,8 @@ func (n *Node) route() (_ relay.Route, leaderName string) {
 		upstream = &relay.Route{HasContact: leaderName != ""}
 	}
 	route := upstream.Extend(n.id())
-	route.HasContact = route.HasContact && time.Since(n.raft.LastContact()) < n.config.miss
+	// A host that cannot write its log still hears the leader, but has no entries to pass on.
+	route.HasContact = route.HasContact && time.Since(n.raft.LastContact()) < n.config.miss && n.data.WriteError() == nil
 	return route, leaderName
 }
 
