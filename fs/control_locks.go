@@ -226,9 +226,20 @@ func (l lockFile) open(f *FS, c *lockd.Call, _ uint32) (virtualFile, syscall.Err
 	if lock.TTL > 0 {
 		t.add("ttl", lock.TTL.String())
 	}
+	if fence := f.host.View().FenceOf(lock.Ino, fencedMode(&lock.LockInfo)); fence != state.NoFence && !lock.IsOrphan() {
+		t.add("fence", fence.String())
+	}
 	t.add("options", lock.Flags.String())
 	blockedBy, inherits := lock.FindBlockers()
 	t.add("blocked-by", formatParties(blockedBy))
 	t.add("inherits", formatParties(inherits))
 	return &textFile{t}, 0
+}
+
+// fencedMode returns the mode that decides whether a lock, or the request for it, is fenced.
+func fencedMode(l *lockd.LockInfo) queue.Mode {
+	if l.Range != nil {
+		return queue.EX
+	}
+	return max(l.Mode, l.Wanted)
 }

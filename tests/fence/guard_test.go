@@ -13,6 +13,7 @@ func TestRevokedHolderIsDeadBeforeTheNextGrant(t *testing.T) {
 	_, sh := startHost(t, withArgs())
 	sh.MustRun(`flock $M/plain true; test -z "$(fact guard-pid)"`)
 	sh.MustRun(`hold $M/kill/a`)
+	mustContain(t, sh.MustRun(`$BIN ls $M | tr -s ' '`), " USER FENCE COMMAND\n", " root kill flock ")
 	mustContain(t, sh.MustRun(`cat $M/.lockfs/status`), "\nfence=kill\n", "\nfence-holders=1\n")
 	sh.MustRun(`grep -q '^VmLck:.*[1-9]' /proc/$(fact guard-pid)/status`)
 	sh.MustRun(`$BIN revoke $M/kill/a && flock $M/kill/a true && gone $child`)
