@@ -88,8 +88,11 @@ func (f *writersFlag) String() string {
 	return strings.Join(entries, ",")
 }
 
-// Set adds entries.
+// Set adds entries. An empty list has none.
 func (f *writersFlag) Set(text string) error {
+	if text == "" {
+		return nil
+	}
 	for entry := range strings.SplitSeq(nextWriter.ReplaceAllString(text, "\x00$1"), "\x00") {
 		path, value, _ := strings.Cut(entry, "=")
 		if path, value = strings.TrimSpace(path), strings.TrimSpace(value); !filepath.IsAbs(path) || value == "" {
