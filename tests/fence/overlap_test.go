@@ -41,7 +41,9 @@ func TestNoWriteOfTheOldHolderFollowsOneOfTheNext(t *testing.T) {
 			t.Parallel()
 			c := harness.StartCluster(t, harness.ClusterOptions{
 				Hosts: 2, Voters: 1, Network: true, Views: []string{"lock", "posix"},
-				Args: func(host int, _ string) []string { return []string{"--insecure", "--session-ttl", []string{"30s", "5s"}[host]} },
+				Args: func(host int, _ string) []string {
+					return []string{"--insecure", "--session-ttl", []string{"30s", "5s"}[host]}
+				},
 			})
 			dir := c.Hosts[0].Dir
 			fixture.Must(t, os.WriteFile(dir+"/writer", []byte(writer), 0o600))
