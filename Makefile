@@ -114,6 +114,14 @@ kernels: ## the tests on real mounts under Linux 5.10, 6.1 and the newest, emula
 test-watchdog: ## --watchdog in an emulated machine, which its watchdog resets; also with a killed guard
 	@tests/fence/watchdog.sh
 
+.PHONY: test-failover
+test-failover: ## the recipes for PostgreSQL, virtlockd and a service on two Debians that boot, as root: no write may overlap at a fail-over
+	@tests/failover/run.sh
+
+.PHONY: bench-failover
+bench-failover: ## the time from the death of a host to the next holder of its lock, for several lengths of the session; as root
+	$(GO) test -timeout 0 -run '^$$' -bench FailOver -benchtime 5x ./tests/run
+
 .PHONY: test-containers
 test-containers: ## the daemons of examples/kubernetes in containers, as root with podman: the next one takes over while locks are held
 	@tests/kubernetes/run.sh

@@ -1,0 +1,69 @@
+package run
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// BenchmarkFailOver measures the time from the death of a host to the start of a command that waits
+// for its lock on another host. To the others, a dead host is one whose link is cut. The third host
+// runs a command under another lock: "ended" counts how often that one was ended too.
+func BenchmarkFailOver(b *testing.B) {
+	for _, ttl := range []time.Duration{10 * time.Second, 6 * time.Second, 5 * time.Second, 4 * time.Second, 3 * time.Second} {
+		for _, role := range []string{"follower", "leader"} {
+			b.Run(fmt.Sprintf("%v/%s", ttl, role), func(b *testing.B) {
+				c := harness.StartCluster(b, harness.ClusterOptions{TTL: ttl, Network: true})
+				var seconds []float64
+				ended := 0
+				for b.Loop() {
+					host := c.Leader()
+					if role == "follower" {
+						host = c.OtherHosts(host)[0]
+					}
+					took, isEnded := failOver(b, c, host, ttl)
+					if seconds = append(seconds, took.Seconds()); isEnded {
+						ended++
+					}
+				}
+				b.ReportMetric(0, "ns/op")
+				b.ReportMetric(slices.Min(seconds), "min-s")
+				b.ReportMetric(slices.Max(seconds), "max-s")
+				b.ReportMetric(float64(ended), "ended")
+			})
+		}
+	}
+}
+
+// failOver lets a host die while it has a lock, and brings it back. It returns the time until the
+// next holder, and whether the command on the third host was ended.
+func failOver(b *testing.B, c *harness.Cluster, host int, ttl time.Duration) (took time.Duration, isEnded bool) {
+	others := c.OtherHosts(host)
+	old, next, third := c.Hosts[host].Shell(b), c.Hosts[others[0]].Shell(b), c.Hosts[others[1]].Shell(b)
+	const hold = `rm -f $T/holds; $BIN run $M/%s -c 'touch $T/holds; exec sleep 1000' 2>/dev/null & until test -e $T/holds; do sleep 0.02; done`
+	old.MustRun(fmt.Sprintf(hold, "lock"))
+	third.MustRun(fmt.Sprintf(hold, "other"))
+	waiter := next.Start("$BIN run -q $M/lock true")
+	waiter.MustWait(ttl/4 + rand.N(ttl/4)) // the host dies at any time between two renewals
+
+	began := time.Now()
+	c.Network.CutLink(host)
+	if r := waiter.Wait(); r.Code != 0 {
+		b.Fatalf("the next holder: exit code %d: %s", r.Code, r.Out)
+	}
+	took = time.Since(began)
+
+	isEnded = third.Run("kill $!; wait $!").Code == exitLost
+	c.Network.RestoreLink(host)
+	old.MustExit(exitLost, "wait $!")
+	old.MustRun("$BIN run -q $M/lock true")
+	c.WaitForMembers()
+	return took, isEnded
+}
+
+// exitLost is the exit code of a run that has ended its command.
+const exitLost = 74
