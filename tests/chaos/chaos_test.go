@@ -8,6 +8,7 @@
 //   - No process hangs: each makes progress after the fault.
 //   - No process gets an error, except on a host that the fault has taken its locks from.
 //   - No two holders of a lock have stored the same count, and no count is missing.
+//   - No write of an old holder comes after the first write of the next, outside the mount too.
 //   - When the processes have ended, no lock is held and no request waits.
 //
 // make test runs a short round. LOCKFS_CHAOS=N (make chaos) adds the faults that take long, and
@@ -25,7 +26,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.EnterMountNamespace()
+	harness.EnterPIDNamespace()
 	harness.MainWithBinary(m, map[string]harness.Program{"work": workProgram})
 }
 
@@ -81,6 +82,7 @@ func startCluster(t *testing.T, founder string) *harness.Cluster {
 	})
 	for _, d := range c.Hosts {
 		d.SetProgram(founder)
+		d.ExpectFenceGuard()
 		d.Launch()
 	}
 	for _, d := range c.Hosts {

@@ -100,15 +100,19 @@ func cutBriefly(r *round, host int) {
 func pauseForLong(r *round, host int) {
 	r.expectLoss(host)
 	d := r.cluster.Hosts[host]
-	d.Pause(r.t)
-	awaitSessionEnd(r, host)
+	r.whileWritersStay(host, func() {
+		d.Pause(r.t)
+		awaitSessionEnd(r, host)
+	})
 	d.Continue()
 }
 
 func cutForLong(r *round, host int) {
 	r.expectLoss(host)
-	r.cluster.Network.CutLink(host)
-	awaitSessionEnd(r, host)
+	r.whileWritersStay(host, func() {
+		r.cluster.Network.CutLink(host)
+		awaitSessionEnd(r, host)
+	})
 	r.cluster.Network.RestoreLink(host)
 }
 

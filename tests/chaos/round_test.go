@@ -20,6 +20,7 @@ type round struct {
 	cluster  *harness.Cluster
 	kind     faultKind
 	programs string // directory of the C programs
+	journals string // directory of the journals
 	workers  []*worker
 
 	lossHost   int  // the host whose workers may get errors at present; -1: none
@@ -73,9 +74,13 @@ func buildPrograms(t *testing.T) (dir string) {
 // startRound makes the files of all works and starts their workers.
 func startRound(t *testing.T, c *harness.Cluster, kind faultKind) *round {
 	r := &round{t: t, cluster: c, kind: kind, programs: buildPrograms(t), lossHost: -1, isLevelLow: kind == needsOldLevel}
+	r.journals = r.makeJournals()
 	script := "set -e; umask 0; cd $M"
 	for _, w := range works {
 		script += fmt.Sprintf("; mkdir %s; touch %[1]s/%s", w.name, countFile)
+	}
+	if !r.isLevelLow {
+		script += "; setfattr -n user.lockfs.fence -v kill fenced"
 	}
 	c.Hosts[0].MustRunScript(t, script+"; mkdir slots/pool; setfattr -n user.lockfs.slots -v 2 slots/pool; touch ready")
 	for _, d := range c.Hosts {
@@ -96,7 +101,8 @@ func (r *round) start(w *worker) {
 	d := r.cluster.Hosts[w.host]
 	lockDir, posixDir := filepath.Join(d.LockMount, w.work.name), filepath.Join(d.PosixMount, w.work.name)
 	if w.work.program == "" {
-		w.Process = client.Start(r.t, "work", w.work.name, lockDir, posixDir, strconv.Itoa(w.uid))
+		w.Process = client.Start(r.t, "work", w.work.name, lockDir, posixDir, strconv.Itoa(w.uid),
+			harness.HostName(w.host), filepath.Join(r.journals, w.work.name))
 		return
 	}
 	cmd := exec.Command(filepath.Join(r.programs, w.work.program), w.work.name)
@@ -171,6 +177,7 @@ func (r *round) finish() {
 	for _, w := range r.workers {
 		lines[w.work] = slices.Concat(lines[w.work], w.formerLines, w.MustEnd("stopped"))
 	}
+	r.checkJournals()
 	var steps []string
 	for i := range works {
 		w := &works[i]

@@ -24,6 +24,8 @@ type work struct {
 	step    func(p *process) error // does it once, and prints at least one line
 	rest    time.Duration          // mean time between two steps
 	program string                 // in place of step: a C program that does the same as workProgram
+
+	hasJournal bool // it writes outside the mount: see writers_test.go
 }
 
 var works = []work{
@@ -40,6 +42,8 @@ var works = []work{
 	{name: "slots", step: countInSlot},
 	{name: "commit", step: countByUpdate},
 	{name: "libdlm", program: "count"},
+	{name: "run", step: writeUnderRun, rest: restTime, hasJournal: true},
+	{name: "fenced", step: writeUnderFlock, rest: restTime, hasJournal: true},
 	{name: "holder", step: keepLock, rest: restTime},
 	{name: "names", step: moveNames, rest: restTime},
 	{name: "lock-file", step: useLockFile, rest: restTime},
@@ -64,6 +68,7 @@ type process struct {
 	lockDir, posixDir string // the directory of its work in both views
 	dirFD             int    // lockDir, as it was mounted at the start
 	name              string // for files of its own
+	host, journal     string // the name of its host, and the path of its work's journal
 	steps             int
 	fd                int    // a descriptor that the work keeps from step to step; 0: none yet
 	token             uint64 // of the lock of fd
@@ -79,10 +84,11 @@ const (
 // sleepAbout sleeps for a random time with a mean.
 func sleepAbout(mean time.Duration) { time.Sleep(rand.N(2*mean + 1)) }
 
-// workProgram WORK LOCK-DIRECTORY POSIX-DIRECTORY USER repeats a work until it is stopped or fails.
+// workProgram WORK LOCK-DIRECTORY POSIX-DIRECTORY USER HOST JOURNAL repeats a work until it is
+// stopped or fails.
 func workProgram(args []string) int {
 	w := works[slices.IndexFunc(works, func(w work) bool { return w.name == args[0] })]
-	p := &process{lockDir: args[1], posixDir: args[2], name: fmt.Sprintf("%x", rand.Uint64())}
+	p := &process{lockDir: args[1], posixDir: args[2], host: args[4], journal: args[5], name: fmt.Sprintf("%x", rand.Uint64())}
 	unix.Umask(0)
 	uid, err := strconv.Atoi(args[3])
 	if err == nil {

@@ -41,6 +41,8 @@ type Daemon struct {
 	exited      chan struct{}   // closed when the process has exited
 	paused      bool
 	cleanUpOnce sync.Once
+
+	hasFenceGuard bool // see ExpectFenceGuard
 }
 
 // Options are the settings of a daemon.
@@ -179,6 +181,11 @@ func (d *Daemon) startProcess(args []string) (ready <-chan struct{}) {
 		d.cmd = d.testBinaryCommand()
 	}
 	d.cmd.Stderr = d.log
+	if d.hasFenceGuard {
+		pipe := d.openLogPipe()
+		defer pipe.Close()
+		d.cmd.Stderr = pipe
+	}
 	d.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // when the test is killed
 	stdout, err := d.cmd.StdoutPipe()
 	if err != nil {
@@ -204,6 +211,23 @@ func (d *Daemon) startProcess(args []string) (ready <-chan struct{}) {
 		_ = cmd.Wait()                // the exit code is in ProcessState
 	}()
 	return readyTokens
+}
+
+// ExpectFenceGuard lets each later run count as exited when its own process has. Otherwise that waits for all processes that have its
+// standard error, and the guard of fenced locks keeps it through take-overs.
+func (d *Daemon) ExpectFenceGuard() { d.hasFenceGuard = true }
+
+// openLogPipe returns a pipe that leads to the log for as long as a process has it open.
+func (d *Daemon) openLogPipe() *os.File {
+	r, w, err := os.Pipe()
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	go func() {
+		defer r.Close()
+		_, _ = io.Copy(d.log, r) // the log takes everything
+	}()
+	return w
 }
 
 // SetProgram sets the lockfs program for the next start. An empty path stands for the program under test.

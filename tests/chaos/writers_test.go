@@ -1,0 +1,120 @@
+package chaos
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// This file has the works whose holders write outside the mount, and never look at their lock. Each
+// write adds a line to the journal of the work: the host, and a name of the holder.
+
+// writerScript LINE JOURNAL FLAG writes its line shortWrites times, and goes on while the file FLAG
+// exists. Only SIGKILL ends it sooner.
+const (
+	writerScript = `trap "" TERM; while echo "$0" >>"$1"; [ $((n += 1)) -lt 3 ] || [ -e "$2" ]; do sleep 0.04; done`
+	shortWrites  = 3
+)
+
+func writeUnderRun(p *process) error { return p.write(harness.Binary(), "run", "-qo", p.lockPath()) }
+
+func writeUnderFlock(p *process) error { return p.write("flock", "-o", p.posixPath()) }
+
+// write runs the writer in a session of its own, under a command that takes the lock. It does not get
+// the descriptor, since the exit of each sleep would wait for a daemon that is paused.
+func (p *process) write(locker ...string) error {
+	line := fmt.Sprintf("%s %s-%d", p.host, p.name, p.steps)
+	args := append(locker[1:], "setsid", "--wait", "sh", "-c", writerScript, line, p.journal, flagPath(filepath.Dir(p.journal), p.host))
+	var messages bytes.Buffer
+	cmd := exec.Command(locker[0], args...)
+	cmd.Stderr = &messages
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("%w: %s", err, &messages)
+	}
+	client.Print(doneLine)
+	return nil
+}
+
+// flagPath returns the file that keeps the writers of a host from ending.
+func flagPath(journals, host string) string { return filepath.Join(journals, "stay-"+host) }
+
+// makeJournals returns a directory with an empty journal for each such work.
+func (r *round) makeJournals() string {
+	dir, err := os.MkdirTemp("", "journals") // other users cannot enter t.TempDir
+	fixture.Must(r.t, err)
+	r.t.Cleanup(func() { fixture.Must(r.t, os.RemoveAll(dir)) })
+	fixture.Must(r.t, os.Chmod(dir, 0o755))
+	for _, w := range works {
+		if path := filepath.Join(dir, w.name); w.hasJournal {
+			fixture.Must(r.t, os.WriteFile(path, nil, 0o666))
+			fixture.Must(r.t, os.Chmod(path, 0o666))
+		}
+	}
+	return dir
+}
+
+// readJournals returns the lines of each journal, by the name of its work.
+func (r *round) readJournals() map[string][]string {
+	journals := map[string][]string{}
+	for _, w := range works {
+		if w.hasJournal {
+			text, err := os.ReadFile(filepath.Join(r.journals, w.name))
+			fixture.Must(r.t, err)
+			journals[w.name] = slices.Collect(strings.Lines(string(text)))
+		}
+	}
+	return journals
+}
+
+// whileWritersStay causes a fault that ends the session of a host. Its writers have their locks by
+// then, and do not end by themselves before other hosts have written.
+func (r *round) whileWritersStay(host int, cause func()) {
+	name := harness.HostName(host)
+	flag := flagPath(r.journals, name)
+	isOfHost := func(line string) bool { return strings.HasPrefix(line, name+" ") }
+	fixture.Must(r.t, os.WriteFile(flag, nil, 0o644))
+	r.awaitJournals("a writer of the host stays", func(lines []string) bool {
+		last := lines[max(len(lines)-shortWrites-1, 0):]
+		return len(last) > shortWrites && isOfHost(last[0]) && len(slices.Compact(last)) == 1
+	})
+	cause()
+	r.awaitJournals("other hosts write", func(lines []string) bool {
+		last := lines[max(len(lines)-4*shortWrites, 0):]
+		return len(slices.DeleteFunc(last, isOfHost)) >= shortWrites
+	})
+	fixture.Must(r.t, os.Remove(flag))
+}
+
+func (r *round) awaitJournals(condition string, holds func(lines []string) bool) {
+	r.t.Helper()
+	harness.WaitUntil(r.t, limit, condition, func() (string, bool) {
+		for name, lines := range r.readJournals() {
+			if !holds(lines) {
+				return "not so in the work " + name, false
+			}
+		}
+		return "", true
+	})
+}
+
+// checkJournals checks that no write of a holder came after the first write of the next.
+func (r *round) checkJournals() {
+	for name, lines := range r.readJournals() {
+		holders, hasWritten := slices.Compact(lines), map[string]bool{}
+		for i, holder := range holders {
+			if hasWritten[holder] {
+				r.t.Errorf("%s: the holder %q wrote after %q had begun", name, holder, holders[i-1])
+				break
+			}
+			hasWritten[holder] = true
+		}
+	}
+}
