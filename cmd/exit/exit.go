@@ -112,7 +112,7 @@ var meanings = []meaning{
 	{syscall.EACCES, Refused, "no permission", "NL CR PR need read permission, CW PW EX write permission"},
 	{syscall.EPERM, Refused, "not permitted", "ask the owner of the file or root"},
 	{syscall.ENOLCK, Refused, "no lock granted: this host is shutting down, a limit of locks is reached, or the lock was lost",
-		"see lockfs status"},
+		"see lockfs status; if the file is fenced, its attribute user.lockfs.fencing says whether this host can fence"},
 	{syscall.EFBIG, Refused, "the value is too large", "the limit is 256 KiB unless the cluster sets another"},
 	{syscall.ESTALE, Refused, "the value changed under the lock, or the file was removed", "read it again"},
 	{syscall.EINVAL, Refused, "not valid for this descriptor", "lockfs token and lockfs convert need one that holds a lock"},

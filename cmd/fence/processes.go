@@ -2,6 +2,7 @@ package fence
 
 import (
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -48,14 +49,15 @@ func findProcesses(f *lockd.FencedHolder) (p Processes) {
 	if (Process{f.PID, f.Requested}).exists() {
 		p.First, p.Comm = []Process{{f.PID, now}}, process.Comm(f.PID)
 	}
-	if f.File == (process.File{}) {
+	opener := Process{process.Tgid(f.Opener), f.Opened}
+	if f.File == (process.File{}) || opener.PID == f.PID && opener.exists() {
 		return p
 	}
 	others := []uint32{}
-	if opener := process.Tgid(f.Opener); (Process{opener, f.Opened}).exists() && process.HasOpen(opener, f.File) {
-		others = append(others, opener)
+	if opener.exists() && process.HasOpen(opener.PID, f.File) {
+		others = append(others, opener.PID)
 	}
-	if len(p.First) > 0 && !slices.Contains(others, f.PID) {
+	if len(p.First) > 0 {
 		others = append(others, process.FindSharingAncestors(f.PID, f.File, f.Opened)...)
 	}
 	for _, pid := range others {
@@ -89,6 +91,11 @@ func isAlive(p Process) bool {
 	return p.exists() && !open.IsDead()
 }
 
+// childrenTurn is held while the children of a process are read, which takes a file for each thread.
+// Hundreds of such readings at once would leave no processor for the lease. Nothing else may be done
+// under it: the file stat waits for an execve(2), whose close may wait for this mutex.
+var childrenTurn sync.Mutex
+
 // findHeirs returns the new processes that the guard must know when a process closes a descriptor
 // of the lock, because they will not be descendants of that process for long: all its children if
 // it is being killed, else those that have the file open, as when a program becomes a daemon.
@@ -101,7 +108,10 @@ func (p *Processes) findHeirs(closer uint32, file process.File, isKilled bool) (
 		return nil
 	}
 	defer parent.Close()
-	for _, child := range parent.Children() {
+	childrenTurn.Lock()
+	children := parent.Children()
+	childrenTurn.Unlock()
+	for _, child := range children {
 		if pid := uint32(child); !p.has(pid) && (isKilled || process.HasOpen(pid, file)) {
 			heirs = append(heirs, Process{pid, boottime.Now()})
 		}

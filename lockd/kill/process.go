@@ -69,6 +69,9 @@ func (p *Process) Children() (pids []int) {
 // IsDead reports whether the process has ended, or whether all its threads are dying and only wait
 // for a FUSE mount. A thread that still writes to another file system is not dead.
 func (p *Process) IsDead() bool {
+	if first := p.status(); !first.isDying() { // spares the list of the threads
+		return false
+	}
 	for _, thread := range p.threadDirs() {
 		status := readFields(p.dir, thread+"status")
 		switch status.state() {
