@@ -41,7 +41,7 @@ func (f *FS) takesFenceAway(h *fuse.InHeader, n *state.Node) bool {
 }
 
 // mayKillHolder reports whether the caller may revoke a lock as far as its fence is concerned. A fenced
-// holder is killed, which only root and its own user may cause, whoever owns the file.
+// holder is killed, which only root and its own user may cause. Owning the file is not enough.
 func (f *FS) mayKillHolder(c *lockd.Call, l *lockd.LockInfo) bool {
 	return c.UID == 0 || c.UID == l.UID || f.host.View().FenceOf(l.Ino, l.Mode) == state.NoFence
 }

@@ -4,7 +4,7 @@
 // it again.
 //
 //	daemon ── leases, holders ──► guard ── at the deadline ──► processes, cgroups, commands
-//	       ◄── who is dead ──────       └─ until it is near ─► feeds the watchdog
+//	       ◄── dead holders ─────       └─ until it is near ─► feeds the watchdog
 //
 // Nothing that may wait is done under the guard's mutex: the log, the disk and the answers to a
 // daemon each have a goroutine. The guard never touches a mount of the daemon.
