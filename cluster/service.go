@@ -15,7 +15,7 @@ import (
 )
 
 // service answers the calls of other hosts. The methods for one matter are in its file: Admit in admit.go, Leave in leave.go, Vacant in
-// election.go, Upgrade in format_level.go, Follow and Relay in relay_service.go and ConfirmLock in confirm.go.
+// election.go, Upgrade in format_level.go, Follow and Relay in relay_service.go, ConfirmLock in confirm.go and Reach in next_run_check.go.
 type service struct {
 	clusterpb.UnimplementedClusterServer
 	node *Node

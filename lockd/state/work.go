@@ -6,7 +6,7 @@ package state
 //
 //	commands of the entry ──► maxWorkSteps ──► further commands of sessions are answered SeqGap
 //	sessions that end     ──► maxWorkSteps ──► WorkDeferred, see session_end.go
-//	searches for cycles   ──► maxSteps     ──► SearchDeferred, see deadlock_search.go
+//	searches for cycles   ──► shortSteps   ──► SearchDeferred, see deadlock_search.go
 //
 // A command that has begun is completed. The steps decide in which entry something happens, so
 // their numbers belong to the format level.
