@@ -68,6 +68,7 @@ func (n *Node) admit(ctx context.Context, req *clusterpb.AdmitRequest) *clusterp
 	if at := n.findRunningCopy(ctx, req); at != "" {
 		return refuse(refusal(clusterpb.ErrorKind_INVALID, copied, at))
 	}
+	n.book.NoteAddress(req.Host, req.Address)
 	h := state.Host{ID: req.Host, Name: req.Name, Address: req.Address, Gossip: req.Gossip, Version: req.Version, Durable: req.Durable}
 	wasMember := n.isMember(req.Host)
 	if err := n.listHost(ctx, h); err != nil {

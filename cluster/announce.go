@@ -52,6 +52,9 @@ func (n *Node) announce() {
 			n.answerInitRequest()
 			wait = min(pause, storage.InitPollInterval)
 		}
+		if n.isAnnouncementUrgent() {
+			wait = min(pause, nextTargetDelay)
+		}
 		if n.requestAdmission(ctx) {
 			n.refusal.Store(nil)
 			n.noteAnnounced()
@@ -67,6 +70,10 @@ func (n *Node) announce() {
 		}
 	}
 }
+
+// isAnnouncementUrgent reports whether this run has taken a session over that it cannot renew yet.
+// At a new address it hears of no new leader, so it must ask again and again.
+func (n *Node) isAnnouncementUrgent() bool { return n.config.Continue != nil && !n.wasAnnounced() }
 
 // awaitReannouncement waits until this host must announce itself again. That includes a loss of contact: the leader may have taken the host out
 // of raft's configuration, or replaced all roots that it knows.
@@ -110,6 +117,7 @@ func (n *Node) requestAdmission(ctx context.Context) bool {
 	cluster, targets := n.admissionTargets()
 	asked := map[string]bool{n.book.Own: true} // a former host had this address, or this host was elected and does not know it yet
 	outcomes := make(chan admitOutcome)
+	var followers []string // the hosts that have answered that they do not lead
 	for pending := 0; pending+len(targets) > 0 && !n.isLeading(); {
 		if len(targets) > 0 {
 			address := targets[0]
@@ -131,10 +139,19 @@ func (n *Node) requestAdmission(ctx context.Context) bool {
 				return false
 			} else if o.err == nil && o.answer.GetError().GetKind() != clusterpb.ErrorKind_NOT_LEADER {
 				return n.handleAdmitAnswer(o.answer)
-			} else if leader := o.answer.GetLeader(); raftadapter.CheckAddress(leader) == nil {
+			} else if o.err == nil {
+				followers = append(followers, o.address)
+			}
+			if leader := o.answer.GetLeader(); raftadapter.CheckAddress(leader) == nil {
 				targets = slices.Insert(targets, 0, leader)
 			}
 		case <-time.After(nextTargetDelay):
+			if len(targets) == 0 && n.isAnnouncementUrgent() { // the silent host may be a leader that has failed
+				for _, address := range followers {
+					delete(asked, address)
+				}
+				targets, followers = followers, nil
+			}
 		case <-ctx.Done():
 			return false
 		}

@@ -204,7 +204,7 @@ func (n *Node) askVoter(ctx context.Context, id string, end logEnd) *candidate {
 		return nil
 	}
 	defer c.Close()
-	a, err := clusterpb.NewClusterClient(c).Vacant(ctx, &clusterpb.VacantRequest{LastTerm: end.term, LastIndex: end.index})
+	a, err := clusterpb.NewClusterClient(c).Vacant(ctx, &clusterpb.VacantRequest{LastTerm: end.term, LastIndex: end.index, Address: n.book.Own})
 	n.silent.set(id, err != nil)
 	if err != nil || !a.Missed {
 		return nil
@@ -222,6 +222,9 @@ func (s *service) Vacant(ctx context.Context, req *clusterpb.VacantRequest) (*cl
 	n := s.node
 	from, _ := wire.PeerOf(ctx)
 	missed, _ := n.missesLeader()
+	if missed { // else the leader checks a new address first: see findRunningCopy
+		n.book.NoteAddress(from.Host, req.Address)
+	}
 	if !n.mayStand() {
 		return &clusterpb.VacantAnswer{Missed: missed}, nil
 	}

@@ -38,6 +38,7 @@ type simDaemon struct {
 	stop     context.CancelFunc
 	takeOver chan struct{} // capacity 1
 	ended    chan struct{}
+	nextIP   string // the address of the next run, if it is another; set before takeOver
 
 	seen raftProgress // at the last checkRaft
 
@@ -57,7 +58,7 @@ func simLease(ttl time.Duration) time.Duration { return ttl - ttl/40 }
 // run is the daemon's goroutine.
 func (d *simDaemon) run(ctx context.Context) {
 	defer close(d.ended)
-	defer d.process.Kill()
+	defer func() { d.process.Kill() }()
 	for c := d.config; ; {
 		c.gossipTransport = d.process.ListenGossip(c.Gossip)
 		c.listenTCP = func(bind string) (net.Listener, error) { return d.process.Listen(bind, nil), nil }
@@ -79,6 +80,10 @@ func (d *simDaemon) run(ctx context.Context) {
 		}
 		if err != nil || c.Continue == nil {
 			return
+		}
+		if d.nextIP != "" {
+			d.process.Kill()
+			d.process, c.Bind, c.Gossip = d.sim.network.Start(d.nextIP), d.nextIP+":7420", d.nextIP+":7421"
 		}
 	}
 }

@@ -311,6 +311,40 @@ func TestHostsMoveTogether(t *testing.T) {
 	})
 }
 
+// The next run of a host has another address, and another host fails before the cluster has listed
+// that. Gossip rejects the address until the old one has been silent for seconds.
+func TestSessionOutlivesNewAddressBesideFailure(t *testing.T) {
+	for _, c := range []struct {
+		name                        string
+		hosts, voters, moves, fails int
+	}{
+		{"voter and leader", 3, 3, 1, 0},
+		{"other voter and leader", 3, 3, 2, 0},
+		{"two voters", 3, 3, 1, 2},
+		{"leader and voter", 3, 3, 0, 1},
+		{"spare and leader", 4, 3, 3, 0},
+		{"one of five and leader", 5, 5, 4, 0},
+	} {
+		for how, fail := range map[string]func(*simHost){"killed": (*simHost).kill, "powered off": (*simHost).powerOff} {
+			t.Run(c.name+", "+how, func(t *testing.T) {
+				simulateFault(t, c.hosts, func(o *simOptions) { o.voters = c.voters }, func(s *simulation, h []*simHost) {
+					s.settle()
+					mover := h[c.moves]
+					session := mover.daemon.currentSession()
+					fail(h[c.fails])
+					mover.ip = s.newAddress()
+					mover.daemon.nextIP = mover.ip
+					signal(mover.daemon.takeOver)
+					s.pause(2 * s.options.ttl)
+					if mover.daemon.currentSession() != session {
+						s.fail("%s has lost its session", mover)
+					}
+				})
+			})
+		}
+	}
+}
+
 // The only host is killed between a write and its sync, or after a sync that failed. The next run
 // commits that entry, and then the power fails.
 func TestRecoveredEntriesAreOnDisk(t *testing.T) {

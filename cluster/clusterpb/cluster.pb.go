@@ -1605,6 +1605,7 @@ type VacantRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LastTerm      uint64                 `protobuf:"varint,1,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"` // of the last entry in the caller's log
 	LastIndex     uint64                 `protobuf:"varint,2,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"` // of the caller; it may be new
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1651,6 +1652,13 @@ func (x *VacantRequest) GetLastIndex() uint64 {
 		return x.LastIndex
 	}
 	return 0
+}
+
+func (x *VacantRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
 }
 
 type VacantAnswer struct {
@@ -2781,11 +2789,12 @@ const file_cluster_proto_rawDesc = "" +
 	"\x04host\x18\x01 \x01(\tR\x04host\"Y\n" +
 	"\rPrepareAnswer\x12.\n" +
 	"\x05error\x18\x01 \x01(\v2\x18.lockfs.cluster.v1.ErrorR\x05error\x12\x18\n" +
-	"\adurable\x18\x02 \x01(\bR\adurable\"K\n" +
+	"\adurable\x18\x02 \x01(\bR\adurable\"e\n" +
 	"\rVacantRequest\x12\x1b\n" +
 	"\tlast_term\x18\x01 \x01(\x04R\blastTerm\x12\x1d\n" +
 	"\n" +
-	"last_index\x18\x02 \x01(\x04R\tlastIndex\"b\n" +
+	"last_index\x18\x02 \x01(\x04R\tlastIndex\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"b\n" +
 	"\fVacantAnswer\x12\x16\n" +
 	"\x06missed\x18\x01 \x01(\bR\x06missed\x12\x1b\n" +
 	"\tlast_term\x18\x02 \x01(\x04R\blastTerm\x12\x1d\n" +

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 )
 
 // dialHost dials all addresses at which a host may be, at the same time. It returns the first
 // connection on which that host answers. So an address that the host has left costs no time, even
-// if nothing answers there.
-func dialHost(ctx context.Context, host string, addresses []string, dial func(context.Context, string) (*Conn, error)) (*Conn, error) {
+// if nothing answers there. While it waits, it also dials the addresses that find adds. find may be nil.
+func dialHost(ctx context.Context, host string, addresses []string, find AddressFinder,
+	dial func(context.Context, string) (*Conn, error),
+) (*Conn, error) {
 	if len(addresses) == 0 {
 		return nil, fmt.Errorf("the address of host %s is not known", host)
 	}
@@ -19,8 +22,12 @@ func dialHost(ctx context.Context, host string, addresses []string, dial func(co
 		conn *Conn
 		err  error
 	}
-	attempts := make(chan attempt)
-	for _, address := range addresses {
+	attempts, isDialed := make(chan attempt), map[string]bool{}
+	begin := func(address string) {
+		if isDialed[address] {
+			return
+		}
+		isDialed[address] = true
 		go func() {
 			c, err := dial(ctx, address)
 			if err == nil && c.peer.Host != host {
@@ -30,10 +37,27 @@ func dialHost(ctx context.Context, host string, addresses []string, dial func(co
 			attempts <- attempt{c, err}
 		}()
 	}
+	for _, address := range addresses {
+		begin(address)
+	}
+	check := time.NewTicker(redialInterval)
+	defer check.Stop()
 	var first *Conn
 	var errs []error
-	for range addresses {
-		switch a := <-attempts; {
+	for ended := 0; ended < len(isDialed); {
+		var a attempt
+		select {
+		case a = <-attempts:
+			ended++
+		case <-check.C:
+			if find != nil && ctx.Err() == nil {
+				for _, address := range find(host) {
+					begin(address)
+				}
+			}
+			continue
+		}
+		switch {
 		case a.err != nil:
 			errs = append(errs, a.err)
 		case first == nil:

@@ -71,7 +71,7 @@ func (p *Port) Connect(ctx context.Context, address string) (*Client, error) {
 // ConnectHost is Connect for the host with an ID, which is at one of the addresses. It is an error
 // if only other hosts answer.
 func (p *Port) ConnectHost(ctx context.Context, host string, addresses ...string) (*Client, error) {
-	conn, err := dialHost(ctx, host, addresses, func(ctx context.Context, address string) (*Conn, error) {
+	conn, err := dialHost(ctx, host, addresses, nil, func(ctx context.Context, address string) (*Conn, error) {
 		return p.Dial(ctx, address, RPC)
 	})
 	if err != nil {

@@ -18,16 +18,23 @@ func RaftAddress(host string, addresses ...string) raft.ServerAddress {
 	return raft.ServerAddress(host + "@" + strings.Join(addresses, " "))
 }
 
+// An AddressFinder returns the addresses at which a host may be at present.
+type AddressFinder func(host string) []string
+
 // StreamLayer returns the port in the form that raft's transport needs. It dials only addresses made by RaftAddress, and checks that the
 // host with that ID answers. If another host answered, raft would take its messages, and its vote, for those of the expected host.
-func (p *Port) StreamLayer() raft.StreamLayer { return streamLayer{p.Listen(Raft), p, Raft} }
+//
+// A dial may take seconds. Meanwhile it also dials each new address that find tells.
+func (p *Port) StreamLayer(find AddressFinder) raft.StreamLayer {
+	return streamLayer{p.Listen(Raft), p, Raft, find}
+}
 
 // AppendLayer makes and accepts connections for Appends, as a StreamLayer does for Raft.
 type AppendLayer struct{ streamLayer }
 
 // AppendLayer returns the AppendLayer of the port. It must be called before StreamLayer, so that each connection of raft brings the offer.
-func (p *Port) AppendLayer() *AppendLayer {
-	return &AppendLayer{streamLayer{p.Listen(Appends), p, Appends}}
+func (p *Port) AppendLayer(find AddressFinder) *AppendLayer {
+	return &AppendLayer{streamLayer{p.Listen(Appends), p, Appends, find}}
 }
 
 // IsOfferedBy reports whether a host accepted such connections when raft last connected to it.
@@ -40,6 +47,7 @@ type streamLayer struct {
 	net.Listener
 	port    *Port
 	purpose Purpose
+	find    AddressFinder
 }
 
 // redialInterval is the pause between attempts to reach a daemon that is down.
@@ -71,7 +79,7 @@ func (s streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Con
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	c, err := dialHost(ctx, host, strings.Fields(addresses), s.dialUntilUp)
+	c, err := dialHost(ctx, host, strings.Fields(addresses), s.find, s.dialUntilUp)
 	if err != nil {
 		return nil, err // not c: a nil *Conn is not a nil net.Conn
 	}

@@ -27,7 +27,7 @@ func TestStreamLayerWaitsForADaemon(t *testing.T) {
 		}
 	})
 	go func() {
-		c, err := a.StreamLayer().Dial(RaftAddress("b", address), time.Minute)
+		c, err := a.StreamLayer(nil).Dial(RaftAddress("b", address), time.Minute)
 		if err == nil {
 			c.Close()
 		}

@@ -18,7 +18,7 @@ import (
 )
 
 // AddressBook knows where the other hosts may be. There are three sources for the address of a
-// host: gossip, the list of hosts in the state, and the host itself, which tells it as a candidate.
+// host: gossip, the list of hosts in the state, and the host itself (NoteAddress).
 // Without any, the address in raft's configuration counts, at which the host joined.
 //
 // No source is always right. A host that moved is on the list at once, while gossip may report its
@@ -75,9 +75,10 @@ func (a *AddressBook) Update(heard []gossip.Member, view *state.View) {
 	a.sources = sources
 }
 
-// noteAddress takes over the address that a candidate tells. So the others find a voter that moved even when no leader can list it and
-// gossip does not reach them. Its vote may be the one that an election needs.
-func (a *AddressBook) noteAddress(id, address string) {
+// NoteAddress takes over the address that a host tells of itself. So the others find a voter that
+// moved before it is listed there. An election may need its vote, and the entry that lists it may
+// need its log.
+func (a *AddressBook) NoteAddress(id, address string) {
 	if id == a.Self || CheckAddress(address) != nil || !a.isConfigured(raft.ServerID(id)) {
 		return
 	}

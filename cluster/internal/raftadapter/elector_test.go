@@ -286,7 +286,7 @@ type releasedTransport struct {
 func newReleasedTransport(c TransportConfig) releasedTransport {
 	running, stop := context.WithCancel(context.Background())
 	r := releasedTransport{raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		ServerAddressProvider: c.Book, Stream: c.Port.StreamLayer(), MaxPool: transportPool, Timeout: c.Timeout, Logger: c.Logger,
+		ServerAddressProvider: c.Book, Stream: c.Port.StreamLayer(c.Book.Addresses), MaxPool: transportPool, Timeout: c.Timeout, Logger: c.Logger,
 	}), make(chan raft.RPC), stop}
 	go func() {
 		for running.Err() == nil {

@@ -72,11 +72,11 @@ type TransportConfig struct {
 // NewTransport returns a transport that accepts connections at once.
 func NewTransport(c TransportConfig) *Transport {
 	t := &Transport{
-		config: c, appends: c.Port.AppendLayer(), book: c.Book, requests: make(chan raft.RPC),
+		config: c, appends: c.Port.AppendLayer(c.Book.Addresses), book: c.Book, requests: make(chan raft.RPC),
 		turn: make(chan struct{}, 1), snapshotTurn: make(chan struct{}, 1), started: make(chan struct{}),
 	}
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		ServerAddressProvider: c.Book, Stream: c.Port.StreamLayer(), MaxPool: transportPool, Timeout: c.Timeout, Logger: c.Logger,
+		ServerAddressProvider: c.Book, Stream: c.Port.StreamLayer(c.Book.Addresses), MaxPool: transportPool, Timeout: c.Timeout, Logger: c.Logger,
 	})
 	t.running, t.stop = context.WithCancel(context.Background())
 	return t

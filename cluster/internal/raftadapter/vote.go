@@ -52,14 +52,14 @@ type voteRequest struct {
 // vote in the voter's own configuration. That one is old if the voter was away while others got
 // their votes, and only a leader can change it. A living majority would then elect no leader.
 func (t *Transport) correctVoteRequest(r *raft.RequestVoteRequest) {
-	t.book.noteAddress(string(r.ID), string((*voteRequest)(r).Candidate))
+	t.book.NoteAddress(string(r.ID), string((*voteRequest)(r).Candidate))
 	r.Addr, r.ID = r.ID, nil
 }
 
 // correctPreVoteRequest makes a request for a pre-vote name its sender by ID. raft still refuses a
 // candidate that it does not know, but the elections of StartElection need no pre-vote.
 func (t *Transport) correctPreVoteRequest(r *raft.RequestPreVoteRequest) {
-	t.book.noteAddress(string(r.ID), string(r.Addr))
+	t.book.NoteAddress(string(r.ID), string(r.Addr))
 	r.Addr = r.ID
 }
 
