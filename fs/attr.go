@@ -175,6 +175,9 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 		if err != nil {
 			return status(err, forTree)
 		}
+		if in.NodeId != op.Ino {
+			f.dropCachedAttr(op.Ino)
+		}
 		if op.Mtime != nil {
 			if h, ok := f.host.WriterListener(op.Ino).(*handle); ok {
 				h.setTime(*op.Mtime)
@@ -186,6 +189,16 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 		get.Flags_ = fuse.FUSE_GETATTR_FH
 	}
 	return f.GetAttr(cancel, &get, out)
+}
+
+// dropCachedAttr makes the kernel forget the attributes of a node at all mounts of the host. It
+// does not block, so it suits a request that may not wait for invalidations.
+func (f *FS) dropCachedAttr(ino uint64) {
+	for _, g := range f.hostMounts.all() {
+		if g.loop != nil {
+			_ = g.loop.InvalInode(ino, -1, 0) // fails only after the mount has ended
+		}
+	}
 }
 
 // mayTouchByAlias reports whether the caller may change the times or the size of a file through an
@@ -250,7 +263,7 @@ func (f *FS) setSize(cancel <-chan struct{}, in *fuse.SetAttrIn, ino uint64) fus
 		return fuse.EACCES
 	}
 	c := f.call(&in.InHeader, nil)
-	switch _, errno := f.dropSetIDBits(c, ino); {
+	switch errno := f.dropSetIDBits(c, ino); {
 	case errno != 0:
 		return fuse.Status(errno)
 	case h == nil:

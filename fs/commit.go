@@ -101,7 +101,7 @@ func (f *FS) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 
 // replace commits a whole new value, which replaces the batch. It serves ioctl(2).
 func (h *handle) replace(c *lockd.Call, value []byte) syscall.Errno {
-	if _, errno := h.fs.dropSetIDBits(c, h.ino); errno != 0 {
+	if errno := h.fs.dropSetIDBits(c, h.ino); errno != 0 {
 		return errno
 	}
 	if h.fs.rules.commitsAtOnce && !h.hasOwnMode() {

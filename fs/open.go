@@ -162,7 +162,7 @@ func (h *handle) truncateAtOpen(c *lockd.Call) syscall.Errno {
 		return h.fs.openNodes.truncate(h.ino)
 	}
 	if isNew := n.Generation == 0 && n.UID == c.UID; !isNew && h.fs.rules.truncate != ignoreTruncate {
-		if _, errno := h.fs.dropSetIDBits(c, h.ino); errno != 0 {
+		if errno := h.fs.dropSetIDBits(c, h.ino); errno != 0 {
 			return errno
 		}
 	}

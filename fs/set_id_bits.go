@@ -13,24 +13,25 @@ import (
 // the daemon.
 //
 // A member of the file's group keeps a set-group-ID bit if the group may not execute the file.
-func (f *FS) dropSetIDBits(c *lockd.Call, ino uint64) (dropped bool, _ syscall.Errno) {
+func (f *FS) dropSetIDBits(c *lockd.Call, ino uint64) syscall.Errno {
 	n := f.host.View().Node(ino)
 	if c.UID == 0 || n == nil || n.Dir || n.Perm&(syscall.S_ISUID|syscall.S_ISGID) == 0 {
-		return false, 0
+		return 0
 	}
 	perm := n.Perm &^ syscall.S_ISUID
 	if perm&syscall.S_IXGRP != 0 || !f.visibilityOf(c).user.isInGroup(n.GID) {
 		perm &^= syscall.S_ISGID
 	}
 	if perm == n.Perm {
-		return false, 0
+		return 0
 	}
 	command := &statepb.Command{Op: &statepb.Command_SetAttr{SetAttr: &statepb.SetAttr{Ino: ino, Perm: &perm}}}
 	err := f.whileKept(c, ino, func() error {
 		_, err := f.host.Execute(c, command)
 		return err
 	})
-	return err == nil, errno(err, forTree)
+	f.dropCachedAttr(ino)
+	return errno(err, forTree)
 }
 
 // dropsOnlySetIDBits reports whether a new mode is the old one without one or both of these bits.

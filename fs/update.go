@@ -79,7 +79,7 @@ func (f *FS) dropSetIDBitsOfUpdate(c *lockd.Call, op *statepb.Update) syscall.Er
 		if file.Value == nil {
 			continue
 		}
-		if _, errno := f.dropSetIDBits(c, file.Ino); errno != 0 {
+		if errno := f.dropSetIDBits(c, file.Ino); errno != 0 {
 			return errno
 		}
 	}

@@ -24,12 +24,8 @@ func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint3
 		return 0, fuse.Status(errno)
 	}
 	if in.Uid != 0 {
-		dropped, errno := f.dropSetIDBits(f.call(&in.InHeader, nil), h.ino)
-		if errno != 0 {
+		if errno := f.dropSetIDBits(f.call(&in.InHeader, nil), h.ino); errno != 0 {
 			return 0, fuse.Status(errno)
-		}
-		if dropped {
-			f.awaitInvalidations(&in.InHeader, cancel)
 		}
 	}
 	return h.write(cancel, in, data)
