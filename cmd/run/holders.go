@@ -14,7 +14,7 @@ import (
 // These functions print to standard error what a request waits for.
 
 // reportHolders prints the text of describe to standard error until stop is called: first after a second, then at
-// intervals that double up to a minute. It leaves out texts that have not changed.
+// intervals that double up to a minute. It leaves out empty texts and those that have not changed.
 func (o *options) reportHolders(path string, describe func() string) (stop func()) {
 	if o.quiet || o.waiting.NoWait {
 		return func() {}
@@ -28,7 +28,7 @@ func (o *options) reportHolders(path string, describe func() string) (stop func(
 				return
 			case <-time.After(pause):
 			}
-			if now := describe(); now != last {
+			if now := describe(); now != last && now != "" {
 				output.Linef(os.Stderr, "lockfs: %s %s: waiting for %s", o.commandName, path, now)
 				last = now
 			}
@@ -39,7 +39,8 @@ func (o *options) reportHolders(path string, describe func() string) (stop func(
 
 // describeBlockers names the processes that block this process's request for path: holders of locks on the resource,
 // above it or below it, and earlier requests. In a container the daemon may know this process by another ID, so that its
-// request is not found. Then describeBlockers names all holders of the resource.
+// request is not found. Then describeBlockers names all holders of the resource. It returns "" if the request has just
+// been granted.
 func describeBlockers(path string) string {
 	m, rel, err := client.Locate("run", path)
 	if err != nil {
@@ -56,6 +57,9 @@ func describeBlockers(path string) string {
 	if locks, err := m.HeldHere(rel); err == nil && len(locks) > 0 {
 		var names []string
 		for _, l := range locks {
+			if l.PID == os.Getpid() && isOwnHost(m, l.Host) {
+				return ""
+			}
 			names = append(names, describeHolder(l))
 		}
 		return "held by " + joinNames(names) + adviseOnOrphan(m, rel)
@@ -71,6 +75,11 @@ func isCrowded(m client.Mount) bool {
 	status, _ := m.Status("run") // without it there is no number
 	waiting, _ := strconv.Atoi(status.Get("waiting"))
 	return waiting > maxListedWaiters
+}
+
+func isOwnHost(m client.Mount, host string) bool {
+	status, _ := m.Status("run") // without it there is no name
+	return status.Get("host") == host
 }
 
 // adviseOnOrphan returns a sentence to append if a resource has an orphan lock, for which a request may wait for ever.

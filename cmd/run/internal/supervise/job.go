@@ -104,7 +104,7 @@ const (
 	stopped    messageKind = 's' // the command was stopped by this signal
 	ended      messageKind = 'e' // the command has ended by itself, with this wait status
 	losing     messageKind = 'l' // the grace begins, for this lossCause; the only one to the reaper
-	killed     messageKind = 'k' // the reaper has done its killing
+	killed     messageKind = 'k' // the reaper has done its killing, and this many processes survive
 )
 
 // A peer is the socket to the other process.

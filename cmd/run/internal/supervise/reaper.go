@@ -219,7 +219,7 @@ const exitTime = time.Second
 // killAll kills the descendants.
 func (r *reaper) killAll(tree *kill.Tree, patience time.Duration) {
 	survivors := endTree(tree, patience)
-	r.supervisor.send(killed, 0)
+	r.supervisor.send(killed, len(survivors))
 	if r.messages == nil {
 		signal.Ignore(unix.SIGTTOU) // this process is in the background
 		nameSurvivors(os.Getenv("LOCKFS_PATH"), survivors)

@@ -153,6 +153,8 @@ func (s *supervisor) supervise(signals <-chan os.Signal) (isStarted bool, err er
 			case m.kind == losing:
 				s.loss.cause = cmp.Or(s.loss.cause, lossCause(m.number))
 				lose(s.loss.cause)
+			case m.kind == killed && m.number == 0: // a second look may catch a dead process in the last steps of its exit
+				return true, s.reportLoss(nil)
 			case m.kind == killed:
 				return true, s.reportLoss(s.tree.Survivors())
 			case m.kind == ended:
