@@ -40,11 +40,15 @@ type Config struct {
 	// Gossip is the address, UDP and TCP, that serf listens on; port 0 means any free port. Other hosts reach it under the host of
 	// Advertise. Empty: this host takes no part in gossip.
 	Gossip string
-	// GossipKey encrypts gossip: 16, 24 or 32 bytes, the same on all hosts. nil: gossip is not encrypted.
-	GossipKey []byte
+	// GossipKeys decrypt gossip, and the first one encrypts it. Each has 16, 24 or 32 bytes. nil: gossip is not encrypted.
+	GossipKeys [][]byte
+	// Secrets names the secrets from which TLS and GossipKeys follow. Hosts shows it on all hosts. Empty: there are none.
+	Secrets string
 	// Join has the gossip addresses of other hosts. If there are any, this host never creates a cluster by itself. It waits to join one, or
 	// for storage.RequestInit.
 	Join []string
+	// ClusterID, if not empty, is the only cluster that this host joins. It never creates one then.
+	ClusterID string
 	// Voters is how many voters the cluster should have: an odd number, the same on all hosts. 0: 5.
 	Voters int
 	// Spares is how many hosts without a vote get the log from the leader, the same on all hosts. The others follow relays. 0: DefaultSpares.

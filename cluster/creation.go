@@ -78,6 +78,9 @@ func errOtherCreates(host string) error {
 
 // createCluster makes this host, which waits to join a cluster, create one. It returns the reason if it must not.
 func (n *Node) createCluster() error {
+	if id := n.config.ClusterID; id != "" {
+		return fmt.Errorf("the setting cluster-id says that this host belongs to the cluster %s; to create another one, remove that setting", id)
+	}
 	if err := n.checkNoCluster(); err != nil {
 		return err
 	}

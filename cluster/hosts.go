@@ -24,6 +24,7 @@ type HostStatus struct {
 	Vote    VoteWish
 	Zone    string
 	Fence   string // see Config.Fence
+	Secrets string // see Config.Secrets
 
 	Relayed  bool // it is outside raft's configuration, and follows a relay
 	DiskFull bool // the disk with its data directory is full
@@ -72,8 +73,8 @@ func (n *Node) Hosts() []HostStatus {
 	for id, h := range all {
 		h.State, h.DiskFull = census.hostState(id), slices.Contains(full, h.Name)
 		h.Vote, h.Zone = census.voteWishOf(id)
-		if h.Fence = census.members[id].Fence; id == n.id() {
-			h.Fence = n.ownFence()
+		if h.Fence, h.Secrets = census.members[id].Fence, census.members[id].Secrets; id == n.id() {
+			h.Fence, h.Secrets = n.ownFence(), n.config.Secrets
 		}
 		h.Vote = cmp.Or(h.Vote, VoteIfNeeded)
 		s, _ := census.view.Session(census.sessions[h.Name])
@@ -95,7 +96,7 @@ func (n *Node) ownFence() string {
 func (n *Node) AnnounceFence() { n.updateGossip() }
 
 // DiscoveredHosts lists the other hosts that gossip finds, members or not, as NAME (ADDRESS). Valid after Start. If a host waits to join a
-// cluster and finds none, its Join has wrong addresses, they cannot be reached, or they use another GossipKey.
+// cluster and finds none, its Join has wrong addresses, they cannot be reached, or they use other GossipKeys.
 func (n *Node) DiscoveredHosts() []string {
 	var list []string
 	for _, m := range n.otherHosts() {

@@ -88,8 +88,9 @@ func (c Config) listenGossip(l *listenPort) (*gossip.Gossip, error) {
 		}
 	}
 	g, err := gossip.Listen(gossip.Config{
-		Bind: c.Gossip, Advertise: ip, Key: c.GossipKey, Logger: c.Logger, Fast: c.fastGossip, Transport: c.gossipTransport,
-		OwnUserOnly: c.OwnUserOnly && c.GossipKey == nil,
+		Bind: c.Gossip, Advertise: ip, Keys: c.GossipKeys, Secrets: c.Secrets, Cluster: c.ClusterID,
+		Logger: c.Logger, Fast: c.fastGossip, Transport: c.gossipTransport,
+		OwnUserOnly: c.OwnUserOnly && c.GossipKeys == nil,
 	})
 	if err != nil {
 		return nil, listenError(c.Gossip, "--gossip", err)

@@ -16,11 +16,21 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// CheckNextRun returns an error if a run with this configuration could not continue for the host
-// with this ID, whose daemon still runs. view is the state of that daemon. CheckNextRun changes
+// RunningHost describes the daemon for which another run is about to continue.
+type RunningHost struct {
+	ID      string
+	Cluster string // empty: not known
+	Secrets string // see Config.Secrets
+}
+
+// CheckNextRun returns an error if a run with this configuration could not continue for a host
+// whose daemon still runs. view is the state of that daemon. CheckNextRun changes
 // nothing. It does not check whether the ports are free, since the running daemon has them.
-func CheckNextRun(ctx context.Context, config Config, id string, view *state.View) error {
-	c := config.withDefaults()
+func CheckNextRun(ctx context.Context, config Config, running RunningHost, view *state.View) error {
+	c, id := config.withDefaults(), running.ID
+	if err := c.checkClusterID(running.Cluster); err != nil {
+		return err
+	}
 	// Lock checks the rights before it meets the lock. The daemon may remove a file meanwhile.
 	switch dir, err := storage.Lock(c.Dir, storage.LockOptions{}); {
 	case err == nil:
@@ -70,7 +80,8 @@ func CheckNextRun(ctx context.Context, config Config, id string, view *state.Vie
 	}
 	defer port.Close()
 	others = others[:min(len(others), maxTargets)]
-	if err := checkCredentials(ctx, port, others); err != nil || !isNew || own.Port == 0 || own.IP == nil || own.IP.IsUnspecified() {
+	err = checkCredentials(ctx, port, others, c.Secrets != running.Secrets)
+	if err != nil || !isNew || own.Port == 0 || own.IP == nil || own.IP.IsUnspecified() {
 		return err
 	}
 	if err := checkReachable(ctx, port, others, own); err != nil {
@@ -145,8 +156,9 @@ func isRemoteAddress(address string) bool {
 }
 
 // checkCredentials connects to other hosts with the TLS settings of a port, and as this user. It returns an error if a
-// host refuses these settings and none accepts them.
-func checkCredentials(ctx context.Context, port *wire.Port, addresses []string) error {
+// host refuses these settings and none accepts them. If the secrets change, one refusal is enough:
+// that host has missed a round of the change.
+func checkCredentials(ctx context.Context, port *wire.Port, addresses []string, secretsChange bool) error {
 	results := make(chan error, len(addresses))
 	for _, address := range addresses {
 		go func() {
@@ -157,8 +169,11 @@ func checkCredentials(ctx context.Context, port *wire.Port, addresses []string) 
 	var refused error
 	for range addresses {
 		switch err := <-results; {
-		case err == nil:
+		case err == nil && !secretsChange:
 			return nil
+		case secretsChange && wire.IsRefusal(err, wire.Certificate):
+			return &kindError{ErrRefused, "these secrets would cut this host off from another one: " + err.Error() +
+				"; finish each round of a change on all hosts before the next (lockfs hosts shows their secrets), or remove that host"}
 		case wire.IsRefusal(err, wire.Certificate), wire.IsRefusal(err, wire.NeedTLS), wire.IsRefusal(err, wire.NoTLS):
 			refused = &kindError{ErrRefused, "no other host accepts the TLS settings: " + err.Error()}
 		case wire.IsRefusal(err, wire.OtherUser):

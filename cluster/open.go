@@ -10,7 +10,7 @@ import (
 )
 
 // Open locks the data directory against a second daemon, verifies everything in it, opens the port and opens the log. A directory that is
-// missing or empty becomes that of a new cluster of one or, with Config.Join, of a host that waits to join one.
+// missing or empty becomes that of a new cluster of one or, with Config.Join or ClusterID, of a host that waits to join one.
 //
 // Open repairs what a crash left. Everything else that is wrong is an error that says what to do: a damaged or missing file, a newer
 // format, rights that are too wide or too narrow, a port that is in use. Then nothing in the directory was changed.
@@ -109,19 +109,33 @@ func (c Config) newIdentity() storage.Identity {
 	switch {
 	case c.joins != "":
 		id.Cluster, id.Joined = c.joins, true
-	case len(c.Join) == 0:
+	case !c.awaitsCluster():
 		id.SetNewCluster(storage.NewID())
 	}
 	return id
 }
+
+// awaitsCluster reports whether a new host waits to join a cluster, instead of creating one.
+func (c Config) awaitsCluster() bool { return len(c.Join) > 0 || c.ClusterID != "" }
 
 // checkStage returns an error if the host of an existing directory must not start with this configuration.
 func (c Config) checkStage(id *storage.Identity) error {
 	switch {
 	case id.Stage() == storage.Removed:
 		return errLeft()
-	case id.Stage() == storage.Waiting && len(c.Join) == 0:
+	case id.Stage() == storage.Waiting && !c.awaitsCluster():
 		return errors.New("its host waits to join a cluster: start it with --join as before, or with --reset to create a cluster of its own")
+	case c.Continue != nil: // CheckNextRun has checked the rest; an error would cost all locks
+		return nil
 	}
-	return nil
+	return c.checkClusterID(id.Cluster)
+}
+
+// checkClusterID returns an error if the host belongs to another cluster than that of ClusterID.
+func (c Config) checkClusterID(own string) error {
+	if own == "" || c.ClusterID == "" || own == c.ClusterID {
+		return nil
+	}
+	return &kindError{ErrRefused, fmt.Sprintf("this host belongs to the cluster %s, but the setting cluster-id names %s; to join that one "+
+		"use lockfs join --reset or lockfs mount --reset; to keep the present one, as after a restore, remove the setting", own, c.ClusterID)}
 }

@@ -120,7 +120,7 @@ func TestRelayedHostsRestartLeaveAndAreRemoved(t *testing.T) {
 
 	b.crash()
 	g.mustWork(c, d, e)
-	b.config.GossipKey = make([]byte, 16) // gossip finds no host, and the log in memory is gone
+	b.config.GossipKeys = [][]byte{make([]byte, 16)} // gossip finds no host, and the log in memory is gone
 	g.mustWork(b.start().ready())
 
 	must(t, c.Leave(testContext(t)))

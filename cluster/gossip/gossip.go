@@ -22,7 +22,9 @@ import (
 type Config struct {
 	Bind      string       // ADDR:PORT to listen on, UDP and TCP; port 0: any free port
 	Advertise net.IP       // the address that other hosts use; nil: that of Bind
-	Key       []byte       // encrypts all messages: 16, 24 or 32 bytes; nil: no encryption
+	Keys      [][]byte     // all decrypt messages, and the first encrypts them: 16, 24 or 32 bytes; nil: no encryption
+	Secrets   string       // see Member.Secrets
+	Cluster   string       // the cluster that this host is going to join; empty: any
 	Logger    *slog.Logger // nil: slog.Default()
 	Fast      bool         // for tests: detect failures within a second or two
 
@@ -149,9 +151,14 @@ func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	m.QueueCheckInterval = time.Hour
 	// a host may come back with another address at once: the connections between hosts check identities
 	m.DeadNodeReclaimTime = time.Nanosecond
-	m.SecretKey = g.config.Key
+	if keys := g.config.Keys; len(keys) > 0 {
+		var err error
+		if m.Keyring, err = memberlist.NewKeyring(keys, keys[0]); err != nil {
+			return err
+		}
+	}
 	c := serf.DefaultConfig()
-	c.NodeName, c.Tags, c.EventCh, c.Logger, c.LogOutput = self.ID, tagsOf(self), g.events, g.libLog, nil
+	c.NodeName, c.Tags, c.EventCh, c.Logger, c.LogOutput = self.ID, g.tagsOf(self), g.events, g.libLog, nil
 	c.MemberlistConfig, c.Merge = m, g
 	c.EnableNameConflictResolution, c.DisableCoordinates = false, true
 	c.ReconnectInterval, c.ReconnectTimeout, c.TombstoneTimeout = reconnectInterval, forgetAfter, forgetAfter
@@ -185,7 +192,7 @@ func (g *Gossip) UpdateSelf(self Member) error {
 		return nil
 	}
 	g.notifyChanged()
-	return g.serf.SetTags(tagsOf(self))
+	return g.serf.SetTags(g.tagsOf(self))
 }
 
 // Forget removes a failed host that will not come back.

@@ -19,7 +19,11 @@ func start(t *testing.T, ip string, self Member, key []byte, join ...*Gossip) *G
 
 func startLogging(t *testing.T, log slog.Handler, ip string, self Member, key []byte, join ...*Gossip) *Gossip {
 	t.Helper()
-	g, err := Listen(Config{Bind: ip + ":0", Key: key, Logger: slog.New(log), Fast: true})
+	c := Config{Bind: ip + ":0", Logger: slog.New(log), Fast: true}
+	if key != nil {
+		c.Keys = [][]byte{key}
+	}
+	g, err := Listen(c)
 	if err != nil {
 		t.Fatal(err)
 	}

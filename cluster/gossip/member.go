@@ -34,17 +34,21 @@ type Member struct {
 	// DiskFull says that the disk with its data directory is full.
 	DiskFull bool
 	Gossip   string // ADDR:PORT of its gossip; only set by Members
+	Secrets  string // names the secrets that it has; only set by Members
 	State    State  // only set by Members
 }
 
-// tagsOf returns the serf tags of a member.
-func tagsOf(m Member) map[string]string {
+// tagsOf returns the serf tags of this host.
+func (g *Gossip) tagsOf(m Member) map[string]string {
 	tags := map[string]string{
 		"cluster": m.Cluster, "name": m.Name, "addr": m.Address, "version": m.Version, "durable": strconv.FormatBool(m.Durable),
 		"reads": strconv.FormatUint(uint64(m.Reads), 10), "vote": m.Vote, "zone": m.Zone, "fence": m.Fence,
 	}
 	if m.DiskFull {
 		tags["disk"] = diskFullTag
+	}
+	if g.config.Secrets != "" {
+		tags["secrets"] = g.config.Secrets
 	}
 	return tags
 }
@@ -61,7 +65,7 @@ func memberOf(m serf.Member) Member {
 		ID: m.Name, Cluster: m.Tags["cluster"], Name: m.Tags["name"], Address: m.Tags["addr"], Version: m.Tags["version"], Reads: uint32(reads),
 		Durable: m.Tags["durable"] == "true", DiskFull: m.Tags["disk"] == diskFullTag,
 		Gossip: net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))), State: states[m.Status],
-		Vote: m.Tags["vote"], Zone: m.Tags["zone"], Fence: m.Tags["fence"],
+		Vote: m.Tags["vote"], Zone: m.Tags["zone"], Fence: m.Tags["fence"], Secrets: m.Tags["secrets"],
 	}
 }
 
@@ -69,13 +73,13 @@ var states = map[serf.MemberStatus]State{serf.StatusAlive: Alive, serf.StatusLea
 	serf.StatusFailed: Failed}
 
 // Members returns the other hosts, sorted by ID: those of this host's cluster, and those that are not in a cluster yet. If this host is not
-// in a cluster yet, it returns the hosts of all clusters.
+// in a cluster yet and Config.Cluster is empty, it returns the hosts of all clusters.
 func (g *Gossip) Members() []Member {
 	self := g.self.Load()
 	var all []Member
 	for _, s := range g.serf.Members() {
 		m := memberOf(s)
-		if m.ID == self.ID || s.Status == serf.StatusNone || areDifferentClusters(m.Cluster, self.Cluster) {
+		if m.ID == self.ID || s.Status == serf.StatusNone || g.isOtherCluster(m.Cluster) {
 			continue
 		}
 		all = append(all, m)
@@ -84,8 +88,12 @@ func (g *Gossip) Members() []Member {
 	return all[:min(len(all), maxMembers)]
 }
 
-// areDifferentClusters compares the cluster IDs of two hosts. A host without a cluster differs from none.
-func areDifferentClusters(a, b string) bool { return a != "" && b != "" && a != b }
+// isOtherCluster reports whether a host with this cluster ID is of another cluster than this host is,
+// or is going to be. A host without a cluster is of no other one.
+func (g *Gossip) isOtherCluster(id string) bool {
+	own := cmp.Or(g.self.Load().Cluster, g.config.Cluster)
+	return id != "" && own != "" && id != own
+}
 
 var errOtherCluster = errors.New("it is of another cluster, and two clusters never merge")
 
@@ -98,9 +106,8 @@ func (g *Gossip) NotifyMerge(members []*serf.Member) error {
 	if len(members) == 0 {
 		return nil
 	}
-	self := g.self.Load()
 	for _, m := range members {
-		if !areDifferentClusters(m.Tags["cluster"], self.Cluster) {
+		if !g.isOtherCluster(m.Tags["cluster"]) {
 			return nil
 		}
 	}

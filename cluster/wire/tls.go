@@ -51,9 +51,9 @@ func (p *Port) acceptorTLSError(raw net.Conn, err error) error {
 		return err
 	case isRemoteAlert(err):
 		text = fmt.Sprintf("it does not accept this host's certificate (%v): %s", alertOf(err),
-			p.certificateAdvice("both must have certificates of the cluster's CA, and this host's must be valid for its address"))
+			p.certificateAdvice("both must have the same secret, or certificates of the cluster's CA that are valid for their addresses"))
 	default:
-		text = fmt.Sprintf("its certificate is not accepted (%v): it must have one of the cluster's CA", err)
+		text = fmt.Sprintf("its certificate is not accepted (%v): it must have one of the cluster's CA, or the same secret", err)
 	}
 	return &Refused{Code: Certificate, Address: raw.RemoteAddr().String(), Text: text}
 }
@@ -74,14 +74,14 @@ func (p *Port) dialerTLSError(address string, err error) error {
 		return fmt.Errorf("connect to %s: TLS: %w", address, err)
 	}
 	return &Refused{Code: Certificate, Address: address, Text: fmt.Sprintf("its certificate is not accepted (%v): it must have one of "+
-		"the cluster's CA, valid for its address", err)}
+		"the cluster's CA, valid for its address, or the same secret", err)}
 }
 
 // certificateRefused returns the error for an alert in which the other side rejects this host's certificate. In TLS 1.3 the dialer gets it
 // only after the handshake.
 func (p *Port) certificateRefused(address string, err error) error {
 	return &Refused{Code: Certificate, Address: address, Text: fmt.Sprintf("it does not accept this host's certificate (%v): %s", alertOf(err),
-		p.certificateAdvice("both must have certificates of the cluster's CA"))}
+		p.certificateAdvice("both must have the same secret, or certificates of the cluster's CA"))}
 }
 
 // certificateAdvice returns what to do about this host's certificate, which another host rejects. The alert does not always tell that it has

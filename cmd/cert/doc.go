@@ -1,5 +1,12 @@
-// Package cert makes and reads the certificates of a cluster's hosts and the key for their gossip. `lockfs cert` and
-// `lockfs keygen` make them. A daemon reads them through a Source, which follows the files on disk, so that a renewed
+// Package cert makes and reads the certificates of a cluster's hosts and the key for their gossip.
+//
+// Most clusters have one Secret, from which each host derives both when it starts:
+//
+//	ReadSecrets ─► NewKeyring ─┬─► gossip key
+//	                           └─► key of a CA ─► certificate for this host's address
+//
+// Other clusters have files of their own, which `lockfs cert` and
+// `lockfs keygen` make. A daemon reads them through a Source, which follows the files on disk, so that a renewed
 // certificate takes effect without a restart.
 //
 //	lockfs cert ca         ca.pem, ca-key.pem        the key stays with the operator

@@ -2,6 +2,8 @@ package cli
 
 import (
 	"cmp"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -24,6 +26,7 @@ func hostsCommand() *cobra.Command {
   VOTE      whether it should be a voter: never, if-needed or prefer
   ZONE      where it is: the votes are spread over the zones
   FENCE     the strongest fence that it grants: none, kill or reset; log: it grants reset, but only logs in place of one
+  SECRET    fingerprints of its secrets, if a host has one: it uses the first, and accepts both
 
 hosts also finds a daemon that waits for its cluster and has no mount yet, by its data directory.`,
 		Args: argumentCount(0, 1, "PATH"),
@@ -50,10 +53,14 @@ hosts also finds a daemon that waits for its cluster and has no mount yet, by it
 		if *asJSON {
 			return output.JSON(cmd.OutOrStdout(), list)
 		}
-		rows := [][]string{{"NAME", "ROLE", "STATE", "ADDRESS", "SESSION", "LOG", "VERSION", "VOTE", "ZONE", "FENCE"}}
+		keys := []string{"host", "role", "state", "address", "session", "log", "version", "vote", "zone", "fence"}
+		if slices.ContainsFunc(list, func(h client.Fields) bool { return h.Get("secret") != "" }) {
+			keys = append(keys, "secret")
+		}
+		rows := [][]string{strings.Fields("NAME " + strings.ToUpper(strings.Join(keys[1:], " ")))}
 		for _, h := range list {
 			var row []string
-			for _, key := range []string{"host", "role", "state", "address", "session", "log", "version", "vote", "zone", "fence"} {
+			for _, key := range keys {
 				row = append(row, hostText(h, key))
 			}
 			rows = append(rows, row)

@@ -36,9 +36,9 @@ the locks are lost. A second signal ends this time at once.
 With --join the host joins a cluster of several: it finds the other hosts by gossip, waits until it is a member, and
 rejoins at every later start, even with another address or name. It never creates a cluster by itself. If all hosts have
 the same settings, run lockfs init once on one of them. Without --join the daemon creates a cluster of one, which others
-can join. If --bind or --gossip is not a loopback address, TLS and a gossip key are required (lockfs cert, lockfs keygen),
-or --insecure. With neither, the daemon talks only to daemons of its own user and of root. A stopped host stays a member;
-lockfs leave removes it.
+can join. If --bind or --gossip is not a loopback address, the host needs --secret-file, or certificates and a gossip key,
+or --insecure. With none of these, the daemon talks only to daemons of its own user and of root. A stopped host stays a
+member; lockfs leave removes it.
 
 Limits marked "cluster" apply to all hosts. A limit that is not given keeps its value; the defaults are those of a new
 cluster.`,
@@ -48,7 +48,7 @@ cluster.`,
 		Annotations: map[string]string{"exit": `  0    ended by a signal, by umount or after lockfs leave; everything is unmounted
   64   a flag, the environment or the file is wrong
   65   the cluster refuses this host or has removed it, or a newer version of lockfs wrote the log
-  66   a mount point, the data directory, a certificate or a key cannot be used
+  66   a mount point, the data directory, the secret, a certificate or a key cannot be used
   69   another daemon uses the data directory, or another program the port of --bind, --gossip or --http
   70   internal error
   71   the system refused a mount, or ended one

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cluster"
+	"github.com/lockfs/lockfs/cmd/cert"
 	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/fence"
 	"github.com/lockfs/lockfs/cmd/metrics"
@@ -39,6 +40,7 @@ type daemon struct {
 	fence  *fence.Client
 
 	clusterConfig cluster.Config
+	secrets       cert.Secrets // nil without --secret-file
 
 	socket      *socket.Listener // nil: there is none
 	handingOver sync.Mutex       // held while another run takes over

@@ -121,7 +121,8 @@ func (d *daemon) resumeMounts() {
 
 // answerTakeOver decides whether another run, the process pid, may take over.
 func (d *daemon) answerTakeOver(r *takeOverRequest, pid int) takeOverAnswer {
-	a := takeOverAnswer{Version: Version, Name: d.node.Name(), Host: d.node.Identity().Host, Format: min(handoverFormat, r.Format)}
+	a := takeOverAnswer{Version: Version, Name: d.node.Name(), Host: d.node.Identity().Host, Format: min(handoverFormat, r.Format),
+		Cluster: d.node.Identity().Cluster, Secrets: d.clusterConfig.Secrets}
 	level := d.host.View().Level()
 	switch own := d.o.mountNames(); {
 	case d.webSources.Load() == nil || !d.webSources.Load().mounted:

@@ -61,6 +61,8 @@ type takeOverAnswer struct {
 	Version string
 	Name    string // of the host
 	Host    string // ID of the host
+	Cluster string // ID of its cluster; empty before version 0.4
+	Secrets string // fingerprints of its secrets
 }
 
 // statePart is a part of the state, as a snapshot. The last one has no data.

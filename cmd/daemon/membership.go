@@ -13,25 +13,30 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// loadClusterConfig reads the certificates and the key, and sets d.clusterConfig. The certificate
-// is watched until ctx ends.
+// loadClusterConfig reads the secrets, and sets d.clusterConfig. A certificate of the host's own is
+// watched until ctx ends.
 func (d *daemon) loadClusterConfig(ctx context.Context) error {
-	o := d.o
-	source, gossipKey, err := d.loadSecrets()
+	c, err := d.o.loadCredentials(d.log)
 	if err != nil {
 		return err
 	}
-	d.clusterConfig = cluster.Config{
-		Dir: o.DataDir, Name: o.Name, Bind: o.Bind, Advertise: o.Advertise, Gossip: o.Gossip, GossipKey: gossipKey,
-		Join: o.Join, Voters: o.Voters, Vote: cluster.VoteWish(o.Vote), Zone: o.Zone, Reset: o.Reset, Version: Version,
-		Spares: cmp.Or(o.Spares, cluster.NoSpares), RelayFanout: o.RelayFanout,
-		OwnUserOnly: source == nil && !o.Insecure, OpTimeout: o.OpTimeout, Fence: d.fenceAbility, Logger: d.log,
-	}
-	if source != nil {
-		d.clusterConfig.TLS, d.certificateExpiry = source.TLS, source.Expires
-		go source.Watch(ctx)
+	d.secrets, d.clusterConfig = c.secrets, d.o.clusterConfig(c)
+	d.clusterConfig.Fence, d.clusterConfig.Logger = d.fenceAbility, d.log
+	if c.source != nil {
+		d.certificateExpiry = c.source.Expires
+		go c.source.Watch(ctx)
 	}
 	return nil
+}
+
+// clusterConfig returns the configuration of a host with these options and credentials.
+func (o *Options) clusterConfig(c credentials) cluster.Config {
+	return cluster.Config{
+		Dir: o.DataDir, Name: o.Name, Bind: o.Bind, Advertise: o.Advertise, Gossip: o.Gossip,
+		TLS: c.tls, GossipKeys: c.gossipKeys, Secrets: c.secrets.Fingerprints(), OwnUserOnly: c.tls == nil && !o.Insecure,
+		Join: o.Join, ClusterID: o.ClusterID, Voters: o.Voters, Vote: cluster.VoteWish(o.Vote), Zone: o.Zone, Reset: o.Reset,
+		Spares: cmp.Or(o.Spares, cluster.NoSpares), RelayFanout: o.RelayFanout, OpTimeout: o.OpTimeout, Version: Version,
+	}
 }
 
 // openNode opens this host's part of the cluster. next is nil unless this run takes over.

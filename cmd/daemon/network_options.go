@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"net"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,6 +22,7 @@ type Network struct {
 	Advertise   string // address that other hosts connect to; empty: Bind
 	Gossip      string // address for gossip (serf)
 	Join        []string
+	ClusterID   string // the only cluster that this host may belong to; empty: any
 	Voters      int
 	Spares      int
 	RelayFanout int
@@ -28,6 +30,7 @@ type Network struct {
 	Zone        string
 	Reset       bool
 
+	SecretFile    string
 	TLS           cert.Files
 	GossipKeyFile string
 	Insecure      bool
@@ -45,22 +48,27 @@ func (n *Network) registerNetwork(f *pflag.FlagSet) {
 	f.StringVar(&n.Gossip, "gossip", "",
 		"find other hosts by gossip on `ADDR:PORT`, UDP and TCP (default the address of --bind, port "+gossipPort+")")
 	f.StringSliceVar(&n.Join, "join", nil, "join the cluster of the hosts with the gossip addresses `ADDR[:PORT],...`; never create one")
+	f.StringVar(&n.ClusterID, "cluster-id", "", "belong only to the cluster with this `ID`, and never create one; lockfs status shows it")
 	f.IntVar(&n.Voters, "voters", 5, "let `N` hosts vote; odd, and the same on all hosts")
 	f.IntVar(&n.Spares, "spares", cluster.DefaultSpares, "let `N` hosts without a vote get the log from the leader, and the others from relays")
 	f.IntVar(&n.RelayFanout, "relay-fanout", cluster.DefaultRelayFanout, "pass the log on to at most `N` other hosts")
 	f.StringVar(&n.Vote, "vote", string(cluster.VoteIfNeeded), "let this host vote never, if-needed or prefer: `WISH`")
 	f.StringVar(&n.Zone, "zone", "", "spread the votes over zones; this host is in `NAME`, as a rack or a building")
+	f.StringVar(&n.SecretFile, "secret-file", "",
+		"admit only hosts that have the secret in `FILE`, made by lockfs keygen; it replaces the next four flags")
 	f.StringVar(&n.TLS.CA, "tls-ca", "", "certificate of the cluster's CA, in `FILE`; lockfs cert makes these three files")
 	f.StringVar(&n.TLS.Cert, "tls-cert", "", "certificate of this host, in `FILE`")
 	f.StringVar(&n.TLS.Key, "tls-key", "", "private key of --tls-cert, in `FILE`")
 	f.StringVar(&n.GossipKeyFile, "gossip-key-file", "", "encrypt gossip with the key in `FILE`, made by lockfs keygen")
 	f.BoolVar(&n.Insecure, "insecure", false,
-		"admit other users and machines without TLS and gossip key: anyone who can connect can then read and forge the hosts' messages")
+		"admit other users and machines without a secret or certificates: anyone who can connect can then read and forge the hosts' messages")
 	f.BoolVar(&n.Reset, "reset", false, "move the old data aside and start as a new host (only on the command line)")
 }
 
 // maxZone is how long the name of a zone may be. It has a place in the few hundred bytes by which gossip describes a host.
 const maxZone = 32
+
+var clusterIDPattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
 
 // isLoopback reports whether only this machine can connect to an address.
 func isLoopback(address string) bool {
@@ -132,6 +140,8 @@ func (o *Options) completeNetwork() error {
 		return o.settingError("advertise", n.Advertise, "other hosts cannot connect to this address: give one that they can connect to")
 	case n.Advertise != "" && strings.HasSuffix(n.Advertise, ":0"):
 		return o.settingError("advertise", n.Advertise, "give the port that other hosts connect to")
+	case n.ClusterID != "" && !clusterIDPattern.MatchString(n.ClusterID):
+		return o.settingError("cluster-id", n.ClusterID, "expected the 32 characters of the line cluster in lockfs status")
 	case n.Voters%2 == 0:
 		return o.settingError("voters", strconv.Itoa(n.Voters),
 			"expected an odd number: one voter more than an odd number does not survive more failures")
@@ -164,7 +174,7 @@ func (o *Options) completeJoin() error {
 }
 
 // checkNetworkSecurity refuses an address that other machines can connect to without TLS or a gossip key, unless
-// --insecure is given.
+// --insecure is given. A secret provides both.
 func (o *Options) checkNetworkSecurity() error {
 	given, missing := 0, ""
 	for _, f := range []struct{ flag, value string }{{"tls-ca", o.TLS.CA}, {"tls-cert", o.TLS.Cert}, {"tls-key", o.TLS.Key}} {
@@ -177,10 +187,10 @@ func (o *Options) checkNetworkSecurity() error {
 	if given != 0 && given != 3 {
 		return exit.Usagef("mount", "%s is missing: --tls-ca, --tls-cert and --tls-key go together", missing)
 	}
-	if o.Insecure {
+	if o.Insecure || o.SecretFile != "" {
 		return nil
 	}
-	const insecure = "make %s, or give --insecure if all hosts on that network are trusted"
+	const insecure = "make a secret with lockfs keygen (--secret-file), or %s, or give --insecure if all hosts on that network are trusted"
 	switch {
 	case given == 0 && !isLoopback(o.Bind):
 		return o.settingError("bind", o.Bind,

@@ -50,10 +50,19 @@ func (d *daemon) findObstacle() obstacle {
 				"refused", refusal}}
 	case found == "":
 		return obstacle{slog.LevelWarn, "for the hosts of --join", "found none of the hosts of --join: check that they run, that UDP and TCP " +
-			"reach them, and that they have the same --gossip-key-file" + d.o.joinPortAdvice(), []any{"asking", strings.Join(d.o.Join, ",")}}
+			"reach them, and that they have the same " + d.o.gossipKeyFlag() + d.o.joinPortAdvice(),
+			[]any{"asking", strings.Join(d.o.Join, ",")}}
 	}
 	return obstacle{slog.LevelInfo, "to join a cluster", "still waiting to join a cluster; " + adviseInit,
 		[]any{"name", id.Name, "found", found, "data", d.o.DataDir}}
+}
+
+// gossipKeyFlag returns the flag from which the gossip key comes.
+func (o *Options) gossipKeyFlag() string {
+	if o.SecretFile != "" {
+		return "--secret-file"
+	}
+	return "--gossip-key-file"
 }
 
 // joinPortAdvice returns a hint if an address of --join has the port that is usual for --bind.

@@ -1,32 +1,80 @@
 package daemon
 
 import (
+	"crypto/tls"
+	"log/slog"
+	"slices"
+
 	"github.com/lockfs/lockfs/cmd/cert"
 	"github.com/lockfs/lockfs/cmd/exit"
 )
 
-// loadSecrets reads the certificates and the gossip key. source is nil without TLS.
-func (d *daemon) loadSecrets() (source *cert.Source, gossipKey []byte, err error) {
-	o := d.o
-	if o.GossipKeyFile != "" {
-		if gossipKey, err = cert.ReadGossipKey(o.GossipKeyFile); err != nil {
-			return nil, nil, fileError("--gossip-key-file", err)
+// credentials are what a host shows to other hosts, and what it accepts of them.
+type credentials struct {
+	secrets    cert.Secrets       // nil without --secret-file
+	source     *cert.Source       // nil unless the host uses certificates of its own
+	tls        func() *tls.Config // nil without TLS
+	gossipKeys [][]byte
+}
+
+// loadCredentials reads the secrets, the certificates and the gossip key.
+func (o *Options) loadCredentials(log *slog.Logger) (c credentials, err error) {
+	if o.SecretFile == "" {
+		c, err = o.loadOwnCertificates(log)
+		if err == nil && o.Insecure && (c.tls == nil || c.gossipKeys == nil && !isLoopback(o.Gossip)) {
+			log.Warn("--insecure: anyone who can connect to the ports of this host can take, break and read its locks", "bind", o.Bind,
+				"gossip", o.Gossip)
 		}
+		return c, err
+	}
+	secrets, err := cert.ReadSecrets(o.SecretFile)
+	if err != nil {
+		return c, fileError("--secret-file", err)
+	}
+	if slices.Contains(secrets, cert.OwnCertificates) {
+		if c, err = o.loadOwnCertificates(log); err != nil {
+			return c, err
+		}
+	} else if o.TLS != (cert.Files{}) || o.GossipKeyFile != "" {
+		log.Warn("--tls-ca, --tls-cert, --tls-key and --gossip-key-file are ignored: the secret takes their place", "secret", o.SecretFile)
+	}
+	return o.deriveCredentials(secrets, c)
+}
+
+// deriveCredentials returns the credentials of a host with these secrets. own are those for which
+// cert.OwnCertificates stands.
+func (o *Options) deriveCredentials(secrets cert.Secrets, own credentials) (credentials, error) {
+	host, err := o.dialedHost()
+	if err != nil {
+		return credentials{}, err
+	}
+	keyring, err := cert.NewKeyring(secrets, host, cert.Own{Source: own.source, GossipKey: slices.Concat(own.gossipKeys...)})
+	if err != nil {
+		return credentials{}, fileError("--secret-file "+o.SecretFile, err)
+	}
+	return credentials{secrets: secrets, source: own.source, tls: keyring.TLS, gossipKeys: keyring.GossipKeys}, nil
+}
+
+// loadOwnCertificates reads those of the certificates and the gossip key that are given.
+func (o *Options) loadOwnCertificates(log *slog.Logger) (c credentials, err error) {
+	if o.GossipKeyFile != "" {
+		key, err := cert.ReadGossipKey(o.GossipKeyFile)
+		if err != nil {
+			return c, fileError("--gossip-key-file", err)
+		}
+		c.gossipKeys = [][]byte{key}
 	}
 	if o.TLS != (cert.Files{}) {
 		host, err := o.dialedHost()
 		if err != nil {
-			return nil, nil, err
+			return c, err
 		}
-		if source, err = cert.Load(o.TLS, host, d.log); err != nil {
-			return nil, nil, fileError("TLS", err)
+		if c.source, err = cert.Load(o.TLS, host, log); err != nil {
+			return c, fileError("TLS", err)
 		}
+		c.tls = c.source.TLS
 	}
-	if o.Insecure && (source == nil || gossipKey == nil && !isLoopback(o.Gossip)) {
-		d.log.Warn("--insecure: anyone who can connect to the ports of this host can take, break and read its locks", "bind", o.Bind,
-			"gossip", o.Gossip)
-	}
-	return source, gossipKey, nil
+	return c, nil
 }
 
 // fileError returns the error for a setting whose files cannot be used.

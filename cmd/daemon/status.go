@@ -35,7 +35,8 @@ func (d *daemon) statusFacts() []fs.Fact {
 	return append([]fs.Fact{
 		{Key: "cluster", Value: s.Cluster}, {Key: "role", Value: s.Role}, {Key: "address", Value: s.Address},
 		{Key: "contact-lost", Value: timeText(contact.Lost)}, {Key: "missing", Value: contact.String()},
-		{Key: "join-error", Value: d.node.JoinError()}, {Key: "certificate-ends", Value: d.certificateExpiryText()},
+		{Key: "join-error", Value: d.node.JoinError()}, {Key: "secret", Value: d.secrets.Fingerprints()},
+		{Key: "certificate-ends", Value: d.certificateExpiryText()},
 		{Key: "term", Value: number(s.Term)}, {Key: "voters", Value: strconv.Itoa(s.Voters)}, {Key: "nonvoters", Value: strconv.Itoa(s.Others)},
 		{Key: "relay", Value: s.Relay}, {Key: "followers", Value: strconv.Itoa(s.Followers)},
 		{Key: "log", Value: logLocation[s.Durable]},
@@ -101,7 +102,7 @@ func (d *daemon) listHosts() (list []fs.HostFacts) {
 			{Key: "session", Value: session}, {Key: "renewed", Value: strconv.FormatUint(h.Renewed, 10)},
 			{Key: "log", Value: logLocation[h.Durable]}, {Key: "disk", Value: diskState[h.DiskFull]}, {Key: "version", Value: h.Version},
 			{Key: "vote", Value: string(h.Vote)}, {Key: "zone", Value: h.Zone}, {Key: "log-source", Value: logSource[h.Relayed]},
-			{Key: "fence", Value: h.Fence},
+			{Key: "fence", Value: h.Fence}, {Key: "secret", Value: h.Secrets},
 		}})
 	}
 	return list

@@ -145,7 +145,8 @@ func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeOverAnswer, 
 	if err := d.o.checkPorts(pid); err != nil {
 		return err
 	}
-	if err := cluster.CheckNextRun(ctx, d.clusterConfig, a.Host, v); err != nil {
+	running := cluster.RunningHost{ID: a.Host, Cluster: a.Cluster, Secrets: a.Secrets}
+	if err := cluster.CheckNextRun(ctx, d.clusterConfig, running, v); err != nil {
 		return clusterError(err, exit.NoInput)
 	}
 	return d.prepareFencing(d.findSessionTTL(v, a.Name))

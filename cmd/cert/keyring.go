@@ -1,0 +1,64 @@
+package cert
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"slices"
+)
+
+// A Keyring has the certificate, the CAs and the gossip keys that follow from a host's secrets.
+type Keyring struct {
+	// GossipKeys has one key for each secret. The first one encrypts.
+	GossipKeys [][]byte
+
+	cert        *tls.Certificate // nil: own has it
+	authorities []*x509.Certificate
+	own         *Source // nil unless OwnCertificates is among the secrets
+}
+
+// Own are a host's own certificates and gossip key, for which OwnCertificates stands.
+type Own struct {
+	Source    *Source
+	GossipKey []byte
+}
+
+// NewKeyring derives the keys of the secrets, and makes a certificate for host, which is the IP address
+// or name that other hosts connect to.
+func NewKeyring(secrets Secrets, host string, own Own) (_ *Keyring, err error) {
+	if slices.Contains(secrets, OwnCertificates) && (own.Source == nil || len(own.GossipKey) == 0) {
+		return nil, errors.New(`its line "` + ownCertificatesLine + `" stands for --tls-ca, --tls-cert, --tls-key and --gossip-key-file; ` +
+			"give all four, or remove the line")
+	}
+	k := &Keyring{}
+	for _, s := range secrets {
+		if s == OwnCertificates {
+			k.GossipKeys, k.own = append(k.GossipKeys, own.GossipKey), own.Source
+			continue
+		}
+		ca, _, err := s.authority()
+		if err != nil {
+			return nil, err
+		}
+		k.GossipKeys, k.authorities = append(k.GossipKeys, s.derive("gossip key")), append(k.authorities, ca)
+	}
+	if secrets[0] != OwnCertificates {
+		k.cert, err = secrets[0].newHostCert(host)
+	}
+	return k, err
+}
+
+// TLS returns the configuration for a new connection between hosts.
+func (k *Keyring) TLS() *tls.Config {
+	cert, roots := k.cert, x509.NewCertPool()
+	if k.own != nil {
+		own := k.own.refresh()
+		if roots = own.roots.Clone(); cert == nil {
+			cert = own.cert
+		}
+	}
+	for _, ca := range k.authorities {
+		roots.AddCert(ca)
+	}
+	return &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*cert}, RootCAs: roots, ClientCAs: roots}
+}
