@@ -318,7 +318,7 @@ func (k *lock) commit() {
 		if k.ended || k.Mode == queue.None {
 			return
 		}
-		if n := h.view.Node(k.Ino); known && c.Code != state.OK || n == nil || n.Generation != base+1 || string(n.Value) != value {
+		if n := h.view.Node(k.Ino); known && c.Code != state.OK || n == nil || n.Generation <= base || base != 0 && n.Generation != base+1 || string(n.Value) != value {
 			h.s.failf("%s: %v: commit on generation %d: %v, and now %+v", h.name, k, base, c.Code, n)
 		}
 	})

@@ -50,6 +50,9 @@ func (v *View) knowsXattr(name string) bool {
 // directories above. Below this level it holds only for the locks of the node that has the attribute.
 func (v *View) DelaysAllWays() bool { return v.level >= 4 }
 
+// HasGenerationFloors reports whether a generation never comes back under one path.
+func (v *View) HasGenerationFloors() bool { return v.level >= 4 }
+
 // HasUserLimits reports whether root keeps a reserve of each limit, and other users can have limits of their own: see Usage.
 func (v *View) HasUserLimits() bool { return v.level >= 4 }
 

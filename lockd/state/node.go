@@ -40,7 +40,7 @@ type Node struct {
 
 // Contents are the value and the extended attributes of a node. They are allocated apart, since most lock files have neither.
 type Contents struct {
-	Generation uint64 // number of commits
+	Generation uint64 // grows with each commit, see generation.go; 0: there was none
 	Value      []byte
 	Xattrs     []Attribute // ordered by name
 }

@@ -387,6 +387,7 @@ func TestRandomHistories(t *testing.T) {
 		s.SetStepsPerEntry(steps)
 		var old *View
 		var oldDigest [32]byte
+		generations := pathGenerations{}
 		for index := uint64(1); index <= 60; index++ {
 			cmds := g.drawEntry(index)
 			entry := EncodeEntry(cmds)
@@ -407,6 +408,9 @@ func TestRandomHistories(t *testing.T) {
 				t.Fatalf("%v: %v", cmds, err)
 			}
 			if err := checkCtimes(before, s.View()); err != nil {
+				t.Fatalf("%v: %v", cmds, err)
+			}
+			if err := generations.check(s.View()); err != nil {
 				t.Fatalf("%v: %v", cmds, err)
 			}
 			if g.chance("view") {

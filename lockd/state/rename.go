@@ -30,7 +30,7 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	if target != nil {
 		s.unlinkNode(target, replaced)
 	}
-	m := *n
+	oldPath, m := s.cur.Path(n.Ino), *n
 	m.Parent, m.Name = op.NewParent, string(op.NewName)
 	m.advanceCtime(s.commandTime)
 	s.deleteName(n)
@@ -45,6 +45,7 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 		Kind: NodeMoved, Session: done.Session, Ino: m.Ino, Dir: m.Dir,
 		Parent: n.Parent, Name: n.Name, NewParent: m.Parent, NewName: m.Name,
 	})
+	s.changePaths(s.cur.Node(m.Ino), oldPath, s.cur.Path(m.Ino))
 }
 
 // moveSubtree updates the indexes of the tree for a node that has moved into another directory.

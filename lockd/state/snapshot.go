@@ -179,6 +179,7 @@ func (v *View) header() *statepb.Record {
 	if v.level > FirstLevel { // a program of the first level refuses a header with this field
 		h.Level, h.OrphanEnds = v.level, v.orphanEnds
 	}
+	v.saveFloors(h)
 	return &statepb.Record{Record: &statepb.Record_Header{Header: h}}
 }
 

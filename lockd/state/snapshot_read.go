@@ -244,5 +244,8 @@ func (r *snapshotReader) loadHeader(h *statepb.Header) error {
 	v.lastGrantSeq, v.tokenBase, v.limits, v.orphanEnds = h.Raises, h.TokenBase, l, h.OrphanEnds
 	v.nextDelay = h.NextDelay
 	v.sweep = searchSweep{passes: h.SweepPasses, next: ReportKey{Ino: h.SweepIno, Session: h.SweepSession, ID: h.SweepId}}
+	if !v.loadFloors(h) {
+		return fmt.Errorf("%w: the floors of generations are malformed", ErrCorrupt)
+	}
 	return nil
 }

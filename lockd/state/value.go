@@ -42,7 +42,7 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 
 // storeValue stores the copy of a node with a new value, as the next generation.
 func (s *State) storeValue(n *Node, value []byte, session uint64) {
-	n.SetContents(Contents{Generation: n.Generation + 1, Value: value, Xattrs: n.Xattrs})
+	n.SetContents(Contents{Generation: s.cur.nextGeneration(n), Value: value, Xattrs: n.Xattrs})
 	n.advanceCtime(s.commandTime)
 	s.setNode(n)
 	s.emit(Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation, Session: session})

@@ -279,11 +279,14 @@ type Header struct {
 	Level       uint32                 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`                                     // the format level; absent: 1
 	OrphanEnds  []uint64               `protobuf:"varint,10,rep,packed,name=orphan_ends,json=orphanEnds,proto3" json:"orphan_ends,omitempty"` // from level 2 on, see state.View; empty: all 0
 	// From level 4 on: work that the next entries continue.
-	NextDelay     uint64 `protobuf:"varint,20,opt,name=next_delay,json=nextDelay,proto3" json:"next_delay,omitempty"`       // the node from which on the next Renew looks at lock delays
-	SweepPasses   uint32 `protobuf:"varint,21,opt,name=sweep_passes,json=sweepPasses,proto3" json:"sweep_passes,omitempty"` // passes that the search for deadlocks has yet to make over all waits
-	SweepIno      uint64 `protobuf:"varint,22,opt,name=sweep_ino,json=sweepIno,proto3" json:"sweep_ino,omitempty"`          // the key from which on the present pass continues
-	SweepSession  uint64 `protobuf:"varint,23,opt,name=sweep_session,json=sweepSession,proto3" json:"sweep_session,omitempty"`
-	SweepId       uint64 `protobuf:"varint,24,opt,name=sweep_id,json=sweepId,proto3" json:"sweep_id,omitempty"`
+	NextDelay    uint64 `protobuf:"varint,20,opt,name=next_delay,json=nextDelay,proto3" json:"next_delay,omitempty"`       // the node from which on the next Renew looks at lock delays
+	SweepPasses  uint32 `protobuf:"varint,21,opt,name=sweep_passes,json=sweepPasses,proto3" json:"sweep_passes,omitempty"` // passes that the search for deadlocks has yet to make over all waits
+	SweepIno     uint64 `protobuf:"varint,22,opt,name=sweep_ino,json=sweepIno,proto3" json:"sweep_ino,omitempty"`          // the key from which on the present pass continues
+	SweepSession uint64 `protobuf:"varint,23,opt,name=sweep_session,json=sweepSession,proto3" json:"sweep_session,omitempty"`
+	SweepId      uint64 `protobuf:"varint,24,opt,name=sweep_id,json=sweepId,proto3" json:"sweep_id,omitempty"`
+	// From level 4 on: the generations with which values left their paths, see generation.go.
+	FloorKeys     []uint64 `protobuf:"fixed64,25,rep,packed,name=floor_keys,json=floorKeys,proto3" json:"floor_keys,omitempty"` // ascending
+	Floors        []uint64 `protobuf:"varint,26,rep,packed,name=floors,proto3" json:"floors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -421,6 +424,20 @@ func (x *Header) GetSweepId() uint64 {
 		return x.SweepId
 	}
 	return 0
+}
+
+func (x *Header) GetFloorKeys() []uint64 {
+	if x != nil {
+		return x.FloorKeys
+	}
+	return nil
+}
+
+func (x *Header) GetFloors() []uint64 {
+	if x != nil {
+		return x.Floors
+	}
+	return nil
 }
 
 type SavedSession struct {
@@ -1247,7 +1264,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"persistent\x18\f \x01(\v2$.lockfs.state.v1.SavedPersistentLockH\x00R\n" +
 	"persistentB\b\n" +
-	"\x06record\"\xd1\x03\n" +
+	"\x06record\"\x88\x04\n" +
 	"\x06Header\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1c\n" +
 	"\tformatted\x18\x02 \x01(\bR\tformatted\x12\x19\n" +
@@ -1267,7 +1284,10 @@ const file_snapshot_proto_rawDesc = "" +
 	"\fsweep_passes\x18\x15 \x01(\rR\vsweepPasses\x12\x1b\n" +
 	"\tsweep_ino\x18\x16 \x01(\x04R\bsweepIno\x12#\n" +
 	"\rsweep_session\x18\x17 \x01(\x04R\fsweepSession\x12\x19\n" +
-	"\bsweep_id\x18\x18 \x01(\x04R\asweepId\"\xc9\x02\n" +
+	"\bsweep_id\x18\x18 \x01(\x04R\asweepId\x12\x1d\n" +
+	"\n" +
+	"floor_keys\x18\x19 \x03(\x06R\tfloorKeys\x12\x16\n" +
+	"\x06floors\x18\x1a \x03(\x04R\x06floors\"\xc9\x02\n" +
 	"\fSavedSession\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x14\n" +
