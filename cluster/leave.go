@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -52,6 +53,43 @@ func (n *Node) MayLeave() error {
 	return nil
 }
 
+// CheckMajority returns a replication.ErrQuorum that names the missing voters, if those that answer
+// are no majority. It asks them, and takes a few seconds if one is silent.
+func (n *Node) CheckMajority() error {
+	voters := n.voters()
+	answers, answered := make(chan raft.ServerID, len(voters)), map[raft.ServerID]bool{}
+	isAnswering := n.askHosts(voters)
+	for _, id := range voters {
+		go func() {
+			if string(id) != n.id() && !isAnswering(id) {
+				id = ""
+			}
+			answers <- id
+		}()
+	}
+	for range voters {
+		if id := <-answers; id != "" {
+			answered[id] = true
+		}
+		if len(answered) > len(voters)/2 {
+			return nil
+		}
+	}
+	var missing []string
+	for _, id := range voters {
+		if !answered[id] {
+			missing = append(missing, printable(n.nameOf(id)))
+		}
+	}
+	if len(missing) == 0 { // a relayed host may not know the voters
+		return nil
+	}
+	slices.Sort(missing)
+	return &kindError{replication.ErrQuorum, fmt.Sprintf("no majority of the %d voters answers, and only a majority can remove a host; "+
+		"missing: %s; start them or, if they are gone for good, make a new cluster with lockfs snapshot save and restore",
+		len(voters), strings.Join(missing, ", "))}
+}
+
 // askHosts asks the other ones among some hosts for their status, all at once. answers waits for
 // one of them, and reports whether it has answered.
 func (n *Node) askHosts(ids []raft.ServerID) (answers func(raft.ServerID) bool) {
@@ -91,13 +129,18 @@ func (n *Node) leave(ctx context.Context) error {
 
 // RemoveHost removes another host that is gone and will not come back. With force it removes even a host that seems to be alive
 // (replication.ErrAlive); that host then stops, and its session expires. The host is given by its name, or by its ID if the cluster does
-// not know the name.
+// not know the name. Without a majority RemoveHost fails at once.
 func (n *Node) RemoveHost(ctx context.Context, name string, force bool) error {
 	req := &clusterpb.LeaveRequest{Name: name, Operator: true, Force: force}
 	if id := n.idOf(name); n.isMember(id) {
 		req.Host = id // so that the request can be repeated: at the next attempt no host, or another one, may have the name
 	}
-	err := n.retryUntilDone(ctx, func() (bool, error) { return n.requestLeave(ctx, req) })
+	err := n.retryUntilDone(ctx, func() (bool, error) {
+		if err := n.CheckMajority(); err != nil {
+			return false, err
+		}
+		return n.requestLeave(ctx, req)
+	})
 	if err != nil {
 		return fmt.Errorf("lockfs: remove host %s: %w", name, err)
 	}

@@ -86,7 +86,7 @@ var ioctls = map[uint32]func(h *handle, c *lockd.Call, payload, reply []byte) sy
 	ioc.CmdLease:          (*handle).ioctlLease,
 }
 
-// ioctlFlags pairs the flags of package ioc with those of the lock manager. This package handles ioc.Async and ioc.Adopt.
+// ioctlFlags pairs the flags of package ioc with those of the lock manager. This package handles the others.
 var ioctlFlags = [...]struct {
 	ioc   ioc.Flags
 	queue queue.Flags

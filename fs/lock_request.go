@@ -93,7 +93,9 @@ func (h *handle) isBarredReader() bool {
 
 // adoptLock takes over an orphan lock.
 func (h *handle) adoptLock(c *lockd.Call, r lockd.Request, flags ioc.Flags) error {
-	return h.fs.host.Adopt(c, &h.lock, lockd.Adoption{Request: r, OfAnyUser: h.mayAdoptAny(c.UID), Notify: flags&ioc.Async != 0})
+	return h.fs.host.Adopt(c, &h.lock, lockd.Adoption{
+		Request: r, OfAnyUser: h.mayAdoptAny(c.UID), OfThisHost: flags&ioc.ThisHost != 0, Notify: flags&ioc.Async != 0,
+	})
 }
 
 // mayAdoptAny reports whether a user may adopt the orphan locks of other users, and so end them.

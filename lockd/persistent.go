@@ -75,9 +75,10 @@ func (h *Host) EndPersistence(c *Call, l *Lock) error {
 
 // Adoption says which orphan lock a process takes over.
 type Adoption struct {
-	Request        // without Persistent in its flags the lock becomes an ordinary one
-	OfAnyUser bool // false: only one that the caller's user has left
-	Notify    bool // the Listener gets a notice of the grant
+	Request         // without Persistent in its flags the lock becomes an ordinary one
+	OfAnyUser  bool // false: only one that the caller's user has left
+	OfThisHost bool // only one that this host has left
+	Notify     bool // the Listener gets a notice of the grant
 }
 
 // leavingTime is the time for which an adoption waits for a persistent lock whose process has just closed it, and leavingPause the pause
@@ -91,11 +92,17 @@ const (
 // never waits for another process. Its errors are those of Lock, and
 //
 //   - ErrNoOrphanLock: the resource has none.
-//   - ErrBusy: they have other modes, the resource is in a lock delay, or the host of a persistent lock does not answer.
+//   - ErrBusy: they have other modes, the resource is in a lock delay, or the host of a persistent lock does not answer. With
+//     Adoption.OfThisHost also: a process of this host has a persistent lock.
 //   - ErrOtherUser: see Adoption.OfAnyUser.
 func (h *Host) Adopt(c *Call, l *Lock, a Adoption) error {
 	if !h.View().HasPersistentLocks() {
 		return ErrFormatLevel
+	}
+	if a.OfThisHost { // the view has all persistent locks of this host, so a search among many slots needs no entries
+		if _, err := h.chooseOrphanLock(h.View(), &a, c.UID); err == ErrNoOrphanLock {
+			return err
+		}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), leavingTime)
 	defer cancel()
@@ -124,6 +131,9 @@ func (h *Host) chooseOrphanLock(v *state.View, a *Adoption, uid uint32) (oldest 
 	err = ErrNoOrphanLock
 	for p := range v.PersistentLocks(a.Ino) {
 		switch {
+		case a.OfThisHost && p.Host != h.cfg.Name:
+		case a.OfThisHost && !p.IsOrphan():
+			err = ErrBusy
 		case !p.IsOrphan():
 		case p.Mode != a.Mode:
 			err = ErrBusy
@@ -145,6 +155,9 @@ func (h *Host) chooseOrphanLock(v *state.View, a *Adoption, uid uint32) (oldest 
 // for the daemon, so a program may be sure that the lock was left before the log has that.
 func (h *Host) mayBeLeaving(ctx context.Context, v *state.View, a *Adoption) bool {
 	for p := range v.PersistentLocks(a.Ino) {
+		if a.OfThisHost && p.Host != h.cfg.Name {
+			continue
+		}
 		if !p.IsOrphan() && h.confirmOn(ctx, p.Host, HeldLock{Ino: p.Ino, Mode: p.Mode, Token: p.Token}) != nil {
 			return true
 		}

@@ -26,7 +26,10 @@ useless: to join again, start the daemon with lockfs mount --reset. To stop a ho
 host stays a member.
 
 With NAME, leave removes another host, one that is dead and will not return. If it returns, the cluster refuses it. A host
-that is alive must leave by itself, unless --force is given.`,
+that is alive must leave by itself, unless --force is given.
+
+leave frees the slots that the host has kept with lockfs run --slots --persistent, also those of a host that was removed before.
+Its other orphan locks stay. Without a majority of the voters leave fails at once.`,
 		Example: `  lockfs leave
   lockfs leave host3`,
 		Args: argumentCount(0, 1, "NAME"),
@@ -62,10 +65,12 @@ that is alive must leave by itself, unless --force is given.`,
 		if *force {
 			line += " force"
 		}
-		if _, err := m.Command("leave", line); err != nil {
+		freed, err := m.Command("leave", line)
+		if err != nil {
 			return err
 		}
 		output.Linef(cmd.OutOrStdout(), "%s is no longer a host of the cluster", args[0])
+		fmt.Fprint(cmd.OutOrStdout(), freed)
 		return nil
 	}
 	return cmd

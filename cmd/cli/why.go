@@ -2,8 +2,10 @@ package cli
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,7 +24,8 @@ func whyCommand() *cobra.Command {
 		Short: "show what blocks the requests for a lock",
 		Long: `why prints the holders of PATH, the requests that wait for it, and what blocks each of them: locks of the resource itself,
 of the directories above it and, for a directory, of the files below it. If a blocking process waits too, why prints what
-it waits for, and so on to the end of the chain. A host without contact to its cluster cannot tell whether PATH is free.`,
+it waits for, and so on to the end of the chain. A host without contact to its cluster cannot tell whether PATH is free.
+For a persistent slot, why names the host that has left it, and says if that host is no longer in the cluster.`,
 		Example: `  lockfs why /locks/db/orders`,
 		Args:    argumentCount(1, 1, "PATH"),
 		Annotations: exitCodes("0   PATH is held or requested", "1   PATH is free", "66  PATH cannot be opened",
@@ -66,6 +69,7 @@ type lockSituation struct {
 	Above   []client.Lock `json:"above"` // locks on the directories above it
 	Below   []client.Lock `json:"below"` // locks below it, if it is a directory
 
+	mount      client.Mount
 	allWaiting []client.Lock // all waiting requests of the tree
 	fault      string        // why all this may be old, or empty
 }
@@ -82,6 +86,7 @@ func findBlockers(path string) (r lockSituation, err error) {
 	}
 	m, rel := about.mount, about.path
 	r = lockSituation{Path: "/" + rel, Bytes: client.NonUTF8("/" + rel), fault: m.NoContact(), Above: []client.Lock{}, Below: []client.Lock{}}
+	r.mount = m
 	if about.isDir {
 		if r.Below, err = m.Held(rel); err != nil {
 			return r, exit.Of("why", path, err)
@@ -116,7 +121,7 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 	b := bufio.NewWriter(w)
 	path := output.Printable(r.Path)
 	for _, l := range r.Held {
-		fmt.Fprintf(b, "%s %s\n", path, describeHeld(now, l))
+		fmt.Fprintf(b, "%s %s\n", path, r.describeHeld(now, l))
 	}
 	chains := newChainPrinter(b, now, r)
 	for _, l := range r.Waiting {
@@ -124,10 +129,10 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 		chains.printBlockers(l)
 	}
 	for _, l := range r.Above {
-		fmt.Fprintf(b, "%s above it %s\n", output.Printable(l.Path), describeHeld(now, l))
+		fmt.Fprintf(b, "%s above it %s\n", output.Printable(l.Path), r.describeHeld(now, l))
 	}
 	for _, l := range r.Below {
-		fmt.Fprintf(b, "%s below it %s\n", output.Printable(l.Path), describeHeld(now, l))
+		fmt.Fprintf(b, "%s below it %s\n", output.Printable(l.Path), r.describeHeld(now, l))
 	}
 	if r.isFree() {
 		fmt.Fprintf(b, "%s is free\n", path)
@@ -145,7 +150,14 @@ func describe(l client.Lock) string {
 }
 
 // describeHeld returns what follows the path of a lock in a sentence.
-func describeHeld(now time.Time, l client.Lock) string {
+func (r lockSituation) describeHeld(now time.Time, l client.Lock) string {
+	if l.IsOrphan() && r.mount.IsSlot(l.Path) {
+		host := output.Printable(l.Host)
+		if _, err := os.Stat(r.mount.Control("hosts/" + l.Host)); errors.Is(err, os.ErrNotExist) {
+			return fmt.Sprintf("is the slot of %s, which is no longer a host of the cluster; lockfs leave %[1]s frees it", host)
+		}
+		return fmt.Sprintf("is the slot of %s, left by %s %s ago; that host can adopt it", host, describe(l), client.Age(now, l.Since))
+	}
 	if l.IsOrphan() {
 		return fmt.Sprintf("has an orphan lock %s, left by %s %s ago; adopt or revoke it", l.ModeText(), describe(l), client.Age(now, l.Since))
 	}

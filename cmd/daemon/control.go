@@ -11,7 +11,7 @@ import (
 // runControlCommand executes a command that was written to .lockfs/control:
 //
 //	leave                  this host leaves its cluster, and the daemon ends
-//	remove NAME [force]    remove a dead host from the cluster
+//	remove NAME [force]    remove a dead host from the cluster; the answer names each slot that this has freed
 //	upgrade [now]          show the format level of the cluster as JSON; with now, raise it first if all hosts read the next one
 func (d *daemon) runControlCommand(ctx context.Context, line string) (string, error) {
 	if !d.hasLog() {
@@ -22,14 +22,7 @@ func (d *daemon) runControlCommand(ctx context.Context, line string) (string, er
 	case len(words) == 1 && words[0] == "leave":
 		return "", d.requestLeave(ctx)
 	case len(words) == 2 && words[0] == "remove", len(words) == 3 && words[0] == "remove" && words[2] == "force":
-		if words[1] == d.node.Name() {
-			return "", errors.New("this is the host itself; run lockfs leave without a name")
-		}
-		err := d.node.RemoveHost(ctx, words[1], len(words) == 3)
-		if err == nil {
-			d.log.Info("removed a host from the cluster by command", "host", words[1], "force", len(words) == 3)
-		}
-		return "", trimPrefix(err)
+		return d.removeHost(ctx, words[1], len(words) == 3)
 	case len(words) == 1 && words[0] == "upgrade", len(words) == 2 && words[0] == "upgrade" && words[1] == "now":
 		return d.upgrade(ctx, len(words) == 2)
 	}

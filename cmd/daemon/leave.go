@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cmd/output"
 )
 
 // A leaveRequest is a command to leave the cluster, on its way to the goroutine of serve.
@@ -15,19 +18,13 @@ type leaveRequest struct {
 
 // requestLeave hands the command to serve and waits for its result. It refuses a command that is bound to fail.
 func (d *daemon) requestLeave(ctx context.Context) error {
-	others, leader := 0, false
-	for _, h := range d.node.Hosts() {
-		if leader = leader || h.Role == "leader"; h.ID != d.node.Identity().Host {
-			others++
-		}
-	}
-	switch {
-	case others == 0:
+	if len(d.node.Hosts()) < 2 {
 		return fmt.Errorf("this host is the only one of its cluster, so the state would be lost; "+
 			"stop the daemon, and delete %s if it is no longer needed",
 			d.o.DataDir)
-	case !leader:
-		return errors.New("the cluster has no leader; try again when more than half of its voters run")
+	}
+	if err := d.node.CheckMajority(); err != nil {
+		return err
 	}
 	if err := d.node.MayLeave(); err != nil {
 		return fmt.Errorf("%w; first start the hosts that are down, or remove them with lockfs leave NAME", err)
@@ -53,11 +50,14 @@ const leaveTimeout = 30 * time.Second
 // session ends and the membership. The mounts stay until the command has read its answer.
 func (d *daemon) leaveCluster(l *leaveRequest, hurry <-chan struct{}) error {
 	d.drain(hurry)
+	if _, err := d.freeSlots(context.Background(), d.host.Name()); err != nil {
+		d.log.Warn("a slot of this host may stay; run lockfs leave with its name on another host", "err", err)
+	}
 	err := d.host.Close()
 	if err == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+		defer cancel()
 		err = d.node.Leave(ctx)
-		cancel()
 	}
 	if err != nil {
 		err = fmt.Errorf("this host could not leave and is still a member; start it again: %w", err)
@@ -68,6 +68,40 @@ func (d *daemon) leaveCluster(l *leaveRequest, hurry <-chan struct{}) error {
 	close(l.done)
 	d.unmount()
 	return err
+}
+
+// removeHost removes another host from the cluster and frees its slots. It also frees those of a
+// host that was removed before. The answer has a line for each slot.
+func (d *daemon) removeHost(ctx context.Context, name string, force bool) (answer string, err error) {
+	if name == d.node.Name() {
+		return "", errors.New("this is the host itself; run lockfs leave without a name")
+	}
+	removal := d.node.RemoveHost(ctx, name, force)
+	if removal == nil {
+		d.log.Info("removed a host from the cluster by command", "host", name, "force", force)
+	} else if !errors.Is(removal, replication.ErrUnknown) {
+		return "", trimPrefix(removal)
+	}
+	paths, err := d.freeSlots(ctx, name)
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("%s is not a host of the cluster, but it may still have a slot: %w; run this command again", name, trimPrefix(err))
+	case len(paths) == 0:
+		return "", trimPrefix(removal)
+	}
+	for _, path := range paths {
+		answer += "freed the slot " + output.Printable(path) + "\n"
+	}
+	return answer, nil
+}
+
+// freeSlots frees and logs the slots that a host has left.
+func (d *daemon) freeSlots(ctx context.Context, host string) (paths []string, err error) {
+	paths, err = d.host.FreeSlots(ctx, host)
+	for _, path := range paths {
+		d.log.Info("freed the slot of a host that leaves the cluster", "host", host, "path", path)
+	}
+	return paths, err
 }
 
 // answerTimeout limits the time in which a command must read its answer before the mounts end.

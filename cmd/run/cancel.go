@@ -1,10 +1,12 @@
 package run
 
 import (
+	"context"
 	"errors"
 	"os"
 	"os/signal"
 	"runtime"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -75,6 +77,21 @@ func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, erro
 		}
 		return v, err
 	}
+}
+
+// withCancellation returns a context that a signal ends. The caller must call stop before it uses
+// the cancellation again.
+func (c *cancellation) withCancellation(parent context.Context) (ctx context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(parent)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		select {
+		case c.caught = <-c.signals:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return ctx, func() { cancel(); watching.Wait() }
 }
 
 // interruptAfterSignal waits for a signal, and then interrupts a thread until its wait has returned.

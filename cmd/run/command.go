@@ -47,6 +47,10 @@ With --persistent the lock stays when CMD ends, whatever its exit code, and also
 --persistent is given too. If CMD cannot be started, or HUP INT QUIT or TERM ends run before that, both leave things as they
 were. lockfs revoke also ends an orphan lock.
 
+With --slots and --persistent the slot stays with this host, for example through a reboot. A host has one such slot under DIR:
+if it asks again, it gets that one at once, or as soon as no other process has it. With --slots, --adopt takes only the slot of
+this host. lockfs leave frees the slots of the host that it removes.
+
 To lock a descriptor that the calling shell has open, give its number instead of PATH, and no CMD. If the descriptor already
 holds a lock, run converts it.`
 

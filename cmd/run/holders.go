@@ -110,7 +110,11 @@ func describeSlotHolders(dir string) string {
 	for _, l := range locks {
 		slot, below := strings.CutPrefix(l.Path, strings.TrimSuffix("/"+rel, "/")+"/")
 		if n, err := strconv.Atoi(slot); below && err == nil && n > 0 {
-			names = append(names, fmt.Sprintf("%s held by %s", slot, describeHolder(l)))
+			verb := "held"
+			if l.IsOrphan() {
+				verb = "left"
+			}
+			names = append(names, fmt.Sprintf("%s %s by %s", slot, verb, describeHolder(l)))
 		}
 	}
 	return joinNames(names)

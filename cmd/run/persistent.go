@@ -22,8 +22,8 @@ func (o *options) checkPersistence() error {
 	switch {
 	case o.isPersistent() && o.ttl != 0:
 		return exit.Usagef("run", "a persistent lock has no time to live: omit --ttl or --persistent")
-	case (o.isPersistent() || o.isAdoption()) && (o.slots > 0 || o.reentrant || o.unlock):
-		return exit.Usagef("run", "--persistent and --adopt do not go with --slots, --reentrant and -u")
+	case (o.isPersistent() || o.isAdoption()) && (o.reentrant || o.unlock):
+		return exit.Usagef("run", "--persistent and --adopt do not go with --reentrant and -u")
 	case o.isAdoption() && (o.waiting.Limit > 0 || o.request.Bits()&(ioc.AltPR|ioc.AltCW) != 0):
 		return exit.Usagef("run", "--adopt takes one mode and never waits: omit -w, --altpr and --altcw")
 	}
@@ -53,11 +53,12 @@ func (o *options) requestError(path string, err error) error {
 
 // undoPersistence is for a command that could not be started: an adopted lock stays as an orphan lock, and a new one does not.
 func (o *options) undoPersistence(h heldLock) {
-	if o.isAdoption() == o.isPersistent() {
+	isAdopted := o.isAdoption() || h.events.IsAdopted()
+	if isAdopted == o.isPersistent() {
 		return
 	}
 	_, err := WithSignalsBlocked(func() (ioc.Request, error) {
-		if o.isAdoption() {
+		if isAdopted {
 			return ioc.Convert(h.fd, ioc.Request{Mode: uint32(h.mode), Flags: ioc.Persistent, TTL: ioc.Forever})
 		}
 		return ioc.Request{}, ioc.EndPersistence(h.fd)

@@ -31,13 +31,15 @@ func (o *options) acquireSlot(dir string) (heldLock, error) {
 	}
 	began := time.Now()
 	stop := o.reportHolders(dir, func() string { return fmt.Sprintf("one of %d slots, %s", o.slots, describeSlotHolders(dir)) })
+	ctx, stopWatching := o.withCancellation(ctx)
 	l, err := locks.LockSlot(ctx, dir, o.slots, o.lockRequest().Flags)
+	stopWatching()
 	stop()
 	if err != nil {
 		return heldLock{}, o.slotError(dir, err)
 	}
 	if o.ttl > 0 {
-		r := ioc.Request{Mode: uint32(queue.EX), Flags: o.request.Bits() &^ ioc.HeadQue, TTL: o.ttl}
+		r := ioc.Request{Mode: uint32(queue.EX), Flags: o.request.Bits() &^ (ioc.HeadQue | ioc.Adopt), TTL: o.ttl}
 		if _, err := WithSignalsBlocked(func() (ioc.Request, error) { return ioc.Convert(l.FD(), r) }); err != nil {
 			return heldLock{}, exit.Of("run", dir, err)
 		}
@@ -52,6 +54,17 @@ func (o *options) acquireSlot(dir string) (heldLock, error) {
 func (o *options) slotError(dir string, err error) error {
 	count := new(locks.SlotCountError)
 	switch {
+	case o.isCancelled():
+		return errCancelled
+	case errors.Is(err, locks.ErrNoOrphanLock):
+		return &exit.Error{Op: "run", Path: dir, What: "this host has left no slot to adopt", Code: exit.NoInput, Err: err,
+			Do: "omit --adopt to take a new one"}
+	case o.isAdoption() && isBusy(err) && o.waiting.ConflictCode == exit.Busy:
+		return &exit.Error{Op: "run", Path: dir, What: "the slot of this host is still in use, or in its lock delay", Code: exit.Busy, Err: err,
+			Do: "see lockfs why, and try again"}
+	case (o.isPersistent() || o.isAdoption()) && errors.Is(err, unix.EINVAL):
+		return &exit.Error{Op: "run", Path: dir, What: "the daemon does not know persistent slots", Code: exit.Refused, Err: err,
+			Do: "let version 0.4 or later take over with lockfs reload"}
 	case errors.As(err, &count):
 		return &exit.Error{Op: "run", Path: dir, What: count.Error(), Code: exit.Usage,
 			Do: fmt.Sprintf("give --slots %d, or ask its owner to change it: setfattr -n %s -v %d %s", count.Actual, state.XattrSlots, o.slots, dir)}

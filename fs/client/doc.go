@@ -42,7 +42,7 @@
 // With the flag ioc.Persistent, in Lock or Convert, a lock stays as an orphan lock if its process ends, its host fails, or [HeldLock.Leave] is
 // called. Unlock releases it, also a deferred one during a panic. Lock with ioc.Adopt takes over an orphan lock of the same mode, on any host
 // and without waiting; the error matches [ErrNoOrphanLock] if there is none, and [ErrBusy] if it has another mode. Give both flags to keep the
-// lock persistent. See fs/PERSISTENT.md.
+// lock persistent. [LockSlot] takes both flags for a slot that a host keeps through a reboot. See fs/PERSISTENT.md.
 //
 // # Goroutines
 //

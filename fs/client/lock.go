@@ -22,6 +22,8 @@ type HeldLock struct {
 	fd    int
 	lease lease.Reading // at the grant
 
+	isAdopted bool // it was an orphan lock
+
 	isPersistent atomic.Bool // this process has made it so, and Unlock ends that
 
 	unlocking context.Context // ends with Unlock
@@ -60,6 +62,7 @@ func Lock(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (*Hel
 	}
 	l := newHeldLock(fd, file, g)
 	l.isPersistent.Store(join(flags)&ioc.Persistent != 0)
+	l.isAdopted = join(flags)&ioc.Adopt != 0
 	return l, nil
 }
 
@@ -151,6 +154,10 @@ func (l *HeldLock) Path() string { return l.path }
 
 // Slot returns the number of a slot that LockSlot returned, else 0.
 func (l *HeldLock) Slot() int { return l.slot }
+
+// IsAdopted reports whether the lock was an orphan lock. For a persistent slot that means that this
+// host had it before the call.
+func (l *HeldLock) IsAdopted() bool { return l.isAdopted }
 
 // FD returns the descriptor of the lock, for the calls of package ioc and for child processes that are to share the lock. It is valid until
 // Unlock.

@@ -40,9 +40,13 @@ func adoptLock(file string, r ioc.Request) (int, grant, error) {
 		unix.Close(fd)
 	}
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESTALE) {
-		err = &fs.PathError{Op: "adopt", Path: file, Err: fmt.Errorf("%w (%w)", ErrNoOrphanLock, unix.ENOENT)}
+		err = errNoOrphanLock(file)
 	}
 	return -1, grant{}, err
+}
+
+func errNoOrphanLock(path string) error {
+	return &fs.PathError{Op: "adopt", Path: path, Err: fmt.Errorf("%w (%w)", ErrNoOrphanLock, unix.ENOENT)}
 }
 
 // withdrawRequest withdraws a request that waits. It returns false if the answer has come or is on its way.

@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"testing"
@@ -41,9 +42,46 @@ func TestPersistentLockStaysUntilUnlock(t *testing.T) {
 		must(t, l.Convert(t.Context(), client.EX, ioc.Persistent), nil)
 		mustUnlock(t, l)
 		must(t, tryAndUnlock(path, client.EX), nil)
+	})
+}
 
-		_, err = client.LockSlot(t.Context(), dir, 2, ioc.Persistent)
-		must(t, err, unix.EINVAL)
+func TestHostHasOnePersistentSlot(t *testing.T) {
+	onViews(t, func(t *testing.T, dir string) {
+		dir += "/slots"
+		_, err := client.LockSlot(t.Context(), dir, 3, ioc.Adopt)
+		must(t, err, client.ErrNoOrphanLock)
+
+		granted := make(chan *client.HeldLock)
+		for range 3 {
+			go func() {
+				l, err := client.LockSlot(t.Context(), dir, 3, ioc.Persistent)
+				if err != nil {
+					t.Error(err)
+				}
+				granted <- l
+			}()
+		}
+		slot := 0
+		for i := range 3 {
+			l := <-granted
+			if l == nil {
+				continue
+			}
+			if slot = cmp.Or(slot, l.Slot()); l.Slot() != slot || l.IsAdopted() != (i > 0) {
+				t.Errorf("request %d has slot %d after %d, adopted: %v", i, l.Slot(), slot, l.IsAdopted())
+			}
+			for _, flags := range []ioc.Flags{ioc.Adopt, ioc.Persistent | ioc.NoQueue} {
+				_, err = client.LockSlot(t.Context(), dir, 3, flags)
+				must(t, err, client.ErrBusy)
+			}
+			l.Leave()
+		}
+		l, err := client.LockSlot(t.Context(), dir, 3, ioc.Persistent)
+		must(t, err, nil)
+		mustUnlock(t, l)
+		_, err = client.LockSlot(t.Context(), dir, 3, ioc.Adopt)
+		must(t, err, client.ErrNoOrphanLock)
+		must(t, tryAndUnlock(dir+"/1", client.EX, ioc.ThisHost), unix.EINVAL)
 	})
 }
 

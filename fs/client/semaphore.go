@@ -51,12 +51,15 @@ func (e *SlotCountError) Error() string {
 //
 // The first caller creates the directory and sets its number of slots; a call with another number gets a SlotCountError. Waits are served first
 // come, first served. If ctx ends first, nothing is left behind.
+//
+// With ioc.Persistent the slot stays with this host through a reboot. A host has one such slot in a
+// directory: if it has left one, LockSlot returns that one at once, and while another process of
+// the host has it, LockSlot waits. With ioc.Adopt, LockSlot takes only the slot that this host has
+// left and never waits; the error matches ErrNoOrphanLock if there is none. Unlock releases the slot
+// in both cases.
 func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*HeldLock, error) {
 	if n < 1 || n > MaxSlots || join(flags)&flagsEX != 0 {
 		return nil, pathError("lock slot", dir, fmt.Errorf("%w: 1 to %d slots, always in EX", unix.EINVAL, MaxSlots), nil)
-	}
-	if join(flags)&persistenceFlags != 0 {
-		return nil, pathError("lock slot", dir, fmt.Errorf("%w: a slot cannot be persistent or adopted", unix.EINVAL), nil)
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, pathError("lock slot", dir, err, nil)
@@ -65,9 +68,20 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 	if err != nil {
 		return nil, err
 	}
-	l, err := lockSlot(ctx, dir, n, join(flags))
+	var l *HeldLock
+	switch flags := join(flags); {
+	case flags&ioc.Adopt != 0:
+		l, _, err = adoptOwnSlot(dir, flags)
+	case flags&ioc.Persistent != 0:
+		l, err = lockPersistentSlot(ctx, dir, n, flags)
+	default:
+		l, err = lockSlot(ctx, dir, n, flags)
+	}
 	if err != nil {
 		return nil, pathError("lock slot", dir, err, requestErrors)
+	}
+	if l.IsAdopted() {
+		return l, nil
 	}
 	if err := checkSlotCount(dir, n); err != nil { // the number may have changed during the wait
 		l.Unlock()

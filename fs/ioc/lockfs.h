@@ -21,6 +21,7 @@ enum lockfs_flag {
 
 	LOCKFS_PERSISTENT = 1 << 10, /* the lock stays as an orphan lock when its descriptor is closed; needs write permission */
 	LOCKFS_ADOPT = 1 << 11,      /* take over an orphan lock of this mode: ENOENT if there is none, EAGAIN if it has another mode */
+	LOCKFS_THIS_HOST = 1 << 12,  /* with LOCKFS_ADOPT: only one that this host has left; EAGAIN while a process here has a persistent lock */
 };
 
 #define LOCKFS_FOREVER 0x7fffffffffffffffULL

@@ -21,6 +21,7 @@ const (
 	Async                        // return at once; poll(2) and a notice report the grant, or the notice Failed the error
 	Persistent                   // the lock stays as an orphan lock when its descriptor is closed; it remains persistent through conversions
 	Adopt                        // take over an orphan lock of this mode, at once: ENOENT if there is none, EAGAIN if it has another mode
+	ThisHost                     // with Adopt: only one that this host has left; EAGAIN while a process of this host has a persistent lock
 
 	allFlags = 1<<iota - 1
 )
@@ -63,6 +64,8 @@ func DecodeRequest(b []byte) (Request, error) {
 		return Request{}, malformed("mode %d, at most %d", r.Mode, MaxMode)
 	case r.Flags&^allFlags != 0:
 		return Request{}, malformed("unknown flags %#x", uint32(r.Flags&^allFlags))
+	case r.Flags&(Adopt|ThisHost) == ThisHost:
+		return Request{}, malformed("the flag ThisHost without Adopt")
 	case r.Wait < 0 || r.TTL < 0:
 		return Request{}, malformed("wait %d ns, ttl %d ns: negative", r.Wait, r.TTL)
 	case order.Uint32(b[40:]) > 1 || order.Uint32(b[44:]) != 0:

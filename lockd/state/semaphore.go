@@ -2,7 +2,9 @@ package state
 
 import (
 	"fmt"
+	"iter"
 	"maps"
+	"strconv"
 )
 
 // The files of a directory with user.lockfs.slots are the slots of `lockfs run --slots`; the name of the directory stands for all of
@@ -20,6 +22,29 @@ func (v *View) HasSlots(n *Node) bool {
 	}
 	_, has := v.semaphores.Get(n.Ino)
 	return has
+}
+
+// PersistentSlots returns the persistent locks that a host has on slots, and the orphan locks that
+// it has left there.
+func (v *View) PersistentSlots(host string) iter.Seq[*PersistentLock] {
+	return func(yield func(*PersistentLock) bool) {
+		for p := range v.AllPersistentLocks() {
+			if p.Host == host && v.isSlot(v.Node(p.Ino)) && !yield(p) {
+				return
+			}
+		}
+	}
+}
+
+func (v *View) isSlot(n *Node) bool {
+	dir := v.Node(n.Parent)
+	return IsSlotName(n.Name) && dir != nil && dir.isSemaphore()
+}
+
+// IsSlotName reports whether a file with this name is a slot, if its directory has slots.
+func IsSlotName(name string) bool {
+	number, err := strconv.Atoi(name)
+	return err == nil && number > 0
 }
 
 func (n *Node) isSemaphore() bool {

@@ -110,11 +110,39 @@ func countInSlot(p *process) error {
 	return addOneAndUnlock(lockfs.LockSlot(context.Background(), filepath.Join(p.lockDir, "pool"), 2))
 }
 
+// countInPersistentSlot leaves the slot of its host, and adopts it to release it. Another worker of
+// the host may get the slot in between.
+func countInPersistentSlot(p *process) error {
+	pool := filepath.Join(p.lockDir, "pool")
+	l, err := lockfs.LockSlot(context.Background(), pool, 2, ioc.Persistent)
+	if err != nil {
+		return err
+	}
+	err = addOneToLock(l)
+	if l.Leave(); err != nil {
+		return err
+	}
+	for {
+		switch l, err := lockfs.LockSlot(context.Background(), pool, 2, ioc.Adopt); {
+		case errors.Is(err, lockfs.ErrBusy):
+			sleepAbout(holdTime)
+		case errors.Is(err, lockfs.ErrNoOrphanLock):
+			return nil
+		default:
+			return addOneAndUnlock(l, err)
+		}
+	}
+}
+
 func addOneAndUnlock(l *lockfs.HeldLock, err error) error {
 	if err != nil {
 		return err
 	}
 	defer l.Unlock()
+	return addOneToLock(l)
+}
+
+func addOneToLock(l *lockfs.HeldLock) error {
 	value, err := l.Value()
 	if err == nil {
 		value, err = nextCount(value)

@@ -40,6 +40,7 @@ var works = []work{
 	{name: "persistent", step: countByPersistentLock},
 	{name: "go-client", step: countByClient},
 	{name: "slots", step: countInSlot},
+	{name: "persistent-slots", step: countInPersistentSlot},
 	{name: "commit", step: countByUpdate},
 	{name: "libdlm", program: "count"},
 	{name: "run", step: writeUnderRun, rest: restTime, hasJournal: true},

@@ -39,6 +39,10 @@ func TestScripts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	examples, err := filepath.Abs("../../examples")
+	if err != nil {
+		t.Fatal(err)
+	}
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata",
 		Setup: func(env *testscript.Env) error {
@@ -59,6 +63,7 @@ func TestScripts(t *testing.T) {
 			env.Setenv("SHELL", "/bin/sh")
 			env.Setenv("PUBLIC", bin)
 			env.Setenv("HOSTS", hosts)
+			env.Setenv("EXAMPLES", examples)
 			timer := time.AfterFunc(scriptTimeout, d.kill)
 			env.Defer(func() { timer.Stop() })
 			return nil

@@ -1,0 +1,18 @@
+package client
+
+import (
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// IsSlot reports whether a path of the tree is a slot of `lockfs run --slots`.
+func (m Mount) IsSlot(path string) bool {
+	if !state.IsSlotName(filepath.Base(path)) {
+		return false
+	}
+	_, err := unix.Getxattr(m.PathInMount(filepath.Dir(path)), state.XattrSlots, nil)
+	return err == nil
+}
