@@ -30,6 +30,9 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 		}
 		return st
 	}
+	if in.Cmd == ioc.CmdRelease {
+		return fuse.OK
+	}
 	f.awaitKernel(&in.InHeader, cancel)
 	if h != nil && needsLock(in.Cmd) && h.isLost(0) { // the lease may have ended during these waits
 		return fuse.EIO
@@ -83,6 +86,7 @@ var ioctls = map[uint32]func(h *handle, c *lockd.Call, payload, reply []byte) sy
 	ioc.CmdInvalid:        (*handle).ioctlInvalid,
 	ioc.CmdEndPersistence: (*handle).ioctlEndPersistence,
 	ioc.CmdUpdate:         (*handle).ioctlUpdate,
+	ioc.CmdRelease:        (*handle).ioctlRelease,
 	ioc.CmdLease:          (*handle).ioctlLease,
 }
 
@@ -123,7 +127,7 @@ func (h *handle) ioctlRequest(c *lockd.Call, payload, reply []byte) syscall.Errn
 		return errno
 	}
 	defer h.lockTurn.leave()
-	err = h.requestMode(c, lockd.Request{Mode: queue.Mode(r.Mode), Flags: toQueueFlags(r.Flags), Wait: r.Wait, TTL: r.TTL}, r.Flags)
+	err = h.requestMode(c, lockd.Request{Mode: queue.Mode(r.Mode), Flags: toQueueFlags(r.Flags), Wait: r.Wait, TTL: r.TTL, Task: r.Task}, r.Flags)
 	if err != nil {
 		return errno(err, forLock)
 	}
@@ -184,6 +188,31 @@ func (h *handle) ioctlEndPersistence(c *lockd.Call, payload, reply []byte) sysca
 		return errno
 	}
 	return errno(h.fs.host.EndPersistence(c, &h.lock), forLock)
+}
+
+// ioctlRelease commits what was written and releases the lock, as the last close does.
+func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errno {
+	if _, err := ioc.DecodeToken(payload); err != nil {
+		return syscall.EINVAL
+	}
+	if errno := h.lockTurn.take(c, false); errno != 0 {
+		return errno
+	}
+	defer h.lockTurn.leave()
+	if h.isLost(0) { // the descriptor must go on to say so
+		return syscall.EIO
+	}
+	if h.lock.Mode().Writes() {
+		done, errno := h.commitExclusively(c)
+		defer done()
+		if errno != 0 {
+			return errno
+		}
+	}
+	h.releaseLock()
+	h.setOwnMode(false)
+	ioc.Token{}.Encode(reply)
+	return 0
 }
 
 // encodeGrant encodes the answer to a request that was granted.

@@ -79,6 +79,7 @@ type LockHandover struct {
 	Held     table.HeldLock
 	PID, UID uint32
 	Process  uint32
+	Task     uint32 // see Request.Task
 	Unseen   uint64 // see unseen_processes.go
 	ReportID uint64
 	TTLEnd   time.Time // zero: unlimited
@@ -279,7 +280,7 @@ func (h *Host) Export() Handover {
 func (l *Lock) Export() LockHandover {
 	x := LockHandover{
 		Held: l.t.Export(),
-		PID:  l.t.PID, UID: l.t.UID, Process: l.tgid, Unseen: l.unseen(), ReportID: l.reportID, Lost: l.lost.Load(),
+		PID:  l.t.PID, UID: l.t.UID, Process: l.tgid, Task: l.task, Unseen: l.unseen(), ReportID: l.reportID, Lost: l.lost.Load(),
 	}
 	if l.extra != nil {
 		x.Fenced, x.Grace = l.extra.fenced, l.extra.grace

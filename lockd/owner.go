@@ -59,12 +59,25 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Loc
 // newRivals returns the rivals of findRivals that are not in seen, and adds them to it.
 func (h *Host) newRivals(l *Lock, mode queue.Mode, by *requester, seen map[*table.Lock]bool) (rivals []rival) {
 	for _, t := range h.findRivals(l, mode, by) {
-		if !seen[t] && !isAlike(&l.t, t) && !t.IsLeaving() && t.User.(*Lock).holderEnd() == nil {
+		if !seen[t] && !isAlike(&l.t, t) && !t.IsLeaving() && t.User.(*Lock).holderEnd() == nil &&
+			!h.areRivalTasks(l, mode, t.User.(*Lock)) {
 			seen[t] = true
 			rivals = append(rivals, rival{lock: t, desc: descriptor(t)})
 		}
 	}
 	return rivals
+}
+
+// areRivalTasks reports whether two tasks of one process exclude each other through a directory: one
+// has or wants the directory in a mode that conflicts with the lock of the other one below it. In all
+// else the tasks stay one owner, since one of them may wait for the other.
+func (h *Host) areRivalTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
+	if l.task == 0 || rival.task == 0 || l.task == rival.task || l.tgid != rival.tgid {
+		return false
+	}
+	other := queue.Join(rival.t.Mode, rival.t.Wanted)
+	return isAbove(h.View(), rival.t.Ino, l.t.Ino) && !queue.Compatible(other, mode.Intent()) ||
+		isAbove(h.View(), l.t.Ino, rival.t.Ino) && !queue.Compatible(mode, other.Intent())
 }
 
 // isAlike reports whether a rival only waits, and for the very resource of the request. Its owner does not matter then: requests of one

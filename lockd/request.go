@@ -19,7 +19,8 @@ type Request struct {
 	// ResumeWithin is how long the request keeps its place in the queue after an interrupt, so that the caller can repeat it: see
 	// interrupted.go. 0: it loses its place.
 	ResumeWithin time.Duration
-	Opens        bool // open(2) makes the request: no process has the descriptor before the answer
+	Task         uint32 // the part of its process that makes a new request; 0: the whole process. See areRivalTasks
+	Opens        bool   // open(2) makes the request: no process has the descriptor before the answer
 }
 
 // Forever is the TTL of a conversion after which the time to live is unlimited.
@@ -49,6 +50,7 @@ func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 	}
 	now := h.updateTime()
 	h.beginRequest(l, c, r.Ino)
+	l.task = r.Task
 	if !h.needsGuard(l, r.Mode) && h.table.TryRequest(&l.t, r.Mode, r.Flags) {
 		h.counts.Warm++
 		l.t.Since = now
@@ -71,6 +73,7 @@ func (h *Host) LockAsync(c *Call, l *Lock, r Request) error {
 	}
 	now := h.updateTime()
 	h.beginRequest(l, c, r.Ino)
+	l.task = r.Task
 	if !h.needsGuard(l, r.Mode) && h.table.TryRequest(&l.t, r.Mode, r.Flags) {
 		h.counts.Warm++
 		l.t.Since = now

@@ -49,6 +49,10 @@
 // Each lock stands for itself: two goroutines exclude each other like two processes. One goroutine serves all waits and channels of a process,
 // and a few for each mount follow the lease; they end with the last lock.
 //
+// They also exclude each other through a directory. Like a process, the goroutine that has locked a
+// directory can lock below it, and the reverse. So can a call with the context that [LockReentrant]
+// returned for the first lock, in any goroutine. A daemon before version 0.4 lets all goroutines in.
+//
 // The daemon sees processes, not goroutines. If two processes wait for locks of each other, one request gets [ErrDeadlock] after 10 seconds
 // (--deadlock-wait), even if other goroutines would release the locks later. Give such requests the flag ioc.NoDlckWt.
 //

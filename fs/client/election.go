@@ -3,7 +3,9 @@ package client
 import (
 	"bytes"
 	"context"
+	"errors"
 	"iter"
+	"path/filepath"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -37,73 +39,152 @@ func Campaign(ctx context.Context, path string, value []byte) (*HeldLock, error)
 //		connect(string(leader))
 //	}
 //
-// The file must exist; Campaign creates it. Observers learn of a change after the fact, so that only the leader's token protects other systems.
-// A leader that exits without Unlock is still the first value of an observer that begins later, until the next one leads.
+// The directory of the file must exist. Observers learn of a change after the fact, so that only the
+// leader's token protects other systems.
+//
+// A leader that ends without Unlock leaves its value behind. So Observe begins with a try for CR,
+// which fails as long as there is a leader. If the caller may not lock the file, the value counts.
 func Observe(ctx context.Context, path string) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
-		before, err := readLeader(path)
-		if err != nil {
-			yield(nil, err)
-			return
-		}
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		events := Watch(ctx, path)
-		o := observer{path: path, told: before.generation}
-		if o.leader, err = readLeader(path); !yield(o.leader.value, err) || err != nil {
-			return
-		}
-		for event, err := range events {
-			changed := false
-			if err == nil {
-				changed, err = o.handle(event)
-			}
-			if (changed || err != nil) && !yield(o.leader.value, err) || err != nil {
+		o := observer{path: path, yield: yield}
+		for {
+			if err := o.follow(ctx); errors.Is(err, errLoopEnded) {
+				return
+			} else if err != nil {
+				yield(nil, err)
 				return
 			}
 		}
 	}
 }
 
+// errLoopEnded says that the caller of Observe wants no more values.
+var errLoopEnded = errors.New("the loop has ended")
+
 // An observer follows the leader of an election. A value that it reads may be newer than the event that made it read. Events from before that
 // value are then still to come, and say nothing of its leader.
 type observer struct {
-	path   string
-	leader leader
-	told   uint64 // generation of the newest value that an event told of, or that was there before the first event
+	path       string
+	yield      func([]byte, error) bool
+	hasYielded bool
+	leader     leader
+	told       uint64 // generation of the newest value that an event told of, or that was there before the first event
 }
 
-// handle reports whether an event changes the leader.
-func (o *observer) handle(event Event) (changed bool, err error) {
-	before := o.leader
+// follow yields the leaders of the file that has the path. It returns nil when another file may have
+// that path.
+func (o *observer) follow(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	before, err := readLeader(o.path)
+	if err != nil {
+		return err
+	} else if before.isMissing {
+		return o.awaitFile(ctx)
+	}
+	o.told = before.generation
+	events := Watch(ctx, o.path)
+	now, err := readLeader(o.path)
+	if err != nil || now.isMissing {
+		return err
+	}
+	if now.value != nil && isVacant(o.path) {
+		now.value = nil
+	}
+	if err := o.setLeader(now); err != nil {
+		return err
+	}
+	for event, err := range events {
+		switch {
+		case errors.Is(err, unix.ENOENT), event.Kind == "removed", event.Kind == "renamed", event.Kind == "overflow":
+			return nil
+		case err == nil:
+			err = o.handle(event)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitFile says that there is no leader, and returns when the file exists or a directory has
+// been removed or renamed.
+func (o *observer) awaitFile(ctx context.Context) error {
+	dir := filepath.Dir(o.path)
+	if err := lockfile.CheckMounted(dir); err != nil {
+		return pathError("observe", dir, err, requestErrors)
+	}
+	events := Watch(ctx, dir)
+	isStillMissing := func() bool { return unix.Access(o.path, unix.F_OK) != nil && unix.Access(dir, unix.F_OK) == nil }
+	if !isStillMissing() {
+		return nil
+	}
+	if err := o.setLeader(leader{}); err != nil {
+		return err
+	}
+	for event, err := range events {
+		if err != nil || event.Field("dir") != "" && event.Kind != "created" || !isStillMissing() {
+			return err
+		}
+	}
+	return nil
+}
+
+// handle follows an event of the file.
+func (o *observer) handle(event Event) (err error) {
+	now := o.leader
 	switch event.Kind {
 	case "value", "invalid":
 		generation, _ := strconv.ParseUint(event.Field("generation"), 10, 64)
 		o.told = max(o.told, generation)
-		if event.Kind == "value" && generation <= before.generation || generation < before.generation {
-			return false, nil
+		if event.Kind == "value" && generation <= now.generation || generation < now.generation {
+			return nil
 		}
-		o.leader, err = readLeader(o.path)
-	case "removed", "renamed", "overflow":
-		o.leader, err = readLeader(o.path)
-		o.told = o.leader.generation
+		if now, err = readLeader(o.path); err != nil {
+			return err
+		}
 	case "released", "lost": // the leader may have exited without Unlock
-		if event.Field("mode") == EX.String() && o.told >= before.generation {
-			o.leader.value = nil
+		if event.Field("mode") == EX.String() && o.told >= now.generation {
+			now.value = nil
 		}
 	}
-	return !bytes.Equal(before.value, o.leader.value) || before.generation != o.leader.generation && o.leader.value != nil, err
+	return o.setLeader(now)
+}
+
+// setLeader yields a leader, unless it is the one that was yielded last.
+func (o *observer) setLeader(now leader) error {
+	before := o.leader
+	isSame := o.hasYielded && bytes.Equal(before.value, now.value) && (now.value == nil || before.generation == now.generation)
+	if o.leader, o.hasYielded = now, true; !isSame && !o.yield(now.value, nil) {
+		return errLoopEnded
+	}
+	return nil
+}
+
+// isVacant reports whether it is sure that no process has EX on a file.
+func isVacant(path string) bool {
+	fd, err := lockfile.OpenExisting(path, unix.O_NONBLOCK)
+	if err != nil {
+		return false
+	}
+	defer release(fd)
+	_, err = sendRequest(fd, ioc.Request{Mode: uint32(CR), Flags: ioc.NoQueue})
+	return err == nil
 }
 
 // A leader is what the value of an election's file says.
 type leader struct {
 	value      []byte // nil: the last leader has emptied it, or was killed, which makes it invalid
 	generation uint64
+	isMissing  bool // there is no file
 }
 
 func readLeader(path string) (leader, error) {
 	fd, err := lockfile.OpenExisting(path, unix.O_NONBLOCK)
-	if err != nil {
+	if errors.Is(err, unix.ENOENT) {
+		return leader{isMissing: true}, nil
+	} else if err != nil {
 		return leader{}, err
 	}
 	defer unix.Close(fd)
@@ -114,5 +195,5 @@ func readLeader(path string) (leader, error) {
 	if !v.Valid || len(v.Data) == 0 {
 		v.Data = nil
 	}
-	return leader{v.Data, v.Generation}, nil
+	return leader{value: v.Data, generation: v.Generation}, nil
 }

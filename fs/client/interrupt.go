@@ -10,6 +10,40 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// unlessEnded makes a call that cannot be interrupted, as the making of a name without a majority. If
+// ctx ends first, the call goes on in the background, and discard gets its result.
+func unlessEnded[T any](ctx context.Context, call func() (T, error), discard func(T)) (v T, err error) {
+	if ctx.Done() == nil {
+		return call()
+	}
+	type result struct {
+		v   T
+		err error
+	}
+	results := make(chan result)
+	go func() {
+		v, err := call()
+		select {
+		case results <- result{v, err}:
+		case <-ctx.Done():
+			if err == nil {
+				discard(v)
+			}
+		}
+	}()
+	select {
+	case r := <-results:
+		return r.v, r.err
+	case <-ctx.Done():
+		return v, ctx.Err()
+	}
+}
+
+// openUnlessEnded is unlessEnded for a call that returns a descriptor.
+func openUnlessEnded(ctx context.Context, open func() (int, error)) (int, error) {
+	return unlessEnded(ctx, open, func(fd int) { unix.Close(fd) })
+}
+
 // signalInterval is the time between two signals to a thread whose call is to end. One that arrives just before the call has no effect.
 const signalInterval = 5 * time.Millisecond
 

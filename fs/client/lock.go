@@ -20,11 +20,13 @@ type HeldLock struct {
 	slot  int  // of LockSlot, else 0
 	leads bool // Campaign returned it
 	fd    int
+	task  uint32        // see taskOf
 	lease lease.Reading // at the grant
 
 	isAdopted bool // it was an orphan lock
 
 	isPersistent atomic.Bool // this process has made it so, and Unlock ends that
+	isShared     atomic.Bool // other processes may have the descriptor on purpose
 
 	unlocking context.Context // ends with Unlock
 	unlock    context.CancelFunc
@@ -52,15 +54,17 @@ func Lock(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (*Hel
 	if err := ctx.Err(); err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
 	}
-	file, err := lockfile.Of(path)
+	task := taskOf(ctx)
+	file, err := unlessEnded(ctx, func() (string, error) { return lockfile.Of(path) }, func(string) {})
 	if err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
 	}
-	fd, g, err := requestLock(ctx, file, ioc.Request{Mode: uint32(mode), Flags: join(flags)})
+	fd, g, err := requestLock(ctx, file, ioc.Request{Mode: uint32(mode), Flags: join(flags), Task: task})
 	if err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
 	}
 	l := newHeldLock(fd, file, g)
+	l.task = task
 	l.isPersistent.Store(join(flags)&ioc.Persistent != 0)
 	l.isAdopted = join(flags)&ioc.Adopt != 0
 	return l, nil
@@ -87,7 +91,9 @@ func Inherited(fd int) (*HeldLock, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newHeldLock(fd, path, grant{Mode(info.Mode), info.Token, info.Valid}), nil
+	l := newHeldLock(fd, path, grant{Mode(info.Mode), info.Token, info.Valid})
+	l.isShared.Store(true)
+	return l, nil
 }
 
 func join(flags []ioc.Flags) (all ioc.Flags) {
@@ -135,7 +141,11 @@ func (l *HeldLock) close() {
 		l.watch.stop()
 	}
 	l.watching.Unlock()
-	unix.Close(l.fd)
+	if l.isShared.Load() {
+		unix.Close(l.fd)
+	} else {
+		release(l.fd)
+	}
 }
 
 // use keeps the descriptor open until done is called.
@@ -160,8 +170,12 @@ func (l *HeldLock) Slot() int { return l.slot }
 func (l *HeldLock) IsAdopted() bool { return l.isAdopted }
 
 // FD returns the descriptor of the lock, for the calls of package ioc and for child processes that are to share the lock. It is valid until
-// Unlock.
-func (l *HeldLock) FD() int { return l.fd }
+// Unlock. After a call of FD the lock lasts until every copy of the descriptor is closed, also that of
+// a program which another goroutine is just starting.
+func (l *HeldLock) FD() int {
+	l.isShared.Store(true)
+	return l.fd
+}
 
 // Mode returns the mode of the lock.
 func (l *HeldLock) Mode() Mode { return l.lastGrant().mode }

@@ -72,7 +72,7 @@ func awaitTurnOnHost(ctx context.Context, dir string, flags ioc.Flags) (*HeldLoc
 		return nil, err
 	}
 	path := filepath.Join(dir, queueName+"."+host)
-	fd, err := openSlot(path) // gives a new file the permissions of the directory
+	fd, err := openSlot(ctx, path) // gives a new file the permissions of the directory
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, e
 		return adoptLock(file, r)
 	}
 	for {
-		fd, err := lockfile.Open(file, unix.O_NONBLOCK)
+		fd, err := openUnlessEnded(ctx, func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
 		if err != nil {
 			return -1, grant{}, err
 		}
@@ -41,11 +41,18 @@ func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, e
 		if err == nil {
 			return fd, g, nil
 		}
-		unix.Close(fd) // withdraws the request
+		release(fd)
 		if !errors.Is(err, unix.ESTALE) {
 			return -1, grant{}, err
 		}
 	}
+}
+
+// release ends the lock or the request of a descriptor, and closes it. A close alone would not do: a
+// program that another goroutine starts has a copy of the descriptor until it executes.
+func release(fd int) {
+	_, _ = retryInterrupted(func() (any, error) { return nil, ioc.Release(fd) }) // else the close does it
+	unix.Close(fd)
 }
 
 // isNamed reports whether a file still has its name. In the view posix a locked file can be removed and replaced.
@@ -91,6 +98,10 @@ func lockDescriptor(ctx context.Context, fd int, r ioc.Request) (grant, error) {
 // sendRequest requests a lock without waiting for it, if the flags say so.
 func sendRequest(fd int, r ioc.Request) (ioc.Request, error) {
 	granted, err := retryInterrupted(func() (ioc.Request, error) { return ioc.Lock(fd, r) })
+	if errors.Is(err, unix.EINVAL) && r.Task != 0 { // the daemon may be older than version 0.4
+		r.Task = 0
+		return sendRequest(fd, r)
+	}
 	if errors.Is(err, unix.EINVAL) {
 		if info, infoErr := ioc.InfoOf(fd); infoErr == nil && info.View == ioc.ViewDlmfs {
 			err = ErrView

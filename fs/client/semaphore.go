@@ -64,9 +64,10 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 	if err := ctx.Err(); err != nil {
 		return nil, pathError("lock slot", dir, err, nil)
 	}
-	dir, err := openSemaphore(dir, n)
+	name := dir
+	dir, err := unlessEnded(ctx, func() (string, error) { return openSemaphore(name, n) }, func(string) {})
 	if err != nil {
-		return nil, err
+		return nil, pathError("lock slot", name, err, nil)
 	}
 	var l *HeldLock
 	switch flags := join(flags); {
@@ -95,14 +96,14 @@ func lockSlot(ctx context.Context, dir string, n int, flags ioc.Flags) (*HeldLoc
 	if len(order) == 0 && flags&ioc.NoQueue == 0 {
 		return nil, unix.EDEADLK
 	}
-	s := slotSearch{dir: dir, flags: flags, pending: map[int]*slotRequest{}, answered: make(chan slotAnswer, n)}
+	s := slotSearch{dir: dir, flags: flags, task: taskOf(ctx), pending: map[int]*slotRequest{}, answered: make(chan slotAnswer, n)}
 	defer s.withdraw()
 	if flags&ioc.NoQueue == 0 {
 		place, err := awaitQueueHead(ctx, filepath.Join(dir, queueName), flags)
 		if err != nil {
 			return nil, err
 		}
-		defer unix.Close(place.fd)
+		defer release(place.fd)
 		s.place = place
 	}
 	taken := heldSlots(dir)

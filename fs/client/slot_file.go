@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -13,7 +14,11 @@ import (
 
 // openSlot opens a lock file of a semaphore without locking it. It creates a missing file with the permissions of the directory, so that all
 // users of the directory can use the slot.
-func openSlot(path string) (int, error) {
+func openSlot(ctx context.Context, path string) (int, error) {
+	return openUnlessEnded(ctx, func() (int, error) { return openOrMakeSlot(path) })
+}
+
+func openOrMakeSlot(path string) (int, error) {
 	for {
 		fd, err := lockfile.OpenExisting(path, unix.O_NONBLOCK)
 		if !errors.Is(err, unix.ENOENT) {

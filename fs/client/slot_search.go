@@ -27,6 +27,7 @@ const (
 type slotSearch struct {
 	dir      string
 	flags    ioc.Flags
+	task     uint32      // see taskOf
 	place    *queuePlace // nil for a try, which does not queue
 	idle     []int       // not requested yet, and free as far as this host knows
 	taken    []int       // not requested yet, and held
@@ -57,13 +58,13 @@ func (s *slotSearch) run(ctx context.Context) (*HeldLock, error) {
 		var err error
 		select {
 		case <-next.C:
-			l, err = s.requestGroup(group)
+			l, err = s.requestGroup(ctx, group)
 			group *= 2
 			if len(s.idle)+len(s.taken) > 0 {
 				next.Reset(groupInterval)
 			}
 		case a := <-s.answered:
-			l, err = s.takeAnswer(a)
+			l, err = s.takeAnswer(ctx, a)
 		case <-renewal.C:
 			s.place.renew()
 		case <-ctx.Done():
@@ -79,7 +80,7 @@ func (s *slotSearch) run(ctx context.Context) (*HeldLock, error) {
 }
 
 // requestGroup requests the next slots. It returns one that is granted at once.
-func (s *slotSearch) requestGroup(size int) (*HeldLock, error) {
+func (s *slotSearch) requestGroup(ctx context.Context, size int) (*HeldLock, error) {
 	group := s.taken
 	if len(s.idle) > 0 {
 		size = min(size, len(s.idle))
@@ -89,7 +90,7 @@ func (s *slotSearch) requestGroup(size int) (*HeldLock, error) {
 	}
 	for _, slot := range group {
 		s.place.renew()
-		if l, err := s.requestSlot(slot); l != nil || err != nil {
+		if l, err := s.requestSlot(ctx, slot); l != nil || err != nil {
 			return l, err
 		}
 	}
@@ -97,10 +98,10 @@ func (s *slotSearch) requestGroup(size int) (*HeldLock, error) {
 }
 
 // requestSlot requests one slot. It returns the slot if it is granted at once.
-func (s *slotSearch) requestSlot(slot int) (*HeldLock, error) {
-	r := ioc.Request{Mode: uint32(EX), TTL: placeTTL, Flags: s.flags&^ioc.HeadQue | ioc.Async | ioc.NoDlckWt}
+func (s *slotSearch) requestSlot(ctx context.Context, slot int) (*HeldLock, error) {
+	r := ioc.Request{Mode: uint32(EX), TTL: placeTTL, Flags: s.flags&^ioc.HeadQue | ioc.Async | ioc.NoDlckWt, Task: s.task}
 	for {
-		fd, err := openSlot(s.path(slot))
+		fd, err := openSlot(ctx, s.path(slot))
 		if err != nil {
 			return nil, err
 		}
@@ -116,7 +117,7 @@ func (s *slotSearch) requestSlot(slot int) (*HeldLock, error) {
 				return l, nil
 			}
 		}
-		unix.Close(fd)
+		release(fd)
 		if !shouldRetry(err) {
 			return nil, s.refusal(err)
 		}
@@ -138,7 +139,7 @@ func (s *slotSearch) await(slot, fd int) error {
 }
 
 // takeAnswer handles a request that was granted or refused.
-func (s *slotSearch) takeAnswer(a slotAnswer) (*HeldLock, error) {
+func (s *slotSearch) takeAnswer(ctx context.Context, a slotAnswer) (*HeldLock, error) {
 	slot, r := a.slot, s.pending[a.slot]
 	_, err := readAnswer(r.fd, a.events)
 	if errors.Is(err, errWaiting) {
@@ -152,9 +153,9 @@ func (s *slotSearch) takeAnswer(a slotAnswer) (*HeldLock, error) {
 			return l, nil
 		}
 	}
-	unix.Close(r.fd)
+	release(r.fd)
 	if shouldRetry(err) {
-		return s.requestSlot(slot)
+		return s.requestSlot(ctx, slot)
 	}
 	return nil, s.refusal(err)
 }
@@ -171,7 +172,7 @@ func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 		return nil, err
 	}
 	l := newHeldLock(fd, s.path(slot), grantOf(granted))
-	l.slot = slot
+	l.slot, l.task = slot, s.task
 	return l, nil
 }
 
@@ -193,7 +194,7 @@ func (s *slotSearch) refusal(err error) error {
 func (s *slotSearch) withdraw() {
 	for _, slot := range slices.Collect(maps.Keys(s.pending)) {
 		s.pending[slot].watch.stop()
-		unix.Close(s.pending[slot].fd)
+		release(s.pending[slot].fd)
 	}
 }
 
@@ -206,7 +207,7 @@ type queuePlace struct {
 // awaitQueueHead waits until this process is the first in the queue.
 func awaitQueueHead(ctx context.Context, path string, flags ioc.Flags) (*queuePlace, error) {
 	for {
-		fd, err := openSlot(path)
+		fd, err := openSlot(ctx, path)
 		if err != nil {
 			return nil, err
 		}
@@ -214,7 +215,7 @@ func awaitQueueHead(ctx context.Context, path string, flags ioc.Flags) (*queuePl
 		if err == nil {
 			return &queuePlace{fd: fd, renewed: time.Now()}, nil
 		}
-		unix.Close(fd)
+		release(fd)
 		if !shouldRetry(err) {
 			return nil, err
 		}

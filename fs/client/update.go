@@ -26,7 +26,7 @@ type Tx struct {
 // change once. If that returns nil and ctx has not ended, it stores all values that were set, or none of them. An error of change is
 // returned as it is. A reader that needs values which belong together takes PR on the directory.
 //
-// The lock does not stop writes in the view posix, nor locks of this process below the directory. If such a write has changed a value that
+// The lock does not stop writes in the view posix, nor locks that change itself takes below the directory. If such a write has changed a value that
 // was read, nothing is stored and the error matches ErrChanged. After ErrLost the values may have been stored or not. The limits and other
 // errors are those of ioc.Update; files that were read count too.
 func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {

@@ -48,6 +48,12 @@ func EndPersistence(fd int) error {
 	return err
 }
 
+// Release releases the lock of a descriptor, or withdraws its request. The descriptor stays open.
+func Release(fd int) error {
+	_, err := token(fd, CmdRelease)
+	return err
+}
+
 // TokenOf returns the fencing token of a descriptor's lock.
 func TokenOf(fd int) (Token, error) { return token(fd, CmdToken) }
 

@@ -32,6 +32,7 @@ int main(void) {
 	printf("%u %u %d %d %zu %zu %d %d\n", (unsigned)LOCKFS_IOC_END_PERSISTENCE, (unsigned)LOCKFS_IOC_UPDATE, LOCKFS_PERSISTENT, LOCKFS_ADOPT,
 		sizeof(struct lockfs_update), sizeof(struct lockfs_update_file), LOCKFS_SETS_VALUE, LOCKFS_CHECKS_GENERATION);
 	printf("%u %zu %d\n", (unsigned)LOCKFS_IOC_LEASE, offsetof(struct lockfs_lease, state), LOCKFS_THIS_HOST);
+	printf("%u %zu\n", (unsigned)LOCKFS_IOC_RELEASE, offsetof(struct lockfs_request, task));
 	return 0;
 }
 `
@@ -50,7 +51,8 @@ int main(void) {
 		fmt.Sprintln(valueHead, noticeHead, infoHead, checkHead, 52, 40) +
 		fmt.Sprintln(uint32(Async), uint32(Overflow), uint32(Failed), uint32(LostLock), uint32(ViewDlmfs), MaxMode) +
 		fmt.Sprintln(CmdEndPersistence, CmdUpdate, uint32(Persistent), uint32(Adopt), updateHead, fileUpdateHead, setsValue, checksGeneration) +
-		fmt.Sprintln(CmdLease, 32, uint32(ThisHost))
+		fmt.Sprintln(CmdLease, 32, uint32(ThisHost)) +
+		fmt.Sprintln(CmdRelease, 44)
 	if string(out) != want {
 		t.Errorf("C says\n%swant\n%s", out, want)
 	}

@@ -41,6 +41,7 @@ const (
 	CmdAlone     uint32 = readWrite | AloneSize<<16 | 'L'<<8 | 10
 	CmdCancel    uint32 = readWrite | TokenSize<<16 | 'L'<<8 | 11
 	CmdInvalid   uint32 = readWrite | TokenSize<<16 | 'L'<<8 | 12
+	CmdRelease   uint32 = readWrite | TokenSize<<16 | 'L'<<8 | 17
 
 	CmdEndPersistence uint32 = readWrite | TokenSize<<16 | 'L'<<8 | 13
 	CmdUpdate         uint32 = readWrite | ValueSize<<16 | 'L'<<8 | 14
@@ -52,7 +53,7 @@ const (
 // Size returns the size of a command's struct in bytes, or 0 for an unknown command.
 func Size(cmd uint32) int {
 	switch cmd {
-	case CmdRequest, CmdConvert, CmdToken, CmdSequencer, CmdNotice, CmdValueGet, CmdValueSet, CmdInfo, CmdCheck, CmdAlone, CmdCancel, CmdInvalid,
+	case CmdRelease, CmdRequest, CmdConvert, CmdToken, CmdSequencer, CmdNotice, CmdValueGet, CmdValueSet, CmdInfo, CmdCheck, CmdAlone, CmdCancel, CmdInvalid,
 		CmdEndPersistence, CmdUpdate, CmdLease:
 		return int(cmd >> 16 & 0x3fff)
 	}

@@ -69,7 +69,7 @@ func TestMalformed(t *testing.T) {
 		{"mode 7", 0, edit(Request{}, RequestSize, 0, 7)},
 		{"unknown flag", 0, edit(Request{}, RequestSize, 5, 0x80)},
 		{"negative wait", 0, edit(Request{Wait: -1}, RequestSize, 0, 1)},
-		{"padding", 0, edit(Request{}, RequestSize, 44, 1)},
+		{"padding", 0, edit(Request{}, RequestSize, 41, 1)},
 		{"piece past size", 2, edit(Value{Size: 4, Data: []byte("four")}, ValueSize, 16, 3)},
 		{"piece too long", 2, edit(Value{}, ValueSize, 21, 0xff)},
 		{"line too long", 3, edit(Notice{}, TextSize, 41, 0xff)},

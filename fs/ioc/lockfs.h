@@ -34,11 +34,15 @@ struct lockfs_request {
 	__u64 token;      /* out */
 	__u64 generation; /* out */
 	__u32 valid;      /* out */
-	__u32 pad;
+	union {
+		__u32 task; /* in: the part of the process that asks, or 0; request.go has the rule. EINVAL before version 0.4 */
+		__u32 pad;
+	};
 };
 
 /* LOCKFS_IOC_CANCEL withdraws an asynchronous request or conversion that waits, and tells which lock remains. EINVAL: nothing waits.
    LOCKFS_IOC_END_PERSISTENCE lets a persistent lock end with its descriptor. EAGAIN: a conversion waits.
+   LOCKFS_IOC_RELEASE does with the lock what the last close would do, although copies of the descriptor are open. ENOTTY before version 0.4.
    LOCKFS_IOC_INVALID marks the value invalid until the next commit. EACCES: the lock is neither PW nor EX. */
 struct lockfs_token {
 	__u64 token; /* out */
@@ -159,6 +163,7 @@ struct lockfs_lease {
 #define LOCKFS_IOC_ALONE _IOWR('L', 10, struct lockfs_alone)
 #define LOCKFS_IOC_CANCEL _IOWR('L', 11, struct lockfs_token)
 #define LOCKFS_IOC_INVALID _IOWR('L', 12, struct lockfs_token)
+#define LOCKFS_IOC_RELEASE _IOWR('L', 17, struct lockfs_token)
 #define LOCKFS_IOC_END_PERSISTENCE _IOWR('L', 13, struct lockfs_token)
 #define LOCKFS_IOC_UPDATE _IOWR('L', 14, struct lockfs_value)
 #define LOCKFS_IOC_LEASE _IOWR('L', 15, struct lockfs_lease)

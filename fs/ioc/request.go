@@ -40,6 +40,11 @@ type Request struct {
 	Wait  time.Duration // in: fail with ETIMEDOUT after this time; 0: wait for ever
 	TTL   time.Duration // in: the lock is lost this long after the grant; 0: never, or for a conversion as before
 
+	// Task (in) names the part of its process that requests a new lock, such as a goroutine. The locks of
+	// a process do not block its own requests above and below them, unless two different tasks ask.
+	// 0 stands for the whole process. A daemon before version 0.4 refuses another number with EINVAL.
+	Task uint32
+
 	Token      uint64 // out: the fencing token of the grant
 	Generation uint64 // out: commits to the value so far
 	Valid      bool   // out: false if a holder of PW or EX died and no value was committed since
@@ -58,6 +63,7 @@ func DecodeRequest(b []byte) (Request, error) {
 		Token:      order.Uint64(b[24:]),
 		Generation: order.Uint64(b[32:]),
 		Valid:      order.Uint32(b[40:]) != 0,
+		Task:       order.Uint32(b[44:]),
 	}
 	switch {
 	case r.Mode > MaxMode:
@@ -68,7 +74,7 @@ func DecodeRequest(b []byte) (Request, error) {
 		return Request{}, malformed("the flag ThisHost without Adopt")
 	case r.Wait < 0 || r.TTL < 0:
 		return Request{}, malformed("wait %d ns, ttl %d ns: negative", r.Wait, r.TTL)
-	case order.Uint32(b[40:]) > 1 || order.Uint32(b[44:]) != 0:
+	case order.Uint32(b[40:]) > 1:
 		return Request{}, malformed("padding is not zero")
 	}
 	return r, nil
@@ -83,7 +89,8 @@ func (r Request) Encode(b []byte) {
 	order.PutUint64(b[16:], uint64(r.TTL))
 	order.PutUint64(b[24:], r.Token)
 	order.PutUint64(b[32:], r.Generation)
-	order.PutUint64(b[40:], 0)
+	order.PutUint32(b[40:], 0)
+	order.PutUint32(b[44:], r.Task)
 	if r.Valid {
 		order.PutUint32(b[40:], 1)
 	}
@@ -96,6 +103,9 @@ func (r Request) Encode(b []byte) {
 // the one that was to be converted. The error is EINVAL if nothing waits; then the notice of the answer was sent or is on its way.
 //
 // It is the struct of CmdEndPersistence, after which a persistent lock ends with its descriptor. The error is EAGAIN while a conversion waits.
+//
+// It is the struct of CmdRelease, which does with the lock or the request what the last close would do.
+// Copies of the descriptor that other processes have cannot delay that.
 //
 // And it is the struct of CmdInvalid, which marks the value invalid until the next commit. The error is EACCES without PW or EX.
 type Token struct {
