@@ -72,7 +72,7 @@ init creates the cluster, lockfs mount --join joins it, lockfs hosts lists its h
 		return exit.Usagef(commandName(cmd), "%s", exit.FlagText(err))
 	})
 	root.AddCommand(
-		run.Command(), convertCommand(), valueCommand(), commitCommand(), noticesCommand(), tokenCommand(), checkCommand(),
+		run.Command(daemon.Version), convertCommand(), valueCommand(), commitCommand(), noticesCommand(), tokenCommand(), checkCommand(),
 		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), statusCommand(), hostsCommand(),
 		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
 		keygenCommand(), daemon.WatchdogCommand(),

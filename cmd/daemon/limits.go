@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/lockfs/lockfs/cmd/input"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -13,7 +14,7 @@ import (
 
 // shareOptions are the limit of client memory, and the limits for each user but root. 0 is the default.
 type shareOptions struct {
-	memory, userMemory, userBytes     size
+	memory, userMemory, userBytes     input.Size
 	userNodes, userLocks, userWaiters int
 }
 

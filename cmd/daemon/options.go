@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/input"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -34,9 +35,9 @@ type Options struct {
 	// Limits of the cluster. Only those that are given are changed; see clusterLimits.
 	MaxName  int
 	MaxDepth int
-	MaxValue size
+	MaxValue input.Size
 	MaxNodes int
-	MaxBytes size
+	MaxBytes input.Size
 
 	MaxLocks   int // locks of this host, held or requested
 	MaxWaiters int // waiting requests of this host
@@ -84,7 +85,7 @@ func (o *Options) Register(f *pflag.FlagSet) {
 	whole := state.DefaultLimits()
 	f.IntVar(&o.MaxName, "max-name", int(whole.NameLen), "cluster: limit a name to `BYTES`")
 	f.IntVar(&o.MaxDepth, "max-depth", int(whole.Depth), "cluster: limit a path to `N` names")
-	o.MaxValue, o.MaxBytes = size(whole.ValueLen), size(whole.Bytes)
+	o.MaxValue, o.MaxBytes = input.Size(whole.ValueLen), input.Size(whole.Bytes)
 	f.Var(&o.MaxValue, "max-value", "cluster: limit a value to `SIZE`")
 	f.IntVar(&o.MaxNodes, "max-nodes", int(whole.Nodes), "cluster: limit files and directories to `N`")
 	f.Var(&o.MaxBytes, "max-bytes", "cluster: limit all values and attributes together to `SIZE`")
@@ -108,7 +109,7 @@ type bound struct {
 func (o *Options) bounds() []bound {
 	dur := func(n int64) string { return time.Duration(n).String() }
 	num := func(n int64) string { return strconv.FormatInt(n, 10) }
-	bytes := func(n int64) string { s := size(n); return s.String() }
+	bytes := func(n int64) string { s := input.Size(n); return s.String() }
 	return []bound{
 		{"session-ttl", int64(o.SessionTTL), int64(500 * time.Millisecond), int64(time.Hour), dur},
 		{"op-timeout", int64(o.OpTimeout), int64(100 * time.Millisecond), int64(time.Hour), dur},

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/input"
 )
 
 func settings() (*Options, *pflag.FlagSet) {
@@ -108,17 +109,17 @@ func TestSettingsAsTyped(t *testing.T) {
 }
 
 func TestSize(t *testing.T) {
-	for text, want := range map[string]size{
+	for text, want := range map[string]input.Size{
 		"0": 0, "65536": 65536, "64K": 65536, "64KiB": 65536, "64k": 65536, "1GiB": 1 << 30, "2TiB": 2 << 40,
 		"1MB": 1_000_000, "1 mb": 1_000_000, "1Mi": 1 << 20, "1.5MiB": 3 << 19, "512 B": 512, "1e+06": 1_000_000, "65_536": 65536,
 	} {
-		var s size
+		var s input.Size
 		if err := s.Set(text); err != nil || s != want {
 			t.Errorf("%s: %d, %v", text, s, err)
 		}
 	}
 	for _, text := range []string{"", "-1", "KiB", "1,5MiB", "1.000", "1iB", "9999999999TiB", "0x10"} {
-		var s size
+		var s input.Size
 		if err := s.Set(text); err == nil {
 			t.Errorf("%q: %d", text, s)
 		}

@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"sync"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -20,7 +21,8 @@ import (
 type cancellation struct {
 	signals    chan os.Signal
 	isCatching bool
-	caught     os.Signal // nil: none
+	caught     os.Signal        // nil: none
+	timeLimit  <-chan time.Time // ends a wait that has no limit of its own; nil: none
 }
 
 // errCancelled says that a signal has ended run before it started its command.
@@ -55,14 +57,14 @@ func (c *cancellation) isCancelled() bool {
 // cancellable returns a wait for WithSignalsBlocked that fails with errCancelled after a signal. A
 // grant at the same moment counts.
 func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, error) {
-	if !c.isCatching {
+	if !c.isCatching && c.timeLimit == nil {
 		return wait
 	}
 	return func() (v T, err error) {
 		var set unix.Sigset_t
 		const wordBits = 1024 / len(set.Val)
 		set.Val[int(interruptSignal-1)/wordBits] = 1 << (int(interruptSignal-1) % wordBits)
-		if err := unix.PthreadSigmask(unix.SIG_UNBLOCK, &set, nil); err != nil {
+		if err := errors.Join(forbidRestart(interruptSignal), unix.PthreadSigmask(unix.SIG_UNBLOCK, &set, nil)); err != nil {
 			return v, err
 		}
 		thread, returned, ended := unix.Gettid(), make(chan struct{}), make(chan struct{})
@@ -74,6 +76,8 @@ func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, erro
 		close(returned)
 		if <-ended; err != nil && c.isCancelled() {
 			err = errCancelled
+		} else if errors.Is(err, unix.EINTR) && c.timeLimit != nil {
+			err = unix.ETIMEDOUT
 		}
 		return v, err
 	}
@@ -94,12 +98,31 @@ func (c *cancellation) withCancellation(parent context.Context) (ctx context.Con
 	return ctx, func() { cancel(); watching.Wait() }
 }
 
-// interruptAfterSignal waits for a signal, and then interrupts a thread until its wait has returned.
+// forbidRestart takes SA_RESTART from the handler of a signal, as siginterrupt(3) does. The Go runtime
+// sets that flag, and the kernel would then begin an interrupted F_OFD_SETLKW again.
+func forbidRestart(sig unix.Signal) error {
+	const saRestart, sigsetSize = 0x10000000, 8
+	var action struct {
+		handler, flags, restorer uintptr
+		mask                     uint64
+	}
+	_, _, errno := unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig), 0, uintptr(unsafe.Pointer(&action)), sigsetSize, 0, 0)
+	if action.flags &^= saRestart; errno == 0 {
+		_, _, errno = unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig), uintptr(unsafe.Pointer(&action)), 0, sigsetSize, 0, 0)
+	}
+	if errno != 0 {
+		return errno
+	}
+	return nil
+}
+
+// interruptAfterSignal waits for a signal or the time limit, and then interrupts a thread until its wait has returned.
 func (c *cancellation) interruptAfterSignal(thread int, returned <-chan struct{}) {
 	for signals, again := c.signals, (<-chan time.Time)(nil); ; again = time.After(interruptInterval) {
 		select {
 		case c.caught = <-signals:
 			signals = nil
+		case <-c.timeLimit:
 		case <-again:
 		case <-returned:
 			return

@@ -2,7 +2,6 @@ package run
 
 import (
 	"os"
-	"os/exec"
 	"os/signal"
 	"slices"
 	"strconv"
@@ -18,13 +17,17 @@ import (
 
 // runCommand takes the lock and runs argv under it.
 func (o *options) runCommand(path string, argv []string) error {
-	binary, err := exec.LookPath(argv[0])
+	binary, err := findProgram(argv[0])
 	if err != nil {
 		return &exit.Error{Op: "run", Path: argv[0], What: "cannot be executed", Do: "check the name and its permissions",
 			Code: exit.Unavailable, Err: err}
 	}
 	acquire := o.acquireLock
 	switch {
+	case o.unlock:
+		return executeUnlocked(path, binary, argv)
+	case o.byteRange.isWanted:
+		acquire = o.acquireRange
 	case o.slots > 0:
 		acquire = o.acquireSlot
 	case o.reentrant:
@@ -56,9 +59,7 @@ func (o *options) execute(h heldLock, binary string, argv []string) error {
 		if _, err := unix.FcntlInt(uintptr(h.fd), unix.F_SETFD, 0); err != nil {
 			return exit.Of("run", h.path, err)
 		}
-		return supervise.NotExecuted(argv[0], supervise.ExecuteFile(binary, argv, func(binary string, argv []string) error {
-			return syscall.Exec(binary, argv, env)
-		}))
+		return replaceProcess(binary, argv, env)
 	}
 	job := &supervise.Job{
 		Binary: binary, Argv: argv, Env: env, Path: h.path, FD: h.fd, ClosesFD: o.closeInChild, IsJoined: h.isJoined,
@@ -72,6 +73,13 @@ func (o *options) execute(h heldLock, binary string, argv []string) error {
 		o.undoPersistence(h)
 	}
 	return err
+}
+
+// replaceProcess executes a program in place of this one. It returns only if that fails.
+func replaceProcess(binary string, argv, env []string) error {
+	return supervise.NotExecuted(argv[0], supervise.ExecuteFile(binary, argv, func(binary string, argv []string) error {
+		return syscall.Exec(binary, argv, env)
+	}))
 }
 
 // commandEnvironment returns the environment of CMD: that of this process with the variables LOCKFS_… of the lock.

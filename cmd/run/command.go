@@ -51,12 +51,16 @@ With --slots and --persistent the slot stays with this host, for example through
 if it asks again, it gets that one at once, or as soon as no other process has it. With --slots, --adopt takes only the slot of
 this host. lockfs leave frees the slots of the host that it removes.
 
+With --fcntl, --start or --length, run takes a byte-range lock of the open file instead, as F_OFD_SETLK does. It has no
+token, and after lockfs revoke the next holder does not wait for the grace.
+
 To lock a descriptor that the calling shell has open, give its number instead of PATH, and no CMD. If the descriptor already
 holds a lock, run converts it.`
 
 // Command returns `lockfs run`.
-func Command() *cobra.Command {
+func Command(version string) *cobra.Command {
 	cmd, _ := newCommand()
+	cmd.Version = version
 	return cmd
 }
 
@@ -106,9 +110,11 @@ func newCommand() (*cobra.Command, *options) {
 	f.SetInterspersed(false)
 	f.VarP(modeFlag{o}, "mode", "m", "lock in `MODE`: nl cr cw pr pw ex (default ex)")
 	f.VarPF(fixedMode{o, queue.PR}, "shared", "s", "as -m pr").NoOptDefVal = "true"
-	f.VarPF(fixedMode{o, queue.EX}, "exclusive", "x", "as -m ex").NoOptDefVal = "true"
+	f.VarPF(fixedMode{o, queue.EX}, "exclusive", "x", "as -m ex; also -e").NoOptDefVal = "true"
+	o.byteRange.register(f)
+	addFlockSpellings(cmd, o)
 	f.Var(slotsFlag{&o.slots}, "slots", "run at most `N` commands at a time under the directory DIR")
-	f.BoolVarP(&o.unlock, "unlock", "u", false, "with FD: release its lock")
+	f.BoolVarP(&o.unlock, "unlock", "u", false, "with FD: release its lock; with CMD: take none")
 	f.BoolVar(&o.reentrant, "reentrant", false, "join the lock if the caller holds it already")
 	o.waiting.Register(f)
 	f.BoolVarP(&o.closeInChild, "close", "o", false, "do not pass the descriptor to CMD")

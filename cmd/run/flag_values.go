@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/client"
@@ -29,6 +30,7 @@ func (f modeFlag) Set(s string) error {
 	if !ok {
 		return fmt.Errorf("expected nl, cr, cw, pr, pw or ex")
 	}
+	f.o.hasModeFlag = true
 	return f.o.setMode(mode)
 }
 
@@ -126,7 +128,10 @@ func (s *Seconds) Set(text string) error {
 func (s Seconds) Millis() int { return int(min(time.Duration(s).Milliseconds(), math.MaxInt32)) }
 
 // waitFlag has the syntax of Seconds. Zero means not to wait.
-type waitFlag struct{ w *WaitFlags }
+type waitFlag struct {
+	w     *WaitFlags
+	flags *pflag.FlagSet
+}
 
 func (f waitFlag) Type() string { return "SECONDS" }
 
@@ -142,7 +147,8 @@ func (f waitFlag) Set(s string) error {
 	if err != nil {
 		return err
 	}
-	f.w.Limit, f.w.NoWait = d, f.w.NoWait || d == 0
+	isNonblocking := f.w.NoWait && (f.flags.Changed("nonblock") || f.flags.Changed("nb"))
+	f.w.Limit, f.w.NoWait = d, isNonblocking || d == 0
 	return nil
 }
 

@@ -213,6 +213,9 @@ func (o *options) lockDescriptor(arg string) error {
 	if err != nil {
 		return err
 	}
+	if o.byteRange.isWanted {
+		return o.lockRange(fd, exit.FD(fd))
+	}
 	if o.unlock {
 		if err := unix.Flock(fd, unix.LOCK_UN); err != nil {
 			return exit.Of("run", exit.FD(fd), err)

@@ -16,14 +16,16 @@ import (
 type options struct {
 	commandName string // for messages: run, or the command that calls JoinOrLock
 
-	mode    queue.Mode
-	unlock  bool
-	waiting WaitFlags
-	request RequestFlags
-	ttl     time.Duration
-	slots   int // --slots; 0 if it is not given
+	mode        queue.Mode
+	hasModeFlag bool // -m was given
+	unlock      bool
+	waiting     WaitFlags
+	request     RequestFlags
+	ttl         time.Duration
+	slots       int // --slots; 0 if it is not given
 
 	reentrant bool
+	byteRange byteRange
 
 	closeInChild bool     // -o
 	noFork       bool     // -F
@@ -78,12 +80,12 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 		return nil, exit.Usagef("run", "a slot cannot be joined: omit --reentrant or --slots")
 	case o.reentrant && o.shell == nil && len(rest) == 0:
 		return nil, exit.Usagef("run", "--reentrant needs PATH and CMD")
+	case o.byteRange.isWanted && !o.suitsByteRange():
+		return nil, exit.Usagef("run", "--fcntl, --start and --length go only with the options of flock(1), --on-loss and --grace")
 	case o.grace < 0 || o.ttl < 0:
 		return nil, exit.Usagef("run", "--grace and --ttl must not be negative")
 	case o.shell != nil:
 		return o.shell, nil
-	case len(rest) > 0 && o.unlock:
-		return nil, exit.Usagef("run", "-u needs the number of a descriptor and no CMD")
 	case len(rest) > 0:
 		return rest, nil
 	case !isNumber:
@@ -109,12 +111,13 @@ func (o *options) lockRequest() ioc.Request {
 	return r
 }
 
-// setMode sets the mode. It refuses a second, different one.
+// setMode sets the mode. Of -s, -x and -u the last one counts, as in flock(1). Beside -m a second,
+// different mode is refused.
 func (o *options) setMode(m queue.Mode) error {
-	if o.mode != queue.None && o.mode != m {
+	if o.hasModeFlag && o.mode != queue.None && o.mode != m {
 		return fmt.Errorf("the mode is already %v", o.mode)
 	}
-	o.mode = m
+	o.mode, o.unlock = m, o.unlock && o.hasModeFlag
 	return nil
 }
 

@@ -27,8 +27,8 @@ type WaitFlags struct {
 func (w *WaitFlags) Register(fs *pflag.FlagSet) {
 	fs.BoolVarP(&w.NoWait, "nonblock", "n", false, "fail at once instead of waiting")
 	fs.BoolVar(&w.NoWait, "nb", false, "the same")
-	fs.VarP(waitFlag{w}, "wait", "w", "fail after waiting `SECONDS` (also 0.5, 5s, 2m)")
-	fs.Var(waitFlag{w}, "timeout", "the same")
+	fs.VarP(waitFlag{w, fs}, "wait", "w", "fail after waiting `SECONDS` (also 0.5, 5s, 2m)")
+	fs.Var(waitFlag{w, fs}, "timeout", "the same")
 	fs.Uint8VarP(&w.ConflictCode, "conflict-exit-code", "E", exit.Busy, "exit with `CODE` if the lock is not granted in time")
 	fs.Lookup("nb").Hidden = true
 	fs.Lookup("timeout").Hidden = true

@@ -1,0 +1,109 @@
+package run
+
+import (
+	"time"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/input"
+	locks "github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lockfile"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// A byteRange is what --fcntl, --start and --length ask for.
+type byteRange struct {
+	isWanted      bool
+	start, length input.Size // length 0: to the end
+}
+
+func (r *byteRange) register(f *pflag.FlagSet) {
+	set := func(size *input.Size) func(string) error {
+		return func(text string) error {
+			r.isWanted = true
+			return size.Set(text)
+		}
+	}
+	f.BoolVar(&r.isWanted, "fcntl", false, "lock bytes of the file, by default all")
+	f.Func("start", "lock the bytes from `OFFSET` on", set(&r.start))
+	f.Func("length", "lock only `SIZE` bytes", set(&r.length))
+}
+
+// suitsByteRange reports whether the other options have a meaning for a byte range.
+func (o *options) suitsByteRange() bool {
+	return (o.requestedMode() == queue.EX || o.requestedMode() == queue.PR) &&
+		o.request.Bits() == 0 && o.slots == 0 && o.ttl == 0 && o.onBlocking == 0 && !o.reentrant
+}
+
+// acquireRange is acquireLock for a byte range. The descriptor also gets a lock in NL, which excludes
+// nothing: by that lock the command is watched like any other.
+func (o *options) acquireRange(path string) (heldLock, error) {
+	file, err := lockFileOf(path)
+	if err != nil {
+		return heldLock{}, err
+	}
+	fd, err := o.openForRange(file)
+	if err != nil {
+		return heldLock{}, err
+	}
+	if err := o.lockRange(fd, file); err != nil {
+		return heldLock{}, err
+	}
+	l, err := locks.Inherited(fd)
+	if err != nil {
+		return heldLock{}, exit.Of("run", file, err)
+	}
+	return heldLock{fd: fd, path: file, mode: o.requestedMode(), events: l}, nil
+}
+
+// openForRange returns a descriptor with a lock in NL, and with the access mode that fcntl(2) demands.
+func (o *options) openForRange(file string) (int, error) {
+	fd, err := lockfile.Open(file, unix.O_NONBLOCK)
+	if err != nil {
+		return 0, fileError(file, err)
+	}
+	if o.requestedMode() == queue.EX {
+		unix.Close(fd)
+		name := file
+		if client.IsAlias(file + "@nl") { // in this view an open for writing would take EX
+			name += "@nl"
+		}
+		if fd, err = WithSignalsBlocked(func() (int, error) { return unix.Open(name, unix.O_RDWR|unix.O_CLOEXEC, 0) }); err != nil {
+			return 0, openError(file, err)
+		} else if name != file {
+			return fd, nil
+		}
+	}
+	if _, err := WithSignalsBlocked(func() (ioc.Request, error) {
+		return ioc.Lock(fd, ioc.Request{Mode: uint32(queue.NL), Flags: ioc.Expedite, Wait: o.waiting.Limit})
+	}); err != nil {
+		return 0, o.requestError(file, err)
+	}
+	return fd, nil
+}
+
+// lockRange locks or unlocks the byte range of a descriptor. Messages call that name.
+func (o *options) lockRange(fd int, name string) error {
+	lock := unix.Flock_t{Type: unix.F_WRLCK, Start: int64(o.byteRange.start), Len: int64(o.byteRange.length)}
+	if o.unlock {
+		lock.Type = unix.F_UNLCK
+	} else if o.requestedMode() == queue.PR {
+		lock.Type = unix.F_RDLCK
+	}
+	command := unix.F_OFD_SETLKW
+	if o.waiting.NoWait {
+		command = unix.F_OFD_SETLK
+	} else if o.waiting.Limit > 0 {
+		o.timeLimit = time.After(o.waiting.Limit)
+	}
+	if _, err := WithSignalsBlocked(cancellable(&o.cancellation, func() (any, error) {
+		return nil, unix.FcntlFlock(uintptr(fd), command, &lock)
+	})); err != nil {
+		return o.requestError(name, err)
+	}
+	return nil
+}
