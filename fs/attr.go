@@ -14,7 +14,7 @@ import (
 
 const (
 	blockSize = 4096
-	maxLink   = 1 // of every node that has a name; for a directory it means that subdirectories are not counted, which find(1) understands
+	maxLink   = 1 // of a node with one name; for a directory it means that subdirectories are not counted, which find(1) understands
 
 	// maxValid bounds the time for which the kernel may keep names and attributes, however long the lease is.
 	maxValid = time.Minute
@@ -52,7 +52,8 @@ func (f *FS) fillAttr(a *fuse.Attr, node uint64, n *state.Node) {
 		a.Mode = syscall.S_IFDIR | n.Perm
 		return
 	default:
-		a.Mode = syscall.S_IFREG | n.Perm
+		a.Mode = fileType(n) | n.Perm
+		a.Nlink += uint32(len(n.Links))
 		if n.IsOrphan() {
 			a.Nlink = 0
 		}
@@ -108,7 +109,7 @@ func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) f
 	if IsAlias(in.NodeId) {
 		return f.getAliasAttr(in, out)
 	}
-	n, links := f.node(in.NodeId), uint32(maxLink)
+	n, links := f.node(in.NodeId), uint32(state.MaxNames)
 	if n == nil {
 		var errno syscall.Errno
 		if n, errno = f.removedNodeForAttr(&in.InHeader); errno != 0 {

@@ -65,7 +65,7 @@ func isInDomain(view *state.View, n *state.Node) bool {
 		return n.Parent == rootIno
 	}
 	parent := view.Node(n.Parent)
-	return parent != nil && parent.Parent == rootIno
+	return parent != nil && parent.Parent == rootIno && !n.Symlink
 }
 
 // applyChanges drops the names of removed resources, whose inode numbers are not reused. It releases those that were moved out of a domain.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // This file answers the requests for names in the view dlmfs, where each host has its own names: see dlmfsNames.
@@ -59,7 +60,7 @@ func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool,
 	for {
 		n := f.nodeOfOthers(h.NodeId, name)
 		if n == nil {
-			st := f.makeName(h, name, perm, dir, out)
+			st := f.makeName(h, name, &statepb.Make{Perm: perm, Dir: dir}, out)
 			switch n = f.nodeOfOthers(h.NodeId, name); {
 			case st == fuse.OK:
 				f.hostMounts.dlmfsNames.acquire(f.call(h, nil), out.NodeId, true)

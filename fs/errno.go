@@ -70,6 +70,9 @@ var errnos = []struct {
 	{state.Reserved, errnoRow(syscall.EPERM, syscall.EPERM, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.NotOfRoot, errnoRow(syscall.EPERM, syscall.EPERM, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.Loop, errnoRow(syscall.EINVAL, syscall.EINVAL, syscall.ENOLCK, syscall.ENOLCK)},
+	{state.IsSymlink, errnoRow(syscall.ELOOP, syscall.ELOOP, syscall.ENOLCK, syscall.ENOLCK)},
+	{state.OtherDirectory, errnoRow(syscall.EXDEV, syscall.EXDEV, syscall.ENOLCK, syscall.ENOLCK)},
+	{state.TooManyNames, errnoRow(syscall.EMLINK, syscall.EMLINK, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.TooMany, errnoRow(syscall.ENOLCK, syscall.ENOLCK, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.Deadlock, errnoRow(syscall.EDEADLK, syscall.EDEADLK, syscall.EDEADLK, syscall.EDEADLK)},
 }

@@ -80,7 +80,7 @@ func (f *FS) raiseChanges(t *inotify.ChangeBatch, changes []state.Change, from [
 		case own && c.Kind == state.NodeMoved:
 			t.MarkShown(name)
 			t.MarkShown(newName)
-		case own && (c.Kind == state.NodeMade || c.Kind == state.NodeRemoved):
+		case own && (c.Kind == state.NodeMade || c.Kind == state.NodeRemoved || c.Kind == state.LinkRemoved):
 			t.MarkShown(name)
 		case own, f.isUnseen(c):
 		case c.Kind == state.NodeMade:
@@ -90,6 +90,8 @@ func (f *FS) raiseChanges(t *inotify.ChangeBatch, changes []state.Change, from [
 				t.RemoveName(name, entry)
 			}
 			f.raiseRemoved(t, c)
+		case c.Kind == state.LinkRemoved:
+			t.RemoveName(name, entry)
 		case c.Kind == state.NodeMoved:
 			t.MoveName(name, newName, entry)
 			t.AddEvent(c.Ino, inotify.Attrib) // instead of IN_MOVE_SELF, which only a real move could raise
@@ -112,7 +114,7 @@ func (f *FS) withoutHidden(c state.Change) *state.Change {
 		c.Kind, c.Parent, c.Name = state.NodeMade, c.NewParent, c.NewName
 	case c.Kind == state.NodeMoved && to && !from:
 		c.Kind, c.Orphan = state.NodeRemoved, true
-	case from && (c.Kind == state.NodeMoved || c.Kind == state.NodeMade || c.Kind == state.NodeRemoved):
+	case from && (c.Kind == state.NodeMoved || c.Kind == state.NodeMade || c.Kind == state.NodeRemoved || c.Kind == state.LinkRemoved):
 		c.Kind = 0
 	}
 	return &c

@@ -41,6 +41,8 @@ func (f *FS) queueInvalidations(index uint64, changes []state.Change, from []any
 				f.invalidateName(index, c.Parent, c.Name, own)
 				f.invalidations.Inode(index, c.Ino, -1, 0)
 			}
+		case state.LinkRemoved:
+			f.invalidateName(index, c.Parent, c.Name, own)
 		case state.NodeMoved:
 			f.invalidateName(index, c.Parent, c.Name, own)
 			f.invalidateName(index, c.NewParent, c.NewName, own)

@@ -126,10 +126,10 @@ func (f *FS) fillEntry(out *fuse.EntryOut, node uint64, n *state.Node) {
 	out.NodeId = node
 	out.Generation = f.generation(node)
 	valid := f.validFor()
-	if !f.rules.hasAliases || Resource(n.Name) == n.Name { // else a change of another name can make this one an alias
+	if !f.rules.hasAliases || Resource(n.Name) == n.Name && len(n.Links) == 0 { // else a change of another name can make this one an alias
 		out.SetEntryTimeout(valid)
 	}
-	if _, uncommitted := f.sizeOf(n); !uncommitted {
+	if _, uncommitted := f.sizeOf(n); !uncommitted && len(n.Links) == 0 { // invalidateValue waits for LOOKUPs of one name only
 		out.SetAttrTimeout(min(valid, entryAttrTime))
 	}
 	f.fillAttr(&out.Attr, node, n)
@@ -139,6 +139,9 @@ func (f *FS) fillEntry(out *fuse.EntryOut, node uint64, n *state.Node) {
 func (f *FS) lookupAlias(h *fuse.InHeader, name string, n *state.Node, a alias, out *fuse.EntryOut) fuse.Status {
 	if n == nil {
 		return fuse.ENOENT
+	}
+	if n.Symlink {
+		return status(state.IsSymlink, forTree)
 	}
 	node := aliasNode{alias: a, node: n.Ino | lockBitOf(n)}
 	id, err := f.aliases.add(aliasBit, node, h, name)

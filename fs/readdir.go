@@ -42,7 +42,7 @@ const maxCachedEntries = 200
 // isLarge reports whether a directory has more than maxCachedEntries.
 func isLarge(view *state.View, dir uint64) bool {
 	entries := 0
-	for range view.ReadDir(dir, "") {
+	for range view.Entries(dir, "") {
 		if entries++; entries > maxCachedEntries {
 			return true
 		}
@@ -93,7 +93,7 @@ func (f *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryL
 			return false
 		}
 		n := view.Node(e.Ino)
-		if n != nil && n.Parent == in.NodeId && n.Name == e.Name && !isEphemeral(view, n) {
+		if n != nil && n.Parent == in.NodeId && n.HasName(e.Name) && !isEphemeral(view, n) {
 			f.fillEntry(entry, n.Ino, n)
 		}
 		return true
@@ -142,24 +142,21 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 		return
 	}
 	d.seek(max(offset, firstEntry))
-	for n := range d.view.ReadDir(d.ino, d.after) {
+	for name, n := range d.view.Entries(d.ino, d.after) {
 		if !f.isListed(n.Ino) {
 			d.next++
-			d.after = n.Name
+			d.after = name
 			continue
 		}
-		ino, mode := n.Ino, uint32(syscall.S_IFREG)
-		switch {
-		case f.isLockName(n.Name):
-			ino = d.ino | lockBit
-		case n.Dir:
-			mode = syscall.S_IFDIR
+		ino, mode := n.Ino, fileType(n)
+		if f.isLockName(name) {
+			ino, mode = d.ino|lockBit, syscall.S_IFREG
 		}
-		if !add(fuse.DirEntry{Name: n.Name, Ino: ino, Mode: mode, Off: d.next + 1}) {
+		if !add(fuse.DirEntry{Name: name, Ino: ino, Mode: mode, Off: d.next + 1}) {
 			return
 		}
 		d.next++
-		d.after = n.Name
+		d.after = name
 	}
 }
 
@@ -206,8 +203,8 @@ func (d *dirHandle) dropView(f *FS, view *state.View) {
 // chargeListing sets a charge to the size of a directory's listing. It stops at the user's limit.
 func chargeListing(ledger *memory.Ledger, charge *memory.Charge, view *state.View, dir uint64) error {
 	bytes := 0
-	for n := range view.ReadDir(dir, "") {
-		bytes += entryBytes(n.Name)
+	for name := range view.Entries(dir, "") {
+		bytes += entryBytes(name)
 		if err := ledger.TrySet(charge, bytes); err != nil {
 			return err
 		}
@@ -236,12 +233,12 @@ func (d *dirHandle) seek(offset uint64) {
 		return
 	}
 	d.next, d.after = firstEntry, ""
-	for n := range d.view.ReadDir(d.ino, "") {
+	for name := range d.view.Entries(d.ino, "") {
 		if d.next == offset {
 			return
 		}
 		d.next++
-		d.after = n.Name
+		d.after = name
 	}
 }
 

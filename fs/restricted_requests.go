@@ -65,6 +65,27 @@ func (r restrictedFS) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name strin
 	return r.dispatcher.Mkdir(cancel, in, name, out)
 }
 
+func (r restrictedFS) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
+	if st := r.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK {
+		return st
+	}
+	return r.dispatcher.Link(cancel, in, name, out)
+}
+
+func (r restrictedFS) Symlink(cancel <-chan struct{}, h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
+	if st := r.checkNames(h, h.NodeId, ""); st != fuse.OK {
+		return st
+	}
+	return r.dispatcher.Symlink(cancel, h, target, name, out)
+}
+
+func (r restrictedFS) Readlink(cancel <-chan struct{}, h *fuse.InHeader) ([]byte, fuse.Status) {
+	if st := r.check(h, h.NodeId, 0); st != fuse.OK {
+		return nil, st
+	}
+	return r.dispatcher.Readlink(cancel, h)
+}
+
 func (r restrictedFS) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
 	if st := r.checkNames(h, h.NodeId, name); st != fuse.OK {
 		return st

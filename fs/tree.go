@@ -27,7 +27,7 @@ func (f *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.E
 	if f.rules.hasDomains {
 		return f.makeDlmfsName(&in.InHeader, name, in.Mode&07777, false, out)
 	}
-	return f.makeName(&in.InHeader, name, in.Mode&07777, false, out)
+	return f.makeName(&in.InHeader, name, &statepb.Make{Perm: in.Mode & 0o7777}, out)
 }
 
 // Mkdir makes a directory.
@@ -35,11 +35,12 @@ func (f *FS) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.E
 	if f.rules.hasDomains {
 		return f.makeDlmfsName(&in.InHeader, name, in.Mode&07777, true, out)
 	}
-	return f.makeName(&in.InHeader, name, in.Mode&07777, true, out)
+	return f.makeName(&in.InHeader, name, &statepb.Make{Perm: in.Mode & 0o7777, Dir: true}, out)
 }
 
-func (f *FS) makeName(h *fuse.InHeader, name string, perm uint32, dir bool, out *fuse.EntryOut) fuse.Status {
-	parent := h.NodeId
+// makeName makes a name in the directory of a request. op has the kind and the mode of the node.
+func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse.EntryOut) fuse.Status {
+	parent, dir := h.NodeId, op.Dir
 	if errno := f.checkName(parent, name); errno != 0 {
 		return fuse.Status(errno)
 	}
@@ -54,10 +55,8 @@ func (f *FS) makeName(h *fuse.InHeader, name string, perm uint32, dir bool, out 
 	case isAliasOfOtherUser(view, parent, name, h.Uid):
 		return fuse.EPERM
 	}
-	op := &statepb.Make{
-		Parent: parent, Name: []byte(name), Dir: dir, Perm: perm, Uid: h.Uid, Gid: h.Gid,
-		Lock: !dir && !f.rules.commitsAtOnce,
-	}
+	op.Parent, op.Name, op.Uid, op.Gid = parent, []byte(name), h.Uid, h.Gid
+	op.Lock = !dir && !f.rules.commitsAtOnce
 	if in.Perm&syscall.S_ISGID != 0 {
 		op.Gid = in.GID
 		if dir {
@@ -84,11 +83,12 @@ func (f *FS) makeName(h *fuse.InHeader, name string, perm uint32, dir bool, out 
 //   - With O_EXCL, or if the flags are unknown, it gets ESTALE the first time. The kernel then looks the name up again and returns EEXIST
 //     to an open(2) with O_EXCL itself.
 func (f *FS) makeNode(h *fuse.InHeader, op *statepb.Make) (*state.Node, syscall.Errno) {
+	isLink := op.Link != 0 || len(op.Target) > 0
 	for range maxRepeats {
 		res, err := f.host.Execute(f.call(h, nil), &statepb.Command{Op: &statepb.Command_Make{Make: op}})
 		n := f.host.View().Node(res.Ino)
 		switch {
-		case err != nil && (op.Dir || !errors.Is(err, state.Exists)):
+		case err != nil && (op.Dir || isLink || !errors.Is(err, state.Exists)):
 			return nil, errno(err, forTree)
 		case err != nil && !f.acceptsExisting(h):
 			return nil, f.existsErrno(h)
@@ -122,7 +122,7 @@ func (f *FS) existsErrno(h *fuse.InHeader) syscall.Errno {
 // mayOpenExisting reports whether a caller that wants to make a file may get an existing one instead. The kernel takes it for a new file
 // and checks no permission, so the caller needs all rights.
 func (f *FS) mayOpenExisting(h *fuse.InHeader, n *state.Node) bool {
-	return !n.Dir && f.rightsFor(f.call(h, nil), n, 0) == mayAll
+	return !n.Dir && !n.Symlink && f.rightsFor(f.call(h, nil), n, 0) == mayAll
 }
 
 // Unlink removes a file. In a view with orphans a file that is open here continues to exist without a name until its last close.
@@ -302,19 +302,4 @@ func (f *FS) expireName(parent uint64, name string) {
 	if f.invalidations != nil {
 		f.invalidations.Entry(0, parent, name, 0)
 	}
-}
-
-// Link is not supported: there are no hard links.
-func (f *FS) Link(<-chan struct{}, *fuse.LinkIn, string, *fuse.EntryOut) fuse.Status {
-	return fuse.EPERM
-}
-
-// Symlink is not supported.
-func (f *FS) Symlink(<-chan struct{}, *fuse.InHeader, string, string, *fuse.EntryOut) fuse.Status {
-	return fuse.EPERM
-}
-
-// Readlink is the answer for a file that is not a symbolic link, as no file here is.
-func (f *FS) Readlink(<-chan struct{}, *fuse.InHeader) ([]byte, fuse.Status) {
-	return nil, fuse.EINVAL
 }

@@ -39,6 +39,7 @@ type viewRules struct {
 	busyErrno     syscall.Errno // of an open with O_NONBLOCK whose lock is busy
 	commitsAtOnce bool          // each write commits at once to the newest value, without a lock; false: writes go to a batch
 	hasOrphans    bool          // a file can be removed while it is open
+	hasLinks      bool          // links can be made, and symbolic links are followed
 	hasAliases    bool          // a name like orders@ex asks for something of orders, unless a file has this very name
 	hasLockFiles  bool          // DIR/.lock is the lock file of the directory, even if the tree has an entry with this name
 
@@ -75,6 +76,7 @@ var rulesByView = [...]viewRules{
 		busyErrno:     syscall.EAGAIN,
 		commitsAtOnce: true,
 		hasOrphans:    true,
+		hasLinks:      true,
 		truncate:      truncateAtOnce,
 		fullErrno:     syscall.EFBIG,
 	},

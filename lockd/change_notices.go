@@ -24,7 +24,7 @@ func (nf *notifier) publishChange(c *state.Change, at applyContext) {
 	switch c.Kind {
 	case state.NodeMade:
 		n.Kind, n.Path, n.above = NoticeCreated, at.path(c.Parent, c.Name), at.dirsFrom(c.Parent)
-	case state.NodeRemoved:
+	case state.NodeRemoved, state.LinkRemoved:
 		if c.Parent == 0 {
 			return
 		}

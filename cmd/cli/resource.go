@@ -41,10 +41,12 @@ func (r resource) listing() string {
 // holders returns the held locks of the resource.
 func (r resource) holders() ([]client.Lock, error) {
 	held, err := r.mount.HeldHere(r.listing())
-	return locksOf(held, "/"+r.path), err
+	return r.ownLocks(held), err
 }
 
-// locksOf returns the locks of one resource. The listing DIR/.lock has those of the directory and of a file with this name.
-func locksOf(locks []client.Lock, path string) []client.Lock {
-	return slices.DeleteFunc(locks, func(l client.Lock) bool { return l.Fields.Get("path") != path })
+// ownLocks returns the locks of the resource among those of its listing. The listing DIR/.lock has those
+// of the directory and of a file with this name. The locks of a file may show another of its names.
+func (r resource) ownLocks(locks []client.Lock) []client.Lock {
+	dir := filepath.Dir("/" + r.listing())
+	return slices.DeleteFunc(locks, func(l client.Lock) bool { return (l.Fields.Get("path") == dir) != r.isDir })
 }

@@ -102,17 +102,17 @@ func findBlockers(path string) (r lockSituation, err error) {
 	if r.Waiting, err = m.WaitingHere(about.listing()); err != nil {
 		return r, exit.Of("why", path, err)
 	}
-	r.Waiting = locksOf(r.Waiting, r.Path)
+	r.Waiting = about.ownLocks(r.Waiting)
 	if r.allWaiting, err = m.Waiting(""); err != nil {
 		return r, exit.Of("why", path, err)
 	}
 	for up := rel; up != ""; {
 		up = strings.TrimPrefix(filepath.Dir("/"+up), "/")
-		above, err := m.HeldHere(filepath.Join(up, ".lock"))
+		above, err := resource{mount: m, path: up, isDir: true}.holders()
 		if err != nil {
 			return r, exit.Of("why", path, err)
 		}
-		r.Above = append(r.Above, locksOf(above, "/"+up)...)
+		r.Above = append(r.Above, above...)
 	}
 	return r, nil
 }

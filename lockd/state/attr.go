@@ -116,7 +116,7 @@ func (s *State) removeXattr(op *statepb.RemoveXattr, done *Change) {
 
 func (s *State) storeXattrs(old *Node, name string, xs []Attribute, done *Change) {
 	n := *old
-	n.SetContents(Contents{Generation: n.Generation, Value: n.Value, Xattrs: xs})
+	n.SetContents(Contents{Generation: n.Generation, Value: n.Value, Xattrs: xs, Links: n.Links})
 	n.advanceCtime(s.commandTime)
 	switch name {
 	case XattrEphemeral:

@@ -23,10 +23,11 @@ const (
 	// command), NextSeq (the expected one). The command changed nothing; the host must send all commands from NextSeq on again, in order.
 	SeqGap
 
-	NodeMade         // Parent, Name, Ino, Session
+	NodeMade         // Parent, Name, Ino, Session. For a further name of a file AttrChanged follows
 	NodeRemoved      // Parent, Name, Ino, Session; Orphan: the file lives on without a name for its keepers. Parent 0: an orphan ended
-	NodeMoved        // Parent, Name, NewParent, NewName, Ino, Session. For a replaced target NodeRemoved comes first
-	AttrChanged      // Ino, Session: mode, owner or times
+	LinkRemoved      // Parent, Name, Ino, Session: the file has lost a name, and has others. AttrChanged follows
+	NodeMoved        // Parent, Name, NewParent, NewName, Ino, Session. For a replaced target its removal comes first
+	AttrChanged      // Ino, Session: mode, owner, times or the number of names
 	XattrChanged     // Ino, Name (the attribute), Session
 	ValueCommitted   // Ino, Generation, Session: the value is new. Node.Invalid says whether it is valid
 	ValueInvalidated // Ino, Session (that held the lock): the value is invalid until the next commit under PW or EX
@@ -90,7 +91,7 @@ const (
 
 var kindNames = [numKinds]string{
 	CommandDone: "done", SeqGap: "gap", NodeMade: "made", NodeRemoved: "removed", NodeMoved: "moved",
-	AttrChanged: "attr", XattrChanged: "xattr",
+	LinkRemoved: "link-removed", AttrChanged: "attr", XattrChanged: "xattr",
 	ValueCommitted: "value", ValueInvalidated: "invalidated", HostGranted: "granted", HostLowered: "lowered", HostRefused: "refused",
 	Recall: "recall", RecallCancelled: "recall-cancelled", SessionOpened: "session-opened",
 	SessionRenewed: "session-renewed", BatchRenewed: "batch-renewed", SessionEnded: "session-ended", RangeGranted: "range-granted",

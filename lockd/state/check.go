@@ -58,9 +58,10 @@ func (v *View) checkCounters() error {
 
 func (v *View) checkNodes() error {
 	var bytes uint64
-	var orphans int
+	var orphans, links int
 	err := firstError(v.nodes.Scan, func(ino uint64, n *Node) error {
 		bytes += n.size()
+		links += len(n.Links)
 		if n.IsOrphan() {
 			orphans++
 		}
@@ -75,8 +76,8 @@ func (v *View) checkNodes() error {
 		return fmt.Errorf("%d bytes of values and attributes, counted %d", bytes, v.bytes)
 	case v.orphans.Len() != orphans:
 		return fmt.Errorf("%d orphans, %d listed", orphans, v.orphans.Len())
-	case v.names.Len() != v.nodes.Len()-1-orphans:
-		return fmt.Errorf("%d names for %d nodes and %d orphans", v.names.Len(), v.nodes.Len(), orphans)
+	case v.names.Len() != v.nodes.Len()-1-orphans+links:
+		return fmt.Errorf("%d names for %d nodes, %d orphans and %d links", v.names.Len(), v.nodes.Len(), orphans, links)
 	}
 	return nil
 }
@@ -88,8 +89,8 @@ func (v *View) checkNode(ino uint64, n *Node) error {
 	if err := v.checkContents(n); err != nil {
 		return err
 	}
-	if ino == Root {
-		return nil
+	if err := v.checkLinks(n); err != nil || ino == Root {
+		return err
 	}
 	if n.IsOrphan() {
 		return v.checkOrphan(n)

@@ -1,6 +1,9 @@
 package state
 
-import "bytes"
+import (
+	"bytes"
+	"slices"
+)
 
 // ChangesSince compares this view with an older one of the same cluster and returns the changes of the tree between them, as
 // applying the entries would have returned them: removals first, then moves, then creations and other changes. Nodes that were made
@@ -30,6 +33,9 @@ func (v *View) ChangesSince(old *View) []Change {
 type treeDiff struct{ removals, moves, others []Change }
 
 func (d *treeDiff) addRemoval(n *Node, orphan bool) {
+	for _, name := range n.Links {
+		d.removals = append(d.removals, Change{Kind: LinkRemoved, Parent: n.Parent, Name: name, Ino: n.Ino})
+	}
 	d.removals = append(d.removals, Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Orphan: orphan})
 }
 
@@ -39,17 +45,37 @@ func (d *treeDiff) addCreation(n *Node) {
 		d.others = append(d.others, Change{Kind: AttrChanged, Ino: n.Ino}, Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation})
 		return
 	}
-	d.others = append(d.others, Change{Kind: NodeMade, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir})
+	for _, name := range n.Names() {
+		d.others = append(d.others, Change{Kind: NodeMade, Parent: n.Parent, Name: name, Ino: n.Ino, Dir: n.Dir})
+	}
+}
+
+// addNameChanges adds the names that a node has lost and gained. One of each makes a move.
+func (d *treeDiff) addNameChanges(a, b *Node) {
+	lost, gained := a.Names(), b.Names()
+	if a.Parent == b.Parent {
+		lost, gained = slices.DeleteFunc(lost, b.HasName), slices.DeleteFunc(gained, a.HasName)
+	}
+	if len(lost) > 0 && len(gained) > 0 {
+		d.moves = append(d.moves, Change{
+			Kind: NodeMoved, Ino: b.Ino, Dir: b.Dir, Parent: a.Parent, Name: lost[0], NewParent: b.Parent, NewName: gained[0],
+		})
+		lost, gained = lost[1:], gained[1:]
+	}
+	for _, name := range lost {
+		d.removals = append(d.removals, Change{Kind: LinkRemoved, Parent: a.Parent, Name: name, Ino: a.Ino})
+	}
+	for _, name := range gained {
+		d.others = append(d.others, Change{Kind: NodeMade, Parent: b.Parent, Name: name, Ino: b.Ino})
+	}
 }
 
 func (d *treeDiff) addDifferences(a, b *Node) {
 	switch {
 	case !a.IsOrphan() && b.IsOrphan():
 		d.addRemoval(a, true)
-	case a.Parent != b.Parent || a.Name != b.Name:
-		d.moves = append(d.moves, Change{
-			Kind: NodeMoved, Ino: b.Ino, Dir: b.Dir, Parent: a.Parent, Name: a.Name, NewParent: b.Parent, NewName: b.Name,
-		})
+	case a.Parent != b.Parent || a.Name != b.Name || !slices.Equal(a.Links, b.Links):
+		d.addNameChanges(a, b)
 	}
 	if a.Perm != b.Perm || a.UID != b.UID || a.GID != b.GID || a.Atime != b.Atime || a.Mtime != b.Mtime || a.Ctime != b.Ctime {
 		d.others = append(d.others, Change{Kind: AttrChanged, Ino: b.Ino})

@@ -40,6 +40,8 @@ func (t namedTree) apply(changes []Change, v *View) {
 		case NodeRemoved:
 			delete(t.names, from)
 			delete(t.nodes, c.Ino)
+		case LinkRemoved:
+			delete(t.names, from)
 		case NodeMoved:
 			delete(t.names, from)
 			set = append(set, dirent{parent: c.NewParent, name: c.NewName, ino: c.Ino})
@@ -62,6 +64,7 @@ func (t namedTree) apply(changes []Change, v *View) {
 func TestChangesSinceLeadToSameTree(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()
+		s.cur.level = rapid.SampledFrom([]uint32{NewestLevel, FirstLevel}).Draw(t, "level")
 		g := &commandGenerator{t: t, state: s}
 		old := s.View()
 		for index := uint64(1); index <= 40; index++ {

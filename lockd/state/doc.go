@@ -16,7 +16,8 @@
 //	log entries             entry.go (encoding), apply.go (which method carries out which command), work.go (the bound of an entry)
 //	results                 change.go, code.go
 //	data                    state.go, view.go, limits.go; check.go and check_*.go have the invariants
-//	tree                    node.go, tree.go, rename.go, removal_check.go, orphan.go, attr.go, value.go, update.go, semaphore.go, diff.go
+//	tree                    node.go, tree.go, rename.go, removal_check.go, orphan.go, attr.go, value.go, update.go, semaphore.go, diff.go,
+//	                        link.go
 //	moves without a walk    subtree_marks.go, subtree_heights.go
 //	hosts and sessions      host.go, session.go, session_end.go, session_index.go, watch.go (notices for other hosts)
 //	host locks              lock.go (acquire, release), contended_lock.go, lock_tree.go, recall.go, lock_delay.go, host_lock.go (listings)

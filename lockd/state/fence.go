@@ -57,6 +57,12 @@ func (v *View) ContainsFence(n *Node) bool {
 // for such a node, because its host did not know of this.
 func (v *View) KeepsName(n *Node) bool { return v.HasSlots(n) || v.IsFenced(n.Ino) }
 
+// KeepsNamesIn reports whether KeepsName holds for every file of a directory.
+func (v *View) KeepsNamesIn(dir uint64) bool {
+	n := v.Node(dir)
+	return n != nil && (n.isSemaphore() || v.FenceOf(dir, queue.CW) != NoFence)
+}
+
 // IsFenced reports whether a lock of a node in EX has a fence.
 func (v *View) IsFenced(ino uint64) bool { return v.FenceOf(ino, queue.EX) != NoFence }
 

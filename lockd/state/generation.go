@@ -45,10 +45,14 @@ func (v *View) floorAt(key uint64) uint64 {
 
 // nextGeneration returns the generation of a node's next value.
 func (v *View) nextGeneration(n *Node) uint64 {
-	if n.Generation == 0 && v.floors.Len() > 0 && !n.IsOrphan() {
-		return v.floorOf(v.Path(n.Ino)) + 1
+	last := n.Generation
+	if last == 0 && v.floors.Len() > 0 && !n.IsOrphan() {
+		last = v.floorOf(v.Path(n.Ino))
+		for _, name := range n.Links {
+			last = max(last, v.floorOf(v.pathIn(n.Parent, name)))
+		}
 	}
-	return n.Generation + 1
+	return last + 1
 }
 
 // leavePath notes that a value with a generation leaves a path.
@@ -74,7 +78,7 @@ func (s *State) enterPath(n *Node, p string) bool {
 		return false
 	}
 	m := *n
-	m.SetContents(Contents{Generation: floor + 1, Value: n.Value, Xattrs: n.Xattrs})
+	m.SetContents(Contents{Generation: floor + 1, Value: n.Value, Xattrs: n.Xattrs, Links: n.Links})
 	m.advanceCtime(s.commandTime)
 	s.setNode(&m)
 	return true
@@ -94,19 +98,19 @@ func (s *State) changePaths(n *Node, from, to string) {
 		x := nodes[i]
 		if x.Generation != 0 {
 			s.leavePath(path.Join(from, x.below), x.Generation)
-			if s.enterPath(x.Node, path.Join(to, x.below)) && i > 0 {
+			if s.enterPath(s.cur.Node(x.Ino), path.Join(to, x.below)) && i > 0 {
 				s.emit(Change{Kind: AttrChanged, Ino: x.Ino})
 			}
 		}
 		if !x.Dir {
 			continue
 		}
-		for child := range s.cur.ReadDir(x.Ino, "") {
+		for name, child := range s.cur.Entries(x.Ino, "") {
 			if len(nodes) > maxMovedFloors {
 				break
 			}
 			s.spend(stepLookup)
-			nodes = append(nodes, moved{child, path.Join(x.below, child.Name)})
+			nodes = append(nodes, moved{child, path.Join(x.below, name)})
 		}
 	}
 }

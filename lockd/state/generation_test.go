@@ -15,11 +15,13 @@ func (seen pathGenerations) check(v *View) error {
 		if !v.HasGenerationFloors() || n.IsOrphan() || n.Generation == 0 {
 			return nil
 		}
-		p := v.Path(ino)
-		if was := seen[p]; was != nil && (n.Generation < was.Generation || n.Generation == was.Generation && ino != was.Ino) {
-			return fmt.Errorf("%s had generation %d as node %d, and has %d as node %d", p, was.Generation, was.Ino, n.Generation, ino)
+		for _, name := range append([]string{n.Name}, n.Links...) {
+			p := v.pathIn(n.Parent, name)
+			if was := seen[p]; was != nil && (n.Generation < was.Generation || n.Generation == was.Generation && ino != was.Ino) {
+				return fmt.Errorf("%s had generation %d as node %d, and has %d as node %d", p, was.Generation, was.Ino, n.Generation, ino)
+			}
+			seen[p] = n
 		}
-		seen[p] = n
 		return nil
 	})
 }

@@ -53,6 +53,9 @@ func (v *View) DelaysAllWays() bool { return v.level >= 4 }
 // HasGenerationFloors reports whether a generation never comes back under one path.
 func (v *View) HasGenerationFloors() bool { return v.level >= 4 }
 
+// HasLinks reports whether the tree can have hard and symbolic links.
+func (v *View) HasLinks() bool { return v.level >= 4 }
+
 // HasUserLimits reports whether root keeps a reserve of each limit, and other users can have limits of their own: see Usage.
 func (v *View) HasUserLimits() bool { return v.level >= 4 }
 
@@ -74,6 +77,10 @@ func levelOf(c *statepb.Command) uint32 {
 	case *statepb.Command_Persist, *statepb.Command_EndPersistence, *statepb.Command_LeaveLock, *statepb.Command_Adopt,
 		*statepb.Command_RevokeOrphanLock, *statepb.Command_Update:
 		return 3
+	case *statepb.Command_Make:
+		if op.Make.Link != 0 || len(op.Make.Target) > 0 {
+			return 4
+		}
 	case *statepb.Command_Renew:
 		return renewLevel(op.Renew)
 	case *statepb.Command_Rename:

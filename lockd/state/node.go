@@ -24,11 +24,12 @@ const (
 type Node struct {
 	Ino    uint64
 	Parent uint64 // 0 for the root and for orphans
-	Name   string // empty for the root and for orphans
+	Name   string // empty for the root and for orphans; of several names the oldest
 
 	Perm      uint32 // 07777
 	UID, GID  uint32
 	Dir       bool
+	Symlink   bool // Value is the target, and never changes
 	Invalid   bool // a holder of PW or EX was lost; the next commit under PW or EX clears it
 	Ephemeral bool // the directory has user.lockfs.ephemeral=1
 
@@ -38,18 +39,20 @@ type Node struct {
 	*Contents // never nil; copies of the node share it, so a change needs SetContents
 }
 
-// Contents are the value and the extended attributes of a node. They are allocated apart, since most lock files have neither.
+// Contents are the value, the extended attributes and the further names of a node. They are allocated
+// apart, since most lock files have none.
 type Contents struct {
 	Generation uint64 // grows with each commit, see generation.go; 0: there was none
 	Value      []byte
 	Xattrs     []Attribute // ordered by name
+	Links      []string    // the names besides Node.Name, the oldest first; see link.go
 }
 
 // noContents is the Contents of every node that has none.
 var noContents Contents
 
 func (c *Contents) hasNoContents() bool {
-	return c.Generation == 0 && len(c.Value) == 0 && len(c.Xattrs) == 0
+	return c.Generation == 0 && len(c.Value) == 0 && len(c.Xattrs) == 0 && len(c.Links) == 0
 }
 
 // SetContents replaces the contents of a node that no view has yet.

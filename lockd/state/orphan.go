@@ -58,7 +58,7 @@ type removal struct {
 }
 
 // makesOrphan reports whether the node can live on without its name.
-func (r removal) makesOrphan(n *Node) bool { return r.posix && !n.Dir }
+func (r removal) makesOrphan(n *Node) bool { return r.posix && !n.Dir && !n.Symlink }
 
 // keepersOf returns the sessions for which a file lives on after its removal, in ascending order. If there are none, the file ends.
 func (s *State) keepersOf(n *Node, r removal) (keepers []uint64) {

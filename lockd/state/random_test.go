@@ -177,6 +177,9 @@ func (g *commandGenerator) busyNode() uint64 {
 // randomEntry draws a directory and a name in it, mostly of an existing node.
 func (g *commandGenerator) randomEntry() (uint64, []byte) {
 	if n := g.state.cur.Node(g.randomNode()); n != nil && n.Parent != 0 && !g.chance("other") {
+		if len(n.Links) > 0 {
+			return n.Parent, []byte(rapid.SampledFrom(n.Names()).Draw(g.t, "link"))
+		}
 		return n.Parent, []byte(n.Name)
 	}
 	return g.randomNode(), g.name()
@@ -238,6 +241,12 @@ func (g *commandGenerator) randomOperation() any {
 		return g.randomPersistence()
 	}
 	parent, name := g.randomEntry()
+	if n := g.state.cur.Lookup(parent, string(name)); n != nil && !n.Dir && g.state.cur.HasLinks() && g.chance("link") {
+		if g.chance("symbolic") {
+			return &statepb.Make{Parent: parent, Name: g.name(), Target: name}
+		}
+		return &statepb.Make{Parent: parent, Name: g.name(), Link: n.Ino}
+	}
 	switch g.uniformNumber("op", 6) {
 	case 0:
 		return &statepb.OpenSession{Host: string(g.name()), Nonce: g.number("nonce", 3), Ttl: int64(g.number("ttl", 3)) * 1e9}

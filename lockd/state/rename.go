@@ -1,6 +1,10 @@
 package state
 
-import "github.com/lockfs/lockfs/lockd/state/statepb"
+import (
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
 
 func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	n, target, code := s.checkRename(op)
@@ -28,24 +32,21 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 		return
 	}
 	if target != nil {
-		s.unlinkNode(target, replaced)
+		s.unlinkNode(target, string(op.NewName), replaced)
 	}
-	oldPath, m := s.cur.Path(n.Ino), *n
-	m.Parent, m.Name = op.NewParent, string(op.NewName)
-	m.advanceCtime(s.commandTime)
-	s.deleteName(n)
-	s.setName(&m)
-	s.setNode(&m)
+	name, newName, names := string(op.Name), string(op.NewName), n.Names()
+	names[slices.Index(names, name)] = newName
+	m := s.setNames(n, op.NewParent, names)
 	s.touchDirectory(op.Parent)
 	if op.NewParent != op.Parent {
 		s.touchDirectory(op.NewParent)
-		s.moveSubtree(n, &m)
+		s.moveSubtree(n, m)
 	}
 	s.emit(Change{
 		Kind: NodeMoved, Session: done.Session, Ino: m.Ino, Dir: m.Dir,
-		Parent: n.Parent, Name: n.Name, NewParent: m.Parent, NewName: m.Name,
+		Parent: n.Parent, Name: name, NewParent: m.Parent, NewName: newName,
 	})
-	s.changePaths(s.cur.Node(m.Ino), oldPath, s.cur.Path(m.Ino))
+	s.changePaths(m, s.cur.pathIn(n.Parent, name), s.cur.pathIn(m.Parent, newName))
 }
 
 // moveSubtree updates the indexes of the tree for a node that has moved into another directory.
@@ -87,6 +88,9 @@ func (s *State) checkRename(op *statepb.Rename) (n, target *Node, code Code) {
 		if code = s.checkRemovable(target, n.Dir); code != OK {
 			return nil, nil, code
 		}
+	}
+	if len(n.Links) > 0 && op.NewParent != op.Parent {
+		return nil, nil, OtherDirectory
 	}
 	if to := s.cur.depth(op.NewParent); to > s.cur.depth(op.Parent) && to+1+uint64(s.subtreeHeights.height(n.Ino)) > s.cur.limits.Depth {
 		return nil, nil, TooDeep

@@ -20,6 +20,7 @@ import (
 //	batch [t=SECONDS]       one entry with all lines
 //	HOST open [ttl=MS]      HOST leave|expire|restart|renew [clock=]    - tick [clock=]
 //	HOST mkdir|make PATH [perm=] [uid=] [lock]
+//	HOST ln PATH NEW-PATH    HOST symlink PATH TARGET [uid=]
 //	HOST rm|rmdir PATH [posix] [drop] [ino=]       HOST mv PATH PATH [noreplace] [posix] [drop]
 //	HOST attr PATH [perm= uid= gid= mtime=]        HOST xattr PATH NAME VALUE [create|replace]   HOST rmxattr PATH NAME
 //	HOST acquire PATH=WANT|PATH=KEEP:WANT... [noqueue|try|headque|quecvt|altpr|altcw|expedite] [convert]
@@ -209,6 +210,12 @@ func (r *script) showTree(out *strings.Builder, ino uint64) {
 		kind = "dir"
 	}
 	fmt.Fprintf(out, "%s %s ino=%d %o %d:%d mtime=%d ctime=%d", r.nodeName(v, ino), kind, ino, n.Perm, n.UID, n.GID, n.Mtime/1e9, n.Ctime/1e9)
+	if n.Symlink {
+		fmt.Fprintf(out, " target=%q", n.Value)
+	}
+	if len(n.Links) > 0 {
+		fmt.Fprintf(out, " links=%q", n.Links)
+	}
 	if n.Generation > 0 {
 		fmt.Fprintf(out, " generation=%d value=%q", n.Generation, n.Value)
 	}
@@ -474,6 +481,12 @@ func (r *script) parseCommand(line string) *statepb.Command {
 			op.Parent = num("parent")
 		}
 		c.Op = &statepb.Command_Make{Make: op}
+	case "ln":
+		parent, name := r.splitPath(arg(1))
+		c.Op = newCommand(&statepb.Make{Parent: parent, Name: []byte(name), Link: ino()}).Op
+	case "symlink":
+		parent, name := r.splitPath(arg(0))
+		c.Op = newCommand(&statepb.Make{Parent: parent, Name: []byte(name), Target: bytesAt(1), Perm: 0o777, Uid: uint32(num("uid"))}).Op
 	case "rm", "rmdir":
 		parent, name := r.splitPath(arg(0))
 		c.Op = &statepb.Command_Remove{Remove: &statepb.Remove{Parent: parent, Name: []byte(name), Dir: verb == "rmdir", Posix: is("posix"), Drop: is("drop"), Ino: num("ino")}}

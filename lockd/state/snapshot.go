@@ -30,7 +30,7 @@ const (
 	snapshotVersion = 1
 	trailerMark     = 1<<32 - 1
 	trailerLen      = 4 + 8 + 4
-	maxRecord       = maxValueLen + 2*maxXattrLen + 1<<16
+	maxRecord       = maxValueLen + 2*maxXattrLen + MaxNames*(maxNameLen+4) + 1<<16
 	rangesPerRecord = 1024
 )
 
@@ -195,6 +195,10 @@ func (v *View) nodeRecord(n *Node) *statepb.Record {
 	s := &statepb.SavedNode{
 		Ino: n.Ino, Parent: n.Parent, Name: []byte(n.Name), Dir: n.Dir, Perm: n.Perm, Uid: n.UID, Gid: n.GID,
 		Atime: n.Atime, Mtime: n.Mtime, Ctime: n.Ctime, Generation: n.Generation, Invalid: n.Invalid, Value: n.Value,
+		Symlink: n.Symlink,
+	}
+	for _, name := range n.Links {
+		s.Links = append(s.Links, []byte(name))
 	}
 	if n.IsOrphan() {
 		keepers := v.Keepers(n.Ino)

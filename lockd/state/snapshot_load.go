@@ -41,12 +41,20 @@ func xattrsFromProto(saved []*statepb.SavedXattr) (list []Attribute) {
 func (v *View) loadNode(x *statepb.SavedNode) error {
 	n := &Node{
 		Ino: x.Ino, Parent: x.Parent, Name: string(x.Name), Dir: x.Dir, Perm: x.Perm, UID: x.Uid, GID: x.Gid,
-		Atime: x.Atime, Mtime: x.Mtime, Ctime: x.Ctime, Invalid: x.Invalid,
+		Atime: x.Atime, Mtime: x.Mtime, Ctime: x.Ctime, Invalid: x.Invalid, Symlink: x.Symlink,
 	}
 	if err := checkAllFields(x.Xattrs); err != nil {
 		return err
 	}
-	n.SetContents(Contents{Generation: x.Generation, Value: x.Value, Xattrs: xattrsFromProto(x.Xattrs)})
+	if len(x.Links) >= MaxNames {
+		return fmt.Errorf("%w: node %d has too many names", ErrCorrupt, n.Ino)
+	}
+	var links []string
+	for _, name := range x.Links {
+		links = append(links, string(name))
+		v.names.ReplaceOrInsert(n.linkEntry(string(name))) // checkLinks finds a name that two nodes have
+	}
+	n.SetContents(Contents{Generation: x.Generation, Value: x.Value, Xattrs: xattrsFromProto(x.Xattrs), Links: links})
 	if e, _ := n.Xattr(XattrEphemeral); string(e) == "1" {
 		n.Ephemeral = true
 	}

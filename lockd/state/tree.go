@@ -71,16 +71,28 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 		done.Code, done.Ino = Exists, n.Ino
 		return
 	}
-	if s.cur.depth(op.Parent)+1 > s.cur.limits.Depth {
-		done.Code = TooDeep
+	isSymlink := len(op.Target) > 0
+	switch {
+	case op.Link != 0:
+		s.linkNode(op, done)
 		return
+	case s.cur.depth(op.Parent)+1 > s.cur.limits.Depth:
+		done.Code = TooDeep
+	case isSymlink && !isValidTarget(op.Target):
+		done.Code = Invalid
+	default:
+		done.Code = s.cur.CheckRoom(op.Uid, 1, len(op.Target))
 	}
-	if done.Code = s.cur.CheckRoom(op.Uid, 1, 0); done.Code != OK {
+	if done.Code != OK {
 		return
 	}
 	n := &Node{
 		Ino: s.cur.nextIno, Parent: op.Parent, Name: name, Dir: op.Dir, Perm: op.Perm & 0o7777, UID: op.Uid, GID: op.Gid,
 		Atime: s.commandTime, Mtime: s.commandTime, Ctime: s.commandTime, Contents: &noContents,
+	}
+	if isSymlink {
+		n.Dir, n.Symlink = false, true
+		n.SetContents(Contents{Value: op.Target})
 	}
 	s.cur.nextIno++
 	s.setNode(n)
@@ -88,7 +100,7 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 	s.countEntry(n.Parent, 0, 1)
 	s.touchDirectory(op.Parent)
 	s.emit(Change{Kind: NodeMade, Session: done.Session, Parent: op.Parent, Name: name, Ino: n.Ino, Dir: n.Dir})
-	if op.Lock {
+	if op.Lock && !isSymlink {
 		s.lockNewNode(n, done.Session)
 	}
 	done.Ino = n.Ino
@@ -139,7 +151,7 @@ func (s *State) removeNode(op *statepb.Remove, done *Change) {
 	if done.Code = w.result(); done.Code != OK {
 		return
 	}
-	s.unlinkNode(n, r)
+	s.unlinkNode(n, string(op.Name), r)
 	s.touchDirectory(op.Parent)
 }
 
@@ -156,9 +168,13 @@ func (s *State) checkRemovable(n *Node, dir bool) Code {
 	return OK
 }
 
-// unlinkNode removes a node from its directory. A file that has keepers lives on as an orphan, with its locks. Otherwise the node ends here
-// with all its locks, including those of the session.
-func (s *State) unlinkNode(n *Node, r removal) {
+// unlinkNode removes a name of a node. After its last name, a file that has keepers lives on as an orphan, with its locks. Otherwise the
+// node ends here with all its locks, including those of the session.
+func (s *State) unlinkNode(n *Node, name string, r removal) {
+	if len(n.Links) > 0 {
+		s.removeLink(n, name, r.session)
+		return
+	}
 	keepers := s.keepersOf(n, r)
 	s.emit(Change{
 		Kind: NodeRemoved, Session: r.session, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Orphan: len(keepers) > 0,
@@ -190,8 +206,11 @@ func (s *State) removeEntry(n *Node) {
 	s.deleteName(n)
 }
 
-// destroyNode ends an orphan, or an ephemeral file that lost its last lock.
+// destroyNode ends an orphan, or an ephemeral file that lost its last lock, with all its names.
 func (s *State) destroyNode(n *Node) {
+	for len(n.Links) > 0 {
+		n = s.removeLink(n, n.Links[0], 0)
+	}
 	s.emit(Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir})
 	if n.Parent != 0 {
 		s.removeEntry(n)

@@ -38,10 +38,14 @@ func (s *State) checkUpdate(op *statepb.Update, session uint64) Code {
 	growth := make(map[uint32]Usage) // by owner
 	seen := make(map[string]bool, len(op.Files))
 	for _, f := range op.Files {
-		if seen[string(f.Name)] {
+		name := string(f.Name)
+		if n := s.cur.Lookup(op.Dir, name); n != nil {
+			name = n.Name // no file twice, by whatever names
+		}
+		if seen[name] {
 			return Invalid
 		}
-		seen[string(f.Name)] = true
+		seen[name] = true
 		if code := s.cur.CheckFileUpdate(op.Dir, f); code != OK {
 			return code
 		}
@@ -80,6 +84,8 @@ func (v *View) CheckFileUpdate(dir uint64, f *statepb.FileUpdate) Code {
 	switch {
 	case file.Dir:
 		return IsDir
+	case file.Symlink:
+		return IsSymlink
 	case file.Ino != f.Ino, f.Generation != nil && *f.Generation != file.Generation:
 		return Stale
 	case uint64(len(f.Value)) > v.limits.ValueLen:

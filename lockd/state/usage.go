@@ -13,7 +13,7 @@ import (
 // user writes to it. Usage is derived from the rest of the state, so no snapshot has it. It is counted
 // at every format level, and limited from [View.HasUserLimits] on.
 type Usage struct {
-	Nodes           int
+	Nodes           int // a file counts once for each name
 	Bytes           int // see [Node.Size]
 	PersistentLocks int // orphan locks included
 	Ranges          int // byte-range locks and waits
@@ -32,7 +32,7 @@ const attributeBytes = 64
 // Size returns the bytes that a node counts for: its value, and its attributes with their overhead.
 func (n *Node) Size() int { return int(n.size()) + attributeBytes*len(n.Xattrs) }
 
-func (n *Node) usage() Usage { return Usage{Nodes: 1, Bytes: n.Size()} }
+func (n *Node) usage() Usage { return Usage{Nodes: 1 + len(n.Links), Bytes: n.Size()} }
 
 // UsageOf returns what a user has.
 func (v *View) UsageOf(uid uint32) Usage {

@@ -12,6 +12,9 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 	done.Ino, done.Generation = old.Ino, old.Generation
 	writer := s.cur.HostLock(op.Ino, done.Session).Writes()
 	switch {
+	case old.Symlink:
+		done.Code = IsSymlink
+		return
 	case op.Posix:
 	case !writer:
 		done.Code = NotHolder
@@ -42,7 +45,7 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 
 // storeValue stores the copy of a node with a new value, as the next generation.
 func (s *State) storeValue(n *Node, value []byte, session uint64) {
-	n.SetContents(Contents{Generation: s.cur.nextGeneration(n), Value: value, Xattrs: n.Xattrs})
+	n.SetContents(Contents{Generation: s.cur.nextGeneration(n), Value: value, Xattrs: n.Xattrs, Links: n.Links})
 	n.advanceCtime(s.commandTime)
 	s.setNode(n)
 	s.emit(Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation, Session: session})

@@ -24,7 +24,7 @@ type View struct {
 	rangeWaits   uint64
 
 	nodes            inodeMap[*Node]
-	names            *btree.BTreeG[*Node] // by directory and name, see setNode
+	names            *btree.BTreeG[*Node] // by directory and name, see setNode and link.go
 	usage            inodeMap[Usage]      // by user
 	locks            lockTree
 	ranges           inodeMap[*fileRanges]
@@ -97,7 +97,7 @@ func (v *View) Limits() Limits { return v.limits }
 // Counts returns the number of nodes and the bytes of values and attributes, as they count against the limits.
 func (v *View) Counts() (nodes, bytes uint64) {
 	if v.HasUserLimits() {
-		return uint64(v.nodes.Len()), uint64(v.totalUsage.Bytes)
+		return uint64(v.totalUsage.Nodes), uint64(v.totalUsage.Bytes)
 	}
 	return uint64(v.nodes.Len()), v.bytes
 }
@@ -117,9 +117,21 @@ func (v *View) Lookup(parent uint64, name string) *Node {
 	return v.Node(e.Ino)
 }
 
-// ReadDir returns the nodes in a directory whose names follow `after`, in byte order of the names.
+// ReadDir returns the nodes in a directory whose Name follows `after`, in byte order of the names. A
+// file with several names comes once.
 func (v *View) ReadDir(parent uint64, after string) iter.Seq[*Node] {
 	return func(yield func(*Node) bool) {
+		for name, n := range v.Entries(parent, after) {
+			if name == n.Name && !yield(n) {
+				return
+			}
+		}
+	}
+}
+
+// Entries returns the names in a directory that follow `after`, in byte order, with their nodes.
+func (v *View) Entries(parent uint64, after string) iter.Seq2[string, *Node] {
+	return func(yield func(string, *Node) bool) {
 		v.names.AscendGreaterOrEqual(&Node{Parent: parent, Name: after}, func(e *Node) bool {
 			if e.Parent != parent {
 				return false
@@ -127,7 +139,7 @@ func (v *View) ReadDir(parent uint64, after string) iter.Seq[*Node] {
 			if e.Name == after { // the first one if after is not ""
 				return true
 			}
-			return yield(v.Node(e.Ino))
+			return yield(e.Name, v.Node(e.Ino))
 		})
 	}
 }

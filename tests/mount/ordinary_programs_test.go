@@ -24,7 +24,7 @@ func TestOrdinaryPrograms(t *testing.T) {
 			s.MustRun("test $(find . -type f | wc -l) = 6 && test -z \"$(find . -name .lock)\" && test $(du -s --apparent-size -B1 src/sub/b | cut -f1) = 100000")
 			s.MustRun("printf '#!/bin/sh\\necho ran' > prog; chmod +x prog; test $(./prog) = ran")
 			s.MustRun("df . > /dev/null; test $(stat -f -c %l .) = 255")
-			s.MustRun("echo x | tee t1 > t2; cmp t1 t2 && mv t1 t2 && ! ln t2 t3 2>/dev/null")
+			s.MustRun("echo x | tee t1 > t2; cmp t1 t2 && mv t1 t2")
 			s.MustRun("dd if=src/sub/b of=dd bs=1000 oflag=append conv=notrunc 2>/dev/null; cmp dd src/sub/b")
 			s.MustRun("mkdir deep; cd deep; for i in $(seq 70); do mkdir x 2>$T/err && cd x || break; done; pwd | grep -o x | wc -l; cd $V; rm -r deep")
 			s.MustExit(1, "touch $(printf 'n%.0s' {1..256})")

@@ -91,11 +91,10 @@ func command(args ...string) step {
 }
 
 func truncatePath(a *attempt) error { return unix.Truncate(a.path("job"), 1) }
-func removeFile(a *attempt) error   { return unix.Unlink(a.path("job")) }
 func listXattrs(a *attempt) error   { return errorOf(unix.Listxattr(a.path("job"), nil)) }
 
 func makeJobAgain(a *attempt) error {
-	if err := removeFile(a); err != nil {
+	if err := remove("job")(a); err != nil {
 		return err
 	}
 	return unix.Mknod(a.path("job"), unix.S_ISGID|0o755, 0)
@@ -128,6 +127,20 @@ func makeFile(name string) step {
 func rename(from, to string) step {
 	return func(a *attempt) error { return unix.Rename(a.path(from), a.path(to)) }
 }
+
+func remove(name string) step {
+	return func(a *attempt) error { return unix.Unlink(a.path(name)) }
+}
+
+func link(from, to string) step {
+	return func(a *attempt) error { return unix.Link(a.path(from), a.path(to)) }
+}
+
+func symlink(name string) step {
+	return func(a *attempt) error { return unix.Symlink("job", a.path(name)) }
+}
+
+func readLink(a *attempt) error { return errorOf(os.Readlink(a.path("soft"))) }
 
 // dropsSetID adds to a step that the file must have neither set-ID bit after it.
 func dropsSetID(change step) step {
@@ -279,6 +292,13 @@ func giveForeignGroup(a *attempt) {
 }
 
 func forbidReading(a *attempt) { must(unix.Chmod(a.setupPath("job"), a.filePerm&0o222)) }
+
+func forbidWriting(a *attempt) { must(unix.Chmod(a.setupPath("job"), a.filePerm&0o644)) }
+
+func addLinks(a *attempt) {
+	must(unix.Link(a.pathIn("posix", "job"), a.pathIn("posix", "hard")))
+	must(unix.Symlink("job", a.pathIn("posix", "soft")))
+}
 
 func makeSubdirs(a *attempt) { must(os.MkdirAll(a.setupPath("sub/inner"), 0o755)) }
 

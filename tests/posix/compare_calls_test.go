@@ -2,8 +2,10 @@ package posix
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -73,6 +75,9 @@ func (c randomCall) String() string {
 	return fmt.Sprintf("%s fd=%d %s %s flags=%#x off=%d size=%d %c", c.op, c.fd, c.a, c.b, c.flags, c.off, c.size, c.letter)
 }
 
+// sibling returns the new name of a hard link, or the target of a symbolic one.
+func (c randomCall) sibling() string { return string('a' + c.letter%3) }
+
 // callWeights are the relative frequencies of the calls.
 var callWeights = []struct {
 	op string
@@ -80,7 +85,7 @@ var callWeights = []struct {
 }{
 	{"open", 14}, {"close", 8}, {"read", 8}, {"pread", 8}, {"uring", 4}, {"write", 8}, {"pwrite", 8}, {"seek", 4}, {"ftruncate", 3}, {"truncate", 2},
 	{"stat", 6}, {"fstat", 6}, {"unlink", 5}, {"rename", 6}, {"mkdir", 2}, {"rmdir", 2}, {"list", 3}, {"chmod", 1}, {"mmap", 3},
-	{"flock", 6}, {"ofd", 6}, {"same", 3}, {"utimes", 1}, {"fsync", 1}, {"noreplace", 2},
+	{"flock", 6}, {"ofd", 6}, {"same", 3}, {"utimes", 1}, {"fsync", 1}, {"noreplace", 2}, {"link", 5}, {"symlink", 2}, {"readlink", 1},
 }
 
 var names = []string{"a", "b", "c", "d", "d/a", "d/b", "d/e", "d/e/a", ".", "a/x", "a@ex", "d/b@nl,async"}
@@ -142,6 +147,10 @@ func (s *comparedDir) do(c randomCall) string {
 	}
 	text := bytes.Repeat([]byte{c.letter}, c.size)
 	var st unix.Stat_t
+	if (c.op == "rename" || c.op == "noreplace") && filepath.Dir(c.a) != filepath.Dir(c.b) &&
+		unix.Lstat(s.path(c.a), &st) == nil && st.Mode&unix.S_IFMT != unix.S_IFDIR && st.Nlink > 1 {
+		return "left out: the names of a file stay in one directory"
+	}
 	switch c.op {
 	case "open":
 		if len(s.fds) >= 6 {
@@ -194,6 +203,13 @@ func (s *comparedDir) do(c randomCall) string {
 		return formatOutcome(err, formatStat(&st))
 	case "unlink":
 		return formatOutcome(unix.Unlink(s.path(c.a)))
+	case "link":
+		return formatOutcome(unix.Link(s.path(c.a), filepath.Join(filepath.Dir(s.path(c.a)), c.sibling())))
+	case "symlink":
+		return formatOutcome(unix.Symlink(c.sibling(), s.path(c.a)))
+	case "readlink":
+		target, err := os.Readlink(s.path(c.a))
+		return formatOutcome(errors.Unwrap(err), target)
 	case "rename":
 		return formatOutcome(unix.Rename(s.path(c.a), s.path(c.b)))
 	case "noreplace":

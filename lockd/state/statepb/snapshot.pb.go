@@ -599,6 +599,8 @@ type SavedNode struct {
 	Value         []byte                 `protobuf:"bytes,14,opt,name=value,proto3" json:"value,omitempty"`
 	Xattrs        []*SavedXattr          `protobuf:"bytes,15,rep,name=xattrs,proto3" json:"xattrs,omitempty"`
 	Keepers       []uint64               `protobuf:"varint,16,rep,packed,name=keepers,proto3" json:"keepers,omitempty"` // the other keepers, strictly ascending; from level 2 on
+	Symlink       bool                   `protobuf:"varint,17,opt,name=symlink,proto3" json:"symlink,omitempty"`        // value is its target; from level 4 on
+	Links         [][]byte               `protobuf:"bytes,18,rep,name=links,proto3" json:"links,omitempty"`             // the further names; from level 4 on
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -741,6 +743,20 @@ func (x *SavedNode) GetXattrs() []*SavedXattr {
 func (x *SavedNode) GetKeepers() []uint64 {
 	if x != nil {
 		return x.Keepers
+	}
+	return nil
+}
+
+func (x *SavedNode) GetSymlink() bool {
+	if x != nil {
+		return x.Symlink
+	}
+	return false
+}
+
+func (x *SavedNode) GetLinks() [][]byte {
+	if x != nil {
+		return x.Links
 	}
 	return nil
 }
@@ -1303,7 +1319,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\tend_stage\x18\x14 \x01(\rR\bendStage\x12\x1d\n" +
 	"\n" +
 	"end_reason\x18\x15 \x01(\rR\tendReason\x12\"\n" +
-	"\rend_next_node\x18\x16 \x01(\x04R\vendNextNode\"\x8c\x03\n" +
+	"\rend_next_node\x18\x16 \x01(\x04R\vendNextNode\"\xbc\x03\n" +
 	"\tSavedNode\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
@@ -1323,7 +1339,9 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x06orphan\x18\r \x01(\x04R\x06orphan\x12\x14\n" +
 	"\x05value\x18\x0e \x01(\fR\x05value\x123\n" +
 	"\x06xattrs\x18\x0f \x03(\v2\x1b.lockfs.state.v1.SavedXattrR\x06xattrs\x12\x18\n" +
-	"\akeepers\x18\x10 \x03(\x04R\akeepers\"\xb7\x01\n" +
+	"\akeepers\x18\x10 \x03(\x04R\akeepers\x12\x18\n" +
+	"\asymlink\x18\x11 \x01(\bR\asymlink\x12\x14\n" +
+	"\x05links\x18\x12 \x03(\fR\x05links\"\xb7\x01\n" +
 	"\tSavedLock\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x1a\n" +
 	"\bwithheld\x18\x02 \x01(\bR\bwithheld\x120\n" +

@@ -975,7 +975,7 @@ func (x *SetLimits) GetUserBytes() uint64 {
 }
 
 // Make makes a file or directory. With lock, the session also gets EX on it and CW on its ancestors, if all of these can be granted
-// at once.
+// at once. From level 4 on it also makes links; then dir and lock are ignored.
 type Make struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Parent        uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
@@ -985,6 +985,8 @@ type Make struct {
 	Uid           uint32                 `protobuf:"varint,5,opt,name=uid,proto3" json:"uid,omitempty"`
 	Gid           uint32                 `protobuf:"varint,6,opt,name=gid,proto3" json:"gid,omitempty"`
 	Lock          bool                   `protobuf:"varint,7,opt,name=lock,proto3" json:"lock,omitempty"`
+	Target        []byte                 `protobuf:"bytes,8,opt,name=target,proto3" json:"target,omitempty"` // level 4; if not empty, the node is a symbolic link to it
+	Link          uint64                 `protobuf:"varint,9,opt,name=link,proto3" json:"link,omitempty"`    // level 4; if not 0, no node is made: this file of the same directory gets the name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1068,12 +1070,26 @@ func (x *Make) GetLock() bool {
 	return false
 }
 
+func (x *Make) GetTarget() []byte {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *Make) GetLink() uint64 {
+	if x != nil {
+		return x.Link
+	}
+	return 0
+}
+
 // Remove removes a file or an empty directory. In the mount views lock and dlmfs, no other session may hold or await a lock on it,
 // and no process a byte range. With posix, a file that is in use lives on without a name, as an orphan, with its locks, byte ranges
 // and waits. It ends when all its keepers have sent Forget. The keepers are the session, unless drop says that no process of this host
 // has the file open, and at level 2 every session that holds or awaits a lock or a byte range there. At level 1 none of these may be
 // another session. At level 2 the host locks of other sessions must permit it, see SetRemovable. Where View.KeepsName returns true, a
-// posix Remove or Rename is answered Stale.
+// posix Remove or Rename is answered Stale. A file that has other names only loses this one, under the same conditions.
 type Remove struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Parent        uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
@@ -1160,7 +1176,7 @@ func (x *Remove) GetIno() uint64 {
 
 // Rename moves a name. It replaces an existing one, unless noreplace is set. The conditions of Remove apply to the source with
 // everything below it, and to the replaced node. With posix, a move within one directory does not depend on the locks of the source,
-// and a replaced file becomes an orphan unless drop is set.
+// and a replaced file becomes an orphan unless drop is set. A file with several names stays in its directory.
 type Rename struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Parent         uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
@@ -2919,7 +2935,7 @@ const file_state_proto_rawDesc = "" +
 	"\n" +
 	"user_nodes\x18\v \x01(\x04R\tuserNodes\x12\x1d\n" +
 	"\n" +
-	"user_bytes\x18\f \x01(\x04R\tuserBytes\"\x90\x01\n" +
+	"user_bytes\x18\f \x01(\x04R\tuserBytes\"\xbc\x01\n" +
 	"\x04Make\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x10\n" +
@@ -2927,7 +2943,9 @@ const file_state_proto_rawDesc = "" +
 	"\x04perm\x18\x04 \x01(\rR\x04perm\x12\x10\n" +
 	"\x03uid\x18\x05 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x06 \x01(\rR\x03gid\x12\x12\n" +
-	"\x04lock\x18\a \x01(\bR\x04lock\"\x82\x01\n" +
+	"\x04lock\x18\a \x01(\bR\x04lock\x12\x16\n" +
+	"\x06target\x18\b \x01(\fR\x06target\x12\x12\n" +
+	"\x04link\x18\t \x01(\x04R\x04link\"\x82\x01\n" +
 	"\x06Remove\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x10\n" +

@@ -1,0 +1,95 @@
+package fs
+
+import (
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// This file makes hard and symbolic links, see state/link.go. All views show both kinds.
+//
+// A symbolic link may lead anywhere, also out of the mount, where an open takes no lock. And no lock
+// keeps it from being replaced. So it is not followed where a name stands for a lock: in the views
+// lock and dlmfs, among slots, and below a fence. The kernel follows a link by READLINK alone, and
+// caches no target. So Readlink has this rule, and only aliases need it once more.
+
+// Link gives a file a further name in its directory.
+func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
+	view := f.host.View()
+	if !f.makesLinks(view) || isControl(in.Oldnodeid) || isLockFile(in.Oldnodeid) {
+		return fuse.EPERM
+	}
+	st := fuse.Status(syscall.ESTALE)
+	if n := view.Node(in.Oldnodeid); n != nil && !n.IsOrphan() {
+		if !f.mayLink(&in.InHeader, view, n) {
+			return fuse.EPERM
+		}
+		st = f.makeName(&in.InHeader, name, &statepb.Make{Link: n.Ino}, out)
+	}
+	if st == fuse.Status(syscall.ESTALE) { // the file was removed; the kernel looks its name up again, once
+		if _, repeated := f.staleCalls.get(in.Pid); !repeated {
+			f.staleCalls.add(in.Pid)
+			return st
+		}
+		st = fuse.ENOENT
+	}
+	f.staleCalls.remove(in.Pid)()
+	return st
+}
+
+func (f *FS) makesLinks(view *state.View) bool { return f.rules.hasLinks && view.HasLinks() }
+
+// mayLink reports whether a caller may give a file a further name. The rule is that of
+// fs.protected_hardlinks, whatever the host has set: the name counts against the limit of the file's
+// owner. In a sticky directory the caller must also be able to remove the name. A name that belongs to
+// another user could replace an alias there, see isAliasOfOtherUser.
+func (f *FS) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
+	const setGID = syscall.S_ISGID | syscall.S_IXGRP
+	switch dir := view.Node(n.Parent); {
+	case h.Uid == 0 || h.Uid == n.UID:
+		return true
+	case isSticky(dir) && h.Uid != dir.UID, n.Symlink, n.Perm&syscall.S_ISUID != 0, n.Perm&setGID == setGID:
+		return false
+	}
+	return f.rightsFor(f.call(h, nil), n, 0) == mayAll
+}
+
+// Symlink makes a symbolic link.
+func (f *FS) Symlink(_ <-chan struct{}, h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
+	if view := f.host.View(); !f.makesLinks(view) || view.KeepsNamesIn(h.NodeId) {
+		return fuse.EPERM
+	}
+	return f.makeName(h, name, &statepb.Make{Target: []byte(target), Perm: 0o777}, out)
+}
+
+// Readlink returns the target of a symbolic link, for readlink(2) or for a path walk.
+func (f *FS) Readlink(_ <-chan struct{}, h *fuse.InHeader) ([]byte, fuse.Status) {
+	view := f.host.View()
+	n := view.Node(h.NodeId)
+	if n == nil {
+		n = f.removedNode(h, h.NodeId)
+	}
+	switch {
+	case n == nil:
+		return nil, fuse.Status(syscall.ESTALE)
+	case !n.Symlink:
+		return nil, fuse.EINVAL
+	case !f.rules.hasLinks || view.KeepsNamesIn(n.Parent):
+		return nil, status(state.IsSymlink, forTree)
+	}
+	return n.Value, fuse.OK
+}
+
+// fileType returns the type of a node, as in st_mode.
+func fileType(n *state.Node) uint32 {
+	switch {
+	case n.Dir:
+		return syscall.S_IFDIR
+	case n.Symlink:
+		return syscall.S_IFLNK
+	}
+	return syscall.S_IFREG
+}

@@ -1,0 +1,130 @@
+package state
+
+import (
+	"fmt"
+	"path"
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// A file may have several names, its hard links. They are all in one directory. So the file has one
+// parent, and its intents, inherited attributes and permissions are the same by every name.
+//
+//	View.names    (dir, "a") ──► the node: Name "a", Links ["b", "c"]
+//	              (dir, "b"), (dir, "c") ──► entries that have only its inode number
+//
+// The state does not know by which name a process has locked a file. So the locks that forbid the
+// removal of a file forbid that of each of its names.
+//
+// A symbolic link is a node whose value is its target. The state never follows it.
+
+const (
+	MaxNames     = 127  // of one file; pathconf(3) reports this number for a FUSE mount
+	maxTargetLen = 4095 // of a symbolic link: PATH_MAX without the final zero
+)
+
+// Names returns a new slice with the names of a node, Name first. The root and orphans have none.
+func (n *Node) Names() []string {
+	if n.Parent == 0 {
+		return nil
+	}
+	return append([]string{n.Name}, n.Links...)
+}
+
+// HasName reports whether a name in the node's directory leads to the node.
+func (n *Node) HasName(name string) bool { return n.Name == name || slices.Contains(n.Links, name) }
+
+// linkEntry returns the element of View.names for one of Links.
+func (n *Node) linkEntry(name string) *Node {
+	return &Node{Ino: n.Ino, Parent: n.Parent, Name: name, Contents: &noContents}
+}
+
+// linkNode gives a file the name of a Make, which is valid and free.
+func (s *State) linkNode(op *statepb.Make, done *Change) {
+	n := s.cur.Node(op.Link)
+	switch {
+	case n == nil || n.IsOrphan():
+		done.Code = Stale
+	case n.Dir:
+		done.Code = IsDir
+	case n.Parent != op.Parent:
+		done.Code = OtherDirectory
+	case 1+len(n.Links) >= MaxNames:
+		done.Code = TooManyNames
+	default:
+		done.Code = s.cur.CheckRoom(n.UID, 1, 0)
+	}
+	if done.Code != OK {
+		return
+	}
+	name := string(op.Name)
+	n = s.setNames(n, n.Parent, append(n.Names(), name))
+	s.enterPath(n, s.cur.pathIn(n.Parent, name))
+	s.touchDirectory(n.Parent)
+	s.emit(Change{Kind: NodeMade, Session: done.Session, Parent: n.Parent, Name: name, Ino: n.Ino})
+	s.emit(Change{Kind: AttrChanged, Session: done.Session, Ino: n.Ino})
+	done.Ino = n.Ino
+}
+
+// removeLink takes a name from a file that has others, and returns the changed file.
+func (s *State) removeLink(n *Node, name string, session uint64) *Node {
+	s.leavePath(s.cur.pathIn(n.Parent, name), n.Generation)
+	s.emit(Change{Kind: LinkRemoved, Session: session, Parent: n.Parent, Name: name, Ino: n.Ino})
+	s.emit(Change{Kind: AttrChanged, Session: session, Ino: n.Ino})
+	return s.setNames(n, n.Parent, slices.DeleteFunc(n.Names(), func(x string) bool { return x == name }))
+}
+
+// setNames replaces the directory and the names of a node, and returns the changed node. It must
+// have a name before and after.
+func (s *State) setNames(old *Node, parent uint64, names []string) *Node {
+	n, contents := *old, *old.Contents
+	n.Parent, n.Name, contents.Links = parent, names[0], nil
+	if len(names) > 1 {
+		contents.Links = names[1:]
+	}
+	if len(old.Links)+len(contents.Links) > 0 {
+		n.SetContents(contents)
+		s.spend(stepLookup * len(names))
+	}
+	n.advanceCtime(s.commandTime)
+	s.deleteName(old)
+	for _, name := range old.Links {
+		s.deleteName(old.linkEntry(name))
+	}
+	s.setName(&n)
+	for _, name := range n.Links {
+		s.setName(n.linkEntry(name))
+	}
+	s.setNode(&n)
+	return &n
+}
+
+// pathIn returns the path of a name in a directory.
+func (v *View) pathIn(dir uint64, name string) string { return path.Join(v.Path(dir), name) }
+
+// isValidTarget reports whether a symbolic link may have a target.
+func isValidTarget(target []byte) bool {
+	return len(target) > 0 && len(target) <= maxTargetLen && !slices.Contains(target, 0)
+}
+
+// checkLinks checks the further names of a node, and the target of a symbolic link.
+func (v *View) checkLinks(n *Node) error {
+	if len(n.Links) == 0 && !n.Symlink {
+		return nil
+	}
+	names := n.Names()
+	slices.Sort(names)
+	if !v.HasLinks() || n.Dir || n.Parent == 0 || len(names) > MaxNames || len(slices.Compact(names)) != 1+len(n.Links) {
+		return fmt.Errorf("node %d (symbolic link: %v) has the names %q at level %d", n.Ino, n.Symlink, n.Names(), v.level)
+	}
+	if n.Symlink && (!isValidTarget(n.Value) || n.Generation != 0) {
+		return fmt.Errorf("symbolic link %d has the target %q in generation %d", n.Ino, n.Value, n.Generation)
+	}
+	for _, name := range n.Links {
+		if e, ok := v.names.Get(n.linkEntry(name)); !ok || e.Ino != n.Ino || v.checkStoredName(e) != OK {
+			return fmt.Errorf("node %d: its name %q is not valid, or leads to %+v", n.Ino, name, e)
+		}
+	}
+	return nil
+}

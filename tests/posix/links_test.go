@@ -1,0 +1,68 @@
+package posix
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// catchUp returns when the host of a shell has all changes, and its kernel knows of them.
+const catchUp = `flock $P/sync true; `
+
+// mustFail runs a command that must fail with a message.
+func mustFail(t *testing.T, s *harness.Shell, command, message string) {
+	t.Helper()
+	if r := s.Run(command); r.Code == 0 || !strings.Contains(r.Out, message) {
+		t.Errorf("%s: exit code %d, want a failure with %q\n%s", command, r.Code, message, r.Out)
+	}
+}
+
+func TestLinks(t *testing.T) {
+	t.Parallel()
+	daemons := startHosts(t)
+	a, b := daemons[0].Shell(t), daemons[1].Shell(t)
+	const exists, busy, loop, refused = "File exists", "busy", "Too many levels", "not permitted"
+
+	// One host gets the name, and the other one sees whose it is.
+	a.MustRun(`mkdir $P/d $P/e && cd $P/d && echo a > one && ln one lock && test $(stat -c %h one) = 2 && ln -s a:1 sym`)
+	b.MustRun(catchUp + `cd $P/d && echo b > two`)
+	mustFail(t, b, `ln two lock`, exists)
+	mustFail(t, b, `ln -s b:2 sym`, exists)
+	b.MustRun(`test "$(cat lock) $(readlink sym) $(stat -c %h two lock $M/d/lock | xargs)" = "a a:1 1 2 2" && test one -ef lock`)
+	a.MustRun(`rm lock sym && test $(stat -c %h one) = 1`)
+	b.MustRun(catchUp + `test $(stat -c %h one) = 1 && test ! -e lock && ln two lock && ln -s two sym`)
+	a.MustRun(catchUp + `test "$(cat lock sym | xargs) $(ls | xargs) $(find . -type l)" = "b b lock one sym two ./sym"`)
+
+	// The names stay in one directory, and have one lock.
+	mustFail(t, a, `ln two ../e/two`, "cross-device")
+	a.MustRun(`exec 9<$M/d/lock@ex`)
+	b.MustExit(1, `flock -n two true`)
+	for _, command := range []string{`rm two`, `rm lock`, `rm $M/d/two`, `mv one two`, `mv two ../e/copy`} {
+		mustFail(t, a, command, busy)
+		mustFail(t, b, command, busy)
+	}
+	a.MustRun(`test "$($BIN ls $M | grep ^/d/ | cut -d' ' -f1)" = /d/two && $BIN why lock && $BIN why sym && exec 9<&-`)
+	b.MustRun(catchUp + `exec 9<two && flock 9 && rm two && test $(stat -c %h lock) = 1`)
+	a.MustExit(1, `flock -n lock true`)
+	b.MustRun(`exec 9<&- && ln lock two`)
+
+	// A symbolic link is not followed where a name stands for a lock.
+	a.MustRun(`ln -s ../e dir && $BIN run dir -- $BIN why $M/e`)
+	for _, command := range []string{`cat $M/d/sym`, `cat $M/d/sym@ex`, `ls $M/d/dir/`, `cat $M/d/dir@ex`} {
+		mustFail(t, a, command, loop)
+	}
+	a.MustRun(`! $BIN commit $P/d sym=x && ! $BIN commit $P/d lock=x two=y && ! $BIN run $M/d/sym true && test $(cat sym) = b`)
+	mustFail(t, a, `ln $M/d/one $M/d/new`, refused)
+	mustFail(t, a, `ln -s one $M/d/new`, refused)
+	a.MustRun(`setfattr -n user.lockfs.slots -v 2 .`)
+	mustFail(t, a, `cat sym`, loop)
+	mustFail(t, a, `ln -s one 1`, refused)
+	a.MustRun(`setfattr -x user.lockfs.slots .`)
+
+	// A reload keeps both kinds.
+	daemons[0].TakeOver()
+	a.MustRun(`test "$(cat sym) $(stat -c %h lock)" = "b 2" && for i in $(seq 3 127); do link two $i; done`)
+	mustFail(t, a, `ln two 128`, "Too many links")
+	b.MustRun(catchUp + `test $(stat -c %h two) = 127 && cd / && rm -r $M/d`)
+}
