@@ -147,9 +147,7 @@ func (n *Node) checkAdmissible(req *clusterpb.AdmitRequest) *clusterpb.Error {
 		return refusal(clusterpb.ErrorKind_REMOVED, "it left the cluster or was removed from it")
 	}
 	if h, taken := view.HostByName(req.Name); taken && h.ID != req.Host {
-		return refusal(clusterpb.ErrorKind_NAME_TAKEN,
-			"the name %s is taken by another host, at %s: give this one another name with --name, or, if "+
-				"that host will not come back, remove it with `lockfs leave %s` on a host of the cluster", req.Name, h.Address, req.Name)
+		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "%s", describeTakenName(req.Name, h.Address))
 	}
 	if h, listed := view.Host(req.Host); (!listed || h.Name != req.Name) && hasSession(view, req.Name) {
 		// This host would take the session for that of an earlier run of its own, and end it.
@@ -157,6 +155,12 @@ func (n *Node) checkAdmissible(req *clusterpb.AdmitRequest) *clusterpb.Error {
 			"host's session has ended, or at once with another name (--name)", req.Name)
 	}
 	return nil
+}
+
+// describeTakenName returns the message for a host whose name another one has, at an address.
+func describeTakenName(name, address string) string {
+	return fmt.Sprintf("the name %s is taken by another host, at %s: give this one another name with --name, or, if "+
+		"that host will not come back, remove it with `lockfs leave %s` on a host of the cluster", name, address, name)
 }
 
 // copied is the message for a host that runs already, at an address.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"os"
 	"slices"
@@ -70,11 +69,7 @@ func CheckNextRun(ctx context.Context, config Config, running RunningHost, view 
 		return &kindError{ErrRefused, fmt.Sprintf("%s %s: the other hosts of the cluster cannot connect "+
 			"to a loopback address; give an address that they reach", flag, address)}
 	}
-	self := wire.Identity{Host: storage.NewID()} // a guest, like a host that asks to join
-	port, err := wire.New(wire.Config{
-		Listener: closedListener{}, TLS: c.TLS, Self: func() wire.Identity { return self },
-		OwnUserOnly: c.OwnUserOnly, Dial: c.dial, Logger: slog.New(slog.DiscardHandler),
-	})
+	port, err := c.newGuestPort("")
 	if err != nil {
 		return err
 	}

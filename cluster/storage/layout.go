@@ -137,11 +137,14 @@ func isOwnFile(dir, path string) bool {
 // isOld reports whether a name in a data directory is that of former contents.
 func isOld(name string) bool { return strings.HasPrefix(name, oldPrefix) }
 
+// contentNames are the contents of a data directory, in the order in which they are moved.
+var contentNames = []string{logName, snapsName, storeName + tmpSuffix, storeName}
+
 // moveAside moves the contents of a data directory to old-TIME in it. After a crash a part of them is moved, and the next reset moves the
 // rest. lockfs.db is moved last, so a directory without it is either new or was moved aside completely.
 func moveAside(dir string) (to string, err error) {
 	var all []string
-	for _, name := range []string{logName, snapsName, storeName + tmpSuffix, storeName} {
+	for _, name := range contentNames {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
 			all = append(all, name)
 		} else if !errors.Is(err, os.ErrNotExist) {

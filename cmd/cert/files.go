@@ -46,10 +46,11 @@ func WriteNew(name string, text []byte, mode os.FileMode) (err error) {
 		}
 	}()
 	_, err = f.Write(text)
-	return errors.Join(err, f.Chmod(mode), f.Sync(), syncDir(filepath.Dir(name)))
+	return errors.Join(err, f.Chmod(mode), f.Sync(), SyncDir(filepath.Dir(name)))
 }
 
-func syncDir(dir string) error {
+// SyncDir writes the names in a directory to disk.
+func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
 		return err

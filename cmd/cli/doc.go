@@ -3,11 +3,13 @@
 //
 //	lockfs mount    cmd/daemon
 //	lockfs run      cmd/run
+//	lockfs invite   cmd/invite, with lockfs join
 //	lockfs bench    cmd/bench
 //	lockfs top      cmd/top
 //	mount.lockfs    cmd/fstab
 //
-// All commands but mount, init and snapshot restore use a running daemon, through its mount alone (package client).
+// All commands but mount, invite, join, init and snapshot restore use a running daemon, through its mount alone
+// (package client).
 // arguments.go has the functions that the commands share.
 //
 // The help text of a command says what it does, gives examples and lists the exit codes. `lockfs man DIR` makes

@@ -13,6 +13,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/fstab"
 	"github.com/lockfs/lockfs/cmd/input"
+	"github.com/lockfs/lockfs/cmd/invite"
 	"github.com/lockfs/lockfs/cmd/run"
 	"github.com/lockfs/lockfs/cmd/top"
 )
@@ -52,8 +53,8 @@ are the value block of the resource. Opening a file requests a lock, closing it 
 Commands that show locks find the daemon by the given path, by LOCKFS_MOUNT, or use the only one that runs. FD is the number
 of a descriptor that the calling shell has open.
 
-Several hosts that mount the same tree form a cluster. lockfs cert and lockfs keygen create its certificates and key, lockfs
-init creates the cluster, lockfs mount --join joins it, lockfs hosts lists its hosts, and lockfs leave removes one.`,
+Several hosts that mount the same tree form a cluster. lockfs invite on one host and lockfs join on another one make it,
+lockfs hosts lists its hosts, and lockfs leave removes one.`,
 		SilenceUsage:      true,
 		SilenceErrors:     true,
 		DisableAutoGenTag: true,
@@ -75,7 +76,7 @@ init creates the cluster, lockfs mount --join joins it, lockfs hosts lists its h
 		run.Command(daemon.Version), convertCommand(), valueCommand(), commitCommand(), noticesCommand(), tokenCommand(), checkCommand(),
 		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), statusCommand(), hostsCommand(),
 		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
-		keygenCommand(), daemon.WatchdogCommand(),
+		invite.Command(), invite.JoinCommand(printHosts), keygenCommand(), daemon.WatchdogCommand(),
 		bench.Command(), versionCommand(), manCommand(),
 	)
 	root.InitDefaultCompletionCmd("mount", "run")
@@ -88,6 +89,15 @@ init creates the cluster, lockfs mount --join joins it, lockfs hosts lists its h
 		input.AcceptAsTyped(cmd.Flags())
 	}
 	return root
+}
+
+// printHosts runs `lockfs hosts` for the daemon that uses a data directory, with the output of a command.
+func printHosts(cmd *cobra.Command, dataDir string) error {
+	root := New()
+	root.SetOut(cmd.OutOrStdout())
+	root.SetErr(cmd.ErrOrStderr())
+	root.SetArgs([]string{"hosts", "--data-dir", dataDir})
+	return root.Execute()
 }
 
 // allCommands yields a command and all commands below it.

@@ -16,23 +16,8 @@ func DataDirFlags(f *pflag.FlagSet) (dir func() (string, error)) {
 	data := f.String("data-dir", "", "the daemon's data directory is `DIR` (default as for lockfs mount)")
 	config := f.String("config", "", "the daemon's configuration is in the TOML `FILE`")
 	return func() (string, error) {
-		o, all := &Options{}, pflag.NewFlagSet("mount", pflag.ContinueOnError)
-		o.Register(all)
-		for name, value := range map[string]string{"data-dir": *data, "config": *config} {
-			if value == "" {
-				continue
-			}
-			if err := all.Set(name, value); err != nil {
-				return "", exit.Usagef("mount", "--%s: %v", name, err)
-			}
-		}
-		if _, err := loadSettings(all, os.Getenv); err != nil {
-			return "", err
-		}
-		if err := o.completeDataDir(); err != nil {
-			return "", err
-		}
-		return o.DataDir, nil
+		s, err := ReadSetup(*config, *data)
+		return s.DataDir, err
 	}
 }
 

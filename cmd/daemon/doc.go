@@ -15,6 +15,7 @@
 //   - systemd: systemd.go, launcher.go
 //   - from one run to the next: reload.go, hand_over.go, take_over.go, ports.go
 //   - from one container to the next: if_running.go, idle.go, standbys.go, ready.go
+//   - what `lockfs invite` and `join` need: setup.go, socket_membership.go; keys and certificates: secrets.go
 //   - commands of `lockfs leave`: control.go
 //   - the socket in the data directory, by which commands and the next run reach the daemon: socket.go
 package daemon

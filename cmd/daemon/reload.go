@@ -140,25 +140,35 @@ reload finds the daemon by its data directory.`,
 		if err != nil {
 			return err
 		}
-		c, err := socket.Dial(dir)
+		text, err := Reload(dir)
 		if err != nil {
-			return &exit.Error{Op: "reload", Path: dir, What: err.Error(),
-				Do: "give the daemon's --data-dir or --config; a daemon of an older version must be stopped and started again", Code: exit.Unavailable}
+			return err
 		}
-		defer c.Close()
-		_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout)) // an error comes with the next call, too
-		var a reloadAnswer
-		if err = c.Send(request{Reload: &reloadRequest{}}); err == nil {
-			err = c.Receive(&a)
-		}
-		if err != nil {
-			return &exit.Error{Op: "reload", What: "the daemon does not answer: " + err.Error(), Do: "see its log", Code: exit.Unavailable}
-		}
-		if a.Failed != "" {
-			return &exit.Error{Op: "reload", What: a.Failed, Code: max(a.Code, 1)}
-		}
-		fmt.Fprintln(cmd.OutOrStdout(), a.Text)
+		fmt.Fprintln(cmd.OutOrStdout(), text)
 		return nil
 	}
 	return cmd
+}
+
+// Reload lets the installed program take over from the daemon that uses a data directory. It returns
+// what the new daemon has printed.
+func Reload(dir string) (string, error) {
+	c, err := socket.Dial(dir)
+	if err != nil {
+		return "", &exit.Error{Op: "reload", Path: dir, What: err.Error(),
+			Do: "give the daemon's --data-dir or --config; a daemon of an older version must be stopped and started again", Code: exit.Unavailable}
+	}
+	defer c.Close()
+	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout)) // an error comes with the next call, too
+	var a reloadAnswer
+	if err = c.Send(request{Reload: &reloadRequest{}}); err == nil {
+		err = c.Receive(&a)
+	}
+	if err != nil {
+		return "", &exit.Error{Op: "reload", What: "the daemon does not answer: " + err.Error(), Do: "see its log", Code: exit.Unavailable}
+	}
+	if a.Failed != "" {
+		return "", &exit.Error{Op: "reload", What: a.Failed, Code: max(a.Code, 1)}
+	}
+	return a.Text, nil
 }

@@ -21,7 +21,7 @@ import (
 const maxSettingsFile = 1 << 20
 
 // loadSettings sets the flags that the command line does not set, from the environment, else from the configuration
-// file. An empty variable counts as not set. It returns the origin of each value that it set.
+// file, else from the stored settings beside it. An empty variable counts as not set. It returns the origin of each value that it set.
 func loadSettings(flags *pflag.FlagSet, env func(string) string) (sources map[string]string, failed error) {
 	input.AcceptAsTyped(flags)
 	// setFromVariable reports whether the variable of a flag is set.
@@ -47,6 +47,10 @@ func loadSettings(flags *pflag.FlagSet, env func(string) string) (sources map[st
 			return nil, err
 		}
 	}
+	stored, err := readStoredSettings(config, flags)
+	if err != nil {
+		return nil, err
+	}
 	sources = map[string]string{}
 	flags.VisitAll(func(f *pflag.Flag) {
 		if failed != nil || f.Changed || !isSetting(f) {
@@ -56,8 +60,12 @@ func loadSettings(flags *pflag.FlagSet, env func(string) string) (sources map[st
 			sources[f.Name] = envName(f.Name)
 			return
 		}
+		file := file
+		if _, ok := file.values[f.Name]; !ok {
+			file = stored
+		}
 		if value, ok := file.values[f.Name]; ok {
-			sources[f.Name] = fmt.Sprintf("%s:%d: %s", file.name, file.lineOf(f.Name), f.Name)
+			sources[f.Name] = file.sourceOf(f.Name)
 			if err := setFlag(flags, f.Name, value); err != nil {
 				failed = file.keyError(f.Name, fmt.Sprintf("%q: %s", value, flagErrorText(err)), "see lockfs mount --help")
 			}
@@ -164,6 +172,20 @@ func readSettings(name string, flags *pflag.FlagSet) (settingsFile, error) {
 		s.values[key] = value
 	}
 	return s, nil
+}
+
+// readStoredSettings reads the StoredSettingsFile of a configuration file. Both may be missing.
+func readStoredSettings(config string, flags *pflag.FlagSet) (settingsFile, error) {
+	name := StoredSettingsFile(config)
+	if _, err := os.Lstat(name); config == "" || errors.Is(err, os.ErrNotExist) {
+		return settingsFile{}, nil
+	}
+	return readSettings(name, flags)
+}
+
+// sourceOf returns the place of a key, for messages.
+func (s settingsFile) sourceOf(key string) string {
+	return fmt.Sprintf("%s:%d: %s", s.name, s.lineOf(key), key)
 }
 
 // adviseOnKey returns what to do about a key that is no setting.

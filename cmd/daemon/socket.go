@@ -19,6 +19,7 @@ type request struct {
 	Standby  *standbyRequest
 
 	Maintenance *maintenanceRequest
+	Membership  *membershipRequest
 }
 
 // listenSocket answers on the socket in the data directory until the daemon ends. The node and the host have started.
@@ -65,6 +66,8 @@ func (d *daemon) answerSocket(c *socket.Conn) {
 		d.sendSnapshot(c)
 	case r.Status != nil:
 		_ = c.Send(d.statusAnswer())
+	case r.Membership != nil:
+		_ = c.Send(d.membershipAnswer())
 	case r.Maintenance != nil:
 		d.noteMaintenance(r.Maintenance)
 		_ = c.Send(r.Maintenance)

@@ -1,18 +1,20 @@
 #!/bin/sh
 # Runs after the files of a package were removed. The log, the snapshots and the identity of this host stay in /var/lib/lockfs until the
-# package is purged, which only dpkg can do. It fails while a daemon uses them, and can then be repeated.
+# package is purged, which only dpkg can do. So do the secret and the settings of lockfs invite and join. A purge fails while a daemon
+# uses them, and can then be repeated.
 set -e
 data=/var/lib/lockfs
 [ "$1" != purge ] || rm -f /etc/systemd/system/multi-user.target.wants/lockfs.service
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload || true
 fi
-[ "$1" = purge ] && [ -d "$data" ] || exit 0
+[ "$1" = purge ] || exit 0
+set -- "$data" /etc/lockfs/lockfs.cluster.toml /etc/lockfs/lockfs.secret
 if [ ! -e "$data/lock" ]; then
-	exec rm -rf "$data"
+	exec rm -rf "$@"
 fi
 code=0
-flock --nonblock --conflict-exit-code 75 "$data/lock" rm -rf "$data" || code=$?
+flock --nonblock --conflict-exit-code 75 "$data/lock" rm -rf "$@" || code=$?
 if [ $code = 75 ]; then
 	echo "lockfs: $data is not removed: a daemon uses it. Unmount its mount points to end it, and purge again." >&2
 fi

@@ -1,0 +1,23 @@
+package gossip
+
+import (
+	"log/slog"
+	"testing"
+)
+
+func TestProbeDoesNotBecomeAMember(t *testing.T) {
+	t.Parallel()
+	key := make([]byte, 32)
+	host := start(t, "127.0.0.1", Member{ID: "a"}, key)
+	prober, err := Listen(Config{Bind: "127.0.0.1:0", Keys: [][]byte{key}, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The host reads what came with one ping while it answers the next ones.
+	if err := prober.Probe([]string{host.Addr(), host.Addr(), host.Addr(), host.Addr()}); err != nil {
+		t.Fatal(err)
+	}
+	if members := host.serf.Memberlist().Members(); len(members) != 1 {
+		t.Errorf("the host knows %v", members)
+	}
+}

@@ -1,0 +1,206 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+
+	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/cluster/wire"
+)
+
+// A Peer is where a member of a cluster listens.
+type Peer struct {
+	Address string `json:"address"` // see Config.Advertise
+	Gossip  string `json:"gossip"`
+}
+
+// Peers returns the addresses of this host, and then those of the members that are alive. Valid after Start.
+func (n *Node) Peers() []Peer {
+	peers, census := []Peer{{Address: n.book.Own}}, n.takeCensus()
+	if n.gossip != nil {
+		peers[0].Gossip = n.gossip.Addr()
+	}
+	for h := range n.view().Hosts() {
+		if h.ID != n.id() && h.Gossip != "" && len(peers) < maxTargets && census.hostState(h.ID) == StateAlive {
+			peers = append(peers, Peer{h.Address, h.Gossip})
+		}
+	}
+	return peers
+}
+
+// CheckJoin returns an error if a host with this configuration could not join the cluster of
+// Config.ClusterID, of which peers are members. id is the ID of the host if it has joined that cluster
+// before; then ErrRemoved says that it is no member any more. CheckJoin changes nothing.
+func CheckJoin(ctx context.Context, config Config, id string, peers []Peer) error {
+	c := config.withDefaults()
+	c.Logger = slog.New(slog.DiscardHandler)
+	port, err := c.newGuestPort(c.ClusterID)
+	if err != nil {
+		return err
+	}
+	defer port.Close()
+	members, err := askForHosts(ctx, port, peers)
+	if err != nil {
+		return err
+	}
+	if err := c.checkJoinsAs(id, members); err != nil {
+		return err
+	}
+	var alive, gossipAddresses []string
+	for _, h := range members.Hosts {
+		if h.State == string(StateAlive) && h.Host != id && len(alive) < maxTargets {
+			alive = append(alive, h.Address)
+		}
+	}
+	for _, p := range peers {
+		if slices.Contains(alive, p.Address) {
+			gossipAddresses = append(gossipAddresses, p.Gossip)
+		}
+	}
+	for _, address := range alive {
+		if _, err := port.Dial(ctx, address, wire.RPC); err != nil { // the port closes the connection
+			return explainJoinDial(address, err)
+		}
+	}
+	if err := c.checkOwnPorts(ctx, port, alive); err != nil {
+		return err
+	}
+	return c.checkGossip(gossipAddresses)
+}
+
+// newGuestPort returns a port that only dials, as a host that no other one knows.
+func (c Config) newGuestPort(cluster string) (*wire.Port, error) {
+	self := wire.Identity{Cluster: cluster, Host: storage.NewID()}
+	return wire.New(wire.Config{
+		Listener: closedListener{}, TLS: c.TLS, Self: func() wire.Identity { return self },
+		OwnUserOnly: c.OwnUserOnly, Dial: c.dial, Logger: slog.New(slog.DiscardHandler),
+	})
+}
+
+// askForHosts returns the members of the cluster, from the first peer that answers and knows a leader.
+func askForHosts(ctx context.Context, port *wire.Port, peers []Peer) (*clusterpb.HostsAnswer, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	answers, errs := make(chan *clusterpb.HostsAnswer, len(peers)), make([]error, len(peers))
+	for i, p := range peers {
+		go func() {
+			var a *clusterpb.HostsAnswer
+			a, errs[i] = askPeerForHosts(ctx, port, p.Address)
+			answers <- a
+		}()
+	}
+	for range peers {
+		if a := <-answers; a != nil {
+			return a, nil
+		}
+	}
+	if i := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, ErrRefused) }); i >= 0 {
+		return nil, errs[i]
+	}
+	return nil, cmp.Or(errs...)
+}
+
+func askPeerForHosts(ctx context.Context, port *wire.Port, address string) (*clusterpb.HostsAnswer, error) {
+	c, err := port.Connect(ctx, address)
+	if err != nil {
+		return nil, explainJoinDial(address, err)
+	}
+	defer c.Close()
+	a, err := clusterpb.NewClusterClient(c).Hosts(ctx, &clusterpb.HostsRequest{})
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("the host at %s does not list the hosts of the cluster (%w); see lockfs status there", address, err)
+	case a.Leader == "":
+		return nil, fmt.Errorf("the host at %s knows no leader; join when more than half of the cluster's voters run", address)
+	}
+	return a, nil
+}
+
+// explainJoinDial returns the error for a member to which a new host cannot connect.
+func explainJoinDial(address string, err error) error {
+	const inviteAgain = "; run lockfs invite again, on a host of the cluster"
+	refused, isRefused := errors.AsType[*wire.Refused](err)
+	switch {
+	case !isRefused:
+		if op, ok := errors.AsType[*net.OpError](err); ok {
+			err = op.Err
+		}
+		return fmt.Errorf("no connection to TCP port %s: %w; check that its daemon runs, and open that port in the firewalls", address, err)
+	case refused.Code == wire.Certificate, refused.Code == wire.NoTLS:
+		return &kindError{ErrRefused, "the host at " + address + " does not have the secret of the invitation" + inviteAgain}
+	case refused.Code == wire.OtherCluster:
+		return &kindError{ErrRefused, "the host at " + address + " belongs to another cluster than that of the invitation" + inviteAgain}
+	}
+	return &kindError{ErrRefused, refused.Error()}
+}
+
+// checkJoinsAs returns an error if the leader would refuse the host's ID or its name.
+func (c Config) checkJoinsAs(id string, members *clusterpb.HostsAnswer) error {
+	if id != "" && !slices.ContainsFunc(members.Hosts, func(h *clusterpb.HostStatus) bool { return h.Host == id }) {
+		return &kindError{ErrRemoved, "this host left that cluster or was removed from it; give --reset to join as a new host"}
+	}
+	for _, h := range members.Hosts {
+		if h.Name == c.Name && h.Host != id {
+			return &kindError{ErrRefused, describeTakenName(c.Name, printable(h.Address))}
+		}
+	}
+	return nil
+}
+
+// checkOwnPorts returns an error if a member cannot connect to the TCP ports that this host will have.
+func (c Config) checkOwnPorts(ctx context.Context, port *wire.Port, members []string) error {
+	own, err := net.ResolveTCPAddr("tcp", cmp.Or(c.Advertise, c.Bind))
+	if err != nil {
+		return &kindError{ErrNoAddress, err.Error()}
+	}
+	if own.IP.IsLoopback() && slices.ContainsFunc(members, isRemoteAddress) {
+		return &kindError{ErrRefused, fmt.Sprintf("the other hosts cannot connect to the loopback address %s; "+
+			"give another --address, or change the setting bind", own.IP)}
+	}
+	gossip, err := net.ResolveTCPAddr("tcp", c.Gossip)
+	if err != nil {
+		return &kindError{ErrNoAddress, err.Error()}
+	}
+	if c.Advertise != "" || gossip.IP == nil || gossip.IP.IsUnspecified() {
+		gossip.IP = own.IP
+	}
+	for _, p := range []struct {
+		bind    string
+		reached *net.TCPAddr
+	}{{c.Bind, own}, {c.Gossip, gossip}} {
+		if p.reached.Port == 0 {
+			continue
+		}
+		if l, err := net.Listen("tcp", p.bind); err == nil { // else the running daemon listens there
+			defer l.Close()
+		}
+		if err := checkReachable(ctx, port, members, p.reached); err != nil {
+			return fmt.Errorf("TCP port %s of this host: %w; open it in the firewalls, or give another --address", p.reached, err)
+		}
+	}
+	return nil
+}
+
+// checkGossip returns an error if a member does not answer at its gossip address.
+func (c Config) checkGossip(addresses []string) error {
+	own, err := net.ResolveTCPAddr("tcp", cmp.Or(c.Advertise, c.Bind))
+	if err != nil {
+		return &kindError{ErrNoAddress, err.Error()}
+	}
+	g, err := c.listenGossip(&listenPort{ip: own.IP})
+	if errors.Is(err, ErrInUse) { // by the running daemon
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if err := g.Probe(addresses); err != nil {
+		return fmt.Errorf("%w; open that port in the firewalls, for TCP and UDP, on all hosts", err)
+	}
+	return nil
+}

@@ -1,0 +1,68 @@
+package daemon
+
+import (
+	"os"
+
+	"github.com/lockfs/lockfs/cluster"
+	"github.com/lockfs/lockfs/cmd/cert"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// membershipRequest asks for a Membership.
+type membershipRequest struct{}
+
+// Membership is what a daemon tells lockfs invite and join through the socket in its data directory.
+// Only root and the daemon's own user can connect there, and both can read the secret's file too.
+type Membership struct {
+	PID      int
+	HostID   string
+	Cluster  string // ID; empty: the host waits to join one
+	Level    uint32 // format level
+	Tree     Tree
+	Peers    []cluster.Peer // this host comes first
+	WaitsFor string         // why the host is not ready, and what to do; empty: it is
+	Refusal  string         // why other hosts do not admit it
+
+	Secrets            cert.Secrets // nil without --secret-file
+	HasOwnCertificates bool
+
+	Setup      Setup  // that a reload would read
+	SetupError string // why there is none
+}
+
+// Tree says how much a host would give up with its data.
+type Tree struct {
+	Hosts int
+	Files int // and directories, without the top one
+	Locks int // that processes of this host hold or request
+}
+
+// DescribeTree returns the Tree of a state.
+func DescribeTree(v *state.View) Tree {
+	nodes, _ := v.Counts()
+	return Tree{Hosts: v.HostCount(), Files: int(max(nodes, 1) - 1)}
+}
+
+func (d *daemon) membershipAnswer() Membership {
+	id, view := d.node.Identity(), d.host.View()
+	m := Membership{
+		PID: os.Getpid(), HostID: id.Host, Cluster: id.Cluster, Level: view.Level(), Tree: DescribeTree(view), Peers: d.node.Peers(),
+		Refusal: d.node.Refusal(), Secrets: d.secrets, HasOwnCertificates: d.certificateExpiry != nil,
+	}
+	m.Tree.Locks = d.host.Status().Locks
+	if !d.isServing() || !d.node.IsReady() {
+		m.WaitsFor = d.findObstacle().String()
+	} else if err := d.Ready(); err != nil {
+		m.WaitsFor = err.Error()
+	}
+	var err error
+	if m.Setup, err = readSetup(os.Args[1:]); err != nil {
+		m.SetupError = err.Error()
+	}
+	return m
+}
+
+// AskMembership asks the daemon that uses a data directory. It returns socket.ErrNoDaemon if there is none.
+func AskMembership(dir string) (m Membership, err error) {
+	return m, ask(dir, request{Membership: &membershipRequest{}}, &m)
+}

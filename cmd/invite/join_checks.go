@@ -1,0 +1,142 @@
+package invite
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/lockfs/lockfs/cluster"
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/cmd/daemon"
+	"github.com/lockfs/lockfs/cmd/exit"
+)
+
+// check returns an error if this host cannot join, as far as that shows before a daemon starts. It
+// changes nothing on this host, and sets service, settings and isMember.
+func (j *joiner) check(ctx context.Context) error {
+	if err := j.checkService(); err != nil {
+		return err
+	}
+	if err := j.chooseSettings(); err != nil {
+		return err
+	}
+	hostID, err := j.checkData()
+	if err != nil {
+		return err
+	}
+	plan := daemon.JoinPlan{Settings: j.settings, Secrets: j.invitation.Secrets, Peers: j.invitation.Hosts, HostID: hostID, PID: j.service.pid}
+	err = j.setup.CheckJoin(ctx, plan)
+	if errors.Is(err, cluster.ErrRemoved) && j.reset {
+		plan.HostID = ""
+		err = j.setup.CheckJoin(ctx, plan)
+	}
+	j.isMember = plan.HostID != ""
+	return err
+}
+
+// checkService returns an error unless join can stop and start the daemon, or need not.
+func (j *joiner) checkService() (err error) {
+	if !j.noStart {
+		if j.service, err = readService(); err != nil {
+			return err
+		}
+	}
+	switch m := j.running; {
+	case m != nil && m.PID != j.service.pid:
+		return &exit.Error{What: fmt.Sprintf("a daemon that join cannot stop uses %s (pid %d)", j.setup.DataDir, m.PID),
+			Do: "stop it first", Code: exit.Unavailable}
+	case m == nil && j.service.pid != 0:
+		return &exit.Error{What: unit + " runs, but does not answer in " + j.setup.DataDir, Do: "give its --config, or stop it first",
+			Code: exit.Unavailable}
+	case j.noStart:
+		return nil
+	}
+	// A host that gets a vote and then cannot mount would cost a cluster of one its majority.
+	device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
+	if err != nil {
+		return &exit.Error{What: "this machine cannot mount: " + err.Error(), Do: "run modprobe fuse, or give the device to its container",
+			Code: exit.Unavailable, Err: err}
+	}
+	return device.Close()
+}
+
+// chooseSettings sets the settings to be stored. It returns an error if those of the operator are in the way.
+func (j *joiner) chooseSettings() error {
+	s, v := j.setup, j.invitation
+	var join []string
+	for _, h := range v.Hosts {
+		join = append(join, h.Gossip)
+	}
+	j.settings = map[string]string{"cluster-id": v.Cluster, "join": strings.Join(join, ","), "secret-file": secretFileOf(s)}
+	if j.name != "" {
+		j.settings["name"] = j.name
+	}
+	for _, key := range []string{"cluster-id", "name"} {
+		if own, isGiven := s.Own[key]; isGiven && j.settings[key] != "" && own.Value != j.settings[key] {
+			return &exit.Error{Path: own.Source, What: fmt.Sprintf("this setting is %s, and join needs %s", own.Value, j.settings[key]),
+				Do: "remove the setting", Code: exit.Usage}
+		}
+	}
+	if own, isGiven := s.Own["secret-file"]; isGiven {
+		if secrets, err := readSecrets(s); err != nil {
+			return err
+		} else if secrets != nil && !v.sharesSecret(secrets) {
+			return &exit.Error{Path: own.Source, What: own.Value + " has another secret than the invitation",
+				Do: "remove that file or this setting", Code: exit.Refused}
+		}
+	}
+	return j.chooseBind()
+}
+
+// chooseBind sets the setting bind. A member keeps its address.
+func (j *joiner) chooseBind() (err error) {
+	s, ip := j.setup, j.address
+	if err := checkBind(s, ip); err != nil {
+		return err
+	}
+	_, isGiven := s.Own["bind"]
+	if isGiven || !ip.IsValid() && s.Stored["bind"] != "" && s.Stored["cluster-id"] == j.invitation.Cluster {
+		return nil
+	}
+	if !ip.IsValid() {
+		ip, err = findAddressTowards(j.invitation.Hosts)
+	}
+	j.settings["bind"] = ip.String()
+	return err
+}
+
+// checkData returns an error if joining would give up a tree or a cluster without --reset. It returns
+// the ID of this host if its data directory belongs to the inviting cluster.
+func (j *joiner) checkData() (hostID string, err error) {
+	dir := j.setup.DataDir
+	var own daemon.Membership
+	if j.running != nil {
+		own = *j.running
+	} else if id, view, err := storage.ReadStopped(dir); err == nil {
+		own = daemon.Membership{Cluster: id.Cluster, HostID: id.Host, Tree: daemon.DescribeTree(view)}
+		if id.Joined { // its log may have been in memory
+			own.Tree.Hosts = max(own.Tree.Hosts, 2)
+		}
+	} else if !j.reset || errors.Is(err, storage.ErrInUse) || errors.Is(err, os.ErrPermission) {
+		return "", &exit.Error{Path: dir, What: err.Error(), Code: exit.NoInput, Err: err}
+	}
+	const withReset = "give --reset, which keeps the old data in the data directory as old-TIME"
+	switch named := j.setup.Value("cluster-id"); {
+	case own.Cluster == j.invitation.Cluster:
+		return own.HostID, nil
+	case j.reset:
+	case own.Tree.Hosts > 1 || !slices.Contains([]string{"", j.invitation.Cluster}, named):
+		return "", &exit.Error{What: fmt.Sprintf("this host belongs to the cluster %s, and the invitation is for %s", cmp.Or(own.Cluster, named),
+			j.invitation.Cluster), Do: "to move it, run lockfs leave if that cluster has other hosts, and " + withReset, Code: exit.Refused}
+	case own.Tree.Files > 0 || own.Tree.Locks > 0:
+		return "", &exit.Error{Code: exit.Refused,
+			What: fmt.Sprintf("this host has a tree of its own (files and directories: %d, locks: %d), and two trees never merge",
+				own.Tree.Files, own.Tree.Locks),
+			Do: "to keep that tree, run lockfs invite here and lockfs join on the other host; to give it up, " + withReset}
+	}
+	return "", nil
+}

@@ -1,0 +1,81 @@
+package invite
+
+import (
+	"fmt"
+	"os/exec"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/lockfs/lockfs/cmd/exit"
+)
+
+// unit is the daemon's service in systemd.
+const unit = "lockfs.service"
+
+// serviceState is what systemd says of the daemon's service.
+type serviceState struct {
+	isEnabled bool
+	isRunning bool // also while it starts
+	hasFailed bool // it has ended with an error, and may be started again
+	pid       int  // of the daemon; 0: none
+}
+
+// systemctl runs that command for the unit, and returns its output.
+func systemctl(args ...string) (string, error) {
+	cmd := exec.Command("systemctl", append(args, unit)...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not end it half way
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		reason, _, _ := strings.Cut(strings.TrimSpace(string(out))+"\n", "\n")
+		return "", &exit.Error{What: strings.TrimSuffix(fmt.Sprintf("systemctl %s: %v: %s", args[0], err, reason), ": "), Code: exit.Unavailable}
+	}
+	return string(out), nil
+}
+
+// controlService runs a command of systemctl that changes the unit.
+func controlService(args ...string) error {
+	_, err := systemctl(append(args, "--no-ask-password")...)
+	return err
+}
+
+// readService returns the state of the service, or an error if systemd cannot start the daemon.
+func readService() (serviceState, error) {
+	const withoutService = "give --no-start, and start the daemon yourself"
+	out, err := systemctl("show", "--property=LoadState,ActiveState,SubState,UnitFileState,MainPID")
+	properties := map[string]string{}
+	for _, line := range strings.Fields(out) {
+		key, value, _ := strings.Cut(line, "=")
+		properties[key] = value
+	}
+	switch load := properties["LoadState"]; {
+	case err != nil:
+		return serviceState{}, &exit.Error{What: "no systemd answers (" + err.Error() + ")", Do: withoutService, Code: exit.Unavailable}
+	case load == "": // in a chroot systemctl does nothing, and succeeds
+		return serviceState{}, &exit.Error{What: "no systemd answers", Do: withoutService, Code: exit.Unavailable}
+	case load != "loaded":
+		return serviceState{}, &exit.Error{What: "the unit " + unit + " is " + load, Do: "install or unmask it, or " + withoutService,
+			Code: exit.Unavailable}
+	}
+	pid, _ := strconv.Atoi(properties["MainPID"]) // 0 stands for none
+	active := properties["ActiveState"]
+	return serviceState{
+		isEnabled: properties["UnitFileState"] == "enabled", isRunning: active != "inactive" && active != "failed",
+		hasFailed: active == "failed" || properties["SubState"] == "auto-restart", pid: pid,
+	}, nil
+}
+
+// serviceFailure returns the error for a service that has failed since some time, with the daemon's
+// last message if the journal has it.
+func serviceFailure(since time.Time) error {
+	e := &exit.Error{What: "the daemon has failed", Do: "see journalctl --unit lockfs", Code: exit.Unavailable}
+	_ = exec.Command("journalctl", "--sync").Run() // without it the last lines may be missing
+	out, _ := exec.Command("journalctl", "--unit", unit, "--since", fmt.Sprint("@", since.Unix()), "--output", "cat").Output()
+	for line := range strings.Lines(string(out)) {
+		if message, isError := strings.CutPrefix(line, "lockfs: "); isError {
+			e.What, e.Do = "the daemon has failed: "+strings.TrimSpace(message), ""
+		}
+	}
+	return e
+}

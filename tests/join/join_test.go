@@ -1,0 +1,46 @@
+// Package join types the commands of the pages on clusters and their secret, on machines that are
+// namespaces. Scripts stand in for ssh, sudo and systemd there; make test-systemd has the real systemd.
+package join
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+func TestMain(m *testing.M) { harness.MainWithBinary(m, nil) }
+
+// scriptTime ends a script that would never end by itself.
+const scriptTime = 10 * time.Minute
+
+// TestScripts runs each script of testdata in namespaces of its own, after machines.bash.
+func TestScripts(t *testing.T) {
+	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
+		t.Skip("needs root and /dev/fuse")
+	}
+	scripts, err := filepath.Glob("testdata/*.sh")
+	if err != nil || len(scripts) == 0 {
+		t.Fatalf("scripts %v, %v", scripts, err)
+	}
+	for _, script := range scripts {
+		t.Run(strings.TrimSuffix(filepath.Base(script), ".sh"), func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithTimeout(t.Context(), scriptTime)
+			defer cancel()
+			cmd := exec.CommandContext(ctx, "unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc",
+				"bash", "-c", `script=$PWD/$0; . testdata/machines.bash; . "$script"`, script)
+			cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "program=" + harness.Binary(), "dir=" + t.TempDir()}
+			if out, err := cmd.CombinedOutput(); err != nil {
+				t.Errorf("%v\n%s", err, out)
+			} else {
+				t.Logf("%s", out)
+			}
+		})
+	}
+}

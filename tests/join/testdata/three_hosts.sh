@@ -1,0 +1,57 @@
+# The three lines of the manual, while the first host holds a lock. Then the secret is changed.
+boot 1 2 3 4
+
+# type_line N types the Nth line of the page on its host.
+type_line() { ssh "host$1" "$(sed -n "s/^host$1\\$ //p" "$top/cluster/README.md" | head -n 1 | grep .)"; }
+
+type_line 1
+ssh host1 'echo kept >/run/locks/value'
+hold host1
+start host3 # a daemon with an empty tree gives way
+type_line 2 >out 2>said
+prints 'reach it at 10.0.0.1:7420' cat said
+prints 'stored the secret in /etc/lockfs/lockfs.secret' cat said
+[ "$(grep -c '^host[12] ' out)" = 2 ]
+changes_nothing host1 type_line 3
+await counts 3 ' (leader|voter) +alive' host1
+[ "$(ssh host3 cat /run/locks/value)" = kept ]
+[ "$(stat --format %a host[123]/etc/lockfs/lockfs.secret | sort -u)" = 600 ]
+cmp host1/etc/lockfs/lockfs.toml host4/etc/lockfs/lockfs.toml
+
+echo "- again, and with --reset, nothing changes"
+changes_nothing host1 changes_nothing host2 type_line 2
+changes_nothing host2 ssh host2 'ssh host3 lockfs invite | lockfs join --reset'
+ssh host2 systemctl stop lockfs
+type_line 2
+fails prints old-2 describe host2
+
+echo "- a fourth host joins by a file that was saved on Windows, and is removed"
+{ printf '\xef\xbb\xbfWelcome!\r\n'; ssh host2 lockfs invite | fold -w 72 | sed 's/$/\r/'; } >invitation
+ssh host4 lockfs join invitation
+ssh host4 systemctl stop lockfs
+ssh host1 lockfs leave --force host4
+refuses 65 'give --reset to join as a new host' host4 'lockfs join invitation'
+
+echo "- the secret is changed in three rounds"
+hosts='host1 host2 host3'
+before=$(status host1 secret)
+cp host1/etc/lockfs/lockfs.secret present
+lockfs keygen early
+exits 65 round early present 2>said
+prints 'finish each round' cat said
+round present
+eval "$(block_of '(umask 077')"
+[ "$(status host1 secret)" != "$before" ]
+await counts 3 " alive .* $(status host1 secret)( |\$)" host3
+release host2
+
+echo "- the old secret admits no host, and a new invitation mends a host that has missed the change"
+ssh host3 systemctl stop lockfs
+cp old host3/etc/lockfs/lockfs.secret
+ssh host3 systemctl start --no-block lockfs
+await prints 'or the same secret' status host3 waits-for
+type_line 3
+cmp new host3/etc/lockfs/lockfs.secret
+refuses 65 'does not have the secret of the invitation' host4 'lockfs join --reset invitation'
+ssh host4 'ssh host3 lockfs invite | lockfs join --reset'
+[ "$(ssh host4 cat /run/locks/held)" = released ]
