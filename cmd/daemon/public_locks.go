@@ -123,8 +123,12 @@ func compareAge(a, b *state.Report) int { return cmp.Compare(a.Since, b.Since) }
 
 // lock describes a lock, or a request without what blocks it.
 func (p *publicReader) lock(r *state.Report) web.Lock {
-	return web.Lock{Path: web.NewPath(p.view.Path(r.Ino)), Process: processOf(r, p.hostOf(r)), Mode: web.Mode{Mode: r.Mode.String()},
+	l := web.Lock{Path: web.NewPath(p.view.Path(r.Ino)), Process: processOf(r, p.hostOf(r)), Mode: web.Mode{Mode: r.Mode.String()},
 		Since: time.Unix(0, r.Since), Age: timeSince(p.now, r.Since)}
+	if fence := p.view.FenceOf(r.Ino, r.Mode); fence != state.NoFence && r.Session != state.OrphanHolder {
+		l.Fence = fence.String()
+	}
+	return l
 }
 
 // wait describes a request.

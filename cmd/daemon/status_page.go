@@ -38,7 +38,7 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 		x, _ := v.Session(h.Session)
 		p.Hosts = append(p.Hosts, web.Host{Name: output.Printable(h.Name), Role: h.Role, State: string(h.State), Address: h.Address,
 			Version: output.Printable(h.Version), Session: h.Session, Lease: leases[h.Session].Round(100 * time.Millisecond).Seconds(),
-			TTL: x.TTL.Seconds(), Zone: output.Printable(h.Zone), DiskFull: h.DiskFull, Reports: x.Reports})
+			TTL: x.TTL.Seconds(), Zone: output.Printable(h.Zone), Fence: output.Printable(h.Fence), DiskFull: h.DiskFull, Reports: x.Reports})
 	}
 	if names {
 		p.Locks = publicLocks(v, a.Mounts, filter, p.Made)

@@ -37,6 +37,7 @@ type Host struct {
 	Lease    float64 `json:"lease-seconds,omitempty"` // time until the session ends, unless it is renewed
 	TTL      float64 `json:"ttl-seconds,omitempty"`   // the lease right after a renewal
 	Zone     string  `json:"zone,omitempty"`
+	Fence    string  `json:"fence,omitempty"` // the strongest fence that it grants
 	DiskFull bool    `json:"disk-full,omitempty"`
 	Reports  uint64  `json:"reports"` // locks and waits in its reports
 }
@@ -104,6 +105,7 @@ type Lock struct {
 	Path
 	Process
 	Mode
+	Fence        string        `json:"fence,omitempty"` // kill or reset
 	Since        time.Time     `json:"since"`
 	Age          time.Duration `json:"-"`
 	BlockedBy    []Blocker     `json:"blocked-by,omitempty"`

@@ -89,7 +89,7 @@ function showDeadlocks(list) {
 
 function showHeld(locks) {
 	const total = locks["held-total"];
-	fillTable(find("held"), locks.held.map((l) => ({ cells: [pathCell(l), modeText(l), processText(l), ageCell(l.since)] })));
+	fillTable(find("held"), locks.held.map((l) => ({ cells: [pathCell(l), modeText(l), processText(l), ageCell(l.since), l.fence ?? ""] })));
 	let text = total === 0 ? "No lock is held." : `${count(total, "lock is held", "locks are held")}.`;
 	if (locks.held.length < total) text += ` The table shows the ${locks.held.length} oldest. Filter by path to see others; lockfs ls lists all.`;
 	if (locks.more) text += " There are more locks than this page reads, so all its numbers are too low.";
@@ -103,7 +103,7 @@ function showHosts(hosts) {
 		const state = (h.state === "left" ? "stopped" : h.state) + (h["disk-full"] ? ", disk full" : "");
 		return {
 			cells: [h.name, h.role, state, h.session ? meter : "", h.session ? `${left.toFixed(1)}s of ${ttl}s` : "no session",
-				String(h.reports), h.address, h.zone ?? "", h.version],
+				String(h.reports), h.address, h.zone ?? "", h.fence ?? "", h.version],
 			bad: h["disk-full"] || h.state !== "left" && left < ttl / 2 || h.state === "failed",
 		};
 	}));

@@ -110,6 +110,16 @@ groups:
             lockfs has ended it: one request got EDEADLK. Programs that take several locks must take them in the same order. lockfs
             deadlocks shows the files and processes. See the page Locks and values of the manual, Deadlocks.
 
+      - alert: LockfsLateKill
+        expr: increase(lockfs_fence_late_kills_total[1h]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The holder of a fenced lock on {{ $labels.instance }} was not dead in time'
+          description: >-
+            The guard did not see the holder or its writers dead when the lock could pass on, so two holders may have worked at once.
+            The log of that host names the lock and what was alive. See the page Fencing of the manual, Look at it.
+
       - alert: LockfsUpgradeIncomplete
         expr: max by (job) (lockfs_format_level_readable - lockfs_format_level) > 0
         for: 1d

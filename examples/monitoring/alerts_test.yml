@@ -259,6 +259,27 @@ tests:
                   lockfs has ended it: one request got EDEADLK. Programs that take several locks must take them in the same order. lockfs
                   deadlocks shows the files and processes. See the page Locks and values of the manual, Deadlocks.
 
+  - name: LockfsLateKill
+    interval: 1m
+    input_series:
+      - series: lockfs_fence_late_kills_total{job="lockfs", instance="10.0.0.2:7422"}
+        values: 0x4 1x10
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: LockfsLateKill
+      - eval_time: 6m
+        alertname: LockfsLateKill
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: 10.0.0.2:7422
+              job: lockfs
+            exp_annotations:
+                summary: 'The holder of a fenced lock on 10.0.0.2:7422 was not dead in time'
+                description: >-
+                  The guard did not see the holder or its writers dead when the lock could pass on, so two holders may have worked at once.
+                  The log of that host names the lock and what was alive. See the page Fencing of the manual, Look at it.
+
   - name: LockfsUpgradeIncomplete
     interval: 1m
     input_series:
