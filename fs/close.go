@@ -20,6 +20,9 @@ func (f *FS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	if !ok {
 		return fuse.OK
 	}
+	if in.Pid != h.lock.Opener {
+		f.host.NoteHeirClose(&h.lock)
+	}
 	if f.host.HasFencedHolders() {
 		f.host.NoteClose(f.call(&in.InHeader, cancel), &h.lock, h.ino, h.rangeOwnersWith(in.LockOwner))
 	}

@@ -22,6 +22,7 @@ import (
 // holders has what a host knows of the holders that are sure to be ended.
 type holders struct {
 	hasFenced atomic.Bool // there has been a fenced holder; for readers without the mutex
+	closes    heirCloses
 
 	// Guarded by core.mu.
 	lastID      uint64
@@ -148,7 +149,7 @@ func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 		if w.converter != 0 {
 			x.PID = cmp.Or(h.cfg.Processes.Tgid(w.converter), x.PID)
 		}
-		err := askGuard(h.cfg.Guard.Hold, x)
+		asked, err := h.hold(&x)
 		h.lockUpdated()
 		defer h.unlock()
 		switch {
@@ -156,6 +157,7 @@ func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 			h.undoGrant(l, h.refuseHolder(&x, err))
 		case l.wait == w:
 			l.extras().fenced, l.extra.isAdopting = &x, false
+			h.checkMissedClose(&x, asked)
 			if w.isAdoption && !w.isPersistent {
 				h.table.EndPersistence(&l.t)
 			}
@@ -165,6 +167,20 @@ func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 			h.forgetHolder(x.ID)
 		}
 	})
+}
+
+// hold calls Guard.Hold, and returns when it did. The caller does not hold the mutex.
+func (h *Host) hold(x *FencedHolder) (asked time.Duration, err error) {
+	asked = h.Now()
+	x.MayBeDetached = h.holders.closes.mayHaveHappened(x, x.Opened)
+	return asked, askGuard(h.cfg.Guard.Hold, *x)
+}
+
+// checkMissedClose is called when NoteClose begins to find a holder, which went to the guard at a time.
+func (h *Host) checkMissedClose(x *FencedHolder, asked time.Duration) {
+	if id := x.ID; h.holders.closes.mayHaveHappened(x, asked) {
+		h.goPending(func() { h.cfg.Guard.NoteMissedClose(id) })
+	}
 }
 
 // undoGrant takes back a grant of which the requester does not know, and ends its wait with an error.
@@ -193,6 +209,23 @@ func (h *Host) dropUnneededFence(l *Lock) {
 // forgetHolder tells the guard of a holder that has given its lock up, or never got it.
 func (h *Host) forgetHolder(id uint64) {
 	h.goPending(func() { h.cfg.Guard.Release(id) })
+}
+
+// NoteHeirClose says that a thread closes the descriptor of a lock that it has not opened. The lock
+// need not be held. NoteHeirClose comes before NoteClose, and takes no lock.
+func (h *Host) NoteHeirClose(l *Lock) { h.holders.closes.slot(l.Opened).Store(int64(h.Now())) }
+
+// heirCloses has the time of the last NoteHeirClose for each descriptor, by the time of its open. A
+// Lock has no room for that. Descriptors share a slot, which at worst causes a needless search.
+type heirCloses [1021]atomic.Int64
+
+func (c *heirCloses) slot(opened time.Duration) *atomic.Int64 {
+	return &c[uint64(opened)%uint64(len(c))]
+}
+
+// mayHaveHappened reports whether an heir may have closed the descriptor of a holder since a time.
+func (c *heirCloses) mayHaveHappened(x *FencedHolder, since time.Duration) bool {
+	return x.Opened != 0 && time.Duration(c.slot(x.Opened).Load()) >= since
 }
 
 // HasFencedHolders reports whether NoteClose may have anything to do. It takes no lock.

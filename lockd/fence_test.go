@@ -67,6 +67,8 @@ func (g *fakeGuard) SetLeaseEnd(_ uint64, end time.Duration) { g.set(func() { g.
 
 func (g *fakeGuard) NoteClose(id uint64, _ uint32) { g.set(func() { g.note("close", id) }) }
 
+func (g *fakeGuard) NoteMissedClose(id uint64) { g.set(func() { g.note("missed close", id) }) }
+
 func (g *fakeGuard) Release(id uint64) (dead <-chan struct{}) {
 	g.set(func() {
 		if g.note("release", id); g.hasDied {
@@ -176,6 +178,36 @@ func TestFencedGrantWaitsForTheGuard(t *testing.T) {
 		r.h.Release(async)
 		r.guardSaw("close 1 /vms/a kill", "release 1 /vms/a kill", "release 2 /vms/a kill")
 		next.mustEnd(nil)
+	})
+}
+
+func TestGuardLearnsOfClosesBeforeItKnewTheHolder(t *testing.T) {
+	fenceBubble(t, func(r *fenceRig) {
+		request := func(l *lockd.Lock) *pendingCall {
+			time.Sleep(time.Millisecond)
+			return r.callAsync(1, l, func(c *lockd.Call, l *lockd.Lock) error {
+				return r.h.Lock(c, l, lockd.Request{Ino: r.file, Mode: queue.PR})
+			})
+		}
+		time.Sleep(time.Millisecond)
+		before, during := &lockd.Lock{Opened: r.h.Now() - 1}, &lockd.Lock{Opened: r.h.Now()}
+		r.h.NoteHeirClose(before)
+		request(before).mustEnd(nil)
+		r.guardSaw("hold 1 /vms/a kill")
+
+		r.g.holdGate = make(chan struct{})
+		pending := request(during).mustWait()
+		r.h.NoteHeirClose(during)
+		close(r.g.holdGate)
+		pending.mustEnd(nil)
+		r.guardSaw("hold 1 /vms/a kill", "missed close 1 /vms/a kill")
+		for _, x := range r.g.holders {
+			if want := x.Opened == before.Opened; x.MayBeDetached != want {
+				t.Errorf("MayBeDetached of the descriptor opened at %v: %v, want %v", x.Opened, x.MayBeDetached, want)
+			}
+		}
+		r.h.Release(before)
+		r.h.Release(during)
 	})
 }
 

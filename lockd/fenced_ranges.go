@@ -98,8 +98,9 @@ func (h *Host) holdRangeOwner(key rangeHolderKey, x *rangeHolder) error {
 	h.holders.ranges[key] = x
 	h.beginPending()
 	defer h.endPending()
+	holder := x.FencedHolder
 	h.unlock()
-	err := askGuard(h.cfg.Guard.Hold, x.FencedHolder)
+	asked, err := h.hold(&holder)
 	h.lockUpdated()
 	close(x.busy)
 	x.busy = nil
@@ -112,6 +113,7 @@ func (h *Host) holdRangeOwner(key rangeHolderKey, x *rangeHolder) error {
 		h.forgetHolder(x.ID)
 		return ErrLost
 	}
+	h.checkMissedClose(&holder, asked)
 	h.forgetUnlockedOwner(key)
 	return nil
 }

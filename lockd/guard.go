@@ -38,6 +38,9 @@ type Guard interface {
 	// one. The close waits for the call, so a process that exits still has its children.
 	NoteClose(id uint64, thread uint32)
 
+	// NoteMissedClose says that a process may have closed a descriptor of a holder's lock during Hold.
+	NoteMissedClose(id uint64)
+
 	// Release says that a lock was unlocked or closed. If the holder lives, Release forgets it and
 	// returns nil. If the holder has died, Release ends its writers and returns a channel that is
 	// closed when they are dead; the lock stays until then. Release runs in the handler of a close,
@@ -72,6 +75,10 @@ type FencedHolder struct {
 	// process is the holder if the requester ends, as flock(1) does after `exec 9>file; flock 9`.
 	Opener uint32
 	Opened time.Duration
+
+	// MayBeDetached says that a process other than the opener may have closed the descriptor before the
+	// grant. Its children may have it still, and descend from no process of the holder.
+	MayBeDetached bool
 }
 
 // noGuard is the Guard of a host without Config.Guard. It knows holders only from a take-over, and
@@ -85,6 +92,7 @@ func (noGuard) Hold(FencedHolder) error           { return errNoGuard }
 func (noGuard) Continue(FencedHolder)             {}
 func (noGuard) SetLeaseEnd(uint64, time.Duration) {}
 func (noGuard) NoteClose(uint64, uint32)          {}
+func (noGuard) NoteMissedClose(uint64)            {}
 func (noGuard) Release(uint64) <-chan struct{}    { return nil }
 
 func (noGuard) Kill(uint64, string, time.Duration) <-chan struct{} { return make(chan struct{}) }

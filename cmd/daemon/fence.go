@@ -3,6 +3,7 @@ package daemon
 import (
 	"errors"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -69,6 +70,9 @@ func (d *daemon) fenceFacts() []fs.Fact {
 	}
 	if s.Ability == "none" {
 		facts = append(facts, fs.Fact{Key: "fence-obstacle", Value: s.Obstacle})
+	}
+	if missing := d.fence.MissingCgroups(); missing != nil {
+		facts = append(facts, fs.Fact{Key: "fence-missing-cgroups", Value: strings.Join(missing, ",")})
 	}
 	if s.GuardPID != 0 {
 		facts = append(facts, fs.Fact{Key: "guard-pid", Value: strconv.Itoa(s.GuardPID)})

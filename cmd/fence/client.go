@@ -29,6 +29,7 @@ type Client struct {
 	obstacle error         // why this host cannot fence at all
 	wake     chan struct{} // gets a token when there is a call to send
 	closed   chan struct{}
+	children childLister
 
 	mu              sync.Mutex
 	host            string
@@ -40,6 +41,7 @@ type Client struct {
 	mayBeArmed      bool    // at its last answer the guard ran the watchdog for this daemon
 	guardPID        int     // 0: not connected
 	counts          Counts
+	warned          map[string]time.Time // of each missing cgroup
 }
 
 // A holder is a lockd.FencedHolder as the guard knows it.
@@ -61,12 +63,15 @@ const holdTimeout = 10 * time.Second
 func NewClient(config Config) *Client {
 	return &Client{
 		config: config, obstacle: findObstacle(), wake: make(chan struct{}, 1), closed: make(chan struct{}), holders: map[uint64]*holder{},
-		isDisarmed: guard.IsDisarmed(config.DataDir),
+		isDisarmed: guard.IsDisarmed(config.DataDir), warned: map[string]time.Time{},
 	}
 }
 
 // Start begins to talk to the guard. The daemon serves as this host, with a session of this length.
 func (c *Client) Start(host string, sessionTTL time.Duration) {
+	for _, dir := range c.MissingCgroups() {
+		c.config.Logger.Warn(missingCgroupWarning, "cgroup", dir)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.host, c.lease.TTL = host, sessionTTL
@@ -86,6 +91,7 @@ func (c *Client) Hold(f lockd.FencedHolder) error {
 	if err := c.Check(f); err != nil {
 		return err
 	}
+	c.checkCgroups(f.Path)
 	h := &holder{FencedHolder: f, Processes: findProcesses(&f), dead: make(chan struct{})}
 	if len(h.First) == 0 {
 		return errors.New("the process that asked for it has ended")
@@ -107,7 +113,7 @@ func (c *Client) Hold(f lockd.FencedHolder) error {
 func (c *Client) describe(h *holder) guard.Holder {
 	g := guard.Holder{
 		ID: h.ID, Session: h.Session, PIDs: listPIDs(h.all()), Cgroups: c.config.Cgroups.of(h.Path), Commands: c.config.Commands.of(h.Path),
-		Host: c.host, Comm: h.Comm, Path: h.Path, PID: h.PID, Mode: h.Mode, Token: h.Token, Parent: h.Parent,
+		Host: c.host, Comm: h.Comm, Path: h.Path, PID: h.PID, Mode: h.Mode, Token: h.Token, Parent: h.Parent, File: h.File, Opened: h.Opened,
 	}
 	if h.Fence == state.FenceReset {
 		g.Watchdog = c.watchdog()
@@ -142,6 +148,24 @@ func (c *Client) SetLeaseEnd(session uint64, end time.Duration) {
 
 // NoteClose implements lockd.Guard.
 func (c *Client) NoteClose(id uint64, thread uint32) {
+	c.addHeirs(id, func(h *holder, known *Processes) []Process {
+		pid, isKilled := process.Tgid(thread), process.Killed(thread)
+		if isKilled && known.dependOn(pid) {
+			c.mu.Lock()
+			h.HasDied = true
+			c.mu.Unlock()
+		}
+		return known.findHeirs(&c.children, pid, &h.FencedHolder, isKilled)
+	})
+}
+
+// NoteMissedClose implements lockd.Guard.
+func (c *Client) NoteMissedClose(id uint64) {
+	c.addHeirs(id, func(h *holder, known *Processes) []Process { return known.findSharers(&h.FencedHolder) })
+}
+
+// addHeirs calls find without the mutex, and returns when the guard knows of the result.
+func (c *Client) addHeirs(id uint64, find func(h *holder, known *Processes) []Process) {
 	c.mu.Lock()
 	h := c.holders[id]
 	if h == nil {
@@ -150,13 +174,9 @@ func (c *Client) NoteClose(id uint64, thread uint32) {
 	}
 	known := h.Processes
 	c.mu.Unlock()
-	isKilled := process.Killed(thread)
-	pid := process.Tgid(thread)
-	hasDied := isKilled && known.dependOn(pid)
-	heirs := known.findHeirs(pid, h.File, isKilled)
+	heirs := find(h, &known)
 
 	c.mu.Lock()
-	h.HasDied = h.HasDied || hasDied
 	if len(heirs) == 0 || c.holders[id] != h {
 		c.mu.Unlock()
 		return

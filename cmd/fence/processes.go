@@ -17,7 +17,7 @@ import (
 // replaced and never changed, so a copy may be read without the mutex.
 type Processes struct {
 	First   []Process // the requester, and the processes from which it has the descriptor
-	Heirs   []Process // children that these, or other heirs, may have left behind
+	Heirs   []Process // processes that these, or other heirs, may have left behind
 	Comm    string    // of the requester
 	HasDied bool      // see dependOn
 }
@@ -50,22 +50,48 @@ func findProcesses(f *lockd.FencedHolder) (p Processes) {
 		p.First, p.Comm = []Process{{f.PID, now}}, process.Comm(f.PID)
 	}
 	opener := Process{process.Tgid(f.Opener), f.Opened}
-	if f.File == (process.File{}) || opener.PID == f.PID && opener.exists() {
+	if f.File == (process.File{}) {
 		return p
 	}
-	others := []uint32{}
-	if opener.exists() && process.HasOpen(opener.PID, f.File) {
-		others = append(others, opener.PID)
-	}
-	if len(p.First) > 0 {
-		others = append(others, process.FindSharingAncestors(f.PID, f.File, f.Opened)...)
-	}
-	for _, pid := range others {
-		if pid != 1 && !p.has(pid) {
-			p.First = append(p.First, Process{pid, now})
+	hasOpener := opener.PID == f.PID && opener.exists()
+	if !hasOpener {
+		var others []uint32
+		if hasOpener = opener.exists() && process.HasOpen(opener.PID, f.File); hasOpener {
+			others = append(others, opener.PID)
+		}
+		if len(p.First) > 0 {
+			others = append(others, process.FindSharingAncestors(f.PID, f.File, f.Opened)...)
+		}
+		for _, pid := range others {
+			if pid != 1 && !p.has(pid) {
+				p.First = append(p.First, Process{pid, now})
+			}
 		}
 	}
+	if f.MayBeDetached || !hasOpener { // else all that have the descriptor descend from the opener
+		p.Heirs = p.findSharers(f)
+	}
 	return p
+}
+
+// searchTurn is held while all processes are examined, so that many grants at once leave a processor
+// for the lease. No close waits for it: the search may wait for the close in an execve(2).
+var searchTurn sync.Mutex
+
+// findSharers returns the other processes of this machine that have the descriptor of a holder.
+func (p *Processes) findSharers(f *lockd.FencedHolder) (heirs []Process) {
+	var known []uint32
+	for _, x := range p.all() {
+		known = append(known, x.PID)
+	}
+	searchTurn.Lock()
+	defer searchTurn.Unlock()
+	for _, pid := range process.FindSharers(known, f.File, f.Opened) {
+		if pid != 1 {
+			heirs = append(heirs, Process{pid, boottime.Now()})
+		}
+	}
+	return heirs
 }
 
 func (p *Processes) all() []Process { return slices.Concat(p.First, p.Heirs) }
@@ -91,28 +117,16 @@ func isAlive(p Process) bool {
 	return p.exists() && !open.IsDead()
 }
 
-// childrenTurn is held while the children of a process are read, which takes a file for each thread.
-// Hundreds of such readings at once would leave no processor for the lease. Nothing else may be done
-// under it: the file stat waits for an execve(2), whose close may wait for this mutex.
-var childrenTurn sync.Mutex
-
 // findHeirs returns the new processes that the guard must know when a process closes a descriptor
 // of the lock, because they will not be descendants of that process for long: all its children if
 // it is being killed, else those that have the file open, as when a program becomes a daemon.
-func (p *Processes) findHeirs(closer uint32, file process.File, isKilled bool) (heirs []Process) {
-	if !isKilled && file == (process.File{}) {
+func (p *Processes) findHeirs(children *childLister, closer uint32, f *lockd.FencedHolder, isKilled bool) (heirs []Process) {
+	if !isKilled && f.File == (process.File{}) {
 		return nil
 	}
-	parent, err := kill.Open(int(closer))
-	if err != nil {
-		return nil
-	}
-	defer parent.Close()
-	childrenTurn.Lock()
-	children := parent.Children()
-	childrenTurn.Unlock()
-	for _, child := range children {
-		if pid := uint32(child); !p.has(pid) && (isKilled || process.HasOpen(pid, file)) {
+	for _, child := range children.list(closer) {
+		pid := uint32(child)
+		if !p.has(pid) && (isKilled || process.MayHaveStartedSince(pid, f.Opened) && process.HasOpen(pid, f.File)) {
 			heirs = append(heirs, Process{pid, boottime.Now()})
 		}
 	}

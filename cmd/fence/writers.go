@@ -1,8 +1,10 @@
 package fence
 
 import (
+	"os"
 	"path"
 	"slices"
+	"time"
 )
 
 // A Writer is a cgroup or a command of this host that stands for the processes that write under the
@@ -25,6 +27,46 @@ func (w Writers) of(file string) (values []string) {
 		}
 		if at == "/" {
 			return values
+		}
+	}
+}
+
+// findMissingCgroups returns those of some directories that are no cgroup at present.
+func findMissingCgroups(dirs []string) (missing []string) {
+	for _, dir := range dirs {
+		if _, err := os.Stat(dir + "/cgroup.procs"); err != nil && !slices.Contains(missing, dir) {
+			missing = append(missing, dir)
+		}
+	}
+	return missing
+}
+
+// MissingCgroups returns the cgroups of the settings that do not exist. One may be misspelt, or its
+// first process may not have started yet.
+func (c *Client) MissingCgroups() []string {
+	var dirs []string
+	for _, w := range c.config.Cgroups {
+		dirs = append(dirs, w.Value)
+	}
+	return findMissingCgroups(dirs)
+}
+
+const missingCgroupWarning = "a cgroup of --fence-cgroup does not exist; if it is misspelt, a fence leaves its writers alive"
+
+// warningInterval is the least time between two warnings of grants about one cgroup.
+const warningInterval = time.Minute
+
+// checkCgroups warns of the missing cgroups of a lock that is being granted.
+func (c *Client) checkCgroups(file string) {
+	for _, dir := range findMissingCgroups(c.config.Cgroups.of(file)) {
+		c.mu.Lock()
+		isDue := time.Since(c.warned[dir]) >= warningInterval
+		if isDue {
+			c.warned[dir] = time.Now()
+		}
+		c.mu.Unlock()
+		if isDue {
+			c.config.Logger.Warn(missingCgroupWarning, "cgroup", dir, "path", file)
 		}
 	}
 }

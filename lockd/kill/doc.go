@@ -3,6 +3,8 @@
 //
 //	stop each process, parents first ─► until a pass finds no new one ─► kill, children first
 //
+// Kill takes each step for all trees before the next, so hundreds of them are stopped at once.
+//
 // The tree is read from /proc. A process whose parent has ended is found only if the Tree has seen
 // it before, if it is in one of the Tree's cgroups, or if a root is a subreaper (prctl(2)).
 //

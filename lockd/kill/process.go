@@ -1,7 +1,6 @@
 package kill
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -20,6 +19,8 @@ import (
 type Process struct {
 	PID int
 	dir int
+
+	hasDeclared bool // see isWatcher
 }
 
 // Open returns the process that has a number now. The caller must close it.
@@ -112,7 +113,7 @@ func (p *Process) isRunning() bool {
 // signal sends a signal. It returns unix.ESRCH if the process has ended and was reaped.
 func (p *Process) signal(sig unix.Signal) error {
 	err := unix.PidfdSendSignal(p.dir, sig, nil, 0)
-	if err != nil && !errors.Is(err, unix.ESRCH) && ownPID() == os.Getpid() && p.status() != "" {
+	if err != nil && !errors.Is(err, unix.ESRCH) && ownPID() == os.Getpid() && p.exists() {
 		return unix.Kill(p.PID, sig) // the filter of a container may not know the call
 	}
 	return err
@@ -121,8 +122,24 @@ func (p *Process) signal(sig unix.Signal) error {
 // status returns the file status, or "" if the process has ended and was reaped.
 func (p *Process) status() fields { return readFields(p.dir, "status") }
 
+// exists reports whether the process has not been reaped.
+func (p *Process) exists() bool { return p.CountThreads() > 0 }
+
+// CountThreads returns the number of threads, or 0 if the process has ended and was reaped. It reads
+// no file.
+func (p *Process) CountThreads() int {
+	var st unix.Stat_t
+	if unix.Fstatat(p.dir, "task", &st, 0) != nil {
+		return 0
+	}
+	return max(int(st.Nlink)-2, 0)
+}
+
 // threadDirs returns the directories of the threads, each with a final slash.
 func (p *Process) threadDirs() (dirs []string) {
+	if p.CountThreads() == 1 { // the first thread counts until all have ended
+		return []string{"task/" + strconv.Itoa(p.PID) + "/"}
+	}
 	for _, tid := range readNumbers(p.dir, "task") {
 		dirs = append(dirs, "task/"+strconv.Itoa(tid)+"/")
 	}
@@ -176,9 +193,10 @@ func readFile(dir int, name string) string {
 		return ""
 	}
 	defer unix.Close(fd)
-	var text bytes.Buffer
-	for block := make([]byte, 4096); ; {
-		n, err := unix.Read(fd, block)
+	var text strings.Builder
+	var block [4096]byte
+	for {
+		n, err := unix.Read(fd, block[:])
 		if n <= 0 && !errors.Is(err, unix.EINTR) {
 			return text.String()
 		}

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -24,6 +23,8 @@ type Tree struct {
 	Cgroups []string
 	// Spared are PIDs that are left alone, with their descendants. PID 1 always is.
 	Spared []int
+	// SparesWatchers treats each process that has called DeclareWatcher as one of Parents.
+	SparesWatchers bool
 
 	seen map[int]*Process
 }
@@ -37,15 +38,8 @@ type Survivor struct {
 
 func (s Survivor) String() string { return fmt.Sprintf("%d (%s)", s.PID, s.Name) }
 
-const (
-	// stopTime limits how long Kill waits for the members to stop. One that has SIGSTOP pending
-	// executes no instruction of its program meanwhile.
-	stopTime = 50 * time.Millisecond
-	// The kernel does not report that a process hangs in its exit, so End looks at these intervals.
-	firstPause, lastPause = 500 * time.Microsecond, 20 * time.Millisecond
-	// spareDescriptors is how many descriptors a Tree leaves free when it remembers processes.
-	spareDescriptors = 256
-)
+// spareDescriptors is how many descriptors a Tree leaves free when it remembers processes.
+const spareDescriptors = 256
 
 // Close forgets the processes that the tree has seen.
 func (t *Tree) Close() {
@@ -55,42 +49,21 @@ func (t *Tree) Close() {
 	t.seen = nil
 }
 
-// Signal sends a signal to each member once, parents first. Signal 0 only remembers the members.
+// Members returns the PIDs of the members, with those of Parents, and remembers the members.
+func (t *Tree) Members() []int { return slices.Collect(maps.Keys(t.walk(nil, nil))) }
+
+// Signal sends a signal to each member once, parents first.
 func (t *Tree) Signal(sig unix.Signal) {
 	t.walk(nil, nil)                                    // first, since a parent that dies of the signal hides its children
 	t.walk(func(p *Process) { _ = p.signal(sig) }, nil) // Survivors tells of refusals
 }
 
-// Kill sends SIGKILL to all members, also to those that are being started. It takes 50 ms at most,
-// plus some 100 µs for each member.
-func (t *Tree) Kill() {
-	t.stop()
-	var refused []int
-	// Children come first: the kernel continues a stopped process group when its last parent ends.
-	t.walk(nil, func(p *Process) {
-		if errors.Is(p.signal(unix.SIGKILL), unix.EPERM) && !p.IsDead() {
-			refused = append(refused, p.PID)
-		}
-	})
-	killInCgroup(refused)
-}
-
 // End kills the members and waits until all are dead, all others refuse the signal, or ctx ends. It
 // returns the survivors.
-func (t *Tree) End(ctx context.Context) []Survivor {
-	for pause := firstPause; ; pause = min(2*pause, lastPause) {
-		t.Kill()
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
-		left := t.Survivors()
-		mayEnd := slices.ContainsFunc(left, func(s Survivor) bool { return !s.IsRefused })
-		// A process that refuses signals may be dying in a cgroup.
-		if ctx.Err() != nil || len(left) == 0 || !mayEnd && pause == lastPause {
-			return left
-		}
-	}
+func (t *Tree) End(ctx context.Context) (survivors []Survivor) {
+	Kill(t)
+	Await(ctx, []*Tree{t}, func(_ int, left []Survivor) { survivors = left })
+	return survivors
 }
 
 // Survivors returns the members that are not dead.
@@ -112,25 +85,6 @@ func (t *Tree) Survivors() (left []Survivor) {
 	return left
 }
 
-// stop stops the members until a pass finds no new one and none that may be starting one.
-func (t *Tree) stop() {
-	var before map[int]bool
-	for began, wasStill := time.Now(), false; ; {
-		isStill := true
-		members := t.walk(func(p *Process) {
-			if p.signal(unix.SIGSTOP) == nil && p.isRunning() && !p.status().isDying() {
-				isStill = false
-			}
-		}, nil)
-		if wasStill && maps.Equal(before, members) || time.Since(began) > stopTime {
-			return
-		}
-		if before, wasStill = members, isStill; !isStill {
-			time.Sleep(firstPause)
-		}
-	}
-}
-
 // A pass visits each member once.
 type pass struct {
 	tree          *Tree
@@ -148,13 +102,13 @@ func (t *Tree) walk(before, after func(*Process)) map[int]bool {
 		t.seen = map[int]*Process{}
 	}
 	for pid, p := range t.seen {
-		if p.status() == "" {
+		if !p.exists() {
 			p.Close()
 			delete(t.seen, pid)
 		}
 	}
 	for _, root := range slices.Concat(t.Parents, t.Roots) {
-		if root.status() != "" {
+		if root.exists() {
 			w.visit(root)
 		}
 	}
@@ -177,6 +131,7 @@ func (w *pass) visit(p *Process) {
 		return
 	}
 	w.visited[p.PID] = true
+	isMember = isMember && (!w.tree.SparesWatchers || !p.isWatcher())
 	if w.before != nil && isMember {
 		w.before(p)
 	}
@@ -203,7 +158,7 @@ func (w *pass) visitNumber(pid int, parent *Process) {
 		if p, err = Open(pid); err != nil {
 			return
 		}
-		if parent != nil && (p.status().text("PPid") != strconv.Itoa(parent.PID) || parent.status() == "") {
+		if parent != nil && (p.status().text("PPid") != strconv.Itoa(parent.PID) || !parent.exists()) {
 			p.Close() // the number may be that of another process by now
 			return
 		}

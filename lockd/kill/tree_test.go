@@ -125,3 +125,24 @@ func TestProcessesOfACgroupAreMembers(t *testing.T) {
 	must(t, os.WriteFile(dir+"/below/cgroup.procs", fmt.Appendf(nil, "1\n%d\n", s.PID), 0o644))
 	s.end(t, &Tree{Cgroups: []string{dir, dir + "/missing"}})
 }
+
+func TestAllTreesAreStoppedBeforeOneIsKilled(t *testing.T) {
+	dir := t.TempDir()
+	must(t, unix.Mkfifo(dir+"/pipe", 0o600))
+	first, _ := startScript(t, `exec 3<>`+dir+`/pipe; echo started; exec sleep 1000`)
+	trees := []*Tree{{Roots: []*Process{first.Process}}, {Cgroups: []string{dir + "/missing"}}}
+	for range 20 { // each of these acts as soon as the first one is dead
+		s, _ := startScript(t, `exec 3<`+dir+`/pipe; echo started; read line <&3; : >`+dir+`/late; exec sleep 1000`)
+		trees = append(trees, &Tree{Roots: []*Process{s.Process}})
+	}
+	wasAlive, ended := Kill(trees...), 0
+	Await(t.Context(), trees, func(i int, left []Survivor) {
+		if ended++; left != nil || wasAlive[i] != (i != 1) {
+			t.Errorf("tree %d: was alive: %v, survivors: %v", i, wasAlive[i], left)
+		}
+		trees[i].Close()
+	})
+	if _, err := os.Stat(dir + "/late"); err == nil || ended != len(trees) {
+		t.Errorf("%d of %d trees have ended; the file of one that saw the first one die: %v", ended, len(trees), err)
+	}
+}

@@ -15,13 +15,13 @@
 //   - Killed, Tgid, Parent, Groups, Comm and ReadInfo take no lock of the process and do not touch its memory. Any goroutine may
 //     call them.
 //   - Cmdline reads the memory of the process, which may be mapped from a file that this daemon serves.
-//   - Owner, CanRelease, WaitingParents, OpenFlags, AddsWatch and WaitsForOFD use kcmp(2) or /proc/TID/syscall, for which the kernel
-//     takes the exec_update_lock of the process. A process in execve(2) holds this lock while it closes its close-on-exec
-//     descriptors, and such a close may itself wait for this daemon (FLUSH).
+//   - Owner, Reference, FindSharers, CanRelease, WaitingParents, OpenFlags, AddsWatch and WaitsForOFD use kcmp(2) or
+//     /proc/TID/syscall, for which the kernel takes the exec_update_lock of the process. A process in execve(2) holds
+//     this lock while it closes its close-on-exec descriptors, and such a close may itself wait for this daemon (FLUSH).
 //
 // So the goroutine that reads the FUSE device must never call those of the last two groups, nor may a caller that holds a
 // mutex.
 //
-// No function here sends a request to a FUSE mount. Descriptors are examined by statx(2) with AT_STATX_DONT_SYNC through
-// the links in /proc/PID/fd, which the kernel answers from its inode.
+// Only IsDisconnected sends a request to a FUSE mount. Descriptors are examined by statx(2) with AT_STATX_DONT_SYNC
+// through the links in /proc/PID/fd, which the kernel answers from its inode.
 package process

@@ -6,13 +6,8 @@ import "slices"
 // files of that inode: a process that has one of these does not count because of it. FindHeir examines every process of the host, which takes
 // milliseconds. The goroutine that reads the FUSE device must not call it (see the package comment).
 func FindHeir(d Descriptor, strangers []Descriptor) uint32 {
-	pids, err := readNumbers("/proc")
-	if err != nil {
-		return 0
-	}
-	for _, pid := range pids {
-		var st stat
-		if d.Opened != 0 && (st.read(pid) != nil || startedBefore(st.start, d.Opened)) {
+	for _, pid := range List() {
+		if d.Opened != 0 && !MayHaveStartedSince(pid, d.Opened) {
 			continue // it cannot have inherited the file
 		}
 		fds := descriptorsOf(pid, d.File)

@@ -33,14 +33,15 @@ func threadPath(tgid, tid uint32, file string) string {
 	return "/proc/" + strconv.FormatUint(uint64(tgid), 10) + "/task/" + strconv.FormatUint(uint64(tid), 10) + file
 }
 
-// readFile reads a small file of /proc with one read(2) into buf. It uses raw system calls: these reads take
-// microseconds and cannot block, so they neither allocate nor hand over the processor.
+// readFile reads a small file of /proc with one read(2) into buf. It does not allocate. The read is no raw
+// system call: the file stat waits for a process in execve(2), whose close may wait for this daemon. A raw
+// call would keep the processor meanwhile, and stop all goroutines at the next garbage collection.
 func readFile(path *byte, buf []byte) (int, error) {
 	fd, err := rawOpen(path)
 	if err != nil {
 		return 0, err
 	}
-	n, _, errno := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&buf[0])), uintptr(len(buf)))
+	n, _, errno := syscall.Syscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&buf[0])), uintptr(len(buf)))
 	rawClose(fd)
 	if errno != 0 {
 		return 0, errorOf(errno)

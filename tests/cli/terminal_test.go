@@ -222,6 +222,20 @@ func TestTerminalInBackground(t *testing.T) {
 	w.exitShell(d)
 }
 
+// TestTerminalAfterStopAndKill checks what a fence does to the command of an enclosing run.
+func TestTerminalAfterStopAndKill(t *testing.T) {
+	w, lock, d := promptWithLock(t)
+	pidFile := filepath.Join(t.TempDir(), "pid")
+	w.typeText("lockfs run " + lock + " sh -c 'echo $$ >" + pidFile + "; kill -STOP $$'\r")
+	w.awaitText("Stopped")
+	w.awaitText("prompt> ")
+	w.typeText("kill -KILL $(<" + pidFile + "); flock " + lock + " echo is fr''ee\r")
+	w.awaitText("is free\r\n")
+	w.typeText("while jobs | grep -q Stop''ped; do sleep 0.1; done; echo no jo''bs\r")
+	w.awaitText("no jobs\r\n")
+	w.exitShell(d)
+}
+
 // TestTerminalOfScript checks that Ctrl-C also ends the script that calls run, not only the current command.
 func TestTerminalOfScript(t *testing.T) {
 	w, lock, d := promptWithLock(t)

@@ -1,6 +1,7 @@
 package fence
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -113,6 +114,38 @@ func TestDaemonWhoseGuardWouldDieWithItRefuses(t *testing.T) {
 			t.Errorf("%s: %s", name, r.Out)
 		}
 	}
+}
+
+func TestMissingCgroupIsShown(t *testing.T) {
+	t.Parallel()
+	cgroup := makeCgroup(t) + "/later"
+	d, sh := startHost(t, func(d *harness.Daemon) []string { return []string{"--fence-cgroup", d.LockMount + "/kill=" + cgroup} })
+	sh.MustRun(`flock $M/kill/a true && flock $M/kill/b true && test $(fact fence-missing-cgroups) = ` + cgroup)
+	harness.WaitUntil(t, time.Minute, "the start and the first grant have warned", func() (string, bool) {
+		return d.Log(), strings.Count(d.Log(), "--fence-cgroup does not exist") == 2 && strings.Contains(d.Log(), "/kill/a")
+	})
+	sh.MustRun(`mkdir ` + cgroup + `; missing=$(fact fence-missing-cgroups); rmdir ` + cgroup + `; test -z "$missing"`)
+}
+
+func TestRunReportsTheLossOfAFencedLock(t *testing.T) {
+	t.Parallel()
+	_, sh := startHost(t, withArgs())
+	// Both processes of run are stopped, so the guard is the one that kills.
+	sh.MustRun(`$BIN run --grace 10ms $M/kill/a sh -c 'trap "" TERM; echo $$ $PPID >$T/pids; exec sleep 1000' & run=$!`)
+	sh.MustRun(`await test -s $T/pids; read command reaper <$T/pids
+		for p in $run $reaper; do await eval "grep -qsx lockfs-watcher /proc/$p/task/*/comm"; done; kill -STOP $run $reaper`)
+	sh.MustRun(`$BIN revoke $M/kill/a && flock $M/kill/a true && gone $command; kill -CONT $run $reaper`)
+	sh.MustExit(74, `wait -f $run`)
+}
+
+func TestStatusPageShowsFences(t *testing.T) {
+	t.Parallel()
+	d, sh := startHost(t, withArgs("--http", "127.0.0.1:0"))
+	sh.MustRun(`hold $M/kill/a`)
+	port := regexp.MustCompile(`msg=HTTP address=127\.0\.0\.1:(\d+)`).FindStringSubmatch(d.Log())[1]
+	sh.MustRun(`get() { (exec 3<>/dev/tcp/127.0.0.1/` + port + `; printf 'GET %s HTTP/1.0\r\nHost: localhost\r\n\r\n' $1 >&3; cat <&3); }`)
+	// The host has one, and the lock.
+	sh.WaitUntil(`test $(get / | grep -c '<td>kill</td>'),$(get /status.json | grep -o '"fence":"kill"' | wc -l) = 2,2`)
 }
 
 func TestWrongSettingsAreRefused(t *testing.T) {

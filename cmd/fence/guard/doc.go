@@ -7,12 +7,13 @@
 //	       ◄── dead holders ─────       └─ until it is near ─► feeds the watchdog
 //
 // Nothing that may wait is done under the guard's mutex: the log, the disk and the answers to a
-// daemon each have a goroutine. The guard never touches a mount of the daemon.
+// daemon each have a goroutine. No kill depends on an answer of a mount.
 //
 // Where to find what:
 //
 //   - the messages: protocol.go; how a daemon reaches the guard: connect.go
 //   - the process and its connections: process.go, requests.go
-//   - the holders and their deadlines: guard.go; how they are ended: ending.go, target.go
+//   - the holders and their deadlines: guard.go; how they are ended: ending.go, attempt.go
+//   - their processes and cgroups: target.go; those that no daemon has named: heirs.go
 //   - the watchdog: resetter.go; the files beside the socket: directory.go
 package guard

@@ -46,19 +46,10 @@ func (g *guard) end(h *holder, reason string, deadline time.Duration) {
 func (g *guard) awaitDeath(h *holder, attempts []*attempt) {
 	began, commands := boottime.Now(), h.Commands
 	e := Ending{ID: h.ID, HasKilled: len(commands) > 0}
-	for isOver := false; ; time.Sleep(retryPause) {
-		if attempts == nil {
-			g.update(func() { attempts = g.attemptAll(h) })
-		}
-		var survivors, failures []string
-		for _, a := range attempts {
-			<-a.done
-			e.HasKilled = e.HasKilled || a.hasKilled
-			for _, s := range a.survivors {
-				survivors = append(survivors, "process "+s.String())
-			}
-		}
-		attempts = nil
+	for isOver := false; ; {
+		survivors, hasKilled := g.awaitAttempts(h, attempts)
+		e.HasKilled = e.HasKilled || hasKilled
+		var failures []string
 		// The commands come second: to start one needs the disk, which may be the cause of it all.
 		commands, failures = runCommands(h, commands)
 		g.update(func() {
@@ -76,6 +67,32 @@ func (g *guard) awaitDeath(h *holder, attempts []*attempt) {
 		})
 		if isOver {
 			return
+		}
+		time.Sleep(retryPause)
+		g.update(func() { attempts = g.attemptAll(h) })
+	}
+}
+
+// awaitAttempts waits for the attempts of a holder, and for those that end the heirs that are found
+// meanwhile.
+func (g *guard) awaitAttempts(h *holder, attempts []*attempt) (survivors []string, hasKilled bool) {
+	for {
+		for _, a := range attempts {
+			<-a.done
+			hasKilled = hasKilled || a.hasKilled
+			for _, s := range a.survivors {
+				survivors = append(survivors, "process "+s.String())
+			}
+		}
+		g.awaitPass(h)
+		attempts = nil
+		g.update(func() {
+			if h.hasNewHeirs && len(survivors) == 0 {
+				attempts = g.attemptAll(h)
+			}
+		})
+		if attempts == nil {
+			return survivors, hasKilled
 		}
 	}
 }

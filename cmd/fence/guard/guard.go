@@ -14,9 +14,12 @@ type guard struct {
 	dir     directory
 	log     *slog.Logger
 	disk    *worker
+	killer  *worker
 	warning string // what may delay the guard
 	timer   *boottime.Timer
 	idle    chan struct{} // closed when the process ends
+
+	passWanted chan struct{} // gets a token when a kill waits for a pass of track
 
 	mu          sync.Mutex
 	peers       map[*peer]bool
@@ -25,9 +28,11 @@ type guard struct {
 	groups      map[groupKey]map[*holder]bool // the holders that are not ending
 	overdue     map[*holder]bool              // the holders with a watchdog that are ending
 	targets     map[targetKey]*target
+	dueTargets  []*target // their attempts have not begun
 	resetter    resetter
-	isExpecting bool // no peer has connected yet
-	isTracking  bool // see trackDescendants
+	isExpecting bool          // no peer has connected yet
+	isTracking  bool          // see track
+	nextPass    chan struct{} // closed at the end of the next pass of track
 	hasEnded    bool
 }
 
@@ -36,6 +41,8 @@ type holder struct {
 	Holder
 	lease   *Lease
 	targets map[*target]bool
+
+	hasNewHeirs bool // its last attempts did not cover all targets
 
 	// Set when the holder begins to end.
 	reason    string
@@ -64,7 +71,13 @@ func (h *holder) groupKey() groupKey {
 	return groupKey{h.lease, lead, h.Watchdog != nil}
 }
 
-func (k groupKey) killTime() time.Duration { return k.lease.End - k.lead }
+// timePerTarget is the time that a busy machine needs to end a process with a child or two.
+const timePerTarget = 2 * time.Millisecond
+
+// killTime returns when the guard begins to end a group. That is the earlier the more it has to kill.
+func (g *guard) killTime(k groupKey) time.Duration {
+	return k.lease.End - k.lead - min(time.Duration(len(g.targets))*timePerTarget, k.lease.TTL/10)
+}
 
 func (h *holder) isEnding() bool { return h.reason != "" }
 
@@ -77,7 +90,8 @@ func newGuard(dir directory, log *slog.Logger) (*guard, error) {
 		return nil, err
 	}
 	g := &guard{
-		dir: dir, log: log, disk: newWorker(), timer: timer, idle: make(chan struct{}), isExpecting: true,
+		dir: dir, log: log, disk: newWorker(), killer: newWorker(), timer: timer, idle: make(chan struct{}), isExpecting: true,
+		passWanted: make(chan struct{}, 1), nextPass: make(chan struct{}),
 		peers: map[*peer]bool{}, leases: map[uint64]*Lease{}, holders: map[uint64]*holder{},
 		groups: map[groupKey]map[*holder]bool{}, overdue: map[*holder]bool{}, targets: map[targetKey]*target{},
 	}
@@ -112,7 +126,7 @@ func (g *guard) update(change func()) bool {
 	g.timer.Set(min(next, g.resetter.update(boottime.Now(), g.findResetDue())))
 	if !g.isTracking && g.hasUnattendedHolders() {
 		g.isTracking = true
-		go g.trackDescendants()
+		go g.track()
 	}
 	if len(g.holders) == 0 {
 		clear(g.leases) // each holder comes with its lease
@@ -127,8 +141,8 @@ func (g *guard) update(change func()) bool {
 func (g *guard) endDueHolders() (next time.Duration) {
 	next = boottime.Never
 	for key, group := range g.groups {
-		if boottime.Now() < key.killTime() {
-			next = min(next, key.killTime())
+		if at := g.killTime(key); boottime.Now() < at {
+			next = min(next, at)
 			continue
 		}
 		for h := range group {
@@ -173,7 +187,7 @@ func (g *guard) admit(spec *Holder) error {
 		return nil
 	}
 	h := &holder{Holder: *spec, lease: g.leases[spec.Session]}
-	if h.lease == nil || boottime.Now() >= h.groupKey().killTime() {
+	if h.lease == nil || boottime.Now() >= g.killTime(h.groupKey()) {
 		return errors.New("the lease of this host is about to end")
 	}
 	if spec.Watchdog != nil {

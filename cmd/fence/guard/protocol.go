@@ -3,6 +3,7 @@ package guard
 import (
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -49,6 +50,11 @@ type Holder struct {
 	Cgroups  []string // directories
 	Commands []string // for sh -c; each must exit with 0
 	Watchdog *Watchdog
+
+	// The file of the descriptor and the time of its open, to find heirs when the daemon has ended.
+	// File is zero if the lock is not inherited.
+	File   process.File
+	Opened time.Duration
 
 	// For the log and the history.
 	Host, Comm, Path string

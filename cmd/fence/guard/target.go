@@ -1,13 +1,10 @@
 package guard
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -34,16 +31,6 @@ type targetKey struct {
 	pid    int
 	cgroup string
 }
-
-// An attempt is one try to end a target.
-type attempt struct {
-	done      chan struct{}
-	hasKilled bool
-	survivors []kill.Survivor
-}
-
-// attemptTime limits an attempt. Then the guard notes the survivors, and tries again.
-const attemptTime = 250 * time.Millisecond
 
 // addProcesses adds the processes that have these numbers now, and drops those that have ended.
 func (g *guard) addProcesses(h *holder, pids []int) (failed error) {
@@ -80,7 +67,7 @@ func (g *guard) findProcess(pid int) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.targets[key] = &target{key: key, process: p, tree: kill.Tree{Roots: []*kill.Process{p}}}
+	g.targets[key] = &target{key: key, process: p, tree: kill.Tree{Roots: []*kill.Process{p}, SparesWatchers: true}}
 	return g.targets[key], nil
 }
 
@@ -94,7 +81,7 @@ func (g *guard) setCgroups(h *holder) {
 	for _, dir := range h.Cgroups {
 		key := targetKey{cgroup: dir}
 		if g.targets[key] == nil {
-			g.targets[key] = &target{key: key, tree: kill.Tree{Cgroups: []string{dir}}}
+			g.targets[key] = &target{key: key, tree: kill.Tree{Cgroups: []string{dir}, SparesWatchers: true}}
 		}
 		g.useTarget(h, g.targets[key])
 	}
@@ -132,32 +119,13 @@ func (t *target) useTree(use func()) {
 	}
 }
 
-// attemptAll begins to end the targets of a holder, or joins the attempts that are under way.
-func (g *guard) attemptAll(h *holder) (all []*attempt) {
-	spared := g.listPeers()
-	for t := range h.targets {
-		if t.attempt == nil {
-			t.attempt = &attempt{done: make(chan struct{})}
-			go g.carryOutAttempt(t, t.attempt, spared)
-		}
-		all = append(all, t.attempt)
-	}
-	return all
-}
-
-func (g *guard) carryOutAttempt(t *target, a *attempt, spared []int) {
+// listMembers returns the processes of a target, which remembers them when their parents end.
+func (t *target) listMembers(spared []int) (pids []int) {
 	t.useTree(func() {
 		t.tree.Spared = spared
-		if a.hasKilled = len(t.tree.Survivors()) > 0; a.hasKilled {
-			ctx, cancel := context.WithTimeout(context.Background(), attemptTime)
-			defer cancel()
-			a.survivors = t.tree.End(ctx)
-		}
+		pids = t.tree.Members()
 	})
-	g.mu.Lock()
-	t.attempt = nil
-	g.mu.Unlock()
-	close(a.done)
+	return pids
 }
 
 // listPeers returns the processes of the daemons, which the guard never kills.
@@ -166,43 +134,4 @@ func (g *guard) listPeers() (pids []int) {
 		pids = append(pids, p.conn.PeerPID())
 	}
 	return pids
-}
-
-// hasUnattendedHolders reports whether the daemon of any holder has ended.
-func (g *guard) hasUnattendedHolders() bool {
-	for key := range g.groups {
-		isAttended := false
-		for p := range g.peers {
-			isAttended = isAttended || p.session == key.lease.Session
-		}
-		if !isAttended {
-			return true
-		}
-	}
-	return false
-}
-
-// trackInterval is the time between two passes of trackDescendants.
-const trackInterval = 50 * time.Millisecond
-
-// trackDescendants remembers the descendants of all processes while no daemon reports their exits.
-// A holder may well exit when its mount is gone, and its children would get another parent.
-func (g *guard) trackDescendants() {
-	for ; ; time.Sleep(trackInterval) {
-		g.mu.Lock()
-		g.isTracking = g.hasUnattendedHolders()
-		goesOn, targets, spared := g.isTracking, slices.Collect(maps.Values(g.targets)), g.listPeers()
-		g.mu.Unlock()
-		if !goesOn {
-			return
-		}
-		for _, t := range targets {
-			if t.process != nil {
-				t.useTree(func() {
-					t.tree.Spared = spared
-					t.tree.Signal(0)
-				})
-			}
-		}
-	}
 }

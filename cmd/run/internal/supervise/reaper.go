@@ -61,6 +61,7 @@ func (r *reaper) run() {
 		r.supervisor.send(notStarted, int(errno))
 		return
 	}
+	kill.DeclareWatcher()
 	r.messages = r.supervisor.receive()
 	var losses <-chan loss
 	lose := func(lossCause) {}
@@ -82,6 +83,9 @@ func (r *reaper) run() {
 		case status := <-results:
 			r.guard.close()
 			r.supervisor.send(ended, int(status))
+			if status.Signaled() && status.Signal() == unix.SIGKILL { // both may have been stopped, and the lock would stay
+				signalProcess(os.Getppid(), unix.SIGCONT)
+			}
 			return
 		case m, isAlive := <-r.messages:
 			if !isAlive {

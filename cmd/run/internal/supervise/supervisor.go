@@ -127,12 +127,17 @@ func (s *supervisor) startReaper() error {
 	return nil
 }
 
+// stopBeforeKill is how long the job goes on after SIGSTOP has stopped the command. A fence or another
+// run stops the processes that it is about to kill, which is no reason to stop their job.
+const stopBeforeKill = time.Second
+
 // supervise is the loop of the supervisor.
 func (s *supervisor) supervise(signals <-chan os.Signal) (isStarted bool, err error) {
 	messages := s.reaper.receive()
 	losses, lose := s.job.watchLoss()
 	var forwarded <-chan os.Signal
 	var blocked, killTime <-chan struct{}
+	var staysStopped <-chan time.Time
 	for {
 		select {
 		case m, isAlive := <-messages:
@@ -145,10 +150,13 @@ func (s *supervisor) supervise(signals <-chan os.Signal) (isStarted bool, err er
 			case m.kind == started:
 				s.command, forwarded = command(m.number), signals
 				s.tty.commandStarted(s.command)
+				kill.DeclareWatcher()
 				if s.job.OnBlocking != 0 { // otherwise the notices are left for the command, which shares the descriptor
 					blocked = s.lock.Blocked()
 				}
-			case m.kind == stopped && s.loss.cause == 0: // after a loss the command is stopped in order to be killed
+			case m.kind == stopped && unix.Signal(m.number) == unix.SIGSTOP:
+				staysStopped = time.After(stopBeforeKill)
+			case m.kind == stopped && s.loss.cause == 0:
 				s.tty.commandStopped(unix.Signal(m.number))
 			case m.kind == losing:
 				s.loss.cause = cmp.Or(s.loss.cause, lossCause(m.number))
@@ -159,6 +167,10 @@ func (s *supervisor) supervise(signals <-chan os.Signal) (isStarted bool, err er
 				return true, s.reportLoss(s.tree.Survivors())
 			case m.kind == ended:
 				return true, s.commandEnded(syscall.WaitStatus(m.number))
+			}
+		case <-staysStopped:
+			if s.loss.cause == 0 {
+				s.tty.commandStopped(unix.SIGSTOP)
 			}
 		case sig := <-forwarded:
 			s.forward(sig)

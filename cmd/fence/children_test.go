@@ -1,0 +1,55 @@
+package fence
+
+import (
+	"os/exec"
+	"slices"
+	"testing"
+
+	"github.com/lockfs/lockfs/lockd/boottime"
+	"github.com/lockfs/lockfs/lockd/kill"
+)
+
+func TestListOfChildrenIsCompletedWithoutAnotherReading(t *testing.T) {
+	self, err := kill.OpenSelf()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer self.Close()
+	for range 10 { // the PIDs may begin anew meanwhile
+		var l childLister
+		first, _ := l.read(self, boottime.Now())
+		child := startChild(t)
+		second, lastPID := l.read(self, first.read+listLife)
+		if second.read != first.read {
+			continue
+		}
+		if got := second.complete(uint32(self.PID), lastPID); !slices.Contains(got, child) {
+			t.Errorf("the children are %v, without the new one %d", got, child)
+		}
+		if third, _ := l.read(self, first.read+listLife+1); !slices.Contains(third.pids, child) {
+			t.Error("an old list was not read again")
+		}
+		return
+	}
+	t.Error("each call has read the files of all threads")
+}
+
+// startChild starts a process that ends with the test.
+func startChild(t *testing.T) (pid int) {
+	t.Helper()
+	cmd := exec.Command("cat")
+	input, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		input.Close()
+		if err := cmd.Wait(); err != nil {
+			t.Error(err)
+		}
+	})
+	return cmd.Process.Pid
+}

@@ -1,0 +1,108 @@
+package kill
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// stopTime limits how long Kill waits for the members to stop. One that has SIGSTOP pending
+	// executes no instruction of its program meanwhile.
+	stopTime = 50 * time.Millisecond
+	// The kernel does not report that a process hangs in its exit, so Await looks at these intervals.
+	firstPause, lastPause = 500 * time.Microsecond, 20 * time.Millisecond
+)
+
+// Kill sends SIGKILL to all members of some trees, also to those that are being started. Its first
+// pass stops them all, in some 30 µs for each. The rest takes 50 ms at most, plus some 100 µs for each.
+// It reports for each tree whether a member was alive.
+func Kill(trees ...*Tree) (wasAlive []bool) {
+	stop(trees)
+	wasAlive = make([]bool, len(trees))
+	var refused []int
+	for i, t := range trees {
+		// Children come first: the kernel continues a stopped process group when its last parent ends.
+		t.walk(nil, func(p *Process) {
+			wasAlive[i] = wasAlive[i] || !p.IsDead()
+			if errors.Is(p.signal(unix.SIGKILL), unix.EPERM) && !p.IsDead() {
+				refused = append(refused, p.PID)
+			}
+		})
+	}
+	killInCgroup(refused)
+	return wasAlive
+}
+
+// Await repeats Kill until the members of each tree are dead, all others refuse the signal, or ctx
+// ends. Then it calls done with the index of the tree and its survivors, and uses the tree no more.
+func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survivor)) {
+	isDone := make([]bool, len(trees))
+	for pause := firstPause; ; pause = min(2*pause, lastPause) {
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+		var alive []*Tree
+		for i, t := range trees {
+			if isDone[i] {
+				continue
+			}
+			left := t.Survivors()
+			mayEnd := slices.ContainsFunc(left, func(s Survivor) bool { return !s.IsRefused })
+			// A process that refuses signals may be dying in a cgroup.
+			if isDone[i] = ctx.Err() != nil || len(left) == 0 || !mayEnd && pause == lastPause; isDone[i] {
+				done(i, left)
+			} else {
+				alive = append(alive, t)
+			}
+		}
+		if len(alive) == 0 {
+			return
+		}
+		Kill(alive...)
+	}
+}
+
+// A stopping is a tree that may have members that run.
+type stopping struct {
+	tree    *Tree
+	members map[int]bool // of the last pass
+	isStill bool         // in that pass no member may have been starting another
+}
+
+// stop stops the members until a pass finds no new one and none that may be starting one.
+func stop(trees []*Tree) {
+	var all []*stopping
+	for _, t := range trees {
+		t.walk(func(p *Process) { _ = p.signal(unix.SIGSTOP) }, nil) // Survivors tells of refusals
+		all = append(all, &stopping{tree: t})
+	}
+	for began := time.Now(); ; {
+		all = slices.DeleteFunc(all, (*stopping).stopAgain)
+		if len(all) == 0 || time.Since(began) > stopTime {
+			return
+		}
+		if slices.ContainsFunc(all, func(s *stopping) bool { return !s.isStill }) {
+			time.Sleep(firstPause)
+		}
+	}
+}
+
+// stopAgain makes a pass, and reports whether it was the last one that is needed.
+func (s *stopping) stopAgain() (isStopped bool) {
+	before, wasStill := s.members, s.isStill
+	s.isStill = true
+	s.members = s.tree.walk(func(p *Process) {
+		if p.signal(unix.SIGSTOP) == nil && !wasStill && p.isRunning() && !p.status().isDying() {
+			s.isStill = false
+		}
+	}, nil)
+	isStopped = wasStill && maps.Equal(before, s.members)
+	s.isStill = s.isStill && !wasStill // a new member may run
+	return isStopped
+}

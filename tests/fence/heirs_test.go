@@ -1,0 +1,39 @@
+package fence
+
+import "testing"
+
+// heirFunctions add to functions. Each process that they start writes its PID to a file of its name.
+const heirFunctions = `
+export M P T
+detach() { (setsid sh -c 'echo $$ >$T/$0; exec sleep 1000' $1 &); }
+stay() { echo $BASHPID >$T/$1; exec sleep 1000; }
+started() { for name; do await test -s $T/$name; done; }
+export -f detach stay started await
+job() { bash -c "$1" &>/dev/null & disown; }`
+
+func TestProcessThatLeftBeforeTheGrantIsKilled(t *testing.T) {
+	t.Parallel()
+	_, sh := startHost(t, withArgs())
+	sh.MustRun(heirFunctions)
+	sh.MustRun(`job 'exec 9<>$P/kill/a; detach heir; started heir reader; flock 9; stay holder'; started heir`)
+	sh.MustRun(`job 'exec 9<$P/kill/a; detach reader'; started holder`)
+	sh.MustRun(`$BIN revoke $M/kill/a && flock $M/kill/a true && gone $(<$T/heir) && kill $(<$T/reader)`)
+}
+
+func TestProcessThatLeavesAfterTheDaemonIsKilled(t *testing.T) {
+	t.Parallel()
+	_, sh := startHost(t, withArgs("--session-ttl", "4s"))
+	sh.MustRun(heirFunctions)
+	sh.MustRun(`export OUTAGE='while stat -f $P; do sleep 0.02; done'
+		job 'exec 9<>$P/kill/a; flock 9; echo $$ >$T/a; eval "$OUTAGE"; detach heir-a; stay a'
+		job 'exec 9<>$P/kill/b; flock 9; echo $$ >$T/b; eval "$OUTAGE"; detach heir-b'
+		job 'exec 9<>$P/kill/c; flock 9; stay heir-c & eval "$OUTAGE"'
+		started a b heir-c`)
+	// These have the first file open without its lock. They start children after the daemon's death too.
+	sh.MustRun(`job 'exec 9<>$P/kill/a; echo $$ >$T/waiter; flock 9; detach child; stay waiter'
+		job 'exec 9<$P/kill/a; detach reader'; started waiter reader`)
+	sh.MustRun(`sleep 0.05 # the age of a process is known to 20 ms
+		guard=$(fact guard-pid); kill -KILL $(fact pid); await gone $guard; started child`)
+	sh.MustRun(`for name in $T/heir-*; do gone $(<$name) || echo $name is alive; done | (! grep .)`)
+	sh.MustRun(`for name in waiter child reader; do alive $(<$T/$name) && kill $(<$T/$name) || echo $name is dead; done | (! grep .)`)
+}
