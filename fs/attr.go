@@ -23,10 +23,13 @@ const (
 // validFor returns for how long the kernel may keep the names and attributes of a reply: at most for the rest of the lease.
 func (f *FS) validFor() time.Duration {
 	valid := min(max(f.host.LeaseLeft(), 0), maxValid)
-	if f.invalidations == nil {
-		return valid
+	if f.invalidations != nil {
+		valid = f.invalidations.CacheTime(valid)
 	}
-	return f.invalidations.CacheTime(valid)
+	if f.options.Linearizable {
+		return 0
+	}
+	return valid
 }
 
 // fillAttr writes the attributes of a node: those of the .lock file if the node id is that of a directory's .lock file.

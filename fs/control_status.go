@@ -26,6 +26,9 @@ func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualFile, syscall.Err
 	t.add("leader", s.Leader)
 	t.add("view", f.rules.name)
 	t.add("restrictions", f.options.Restrictions.String())
+	if f.options.Linearizable {
+		t.add("reads", "linearizable")
+	}
 	number("index", v.Index())
 	number("nodes", s.Nodes)
 	number("bytes", s.Bytes)

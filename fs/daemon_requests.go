@@ -52,6 +52,18 @@ func isStaged(node uint64) bool { return node&^(1<<60-1) == stagedBit }
 // existing directories, since the kernel knows a directory by one name only.
 func byNumber(node uint64) string { return controlName + "/" + strconv.FormatUint(node, 16) }
 
+// unwatchedName is a name in .lockfs for the raiser's thread alone. A move from or to it shows only
+// its other half to watchers.
+const unwatchedName = "unwatched"
+
+// raiserName returns a name as the raiser knows it.
+func (d daemonFS) raiserName(parent uint64, name string) inotify.Name {
+	if name == unwatchedName && d.isControlRoot(parent) {
+		return inotify.Name{}
+	}
+	return inotify.Name{Parent: parent, Name: name}
+}
+
 // isDaemonThread reports whether a request comes from one of the daemon's own threads.
 func (d dispatcher) isDaemonThread(h *fuse.InHeader) bool {
 	return d.raiser != nil && h.Pid == d.raiser.ThreadID() || d.staleSizes.isThread(h.Pid)
@@ -61,13 +73,28 @@ func (d dispatcher) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string
 	if d.isDaemonThread(h) {
 		return d.daemon.Lookup(h, name, out)
 	}
-	return d.FS.Lookup(cancel, h, name, out)
+	if h.NodeId != rootIno || name != controlName {
+		if st := d.linearize(h); st != fuse.OK {
+			return st
+		}
+	}
+	st := d.FS.Lookup(cancel, h, name, out)
+	if out.NodeId != 0 {
+		d.noteFound(h.NodeId, name)
+	}
+	return st
 }
 
 func (d dispatcher) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if d.isDaemonThread(&in.InHeader) {
 		return d.daemon.GetAttr(cancel, in, out)
 	}
+	if in.NodeId != rootIno { // which is on the way to .lockfs
+		if st := d.linearize(&in.InHeader); st != fuse.OK {
+			return st
+		}
+	}
+	d.awaitOverdue(&in.InHeader)
 	return d.FS.GetAttr(cancel, in, out)
 }
 
@@ -82,36 +109,52 @@ func (d dispatcher) Mknod(cancel <-chan struct{}, in *fuse.MknodIn, name string,
 	if d.isDaemonThread(&in.InHeader) {
 		return d.daemon.makeStaged(&in.InHeader, name, false, out)
 	}
-	return d.FS.Mknod(cancel, in, name, out)
+	return d.replyOnNewName(&in.InHeader, in.NodeId, name, d.FS.Mknod(cancel, in, name, out))
 }
 
 func (d dispatcher) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
 	if d.isDaemonThread(&in.InHeader) {
 		return d.daemon.makeStaged(&in.InHeader, name, true, out)
 	}
-	return d.FS.Mkdir(cancel, in, name, out)
+	return d.replyOnNewName(&in.InHeader, in.NodeId, name, d.FS.Mkdir(cancel, in, name, out))
 }
 
 func (d dispatcher) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
 	if d.isDaemonThread(h) {
 		return d.daemon.removeStaged(h, name, false)
 	}
-	return d.FS.Unlink(cancel, h, name)
+	return d.replyOnNames(h, d.FS.Unlink(cancel, h, name))
 }
 
 func (d dispatcher) Rmdir(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
 	if d.isDaemonThread(h) {
 		return d.daemon.removeStaged(h, name, true)
 	}
-	return d.FS.Rmdir(cancel, h, name)
+	return d.replyOnNames(h, d.FS.Rmdir(cancel, h, name))
 }
 
 func (d dispatcher) Rename(cancel <-chan struct{}, in *fuse.RenameIn, oldName, newName string) fuse.Status {
 	if d.isDaemonThread(&in.InHeader) {
-		from, to := inotify.Name{Parent: in.NodeId, Name: oldName}, inotify.Name{Parent: in.Newdir, Name: newName}
-		return permit(d.raiser.PermitsMove(from, to))
+		return d.daemon.moveStaged(in, oldName, newName)
 	}
-	return d.FS.Rename(cancel, in, oldName, newName)
+	return d.replyOnNewName(&in.InHeader, in.Newdir, newName, d.FS.Rename(cancel, in, oldName, newName))
+}
+
+func (d dispatcher) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
+	return d.replyOnNewName(&in.InHeader, in.NodeId, name, d.FS.Link(cancel, in, name, out))
+}
+
+func (d dispatcher) Symlink(cancel <-chan struct{}, h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
+	return d.replyOnNewName(h, h.NodeId, name, d.FS.Symlink(cancel, h, target, name, out))
+}
+
+// Open gives the daemon's threads no handle, so their FLUSH and RELEASE do nothing.
+func (d dispatcher) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if d.isDaemonThread(&in.InHeader) {
+		out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_KEEP_CACHE
+		return permit(d.daemon.permitsTouch(in.NodeId))
+	}
+	return d.FS.Open(cancel, in, out)
 }
 
 // permit answers a request that returns no data. After EBUSY the kernel changes nothing in its caches.
@@ -124,11 +167,11 @@ func permit(ok bool) fuse.Status {
 
 // Lookup finds a name as the call in progress must see it, or a node by its number.
 func (d daemonFS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
-	if d.isControlRoot(h.NodeId) {
+	if d.isControlRoot(h.NodeId) && name != unwatchedName {
 		return d.lookupNumber(name, out)
 	}
 	if d.raiser != nil && h.Pid == d.raiser.ThreadID() {
-		switch look, dir := d.raiser.NoteLookup(inotify.Name{Parent: h.NodeId, Name: name}); look {
+		switch look, dir := d.raiser.NoteLookup(d.raiserName(h.NodeId, name)); look {
 		case inotify.Absent:
 			return fuse.ENOENT
 		case inotify.Staged:
@@ -222,10 +265,24 @@ func (d daemonFS) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.
 
 // SetAttr changes nothing. The kernel raises the event of a change, and takes over the attributes of the reply.
 func (d daemonFS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
-	if !d.staleSizes.isThread(in.Pid) && !d.raiser.PermitsTouch(in.NodeId) {
+	if !d.staleSizes.isThread(in.Pid) && !d.permitsTouch(in.NodeId) {
 		return fuse.EBUSY
 	}
 	return d.GetAttr(cancel, &fuse.GetAttrIn{InHeader: in.InHeader}, out)
+}
+
+// permitsTouch reports whether the call in progress may raise events of a node.
+func (d daemonFS) permitsTouch(node uint64) bool {
+	return isStaged(node) || d.raiser != nil && d.raiser.PermitsTouch(node)
+}
+
+// moveStaged answers RENAME of a staged node, or of a file by its number.
+func (d daemonFS) moveStaged(in *fuse.RenameIn, oldName, newName string) fuse.Status {
+	from, to := d.raiserName(in.NodeId, oldName), d.raiserName(in.Newdir, newName)
+	if node, err := strconv.ParseUint(oldName, 16, 64); err == nil && d.isControlRoot(in.NodeId) {
+		return permit(to == inotify.Name{} && d.permitsTouch(node))
+	}
+	return permit(d.raiser.PermitsMove(from, to))
 }
 
 // makeStaged answers MKNOD and MKDIR with a staged node. The exception is a directory that other processes found before the call. The call
@@ -238,7 +295,7 @@ func (d daemonFS) makeStaged(h *fuse.InHeader, name string, dir bool, out *fuse.
 	if !ok {
 		return fuse.EBUSY
 	}
-	if n := d.node(e.Ino); dir && n != nil && d.loop.HasInode(e.Ino) {
+	if n := d.node(e.Ino); dir && n != nil && n.Parent == h.NodeId && n.Name == name && d.loop.HasInode(e.Ino) {
 		out.NodeId, out.Generation = e.Ino, d.generation(e.Ino)
 		d.fillAttr(&out.Attr, e.Ino, n)
 		return fuse.OK

@@ -19,6 +19,7 @@
 //	aliases such as db/orders@pr         alias.go (grammar), lookup.go (inodes), alias_files.go (@events, @token, @sequencer)
 //	the files below .lockfs              control_root.go (the table of them), control.go (how to add one)
 //	changes made on other hosts          invalidation.go (caches of the kernel), inotify.go (events for programs)
+//	replies that promise a newest state  freshness.go
 //	permissions                          rights.go, visibility.go (hidden names), restrictions.go (read-only, squashed users)
 //	rules that differ between views      view.go
 //	the errno for an error               errno.go
@@ -58,7 +59,7 @@
 // A queue of invalidations tells the kernel of each change that the log brings, in order. The replies to OPEN, READ, SETLK(W) and IOCTL
 // wait, with a bound, until it has passed on all changes that this host has applied. Requests that the kernel sends under a directory's
 // lock (LOOKUP, MKNOD, MKDIR, UNLINK, RMDIR, RENAME, SETATTR) must never wait for the queue, because the queue may be waiting for that
-// lock.
+// lock. The same holds for FSYNCDIR. freshness.go says what they do instead.
 //
 // # Sizes
 //

@@ -25,6 +25,7 @@ type Options struct {
 	Logger     *slog.Logger // nil: slog.Default()
 
 	Restrictions Restrictions // for the programs that use this mount
+	Linearizable bool         // each lookup and read waits until the host has all that is committed
 
 	// The functions below provide the data of control files. Each may be nil. Facts and Hosts must return at once, because the kernel
 	// holds the lock of a directory while they run. The others may run several times at once.

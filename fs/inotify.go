@@ -31,6 +31,8 @@ type raiserMount struct {
 
 func (m raiserMount) PathByNumber(node uint64) string { return byNumber(node) }
 
+func (m raiserMount) UnwatchedPath() string { return controlName + "/" + unwatchedName }
+
 func (m raiserMount) HasNode(node uint64) bool { return m.loop.HasInode(node) }
 
 func (m raiserMount) DropName(parent uint64, name string) {
@@ -51,12 +53,19 @@ func (t raiserTree) NameOf(node uint64) (inotify.Name, bool) {
 	switch {
 	case n == nil:
 		return inotify.Name{}, false
-	case isLockFile(node):
-		return inotify.Name{Parent: n.Ino, Name: lockName}, t.fs.isLockName(lockName)
-	case t.fs.isLockName(n.Name):
+	case isLockFile(node) && t.fs.isLockName(lockName):
+		return inotify.Name{Parent: n.Ino, Name: lockName}, true
+	case isLockFile(node), n.Parent == 0, t.fs.isLockName(n.Name):
 		return inotify.Name{}, false
 	}
-	return inotify.Name{Parent: n.Parent, Name: n.Name}, n.Parent != 0
+	return inotify.Name{Parent: n.Parent, Name: n.Name}, true
+}
+
+// noteFound tells the raiser that a program knows of a name.
+func (f *FS) noteFound(parent uint64, name string) {
+	if f.raiser != nil {
+		f.raiser.NoteFound(inotify.Name{Parent: parent, Name: name})
+	}
 }
 
 // isVisibleChange reports whether a change may cause inotify events.
@@ -67,6 +76,8 @@ func isVisibleChange(c *state.Change) bool {
 // raiseChanges tells the raiser of the changes of one log entry. For changes by requests of this mount the kernel has raised the events
 // itself, so the raiser only has to know the names.
 func (f *FS) raiseChanges(t *inotify.ChangeBatch, changes []state.Change, from []any) {
+	f.raiseSnapshotMoves(t, changes)
+	var replaced *state.Change // the removal of the target of the next move
 	for i := range changes {
 		c, own := &changes[i], f.isOwnChange(i, from)
 		if c.Name == lockName || c.NewName == lockName {
@@ -85,24 +96,55 @@ func (f *FS) raiseChanges(t *inotify.ChangeBatch, changes []state.Change, from [
 		case own, f.isUnseen(c):
 		case c.Kind == state.NodeMade:
 			t.AddName(name, entry)
-		case c.Kind == state.NodeRemoved:
-			if c.Parent != 0 {
-				t.RemoveName(name, entry)
+		case c.Kind == state.NodeRemoved, c.Kind == state.LinkRemoved:
+			if isReplaced(c, changes[i+1:]) {
+				replaced = c
+				t.EndWrites(name, c.Ino)
+			} else {
+				f.raiseRemoved(t, c, false)
 			}
-			f.raiseRemoved(t, c)
-		case c.Kind == state.LinkRemoved:
-			t.RemoveName(name, entry)
 		case c.Kind == state.NodeMoved:
-			t.MoveName(name, newName, entry)
-			t.AddEvent(c.Ino, inotify.Attrib) // instead of IN_MOVE_SELF, which only a real move could raise
+			if c.Session == 0 {
+				name = inotify.Name{} // see raiseSnapshotMoves
+			}
+			t.MoveName(name, newName, entry, replaced != nil)
+			if replaced != nil {
+				f.raiseRemoved(t, replaced, true)
+				replaced = nil
+			}
 		case c.Kind == state.AttrChanged, c.Kind == state.XattrChanged:
 			t.AddEvent(c.Ino, inotify.Attrib)
 		case c.Kind == state.ValueInvalidated:
 			t.AddEvent(f.fileOf(c.Ino), inotify.Attrib)
+		case c.Kind == state.ValueCommitted && c.InPlace:
+			t.AddWrite(f.fileOf(c.Ino))
 		case c.Kind == state.ValueCommitted:
-			t.AddEvent(f.fileOf(c.Ino), inotify.Modify)
+			t.AddEvent(f.fileOf(c.Ino), inotify.Modify|inotify.CloseWrite)
 		}
 	}
+}
+
+// raiseSnapshotMoves adds the old names of the moves that a snapshot has brought. These have no
+// session, and no order: two files may have swapped their names. So all old names go first.
+func (f *FS) raiseSnapshotMoves(t *inotify.ChangeBatch, changes []state.Change) {
+	for i := range changes {
+		if c := &changes[i]; c.Kind == state.NodeMoved && c.Session == 0 && !f.isLockName(c.Name) && !f.isLockName(c.NewName) {
+			t.RemoveName(inotify.Name{Parent: c.Parent, Name: c.Name}, inotify.Entry{Ino: c.Ino, Dir: c.Dir})
+		}
+	}
+}
+
+// isReplaced reports whether the removal of a name is part of a move to that name, which follows it.
+func isReplaced(removal *state.Change, later []state.Change) bool {
+	for i := range later {
+		switch c := &later[i]; c.Kind {
+		case state.NodeMoved:
+			return c.NewParent == removal.Parent && c.NewName == removal.Name && c.Name != lockName && c.NewName != lockName
+		case state.NodeMade, state.NodeRemoved, state.LinkRemoved, state.CommandDone:
+			return false
+		}
+	}
+	return false
 }
 
 // withoutHidden returns a change of names as the mount shows it: a hidden entry does not exist (isLockName). So a move from or to its name makes
@@ -131,13 +173,19 @@ func (f *FS) raiseDeadlock(t *inotify.ChangeBatch, id uint64) {
 	}
 }
 
-// raiseRemoved raises the event of a removed node. A file that is open here has only lost its name; raiseClosed later raises the event of
-// its end.
-func (f *FS) raiseRemoved(t *inotify.ChangeBatch, c *state.Change) {
-	if f.openNodes.isOpen(c.Ino) {
+// raiseRemoved raises the events of a removal. A name that a move has replaced gets no IN_DELETE. A file
+// that is open here has only lost its name; raiseClosed later raises the event of its end.
+func (f *FS) raiseRemoved(t *inotify.ChangeBatch, c *state.Change, isReplaced bool) {
+	entry := inotify.Entry{Ino: c.Ino, Dir: c.Dir}
+	if c.Parent != 0 && !isReplaced {
+		t.RemoveName(inotify.Name{Parent: c.Parent, Name: c.Name}, entry)
+	}
+	switch {
+	case c.Kind != state.NodeRemoved:
+	case f.openNodes.isOpen(c.Ino):
 		t.AddEvent(c.Ino, inotify.Attrib)
-	} else {
-		t.EndNode(inotify.Entry{Ino: c.Ino, Dir: c.Dir})
+	default:
+		t.EndNode(entry)
 	}
 }
 

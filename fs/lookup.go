@@ -105,7 +105,7 @@ func (f *FS) replyAbsent(view *state.View, parent uint64, name string, out *fuse
 		return fuse.Status(syscall.ENAMETOOLONG)
 	}
 	out.NodeId = 0
-	valid := f.validFor()
+	valid := min(f.validFor(), absentTime())
 	f.knownDirs.absentNames.add(parent, name, f.host.Now(), valid)
 	if now := f.host.View(); now == view || now.Lookup(parent, name) == nil { // else its change may have come too early for absentNames
 		out.SetEntryTimeout(valid)

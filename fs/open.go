@@ -97,6 +97,11 @@ func (f *FS) countOpen(cancel <-chan struct{}, in *fuse.OpenIn, ino uint64) fuse
 
 // open does the work of an OPEN. The caller closes the handle after an error.
 func (h *handle) open(c *lockd.Call, in *fuse.OpenIn, o openRequest) syscall.Errno {
+	if h.isSync && o.mode == queue.None { // first, so that the kernel looks again for a file that was replaced
+		if _, err := h.fs.host.Barrier(c); err != nil {
+			return errno(err, forLock)
+		}
+	}
 	n, opened := h.nodeToOpen(&in.InHeader, o.mode)
 	defer opened()
 	if n == nil {
@@ -116,7 +121,7 @@ func (h *handle) open(c *lockd.Call, in *fuse.OpenIn, o openRequest) syscall.Err
 			return errno
 		}
 	}
-	if in.Flags&syscall.O_SYNC != 0 {
+	if h.isSync && o.mode != queue.None {
 		if _, err := h.fs.host.Barrier(c); err != nil {
 			return errno(err, forLock)
 		}

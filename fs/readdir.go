@@ -86,8 +86,8 @@ func (f *FS) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList)
 // The attributes are those of the present state, even if the listing is older, because the kernel has been told of all changes since. An
 // entry comes without attributes if it is a different node by now, or if the kernel must not cache it.
 func (f *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
-	view := f.host.View()
 	return f.readEntries(in, func(e fuse.DirEntry) bool {
+		view := f.host.View()
 		entry := out.AddDirLookupEntry(e)
 		if entry == nil {
 			return false
@@ -104,6 +104,11 @@ func (f *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryL
 type addEntry func(fuse.DirEntry) bool
 
 func (f *FS) readEntries(in *fuse.ReadIn, add addEntry) fuse.Status {
+	if in.Offset == 0 {
+		if st := f.linearize(&in.InHeader); st != fuse.OK {
+			return st
+		}
+	}
 	switch d := f.handles.get(in.Fh).(type) {
 	case *dirHandle:
 		d.mu.Lock()
@@ -244,6 +249,3 @@ func (d *dirHandle) seek(offset uint64) {
 
 // ReleaseDir closes a directory.
 func (f *FS) ReleaseDir(in *fuse.ReleaseIn) { f.closeFile(f.handles.remove(in.Fh)) }
-
-// FsyncDir has nothing to do, because each namespace operation is durable before its reply.
-func (f *FS) FsyncDir(<-chan struct{}, *fuse.FsyncIn) fuse.Status { return fuse.OK }

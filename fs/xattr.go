@@ -102,6 +102,9 @@ func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []b
 	if isControl(h.NodeId) {
 		return 0, fuse.ENOATTR
 	}
+	if st := f.linearize(h); st != fuse.OK {
+		return 0, st
+	}
 	n := f.xattrNode(h)
 	if n == nil {
 		return 0, fuse.Status(syscall.ESTALE)
@@ -141,6 +144,9 @@ func replyXattr(dest, value []byte) (uint32, fuse.Status) {
 func (f *FS) ListXAttr(_ <-chan struct{}, h *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
 	if isControl(h.NodeId) {
 		return 0, fuse.OK
+	}
+	if st := f.linearize(h); st != fuse.OK {
+		return 0, st
 	}
 	n := f.xattrNode(h)
 	if n == nil {

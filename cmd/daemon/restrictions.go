@@ -18,11 +18,13 @@ import (
 // nobody is the user and group that other users act as by default.
 const nobody = 65534
 
-// restrictionOptions are the settings for what programs may do through the mounts.
+// restrictionOptions are the settings for what programs may do through the mounts, and what they see.
 type restrictionOptions struct {
 	readOnly   mountSet
 	squashRoot squashFlag
 	squashAll  mountSet
+
+	linearizable mountSet
 }
 
 func (o *restrictionOptions) register(f *pflag.FlagSet) {
@@ -30,7 +32,8 @@ func (o *restrictionOptions) register(f *pflag.FlagSet) {
 	f.Var(&o.readOnly, "read-only", "programs can take locks, but not change names and values; --read-only=`MOUNTPOINTS`: only there")
 	f.Var(&o.squashRoot, "squash-root", "root acts as the user `UID:GID`; UID:GID:MOUNTPOINTS: only there")
 	f.Var(&o.squashAll, "squash-all", "every user acts as that of --squash-root, else as 65534:65534; --squash-all=`MOUNTPOINTS`: only there")
-	for _, name := range []string{"read-only", "squash-all"} {
+	f.Var(&o.linearizable, "linearizable", "each lookup and read waits for all that is committed; --linearizable=`MOUNTPOINTS`: only there")
+	for _, name := range []string{"read-only", "squash-all", "linearizable"} {
 		f.Lookup(name).NoOptDefVal = "true"
 	}
 }
@@ -49,7 +52,10 @@ func (o *Options) checkRestrictions() error {
 	for _, s := range []struct {
 		flag string
 		set  *mountSet
-	}{{"read-only", &o.restrictions.readOnly}, {"squash-root", &o.restrictions.squashRoot.mounts}, {"squash-all", &o.restrictions.squashAll}} {
+	}{
+		{"read-only", &o.restrictions.readOnly}, {"squash-root", &o.restrictions.squashRoot.mounts}, {"squash-all", &o.restrictions.squashAll},
+		{"linearizable", &o.restrictions.linearizable},
+	} {
 		for _, dir := range s.set.dirs {
 			if !slices.ContainsFunc(o.Mounts, func(m MountPoint) bool { return m.Dir == dir }) {
 				return o.settingError(s.flag, dir, "this daemon does not mount there")

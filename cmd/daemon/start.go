@@ -106,7 +106,8 @@ func (d *daemon) mountOptions(shared *fs.HostMounts, m MountPoint) fs.MountOptio
 	return fs.MountOptions{
 		Options: fs.Options{
 			Host: d.host, View: m.View, HostMounts: shared, Logger: d.log, Restrictions: d.o.restrictions.of(m.Dir),
-			Facts: d.statusFacts, Hosts: d.hostFacts, Snapshot: d.saveSnapshot, Control: d.runControlCommand, Metrics: d.writeMetrics,
+			Linearizable: d.o.restrictions.linearizable.has(m.Dir),
+			Facts:        d.statusFacts, Hosts: d.hostFacts, Snapshot: d.saveSnapshot, Control: d.runControlCommand, Metrics: d.writeMetrics,
 		},
 		MountPoint: m.Dir,
 		AllowOther: true,

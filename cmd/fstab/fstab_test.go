@@ -27,6 +27,7 @@ func TestParse(t *testing.T) {
 		{"lockfs /l -o data_dir=/d", "", "write data-dir"},
 		{"lockfs /l -o join=10.0.0.2,10.0.0.3", "", "repeat it for each value"},
 		{"lockfs /l -o nosuch=1", "", "nosuch: no such option"},
+		{"lockfs /l -o linearizable", "mount --linearizable=true /l", ""},
 		{"lockfs /l -o ro,view=posix", "mount --read-only=/l posix:/l", ""},
 		{"lockfs /l -o read-only,squash-root=5:5:/l", "mount --read-only=true --squash-root=5:5:/l /l", ""},
 		{"lockfs /l -o remount,name=a", "", "umount and mount"},

@@ -1,6 +1,7 @@
 package inotify
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 
@@ -29,22 +30,60 @@ func (r *Raiser) pathTo(dir uint64) (names []string) {
 	return append(names, r.mount.PathByNumber(dir))
 }
 
+// place is the way to a name from the root.
+type place struct {
+	dir  []string // as from pathTo
+	name string   // relative to dir
+}
+
+func (r *Raiser) placeOf(n Name) place {
+	if n.isNone() {
+		return place{name: r.mount.UnwatchedPath()}
+	}
+	return place{r.pathTo(n.Parent), n.Name}
+}
+
+// callAt runs a function on the Raiser's thread, with descriptors of the root and of the directory of a place.
+func (r *Raiser) callAt(p place, call func(root, dir int) error) (err error) {
+	r.thread.Do(func() {
+		root, ok := r.mount.OpenRoot()
+		if !ok {
+			err = errUnmounted
+			return
+		}
+		defer unix.Close(root)
+		var dir int
+		if dir, err = openDir(root, p.dir); err == nil {
+			defer unix.Close(dir)
+			err = call(root, dir)
+		}
+	})
+	return err
+}
+
+// hasCurrentStep reports whether the step that has begun is still to be shown.
+func (r *Raiser) hasCurrentStep() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.backlog.CurrentStep() != nil
+}
+
 // maxAttempts is how often a step is tried. It fails if another program uses the same name in between.
 const maxAttempts = 3
 
 // show makes the system call of a step.
 func (r *Raiser) show(s *Step) (err error) {
 	for range maxAttempts {
-		if s.Kind == Delete || s.Kind == Move {
+		if (s.Kind == Delete || s.Kind == Move) && !s.Name.isNone() {
 			// The kernel must look the name up in the call, and not use its cache.
 			r.mount.DropName(s.Name.Parent, s.Name.Name)
 		}
-		from, to := r.pathTo(s.Name.Parent), r.pathTo(s.To.Parent)
+		from, to := r.placeOf(s.Name), r.placeOf(s.To)
 		r.mu.Lock()
 		r.lookedUp = [2]bool{}
 		r.mu.Unlock()
-		r.thread.Do(func() { err = r.callFor(s, from, to) })
-		if err == nil || r.isStopped() {
+		err = r.callAt(from, func(root, dir int) error { return r.callFor(s, root, dir, to) })
+		if err == nil || r.isStopped() || !r.hasCurrentStep() {
 			break
 		}
 	}
@@ -57,46 +96,25 @@ func (r *Raiser) show(s *Step) (err error) {
 // lookUpMoved makes the kernel look up a directory under its new name: a process whose working directory it is may call getcwd(2).
 func (r *Raiser) lookUpMoved(s *Step) {
 	r.mu.Lock()
-	r.names.EndStep() // the name must lead to the actual entry
+	r.backlog.EndStep() // the name must lead to the actual entry
 	r.mu.Unlock()
-	path := r.pathTo(s.To.Parent)
-	r.thread.Do(func() {
-		root, ok := r.mount.OpenRoot()
-		if !ok {
-			return
-		}
-		defer unix.Close(root)
-		if dir, err := openDir(root, path); err == nil {
-			var st unix.Stat_t
-			_ = unix.Fstatat(dir, s.To.Name, &st, unix.AT_SYMLINK_NOFOLLOW) // for its LOOKUP alone
-			_ = unix.Close(dir)
-		}
+	_ = r.callAt(r.placeOf(s.To), func(_, dir int) error { // for its LOOKUP alone
+		return unix.Fstatat(dir, s.To.Name, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW)
 	})
 }
 
-// callFor makes the system call of a step. It runs on the Raiser's thread. from and to are the paths of the directories.
-func (r *Raiser) callFor(s *Step, from, to []string) error {
-	root, ok := r.mount.OpenRoot()
-	if !ok {
-		return errUnmounted
-	}
-	defer unix.Close(root)
-	if s.Kind == DeleteSelf {
-		return unix.Unlinkat(root, r.mount.PathByNumber(s.Entry.Ino), removeFlags(s.Entry.Dir))
-	}
-	dir, err := openDir(root, from)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(dir)
+// callFor makes the system call of a step. It runs on the Raiser's thread. dir is the directory of its Name.
+func (r *Raiser) callFor(s *Step, root, dir int, to place) error {
 	switch {
+	case s.Kind == DeleteSelf:
+		return unix.Unlinkat(root, r.mount.PathByNumber(s.Entry.Ino), removeFlags(s.Entry.Dir))
 	case s.Kind == Move:
-		target, err := openDir(root, to)
+		target, err := openDir(root, to.dir)
 		if err != nil {
 			return err
 		}
 		defer unix.Close(target)
-		return unix.Renameat(dir, s.Name.Name, target, s.To.Name)
+		return unix.Renameat(dir, cmp.Or(s.Name.Name, r.mount.UnwatchedPath()), target, to.name)
 	case s.Kind == Delete:
 		return unix.Unlinkat(dir, s.Name.Name, removeFlags(s.Entry.Dir))
 	case s.Entry.Dir:
@@ -110,45 +128,6 @@ func removeFlags(dir bool) int {
 		return unix.AT_REMOVEDIR
 	}
 	return 0
-}
-
-// touch raises events of a node by setting its times.
-func (r *Raiser) touch(node uint64, events Events) (err error) {
-	n, hasName := r.tree.NameOf(node)
-	var dir []string
-	switch {
-	case hasName:
-		dir = r.pathTo(n.Parent)
-	case node == r.tree.Root():
-		n.Name = "."
-	default:
-		n.Name = r.mount.PathByNumber(node)
-	}
-	r.thread.Do(func() { err = r.setTimes(dir, n.Name, events) })
-	return err
-}
-
-// setTimes raises events of a name in a directory. It runs on the Raiser's thread. The kernel raises IN_ATTRIB if both times are set, and
-// IN_MODIFY if only the time of the last change is (fsnotify_change).
-func (r *Raiser) setTimes(path []string, name string, events Events) error {
-	root, ok := r.mount.OpenRoot()
-	if !ok {
-		return nil
-	}
-	defer unix.Close(root)
-	dir, err := openDir(root, path)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(dir)
-	now, omit := unix.Timespec{Nsec: unix.UTIME_NOW}, unix.Timespec{Nsec: unix.UTIME_OMIT}
-	if events&Attrib != 0 {
-		err = unix.UtimesNanoAt(dir, name, []unix.Timespec{now, now}, unix.AT_SYMLINK_NOFOLLOW)
-	}
-	if events&Modify != 0 && err == nil {
-		err = unix.UtimesNanoAt(dir, name, []unix.Timespec{omit, now}, unix.AT_SYMLINK_NOFOLLOW)
-	}
-	return err
 }
 
 // openDir opens a directory below the root with O_PATH. names are those of pathTo.

@@ -2,10 +2,10 @@
 // daemon, or by the log itself. The kernel raises inotify events only for system calls. So a [Raiser] makes system calls through its own
 // mount. The file system answers their requests without changing anything:
 //
-//	changes of the log ──► Raiser: the differences that watchers have not been shown yet
+//	changes of the log ──► Raiser: a Backlog of steps that watchers have not been shown yet
 //	                          │ a goroutine, after the invalidations of these changes
 //	                          ▼
-//	          thread.Thread: mknod mkdir unlink rmdir rename utimensat ──► kernel: IN_CREATE, IN_DELETE, …
+//	          thread.Thread: mknod mkdir unlink rmdir rename open utimensat ──► kernel: IN_CREATE, IN_DELETE, …
 //	                                                                               │ LOOKUP MKNOD UNLINK RENAME SETATTR
 //	              Raiser.NoteLookup, Raiser.Permits… ◄── package fs ◄──────────────┘ of that thread
 //
@@ -17,8 +17,8 @@
 // does to a living node is that the kernel looks its name up once more. During that time getcwd(2) may fail in a directory that was just
 // created or moved.
 //
-// mknod(2) needs a name that does not exist, unlink(2) one that exists. [ShownNames] records what watchers were shown of each name. Each
-// call is one step from there towards the actual tree. On the way to a directory the Raiser sees the actual tree.
+// mknod(2) needs a name that does not exist, unlink(2) one that exists. So the call of a [Step] sees its names as they were before the
+// change. On the way to a directory the Raiser sees the actual tree.
 //
 // A removed node is removed once more, by its number. The kernel then knows that the node has no name and raises IN_DELETE_SELF for each
 // watch on it. This includes watches that are set later, by a process that had found the name before.
@@ -26,8 +26,8 @@
 // # Cost
 //
 // The kernel does not tell whether any program watches. The Raiser does nothing for directories and nodes that the kernel has not cached; a
-// watched node is always cached. After its work the Raiser rests for four times as long as the work took, and at least 5 ms. Changes that
-// arrive meanwhile are merged. If more than 16,384 changes of names are pending, each further one becomes an IN_ATTRIB of its directory.
+// watched node is always cached. After its work the Raiser rests for four times as long as the work took, and at least 5 ms. [Backlog]
+// says what happens if changes come faster than that.
 //
 // # Blocking
 //

@@ -12,10 +12,14 @@ type Handover struct {
 	Index  uint64 // of the newest log entry in it
 }
 
-// Difference is a name that watchers know to lead to another node than it does. Without a Name it is a node that has ended: Shown.
+// Difference is a change of a name, from Shown to Actual. Without a Name it is a node that has ended:
+// Shown. A move is two of them, so that version 0.3 understands it.
 type Difference struct {
 	Name          Name
 	Shown, Actual Entry
+	IsMove        bool // Actual was moved here
+	HasSource     bool // of a move: it came from the name of the Difference before
+	Replaces      bool // of a move
 }
 
 // NodeEvents are the pending events of a node.
@@ -39,52 +43,72 @@ func (r *Raiser) Resume() { r.gate.Resume() }
 func (r *Raiser) Export() Handover {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	h := Handover{Names: r.names.Export(), Index: r.index}
-	if r.touched.Node != 0 {
-		h.Events = append(h.Events, r.touched)
-	}
-	for _, node := range r.eventOrder {
-		h.Events = append(h.Events, NodeEvents{node, r.events[node]})
+	h := r.backlog.Export()
+	h.Index = r.index
+	for node := range r.writtenFiles {
+		h.Events = append(h.Events, NodeEvents{node, CloseWrite})
 	}
 	return h
 }
 
 // Import adds what the Raiser before has not raised. It must be called before all changes.
 func (r *Raiser) Import(h Handover) {
-	r.AddChanges(h.Index, func(*ChangeBatch) {
-		r.names.Import(h.Names)
-		for _, e := range h.Events {
-			r.addEvent(e.Node, e.Events)
-		}
-	})
+	r.AddChanges(h.Index, func(*ChangeBatch) { r.backlog.Import(h) })
 }
 
-// Export returns the differences in their order. A step that has begun counts as not shown.
-func (s *ShownNames) Export() (list []Difference) {
-	switch c := s.current; {
-	case c == nil:
-	case c.Kind == Create:
-		list = []Difference{{Name: c.Name, Actual: c.Entry}}
-	case c.Kind == Move:
-		list = []Difference{{Name: c.Name, Shown: c.Entry}, {Name: c.To, Actual: c.Entry}}
+// Export returns the steps in their order, but the events of nodes apart. A step that has begun counts
+// as not shown.
+func (b *Backlog) Export() (h Handover) {
+	if b.current != nil {
+		h.add(b.current)
+	}
+	for e := b.steps.Front(); e != nil; e = e.Next() {
+		h.add(&e.Value.(*pendingStep).Step)
+	}
+	return h
+}
+
+func (h *Handover) add(s *Step) {
+	switch s.Kind {
+	case Touch:
+		h.Events = append(h.Events, NodeEvents{s.Entry.Ino, s.Events})
+	case Create:
+		h.Names = append(h.Names, Difference{Name: s.Name, Actual: s.Entry})
+	case Move:
+		if !s.Name.isNone() {
+			h.Names = append(h.Names, Difference{Name: s.Name, Shown: s.Entry})
+		}
+		h.Names = append(h.Names, Difference{Name: s.To, Actual: s.Entry, IsMove: true, HasSource: !s.Name.isNone(), Replaces: s.Replaces})
 	default:
-		list = []Difference{{Name: c.Name, Shown: c.Entry}}
+		h.Names = append(h.Names, Difference{Name: s.Name, Shown: s.Entry})
 	}
-	for _, d := range s.queue {
-		if !s.isObsolete(d) {
-			list = append(list, Difference{d.Name, d.shown, d.actual})
-		}
-	}
-	return list
 }
 
-// Import adds the differences of another ShownNames to one without any.
-func (s *ShownNames) Import(list []Difference) {
-	for _, d := range list {
-		if d.Name == (Name{}) {
-			s.EndNode(d.Shown)
-		} else {
-			s.change(d.Name, d.Shown, d.Actual)
+// Import adds the steps of another Backlog to an empty one.
+func (b *Backlog) Import(h Handover) {
+	var from Name
+	for i, d := range h.Names {
+		switch {
+		case i+1 < len(h.Names) && h.Names[i+1].HasSource:
+			from = d.Name
+		case d.IsMove:
+			b.push(Step{Kind: Move, Name: from, To: d.Name, Entry: d.Actual, Replaces: d.Replaces})
+			from = Name{}
+		case d.Name.isNone():
+			b.EndNode(d.Shown)
+		default: // version 0.3 may have both
+			if !d.Shown.isNone() {
+				b.push(Step{Kind: Delete, Name: d.Name, Entry: d.Shown})
+			}
+			if !d.Actual.isNone() {
+				b.push(Step{Kind: Create, Name: d.Name, Entry: d.Actual})
+			}
 		}
+	}
+	for _, p := range b.byName {
+		p[len(p)-1].wasFound = true // it is not known which names programs have found
+	}
+	for _, e := range h.Events {
+		b.AddEvents(Name{}, e.Node, e.Events)
 	}
 }

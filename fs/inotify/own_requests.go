@@ -18,10 +18,15 @@ const (
 func (r *Raiser) NoteLookup(n Name) (answer LookupAnswer, isDir bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s := r.names.CurrentStep()
+	s := r.backlog.CurrentStep()
 	switch {
 	case s == nil || s.Kind == DeleteSelf:
 		return Actual, false
+	case s.Kind == Touch && n.isNone():
+		return Absent, false
+	case s.Kind == Touch && r.touchesStaged && n == s.Name:
+		return Staged, false
+	case s.Kind == Touch:
 	case n == s.Name:
 		r.lookedUp[0] = true
 		if s.Kind == Create {
@@ -61,7 +66,7 @@ func (r *Raiser) PermitsMove(from, to Name) bool {
 func (r *Raiser) PermitsEnd(node uint64, isDir bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s := r.names.CurrentStep()
+	s := r.backlog.CurrentStep()
 	return s != nil && s.Kind == DeleteSelf && s.Entry == Entry{node, isDir}
 }
 
@@ -70,7 +75,7 @@ func (r *Raiser) PermitsEnd(node uint64, isDir bool) bool {
 func (r *Raiser) RemovedEntry(node uint64) (e Entry, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s := r.names.CurrentStep()
+	s := r.backlog.CurrentStep()
 	switch {
 	case s == nil:
 		return Entry{}, false
@@ -80,20 +85,23 @@ func (r *Raiser) RemovedEntry(node uint64) (e Entry, ok bool) {
 	return Entry{node, true}, s.Name.Parent == node || s.Kind == Move && s.To.Parent == node
 }
 
-// PermitsTouch reports whether the current call sets the times of a node.
+// PermitsTouch reports whether the current call raises events of a node: it sets its times, opens it,
+// or moves it from its number to the zero Name.
 func (r *Raiser) PermitsTouch(node uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.touched.Node == node
+	s := r.backlog.CurrentStep()
+	return s != nil && s.Kind == Touch && s.Entry.Ino == node
 }
 
 // permittedStep returns the current step if it has that kind and name, and the kernel has looked up all its names in the current call.
 func (r *Raiser) permittedStep(kind Kind, n Name) *Step {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s := r.names.CurrentStep()
+	s := r.backlog.CurrentStep()
 	if s == nil || s.Kind != kind || s.Name != n || !r.lookedUp[0] || kind == Move && !r.lookedUp[1] {
 		return nil
 	}
+	r.backlog.isRaised = true
 	return s
 }

@@ -1,13 +1,11 @@
 package inotify
 
 import (
-	"errors"
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/pause"
 	"github.com/lockfs/lockfs/fs/thread"
@@ -19,6 +17,9 @@ type Mount interface {
 	OpenRoot() (fd int, ok bool)
 	// PathByNumber returns the path, relative to the root, by which the Raiser's thread reaches a node that has no name.
 	PathByNumber(node uint64) string
+	// UnwatchedPath returns a path, relative to the root, that no other thread can use. The file system
+	// takes it for the zero Name.
+	UnwatchedPath() string
 	// HasNode reports whether the kernel has cached a node.
 	HasNode(node uint64) bool
 	// DropName drops a name from the kernel's cache.
@@ -29,7 +30,7 @@ type Mount interface {
 
 // Tree is the actual tree.
 type Tree interface {
-	// NameOf returns the name of a node. It returns false if the node has none, like the root.
+	// NameOf returns the name of a node. It returns the zero Name and false if the node has none, like the root.
 	NameOf(node uint64) (Name, bool)
 	// Root returns the node of the root directory.
 	Root() uint64
@@ -55,29 +56,18 @@ type Raiser struct {
 	stop chan struct{}
 	done chan struct{}
 
+	isBusy atomic.Bool // the backlog may have steps
+
 	mu            sync.Mutex
-	names         ShownNames
-	events        map[uint64]Events        // pending events, by node
-	eventOrder    []uint64                 // the nodes in events, in the order in which they were added
+	backlog       Backlog
+	writtenFiles  map[uint64]*time.Timer   // by node: see AddWrite
 	blockingLocks map[uint64][]func() bool // by node: see RaiseIfStillBlocking
 	index         uint64                   // of the newest log entry whose changes were added
 	lookedUp      [2]bool                  // whether the kernel has looked up Name and To of the current step in the current call
-	touched       NodeEvents               // the events that are being raised; zero: none
+	touchesStaged bool                     // the current call of a Touch is for a name that its node has lost
 	started       bool
 	closed        bool
 }
-
-// Events is a set of events of a node.
-type Events uint8
-
-const (
-	Modify Events = 1 << iota // IN_MODIFY
-	Attrib                    // IN_ATTRIB
-)
-
-// maxPending is how many changes of names, and how many events of nodes, may be pending. The kernel queues as many for a watcher
-// (fs.inotify.max_queued_events).
-const maxPending = 16384
 
 // New returns a Raiser. It records changes, but raises no events before Start.
 func New(o Options) (*Raiser, error) {
@@ -88,7 +78,7 @@ func New(o Options) (*Raiser, error) {
 	return &Raiser{
 		mount: o.Mount, tree: o.Tree, logger: o.Logger, thread: t,
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), done: make(chan struct{}),
-		events: make(map[uint64]Events), blockingLocks: make(map[uint64][]func() bool),
+		writtenFiles: make(map[uint64]*time.Timer), blockingLocks: make(map[uint64][]func() bool),
 	}, nil
 }
 
@@ -139,18 +129,6 @@ func (r *Raiser) RaiseIfStillBlocking(node uint64, isBlocking func() bool) {
 	}
 }
 
-// addEvent adds an event of a node. The caller holds mu.
-func (r *Raiser) addEvent(node uint64, e Events) {
-	pending, isQueued := r.events[node]
-	if !isQueued {
-		if len(r.events) >= maxPending {
-			return
-		}
-		r.eventOrder = append(r.eventOrder, node)
-	}
-	r.events[node] = pending | e
-}
-
 // After its work the Raiser rests for restFactor times as long as the work took, within these bounds. The upper one is there because the
 // work may have been waiting.
 const (
@@ -199,15 +177,13 @@ func (r *Raiser) takeBlockingLocks() map[uint64][]func() bool {
 	return locks
 }
 
-// maxBeforeRest is how many changes of names, and how many events of nodes, are raised before a rest.
-const maxBeforeRest = 64
+// maxBeforeRest is how many steps are shown before a rest.
+const maxBeforeRest = 128
 
-// raisePending raises pending events: first those of names, so that a created node exists for its own events.
+// raisePending shows pending steps.
 func (r *Raiser) raisePending() {
 	cached := make(cachedNodes)
-	for n := 0; n < maxBeforeRest && r.raiseNextName(cached); n++ {
-	}
-	for n := 0; n < maxBeforeRest && r.raiseNextEvent(cached); n++ {
+	for n := 0; n < maxBeforeRest && r.raiseNext(cached); n++ {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -244,80 +220,38 @@ func (r *Raiser) isCached(cached cachedNodes, node uint64) bool {
 	return cached[node]
 }
 
-// raiseNextName shows the next change of a name to watchers. It returns false if there is none.
-func (r *Raiser) raiseNextName(cached cachedNodes) bool {
+// raiseNext shows the next step to watchers. It returns false if there is none.
+func (r *Raiser) raiseNext(cached cachedNodes) bool {
 	r.mu.Lock()
-	s, ok := r.names.BeginStep()
+	s, ok := r.backlog.BeginStep()
 	index := r.index
 	r.mu.Unlock()
 	return ok && r.work(index, func() {
-		if r.isWatchable(&s, cached) {
-			if err := r.show(&s); err != nil {
-				r.logger.Debug("inotify: cannot show a change of a name", "name", s.Name.Name, "to", s.To.Name, "err", err)
-				r.addDirectoryEvents(&s)
-			}
+		var err error
+		switch {
+		case s.Kind == Touch:
+			err = r.touch(&s, cached)
+		case r.isWatchable(&s, cached):
+			err = r.show(&s)
+		}
+		if err != nil {
+			r.logger.Debug("inotify: cannot raise an event", "node", s.Entry.Ino, "name", s.Name.Name, "to", s.To.Name, "err", err)
 		}
 		r.mu.Lock()
-		r.names.EndStep()
-		r.mu.Unlock()
+		defer r.mu.Unlock()
+		if err != nil && s.Kind != Touch && r.backlog.CurrentStep() != nil {
+			r.backlog.addSubstitute(&s)
+		}
+		r.backlog.EndStep()
 	})
 }
 
 // isWatchable reports whether the kernel has cached a node that gets an event from a step. A node that is not cached has no watchers.
 func (r *Raiser) isWatchable(s *Step, cached cachedNodes) bool {
-	switch s.Kind {
-	case DeleteSelf:
+	if s.Kind == DeleteSelf {
 		return r.mount.HasNode(s.Entry.Ino)
-	case Move:
-		return r.isCached(cached, s.Name.Parent) || r.isCached(cached, s.To.Parent)
 	}
-	return r.isCached(cached, s.Name.Parent)
-}
-
-// addDirectoryEvents adds an IN_ATTRIB in place of a step that failed, so that watchers read the directory again.
-func (r *Raiser) addDirectoryEvents(s *Step) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	switch s.Kind {
-	case DeleteSelf:
-		r.addEvent(s.Entry.Ino, Attrib)
-	case Move:
-		r.addEvent(s.To.Parent, Attrib)
-		fallthrough
-	default:
-		r.addEvent(s.Name.Parent, Attrib)
-	}
-	r.wakeUp()
-}
-
-// raiseNextEvent raises the pending events of one node. It returns false if there is none.
-func (r *Raiser) raiseNextEvent(cached cachedNodes) bool {
-	r.mu.Lock()
-	if len(r.eventOrder) == 0 {
-		r.mu.Unlock()
-		return false
-	}
-	node := r.eventOrder[0]
-	r.eventOrder = r.eventOrder[1:]
-	if len(r.eventOrder) == 0 {
-		r.eventOrder = nil
-	}
-	events := r.events[node]
-	delete(r.events, node)
-	name, hasName := r.tree.NameOf(node)
-	r.touched = NodeEvents{node, events}
-	index := r.index
-	r.mu.Unlock()
-	return r.work(index, func() {
-		if r.isCached(cached, node) || hasName && r.isCached(cached, name.Parent) {
-			if err := r.touch(node, events); err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ESTALE) {
-				r.logger.Debug("inotify: cannot raise an event", "node", node, "err", err)
-			}
-		}
-		r.mu.Lock()
-		r.touched = NodeEvents{}
-		r.mu.Unlock()
-	})
+	return slices.ContainsFunc(s.names(), func(n Name) bool { return r.isCached(cached, n.Parent) })
 }
 
 func (r *Raiser) isStopped() bool {
@@ -331,7 +265,8 @@ func (r *Raiser) isStopped() bool {
 
 // wakeIfPending wakes the goroutine if there are events to raise. The caller holds mu.
 func (r *Raiser) wakeIfPending() {
-	if r.names.Len()+len(r.eventOrder) > 0 {
+	r.isBusy.Store(r.backlog.Len() > 0)
+	if r.backlog.Len() > 0 {
 		r.wakeUp()
 	}
 }

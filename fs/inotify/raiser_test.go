@@ -16,6 +16,7 @@ func (m *uncachedMount) OpenRoot() (int, bool)                      { return -1,
 func (m *uncachedMount) HasNode(node uint64) bool                   { m.nodes = append(m.nodes, node); return false }
 func (m *uncachedMount) DropName(uint64, string)                    {}
 func (m *uncachedMount) PathByNumber(uint64) string                 { return "" }
+func (m *uncachedMount) UnwatchedPath() string                      { return "" }
 func (m *uncachedMount) AwaitInvalidations(uint64, <-chan struct{}) {}
 
 // namelessTree is a tree without names.

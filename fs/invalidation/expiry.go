@@ -1,6 +1,10 @@
 package invalidation
 
-import "time"
+import (
+	"maps"
+	"slices"
+	"time"
+)
 
 // The kernel keeps a name or attributes only for the time that the reply has given them. A queue that
 // cannot write its invalidations in time, or has no room for them, relies on that. It permits no more
@@ -26,7 +30,7 @@ type expiry struct {
 func (q *Queue) CacheTime(most time.Duration) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.expiry.isBehind || most <= 0 {
+	if q.expiry.isBehind || most <= 0 || q.Overdue() != 0 {
 		return 0
 	}
 	if end := time.Now().Add(most + replyMargin); end.After(q.expiry.end) {
@@ -74,4 +78,28 @@ func (q *Queue) forgetDropped() {
 	defer q.mu.Unlock()
 	q.expiry.lowestDropped = noIndex
 	q.endWaits()
+}
+
+// MarkOverdue notes that a reply has overtaken the invalidations up to an index. Nothing may be cached
+// until they are written. It returns the inodes of all unwritten ones: for a name its directory.
+func (q *Queue) MarkOverdue(index uint64) []uint64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.overdue.Store(max(q.overdue.Load(), index))
+	inodes := make(map[uint64]bool)
+	for _, v := range slices.Concat(q.unwritten, q.queue) {
+		inodes[v.Ino] = true
+	}
+	if q.writing != nil {
+		inodes[q.writing.Ino] = true
+	}
+	return slices.Collect(maps.Keys(inodes))
+}
+
+// Overdue returns the highest index of MarkOverdue, or 0 if all invalidations up to it are written.
+func (q *Queue) Overdue() uint64 {
+	if index := q.overdue.Load(); !q.IsWritten(index) {
+		return index
+	}
+	return 0
 }

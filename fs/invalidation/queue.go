@@ -25,6 +25,7 @@ type Queue struct {
 	write func(*Invalidation) // writes one; may block
 
 	lowestUnwritten atomic.Uint64 // the lowest index that is not written yet, or noIndex
+	overdue         atomic.Uint64 // see MarkOverdue
 
 	mu           sync.Mutex
 	queue        []*Invalidation
@@ -33,6 +34,7 @@ type Queue struct {
 	waiters      []waiter
 	closed       bool
 	unwritten    []*Invalidation // the part of the batch whose write has not begun
+	writing      *Invalidation   // the one that is being written, or nil
 	lowestTaken  uint64          // the lowest index of the batch that is not written yet, or noIndex
 	expiry       expiry
 
@@ -244,7 +246,7 @@ func (q *Queue) run() {
 			if !q.gate.Enter(q.stop) {
 				return
 			}
-			isOpen := q.beginWrite(batch[i+1:])
+			isOpen := q.beginWrite(v, batch[i+1:])
 			if isOpen {
 				q.write(v)
 				q.endWrite(v)
@@ -275,11 +277,11 @@ func (q *Queue) takeBatch() []*Invalidation {
 	return batch
 }
 
-// beginWrite notes what follows the next write. It returns false if the queue is closed.
-func (q *Queue) beginWrite(rest []*Invalidation) bool {
+// beginWrite notes the next write, and what follows it. It returns false if the queue is closed.
+func (q *Queue) beginWrite(v *Invalidation, rest []*Invalidation) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.unwritten = rest
+	q.writing, q.unwritten = v, rest
 	return !q.closed
 }
 
@@ -287,7 +289,7 @@ func (q *Queue) beginWrite(rest []*Invalidation) bool {
 func (q *Queue) endWrite(v *Invalidation) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.lowestTaken = v.lowestNext
+	q.writing, q.lowestTaken = nil, v.lowestNext
 	q.endWaits()
 }
 

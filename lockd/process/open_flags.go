@@ -2,6 +2,7 @@ package process
 
 import (
 	"runtime"
+	"slices"
 
 	"golang.org/x/sys/unix"
 )
@@ -47,4 +48,25 @@ func parseOpenFlags(arch string, words [][]byte) (flags int, known bool) {
 		return unix.O_CREAT | unix.O_WRONLY | unix.O_TRUNC, true
 	}
 	return int(uint32(parseHex(words[1+at]))), true
+}
+
+// lookingCalls are the system calls that look a path up and change nothing, by architecture: those of
+// the families of stat(2), access(2) and readlink(2), chdir(2), execve(2) and inotify_add_watch(2).
+var lookingCalls = map[string][]uint64{
+	"amd64": {4, 6, 262, 332, 21, 269, 439, 89, 267, 80, 59, 254},
+	"arm64": {79, 291, 48, 439, 78, 49, 221, 27},
+}
+
+// OnlyLooksUp reports whether a thread is known to be in a system call that looks a path up and changes
+// no name. Such a call holds no lock of a directory while it checks permissions.
+func OnlyLooksUp(tid uint32) bool {
+	return tid != 0 && onlyLooksUp(runtime.GOARCH, readCallerCall(tid))
+}
+
+func onlyLooksUp(arch string, words [][]byte) bool {
+	if flags, known := parseOpenFlags(arch, words); known {
+		return flags&(unix.O_CREAT|unix.O_TRUNC) == 0
+	}
+	nr, _, _ := parseSystemCall(words)
+	return slices.Contains(lookingCalls[arch], uint64(nr))
 }

@@ -32,3 +32,17 @@ func TestOpenFlags(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyLooksUp(t *testing.T) {
+	for text, want := range map[string]bool{
+		"332 0xffffff9c 0x7ffc 0x0 0xfff 0x7ffd 0x0 0x7ffc 0x7f00": true,  // statx
+		"257 0xffffff9c 0x7ffc 0x80000 0x0 0x0 0x0 0x7ffc 0x7f00":  true,  // openat(O_RDONLY)
+		"257 0xffffff9c 0x7ffc 0x42 0x180 0x0 0x0 0x7ffc 0x7f00":   false, // openat(O_RDWR|O_CREAT)
+		"263 0xffffff9c 0x7ffc 0x0 0x0 0x0 0x0 0x7ffc 0x7f00":      false, // unlinkat
+		"running": false,
+	} {
+		if got := onlyLooksUp("amd64", bytes.Fields([]byte(text))); got != want {
+			t.Errorf("%s: %v", text, got)
+		}
+	}
+}

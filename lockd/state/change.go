@@ -145,6 +145,7 @@ type Change struct {
 	Converted bool
 	Orphan    bool
 	Dir       bool // NodeMade, NodeRemoved, NodeMoved: the node is a directory
+	InPlace   bool // ValueCommitted: by one write(2) or truncation of the view posix, so more may follow
 	Event     Event
 	PID       uint32
 

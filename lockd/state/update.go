@@ -24,7 +24,7 @@ func (s *State) updateValues(op *statepb.Update, done *Change) {
 		}
 		n := *s.cur.Node(made.Ino)
 		n.Mtime, n.Invalid = s.commandTime, false
-		s.storeValue(&n, f.Value, done.Session)
+		s.storeValue(&n, f.Value, done.Session, false)
 	}
 }
 

@@ -39,16 +39,17 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 	if writer {
 		n.Invalid = false
 	}
-	s.storeValue(&n, value, done.Session)
+	_, isWhole := op.Change.(*statepb.Commit_Whole)
+	s.storeValue(&n, value, done.Session, !isWhole)
 	done.Generation = n.Generation
 }
 
-// storeValue stores the copy of a node with a new value, as the next generation.
-func (s *State) storeValue(n *Node, value []byte, session uint64) {
+// storeValue stores the copy of a node with a new value, as the next generation. inPlace goes into the Change.
+func (s *State) storeValue(n *Node, value []byte, session uint64, inPlace bool) {
 	n.SetContents(Contents{Generation: s.cur.nextGeneration(n), Value: value, Xattrs: n.Xattrs, Links: n.Links})
 	n.advanceCtime(s.commandTime)
 	s.setNode(n)
-	s.emit(Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation, Session: session})
+	s.emit(Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation, Session: session, InPlace: inPlace})
 }
 
 // newValue returns the value after a commit. A whole new value shares the bytes of the command.

@@ -66,6 +66,7 @@ var inotifyFlags = []struct {
 }{
 	{unix.IN_MODIFY, "MODIFY"}, {unix.IN_ATTRIB, "ATTRIB"}, {unix.IN_CREATE, "CREATE"}, {unix.IN_DELETE, "DELETE"},
 	{unix.IN_MOVED_FROM, "MOVED_FROM"}, {unix.IN_MOVED_TO, "MOVED_TO"}, {unix.IN_DELETE_SELF, "DELETE_SELF"},
+	{unix.IN_CLOSE_WRITE, "CLOSE_WRITE"}, {unix.IN_MOVE_SELF, "MOVE_SELF"},
 	{unix.IN_Q_OVERFLOW, "OVERFLOW"}, {unix.IN_IGNORED, "IGNORED"},
 }
 
@@ -89,7 +90,7 @@ func waitReadable(milliseconds int, fds ...int) {
 
 // inotifyProgram DIR prints the events of DIR, as "FLAG NAME".
 func inotifyProgram(args []string) int {
-	fd, err := newInotify(args[0], unix.IN_MODIFY|unix.IN_ATTRIB|unix.IN_CREATE|unix.IN_DELETE|unix.IN_MOVE|unix.IN_DELETE_SELF)
+	fd, err := newInotify(args[0], unix.IN_ALL_EVENTS&^(unix.IN_ACCESS|unix.IN_OPEN|unix.IN_CLOSE_NOWRITE))
 	if err != nil {
 		client.PrintError(err)
 		return 1

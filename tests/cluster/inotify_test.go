@@ -22,6 +22,8 @@ func TestInotify(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix"}})
 	t.Run("events", func(t *testing.T) { testEventKinds(t, c) })
+	t.Run("disk", func(t *testing.T) { testEventsAsOnDisk(t, c) })
+	t.Run("self", func(t *testing.T) { testEventsOfWatchedFile(t, c) })
 	t.Run("once", func(t *testing.T) { testEventsArriveOnce(t, c) })
 	t.Run("unseen", func(t *testing.T) { testUnwatchedDirectoryIsFree(t, c) })
 	t.Run("locks", func(t *testing.T) { testLockNoticesAsAttrib(t, c) })
@@ -84,6 +86,55 @@ func testEventKinds(t *testing.T, c *harness.Cluster) {
 		for _, w := range shown {
 			w.waitForEvents(t, step.events...)
 		}
+	}
+}
+
+// diskScript changes the directory $d without a pause. Each file is written once, so no events can be merged.
+const diskScript = `echo 1 > $d/a; echo 2 > $d/new; mv $d/new $d/a; mkdir $d/sub; mv $d/a $d/sub/a; mv $d/sub/a $d/b
+	mv $d/sub $d/dir; rmdir $d/dir; echo 3 > $d/lock; rm $d/lock $d/b; mkdir $d/end`
+
+// testEventsAsOnDisk runs a script on a local disk and in each view. A watcher on another host gets the
+// events that one of the disk gets.
+func testEventsAsOnDisk(t *testing.T, c *harness.Cluster) {
+	a, b := c.Hosts[0], c.Hosts[1]
+	events := func(changed, watched string) []string {
+		w := startInotify(t, watched)
+		a.MustRunScript(t, "d="+changed+"; "+diskScript)
+		w.waitForEvents(t, "CREATE end")
+		// A directory that is moved gets IN_ATTRIB, if the kernel knows it.
+		return slices.Compact(slices.DeleteFunc(w.Lines(), func(line string) bool { return line == "ATTRIB dir" }))
+	}
+	disk := t.TempDir()
+	want := events(disk, disk)
+	for view, mount := range map[string]string{"lock": a.LockMount, "posix": a.PosixMount} {
+		makeDirOnAllHosts(t, c, "disk-"+view)
+		got, want := events(mount+"/disk-"+view, b.LockMount+"/disk-"+view), want
+		if view == "posix" { // IN_CLOSE_WRITE comes later
+			got, want = slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("view %s:\n%q\non a disk:\n%q", view, got, want)
+		}
+	}
+}
+
+// testEventsOfWatchedFile watches a file itself, as systemd's PathChanged= does.
+func testEventsOfWatchedFile(t *testing.T, c *harness.Cluster) {
+	makeDirOnAllHosts(t, c, "self")
+	a, b := c.Hosts[0], c.Hosts[1]
+	a.MustRunScript(t, `: > $M/self/f`)
+	b.MustRunScript(t, `sync $M`)
+	here, there := startInotify(t, a.LockMount+"/self/f"), startInotify(t, b.PosixMount+"/self/f")
+	for _, step := range [][2]string{
+		{`$BIN commit $M/self f=1`, "CLOSE_WRITE "},
+		{`echo 2 > $M/self/f`, "CLOSE_WRITE "},
+		{`echo 3 > $P/self/f`, "CLOSE_WRITE "},
+		{`mv $P/self/f $P/self/g`, "MOVE_SELF "},
+		{`rm $P/self/g`, "DELETE_SELF "},
+	} {
+		a.MustRunScript(t, step[0])
+		here.waitForEvents(t, step[1])
+		there.waitForEvents(t, step[1])
 	}
 }
 

@@ -28,6 +28,7 @@ func TestMain(m *testing.M) {
 		"inotify":          inotifyProgram,
 		"inotify-delay":    inotifyDelayProgram,
 		"lock-repeatedly":  lockRepeatedlyProgram,
+		"names-after":      namesAfterProgram,
 		"notices":          noticesProgram,
 		"poll-delay":       pollDelayProgram,
 		"read-cached":      cachedValueProgram,

@@ -1,0 +1,142 @@
+package fs
+
+import (
+	"context"
+	"math"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/process"
+)
+
+// Some replies tell a program how far the log has come: EEXIST, ENOTEMPTY, or the end of an fsync(2)
+// of a directory. The program must find nothing older in the kernel's cache afterwards. But the kernel
+// holds the lock of a directory for these requests, and the invalidations may be waiting for that lock.
+// So such a reply does without them:
+//
+//   - The kernel keeps the absence of a name only for absentTime. The reply waits until that is over.
+//   - The reply drops the attributes of all nodes with pending invalidations, which takes no lock. The
+//     kernel then sends a GETATTR before it looks into such a directory, and that waits instead.
+
+// kernelTick returns the step in which the kernel counts the time of its caches.
+var kernelTick = sync.OnceValue(func() time.Duration {
+	var step unix.Timespec
+	if unix.ClockGetres(unix.CLOCK_MONOTONIC_COARSE, &step) != nil || step.Nano() <= 0 {
+		return 10 * time.Millisecond // the longest one
+	}
+	return time.Duration(step.Nano())
+})
+
+// absentTime returns for how long the kernel may keep that a name does not exist: whole ticks of about
+// 4 ms. A program that asks all the time still gets nearly all answers from the kernel.
+func absentTime() time.Duration {
+	return max(1, (4*time.Millisecond+kernelTick()/2)/kernelTick()) * kernelTick()
+}
+
+// kernelTime returns the time of the kernel's last tick.
+func kernelTime() time.Duration {
+	var now unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC_COARSE, &now) // Linux has had this clock since 2.6.32
+	return time.Duration(now.Nano())
+}
+
+// awaitAbsentNames waits until the invalidations of a mount up to an index are written, or the absent
+// names that the kernel had cached at a kernelTime have expired. It returns true in the first case.
+func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
+	for !f.invalidations.IsWritten(index) {
+		if kernelTime()-since > absentTime()+kernelTick()/2 {
+			return false
+		}
+		tick, cancel := context.WithTimeout(context.Background(), kernelTick()/2)
+		f.invalidations.Wait(index, tick.Done(), math.MaxInt64)
+		cancel()
+	}
+	return true
+}
+
+// outdateCaches is awaitInvalidations for a request under the lock of a directory.
+func (f *FS) outdateCaches(h *fuse.InHeader) {
+	if f.invalidations == nil {
+		return
+	}
+	f.host.AwaitObservers(func() { f.park(h) })
+	index, since := f.host.View().Index(), kernelTime()
+	for _, g := range f.hostMounts.all() {
+		if g.invalidations.IsWritten(index) {
+			continue
+		}
+		f.park(h)
+		if !g.awaitAbsentNames(index, since) {
+			for _, node := range g.invalidations.MarkOverdue(index) {
+				_ = g.loop.InvalInode(node, -1, 0) // fails only after the mount has ended
+			}
+		}
+	}
+}
+
+// awaitOverdue lets a GETATTR wait for the invalidations that outdateCaches has left. A system call
+// that changes something may hold the lock that these need, so it waits only for a moment.
+func (f *FS) awaitOverdue(h *fuse.InHeader) {
+	if f.invalidations == nil {
+		return
+	}
+	index := f.invalidations.Overdue()
+	if index == 0 {
+		return
+	}
+	f.park(h)
+	if !f.awaitAbsentNames(index, kernelTime()) && process.OnlyLooksUp(h.Pid) {
+		f.invalidations.Wait(index, nil, settleTime)
+	}
+}
+
+// replyOnNames returns the answer to an operation on names. After a refusal that tells of a name, this
+// host shows nothing older.
+func (f *FS) replyOnNames(h *fuse.InHeader, st fuse.Status) fuse.Status {
+	switch syscall.Errno(st) {
+	case syscall.EEXIST, syscall.ENOTEMPTY, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR:
+		f.outdateCaches(h)
+	}
+	return st
+}
+
+// replyOnNewName is replyOnNames for an operation that makes a name.
+func (f *FS) replyOnNewName(h *fuse.InHeader, parent uint64, name string, st fuse.Status) fuse.Status {
+	if errno := syscall.Errno(f.replyOnNames(h, st)); errno == syscall.EEXIST || errno == syscall.ENOTEMPTY {
+		f.noteFound(parent, name)
+	}
+	return st
+}
+
+// FsyncDir waits until this host shows all that was committed before the call. There is nothing to
+// write, because each operation on names is durable before its reply.
+func (f *FS) FsyncDir(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
+	if isControl(in.NodeId) {
+		return fuse.OK
+	}
+	st := f.awaitCommitted(&in.InHeader)
+	if st == fuse.OK {
+		f.outdateCaches(&in.InHeader)
+	}
+	return st
+}
+
+// awaitCommitted waits until this host has applied all that was committed before the call. It ends
+// within the timeout for operations. A signal does not end it, since programs expect no EINTR here.
+func (f *FS) awaitCommitted(h *fuse.InHeader) fuse.Status {
+	_, err := f.host.Barrier(f.call(h, nil))
+	return status(err, forTree)
+}
+
+// linearize is awaitCommitted on a mount with Options.Linearizable. .lockfs needs no cluster, so that
+// it still tells what is wrong.
+func (f *FS) linearize(h *fuse.InHeader) fuse.Status {
+	if !f.options.Linearizable || isControl(h.NodeId) {
+		return fuse.OK
+	}
+	return f.awaitCommitted(h)
+}

@@ -1,0 +1,247 @@
+package inotify
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+)
+
+// tree maps the names of a tree to their entries.
+type tree map[Name]Entry
+
+// TestStepsLeadToTheActualTree changes a tree at random and takes steps in between. Each step must be possible in the tree as shown so far,
+// and in the end the shown tree is the actual one. Each name that a program has found gets an event
+// after it has gone.
+func TestStepsLeadToTheActualTree(t *testing.T) { rapid.Check(t, checkSteps) }
+
+func checkSteps(t *rapid.T) {
+	mergeFrom := rapid.SampledFrom([]int{1, 3, maxExact}).Draw(t, "merge from")
+	names := &Backlog{mergeFrom: mergeFrom}
+	found, awaited := map[Name]bool{}, map[Name]bool{}
+	leave := func(n Name) {
+		if found[n] {
+			awaited[n] = true
+		}
+		delete(found, n)
+	}
+	actual, shown := tree{}, tree{}
+	next := uint64(1)
+	var ended []uint64
+	name := func(label string) Name {
+		dirs := []uint64{1}
+		for _, e := range actual {
+			if e.Dir {
+				dirs = append(dirs, e.Ino)
+			}
+		}
+		return Name{dirs[rapid.IntRange(0, len(dirs)-1).Draw(t, label+" in")], string(rune('a' + rapid.IntRange(0, 2).Draw(t, label)))}
+	}
+	changes := map[string]func(*rapid.T){
+		"make": func(t *rapid.T) {
+			if n := name("name"); actual[n].isNone() {
+				next++
+				actual[n] = Entry{next, rapid.Bool().Draw(t, "dir")}
+				names.AddName(n, actual[n])
+			}
+		},
+		"remove": func(*rapid.T) {
+			if n := name("name"); !actual[n].isNone() && actual.isEmpty(actual[n].Ino) {
+				names.RemoveName(n, actual[n])
+				leave(n)
+				delete(actual, n)
+			}
+		},
+		"move": func(*rapid.T) {
+			from, to := name("from"), name("to")
+			e, replaced := actual[from], actual[to]
+			if e.isNone() || from == to || actual.isBelow(to.Parent, e.Ino) || !replaced.isNone() && (replaced.Dir != e.Dir || !actual.isEmpty(replaced.Ino)) {
+				return
+			}
+			names.MoveName(from, to, e, !replaced.isNone())
+			leave(from)
+			delete(found, to)
+			delete(actual, from)
+			actual[to] = e
+		},
+		"write": func(*rapid.T) {
+			if n := name("name"); !actual[n].isNone() {
+				names.AddEvents(n, actual[n].Ino, CloseWrite)
+			}
+		},
+		"find": func(*rapid.T) {
+			if n := name("name"); !actual[n].isNone() {
+				names.NoteFound(n)
+				found[n] = true
+			}
+		},
+		"remove here": func(*rapid.T) {
+			if n := name("name"); !actual[n].isNone() && actual.isEmpty(actual[n].Ino) {
+				if names.BeginStep(); names.current != nil && !slices.Contains(names.current.names(), n) {
+					ended = shown.apply(t, *names.current, ended, awaited)
+				}
+				names.MarkShown(n)
+				names.EndStep()
+				delete(actual, n)
+				delete(shown, n)
+				delete(found, n)
+				delete(awaited, n)
+			}
+		},
+		"show": func(t *rapid.T) { ended = shown.show(t, names, ended, awaited) },
+		"hand over": func(t *rapid.T) {
+			if rapid.Bool().Draw(t, "during a step") {
+				names.BeginStep()
+			}
+			list := names.Export()
+			names = &Backlog{mergeFrom: mergeFrom}
+			names.Import(list)
+		},
+		"end": func(*rapid.T) {
+			next++
+			ended = append(ended, next)
+			names.EndNode(Entry{Ino: next})
+		},
+	}
+	t.Repeat(changes)
+	for names.Len() > 0 {
+		ended = shown.show(t, names, ended, awaited)
+	}
+	if !maps.EqualFunc(actual, shown, func(a, b Entry) bool { return a.Dir == b.Dir }) || len(ended) > 0 {
+		t.Fatalf("shown\n%v\nactual\n%v\nnot shown: the end of %v", shown, actual, ended)
+	}
+	if len(awaited) > 0 {
+		t.Fatalf("no event for the end of %v", awaited)
+	}
+	if len(names.byName)+len(names.touches) > 0 {
+		t.Fatalf("something is left: %+v", names)
+	}
+}
+
+// show takes a step. It returns the ended nodes that are still to be shown.
+func (shown tree) show(t *rapid.T, names *Backlog, ended []uint64, awaited map[Name]bool) []uint64 {
+	s, ok := names.BeginStep()
+	if !ok {
+		return ended
+	}
+	defer names.EndStep()
+	return shown.apply(t, s, ended, awaited)
+}
+
+func (shown tree) apply(t *rapid.T, s Step, ended []uint64, awaited map[Name]bool) []uint64 {
+	if s.leaves(s.Name) {
+		delete(awaited, s.Name)
+	}
+	switch s.Kind {
+	case DeleteSelf:
+		if len(ended) == 0 || ended[0] != s.Entry.Ino {
+			t.Fatalf("step %+v, but the next nodes to end are %v", s, ended)
+		}
+		return ended[1:]
+	case Move:
+		if !s.Name.isNone() && shown[s.Name].isNone() || shown[s.To].isNone() == s.Replaces {
+			t.Fatalf("step %+v, but %v was shown so far", s, shown)
+		}
+		delete(shown, s.Name)
+		shown[s.To] = s.Entry
+	case Create:
+		if !shown[s.Name].isNone() {
+			t.Fatalf("step %+v, but %v was shown so far", s, shown)
+		}
+		shown[s.Name] = s.Entry
+	case Delete:
+		if shown[s.Name].isNone() {
+			t.Fatalf("step %+v, but %v was shown so far", s, shown)
+		}
+		delete(shown, s.Name)
+	}
+	return ended
+}
+
+func (t tree) isEmpty(dir uint64) bool {
+	for n := range t {
+		if n.Parent == dir {
+			return false
+		}
+	}
+	return true
+}
+
+// isBelow reports whether a directory is top or lies below it.
+func (t tree) isBelow(dir, top uint64) bool {
+	if dir == top {
+		return true
+	}
+	for n, e := range t {
+		if e.Ino == dir {
+			return t.isBelow(n.Parent, top)
+		}
+	}
+	return false
+}
+
+// TestSteps shows the steps of several changes, in a short backlog and in a long one.
+func TestSteps(t *testing.T) {
+	file, other := Entry{2, false}, Entry{3, false}
+	a, b := Name{1, "a"}, Name{1, "b"}
+	publish := func(l *Backlog, e Entry, replaces bool) {
+		l.AddName(a, e)
+		l.AddEvents(a, e.Ino, CloseWrite)
+		l.MoveName(a, b, e, replaces)
+	}
+	for _, test := range []struct {
+		what        string
+		add         func(l *Backlog)
+		short, long string
+	}{
+		{"made and removed", func(l *Backlog) { l.AddName(a, file); l.RemoveName(a, file) }, "+a -a", "~"},
+		{"made, found and removed twice", func(l *Backlog) {
+			for _, e := range []Entry{file, other} {
+				l.AddName(a, e)
+				l.NoteFound(a)
+				l.RemoveName(a, e)
+			}
+		}, "+a -a +a -a", "+a -a ~"},
+		{"written and moved", func(l *Backlog) { publish(l, file, false) }, "+a ~a a>b", "~ >b ~b"},
+		{"replaced twice", func(l *Backlog) { publish(l, file, true); publish(l, other, true) }, "+a ~a a>b +a ~a a>b", "~ >b ~b ~b"},
+		{"moved, and the old name made here", func(l *Backlog) { l.MoveName(a, b, file, false); l.MarkShown(a) }, ">b", ">b"},
+		{"moved, and the new name removed here", func(l *Backlog) { l.MoveName(a, b, file, false); l.MarkShown(b) }, "-a", "-a"},
+	} {
+		for mergeFrom, want := range map[int]string{maxExact: test.short, 1: test.long} {
+			l := &Backlog{mergeFrom: mergeFrom}
+			test.add(l)
+			var steps []string
+			for s, ok := l.BeginStep(); ok; s, ok = l.BeginStep() {
+				steps = append(steps, map[Kind]string{
+					Create: "+" + s.Name.Name, Delete: "-" + s.Name.Name, Move: s.Name.Name + ">" + s.To.Name, Touch: "~" + s.Name.Name,
+				}[s.Kind])
+			}
+			if got := strings.Join(steps, " "); got != want {
+				t.Errorf("%s, merged from %d: %q, want %q", test.what, mergeFrom, got, want)
+			}
+		}
+	}
+}
+
+// TestBacklogIsBounded makes and removes names without end, as another host may.
+func TestBacklogIsBounded(t *testing.T) {
+	var l Backlog
+	for i := range uint64(3 * maxPending) {
+		n, e := Name{1, fmt.Sprint(i)}, Entry{Ino: i + 2}
+		l.AddName(n, e)
+		l.AddEvents(n, e.Ino, Modify)
+		l.RemoveName(n, e)
+	}
+	if l.Len() > maxExact+3 {
+		t.Errorf("%d steps for names that came and went", l.Len())
+	}
+	for i := range uint64(3 * maxPending) {
+		l.AddName(Name{7, fmt.Sprint(i)}, Entry{Ino: i + 2})
+	}
+	if l.Len() > 2*maxPending || l.touches[7] == nil {
+		t.Errorf("%d steps; the event of the directory: %v", l.Len(), l.touches[7])
+	}
+}

@@ -1,0 +1,99 @@
+package inotify
+
+import (
+	"golang.org/x/sys/unix"
+)
+
+// touch raises the events of a Touch, for watches on its node and on the directory of its name.
+func (r *Raiser) touch(s *Step, cached cachedNodes) error {
+	node, events := s.Entry.Ino, s.Events
+	var err error
+	if events&MoveSelf != 0 {
+		if events &^= MoveSelf; r.mount.HasNode(node) && r.moveSelf(node) != nil {
+			events |= Attrib
+		}
+	}
+	for range maxAttempts { // the node may be moved meanwhile
+		if err = r.touchOnce(s, events, cached); err == nil || r.isStopped() || !r.hasCurrentStep() {
+			break
+		}
+	}
+	return err
+}
+
+func (r *Raiser) touchOnce(s *Step, events Events, cached cachedNodes) error {
+	node := s.Entry.Ino
+	name, hasName := r.tree.NameOf(node)
+	byNumber := place{name: r.mount.PathByNumber(node)}
+	switch {
+	case events == 0:
+		return nil
+	case node == r.tree.Root():
+		return r.raiseAt(place{name: "."}, events)
+	case !s.Name.isNone() && s.Name != name && events&(Modify|CloseWrite) != 0:
+		if r.mount.HasNode(node) {
+			_ = r.raiseAt(byNumber, events) // fails if the node has ended
+		}
+		if r.isCached(cached, s.Name.Parent) {
+			return r.raiseAtFormerName(s.Name, events)
+		}
+	case hasName && (r.isCached(cached, name.Parent) || r.mount.HasNode(node)):
+		return r.raiseAt(r.placeOf(name), events)
+	case r.mount.HasNode(node):
+		_ = r.raiseAt(byNumber, events) // fails if the node has ended
+	}
+	return nil
+}
+
+// raiseAtFormerName raises events of a name that its file has lost since. The name leads to a staged node.
+func (r *Raiser) raiseAtFormerName(n Name, events Events) error {
+	setStaged := func(is bool) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.touchesStaged = is
+	}
+	r.mount.DropName(n.Parent, n.Name)
+	setStaged(true)
+	defer setStaged(false)
+	return r.raiseAt(r.placeOf(n), events)
+}
+
+// moveSelf raises IN_MOVE_SELF and IN_ATTRIB for watches on a file. It moves the file from its number
+// to a place without watchers. That fails for a directory, which the kernel knows by one name only.
+func (r *Raiser) moveSelf(node uint64) error {
+	return r.callAt(place{}, func(root, _ int) error {
+		path := r.mount.PathByNumber(node)
+		if err := raiseEvents(root, path, Attrib); err != nil {
+			return err
+		}
+		err := unix.Renameat(root, path, root, r.mount.UnwatchedPath())
+		// This lookup makes the kernel drop the new name, which would hold back IN_DELETE_SELF.
+		_ = unix.Fstatat(root, r.mount.UnwatchedPath(), new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW)
+		return err
+	})
+}
+
+func (r *Raiser) raiseAt(p place, events Events) error {
+	return r.callAt(p, func(_, dir int) error { return raiseEvents(dir, p.name, events) })
+}
+
+// raiseEvents raises events of a name in a directory. It runs on the Raiser's thread. The kernel raises
+// IN_ATTRIB if both times are set, and IN_MODIFY if only that of the last change is (fsnotify_change).
+func raiseEvents(dir int, name string, events Events) (err error) {
+	now, omit := unix.Timespec{Nsec: unix.UTIME_NOW}, unix.Timespec{Nsec: unix.UTIME_OMIT}
+	if events&Modify != 0 {
+		err = unix.UtimesNanoAt(dir, name, []unix.Timespec{omit, now}, unix.AT_SYMLINK_NOFOLLOW)
+	}
+	if events&Attrib != 0 && err == nil {
+		err = unix.UtimesNanoAt(dir, name, []unix.Timespec{now, now}, unix.AT_SYMLINK_NOFOLLOW)
+	}
+	if events&CloseWrite == 0 || err != nil {
+		return err
+	}
+	// With O_NONBLOCK the call does not wait for a lease of fcntl(2).
+	fd, err := unix.Openat(dir, name, unix.O_WRONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil { // the file is being executed, for example
+		return raiseEvents(dir, name, Attrib)
+	}
+	return unix.Close(fd)
+}

@@ -1,0 +1,68 @@
+package inotify
+
+// Name is a name in a directory. In a [Move] the zero Name is a place that no program watches.
+type Name struct {
+	Parent uint64
+	Name   string
+}
+
+func (n Name) isNone() bool { return n == Name{} }
+
+// Entry is the node that a name leads to. The zero Entry is none.
+type Entry struct {
+	Ino uint64
+	Dir bool
+}
+
+func (e Entry) isNone() bool { return e.Ino == 0 }
+
+// Kind says which events a [Step] raises.
+type Kind uint8
+
+const (
+	Create     Kind = iota // IN_CREATE of Name
+	Delete                 // IN_DELETE of Name
+	Move                   // IN_MOVED_FROM of Name and IN_MOVED_TO of To
+	DeleteSelf             // IN_DELETE_SELF of the node itself, which has no name
+	Touch                  // Events of the node, which had the name Name; zero: its present name
+)
+
+// Events is a set of events of a node. The values are part of a [Handover].
+type Events uint8
+
+const (
+	Modify     Events = 1 << iota // IN_MODIFY
+	Attrib                        // IN_ATTRIB
+	CloseWrite                    // IN_OPEN and IN_CLOSE_WRITE
+	MoveSelf                      // IN_MOVE_SELF and IN_ATTRIB of a file, IN_ATTRIB of a directory
+)
+
+// Step is a change that is shown to watchers at once.
+type Step struct {
+	Kind     Kind
+	Name, To Name
+	Entry    Entry
+	Events   Events // of a Touch
+	Replaces bool   // of a Move: To has led to another node
+}
+
+// arrivesAt reports whether the step gives a name to its node.
+func (s *Step) arrivesAt(n Name) bool {
+	return s.Kind == Create && s.Name == n || s.Kind == Move && s.To == n
+}
+
+// leaves reports whether the step takes a name from its node.
+func (s *Step) leaves(n Name) bool { return (s.Kind == Delete || s.Kind == Move) && s.Name == n }
+
+// without returns what is left of the step if it raises no event of a name. It returns false if
+// nothing is left. The other half of a move stays, and so do the events for watches on a node.
+func (s Step) without(n Name) (Step, bool) {
+	switch {
+	case s.Kind == Move && s.To == n:
+		return Step{Kind: Delete, Name: s.Name, Entry: s.Entry}, !s.Name.isNone()
+	case s.Kind == Move, s.Kind == Touch:
+		s.Name = Name{}
+		return s, true
+	}
+	return s, false
+}

@@ -1,0 +1,123 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// TestNamesOfAnotherHost changes names on one host and uses them on another one at once, in each way
+// that promises the newest state. Host c has --linearizable, also after a take-over.
+func TestNamesOfAnotherHost(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
+		return []string{fmt.Sprintf("--linearizable=%t", host == 2)}
+	}})
+	if !c.Hosts[2].TryTakeOver() {
+		t.Fatal("no take-over")
+	}
+	for name := range freshnessCases {
+		t.Run(name, func(t *testing.T) {
+			here := c.Hosts[1]
+			if name == "linearizable" {
+				here = c.Hosts[2]
+			}
+			client.Start(t, "names-after", name, c.Hosts[0].PosixMount, here.PosixMount, fmt.Sprint(harness.Rounds(40))).MustEnd("done")
+		})
+	}
+}
+
+// freshnessCases get the paths of a directory on two hosts. It has the file old with the value "old".
+// The second host has cached that, and that the name new is absent.
+var freshnessCases = map[string]func(there, here string) error{
+	"rename": func(there, here string) error {
+		made := make(chan error)
+		go func() { made <- unix.Mkdir(there+"/new", 0o755) }()
+		var seen error
+		if unix.Renameat2(unix.AT_FDCWD, here+"/old", unix.AT_FDCWD, here+"/new", unix.RENAME_NOREPLACE) == unix.EEXIST {
+			seen = unix.Access(here+"/new", unix.F_OK)
+		}
+		if err := <-made; err != unix.EEXIST {
+			return errors.Join(err, seen)
+		}
+		return seen
+	},
+	"rmdir": func(there, here string) error {
+		if err := unix.Rename(there+"/old", there+"/new"); err != nil {
+			return err
+		}
+		if err := unix.Rmdir(here); err != unix.ENOTEMPTY {
+			return fmt.Errorf("rmdir: %v", err)
+		}
+		return checkMoved(here)
+	},
+	"fsync": func(there, here string) error {
+		dir, err := client.Open(here, unix.O_RDONLY)
+		if err != nil {
+			return err
+		}
+		defer unix.Close(dir)
+		return errors.Join(unix.Rename(there+"/old", there+"/new"), unix.Fsync(dir), checkMoved(here))
+	},
+	"linearizable": func(there, here string) error {
+		return errors.Join(unix.Rename(there+"/old", there+"/new"), checkMoved(here))
+	},
+	"O_SYNC": func(there, here string) error {
+		if err := errors.Join(os.WriteFile(there+"/new", []byte("new"), 0o644), unix.Rename(there+"/new", there+"/old")); err != nil {
+			return err
+		}
+		fd, err := client.Open(here+"/old", unix.O_RDONLY|unix.O_SYNC)
+		if err != nil {
+			return err
+		}
+		defer unix.Close(fd)
+		value := make([]byte, 3)
+		if _, err := unix.Read(fd, value); err != nil || string(value) != "new" {
+			return fmt.Errorf("read %q: %v", value, err)
+		}
+		return nil
+	},
+}
+
+// checkMoved checks that a directory has the name new and not the name old.
+func checkMoved(dir string) error {
+	var st unix.Stat_t
+	if newErr, oldErr := unix.Stat(dir+"/new", &st), unix.Stat(dir+"/old", &st); newErr != nil || oldErr != unix.ENOENT {
+		return fmt.Errorf("the new name: %v; the old name: %v", newErr, oldErr)
+	}
+	return nil
+}
+
+// namesAfterProgram CASE THERE HERE N runs one of freshnessCases N times, on two mounts.
+func namesAfterProgram(args []string) int {
+	n := int(parseNumber(args[3]))
+	return client.Run(func() error {
+		if n--; n < 0 {
+			return io.EOF
+		}
+		there, here := fmt.Sprintf("%s/%s%d", args[1], args[0], n), fmt.Sprintf("%s/%s%d", args[2], args[0], n)
+		if err := errors.Join(unix.Mkdir(there, 0o755), os.WriteFile(there+"/old", []byte("old"), 0o644)); err != nil {
+			return err
+		}
+		root, err := client.Open(args[2], unix.O_RDONLY)
+		if err != nil {
+			return err
+		}
+		defer unix.Close(root)
+		var st unix.Stat_t
+		if err := errors.Join(unix.Fsync(root), unix.Stat(here+"/old", &st)); err != nil {
+			return err
+		}
+		if err := unix.Stat(here+"/new", &st); err != unix.ENOENT {
+			return fmt.Errorf("stat of an absent name: %v", err)
+		}
+		return freshnessCases[args[0]](there, here)
+	})
+}
