@@ -116,18 +116,15 @@ func (h *handle) Notice(n lockd.Notice) {
 	h.wakePollers()
 }
 
-// dropBlockingNotices follows the release or conversion of the lock. It drops the blocking notices for earlier modes, unless the lock still
-// blocks a request. It keeps those for the present mode, because a new request may have come in between.
+// dropBlockingNotices follows the release or conversion of the lock. It drops the blocking notices for
+// earlier modes: if the present mode blocks a request, it gets a notice of its own.
 func (h *handle) dropBlockingNotices() {
 	h.noticesMu.Lock()
-	has := h.notices != nil && len(h.notices.queue) > 0
-	h.noticesMu.Unlock()
-	mode := h.lock.Mode()
-	if !has || mode != queue.None && h.fs.host.IsBlocking(&h.lock) {
+	defer h.noticesMu.Unlock()
+	if h.notices == nil || len(h.notices.queue) == 0 {
 		return
 	}
-	h.noticesMu.Lock()
-	defer h.noticesMu.Unlock()
+	mode := h.lock.Mode() // under the mutex, so that no notice of a later mode is in the queue
 	h.notices.queue = slices.DeleteFunc(h.notices.queue, func(n lockd.Notice) bool {
 		return n.Kind == lockd.NoticeBlocking && (mode == queue.None || n.Mode != mode)
 	})

@@ -23,6 +23,7 @@ func (s *sim) checkStep() {
 		if err := h.table.Check(); err != nil {
 			s.failf("%s: %v", h.name, err)
 		}
+		h.checkBlockingNotices()
 	}
 	if s.grantsSinceCheck {
 		s.grantsSinceCheck = false

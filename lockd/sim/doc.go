@@ -24,6 +24,7 @@
 //   - A host that applies no renewal loses its lease, whatever the leader receives from it.
 //   - No writer of a fenced holder lives when the next holder gets the lock, after a cut, crash, stop, revocation or the holder's
 //     death. The guard knows the holder of every fenced lock, however fences are set and files are moved.
+//   - A holder that blocks a request has had a blocking notice since its last grant.
 //   - The tokens of a resource grow.
 //   - A lock shows the newest value, also after an abandoned commit. At the end each acknowledged commit is in the value once.
 //   - Each entry has the same changes on all hosts, and all states at one index are equal, with or without snapshots in between.

@@ -34,6 +34,7 @@ type lock struct {
 	ended        bool       // released or lost
 	committing   bool       // a commit is under way
 	isAdopted    bool
+	isTold       bool    // it has had a blocking notice since its last grant
 	isPausable   bool    // its request is not granted during a pause of the table
 	slotPath     string  // its path, if it is one of a directory with slots
 	writer       *writer // nil: the guard does not know the holder
@@ -380,6 +381,8 @@ func (k *lock) handleEvent(e table.Event) {
 		k.proc.waitingLock = nil
 		k.ended = k.Mode == queue.None
 		k.waitEnded()
+	case table.Blocking:
+		k.isTold = true
 	case table.Left:
 		h.s.Left++
 	case table.Waiting:
@@ -405,6 +408,7 @@ func (k *lock) handleEvent(e table.Event) {
 func (k *lock) checkGrant() {
 	s := k.proc.h.s
 	s.Grants++
+	k.isTold = false
 	s.grantsSinceCheck = true
 	if v := k.proc.h.view; v.Node(k.Ino) != nil && v.HasSlots(v.Node(k.Ino)) {
 		k.slotPath = v.Path(k.Ino)

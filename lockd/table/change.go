@@ -13,6 +13,7 @@ func (t *Table) ApplyChange(c state.Change) {
 		t.applyRemoved(c)
 	case state.NodeMoved:
 		t.applyMoved(c)
+		t.notifyMovedLocks(c)
 	case state.XattrChanged:
 		if c.Name == state.XattrEphemeral {
 			t.applyEphemeral(c.Ino)

@@ -20,7 +20,7 @@ func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock
 			t.beginRecording(l, oldMode)
 			break
 		}
-		t.emit(Event{Kind: Granted, Lock: l, Mode: mode, Token: l.Token, Converted: true})
+		t.announceGrant(l, true)
 	case !t.hasRoomForWait(l):
 		t.emit(Event{Kind: Refused, Lock: l, Reason: NoLocks})
 	default:
@@ -37,6 +37,7 @@ func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	}
 	if t.convertDown(l, mode) {
 		l.setFlags(flags)
+		t.notifyFirstBlocked(l)
 		t.processChanges()
 		return true
 	}
@@ -70,7 +71,8 @@ func (t *Table) mustBeConvertible(l *Lock) {
 	}
 }
 
-// convertDown grants a mode that the present one covers, and reports whether it did.
+// convertDown grants a mode that the present one covers, and reports whether it did. The new mode
+// may still block a request, so the caller calls notifyFirstBlocked after the event of the grant.
 func (t *Table) convertDown(l *Lock, mode queue.Mode) bool {
 	if !l.Mode.Covers(mode) || mode == queue.None {
 		return false

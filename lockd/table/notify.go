@@ -4,6 +4,7 @@ import (
 	"iter"
 
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // This file emits the blocking notices (VMS: blocking ASTs): the events that tell a lock which request it blocks.
@@ -78,6 +79,11 @@ func (t *Table) notifyFirstBlocked(l *Lock) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.modeAt(l.resource), Waiter: w, Ino: l.resource.ino})
 		break
 	}
+	t.notifyFirstBlockedAbove(l)
+}
+
+// notifyFirstBlockedAbove does so for the ancestors of the lock's resource, where its intents block.
+func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 	intent := l.Mode.Intent()
 	if intent == queue.None {
 		return
@@ -90,6 +96,21 @@ func (t *Table) notifyFirstBlocked(l *Lock) {
 			t.emit(Event{Kind: Blocking, Lock: l, Mode: w.modeAt(a), Waiter: w, Ino: a.ino})
 			break
 		}
+	}
+}
+
+// notifyMovedLocks notifies the locks at and below a moved node of the requests that they block on
+// their new path.
+func (t *Table) notifyMovedLocks(move state.Change) {
+	r := t.resources[move.Ino]
+	if r == nil || move.Parent == move.NewParent {
+		return
+	}
+	for l := range r.q.Holders() {
+		t.notifyFirstBlockedAbove(l)
+	}
+	for l := range t.locksBelow(r) {
+		t.notifyFirstBlockedAbove(l)
 	}
 }
 

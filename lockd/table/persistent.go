@@ -96,6 +96,9 @@ func (t *Table) finishRecording(pending pendingCommand, code state.Code) {
 		l.setFlags(l.Flags)
 	}
 	t.emit(Event{Kind: Refused, Lock: l, Mode: l.Mode, Reason: refusalOf(code)})
+	if l.Held() {
+		t.notifyFirstBlocked(l)
+	}
 }
 
 // findAnswer returns the answer to the command of a grant, for a host that has missed it.

@@ -103,7 +103,9 @@ func (t *Table) rebuildTree() {
 		case parent == 0 && oldParent != 0:
 			t.makeOrphan(r)
 		case parent != oldParent:
-			t.applyMoved(state.Change{Ino: r.ino, Parent: oldParent, NewParent: parent})
+			move := state.Change{Ino: r.ino, Parent: oldParent, NewParent: parent}
+			t.applyMoved(move)
+			t.notifyMovedLocks(move)
 		}
 		r.ephemeral = ok && t.cfg.Tree.Ephemeral(r.ino)
 	}

@@ -125,6 +125,7 @@ func TestEvents(t *testing.T) {
 	t.Run("crowd", func(t *testing.T) { testCrowdNotices(t, c) })
 	t.Run("overflow", func(t *testing.T) { testNoticeOverflow(t, a) })
 	t.Run("rights", func(t *testing.T) { testNoticePermissions(t, c) })
+	t.Run("conversion", func(t *testing.T) { testBlockingAfterConversion(t, c) })
 	t.Run("killed", func(t *testing.T) { testHolderKilledNotices(t, c) })
 }
 
@@ -397,5 +398,33 @@ func testHolderKilledNotices(t *testing.T, c *harness.Cluster) {
 	dead.Start()
 	for _, w := range ofCluster {
 		w.waitForNotices(t, "host-joined by="+name)
+	}
+}
+
+// testBlockingAfterConversion has a holder that steps from EX to PR while EX is wanted. It gets one
+// notice for the new mode, also if it has not taken the one for the old mode.
+func testBlockingAfterConversion(t *testing.T, c *harness.Cluster) {
+	holder := c.Hosts[0].Shell(t)
+	holder.MustRun("mkdir $M/steps; touch $M/steps/x")
+	for _, host := range c.Hosts[:2] {
+		waiter := host.Shell(t)
+		waiter.WaitUntil("test -e $M/steps/x")
+		for _, way := range []struct{ held, wanted, convert string }{
+			{"steps/x", "steps/x", "$BIN notices 9 -w 300 && $BIN convert 9 pr"},
+			{"steps/x", "steps", "$BIN notices 9 -w 300 && flock -s 9"},
+			{"steps", "steps/x", "$BIN notices 9 -w 300 && $BIN convert 9 pr"},
+			{"steps", "steps", "until ls $M/.lockfs/waiting/steps/.lock | grep -q EX; do sleep 0.01; done; flock -s 9"},
+		} {
+			holder.MustRun("exec 9<$M/" + way.held + "@ex")
+			waiting := waiter.Start("true <$M/" + way.wanted + "@ex")
+			holder.MustRun(way.convert)
+			if got := holder.MustRun("$BIN notices 9 -w 300"); !strings.HasPrefix(got, "blocking mode=PR ") || strings.Count(got, "\n") != 1 {
+				t.Errorf("%+v: after the conversion the notices are %q, want one blocking notice for PR", way, got)
+			}
+			holder.MustRun("exec 9<&-")
+			if r := waiting.Wait(); r.Code != 0 {
+				t.Fatalf("%+v: the waiter exits with %d: %s", way, r.Code, r.Out)
+			}
+		}
 	}
 }
