@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 // Each close(2) of a descriptor, a duplicate or an inherited descriptor sends FLUSH and waits for it. The last close then sends RELEASE and
@@ -109,7 +110,15 @@ func (h *handle) invalidate(c *lockd.Call) {
 	}
 	err := h.fs.host.Invalidate(c, &h.lock, h.ino)
 	if err != nil && !errors.Is(err, lockd.ErrLost) {
-		h.fs.log.Warn("cannot mark the value of a killed holder invalid", "ino", h.ino, "err", err)
+		h.fs.log.Warn("cannot mark the value invalid after the end of its holder", "ino", h.ino, "err", err)
+	}
+}
+
+// invalidateUnlessPersistent marks the value invalid if the lock ends with its descriptor.
+func (h *handle) invalidateUnlessPersistent(c *lockd.Call) {
+	l, _ := h.fs.host.DescribeLock(&h.lock)
+	if n := h.currentNode(); n != nil && !n.Invalid && l.Flags&queue.Persistent == 0 {
+		h.invalidate(c)
 	}
 }
 
@@ -117,18 +126,19 @@ func (h *handle) invalidate(c *lockd.Call) {
 func (f *FS) Release(_ <-chan struct{}, in *fuse.ReleaseIn) { f.closeFile(f.handles.remove(in.Fh)) }
 
 // close ends the handle: it commits what is left of the batch and releases the lock. A commit continues in a goroutine after close has
-// returned, and later requests for the file wait for it.
+// returned, and later requests for the file wait for it. So does the invalidation of ioc.IvClose.
 func (h *handle) close() {
 	h.mu.Lock()
 	_, uncommitted := h.work.uncommittedValue()
 	commit := uncommitted && h.lock.Mode().Writes()
+	invalidates := h.work != nil && h.work.invalidatesAtClose && h.lock.Mode().Writes()
 	var owners []uint64
 	if h.work != nil {
 		owners, h.work.rangeOwners = h.work.rangeOwners, nil
 	}
 	h.mu.Unlock()
 	h.fs.dropHandleRanges(h.ino, owners)
-	if !commit {
+	if !commit && !invalidates {
 		h.releaseLock()
 		h.releaseMemory()
 		h.fs.descriptorClosed(h.ino)
@@ -143,8 +153,11 @@ func (h *handle) close() {
 		defer done()
 		if errno := h.commit(c); errno != 0 {
 			h.fs.log.Warn("cannot commit the value written before close", "ino", h.ino, "err", errno)
-		} else if process.InOtherNamespace(h.lock.Opener) {
+		} else if !invalidates && process.InOtherNamespace(h.lock.Opener) {
 			h.invalidateIfUnsure(c)
+		}
+		if invalidates {
+			h.invalidateUnlessPersistent(c)
 		}
 		h.releaseLock()
 		h.releaseMemory()

@@ -66,6 +66,7 @@ func (h *handle) export(_ *FS, x *FileHandover) {
 	if w := h.work; w != nil {
 		x.Handle.Reading, x.Handle.ReadTo = w.reading.value, w.reading.next
 		x.Handle.Batch, x.Handle.Pieces, x.Handle.RangeOwners = w.batch.export(), w.pieces, w.rangeOwners
+		x.Handle.InvalidatesAtClose = w.invalidatesAtClose
 		if len(w.pieces) == 1 {
 			x.Handle.NewValue = w.pieces[0].Bytes
 		}

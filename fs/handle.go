@@ -48,6 +48,8 @@ type handleWork struct {
 	pieces      partialValues
 	charge      memory.Charge // for the three values above
 	rangeOwners []uint64      // owners that took byte-range locks through this handle and have not closed it yet
+
+	invalidatesAtClose bool // see ioc.IvClose
 }
 
 // ensureWork returns the handle's work, to change it. The caller holds mu.
@@ -206,6 +208,16 @@ func (h *handle) setOwnMode(ownMode bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.ownMode = ownMode
+}
+
+// setInvalidatesAtClose notes whether the last request or conversion had the flag ioc.IvClose.
+func (h *handle) setInvalidatesAtClose(invalidates bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if invalidates || h.work != nil {
+		h.ensureWork().invalidatesAtClose = invalidates
+		h.settleWork()
+	}
 }
 
 // uncommittedSize returns the size of the value with the handle's own writes. ok is false if there are none.

@@ -90,6 +90,8 @@ type HandleHandover struct {
 	Reading     []byte // the value that the program is reading in parts
 	ReadTo      uint64
 
+	InvalidatesAtClose bool
+
 	Notices        []lockd.NoticeHandover
 	DroppedNotices uint64
 	Blocking       bool

@@ -118,6 +118,14 @@ func toIocFlags(flags queue.Flags) (result ioc.Flags) {
 	return result
 }
 
+// toLockRequest returns what a request and a conversion have in common.
+func toLockRequest(r ioc.Request) lockd.Request {
+	return lockd.Request{
+		Mode: queue.Mode(r.Mode), Flags: toQueueFlags(r.Flags), Wait: r.Wait, TTL: r.TTL,
+		IgnoresDeadlockWait: r.Flags&ioc.NoDlckTime != 0,
+	}
+}
+
 func (h *handle) ioctlRequest(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	r, err := ioc.DecodeRequest(payload)
 	if err != nil || r.Mode == 0 {
@@ -127,10 +135,12 @@ func (h *handle) ioctlRequest(c *lockd.Call, payload, reply []byte) syscall.Errn
 		return errno
 	}
 	defer h.lockTurn.leave()
-	err = h.requestMode(c, lockd.Request{Mode: queue.Mode(r.Mode), Flags: toQueueFlags(r.Flags), Wait: r.Wait, TTL: r.TTL, Task: r.Task}, r.Flags)
-	if err != nil {
+	request := toLockRequest(r)
+	request.Task = r.Task
+	if err := h.requestMode(c, request, r.Flags); err != nil {
 		return errno(err, forLock)
 	}
+	h.setInvalidatesAtClose(r.Flags&ioc.IvClose != 0)
 	h.encodeGrant(r, reply)
 	return 0
 }
@@ -144,8 +154,7 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 		return errno
 	}
 	defer h.lockTurn.leave()
-	err = h.convert(c, lockd.Request{Mode: queue.Mode(r.Mode), Flags: toQueueFlags(r.Flags), Wait: r.Wait, TTL: r.TTL},
-		r.Flags&ioc.Async != 0)
+	err = h.convert(c, toLockRequest(r), r.Flags&ioc.Async != 0)
 	var failed commitFailure
 	if errors.As(err, &failed) {
 		return failed.errno
@@ -154,6 +163,7 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 		return errno(err, forLock)
 	}
 	h.setOwnMode(true)
+	h.setInvalidatesAtClose(r.Flags&ioc.IvClose != 0)
 	h.encodeGrant(r, reply)
 	return 0
 }

@@ -182,6 +182,7 @@ func (f *FS) importHandle(x *HandleHandover, uid uint32) *handle {
 			f.writingHandles.add(h)
 		}
 	}
+	h.setInvalidatesAtClose(x.InvalidatesAtClose)
 	if x.Reading != nil {
 		h.ensureWork().reading = partialRead{value: x.Reading, next: x.ReadTo}
 	}

@@ -90,7 +90,7 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 		if confirmed < x.Round {
 			old := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
 			stuck := stands && d.processesUnchanged(part) &&
-				(old && !part.hasParent || d.isStuck(d.cfg.Processes.CanRelease, part.descriptors))
+				(old && !part.ignoresDeadlockWait || d.isStuck(d.cfg.Processes.CanRelease, part.descriptors))
 			d.mu.Lock()
 			if stuck {
 				_, stuck = d.localPartOf(x) // check again
@@ -141,9 +141,10 @@ func (d *deadlocks) answerSuspicion(x *state.Suspicion, stuck, wrong bool) {
 type localPart struct {
 	descriptors []process.Descriptor
 	reports     []*state.Report // of these locks
-	// hasParent says that a lock is not held by a waiting process but by a parent that waits for the end of that process. Then the cycle is a
-	// deadlock only if no thread can release a lock, however long it lasts.
-	hasParent bool
+	// ignoresDeadlockWait says that the cycle is a deadlock only if no thread can release a lock, however
+	// long it lasts. A request has asked for that, or a lock is not held by a waiting process but by a
+	// parent that waits for the end of that process.
+	ignoresDeadlockWait bool
 }
 
 // localPartOf returns this host's part of a cycle, and whether all of it still exists. The caller holds the mutex.
@@ -151,8 +152,13 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 	v := d.View()
 	for i := range x.Links {
 		l := &x.Links[i]
-		if l.Wait.Session == d.sessionID() && !d.isStillWaiting(v, l) {
-			return p, false
+		if l.Wait.Session == d.sessionID() {
+			if !d.isStillWaiting(v, l) {
+				return p, false
+			}
+			if _, waits := d.findReport(l.Wait); waits.lock != nil && waits.lock.wait != nil && waits.lock.wait.ignoresDeadlockWait {
+				p.ignoresDeadlockWait = true
+			}
 		}
 		if l.Blocker.Session != d.sessionID() {
 			continue
@@ -169,7 +175,7 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 			}
 			p.reports = append(p.reports, r)
 			if next := v.Report(x.Links[(i+1)%len(x.Links)].Wait); next != nil && slices.Contains(next.HeldByParents, l.Blocker) {
-				p.hasParent = true
+				p.ignoresDeadlockWait = true
 			}
 		case state.CauseRange:
 			p.descriptors = append(p.descriptors, process.Descriptor{Opener: l.BlockerPID})

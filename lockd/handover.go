@@ -99,6 +99,8 @@ type AsyncHandover struct {
 	TTL   time.Duration
 	Since int64
 	End   time.Time // when the wait ends by itself; zero: never
+
+	IgnoresDeadlockWait bool
 }
 
 // AwaitFreshLease waits, while the host serves, until at most a third of the session's time to live
@@ -290,6 +292,7 @@ func (l *Lock) Export() LockHandover {
 	}
 	if l.wait != nil && l.async {
 		a := &AsyncHandover{Mode: l.wait.mode, Flags: l.t.Flags, TTL: l.wait.ttl, Since: l.wait.report.since, End: l.wait.waitEnd}
+		a.IgnoresDeadlockWait = l.wait.ignoresDeadlockWait
 		if l.wait.convert {
 			x.AsyncConversion = a
 		} else {

@@ -21,6 +21,9 @@ type Request struct {
 	ResumeWithin time.Duration
 	Task         uint32 // the part of its process that makes a new request; 0: the whole process. See areRivalTasks
 	Opens        bool   // open(2) makes the request: no process has the descriptor before the answer
+	// IgnoresDeadlockWait says that a cycle with this wait is a deadlock only if no thread can release
+	// a lock. Config.DeadlockWait does not end it.
+	IgnoresDeadlockWait bool
 }
 
 // Forever is the TTL of a conversion after which the time to live is unlimited.
@@ -87,7 +90,8 @@ func (h *Host) LockAsync(c *Call, l *Lock, r Request) error {
 
 // Convert changes the mode of a lock that is held. A weaker mode is granted at once. While the conversion waits the lock keeps its mode,
 // and also after an error other than ErrLost. A conversion to the present mode changes only the flags and the time to live, and sends no
-// notices. The Ino of the request is ignored. The errors are those of Lock.
+// notices, except the blocking notices that NoBAST had suppressed. The Ino of the request is ignored.
+// The errors are those of Lock.
 func (h *Host) Convert(c *Call, l *Lock, r Request) error {
 	h.mu.Lock()
 	now := h.updateTime()
@@ -144,6 +148,10 @@ func (h *Host) tryConvert(l *Lock, r *Request, now int64) (granted bool, err err
 		r.Flags |= queue.Persistent
 	}
 	if r.Mode == l.t.Mode && l.t.IsPersistent() == (r.Flags&queue.Persistent != 0) {
+		if l.t.Flags&^r.Flags&queue.NoBAST != 0 {
+			l.extras().blockingNotices = nil
+			h.table.NotifyBlocking(&l.t)
+		}
 		l.t.Flags = r.Flags
 		h.setTTL(l, r.TTL)
 		return true, nil

@@ -66,6 +66,7 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 			d.unlock()
 			return
 		}
+		old = old && !l.wait.ignoresDeadlockWait
 		var descs []process.Descriptor
 		if !own.convertsAsync() {
 			descs = append(descs, descriptor(&own.t))

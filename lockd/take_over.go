@@ -122,6 +122,7 @@ func (h *Host) FinishImport() {
 	for _, x := range list {
 		l, a := x.lock, x.request
 		w := &waiter{mode: a.Mode, ttl: a.TTL, accepted: true, convert: l.t.Held(), isPersistent: l.t.IsPersistent()}
+		w.ignoresDeadlockWait = a.IgnoresDeadlockWait
 		l.async, l.wait = true, w
 		h.beginWait(l, a.Since)
 		if !a.End.IsZero() {

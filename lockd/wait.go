@@ -32,6 +32,8 @@ type waiter struct {
 	interrupted *interruptedWait // the caller was interrupted, and the request keeps its place
 	accepted    bool             // the caller of an asynchronous request knows that it waits
 
+	ignoresDeadlockWait bool // see Request
+
 	// For fenceGrant.
 	isFencing    bool // the table has granted the request, and the grant waits for the guard
 	isAdoption   bool
@@ -51,6 +53,7 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 	l.async = async
 	convert := l.t.Held()
 	w := &waiter{convert: convert, mode: r.Mode, ttl: r.TTL, bounded: r.Wait > 0, opens: r.Opens, isPersistent: l.t.IsPersistent()}
+	w.ignoresDeadlockWait = r.IgnoresDeadlockWait
 	if convert && c != nil {
 		w.converter = c.PID
 	}

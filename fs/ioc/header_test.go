@@ -33,6 +33,7 @@ int main(void) {
 		sizeof(struct lockfs_update), sizeof(struct lockfs_update_file), LOCKFS_SETS_VALUE, LOCKFS_CHECKS_GENERATION);
 	printf("%u %zu %d\n", (unsigned)LOCKFS_IOC_LEASE, offsetof(struct lockfs_lease, state), LOCKFS_THIS_HOST);
 	printf("%u %zu\n", (unsigned)LOCKFS_IOC_RELEASE, offsetof(struct lockfs_request, task));
+	printf("%d %d\n", LOCKFS_IVCLOSE, LOCKFS_NODLCKTIME);
 	return 0;
 }
 `
@@ -52,7 +53,8 @@ int main(void) {
 		fmt.Sprintln(uint32(Async), uint32(Overflow), uint32(Failed), uint32(LostLock), uint32(ViewDlmfs), MaxMode) +
 		fmt.Sprintln(CmdEndPersistence, CmdUpdate, uint32(Persistent), uint32(Adopt), updateHead, fileUpdateHead, setsValue, checksGeneration) +
 		fmt.Sprintln(CmdLease, 32, uint32(ThisHost)) +
-		fmt.Sprintln(CmdRelease, 44)
+		fmt.Sprintln(CmdRelease, 44) +
+		fmt.Sprintln(uint32(IvClose), uint32(NoDlckTime))
 	if string(out) != want {
 		t.Errorf("C says\n%swant\n%s", out, want)
 	}

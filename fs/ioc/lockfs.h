@@ -22,6 +22,10 @@ enum lockfs_flag {
 	LOCKFS_PERSISTENT = 1 << 10, /* the lock stays as an orphan lock when its descriptor is closed; needs write permission */
 	LOCKFS_ADOPT = 1 << 11,      /* take over an orphan lock of this mode: ENOENT if there is none, EAGAIN if it has another mode */
 	LOCKFS_THIS_HOST = 1 << 12,  /* with LOCKFS_ADOPT: only one that this host has left; EAGAIN while a process here has a persistent lock */
+
+	/* These are EINVAL before version 0.4. */
+	LOCKFS_IVCLOSE = 1 << 13,    /* a close in PW or EX makes the value invalid, unless the lock is persistent; until the next conversion */
+	LOCKFS_NODLCKTIME = 1 << 14, /* a cycle with this wait is a deadlock only if no thread can release a lock, however long it lasts */
 };
 
 #define LOCKFS_FOREVER 0x7fffffffffffffffULL

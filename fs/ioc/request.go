@@ -22,6 +22,8 @@ const (
 	Persistent                   // the lock stays as an orphan lock when its descriptor is closed; it remains persistent through conversions
 	Adopt                        // take over an orphan lock of this mode, at once: ENOENT if there is none, EAGAIN if it has another mode
 	ThisHost                     // with Adopt: only one that this host has left; EAGAIN while a process of this host has a persistent lock
+	IvClose                      // a close in PW or EX makes the value invalid, unless the lock is persistent; until the next conversion
+	NoDlckTime                   // a cycle with this wait is a deadlock only if no thread can release a lock, however long it lasts
 
 	allFlags = 1<<iota - 1
 )

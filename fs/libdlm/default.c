@@ -1,6 +1,7 @@
 /* The calls without a lockspace, for the one named "default", and versions. */
 #include "internal.h"
 
+#include <errno.h>
 #include <string.h>
 
 int dlm_lock(uint32_t mode, struct dlm_lksb *lksb, uint32_t flags, const void *name, unsigned int namelen, uint32_t parent,
@@ -19,18 +20,27 @@ int dlm_lock_wait(uint32_t mode, struct dlm_lksb *lksb, uint32_t flags, const vo
 
 int dlm_unlock(uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb, void *arg)
 {
-	dlm_lshandle_t ls = default_lockspace();
+	dlm_lshandle_t ls = default_lockspace_if_open();
+	errno = ENOENT;
 	return ls ? dlm_ls_unlock(ls, lkid, flags, lksb, arg) : -1;
 }
 
 int dlm_unlock_wait(uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb)
 {
-	dlm_lshandle_t ls = default_lockspace();
-	return ls ? dlm_ls_unlock_wait(ls, lkid, flags, lksb) : -1;
+	return dlm_unlock(lkid, flags | LKF_WAIT, lksb, NULL);
 }
 
 int lock_resource(const char *resource, int mode, int flags, int *lockid)
 {
+	if (!lockid) {
+		errno = EINVAL;
+		return -1;
+	}
+	if (!default_lockspace_if_open()) {
+		dlm_lshandle_t ls = default_lockspace();
+		if (!ls || start_implicit_thread(ls))
+			return -1;
+	}
 	struct dlm_lksb lksb = {.sb_lkid = flags & LKF_CONVERT ? *lockid : 0};
 	if (dlm_lock_wait(mode, &lksb, flags, resource, strlen(resource), 0, NULL, NULL, NULL))
 		return -1;
@@ -58,8 +68,8 @@ int dlm_pthread_init(void)
 
 int dlm_pthread_cleanup(void)
 {
-	dlm_lshandle_t ls = default_lockspace();
-	return ls ? dlm_close_lockspace(ls) : -1;
+	dlm_lshandle_t ls = default_lockspace_if_open();
+	return ls ? dlm_close_lockspace(ls) : 0;
 }
 
 /* The version is that of the interface, which programs compare to know of old faults. */

@@ -5,6 +5,7 @@
 	events.c     notices of lockfs become ASTs; dlm_dispatch and the waits
 	lockspace.c  open lockspaces, and the thread that delivers ASTs
 	directory.c  the directories of lockspaces, and names
+	members.c    the members of lockspaces, as lvmlockd reads them
 	purge.c      dlm_ls_purge
 
    Each lock is an open descriptor of a file. A thread that makes calls for a lock claims it first; then all fields are the thread's own,
@@ -12,6 +13,7 @@
 #ifndef INTERNAL_H
 #define INTERNAL_H
 
+#include <limits.h>
 #include <pthread.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -25,6 +27,9 @@
 
 /* The size of a file name, with its end, for the 64 bytes that names of lockspaces and resources can have. */
 #define FILE_NAME_SIZE (3 * DLM_RESNAME_MAXLEN + 1)
+
+/* The size of a path below .lockfs. */
+#define CONTROL_PATH_SIZE (PATH_MAX + sizeof "/.lockfs/status/.lock")
 
 /* An event is an AST that is to be called, or the answer to a call that waits. */
 struct event {
@@ -55,6 +60,7 @@ struct lock {
 		bool waits; /* a notice will come */
 		uint32_t mode, flags; /* the mode as in lockfs.h, the flags as in libdlm.h */
 		uint64_t wait_ns;
+		bool expired; /* its time-out is 0, so it is a try */
 		struct event *answer;
 	} request;
 
@@ -79,6 +85,7 @@ struct lockspace {
 	struct event *first, **last;
 	bool closed;
 	bool threaded, polling;
+	bool implicit_thread; /* lock_resource has started the thread; the program has not asked for it */
 	pthread_t thread, poller; /* the thread that delivers ASTs; the one that polls now */
 
 	struct lockspace *next; /* these two are guarded by lockspace.c */
@@ -91,12 +98,19 @@ int open_directory(struct lockspace *ls, const char *name, mode_t mode, uint32_t
 void remove_directory(const char *path);
 int open_resource(struct lockspace *ls, const char *file, bool create);
 
+/* members.c; an int is an errno or 0. */
+int find_control_paths(struct lockspace *ls, char status[CONTROL_PATH_SIZE], char held[CONTROL_PATH_SIZE]);
+int publish_members(struct lockspace *ls);
+void withdraw_members(const char *path);
+
 /* requests.c; they return an errno or 0. */
 int call_lock(int fd, unsigned long command, void *argument);
 int reopen(struct lockspace *ls, struct lock *l);
 int send_request(struct lockspace *ls, struct lock *l);
 int read_value(int fd, struct event *answer);
+int read_value_unlocked(struct lockspace *ls, struct lock *l, struct event *answer);
 int write_value(int fd, const char value[DLM_LVB_LEN]);
+int invalidate_value(struct lock *l);
 int end_persistence(struct lock *l);
 void withdraw_request(struct lock *l);
 void lower_to_null(struct lock *l);
@@ -119,6 +133,8 @@ void remove_lock(struct lockspace *ls, struct lock *l);
 struct lockspace *get_lockspace(dlm_lshandle_t handle);
 void put_lockspace(struct lockspace *ls);
 void release_locks(struct lockspace *ls, enum persistence persistence);
+int start_implicit_thread(dlm_lshandle_t handle);
+dlm_lshandle_t default_lockspace_if_open(void);
 dlm_lshandle_t default_lockspace(void);
 
 #endif

@@ -63,6 +63,7 @@ struct arguments {
 	void (*ast)(void *), (*bast)(void *);
 	void *arg;
 	uint64_t wait_ns;
+	bool expired;
 	bool *done; /* NULL: the call does not wait */
 };
 
@@ -104,20 +105,17 @@ static struct lock *new_lock(struct lockspace *ls, const struct arguments *a)
 /* give_value commits the value block, or marks it invalid, before a lock gives up the right to do so. */
 static int give_value(struct lock *l, uint32_t flags, const struct dlm_lksb *lksb)
 {
-	struct lockfs_token held = {0};
-	if (l->mode < LOCKFS_PW)
-		return 0;
 	if (flags & LKF_IVVALBLK)
-		return call_lock(l->fd, LOCKFS_IOC_INVALID, &held);
-	return flags & LKF_VALBLK ? write_value(l->fd, lksb->sb_lvbptr) : 0;
+		return invalidate_value(l);
+	return (flags & LKF_VALBLK) && l->mode >= LOCKFS_PW ? write_value(l->fd, lksb->sb_lvbptr) : 0;
 }
 
 /* transfer_value does what must be done with the value block before a request. */
-static int transfer_value(struct lock *l, const struct arguments *a, struct event *answer)
+static int transfer_value(struct lockspace *ls, struct lock *l, const struct arguments *a, struct event *answer)
 {
 	uint32_t mode = a->mode + 1;
-	if (l->mode == 0 && mode == LOCKFS_NL && (a->flags & LKF_VALBLK))
-		return read_value(l->fd, answer); /* a lock in NL cannot read it */
+	if (l->mode <= LOCKFS_NL && mode == LOCKFS_NL && (a->flags & LKF_VALBLK))
+		return read_value_unlocked(ls, l, answer);
 	return mode <= l->mode ? give_value(l, a->flags, a->lksb) : 0;
 }
 
@@ -127,7 +125,7 @@ static int begin(struct lockspace *ls, struct lock *l, const struct arguments *a
 	struct event *answer = calloc(1, sizeof *answer);
 	if (!answer)
 		return ENOMEM;
-	int error = l->lost ? EIO : transfer_value(l, a, answer);
+	int error = l->lost ? EIO : transfer_value(ls, l, a, answer);
 	if (error) {
 		free(answer);
 		return error;
@@ -146,6 +144,7 @@ static int begin(struct lockspace *ls, struct lock *l, const struct arguments *a
 	l->request.mode = a->mode + 1;
 	l->request.flags = a->flags;
 	l->request.wait_ns = a->wait_ns;
+	l->request.expired = a->expired;
 	error = send_request(ls, l);
 	if (error == EAGAIN || error == EDEADLK || error == ETIMEDOUT) {
 		finish(ls, l, error);
@@ -206,6 +205,8 @@ int dlm_ls_lockx(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *lksb, uint32
 	struct arguments a = {.mode = mode, .flags = flags & ~LKF_WAIT, .lksb = lksb, .name = name, .length = namelen,
 		.ast = ast, .bast = bast, .arg = arg};
 	bool done = false;
+	if (flags & LKF_WAIT)
+		a.done = &done;
 	if (flags & LKF_ORPHAN) { /* as in Linux, the call returns the answer and no completion AST follows */
 		a.done = &done;
 		a.ast = real_function(ast);
@@ -214,6 +215,7 @@ int dlm_ls_lockx(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *lksb, uint32
 	if ((flags & LKF_TIMEOUT) && timeout) {
 		const uint64_t centisecond = 10000000, most = INT64_MAX / centisecond;
 		a.wait_ns = (*timeout < most ? *timeout : most) * centisecond;
+		a.expired = *timeout == 0 && !(flags & (LKF_NOQUEUE | LKF_EXPEDITE | LKF_ORPHAN));
 	}
 	return request(ls, &a);
 }
@@ -228,22 +230,29 @@ int dlm_ls_lock(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *lksb, uint32_
 int dlm_ls_lock_wait(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *lksb, uint32_t flags, const void *name, unsigned int namelen,
 	uint32_t parent, void *arg, void (*bast)(void *), void *range)
 {
-	(void)parent, (void)range;
-	bool done = false;
-	struct arguments a = {.mode = mode, .flags = flags & ~LKF_WAIT, .lksb = lksb, .name = name, .length = namelen,
-		.bast = bast, .arg = arg, .done = &done};
-	return request(ls, &a);
+	return dlm_ls_lock(ls, mode, lksb, flags | LKF_WAIT, name, namelen, parent, NULL, arg, bast, range);
 }
 
-/* cancel ends a waiting request with a status. It returns that status, or 0 if the request was answered before. */
-static int cancel(struct lockspace *ls, struct lock *l, int status)
+/* cancel ends a waiting request with a status, and reports whether it did: the request may have been
+   answered before. The completion AST gets arg, unless that is NULL. The request's own status block
+   gets the status with the AST; lksb, if it is another one, gets it at once. */
+static bool cancel(struct lockspace *ls, struct lock *l, int status, struct dlm_lksb *lksb, void *arg)
 {
 	struct lockfs_token remaining = {0};
 	bool withdrawn = l->request.waits && call_lock(l->fd, LOCKFS_IOC_CANCEL, &remaining) == 0;
-	if (withdrawn)
+	if (withdrawn) {
+		struct event *answer = l->request.answer;
+		if (arg)
+			answer->arg = arg;
+		if (lksb && lksb != answer->lksb) {
+			lksb->sb_lkid = l->id;
+			lksb->sb_flags = 0;
+			lksb->sb_status = status;
+		}
 		finish(ls, l, status);
+	}
 	settle(ls, l);
-	return withdrawn ? status : 0;
+	return withdrawn;
 }
 
 /* release unlocks a claimed lock. done is NULL if the call does not wait. */
@@ -280,9 +289,10 @@ static int release(struct lockspace *ls, struct lock *l, uint32_t flags, struct 
 	return 0;
 }
 
-static int unlock(dlm_lshandle_t handle, uint32_t id, uint32_t flags, struct dlm_lksb *lksb, void *arg, bool *done)
+int dlm_ls_unlock(dlm_lshandle_t handle, uint32_t id, uint32_t flags, struct dlm_lksb *lksb, void *arg)
 {
-	if (flags & ~(LKF_CANCEL | LKF_FORCEUNLOCK | LKF_VALBLK | LKF_IVVALBLK)) {
+	bool answered = false, *done = flags & LKF_WAIT ? &answered : NULL;
+	if (flags & ~(LKF_WAIT | LKF_CANCEL | LKF_FORCEUNLOCK | LKF_VALBLK | LKF_IVVALBLK)) {
 		errno = flags & UNSUPPORTED ? EOPNOTSUPP : EINVAL;
 		return -1;
 	}
@@ -294,9 +304,9 @@ static int unlock(dlm_lshandle_t handle, uint32_t id, uint32_t flags, struct dlm
 	if (!l) {
 		error = ENOENT;
 	} else if (flags & LKF_CANCEL) {
-		int status = cancel(ls, l, ECANCEL);
+		bool withdrawn = cancel(ls, l, ECANCEL, lksb, arg);
 		if (lksb && done)
-			lksb->sb_status = status;
+			lksb->sb_status = withdrawn ? ECANCEL : 0;
 	} else {
 		error = release(ls, l, flags, lksb, arg, done);
 		if (!error && done)
@@ -309,15 +319,9 @@ static int unlock(dlm_lshandle_t handle, uint32_t id, uint32_t flags, struct dlm
 	return error ? -1 : 0;
 }
 
-int dlm_ls_unlock(dlm_lshandle_t ls, uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb, void *arg)
-{
-	return unlock(ls, lkid, flags, lksb, arg, NULL);
-}
-
 int dlm_ls_unlock_wait(dlm_lshandle_t ls, uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb)
 {
-	bool done = false;
-	return unlock(ls, lkid, flags, lksb, NULL, &done);
+	return dlm_ls_unlock(ls, lkid, flags | LKF_WAIT, lksb, NULL);
 }
 
 int dlm_ls_deadlock_cancel(dlm_lshandle_t handle, uint32_t lkid, uint32_t flags)
@@ -328,7 +332,7 @@ int dlm_ls_deadlock_cancel(dlm_lshandle_t handle, uint32_t lkid, uint32_t flags)
 		return -1;
 	struct lock *l = claim(ls, lkid, true);
 	if (l)
-		cancel(ls, l, EDEADLK);
+		cancel(ls, l, EDEADLK, NULL, NULL);
 	put_lockspace(ls);
 	errno = ENOENT;
 	return l ? 0 : -1;

@@ -9,6 +9,9 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
+/* Manual pages name this flag, but headers do not. It has no effect here. */
+#define DLM_LSFL_NODIR 0x00000001
+
 static pthread_mutex_t list_mutex = PTHREAD_MUTEX_INITIALIZER; /* guards the list, references and default_handle */
 static struct lockspace *list, *default_handle;
 
@@ -64,7 +67,7 @@ static struct lockspace *open_lockspace(const char *name, mode_t mode, uint32_t 
 	ls->wake = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
 	struct epoll_event e = {.events = EPOLLIN};
 	if (ls->epoll < 0 || ls->wake < 0 || epoll_ctl(ls->epoll, EPOLL_CTL_ADD, ls->wake, &e) ||
-		open_directory(ls, name, mode, flags, create)) {
+		open_directory(ls, name, mode, flags, create) || (errno = publish_members(ls))) {
 		int error = errno;
 		put_lockspace(ls);
 		errno = error;
@@ -77,7 +80,8 @@ static struct lockspace *open_lockspace(const char *name, mode_t mode, uint32_t 
 	return ls;
 }
 
-/* release_locks releases all locks. Calls that wait for one get ECANCEL. */
+/* release_locks releases all locks. Calls that wait for one get ECANCEL. As in Linux, a lock
+   in PW or EX that ends in this way leaves the value invalid. */
 void release_locks(struct lockspace *ls, enum persistence persistence)
 {
 	for (uint32_t slot = 0;; slot++) {
@@ -93,6 +97,8 @@ void release_locks(struct lockspace *ls, enum persistence persistence)
 			continue;
 		struct event *answer = l->request.answer;
 		l->request.answer = NULL;
+		if (persistence == END_PERSISTENT || !l->persistent)
+			invalidate_value(l); /* fails if the lock is lost */
 		withdraw_request(l);
 		if (persistence == END_PERSISTENT)
 			end_persistence(l); /* fails if the lock is lost */
@@ -102,6 +108,21 @@ void release_locks(struct lockspace *ls, enum persistence persistence)
 			post(ls, answer);
 		}
 	}
+}
+
+/* stop_thread ends the thread that delivers ASTs. The caller holds the mutex, which is released. */
+static void stop_thread(struct lockspace *ls)
+{
+	bool threaded = ls->threaded;
+	pthread_t thread = ls->thread;
+	ls->threaded = ls->implicit_thread = false;
+	pthread_cond_broadcast(&ls->changed);
+	wake(ls);
+	pthread_mutex_unlock(&ls->mutex);
+	if (threaded && pthread_equal(thread, pthread_self()))
+		pthread_detach(thread);
+	else if (threaded)
+		pthread_join(thread, NULL);
 }
 
 /* close_lockspace closes a handle that the caller has a reference of, and gives that up. */
@@ -126,14 +147,7 @@ static int close_lockspace(struct lockspace *ls, enum persistence persistence)
 	}
 	pthread_mutex_lock(&ls->mutex);
 	ls->closed = true;
-	bool threaded = ls->threaded;
-	pthread_cond_broadcast(&ls->changed);
-	wake(ls);
-	pthread_mutex_unlock(&ls->mutex);
-	if (threaded && pthread_equal(ls->thread, pthread_self()))
-		pthread_detach(ls->thread);
-	else if (threaded)
-		pthread_join(ls->thread, NULL);
+	stop_thread(ls);
 	release_locks(ls, persistence);
 	put_lockspace(ls);
 	return 0;
@@ -141,7 +155,7 @@ static int close_lockspace(struct lockspace *ls, enum persistence persistence)
 
 dlm_lshandle_t dlm_new_lockspace(const char *name, mode_t mode, uint32_t flags)
 {
-	if (flags & ~(DLM_LSFL_TIMEWARN | DLM_LSFL_FS | DLM_LSFL_NEWEXCL)) {
+	if (flags & ~(DLM_LSFL_NODIR | DLM_LSFL_TIMEWARN | DLM_LSFL_FS | DLM_LSFL_NEWEXCL)) {
 		errno = EINVAL;
 		return NULL;
 	}
@@ -191,8 +205,10 @@ int dlm_release_lockspace(const char *name, dlm_lshandle_t handle, int force)
 		return -1;
 	}
 	int result = close_lockspace(ls, END_PERSISTENT);
-	if (result == 0)
+	if (result == 0) {
+		withdraw_members(path);
 		remove_directory(path);
+	}
 	free(path);
 	return result;
 }
@@ -203,6 +219,11 @@ int dlm_ls_get_fd(dlm_lshandle_t handle)
 	if (!ls)
 		return -1;
 	int fd = ls->epoll;
+	pthread_mutex_lock(&ls->mutex);
+	if (ls->implicit_thread) /* the program delivers ASTs itself */
+		stop_thread(ls);
+	else
+		pthread_mutex_unlock(&ls->mutex);
 	put_lockspace(ls);
 	return fd;
 }
@@ -230,7 +251,7 @@ static void *deliver(void *argument)
 {
 	struct lockspace *ls = argument;
 	pthread_mutex_lock(&ls->mutex);
-	while (!ls->closed) {
+	while (!ls->closed && ls->threaded && pthread_equal(ls->thread, pthread_self())) {
 		if (ls->polling) { /* a call that began to wait before there was this thread */
 			pthread_cond_wait(&ls->changed, &ls->mutex);
 			continue;
@@ -244,7 +265,8 @@ static void *deliver(void *argument)
 	return NULL;
 }
 
-int dlm_ls_pthread_init(dlm_lshandle_t handle)
+/* start_thread starts the thread that delivers ASTs. A program may ask once for one that is implicit. */
+static int start_thread(dlm_lshandle_t handle, bool implicit)
 {
 	struct lockspace *ls = get_lockspace(handle); /* the thread puts it */
 	if (!ls)
@@ -253,26 +275,48 @@ int dlm_ls_pthread_init(dlm_lshandle_t handle)
 	sigfillset(&all);
 	pthread_sigmask(SIG_SETMASK, &all, &before); /* signals are for the program's own threads */
 	pthread_mutex_lock(&ls->mutex);
-	int error = ls->threaded ? EEXIST : pthread_create(&ls->thread, NULL, deliver, ls);
-	if (!error) {
-		ls->threaded = true;
+	int error = 0;
+	bool runs = ls->threaded;
+	if (!runs) {
+		error = pthread_create(&ls->thread, NULL, deliver, ls);
+		ls->threaded = !error;
+		ls->implicit_thread = !error && implicit;
 		wake(ls);
+	} else if (!implicit) {
+		error = ls->implicit_thread ? 0 : EEXIST;
+		ls->implicit_thread = false;
 	}
 	pthread_mutex_unlock(&ls->mutex);
 	pthread_sigmask(SIG_SETMASK, &before, NULL);
-	if (!error)
-		return 0;
-	put_lockspace(ls);
+	if (runs || error)
+		put_lockspace(ls);
 	errno = error;
-	return -1;
+	return error ? -1 : 0;
 }
 
-/* default_lockspace returns the lockspace "default", or NULL. */
-dlm_lshandle_t default_lockspace(void)
+int dlm_ls_pthread_init(dlm_lshandle_t handle)
+{
+	return start_thread(handle, false);
+}
+
+int start_implicit_thread(dlm_lshandle_t handle)
+{
+	return start_thread(handle, true);
+}
+
+/* default_lockspace_if_open returns the lockspace "default", or NULL if no call has opened it. */
+dlm_lshandle_t default_lockspace_if_open(void)
 {
 	pthread_mutex_lock(&list_mutex);
 	struct lockspace *ls = default_handle;
 	pthread_mutex_unlock(&list_mutex);
+	return ls;
+}
+
+/* default_lockspace opens it if need be. It returns NULL if that fails. */
+dlm_lshandle_t default_lockspace(void)
+{
+	struct lockspace *ls = default_lockspace_if_open();
 	if (ls)
 		return ls;
 	ls = open_lockspace("default", 0600, 0, true);

@@ -4,7 +4,6 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -76,41 +75,18 @@ static int purge_resource(int dir, const char *name, const struct facts *wanted)
 	return purge_entries(dir, name, wanted, purge_lock);
 }
 
-/* describe_lockspace asks for the path of a lockspace in the tree. O_SYNC waits for the log, so that the locks of a process that has just
-   ended are orphan locks afterwards. */
-static int describe_lockspace(struct lockspace *ls, struct lockfs_info *info)
-{
-	memset(info, 0, sizeof *info);
-	int fd = openat(ls->dir, ".lock", O_RDONLY | O_SYNC | O_CLOEXEC);
-	if (fd < 0)
-		return errno;
-	int error = call_lock(fd, LOCKFS_IOC_INFO, info);
-	close(fd);
-	return error;
-}
-
 /* purge_orphans ends the orphan locks that a process of this host has left in a lockspace; with pid 0 those of all its processes. */
 static int purge_orphans(struct lockspace *ls, int pid)
 {
-	struct lockfs_info info;
-	char top[PATH_MAX], path[PATH_MAX + sizeof info.path + sizeof "/.lockfs/status"];
-	int error = describe_lockspace(ls, &info);
+	char status[CONTROL_PATH_SIZE], held[CONTROL_PATH_SIZE];
+	struct facts wanted;
+	int error = find_control_paths(ls, status, held);
 	if (error)
 		return error;
-	if (!realpath(ls->path, top))
-		return errno;
-	size_t whole = strlen(top), below = strnlen(info.path, sizeof info.path);
-	if (below > whole || strcmp(top + whole - below, info.path))
-		return EOPNOTSUPP; /* only a part of the tree is mounted */
-	top[whole - below] = 0;
-
-	struct facts wanted;
-	snprintf(path, sizeof path, "%s/.lockfs/status", top);
-	if ((error = read_facts(AT_FDCWD, path, &wanted)))
+	if ((error = read_facts(AT_FDCWD, status, &wanted)))
 		return error == ENOENT ? EOPNOTSUPP : error;
 	wanted.pid = pid;
-	snprintf(path, sizeof path, "%s/.lockfs/held%s", top, info.path);
-	return purge_entries(AT_FDCWD, path, &wanted, purge_resource);
+	return purge_entries(AT_FDCWD, held, &wanted, purge_resource);
 }
 
 /* is_this_node reports whether a node ID means this host. Hosts of lockfs have no numbers, and a wrong guess would end the wrong locks. */

@@ -33,9 +33,28 @@ static uint32_t request_flags(const struct lock *l)
 			flags |= pairs[i].lockfs;
 	if (l->mode == 0)
 		flags |= LOCKFS_NODLCKWT; /* as in Linux: only conversions deadlock, since no thread has to wait for a lock */
+	if (l->request.expired)
+		flags |= LOCKFS_NOQUEUE;
 	if (!(flags & (LOCKFS_NOQUEUE | LOCKFS_ADOPT)))
 		flags |= LOCKFS_ASYNC;
 	return flags;
+}
+
+/* call_request makes the ioctl of a request or conversion. A daemon before version 0.4 refuses the
+   flags that are added here, and gets the request without them. */
+static int call_request(struct lock *l, struct lockfs_request *r)
+{
+	unsigned long command = l->mode ? LOCKFS_IOC_CONVERT : LOCKFS_IOC_REQUEST;
+	uint32_t flags = request_flags(l), added = LOCKFS_IVCLOSE;
+	if (!l->request.answer->done)
+		added |= LOCKFS_NODLCKTIME; /* the program runs on, and may release its other locks */
+	*r = (struct lockfs_request){.mode = l->request.mode, .flags = flags | added, .wait_ns = l->request.wait_ns};
+	int error = call_lock(l->fd, command, r);
+	if (error == EINVAL) {
+		r->flags = flags;
+		error = call_lock(l->fd, command, r);
+	}
+	return error == EAGAIN && l->request.expired ? ETIMEDOUT : error;
 }
 
 /* reopen replaces the descriptor of a file that ended with its last lock before this one could have it. */
@@ -59,8 +78,8 @@ int reopen(struct lockspace *ls, struct lock *l)
 int send_request(struct lockspace *ls, struct lock *l)
 {
 	for (;;) {
-		struct lockfs_request r = {.mode = l->request.mode, .flags = request_flags(l), .wait_ns = l->request.wait_ns};
-		int error = call_lock(l->fd, l->mode ? LOCKFS_IOC_CONVERT : LOCKFS_IOC_REQUEST, &r);
+		struct lockfs_request r;
+		int error = call_request(l, &r);
 		if (error == 0) {
 			l->request.waits = r.flags & LOCKFS_ASYNC;
 			if (!l->request.waits)
@@ -90,6 +109,29 @@ int read_value(int fd, struct event *answer)
 	if (!v.valid)
 		answer->flags |= DLM_SBF_VALNOTVALID;
 	return 0;
+}
+
+/* read_value_unlocked does so for a lock in NL, which cannot read. O_SYNC waits for the newest value. */
+int read_value_unlocked(struct lockspace *ls, struct lock *l, struct event *answer)
+{
+	int fd;
+	do
+		fd = openat(ls->dir, l->name, O_RDONLY | O_SYNC | O_CLOEXEC);
+	while (fd < 0 && errno == EINTR);
+	int error = fd < 0 ? errno : read_value(fd, answer);
+	if (fd >= 0)
+		close(fd);
+	if (error != ENOENT && error != ESTALE)
+		return error;
+	answer->has_value = true; /* the resource has ended, and the value of the next one is zeros */
+	return 0;
+}
+
+/* invalidate_value marks the value block invalid if the lock may write it. */
+int invalidate_value(struct lock *l)
+{
+	struct lockfs_token held = {0};
+	return l->mode < LOCKFS_PW ? 0 : call_lock(l->fd, LOCKFS_IOC_INVALID, &held);
 }
 
 int write_value(int fd, const char value[DLM_LVB_LEN])
@@ -129,17 +171,19 @@ static void skip_to_answer(struct lock *l)
 }
 
 /* withdraw_request withdraws the request of a lock that is about to be removed. If it is too late for that, the grant must not leave an
-   orphan lock of which the program never knew. */
+   orphan lock of which the program never knew, nor make the value invalid at the close. */
 void withdraw_request(struct lock *l)
 {
 	struct lockfs_token held = {0};
 	bool late = l->request.waits && call_lock(l->fd, LOCKFS_IOC_CANCEL, &held) != 0;
 	l->request.waits = false;
-	if (!late || !(l->persistent || (l->request.flags & LKF_PERSISTENT)))
+	if (late && (l->persistent || (l->request.flags & LKF_PERSISTENT)))
+		skip_to_answer(l);
+	if (!late || l->persistent)
 		return;
-	skip_to_answer(l);
-	if (!l->persistent)
-		call_lock(l->fd, LOCKFS_IOC_END_PERSISTENCE, &held);
+	struct lockfs_request lowered = {.mode = LOCKFS_NL, .flags = LOCKFS_NOBAST};
+	call_lock(l->fd, LOCKFS_IOC_END_PERSISTENCE, &held);
+	call_lock(l->fd, LOCKFS_IOC_CONVERT, &lowered);
 }
 
 /* lower_to_null converts a lock to NL, so that it excludes nobody even if a child process has inherited the descriptor. */

@@ -25,7 +25,7 @@ func TestLibrary(t *testing.T) {
 	}
 	dir := t.TempDir()
 	run(t, "make", "-s", "-C", "../..", "libdlm", "LIBDLM="+dir)
-	for _, name := range []string{"calls", "counter", "cache"} {
+	for _, name := range []string{"calls", "counter", "cache", "hosts"} {
 		run(t, "cc", "-Wall", "-Wextra", "-Werror", "-pthread", "-o", filepath.Join(dir, name), "testdata/"+name+".c", "-L"+dir, "-ldlm")
 	}
 	run(t, "cc", "-Wall", "-Wextra", "-Werror", "-o", filepath.Join(dir, "volume"), "testdata/volume.c", "-L"+dir, "-ldlm_lt")
@@ -94,9 +94,12 @@ func testCalls(t *testing.T, dir string) {
 }
 
 // testThreeHosts runs programs on three hosts at once. One counts in a value block, and no count is lost. In the other one host keeps its
-// lock until the others want it.
+// lock until the others want it. At last one program makes calls on all three.
 func testThreeHosts(t *testing.T, dir string) {
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: 10 * time.Second})
+	c := harness.StartCluster(t, harness.ClusterOptions{
+		TTL:  10 * time.Second,
+		Args: func(int, string) []string { return []string{"--deadlock-wait", "200ms"} },
+	})
 	var shells []*harness.Shell
 	for _, host := range c.Hosts {
 		shells = append(shells, host.Shell(t))
@@ -128,4 +131,9 @@ func testThreeHosts(t *testing.T, dir string) {
 	if got := runAll("cache owner 10", "cache reader", "cache reader"); !slices.Equal(got, []string{"end", "end", "end"}) {
 		t.Errorf("the hosts read %v in the end", got)
 	}
+	line := "hosts"
+	for _, s := range shells {
+		line += " " + strings.TrimSpace(s.MustRun("echo $M"))
+	}
+	runAll(line)
 }

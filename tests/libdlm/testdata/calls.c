@@ -164,6 +164,37 @@ static void *count_under_lock(void *total)
 	return NULL;
 }
 
+static void write_byte(void *fd)
+{
+	CHECK(write(*(int *)fd, "", 1) == 1);
+}
+
+/* check_implicit_thread checks that lock_resource starts the thread for ASTs, and that a program can
+   still ask for one, or deliver ASTs itself. */
+static void check_implicit_thread(void)
+{
+	CHECK(dlm_pthread_cleanup() == 0);
+	CHECK(unlock_resource(1) == -1 && errno == ENOENT);
+	CHECK(!dlm_open_lockspace("default") && errno == ENOENT);
+
+	int id, ends[2];
+	char byte;
+	struct dlm_lksb lksb = {0};
+	CHECK(pipe(ends) == 0 && lock_resource("first", LKM_EXMODE, 0, &id) == 0);
+	CHECK(dlm_lock(LKM_EXMODE, &lksb, 0, "second", 6, 0, write_byte, &ends[1], NULL, NULL) == 0);
+	CHECK(read(ends[0], &byte, 1) == 1 && lksb.sb_status == 0);
+	CHECK(dlm_pthread_init() == 0);
+	CHECK(dlm_pthread_init() == -1 && errno == EEXIST);
+	CHECK(dlm_pthread_cleanup() == 0);
+
+	CHECK(lock_resource("first", LKM_EXMODE, 0, &id) == 0);
+	struct pollfd p = {.fd = dlm_get_fd(), .events = POLLIN};
+	CHECK(dlm_lock(LKM_EXMODE, &lksb, 0, "second", 6, 0, count, NULL, NULL, NULL) == 0);
+	for (called = 0; !called;)
+		CHECK(poll(&p, 1, -1) == 1 && dlm_dispatch(p.fd) == 0);
+	CHECK(dlm_pthread_cleanup() == 0);
+}
+
 /* check_default uses the lockspace "default" from many threads. */
 static void check_default(void)
 {
@@ -188,6 +219,7 @@ int main(void)
 	check_requests(ls);
 	check_killed_holder(ls);
 	CHECK(dlm_release_lockspace("calls", ls, 0) == 0);
+	check_implicit_thread();
 	check_default();
 	return 0;
 }
