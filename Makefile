@@ -118,6 +118,10 @@ test-watchdog: ## --watchdog in an emulated machine, which its watchdog resets; 
 test-failover: ## the recipes for PostgreSQL, virtlockd and a service on two Debians that boot, as root: no write may overlap at a fail-over
 	@tests/failover/run.sh
 
+.PHONY: test-lvm
+test-lvm: ## the recipe for shared LVM with Debian's lvmlockd on three hosts and a loop device, as root
+	@tests/lvm/run.sh
+
 .PHONY: bench-failover
 bench-failover: ## the time from the death of a host to the next holder of its lock, for several lengths of the session; as root
 	$(GO) test -timeout 0 -run '^$$' -bench FailOver -benchtime 5x ./tests/run
