@@ -59,10 +59,7 @@ spec:
             - --bind=[$(HOST_IP)]:7420
             - --http=[$(HOST_IP)]:7422
             - --join=lockfs.lockfs.svc
-            - --tls-ca=/etc/lockfs/ca.pem
-            - --tls-cert=/etc/lockfs/nodes.pem
-            - --tls-key=/etc/lockfs/nodes-key.pem
-            - --gossip-key-file=/etc/lockfs/gossip.key
+            - --secret-file=/etc/lockfs/lockfs.secret
             - --drain=30s
             - /run/lockfs/locks
           env:
@@ -101,7 +98,7 @@ spec:
             - name: mounts
               mountPath: /run/lockfs
               mountPropagation: Bidirectional
-            - name: keys
+            - name: secret
               mountPath: /etc/lockfs
               readOnly: true
       volumes:
@@ -113,7 +110,7 @@ spec:
           hostPath:
             path: /run/lockfs
             type: DirectoryOrCreate
-        - name: keys
+        - name: secret
           secret:
             secretName: lockfs
             defaultMode: 0400

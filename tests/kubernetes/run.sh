@@ -46,10 +46,9 @@ OUT=$work/dist cmd/packaging/build.sh "$arch" >/dev/null
 tar -xzf "$work"/dist/*.tar.gz --directory="$work" --strip-components=2 --wildcards '*/bin/lockfs'
 lockfs=$work/lockfs
 
-step keys
+step secret
 mkdir "$work/keys"
-(cd "$work/keys" && "$lockfs" cert ca && "$lockfs" keygen gossip.key &&
-	"$lockfs" cert host nodes --address $net.1 --address $net.2 --address $net.3) >/dev/null
+"$lockfs" keygen "$work/keys/lockfs.secret"
 
 mapfile -t args < <(sed -n '/^ *args:/,/^ *env:/s/^ *- //p' "$manifest")
 

@@ -4,7 +4,7 @@ locks=/run/lockfs/locks
 
 run_steps() {
 	local name
-	for name in boot install update bad_update undo going_back drain stop crash reboot; do
+	for name in boot install update bad_update undo new_secret drain stop crash reboot earlier_version going_back; do
 		step "$name" eval "set -x; test_$name"
 	done
 }
@@ -64,30 +64,25 @@ replaces_daemon() {
 test_boot() {
 	boot_node
 	on ctr -n k8s.io images import /images/earlier.tar
-	on ctr -n k8s.io images tag "$(on ctr -n k8s.io images list --quiet | grep /lockfs:)" docker.io/library/lockfs:earlier \
-		"docker.io/library/$(sed -n 's/^ *image: //p' examples/kubernetes/lockfs.yaml)"
+	on ctr -n k8s.io images tag "$(on ctr -n k8s.io images list --quiet | grep /lockfs:)" docker.io/library/lockfs:earlier
+	on ctr -n k8s.io images import /images/present.tar
 	on kubectl label namespace default pod-security.kubernetes.io/enforce=baseline
 }
 
-# test_install runs all commands of the first section of the page. The name in the manifest
-# means the earlier version until the first update, so the cluster has a format level that both read.
-test_install() {
-	prints 'the job runs' on timeout 180 bash -ec "$(sed -n '/^## Start it/,/^## What/p' $page | sed -n '/^```sh/,/^```$/p' | grep -v '^```')"
-}
+# type_section FIRST NEXT runs all commands of the page from one heading to the next.
+type_section() { on timeout 600 bash -ec "$(sed -n "/^## $1/,/^## $2/p" $page | sed -n '/^```sh/,/^```$/p' | grep -v '^```')"; }
 
-test_update() {
-	on ctr -n k8s.io images import /images/present.tar
-	keeps_lock replaces_daemon add_argument --max-waiters=1000
-	prints "$(on lockfs version | cut -d" " -f2)" on lockfs status $locks
-}
+test_install() { prints 'the job runs' type_section 'Start it' What; }
+
+test_update() { keeps_lock replaces_daemon add_argument --max-waiters=1000; }
 
 test_bad_update() { keeps_lock bad_update; }
 
 bad_update() {
 	local pid pod
 	pid=$(daemon_pid) pod=$(pods)
-	patch_daemons '{"op": "add", "path": "/spec/template/spec/containers/0/args/-", "value": "--tls-cert=/etc/lockfs/typo.pem"}'
-	await prints 'typo.pem: no such file' in_lockfs logs --selector app=lockfs
+	patch_daemons '{"op": "add", "path": "/spec/template/spec/containers/0/args/-", "value": "--secret-file=/etc/lockfs/typo"}'
+	await prints 'typo: no such file' in_lockfs logs --selector app=lockfs
 	await prints 'CrashLoopBackOff' in_lockfs get pods
 	prints '1 1' in_lockfs get daemonset lockfs --output jsonpath='{.status.numberReady} {.status.numberAvailable}'
 	fails in_lockfs rollout status --timeout 1s daemonset/lockfs
@@ -112,6 +107,32 @@ undo_in_the_middle() {
 	set_min_ready 0
 	await_rollout
 	[ "$(daemon_pid) $(pods)" = "$pid $pod" ]
+}
+
+secret() { on lockfs status $locks | awk '$1 == "secret" {print $2}' | grep .; }
+
+test_new_secret() {
+	local before
+	before=$(secret)
+	keeps_lock replaces_daemon type_section 'Change the secret' NONE
+	[[ $(secret) != "$before" && $(secret) != *,* ]]
+}
+
+# test_earlier_version begins anew with the earlier version, so that the cluster has a format level that
+# both read. That version knows no secret, and has certificates. Then the present one takes over.
+test_earlier_version() {
+	local flags=(tls-ca=ca.pem tls-cert=node.pem tls-key=node-key.pem gossip-key-file=gossip.key)
+	in_lockfs delete daemonset/lockfs secret/lockfs
+	await has_pods 0
+	on sh -ec 'rm -r /var/lib/lockfs; mkdir keys; cd keys; lockfs cert ca; lockfs keygen gossip.key; lockfs cert host node --address "$0"' \
+		"$(on kubectl get node node1 --output jsonpath='{.status.addresses[?(@.type=="InternalIP")].address}')"
+	in_lockfs create secret generic lockfs --from-file=keys
+	sed "s|image: .*|image: lockfs:earlier|; s|^\( *- --\)secret-file=.*|$(printf '\\1%s\\n' "${flags[@]/=/=/etc/lockfs/}")|" \
+		examples/kubernetes/lockfs.yaml | on kubectl apply -f -
+	await in_lockfs exec daemonset/lockfs -- lockfs init
+	await_rollout
+	keeps_lock replaces_daemon in_lockfs set image daemonset/lockfs "lockfs=$(sed -n 's/^ *image: //p' examples/kubernetes/lockfs.yaml)"
+	prints "$(on lockfs version | cut -d" " -f2)" on lockfs status $locks
 }
 
 test_going_back() { keeps_lock back_and_forth; }
