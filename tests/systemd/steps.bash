@@ -5,7 +5,7 @@ systemd_page=cmd/daemon/SYSTEMD.md
 run_steps() {
 	local name
 	for name in install upgrade stop_drains reload bad_settings from_a_shell going_back policy sandboxes \
-		private_mount stop_order restart own_end crash hang reboot no_majority removal; do
+		private_mount stop_order restart own_end crash hang reboot no_majority removal invite failed_join join; do
 		step "$name" eval "set -x; test_$name"
 	done
 }
@@ -44,6 +44,11 @@ is_held() { exits 99 flock --nonblock --conflict-exit-code 99 "/run/host2/$1" tr
 # hold starts a process outside all orders of units that holds a lock until /run/release exists.
 # Then it sets the value "released", which is possible only if it still has the lock.
 hold() {
+	start_holder
+	await prints holds cat /run/host2/held
+}
+
+start_holder() {
 	on rm -f /run/release
 	install /dev/stdin "$root/usr/local/bin/holder" <<-'END'
 		#!/bin/sh
@@ -53,7 +58,6 @@ hold() {
 		lockfs value 9 --set released
 	END
 	on systemd-run --unit holder --collect /usr/local/bin/holder
-	await prints holds cat /run/host2/held
 }
 
 release() {
@@ -277,4 +281,77 @@ test_removal() {
 	on apt purge lockfs
 	[ ! -e "$root/var/lib/lockfs" ]
 	[ -z "$(find "$root/etc/systemd" -name lockfs.service)" ]
+}
+
+# The last steps make clusters of two hosts by invitations. The machine has the address 10.0.0.1. The
+# other host has a network of its own, and no systemd.
+
+# on_peer ARGUMENT… runs lockfs on that host.
+on_peer() { LOCKFS_CONFIG=$dir/peers/invited.toml nsenter --net=/run/netns/peer "$dir/peers/lockfs" "$@"; }
+
+# new_peer ends the daemons beside the machine, and gives the other host its settings and no data.
+new_peer() {
+	local point
+	for point in /run/host[23]; do ! mountpoint -q "$point" || umount "$point"; done
+	await fails pgrep --full "^$dir/peers/lockfs mount "
+	rm -rf "$dir"/peers/invited*
+	printf '%s\n' "name = 'peer'" "data-dir = '$dir/peers/invited'" "session-ttl = '20s'" >"$dir/peers/invited.toml"
+}
+
+start_peer() {
+	on_peer mount /run/host2 >>"$dir/peers/2.log" 2>&1 &
+	await on_peer ready
+}
+
+test_invite() {
+	on systemctl disable job
+	ip netns add peer
+	ip link add eth0 type veth peer name eth0 netns peer
+	ip address add 10.0.0.1/24 dev eth0
+	ip link set eth0 up
+	ip -n peer -batch - <<<$'address add 10.0.0.2/24 dev eth0\nlink set eth0 up\nlink set lo up'
+	new_peer
+	install_version present
+	on bash -c "$(sed -n 's/^host1$ sudo //p' cluster/README.md)"
+	start_holder
+	await prints holds on cat /locks/held
+	local before
+	before=$(daemon_pid)
+	on lockfs invite >"$dir/invitation"
+	is_new_daemon "$before"
+	on_peer join --no-start <"$dir/invitation"
+	start_peer
+	keeps_daemon on lockfs invite
+	release
+	on apt purge lockfs
+	[ -z "$(find "$root/etc" -name 'lockfs.*')" ]
+}
+
+join_peer() { on_peer invite | on lockfs join "$@"; }
+
+# test_failed_join gives the service a setting with which the daemon does not start.
+test_failed_join() {
+	new_peer
+	start_peer
+	install_version present
+	on mkdir /run/systemd/system/lockfs.service.d
+	on sh -c 'printf "[Service]\nEnvironment=LOCKFS_VOTERS=2\n" >/run/systemd/system/lockfs.service.d/x.conf; systemctl daemon-reload'
+	prints 'the daemon has failed: mount LOCKFS_VOTERS "2": expected an odd number' join_peer
+	has lockfs UnitFileState disabled
+	[ "$(ls "$root/etc/lockfs")" = lockfs.toml ]
+	on rm -r /run/systemd/system/lockfs.service.d
+	on systemctl daemon-reload
+}
+
+test_join() {
+	on systemctl start lockfs
+	on touch /locks/own
+	keeps_daemon exits 65 join_peer
+	on rm /locks/own
+	echo shared >/run/host2/value
+	prints '10.0.0.2:7420' join_peer
+	prints shared on cat /locks/value
+	keeps_daemon join_peer
+	reboot_machine
+	await prints shared on cat /locks/value
 }
