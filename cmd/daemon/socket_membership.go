@@ -19,6 +19,7 @@ type Membership struct {
 	Cluster  string // ID; empty: the host waits to join one
 	Level    uint32 // format level
 	Tree     Tree
+	Bind     string
 	Peers    []cluster.Peer // this host comes first
 	WaitsFor string         // why the host is not ready, and what to do; empty: it is
 	Refusal  string         // why other hosts do not admit it
@@ -47,7 +48,7 @@ func (d *daemon) membershipAnswer() Membership {
 	id, view := d.node.Identity(), d.host.View()
 	m := Membership{
 		PID: os.Getpid(), HostID: id.Host, Cluster: id.Cluster, Level: view.Level(), Tree: DescribeTree(view), Peers: d.node.Peers(),
-		Refusal: d.node.Refusal(), Secrets: d.secrets, HasOwnCertificates: d.certificateExpiry != nil,
+		Bind: d.o.Bind, Refusal: d.node.Refusal(), Secrets: d.secrets, HasOwnCertificates: d.certificateExpiry != nil,
 	}
 	m.Tree.Locks = d.host.Status().Locks
 	if !d.isServing() || !d.node.IsReady() {

@@ -90,10 +90,7 @@ func (i *inviter) run(ctx context.Context, out io.Writer) error {
 	if err := checkCanInvite(m); err != nil {
 		return err
 	}
-	own, _ := netip.ParseAddrPort(m.Peers[0].Address) // zero for a name
-	isHidden := own.Addr().IsLoopback() && m.Tree.Hosts == 1 && m.Setup.Stored["bind"] == ""
-	lacksID := len(m.Setup.Stored) > 0 && m.Setup.Value("cluster-id") == "" // as after a restore
-	if m.Secrets == nil || isHidden || lacksID || i.address.IsValid() && i.address != own.Addr() {
+	if i.mustOpenCluster(m) {
 		if m, err = i.openCluster(ctx, m); err != nil {
 			return err
 		}
@@ -146,6 +143,18 @@ func checkCanInvite(m *daemon.Membership) error {
 	return nil
 }
 
+// mustOpenCluster reports whether the daemon needs other settings before it invites.
+func (i *inviter) mustOpenCluster(m *daemon.Membership) bool {
+	bind := ipOfSetting(m.Bind)
+	switch {
+	case m.Secrets == nil, i.address.IsValid() && i.address != bind:
+		return true
+	case len(m.Setup.Stored) > 0:
+		return m.Setup.Value("cluster-id") == "" // as after a restore
+	}
+	return bind.IsLoopback() && m.Tree.Hosts == 1 && !i.address.IsValid()
+}
+
 // openCluster gives the daemon a secret and an address that other hosts can reach. It returns the
 // answer of the daemon that has taken over.
 func (i *inviter) openCluster(ctx context.Context, m *daemon.Membership) (*daemon.Membership, error) {
@@ -166,9 +175,6 @@ func (i *inviter) openCluster(ctx context.Context, m *daemon.Membership) (*daemo
 	defer stop()
 	if err := i.store(m.Setup, settings); err != nil {
 		return nil, i.changes.undo(err)
-	}
-	if len(i.changes.reports) == 0 && m.Secrets != nil && m.Setup.Own["bind"].Value != "" {
-		return m, nil // the operator's settings have everything
 	}
 	if _, err := daemon.Reload(i.dataDir); err != nil {
 		if now, _ := askDaemon(i.dataDir); now != nil && now.PID == m.PID { // else the next daemon may have the new settings
