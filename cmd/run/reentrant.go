@@ -77,11 +77,13 @@ func (o *options) findCoveringLock(path string, descriptors []int) (int, error) 
 	if client.IsLockFile(path) {
 		resource = filepath.Dir(strings.TrimPrefix(resource, "/.lockfs/tree"))
 	}
+	var file unix.Stat_t
+	hasLinks := unix.Stat(path, &file) == nil && file.Nlink > 1 // then a lock may show another name
 	var obstacle error
 	for _, fd := range m.DescriptorsOfDaemon("run", descriptors) {
 		info, err := WithSignalsBlocked(func() (ioc.Info, error) { return ioc.InfoOf(fd) })
 		switch held := queue.Mode(info.Mode); {
-		case err != nil || info.Path != resource: // not a lock file, or another one
+		case err != nil || info.Path != resource && (!hasLinks || info.Ino != file.Ino): // not a lock file, or another one
 		case info.State == ioc.LostLock:
 			obstacle = &exit.Error{Op: "run", Path: path, What: "the lock to join was lost", Do: "see lockfs status", Code: exit.Lost}
 		case held.Covers(wanted):

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -90,14 +91,22 @@ func open(path string, flags int) (int, error) {
 	}
 }
 
-// parentOf returns the directory in which open(2) creates a missing file, whose name may be a symbolic link.
+// maxSymlinks is the number of symbolic links that the kernel follows in one path.
+const maxSymlinks = 40
+
+// parentOf returns the directory in which open(2) creates a missing file, whose name may be a chain of
+// symbolic links. It cleans no path, since ".." may follow a link.
 func parentOf(path string) string {
-	dir := filepath.Dir(path)
-	if target, err := os.Readlink(path); err == nil {
-		if !filepath.IsAbs(target) {
-			target = filepath.Join(dir, target)
+	for range maxSymlinks {
+		target, err := os.Readlink(path)
+		if err != nil {
+			break
 		}
-		return filepath.Dir(target)
+		if dir, _ := filepath.Split(path); !filepath.IsAbs(target) {
+			target = dir + target
+		}
+		path = target
 	}
-	return dir
+	dir, _ := filepath.Split(strings.TrimRight(path, "/"))
+	return dir + "."
 }

@@ -45,7 +45,7 @@ func TestLinks(t *testing.T) {
 	a.MustRun(`test "$($BIN ls $M | grep ^/d/ | cut -d' ' -f1)" = /d/two && $BIN why lock && $BIN why sym && exec 9<&-`)
 	b.MustRun(catchUp + `exec 9<two && flock 9 && rm two && test $(stat -c %h lock) = 1`)
 	a.MustExit(1, `flock -n lock true`)
-	b.MustRun(`exec 9<&- && ln lock two`)
+	b.MustRun(`exec 9<&- && ln lock two && $BIN run lock -- $BIN run -n --reentrant two true`)
 
 	// A symbolic link is not followed where a name stands for a lock.
 	a.MustRun(`ln -s ../e dir && $BIN run dir -- $BIN why $M/e`)
