@@ -43,6 +43,36 @@ func useLockFile(p *process) error {
 	return nil
 }
 
+// countByLink locks by link(2) and by symlink(2) in turn, both to a file of the worker's own. Such a
+// lock outlasts an error, so the worker's next process goes on with it.
+func countByLink(p *process) error {
+	own, lock := filepath.Join(p.posixDir, p.host+"."+strconv.Itoa(os.Getuid())), filepath.Join(p.posixDir, "lock")
+	var mine, holder unix.Stat_t
+	// O_SYNC waits for all that the process before has begun.
+	if err := withFile(own, unix.O_RDONLY|unix.O_CREAT|unix.O_SYNC, func(fd int) error { return unix.Fstat(fd, &mine) }); err != nil {
+		return err
+	}
+	err := []func(string, string) error{unix.Link, unix.Symlink}[p.steps%2](own, lock)
+	switch {
+	case errors.Is(err, unix.EPERM):
+		return unix.EOPNOTSUPP // at this format level
+	case errors.Is(err, unix.EEXIST):
+		if err := unix.Stat(lock, &holder); err != nil && !errors.Is(err, unix.ENOENT) {
+			return os.NewSyscallError("stat", err)
+		}
+		if holder.Ino != mine.Ino {
+			client.Print(doneLine)
+			return nil
+		}
+	case err != nil:
+		return os.NewSyscallError("link", err)
+	}
+	if err := withFile(p.posixPath(), unix.O_RDWR, addOne); err != nil {
+		return err
+	}
+	return os.NewSyscallError("unlink", unix.Unlink(lock))
+}
+
 // awaitInotify waits for the event of a name that it makes through the other mount. The daemon
 // raises that event, as for a change by another host.
 func awaitInotify(p *process) (err error) {

@@ -48,6 +48,7 @@ var works = []work{
 	{name: "holder", step: keepLock, rest: restTime},
 	{name: "names", step: moveNames, rest: restTime},
 	{name: "lock-file", step: useLockFile, rest: restTime},
+	{name: "links", step: countByLink, rest: restTime},
 	{name: "inotify", step: awaitInotify, rest: restTime},
 	{name: "events", step: awaitNotice, rest: restTime},
 }
