@@ -230,6 +230,6 @@ func exportNode(n *state.Node) *NodeHandover {
 	return &NodeHandover{
 		Ino: n.Ino, Parent: n.Parent, Name: n.Name, Perm: n.Perm, UID: n.UID, GID: n.GID,
 		Dir: n.Dir, Invalid: n.Invalid, Ephemeral: n.Ephemeral, Atime: n.Atime, Mtime: n.Mtime, Ctime: n.Ctime,
-		Generation: n.Generation, Value: n.Value, Xattrs: n.Xattrs,
+		Generation: n.Generation, Value: n.Value, Xattrs: n.Xattrs, Symlink: n.Symlink,
 	}
 }

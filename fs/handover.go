@@ -179,6 +179,7 @@ type NodeHandover struct {
 	Name                    string
 	Perm, UID, GID          uint32
 	Dir, Invalid, Ephemeral bool
+	Symlink                 bool
 	Atime, Mtime, Ctime     int64
 	Generation              uint64
 	Value                   []byte

@@ -297,6 +297,7 @@ func importNode(x *NodeHandover) *state.Node {
 	n := &state.Node{
 		Ino: x.Ino, Parent: x.Parent, Name: x.Name, Perm: x.Perm, UID: x.UID, GID: x.GID,
 		Dir: x.Dir, Invalid: x.Invalid, Ephemeral: x.Ephemeral, Atime: x.Atime, Mtime: x.Mtime, Ctime: x.Ctime,
+		Symlink: x.Symlink,
 	}
 	n.SetContents(state.Contents{Generation: x.Generation, Value: x.Value, Xattrs: x.Xattrs})
 	return n
