@@ -13,7 +13,7 @@ func (t *Table) Check() error {
 	if len(t.passedLocks)+len(t.dirtyResources) > 0 {
 		return fmt.Errorf("table: %d passed locks and %d changed resources were not processed", len(t.passedLocks), len(t.dirtyResources))
 	}
-	c := checker{t: t, ownRefs: make(map[*Lock]int32), intents: make(map[*resource]*[2]int), unansweredSteps: make(map[*resource][2]uint32)}
+	c := checker{t: t, ownRefs: make(map[*Lock]int), intents: make(map[*resource]*[2]int), unansweredSteps: make(map[*resource][2]uint32)}
 	c.checkLocks()
 	c.countUnanswered()
 	n := 0
@@ -37,7 +37,7 @@ type checker struct {
 	owners          int
 	idles           int
 	recalls         int
-	ownRefs         map[*Lock]int32
+	ownRefs         map[*Lock]int
 	intents         map[*resource]*[2]int
 	unansweredSteps map[*resource][2]uint32 // unanswered commands that lower the host lock, and those of them that raise it
 	err             error
@@ -61,6 +61,7 @@ func (c *checker) checkLocks() {
 		}
 	}
 	var last *Lock
+	waitIntents := make(map[*resource][2]int)
 	for l := c.t.firstWaiting; l != nil; l = l.waiting.next {
 		c.require(l.waiting.prev == last, "the list of waiting locks is broken")
 		last = l
@@ -79,9 +80,13 @@ func (c *checker) checkLocks() {
 		c.require(l.isConversion() == (l.Mode != queue.None), "inode %d: isConversion is %v for a lock with mode %v", l.Ino,
 			l.isConversion(), l.Mode)
 		for _, o := range l.ownLocks() {
+			_, isLister := c.t.listers[o][l]
+			c.require(isLister, "inode %d: a request is not among the listers of one of its own locks", l.Ino)
 			c.ownRefs[o]++
 		}
+		countWaitIntents(waitIntents, l, 1)
 	}
+	c.require(maps.Equal(c.t.waitIntents, waitIntents), "the counts of the intents of waiting locks are wrong")
 	c.checkWriteCounts()
 	c.require(last == c.t.lastWaiting, "the end of the list of waiting locks is wrong")
 }
@@ -223,7 +228,8 @@ func (c *checker) checkTotals() {
 	}
 	c.require(maps.Equal(t.lockCount.ByUser(), c.seen.ByUser()), "locks: %v counted, want %v", t.lockCount, c.seen)
 	c.require(maps.Equal(t.waitCount.ByUser(), c.waits.ByUser()), "waiting: %v counted, want %v", t.waitCount, c.waits)
+	c.require(len(t.listers) == len(c.ownRefs), "%d locks have listers, want %d", len(t.listers), len(c.ownRefs))
 	for l, n := range c.ownRefs {
-		c.require(l.ownRefs == n && l.resource != nil, "inode %d: in %d lists of own locks by its counter, want %d", l.Ino, l.ownRefs, n)
+		c.require(len(t.listers[l]) == n && l.resource != nil, "inode %d: a lock has %d listers, want %d", l.Ino, len(t.listers[l]), n)
 	}
 }

@@ -89,9 +89,7 @@ func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 		l.Token = t.currentToken(r)
 	}
 	l.Mode, l.Since = mode, t.now
-	if l.ownRefs > 0 {
-		t.recheckOwnersWaits(l)
-	}
+	t.recheckOwnersWaits(l)
 }
 
 // replaceGrant makes mode the granted mode of l, and replaces the intents of the old mode by those of the new one.

@@ -24,7 +24,6 @@ type Lock struct {
 
 	resource *resource  // nil: the lock is not in the table
 	waiting  *waitState // nil: no request is under way
-	ownRefs  int32      // number of ownLocks lists that contain this lock
 
 	persistentID uint32 // of its record in the state; 0: an ordinary lock
 }

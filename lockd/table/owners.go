@@ -138,19 +138,12 @@ func (t *Table) replaceOwnLocks(l *Lock, own []*Lock) {
 		t.waitsWithOwn--
 	}
 	for _, o := range l.ownLocks() {
-		o.ownRefs--
+		t.removeLister(o, l)
 	}
 	l.waiting.ownLocks = l.waiting.ownLocks[:0]
-	var listed map[*Lock]bool
-	if len(own) > 1 {
-		listed = make(map[*Lock]bool, len(own))
-	}
 	for _, o := range own {
-		if o != l && o.resource != nil && !listed[o] {
-			if listed != nil {
-				listed[o] = true
-			}
-			o.ownRefs++
+		if _, isListed := t.listers[o][l]; o != l && o.resource != nil && !isListed {
+			t.addLister(o, l)
 			l.waiting.ownLocks = append(l.waiting.ownLocks, o)
 		}
 	}
@@ -165,14 +158,14 @@ func (t *Table) replaceOwnLocks(l *Lock, own []*Lock) {
 // block them.
 func (t *Table) addMutualOwnLocks(l *Lock) {
 	for _, o := range l.ownLocks() {
-		if o.waitResource() == nil || slices.Contains(o.ownLocks(), l) {
+		if _, isListed := t.listers[l][o]; o.waitResource() == nil || isListed {
 			continue
 		}
 		if len(o.ownLocks()) == 0 {
 			t.waitsWithOwn++
 		}
 		o.waiting.ownLocks = append(o.waiting.ownLocks, l)
-		l.ownRefs++
+		t.addLister(l, o)
 	}
 }
 
@@ -240,8 +233,8 @@ func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
 
 // recheckOwnersWaits rechecks the waiting locks that list o among their own locks.
 func (t *Table) recheckOwnersWaits(o *Lock) {
-	for l := t.firstWaiting; l != nil; l = l.waiting.next {
-		if slices.Contains(l.ownLocks(), o) && l.waitResource().q.WantedMode(l) != queue.None {
+	for _, l := range t.waitingListers(o) {
+		if l.waitResource().q.WantedMode(l) != queue.None {
 			t.recheckWaiting(l)
 		}
 	}
@@ -249,16 +242,15 @@ func (t *Table) recheckOwnersWaits(o *Lock) {
 
 // removeFromOwnLocks removes o, which is no longer in the table, from all lists of own locks.
 func (t *Table) removeFromOwnLocks(o *Lock) {
-	for l := t.firstWaiting; l != nil && o.ownRefs > 0; l = l.waiting.next {
-		if i := slices.Index(l.ownLocks(), o); i >= 0 {
-			if l.waiting.ownLocks = slices.Delete(l.waiting.ownLocks, i, i+1); len(l.waiting.ownLocks) == 0 {
-				t.waitsWithOwn--
-			}
-			o.ownRefs--
-			if l.waitResource().q.WantedMode(l) != queue.None {
-				own, intents := t.findExemptions(l, l.waitResource())
-				t.noteGrants(l.waitResource(), l.waitResource().q.SetOwn(l, own, intents))
-			}
+	for _, l := range t.waitingListers(o) {
+		i := slices.Index(l.ownLocks(), o)
+		if l.waiting.ownLocks = slices.Delete(l.waiting.ownLocks, i, i+1); len(l.waiting.ownLocks) == 0 {
+			t.waitsWithOwn--
+		}
+		t.removeLister(o, l)
+		if l.waitResource().q.WantedMode(l) != queue.None {
+			own, intents := t.findExemptions(l, l.waitResource())
+			t.noteGrants(l.waitResource(), l.waitResource().q.SetOwn(l, own, intents))
 		}
 	}
 }

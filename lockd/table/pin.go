@@ -9,7 +9,7 @@ func (t *Table) Pin(ino uint64) bool {
 	if r == nil {
 		return true // the node does not exist; the state will refuse the command
 	}
-	if t.isTreeInUse(r) || t.isTreeWaitedFor(r) {
+	if t.isTreeInUse(r) {
 		t.markDirty(r)
 		t.processChanges()
 		return false
@@ -50,16 +50,6 @@ func (t *Table) isTreeInUse(r *resource) bool {
 	}
 	for c := r.firstChild; c != nil; c = c.nextSibling {
 		if t.isTreeInUse(c) {
-			return true
-		}
-	}
-	return false
-}
-
-// isTreeWaitedFor reports whether a request for r or a resource below it still waits for its intent above r.
-func (t *Table) isTreeWaitedFor(r *resource) bool {
-	for l := t.firstWaiting; l != nil; l = l.waiting.next {
-		if l.resource == r || l.resource.isBelow(r) {
 			return true
 		}
 	}

@@ -22,9 +22,7 @@ func (t *Table) releaseGrant(l *Lock) {
 	mode := l.Mode
 	l.Mode, l.Token = queue.None, 0
 	t.removeLock(l)
-	if l.ownRefs > 0 {
-		t.removeFromOwnLocks(l)
-	}
+	t.removeFromOwnLocks(l)
 	if mode != queue.None {
 		t.updateWriteCounts(r.ino, mode, queue.None)
 		if mode.Writes() {
@@ -55,9 +53,7 @@ func (t *Table) removeLock(l *Lock) {
 func (t *Table) removeUngranted(l *Lock) {
 	r := l.resource
 	t.removeLock(l)
-	if l.ownRefs > 0 {
-		t.removeFromOwnLocks(l)
-	}
+	t.removeFromOwnLocks(l)
 	t.markDirty(r)
 }
 

@@ -148,11 +148,9 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 	if l.waitResource() == nil {
 		t.addWaiting(l)
 	}
-	l.waiting.resource = r
+	t.setWaitResource(l, r)
 	t.assignPlace(l, r)
-	if l.ownRefs > 0 {
-		t.recheckOwnersWaits(l)
-	}
+	t.recheckOwnersWaits(l)
 	t.markDirty(r)
 	blocked := t.isBlockedHere(l, r)
 	if blocked && l.isTry() {
@@ -209,7 +207,7 @@ func (t *Table) completeRequest(l *Lock) {
 	mode, oldMode, wasConversion := l.Wanted, l.Mode, l.isConversion()
 	if l.waitResource() != nil {
 		t.removeWaiting(l)
-		l.waiting.resource = nil
+		t.setWaitResource(l, nil)
 	}
 	l.Wanted, l.waiting.isConversion, l.waiting.isTry = queue.None, false, false
 	t.replaceGrant(l, mode, !l.Mode.Intent().Covers(mode.Intent()))
@@ -235,7 +233,7 @@ func (t *Table) announceGrant(l *Lock, wasConversion bool) {
 func (t *Table) withdrawRequest(l *Lock) {
 	at := l.waitResource()
 	t.removeWaiting(l)
-	l.waiting.resource = nil
+	t.setWaitResource(l, nil)
 	path := slices.Clone(t.requestPath(l))
 	i := slices.Index(path, at)
 	if i < 0 {
@@ -251,9 +249,7 @@ func (t *Table) withdrawRequest(l *Lock) {
 	l.Wanted = queue.None
 	t.replaceOwnLocks(l, nil)
 	l.waiting = nil
-	if l.ownRefs > 0 {
-		t.recheckOwnersWaits(l) // before its intents are released, see replaceGrant
-	}
+	t.recheckOwnersWaits(l) // before its intents are released, see replaceGrant
 	for _, r := range path[i:] {
 		if r.host.raiseWaiter == l {
 			r.host.raiseWaiter = nil

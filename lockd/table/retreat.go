@@ -49,7 +49,7 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 	for b := range r.q.Blockers(l) {
 		switch {
 		case b.Ceiling:
-		case !b.Intent:
+		case !b.Intent, int(b.Count) > t.waitIntents[r][intentIndex(b.Mode)]:
 			return false
 		default:
 			if retreating == [2]uint32{} {
@@ -69,6 +69,11 @@ func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 	for range r.q.ConflictingHolders(wanted) {
 		return false
 	}
+	for i, ofWaits := range t.waitIntents[r] {
+		if m := queue.CR + queue.Mode(i); r.q.IntentCount(m) > ofWaits && !queue.Compatible(m, wanted) {
+			return false // a held lock is in the way
+		}
+	}
 	var blocking [2]bool
 	retreating := t.countRetreatingIntents(r, nil)
 	for i := range blocking {
@@ -85,6 +90,9 @@ func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 // retreatAll makes the requests below r retreat to r that have an intent there of a kind set in blocking, unless they
 // belong to l's owner. It reports whether any did.
 func (t *Table) retreatAll(r *resource, l *Lock, blocking [2]bool) bool {
+	if blocking == [2]bool{} {
+		return false
+	}
 	var retreating []*Lock
 	for o := t.firstWaiting; o != nil; o = o.waiting.next {
 		if n := o.intentsAt(r); t.wouldRetreat(o, r, l) && (blocking[0] && n[0] > 0 || blocking[1] && n[1] > 0) {
@@ -120,10 +128,8 @@ func (t *Table) retreatTo(o *Lock, r *resource) {
 		panic(fmt.Sprintf("table: inode %d: a request that retreats does not wait at %d", o.Ino, at.ino))
 	}
 	t.noteGrants(at, grants)
-	o.waiting.resource = r
-	if o.ownRefs > 0 {
-		t.recheckOwnersWaits(o) // before its intents are released, see replaceGrant
-	}
+	t.setWaitResource(o, r)
+	t.recheckOwnersWaits(o) // before its intents are released, see replaceGrant
 	for _, s := range path[j:] {
 		if s.host.raiseWaiter == o {
 			s.host.raiseWaiter = nil

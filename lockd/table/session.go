@@ -54,6 +54,8 @@ func (t *Table) EndSession() {
 	}
 	clear(t.resources)
 	clear(t.firstWaitingFor)
+	clear(t.listers)
+	clear(t.waitIntents)
 	t.firstResource, t.lastResource, t.firstIdle, t.lastIdle, t.idleCount = nil, nil, nil, nil, 0
 	t.unanswered, t.passedLocks, t.dirtyResources, t.recalled = nil, nil, nil, nil
 	t.unusedGrants, t.unusedWrites, t.lowerChecksLeft = nil, nil, 0

@@ -31,6 +31,9 @@ type Table struct {
 	lowerChecksLeft           int         // entries of unusedWrites still to be checked this time
 	recalled                  []*resource // every recalled resource, and some whose recall has ended
 
+	listers     map[*Lock]map[*Lock]struct{} // for each lock, the locks that have it in their ownLocks
+	waitIntents map[*resource][2]int         // CR and CW intents of waiting locks that have no other intent
+
 	lastPersistentID uint32
 	leaving          []*Lock // see Leave
 	adoptionCount    int
@@ -54,7 +57,10 @@ type Table struct {
 
 // New returns an empty table without a session. Requests wait until [Table.BeginSession].
 func New(cfg Config) *Table {
-	return &Table{cfg: cfg.withDefaults(), resources: make(map[uint64]*resource), firstWaitingFor: make(map[uint64]*Lock), grantsFrozen: true}
+	return &Table{
+		cfg: cfg.withDefaults(), resources: make(map[uint64]*resource), firstWaitingFor: make(map[uint64]*Lock),
+		listers: make(map[*Lock]map[*Lock]struct{}), waitIntents: make(map[*resource][2]int), grantsFrozen: true,
+	}
 }
 
 // Len returns the number of locks held or waiting.

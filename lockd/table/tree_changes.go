@@ -56,13 +56,7 @@ func (t *Table) makeOrphan(r *resource) {
 	if parent == nil {
 		return
 	}
-	var waiting []*Lock
-	for l := t.firstWaiting; l != nil; l = l.waiting.next {
-		if l.resource == r {
-			waiting = append(waiting, l)
-		}
-	}
-	t.moveSubtree(r, waiting, nil)
+	t.moveSubtree(r, nil)
 	t.markDirty(parent)
 }
 
@@ -80,13 +74,7 @@ func (t *Table) applyMoved(c state.Change) {
 	if newParent == oldParent {
 		return
 	}
-	var waiting []*Lock
-	for l := t.firstWaiting; l != nil; l = l.waiting.next {
-		if l.resource == r || l.resource.isBelow(r) {
-			waiting = append(waiting, l)
-		}
-	}
-	t.moveSubtree(r, waiting, newParent)
+	t.moveSubtree(r, newParent)
 	if oldParent != nil {
 		t.markDirty(oldParent)
 	}
@@ -95,13 +83,14 @@ func (t *Table) applyMoved(c state.Change) {
 
 // moveSubtree moves r and all below it to another parent, or to none if to is nil. Waiting requests start again on
 // their new path. Held locks get intents on it.
-func (t *Table) moveSubtree(r *resource, waiting []*Lock, to *resource) {
+func (t *Table) moveSubtree(r *resource, to *resource) {
 	type request struct {
 		mode  queue.Mode
 		flags queue.Flags
 		conv  bool
 		own   []*Lock
 	}
+	waiting := t.waitsWithin(r)
 	requests := make(map[*Lock]request)
 	for _, l := range waiting {
 		if l.waitResource() != nil { // it was not granted in the meantime
@@ -181,10 +170,14 @@ func (t *Table) announceNewRivals(held []*Lock, to *resource) {
 	if !slices.ContainsFunc(held, func(l *Lock) bool { return l.Mode.Intent() != queue.None }) {
 		return
 	}
-	for l := t.firstWaiting; l != nil; l = l.waiting.next {
-		if at := l.waitResource(); at == to || to.isBelow(at) {
-			t.emit(Event{Kind: Waiting, Lock: l, Ino: at.ino})
+	var waiting []*Lock
+	for a := to; a != nil; a = a.parent {
+		for e := range a.q.WaitingEntries() {
+			waiting = append(waiting, e.Holder)
 		}
+	}
+	for _, l := range sortByRank(waiting) {
+		t.emit(Event{Kind: Waiting, Lock: l, Ino: l.WaitsAt()})
 	}
 }
 
@@ -201,8 +194,6 @@ func (r *resource) conflictsWithIntent(intent queue.Mode) bool {
 // recheckOwnersWaitsOf rechecks the waiting locks that list any of these among their own locks.
 func (t *Table) recheckOwnersWaitsOf(held []*Lock) {
 	for _, l := range held {
-		if l.ownRefs > 0 {
-			t.recheckOwnersWaits(l)
-		}
+		t.recheckOwnersWaits(l)
 	}
 }

@@ -19,17 +19,20 @@ type load struct {
 }
 
 var loads = map[string]load{
-	"waits-of-one-process": {run: waitsOfOneProcess, limit: 1 << 16},
-	"waits-for-directory":  {run: waitsForDirectory, limit: 1 << 16},
-	"session-with-locks":   {run: sessionWithLocks, limit: 1<<20 - 2},
-	"persistent-locks":     {run: persistentLocks, limit: 1<<20 - 2},
-	"ranges-of-many-files": {run: rangesOfManyFiles, limit: 1<<15 - 2},
-	"ranges-of-one-file":   {run: rangesOfOneFile, limit: 2046},
-	"crowd-for-one-range":  {run: crowdForOneRange, limit: 4092},
-	"moves":                {run: moves, limit: 1<<20 - 4},
-	"semaphores":           {run: semaphores, limit: 1<<19 - 2},
-	"hosts":                {run: hosts, limit: 1 << 14, shortSize: 1000},
-	"hosts-in-a-queue":     {run: hostsInQueue, limit: 1 << 14, shortSize: 1000},
+	"waits-of-one-process":  {run: waitsOfOneProcess, limit: 1 << 16},
+	"waits-for-directory":   {run: waitsForDirectory, limit: 1 << 16},
+	"session-with-locks":    {run: sessionWithLocks, limit: 1<<20 - 2},
+	"persistent-locks":      {run: persistentLocks, limit: 1<<20 - 2},
+	"ranges-of-many-files":  {run: rangesOfManyFiles, limit: 1<<15 - 2},
+	"ranges-of-one-file":    {run: rangesOfOneFile, limit: 2046},
+	"crowd-for-one-range":   {run: crowdForOneRange, limit: 4092},
+	"moves":                 {run: moves, limit: 1<<20 - 4},
+	"semaphores":            {run: semaphores, limit: 1<<19 - 2},
+	"hosts":                 {run: hosts, limit: 1 << 14, shortSize: 1000},
+	"hosts-in-a-queue":      {run: hostsInQueue, limit: 1 << 14, shortSize: 1000},
+	"table-with-owners":     {run: tableWithOwners, limit: 60_000, shortSize: 2000},
+	"table-with-moves":      {run: tableWithMoves, limit: 60_000, shortSize: 2000},
+	"table-with-conversion": {run: tableWithConversion, limit: 60_000, shortSize: 2000},
 }
 
 // Reports in one command, as a host sends them.

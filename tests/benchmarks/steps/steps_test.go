@@ -27,7 +27,7 @@ const (
 func TestStepsAreBounded(t *testing.T) {
 	program := filepath.Join(t.TempDir(), "steps")
 	build := exec.Command("go", "build", "-buildvcs=false", "-o", program, "-cover", "-covermode=atomic",
-		"-coverpkg=.,../../../lockd/state,../../../lockd/queue,github.com/google/btree", ".")
+		"-coverpkg=.,../../../lockd/state,../../../lockd/queue,../../../lockd/table,github.com/google/btree", ".")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

@@ -1,0 +1,85 @@
+package table
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// A host can have tens of thousands of waiting requests, so a release or a move must not look at all
+// of them. This file finds the ones that such an input concerns.
+
+// sortByRank sorts waiting locks by their arrival.
+func sortByRank(locks []*Lock) []*Lock {
+	slices.SortFunc(locks, func(a, b *Lock) int { return cmp.Compare(a.waiting.rank, b.waiting.rank) })
+	return locks
+}
+
+// waitsWithin returns the waiting requests for r and for the resources below it, wherever they wait.
+func (t *Table) waitsWithin(r *resource) []*Lock { return sortByRank(t.appendWaitsWithin(nil, r)) }
+
+func (t *Table) appendWaitsWithin(waits []*Lock, r *resource) []*Lock {
+	first := t.firstWaitingFor[r.ino]
+	for l := first; l != nil; {
+		waits = append(waits, l)
+		if l = l.waiting.nextSame; l == first {
+			break
+		}
+	}
+	for c := r.firstChild; c != nil; c = c.nextSibling {
+		waits = t.appendWaitsWithin(waits, c)
+	}
+	return waits
+}
+
+// addLister records that the request of l lists o among its own locks.
+func (t *Table) addLister(o, l *Lock) {
+	if t.listers[o] == nil {
+		t.listers[o] = make(map[*Lock]struct{})
+	}
+	t.listers[o][l] = struct{}{}
+}
+
+// removeLister undoes addLister.
+func (t *Table) removeLister(o, l *Lock) {
+	if delete(t.listers[o], l); len(t.listers[o]) == 0 {
+		delete(t.listers, o)
+	}
+}
+
+// waitingListers returns the waiting locks that list o among their own locks.
+func (t *Table) waitingListers(o *Lock) (locks []*Lock) {
+	if len(t.listers) == 0 {
+		return nil
+	}
+	for l := range t.listers[o] {
+		if l.waitResource() != nil {
+			locks = append(locks, l)
+		}
+	}
+	return sortByRank(locks)
+}
+
+// setWaitResource records that l waits at r, or with nil that it does not wait.
+func (t *Table) setWaitResource(l *Lock, r *resource) {
+	countWaitIntents(t.waitIntents, l, -1)
+	l.waiting.resource = r
+	countWaitIntents(t.waitIntents, l, 1)
+}
+
+// countWaitIntents counts the intents that a waiting request has on the directories which it has passed.
+func countWaitIntents(counts map[*resource][2]int, l *Lock, by int) {
+	intent := l.Wanted.Intent()
+	if l.waitResource() == nil || intent == queue.None || l.Mode.Intent() != queue.None {
+		return
+	}
+	for a := l.waitResource().parent; a != nil; a = a.parent {
+		n := counts[a]
+		if n[intentIndex(intent)] += by; n == [2]int{} {
+			delete(counts, a)
+		} else {
+			counts[a] = n
+		}
+	}
+}
