@@ -34,7 +34,7 @@ type cycleFinder struct {
 	skippedLocks  map[resourceMode][]*Report // conflicting locks not yet visited, because they were the waiting process's own
 	searchedBelow map[resourceMode]bool
 	queues        map[hostQueue]*queueProgress
-	rangeReports  map[uint64]map[rangeWaitKey]*Report // of waits for byte ranges, by file
+	chargedFiles  map[uint64]bool // see rangeWaitReport
 }
 
 func (s *State) newCycleFinder(target *Report) *cycleFinder {
@@ -48,7 +48,7 @@ func (s *State) newCycleFinder(target *Report) *cycleFinder {
 		skippedLocks:  make(map[resourceMode][]*Report),
 		searchedBelow: make(map[resourceMode]bool),
 		queues:        make(map[hostQueue]*queueProgress),
-		rangeReports:  make(map[uint64]map[rangeWaitKey]*Report),
+		chargedFiles:  make(map[uint64]bool),
 	}
 }
 
@@ -359,33 +359,30 @@ func (f *cycleFinder) visitRanges(w *Report) {
 		if x.OFD || !x.conflicts(want) {
 			continue
 		}
-		if to := f.rangeWaitReports(w.Ino)[rangeWaitKey{x.Session, x.ID}]; to != nil {
+		if to := f.rangeWaitReport(w.Ino, &x.RangeWait); to != nil {
 			f.visitWait(w, to, Link{Cause: CauseWait, Blocker: to.ReportKey})
 		}
 	}
 }
 
-// rangeWaitReports returns the reports of the waits for byte ranges of a file.
-func (f *cycleFinder) rangeWaitReports(ino uint64) map[rangeWaitKey]*Report {
-	waits, ok := f.rangeReports[ino]
-	if !ok {
-		waits = make(map[rangeWaitKey]*Report)
-		for r := range f.state.cur.Reports(ino) {
+// rangeWaitReport returns the report of a wait for a byte range of a file, or nil. Below format level
+// 4 the first one of a file costs a step for each report of that file.
+func (f *cycleFinder) rangeWaitReport(ino uint64, w *RangeWait) *Report {
+	if !f.state.cur.WorksInParts() && !f.chargedFiles[ino] {
+		f.chargedFiles[ino] = true
+		for range f.state.cur.Reports(ino) {
 			f.stepsLeft--
-			if r.Kind == ReportRange {
-				waits[rangeWaitKey{r.Session, r.RangeID}] = r
-			}
 		}
-		f.rangeReports[ino] = waits
 	}
-	return waits
+	f.stepsLeft -= f.state.cur.boundedSteps(1)
+	return f.state.reportIndex.rangeWaitReport(ino, w)
 }
 
 // eachRangeWait calls visit with the report of each wait for a byte range of a file, in their order, until visit returns false.
 func (f *cycleFinder) eachRangeWait(ino uint64, visit func(*Report) bool) {
 	files, _ := f.state.cur.ranges.Get(ino)
 	for w := range files.waits.All {
-		if r := f.rangeWaitReports(ino)[rangeWaitKey{w.Session, w.ID}]; r != nil && !visit(r) {
+		if r := f.rangeWaitReport(ino, &w.RangeWait); r != nil && !visit(r) {
 			return
 		}
 	}

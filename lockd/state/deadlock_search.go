@@ -78,7 +78,7 @@ func (s *State) scheduleRangeSearch(ino uint64, w *RangeWait) {
 }
 
 func (s *State) isReported(ino uint64, w *RangeWait) bool {
-	return s.reportIndex.rangeWaits[rangeWaitAt{ino, rangeWaitKey{w.Session, w.ID}}] > 0
+	return s.reportIndex.rangeWaitReport(ino, w) != nil
 }
 
 // scheduleSearchesBehind requests searches from the waits that have become first ones by the end of another first one.

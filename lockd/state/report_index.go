@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"iter"
+	"slices"
 
 	"github.com/google/btree"
 )
@@ -14,7 +15,7 @@ type reportIndex struct {
 	heirs     *btree.BTreeG[heir]    // see heir
 	allWaits  *btree.BTreeG[*Report] // by key, with the waits for byte ranges
 
-	rangeWaits counts[rangeWaitAt] // numbers of the reports of each wait for a byte range
+	rangeWaits map[rangeWaitAt][]*Report // the reports of each wait for a byte range, by key; a correct host sends one
 
 	// A run is a series of waits of one process in the queue of a host. Waits with NoDlckBlk do not count.
 	blocking *btree.BTreeG[*Report] // the waits that count, in the order of waits
@@ -43,7 +44,7 @@ func newReportIndex() reportIndex {
 		waits:      btree.NewG(treeDegree, isAhead),
 		blocking:   btree.NewG(treeDegree, isAhead),
 		runHeads:   btree.NewG(treeDegree, isAhead),
-		rangeWaits: counts[rangeWaitAt]{},
+		rangeWaits: map[rangeWaitAt][]*Report{},
 		allWaits:   btree.NewG(treeDegree, func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 }),
 		byProcess:  btree.NewG(treeDegree, func(a, b *Report) bool { return a.compareProcess(b) < 0 }),
 		heirs: btree.NewG(treeDegree, func(a, b heir) bool {
@@ -109,7 +110,9 @@ func (g *reportIndex) add(r *Report) {
 	}
 	g.allWaits.ReplaceOrInsert(r)
 	if r.Kind == ReportRange { // its queue is in fileRanges
-		g.rangeWaits.add(rangeWaitAt{r.Ino, rangeWaitKey{r.Session, r.RangeID}}, 1)
+		at := rangeWaitAt{r.Ino, rangeWaitKey{r.Session, r.RangeID}}
+		g.rangeWaits[at] = append(g.rangeWaits[at], r)
+		slices.SortFunc(g.rangeWaits[at], func(a, b *Report) int { return a.compare(b.ReportKey) })
 	} else {
 		g.waits.ReplaceOrInsert(r)
 		g.addToRun(r)
@@ -128,7 +131,11 @@ func (g *reportIndex) remove(r *Report) {
 	}
 	g.allWaits.Delete(r)
 	if r.Kind == ReportRange {
-		g.rangeWaits.add(rangeWaitAt{r.Ino, rangeWaitKey{r.Session, r.RangeID}}, -1)
+		at := rangeWaitAt{r.Ino, rangeWaitKey{r.Session, r.RangeID}}
+		g.rangeWaits[at] = slices.DeleteFunc(g.rangeWaits[at], func(x *Report) bool { return x.ReportKey == r.ReportKey })
+		if len(g.rangeWaits[at]) == 0 {
+			delete(g.rangeWaits, at)
+		}
 	} else {
 		g.waits.Delete(r)
 		g.removeFromRun(r)
@@ -136,6 +143,14 @@ func (g *reportIndex) remove(r *Report) {
 	for k := range r.delayedKeys() {
 		g.heirs.Delete(heir{k, r})
 	}
+}
+
+// rangeWaitReport returns the report of a wait for a byte range of a file, or nil.
+func (g *reportIndex) rangeWaitReport(ino uint64, w *RangeWait) *Report {
+	if reports := g.rangeWaits[rangeWaitAt{ino, rangeWaitKey{w.Session, w.ID}}]; len(reports) > 0 {
+		return reports[len(reports)-1]
+	}
+	return nil
 }
 
 // maxDeadEndLocks is the number of locks up to which isDeadEnd checks a resource. A resource with more locks is searched without the
