@@ -34,6 +34,7 @@ const phaseLimit = 30 * time.Minute
 // do nothing.
 type cluster struct {
 	program string
+	crowd   int // number of the holders that share a load, the same for a tenth and the whole
 	dir     string
 	network string
 	daemons [2]*exec.Cmd
@@ -102,8 +103,13 @@ func kill(cmd *exec.Cmd) {
 	}
 }
 
-// killHolders ends the processes that hold locks.
+// killHolders ends the processes that hold locks, all at once.
 func (c *cluster) killHolders() {
+	for _, cmd := range c.holders {
+		if cmd.Process != nil {
+			_ = cmd.Process.Kill() // it may have ended
+		}
+	}
 	for _, cmd := range c.holders {
 		kill(cmd)
 	}
@@ -176,7 +182,7 @@ func (c *cluster) measure(name string, f func()) {
 	}
 	c.phases = append(c.phases, phase{name, c.totalCPU() - before})
 	if *isVerbose {
-		log.Printf("%s: %v", name, c.phases[len(c.phases)-1].cpu)
+		log.Printf("%s: %v", name, c.phases[len(c.phases)-1].cpu.Round(time.Millisecond))
 	}
 }
 

@@ -24,7 +24,9 @@ const (
 	// rangesPerFile is the most that one file can have.
 	rangesPerFile = 4094
 	// parallelCalls is how many system calls are made at once, so that they share entries of the log.
-	parallelCalls = 32
+	parallelCalls = 256
+	// parallelDirs is how many directories are changed at once. A tenth of the largest tree has as many.
+	parallelDirs = 104
 )
 
 // Ways to hold something.
@@ -39,26 +41,30 @@ func treeFile(top string, i int) string {
 	return filepath.Join(top, fmt.Sprint("d", i/filesPerDir), fmt.Sprint("f", i%filesPerDir))
 }
 
-// hold starts holders on a host, which open so many files with the suffix of an alias.
-func (c *cluster) hold(way, path, suffix string, count int) {
-	perHolder := filesPerHolder
+// hold starts holders on a host, which open so many files with the suffix of an alias. They work at
+// the same time, each on an equal share. hold returns the process that has the file with a number.
+func (c *cluster) hold(way, path, suffix string, count int) (pidOf func(file int) int) {
+	share := (count + c.crowd - 1) / c.crowd
 	if way == byteRanges {
-		perHolder = count
+		share = count
 	}
-	for first := 0; first < count; first += perHolder {
-		c.try(func() error {
-			self, err := os.Executable()
-			if err != nil {
+	holders := make([]*exec.Cmd, (count+share-1)/share)
+	c.try(func() error {
+		self, err := os.Executable()
+		if err != nil {
+			return err
+		}
+		for i := range holders {
+			holders[i] = exec.Command(self, holdCommand, way, path, suffix,
+				strconv.Itoa(i*share), strconv.Itoa(min(share, count-i*share)), strconv.Itoa(parallelCalls/len(holders)))
+			if _, err := holders[i].StdinPipe(); err != nil {
 				return err
 			}
-			cmd := exec.Command(self, holdCommand, way, path, suffix, strconv.Itoa(first), strconv.Itoa(min(perHolder, count-first)))
-			if _, err := cmd.StdinPipe(); err != nil {
-				return err
-			}
-			c.holders = append(c.holders, cmd)
-			return startUntilReady(cmd)
-		})
-	}
+		}
+		c.holders = append(c.holders, holders...)
+		return inParallel(len(holders), len(holders), func(i int) error { return startUntilReady(holders[i]) })
+	})
+	return func(file int) int { return holders[file/share].Process.Pid }
 }
 
 // hold is the main function of a holder. It ends with its standard input.
@@ -66,21 +72,22 @@ func hold(args []string) error {
 	way, path, suffix := args[0], args[1], args[2]
 	first, err1 := strconv.Atoi(args[3])
 	count, err2 := strconv.Atoi(args[4])
-	if err := errors.Join(err1, err2); err != nil {
+	calls, err3 := strconv.Atoi(args[5])
+	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
-	open := func(path string, flags int) (int, error) {
-		for {
-			if fd, err := unix.Open(path+suffix, flags, 0); err != unix.EINTR {
-				return fd, wrapPath(path+suffix, err)
-			}
-		}
+	open := func(path string, flags int) (fd int, err error) {
+		err = untilNotInterrupted(func() error {
+			fd, err = unix.Open(path+suffix, flags, 0)
+			return err
+		})
+		return fd, wrapPath(path+suffix, err)
 	}
 	var files [1 << 16 / rangesPerFile * 2]func() (int, error)
 	for i := range files {
 		files[i] = sync.OnceValues(func() (int, error) { return open(treeFile(path, i), unix.O_RDWR) })
 	}
-	err := inParallel(count, func(i int) (err error) {
+	err := inParallel(calls, count, func(i int) (err error) {
 		switch way {
 		case sameFile:
 			_, err = open(path, unix.O_RDONLY)
@@ -102,6 +109,15 @@ func hold(args []string) error {
 	return err
 }
 
+// untilNotInterrupted repeats a system call that a signal of the Go runtime has interrupted.
+func untilNotInterrupted(call func() error) error {
+	for {
+		if err := call(); err != unix.EINTR {
+			return err
+		}
+	}
+}
+
 func wrapPath(path string, err error) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
@@ -109,11 +125,11 @@ func wrapPath(path string, err error) error {
 	return nil
 }
 
-// inParallel calls f with the numbers below count, until one call fails.
-func inParallel(count int, f func(i int) error) error {
+// inParallel calls f with the numbers below count, in so many goroutines. Each stops at its first error.
+func inParallel(calls, count int, f func(i int) error) error {
 	var next atomic.Int64
 	var callers sync.WaitGroup
-	errs := make([]error, parallelCalls)
+	errs := make([]error, calls)
 	for k := range errs {
 		callers.Go(func() {
 			for i := int(next.Add(1) - 1); i < count && errs[k] == nil; i = int(next.Add(1) - 1) {

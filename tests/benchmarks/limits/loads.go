@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // load fills one limit.
@@ -22,11 +24,11 @@ var loads = []load{
 	{"waiters-below", 1 << 16, waitersBelowDirectory},
 	{"waiters-for-crowd", 1 << 16, waitersForCrowd},
 	{"waiters-above", 1 << 16, waitersAboveCrowd},
-	{"locks", 1_040_000, func(c *cluster, size int) { locksOfTree(c, "tree", "@ex", size) }},
+	{"locks", 1_040_000, func(c *cluster, size int) { locksOfTree(c, "tree", "EX", size) }},
 	{"persistent-locks", 1_040_000, persistentLocks},
 	{"ranges", 1<<16 - 2, ranges},
 	{"files", 1_040_000, files},
-	{"depth", 60, func(c *cluster, depth int) { locksOfTree(c, strings.Repeat("d/", depth), "@pr", 1000) }},
+	{"depth", 60, func(c *cluster, depth int) { locksOfTree(c, strings.Repeat("d/", depth), "PR", 1000) }},
 	{"watchers", 15_000, watchers},
 	{"hosts", 60, hosts},
 }
@@ -122,20 +124,27 @@ func (c *cluster) exitWaiters() {
 	c.killHolders()
 }
 
-// locksOfTree locks each file of a tree.
-func locksOfTree(c *cluster, top, suffix string, size int) {
+// locksOfTree locks each file of a tree, in the mode EX or PR.
+func locksOfTree(c *cluster, top, mode string, size int) {
 	c.makeTree(top, size)
-	holdAndTearDown(c, size, func() { c.hold(treeFiles, c.path(worker, top), suffix, size) })
+	var pidOf func(int) int
+	build := func() { pidOf = c.hold(treeFiles, c.path(worker, top), "@"+strings.ToLower(mode), size) }
+	holdAndTearDown(c, size, build, func() { c.revokeTree(top, mode, size, pidOf) })
 }
 
 // ranges locks single bytes, as many as fit into each file.
 func ranges(c *cluster, size int) {
-	c.makeTree("tree", size/rangesPerFile+1)
-	holdAndTearDown(c, size, func() { c.hold(byteRanges, c.path(worker, "tree"), "@nl", size) })
+	top, files := c.path(worker, "tree"), (size+rangesPerFile-1)/rangesPerFile
+	c.makeTree("tree", files)
+	holdAndTearDown(c, size, func() { c.hold(byteRanges, top, "@nl", size) }, func() {
+		for i := range files {
+			c.run(1, "revoke", "--all", treeFile(top, i))
+		}
+	})
 }
 
 // holdAndTearDown measures the phases of a load of held locks.
-func holdAndTearDown(c *cluster, size int, build func()) {
+func holdAndTearDown(c *cluster, size int, build, revoke func()) {
 	c.measure("build", build)
 	c.measure("ls", func() { c.run(size, "ls", c.path(worker)) })
 	c.measure("ls on other host", func() { c.run(size, "ls", c.path(leader)) })
@@ -144,9 +153,11 @@ func holdAndTearDown(c *cluster, size int, build func()) {
 		c.awaitStatus("locks", 0)
 	})
 	build()
-	c.measure("revoke", c.revokeAll)
+	c.measure("revoke", func() {
+		revoke()
+		c.awaitStatus("locks", 0)
+	})
 	c.killHolders()
-	c.awaitStatus("locks", 0)
 	build()
 	c.measure("session end", c.endSession)
 }
@@ -154,35 +165,24 @@ func holdAndTearDown(c *cluster, size int, build func()) {
 // persistentLocks leaves an orphan lock on each file of a tree.
 func persistentLocks(c *cluster, size int) {
 	c.makeTree("tree", size)
-	build := func() { c.hold(treeFiles, c.path(worker, "tree"), "@ex,persistent", size) }
+	var pidOf func(int) int
+	build := func() { pidOf = c.hold(treeFiles, c.path(worker, "tree"), "@ex,persistent", size) }
 	c.measure("build", build)
 	c.measure("ls", func() { c.run(size, "ls", c.path(worker)) })
-	c.measure("exit", c.killHolders)
-	c.measure("revoke", c.revokeAll)
+	c.measure("exit", func() {
+		c.killHolders()
+		c.awaitStatus("locks", 0)
+	})
+	c.measure("revoke", func() { c.revokeTree("tree", "EX", size, pidOf) })
 	build()
 	c.measure("session end", c.endSession)
 	c.run(size, "ls", c.path(leader))
 }
 
-// revokeAll takes all locks away, as rm -r of .lockfs/held does.
-func (c *cluster) revokeAll() {
-	c.try(func() error {
-		var held []string
-		err := filepath.WalkDir(c.path(worker, ".lockfs/held"), func(path string, d fs.DirEntry, err error) error {
-			if err == nil && !d.IsDir() {
-				held = append(held, path)
-			}
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		return inParallel(len(held), func(i int) error {
-			if err := os.Remove(held[i]); !errors.Is(err, fs.ErrNotExist) { // all byte ranges of an owner end together
-				return err
-			}
-			return nil
-		})
+// revokeTree takes the lock of each file of a tree away, by removing its entry of .lockfs/held.
+func (c *cluster) revokeTree(top, mode string, size int, pidOf func(file int) int) {
+	c.eachFile(c.path(worker, ".lockfs/held", top), size, func(dir int, name string, i int) error {
+		return unix.Unlinkat(dir, fmt.Sprintf("%s/%s@host%d:%d", name, mode, worker, pidOf(i)), 0)
 	})
 }
 
@@ -196,7 +196,9 @@ func files(c *cluster, size int) {
 		})
 	})
 	c.measure("move", func() { c.try(func() error { return errors.Join(os.Rename(top, top+"2"), os.Rename(top+"2", top)) }) })
-	c.measure("remove", func() { c.eachFile(top, size, os.Remove) })
+	c.measure("remove", func() {
+		c.eachFile(top, size, func(dir int, name string, _ int) error { return unix.Unlinkat(dir, name, 0) })
+	})
 }
 
 // watchers opens the events of each file of a tree, and causes one for each.
@@ -206,7 +208,8 @@ func watchers(c *cluster, size int) {
 	build := func() { c.hold(treeFiles, top, "@events", size) }
 	c.measure("build", build)
 	c.measure("notify", func() {
-		c.eachFile(c.path(leader, "tree"), size, func(path string) error { return os.WriteFile(path, []byte("x"), 0) })
+		other := c.path(leader, "tree")
+		c.eachFile(other, size, func(_ int, _ string, i int) error { return os.WriteFile(treeFile(other, i), []byte("x"), 0) })
 	})
 	c.measure("exit", c.killHolders)
 	build()
@@ -219,17 +222,24 @@ func (c *cluster) makeTree(name string, size int) {
 	for i := 0; i < size; i += filesPerDir {
 		c.try(func() error { return os.MkdirAll(filepath.Dir(treeFile(top, i)), 0o755) })
 	}
-	c.eachFile(top, size, func(path string) error { return os.WriteFile(path, nil, 0o644) })
+	c.eachFile(top, size, func(dir int, name string, _ int) error { return unix.Mknodat(dir, name, unix.S_IFREG|0o644, 0) })
 }
 
-// eachFile calls f for the files of a tree. Calls at the same time are for different directories,
-// since the kernel changes the names of one directory one after the other.
-func (c *cluster) eachFile(top string, size int, f func(path string) error) {
+// eachFile calls f for the files of a tree, with a descriptor of the directory, the name and the
+// number. Calls at the same time are for different directories, since the kernel changes the names of
+// one directory one after the other.
+func (c *cluster) eachFile(top string, size int, f func(dir int, name string, i int) error) {
 	c.try(func() error {
-		return inParallel((size+filesPerDir-1)/filesPerDir, func(dir int) error {
-			for i := dir * filesPerDir; i < min(size, (dir+1)*filesPerDir); i++ {
-				if err := f(treeFile(top, i)); err != nil {
-					return fmt.Errorf("file %d: %w", i, err)
+		return inParallel(parallelDirs, (size+filesPerDir-1)/filesPerDir, func(d int) error {
+			dir, err := os.OpenFile(filepath.Dir(treeFile(top, d*filesPerDir)), unix.O_PATH, 0)
+			if err != nil {
+				return err
+			}
+			defer dir.Close()
+			for i := d * filesPerDir; i < min(size, (d+1)*filesPerDir); i++ {
+				path := treeFile(top, i)
+				if err := untilNotInterrupted(func() error { return f(int(dir.Fd()), filepath.Base(path), i) }); err != nil {
+					return wrapPath(path, err)
 				}
 			}
 			return nil

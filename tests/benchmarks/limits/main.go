@@ -7,6 +7,7 @@
 package main
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"log"
@@ -20,6 +21,10 @@ const (
 	// noise is the least cost that is assumed for a phase at a tenth of the limit. Daemons use about as
 	// much for renewals and garbage collection.
 	noise = 30 * time.Millisecond
+	// A run whose phases together take less CPU time than longRun is made shortRuns times: one garbage
+	// collection more or less changes a short phase by much.
+	longRun   = 20 * time.Second
+	shortRuns = 3
 )
 
 var isVerbose = flag.Bool("v", false, "print each phase when it ends")
@@ -61,11 +66,12 @@ func main() {
 
 // compare runs a load at a tenth of a size and at the whole.
 func compare(program string, l load, size int) error {
-	tenth, err := measure(program, l, size/10)
+	crowd := (size + filesPerHolder - 1) / filesPerHolder
+	tenth, err := measure(program, l, size/10, crowd)
 	if err != nil {
 		return err
 	}
-	whole, err := measure(program, l, size)
+	whole, err := measure(program, l, size, crowd)
 	for i, p := range whole {
 		growth := float64(p.cpu) / float64(max(tenth[i].cpu, noise))
 		fmt.Printf("%-20s %-22s %8d %9.2fs %9.2fs %7.1f\n", l.name, p.name, size, tenth[i].cpu.Seconds(), p.cpu.Seconds(), growth)
@@ -76,9 +82,32 @@ func compare(program string, l load, size int) error {
 	return err
 }
 
-// measure runs a load on a new cluster. After an error it returns the phases before it.
-func measure(program string, l load, size int) ([]phase, error) {
-	c := &cluster{program: program}
+// measure returns the median of each phase over several runs of a load, or those of one run if that
+// is long. After an error it returns the phases before it.
+func measure(program string, l load, size, crowd int) ([]phase, error) {
+	var runs [][]phase
+	for len(runs) < shortRuns {
+		phases, err := runOnce(program, l, size, crowd)
+		var total time.Duration
+		for _, p := range phases {
+			total += p.cpu
+		}
+		if err != nil || len(runs) == 0 && total > longRun {
+			return phases, err
+		}
+		runs = append(runs, phases)
+	}
+	medians := make([]phase, len(runs[0]))
+	for i := range medians {
+		slices.SortFunc(runs, func(a, b []phase) int { return cmp.Compare(a[i].cpu, b[i].cpu) })
+		medians[i] = runs[shortRuns/2][i]
+	}
+	return medians, nil
+}
+
+// runOnce runs a load on a new cluster.
+func runOnce(program string, l load, size, crowd int) ([]phase, error) {
+	c := &cluster{program: program, crowd: crowd}
 	defer c.close()
 	c.start()
 	l.run(c, size)
