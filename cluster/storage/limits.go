@@ -2,8 +2,10 @@ package storage
 
 // Limits bound the space that the log takes on disk and the time that a start takes.
 type Limits struct {
-	Entries uint64 // a snapshot is taken after so many entries
-	Bytes   int64  // or after so many bytes of them, or the size of the last snapshot if that is more
+	// A snapshot is taken after so many entries, or after so many bytes of them. If the last snapshot
+	// is larger than Bytes, both grow in proportion to it.
+	Entries uint64
+	Bytes   int64
 
 	// The entries that stay in the log before a snapshot, for followers that lag.
 	TrailingEntries uint64

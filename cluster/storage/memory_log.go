@@ -15,7 +15,7 @@ type memoryLog struct {
 	wasCut  bool        // the end was dropped; raft cannot go on, nor take a snapshot, before its next append
 
 	// The bounds. Snapshots normally keep the log far below them. The leader sends entries again that the log refuses.
-	maxEntries int
+	maxEntries func() int
 	maxBytes   func() int64
 	onFull     func() // asks for a snapshot; may be nil
 }
@@ -28,7 +28,7 @@ var errMemoryFull = errors.New("the log in memory is full: no snapshot could be 
 
 func newMemoryLog(t *snapshotTrigger) *memoryLog {
 	return &memoryLog{
-		maxEntries: memorySlack * int(t.limits.Entries+t.limits.TrailingEntries),
+		maxEntries: func() int { return memorySlack * int(t.maxLogEntries()+t.limits.TrailingEntries) },
 		maxBytes:   func() int64 { return memorySlack * (t.maxLogBytes() + t.limits.TrailingBytes) },
 		onFull:     t.want,
 	}
@@ -49,7 +49,7 @@ func (m *memoryLog) last() uint64 {
 }
 
 func (m *memoryLog) append(logs []*raft.Log) error {
-	if !m.wasCut && (len(m.entries) >= m.maxEntries || m.bytes >= m.maxBytes()) {
+	if !m.wasCut && (len(m.entries) >= m.maxEntries() || m.bytes >= m.maxBytes()) {
 		if m.onFull != nil {
 			m.onFull()
 		}

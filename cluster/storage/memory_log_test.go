@@ -20,7 +20,7 @@ func TestMemoryModel(t *testing.T) {
 		must(r, err)
 		defer os.RemoveAll(dir)
 		j := newTestLog(r, dir)
-		bounds := func() *memoryLog { return &memoryLog{maxEntries: 1 << 20, maxBytes: func() int64 { return 1 << 40 }} }
+		bounds := func() *memoryLog { return &memoryLog{maxEntries: func() int { return 1 << 20 }, maxBytes: func() int64 { return 1 << 40 }} }
 		must(r, j.store.putJSON(bucketLog, keyKept, logPlace{Memory: true}))
 		j.useMemory(bounds())
 		var model []*raft.Log
@@ -121,7 +121,7 @@ func TestMemoryModel(t *testing.T) {
 
 // TestMemoryIsBounded checks that entries beyond the limits are refused, and accepted once there is room.
 func TestMemoryIsBounded(t *testing.T) {
-	m := &memoryLog{maxEntries: 10, maxBytes: func() int64 { return 10_000 }}
+	m := &memoryLog{maxEntries: func() int { return 10 }, maxBytes: func() int64 { return 10_000 }}
 	must(t, m.append(entries(1, 10, 1, 'a')))
 	if err := m.append(entries(11, 1, 1, 'a')); !errors.Is(err, errMemoryFull) {
 		t.Fatal(err)

@@ -22,7 +22,7 @@ type snapshotTrigger struct {
 // addEntries counts entries that were appended.
 func (t *snapshotTrigger) addEntries(entries uint64, bytes int64) {
 	e, b := t.entries.Add(entries), t.bytes.Add(bytes)
-	if e >= t.limits.Entries || b >= t.maxLogBytes() {
+	if e >= t.maxLogEntries() || b >= t.maxLogBytes() {
 		t.want()
 	}
 }
@@ -37,6 +37,12 @@ func (t *snapshotTrigger) want() {
 
 // maxLogBytes returns the number of bytes of entries after which the next snapshot is taken.
 func (t *snapshotTrigger) maxLogBytes() int64 { return max(t.limits.Bytes, t.size.Load()) }
+
+// maxLogEntries returns the number of entries after which the next snapshot is taken. It grows as
+// maxLogBytes does, so that an entry's share of the snapshots does not grow with the state.
+func (t *snapshotTrigger) maxLogEntries() uint64 {
+	return uint64(float64(t.limits.Entries) * max(1, float64(t.size.Load())/float64(t.limits.Bytes)))
+}
 
 // setLast notes the newest snapshot.
 func (t *snapshotTrigger) setLast(m *raft.SnapshotMeta) {
@@ -61,7 +67,7 @@ func (t *snapshotTrigger) trailingEntries() uint64 {
 func (t *snapshotTrigger) entriesIn(bytes int64) uint64 {
 	e, b := t.entries.Load(), t.bytes.Load()
 	if e == 0 || b == 0 {
-		return t.limits.Entries
+		return t.maxLogEntries()
 	}
 	return uint64(float64(bytes) * float64(e) / float64(b))
 }
@@ -69,7 +75,7 @@ func (t *snapshotTrigger) entriesIn(bytes int64) uint64 {
 // droppable returns the last entry that may be dropped, if raft wants to drop all up to last. The entries after a snapshot that is being
 // sent, which is of entry sent, stay in the log, but no more of them than there may be between two snapshots.
 func (t *snapshotTrigger) droppable(last, sent uint64) uint64 {
-	if sent >= last || last-sent > min(t.limits.Entries, t.entriesIn(t.maxLogBytes())) {
+	if sent >= last || last-sent > min(t.maxLogEntries(), t.entriesIn(t.maxLogBytes())) {
 		return last
 	}
 	return sent
