@@ -39,7 +39,7 @@ If a lock is fenced, the column FENCE says what ends its holder at a loss: kill 
 			output.Linef(cmd.ErrOrStderr(), "lockfs: ls: %s; it lists the locks of then", fault)
 		}
 		if *asJSON {
-			return output.JSON(cmd.OutOrStdout(), locks)
+			return output.JSONList(cmd.OutOrStdout(), locks)
 		}
 		return printLocks(cmd.OutOrStdout(), locks, time.Now())
 	}

@@ -4,6 +4,8 @@
 package output
 
 import (
+	"bufio"
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -60,6 +62,28 @@ func JSON(w io.Writer, value any) error {
 	encoder := json.NewEncoder(JSONWriter{w})
 	encoder.SetEscapeHTML(false)
 	return encoder.Encode(value)
+}
+
+// JSONList prints a list as JSON does, but keeps the text of only one element in memory.
+func JSONList[T any](w io.Writer, list []T) error {
+	out := bufio.NewWriter(w)
+	text := bytes.NewBufferString("[")
+	for i := range list {
+		if i > 0 {
+			text.WriteByte(',')
+		}
+		if err := JSON(text, list[i]); err != nil {
+			return err
+		}
+		if _, err := out.Write(bytes.TrimSuffix(text.Bytes(), []byte("\n"))); err != nil {
+			return err
+		}
+		text.Reset()
+	}
+	if _, err := out.WriteString(text.String() + "]\n"); err != nil {
+		return err
+	}
+	return out.Flush()
 }
 
 // JSONWriter writes the characters of JSON that are not printable as \uXXXX, which leaves the value

@@ -69,3 +69,18 @@ func TestEscapesAndTablesRepeatNoWork(t *testing.T) {
 		t.Errorf("%.0f allocations", allocations)
 	}
 }
+
+func TestJSONListPrintsWhatJSONDoes(t *testing.T) {
+	for _, list := range [][]string{{}, {"<a>"}, {"a\n", "\u202e", ""}} {
+		var got, want strings.Builder
+		if err := JSONList(&got, list); err != nil {
+			t.Fatal(err)
+		}
+		if err := JSON(&want, list); err != nil {
+			t.Fatal(err)
+		}
+		if got.String() != want.String() {
+			t.Errorf("got %q, want %q", got.String(), want.String())
+		}
+	}
+}
