@@ -34,7 +34,7 @@ const phaseLimit = 30 * time.Minute
 // do nothing.
 type cluster struct {
 	program string
-	crowd   int // number of the holders that share a load, the same for a tenth and the whole
+	crowd   int // holders or callers that share a load; the same for a tenth and the whole
 	dir     string
 	network string
 	daemons [2]*exec.Cmd

@@ -24,9 +24,8 @@ const (
 	// rangesPerFile is the most that one file can have.
 	rangesPerFile = 4094
 	// parallelCalls is how many system calls are made at once, so that they share entries of the log.
-	parallelCalls = 256
-	// parallelDirs is how many directories are changed at once. A tenth of the largest tree has as many.
-	parallelDirs = 104
+	// With more, each takes so long that it is reported as a wait.
+	parallelCalls = 64
 )
 
 // Ways to hold something.

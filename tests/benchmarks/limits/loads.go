@@ -230,7 +230,7 @@ func (c *cluster) makeTree(name string, size int) {
 // one directory one after the other.
 func (c *cluster) eachFile(top string, size int, f func(dir int, name string, i int) error) {
 	c.try(func() error {
-		return inParallel(parallelDirs, (size+filesPerDir-1)/filesPerDir, func(d int) error {
+		return inParallel(c.crowd, (size+filesPerDir-1)/filesPerDir, func(d int) error {
 			dir, err := os.OpenFile(filepath.Dir(treeFile(top, d*filesPerDir)), unix.O_PATH, 0)
 			if err != nil {
 				return err
