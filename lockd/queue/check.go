@@ -94,7 +94,7 @@ func (q *Queue[H]) checkWaitList() error {
 	var nconv, passers uint32
 	var modes [modeCount]uint32
 	for i := range q.waiters() {
-		w := &q.waiters()[i]
+		w := q.waiters()[i]
 		switch {
 		case seen[w.holder]:
 			return fmt.Errorf("%v waits twice", w.holder)

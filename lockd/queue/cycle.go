@@ -44,7 +44,7 @@ func (q *Queue[H]) cyclicPrefix(start int) int {
 		line = line[:q.conversionCount()]
 	}
 	for i := len(line) - 1; i >= start; i-- {
-		w := &line[i]
+		w := line[i]
 		if w.replacesMode && q.GrantedMode(w.holder) >= CR || q.ownerHoldsLock(&Request[H]{OwnEntries: w.ownEntries, OwnIntents: w.ownIntents}) {
 			return i + 1
 		}
@@ -78,7 +78,7 @@ func (s *cycleSearch[H]) visit(i int) bool {
 // waitsFor reports whether the waiter at index i cannot go on before the one at j does.
 func (q *Queue[H]) waitsFor(i, j int) bool {
 	line := q.waiters()
-	w, x := &line[i], &line[j]
+	w, x := line[i], line[j]
 	if i == j || w.flags&NoDlckWt != 0 || x.flags&NoDlckBlk != 0 || slices.Contains(w.ownEntries, x.holder) {
 		return false
 	}

@@ -17,7 +17,7 @@ func (q *Queue[H]) grantableMode(w *waiter[H]) Mode {
 }
 
 // waitersAhead returns the waiters that the new request w must not overtake.
-func (q *Queue[H]) waitersAhead(w *waiter[H]) []waiter[H] {
+func (q *Queue[H]) waitersAhead(w *waiter[H]) []*waiter[H] {
 	line := q.waiters()
 	switch {
 	case w.mode == NL:
@@ -32,12 +32,12 @@ func (q *Queue[H]) waitersAhead(w *waiter[H]) []waiter[H] {
 
 // canOvertake reports whether each waiter ahead has the same owner as w, or is paused and
 // compatible with it.
-func (q *Queue[H]) canOvertake(w *waiter[H], ahead []waiter[H]) bool {
+func (q *Queue[H]) canOvertake(w *waiter[H], ahead []*waiter[H]) bool {
 	if w.isPaused {
 		return false
 	}
 	for i := range ahead {
-		a := &ahead[i]
+		a := ahead[i]
 		if !slices.Contains(w.ownEntries, a.holder) && (!a.isPaused || !compatibleModes[a.mode][w.mode]) {
 			return false
 		}
@@ -165,7 +165,7 @@ func (q *Queue[H]) grantWaiters() (grants []Grant[H]) {
 		return nil
 	}
 	for i := 0; i < q.WaiterCount(); {
-		w := &q.waiters()[i]
+		w := q.waiters()[i]
 		had, m := q.heldMode(w), None
 		if i == 0 || w.mode == NL || q.canOvertake(w, q.waiters()[:i]) {
 			m = q.firstPermittedMode(w, had)
@@ -189,6 +189,6 @@ func (q *Queue[H]) grantWaiters() (grants []Grant[H]) {
 func (q *Queue[H]) grantWaiter(i int, had, m Mode) Grant[H] {
 	w := q.waiters()[i]
 	q.removeWaiter(i)
-	q.grantLock(&w, m)
+	q.grantLock(w, m)
 	return Grant[H]{Holder: w.holder, Mode: m, Intent: w.intent, Converted: had != None}
 }

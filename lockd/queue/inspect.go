@@ -141,7 +141,7 @@ func (q *Queue[H]) WaitingEntry(h H) (e Entry[H], order int64, isWaiting bool) {
 
 // entry describes the waiter at index i.
 func (q *Queue[H]) entry(i int) Entry[H] {
-	w := &q.waiters()[i]
+	w := q.waiters()[i]
 	e := Entry[H]{
 		Holder: w.holder, Wanted: w.mode, Flags: w.flags, Place: i + 1,
 		Convert: w.isConversion, ReplacesMode: w.replacesMode, Intent: w.intent, OwnEntries: w.ownEntries, OwnIntents: w.ownIntents,
@@ -237,7 +237,7 @@ func (q *Queue[H]) Blockers(h H) iter.Seq[Blocker[H]] {
 	return func(yield func(Blocker[H]) bool) {
 		if j := q.waiterIndex(h); j >= 0 {
 			line := q.waiters()
-			q.yieldBlockers(&line[j], line[:j], yield)
+			q.yieldBlockers(line[j], line[:j], yield)
 		}
 	}
 }
@@ -255,7 +255,7 @@ func (q *Queue[H]) BlockersOf(r Request[H], convert bool) iter.Seq[Blocker[H]] {
 }
 
 // yieldBlockers yields what blocks w, behind the waiters ahead.
-func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []waiter[H], yield func(Blocker[H]) bool) {
+func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []*waiter[H], yield func(Blocker[H]) bool) {
 	had := q.heldMode(w)
 	mode := w.resultingMode(had, w.mode)
 	isAboveCeiling := w.isPaused || !q.ceiling.Covers(mode)
@@ -275,7 +275,7 @@ func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []waiter[H], yield func(Blo
 		}
 	}
 	for i := range ahead {
-		a := &ahead[i]
+		a := ahead[i]
 		if w.mode != NL && !slices.Contains(w.ownEntries, a.holder) &&
 			!yield(Blocker[H]{Holder: a.holder, Mode: a.mode, Waiting: true}) {
 			return
@@ -289,7 +289,7 @@ func (q *Queue[H]) FirstNullWaiter() (h H, ok bool) {
 		return h, false
 	}
 	line := q.waiters()
-	i := slices.IndexFunc(line, func(w waiter[H]) bool { return w.mode == NL })
+	i := slices.IndexFunc(line, func(w *waiter[H]) bool { return w.mode == NL })
 	if i < 0 {
 		return h, false
 	}
@@ -327,7 +327,7 @@ func (q *Queue[H]) filterWaiters(m Mode, by func(*waiter[H]) bool) iter.Seq[H] {
 			return
 		}
 		for i := range line {
-			if w := &line[i]; by(w) && !yield(w.holder) {
+			if w := line[i]; by(w) && !yield(w.holder) {
 				return
 			}
 		}

@@ -113,7 +113,7 @@ func (q *Queue[H]) uncountGrant(m Mode) {
 }
 
 // waiters returns the waiting requests: conversions, then new requests.
-func (q *Queue[H]) waiters() []waiter[H] {
+func (q *Queue[H]) waiters() []*waiter[H] {
 	if q.waitList == nil {
 		return nil
 	}
@@ -143,7 +143,7 @@ func (q *Queue[H]) waiterIndex(h H) int {
 	if !ok {
 		return -1
 	}
-	i, _ := slices.BinarySearchFunc(line, order, func(w waiter[H], order int64) int { return cmp.Compare(w.order, order) })
+	i, _ := slices.BinarySearchFunc(line, order, func(w *waiter[H], order int64) int { return cmp.Compare(w.order, order) })
 	return i
 }
 
@@ -190,20 +190,24 @@ func (l *waitList[H]) nextOrder(w *waiter[H]) int64 {
 	return order
 }
 
-// insertWaiter lets w wait.
-func (q *Queue[H]) insertWaiter(w waiter[H]) {
+// insertWaiter lets a request wait.
+func (q *Queue[H]) insertWaiter(request waiter[H]) {
+	var w *waiter[H]
 	if q.waitList == nil {
 		q.waitList = new(waitList[H])
-		q.waitList.waiters = q.waitList.firstRoom[:0]
+		q.waitList.waiters, w = q.waitList.firstRoom[:0], &q.waitList.firstWaiter
+	} else {
+		w = new(waiter[H])
 	}
+	*w = request
 	l := q.waitList
 	if len(l.waiters) == cap(l.waiters) && int(l.start) > len(l.waiters)/4 {
 		n := copy(l.waiters, q.waiters())
 		clear(l.waiters[n:])
 		l.waiters, l.start = l.waiters[:n], 0
 	}
-	w.order = l.nextOrder(&w)
-	l.waiters = slices.Insert(l.waiters, int(l.start)+q.insertionIndex(&w), w)
+	w.order = l.nextOrder(w)
+	l.waiters = slices.Insert(l.waiters, int(l.start)+q.insertionIndex(w), w)
 	if w.isConversion {
 		l.conversions++
 	}
@@ -225,7 +229,7 @@ func (q *Queue[H]) insertWaiter(w waiter[H]) {
 func (q *Queue[H]) removeWaiter(i int) {
 	l := q.waitList
 	at := int(l.start) + i
-	w := &l.waiters[at]
+	w := l.waiters[at]
 	if w.isConversion {
 		l.conversions--
 	}
@@ -238,7 +242,7 @@ func (q *Queue[H]) removeWaiter(i int) {
 	case i < q.WaiterCount()/2:
 		line := q.waiters()
 		copy(line[1:], line[:i])
-		line[0] = waiter[H]{}
+		line[0] = nil
 		l.start++
 	default:
 		l.waiters = slices.Delete(l.waiters, at, at+1)
@@ -253,6 +257,9 @@ func (q *Queue[H]) Clone() Queue[H] {
 	if q.waitList != nil {
 		l := *q.waitList
 		l.waiters, l.start, l.orders = slices.Clone(q.waiters()), 0, maps.Clone(l.orders)
+		for i, w := range l.waiters {
+			l.waiters[i] = new(*w)
+		}
 		c.waitList = &l
 	}
 	return c

@@ -63,14 +63,15 @@ type Queue[H comparable] struct {
 
 // waitList is the list of waiting requests.
 type waitList[H comparable] struct {
-	waiters     []waiter[H]       // from start on: first conversions, then new requests
+	waiters     []*waiter[H]      // from start on: first conversions, then new requests; pointers, since a removal moves many
 	start       uint32            // entries before it are free
 	conversions uint32            // number of conversions
 	overtakers  uint32            // number of waiters that might overtake others, see overtakerCount
 	modeCounts  [modeCount]uint32 // waiters by the mode that they request
 	lastOrder   int64
 	orders      map[H]int64 // holder → order of its waiter; nil for a short list
-	firstRoom   [1]waiter[H]
+	firstRoom   [1]*waiter[H]
+	firstWaiter waiter[H] // the one that began the list, so that it needs no allocation of its own
 }
 
 // grantedLock is a granted lock.
@@ -298,7 +299,7 @@ func (q *Queue[H]) SetOwn(h H, own []H, shared [2]uint32) []Grant[H] {
 	if j < 0 {
 		return nil
 	}
-	w := &q.waiters()[j]
+	w := q.waiters()[j]
 	q.waitList.overtakers -= w.overtakerCount()
 	w.ownEntries, w.ownIntents = slices.Clone(own), shared
 	q.waitList.overtakers += w.overtakerCount()
@@ -310,7 +311,7 @@ func (q *Queue[H]) SetOwn(h H, own []H, shared [2]uint32) []Grant[H] {
 // would be granted together with it.
 func (q *Queue[H]) SetPaused(isPaused func(H) bool) []Grant[H] {
 	for i := range q.waiters() {
-		w := &q.waiters()[i]
+		w := q.waiters()[i]
 		q.waitList.overtakers -= w.overtakerCount()
 		w.isPaused = isPaused(w.holder)
 		q.waitList.overtakers += w.overtakerCount()
