@@ -282,7 +282,7 @@ func (h *Host) Export() Handover {
 func (l *Lock) Export() LockHandover {
 	x := LockHandover{
 		Held: l.t.Export(),
-		PID:  l.t.PID, UID: l.t.UID, Process: l.tgid, Task: l.task, Unseen: l.unseen(), ReportID: l.reportID, Lost: l.lost.Load(),
+		PID:  l.t.PID, UID: l.t.UID, Process: l.tgid, Task: l.t.Task, Unseen: l.unseen(), ReportID: l.reportID, Lost: l.lost.Load(),
 	}
 	if l.extra != nil {
 		x.Fenced, x.Grace = l.extra.fenced, l.extra.grace

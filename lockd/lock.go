@@ -34,7 +34,6 @@ type Lock struct {
 	prev     *Lock   // in the list of unreported locks
 	next     *Lock
 	tgid     uint32 // process of t.PID, 0: not known
-	task     uint32 // see Request.Task
 
 	unreported   bool // in that list
 	selfDeadlock bool // a goroutine looks after its wait, see self_deadlock.go

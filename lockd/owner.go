@@ -72,7 +72,7 @@ func (h *Host) newRivals(l *Lock, mode queue.Mode, by *requester, seen map[*tabl
 // has or wants the directory in a mode that conflicts with the lock of the other one below it. In all
 // else the tasks stay one owner, since one of them may wait for the other.
 func (h *Host) areRivalTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
-	if l.task == 0 || rival.task == 0 || l.task == rival.task || l.tgid != rival.tgid {
+	if l.t.Task == 0 || rival.t.Task == 0 || l.t.Task == rival.t.Task || l.tgid != rival.tgid {
 		return false
 	}
 	other := queue.Join(rival.t.Mode, rival.t.Wanted)

@@ -53,7 +53,7 @@ func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 	}
 	now := h.updateTime()
 	h.beginRequest(l, c, r.Ino)
-	l.task = r.Task
+	l.t.Task = r.Task
 	if !h.needsGuard(l, r.Mode) && h.table.TryRequest(&l.t, r.Mode, r.Flags) {
 		h.counts.Warm++
 		l.t.Since = now
@@ -76,7 +76,7 @@ func (h *Host) LockAsync(c *Call, l *Lock, r Request) error {
 	}
 	now := h.updateTime()
 	h.beginRequest(l, c, r.Ino)
-	l.task = r.Task
+	l.t.Task = r.Task
 	if !h.needsGuard(l, r.Mode) && h.table.TryRequest(&l.t, r.Mode, r.Flags) {
 		h.counts.Warm++
 		l.t.Since = now

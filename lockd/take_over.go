@@ -96,7 +96,7 @@ func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 		return
 	}
 	l.t.Ino, l.t.PID, l.t.UID, l.t.User, l.t.OutlivesName, l.tgid = ino, x.PID, x.UID, l, l.OutlivesName, x.Process
-	l.task = x.Task
+	l.t.Task = x.Task
 	if x.Unseen != 0 {
 		l.extras().unseen = x.Unseen
 	}

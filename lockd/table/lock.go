@@ -26,6 +26,8 @@ type Lock struct {
 	waiting  *waitState // nil: no request is under way
 
 	persistentID uint32 // of its record in the state; 0: an ordinary lock
+
+	Task uint32 // the part of the process that requested the lock; for the caller's use
 }
 
 // waitState is the state of a request or conversion until it is granted or withdrawn.
