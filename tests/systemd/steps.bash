@@ -291,9 +291,9 @@ on_peer() { LOCKFS_CONFIG=$dir/peers/invited.toml nsenter --net=/run/netns/peer 
 
 # new_peer ends the daemons beside the machine, and gives the other host its settings and no data.
 new_peer() {
-	local point
-	for point in /run/host[23]; do ! mountpoint -q "$point" || umount "$point"; done
-	await fails pgrep --full "^$dir/peers/lockfs mount "
+	local daemons="^$dir/peers/lockfs mount "
+	kill -TERM $(pgrep --full "$daemons") # umount would not end them: the machine has copies of their mounts
+	await fails pgrep --full "$daemons"
 	rm -rf "$dir"/peers/invited*
 	printf '%s\n' "name = 'peer'" "data-dir = '$dir/peers/invited'" "session-ttl = '20s'" >"$dir/peers/invited.toml"
 }
