@@ -339,7 +339,7 @@ func (n *Node) gossipMember() gossip.Member {
 	m := gossip.Member{
 		ID: id.Host, Name: id.Name, Address: n.book.Own, Version: n.config.Version, Reads: state.NewestLevel, Durable: n.data.IsLogOnDisk(),
 		DiskFull: n.room.full.Load(),
-		Vote:     string(n.config.Vote), Zone: n.config.Zone, Fence: n.ownFence(),
+		Vote:     string(n.config.Vote), Zone: n.config.Zone, Fence: n.ownFence(), Witness: n.config.Witness,
 	}
 	if id.Stage() == storage.Member {
 		m.Cluster = id.Cluster

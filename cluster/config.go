@@ -57,6 +57,8 @@ type Config struct {
 	RelayFanout int
 	// Vote is the wish of this host. Empty: VoteIfNeeded.
 	Vote VoteWish
+	// Witness says that this host serves no programs. It leads only until another voter can.
+	Witness bool
 	// Zone is the place whose failure may end all hosts in it, as a rack or a building. The votes are spread over the zones.
 	Zone string
 	// Fence returns a word for what this host can fence, which Hosts shows on all hosts. After a change call AnnounceFence. nil: unknown.

@@ -178,12 +178,21 @@ func (n *Node) answerInitRequest() {
 	}
 }
 
-// checkNoCluster returns an error if gossip knows of a cluster. This host will join that one.
+// checkNoCluster returns an error if gossip knows of a cluster, which this host will join, or of a
+// host that it cannot ask.
 func (n *Node) checkNoCluster() error {
+	if n.gossip != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), joinCheckTimeout)
+		defer cancel()
+		n.gossip.Rejoin(ctx)
+	}
 	for _, m := range n.otherHosts() {
 		if m.Cluster != "" {
 			return errClusterExists(m)
 		}
+	}
+	if text := n.JoinError(); text != "" {
+		return errors.New("a cluster may exist already: " + text)
 	}
 	return nil
 }

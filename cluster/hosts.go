@@ -26,6 +26,7 @@ type HostStatus struct {
 	Fence   string // see Config.Fence
 	Secrets string // see Config.Secrets
 
+	Witness  bool // see Config.Witness
 	Relayed  bool // it is outside raft's configuration, and follows a relay
 	DiskFull bool // the disk with its data directory is full
 }
@@ -76,7 +77,7 @@ func (n *Node) Hosts() []HostStatus {
 		if h.Fence, h.Secrets = census.members[id].Fence, census.members[id].Secrets; id == n.id() {
 			h.Fence, h.Secrets = n.ownFence(), n.config.Secrets
 		}
-		h.Vote = cmp.Or(h.Vote, VoteIfNeeded)
+		h.Vote, h.Witness = cmp.Or(h.Vote, VoteIfNeeded), census.isWitness(id)
 		s, _ := census.view.Session(census.sessions[h.Name])
 		h.Session, h.Renewed = s.ID, s.Renewed
 		list = append(list, h)

@@ -110,6 +110,9 @@ func (n *Node) startLeading() {
 	l := &leadership{term: n.raft.CurrentTerm(), began: time.Now(), over: make(chan struct{})}
 	n.leadership.set(l)
 	n.goroutines.Go(func() { n.yieldIfUnreached(l) })
+	if n.config.Witness {
+		n.goroutines.Go(func() { n.yieldAsWitness(l) })
+	}
 	n.reportLeader(n.Name())
 	n.noteCaughtUp()
 	signal(n.reannounce) // to itself

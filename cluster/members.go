@@ -82,10 +82,8 @@ func (n *Node) updatePeers() {
 	signal(n.peersChanged)
 }
 
-// joinAddresses returns the addresses at which gossip looks for other hosts.
-func (n *Node) joinAddresses() []string {
-	return slices.Concat(n.config.Join, *n.peers.Load())
-}
+// joinAddresses returns the addresses at which gossip looks for the other members.
+func (n *Node) joinAddresses() []string { return *n.peers.Load() }
 
 // noteChanges handles changes of the state that concern the members. The goroutine that applies entries calls it.
 func (n *Node) noteChanges(changes []state.Change) {

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"cmp"
+	"context"
 	"time"
 )
 
@@ -32,5 +34,41 @@ func (n *Node) JoinError() string {
 	if n.gossip == nil {
 		return ""
 	}
-	return printable(n.gossip.JoinError())
+	return printable(cmp.Or(n.gossip.WrongCluster(), n.gossip.JoinError()))
+}
+
+// WrongCluster returns the JoinError if Config.Join leads to another cluster and to no other host of
+// this one, else "". This host should not grant locks then. Valid after Start.
+func (n *Node) WrongCluster() string {
+	if n.gossip == nil {
+		return ""
+	}
+	return printable(n.gossip.WrongCluster())
+}
+
+// joinCheckTimeout limits the wait for the hosts of Config.Join, some of which may be down.
+const joinCheckTimeout = 4 * time.Second
+
+// AwaitRightCluster waits until the hosts of Config.Join were asked, and then while WrongCluster has a
+// reason. Valid after Start.
+func (n *Node) AwaitRightCluster(ctx context.Context) error {
+	if n.gossip == nil {
+		return nil
+	}
+	select {
+	case <-n.gossip.Checked():
+	case <-time.After(time.Until(n.startTime.Add(joinCheckTimeout))):
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	for n.WrongCluster() != "" {
+		select {
+		case <-time.After(reviewPeriod):
+		case <-n.failed:
+			return n.Err()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
 }

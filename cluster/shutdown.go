@@ -94,6 +94,10 @@ func (n *Node) transferLeadership() {
 	if n.raft.State() != raft.Leader || len(n.voters()) < 2 {
 		return
 	}
+	// A witness would hand the leadership on once more. It gets it if no other voter takes it.
+	if voters := n.servingVoters(); len(voters) > 0 && n.hasWitness() && n.raft.LeadershipTransferToServer(transferTimeout, voters...) == nil {
+		return
+	}
 	if err := n.raft.LeadershipTransfer(transferTimeout); err != nil { // often the other host is stopping too
 		n.log.Info("no other host could be made the leader", "err", err)
 	}

@@ -25,6 +25,7 @@ type Config struct {
 	Keys      [][]byte     // all decrypt messages, and the first encrypts them: 16, 24 or 32 bytes; nil: no encryption
 	Secrets   string       // see Member.Secrets
 	Cluster   string       // the cluster that this host is going to join; empty: any
+	Join      []string     // addresses of hosts of the cluster that this host is meant to be in
 	Logger    *slog.Logger // nil: slog.Default()
 	Fast      bool         // for tests: detect failures within a second or two
 
@@ -61,7 +62,9 @@ type Gossip struct {
 	self          atomic.Pointer[Member]
 	joinError     atomic.Pointer[string] // see JoinError
 	lastAttempt   atomic.Pointer[joinAttempt]
-	changed       chan struct{} // capacity 1
+	check         clusterCheck
+	roundRequests chan chan struct{} // see Rejoin
+	changed       chan struct{}      // capacity 1
 	events        chan serf.Event
 	stop          chan struct{}
 	goroutines    sync.WaitGroup
@@ -90,7 +93,7 @@ func Listen(c Config) (*Gossip, error) {
 	g := &Gossip{
 		config: c, log: c.Logger, ratelog: ratelog.New(c.Logger), advertise: c.Advertise,
 		changed: make(chan struct{}, 1), events: make(chan serf.Event, 256), stop: make(chan struct{}),
-		joining: make(chan struct{}, 1),
+		joining: make(chan struct{}, 1), roundRequests: make(chan chan struct{}), check: clusterCheck{done: make(chan struct{})},
 	}
 	if ip.IP == nil {
 		ip.IP = net.IPv4zero
@@ -138,8 +141,8 @@ func (g *Gossip) Addr() string { return net.JoinHostPort(g.advertise.String(), s
 // Changed returns a channel that gets a value when Members may have changed.
 func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 
-// Start starts the gossip. self is what other hosts learn of this one. joinAddresses returns the addresses of other hosts; it is called
-// repeatedly and must return quickly. Start must be called once.
+// Start starts the gossip. self is what other hosts learn of this one. joinAddresses returns the addresses of the other members, which
+// are joined like those of Config.Join; it is called repeatedly and must return quickly. Start must be called once.
 func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	g.self.Store(&self)
 	m := memberlist.DefaultLANConfig()

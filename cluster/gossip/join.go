@@ -3,6 +3,7 @@ package gossip
 import (
 	"context"
 	"net"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,31 +27,53 @@ func (g *Gossip) JoinError() string {
 	return ""
 }
 
+// Rejoin makes a round of attempts now, so that JoinError is up to date. It returns when that round
+// or the context has ended.
+func (g *Gossip) Rejoin(ctx context.Context) {
+	ended := make(chan struct{})
+	select {
+	case g.roundRequests <- ended:
+	case <-ctx.Done():
+		return
+	}
+	select {
+	case <-ended:
+	case <-ctx.Done():
+	}
+}
+
 // keepJoined joins the gossip of the hosts at the join addresses, as long as one of these addresses belongs to no living member.
 func (g *Gossip) keepJoined() {
-	pause := minJoinPause
+	pause, ended := minJoinPause, make(chan struct{})
 	for {
-		missing := g.missingAddresses()
-		g.tryJoin(missing)
+		named, known := g.resolveAll(g.config.Join), g.resolveAll(g.joinAddresses())
+		if g.namesOwnCluster(slices.Concat(named...), slices.Concat(known...)) {
+			g.check.finish() // a host that is down does not delay the start
+		}
+		missing := g.missingAddresses(slices.Concat(named, known))
+		strangers := g.tryJoin(missing)
+		g.checkCluster(slices.Concat(named...), slices.Concat(known...), strangers)
+		close(ended)
 		if pause = min(2*pause, maxJoinPause); len(missing) == 0 {
 			pause = maxJoinPause
 		}
 		select {
 		case <-time.After(pause):
+			ended = make(chan struct{})
+		case ended = <-g.roundRequests:
 		case <-g.stop:
 			return
 		}
 	}
 }
 
-// tryJoin joins at each of the addresses, and sets joinError. It may wait long for a host that does not answer, so it checks for the end
-// of the Gossip in between.
-func (g *Gossip) tryJoin(addresses []string) {
-	var joinError *string
+// tryJoin joins at each of the addresses, sets joinError, and returns the hosts that cannot be joined.
+// It may wait long for a host that does not answer, so it checks for the end of the Gossip in between.
+func (g *Gossip) tryJoin(addresses []string) (strangers []stranger) {
 	for _, address := range addresses {
 		select {
 		case <-g.stop:
-			return
+			return strangers
 		default:
 		}
 		err := g.join(address)
@@ -58,13 +81,19 @@ func (g *Gossip) tryJoin(addresses []string) {
 			continue
 		}
 		g.log.Debug("gossip: cannot join", "at", address, "err", err)
-		if text := explainJoinError(address, err); text != "" && joinError == nil {
-			joinError = &text
-			g.joinError.Store(joinError)
-			g.ratelog.Warn("join", text, "own", g.self.Load().Cluster)
+		s, isStranger := explainJoinError(address, err)
+		if !isStranger {
+			continue
+		}
+		if strangers = append(strangers, s); len(strangers) == 1 {
+			g.joinError.Store(&s.text)
+			g.ratelog.Warn("join", s.text, "own", g.self.Load().Cluster)
 		}
 	}
-	g.joinError.Store(joinError)
+	if len(strangers) == 0 {
+		g.joinError.Store(nil)
+	}
+	return strangers
 }
 
 // A joinAttempt is a join that is under way.
@@ -87,23 +116,45 @@ func (g *Gossip) join(address string) error {
 	return err
 }
 
-// explainJoinError returns the text for JoinError, or "" for an error that may pass by itself. memberlist wraps no errors.
-func explainJoinError(address string, err error) string {
+// keyError matches the errors of memberlist for a host with another key, or with none.
+var keyError = regexp.MustCompile(`could decrypt the message|encryption is (not )?configured`)
+
+// explainJoinError describes the host at an address. It returns false for an error that may pass by
+// itself. memberlist wraps no errors.
+func explainJoinError(address string, err error) (stranger, bool) {
 	if strings.Contains(err.Error(), errOtherCluster.Error()) {
-		return "the host at " + address + " is of another cluster, and two clusters never merge: each grants the same locks by itself; " +
-			"start the host that is in the wrong cluster with --reset and --join, or remove that address from --join"
+		return stranger{address, otherCluster, "the host at " + address + " is of another cluster, and two clusters never merge: " +
+			"each grants the same locks by itself; start the host that is in the wrong cluster with --reset and --join, " +
+			"or remove that address from --join"}, true
 	}
-	if _, reason, isRefused := strings.Cut(err.Error(), refusedPrefix); isRefused {
-		return "cannot join the host at " + address + ": " + strings.TrimSpace(reason)
+	if keyError.MatchString(err.Error()) {
+		return stranger{address, otherKey, "the host at " + address + " has another secret or gossip key than this one, and may be of " +
+			"another cluster; give both the same --secret-file or --gossip-key-file, or remove that address from --join"}, true
 	}
-	return ""
+	_, reason, isRefused := strings.Cut(err.Error(), refusedPrefix)
+	return stranger{address, otherUser, "cannot join the host at " + address + ": " + strings.TrimSpace(reason)}, isRefused
 }
 
-// missingAddresses returns the join addresses that belong to no living member, as IP addresses.
+// resolveAll returns the IP addresses of each address.
+func (g *Gossip) resolveAll(addresses []string) (all [][]string) {
+	for _, a := range addresses {
+		ctx, cancel := context.WithTimeout(context.Background(), tcpTimeout)
+		resolved, err := resolve(ctx, a)
+		cancel()
+		if err != nil {
+			g.ratelog.Warn("resolve "+a, "cannot resolve a join address", "address", a, "err", err)
+			continue
+		}
+		all = append(all, resolved)
+	}
+	return all
+}
+
+// missingAddresses returns the resolved join addresses that belong to no living member.
 //
 // A host name may have several IP addresses, of several hosts or of one host that listens on some of them. They all count as missing until
 // another host is found at any of them.
-func (g *Gossip) missingAddresses() (missing []string) {
+func (g *Gossip) missingAddresses(addresses [][]string) (missing []string) {
 	isAlive := map[string]bool{}
 	for _, m := range g.serf.Members() {
 		if m.Status == serf.StatusAlive {
@@ -112,14 +163,7 @@ func (g *Gossip) missingAddresses() (missing []string) {
 	}
 	own := g.Addr()
 	delete(isAlive, own)
-	for _, a := range g.joinAddresses() {
-		ctx, cancel := context.WithTimeout(context.Background(), tcpTimeout)
-		resolved, err := resolve(ctx, a)
-		cancel()
-		if err != nil {
-			g.ratelog.Warn("resolve "+a, "cannot resolve a join address", "address", a, "err", err)
-			continue
-		}
+	for _, resolved := range addresses {
 		if slices.ContainsFunc(resolved, func(address string) bool { return isAlive[address] }) {
 			continue
 		}

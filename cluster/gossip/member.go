@@ -31,6 +31,7 @@ type Member struct {
 	Vote    string // whether it should have a vote
 	Zone    string // where it is
 	Fence   string // what it can fence
+	Witness bool   // it serves no programs
 	// DiskFull says that the disk with its data directory is full.
 	DiskFull bool
 	Gossip   string // ADDR:PORT of its gossip; only set by Members
@@ -43,6 +44,9 @@ func (g *Gossip) tagsOf(m Member) map[string]string {
 	tags := map[string]string{
 		"cluster": m.Cluster, "name": m.Name, "addr": m.Address, "version": m.Version, "durable": strconv.FormatBool(m.Durable),
 		"reads": strconv.FormatUint(uint64(m.Reads), 10), "vote": m.Vote, "zone": m.Zone, "fence": m.Fence,
+	}
+	if m.Witness {
+		tags["witness"] = "true"
 	}
 	if m.DiskFull {
 		tags["disk"] = diskFullTag
@@ -65,7 +69,7 @@ func memberOf(m serf.Member) Member {
 		ID: m.Name, Cluster: m.Tags["cluster"], Name: m.Tags["name"], Address: m.Tags["addr"], Version: m.Tags["version"], Reads: uint32(reads),
 		Durable: m.Tags["durable"] == "true", DiskFull: m.Tags["disk"] == diskFullTag,
 		Gossip: net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))), State: states[m.Status],
-		Vote: m.Tags["vote"], Zone: m.Tags["zone"], Fence: m.Tags["fence"], Secrets: m.Tags["secrets"],
+		Vote: m.Tags["vote"], Zone: m.Tags["zone"], Fence: m.Tags["fence"], Secrets: m.Tags["secrets"], Witness: m.Tags["witness"] == "true",
 	}
 }
 

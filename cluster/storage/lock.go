@@ -73,6 +73,12 @@ func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 	return d, nil
 }
 
+// IsUnused reports whether a daemon would fill a data directory anew. It changes nothing there.
+func IsUnused(dir string) bool {
+	isNew, err := isNew(dir)
+	return isNew || errors.Is(err, os.ErrNotExist)
+}
+
 // IsNew reports whether the directory has yet to be filled by Create.
 func (d *LockedDirectory) IsNew() bool { return d.isNew }
 

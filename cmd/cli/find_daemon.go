@@ -32,14 +32,14 @@ func (f *daemonFinder) namesDirectory() bool {
 	return f.flags.Changed("data-dir") || f.flags.Changed("config")
 }
 
-// foundDaemon is a daemon with a mount, or one that waits.
+// foundDaemon is a daemon with a mount, one that waits, or a witness.
 type foundDaemon struct {
-	mount   client.Mount
-	waiting *daemon.Status // nil: it serves the mount
-	dir     string         // data directory of one that waits
+	mount     client.Mount
+	unmounted *daemon.Status // nil: it serves the mount
+	dir       string         // data directory of one without a mount
 }
 
-// find returns the daemon whose mount contains path. If there is none, it looks for one that has no mount yet. An empty path is as for
+// find returns the daemon whose mount contains path. If there is none, it looks for one that has no mount. An empty path is as for
 // client.Find.
 func (f *daemonFinder) find(path string) (d foundDaemon, err error) {
 	if f.namesDirectory() {
@@ -54,11 +54,11 @@ func (f *daemonFinder) find(path string) (d foundDaemon, err error) {
 	if code := exit.Code(err); code != exit.Unavailable && code != exit.Usage { // several dead mounts may be those of one daemon
 		return d, err
 	}
-	waiting, waitErr := f.findByDirectory()
-	if waitErr != nil || waiting.waiting == nil || !waiting.servesLater(path) {
+	other, otherErr := f.findByDirectory()
+	if otherErr != nil || other.unmounted == nil || !other.servesLater(path) {
 		return d, err
 	}
-	return waiting, nil
+	return other, nil
 }
 
 func (f *daemonFinder) findByDirectory() (d foundDaemon, err error) {
@@ -71,8 +71,8 @@ func (f *daemonFinder) findByDirectory() (d foundDaemon, err error) {
 		return d, &exit.Error{Op: f.op, Path: d.dir, What: err.Error(), Do: "start it, or give its --data-dir or --config", Code: exit.Unavailable}
 	case err != nil:
 		return d, &exit.Error{Op: f.op, Path: d.dir, What: err.Error(), Do: "see its log", Code: exit.Unavailable}
-	case s.WaitsFor != "":
-		d.waiting = &s
+	case s.WaitsFor != "" || s.Witness:
+		d.unmounted = &s
 		return d, nil
 	case len(s.Mounts) == 0:
 		return d, &exit.Error{Op: f.op, Path: d.dir, What: "the daemon is starting", Do: "try again in a moment", Code: exit.Unavailable}
@@ -97,24 +97,24 @@ func (d *foundDaemon) servesLater(path string) bool {
 		path = client.MountVariable()
 	}
 	abs, err := filepath.Abs(path)
-	return path == "" || err == nil && slices.ContainsFunc(d.waiting.Mounts, func(m string) bool { return abs == m || strings.HasPrefix(abs, m+"/") })
+	return path == "" || err == nil && slices.ContainsFunc(d.unmounted.Mounts, func(m string) bool { return abs == m || strings.HasPrefix(abs, m+"/") })
 }
 
-// status returns the fields of .lockfs/status, or those that a waiting daemon has.
+// status returns the fields of .lockfs/status, or those that a daemon without a mount has.
 func (d *foundDaemon) status(op string) (client.Fields, error) {
-	if d.waiting == nil {
+	if d.unmounted == nil {
 		return d.mount.Status(op)
 	}
-	return fieldsOf(d.waiting.Facts), nil
+	return fieldsOf(d.unmounted.Facts), nil
 }
 
 // hosts returns the fields of the hosts.
 func (d *foundDaemon) hosts(op string) ([]client.Fields, error) {
-	if d.waiting == nil {
+	if d.unmounted == nil {
 		return d.mount.Hosts(op)
 	}
 	list := []client.Fields{} // not nil: JSON shows it
-	for _, h := range d.waiting.Hosts {
+	for _, h := range d.unmounted.Hosts {
 		list = append(list, append(client.Fields{{Key: "host", Value: h.Name}}, fieldsOf(h.Facts)...))
 	}
 	return list, nil
@@ -130,7 +130,25 @@ func fieldsOf(facts []fs.Fact) (fields client.Fields) {
 	return fields
 }
 
-// waitError returns the error of a command that a waiting daemon cannot carry out.
-func (d *foundDaemon) waitError(op string) error {
-	return &exit.Error{Op: op, What: "the daemon waits and has no mount yet: " + d.waiting.WaitsFor, Code: exit.Refused}
+// waitText says what the daemon waits for, or returns "" if it does not wait.
+func (d *foundDaemon) waitText() string {
+	switch s := d.unmounted; {
+	case s == nil || s.WaitsFor == "":
+		return ""
+	case s.Witness:
+		return "the witness waits: " + s.WaitsFor
+	default:
+		return "the daemon waits and has no mount yet: " + s.WaitsFor
+	}
+}
+
+// command sends a line for .lockfs/control to the daemon, and returns the answer.
+func (d *foundDaemon) command(op, line string) (string, error) {
+	switch {
+	case d.unmounted == nil:
+		return d.mount.Command(op, line)
+	case d.waitText() != "":
+		return "", &exit.Error{Op: op, What: d.waitText(), Code: exit.Refused}
+	}
+	return daemon.RunCommand(op, d.dir, line)
 }

@@ -23,12 +23,13 @@ func hostsCommand() *cobra.Command {
   SESSION   number of the session that holds its locks, or -
   LOG       place of its copy of the log: disk or memory; a voter always has it on disk.
             "(disk full)" follows if the disk with its data directory is full
-  VOTE      whether it should be a voter: never, if-needed or prefer
+  VOTE      whether it should be a voter: never, if-needed or prefer; witness: it only votes, and has no mount
   ZONE      where it is: the votes are spread over the zones
   FENCE     the strongest fence that it grants: none, kill or reset; log: it grants reset, but only logs in place of one
   SECRET    fingerprints of its secrets, if a host has one: it uses the first, and accepts both
 
-hosts also finds a daemon that waits for its cluster and has no mount yet, by its data directory.`,
+hosts warns if only two hosts vote, or if a host of another cluster answers. It finds a witness, and a daemon that waits for
+its cluster, by its data directory.`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   listed", "64  several mounts and no PATH",
 			"69  PATH is not in a lockfs mount, or its daemon does not run"),
@@ -45,10 +46,8 @@ hosts also finds a daemon that waits for its cluster and has no mount yet, by it
 		if err != nil {
 			return err
 		}
-		if d.waiting != nil {
-			output.Linef(cmd.ErrOrStderr(), "lockfs: hosts: the daemon waits and has no mount yet: %s", d.waiting.WaitsFor)
-		} else if status, err := d.status("hosts"); err == nil && status.Get("join-error") != "" {
-			output.Linef(cmd.ErrOrStderr(), "lockfs: hosts: %s", status.Get("join-error"))
+		for _, warning := range hostWarnings(&d, list) {
+			output.Linef(cmd.ErrOrStderr(), "lockfs: hosts: %s", warning)
 		}
 		if *asJSON {
 			return output.JSON(cmd.OutOrStdout(), list)
@@ -70,12 +69,37 @@ hosts also finds a daemon that waits for its cluster and has no mount yet, by it
 	return cmd
 }
 
+// hostWarnings returns what an operator must know beside the list of hosts.
+func hostWarnings(d *foundDaemon, hosts []client.Fields) (warnings []string) {
+	if text := d.waitText(); text != "" {
+		return []string{text}
+	}
+	if status, err := d.status("hosts"); err == nil && status.Get("join-error") != "" {
+		warnings = append(warnings, status.Get("join-error"))
+	}
+	voters, hasCandidate := 0, false
+	for _, h := range hosts {
+		if role := h.Get("role"); role == "leader" || role == "voter" {
+			voters++
+		} else if h.Get("state") == "alive" && h.Get("vote") != "never" { // it gets a vote when it has caught up
+			hasCandidate = true
+		}
+	}
+	if voters == 2 && !hasCandidate {
+		warnings = append(warnings, "only two hosts vote: if either fails, the other one loses its locks too; "+
+			"add a third voter, which can be a small machine with lockfs join --witness")
+	}
+	return warnings
+}
+
 // hostText returns a field of a host for the table.
 func hostText(h client.Fields, key string) string {
 	value := h.Get(key)
 	switch {
 	case key == "state" && value == "left": // programs read this word, and a person takes it for a host that is no member
 		return "stopped"
+	case key == "vote" && h.Get("witness") != "":
+		return "witness"
 	case key == "log" && h.Get("disk") == "full":
 		return value + " (disk full)"
 	}

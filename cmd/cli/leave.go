@@ -49,23 +49,21 @@ Its other orphan locks stay. Without a majority of the voters leave fails at onc
 		if err != nil {
 			return err
 		}
-		if d.waiting != nil {
-			return d.waitError("leave")
-		}
-		m := d.mount
-		status, err := m.Status("leave")
+		status, err := d.status("leave")
 		if err != nil {
 			return err
 		}
 		if len(args) == 0 || args[0] == status.Get("host") {
-			reportHolders(cmd.ErrOrStderr(), m, status)
-			return leaveSelf(m, status)
+			if d.unmounted == nil {
+				reportHolders(cmd.ErrOrStderr(), d.mount, status)
+			}
+			return leaveSelf(&d, status)
 		}
 		line := "remove " + args[0]
 		if *force {
 			line += " force"
 		}
-		freed, err := m.Command("leave", line)
+		freed, err := d.command("leave", line)
 		if err != nil {
 			return err
 		}
@@ -97,7 +95,7 @@ func reportHolders(w io.Writer, m client.Mount, status client.Fields) {
 }
 
 // leaveSelf makes this host leave its cluster. It returns when the daemon has ended.
-func leaveSelf(m client.Mount, status client.Fields) error {
+func leaveSelf(d *foundDaemon, status client.Fields) error {
 	daemon := -1
 	if pid, err := strconv.Atoi(status.Get("pid")); err == nil {
 		daemon, _ = unix.PidfdOpen(pid, 0) // fails for a process in another PID namespace
@@ -105,7 +103,7 @@ func leaveSelf(m client.Mount, status client.Fields) error {
 	if daemon >= 0 {
 		defer unix.Close(daemon)
 	}
-	if _, err := m.Command("leave", "leave"); err != nil {
+	if _, err := d.command("leave", "leave"); err != nil {
 		return err
 	}
 	if daemon >= 0 && !awaitExit(daemon, 30*time.Second) {

@@ -62,7 +62,7 @@ reads the log to its end, and says so: everything is there that the host had rec
 			if err != nil {
 				return err
 			}
-			if source = saveFromMount(op, d.mount); d.waiting != nil {
+			if source = saveFromMount(op, d.mount); d.unmounted != nil {
 				source = saveFromDirectory(op, d.dir)
 			}
 		}

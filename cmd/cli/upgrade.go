@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockfs/lockfs/cluster"
-	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/output"
 )
@@ -39,24 +38,25 @@ afterwards. --now ends this hour at once.
 	now := cmd.Flags().Bool("now", false, "raise the format level at once, if all hosts read the next one")
 	asJSON := jsonFlag(cmd.Flags())
 	mount := mountFlag(cmd.Flags())
+	finder := newDaemonFinder("upgrade", cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		m, _, err := client.Find("upgrade", *mount)
+		d, err := finder.find(*mount)
 		if err != nil {
 			return err
 		}
-		status, err := m.Status("upgrade")
+		status, err := d.status("upgrade")
 		if err != nil {
 			return err
 		}
 		if status.Get("format-level") == "" {
-			return &exit.Error{Op: "upgrade", Path: m.Point, What: "its daemon runs lockfs " + status.Get("version") +
+			return &exit.Error{Op: "upgrade", Path: d.mount.Point, What: "its daemon runs lockfs " + status.Get("version") +
 				", which does not know this command", Do: "restart the daemon with the new version first", Code: exit.Refused}
 		}
 		line := "upgrade"
 		if *now {
 			line += " now"
 		}
-		answer, err := m.Command("upgrade", line)
+		answer, err := d.command("upgrade", line)
 		if err != nil {
 			return err
 		}

@@ -4,8 +4,6 @@ import (
 	"os"
 
 	"github.com/spf13/cobra"
-
-	"github.com/lockfs/lockfs/cmd/exit"
 )
 
 // Version is the released version that the binary is built from.
@@ -40,6 +38,9 @@ can join. If --bind or --gossip is not a loopback address, the host needs --secr
 or --insecure. With none of these, the daemon talks only to daemons of its own user and of root. A stopped host stays a
 member; lockfs leave removes it.
 
+With --witness the daemon only votes and keeps the log, as the third voter beside two hosts. It needs no MOUNTPOINT, and
+neither root nor FUSE. It leads only until another voter can.
+
 Limits marked "cluster" apply to all hosts. A limit that is not given keeps its value; the defaults are those of a new
 cluster.`,
 		Example: `  lockfs mount /locks
@@ -54,12 +55,7 @@ cluster.`,
   71   the system refused a mount, or ended one
   74   the log or a snapshot is damaged
   75   this machine does not have an address of the settings, or a name is not known: at boot both may come later`},
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return exit.Usagef("mount", "MOUNTPOINT is missing")
-			}
-			return nil
-		},
+		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, _ = ownProgram() // a reload reports the error
 			if o.launcher = takeLauncherPID(); o.needsLauncher() {
@@ -70,7 +66,13 @@ cluster.`,
 				return err
 			}
 			o.unknown = unknownVariables(cmd.Flags(), os.Environ())
+			if args, err = o.mountArguments(args); err != nil {
+				return err
+			}
 			if err := o.complete(args); err != nil {
+				return err
+			}
+			if err := o.checkForgottenConfig(cmd.Flag("config").Value.String()); err != nil {
 				return err
 			}
 			o.limits, o.userLimits = o.clusterLimits(cmd.Flags().Changed), o.shares.clusterLimits(cmd.Flags().Changed)

@@ -51,6 +51,7 @@ type daemon struct {
 	tookOver    bool             // this run took over
 	former      []string         // instances that have handed over, from one run to the next
 	reloads     sync.WaitGroup   // callers of lockfs reload that wait for the answer
+	commands    sync.RWMutex     // read-locked by each command that has come through the socket
 	pause       time.Duration    // the longest pause of a caller when this run took over
 	logPause    time.Duration    // the longest pause of a caller that needs the cluster
 
@@ -139,7 +140,11 @@ func serve(o *Options, out, logTo io.Writer) error {
 		fmt.Fprintln(out, "warning:", warning)
 	}
 	fmt.Fprintln(out, readyLine)
-	d.notifyManager("READY=1\nSTATUS=serving")
+	if o.Witness {
+		d.notifyManager("READY=1\nSTATUS=a witness: it votes, and mounts nothing")
+	} else {
+		d.notifyManager("READY=1\nSTATUS=serving")
+	}
 
 	stopWatchdog := d.feedWatchdog()
 	end := d.awaitEnd(signals)
@@ -186,6 +191,10 @@ type ending struct {
 
 // awaitEnd waits until a signal, `lockfs leave`, the end of the log or the end of a mount ends the daemon.
 func (d *daemon) awaitEnd(signals chan os.Signal) ending {
+	var mountsEnded <-chan error
+	if !d.o.Witness {
+		mountsEnded = d.watchMounts()
+	}
 	select {
 	case sig := <-signals:
 		if d.giveBack(signals) {
@@ -200,7 +209,7 @@ func (d *daemon) awaitEnd(signals chan os.Signal) ending {
 		return ending{err: clusterError(d.node.Err(), exit.Software)}
 	case <-d.handedOver:
 		return ending{handedOver: true}
-	case err := <-d.watchMounts():
+	case err := <-mountsEnded:
 		if d.decided.Load() { // the mounts end here because another run serves them
 			<-d.handedOver
 			return ending{handedOver: true}

@@ -139,6 +139,8 @@ func (d *daemon) answerTakeOver(r *takeOverRequest, pid int) takeOverAnswer {
 		a.Refused = fmt.Sprintf("version %s reads format level %d, and the cluster has level %d, which version %s reads", r.Version, r.Level,
 			level, Version)
 		a.Do = "install a version that reads it; a host cannot go back any more"
+	case d.o.Witness != (len(r.Mounts) == 0):
+		a.Refused, a.Do = "a reload cannot change the setting witness", "stop the daemon and start it again"
 	case !slices.Equal(own, r.Mounts):
 		a.Refused = fmt.Sprintf("the running daemon serves %v, and not %v", own, r.Mounts)
 		a.Do = "give the same mount points in the same order; to change them, stop the daemon and start it again"

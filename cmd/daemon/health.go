@@ -37,6 +37,9 @@ func (d *daemon) Ready() error {
 	if a == nil {
 		return errors.New("starting")
 	}
+	if text := a.Node.WrongCluster(); text != "" {
+		return errors.New(wrongCluster + text)
+	}
 	missing := ""
 	if c := a.Node.Contact(); len(c.Missing) > 0 {
 		missing = "; missing: " + c.String()

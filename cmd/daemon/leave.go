@@ -66,6 +66,7 @@ func (d *daemon) leaveCluster(l *leaveRequest, hurry <-chan struct{}) error {
 	}
 	l.err = err
 	close(l.done)
+	d.awaitCommands()
 	d.unmount()
 	return err
 }

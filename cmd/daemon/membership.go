@@ -22,6 +22,9 @@ func (d *daemon) loadClusterConfig(ctx context.Context) error {
 	}
 	d.secrets, d.clusterConfig = c.secrets, d.o.clusterConfig(c)
 	d.clusterConfig.Fence, d.clusterConfig.Logger = d.fenceAbility, d.log
+	if d.o.Witness {
+		d.clusterConfig.Fence = nil
+	}
 	if c.source != nil {
 		d.certificateExpiry = c.source.Expires
 		go c.source.Watch(ctx)
@@ -36,6 +39,7 @@ func (o *Options) clusterConfig(c credentials) cluster.Config {
 		TLS: c.tls, GossipKeys: c.gossipKeys, Secrets: c.secrets.Fingerprints(), OwnUserOnly: c.tls == nil && !o.Insecure,
 		Join: o.Join, ClusterID: o.ClusterID, Voters: o.Voters, Vote: cluster.VoteWish(o.Vote), Zone: o.Zone, Reset: o.Reset,
 		Spares: cmp.Or(o.Spares, cluster.NoSpares), RelayFanout: o.RelayFanout, OpTimeout: o.OpTimeout, Version: Version,
+		Witness: o.Witness,
 	}
 }
 
@@ -69,15 +73,18 @@ func clusterError(err error, usual int) error {
 // waitReportInterval is the time between two log lines of a host that waits for its cluster.
 const waitReportInterval = time.Minute
 
-// awaitMembership waits until this host is a member of a cluster with a leader. It logs what the host waits for.
+// awaitMembership waits until this host is a member of the right cluster, which has a leader. It logs what the host waits for.
 func (d *daemon) awaitMembership(ctx context.Context) error {
 	if d.node.Identity().Cluster == "" {
-		d.notifyManager("STATUS=waiting to join a cluster; lockfs init creates one")
-		d.log.Info("waiting to join a cluster; "+adviseInit, "name", d.node.Name(), "asking", strings.Join(d.o.Join, ","), "data", d.o.DataDir)
+		d.notifyManager("STATUS=waiting to join " + d.o.joinGoal())
+		d.log.Info("waiting to join "+d.o.joinGoal(), "name", d.node.Name(), "asking", strings.Join(d.o.Join, ","), "data", d.o.DataDir)
 	}
 	for wait := 5 * time.Second; ; wait = waitReportInterval {
 		round, cancel := context.WithTimeout(ctx, wait)
 		err := d.node.Ready(round)
+		if err == nil {
+			err = d.node.AwaitRightCluster(round)
+		}
 		cancel()
 		switch {
 		case err == nil:

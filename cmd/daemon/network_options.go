@@ -28,6 +28,7 @@ type Network struct {
 	RelayFanout int
 	Vote        string
 	Zone        string
+	Witness     bool
 	Reset       bool
 
 	SecretFile    string
@@ -53,6 +54,7 @@ func (n *Network) registerNetwork(f *pflag.FlagSet) {
 	f.IntVar(&n.Spares, "spares", cluster.DefaultSpares, "let `N` hosts without a vote get the log from the leader, and the others from relays")
 	f.IntVar(&n.RelayFanout, "relay-fanout", cluster.DefaultRelayFanout, "pass the log on to at most `N` other hosts")
 	f.StringVar(&n.Vote, "vote", string(cluster.VoteIfNeeded), "let this host vote never, if-needed or prefer: `WISH`")
+	f.BoolVar(&n.Witness, "witness", false, "only vote and keep the log: mount nothing, and ignore mount points")
 	f.StringVar(&n.Zone, "zone", "", "spread the votes over zones; this host is in `NAME`, as a rack or a building")
 	f.StringVar(&n.SecretFile, "secret-file", "",
 		"admit only hosts that have the secret in `FILE`, made by lockfs keygen; it replaces the next four flags")
@@ -147,6 +149,8 @@ func (o *Options) completeNetwork() error {
 			"expected an odd number: one voter more than an odd number does not survive more failures")
 	case !slices.Contains([]cluster.VoteWish{cluster.VoteNever, cluster.VoteIfNeeded, cluster.VotePrefer}, cluster.VoteWish(n.Vote)):
 		return o.settingError("vote", n.Vote, "expected never, if-needed or prefer")
+	case n.Witness && n.Vote == string(cluster.VoteNever):
+		return o.settingError("vote", n.Vote, "a witness is there to vote: remove this setting or witness")
 	case len(n.Zone) > maxZone || strings.ContainsFunc(n.Zone, func(r rune) bool { return !unicode.IsPrint(r) || r == ' ' }):
 		return o.settingError("zone", n.Zone, "expected a name of at most %d bytes without blanks", maxZone)
 	}

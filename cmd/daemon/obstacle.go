@@ -27,10 +27,22 @@ func (o obstacle) String() string {
 	return text
 }
 
-const adviseInit = "if none exists yet, run `lockfs init` on one of its hosts, once"
+// wrongCluster begins the reason why a host is not ready although its own cluster works.
+const wrongCluster = "this host is not in the cluster of its --join: "
+
+// joinGoal returns the cluster that a new host waits for, with advice if it may create one.
+func (o *Options) joinGoal() string {
+	if o.ClusterID != "" {
+		return "the cluster " + o.ClusterID
+	}
+	return "a cluster; if none exists yet, run `lockfs init` on one of its hosts, once"
+}
 
 // findObstacle returns what this host waits for at present, before it serves its mounts. The node has started.
 func (d *daemon) findObstacle() obstacle {
+	if text := d.node.WrongCluster(); text != "" {
+		return obstacle{slog.LevelWarn, "because --join names another cluster", wrongCluster + text, nil}
+	}
 	if d.node.IsReady() {
 		return obstacle{slog.LevelInfo, "for its session", "waiting for the cluster to open the session of this host", nil}
 	}
@@ -53,7 +65,7 @@ func (d *daemon) findObstacle() obstacle {
 			"reach them, and that they have the same " + d.o.gossipKeyFlag() + d.o.joinPortAdvice(),
 			[]any{"asking", strings.Join(d.o.Join, ",")}}
 	}
-	return obstacle{slog.LevelInfo, "to join a cluster", "still waiting to join a cluster; " + adviseInit,
+	return obstacle{slog.LevelInfo, "to join a cluster", "still waiting to join " + d.o.joinGoal(),
 		[]any{"name", id.Name, "found", found, "data", d.o.DataDir}}
 }
 

@@ -20,6 +20,7 @@ type request struct {
 
 	Maintenance *maintenanceRequest
 	Membership  *membershipRequest
+	Command     *commandRequest
 }
 
 // listenSocket answers on the socket in the data directory until the daemon ends. The node and the host have started.
@@ -68,6 +69,8 @@ func (d *daemon) answerSocket(c *socket.Conn) {
 		_ = c.Send(d.statusAnswer())
 	case r.Membership != nil:
 		_ = c.Send(d.membershipAnswer())
+	case r.Command != nil:
+		d.answerCommand(c, r.Command)
 	case r.Maintenance != nil:
 		d.noteMaintenance(r.Maintenance)
 		_ = c.Send(r.Maintenance)

@@ -18,6 +18,7 @@ type Membership struct {
 	HostID   string
 	Cluster  string // ID; empty: the host waits to join one
 	Level    uint32 // format level
+	Witness  bool
 	Tree     Tree
 	Bind     string
 	Peers    []cluster.Peer // this host comes first
@@ -49,6 +50,7 @@ func (d *daemon) membershipAnswer() Membership {
 	m := Membership{
 		PID: os.Getpid(), HostID: id.Host, Cluster: id.Cluster, Level: view.Level(), Tree: DescribeTree(view), Peers: d.node.Peers(),
 		Bind: d.o.Bind, Refusal: d.node.Refusal(), Secrets: d.secrets, HasOwnCertificates: d.certificateExpiry != nil,
+		Witness: d.o.Witness,
 	}
 	m.Tree.Locks = d.host.Status().Locks
 	if !d.isServing() || !d.node.IsReady() {

@@ -11,6 +11,7 @@ type statusRequest struct{}
 type Status struct {
 	Mounts   []string // its mount points
 	WaitsFor string   // what it waits for before it serves them, and what to do; empty: it serves them
+	Witness  bool     // it never has a mount
 	Facts    []fs.Fact
 	Hosts    []fs.HostFacts
 }
@@ -24,13 +25,18 @@ func (d *daemon) statusAnswer() (s Status) {
 	for _, m := range d.o.Mounts {
 		s.Mounts = append(s.Mounts, m.Dir)
 	}
-	if d.isServing() || !d.hasLog() {
+	switch {
+	case !d.hasLog():
+		return s
+	case !d.isServing():
+		s.WaitsFor = d.findObstacle().String()
+		s.Facts = []fs.Fact{{Key: "host", Value: d.node.Name()}, {Key: "state", Value: "waiting"}, {Key: "waits-for", Value: s.WaitsFor}}
+	case d.o.Witness:
+		s.Facts = d.witnessFacts()
+	default:
 		return s
 	}
-	s.WaitsFor = d.findObstacle().String()
-	s.Facts = append([]fs.Fact{{Key: "host", Value: d.node.Name()}, {Key: "state", Value: "waiting"}, {Key: "waits-for", Value: s.WaitsFor}},
-		d.statusFacts()...)
-	s.Hosts = d.hostFacts()
+	s.Witness, s.Facts, s.Hosts = d.o.Witness, append(s.Facts, d.statusFacts()...), d.hostFacts()
 	return s
 }
 

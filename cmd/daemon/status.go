@@ -22,6 +22,9 @@ var logSource = map[bool]string{true: "relay", false: "leader"}
 // diskState is the state of a host's disk, by whether it is full.
 var diskState = map[bool]string{true: "full"}
 
+// witnessMark is the value of the line witness, which other hosts do not have.
+var witnessMark = map[bool]string{true: "1"}
+
 // statusFacts returns the lines of .lockfs/status about the log and this process. heap is the live heap after the
 // last garbage collection, and gc the number of collections.
 func (d *daemon) statusFacts() []fs.Fact {
@@ -32,8 +35,9 @@ func (d *daemon) statusFacts() []fs.Fact {
 	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/total:gc-cycles"}}
 	metrics.Read(heap)
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
-	return append([]fs.Fact{
-		{Key: "cluster", Value: s.Cluster}, {Key: "role", Value: s.Role}, {Key: "address", Value: s.Address},
+	facts := []fs.Fact{
+		{Key: "cluster", Value: s.Cluster}, {Key: "role", Value: s.Role}, {Key: "witness", Value: witnessMark[d.o.Witness]},
+		{Key: "address", Value: s.Address},
 		{Key: "contact-lost", Value: timeText(contact.Lost)}, {Key: "missing", Value: contact.String()},
 		{Key: "join-error", Value: d.node.JoinError()}, {Key: "secret", Value: d.secrets.Fingerprints()},
 		{Key: "certificate-ends", Value: d.certificateExpiryText()},
@@ -49,7 +53,11 @@ func (d *daemon) statusFacts() []fs.Fact {
 		{Key: "format-level", Value: number(uint64(d.host.View().Level()))}, {Key: "format-waits-for", Value: d.formatWaitText()},
 		{Key: "unseen-requests", Value: number(d.host.UnseenRequests())}, // requests of processes in other PID namespaces
 		{Key: "heap", Value: number(heap[0].Value.Uint64())}, {Key: "gc", Value: number(heap[1].Value.Uint64())},
-	}, d.fenceFacts()...)
+	}
+	if d.o.Witness {
+		return facts
+	}
+	return append(facts, d.fenceFacts()...)
 }
 
 // formatWaitText says what keeps the format level of the cluster from rising, or "" if this program reads no higher one.
@@ -102,7 +110,7 @@ func (d *daemon) listHosts() (list []fs.HostFacts) {
 			{Key: "session", Value: session}, {Key: "renewed", Value: strconv.FormatUint(h.Renewed, 10)},
 			{Key: "log", Value: logLocation[h.Durable]}, {Key: "disk", Value: diskState[h.DiskFull]}, {Key: "version", Value: h.Version},
 			{Key: "vote", Value: string(h.Vote)}, {Key: "zone", Value: h.Zone}, {Key: "log-source", Value: logSource[h.Relayed]},
-			{Key: "fence", Value: h.Fence}, {Key: "secret", Value: h.Secrets},
+			{Key: "witness", Value: witnessMark[h.Witness]}, {Key: "fence", Value: h.Fence}, {Key: "secret", Value: h.Secrets},
 		}})
 	}
 	return list

@@ -31,7 +31,9 @@ and stores the secret and the settings beside the daemon's configuration file. T
 until this host grants locks, and lists the hosts. If the host does not become a member, join takes its changes back. On a host
 that is a member already, it changes nothing.
 
-A host that has files or locks of its own, or belongs to another cluster, joins only with --reset.`,
+A host that has files or locks of its own, or belongs to another cluster, joins only with --reset.
+
+With --witness this host only votes and keeps the log, as the third voter beside two hosts. It mounts nothing.`,
 		Example: "  " + pipeExample + `
   lockfs join --no-start --config /srv/lockfs.toml invitation`,
 		Annotations: map[string]string{"exit": `  0    this host is a member; with --no-start, its settings are stored
@@ -56,6 +58,7 @@ A host that has files or locks of its own, or belongs to another cluster, joins 
 	f.SortFlags = false
 	address := f.String("address", "", "other hosts reach this one at `IP` (default the address from which it reaches them)")
 	f.StringVar(&j.name, "name", "", "call this host `NAME` (default the name of the machine)")
+	f.BoolVar(&j.witness, "witness", false, "join as a witness, which votes and has no mount")
 	f.BoolVar(&j.reset, "reset", false, "give up this host's own tree or cluster; its data stays in the data directory as old-TIME")
 	f.BoolVar(&j.noStart, "no-start", false, "only check and store, for a daemon that systemd does not start")
 	f.DurationVar(&j.timeout, "timeout", time.Minute, "wait at most `DURATION` for the daemon")
@@ -115,6 +118,7 @@ type joiner struct {
 	invitation invitation
 	address    netip.Addr // zero: not given
 	name       string     // empty: not given
+	witness    bool
 	reset      bool
 	noStart    bool
 	timeout    time.Duration
@@ -148,6 +152,10 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 		return err
 	}
 	if m := j.running; m != nil && m.Cluster == j.invitation.Cluster && j.invitation.sharesSecret(m.Secrets) {
+		if j.witness && !m.Witness {
+			return &exit.Error{What: "this host is a member of that cluster already, and no witness", Code: exit.Refused,
+				Do: "write witness = true into " + j.setup.ConfigFile + ", and restart the daemon"}
+		}
 		j.note("this host is a member of that cluster already; nothing is changed")
 		return j.awaitReady(ctx, time.Time{})
 	}
@@ -168,7 +176,11 @@ func (j *joiner) change(ctx context.Context) error {
 	}
 	if j.noStart {
 		j.reportChanges()
-		j.note("start the daemon, and it joins: lockfs mount --config " + j.setup.ConfigFile + " MOUNTPOINT")
+		command := "lockfs mount --config " + j.setup.ConfigFile
+		if !j.isWitness() {
+			command += " MOUNTPOINT"
+		}
+		j.note("start the daemon, and it joins: " + command)
 		return nil
 	}
 	started := time.Now()

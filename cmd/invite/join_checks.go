@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/lockfs/lockfs/cluster"
@@ -52,13 +53,13 @@ func (j *joiner) checkService() (err error) {
 	case m == nil && j.service.pid != 0:
 		return &exit.Error{What: unit + " runs, but does not answer in " + j.setup.DataDir, Do: "give its --config, or stop it first",
 			Code: exit.Unavailable}
-	case j.noStart:
+	case j.noStart, j.isWitness():
 		return nil
 	}
 	// A host that gets a vote and then cannot mount would cost a cluster of one its majority.
 	device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 	if err != nil {
-		return &exit.Error{What: "this machine cannot mount: " + err.Error(), Do: "run modprobe fuse, or give the device to its container",
+		return &exit.Error{What: "this machine cannot mount: " + err.Error(), Do: "run modprobe fuse, give the device to its container, or join with --witness",
 			Code: exit.Unavailable, Err: err}
 	}
 	return device.Close()
@@ -75,7 +76,10 @@ func (j *joiner) chooseSettings() error {
 	if j.name != "" {
 		j.settings["name"] = j.name
 	}
-	for _, key := range []string{"cluster-id", "name"} {
+	if j.witness || s.Stored["witness"] != "" && s.Own["witness"].Value == "" {
+		j.settings["witness"] = strconv.FormatBool(j.isWitness())
+	}
+	for _, key := range []string{"cluster-id", "name", "witness"} {
 		if own, isGiven := s.Own[key]; isGiven && j.settings[key] != "" && own.Value != j.settings[key] {
 			return &exit.Error{Path: own.Source, What: fmt.Sprintf("this setting is %s, and join needs %s", own.Value, j.settings[key]),
 				Do: "remove the setting", Code: exit.Usage}
@@ -90,6 +94,14 @@ func (j *joiner) chooseSettings() error {
 		}
 	}
 	return j.chooseBind()
+}
+
+// isWitness reports whether this host is going to be a witness. --reset gives the stored choice up.
+func (j *joiner) isWitness() bool {
+	if j.reset {
+		return j.witness || j.setup.Own["witness"].Value == "true"
+	}
+	return j.witness || j.setup.Value("witness") == "true"
 }
 
 // chooseBind sets the setting bind. A member keeps its address.

@@ -13,13 +13,13 @@ esac
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload || true
 fi
-if [ -z "$upgraded" ] || ! grep -q ' fuse\.lockfs ' /proc/self/mounts 2>/dev/null; then
-	exit 0 # no daemon serves here
-fi
-if [ -d /run/systemd/system ] && systemctl --quiet is-active lockfs.service; then
+[ -n "$upgraded" ] || exit 0
+if [ -d /run/systemd/system ] && systemctl --quiet is-active lockfs.service; then # a witness has no mount
 	reload='systemctl reload lockfs'
-else
+elif grep -q ' fuse\.lockfs ' /proc/self/mounts 2>/dev/null; then
 	reload='lockfs reload --config /etc/lockfs/lockfs.toml'
+else
+	exit 0 # no daemon serves here
 fi
 if [ -x /usr/sbin/policy-rc.d ] && { /usr/sbin/policy-rc.d lockfs.service reload; [ $? = 101 ]; }; then
 	echo "lockfs: the version before goes on: policy-rc.d forbids a reload. Run \"$reload\" when it suits." >&2

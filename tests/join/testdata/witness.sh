@@ -1,0 +1,24 @@
+# The three lines of the page on the witness, whose machine has no FUSE. Then the first host fails.
+boot 1 2 3
+ssh host3 mount --bind /dev/null /dev/fuse
+
+# type_line N types the Nth line of the page on its host.
+type_line() { ssh "host$1" "$(sed -n "s/^host$1\\$ //p" "$top/cluster/WITNESS.md" | grep .)"; }
+
+type_line 1
+type_line 2
+await prints 'only two hosts vote' ssh host1 'lockfs hosts 2>&1'
+refuses 65 'and no witness' host2 'ssh host1 lockfs invite | lockfs join --witness'
+type_line 3 >out 2>said
+fails grep 'only two' said
+grep '^host3 .* witness ' out
+changes_nothing host3 type_line 3
+await counts 3 ' (leader|voter) +alive' host3
+fails prints 'only two hosts vote' ssh host3 'lockfs hosts 2>&1'
+fails ssh host3 mountpoint /run/locks
+
+hold host2
+ssh host3 systemctl reload lockfs
+ssh host1 systemctl stop lockfs
+await counts 1 '^host2 +leader' host3
+release host2
