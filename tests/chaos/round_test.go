@@ -82,7 +82,7 @@ func startRound(t *testing.T, c *harness.Cluster, kind faultKind) *round {
 	if !r.isLevelLow {
 		script += "; setfattr -n user.lockfs.fence -v kill fenced"
 	}
-	c.Hosts[0].MustRunScript(t, script+"; mkdir slots/pool; setfattr -n user.lockfs.slots -v 2 slots/pool; touch ready")
+	c.Hosts[0].MustRunScript(t, script+"; mkdir {,persistent-}slots/pool; setfattr -n user.lockfs.slots -v 2 *slots/pool; touch ready")
 	for _, d := range c.Hosts {
 		d.MustRunScript(t, "until test -e $M/ready -a -e $P/ready; do sleep 0.01; done")
 	}
