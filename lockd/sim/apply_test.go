@@ -112,6 +112,8 @@ func (h *host) handleChanges(changes []state.Change) {
 		case state.NodeRemoved:
 			h.s.tracef("%s: inode %d removed, orphan %v", h.name, c.Ino, c.Orphan)
 			h.noteRemoval(&c)
+		case state.LinkRemoved:
+			h.noteLinkRemoval(&c)
 		}
 		h.table.ApplyChange(c)
 		if h.session != 0 && !h.table.InSession() {

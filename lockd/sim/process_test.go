@@ -457,7 +457,7 @@ func (p *proc) changeNames() {
 	if n == nil {
 		return
 	}
-	switch s.rng.IntN(9) {
+	switch s.rng.IntN(10) {
 	case 0:
 		p.makeFile()
 	case 1:
@@ -472,6 +472,8 @@ func (p *proc) changeNames() {
 		p.replaceFile(n, true)
 	case 6:
 		p.setEphemeral()
+	case 7:
+		p.linkFile(n)
 	default:
 		p.changeUsage(n)
 	}
@@ -534,7 +536,7 @@ func (p *proc) removeNode(n *state.Node, posix bool) {
 		return
 	}
 	p.propose(&statepb.Command{Op: &statepb.Command_Remove{Remove: &statepb.Remove{
-		Parent: n.Parent, Name: []byte(n.Name), Dir: n.Dir, Posix: posix, Ino: n.Ino,
+		Parent: n.Parent, Name: p.randomName(n), Dir: n.Dir, Posix: posix, Ino: n.Ino,
 	}}}, func(c state.Change, known bool) {
 		if c.Code == state.OK && known {
 			h.s.Removals++
@@ -597,7 +599,7 @@ func (p *proc) replaceFile(n *state.Node, posix bool) {
 		return
 	}
 	p.propose(&statepb.Command{Op: &statepb.Command_Rename{Rename: &statepb.Rename{
-		Parent: n.Parent, Name: []byte(n.Name), NewParent: over.Parent, NewName: []byte(over.Name), Posix: posix, Ino: n.Ino,
+		Parent: n.Parent, Name: p.randomName(n), NewParent: over.Parent, NewName: p.randomName(over), Posix: posix, Ino: n.Ino,
 	}}}, func(c state.Change, known bool) {
 		if c.Code == state.OK && known {
 			h.s.Replaced++

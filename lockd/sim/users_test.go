@@ -73,7 +73,7 @@ func (h *host) checkUsage() {
 	}
 	for ino := range v.NextIno() {
 		if n := v.Node(ino); n != nil {
-			add(n.UID, state.Usage{Nodes: 1, Bytes: n.Size()})
+			add(n.UID, state.Usage{Nodes: 1 + len(n.Links), Bytes: n.Size()})
 		}
 		for r := range v.Ranges(ino) {
 			add(r.UID, state.Usage{Ranges: 1})

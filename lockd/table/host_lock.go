@@ -1,6 +1,8 @@
 package table
 
 import (
+	"slices"
+
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -118,8 +120,11 @@ func (t *Table) ceilingOf(r *resource) queue.Mode {
 // processes that convert from NL in turn would keep the host lock for ever.
 func (r *resource) canConvertHead(has queue.Mode) bool {
 	head, waiting := r.q.Head()
-	holdsOnlyNull := head.Mode == queue.NL && len(head.OwnEntries) == 0 && head.OwnIntents == [2]uint32{}
-	return waiting && head.Convert && !holdsOnlyNull && has.Covers(head.Wanted)
+	if !waiting || !head.Convert || !has.Covers(head.Wanted) {
+		return false
+	}
+	return head.Mode != queue.NL || len(head.OwnEntries) > 0 || head.OwnIntents != [2]uint32{} ||
+		slices.ContainsFunc(head.Holder.ownLocks(), func(o *Lock) bool { return o.resource == r && o.Mode >= queue.CR })
 }
 
 // raiseIsFutile reports whether a raise for the request next would be of no use. That is so if the host lock covered it
