@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 
+	"github.com/lockfs/lockfs/cluster/replication"
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
@@ -15,6 +16,9 @@ var (
 
 	ErrNoAddress = errors.New("no such address") // this machine does not have an address, or a name is not known; later it may be
 )
+
+// ErrUnknownHost is the kind of the error of Node.RemoveHost for a name that no host has.
+var ErrUnknownHost = replication.ErrUnknown
 
 // kindError is an error of a kind. Its text alone tells the user everything.
 type kindError struct {

@@ -139,6 +139,8 @@ func (d *daemon) answerTakeOver(r *takeOverRequest, pid int) takeOverAnswer {
 		a.Refused = fmt.Sprintf("version %s reads format level %d, and the cluster has level %d, which version %s reads", r.Version, r.Level,
 			level, Version)
 		a.Do = "install a version that reads it; a host cannot go back any more"
+	case d.clusterConfig.Secrets != "" && r.Level < firstLevelWithSecrets:
+		a.Refused, a.Do = "version "+r.Version+" knows no secret, and would lose the cluster", "install version 0.4 or a later one"
 	case d.o.Witness != (len(r.Mounts) == 0):
 		a.Refused, a.Do = "a reload cannot change the setting witness", "stop the daemon and start it again"
 	case !slices.Equal(own, r.Mounts):
@@ -147,6 +149,9 @@ func (d *daemon) answerTakeOver(r *takeOverRequest, pid int) takeOverAnswer {
 	}
 	return a
 }
+
+// firstLevelWithSecrets is the format level that the first version with secret-file reads.
+const firstLevelWithSecrets = 4
 
 // partSize is the size of the parts in which the state is sent.
 const partSize = 256 << 10

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/output"
 )
 
@@ -80,7 +80,7 @@ func (d *daemon) removeHost(ctx context.Context, name string, force bool) (answe
 	removal := d.node.RemoveHost(ctx, name, force)
 	if removal == nil {
 		d.log.Info("removed a host from the cluster by command", "host", name, "force", force)
-	} else if !errors.Is(removal, replication.ErrUnknown) {
+	} else if !errors.Is(removal, cluster.ErrUnknownHost) {
 		return "", trimPrefix(removal)
 	}
 	paths, err := d.freeSlots(ctx, name)
