@@ -20,7 +20,9 @@ func TestMemoryModel(t *testing.T) {
 		must(r, err)
 		defer os.RemoveAll(dir)
 		j := newTestLog(r, dir)
-		bounds := func() *memoryLog { return &memoryLog{maxEntries: func() int { return 1 << 20 }, maxBytes: func() int64 { return 1 << 40 }} }
+		bounds := func() *memoryLog {
+			return &memoryLog{maxEntries: func() int { return 1 << 20 }, maxBytes: func() int64 { return 1 << 40 }}
+		}
 		must(r, j.store.putJSON(bucketLog, keyKept, logPlace{Memory: true}))
 		j.useMemory(bounds())
 		var model []*raft.Log
