@@ -62,9 +62,7 @@ func (d lockDir) lookup(f *FS, name string) (controlNode, bool) {
 		return lockDir{ino: hidden.Ino, waiting: d.waiting}, true
 	}
 	if !n.Dir || d.own {
-		file := lockFile{dir: d, name: name}
-		_, ok := file.find(f)
-		return file, ok
+		return lockFile{dir: d, name: name}, true // its attr tells whether it exists
 	}
 	if name == lockName {
 		return lockDir{ino: d.ino, waiting: d.waiting, own: true}, true
@@ -190,23 +188,28 @@ func (l lockFile) attr(f *FS, a *fuse.Attr) bool {
 	return true
 }
 
-// open describes the lock in key=value lines. Only its owner and root see the command line of the process.
 func (l lockFile) open(f *FS, c *lockd.Call, _ uint32) (virtualFile, syscall.Errno) {
 	lock, ok := l.find(f)
 	if !ok {
 		return nil, syscall.ENOENT
 	}
 	var t keyValueLines
+	f.describeLock(&t, c, &lock.LockInfo)
+	return &textFile{t}, 0
+}
+
+// describeLock adds the contents of a lockFile. Only the lock's owner and root see the command line of the process.
+func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lock *lockd.LockInfo) {
 	t.add("path", f.host.View().Path(lock.Ino))
 	t.add("host", lock.Host)
-	t.add("pid", strconv.FormatUint(uint64(processID(lock.LockInfo)), 10))
+	t.add("pid", strconv.FormatUint(uint64(processID(*lock)), 10))
 	if lock.Unseen != 0 {
 		t.add("unseen", strconv.FormatUint(lock.Unseen, 10))
 	}
 	t.add("uid", strconv.FormatUint(uint64(lock.UID), 10))
 	t.add("comm", lock.Comm)
 	if c.UID == 0 || c.UID == lock.UID {
-		t.add("command", f.host.Cmdline(c, &lock.LockInfo))
+		t.add("command", f.host.Cmdline(c, lock))
 	}
 	t.add("mode", modeName(lock.Mode))
 	t.add("wanted", modeName(lock.Wanted))
@@ -226,14 +229,13 @@ func (l lockFile) open(f *FS, c *lockd.Call, _ uint32) (virtualFile, syscall.Err
 	if lock.TTL > 0 {
 		t.add("ttl", lock.TTL.String())
 	}
-	if fence := f.host.View().FenceOf(lock.Ino, fencedMode(&lock.LockInfo)); fence != state.NoFence && !lock.IsOrphan() {
+	if fence := f.host.View().FenceOf(lock.Ino, fencedMode(lock)); fence != state.NoFence && !lock.IsOrphan() {
 		t.add("fence", fence.String())
 	}
 	t.add("options", lock.Flags.String())
 	blockedBy, inherits := lock.FindBlockers()
 	t.add("blocked-by", formatParties(blockedBy))
 	t.add("inherits", formatParties(inherits))
-	return &textFile{t}, 0
 }
 
 // fencedMode returns the mode that decides whether a lock, or the request for it, is fenced.

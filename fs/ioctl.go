@@ -15,6 +15,9 @@ import (
 // Ioctl answers ioctl(2) with the requests of package ioc, which the lockfs command and other programs send. Like OPEN it waits for the
 // last commit of a descriptor that was closed before, and for invalidations.
 func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
+	if in.Cmd == ioc.CmdEntries {
+		return fuse.Status(f.ioctlEntries(f.call(&in.InHeader, cancel), in, payload, reply))
+	}
 	h, _ := f.handles.get(in.Fh).(*handle)
 	if in.Cmd == ioc.CmdLease { // its answer depends on neither
 		return f.answerIoctl(nil, in.Cmd, h, payload, reply)

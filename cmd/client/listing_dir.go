@@ -8,10 +8,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"unique"
 
 	"golang.org/x/sys/unix"
 
 	lockfs "github.com/lockfs/lockfs/fs"
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -55,8 +57,15 @@ func (d openListing) appendLocks(locks []Lock, below bool) ([]Lock, error) {
 		return locks, err
 	}
 	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
+	var known map[string][]Lock
+	if below || slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !e.IsDir() }) {
+		known = d.readMany()
+	}
 	for _, e := range entries {
-		if !e.IsDir() {
+		if ofName, ok := known[e.Name()]; ok {
+			slices.SortFunc(ofName, func(a, b Lock) int { return strings.Compare(a.name, b.name) })
+			locks = append(locks, ofName...)
+		} else if !e.IsDir() {
 			if l, ok := d.readEntry(e.Name()); ok {
 				locks = append(locks, l)
 			}
@@ -69,6 +78,33 @@ func (d openListing) appendLocks(locks []Lock, below bool) ([]Lock, error) {
 		}
 	}
 	return locks, nil
+}
+
+// readMany returns the locks at or below those names of the directory that the daemon describes at
+// once, see ioc.Entries. After an error, as with an older daemon, it returns what it has.
+func (d openListing) readMany() map[string][]Lock {
+	known := make(map[string][]Lock)
+	for next := uint32(0); ; {
+		part, err := ioc.ReadEntries(int(d.file.Fd()), next)
+		if err != nil {
+			return known
+		}
+		for fields := ParseLines(part.Text); len(fields) > 0; {
+			end := 1 + slices.IndexFunc(fields[1:], func(f Field) bool { return f.Key == "entry" })
+			if end == 0 {
+				end = len(fields)
+			}
+			entry := strings.Clone(fields[0].Value)
+			if l, ok := d.newLock(entry, fields[1:end]); ok {
+				name, _, _ := strings.Cut(entry, "/")
+				known[name] = append(known[name], l)
+			}
+			fields = fields[end:]
+		}
+		if next = part.Next; next == 0 {
+			return known
+		}
+	}
 }
 
 // appendLocksBelow appends the entries at and below one subdirectory.
@@ -87,10 +123,6 @@ func (d openListing) appendLocksBelow(locks []Lock, name string) ([]Lock, error)
 
 // readEntry reads one entry. ok is false if the lock was released meanwhile.
 func (d openListing) readEntry(name string) (Lock, bool) {
-	l, ok := parseEntry(name)
-	if !ok {
-		return Lock{}, false
-	}
 	file, err := d.open(name, unix.O_RDONLY)
 	if err != nil {
 		return Lock{}, false
@@ -100,20 +132,32 @@ func (d openListing) readEntry(name string) (Lock, bool) {
 	if err != nil {
 		return Lock{}, false
 	}
-	l.Path, l.dir, l.name = d.path, d.file.Name(), name
-	l.Fields = ParseLines(string(text))
-	for i, f := range l.Fields { // a lock keeps neither the text nor a copy of its path, which can have many KiB
-		l.Fields[i] = Field{strings.Clone(f.Key), d.share(f.Value)}
+	return d.newLock(name, ParseLines(string(text)))
+}
+
+// newLock returns the lock of an entry with these contents. The entry may be in the subdirectory of a file.
+func (d openListing) newLock(entry string, fields Fields) (Lock, bool) {
+	file, name := filepath.Split(entry)
+	l, ok := parseEntry(name)
+	if !ok {
+		return Lock{}, false
+	}
+	if l.Path, l.dir, l.name = d.path, d.file.Name(), entry; file != "" {
+		l.Path = filepath.Join(d.path, file)
+	}
+	l.Fields = make(Fields, len(fields))
+	for i, f := range fields { // a lock keeps neither the text nor a copy of its path, which can have many KiB
+		l.Fields[i] = Field{unique.Make(f.Key).Value(), share(l.Path, f.Value)}
 	}
 	l.Owner = l.Fields.Get("uid")
 	l.Since = ParseTime(l.Fields.Get("since"))
 	return l, true
 }
 
-// share returns a text with the memory of the directory's path if that begins with it, else a copy.
-func (d openListing) share(text string) string {
-	if strings.HasPrefix(d.path, text) {
-		return d.path[:len(text)]
+// share returns a text with the memory of a path if that begins with it, else a copy.
+func share(path, text string) string {
+	if strings.HasPrefix(path, text) {
+		return path[:len(text)]
 	}
 	return strings.Clone(text)
 }

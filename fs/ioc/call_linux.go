@@ -95,6 +95,16 @@ func ActAlone(fd int, alone bool) error {
 	return call(fd, CmdAlone, b)
 }
 
+// ReadEntries describes some locks of an open directory of .lockfs/held or .lockfs/waiting. For next see Entries.
+func ReadEntries(fd int, next uint32) (Entries, error) {
+	b := make([]byte, ValueSize)
+	Entries{Next: next}.Encode(b)
+	if err := call(fd, CmdEntries, b); err != nil {
+		return Entries{}, err
+	}
+	return DecodeEntries(b)
+}
+
 // LeaseOf tells how long the lease of a descriptor's host lasts. For the grace see Lease.
 func LeaseOf(fd int, grace time.Duration) (Lease, error) {
 	b := make([]byte, LeaseSize)

@@ -34,6 +34,7 @@ int main(void) {
 	printf("%u %zu %d\n", (unsigned)LOCKFS_IOC_LEASE, offsetof(struct lockfs_lease, state), LOCKFS_THIS_HOST);
 	printf("%u %zu\n", (unsigned)LOCKFS_IOC_RELEASE, offsetof(struct lockfs_request, task));
 	printf("%d %d\n", LOCKFS_IVCLOSE, LOCKFS_NODLCKTIME);
+	printf("%u %zu\n", (unsigned)LOCKFS_IOC_ENTRIES, offsetof(struct lockfs_entries, text));
 	return 0;
 }
 `
@@ -54,7 +55,8 @@ int main(void) {
 		fmt.Sprintln(CmdEndPersistence, CmdUpdate, uint32(Persistent), uint32(Adopt), updateHead, fileUpdateHead, setsValue, checksGeneration) +
 		fmt.Sprintln(CmdLease, 32, uint32(ThisHost)) +
 		fmt.Sprintln(CmdRelease, 44) +
-		fmt.Sprintln(uint32(IvClose), uint32(NoDlckTime))
+		fmt.Sprintln(uint32(IvClose), uint32(NoDlckTime)) +
+		fmt.Sprintln(CmdEntries, entriesHead)
 	if string(out) != want {
 		t.Errorf("C says\n%swant\n%s", out, want)
 	}

@@ -20,11 +20,14 @@ const (
 	// MaxSequencer and MaxPath are how many bytes of text fit; a longer path is ENAMETOOLONG.
 	MaxSequencer = TextSize - checkHead
 	MaxPath      = TextSize - infoHead
+	// MaxEntriesText is how many bytes of text one call of CmdEntries returns at most.
+	MaxEntriesText = ValueSize - entriesHead
 
-	valueHead  = 32
-	checkHead  = 16
-	noticeHead = 48
-	infoHead   = 64
+	valueHead   = 32
+	checkHead   = 16
+	noticeHead  = 48
+	infoHead    = 64
+	entriesHead = 8
 )
 
 // The commands. Their numbers are part of the interface and never change their meaning.
@@ -46,6 +49,7 @@ const (
 	CmdEndPersistence uint32 = readWrite | TokenSize<<16 | 'L'<<8 | 13
 	CmdUpdate         uint32 = readWrite | ValueSize<<16 | 'L'<<8 | 14
 	CmdLease          uint32 = readWrite | LeaseSize<<16 | 'L'<<8 | 15
+	CmdEntries        uint32 = readWrite | ValueSize<<16 | 'L'<<8 | 16
 
 	readWrite uint32 = 3 << 30
 )
@@ -54,7 +58,7 @@ const (
 func Size(cmd uint32) int {
 	switch cmd {
 	case CmdRelease, CmdRequest, CmdConvert, CmdToken, CmdSequencer, CmdNotice, CmdValueGet, CmdValueSet, CmdInfo, CmdCheck, CmdAlone, CmdCancel, CmdInvalid,
-		CmdEndPersistence, CmdUpdate, CmdLease:
+		CmdEndPersistence, CmdUpdate, CmdLease, CmdEntries:
 		return int(cmd >> 16 & 0x3fff)
 	}
 	return 0

@@ -155,6 +155,14 @@ struct lockfs_lease {
 	__u32 pad;
 };
 
+/* Reads many files of an open directory of .lockfs/held or .lockfs/waiting at once. It may leave names out. entries.go has the details.
+   ENOTTY before version 0.4. */
+struct lockfs_entries {
+	__u32 next;       /* in: 0 at first, then as the last call returned it; out: 0 after the last name */
+	__u32 length;     /* out: of the text */
+	char text[16312]; /* out: for each lock a line entry=PATH, and the contents of that file */
+};
+
 #define LOCKFS_IOC_REQUEST _IOWR('L', 1, struct lockfs_request)
 #define LOCKFS_IOC_CONVERT _IOWR('L', 2, struct lockfs_request)
 #define LOCKFS_IOC_TOKEN _IOWR('L', 3, struct lockfs_token)
@@ -171,5 +179,6 @@ struct lockfs_lease {
 #define LOCKFS_IOC_END_PERSISTENCE _IOWR('L', 13, struct lockfs_token)
 #define LOCKFS_IOC_UPDATE _IOWR('L', 14, struct lockfs_value)
 #define LOCKFS_IOC_LEASE _IOWR('L', 15, struct lockfs_lease)
+#define LOCKFS_IOC_ENTRIES _IOWR('L', 16, struct lockfs_entries)
 
 #endif
