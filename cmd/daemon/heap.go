@@ -17,18 +17,18 @@ const defaultGCPercent = 100
 // minGCPercent is the room of a large heap. Every host has the whole state, so memory counts for more than the time of the collections.
 const minGCPercent = 50
 
-// maxHeapRoom is the room of a still larger heap, but at least leastGCPercent of it. That is for values, which the collector need not
-// read. The part that it reads keeps minGCPercent: else each lock would cost more, the more locks there are.
+// maxHeapRoom is the room of a still larger heap, but at least leastGCPercent of it. Such a heap is mostly values, which the collector need
+// not read.
 const (
 	maxHeapRoom    = 256 << 20
 	leastGCPercent = 15
 )
 
 // gcPercent returns the percentage by which a live heap may grow. A quarter of the heap is taken off heapRoom, so that the first locks of a
-// daemon use up room that it has anyway. scanned is the part of the heap that may have pointers.
-func gcPercent(live, scanned uint64) int {
+// daemon use up room that it has anyway.
+func gcPercent(live uint64) int {
 	if live > maxHeapRoom*100/minGCPercent {
-		return max(leastGCPercent, int(maxHeapRoom*100/live), int(minGCPercent*min(scanned, live)/live))
+		return max(leastGCPercent, int(maxHeapRoom*100/live))
 	}
 	return max(minGCPercent, int(heapRoom*100/max(live, heapRoom/16))-25)
 }
@@ -39,13 +39,12 @@ func keepHeapRoom() {
 		return
 	}
 	type collected struct{ _ *byte } // its finalizer runs after each collection
-	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}}
+	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	current := defaultGCPercent
 	var adjust func(*collected)
 	adjust = func(c *collected) {
-		metrics.Read(heap)
-		percent := gcPercent(heap[0].Value.Uint64(), heap[1].Value.Uint64())
-		if percent*5 < current*4 || percent*4 > current*5 { // each change stops the program for a moment
+		metrics.Read(live)
+		if percent := gcPercent(live[0].Value.Uint64()); percent*5 < current*4 || percent*4 > current*5 { // each change stops the program for a moment
 			current = percent
 			debug.SetGCPercent(percent)
 		}

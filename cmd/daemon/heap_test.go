@@ -12,13 +12,8 @@ import (
 // TestHeapRoom checks that a small heap may grow by about heapRoom, and a large one by a part of its size.
 func TestHeapRoom(t *testing.T) {
 	for live, want := range map[uint64]int{0: 1575, 4 << 20: 775, 16 << 20: 175, 32 << 20: 75, 48 << 20: 50, 512 << 20: 50, 1 << 30: 25, 4 << 30: 15} {
-		if got := gcPercent(live, 0); got != want {
+		if got := gcPercent(live); got != want {
 			t.Errorf("%d bytes: %d%%, want %d%%", live, got, want)
-		}
-	}
-	for scanned, want := range map[uint64]int{1 << 30: 15, 2 << 30: 25, 4 << 30: 50, 5 << 30: 50} {
-		if got := gcPercent(4<<30, scanned); got != want {
-			t.Errorf("4 GiB, of which the collector reads %d bytes: %d%%, want %d%%", scanned, got, want)
 		}
 	}
 	os.Unsetenv("GOGC")

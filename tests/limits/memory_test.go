@@ -52,7 +52,7 @@ func TestUserIsRefusedAtItsLimitOfMemoryAndOthersGoOn(t *testing.T) {
 // The figures of the manual: what a daemon needs by itself, and what the default limits add.
 const (
 	ownMemory    = 192 << 20
-	limitsMemory = 5216 << 20
+	limitsMemory = 4608 << 20
 )
 
 // TestFullLimitsFitIntoTheMemoryOfTheManual fills all limits and saves a snapshot. The limits are the
