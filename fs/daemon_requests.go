@@ -65,8 +65,10 @@ func (d daemonFS) raiserName(parent uint64, name string) inotify.Name {
 }
 
 // isDaemonThread reports whether a request comes from one of the daemon's own threads.
-func (d dispatcher) isDaemonThread(h *fuse.InHeader) bool {
-	return d.raiser != nil && h.Pid == d.raiser.ThreadID() || d.staleSizes.isThread(h.Pid)
+func (d dispatcher) isDaemonThread(h *fuse.InHeader) bool { return d.isOwnThread(h.Pid) }
+
+func (f *FS) isOwnThread(thread uint32) bool {
+	return f.raiser != nil && thread == f.raiser.ThreadID() || f.staleSizes.isThread(thread)
 }
 
 func (d dispatcher) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {

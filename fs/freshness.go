@@ -90,7 +90,7 @@ func (f *FS) awaitOverdue(h *fuse.InHeader) {
 	}
 	f.park(h)
 	if !f.awaitAbsentNames(index, kernelTime()) && process.OnlyLooksUp(h.Pid) {
-		f.invalidations.Wait(index, nil, settleTime)
+		f.invalidations.Wait(index, f.invalidations.Paused(), settleTime) // a hand-over waits for this request
 	}
 }
 

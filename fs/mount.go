@@ -74,7 +74,7 @@ func newMounted(o MountOptions, mount *fusemount.Mount) *Mounted {
 }
 
 func (f *FS) loopOptions() conn.Options {
-	return conn.Options{Logger: f.log, Memory: f.host.Memory(), ReplaceUser: f.userReplacer()}
+	return conn.Options{Logger: f.log, Memory: f.host.Memory(), ReplaceUser: f.userReplacer(), IsOwnThread: f.isOwnThread}
 }
 
 // connect connects the file system with the loop, and with the changes of the log.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/input"
+	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
@@ -143,7 +144,7 @@ func haveOneDaemon(op string, mounts []Mount) bool {
 
 // resolvePath makes a path absolute and follows symbolic links in the part of it that exists.
 func resolvePath(path string) (string, error) {
-	abs, err := filepath.Abs(path)
+	abs, err := lockfile.Abs(path)
 	if err != nil {
 		return "", err
 	}

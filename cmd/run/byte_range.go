@@ -46,6 +46,9 @@ func (o *options) acquireRange(path string) (heldLock, error) {
 	if err != nil {
 		return heldLock{}, err
 	}
+	if client.IsLockFile(file) {
+		return heldLock{}, exit.Usagef("run", "%s is a directory, which has no bytes to lock: omit --fcntl, --start and --length", path)
+	}
 	fd, err := o.openForRange(file)
 	if err != nil {
 		return heldLock{}, err

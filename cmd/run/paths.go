@@ -1,17 +1,17 @@
 package run
 
 import (
-	"path/filepath"
 	"strings"
 
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 // pathInMount returns the absolute path of a name in a lockfs mount. It refuses aliases that name a mode.
 func pathInMount(path string) (string, error) {
-	abs, err := filepath.Abs(path)
+	abs, err := lockfile.Abs(path)
 	if err != nil {
 		return "", exit.Of("run", path, err)
 	}

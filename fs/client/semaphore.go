@@ -114,7 +114,7 @@ func lockSlot(ctx context.Context, dir string, n int, flags ioc.Flags) (*HeldLoc
 
 // openSemaphore finds or creates the directory with the requested number of slots, and returns its absolute path.
 func openSemaphore(dir string, n int) (string, error) {
-	dir, err := filepath.Abs(dir)
+	dir, err := lockfile.Abs(dir)
 	if err != nil {
 		return "", err
 	}

@@ -30,6 +30,10 @@ type Tx struct {
 // was read, nothing is stored and the error matches ErrChanged. After ErrLost the values may have been stored or not. The limits and other
 // errors are those of ioc.Update; files that were read count too.
 func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
+	dir, err := lockfile.Abs(dir)
+	if err != nil {
+		return err
+	}
 	if info, err := os.Stat(dir); err != nil {
 		return err
 	} else if !info.IsDir() {

@@ -96,7 +96,7 @@ func openEvents(path string) (*eventStream, error) {
 
 // eventsFile returns the file with the events of a path, and a filter for them if it has those of the whole tree.
 func eventsFile(path string) (name string, only *subtree, err error) {
-	if path, err = filepath.Abs(path); err != nil {
+	if path, err = lockfile.Abs(path); err != nil {
 		return "", nil, err
 	}
 	info, err := os.Stat(path)

@@ -43,12 +43,12 @@ func isUrgent(request []byte) bool {
 func isAnyRequest([]byte) bool { return true }
 
 // putAside adds a request to the backlog if the stage demands that, or if there is a backlog that must come before it.
-func (s *suspension) putAside(r Request) bool {
+func (s *suspension) putAside(r Request, isOwn bool) bool {
 	request := r.Bytes
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case isUrgent(request):
+	case isUrgent(request), isOwn && s.stage == serveShort:
 		return false
 	case s.stage == serveAll && len(s.backlog) == 0, s.stage == serveShort && !mayWaitLong(request):
 		return false
@@ -94,7 +94,7 @@ func (s *suspension) takeRequest() (r Request, ok bool) {
 // serveRequest.
 func (l *Loop) serveSuspended(r Request) (holdsRole bool) {
 	s := &l.suspension
-	if !s.putAside(r) {
+	if !s.putAside(r, l.isOwnThread != nil && l.isOwnThread(header(r.Bytes).Pid)) {
 		stops := s.isStopper(r.Bytes)
 		if !l.serveRequest(r) {
 			return false

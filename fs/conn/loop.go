@@ -32,6 +32,11 @@ type Options struct {
 	// for one request, also by the next daemon.
 	ReplaceUser func(*fuse.InHeader)
 
+	// IsOwnThread reports whether a thread is one by which the file system makes system calls in its
+	// mount. Their requests never wait, and Suspend serves them until it has called endNotifications.
+	// nil: there are none.
+	IsOwnThread func(thread uint32) bool
+
 	// Memory is charged for the requests that wait. A request that is beyond the limit of its user fails
 	// with ENOMEM as soon as it is idle: see [Loop.SetIdle]. nil: there is no limit.
 	Memory *memory.Ledger
@@ -57,6 +62,7 @@ type Loop struct {
 	invalidations *invalidation.Queue
 
 	replaceUser func(*fuse.InHeader)
+	isOwnThread func(uint32) bool
 
 	role       readingRole
 	frames     framePool
@@ -100,6 +106,7 @@ func newLoop(fd, maxWrite int, fs fuse.RawFileSystem, poller Poller, o Options) 
 		server:      server,
 		poller:      poller,
 		replaceUser: o.ReplaceUser,
+		isOwnThread: o.IsOwnThread,
 		role:        readingRole{handover: make(chan struct{}), ended: make(chan struct{}), queue: newFairQueue(o.Memory)},
 		parked:      parkedRequests{server: server, memory: o.Memory, byUnique: make(map[uint64]*frame), idleRequests: idleRequests{idle: make(map[uint64]idleWait)}},
 		handshake:   handshake{settingsDir: o.settingsDir},

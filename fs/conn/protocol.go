@@ -13,6 +13,7 @@ const (
 	opLookup      = 1
 	opForget      = 2
 	opGetattr     = 3
+	opReadlink    = 5
 	opMknod       = 8
 	opOpen        = 14
 	opRead        = 15
@@ -95,6 +96,8 @@ func cutString(b []byte) (string, bool) {
 func payloadSize(opcode uint32, request []byte) int {
 	offset := 0
 	switch opcode {
+	case opReadlink:
+		return 4096 // PATH_MAX
 	case opRead, opReaddir, opReaddirplus:
 		offset = inHeaderSize + 16 // fh, offset
 	case opGetxattr, opListxattr:

@@ -8,7 +8,7 @@ import (
 
 // opcodeNames are the names of the opcodes that the kernel sends.
 var opcodeNames = [opcodes]string{
-	opLookup: "lookup", opForget: "forget", opGetattr: "getattr", 4: "setattr", 5: "readlink", 6: "symlink", 8: "mknod", 9: "mkdir", 10: "unlink", 11: "rmdir",
+	opLookup: "lookup", opForget: "forget", opGetattr: "getattr", 4: "setattr", opReadlink: "readlink", 6: "symlink", 8: "mknod", 9: "mkdir", 10: "unlink", 11: "rmdir",
 	12: "rename", 13: "link", opOpen: "open", opRead: "read", opWrite: "write", opStatfs: "statfs", opRelease: "release", opFsync: "fsync",
 	21: "setxattr", opGetxattr: "getxattr", opListxattr: "listxattr", 24: "removexattr", opFlush: "flush", opInit: "init",
 	opOpendir: "opendir", opReaddir: "readdir", opReleasedir: "releasedir", 30: "fsyncdir", 31: "getlk", opSetlk: "setlk", opSetlkw: "setlkw",

@@ -12,11 +12,36 @@ func (q *Queue) Pause(ctx context.Context) error {
 	if err := q.gate.Pause(ctx); err != nil {
 		return fmt.Errorf("the kernel does not take in an invalidation: %w", err)
 	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.paused != nil && q.paused != closedChannel {
+		close(q.paused)
+	}
+	q.paused = closedChannel
 	return nil
 }
 
+var closedChannel = func() chan struct{} { c := make(chan struct{}); close(c); return c }()
+
+// Paused returns a channel that is closed when the queue is paused.
+func (q *Queue) Paused() <-chan struct{} {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.paused == nil {
+		q.paused = make(chan struct{})
+	}
+	return q.paused
+}
+
 // Resume ends a Pause. Without one it does nothing.
-func (q *Queue) Resume() { q.gate.Resume() }
+func (q *Queue) Resume() {
+	q.mu.Lock()
+	if q.paused == closedChannel {
+		q.paused = nil
+	}
+	q.mu.Unlock()
+	q.gate.Resume()
+}
 
 // Pending is an invalidation that is not written yet, for another Queue of the same mount. See [Invalidation] for the fields.
 type Pending struct {

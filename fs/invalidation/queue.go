@@ -33,6 +33,7 @@ type Queue struct {
 	bySubject    map[subject]*Invalidation // the invalidations in queue, without the batch that is being written
 	waiters      []waiter
 	closed       bool
+	paused       chan struct{}   // see Paused; nil: there was no call since the last Resume
 	unwritten    []*Invalidation // the part of the batch whose write has not begun
 	writing      *Invalidation   // the one that is being written, or nil
 	lowestTaken  uint64          // the lowest index of the batch that is not written yet, or noIndex

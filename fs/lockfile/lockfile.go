@@ -17,10 +17,29 @@ import (
 // dirLock is the name of a directory's own lock file.
 const dirLock = ".lock"
 
+// Abs is filepath.Abs, but takes ".." as the kernel does: behind a symbolic link it leads to the parent
+// of the link's target. The working directory may have been reached by such a link too.
+func Abs(path string) (string, error) {
+	last := strings.LastIndex("/"+path+"/", "/../")
+	if last < 0 {
+		return filepath.Abs(path)
+	}
+	dir, rest := path[:last+2], path[last+2:]
+	if !filepath.IsAbs(dir) {
+		cwd, err := os.Getwd()
+		if err != nil {
+			return "", err
+		}
+		dir = cwd + "/" + dir
+	}
+	dir, err := filepath.EvalSymlinks(dir)
+	return filepath.Join(dir, rest), err
+}
+
 // Of returns the absolute path of the lock file of a path: for a file the path itself, for a directory .lock in it or, in the view posix,
 // in .lockfs/tree.
 func Of(path string) (string, error) {
-	abs, err := filepath.Abs(path)
+	abs, err := Abs(path)
 	if err != nil {
 		return "", err
 	}
