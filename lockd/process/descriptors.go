@@ -1,6 +1,7 @@
 package process
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 
@@ -31,7 +32,23 @@ func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same 
 func sameOpenFile(pidA, fdA, pidB, fdB uint32) bool {
 	const kcmpFile = 0
 	r, _, errno := unix.Syscall6(unix.SYS_KCMP, uintptr(pidA), uintptr(pidB), kcmpFile, uintptr(fdA), uintptr(fdB), 0)
+	if errno == unix.EBADF {
+		r, _, errno = unix.Syscall6(unix.SYS_KCMP, uintptr(liveThread(pidA)), uintptr(liveThread(pidB)), kcmpFile, uintptr(fdA), uintptr(fdB), 0)
+	}
 	return errno == 0 && r == 0
+}
+
+// liveThread returns a thread that has the descriptors of a process. The first thread has none after
+// pthread_exit(3), while the others go on. If all are exiting, it returns pid.
+func liveThread(pid uint32) uint32 {
+	if hasMemory(pid) { // a thread gives up its memory before its descriptors
+		return pid
+	}
+	threads, _ := readNumbers(fmt.Sprintf("/proc/%d/task", pid)) // none if the process has ended
+	if i := slices.IndexFunc(threads, hasMemory); i >= 0 {
+		return threads[i]
+	}
+	return pid
 }
 
 // sameMemory reports whether two processes share their memory, as after vfork(2).
@@ -47,6 +64,19 @@ func descriptorsOf(pid uint32, file File) []uint32 { return readDescriptors(pid)
 
 // readDescriptors returns the descriptors of a process by inode.
 func readDescriptors(pid uint32) map[File][]uint32 {
+	for thread := pid; ; {
+		found, next := readThreadDescriptors(thread), thread
+		if !hasMemory(thread) { // it may have exited before or during the reading
+			next = liveThread(pid)
+		}
+		if next == thread || next == pid {
+			return found
+		}
+		thread = next
+	}
+}
+
+func readThreadDescriptors(pid uint32) map[File][]uint32 {
 	found := map[File][]uint32{}
 	dir := "/proc/" + strconv.FormatUint(uint64(pid), 10) + "/fd"
 	dirfd, err := unix.Open(dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)

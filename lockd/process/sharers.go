@@ -32,7 +32,7 @@ func (r Reference) IsAmong(others []Reference) bool {
 // IsDisconnected reports whether the descriptor is of a FUSE mount whose daemon has ended. It waits
 // for the answer of a daemon that has not.
 func (r Reference) IsDisconnected() bool {
-	err := unix.Statfs(fmt.Sprintf("/proc/%d/fd/%d", r.PID, r.FD), new(unix.Statfs_t))
+	err := unix.Statfs(fmt.Sprintf("/proc/%d/fd/%d", liveThread(r.PID), r.FD), new(unix.Statfs_t))
 	return errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED)
 }
 

@@ -226,7 +226,7 @@ func TestTerminalInBackground(t *testing.T) {
 func TestTerminalAfterStopAndKill(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	pidFile := filepath.Join(t.TempDir(), "pid")
-	w.typeText("lockfs run " + lock + " sh -c 'echo $$ >" + pidFile + "; kill -STOP $$'\r")
+	w.typeText("lockfs run " + lock + " sh -c 'echo $$ >" + pidFile + "; while :; do kill -STOP $$; done'\r") // run may continue it at its start
 	w.awaitText("Stopped")
 	w.awaitText("prompt> ")
 	w.typeText("kill -KILL $(<" + pidFile + "); flock " + lock + " echo is fr''ee\r")
