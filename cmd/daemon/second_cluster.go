@@ -7,11 +7,11 @@ import (
 	"github.com/lockfs/lockfs/cmd/exit"
 )
 
-// checkForgottenConfig returns an error if a daemon without --config is about to create a cluster in
-// the data directory of the service, whose settings name another one. The host would grant the same
+// checkForgottenConfig returns an error if a daemon is about to create a cluster in the data
+// directory of the service, without the service's settings, which name another one. The host would grant the same
 // locks as that cluster.
 func (o *Options) checkForgottenConfig(config string) error {
-	if config != "" || len(o.Join) > 0 || o.ClusterID != "" || o.TakeOver == takeOverRequired || !o.Reset && !storage.IsUnused(o.DataDir) {
+	if config == PackagedConfig || len(o.Join) > 0 || o.ClusterID != "" || o.TakeOver == takeOverRequired || !o.Reset && !storage.IsUnused(o.DataDir) {
 		return nil
 	}
 	service, err := ReadSetup(PackagedConfig, "")
@@ -20,5 +20,5 @@ func (o *Options) checkForgottenConfig(config string) error {
 	}
 	return &exit.Error{Op: "mount", Path: o.DataDir, Code: exit.Usage,
 		What: "without its settings this host would create a second cluster beside the one that it is set up to join",
-		Do:   "add --config " + PackagedConfig + "; for a cluster of its own, give another --data-dir"}
+		Do:   "give --config " + PackagedConfig + "; for a cluster of its own, give another --data-dir"}
 }

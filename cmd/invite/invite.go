@@ -115,7 +115,7 @@ func (i *inviter) awaitDaemon(ctx context.Context) (*daemon.Membership, error) {
 			return nil, err
 		case m == nil:
 			return nil, &exit.Error{Path: i.dataDir, What: "no daemon answers there", Code: exit.Unavailable,
-				Do: "start it with systemctl enable --now lockfs, or give its --config or --data-dir"}
+				Do: "use sudo for the daemon of root; start it with systemctl enable --now lockfs, or give its --config or --data-dir"}
 		case m.WaitsFor == "":
 			return m, nil
 		case m.Cluster == "" || ctx.Err() != nil:

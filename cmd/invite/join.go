@@ -124,12 +124,13 @@ type joiner struct {
 	timeout    time.Duration
 	notes      io.Writer
 
-	setup    daemon.Setup
-	running  *daemon.Membership // the daemon's last answer; nil: none runs
-	service  serviceState       // before the changes
-	isMember bool               // the data directory belongs to a member of the inviting cluster, and stays
-	settings map[string]string  // to be stored
-	changes  changeList
+	setup     daemon.Setup
+	running   *daemon.Membership // the daemon's last answer; nil: none runs
+	service   serviceState       // before the changes
+	isMember  bool               // the data directory belongs to a member of the inviting cluster, and stays
+	isWaiting bool               // it waits to join. It stays too, since the cluster may admit it at any moment
+	settings  map[string]string  // to be stored
+	changes   changeList
 }
 
 func (j *joiner) run(ctx context.Context, config string) (err error) {
@@ -151,20 +152,33 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 	if j.running, err = askDaemon(j.setup.DataDir); err != nil {
 		return err
 	}
-	if m := j.running; m != nil && m.Cluster == j.invitation.Cluster && j.invitation.sharesSecret(m.Secrets) {
-		if j.witness && !m.Witness {
-			return &exit.Error{What: "this host is a member of that cluster already, and no witness", Code: exit.Refused,
-				Do: "write witness = true into " + j.setup.ConfigFile + ", and restart the daemon"}
+	if !j.runsAsMember() {
+		err = j.check(ctx)
+	}
+	if j.isWaiting && j.running != nil { // it may have joined during the checks, which then take it for another host
+		if now, _ := askDaemon(j.setup.DataDir); now != nil {
+			j.running = now
 		}
+	}
+	switch {
+	case j.runsAsMember() && j.witness && !j.running.Witness:
+		return &exit.Error{What: "this host is a member of that cluster already, and no witness", Code: exit.Refused,
+			Do: "write witness = true into " + j.setup.ConfigFile + ", and restart the daemon"}
+	case j.runsAsMember():
 		j.note("this host is a member of that cluster already; nothing is changed")
 		return j.awaitReady(ctx, time.Time{})
-	}
-	if err := j.check(ctx); err != nil {
+	case err != nil:
 		return err
 	}
 	ctx, stop := deferSignals(ctx)
 	defer stop()
 	return j.change(ctx)
+}
+
+// runsAsMember reports whether the running daemon is a member of the inviting cluster, and has its secret.
+func (j *joiner) runsAsMember() bool {
+	m := j.running
+	return m != nil && m.Cluster == j.invitation.Cluster && j.invitation.sharesSecret(m.Secrets)
 }
 
 func (j *joiner) note(text string) { output.Linef(j.notes, "lockfs: join: %s", text) }
@@ -218,7 +232,7 @@ func (j *joiner) store() error {
 			return err
 		}
 	}
-	if err := storeSettings(&j.changes, j.setup, j.settings); err != nil || j.isMember {
+	if err := storeSettings(&j.changes, j.setup, j.settings); err != nil || j.isMember || j.isWaiting {
 		return err
 	}
 	dir := j.setup.DataDir

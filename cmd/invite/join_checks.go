@@ -17,7 +17,7 @@ import (
 )
 
 // check returns an error if this host cannot join, as far as that shows before a daemon starts. It
-// changes nothing on this host, and sets service, settings and isMember.
+// changes nothing on this host, and sets service, settings, isMember and isWaiting.
 func (j *joiner) check(ctx context.Context) error {
 	if err := j.checkService(); err != nil {
 		return err
@@ -136,6 +136,7 @@ func (j *joiner) checkData() (hostID string, err error) {
 	} else if !j.reset || errors.Is(err, storage.ErrInUse) || errors.Is(err, os.ErrPermission) {
 		return "", &exit.Error{Path: dir, What: err.Error(), Code: exit.NoInput, Err: err}
 	}
+	j.isWaiting = own.Cluster == "" && own.HostID != ""
 	const withReset = "give --reset, which keeps the old data in the data directory as old-TIME"
 	switch named := j.setup.Value("cluster-id"); {
 	case own.Cluster == j.invitation.Cluster:

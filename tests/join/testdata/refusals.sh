@@ -71,6 +71,16 @@ ssh host2 'rm /run/locks/value; lockfs invite >other'
 refuses 65 'this host belongs to the cluster' host2 'lockfs join invitation'
 refuses 69 'a daemon that join cannot stop' host2 'lockfs join --reset --no-start invitation'
 
+echo "- a daemon that waits keeps its data, since the cluster may admit it at any moment"
+boot 9
+ssh host9 lockfs join --no-start invitation
+add_setting host9 "join = '10.0.0.9:1'"
+ssh host9 systemctl start --no-block lockfs
+await grep -qs 'waiting to join' host9.log
+remove_setting host9
+ssh host9 lockfs join invitation
+fails ssh host9 'ls -d /var/lib/lockfs/old-*'
+
 echo "- without systemd"
 ssh host2 systemctl stop lockfs
 ssh host2 'touch /run/no-systemd; lockfs join --reset --no-start invitation; rm /run/no-systemd'
