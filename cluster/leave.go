@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -93,17 +92,26 @@ func (n *Node) CheckMajority() error {
 // askHosts asks the other ones among some hosts for their status, all at once. answers waits for
 // one of them, and reports whether it has answered.
 func (n *Node) askHosts(ids []raft.ServerID) (answers func(raft.ServerID) bool) {
-	results := map[raft.ServerID]func() bool{}
+	type result struct {
+		done        chan struct{}
+		hasAnswered bool
+	}
+	results := map[raft.ServerID]*result{}
 	for _, id := range ids {
 		if string(id) != n.id() {
-			results[id] = sync.OnceValue(func() bool {
+			r := &result{done: make(chan struct{})}
+			results[id] = r
+			go func() {
+				defer close(r.done)
 				_, err := n.askStatus(context.Background(), string(id))
-				return err == nil
-			})
-			go results[id]()
+				r.hasAnswered = err == nil
+			}()
 		}
 	}
-	return func(id raft.ServerID) bool { return results[id]() }
+	return func(id raft.ServerID) bool {
+		<-results[id].done
+		return results[id].hasAnswered
+	}
 }
 
 func (n *Node) leave(ctx context.Context) error {
