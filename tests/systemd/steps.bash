@@ -5,7 +5,8 @@ systemd_page=cmd/daemon/SYSTEMD.md
 run_steps() {
 	local name
 	for name in install upgrade stop_drains reload bad_settings from_a_shell going_back policy sandboxes \
-		private_mount stop_order restart own_end crash hang reboot no_majority removal invite failed_join join; do
+		private_mount stop_order restart own_end crash hang reboot no_majority removal invite failed_join join \
+		reboot_in_turn witness; do
 		step "$name" eval "set -x; test_$name"
 	done
 }
@@ -354,4 +355,35 @@ test_join() {
 	keeps_daemon join_peer
 	reboot_machine
 	await prints shared on cat /locks/value
+}
+
+# test_reboot_in_turn types the recipe for reboots. The other host sees the slot until the machine is healthy.
+test_reboot_in_turn() {
+	local before recipe=examples/reboot
+	cp $recipe/*.{service,timer} "$root/root"
+	printf '#!/bin/sh\ntouch /run/asked; test -e /run/healthy\n' | install /dev/stdin "$root/usr/local/bin/healthy"
+	on bash -ec "cd /root; $(grep -E '^(cp|systemctl) ' $recipe/README.md)"
+	before=$(init_pid)
+	on bash -c "$(grep '^touch ' $recipe/README.md)" || true # the reboot may end the command
+	await fails kill -0 "$before"
+	await on test -e /run/asked
+	exits 1 on_peer run --nonblock --slots 1 /run/host2/reboot true
+	on touch /run/healthy
+	await has reboot-done ActiveState active
+	await on_peer run --nonblock --slots 1 /run/host2/reboot true
+	on systemctl disable --now reboot-done.service reboot-in-turn.timer
+}
+
+test_witness() {
+	local before
+	on lockfs leave
+	await fails has lockfs ActiveState active
+	join_peer --witness --reset
+	fails on mountpoint /locks
+	before=$(daemon_pid)
+	on systemctl reload lockfs
+	is_new_daemon "$before"
+	reboot_machine
+	await on lockfs ready
+	await prints witness on_peer hosts /run/host2
 }
