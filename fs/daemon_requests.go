@@ -190,6 +190,7 @@ func (d daemonFS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse
 		return fuse.ENOENT
 	}
 	d.fillEntry(out, node, n)
+	out.SetAttrTimeout(0) // see entryAttrTime: a program that has not asked must not get old attributes
 	if isEphemeral(view, n) {
 		out.SetEntryTimeout(0)
 	}
@@ -266,11 +267,14 @@ func (d daemonFS) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.
 }
 
 // SetAttr changes nothing. The kernel raises the event of a change, and takes over the attributes of the reply.
+// It must not keep them: unlike those of a GETATTR, it takes them even after a later invalidation.
 func (d daemonFS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if !d.staleSizes.isThread(in.Pid) && !d.permitsTouch(in.NodeId) {
 		return fuse.EBUSY
 	}
-	return d.GetAttr(cancel, &fuse.GetAttrIn{InHeader: in.InHeader}, out)
+	st := d.GetAttr(cancel, &fuse.GetAttrIn{InHeader: in.InHeader}, out)
+	out.SetTimeout(0)
+	return st
 }
 
 // permitsTouch reports whether the call in progress may raise events of a node.
