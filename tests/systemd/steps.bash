@@ -4,9 +4,9 @@ systemd_page=cmd/daemon/SYSTEMD.md
 
 run_steps() {
 	local name
-	for name in install upgrade stop_drains reload bad_settings from_a_shell going_back policy sandboxes \
-		private_mount stop_order restart own_end crash hang reboot no_majority removal invite failed_join join \
-		reboot_in_turn witness; do
+	for name in install upgrade stop_drains reload stop_in_reload bad_settings from_a_shell going_back \
+		policy sandboxes private_mount stop_order restart own_end crash hang reboot no_majority removal \
+		invite failed_join join reboot_in_turn witness; do
 		step "$name" eval "set -x; test_$name"
 	done
 }
@@ -123,6 +123,15 @@ test_reload() {
 	fed=$(show lockfs WatchdogTimestampMonotonic)
 	await fails has lockfs WatchdogTimestampMonotonic "$fed"
 	test_stop_drains
+}
+
+test_stop_in_reload() {
+	release
+	on systemctl reload --no-block lockfs
+	on systemctl stop lockfs
+	has lockfs Result success
+	on systemctl start lockfs
+	hold
 }
 
 test_bad_settings() {
