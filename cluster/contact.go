@@ -41,7 +41,8 @@ func (n *Node) Contact() Contact {
 			continue
 		}
 		h, _ := view.Host(id)
-		c.Missing = append(c.Missing, printable(cmp.Or(h.Name, m.Name, id))+" ("+printable(n.book.AddressOf(id))+")")
+		address := cmp.Or(h.Address, n.book.AddressOf(id)) // the book may have only the one at which the host joined
+		c.Missing = append(c.Missing, printable(cmp.Or(h.Name, m.Name, id))+" ("+printable(address)+")")
 	}
 	slices.Sort(c.Missing)
 	return c

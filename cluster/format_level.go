@@ -115,7 +115,7 @@ func (n *Node) members() map[string]state.Host {
 	for _, s := range n.book.Configured() {
 		members[string(s.ID)] = state.Host{ID: string(s.ID), Name: string(s.ID)}
 	}
-	for h := range n.view().Hosts() {
+	for h := range n.viewWithHosts().Hosts() {
 		members[h.ID] = h
 	}
 	return members

@@ -20,7 +20,7 @@ type obstacle struct {
 func (o obstacle) String() string {
 	text := o.text
 	for pair := range slices.Chunk(o.facts, 2) {
-		if key := pair[0]; pair[1] != "" && (key == "missing" || key == "found" || key == "asking" || key == "refused") {
+		if key := pair[0]; pair[1] != "" && (key == "missing" || key == "found" || key == "asking") {
 			text += fmt.Sprintf("; %s: %v", key, pair[1])
 		}
 	}
@@ -51,6 +51,9 @@ func (d *daemon) findObstacle() obstacle {
 	switch {
 	case refusal != "" && (id.Cluster == "" || status.Leader != ""):
 		return obstacle{slog.LevelWarn, "to be admitted to the cluster", refusal, []any{"name", id.Name, "found", found}}
+	case refusal != "": // the cluster may well have a leader, so a new cluster is no advice
+		return obstacle{slog.LevelWarn, "to be admitted to the cluster", "no leader answers: " + refusal,
+			[]any{"name", id.Name, "missing", d.node.Contact().String(), "found", found}}
 	case id.Cluster != "" && status.Leader != "":
 		return obstacle{slog.LevelInfo, "for missed log entries", "waiting for the leader to send the log entries that this host missed",
 			[]any{"leader", status.Leader, "name", id.Name}}
@@ -58,8 +61,7 @@ func (d *daemon) findObstacle() obstacle {
 		return obstacle{slog.LevelWarn, "for the leader of the cluster", "no leader answers: more than half of the cluster's voters must run and " +
 			"be connected; if they are gone for good, save what this host has with lockfs snapshot save --data-dir " + d.o.DataDir +
 			" FILE, and make a new cluster of it",
-			[]any{"cluster", id.Cluster, "name", id.Name, "address", status.Address, "missing", d.node.Contact().String(), "found", found,
-				"refused", refusal}}
+			[]any{"cluster", id.Cluster, "name", id.Name, "address", status.Address, "missing", d.node.Contact().String(), "found", found}}
 	case found == "":
 		return obstacle{slog.LevelWarn, "for the hosts of --join", "found none of the hosts of --join: check that they run, that UDP and TCP " +
 			"reach them, and that they have the same " + d.o.gossipKeyFlag() + d.o.joinPortAdvice(),

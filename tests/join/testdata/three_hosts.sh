@@ -49,7 +49,8 @@ echo "- the old secret admits no host, and a new invitation mends a host that ha
 ssh host3 systemctl stop lockfs
 cp old host3/etc/lockfs/lockfs.secret
 ssh host3 systemctl start --no-block lockfs
-await prints 'or the same secret' status host3 waits-for
+await prints 'same secret' status host3 waits-for
+fails prints 'make a new cluster' status host3 waits-for
 type_line 3
 cmp new host3/etc/lockfs/lockfs.secret
 refuses 65 'does not have the secret of the invitation' host4 'lockfs join --reset invitation'

@@ -22,3 +22,8 @@ ssh host3 systemctl reload lockfs
 ssh host1 systemctl stop lockfs
 await counts 1 '^host2 +leader' host3
 release host2
+
+echo "- a host that starts alone names the first host by the address that invite gave it"
+for host in host2 host3; do ssh $host systemctl stop lockfs; done
+ssh host2 systemctl start --no-block lockfs
+await prints 'host1 (10.0.0.1:7420)' status host2 missing
