@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -63,6 +64,9 @@ func (o *Options) resolveWriters(flag string, writers writersFlag) error {
 // isBelowCgroupRoot reports whether a directory is in a file system of cgroups, or would be if it
 // were made. The top cgroup has all processes of the machine, so it does not count.
 func isBelowCgroupRoot(dir string) bool {
+	if st, err := os.Stat(dir); err == nil && !st.IsDir() {
+		return false
+	}
 	for filepath.IsAbs(dir) && dir != "/" {
 		dir = filepath.Dir(dir)
 		if st := new(unix.Statfs_t); unix.Statfs(dir, st) == nil {
