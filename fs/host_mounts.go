@@ -16,6 +16,7 @@ type HostMounts struct {
 	host         *lockd.Host
 	dlmfsNames   *dlmfsNames
 	closing      closingFiles
+	leaseReaders leaseReaders
 	listingTurns [16]turnstile // by user: see openControlDir
 	previous     *state.View   // before the changes that are being passed on
 

@@ -21,6 +21,7 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 	l.State = ioc.Unlocked
 	if h.lock.Mode() != queue.None {
 		l.State = ioc.Held
+		l.Left = max(l.Left-h.fs.hostMounts.leaseReaders.add(h, host.Now(), l.SessionTTL), 0)
 		if l.Grace != 0 && host.SetGrace(&h.lock, max(l.Grace, 0)) != nil {
 			l.State = ioc.LostLock
 		}

@@ -1,0 +1,29 @@
+package fs
+
+import (
+	"syscall"
+	"testing"
+	"time"
+)
+
+func TestEachLeaseReaderShortensTheLease(t *testing.T) {
+	r := newRig(t)
+	r.lockInNewDirectory("d", 0o755, 0)
+	file := r.lookup(r.lock, r.lookup(r.lock, rootIno, "d"), "f0@pr")
+	var readers leaseReaders
+	var handles []*handle
+	for n := range 30 {
+		h := r.lock.handles.get(r.open(r.lock, file, syscall.O_RDONLY, 0, 0)).(*handle)
+		handles = append(handles, h)
+		readers.add(h, 0, 2*time.Second) // a second question counts nothing
+		if got, want := readers.add(h, 0, 2*time.Second), time.Duration(min(n, 20))*timePerReader; got != want {
+			t.Errorf("beside %d others the lease is %v shorter, want %v", n, got, want)
+		}
+	}
+	for _, h := range handles[1:] {
+		h.releaseLock()
+	}
+	if got := readers.add(handles[0], readersPruneInterval, time.Minute); got != 0 {
+		t.Errorf("after the others have released their locks the lease is %v shorter", got)
+	}
+}
