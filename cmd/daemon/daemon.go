@@ -51,6 +51,7 @@ type daemon struct {
 	tookOver    bool             // this run took over
 	former      []string         // instances that have handed over, from one run to the next
 	reloads     sync.WaitGroup   // callers of lockfs reload that wait for the answer
+	startedRuns atomic.Int32     // that a reload has started, and that are not ready yet
 	commands    sync.RWMutex     // read-locked by each command that has come through the socket
 	pause       time.Duration    // the longest pause of a caller when this run took over
 	logPause    time.Duration    // the longest pause of a caller that needs the cluster
@@ -157,6 +158,8 @@ func serve(o *Options, out, logTo io.Writer) error {
 		}
 		if d.isService() && (end.signaled || len(signals) > 0) { // the manager stops the service and knows this process only
 			err = errors.Join(err, signalAndWait(d.successor, unix.SIGTERM))
+		} else if d.isService() && hasEnded(d.successor) { // the manager takes no dead main process, and goes by this exit code
+			err = &exit.Error{Op: "mount", What: "the next daemon has ended just after it took over", Do: "start it again", Code: exit.OS}
 		}
 		return err
 	}

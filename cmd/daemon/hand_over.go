@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/lockfs/lockfs/cmd/socket"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -16,6 +18,25 @@ import (
 
 // loadTimeout limits how long the next run may take to load the state. Nothing waits for that.
 const loadTimeout = 2 * time.Minute
+
+// failureTime is the time in which a run that has not taken over says why, and ends.
+const failureTime = 10 * time.Second
+
+// answerNextRun hands over to another run. If that fails and the run hangs, it must not keep a reload waiting.
+func (d *daemon) answerNextRun(c *socket.Conn, r *takeOverRequest) {
+	next, openErr := unix.PidfdOpen(c.PeerPID(), 0)
+	if openErr == nil {
+		defer unix.Close(next)
+	}
+	err := d.handOver(c, r)
+	if err == nil || errors.Is(err, errTryAgain) {
+		return
+	}
+	d.log.Warn("another run of the program did not take over; this one goes on", "version", r.Version, "pid", c.PeerPID(), "err", err)
+	if c.Close(); openErr == nil && d.startedRuns.Load() > 0 {
+		killUnlessEnded(next, failureTime)
+	}
+}
 
 // handOver hands everything over to the next run. After an error this daemon goes on.
 func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
@@ -42,7 +63,11 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 		return err
 	}
 	if _, err := d.host.Barrier(nil); err != nil {
-		_ = c.Send(handover{Failed: "no majority of the cluster answers, and the next daemon would wait for one"}) // err is the reason
+		reason := "no majority of the cluster answers, and the next daemon would wait for one"
+		if slices.Contains(d.node.FullDisks(), d.node.Name()) {
+			reason = "the disk of this host is full, and the next daemon would wait for room"
+		}
+		_ = c.Send(handover{Failed: reason}) // err is the reason
 		return err
 	}
 	d.pausing.Lock()
@@ -126,7 +151,7 @@ func (d *daemon) answerTakeOver(r *takeOverRequest, pid int) takeOverAnswer {
 	level := d.host.View().Level()
 	switch own := d.o.mountNames(); {
 	case d.webSources.Load() == nil || !d.webSources.Load().mounted:
-		a.Refused, a.Do, a.TryAgain = "the running daemon is not ready yet", "try again when its mounts answer", true
+		a.Refused, a.Do, a.TryAgain = "the running daemon is not ready yet", "try again when its mounts answer; to give it other settings before that, stop it and start it again", true
 	case r.Instance != "" && slices.Contains(d.former, r.Instance) && !d.givesBack.Load():
 		a.Refused, a.Do = "the instance "+r.Instance+" has handed over before, and the running daemon is a later one", "give another --instance"
 		a.Superseded = true
@@ -218,6 +243,7 @@ func awaitReport(c *socket.Conn) error {
 func (d *daemon) sendHandover(c *socket.Conn, sent *state.View, since int64) error {
 	now := d.host.View()
 	h := handover{Host: d.host.Export(), PausedSince: since, Former: d.formerInstances()}
+	h.MemoryLimit, h.Memory = d.host.Memory().Limit(), d.host.Memory().ByUser()
 	var err error
 	if h.Fence, err = d.fence.Export(); err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/fence"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/quota"
 )
 
 // The next run of a daemon takes over by these messages on the socket in the data directory:
@@ -84,6 +85,9 @@ type handover struct {
 	Fence       fence.Handover
 	PausedSince int64 // CLOCK_BOOTTIME
 	Former      []string
+
+	MemoryLimit quota.Limit    // of client memory
+	Memory      map[uint32]int // in use, by user; nil before version 0.4
 }
 
 // decision makes the next run the one that serves.

@@ -7,10 +7,12 @@ import (
 	"os/exec"
 	"os/signal"
 	"strconv"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/lockd/kill"
 )
 
 // systemd waits for the main process of a service only if that process was its own child when it
@@ -65,7 +67,7 @@ func launchNextRun() error {
 			if sig == dismissSignal {
 				return exit.Status(exit.Unavailable) // the running daemon reads it only if the take-over fails
 			}
-			_ = next.Process.Signal(sig) // it may have ended
+			_ = next.Process.Kill() // it has changed nothing yet, and may hang in a read of its settings
 		case err := <-ended:
 			if code := next.ProcessState.ExitCode(); code >= 0 {
 				return exit.Status(code)
@@ -84,6 +86,33 @@ func dismissLauncher(pid int) error {
 	return signalAndWait(pid, dismissSignal)
 }
 
+// killUnlessEnded waits for the end of the process of a pidfd, and kills it if that takes too long.
+func killUnlessEnded(pidfd int, patience time.Duration) {
+	if !awaitExit(pidfd, patience) {
+		_ = unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0) // it may have ended since
+	}
+}
+
+// awaitExit reports whether the process of a pidfd ends within a time. A negative time is no limit.
+func awaitExit(pidfd int, limit time.Duration) bool {
+	for {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, int(limit.Milliseconds()))
+		if !errors.Is(err, unix.EINTR) {
+			return n > 0
+		}
+	}
+}
+
+// hasEnded reports whether a process is known to have ended, or to have begun its exit.
+func hasEnded(pid int) bool {
+	p, err := kill.Open(pid)
+	if err != nil {
+		return errors.Is(unix.Kill(pid, 0), unix.ESRCH)
+	}
+	defer p.Close()
+	return p.IsDead()
+}
+
 // signalAndWait sends a signal to a process, which need not be a child, and waits for its end.
 func signalAndWait(pid int, sig unix.Signal) error {
 	fd, err := unix.PidfdOpen(pid, 0)
@@ -92,9 +121,7 @@ func signalAndWait(pid int, sig unix.Signal) error {
 		err = unix.PidfdSendSignal(fd, sig, nil, 0)
 	}
 	if err == nil {
-		for err = unix.EINTR; errors.Is(err, unix.EINTR); {
-			_, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1)
-		}
+		awaitExit(fd, -time.Second)
 	}
 	if err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("end process %d: %w", pid, err)

@@ -3,11 +3,15 @@ package daemon
 import (
 	"cmp"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/spf13/pflag"
 
 	"github.com/lockfs/lockfs/cmd/input"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -49,6 +53,25 @@ func (o *Options) hostLimits() lockd.Limits {
 		Locks: o.MaxLocks, Waiters: o.MaxWaiters, Memory: int(o.shares.memory),
 		UserLocks: o.shares.userLocks, UserWaiters: o.shares.userWaiters, UserMemory: int(o.shares.userMemory),
 	}
+}
+
+// minClientMemory is the least limit of client memory. Below it even lockfs status could fail.
+const minClientMemory = 1 << 20
+
+// checkMemory returns an error if a new limit of client memory is below what programs use. Their
+// waiting requests are made again, and would fail.
+func (h *handover) checkMemory(limit quota.Limit) error {
+	if limit == h.MemoryLimit {
+		return nil
+	}
+	ledger := memory.NewLedger(limit)
+	for _, uid := range slices.Backward(slices.Sorted(maps.Keys(h.Memory))) { // root may use the reserve, so it comes last
+		if used := h.Memory[uid]; ledger.Take(uid, used) != nil {
+			return fmt.Errorf("the %d KiB of client memory that user %d has do not fit into the new --max-client-memory and "+
+				"--max-user-client-memory; give more, or end its programs first", used>>10, uid)
+		}
+	}
+	return nil
 }
 
 // setLimits changes the given limits of the cluster. Those for each user may have to wait for the

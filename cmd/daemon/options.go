@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"os"
@@ -125,12 +126,12 @@ func (o *Options) bounds() []bound {
 		{"max-bytes", int64(o.MaxBytes), 64, 1 << 40, bytes},
 		{"max-locks", int64(o.MaxLocks), 1, 1 << 30, num},
 		{"max-waiters", int64(o.MaxWaiters), 1, 1 << 30, num},
-		{"max-client-memory", int64(o.shares.memory), 0, 1 << 40, bytes},
+		{"max-client-memory", int64(cmp.Or(o.shares.memory, minClientMemory)), minClientMemory, 1 << 40, bytes},
 		{"max-user-nodes", int64(o.shares.userNodes), 0, 1 << 32, num},
 		{"max-user-bytes", int64(o.shares.userBytes), 0, 1 << 40, bytes},
 		{"max-user-locks", int64(o.shares.userLocks), 0, 1 << 30, num},
 		{"max-user-waiters", int64(o.shares.userWaiters), 0, 1 << 30, num},
-		{"max-user-client-memory", int64(o.shares.userMemory), 0, 1 << 40, bytes},
+		{"max-user-client-memory", int64(cmp.Or(o.shares.userMemory, minClientMemory)), minClientMemory, 1 << 40, bytes},
 	}
 }
 

@@ -45,6 +45,8 @@ func (d *daemon) reload(c *socket.Conn) {
 
 // startNextRun starts the installed program and waits until it serves or has ended. It returns what the program printed, and its exit code.
 func (d *daemon) startNextRun() (text string, code int, err error) {
+	d.startedRuns.Add(1)
+	defer d.startedRuns.Add(-1)
 	program, err := ownProgram()
 	if err != nil {
 		return "", exit.OS, err

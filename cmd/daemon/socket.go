@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
@@ -54,10 +53,7 @@ func (d *daemon) answerSocket(c *socket.Conn) {
 	}
 	switch {
 	case r.TakeOver != nil:
-		if err := d.handOver(c, r.TakeOver); err != nil && !errors.Is(err, errTryAgain) {
-			d.log.Warn("another run of the program did not take over; this one goes on", "version", r.TakeOver.Version, "pid", c.PeerPID(),
-				"err", err)
-		}
+		d.answerNextRun(c, r.TakeOver)
 	case r.Reload != nil:
 		d.reload(c)
 	case r.Ready != nil:

@@ -183,6 +183,9 @@ func (d *daemon) prepareTakeOver(c *socket.Conn, a takeOverAnswer, h *handover, 
 		return fmt.Errorf("%d devices for %d of %d mounts", len(devices), len(h.Mounts), len(d.o.Mounts))
 	}
 	d.host = lockd.New(d.hostConfig(a.Name, a.Host, log))
+	if err := h.checkMemory(d.host.Memory().Limit()); err != nil {
+		return err
+	}
 	d.host.OnChange(d.setWaitingLimits)
 	if err := d.host.TakeOver(v, h.Host); err != nil {
 		return err

@@ -99,6 +99,19 @@ func TestNextMainProcessIsNoChildOfTheDaemon(t *testing.T) {
 	await("WATCHDOG=1")
 }
 
+// TestDeathOfTheNextDaemonIsAFailure checks that systemd starts the service again, also if it has not
+// taken the next daemon for the main process.
+func TestDeathOfTheNextDaemonIsAFailure(t *testing.T) {
+	d, _, await := startService(t)
+	next, _ := beginReload(t, d, await)
+	if err := syscall.Kill(next, syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	if err := d.cmd.Wait(); d.cmd.ProcessState.ExitCode() != 71 {
+		t.Errorf("the daemon that handed over ends: %v", err)
+	}
+}
+
 // TestStopDuringReloadDrains sends SIGTERM to one of the two daemons in the middle of a reload. The
 // service must end, but only after a holder has released its lock.
 func TestStopDuringReloadDrains(t *testing.T) {

@@ -16,6 +16,9 @@ fi
 [ -n "$upgraded" ] || exit 0
 if [ -d /run/systemd/system ] && systemctl --quiet is-active lockfs.service; then # a witness has no mount
 	reload='systemctl reload lockfs'
+elif [ -d /run/systemd/system ] && [ "$(systemctl is-active lockfs.service)" = activating ]; then
+	echo 'lockfs: the version before still waits for its cluster. Run "systemctl restart lockfs", or reload it when it is ready.' >&2
+	exit 0
 elif grep -q ' fuse\.lockfs ' /proc/self/mounts 2>/dev/null; then
 	reload='lockfs reload --config /etc/lockfs/lockfs.toml'
 else
@@ -25,8 +28,13 @@ if [ -x /usr/sbin/policy-rc.d ] && { /usr/sbin/policy-rc.d lockfs.service reload
 	echo "lockfs: the version before goes on: policy-rc.d forbids a reload. Run \"$reload\" when it suits." >&2
 	exit 0
 fi
-$reload || cat >&2 <<END
-lockfs: the version before goes on: "$reload" failed, for the reason above or in the journal.
+began=$(date +%s)
+! $reload || exit 0
+if [ "${reload%% *}" = systemctl ] && journalctl --sync; then
+	journalctl --unit lockfs --since "@$began" --output cat | grep '^lockfs: reload' >&2 || true
+fi
+cat >&2 <<END
+lockfs: the version before goes on: "$reload" failed, for the reason above.
 Correct that and run it again, with the daemon's --data-dir or --config. Or stop the daemon, which ends its locks, and start it.
 END
 exit 0

@@ -1,0 +1,29 @@
+package daemon
+
+import (
+	"os/exec"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// A next run that was killed counts as ended before anything has waited for it.
+func TestNextRunThatHangsIsKilled(t *testing.T) {
+	next := exec.Command("sleep", "1000")
+	if err := next.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = next.Wait() }()
+	pidfd, err := unix.PidfdOpen(next.Process.Pid, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(pidfd)
+	if hasEnded(next.Process.Pid) {
+		t.Error("it has ended while it runs")
+	}
+	killUnlessEnded(pidfd, 0)
+	if !awaitExit(pidfd, failureTime) || !hasEnded(next.Process.Pid) {
+		t.Error("it has not ended")
+	}
+}
