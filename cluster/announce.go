@@ -303,7 +303,7 @@ func (n *Node) stopAsRemoved() {
 // errLeft returns the error with which a former member does not start, or stops.
 func errLeft() error {
 	return &kindError{ErrRemoved,
-		"this host left its cluster or was removed from it; start it with --reset to join again, or to create a cluster of its own"}
+		storage.RemovedText}
 }
 
 // reannounceIfUnknown makes this host announce itself again if err means that the leader does not know it.

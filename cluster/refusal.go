@@ -34,7 +34,18 @@ func (n *Node) JoinError() string {
 	if n.gossip == nil {
 		return ""
 	}
-	return printable(cmp.Or(n.gossip.WrongCluster(), n.gossip.JoinError()))
+	return printable(cmp.Or(n.gossip.WrongCluster(), n.gossip.JoinError(), n.describeCaller()))
+}
+
+// describeCaller returns a JoinError for a cluster of one that may have taken the place of a member
+// of another cluster. It has no address of that cluster, and learns of it only when it is called.
+func (n *Node) describeCaller() string {
+	ip := n.gossip.CallerWithOtherKey()
+	if ip == "" || n.view().HostCount() != 1 {
+		return ""
+	}
+	return "the host at " + ip + " looks for its cluster here, with another secret or gossip key; if this host was a member of that " +
+		"cluster, both grant the same locks: remove it there with lockfs leave, and run lockfs join --reset here"
 }
 
 // WrongCluster returns the JoinError if Config.Join leads to another cluster and to no other host of

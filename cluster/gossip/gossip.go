@@ -61,6 +61,7 @@ type Gossip struct {
 
 	self          atomic.Pointer[Member]
 	joinError     atomic.Pointer[string] // see JoinError
+	lastOtherKey  atomic.Pointer[otherKeyMessage]
 	lastAttempt   atomic.Pointer[joinAttempt]
 	check         clusterCheck
 	roundRequests chan chan struct{} // see Rejoin

@@ -27,6 +27,23 @@ func (g *Gossip) JoinError() string {
 	return ""
 }
 
+// An otherKeyMessage is a message that this host could not decrypt.
+type otherKeyMessage struct {
+	from string // ADDR:PORT
+	time time.Time
+}
+
+// CallerWithOtherKey returns the IP address of a host with another key that keeps trying to join this
+// one, or "".
+func (g *Gossip) CallerWithOtherKey() string {
+	m := g.lastOtherKey.Load()
+	if m == nil || time.Since(m.time) > 3*maxJoinPause {
+		return ""
+	}
+	ip, _, _ := net.SplitHostPort(m.from)
+	return ip
+}
+
 // Rejoin makes a round of attempts now, so that JoinError is up to date. It returns when that round
 // or the context has ended.
 func (g *Gossip) Rejoin(ctx context.Context) {

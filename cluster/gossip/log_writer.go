@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"regexp"
+	"time"
 )
 
 // logWriter passes the log lines of serf and memberlist on to the log of the Gossip: at most one line a minute of each kind, and at a lower
@@ -22,6 +23,7 @@ var keyMismatch = regexp.MustCompile(`(?:could decrypt the message|encryption is
 
 func (w logWriter) Write(b []byte) (int, error) {
 	if from := keyMismatch.FindSubmatch(b); from != nil {
+		w.g.lastOtherKey.Store(&otherKeyMessage{string(from[1]), time.Now()})
 		w.g.ratelog.Warn("key", "received gossip with another key or none; give all hosts the same --secret-file, or the same --gossip-key-file", "from", string(from[1]))
 		return len(b), nil
 	}

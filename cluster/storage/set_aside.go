@@ -38,6 +38,16 @@ func ReadStopped(dir string) (Identity, *state.View, error) {
 	return c.Identity, s.View(), nil
 }
 
+// RemovedText is the message for a host that is no member of its cluster any more.
+const RemovedText = "this host left its cluster or was removed from it; to join again run lockfs join --reset with an invitation, " +
+	"or start it with --reset"
+
+// IsRemoved reports whether a data directory is that of such a host. It changes nothing.
+func IsRemoved(dir string) bool {
+	c := &Contents{values: map[string][]byte{}}
+	return c.readStore(filepath.Join(dir, storeName)) == nil && c.Identity.Stage() == Removed
+}
+
 // SetAside moves the contents of a data directory to a directory old-TIME in it, as a reset does. It
 // returns the path of that directory, or "" if there were no contents.
 func SetAside(dir string) (former string, err error) {

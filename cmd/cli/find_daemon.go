@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/lockfs/lockfs/cluster"
+	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/daemon"
 	"github.com/lockfs/lockfs/cmd/exit"
@@ -55,6 +57,9 @@ func (f *daemonFinder) find(path string) (d foundDaemon, err error) {
 		return d, err
 	}
 	other, otherErr := f.findByDirectory()
+	if path == "" && errors.Is(otherErr, cluster.ErrRemoved) {
+		return d, otherErr
+	}
 	if otherErr != nil || other.unmounted == nil || !other.servesLater(path) {
 		return d, err
 	}
@@ -67,6 +72,8 @@ func (f *daemonFinder) findByDirectory() (d foundDaemon, err error) {
 	}
 	s, err := daemon.AskStatus(d.dir)
 	switch {
+	case errors.Is(err, socket.ErrNoDaemon) && storage.IsRemoved(d.dir):
+		return d, &exit.Error{Op: f.op, Path: d.dir, What: "no daemon runs, since " + storage.RemovedText, Code: exit.Unavailable, Err: cluster.ErrRemoved}
 	case errors.Is(err, socket.ErrNoDaemon):
 		return d, &exit.Error{Op: f.op, Path: d.dir, What: err.Error(), Do: "start it, or give its --data-dir or --config", Code: exit.Unavailable}
 	case err != nil:

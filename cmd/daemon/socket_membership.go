@@ -35,14 +35,19 @@ type Membership struct {
 // Tree says how much a host would give up with its data.
 type Tree struct {
 	Hosts int
-	Files int // and directories, without the top one
-	Locks int // that processes of this host hold or request
+	Names map[string]string // of the hosts, by their addresses
+	Files int               // and directories, without the top one
+	Locks int               // that processes of this host hold or request
 }
 
 // DescribeTree returns the Tree of a state.
 func DescribeTree(v *state.View) Tree {
 	nodes, _ := v.Counts()
-	return Tree{Hosts: v.HostCount(), Files: int(max(nodes, 1) - 1)}
+	t := Tree{Hosts: v.HostCount(), Names: map[string]string{}, Files: int(max(nodes, 1) - 1)}
+	for h := range v.Hosts() {
+		t.Names[h.Address] = h.Name
+	}
+	return t
 }
 
 func (d *daemon) membershipAnswer() Membership {

@@ -29,7 +29,7 @@ func JoinCommand(printHosts func(cmd *cobra.Command, dataDir string) error) *cob
 		Long: `join reads the line of lockfs invite from FILE or standard input. It checks that this host and the cluster reach each other,
 and stores the secret and the settings beside the daemon's configuration file. Then it enables and starts the service, waits
 until this host grants locks, and lists the hosts. If the host does not become a member, join takes its changes back. On a host
-that is a member already, it changes nothing.
+that runs as a member already, it changes nothing.
 
 A host that has files or locks of its own, or belongs to another cluster, joins only with --reset.
 

@@ -35,7 +35,10 @@ func (j *joiner) check(ctx context.Context) error {
 		plan.HostID = ""
 		err = j.setup.CheckJoin(ctx, plan)
 	}
-	j.isMember = plan.HostID != ""
+	if j.isMember = plan.HostID != ""; j.isMember && j.reset && err == nil {
+		return &exit.Error{What: "--reset makes a new host of this one, and the cluster still has it as a member", Code: exit.Refused,
+			Do: "remove it with lockfs leave NAME on another host first; to go on with its present data, omit --reset"}
+	}
 	return err
 }
 
@@ -138,10 +141,16 @@ func (j *joiner) checkData() (hostID string, err error) {
 	}
 	j.isWaiting = own.Cluster == "" && own.HostID != ""
 	const withReset = "give --reset, which keeps the old data in the data directory as old-TIME"
+	inviter := own.Tree.Names[j.invitation.Hosts[0].Address]
 	switch named := j.setup.Value("cluster-id"); {
 	case own.Cluster == j.invitation.Cluster:
 		return own.HostID, nil
 	case j.reset:
+	case own.Tree.Hosts > 1 && inviter != "":
+		return "", &exit.Error{Code: exit.Refused,
+			What: fmt.Sprintf("the invitation is for another cluster, but comes from the address of %s, a host of this one", inviter),
+			Do: fmt.Sprintf("if %s has lost its data, run lockfs leave --force %[1]s here, and let it join this cluster with --reset; "+
+				"to give this cluster up instead, as after a restore, %s", inviter, withReset)}
 	case own.Tree.Hosts > 1 || !slices.Contains([]string{"", j.invitation.Cluster}, named):
 		return "", &exit.Error{What: fmt.Sprintf("this host belongs to the cluster %s, and the invitation is for %s", cmp.Or(own.Cluster, named),
 			j.invitation.Cluster), Do: "to move it, run lockfs leave if that cluster has other hosts, and " + withReset, Code: exit.Refused}

@@ -22,6 +22,7 @@ echo "- again, and with --reset, nothing changes"
 changes_nothing host1 changes_nothing host2 type_line 2
 changes_nothing host2 ssh host2 'ssh host3 lockfs invite | lockfs join --reset'
 ssh host2 systemctl stop lockfs
+refuses 65 'still has it as a member' host2 'ssh host3 lockfs invite | lockfs join --reset'
 type_line 2
 fails prints old-2 describe host2
 
@@ -41,18 +42,29 @@ exits 65 round early present 2>said
 prints 'finish each round' cat said
 round present
 eval "$(block_of '(umask 077')"
+fails ls old new
 [ "$(status host1 secret)" != "$before" ]
 await counts 3 " alive .* $(status host1 secret)( |\$)" host3
 release host2
 
 echo "- the old secret admits no host, and a new invitation mends a host that has missed the change"
 ssh host3 systemctl stop lockfs
-cp old host3/etc/lockfs/lockfs.secret
+cp present host3/etc/lockfs/lockfs.secret
 ssh host3 systemctl start --no-block lockfs
 await prints 'same secret' status host3 waits-for
 fails prints 'make a new cluster' status host3 waits-for
 type_line 3
-cmp new host3/etc/lockfs/lockfs.secret
+cmp host1/etc/lockfs/lockfs.secret host3/etc/lockfs/lockfs.secret
 refuses 65 'does not have the secret of the invitation' host4 'lockfs join --reset invitation'
 ssh host4 'ssh host3 lockfs invite | lockfs join --reset'
 [ "$(ssh host4 cat /run/locks/held)" = released ]
+
+echo "- the first host has lost its data, and the three lines are typed again"
+ssh host1 'systemctl stop lockfs; rm -r /var/lib/lockfs /etc/lockfs/lockfs.secret /etc/lockfs/lockfs.cluster.toml'
+type_line 1
+refuses 65 'run lockfs leave --force host1 here' host2 'ssh host1 lockfs invite | lockfs join'
+await prints 'looks for its cluster here' status host1 join-error
+
+echo "- a host that has left says so"
+ssh host4 lockfs leave
+await prints 'this host left its cluster' ssh host4 lockfs status
