@@ -170,7 +170,7 @@ func TestVoterThatDoesNotKnowOfItsVoteVotes(t *testing.T) {
 	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
 		third := s.addHost()
 		s.network.SetLoss(func(_, to string, data []byte) time.Duration {
-			if to == third.ip && hasField("Suffrage")(data) && len(h[0].node().voters()) == 3 {
+			if to == third.ip && bytes.Contains(data, []byte(third.id+"\xa8Suffrage\x00")) { // a voter in raft's encoding
 				return time.Minute
 			}
 			return 0
