@@ -75,7 +75,7 @@ sim-corrections: ## that simulation without each correction of raft whose name m
 .PHONY: chaos
 chaos: ## every kind of work under every kind of fault, with 1,000 reloads; then leaders killed, trees stormed and names watched; CHAOS (10) sets how often
 	LOCKFS_CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 0 -v ./tests/chaos
-	LOCKFS_CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 0 -v -run 'TestLeaderKilled|TestTree|TestInotify|TestExclusion|TestConcurrentNameChanges|TestTakenOverUnderLoad' ./tests/cluster ./tests/posix ./tests/recovery
+	LOCKFS_CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 0 -v -run 'TestLeaderKilled|TestTree|TestHolderSees|TestInotify|TestExclusion|TestConcurrentNameChanges|TestTakenOverUnderLoad' ./tests/cluster ./tests/posix ./tests/recovery
 
 .PHONY: deadlocks
 deadlocks: ## 1000 random runs on several hosts in fake time, half of them without a deadlock

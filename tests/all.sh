@@ -8,6 +8,9 @@ set -u
 cd "$(dirname "$0")/.." || exit 1
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
 export PATH=$PATH:/usr/local/go/bin:/root/go/bin:$PWD/build/tools
+# These are the settings of the packages and of the released versions, so each library is compiled once for all of them.
+GOFLAGS="$(go env GOFLAGS) -trimpath"
+export GOFLAGS CGO_ENABLED=0
 
 out=$(mktemp -d)
 trap 'rm -rf "$out"' EXIT
@@ -78,6 +81,9 @@ tests() {
 	fi
 }
 
+# race_tests is tests under the race detector, which needs cgo. The programs that these tests build do not.
+race_tests() { CGO_ENABLED=1 tests "$1" -race -exec 'env CGO_ENABLED=0' "${@:2}"; }
+
 packages() {
 	local want=(make gcc libc6-dev git fuse3 attr sqlite3 ocfs2-tools-dev comerr-dev libdlm-dev inotify-tools util-linux iproute2 procps python3 perl dash chromium)
 	local missing=() p
@@ -114,7 +120,7 @@ beside dist step dist nice -n 19 tests/packages/run.sh quick
 before=$(git status --porcelain) mounted=$(mounts)
 # Each test runs once. Packages with goroutines run under the race detector; those that tests/layout keeps pure have none.
 pure='/lockd/(queue|state|table|expiry|propose|sim)$'
-beside cluster tests cluster -count=1 -timeout 20m -vet=off -race ./cluster # waits most of its time
+beside cluster race_tests cluster -count=1 -timeout 20m -vet=off ./cluster # waits most of its time
 chmod 755 "$out" && cp build/lockfs "$out" && export LOCKFS_TEST_BINARY=$out/lockfs # other users run it too
 # The tests that cut hosts off from their log, or have several hosts in one process, use the daemon in the test binary, all others the program.
 own=$(awk '/^func / {name = $2; sub(/\(.*/, "", name)} /harness\.Start(Hosts|Short)\(/ {print name}' tests/mount/*_test.go | sort -u | paste -sd'|')
@@ -123,7 +129,7 @@ tests mounts -count=1 -timeout 20m -vet=off -parallel 4 -skip "^($own)\$" ./test
 unset LOCKFS_TEST_BINARY
 tests memory -count=1 -timeout 20m -vet=off -parallel 4 -run "^($own)\$" ./tests/mount
 tests pure -count=1 -timeout 20m -vet=off $(go list ./lockd/... | grep -E "$pure")
-tests race -count=1 -timeout 20m -vet=off -race $(go list ./lockd/... ./fs/... ./cmd/... ./cluster/... | grep -vE "$pure|/cluster$")
+race_tests race -count=1 -timeout 20m -vet=off $(go list ./lockd/... ./fs/... ./cmd/... ./cluster/... | grep -vE "$pure|/cluster$")
 step sim-cluster make sim-cluster CLUSTER_SEEDS=40
 step manifests env --chdir=tests/kubernetes go test -count=1 ./...
 joined cluster

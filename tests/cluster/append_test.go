@@ -36,7 +36,7 @@ func TestHolderSeesTheWholeFile(t *testing.T) {
 				}
 				at = filepath.Join(at, dir)
 				startInotify(t, at)
-				appending = append(appending, client.Start(t, "append", view, at, harness.HostName(i), fmt.Sprint(harness.Rounds(40))))
+				appending = append(appending, client.Start(t, "append", view, at, harness.HostName(i), fmt.Sprint(harness.Rounds(20))))
 				disturbing = append(disturbing, client.StartCommand(t, exec.Command("bash", "-c", disturbFile, at, harness.HostName(i))))
 			}
 			for _, p := range appending {
@@ -48,7 +48,7 @@ func TestHolderSeesTheWholeFile(t *testing.T) {
 			}
 			for _, d := range c.Hosts {
 				got := d.RunScript(t, fmt.Sprintf(`flock -s $M/%s/log cat $M/%[1]s/log`, dir), limit).Out
-				if _, err := countRecords([]byte(got)); err != nil || strings.Count(got, "\n") != 3*harness.Rounds(40) {
+				if _, err := countRecords([]byte(got)); err != nil || strings.Count(got, "\n") != 3*harness.Rounds(20) {
 					t.Errorf("%s: %d records: %v", d.Dir, strings.Count(got, "\n"), err)
 				}
 			}

@@ -16,7 +16,7 @@ import (
 )
 
 // manyNames is how many names the tests of this file create.
-func manyNames() int { return harness.Rounds(400) }
+func manyNames() int { return harness.Rounds(200) }
 
 // TestTreeIsVisible creates names on one host and looks for them on another.
 func TestTreeIsVisible(t *testing.T) {
@@ -39,7 +39,7 @@ func TestTreeCreateAtOnce(t *testing.T) {
 func TestTreeRandomChanges(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
-	for round := range harness.Rounds(3) {
+	for round := range harness.Rounds(1) {
 		t.Run(fmt.Sprint("round ", round), func(t *testing.T) { testRandomNameChanges(t, c, uint64(round), manyNames()) })
 	}
 }

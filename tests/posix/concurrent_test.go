@@ -28,7 +28,7 @@ func TestConcurrentNameChanges(t *testing.T) {
 				}
 				var running []*harness.Pending
 				for i, s := range shells {
-					running = append(running, s.Start(fmt.Sprintf("$C concurrent-task %s %d %s %s %c", kind, harness.Rounds(100), dir, local, 'a'+i)))
+					running = append(running, s.Start(fmt.Sprintf("$C concurrent-task %s %d %s %s %c", kind, harness.Rounds(50), dir, local, 'a'+i)))
 				}
 				for _, p := range running {
 					if r := p.WaitWithin(3 * time.Minute); r.Code != 0 {

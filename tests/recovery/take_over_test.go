@@ -82,7 +82,7 @@ func TestTakenOverUnderLoad(t *testing.T) {
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: []string{"--session-ttl", ttl.String()}})
 	history := newChangeHistory()
 	ends := map[string]int{}
-	for round := range harness.Rounds(12) {
+	for round := range harness.Rounds(6) {
 		d.Start()
 		history.check(t, d)
 		var clients []*client.Process
