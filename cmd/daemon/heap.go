@@ -17,18 +17,22 @@ const defaultGCPercent = 100
 // minGCPercent is the room of a large heap. Every host has the whole state, so memory counts for more than the time of the collections.
 const minGCPercent = 50
 
-// maxHeapRoom is the room of a still larger heap, but at least leastGCPercent of it. Such a heap is mostly values, which the collector need
-// not read.
+// A collection costs in proportion to the bytes with pointers: those of locks and files, but not values.
+// So a still larger heap gets minGCPercent of these bytes, and each lock costs the same however many
+// there are. That room is between largeHeapRoom and maxHeapRoom, and at least leastGCPercent of the heap.
 const (
-	maxHeapRoom    = 256 << 20
+	largeHeapRoom  = 256 << 20
+	maxHeapRoom    = 768 << 20
 	leastGCPercent = 15
 )
 
-// gcPercent returns the percentage by which a live heap may grow. A quarter of the heap is taken off heapRoom, so that the first locks of a
-// daemon use up room that it has anyway.
-func gcPercent(live uint64) int {
-	if live > maxHeapRoom*100/minGCPercent {
-		return max(leastGCPercent, int(maxHeapRoom*100/live))
+// gcPercent returns the percentage by which a live heap may grow, of which so many bytes have pointers.
+// A quarter of the heap is taken off heapRoom, so that the first locks of a daemon use up room that it
+// has anyway.
+func gcPercent(live, withPointers uint64) int {
+	if live > largeHeapRoom*100/minGCPercent {
+		room := min(max(largeHeapRoom, min(withPointers, live)*minGCPercent/100), maxHeapRoom)
+		return max(leastGCPercent, int(room*100/live))
 	}
 	return max(minGCPercent, int(heapRoom*100/max(live, heapRoom/16))-25)
 }
@@ -39,12 +43,13 @@ func keepHeapRoom() {
 		return
 	}
 	type collected struct{ _ *byte } // its finalizer runs after each collection
-	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}}
 	current := defaultGCPercent
 	var adjust func(*collected)
 	adjust = func(c *collected) {
-		metrics.Read(live)
-		if percent := gcPercent(live[0].Value.Uint64()); percent*5 < current*4 || percent*4 > current*5 { // each change stops the program for a moment
+		metrics.Read(heap)
+		percent := gcPercent(heap[0].Value.Uint64(), heap[1].Value.Uint64())
+		if percent*5 < current*4 || percent*4 > current*5 { // each change stops the program for a moment
 			current = percent
 			debug.SetGCPercent(percent)
 		}
