@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/state"
 
+	"github.com/lockfs/lockfs/cluster/gossip"
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cluster/wire"
 )
@@ -20,6 +21,14 @@ import (
 //
 // Only the leader changes the members, one at a time (beginMemberChange).
 
+// A round of watchMembers looks at all hosts, and each host that starts or stops causes several events
+// of gossip. So with more than fewHosts these wait after a round: pausePerHost for each host, at most
+// reviewPeriod. Changes of the state do not wait.
+const (
+	fewHosts     = 8
+	pausePerHost = 10 * time.Millisecond
+)
+
 // watchMembers is the goroutine that knows where the other hosts are. On the leader it also looks after the votes.
 func (n *Node) watchMembers() {
 	var changed <-chan struct{} // of gossip
@@ -29,19 +38,35 @@ func (n *Node) watchMembers() {
 	review := time.NewTicker(reviewPeriod)
 	review.Stop()
 	votes, disks := voteReviewer{node: n}, diskReporter{node: n}
+	var pause <-chan time.Time // nil: gossip causes a round at once
 	for {
+		heard := changed
+		if pause != nil {
+			heard = nil
+		}
 		select {
-		case <-changed:
+		case <-pause:
+			pause = nil
+			continue
+		case <-heard:
 		case <-n.reviewMembers:
 		case <-review.C:
 		case <-n.stop:
 			review.Stop()
 			return
 		}
-		n.updatePeers()
+		select {
+		case <-changed: // this round sees that news
+		default:
+		}
+		others := n.otherHosts()
+		if len(others) > fewHosts {
+			pause = time.After(min(time.Duration(len(others))*pausePerHost, reviewPeriod))
+		}
+		n.updatePeers(others)
 		n.saveRoots()
 		n.dropRemovedHosts()
-		disks.report()
+		disks.report(others)
 		l, _ := n.leadership.get()
 		if l == nil {
 			review.Stop()
@@ -61,9 +86,9 @@ func (n *Node) watchMembers() {
 const maxPeers = 64
 
 // updatePeers takes over news about the other hosts from gossip and the state.
-func (n *Node) updatePeers() {
+func (n *Node) updatePeers(others []gossip.Member) {
 	view := n.view()
-	n.book.Update(n.otherHosts(), view)
+	n.book.Update(others, view)
 	var peers []string
 	for _, durable := range []bool{true, false} { // the voters come first
 		for h := range view.Hosts() {

@@ -54,12 +54,14 @@ func (n *Node) Room() error {
 
 // FullDisks returns the names of the hosts whose disks are full, as far as this host knows. Their programs get ENOSPC, and if one of these
 // hosts leads, all programs do.
-func (n *Node) FullDisks() []string {
+func (n *Node) FullDisks() []string { return n.fullDisks(n.otherHosts()) }
+
+func (n *Node) fullDisks(others []gossip.Member) []string {
 	var names []string
 	if n.room.full.Load() {
 		names = append(names, n.Name())
 	}
-	for _, m := range n.otherHosts() {
+	for _, m := range others {
 		if m.DiskFull && m.State == gossip.Alive {
 			names = append(names, printable(m.Name))
 		}
@@ -74,8 +76,8 @@ type diskReporter struct {
 	full []string // as reported
 }
 
-func (r *diskReporter) report() {
-	full := r.node.FullDisks()
+func (r *diskReporter) report(others []gossip.Member) {
+	full := r.node.fullDisks(others)
 	if slices.Equal(full, r.full) {
 		return
 	}

@@ -79,9 +79,9 @@ var states = map[serf.MemberStatus]State{serf.StatusAlive: Alive, serf.StatusLea
 // Members returns the other hosts, sorted by ID: those of this host's cluster, and those that are not in a cluster yet. If this host is not
 // in a cluster yet and Config.Cluster is empty, it returns the hosts of all clusters.
 func (g *Gossip) Members() []Member {
-	self := g.self.Load()
-	var all []Member
-	for _, s := range g.serf.Members() {
+	self, known := g.self.Load(), g.serf.Members()
+	all := slices.Grow([]Member(nil), max(len(known)-1, 0))
+	for _, s := range known {
 		m := memberOf(s)
 		if m.ID == self.ID || s.Status == serf.StatusNone || g.isOtherCluster(m.Cluster) {
 			continue
