@@ -159,12 +159,13 @@ func (q *Queue[H]) grantLock(w *waiter[H], m Mode) {
 }
 
 // grantWaiters grants all grantable waiters in order: conversions first, then new requests if no conversion is left.
-// Only requests of the same owner overtake a waiter, and NL as soon as the ceiling covers it. See also SetPaused.
+// Only requests of the same owner overtake a waiter, and NL as soon as the ceiling covers it. See also SetPaused
+// and SetMaxGrants.
 func (q *Queue[H]) grantWaiters() (grants []Grant[H]) {
 	if q.WaiterCount() == 0 || q.ceiling == None {
 		return nil
 	}
-	for i := 0; i < q.WaiterCount(); {
+	for i := 0; i < q.WaiterCount() && (q.maxGrants == 0 || len(grants) < int(q.maxGrants)); {
 		w := q.waiters()[i]
 		had, m := q.heldMode(w), None
 		if i == 0 || w.mode == NL || q.canOvertake(w, q.waiters()[:i]) {

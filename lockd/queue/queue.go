@@ -59,6 +59,7 @@ type Queue[H comparable] struct {
 	presentModes       modeSet           // modes with a count above 0
 	overlappingIntents modeSet           // modes of intents that may overlap locks of their own owner (for Check)
 	ceiling            Mode
+	maxGrants          uint8 // see SetMaxGrants; 0: no limit
 }
 
 // waitList is the list of waiting requests.
@@ -110,6 +111,11 @@ func (q *Queue[H]) SetCeiling(m Mode) []Grant[H] {
 	q.ceiling = m
 	return q.grantWaiters()
 }
+
+// SetMaxGrants limits the grants that one call returns. After a call that has returned so many,
+// grantable requests may still wait. The caller then lowers the ceiling to None before any other call,
+// and raises it again when it wants the next grants.
+func (q *Queue[H]) SetMaxGrants(n uint8) { q.maxGrants = n }
 
 // Request requests a lock. It returns Granted with the mode (an alternate one if AltPR or AltCW was needed), Waiting,
 // or Refused if NoQueue is set.
