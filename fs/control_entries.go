@@ -25,16 +25,16 @@ func (f *FS) ioctlEntries(c *lockd.Call, in *fuse.IoctlIn, payload, reply []byte
 		return syscall.EINVAL
 	}
 	c.ParkOnce() // a file can have as many locks as the host
-	visible := f.visibilityOf(c)
+	visible, lister := f.visibilityOf(c), f.host.NewLister()
 	var text keyValueLines
 	next := uint64(request.Next)
 	for looks := 0; next < uint64(len(listing.entries)) && looks < maxEntryLooks; next++ {
-		prefix, locks := dir.locksOfName(f, visible, listing.entries[next].Name)
+		prefix, locks := dir.locksOfName(f, visible, lister, listing.entries[next].Name)
 		looks += 1 + len(locks)
 		start := len(text)
 		for i := 0; i < len(locks) && len(text) <= ioc.MaxEntriesText; i++ {
 			text.add("entry", prefix+locks[i].fileName)
-			f.describeLock(&text, c, &locks[i].LockInfo)
+			f.describeLock(&text, c, lister, &locks[i].LockInfo)
 		}
 		if len(text) > ioc.MaxEntriesText {
 			if text = text[:start]; start > 0 {
@@ -51,7 +51,7 @@ func (f *FS) ioctlEntries(c *lockd.Call, in *fuse.IoctlIn, payload, reply []byte
 
 // locksOfName returns the lock that has a name in d, or the locks below a name that stands for a file.
 // prefix leads from d to their names. The kernel has not checked that the user may search d.
-func (d lockDir) locksOfName(f *FS, visible visibility, name string) (prefix string, locks []namedLock) {
+func (d lockDir) locksOfName(f *FS, visible visibility, lister *lockd.Lister, name string) (prefix string, locks []namedLock) {
 	v := f.host.View()
 	n := v.Node(d.ino)
 	if n == nil || name == "." || name == ".." || name == lockName {
@@ -64,7 +64,7 @@ func (d lockDir) locksOfName(f *FS, visible visibility, name string) (prefix str
 		return "", locks
 	}
 	if child := v.Lookup(d.ino, name); child != nil && !child.Dir && visible.reaches(child.Ino) {
-		return name + "/", lockDir{ino: child.Ino, waiting: d.waiting}.locks(f)
+		return name + "/", lockDir{ino: child.Ino, waiting: d.waiting}.locks(f, lister)
 	}
 	return "", nil
 }

@@ -60,7 +60,7 @@ func (l lockFile) find(f *FS) (namedLock, bool) {
 		return looked.find(l)
 	}
 	began := time.Now()
-	locks := l.dir.locks(f)
+	locks := l.dir.locks(f, f.host.NewLister())
 	if len(locks) >= manyLocks {
 		keepForWhile(&f.listings.looked, newLockListing(l.dir, locks), began)
 	}

@@ -81,7 +81,7 @@ func (d lockDir) list(f *FS) (entries []fuse.DirEntry) {
 		return nil
 	}
 	if !n.Dir || d.own {
-		locks := d.locks(f)
+		locks := d.locks(f, f.host.NewLister())
 		for _, l := range locks {
 			entries = append(entries, controlEntry(l.fileName, false, d.ino))
 		}
@@ -117,13 +117,13 @@ type namedLock struct {
 // locks returns the locks or waiting requests of the directory's resource, with their file names: `EX@host1:4711`, in waiting
 // `001.EX@host2:99`, for a byte-range lock `PR.0-99@host1:4711`, for an unseen process (see package lockd) `EX@host1:0#7`. Equal names get
 // "#2", "#3" and so on.
-func (d lockDir) locks(f *FS) []namedLock {
+func (d lockDir) locks(f *FS, lister *lockd.Lister) []namedLock {
 	var list []namedLock
 	count := make(map[string]int)
 	position := 0
-	locks := f.host.Locks(d.ino)
+	locks := lister.Locks(d.ino)
 	if entry := f.host.View().Lookup(d.ino, lockName); d.own && entry != nil && !entry.Dir {
-		locks = append(locks, f.host.Locks(entry.Ino)...)
+		locks = append(locks, lister.Locks(entry.Ino)...)
 	}
 	for _, l := range locks {
 		mode, prefix := l.Mode, ""
@@ -194,12 +194,12 @@ func (l lockFile) open(f *FS, c *lockd.Call, _ uint32) (virtualFile, syscall.Err
 		return nil, syscall.ENOENT
 	}
 	var t keyValueLines
-	f.describeLock(&t, c, &lock.LockInfo)
+	f.describeLock(&t, c, f.host.NewLister(), &lock.LockInfo)
 	return &textFile{t}, 0
 }
 
 // describeLock adds the contents of a lockFile. Only the lock's owner and root see the command line of the process.
-func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lock *lockd.LockInfo) {
+func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister, lock *lockd.LockInfo) {
 	t.add("path", f.host.View().Path(lock.Ino))
 	t.add("host", lock.Host)
 	t.add("pid", strconv.FormatUint(uint64(processID(*lock)), 10))
@@ -209,7 +209,7 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lock *lockd.LockInfo)
 	t.add("uid", strconv.FormatUint(uint64(lock.UID), 10))
 	t.add("comm", lock.Comm)
 	if c.UID == 0 || c.UID == lock.UID {
-		t.add("command", f.host.Cmdline(c, lock))
+		t.add("command", lister.Cmdline(c, lock))
 	}
 	t.add("mode", modeName(lock.Mode))
 	t.add("wanted", modeName(lock.Wanted))
@@ -233,7 +233,7 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lock *lockd.LockInfo)
 		t.add("fence", fence.String())
 	}
 	t.add("options", lock.Flags.String())
-	blockedBy, inherits := lock.FindBlockers()
+	blockedBy, inherits := lister.Blockers(lock)
 	t.add("blocked-by", formatParties(blockedBy))
 	t.add("inherits", formatParties(inherits))
 }

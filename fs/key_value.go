@@ -17,13 +17,10 @@ func (l *keyValueLines) add(key, value string) {
 		return
 	}
 	*l = append(append(*l, key...), '=')
-	for i, word := range strings.Split(value, " ") {
-		if i > 0 {
-			*l = append(*l, ' ')
-		}
-		*l = lockd.AppendEscaped(*l, word)
+	for word := range strings.SplitSeq(value, " ") {
+		*l = append(lockd.AppendEscaped(*l, word), ' ')
 	}
-	*l = append(*l, '\n')
+	(*l)[len(*l)-1] = '\n'
 }
 
 // keyValueWords is one line with a kind and then `key=value` words, as notices have it.

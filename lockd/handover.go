@@ -248,7 +248,7 @@ func (h *Host) Export() Handover {
 	}
 	for c := range p.queue.All() {
 		if c.Unencoded != nil {
-			p.addProcessNames(c.Unencoded)
+			p.addProcessNames(c.Unencoded, make(map[uint32][]byte))
 			c.Body, c.Unencoded = propose.EncodeCommand(c.Unencoded), nil
 		}
 		x.Commands = append(x.Commands, CommandHandover{c.Seq, c.Body})

@@ -61,7 +61,7 @@ func (rp *reporter) locksOfEndedProcesses() map[*Lock]lostLock {
 			continue
 		}
 		rp.mu.Lock()
-		for l := range rp.byRequester[pid] {
+		for l := range rp.byRequester[pid].All {
 			if l.t.Held() && l.reportID != 0 && len(found) < maxHeirs {
 				if found == nil {
 					found = make(map[*Lock]lostLock)

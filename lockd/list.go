@@ -43,35 +43,8 @@ type LockInfo struct {
 // IsCurrent reports whether the lock or request is known to be as it was listed, apart from its place.
 func (l *LockInfo) IsCurrent() bool { return l.isCurrent != nil && l.isCurrent() }
 
-// FindBlockers returns the processes that block a request, and those whose locks the requester has inherited. If a process has ended it is
-// the thread. A listing does not contain this, since for a crowd of requests it would take time in proportion to the square of their
-// number.
-func (l *LockInfo) FindBlockers() (blockedBy, inherits []Party) {
-	if l.findBlockers == nil {
-		return nil, nil
-	}
-	return l.findBlockers()
-}
-
-// Locks returns the locks of a resource: those that this host holds, those that wait here in their order, those that other hosts hold or
-// await, orphan locks, and the byte-range locks of all hosts. It looks at processes, some 10 µs each.
-func (h *Host) Locks(ino uint64) []LockInfo {
-	h.lockUpdated()
-	var infos []LockInfo
-	base, place := h.bootWallTime(), 0
-	for t := range h.table.LocksOf(ino) {
-		info := h.lockInfo(t, base)
-		if t.Waits() {
-			place++
-			info.Place = place
-		}
-		infos = append(infos, info)
-	}
-	h.unlock()
-	h.addProcesses(infos)
-	infos = append(infos, h.remoteLocks(h.View().Reports(ino))...)
-	return append(h.withPersistentLocks(infos, ino), h.rangeInfos(ino)...)
-}
+// Locks is [Lister.Locks] for one resource.
+func (h *Host) Locks(ino uint64) []LockInfo { return h.NewLister().Locks(ino) }
 
 // DescribeLock returns the description of one lock; ok is false if it is neither held nor waiting.
 func (h *Host) DescribeLock(l *Lock) (info LockInfo, ok bool) {
@@ -82,7 +55,7 @@ func (h *Host) DescribeLock(l *Lock) (info LockInfo, ok bool) {
 	}
 	infos := []LockInfo{h.lockInfo(&l.t, h.bootWallTime())}
 	h.unlock()
-	h.addProcesses(infos)
+	h.NewLister().addProcesses(infos)
 	return infos[0], true
 }
 
@@ -209,20 +182,6 @@ func (h *Host) IsBlocking(l *Lock) bool {
 	return h.table.IsBlocking(&l.t)
 }
 
-// Cmdline returns the command line of the process that has a lock of this host, empty if it has ended. It parks: the kernel reads the
-// command line from the memory of the process, which may be mapped from a file that this daemon serves.
-func (h *Host) Cmdline(c *Call, info *LockInfo) string {
-	if !info.Here || info.PID == 0 {
-		return ""
-	}
-	c.ParkOnce()
-	pid := info.Tgid
-	if pid == 0 {
-		pid = info.PID
-	}
-	return h.cfg.Processes.Cmdline(pid)
-}
-
 // lockInfo describes a lock of this host. The caller holds the mutex.
 func (h *Host) lockInfo(t *table.Lock, base time.Time) LockInfo {
 	l := t.User.(*Lock)
@@ -243,17 +202,4 @@ func (h *Host) lockInfo(t *table.Lock, base time.Time) LockInfo {
 		info.findBlockers = func() (blockedBy, inherits []Party) { return h.findBlockers(l) }
 	}
 	return info
-}
-
-// addProcesses completes descriptions with what is to be known of the processes. The caller does not hold the mutex.
-func (h *Host) addProcesses(infos []LockInfo) {
-	look := h.newProcessLookup()
-	for i := range infos {
-		info := &infos[i]
-		p := look(info.PID)
-		if p.Tgid == 0 {
-			p = look(info.Tgid) // the thread has ended
-		}
-		info.Tgid, info.Comm = p.Tgid, p.Comm
-	}
 }

@@ -18,6 +18,7 @@ const (
 )
 
 // findBlockers returns the processes that block a request of this host, and those whose locks its process has inherited.
+// Lister.Blockers adds the names of the blockers that are on this host.
 func (h *Host) findBlockers(l *Lock) (blockedBy, inherits []Party) {
 	h.lockUpdated()
 	looks := 0
@@ -42,11 +43,6 @@ func (h *Host) findBlockers(l *Lock) (blockedBy, inherits []Party) {
 		}
 	}
 	h.unlock()
-	for i := range blockedBy {
-		if by := &blockedBy[i]; by.Host == h.cfg.Name {
-			by.Comm = h.cfg.Processes.Comm(by.PID)
-		}
-	}
 	return blockedBy, inherits
 }
 

@@ -25,12 +25,13 @@ type notifier struct {
 	subs subscriptionIndex
 
 	// Guarded by core.mu.
-	outbox     []delivery
-	spare      []delivery // the outbox that was delivered last, to be used again
-	published  []Notice   // for the subscriptions
-	lostCount  uint64     // notices for which published had no room
-	delivering bool       // a goroutine delivers the outbox
-	lastJoined uint64     // the last session with a NoticeHostJoined
+	outbox      []delivery
+	sharedCalls int        // listeners that share a delivery of the outbox
+	spare       []delivery // the outbox that was delivered last, to be used again
+	published   []Notice   // for the subscriptions
+	lostCount   uint64     // notices for which published had no room
+	delivering  bool       // a goroutine delivers the outbox
+	lastJoined  uint64     // the last session with a NoticeHostJoined
 }
 
 // delivery is a notice for a lock's listener, or a function to be called.
@@ -60,7 +61,7 @@ func (nf *notifier) queuedCount() int { return len(nf.outbox) + len(nf.published
 func (nf *notifier) deliver(most int) {
 	nf.delivering = true
 	for sent := 0; nf.queuedCount() > 0; {
-		if sent += len(nf.outbox) + len(nf.published)*nf.subs.Len(); sent > most && nf.phase != closed {
+		if sent += len(nf.outbox) + nf.sharedCalls + len(nf.published)*nf.subs.Len(); sent > most && nf.phase != closed {
 			nf.work.Go(func() {
 				nf.mu.Lock()
 				nf.deliver(math.MaxInt)
@@ -76,14 +77,15 @@ func (nf *notifier) deliver(most int) {
 // deliverBatch delivers the present outbox, and the first of the published notices.
 func (nf *notifier) deliverBatch() {
 	batch := nf.outbox
-	nf.outbox, nf.spare = nf.spare[:0], nil
+	nf.outbox, nf.spare, nf.sharedCalls = nf.spare[:0], nil, 0
 	published := nf.takePublished(1 + maxBatchOffers/max(nf.subs.Len(), 1))
 	nf.mu.Unlock()
+	names := make(map[uint32]string)
 	for i := range batch {
 		if d := &batch[i]; d.call != nil {
 			d.call()
 		} else {
-			nf.addProcessName(&d.n)
+			nf.addProcessName(&d.n, names)
 			d.to.Notice(d.n)
 		}
 	}
@@ -93,7 +95,7 @@ func (nf *notifier) deliverBatch() {
 		if len(subs) == 0 {
 			continue
 		}
-		nf.addProcessName(n)
+		nf.addProcessName(n, names)
 		shared := n.copyToKeep()
 		for _, s := range subs {
 			s.offer(n, shared)
@@ -119,10 +121,11 @@ func (nf *notifier) takePublished(most int) []Notice {
 	return taken
 }
 
-// addProcessName fills in the name of a process of this host. It reads /proc.
-func (nf *notifier) addProcessName(n *Notice) {
+// addProcessName fills in the name of a process of this host. It reads /proc. names keeps the results
+// for the other notices of the batch.
+func (nf *notifier) addProcessName(n *Notice, names map[uint32]string) {
 	if by := &n.By; by.PID != 0 && by.Comm == "" && by.Host == nf.cfg.Name {
-		by.Comm = nf.cfg.Processes.Comm(by.PID)
+		by.Comm = cached(names, by.PID, func() string { return nf.cfg.Processes.Comm(by.PID) })
 	}
 }
 
@@ -161,13 +164,21 @@ func (nf *notifier) notifyListener(l *Lock, n Notice) {
 	}
 }
 
-// notifyAllListeners queues a notice for the listeners of all locks that are held.
+// notifyAllListeners queues a notice for the listeners of all locks that are held. They share one
+// delivery, since a million copies of the notice would keep the mutex for seconds.
 func (nf *notifier) notifyAllListeners(n Notice) {
+	listeners := make([]Listener, 0, nf.table.Len())
 	for t := range nf.table.AllLocks() {
-		if l, ok := t.User.(*Lock); ok && t.Mode != queue.None {
-			nf.notifyListener(l, n)
+		if l, ok := t.User.(*Lock); ok && t.Mode != queue.None && l.Listener != nil {
+			listeners = append(listeners, l.Listener)
 		}
 	}
+	nf.sharedCalls += len(listeners)
+	nf.callLater(func() {
+		for _, to := range listeners {
+			to.Notice(n)
+		}
+	})
 }
 
 // callLater has a function called after the mutex was released.

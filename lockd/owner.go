@@ -4,7 +4,6 @@ package lockd
 
 import (
 	"iter"
-	"maps"
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/process"
@@ -135,8 +134,8 @@ func (w *waitingLocks) drop(l *Lock) {
 // the descriptors that are open on files.
 func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, process uint32) iter.Seq[*table.Lock] {
 	return func(yield func(*table.Lock) bool) {
-		own := maps.Keys(w.byProcess[process])
-		if len(w.byProcess[process]) > fewWaits {
+		own := w.byProcess[process].All
+		if w.byProcess[process].Len() > fewWaits {
 			own = w.onSamePath(v, waitTarget{process, l.t.Ino})
 		}
 		count := 0
@@ -148,12 +147,12 @@ func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, p
 				return
 			}
 		}
-		count = len(w.byProcess[process]) // the files may be its own, if it opened them as soon as it began
+		count = w.byProcess[process].Len() // the files may be its own, if it opened them as soon as it began
 		for _, file := range files {
-			count += len(w.byFile[file])
+			count += w.byFile[file].Len()
 		}
 		for _, file := range files {
-			for o := range w.byFile[file] {
+			for o := range w.byFile[file].All {
 				if count > fewWaits && !isAbove(v, o.t.Ino, l.t.Ino) && !isAbove(v, l.t.Ino, o.t.Ino) {
 					break // the others request the same resource
 				}
@@ -180,16 +179,16 @@ func isAbove(v *state.View, dir, ino uint64) bool {
 func (w *waitingLocks) onSamePath(v *state.View, of waitTarget) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		for _, dir := range dirsAbove(v, of.ino) {
-			for l := range w.byTarget[waitTarget{of.process, dir.Ino}] {
+			for l := range w.byTarget[waitTarget{of.process, dir.Ino}].All {
 				if !yield(l) {
 					return
 				}
 			}
 		}
-		if !v.HasChildren(of.ino) || len(w.byTarget[of]) == len(w.byProcess[of.process]) {
+		if !v.HasChildren(of.ino) || w.byTarget[of].Len() == w.byProcess[of.process].Len() {
 			return
 		}
-		for l := range w.byProcess[of.process] {
+		for l := range w.byProcess[of.process].All {
 			if isAbove(v, of.ino, l.t.Ino) && !yield(l) {
 				return
 			}

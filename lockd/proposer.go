@@ -82,9 +82,10 @@ func (p *proposer) proposeEntry() bool {
 	p.counts.Entries++
 	p.counts.Commands += uint64(len(batch))
 	p.mu.Unlock()
+	names := make(map[uint32][]byte)
 	for _, x := range batch {
 		if x.Unencoded != nil {
-			p.addProcessNames(x.Unencoded)
+			p.addProcessNames(x.Unencoded, names)
 			x.Body, x.Unencoded = propose.EncodeCommand(x.Unencoded), nil
 		}
 	}
@@ -266,9 +267,8 @@ func (p *proposer) pendingCount() int {
 }
 
 // addProcessNames fills in the names of processes in a command that shows them to other hosts. It reads /proc, so the caller does not hold
-// the mutex.
-func (p *proposer) addProcessNames(cmd *statepb.Command) {
-	names := make(map[uint32][]byte)
+// the mutex. names keeps the results for the other commands of the entry.
+func (p *proposer) addProcessNames(cmd *statepb.Command, names map[uint32][]byte) {
 	name := func(pid uint32) []byte {
 		comm, ok := names[pid]
 		if !ok && pid != 0 {

@@ -7,7 +7,6 @@ package lockd
 import (
 	"cmp"
 	"iter"
-	"maps"
 	"math"
 	"slices"
 
@@ -190,9 +189,9 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 		add(rp.openOn(file), math.MaxInt)
 	}
 	if !owner.Complete() {
-		add(maps.Keys(rp.byOpener[owner.Process()]), maxDelayedLocks)
+		add(rp.byOpener[owner.Process()].All, maxDelayedLocks)
 		if of.except == 0 {
-			add(maps.Keys(rp.byRequester[owner.Process()]), maxDelayedLocks)
+			add(rp.byRequester[owner.Process()].All, maxDelayedLocks)
 		}
 	}
 	rp.mu.Unlock()
@@ -213,7 +212,7 @@ func (rp *reporter) openOn(file process.File) iter.Seq[*Lock] {
 				return
 			}
 		}
-		for l := range rp.byOtherFile[file] {
+		for l := range rp.byOtherFile[file].All {
 			if !yield(l) {
 				return
 			}

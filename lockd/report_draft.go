@@ -143,26 +143,3 @@ func (c *core) newProcessLookup() func(tid uint32) process.Info {
 		return p
 	}
 }
-
-// locksBy holds locks by a key that several of them may share.
-type locksBy[K comparable] map[K]map[*Lock]struct{}
-
-type (
-	locksByFile    = locksBy[process.File] // the file on which the descriptors are open
-	locksByProcess = locksBy[uint32]
-)
-
-func (b locksBy[K]) add(key K, l *Lock) {
-	if b[key] == nil {
-		b[key] = make(map[*Lock]struct{})
-	}
-	b[key][l] = struct{}{}
-}
-
-func (b locksBy[K]) drop(key K, l *Lock) {
-	same := b[key]
-	delete(same, l)
-	if len(same) == 0 {
-		delete(b, key)
-	}
-}

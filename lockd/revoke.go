@@ -121,8 +121,8 @@ func (h *Host) findRevoked(r *Revocation, listed *Lock) *Lock {
 	if listed != nil && isMeant(listed) {
 		return listed
 	}
-	if reported := h.reporter.byRequester[r.PID]; len(reported) < h.table.HeldCount(r.Ino) {
-		for l := range reported {
+	if reported := h.reporter.byRequester[r.PID]; reported.Len() < h.table.HeldCount(r.Ino) {
+		for l := range reported.All {
 			if isMeant(l) {
 				return l
 			}

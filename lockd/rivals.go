@@ -4,7 +4,6 @@ package lockd
 
 import (
 	"iter"
-	"maps"
 
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -33,19 +32,19 @@ func (h *Host) findRivals(l *Lock, mode queue.Mode, by *requester) []*table.Lock
 	}
 	waiting := h.waiting.ofProcess(h.View(), l, by.files, by.process)
 	passing := h.waiting.byProcess[by.process] // they have intents on the directories that they have passed
-	if len(passing) == len(h.waiting.byTarget[waitTarget{by.process, l.t.Ino}]) {
-		passing = nil
+	if passing.Len() == h.waiting.byTarget[waitTarget{by.process, l.t.Ino}].Len() {
+		passing = lockSet{}
 	}
-	if count <= max(fewRivals, len(passing)+len(h.reporter.byRequester[by.process])) {
+	if count <= max(fewRivals, passing.Len()+h.reporter.byRequester[by.process].Len()) {
 		return h.table.Rivals(&l.t, mode, waiting)
 	}
 	return h.table.RivalsAmong(&l.t, mode, waiting, h.findCandidates(by, passing))
 }
 
 // findCandidates returns the requests, and all locks that a process may hold. It may repeat a lock.
-func (h *Host) findCandidates(by *requester, requests map[*Lock]struct{}) (list []*table.Lock) {
+func (h *Host) findCandidates(by *requester, requests lockSet) (list []*table.Lock) {
 	rp := &h.reporter
-	sets := []iter.Seq[*Lock]{maps.Keys(requests), maps.Keys(rp.byRequester[by.process]), maps.Keys(rp.byOpener[by.process])}
+	sets := []iter.Seq[*Lock]{requests.All, rp.byRequester[by.process].All, rp.byOpener[by.process].All}
 	for _, file := range by.files {
 		sets = append(sets, rp.openOn(file))
 	}

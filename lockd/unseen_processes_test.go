@@ -125,7 +125,7 @@ func TestUnseenProcessesHaveNumbers(t *testing.T) {
 				if l.Wanted != queue.EX {
 					continue
 				}
-				blockedBy, _ := l.FindBlockers()
+				blockedBy, _ := h.NewLister().Blockers(&l)
 				for _, p := range blockedBy {
 					names = append(names, p.String())
 				}

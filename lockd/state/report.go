@@ -291,8 +291,12 @@ func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 	}
 }
 
-// locksAndOwnWaits returns the locks of the resource at which a wait is, and then the waits for it
-// that the host of the wait has reported.
+// maxOwnReports is the number of reports of its own host among which Blockers looks for the requests
+// ahead of a wait. These are the oldest, so the first waits of a crowd do not look at all behind them.
+const maxOwnReports = 1024
+
+// locksAndOwnWaits returns the locks of the resource at which a wait is, and then the oldest waits for
+// it that the host of the wait has reported.
 func (v *View) locksAndOwnWaits(w *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		wantsMore := true
@@ -301,8 +305,10 @@ func (v *View) locksAndOwnWaits(w *Report) iter.Seq[*Report] {
 			return wantsMore
 		})
 		if wantsMore && w.ID != 0 {
+			looks := 0
 			v.reports.ScanFrom(ReportKey{Ino: w.WaitsAt, Session: w.Session}, func(r *Report) bool {
-				return r.Session == w.Session && (!r.IsWait() || yield(r))
+				looks++
+				return r.Session == w.Session && looks <= maxOwnReports && (!r.IsWait() || yield(r))
 			})
 		}
 	}

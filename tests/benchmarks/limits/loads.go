@@ -176,7 +176,8 @@ func persistentLocks(c *cluster, size int) {
 	c.measure("revoke", func() { c.revokeTree("tree", "EX", size, pidOf) })
 	build()
 	c.measure("session end", c.endSession)
-	c.run(size, "ls", c.path(leader))
+	last := treeFile(c.path(leader, "tree"), size-1)
+	c.run(2, "ls", last) // the heading and the orphan lock
 }
 
 // revokeTree takes the lock of each file of a tree away, by removing its entry of .lockfs/held.
