@@ -132,6 +132,15 @@ func (h *handle) noteGrant() {
 // currentNode returns the resource's node, or nil if it was removed.
 func (h *handle) currentNode() *state.Node { return h.fs.host.View().Node(h.ino) }
 
+// currentValue is currentNode with the generation that programs see.
+func (h *handle) currentValue() (n *state.Node, generation uint64) {
+	v := h.fs.host.View()
+	if n = v.Node(h.ino); n == nil {
+		return nil, 0
+	}
+	return n, v.Generation(n)
+}
+
 // writeLimit returns the limit for writes through the handle.
 func (h *handle) writeLimit() valueLimit {
 	rules := h.fs.rules

@@ -231,8 +231,8 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 // encodeGrant encodes the answer to a request that was granted.
 func (h *handle) encodeGrant(r ioc.Request, reply []byte) {
 	r.Mode, r.Token = uint32(h.lock.Mode()), h.lock.Token()
-	if n := h.currentNode(); n != nil {
-		r.Generation, r.Valid = n.Generation, !n.Invalid
+	if n, generation := h.currentValue(); n != nil {
+		r.Generation, r.Valid = generation, !n.Invalid
 	}
 	r.Encode(reply)
 }
@@ -334,11 +334,11 @@ func (h *handle) ioctlInfo(_ *lockd.Call, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeInfo(payload); err != nil {
 		return syscall.EINVAL
 	}
-	n := h.currentNode()
+	n, generation := h.currentValue()
 	if n == nil {
 		return syscall.ESTALE
 	}
-	a := ioc.Info{Ino: h.ino, Generation: n.Generation, Valid: !n.Invalid, View: h.fs.rules.ioc, Path: h.fs.host.View().Path(h.ino)}
+	a := ioc.Info{Ino: h.ino, Generation: generation, Valid: !n.Invalid, View: h.fs.rules.ioc, Path: h.fs.host.View().Path(h.ino)}
 	if len(a.Path) > ioc.MaxPath {
 		return syscall.ENAMETOOLONG
 	}

@@ -17,7 +17,7 @@ func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Err
 	if errno := h.checkRead(0); errno != 0 {
 		return errno
 	}
-	n := h.currentNode()
+	n, generation := h.currentValue()
 	if n == nil {
 		return syscall.ESTALE
 	}
@@ -27,7 +27,7 @@ func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Err
 		value = append([]byte(nil), uncommitted...)
 	}
 	h.mu.Unlock()
-	v.Generation, v.Size, v.Valid = n.Generation, uint32(len(value)), !n.Invalid
+	v.Generation, v.Size, v.Valid = generation, uint32(len(value)), !n.Invalid
 	v.Data = value[min(v.Offset, uint64(len(value))):]
 	v.Data = v.Data[:min(len(v.Data), ioc.MaxPiece)]
 	v.Encode(reply)
@@ -59,8 +59,8 @@ func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Err
 	if errno := h.replace(c, value); errno != 0 {
 		return errno
 	}
-	if n := h.currentNode(); n != nil {
-		v.Generation, v.Valid = n.Generation, !n.Invalid
+	if n, generation := h.currentValue(); n != nil {
+		v.Generation, v.Valid = generation, !n.Invalid
 	}
 	v.Encode(reply)
 	return 0

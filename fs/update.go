@@ -102,16 +102,18 @@ func (h *handle) prepareUpdate(c *lockd.Call, u ioc.Update) (op *statepb.Update,
 	if dir.Perm&syscall.S_ISGID != 0 {
 		op.Gid = dir.GID
 	}
-	seen := make(map[string]bool, len(u.Files))
+	seenNames, seenFiles := make(map[string]bool, len(u.Files)), make(map[uint64]bool, len(u.Files))
 	for i, file := range u.Files {
 		part, e := h.fs.prepareFileUpdate(c, v, dir, file)
-		if seen[file.Name] {
+		if seenNames[file.Name] {
 			e = syscall.EINVAL
+		} else if e == 0 && part.Ino != 0 && seenFiles[part.Ino] {
+			e = syscall.EMLINK
 		}
 		if e != 0 {
 			return nil, i + 1, e
 		}
-		seen[file.Name] = true
+		seenNames[file.Name], seenFiles[part.Ino] = true, true
 		op.Files = append(op.Files, part)
 	}
 	return op, 0, 0

@@ -27,7 +27,7 @@ type computedXattr struct {
 }
 
 var computedXattrs = []computedXattr{
-	{"generation", func(_ *FS, n *state.Node) string { return strconv.FormatUint(n.Generation, 10) }},
+	{"generation", func(f *FS, n *state.Node) string { return strconv.FormatUint(f.host.View().Generation(n), 10) }},
 	{"holders", func(f *FS, n *state.Node) string { return strconv.Itoa(f.countLocks(n.Ino, false)) }},
 	{"mode", func(f *FS, n *state.Node) string { return f.strongestMode(n.Ino).String() }},
 	{"token", func(f *FS, n *state.Node) string { return strconv.FormatUint(f.newestToken(n.Ino), 10) }},

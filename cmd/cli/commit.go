@@ -28,7 +28,7 @@ NAME ends at the first =, and VALUE is stored as it is, without a newline. One c
 commit takes EX on DIR, so it waits for the locks of others in DIR. If its caller holds EX on DIR, it uses that lock.
 A reader that needs values which belong together takes PR on DIR: lockfs run -s DIR CMD.
 
-With --if nothing is stored unless a file has the given generation, which is the number of commits to its value:
+With --if nothing is stored unless a file has the given generation, a number that grows with each commit to its value:
 getfattr -n user.lockfs.generation FILE. A file that is missing or was never written has generation 0.`,
 		Example: `  lockfs commit /locks/db host=db2 port=5433
   lockfs commit --if host=7 /locks/db host=db3             # only if host is still as it was read
@@ -40,7 +40,7 @@ getfattr -n user.lockfs.generation FILE. A file that is missing or was never wri
 			return nil
 		},
 		Annotations: exitCodes("0   all values are stored", "1   a condition does not hold; the lock was not granted in time (or the code of -E)",
-			"64  wrong usage", "65  no permission, too large, waiting would deadlock, or the format level is too low",
+			"64  wrong usage", "65  no permission, too large, two names of one file, waiting would deadlock, or the format level is too low",
 			"66  DIR or a FILE cannot be opened, or NAME cannot be a file", "69  DIR is not in a lockfs mount", "73  no space left, or read-only",
 			"74  the lock was lost or no answer came: all values are stored or none"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -95,6 +95,8 @@ func commitError(dir string, err error) error {
 		e.What, e.Do = "no permission", "a value needs write permission, a condition read permission"
 	case errno == unix.EISDIR:
 		e.Do = "name only files"
+	case errno == unix.EMLINK:
+		e.What, e.Do, e.Code = "an earlier NAME is a hard link to the same file", "give only one of its names", exit.Refused
 	case isOfFile && (errno == unix.EINVAL || errno == unix.EPERM):
 		e.What, e.Do, e.Code = "no file can have this name", "choose another one", exit.NoInput
 	case errno == unix.EPERM:

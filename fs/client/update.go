@@ -67,7 +67,7 @@ func (tx *Tx) Get(name string) ([]byte, error) {
 	return bytes.Clone(tx.files[name].Value), nil
 }
 
-// Generation returns the number of commits to a value before this update: 0 if the file is missing or was never written. To compare and set,
+// Generation returns the generation of a value before this update: 0 if the file is missing or was never written. To compare and set,
 // compare it with the generation that was seen earlier.
 func (tx *Tx) Generation(name string) (uint64, error) {
 	err := tx.load(name)

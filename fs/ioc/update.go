@@ -16,6 +16,7 @@ const (
 //	EACCES            the lock is not EX, or the caller may not write or make a file
 //	ENOTDIR, EISDIR   the descriptor is not of a directory; a name is that of a directory
 //	EINVAL, EPERM     a name comes twice, or no file can have it
+//	EMLINK            two names lead to one file
 //	EFBIG, E2BIG      a value is too large; the Update is
 //	EBUSY             a file is in its lock delay
 //	EOPNOTSUPP        the cluster has a format level below 3

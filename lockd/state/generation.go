@@ -1,137 +1,149 @@
 package state
 
-import (
-	"hash/fnv"
-	"path"
-
-	"github.com/lockfs/lockfs/lockd/state/statepb"
-)
-
 // A program that compares and sets knows a value by its path and its generation. So a generation must
 // not come back under one path. The state remembers the generation with which a value left its path,
 // the floor of that path. Each later value there gets a higher one.
 //
-// The floors take bounded memory. Each has a hash of its path as the key. When there are maxOwnFloors,
-// the further paths share floors, by the last bits of that hash. A shared floor is too high at worst.
-const (
-	maxOwnFloors = 1 << 16
-	sharedFloors = 1 << 16 // keys below this one are those of shared floors
+// The move of a small directory does that for each node below it. A large directory has too many nodes
+// for one entry. Its old and its new path each get a subtree floor instead: the highest generation of
+// the cluster. No node changes then. [View.Generation] lifts each value above the subtree floors of the
+// directories above it.
 
-	// maxMovedFloors is the number of nodes for which the move of a directory keeps the rule.
-	maxMovedFloors = 1024
-)
+// stepsPerMovedNode divides the steps of an entry into the number of nodes that a small directory has
+// below it at most: 1,024.
+const stepsPerMovedNode = 4 * stepChange
 
-type generationFloor struct{ key, generation uint64 }
-
-// floorKeys returns the key of a path's own floor, and that of its shared one.
-func floorKeys(p string) (own, shared uint64) {
-	h := fnv.New64a()
-	h.Write([]byte(p))
-	return h.Sum64() | 1<<63, h.Sum64() % sharedFloors
+// A place is a path, as far as generations depend on it.
+type place struct {
+	hash         pathHash
+	subtreeFloor uint64 // the highest one of the directories above
 }
 
-// floorOf returns the highest generation that may have left a path.
-func (v *View) floorOf(p string) uint64 {
-	own, shared := floorKeys(p)
-	return max(v.floorAt(own), v.floorAt(shared))
-}
+// named returns the place of a name, if p is the result of inside.
+func (p place) named(name string) place { return place{p.hash.extend(name), p.subtreeFloor} }
 
-func (v *View) floorAt(key uint64) uint64 {
-	if f := v.floors.Get(key); f != nil {
-		return f.generation
+// lift returns the generation that a value with a stored generation has at the place.
+func (p place) lift(stored uint64) uint64 {
+	if stored == 0 {
+		return 0
 	}
-	return 0
+	return max(stored, p.subtreeFloor+1)
 }
+
+// inside returns the beginning of the places of the entries of a directory.
+func (v *View) inside(dir place) place {
+	return place{dir.hash.extend("/"), max(dir.subtreeFloor, v.subtreeFloors.floorOf(dir.hash))}
+}
+
+// placeIn returns the place of a name in a directory. The root has the name "" in directory 0.
+func (v *View) placeIn(dir uint64, name string) place {
+	p := place{hash: emptyPathHash.extend("/")}
+	var buf [16]uint64
+	for _, ino := range v.Ancestors(buf[:0], dir) {
+		if ino != Root {
+			p = v.inside(p.named(v.Node(ino).Name))
+		}
+	}
+	return p.named(name)
+}
+
+// Generation returns the generation of a node's value as programs see it. It may be above that of
+// the node's Contents.
+func (v *View) Generation(n *Node) uint64 {
+	if v.subtreeFloors.Len() == 0 || n.Generation == 0 {
+		return n.Generation
+	}
+	return v.placeIn(n.Parent, n.Name).lift(n.Generation)
+}
+
+// floorAt returns the highest generation that may have left a place.
+func (v *View) floorAt(p place) uint64 { return max(p.subtreeFloor, v.floors.floorOf(p.hash)) }
 
 // nextGeneration returns the generation of a node's next value.
 func (v *View) nextGeneration(n *Node) uint64 {
-	last := n.Generation
-	if last == 0 && v.floors.Len() > 0 && !n.IsOrphan() {
-		last = v.floorOf(v.Path(n.Ino))
+	last := v.Generation(n)
+	if last == 0 && v.floors.Len()+v.subtreeFloors.Len() > 0 && !n.IsOrphan() {
+		dir := v.placeIn(n.Parent, "")
+		last = v.floorAt(dir.named(n.Name))
 		for _, name := range n.Links {
-			last = max(last, v.floorOf(v.pathIn(n.Parent, name)))
+			last = max(last, v.floorAt(dir.named(name)))
 		}
 	}
 	return last + 1
 }
 
-// leavePath notes that a value with a generation leaves a path.
-func (s *State) leavePath(p string, generation uint64) {
-	v := &s.cur
-	key, shared := floorKeys(p)
-	if v.floors.Len() >= maxOwnFloors && v.floors.Get(key) == nil {
-		key = shared
+// noteGeneration keeps highestGeneration at or above the generation of a node.
+func (v *View) noteGeneration(n *Node) {
+	if v.HasGenerationFloors() && !n.IsOrphan() {
+		v.highestGeneration = max(v.highestGeneration, n.Generation)
 	}
-	if v.HasGenerationFloors() && generation > v.floorAt(key) {
+}
+
+// leavePlace notes that the value of a node leaves a place.
+func (s *State) leavePlace(n *Node, p place) {
+	if s.cur.HasGenerationFloors() && n.Generation != 0 {
 		s.spend(stepChange)
-		v.floors = v.floors.Fork()
-		v.floors.Set(key, generationFloor{key, generation})
+		s.cur.floors.raise(p.hash, p.lift(n.Generation))
 		s.changedParts |= partRest
 	}
 }
 
-// enterPath raises the generation of a node that has come to a path above the floor of that path.
-// It reports whether the node has changed.
-func (s *State) enterPath(n *Node, p string) bool {
-	floor := s.cur.floorOf(p)
-	if n.Generation == 0 || n.Generation > floor {
+// enterPlace raises the generation of a node that has come to a place: above the floor there, and to
+// the one that it had before. It reports whether the node has changed.
+func (s *State) enterPlace(n *Node, p place, before uint64) bool {
+	needed := max(before, s.cur.floorAt(p)+1)
+	if n.Generation == 0 || p.lift(n.Generation) >= needed {
 		return false
 	}
 	m := *n
-	m.SetContents(Contents{Generation: floor + 1, Value: n.Value, Xattrs: n.Xattrs, Links: n.Links})
+	m.SetContents(Contents{Generation: needed, Value: n.Value, Xattrs: n.Xattrs, Links: n.Links})
 	m.advanceCtime(s.commandTime)
 	s.setNode(&m)
 	return true
 }
 
-// changePaths calls leavePath and enterPath for a node that has moved, and for the nodes below it.
-func (s *State) changePaths(n *Node, from, to string) {
-	if !s.cur.HasGenerationFloors() {
+// A movedNode is a node whose path has changed.
+type movedNode struct {
+	*Node
+	from, to place
+}
+
+// changePlaces keeps the rule for a node that has moved, and for the nodes below it.
+func (s *State) changePlaces(top movedNode) {
+	v := &s.cur
+	if !v.HasGenerationFloors() {
 		return
 	}
-	type moved struct {
-		*Node
-		below string // its path below n
+	nodes, isSmall := s.listMovedNodes(top)
+	if !isSmall && v.highestGeneration > 0 {
+		v.subtreeFloors.raise(top.from.hash, v.highestGeneration)
+		v.subtreeFloors.raise(top.to.hash, v.highestGeneration)
+		v.highestGeneration++ // that of the lifted values
+		s.changedParts |= partRest
 	}
-	nodes := []moved{{n, ""}}
-	for i := 0; i < len(nodes); i++ {
-		x := nodes[i]
-		if x.Generation != 0 {
-			s.leavePath(path.Join(from, x.below), x.Generation)
-			if s.enterPath(s.cur.Node(x.Ino), path.Join(to, x.below)) && i > 0 {
-				s.emit(Change{Kind: AttrChanged, Ino: x.Ino})
-			}
+	for i, x := range nodes {
+		s.leavePlace(x.Node, x.from)
+		if s.enterPlace(v.Node(x.Ino), x.to, x.from.lift(x.Generation)) && i > 0 {
+			s.emit(Change{Kind: AttrChanged, Ino: x.Ino})
 		}
-		if !x.Dir {
+	}
+}
+
+// listMovedNodes returns a node that has moved and, unless it is a large directory, all nodes below it.
+func (s *State) listMovedNodes(top movedNode) (nodes []movedNode, isSmall bool) {
+	nodes = []movedNode{top}
+	for i := 0; i < len(nodes); i++ {
+		if !nodes[i].Dir {
 			continue
 		}
-		for name, child := range s.cur.Entries(x.Ino, "") {
-			if len(nodes) > maxMovedFloors {
-				break
+		from, to := s.cur.inside(nodes[i].from), s.cur.inside(nodes[i].to)
+		for name, child := range s.cur.Entries(nodes[i].Ino, "") {
+			if len(nodes) > s.stepsPerEntry/stepsPerMovedNode {
+				return nodes[:1], false
 			}
 			s.spend(stepLookup)
-			nodes = append(nodes, moved{child, path.Join(x.below, name)})
+			nodes = append(nodes, movedNode{child, from.named(name), to.named(name)})
 		}
 	}
-}
-
-// saveFloors adds the floors to the header of a snapshot.
-func (v *View) saveFloors(h *statepb.Header) {
-	for f := range v.floors.Values {
-		h.FloorKeys, h.Floors = append(h.FloorKeys, f.key), append(h.Floors, f.generation)
-	}
-}
-
-// loadFloors is the reverse of saveFloors. It returns false if the header is malformed.
-func (v *View) loadFloors(h *statepb.Header) bool {
-	if len(h.FloorKeys) != len(h.Floors) || len(h.Floors) > 0 && !v.HasGenerationFloors() {
-		return false
-	}
-	for i, key := range h.FloorKeys {
-		if i > 0 && key <= h.FloorKeys[i-1] || h.Floors[i] >= maxCounter {
-			return false
-		}
-		v.floors.Set(key, generationFloor{key, h.Floors[i]})
-	}
-	return true
+	return nodes, true
 }

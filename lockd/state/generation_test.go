@@ -3,11 +3,21 @@ package state
 import (
 	"bytes"
 	"fmt"
+	"path"
 	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// pathGenerations has the last node with a value that was seen at each path.
-type pathGenerations map[string]*Node
+// pathGenerations has the last value that was seen at each path.
+type pathGenerations map[string]seenValue
+
+type seenValue struct {
+	ino, generation uint64
+	value           string
+}
 
 // check returns an error if another value has a generation that its path has had.
 func (seen pathGenerations) check(v *View) error {
@@ -15,26 +25,62 @@ func (seen pathGenerations) check(v *View) error {
 		if !v.HasGenerationFloors() || n.IsOrphan() || n.Generation == 0 {
 			return nil
 		}
+		now := seenValue{ino, v.Generation(n), string(n.Value)}
+		if now.generation > v.highestGeneration {
+			return fmt.Errorf("%+v is above the highest generation, %d", now, v.highestGeneration)
+		}
 		for _, name := range append([]string{n.Name}, n.Links...) {
-			p := v.pathIn(n.Parent, name)
-			if was := seen[p]; was != nil && (n.Generation < was.Generation || n.Generation == was.Generation && ino != was.Ino) {
-				return fmt.Errorf("%s had generation %d as node %d, and has %d as node %d", p, was.Generation, was.Ino, n.Generation, ino)
+			p := path.Join(v.Path(n.Parent), name)
+			if was := seen[p]; now != was && now.generation <= was.generation {
+				return fmt.Errorf("%s had %+v, and has %+v", p, was, now)
 			}
-			seen[p] = n
+			seen[p] = now
 		}
 		return nil
+	})
+}
+
+// Directories of a few nodes are moved about. The steps decide which of them count as large.
+func TestGenerationNeverComesBackBelowMovedDirectories(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		s, seen := New(), pathGenerations{}
+		s.cur.level = NewestLevel
+		s.SetStepsPerEntry(stepsPerMovedNode * rapid.IntRange(0, 4).Draw(t, "small"))
+		dirs := []uint64{Root} // each has the value of its lock file
+		drawName := func() (uint64, []byte) {
+			return rapid.SampledFrom(dirs).Draw(t, "dir"), []byte(rapid.SampledFrom([]string{"a", "b"}).Draw(t, "name"))
+		}
+		for i := range 150 {
+			var done Change
+			switch dir, name := drawName(); rapid.IntRange(0, 5).Draw(t, "operation") {
+			case 0:
+				if s.makeNode(&statepb.Make{Parent: dir, Name: name, Dir: true}, &done); done.Code == OK {
+					dirs = append(dirs, done.Ino)
+				}
+			case 1:
+				s.removeNode(&statepb.Remove{Parent: dir, Name: name, Dir: true}, &done)
+			case 2, 3:
+				to, newName := drawName()
+				s.renameNode(&statepb.Rename{Parent: dir, Name: name, NewParent: to, NewName: newName}, &done)
+			default:
+				s.commitValue(&statepb.Commit{Ino: dir, Posix: true, Change: &statepb.Commit_Whole{Whole: fmt.Append(nil, i)}}, &done)
+			}
+			if err := seen.check(&s.cur); err != nil {
+				t.Fatal(err)
+			}
+		}
 	})
 }
 
 func TestFloorsAreBoundedAndNeverTooLow(t *testing.T) {
 	const paths = 3 * maxOwnFloors
 	s := New()
-	s.cur.level = NewestLevel
+	s.cur.level, s.cur.highestGeneration = NewestLevel, 7
 	for i := range uint64(paths) {
-		if i == maxOwnFloors && s.cur.floorOf("/unused") != 0 {
+		if i == maxOwnFloors && s.cur.floors.floorOf(emptyPathHash.extend("/unused")) != 0 {
 			t.Error("an unused path has a floor before floors are shared")
 		}
-		s.leavePath(fmt.Sprint("/", i), 1+i%7)
+		s.cur.floors.raise(emptyPathHash.extend(fmt.Sprint("/", i)), 1+i%7)
 	}
 	var snapshot bytes.Buffer
 	if _, err := s.View().WriteTo(&snapshot); err != nil {
@@ -48,7 +94,7 @@ func TestFloorsAreBoundedAndNeverTooLow(t *testing.T) {
 		t.Errorf("%d floors", n)
 	}
 	for i := range uint64(paths) {
-		if floor := s.cur.floorOf(fmt.Sprint("/", i)); floor < 1+i%7 {
+		if floor := s.cur.floors.floorOf(emptyPathHash.extend(fmt.Sprint("/", i))); floor < 1+i%7 {
 			t.Fatalf("path %d has the floor %d", i, floor)
 		}
 	}

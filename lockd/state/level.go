@@ -99,7 +99,13 @@ func (s *State) raiseLevel(op *statepb.RaiseLevel) {
 	if !s.cur.HasRelays() && op.Level >= relayLevel {
 		s.liftSessionLimit()
 	}
+	hadFloors := s.cur.HasGenerationFloors()
 	s.cur.level = op.Level
+	if !hadFloors && s.cur.HasGenerationFloors() {
+		for _, n := range s.cur.nodes.Scan { // once in the life of a cluster
+			s.cur.noteGeneration(n)
+		}
+	}
 	s.changedParts |= partRest
 	s.emit(Change{Kind: LevelRaised})
 }

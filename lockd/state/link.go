@@ -2,7 +2,6 @@ package state
 
 import (
 	"fmt"
-	"path"
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -60,7 +59,7 @@ func (s *State) linkNode(op *statepb.Make, done *Change) {
 	}
 	name := string(op.Name)
 	n = s.setNames(n, n.Parent, append(n.Names(), name))
-	s.enterPath(n, s.cur.pathIn(n.Parent, name))
+	s.enterPlace(n, s.cur.placeIn(n.Parent, name), 0)
 	s.touchDirectory(n.Parent)
 	s.emit(Change{Kind: NodeMade, Session: done.Session, Parent: n.Parent, Name: name, Ino: n.Ino})
 	s.emit(Change{Kind: AttrChanged, Session: done.Session, Ino: n.Ino})
@@ -69,7 +68,7 @@ func (s *State) linkNode(op *statepb.Make, done *Change) {
 
 // removeLink takes a name from a file that has others, and returns the changed file.
 func (s *State) removeLink(n *Node, name string, session uint64) *Node {
-	s.leavePath(s.cur.pathIn(n.Parent, name), n.Generation)
+	s.leavePlace(n, s.cur.placeIn(n.Parent, name))
 	s.emit(Change{Kind: LinkRemoved, Session: session, Parent: n.Parent, Name: name, Ino: n.Ino})
 	s.emit(Change{Kind: AttrChanged, Session: session, Ino: n.Ino})
 	return s.setNames(n, n.Parent, slices.DeleteFunc(n.Names(), func(x string) bool { return x == name }))
@@ -99,9 +98,6 @@ func (s *State) setNames(old *Node, parent uint64, names []string) *Node {
 	s.setNode(&n)
 	return &n
 }
-
-// pathIn returns the path of a name in a directory.
-func (v *View) pathIn(dir uint64, name string) string { return path.Join(v.Path(dir), name) }
 
 // isValidTarget reports whether a symbolic link may have a target.
 func isValidTarget(target []byte) bool {

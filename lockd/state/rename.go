@@ -46,7 +46,7 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 		Kind: NodeMoved, Session: done.Session, Ino: m.Ino, Dir: m.Dir,
 		Parent: n.Parent, Name: name, NewParent: m.Parent, NewName: newName,
 	})
-	s.changePaths(m, s.cur.pathIn(n.Parent, name), s.cur.pathIn(m.Parent, newName))
+	s.changePlaces(movedNode{m, s.cur.placeIn(n.Parent, name), s.cur.placeIn(m.Parent, newName)})
 }
 
 // moveSubtree updates the indexes of the tree for a node that has moved into another directory.

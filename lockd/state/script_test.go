@@ -217,7 +217,7 @@ func (r *script) showTree(out *strings.Builder, ino uint64) {
 		fmt.Fprintf(out, " links=%q", n.Links)
 	}
 	if n.Generation > 0 {
-		fmt.Fprintf(out, " generation=%d value=%q", n.Generation, n.Value)
+		fmt.Fprintf(out, " generation=%d value=%q", v.Generation(n), n.Value)
 	}
 	if n.Invalid {
 		out.WriteString(" invalid")

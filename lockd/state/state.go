@@ -126,6 +126,7 @@ func (s *State) setNode(n *Node) {
 	}
 	s.cur.bytes += n.size()
 	s.cur.replaceNodeUsage(old, n)
+	s.cur.noteGeneration(n)
 	s.replaceProtection(old, n)
 	s.changedParts |= partRest
 }

@@ -196,7 +196,7 @@ func (s *State) unlinkNode(n *Node, name string, r removal) {
 // removeEntry takes a file or an empty directory out of its directory, and out of the indexes of the tree.
 func (s *State) removeEntry(n *Node) {
 	if n.Generation != 0 {
-		s.leavePath(s.cur.Path(n.Ino), n.Generation)
+		s.leavePlace(n, s.cur.placeIn(n.Parent, n.Name))
 	}
 	for _, m := range s.cur.ownMarks(n.Ino) {
 		s.setMark(n.Ino, m, false)

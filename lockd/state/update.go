@@ -86,7 +86,7 @@ func (v *View) CheckFileUpdate(dir uint64, f *statepb.FileUpdate) Code {
 		return IsDir
 	case file.Symlink:
 		return IsSymlink
-	case file.Ino != f.Ino, f.Generation != nil && *f.Generation != file.Generation:
+	case file.Ino != f.Ino, f.Generation != nil && *f.Generation != v.Generation(&file):
 		return Stale
 	case uint64(len(f.Value)) > v.limits.ValueLen:
 		return TooBig

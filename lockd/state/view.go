@@ -33,18 +33,20 @@ type View struct {
 	protectionsBelow inodeMap[[]protectionCount] // by directory, see inherited.go; views share the slices
 	reports          reportTree
 	persistent       *btree.BTreeG[*PersistentLock]
-	sessions         inodeMap[*session]                  // by ID
-	semaphores       inodeMap[int]                       // the number of directories with slots at or below each directory; derived
-	floors           orderedMap[uint64, generationFloor] // by key, see generation.go
-	hosts            orderedMap[string, Host]            // by ID
-	hostIDs          orderedMap[string, string]          // by name
-	suspicions       []*Suspicion                        // by id
-	deadlocks        []*DeadlockRecord                   // the last ones, oldest first
-	deferredSearches []ReportKey                         // waits from which a later entry continues the search for deadlocks
+	sessions         inodeMap[*session]         // by ID
+	semaphores       inodeMap[int]              // the number of directories with slots at or below each directory; derived
+	hosts            orderedMap[string, Host]   // by ID
+	hostIDs          orderedMap[string, string] // by name
+	suspicions       []*Suspicion               // by id
+	deadlocks        []*DeadlockRecord          // the last ones, oldest first
+	deferredSearches []ReportKey                // waits from which a later entry continues the search for deadlocks
 	sweep            searchSweep
 	endingSessions   inodeMap[struct{}] // sessions that have ended and still have locks
 	nextDelay        uint64             // see expireLockDelays
 	orphanEnds       []uint64           // see noteOrphanEnd
+
+	floors, subtreeFloors floorTable // see generation.go
+	highestGeneration     uint64     // that any path has had; 0 without HasGenerationFloors
 
 	ended map[uint64]endedNode // nodes that ended after the previous view, by inode number; not a part of snapshots
 }

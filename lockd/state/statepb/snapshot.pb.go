@@ -285,10 +285,13 @@ type Header struct {
 	SweepSession uint64 `protobuf:"varint,23,opt,name=sweep_session,json=sweepSession,proto3" json:"sweep_session,omitempty"`
 	SweepId      uint64 `protobuf:"varint,24,opt,name=sweep_id,json=sweepId,proto3" json:"sweep_id,omitempty"`
 	// From level 4 on: the generations with which values left their paths, see generation.go.
-	FloorKeys     []uint64 `protobuf:"fixed64,25,rep,packed,name=floor_keys,json=floorKeys,proto3" json:"floor_keys,omitempty"` // ascending
-	Floors        []uint64 `protobuf:"varint,26,rep,packed,name=floors,proto3" json:"floors,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	FloorKeys         []uint64 `protobuf:"fixed64,25,rep,packed,name=floor_keys,json=floorKeys,proto3" json:"floor_keys,omitempty"` // ascending
+	Floors            []uint64 `protobuf:"varint,26,rep,packed,name=floors,proto3" json:"floors,omitempty"`
+	SubtreeFloorKeys  []uint64 `protobuf:"fixed64,27,rep,packed,name=subtree_floor_keys,json=subtreeFloorKeys,proto3" json:"subtree_floor_keys,omitempty"` // ascending
+	SubtreeFloors     []uint64 `protobuf:"varint,28,rep,packed,name=subtree_floors,json=subtreeFloors,proto3" json:"subtree_floors,omitempty"`
+	HighestGeneration uint64   `protobuf:"varint,29,opt,name=highest_generation,json=highestGeneration,proto3" json:"highest_generation,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Header) Reset() {
@@ -438,6 +441,27 @@ func (x *Header) GetFloors() []uint64 {
 		return x.Floors
 	}
 	return nil
+}
+
+func (x *Header) GetSubtreeFloorKeys() []uint64 {
+	if x != nil {
+		return x.SubtreeFloorKeys
+	}
+	return nil
+}
+
+func (x *Header) GetSubtreeFloors() []uint64 {
+	if x != nil {
+		return x.SubtreeFloors
+	}
+	return nil
+}
+
+func (x *Header) GetHighestGeneration() uint64 {
+	if x != nil {
+		return x.HighestGeneration
+	}
+	return 0
 }
 
 type SavedSession struct {
@@ -1280,7 +1304,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"persistent\x18\f \x01(\v2$.lockfs.state.v1.SavedPersistentLockH\x00R\n" +
 	"persistentB\b\n" +
-	"\x06record\"\x88\x04\n" +
+	"\x06record\"\x8c\x05\n" +
 	"\x06Header\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1c\n" +
 	"\tformatted\x18\x02 \x01(\bR\tformatted\x12\x19\n" +
@@ -1303,7 +1327,10 @@ const file_snapshot_proto_rawDesc = "" +
 	"\bsweep_id\x18\x18 \x01(\x04R\asweepId\x12\x1d\n" +
 	"\n" +
 	"floor_keys\x18\x19 \x03(\x06R\tfloorKeys\x12\x16\n" +
-	"\x06floors\x18\x1a \x03(\x04R\x06floors\"\xc9\x02\n" +
+	"\x06floors\x18\x1a \x03(\x04R\x06floors\x12,\n" +
+	"\x12subtree_floor_keys\x18\x1b \x03(\x06R\x10subtreeFloorKeys\x12%\n" +
+	"\x0esubtree_floors\x18\x1c \x03(\x04R\rsubtreeFloors\x12-\n" +
+	"\x12highest_generation\x18\x1d \x01(\x04R\x11highestGeneration\"\xc9\x02\n" +
 	"\fSavedSession\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x14\n" +

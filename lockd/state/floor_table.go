@@ -1,0 +1,96 @@
+package state
+
+import "github.com/lockfs/lockfs/lockd/state/statepb"
+
+// A floorTable has a generation for each path, its floor, in bounded memory. The key of a floor is a
+// hash of its path. When there are maxOwnFloors, the further paths share floors, by the last bits of
+// that hash. A shared floor is too high at worst. The zero value has the floor 0 for all paths.
+type floorTable struct {
+	orderedMap[uint64, generationFloor]
+}
+
+const (
+	maxOwnFloors = 1 << 16
+	sharedFloors = 1 << 16 // keys below this one are those of shared floors
+)
+
+type generationFloor struct{ key, generation uint64 }
+
+// pathHash is the FNV-1a hash of a path. The hash of a longer path follows from that of its beginning.
+type pathHash uint64
+
+const emptyPathHash pathHash = 14695981039346656037
+
+// extend returns the hash of the path with a text behind it.
+func (h pathHash) extend(text string) pathHash {
+	for i := range len(text) {
+		h = (h ^ pathHash(text[i])) * 1099511628211
+	}
+	return h
+}
+
+// floorKeys returns the key of a path's own floor, and that of its shared one.
+func (h pathHash) floorKeys() (own, shared uint64) {
+	return uint64(h) | 1<<63, uint64(h) % sharedFloors
+}
+
+// floorOf returns the floor of a path.
+func (t *floorTable) floorOf(h pathHash) uint64 {
+	own, shared := h.floorKeys()
+	return max(t.floorAt(own), t.floorAt(shared))
+}
+
+func (t *floorTable) floorAt(key uint64) uint64 {
+	if f := t.Get(key); f != nil {
+		return f.generation
+	}
+	return 0
+}
+
+// raise raises the floor of a path to a generation. Views keep the table as it was.
+func (t *floorTable) raise(h pathHash, generation uint64) {
+	key, shared := h.floorKeys()
+	if t.Len() >= maxOwnFloors && t.Get(key) == nil {
+		key = shared
+	}
+	if generation > t.floorAt(key) {
+		t.orderedMap = t.Fork()
+		t.Set(key, generationFloor{key, generation})
+	}
+}
+
+func (t *floorTable) save() (keys, generations []uint64) {
+	for f := range t.Values {
+		keys, generations = append(keys, f.key), append(generations, f.generation)
+	}
+	return keys, generations
+}
+
+// load is the reverse of save. It returns false if the lists are malformed, or a floor is above highest.
+func (t *floorTable) load(keys, generations []uint64, highest uint64) bool {
+	if len(keys) != len(generations) {
+		return false
+	}
+	for i, key := range keys {
+		if i > 0 && key <= keys[i-1] || generations[i] == 0 || generations[i] > highest {
+			return false
+		}
+		t.Set(key, generationFloor{key, generations[i]})
+	}
+	return true
+}
+
+// saveFloors adds the floors to the header of a snapshot.
+func (v *View) saveFloors(h *statepb.Header) {
+	h.FloorKeys, h.Floors = v.floors.save()
+	h.SubtreeFloorKeys, h.SubtreeFloors = v.subtreeFloors.save()
+	h.HighestGeneration = v.highestGeneration
+}
+
+// loadFloors is the reverse of saveFloors. It returns false if the header is malformed.
+func (v *View) loadFloors(h *statepb.Header) bool {
+	v.highestGeneration = h.HighestGeneration
+	return h.HighestGeneration < maxCounter && (h.HighestGeneration == 0 || v.HasGenerationFloors()) &&
+		v.floors.load(h.FloorKeys, h.Floors, h.HighestGeneration) &&
+		v.subtreeFloors.load(h.SubtreeFloorKeys, h.SubtreeFloors, h.HighestGeneration)
+}
