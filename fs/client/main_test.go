@@ -30,9 +30,7 @@ func TestMain(m *testing.M) {
 	}
 	flag.Parse()
 	chosenTests = flag.Lookup("test.run").Value.String()
-	if err := flag.Set("test.run", "^TestOnMounts$"); err != nil {
-		panic(err)
-	}
+	os.Args = append(os.Args, "-test.run=^TestOnMounts$") // the harness parses the flags again
 	harness.MainWithBinary(m, nil)
 }
 
