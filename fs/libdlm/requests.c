@@ -40,6 +40,26 @@ static uint32_t request_flags(const struct lock *l)
 	return flags;
 }
 
+/* take_out_of_order tries a new request with LKF_NOORDER as a conversion from NL, since no waiting
+   request delays that. After a refusal the descriptor has no lock, as before. */
+static bool take_out_of_order(struct lock *l, struct lockfs_request *r)
+{
+	struct lockfs_token none = {0};
+	struct lockfs_request null = {.mode = LOCKFS_NL, .flags = LOCKFS_NOBAST}, wanted = *r;
+	if (l->mode || r->mode == LOCKFS_NL || (l->request.flags & (LKF_NOORDER | LKF_ORPHAN | LKF_QUECVT)) != LKF_NOORDER)
+		return false;
+	if (call_lock(l->fd, LOCKFS_IOC_RELEASE, &none) || call_lock(l->fd, LOCKFS_IOC_REQUEST, &null))
+		return false; /* a daemon before version 0.4 could not take NL back */
+	wanted.flags = (wanted.flags & ~LOCKFS_ASYNC) | LOCKFS_NOQUEUE;
+	wanted.wait_ns = 0;
+	if (call_lock(l->fd, LOCKFS_IOC_CONVERT, &wanted)) {
+		call_lock(l->fd, LOCKFS_IOC_RELEASE, &none); /* fails if the lock is lost, and so does the request */
+		return false;
+	}
+	*r = wanted;
+	return true;
+}
+
 /* call_request makes the ioctl of a request or conversion. A daemon before version 0.4 refuses the
    flags that are added here, and gets the request without them. */
 static int call_request(struct lock *l, struct lockfs_request *r)
@@ -49,6 +69,8 @@ static int call_request(struct lock *l, struct lockfs_request *r)
 	if (!l->request.answer->done)
 		added |= LOCKFS_NODLCKTIME; /* the program runs on, and may release its other locks */
 	*r = (struct lockfs_request){.mode = l->request.mode, .flags = flags | added, .wait_ns = l->request.wait_ns};
+	if (take_out_of_order(l, r))
+		return 0;
 	int error = call_lock(l->fd, command, r);
 	if (error == EINVAL) {
 		r->flags = flags;

@@ -198,6 +198,16 @@ static void check_order(void)
 	take(&waiter, LKM_NLMODE, 0);
 	request(&waiter, LKM_EXMODE, 0);
 	AWAIT(holder.basts);
+	third.name = holder.name;
+	for (third.host = 0; third.host < 3; third.host++) { /* past a waiting conversion too */
+		third.lksb.sb_lkid = 0;
+		take(&third, LKM_PRMODE, LKF_NOORDER);
+		unlock(&third);
+	}
+	third.host = 2;
+	third.lksb.sb_lkid = 0;
+	request_with(&third, LKM_PWMODE, LKF_NOORDER | LKF_NOQUEUE | LKF_WAIT, NULL);
+	CHECK(third.lksb.sb_status == EAGAIN);
 	take(&holder, LKM_EXMODE, 0);
 	unlock(&waiter);
 	unlock(&holder);
