@@ -179,6 +179,9 @@ func (h *Host) WriterListener(ino uint64) Listener {
 func (h *Host) IsBlocking(l *Lock) bool {
 	h.lockUpdated()
 	defer h.unlock()
+	for range h.table.ReportedWaitsBlockedBy(&l.t, h.View()) {
+		return true
+	}
 	return h.table.IsBlocking(&l.t)
 }
 

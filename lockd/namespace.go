@@ -16,7 +16,7 @@ import (
 const maxRecallWait = time.Second
 
 // Remove removes a name. It returns ErrBusy if a process of this host holds or awaits a lock of the node, or one of another host uses it.
-// Locks that other hosts only cache are recalled, for at most a second. With Posix the locks of this host are ignored, and from format level 2
+// Locks that other hosts only cache are recalled, for at most a second. With Posix this host's locks of a file are ignored, and from format level 2
 // on also those of other hosts that outlive the name (Lock.OutlivesName), except where [state.View.KeepsName]. If a
 // directory has entries, the error is state.NotEmpty, whatever is locked below it.
 func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
@@ -27,7 +27,7 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 		op.Posix, op.Drop = false, false
 	}
 	if n != nil {
-		r.add(n.Ino, !op.Posix)
+		r.add(n.Ino, !op.Posix || n.Dir)
 	}
 	res, err := h.proposeWithRecalls(c, r, &statepb.Command{Op: &statepb.Command_Remove{Remove: op}})
 	if err == ErrBusy && op.Dir && n != nil {
@@ -40,13 +40,16 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 
 // Rename moves a name, and replaces the target if there is one. The conditions of Remove apply to the source with everything below it and
 // to the target. With Posix the locks of this host move along: then the error is ErrBusy if a mode in which another directory is locked
-// excludes them. A node with a fence does not move below a directory that is locked in PR, PW or EX.
+// excludes them, or if the source is a locked directory. A node with a fence does not move below a directory that is locked in PR, PW or EX.
 func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 	var r recalled
 	v := h.View()
 	from, to := v.Lookup(op.Parent, string(op.Name)), v.Lookup(op.NewParent, string(op.NewName))
 	if from != nil && v.ForbidsPosixRename(from, to, op.NewParent) {
 		op.Posix, op.Drop = false, false
+	}
+	if from != nil && from.Dir && from != to && h.holdsLockOf(from.Ino) {
+		return Result{}, ErrBusy
 	}
 	if from != nil && op.Parent != op.NewParent && v.ContainsFence(from) {
 		l, lockErr := h.tryInternalLock(c, op.NewParent, queue.CW)
@@ -61,7 +64,7 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 		r.add(from.Ino, !op.Posix)
 	}
 	if to != nil && !op.Noreplace && to != from {
-		r.add(to.Ino, !op.Posix)
+		r.add(to.Ino, !op.Posix || to.Dir && !v.HasChildren(to.Ino))
 	}
 	if from != nil && op.Posix && op.Parent != op.NewParent {
 		unlock, err := h.lockForMove(c, from.Ino, op.NewParent)
@@ -71,6 +74,18 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 		defer unlock()
 	}
 	return h.proposeWithRecalls(c, r, &statepb.Command{Op: &statepb.Command_Rename{Rename: op}})
+}
+
+// holdsLockOf reports whether a process of this host has a lock of a resource in a mode above NL.
+func (h *Host) holdsLockOf(ino uint64) bool {
+	h.lockUpdated()
+	defer h.unlock()
+	for t := range h.table.LocksOf(ino) {
+		if t.Mode > queue.NL && (t.Mode != queue.CW || t.User.(*Lock).Listener != nil) { // else it is that of another move
+			return true
+		}
+	}
+	return false
 }
 
 // lockForMove lets the locks of a node and of everything below it move along into another directory. Their intents must exist there before,

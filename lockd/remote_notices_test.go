@@ -270,6 +270,65 @@ func TestWatchAgain(t *testing.T) {
 	})
 }
 
+// A holder converts down. It blocks the second waiter of another host, and not the first one.
+func TestConvertedLockHearsOfWaiterBehindAnother(t *testing.T) {
+	for _, wanted := range []string{"/d/a", "/d"} {
+		bubble(t, func(r *rig) {
+			host2, _ := r.start(lockd.Config{Name: "host2"})
+			ino, rec := r.make("/d/a"), &recorder{}
+			at := map[string]uint64{"/d/a": ino, "/d": r.h.View().Node(ino).Parent}[wanted]
+			l, other := &lockd.Lock{Listener: rec}, &lockd.Lock{}
+			r.must(r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.CW}))
+			r.must(r.h.Lock(call(2), other, lockd.Request{Ino: ino, Mode: queue.CW}))
+			first := r.requestOn(host2, 3, lockd.Request{Ino: at, Mode: queue.PR}).mustWait()
+			second := r.requestOn(host2, 4, lockd.Request{Ino: at, Mode: queue.EX}).mustWait()
+			time.Sleep(time.Second)
+			rec.take()
+			r.must(r.h.Convert(call(1), l, lockd.Request{Mode: queue.CR}))
+			time.Sleep(time.Second)
+			if got := rec.kinds(); got != "blocking:EX" || !r.h.IsBlocking(l) {
+				t.Errorf("%s: told %q; is blocking: %v", wanted, got, r.h.IsBlocking(l))
+			}
+			for _, a := range []*pendingCall{second, first} {
+				close(a.cancel)
+				a.mustEnd(lockd.ErrInterrupted)
+			}
+		})
+	}
+}
+
+// The view posix renames a directory in spite of locks below it, but not in spite of its own.
+func TestLockedDirectoryKeepsItsName(t *testing.T) {
+	bubble(t, func(r *rig) {
+		host2, _ := r.start(lockd.Config{Name: "host2"})
+		r.raiseLevel()
+		file := r.make("/d/a")
+		dir := r.h.View().Node(file).Parent
+		rename := func(h *lockd.Host) error {
+			_, err := h.Rename(call(9), &statepb.Rename{Parent: state.Root, Name: []byte("d"), NewParent: state.Root, NewName: []byte("e"), Posix: true})
+			return err
+		}
+		l := &lockd.Lock{}
+		for _, mode := range []queue.Mode{queue.PR, queue.EX} {
+			r.must(r.h.Lock(call(1), l, lockd.Request{Ino: dir, Mode: mode}))
+			if here, there := rename(r.h), rename(host2); here != lockd.ErrBusy || there != lockd.ErrBusy {
+				t.Errorf("in %v: %v on the holder's host, %v on another", mode, here, there)
+			}
+			r.h.Release(l)
+		}
+		r.must(r.h.Lock(call(1), l, lockd.Request{Ino: file, Mode: queue.EX})) // EX on the directory is cached
+		r.must(rename(host2))
+		renameFile := &statepb.Rename{Parent: dir, Name: []byte("a"), NewParent: dir, NewName: []byte("b"), Posix: true}
+		if _, err := host2.Rename(call(9), renameFile); err != lockd.ErrBusy {
+			t.Errorf("a file that is locked by its name: %v", err)
+		}
+		r.h.Release(l)
+		r.must(r.h.Lock(call(1), &lockd.Lock{OutlivesName: true}, lockd.Request{Ino: file, Mode: queue.EX}))
+		_, err := host2.Rename(call(9), renameFile)
+		r.must(err)
+	})
+}
+
 // TestBlockingBehindAnother checks that a lock's listener gets a notice of a new mode that a process of another host requests behind the
 // first request.
 func TestBlockingBehindAnother(t *testing.T) {

@@ -205,6 +205,7 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 			continue
 		}
 		list = append(list, rp.draftLockReport(l, base))
+		rp.table.NotifyOfReportedWaits(&l.t, rp.View())
 	}
 	if !rp.isAnswered(rp.waitSeq) {
 		return withdrawn, list

@@ -151,6 +151,7 @@ func (h *Host) tryConvert(l *Lock, r *Request, now int64) (granted bool, err err
 		if l.t.Flags&^r.Flags&queue.NoBAST != 0 {
 			l.extras().blockingNotices = nil
 			h.table.NotifyBlocking(&l.t)
+			h.table.NotifyOfReportedWaits(&l.t, h.View())
 		}
 		l.t.Flags = r.Flags
 		h.setTTL(l, r.TTL)

@@ -145,7 +145,9 @@ type Change struct {
 	Converted bool
 	Orphan    bool
 	Dir       bool // NodeMade, NodeRemoved, NodeMoved: the node is a directory
-	InPlace   bool // ValueCommitted: by one write(2) or truncation of the view posix, so more may follow
+	InPlace   bool // ValueCommitted: by one write(2) or truncation of the view posix, so more may follow. AttrChanged: by_writer
+	MtimeOnly bool // AttrChanged: of the two times only that of the last change was set
+	Symlink   bool // NodeRemoved: the node is a symbolic link
 	Event     Event
 	PID       uint32
 

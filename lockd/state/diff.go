@@ -36,7 +36,7 @@ func (d *treeDiff) addRemoval(n *Node, orphan bool) {
 	for _, name := range n.Links {
 		d.removals = append(d.removals, Change{Kind: LinkRemoved, Parent: n.Parent, Name: name, Ino: n.Ino})
 	}
-	d.removals = append(d.removals, Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Orphan: orphan})
+	d.removals = append(d.removals, Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Orphan: orphan})
 }
 
 // addCreation adds a new node. An orphan has no name, but a host may have known the file before it ended and was made again.

@@ -53,6 +53,16 @@ func (v *View) DelaysAllWays() bool { return v.level >= 4 }
 // HasGenerationFloors reports whether a generation never comes back under one path.
 func (v *View) HasGenerationFloors() bool { return v.level >= 4 }
 
+// LocksByDirectories reports whether all daemons know a lock that the descriptor of a directory holds.
+func (v *View) LocksByDirectories() bool { return v.level >= 4 }
+
+// KeepsLockedNames reports whether another session's lock that stands for the name of a node forbids a
+// Rename with posix within its directory.
+func (v *View) KeepsLockedNames() bool { return v.level >= 4 }
+
+// TellsOfWriters reports whether a SetAttr can say that its file is open for writing.
+func (v *View) TellsOfWriters() bool { return v.level >= 4 }
+
 // HasLinks reports whether the tree can have hard and symbolic links.
 func (v *View) HasLinks() bool { return v.level >= 4 }
 
@@ -68,7 +78,8 @@ func carriesUserLimit(c *statepb.Command) bool {
 
 // levelOf returns the lowest format level of an entry that may contain the command.
 func levelOf(c *statepb.Command) uint32 {
-	if carriesUserLimit(c) || c.GetSetXattr().GetHoldsLock() || c.GetRemoveXattr().GetHoldsLock() || c.GetRename().GetLocksNewParent() {
+	if carriesUserLimit(c) || c.GetSetXattr().GetHoldsLock() || c.GetRemoveXattr().GetHoldsLock() || c.GetRename().GetLocksNewParent() ||
+		c.GetSetAttr().GetByWriter() {
 		return 4
 	}
 	switch op := c.Op.(type) {

@@ -88,6 +88,20 @@ func (w *removalCheck) checkNode(ino uint64, lives bool) {
 	}
 }
 
+// checkDirectoryLock checks the locks of a directory itself, and not those below it. A host lock in CR
+// or CW may be an intent, so only the stronger modes count.
+func (w *removalCheck) checkDirectoryLock(ino uint64) {
+	for l := range w.s.cur.HostLocks(ino) {
+		switch w.s.spend(stepLookup); {
+		case queue.CW.Covers(l.Mode), l.Session == w.session:
+		case l.Session == OrphanHolder:
+			w.busy = true
+		case len(w.recalls) < recallsAtOnce:
+			w.recalls = append(w.recalls, Change{Kind: Recall, Session: l.Session, Ino: ino, OtherSession: w.session, Wanted: queue.CW, Try: true})
+		}
+	}
+}
+
 // checkTree checks a node and the nodes below it.
 func (w *removalCheck) checkTree(n *Node, lives bool) {
 	w.s.spend(stepChange)

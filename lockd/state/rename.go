@@ -22,8 +22,14 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	}
 	replaced := removal{session: done.Session, posix: op.Posix, drop: op.Drop}
 	w := s.newRemovalCheck(done.Session)
-	if !op.Posix || op.Parent != op.NewParent {
+	switch {
+	case !op.Posix || op.Parent != op.NewParent:
 		w.checkTree(n, op.Posix)
+	case !s.cur.KeepsLockedNames():
+	case n.Dir:
+		w.checkDirectoryLock(n.Ino)
+	default:
+		w.checkOrphan(n.Ino) // the file leaves its name as in a removal
 	}
 	if target != nil {
 		w.checkRemoved(target, replaced)

@@ -177,7 +177,7 @@ func (s *State) unlinkNode(n *Node, name string, r removal) {
 	}
 	keepers := s.keepersOf(n, r)
 	s.emit(Change{
-		Kind: NodeRemoved, Session: r.session, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Orphan: len(keepers) > 0,
+		Kind: NodeRemoved, Session: r.session, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Orphan: len(keepers) > 0,
 	})
 	s.removeEntry(n)
 	if len(keepers) == 0 {
@@ -211,7 +211,7 @@ func (s *State) destroyNode(n *Node) {
 	for len(n.Links) > 0 {
 		n = s.removeLink(n, n.Links[0], 0)
 	}
-	s.emit(Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir})
+	s.emit(Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink})
 	if n.Parent != 0 {
 		s.removeEntry(n)
 		s.touchDirectory(n.Parent)

@@ -44,16 +44,17 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 // notifyOfRecall notifies the locks that block a request of another host. There may be many below a directory. They get
 // a notice only for the first request in each mode, not for those that wait behind it.
 func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
-	isFirst := r.recall.details != nil && !r.recall.details.notifiedModes[wanted] // a recall follows if there is none yet
+	isFirst := r.recall.details != nil && !r.recall.details.notifiedModes[wanted]
 	if isFirst || r.q.ConflictCount(wanted) <= maxNotifiedAgain {
 		for l := range r.q.ConflictingHolders(wanted) {
 			t.emit(Event{Kind: Blocking, Lock: l, Mode: wanted, Requester: by, Ino: r.ino})
 		}
 	}
-	if !isFirst {
+	if isFirst {
+		r.recall.details.notifiedModes[wanted] = true
+	} else if r.recall.details != nil || r.intentCount() > maxNotifiedAgain {
 		return
 	}
-	r.recall.details.notifiedModes[wanted] = true
 	for i := range 2 {
 		m := queue.CR + queue.Mode(i)
 		if r.q.IntentCount(m) == 0 || queue.Compatible(m, wanted) {
@@ -69,6 +70,29 @@ func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 
 // NotifyBlocking repeats the notices that l had at its grant, for a process that takes the lock over.
 func (t *Table) NotifyBlocking(l *Lock) { t.notifyFirstBlocked(l) }
+
+// NotifyOfReportedWaits notifies a lock of the waits on other hosts that were reported before its grant.
+// A recall names only the first request. The caller lets some time pass after the grant, since the
+// report of a wait that has ended is withdrawn a moment later.
+func (t *Table) NotifyOfReportedWaits(l *Lock, v *state.View) {
+	for mode, w := range t.ReportedWaitsBlockedBy(l, v) {
+		t.emit(Event{Kind: Blocking, Lock: l, Mode: mode, Requester: Requester{Session: w.Session, PID: w.PID, Comm: w.Comm}, Ino: w.WaitsAt})
+	}
+}
+
+// ReportedWaitsBlockedBy returns waits on other hosts that l blocks, at its resource or above: one for
+// each resource and mode, with that mode.
+func (t *Table) ReportedWaitsBlockedBy(l *Lock, v *state.View) iter.Seq2[queue.Mode, *state.Report] {
+	return func(yield func(queue.Mode, *state.Report) bool) {
+		for r, held := l.resource, l.Mode; r != nil && held > queue.NL; r, held = r.parent, l.Mode.Intent() {
+			for mode, w := range v.WaitsBlockedBy(r.ino, t.session, held) {
+				if !yield(mode, w) {
+					return
+				}
+			}
+		}
+	}
+}
 
 // notifyFirstBlocked notifies a lock that was just granted of the first request that it blocks at each resource.
 func (t *Table) notifyFirstBlocked(l *Lock) {

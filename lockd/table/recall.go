@@ -160,6 +160,8 @@ func (t *Table) answerRecalls() {
 		for _, try := range r.recall.tries() {
 			switch {
 			case r.host.effectiveMode() == queue.None: // a proposed command releases it
+			case try.wanted != queue.EX && r.host.raiseMode == queue.None && queue.Compatible(r.host.effectiveMode(), try.wanted):
+				// A proposed command lowers it enough. EX may be for a removal, which even NL forbids.
 			case try.orphan && r.outlivesName():
 				t.permitRemoval(r)
 			default:

@@ -1302,6 +1302,7 @@ type SetAttr struct {
 	Gid           *uint32                `protobuf:"varint,4,opt,name=gid,proto3,oneof" json:"gid,omitempty"`
 	Atime         *int64                 `protobuf:"varint,5,opt,name=atime,proto3,oneof" json:"atime,omitempty"`
 	Mtime         *int64                 `protobuf:"varint,6,opt,name=mtime,proto3,oneof" json:"mtime,omitempty"`
+	ByWriter      bool                   `protobuf:"varint,7,opt,name=by_writer,json=byWriter,proto3" json:"by_writer,omitempty"` // from level 4 on: the file is open for writing, as in touch(1); only for watchers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1376,6 +1377,13 @@ func (x *SetAttr) GetMtime() int64 {
 		return *x.Mtime
 	}
 	return 0
+}
+
+func (x *SetAttr) GetByWriter() bool {
+	if x != nil {
+		return x.ByWriter
+	}
+	return false
 }
 
 type SetXattr struct {
@@ -2965,14 +2973,15 @@ const file_state_proto_rawDesc = "" +
 	"\x03ino\x18\b \x01(\x04R\x03ino\x12\x16\n" +
 	"\x06target\x18\t \x01(\x04R\x06target\x12(\n" +
 	"\x10locks_new_parent\x18\n" +
-	" \x01(\bR\x0elocksNewParent\"\xc5\x01\n" +
+	" \x01(\bR\x0elocksNewParent\"\xe2\x01\n" +
 	"\aSetAttr\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x17\n" +
 	"\x04perm\x18\x02 \x01(\rH\x00R\x04perm\x88\x01\x01\x12\x15\n" +
 	"\x03uid\x18\x03 \x01(\rH\x01R\x03uid\x88\x01\x01\x12\x15\n" +
 	"\x03gid\x18\x04 \x01(\rH\x02R\x03gid\x88\x01\x01\x12\x19\n" +
 	"\x05atime\x18\x05 \x01(\x03H\x03R\x05atime\x88\x01\x01\x12\x19\n" +
-	"\x05mtime\x18\x06 \x01(\x03H\x04R\x05mtime\x88\x01\x01B\a\n" +
+	"\x05mtime\x18\x06 \x01(\x03H\x04R\x05mtime\x88\x01\x01\x12\x1b\n" +
+	"\tby_writer\x18\a \x01(\bR\bbyWriterB\a\n" +
 	"\x05_permB\x06\n" +
 	"\x04_uidB\x06\n" +
 	"\x04_gidB\b\n" +
