@@ -168,6 +168,8 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 		}
 	}
 	if op := setAttrCommand(in, resourceOf(node)); op != nil {
+		setsTimes := (op.Atime != nil || op.Mtime != nil) && in.Valid&fuse.FATTR_SIZE == 0
+		op.ByWriter = setsTimes && f.openNodes.hasWriter(op.Ino) && f.host.View().TellsOfWriters()
 		c := f.call(&in.InHeader, nil)
 		if isLockFile(node) {
 			c.Origin = nil // the attributes of the directory change too, and the kernel does not know that

@@ -18,6 +18,7 @@ import (
 // another process uses:
 //
 //   - A name that a call makes, removes or moves leads to a staged node. That is a new node each time, and only this call gets it.
+//     Only a cached directory is moved itself, to the name that it has got in the log.
 //   - A removed node is ended by its number, in a directory that shows such names to the daemon's threads only.
 //   - Everything else, such as the way to a directory, looks the same to the calls as to other processes.
 //
@@ -83,6 +84,7 @@ func (d dispatcher) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string
 	st := d.FS.Lookup(cancel, h, name, out)
 	if out.NodeId != 0 {
 		d.noteFound(h.NodeId, name)
+		d.outdateAbsentName(h, name)
 	}
 	return st
 }
@@ -173,12 +175,14 @@ func (d daemonFS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse
 		return d.lookupNumber(name, out)
 	}
 	if d.raiser != nil && h.Pid == d.raiser.ThreadID() {
-		switch look, dir := d.raiser.NoteLookup(d.raiserName(h.NodeId, name)); look {
+		switch look, e := d.raiser.NoteLookup(d.raiserName(h.NodeId, name)); look {
 		case inotify.Absent:
 			return fuse.ENOENT
 		case inotify.Staged:
-			d.replyStaged(dir, out)
+			d.replyStaged(e.Dir, out)
 			return fuse.OK
+		case inotify.Moved:
+			return d.replyMoved(e.Ino, out)
 		}
 	}
 	if isControl(h.NodeId) || h.NodeId == rootIno && name == controlName {
@@ -235,7 +239,9 @@ func (d daemonFS) attr(node uint64, a *fuse.Attr) bool {
 		return false
 	}
 	e, ok := d.raiser.RemovedEntry(node)
-	fillStagedAttr(a, node, e.Dir)
+	if fillStagedAttr(a, node, e.Dir); e.Symlink {
+		a.Mode = syscall.S_IFLNK | 0o777 // with another type the kernel would take it for another node
+	}
 	return ok
 }
 
@@ -252,6 +258,17 @@ func (d daemonFS) replyStaged(dir bool, out *fuse.EntryOut) {
 	out.NodeId, out.Generation = d.newStaged(dir), 1
 	out.SetAttrTimeout(entryAttrTime)
 	fillStagedAttr(&out.Attr, out.NodeId, dir)
+}
+
+// replyMoved answers with a directory under a name that it has left. The kernel may not cache that.
+func (d daemonFS) replyMoved(ino uint64, out *fuse.EntryOut) fuse.Status {
+	n := d.node(ino)
+	if n == nil {
+		return fuse.ENOENT
+	}
+	out.NodeId, out.Generation = ino, d.generation(ino)
+	d.fillAttr(&out.Attr, ino, n)
+	return fuse.OK
 }
 
 // GetAttr answers stat(2).

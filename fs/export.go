@@ -94,7 +94,7 @@ func (b *batch) export() *BatchHandover {
 func (d *dirHandle) export(f *FS, x *FileHandover) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	x.Dir = &DirHandover{Ino: d.ino, Entries: d.entries(f)}
+	x.Dir = &DirHandover{Ino: d.ino, Entries: d.entries(f), Thread: d.opener, Opened: d.opened, LockID: d.lockID}
 }
 
 func (l *controlListing) export(_ *FS, x *FileHandover) { x.Dir = &DirHandover{Entries: l.entries} }

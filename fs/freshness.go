@@ -78,6 +78,20 @@ func (f *FS) outdateCaches(h *fuse.InHeader) {
 	}
 }
 
+// outdateAbsentName is for a LOOKUP that has found a name. The kernel may make EEXIST of that by itself,
+// so no other mount may say any longer that the name is absent.
+func (f *FS) outdateAbsentName(h *fuse.InHeader, name string) {
+	for _, g := range f.hostMounts.all() {
+		if g == f || g.invalidations == nil || !g.knownDirs.absentNames.has(h.NodeId, name, f.host.Now()) {
+			continue
+		}
+		if !g.invalidations.IsWritten(f.host.View().Index()) {
+			f.outdateCaches(h)
+			return
+		}
+	}
+}
+
 // awaitOverdue lets a GETATTR wait for the invalidations that outdateCaches has left. A system call
 // that changes something may hold the lock that these need, so it waits only for a moment.
 func (f *FS) awaitOverdue(h *fuse.InHeader) {

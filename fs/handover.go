@@ -115,6 +115,9 @@ type BatchHandover struct {
 type DirHandover struct {
 	Ino     uint64          // 0: a directory of .lockfs
 	Entries []fuse.DirEntry // the listing that the program is reading
+	Thread  uint32
+	Opened  time.Duration
+	LockID  uint64 // of the file that has the lock of the directory; 0: none
 }
 
 // TextHandover is an open file whose text was made at the open.

@@ -77,6 +77,7 @@ func isVisibleChange(c *state.Change) bool {
 // itself, so the raiser only has to know the names.
 func (f *FS) raiseChanges(t *inotify.ChangeBatch, changes []state.Change, from []any) {
 	f.raiseSnapshotMoves(t, changes)
+	former := formerNames(changes)
 	var replaced *state.Change // the removal of the target of the next move
 	for i := range changes {
 		c, own := &changes[i], f.isOwnChange(i, from)
@@ -113,14 +114,44 @@ func (f *FS) raiseChanges(t *inotify.ChangeBatch, changes []state.Change, from [
 				replaced = nil
 			}
 		case c.Kind == state.AttrChanged, c.Kind == state.XattrChanged:
-			t.AddEvent(c.Ino, inotify.Attrib)
+			f.raiseAttrChange(t, c)
 		case c.Kind == state.ValueInvalidated:
 			t.AddEvent(f.fileOf(c.Ino), inotify.Attrib)
 		case c.Kind == state.ValueCommitted && c.InPlace:
-			t.AddWrite(f.fileOf(c.Ino))
+			t.AddWrite(former[i], f.fileOf(c.Ino), inotify.Modify)
 		case c.Kind == state.ValueCommitted:
-			t.AddEvent(f.fileOf(c.Ino), inotify.Modify|inotify.CloseWrite)
+			t.AddValue(former[i], f.fileOf(c.Ino))
 		}
+	}
+}
+
+// formerNames returns the names that files had at the commits among some changes, by their index, if
+// later changes have taken these names. The tree has only the names after the last change.
+func formerNames(changes []state.Change) (names map[int]inotify.Name) {
+	var left map[uint64]inotify.Name // by inode
+	for i := len(changes) - 1; i >= 0; i-- {
+		switch c := &changes[i]; {
+		case (c.Kind == state.NodeMoved || c.Kind == state.NodeRemoved) && !c.Dir && c.Parent != 0 && c.Name != lockName:
+			if left == nil {
+				left, names = map[uint64]inotify.Name{}, map[int]inotify.Name{}
+			}
+			left[c.Ino] = inotify.Name{Parent: c.Parent, Name: c.Name}
+		case c.Kind == state.ValueCommitted && left != nil:
+			names[i] = left[c.Ino]
+		}
+	}
+	return names
+}
+
+// raiseAttrChange raises the events of new attributes. A writer that sets the times, as touch(1) does,
+// closes the file next.
+func (f *FS) raiseAttrChange(t *inotify.ChangeBatch, c *state.Change) {
+	events := inotify.Attrib
+	if c.MtimeOnly {
+		events |= inotify.Modify
+	}
+	if t.AddEvent(c.Ino, events); c.InPlace {
+		t.AddWrite(inotify.Name{}, f.fileOf(c.Ino), inotify.Attrib)
 	}
 }
 
@@ -185,6 +216,7 @@ func (f *FS) raiseRemoved(t *inotify.ChangeBatch, c *state.Change, isReplaced bo
 	case f.openNodes.isOpen(c.Ino):
 		t.AddEvent(c.Ino, inotify.Attrib)
 	default:
+		entry.Symlink = c.Symlink
 		t.EndNode(entry)
 	}
 }

@@ -18,7 +18,11 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 	if in.Cmd == ioc.CmdEntries {
 		return fuse.Status(f.ioctlEntries(f.call(&in.InHeader, cancel), in, payload, reply))
 	}
-	h, _ := f.handles.get(in.Fh).(*handle)
+	c := f.call(&in.InHeader, cancel)
+	h, errno := f.ioctlHandle(c, in)
+	if errno != 0 {
+		return fuse.Status(errno)
+	}
 	if in.Cmd == ioc.CmdLease { // its answer depends on neither
 		return f.answerIoctl(nil, in.Cmd, h, payload, reply)
 	}
@@ -27,7 +31,7 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 			return st
 		}
 	}
-	if st := f.answerIoctl(f.call(&in.InHeader, cancel), in.Cmd, h, payload, reply); st != fuse.OK {
+	if st := f.answerIoctl(c, in.Cmd, h, payload, reply); st != fuse.OK {
 		if in.Cmd == ioc.CmdUpdate && h != nil && len(payload) == ioc.ValueSize { // the kernel copies the reply only with an error in Result
 			out.Result, st = -int32(st), fuse.OK
 		}

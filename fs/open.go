@@ -83,7 +83,7 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 // removal reads the count after it has begun: so one of the two always notices the other.
 func (f *FS) countOpen(cancel <-chan struct{}, in *fuse.OpenIn, ino uint64) fuse.Status {
 	for {
-		f.openNodes.add(ino, in.Uid)
+		f.openNodes.add(ino, in.Uid, in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY)
 		done := f.hostMounts.closing.doneOf(ino)
 		if done == nil {
 			return fuse.OK

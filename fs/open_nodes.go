@@ -24,9 +24,15 @@ type openNodes struct {
 }
 
 type openCount struct {
-	descriptors int32
-	uid         uint32 // of the first opener
+	uses uint32 // the number of descriptors, and hadWriter
+	uid  uint32 // of the first opener
 }
+
+// hadWriter marks a node of which one descriptor is or was open for writing. A field of its own would
+// make each count half as large again.
+const hadWriter = 1 << 31
+
+func (c openCount) descriptors() uint32 { return c.uses &^ hadWriter }
 
 type removedNode struct {
 	endedNode
@@ -40,7 +46,7 @@ type endedNode struct {
 }
 
 // add counts one more descriptor.
-func (o *openNodes) add(ino uint64, uid uint32) {
+func (o *openNodes) add(ino uint64, uid uint32, isWriter bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.counts == nil {
@@ -50,7 +56,9 @@ func (o *openNodes) add(ino uint64, uid uint32) {
 	if !isOpen {
 		c.uid = uid
 	}
-	c.descriptors++
+	if c.uses++; isWriter {
+		c.uses |= hadWriter
+	}
 	o.counts[ino] = c
 }
 
@@ -58,8 +66,8 @@ func (o *openNodes) add(ino uint64, uid uint32) {
 func (o *openNodes) remove(ino uint64) (last bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if c := o.counts[ino]; c.descriptors > 1 {
-		c.descriptors--
+	if c := o.counts[ino]; c.descriptors() > 1 {
+		c.uses--
 		o.counts[ino] = c
 		return false
 	}
@@ -75,7 +83,14 @@ func (o *openNodes) remove(ino uint64) (last bool) {
 func (o *openNodes) isOpen(ino uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.counts[ino].descriptors > 0
+	return o.counts[ino].descriptors() > 0
+}
+
+// hasWriter reports whether a node is open, and was opened for writing in that time.
+func (o *openNodes) hasWriter(ino uint64) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.counts[ino].uses&hadWriter != 0
 }
 
 // noteEnd keeps a node that has ended. It is nil if the host never had it.
@@ -84,7 +99,7 @@ func (o *openNodes) noteEnd(e endedNode) {
 	defer o.mu.Unlock()
 	switch {
 	case e.node == nil:
-	case o.counts[e.node.Ino].descriptors == 0:
+	case o.counts[e.node.Ino].descriptors() == 0:
 		o.recent.add(e)
 	default:
 		o.keepRemoved(e)
@@ -121,7 +136,7 @@ func (o *openNodes) removedOrRecent(ino uint64) *state.Node {
 		return e.node
 	}
 	e := o.recent.get(ino)
-	if e.node != nil && o.counts[ino].descriptors > 0 {
+	if e.node != nil && o.counts[ino].descriptors() > 0 {
 		o.keepRemoved(e)
 	}
 	return e.node

@@ -16,9 +16,13 @@ import (
 // A view keeps all values of its time in memory. So after maxViewTime the handle copies the listing
 // and drops the view.
 type dirHandle struct {
-	ino uint64
+	ino    uint64
+	opener uint32        // the thread
+	opened time.Duration // by the clock of the host
 
-	mu    sync.Mutex
+	mu     sync.Mutex
+	lockID uint64 // of the handle for the directory's lock, see dir_lock.go; 0: none
+
 	view  *state.View
 	next  uint64 // the offset of the entry behind after
 	after string // the last name listed
@@ -72,7 +76,7 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 	if f.validFor() > 0 && !f.rules.hasDomains && !isLarge(f.host.View(), n.Ino) {
 		out.OpenFlags = fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
-	return f.addFile(in, &dirHandle{ino: n.Ino, charge: memory.Charge{UID: in.Uid}}, out)
+	return f.addFile(in, &dirHandle{ino: n.Ino, opener: in.Pid, opened: f.host.Now(), charge: memory.Charge{UID: in.Uid}}, out)
 }
 
 // ReadDir lists a directory. It never lists .lockfs and aliases, and .lock only if the tree has such an entry.
@@ -228,8 +232,10 @@ func (d *dirHandle) endListing(f *FS) {
 
 func (d *dirHandle) close(f *FS) {
 	d.mu.Lock()
-	defer d.mu.Unlock()
 	d.endListing(f)
+	lockID := d.lockID
+	d.mu.Unlock()
+	f.closeFile(f.handles.remove(lockID))
 }
 
 // seek moves to the entry at an offset. If the program reads on in order, the handle is there already.

@@ -170,8 +170,8 @@ func (f *FS) importHandle(x *HandleHandover, uid uint32) *handle {
 	h := &handle{fs: f, ino: x.Ino, isSync: x.Flags&syscall.O_SYNC != 0, rights: rights(x.Rights), holder: x.Holder, ownMode: x.OwnMode}
 	h.describeLock(x.Node, x.Thread, x.Opened)
 	h.lock.OpenerUID = uid
-	f.host.NoteHeirClose(&h.lock) // the daemon before may have seen one
-	f.openNodes.add(x.Ino, uid)
+	f.host.NoteHeirClose(&h.lock)                           // the daemon before may have seen one
+	f.openNodes.add(x.Ino, uid, h.rights.include(mayWrite)) // the access mode is not handed over
 	if len(x.Pieces) == 0 && len(x.NewValue) > 0 {
 		x.Pieces = partialValues{{Bytes: x.NewValue}}
 	}
@@ -218,7 +218,7 @@ func importBatch(x *BatchHandover) batch {
 }
 
 func (f *FS) importDir(x *DirHandover, uid uint32) *dirHandle {
-	d := &dirHandle{ino: x.Ino, charge: memory.Charge{UID: uid}}
+	d := &dirHandle{ino: x.Ino, opener: x.Thread, opened: x.Opened, lockID: x.LockID, charge: memory.Charge{UID: uid}}
 	if x.Entries != nil {
 		d.copied = &controlListing{x.Entries}
 		f.host.Memory().Set(&d.charge, d.copied.size())

@@ -260,6 +260,9 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 	if f.takesFenceAway(&in.InHeader, n) || f.takesFenceAway(&in.InHeader, target) {
 		return syscall.EPERM
 	}
+	if !n.Dir && n != target && f.rules.hasOrphans && f.host.IsNameLocked(n.Ino) {
+		return syscall.EBUSY
+	}
 	op := &statepb.Rename{
 		Parent: from.Parent, Name: []byte(from.Name), NewParent: to.Parent, NewName: []byte(to.Name),
 		Noreplace: in.Flags&unix.RENAME_NOREPLACE != 0, Ino: n.Ino,

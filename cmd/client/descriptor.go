@@ -18,6 +18,9 @@ func Descriptor(op, arg string) (fd int, info ioc.Info, err error) {
 		return 0, info, exit.Usagef(op, "%q is not the number of a descriptor", arg)
 	}
 	if info, err = ioc.InfoOf(fd); err != nil {
+		if errors.Is(err, unix.EOPNOTSUPP) { // a directory
+			return 0, info, exit.LevelTooLow(op, exit.FD(fd))
+		}
 		if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) {
 			err = unix.ENOTTY // another file system returns these errors
 		}

@@ -1,6 +1,7 @@
 package run
 
 import (
+	"errors"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -47,7 +48,7 @@ func (o *options) acquireRange(path string) (heldLock, error) {
 		return heldLock{}, err
 	}
 	if client.IsLockFile(file) {
-		return heldLock{}, exit.Usagef("run", "%s is a directory, which has no bytes to lock: omit --fcntl, --start and --length", path)
+		return heldLock{}, noBytesError(path)
 	}
 	fd, err := o.openForRange(file)
 	if err != nil {
@@ -61,6 +62,10 @@ func (o *options) acquireRange(path string) (heldLock, error) {
 		return heldLock{}, exit.Of("run", file, err)
 	}
 	return heldLock{fd: fd, path: file, mode: o.requestedMode(), events: l}, nil
+}
+
+func noBytesError(dir string) error {
+	return exit.Usagef("run", "%s is a directory, which has no bytes to lock: omit --fcntl, --start and --length", dir)
 }
 
 // openForRange returns a descriptor with a lock in NL, and with the access mode that fcntl(2) demands.
@@ -105,7 +110,10 @@ func (o *options) lockRange(fd int, name string) error {
 	}
 	if _, err := WithSignalsBlocked(cancellable(&o.cancellation, func() (any, error) {
 		return nil, unix.FcntlFlock(uintptr(fd), command, &lock)
-	})); err != nil {
+	})); errors.Is(err, unix.EBADF) {
+		return &exit.Error{Op: "run", Path: name, What: "not open for this mode of a byte range", Code: exit.Refused, Err: err,
+			Do: "open the file for reading for -s, and for writing otherwise"}
+	} else if err != nil {
 		return o.requestError(name, err)
 	}
 	return nil

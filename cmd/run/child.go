@@ -17,15 +17,10 @@ import (
 
 // runCommand takes the lock and runs argv under it.
 func (o *options) runCommand(path string, argv []string) error {
-	binary, err := findProgram(argv[0])
-	if err != nil {
-		return &exit.Error{Op: "run", Path: argv[0], What: "cannot be executed", Do: "check the name and its permissions",
-			Code: exit.Unavailable, Err: err}
-	}
 	acquire := o.acquireLock
 	switch {
 	case o.unlock:
-		return executeUnlocked(path, binary, argv)
+		return executeUnlocked(path, argv)
 	case o.byteRange.isWanted:
 		acquire = o.acquireRange
 	case o.slots > 0:
@@ -36,6 +31,15 @@ func (o *options) runCommand(path string, argv []string) error {
 	}
 	h, err := acquire(path)
 	if err != nil {
+		return err
+	}
+	if h.isJoined && isDirectory(h.fd) {
+		return &exit.Error{Op: "run", Path: path, What: "the lock to join is held by a descriptor of the directory, which does not report its loss",
+			Do: "take it with lockfs run DIR CMD instead", Code: exit.Refused}
+	}
+	binary, err := findProgram(argv[0]) // only now: the holder before may have installed it
+	if err != nil {
+		o.undoPersistence(h)
 		return err
 	}
 	return o.execute(h, binary, argv)

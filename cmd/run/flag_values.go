@@ -127,6 +127,9 @@ func (s *Seconds) Set(text string) error {
 // Millis returns the timeout for poll(2), at most about 24 days.
 func (s Seconds) Millis() int { return int(min(time.Duration(s).Milliseconds(), math.MaxInt32)) }
 
+// longestWait stands for a number of seconds that a time.Duration cannot hold.
+const longestWait = 100 * 365 * 24 * time.Hour
+
 // waitFlag has the syntax of Seconds. Zero means not to wait.
 type waitFlag struct {
 	w     *WaitFlags
@@ -144,6 +147,9 @@ func (f waitFlag) String() string {
 
 func (f waitFlag) Set(s string) error {
 	d, err := parseWait(s)
+	if seconds, notNumber := strconv.ParseUint(s, 10, 63); err != nil && notNumber == nil && seconds > 0 {
+		d, err = longestWait, nil // scripts write 9999999999 for no limit
+	}
 	if err != nil {
 		return err
 	}

@@ -4,12 +4,17 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -58,21 +63,59 @@ func addFlockSpellings(cmd *cobra.Command, o *options) {
 
 // findProgram finds a program as execvp(3) does: also by a relative entry of PATH, and without PATH.
 func findProgram(name string) (string, error) {
+	file := name
 	if _, hasPath := os.LookupEnv("PATH"); !hasPath && !strings.Contains(name, "/") {
 		if binary, err := exec.LookPath("/bin/" + name); err == nil {
 			return binary, nil
 		}
-		name = "/usr/bin/" + name
+		file = "/usr/bin/" + name
 	}
-	binary, err := exec.LookPath(name)
-	if errors.Is(err, exec.ErrDot) {
-		err = nil
+	binary, err := exec.LookPath(file)
+	if err != nil && !errors.Is(err, exec.ErrDot) {
+		return "", &exit.Error{Op: "run", Path: name, What: "cannot be executed", Do: "check the name and its permissions",
+			Code: exit.Unavailable, Err: err}
 	}
-	return binary, err
+	return binary, nil
+}
+
+// isDirectory reports whether a descriptor is that of a directory. It sends no request to the daemon.
+func isDirectory(fd int) bool {
+	var st unix.Statx_t
+	return unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR
+}
+
+// suitsFlock reports whether flock(2) can stand in for a request that was refused for its permissions.
+// In the view posix that call takes EX on any file that the caller may read.
+func (o *options) suitsFlock(fd int, info ioc.Info) bool {
+	path, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd)) // without /proc the daemon refuses a .lock
+	return info.View == ioc.ViewPosix && o.requestedMode() == queue.EX && o.request.Bits() == 0 && o.ttl == 0 &&
+		!isDirectory(fd) && !client.IsLockFile(path)
+}
+
+// lockByFlock takes EX with flock(2). Like that call it releases a weaker lock first.
+func (o *options) lockByFlock(fd int, info ioc.Info) (ioc.Request, error) {
+	how := unix.LOCK_EX
+	if o.waiting.NoWait {
+		how |= unix.LOCK_NB
+	} else if o.waiting.Limit > 0 {
+		o.timeLimit = time.After(o.waiting.Limit)
+	}
+	return WithSoloThread(fd, cancellable(&o.cancellation, func() (ioc.Request, error) {
+		if info.State == ioc.Held && queue.Mode(info.Mode) != queue.EX {
+			if err := ioc.Release(fd); err != nil {
+				return ioc.Request{}, err
+			}
+		}
+		if err := unix.Flock(fd, how); err != nil {
+			return ioc.Request{}, err
+		}
+		t, err := ioc.TokenOf(fd)
+		return ioc.Request{Mode: t.Mode, Token: t.Token}, err
+	}))
 }
 
 // executeUnlocked is -u with a command: it makes the file, and executes the command without a lock.
-func executeUnlocked(path, binary string, argv []string) error {
+func executeUnlocked(path string, argv []string) error {
 	file, err := lockFileOf(path)
 	if err != nil {
 		return err
@@ -82,5 +125,9 @@ func executeUnlocked(path, binary string, argv []string) error {
 		return fileError(file, err)
 	}
 	unix.Close(fd)
+	binary, err := findProgram(argv[0])
+	if err != nil {
+		return err
+	}
 	return replaceProcess(binary, argv, os.Environ())
 }

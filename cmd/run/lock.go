@@ -119,11 +119,7 @@ func (o *options) tryOpenAndLock(path string) (int, ioc.Request, error) {
 		unix.Close(fd)
 		return 0, ioc.Request{}, exit.Of("run", path, err)
 	}
-	act := ioc.Lock
-	if info.State == ioc.Held {
-		act = ioc.Convert // in the view dlmfs every open locks
-	}
-	granted, err := o.requestLock(fd, act)
+	granted, err := o.requestLock(fd, info) // in the view dlmfs the open has taken a lock
 	if err != nil {
 		unix.Close(fd)
 		return 0, ioc.Request{}, o.requestError(path, err)
@@ -132,9 +128,19 @@ func (o *options) tryOpenAndLock(path string) (int, ioc.Request, error) {
 }
 
 // requestLock requests or converts the lock of a descriptor, and waits for it.
-func (o *options) requestLock(fd int, act func(int, ioc.Request) (ioc.Request, error)) (ioc.Request, error) {
-	return WithSoloThread(fd, cancellable(&o.cancellation, func() (ioc.Request, error) { return act(fd, o.lockRequest()) }))
+func (o *options) requestLock(fd int, info ioc.Info) (ioc.Request, error) {
+	act := ioc.Lock
+	if hasLock(info) {
+		act = ioc.Convert
+	}
+	granted, err := WithSoloThread(fd, cancellable(&o.cancellation, func() (ioc.Request, error) { return act(fd, o.lockRequest()) }))
+	if errors.Is(err, unix.EACCES) && o.suitsFlock(fd, info) {
+		return o.lockByFlock(fd, info)
+	}
+	return granted, err
 }
+
+func hasLock(info ioc.Info) bool { return info.State == ioc.Held || info.State == ioc.Converting }
 
 // openAlias locks a file by opening its alias PATH@MODE. An alias has no room for most request flags and a time to live.
 func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
@@ -213,24 +219,35 @@ func (o *options) lockDescriptor(arg string) error {
 	if err != nil {
 		return err
 	}
-	if o.byteRange.isWanted {
+	switch {
+	case o.byteRange.isWanted && isDirectory(fd):
+		return noBytesError(exit.FD(fd))
+	case o.byteRange.isWanted:
 		return o.lockRange(fd, exit.FD(fd))
-	}
-	if o.unlock {
-		if err := unix.Flock(fd, unix.LOCK_UN); err != nil {
+	case o.unlock:
+		if err := unlockDescriptor(fd); err != nil {
 			return exit.Of("run", exit.FD(fd), err)
 		}
 		return nil
+	case o.isAdoption() && hasLock(info):
+		return exit.Usagef("run", "--adopt needs a descriptor without a lock, as from exec %d<FILE", fd)
 	}
-	act := ioc.Lock
-	if info.State == ioc.Held || info.State == ioc.Converting {
-		if o.isAdoption() {
-			return exit.Usagef("run", "--adopt needs a descriptor without a lock, as from exec %d<FILE", fd)
-		}
-		act = ioc.Convert
-	}
-	if _, err := o.requestLock(fd, act); err != nil {
+	if _, err := o.requestLock(fd, info); err != nil {
 		return o.requestError(exit.FD(fd), err)
 	}
 	return nil
+}
+
+// unlockDescriptor is flock -u. For a directory the daemon does not hear of that call.
+func unlockDescriptor(fd int) error {
+	if !isDirectory(fd) {
+		return unix.Flock(fd, unix.LOCK_UN)
+	}
+	_, err := WithSignalsBlocked(func() (any, error) {
+		if err := ioc.EndPersistence(fd); err != nil && !errors.Is(err, unix.EINVAL) { // EINVAL: it holds no lock
+			return nil, err
+		}
+		return nil, ioc.Release(fd)
+	})
+	return err
 }

@@ -1,6 +1,9 @@
 package run
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/lockfs/lockfs/cmd/client"
@@ -16,6 +19,9 @@ func pathInMount(path string) (string, error) {
 		return "", exit.Of("run", path, err)
 	}
 	if _, _, err := client.Locate("run", abs); err != nil {
+		if target, ok := missingTarget(abs); ok {
+			return pathInMount(target)
+		}
 		return "", err
 	}
 	if client.IsAlias(abs) {
@@ -26,4 +32,17 @@ func pathInMount(path string) (string, error) {
 		}
 	}
 	return abs, nil
+}
+
+// missingTarget returns the target of a symbolic link that leads to no file. An open that creates the
+// file makes that target.
+func missingTarget(link string) (target string, ok bool) {
+	if _, err := os.Stat(link); !errors.Is(err, os.ErrNotExist) { // so the kernel would follow it, and there is no loop
+		return "", false
+	}
+	target, err := os.Readlink(link)
+	if !filepath.IsAbs(target) {
+		target = filepath.Dir(link) + "/" + target // lockfile.Abs resolves ".."
+	}
+	return target, err == nil
 }

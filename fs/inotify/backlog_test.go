@@ -44,7 +44,7 @@ func checkSteps(t *rapid.T) {
 		"make": func(t *rapid.T) {
 			if n := name("name"); actual[n].isNone() {
 				next++
-				actual[n] = Entry{next, rapid.Bool().Draw(t, "dir")}
+				actual[n] = Entry{Ino: next, Dir: rapid.Bool().Draw(t, "dir")}
 				names.AddName(n, actual[n])
 			}
 		},
@@ -185,7 +185,7 @@ func (t tree) isBelow(dir, top uint64) bool {
 
 // TestSteps shows the steps of several changes, in a short backlog and in a long one.
 func TestSteps(t *testing.T) {
-	file, other := Entry{2, false}, Entry{3, false}
+	file, other := Entry{Ino: 2}, Entry{Ino: 3}
 	a, b := Name{1, "a"}, Name{1, "b"}
 	publish := func(l *Backlog, e Entry, replaces bool) {
 		l.AddName(a, e)
@@ -243,5 +243,21 @@ func TestBacklogIsBounded(t *testing.T) {
 	}
 	if l.Len() > 2*maxPending || l.touches[7] == nil {
 		t.Errorf("%d steps; the event of the directory: %v", l.Len(), l.touches[7])
+	}
+}
+
+func TestHandoverKeepsEventsBeforeTheMoveOfTheirFile(t *testing.T) {
+	var old, next Backlog
+	from, to, file := Name{1, "from"}, Name{1, "to"}, Entry{Ino: 2}
+	old.AddName(from, file)
+	old.AddEvents(from, file.Ino, CloseWrite)
+	old.MoveName(from, to, file, false)
+	old.AddEvents(to, file.Ino, MoveSelf)
+	next.Import(old.Export())
+	for old.Len() > 0 {
+		want, _ := old.BeginStep()
+		if got, _ := next.BeginStep(); got != want {
+			t.Fatalf("got %+v, want %+v", got, want)
+		}
 	}
 }

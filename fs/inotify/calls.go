@@ -73,14 +73,18 @@ const maxAttempts = 3
 
 // show makes the system call of a step.
 func (r *Raiser) show(s *Step) (err error) {
-	for range maxAttempts {
+	first := 0
+	if r.movesActualDir(s) {
+		first = -1 // if that attempt fails, a staged node gives the events of the names
+	}
+	for attempt := first; attempt < maxAttempts; attempt++ {
 		if (s.Kind == Delete || s.Kind == Move) && !s.Name.isNone() {
 			// The kernel must look the name up in the call, and not use its cache.
 			r.mount.DropName(s.Name.Parent, s.Name.Name)
 		}
 		from, to := r.placeOf(s.Name), r.placeOf(s.To)
 		r.mu.Lock()
-		r.lookedUp = [2]bool{}
+		r.lookedUp, r.movesActual = [2]bool{}, attempt < 0
 		r.mu.Unlock()
 		err = r.callAt(from, func(root, dir int) error { return r.callFor(s, root, dir, to) })
 		if err == nil || r.isStopped() || !r.hasCurrentStep() {
@@ -91,6 +95,19 @@ func (r *Raiser) show(s *Step) (err error) {
 		r.lookUpMoved(s)
 	}
 	return err
+}
+
+// movesActualDir reports whether the call of a step is to move the directory itself. Nothing else
+// raises IN_MOVE_SELF for it: the kernel knows a directory by one name only, so it has none by its number.
+//
+// The call must not take the directory back to a parent that it has left, since ".." would lead there
+// again. In a move between two directories the kernel refuses that itself with ESTALE (__d_unalias).
+func (r *Raiser) movesActualDir(s *Step) bool {
+	if s.Kind != Move || !s.Entry.Dir || s.Name.isNone() || s.To.isNone() || !r.mount.HasNode(s.Entry.Ino) {
+		return false
+	}
+	now, exists := r.tree.NameOf(s.Entry.Ino)
+	return exists && (s.Name.Parent == s.To.Parent) == (s.Name.Parent == now.Parent)
 }
 
 // lookUpMoved makes the kernel look up a directory under its new name: a process whose working directory it is may call getcwd(2).

@@ -43,20 +43,35 @@ func (b *ChangeBatch) AddEvent(node uint64, e Events) {
 	b.r.backlog.AddEvents(n, node, e)
 }
 
+// nameOr returns a name, or for the zero Name the one that a node has now.
+func (b *ChangeBatch) nameOr(n Name, node uint64) Name {
+	if n.isNone() {
+		n, _ = b.r.tree.NameOf(node)
+	}
+	return n
+}
+
+// AddValue adds that a file has got a new value as a whole, under a name; zero: its present one.
+func (b *ChangeBatch) AddValue(n Name, node uint64) {
+	n = b.nameOr(n, node)
+	b.EndWrites(n, node)
+	b.r.backlog.AddEvents(n, node, Modify|CloseWrite)
+}
+
 // quietTime is how long a file must stay unchanged after a write to count as closed.
 const quietTime = 100 * time.Millisecond
 
 // AddWrite adds a change of a file that more may follow. The log does not say when its writer closes
 // the file. So IN_CLOSE_WRITE comes after quietTime without a write, or before the file loses its name.
-func (b *ChangeBatch) AddWrite(node uint64) {
-	r := b.r
+func (b *ChangeBatch) AddWrite(n Name, node uint64, e Events) {
+	r, n := b.r, b.nameOr(n, node)
 	if timer := r.writtenFiles[node]; timer != nil {
 		timer.Stop()
 	} else if len(r.writtenFiles) >= maxPending {
-		b.AddEvent(node, Modify|CloseWrite)
+		r.backlog.AddEvents(n, node, e|CloseWrite)
 		return
 	}
-	b.AddEvent(node, Modify)
+	r.backlog.AddEvents(n, node, e)
 	var timer *time.Timer
 	timer = time.AfterFunc(quietTime, func() {
 		r.AddChanges(0, func(b *ChangeBatch) {

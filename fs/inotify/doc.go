@@ -17,6 +17,9 @@
 // does to a living node is that the kernel looks its name up once more. During that time getcwd(2) may fail in a directory that was just
 // created or moved.
 //
+// The one exception is a directory that the kernel has cached. Its move is made with the directory itself, for IN_MOVE_SELF. Its former
+// name is valid for no time, so no other process finds it.
+//
 // mknod(2) needs a name that does not exist, unlink(2) one that exists. So the call of a [Step] sees its names as they were before the
 // change. On the way to a directory the Raiser sees the actual tree.
 //

@@ -26,6 +26,8 @@ type Difference struct {
 type NodeEvents struct {
 	Node   uint64
 	Events Events
+	Name   Name // under which they happened; zero: the present one
+	Before int  // they come before so many of the last Differences
 }
 
 // Pause stops the Raiser after the system call that is under way. If that does not end before the context, the Raiser goes on.
@@ -46,7 +48,7 @@ func (r *Raiser) Export() Handover {
 	h := r.backlog.Export()
 	h.Index = r.index
 	for node := range r.writtenFiles {
-		h.Events = append(h.Events, NodeEvents{node, CloseWrite})
+		h.Events = append(h.Events, NodeEvents{Node: node, Events: CloseWrite})
 	}
 	return h
 }
@@ -65,13 +67,16 @@ func (b *Backlog) Export() (h Handover) {
 	for e := b.steps.Front(); e != nil; e = e.Next() {
 		h.add(&e.Value.(*pendingStep).Step)
 	}
+	for i := range h.Events {
+		h.Events[i].Before += len(h.Names)
+	}
 	return h
 }
 
 func (h *Handover) add(s *Step) {
 	switch s.Kind {
 	case Touch:
-		h.Events = append(h.Events, NodeEvents{s.Entry.Ino, s.Events})
+		h.Events = append(h.Events, NodeEvents{Node: s.Entry.Ino, Events: s.Events, Name: s.Name, Before: -len(h.Names)})
 	case Create:
 		h.Names = append(h.Names, Difference{Name: s.Name, Actual: s.Entry})
 	case Move:
@@ -88,6 +93,9 @@ func (h *Handover) add(s *Step) {
 func (b *Backlog) Import(h Handover) {
 	var from Name
 	for i, d := range h.Names {
+		for ; len(h.Events) > 0 && h.Events[0].Before >= len(h.Names)-i; h.Events = h.Events[1:] {
+			b.AddEvents(h.Events[0].Name, h.Events[0].Node, h.Events[0].Events)
+		}
 		switch {
 		case i+1 < len(h.Names) && h.Names[i+1].HasSource:
 			from = d.Name
@@ -105,10 +113,10 @@ func (b *Backlog) Import(h Handover) {
 			}
 		}
 	}
-	for _, p := range b.byName {
-		p[len(p)-1].wasFound = true // it is not known which names programs have found
+	for n := range b.byName {
+		b.NoteFound(n) // it is not known which names programs have found
 	}
 	for _, e := range h.Events {
-		b.AddEvents(Name{}, e.Node, e.Events)
+		b.AddEvents(e.Name, e.Node, e.Events)
 	}
 }

@@ -12,32 +12,36 @@ const (
 	Actual LookupAnswer = iota // with the actual entry
 	Absent                     // as if the name did not exist
 	Staged                     // with a staged node, which no other process ever gets
+	Moved                      // with the directory that the call moves, under its former name
 )
 
-// NoteLookup records that the kernel looks up a name in the current call, and returns the answer. isDir is the kind of a staged node.
-func (r *Raiser) NoteLookup(n Name) (answer LookupAnswer, isDir bool) {
+// NoteLookup records that the kernel looks up a name in the current call, and returns the answer. e is the entry of a staged or moved node.
+func (r *Raiser) NoteLookup(n Name) (answer LookupAnswer, e Entry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.backlog.CurrentStep()
 	switch {
 	case s == nil || s.Kind == DeleteSelf:
-		return Actual, false
+		return Actual, Entry{}
 	case s.Kind == Touch && n.isNone():
-		return Absent, false
+		return Absent, Entry{}
 	case s.Kind == Touch && r.touchesStaged && n == s.Name:
-		return Staged, false
+		return Staged, Entry{}
 	case s.Kind == Touch:
 	case n == s.Name:
 		r.lookedUp[0] = true
 		if s.Kind == Create {
-			return Absent, false
+			return Absent, Entry{}
 		}
-		return Staged, s.Entry.Dir
+		if r.movesActual {
+			return Moved, s.Entry
+		}
+		return Staged, s.Entry
 	case s.Kind == Move && n == s.To:
 		r.lookedUp[1] = true
-		return Absent, false
+		return Absent, Entry{}
 	}
-	return Actual, false
+	return Actual, Entry{}
 }
 
 // PermitsMake returns the entry of the name that the current call creates. It returns false if the call must not create that name.
@@ -67,7 +71,7 @@ func (r *Raiser) PermitsEnd(node uint64, isDir bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.backlog.CurrentStep()
-	return s != nil && s.Kind == DeleteSelf && s.Entry == Entry{node, isDir}
+	return s != nil && s.Kind == DeleteSelf && s.Entry.Ino == node && s.Entry.Dir == isDir
 }
 
 // RemovedEntry returns the entry of a removed node that the current call needs: the node that it ends, or a directory in which it changes a
@@ -82,7 +86,7 @@ func (r *Raiser) RemovedEntry(node uint64) (e Entry, ok bool) {
 	case s.Kind == DeleteSelf:
 		return s.Entry, s.Entry.Ino == node
 	}
-	return Entry{node, true}, s.Name.Parent == node || s.Kind == Move && s.To.Parent == node
+	return Entry{Ino: node, Dir: true}, s.Name.Parent == node || s.Kind == Move && s.To.Parent == node
 }
 
 // PermitsTouch reports whether the current call raises events of a node: it sets its times, opens it,

@@ -65,6 +65,7 @@ type Raiser struct {
 	index         uint64                   // of the newest log entry whose changes were added
 	lookedUp      [2]bool                  // whether the kernel has looked up Name and To of the current step in the current call
 	touchesStaged bool                     // the current call of a Touch is for a name that its node has lost
+	movesActual   bool                     // the current call of a Move is for the directory itself: see movesActualDir
 	started       bool
 	closed        bool
 }

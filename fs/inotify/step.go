@@ -10,8 +10,9 @@ func (n Name) isNone() bool { return n == Name{} }
 
 // Entry is the node that a name leads to. The zero Entry is none.
 type Entry struct {
-	Ino uint64
-	Dir bool
+	Ino     uint64
+	Dir     bool
+	Symlink bool // known only in a DeleteSelf
 }
 
 func (e Entry) isNone() bool { return e.Ino == 0 }
@@ -34,7 +35,7 @@ const (
 	Modify     Events = 1 << iota // IN_MODIFY
 	Attrib                        // IN_ATTRIB
 	CloseWrite                    // IN_OPEN and IN_CLOSE_WRITE
-	MoveSelf                      // IN_MOVE_SELF and IN_ATTRIB of a file, IN_ATTRIB of a directory
+	MoveSelf                      // IN_MOVE_SELF and IN_ATTRIB of a file, IN_ATTRIB of a directory: see Raiser.movesActualDir
 )
 
 // Step is a change that is shown to watchers at once.

@@ -29,15 +29,32 @@ func TestNamesOfAnotherHost(t *testing.T) {
 			if name == "linearizable" {
 				here = c.Hosts[2]
 			}
-			client.Start(t, "names-after", name, c.Hosts[0].PosixMount, here.PosixMount, fmt.Sprint(harness.Rounds(40))).MustEnd("done")
+			client.Start(t, "names-after", name, c.Hosts[0].PosixMount, here.PosixMount, fmt.Sprint(harness.Rounds(40)), here.LockMount).MustEnd("done")
 		})
 	}
 }
 
-// freshnessCases get the paths of a directory on two hosts. It has the file old with the value "old".
-// The second host has cached that, and that the name new is absent.
-var freshnessCases = map[string]func(there, here string) error{
-	"rename": func(there, here string) error {
+// freshnessCases get the paths of a directory on two hosts, and in another mount of the second one.
+// It has the file old with the value "old". The second host has cached that, and that the name new is absent.
+var freshnessCases = map[string]func(there, here, beside string) error{
+	"mkdir": func(there, here, beside string) error {
+		made := make(chan error)
+		go func() { made <- unix.Mkdir(there+"/new", 0o755) }()
+		for range 100 { // until the lookup of this mount finds the name, which the other one has cached as absent
+			if unix.Access(beside+"/new", unix.F_OK) == nil || unix.Access(here+"/new", unix.F_OK) == nil {
+				break
+			}
+		}
+		var seen error
+		if unix.Mkdir(here+"/new", 0o755) == unix.EEXIST {
+			seen = unix.Access(beside+"/new", unix.F_OK)
+		}
+		if err := <-made; err != unix.EEXIST {
+			return errors.Join(err, seen)
+		}
+		return seen
+	},
+	"rename": func(there, here, _ string) error {
 		made := make(chan error)
 		go func() { made <- unix.Mkdir(there+"/new", 0o755) }()
 		var seen error
@@ -49,7 +66,7 @@ var freshnessCases = map[string]func(there, here string) error{
 		}
 		return seen
 	},
-	"rmdir": func(there, here string) error {
+	"rmdir": func(there, here, _ string) error {
 		if err := unix.Rename(there+"/old", there+"/new"); err != nil {
 			return err
 		}
@@ -58,7 +75,7 @@ var freshnessCases = map[string]func(there, here string) error{
 		}
 		return checkMoved(here)
 	},
-	"fsync": func(there, here string) error {
+	"fsync": func(there, here, _ string) error {
 		dir, err := client.Open(here, unix.O_RDONLY)
 		if err != nil {
 			return err
@@ -66,10 +83,10 @@ var freshnessCases = map[string]func(there, here string) error{
 		defer unix.Close(dir)
 		return errors.Join(unix.Rename(there+"/old", there+"/new"), unix.Fsync(dir), checkMoved(here))
 	},
-	"linearizable": func(there, here string) error {
+	"linearizable": func(there, here, _ string) error {
 		return errors.Join(unix.Rename(there+"/old", there+"/new"), checkMoved(here))
 	},
-	"O_SYNC": func(there, here string) error {
+	"O_SYNC": func(there, here, _ string) error {
 		if err := errors.Join(os.WriteFile(there+"/new", []byte("new"), 0o644), unix.Rename(there+"/new", there+"/old")); err != nil {
 			return err
 		}
@@ -95,7 +112,7 @@ func checkMoved(dir string) error {
 	return nil
 }
 
-// namesAfterProgram CASE THERE HERE N runs one of freshnessCases N times, on two mounts.
+// namesAfterProgram CASE THERE HERE N BESIDE runs one of freshnessCases N times, on these mounts.
 func namesAfterProgram(args []string) int {
 	n := int(parseNumber(args[3]))
 	return client.Run(func() error {
@@ -118,6 +135,6 @@ func namesAfterProgram(args []string) int {
 		if err := unix.Stat(here+"/new", &st); err != unix.ENOENT {
 			return fmt.Errorf("stat of an absent name: %v", err)
 		}
-		return freshnessCases[args[0]](there, here)
+		return freshnessCases[args[0]](there, here, fmt.Sprintf("%s/%s%d", args[4], args[0], n))
 	})
 }

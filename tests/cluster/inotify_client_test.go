@@ -90,7 +90,7 @@ func waitReadable(milliseconds int, fds ...int) {
 
 // inotifyProgram DIR prints the events of DIR, as "FLAG NAME".
 func inotifyProgram(args []string) int {
-	fd, err := newInotify(args[0], unix.IN_ALL_EVENTS&^(unix.IN_ACCESS|unix.IN_OPEN|unix.IN_CLOSE_NOWRITE))
+	fd, err := newInotify(args[0], unix.IN_DONT_FOLLOW|unix.IN_ALL_EVENTS&^(unix.IN_ACCESS|unix.IN_OPEN|unix.IN_CLOSE_NOWRITE))
 	if err != nil {
 		client.PrintError(err)
 		return 1

@@ -25,6 +25,7 @@ func TestInotify(t *testing.T) {
 	t.Run("disk", func(t *testing.T) { testEventsAsOnDisk(t, c) })
 	t.Run("self", func(t *testing.T) { testEventsOfWatchedFile(t, c) })
 	t.Run("once", func(t *testing.T) { testEventsArriveOnce(t, c) })
+	t.Run("moving", func(t *testing.T) { testWatchedDirectoryAndLink(t, c) })
 	t.Run("unseen", func(t *testing.T) { testUnwatchedDirectoryIsFree(t, c) })
 	t.Run("locks", func(t *testing.T) { testLockNoticesAsAttrib(t, c) })
 	t.Run("latency", func(t *testing.T) { testEventDelay(t, c) })
@@ -129,13 +130,37 @@ func testEventsOfWatchedFile(t *testing.T, c *harness.Cluster) {
 		{`$BIN commit $M/self f=1`, "CLOSE_WRITE "},
 		{`echo 2 > $M/self/f`, "CLOSE_WRITE "},
 		{`echo 3 > $P/self/f`, "CLOSE_WRITE "},
+		{`touch $M/self/f`, "CLOSE_WRITE "},
+		{`touch $P/self/f`, "CLOSE_WRITE "},
+		{`touch -cm $P/self/f`, "MODIFY "},
 		{`mv $P/self/f $P/self/g`, "MOVE_SELF "},
+		{`ln $P/self/g $P/self/h; mv $P/self/h $P/self/i; rm $P/self/i`, "MOVE_SELF "},
 		{`rm $P/self/g`, "DELETE_SELF "},
 	} {
 		a.MustRunScript(t, step[0])
 		here.waitForEvents(t, step[1])
 		there.waitForEvents(t, step[1])
 	}
+}
+
+// testWatchedDirectoryAndLink watches a directory that is moved, and a symbolic link that is replaced.
+func testWatchedDirectoryAndLink(t *testing.T, c *harness.Cluster) {
+	a, b := c.Hosts[0], c.Hosts[1]
+	makeDirOnAllHosts(t, c, "moving")
+	a.MustRunScript(t, `cd $P/moving; mkdir d other; touch d/f; ln -s d link; touch ready`)
+	inside := b.Shell(t)
+	inside.WaitUntil(`test -e $P/moving/ready`)
+	inside.MustRun(`cd $P/moving/d`)
+	dir, link := startInotify(t, b.PosixMount+"/moving/d"), startInotify(t, b.PosixMount+"/moving/link")
+	for _, move := range []string{"d e", "e other/d"} {
+		a.MustRunScript(t, `cd $P/moving; mv `+move)
+		dir.waitForEvents(t, "MOVE_SELF ")
+		from, to, _ := strings.Cut(move, " ")
+		inside.MustRun(`test -e f && test ! -e $P/moving/` + from + ` && test -e $P/moving/` + to + `/f`)
+		inside.WaitUntil(`test "$(/bin/pwd -P)" = $P/moving/` + to)
+	}
+	a.MustRunScript(t, `ln -sfn other $P/moving/link`)
+	link.waitForEvents(t, "DELETE_SELF ")
 }
 
 // testEventsArriveOnce checks that each change is reported once: in the mount where it was made, in another one and on another host.

@@ -5,7 +5,7 @@ systemd_page=cmd/daemon/SYSTEMD.md
 run_steps() {
 	local name
 	for name in install upgrade stop_drains reload stop_in_reload bad_settings from_a_shell going_back \
-		policy sandboxes private_mount stop_order restart own_end crash hang reboot no_majority removal \
+		policy sandboxes private_mount stop_order restart own_end path_unit crash hang reboot path_after_reboot no_majority removal \
 		invite failed_join join reboot_in_turn witness; do
 		step "$name" eval "set -x; test_$name"
 	done
@@ -240,6 +240,30 @@ test_own_end() {
 	on kill -TERM "$(daemon_pid)"
 	await has job ActiveState inactive
 	on systemctl start job
+}
+
+test_path_unit() {
+	sed -n '/^# conf.path$/,/^```$/p' $systemd_page | sed '$d' >"$root/etc/systemd/system/conf.path"
+	printf '[Unit]\nStartLimitIntervalSec=0\n[Service]\nType=oneshot\nExecStart=cp /locks/conf /run/conf\n' >"$root/etc/systemd/system/conf.service"
+	on systemctl enable --now conf.path
+	path_unit_fires first
+	job_starts_again on systemctl restart lockfs
+	path_unit_fires restarted
+	job_starts_again on kill -KILL "$(daemon_pid)"
+	path_unit_fires killed
+}
+
+# path_unit_fires VALUE checks that the path unit sees a value of another host.
+path_unit_fires() {
+	await has conf.path SubState waiting
+	echo "$1" >/run/host2/conf.new
+	mv /run/host2/conf.new /run/host2/conf
+	await prints "$1" on cat /run/conf
+}
+
+test_path_after_reboot() {
+	path_unit_fires booted
+	on systemctl disable --now conf.path
 }
 
 test_crash() {
