@@ -67,7 +67,7 @@ func (o *options) execute(h heldLock, binary string, argv []string) error {
 	}
 	job := &supervise.Job{
 		Binary: binary, Argv: argv, Env: env, Path: h.path, FD: h.fd, ClosesFD: o.closeInChild, IsJoined: h.isJoined,
-		OnLoss: o.onLoss, OnBlocking: o.onBlocking, Grace: supervise.DefaultGrace,
+		EndsChildren: o.endsChildren, OnLoss: o.onLoss, OnBlocking: o.onBlocking, Grace: supervise.DefaultGrace,
 	}
 	if o.hasGrace {
 		job.Grace = o.grace

@@ -25,8 +25,9 @@ If the lock is lost, run ends CMD and all its descendants before the next holder
 and SIGKILL to the processes that are left after --grace. It names those that it may not signal. If the host has no contact
 with its cluster or the daemon hangs, the grace begins so early that it is over before the lease ends. That needs a --grace
 of at most a fifth of the daemon's --session-ttl. After lockfs revoke or the end of --ttl, the next holder waits for the
-grace. If run itself is killed, CMD and its descendants are killed at once. If CMD ends by itself, its children are left
-alone.
+grace. If run itself is killed, CMD and its descendants are killed at once. If CMD dies of a signal, the descendants
+that are left are ended as after a loss, and then the lock is released. If CMD exits by itself they are left alone, unless
+--end-children is given.
 
 With --on-blocking, CMD may release its lock when it gets the signal. A deadlock of CMD with others is therefore broken only
 after the daemon's --deadlock-wait.
@@ -127,6 +128,7 @@ func newCommand() (*cobra.Command, *options) {
 	o.request.Register(f, false)
 	f.Var(lossFlag{o}, "on-loss", "if the lock is lost, send `SIGNAL` to CMD and its descendants; ignore: do nothing")
 	f.DurationVar(&o.grace, "grace", lease.DefaultGrace, "after --on-loss, wait `DURATION` before SIGKILL; unless given, at most a fifth of the session")
+	f.BoolVar(&o.endsChildren, "end-children", false, "when CMD exits, end its descendants before the lock is released")
 	f.Var(signalFlag{&o.onBlocking}, "on-blocking", "send `SIGNAL` to CMD when another request waits for this lock")
 	f.BoolVar(&o.verbose, "verbose", false, "print how long the lock took and which program is executed")
 	f.BoolVarP(&o.quiet, "quiet", "q", false, "do not print the holders while waiting")

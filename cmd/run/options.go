@@ -27,7 +27,8 @@ type options struct {
 	reentrant bool
 	byteRange byteRange
 
-	closeInChild bool     // -o
+	closeInChild bool // -o
+	endsChildren bool
 	noFork       bool     // -F
 	shell        []string // command line for -c, else nil
 	verbose      bool
@@ -72,6 +73,8 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 		return nil, exit.Usagef("run", "the --no-fork and --close options are incompatible")
 	case o.noFork && o.onBlocking != 0:
 		return nil, exit.Usagef("run", "--no-fork leaves no process that could send the signal of --on-blocking: omit one of them")
+	case o.endsChildren && (o.noFork || o.unlock):
+		return nil, exit.Usagef("run", "--no-fork and -u leave no process that could do --end-children: omit one of them")
 	case o.slots > 0 && (o.requestedMode() != queue.EX || o.unlock || o.request.Bits()&flagsRefusedForSlots != 0):
 		return nil, exit.Usagef("run", "a slot is always locked in EX: omit other modes, -u, --expedite, --altpr and --altcw")
 	case o.slots > 0 && o.shell == nil && len(rest) == 0:
@@ -81,7 +84,7 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 	case o.reentrant && o.shell == nil && len(rest) == 0:
 		return nil, exit.Usagef("run", "--reentrant needs PATH and CMD")
 	case o.byteRange.isWanted && !o.suitsByteRange():
-		return nil, exit.Usagef("run", "--fcntl, --start and --length go only with the options of flock(1), --on-loss and --grace")
+		return nil, exit.Usagef("run", "--fcntl, --start and --length go only with the options of flock(1), --on-loss, --grace and --end-children")
 	case o.grace < 0 || o.ttl < 0:
 		return nil, exit.Usagef("run", "--grace and --ttl must not be negative")
 	case o.shell != nil:

@@ -59,13 +59,15 @@ func TestOldHolderIsDeadBeforeTheNextStarts(t *testing.T) {
 	}
 }
 
-// TestCommandEndsWithItsRun kills either process of a run, and the job as a group.
+// TestCommandEndsWithItsRun kills either process of a run, the job as a group, and the command.
 func TestCommandEndsWithItsRun(t *testing.T) {
 	t.Parallel()
 	d, s := harness.Start(t, "lock"), newSite(t)
 	sh := s.shell(d)
 	const orphan = `-c 'setsid -f bash -c "$WRITER" $n; sleep 1000'`
 	for n, c := range map[string]struct{ command, harm string }{
+		"command":        {orphan, "pkill -KILL -P $(reaper_of $job) -f 'sleep 1000'"},
+		"exit":           {`-c 'trap "exit 137" USR1; setsid -f bash -c "$WRITER" $n; sleep 1000 & wait'`, "kill -USR1 $job"},
 		"run":            {orphan, "kill -KILL $job"},
 		"group":          {orphan, "kill -KILL -- -$job"},
 		"reaper":         {orphan, "kill -KILL $(reaper_of $job)"},
@@ -73,7 +75,7 @@ func TestCommandEndsWithItsRun(t *testing.T) {
 		"both":           {`-c 'bash -c "$WRITER" $n; :'`, "kill -STOP $job; kill -KILL $(reaper_of $job) $job"},
 	} {
 		// The command does not have the descriptor, so only run keeps the next holder waiting.
-		sh.MustRun(fmt.Sprintf("export n=%s; setsid $BIN run -o $M/$n %s & job=$!; await test -s $n", n, c.command))
+		sh.MustRun(fmt.Sprintf("export n=%s; setsid $BIN run -o --end-children=%v $M/$n %s & job=$!; await test -s $n", n, n == "exit", c.command))
 		sh.MustRun(nextHolder(n) + " & next=$!")
 		sh.MustExit(137, c.harm+"; wait $job")
 		sh.MustRun("wait $next")

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -18,13 +19,14 @@ type Job struct {
 	Binary    string
 	Argv, Env []string
 
-	Path       string        // of the lock, for messages
-	FD         int           // of the lock
-	ClosesFD   bool          // the command does not inherit FD
-	IsJoined   bool          // another process took the lock
-	OnLoss     unix.Signal   // 0: a loss is ignored
-	OnBlocking unix.Signal   // 0: none
-	Grace      time.Duration // DefaultGrace, or the time between OnLoss and SIGKILL
+	Path         string        // of the lock, for messages
+	FD           int           // of the lock
+	ClosesFD     bool          // the command does not inherit FD
+	IsJoined     bool          // another process took the lock
+	EndsChildren bool          // also if the command exits by itself
+	OnLoss       unix.Signal   // 0: a loss is ignored
+	OnBlocking   unix.Signal   // 0: none
+	Grace        time.Duration // DefaultGrace, or the time between OnLoss and SIGKILL
 
 	lease lease.Reading // before the start
 }
@@ -47,6 +49,12 @@ func (j *Job) lead(r lease.Reading) time.Duration {
 		return grace
 	}
 	return 0
+}
+
+// endsChildrenAfter reports whether the descendants must end with a command that has this status.
+// One that dies of a signal has not chosen to leave them behind, and they may not have the lock open.
+func (j *Job) endsChildrenAfter(status syscall.WaitStatus) bool {
+	return j.EndsChildren || status.Signaled() && j.OnLoss != 0 && !j.IsJoined
 }
 
 // errLostBeforeStart says that a command is not started, since its lock is lost.
@@ -74,7 +82,7 @@ func (j *Job) awaitLease() (err error) {
 
 // reaperArgs returns the command line of the reaper. Its environment is that of the command.
 func (j *Job) reaperArgs(socket int) []string {
-	numbers := fmt.Sprintln(socket, j.FD, j.ClosesFD, j.IsJoined, int(j.OnLoss), int(j.OnBlocking), int64(j.Grace),
+	numbers := fmt.Sprintln(socket, j.FD, j.ClosesFD, j.IsJoined, j.EndsChildren, int(j.OnLoss), int(j.OnBlocking), int64(j.Grace),
 		int64(j.lease.Asked), int64(j.lease.Deadline), int64(j.lease.SessionTTL))
 	return append([]string{reaperName, numbers[:len(numbers)-1], j.Binary}, j.Argv...)
 }
@@ -85,7 +93,7 @@ func parseReaperArgs(args []string) (j *Job, socket int, err error) {
 		return nil, 0, errors.New("only lockfs run starts this process")
 	}
 	j = &Job{Binary: args[2], Argv: args[3:]}
-	_, err = fmt.Sscan(args[1], &socket, &j.FD, &j.ClosesFD, &j.IsJoined, &j.OnLoss, &j.OnBlocking, &j.Grace,
+	_, err = fmt.Sscan(args[1], &socket, &j.FD, &j.ClosesFD, &j.IsJoined, &j.EndsChildren, &j.OnLoss, &j.OnBlocking, &j.Grace,
 		&j.lease.Asked, &j.lease.Deadline, &j.lease.SessionTTL)
 	return j, socket, err
 }

@@ -1,6 +1,7 @@
 package supervise
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -79,6 +80,9 @@ func (r *reaper) run() {
 			reapOrphans()
 		case status := <-r.commandEnd:
 			r.commandEnd = nil
+			if reapOrphans(); r.job.endsChildrenAfter(status) && hasChildren() {
+				r.endChildren()
+			}
 			go r.checkEnd(status, results, lose)
 		case status := <-results:
 			r.guard.close()
@@ -187,11 +191,27 @@ func (r *reaper) checkEnd(status syscall.WaitStatus, results chan<- syscall.Wait
 // handleLoss sends the signal of --on-loss, and kills the processes that are left after the grace.
 func (r *reaper) handleLoss(l loss) {
 	r.supervisor.send(losing, int(l.cause))
+	r.killAll(r.askAllToEnd(l.awaitKillTime()), l.patience)
+}
+
+// endChildren ends the processes that the command has left behind. A loss that begins meanwhile
+// would kill them no earlier.
+func (r *reaper) endChildren() {
+	tree := r.askAllToEnd(closedAfter(r.job.grace(r.job.lease)))
+	if survivors := endTree(tree, r.job.lease.SessionTTL); survivors != nil {
+		nameSurvivorsInBackground(survivors)
+	} else {
+		r.awaitAll(closedAfter(exitTime))
+	}
+}
+
+// askAllToEnd sends the first signal to the descendants, and waits as awaitAll does.
+func (r *reaper) askAllToEnd(limit <-chan struct{}) *kill.Tree {
 	tree := descendants()
-	tree.Signal(r.job.OnLoss)
+	tree.Signal(cmp.Or(r.job.OnLoss, unix.SIGTERM))
 	tree.Signal(unix.SIGCONT) // a stopped process handles signals only after it continues
-	r.awaitAll(l.awaitKillTime())
-	r.killAll(tree, l.patience)
+	r.awaitAll(limit)
+	return tree
 }
 
 // awaitAll returns when all descendants have exited, the supervisor has ended, or limit is closed.
@@ -225,13 +245,21 @@ func (r *reaper) killAll(tree *kill.Tree, patience time.Duration) {
 	survivors := endTree(tree, patience)
 	r.supervisor.send(killed, len(survivors))
 	if r.messages == nil {
-		signal.Ignore(unix.SIGTTOU) // this process is in the background
-		nameSurvivors(os.Getenv("LOCKFS_PATH"), survivors)
+		nameSurvivorsInBackground(survivors)
 	} else if survivors == nil {
-		limit := make(chan struct{})
-		time.AfterFunc(exitTime, func() { close(limit) })
-		r.awaitAll(limit)
+		r.awaitAll(closedAfter(exitTime))
 	}
+}
+
+func nameSurvivorsInBackground(survivors []kill.Survivor) {
+	signal.Ignore(unix.SIGTTOU)
+	nameSurvivors(os.Getenv("LOCKFS_PATH"), survivors)
+}
+
+func closedAfter(d time.Duration) <-chan struct{} {
+	limit := make(chan struct{})
+	time.AfterFunc(d, func() { close(limit) })
+	return limit
 }
 
 // reapOrphans removes the orphans that have exited. Only the main thread may call it.
