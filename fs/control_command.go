@@ -14,13 +14,16 @@ import (
 	"github.com/lockfs/lockfs/fs/conn"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/quota"
 )
 
 // Limits of .lockfs/control.
 const (
-	maxCommandLine = 4096        // bytes of a command, including the newline
-	maxCommands    = 8           // running commands of one mount
-	commandTimeout = time.Minute // for one command
+	maxCommandLine   = 4096 // bytes of a command, including the newline
+	maxCommands      = 8    // running commands of one mount
+	maxQuestions     = 8    // to the history, of one mount; root has its own beside these
+	maxUserQuestions = 4
+	commandTimeout   = time.Minute // for one command
 )
 
 // commandFile is .lockfs/control, which takes commands to the daemon.
@@ -100,14 +103,46 @@ func isPrintable(line []byte) bool {
 	return utf8.Valid(line) && bytes.IndexFunc(line, func(r rune) bool { return !unicode.IsPrint(r) }) < 0
 }
 
+// commandCounts limits the commands that run. Questions to the history have room of their own, of
+// which one user cannot take all.
+type commandCounts struct {
+	mu        sync.Mutex
+	control   int
+	questions quota.Counter
+}
+
+// add counts a command, unless there are too many. reader is as in commandStream.
+func (c *commandCounts) add(reader *opener) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case reader == nil && c.control < maxCommands:
+		c.control++
+	case reader != nil && c.questions.ByUser()[reader.uid] < maxUserQuestions && (reader.uid == quota.Root || c.questions.Total() < maxQuestions):
+		c.questions.Add(reader.uid, 1)
+	default:
+		return false
+	}
+	return true
+}
+
+func (c *commandCounts) remove(reader *opener) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if reader == nil {
+		c.control--
+	} else {
+		c.questions.Add(reader.uid, -1)
+	}
+}
+
 // start runs a command in a goroutine. The caller holds mu.
 func (s *commandStream) start(line string) syscall.Errno {
 	f := s.fs
-	end := f.commands.begin(0)
-	if running := f.commands.count.Load(); running > maxCommands || s.reader != nil && running > maxCommands/2 {
-		end()
+	if !f.commandCounts.add(s.reader) {
 		return syscall.EAGAIN
 	}
+	end := f.commands.begin(0)
 	command := &runningCommand{done: make(chan struct{})}
 	s.command = command
 	f.background.Go(func() {
@@ -122,6 +157,7 @@ func (s *commandStream) start(line string) syscall.Errno {
 		if text[len(text)-1] != '\n' {
 			text = append(text, '\n')
 		}
+		f.commandCounts.remove(s.reader)
 		s.mu.Lock()
 		command.answer = s.chargeAnswer(text)
 		close(command.done)

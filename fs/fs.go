@@ -89,6 +89,7 @@ type FS struct {
 	listings      listingCache
 	snapshotCount atomic.Int32 // open descriptors of .lockfs/snapshot
 	commands      closingFiles // running commands of .lockfs/control
+	commandCounts commandCounts
 }
 
 var (

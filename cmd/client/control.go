@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"os"
@@ -24,7 +25,7 @@ func (m Mount) ask(op, file, line string) (answer string, err error) {
 		return "", m.privateFileError(op, err)
 	}
 	defer f.Close()
-	if _, err := f.WriteString(line + "\n"); err != nil {
+	if err := writeCommand(f, line); err != nil {
 		return "", exit.Of(op, m.Point, err)
 	}
 	text, err := io.ReadAll(f)
@@ -39,6 +40,27 @@ func (m Mount) ask(op, file, line string) (answer string, err error) {
 		return "", &exit.Error{Op: op, What: strings.TrimSpace(reason), Code: exit.Refused}
 	}
 	return strings.TrimPrefix(string(text), "ok\n"), nil
+}
+
+// commandPause is the time between two attempts to give a command to a daemon that runs too many.
+const commandPause = 50 * time.Millisecond
+
+// writeCommand writes a line. It does not leave EAGAIN to package os, which would wait for an event
+// that never comes.
+func writeCommand(f *os.File, line string) error {
+	raw, err := f.SyscallConn()
+	if err != nil {
+		return err
+	}
+	closeErr := raw.Control(func(fd uintptr) {
+		for {
+			if _, err = unix.Write(int(fd), []byte(line+"\n")); !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.EINTR) {
+				return
+			}
+			time.Sleep(commandPause)
+		}
+	})
+	return cmp.Or(closeErr, err)
 }
 
 // History asks all hosts what happened to the locks of a path, and of all below it. Each line begins with its time. A line that begins with #
