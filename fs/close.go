@@ -138,6 +138,9 @@ func (h *handle) close() {
 	}
 	h.mu.Unlock()
 	h.fs.dropHandleRanges(h.ino, owners)
+	if h.rights.include(barred) {
+		h.fs.openNodes.countBarred(h.ino, -1)
+	}
 	if !commit && !invalidates {
 		h.releaseLock()
 		h.releaseMemory()

@@ -86,9 +86,10 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 }
 
 // isBarredReader reports whether the handle may not lock at all: it has no write permission, and
-// an owner has turned the locks of readers off. That counts also for files that are open already.
+// an owner has turned the locks of readers off. That counts also for files that are open already, and
+// lasts until the close for those that were opened then.
 func (h *handle) isBarredReader() bool {
-	return !h.rights.include(mayWrite) && !h.fs.host.View().LetsReadersLock(h.ino)
+	return h.rights.include(barred) || !h.rights.include(mayWrite) && !h.fs.host.View().LetsReadersLock(h.ino)
 }
 
 // adoptLock takes over an orphan lock.

@@ -107,7 +107,10 @@ func (h *handle) open(c *lockd.Call, in *fuse.OpenIn, o openRequest) syscall.Err
 	if n == nil {
 		return syscall.ESTALE
 	}
-	h.rights = h.fs.rightsFor(c, n, o.proven)
+	if h.rights = h.fs.rightsFor(c, n, o.proven); h.isBarredReader() {
+		h.rights |= barred
+		h.fs.openNodes.countBarred(h.ino, 1)
+	}
 	truncates := in.Flags&syscall.O_TRUNC != 0
 	if truncates && h.fs.rules.truncate == truncateInBatch && !o.mode.Writes() {
 		return syscall.EACCES // a batch needs PW or EX

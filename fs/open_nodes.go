@@ -19,6 +19,7 @@ type openNodes struct {
 
 	mu      sync.Mutex
 	counts  map[uint64]openCount   // by inode
+	barred  map[uint64]uint32      // those of the descriptors that can neither lock nor write
 	removed map[uint64]removedNode // removed nodes that are open
 	recent  recentNodes            // removed nodes that are not
 }
@@ -78,6 +79,26 @@ func (o *openNodes) remove(ino uint64) (last bool) {
 		o.recent.add(e.endedNode)
 	}
 	return true
+}
+
+// countBarred notes that a descriptor which is counted can neither lock nor write, or with -1 that
+// such a one is about to be closed.
+func (o *openNodes) countBarred(ino uint64, by int) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.barred == nil {
+		o.barred = make(map[uint64]uint32)
+	}
+	if o.barred[ino] += uint32(by); o.barred[ino] == 0 {
+		delete(o.barred, ino)
+	}
+}
+
+// mayBeUsed reports whether a node has a descriptor that can lock or write.
+func (o *openNodes) mayBeUsed(ino uint64) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.counts[ino].descriptors() > o.barred[ino]
 }
 
 func (o *openNodes) isOpen(ino uint64) bool {

@@ -16,7 +16,7 @@ import (
 // removal says how to remove a file that may be open.
 type removal struct {
 	posix bool // keep the file as an orphan
-	drop  bool // with posix: this host does not have it open
+	drop  bool // with posix: no descriptor of this host can lock or write it
 }
 
 // planRemoval decides how a namespace operation removes a node; nil: the operation removes none. Until the caller calls done, an OPEN of
@@ -34,18 +34,19 @@ func (f *FS) planRemoval(n *state.Node) (r removal, done func(), errno syscall.E
 		done()
 		return removal{}, nil, syscall.EBUSY
 	}
-	return removal{posix: true, drop: !f.isOpenHere(n.Ino)}, done, 0
+	return removal{posix: true, drop: !f.mayBeUsedHere(n.Ino)}, done, 0
 }
 
 func doNothing() {}
 
-// isOpenHere reports whether a file is open at any mount of this host.
-func (f *FS) isOpenHere(ino uint64) bool {
-	if f.openNodes.isOpen(ino) {
+// mayBeUsedHere reports whether a descriptor at any mount of this host can lock or write a file. The
+// others read a copy, which counts for their user and not for the owner of the file.
+func (f *FS) mayBeUsedHere(ino uint64) bool {
+	if f.openNodes.mayBeUsed(ino) {
 		return true
 	}
 	for _, g := range f.hostMounts.all() {
-		if g.openNodes.isOpen(ino) {
+		if g.openNodes.mayBeUsed(ino) {
 			return true
 		}
 	}
@@ -90,23 +91,24 @@ func (f *FS) keepOrphan(c *lockd.Call, ino uint64) bool {
 
 // descriptorClosed follows the close of a descriptor.
 func (f *FS) descriptorClosed(ino uint64) {
-	if !f.openNodes.remove(ino) {
+	if f.openNodes.remove(ino) {
+		view := f.host.View()
+		if n := view.Node(ino); n == nil || n.IsOrphan() && len(view.Keepers(ino)) > 1 { // else the log brings the end of the file
+			f.raiseClosed(ino)
+		}
+	} else if f.openNodes.mayBeUsed(ino) {
 		return
-	}
-	view := f.host.View()
-	if n := view.Node(ino); n == nil || n.IsOrphan() && len(view.Keepers(ino)) > 1 { // else the log brings the end of the file
-		f.raiseClosed(ino)
 	}
 	f.forgetOrphan(ino)
 }
 
-// forgetOrphan ends the host's part in an orphan that is not open here. It does nothing if the host is not a keeper of it.
+// forgetOrphan ends the host's part in an orphan that cannot be used here. It does nothing if the host is not a keeper of it.
 func (f *FS) forgetOrphan(ino uint64) {
 	if !f.host.View().IsKeeper(ino, f.host.Session()) {
 		return
 	}
 	done := f.hostMounts.closing.begin(ino)
-	if f.isOpenHere(ino) {
+	if f.mayBeUsedHere(ino) {
 		done()
 		return
 	}

@@ -15,6 +15,7 @@ type rights uint8
 const (
 	mayRead  rights = 1 << iota // take NL, CR and PR; read the value
 	mayWrite                    // take CW, PW and EX; write the value
+	barred                      // take no lock after all: see isBarredReader
 
 	mayAll = mayRead | mayWrite
 )

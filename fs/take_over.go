@@ -172,6 +172,9 @@ func (f *FS) importHandle(x *HandleHandover, uid uint32) *handle {
 	h.lock.OpenerUID = uid
 	f.host.NoteHeirClose(&h.lock)                           // the daemon before may have seen one
 	f.openNodes.add(x.Ino, uid, h.rights.include(mayWrite)) // the access mode is not handed over
+	if h.rights.include(barred) {
+		f.openNodes.countBarred(x.Ino, 1)
+	}
 	if len(x.Pieces) == 0 && len(x.NewValue) > 0 {
 		x.Pieces = partialValues{{Bytes: x.NewValue}}
 	}

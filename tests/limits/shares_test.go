@@ -91,3 +91,26 @@ func BenchmarkFlood(b *testing.B) {
 		})
 	}
 }
+
+func TestReaderThatMayNotLockPaysForReplacedFiles(t *testing.T) {
+	t.Parallel()
+	d := startDaemon(t, "--max-bytes", "1MiB")
+	got := d.MustRunScript(t, fmt.Sprintf(`cd %s; setfattr -n user.lockfs.readerlocks -v 0 .; echo first >conf
+		coproc setpriv --reuid %d --regid %[2]d --clear-groups bash -c '
+			while read _; do exec {fd}<conf; first=${first:-$fd}; echo; done; flock -n $first 2>/dev/null || cat <&$first'
+		exec 7>&${COPROC[1]} 8<&${COPROC[0]} {COPROC[1]}>&-
+		for i in {1..10}; do
+			echo >&7; read _ <&8
+			head -c 200k /dev/zero >new && mv new conf || exit
+		done
+		exec 7>&-; cat <&8`, d.PosixMount, userA))
+	if strings.TrimSpace(got) != "first" {
+		t.Errorf("the reader gets %q from its first descriptor", got)
+	}
+}
+
+func TestManyQuestionsToTheHistoryAreAllAnswered(t *testing.T) {
+	t.Parallel()
+	startDaemon(t).MustRunScript(t, `for i in {1..300}; do flock $M/a$i true; done
+		seq 24 | xargs -P 24 -I{} $BIN events --since 1h $M >/dev/null`)
+}
