@@ -133,13 +133,16 @@ func haveOneDaemon(op string, mounts []Mount) bool {
 	first := ""
 	for _, m := range mounts {
 		status, err := m.Status(op)
+		if errors.Is(err, syscall.ENOMEM) { // a squashed mount, whose user is at its limit
+			continue
+		}
 		daemon := status.Get("pid") + " " + status.Get("cluster") // daemons in containers may have the same PID
 		if err != nil || status.Get("pid") == "" || first != "" && daemon != first {
 			return false
 		}
 		first = daemon
 	}
-	return true
+	return first != ""
 }
 
 // resolvePath makes a path absolute and follows symbolic links in the part of it that exists.

@@ -105,8 +105,12 @@ func (d *daemon) proposeLimits(l *statepb.SetLimits) error {
 	if l == nil {
 		return nil
 	}
+	before := d.host.View().Limits()
 	if _, err := d.host.Execute(nil, &statepb.Command{Op: &statepb.Command_SetLimits{SetLimits: l}}); err != nil {
 		return fmt.Errorf("set the cluster's limits: %w", err)
+	}
+	if now := d.host.View().Limits(); now != before {
+		d.log.Info("the settings of this host have changed the limits of the cluster", "before", before, "now", now)
 	}
 	return nil
 }

@@ -49,7 +49,12 @@ func (o *options) acquireLock(path string) (heldLock, error) {
 		return heldLock{}, err
 	}
 	began := time.Now()
-	stop := o.reportHolders(path, func() string { return fmt.Sprintf("%v, %s", o.requestedMode(), describeBlockers(path)) })
+	stop := o.reportHolders(path, func() string {
+		if blockers := describeBlockers(path); blockers != "" {
+			return fmt.Sprintf("%v, %s", o.requestedMode(), blockers)
+		}
+		return ""
+	})
 	fd, granted, err := o.openAndLock(path)
 	stop()
 	if err != nil {
