@@ -65,7 +65,8 @@ var operations = []operation{
 	{"range to read", lockers, notDlmfs, keeps, nil, open("job", read, lockRange(unix.F_RDLCK))},
 	{"range to write, by an alias", writers, aliasViews, changes, nil, open("job@nl", readWrite, lockRange(unix.F_WRLCK))},
 	{"run -s", lockers, all, keeps, nil, command("run", "-s", "./job", "true")},
-	{"run", writers, all, keeps, nil, command("run", "./job", "true")},
+	{"run", writers, aliasViews, keeps, nil, command("run", "./job", "true")},
+	{"run, as flock on a disk", lockers, "posix", keeps, nil, command("run", "./job", "true")},
 
 	// Locks of a directory.
 	{"directory's alias for PR", lockers, aliasViews, keeps, nil, open("/DIR@pr", read)},
