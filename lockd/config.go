@@ -83,7 +83,6 @@ type Limits struct {
 	CohortSize  int           // local grants after a recall; default 4, negative: none
 	CohortTime  time.Duration // time for these; default 50 ms
 	MaxIdle     int           // cached locks; default 10,000
-	IdleTimeout time.Duration // how long a lock is cached; default 5 min
 	Pending     int           // bytes of commands that are not answered yet; default 128 MiB
 	Notices     int           // notices kept for one slow subscriber; default 1024
 }

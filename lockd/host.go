@@ -97,7 +97,6 @@ func New(cfg Config) *Host {
 		CohortSize:     cfg.Limits.CohortSize,
 		CohortTime:     cfg.Limits.CohortTime,
 		MaxIdle:        cfg.Limits.MaxIdle,
-		IdleTimeout:    cfg.Limits.IdleTimeout,
 		TryTimeout:     cfg.TryTimeout,
 	})
 	h.connectParts(formerWrites)
@@ -230,6 +229,9 @@ func (h *Host) flushAndUnlock() {
 	if h.notifier.queuedCount() > 0 && !h.notifier.delivering {
 		h.notifier.deliver(fewNotices)
 		propose = propose || h.hasProposals()
+	}
+	if h.ticker.isSlow && h.table.NeedsTick() {
+		h.ticker.isSlow, h.ticker.wakeDue = false, true
 	}
 	tick := h.ticker.wakeDue
 	h.ticker.wakeDue = false

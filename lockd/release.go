@@ -12,8 +12,8 @@ import (
 // value again and can be requested. A fenced lock whose holder has died stays until its writers are dead. Release never waits.
 func (h *Host) Release(l *Lock) {
 	h.mu.Lock()
-	if h.table.WaitingCount() > 0 {
-		h.updateTime() // a request may be granted the lock
+	if h.table.WaitingCount() > 0 || h.ticker.isSlow {
+		h.updateTime() // a request may be granted the lock, or its idle time begins
 	}
 	h.resumeInterrupted(nil, l, nil, queue.None)
 	if l.wait != nil {

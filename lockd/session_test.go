@@ -99,10 +99,12 @@ func TestLease(t *testing.T) {
 		if err := r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.EX}); err != nil {
 			t.Fatal(err)
 		}
-		r.h.Release(r.lock(cold, queue.EX, 2))
 		time.Sleep(time.Minute)
 		if n := r.m.Renewals(); n < 27 || n > 35 {
 			t.Errorf("%d renewals in a minute", n)
+		}
+		for range 3 { // so it stays cached
+			r.h.Release(r.lock(cold, queue.PR, 2))
 		}
 		first := r.h.Session()
 		r.m.SetDeaf(true) // renewals get there, but their answers do not
@@ -113,7 +115,7 @@ func TestLease(t *testing.T) {
 		if err := r.h.CheckLock(l); err != nil {
 			t.Errorf("half-way: %v", err)
 		}
-		warm := r.request(3, lockd.Request{Ino: cold, Mode: queue.EX}).mustWait() // cached, but nothing is granted
+		warm := r.request(3, lockd.Request{Ino: cold, Mode: queue.PR}).mustWait() // cached, but nothing is granted
 		r.m.SetDeaf(false)
 		warm.mustEnd(nil)
 		if got := rec.kinds(); got != "safe" {

@@ -25,6 +25,7 @@ type ticker struct {
 
 	// Guarded by core.mu.
 	fastUntil int64 // until then it ticks each fastTick
+	isSlow    bool  // the next tick may be more than fastTick away
 	wakeDue   bool  // wake runTicker as soon as the mutex is released
 }
 
@@ -59,6 +60,7 @@ func (h *Host) runTicker() {
 			h.session.open()
 		}
 		period := h.tickPeriod(now)
+		h.ticker.isSlow = period > fastTick
 		report := h.reporter.isDue(now)
 		h.unlock()
 		if report {

@@ -101,7 +101,7 @@ func TestIdleLocksAreReleasedInParts(t *testing.T) {
 		tab.Release(&locks[i])
 	}
 	given := 0
-	for now := int64(1); tab.NeedsTick(); now++ {
+	for now := int64(1); tab.CachedCount() > most; now++ {
 		before := tab.CachedCount()
 		tab.Tick(now)
 		n := len(tab.output.Proposals)

@@ -24,9 +24,7 @@ func (t *Table) ApplyChange(c state.Change) {
 	}
 	if c.Session != t.session {
 		if c.Kind == state.HostGranted {
-			if r := t.resources[c.Ino]; r != nil {
-				r.recall.usedElsewhere = true
-			}
+			t.applyGrantElsewhere(c.Ino)
 		}
 		if c.Kind == state.WaitReported {
 			if r := t.resources[c.Ino]; r != nil {
@@ -40,6 +38,8 @@ func (t *Table) ApplyChange(c state.Change) {
 		t.applyAnswer(c)
 	case state.HostGranted:
 		t.applyHostGranted(c)
+	case state.ValueCommitted:
+		t.applyOwnCommit(c.Ino)
 	case state.HostLowered:
 		if r := t.resources[c.Ino]; r != nil {
 			if r.host.mode = c.Mode; r.host.mode == queue.None {
@@ -68,6 +68,7 @@ func (t *Table) applyHostGranted(c state.Change) {
 	}
 	r.host.mode = c.Mode
 	r.host.recordRaise(c.GrantSeq)
+	t.removeIdle(r) // its idle time begins again
 	if r.host.pendingRaises == 0 && c.Mode.Covers(r.host.raiseMode) {
 		r.host.raiseMode, r.host.raiseWaiter = queue.None, nil
 	}

@@ -25,7 +25,8 @@ type Config struct {
 	CohortSize         int           // local grants after a recall; default 4, negative: none
 	CohortTime         time.Duration // time for these grants; default 50 ms
 	MaxIdle            int           // cached locks; default 10,000
-	IdleTimeout        time.Duration // time for which an unused host lock stays cached; default 5 min
+	IdleTimeout        time.Duration // time for which an unused host lock stays cached; default 10 s
+	ShortIdleTimeout   time.Duration // the same for one that was rarely used, see usage.go; default 1 s
 	UnusedWriteTimeout time.Duration // time for which an unused PW or EX stays cached, see unused_writes.go; default 3 s
 	TryTimeout         time.Duration // time for which a try waits for the answer to a recall; default 1 s
 }
@@ -58,7 +59,8 @@ func (c Config) withDefaults() Config {
 	c.CohortSize = max(c.CohortSize, 0)
 	orTime(&c.CohortTime, 50*time.Millisecond)
 	orInt(&c.MaxIdle, 10_000)
-	orTime(&c.IdleTimeout, 5*time.Minute)
+	orTime(&c.IdleTimeout, 10*time.Second)
+	orTime(&c.ShortIdleTimeout, time.Second)
 	orTime(&c.UnusedWriteTimeout, 3*time.Second)
 	orTime(&c.TryTimeout, time.Second)
 	return c

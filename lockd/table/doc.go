@@ -56,10 +56,12 @@
 // A try on another host needs an answer. The table releases the lock, or answers InUse at the next Tick: before that, a
 // release may still be on its way from the kernel.
 //
-// A host lock that is recalled three times without a second local use is not cached until it returns without another
-// host having had it. If more than Config.MaxIdle host locks are idle, the least recently used ones are released, and
-// each one after Config.IdleTimeout. Files below an ephemeral directory are not cached after their first use. PW and EX
-// are lowered after Config.UnusedWriteTimeout, so that a crash leaves the value valid: see unused_writes.go.
+// An idle host lock is released after Config.IdleTimeout, and sooner if it was rarely used: see
+// usage.go. If more than Config.MaxIdle are idle, the least recently used ones are released. A host
+// lock that is recalled three times without a second local use is not cached until it returns without
+// another host having had it. Files below an ephemeral directory are not cached after their first use.
+// PW and EX are lowered after Config.UnusedWriteTimeout, so that a crash leaves the value valid: see
+// unused_writes.go.
 //
 // The recall for a posix removal may have another answer, since locks of the mount view posix go on without the name of their file:
 // see removable.go.

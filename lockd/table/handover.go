@@ -56,6 +56,7 @@ func (t *Table) TakeOver(session uint64, v *state.View, locks []HostLockHandover
 		}
 		if r.host.grantSeq == x.GrantSeq {
 			r.host.tokenCount, r.host.grantCount = x.TokenCount, x.GrantCount
+			r.usage = usage(min(x.GrantCount, uint32(oftenUsed)))
 		}
 		r.host.ignoredRaises, r.recall.bounces, r.recall.usedElsewhere = x.IgnoredRaises, x.Bounces, x.UsedElsewhere
 		t.markDirty(r)

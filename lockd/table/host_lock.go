@@ -229,20 +229,17 @@ func (t *Table) requestNull(r *resource) {
 
 // cacheOrRelease caches the host lock of an unused resource or gives it back, and removes a resource without one.
 func (t *Table) cacheOrRelease(r *resource) {
-	if !r.q.Empty() || r.host.raiseMode != queue.None || r.pins > 0 {
+	// An unanswered raise may stop at an ancestor, and then leaves the host lock that it was to replace.
+	if !r.q.Empty() || r.host.raiseMode != queue.None || r.host.pendingRaises > 0 || r.pins > 0 {
 		t.removeIdle(r)
 		return
 	}
 	has := r.host.effectiveMode()
-	if has != queue.None && t.isUncacheable(r) {
-		if r.host.grantCount > 0 {
-			t.proposeLower(r, queue.None)
-			has = queue.None
-		} else if !r.isIdle { // its user is about to take it
-			t.unusedGrants = append(t.unusedGrants, r)
-		}
+	if has != queue.None && t.isUncacheable(r) && r.host.grantCount > 0 { // else its user is about to take it
+		t.proposeLower(r, queue.None)
+		has = queue.None
 	}
-	if has != queue.None || r.recall.bounces > 0 {
+	if has != queue.None || r.recall.bounces > 0 || r.usage != 0 {
 		t.addIdle(r)
 		return
 	}
@@ -258,5 +255,5 @@ func (t *Table) cacheOrRelease(r *resource) {
 
 // isUncacheable reports whether the host lock is released as soon as it is unused.
 func (t *Table) isUncacheable(r *resource) bool {
-	return r.recall.bounces >= maxBounces || r.parent != nil && r.parent.ephemeral
+	return r.recall.bounces >= maxBounces || r.usage.isWrittenOnce() || r.parent != nil && r.parent.ephemeral
 }

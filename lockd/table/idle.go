@@ -23,6 +23,9 @@ func (t *Table) addIdle(r *resource) {
 		t.firstIdle = r
 	}
 	t.lastIdle = r
+	if t.firstRecentIdle == nil {
+		t.firstRecentIdle = r
+	}
 	t.idleCount++
 }
 
@@ -30,6 +33,9 @@ func (t *Table) addIdle(r *resource) {
 func (t *Table) removeIdle(r *resource) {
 	if !r.isIdle {
 		return
+	}
+	if t.firstRecentIdle == r {
+		t.firstRecentIdle = r.nextIdle
 	}
 	if r.prevIdle != nil {
 		r.prevIdle.nextIdle = r.nextIdle
@@ -52,10 +58,10 @@ const minReleaseBatch = 256
 // ReleaseIdle makes the next Ticks release all locks that are idle at this time.
 func (t *Table) ReleaseIdle() { t.releaseIdleBefore = t.now + 1 }
 
-// NeedsTick reports whether the last Tick left host locks that may have to be released or lowered, so that the next
-// Tick should come soon.
+// NeedsTick reports whether host locks may have to be released or lowered within
+// Config.ShortIdleTimeout, so that the next Tick should come soon.
 func (t *Table) NeedsTick() bool {
-	return t.session != 0 && (t.lowerChecksLeft > 0 || t.firstIdle != nil && t.isIdleExpired(t.firstIdle))
+	return t.session != 0 && (t.firstRecentIdle != nil || t.lowerChecksLeft > 0 || t.firstIdle != nil && t.isIdleExpired(t.firstIdle))
 }
 
 // releaseExpiredIdle releases a part of the idle locks that are too many or idle for too long. It releases none while
@@ -67,7 +73,7 @@ func (t *Table) releaseExpiredIdle() {
 	}
 	for r := t.firstIdle; r != nil && t.isIdleExpired(r) && batch > 0; r = t.firstIdle {
 		t.removeIdle(r)
-		r.recall.bounces = 0
+		r.recall.bounces, r.usage = 0, 0
 		if r.host.effectiveMode() != queue.None {
 			t.proposeLower(r, queue.None)
 		}
@@ -81,21 +87,27 @@ func (t *Table) isIdleExpired(r *resource) bool {
 	return t.idleCount > t.cfg.MaxIdle || t.now-r.idleSince >= int64(t.cfg.IdleTimeout) || r.idleSince < t.releaseIdleBefore
 }
 
-// releaseUnusedGrants releases host locks that are not to be cached and were not used within Config.TryTimeout after
-// their grant.
-func (t *Table) releaseUnusedGrants() {
-	kept := t.unusedGrants[:0]
-	for _, r := range t.unusedGrants {
-		switch {
-		case r.isRemoved || !r.isIdle || !t.isUncacheable(r) || r.host.effectiveMode() == queue.None:
-		case t.now-r.idleSince < int64(t.cfg.TryTimeout):
-			kept = append(kept, r)
-		default:
-			t.removeIdle(r)
+// releasesPerTimeout is the number of batches in which the rarely used locks of one
+// Config.ShortIdleTimeout are released. So a busy host needs few entries for them.
+const releasesPerTimeout = 4
+
+// releaseRarelyUsed releases host locks that were rarely used, or are not to be cached, and have been
+// idle for Config.ShortIdleTimeout. Each Tick releases a part of them, and none while minReleaseBatch
+// commands have no answer.
+func (t *Table) releaseRarelyUsed() {
+	timeout := int64(t.cfg.ShortIdleTimeout)
+	dueSince := t.now - t.now%max(timeout/releasesPerTimeout, 1) - timeout
+	batch := minReleaseBatch - len(t.unanswered)
+	for n := 0; n < lowerChecksPerTick && batch > 0; n++ {
+		r := t.firstRecentIdle
+		if r == nil || r.idleSince > dueSince {
+			return
+		}
+		t.firstRecentIdle = r.nextIdle
+		if r.host.effectiveMode() != queue.None && (!r.usage.isOften() || t.isUncacheable(r)) {
 			t.proposeLower(r, queue.None)
 			t.markDirty(r)
+			batch--
 		}
 	}
-	clear(t.unusedGrants[len(kept):])
-	t.unusedGrants = kept
 }

@@ -153,7 +153,7 @@ func (t *Table) HostLocks() iter.Seq[HostLockInfo] {
 // CachedCount returns the number of host locks that no process uses.
 func (t *Table) CachedCount() (n int) {
 	for r := t.firstIdle; r != nil; r = r.nextIdle {
-		if r.host.effectiveMode() != queue.None { // otherwise the resource is only kept for its count of recalls
+		if r.host.effectiveMode() != queue.None { // otherwise the resource is only kept for its usage and its count of recalls
 			n++
 		}
 	}

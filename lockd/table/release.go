@@ -29,10 +29,12 @@ func (t *Table) releaseGrant(l *Lock) {
 			r.host.lastWriteUse = t.now
 		}
 		t.noteGrants(r, r.q.Lower(l, queue.None))
+		r.usage.countUse()
 		t.afterRelease(r)
 		if intent := mode.Intent(); intent != queue.None {
 			for a := r.parent; a != nil; a = a.parent {
 				t.noteGrants(a, a.q.ReleaseIntent(intent))
+				a.usage.countUse()
 				t.afterRelease(a)
 			}
 		}

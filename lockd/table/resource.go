@@ -13,6 +13,7 @@ type resource struct {
 	idleEntry
 
 	lockCount int32 // locks and requests for this resource, wherever they wait
+	usage     usage // by the processes of this host
 	isIdle    bool  // in the idle list; kept here since idleEntry would need 8 bytes for it
 	isDirty   bool  // in Table.dirtyResources
 	isRemoved bool  // no longer in the table

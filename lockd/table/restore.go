@@ -127,6 +127,7 @@ func (t *Table) restoreHostLock(h state.HostLock) {
 	r.recall.removable = r.recall.removable || h.Removable
 	if h.GrantSeq != r.host.grantSeq {
 		r.host.recordRaise(h.GrantSeq)
+		t.removeIdle(r) // its idle time begins again
 		r.recall.usedElsewhere = true
 	}
 	if r.host.pendingRaises == 0 && h.Wanted != queue.None {

@@ -370,6 +370,11 @@ func (w *world) runCommand(cmd string, args []string) {
 	case "release":
 		n := w.locks[args[0]]
 		n.host.table.Release(&n.Lock)
+	case "commit": // LOCK
+		n := w.locks[args[0]]
+		n.host.execute(&statepb.Command{Op: &statepb.Command_Commit{Commit: &statepb.Commit{
+			Ino: n.Ino, BaseGeneration: w.view.Node(n.Ino).Generation, Change: &statepb.Commit_Whole{Whole: []byte("v")},
+		}}})
 	case "leave":
 		n := w.locks[args[0]]
 		substitute := &namedLock{name: "former-" + n.name, host: n.host, Lock: Lock{Ino: n.Ino}}
@@ -439,9 +444,10 @@ func (w *world) runCommand(cmd string, args []string) {
 	}
 }
 
-// newHost runs the command host: NAME [cohort=N] [idlemax=N] [idlefor=D] [writefor=D] [maxlocks=N] [maxwaiters=N].
+// newHost runs the command host: NAME [cohort=N] [idlemax=N] [idlefor=D] [rarefor=D]
+// [writefor=D] [maxlocks=N] [maxwaiters=N]. Idle locks stay for an hour by default.
 func (w *world) newHost(args []string) {
-	cfg := Config{Tree: w}
+	cfg := Config{Tree: w, IdleTimeout: time.Hour, ShortIdleTimeout: time.Hour}
 	for _, a := range args[1:] {
 		key, val, _ := strings.Cut(a, "=")
 		switch key {
@@ -451,6 +457,8 @@ func (w *world) newHost(args []string) {
 			w.parseNumber(val, &cfg.MaxIdle)
 		case "idlefor":
 			cfg.IdleTimeout, _ = time.ParseDuration(val)
+		case "rarefor":
+			cfg.ShortIdleTimeout, _ = time.ParseDuration(val)
 		case "writefor":
 			cfg.UnusedWriteTimeout, _ = time.ParseDuration(val)
 		case "maxlocks":

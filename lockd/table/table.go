@@ -12,6 +12,7 @@ type Table struct {
 
 	firstResource, lastResource *resource // all resources, in order of creation
 	firstIdle, lastIdle         *resource // resources in the idle list, least recently used first
+	firstRecentIdle             *resource // from here on that list awaits Config.ShortIdleTimeout; nil: none does
 	idleCount                   int
 	releaseIdleBefore           int64 // resources idle since before this time are to be released
 
@@ -25,7 +26,6 @@ type Table struct {
 	recallCount               int         // resources recalled for a waiting request
 	tryCount                  int         // waiting locks that are tries
 	waitsWithOwn              int         // waiting locks that list other locks of their owner
-	unusedGrants              []*resource // granted to the host but not used yet, and not to be cached
 	unusedWrites              []*resource // host lock is PW or EX and may be unused
 	nextLowering              int64       // time of the next check of unusedWrites
 	lowerChecksLeft           int         // entries of unusedWrites still to be checked this time

@@ -9,8 +9,8 @@ func (t *Table) Tick(now int64) {
 	if t.session != 0 {
 		t.answerRecalls()
 		t.releaseExpiredIdle()
+		t.releaseRarelyUsed()
 		t.lowerUnusedWrites()
-		t.releaseUnusedGrants()
 	}
 	t.processChanges()
 }

@@ -11,13 +11,19 @@ import (
 
 // TestManyUnusedWritesAreLoweredInBatches checks that a hundred thousand unused locks in EX are lowered in batches, so
 // that a request never waits behind more than one batch.
-func TestManyUnusedWritesAreLoweredInBatches(t *testing.T) {
+func TestManyUnusedWritesAreLoweredInBatches(t *testing.T) { lowerInBatches(t, time.Hour, queue.PR) }
+
+func TestManyRarelyUsedLocksAreReleasedInBatches(t *testing.T) {
+	lowerInBatches(t, time.Second, queue.None)
+}
+
+func lowerInBatches(t *testing.T, shortIdleTimeout time.Duration, keep queue.Mode) {
 	const locks = 100_000
 	tree := fakeTree{1: 0}
 	for ino := range uint64(locks) {
 		tree[ino+2] = 1
 	}
-	tab := New(Config{Tree: tree, MaxIdle: 2 * locks})
+	tab := New(Config{Tree: tree, MaxIdle: 2 * locks, IdleTimeout: time.Hour, ShortIdleTimeout: shortIdleTimeout})
 	tab.BeginSession(7, 0)
 	var seq uint64
 	for ino := range uint64(locks) {
@@ -37,7 +43,7 @@ func TestManyUnusedWritesAreLoweredInBatches(t *testing.T) {
 			t.Fatalf("%d commands at once, then %d", len(waiting), n)
 		}
 		for _, cmd := range waiting {
-			if op, ok := cmd.Op.(*statepb.Command_Release); !ok || op.Release.Keep != uint32(queue.PR) {
+			if op, ok := cmd.Op.(*statepb.Command_Release); !ok || op.Release.Keep != uint32(keep) {
 				t.Fatalf("proposed %v", cmd)
 			}
 		}

@@ -111,14 +111,14 @@ func TestJeopardy(t *testing.T) {
 	d := c.Hosts[alone]
 	holder, other := actor.Start(t, d.LockMount), actor.Start(t, d.LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat held", "write f one", "fsync f")
-	other.MustReturn("ok", "open f rdwr,creat cached", "close f", "open f rdwr cached", "close f") // the host keeps EX
+	other.MustReturn("ok", "open f rdwr,creat cached", "close f", "open g rdonly cached@pr") // the host keeps PR
 	w := &noticeWatcher{Process: client.Start(t, "notices", "block", filepath.Join(d.LockMount, ".lockfs/events")), host: "alone"}
 	w.waitForNotices(t, "ready")
 	for _, i := range c.OtherHosts(alone) {
 		c.Hosts[i].Pause(t)
 	}
 	w.waitForNotices(t, "jeopardy")
-	other.StartCall("open f rdwr cached")
+	other.StartCall("open f rdonly cached@pr")
 	if got, waiting := other.IsWaiting(); !waiting {
 		t.Errorf("a request for a cached lock in jeopardy: %s", got)
 	}
@@ -166,7 +166,9 @@ func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
 	away, a, b := actor.Start(t, c.Hosts[cut].LockMount), actor.Start(t, c.Hosts[others[0]].LockMount), actor.Start(t, c.Hosts[others[1]].LockMount)
 	away.MustReturn("ok", "mkdir d", "mkdir d/sub")
 	for _, name := range []string{"x", "y", "sub/z"} {
-		away.MustReturn("ok", "open f rdwr,creat d/"+name, "write f one", "close f") // the host keeps EX
+		for range 3 { // so the host keeps the lock
+			away.MustReturn("ok", "open f rdwr,creat d/"+name, "write f one", "close f")
+		}
 	}
 	away.MustReturn("ok", "open f rdwr,creat d/held")
 	c.Network.CutLink(cut)

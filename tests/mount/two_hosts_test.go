@@ -255,8 +255,8 @@ func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
 	hosts := harness.StartHosts(t, 3, 8*time.Second, "lock")
 	a, b, c := hosts[0].Shell(t), hosts[1].Shell(t), hosts[2].Shell(t)
 	a.MustRun("mkdir $M/d $M/d/sub; for i in 1 2 3; do echo v > $M/d/f$i; done; exec 9<>$M/y; exec 9>&-")
-	b.MustRun("exec 9<>$M/x; exec 9>&-; for i in 1 2 3; do exec 9<>$M/d/f$i; exec 9>&-; done; exec 9<>$M/d/sub/.lock; exec 9>&-")
 	c.WaitUntil("test -e $M/d/sub")
+	b.MustRun("for use in 1 2 3; do for f in x d/f1 d/f2 d/f3 d/sub/.lock; do exec 9<>$M/$f; exec 9>&-; done; done") // so they stay cached
 	hosts[1].DisconnectLog()
 	var busy []*harness.Pending
 	for _, what := range []string{"rm $M/d/f1", "mv $M/d/f1 $M/d/g", "mv $M/d/f1 $M/d/f2", "rmdir $M/d/sub"} {
