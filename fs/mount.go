@@ -74,7 +74,10 @@ func newMounted(o MountOptions, mount *fusemount.Mount) *Mounted {
 }
 
 func (f *FS) loopOptions() conn.Options {
-	return conn.Options{Logger: f.log, Memory: f.host.Memory(), ReplaceUser: f.userReplacer(), IsOwnThread: f.isOwnThread}
+	return conn.Options{
+		Logger: f.log, Memory: f.host.Memory(), ReplaceUser: f.userReplacer(), IsOwnThread: f.isOwnThread,
+		SparesProcessor: f.host.HasLostLeader, // polls would delay the election
+	}
 }
 
 // connect connects the file system with the loop, and with the changes of the log.

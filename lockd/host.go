@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -48,6 +49,8 @@ type Host struct {
 	// searchTurn limits the calls of searchOwnLocks that look at processes at a time. A take-over
 	// begins one for each waiting request, and thousands of them would starve the lease.
 	searchTurn chan struct{}
+
+	hasLostLeader atomic.Bool
 
 	writesFile *os.File // in which this run notes the locks for writing, see former_writes.go; nil: it does not
 	closing    sync.Once

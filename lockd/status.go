@@ -99,7 +99,11 @@ func (h *Host) SetLeader(name string) {
 	h.mu.Lock()
 	if h.leader != name {
 		h.leader = name
+		h.hasLostLeader.Store(name == "")
 		h.notifier.publish(Notice{Kind: NoticeLeader, Time: h.wall(), By: Party{Host: name}})
 	}
 	h.unlock()
 }
+
+// HasLostLeader reports whether this host has known a leader, and knows none at present. It takes no lock.
+func (h *Host) HasLostLeader() bool { return h.hasLostLeader.Load() }

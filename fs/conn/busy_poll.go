@@ -17,6 +17,8 @@ import (
 //
 // A busyPoll belongs to the reading role. The zero value is ready to use.
 type busyPoll struct {
+	isForbidden func() bool // see Options.SparesProcessor
+
 	thread      uint32 // sender of the last request
 	streak      int    // how many requests in a row it has sent
 	nonBlocking bool   // mode of the device
@@ -72,12 +74,14 @@ func (p *busyPoll) isSoleClient(thread uint32) bool {
 
 // shouldPoll decides whether to poll before the reader sleeps. It counts down the polls to be skipped.
 func (p *busyPoll) shouldPoll() bool {
-	isSoleClient := p.isSoleClient(p.thread)
-	if isSoleClient && p.skip > 0 {
+	if !p.isSoleClient(p.thread) || p.isForbidden != nil && p.isForbidden() {
+		return false
+	}
+	if p.skip > 0 {
 		p.skip--
 		return false
 	}
-	return isSoleClient
+	return true
 }
 
 // notePollFailed records that no request came during a poll.
@@ -104,7 +108,7 @@ func (p *busyPoll) poll(fd int, buf []byte, limit time.Duration) (int, error) {
 
 // reset forgets what is known of clients and device: another process has read from the device.
 func (p *busyPoll) reset(fd int) {
-	*p = busyPoll{nonBlocking: true}
+	*p = busyPoll{isForbidden: p.isForbidden, nonBlocking: true}
 	_ = p.setNonBlocking(fd, false) // else read sets it, or fails
 }
 

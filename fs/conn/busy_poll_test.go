@@ -40,6 +40,21 @@ func TestPollsForASoleClient(t *testing.T) {
 	}
 }
 
+// The reset stands for a take-over.
+func TestPollsOnlyWhileThatIsPermitted(t *testing.T) {
+	var isForbidden bool
+	p := busyPoll{isForbidden: func() bool { return isForbidden }}
+	p.reset(-1)
+	for range soleClientStreak {
+		p.noteRequest(7)
+	}
+	for _, isForbidden = range []bool{false, true, false} {
+		if p.shouldPoll() == isForbidden {
+			t.Errorf("forbidden: %v, and it polls: %[1]v", isForbidden)
+		}
+	}
+}
+
 // TestBusyPollSetsTheMode reads from a pipe with and without data, and checks in which mode the pipe is left.
 func TestBusyPollSetsTheMode(t *testing.T) {
 	var pipe [2]int

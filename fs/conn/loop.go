@@ -37,6 +37,10 @@ type Options struct {
 	// nil: there are none.
 	IsOwnThread func(thread uint32) bool
 
+	// SparesProcessor reports whether other work needs the processor urgently. The loop then does not
+	// poll the device. It is called for each request of a sole client, and must be quick. nil: never.
+	SparesProcessor func() bool
+
 	// Memory is charged for the requests that wait. A request that is beyond the limit of its user fails
 	// with ENOMEM as soon as it is idle: see [Loop.SetIdle]. nil: there is no limit.
 	Memory *memory.Ledger
@@ -115,6 +119,7 @@ func newLoop(fd, maxWrite int, fs fuse.RawFileSystem, poller Poller, o Options) 
 	}
 	l.notificationWriter = notificationWriter{device: newDevice(fd), logger: o.Logger}
 	l.valueObserver, _ = fs.(ValueObserver)
+	l.role.busyPoll.isForbidden = o.SparesProcessor
 	l.frames.init(maxWrite)
 	l.invalidations = invalidation.New(l.invalidate)
 	return l
