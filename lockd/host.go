@@ -32,6 +32,7 @@ type Host struct {
 	deadlocks deadlocks  // confirms and ends deadlocks
 	observers observers  // the OnChange functions
 	mounts    mounts     // the open files
+	backlog   backlog    // the work for a crowd that is done in parts
 	holders   holders    // the holders that are sure to be ended
 
 	// Set before Start.
@@ -236,6 +237,7 @@ func (h *Host) flushAndUnlock() {
 	if h.ticker.isSlow && h.table.NeedsTick() {
 		h.ticker.isSlow, h.ticker.wakeDue = false, true
 	}
+	h.endPart()
 	tick := h.ticker.wakeDue
 	h.ticker.wakeDue = false
 	progress := !h.isSuspending

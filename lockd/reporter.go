@@ -31,7 +31,8 @@ const (
 	maxLockReports = 256
 	maxWaitReports = 64
 	maxWithdrawals = 1024                  // no more are sent until these are applied, since a process with a hundred thousand locks may end
-	maxWaitCost    = 256 * fewDelayedLocks // the same for waits, counted in the locks that they may name
+	maxReportCost  = 256 * fewDelayedLocks // the same for new reports; a wait costs the locks that it may name
+	lockReportCost = fewDelayedLocks / 4
 	maxCommLength  = 64
 )
 
@@ -57,8 +58,8 @@ type reporter struct {
 	checkedAt     int64                  // when the last check of all reported waits for another place began
 	withdrawn     []*statepb.ReportKey   // reports that are over and not withdrawn yet
 	withdrawalSeq uint64                 // number of the last command that withdrew some
-	waitCost      int                    // of the waits that were reported since the command waitSeq
-	waitSeq       uint64                 // no wait is reported until this command is applied
+	reportCost    int                    // of the locks and waits that were reported since the command reportSeq
+	reportSeq     uint64                 // none is reported until this command is applied, since renewals wait behind them
 	delays        delayBudget
 	lastID        uint64
 	urgent        bool          // report everything at once, however new
@@ -128,7 +129,7 @@ func (rp *reporter) withdraw(ino, id uint64) {
 
 // reset begins anew after the loss of a session, with which all its reports have ended. The locks are lost, but the waits continue.
 func (rp *reporter) reset() {
-	rp.withdrawn, rp.withdrawalSeq, rp.waitSeq = nil, 0, 0
+	rp.withdrawn, rp.withdrawalSeq, rp.reportSeq = nil, 0, 0
 	clear(rp.waitsByID)
 	var waits []*waitReport
 	for _, y := range []*waitReportList{&rp.reportedWaits, &rp.waits} {
@@ -200,15 +201,17 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 		n = min(len(rp.withdrawn), maxWithdrawals)
 		withdrawn, rp.withdrawn = rp.withdrawn[:n:n], rp.withdrawn[n:]
 	}
+	// After the grant to a crowd its waits are withdrawn first. Else all hosts would search for deadlocks
+	// between the new locks and waits that are over.
+	if !rp.isAnswered(rp.reportSeq) || len(rp.withdrawn) > maxWithdrawals && !rp.urgent {
+		return withdrawn, nil
+	}
 	for _, l := range rp.locks.takeOlder(before, before+int64(reportAfter-reportAlong)) {
 		if !l.t.Held() {
 			continue
 		}
 		list = append(list, rp.draftLockReport(l, base))
 		rp.table.NotifyOfReportedWaits(&l.t, rp.View())
-	}
-	if !rp.isAnswered(rp.waitSeq) {
-		return withdrawn, list
 	}
 	n = 0
 	checked := &rp.reportedWaits
@@ -249,11 +252,12 @@ func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []reportDr
 			if x.lock.reportID != id {
 				continue // released meanwhile
 			}
+			rp.reportCost += lockReportCost
 		case x.wait.id != id:
 			continue
 		default:
 			rp.nameDelayedLocks(x)
-			rp.waitCost += fewDelayedLocks + int(x.wait.share.locks)
+			rp.reportCost += fewDelayedLocks + int(x.wait.share.locks)
 		}
 		op.Set = append(op.Set, x.report)
 	}
@@ -266,8 +270,8 @@ func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []reportDr
 	if len(withdrawn) > 0 {
 		rp.withdrawalSeq = cmd.Seq
 	}
-	if rp.waitCost >= maxWaitCost {
-		rp.waitSeq, rp.waitCost = cmd.Seq, 0
+	if rp.reportCost >= maxReportCost {
+		rp.reportSeq, rp.reportCost = cmd.Seq, 0
 	}
 }
 

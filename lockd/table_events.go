@@ -33,9 +33,7 @@ func (h *Host) handleTableEvent(e *table.Event) {
 			h.finishWait(l, refusalError(e.Reason))
 		}
 	case table.Blocking:
-		if !l.isFencing() {
-			h.notifier.notifyBlocking(l, e)
-		}
+		h.handleBlocking(l, e)
 	case table.Waiting:
 		h.searchOwnLocks(l)
 	case table.Deadlock:

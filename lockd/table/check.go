@@ -3,6 +3,7 @@ package table
 import (
 	"fmt"
 	"maps"
+	"slices"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/quota"
@@ -177,6 +178,7 @@ func (c *checker) checkResource(r *resource) {
 	c.require(r.host.pendingLowers == low[0] && r.host.pendingRaises == low[1],
 		"inode %d: %d pending lowers and %d pending raises counted, want %v", r.ino, r.host.pendingLowers, r.host.pendingRaises, low)
 	c.require(r.host.raiseMode != queue.None || r.host.raiseWaiter == nil, "inode %d: a lock waits for a raise that does not exist", r.ino)
+	c.require(r.isDeferred == slices.Contains(t.deferred, r), "inode %d: isDeferred is %v, unlike the list", r.ino, r.isDeferred)
 	if r.isIdle {
 		c.idles++
 		c.require(r.q.Empty(), "inode %d: in the idle list, but in use", r.ino)
@@ -206,7 +208,7 @@ func (c *checker) checkHead(r *resource) {
 		return
 	}
 	switch {
-	case t.isPausedAt(head.Holder, r):
+	case t.isPausedAt(head.Holder, r), r.isDeferred:
 	case r.host.raiseMode != queue.None, t.grantsFrozen, r.recall.unansweredRemovable > 0, t.isBlockedHere(head.Holder, r):
 	case r.recall.cohortEnded && !queue.Compatible(r.q.GroupMode(), r.recall.mode) && !r.canConvertHead(r.host.effectiveMode()):
 	default:

@@ -1,6 +1,8 @@
 package table
 
 import (
+	"cmp"
+	"math"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/quota"
@@ -22,6 +24,7 @@ type Config struct {
 	MaxWaiters         int           // locks waiting; default 1<<16
 	MaxUserLocks       int           // MaxLocks for each user but root; default none
 	MaxUserWaiters     int           // MaxWaiters for each user but root; default none
+	MaxGrants          uint8         // waiting requests that pass in one part, see deferred_grants.go; default 255
 	CohortSize         int           // local grants after a recall; default 4, negative: none
 	CohortTime         time.Duration // time for these grants; default 50 ms
 	MaxIdle            int           // cached locks; default 10,000
@@ -55,6 +58,7 @@ func (c Config) withDefaults() Config {
 	}
 	orInt(&c.MaxLocks, 1<<20)
 	orInt(&c.MaxWaiters, 1<<16)
+	c.MaxGrants = cmp.Or(c.MaxGrants, math.MaxUint8)
 	orInt(&c.CohortSize, 4) // 16 would hand over more often between busy hosts, but raise the longest wait from 5 fair turns to 7
 	c.CohortSize = max(c.CohortSize, 0)
 	orTime(&c.CohortTime, 50*time.Millisecond)

@@ -17,6 +17,7 @@
 //   - Table.reconcileHostLock (host_lock.go) decides on the host lock of a resource after every change.
 //   - Table.ApplyChange (change.go) receives the decisions of the cluster.
 //   - persistent.go and adopt.go have the locks that outlive their process.
+//   - deferred_grants.go divides the grants to a crowd into parts.
 //   - pause.go and handover.go have the way from one daemon to the next.
 //   - The scripts in testdata show each rule by an example.
 //
@@ -88,5 +89,6 @@
 //   - Pass every change of every applied entry to ApplyChange, in order. Config.Tree must answer by the view after that
 //     entry before the first of them.
 //   - Call Tick every 10 ms or so, and before any other input if the clock is past [Table.Deadline].
+//   - Call GrantDeferred soon while [Table.HasDeferredGrants].
 //   - Begin a new session after the end of one. Waiting requests go on in it.
 package table

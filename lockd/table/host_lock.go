@@ -54,6 +54,7 @@ func (h *hostLock) recordRaise(grantSeq uint64) {
 // reconcileHostLock brings a resource in line with its queue: it sets the ceiling, proposes a raise that the first
 // waiter needs, and lowers or caches a host lock that is not needed.
 func (t *Table) reconcileHostLock(r *resource) {
+	t.deferIfEnough(r)
 	n := len(t.passedLocks)
 	t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r)))
 	if len(t.passedLocks) > n {
@@ -102,7 +103,7 @@ func (t *Table) reconcileHostLock(r *resource) {
 
 // ceilingOf returns the strongest mode that the queue of r may grant.
 func (t *Table) ceilingOf(r *resource) queue.Mode {
-	if t.grantsFrozen || r.recall.removable || t.pinCount > 0 && t.isPinned(r) {
+	if t.grantsFrozen || r.isDeferred || r.recall.removable || t.pinCount > 0 && t.isPinned(r) {
 		return queue.None
 	}
 	m := r.host.effectiveMode()

@@ -12,11 +12,12 @@ type resource struct {
 	recall recallState
 	idleEntry
 
-	lockCount int32 // locks and requests for this resource, wherever they wait
-	usage     usage // by the processes of this host
-	isIdle    bool  // in the idle list; kept here since idleEntry would need 8 bytes for it
-	isDirty   bool  // in Table.dirtyResources
-	isRemoved bool  // no longer in the table
+	lockCount  int32 // locks and requests for this resource, wherever they wait
+	usage      usage // by the processes of this host
+	isIdle     bool  // in the idle list; kept here since idleEntry would need 8 bytes for it
+	isDirty    bool  // in Table.dirtyResources
+	isDeferred bool  // in Table.deferred
+	isRemoved  bool  // no longer in the table
 
 	prev, next *resource // all resources, in order of creation
 }
@@ -32,6 +33,7 @@ func (t *Table) findResource(ino uint64) *resource {
 		return nil
 	}
 	r := &resource{ino: ino}
+	r.q.SetMaxGrants(t.cfg.MaxGrants)
 	if parentIno != 0 {
 		parent := t.findResource(parentIno)
 		if parent == nil {

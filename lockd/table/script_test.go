@@ -445,7 +445,7 @@ func (w *world) runCommand(cmd string, args []string) {
 }
 
 // newHost runs the command host: NAME [cohort=N] [idlemax=N] [idlefor=D] [rarefor=D]
-// [writefor=D] [maxlocks=N] [maxwaiters=N]. Idle locks stay for an hour by default.
+// [writefor=D] [maxlocks=N] [maxwaiters=N] [maxgrants=N]. Idle locks stay for an hour by default.
 func (w *world) newHost(args []string) {
 	cfg := Config{Tree: w, IdleTimeout: time.Hour, ShortIdleTimeout: time.Hour}
 	for _, a := range args[1:] {
@@ -463,6 +463,8 @@ func (w *world) newHost(args []string) {
 			cfg.UnusedWriteTimeout, _ = time.ParseDuration(val)
 		case "maxlocks":
 			w.parseNumber(val, &cfg.MaxLocks)
+		case "maxgrants":
+			w.parseNumber(val, &cfg.MaxGrants)
 		case "maxwaiters":
 			w.parseNumber(val, &cfg.MaxWaiters)
 		default:

@@ -49,6 +49,8 @@ type Table struct {
 
 	unanswered     []pendingCommand // proposed commands without an answer, in order
 	passedLocks    []passedLock     // locks that a queue let pass and that go on down their path
+	passCount      int              // locks that have passed since the last TakeOutput or GrantDeferred
+	deferred       []*resource      // see deferred_grants.go
 	dirtyResources []*resource
 	isTakingOver   bool        // no resource is reconciled until FinishTakeOver
 	pathBuffer     []*resource // reused by requestPath
@@ -94,7 +96,7 @@ func (t *Table) HasOutput() bool { return len(t.output.Proposals)+len(t.output.E
 // TakeOutput returns the output of all inputs since its last call.
 func (t *Table) TakeOutput() Output {
 	out := t.output
-	t.output = Output{}
+	t.output, t.passCount = Output{}, 0
 	return out
 }
 
@@ -110,6 +112,10 @@ func (t *Table) emit(e Event) {
 func (t *Table) noteGrants(r *resource, grants []queue.Grant[*Lock]) {
 	for _, g := range grants {
 		t.passedLocks = append(t.passedLocks, passedLock{g.Holder, r})
+	}
+	if len(grants) > 0 {
+		t.passCount += len(grants)
+		t.deferIfEnough(r)
 	}
 }
 

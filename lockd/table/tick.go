@@ -13,6 +13,7 @@ func (t *Table) Tick(now int64) {
 		t.lowerUnusedWrites()
 	}
 	t.processChanges()
+	t.GrantDeferred()
 }
 
 // SetTime sets the time and does nothing else. The time never goes back.

@@ -1,0 +1,70 @@
+// Work for a crowd of locks is done in parts. The renewal of the session needs the mutex, and on the
+// leader the renewals of all hosts do, so a goroutine releases it after each part.
+
+package lockd
+
+import (
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/table"
+)
+
+// maxBlockingEvents is the number of table.Blocking events in one part.
+const maxBlockingEvents = 1024
+
+// backlog is what is left for later parts, apart from the deferred grants of the table. It is guarded
+// by core.mu.
+type backlog struct {
+	blocking      []lateBlocking
+	blockingCount int  // events that were handled in the present part
+	isScheduled   bool // a goroutine is about to do the next part
+}
+
+// lateBlocking is a table.Blocking event, with the grant that it is about.
+type lateBlocking struct {
+	event table.Event
+	mode  queue.Mode
+	since int64
+}
+
+// handleBlocking tells a lock of a request that it blocks, now or in a later part. The backlog has room
+// for one event of each lock.
+func (h *Host) handleBlocking(l *Lock, e *table.Event) {
+	b := &h.backlog
+	if b.blockingCount++; b.blockingCount > maxBlockingEvents && len(b.blocking) < h.table.Len() {
+		b.blocking = append(b.blocking, lateBlocking{*e, l.t.Mode, l.t.Since})
+	} else if !l.isFencing() {
+		h.notifier.notifyBlocking(l, e)
+	}
+}
+
+func (h *Host) hasBacklog() bool { return len(h.backlog.blocking) > 0 || h.table.HasDeferredGrants() }
+
+// endPart has the next part done, if there is one. The caller is about to release the mutex.
+func (h *Host) endPart() {
+	h.backlog.blockingCount = 0
+	if h.hasBacklog() && !h.backlog.isScheduled && h.phase != closed {
+		h.backlog.isScheduled = true
+		h.work.Go(h.runPart)
+	}
+}
+
+func (h *Host) runPart() {
+	h.mu.Lock()
+	defer h.unlock()
+	b := &h.backlog
+	if b.isScheduled = false; h.phase == closed {
+		return
+	}
+	part := b.blocking[:min(len(b.blocking), maxBlockingEvents)]
+	if b.blocking = b.blocking[len(part):]; len(b.blocking) == 0 {
+		b.blocking = nil
+	}
+	for i := range part {
+		x := &part[i]
+		if t := x.event.Lock; t.Held() && t.Mode == x.mode && t.Since == x.since { // a later grant has events of its own
+			h.handleBlocking(t.User.(*Lock), &x.event)
+		}
+	}
+	h.updateTime()
+	h.table.GrantDeferred()
+}

@@ -1,0 +1,47 @@
+package lockd_test
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// noticeCounter is a Listener that counts the notices of one kind.
+type noticeCounter struct {
+	kind  lockd.NoticeKind
+	count atomic.Int64
+}
+
+func (c *noticeCounter) Notice(n lockd.Notice) {
+	if n.Kind == c.kind {
+		c.count.Add(1)
+	}
+}
+
+// TestCrowdIsServedInPartsWithoutTicks lets more requests wait than one part grants, and then lets
+// them block a request. No time passes, so no tick does the later parts.
+func TestCrowdIsServedInPartsWithoutTicks(t *testing.T) {
+	const crowd = 1500
+	for _, kind := range []lockd.NoticeKind{lockd.NoticeGranted, lockd.NoticeBlocking} {
+		t.Run(fmt.Sprint(kind), func(t *testing.T) {
+			bubble(t, func(r *rig) {
+				ino, listener := r.make("/x"), &noticeCounter{kind: kind}
+				blocker := r.lock(ino, queue.EX, 1)
+				for range crowd {
+					r.must(r.h.LockAsync(call(2), &lockd.Lock{Listener: listener}, lockd.Request{Ino: ino, Mode: queue.PR, Opens: true}))
+				}
+				r.h.Release(blocker)
+				synctest.Wait()
+				r.must(r.h.LockAsync(call(3), new(lockd.Lock), lockd.Request{Ino: ino, Mode: queue.EX}))
+				synctest.Wait()
+				if n := listener.count.Load(); n != crowd {
+					t.Errorf("%d notices, want %d", n, crowd)
+				}
+			})
+		})
+	}
+}
