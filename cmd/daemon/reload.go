@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/socket"
@@ -79,7 +78,7 @@ func (d *daemon) startNextRun() (text string, code int, err error) {
 	}
 	if in.Err() != nil {
 		if !d.decided.Load() {
-			_ = next.Process.Signal(unix.SIGTERM) // it may have ended
+			_ = next.Process.Kill() // it may have ended, or hang where it handles no signal
 		}
 		go func() { _ = next.Wait() }()
 		return "", exit.Unavailable, fmt.Errorf("the program %s is not ready: %w", program, in.Err())

@@ -26,8 +26,8 @@ and SIGKILL to the processes that are left after --grace. It names those that it
 with its cluster or the daemon hangs, the grace begins so early that it is over before the lease ends. That needs a --grace
 of at most a fifth of the daemon's --session-ttl. After lockfs revoke or the end of --ttl, the next holder waits for the
 grace. If run itself is killed, CMD and its descendants are killed at once. If CMD dies of a signal, the descendants
-that are left are ended as after a loss, and then the lock is released. If CMD exits by itself they are left alone, unless
---end-children is given.
+that are left are ended as after a loss, and then the lock is released. If CMD exits by itself or by SIGPIPE, or with
+--on-loss ignore, they are left alone, unless --end-children is given.
 
 With --on-blocking, CMD may release its lock when it gets the signal. A deadlock of CMD with others is therefore broken only
 after the daemon's --deadlock-wait.

@@ -83,6 +83,17 @@ func TestCommandEndsWithItsRun(t *testing.T) {
 	}
 }
 
+func TestChildrenOutliveACommandThatEndsInAnOrdinaryWay(t *testing.T) {
+	t.Parallel()
+	d, s := harness.Start(t, "lock"), newSite(t)
+	sh := s.shell(d)
+	for end, code := range map[string]int{"exit 3": 3, "kill -PIPE $$": 141} {
+		sh.MustExit(code, `rm -f go done; env --default-signal=PIPE $BIN run -o $M/f -c '`+
+			`setsid -f timeout 60 sh -c "until [ -e go ]; do sleep 0.02; done; touch done"; `+end+`'`)
+		sh.MustRun("touch go; await test -e done")
+	}
+}
+
 // TestNextHolderWaitsForTheGrace takes locks from commands that ignore the first signal.
 func TestNextHolderWaitsForTheGrace(t *testing.T) {
 	t.Parallel()

@@ -137,7 +137,7 @@ test_stop_in_reload() {
 test_bad_settings() {
 	echo "gossip-key-file = '/missing'" >>"$root/etc/lockfs/lockfs.toml"
 	keeps_daemon fails type_from $systemd_page 'systemctl reload'
-	keeps_daemon prints 'lockfs: reload: mount: --gossip-key-file' install_version present
+	keeps_daemon prints 'lockfs: reload: mount --gossip-key-file' install_version present
 	keeps_daemon exits 66 on lockfs reload
 	sed -i '$d' "$root/etc/lockfs/lockfs.toml"
 	replaces_daemon type_from $systemd_page 'systemctl reload'

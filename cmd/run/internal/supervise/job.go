@@ -53,8 +53,9 @@ func (j *Job) lead(r lease.Reading) time.Duration {
 
 // endsChildrenAfter reports whether the descendants must end with a command that has this status.
 // One that dies of a signal has not chosen to leave them behind, and they may not have the lock open.
+// SIGPIPE is the ordinary end of a command in a pipeline.
 func (j *Job) endsChildrenAfter(status syscall.WaitStatus) bool {
-	return j.EndsChildren || status.Signaled() && j.OnLoss != 0 && !j.IsJoined
+	return j.EndsChildren || status.Signaled() && status.Signal() != unix.SIGPIPE && j.OnLoss != 0 && !j.IsJoined
 }
 
 // errLostBeforeStart says that a command is not started, since its lock is lost.
