@@ -75,6 +75,9 @@ func (o *options) slotError(dir string, err error) error {
 		return exit.Usagef("run", "--slots needs a mount with the view lock or posix; %s is in a mount with the view dlmfs", dir)
 	case errors.Is(err, context.DeadlineExceeded):
 		return o.waiting.Error("run", dir, unix.ETIMEDOUT)
+	case o.isAdoption() && isFileError(err) && !errors.Is(err, unix.ENOENT):
+		// The exit code of a failed open would say that this host has no slot.
+		return exit.Of("run", dir, err)
 	case isFileError(err):
 		return fileError(dir, err)
 	}

@@ -55,7 +55,7 @@ var mayImport = map[string][]string{
 	"fs/lease":        {"fs/ioc", "lockd/boottime"},
 	"fs/client":       {"fs/ioc", "fs/lease", "fs/lockfile", "lockd/boottime"},
 	"fs":              {"fs/conn", "fs/fusemount", "fs/invalidation", "fs/inotify", "fs/ioc", "fs/pause", "fs/thread", "lockd", "lockd/state", "lockd/table", "lockd/queue", "lockd/process", "lockd/quota", "lockd/memory"},
-	"cmd":             {"fs", "fs/client", "fs/ioc", "fs/lease", "fs/lockfile", "fs/mountinfo", "fs/mountuse", "cluster", "cluster/storage", "lockd", "lockd/boottime", "lockd/kill", "lockd/process", "lockd/state", "lockd/queue", "lockd/quota"},
+	"cmd":             {"fs", "fs/client", "fs/ioc", "fs/lease", "fs/lockfile", "fs/mountinfo", "fs/mountuse", "cluster", "cluster/storage", "lockd", "lockd/boottime", "lockd/kill", "lockd/process", "lockd/state", "lockd/queue", "lockd/quota", "lockd/memory"},
 }
 
 // pure are the packages that decide and do no I/O; mustNot is what they may never import, noClock what of package time they
