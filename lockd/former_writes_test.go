@@ -60,9 +60,10 @@ func TestExpiryKeepsWhatWasClosedLongBefore(t *testing.T) {
 		closed, busy, held := r.make("closed"), r.make("busy"), r.make("held")
 		r.h.Release(r.lock(closed, queue.EX, 1))
 		r.lock(held, queue.EX, 1)
-		r.h.Release(r.lock(busy, queue.EX, 1))
 		time.Sleep(10 * time.Second)
-		r.h.Release(r.lock(busy, queue.EX, 1))
+		for range 3 { // so it stays cached
+			r.h.Release(r.lock(busy, queue.EX, 1))
+		}
 		synctest.Wait()
 		before := r.m.Proposals()
 		for range 60 {
