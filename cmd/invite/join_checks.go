@@ -93,7 +93,7 @@ func (j *joiner) chooseSettings() error {
 			return err
 		} else if secrets != nil && !v.sharesSecret(secrets) {
 			return &exit.Error{Path: own.Source, What: own.Value + " has another secret than the invitation",
-				Do: "remove that file or this setting", Code: exit.Refused}
+				Do: "if the inviting host was installed anew, invite it from this one instead; to change the cluster, remove this setting", Code: exit.Refused}
 		}
 	}
 	return j.chooseBind()

@@ -247,6 +247,11 @@ test_path_unit() {
 	printf '[Unit]\nStartLimitIntervalSec=0\n[Service]\nType=oneshot\nExecStart=cp /locks/conf /run/conf\n' >"$root/etc/systemd/system/conf.service"
 	on systemctl enable --now conf.path
 	path_unit_fires first
+	on systemd-run --unit busy sh -c 'cd /locks && touch /run/busy && exec sleep infinity'
+	await on test -e /run/busy
+	job_starts_again on systemctl restart lockfs
+	path_unit_fires busy
+	on systemctl stop busy
 	job_starts_again on systemctl restart lockfs
 	path_unit_fires restarted
 	job_starts_again on kill -KILL "$(daemon_pid)"
