@@ -33,7 +33,6 @@ func exampleResults() *results {
 func TestTable(t *testing.T) {
 	r := exampleResults()
 	r.fail("W3", 16, &service{Name: "memory"}, errors.New("the lock does not exclude"))
-	r.addRound("W6", 1, r.Services[0], measurement{Figures: load.Figures{OpsPerSecond: 1900}})
 	table := r.table()
 	for _, want := range []string{
 		"| W1 | 1 | pairs/s | 1,000 | 10.0 | 20.0 | 500 |\n",
@@ -42,7 +41,6 @@ func TestTable(t *testing.T) {
 		"| W1, 1: pairs/s | at least 3 times Redis in memory (memory) | 2 times | **missed** |\n",
 		"| W3, 16: hand-offs/s | at least 10 times the best fair replicated peer (fair) | 10 times | met |\n",
 		"| W3, 16: longest wait, in fair turns | at most 5.00 | 6.00 | **missed** |\n",
-		"| W6, 1: pairs/s | at least 2,000 | 1,900 | **missed** |\n",
 	} {
 		if !strings.Contains(table, want) {
 			t.Errorf("the table lacks %q:\n%s", want, table)

@@ -24,17 +24,15 @@ type goal struct {
 	fairOnly  bool // only services count in whose W3 no client waits longer than fairWait turns
 }
 
-// atMost is an absolute goal: the value of lockfs must not be larger.
+// atMost is the goal of a row whose value is a ratio to the limit already.
 func atMost(v float64) []goal { return []goal{{factor: v}} }
-
-// atLeast is an absolute goal for a row in which more is better.
-func atLeast(v float64) goal { return goal{factor: v} }
 
 // fairWait is the longest permitted wait for a fair lock, in turns.
 const fairWait = 5
 
 func isReplicated(s *service) bool { return s.Kind == replicated }
 func isMemory(s *service) bool     { return s.Kind == volatile }
+func isRedlock(s *service) bool    { return s.Name == "Redlock" }
 func isLoopback(s *service) bool   { return s.Name == "loopback" }
 
 func perSecond(m measurement) float64 { return m.OpsPerSecond }
@@ -51,16 +49,19 @@ var rows = []row{
 	{"W3", 16, "longest wait, in fair turns", func(m measurement) float64 { return m.HandOff.WaitToFair }, formatNumber, true,
 		atMost(fairWait)},
 	{"W3", 16, "least share", func(m measurement) float64 { return m.HandOff.LeastShare }, formatNumber, false, nil},
-	{"W4", 64, "time to hold them", func(m measurement) float64 { return float64(m.Elapsed) }, formatDuration, true, atMost(5e9)},
-	{"W4", 64, "bytes a lock, all servers", func(m measurement) float64 { return m.BytesPerLock }, formatNumber, true, atMost(1024)},
-	{"W5", 4, "to a new lock", func(m measurement) float64 { return float64(m.Outage.NewLock) }, formatDuration, true, atMost(1e9)},
+	{"W4", 64, "time to hold them", func(m measurement) float64 { return float64(m.Elapsed) }, formatDuration, true,
+		[]goal{{"Redlock", isRedlock, 1.5, false}}},
+	{"W4", 64, "bytes a lock, all servers", func(m measurement) float64 { return m.BytesPerLock }, formatNumber, true,
+		[]goal{{"Redlock", isRedlock, 0.5, false}}},
+	{"W5", 4, "to a new lock", func(m measurement) float64 { return float64(m.Outage.NewLock) }, formatDuration, true,
+		[]goal{{"the best replicated peer", isReplicated, 10, false}}},
 	{"W5", 4, "without a warm lock", func(m measurement) float64 { return float64(m.Outage.WarmGap) }, formatDuration, true, nil},
-	{"W6", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1.3, false}, atLeast(2000)}},
-	{"W6", 64, "pairs/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1.3, false}, atLeast(10000)}},
+	{"W6", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1.3, false}}},
+	{"W6", 64, "pairs/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1.3, false}}},
 	{"W7", 64, "reads/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 50, false}}},
 	{"W7", 64, "write to first read", func(m measurement) float64 { return float64(m.News.P50) }, formatDuration, true, nil},
 	{"kept", 64, "reads/s", perSecond, formatNumber, false, []goal{{"the best replicated peer's W7", isReplicated, 50, false}}},
-	{"W8", 2, "hand-offs/s", handOffs, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1, false}, atLeast(1500)}},
+	{"W8", 2, "hand-offs/s", handOffs, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1, false}}},
 	{"W8", 2, "release to grant, p50", func(m measurement) float64 { return float64(m.HandOff.P50) }, formatDuration, true,
 		[]goal{{"the best replicated peer", isReplicated, 1, false}}},
 	{"flock", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the loopback", isLoopback, 1 / 0.7, false}}},
@@ -182,12 +183,8 @@ func (r *results) formatGoal(w row, g goal) string {
 		return ""
 	}
 	if g.includes == nil {
-		bound, isMet := "at least", us >= g.factor
-		if w.lowerIsBetter {
-			bound, isMet = "at most", us <= g.factor
-		}
-		return fmt.Sprintf("| %s, %d: %s | %s %s | %s | %s |\n", w.workload, w.clients, w.unit, bound, w.format(g.factor), w.format(us),
-			verdict(isMet))
+		return fmt.Sprintf("| %s, %d: %s | at most %s | %s | %s |\n", w.workload, w.clients, w.unit, w.format(g.factor), w.format(us),
+			verdict(us <= g.factor))
 	}
 	name, value, ok := r.bestOf(w, g)
 	if !ok {

@@ -1,0 +1,165 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math"
+	"net"
+	"os"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/benchmarks/trips"
+	"github.com/lockfs/lockfs/tests/simnet"
+)
+
+// roundTrip is so short that no lock is old enough to be reported. The entry of a report can delay a
+// command by part of a round trip.
+const roundTrip = 2 * time.Millisecond
+
+// TestRoundTrips counts the round trips of trips.Operations, with lockd and this package as they are.
+// Time is simulated, and passes only on the network. The other host is a follower.
+func TestRoundTrips(t *testing.T) {
+	t.Parallel()
+	var goals []float64
+	for _, o := range trips.Operations {
+		goals = append(goals, o.Goal)
+	}
+	for voters, want := range map[int]map[string][]float64{
+		3: {"leader": {1, 0, 2, 1, 1.5, 2, 2}, "follower": goals, "relayed host": {2, 0, 3, 2, 1.5, 4, 4}},
+		5: {"leader": {1, 0, 3, 1, 1.5, 2, 2}, "follower": {2, 0, 4, 2, 2, 4, 4}, "relayed host": {3, 0, 5, 3, 2.5, 6, 6}},
+	} {
+		t.Run(fmt.Sprint(voters, " voters"), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { checkRoundTrips(t, voters, want) })
+		})
+	}
+}
+
+// checkRoundTrips compares the round trips on a host of each role with those that are wanted.
+func checkRoundTrips(t *testing.T, voters int, want map[string][]float64) {
+	hosts := startDistantHosts(t, voters)
+	for i, role := range []string{"leader", "follower", "relayed host"} {
+		s := trips.Setting{Here: hosts[[]int{0, 1, voters}[i]], Other: hosts[2], RoundTrip: roundTrip}
+		var got []float64
+		for k, o := range trips.Operations {
+			n, err := o.Count(s, fmt.Sprint(role, k), 3)
+			must(t, err)
+			got = append(got, math.Round(n*10)/10)
+		}
+		if !slices.Equal(got, want[role]) {
+			t.Errorf("round trips on a %s: %v, want %v", role, got, want[role])
+		}
+	}
+}
+
+// startDistantHosts starts the leader, the other voters and one relayed host, in this order.
+func startDistantHosts(t *testing.T, voters int) (hosts []distantHost) {
+	network := simnet.New(1, 0)
+	t.Cleanup(func() { time.Sleep(time.Minute) }) // some goroutines of the libraries end only at their next timeout
+	var nodes []*Node
+	for i := range voters + 1 {
+		dir, err := os.MkdirTemp("/dev/shm", "lockfs-trips") // a real disk would only cost time
+		must(t, err)
+		ip, log := fmt.Sprint("10.0.0.", i+1), slog.New(slog.DiscardHandler)
+		process := network.Start(ip)
+		c := Config{
+			Dir: dir, Name: fmt.Sprint("host", i+1), Bind: ip + ":7420", Gossip: ip + ":7421", Voters: voters, Spares: NoSpares,
+			Logger: log, bootID: "boot", dial: dialWithDelay(process), gossipTransport: process.ListenGossip(ip + ":7421"),
+			listenTCP: func(bind string) (net.Listener, error) { return process.Listen(bind, nil), nil },
+		}
+		if i > 0 {
+			c.Join = []string{"10.0.0.1:7421"}
+		}
+		node, err := Open(c)
+		must(t, err)
+		host := lockd.New(lockd.Config{
+			Name: c.Name, Log: node, Logger: log, Processes: noProcesses{}, BootID: "boot", Now: func() int64 { return time.Now().UnixNano() },
+		})
+		t.Cleanup(func() {
+			_ = host.Close() // the last hosts have no majority
+			must(t, node.Close())
+			process.Kill()
+			must(t, os.RemoveAll(dir))
+		})
+		must(t, node.Start(host))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		must(t, node.Ready(ctx))
+		must(t, host.Start(ctx))
+		for nodes = append(nodes, node); len(nodes) == voters && len(nodes[0].voters()) < voters; time.Sleep(time.Second) {
+			must(t, ctx.Err())
+		}
+		cancel()
+		hosts = append(hosts, distantHost{host})
+	}
+	time.Sleep(5 * time.Second)
+	if !nodes[0].isLeading() || !nodes[voters].isRelayed() {
+		t.Fatal("the first host does not lead, or the last one follows no relay")
+	}
+	return hosts
+}
+
+// dialWithDelay returns a function that makes connections with a round trip time of exactly roundTrip.
+func dialWithDelay(p *simnet.Process) func(context.Context, string) (net.Conn, error) {
+	line := trips.Line{Delay: roundTrip / 2, Sleep: time.Sleep}
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		c, err := p.Dial(ctx, address)
+		if err != nil {
+			return nil, err
+		}
+		near, far := net.Pipe()
+		go line.Connect(far, c)
+		return near, nil
+	}
+}
+
+// distantHost makes the calls by which package fs answers open(2) and close(2) in the view lock.
+type distantHost struct{ *lockd.Host }
+
+func (h distantHost) Lock(name string) (trips.Lock, error) {
+	if h.View().Lookup(state.Root, name) == nil {
+		op := &statepb.Make{Parent: state.Root, Name: []byte(name), Lock: true}
+		if _, err := h.Execute(nil, &statepb.Command{Op: &statepb.Command_Make{Make: op}}); err != nil {
+			return nil, err
+		}
+	}
+	l := &distantLock{host: h.Host, ino: h.View().Lookup(state.Root, name).Ino}
+	return l, h.Host.Lock(nil, &l.lock, lockd.Request{Ino: l.ino, Mode: queue.EX})
+}
+
+func (h distantHost) Set(name string, value []byte) error {
+	l, err := h.Lock(name)
+	if err != nil {
+		return err
+	}
+	if err := l.Write(value); err != nil {
+		return err
+	}
+	return l.Release()
+}
+
+type distantLock struct {
+	host *lockd.Host
+	ino  uint64
+	lock lockd.Lock
+}
+
+func (l *distantLock) Read() ([]byte, error) { return l.host.View().Node(l.ino).Value, nil }
+
+func (l *distantLock) Write(value []byte) error {
+	_, err := l.host.Commit(nil, &l.lock, &statepb.Commit{
+		Ino: l.ino, BaseGeneration: l.host.View().Node(l.ino).Generation, Change: &statepb.Commit_Whole{Whole: value},
+	})
+	return err
+}
+
+func (l *distantLock) Release() error {
+	l.host.Release(&l.lock)
+	return nil
+}

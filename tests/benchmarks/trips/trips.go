@@ -1,0 +1,145 @@
+// Package trips counts the round trips that common operations need on a slow network. It has the
+// operations, and a line that delays bytes. TestRoundTrips in package cluster runs them in simulated
+// time.
+package trips
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// A Client uses a lock service through one of its hosts.
+type Client interface {
+	// Lock waits for an exclusive lock, which it creates if necessary.
+	Lock(name string) (Lock, error)
+	// Set replaces a value, which it creates if necessary.
+	Set(name string, value []byte) error
+}
+
+// A Lock is held, and protects a value.
+type Lock interface {
+	Read() ([]byte, error)
+	Write(value []byte) error
+	Release() error
+}
+
+// A Setting is the place of a measurement.
+type Setting struct {
+	Here, Other Client // the client that is measured, and one on another host
+	RoundTrip   time.Duration
+}
+
+// An Operation is one row of the table of round trips.
+type Operation struct {
+	Name string
+	// Goal is the most round trips that lockfs may need on a follower of three voters.
+	Goal float64
+
+	before func(Client, string) error // uses the name first; nil: the name is new
+	isHere bool                       // before runs on the measured host
+	idle   time.Duration              // passes after before
+	run    func(Client, string) error // nil: a hand-off
+}
+
+// Operations are all operations.
+var Operations = []Operation{
+	{Name: "take and release a new lock", Goal: 1, run: lockOnce},
+	{Name: "… one that this host used last", Goal: 0, before: lockOnce, isHere: true, run: lockOnce},
+	{Name: "… one that another host used a moment ago", Goal: 2, before: lockOnce, run: lockOnce},
+	{Name: "… 1.5 s ago", Goal: 1, before: lockOnce, idle: 1500 * time.Millisecond, run: lockOnce},
+	{Name: "hand-off to a waiter on another host", Goal: 1},
+	{Name: "set a value that another host set last", Goal: 2, before: setValue, run: setValue},
+	{Name: "lock, read, write, release, after another host", Goal: 2, before: changeValue, run: changeValue},
+}
+
+// settleTrips is the number of round trips after which all hosts know the effect of a call.
+const settleTrips = 4
+
+// Count returns the round trips of an operation: the median of some rounds, each with a new name that
+// begins with prefix.
+func (o Operation) Count(s Setting, prefix string, rounds int) (float64, error) {
+	times := make([]time.Duration, rounds)
+	for i := range times {
+		var err error
+		if times[i], err = o.measure(s, fmt.Sprint(prefix, "-", i)); err != nil {
+			return 0, fmt.Errorf("%s: %w", o.Name, err)
+		}
+	}
+	slices.Sort(times)
+	return float64(times[rounds/2]) / float64(s.RoundTrip), nil
+}
+
+func (o Operation) measure(s Setting, name string) (time.Duration, error) {
+	if o.run == nil {
+		return measureHandOff(s, name)
+	}
+	if o.before != nil {
+		client := s.Other
+		if o.isHere {
+			client = s.Here
+		}
+		if err := o.before(client, name); err != nil {
+			return 0, err
+		}
+	}
+	time.Sleep(max(o.idle, settleTrips*s.RoundTrip))
+	began := time.Now()
+	err := o.run(s.Here, name)
+	return time.Since(began), err
+}
+
+// measureHandOff returns the time from the begin of a release on the other host to the grant here.
+func measureHandOff(s Setting, name string) (time.Duration, error) {
+	held, err := s.Other.Lock(name)
+	if err != nil {
+		return 0, err
+	}
+	time.Sleep(settleTrips * s.RoundTrip)
+	var granted time.Time
+	done := make(chan error, 1)
+	go func() {
+		l, err := s.Here.Lock(name)
+		if granted = time.Now(); err == nil {
+			err = l.Release()
+		}
+		done <- err
+	}()
+	time.Sleep(2 * settleTrips * s.RoundTrip)
+	began := time.Now()
+	if err := held.Release(); err != nil {
+		return 0, err
+	}
+	if err := <-done; err != nil {
+		return 0, err
+	}
+	if granted.Before(began) {
+		return 0, fmt.Errorf("%s was granted while another host held it", name)
+	}
+	return granted.Sub(began), nil
+}
+
+func lockOnce(c Client, name string) error {
+	l, err := c.Lock(name)
+	if err != nil {
+		return err
+	}
+	return l.Release()
+}
+
+func setValue(c Client, name string) error { return c.Set(name, []byte("value")) }
+
+func changeValue(c Client, name string) error {
+	l, err := c.Lock(name)
+	if err != nil {
+		return err
+	}
+	value, err := l.Read()
+	if err != nil {
+		return err
+	}
+	if err := l.Write(append(slices.Clip(value), '+')); err != nil {
+		return err
+	}
+	return l.Release()
+}
