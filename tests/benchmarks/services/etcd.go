@@ -21,31 +21,32 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// etcd is the cluster of three nodes that both kinds of etcd locks use.
-var etcd struct {
+// etcdCluster is the cluster that both kinds of etcd locks use.
+type etcdCluster struct {
+	topology
 	servers []*server
 	clients []string
 	started bool
 	dead    *server
 }
 
-func etcdMutex() *service {
-	return etcdService("etcd mutex", "three nodes; concurrency.Mutex, which is fair", func(c *etcdClient, name string) load.Lock {
+func (etcd *etcdCluster) mutexService() *service {
+	return etcd.newService("etcd mutex", "three nodes; concurrency.Mutex, which is fair", func(c *etcdClient, name string) load.Lock {
 		return &etcdMutexLock{c: c, m: concurrency.NewMutex(c.session, "/lock/"+name)}
 	})
 }
 
-func etcdTransaction() *service {
-	return etcdService("etcd txn", "three nodes; one transaction to take, one delete to release, a watch to wait: not fair",
+func (etcd *etcdCluster) transactionService() *service {
+	return etcd.newService("etcd txn", "three nodes; one transaction to take, one delete to release, a watch to wait: not fair",
 		func(c *etcdClient, name string) load.Lock { return &etcdTxnLock{c, "/txn/" + name} })
 }
 
-func etcdService(name, what string, lock func(*etcdClient, string) load.Lock) *service {
+func (etcd *etcdCluster) newService(name, what string, lock func(*etcdClient, string) load.Lock) *service {
 	s := &service{Name: name, What: what, Kind: replicated}
 	s.start = func(s *service, dir string) error {
 		if !etcd.started {
 			etcd.started = true
-			if err := startEtcd(dir); err != nil {
+			if err := etcd.start(dir); err != nil {
 				return err
 			}
 		}
@@ -89,13 +90,13 @@ func etcdService(name, what string, lock func(*etcdClient, string) load.Lock) *s
 		if err := etcd.dead.start(syscall.SIGKILL); err != nil {
 			return err
 		}
-		return awaitEtcd(slices.Index(etcd.servers, etcd.dead))
+		return etcd.await(slices.Index(etcd.servers, etcd.dead))
 	}
 	return s
 }
 
-func startEtcd(dir string) error {
-	ports, err := reservePorts(2 * nodeCount)
+func (etcd *etcdCluster) start(dir string) error {
+	ports, err := reservePorts(2 * etcd.voters)
 	if err != nil {
 		return err
 	}
@@ -103,30 +104,35 @@ func startEtcd(dir string) error {
 	if err != nil {
 		return err
 	}
-	var cluster []string
-	for i := range nodeCount {
-		cluster = append(cluster, fmt.Sprintf("etcd%d=http://%s", i+1, loopbackAddress(ports[i])))
+	var peers, cluster []string
+	for i := range etcd.voters {
+		exposed, err := etcd.expose(ports[i])
+		if err != nil {
+			return err
+		}
+		peers = append(peers, "http://"+loopbackAddress(exposed))
+		cluster = append(cluster, fmt.Sprintf("etcd%d=%s", i+1, peers[i]))
 	}
-	for i := range nodeCount {
+	for i := range etcd.voters {
 		name := fmt.Sprintf("etcd%d", i+1)
 		p, err := startServer(dir, name, syscall.SIGKILL, self, "etcd", name, filepath.Join(dir, name+".data"),
 			"http://"+loopbackAddress(ports[i]),
-			"http://"+loopbackAddress(ports[nodeCount+i]), strings.Join(cluster, ","))
+			"http://"+loopbackAddress(ports[etcd.voters+i]), strings.Join(cluster, ","), peers[i])
 		if err != nil {
 			return err
 		}
 		etcd.servers = append(etcd.servers, p)
-		etcd.clients = append(etcd.clients, "http://"+loopbackAddress(ports[nodeCount+i]))
+		etcd.clients = append(etcd.clients, "http://"+loopbackAddress(ports[etcd.voters+i]))
 	}
-	for i := range nodeCount {
-		if err := awaitEtcd(i); err != nil {
+	for i := range etcd.voters {
+		if err := etcd.await(i); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func awaitEtcd(i int) error {
+func (etcd *etcdCluster) await(i int) error {
 	return waitForAnswer(etcd.servers[i], func() error {
 		c, err := dialEtcd(etcd.clients[i])
 		if err != nil {
@@ -140,7 +146,7 @@ func awaitEtcd(i int) error {
 	})
 }
 
-// serveEtcd runs a node until SIGTERM. Its arguments are NAME DIR PEER-URL CLIENT-URL CLUSTER.
+// serveEtcd runs a node until SIGTERM. Its arguments are NAME DIR PEER-URL CLIENT-URL CLUSTER ADVERTISED-PEER-URL.
 func serveEtcd(args []string) error {
 	c := embed.NewConfig()
 	c.Name, c.Dir, c.LogLevel = args[0], args[1], "error"
@@ -149,7 +155,8 @@ func serveEtcd(args []string) error {
 		to   []*[]url.URL
 		text string
 	}{
-		{[]*[]url.URL{&c.ListenPeerUrls, &c.AdvertisePeerUrls}, args[2]},
+		{[]*[]url.URL{&c.ListenPeerUrls}, args[2]},
+		{[]*[]url.URL{&c.AdvertisePeerUrls}, args[5]},
 		{[]*[]url.URL{&c.ListenClientUrls, &c.AdvertiseClientUrls}, args[3]},
 	} {
 		parsed, err := url.Parse(u.text)

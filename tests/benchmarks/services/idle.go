@@ -8,16 +8,15 @@ import (
 )
 
 // A measurement begins when the machine is idle: else services that still start, or clean up after the last workload, would slow the next
-// one down. The machine is idle if its processors are busy for less than idleShare of an idleStep. The wait is at most idleLimit.
+// one down. The machine is idle if its processors are busy for less than idleShare of an idleStep.
 const (
 	idleStep  = 250 * time.Millisecond
-	idleLimit = 15 * time.Second
 	idleShare = 0.1
 )
 
-// waitUntilIdle waits until the machine is idle, but at most idleLimit or until ctx is done.
-func waitUntilIdle(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, idleLimit)
+// waitUntilIdle waits until the machine is idle, but at most for limit or until ctx is done.
+func waitUntilIdle(ctx context.Context, limit time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	step := time.NewTicker(idleStep)
 	defer step.Stop()

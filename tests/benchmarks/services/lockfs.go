@@ -13,11 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nodeCount is the number of nodes of each replicated service.
+// nodeCount is the number of nodes of each replicated service in the workloads.
 const nodeCount = 3
 
-// lockfsService is three daemons of one cluster, each with a mount.
-func lockfsService(binary string) *service {
+// lockfsService is the daemons of one cluster, each with a mount. The voters come first.
+func lockfsService(binary string, t topology) *service {
 	s := &service{Name: "lockfs", What: "three daemons, three mounts", Kind: ownService}
 	var mounts []string
 	ready := func(p *server) error {
@@ -33,20 +33,26 @@ func lockfsService(binary string) *service {
 		})
 	}
 	s.start = func(s *service, dir string) error {
-		ports, err := reservePorts(2 * nodeCount)
+		hosts := t.voters + t.relayed
+		ports, err := reservePorts(2 * hosts)
 		if err != nil {
 			return err
 		}
-		for i := range nodeCount {
+		for i := range hosts {
 			name := fmt.Sprintf("host%d", i+1)
 			mount := filepath.Join(dir, name)
 			if err := os.Mkdir(mount, 0o755); err != nil {
 				return err
 			}
-			args := []string{binary, "mount", "--data-dir", filepath.Join(dir, name+".data"), "--name", name, "--voters", "3",
-				"--bind", loopbackAddress(ports[i]), "--gossip", loopbackAddress(ports[nodeCount+i])}
+			exposed, err := t.expose(ports[i])
+			if err != nil {
+				return err
+			}
+			args := []string{binary, "mount", "--data-dir", filepath.Join(dir, name+".data"), "--name", name,
+				"--voters", fmt.Sprint(t.voters), "--spares", "0", "--bind", loopbackAddress(ports[i]),
+				"--advertise", loopbackAddress(exposed), "--gossip", loopbackAddress(ports[hosts+i])}
 			if i > 0 {
-				args = append(args, "--join", loopbackAddress(ports[nodeCount]))
+				args = append(args, "--join", loopbackAddress(ports[hosts]))
 			}
 			mounts = append(mounts, mount)
 			p, err := startServer(dir, name, syscall.SIGTERM, append(args, mount)...)
@@ -57,9 +63,11 @@ func lockfsService(binary string) *service {
 			if err := ready(p); err != nil {
 				return err
 			}
-		}
-		if err := waitForAnswer(s.servers[0], func() error { return checkVoters(mounts[0]) }); err != nil {
-			return err
+			if i == t.voters-1 {
+				if err := waitForAnswer(p, func() error { return checkVoters(mounts[0], t.voters) }); err != nil {
+					return err
+				}
+			}
 		}
 		if _, err := runCommand("mkdir", filepath.Join(mounts[0], "bench")); err != nil {
 			return err
@@ -115,10 +123,10 @@ func lockfsService(binary string) *service {
 	return s
 }
 
-// checkVoters returns an error unless all hosts are voters.
-func checkVoters(mount string) error {
+// checkVoters returns an error unless the cluster has so many voters.
+func checkVoters(mount string, count int) error {
 	voters, err := runCommand("sh", "-c", `cat "$1"/.lockfs/hosts/* | grep -cE '^role=(leader|voter)$'`, "sh", mount)
-	if err == nil && strings.TrimSpace(voters) != fmt.Sprint(nodeCount) {
+	if err == nil && strings.TrimSpace(voters) != fmt.Sprint(count) {
 		err = fmt.Errorf("%s hosts vote", strings.TrimSpace(voters))
 	}
 	return err

@@ -24,6 +24,8 @@ func init() { runtime.LockOSThread() } // see launch
 type options struct {
 	bin, dir, out   string
 	only, workloads string
+	parts           string
+	roundTrip, idle time.Duration
 	rounds, outages int
 	locks           int
 	duration, limit time.Duration
@@ -53,7 +55,10 @@ func main() {
 	flag.StringVar(&o.dir, "dir", ".", "`DIR` for the servers' data, on a real disk; a directory is made there and removed")
 	flag.StringVar(&o.out, "out", ".", "`DIR` for the results")
 	flag.StringVar(&o.only, "only", "", "measure these `SERVICES`, separated by commas")
-	flag.StringVar(&o.workloads, "workloads", "W1,W2,W3,W4,W5,W6,W7,W8,flock,kept", "measure these `WORKLOADS`")
+	flag.StringVar(&o.parts, "parts", "loopback,trips,network", "measure these `PARTS`, separated by commas")
+	flag.DurationVar(&o.roundTrip, "round-trip", 40*time.Millisecond, "count round trips of `DURATION`, at most 200ms")
+	flag.DurationVar(&o.idle, "idle", 15*time.Second, "before a round, wait at most `DURATION` for an idle machine")
+	flag.StringVar(&o.workloads, "workloads", "W1,W2,W3,W4,W5,W6,W7,W8,flock,kept", "measure these `WORKLOADS` on loopback")
 	flag.IntVar(&o.rounds, "rounds", 5, "make `N` rounds; what is shown is the one in the middle")
 	flag.IntVar(&o.outages, "outages", 3, "take each leader down `N` times (W5)")
 	flag.IntVar(&o.locks, "locks", 100000, "hold `N` locks (W4)")
@@ -64,7 +69,7 @@ func main() {
 		o.rounds, o.outages, o.locks, o.duration = 1, 1, 2000, 300*time.Millisecond
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
-	err := o.measureServices(ctx)
+	err := o.measureParts(ctx)
 	cancel()
 	if err != nil {
 		log.Fatal(err)
@@ -85,7 +90,53 @@ func findProgram(program, of string) (string, error) {
 	return path, nil
 }
 
-func (o options) measureServices(ctx context.Context) (err error) {
+// The part network has these workloads, and adds this time to each round trip and to each fsync.
+const (
+	networkWorkloads = "W3,W6,W8"
+	networkDelay     = time.Millisecond
+)
+
+// measureParts measures the parts that were asked for. The part network is last, see delaySyncs.
+func (o options) measureParts(ctx context.Context) (err error) {
+	parts := strings.Split(o.parts, ",")
+	for _, part := range parts {
+		if !slices.Contains([]string{"loopback", "trips", "network"}, part) {
+			return fmt.Errorf("%q is no part: there are loopback, trips and network", part)
+		}
+	}
+	if slices.Contains(parts, "loopback") {
+		err = o.measureWorkloads(ctx, services(o.bin))
+	}
+	if err == nil && slices.Contains(parts, "trips") {
+		err = o.measureRoundTrips(ctx)
+	}
+	if err != nil || !slices.Contains(parts, "network") {
+		return err
+	}
+	if err := delaySyncs(networkDelay); err != nil {
+		return err
+	}
+	o.workloads, o.out = networkWorkloads, filepath.Join(o.out, "network")
+	fmt.Printf("\nWith %v more for each round trip and each fsync:\n\n", networkDelay)
+	return o.measureWorkloads(ctx, replicatedServices(o.bin, topology{voters: nodeCount, roundTrip: networkDelay}))
+}
+
+// measureWorkloads measures the workloads on services, and writes the results.
+func (o options) measureWorkloads(ctx context.Context, list []*service) error {
+	return o.withServices(ctx, list, func(all []*service) error {
+		r := newResults(o)
+		for _, s := range all {
+			r.add(s)
+		}
+		if err := o.measureAll(ctx, r, all); err != nil {
+			return err
+		}
+		return r.write(o.out)
+	})
+}
+
+// withServices starts those of the services that are wanted and installed, calls use, and stops them.
+func (o options) withServices(ctx context.Context, list []*service, use func([]*service) error) (err error) {
 	dir, err := os.MkdirTemp(o.dir, "peers.")
 	if err != nil {
 		return err
@@ -100,8 +151,7 @@ func (o options) measureServices(ctx context.Context) (err error) {
 			s.stop()
 		}
 	}()
-	r := newResults(o)
-	for _, s := range services(o.bin) {
+	for _, s := range list {
 		if o.only != "" && !slices.Contains(strings.Split(o.only, ","), s.Name) {
 			continue
 		}
@@ -120,12 +170,8 @@ func (o options) measureServices(ctx context.Context) (err error) {
 		if err != nil {
 			return fmt.Errorf("start %s: %w", s.Name, err)
 		}
-		r.add(s)
 	}
-	if err := o.measureAll(ctx, r, all); err != nil {
-		return err
-	}
-	return r.write(o.out)
+	return use(all)
 }
 
 // measureAll measures every workload on every service. Each round measures all services in turn, beginning with another one.
@@ -160,7 +206,7 @@ func (o options) measureAll(ctx context.Context, r *results, all []*service) err
 						r.skip(w.Name, n, s, "out of time")
 						continue
 					}
-					if err := waitUntilIdle(ctx); err != nil {
+					if err := waitUntilIdle(ctx, o.idle); err != nil {
 						return err
 					}
 					m, err := o.measure(w, n, s)

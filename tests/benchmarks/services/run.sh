@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # make bench-peers: compares lockfs with other lock services, see doc.go. It installs them (as root, on Debian), builds everything and leaves the results
-# in build/peers. Arguments: -short, -only SERVICE,…, -workloads W1,W3, -rounds N, -for 2s, -limit 40m.
+# in build/peers. Arguments: -short, -parts loopback,trips,network, -only SERVICE,…, -workloads W1,W3, -rounds N, -for 2s, -limit 40m.
 set -u
 here=$(cd "$(dirname "$0")" && pwd)
 top=$here/../../..

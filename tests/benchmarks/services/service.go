@@ -63,12 +63,14 @@ func (s *service) memory() (sum int64, err error) {
 
 // services returns all services. The programs lockfs and loopback are in the directory bin.
 func services(bin string) []*service {
-	return []*service{
-		lockfsService(filepath.Join(bin, "lockfs")),
-		etcdMutex(), etcdTransaction(), zookeeper(), consul(),
-		redlock(), redisDurable(), redisVolatile(),
-		loopback(filepath.Join(bin, "loopback")), tmpfs(),
-	}
+	return append(replicatedServices(bin, topology{voters: nodeCount}),
+		consul(), redlock(), redisDurable(), redisVolatile(), loopback(filepath.Join(bin, "loopback")), tmpfs())
+}
+
+// replicatedServices returns the services that can have any topology.
+func replicatedServices(bin string, t topology) []*service {
+	etcd := &etcdCluster{topology: t}
+	return []*service{lockfsService(filepath.Join(bin, "lockfs"), t), etcd.mutexService(), etcd.transactionService(), zookeeper(t)}
 }
 
 // impatient at the end of an address tells the client to give up a call that takes long, and to repeat it. W5 needs this to measure the

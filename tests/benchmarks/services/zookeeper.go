@@ -33,9 +33,9 @@ admin.enableServer=false
 4lw.commands.whitelist=srvr
 %s`
 
-func zookeeper() *service {
+func zookeeper(t topology) *service {
 	s := &service{Name: "ZooKeeper", What: "three nodes; the lock recipe, which is fair", Kind: replicated}
-	s.start = startZooKeeper
+	s.start = func(s *service, dir string) error { return startZooKeeper(s, dir, t) }
 	s.dial = dialZooKeeper
 	var dead *server
 	s.findLeader = func(s *service) (func() error, []string, error) {
@@ -58,7 +58,7 @@ func zookeeper() *service {
 	return s
 }
 
-func startZooKeeper(s *service, dir string) error {
+func startZooKeeper(s *service, dir string, t topology) error {
 	java, err := findProgram("java", "default-jre-headless")
 	if err != nil {
 		return err
@@ -66,26 +66,33 @@ func startZooKeeper(s *service, dir string) error {
 	if _, err := os.Stat(classpath); err != nil {
 		return &missingPackage{"zookeeper"}
 	}
-	ports, err := reservePorts(3 * nodeCount)
+	ports, err := reservePorts(3 * t.voters)
 	if err != nil {
 		return err
 	}
-	var members strings.Builder
-	for i := range nodeCount {
-		fmt.Fprintf(&members, "server.%d=127.0.0.1:%d:%d\n", i+1, ports[3*i+1], ports[3*i+2])
+	member := func(i, port int) string { return fmt.Sprintf("server.%d=127.0.0.1:%d:%d\n", i+1, port, ports[3*i+2]) }
+	var exposedMembers []string
+	for i := range t.voters {
+		exposed, err := t.expose(ports[3*i+1])
+		if err != nil {
+			return err
+		}
+		exposedMembers = append(exposedMembers, member(i, exposed))
 	}
 	log4j := filepath.Join(dir, "log4j.properties")
 	if err := os.WriteFile(log4j, []byte("log4j.rootLogger=ERROR, C\nlog4j.appender.C=org.apache.log4j.ConsoleAppender\n"+
 		"log4j.appender.C.layout=org.apache.log4j.SimpleLayout\n"), 0o644); err != nil {
 		return err
 	}
-	for i := range nodeCount {
+	for i := range t.voters {
 		name := fmt.Sprintf("zookeeper%d", i+1)
 		data, config := filepath.Join(dir, name+".data"), filepath.Join(dir, name+".cfg")
+		members := slices.Clone(exposedMembers)
+		members[i] = member(i, ports[3*i+1]) // the node listens there
 		if err := errors.Join(
 			os.Mkdir(data, 0o755),
 			os.WriteFile(filepath.Join(data, "myid"), []byte(fmt.Sprint(i+1)), 0o644),
-			os.WriteFile(config, fmt.Appendf(nil, zkConfig, data, ports[3*i], members.String()), 0o644),
+			os.WriteFile(config, fmt.Appendf(nil, zkConfig, data, ports[3*i], strings.Join(members, "")), 0o644),
 		); err != nil {
 			return err
 		}
@@ -97,7 +104,7 @@ func startZooKeeper(s *service, dir string) error {
 		s.servers = append(s.servers, p)
 		s.addresses = append(s.addresses, loopbackAddress(ports[3*i]))
 	}
-	for i := range nodeCount {
+	for i := range t.voters {
 		if err := awaitZooKeeper(s, i); err != nil {
 			return err
 		}
@@ -194,10 +201,8 @@ func (z *zkClient) Fresh(name string) (load.Lock, error) {
 	return l, nil
 }
 
-func (z *zkClient) Value(name string) (load.Value, error) {
-	path, err := z.createNode(name)
-	return zkValue{z.c, path}, err
-}
+// Value returns a value whose node the first write creates.
+func (z *zkClient) Value(name string) (load.Value, error) { return zkValue{z.c, "/" + name}, nil }
 
 func (z *zkClient) Close() error { z.c.Close(); return nil }
 
@@ -271,11 +276,17 @@ type zkValue struct {
 // Read returns the value that the connected node has.
 func (v zkValue) Read(p []byte) (int, error) {
 	data, _, err := v.c.Get(v.path)
+	if errors.Is(err, zk.ErrNoNode) {
+		return 0, nil
+	}
 	return copy(p, data), err
 }
 
 func (v zkValue) Write(p []byte) error {
 	_, err := v.c.Set(v.path, p, -1)
+	if errors.Is(err, zk.ErrNoNode) {
+		_, err = v.c.Create(v.path, p, 0, zk.WorldACL(zk.PermAll))
+	}
 	return err
 }
 

@@ -1,6 +1,6 @@
 // Package trips counts the round trips that common operations need on a slow network. It has the
 // operations, and a line that delays bytes. TestRoundTrips in package cluster runs them in simulated
-// time.
+// time, and `make bench-peers` on real mounts and on other lock services.
 package trips
 
 import (

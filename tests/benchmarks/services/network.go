@@ -1,0 +1,100 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"runtime"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/tests/benchmarks/trips"
+)
+
+// topology describes the cluster of a replicated service.
+type topology struct {
+	voters    int
+	relayed   int           // further hosts of lockfs, which follow a relay
+	roundTrip time.Duration // between two servers; 0: that of loopback. A client is on the machine of its server.
+}
+
+// expose returns the port at which the other servers reach a port of a server: that of a proxy which
+// adds the round trip time. The proxy runs as long as this program.
+func (t topology) expose(port int) (int, error) {
+	if t.roundTrip == 0 {
+		return port, nil
+	}
+	ports, err := reservePorts(1)
+	if err != nil {
+		return 0, err
+	}
+	l, err := net.Listen("tcp", loopbackAddress(ports[0]))
+	if err != nil {
+		return 0, err
+	}
+	line := trips.Line{Delay: t.roundTrip / 2, Sleep: sleepExactly}
+	go func() {
+		for from, err := l.Accept(); err == nil; from, err = l.Accept() {
+			if to, err := net.Dial("tcp", loopbackAddress(port)); err != nil {
+				from.Close()
+			} else {
+				go line.Connect(from, to)
+			}
+		}
+	}()
+	return ports[0], nil
+}
+
+// sleepExactly sleeps in the kernel, since time.Sleep may round up to a millisecond.
+func sleepExactly(d time.Duration) {
+	for end := time.Now().Add(d); d > 0; d = time.Until(end) {
+		left := unix.NsecToTimespec(int64(d))
+		_ = unix.Nanosleep(&left, nil) // a signal may end it early
+	}
+}
+
+// delaySyncs makes each fsync(2) and fdatasync(2) of the servers that start from here on take longer.
+// They inherit a seccomp filter from the main thread, which passes these calls to this program first.
+// So it must be called on the main goroutine, and cannot be undone.
+func delaySyncs(delay time.Duration) error {
+	filter := []unix.SockFilter{
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the system call
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_FSYNC, Jt: 2},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_FDATASYNC, Jt: 1},
+		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},
+		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_USER_NOTIF},
+	}
+	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_NEW_LISTENER,
+		uintptr(unsafe.Pointer(&program)))
+	runtime.KeepAlive(filter)
+	if errno != 0 {
+		return fmt.Errorf("delay fsync by a seccomp filter, which needs root: %w", errno)
+	}
+	go func() {
+		for {
+			var call [10]uint64 // struct seccomp_notif, which begins with its ID
+			_, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&call)))
+			switch {
+			case errno == 0:
+				go continueCall(fd, call[0], delay)
+			case !errors.Is(errno, unix.EINTR) && !errors.Is(errno, unix.ENOENT): // ENOENT: the call was interrupted
+				panic(fmt.Sprint("receive an fsync of a server: ", errno))
+			}
+		}
+	}()
+	return nil
+}
+
+// continueCall lets a system call of a server go on after a delay.
+func continueCall(listener uintptr, id uint64, delay time.Duration) {
+	sleepExactly(delay)
+	answer := struct { // struct seccomp_notif_resp
+		id, value    uint64
+		errno, flags uint32
+	}{id: id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
+	// It fails if a signal has interrupted the call. The server then repeats that.
+	_, _, _ = unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&answer)))
+}
