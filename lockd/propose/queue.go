@@ -21,6 +21,10 @@ const (
 	maxEntries   = 4
 )
 
+// maxUnanswered is the number of proposed commands from which on the next entry waits for answers. A
+// host may apply entries more slowly than they are committed, and its renewals wait behind them.
+const maxUnanswered = maxEntries * maxCommands
+
 // The pause after a failed proposal doubles from the first to the second.
 const (
 	minPause = 5 * time.Millisecond
@@ -120,7 +124,7 @@ func (q *Queue[L]) HasBatch() bool {
 	case waiting < q.sent:
 		most = 1
 	}
-	return waiting > 0 && q.entries < most && !q.failed && !q.pausing
+	return waiting > 0 && q.entries < most && q.sent < maxUnanswered && !q.failed && !q.pausing
 }
 
 // NextBatch returns the commands for the next entry. EntryDone must be called when the proposal of that entry has ended.

@@ -1,0 +1,21 @@
+package propose
+
+import "testing"
+
+func TestEntriesWaitForTheAnswersToCommittedOnes(t *testing.T) {
+	q := NewQueue[int](1)
+	for range 2 * maxUnanswered {
+		q.Add(new(Command[int]))
+	}
+	sent := 0
+	for q.HasBatch() {
+		sent += len(q.NextBatch())
+		q.EntryDone(nil)
+	}
+	if sent != maxUnanswered {
+		t.Fatalf("%d commands are proposed without an answer, want %d", sent, maxUnanswered)
+	}
+	if q.TakeAnswered(1); !q.HasBatch() {
+		t.Error("no entry follows an answer")
+	}
+}
