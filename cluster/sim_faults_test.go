@@ -169,8 +169,10 @@ func TestVoterWithOldConfigurationVotes(t *testing.T) {
 func TestVoterThatDoesNotKnowOfItsVoteVotes(t *testing.T) {
 	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
 		third := s.addHost()
+		daemon := third.daemon
 		s.network.SetLoss(func(_, to string, data []byte) time.Duration {
-			if to == third.ip && bytes.Contains(data, []byte(third.id+"\xa8Suffrage\x00")) { // a voter in raft's encoding
+			n := daemon.node.Load()
+			if to == third.ip && n != nil && bytes.Contains(data, []byte(n.id()+"\xa8Suffrage\x00")) { // a voter in raft's encoding
 				return time.Minute
 			}
 			return 0

@@ -11,6 +11,7 @@ export PATH=$PATH:/usr/local/go/bin:/root/go/bin:$PWD/build/tools
 # These are the settings of the packages and of the released versions, so each library is compiled once for all of them.
 GOFLAGS="$(go env GOFLAGS) -trimpath"
 export GOFLAGS CGO_ENABLED=0
+export GOGC=400 # compiling takes half of the time. The tests run without it.
 
 out=$(mktemp -d)
 trap 'rm -rf "$out"' EXIT
@@ -54,7 +55,7 @@ tests() {
 	local name=$1 began=$SECONDS status p f s
 	shift
 	[ "$only" = "  " ] || [[ $only == *" $name "* ]] || return 0
-	go test -v "$@" >"$out/$name.log" 2>&1
+	go test -v -exec 'env -u GOGC CGO_ENABLED=0' "$@" >"$out/$name.log" 2>&1
 	status=$?
 	p=$(grep -cE '^ *--- PASS' "$out/$name.log")
 	f=$(grep -cE '^ *--- FAIL' "$out/$name.log")
@@ -82,7 +83,7 @@ tests() {
 }
 
 # race_tests is tests under the race detector, which needs cgo. The programs that these tests build do not.
-race_tests() { CGO_ENABLED=1 tests "$1" -race -exec 'env CGO_ENABLED=0' "${@:2}"; }
+race_tests() { CGO_ENABLED=1 tests "$1" -race "${@:2}"; }
 
 packages() {
 	local want=(make gcc libc6-dev git fuse3 attr sqlite3 ocfs2-tools-dev comerr-dev libdlm-dev inotify-tools util-linux iproute2 procps python3 perl dash chromium)

@@ -17,7 +17,8 @@ func TestReportTreeAndItsCopiesAgreeWithMaps(t *testing.T) {
 			k := ReportKey{Ino: number.Draw(t, "ino"), Session: number.Draw(t, "session"), ID: number.Draw(t, "id")}
 			got, want := tree.Get(k), model[k]
 			if rapid.Bool().Draw(t, "set") {
-				model[k] = &Report{ReportKey: k, ReportDetails: &ReportDetails{Kind: ReportKind(rapid.IntRange(1, 2).Draw(t, "kind"))}}
+				kind := ReportKind(rapid.IntRange(1, 2).Draw(t, "kind"))
+				model[k] = &Report{ReportKey: k, ReportDetails: &ReportDetails{WaitDetails: &noWaitDetails, Kind: kind}}
 				tree.Set(model[k])
 			} else {
 				got = tree.Delete(k)

@@ -64,10 +64,11 @@ func extract(t testing.TB, commit string) string {
 }
 
 // build builds a main package. Without the paths of the temporary directory in the result, the go command finds the packages in its cache
-// at the next run.
+// at the next run. It is not optimized, which would take longer than its tests do.
 func build(t testing.TB, dir, main string) string {
 	t.Helper()
-	mustRun(t, dir, "go", "build", "-trimpath", "-buildvcs=false", "-mod=readonly", "-ldflags=-s -w", "-o", "released", main)
+	mustRun(t, dir, "go", "build", "-trimpath", "-buildvcs=false", "-mod=readonly", "-ldflags=-s -w",
+		"-gcflags=github.com/lockfs/lockfs/...=-N -l -dwarf=false", "-o", "released", main)
 	return filepath.Join(dir, "released")
 }
 

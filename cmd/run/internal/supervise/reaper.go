@@ -177,9 +177,10 @@ func (j *Job) actAlone() {
 
 // checkEnd passes the end of the command on, unless a loss has caused it.
 func (r *reaper) checkEnd(status syscall.WaitStatus, results chan<- syscall.WaitStatus, lose func(lossCause)) {
+	isKilled := status.Signaled() && status.Signal() == unix.SIGKILL
 	switch {
 	case r.job.OnLoss == 0:
-	case r.job.IsJoined && isLost(r.job.FD, 0): // the enclosing run has learned of the loss first
+	case (r.job.IsJoined || isKilled) && isLost(r.job.FD, 0): // the enclosing run or a fence has learned of the loss first
 		lose(reported)
 		return
 	case !r.job.IsJoined && hasChildren(): // they may have the descriptor, and nobody will end them
