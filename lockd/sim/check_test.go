@@ -126,16 +126,17 @@ func (s *sim) checkToken(k *lock) {
 }
 
 // checkValue checks that a lock of PR or stronger shows the newest value. A lock does not exclude every
-// rename, so one that the host has not applied yet may have raised the generation of that value.
+// rename or link, so one that the host has not applied yet may have raised the generation of that value.
 func (s *sim) checkValue(k *lock) {
 	if k.Mode < queue.PR {
 		return
 	}
 	mine, newest := k.proc.h.view.Node(k.Ino), s.raft.view.Node(k.Ino)
-	isRenamed := func() bool {
-		return mine.Generation < newest.Generation && k.proc.h.view.Path(k.Ino) != s.raft.view.Path(k.Ino)
+	hasNewPath := func() bool {
+		return mine.Generation < newest.Generation &&
+			(k.proc.h.view.Path(k.Ino) != s.raft.view.Path(k.Ino) || !slices.Equal(mine.Links, newest.Links))
 	}
-	if mine == nil || newest == nil || mine.Generation != newest.Generation && !isRenamed() || string(mine.Value) != string(newest.Value) {
+	if mine == nil || newest == nil || mine.Generation != newest.Generation && !hasNewPath() || string(mine.Value) != string(newest.Value) {
 		s.failf("%s: %v has %v and sees %+v, the newest is %+v", k.proc.h.name, k, k.Mode, mine, newest)
 	}
 	if number, _ := strconv.Atoi(string(newest.Value)); s.counters[k.Ino] != nil && number < s.counters[k.Ino].done {
