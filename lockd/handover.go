@@ -185,7 +185,7 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 		return "commands are being proposed", nil
 	case h.notifier.queuedCount() > 0 || h.notifier.delivering:
 		return "notices are being delivered", nil
-	case h.hasBacklog():
+	case h.hasDeferredWork():
 		return "many locks are being granted or notified", nil
 	case h.revocations > 0:
 		return "a lock is being taken away", nil

@@ -21,19 +21,19 @@ import (
 // Host is one host's part of the lock manager. Any goroutine may call its methods.
 type Host struct {
 	core
-	session   session    // the session, its lease and its renewals
-	ticker    ticker     // tells the host the time
-	proposer  proposer   // sends commands to the log, and gives the answers to their callers
-	notifier  notifier   // delivers notices
-	recorder  recorder   // writes the history of the locks
-	reporter  reporter   // reports locks and waits to the cluster
-	ranges    rangeLocks // byte-range locks
-	threads   threads    // which threads wait here
-	deadlocks deadlocks  // confirms and ends deadlocks
-	observers observers  // the OnChange functions
-	mounts    mounts     // the open files
-	backlog   backlog    // the work for a crowd that is done in parts
-	holders   holders    // the holders that are sure to be ended
+	session   session      // the session, its lease and its renewals
+	ticker    ticker       // tells the host the time
+	proposer  proposer     // sends commands to the log, and gives the answers to their callers
+	notifier  notifier     // delivers notices
+	recorder  recorder     // writes the history of the locks
+	reporter  reporter     // reports locks and waits to the cluster
+	ranges    rangeLocks   // byte-range locks
+	threads   threads      // which threads wait here
+	deadlocks deadlocks    // confirms and ends deadlocks
+	observers observers    // the OnChange functions
+	mounts    mounts       // the open files
+	deferred  deferredWork // the work for a crowd that is done in parts
+	holders   holders      // the holders that are sure to be ended
 
 	// Set before Start.
 	onLost          []func()

@@ -11,9 +11,9 @@ import (
 // maxBlockingEvents is the number of table.Blocking events in one part.
 const maxBlockingEvents = 1024
 
-// backlog is what is left for later parts, apart from the deferred grants of the table. It is guarded
+// deferredWork is what is left for later parts, apart from the deferred grants of the table. It is guarded
 // by core.mu.
-type backlog struct {
+type deferredWork struct {
 	blocking      []lateBlocking
 	blockingCount int  // events that were handled in the present part
 	isScheduled   bool // a goroutine is about to do the next part
@@ -26,10 +26,10 @@ type lateBlocking struct {
 	since int64
 }
 
-// handleBlocking tells a lock of a request that it blocks, now or in a later part. The backlog has room
+// handleBlocking tells a lock of a request that it blocks, now or in a later part. The list has room
 // for one event of each lock.
 func (h *Host) handleBlocking(l *Lock, e *table.Event) {
-	b := &h.backlog
+	b := &h.deferred
 	if b.blockingCount++; b.blockingCount > maxBlockingEvents && len(b.blocking) < h.table.Len() {
 		b.blocking = append(b.blocking, lateBlocking{*e, l.t.Mode, l.t.Since})
 	} else if !l.isFencing() {
@@ -37,13 +37,15 @@ func (h *Host) handleBlocking(l *Lock, e *table.Event) {
 	}
 }
 
-func (h *Host) hasBacklog() bool { return len(h.backlog.blocking) > 0 || h.table.HasDeferredGrants() }
+func (h *Host) hasDeferredWork() bool {
+	return len(h.deferred.blocking) > 0 || h.table.HasDeferredGrants()
+}
 
 // endPart has the next part done, if there is one. The caller is about to release the mutex.
 func (h *Host) endPart() {
-	h.backlog.blockingCount = 0
-	if h.hasBacklog() && !h.backlog.isScheduled && h.phase != closed {
-		h.backlog.isScheduled = true
+	h.deferred.blockingCount = 0
+	if h.hasDeferredWork() && !h.deferred.isScheduled && h.phase != closed {
+		h.deferred.isScheduled = true
 		h.work.Go(h.runPart)
 	}
 }
@@ -51,7 +53,7 @@ func (h *Host) endPart() {
 func (h *Host) runPart() {
 	h.mu.Lock()
 	defer h.unlock()
-	b := &h.backlog
+	b := &h.deferred
 	if b.isScheduled = false; h.phase == closed {
 		return
 	}
