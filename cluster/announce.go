@@ -202,9 +202,12 @@ func (n *Node) admissionTargets() (cluster string, addresses []string) {
 		shuffle(others)
 		return "", slices.Concat(addresses, others[:min(len(others), maxTargets)], *n.savedRoots.Load())
 	}
-	for _, m := range n.otherHosts() {
+	if n.gossip == nil {
+		return "", nil
+	}
+	for _, m := range n.gossip.JoinCandidates() {
 		switch {
-		case m.Cluster == "" || m.State != gossip.Alive || raftadapter.CheckAddress(m.Address) != nil:
+		case raftadapter.CheckAddress(m.Address) != nil:
 			continue
 		case cluster == "":
 			cluster = m.Cluster

@@ -63,6 +63,8 @@ type Gossip struct {
 	joinError     atomic.Pointer[string] // see JoinError
 	lastOtherKey  atomic.Pointer[otherKeyMessage]
 	lastAttempt   atomic.Pointer[joinAttempt]
+	named         atomic.Pointer[[]string] // Config.Join, resolved
+	hasTriedAll   atomic.Bool              // the first round of joins has ended
 	check         clusterCheck
 	roundRequests chan chan struct{} // see Rejoin
 	changed       chan struct{}      // capacity 1

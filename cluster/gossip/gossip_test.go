@@ -95,6 +95,36 @@ func TestClustersNeverMerge(t *testing.T) {
 	}
 }
 
+func TestNamedClusterIsJoinedAndNotACaller(t *testing.T) {
+	named := start(t, "127.0.11.60", Member{ID: "named", Cluster: "x"}, nil)
+	w, err := Listen(Config{Bind: "127.0.11.61:0", Join: []string{named.Addr()}, Logger: slog.New(slog.DiscardHandler), Fast: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { w.Close() })
+	candidates := func() (ids []string) {
+		for _, m := range w.JoinCandidates() {
+			ids = append(ids, m.ID)
+		}
+		return ids
+	}
+	w.joining <- struct{}{} // the caller comes first
+	if err := w.Start(Member{ID: "w"}, func() []string { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	start(t, "127.0.11.62", Member{ID: "caller", Cluster: "y"}, nil, w)
+	waitForMembers(t, w, map[string]string{"caller": "y"})
+	if got := candidates(); got != nil {
+		t.Error("before the named host has answered:", got)
+	}
+	<-w.joining
+	waitForMembers(t, w, map[string]string{"caller": "y", "named": "x"})
+	<-w.Checked()
+	if got := candidates(); !slices.Equal(got, []string{"named"}) {
+		t.Error("after it has answered:", got)
+	}
+}
+
 func TestOnlyHostsWithTheSameKeyMeet(t *testing.T) {
 	key := bytes.Repeat([]byte{1}, 32)
 	a := start(t, "127.0.11.60", Member{ID: "a", Cluster: "x"}, key)

@@ -59,6 +59,24 @@ func (g *Gossip) Rejoin(ctx context.Context) {
 	}
 }
 
+// JoinCandidates returns the living hosts that a host without a cluster may ask to admit it. These
+// are the hosts of the clusters that Config.Join names. A cluster that has only called this host, or
+// that it has heard of, counts if Config.Join has led to no cluster.
+func (g *Gossip) JoinCandidates() []Member {
+	hasTriedAll, named := g.hasTriedAll.Load(), g.named.Load() // before the members that they explain
+	members := slices.DeleteFunc(g.Members(), func(m Member) bool { return m.Cluster == "" || m.State != Alive })
+	isNamed := map[string]bool{}
+	for _, m := range members {
+		if named != nil && slices.Contains(*named, m.Gossip) {
+			isNamed[m.Cluster] = true
+		}
+	}
+	if len(isNamed) == 0 && hasTriedAll {
+		return members
+	}
+	return slices.DeleteFunc(members, func(m Member) bool { return !isNamed[m.Cluster] })
+}
+
 // keepJoined joins the gossip of the hosts at the join addresses, as long as one of these addresses belongs to no living member.
 func (g *Gossip) keepJoined() {
 	pause, ended := minJoinPause, make(chan struct{})
@@ -67,8 +85,10 @@ func (g *Gossip) keepJoined() {
 		if g.namesOwnCluster(slices.Concat(named...), slices.Concat(known...)) {
 			g.check.finish() // a host that is down does not delay the start
 		}
+		g.named.Store(new(slices.Concat(named...)))
 		missing := g.missingAddresses(slices.Concat(named, known))
 		strangers := g.tryJoin(missing)
+		g.hasTriedAll.Store(true)
 		g.checkCluster(slices.Concat(named...), slices.Concat(known...), strangers)
 		close(ended)
 		if pause = min(2*pause, maxJoinPause); len(missing) == 0 {
