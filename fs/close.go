@@ -145,6 +145,9 @@ func (h *handle) close() {
 		h.releaseLock()
 		h.releaseMemory()
 		h.fs.descriptorClosed(h.ino)
+		if h.foundEmpty {
+			h.announceEmptyClose()
+		}
 		return
 	}
 	c := &lockd.Call{}

@@ -22,12 +22,13 @@ import (
 //
 // Locking order: mu, the Host's own mutex, noticesMu. Neither mu nor noticesMu is held while a request waits.
 type handle struct {
-	fs       *FS
-	lock     lockd.Lock
-	ino      uint64    // of the resource
-	lockTurn turnstile // admits one request at a time that changes the lock
-	rights   rights
-	isSync   bool // opened with O_SYNC
+	fs         *FS
+	lock       lockd.Lock
+	ino        uint64    // of the resource
+	lockTurn   turnstile // admits one request at a time that changes the lock
+	rights     rights
+	isSync     bool // opened with O_SYNC
+	foundEmpty bool // opened with O_TRUNC, when the file had never had a value
 
 	// Guarded by mu, which stands behind them so that no bytes are wasted: see TestHandleIsSmall.
 	ownMode  bool        // the lock has a mode that flock(2) converts; false: flock(2) takes and releases the lock

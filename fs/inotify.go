@@ -113,6 +113,8 @@ func (f *FS) raiseChanges(t *inotify.ChangeBatch, changes []state.Change, from [
 				f.raiseRemoved(t, replaced, true)
 				replaced = nil
 			}
+		case c.Kind == state.AttrChanged && c.Closed:
+			t.AddEvent(f.fileOf(c.Ino), inotify.CloseWrite)
 		case c.Kind == state.AttrChanged, c.Kind == state.XattrChanged:
 			f.raiseAttrChange(t, c)
 		case c.Kind == state.ValueInvalidated:

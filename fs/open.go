@@ -74,6 +74,7 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 	if in.Flags&syscall.O_TRUNC != 0 && f.rules.truncate == truncateAtOnce && n != nil && n.Generation > 0 {
 		h.refreshSize() // after the reply the kernel sets the size to 0, even if other processes have appended since
 	}
+	h.foundEmpty = in.Flags&syscall.O_TRUNC != 0 && in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY && n != nil && n.Generation == 0
 	out.Fh = f.handles.add(h, in.Uid)
 	out.OpenFlags = f.openFlags(o.ino)
 	return fuse.OK

@@ -45,7 +45,10 @@ func (s *State) setAttr(op *statepb.SetAttr, done *Change) {
 	n.advanceCtime(s.commandTime)
 	s.setNode(&n)
 	done.Ino = n.Ino
-	s.emit(Change{Kind: AttrChanged, Ino: n.Ino, Session: done.Session, InPlace: op.ByWriter, MtimeOnly: op.Mtime != nil && op.Atime == nil})
+	s.emit(Change{
+		Kind: AttrChanged, Ino: n.Ino, Session: done.Session, InPlace: op.ByWriter,
+		MtimeOnly: op.Mtime != nil && op.Atime == nil, Closed: op.ByWriter && op.Mtime == nil && op.Atime == nil,
+	})
 }
 
 func (s *State) setXattr(op *statepb.SetXattr, done *Change) {

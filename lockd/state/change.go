@@ -147,6 +147,7 @@ type Change struct {
 	Dir       bool // NodeMade, NodeRemoved, NodeMoved: the node is a directory
 	InPlace   bool // ValueCommitted: by one write(2) or truncation of the view posix, so more may follow. AttrChanged: by_writer
 	MtimeOnly bool // AttrChanged: of the two times only that of the last change was set
+	Closed    bool // AttrChanged: a writer has closed the file, and set no attribute
 	Symlink   bool // NodeRemoved: the node is a symbolic link
 	Event     Event
 	PID       uint32

@@ -123,8 +123,9 @@ func testEventsAsOnDisk(t *testing.T, c *harness.Cluster) {
 func testEventsOfWatchedFile(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "self")
 	a, b := c.Hosts[0], c.Hosts[1]
-	a.MustRunScript(t, `: > $M/self/f`)
-	b.MustRunScript(t, `sync $M`)
+	dir := startInotify(t, b.LockMount+"/self")
+	a.MustRunScript(t, `: > $M/self/f; : > $P/self/marker`)
+	dir.waitForEvents(t, "CLOSE_WRITE f", "CLOSE_WRITE marker")
 	here, there := startInotify(t, a.LockMount+"/self/f"), startInotify(t, b.PosixMount+"/self/f")
 	for _, step := range [][2]string{
 		{`$BIN commit $M/self f=1`, "CLOSE_WRITE "},
