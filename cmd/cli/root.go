@@ -28,7 +28,11 @@ func Main() int {
 		return exit.Report(os.Stderr, daemon.WaitIdle())
 	}
 	awaited := daemon.IsAwaited()
-	root := New()
+	build := New
+	if len(os.Args) > 1 && os.Args[1] == "run" { // scripts call it in loops, so it does not wait for the flags of all commands
+		build = func() *cobra.Command { return newRoot(run.Command(daemon.Version)) }
+	}
+	root := build()
 	root.SetArgs(os.Args[1:])
 	err := root.Execute()
 	if awaited {
@@ -39,6 +43,17 @@ func Main() int {
 
 // New returns the root command with all others below it.
 func New() *cobra.Command {
+	return newRoot(
+		run.Command(daemon.Version), convertCommand(), valueCommand(), commitCommand(), noticesCommand(), tokenCommand(), checkCommand(),
+		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), statusCommand(), hostsCommand(),
+		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
+		invite.Command(), invite.JoinCommand(printHosts), keygenCommand(), daemon.WatchdogCommand(),
+		bench.Command(), versionCommand(), manCommand(),
+	)
+}
+
+// newRoot returns the root command with these commands below it.
+func newRoot(commands ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "lockfs",
 		Short: "a distributed lock manager whose API is a file system",
@@ -72,13 +87,7 @@ lockfs hosts lists its hosts, and lockfs leave removes one.`,
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return exit.Usagef(commandName(cmd), "%s", exit.FlagText(err))
 	})
-	root.AddCommand(
-		run.Command(daemon.Version), convertCommand(), valueCommand(), commitCommand(), noticesCommand(), tokenCommand(), checkCommand(),
-		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), statusCommand(), hostsCommand(),
-		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
-		invite.Command(), invite.JoinCommand(printHosts), keygenCommand(), daemon.WatchdogCommand(),
-		bench.Command(), versionCommand(), manCommand(),
-	)
+	root.AddCommand(commands...)
 	root.InitDefaultCompletionCmd("mount", "run")
 	if completion, _, err := root.Find([]string{"completion"}); err == nil {
 		completion.Short = "print a script for the shell that completes commands and flags"

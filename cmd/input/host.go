@@ -4,21 +4,25 @@ import (
 	"fmt"
 	"net"
 	"regexp"
+	"slices"
+	"strings"
 )
 
 var (
 	// dnsName allows underscores, which the names of containers often have.
-	dnsName = regexp.MustCompile(`^\w[\w-]{0,62}(\.\w[\w-]{0,62})*\.?$`)
+	dnsName = regexp.MustCompile(`^\w[\w-]*(\.\w[\w-]*)*\.?$`)
 	// endsInNumber matches what can only be a mistyped IP address: no top-level domain is a number.
 	endsInNumber = regexp.MustCompile(`(^|\.)[0-9]+\.?$`)
 )
+
+func isLongLabel(label string) bool { return len(label) > 63 }
 
 // CheckHost returns an error unless a text is an IP address or a DNS name.
 func CheckHost(host string) error {
 	switch {
 	case net.ParseIP(host) != nil:
 		return nil
-	case !dnsName.MatchString(host) || len(host) > 253:
+	case !dnsName.MatchString(host) || len(host) > 253 || slices.ContainsFunc(strings.Split(host, "."), isLongLabel):
 		return fmt.Errorf("%q is neither an IP address nor a DNS name", host)
 	case endsInNumber.MatchString(host):
 		return fmt.Errorf("%q is no IP address, which has four numbers up to 255 without leading zeros", host)
