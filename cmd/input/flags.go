@@ -97,6 +97,9 @@ func wholeNumber(text string) (string, error) {
 	if n, err := strconv.ParseFloat(text, 64); err == nil && exponentForm.MatchString(text) && n == math.Trunc(n) {
 		return strconv.FormatFloat(n, 'f', 0, 64), nil
 	}
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil { // also +3 and -0, for an unsigned flag
+		return strconv.FormatInt(n, 10), nil
+	}
 	return leadingZeros.ReplaceAllString(text, "$1$2"), nil
 }
 

@@ -147,8 +147,9 @@ func (f waitFlag) String() string {
 
 func (f waitFlag) Set(s string) error {
 	d, err := parseWait(s)
-	if seconds, notNumber := strconv.ParseUint(s, 10, 63); err != nil && notNumber == nil && seconds > 0 {
-		d, err = longestWait, nil // scripts write 9999999999 for no limit
+	if seconds, isNumber := parseLikeC(s); err != nil && isNumber && seconds >= 0 {
+		// Scripts write 9999999999 for no limit.
+		d, err = time.Duration(min(seconds, longestWait.Seconds())*float64(time.Second)), nil
 	}
 	if err != nil {
 		return err
@@ -156,6 +157,16 @@ func (f waitFlag) Set(s string) error {
 	isNonblocking := f.w.NoWait && (f.flags.Changed("nonblock") || f.flags.Changed("nb"))
 	f.w.Limit, f.w.NoWait = d, isNonblocking || d == 0
 	return nil
+}
+
+// parseLikeC parses a finite number as strtod(3) does, where 0x1.8 needs no exponent.
+func parseLikeC(s string) (n float64, ok bool) {
+	s = strings.ToLower(strings.TrimSpace(s))
+	if strings.Contains(s, "x") && !strings.Contains(s, "p") {
+		s += "p0"
+	}
+	n, err := strconv.ParseFloat(s, 64)
+	return n, err == nil && !math.IsInf(n, 0)
 }
 
 // parseWait parses a duration that is not negative.
