@@ -126,6 +126,10 @@ test-lvm: ## the recipe for shared LVM with Debian's lvmlockd on three hosts and
 bench-failover: ## the time from the death of a host to the next holder of its lock, for several lengths of the session; as root
 	$(GO) test -timeout 0 -run '^$$' -bench FailOver -benchtime 5x ./tests/run
 
+.PHONY: bench-start
+bench-start: ## the CPU time of lockfs run beside flock(1) and beside empty Go programs; as root
+	$(GO) test -run '^$$' -bench Start -benchtime 300x ./tests/run
+
 .PHONY: test-containers
 test-containers: ## the daemons of examples/kubernetes in containers, as root with podman: the next one takes over while locks are held
 	@tests/kubernetes/run.sh
