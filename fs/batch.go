@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"hash/maphash"
 	"slices"
 	"syscall"
 )
@@ -17,6 +18,7 @@ import (
 type batch struct {
 	state         batchState
 	base          uint64        // generation of the value at the begin
+	baseHash      uint64        // of that value; 0: unknown
 	beforeLock    bool          // O_TRUNC came before the grant of the lock: the first write sets base
 	data          []byte        // the whole new value
 	failure       syscall.Errno // in state batchFailed
@@ -43,16 +45,28 @@ type valueLimit struct {
 // begin begins a batch on a value, if there is none. It copies the value.
 func (b *batch) begin(value []byte, generation uint64) {
 	if b.state == batchNone && b.data == nil {
-		b.base, b.data = generation, slices.Clone(value)
+		b.base, b.baseHash, b.data = generation, hashValue(value), slices.Clone(value)
 	}
 	if b.beforeLock {
-		b.base, b.beforeLock = generation, false
+		b.base, b.baseHash, b.beforeLock = generation, hashValue(value), false
 	}
 }
 
+// followGeneration bases the batch on the present generation if the value is still that of its begin.
+// A rename or a link raises the generation without a new value, and must not cost the writes.
+func (b *batch) followGeneration(value []byte, generation uint64) {
+	if generation != b.base && hashValue(value) == b.baseHash {
+		b.base = generation
+	}
+}
+
+var valueSeed = maphash.MakeSeed()
+
+func hashValue(value []byte) uint64 { return maphash.Bytes(valueSeed, value) | 1 }
+
 // truncate begins a batch for O_TRUNC. granted is false if the handle's lock is not granted yet.
-func (b *batch) truncate(generation uint64, granted bool) {
-	*b = batch{state: batchTruncated, base: generation, beforeLock: !granted}
+func (b *batch) truncate(value []byte, generation uint64, granted bool) {
+	*b = batch{state: batchTruncated, base: generation, baseHash: hashValue(value), beforeLock: !granted}
 }
 
 // write writes p at off, or at the end, and fills a gap with zeros. The batch must have begun. A write beyond the limit writes nothing and

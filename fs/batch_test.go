@@ -37,7 +37,7 @@ func TestBatchFails(t *testing.T) {
 
 func TestTruncatedBatchIsUnwritten(t *testing.T) {
 	var b batch
-	b.truncate(3, true)
+	b.truncate(nil, 3, true)
 	if v, own := b.uncommittedValue(); !own || len(v) != 0 || b.state != batchTruncated || b.hasWriter(1) {
 		t.Fatalf("after O_TRUNC: %+v", b)
 	}

@@ -43,7 +43,8 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 		return done, w.batch.failure
 	}
 	if n := h.currentNode(); n != nil {
-		w.batch.begin(nil, n.Generation)
+		w.batch.begin(n.Value, n.Generation)
+		w.batch.followGeneration(n.Value, n.Generation)
 	}
 	op := &statepb.Commit{
 		Ino:            h.ino,

@@ -184,7 +184,7 @@ func (h *handle) truncateAtOpen(c *lockd.Call) syscall.Errno {
 		if n.Generation > 0 || h.lock.Mode() == queue.None {
 			h.fs.writingHandles.add(h)
 			h.mu.Lock()
-			h.ensureWork().batch.truncate(n.Generation, h.lock.Mode().Writes())
+			h.ensureWork().batch.truncate(n.Value, n.Generation, h.lock.Mode().Writes())
 			h.mu.Unlock()
 		}
 	}

@@ -66,3 +66,14 @@ func TestLinks(t *testing.T) {
 	mustFail(t, a, `ln two 128`, "Too many links")
 	b.MustRun(catchUp + `test $(stat -c %h two) = 127 && cd / && rm -r $M/d`)
 }
+
+// TestWritesSurviveLink gives a file with uncommitted writes a name that has had a higher
+// generation, which raises that of the file.
+func TestWritesSurviveLink(t *testing.T) {
+	t.Parallel()
+	out := harness.Start(t, "lock", "posix").Shell(t).MustRun(`cd $M; for i in 1 2 3; do echo $i >b; done; rm b; echo old >a
+		perl -e 'open(F, ">a") && syswrite(F, "new") && link("$ENV{P}/a", "$ENV{P}/b") && close(F) or die $!' && cat a`)
+	if out != "new" {
+		t.Errorf("value: %q", out)
+	}
+}
