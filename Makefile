@@ -146,6 +146,10 @@ test-kubernetes: ## the commands of examples/kubernetes on a real node, as root 
 man: build ## manual pages, build/man
 	build/lockfs man build/man
 
+.PHONY: picture
+picture: build ## the picture of the status page in the README, from real daemons; as root with chromium
+	cmd/web/picture.sh build/lockfs examples/status-page.png
+
 .PHONY: golden
 golden: ## rewrite the golden help texts
 	$(GO) test ./cmd/cli -update
