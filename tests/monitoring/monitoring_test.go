@@ -1,4 +1,5 @@
-// Package monitoring tests the files of examples/monitoring with promtool, and compares them with the metrics of a real daemon.
+// Package monitoring tests the files of examples/monitoring with promtool. It compares them, and the
+// pages on metrics and on lockfs status, with a real daemon.
 package monitoring
 
 import (
