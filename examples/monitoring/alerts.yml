@@ -108,7 +108,7 @@ groups:
           summary: 'Processes on {{ $labels.instance }} got into a deadlock'
           description: >-
             lockfs has ended it: one request got EDEADLK. Programs that take several locks must take them in the same order. lockfs
-            deadlocks shows the files and processes. See the page Locks and values of the manual, Deadlocks.
+            deadlocks shows the files and processes. See the page Locks of the manual, Deadlocks.
 
       - alert: LockfsLateKill
         expr: increase(lockfs_fence_late_kills_total[1h]) > 0

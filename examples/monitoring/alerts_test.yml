@@ -257,7 +257,7 @@ tests:
                 summary: 'Processes on 10.0.0.2:7422 got into a deadlock'
                 description: >-
                   lockfs has ended it: one request got EDEADLK. Programs that take several locks must take them in the same order. lockfs
-                  deadlocks shows the files and processes. See the page Locks and values of the manual, Deadlocks.
+                  deadlocks shows the files and processes. See the page Locks of the manual, Deadlocks.
 
   - name: LockfsLateKill
     interval: 1m
