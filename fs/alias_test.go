@@ -1,6 +1,10 @@
 package fs
 
 import (
+	"maps"
+	"os"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -93,4 +97,22 @@ func FuzzAlias(f *testing.F) {
 			t.Fatalf("%q has options: %+v", name, a)
 		}
 	})
+}
+
+func TestGrammarInManualHasTheWordsOfAliases(t *testing.T) {
+	page, err := os.ReadFile("ALIASES.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, m := range regexp.MustCompile(`"([a-z=]+)"`).FindAllStringSubmatch(string(page), -1) {
+		got = append(got, m[1])
+	}
+	want := slices.AppendSeq([]string{"wait="}, maps.Keys(aliasWords))
+	want = slices.AppendSeq(want, maps.Keys(aliasOptions))
+	slices.Sort(got)
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
+		t.Errorf("the grammar in ALIASES.md has the words %q, want %q", got, want)
+	}
 }

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/exit"
@@ -144,6 +146,29 @@ func TestConflict(t *testing.T) {
 		}
 		if c.w.NoWait && !errors.As(err, new(exit.Status)) {
 			t.Errorf("a try says %v", err)
+		}
+	}
+}
+
+func TestManualHasEveryOptionAndVariable(t *testing.T) {
+	page, err := os.ReadFile("README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	check := func(name string) {
+		if !regexp.MustCompile("`" + name + "[` ]").Match(page) {
+			t.Errorf("README.md does not have %s", name)
+		}
+	}
+	cmd, _ := newCommand()
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			check("--" + f.Name)
+		}
+	})
+	for _, variable := range commandEnvironment(heldLock{slot: 1}, true) {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "LOCKFS_") && os.Getenv(name) == "" {
+			check(name)
 		}
 	}
 }
