@@ -57,7 +57,8 @@ func (w WaitFlags) Error(op, path string, err error) error {
 		e.Do = permissionAdvice(path)
 	}
 	if errors.Is(err, unix.EINVAL) {
-		e.What, e.Do = "the flags do not apply to this mode, or the descriptor holds no lock to convert", "see lockfs "+op+" --help"
+		e.What = "the flags do not apply to this mode, or the descriptor has no lock to convert, or has lost it"
+		e.Do = "after a loss open the file again; else see lockfs " + op + " --help"
 	}
 	return e
 }
