@@ -1,10 +1,8 @@
 package state
 
 import (
-	"cmp"
 	"errors"
 	"iter"
-	"math/bits"
 	"slices"
 
 	"github.com/google/btree"
@@ -30,16 +28,20 @@ const (
 //	/a/b/f is locked by session 7:   (a, lock of 7) ──► {b, …}   (b, lock of 7) ──► {f, …}
 type subtreeMarks struct{ blocks *btree.BTreeG[markedBlock] }
 
-// markedBlock has a bit for each of blockLen successive inode numbers, since the files of a directory
-// are often made one after the other. At least one bit is set.
+// markedBlock has the entries among blockLen successive inode numbers. The numbers in one directory
+// are often close, but not successive if files are made in several directories at the same time.
 type markedBlock struct {
 	dir     uint64
 	mark    mark
-	first   uint64 // the inode number of bit 0
-	entries uint64
+	first   uint64   // a multiple of blockLen
+	offsets []uint16 // of the entries from first, in ascending order; not empty
 }
 
-const blockLen = 64
+const blockLen = 4096
+
+func (a markedBlock) equal(b markedBlock) bool {
+	return a.dir == b.dir && a.mark == b.mark && a.first == b.first && slices.Equal(a.offsets, b.offsets)
+}
 
 func buildSubtreeMarks(v *View) subtreeMarks {
 	x := subtreeMarks{btree.NewG(treeDegree, func(a, b markedBlock) bool {
@@ -111,8 +113,8 @@ func (x subtreeMarks) marks(dir uint64) iter.Seq[mark] {
 func (x subtreeMarks) entries(dir uint64, m mark) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		x.blocks.AscendRange(markedBlock{dir: dir, mark: m}, markedBlock{dir: dir, mark: m + 1}, func(b markedBlock) bool {
-			for rest := b.entries; rest != 0; rest &= rest - 1 {
-				if ino := b.first + uint64(bits.TrailingZeros64(rest)); ino != dir && !yield(ino) {
+			for _, offset := range b.offsets {
+				if ino := b.first + uint64(offset); ino != dir && !yield(ino) {
 					return false
 				}
 			}
@@ -138,18 +140,25 @@ func (x subtreeMarks) setOwn(v *View, ino uint64, m mark, isSet bool) int {
 // returns the number of directories that it has changed.
 func (x subtreeMarks) setEntry(v *View, n *Node, m mark, isSet bool) (changed int) {
 	for ; n.Parent != Root; n = v.Node(n.Parent) {
-		b, bit := markedBlock{dir: n.Parent, mark: m, first: n.Ino - n.Ino%blockLen}, uint64(1)<<(n.Ino%blockLen)
+		b, offset := markedBlock{dir: n.Parent, mark: m, first: n.Ino - n.Ino%blockLen}, uint16(n.Ino%blockLen)
 		old, _ := x.blocks.Get(b)
-		if isSet == (old.entries&bit != 0) {
+		i, wasSet := slices.BinarySearch(old.offsets, offset)
+		if isSet == wasSet {
 			break
 		}
 		changed++
-		if b.entries = old.entries ^ bit; b.entries != 0 {
+		hasOthers := len(old.offsets) > 1 || isSet && len(old.offsets) > 0
+		if isSet {
+			b.offsets = slices.Insert(old.offsets, i, offset)
+		} else if b.offsets = slices.Delete(old.offsets, i, i+1); len(b.offsets) < cap(b.offsets)/4 {
+			b.offsets = slices.Clone(b.offsets) // the last entries of a crowd must not keep its room
+		}
+		if len(b.offsets) > 0 {
 			x.blocks.ReplaceOrInsert(b)
 		} else {
 			x.blocks.Delete(b)
 		}
-		if b.entries&^bit != 0 || !isSet && x.has(n.Parent, m) {
+		if hasOthers || !isSet && x.has(n.Parent, m) {
 			break // the directory had the mark before, and has it still
 		}
 	}
@@ -174,17 +183,15 @@ func (s *State) moveMarks(from, to *Node) {
 
 // checkSubtrees checks the marks and the heights.
 func (s *State) checkSubtrees() error {
-	return cmp.Or(
-		checkSameItems(s.subtreeMarks.blocks, buildSubtreeMarks(&s.cur).blocks, "the marks of the directories are wrong"),
-		checkSameItems(s.subtreeHeights.counts, buildSubtreeHeights(&s.cur).counts, "the heights of the directories are miscounted"))
-}
-
-func checkSameItems[T comparable](a, b *btree.BTreeG[T], problem string) error {
-	items := func(t *btree.BTreeG[T]) []T {
-		return slices.Collect(func(yield func(T) bool) { t.Ascend(yield) })
+	if !slices.EqualFunc(treeItems(s.subtreeMarks.blocks), treeItems(buildSubtreeMarks(&s.cur).blocks), markedBlock.equal) {
+		return errors.New("the marks of the directories are wrong")
 	}
-	if !slices.Equal(items(a), items(b)) {
-		return errors.New(problem)
+	if !slices.Equal(treeItems(s.subtreeHeights.counts), treeItems(buildSubtreeHeights(&s.cur).counts)) {
+		return errors.New("the heights of the directories are miscounted")
 	}
 	return nil
+}
+
+func treeItems[T any](t *btree.BTreeG[T]) []T {
+	return slices.Collect(func(yield func(T) bool) { t.Ascend(yield) })
 }

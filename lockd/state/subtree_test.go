@@ -83,3 +83,39 @@ func TestMoveRecallsInParts(t *testing.T) {
 		}
 	}
 }
+
+// TestMarksOfInterleavedFilesAreSmall locks files that are made in many directories in turns, over
+// several blocks of inode numbers, and releases all but some.
+func TestMarksOfInterleavedFilesAreSmall(t *testing.T) {
+	const dirs, files, firstDir = 64, 2 * blockLen, Root + 1
+	s, q := newFilledState(t, 0, false)
+	for i := range dirs {
+		q.apply(t, s, 1, &statepb.Make{Parent: Root, Name: fmt.Append(nil, i), Dir: true})
+	}
+	var kept, released []uint64
+	for i := range uint64(files) {
+		if i%(16*dirs) == 0 {
+			kept = append(kept, s.cur.nextIno)
+		} else {
+			released = append(released, s.cur.nextIno)
+		}
+		q.apply(t, s, 1, &statepb.Make{Parent: firstDir + i%dirs, Name: fmt.Append(nil, i), Lock: true})
+	}
+	if n := s.subtreeMarks.blocks.Len(); n > files/16 {
+		t.Errorf("%d blocks for %d files, want at most one for 16", n, files)
+	}
+	for _, ino := range released {
+		q.apply(t, s, 1, &statepb.Release{Ino: ino})
+	}
+	if got := slices.Collect(s.subtreeMarks.entries(firstDir, markLock|1)); !slices.Equal(got, kept) {
+		t.Errorf("the marked entries are %v, want %v", got, kept)
+	}
+	for _, b := range treeItems(s.subtreeMarks.blocks) {
+		if cap(b.offsets) > 8*len(b.offsets) {
+			t.Errorf("a block with %d entries keeps room for %d", len(b.offsets), cap(b.offsets))
+		}
+	}
+	if err := s.checkSubtrees(); err != nil {
+		t.Error(err)
+	}
+}
