@@ -99,11 +99,13 @@ func chooseHolders(held []client.Lock, args []string, all bool) ([]client.Lock, 
 // or another lock of its process was taken in its place. So revokeLocks lists the locks again, and
 // goes on with those that are left of these processes. It does not touch their new locks.
 func (r resource) revokeLocks(cmd *cobra.Command, locks []client.Lock) error {
+	var revoker client.Revoker
+	defer revoker.Close()
 	for isFirst := true; ; isFirst = false {
 		missed := make(map[string][]client.Lock) // by process
 		hasRevoked := false
 		for _, l := range locks {
-			switch err := revokeLock(cmd.ErrOrStderr(), l); {
+			switch err := revokeLock(cmd.ErrOrStderr(), &revoker, l); {
 			case errors.Is(err, os.ErrNotExist):
 				missed[l.HolderName()] = append(missed[l.HolderName()], l)
 			case err != nil:
@@ -147,9 +149,9 @@ const revokeLimit = time.Minute
 
 // revokeLock takes a lock away. It returns when the process does not have it any more, and os.ErrNotExist if it did
 // not have it.
-func revokeLock(log io.Writer, l client.Lock) error {
+func revokeLock(log io.Writer, revoker *client.Revoker, l client.Lock) error {
 	for begin, waits := time.Now(), false; ; waits = true {
-		err := l.Revoke()
+		err := revoker.Revoke(l)
 		switch {
 		case err == nil, waits && errors.Is(err, os.ErrNotExist): // the session of its host has ended
 			return nil

@@ -24,9 +24,6 @@ type Lock struct {
 	dir, name string // of the entry
 }
 
-// Revoke takes a held lock from its process, by the removal of its entry.
-func (l Lock) Revoke() error { return removeLongPath(l.dir + "/" + l.name) }
-
 // Waiting reports whether the lock is requested and not granted.
 func (l Lock) Waiting() bool { return l.Place > 0 }
 

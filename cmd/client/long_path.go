@@ -59,7 +59,3 @@ func statLongPath(path string) (st unix.Stat_t, err error) {
 	err = atLongPath("stat", path, func(dir int, rest string) error { return unix.Fstatat(dir, rest, &st, unix.AT_SYMLINK_NOFOLLOW) })
 	return st, err
 }
-
-func removeLongPath(path string) error {
-	return atLongPath("remove", path, func(dir int, rest string) error { return unix.Unlinkat(dir, rest, 0) })
-}
