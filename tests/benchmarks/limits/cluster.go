@@ -27,6 +27,10 @@ const (
 	worker
 )
 
+// gcSetting gives every heap the room for garbage that a daemon gives a large one. A small heap
+// otherwise has more, so that only the whole load would pay for collections.
+const gcSetting = "GOGC=50"
+
 // phaseLimit ends a phase that would take hours.
 const phaseLimit = 30 * time.Minute
 
@@ -75,6 +79,7 @@ func (c *cluster) startDaemon(host int) (cmd *exec.Cmd) {
 			args = append(args, "--join", c.network+".1")
 		}
 		cmd = exec.Command(c.program, append(args, c.path(host))...)
+		cmd.Env = append(os.Environ(), gcSetting)
 		return startUntilReady(cmd)
 	})
 	return cmd
