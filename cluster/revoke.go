@@ -22,6 +22,7 @@ func (n *Node) RevokeLock(ctx context.Context, host string, r lockd.Revocation) 
 	err = n.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
 		a, err := c.RevokeLock(ctx, &clusterpb.RevokeLockRequest{
 			Ino: r.Ino, Mode: uint32(r.Mode), Token: r.Token, Pid: r.PID, Unseen: r.Unseen, RangeOwner: r.RangeOwner, Reason: r.Reason,
+			ReportId: r.ReportID,
 		})
 		held = a.GetHeld()
 		return err
@@ -43,6 +44,6 @@ func (s *service) RevokeLock(ctx context.Context, req *clusterpb.RevokeLockReque
 	}
 	lock := lockd.HeldLock{Ino: req.Ino, Mode: queue.Mode(min(req.Mode, 255)), Token: req.Token}
 	return &clusterpb.RevokeLockAnswer{Held: h.RevokeHere(lockd.Revocation{
-		HeldLock: lock, PID: req.Pid, Unseen: req.Unseen, RangeOwner: req.RangeOwner, Reason: req.Reason,
+		HeldLock: lock, PID: req.Pid, Unseen: req.Unseen, RangeOwner: req.RangeOwner, Reason: req.Reason, ReportID: req.ReportId,
 	})}, nil
 }

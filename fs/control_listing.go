@@ -113,7 +113,7 @@ func (f *FS) lockedNodesFor(d lockDir) lockedNodes {
 	return t.nodes
 }
 
-// findLockedNodes also returns the number of locks and requests that it has looked at.
+// findLockedNodes also returns the number of resources and reports that it has looked at.
 func (f *FS) findLockedNodes(waiting bool) (_ lockedNodes, locks int) {
 	v, nodes := f.host.View(), make(lockedNodes)
 	f.host.EachLockState(func(ino uint64, held, waits bool) {

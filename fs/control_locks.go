@@ -207,7 +207,7 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 		t.add("unseen", strconv.FormatUint(lock.Unseen, 10))
 	}
 	t.add("uid", strconv.FormatUint(uint64(lock.UID), 10))
-	t.add("comm", lock.Comm)
+	t.add("comm", lister.Comm(lock))
 	if c.UID == 0 || c.UID == lock.UID {
 		t.add("command", lister.Cmdline(c, lock))
 	}

@@ -34,6 +34,7 @@ type LockInfo struct {
 	Range    *ByteRange    // a byte-range lock; nil: a lock of the whole resource
 
 	lock         *Lock                                // of this host
+	reportID     uint64                               // of a lock of another host
 	orphanID     uint64                               // of an orphan lock
 	rangeOwner   uint64                               // of a byte-range lock
 	findBlockers func() (blockedBy, inherits []Party) // nil: the lock does not wait
@@ -43,8 +44,15 @@ type LockInfo struct {
 // IsCurrent reports whether the lock or request is known to be as it was listed, apart from its place.
 func (l *LockInfo) IsCurrent() bool { return l.isCurrent != nil && l.isCurrent() }
 
-// Locks is [Lister.Locks] for one resource.
-func (h *Host) Locks(ino uint64) []LockInfo { return h.NewLister().Locks(ino) }
+// Locks is [Lister.Locks] for one resource, with the names of all processes.
+func (h *Host) Locks(ino uint64) []LockInfo {
+	lister := h.NewLister()
+	infos := lister.Locks(ino)
+	for i := range infos {
+		infos[i].Comm = lister.Comm(&infos[i])
+	}
+	return infos
+}
 
 // DescribeLock returns the description of one lock; ok is false if it is neither held nor waiting.
 func (h *Host) DescribeLock(l *Lock) (info LockInfo, ok bool) {
@@ -55,7 +63,9 @@ func (h *Host) DescribeLock(l *Lock) (info LockInfo, ok bool) {
 	}
 	infos := []LockInfo{h.lockInfo(&l.t, h.bootWallTime())}
 	h.unlock()
-	h.NewLister().addProcesses(infos)
+	lister := h.NewLister()
+	lister.addProcesses(infos)
+	infos[0].Comm = lister.Comm(&infos[0])
 	return infos[0], true
 }
 
@@ -99,23 +109,32 @@ func (h *Host) LocksOf(ino uint64, f func(mode, wanted queue.Mode, token uint64)
 	}
 }
 
-// EachLockState calls f for each lock and request, of this host and of others. So the same resource may come several times. It looks at no
-// process.
+// resourcesPerPart is the number of resources after which EachLockState releases the mutex.
+const resourcesPerPart = 1024
+
+// EachLockState calls f for the resources with locks or requests, of this host and of others. The same
+// resource may come several times. It looks at no process.
 func (h *Host) EachLockState(f func(ino uint64, held, waits bool)) {
-	type lock struct {
-		ino         uint64
-		held, waits bool
+	var part []table.ResourceUse
+	flush := func() {
+		for _, use := range part {
+			if use.IsHeld || use.IsAwaited {
+				f(use.Ino, use.IsHeld, use.IsAwaited)
+			}
+		}
+		part = part[:0]
 	}
 	h.lockUpdated()
 	own := h.session.id()
-	locks := make([]lock, 0, h.table.Len())
-	for t := range h.table.AllLocks() {
-		locks = append(locks, lock{t.Ino, t.Held(), t.Waits()})
+	for use := range h.table.Uses() {
+		if part = append(part, use); len(part) == resourcesPerPart {
+			h.unlock()
+			flush()
+			h.mu.Lock()
+		}
 	}
 	h.unlock()
-	for _, l := range locks {
-		f(l.ino, l.held, l.waits)
-	}
+	flush()
 	v := h.View()
 	for r := range v.AllReports() {
 		if r.Session != own && r.Kind != state.ReportRange && !isReleased(v, r) {

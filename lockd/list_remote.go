@@ -47,7 +47,7 @@ func (h *Host) remoteLocks(reports iter.Seq[*state.Report]) (infos []LockInfo) {
 func (h *Host) reportInfo(v *state.View, r *state.Report) LockInfo {
 	info := LockInfo{
 		Ino: r.Ino, Host: v.HostOf(r.Session), Convert: r.Kind == state.ReportConversion, Flags: r.Flags, PID: r.PID, Tgid: r.Tgid,
-		Unseen: unseenNumber(r), UID: r.UID, Comm: r.Comm, Since: time.Unix(0, r.Since), Token: r.Token,
+		Unseen: unseenNumber(r), UID: r.UID, Comm: r.Comm, Since: time.Unix(0, r.Since), Token: r.Token, reportID: r.ID,
 		isCurrent: func() bool {
 			v := h.View()
 			return v.Report(r.ReportKey) == r && !isReleased(v, r)

@@ -2,28 +2,25 @@
 
 package lockd
 
-import (
-	"cmp"
-
-	"github.com/lockfs/lockfs/lockd/process"
-)
+import "cmp"
 
 // A Lister describes locks for one request. A look at a process takes some 10 µs, and one process may
 // have all of the locks, so a Lister looks at each process once. Only one goroutine may use it.
 type Lister struct {
 	host     *Host
-	look     func(tid uint32) process.Info
+	tgids    map[uint32]uint32
 	comms    map[uint32]string
 	cmdlines map[uint32]string
 }
 
 // NewLister returns a Lister that has looked at no process yet.
 func (h *Host) NewLister() *Lister {
-	return &Lister{host: h, look: h.newProcessLookup(), comms: make(map[uint32]string), cmdlines: make(map[uint32]string)}
+	return &Lister{host: h, tgids: make(map[uint32]uint32), comms: make(map[uint32]string), cmdlines: make(map[uint32]string)}
 }
 
 // Locks returns the locks of a resource: those that this host holds, those that wait here in their
 // order, those that other hosts hold or await, orphan locks, and the byte-range locks of all hosts.
+// The locks of this host lack the names of their processes, see [Lister.Comm].
 func (ls *Lister) Locks(ino uint64) []LockInfo {
 	h := ls.host
 	h.lockUpdated()
@@ -43,17 +40,35 @@ func (ls *Lister) Locks(ino uint64) []LockInfo {
 	return append(h.withPersistentLocks(infos, ino), h.rangeInfos(ino)...)
 }
 
-// addProcesses completes descriptions with what is to be known of the processes. The caller does not
+// addProcesses replaces the process in each description by the one that lives. The caller does not
 // hold the mutex.
 func (ls *Lister) addProcesses(infos []LockInfo) {
+	tgid := func(tid uint32) uint32 {
+		return cached(ls.tgids, tid, func() uint32 { return ls.host.cfg.Processes.Tgid(tid) })
+	}
 	for i := range infos {
 		info := &infos[i]
-		p := ls.look(info.PID)
-		if p.Tgid == 0 {
-			p = ls.look(info.Tgid) // the thread has ended
+		if process := tgid(info.PID); process != 0 {
+			info.Tgid = process
+		} else { // the thread has ended
+			info.Tgid = tgid(info.Tgid)
 		}
-		info.Tgid, info.Comm = p.Tgid, p.Comm
 	}
+}
+
+// Comm returns the name of the thread that requested a lock, or of its process if the thread has ended.
+func (ls *Lister) Comm(info *LockInfo) string {
+	if info.lock == nil || info.Tgid == 0 {
+		return info.Comm
+	}
+	if comm := ls.comm(info.PID); comm != "" {
+		return comm
+	}
+	return ls.comm(info.Tgid)
+}
+
+func (ls *Lister) comm(tid uint32) string {
+	return cached(ls.comms, tid, func() string { return ls.host.cfg.Processes.Comm(tid) })
 }
 
 // Blockers returns the processes that block a request, and those whose locks the requester has
@@ -64,10 +79,9 @@ func (ls *Lister) Blockers(info *LockInfo) (blockedBy, inherits []Party) {
 		return nil, nil
 	}
 	blockedBy, inherits = info.findBlockers()
-	cfg := &ls.host.cfg
 	for i := range blockedBy {
-		if by := &blockedBy[i]; by.Host == cfg.Name && info.lock != nil {
-			by.Comm = cached(ls.comms, by.PID, func() string { return cfg.Processes.Comm(by.PID) })
+		if by := &blockedBy[i]; by.Host == ls.host.cfg.Name && info.lock != nil {
+			by.Comm = ls.comm(by.PID)
 		}
 	}
 	return blockedBy, inherits

@@ -2,6 +2,7 @@ package lockd_test
 
 import (
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -158,6 +159,48 @@ func TestLockErrors(t *testing.T) {
 		r.h.Release(waiting.l)
 		r.h.Release(lc)
 		r.mustBeEmpty()
+	})
+}
+
+func TestFreeLockIsGrantedAtTheLimitOfWaiters(t *testing.T) {
+	bubbleWith(t, lockd.Config{Limits: lockd.Limits{Waiters: 1}}, func(r *rig) {
+		busy := r.make("/busy")
+		held := r.lock(busy, queue.EX, 1)
+		waiting := r.request(2, lockd.Request{Ino: busy, Mode: queue.EX}).mustWait()
+		r.request(3, lockd.Request{Ino: busy, Mode: queue.EX, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
+		r.request(3, lockd.Request{Ino: busy, Mode: queue.EX, Flags: queue.Try}).mustEnd(lockd.ErrBusy)
+		if err := r.h.LockAsync(call(3), new(lockd.Lock), lockd.Request{Ino: busy, Mode: queue.EX}); err != lockd.ErrNoLocks {
+			t.Errorf("an asynchronous request for a held lock: %v", err)
+		}
+		for i, flags := range []queue.Flags{0, queue.NoQueue} {
+			var l lockd.Lock
+			if err := r.h.Lock(call(4), &l, lockd.Request{Ino: r.make(fmt.Sprint("/free", i)), Mode: queue.PR, Flags: flags}); err != nil {
+				t.Fatalf("a free lock with flags %q: %v", flags, err)
+			}
+			if err := r.h.Convert(call(4), &l, lockd.Request{Mode: queue.EX, Flags: flags}); err != nil {
+				t.Errorf("its conversion with flags %q: %v", flags, err)
+			}
+			if info, _ := r.h.DescribeLock(&l); info.Flags != flags {
+				t.Errorf("it has the flags %q, want %q", info.Flags, flags)
+			}
+			r.h.Release(&l)
+		}
+		r.h.Release(held)
+		waiting.mustEnd(nil)
+		r.h.Release(waiting.l)
+		r.mustBeEmpty()
+	})
+}
+
+func TestWaitForASlowLogIsNotReported(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		r.m.SetDelay(time.Second)
+		l := r.request(1, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil).l
+		if n := r.h.Status().Counters.Reports; n != 0 {
+			t.Errorf("%d reports before the grant of a free lock", n)
+		}
+		r.h.Release(l)
 	})
 }
 

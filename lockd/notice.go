@@ -164,6 +164,13 @@ func (p Party) String() string { return string(p.append(nil)) }
 // digits, byte by byte.
 func AppendEscaped(buf []byte, s string) []byte {
 	for i := 0; i < len(s); {
+		plain := i
+		for i < len(s) && s[i] > ' ' && s[i] <= '~' && s[i] != '\\' {
+			i++
+		}
+		if buf = append(buf, s[plain:i]...); i == len(s) {
+			break
+		}
 		r, size := utf8.DecodeRuneInString(s[i:])
 		if r == ' ' || r == '\\' || r == utf8.RuneError && size <= 1 || !unicode.IsPrint(r) {
 			for _, c := range []byte(s[i : i+size]) {

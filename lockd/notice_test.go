@@ -346,14 +346,14 @@ func TestLocksListing(t *testing.T) {
 			list[1].Token != l.Token() || list[2].Wanted != queue.PR || list[2].Place != 1 || list[3].Place != 2 {
 			t.Errorf("on the other host: %+v", list)
 		}
-		n := 0
-		r.h.EachLockState(func(at uint64, _, _ bool) {
+		var states [][2]bool
+		r.h.EachLockState(func(at uint64, held, waits bool) {
 			if at == ino {
-				n++
+				states = append(states, [2]bool{held, waits})
 			}
 		})
-		if n != 4 {
-			t.Errorf("the resource is told to have %d locks and waits", n)
+		if want := [][2]bool{{true, true}, {false, true}}; !slices.Equal(states, want) {
+			t.Errorf("held and awaited, here and on the other host: %v, want %v", states, want)
 		}
 		if info, ok := r.h.DescribeLock(b.l); !ok || info.Wanted != queue.CW {
 			t.Errorf("info: %+v, %v", info, ok)

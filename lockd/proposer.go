@@ -254,6 +254,14 @@ func (p *proposer) hasSession() bool { return p.queue != nil }
 // isAnswered reports whether the command with a number has been answered in the present session. Of number 0 it is true.
 func (p *proposer) isAnswered(seq uint64) bool { return p.queue.IsAnswered(seq) }
 
+// lastSeq returns the number of the last command of the present session, 0 if there is none.
+func (p *proposer) lastSeq() uint64 {
+	if p.queue == nil {
+		return 0
+	}
+	return p.queue.Next() - 1
+}
+
 // hasPending reports whether a command of the present session is not answered yet.
 func (p *proposer) hasPending() bool { return p.queue != nil && p.queue.Len() > 0 }
 

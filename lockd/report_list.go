@@ -62,6 +62,7 @@ type waitReport struct {
 	next *waitReport
 
 	since int64  // when the wait began
+	seq   uint64 // the last command that was queued then; the wait is not reported before its answer
 	id    uint64 // of the report; 0: not reported yet
 	share delayShare
 

@@ -70,6 +70,8 @@ type reporter struct {
 	byRequester locksByProcess // by the process that requested the lock
 	byOpener    locksByProcess // by the process that opened the descriptor, if it is another one
 	byOtherFile locksByFile    // by the open file, if its number is not the resource's: an alias, or the .lock of a directory
+
+	crowds map[uint64]*Lock // some of them by the ID of the report, see findHeld; entries may be out of date
 }
 
 // hasUnreported reports whether something is to be reported soon.
@@ -135,7 +137,7 @@ func (rp *reporter) reset() {
 	for _, y := range []*waitReportList{&rp.reportedWaits, &rp.waits} {
 		for t := y.first; t != nil; t = y.first {
 			t.drop()
-			t.id = 0
+			t.id, t.seq = 0, 0
 			rp.delays.giveBack(&t.share)
 			waits = append(waits, t)
 		}
@@ -226,6 +228,9 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 		}
 	}
 	for t := rp.waits.first; t != nil && n < maxWaitReports && t.since <= before; t = rp.waits.first {
+		if !rp.isAnswered(t.seq) && !rp.urgent {
+			break // it may wait for a slow log only, which its report would make slower
+		}
 		t.drop()
 		rp.reportedWaits.add(t)
 		rp.lastID++
@@ -280,10 +285,43 @@ func (rp *reporter) find(k state.ReportKey) (held *Lock, waits *waitReport) {
 	if t := rp.waitsByID[k.ID]; t != nil {
 		return nil, t
 	}
-	for t := range rp.table.HeldLocks(k.Ino) {
-		if l := t.User.(*Lock); l.reportID == k.ID {
-			return l, nil
+	return rp.findHeld(k.Ino, k.ID), nil
+}
+
+// A resource with minCrowd locks is in reporter.crowds for up to crowdTime after a search.
+const (
+	minCrowd  = 64
+	crowdTime = 2 * time.Second
+)
+
+// findHeld returns the held lock of a resource that was reported under an ID, or nil. Searches come in
+// series, as when all locks of a file are revoked, so only the first one passes the whole crowd.
+func (rp *reporter) findHeld(ino, id uint64) *Lock {
+	if l := rp.crowds[id]; l != nil && l.reportID == id && l.t.Ino == ino && l.t.Held() {
+		return l
+	}
+	for t := range rp.table.HeldLocks(ino) {
+		if l := t.User.(*Lock); l.reportID == id {
+			if rp.table.HeldCount(ino) >= minCrowd {
+				rp.indexCrowd(ino)
+			}
+			return l
 		}
 	}
-	return nil, nil
+	return nil
+}
+
+func (rp *reporter) indexCrowd(ino uint64) {
+	if rp.crowds == nil {
+		rp.crowds = make(map[uint64]*Lock, rp.table.HeldCount(ino))
+		rp.after(crowdTime, func() {
+			rp.mu.Lock()
+			defer rp.mu.Unlock()
+			rp.crowds = nil
+		})
+	}
+	for t := range rp.table.HeldLocks(ino) {
+		l := t.User.(*Lock)
+		rp.crowds[l.reportID] = l
+	}
 }

@@ -20,6 +20,7 @@ type Revocation struct {
 	PID        uint32 // the thread that requested it, or its process
 	Unseen     uint64 // number of the process if that is an unseen one
 	RangeOwner uint64 // owner of byte-range locks, all of which end; 0: a lock of the whole resource
+	ReportID   uint64 // tells the lock from others of its process that are alike; 0: any of them
 	Reason     string // for the holder
 }
 
@@ -34,7 +35,8 @@ func (h *Host) Revoke(c *Call, l *LockInfo, reason string) error {
 		return h.revokeOrphanLock(c, l, reason)
 	}
 	r := Revocation{
-		HeldLock: HeldLock{Ino: l.Ino, Mode: l.Mode, Token: l.Token}, PID: l.PID, Unseen: l.Unseen, RangeOwner: l.rangeOwner, Reason: reason,
+		HeldLock: HeldLock{Ino: l.Ino, Mode: l.Mode, Token: l.Token}, PID: l.PID, Unseen: l.Unseen, RangeOwner: l.rangeOwner,
+		ReportID: l.reportID, Reason: reason,
 	}
 	held := false
 	if l.Host == h.cfg.Name && (l.Here || l.Flags&queue.Persistent != 0) {
@@ -87,8 +89,8 @@ func findRecord(v *state.View, l *LockInfo) *state.PersistentLock {
 	return nil
 }
 
-// RevokeHere is Revoke for a lock of this host. It reports whether the process had the lock. If it has
-// several that are alike, it loses one of them.
+// RevokeHere is Revoke for a lock of this host. It reports whether the process had the lock. If the
+// reported lock is gone and the process has others that are alike, it loses one of them.
 func (h *Host) RevokeHere(r Revocation) (held bool) { return h.revokeHere(r, nil) }
 
 // revokeHere is RevokeHere for a caller that may know the lock.
@@ -117,6 +119,9 @@ func (h *Host) revokeHere(r Revocation, listed *Lock) (held bool) {
 func (h *Host) findRevoked(r *Revocation, listed *Lock) *Lock {
 	isMeant := func(l *Lock) bool {
 		return l.t.Ino == r.Ino && r.isHeldBy(l) && (r.PID == l.t.PID || r.PID == l.tgid) && l.unseen() == r.Unseen
+	}
+	if listed == nil && r.ReportID != 0 {
+		listed = h.reporter.findHeld(r.Ino, r.ReportID)
 	}
 	if listed != nil && isMeant(listed) {
 		return listed

@@ -68,6 +68,31 @@ func TestRevoke(t *testing.T) {
 	})
 }
 
+// Else the rest of a listing would be out of date after each revocation.
+func TestOtherHostRevokesTheListedOneOfLocksThatAreAlike(t *testing.T) {
+	bubble(t, func(r *rig) {
+		host2, _ := r.start(lockd.Config{Name: "host2"})
+		ino := r.make("/a")
+		for range 100 {
+			defer r.h.Release(r.lock(ino, queue.PR, 1))
+		}
+		time.Sleep(time.Second)
+		listed := host2.Locks(ino)
+		if len(listed) != 100 {
+			t.Fatalf("%d locks are listed", len(listed))
+		}
+		for i := 0; i < len(listed); i += 2 {
+			r.must(host2.Revoke(nil, &listed[i], ""))
+		}
+		time.Sleep(time.Second)
+		for i := range listed {
+			if wasRevoked := i%2 == 0; listed[i].IsCurrent() == wasRevoked {
+				t.Fatalf("lock %d: revoked is %t, and so is held", i, wasRevoked)
+			}
+		}
+	})
+}
+
 // TestRevokeAwaitsTheMark checks that a process of the same host is not served before the value is marked invalid, and that the lock does not
 // count as held meanwhile.
 func TestRevokeAwaitsTheMark(t *testing.T) {

@@ -33,6 +33,7 @@ type waiter struct {
 	accepted    bool             // the caller of an asynchronous request knows that it waits
 
 	ignoresDeadlockWait bool // see Request
+	isBeyondLimit       bool // it may not wait for another lock, so it is made as a try
 
 	// For fenceGrant.
 	isFencing    bool // the table has granted the request, and the grant waits for the guard
@@ -57,6 +58,11 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 	if convert && c != nil {
 		w.converter = c.PID
 	}
+	if !table.IsShort(r.Mode, r.Flags) && !h.table.HasRoomForWait(&l.t, r.Mode, r.Flags) {
+		// The caller gets ErrNoLocks if the lock is not free, so it waits for the answer.
+		w.isBeyondLimit, async = true, false
+		r.Flags, r.ResumeWithin = r.Flags|queue.NoQueue, 0
+	}
 	if !async {
 		w.done = make(chan struct{})
 	}
@@ -64,7 +70,7 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 	if r.Flags&queue.NoQueue != 0 && h.isHeldIncompatibly(l, &r) {
 		h.finishWait(l, ErrBusy)
 		h.unlock()
-		return ErrBusy
+		return w.err
 	}
 	var own []*table.Lock
 	if h.takingOver == nil { // else the request must be in its queue before the next one is made, and its own locks are searched later
@@ -93,6 +99,7 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 	}
 	h.resumeWait(l, &r)
 	h.collectTableOutput()
+	w.report.seq = h.proposer.lastSeq()
 	h.deadlocks.limitUnseen(l, r.Flags)
 	w.accepted = true
 	err := w.err
@@ -216,6 +223,12 @@ func (h *Host) finishWait(l *Lock, err error) {
 	w := l.wait
 	h.waiting.drop(l)
 	l.wait = nil
+	if w.isBeyondLimit {
+		l.t.Flags &^= queue.NoQueue
+		if err == ErrBusy {
+			err = ErrNoLocks
+		}
+	}
 	w.finished, w.err = true, err
 	w.endIdle()
 	if w.timeout != nil {

@@ -1834,6 +1834,7 @@ type RevokeLockRequest struct {
 	Unseen        uint64                 `protobuf:"varint,5,opt,name=unseen,proto3" json:"unseen,omitempty"`                           // then the number of its process
 	RangeOwner    uint64                 `protobuf:"varint,6,opt,name=range_owner,json=rangeOwner,proto3" json:"range_owner,omitempty"` // owner of byte-range locks; 0: a lock of the whole resource
 	Reason        string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`                            // for the holder
+	ReportId      uint64                 `protobuf:"varint,8,opt,name=report_id,json=reportId,proto3" json:"report_id,omitempty"`       // tells the lock from others that are alike; 0: any of them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1915,6 +1916,13 @@ func (x *RevokeLockRequest) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *RevokeLockRequest) GetReportId() uint64 {
+	if x != nil {
+		return x.ReportId
+	}
+	return 0
 }
 
 type RevokeLockAnswer struct {
@@ -2805,7 +2813,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\x04R\x05token\"'\n" +
 	"\x11ConfirmLockAnswer\x12\x12\n" +
-	"\x04held\x18\x01 \x01(\bR\x04held\"\xb2\x01\n" +
+	"\x04held\x18\x01 \x01(\bR\x04held\"\xcf\x01\n" +
 	"\x11RevokeLockRequest\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -2814,7 +2822,8 @@ const file_cluster_proto_rawDesc = "" +
 	"\x06unseen\x18\x05 \x01(\x04R\x06unseen\x12\x1f\n" +
 	"\vrange_owner\x18\x06 \x01(\x04R\n" +
 	"rangeOwner\x12\x16\n" +
-	"\x06reason\x18\a \x01(\tR\x06reason\"&\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\x12\x1b\n" +
+	"\treport_id\x18\b \x01(\x04R\breportId\"&\n" +
 	"\x10RevokeLockAnswer\x12\x12\n" +
 	"\x04held\x18\x01 \x01(\bR\x04held\"H\n" +
 	"\x0eHistoryRequest\x12\"\n" +

@@ -21,7 +21,7 @@ func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock
 			break
 		}
 		t.announceGrant(l, true)
-	case !t.hasRoomForWait(l):
+	case !t.HasRoomForWait(l, mode, flags):
 		t.emit(Event{Kind: Refused, Lock: l, Reason: NoLocks})
 	default:
 		t.beginRequest(l, mode, flags, own, true)

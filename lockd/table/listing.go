@@ -63,6 +63,24 @@ func (t *Table) AllLocks() iter.Seq[*Lock] {
 	}
 }
 
+// ResourceUse says whether locks of this host hold or await a resource.
+type ResourceUse struct {
+	Ino               uint64
+	IsHeld, IsAwaited bool
+}
+
+// Uses returns the use of each resource, in no order. The table may change between two steps of the
+// iteration. A resource that is in the table all the while is returned once.
+func (t *Table) Uses() iter.Seq[ResourceUse] {
+	return func(yield func(ResourceUse) bool) {
+		for ino, r := range t.resources {
+			if !yield(ResourceUse{Ino: ino, IsHeld: r.q.HolderCount() > 0, IsAwaited: t.firstWaitingFor[ino] != nil}) {
+				return
+			}
+		}
+	}
+}
+
 // yieldLocks yields the locks of r in the order of LocksOf.
 func (t *Table) yieldLocks(r *resource, yield func(*Lock) bool) {
 	for e := range r.q.All() {

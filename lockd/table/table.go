@@ -82,9 +82,14 @@ func (t *Table) hasRoomForLock(l *Lock) bool {
 	return t.isTakingOver || t.lockCount.Check(t.cfg.LockLimit(), l.UID, 1) == nil
 }
 
-// hasRoomForWait reports whether the user of l may have one more waiting request.
-func (t *Table) hasRoomForWait(l *Lock) bool {
-	return t.isTakingOver || t.waitCount.Check(t.cfg.WaitLimit(), l.UID, 1) == nil
+// HasRoomForWait reports whether the user of l may have one more waiting request. A short request
+// waits only for the log, so it has room up to twice the limit.
+func (t *Table) HasRoomForWait(l *Lock, mode queue.Mode, flags queue.Flags) bool {
+	limit := t.cfg.WaitLimit()
+	if IsShort(mode, flags) {
+		limit = quota.Limit{Total: 2 * limit.Total, PerUser: 2 * limit.PerUser}
+	}
+	return t.isTakingOver || t.waitCount.Check(limit, l.UID, 1) == nil
 }
 
 // Config returns the limits, with their defaults.
