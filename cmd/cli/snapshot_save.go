@@ -132,6 +132,9 @@ func saveFromDirectory(op, dir string) snapshotSource {
 func saveSnapshot(name string, write snapshotSource) (info storage.SnapshotInfo, err error) {
 	dir := filepath.Dir(name)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(name)+".*") // mode 0600
+	if e, ok := errors.AsType[*os.PathError](err); ok {
+		e.Path = dir // the user has not asked for the temporary file
+	}
 	if err != nil {
 		return info, err
 	}
