@@ -41,7 +41,7 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 			TTL: x.TTL.Seconds(), Zone: output.Printable(h.Zone), Fence: output.Printable(h.Fence), DiskFull: h.DiskFull, Reports: x.Reports})
 	}
 	if names {
-		p.Locks = publicLocks(v, a.Mounts, filter, p.Made)
+		p.Locks = web.PublicLocks(v, a.Mounts, filter, p.Made)
 	}
 	return p
 }

@@ -1,9 +1,8 @@
-package daemon
+package web
 
 import (
 	"slices"
 
-	"github.com/lockfs/lockfs/cmd/web"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -35,7 +34,7 @@ func orphanReport(x *state.PersistentLock) *state.Report {
 }
 
 // addOrphanBlockers adds the orphan locks that block a request.
-func (p *publicReader) addOrphanBlockers(l *web.Lock, r *state.Report) {
+func (p *publicReader) addOrphanBlockers(l *Lock, r *state.Report) {
 	needed := r.Mode
 	if r.WaitsAt != r.Ino {
 		needed = needed.Intent()

@@ -1,4 +1,4 @@
-package daemon
+package web
 
 import (
 	"cmp"
@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/output"
-	"github.com/lockfs/lockfs/cmd/web"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -43,9 +42,9 @@ type publicReader struct {
 	dirLocksRead int
 }
 
-// publicLocks returns the locks and requests that every user of this machine may see, and whose paths contain a text. It returns nil if no
+// PublicLocks returns the locks and requests that every user of this machine may see, and whose paths contain a text. It returns nil if no
 // mount is open to all users.
-func publicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) *web.Locks {
+func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) *Locks {
 	p := publicReader{view: v, now: now, filter: filter, cycles: map[state.ReportKey]state.Link{}}
 	for _, m := range mounts {
 		if isPublic(m) {
@@ -60,7 +59,7 @@ func publicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 			p.cycles[link.Wait] = link
 		}
 	}
-	l := &web.Locks{Filter: filter, Held: []web.Lock{}, Waiting: []web.Lock{}, Deadlocks: []web.Deadlock{}} // not nil: JSON shows them
+	l := &Locks{Filter: filter, Held: []Lock{}, Waiting: []Lock{}, Deadlocks: []Deadlock{}} // not nil: JSON shows them
 	held, waits := p.find(&l.More)
 	held = append(held, p.findOrphans(&l.More)...)
 	l.HeldTotal, l.WaitingTotal = len(held), len(waits)
@@ -102,7 +101,7 @@ func (p *publicReader) find(more *bool) (held, waits []*state.Report) {
 }
 
 func (p *publicReader) matches(ino uint64) bool {
-	return p.filter == "" || strings.Contains(web.NewPath(p.view.Path(ino)).Text, p.filter)
+	return p.filter == "" || strings.Contains(NewPath(p.view.Path(ino)).Text, p.filter)
 }
 
 // chooseWaits returns the requests for the page: those in suspected deadlocks, then the oldest ones of each file, then the others.
@@ -122,8 +121,8 @@ func (p *publicReader) chooseWaits(waits []*state.Report) []*state.Report {
 func compareAge(a, b *state.Report) int { return cmp.Compare(a.Since, b.Since) }
 
 // lock describes a lock, or a request without what blocks it.
-func (p *publicReader) lock(r *state.Report) web.Lock {
-	l := web.Lock{Path: web.NewPath(p.view.Path(r.Ino)), Process: processOf(r, p.hostOf(r)), Mode: web.Mode{Mode: r.Mode.String()},
+func (p *publicReader) lock(r *state.Report) Lock {
+	l := Lock{Path: NewPath(p.view.Path(r.Ino)), Process: processOf(r, p.hostOf(r)), Mode: Mode{Mode: r.Mode.String()},
 		Since: time.Unix(0, r.Since), Age: timeSince(p.now, r.Since)}
 	if fence := p.view.FenceOf(r.Ino, r.Mode); fence != state.NoFence && r.Session != state.OrphanHolder {
 		l.Fence = fence.String()
@@ -132,7 +131,7 @@ func (p *publicReader) lock(r *state.Report) web.Lock {
 }
 
 // wait describes a request.
-func (p *publicReader) wait(r *state.Report) web.Lock {
+func (p *publicReader) wait(r *state.Report) Lock {
 	l := p.lock(r)
 	if link, ok := p.cycles[r.ReportKey]; ok {
 		l.Deadlock = true
@@ -159,14 +158,14 @@ func (p *publicReader) wait(r *state.Report) web.Lock {
 }
 
 // addBlockers adds the processes whose locks block a request or, if there are none, those whose earlier requests do.
-func (p *publicReader) addBlockers(l *web.Lock, r *state.Report) {
+func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 	if n := p.view.Node(r.WaitsAt); n != nil && n.Dir {
 		if p.dirLocksRead += p.locksRead; p.dirLocksRead > dirLocksRead {
 			l.MoreBlockers = true
 			return
 		}
 	}
-	var earlier []web.Blocker
+	var earlier []Blocker
 	looks := 0
 	for by := range p.view.Blockers(r) {
 		if looks++; looks > blockersRead || len(l.BlockedBy) == pageBlockers {
@@ -181,7 +180,7 @@ func (p *publicReader) addBlockers(l *web.Lock, r *state.Report) {
 			list = &earlier
 		}
 		b := p.blocker(by, p.hostOf(by), false)
-		if !slices.ContainsFunc(*list, func(x web.Blocker) bool { return x.Process == b.Process }) && len(*list) < pageBlockers {
+		if !slices.ContainsFunc(*list, func(x Blocker) bool { return x.Process == b.Process }) && len(*list) < pageBlockers {
 			*list = append(*list, b)
 		}
 	}
@@ -191,7 +190,7 @@ func (p *publicReader) addBlockers(l *web.Lock, r *state.Report) {
 }
 
 // addRange adds the range of a request for a byte-range lock, and the first lock that blocks it.
-func (p *publicReader) addRange(l *web.Lock, r *state.Report) {
+func (p *publicReader) addRange(l *Lock, r *state.Report) {
 	for w := range p.view.RangeWaits(r.Ino) {
 		if w.Session != r.Session || w.ID != r.RangeID {
 			continue
@@ -199,44 +198,44 @@ func (p *publicReader) addRange(l *web.Lock, r *state.Report) {
 		l.Mode = rangeMode(w.Range)
 		if by, ok := p.view.RangeConflict(r.Ino, w.Range); ok {
 			s, _ := p.view.Session(by.Session)
-			holder := web.Process{Name: lockd.Party{Host: s.Host, PID: by.PID}.String(), Comm: output.Printable(by.Comm)}
-			l.BlockedBy = []web.Blocker{{Path: l.Path, Process: holder, Mode: rangeMode(by), Deadlock: l.Deadlock}}
+			holder := Process{Name: lockd.Party{Host: s.Host, PID: by.PID}.String(), Comm: output.Printable(by.Comm)}
+			l.BlockedBy = []Blocker{{Path: l.Path, Process: holder, Mode: rangeMode(by), Deadlock: l.Deadlock}}
 		}
 	}
 }
 
-func rangeMode(r state.Range) web.Mode {
+func rangeMode(r state.Range) Mode {
 	mode := queue.PR
 	if r.Write {
 		mode = queue.EX
 	}
-	return web.Mode{Mode: mode.String(), Range: lockd.ByteRange{Start: r.Start, End: r.End}.String()}
+	return Mode{Mode: mode.String(), Range: lockd.ByteRange{Start: r.Start, End: r.End}.String()}
 }
 
 // isPublicBlocker reports whether the page may name a process that blocks a request by its lock of a
 // resource. If not, the request only says that it has more blockers.
-func (p *publicReader) isPublicBlocker(l *web.Lock, ino uint64) bool {
+func (p *publicReader) isPublicBlocker(l *Lock, ino uint64) bool {
 	isPublic := p.from.Public(ino)
 	l.MoreBlockers = l.MoreBlockers || !isPublic
 	return isPublic
 }
 
 // blocker describes a public lock or request that blocks a request.
-func (p *publicReader) blocker(r *state.Report, host string, inCycle bool) web.Blocker {
-	b := web.Blocker{Process: processOf(r, host), Waits: r.IsWait(), Deadlock: inCycle}
+func (p *publicReader) blocker(r *state.Report, host string, inCycle bool) Blocker {
+	b := Blocker{Process: processOf(r, host), Waits: r.IsWait(), Deadlock: inCycle}
 	if r.Mode != queue.None {
-		b.Path, b.Mode.Mode = web.NewPath(p.view.Path(r.Ino)), r.Mode.String()
+		b.Path, b.Mode.Mode = NewPath(p.view.Path(r.Ino)), r.Mode.String()
 	}
 	return b
 }
 
-func (p *publicReader) deadlock(x *state.DeadlockRecord) web.Deadlock {
-	d := web.Deadlock{Time: time.Unix(0, x.Time), Ago: timeSince(p.now, x.Time), LeftOut: x.LeftOut}
+func (p *publicReader) deadlock(x *state.DeadlockRecord) Deadlock {
+	d := Deadlock{Time: time.Unix(0, x.Time), Ago: timeSince(p.now, x.Time), LeftOut: x.LeftOut}
 	for i, party := range x.Parties {
 		w := p.lock(party.Wait)
 		w.Process = processOf(party.Wait, party.Host)
 		w.Deadlock = true
-		w.BlockedBy = []web.Blocker{p.blocker(party.Blocker, party.BlockerHost, true)}
+		w.BlockedBy = []Blocker{p.blocker(party.Blocker, party.BlockerHost, true)}
 		before := x.Parties[(i+len(x.Parties)-1)%len(x.Parties)] // this process has its blocker, perhaps by inheritance
 		if from := processOf(before.Blocker, before.BlockerHost); from.Name != w.Name {
 			w.Inherits = []string{from.Name}
@@ -255,12 +254,12 @@ func (p *publicReader) hostOf(r *state.Report) string {
 }
 
 // processOf names the process of a report, as listings do.
-func processOf(r *state.Report, host string) web.Process {
+func processOf(r *state.Report, host string) Process {
 	party := lockd.Party{Host: host, PID: cmp.Or(r.Tgid, r.PID)}
 	if party.PID == 0 {
 		party.Unseen = r.Started
 	}
-	return web.Process{Name: party.String(), Comm: output.Printable(r.Comm), Orphan: r.Session == state.OrphanHolder}
+	return Process{Name: party.String(), Comm: output.Printable(r.Comm), Orphan: r.Session == state.OrphanHolder}
 }
 
 // timeSince returns the time since ns, in nanoseconds since 1970.
