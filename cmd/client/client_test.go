@@ -5,8 +5,6 @@ import (
 	"os"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -107,17 +105,4 @@ func FuzzParseWords(f *testing.F) {
 			t.Errorf("%q: %s, %v", line, out, err)
 		}
 	})
-}
-
-func TestParseSignal(t *testing.T) {
-	for _, s := range []string{"USR1", "SIGUSR1", "usr1", "10"} {
-		if sig, ok := ParseSignal(s); !ok || sig != unix.SIGUSR1 {
-			t.Errorf("%s: %v, %v", s, sig, ok)
-		}
-	}
-	for _, s := range []string{"", "0", "65", "-1", "NOSUCH"} {
-		if sig, ok := ParseSignal(s); ok {
-			t.Errorf("%s: %v", s, sig)
-		}
-	}
 }

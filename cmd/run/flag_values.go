@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/input"
 	locks "github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/duration"
@@ -104,12 +103,25 @@ func (f signalFlag) String() string {
 }
 
 func (f signalFlag) Set(s string) error {
-	sig, ok := client.ParseSignal(s)
+	sig, ok := parseSignal(s)
 	if !ok {
 		return fmt.Errorf("no such signal")
 	}
 	*f.sig = sig
 	return nil
+}
+
+// parseSignal parses a signal as kill(1) does: USR1, SIGUSR1, usr1 or 10.
+func parseSignal(s string) (unix.Signal, bool) {
+	if n, err := strconv.Atoi(s); err == nil {
+		return unix.Signal(n), n > 0 && n < 65
+	}
+	name := strings.ToUpper(s)
+	if !strings.HasPrefix(name, "SIG") {
+		name = "SIG" + name
+	}
+	sig := unix.SignalNum(name)
+	return sig, sig != 0
 }
 
 // Seconds is a duration flag: seconds with a fraction, as in flock(1), or with units.

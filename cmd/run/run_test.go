@@ -172,3 +172,16 @@ func TestManualHasEveryOptionAndVariable(t *testing.T) {
 		}
 	}
 }
+
+func TestParseSignal(t *testing.T) {
+	for _, s := range []string{"USR1", "SIGUSR1", "usr1", "10"} {
+		if sig, ok := parseSignal(s); !ok || sig != unix.SIGUSR1 {
+			t.Errorf("%s: %v, %v", s, sig, ok)
+		}
+	}
+	for _, s := range []string{"", "0", "65", "-1", "NOSUCH"} {
+		if sig, ok := parseSignal(s); ok {
+			t.Errorf("%s: %v", s, sig)
+		}
+	}
+}
