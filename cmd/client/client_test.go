@@ -30,7 +30,7 @@ func TestMountsOfOneDaemon(t *testing.T) {
 }
 
 func TestWithin(t *testing.T) {
-	mounts := []Mount{{"/locks", "/", 1}, {"/mnt/with space", "/", 2}, {"/srv/db", "/db", 1}}
+	mounts := []Mount{{Point: "/locks", Root: "/"}, {Point: "/mnt/with space", Root: "/"}, {Point: "/srv/db", Root: "/db"}}
 	for _, c := range []struct {
 		path, point, rel string
 		ok               bool

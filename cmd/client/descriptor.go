@@ -9,6 +9,8 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lockfile"
+	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
 // Descriptor parses the number of a descriptor that the calling shell has open, and returns the state of its lock.
@@ -32,13 +34,15 @@ func Descriptor(op, arg string) (fd int, info ioc.Info, err error) {
 // DescriptorsOfDaemon returns those descriptors that are files of this mount, or of another mount of its daemon. It sends no request to
 // other file systems.
 func (m Mount) DescriptorsOfDaemon(op string, descriptors []int) []int {
-	mounts, _ := Mounts() // without them only this mount counts
+	mounts, _ := lockfile.Mounts() // without them only this mount counts
 	return slices.DeleteFunc(slices.Clone(descriptors), func(fd int) bool {
 		var st unix.Statx_t
 		if unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, 0, &st) != nil {
 			return true
 		}
 		dev := unix.Mkdev(st.Dev_major, st.Dev_minor)
-		return dev != m.dev && !slices.ContainsFunc(mounts, func(c Mount) bool { return c.dev == dev && haveOneDaemon(op, []Mount{m, c}) })
+		return dev != m.Dev && !slices.ContainsFunc(mounts, func(c mountinfo.Mount) bool {
+			return c.Dev == dev && haveOneDaemon(op, []Mount{m, Mount(c)})
+		})
 	})
 }

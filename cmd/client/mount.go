@@ -14,42 +14,21 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// fsType is the file system type of lockfs mounts.
-const fsType = "fuse.lockfs"
-
 // A Mount is one mount point of a daemon.
-type Mount struct {
-	Point string
-	root  string // path in the tree that is mounted here; not "/" for some bind mounts
-	dev   uint64
-}
+type Mount mountinfo.Mount
 
 // Control returns the path of a file below .lockfs; it joins elem.
-func (m Mount) Control(elem ...string) string {
-	return filepath.Join(append([]string{m.Point, ".lockfs"}, elem...)...)
-}
+func (m Mount) Control(elem ...string) string { return lockfile.Tree{Point: m.Point}.Control(elem...) }
 
 // PathInMount returns the path below the mount point for a path of the tree.
 func (m Mount) PathInMount(path string) string { return filepath.Join(m.Point, path) }
-
-// Mounts returns all lockfs mount points that this process sees, in the order in which they were mounted.
-func Mounts() ([]Mount, error) {
-	all, err := mountinfo.Read()
-	var mounts []Mount
-	for _, m := range all {
-		if m.Type == fsType {
-			mounts = append(mounts, Mount{m.Point, m.Root, m.Dev})
-		}
-	}
-	return mounts, err
-}
 
 // Find returns the mount that contains path, and the path within the tree: "" for its root, and that of the file for
 // an alias such as a@ex. An empty path stands for LOCKFS_MOUNT; without it, for the mount that contains the working
 // directory; else for the only daemon on this host. Find fails if only a part of the tree is mounted there.
 func Find(op, path string) (Mount, string, error) {
 	m, rel, err := Locate(op, path)
-	if err == nil && m.root != "/" {
+	if err == nil && m.Root != "/" {
 		err = &exit.Error{Op: op, Path: m.Point, What: "only a part of the tree of locks is mounted here, as in a container",
 			Do: "run the command where the whole tree is mounted", Code: exit.Unavailable}
 	}
@@ -59,17 +38,22 @@ func Find(op, path string) (Mount, string, error) {
 // Locate is Find for callers that can do without .lockfs: if only a part of the tree is mounted, as in a container,
 // it returns that mount.
 func Locate(op, path string) (Mount, string, error) {
-	mounts, err := Mounts()
+	all, err := lockfile.Mounts()
 	if err != nil {
 		return Mount{}, "", exit.Of(op, path, err)
 	}
-	m, rel, err := findMount(op, path, mounts)
-	if err == nil && m.root != "/" {
-		if i := slices.IndexFunc(mounts, func(c Mount) bool { return c.dev == m.dev && c.root == "/" }); i >= 0 {
-			m = mounts[i]
-		}
+	var mounts []Mount
+	for _, m := range all {
+		mounts = append(mounts, Mount(m))
 	}
-	return m, rel, err
+	m, rel, err := findMount(op, path, mounts)
+	if err != nil {
+		return Mount{}, "", err
+	}
+	if whole, exists := lockfile.WholeMount(mountinfo.Mount(m), all); exists {
+		m = Mount(whole)
+	}
+	return m, rel, nil
 }
 
 // MountVariable returns the path in LOCKFS_MOUNT, or "".
@@ -91,7 +75,7 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 				return m, "", nil
 			}
 		}
-		if whole := slices.DeleteFunc(slices.Clone(mounts), func(m Mount) bool { return m.root != "/" }); len(whole) > 0 {
+		if whole := slices.DeleteFunc(slices.Clone(mounts), func(m Mount) bool { return m.Root != "/" }); len(whole) > 0 {
 			mounts = whole
 		}
 		switch {
@@ -173,7 +157,7 @@ func innermostMount(mounts []Mount, path string) (m Mount, rel string, ok bool) 
 			continue
 		}
 		m, ok = c, true
-		rel = strings.TrimPrefix(filepath.Join(c.root, r), "/")
+		rel = strings.TrimPrefix(filepath.Join(c.Root, r), "/")
 	}
 	return m, rel, ok
 }

@@ -31,6 +31,26 @@ func CheckMounted(path string) error {
 	return err
 }
 
+// Mounts returns all lockfs mounts that this process sees, in the order in which they were mounted.
+func Mounts() ([]mountinfo.Mount, error) {
+	all, err := mountinfo.Read()
+	return slices.DeleteFunc(all, func(m mountinfo.Mount) bool { return m.Type != fsType }), err
+}
+
+// WholeMount returns m if it has the whole tree. If m is a bind mount of a part of the tree, it
+// returns the first of mounts that has the whole tree of the same daemon and view, if there is one.
+func WholeMount(m mountinfo.Mount, mounts []mountinfo.Mount) (whole mountinfo.Mount, exists bool) {
+	if m.Root == "/" {
+		return m, true
+	}
+	for _, other := range mounts {
+		if other.Dev == m.Dev && other.Root == "/" {
+			return other, true
+		}
+	}
+	return mountinfo.Mount{}, false
+}
+
 // A Tree is a mount of the whole tree, and the place of a directory in it.
 type Tree struct {
 	Point string // the mount point
@@ -60,14 +80,14 @@ func Locate(dir string) (Tree, error) {
 	if place.Mount.Root == "/" {
 		return t, nil
 	}
-	mounts, err := mountinfo.Read()
+	mounts, err := Mounts()
 	if err != nil {
 		return Tree{}, err
 	}
-	i := slices.IndexFunc(mounts, func(m mountinfo.Mount) bool { return m.Dev == place.Mount.Dev && m.Root == "/" })
-	if i < 0 {
+	whole, exists := WholeMount(place.Mount, mounts)
+	if !exists {
 		return Tree{}, ErrPartlyMounted
 	}
-	t.Point = mounts[i].Point
+	t.Point = whole.Point
 	return t, nil
 }
