@@ -10,7 +10,6 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/fs/mountuse"
 )
 
 // The defaults of Config.Spares and Config.RelayFanout.
@@ -76,16 +75,14 @@ type Config struct {
 
 	// The rest is for tests.
 
-	limits        storage.Limits                                 // zero: storage.DefaultLimits
-	snapshotStall time.Duration                                  // 0: stallTimeout
-	fault         storage.Fault                                  // nil: the disk is the real one
-	findUsers     func([]mountuse.Mount) (mountuse.Users, error) // nil: mountuse.FindUsers
-	bootID        string                                         // empty: mountuse.BootID
-	goneAfter     time.Duration                                  // 0: goneAfter
-	raiseAfter    time.Duration                                  // 0: raiseAfter
-	miss, calm    time.Duration                                  // 0: missTimeout, calmTimeout
-	fastGossip    bool                                           // gossip notices failures at once
-	noHints       bool                                           // followers are not told of commits at once
+	limits        storage.Limits // zero: storage.DefaultLimits
+	snapshotStall time.Duration  // 0: stallTimeout
+	fault         storage.Fault  // nil: the disk is the real one
+	goneAfter     time.Duration  // 0: goneAfter
+	raiseAfter    time.Duration  // 0: raiseAfter
+	miss, calm    time.Duration  // 0: missTimeout, calmTimeout
+	fastGossip    bool           // gossip notices failures at once
+	noHints       bool           // followers are not told of commits at once
 
 	joins string                                                      // ID of the cluster whose member a new host is; that cluster knows it
 	dial  func(ctx context.Context, address string) (net.Conn, error) // see wire.Config
@@ -128,12 +125,6 @@ func (c Config) withDefaults() Config {
 	}
 	if c.listenTCP == nil {
 		c.listenTCP = func(bind string) (net.Listener, error) { return net.Listen("tcp", bind) }
-	}
-	if c.findUsers == nil {
-		c.findUsers = mountuse.FindUsers
-	}
-	if c.bootID == "" {
-		c.bootID, _ = mountuse.BootID()
 	}
 	return c
 }

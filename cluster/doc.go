@@ -22,7 +22,6 @@
 //	be a relay               relay_service.go
 //	answer other hosts       service.go
 //	stop the daemon          shutdown.go
-//	end old sessions         restart.go
 //	the log, snapshots       package storage
 //	proposals                package replication
 //	raft's faults            package internal/raftadapter

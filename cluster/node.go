@@ -34,12 +34,12 @@ type Node struct {
 	config  Config
 	log     *slog.Logger
 	rateLog *ratelog.Log
-	former  formerRuns
 
-	data  *storage.Directory
-	start *storage.Contents // of the data directory, until Start
-	port  *wire.Port
-	rpc   *grpc.Server
+	data          *storage.Directory
+	start         *storage.Contents // of the data directory, until Start
+	earlierMounts []byte            // see EarlierMounts
+	port          *wire.Port
+	rpc           *grpc.Server
 
 	// The way of entries.
 	host           Host
@@ -109,7 +109,7 @@ type Node struct {
 func newNode(c Config, was *storage.Contents) *Node {
 	newSignal := func() chan struct{} { return make(chan struct{}, 1) }
 	n := &Node{
-		config: c, log: c.Logger, rateLog: ratelog.New(c.Logger), former: formerRuns{record: was.Mounts}, start: was,
+		config: c, log: c.Logger, rateLog: ratelog.New(c.Logger), earlierMounts: was.Mounts, start: was,
 		memberChange: newSignal(), peersChanged: newSignal(), reviewMembers: newSignal(), reannounce: newSignal(), checkLeader: newSignal(),
 		sessionEnded: newSignal(), leads: make(chan bool, 8), stop: make(chan struct{}), ready: make(chan struct{}), failed: make(chan struct{}),
 		programsChanged: newSignal(), removed: map[string]bool{}, linkChanged: make(chan raft.Observation, 1),

@@ -103,6 +103,18 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 	return n, err
 }
 
+// EarlierMounts returns what an earlier run of this host has last given to SaveMounts, or nil.
+func (n *Node) EarlierMounts() []byte { return n.earlierMounts }
+
+// SaveMounts keeps the daemon's record of its mounts for the next run. The record is any JSON text.
+// SaveMounts returns when it is on disk.
+func (n *Node) SaveMounts(record []byte) error {
+	if err := n.data.SaveMounts(record); err != nil {
+		return fmt.Errorf("lockfs: record the mounts in %s: %w", n.config.Dir, err)
+	}
+	return nil
+}
+
 // newIdentity returns the identity for a new directory: that of a cluster of one, or of a host that waits to join a cluster.
 func (c Config) newIdentity() storage.Identity {
 	id := storage.NewIdentity(storage.HostName(c.Name, ""))

@@ -71,7 +71,7 @@ func startDistantHosts(t *testing.T, voters int) (hosts []distantHost) {
 		process := network.Start(ip)
 		c := Config{
 			Dir: dir, Name: fmt.Sprint("host", i+1), Bind: ip + ":7420", Gossip: ip + ":7421", Voters: voters, Spares: NoSpares,
-			Logger: log, bootID: "boot", dial: dialWithDelay(process), gossipTransport: process.ListenGossip(ip + ":7421"),
+			Logger: log, dial: dialWithDelay(process), gossipTransport: process.ListenGossip(ip + ":7421"),
 			listenTCP: func(bind string) (net.Listener, error) { return process.Listen(bind, nil), nil },
 		}
 		if i > 0 {

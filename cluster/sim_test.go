@@ -346,7 +346,7 @@ func (h *simHost) start() {
 	}
 	d.config = Config{
 		Dir: h.disk.dir, Name: h.name, Bind: h.ip + ":7420", Gossip: h.ip + ":7421", Voters: o.voters, Spares: o.spares, RelayFanout: 2,
-		Vote: h.vote, Logger: slog.New(daemonLog{s.log.With("on", h.name).Handler(), d}), limits: o.limits, goneAfter: o.goneAfter, bootID: "boot",
+		Vote: h.vote, Logger: slog.New(daemonLog{s.log.With("on", h.name).Handler(), d}), limits: o.limits, goneAfter: o.goneAfter,
 	}
 	for _, other := range s.hosts {
 		if other != h {

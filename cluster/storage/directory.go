@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,8 +12,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-
-	"github.com/lockfs/lockfs/fs/mountuse"
 )
 
 // Directory is a data directory in use.
@@ -172,9 +171,9 @@ func (d *Directory) RaiseFormat(level uint32) error {
 	return nil
 }
 
-// SaveMounts records the mounts of this run. It returns when they are on disk.
-func (d *Directory) SaveMounts(r mountuse.Record) error {
-	return d.Store.putJSON(bucketDaemon, keyMounts, r)
+// SaveMounts stores the daemon's record of its mounts, a JSON text. It returns when that is on disk.
+func (d *Directory) SaveMounts(record []byte) error {
+	return d.Store.putJSON(bucketDaemon, keyMounts, json.RawMessage(record))
 }
 
 // SavePeers records the gossip addresses of the other hosts.

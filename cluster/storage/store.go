@@ -43,7 +43,7 @@ const (
 	keySegments  = "segments"  // types.PersistentState
 	keyKept      = "kept"      // logPlace, once it was decided
 	keyInstalled = "installed" // installed
-	keyMounts    = "mounts"    // mountuse.Record
+	keyMounts    = "mounts"    // see Directory.SaveMounts
 	keyPeers     = "peers"     // []string: gossip addresses of the other hosts
 	keyRoots     = "roots"     // []string: addresses of the other hosts in raft's configuration
 	keyStopped   = "stopped"   // stopped, only after a clean stop

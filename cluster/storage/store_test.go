@@ -10,8 +10,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-
-	"github.com/lockfs/lockfs/fs/mountuse"
 )
 
 // openTestDirectory makes and opens a data directory whose log has several segments. release closes it.
@@ -49,7 +47,7 @@ func lastByte(b []byte) int { return len(bytes.TrimRight(b, "\x00")) - 1 }
 func TestStoreBits(t *testing.T) {
 	d, release := openTestDirectory(t)
 	must(t, d.SavePeers([]string{"192.0.2.1:7421"}))
-	must(t, d.SaveMounts(mountuse.Record{BootID: "b", Mounts: []mountuse.Mount{{Path: "/a", ID: 1}}}))
+	must(t, d.SaveMounts([]byte(`{"boot_id":"b","mounts":[{"path":"/a","id":1,"dev":0,"others":false}]}`)))
 	must(t, d.NewVoteStore("h", nil, nil).SetUint64([]byte(keyVoteTerm), 1))
 	must(t, d.Store.putVote(1, []byte("h")))
 	must(t, d.MarkStopped())

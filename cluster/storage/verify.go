@@ -15,14 +15,13 @@ import (
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 
-	"github.com/lockfs/lockfs/fs/mountuse"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // Contents is what a data directory holds. All of it is verified.
 type Contents struct {
 	Identity Identity
-	Mounts   mountuse.Record // of the run before
+	Mounts   json.RawMessage // see Directory.SaveMounts; nil: none were recorded
 	Roots    []string        // addresses of the other hosts in raft's configuration
 	Peers    []string        // gossip addresses of the other hosts
 	Snapshot *Snapshot       // the newest one; nil: there is none

@@ -68,6 +68,7 @@ type daemon struct {
 	hostList   hostListCache
 
 	leaveRequests     chan *leaveRequest
+	earlierMounts     earlierMounts
 	recordedMounts    []mountuse.Mount // mounts of this run, as recorded for the next one
 	certificateExpiry func() time.Time // returns when this host's certificate expires; nil without TLS
 

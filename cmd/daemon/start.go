@@ -34,7 +34,11 @@ func (d *daemon) start(ctx context.Context) (err error) {
 		return err
 	}
 	d.fence.Start(d.node.Name(), o.SessionTTL)
-	gone, why := d.node.FormerGone()
+	bootID, _ := mountuse.BootID()
+	if d.earlierMounts, err = checkEarlierMounts(d.node, bootID, mountuse.FindUsers); err != nil {
+		return clusterError(err, exit.NoInput)
+	}
+	gone, why := d.earlierMounts.areUnused, d.earlierMounts.reason
 	if d.fence.HasFormerHolders() {
 		gone, why = false, "the guard has not ended all holders of fenced locks"
 	}
@@ -128,16 +132,4 @@ func (d *daemon) saveSnapshot(w io.Writer) error {
 // mountError returns the error for a mount that the system refused or ended.
 func mountError(point string, err error) error {
 	return &exit.Error{Op: "mount", Path: point, What: strings.TrimPrefix(err.Error(), "mount "+point+": "), Code: exit.OS}
-}
-
-// recordMount records a mount before any process can open a file in it. The next run of this host then checks whether
-// a process still uses it.
-func (d *daemon) recordMount(mountPoint string, others bool) error {
-	m, err := mountuse.MountOf(mountPoint)
-	if err != nil {
-		return err
-	}
-	m.Others = others
-	d.recordedMounts = append(d.recordedMounts, m)
-	return d.node.Remember(d.recordedMounts)
 }

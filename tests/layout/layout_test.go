@@ -35,10 +35,10 @@ var mayImport = map[string][]string{
 	"cluster/peeruser":             {},
 	"cluster/wire":                 {"cluster/ratelog", "cluster/peeruser"},
 	"cluster/gossip":               {"cluster/ratelog", "cluster/peeruser"},
-	"cluster/storage":              {"fs/mountuse", "lockd/state"},
+	"cluster/storage":              {"lockd/state"},
 	"cluster/internal/raftadapter": {"cluster/wire", "cluster/gossip", "cluster/clusterpb", "cluster/ratelog", "cluster/relay", "lockd/state"},
 	"cluster/replication":          {"cluster/internal/raftadapter", "cluster/storage", "cluster/clusterpb", "cluster/ratelog", "lockd/expiry", "lockd/state"},
-	"cluster": {"cluster/internal/raftadapter", "cluster/replication", "cluster/storage", "cluster/wire", "cluster/gossip", "cluster/clusterpb", "cluster/ratelog", "fs/mountuse",
+	"cluster": {"cluster/internal/raftadapter", "cluster/replication", "cluster/storage", "cluster/wire", "cluster/gossip", "cluster/clusterpb", "cluster/ratelog",
 		"cluster/relay", "lockd", "lockd/expiry", "lockd/state", "lockd/queue"},
 
 	"fs/fusectl":      {},
