@@ -25,7 +25,7 @@ import (
 // client returns a connection to a host as another one has it.
 func (h *gossiper) client(to *gossiper) clusterpb.ClusterClient {
 	h.all.t.Helper()
-	c, err := h.port.Connect(context.Background(), to.book.Own)
+	c, err := h.roster.port.Connect(context.Background(), to.roster.book.Own)
 	if err != nil {
 		h.all.t.Fatal(err)
 	}
@@ -53,14 +53,14 @@ func TestRequestsAreChecked(t *testing.T) {
 		"a version too long":  func(r *clusterpb.AdmitRequest) { r.Version = strings.Repeat("1", 65) },
 		"a name not in ASCII": func(r *clusterpb.AdmitRequest) { r.Name = "w\u00ff" },
 	} {
-		r := w.admitRequest()
+		r := w.roster.admitRequest()
 		r.Name = "w"
 		change(r)
 		if answer, err := ask.Admit(ctx, r); err != nil || answer.GetError().GetKind() != clusterpb.ErrorKind_INVALID {
 			t.Errorf("%s: %v, %v", name, answer, err)
 		}
 	}
-	r := w.admitRequest()
+	r := w.roster.admitRequest()
 	r.Name, r.Host = "w", storage.NewID()
 	if _, err := ask.Admit(ctx, r); status.Code(err) != codes.PermissionDenied {
 		t.Error("a host announces another:", err)
@@ -77,7 +77,7 @@ func TestRequestsAreChecked(t *testing.T) {
 			t.Errorf("%s by a host that is no member: %v", what, err)
 		}
 	}
-	if answer, err := a.client(w).Admit(ctx, a.admitRequest()); err != nil || answer.GetError().GetKind() != clusterpb.ErrorKind_NOT_FOUNDED {
+	if answer, err := a.client(w).Admit(ctx, a.roster.admitRequest()); err != nil || answer.GetError().GetKind() != clusterpb.ErrorKind_NOT_FOUNDED {
 		t.Error("a host that waits admits another:", answer, err)
 	}
 	a.are("a:voter")
@@ -87,13 +87,13 @@ func TestAnotherVersion(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
 	w := g.host("a", a).start()
-	r := w.admitRequest()
+	r := w.roster.admitRequest()
 	r.Name, r.Reads = "w", 0 // as a program that reads the first level only
 	answer, err := w.client(a).Admit(testContext(t), r)
 	if err != nil || answer.GetError().GetKind() != clusterpb.ErrorKind_VERSION || !strings.Contains(answer.Error.Text, "version") {
 		t.Fatal(answer, err)
 	}
-	if w.handleAdmitAnswer(answer) {
+	if w.announcer.handleAdmitAnswer(answer) {
 		t.Error("admitted")
 	}
 	<-w.Failed()
@@ -129,12 +129,12 @@ func TestNewLeaderDoesNotAskItself(t *testing.T) {
 	a.start().ready()
 	b := g.host("b", a).start().ready()
 	a.are("a:voter b:voter")
-	fixture.Eventually(t, "b follows a", func() bool { return string(b.leader().ID) == a.id() })
-	a.leadership.set(nil)
-	if a.requestAdmission(testContext(t)) {
+	fixture.Eventually(t, "b follows a", func() bool { return string(b.replica.leader().ID) == a.id() })
+	a.replica.leadership.set(nil)
+	if a.announcer.requestAdmission(testContext(t)) {
 		t.Error("b answers for the leader")
 	}
-	a.leadership.set(&leadership{term: a.raft.CurrentTerm(), over: make(chan struct{})})
+	a.replica.leadership.set(&leadership{term: a.replica.raft.CurrentTerm(), over: make(chan struct{})})
 	if itself.seen.Load() {
 		t.Error("it connects to itself")
 	}
@@ -158,8 +158,8 @@ func TestTheAnswerIsLost(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
 	w := g.host("a", a).start()
-	fixture.Eventually(t, "it knows a", func() bool { return len(w.otherHosts()) == 1 })
-	r := w.admitRequest()
+	fixture.Eventually(t, "it knows a", func() bool { return len(w.roster.otherHosts()) == 1 })
+	r := w.roster.admitRequest()
 	r.Name = "w"
 	for range 2 {
 		if answer, err := w.client(a).Admit(testContext(t), r); err != nil || answer.Error != nil {
@@ -192,8 +192,8 @@ func TestAdmittedAndNothingCame(t *testing.T) {
 		t.Fatal(id)
 	}
 	h := state.Host{ID: n.id(), Name: "w", Address: "127.0.11.11:9"}
-	must(t, a.listHost(testContext(t), h))
-	must(t, a.addNonvoter(raft.ServerID(h.ID), raft.ServerAddress(h.Address)))
+	must(t, a.membership.listHost(testContext(t), h))
+	must(t, a.membership.addNonvoter(raft.ServerID(h.ID), raft.ServerAddress(h.Address)))
 	w.start().ready()
 	fixture.Eventually(t, "the host notes that it has log entries", func() bool { return w.Identity().Founded })
 	if id := w.Identity(); id.Host != h.ID {
@@ -257,7 +257,7 @@ func TestCreationAfterInterruptedAdmission(t *testing.T) {
 	a.ready().openSession()
 	a.crash()
 	a.start().ready()
-	if !a.hasSession(a.id()) {
+	if !a.roster.hasSession(a.id()) {
 		t.Error("what was acknowledged is gone")
 	}
 }

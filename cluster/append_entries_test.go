@@ -21,11 +21,11 @@ func TestBacklogOverBreakingLink(t *testing.T) {
 		w.seq++
 		w.proposes(setValue(w.s, w.seq, ino, bytes.Repeat([]byte{byte(w.seq)}, 200<<10)))
 	}
-	want := leader.stateIndex()
+	want := leader.replica.stateIndex()
 	c.net.Reset(behind.ip())
 	c.net.Thaw(behind.ip())
-	for has := behind.stateIndex(); has < want; has = behind.stateIndex() {
-		fixture.Eventually(t, "more of it", func() bool { return behind.stateIndex() > has })
+	for has := behind.replica.stateIndex(); has < want; has = behind.replica.stateIndex() {
+		fixture.Eventually(t, "more of it", func() bool { return behind.replica.stateIndex() > has })
 		c.net.Reset(behind.ip())
 	}
 	c.agree()

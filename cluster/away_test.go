@@ -130,9 +130,9 @@ func TestReturningHostsGetSnapshot(t *testing.T) {
 	away.again()
 	back := time.Since(started)
 	c.join((*raft.Raft).AddNonvoter)
-	index := leader.stateIndex()
+	index := leader.replica.stateIndex()
 	for _, n := range c.nodes {
-		fixture.Eventually(t, n.name()+" catches up", func() bool { return n.stateIndex() >= index })
+		fixture.Eventually(t, n.name()+" catches up", func() bool { return n.replica.stateIndex() >= index })
 	}
 	caught := time.Since(started)
 	close(done)

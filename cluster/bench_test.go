@@ -213,7 +213,7 @@ func BenchmarkSnapshot(b *testing.B) {
 	n, _ := benchNode(b)
 	must(b, propose(n, openSession("writer", 77)))
 	session := uint64(0)
-	for s := range n.machine.View().Sessions() {
+	for s := range n.replica.machine.View().Sessions() {
 		if s.Host == "writer" {
 			session = s.ID
 		}

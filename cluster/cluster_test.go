@@ -107,7 +107,7 @@ func (n *testNode) name() string { return n.config.Name }
 func (n *testNode) enlist(as func(*raft.Raft, raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture) {
 	n.cluster.t.Helper()
 	fixture.Eventually(n.cluster.t, n.name()+" is a member", func() bool {
-		return as(n.cluster.leader().raft.Raft, n.id, raft.ServerAddress(n.address), 0, 0).Error() == nil
+		return as(n.cluster.leader().replica.raft.Raft, n.id, raft.ServerAddress(n.address), 0, 0).Error() == nil
 	})
 }
 
@@ -128,7 +128,7 @@ func (n *testNode) start() {
 	if err := node.Start(n.host); err != nil {
 		n.cluster.t.Fatal(err)
 	}
-	n.address = string(node.trans.LocalAddr())
+	n.address = string(node.replica.trans.LocalAddr())
 }
 
 func (n *testNode) ready() {
@@ -201,7 +201,7 @@ func (c *testCluster) leader() *testNode {
 			if n.Node == nil || c.net.Frozen(n.ip()) {
 				continue
 			}
-			if t, _ := n.leadership.get(); t != nil {
+			if t, _ := n.replica.leadership.get(); t != nil {
 				found = n
 				return true
 			}
@@ -228,21 +228,21 @@ func (c *testCluster) agree() {
 	var leader *testNode
 	fixture.Eventually(c.t, "a barrier", func() bool {
 		leader = c.leader()
-		return leader.raft.Barrier(0).Error() == nil
+		return leader.replica.raft.Barrier(0).Error() == nil
 	})
 	want := leader.view()
 	for _, n := range c.nodes {
 		if n.Node == nil {
 			continue
 		}
-		fixture.Eventually(c.t, n.name()+" catches up", func() bool { return n.stateIndex() >= want.Index() })
+		fixture.Eventually(c.t, n.name()+" catches up", func() bool { return n.replica.stateIndex() >= want.Index() })
 		if v := n.view(); v.Index() == want.Index() && v.Digest() != want.Digest() {
 			c.t.Errorf("%s differs at entry %d", n.name(), want.Index())
 		}
 	}
 }
 
-func (n *testNode) view() *state.View { return n.machine.View() }
+func (n *testNode) view() *state.View { return n.replica.machine.View() }
 
 // insist proposes the same again while there is no leader: on a busy machine that may be so at any time.
 func insist(t testing.TB, propose func() error) {

@@ -123,7 +123,7 @@ func (f *follower) await(what string, holds func() bool) {
 func (f *follower) join(leader *Node) {
 	f.t.Helper()
 	f.await("its address", func() bool { return f.at != "" })
-	must(f.t, leader.raft.AddNonvoter(f.id, f.at, 0, 0).Error())
+	must(f.t, leader.replica.raft.AddNonvoter(f.id, f.at, 0, 0).Error())
 }
 
 // kill kills it if it is not dead yet, and says what it left.
@@ -189,9 +189,9 @@ func follow(dir string) {
 		check(n.data.KeepLogInMemory())
 	}
 	check(n.Start(&killedHost{mode: mode}))
-	fmt.Printf("at %s %s\n", n.id(), n.trans.LocalAddr())
+	fmt.Printf("at %s %s\n", n.id(), n.replica.trans.LocalAddr())
 	if mode == preparing {
-		for n.prepareVote(context.Background()) != nil {
+		for n.replica.prepareVote(context.Background()) != nil {
 			time.Sleep(time.Millisecond)
 		}
 		fmt.Println("durable")
@@ -223,8 +223,8 @@ func crashLeader(t *testing.T) (n *Node, write func(entries int) error) {
 // follows waits until a follower has all that the leader has.
 func (f *follower) follows(leader *Node) {
 	f.t.Helper()
-	must(f.t, leader.raft.Barrier(0).Error())
-	view := leader.view()
+	must(f.t, leader.replica.raft.Barrier(0).Error())
+	view := leader.replica.view()
 	f.await("the newest entry", func() bool { return f.index >= view.Index() })
 	f.mu.Lock()
 	defer f.mu.Unlock()

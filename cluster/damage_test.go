@@ -381,7 +381,7 @@ func TestUnfounded(t *testing.T) {
 			_, trans := raft.NewInmemTransport("127.0.0.1:1")
 			rc := raft.DefaultConfig()
 			rc.LocalID = raft.ServerID(n.id())
-			must(t, n.writeFirstEntry(trans, rc))
+			must(t, n.creator.writeFirstEntry(trans, rc))
 			id := n.Identity()
 			must(t, n.Close())
 			id.Founded = false

@@ -7,24 +7,50 @@
 // A [Node] is opened in two steps. [Open] locks and verifies the data directory and takes the port. It answers whether this host can run at
 // all, and changes nothing if not. [Node.Start] applies the log and takes part in the cluster.
 //
-// # Where things are
+// # The parts of a Node
 //
-//	join a cluster           announce.go (the new host), admit.go (the leader)
-//	create a cluster         creation.go
-//	leave, remove a host     leave.go
-//	choose the voters        voters.go
-//	choose the spares        spares.go
-//	elect a leader           election.go
-//	begin and end to lead    leadership.go
-//	mix and raise versions   format_level.go
-//	send entries to a leader leader_link.go
-//	follow a relay           placement.go, relay_link.go; package relay has the rules
-//	be a relay               relay_service.go
-//	answer other hosts       service.go
-//	stop the daemon          shutdown.go
-//	the log, snapshots       package storage
-//	proposals                package replication
-//	raft's faults            package internal/raftadapter
+// A Node consists of parts, which node.go makes and connects. The first ones hold what this host
+// knows. The others act on it, most of them in a goroutine of their own. A part wakes the goroutine
+// of another one through a channel (wakeups.go).
+//
+//	localHost         the settings; ready, failed or stopping  local_host.go, removed_hosts.go
+//	diskRoom          the free space on the disk               disk_space.go
+//	replica           raft, the log and the state              replica.go, snapshots.go, log_end.go,
+//	                                                           log_to_disk.go
+//	roster            the other hosts, and gossip              roster.go, host_census.go,
+//	                                                           own_description.go, join_errors.go
+//	relayState        this host's relay and its followers      relay_state.go
+//	placement         whether this host needs a relay          relay_placement.go
+//
+//	elector           starts an election                       election.go, election_tally.go
+//	leadershipKeeper  begins, ends and transfers a leadership  leadership.go, leadership_transfer.go,
+//	                                                           unreached_leader.go, witness.go
+//	uplink            links this host to the leader or a relay leader_link.go, relay_link.go
+//	leaderService     serves the links to the leader           leader_service.go
+//	relayService      serves the links to a relay              relay_service.go, relay_refusal.go
+//	membership        changes the members, on the leader       membership.go, join_admission.go,
+//	                                                           member_removal.go, voter_change.go,
+//	                                                           spares.go
+//	memberWatcher     acts on news about other hosts           member_watcher.go, voter_review.go,
+//	                                                           voter_choice.go
+//	creator           creates a cluster                        cluster_creation.go
+//	announcer         asks the leader to admit this host       join_announcer.go
+//	leaver            asks the leader to remove a host         leave.go
+//	upgrader          raises the format level                  format_upgrade.go, format_level.go
+//	hostCaller        asks another host about its locks        host_calls.go, lock_*.go
+//
+// The Node itself has the rest:
+//
+//	open, start and stop          open.go, config.go, listener.go, raft_start.go, shutdown.go
+//	answer other hosts            rpc_service.go
+//	describe the cluster          status.go, host_list.go, majority_contact.go
+//	save an operator's snapshot   operator_snapshot.go
+//	pass on to the next run       next_run.go
+//	check settings beforehand     next_run_check.go, join_check.go
+//
+// Package storage keeps the log and the snapshots on disk. Package replication carries entries to
+// the log, and ends the sessions that were not renewed. Package raftadapter corrects raft, and
+// package relay has the rules for relays.
 //
 // # Stages of a host
 //
@@ -41,7 +67,7 @@
 // # Members and voters
 //
 // Only the leader changes the members, one at a time. It gives a vote to enough live hosts. An entry is committed once a majority of the
-// voters has it on disk. A host without a vote keeps its log in memory. Before it may get a vote, its log moves to disk (prepare.go).
+// voters has it on disk. A host without a vote keeps its log in memory. Before it may get a vote, its log moves to disk (log_to_disk.go).
 //
 // The list of hosts in the state has their names and addresses. All known addresses of a host are dialed, and the host that answers
 // must be the expected one (raftadapter.AddressBook).

@@ -20,7 +20,7 @@ func TestMalformedIsRefused(t *testing.T) {
 	c.agree()
 	leader, victim := c.leader(), c.followers()[0]
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(leader.address)}
-	term, last := leader.raft.CurrentTerm(), victim.raft.LastIndex()
+	term, last := leader.replica.raft.CurrentTerm(), victim.replica.raft.LastIndex()
 	members := func(all ...raft.Server) []byte { return raft.EncodeConfiguration(raft.Configuration{Servers: all}) }
 	a, b := raft.Server{ID: "a", Address: "a:1"}, raft.Server{ID: "b", Address: "b:1"}
 	good := members(a, b)
@@ -42,26 +42,26 @@ func TestMalformedIsRefused(t *testing.T) {
 	}
 	for name, r := range appends {
 		r.RPCHeader, r.Term, r.PrevLogEntry, r.PrevLogTerm = header, max(r.Term, term), last, term
-		if err := leader.trans.NetworkTransport.AppendEntries(victim.id, raft.ServerAddress(victim.address), r, &raft.AppendEntriesResponse{}); err == nil {
+		if err := leader.replica.trans.NetworkTransport.AppendEntries(victim.id, raft.ServerAddress(victim.address), r, &raft.AppendEntriesResponse{}); err == nil {
 			t.Errorf("entries with %s are taken", name)
 		}
 	}
 	at := raft.ServerAddress(victim.address)
-	if leader.trans.NetworkTransport.AppendEntries(victim.id, at, &raft.AppendEntriesRequest{RPCHeader: header, Term: math.MaxUint64}, &raft.AppendEntriesResponse{}) == nil {
+	if leader.replica.trans.NetworkTransport.AppendEntries(victim.id, at, &raft.AppendEntriesRequest{RPCHeader: header, Term: math.MaxUint64}, &raft.AppendEntriesResponse{}) == nil {
 		t.Error("a heartbeat of the last term is taken")
 	}
-	if leader.trans.RequestVote(victim.id, at, &raft.RequestVoteRequest{RPCHeader: header, Term: math.MaxUint64, LeadershipTransfer: true}, &raft.RequestVoteResponse{}) == nil {
+	if leader.replica.trans.RequestVote(victim.id, at, &raft.RequestVoteRequest{RPCHeader: header, Term: math.MaxUint64, LeadershipTransfer: true}, &raft.RequestVoteResponse{}) == nil {
 		t.Error("who stands for the last term gets an answer")
 	}
 	for name, members := range configurations {
 		r := &raft.InstallSnapshotRequest{RPCHeader: header, SnapshotVersion: raft.SnapshotVersionMax, Term: term, LastLogIndex: last, LastLogTerm: term, Configuration: members}
-		if leader.trans.InstallSnapshot(victim.id, at, r, &raft.InstallSnapshotResponse{}, bytes.NewReader(nil)) == nil {
+		if leader.replica.trans.InstallSnapshot(victim.id, at, r, &raft.InstallSnapshotResponse{}, bytes.NewReader(nil)) == nil {
 			t.Errorf("a snapshot with members, %s, is taken", name)
 		}
 	}
 	w.files(10)
 	c.agree()
-	if now := victim.raft.CurrentTerm(); now > 1000 {
+	if now := victim.replica.raft.CurrentTerm(); now > 1000 {
 		t.Errorf("the term is %d", now)
 	}
 }
@@ -70,7 +70,7 @@ func TestMalformedIsRefused(t *testing.T) {
 func TestUnknownCommandsStayOut(t *testing.T) {
 	c := newTestCluster(t, 2, testOptions{})
 	from := c.followers()[0]
-	link, err := from.port.Connect(t.Context(), c.leader().address)
+	link, err := from.roster.port.Connect(t.Context(), c.leader().address)
 	must(t, err)
 	defer link.Close()
 	stream, err := clusterpb.NewClusterClient(link).Forward(t.Context())

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -38,6 +40,17 @@ const stragglerTime = 30 * time.Millisecond
 // minRetry is the pause before the next election after two lost ones. It is doubled each time.
 const minRetry = 20 * time.Millisecond
 
+// elector notices that the leader is gone, and starts an election if this host is the best candidate.
+type elector struct {
+	*localHost
+	replica *replica
+	roster  *roster
+
+	leaderStopped atomic.Pointer[leaderStop]
+	tally         electionTally
+	silent        hostSet // voters that did not answer this host's last poll
+}
+
 // leaderStop is the end of a leader's daemon, as a host that followed it noticed it.
 type leaderStop struct {
 	leader raftadapter.Leader
@@ -45,15 +58,21 @@ type leaderStop struct {
 }
 
 // noteLeaderStopped notes that the daemon of a leader has ended, unless that is noted already and the leader was not heard since.
-func (n *Node) noteLeaderStopped(l raftadapter.Leader) {
-	if was := n.leaderStopped.Load(); was == nil || was.leader != l || n.raft.LastContact().After(was.at) {
-		n.leaderStopped.Store(&leaderStop{l, time.Now()})
-		signal(n.checkLeader)
+func (e *elector) noteLeaderStopped(l raftadapter.Leader) {
+	if was := e.leaderStopped.Load(); was == nil || was.leader != l || e.replica.raft.LastContact().After(was.at) {
+		e.leaderStopped.Store(&leaderStop{l, time.Now()})
+		signal(e.wakeups.checkLeader)
 	}
 }
 
+// isLostLeader reports whether a host was the last leader that this host heard of. The contact is lost.
+func (e *elector) isLostLeader(id raft.ServerID) bool {
+	stop := e.leaderStopped.Load()
+	return id == e.replica.leader().ID || stop != nil && stop.leader.ID == id && !e.replica.raft.LastContact().After(stop.at)
+}
+
 // watchLeader is the goroutine that starts an election when there is no leader.
-func (n *Node) watchLeader() {
+func (e *elector) watchLeader() {
 	next := time.NewTimer(0)
 	defer next.Stop()
 	var missing, started time.Time // since when a majority misses the leader, and when this host last started an election
@@ -62,22 +81,22 @@ func (n *Node) watchLeader() {
 	retry := time.Duration(0) // likewise if the last election is lost
 	for {
 		select {
-		case <-n.stop:
+		case <-e.stop:
 			return
-		case <-n.checkLeader:
+		case <-e.wakeups.checkLeader:
 		case <-next.C:
 		}
-		missed, again := n.missesLeader()
-		if !slices.Contains(n.voters(), raft.ServerID(n.id())) {
-			again = 4 * n.config.miss
+		missed, again := e.missesLeader()
+		if !slices.Contains(e.roster.voters(), raft.ServerID(e.id())) {
+			again = 4 * e.config.miss
 		}
 		next.Reset(again)
-		if !missed || !n.mayStand() {
+		if !missed || !e.mayStand() {
 			missing, pause, retry = time.Time{}, 0, 0
 			continue
 		}
 		wait := pause
-		if n.tally.isLost() {
+		if e.tally.isLost() {
 			wait = retry
 		}
 		if left := wait - time.Since(started); left > 0 {
@@ -85,9 +104,9 @@ func (n *Node) watchLeader() {
 			continue
 		}
 		if missing.IsZero() {
-			oldLeader = n.leader().ID
+			oldLeader = e.replica.leader().ID
 		}
-		majority, isCandidate := n.pollVoters()
+		majority, isCandidate := e.pollVoters()
 		switch {
 		case !majority:
 			missing = time.Time{}
@@ -99,56 +118,47 @@ func (n *Node) watchLeader() {
 			missing = started // otherwise two hosts that started elections at once would continue to do so
 		}
 		// If another voter is the candidate, this host waits for it first.
-		if missed, _ = n.missesLeader(); !missed || !isCandidate && time.Since(missing) < n.config.miss {
+		if missed, _ = e.missesLeader(); !missed || !isCandidate && time.Since(missing) < e.config.miss {
 			continue
 		}
-		n.startElection(oldLeader)
+		e.startElection(oldLeader)
 		if pause > 0 {
-			retry = min(max(2*retry, minRetry), n.config.miss)
+			retry = min(max(2*retry, minRetry), e.config.miss)
 		}
-		started, pause = time.Now(), max(2*pause, n.config.miss)
+		started, pause = time.Now(), max(2*pause, e.config.miss)
 	}
 }
 
 // mayStand reports whether this host may start an election. A host whose log fails would win, fail
 // again and step down, over and over. So it leaves the election to the others for a while.
-func (n *Node) mayStand() bool {
-	voters := n.voters()
-	return slices.Contains(voters, raft.ServerID(n.id())) && (len(voters) == 1 || !n.raft.IsLogFailing(failedFactor*n.config.miss))
+func (e *elector) mayStand() bool {
+	voters := e.roster.voters()
+	return slices.Contains(voters, raft.ServerID(e.id())) && (len(voters) == 1 || !e.replica.raft.IsLogFailing(failedFactor*e.config.miss))
 }
 
 // failedFactor is how long a host does not stand after a failed append, in multiples of Config.miss.
 const failedFactor = 3
 
 // missesLeader reports whether this host misses the leader, and when to check again. A leader contacts a host that has just started soon.
-func (n *Node) missesLeader() (missed bool, again time.Duration) {
-	soon, late := n.config.miss/2, 4*n.config.miss
-	switch state := n.raft.State(); {
+func (e *elector) missesLeader() (missed bool, again time.Duration) {
+	soon, late := e.config.miss/2, 4*e.config.miss
+	switch state := e.replica.raft.State(); {
 	case state != raft.Follower && state != raft.Candidate:
 		return false, late
-	case state == raft.Candidate, slices.Equal(n.voters(), []raft.ServerID{raft.ServerID(n.id())}):
+	case state == raft.Candidate, slices.Equal(e.roster.voters(), []raft.ServerID{raft.ServerID(e.id())}):
 		return true, soon
 	}
-	contact := n.raft.LastContact()
-	if s, l := n.leaderStopped.Load(), n.leader(); s != nil && (s.leader == l || l == raftadapter.Leader{}) && !contact.After(s.at) {
+	contact := e.replica.raft.LastContact()
+	if s, l := e.leaderStopped.Load(), e.replica.leader(); s != nil && (s.leader == l || l == raftadapter.Leader{}) && !contact.After(s.at) {
 		return true, soon
 	}
 	if contact.IsZero() {
-		contact = n.startTime.Add(-n.config.miss * 3 / 4)
+		contact = e.startTime.Add(-e.config.miss * 3 / 4)
 	}
-	if left := n.config.miss - time.Since(contact); left > 0 {
+	if left := e.config.miss - time.Since(contact); left > 0 {
 		return false, left
 	}
 	return true, soon
-}
-
-// logEnd is the last entry of a log.
-type logEnd struct{ term, index uint64 }
-
-// logEnd returns the last entry of this host's log, or of its snapshot if that is newer.
-func (n *Node) logEnd() (end logEnd) {
-	end.term, end.index = n.raft.LastEntry()
-	return end
 }
 
 // candidate is a voter that misses the leader.
@@ -164,16 +174,16 @@ func (c candidate) precedes(o candidate) bool {
 
 // pollVoters asks the other voters. It reports whether a majority of all voters misses the leader, and whether this host should be the
 // candidate. A voter that precedes this host checks the leader itself when it is asked.
-func (n *Node) pollVoters() (majority, isCandidate bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), n.config.miss/2)
+func (e *elector) pollVoters() (majority, isCandidate bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), e.config.miss/2)
 	defer cancel()
-	self, voters, oldLeader := candidate{n.id(), n.logEnd()}, n.voters(), n.leader().ID
+	self, voters, oldLeader := candidate{e.id(), e.replica.logEnd()}, e.roster.voters(), e.replica.leader().ID
 	answers := make(chan *candidate, len(voters))
 	asked, missing, needed := 0, 1, len(voters)/2+1
 	for _, id := range voters {
 		if string(id) != self.id && id != oldLeader {
 			asked++
-			n.goroutines.Go(func() { answers <- n.askVoter(ctx, string(id), self.logEnd) })
+			e.goroutines.Go(func() { answers <- e.askVoter(ctx, string(id), self.logEnd) })
 		}
 	}
 	isCandidate = true
@@ -197,56 +207,76 @@ func (n *Node) pollVoters() (majority, isCandidate bool) {
 
 // askVoter asks one voter whether it misses the leader. It returns nil if it does not, or does not answer. end is the end of this host's
 // log.
-func (n *Node) askVoter(ctx context.Context, id string, end logEnd) *candidate {
-	c, err := n.connect(ctx, id)
+func (e *elector) askVoter(ctx context.Context, id string, end logEnd) *candidate {
+	c, err := e.roster.connect(ctx, id)
 	if err != nil {
-		n.silent.set(id, true)
+		e.silent.set(id, true)
 		return nil
 	}
 	defer c.Close()
-	a, err := clusterpb.NewClusterClient(c).Vacant(ctx, &clusterpb.VacantRequest{LastTerm: end.term, LastIndex: end.index, Address: n.book.Own})
-	n.silent.set(id, err != nil)
+	a, err := clusterpb.NewClusterClient(c).Vacant(ctx, &clusterpb.VacantRequest{LastTerm: end.term, LastIndex: end.index, Address: e.roster.book.Own})
+	e.silent.set(id, err != nil)
 	if err != nil || !a.Missed {
 		return nil
 	}
 	return &candidate{id, logEnd{a.LastTerm, a.LastIndex}}
 }
 
-// Vacant answers a voter that misses the leader. That one may know of a vote of this host which this
-// host has not learned of yet. A host that may not stand tells no end of its log, so that no voter
-// waits for it.
-func (s *service) Vacant(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
-	if err := s.checkMember(ctx); err != nil {
+// answerPoll tells another voter whether this host misses the leader too. It answers also if this
+// host knows of no vote of its own, since the caller may have a newer configuration. If this host
+// may not stand, the answer lacks the end of its log, so that no voter waits for it.
+func (e *elector) answerPoll(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
+	if err := e.checkMember(ctx); err != nil {
 		return nil, err
 	}
-	n := s.node
 	from, _ := wire.PeerOf(ctx)
-	missed, _ := n.missesLeader()
+	missed, _ := e.missesLeader()
 	if missed { // else the leader checks a new address first: see findRunningCopy
-		n.book.NoteAddress(from.Host, req.Address)
+		e.roster.book.NoteAddress(from.Host, req.Address)
 	}
-	if !n.mayStand() {
+	if !e.mayStand() {
 		return &clusterpb.VacantAnswer{Missed: missed}, nil
 	}
-	self := candidate{n.id(), n.logEnd()}
+	self := candidate{e.id(), e.replica.logEnd()}
 	if missed && self.precedes(candidate{from.Host, logEnd{req.LastTerm, req.LastIndex}}) {
-		signal(n.checkLeader)
+		signal(e.wakeups.checkLeader)
 	}
 	return &clusterpb.VacantAnswer{Missed: missed, LastTerm: self.term, LastIndex: self.index}, nil
 }
 
 // startElection makes this host a candidate at once.
-func (n *Node) startElection(oldLeader raft.ServerID) {
-	voters := n.voters()
+func (e *elector) startElection(oldLeader raft.ServerID) {
+	voters := e.roster.voters()
 	if len(voters) > 1 {
-		n.log.Info("there is no leader: this host starts an election")
+		e.log.Info("there is no leader: this host starts an election")
 	}
-	n.raft.StartElection(n.config.miss/4, func(term uint64) { n.tally.begin(term, voters, oldLeader) })
+	e.replica.raft.StartElection(e.config.miss/4, func(term uint64) { e.tally.begin(term, voters, oldLeader) })
 }
 
 // voteAnswered gets the answer to each request for a vote.
-func (n *Node) voteAnswered(voter raft.ServerID, term uint64, granted bool) {
-	if !granted && n.tally.addRefusal(term, voter) {
-		signal(n.checkLeader)
+func (e *elector) voteAnswered(voter raft.ServerID, term uint64, granted bool) {
+	if !granted && e.tally.addRefusal(term, voter) {
+		signal(e.wakeups.checkLeader)
 	}
+}
+
+// hostSet is a set of host IDs.
+type hostSet struct {
+	mu  sync.Mutex
+	ids map[string]bool
+}
+
+func (s *hostSet) set(id string, is bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ids == nil {
+		s.ids = map[string]bool{}
+	}
+	s.ids[id] = is
+}
+
+func (s *hostSet) has(id string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ids[id]
 }

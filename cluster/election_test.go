@@ -40,21 +40,21 @@ func TestVoterWithLongestLogStartsElection(t *testing.T) {
 	ahead, behind := c.followers()[0], c.followers()[1]
 	c.net.Freeze(behind.ip())
 	insist(t, func() error { return propose(leader.Node, openSession("x", 1)) })
-	fixture.Eventually(t, "the entry", func() bool { return ahead.stateIndex() >= leader.stateIndex() })
+	fixture.Eventually(t, "the entry", func() bool { return ahead.replica.stateIndex() >= leader.replica.stateIndex() })
 	c.net.Freeze(leader.ip())
 	c.net.Thaw(behind.ip())
 	misses := func(n *testNode) { // as if the leader's port refused connections, even if its messages still arrive; no goroutine is woken
-		n.leaderStopped.Store(&leaderStop{n.leader(), time.Now().Add(time.Hour)})
+		n.elector.leaderStopped.Store(&leaderStop{n.replica.leader(), time.Now().Add(time.Hour)})
 	}
 	misses(ahead)
-	if most, _ := ahead.pollVoters(); most {
+	if most, _ := ahead.elector.pollVoters(); most {
 		t.Error("a host takes the leader for gone though the other one hears it")
 	}
 	misses(behind)
-	if most, first := behind.pollVoters(); !most || first { // which wakes the other one
+	if most, first := behind.elector.pollVoters(); !most || first { // which wakes the other one
 		t.Errorf("a host that has less of the log than another one: most miss the leader %v, it stands first %v", most, first)
 	}
-	fixture.Eventually(t, "a leader", func() bool { t, _ := ahead.leadership.get(); return t != nil })
+	fixture.Eventually(t, "a leader", func() bool { t, _ := ahead.replica.leadership.get(); return t != nil })
 	c.net.Thaw(leader.ip())
 	c.agree()
 }
@@ -97,7 +97,7 @@ func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 	var second *testNode
 	fixture.Eventually(t, "another leader", func() bool {
 		for _, n := range others {
-			if t, _ := n.leadership.get(); t != nil {
+			if t, _ := n.replica.leadership.get(); t != nil {
 				second = n
 			}
 		}
@@ -115,24 +115,24 @@ func TestLostElection(t *testing.T) {
 	c.agree()
 	leader, stands, refuses := c.leader(), c.followers()[0], c.followers()[1]
 	c.net.Freeze(leader.ip())
-	if (candidate{string(refuses.id), refuses.logEnd()}).precedes(candidate{string(stands.id), stands.logEnd()}) {
+	if (candidate{string(refuses.id), refuses.replica.logEnd()}).precedes(candidate{string(stands.id), stands.replica.logEnd()}) {
 		stands, refuses = refuses, stands
 	}
-	term, last := stands.raft.CurrentTerm()+1, leader.raft.LastIndex()
+	term, last := stands.replica.raft.CurrentTerm()+1, leader.replica.raft.LastIndex()
 	vote := raft.RequestVoteRequest{
 		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(leader.address)},
 		Term:      term, LastLogIndex: last + 1, LastLogTerm: term, LeadershipTransfer: true,
 	}
 	var answer raft.RequestVoteResponse
-	must(t, stands.trans.NetworkTransport.RequestVote(refuses.id, raft.ServerAddress(refuses.address), &vote, &answer))
+	must(t, stands.replica.trans.NetworkTransport.RequestVote(refuses.id, raft.ServerAddress(refuses.address), &vote, &answer))
 	if !answer.Granted {
 		t.Fatal("no vote for the host that is gone")
 	}
 	for _, n := range []*testNode{refuses, stands} {
-		n.leaderStopped.Store(&leaderStop{n.leader(), time.Now().Add(time.Hour)}) // as if the port of the leader refused it
+		n.elector.leaderStopped.Store(&leaderStop{n.replica.leader(), time.Now().Add(time.Hour)}) // as if the port of the leader refused it
 	}
-	signal(stands.checkLeader)
-	if now := c.leader().raft.CurrentTerm(); now <= term { // the other voter wins if it has stored a last entry since
+	signal(stands.wakeups.checkLeader)
+	if now := c.leader().replica.raft.CurrentTerm(); now <= term { // the other voter wins if it has stored a last entry since
 		t.Errorf("elected in term %d, in which another host had a vote", now)
 	}
 	c.net.Thaw(leader.ip())

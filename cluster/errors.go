@@ -2,7 +2,11 @@ package cluster
 
 import (
 	"errors"
+	"fmt"
+	"strings"
+	"unicode"
 
+	"github.com/lockfs/lockfs/cluster/clusterpb"
 	"github.com/lockfs/lockfs/cluster/replication"
 	"github.com/lockfs/lockfs/cluster/storage"
 )
@@ -28,3 +32,17 @@ type kindError struct {
 
 func (e *kindError) Error() string { return e.text }
 func (e *kindError) Unwrap() error { return e.kind }
+
+func refusal(kind clusterpb.ErrorKind, format string, args ...any) *clusterpb.Error {
+	return &clusterpb.Error{Kind: kind, Text: fmt.Sprintf(format, args...)}
+}
+
+// printable replaces what a terminal would interpret in a text of another host, and cuts it to 1024 bytes.
+func printable(s string) string {
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, strings.ToValidUTF8(s[:min(len(s), 1024)], "?"))
+}

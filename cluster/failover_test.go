@@ -270,7 +270,7 @@ func TestNothingIsLostWhenLeaderChanges(t *testing.T) {
 			name string
 			do   func(n *testNode)
 		}{
-			{"transfer", func(n *testNode) { _ = n.raft.LeadershipTransfer(closeTimeout) }},
+			{"transfer", func(n *testNode) { _ = n.replica.raft.LeadershipTransfer(closeTimeout) }},
 			{"stop", func(n *testNode) { n.stop() }},
 			{"crash", func(n *testNode) { n.crash() }},
 			{"cut off", func(n *testNode) { c.net.Freeze(n.ip()) }},

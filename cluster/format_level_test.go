@@ -28,7 +28,7 @@ func (h *gossiper) createOldCluster() *gossiper {
 // hasLevel waits until a host has applied a format level, and checks what its data directory says.
 func (h *gossiper) hasLevel(level uint32) {
 	h.all.t.Helper()
-	fixture.Eventually(h.all.t, "the format level", func() bool { return h.view().Level() == level })
+	fixture.Eventually(h.all.t, "the format level", func() bool { return h.replica.view().Level() == level })
 	if format := h.Identity().Format; format != level {
 		h.all.t.Errorf("%s has level %d and a data directory of format %d", h.Name(), level, format)
 	}
@@ -86,7 +86,7 @@ func TestLevelWaitsForEveryMember(t *testing.T) {
 		t.Errorf("an hour after the last start the level can rise, but: %+v", f)
 	}
 	must(t, b.Upgrade(testContext(t)))
-	if level := b.view().Level(); level != state.NewestLevel {
+	if level := b.replica.view().Level(); level != state.NewestLevel {
 		t.Errorf("level %d after the upgrade", level)
 	}
 	for _, h := range []*gossiper{a, b, c} {

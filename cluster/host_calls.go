@@ -12,16 +12,24 @@ import (
 	"github.com/lockfs/lockfs/cluster/wire"
 )
 
+// hostCaller calls other hosts on behalf of programs.
+type hostCaller struct {
+	replica *replica
+	roster  *roster
+
+	idleClients idleClients
+}
+
 // callHost makes a call to the host with a name, on behalf of a program. Such calls come in series,
 // for example one for each lock that is revoked, so the next call gets the same connection.
-func (n *Node) callHost(ctx context.Context, name string, call func(clusterpb.ClusterClient) error) (err error) {
-	h, listed := n.view().HostByName(name)
+func (hc *hostCaller) callHost(ctx context.Context, name string, call func(clusterpb.ClusterClient) error) (err error) {
+	h, listed := hc.replica.view().HostByName(name)
 	if !listed {
 		return fmt.Errorf("host %s is not on the list of hosts", name)
 	}
-	c := n.idleClients.take(h.ID)
+	c := hc.idleClients.take(h.ID)
 	if c == nil {
-		if c, err = n.connect(ctx, h.ID); err != nil {
+		if c, err = hc.roster.connect(ctx, h.ID); err != nil {
 			return err
 		}
 	}
@@ -29,7 +37,7 @@ func (n *Node) callHost(ctx context.Context, name string, call func(clusterpb.Cl
 		_ = c.Close() // the error of the call says more
 		return err
 	}
-	n.idleClients.keep(c)
+	hc.idleClients.keep(c)
 	return nil
 }
 

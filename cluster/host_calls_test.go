@@ -25,18 +25,18 @@ func TestCallsToHostShareConnectionUntilItBreaks(t *testing.T) {
 		return err
 	}
 	for range calls {
-		if err := b.callHost(testContext(t), "a", call); err != nil {
+		if err := b.hostCaller.callHost(testContext(t), "a", call); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if len(ports) > calls/4 { // a slow machine may let some of them expire
 		t.Errorf("%d calls have made %d connections", calls, len(ports))
 	}
-	if c := b.idleClients.take(a.id()); c != nil {
+	if c := b.hostCaller.idleClients.take(a.id()); c != nil {
 		_ = c.Close() // it is broken then, whatever the error
-		b.idleClients.keep(c)
+		b.hostCaller.idleClients.keep(c)
 	}
-	if err := b.callHost(testContext(t), "a", call); err != nil {
+	if err := b.hostCaller.callHost(testContext(t), "a", call); err != nil {
 		t.Errorf("a call after the end of the connection: %v", err)
 	}
 }

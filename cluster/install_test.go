@@ -96,7 +96,7 @@ func TestBadSnapshotIsRefused(t *testing.T) {
 		req := installRequest(leader, meta)
 		req.Size = x.size
 		var resp raft.InstallSnapshotResponse
-		err := leader.trans.InstallSnapshot(victim.id, raft.ServerAddress(victim.address), req, &resp, x.body)
+		err := leader.replica.trans.InstallSnapshot(victim.id, raft.ServerAddress(victim.address), req, &resp, x.body)
 		if err == nil && resp.Success {
 			t.Errorf("%s: it was taken", x.name)
 		}
@@ -132,7 +132,7 @@ func TestStalledSnapshot(t *testing.T) {
 	go func() {
 		req := installRequest(leader, meta)
 		var resp raft.InstallSnapshotResponse
-		sent <- leader.trans.InstallSnapshot(victim.id, raft.ServerAddress(victim.address), req, &resp, body)
+		sent <- leader.replica.trans.InstallSnapshot(victim.id, raft.ServerAddress(victim.address), req, &resp, body)
 		body.Close()
 	}()
 	_, _ = more.Write(good[:len(good)/2]) // all of it, unless the machine is so slow that it is broken off before
@@ -149,7 +149,7 @@ func TestStalledSnapshot(t *testing.T) {
 func installRequest(leader *testNode, meta *raft.SnapshotMeta) *raft.InstallSnapshotRequest {
 	return &raft.InstallSnapshotRequest{
 		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(leader.address)},
-		SnapshotVersion: meta.Version, Term: leader.raft.CurrentTerm(), LastLogIndex: meta.Index + 1000, LastLogTerm: meta.Term,
+		SnapshotVersion: meta.Version, Term: leader.replica.raft.CurrentTerm(), LastLogIndex: meta.Index + 1000, LastLogTerm: meta.Term,
 		Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex, Size: meta.Size,
 	}
 }

@@ -22,11 +22,11 @@ type Peer struct {
 
 // Peers returns the addresses of this host, and then those of the members that are alive. Valid after Start.
 func (n *Node) Peers() []Peer {
-	peers, census := []Peer{{Address: n.book.Own}}, n.takeCensus()
-	if n.gossip != nil {
-		peers[0].Gossip = n.gossip.Addr()
+	peers, census := []Peer{{Address: n.roster.book.Own}}, n.roster.takeCensus()
+	if n.roster.gossip != nil {
+		peers[0].Gossip = n.roster.gossip.Addr()
 	}
-	for h := range n.view().Hosts() {
+	for h := range n.replica.view().Hosts() {
 		if h.ID != n.id() && h.Gossip != "" && len(peers) < maxTargets && census.hostState(h.ID) == StateAlive {
 			peers = append(peers, Peer{h.Address, h.Gossip})
 		}

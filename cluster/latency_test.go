@@ -105,7 +105,7 @@ func benchmarkCluster(b *testing.B, fault storage.Fault) {
 	for range b.N {
 		there.drain()
 		started := time.Now()
-		f := leader.raft.Apply(entry, 0)
+		f := leader.replica.raft.Apply(entry, 0)
 		must(b, f.Error())
 		all[0].add(time.Since(started))
 		all[1].add(there.until(b, f.Index()).Sub(started))

@@ -4,14 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/wire"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -26,39 +30,49 @@ const (
 	firstNudge = 30 * time.Millisecond // see catchUp
 )
 
-// leader returns the leader as this host knows it.
-func (n *Node) leader() raftadapter.Leader { return n.raft.Leader() }
+// uplink keeps this host linked to the leader or to a relay.
+type uplink struct {
+	*localHost
+	replica   *replica
+	roster    *roster
+	room      *diskRoom
+	relaying  *relayState
+	placement *placement
+	elector   *elector
+
+	relayChanges atomic.Uint64 // links to a relay that have failed
+}
 
 // linkToLeaders is the goroutine that keeps the link. A link ends when raft has another leader, or none.
-func (n *Node) linkToLeaders() {
-	changes := n.linkChanged
+func (u *uplink) linkToLeaders() {
+	changes := u.wakeups.linkChanged
 	o := raft.NewObserver(changes, false, func(o *raft.Observation) bool {
 		_, is := o.Data.(raft.LeaderObservation)
 		return is
 	})
-	n.raft.RegisterObserver(o)
-	defer n.raft.DeregisterObserver(o)
+	u.replica.raft.RegisterObserver(o)
+	defer u.replica.raft.DeregisterObserver(o)
 	var failing time.Time // since when there is no link to this leader
 	pause := time.Duration(0)
 	var followed raftadapter.Leader // the last leader to which a link worked
-	for was := (raftadapter.Leader{}); !n.isStopped(); {
-		if n.isRelayed() {
-			n.followRelays()
+	for was := (raftadapter.Leader{}); !u.isStopped(); {
+		if u.placement.isRelayed() {
+			u.followRelays()
 			continue
 		}
-		leader := n.leader()
+		leader := u.replica.leader()
 		if leader != was {
 			was, pause, failing = leader, 0, time.Time{}
 		}
 		var retry <-chan time.Time
-		if leader.ID != "" && string(leader.ID) != n.id() {
-			worked, err := n.keepLink(leader, changes)
-			n.reannounceIfUnknown(err)
+		if leader.ID != "" && string(leader.ID) != u.id() {
+			worked, err := u.keepLink(leader, changes)
+			u.reannounceIfUnknown(err)
 			if worked {
 				followed = leader
 			}
 			if leader == followed && errors.Is(err, syscall.ECONNREFUSED) {
-				n.noteLeaderStopped(leader)
+				u.elector.noteLeaderStopped(leader)
 			}
 			switch {
 			case worked:
@@ -66,33 +80,32 @@ func (n *Node) linkToLeaders() {
 			case failing.IsZero():
 				failing = time.Now()
 			case time.Since(failing) > linkWarnAfter && !replication.IsNotLeader(err):
-				n.rateLog.Warn("link "+string(leader.ID), "cannot send entries to the leader", "leader", leader.Address, "err", err)
+				u.rateLog.Warn("link "+string(leader.ID), "cannot send entries to the leader", "leader", leader.Address, "err", err)
 			}
 			pause = min(max(2*pause, minLinkPause), maxLinkPause)
 			retry = time.After(pause)
 		}
-		if n.leader() != leader {
+		if u.replica.leader() != leader {
 			continue
 		}
 		select {
 		case <-changes:
 		case <-retry:
-		case <-n.stop:
+		case <-u.stop:
 			return
 		}
 	}
 }
 
-// reviewLink makes linkToLeaders check whether this host needs a relay.
-func (n *Node) reviewLink() {
-	select {
-	case n.linkChanged <- raft.Observation{}:
-	default:
+// reannounceIfUnknown makes this host announce itself again if err means that the leader does not know it.
+func (u *uplink) reannounceIfUnknown(err error) {
+	if wire.IsRefusal(err, wire.Removed) || status.Code(err) == codes.PermissionDenied {
+		signal(u.wakeups.reannounce)
 	}
 }
 
 // keepLink keeps a link to a leader until it breaks or there is another leader. It reports whether the link ever worked.
-func (n *Node) keepLink(to raftadapter.Leader, changes <-chan raft.Observation) (worked bool, err error) {
+func (u *uplink) keepLink(to raftadapter.Leader, changes <-chan raft.Observation) (worked bool, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	type result struct {
@@ -101,7 +114,7 @@ func (n *Node) keepLink(to raftadapter.Leader, changes <-chan raft.Observation) 
 	}
 	ended := make(chan result, 1)
 	go func() {
-		worked, err := n.runLink(ctx, to)
+		worked, err := u.runLink(ctx, to)
 		ended <- result{worked, err}
 	}()
 	for {
@@ -109,10 +122,10 @@ func (n *Node) keepLink(to raftadapter.Leader, changes <-chan raft.Observation) 
 		case r := <-ended:
 			return r.worked, r.err
 		case <-changes:
-			if n.leader() == to && !n.isRelayed() {
+			if u.replica.leader() == to && !u.placement.isRelayed() {
 				continue
 			}
-		case <-n.stop:
+		case <-u.stop:
 		}
 		cancel()
 		r := <-ended
@@ -121,8 +134,8 @@ func (n *Node) keepLink(to raftadapter.Leader, changes <-chan raft.Observation) 
 }
 
 // runLink connects to a leader and sends entries until the link breaks.
-func (n *Node) runLink(ctx context.Context, to raftadapter.Leader) (worked bool, err error) {
-	c, err := n.port.ConnectHost(ctx, string(to.ID), string(to.Address))
+func (u *uplink) runLink(ctx context.Context, to raftadapter.Leader) (worked bool, err error) {
+	c, err := u.roster.port.ConnectHost(ctx, string(to.ID), string(to.Address))
 	if err != nil {
 		return false, err
 	}
@@ -141,24 +154,24 @@ func (n *Node) runLink(ctx context.Context, to raftadapter.Leader) (worked bool,
 	if accepted == nil {
 		return false, fmt.Errorf("%s does not say that it accepts entries", to.Address)
 	}
-	n.log.Debug("sending entries to the leader", "leader", accepted.Name, "address", to.Address, "term", accepted.Term)
-	n.reportLeader(accepted.Name)
-	defer n.reportLeader("")
-	return true, n.forwardEntries(stream, first.Full, accepted.Index)
+	u.log.Debug("sending entries to the leader", "leader", accepted.Name, "address", to.Address, "term", accepted.Term)
+	u.relaying.reportLeader(accepted.Name)
+	defer u.relaying.reportLeader("")
+	return true, u.forwardEntries(stream, first.Full, accepted.Index)
 }
 
 // forwardEntries sends entries and renewals until a stream breaks that the leader or a relay has accepted. This host is up to date once it has
 // applied the entry with the index.
-func (n *Node) forwardEntries(stream clusterpb.Cluster_ForwardClient, isLeaderFull bool, index uint64) error {
+func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, isLeaderFull bool, index uint64) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	caughtUp := make(chan struct{})
 	go func() {
 		defer close(caughtUp)
-		n.catchUp(ctx, index)
+		u.catchUp(ctx, index)
 	}()
-	n.room.leaderFull.Store(isLeaderFull)
-	n.expirer.RepeatBatches()
-	err := replication.NewLeaderStream(n.proposer, n.expirer, &n.room.leaderFull).Run(stream)
+	u.room.leaderFull.Store(isLeaderFull)
+	u.replica.expirer.RepeatBatches()
+	err := replication.NewLeaderStream(u.replica.proposer, u.replica.expirer, &u.room.leaderFull).Run(stream)
 	cancel()
 	<-caughtUp
 	return err
@@ -167,35 +180,21 @@ func (n *Node) forwardEntries(stream clusterpb.Cluster_ForwardClient, isLeaderFu
 // catchUp waits until an entry was applied here. The raft of the leader may still use a broken connection to a host that was away. It
 // notices that, and connects again, when it sends an entry, or else after several raftadapter.CommitTimeouts. So catchUp proposes entries
 // without commands.
-func (n *Node) catchUp(ctx context.Context, index uint64) {
+func (u *uplink) catchUp(ctx context.Context, index uint64) {
 	for pause := firstNudge; ; pause *= 2 {
 		wait, cancel := ctx, func() {}
 		if pause < raftadapter.CommitTimeout {
 			wait, cancel = context.WithTimeout(ctx, pause)
 		}
-		err := n.appliedWaiters.Wait(wait, index, n.stateIndex)
+		err := u.replica.appliedWaiters.Wait(wait, index, u.replica.stateIndex)
 		cancel()
 		switch {
 		case err == nil:
-			n.noteCaughtUp()
+			u.noteCaughtUp()
 			return
 		case ctx.Err() != nil:
 			return
 		}
-		n.proposer.Propose(state.EncodeEntry(nil), nil)
-	}
-}
-
-// leaderObserver is an optional interface of a Host.
-type leaderObserver interface {
-	// SetLeader gets the name of the host that leads, or "" if there is none. It must be quick.
-	SetLeader(name string)
-}
-
-// reportLeader tells the host and the followers the name of the leader.
-func (n *Node) reportLeader(name string) {
-	n.relaying.setLeader(name)
-	if h, is := n.host.(leaderObserver); is {
-		h.SetLeader(name)
+		u.replica.proposer.Propose(state.EncodeEntry(nil), nil)
 	}
 }

@@ -43,89 +43,101 @@ func (s *leadershipState) get() (*leadership, <-chan struct{}) {
 }
 
 // isLeading reports whether this host leads.
-func (n *Node) isLeading() bool {
-	l, _ := n.leadership.get()
+func (r *replica) isLeading() bool {
+	l, _ := r.leadership.get()
 	return l != nil
 }
 
 // awaitLeadership returns the present leadership. If raft has just made this host the leader, it waits until the leadership begins.
-func (n *Node) awaitLeadership(ctx context.Context) (*leadership, error) {
+func (r *replica) awaitLeadership(ctx context.Context) (*leadership, error) {
 	for {
-		l, changed := n.leadership.get()
+		l, changed := r.leadership.get()
 		if l != nil {
 			return l, nil
 		}
-		if n.raft.State() != raft.Leader {
+		if r.raft.State() != raft.Leader {
 			return nil, replication.ErrNotLeading
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-n.stop:
+		case <-r.stop:
 			return nil, replication.ErrNotLeading
 		}
 	}
+}
+
+// leadershipKeeper begins and ends the leaderships of this host, and transfers them to other voters.
+type leadershipKeeper struct {
+	*localHost
+	replica        *replica
+	roster         *roster
+	room           *diskRoom
+	relaying       *relayState
+	forwardStreams *streamSet
+
+	leads chan bool // from raft: whether this host leads
 }
 
 // reserveCheckPeriod is how often the reserve is refilled if it shrank.
 const reserveCheckPeriod = 10 * time.Second
 
 // watchLeadership is the goroutine that begins and ends leaderships when raft does. It also looks after the reserve on the disk.
-func (n *Node) watchLeadership() {
+func (k *leadershipKeeper) watchLeadership() {
 	reserveCheck := time.NewTicker(reserveCheckPeriod)
 	defer reserveCheck.Stop()
 	var barrier chan error // of the leadership that is about to begin
 	for {
 		select {
-		case leads := <-n.leads:
+		case leads := <-k.leads:
 			barrier = nil
 			if !leads {
-				signal(n.checkLeader)
-				n.stopLeading()
+				signal(k.wakeups.checkLeader)
+				k.stopLeading()
 				continue
 			}
 			b := make(chan error, 1)
 			barrier = b
-			n.goroutines.Go(func() { b <- n.raft.Await(n.raft.Barrier(0)) })
+			k.goroutines.Go(func() { b <- k.replica.raft.Await(k.replica.raft.Barrier(0)) })
 		case err := <-barrier:
 			barrier = nil
 			if err == nil { // it fails only when raft steps down
-				n.startLeading()
+				k.startLeading()
 			}
 		case <-reserveCheck.C:
-			n.data.RefillReserve()
-			_ = n.Room() // notes whether the disk is full
-		case <-n.stop:
+			k.data.RefillReserve()
+			_ = k.room.check() // notes whether the disk is full
+		case <-k.stop:
 			return
 		}
 	}
 }
 
 // startLeading begins a leadership. From now on the leases of all sessions run, and entries go to this host's raft.
-func (n *Node) startLeading() {
-	n.hints.SetLeading(!n.config.noHints)
-	n.expirer.StartLeading(n.machine.View)
-	n.proposer.SetLeading(true)
-	l := &leadership{term: n.raft.CurrentTerm(), began: time.Now(), over: make(chan struct{})}
-	n.leadership.set(l)
-	n.goroutines.Go(func() { n.yieldIfUnreached(l) })
-	if n.config.Witness {
-		n.goroutines.Go(func() { n.yieldAsWitness(l) })
+func (k *leadershipKeeper) startLeading() {
+	k.replica.hints.SetLeading(!k.config.noHints)
+	k.replica.expirer.StartLeading(k.replica.machine.View)
+	k.replica.proposer.SetLeading(true)
+	l := &leadership{term: k.replica.raft.CurrentTerm(), began: time.Now(), over: make(chan struct{})}
+	k.replica.leadership.set(l)
+	k.goroutines.Go(func() { k.yieldIfUnreached(l) })
+	if k.config.Witness {
+		k.goroutines.Go(func() { k.yieldAsWitness(l) })
 	}
-	n.reportLeader(n.Name())
-	n.noteCaughtUp()
-	signal(n.reannounce) // to itself
-	signal(n.reviewMembers)
+	k.relaying.reportLeader(k.Name())
+	k.noteCaughtUp()
+	signal(k.wakeups.reannounce) // to itself
+	signal(k.wakeups.reviewMembers)
 }
 
 // stopLeading ends a leadership, or one that was about to begin.
-func (n *Node) stopLeading() {
-	if n.isLeading() {
-		n.reportLeader("")
+func (k *leadershipKeeper) stopLeading() {
+	if k.replica.isLeading() {
+		k.relaying.reportLeader("")
 	}
-	n.proposer.SetLeading(false)
-	n.leadership.set(nil)
-	n.hints.SetLeading(false)
-	n.expirer.StopLeading()
+	k.replica.proposer.SetLeading(false)
+	k.replica.leadership.set(nil)
+	k.replica.hints.SetLeading(false)
+	k.replica.expirer.StopLeading()
 }

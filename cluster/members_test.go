@@ -137,13 +137,13 @@ func (h *gossiper) openSession() {
 	h.all.t.Helper()
 	c := &statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: h.Name(), Nonce: uint64(time.Now().UnixNano()), Ttl: int64(time.Hour)}}}
 	insist(h.all.t, func() error { return proposeTo(h.Node, c) })
-	fixture.Eventually(h.all.t, "a session", func() bool { return h.hasSession(h.id()) })
+	fixture.Eventually(h.all.t, "a session", func() bool { return h.roster.hasSession(h.id()) })
 }
 
 // endSession ends the session of a host that crashed, as the leader does when it is over.
 func (h *gossiper) endSession(of *gossiper) {
 	h.all.t.Helper()
-	for s := range h.view().Sessions() {
+	for s := range h.replica.view().Sessions() {
 		if s.Host == of.config.Name {
 			end := &statepb.EndSession{Session: s.ID, RenewedIndex: s.Renewed}
 			insist(h.all.t, func() error {
@@ -185,7 +185,7 @@ func (g *gossipers) leader() *gossiper {
 	fixture.Eventually(g.t, "a leader", func() bool {
 		for _, h := range g.hosts {
 			if h.Node != nil {
-				if t, _ := h.leadership.get(); t != nil {
+				if t, _ := h.replica.leadership.get(); t != nil {
 					found = h
 					return true
 				}
@@ -249,7 +249,7 @@ func threeWaiting(t *testing.T) (all []*gossiper) {
 		h.start()
 	}
 	for _, h := range all {
-		fixture.Eventually(t, "gossip", func() bool { return len(h.otherHosts()) == 2 })
+		fixture.Eventually(t, "gossip", func() bool { return len(h.roster.otherHosts()) == 2 })
 	}
 	return all
 }
@@ -303,7 +303,7 @@ func TestInitWhereThereIsAClusterAlready(t *testing.T) {
 	a.ready()
 	taken := g.host("a", a).start() // waits, since its name is taken
 	fixture.Eventually(t, "it knows of the cluster", func() bool {
-		return slices.ContainsFunc(taken.otherHosts(), func(m gossip.Member) bool { return m.Cluster != "" })
+		return slices.ContainsFunc(taken.roster.otherHosts(), func(m gossip.Member) bool { return m.Cluster != "" })
 	})
 	if err := storage.RequestInit(taken.config.Dir); err == nil || !strings.Contains(err.Error(), "a cluster already exists") {
 		t.Error(err)
@@ -341,12 +341,12 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 	x.config.Join = []string{a.config.Gossip} // it has a cluster: that it is told to join another is of no avail
 	x.start().ready()
 	w := g.host("a", a, x).start() // its name is taken in both. It hears of both, and must not let them hear of each other
-	fixture.Eventually(t, "w hears of both", func() bool { return len(w.otherHosts()) == 2 })
+	fixture.Eventually(t, "w hears of both", func() bool { return len(w.roster.otherHosts()) == 2 })
 	b := g.host("b", a).start().ready()
 	a.are("a:voter b:voter")
 	x.are("a:voter")
 	for _, h := range []*gossiper{a, b} {
-		for _, m := range h.otherHosts() {
+		for _, m := range h.roster.otherHosts() {
 			if m.Cluster == x.Identity().Cluster {
 				t.Errorf("%s gossips with %v", h.config.Name, m)
 			}
@@ -355,7 +355,7 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 	if id := w.Identity(); id.Cluster != "" {
 		t.Error("w joined one of them")
 	}
-	_, err := b.port.Connect(context.Background(), x.book.Own)
+	_, err := b.roster.port.Connect(context.Background(), x.roster.book.Own)
 	if err == nil || !strings.Contains(err.Error(), "two clusters never merge") {
 		t.Error(err)
 	}
@@ -370,8 +370,8 @@ func TestAddressesChange(t *testing.T) {
 	b.start().ready()
 	for _, h := range g.hosts {
 		fixture.Eventually(t, "the new address", func() bool {
-			s, is := h.view().Host(b.id())
-			return is && s.Address == b.book.Own
+			s, is := h.replica.view().Host(b.id())
+			return is && s.Address == b.roster.book.Own
 		})
 	}
 	// All hosts move while none runs. Those with Join find the first by its new address.
@@ -392,7 +392,7 @@ func TestAddressesChange(t *testing.T) {
 	for _, h := range g.hosts {
 		fixture.Eventually(t, "the new addresses", func() bool {
 			for _, o := range g.hosts {
-				if s, is := h.view().Host(o.id()); !is || s.Address != o.book.Own {
+				if s, is := h.replica.view().Host(o.id()); !is || s.Address != o.roster.book.Own {
 					return false
 				}
 			}
@@ -422,7 +422,7 @@ func TestACopyIsRefused(t *testing.T) {
 		if err := copied.Err(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "copy") {
 			t.Error(err)
 		}
-		if s, _ := a.view().Host(b.id()); s.Name != "b" || s.Address != b.book.Own {
+		if s, _ := a.replica.view().Host(b.id()); s.Name != "b" || s.Address != b.roster.book.Own {
 			t.Errorf("host b is listed as %s at %s", s.Name, s.Address)
 		}
 		copied.stop()
@@ -430,10 +430,10 @@ func TestACopyIsRefused(t *testing.T) {
 	}
 	refused(first)
 	fixture.Eventually(t, "b leads", func() bool {
-		if b.raft.State() != raft.Leader {
-			_ = a.raft.LeadershipTransferToServer(transferTimeout, raft.ServerID(b.id()))
+		if b.replica.raft.State() != raft.Leader {
+			_ = a.replica.raft.LeadershipTransferToServer(transferTimeout, raft.ServerID(b.id()))
 		}
-		return b.raft.State() == raft.Leader
+		return b.replica.raft.State() == raft.Leader
 	})
 	refused(second)
 }
@@ -443,7 +443,7 @@ func TestFirstHostChangesItsAddress(t *testing.T) {
 	g := newGossipers(t)
 	a, b, c := g.three()
 	for _, h := range g.hosts {
-		fixture.Eventually(t, "peers", func() bool { return len(*h.peers.Load()) == 2 })
+		fixture.Eventually(t, "peers", func() bool { return len(*h.memberWatcher.peers.Load()) == 2 })
 	}
 	for _, h := range []*gossiper{a, b, c} {
 		h.stop()
@@ -474,7 +474,7 @@ func TestAddressesAreSwapped(t *testing.T) {
 	for _, h := range g.hosts {
 		fixture.Eventually(t, "the new addresses", func() bool {
 			for _, o := range g.hosts {
-				if s, is := h.view().Host(o.id()); !is || s.Address != o.book.Own {
+				if s, is := h.replica.view().Host(o.id()); !is || s.Address != o.roster.book.Own {
 					return false
 				}
 			}
@@ -493,7 +493,7 @@ func TestVotersAreLimited(t *testing.T) {
 	if d.data.IsLogOnDisk() {
 		t.Error("a host without a vote keeps its log on disk")
 	}
-	fixture.Eventually(t, "the list says so", func() bool { h, is := a.view().Host(d.id()); return is && !h.Durable })
+	fixture.Eventually(t, "the list says so", func() bool { h, is := a.replica.view().Host(d.id()); return is && !h.Durable })
 	// A voter leaves: the other gets its vote, and a log on disk before.
 	must(t, c.Leave(testContext(t)))
 	c.stop()
@@ -528,7 +528,7 @@ func TestVotesFollowWishes(t *testing.T) {
 		for _, h := range e.Hosts() {
 			roles[h.Name] = h.Role
 		}
-		voters := e.voters()
+		voters := e.roster.voters()
 		return roles["a"] == "nonvoter" && roles["d"] != "nonvoter" && roles["e"] != "nonvoter" && len(voters) == 3
 	})
 	for _, h := range e.Hosts() {
@@ -604,11 +604,11 @@ func TestLeaderLeaves(t *testing.T) {
 	must(t, leader.Leave(testContext(t)))
 	leader.stop()
 	next := g.leader()
-	fixture.Eventually(t, "two are left", func() bool { return len(next.Hosts()) == 2 && len(next.voters()) == 2 })
+	fixture.Eventually(t, "two are left", func() bool { return len(next.Hosts()) == 2 && len(next.roster.voters()) == 2 })
 	must(t, next.Leave(testContext(t)))
 	next.stop()
 	last := g.leader()
-	fixture.Eventually(t, "one is left", func() bool { return len(last.Hosts()) == 1 && len(last.voters()) == 1 })
+	fixture.Eventually(t, "one is left", func() bool { return len(last.Hosts()) == 1 && len(last.roster.voters()) == 1 })
 	if err := last.Leave(testContext(t)); !errors.Is(err, errLast) {
 		t.Error(err)
 	}
@@ -664,11 +664,11 @@ func TestRemovedByAnOperator(t *testing.T) {
 	}
 	c.crash()
 	leader.endSession(c)
-	fixture.Eventually(t, "it counts as gone", func() bool { return leader.hostState(leader.mustNamed(c.config.Name)) == StateFailed })
+	fixture.Eventually(t, "it counts as gone", func() bool { return leader.roster.hostState(leader.mustNamed(c.config.Name)) == StateFailed })
 	must(t, b.RemoveHost(testContext(t), c.config.Name, false))
 	for _, h := range g.hosts {
 		if h != c {
-			fixture.Eventually(t, "two are left", func() bool { return len(h.Hosts()) == 2 && len(h.voters()) == 2 })
+			fixture.Eventually(t, "two are left", func() bool { return len(h.Hosts()) == 2 && len(h.roster.voters()) == 2 })
 		}
 	}
 	// It comes back: it is told, stops, and does not even try another time.
@@ -712,7 +712,7 @@ func TestTheAnswerToRemovingIsLost(t *testing.T) {
 	asks := map[*gossiper]*gossiper{a: b, b: c, c: a}[leader]
 	goes := map[*gossiper]*gossiper{a: c, b: a, c: b}[leader]
 	id := goes.id()
-	isRemoved := func() bool { return !leader.isMember(id) }
+	isRemoved := func() bool { return !leader.roster.isMember(id) }
 	removed.Store(&isRemoved)
 	must(t, asks.RemoveHost(testContext(t), goes.config.Name, true))
 }
@@ -733,7 +733,7 @@ func (c *brokenConn) Read(b []byte) (int, error) {
 
 // mustNamed returns the id of a host on the list.
 func (h *gossiper) mustNamed(name string) string {
-	s, is := h.view().HostByName(name)
+	s, is := h.replica.view().HostByName(name)
 	if !is {
 		h.all.t.Fatal("no host ", name)
 	}
@@ -763,8 +763,8 @@ func TestRemovedByHalf(t *testing.T) {
 	a := g.host("a")
 	a.config.goneAfter = 10 * time.Millisecond
 	a.start().ready()
-	must(t, a.raft.AddNonvoter("left", raft.ServerAddress(g.loop+".200:1"), 0, 0).Error())
-	fixture.Eventually(t, "it is no member", func() bool { _, is := a.configured("left"); return !is })
+	must(t, a.replica.raft.AddNonvoter("left", raft.ServerAddress(g.loop+".200:1"), 0, 0).Error())
+	fixture.Eventually(t, "it is no member", func() bool { _, is := a.roster.configured("left"); return !is })
 	a.are("a:voter")
 }
 
@@ -830,7 +830,7 @@ func TestTheNameIsTaken(t *testing.T) {
 	b := g.host("b", a).start().ready()
 	a.are("a:voter b:voter")
 	other := g.host("b", a).start()
-	fixture.Eventually(t, "it hears of the cluster", func() bool { return len(other.otherHosts()) == 2 })
+	fixture.Eventually(t, "it hears of the cluster", func() bool { return len(other.roster.otherHosts()) == 2 })
 	// A member that changes its name to one that is taken is not ready either.
 	b.stop()
 	b.config.Name = "a"
@@ -864,8 +864,8 @@ func TestTheNameHasASession(t *testing.T) {
 	}
 	must(t, leader.RemoveHost(testContext(t), goes.config.Name, true))
 	other := g.host(goes.config.Name, leader).start()
-	req := other.admitRequest()
-	if e := leader.admit(testContext(t), req).Error; e.GetKind() != clusterpb.ErrorKind_NAME_TAKEN {
+	req := other.roster.admitRequest()
+	if e := leader.membership.admit(testContext(t), req).Error; e.GetKind() != clusterpb.ErrorKind_NAME_TAKEN {
 		t.Errorf("the name of a host whose session goes on is given to another one: %v", e)
 	}
 	leader.endSession(goes)

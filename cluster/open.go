@@ -80,7 +80,7 @@ func open(c Config) (_ *Node, err error) {
 // openNode opens the locked directory and makes the node.
 func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *gossip.Gossip) (_ *Node, err error) {
 	n := newNode(c, dir.Contents)
-	n.gossip = g
+	n.roster.gossip = g
 	defer func() {
 		if err != nil {
 			_ = n.closeFiles() // err is the reason
@@ -96,7 +96,7 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 	if err := n.data.UpdateIdentity(func(id *storage.Identity) { id.Name = storage.HostName(c.Name, id.Name) }); err != nil {
 		return nil, err
 	}
-	n.port, err = wire.New(wire.Config{
+	n.roster.port, err = wire.New(wire.Config{
 		Listener: listener.Listener, Advertise: listener.advertise, TLS: c.TLS, Self: n.wireIdentity, Removed: n.isRemoved,
 		OwnUserOnly: c.OwnUserOnly, Dial: c.dial, Logger: c.Logger,
 	})

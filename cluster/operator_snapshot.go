@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"time"
 
@@ -27,11 +26,11 @@ func (n *Node) SaveSnapshot(w io.Writer) error {
 		n.awaitCommitted()
 	}
 	var end *storage.LogPosition
-	view := n.machine.View()
+	view := n.replica.machine.View()
 	switch {
-	case !n.contactLost().IsZero():
+	case !n.replica.contactLost().IsZero():
 		var err error
-		if view, end, err = n.viewAtLogEnd(); err != nil {
+		if view, end, err = n.replica.viewAtLogEnd(); err != nil {
 			return err
 		}
 	case !ready:
@@ -52,52 +51,12 @@ func (n *Node) awaitCommitted() {
 		applied := make(chan error, 1)
 		n.Propose(barrier, func(err error) { applied <- err })
 		err = <-applied
-		return errors.Is(err, replication.ErrNoLeader) && n.contactLost().IsZero(), err
+		return errors.Is(err, replication.ErrNoLeader) && n.replica.contactLost().IsZero(), err
 	})
 	if err == nil { // the leader's answer may come before the entry
-		err = n.appliedWaiters.Wait(ctx, n.leaderIndex(), n.stateIndex)
+		err = n.replica.appliedWaiters.Wait(ctx, n.replica.leaderIndex(), n.replica.stateIndex)
 	}
 	if err != nil {
 		n.log.Debug("a snapshot may lack the last changes of other hosts", "err", err)
 	}
-}
-
-// viewAtLogEnd returns the state with every entry of this host's log. The log must not change meanwhile, which only a leader can cause.
-func (n *Node) viewAtLogEnd() (*state.View, *storage.LogPosition, error) {
-	snapshot := n.data.Stats().SnapshotIndex // before the view, which has at least its entries
-	view, end := n.machine.View(), n.logEnd()
-	if end.index == 0 {
-		return nil, nil, storage.ErrNothingStored
-	}
-	entries, err := n.EntriesAfter(max(snapshot, view.Index()), end.index)
-	if err != nil {
-		return nil, nil, err
-	}
-	if len(entries) > 0 {
-		s, err := copyState(view)
-		if err != nil {
-			return nil, nil, err
-		}
-		for _, e := range entries {
-			if _, err := s.Apply(e.Index, e.Data); err != nil {
-				return nil, nil, fmt.Errorf("lockfs: apply entry %d: %w", e.Index, err)
-			}
-		}
-		view = s.View()
-	}
-	if n.contactLost().IsZero() {
-		return nil, nil, errors.New("lockfs: the cluster has a leader again; try once more")
-	}
-	return view, &storage.LogPosition{Term: end.term, Index: end.index}, nil
-}
-
-// copyState returns a state that can be changed without an effect on the one that the view is of.
-func copyState(v *state.View) (*state.State, error) {
-	r, w := io.Pipe()
-	go func() {
-		_, err := v.WriteTo(w)
-		w.CloseWithError(err)
-	}()
-	defer r.Close()
-	return state.ReadSnapshot(r)
 }

@@ -95,7 +95,7 @@ func TestNonvoterInMemory(t *testing.T) {
 	var all sync.WaitGroup
 	for range 3 {
 		all.Go(func() {
-			if err := b.prepareVote(ctx); err != nil {
+			if err := b.replica.prepareVote(ctx); err != nil {
 				t.Error(err)
 			}
 		})
@@ -108,7 +108,7 @@ func TestNonvoterInMemory(t *testing.T) {
 	b.enlist((*raft.Raft).AddVoter)
 	w.files(20)
 	c.agree()
-	digest, index := b.view().Digest(), b.stateIndex()
+	digest, index := b.view().Digest(), b.replica.stateIndex()
 
 	// As a voter it has all that was acknowledged on its disk.
 	b.crash()
@@ -125,7 +125,7 @@ func TestNonvoterInMemory(t *testing.T) {
 		t.Fatal("a host that kept its log on disk was turned back")
 	}
 	c.agree()
-	if b.stateIndex() == index && b.view().Digest() != digest {
+	if b.replica.stateIndex() == index && b.view().Digest() != digest {
 		t.Error("its state is another one")
 	}
 	for _, name := range w.made {

@@ -28,46 +28,46 @@ var (
 )
 
 // followRelays follows one relay after another, until this host needs none or stops.
-func (n *Node) followRelays() {
-	n.relaying.setUpstream(&relay.Route{})
-	defer n.relaying.setUpstream(nil)
+func (u *uplink) followRelays() {
+	u.relaying.setUpstream(&relay.Route{})
+	defer u.relaying.setUpstream(nil)
 	defer func() {
-		if !n.isLeading() {
-			n.reportLeader("")
+		if !u.replica.isLeading() {
+			u.relaying.reportLeader("")
 		}
 	}()
 	var lastRelay string
 	var pause time.Duration
-	for lastLink := time.Now(); n.isRelayed(); {
+	for lastLink := time.Now(); u.placement.isRelayed(); {
 		began := time.Now()
-		if id, err := n.followNextRelay(lastRelay); id != "" {
+		if id, err := u.followNextRelay(lastRelay); id != "" {
 			lastRelay, lastLink = id, time.Now()
-			if time.Since(began) > n.config.miss {
+			if time.Since(began) > u.config.miss {
 				pause = 0
 			}
 		} else {
-			n.reportLeader("")
+			u.relaying.reportLeader("")
 			if time.Since(lastLink) > linkWarnAfter {
-				n.rateLog.Warn("no relay", "cannot find a relay that has contact with a leader", "err", err)
+				u.rateLog.Warn("no relay", "cannot find a relay that has contact with a leader", "err", err)
 			}
 		}
 		select {
 		case <-time.After(pause/2 + rand.N(pause/2+1)):
-		case <-n.stop:
+		case <-u.stop:
 			return
 		}
-		pause = min(max(2*pause, minLinkPause), maxLinkPause+time.Duration(n.view().HostCount())*searchPausePerHost)
+		pause = min(max(2*pause, minLinkPause), maxLinkPause+time.Duration(u.replica.view().HostCount())*searchPausePerHost)
 	}
 }
 
 // followNextRelay searches for a relay and follows it until the link ends. It returns the ID of that relay, or "" and the last error if no
 // host has taken this one.
-func (n *Node) followNextRelay(lastRelay string) (id string, err error) {
+func (u *uplink) followNextRelay(lastRelay string) (id string, err error) {
 	search := relay.NewSearch(relay.SearchOptions{
-		Self: n.id(), Leader: cmp.Or(string(n.leader().ID), n.admission.Load().GetLeaderHost()), LastRelay: lastRelay, Shuffle: rand.Shuffle,
+		Self: u.id(), Leader: cmp.Or(string(u.replica.leader().ID), u.placement.admission.Load().GetLeaderHost()), LastRelay: lastRelay, Shuffle: rand.Shuffle,
 	})
 	peers := map[string]*clusterpb.Peer{}
-	for next := n.roots(); n.isRelayed(); {
+	for next := u.placement.roots(); u.placement.isRelayed(); {
 		var ids []string
 		for _, p := range next {
 			if raftadapter.CheckAddress(p.Address) == nil {
@@ -79,11 +79,11 @@ func (n *Node) followNextRelay(lastRelay string) (id string, err error) {
 		if !exists {
 			break
 		}
-		link := relayLink{node: n}
+		link := relayLink{uplink: u}
 		err = link.run(peers[id])
-		n.reannounceIfUnknown(err)
+		u.reannounceIfUnknown(err)
 		if link.wasTaken {
-			n.logLinkEnd(id, err)
+			u.logLinkEnd(id, err)
 			return id, nil
 		}
 		next = link.referral.GetFollowers()
@@ -91,20 +91,20 @@ func (n *Node) followNextRelay(lastRelay string) (id string, err error) {
 	return "", err
 }
 
-func (n *Node) logLinkEnd(relayID string, err error) {
-	if errors.Is(err, errNotRelayed) || n.isStopped() {
+func (u *uplink) logLinkEnd(relayID string, err error) {
+	if errors.Is(err, errNotRelayed) || u.isStopped() {
 		return
 	}
-	n.relayChanges.Add(1)
-	if unlogged, due := n.rateLog.IsDue("relay " + relayID); due {
-		h, _ := n.view().Host(relayID)
-		n.log.Info("this host looks for another relay", "relay", cmp.Or(h.Name, relayID), "reason", err, "unlogged", unlogged)
+	u.relayChanges.Add(1)
+	if unlogged, due := u.rateLog.IsDue("relay " + relayID); due {
+		h, _ := u.replica.view().Host(relayID)
+		u.log.Info("this host looks for another relay", "relay", cmp.Or(h.Name, relayID), "reason", err, "unlogged", unlogged)
 	}
 }
 
 // relayLink is one attempt to follow a relay.
 type relayLink struct {
-	node    *Node
+	uplink  *uplink
 	feed    clusterpb.Cluster_FollowClient
 	silence *time.Timer // ends the link; it runs only while this host waits for the relay
 
@@ -115,21 +115,21 @@ type relayLink struct {
 
 // run asks a host to be the relay. If that host agrees, run follows it. It returns the reason why the link has ended.
 func (l *relayLink) run(to *clusterpb.Peer) error {
-	n := l.node
+	u := l.uplink
 	ctx, cancel := context.WithCancelCause(context.Background())
-	l.silence = time.AfterFunc(n.config.miss, func() { cancel(relay.ErrSilent) })
+	l.silence = time.AfterFunc(u.config.miss, func() { cancel(relay.ErrSilent) })
 	defer l.silence.Stop()
 	defer cancel(nil)
-	addresses := n.book.Addresses(to.Host)
+	addresses := u.roster.book.Addresses(to.Host)
 	if !slices.Contains(addresses, to.Address) {
 		addresses = append(addresses, to.Address)
 	}
-	c, err := n.port.ConnectHost(ctx, to.Host, addresses...) // the end of the node closes the connection
+	c, err := u.roster.port.ConnectHost(ctx, to.Host, addresses...) // the end of the node closes the connection
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if l.feed, err = clusterpb.NewClusterClient(c).Follow(ctx, &clusterpb.FollowRequest{After: n.relayedLog.Committed()}); err != nil {
+	if l.feed, err = clusterpb.NewClusterClient(c).Follow(ctx, &clusterpb.FollowRequest{After: u.replica.relayedLog.Committed()}); err != nil {
 		return err
 	}
 	first, err := l.receive()
@@ -150,17 +150,17 @@ func (l *relayLink) run(to *clusterpb.Peer) error {
 
 // receive returns the next message of the relay.
 func (l *relayLink) receive() (*clusterpb.Feed, error) {
-	l.silence.Reset(l.node.config.miss)
+	l.silence.Reset(l.uplink.config.miss)
 	defer l.silence.Stop()
 	return l.feed.Recv()
 }
 
 // follow handles a message and all later ones, until there is a reason to leave the relay.
 func (l *relayLink) follow(m *clusterpb.Feed) (err error) {
-	n := l.node
-	defer n.relaying.setUpstream(&relay.Route{})
-	receiver := replication.FeedReceiver{Log: n.relayedLog, Receive: l.receive}
-	watch := relay.NewWatch(int64(time.Since(n.startTime)), n.id(), n.config.miss, n.progress())
+	u := l.uplink
+	defer u.relaying.setUpstream(&relay.Route{})
+	receiver := replication.FeedReceiver{Log: u.replica.relayedLog, Receive: l.receive}
+	watch := relay.NewWatch(int64(time.Since(u.startTime)), u.id(), u.config.miss, u.replica.progress())
 	var route relay.Route
 	for ; err == nil; m, err = l.receive() {
 		if err := receiver.Handle(m); err != nil {
@@ -168,17 +168,17 @@ func (l *relayLink) follow(m *clusterpb.Feed) (err error) {
 		}
 		if m.Route != nil {
 			route = relay.Route{Path: m.Route.Path, HasContact: m.Route.HasContact}
-			n.relaying.setUpstream(new(route))
-			if _, name := n.relaying.position(); name != m.Route.LeaderName {
-				n.reportLeader(printable(m.Route.LeaderName))
+			u.relaying.setUpstream(new(route))
+			if _, name := u.relaying.position(); name != m.Route.LeaderName {
+				u.relaying.reportLeader(printable(m.Route.LeaderName))
 			}
 		}
-		if !n.isRelayed() {
+		if !u.placement.isRelayed() {
 			return errNotRelayed
 		}
-		now := int64(time.Since(n.startTime))
+		now := int64(time.Since(u.startTime))
 		watch.NoteMessage(now, route)
-		if err := watch.Check(now, n.progress()); err != nil {
+		if err := watch.Check(now, u.replica.progress()); err != nil {
 			return err
 		}
 	}
@@ -195,12 +195,12 @@ func (l *relayLink) forward(ctx context.Context, c *wire.Client) error {
 	if err != nil {
 		return err
 	}
-	return l.node.forwardEntries(stream, first.Full, max(first.Accepted.GetIndex(), l.node.admission.Load().GetIndex()))
+	return l.uplink.forwardEntries(stream, first.Full, max(first.Accepted.GetIndex(), l.uplink.placement.admission.Load().GetIndex()))
 }
 
 // progress returns how far this host is, for the watch of its relay.
-func (n *Node) progress() relay.Progress {
+func (r *replica) progress() relay.Progress {
 	return relay.Progress{
-		Committed: n.relayedLog.Committed(), LeaderIndex: n.proposer.LeaderIndex(), Renewals: n.renewals.Load(), Leases: n.leases.Load(),
+		Committed: r.relayedLog.Committed(), LeaderIndex: r.proposer.LeaderIndex(), Renewals: r.renewals.Load(), Leases: r.leases.Load(),
 	}
 }

@@ -11,6 +11,8 @@ import (
 
 // relayState is this host's place in the tree of relays: its route and its followers.
 type relayState struct {
+	local *localHost
+
 	stop      chan struct{} // closed when this host takes no more entries of followers
 	committed atomic.Uint64 // see replication.FeedSender.Committed
 
@@ -101,4 +103,18 @@ func (r *relayState) followerIDs() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Collect(maps.Keys(r.followers))
+}
+
+// leaderObserver is an optional interface of a Host.
+type leaderObserver interface {
+	// SetLeader gets the name of the host that leads, or "" if there is none. It must be quick.
+	SetLeader(name string)
+}
+
+// reportLeader tells the host and the followers the name of the leader.
+func (r *relayState) reportLeader(name string) {
+	r.setLeader(name)
+	if h, is := r.local.host.(leaderObserver); is {
+		h.SetLeader(name)
+	}
 }

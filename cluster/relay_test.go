@@ -86,7 +86,7 @@ func (c *relayCluster) mustWork(hosts ...*gossiper) {
 		fixture.Eventually(c.t, h.Name()+" gets a lease", func() bool { return h.tryRenewal(stamp) })
 	}
 	for _, h := range hosts {
-		fixture.Eventually(c.t, h.Name()+" has the leader's state", func() bool { return h.view().Digest() == c.leader().view().Digest() })
+		fixture.Eventually(c.t, h.Name()+" has the leader's state", func() bool { return h.replica.view().Digest() == c.leader().replica.view().Digest() })
 	}
 }
 
@@ -96,11 +96,11 @@ func (h *gossiper) tryRenewal(stamp int64) bool {
 	if proposeTo(h.Node, &statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: op}}) != nil {
 		return false
 	}
-	must(h.all.t, h.appliedWaiters.Wait(testContext(h.all.t), h.leaderIndex(), h.stateIndex))
-	session, lease := h.takeCensus().sessions[op.Host], &h.host.(*testHost).stamp
+	must(h.all.t, h.replica.appliedWaiters.Wait(testContext(h.all.t), h.replica.leaderIndex(), h.replica.stateIndex))
+	session, lease := h.roster.takeCensus().sessions[op.Host], &h.host.(*testHost).stamp
 	h.Renew(session, stamp)
 	fixture.Eventually(h.all.t, "a lease, or the end of the session", func() bool {
-		_, lives := h.view().Session(session)
+		_, lives := h.replica.view().Session(session)
 		return !lives || lease.Load() == stamp
 	})
 	return lease.Load() == stamp
@@ -168,7 +168,7 @@ func TestRelaySendsSnapshotAndLongEntries(t *testing.T) {
 	a, b := g.hosts[0], g.hosts[1]
 	b.openSession()
 	var files []*statepb.Command
-	for i, session := uint64(1), b.takeCensus().sessions["b"]; i <= 1000; i++ {
+	for i, session := uint64(1), b.roster.takeCensus().sessions["b"]; i <= 1000; i++ {
 		files = append(files, makeFile(session, i, fmt.Sprintf("%0200d", i)))
 	}
 	insist(t, func() error { return propose(b.Node, files...) })
@@ -176,7 +176,7 @@ func TestRelaySendsSnapshotAndLongEntries(t *testing.T) {
 	must(t, errors.Join(a.Snapshot(), b.Snapshot()))
 	c := g.add()
 	g.mustWork(c)
-	if nodes, _ := c.view().Counts(); nodes != 1001 || c.Status().Snapshot == 0 {
+	if nodes, _ := c.replica.view().Counts(); nodes != 1001 || c.Status().Snapshot == 0 {
 		t.Errorf("%d nodes, %+v", nodes, c.Status())
 	}
 	c.stop()
@@ -216,7 +216,7 @@ func TestHostsStayInConfigurationUntilLevelHasRelays(t *testing.T) {
 		}
 	})
 	a, c := g.hosts[0], g.hosts[2]
-	if roots := a.book.Configured(); len(roots) != 3 {
+	if roots := a.roster.book.Configured(); len(roots) != 3 {
 		t.Fatalf("at the first level, the configuration is %v", roots)
 	}
 	must(t, c.Upgrade(testContext(t)))

@@ -33,7 +33,7 @@ func startWithUncommittedEntries(t *testing.T) *Node {
 	must(t, err)
 	t.Cleanup(func() { must(t, n.Close()) })
 	must(t, n.Start(newTestHost()))
-	_, err = n.trans.InjectRequest(&raft.AppendEntriesRequest{
+	_, err = n.replica.trans.InjectRequest(&raft.AppendEntriesRequest{
 		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: 1, Entries: sessionEntries(1, 1, 1, 1, 1, 1), LeaderCommitIndex: 1,
 	}, 6*requestTimeout)
 	must(t, err)
@@ -50,7 +50,7 @@ func installFromRelay(t *testing.T, n *Node, entries []*raft.Log) {
 	var data bytes.Buffer
 	size, err := s.View().WriteTo(&data)
 	must(t, err)
-	must(t, n.relayedLog.Install(raftadapter.Origin{Term: last.Term}, &clusterpb.FeedSnapshot{
+	must(t, n.replica.relayedLog.Install(raftadapter.Origin{Term: last.Term}, &clusterpb.FeedSnapshot{
 		Index: last.Index, Term: last.Term, Size: size, ConfigurationIndex: 1,
 		Configuration: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "other", Address: "other"}}}),
 	}, &data))
@@ -58,9 +58,9 @@ func installFromRelay(t *testing.T, n *Node, entries []*raft.Log) {
 
 func mustHaveApplied(t *testing.T, n *Node, want string) {
 	t.Helper()
-	fixture.Eventually(t, "the committed entries are applied", func() bool { return n.stateIndex() == n.relayedLog.Committed() })
+	fixture.Eventually(t, "the committed entries are applied", func() bool { return n.replica.stateIndex() == n.replica.relayedLog.Committed() })
 	var got []string
-	for s := range n.view().Sessions() {
+	for s := range n.replica.view().Sessions() {
 		got = append(got, s.Host)
 	}
 	if fmt.Sprint(got) != want {
@@ -70,13 +70,13 @@ func mustHaveApplied(t *testing.T, n *Node, want string) {
 
 func TestRelayedEntriesCommitNoOthers(t *testing.T) {
 	n, origin := startWithUncommittedEntries(t), raftadapter.Origin{Term: 2}
-	if n.relayedLog.Append(origin, sessionEntries(4, 2)) == nil {
+	if n.replica.relayedLog.Append(origin, sessionEntries(4, 2)) == nil {
 		t.Error("an entry after a gap is accepted")
 	}
-	must(t, n.relayedLog.Append(origin, nil))
-	must(t, n.relayedLog.Append(origin, sessionEntries(1, 1, 1)))
+	must(t, n.replica.relayedLog.Append(origin, nil))
+	must(t, n.replica.relayedLog.Append(origin, sessionEntries(1, 1, 1)))
 	mustHaveApplied(t, n, "[1/1 2/1]")
-	must(t, n.relayedLog.Append(origin, sessionEntries(3, 2, 2)))
+	must(t, n.replica.relayedLog.Append(origin, sessionEntries(3, 2, 2)))
 	mustHaveApplied(t, n, "[1/1 2/1 3/2 4/2]")
 }
 
@@ -93,7 +93,7 @@ func TestRelayedSnapshotReplacesEntriesOfDeposedLeader(t *testing.T) {
 	n := startWithUncommittedEntries(t)
 	installFromRelay(t, n, sessionEntries(1, 1, 2, 2))
 	installFromRelay(t, n, sessionEntries(1, 1, 2)) // of a relay that is behind
-	must(t, n.relayedLog.Append(raftadapter.Origin{Term: 2}, sessionEntries(4, 2)))
+	must(t, n.replica.relayedLog.Append(raftadapter.Origin{Term: 2}, sessionEntries(4, 2)))
 	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2]")
 }
 
@@ -103,7 +103,7 @@ func TestEntriesBeforeTheSnapshotAreAccepted(t *testing.T) {
 	installFromRelay(t, n, sessionEntries(1, 1, 2, 2))
 	for _, entries := range [][]*raft.Log{sessionEntries(2, 2, 2, 2), sessionEntries(4, 2, 2)} {
 		before, last := entries[0].Index-1, entries[len(entries)-1].Index
-		answer, err := n.trans.InjectRequest(&raft.AppendEntriesRequest{
+		answer, err := n.replica.trans.InjectRequest(&raft.AppendEntriesRequest{
 			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: 2,
 			PrevLogEntry: before, PrevLogTerm: min(before, 2), Entries: entries, LeaderCommitIndex: last,
 		}, 6*requestTimeout)

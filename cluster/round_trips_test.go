@@ -92,14 +92,14 @@ func startDistantHosts(t *testing.T, voters int) (hosts []distantHost) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		must(t, node.Ready(ctx))
 		must(t, host.Start(ctx))
-		for nodes = append(nodes, node); len(nodes) == voters && len(nodes[0].voters()) < voters; time.Sleep(time.Second) {
+		for nodes = append(nodes, node); len(nodes) == voters && len(nodes[0].roster.voters()) < voters; time.Sleep(time.Second) {
 			must(t, ctx.Err())
 		}
 		cancel()
 		hosts = append(hosts, distantHost{host})
 	}
 	time.Sleep(5 * time.Second)
-	if !nodes[0].isLeading() || !nodes[voters].isRelayed() {
+	if !nodes[0].replica.isLeading() || !nodes[voters].placement.isRelayed() {
 		t.Fatal("the first host does not lead, or the last one follows no relay")
 	}
 	return hosts

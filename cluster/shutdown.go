@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/lockfs/lockfs/cluster/gossip"
 )
 
 // closeTimeout bounds how long Close waits for operations under way. Only a disk that hangs needs so long.
@@ -15,41 +13,38 @@ const closeTimeout = 5 * time.Second
 // Close ends the node. Waiting entries fail with replication.ErrClosed, and the outcomes of those that raft has are reported. The host
 // stays a member of the cluster and keeps its session, unless the caller has ended that before.
 func (n *Node) Close() error {
-	n.mu.Lock()
-	if n.closed {
-		n.mu.Unlock()
+	r, roster := n.replica, n.roster
+	if wasClosed := n.markClosed(); wasClosed {
 		return nil
 	}
-	n.closed = true
-	n.mu.Unlock()
-	if n.raft != nil {
+	if r.raft != nil {
 		if !n.handsOver.Load() {
 			n.stayForQuorum()
 		}
 		close(n.relaying.stop)
-		n.expirer.Stop()
-		n.transferLeadership()
-		n.proposer.Stop()
+		r.expirer.Stop()
+		n.keeper.transferLeadership()
+		r.proposer.Stop()
 	}
-	if n.gossip != nil && n.Err() == nil && !n.handsOver.Load() {
-		n.gossip.Leave()
+	if roster.gossip != nil && n.Err() == nil && !n.handsOver.Load() {
+		roster.gossip.Leave()
 	}
 	close(n.stop)
-	n.idleClients.close()
-	if n.gossip != nil {
-		if err := n.gossip.Close(); err != nil {
+	n.hostCaller.idleClients.close()
+	if roster.gossip != nil {
+		if err := roster.gossip.Close(); err != nil {
 			n.log.Debug("gossip", "err", err)
 		}
 	}
-	if n.raft != nil {
-		if !endsWithin(closeTimeout, n.proposer.Close) {
+	if r.raft != nil {
+		if !endsWithin(closeTimeout, r.proposer.Close) {
 			n.log.Warn("the disk does not answer: stopping all the same", "dir", n.config.Dir)
 		}
-		shutdown := n.raft.Shutdown(closeTimeout)
-		n.trans.Close()
-		n.port.Close() // ends every wait for another host
+		shutdown := r.raft.Shutdown(closeTimeout)
+		r.trans.Close()
+		roster.port.Close() // ends every wait for another host
 		n.rpc.Stop()
-		n.hints.Close()
+		r.hints.Close()
 		if !endsWithin(closeTimeout, func() { _ = shutdown.Error() }) { // it is always nil
 			return fmt.Errorf("lockfs: close %s: the disk does not answer", n.config.Dir)
 		}
@@ -68,8 +63,8 @@ func (n *Node) closeFiles() error {
 	if n.data != nil {
 		err = n.data.Close()
 	}
-	if n.port != nil {
-		n.port.Close()
+	if n.roster.port != nil {
+		n.roster.port.Close()
 	}
 	return err
 }
@@ -83,23 +78,6 @@ func endsWithin(d time.Duration, f func()) bool {
 		return true
 	case <-time.After(d):
 		return false
-	}
-}
-
-// transferTimeout is the time within which another voter becomes the leader. If it does not, the voters notice that this host is gone.
-const transferTimeout = time.Second
-
-// transferLeadership makes another voter the leader if this host leads. So the others need not notice first that it is gone.
-func (n *Node) transferLeadership() {
-	if n.raft.State() != raft.Leader || len(n.voters()) < 2 {
-		return
-	}
-	// A witness would hand the leadership on once more. It gets it if no other voter takes it.
-	if voters := n.servingVoters(); len(voters) > 0 && n.hasWitness() && n.raft.LeadershipTransferToServer(transferTimeout, voters...) == nil {
-		return
-	}
-	if err := n.raft.LeadershipTransfer(transferTimeout); err != nil { // often the other host is stopping too
-		n.log.Info("no other host could be made the leader", "err", err)
 	}
 }
 
@@ -121,13 +99,13 @@ func (n *Node) stayForQuorum() {
 			return
 		}
 		if !othersHaveSessions {
-			if n.raft.State() == raft.Leader || isRelay {
+			if n.replica.raft.State() == raft.Leader || isRelay {
 				time.Sleep(lastEndDelay)
 			}
 			return
 		}
 		select {
-		case <-n.sessionEnded:
+		case <-n.wakeups.sessionEnded:
 		case <-late:
 			return
 		}
@@ -138,8 +116,8 @@ func (n *Node) stayForQuorum() {
 // has a session.
 func (n *Node) isNeededForQuorum() (needed, othersHaveSessions bool) {
 	voters, withSession, isVoter := 0, 0, false
-	for _, s := range n.book.Configured() {
-		has := string(s.ID) != n.id() && n.hasSession(string(s.ID))
+	for _, s := range n.roster.book.Configured() {
+		has := string(s.ID) != n.id() && n.roster.hasSession(string(s.ID))
 		if s.Suffrage == raft.Voter {
 			voters++
 			isVoter = isVoter || string(s.ID) == n.id()
@@ -149,29 +127,11 @@ func (n *Node) isNeededForQuorum() (needed, othersHaveSessions bool) {
 		}
 	}
 	needed = isVoter && voters > 1 && withSession <= voters/2
-	view := n.view()
+	view := n.replica.view()
 	for s := range view.Sessions() {
 		if h, listed := view.HostByName(s.Host); listed && h.ID != n.id() {
 			return needed, true
 		}
 	}
 	return needed, false
-}
-
-// LacksQuorum reports whether so few voters seem to be alive that nothing can be decided.
-func (n *Node) LacksQuorum() bool {
-	alive := map[string]bool{n.id(): true}
-	for _, m := range n.otherHosts() {
-		alive[m.ID] = m.State == gossip.Alive
-	}
-	voters, living := 0, 0
-	for _, s := range n.book.Configured() {
-		if s.Suffrage == raft.Voter {
-			voters++
-			if alive[string(s.ID)] {
-				living++
-			}
-		}
-	}
-	return n.gossip != nil && living <= voters/2
 }

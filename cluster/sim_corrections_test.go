@@ -53,8 +53,9 @@ var removals = []removal{
 	{"working majority", adapter + "writers.go", []string{"if count <= 0 {", "if true {"}},
 	{"several addresses", adapter + "address_book.go", []string{"[]string{s.heard, s.told, s.listed}", "[]string{cmp.Or(s.told, s.listed, s.heard)}"}},
 	{"failing leader", "election.go", []string{"len(voters) == 1 ||", "true ||"}},
-	{"unknown vote", "election.go", []string{"&clusterpb.VacantAnswer{Missed: missed}", "&clusterpb.VacantAnswer{Missed: missed && slices.Contains(n.voters(), raft.ServerID(n.id()))}"}},
-	{"vote before removal", "leave.go", []string{"n.demoteLocked(id)", "checkQuorumWithout(id, n.voters(), func(v raft.ServerID) bool { return !n.isGone(v) })"}},
+	{"unknown vote", "election.go", []string{"&clusterpb.VacantAnswer{Missed: missed}", "&clusterpb.VacantAnswer{Missed: missed && slices.Contains(e.roster.voters(), raft.ServerID(e.id()))}"}},
+	{"vote before removal", "member_removal.go", []string{
+		"m.demoteLocked(id)", "checkQuorumWithout(id, m.roster.voters(), func(v raft.ServerID) bool { return !m.roster.isGone(v) })"}},
 	{"recovered entries", "storage/disk_log.go", []string{"s.end > 0 || s.torn", "s.torn"}},
 	{"whole vote", "storage/vote_store.go", []string{
 		"v.term = value\n\t\treturn nil", "v.term = value", "if v.term <= voted {", "if v.term < voted {"}},

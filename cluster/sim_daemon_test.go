@@ -100,7 +100,7 @@ func (d *simDaemon) serve(ctx context.Context, node *Node) (*Continuation, error
 	if err := node.Start(d); err != nil {
 		return nil, err
 	}
-	node.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
+	node.replica.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
 		if o.Data == raft.Leader && !d.isKilled.Load() {
 			d.checkNewLeader(node)
 		} else if req, is := o.Data.(raft.RequestVoteRequest); is {
@@ -147,16 +147,16 @@ type raftProgress struct {
 // calls it.
 func (d *simDaemon) checkRaft(n *Node) {
 	was, now := d.seen, d.seen
-	now.node, now.term, now.applied = n, n.raft.CurrentTerm(), n.raft.AppliedIndex()
+	now.node, now.term, now.applied = n, n.replica.raft.CurrentTerm(), n.replica.raft.AppliedIndex()
 	if now != was { // the rest costs more
-		now.snapshot, _ = strconv.ParseUint(n.raft.Stats()["last_snapshot_index"], 10, 64) // raft writes numbers
+		now.snapshot, _ = strconv.ParseUint(n.replica.raft.Stats()["last_snapshot_index"], 10, 64) // raft writes numbers
 	}
 	if d.seen = now; was.node == n && (now.term < was.term || now.applied < was.applied || now.snapshot < was.snapshot) {
 		d.sim.fail("%s goes back from term %d, entry %d and snapshot %d to %d, %d and %d", d.name,
 			was.term, was.applied, was.snapshot, now.term, now.applied, now.snapshot)
 	}
-	if now.applied > 0 && now.applied == n.raft.LastIndex() {
-		d.sim.history.noteMembers(d.name, now.applied, n.book.Configured())
+	if now.applied > 0 && now.applied == n.replica.raft.LastIndex() {
+		d.sim.history.noteMembers(d.name, now.applied, n.roster.book.Configured())
 	}
 }
 
@@ -171,15 +171,15 @@ func (d *simDaemon) checkVote(n *Node) {
 
 // checkNewLeader checks a node that has just won an election.
 func (d *simDaemon) checkNewLeader(node *Node) {
-	s, term := d.sim, node.raft.CurrentTerm()
-	s.history.noteLeader(d.name, term, node.logEnd().index)
-	if !slices.Contains(node.voters(), raft.ServerID(node.id())) {
+	s, term := d.sim, node.replica.raft.CurrentTerm()
+	s.history.noteLeader(d.name, term, node.replica.logEnd().index)
+	if !slices.Contains(node.roster.voters(), raft.ServerID(node.id())) {
 		s.fail("%s leads without a vote", d.name)
 	}
 	if former := s.lastLeader.Swap(d); former != nil && former != d {
 		s.goroutines.Go(func() {
 			n := former.node.Load()
-			if n != nil && n.raft.VerifyLeader() == nil && n.raft.CurrentTerm() < term && !former.isKilled.Load() {
+			if n != nil && n.replica.raft.VerifyLeader() == nil && n.replica.raft.CurrentTerm() < term && !former.isKilled.Load() {
 				s.fail("%s is sure that it leads, after %s was elected", former.name, d.name)
 			}
 		})

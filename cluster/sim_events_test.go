@@ -281,14 +281,14 @@ func (r *randomRun) operate(h *simHost, f func(context.Context, *Node) error) {
 
 func (r *randomRun) transfer(*simHost) {
 	if l := r.leader(); l != nil {
-		r.operate(l, func(_ context.Context, n *Node) error { return n.raft.LeadershipTransfer(transferTimeout) })
+		r.operate(l, func(_ context.Context, n *Node) error { return n.replica.raft.LeadershipTransfer(transferTimeout) })
 	}
 }
 
 // startElection is what a voter does that has missed the leader a moment before it heard of it.
 func (r *randomRun) startElection(h *simHost) {
-	if n := h.node(); n != nil && n.raft.State() != raft.Leader {
-		r.goroutines.Go(func() { n.startElection("") })
+	if n := h.node(); n != nil && n.replica.raft.State() != raft.Leader {
+		r.goroutines.Go(func() { n.elector.startElection("") })
 	}
 }
 
@@ -338,15 +338,15 @@ func (r *randomRun) hideVote() {
 		return
 	}
 	n, address := leader.node(), r.addHost().ip
-	before := len(n.voters())
+	before := len(n.roster.voters())
 	r.network.SetLoss(func(_, to string, data []byte) time.Duration {
-		if to == address && hasField("Suffrage")(data) && len(n.voters()) > before {
+		if to == address && hasField("Suffrage")(data) && len(n.roster.voters()) > before {
 			return time.Minute
 		}
 		return 0
 	})
 	r.pause(r.promptly(time.Second))
-	if len(n.voters()) == before {
+	if len(n.roster.voters()) == before {
 		return
 	}
 	r.awaitCommit(commitLimit)
@@ -365,7 +365,9 @@ func (r *randomRun) failWhileTakingAVote(*simHost) {
 	n, h := leader.node(), choose(r.random, r.otherVoters(leader)...)
 	r.join(nil)
 	leader.disk.setTrap(&diskTrap{
-		func(op storage.Operation) bool { return writesConfiguration.matches(op) && len(n.voters())%2 == 0 },
+		func(op storage.Operation) bool {
+			return writesConfiguration.matches(op) && len(n.roster.voters())%2 == 0
+		},
 		func() {
 			r.ask(func() {
 				r.isolateButFor(leader, h)

@@ -86,7 +86,7 @@ func TestHostThatCannotReadItsLogDoesNotStand(t *testing.T) {
 		h[0].disk.setTrouble(diskFailsRead)
 		h[1].start()
 		h[2].start()
-		s.within(commitLimit, "the host stands back", func() bool { return !h[0].node().mayStand() })
+		s.within(commitLimit, "the host stands back", func() bool { return !h[0].node().elector.mayStand() })
 		s.awaitCommit(commitLimit)
 	})
 }
@@ -138,16 +138,16 @@ func TestLeaderUsesNoConfigurationThatItFailedToStore(t *testing.T) {
 		leader, spare := h[0].node(), h[3]
 		h[0].disk.setTrouble(diskFailsWrite)
 		s.goroutines.Go(func() {
-			_ = leader.raft.Await(leader.raft.AddVoter(spare.id, raft.ServerAddress(spare.node().book.Own), 0, 0))
+			_ = leader.replica.raft.Await(leader.replica.raft.AddVoter(spare.id, raft.ServerAddress(spare.node().roster.book.Own), 0, 0))
 		})
 		s.awaitCommit(commitLimit)
-		if slices.Contains(leader.voters(), spare.id) {
+		if slices.Contains(leader.roster.voters(), spare.id) {
 			t.Error("the former leader has a voter that is in no log")
 		}
 		h[0].disk.setTrouble(diskWorks)
 		s.awaitCommit(commitLimit)
 		s.awaitCatchUp(commitLimit, h...)
-		if voters := leader.voters(); len(voters) != 3 {
+		if voters := leader.roster.voters(); len(voters) != 3 {
 			t.Errorf("the former leader has %d voters", len(voters))
 		}
 	})
@@ -177,11 +177,11 @@ func TestVoterThatDoesNotKnowOfItsVoteVotes(t *testing.T) {
 			}
 			return 0
 		})
-		s.within(commitLimit, "the vote", func() bool { return len(h[1].node().voters()) == 3 })
+		s.within(commitLimit, "the vote", func() bool { return len(h[1].node().roster.voters()) == 3 })
 		s.awaitCommit(commitLimit)
 		h[0].powerOff()
 		s.network.SetLoss(nil)
-		if slices.Contains(third.node().voters(), third.id) {
+		if slices.Contains(third.node().roster.voters(), third.id) {
 			t.Fatal("the host knows of its vote")
 		}
 		s.awaitCommit(s.promptly(3 * missTimeout))
@@ -193,7 +193,7 @@ func TestVoterThatIsAboutToLoseItsVoteBlocksNoElection(t *testing.T) {
 	simulateFault(t, 4, fiveVoters, func(s *simulation, h []*simHost) {
 		leader := h[0].node()
 		s.split(h[:1], h[1:3])
-		s.goroutines.Go(func() { _ = leader.raft.Await(leader.raft.DemoteVoter(h[3].id, 0, 0)) })
+		s.goroutines.Go(func() { _ = leader.replica.raft.Await(leader.replica.raft.DemoteVoter(h[3].id, 0, 0)) })
 		s.pause(missTimeout / 4)
 		h[0].powerOff()
 		s.awaitCommit(commitLimit)
@@ -229,7 +229,7 @@ func TestVoteStaysWhileTheOthersAreNoMajority(t *testing.T) {
 		s.pause(20 * time.Second)
 		s.awaitCommit(s.promptly(0))
 		h[1].disk.setTrouble(diskWorks)
-		s.within(commitLimit, "the end of the vote", func() bool { return len(s.leader().node().voters()) == 2 })
+		s.within(commitLimit, "the end of the vote", func() bool { return len(s.leader().node().roster.voters()) == 2 })
 	})
 }
 
@@ -239,13 +239,13 @@ func TestLastVoterLeavesBesideUnwillingHost(t *testing.T) {
 		h[1].vote = VoteNever
 		h[1].kill()
 		h[1].start()
-		s.within(commitLimit, "the end of the vote", func() bool { return s.leader() == h[0] && len(h[0].node().voters()) == 1 })
+		s.within(commitLimit, "the end of the vote", func() bool { return s.leader() == h[0] && len(h[0].node().roster.voters()) == 1 })
 		s.settle()
-		term, left := h[0].node().raft.CurrentTerm(), make(chan error, 1)
+		term, left := h[0].node().replica.raft.CurrentTerm(), make(chan error, 1)
 		s.goroutines.Go(func() { left <- h[0].node().Leave(s.t.Context()) })
 		s.within(5*time.Second, "the end of Leave", func() bool { return len(left) > 0 })
 		must(s.t, <-left)
-		if elections := h[1].node().raft.CurrentTerm() - term; elections > 2 {
+		if elections := h[1].node().replica.raft.CurrentTerm() - term; elections > 2 {
 			t.Errorf("%d elections", elections)
 		}
 	})
@@ -260,9 +260,9 @@ func TestLeaderLeadsAfterAFailedTransfer(t *testing.T) {
 		proposeEmpty(leader, 1) // so that its log is the longest
 		for range 2 {
 			s.pause(missTimeout / 4)
-			s.goroutines.Go(leader.transferLeadership)
+			s.goroutines.Go(leader.keeper.transferLeadership)
 		}
-		s.within(commitLimit, "the end of the leadership", func() bool { return !leader.isLeading() })
+		s.within(commitLimit, "the end of the leadership", func() bool { return !leader.replica.isLeading() })
 		s.network.Heal()
 		s.awaitCommit(s.promptly(4 * missTimeout))
 		if s.leader() != h[0] {
@@ -294,10 +294,10 @@ func TestVoterGoesOnAfterItsDiskFailedAtACut(t *testing.T) {
 func TestSpareDoesNotVerifyADeposedLeader(t *testing.T) {
 	simulateFault(t, 4, nil, func(s *simulation, h []*simHost) {
 		s.split([]*simHost{h[0], h[3]}, h[1:3])
-		h[1].node().startElection(h[0].id)
-		s.within(missTimeout/2, "another leader", h[1].node().isLeading)
-		if n := h[0].node(); n.raft.State() != raft.Leader || n.raft.VerifyLeader() == nil {
-			t.Errorf("the deposed leader is %v, or is verified", n.raft.State())
+		h[1].node().elector.startElection(h[0].id)
+		s.within(missTimeout/2, "another leader", h[1].node().replica.isLeading)
+		if n := h[0].node(); n.replica.raft.State() != raft.Leader || n.replica.raft.VerifyLeader() == nil {
+			t.Errorf("the deposed leader is %v, or is verified", n.replica.raft.State())
 		}
 	})
 }
@@ -398,7 +398,7 @@ func TestOwnSnapshotDoesNotReplaceALaterOne(t *testing.T) {
 		s.network.Heal()
 		s.pause(8 * time.Second)
 		s.awaitCatchUp(commitLimit, h...)
-		if own, leaders := follower.raft.Stats()["last_snapshot_index"], h[0].node().raft.Stats()["last_snapshot_index"]; own != leaders {
+		if own, leaders := follower.replica.raft.Stats()["last_snapshot_index"], h[0].node().replica.raft.Stats()["last_snapshot_index"]; own != leaders {
 			t.Errorf("the follower takes the snapshot of entry %s for its last, and has installed that of entry %s", own, leaders)
 		}
 	})
@@ -408,7 +408,7 @@ func TestLateTransferIsRefused(t *testing.T) {
 	simulateFault(t, 4, nil, func(s *simulation, h []*simHost) {
 		for _, x := range []struct{ from, to *simHost }{{h[1], h[0]}, {h[1], h[2]}, {h[0], h[3]}} {
 			req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(x.from.id)}}
-			if x.from.node().trans.TimeoutNow(x.to.id, "", req, new(raft.TimeoutNowResponse)) == nil {
+			if x.from.node().replica.trans.TimeoutNow(x.to.id, "", req, new(raft.TimeoutNowResponse)) == nil {
 				t.Errorf("%s starts an election for %s", x.to, x.from)
 			}
 		}
@@ -419,8 +419,8 @@ func TestLateTransferIsRefused(t *testing.T) {
 func TestHostStopsWhileItsDiskFails(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		h[1].disk.setTrouble(diskFails)
-		h[2].node().startElection(h[0].id)
-		s.within(commitLimit, "another leader", h[2].node().isLeading)
+		h[2].node().elector.startElection(h[0].id)
+		s.within(commitLimit, "another leader", h[2].node().replica.isLeading)
 		must(t, h[1].node().Close())
 	})
 }
@@ -431,7 +431,7 @@ func TestLeaderStopsDuringAChangeOfTheMembers(t *testing.T) {
 		leader, done := h[0].node(), make(chan error, 1)
 		h[1].disk.setTrouble(diskHangs)
 		h[2].disk.setTrouble(diskHangs)
-		go func() { done <- leader.removeFromRaft(context.Background(), h[3].id) }()
+		go func() { done <- leader.membership.removeFromRaft(context.Background(), h[3].id) }()
 		s.pause(time.Second)
 		must(t, leader.Close())
 		if err := <-done; err == nil {
@@ -443,15 +443,15 @@ func TestLeaderStopsDuringAChangeOfTheMembers(t *testing.T) {
 // The connections that raft keeps for votes are broken, which it notices only when it uses them.
 func TestElectionSucceedsOverBrokenConnections(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
-		must(t, h[0].node().raft.LeadershipTransferToServer(transferTimeout, h[1].id))
+		must(t, h[0].node().replica.raft.LeadershipTransferToServer(transferTimeout, h[1].id))
 		s.awaitCommit(commitLimit)
-		must(t, h[1].node().raft.LeadershipTransferToServer(transferTimeout, h[2].id))
+		must(t, h[1].node().replica.raft.LeadershipTransferToServer(transferTimeout, h[2].id))
 		s.awaitCommit(commitLimit)
 		h[0].powerOff()
 		h[0].start()
 		s.awaitCatchUp(commitLimit, h...)
 		h[2].powerOff()
-		h[1].node().startElection(h[2].id)
+		h[1].node().elector.startElection(h[2].id)
 		s.awaitCommit(s.promptly(missTimeout / 2))
 	})
 }

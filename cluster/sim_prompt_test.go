@@ -137,7 +137,7 @@ func transferBesideDeadVoter(s *simulation) bool {
 	leader.daemon.process.ResetConnections() // the others still have those of earlier elections
 	s.pause(s.promptly(3 * time.Second))
 	followers[0].powerOff()
-	s.goroutines.Go(leader.node().transferLeadership)
+	s.goroutines.Go(leader.node().keeper.transferLeadership)
 	s.within(s.promptly(transferTimeout), "another leader", func() bool { return s.leader() != nil && s.leader() != leader })
 	s.awaitCommit(s.promptly(0))
 	return true
@@ -158,9 +158,9 @@ func shutLeaderIn(s *simulation) bool {
 func putSpareAhead(s *simulation) bool {
 	leader, followers := s.settle()
 	for _, h := range s.hosts {
-		if _, isConfigured := leader.node().configured(h.id); isConfigured && h != leader && !slices.Contains(followers, h) {
-			_, err := h.node().trans.InjectRequest(&raft.AppendEntriesRequest{
-				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: leader.node().raft.CurrentTerm() + 30,
+		if _, isConfigured := leader.node().roster.configured(h.id); isConfigured && h != leader && !slices.Contains(followers, h) {
+			_, err := h.node().replica.trans.InjectRequest(&raft.AppendEntriesRequest{
+				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: leader.node().replica.raft.CurrentTerm() + 30,
 			}, time.Second)
 			must(s.t, err)
 			s.pause(s.promptly(3 * missTimeout))
@@ -183,12 +183,12 @@ func stallSnapshot(s *simulation) bool {
 	list, err := n.data.Snapshots.List()
 	must(s.t, err)
 	req := &raft.InstallSnapshotRequest{
-		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(n.book.Own)},
-		SnapshotVersion: raft.SnapshotVersionMax, Term: n.raft.CurrentTerm(), LastLogIndex: n.raft.LastIndex() + 1000, Size: 1 << 20,
+		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(n.roster.book.Own)},
+		SnapshotVersion: raft.SnapshotVersionMax, Term: n.replica.raft.CurrentTerm(), LastLogIndex: n.replica.raft.LastIndex() + 1000, Size: 1 << 20,
 		LastLogTerm: list[0].Term, Configuration: raft.EncodeConfiguration(list[0].Configuration),
 	}
 	s.goroutines.Go(func() { // it has no data, so the receiver waits
-		_ = n.trans.InstallSnapshot(followers[0].id, "", req, new(raft.InstallSnapshotResponse), strings.NewReader(""))
+		_ = n.replica.trans.InstallSnapshot(followers[0].id, "", req, new(raft.InstallSnapshotResponse), strings.NewReader(""))
 	})
 	s.pause(s.promptly(0))
 	leader.powerOff()

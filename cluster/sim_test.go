@@ -166,7 +166,7 @@ func (s *simulation) observe() {
 	synctest.Wait()
 	for _, h := range s.hosts {
 		if n := h.node(); n != nil {
-			h.id, h.voters, h.logEnd = raft.ServerID(n.id()), len(n.voters()), n.raft.LastIndex()
+			h.id, h.voters, h.logEnd = raft.ServerID(n.id()), len(n.roster.voters()), n.replica.raft.LastIndex()
 			h.daemon.checkRaft(n)
 		}
 	}
@@ -207,7 +207,7 @@ func (s *simulation) commits() func() bool {
 		if !time.Now().Before(next) {
 			next = time.Now().Add(250 * time.Millisecond)
 			for _, h := range s.hosts {
-				if n := h.node(); n != nil && n.isLeading() {
+				if n := h.node(); n != nil && n.replica.isLeading() {
 					h.daemon.write(n, nil)
 				}
 			}
@@ -224,7 +224,7 @@ func (s *simulation) awaitCatchUp(limit time.Duration, hosts ...*simHost) time.D
 	return s.within(limit, fmt.Sprint(hosts, " at entry ", index), func() bool {
 		return !slices.ContainsFunc(hosts, func(h *simHost) bool {
 			n := h.node()
-			return (n == nil || !n.IsReady() || n.stateIndex() < index) && !h.isRemoved()
+			return (n == nil || !n.IsReady() || n.replica.stateIndex() < index) && !h.isRemoved()
 		})
 	})
 }
@@ -233,8 +233,8 @@ func (s *simulation) awaitCatchUp(limit time.Duration, hosts ...*simHost) time.D
 func (s *simulation) leader() (leader *simHost) {
 	var term uint64
 	for _, h := range s.hosts {
-		if n := h.node(); n != nil && n.isLeading() && n.raft.CurrentTerm() > term {
-			leader, term = h, n.raft.CurrentTerm()
+		if n := h.node(); n != nil && n.replica.isLeading() && n.replica.raft.CurrentTerm() > term {
+			leader, term = h, n.replica.raft.CurrentTerm()
 		}
 	}
 	return leader
@@ -243,7 +243,7 @@ func (s *simulation) leader() (leader *simHost) {
 // otherVoters returns the voters that a running host knows of, without itself.
 func (s *simulation) otherVoters(of *simHost) (others []*simHost) {
 	for _, h := range s.hosts {
-		if h != of && slices.Contains(of.node().voters(), h.id) {
+		if h != of && slices.Contains(of.node().roster.voters(), h.id) {
 			others = append(others, h)
 		}
 	}
@@ -272,14 +272,14 @@ func (s *simulation) describe() string {
 		}
 		members := ""
 		for _, o := range s.hosts {
-			if m, is := n.configured(o.id); is && m.Suffrage == raft.Voter {
+			if m, is := n.roster.configured(o.id); is && m.Suffrage == raft.Voter {
 				members += strings.ToUpper(o.name)
 			} else if is {
 				members += o.name
 			}
 		}
-		fmt.Fprintf(&b, "%v in term %d, leads %v, ready %v, members %s, log ends at %v, state at %d, relayed %v\n", n.raft.State(),
-			n.raft.CurrentTerm(), n.isLeading(), n.IsReady(), members, n.logEnd(), n.stateIndex(), n.isRelayed())
+		fmt.Fprintf(&b, "%v in term %d, leads %v, ready %v, members %s, log ends at %v, state at %d, relayed %v\n", n.replica.raft.State(),
+			n.replica.raft.CurrentTerm(), n.replica.isLeading(), n.IsReady(), members, n.replica.logEnd(), n.replica.stateIndex(), n.placement.isRelayed())
 	}
 	return b.String()
 }
@@ -312,7 +312,7 @@ func (s *simulation) addHosts(count int) (added []*simHost) {
 	}
 	s.within(time.Minute, "the votes", func() bool {
 		l := s.leader()
-		return l != nil && len(l.node().voters()) == min(s.options.voters, len(s.hosts))
+		return l != nil && len(l.node().roster.voters()) == min(s.options.voters, len(s.hosts))
 	})
 	s.awaitCommit(time.Minute)
 	return added

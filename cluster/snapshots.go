@@ -13,34 +13,36 @@ const snapshotRetry = 10 * time.Second
 
 // takeSnapshots is the goroutine that takes snapshots when the log has grown enough. Taking the state needs no time; it is written while
 // entries are applied.
-func (n *Node) takeSnapshots() {
+func (r *replica) takeSnapshots() {
 	for {
 		select {
-		case <-n.stop:
+		case <-r.stop:
 			return
-		case <-n.data.SnapshotWanted():
+		case <-r.data.SnapshotWanted():
 		}
-		err := n.Snapshot()
+		err := r.takeSnapshot()
 		if err == nil || errors.Is(err, raft.ErrRaftShutdown) {
 			continue
 		}
-		n.log.Warn("no snapshot could be taken; the log grows until one can", "dir", n.config.Dir, "err", err)
+		r.log.Warn("no snapshot could be taken; the log grows until one can", "dir", r.config.Dir, "err", err)
 		select {
-		case <-n.stop:
+		case <-r.stop:
 			return
 		case <-time.After(snapshotRetry):
 		}
-		n.data.RetrySnapshot()
+		r.data.RetrySnapshot()
 	}
 }
 
 // Snapshot writes a snapshot and drops the log's entries before it, except for some that followers may need.
-func (n *Node) Snapshot() error {
-	return n.data.TakeSnapshot(func(trailing uint64) error {
-		if err := n.setTrailingLogs(trailing); err != nil {
+func (n *Node) Snapshot() error { return n.replica.takeSnapshot() }
+
+func (r *replica) takeSnapshot() error {
+	return r.data.TakeSnapshot(func(trailing uint64) error {
+		if err := r.setTrailingLogs(trailing); err != nil {
 			return err
 		}
-		if err := n.raft.Snapshot(); !errors.Is(err, raft.ErrNothingNewToSnapshot) {
+		if err := r.raft.Snapshot(); !errors.Is(err, raft.ErrNothingNewToSnapshot) {
 			return err
 		}
 		return nil
@@ -49,11 +51,19 @@ func (n *Node) Snapshot() error {
 
 // disconnectLeader breaks the connections with the leader or the relay, whose snapshot is not to continue.
 func (n *Node) disconnectLeader(reason string) {
-	n.disconnect(cmp.Or(raft.ServerID(n.relaying.relayID()), n.trans.Leader().ID), reason)
+	n.disconnect(cmp.Or(raft.ServerID(n.relaying.relayID()), n.replica.trans.Leader().ID), reason)
 }
 
 // disconnect breaks the connections with a host whose snapshot is not to continue.
 func (n *Node) disconnect(sender raft.ServerID, reason string) {
-	n.rateLog.Warn("snapshot "+reason, "the leader's snapshot is broken off", "from", n.nameOf(sender), "reason", reason)
-	n.port.Drop(string(sender))
+	n.rateLog.Warn("snapshot "+reason, "the leader's snapshot is broken off", "from", n.roster.nameOf(sender), "reason", reason)
+	n.roster.port.Drop(string(sender))
+}
+
+// setTrailingLogs sets how many entries the next snapshot leaves in the log before it.
+func (r *replica) setTrailingLogs(entries uint64) error {
+	return r.raft.ReloadConfig(raft.ReloadableConfig{
+		TrailingLogs: entries, SnapshotInterval: 24 * time.Hour, SnapshotThreshold: 1 << 62,
+		HeartbeatTimeout: r.config.calm, ElectionTimeout: r.config.calm,
+	})
 }

@@ -172,11 +172,10 @@ func TestStartOnFullDisk(t *testing.T) {
 func TestFirstCallersAtOnceHaveRoom(t *testing.T) {
 	data := newGossipers(t).host("a").start().ready().data
 	for range 20000 {
-		n := &Node{data: data}
-		n.room.start = time.Now()
+		room := &diskRoom{localHost: &localHost{data: data}, start: time.Now()}
 		var callers errgroup.Group
 		for range 4 {
-			callers.Go(n.Room)
+			callers.Go(room.check)
 		}
 		must(t, callers.Wait())
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/hashicorp/raft"
 )
@@ -50,17 +49,17 @@ func chooseSpares(hosts []voteCandidate, rootCount int) (surplus raft.ServerID, 
 
 // reviewSpares makes the next change of the spares, if one is due. It reports whether one was.
 func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []voteCandidate) (again bool) {
-	n := v.node
-	if !n.view().HasRelays() || n.isLeaving.Load() {
+	m := v.membership
+	if !m.replica.view().HasRelays() || m.isLeaving.Load() {
 		return false
 	}
-	surplus, next := chooseSpares(hosts, n.config.rootCount())
+	surplus, next := chooseSpares(hosts, m.config.rootCount())
 	if surplus != "" {
-		v.report("cannot let a spare follow a relay", n.dismissSpare(ctx, surplus))
+		v.report("cannot let a spare follow a relay", m.dismissSpare(ctx, surplus))
 		return true
 	}
 	for _, h := range next {
-		err := n.addSpare(ctx, h.id)
+		err := m.addSpare(ctx, h.id)
 		if v.report("cannot make a host a spare yet", err); err == nil || ctx.Err() != nil {
 			break
 		}
@@ -69,92 +68,48 @@ func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []voteCandidate) 
 }
 
 // addSpare takes a relayed host into raft's configuration, if the leader can reach it.
-func (n *Node) addSpare(ctx context.Context, id raft.ServerID) error {
-	if _, err := n.askStatus(ctx, string(id)); err != nil {
+func (m *membership) addSpare(ctx context.Context, id raft.ServerID) error {
+	if _, err := m.roster.askStatus(ctx, string(id)); err != nil {
 		return err
 	}
-	done, err := n.beginMemberChange(ctx)
+	done, err := m.beginMemberChange(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
-	return n.addSpareLocked(id)
+	return m.addSpareLocked(id)
 }
 
 // addSpareLocked is addSpare for a caller that has begun a change of the members. It does nothing for a host in the configuration.
-func (n *Node) addSpareLocked(id raft.ServerID) error {
-	if _, configured := n.configured(id); configured {
+func (m *membership) addSpareLocked(id raft.ServerID) error {
+	if _, configured := m.roster.configured(id); configured {
 		return nil
 	}
-	h, listed := n.view().Host(string(id))
+	h, listed := m.replica.view().Host(string(id))
 	if !listed {
 		return fmt.Errorf("host %s is no longer a member", id)
 	}
-	if err := n.addNonvoter(id, raft.ServerAddress(h.Address)); err != nil {
+	if err := m.addNonvoter(id, raft.ServerAddress(h.Address)); err != nil {
 		return err
 	}
-	n.log.Info("made a host a spare", "host", h.Name)
+	m.log.Info("made a host a spare", "host", h.Name)
 	return nil
 }
 
 // dismissSpare takes a spare out of raft's configuration. It stays a member of the cluster.
-func (n *Node) dismissSpare(ctx context.Context, id raft.ServerID) error {
-	done, err := n.beginMemberChange(ctx)
+func (m *membership) dismissSpare(ctx context.Context, id raft.ServerID) error {
+	done, err := m.beginMemberChange(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
-	if s, configured := n.configured(id); !configured || s.Suffrage == raft.Voter || !n.mayBeRelayed(string(id)) {
+	if s, configured := m.roster.configured(id); !configured || s.Suffrage == raft.Voter || !m.roster.mayBeRelayed(string(id)) {
 		return nil
 	}
-	if err := n.raft.Await(n.raft.RemoveServer(id, 0, 0)); err != nil {
+	if err := m.replica.raft.Await(m.replica.raft.RemoveServer(id, 0, 0)); err != nil {
 		return explainChangeError(err)
 	}
-	n.forwardStreams.end(string(id)) // raft may not tell it. Its next link is refused, so it announces itself and learns of the change
-	n.log.Info("a host is no longer a spare, and follows a relay", "host", n.nameOf(id))
+	m.forwardStreams.end(string(id)) // raft may not tell it. Its next link is refused, so it announces itself and learns of the change
+	m.log.Info("a host is no longer a spare, and follows a relay", "host", m.roster.nameOf(id))
 	return nil
-}
-
-// streamSet lets the leader end the Forward streams of one host. Its zero value is ready for use.
-type streamSet struct {
-	mu    sync.Mutex
-	hosts map[*context.CancelFunc]string
-}
-
-// add returns a context that ends with the stream, or by end.
-func (s *streamSet) add(stream context.Context, host string) context.Context {
-	ctx, cancel := context.WithCancel(stream)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.hosts == nil {
-		s.hosts = map[*context.CancelFunc]string{}
-	}
-	s.hosts[&cancel] = host
-	context.AfterFunc(ctx, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.hosts, &cancel)
-	})
-	return ctx
-}
-
-func (s *streamSet) has(host string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, h := range s.hosts {
-		if h == host {
-			return true
-		}
-	}
-	return false
-}
-
-func (s *streamSet) end(host string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for cancel, h := range s.hosts {
-		if h == host {
-			(*cancel)()
-		}
-	}
 }

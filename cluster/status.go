@@ -41,22 +41,23 @@ var roles = map[raft.RaftState]string{
 
 // Status returns the present status. Valid after Start.
 func (n *Node) Status() Status {
-	_ = n.Room() // updates n.room
-	leader := n.leader().Address
+	r := n.replica
+	_ = n.room.check() // updates n.room
+	leader := r.leader().Address
 	id, disk := n.Identity(), n.data.Stats()
 	s := Status{
 		Cluster: id.Cluster, Host: id.Host, Name: id.Name,
-		Role: roles[n.raft.State()], Address: string(n.trans.LocalAddr()), Leader: string(leader),
-		Term: n.raft.CurrentTerm(), Committed: n.raft.CommitIndex(), Applied: n.machine.AppliedIndex(),
+		Role: roles[r.raft.State()], Address: string(r.trans.LocalAddr()), Leader: string(leader),
+		Term: r.raft.CurrentTerm(), Committed: r.raft.CommitIndex(), Applied: r.machine.AppliedIndex(),
 		First: disk.FirstIndex, Last: disk.LastIndex, LogBytes: disk.LogBytes, Snapshot: disk.SnapshotIndex, SnapBytes: disk.SnapshotBytes,
 		Snapshots: disk.Snapshots, Durable: n.data.IsLogOnDisk(), Free: max(0, n.room.left.Load()),
 	}
-	s.Appended, s.Forwarded = n.proposer.Counts()
-	s.Received = n.received.Load()
+	s.Appended, s.Forwarded = r.proposer.Counts()
+	s.Received = n.leaderService.received.Load()
 	if err := n.data.WriteError(); err != nil {
 		s.DiskError = err.Error()
 	}
-	if f := n.raft.GetConfiguration(); f.Error() == nil {
+	if f := r.raft.GetConfiguration(); f.Error() == nil {
 		for _, m := range f.Configuration().Servers {
 			if m.Suffrage == raft.Voter {
 				s.Voters++
@@ -65,10 +66,10 @@ func (n *Node) Status() Status {
 			}
 		}
 	}
-	if view := n.view(); view.HasRelays() {
+	if view := r.view(); view.HasRelays() {
 		s.Others = max(s.Others, view.HostCount()-s.Voters)
 	}
-	s.Relay, s.Followers = printable(n.nameOf(raft.ServerID(n.relaying.relayID()))), len(n.relaying.followerIDs())
-	s.RelayChanges = n.relayChanges.Load()
+	s.Relay, s.Followers = printable(n.roster.nameOf(raft.ServerID(n.relaying.relayID()))), len(n.relaying.followerIDs())
+	s.RelayChanges = n.uplink.relayChanges.Load()
 	return s
 }

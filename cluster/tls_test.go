@@ -30,7 +30,7 @@ func TestClusterWithTLS(t *testing.T) {
 	plain, err := Open(Config{Dir: filepath.Join(t.TempDir(), "data"), Name: "z", Bind: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)})
 	must(t, err)
 	defer plain.Close()
-	if _, err := plain.port.Connect(t.Context(), c.leader().address); !wire.IsRefusal(err, wire.NeedTLS) {
+	if _, err := plain.roster.port.Connect(t.Context(), c.leader().address); !wire.IsRefusal(err, wire.NeedTLS) {
 		t.Errorf("a host without TLS: %v", err)
 	}
 }

@@ -11,7 +11,7 @@ const unreachedLimit = 4 * time.Second
 
 // yieldIfUnreached makes another voter the leader whenever too few have had a link to this host for
 // unreachedLimit. It returns when the leadership is over.
-func (n *Node) yieldIfUnreached(l *leadership) {
+func (k *leadershipKeeper) yieldIfUnreached(l *leadership) {
 	check := time.NewTicker(unreachedLimit / 4)
 	defer check.Stop()
 	reached := time.Now()
@@ -20,25 +20,25 @@ func (n *Node) yieldIfUnreached(l *leadership) {
 		case <-check.C:
 		case <-l.over:
 			return
-		case <-n.stop:
+		case <-k.stop:
 			return
 		}
 		switch {
-		case n.isLinkedToMajority():
+		case k.isLinkedToMajority():
 			reached = time.Now()
 		case time.Since(reached) >= unreachedLimit:
-			n.rateLog.Warn("unreached", "the other voters do not connect to this host, so it hands the leadership over; check its firewall",
-				"address", n.book.Own)
-			n.transferLeadership()
+			k.rateLog.Warn("unreached", "the other voters do not connect to this host, so it hands the leadership over; check its firewall",
+				"address", k.roster.book.Own)
+			k.transferLeadership()
 			reached = time.Now()
 		}
 	}
 }
 
-func (n *Node) isLinkedToMajority() bool {
-	voters, linked := n.voters(), 0
+func (k *leadershipKeeper) isLinkedToMajority() bool {
+	voters, linked := k.roster.voters(), 0
 	for _, id := range voters {
-		if string(id) == n.id() || n.forwardStreams.has(string(id)) {
+		if string(id) == k.id() || k.forwardStreams.has(string(id)) {
 			linked++
 		}
 	}

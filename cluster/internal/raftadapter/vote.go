@@ -5,7 +5,7 @@ import (
 )
 
 // This file makes each vote name its candidate by the ID of that host. It does not decide on a vote: raft does, and storage/vote_store.go
-// refuses a second one in a term. Which hosts may vote is decided by voters.go in package cluster.
+// refuses a second one in a term. Which hosts may vote is decided by voter_review.go in package cluster.
 //
 // raft (v1.8.0) uses an address instead. It stores the Addr of the request for a vote, and gives the same vote again to a request of that
 // term with the same Addr, whatever log the sender has. But a host may come back at an address that another host had. It then got votes

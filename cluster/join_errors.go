@@ -16,32 +16,34 @@ type lastRefusal struct {
 // refusalLifetime is how long a refusal counts. As long as its cause lasts, the next attempt renews it.
 const refusalLifetime = requestTimeout + 2*maxAnnouncePause
 
-func (n *Node) noteRefusal(text string) { n.refusal.Store(&lastRefusal{text, time.Now()}) }
+func (an *announcer) noteRefusal(text string) { an.refusal.Store(&lastRefusal{text, time.Now()}) }
 
 // Refusal returns why other hosts do not admit this one, and what to do. It is empty if no such
 // reason is known. Valid after Start.
 func (n *Node) Refusal() string {
-	if r := n.refusal.Load(); r != nil && time.Since(r.time) < refusalLifetime {
+	if r := n.announcer.refusal.Load(); r != nil && time.Since(r.time) < refusalLifetime {
 		return r.text
 	}
-	return n.JoinError()
+	return n.roster.joinError()
 }
 
 // JoinError returns what is wrong with a host that answers at an address of Config.Join, or at that
 // of a member, and what to do. It is empty if nothing is. A host that grants locks may have one: two
 // clusters then grant the same locks. Valid after Start.
-func (n *Node) JoinError() string {
-	if n.gossip == nil {
+func (n *Node) JoinError() string { return n.roster.joinError() }
+
+func (r *roster) joinError() string {
+	if r.gossip == nil {
 		return ""
 	}
-	return printable(cmp.Or(n.gossip.WrongCluster(), n.gossip.JoinError(), n.describeCaller()))
+	return printable(cmp.Or(r.gossip.WrongCluster(), r.gossip.JoinError(), r.describeCaller()))
 }
 
 // describeCaller returns a JoinError for a cluster of one that may have taken the place of a member
 // of another cluster. It has no address of that cluster, and learns of it only when it is called.
-func (n *Node) describeCaller() string {
-	ip := n.gossip.CallerWithOtherKey()
-	if ip == "" || n.view().HostCount() != 1 {
+func (r *roster) describeCaller() string {
+	ip := r.gossip.CallerWithOtherKey()
+	if ip == "" || r.replica.view().HostCount() != 1 {
 		return ""
 	}
 	return "the host at " + ip + " looks for its cluster here, with another secret or gossip key; if this host was a member of that " +
@@ -51,10 +53,10 @@ func (n *Node) describeCaller() string {
 // WrongCluster returns the JoinError if Config.Join leads to another cluster and to no other host of
 // this one, else "". This host should not grant locks then. Valid after Start.
 func (n *Node) WrongCluster() string {
-	if n.gossip == nil {
+	if n.roster.gossip == nil {
 		return ""
 	}
-	return printable(n.gossip.WrongCluster())
+	return printable(n.roster.gossip.WrongCluster())
 }
 
 // joinCheckTimeout limits the wait for the hosts of Config.Join, some of which may be down.
@@ -63,11 +65,11 @@ const joinCheckTimeout = 4 * time.Second
 // AwaitRightCluster waits until the hosts of Config.Join were asked, and then while WrongCluster has a
 // reason. Valid after Start.
 func (n *Node) AwaitRightCluster(ctx context.Context) error {
-	if n.gossip == nil {
+	if n.roster.gossip == nil {
 		return nil
 	}
 	select {
-	case <-n.gossip.Checked():
+	case <-n.roster.gossip.Checked():
 	case <-time.After(time.Until(n.startTime.Add(joinCheckTimeout))):
 	case <-ctx.Done():
 		return ctx.Err()

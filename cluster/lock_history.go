@@ -20,7 +20,7 @@ type historian interface {
 // History asks another host what happened to its locks.
 func (n *Node) History(ctx context.Context, host string, q history.Query) (a history.Answer, err error) {
 	var x *clusterpb.HistoryAnswer
-	err = n.callHost(ctx, host, func(c clusterpb.ClusterClient) (err error) {
+	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) (err error) {
 		x, err = c.History(ctx, &clusterpb.HistoryRequest{SinceUnixNs: q.Since.UnixNano(), Path: q.Path})
 		return err
 	})
@@ -39,7 +39,7 @@ func (n *Node) History(ctx context.Context, host string, q history.Query) (a his
 
 // History answers another member of the cluster.
 func (s *service) History(ctx context.Context, req *clusterpb.HistoryRequest) (*clusterpb.HistoryAnswer, error) {
-	if err := s.checkMember(ctx); err != nil {
+	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err
 	}
 	h, is := s.node.host.(historian)

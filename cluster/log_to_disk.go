@@ -18,27 +18,27 @@ const prepareRetry = 50 * time.Millisecond
 // prepareVote prepares this host to get a vote. It writes the state to disk as a snapshot, then the log. From then on the host acknowledges
 // an entry only when it is on disk. prepareVote may be called again after an error, and does nothing if the log is on disk. It must not be
 // called before Start.
-func (n *Node) prepareVote(ctx context.Context) error {
-	if n.data.IsLogOnDisk() {
+func (r *replica) prepareVote(ctx context.Context) error {
+	if r.data.IsLogOnDisk() {
 		return nil
 	}
 	// With a snapshot the log is short, so appends wait less while it moves. raft takes none while the members change.
 	for {
-		err := n.Snapshot()
+		err := r.takeSnapshot()
 		if err == nil {
 			break
 		}
 		select {
 		case <-time.After(prepareRetry):
-		case <-n.stop:
+		case <-r.stop:
 			return replication.ErrClosed
 		case <-ctx.Done():
 			return fmt.Errorf("lockfs: write a snapshot before the log goes to disk: %w (%w)", err, context.Cause(ctx))
 		}
 	}
-	if err := n.data.MoveLogToDisk(); err != nil {
+	if err := r.data.MoveLogToDisk(); err != nil {
 		return err
 	}
-	n.log.Info("this host keeps its log on disk from now on")
+	r.log.Info("this host keeps its log on disk from now on")
 	return nil
 }

@@ -23,6 +23,7 @@ const (
 )
 
 func (n *Node) startRaft() error {
+	r := n.replica
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(n.id())
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = n.config.calm, n.config.calm, n.config.miss
@@ -33,37 +34,29 @@ func (n *Node) startRaft() error {
 	c.NoSnapshotRestoreOnStart = true                             // Start has restored it
 	c.ShutdownOnRemove = false
 	c.NoLegacyTelemetry = true
-	c.NotifyCh = n.leads
+	c.NotifyCh = n.keeper.leads
 	c.Logger = n.libraryLogger("raft")
-	n.trans = raftadapter.NewTransport(raftadapter.TransportConfig{
-		Port: n.port, Book: n.book, Timeout: raftadapter.TransportTimeout, Logger: n.libraryLogger("transport"),
+	r.trans = raftadapter.NewTransport(raftadapter.TransportConfig{
+		Port: n.roster.port, Book: n.roster.book, Timeout: raftadapter.TransportTimeout, Logger: n.libraryLogger("transport"),
 		HangTime: hangFactor * n.config.miss, StallTime: cmp.Or(n.config.snapshotStall, stallTimeout), Disconnect: n.disconnect,
 		Deschedule: n.config.deschedule,
 	})
-	n.trans.VoteAnswered = n.voteAnswered
-	if err := n.writeFirstEntry(n.trans, c); err != nil {
+	r.trans.VoteAnswered = n.elector.voteAnswered
+	if err := n.creator.writeFirstEntry(r.trans, c); err != nil {
 		return err
 	}
-	n.hints = raftadapter.NewCommitHinter(n.trans, c.LocalID)
+	r.hints = raftadapter.NewCommitHinter(r.trans, c.LocalID)
 	if !n.config.noHints {
-		n.trans.CommitSent = n.hints.CommitSent
+		r.trans.CommitSent = r.hints.CommitSent
 	}
-	r, err := raftadapter.Start(c, raftadapter.Parts{
-		Machine: n.machine, Log: n.data.Log, Snapshots: n.data.Snapshots, Transport: n.trans,
-		Votes: n.data.NewVoteStore(c.LocalID, n.trans.EncodePeer(c.LocalID, n.trans.LocalAddr()), n.stop),
+	started, err := raftadapter.Start(c, raftadapter.Parts{
+		Machine: r.machine, Log: n.data.Log, Snapshots: n.data.Snapshots, Transport: r.trans,
+		Votes: n.data.NewVoteStore(c.LocalID, r.trans.EncodePeer(c.LocalID, r.trans.LocalAddr()), n.stop),
 	})
 	if err != nil {
 		return err
 	}
-	n.raft, n.relayedLog = r, r.RelayedLog()
-	n.hints.SetRaft(r.Raft)
+	r.raft, r.relayedLog = started, started.RelayedLog()
+	r.hints.SetRaft(started.Raft)
 	return nil
-}
-
-// setTrailingLogs sets how many entries the next snapshot leaves in the log before it.
-func (n *Node) setTrailingLogs(entries uint64) error {
-	return n.raft.ReloadConfig(raft.ReloadableConfig{
-		TrailingLogs: entries, SnapshotInterval: 24 * time.Hour, SnapshotThreshold: 1 << 62,
-		HeartbeatTimeout: n.config.calm, ElectionTimeout: n.config.calm,
-	})
 }

@@ -19,7 +19,7 @@ type lockHolder interface {
 
 // ConfirmLock asks another host whether one of its processes has a lock.
 func (n *Node) ConfirmLock(ctx context.Context, host string, l lockd.HeldLock) (held bool, err error) {
-	err = n.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
+	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
 		a, err := c.ConfirmLock(ctx, &clusterpb.ConfirmLockRequest{Ino: l.Ino, Mode: uint32(l.Mode), Token: l.Token})
 		held = a.GetHeld()
 		return err
@@ -29,7 +29,7 @@ func (n *Node) ConfirmLock(ctx context.Context, host string, l lockd.HeldLock) (
 
 // ConfirmLock answers another member of the cluster.
 func (s *service) ConfirmLock(ctx context.Context, req *clusterpb.ConfirmLockRequest) (*clusterpb.ConfirmLockAnswer, error) {
-	if err := s.checkMember(ctx); err != nil {
+	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err
 	}
 	mode := queue.Mode(min(req.Mode, 255))

@@ -7,7 +7,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/gossip"
-	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // HostStatus describes a host of the cluster, as this host knows it.
@@ -44,7 +43,7 @@ const (
 
 // Hosts lists the hosts of the cluster, ordered by name. Valid after Start.
 func (n *Node) Hosts() []HostStatus {
-	census, leader, view := n.takeCensus(), n.leader(), n.viewWithHosts()
+	census, leader, view := n.roster.takeCensus(), n.replica.leader(), n.replica.viewWithHosts()
 	all := map[string]HostStatus{}
 	for h := range view.Hosts() {
 		s := HostStatus{ID: h.ID, Name: h.Name, Address: h.Address, Version: h.Version, Durable: h.Durable}
@@ -53,7 +52,7 @@ func (n *Node) Hosts() []HostStatus {
 		}
 		all[h.ID] = s
 	}
-	for _, s := range n.book.Configured() {
+	for _, s := range n.roster.book.Configured() {
 		h, listed := all[string(s.ID)]
 		if !listed {
 			h = HostStatus{ID: string(s.ID), Address: string(s.Address)}
@@ -86,45 +85,15 @@ func (n *Node) Hosts() []HostStatus {
 	return list
 }
 
-func (n *Node) ownFence() string {
-	if n.config.Fence == nil {
-		return ""
-	}
-	return n.config.Fence()
-}
-
-// AnnounceFence tells the other hosts that the result of Config.Fence has changed. Valid after Start.
-func (n *Node) AnnounceFence() { n.updateGossip() }
-
 // DiscoveredHosts lists the other hosts that gossip finds, members or not, as NAME (ADDRESS). Valid after Start. If a host waits to join a
 // cluster and finds none, its Join has wrong addresses, they cannot be reached, or they use other GossipKeys.
 func (n *Node) DiscoveredHosts() []string {
 	var list []string
-	for _, m := range n.otherHosts() {
+	for _, m := range n.roster.otherHosts() {
 		if m.State == gossip.Alive {
 			list = append(list, printable(m.Name)+" ("+printable(m.Address)+")")
 		}
 	}
 	slices.Sort(list)
 	return list
-}
-
-// hostState returns the state of a host, from gossip and its session.
-func (n *Node) hostState(id string) HostState { return n.takeCensus().hostState(id) }
-
-// hasSession reports whether a host has a session.
-func (n *Node) hasSession(id string) bool {
-	view := n.view()
-	h, listed := view.Host(id)
-	return listed && hasSession(view, h.Name)
-}
-
-// hasSession reports whether a host with this name has a session.
-func hasSession(view *state.View, name string) bool {
-	for s := range view.Sessions() {
-		if s.Host == name {
-			return true
-		}
-	}
-	return false
 }

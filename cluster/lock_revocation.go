@@ -19,7 +19,7 @@ type lockRevoker interface {
 
 // RevokeLock takes a lock from a process of another host.
 func (n *Node) RevokeLock(ctx context.Context, host string, r lockd.Revocation) (held bool, err error) {
-	err = n.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
+	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
 		a, err := c.RevokeLock(ctx, &clusterpb.RevokeLockRequest{
 			Ino: r.Ino, Mode: uint32(r.Mode), Token: r.Token, Pid: r.PID, Unseen: r.Unseen, RangeOwner: r.RangeOwner, Reason: r.Reason,
 			ReportId: r.ReportID,
@@ -35,7 +35,7 @@ func (n *Node) RevokeLock(ctx context.Context, host string, r lockd.Revocation) 
 
 // RevokeLock answers another member of the cluster.
 func (s *service) RevokeLock(ctx context.Context, req *clusterpb.RevokeLockRequest) (*clusterpb.RevokeLockAnswer, error) {
-	if err := s.checkMember(ctx); err != nil {
+	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err
 	}
 	h, is := s.node.host.(lockRevoker)

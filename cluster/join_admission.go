@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -17,7 +16,6 @@ import (
 	"github.com/lockfs/lockfs/cluster/replication"
 	"github.com/lockfs/lockfs/cluster/wire"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // Admit answers a host that announces itself.
@@ -26,122 +24,102 @@ func (s *service) Admit(ctx context.Context, req *clusterpb.AdmitRequest) (*clus
 		return nil, status.Error(codes.PermissionDenied, "a host can announce only itself")
 	}
 	if s.node.Identity().Cluster == "" {
-		if req.Cluster != "" && !s.node.deferCreation(req) {
+		if req.Cluster != "" && !s.node.creator.deferCreation(req) {
 			return &clusterpb.AdmitAnswer{Error: refusal(clusterpb.ErrorKind_OTHER_CLUSTER, "this host creates a cluster itself")}, nil
 		}
 		return &clusterpb.AdmitAnswer{Error: refusal(clusterpb.ErrorKind_NOT_FOUNDED, "this host waits to join a cluster itself")}, nil
 	}
-	return s.node.admit(ctx, req), nil
-}
-
-func refusal(kind clusterpb.ErrorKind, format string, args ...any) *clusterpb.Error {
-	return &clusterpb.Error{Kind: kind, Text: fmt.Sprintf(format, args...)}
+	return s.node.membership.admit(ctx, req), nil
 }
 
 // admit does what remains to be done so that a host is a member as it describes itself: it puts the host on the list in the state, then
 // into raft's configuration, at first without a vote, unless it must follow a relay. It may be repeated at any time.
-func (n *Node) admit(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.AdmitAnswer {
+func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.AdmitAnswer {
 	refuse := func(e *clusterpb.Error) *clusterpb.AdmitAnswer {
-		l := n.leader()
+		l := m.replica.leader()
 		return &clusterpb.AdmitAnswer{Error: e, Leader: string(l.Address), LeaderHost: string(l.ID)}
 	}
 	if err := checkAdmitRequest(req); err != nil {
 		return refuse(refusal(clusterpb.ErrorKind_INVALID, "%v", err))
 	}
-	done, err := n.beginMemberChange(ctx)
+	done, err := m.beginMemberChange(ctx)
 	if err != nil {
 		return refuse(replication.EncodeError(err))
 	}
 	defer done()
-	if err := n.raiseNewCluster(ctx); err != nil {
+	if err := m.raiseNewCluster(ctx); err != nil {
 		return refuse(replication.EncodeError(err))
 	}
-	if e := n.checkReads(req); e != nil {
+	if e := m.checkReads(req); e != nil {
 		return refuse(e)
 	}
-	if _, listed := n.view().Host(n.id()); !listed && req.Host != n.id() { // a later leader would take this host for a removed one
+	if _, listed := m.replica.view().Host(m.id()); !listed && req.Host != m.id() { // a later leader would take this host for a removed one
 		return refuse(replication.EncodeError(fmt.Errorf("%w: this host has just created the cluster", replication.ErrNoLeader)))
 	}
-	if e := n.checkAdmissible(req); e != nil {
+	if e := m.checkAdmissible(req); e != nil {
 		return refuse(e)
 	}
-	if at := n.findRunningCopy(ctx, req); at != "" {
+	if at := m.findRunningCopy(ctx, req); at != "" {
 		return refuse(refusal(clusterpb.ErrorKind_INVALID, copied, at))
 	}
-	n.book.NoteAddress(req.Host, req.Address)
+	m.roster.book.NoteAddress(req.Host, req.Address)
 	h := state.Host{ID: req.Host, Name: req.Name, Address: req.Address, Gossip: req.Gossip, Version: req.Version, Durable: req.Durable}
-	wasMember := n.isMember(req.Host)
-	if err := n.listHost(ctx, h); err != nil {
+	wasMember := m.roster.isMember(req.Host)
+	if err := m.listHost(ctx, h); err != nil {
 		return refuse(replication.EncodeError(err))
 	}
 	id := raft.ServerID(req.Host)
-	if !n.view().HasRelays() || len(n.book.Configured()) < n.config.rootCount() {
-		if err := n.addNonvoter(id, raft.ServerAddress(req.Address)); err != nil {
+	if !m.replica.view().HasRelays() || len(m.roster.book.Configured()) < m.config.rootCount() {
+		if err := m.addNonvoter(id, raft.ServerAddress(req.Address)); err != nil {
 			return refuse(replication.EncodeError(err))
 		}
 	}
 	if !wasMember {
-		n.log.Info("a host has joined the cluster", "host", id, "address", req.Address)
+		m.log.Info("a host has joined the cluster", "host", id, "address", req.Address)
 	}
-	signal(n.programsChanged)
-	n.hints.Remind(id)
-	return n.describeMember(id)
+	signal(m.wakeups.programsChanged)
+	m.replica.hints.Remind(id)
+	return m.describeMember(id)
 }
 
 // describeMember returns the answer for a host that was admitted. The caller has begun a change of the members.
-func (n *Node) describeMember(id raft.ServerID) *clusterpb.AdmitAnswer {
+func (m *membership) describeMember(id raft.ServerID) *clusterpb.AdmitAnswer {
 	a := &clusterpb.AdmitAnswer{
-		Cluster: n.Identity().Cluster, Suffrage: clusterpb.Suffrage_NONVOTER, Index: n.stateIndex(), Committed: n.raft.CommitIndex(),
+		Cluster: m.Identity().Cluster, Suffrage: clusterpb.Suffrage_NONVOTER, Index: m.replica.stateIndex(), Committed: m.replica.raft.CommitIndex(),
 	}
-	switch s, configured := n.configured(id); {
+	switch s, configured := m.roster.configured(id); {
 	case !configured:
-		a.Relayed, a.Roots = true, n.roots()
+		a.Relayed, a.Roots = true, m.placement.roots()
 	case s.Suffrage == raft.Voter:
 		a.Suffrage, a.Durable = clusterpb.Suffrage_VOTER, true
 	default:
-		a.Durable = len(n.voters()) < n.config.Voters
+		a.Durable = len(m.roster.voters()) < m.config.Voters
 	}
-	l := n.leader()
+	l := m.replica.leader()
 	a.Leader, a.LeaderHost = string(l.Address), string(l.ID)
 	return a
 }
 
-// beginMemberChange begins a change of the members. There is one at a time, and only while this host leads. The caller must call done at
-// its end.
-func (n *Node) beginMemberChange(ctx context.Context) (done func(), err error) {
-	if _, err := n.awaitLeadership(ctx); err != nil {
-		return nil, fmt.Errorf("%w: this host is not the leader", replication.ErrNoLeader)
-	}
-	select {
-	case n.memberChange <- struct{}{}:
-		return func() { <-n.memberChange }, nil
-	case <-n.stop:
-		return nil, replication.ErrClosed
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-}
-
 // checkReads returns an error if the program of a host cannot read what the cluster writes.
-func (n *Node) checkReads(req *clusterpb.AdmitRequest) *clusterpb.Error {
-	level, reads := n.view().Level(), max(req.Reads, state.FirstLevel)
+func (m *membership) checkReads(req *clusterpb.AdmitRequest) *clusterpb.Error {
+	level, reads := m.replica.view().Level(), max(req.Reads, state.FirstLevel)
 	switch {
 	case req.Commands != state.FirstLevel:
 		return refusal(clusterpb.ErrorKind_VERSION, "its version of lockfs (%s) writes commands of version %d, which the cluster's version (%s) "+
-			"does not know: install that version on it", req.Version, req.Commands, n.config.Version)
+			"does not know: install that version on it", req.Version, req.Commands, m.config.Version)
 	case reads < level:
 		return refusal(clusterpb.ErrorKind_VERSION, "its version of lockfs (%s) reads format level %d only, and the cluster has level %d: "+
-			"install the cluster's version (%s) on it", req.Version, reads, level, n.config.Version)
+			"install the cluster's version (%s) on it", req.Version, reads, level, m.config.Version)
 	}
 	return nil
 }
 
 // checkAdmissible returns an error if a host must not be a member.
-func (n *Node) checkAdmissible(req *clusterpb.AdmitRequest) *clusterpb.Error {
-	view := n.view()
-	if n.isRemoved(req.Host) || req.Cluster != "" && !n.isMember(req.Host) {
+func (m *membership) checkAdmissible(req *clusterpb.AdmitRequest) *clusterpb.Error {
+	view := m.replica.view()
+	if m.isRemoved(req.Host) || req.Cluster != "" && !m.roster.isMember(req.Host) {
 		// Another leader may have admitted it. Only the true leader knows that none has.
-		if err := n.raft.VerifyLeader(); err != nil {
+		if err := m.replica.raft.VerifyLeader(); err != nil {
 			return replication.EncodeError(fmt.Errorf("%w (%w)", replication.ErrNoLeader, err))
 		}
 		return refusal(clusterpb.ErrorKind_REMOVED, "it left the cluster or was removed from it")
@@ -171,14 +149,14 @@ const copied = "the host that has its host id runs already, at %s: one of the tw
 // findRunningCopy returns the old address of a host that announces itself at a new one, if the host still runs at the old one; otherwise
 // "". Then its data directory was copied, and two daemons would use one vote, possibly for two leaders. The host at the old address may
 // also be the one that announces itself, if it can be reached under both; it then tells its new address.
-func (n *Node) findRunningCopy(ctx context.Context, req *clusterpb.AdmitRequest) (address string) {
-	was, listed := n.view().Host(req.Host)
-	if !listed || was.Address == req.Address || req.Host == n.id() {
+func (m *membership) findRunningCopy(ctx context.Context, req *clusterpb.AdmitRequest) (address string) {
+	was, listed := m.replica.view().Host(req.Host)
+	if !listed || was.Address == req.Address || req.Host == m.id() {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, oldAddressTimeout)
 	defer cancel()
-	c, err := n.port.Connect(ctx, was.Address)
+	c, err := m.roster.port.Connect(ctx, was.Address)
 	if err != nil {
 		return ""
 	}
@@ -192,69 +170,6 @@ func (n *Node) findRunningCopy(ctx context.Context, req *clusterpb.AdmitRequest)
 
 // oldAddressTimeout is the time for an answer from the old address of a host that moved. Mostly there is none.
 const oldAddressTimeout = time.Second
-
-// listHost puts a host on the list in the state, or changes its entry there. It returns when that is applied.
-func (n *Node) listHost(ctx context.Context, h state.Host) error {
-	was, listed := n.view().Host(h.ID)
-	if listed && was == h {
-		return nil
-	}
-	err := n.proposeAndWait(ctx, &statepb.Command{Op: &statepb.Command_SetHost{SetHost: &statepb.SetHost{
-		Id: h.ID, Name: h.Name, Address: h.Address, Gossip: h.Gossip, Version: h.Version, Durable: h.Durable,
-	}}})
-	if err != nil {
-		return err
-	}
-	if now, exists := n.view().Host(h.ID); !exists || now != h {
-		return fmt.Errorf("host %s cannot be put on the list of hosts: its name is taken, or the list is full", h.Name)
-	}
-	if listed && was.Address != h.Address {
-		n.log.Info("a host has a new address", "host", h.Name, "was", was.Address, "address", h.Address)
-	}
-	return nil
-}
-
-// proposeAndWait proposes a command as the leader and waits until it is applied.
-func (n *Node) proposeAndWait(ctx context.Context, c *statepb.Command) error {
-	done := make(chan error, 1)
-	if err := n.proposer.ProposeAsLeader(state.EncodeEntry([]*statepb.Command{c}), func(err error) { done <- err }); err != nil {
-		return err
-	}
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// addNonvoter puts a host into raft's configuration without a vote, unless it is there.
-//
-// The address that raft gets never changes afterwards, since raft reads it without its lock while it replicates; the AddressBook knows
-// newer ones. raft accepts no two hosts at one address. So a host that comes to the former address of another one gets a placeholder.
-func (n *Node) addNonvoter(id raft.ServerID, address raft.ServerAddress) error {
-	if _, is := n.configured(id); is {
-		return nil
-	}
-	label := address
-	if slices.ContainsFunc(n.book.Configured(), func(s raft.Server) bool { return s.Address == address }) {
-		label = placeholderAddress(id)
-	}
-	return explainChangeError(n.raft.Await(n.raft.AddNonvoter(id, label, 0, 0)))
-}
-
-// placeholderAddress returns an address that leads to no host.
-func placeholderAddress(id raft.ServerID) raft.ServerAddress {
-	return raft.ServerAddress(string(id) + ".invalid:0")
-}
-
-// explainChangeError adds replication.ErrNoLeader to an error of raft if the leadership has ended.
-func explainChangeError(err error) error {
-	if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipLost) || errors.Is(err, raft.ErrLeadershipTransferInProgress) {
-		return fmt.Errorf("%w (%w)", replication.ErrNoLeader, err)
-	}
-	return err
-}
 
 // The most bytes of what a host tells of itself.
 const (

@@ -8,15 +8,15 @@ import (
 // census is what gossip and the state say about all hosts at one moment. Taking it costs time in proportion to the hosts; a question about
 // one host then does not.
 type census struct {
-	node     *Node
+	roster   *roster
 	view     *state.View
 	members  map[string]gossip.Member // by host ID
 	sessions map[string]uint64        // the newest one, by host name
 }
 
-func (n *Node) takeCensus() *census {
-	others := n.otherHosts()
-	c := &census{node: n, view: n.view(), members: make(map[string]gossip.Member, len(others)), sessions: make(map[string]uint64, len(others))}
+func (r *roster) takeCensus() *census {
+	others := r.otherHosts()
+	c := &census{roster: r, view: r.replica.view(), members: make(map[string]gossip.Member, len(others)), sessions: make(map[string]uint64, len(others))}
 	for _, m := range others {
 		c.members[m.ID] = m
 	}
@@ -30,7 +30,7 @@ var gossipStates = map[gossip.State]HostState{gossip.Alive: StateAlive, gossip.F
 
 // hostState returns the state of a host, from gossip and its session.
 func (c *census) hostState(id string) HostState {
-	if id == c.node.id() {
+	if id == c.roster.id() {
 		return StateAlive
 	}
 	state := StateFailed
@@ -40,7 +40,7 @@ func (c *census) hostState(id string) HostState {
 	if h, listed := c.view.Host(id); state == StateAlive || !listed || c.sessions[h.Name] == 0 {
 		return state
 	}
-	if c.node.gossip == nil {
+	if c.roster.gossip == nil {
 		return StateAlive
 	}
 	return StateSuspect
@@ -54,11 +54,19 @@ func (c *census) isGone(id string) bool {
 
 // voteWishOf returns the wish and zone of a host, as far as gossip knows them.
 func (c *census) voteWishOf(id string) (VoteWish, string) {
-	if id == c.node.id() {
-		return c.node.config.Vote, c.node.config.Zone
+	if id == c.roster.id() {
+		return c.roster.config.Vote, c.roster.config.Zone
 	}
 	if m, found := c.members[id]; found {
 		return VoteWish(m.Vote), m.Zone
 	}
 	return VoteIfNeeded, ""
+}
+
+// isWitness reports whether a host is a witness, as far as gossip knows.
+func (c *census) isWitness(id string) bool {
+	if id == c.roster.id() {
+		return c.roster.config.Witness
+	}
+	return c.members[id].Witness
 }

@@ -19,16 +19,25 @@ import (
 // A host without Config.Join creates a cluster when its directory is new. A host that waits to join one creates a cluster when
 // storage.RequestInit asks for it.
 
+// creator creates a cluster whose only host is this one.
+type creator struct {
+	*localHost
+	replica *replica
+	roster  *roster
+
+	creation creationClaim
+}
+
 // writeFirstEntry writes the first entry of a new cluster, whose only voter is this host. It may be repeated after a crash: the ID of the
 // cluster was on disk before, so it is the same again.
-func (n *Node) writeFirstEntry(trans raft.Transport, config *raft.Config) error {
-	if id := n.Identity(); id.Stage() != storage.Creating {
+func (cr *creator) writeFirstEntry(trans raft.Transport, config *raft.Config) error {
+	if id := cr.Identity(); id.Stage() != storage.Creating {
 		return nil
 	}
-	if err := n.data.WriteFirstEntry(config, trans, soleVoter(config.LocalID, trans)); err != nil {
+	if err := cr.data.WriteFirstEntry(config, trans, soleVoter(config.LocalID, trans)); err != nil {
 		return fmt.Errorf("create the cluster: %w", err)
 	}
-	return n.data.UpdateIdentity(func(id *storage.Identity) { id.Founded = true })
+	return cr.data.UpdateIdentity(func(id *storage.Identity) { id.Founded = true })
 }
 
 // soleVoter returns the configuration of a cluster with one host.
@@ -53,11 +62,11 @@ type creationClaim struct {
 const deferPeriod = 10 * time.Second
 
 // deferCreation leaves the creation of a cluster to another host. It returns false if this host creates one, or has done so.
-func (n *Node) deferCreation(req *clusterpb.AdmitRequest) bool {
-	c := &n.creation
+func (cr *creator) deferCreation(req *clusterpb.AdmitRequest) bool {
+	c := &cr.creation
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.claiming && n.id() < req.Host || n.Identity().Cluster != "" {
+	if c.claiming && cr.id() < req.Host || cr.Identity().Cluster != "" {
 		return false
 	}
 	c.other, c.until = printable(req.Name)+" at "+printable(req.Address), time.Now().Add(deferPeriod)
@@ -77,17 +86,17 @@ func errOtherCreates(host string) error {
 }
 
 // createCluster makes this host, which waits to join a cluster, create one. It returns the reason if it must not.
-func (n *Node) createCluster() error {
-	if id := n.config.ClusterID; id != "" {
+func (cr *creator) createCluster() error {
+	if id := cr.config.ClusterID; id != "" {
 		return fmt.Errorf("the setting cluster-id says that this host belongs to the cluster %s; to create another one, remove that setting", id)
 	}
-	if err := n.checkNoCluster(); err != nil {
+	if err := cr.checkNoCluster(); err != nil {
 		return err
 	}
-	if err := n.prepareVote(context.Background()); err != nil { // the log may be in memory, if a crash cut off an attempt to join a cluster
+	if err := cr.replica.prepareVote(context.Background()); err != nil { // the log may be in memory, if a crash cut off an attempt to join a cluster
 		return err
 	}
-	c, cluster := &n.creation, storage.NewID()
+	c, cluster := &cr.creation, storage.NewID()
 	c.mu.Lock()
 	err := c.checkLocked()
 	c.claiming = err == nil // set before the claims are sent, or several hosts might all give way, each to another one
@@ -95,45 +104,45 @@ func (n *Node) createCluster() error {
 	if err != nil {
 		return err
 	}
-	err = n.claimCreation(cluster)
+	err = cr.claimCreation(cluster)
 	c.mu.Lock()
 	c.claiming = false
 	if err == nil {
 		err = c.checkLocked()
 	}
 	if err == nil {
-		err = n.data.UpdateIdentity(func(id *storage.Identity) { id.SetNewCluster(cluster) })
+		err = cr.data.UpdateIdentity(func(id *storage.Identity) { id.SetNewCluster(cluster) })
 	}
 	c.mu.Unlock()
 	if err != nil {
 		return err
 	}
-	n.log.Info("creating a cluster, as lockfs init asks")
-	return n.bootstrapLog()
+	cr.log.Info("creating a cluster, as lockfs init asks")
+	return cr.bootstrapLog()
 }
 
 // claimCreation asks the other hosts to leave the creation of a cluster to this host. Hosts that cannot be reached do not count.
-func (n *Node) claimCreation(cluster string) error {
+func (cr *creator) claimCreation(cluster string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), storage.InitTimeout/2)
 	defer cancel()
-	req := n.admitRequest()
+	req := cr.roster.admitRequest()
 	req.Cluster = cluster
 	var requests sync.WaitGroup
-	others := n.otherHosts()
+	others := cr.roster.otherHosts()
 	errs := make([]error, len(others))
 	for i, m := range others {
 		if m.State == gossip.Alive && raftadapter.CheckAddress(m.Address) == nil {
-			requests.Go(func() { errs[i] = n.claimCreationFrom(ctx, m, req) })
+			requests.Go(func() { errs[i] = cr.claimCreationFrom(ctx, m, req) })
 		}
 	}
 	requests.Wait()
 	return cmp.Or(errs...)
 }
 
-func (n *Node) claimCreationFrom(ctx context.Context, m gossip.Member, req *clusterpb.AdmitRequest) error {
-	c, err := n.port.Connect(ctx, m.Address)
+func (cr *creator) claimCreationFrom(ctx context.Context, m gossip.Member, req *clusterpb.AdmitRequest) error {
+	c, err := cr.roster.port.Connect(ctx, m.Address)
 	if err != nil {
-		n.log.Debug("cannot ask a host whether it is creating a cluster", "at", m.Address, "err", err)
+		cr.log.Debug("cannot ask a host whether it is creating a cluster", "at", m.Address, "err", err)
 		return nil
 	}
 	defer c.Close()
@@ -152,46 +161,46 @@ func (n *Node) claimCreationFrom(ctx context.Context, m gossip.Member, req *clus
 }
 
 // bootstrapLog begins the log of the new cluster. If a crash interrupts it, the next start continues.
-func (n *Node) bootstrapLog() error {
-	if err := n.raft.BootstrapCluster(soleVoter(raft.ServerID(n.id()), n.trans)).Error(); err != nil {
+func (cr *creator) bootstrapLog() error {
+	if err := cr.replica.raft.BootstrapCluster(soleVoter(raft.ServerID(cr.id()), cr.replica.trans)).Error(); err != nil {
 		return fmt.Errorf("create the cluster: %w", err)
 	}
-	if err := n.data.UpdateIdentity(func(id *storage.Identity) { id.Founded = true }); err != nil {
+	if err := cr.data.UpdateIdentity(func(id *storage.Identity) { id.Founded = true }); err != nil {
 		return err
 	}
-	n.updateGossip()
-	signal(n.checkLeader)
+	cr.roster.updateGossip()
+	signal(cr.wakeups.checkLeader)
 	return nil
 }
 
 // answerInitRequest creates a cluster if storage.RequestInit asks for one, and answers.
-func (n *Node) answerInitRequest() {
-	if !n.data.InitRequested() {
+func (cr *creator) answerInitRequest() {
+	if !cr.data.InitRequested() {
 		return
 	}
-	err := n.createCluster()
+	err := cr.createCluster()
 	if err != nil {
-		n.log.Warn("no cluster is created", "err", err)
+		cr.log.Warn("no cluster is created", "err", err)
 	}
-	if err := n.data.AnswerInit(err); err != nil {
-		n.log.Warn("cannot answer lockfs init", "err", err)
+	if err := cr.data.AnswerInit(err); err != nil {
+		cr.log.Warn("cannot answer lockfs init", "err", err)
 	}
 }
 
 // checkNoCluster returns an error if gossip knows of a cluster, which this host will join, or of a
 // host that it cannot ask.
-func (n *Node) checkNoCluster() error {
-	if n.gossip != nil {
+func (cr *creator) checkNoCluster() error {
+	if cr.roster.gossip != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), joinCheckTimeout)
 		defer cancel()
-		n.gossip.Rejoin(ctx)
+		cr.roster.gossip.Rejoin(ctx)
 	}
-	for _, m := range n.otherHosts() {
+	for _, m := range cr.roster.otherHosts() {
 		if m.Cluster != "" {
 			return errClusterExists(m)
 		}
 	}
-	if text := n.JoinError(); text != "" {
+	if text := cr.roster.joinError(); text != "" {
 		return errors.New("a cluster may exist already: " + text)
 	}
 	return nil

@@ -1,13 +1,6 @@
 package cluster
 
-import (
-	"errors"
-	"fmt"
-
-	"github.com/hashicorp/raft"
-
-	"github.com/lockfs/lockfs/lockd/state"
-)
+import "github.com/lockfs/lockfs/lockd/state"
 
 // A host can hand its part in the cluster over to the next run of its daemon, which does not wait for the log to be read again:
 //
@@ -38,30 +31,11 @@ const (
 // voter lead, if there is one, so that the others need not wait for this host.
 func (n *Node) PrepareHandover() {
 	if s := n.data.Stats(); s.LastIndex > s.SnapshotIndex+maxRepeatedEntries || s.LogBytes > maxRepeatedBytes {
-		if err := n.Snapshot(); err != nil {
+		if err := n.replica.takeSnapshot(); err != nil {
 			n.log.Info("no snapshot could be taken before the take-over, which may take longer", "err", err)
 		}
 	}
-	n.transferLeadership()
-}
-
-// errCompacted says that a snapshot has replaced entries that were asked for.
-var errCompacted = errors.New("a snapshot has replaced them")
-
-// EntriesAfter returns the command entries behind one index, up to another.
-func (n *Node) EntriesAfter(index, last uint64) (list []Entry, err error) {
-	for i := index + 1; i <= last; i++ {
-		var l raft.Log
-		switch err := n.data.Log.GetLog(i, &l); {
-		case errors.Is(err, raft.ErrLogNotFound):
-			return nil, fmt.Errorf("lockfs: read the entries from %d to %d: %w", index+1, last, errCompacted)
-		case err != nil:
-			return nil, fmt.Errorf("lockfs: read entry %d: %w", i, err)
-		case l.Type == raft.LogCommand:
-			list = append(list, Entry{i, l.Data})
-		}
-	}
-	return list, nil
+	n.keeper.transferLeadership()
 }
 
 // CloseForNextRun is Close for a host whose next run is already waiting for the data directory.

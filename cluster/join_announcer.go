@@ -1,0 +1,288 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/cluster/wire"
+)
+
+// Every host announces itself to the leader when it starts: its ID, name and addresses. So a waiting host joins the cluster, and a new
+// address or name of a member becomes known. The host asks any member that it knows of, again and again until the leader has agreed, since
+// an answer may be lost; the leader does what remains to be done (join_admission.go). This host proposes nothing before (Ready), so two hosts never
+// act under one name.
+
+// The pause between two attempts grows from minAnnouncePause to maxAnnouncePause.
+const (
+	minAnnouncePause = 100 * time.Millisecond
+	maxAnnouncePause = 2 * time.Second
+	requestTimeout   = 10 * time.Second // of one attempt: the leader may have to commit entries
+)
+
+// announcer announces this host to the leader, and acts on the answer.
+type announcer struct {
+	*localHost
+	replica    *replica
+	roster     *roster
+	placement  *placement
+	membership *membership // answers if this host is the leader itself
+	creator    *creator
+
+	refusal atomic.Pointer[lastRefusal] // nil since this host was admitted
+}
+
+// announce is the goroutine that announces this host. While the host waits to join a cluster, it also looks for a request to create one.
+func (an *announcer) announce() {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go func() {
+		select {
+		case <-an.stop:
+		case <-an.failed:
+		}
+		cancel()
+	}()
+	pause := minAnnouncePause
+	for ctx.Err() == nil {
+		wait := pause
+		if an.Identity().Cluster == "" {
+			an.creator.answerInitRequest()
+			wait = min(pause, storage.InitPollInterval)
+		}
+		if an.isAnnouncementUrgent() {
+			wait = min(pause, nextTargetDelay)
+		}
+		if an.requestAdmission(ctx) {
+			an.refusal.Store(nil)
+			an.noteAnnounced()
+			pause = minAnnouncePause
+			an.awaitReannouncement(ctx)
+			continue
+		}
+		pause = min(2*pause, maxAnnouncePause)
+		select {
+		case <-time.After(wait):
+		case <-an.wakeups.peersChanged:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// isAnnouncementUrgent reports whether this run has taken a session over that it cannot renew yet.
+// At a new address it hears of no new leader, so it must ask again and again.
+func (an *announcer) isAnnouncementUrgent() bool {
+	return an.config.Continue != nil && !an.wasAnnounced()
+}
+
+// awaitReannouncement waits until this host must announce itself again. That includes a loss of contact: the leader may have taken the host out
+// of raft's configuration, or replaced all roots that it knows.
+func (an *announcer) awaitReannouncement(ctx context.Context) {
+	check := time.NewTicker(lostAfter * an.config.miss)
+	defer check.Stop()
+	for {
+		select {
+		case <-an.wakeups.reannounce:
+		case <-ctx.Done():
+		case <-check.C:
+			if an.replica.contactLost().IsZero() {
+				continue
+			}
+		}
+		return
+	}
+}
+
+// nextTargetDelay is how long an attempt waits for one host before it asks the next one too. Nothing
+// may answer at an old address, and hosts that have moved together know many of these.
+const nextTargetDelay = 200 * time.Millisecond
+
+// admitOutcome is what came of a request to the host at an address.
+type admitOutcome struct {
+	address string
+	answer  *clusterpb.AdmitAnswer
+	err     error
+}
+
+// requestAdmission makes one attempt and reports whether the leader has agreed.
+func (an *announcer) requestAdmission(ctx context.Context) bool {
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	req := an.roster.admitRequest()
+	if an.replica.isLeading() && req.Cluster != "" {
+		return an.handleAdmitAnswer(an.membership.admit(ctx, req))
+	}
+	cluster, targets := an.admissionTargets()
+	asked := map[string]bool{an.roster.book.Own: true} // a former host had this address, or this host was elected and does not know it yet
+	outcomes := make(chan admitOutcome)
+	var followers []string // the hosts that have answered that they do not lead
+	for pending := 0; pending+len(targets) > 0 && !an.replica.isLeading(); {
+		if len(targets) > 0 {
+			address := targets[0]
+			if targets = targets[1:]; asked[address] {
+				continue
+			}
+			asked[address], pending = true, pending+1
+			requests.Go(func() {
+				answer, err := an.sendAdmitRequest(ctx, address, cluster, req)
+				select {
+				case outcomes <- admitOutcome{address, answer, err}:
+				case <-ctx.Done():
+				}
+			})
+		}
+		select {
+		case o := <-outcomes:
+			if pending--; o.err != nil && an.stopIfRefused(o) {
+				return false
+			} else if o.err == nil && o.answer.GetError().GetKind() != clusterpb.ErrorKind_NOT_LEADER {
+				return an.handleAdmitAnswer(o.answer)
+			} else if o.err == nil {
+				followers = append(followers, o.address)
+			}
+			if leader := o.answer.GetLeader(); raftadapter.CheckAddress(leader) == nil {
+				targets = slices.Insert(targets, 0, leader)
+			}
+		case <-time.After(nextTargetDelay):
+			if len(targets) == 0 && an.isAnnouncementUrgent() { // the silent host may be a leader that has failed
+				for _, address := range followers {
+					delete(asked, address)
+				}
+				targets, followers = followers, nil
+			}
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return false
+}
+
+// stopIfRefused stops this host if the error of a request refuses it for good. It reports whether it has.
+func (an *announcer) stopIfRefused(o admitOutcome) bool {
+	an.log.Debug("cannot ask a member", "at", o.address, "err", o.err)
+	switch {
+	case wire.IsRefusal(o.err, wire.Removed) && an.Identity().Cluster != "":
+		an.stopAsRemoved()
+	case wire.IsRefusal(o.err, wire.SameHost) && !an.wasAnnounced(): // the host that was there first continues
+		an.fail(&kindError{ErrRefused, notAdmitted + fmt.Sprintf(copied, o.address)})
+	default:
+		if refused, ok := errors.AsType[*wire.Refused](o.err); ok && refused.Code != wire.Starting && refused.Code != wire.Itself {
+			an.noteRefusal(refused.Error())
+		}
+		return false
+	}
+	return true
+}
+
+// maxTargets is how many hosts a member asks in one attempt, beside the leader and the roots.
+const maxTargets = 16
+
+// admissionTargets returns addresses of members, the leader's first. For a waiting host it also returns the ID of their cluster.
+func (an *announcer) admissionTargets() (cluster string, addresses []string) {
+	if an.Identity().Cluster != "" {
+		if l := an.replica.leader(); l.Address != "" && string(l.ID) != an.id() {
+			addresses = append(addresses, string(l.Address))
+		}
+		others := an.roster.book.Others()
+		shuffle(others)
+		return "", slices.Concat(addresses, others[:min(len(others), maxTargets)], *an.placement.savedRoots.Load())
+	}
+	if an.roster.gossip == nil {
+		return "", nil
+	}
+	for _, m := range an.roster.gossip.JoinCandidates() {
+		switch {
+		case raftadapter.CheckAddress(m.Address) != nil:
+			continue
+		case cluster == "":
+			cluster = m.Cluster
+		case cluster != m.Cluster:
+			const text = "--join names hosts of two clusters, so this host cannot tell which one to join; name hosts of one cluster only"
+			an.rateLog.Warn("two clusters", text, "one", cluster, "other", m.Cluster, "host", m.Name)
+			an.noteRefusal(text)
+			return "", nil
+		}
+		addresses = append(addresses, m.Address)
+	}
+	shuffle(addresses)
+	return cluster, addresses
+}
+
+func shuffle(list []string) {
+	rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
+}
+
+// sendAdmitRequest asks one host. cluster, if not empty, is the cluster that this host must belong to.
+func (an *announcer) sendAdmitRequest(ctx context.Context, address, cluster string, req *clusterpb.AdmitRequest) (*clusterpb.AdmitAnswer, error) {
+	c, err := an.roster.port.Connect(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	if got := c.Peer().Cluster; cluster != "" && got != cluster {
+		return nil, fmt.Errorf("at %s is a host of cluster %s, and not of %s", address, got, cluster)
+	}
+	answer, err := clusterpb.NewClusterClient(c).Admit(ctx, req)
+	if err == nil && answer.GetError() == nil && answer.Cluster != c.Peer().Cluster {
+		return nil, fmt.Errorf("host %s of cluster %s answers for cluster %s", c.Peer().Host, c.Peer().Cluster, answer.Cluster)
+	}
+	return answer, err
+}
+
+// notAdmitted begins the message of a host that the cluster refuses.
+const notAdmitted = "the cluster refuses this host: "
+
+// handleAdmitAnswer handles the leader's answer and reports whether the leader has agreed.
+func (an *announcer) handleAdmitAnswer(a *clusterpb.AdmitAnswer) bool {
+	text := printable(a.GetError().GetText())
+	switch a.GetError().GetKind() {
+	case clusterpb.ErrorKind_REMOVED:
+		an.stopAsRemoved()
+		return false
+	case clusterpb.ErrorKind_VERSION, clusterpb.ErrorKind_INVALID:
+		an.fail(&kindError{ErrRefused, notAdmitted + text})
+		return false
+	case clusterpb.ErrorKind_NAME_TAKEN:
+		an.rateLog.Warn("admit", "the cluster refuses this host", "reason", text)
+		an.noteRefusal(notAdmitted + text)
+		return false
+	}
+	if a.GetError() != nil {
+		an.log.Debug("this host cannot join yet", "reason", text)
+		return false
+	}
+	was := an.Identity()
+	if was.Cluster != "" {
+		an.placement.notePlacement(a)
+		return true
+	}
+	if !a.Durable {
+		if err := an.data.KeepLogInMemory(); err != nil {
+			an.log.Warn("the log is kept on disk", "err", err)
+		}
+		signal(an.wakeups.reannounce) // the leader must know where the log is
+	}
+	err := an.data.UpdateIdentity(func(id *storage.Identity) {
+		if id.Cluster == "" {
+			id.Cluster, id.Joined = a.Cluster, true
+		}
+	})
+	if err != nil {
+		an.fail(fmt.Errorf("record the cluster that this host has joined: %w", err))
+		return false
+	}
+	an.log.Info("this host has joined a cluster", "cluster", a.Cluster, "host", was.Host, "name", was.Name)
+	an.placement.notePlacement(a)
+	an.roster.updateGossip()
+	return true
+}

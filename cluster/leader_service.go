@@ -1,0 +1,121 @@
+package cluster
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/wire"
+)
+
+// leaderService is the leader's end of the links of the other voters and of the spares. It proposes
+// their entries and passes their renewals to the SessionExpirer.
+type leaderService struct {
+	*localHost
+	replica        *replica
+	roster         *roster
+	room           *diskRoom
+	forwardStreams *streamSet
+
+	received atomic.Uint64 // entries that other hosts forwarded
+}
+
+// serveForward takes the entries and renewals of a follower, as long as this leadership lasts.
+func (s *leaderService) serveForward(stream clusterpb.Cluster_ForwardServer) error {
+	if err := s.checkMember(stream.Context()); err != nil {
+		return err
+	}
+	l, err := s.replica.awaitLeadership(stream.Context())
+	if err != nil {
+		return err
+	}
+	from, _ := wire.PeerOf(stream.Context())
+	ctx := s.forwardStreams.add(stream.Context(), from.Host) // before the check, so that no dismissal is missed
+	if _, is := s.roster.configured(raft.ServerID(from.Host)); !is {
+		return status.Error(codes.PermissionDenied, "the host is neither a voter nor a spare")
+	}
+	return s.replica.serveFollower(ctx, stream, l.over, &clusterpb.Accepted{Term: l.term, Index: s.replica.stateIndex(), Name: s.Name()},
+		replication.FollowerStreamConfig{Propose: s.proposeForwarded, IsFull: func() bool { return s.room.check() != nil }})
+}
+
+// proposeForwarded proposes an entry of a follower.
+func (s *leaderService) proposeForwarded(entry []byte, done func(error)) error {
+	s.room.spend(len(entry))
+	err := s.replica.proposer.ProposeAsLeader(entry, done)
+	if err == nil {
+		s.received.Add(1)
+	}
+	return err
+}
+
+// serveFollower accepts a stream and takes its entries and renewals, until ctx ends or over is closed. c has Propose and IsFull.
+func (r *replica) serveFollower(ctx context.Context, stream clusterpb.Cluster_ForwardServer, over <-chan struct{}, accepted *clusterpb.Accepted,
+	c replication.FollowerStreamConfig) error {
+	full := c.IsFull()
+	if err := stream.Send(&clusterpb.ForwardOut{Accepted: accepted, Full: full}); err != nil {
+		return err
+	}
+	c.Expirer, c.Index, c.Level = r.expirer, r.leaderIndex, func() uint32 { return r.view().Level() }
+	f := replication.NewFollowerStream(stream, full, c)
+	ended := make(chan error, 2)
+	r.goroutines.Go(func() { ended <- f.Receive(over) })
+	r.goroutines.Go(func() { ended <- f.Send() })
+	select {
+	case err := <-ended:
+		return err
+	case <-ctx.Done():
+	case <-over:
+	case <-r.stop:
+	}
+	return replication.ErrNotLeading // this ends the stream, and so both goroutines
+}
+
+// streamSet lets the leader end the Forward streams of one host. Its zero value is ready for use.
+type streamSet struct {
+	mu    sync.Mutex
+	hosts map[*context.CancelFunc]string
+}
+
+// add returns a context that ends with the stream, or by end.
+func (s *streamSet) add(stream context.Context, host string) context.Context {
+	ctx, cancel := context.WithCancel(stream)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.hosts == nil {
+		s.hosts = map[*context.CancelFunc]string{}
+	}
+	s.hosts[&cancel] = host
+	context.AfterFunc(ctx, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.hosts, &cancel)
+	})
+	return ctx
+}
+
+func (s *streamSet) has(host string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, h := range s.hosts {
+		if h == host {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *streamSet) end(host string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for cancel, h := range s.hosts {
+		if h == host {
+			(*cancel)()
+		}
+	}
+}

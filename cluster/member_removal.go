@@ -1,0 +1,76 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// removeMember takes the vote of a host, then takes the host off the list in the state, then out of
+// raft's configuration. The vote goes first: the host stops for good when it is off the list, and an
+// election must not need it afterwards. removeMember may be repeated at any time. from is the host
+// that asks.
+func (m *membership) removeMember(ctx context.Context, from string, req *clusterpb.LeaveRequest) *clusterpb.LeaveAnswer {
+	refuse := func(err error) *clusterpb.LeaveAnswer {
+		return &clusterpb.LeaveAnswer{Error: replication.EncodeError(err), Leader: string(m.replica.leader().Address)}
+	}
+	done, err := m.beginMemberChange(ctx)
+	if err != nil {
+		return refuse(err)
+	}
+	defer done()
+	id, err := m.findHostToRemove(from, req)
+	if err != nil {
+		return refuse(err)
+	}
+	if id == "" {
+		return &clusterpb.LeaveAnswer{} // it is not a member
+	}
+	if err := m.demoteLocked(id); err != nil {
+		return refuse(err)
+	}
+	if _, listed := m.replica.view().Host(string(id)); listed {
+		err := m.replica.proposeAndWait(ctx, &statepb.Command{Op: &statepb.Command_RemoveHost{RemoveHost: &statepb.RemoveHost{Id: string(id)}}})
+		if err != nil {
+			return refuse(err)
+		}
+	}
+	if err := m.removeFromRaftLocked(id); err != nil {
+		return refuse(err)
+	}
+	return &clusterpb.LeaveAnswer{}
+}
+
+// findHostToRemove returns the host that a request means, or "" if that is not a member. It returns an error if the host must stay.
+func (m *membership) findHostToRemove(from string, req *clusterpb.LeaveRequest) (raft.ServerID, error) {
+	id := req.Host
+	if id == "" {
+		id = m.roster.idOf(req.Name)
+	}
+	isMember := m.roster.isMember(id)
+	switch {
+	case !req.Operator && from != id:
+		return "", errors.New("a host that leaves asks for itself")
+	case !isMember && req.Host == "":
+		return "", &kindError{replication.ErrUnknown, fmt.Sprintf("no host of the cluster has the name %q; see lockfs hosts",
+			printable(req.Name))}
+	case !isMember: // the caller knows that it was one
+		if err := m.replica.raft.VerifyLeader(); err != nil { // under another leader it may still be one
+			return "", explainChangeError(err)
+		}
+		return "", nil
+	case id == m.id() && req.Operator:
+		return "", &kindError{replication.ErrAlive, "it is the leader, and alive: use lockfs leave on the host itself"}
+	case req.Operator && !req.Force && !m.roster.isGone(raft.ServerID(id)):
+		return "", &kindError{replication.ErrAlive, "it seems to be alive (" + string(m.roster.hostState(id)) +
+			"): use lockfs leave on the host itself, stop it and wait " +
+			"until its session has ended, or remove it with --force"}
+	}
+	return raft.ServerID(id), nil
+}

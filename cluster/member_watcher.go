@@ -1,0 +1,181 @@
+package cluster
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/gossip"
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// memberWatcher acts on news about the other hosts, from gossip and from the state.
+type memberWatcher struct {
+	*localHost
+	replica    *replica
+	roster     *roster
+	placement  *placement
+	membership *membership
+
+	peers atomic.Pointer[[]string] // gossip addresses of other hosts, as on disk
+}
+
+// A round of watchMembers looks at all hosts, and each host that starts or stops causes several events
+// of gossip. So with more than fewHosts these wait after a round: pausePerHost for each host, at most
+// reviewPeriod. Changes of the state do not wait.
+const (
+	fewHosts     = 8
+	pausePerHost = 10 * time.Millisecond
+)
+
+// watchMembers is the goroutine that knows where the other hosts are. On the leader it also looks after the votes.
+func (w *memberWatcher) watchMembers() {
+	var changed <-chan struct{} // of gossip
+	if w.roster.gossip != nil {
+		changed = w.roster.gossip.Changed()
+	}
+	review := time.NewTicker(reviewPeriod)
+	review.Stop()
+	votes, disks := voteReviewer{membership: w.membership}, diskReporter{roster: w.roster}
+	var pause <-chan time.Time // nil: gossip causes a round at once
+	for {
+		heard := changed
+		if pause != nil {
+			heard = nil
+		}
+		select {
+		case <-pause:
+			pause = nil
+			continue
+		case <-heard:
+		case <-w.wakeups.reviewMembers:
+		case <-review.C:
+		case <-w.stop:
+			review.Stop()
+			return
+		}
+		select {
+		case <-changed: // this round sees that news
+		default:
+		}
+		others := w.roster.otherHosts()
+		if len(others) > fewHosts {
+			pause = time.After(min(time.Duration(len(others))*pausePerHost, reviewPeriod))
+		}
+		w.updatePeers(others)
+		w.placement.saveRoots()
+		w.dropRemovedHosts()
+		disks.report(others)
+		l, _ := w.replica.leadership.get()
+		if l == nil {
+			review.Stop()
+			votes.leadership = nil
+			continue
+		}
+		if votes.leadership != l {
+			votes = voteReviewer{membership: w.membership, leadership: l, gone: since{}, unlisted: since{}}
+		}
+		if review.Stop(); votes.review() {
+			review.Reset(reviewPeriod)
+		}
+	}
+}
+
+// maxPeers is the most addresses of one kind that a host records for its next start.
+const maxPeers = 64
+
+// updatePeers takes over news about the other hosts from gossip and the state.
+func (w *memberWatcher) updatePeers(others []gossip.Member) {
+	view := w.replica.view()
+	w.roster.book.Update(others, view)
+	var peers []string
+	for _, durable := range []bool{true, false} { // the voters come first
+		for h := range view.Hosts() {
+			if h.Durable == durable && h.ID != w.id() && h.Gossip != "" && len(peers) < maxPeers {
+				peers = append(peers, h.Gossip)
+			}
+		}
+	}
+	// The next start needs them on disk: it can read the list only when entries are applied, for which it may have to find a leader first.
+	if was := *w.peers.Load(); len(peers) > 0 && !slices.Equal(peers, was) {
+		w.peers.Store(&peers)
+		if err := w.data.SavePeers(peers); err != nil {
+			w.log.Warn("cannot record the gossip addresses of the other hosts", "err", err)
+		}
+	}
+	signal(w.wakeups.peersChanged)
+}
+
+// joinAddresses returns the addresses at which gossip looks for the other members.
+func (w *memberWatcher) joinAddresses() []string { return *w.peers.Load() }
+
+// noteChanges handles changes of the state that concern the members. The goroutine that applies entries calls it.
+func (w *memberWatcher) noteChanges(changes []state.Change) {
+	if id := w.Identity(); id.Joined && !id.Founded {
+		// The first entries are here. If they are missing at a later start, that is damage.
+		if err := w.data.UpdateIdentity(func(id *storage.Identity) { id.Founded = true }); err != nil {
+			w.log.Warn("cannot record that the first log entries have arrived", "err", err)
+		}
+	}
+	for _, c := range changes {
+		switch c.Kind {
+		case state.HostRemoved:
+			w.noteRemoved(c.Host)
+			signal(w.wakeups.programsChanged)
+			if c.Host == w.id() {
+				w.stopAsRemoved()
+			}
+		case state.HostSet:
+			w.noteListed(c.Host)
+		case state.SessionEnded:
+			signal(w.wakeups.sessionEnded)
+			if c.Reason == state.ReasonLeft {
+				w.releaseIdleLocks()
+			}
+		case state.LevelRaised:
+			signal(w.wakeups.programsChanged)
+		case state.SessionOpened:
+		default:
+			continue
+		}
+		signal(w.wakeups.reviewMembers)
+	}
+}
+
+// releaseIdleLocks makes this host release the locks that it only caches, if another host has just ended its session and the voters that
+// still have one are too few to decide anything. That other host stays a moment for this one (stayForQuorum). Otherwise, when all hosts are
+// stopped one after another, the last one could not tell that it stops, and the values of these locks would be marked as invalid, as if the
+// host had died.
+func (w *memberWatcher) releaseIdleLocks() {
+	voters, withSession := 0, 0
+	for _, s := range w.roster.book.Configured() {
+		if s.Suffrage == raft.Voter {
+			voters++
+			if w.roster.hasSession(string(s.ID)) {
+				withSession++
+			}
+		}
+	}
+	if h, is := w.host.(idleReleaser); is && withSession <= voters/2 {
+		h.GiveUpIdle()
+	}
+}
+
+// idleReleaser is an optional interface of a Host.
+type idleReleaser interface {
+	// GiveUpIdle makes the host release its cached locks. It must be quick.
+	GiveUpIdle()
+}
+
+// dropRemovedHosts ends the connections of hosts that were removed. These learn of it when they connect again.
+func (w *memberWatcher) dropRemovedHosts() {
+	for _, h := range w.takeHostsToDrop() {
+		w.roster.port.Drop(h)
+		if w.roster.gossip != nil {
+			w.roster.gossip.Forget(h)
+		}
+	}
+}

@@ -1,0 +1,57 @@
+package cluster
+
+import (
+	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/gossip"
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// admitRequest returns the request that describes this host.
+func (r *roster) admitRequest() *clusterpb.AdmitRequest {
+	id := r.Identity()
+	req := &clusterpb.AdmitRequest{
+		Host: id.Host, Name: id.Name, Address: r.book.Own, Durable: r.data.IsLogOnDisk(), CanBeDurable: true, Version: r.config.Version,
+		Commands: state.FirstLevel, Reads: state.NewestLevel, Cluster: id.Cluster,
+	}
+	if r.gossip != nil {
+		req.Gossip = r.gossip.Addr()
+	}
+	return req
+}
+
+// gossipMember describes this host for gossip. It names the cluster only once that exists, since no host could join it before.
+func (r *roster) gossipMember() gossip.Member {
+	id := r.Identity()
+	m := gossip.Member{
+		ID: id.Host, Name: id.Name, Address: r.book.Own, Version: r.config.Version, Reads: state.NewestLevel, Durable: r.data.IsLogOnDisk(),
+		DiskFull: r.room.full.Load(),
+		Vote:     string(r.config.Vote), Zone: r.config.Zone, Fence: r.ownFence(), Witness: r.config.Witness,
+	}
+	if id.Stage() == storage.Member {
+		m.Cluster = id.Cluster
+	}
+	return m
+}
+
+// updateGossip tells gossip the present description of this host. It does not wait for that, which may take a second.
+func (r *roster) updateGossip() {
+	if r.gossip == nil {
+		return
+	}
+	r.goroutines.Go(func() {
+		if err := r.gossip.UpdateSelf(r.gossipMember()); err != nil {
+			r.log.Debug("cannot tell gossip of a change of this host", "err", err)
+		}
+	})
+}
+
+func (h *localHost) ownFence() string {
+	if h.config.Fence == nil {
+		return ""
+	}
+	return h.config.Fence()
+}
+
+// AnnounceFence tells the other hosts that the result of Config.Fence has changed. Valid after Start.
+func (n *Node) AnnounceFence() { n.roster.updateGossip() }

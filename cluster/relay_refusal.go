@@ -1,0 +1,53 @@
+package cluster
+
+import (
+	"context"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/wire"
+)
+
+var (
+	errRelayStops = status.Error(codes.Unavailable, "this host is stopping")
+	errNoMember   = status.Error(codes.PermissionDenied, "the host is not a member of the cluster")
+)
+
+// checkFollower returns the ID of the caller, or an error if this host cannot be its relay.
+func (s *relayService) checkFollower(ctx context.Context) (id string, err error) {
+	if err := s.checkMember(ctx); err != nil {
+		return "", err
+	}
+	select {
+	case <-s.relaying.stop:
+		return "", errRelayStops
+	case <-s.failed:
+		return "", errRelayStops
+	default:
+	}
+	from, _ := wire.PeerOf(ctx)
+	if !s.roster.mayBeRelayed(from.Host) {
+		return "", errNoMember
+	}
+	return from.Host, nil
+}
+
+// acceptFollower makes a host a follower of this one, or returns the referral that refuses it. The
+// referral is empty if this host is not ready, has no contact with a leader, is too far from the
+// leader, or gets the log through that host. If this host is merely full, it names its followers.
+func (s *relayService) acceptFollower(id string) (*relayFollower, *clusterpb.Referral) {
+	referral := &clusterpb.Referral{}
+	if route, _ := s.route(); !route.Admits(id) || !s.IsReady() {
+		return nil, referral
+	}
+	f := s.relaying.addFollower(id, s.config.RelayFanout)
+	if f == nil {
+		for _, other := range s.relaying.followerIDs() {
+			referral.Followers = append(referral.Followers, s.roster.peer(other))
+		}
+		return nil, referral
+	}
+	return f, nil
+}

@@ -1,0 +1,51 @@
+package cluster
+
+import "github.com/lockfs/lockfs/cluster/storage"
+
+// noteRemoved notes that the removal of a host was applied here.
+func (h *localHost) noteRemoved(id string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.removed[id] = true
+	h.toDrop = append(h.toDrop, id)
+}
+
+// noteListed notes that a host was put on the list of hosts. It no longer counts as removed.
+func (h *localHost) noteListed(id string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.removed, id)
+}
+
+// isRemoved reports whether the removal of a host was applied here. Removals before the snapshot that this host started from are not known.
+func (h *localHost) isRemoved(id string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.removed[id]
+}
+
+// takeHostsToDrop returns the hosts that were removed since the last call.
+func (h *localHost) takeHostsToDrop() []string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	ids := h.toDrop
+	h.toDrop = nil
+	return ids
+}
+
+// stopAsRemoved stops this host because it was removed from its cluster.
+func (h *localHost) stopAsRemoved() {
+	if err := h.data.UpdateIdentity(func(id *storage.Identity) { id.Left = true }); err != nil {
+		h.log.Warn("cannot record that this host was removed from its cluster", "err", err)
+	}
+	h.hasLeft.Store(true)
+	if !h.isLeaving.Load() {
+		h.fail(errLeft())
+	}
+}
+
+// errLeft returns the error with which a former member does not start, or stops.
+func errLeft() error {
+	return &kindError{ErrRemoved,
+		storage.RemovedText}
+}

@@ -1,0 +1,114 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
+	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// replica is this host's copy of the log and of the state, with raft and all else that an entry
+// passes on its way there. Node.Start sets the fields of the first group.
+type replica struct {
+	*localHost
+
+	machine    *replication.StateMachine
+	expirer    *replication.SessionExpirer
+	proposer   *replication.Proposer
+	raft       *raftadapter.Raft
+	trans      *raftadapter.Transport
+	hints      *raftadapter.CommitHinter
+	relayedLog raftadapter.RelayedLog
+
+	leadership       leadershipState
+	appliedWaiters   replication.AppliedWaiters
+	hostsAtLogEnd    atomic.Pointer[state.View] // see viewWithHosts
+	renewals, leases atomic.Uint64              // see relay.Progress
+}
+
+// view returns the state as applied here.
+func (r *replica) view() *state.View { return r.machine.View() }
+
+// stateIndex returns the last entry that changed this host's state.
+func (r *replica) stateIndex() uint64 { return r.view().Index() }
+
+// leaderIndex returns the last entry that is known to have changed the leader's state.
+func (r *replica) leaderIndex() uint64 { return max(r.stateIndex(), r.proposer.LeaderIndex()) }
+
+// leader returns the leader as this host knows it.
+func (r *replica) leader() raftadapter.Leader { return r.raft.Leader() }
+
+// logEnd is the last entry of a log.
+type logEnd struct{ term, index uint64 }
+
+// logEnd returns the last entry of this host's log, or of its snapshot if that is newer.
+func (r *replica) logEnd() (end logEnd) {
+	end.term, end.index = r.raft.LastEntry()
+	return end
+}
+
+// proposeAndWait proposes a command as the leader and waits until it is applied.
+func (r *replica) proposeAndWait(ctx context.Context, c *statepb.Command) error {
+	done := make(chan error, 1)
+	if err := r.proposer.ProposeAsLeader(state.EncodeEntry([]*statepb.Command{c}), func(err error) { done <- err }); err != nil {
+		return err
+	}
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// explainProposalError adds to an error of raft that the disk is full, if it is.
+func (r *replica) explainProposalError(err error) error {
+	if r.data.FullError() != nil {
+		return fmt.Errorf("%w: %w", storage.ErrNoSpace, err)
+	}
+	return err
+}
+
+// leaseHolder is the interface of a Host that calls Renew.
+type leaseHolder interface {
+	// RenewLease lets the lease of a session count from a stamp.
+	RenewLease(session uint64, stamp int64)
+}
+
+func (r *replica) renewLease(session uint64, stamp int64) {
+	r.leases.Add(1)
+	if h, is := r.host.(leaseHolder); is {
+		h.RenewLease(session, stamp)
+	}
+}
+
+// EntriesAfter returns the command entries behind one index, up to another.
+func (n *Node) EntriesAfter(index, last uint64) (list []Entry, err error) {
+	return n.replica.entriesAfter(index, last)
+}
+
+func (r *replica) entriesAfter(index, last uint64) (list []Entry, err error) {
+	for i := index + 1; i <= last; i++ {
+		var l raft.Log
+		switch err := r.data.Log.GetLog(i, &l); {
+		case errors.Is(err, raft.ErrLogNotFound):
+			return nil, fmt.Errorf("lockfs: read the entries from %d to %d: %w", index+1, last, errCompacted)
+		case err != nil:
+			return nil, fmt.Errorf("lockfs: read entry %d: %w", i, err)
+		case l.Type == raft.LogCommand:
+			list = append(list, Entry{i, l.Data})
+		}
+	}
+	return list, nil
+}
+
+// errCompacted says that a snapshot has replaced entries that were asked for.
+var errCompacted = errors.New("a snapshot has replaced them")

@@ -1,0 +1,91 @@
+package cluster
+
+import (
+	"context"
+	"time"
+
+	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/wire"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// service answers the calls of other hosts, as Node answers those of the daemon. A method that is
+// not in this file is beside the code that makes the call or does the work.
+type service struct {
+	clusterpb.UnimplementedClusterServer
+	node *Node
+}
+
+// serve starts to answer other hosts.
+func (n *Node) serve() {
+	n.rpc = n.roster.port.NewServer()
+	clusterpb.RegisterClusterServer(n.rpc, &service{node: n})
+	l := n.roster.port.Listen(wire.RPC)
+	n.goroutines.Go(func() { _ = n.rpc.Serve(l) }) // it ends when Close stops the server
+}
+
+// Forward takes the entries and renewals of a voter or a spare.
+func (s *service) Forward(stream clusterpb.Cluster_ForwardServer) error {
+	return s.node.leaderService.serveForward(stream)
+}
+
+// Follow sends the committed log to a host that follows this one.
+func (s *service) Follow(req *clusterpb.FollowRequest, stream clusterpb.Cluster_FollowServer) error {
+	return s.node.relayService.sendLog(req, stream)
+}
+
+// Relay takes the entries and renewals of a host that follows this one.
+func (s *service) Relay(stream clusterpb.Cluster_RelayServer) error {
+	return s.node.relayService.takeEntries(stream)
+}
+
+// Vacant answers the poll of a voter that misses the leader. Its name is fixed by the protocol.
+func (s *service) Vacant(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
+	return s.node.elector.answerPoll(ctx, req)
+}
+
+// Status returns the state of this host's part in the cluster.
+func (s *service) Status(context.Context, *clusterpb.StatusRequest) (*clusterpb.StatusAnswer, error) {
+	st := s.node.Status()
+	id := s.node.replica.leader().ID
+	return &clusterpb.StatusAnswer{
+		Cluster: st.Cluster, Host: st.Host, Name: st.Name, Address: st.Address, Role: st.Role, Term: st.Term,
+		Leader: st.Leader, LeaderHost: string(id), Version: s.node.config.Version, Commands: state.FirstLevel,
+		Reads: state.NewestLevel, Running: int64(time.Since(s.node.startTime)),
+		First: st.First, Last: st.Last, Committed: st.Committed, Applied: st.Applied, Durable: st.Durable,
+	}, nil
+}
+
+// Prepare moves the log of this host to disk, so that it may get a vote.
+func (s *service) Prepare(ctx context.Context, req *clusterpb.PrepareRequest) (*clusterpb.PrepareAnswer, error) {
+	if err := s.node.checkMember(ctx); err != nil {
+		return nil, err
+	}
+	if req.Host != s.node.id() {
+		return &clusterpb.PrepareAnswer{Error: refusal(clusterpb.ErrorKind_UNKNOWN_HOST, "this is host %s", s.node.id())}, nil
+	}
+	if err := s.node.replica.prepareVote(ctx); err != nil {
+		return &clusterpb.PrepareAnswer{Error: replication.EncodeError(err)}, nil
+	}
+	s.node.roster.updateGossip()
+	return &clusterpb.PrepareAnswer{Durable: s.node.data.IsLogOnDisk()}, nil
+}
+
+// Hosts lists the members.
+func (s *service) Hosts(ctx context.Context, _ *clusterpb.HostsRequest) (*clusterpb.HostsAnswer, error) {
+	if err := s.node.checkMember(ctx); err != nil {
+		return nil, err
+	}
+	a := &clusterpb.HostsAnswer{Leader: string(s.node.replica.leader().Address), Index: s.node.replica.stateIndex()}
+	suffrages := map[string]clusterpb.Suffrage{
+		"leader": clusterpb.Suffrage_VOTER, "voter": clusterpb.Suffrage_VOTER, "nonvoter": clusterpb.Suffrage_NONVOTER,
+	}
+	for _, h := range s.node.Hosts() {
+		a.Hosts = append(a.Hosts, &clusterpb.HostStatus{
+			Host: h.ID, Name: h.Name, Address: h.Address, Suffrage: suffrages[h.Role], Leader: h.Role == "leader", Durable: h.Durable,
+			Version: h.Version, Session: h.Session, State: string(h.State),
+		})
+	}
+	return a, nil
+}
