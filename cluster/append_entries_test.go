@@ -10,7 +10,7 @@ import (
 
 // TestBacklogOverBreakingLink: what a follower lacks gets there, though its connections break whenever it has got a little of it.
 func TestBacklogOverBreakingLink(t *testing.T) {
-	c := newTestCluster(t, 3, testOptions{config: neverMissed})
+	c := newTestCluster(t, 3, testOptions{config: withoutTimeouts})
 	w := newWriter(c)
 	w.files(1)
 	c.agree()

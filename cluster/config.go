@@ -80,7 +80,8 @@ type Config struct {
 	fault         storage.Fault  // nil: the disk is the real one
 	goneAfter     time.Duration  // 0: goneAfter
 	raiseAfter    time.Duration  // 0: raiseAfter
-	miss, calm    time.Duration  // 0: missTimeout, calmTimeout
+	leaderTimeout time.Duration  // 0: defaultLeaderTimeout
+	raftTimeout   time.Duration  // 0: defaultRaftTimeout
 	fastGossip    bool           // gossip notices failures at once
 	noHints       bool           // followers are not told of commits at once
 
@@ -111,8 +112,8 @@ func (c Config) withDefaults() Config {
 	if c.raiseAfter == 0 {
 		c.raiseAfter = raiseAfter
 	}
-	if c.miss == 0 {
-		c.miss, c.calm = missTimeout, calmTimeout
+	if c.leaderTimeout == 0 {
+		c.leaderTimeout, c.raftTimeout = defaultLeaderTimeout, defaultRaftTimeout
 	}
 	if c.OpTimeout == 0 {
 		c.OpTimeout = 5 * time.Second

@@ -32,7 +32,7 @@ import (
 // An election is lost when too many voters have refused (election_tally.go). The next one starts at once, in a new term in which every
 // voter can vote again.
 //
-// The waits for other hosts and for this host's raft are fractions of Config.miss.
+// The waits for other hosts and for this host's raft are fractions of Config.leaderTimeout.
 
 // stragglerTime is how long to wait for the answers of the remaining voters after a majority has answered.
 const stragglerTime = 30 * time.Millisecond
@@ -88,7 +88,7 @@ func (e *elector) watchLeader() {
 		}
 		missed, again := e.missesLeader()
 		if !slices.Contains(e.roster.voters(), raft.ServerID(e.id())) {
-			again = 4 * e.config.miss
+			again = 4 * e.config.leaderTimeout
 		}
 		next.Reset(again)
 		if !missed || !e.mayStand() {
@@ -118,14 +118,14 @@ func (e *elector) watchLeader() {
 			missing = started // otherwise two hosts that started elections at once would continue to do so
 		}
 		// If another voter is the candidate, this host waits for it first.
-		if missed, _ = e.missesLeader(); !missed || !isCandidate && time.Since(missing) < e.config.miss {
+		if missed, _ = e.missesLeader(); !missed || !isCandidate && time.Since(missing) < e.config.leaderTimeout {
 			continue
 		}
 		e.startElection(oldLeader)
 		if pause > 0 {
-			retry = min(max(2*retry, minRetry), e.config.miss)
+			retry = min(max(2*retry, minRetry), e.config.leaderTimeout)
 		}
-		started, pause = time.Now(), max(2*pause, e.config.miss)
+		started, pause = time.Now(), max(2*pause, e.config.leaderTimeout)
 	}
 }
 
@@ -133,15 +133,15 @@ func (e *elector) watchLeader() {
 // again and step down, over and over. So it leaves the election to the others for a while.
 func (e *elector) mayStand() bool {
 	voters := e.roster.voters()
-	return slices.Contains(voters, raft.ServerID(e.id())) && (len(voters) == 1 || !e.replica.raft.IsLogFailing(failedFactor*e.config.miss))
+	return slices.Contains(voters, raft.ServerID(e.id())) && (len(voters) == 1 || !e.replica.raft.IsLogFailing(failedLogFactor*e.config.leaderTimeout))
 }
 
-// failedFactor is how long a host does not stand after a failed append, in multiples of Config.miss.
-const failedFactor = 3
+// failedLogFactor is how long a host does not stand after a failed append, in multiples of Config.leaderTimeout.
+const failedLogFactor = 3
 
 // missesLeader reports whether this host misses the leader, and when to check again. A leader contacts a host that has just started soon.
 func (e *elector) missesLeader() (missed bool, again time.Duration) {
-	soon, late := e.config.miss/2, 4*e.config.miss
+	soon, late := e.config.leaderTimeout/2, 4*e.config.leaderTimeout
 	switch state := e.replica.raft.State(); {
 	case state != raft.Follower && state != raft.Candidate:
 		return false, late
@@ -153,9 +153,9 @@ func (e *elector) missesLeader() (missed bool, again time.Duration) {
 		return true, soon
 	}
 	if contact.IsZero() {
-		contact = e.startTime.Add(-e.config.miss * 3 / 4)
+		contact = e.startTime.Add(-e.config.leaderTimeout * 3 / 4)
 	}
-	if left := e.config.miss - time.Since(contact); left > 0 {
+	if left := e.config.leaderTimeout - time.Since(contact); left > 0 {
 		return false, left
 	}
 	return true, soon
@@ -175,7 +175,7 @@ func (c candidate) precedes(o candidate) bool {
 // pollVoters asks the other voters. It reports whether a majority of all voters misses the leader, and whether this host should be the
 // candidate. A voter that precedes this host checks the leader itself when it is asked.
 func (e *elector) pollVoters() (majority, isCandidate bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), e.config.miss/2)
+	ctx, cancel := context.WithTimeout(context.Background(), e.config.leaderTimeout/2)
 	defer cancel()
 	self, voters, oldLeader := candidate{e.id(), e.replica.logEnd()}, e.roster.voters(), e.replica.leader().ID
 	answers := make(chan *candidate, len(voters))
@@ -250,7 +250,7 @@ func (e *elector) startElection(oldLeader raft.ServerID) {
 	if len(voters) > 1 {
 		e.log.Info("there is no leader: this host starts an election")
 	}
-	e.replica.raft.StartElection(e.config.miss/4, func(term uint64) { e.tally.begin(term, voters, oldLeader) })
+	e.replica.raft.StartElection(e.config.leaderTimeout/4, func(term uint64) { e.tally.begin(term, voters, oldLeader) })
 }
 
 // voteAnswered gets the answer to each request for a vote.

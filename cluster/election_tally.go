@@ -9,11 +9,11 @@ import (
 // electionTally counts the voters that refuse this host their vote. raft does not notice a lost election: it waits until the time of the
 // election is over, which takes seconds.
 type electionTally struct {
-	mu        sync.Mutex
-	term      uint64        // of the election that is counted
-	oldLeader raft.ServerID // its answer does not count: it is gone
-	spare     int           // how many of the others may still refuse while the election can be won
-	lost      bool
+	mu           sync.Mutex
+	term         uint64        // of the election that is counted
+	oldLeader    raft.ServerID // its answer does not count: it is gone
+	refusalsLeft int           // how many of the others may still refuse while the election can be won
+	lost         bool
 }
 
 // begin begins to count for a new election. This host is one of the voters.
@@ -26,7 +26,7 @@ func (t *electionTally) begin(term uint64, voters []raft.ServerID, oldLeader raf
 			others++
 		}
 	}
-	t.term, t.oldLeader, t.spare, t.lost = term, oldLeader, others-needed, false
+	t.term, t.oldLeader, t.refusalsLeft, t.lost = term, oldLeader, others-needed, false
 }
 
 // addRefusal counts a refused vote. It reports whether this one loses the election.
@@ -36,8 +36,8 @@ func (t *electionTally) addRefusal(term uint64, voter raft.ServerID) bool {
 	if term != t.term || voter == t.oldLeader || t.lost {
 		return false
 	}
-	t.spare--
-	t.lost = t.spare < 0
+	t.refusalsLeft--
+	t.lost = t.refusalsLeft < 0
 	return t.lost
 }
 

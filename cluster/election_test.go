@@ -14,12 +14,14 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// neverMissed sets timeouts so long that voters miss their leader only when its daemon has ended, and have time to agree on the next one.
-func neverMissed(_ int, c *Config) { c.miss, c.calm = 10*time.Minute, 20*time.Minute }
+// withoutTimeouts sets timeouts so long that voters miss their leader only when its daemon has ended, and have time to agree on the next one.
+func withoutTimeouts(_ int, c *Config) {
+	c.leaderTimeout, c.raftTimeout = 10*time.Minute, 20*time.Minute
+}
 
 // TestLeaderEnds checks that a leader whose daemon ended has a successor long before the timeout for a silent leader.
 func TestLeaderEnds(t *testing.T) {
-	c := newTestCluster(t, 4, testOptions{config: neverMissed})
+	c := newTestCluster(t, 4, testOptions{config: withoutTimeouts})
 	for range 2 {
 		first := c.leader()
 		insist(t, func() error { return propose(first.Node, openSession("x", 1)) })
@@ -34,7 +36,7 @@ func TestLeaderEnds(t *testing.T) {
 // TestVoterWithLongestLogStartsElection checks that a voter that misses the leader does nothing as long as the others hear it. When most voters miss the leader,
 // only the one with the longest log starts an election.
 func TestVoterWithLongestLogStartsElection(t *testing.T) {
-	c := newTestCluster(t, 3, testOptions{config: neverMissed})
+	c := newTestCluster(t, 3, testOptions{config: withoutTimeouts})
 	c.agree()
 	leader := c.leader()
 	ahead, behind := c.followers()[0], c.followers()[1]
@@ -110,7 +112,7 @@ func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 
 // TestLostElection: a voter that is refused by one that has voted for another host stands again at once, and not when its time is up.
 func TestLostElection(t *testing.T) {
-	c := newTestCluster(t, 3, testOptions{config: neverMissed})
+	c := newTestCluster(t, 3, testOptions{config: withoutTimeouts})
 	insist(t, func() error { return propose(c.leader().Node, openSession("x", 1)) })
 	c.agree()
 	leader, stands, refuses := c.leader(), c.followers()[0], c.followers()[1]

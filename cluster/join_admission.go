@@ -60,7 +60,7 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 		return refuse(e)
 	}
 	if at := m.findRunningCopy(ctx, req); at != "" {
-		return refuse(refusal(clusterpb.ErrorKind_INVALID, copied, at))
+		return refuse(refusal(clusterpb.ErrorKind_INVALID, copiedHostText, at))
 	}
 	m.roster.book.NoteAddress(req.Host, req.Address)
 	h := state.Host{ID: req.Host, Name: req.Name, Address: req.Address, Gossip: req.Gossip, Version: req.Version, Durable: req.Durable}
@@ -141,8 +141,8 @@ func describeTakenName(name, address string) string {
 		"that host will not come back, remove it with `lockfs leave %s` on a host of the cluster", name, address, name)
 }
 
-// copied is the message for a host that runs already, at an address.
-const copied = "the host that has its host id runs already, at %s: one of the two data directories is " +
+// copiedHostText is the message for a host that runs already, at an address.
+const copiedHostText = "the host that has its host id runs already, at %s: one of the two data directories is " +
 	"a copy of the other; remove the copy, " +
 	"and join with an empty --data-dir"
 

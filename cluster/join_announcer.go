@@ -86,7 +86,7 @@ func (an *announcer) isAnnouncementUrgent() bool {
 // awaitReannouncement waits until this host must announce itself again. That includes a loss of contact: the leader may have taken the host out
 // of raft's configuration, or replaced all roots that it knows.
 func (an *announcer) awaitReannouncement(ctx context.Context) {
-	check := time.NewTicker(lostAfter * an.config.miss)
+	check := time.NewTicker(lostContactFactor * an.config.leaderTimeout)
 	defer check.Stop()
 	for {
 		select {
@@ -174,7 +174,7 @@ func (an *announcer) stopIfRefused(o admitOutcome) bool {
 	case wire.IsRefusal(o.err, wire.Removed) && an.Identity().Cluster != "":
 		an.stopAsRemoved()
 	case wire.IsRefusal(o.err, wire.SameHost) && !an.wasAnnounced(): // the host that was there first continues
-		an.fail(&kindError{ErrRefused, notAdmitted + fmt.Sprintf(copied, o.address)})
+		an.fail(&kindError{ErrRefused, refusedPrefix + fmt.Sprintf(copiedHostText, o.address)})
 	default:
 		if refused, ok := errors.AsType[*wire.Refused](o.err); ok && refused.Code != wire.Starting && refused.Code != wire.Itself {
 			an.noteRefusal(refused.Error())
@@ -239,8 +239,8 @@ func (an *announcer) sendAdmitRequest(ctx context.Context, address, cluster stri
 	return answer, err
 }
 
-// notAdmitted begins the message of a host that the cluster refuses.
-const notAdmitted = "the cluster refuses this host: "
+// refusedPrefix begins the message of a host that the cluster refuses.
+const refusedPrefix = "the cluster refuses this host: "
 
 // handleAdmitAnswer handles the leader's answer and reports whether the leader has agreed.
 func (an *announcer) handleAdmitAnswer(a *clusterpb.AdmitAnswer) bool {
@@ -250,11 +250,11 @@ func (an *announcer) handleAdmitAnswer(a *clusterpb.AdmitAnswer) bool {
 		an.stopAsRemoved()
 		return false
 	case clusterpb.ErrorKind_VERSION, clusterpb.ErrorKind_INVALID:
-		an.fail(&kindError{ErrRefused, notAdmitted + text})
+		an.fail(&kindError{ErrRefused, refusedPrefix + text})
 		return false
 	case clusterpb.ErrorKind_NAME_TAKEN:
 		an.rateLog.Warn("admit", "the cluster refuses this host", "reason", text)
-		an.noteRefusal(notAdmitted + text)
+		an.noteRefusal(refusedPrefix + text)
 		return false
 	}
 	if a.GetError() != nil {

@@ -27,7 +27,7 @@ const (
 	maxLinkPause  = 250 * time.Millisecond // at most
 	linkWarnAfter = 3 * time.Second        // of failed attempts
 
-	firstNudge = 30 * time.Millisecond // see catchUp
+	firstCatchUpPause = 30 * time.Millisecond // see catchUp
 )
 
 // uplink keeps this host linked to the leader or to a relay.
@@ -171,7 +171,7 @@ func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, isLeader
 	}()
 	u.room.leaderFull.Store(isLeaderFull)
 	u.replica.expirer.RepeatBatches()
-	err := replication.NewLeaderStream(u.replica.proposer, u.replica.expirer, &u.room.leaderFull).Run(stream)
+	err := replication.NewLeaderStream(u.replica.router, u.replica.expirer, &u.room.leaderFull).Run(stream)
 	cancel()
 	<-caughtUp
 	return err
@@ -181,7 +181,7 @@ func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, isLeader
 // notices that, and connects again, when it sends an entry, or else after several raftadapter.CommitTimeouts. So catchUp proposes entries
 // without commands.
 func (u *uplink) catchUp(ctx context.Context, index uint64) {
-	for pause := firstNudge; ; pause *= 2 {
+	for pause := firstCatchUpPause; ; pause *= 2 {
 		wait, cancel := ctx, func() {}
 		if pause < raftadapter.CommitTimeout {
 			wait, cancel = context.WithTimeout(ctx, pause)
@@ -195,6 +195,6 @@ func (u *uplink) catchUp(ctx context.Context, index uint64) {
 		case ctx.Err() != nil:
 			return
 		}
-		u.replica.proposer.Propose(state.EncodeEntry(nil), nil)
+		u.replica.router.Propose(state.EncodeEntry(nil), nil)
 	}
 }

@@ -47,7 +47,7 @@ func (s *leaderService) serveForward(stream clusterpb.Cluster_ForwardServer) err
 // proposeForwarded proposes an entry of a follower.
 func (s *leaderService) proposeForwarded(entry []byte, done func(error)) error {
 	s.room.spend(len(entry))
-	err := s.replica.proposer.ProposeAsLeader(entry, done)
+	err := s.replica.router.ProposeAsLeader(entry, done)
 	if err == nil {
 		s.received.Add(1)
 	}

@@ -118,7 +118,7 @@ func (k *leadershipKeeper) watchLeadership() {
 func (k *leadershipKeeper) startLeading() {
 	k.replica.hints.SetLeading(!k.config.noHints)
 	k.replica.expirer.StartLeading(k.replica.machine.View)
-	k.replica.proposer.SetLeading(true)
+	k.replica.router.SetLeading(true)
 	l := &leadership{term: k.replica.raft.CurrentTerm(), began: time.Now(), over: make(chan struct{})}
 	k.replica.leadership.set(l)
 	k.goroutines.Go(func() { k.yieldIfUnreached(l) })
@@ -136,7 +136,7 @@ func (k *leadershipKeeper) stopLeading() {
 	if k.replica.isLeading() {
 		k.relaying.reportLeader("")
 	}
-	k.replica.proposer.SetLeading(false)
+	k.replica.router.SetLeading(false)
 	k.replica.leadership.set(nil)
 	k.replica.hints.SetLeading(false)
 	k.replica.expirer.StopLeading()

@@ -49,7 +49,7 @@ func (l *leaver) mayLeave() error {
 		return checkQuorumWithout(self, voters, l.roster.askHosts(voters))
 	}
 	var successors []raft.ServerID // one of them gets a vote first
-	for _, h := range l.roster.takeCensus().voteCandidates(l.roster.book.Configured()) {
+	for _, h := range l.roster.takeCensus().listMemberFacts(l.roster.book.Configured()) {
 		if h.alive && !h.isSelf && len(successors) < maxTargets {
 			successors = append(successors, h.id)
 		}
@@ -190,7 +190,7 @@ func (l *leaver) transferBeforeLeaving(ctx context.Context) error {
 // promoteSuccessor gives another host a vote, because this one has the only vote.
 func (l *leaver) promoteSuccessor(ctx context.Context) error {
 	var errs []error
-	for _, h := range l.roster.takeCensus().voteCandidates(l.roster.book.Configured()) {
+	for _, h := range l.roster.takeCensus().listMemberFacts(l.roster.book.Configured()) {
 		if h.isSelf {
 			continue
 		}

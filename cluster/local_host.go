@@ -110,7 +110,7 @@ func (h *localHost) awaitFirstLeader() bool {
 	select {
 	case <-h.ready:
 	case <-h.stop:
-	case <-time.After(time.Until(h.startTime.Add(lostAfter * h.config.miss))):
+	case <-time.After(time.Until(h.startTime.Add(lostContactFactor * h.config.leaderTimeout))):
 	}
 	return h.IsReady()
 }

@@ -17,8 +17,8 @@ type Contact struct {
 	Missing []string  // the voters that do not answer, as NAME (ADDRESS); those that failed a moment ago may be missing here
 }
 
-// lostAfter is the time without a leader, in multiples of Config.miss, after which the contact counts as lost. An election takes less.
-const lostAfter = 2
+// lostContactFactor is the time without a leader, in multiples of Config.leaderTimeout, after which the contact counts as lost. An election takes less.
+const lostContactFactor = 2
 
 // Contact returns the present contact. Valid after Start.
 func (n *Node) Contact() Contact {
@@ -58,7 +58,7 @@ func (r *replica) contactLost() time.Time {
 	if last.IsZero() {
 		last = r.startTime
 	}
-	if time.Since(last) < lostAfter*r.config.miss {
+	if time.Since(last) < lostContactFactor*r.config.leaderTimeout {
 		return time.Time{}
 	}
 	return last

@@ -76,7 +76,7 @@ func (w *memberWatcher) watchMembers() {
 			continue
 		}
 		if votes.leadership != l {
-			votes = voteReviewer{membership: w.membership, leadership: l, gone: since{}, unlisted: since{}}
+			votes = voteReviewer{membership: w.membership, leadership: l, gone: conditionTimes{}, unlisted: conditionTimes{}}
 		}
 		if review.Stop(); votes.review() {
 			review.Reset(reviewPeriod)

@@ -4,7 +4,7 @@ import "github.com/lockfs/lockfs/lockd/state"
 
 // A host can hand its part in the cluster over to the next run of its daemon, which does not wait for the log to be read again:
 //
-//	this run:  PrepareHandover ── EntriesAfter ──► CloseForNextRun
+//	this run:  PrepareForNextRun ── EntriesAfter ──► CloseForNextRun
 //	next run:  Open waits for the data directory, with Config.Continue ──► Start continues with that state
 //
 // To the other hosts it looks like a restart that takes some tenths of a second.
@@ -26,10 +26,10 @@ const (
 	maxRepeatedBytes   = 1 << 20
 )
 
-// PrepareHandover does before the pause what would make it longer. It takes a snapshot if the log
+// PrepareForNextRun does before the pause what would make it longer. It takes a snapshot if the log
 // is long, since raft reads all entries after the last one when it starts. It also lets another
 // voter lead, if there is one, so that the others need not wait for this host.
-func (n *Node) PrepareHandover() {
+func (n *Node) PrepareForNextRun() {
 	if s := n.data.Stats(); s.LastIndex > s.SnapshotIndex+maxRepeatedEntries || s.LogBytes > maxRepeatedBytes {
 		if err := n.replica.takeSnapshot(); err != nil {
 			n.log.Info("no snapshot could be taken before the take-over, which may take longer", "err", err)
@@ -40,6 +40,6 @@ func (n *Node) PrepareHandover() {
 
 // CloseForNextRun is Close for a host whose next run is already waiting for the data directory.
 func (n *Node) CloseForNextRun() error {
-	n.handsOver.Store(true)
+	n.hasNextRun.Store(true)
 	return n.Close()
 }

@@ -23,7 +23,7 @@ type Host = replication.Host
 // parts that do the work, and passes the daemon's calls on to them. A part has a field for each
 // other part that it uses, and it uses only parts that stand above it here.
 //
-// The mu of the SessionExpirer is locked before that of the Proposer.
+// The mu of the SessionExpirer is locked before that of the EntryRouter.
 type Node struct {
 	*localHost
 
@@ -51,7 +51,7 @@ type Node struct {
 	start         *storage.Contents // of the data directory, until Start
 	earlierMounts []byte            // see EarlierMounts
 	rpc           *grpc.Server
-	handsOver     atomic.Bool // the next run of this host continues at once
+	hasNextRun    atomic.Bool // the next run of this host continues at once
 }
 
 // newNode makes all parts and connects them. Open and Start add the files, the ports and raft.
@@ -108,12 +108,12 @@ func (n *Node) Start(host Host) error {
 	r, roster := n.replica, n.roster
 	n.startTime = time.Now()
 	n.host = host
-	r.proposer = replication.NewProposer(func(entry []byte) raft.ApplyFuture {
+	r.router = replication.NewEntryRouter(func(entry []byte) raft.ApplyFuture {
 		return r.raft.ApplyLog(raft.Log{Data: entry})
 	}, r.explainProposalError, n.config.OpTimeout)
 	r.expirer = replication.NewSessionExpirer(n.rateLog, func(cmds []*statepb.Command) {
-		r.proposer.Propose(state.EncodeEntry(cmds), nil)
-	}, r.proposer.WakeStream)
+		r.router.Propose(state.EncodeEntry(cmds), nil)
+	}, r.router.WakeStream)
 	r.expirer.RenewLease = r.renewLease
 	r.machine = replication.NewStateMachine(replication.StateEvents{
 		Host: host, Committed: n.noteCommit, Applied: n.applied, Restored: n.restored, Published: r.expirer.Published,
@@ -141,8 +141,8 @@ func (n *Node) Start(host Host) error {
 		err = roster.gossip.Start(roster.gossipMember(), n.memberWatcher.joinAddresses)
 	}
 	if err != nil {
-		r.proposer.Close()
-		r.proposer = nil
+		r.router.Close()
+		r.router = nil
 		if r.raft != nil {
 			_ = r.raft.Shutdown(closeTimeout).Error() // err is the reason
 			r.raft = nil
@@ -169,8 +169,8 @@ func (n *Node) noteCommit(index, term uint64) {
 	n.relaying.noteCommit(index)
 }
 
-// applied handles each batch of applied entries, before the host does. The goroutine that applies entries calls it.
-func (n *Node) applied(b replication.Batch) {
+// applied handles entries that were applied together, before the host does. The goroutine that applies entries calls it.
+func (n *Node) applied(b replication.AppliedEntries) {
 	if b.MembersChanged {
 		n.replica.hints.MembersChanged()
 		signal(n.wakeups.reviewMembers)
@@ -196,7 +196,7 @@ func (n *Node) restored(view *state.View) {
 // state accepts the commands of a session in their order only. While there is no leader, entries wait, at most Config.OpTimeout.
 func (n *Node) Propose(entry []byte, done func(error)) {
 	n.room.spend(len(entry))
-	n.replica.proposer.Propose(entry, done)
+	n.replica.router.Propose(entry, done)
 }
 
 // Renew renews a session with the next entry of renewals, after a tenth of the TTL at the latest. The host gets the stamp back when that is

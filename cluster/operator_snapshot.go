@@ -44,7 +44,7 @@ func (n *Node) SaveSnapshot(w io.Writer) error {
 // awaitCommitted waits until this host has applied everything that was committed before, or has lost the contact with a majority. After other
 // errors, such as a full disk, a snapshot is wanted all the same.
 func (n *Node) awaitCommitted() {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*lostAfter*n.config.miss)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*lostContactFactor*n.config.leaderTimeout)
 	defer cancel()
 	barrier := state.EncodeEntry([]*statepb.Command{{TimeUnixNs: time.Now().UnixNano(), Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}}})
 	err := n.retryUntilDone(ctx, func() (retry bool, err error) {

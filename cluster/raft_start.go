@@ -10,13 +10,13 @@ import (
 )
 
 // The timeouts of raft. An idle cluster costs mostly the messages of raft. A leader sends heartbeats every tenth to fifth of its heartbeat
-// timeout, so that is calmTimeout. The voters watch the leader themselves (election.go) and leave it to raft only where they cannot. Every
+// timeout, so that is defaultRaftTimeout. The voters watch the leader themselves (election.go) and leave it to raft only where they cannot. Every
 // raftadapter.CommitTimeout, or twice that, a message tells of commits, which hints have told before.
 const (
-	missTimeout = 1200 * time.Millisecond // without the leader, before a voter misses it; without a quorum, before a leader steps down
-	calmTimeout = 4 * time.Second
+	defaultLeaderTimeout = 1200 * time.Millisecond // without the leader, before a voter misses it; without a quorum, before a leader steps down
+	defaultRaftTimeout   = 4 * time.Second
 
-	// The leader's disk counts as hanging when an append takes longer than hangFactor times missTimeout. The leader then goes silent.
+	// The leader's disk counts as hanging when an append takes longer than hangFactor times defaultLeaderTimeout. The leader then goes silent.
 	hangFactor = 2
 
 	stallTimeout = 5 * time.Second // after which a snapshot from the leader is given up if nothing more of it arrives
@@ -26,7 +26,7 @@ func (n *Node) startRaft() error {
 	r := n.replica
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(n.id())
-	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = n.config.calm, n.config.calm, n.config.miss
+	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = n.config.raftTimeout, n.config.raftTimeout, n.config.leaderTimeout
 	c.CommitTimeout = raftadapter.CommitTimeout
 	c.BatchApplyCh = true
 	c.TrailingLogs = n.config.limits.TrailingEntries
@@ -38,7 +38,7 @@ func (n *Node) startRaft() error {
 	c.Logger = n.libraryLogger("raft")
 	r.trans = raftadapter.NewTransport(raftadapter.TransportConfig{
 		Port: n.roster.port, Book: n.roster.book, Timeout: raftadapter.TransportTimeout, Logger: n.libraryLogger("transport"),
-		HangTime: hangFactor * n.config.miss, StallTime: cmp.Or(n.config.snapshotStall, stallTimeout), Disconnect: n.disconnect,
+		HangTime: hangFactor * n.config.leaderTimeout, StallTime: cmp.Or(n.config.snapshotStall, stallTimeout), Disconnect: n.disconnect,
 		Deschedule: n.config.deschedule,
 	})
 	r.trans.VoteAnswered = n.elector.voteAnswered

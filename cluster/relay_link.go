@@ -42,7 +42,7 @@ func (u *uplink) followRelays() {
 		began := time.Now()
 		if id, err := u.followNextRelay(lastRelay); id != "" {
 			lastRelay, lastLink = id, time.Now()
-			if time.Since(began) > u.config.miss {
+			if time.Since(began) > u.config.leaderTimeout {
 				pause = 0
 			}
 		} else {
@@ -117,7 +117,7 @@ type relayLink struct {
 func (l *relayLink) run(to *clusterpb.Peer) error {
 	u := l.uplink
 	ctx, cancel := context.WithCancelCause(context.Background())
-	l.silence = time.AfterFunc(u.config.miss, func() { cancel(relay.ErrSilent) })
+	l.silence = time.AfterFunc(u.config.leaderTimeout, func() { cancel(relay.ErrSilent) })
 	defer l.silence.Stop()
 	defer cancel(nil)
 	addresses := u.roster.book.Addresses(to.Host)
@@ -150,7 +150,7 @@ func (l *relayLink) run(to *clusterpb.Peer) error {
 
 // receive returns the next message of the relay.
 func (l *relayLink) receive() (*clusterpb.Feed, error) {
-	l.silence.Reset(l.uplink.config.miss)
+	l.silence.Reset(l.uplink.config.leaderTimeout)
 	defer l.silence.Stop()
 	return l.feed.Recv()
 }
@@ -160,7 +160,7 @@ func (l *relayLink) follow(m *clusterpb.Feed) (err error) {
 	u := l.uplink
 	defer u.relaying.setUpstream(&relay.Route{})
 	receiver := replication.FeedReceiver{Log: u.replica.relayedLog, Receive: l.receive}
-	watch := relay.NewWatch(int64(time.Since(u.startTime)), u.id(), u.config.miss, u.replica.progress())
+	watch := relay.NewWatch(int64(time.Since(u.startTime)), u.id(), u.config.leaderTimeout, u.replica.progress())
 	var route relay.Route
 	for ; err == nil; m, err = l.receive() {
 		if err := receiver.Handle(m); err != nil {
@@ -201,6 +201,6 @@ func (l *relayLink) forward(ctx context.Context, c *wire.Client) error {
 // progress returns how far this host is, for the watch of its relay.
 func (r *replica) progress() relay.Progress {
 	return relay.Progress{
-		Committed: r.relayedLog.Committed(), LeaderIndex: r.proposer.LeaderIndex(), Renewals: r.renewals.Load(), Leases: r.leases.Load(),
+		Committed: r.relayedLog.Committed(), LeaderIndex: r.router.LeaderIndex(), Renewals: r.renewals.Load(), Leases: r.leases.Load(),
 	}
 }

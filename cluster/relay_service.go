@@ -31,7 +31,7 @@ func (s *relayService) sendLog(req *clusterpb.FollowRequest, stream clusterpb.Cl
 	defer s.relaying.removeFollower(id, f)
 	sender := replication.FeedSender{
 		Stream: stream, Log: s.replica.raft.Log(), Snapshots: s.data.Snapshots, Term: s.replica.raft.CurrentTerm,
-		Heartbeat: s.config.miss / relay.Heartbeats, Committed: s.relaying.committed.Load, NewEntries: f.newEntries, NewRoute: f.newRoute,
+		Heartbeat: s.config.leaderTimeout / relay.Heartbeats, Committed: s.relaying.committed.Load, NewEntries: f.newEntries, NewRoute: f.newRoute,
 		Route: func() (*clusterpb.Route, error) {
 			_, err := s.checkFollower(stream.Context()) // the host may have been removed since
 			return s.routeMessage(), err
@@ -59,7 +59,7 @@ func (s *relayService) takeEntries(stream clusterpb.Cluster_RelayServer) error {
 // proposeRelayed proposes an entry of a follower.
 func (s *relayService) proposeRelayed(entry []byte, done func(error)) error {
 	s.room.spend(len(entry))
-	return s.replica.proposer.ProposeAsRelay(entry, done)
+	return s.replica.router.ProposeAsRelay(entry, done)
 }
 
 // route returns the way from the leader to this host, and the leader's name.
@@ -73,7 +73,7 @@ func (s *relayService) route() (_ relay.Route, leaderName string) {
 	}
 	route := upstream.Extend(s.id())
 	// A host that cannot write its log still hears the leader, but has no entries to pass on.
-	route.HasContact = route.HasContact && time.Since(s.replica.raft.LastContact()) < s.config.miss && s.data.WriteError() == nil
+	route.HasContact = route.HasContact && time.Since(s.replica.raft.LastContact()) < s.config.leaderTimeout && s.data.WriteError() == nil
 	return route, leaderName
 }
 

@@ -226,13 +226,13 @@ func TestHostsStayInConfigurationUntilLevelHasRelays(t *testing.T) {
 }
 
 func TestChooseSpares(t *testing.T) {
-	voter, spare := voteCandidate{id: "voter", votes: true}, voteCandidate{id: "spare", alive: true}
-	late, gone := voteCandidate{id: "late"}, voteCandidate{id: "gone", isGone: true}
-	unwilling := voteCandidate{id: "unwilling", alive: true, wish: VoteNever}
-	relayed := []voteCandidate{
+	voter, spare := memberFacts{id: "voter", votes: true}, memberFacts{id: "spare", alive: true}
+	late, gone := memberFacts{id: "late"}, memberFacts{id: "gone", isGone: true}
+	unwilling := memberFacts{id: "unwilling", alive: true, wish: VoteNever}
+	relayed := []memberFacts{
 		{id: "laptop", alive: true, wish: VoteNever, isRelayed: true}, {id: "dead", isRelayed: true}, {id: "server", alive: true, isRelayed: true},
 	}
-	for want, cases := range map[string][][]voteCandidate{
+	for want, cases := range map[string][][]memberFacts{
 		"out= in=[]":              {{voter, spare}, {voter, late}, {voter, voter, voter}},
 		"out= in=[server laptop]": {{voter}, {voter, gone}},
 		"out= in=[server]":        {{voter, unwilling}},

@@ -22,7 +22,7 @@ type replica struct {
 
 	machine    *replication.StateMachine
 	expirer    *replication.SessionExpirer
-	proposer   *replication.Proposer
+	router     *replication.EntryRouter
 	raft       *raftadapter.Raft
 	trans      *raftadapter.Transport
 	hints      *raftadapter.CommitHinter
@@ -41,7 +41,7 @@ func (r *replica) view() *state.View { return r.machine.View() }
 func (r *replica) stateIndex() uint64 { return r.view().Index() }
 
 // leaderIndex returns the last entry that is known to have changed the leader's state.
-func (r *replica) leaderIndex() uint64 { return max(r.stateIndex(), r.proposer.LeaderIndex()) }
+func (r *replica) leaderIndex() uint64 { return max(r.stateIndex(), r.router.LeaderIndex()) }
 
 // leader returns the leader as this host knows it.
 func (r *replica) leader() raftadapter.Leader { return r.raft.Leader() }
@@ -58,7 +58,7 @@ func (r *replica) logEnd() (end logEnd) {
 // proposeAndWait proposes a command as the leader and waits until it is applied.
 func (r *replica) proposeAndWait(ctx context.Context, c *statepb.Command) error {
 	done := make(chan error, 1)
-	if err := r.proposer.ProposeAsLeader(state.EncodeEntry([]*statepb.Command{c}), func(err error) { done <- err }); err != nil {
+	if err := r.router.ProposeAsLeader(state.EncodeEntry([]*statepb.Command{c}), func(err error) { done <- err }); err != nil {
 		return err
 	}
 	select {

@@ -134,12 +134,12 @@ func (r *roster) connect(ctx context.Context, id string) (*wire.Client, error) {
 	return r.port.ConnectHost(ctx, id, r.book.Addresses(id)...)
 }
 
-// programTimeout is the time for a member to say which program it runs.
-const programTimeout = 3 * time.Second
+// statusTimeout is the time for a member to say which program it runs.
+const statusTimeout = 3 * time.Second
 
 // askStatus asks another member for its status.
 func (r *roster) askStatus(ctx context.Context, id string) (*clusterpb.StatusAnswer, error) {
-	ctx, cancel := context.WithTimeout(ctx, programTimeout)
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	c, err := r.connect(ctx, id)
 	if err != nil {

@@ -18,15 +18,15 @@ func (n *Node) Close() error {
 		return nil
 	}
 	if r.raft != nil {
-		if !n.handsOver.Load() {
+		if !n.hasNextRun.Load() {
 			n.stayForQuorum()
 		}
 		close(n.relaying.stop)
 		r.expirer.Stop()
 		n.keeper.transferLeadership()
-		r.proposer.Stop()
+		r.router.Stop()
 	}
-	if roster.gossip != nil && n.Err() == nil && !n.handsOver.Load() {
+	if roster.gossip != nil && n.Err() == nil && !n.hasNextRun.Load() {
 		roster.gossip.Leave()
 	}
 	close(n.stop)
@@ -37,7 +37,7 @@ func (n *Node) Close() error {
 		}
 	}
 	if r.raft != nil {
-		if !endsWithin(closeTimeout, r.proposer.Close) {
+		if !endsWithin(closeTimeout, r.router.Close) {
 			n.log.Warn("the disk does not answer: stopping all the same", "dir", n.config.Dir)
 		}
 		shutdown := r.raft.Shutdown(closeTimeout)

@@ -48,7 +48,7 @@ var removals = []removal{
 	{"unreached leader", "unreached_leader.go", []string{"linked > len(voters)/2", "linked > 0"}},
 	{"broken connection", adapter + "transport.go", []string{"if !isStaleConn(err) {", "if true {"}},
 	{"verified leader", adapter + "raft.go", []string{"r.Await(r.Barrier(0))", "r.Await(r.Raft.VerifyLeader())"}},
-	{"transfer", adapter + "transfer.go", []string{"go r.handOver(ctx, term, voters)", "r.Raft.LeadershipTransfer()"}},
+	{"transfer", adapter + "transfer.go", []string{"go r.runTransfer(ctx, term, voters)", "r.Raft.LeadershipTransfer()"}},
 	{"late transfer", adapter + "requests.go", []string{"t.checkTransfer(r)", "error(nil)"}},
 	{"working majority", adapter + "writers.go", []string{"if count <= 0 {", "if true {"}},
 	{"several addresses", adapter + "address_book.go", []string{"[]string{s.heard, s.told, s.listed}", "[]string{cmp.Or(s.told, s.listed, s.heard)}"}},

@@ -125,7 +125,7 @@ func (d *simDaemon) serve(ctx context.Context, node *Node) (*Continuation, error
 				write.Reset(time.Second)
 			}
 		case <-d.takeOver:
-			return d.handOver(node)
+			return d.prepareNextRun(node)
 		case <-node.Failed():
 			return nil, node.Err()
 		case <-ctx.Done():
@@ -186,15 +186,15 @@ func (d *simDaemon) checkNewLeader(node *Node) {
 	}
 }
 
-// handOver prepares the end of a node whose next run keeps the state and the session.
-func (d *simDaemon) handOver(node *Node) (*Continuation, error) {
-	node.PrepareHandover()
+// prepareNextRun prepares the end of a node whose next run keeps the state and the session.
+func (d *simDaemon) prepareNextRun(node *Node) (*Continuation, error) {
+	node.PrepareForNextRun()
 	d.mu.Lock()
 	d.isSuspended = true
 	view := d.view
 	d.applied = view.Index()
 	d.mu.Unlock()
-	node.handsOver.Store(true)
+	node.hasNextRun.Store(true)
 	s, err := copyState(view)
 	return &Continuation{State: s}, err
 }

@@ -108,7 +108,7 @@ func (r *randomRun) deposeLeader(*simHost) {
 	if r.random.IntN(2) == 0 {
 		r.split(slices.DeleteFunc(slices.Clone(r.hosts), func(h *simHost) bool { return slices.Contains(followers, h) }), followers)
 	}
-	pace := choose(r.random, 2*r.options.network, missTimeout/20)
+	pace := choose(r.random, 2*r.options.network, defaultLeaderTimeout/20)
 	r.goroutines.Go(func() {
 		for range 50 {
 			d.write(n, nil)
@@ -116,7 +116,7 @@ func (r *randomRun) deposeLeader(*simHost) {
 		}
 	})
 	r.startElection(choose(r.random, followers...))
-	r.pause(time.Duration(r.random.Int64N(int64(missTimeout))))
+	r.pause(time.Duration(r.random.Int64N(int64(defaultLeaderTimeout))))
 	r.network.Heal()
 }
 
@@ -352,7 +352,7 @@ func (r *randomRun) hideVote() {
 	r.awaitCommit(commitLimit)
 	leader.powerOff()
 	r.network.SetLoss(nil)
-	r.awaitCommit(r.promptly(3 * missTimeout))
+	r.awaitCommit(r.promptly(3 * defaultLeaderTimeout))
 }
 
 // failWhileTakingAVote lets the leader reach only one voter from the moment at which it takes the

@@ -161,7 +161,7 @@ func TestVoterWithOldConfigurationVotes(t *testing.T) {
 		h[0].powerOff()
 		h[2].powerOff()
 		h[1].start()
-		s.awaitCommit(s.promptly(3 * missTimeout))
+		s.awaitCommit(s.promptly(3 * defaultLeaderTimeout))
 	})
 }
 
@@ -184,7 +184,7 @@ func TestVoterThatDoesNotKnowOfItsVoteVotes(t *testing.T) {
 		if slices.Contains(third.node().roster.voters(), third.id) {
 			t.Fatal("the host knows of its vote")
 		}
-		s.awaitCommit(s.promptly(3 * missTimeout))
+		s.awaitCommit(s.promptly(3 * defaultLeaderTimeout))
 	})
 }
 
@@ -194,7 +194,7 @@ func TestVoterThatIsAboutToLoseItsVoteBlocksNoElection(t *testing.T) {
 		leader := h[0].node()
 		s.split(h[:1], h[1:3])
 		s.goroutines.Go(func() { _ = leader.replica.raft.Await(leader.replica.raft.DemoteVoter(h[3].id, 0, 0)) })
-		s.pause(missTimeout / 4)
+		s.pause(defaultLeaderTimeout / 4)
 		h[0].powerOff()
 		s.awaitCommit(commitLimit)
 	})
@@ -259,12 +259,12 @@ func TestLeaderLeadsAfterAFailedTransfer(t *testing.T) {
 		s.split(h[:1], h[2:])
 		proposeEmpty(leader, 1) // so that its log is the longest
 		for range 2 {
-			s.pause(missTimeout / 4)
+			s.pause(defaultLeaderTimeout / 4)
 			s.goroutines.Go(leader.keeper.transferLeadership)
 		}
 		s.within(commitLimit, "the end of the leadership", func() bool { return !leader.replica.isLeading() })
 		s.network.Heal()
-		s.awaitCommit(s.promptly(4 * missTimeout))
+		s.awaitCommit(s.promptly(4 * defaultLeaderTimeout))
 		if s.leader() != h[0] {
 			t.Errorf("%s leads", s.leader())
 		}
@@ -295,7 +295,7 @@ func TestSpareDoesNotVerifyADeposedLeader(t *testing.T) {
 	simulateFault(t, 4, nil, func(s *simulation, h []*simHost) {
 		s.split([]*simHost{h[0], h[3]}, h[1:3])
 		h[1].node().elector.startElection(h[0].id)
-		s.within(missTimeout/2, "another leader", h[1].node().replica.isLeading)
+		s.within(defaultLeaderTimeout/2, "another leader", h[1].node().replica.isLeading)
 		if n := h[0].node(); n.replica.raft.State() != raft.Leader || n.replica.raft.VerifyLeader() == nil {
 			t.Errorf("the deposed leader is %v, or is verified", n.replica.raft.State())
 		}
@@ -452,6 +452,6 @@ func TestElectionSucceedsOverBrokenConnections(t *testing.T) {
 		s.awaitCatchUp(commitLimit, h...)
 		h[2].powerOff()
 		h[1].node().elector.startElection(h[2].id)
-		s.awaitCommit(s.promptly(missTimeout / 2))
+		s.awaitCommit(s.promptly(defaultLeaderTimeout / 2))
 	})
 }

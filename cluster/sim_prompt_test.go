@@ -84,14 +84,16 @@ func (s *simulation) outliveLeader(limit time.Duration, fail func(leader *simHos
 	return true
 }
 
-func failLeader(s *simulation) bool { return s.outliveLeader(2*missTimeout, (*simHost).powerOff) }
+func failLeader(s *simulation) bool {
+	return s.outliveLeader(2*defaultLeaderTimeout, (*simHost).powerOff)
+}
 
 func failLeadersDisk(s *simulation) bool {
-	return s.outliveLeader(2*missTimeout, func(h *simHost) { h.disk.setTrouble(diskFailsWrite) })
+	return s.outliveLeader(2*defaultLeaderTimeout, func(h *simHost) { h.disk.setTrouble(diskFailsWrite) })
 }
 
 func hangLeadersDisk(s *simulation) bool {
-	return s.outliveLeader((hangFactor+2)*missTimeout, func(h *simHost) { h.disk.setTrouble(diskHangs) })
+	return s.outliveLeader((hangFactor+2)*defaultLeaderTimeout, func(h *simHost) { h.disk.setTrouble(diskHangs) })
 }
 
 func cutFollowerInBurst(s *simulation) bool {
@@ -163,8 +165,8 @@ func putSpareAhead(s *simulation) bool {
 				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: leader.node().replica.raft.CurrentTerm() + 30,
 			}, time.Second)
 			must(s.t, err)
-			s.pause(s.promptly(3 * missTimeout))
-			s.awaitCommit(s.promptly(missTimeout))
+			s.pause(s.promptly(3 * defaultLeaderTimeout))
+			s.awaitCommit(s.promptly(defaultLeaderTimeout))
 			s.awaitCatchUp(s.promptly(0), h)
 			return true
 		}
@@ -192,6 +194,6 @@ func stallSnapshot(s *simulation) bool {
 	})
 	s.pause(s.promptly(0))
 	leader.powerOff()
-	s.awaitCommit(s.promptly(stallTimeout + 4*missTimeout))
+	s.awaitCommit(s.promptly(stallTimeout + 4*defaultLeaderTimeout))
 	return true
 }

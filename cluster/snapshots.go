@@ -64,6 +64,6 @@ func (n *Node) disconnect(sender raft.ServerID, reason string) {
 func (r *replica) setTrailingLogs(entries uint64) error {
 	return r.raft.ReloadConfig(raft.ReloadableConfig{
 		TrailingLogs: entries, SnapshotInterval: 24 * time.Hour, SnapshotThreshold: 1 << 62,
-		HeartbeatTimeout: r.config.calm, ElectionTimeout: r.config.calm,
+		HeartbeatTimeout: r.config.raftTimeout, ElectionTimeout: r.config.raftTimeout,
 	})
 }

@@ -17,9 +17,9 @@ func (c Config) rootCount() int { return c.Voters + max(c.Spares, 0) }
 
 // chooseSpares returns the spare that should leave raft's configuration, or else the relayed hosts of which one should enter it, the best one
 // first. A spare that is gone or must never vote is replaced if there is a better host: that host enters first.
-func chooseSpares(hosts []voteCandidate, rootCount int) (surplus raft.ServerID, next []voteCandidate) {
+func chooseSpares(hosts []memberFacts, rootCount int) (surplus raft.ServerID, next []memberFacts) {
 	countZones(hosts)
-	var worst voteCandidate
+	var worst memberFacts
 	roots, isReplaceable := 0, false
 	for _, h := range hosts {
 		if h.isRelayed {
@@ -42,13 +42,13 @@ func chooseSpares(hosts []voteCandidate, rootCount int) (surplus raft.ServerID, 
 	case roots < rootCount, isReplaceable:
 		return "", next
 	case worst.alive && worst.wish == VoteNever:
-		return "", slices.DeleteFunc(next, func(h voteCandidate) bool { return h.wish == VoteNever })
+		return "", slices.DeleteFunc(next, func(h memberFacts) bool { return h.wish == VoteNever })
 	}
 	return "", nil
 }
 
 // reviewSpares makes the next change of the spares, if one is due. It reports whether one was.
-func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []voteCandidate) (again bool) {
+func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []memberFacts) (again bool) {
 	m := v.membership
 	if !m.replica.view().HasRelays() || m.isLeaving.Load() {
 		return false

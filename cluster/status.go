@@ -52,7 +52,7 @@ func (n *Node) Status() Status {
 		First: disk.FirstIndex, Last: disk.LastIndex, LogBytes: disk.LogBytes, Snapshot: disk.SnapshotIndex, SnapBytes: disk.SnapshotBytes,
 		Snapshots: disk.Snapshots, Durable: n.data.IsLogOnDisk(), Free: max(0, n.room.left.Load()),
 	}
-	s.Appended, s.Forwarded = r.proposer.Counts()
+	s.Appended, s.Forwarded = r.router.Counts()
 	s.Received = n.leaderService.received.Load()
 	if err := n.data.WriteError(); err != nil {
 		s.DiskError = err.Error()

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/replication"
 )
 
-// maxLag is how many entries a host may be behind when it gets a vote. From then on commits may wait for it.
-const maxLag = 256
+// maxLagForVote is how many entries a host may be behind when it gets a vote. From then on commits may wait for it.
+const maxLagForVote = 256
 
 // promote gives a host a vote, if it has caught up and its log is on disk.
 func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
@@ -28,7 +28,7 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	if err != nil {
 		return err
 	}
-	if st.Applied == 0 || st.Applied+maxLag < index {
+	if st.Applied == 0 || st.Applied+maxLagForVote < index {
 		return fmt.Errorf("host %s has applied entry %d of %d", st.Name, st.Applied, index)
 	}
 	p, err := client.Prepare(ctx, &clusterpb.PrepareRequest{Host: string(id)})

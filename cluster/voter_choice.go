@@ -19,21 +19,21 @@ const (
 
 var voteRanks = map[VoteWish]int{VoteNever: 0, VoteIfNeeded: 1, "": 1, VotePrefer: 2}
 
-// voteCandidate is a host among which votes are distributed.
-type voteCandidate struct {
-	id        raft.ServerID
-	votes     bool
-	alive     bool
-	isGone    bool // for goneAfter
-	isRelayed bool // it is outside raft's configuration
-	isSelf    bool // it is the leader, which decides
-	wish      VoteWish
-	zone      string
-	crowded   int // voters in its zone, without itself; set by countZones
+// memberFacts is a host among which votes are distributed.
+type memberFacts struct {
+	id         raft.ServerID
+	votes      bool
+	alive      bool
+	isGone     bool // for goneAfter
+	isRelayed  bool // it is outside raft's configuration
+	isSelf     bool // it is the leader, which decides
+	wish       VoteWish
+	zone       string
+	zoneVoters int // voters in its zone, without itself; set by countZones
 }
 
-// countZones sets crowded, so that votes can be spread over the zones.
-func countZones(hosts []voteCandidate) {
+// countZones sets zoneVoters, so that votes can be spread over the zones.
+func countZones(hosts []memberFacts) {
 	voters := make(map[string]int)
 	for _, h := range hosts {
 		if h.votes {
@@ -42,20 +42,20 @@ func countZones(hosts []voteCandidate) {
 	}
 	for i := range hosts {
 		h := &hosts[i]
-		h.crowded = voters[h.zone]
+		h.zoneVoters = voters[h.zone]
 		if h.votes {
-			h.crowded--
+			h.zoneVoters--
 		}
 	}
 }
 
 // compareVotes orders hosts by how well a vote is placed there: by their wish, then by the number of other voters in their zone.
-func compareVotes(a, b voteCandidate) int {
-	return cmp.Or(cmp.Compare(voteRanks[b.wish], voteRanks[a.wish]), cmp.Compare(a.crowded, b.crowded))
+func compareVotes(a, b memberFacts) int {
+	return cmp.Or(cmp.Compare(voteRanks[b.wish], voteRanks[a.wish]), cmp.Compare(a.zoneVoters, b.zoneVoters))
 }
 
 // nextVoters returns the hosts that may get a vote, the best one first.
-func nextVoters(hosts []voteCandidate) (list []voteCandidate) {
+func nextVoters(hosts []memberFacts) (list []memberFacts) {
 	countZones(hosts)
 	for _, h := range hosts {
 		if !h.votes && h.alive && h.wish != VoteNever {
@@ -68,7 +68,7 @@ func nextVoters(hosts []voteCandidate) (list []voteCandidate) {
 
 // worstVoter returns the voter that can best do without its vote: one that does not seem to be alive, else the one where it is placed worst,
 // among equals not the leader.
-func worstVoter(hosts []voteCandidate) (worst voteCandidate) {
+func worstVoter(hosts []memberFacts) (worst memberFacts) {
 	countZones(hosts)
 	for _, h := range hosts {
 		if h.votes && (worst.id == "" || isWorse(h, worst)) {
@@ -78,7 +78,7 @@ func worstVoter(hosts []voteCandidate) (worst voteCandidate) {
 	return worst
 }
 
-func isWorse(a, b voteCandidate) bool {
+func isWorse(a, b memberFacts) bool {
 	if a.alive != b.alive {
 		return !a.alive
 	}
@@ -87,7 +87,7 @@ func isWorse(a, b voteCandidate) bool {
 }
 
 // unwillingVoter returns a voter that should have no vote, if another one lives that may have one.
-func unwillingVoter(hosts []voteCandidate) (id raft.ServerID) {
+func unwillingVoter(hosts []memberFacts) (id raft.ServerID) {
 	others := false
 	for _, h := range hosts {
 		switch {
@@ -106,7 +106,7 @@ func unwillingVoter(hosts []voteCandidate) (id raft.ServerID) {
 
 // hasBetterVoter reports whether the first host of nextVoters should have a vote instead of a present voter. Each such change places the votes
 // better, so two hosts never replace each other again and again.
-func hasBetterVoter(hosts []voteCandidate) bool {
+func hasBetterVoter(hosts []memberFacts) bool {
 	next := nextVoters(hosts)
 	if len(next) == 0 {
 		return false
@@ -117,7 +117,7 @@ func hasBetterVoter(hosts []voteCandidate) bool {
 		}
 		better := next[0]
 		if better.zone == h.zone {
-			better.crowded--
+			better.zoneVoters--
 		}
 		if compareVotes(better, h) < 0 {
 			return true

@@ -33,16 +33,16 @@ const goneAfter = 60 * time.Second
 type voteReviewer struct {
 	membership *membership
 	leadership *leadership
-	gone       since     // voters and spares that are gone
-	unlisted   since     // hosts that are not on the list
-	failing    time.Time // since when changes fail; zero: they do not
+	gone       conditionTimes // voters and spares that are gone
+	unlisted   conditionTimes // hosts that are not on the list
+	failing    time.Time      // since when changes fail; zero: they do not
 }
 
-// since has for each host that meets some condition since when it does.
-type since map[raft.ServerID]time.Time
+// conditionTimes has for each host that meets some condition since when it does.
+type conditionTimes map[raft.ServerID]time.Time
 
 // lasts notes whether a host meets the condition, and reports whether it has met it for the given time.
-func (s since) lasts(id raft.ServerID, met bool, period time.Duration) bool {
+func (s conditionTimes) lasts(id raft.ServerID, met bool, period time.Duration) bool {
 	if !met {
 		delete(s, id)
 		return false
@@ -68,7 +68,7 @@ func (v *voteReviewer) review() (again bool) {
 		}
 	}
 	census := m.roster.takeCensus()
-	hosts := census.voteCandidates(servers)
+	hosts := census.listMemberFacts(servers)
 	voters, gone := 0, []raft.ServerID(nil)
 	for i := range servers {
 		h := &hosts[i]
@@ -81,7 +81,7 @@ func (v *voteReviewer) review() (again bool) {
 			gone = append(gone, h.id)
 		}
 	}
-	for _, s := range []since{v.gone, v.unlisted} {
+	for _, s := range []conditionTimes{v.gone, v.unlisted} {
 		maps.DeleteFunc(s, func(id raft.ServerID, _ time.Time) bool { _, is := m.roster.configured(id); return !is })
 	}
 	again = len(v.gone)+len(v.unlisted) > 0
@@ -118,16 +118,16 @@ func (v *voteReviewer) review() (again bool) {
 	return v.reviewSpares(ctx, hosts) || again
 }
 
-// voteCandidates returns the members with what decides on their votes: first the servers of raft's configuration, then the relayed hosts.
-func (c *census) voteCandidates(servers []raft.Server) (list []voteCandidate) {
+// listMemberFacts returns the members with what decides on their votes: first the servers of raft's configuration, then the relayed hosts.
+func (c *census) listMemberFacts(servers []raft.Server) (list []memberFacts) {
 	configured := map[string]bool{}
 	for _, s := range servers {
 		configured[string(s.ID)] = true
-		list = append(list, voteCandidate{id: s.ID, votes: s.Suffrage == raft.Voter})
+		list = append(list, memberFacts{id: s.ID, votes: s.Suffrage == raft.Voter})
 	}
 	for h := range c.view.Hosts() {
 		if !configured[h.ID] && c.view.HasRelays() {
-			list = append(list, voteCandidate{id: raft.ServerID(h.ID), isRelayed: true})
+			list = append(list, memberFacts{id: raft.ServerID(h.ID), isRelayed: true})
 		}
 	}
 	for i := range list {

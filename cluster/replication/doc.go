@@ -1,12 +1,12 @@
 // Package replication carries entries between this host and the cluster's log. It belongs to package cluster, which decides on members and
 // leaders.
 //
-//	lockd ── entries ──► Proposer ─────────┬─ this host leads ─────► raft ──► Transport ──► followers
+//	lockd ── entries ──► EntryRouter ──────┬─ this host leads ─────► raft ──► Transport ──► followers
 //	      ── renewals ─► SessionExpirer ───┤                          │
 //	                                       └─ LeaderStream ──► leader's FollowerStream
 //	lockd ◄─ changes ─── StateMachine ◄───────────────────────────────┘  committed entries
 //
-// A [Proposer] holds entries until there is a leader. It gives them to raft if this host leads, else to the [LeaderStream], which sends
+// An [EntryRouter] holds entries until there is a leader. It gives them to raft if this host leads, else to the [LeaderStream], which sends
 // them to the leader. There the [FollowerStream] proposes them. The [SessionExpirer] does the same for renewals of sessions, and on the
 // leader it ends the sessions that were not renewed in time.
 //

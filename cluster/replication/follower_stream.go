@@ -40,7 +40,7 @@ type answer struct {
 
 // FollowerStreamConfig has what a FollowerStream needs of the leader.
 type FollowerStreamConfig struct {
-	Propose func(entry []byte, done func(error)) error // as Proposer.ProposeAsLeader
+	Propose func(entry []byte, done func(error)) error // as EntryRouter.ProposeAsLeader
 	Expirer *SessionExpirer
 	Index   func() uint64 // returns the index of the leader's state, as far as it is known
 	IsFull  func() bool   // reports whether the leader's disk is full

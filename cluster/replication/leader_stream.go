@@ -17,17 +17,17 @@ const (
 	messageEntries   = 256
 )
 
-// LeaderStream is this host's stream to the leader, or to its relay. While it runs, it sends the entries of the Proposer and the renewals of the
-// SessionExpirer there, in order. It takes no more entries from the Proposer than may be in flight. The outcomes come back in order too.
+// LeaderStream is this host's stream to the leader, or to its relay. While it runs, it sends the entries of the EntryRouter and the renewals of the
+// SessionExpirer there, in order. It takes no more entries from the EntryRouter than may be in flight. The outcomes come back in order too.
 //
 // When the stream ends, all entries without an answer fail. The leader may still apply them; lockd sends their commands again.
 type LeaderStream struct {
-	proposer *Proposer
-	expirer  *SessionExpirer
-	full     *atomic.Bool  // the leader's disk is full
-	wake     chan struct{} // capacity 1: there may be something to send, and space to send it
+	router  *EntryRouter
+	expirer *SessionExpirer
+	full    *atomic.Bool  // the leader's disk is full
+	wake    chan struct{} // capacity 1: there may be something to send, and space to send it
 
-	mu       sync.Mutex // locked before the mu of the Proposer
+	mu       sync.Mutex // locked before the mu of the EntryRouter
 	inFlight []proposal // sent and not answered, in order
 	bytes    int        // of inFlight
 	answered uint64     // ID of the last entry answered; inFlight[0] has the next one
@@ -35,8 +35,8 @@ type LeaderStream struct {
 
 // NewLeaderStream returns a stream that takes entries from p and renewals from e once it runs. It keeps in full whether the leader's disk
 // is full.
-func NewLeaderStream(p *Proposer, e *SessionExpirer, full *atomic.Bool) *LeaderStream {
-	return &LeaderStream{proposer: p, expirer: e, full: full, wake: make(chan struct{}, 1)}
+func NewLeaderStream(p *EntryRouter, e *SessionExpirer, full *atomic.Bool) *LeaderStream {
+	return &LeaderStream{router: p, expirer: e, full: full, wake: make(chan struct{}, 1)}
 }
 
 func (s *LeaderStream) wakeSender() { signal(s.wake) }
@@ -45,7 +45,7 @@ func (s *LeaderStream) wakeSender() { signal(s.wake) }
 func (s *LeaderStream) Run(stream clusterpb.Cluster_ForwardClient) error {
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
-	if !s.proposer.attachStream(s) {
+	if !s.router.attachStream(s) {
 		return ErrNoLeader // this host leads, or stops
 	}
 	var sender sync.WaitGroup
@@ -54,7 +54,7 @@ func (s *LeaderStream) Run(stream clusterpb.Cluster_ForwardClient) error {
 	cancel(err)
 	s.full.Store(false) // the disk of the next leader may have space
 	s.mu.Lock()
-	behind := s.proposer.detachStream(s, len(s.inFlight) > 0)
+	behind := s.router.detachStream(s, len(s.inFlight) > 0)
 	s.mu.Unlock()
 	sender.Wait()
 	s.failAll(fmt.Errorf("%w: the connection to the leader ended (%w)", ErrNoLeader, err), behind)
@@ -89,7 +89,7 @@ func (s *LeaderStream) nextMessage() *clusterpb.ForwardIn {
 	defer s.mu.Unlock()
 	entries := min(maxInFlight-len(s.inFlight), messageEntries)
 	if entries > 0 && s.bytes < maxInFlightBytes {
-		batch := s.proposer.takeForStream(s, entries, raftadapter.MessageBytes)
+		batch := s.router.takeForStream(s, entries, raftadapter.MessageBytes)
 		id := s.answered + uint64(len(s.inFlight))
 		list := make([]clusterpb.ForwardEntry, len(batch))
 		for i, e := range batch {
@@ -122,7 +122,7 @@ func (s *LeaderStream) receive(stream clusterpb.Cluster_ForwardClient) error {
 // handleAnswer reports the outcomes that the leader sent.
 func (s *LeaderStream) handleAnswer(out *clusterpb.ForwardOut) error {
 	s.full.Store(out.Full)
-	s.proposer.leaderIndex.Store(max(out.Index, s.proposer.LeaderIndex()))
+	s.router.leaderIndex.Store(max(out.Index, s.router.LeaderIndex()))
 	s.expirer.addReceipts(out.Receipts)
 	s.mu.Lock()
 	n := int64(out.Answered - s.answered)
@@ -158,7 +158,7 @@ func (s *LeaderStream) failAll(err error, behind []proposal) {
 	all := append(s.inFlight, behind...)
 	s.inFlight, s.bytes = nil, 0
 	s.mu.Unlock()
-	if s.proposer.isClosed() {
+	if s.router.isClosed() {
 		err = ErrClosed
 	}
 	for _, e := range all {

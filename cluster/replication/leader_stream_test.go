@@ -55,7 +55,7 @@ func (s *fakeStream) Recv() (*clusterpb.ForwardOut, error) {
 
 // linkTest is a link in fake time.
 type linkTest struct {
-	*Proposer
+	*EntryRouter
 	expirer *SessionExpirer
 	stream  *fakeStream
 	cancel  context.CancelFunc
@@ -67,7 +67,7 @@ type linkTest struct {
 
 func newLinkTest(timeout time.Duration) *linkTest {
 	l := &linkTest{ended: make(chan error, 1)}
-	l.Proposer = NewProposer(func([]byte) raft.ApplyFuture { panic("this host does not lead") }, same, timeout)
+	l.EntryRouter = NewEntryRouter(func([]byte) raft.ApplyFuture { panic("this host does not lead") }, same, timeout)
 	l.expirer = NewSessionExpirer(ratelog.New(slog.New(slog.DiscardHandler)), nil, l.WakeStream)
 	return l
 }
@@ -75,7 +75,7 @@ func newLinkTest(timeout time.Duration) *linkTest {
 func (l *linkTest) run() {
 	ctx, cancel := context.WithCancel(context.Background())
 	l.stream, l.cancel = newFakeStream(ctx), cancel
-	go func() { l.ended <- NewLeaderStream(l.Proposer, l.expirer, new(atomic.Bool)).Run(l.stream) }()
+	go func() { l.ended <- NewLeaderStream(l.EntryRouter, l.expirer, new(atomic.Bool)).Run(l.stream) }()
 }
 
 // breaks ends the stream.
@@ -254,7 +254,7 @@ func TestForwardedNeverWaits(t *testing.T) {
 		if err := put(); !errors.Is(err, ErrNoLeader) {
 			t.Errorf("without the lead: %v", err)
 		}
-		l.Proposer.mu.Lock()
+		l.EntryRouter.mu.Lock()
 		l.queue = append(l.queue, proposal{entry: []byte("x"), forwarded: true, done: func(err error) {
 			if !errors.Is(err, ErrNoLeader) {
 				t.Error(err)
@@ -264,7 +264,7 @@ func TestForwardedNeverWaits(t *testing.T) {
 			l.mu.Unlock()
 		}})
 		l.bytes++
-		l.Proposer.mu.Unlock()
+		l.EntryRouter.mu.Unlock()
 		l.say("own")
 		l.run()
 		if got := l.next(); !slices.Equal(got, []string{"own"}) {

@@ -14,8 +14,8 @@ import (
 
 // Host is told of every change of the state: *lockd.Host.
 type Host interface {
-	// Applied is called after each batch of entries was applied to this host's state, in order, by the goroutine that applies. index
-	// is the last entry of the batch; changes are those of the whole batch, and valid only during the call. It must be quick and
+	// Applied is called after each group of entries was applied to this host's state, in order, by the goroutine that applies. index
+	// is the last entry of the group; changes are those of the whole group, and valid only during the call. It must be quick and
 	// never block.
 	Applied(index uint64, changes []state.Change, view *state.View)
 	// Restored is called instead when the whole state was replaced: at the start, and by a snapshot from the leader.
@@ -27,20 +27,20 @@ type StateMachine struct {
 	events  StateEvents
 	state   *state.State
 	failure error          // set and read by the applying goroutine only; nothing is applied after it
-	changes []state.Change // of the batch that is being applied
+	changes []state.Change // of the entries that are being applied
 	applied atomic.Uint64
 	view    atomic.Pointer[state.View]
 
-	// present is the last entry that the state had when this run began, or when raft offered an older snapshot; 0: the state follows raft.
+	// skipUntil is the last entry that the state had when this run began, or when raft offered an older snapshot; 0: the state follows raft.
 	// raft hands the entries up to it in again. Written and read by the applying goroutine only, after the start.
-	present uint64
+	skipUntil uint64
 }
 
 // StateEvents are called by the goroutine that applies entries. They must be quick and never block.
 type StateEvents struct {
 	Host      Host
-	Committed func(index, term uint64) // before a batch is applied, with its last entry
-	Applied   func(Batch)              // after that, before Host.Applied
+	Committed func(index, term uint64) // before entries are applied, with the last one
+	Applied   func(AppliedEntries)     // after that, before Host.Applied
 	Restored  func(*state.View)        // before Host.Restored
 	Published func(*state.View)        // after the host has got the view; may be nil
 	Installed func()                   // after Host.Restored, if the snapshot came from the leader
@@ -48,8 +48,8 @@ type StateEvents struct {
 	Fail      func(error)              // an entry or snapshot cannot be applied: the node must stop
 }
 
-// Batch is a number of entries that were applied together.
-type Batch struct {
+// AppliedEntries describes entries that were applied together.
+type AppliedEntries struct {
 	MembersChanged bool           // raft's configuration may have changed
 	Changes        []state.Change // valid only during the call
 }
@@ -73,15 +73,15 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 	answers := make([]any, len(logs))
 	last := logs[len(logs)-1]
 	m.events.Committed(last.Index, last.Term)
-	if last.Index <= m.present {
-		m.events.Applied(Batch{MembersChanged: true})
+	if last.Index <= m.skipUntil {
+		m.events.Applied(AppliedEntries{MembersChanged: true})
 		return answers
 	}
 	defer m.clearChanges()
 	membersChanged := false
 	for i, l := range logs {
 		membersChanged = membersChanged || l.Type == raft.LogConfiguration
-		if m.failure == nil && l.Type == raft.LogCommand && l.Index > m.present {
+		if m.failure == nil && l.Type == raft.LogCommand && l.Index > m.skipUntil {
 			if err := m.applyEntry(l); err != nil {
 				m.fail(err)
 			}
@@ -91,18 +91,18 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 		}
 	}
 	if m.failure == nil {
-		m.present = 0
+		m.skipUntil = 0
 		view, changes := m.state.View(), m.changes
 		m.view.Store(view)
 		m.applied.Store(last.Index)
-		m.events.Applied(Batch{membersChanged, changes})
+		m.events.Applied(AppliedEntries{membersChanged, changes})
 		m.events.Host.Applied(last.Index, changes, view)
 		m.notePublished(view)
 	}
 	return answers
 }
 
-// keptChanges is the greatest capacity of the list of changes that is kept for the next batch.
+// keptChanges is the greatest capacity of the list of changes that is kept for the next entries.
 const keptChanges = 1024
 
 // clearChanges empties the list of changes.
@@ -141,7 +141,7 @@ func (m *StateMachine) Snapshot() (raft.FSMSnapshot, error) {
 	if m.failure != nil {
 		return nil, m.failure
 	}
-	if m.present != 0 {
+	if m.skipUntil != 0 {
 		return nil, errRepeating
 	}
 	return storage.StateSnapshot{View: m.state.View()}, nil
@@ -156,7 +156,7 @@ func (m *StateMachine) Restore(r io.ReadCloser) error {
 		return err
 	}
 	if now := m.View().Index(); s.View().Index() < now {
-		m.present = now
+		m.skipUntil = now
 	} else {
 		m.Replace(s)
 	}
@@ -171,7 +171,7 @@ var errRepeating = errors.New("entries that the state has already are still bein
 func (m *StateMachine) Continue(s *state.State) {
 	m.state = s
 	view := s.View()
-	m.present = view.Index()
+	m.skipUntil = view.Index()
 	m.view.Store(view)
 	m.applied.Store(view.Index())
 	m.events.Restored(view)

@@ -50,7 +50,7 @@ func TestRaisedLevelIsRecordedFirst(t *testing.T) {
 		var failed error
 		var m *StateMachine
 		m = NewStateMachine(StateEvents{
-			Host: host, Committed: func(uint64, uint64) {}, Applied: func(Batch) {}, Restored: func(*state.View) {}, Installed: func() {},
+			Host: host, Committed: func(uint64, uint64) {}, Applied: func(AppliedEntries) {}, Restored: func(*state.View) {}, Installed: func() {},
 			Fail: func(err error) { failed = err },
 			Raised: func(level uint32) error {
 				if host.level != state.FirstLevel || m.View().Level() != state.FirstLevel {

@@ -408,7 +408,7 @@ func (l *DiskLog) toDisk(record func() error) error {
 	if err := l.dropFrom(0); err != nil { // an earlier attempt may have left some
 		return err
 	}
-	if err := l.memory.forEachBatch(l.appendWithRetry); err != nil {
+	if err := l.memory.forEachGroup(l.appendWithRetry); err != nil {
 		return err
 	}
 	if err := record(); err != nil {

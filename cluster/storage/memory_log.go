@@ -99,17 +99,17 @@ func (m *memoryLog) drop(first, last uint64) error {
 	return nil
 }
 
-// The bounds of one batch when the log moves from memory to disk: about as many entries as raft appends at once.
+// The bounds of one group of entries when the log moves from memory to disk: about as many entries as raft appends at once.
 const (
-	maxBatchEntries = 128
-	maxBatchBytes   = 1 << 20
+	maxGroupEntries = 128
+	maxGroupBytes   = 1 << 20
 )
 
-// forEachBatch calls f with all entries in order, one batch at a time.
-func (m *memoryLog) forEachBatch(f func([]*raft.Log) error) error {
+// forEachGroup calls f with all entries in order, one batch at a time.
+func (m *memoryLog) forEachGroup(f func([]*raft.Log) error) error {
 	for at := 0; at < len(m.entries); {
 		bytes, to := int64(0), at
-		for to < len(m.entries) && to-at < maxBatchEntries && (to == at || bytes < maxBatchBytes) {
+		for to < len(m.entries) && to-at < maxGroupEntries && (to == at || bytes < maxGroupBytes) {
 			bytes += entryBytes(m.entries[to])
 			to++
 		}

@@ -5,17 +5,65 @@
 //	cluster.Open ─► lockd.Host ─► fs.Mount … ─► "ready", sd_notify
 //	SIGTERM, SIGINT ─► refuse new requests, drain, unmount, end the session, close the log
 //
-// Where to find what:
+// # Where things are
 //
-//   - the command and its help: command.go
-//   - settings: options.go, network_options.go, mount_points.go, data_dir.go; from the environment and the file: settings.go
-//   - the life of the daemon: daemon.go (serve), start.go, membership.go, obstacle.go, stop.go, leave.go
-//   - what others read of it: status.go (.lockfs/status and hosts), http.go, health.go, status_page.go
-//   - fenced locks and `lockfs watchdog`: fence.go, fence_options.go
-//   - systemd: systemd.go, launcher.go
-//   - from one run to the next: reload.go, hand_over.go, take_over.go, ports.go
-//   - from one container to the next: if_running.go, idle.go, standbys.go, ready.go
-//   - what `lockfs invite` and `join` need: setup.go, socket_membership.go; keys and certificates: secrets.go
-//   - commands of `lockfs leave`: control.go
-//   - the socket in the data directory, by which commands and the next run reach the daemon: socket.go
+// The command and its settings:
+//
+//	command.go               the command and its help
+//	options.go               all flags, their defaults and their checks
+//	network_options.go       addresses, and the protection that they need
+//	fence_options.go         the watchdog and the writers
+//	limits.go                limits of the cluster, of each user and of memory
+//	restrictions.go          what programs may do through each mount
+//	mount_points.go          the mount points and their views
+//	flag_values.go           the flag for the level of the log
+//	settings.go              settings from the environment and from files
+//	data_dir.go              the data directory
+//	secrets.go               keys and certificates
+//	forgotten_config.go      the refusal to create a second cluster by mistake
+//	join_setup.go            the settings as `lockfs invite` and `lockfs join` read them
+//
+// The life of the daemon:
+//
+//	daemon.go                serve, which runs a daemon from its start to its end
+//	start.go                 the start of all parts
+//	cluster_node.go          this host's part of the cluster, and the wait for its admission
+//	start_obstacle.go        what a daemon waits for before it can mount
+//	awaited_start.go         the output for a parent process that waits for the start
+//	earlier_mounts.go        whether the session of the run before can end at once
+//	inherited_files.go       descriptors that the daemon must not keep
+//	garbage_collection.go    how often the Go runtime collects garbage
+//	fence.go                 fenced locks, and `lockfs watchdog`
+//	witness.go               a daemon without mounts
+//	systemd.go               messages to the service manager
+//	leave.go                 leaving the cluster, and removing another host
+//	stop.go                  the drain, and the stop of all parts
+//
+// What others read of the daemon, and ask of it:
+//
+//	status.go                .lockfs/status and .lockfs/hosts
+//	host_list_cache.go       the cache for .lockfs/hosts
+//	control_commands.go      the commands of .lockfs/control that concern the cluster
+//	http.go                  the port of --http, and the sources of the metrics
+//	health.go                /healthz and /readyz
+//	status_page.go           the contents of the status page
+//	lease_watch.go           the leases of other hosts, for that page
+//	socket.go                the socket in the data directory
+//	socket_status.go         the status, by that socket
+//	socket_membership.go     the answers to `lockfs invite` and `lockfs join`
+//	socket_snapshot.go       an operator's snapshot, by that socket
+//	ready_command.go         `lockfs ready`
+//
+// The take-over, by which a new run replaces the old one without the loss of a lock:
+//
+//	reload.go                `lockfs reload`, which starts the new run
+//	own_program.go           the path of the program to start
+//	systemd_launcher.go      how the new run becomes a child of systemd
+//	take_over_messages.go    the messages between the two runs
+//	take_over_old_run.go     the side of the daemon that hands over
+//	take_over_new_run.go     the side of the daemon that takes over
+//	take_over_ports.go       the check that the new run can open its ports
+//	take_over_if_running.go  the take-over from one container to the next
+//	idle_process.go          the old container's process, after it has handed over
+//	standbys.go              how the mounts go back to such a process
 package daemon

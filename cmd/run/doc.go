@@ -15,9 +15,11 @@
 // Where to find what:
 //
 //   - the command and its flags: command.go, options.go, flag_values.go, request_flags.go
-//   - taking the lock: lock.go; the message about its holders: holders.go
+//   - the spellings of flock(1), and the use of flock(2): like_flock.go
+//   - taking the lock: lock.go, paths.go, blocked_signals.go; the message about its holders: holders.go
+//   - a lock on a range of bytes: byte_range.go
 //   - running the command: child.go; signals, loss of the lock and exit code: package internal/supervise
 //   - --reentrant: reentrant.go, enclosing_runs.go
-//   - --persistent, --adopt: persistent.go, cancel.go
+//   - --persistent, --adopt: persistent.go, delayed_signals.go
 //   - --slots: semaphore.go; the algorithm is in package fs/client
 package run

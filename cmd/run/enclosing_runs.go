@@ -48,9 +48,10 @@ func copyEnclosingDescriptors() (copies []int) {
 	return copies
 }
 
-// findAncestors returns the parent of this process, its parent, and so on. A run that has adopted an orphan is no ancestor of it.
+// findAncestors returns the parent of this process, its parent, and so on. A run does not count as
+// the ancestor of a process that has become its child only because the real parent has ended.
 func findAncestors() (pids []int) {
-	for child, pid := os.Getpid(), os.Getppid(); pid > 0 && !slices.Contains(pids, pid) && !supervise.IsOrphan(child, pid); {
+	for child, pid := os.Getpid(), os.Getppid(); pid > 0 && !slices.Contains(pids, pid) && !supervise.IsReparented(child, pid); {
 		pids, child = append(pids, pid), pid
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err != nil {

@@ -55,7 +55,7 @@ func (r *Raft) LeadershipTransferToServer(limit time.Duration, voters ...raft.Se
 	observer := raft.NewObserver(changes, false, func(o *raft.Observation) bool { _, is := o.Data.(raft.RaftState); return is })
 	r.RegisterObserver(observer)
 	defer r.DeregisterObserver(observer)
-	go r.handOver(ctx, term, voters)
+	go r.runTransfer(ctx, term, voters)
 	for r.trans.leads(term) {
 		select {
 		case <-changes:
@@ -66,8 +66,8 @@ func (r *Raft) LeadershipTransferToServer(limit time.Duration, voters ...raft.Se
 	return nil
 }
 
-// handOver tells the first of the voters that has the whole log to start an election.
-func (r *Raft) handOver(ctx context.Context, term uint64, voters []raft.ServerID) {
+// runTransfer tells the first of the voters that has the whole log to start an election.
+func (r *Raft) runTransfer(ctx context.Context, term uint64, voters []raft.ServerID) {
 	req := &raft.TimeoutNowRequest{RPCHeader: r.trans.header()}
 	for id := range r.findWriters(ctx, term, voters) {
 		if retryStaleConn(func() error { return r.trans.TimeoutNow(id, "", req, new(raft.TimeoutNowResponse)) }) == nil {

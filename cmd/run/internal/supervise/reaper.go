@@ -39,7 +39,7 @@ func init() {
 }
 
 // A reaper starts the command and is the subreaper of its descendants. It runs on the main thread,
-// which gets the orphans. The command is the child of another thread.
+// which gets the processes whose parents have ended. The command is the child of another thread.
 type reaper struct {
 	job        *Job
 	supervisor peer
@@ -77,10 +77,10 @@ func (r *reaper) run() {
 				r.command.forward(sig)
 			}
 		case <-r.childExits:
-			reapOrphans()
+			reapReparented()
 		case status := <-r.commandEnd:
 			r.commandEnd = nil
-			if reapOrphans(); r.job.endsChildrenAfter(status) && hasChildren() {
+			if reapReparented(); r.job.endsChildrenAfter(status) && hasChildren() {
 				r.endChildren()
 			}
 			go r.checkEnd(status, results, lose)
@@ -217,7 +217,7 @@ func (r *reaper) askAllToEnd(limit <-chan struct{}) *kill.Tree {
 
 // awaitAll returns when all descendants have exited, the supervisor has ended, or limit is closed.
 func (r *reaper) awaitAll(limit <-chan struct{}) {
-	for reapOrphans(); hasChildren(); reapOrphans() {
+	for reapReparented(); hasChildren(); reapReparented() {
 		select {
 		case sig := <-r.signals:
 			if r.commandEnd != nil {
@@ -263,8 +263,8 @@ func closedAfter(d time.Duration) <-chan struct{} {
 	return limit
 }
 
-// reapOrphans removes the orphans that have exited. Only the main thread may call it.
-func reapOrphans() {
+// reapReparented removes the reparented processes that have exited. Only the main thread may call it.
+func reapReparented() {
 	for {
 		if pid, err := syscall.Wait4(-1, nil, unix.WNOHANG|unix.WNOTHREAD, nil); pid <= 0 && !errors.Is(err, unix.EINTR) {
 			return
@@ -277,8 +277,8 @@ func hasChildren() bool {
 	return !errors.Is(unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil), unix.ECHILD)
 }
 
-// IsOrphan reports whether a process is the child of a reaper because its own parent has ended.
-func IsOrphan(pid, parent int) bool {
+// IsReparented reports whether a process is the child of a reaper because its own parent has ended.
+func IsReparented(pid, parent int) bool {
 	mainThread := fmt.Sprintf("/proc/%d/task/%[1]d/", parent)
 	if name, _ := os.ReadFile(mainThread + "comm"); string(name) != reaperName+"\n" {
 		return false

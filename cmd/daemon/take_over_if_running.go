@@ -15,7 +15,7 @@ import (
 //	next container           starts ─────► takes over ── serves …
 //
 // The service manager would start a container again that ends by itself, so the first one stays
-// until it is told to end (idle.go). If the next one is told to end instead, as when an update is
+// until it is told to end (idle_process.go). If the next one is told to end instead, as when an update is
 // undone, it gives the mounts back to the first one (standbys.go). So either container may end.
 
 // takeOverMode is the value of --take-over.

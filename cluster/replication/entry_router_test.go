@@ -32,10 +32,10 @@ func ended(err error, resp any) *fakeFuture {
 
 func same(err error) error { return err }
 
-func TestProposerKeepsOrder(t *testing.T) {
+func TestRouterKeepsOrder(t *testing.T) {
 	var applied, reported []string
 	var mu sync.Mutex
-	p := NewProposer(func(e []byte) raft.ApplyFuture {
+	p := NewEntryRouter(func(e []byte) raft.ApplyFuture {
 		applied = append(applied, string(e))
 		return ended(nil, nil)
 	}, same, time.Minute)
@@ -72,9 +72,9 @@ func synctestWait(t *testing.T, done func() bool) {
 	}
 }
 
-func TestProposerWithoutLeader(t *testing.T) {
+func TestRouterWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := NewProposer(func([]byte) raft.ApplyFuture { return ended(nil, nil) }, same, 5*time.Second)
+		p := NewEntryRouter(func([]byte) raft.ApplyFuture { return ended(nil, nil) }, same, 5*time.Second)
 		start := time.Now()
 		type outcome struct {
 			err error
@@ -108,9 +108,9 @@ func TestProposerWithoutLeader(t *testing.T) {
 	})
 }
 
-func TestProposerBounds(t *testing.T) {
+func TestRouterBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := NewProposer(func([]byte) raft.ApplyFuture { return ended(nil, nil) }, same, time.Second)
+		p := NewEntryRouter(func([]byte) raft.ApplyFuture { return ended(nil, nil) }, same, time.Second)
 		errs := make(chan error, 100)
 		big := make([]byte, maxWaitingBytes/4)
 		for range 5 {
@@ -135,7 +135,7 @@ func TestProposerBounds(t *testing.T) {
 	})
 }
 
-func TestProposerErrors(t *testing.T) {
+func TestRouterErrors(t *testing.T) {
 	for _, x := range []struct {
 		err  error
 		resp any
@@ -148,7 +148,7 @@ func TestProposerErrors(t *testing.T) {
 		{raft.ErrRaftShutdown, nil, ErrClosed},
 		{io.ErrNoProgress, nil, io.ErrNoProgress},
 	} {
-		p := NewProposer(func([]byte) raft.ApplyFuture { return ended(x.err, x.resp) }, same, time.Second)
+		p := NewEntryRouter(func([]byte) raft.ApplyFuture { return ended(x.err, x.resp) }, same, time.Second)
 		p.SetLeading(true)
 		got := make(chan error)
 		p.Propose(nil, func(err error) { got <- err })

@@ -25,7 +25,7 @@ type SessionExpirer struct {
 	wakeStream func()
 	start      time.Time // of the clock
 
-	mu      sync.Mutex // locked before the mu of the Proposer
+	mu      sync.Mutex // locked before the mu of the EntryRouter
 	tracker *expiry.Tracker
 	timer   *time.Timer // runs while something will be due
 	stopped bool

@@ -14,7 +14,7 @@ import (
 // TestMalformedIsRefused has a member send what would end the daemon of another one or stop the cluster for good: it is told no, and
 // all go on.
 func TestMalformedIsRefused(t *testing.T) {
-	c := newTestCluster(t, 3, testOptions{config: neverMissed})
+	c := newTestCluster(t, 3, testOptions{config: withoutTimeouts})
 	w := newWriter(c)
 	w.files(10)
 	c.agree()

@@ -30,16 +30,16 @@ func TestVoteChoice(t *testing.T) {
 		{1, "a:* a:* b:*", "0"},
 		{3, "a:prefer* a:prefer* a:prefer* b:", "0 1 2"},
 	} {
-		var hosts []voteCandidate
+		var hosts []memberFacts
 		for i, text := range strings.Fields(test.hosts) {
 			zone, wish, _ := strings.Cut(strings.TrimRight(text, "*!"), ":")
-			hosts = append(hosts, voteCandidate{
+			hosts = append(hosts, memberFacts{
 				id: raft.ServerID(fmt.Sprint(i)), zone: zone, wish: VoteWish(wish), votes: strings.Contains(text, "*"), alive: !strings.Contains(text, "!"),
 				isSelf: i == 0,
 			})
 		}
 		set := func(id raft.ServerID, votes bool) {
-			i := slices.IndexFunc(hosts, func(h voteCandidate) bool { return h.id == id })
+			i := slices.IndexFunc(hosts, func(h memberFacts) bool { return h.id == id })
 			hosts[i].votes = votes
 		}
 		changes := 0

@@ -32,7 +32,7 @@ func TestNextRunContinues(t *testing.T) {
 			writeLimits(leader)
 			early := n.view()
 			writeLimits(leader)
-			n.PrepareHandover()
+			n.PrepareForNextRun()
 			last := n.view()
 			entries, err := n.EntriesAfter(early.Index(), last.Index())
 			must(t, err)

@@ -75,7 +75,7 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 	if d.ends {
 		return c.Send(handover{Failed: "it is ending"})
 	}
-	d.node.PrepareHandover()
+	d.node.PrepareForNextRun()
 	if err := d.awaitFreshLease(); err != nil {
 		_ = c.Send(handover{Failed: err.Error()}) // err is the reason
 		return err
