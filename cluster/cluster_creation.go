@@ -45,12 +45,14 @@ func soleVoter(id raft.ServerID, trans raft.Transport) raft.Configuration {
 	return raft.Configuration{Servers: []raft.Server{{ID: id, Address: trans.LocalAddr()}}}
 }
 
-// creationClaim makes sure that one host creates a cluster when several are asked to within the seconds that gossip needs, for example by a
-// script that runs `lockfs init` on each host.
+// creationClaim makes sure that only one host creates a cluster when several are asked to do so
+// before gossip can tell them of each other. A script that runs `lockfs init` on each host causes
+// that.
 //
-// A host that is about to create a cluster claims this from every other host that it knows, by an Admit request with the ID of the new
-// cluster. A waiting host agrees, and creates no cluster itself for deferPeriod. Only if it makes a claim itself and its own ID is smaller,
-// it refuses.
+// A host that is about to create a cluster first sends a claim to every other host that it knows.
+// The claim is an Admit request with the ID of the new cluster. A waiting host agrees, and then
+// creates no cluster itself for deferPeriod. It refuses only if it is making a claim itself and its
+// own ID is smaller.
 type creationClaim struct {
 	mu       sync.Mutex
 	claiming bool      // this host is about to create a cluster

@@ -65,7 +65,8 @@ func (e *elector) noteLeaderStopped(l raftadapter.Leader) {
 	}
 }
 
-// isLostLeader reports whether a host was the last leader that this host heard of. The contact is lost.
+// isLostLeader reports whether a host was the last leader that this host heard of. The caller has
+// found that the contact with the majority is lost.
 func (e *elector) isLostLeader(id raft.ServerID) bool {
 	stop := e.leaderStopped.Load()
 	return id == e.replica.leader().ID || stop != nil && stop.leader.ID == id && !e.replica.raft.LastContact().After(stop.at)
@@ -77,8 +78,8 @@ func (e *elector) watchLeader() {
 	defer next.Stop()
 	var missing, started time.Time // since when a majority misses the leader, and when this host last started an election
 	var oldLeader raft.ServerID
-	pause := time.Duration(0) // after the last election, as it may take long on slow disks
-	retry := time.Duration(0) // likewise if the last election is lost
+	pause := time.Duration(0) // after an election that is still open; slow disks may delay it
+	retry := time.Duration(0) // the pause after an election that is known to be lost
 	for {
 		select {
 		case <-e.stop:
@@ -139,7 +140,9 @@ func (e *elector) mayStand() bool {
 // failedLogFactor is how long a host does not stand after a failed append, in multiples of Config.leaderTimeout.
 const failedLogFactor = 3
 
-// missesLeader reports whether this host misses the leader, and when to check again. A leader contacts a host that has just started soon.
+// missesLeader reports whether this host takes the leader for gone, and when to check again. A host
+// that has just started waits only a quarter of the timeout, because a living leader would contact
+// it at once.
 func (e *elector) missesLeader() (missed bool, again time.Duration) {
 	soon, late := e.config.leaderTimeout/2, 4*e.config.leaderTimeout
 	switch state := e.replica.raft.State(); {
@@ -167,7 +170,8 @@ type candidate struct {
 	logEnd
 }
 
-// precedes reports whether c should be the candidate rather than o. The voter with the shorter log would get no votes.
+// precedes reports whether c should be the candidate rather than o. The longer log wins, because a
+// voter with a shorter log would not get the other one's vote. The IDs decide between equal logs.
 func (c candidate) precedes(o candidate) bool {
 	return cmp.Or(cmp.Compare(c.term, o.term), cmp.Compare(c.index, o.index), cmp.Compare(c.id, o.id)) > 0
 }

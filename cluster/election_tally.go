@@ -12,7 +12,7 @@ type electionTally struct {
 	mu           sync.Mutex
 	term         uint64        // of the election that is counted
 	oldLeader    raft.ServerID // its answer does not count: it is gone
-	refusalsLeft int           // how many of the others may still refuse while the election can be won
+	refusalsLeft int           // how many more voters may refuse before the election is lost
 	lost         bool
 }
 

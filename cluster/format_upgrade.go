@@ -156,8 +156,9 @@ func (m *membership) proposeLevel(ctx context.Context, level uint32) error {
 	return m.replica.proposeAndWait(ctx, &statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: level}}})
 }
 
-// raiseNewCluster gives a new cluster the level of its first host's data directory. In an older cluster the directory never has a higher level
-// than the state. The caller has begun a change of the members.
+// raiseNewCluster raises a new cluster to the format level that the data directory of its first
+// host records. It does nothing in an older cluster, whose directories never record a higher level
+// than the state has. The caller has begun a change of the members.
 func (m *membership) raiseNewCluster(ctx context.Context) error {
 	if format := m.Identity().Format; m.replica.view().Level() < format {
 		return m.proposeLevel(ctx, format)

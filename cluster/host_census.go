@@ -5,8 +5,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// census is what gossip and the state say about all hosts at one moment. Taking it costs time in proportion to the hosts; a question about
-// one host then does not.
+// census is what gossip and the state say about all hosts at one moment. The time to take a census
+// grows with the number of hosts. A question about one host then takes constant time.
 type census struct {
 	roster   *roster
 	view     *state.View

@@ -32,8 +32,10 @@ func (s *service) Admit(ctx context.Context, req *clusterpb.AdmitRequest) (*clus
 	return s.node.membership.admit(ctx, req), nil
 }
 
-// admit does what remains to be done so that a host is a member as it describes itself: it puts the host on the list in the state, then
-// into raft's configuration, at first without a vote, unless it must follow a relay. It may be repeated at any time.
+// admit makes a host a member, with the name and addresses of its request. It puts the host on the
+// list of hosts in the state. Then it adds the host to raft's configuration without a vote, unless
+// the host must follow a relay. admit skips the steps that are done already, so it may be repeated
+// at any time.
 func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.AdmitAnswer {
 	refuse := func(e *clusterpb.Error) *clusterpb.AdmitAnswer {
 		l := m.replica.leader()
@@ -146,9 +148,11 @@ const copiedHostText = "the host that has its host id runs already, at %s: one o
 	"a copy of the other; remove the copy, " +
 	"and join with an empty --data-dir"
 
-// findRunningCopy returns the old address of a host that announces itself at a new one, if the host still runs at the old one; otherwise
-// "". Then its data directory was copied, and two daemons would use one vote, possibly for two leaders. The host at the old address may
-// also be the one that announces itself, if it can be reached under both; it then tells its new address.
+// findRunningCopy handles a host that announces itself at a new address. It returns the old address
+// if a daemon with the same ID still runs there, and otherwise "". Such a daemon means that the
+// data directory was copied. Two daemons would then use one vote, possibly for two leaders. One
+// daemon that can be reached under both addresses is no copy: at the old address it names the new
+// one as its own.
 func (m *membership) findRunningCopy(ctx context.Context, req *clusterpb.AdmitRequest) (address string) {
 	was, listed := m.replica.view().Host(req.Host)
 	if !listed || was.Address == req.Address || req.Host == m.id() {
@@ -168,7 +172,8 @@ func (m *membership) findRunningCopy(ctx context.Context, req *clusterpb.AdmitRe
 	return was.Address
 }
 
-// oldAddressTimeout is the time for an answer from the old address of a host that moved. Mostly there is none.
+// oldAddressTimeout limits the wait for an answer from the old address of a host that has moved.
+// Usually no answer comes.
 const oldAddressTimeout = time.Second
 
 // The most bytes of what a host tells of itself.

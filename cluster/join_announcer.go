@@ -16,10 +16,12 @@ import (
 	"github.com/lockfs/lockfs/cluster/wire"
 )
 
-// Every host announces itself to the leader when it starts: its ID, name and addresses. So a waiting host joins the cluster, and a new
-// address or name of a member becomes known. The host asks any member that it knows of, again and again until the leader has agreed, since
-// an answer may be lost; the leader does what remains to be done (join_admission.go). This host proposes nothing before (Ready), so two hosts never
-// act under one name.
+// Every host announces itself to the leader when it starts, with its ID, name and addresses. In
+// this way a waiting host joins the cluster, and the cluster learns a new address or name of a
+// member. The host asks any member that it knows of. It repeats the request until the leader has
+// agreed, since an answer may be lost. For each request the leader does the steps that are still
+// missing (join_admission.go). This host proposes nothing before the leader has agreed
+// (Node.Ready), so two hosts never act under one name.
 
 // The pause between two attempts grows from minAnnouncePause to maxAnnouncePause.
 const (
@@ -78,13 +80,15 @@ func (an *announcer) announce() {
 }
 
 // isAnnouncementUrgent reports whether this run has taken a session over that it cannot renew yet.
-// At a new address it hears of no new leader, so it must ask again and again.
+// If this run has a new address, a new leader cannot contact it. So it must ask the other hosts
+// often.
 func (an *announcer) isAnnouncementUrgent() bool {
 	return an.config.Continue != nil && !an.wasAnnounced()
 }
 
-// awaitReannouncement waits until this host must announce itself again. That includes a loss of contact: the leader may have taken the host out
-// of raft's configuration, or replaced all roots that it knows.
+// awaitReannouncement waits until this host must announce itself again. A loss of contact is one
+// reason for that: the leader may have taken this host out of raft's configuration, or may have
+// replaced all the roots that this host knows.
 func (an *announcer) awaitReannouncement(ctx context.Context) {
 	check := time.NewTicker(lostContactFactor * an.config.leaderTimeout)
 	defer check.Stop()
@@ -101,11 +105,12 @@ func (an *announcer) awaitReannouncement(ctx context.Context) {
 	}
 }
 
-// nextTargetDelay is how long an attempt waits for one host before it asks the next one too. Nothing
-// may answer at an old address, and hosts that have moved together know many of these.
+// nextTargetDelay is how long an attempt waits for one host before it asks the next one too. An old
+// address may give no answer at all, and a host knows many old addresses after several hosts have
+// moved together.
 const nextTargetDelay = 200 * time.Millisecond
 
-// admitOutcome is what came of a request to the host at an address.
+// admitOutcome is the result of a request to the host at an address.
 type admitOutcome struct {
 	address string
 	answer  *clusterpb.AdmitAnswer

@@ -39,8 +39,9 @@ func (r *roster) joinError() string {
 	return printable(cmp.Or(r.gossip.WrongCluster(), r.gossip.JoinError(), r.describeCaller()))
 }
 
-// describeCaller returns a JoinError for a cluster of one that may have taken the place of a member
-// of another cluster. It has no address of that cluster, and learns of it only when it is called.
+// describeCaller returns a JoinError for a cluster of one host, which may have taken the place of a
+// member of another cluster. This host has no address of the other cluster. It learns of that
+// cluster only when one of its hosts tries to join this host's gossip.
 func (r *roster) describeCaller() string {
 	ip := r.gossip.CallerWithOtherKey()
 	if ip == "" || r.replica.view().HostCount() != 1 {

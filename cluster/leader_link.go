@@ -177,9 +177,10 @@ func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, isLeader
 	return err
 }
 
-// catchUp waits until an entry was applied here. The raft of the leader may still use a broken connection to a host that was away. It
-// notices that, and connects again, when it sends an entry, or else after several raftadapter.CommitTimeouts. So catchUp proposes entries
-// without commands.
+// catchUp waits until the entry with an index was applied here. If this host was away, the leader's
+// raft may still use a broken connection to it. raft notices that and connects again when it sends
+// an entry, and otherwise only after several raftadapter.CommitTimeouts. So catchUp proposes
+// entries without commands while it waits.
 func (u *uplink) catchUp(ctx context.Context, index uint64) {
 	for pause := firstCatchUpPause; ; pause *= 2 {
 		wait, cancel := ctx, func() {}

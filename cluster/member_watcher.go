@@ -23,9 +23,10 @@ type memberWatcher struct {
 	peers atomic.Pointer[[]string] // gossip addresses of other hosts, as on disk
 }
 
-// A round of watchMembers looks at all hosts, and each host that starts or stops causes several events
-// of gossip. So with more than fewHosts these wait after a round: pausePerHost for each host, at most
-// reviewPeriod. Changes of the state do not wait.
+// A round of watchMembers looks at all hosts, and each host that starts or stops causes several
+// events of gossip. So in a cluster of more than fewHosts, events of gossip wait for a pause after
+// each round. The pause is pausePerHost for each host, and at most reviewPeriod. Changes of the
+// state never wait.
 const (
 	fewHosts     = 8
 	pausePerHost = 10 * time.Millisecond
@@ -145,10 +146,11 @@ func (w *memberWatcher) noteChanges(changes []state.Change) {
 	}
 }
 
-// releaseIdleLocks makes this host release the locks that it only caches, if another host has just ended its session and the voters that
-// still have one are too few to decide anything. That other host stays a moment for this one (stayForQuorum). Otherwise, when all hosts are
-// stopped one after another, the last one could not tell that it stops, and the values of these locks would be marked as invalid, as if the
-// host had died.
+// releaseIdleLocks is called when another host has ended its session. If the voters that still have
+// a session are no majority, it makes this host release the locks that it only caches. The other
+// host stays for a moment, so that the releases can be committed (stayForQuorum). This matters when
+// all hosts are stopped one after another. The last host has no majority and cannot end its
+// session, so the values under its locks would be marked as invalid, as if it had died.
 func (w *memberWatcher) releaseIdleLocks() {
 	voters, withSession := 0, 0
 	for _, s := range w.roster.book.Configured() {

@@ -26,9 +26,10 @@ const (
 	maxRepeatedBytes   = 1 << 20
 )
 
-// PrepareForNextRun does before the pause what would make it longer. It takes a snapshot if the log
-// is long, since raft reads all entries after the last one when it starts. It also lets another
-// voter lead, if there is one, so that the others need not wait for this host.
+// PrepareForNextRun does beforehand the work that would lengthen the pause of a take-over. It takes
+// a snapshot if the log is long, since raft reads all entries after the last snapshot when it
+// starts. It also transfers the leadership to another voter, if there is one, so that the other
+// hosts need not wait for this one.
 func (n *Node) PrepareForNextRun() {
 	if s := n.data.Stats(); s.LastIndex > s.SnapshotIndex+maxRepeatedEntries || s.LogBytes > maxRepeatedBytes {
 		if err := n.replica.takeSnapshot(); err != nil {

@@ -15,8 +15,9 @@ import (
 // SaveSnapshot writes an operator's snapshot, for storage.VerifySnapshot and storage.Restore. It has everything that was committed before the
 // call. Valid after Start.
 //
-// Without contact to a majority, this host does not learn which entries of its log are committed. After a restart it has applied none since its
-// last snapshot. So the operator's snapshot then has all of them (SnapshotInfo.LogEnd).
+// Without contact with a majority, this host does not learn which entries of its log are committed.
+// After a restart it has not even applied the entries that follow its last snapshot. In that case
+// the operator's snapshot includes every entry of the log, committed or not (SnapshotInfo.LogEnd).
 func (n *Node) SaveSnapshot(w io.Writer) error {
 	if n.Identity().Cluster == "" {
 		return storage.ErrNothingStored
@@ -41,8 +42,9 @@ func (n *Node) SaveSnapshot(w io.Writer) error {
 	})
 }
 
-// awaitCommitted waits until this host has applied everything that was committed before, or has lost the contact with a majority. After other
-// errors, such as a full disk, a snapshot is wanted all the same.
+// awaitCommitted waits until this host has applied everything that was committed before the call,
+// or has lost the contact with a majority. It only logs other errors, such as a full disk, because
+// the operator wants a snapshot all the same.
 func (n *Node) awaitCommitted() {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*lostContactFactor*n.config.leaderTimeout)
 	defer cancel()

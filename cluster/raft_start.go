@@ -9,11 +9,14 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
-// The timeouts of raft. An idle cluster costs mostly the messages of raft. A leader sends heartbeats every tenth to fifth of its heartbeat
-// timeout, so that is defaultRaftTimeout. The voters watch the leader themselves (election.go) and leave it to raft only where they cannot. Every
-// raftadapter.CommitTimeout, or twice that, a message tells of commits, which hints have told before.
+// The timeouts of raft. An idle cluster costs mostly the messages of raft, and a leader sends
+// heartbeats every tenth to fifth of raft's heartbeat timeout. So raft gets the long
+// defaultRaftTimeout. The voters watch the leader themselves, with the short defaultLeaderTimeout
+// (election.go), and raft's own timeout matters only where they cannot. Beside the heartbeats, raft
+// sends a message about commits every raftadapter.CommitTimeout, or twice that. Hints have usually
+// told of these commits before.
 const (
-	defaultLeaderTimeout = 1200 * time.Millisecond // without the leader, before a voter misses it; without a quorum, before a leader steps down
+	defaultLeaderTimeout = 1200 * time.Millisecond // of silence, after which a voter misses the leader, and a leader without a quorum steps down
 	defaultRaftTimeout   = 4 * time.Second
 
 	// The leader's disk counts as hanging when an append takes longer than hangFactor times defaultLeaderTimeout. The leader then goes silent.

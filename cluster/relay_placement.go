@@ -10,9 +10,11 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
-// A host gets the log from the leader if it is in raft's configuration, and else from a relay. Its own copy of the configuration may be old
-// or missing: the host is new, its log was in memory, or the leader took it out while it was away. So the leader's last answer to its
-// announcement counts, until the host's log has got as far as that answer. A host announces itself again when it has lost the contact.
+// A host gets the log from the leader if it is in raft's configuration, and otherwise from a relay.
+// But the host's own copy of the configuration may be old or missing: the host is new, its log was
+// in memory, or the leader took it out while it was away. So the host goes by the leader's last
+// answer to its announcement, until its own log has reached the index of that answer. A host
+// announces itself again when it has lost the contact.
 
 // placement knows whether this host gets the log from the leader or from a relay, and where the
 // search for a relay begins.

@@ -90,7 +90,7 @@ func (r *replica) renewLease(session uint64, stamp int64) {
 	}
 }
 
-// EntriesAfter returns the command entries behind one index, up to another.
+// EntriesAfter returns the command entries that follow index, up to and including last.
 func (n *Node) EntriesAfter(index, last uint64) (list []Entry, err error) {
 	return n.replica.entriesAfter(index, last)
 }

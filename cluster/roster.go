@@ -134,7 +134,7 @@ func (r *roster) connect(ctx context.Context, id string) (*wire.Client, error) {
 	return r.port.ConnectHost(ctx, id, r.book.Addresses(id)...)
 }
 
-// statusTimeout is the time for a member to say which program it runs.
+// statusTimeout limits the wait for the status of another member.
 const statusTimeout = 3 * time.Second
 
 // askStatus asks another member for its status.
@@ -149,8 +149,9 @@ func (r *roster) askStatus(ctx context.Context, id string) (*clusterpb.StatusAns
 	return clusterpb.NewClusterClient(c).Status(ctx, &clusterpb.StatusRequest{})
 }
 
-// askHosts asks the other ones among some hosts for their status, all at once. answers waits for
-// one of them, and reports whether it has answered.
+// askHosts asks some hosts for their status, all at once. It leaves out this host. The returned
+// function waits for the result of one of the asked hosts, and reports whether that host has
+// answered.
 func (r *roster) askHosts(ids []raft.ServerID) (answers func(raft.ServerID) bool) {
 	type result struct {
 		done        chan struct{}

@@ -81,16 +81,19 @@ func endsWithin(d time.Duration, f func()) bool {
 	}
 }
 
-// maxStay is how long a stopping host stays at most because the others need it. A leader or relay stays for lastEndDelay after the last of
-// them has ended its session, so that this host learns it.
+// maxStay limits how long a stopping host stays because the other hosts need it. A leader or a
+// relay stays for lastEndDelay after the last other host has ended its session, so that the other
+// host learns of that commit.
 const (
 	maxStay      = time.Second
 	lastEndDelay = 100 * time.Millisecond
 )
 
-// stayForQuorum waits a moment if the other voters with a session could decide nothing without this host. Often all hosts are stopped at
-// once, and those others have yet to end their sessions. The log has these ends in one order, so no two hosts take each other for the one
-// that stays. A relay stays likewise, or its followers would go from one stopping host to the next.
+// stayForQuorum waits for a moment if the other voters with a session would be no majority without
+// this host. Often all hosts are stopped at once, and the others have yet to end their sessions.
+// The log puts the ends of the sessions into one order, so all hosts agree on which of them must
+// stay. A relay stays likewise, because its followers would otherwise go from one stopping host to
+// the next.
 func (n *Node) stayForQuorum() {
 	for late := time.After(maxStay); n.Err() == nil; {
 		needed, othersHaveSessions := n.isNeededForQuorum()

@@ -15,8 +15,11 @@ import (
 // rootCount returns how many hosts should be in raft's configuration.
 func (c Config) rootCount() int { return c.Voters + max(c.Spares, 0) }
 
-// chooseSpares returns the spare that should leave raft's configuration, or else the relayed hosts of which one should enter it, the best one
-// first. A spare that is gone or must never vote is replaced if there is a better host: that host enters first.
+// chooseSpares decides on the next change of the spares. If raft's configuration has too many
+// hosts, it returns the spare that should leave it. Otherwise it may return relayed hosts, the best
+// one first, of which one should become a spare. A spare that is gone or must never vote is
+// replaced if there is a better host. The better host is added first, and a later call returns the
+// surplus spare.
 func chooseSpares(hosts []memberFacts, rootCount int) (surplus raft.ServerID, next []memberFacts) {
 	countZones(hosts)
 	var worst memberFacts

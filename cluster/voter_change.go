@@ -66,8 +66,9 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	return nil
 }
 
-// minLeadership is how long a host leads before it gives up its own vote. The leader before may have
-// handed over in order to leave. It would get the leadership back before it has asked for that.
+// minLeadership is how long a host leads before it gives up its own vote. The previous leader may
+// have transferred the leadership in order to leave the cluster. Without this wait, it would get
+// the leadership back before it has asked to be removed.
 const minLeadership = 2 * time.Second
 
 // demote takes the vote of a host, if the other live voters are a quorum.

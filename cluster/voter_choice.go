@@ -19,7 +19,7 @@ const (
 
 var voteRanks = map[VoteWish]int{VoteNever: 0, VoteIfNeeded: 1, "": 1, VotePrefer: 2}
 
-// memberFacts is a host among which votes are distributed.
+// memberFacts are the facts about one member by which the leader chooses voters and spares.
 type memberFacts struct {
 	id         raft.ServerID
 	votes      bool
@@ -49,7 +49,8 @@ func countZones(hosts []memberFacts) {
 	}
 }
 
-// compareVotes orders hosts by how well a vote is placed there: by their wish, then by the number of other voters in their zone.
+// compareVotes orders hosts by how well they suit as voters, the best one first: by their wish, and
+// then by the number of other voters in their zone.
 func compareVotes(a, b memberFacts) int {
 	return cmp.Or(cmp.Compare(voteRanks[b.wish], voteRanks[a.wish]), cmp.Compare(a.zoneVoters, b.zoneVoters))
 }
@@ -66,8 +67,9 @@ func nextVoters(hosts []memberFacts) (list []memberFacts) {
 	return list
 }
 
-// worstVoter returns the voter that can best do without its vote: one that does not seem to be alive, else the one where it is placed worst,
-// among equals not the leader.
+// worstVoter returns the voter that should lose its vote first. That is a voter that does not seem
+// to be alive, or else the last one in the order of compareVotes. Among equal voters it is not the
+// leader.
 func worstVoter(hosts []memberFacts) (worst memberFacts) {
 	countZones(hosts)
 	for _, h := range hosts {
@@ -104,8 +106,9 @@ func unwillingVoter(hosts []memberFacts) (id raft.ServerID) {
 	return id
 }
 
-// hasBetterVoter reports whether the first host of nextVoters should have a vote instead of a present voter. Each such change places the votes
-// better, so two hosts never replace each other again and again.
+// hasBetterVoter reports whether the first host of nextVoters should take over the vote of a
+// present voter. The new voter must be strictly better, so two hosts never replace each other again
+// and again.
 func hasBetterVoter(hosts []memberFacts) bool {
 	next := nextVoters(hosts)
 	if len(next) == 0 {

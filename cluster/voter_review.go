@@ -38,7 +38,8 @@ type voteReviewer struct {
 	failing    time.Time      // since when changes fail; zero: they do not
 }
 
-// conditionTimes has for each host that meets some condition since when it does.
+// conditionTimes records since when each host has met some condition. It has only the hosts that
+// meet the condition at present.
 type conditionTimes map[raft.ServerID]time.Time
 
 // lasts notes whether a host meets the condition, and reports whether it has met it for the given time.
@@ -118,7 +119,8 @@ func (v *voteReviewer) review() (again bool) {
 	return v.reviewSpares(ctx, hosts) || again
 }
 
-// listMemberFacts returns the members with what decides on their votes: first the servers of raft's configuration, then the relayed hosts.
+// listMemberFacts returns the facts about all members: first about the servers of raft's
+// configuration, then about the relayed hosts.
 func (c *census) listMemberFacts(servers []raft.Server) (list []memberFacts) {
 	configured := map[string]bool{}
 	for _, s := range servers {

@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// A host is in the wrong cluster if Config.Join leads to another cluster, and to no other host of its
-// own. A member whose join addresses also name one of its fellow members is not, since then the
-// stranger is the one that has gone astray.
+// A host is in the wrong cluster if Config.Join leads to a host of another cluster, and to no other
+// host of its own cluster. If Config.Join also leads to a member of its own cluster, the host is in
+// the right one. The foreign host is then the one that is misplaced.
 
 // A stranger is a host that answers at a join address, and cannot be joined.
 type stranger struct {
@@ -34,8 +34,9 @@ type clusterCheck struct {
 
 func (c *clusterCheck) finish() { c.once.Do(func() { close(c.done) }) }
 
-// WrongCluster returns why this host is not in the cluster that Config.Join names, or "". The reason
-// outlasts the host that gave it: that cluster may go on without it.
+// WrongCluster returns why this host is not in the cluster that Config.Join names, or "". The
+// reason stays when the host that showed it is gone, because the other cluster may go on without
+// that host.
 func (g *Gossip) WrongCluster() string {
 	if s := g.check.stranger.Load(); s != nil {
 		return s.text

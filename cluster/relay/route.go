@@ -2,8 +2,9 @@ package relay
 
 import "slices"
 
-// maxDepth is the most relays between a host and the leader. A host that loses its relay takes its followers along to a free place, which
-// may be deeper. Those that get too deep look for places of their own.
+// maxDepth is the most relays between a host and the leader. A host that loses its relay keeps its
+// own followers and looks for a free place, which may be deeper in the tree. Followers that get too
+// deep by this look for other relays themselves.
 const maxDepth = 8
 
 // Route is the way from the leader to a relay.

@@ -90,8 +90,8 @@ func (r *EntryRouter) ProposeAsRelay(entry []byte, done func(error)) error {
 	return r.enqueue(proposal{entry: entry, done: done})
 }
 
-// LeaderIndex returns the highest index of the state that an answer of another leader has named. No answered entry is after it, unless that
-// leader runs an older program.
+// LeaderIndex returns the highest index of the state that another leader has named in an answer.
+// Every entry that was answered has at most this index, unless that leader runs an older program.
 func (r *EntryRouter) LeaderIndex() uint64 { return r.leaderIndex.Load() }
 
 // enqueue gives an entry to raft, or queues it.
@@ -300,8 +300,9 @@ func (r *EntryRouter) attachStream(s *LeaderStream) bool {
 	return true
 }
 
-// detachStream ends that: entries wait in the queue again. If entries are in flight on the stream, they are about to fail, and those that
-// wait behind them must fail too, because entries make sense in order only. detachStream then returns the waiting ones. The caller holds
+// detachStream reverses attachStream: entries wait in the queue again. Entries that are in flight
+// on the stream are about to fail. If there are any, the entries in the queue must fail too,
+// because entries make sense only in their order, and detachStream returns them. The caller holds
 // the stream's mu.
 func (r *EntryRouter) detachStream(s *LeaderStream, inFlight bool) (behind []proposal) {
 	r.mu.Lock()

@@ -31,8 +31,9 @@ type StateMachine struct {
 	applied atomic.Uint64
 	view    atomic.Pointer[state.View]
 
-	// skipUntil is the last entry that the state had when this run began, or when raft offered an older snapshot; 0: the state follows raft.
-	// raft hands the entries up to it in again. Written and read by the applying goroutine only, after the start.
+	// skipUntil is the last entry that the state had when this run began, or when raft offered an
+	// older snapshot. raft delivers the entries up to that one again, and they are skipped. It is 0
+	// once raft has caught up with the state. After the start only the applying goroutine uses it.
 	skipUntil uint64
 }
 

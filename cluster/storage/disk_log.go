@@ -212,8 +212,8 @@ func (l *DiskLog) drop(first, last uint64) error {
 	return err
 }
 
-// dropFrom drops the entries of wal from an index on. After an error they do not count all the
-// same, and the next append drops them.
+// dropFrom drops the entries of wal from an index on. If that fails, these entries still count as
+// dropped, and the next append removes them.
 func (l *DiskLog) dropFrom(index uint64) error {
 	if l.wal == nil || l.broken != nil {
 		if err := l.reopen(); err != nil {
@@ -279,8 +279,9 @@ func (l *DiskLog) lastIndexLocked() uint64 {
 	return l.last
 }
 
-// lockForReading takes mu for reading. If a failed append has left wal closed, it opens wal again
-// before: the raft of a follower reads before it appends, so no append would do that.
+// lockForReading takes mu for reading. If a failed append has left wal closed, it first opens wal
+// again. The next append would do that too, but the raft of a follower reads before it appends, and
+// would never get that far.
 func (l *DiskLog) lockForReading() {
 	l.mu.RLock()
 	if !l.needsReopen() {
@@ -383,7 +384,8 @@ func (l *DiskLog) useMemory(m *memoryLog) {
 	l.memory = m
 }
 
-// toMemory keeps the entries in memory if there are none yet. record records that first.
+// toMemory keeps the log in memory from now on, if it has no entries yet. It first calls record,
+// which must note that on disk.
 func (l *DiskLog) toMemory(m *memoryLog, record func() error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -46,8 +46,9 @@ type SnapshotInfo struct {
 	Bytes uint64 `json:"-"` // size of their values and attributes
 }
 
-// LogPosition is the place of an entry. Of several logs of a cluster, the one whose last entry has the highest term, and of these the highest
-// index, has every entry that was committed, as far as any of them has it.
+// LogPosition is the place of an entry. It tells which of several logs of a cluster is the most
+// complete one: the log whose last entry has the highest term and, within that term, the highest
+// index. That log has every committed entry that any of these logs has.
 type LogPosition struct {
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`

@@ -38,7 +38,8 @@ func (d *daemon) prepareFencing(sessionTTL time.Duration) error {
 	return e
 }
 
-// findSessionTTL returns the shorter of the session that this run continues, and the one of its settings.
+// findSessionTTL returns the TTL of the session that this run continues, or that of --session-ttl
+// if it is shorter.
 func (d *daemon) findSessionTTL(v *state.View, host string) time.Duration {
 	ttl := d.o.SessionTTL
 	for s := range v.Sessions() {

@@ -7,9 +7,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/exit"
 )
 
-// checkForgottenConfig returns an error if a daemon is about to create a cluster in the data
-// directory of the service, without the service's settings, which name another one. The host would grant the same
-// locks as that cluster.
+// checkForgottenConfig returns an error if a daemon that was started without the settings of the
+// service is about to create a cluster in the service's data directory, while those settings name
+// another cluster. The host would grant the same locks as that cluster.
 func (o *Options) checkForgottenConfig(config string) error {
 	if config == PackagedConfig || len(o.Join) > 0 || o.ClusterID != "" || o.TakeOver == takeOverRequired || !o.Reset && !storage.IsUnused(o.DataDir) {
 		return nil

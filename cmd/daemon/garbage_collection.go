@@ -14,20 +14,23 @@ const heapRoom = 32 << 20
 // defaultGCPercent is the default of the Go runtime.
 const defaultGCPercent = 100
 
-// minGCPercent is the room of a large heap. Every host has the whole state, so memory counts for more than the time of the collections.
+// minGCPercent is the percentage by which a large heap may grow. Every host has the whole state, so
+// memory matters more than the time of the collections.
 const minGCPercent = 50
 
-// A collection costs in proportion to the bytes with pointers: those of locks and files, but not values.
-// So a still larger heap gets minGCPercent of these bytes, and each lock costs the same however many
-// there are. That room is between largeHeapRoom and maxHeapRoom, and at least leastGCPercent of the heap.
+// The cost of a collection depends on the bytes that contain pointers. Locks and files do, and
+// values do not. So a still larger heap may grow by minGCPercent of these bytes, which keeps the
+// cost for each lock the same however many locks there are. That growth is between largeHeapRoom
+// and maxHeapRoom, and at least leastGCPercent of the heap.
 const (
 	largeHeapRoom  = 256 << 20
 	maxHeapRoom    = 768 << 20
 	leastGCPercent = 15
 )
 
-// gcPercent returns the percentage by which a live heap may grow, of which so many bytes have pointers.
-// A quarter of the heap is taken off heapRoom, so that the first locks of a daemon use up room that it
+// gcPercent returns the percentage by which the heap may grow before the next collection. live is
+// the size of the heap, and withPointers the part of it that contains pointers. A quarter of the
+// heap is subtracted from heapRoom, so that the first locks of a daemon fill memory that the daemon
 // has anyway.
 func gcPercent(live, withPointers uint64) int {
 	if live > largeHeapRoom*100/minGCPercent {

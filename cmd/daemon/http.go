@@ -31,7 +31,8 @@ func (d *daemon) listenHTTP() error {
 	return nil
 }
 
-// addressErrorCode returns the exit code for an address that cannot be used. If that may pass, the service manager starts the daemon again.
+// addressErrorCode returns the exit code for an address that cannot be used. If the fault may be
+// temporary, the code is one after which the service manager starts the daemon again.
 func addressErrorCode(err error) int {
 	name := (*net.DNSError)(nil)
 	switch {

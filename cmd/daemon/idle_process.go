@@ -21,8 +21,8 @@ type idleRun struct {
 	Args              []string
 }
 
-// becomeIdle replaces this process by an idle one, and returns nil if a signal came before. So
-// nothing is left open: the mounts must end with the daemon that serves.
+// becomeIdle replaces this process by an idle one. That closes all its descriptors, so that the
+// mounts end with the daemon that serves them. becomeIdle returns nil if a signal has come before.
 func (d *daemon) becomeIdle(signals chan os.Signal) error {
 	d.log.Info("a later container serves the mounts; this one is idle until SIGTERM, or until that one ends")
 	run, err := json.Marshal(idleRun{DataDir: d.o.DataDir, Instance: d.o.Instance, Args: os.Args})

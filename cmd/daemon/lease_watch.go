@@ -7,8 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// A leaseWatch estimates how long the leases of all hosts last. Renewals have no time in the log. So it takes a renewal for as old as the
-// first call that saw it: a lease can be shorter than returned, by the time since the call before.
+// A leaseWatch estimates how long the leases of all hosts last. The log does not record the time of
+// a renewal. So the watch counts a lease from the first call that saw its renewal. The true lease
+// can be shorter than the estimate, at most by the time between that call and the one before.
 type leaseWatch struct {
 	mu       sync.Mutex
 	renewals map[uint64]renewal // by session

@@ -58,8 +58,8 @@ func (o *Options) hostLimits() lockd.Limits {
 // minClientMemory is the least limit of client memory. Below it even lockfs status could fail.
 const minClientMemory = 1 << 20
 
-// checkMemory returns an error if a new limit of client memory is below what programs use. Their
-// waiting requests are made again, and would fail.
+// checkMemory returns an error if a new limit of client memory is below what programs use at
+// present. The next run repeats their waiting requests, which would then fail.
 func (h *handover) checkMemory(limit quota.Limit) error {
 	if limit == h.MemoryLimit {
 		return nil

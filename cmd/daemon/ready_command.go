@@ -20,8 +20,9 @@ type readyRequest struct{ Instance string }
 // readyAnswer is empty if it is.
 type readyAnswer struct{ Reason string }
 
-// answerReady says whether locks are available. An instance that does not serve counts as ready
-// only if it would take the mounts back, since a service manager may end the other one then.
+// answerReady says whether locks are available. An instance that has handed over counts as ready
+// only if it would take the mounts back. The reason is that a service manager may end the instance
+// that serves as soon as the other one is ready.
 func (d *daemon) answerReady(r *readyRequest) readyAnswer {
 	if err := d.Ready(); err != nil {
 		return readyAnswer{err.Error()}

@@ -41,8 +41,8 @@ func (o *Options) loadCredentials(log *slog.Logger) (c credentials, err error) {
 	return o.deriveCredentials(secrets, c)
 }
 
-// deriveCredentials returns the credentials of a host with these secrets. own are those for which
-// cert.OwnCertificates stands.
+// deriveCredentials returns the credentials of a host with these secrets. own are the credentials
+// that the entry cert.OwnCertificates among the secrets stands for.
 func (o *Options) deriveCredentials(secrets cert.Secrets, own credentials) (credentials, error) {
 	host, err := o.dialedHost()
 	if err != nil {

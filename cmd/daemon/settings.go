@@ -233,8 +233,9 @@ func settingText(v any) (string, bool) {
 // ambiguousSetting matches a line whose number has three digits behind a point.
 var ambiguousSetting = regexp.MustCompile(`^[^=]*=\s*([-+]?[0-9_]+\.[0-9]{3})\s*(#|$)`)
 
-// ambiguousNumber returns the number of a key as it is written, if that is like 10.000, else "". TOML
-// reads it as ten, but it may mean ten thousand. So its flag must see the point.
+// ambiguousNumber returns the number of a key as it is written in the file, if it looks like
+// 10.000, and otherwise "". TOML reads that as ten, but the writer may mean ten thousand. So the
+// flag must get the text with its point.
 func (s settingsFile) ambiguousNumber(key string) string {
 	line := bytes.Split(s.text, []byte{'\n'})[s.lineOf(key)-1]
 	if m := ambiguousSetting.FindSubmatch(line); m != nil {

@@ -16,7 +16,7 @@ type obstacle struct {
 	facts []any  // pairs for the log
 }
 
-// String returns the text for a person: of the facts those that name other hosts.
+// String returns the text for a person. It adds only those facts that name other hosts.
 func (o obstacle) String() string {
 	text := o.text
 	for pair := range slices.Chunk(o.facts, 2) {

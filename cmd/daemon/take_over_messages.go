@@ -19,8 +19,9 @@ import (
 //	takeOverReport (everything is prepared)           ──►
 //	                                                  ◄── decision: from here on the next run serves
 //
-// Until it has the decision, the next run answers no request, proposes nothing and changes nothing. The decision is the last act of the
-// running daemon. If the connection ends before, the running daemon goes on and the next run ends. So there are never two, and never none.
+// Until it has the decision, the next run answers no request, proposes nothing and changes nothing.
+// The decision is the last act of the running daemon. If the connection ends before the decision,
+// the running daemon goes on and the next run ends. So exactly one of the two serves the mounts.
 
 // handoverFormat is the format of these messages, and of everything in them. Both sides use the highest that both know. Fields may be added
 // within a format, since encoding/gob ignores those that the other side does not know.
@@ -42,7 +43,7 @@ type mountName struct{ View, Dir string }
 
 func (m mountName) String() string { return m.View + ":" + m.Dir }
 
-// names returns the mounts of the options.
+// mountNames returns the mounts of the options.
 func (o *Options) mountNames() (list []mountName) {
 	for _, m := range o.Mounts {
 		list = append(list, mountName{m.View.String(), m.Dir})
@@ -66,16 +67,17 @@ type takeOverAnswer struct {
 	Secrets string // fingerprints of its secrets
 }
 
-// statePart is a part of the state, as a snapshot. The last one has no data.
+// statePart is a part of a snapshot of the state. The last part has no data.
 type statePart struct {
 	Data   []byte
 	Failed string // why no more parts come
 }
 
-// takeOverReport says whether the next run has what it got.
+// takeOverReport says whether the next run could use what it has just received.
 type takeOverReport struct{ Failed string }
 
-// handover is everything else. The devices of the mounts are in their order.
+// handover is all that the next run needs beside the state that was sent before. The devices of the
+// mounts come with it, in the order of Mounts.
 type handover struct {
 	Failed      string          // why there is none; the running daemon goes on
 	Entries     []cluster.Entry // since the state that was sent

@@ -21,9 +21,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// takeOver takes the mounts of the running daemon over, in place of start. Until the running daemon
-// has decided so, it changes nothing, and ctx can end it. It checks before then all that may keep
-// this run from serving, since nothing can be given back afterwards.
+// takeOver takes the mounts of the running daemon over, in place of start. It changes nothing until
+// the running daemon has sent its decision, and until then ctx can end it. It checks before the
+// decision everything that could keep this run from serving, since nothing can be given back
+// afterwards.
 func (d *daemon) takeOver(ctx context.Context) error {
 	d.o.Reset = false // it was meant for the run that got it first
 	d.tookOver = true
@@ -35,7 +36,8 @@ func (d *daemon) takeOver(ctx context.Context) error {
 	return d.continueLog(s, log, since)
 }
 
-// obtainMounts returns when this run serves the mounts: with the state, and the time at which callers began to wait.
+// obtainMounts returns once this run serves the mounts. Its results are the state, and the time at
+// which the calls of programs began to wait.
 func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.State, since time.Duration, err error) {
 	serves := false
 	defer func() {
@@ -242,7 +244,8 @@ func (d *daemon) continueLog(s *state.State, log *futureLog, since time.Duration
 		return err
 	}
 	log.node.Store(d.node)
-	// The host goes on without its cluster as the run before would: it must tell holders of a loss.
+	// If the cluster does not answer, the host goes on without it, as the run before would have. It
+	// must be running to tell holders that their locks are lost.
 	ctx, cancel := context.WithTimeout(context.Background(), min(d.o.OpTimeout, d.host.SessionTTL()/4))
 	defer cancel()
 	if d.node.Ready(ctx) != nil {

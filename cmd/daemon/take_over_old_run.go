@@ -22,7 +22,8 @@ const loadTimeout = 2 * time.Minute
 // failureTime is the time in which a run that has not taken over says why, and ends.
 const failureTime = 10 * time.Second
 
-// answerNextRun hands over to another run. If that fails and the run hangs, it must not keep a reload waiting.
+// answerNextRun hands over to another run. If the take-over fails during a reload and the other run
+// hangs, answerNextRun kills that run, so that the reload does not wait for ever.
 func (d *daemon) answerNextRun(c *socket.Conn, r *takeOverRequest) {
 	next, openErr := unix.PidfdOpen(c.PeerPID(), 0)
 	if openErr == nil {
@@ -267,7 +268,7 @@ func (d *daemon) sendHandover(c *socket.Conn, sent *state.View, since int64) err
 	return c.Send(h, devices...)
 }
 
-// endAfterHandover ends what the next run waits for: the log, and the addresses.
+// endAfterHandover closes the log and the ports, which the next run is waiting for.
 func (d *daemon) endAfterHandover() error {
 	var err error
 	if d.web != nil {

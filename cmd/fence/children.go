@@ -31,9 +31,11 @@ type childList struct {
 }
 
 const (
-	// fewThreads is the number of threads up to which a reading is as cheap as a completion.
+	// fewThreads is the number of threads up to which it is as cheap to read a new list as to
+	// complete an old one.
 	fewThreads = 32
-	// listLife is too short for the kernel to give out all PIDs, and so one of them again.
+	// listLife is how long a list is kept. In so short a time the kernel cannot run through all
+	// PIDs, so it gives out no PID twice.
 	listLife = 250 * time.Millisecond
 	// maxNewPIDs limits a completion.
 	maxNewPIDs = 4096

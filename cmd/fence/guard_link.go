@@ -65,7 +65,8 @@ func (c *Client) flush() error {
 // reconnectPause is the least time between two connections, except for the first ones of a series.
 const reconnectPause = 500 * time.Millisecond
 
-// keepLink has a connection whenever the guard has something to do for this daemon, until Close.
+// keepLink keeps a connection to the guard whenever the guard has work to do for this daemon. It
+// returns after Close.
 func (c *Client) keepLink() {
 	for failures := 0; c.awaitNeed(); {
 		began := time.Now()
@@ -106,7 +107,7 @@ func (c *Client) awaitNeed() bool {
 	}
 }
 
-// failCalls ends all calls. What they have changed goes to the next guard with the hello.
+// failCalls ends all calls. The next guard learns of their changes by the hello.
 func (c *Client) failCalls(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -158,7 +159,8 @@ func (c *Client) talk(conn *socket.Conn) error {
 	return err
 }
 
-// makeHello returns the first request of a connection: all that earlier guards have accepted.
+// makeHello returns the first request of a connection. It repeats everything that earlier guards
+// have accepted.
 func (c *Client) makeHello() guard.Request {
 	hello := &guard.Hello{PIDNamespace: guard.PIDNamespace()}
 	var processes [][]Process
@@ -236,8 +238,9 @@ func (c *Client) handleMessage(m *guard.Message) error {
 	return nil
 }
 
-// awaitSilence kills a guard that has answered no call for a time. It returns then, after Close, or
-// when ctx ends. It counts ticks and not time, since this process may be the one that was stopped.
+// awaitSilence kills a guard that has answered no call for some time, and then returns. It also
+// returns after Close, or when ctx ends. It counts ticks instead of reading the clock, because this
+// process may have been stopped itself, and not the guard.
 func (c *Client) awaitSilence(ctx context.Context, pid int, answers *atomic.Uint64, limit time.Duration) {
 	const ticks = 4
 	pidfd, err := unix.PidfdOpen(pid, 0) // fails if the guard has ended, or is in another PID namespace

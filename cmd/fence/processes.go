@@ -102,8 +102,8 @@ func containsProcess(list []Process, pid uint32) bool {
 	return slices.ContainsFunc(list, func(p Process) bool { return p.PID == pid && p.exists() })
 }
 
-// dependOn reports whether the death of a process is that of the holder. An heir counts only when
-// the first processes have ended: until then it is just a helper of theirs.
+// dependOn reports whether the death of a process means the death of the holder. An heir counts
+// only after the first processes have ended. Until then it is just their helper.
 func (p *Processes) dependOn(pid uint32) bool {
 	return containsProcess(p.First, pid) || containsProcess(p.Heirs, pid) && !slices.ContainsFunc(p.First, isAlive)
 }
@@ -117,9 +117,10 @@ func isAlive(p Process) bool {
 	return p.exists() && !open.IsDead()
 }
 
-// findHeirs returns the new processes that the guard must know when a process closes a descriptor
-// of the lock, because they will not be descendants of that process for long: all its children if
-// it is being killed, else those that have the file open, as when a program becomes a daemon.
+// findHeirs is called when a process closes a descriptor of the lock. It returns the processes that
+// the guard must be told of, because they will soon not be descendants of that process any more. If
+// the process is being killed, these are all its children. Otherwise they are the children that
+// have the file open, as when a program becomes a daemon.
 func (p *Processes) findHeirs(children *childLister, closer uint32, f *lockd.FencedHolder, isKilled bool) (heirs []Process) {
 	if !isKilled && f.File == (process.File{}) {
 		return nil

@@ -125,7 +125,8 @@ func (i *inviter) awaitDaemon(ctx context.Context) (*daemon.Membership, error) {
 	}
 }
 
-// checkCanInvite returns an error if the cluster has no secret, and one host cannot give it one.
+// checkCanInvite returns an error if the cluster has no secret yet, and this host cannot give it
+// one on its own.
 func checkCanInvite(m *daemon.Membership) error {
 	switch {
 	case slices.Contains(m.Secrets, cert.OwnCertificates):

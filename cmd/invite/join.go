@@ -296,8 +296,8 @@ func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
 	}
 }
 
-// stopUnlessAdmitted reports whether the cluster has admitted this host. If not, the service is stopped,
-// so that this cannot happen any more.
+// stopUnlessAdmitted reports whether the cluster has admitted this host. If it has not,
+// stopUnlessAdmitted stops the service, so that no admission can follow.
 func (j *joiner) stopUnlessAdmitted() bool {
 	if j.running != nil && j.running.Cluster == j.invitation.Cluster {
 		return true

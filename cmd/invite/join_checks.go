@@ -59,7 +59,8 @@ func (j *joiner) checkService() (err error) {
 	case j.noStart, j.isWitness():
 		return nil
 	}
-	// A host that gets a vote and then cannot mount would cost a cluster of one its majority.
+	// This host may get a vote as soon as it joins. If it then failed to mount and ended, a cluster
+	// that had only one host would lose its majority.
 	device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 	if err != nil {
 		return &exit.Error{What: "this machine cannot mount: " + err.Error(), Do: "run modprobe fuse, give the device to its container, or join with --witness",
@@ -99,7 +100,8 @@ func (j *joiner) chooseSettings() error {
 	return j.chooseBind()
 }
 
-// isWitness reports whether this host is going to be a witness. --reset gives the stored choice up.
+// isWitness reports whether this host is going to be a witness. With --reset, the choice that an
+// earlier join has stored does not count.
 func (j *joiner) isWitness() bool {
 	if j.reset {
 		return j.witness || j.setup.Own["witness"].Value == "true"

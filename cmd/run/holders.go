@@ -67,8 +67,9 @@ func describeBlockers(path string) string {
 	return "behind earlier requests"
 }
 
-// maxListedWaiters is the number of waiting requests of a host up to which run lists them to find its
-// own. A crowd in which each one lists all others would keep the daemon busy.
+// maxListedWaiters limits the listing by which run finds its own request. With more waiting
+// requests on this host, run does not list them. If each of many waiting processes listed all the
+// others, they would keep the daemon busy.
 const maxListedWaiters = 100
 
 func isCrowded(m client.Mount) bool {

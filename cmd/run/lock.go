@@ -243,7 +243,8 @@ func (o *options) lockDescriptor(arg string) error {
 	return nil
 }
 
-// unlockDescriptor is flock -u. For a directory the daemon does not hear of that call.
+// unlockDescriptor does what flock -u does. The kernel does not pass flock(2) on a directory on to
+// the daemon.
 func unlockDescriptor(fd int) error {
 	if !isDirectory(fd) {
 		return unix.Flock(fd, unix.LOCK_UN)

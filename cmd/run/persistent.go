@@ -51,7 +51,8 @@ func (o *options) requestError(path string, err error) error {
 	return e
 }
 
-// undoPersistence is for a command that could not be started: an adopted lock stays as an orphan lock, and a new one does not.
+// undoPersistence is called if the command could not be started. An adopted lock then stays as an
+// orphan lock, and a new lock is released.
 func (o *options) undoPersistence(h heldLock) {
 	isAdopted := o.isAdoption() || h.events.IsAdopted()
 	if isAdopted == o.isPersistent() {

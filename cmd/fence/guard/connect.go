@@ -71,7 +71,8 @@ func start(dataDir, logFormat string) error {
 	return err
 }
 
-// Ask sends one request on a new connection, and closes that. The error is no refusal.
+// Ask sends one request on a new connection, and closes the connection. An error means that no
+// answer came. A refusal is part of the answer.
 func Ask(c *socket.Conn, r Request) (Answer, error) {
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(startTimeout)) // an error comes with the next call, too

@@ -50,7 +50,8 @@ func (g *guard) awaitDeath(h *holder, attempts []*attempt) {
 		survivors, hasKilled := g.awaitAttempts(h, attempts)
 		e.HasKilled = e.HasKilled || hasKilled
 		var failures []string
-		// The commands come second: to start one needs the disk, which may be the cause of it all.
+		// The commands run after the kills. Starting a command needs the disk, and a disk that
+		// hangs may be the reason why the holder must end.
 		commands, failures = runCommands(h, commands)
 		g.update(func() {
 			slices.Sort(survivors)

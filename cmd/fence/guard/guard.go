@@ -74,7 +74,8 @@ func (h *holder) groupKey() groupKey {
 // timePerTarget is the time that a busy machine needs to end a process with a child or two.
 const timePerTarget = 2 * time.Millisecond
 
-// killTime returns when the guard begins to end a group. That is the earlier the more it has to kill.
+// killTime returns when the guard begins to end a group. The more it has to kill, the earlier it
+// begins.
 func (g *guard) killTime(k groupKey) time.Duration {
 	return k.lease.End - k.lead - min(time.Duration(len(g.targets))*timePerTarget, k.lease.TTL/10)
 }
@@ -191,8 +192,8 @@ func (g *guard) admit(spec *Holder) error {
 		return errors.New("the lease of this host is about to end")
 	}
 	if spec.Watchdog != nil {
-		// If this guard were killed, the daemon would have the next one feed the device, and could not
-		// tell it of the earlier holders.
+		// If this guard were killed, the daemon would make the next guard feed the device. But the
+		// daemon could not tell that guard of the holders of an earlier session.
 		if first := g.findResetDue(); first != nil && first.holder.Session != spec.Session {
 			return errors.New("holders of an earlier session are not dead yet")
 		}

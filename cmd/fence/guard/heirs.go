@@ -1,6 +1,7 @@
-// The processes of holders whose daemon has ended. A daemon names the children of each process that
-// closes the descriptor of a lock. Without one the guard looks for them itself, again and again.
-// It begins seconds before they must die, so the size of the machine does not matter.
+// This file finds the processes of holders whose daemon has ended. A running daemon tells the guard
+// of the children of each process that closes the descriptor of a lock. Without a daemon the guard
+// looks for these children itself, again and again. It begins seconds before they must die, so the
+// search ends in time on a machine of any size.
 
 package guard
 
@@ -193,8 +194,9 @@ func (t *tracker) findHeirs() map[*holder][]int {
 	return heirs
 }
 
-// pickHeirs sorts descriptors of the file that are outside the members into those of bystanders and
-// those of heirs, whose processes it returns.
+// pickHeirs takes descriptors of the file in processes that are no members of the holder. It
+// decides for each whether it belongs to a bystander or to an heir, and returns the processes of
+// the heirs.
 func (s *search) pickHeirs(references []process.Reference) (pids []int) {
 	var suspects []process.Reference
 	for _, r := range references {

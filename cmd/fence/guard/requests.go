@@ -90,7 +90,8 @@ func (g *guard) carryOut(p *peer, r *Request, a *Answer) (err error) {
 	return err
 }
 
-// greet takes the holders of a daemon that has taken over, or whose guard has ended.
+// greet takes the holders that a daemon names in its hello. A daemon has some if it has taken over,
+// or if its earlier guard has ended.
 func (g *guard) greet(hello *Hello) error {
 	if own := PIDNamespace(); hello.PIDNamespace != own {
 		return fmt.Errorf("the guard of the data directory is in the PID namespace %s, and the daemon in %s", own, hello.PIDNamespace)

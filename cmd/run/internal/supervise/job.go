@@ -42,8 +42,8 @@ func (j *Job) grace(r lease.Reading) time.Duration {
 	return j.Grace
 }
 
-// lead returns how long before the deadline the first signal is due. A grace that does not fit
-// begins at the deadline.
+// lead returns how long before the deadline the first signal is due. If the grace is too long to
+// end before the deadline, it begins at the deadline.
 func (j *Job) lead(r lease.Reading) time.Duration {
 	if grace := j.grace(r); r.Fits(grace) {
 		return grace
@@ -51,9 +51,10 @@ func (j *Job) lead(r lease.Reading) time.Duration {
 	return 0
 }
 
-// endsChildrenAfter reports whether the descendants must end with a command that has this status.
-// One that dies of a signal has not chosen to leave them behind, and they may not have the lock open.
-// SIGPIPE is the ordinary end of a command in a pipeline.
+// endsChildrenAfter reports whether the descendants must be ended after the command has ended with
+// this status. A command that dies of a signal has not chosen to leave them behind, and they may
+// not have the lock open. SIGPIPE does not count, because it is the ordinary end of a command in a
+// pipeline.
 func (j *Job) endsChildrenAfter(status syscall.WaitStatus) bool {
 	return j.EndsChildren || status.Signaled() && status.Signal() != unix.SIGPIPE && j.OnLoss != 0 && !j.IsJoined
 }
