@@ -145,7 +145,7 @@ func (h *handle) close() {
 		h.releaseLock()
 		h.releaseMemory()
 		h.fs.descriptorClosed(h.ino)
-		if h.foundEmpty {
+		if h.openKind&openedEmpty != 0 {
 			h.announceEmptyClose()
 		}
 		return

@@ -60,7 +60,7 @@ func (h *handle) export(_ *FS, x *FileHandover) {
 		Node: h.nodeID(), Ino: h.ino, Thread: h.lock.Opener, Opened: h.lock.Opened, Rights: uint8(h.rights), Holder: h.holder,
 		OwnMode: h.ownMode, Lock: h.lock.Export(),
 	}
-	if h.isSync {
+	if h.isSync() {
 		x.Handle.Flags = syscall.O_SYNC
 	}
 	if w := h.work; w != nil {

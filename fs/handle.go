@@ -22,13 +22,12 @@ import (
 //
 // Locking order: mu, the Host's own mutex, noticesMu. Neither mu nor noticesMu is held while a request waits.
 type handle struct {
-	fs         *FS
-	lock       lockd.Lock
-	ino        uint64    // of the resource
-	lockTurn   turnstile // admits one request at a time that changes the lock
-	rights     rights
-	isSync     bool // opened with O_SYNC
-	foundEmpty bool // opened with O_TRUNC, when the file had never had a value
+	fs       *FS
+	lock     lockd.Lock
+	ino      uint64    // of the resource
+	lockTurn turnstile // admits one request at a time that changes the lock
+	rights   rights
+	openKind openKind
 
 	// Guarded by mu, which stands behind them so that no bytes are wasted: see TestHandleIsSmall.
 	ownMode  bool        // the lock has a mode that flock(2) converts; false: flock(2) takes and releases the lock
@@ -40,6 +39,24 @@ type handle struct {
 	noticesMu sync.Mutex
 	notices   *notices // nil before the first notice or poll
 }
+
+// openKind says how a handle was opened.
+type openKind uint8
+
+const (
+	openedSync  openKind = 1 << iota // with O_SYNC
+	openedEmpty                      // with O_TRUNC, when the file had never had a value
+)
+
+// openKindOf returns what the flags of an open alone say.
+func openKindOf(flags uint32) openKind {
+	if flags&syscall.O_SYNC != 0 {
+		return openedSync
+	}
+	return 0
+}
+
+func (h *handle) isSync() bool { return h.openKind&openedSync != 0 }
 
 // handleWork is the work in progress of a handle.
 type handleWork struct {
@@ -87,7 +104,7 @@ func (w *handleWork) commitDone() chan struct{} {
 
 // newHandle returns a handle for an OPEN. The caller adds it to the table of handles.
 func (f *FS) newHandle(in *fuse.OpenIn, ino uint64) *handle {
-	h := &handle{fs: f, ino: ino, isSync: in.Flags&syscall.O_SYNC != 0}
+	h := &handle{fs: f, ino: ino, openKind: openKindOf(in.Flags)}
 	h.describeLock(in.NodeId, in.Pid, f.host.Now())
 	h.lock.OpenerUID = in.Uid
 	return h

@@ -74,7 +74,9 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 	if in.Flags&syscall.O_TRUNC != 0 && f.rules.truncate == truncateAtOnce && n != nil && n.Generation > 0 {
 		h.refreshSize() // after the reply the kernel sets the size to 0, even if other processes have appended since
 	}
-	h.foundEmpty = in.Flags&syscall.O_TRUNC != 0 && in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY && n != nil && n.Generation == 0
+	if in.Flags&syscall.O_TRUNC != 0 && in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY && n != nil && n.Generation == 0 {
+		h.openKind |= openedEmpty
+	}
 	out.Fh = f.handles.add(h, in.Uid)
 	out.OpenFlags = f.openFlags(o.ino)
 	return fuse.OK
@@ -98,7 +100,7 @@ func (f *FS) countOpen(cancel <-chan struct{}, in *fuse.OpenIn, ino uint64) fuse
 
 // open does the work of an OPEN. The caller closes the handle after an error.
 func (h *handle) open(c *lockd.Call, in *fuse.OpenIn, o openRequest) syscall.Errno {
-	if h.isSync && o.mode == queue.None { // first, so that the kernel looks again for a file that was replaced
+	if h.isSync() && o.mode == queue.None { // first, so that the kernel looks again for a file that was replaced
 		if _, err := h.fs.host.Barrier(c); err != nil {
 			return errno(err, forLock)
 		}
@@ -125,7 +127,7 @@ func (h *handle) open(c *lockd.Call, in *fuse.OpenIn, o openRequest) syscall.Err
 			return errno
 		}
 	}
-	if h.isSync && o.mode != queue.None {
+	if h.isSync() && o.mode != queue.None {
 		if _, err := h.fs.host.Barrier(c); err != nil {
 			return errno(err, forLock)
 		}

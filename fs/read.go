@@ -50,7 +50,7 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	if st := h.fs.await(&in.InHeader, cancel, h.fs.hostMounts.closing.doneOf(h.ino)); st != fuse.OK {
 		return 0, st
 	}
-	if h.isSync || h.fs.options.Linearizable {
+	if h.isSync() || h.fs.options.Linearizable {
 		if _, err := h.fs.host.Barrier(h.fs.call(&in.InHeader, cancel)); err != nil {
 			return 0, status(err, forTree)
 		}

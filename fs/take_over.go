@@ -167,7 +167,7 @@ func (f *FS) importFile(x FileHandover) openFile {
 }
 
 func (f *FS) importHandle(x *HandleHandover, uid uint32) *handle {
-	h := &handle{fs: f, ino: x.Ino, isSync: x.Flags&syscall.O_SYNC != 0, rights: rights(x.Rights), holder: x.Holder, ownMode: x.OwnMode}
+	h := &handle{fs: f, ino: x.Ino, openKind: openKindOf(uint32(x.Flags)), rights: rights(x.Rights), holder: x.Holder, ownMode: x.OwnMode}
 	h.describeLock(x.Node, x.Thread, x.Opened)
 	h.lock.OpenerUID = uid
 	f.host.NoteHeirClose(&h.lock)                           // the daemon before may have seen one

@@ -15,10 +15,8 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
-	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/tests/loopaddr"
+	"golang.org/x/sys/unix"
 )
 
 // The two hosts. The leader is the only voter, so the cluster goes on when the worker is killed.
@@ -141,7 +139,7 @@ func (c *cluster) endSession() {
 func (c *cluster) awaitSessionEnd(host int) {
 	c.await("the end of the session", func() (bool, error) {
 		text, err := os.ReadFile(c.path(leader, ".lockfs/hosts", fmt.Sprint("host", host)))
-		return cmp.Or(client.ParseLines(string(text)).Get("session"), "0") == "0", err
+		return cmp.Or(fieldOf(text, "session"), "0") == "0", err
 	})
 }
 
@@ -228,11 +226,18 @@ func (c *cluster) status(host int, key string) (n int) {
 	c.try(func() error {
 		text, err := os.ReadFile(c.path(host, ".lockfs/status"))
 		if err == nil {
-			n, err = strconv.Atoi(client.ParseLines(string(text)).Get(key))
+			n, err = strconv.Atoi(fieldOf(text, key))
 		}
 		return err
 	})
 	return n
+}
+
+// fieldOf returns the value of a line KEY=VALUE, or "".
+func fieldOf(text []byte, key string) string {
+	_, rest, _ := strings.Cut("\n"+string(text), "\n"+key+"=")
+	value, _, _ := strings.Cut(rest, "\n")
+	return value
 }
 
 // run runs a lockfs command, which must print at least so many lines.
