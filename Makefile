@@ -103,7 +103,7 @@ scale: build ## what HOSTS (60) hosts, FILES (1000000) files and WAITERS (10000)
 
 .PHONY: limits
 limits: build ## what each limit costs at a tenth and in full, as root; it fails above 15 times the CPU. LOADS names some, DIVIDE (1) makes them smaller
-	LOCKFS_LIMITS=1 $(GO) test -count=1 -timeout 0 -v ./tests/benchmarks/steps
+	LOCKFS_LIMITS=1 $(GO) test -count=1 -timeout 0 -v ./lockd/internal/steps
 	$(GO) run ./tests/benchmarks/limits -divide $(DIVIDE) build/lockfs $(LOADS)
 
 .PHONY: kernels

@@ -12,7 +12,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
-	"github.com/lockfs/lockfs/cluster/wire"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
 // When its machine or network fails, a leader disappears without a message. raft alone would find another one slowly: each voter starts an

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"go.uber.org/goleak"
 
-	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/tests/fixture"
 	"github.com/lockfs/lockfs/tests/loopaddr"

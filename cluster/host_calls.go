@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
-	"github.com/lockfs/lockfs/cluster/wire"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
 // hostCaller calls other hosts on behalf of programs.

@@ -1,7 +1,7 @@
 package cluster
 
 import (
-	"github.com/lockfs/lockfs/cluster/gossip"
+	"github.com/lockfs/lockfs/cluster/internal/gossip"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

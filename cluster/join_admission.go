@@ -13,8 +13,8 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
-	"github.com/lockfs/lockfs/cluster/replication"
-	"github.com/lockfs/lockfs/cluster/wire"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

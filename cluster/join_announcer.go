@@ -12,8 +12,8 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/cluster/wire"
 )
 
 // Every host announces itself to the leader when it starts, with its ID, name and addresses. In

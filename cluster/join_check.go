@@ -10,8 +10,8 @@ import (
 	"slices"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/cluster/wire"
 )
 
 // A Peer is where a member of a cluster listens.

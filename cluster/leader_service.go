@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
-	"github.com/lockfs/lockfs/cluster/replication"
-	"github.com/lockfs/lockfs/cluster/wire"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
 // leaderService is the leader's end of the links of the other voters and of the spares. It proposes

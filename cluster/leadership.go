@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
 )
 
 // leadership is a time in which this host leads. It begins at a barrier: by then this host has applied all entries of earlier leaders.

@@ -6,7 +6,7 @@ import (
 	"net"
 	"syscall"
 
-	"github.com/lockfs/lockfs/cluster/gossip"
+	"github.com/lockfs/lockfs/cluster/internal/gossip"
 )
 
 // DefaultBind is the default of Config.Bind: loopback, for a cluster of one host.

@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
-	"github.com/lockfs/lockfs/cluster/ratelog"
-	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/internal/ratelog"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/cluster/wire"
 )
 
 // localHost is this host during one run: its settings, its data directory, and whether it is ready,

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
 )
 
 // A host without a vote keeps its log in memory. raft counts only the entries that voters acknowledge, so nothing depends on that log.

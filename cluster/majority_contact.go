@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/lockfs/lockfs/cluster/gossip"
+	"github.com/lockfs/lockfs/cluster/internal/gossip"
 )
 
 // Contact says whether this host hears of a majority of the voters.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/lockfs/lockfs/cluster/gossip"
+	"github.com/lockfs/lockfs/cluster/internal/gossip"
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 )

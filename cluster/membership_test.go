@@ -19,8 +19,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
-	"github.com/lockfs/lockfs/cluster/gossip"
-	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/internal/gossip"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"

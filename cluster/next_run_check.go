@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/cluster/wire"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

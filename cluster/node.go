@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
-	"github.com/lockfs/lockfs/cluster/replication"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/expiry"
 	"github.com/lockfs/lockfs/lockd/state"

@@ -2,7 +2,7 @@ package cluster
 
 import (
 	"github.com/lockfs/lockfs/cluster/clusterpb"
-	"github.com/lockfs/lockfs/cluster/gossip"
+	"github.com/lockfs/lockfs/cluster/internal/gossip"
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 )

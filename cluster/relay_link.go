@@ -11,9 +11,9 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 	"github.com/lockfs/lockfs/cluster/relay"
-	"github.com/lockfs/lockfs/cluster/replication"
-	"github.com/lockfs/lockfs/cluster/wire"
 )
 
 // A host outside raft's configuration keeps a link to a relay in place of one to the leader. The link has two streams: Follow brings the log,

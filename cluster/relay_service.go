@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
 	"github.com/lockfs/lockfs/cluster/relay"
-	"github.com/lockfs/lockfs/cluster/replication"
 )
 
 // relayService is a relay's end of the links of its followers. Any host can be a relay.

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
-	"github.com/lockfs/lockfs/cluster/replication"
-	"github.com/lockfs/lockfs/cluster/wire"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockfs/lockfs/cluster/wire"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
 // TestClusterWithTLS forms a cluster whose every connection is TLS, and shuts out a host without.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/inotify"
+	"github.com/lockfs/lockfs/fs/internal/inotify"
 )
 
 // dispatcher is the file system that the loop of a mount sees. It passes requests of the daemon's own threads to daemonFS, and all others

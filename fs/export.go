@@ -5,7 +5,7 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/lockfs/lockfs/fs/fusemount"
+	"github.com/lockfs/lockfs/fs/internal/fusemount"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"

@@ -9,9 +9,9 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/conn"
-	"github.com/lockfs/lockfs/fs/inotify"
-	"github.com/lockfs/lockfs/fs/invalidation"
+	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/inotify"
+	"github.com/lockfs/lockfs/fs/internal/invalidation"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"

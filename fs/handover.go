@@ -5,9 +5,9 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/conn"
-	"github.com/lockfs/lockfs/fs/fusemount"
-	"github.com/lockfs/lockfs/fs/inotify"
+	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/fusemount"
+	"github.com/lockfs/lockfs/fs/internal/inotify"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"

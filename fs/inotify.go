@@ -4,9 +4,9 @@ import (
 	"math"
 	"time"
 
-	"github.com/lockfs/lockfs/fs/conn"
-	"github.com/lockfs/lockfs/fs/fusemount"
-	"github.com/lockfs/lockfs/fs/inotify"
+	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/fusemount"
+	"github.com/lockfs/lockfs/fs/internal/inotify"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

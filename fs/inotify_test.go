@@ -3,7 +3,7 @@ package fs
 import (
 	"testing"
 
-	"github.com/lockfs/lockfs/fs/inotify"
+	"github.com/lockfs/lockfs/fs/internal/inotify"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

@@ -4,8 +4,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockfs/lockfs/fs/inotify"
-	"github.com/lockfs/lockfs/fs/invalidation"
+	"github.com/lockfs/lockfs/fs/internal/inotify"
+	"github.com/lockfs/lockfs/fs/internal/invalidation"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

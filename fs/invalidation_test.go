@@ -9,7 +9,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/invalidation"
+	"github.com/lockfs/lockfs/fs/internal/invalidation"
 )
 
 // TestChangedDirs changes names in two directories again and again. Each directory is invalidated once in changedDirsTime, and also after

@@ -8,9 +8,9 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/fs/fusemount"
-	"github.com/lockfs/lockfs/fs/pause"
-	"github.com/lockfs/lockfs/fs/thread"
+	"github.com/lockfs/lockfs/fs/internal/fusemount"
+	"github.com/lockfs/lockfs/fs/internal/pause"
+	"github.com/lockfs/lockfs/fs/internal/thread"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

@@ -8,9 +8,9 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/fs/conn"
-	"github.com/lockfs/lockfs/fs/fusemount"
-	"github.com/lockfs/lockfs/fs/thread"
+	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/fusemount"
+	"github.com/lockfs/lockfs/fs/internal/thread"
 )
 
 // MountOptions are the arguments of [Mount].

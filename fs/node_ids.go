@@ -6,7 +6,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/invalidation"
+	"github.com/lockfs/lockfs/fs/internal/invalidation"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/state"
 )

@@ -3,7 +3,7 @@ package fs
 import (
 	"syscall"
 
-	"github.com/lockfs/lockfs/fs/conn"
+	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/lockd"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/invalidation"
+	"github.com/lockfs/lockfs/fs/internal/invalidation"
 )
 
 // TestRmdirAfterStaleCall removes a directory while the kernel has not been told of every change, in a thread whose previous call got ESTALE

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/lockfs/lockfs/fs/conn"
+	"github.com/lockfs/lockfs/fs/internal/conn"
 )
 
 // Suspend stops the given mounts, which must be all of a host, so that another daemon can take them over. Programs notice nothing but a

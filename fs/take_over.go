@@ -6,8 +6,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockfs/lockfs/fs/conn"
-	"github.com/lockfs/lockfs/fs/fusemount"
+	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/fusemount"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"

@@ -12,10 +12,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // The processes of a suspected cycle are looked at again after suspicionTick. If there are more cycles than fewSuspicions, it takes longer

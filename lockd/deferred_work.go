@@ -4,8 +4,8 @@
 package lockd
 
 import (
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // maxBlockingEvents is the number of table.Blocking events in one part.

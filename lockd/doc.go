@@ -1,4 +1,4 @@
-// Package lockd is one host's part of the lock manager. It connects the file system, the lock table of the host (lockd/table) and the
+// Package lockd is one host's part of the lock manager. It connects the file system, the lock table of the host (lockd/internal/table) and the
 // replicated state (lockd/state), which it changes through the log that package cluster keeps.
 //
 //	fs ── Lock Convert Release Commit … ──► Host ──► table            the locks of this host's processes

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/lockfs/lockfs/lockd/propose"
+	"github.com/lockfs/lockfs/lockd/internal/propose"
 	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"

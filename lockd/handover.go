@@ -21,10 +21,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/lockfs/lockfs/lockd/propose"
+	"github.com/lockfs/lockfs/lockd/internal/propose"
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // Handover is what the next run of a daemon needs of a host, as encoding/gob stores it.

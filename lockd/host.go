@@ -11,11 +11,11 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // Host is one host's part of the lock manager. Any goroutine may call its methods.

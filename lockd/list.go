@@ -5,9 +5,9 @@ package lockd
 import (
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // LockInfo describes one lock or request in a listing. For a lock of another host it is what that host has reported, some 100 ms later

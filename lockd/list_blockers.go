@@ -5,9 +5,9 @@ package lockd
 import (
 	"slices"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // maxBlockers bounds the processes that the description of one request names, and maxBlockerLooks the

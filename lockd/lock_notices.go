@@ -6,9 +6,9 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // lockNotice returns a notice about a lock. Its party is the lock's owner; a blocking notice names the requester instead.

@@ -7,9 +7,9 @@ import (
 	"log/slog"
 	"math"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // notifier delivers notices: to the listeners of locks, to the subscriptions of this host, and through the log to other hosts. A notice

@@ -6,10 +6,10 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // maxLookups is how often the rivals of a request are looked at, if new ones appear while the host looks at processes.

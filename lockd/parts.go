@@ -5,7 +5,7 @@ package lockd
 import (
 	"math/rand/v2"
 
-	"github.com/lockfs/lockfs/lockd/table"
+	"github.com/lockfs/lockfs/lockd/internal/table"
 )
 
 // connectParts makes the parts of a new host.

@@ -1,4 +1,4 @@
-// Locks that outlive their process. The rules are in lockd/table and lockd/state; this file connects them with descriptors and users.
+// Locks that outlive their process. The rules are in lockd/internal/table and lockd/state; this file connects them with descriptors and users.
 
 package lockd
 
@@ -6,10 +6,10 @@ import (
 	"context"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // leftReason is the reason in the notice that a process has closed a persistent lock.

@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // Revocation names a lock to take away, as a listing describes it.

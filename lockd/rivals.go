@@ -5,9 +5,9 @@ package lockd
 import (
 	"iter"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // fewRivals is the number of rivals up to which a request looks at each of them.

@@ -5,8 +5,8 @@ package lockd
 import (
 	"log/slog"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // handleTableEvent handles one event of the table. The caller holds the mutex.

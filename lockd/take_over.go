@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockfs/lockfs/lockd/propose"
+	"github.com/lockfs/lockfs/lockd/internal/propose"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )

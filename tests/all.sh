@@ -120,7 +120,7 @@ beside lint step lint nice -n 19 make lint # takes what the tests leave of the p
 beside dist step dist nice -n 19 tests/packages/run.sh quick
 before=$(git status --porcelain) mounted=$(mounts)
 # Each test runs once. Packages with goroutines run under the race detector; those that tests/layout keeps pure have none.
-pure='/lockd/(queue|state|table|expiry|propose|sim)$'
+pure='/lockd/(queue|state|internal/(table|propose|steps)|expiry|sim)$'
 beside cluster race_tests cluster -count=1 -timeout 20m -vet=off ./cluster # waits most of its time
 chmod 755 "$out" && cp build/lockfs "$out" && export LOCKFS_TEST_BINARY=$out/lockfs # other users run it too
 # The tests that cut hosts off from their log, or have several hosts in one process, use the daemon in the test binary, all others the program.

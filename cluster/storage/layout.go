@@ -25,7 +25,7 @@ const (
 	initName       = "init"        // see RequestInit
 	initAnswerName = "init.answer" // why the request failed
 
-	socketName     = "daemon.sock" // of the running daemon, see cmd/socket
+	socketName     = "daemon.sock" // of the running daemon, see cmd/internal/socket
 	historyName    = "history"     // of the locks, see lockd/history
 	oldHistoryName = "history.old"
 	guardName      = "guard" // see cmd/fence/guard

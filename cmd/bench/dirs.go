@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/client"
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 // benchDirs are a directory made for the benchmark, as seen through several mounts of one tree.

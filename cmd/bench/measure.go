@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/lockfs/lockfs/cmd/bench/load"
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 // measureAll measures all workloads and prints the report.

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/client"
-	"github.com/lockfs/lockfs/cmd/exit"
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cmd/daemon"
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 func initCommand() *cobra.Command {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockfs/lockfs/cmd/cert"
+	"github.com/lockfs/lockfs/cmd/internal/cert"
 )
 
 func keygenCommand() *cobra.Command {

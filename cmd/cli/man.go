@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockfs/lockfs/cmd/daemon"
-	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/fstab"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 // manCommand returns `lockfs man`, which writes manual pages made from the help texts of the commands.

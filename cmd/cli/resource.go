@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/lockfs/lockfs/cmd/client"
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 // resource is the file or directory that a path of the command line names.

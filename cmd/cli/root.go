@@ -10,9 +10,9 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/bench"
 	"github.com/lockfs/lockfs/cmd/daemon"
-	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/fstab"
-	"github.com/lockfs/lockfs/cmd/input"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/input"
 	"github.com/lockfs/lockfs/cmd/invite"
 	"github.com/lockfs/lockfs/cmd/run"
 	"github.com/lockfs/lockfs/cmd/top"

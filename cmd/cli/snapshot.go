@@ -10,8 +10,8 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cmd/daemon"
-	"github.com/lockfs/lockfs/cmd/exit"
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
 func snapshotCommand() *cobra.Command {

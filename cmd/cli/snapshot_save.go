@@ -14,9 +14,9 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/daemon"
-	"github.com/lockfs/lockfs/cmd/exit"
-	"github.com/lockfs/lockfs/cmd/output"
-	"github.com/lockfs/lockfs/cmd/socket"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

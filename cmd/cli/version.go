@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockfs/lockfs/cmd/buildinfo"
 	"github.com/lockfs/lockfs/cmd/daemon"
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/buildinfo"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
 func versionCommand() *cobra.Command {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/client"
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
 const (

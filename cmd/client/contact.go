@@ -3,7 +3,7 @@ package client
 import (
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
 // NoContact says since when the daemon has had no contact with a majority of its cluster, and which hosts are missing. It returns "" if the

@@ -4,7 +4,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 // Deadlock is one entry of .lockfs/deadlocks.

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/fs/mountinfo"

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
 // Locks as text for people: the columns of `lockfs ls` and `lockfs top`.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockfs/lockfs/cmd/exit"
-	"github.com/lockfs/lockfs/cmd/input"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/input"
 )
 
 // DataDirFlags adds --data-dir and --config to a command that uses the data directory itself. dir returns the

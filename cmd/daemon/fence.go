@@ -8,12 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockfs/lockfs/cmd/exit"
 	"github.com/lockfs/lockfs/cmd/fence"
 	"github.com/lockfs/lockfs/cmd/fence/guard"
 	"github.com/lockfs/lockfs/cmd/fence/watchdog"
-	"github.com/lockfs/lockfs/cmd/output"
-	"github.com/lockfs/lockfs/cmd/socket"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd/state"
 )

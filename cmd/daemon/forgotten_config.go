@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 // checkForgottenConfig returns an error if a daemon that was started without the settings of the

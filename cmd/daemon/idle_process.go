@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/socket"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
 // idleEnv is set in the environment of a process that is idle. Its value is an idleRun as JSON.

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockfs/lockfs/cluster"
-	"github.com/lockfs/lockfs/cmd/cert"
-	"github.com/lockfs/lockfs/cmd/exit"
-	"github.com/lockfs/lockfs/cmd/input"
+	"github.com/lockfs/lockfs/cmd/internal/cert"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/input"
 )
 
 // PackagedConfig is the configuration file of the package and of its unit.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster"
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
 // A leaveRequest is a command to leave the cluster, on its way to the goroutine of serve.

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/exit"
-	"github.com/lockfs/lockfs/cmd/input"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/input"
 	"github.com/lockfs/lockfs/fs"
 )
 

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/lockfs/lockfs/cmd/cert"
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/cert"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 // credentials are what a host shows to other hosts, and what it accepts of them.

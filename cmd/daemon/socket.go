@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/socket"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
 // request is the first message of a connection to the socket in the data directory. One field is set. A daemon of an older version ignores

@@ -4,7 +4,7 @@ import (
 	"os"
 
 	"github.com/lockfs/lockfs/cluster"
-	"github.com/lockfs/lockfs/cmd/cert"
+	"github.com/lockfs/lockfs/cmd/internal/cert"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

@@ -5,7 +5,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/socket"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
 // snapshotRequest asks the daemon for an operator's snapshot, which it sends in parts.

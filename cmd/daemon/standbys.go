@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/socket"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
 // standbyRequest says that an idle process can take the mounts back. It holds while its connection

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/fs/mountuse"
 	"github.com/lockfs/lockfs/lockd"

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster"
-	"github.com/lockfs/lockfs/cmd/socket"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
 // With --take-over=if-running each daemon of a host is in a container of its own, and all have the same arguments:

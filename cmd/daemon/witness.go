@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/exit"
-	"github.com/lockfs/lockfs/cmd/socket"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
 	"github.com/lockfs/lockfs/fs"
 )
 

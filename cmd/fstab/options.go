@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockfs/lockfs/cmd/daemon"
-	"github.com/lockfs/lockfs/cmd/input"
+	"github.com/lockfs/lockfs/cmd/internal/input"
 	"github.com/lockfs/lockfs/fs"
 )
 

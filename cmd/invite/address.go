@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/lockfs/lockfs/cluster"
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 // A localAddress is an IP address of this machine.

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/lockfs/lockfs/cmd/cert"
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/cert"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 // A changeList has the changes that a command has made on this host.

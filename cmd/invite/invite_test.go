@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/lockfs/lockfs/cluster"
-	"github.com/lockfs/lockfs/cmd/cert"
+	"github.com/lockfs/lockfs/cmd/internal/cert"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

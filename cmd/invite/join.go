@@ -16,9 +16,9 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cmd/daemon"
-	"github.com/lockfs/lockfs/cmd/exit"
-	"github.com/lockfs/lockfs/cmd/input"
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/input"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
 // JoinCommand returns `lockfs join`. printHosts lists the hosts for the daemon with a data directory.

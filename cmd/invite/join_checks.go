@@ -13,7 +13,7 @@ import (
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cmd/daemon"
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 // check returns an error if this host cannot join, as far as that shows before a daemon starts. It

@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/queue"
 )

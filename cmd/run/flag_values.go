@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/input"
+	"github.com/lockfs/lockfs/cmd/internal/input"
 	locks "github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/lockd/queue"

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/lockfs/lockfs/cmd/client"
-	"github.com/lockfs/lockfs/cmd/exit"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/queue"
 )

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/client"
-	"github.com/lockfs/lockfs/cmd/exit"
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
 // A monitor shows the locks at and below one path.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/client"
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
 // columns are the headings of the table. The first column is cut if the line is too long.

@@ -5,7 +5,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/lockfs/lockfs/cmd/client"
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
 // A Page is what the status page shows. As JSON it is /status.json, whose field names are promised to users.

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
 // assets are the files of the status page. Only the page itself is a template.

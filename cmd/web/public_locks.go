@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"

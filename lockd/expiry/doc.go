@@ -6,7 +6,7 @@
 //	applied changes ──────── Applied ────►│ Tracker │──► Next          when TakeDue will return something
 //	leadership ─── Start-, StopLeading ──►└─────────┘──► TakeRenewals  renewals to forward to the present leader
 //
-// [Tracker] is pure: the caller passes the time. Package cluster/replication gives it a clock and timers, lockd/sim a simulated clock.
+// [Tracker] is pure: the caller passes the time. Package cluster/internal/replication gives it a clock and timers, lockd/sim a simulated clock.
 //
 // # Why a lease ends before its session
 //

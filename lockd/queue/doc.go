@@ -5,7 +5,7 @@
 // is used twice, with two kinds of holder:
 //
 //   - In the replicated state (lockd/state) the holders are hosts. Each of them may hold an intent on the root.
-//   - In a host's lock table (lockd/table) the holders are open descriptors, sometimes thousands. There
+//   - In a host's lock table (lockd/internal/table) the holders are open descriptors, sometimes thousands. There
 //     [Queue.TryGrant] and [Queue.Release] are the hot path. They use counts instead of visiting the holders, and
 //     allocate nothing once the queue has reached its size.
 //

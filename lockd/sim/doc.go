@@ -1,4 +1,4 @@
-// Package sim is a simulation of a whole cluster. It has several hosts, and each has its own lock table (lockd/table), its
+// Package sim is a simulation of a whole cluster. It has several hosts, and each has its own lock table (lockd/internal/table), its
 // own tracker of sessions (lockd/expiry) and its own copy of the replicated state (lockd/state), over one simulated log.
 // The package contains only tests.
 //

@@ -5,9 +5,9 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/relay"
 	"github.com/lockfs/lockfs/lockd/expiry"
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // host is a simulated host: a simple version of lockd.Host around a lock table.

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // proc is a process, and so an owner of locks. It requests one lock at a time, holds up to four, converts them, writes, and releases

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/lockd/table"
 )
 
 // beginTakeOver pauses the grants of a host. A moment later a new daemon takes over, or the present

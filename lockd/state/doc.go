@@ -32,7 +32,7 @@
 //
 // A [Node] is a file or directory, and so a resource with its value block. A session is one run of a host's daemon; its ID
 // is never used again. Locks belong to sessions: a host shares its host locks out to its processes by itself (package
-// lockd/table). The command Acquire raises a host lock, Release lowers it, and the state recalls it when it blocks a request
+// lockd/internal/table). The command Acquire raises a host lock, Release lowers it, and the state recalls it when it blocks a request
 // of another host. Package lockd/queue has the rules of the queues.
 //
 // Hosts also send a [Report] of each lock and wait of a process that is older than a short time. The reports serve listings

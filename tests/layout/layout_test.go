@@ -17,51 +17,51 @@ const module = "github.com/lockfs/lockfs/"
 // mayImport lists, for each part of the tree (a prefix of the import path), the parts of this module
 // that its packages may import beside their own. A part that is not listed may import nothing.
 var mayImport = map[string][]string{
-	"lockd/queue":    {},
-	"lockd/process":  {},
-	"lockd/kill":     {},
-	"lockd/boottime": {},
-	"lockd/quota":    {},
-	"lockd/memory":   {"lockd/quota"},
-	"lockd/state":    {"lockd/queue", "lockd/quota"},
-	"lockd/table":    {"lockd/state", "lockd/queue", "lockd/quota"},
-	"lockd/expiry":   {"lockd/state"},
-	"lockd/propose":  {"lockd/state"},
-	"lockd":          {"lockd/boottime", "lockd/propose", "lockd/table", "lockd/state", "lockd/queue", "lockd/process", "lockd/quota", "lockd/memory"},
+	"lockd/queue":            {},
+	"lockd/process":          {},
+	"lockd/kill":             {},
+	"lockd/boottime":         {},
+	"lockd/quota":            {},
+	"lockd/memory":           {"lockd/quota"},
+	"lockd/state":            {"lockd/queue", "lockd/quota"},
+	"lockd/internal/table":   {"lockd/state", "lockd/queue", "lockd/quota"},
+	"lockd/expiry":           {"lockd/state"},
+	"lockd/internal/propose": {"lockd/state"},
+	"lockd":                  {"lockd/boottime", "lockd/internal/propose", "lockd/internal/table", "lockd/state", "lockd/queue", "lockd/process", "lockd/quota", "lockd/memory"},
 
-	"cluster/ratelog":              {},
+	"cluster/internal/ratelog":     {},
 	"cluster/clusterpb":            {},
 	"cluster/relay":                {},
-	"cluster/peeruser":             {},
-	"cluster/wire":                 {"cluster/ratelog", "cluster/peeruser"},
-	"cluster/gossip":               {"cluster/ratelog", "cluster/peeruser"},
+	"cluster/internal/peeruser":    {},
+	"cluster/internal/wire":        {"cluster/internal/ratelog", "cluster/internal/peeruser"},
+	"cluster/internal/gossip":      {"cluster/internal/ratelog", "cluster/internal/peeruser"},
 	"cluster/storage":              {"lockd/state"},
-	"cluster/internal/raftadapter": {"cluster/wire", "cluster/gossip", "cluster/clusterpb", "cluster/ratelog", "cluster/relay", "lockd/state"},
-	"cluster/replication":          {"cluster/internal/raftadapter", "cluster/storage", "cluster/clusterpb", "cluster/ratelog", "lockd/expiry", "lockd/state"},
-	"cluster": {"cluster/internal/raftadapter", "cluster/replication", "cluster/storage", "cluster/wire", "cluster/gossip", "cluster/clusterpb", "cluster/ratelog",
+	"cluster/internal/raftadapter": {"cluster/internal/wire", "cluster/internal/gossip", "cluster/clusterpb", "cluster/internal/ratelog", "cluster/relay", "lockd/state"},
+	"cluster/internal/replication": {"cluster/internal/raftadapter", "cluster/storage", "cluster/clusterpb", "cluster/internal/ratelog", "lockd/expiry", "lockd/state"},
+	"cluster": {"cluster/internal/raftadapter", "cluster/internal/replication", "cluster/storage", "cluster/internal/wire", "cluster/internal/gossip", "cluster/clusterpb", "cluster/internal/ratelog",
 		"cluster/relay", "lockd", "lockd/expiry", "lockd/state", "lockd/queue"},
 
-	"fs/fusectl":      {},
-	"fs/mountinfo":    {},
-	"fs/mountuse":     {"fs/fusectl", "fs/mountinfo"},
-	"fs/pause":        {},
-	"fs/thread":       {},
-	"fs/fusemount":    {"fs/thread", "fs/fusectl", "fs/mountinfo"},
-	"fs/invalidation": {"fs/pause"},
-	"fs/conn":         {"fs/fusemount", "fs/invalidation", "fs/thread", "lockd/memory", "lockd/quota"},
-	"fs/inotify":      {"fs/pause", "fs/thread"},
-	"fs/ioc":          {"fs/mountinfo"},
-	"fs/lockfile":     {"fs/ioc", "fs/mountinfo"},
-	"fs/lease":        {"fs/ioc", "lockd/boottime"},
-	"fs/client":       {"fs/ioc", "fs/lease", "fs/lockfile", "lockd/boottime"},
-	"fs":              {"fs/conn", "fs/fusemount", "fs/invalidation", "fs/inotify", "fs/ioc", "fs/pause", "fs/thread", "lockd", "lockd/state", "lockd/table", "lockd/queue", "lockd/process", "lockd/quota", "lockd/memory"},
-	"cmd":             {"fs", "fs/client", "fs/ioc", "fs/lease", "fs/lockfile", "fs/mountinfo", "fs/mountuse", "cluster", "cluster/storage", "lockd", "lockd/boottime", "lockd/kill", "lockd/process", "lockd/state", "lockd/queue", "lockd/quota", "lockd/memory"},
+	"fs/fusectl":               {},
+	"fs/mountinfo":             {},
+	"fs/mountuse":              {"fs/fusectl", "fs/mountinfo"},
+	"fs/internal/pause":        {},
+	"fs/internal/thread":       {},
+	"fs/internal/fusemount":    {"fs/internal/thread", "fs/fusectl", "fs/mountinfo"},
+	"fs/internal/invalidation": {"fs/internal/pause"},
+	"fs/internal/conn":         {"fs/internal/fusemount", "fs/internal/invalidation", "fs/internal/thread", "lockd/memory", "lockd/quota"},
+	"fs/internal/inotify":      {"fs/internal/pause", "fs/internal/thread"},
+	"fs/ioc":                   {"fs/mountinfo"},
+	"fs/lockfile":              {"fs/ioc", "fs/mountinfo"},
+	"fs/lease":                 {"fs/ioc", "lockd/boottime"},
+	"fs/client":                {"fs/ioc", "fs/lease", "fs/lockfile", "lockd/boottime"},
+	"fs":                       {"fs/internal/conn", "fs/internal/fusemount", "fs/internal/invalidation", "fs/internal/inotify", "fs/ioc", "fs/internal/pause", "fs/internal/thread", "lockd", "lockd/state", "lockd/internal/table", "lockd/queue", "lockd/process", "lockd/quota", "lockd/memory"},
+	"cmd":                      {"fs", "fs/client", "fs/ioc", "fs/lease", "fs/lockfile", "fs/mountinfo", "fs/mountuse", "cluster", "cluster/storage", "lockd", "lockd/boottime", "lockd/kill", "lockd/process", "lockd/state", "lockd/queue", "lockd/quota", "lockd/memory"},
 }
 
 // pure are the packages that decide and do no I/O; mustNot is what they may never import, noClock what of package time they
 // may never call (durations are numbers).
 var (
-	pure    = []string{"lockd/queue", "lockd/quota", "lockd/state", "lockd/table", "lockd/expiry", "lockd/propose", "cluster/relay"}
+	pure    = []string{"lockd/queue", "lockd/quota", "lockd/state", "lockd/internal/table", "lockd/expiry", "lockd/internal/propose", "cluster/relay"}
 	mustNot = []string{"os", "net", "math/rand", "math/rand/v2", "sync", "syscall", "golang.org/x/sys/unix", "log", "log/slog"}
 	noClock = regexp.MustCompile(`\btime\.(Now|Since|Until|After|AfterFunc|Sleep|Tick|NewTimer|NewTicker)\b`)
 )
@@ -158,7 +158,7 @@ func under(path, prefix string) bool { return path == prefix || strings.HasPrefi
 func TestImportsPointDown(t *testing.T) {
 	for _, line := range list(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...") {
 		pkg, imports, _ := strings.Cut(line, " ")
-		if under(pkg, module+"tests") || under(pkg, module+"examples") || strings.HasSuffix(pkg, "lockdtest") || strings.HasSuffix(pkg, "/sim") {
+		if under(pkg, module+"tests") || under(pkg, module+"examples") || strings.HasSuffix(pkg, "lockdtest") || strings.HasSuffix(pkg, "/sim") || strings.HasSuffix(pkg, "/steps") {
 			continue
 		}
 		from := part(pkg)

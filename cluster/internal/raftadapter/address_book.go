@@ -12,8 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/lockfs/lockfs/cluster/gossip"
-	"github.com/lockfs/lockfs/cluster/wire"
+	"github.com/lockfs/lockfs/cluster/internal/gossip"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 

@@ -16,9 +16,9 @@ import (
 	"github.com/hashicorp/raft"
 	"go.uber.org/goleak"
 
-	"github.com/lockfs/lockfs/cluster/gossip"
+	"github.com/lockfs/lockfs/cluster/internal/gossip"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/cluster/wire"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/tests/fixture"
 	"github.com/lockfs/lockfs/tests/loopaddr"

@@ -10,8 +10,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockfs/lockfs/cluster/ratelog"
-	"github.com/lockfs/lockfs/cluster/wire"
+	"github.com/lockfs/lockfs/cluster/internal/ratelog"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
 // LibraryLogger passes the log lines of raft and raft-wal to slog. These libraries log every step at Info and ordinary elections at Warn.

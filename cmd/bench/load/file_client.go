@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/sysmon"
+	"github.com/lockfs/lockfs/cmd/internal/sysmon"
 )
 
 // Files returns a client of locks that are files in a directory. For "open:DIR" it opens and closes the file, as with

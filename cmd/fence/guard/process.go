@@ -15,8 +15,8 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/output"
-	"github.com/lockfs/lockfs/cmd/socket"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
 // processName is the name under which the program of the daemon is a guard. The name of the daemon

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/fence/watchdog"
-	"github.com/lockfs/lockfs/cmd/socket"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
 // A peer is a daemon or a command that is connected to the guard.

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/output"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/boottime"

@@ -1,0 +1,239 @@
+package gossip
+
+import (
+	"cmp"
+	"fmt"
+	"log"
+	"log/slog"
+	"net"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/hashicorp/serf/serf"
+
+	"github.com/lockfs/lockfs/cluster/internal/ratelog"
+)
+
+// Config is the configuration of a Gossip. Bind is required.
+type Config struct {
+	Bind      string       // ADDR:PORT to listen on, UDP and TCP; port 0: any free port
+	Advertise net.IP       // the address that other hosts use; nil: that of Bind
+	Keys      [][]byte     // all decrypt messages, and the first encrypts them: 16, 24 or 32 bytes; nil: no encryption
+	Secrets   string       // see Member.Secrets
+	Cluster   string       // the cluster that this host is going to join; empty: any
+	Join      []string     // addresses of hosts of the cluster that this host is meant to be in
+	Logger    *slog.Logger // nil: slog.Default()
+	Fast      bool         // for tests: detect failures within a second or two
+
+	// OwnUserOnly refuses every TCP connection, accepted or dialed, whose other end is not a process of this user or of root.
+	OwnUserOnly bool
+
+	// Transport, if not nil, is a simulated network, in which this host has the address Bind.
+	Transport memberlist.Transport
+}
+
+// The intervals are long, so that idle hosts cost next to nothing: each probes one other host every probeInterval, and sends nothing else.
+// A host that is down counts as failed after about 5 s.
+const (
+	probeInterval     = 2 * time.Second
+	probeTimeout      = 1 * time.Second
+	gossipInterval    = 2 * time.Second
+	reconnectInterval = 10 * time.Second // between attempts to reach a failed host again
+	forgetAfter       = 24 * time.Hour
+	tcpTimeout        = 3 * time.Second
+	leaveTimeout      = time.Second // for each of the two steps of a leave
+	maxMembers        = 1 << 15     // that Members returns; it bounds what a flood of false members costs
+)
+
+// Gossip is this host's part in the gossip.
+type Gossip struct {
+	config    Config
+	log       *slog.Logger
+	ratelog   *ratelog.Log
+	libLog    *log.Logger // for serf and memberlist: see logWriter
+	transport memberlist.Transport
+	advertise net.IP
+	port      int
+
+	self          atomic.Pointer[Member]
+	joinError     atomic.Pointer[string] // see JoinError
+	lastOtherKey  atomic.Pointer[otherKeyMessage]
+	lastAttempt   atomic.Pointer[joinAttempt]
+	named         atomic.Pointer[[]string] // Config.Join, resolved
+	hasTriedAll   atomic.Bool              // the first round of joins has ended
+	check         clusterCheck
+	roundRequests chan chan struct{} // see Rejoin
+	changed       chan struct{}      // capacity 1
+	events        chan serf.Event
+	stop          chan struct{}
+	goroutines    sync.WaitGroup
+	serf          *serf.Serf // nil until Start
+	joinAddresses func() []string
+	joining       chan struct{} // capacity 1: has a value while this host joins, and while it leaves
+}
+
+// Listen opens the port. No gossip is sent or received before Start. The caller must call Close.
+func Listen(c Config) (*Gossip, error) {
+	if c.Logger == nil {
+		c.Logger = slog.Default()
+	}
+	host, port, err := net.SplitHostPort(c.Bind)
+	if err != nil {
+		return nil, err
+	}
+	ip, err := net.ResolveIPAddr("ip", host)
+	if err != nil {
+		return nil, err
+	}
+	number, err := strconv.ParseUint(port, 10, 16)
+	if err != nil {
+		return nil, err
+	}
+	g := &Gossip{
+		config: c, log: c.Logger, ratelog: ratelog.New(c.Logger), advertise: c.Advertise,
+		changed: make(chan struct{}, 1), events: make(chan serf.Event, 256), stop: make(chan struct{}),
+		joining: make(chan struct{}, 1), roundRequests: make(chan chan struct{}), check: clusterCheck{done: make(chan struct{})},
+	}
+	if ip.IP == nil {
+		ip.IP = net.IPv4zero
+	}
+	if g.advertise == nil {
+		g.advertise = ip.IP
+	}
+	if g.advertise.IsUnspecified() {
+		return nil, fmt.Errorf("other hosts cannot reach %s", g.advertise)
+	}
+	g.libLog = log.New(logWriter{g}, "", 0)
+	if c.Transport != nil {
+		g.transport, g.port = c.Transport, int(number)
+		return g, nil
+	}
+	transport, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{
+		BindAddrs: []string{ip.IP.String()}, BindPort: int(number), Logger: g.libLog,
+	})
+	if err != nil {
+		return nil, bindError(ip.IP, int(number), err)
+	}
+	g.transport, g.port = transport, transport.GetAutoBindPort()
+	if c.OwnUserOnly {
+		g.transport = newOwnUserTransport(transport, g.ratelog)
+	}
+	return g, nil
+}
+
+// bindError returns the error with which a port cannot be opened. The error of memberlist does not wrap it, so bindError tries again.
+func bindError(ip net.IP, port int, err error) error {
+	l, tcpErr := net.ListenTCP("tcp", &net.TCPAddr{IP: ip, Port: port})
+	if tcpErr == nil {
+		_ = l.Close()
+	}
+	c, udpErr := net.ListenUDP("udp", &net.UDPAddr{IP: ip, Port: port})
+	if udpErr == nil {
+		_ = c.Close()
+	}
+	return cmp.Or(tcpErr, udpErr, err)
+}
+
+// Addr returns the address that other hosts use.
+func (g *Gossip) Addr() string { return net.JoinHostPort(g.advertise.String(), strconv.Itoa(g.port)) }
+
+// Changed returns a channel that gets a value when Members may have changed.
+func (g *Gossip) Changed() <-chan struct{} { return g.changed }
+
+// Start starts the gossip. self is what other hosts learn of this one. joinAddresses returns the addresses of the other members, which
+// are joined like those of Config.Join; it is called repeatedly and must return quickly. Start must be called once.
+func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
+	g.self.Store(&self)
+	m := memberlist.DefaultLANConfig()
+	m.BindPort, m.AdvertiseAddr, m.AdvertisePort = g.port, g.advertise.String(), g.port
+	m.Transport, m.Logger, m.LogOutput = g.transport, g.libLog, nil
+	m.TCPTimeout, m.ProbeInterval, m.ProbeTimeout = tcpTimeout, probeInterval, probeTimeout
+	m.SuspicionMult, m.SuspicionMaxTimeoutMult = 2, 2
+	m.GossipInterval, m.PushPullInterval, m.GossipToTheDeadTime = gossipInterval, 60*time.Second, 30*time.Second
+	m.QueueCheckInterval = time.Hour
+	// a host may come back with another address at once: the connections between hosts check identities
+	m.DeadNodeReclaimTime = time.Nanosecond
+	if keys := g.config.Keys; len(keys) > 0 {
+		var err error
+		if m.Keyring, err = memberlist.NewKeyring(keys, keys[0]); err != nil {
+			return err
+		}
+	}
+	c := serf.DefaultConfig()
+	c.NodeName, c.Tags, c.EventCh, c.Logger, c.LogOutput = self.ID, g.tagsOf(self), g.events, g.libLog, nil
+	c.MemberlistConfig, c.Merge = m, g
+	c.EnableNameConflictResolution, c.DisableCoordinates = false, true
+	c.ReconnectInterval, c.ReconnectTimeout, c.TombstoneTimeout = reconnectInterval, forgetAfter, forgetAfter
+	c.QueueCheckInterval, c.ReapInterval = time.Hour, time.Minute
+	c.BroadcastTimeout, c.LeavePropagateDelay = leaveTimeout, 0
+	c.EventBuffer, c.QueryBuffer = 16, 16
+	if g.config.Fast {
+		m.ProbeInterval, m.ProbeTimeout, m.GossipInterval = 200*time.Millisecond, 150*time.Millisecond, 50*time.Millisecond
+		c.ReconnectInterval = time.Second
+	}
+	s, err := serf.Create(c)
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(s.Memberlist().Members(), func(n *memberlist.Node) bool { return n.Name == self.ID }) {
+		// A message about the previous run of this host arrived just as memberlist started. Memberlist then takes this host for dead,
+		// forgets it, and panics when it leaves. Setting the tags adds this host again.
+		if err := s.SetTags(c.Tags); err != nil {
+			g.log.Debug("gossip", "err", err) // no other host has received the tags yet
+		}
+	}
+	g.serf, g.joinAddresses = s, joinAddresses
+	g.goroutines.Go(g.handleEvents)
+	go g.keepJoined() // Close does not wait for it: a join takes tcpTimeout if the other host is silent
+	return nil
+}
+
+// UpdateSelf sends the other hosts the new properties of this one, if they have changed.
+func (g *Gossip) UpdateSelf(self Member) error {
+	if *g.self.Swap(&self) == self {
+		return nil
+	}
+	g.notifyChanged()
+	return g.serf.SetTags(g.tagsOf(self))
+}
+
+// Forget removes a failed host that will not come back.
+func (g *Gossip) Forget(id string) {
+	if err := g.serf.RemoveFailedNode(id); err != nil {
+		g.log.Debug("gossip", "err", err) // it is forgotten after forgetAfter
+	}
+}
+
+// handleEvents turns the events of serf into values of Changed.
+func (g *Gossip) handleEvents() {
+	for {
+		select {
+		case <-g.events:
+			g.notifyChanged()
+		case <-g.stop:
+			return
+		}
+	}
+}
+
+func (g *Gossip) notifyChanged() {
+	select {
+	case g.changed <- struct{}{}:
+	default:
+	}
+}
+
+// Close stops the gossip and closes the port. The other hosts take this one for failed, unless Leave was called before.
+func (g *Gossip) Close() error {
+	close(g.stop)
+	if g.serf == nil {
+		return g.transport.Shutdown()
+	}
+	err := g.serf.Shutdown()
+	g.goroutines.Wait()
+	return err
+}

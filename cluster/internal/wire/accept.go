@@ -1,0 +1,246 @@
+package wire
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/lockfs/lockfs/cluster/internal/peeruser"
+)
+
+// listener is a net.Listener for the accepted connections of one purpose.
+type listener struct {
+	port   *Port
+	conns  chan *Conn
+	open   atomic.Bool // Listen was called, and Close was not
+	once   sync.Once
+	closed chan struct{}
+}
+
+func newListener(p *Port) *listener {
+	return &listener{port: p, conns: make(chan *Conn), closed: make(chan struct{})}
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.conns:
+		return c, nil
+	case <-l.closed:
+	case <-l.port.stop.Done():
+	}
+	return nil, &net.OpError{Op: "accept", Net: "tcp", Addr: l.Addr(), Err: net.ErrClosed}
+}
+
+func (l *listener) Close() error {
+	l.open.Store(false)
+	l.once.Do(func() { close(l.closed) })
+	return nil
+}
+
+func (l *listener) Addr() net.Addr { return l.port.config.Advertise }
+
+// The pause after a failed accept(2), which fails if the process has too many open files.
+const (
+	minAcceptPause = 5 * time.Millisecond
+	maxAcceptPause = time.Second
+)
+
+// acceptConnections accepts TCP connections until the port is closed, and handles each in a goroutine of its own.
+func (p *Port) acceptConnections() {
+	pause := time.Duration(0)
+	for {
+		c, err := p.config.Listener.Accept()
+		if err != nil {
+			if p.stop.Err() != nil || errors.Is(err, net.ErrClosed) {
+				return
+			}
+			p.log.Warn("accept", "cannot accept connections", "err", err)
+			pause = min(max(2*pause, minAcceptPause), maxAcceptPause)
+			select {
+			case <-time.After(pause):
+			case <-p.stop.Done():
+			}
+			continue
+		}
+		pause = 0
+		ip := ipOf(c.RemoteAddr())
+		var userErr error
+		if p.config.OwnUserOnly {
+			userErr = peeruser.CheckAccepted(c)
+		}
+		if userErr != nil {
+			ip = netip.Addr{} // on loopback a stranger can choose its address, so all strangers share the limit of one
+		}
+		if !p.addPending(c, ip) {
+			p.log.Warn("pending "+ip.String(), "closed a connection: too many others are still in their handshake", "from", c.RemoteAddr())
+			_ = c.Close()
+			continue
+		}
+		p.work.Go(func() { p.acceptConnection(c, userErr) })
+	}
+}
+
+// ipOf returns the IP address of a connection's other side.
+func ipOf(a net.Addr) netip.Addr {
+	ap, err := netip.ParseAddrPort(a.String())
+	if err != nil {
+		return netip.Addr{}
+	}
+	return ap.Addr().Unmap()
+}
+
+// acceptConnection makes the handshake with a dialer and passes the connection to the listener of its purpose. userErr is
+// the result of the check of the dialer's user.
+func (p *Port) acceptConnection(raw net.Conn, userErr error) {
+	ctx, cancel := context.WithTimeout(p.stop, p.config.handshakeTimeout)
+	defer cancel()
+	deadline, _ := ctx.Deadline()
+	_ = raw.SetDeadline(deadline) // fails only if the connection is closed
+	var c *Conn
+	var err error
+	if userErr != nil {
+		err = refuseUser(raw, userErr)
+	} else {
+		c, err = p.handshake(ctx, raw)
+	}
+	p.removePending(raw)
+	if err != nil {
+		_ = raw.Close()
+		p.logFailure(raw, err)
+		return
+	}
+	_ = raw.SetDeadline(time.Time{})
+	l := p.listeners[c.purpose]
+	select {
+	case l.conns <- c:
+	case <-l.closed:
+		_ = c.Close()
+	case <-ctx.Done():
+		_ = c.Close()
+	}
+}
+
+// handshake does TLS and the preface with a dialer. It returns the connection if this host accepts it. Otherwise it has told the dialer the
+// reason, if the connection permitted that.
+func (p *Port) handshake(ctx context.Context, raw net.Conn) (*Conn, error) {
+	setUserTimeout(raw)
+	conn := raw
+	if p.config.TLS != nil {
+		_, server, err := mutualTLS(p.config.TLS())
+		if err != nil {
+			return nil, err
+		}
+		t := tls.Server(raw, server)
+		if err := t.HandshakeContext(ctx); err != nil {
+			return nil, p.acceptorTLSError(raw, err)
+		}
+		conn = t
+	}
+	self := p.config.Self()
+	pre, err := readPreface(conn)
+	if err != nil {
+		var foreign *foreignBytes
+		switch {
+		case errors.As(err, &foreign) && foreign.isTLS():
+			return nil, p.refuse(conn, NoTLS, preface{}, self)
+		case errors.Is(err, errMalformed):
+			return nil, p.refuse(conn, Malformed, pre, self)
+		}
+		return nil, err
+	}
+	if code := p.checkPreface(pre, self); code != accepted {
+		return nil, p.refuse(conn, code, pre, self)
+	}
+	c := &Conn{Conn: conn, port: p, purpose: pre.purpose, peer: pre.from}
+	if !p.add(c) {
+		return nil, p.refuse(conn, Busy, pre, self)
+	}
+	a := answer{version: Version, from: self}
+	if p.listeners[Appends].open.Load() {
+		a.text = appendsOffer
+	}
+	if _, err := conn.Write(a.encode()); err != nil {
+		_ = c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// checkPreface decides whether this host accepts a connection.
+func (p *Port) checkPreface(pre preface, self Identity) Code {
+	isSameCluster := pre.from.Cluster == self.Cluster
+	switch {
+	case pre.version != Version:
+		return OtherVersion
+	case pre.from.Host == self.Host && pre.run == p.run:
+		return Itself
+	case pre.from.Host == self.Host:
+		return SameHost
+	case !isSameCluster && pre.from.Cluster != "" && self.Cluster != "":
+		return OtherCluster
+	case pre.purpose.needsMembers() && pre.from.Cluster == "":
+		return NoMember
+	case pre.purpose.needsMembers() && self.Cluster == "": // the leader's connection came before its message that this host has joined
+		return Starting
+	case isSameCluster && self.Cluster != "" && p.config.Removed != nil && p.config.Removed(pre.from.Host):
+		return Removed
+	case !p.listeners[pre.purpose].open.Load():
+		return Starting
+	}
+	return accepted
+}
+
+// refuse tells the dialer why this host refuses the connection. It returns the error for this host's log.
+func (p *Port) refuse(c net.Conn, code Code, pre preface, self Identity) error {
+	dialerText, acceptorText := refusalTexts(code, pre, self)
+	a := answer{version: Version, code: code, text: dialerText}
+	if code != Malformed && code != NoTLS && code != NeedTLS {
+		a.from = self
+	}
+	if _, err := c.Write(a.encode()); err == nil {
+		awaitHangup(c)
+	}
+	return &Refused{Code: code, Address: c.RemoteAddr().String(), Peer: pre.from, Text: acceptorText}
+}
+
+// refuseUser tells a stranger why this host refuses it, and nothing else. It returns the error for this host's log.
+func refuseUser(c net.Conn, userErr error) error {
+	stranger, ok := errors.AsType[*peeruser.Stranger](userErr)
+	if !ok {
+		return userErr
+	}
+	_, _ = readPreface(c) // the dialer sends it once it has checked the user of this end, which must be open until then
+	if _, err := c.Write(answer{version: Version, code: OtherUser, text: stranger.Answer()}.encode()); err == nil {
+		awaitHangup(c)
+	}
+	return &Refused{Code: OtherUser, Address: c.RemoteAddr().String(), Text: stranger.Error()}
+}
+
+// awaitHangup gives the other side time to read what was written, before the caller closes the connection. To close a connection with
+// unread data resets it, and what was sent is then lost.
+func awaitHangup(c net.Conn) {
+	if w, ok := c.(interface{ CloseWrite() error }); ok && w.CloseWrite() == nil {
+		_ = c.SetReadDeadline(time.Now().Add(hangupTimeout))
+		_, _ = io.CopyN(io.Discard, c, hangupBytes)
+	}
+}
+
+// logFailure logs why a handshake failed. It does not log a connection that the other side just closed, as port scans and health checks do,
+// nor a refusal because this host is still starting.
+func (p *Port) logFailure(c net.Conn, err error) {
+	var r *Refused
+	switch {
+	case p.stop.Err() != nil || errors.Is(err, io.EOF) || errors.Is(err, peeruser.ErrClosed) || IsRefusal(err, Starting):
+	case errors.As(err, &r):
+		p.log.Warn(r.Code.String()+" "+ipOf(c.RemoteAddr()).String()+r.Peer.Host, "a connection is refused: "+r.Text,
+			"from", r.Address, "host", idOrNone(r.Peer.Host), "cluster", idOrNone(r.Peer.Cluster))
+	default:
+		p.log.Warn("broken "+ipOf(c.RemoteAddr()).String(), "connection failed during the handshake", "from", c.RemoteAddr(), "err", err)
+	}
+}

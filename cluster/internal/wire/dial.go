@@ -1,0 +1,164 @@
+package wire
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cluster/internal/peeruser"
+)
+
+// dialTimeout bounds the time to make a connection. It is short, so that a host that comes back is found again soon.
+const dialTimeout = 3 * time.Second
+
+// Dial makes a connection to the port of another host. The error is a *Refused if one of the hosts refuses the other. That has been logged
+// already.
+func (p *Port) Dial(ctx context.Context, address string, purpose Purpose) (*Conn, error) {
+	self := p.config.Self()
+	if purpose.needsMembers() && self.Cluster == "" {
+		return nil, &Refused{Code: NoMember, Address: address, Text: "this host is not a member of a cluster yet"}
+	}
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	stop := context.AfterFunc(p.stop, cancel)
+	defer stop()
+	c, err := p.dial(ctx, address, purpose, self)
+	var r *Refused
+	if errors.As(err, &r) && r.Code != Starting && p.stop.Err() == nil {
+		p.log.Warn(r.Code.String()+" "+address, "no connection: "+r.Text, "to", address, "for", purpose,
+			"host", idOrNone(r.Peer.Host), "cluster", idOrNone(r.Peer.Cluster))
+	}
+	return c, err
+}
+
+func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self Identity) (c *Conn, err error) {
+	raw, err := p.config.Dial(ctx, address)
+	if err != nil {
+		return nil, fmt.Errorf("connect to %s: %w", address, err)
+	}
+	stopDeadline := context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Unix(1, 0)) })
+	defer func() {
+		if err != nil {
+			stopDeadline()
+			_ = raw.Close()
+		}
+	}()
+	if err := p.checkAcceptorUser(ctx, raw, address); err != nil {
+		return nil, err
+	}
+	setUserTimeout(raw)
+	conn := raw
+	if purpose.needsMembers() {
+		conn = &progressConn{Conn: raw}
+	}
+	if p.config.TLS != nil {
+		client, _, err := mutualTLS(p.config.TLS())
+		if err != nil {
+			return nil, err
+		}
+		if client.ServerName == "" {
+			client.ServerName, _, _ = net.SplitHostPort(address)
+		}
+		t := tls.Client(conn, client)
+		if err := t.HandshakeContext(ctx); err != nil {
+			return nil, p.dialerTLSError(address, err)
+		}
+		conn = t
+	}
+	if _, err := conn.Write((preface{Version, purpose, self, p.run}).encode()); err != nil {
+		return nil, fmt.Errorf("connect to %s: %w", address, err)
+	}
+	a, err := readAnswer(conn)
+	if err != nil {
+		return nil, p.missingAnswerError(ctx, address, err)
+	}
+	if err := checkAnswer(a, address, purpose, self); err != nil {
+		return nil, err
+	}
+	if !stopDeadline() {
+		return nil, fmt.Errorf("connect to %s: %w", address, context.Cause(ctx))
+	}
+	c = &Conn{Conn: conn, port: p, purpose: purpose, peer: a.from, isDialed: true, offersAppends: a.text == appendsOffer}
+	if !p.add(c) {
+		return nil, fmt.Errorf("connect to %s: %w", address, net.ErrClosed)
+	}
+	return c, nil
+}
+
+// checkAcceptorUser returns an error if this host must not talk to the user of an acceptor. It comes before the preface, since even a
+// refusal has effects: a host that is told that it was removed stops for good.
+func (p *Port) checkAcceptorUser(ctx context.Context, raw net.Conn, address string) error {
+	if !p.config.OwnUserOnly {
+		return nil
+	}
+	err := peeruser.CheckDialed(ctx, raw)
+	if stranger, ok := errors.AsType[*peeruser.Stranger](err); ok {
+		return &Refused{Code: OtherUser, Address: address, Text: stranger.Error()}
+	} else if err != nil {
+		return fmt.Errorf("connect to %s: %w", address, err)
+	}
+	return nil
+}
+
+// missingAnswerError returns the error for a preface that got no valid answer.
+func (p *Port) missingAnswerError(ctx context.Context, address string, err error) error {
+	var foreign *foreignBytes
+	switch {
+	case ctx.Err() != nil:
+		return fmt.Errorf("connect to %s: no answer: %w", address, context.Cause(ctx))
+	case isRemoteAlert(err):
+		return p.certificateRefused(address, err)
+	case errors.As(err, &foreign), errors.Is(err, errMalformed):
+		return &Refused{Code: NotLockfs, Address: address, Text: "no lockfs daemon answers there"}
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		return fmt.Errorf("connect to %s: it closed the connection without an answer", address)
+	}
+	return fmt.Errorf("connect to %s: %w", address, err)
+}
+
+// checkAnswer returns nil if the acceptor accepts the connection and is a host that this one may talk to.
+func checkAnswer(a answer, address string, purpose Purpose, self Identity) error {
+	refused := &Refused{Code: a.code, Address: address, Peer: a.from, Text: a.text}
+	switch {
+	case a.code != accepted:
+		if a.text == "" {
+			refused.Text = a.code.String()
+		}
+		return refused
+	case a.version != Version:
+		refused.Code = OtherVersion
+	case a.from.Host == "":
+		refused.Code = Malformed
+	case a.from.Host == self.Host:
+		refused.Code = SameHost
+	case a.from.Cluster != self.Cluster && a.from.Cluster != "" && self.Cluster != "":
+		refused.Code = OtherCluster
+	case purpose.needsMembers() && a.from.Cluster == "":
+		refused.Code = NoMember
+	default:
+		return nil
+	}
+	refused.Text, _ = refusalTexts(refused.Code, preface{version: Version, from: self}, a.from)
+	return refused
+}
+
+// setUserTimeout sets how long sent data may stay unacknowledged before the kernel closes the connection. If that fails, the kernel's own
+// limit applies.
+func setUserTimeout(c net.Conn) {
+	s, ok := c.(syscall.Conn)
+	if !ok {
+		return
+	}
+	if rc, err := s.SyscallConn(); err == nil {
+		_ = rc.Control(func(fd uintptr) {
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(userTimeout/time.Millisecond))
+		})
+	}
+}

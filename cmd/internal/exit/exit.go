@@ -1,0 +1,195 @@
+// Package exit has the exit codes of the lockfs commands and the common form of their error messages:
+// `lockfs: COMMAND PATH: problem; advice`. The codes are those of flock(1) and sysexits.h.
+package exit
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/lockfs/lockfs/cmd/internal/output"
+)
+
+// The codes. A command's help lists those that it uses.
+const (
+	OK          = 0
+	Busy        = 1  // not granted in time, or a check has a negative result
+	Usage       = 64 // the command line is wrong
+	Refused     = 65 // deadlock, no permission, lock table full, value too large
+	NoInput     = 66 // the path cannot be opened
+	Unavailable = 69 // no daemon answers, or the command cannot be executed
+	Software    = 70 // an internal error
+	OS          = 71 // out of memory or descriptors
+	NoCreate    = 73 // the path cannot be created
+	Lost        = 74 // the lock, or the contact with the cluster, was lost
+	TryLater    = 75 // an address or a host name is not there yet, as while a machine boots
+)
+
+// An Error is the error of a command, for the user.
+type Error struct {
+	Op   string // the command: run, convert …
+	Path string // the object: a path, "FD 9", or empty
+	What string // the problem; empty: What and Do follow from the errno of Err
+	Do   string // what the user can do; may be empty
+	Code int    // the exit code; 0: it follows from the errno of Err
+	Err  error  // the cause, may be nil
+}
+
+// Usagef returns the error for a wrong command line.
+func Usagef(op, format string, args ...any) *Error {
+	return &Error{Op: op, What: fmt.Sprintf(format, args...), Do: "see " + strings.Join(strings.Fields("lockfs "+op+" --help"), " "),
+		Code: Usage}
+}
+
+// FlagText returns the text of a flag's error for the user. The flags of whole numbers have errors that name functions of Go.
+func FlagText(err error) string {
+	number := (*strconv.NumError)(nil)
+	if !errors.As(err, &number) {
+		return err.Error()
+	}
+	text := "expected a whole number"
+	if errors.Is(number.Err, strconv.ErrRange) {
+		text = "the number is too large or too small"
+	}
+	return strings.Replace(err.Error(), number.Error(), text, 1)
+}
+
+// Of wraps the error of a system call on path.
+func Of(op, path string, err error) *Error { return &Error{Op: op, Path: path, Err: err} }
+
+// LevelTooLow returns the error for a request that needs a higher format level than the cluster has.
+func LevelTooLow(op, path string) *Error {
+	return &Error{Op: op, Path: path, What: "the format level of the cluster is too low for this",
+		Do: "lockfs upgrade shows what keeps it from rising", Code: Refused}
+}
+
+// FD names an inherited descriptor in messages.
+func FD(fd int) string { return fmt.Sprintf("FD %d", fd) }
+
+// Error returns the message without the leading "lockfs: ".
+func (e *Error) Error() string {
+	head := e.Op + e.Path
+	if e.Op != "" && e.Path != "" {
+		head = e.Op + " " + e.Path
+	}
+	what, do := e.What, e.Do
+	if m, ok := meaningOf(e.Err); ok && what == "" {
+		what, do = m.what, cmp.Or(do, m.do)
+	}
+	if what == "" && e.Err != nil {
+		what = e.Err.Error()
+	}
+	if do != "" {
+		what += "; " + do
+	}
+	if head == "" {
+		return what
+	}
+	return head + ": " + what
+}
+
+// Unwrap returns the cause.
+func (e *Error) Unwrap() error { return e.Err }
+
+// A meaning is the message and exit code for an errno of lockfs.
+type meaning struct {
+	errno    syscall.Errno
+	code     int
+	what, do string
+}
+
+var meanings = []meaning{
+	{syscall.EAGAIN, Busy, "the lock is busy", "see its holder with lockfs why PATH, or wait with -w"},
+	{syscall.ETXTBSY, Busy, "the lock is busy", "see its holder with lockfs why PATH, or wait with -w"},
+	{syscall.EBUSY, Busy, "a lock on it, or below it, is held or requested", "see the holder with lockfs why PATH"},
+	{syscall.ETIMEDOUT, Busy, "not granted in time", "see the holder with lockfs why PATH"},
+	{syscall.EINTR, Busy, "interrupted while waiting", "run the command again"},
+	{syscall.EDEADLK, Refused, "waiting would deadlock", "release a lock of this process or of the other one, then try again"},
+	{syscall.EACCES, Refused, "no permission", "NL CR PR need read permission, CW PW EX write permission"},
+	{syscall.EPERM, Refused, "not permitted", "ask the owner of the file or root"},
+	{syscall.ENOLCK, Refused, "no lock granted: this host is shutting down, a limit of locks is reached, or the lock was lost",
+		"see lockfs status; if the file is fenced, its attribute user.lockfs.fencing says whether this host can fence"},
+	{syscall.EFBIG, Refused, "the value is too large", "the limit is 256 KiB unless the cluster sets another"},
+	{syscall.ESTALE, Refused, "the value changed under the lock, or the file was removed", "read it again"},
+	{syscall.EINVAL, Refused, "not valid for this descriptor", "lockfs token and lockfs convert need one that holds a lock"},
+	{syscall.ENOTEMPTY, Refused, "not empty", "remove its contents first"},
+	{syscall.ENOTTY, Unavailable, "not a file of a lockfs mount", "open a file below the mount point of lockfs mount"},
+	{syscall.EBADF, Usage, "not open", "open it in the shell first, as in: exec 9<>/locks/a"},
+	{syscall.ENOENT, NoInput, "no such file or directory", "create a lock with touch, or a directory of locks with mkdir"},
+	{syscall.ENOTDIR, NoInput, "a part of the path is not a directory", "name a path below the mount point"},
+	{syscall.EISDIR, NoInput, "is a directory", "to lock a directory, use lockfs run DIR"},
+	{syscall.ENAMETOOLONG, NoInput, "the name is too long",
+		"a name has at most 255 bytes unless the cluster sets another limit, and the kernel opens no path of more than 4095"},
+	{syscall.ELOOP, NoInput, "the path is too deep, or has a symbolic link that is not followed",
+		"name the target of a link; the limit is 64 directories unless the cluster sets another"},
+	{syscall.ENOSPC, NoCreate, "no space left", "the disk is full, or the cluster has reached its limit of files or bytes"},
+	{syscall.EDQUOT, NoCreate, "the owner has reached its limit of files or bytes", "remove files; lockfs status shows usage and limits"},
+	{syscall.EROFS, NoCreate, "read-only", "mount it writable"},
+	{syscall.ENOTCONN, Unavailable, "the daemon of this mount has ended", "start lockfs mount on it again"},
+	{syscall.ECONNABORTED, Unavailable, "the daemon of this mount has ended", "start lockfs mount on it again"},
+	{syscall.EIO, Lost, "the lock was lost, or the host has no contact with its cluster", "see lockfs status"},
+	{syscall.ENOMEM, OS, "out of memory, or the daemon keeps no more for this user", "close files of the mount; see client-memory in lockfs status"},
+	{syscall.EMFILE, OS, "too many open files", "raise ulimit -n"},
+	{syscall.ENFILE, OS, "too many open files in the system", "raise fs.file-max"},
+}
+
+func meaningOf(err error) (meaning, bool) {
+	var errno syscall.Errno
+	if !errors.As(err, &errno) {
+		return meaning{}, false
+	}
+	for _, m := range meanings {
+		if m.errno == errno {
+			return m, true
+		}
+	}
+	return meaning{}, false
+}
+
+// Status is an error without a message that only sets the exit code.
+type Status int
+
+func (s Status) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
+
+// Code returns the exit code for the error of a command.
+func Code(err error) int {
+	if err == nil {
+		return OK
+	}
+	var status Status
+	if errors.As(err, &status) {
+		return int(status)
+	}
+	var e *Error
+	if errors.As(err, &e) && e.Code != 0 {
+		return e.Code
+	}
+	if m, ok := meaningOf(err); ok {
+		return m.code
+	}
+	return Software
+}
+
+// Report prints err to w for the user, with the control characters of its names as text, and returns the exit code.
+func Report(w io.Writer, err error) int {
+	var status Status
+	if err != nil && !errors.As(err, &status) {
+		printLines(w, err)
+	}
+	return Code(err)
+}
+
+// printLines prints one line for an error, or for each of the errors of errors.Join.
+func printLines(w io.Writer, err error) {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok && err.Error() == errors.Join(joined.Unwrap()...).Error() {
+		for _, err := range joined.Unwrap() {
+			printLines(w, err)
+		}
+		return
+	}
+	output.Linef(w, "lockfs: %v", err)
+}

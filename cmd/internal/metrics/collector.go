@@ -1,0 +1,254 @@
+package metrics
+
+import (
+	"cmp"
+	"io"
+	"runtime"
+	"strconv"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/common/expfmt"
+
+	"github.com/lockfs/lockfs/cluster"
+	"github.com/lockfs/lockfs/cmd/fence"
+	"github.com/lockfs/lockfs/cmd/internal/buildinfo"
+	"github.com/lockfs/lockfs/fs"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// Sources are the parts of a daemon that provide metrics. Host and Node must have started.
+type Sources struct {
+	Version string
+	Host    *lockd.Host
+	Node    *cluster.Node
+	Mounts  []*fs.Mounted
+	Fence   *fence.Client
+	Expires func() time.Time // returns when the host's certificate expires; nil without TLS
+}
+
+// A Collector collects the metrics of a daemon. sources returns the parts that have started, or nil.
+type Collector struct{ sources func() *Sources }
+
+// NewRegistry returns a registry with the metrics of a daemon, of the Go runtime and of the process.
+func NewRegistry(sources func() *Sources) *prometheus.Registry {
+	r := prometheus.NewRegistry()
+	r.MustRegister(Collector{sources}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	return r
+}
+
+// Write writes the metrics of a registry in the text format of Prometheus.
+func Write(w io.Writer, from prometheus.Gatherer) error {
+	families, err := from.Gather()
+	if err != nil {
+		return err
+	}
+	to := expfmt.NewEncoder(w, expfmt.NewFormat(expfmt.TypeTextPlain))
+	for _, f := range families {
+		if err := to.Encode(f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+var _ prometheus.Collector = Collector{}
+
+// Describe implements prometheus.Collector.
+func (Collector) Describe(to chan<- *prometheus.Desc) {
+	for _, d := range allDescs {
+		to <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c Collector) Collect(to chan<- prometheus.Metric) {
+	s := c.sources()
+	if s == nil {
+		return
+	}
+	g := collection{to}
+	g.send(build, 1, s.Version, runtime.Version(), revision)
+	g.sendLocks(s.Host.Status())
+	g.send(longestWait, s.Host.LongestWait().Seconds())
+	g.sendState(s)
+	g.sendUsers(s.Host)
+	g.sendLog(s)
+	g.sendFencing(s.Fence.Status())
+	for i, m := range s.Mounts {
+		// Anyone may read metrics, so they contain the number of the mount point on the command line, not its path.
+		at, view := strconv.Itoa(i+1), m.FS().View().String()
+		for op, n := range m.Requests() {
+			g.send(fuseRequests, float64(n), at, view, op)
+		}
+		g.send(fuseWaiting, float64(m.Parked()), at, view)
+	}
+}
+
+// revision is the commit that the program was built from, or "".
+var revision = buildinfo.Read().Revision
+
+// A collection sends the metrics of one scrape.
+type collection struct{ to chan<- prometheus.Metric }
+
+func (g collection) send(f metric, value float64, labels ...string) {
+	g.to <- prometheus.MustNewConstMetric(f.desc, f.kind, value, labels...)
+}
+
+func (g collection) sendCount(f metric, n uint64, labels ...string) { g.send(f, float64(n), labels...) }
+
+func (g collection) sendBool(f metric, yes bool, labels ...string) {
+	value := 0.0
+	if yes {
+		value = 1
+	}
+	g.send(f, value, labels...)
+}
+
+func (g collection) sendFencing(s fence.Status) {
+	for _, ability := range fence.Abilities {
+		g.sendBool(fenceAbility, ability == s.Ability, ability)
+	}
+	g.send(fenceHolders, float64(s.Holders))
+	g.sendCount(fenceKills, s.Kills)
+	g.sendCount(fenceLateKills, s.LateKills)
+	g.sendBool(watchdogArmed, s.IsArmed)
+	g.sendBool(watchdogDisarmed, s.IsDisarmed)
+}
+
+// sendLocks sends the metrics of this host's locks, session and proposals.
+func (g collection) sendLocks(s lockd.Status) {
+	c := s.Counters
+	g.send(locksHeld, float64(s.Locks-s.Waiting))
+	g.send(locksWaiting, float64(s.Waiting))
+	g.send(locksCached, float64(s.Cached))
+	g.sendCount(grants, c.Warm, "cached")
+	g.sendCount(grants, c.Grants-c.Warm, "cold")
+	g.sendCount(waits, c.Waits)
+	for _, r := range []struct {
+		reason string
+		n      uint64
+	}{{"busy", c.Busy}, {"timeout", c.Timeouts}, {"interrupted", c.Interrupts}} {
+		g.sendCount(refused, r.n, r.reason)
+	}
+	for _, x := range []struct {
+		f metric
+		n uint64
+	}{
+		{blocking, c.Blocking}, {recalls, c.Recalls}, {locksLost, c.LocksLost}, {deadlocks, s.Deadlocks}, {rangeRequests, c.RangeLocks},
+		{valueCommits, c.Commits}, {reports, c.Reports}, {notices, c.Notices}, {subscribers, uint64(c.Subscribers)}, {sessionsLost, s.Losses},
+		{commands, c.Commands}, {entries, c.Entries}, {failed, c.Failed}, {pending, uint64(s.Pending)},
+	} {
+		g.sendCount(x.f, x.n)
+	}
+	for _, state := range lockd.States {
+		g.sendBool(sessionState, s.State() == state, state)
+	}
+	g.send(leaseLeft, s.Lease.Seconds())
+	g.sendBool(leaderKnown, s.Leader != "")
+	g.sendHistogram(commit, c.Commit)
+}
+
+// sendHistogram sends a distribution in the form of Prometheus, where each bucket includes all lower ones.
+func (g collection) sendHistogram(desc *prometheus.Desc, l lockd.Latency) {
+	buckets, sum := make(map[float64]uint64, len(lockd.LatencyBounds)), uint64(0)
+	for i, bound := range lockd.LatencyBounds {
+		sum += l.Counts[i]
+		buckets[bound.Seconds()] = sum
+	}
+	sum += l.Counts[len(lockd.LatencyBounds)]
+	g.to <- prometheus.MustNewConstHistogram(desc, sum, l.Sum.Seconds(), buckets)
+}
+
+// sendState sends the metrics of the replicated state.
+func (g collection) sendState(s *Sources) {
+	v := s.Host.View()
+	nodes, bytes := v.Counts()
+	limits := v.Limits()
+	g.sendCount(stateNodes, nodes)
+	g.sendCount(stateNodesMax, limits.Nodes)
+	g.sendCount(stateBytes, bytes)
+	g.sendCount(stateBytesMax, limits.Bytes)
+	g.sendCount(stateLevel, uint64(v.Level()))
+	g.send(readableLevel, state.NewestLevel)
+	var orphans uint64
+	for x := range v.AllPersistentLocks() {
+		if x.IsOrphan() {
+			orphans++
+		}
+	}
+	g.sendCount(stateOrphans, orphans)
+	sessions := 0
+	type sums struct{ locks, ranges, reports uint64 }
+	of := map[string]sums{} // a host may also have an old session that has not ended
+	for x := range v.Sessions() {
+		sessions++
+		h := of[x.Host]
+		of[x.Host] = sums{h.locks + x.Locks, h.ranges + x.Ranges, h.reports + x.Reports}
+	}
+	g.send(stateSessions, float64(sessions))
+	for name, h := range of {
+		g.sendCount(stateHostLocks, h.locks, name)
+		g.sendCount(stateRanges, h.ranges, name)
+		g.sendCount(stateReports, h.reports, name)
+	}
+}
+
+// sendUsers sends what each user has, and the limits that users share.
+func (g collection) sendUsers(h *lockd.Host) {
+	for uid, u := range h.UsageByUser() {
+		for resource, n := range map[string]int{
+			"nodes": u.Nodes, "bytes": u.Bytes, "persistent-locks": u.PersistentLocks, "ranges": u.Ranges,
+			"locks": u.Locks, "waiters": u.Waiting, "client-memory": u.Memory,
+		} {
+			if n != 0 {
+				g.send(userUsage, float64(n), strconv.FormatUint(uint64(uid), 10), resource)
+			}
+		}
+	}
+	for _, l := range h.SharedLimits() {
+		if g.sendCount(totalLimit, l.Total, l.Name); l.PerUser != 0 {
+			g.sendCount(userLimit, l.PerUser, l.Name)
+		}
+	}
+}
+
+// sendLog sends the metrics of the log and the cluster.
+func (g collection) sendLog(s *Sources) {
+	n := s.Node.Status()
+	g.send(host, 1, n.Name, n.Cluster, n.Address)
+	g.sendBool(leader, n.Role == "leader")
+	g.send(voter, float64(n.Voters))
+	for _, x := range []struct {
+		f metric
+		n uint64
+	}{
+		{term, n.Term}, {committed, n.Committed}, {applied, n.Applied}, {logFirst, n.First}, {logLast, n.Last}, {snapshotIndex, n.Snapshot},
+		{snapshots, n.Snapshots}, {appended, n.Appended}, {forwarded, n.Forwarded}, {received, n.Received},
+		{followers, uint64(n.Followers)}, {relayChanges, n.RelayChanges},
+	} {
+		g.sendCount(x.f, x.n)
+	}
+	g.send(logBytes, float64(n.LogBytes))
+	g.send(snapshotBytes, float64(n.SnapBytes))
+	g.send(diskLeft, float64(n.Free))
+	g.sendBool(diskError, n.DiskError != "")
+	if s.Expires != nil {
+		g.send(certificate, float64(s.Expires().Unix()))
+	}
+	type kind struct{ role, state string }
+	count := map[kind]int{}
+	full := map[string]bool{}
+	for _, h := range s.Node.Hosts() {
+		full[h.Name] = h.DiskFull
+		count[kind{cmp.Or(h.Role, "none"), string(h.State)}]++
+	}
+	for k, n := range count {
+		g.send(hosts, float64(n), k.role, k.state)
+	}
+	for name, is := range full {
+		g.sendBool(diskFull, is, name)
+	}
+}

@@ -1,0 +1,87 @@
+package conn
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/fusemount"
+	"github.com/lockfs/lockfs/fs/internal/invalidation"
+)
+
+// Handover is what the next Loop of a mount needs of the one before, which may run another version of the program. It is encoded by
+// encoding/gob, so fields may be added, but none may change its meaning.
+type Handover struct {
+	Init           []byte // the request INIT
+	Capabilities   uint64 // fuse.CAP_ bits that were agreed on in INIT
+	RequestTimeout time.Duration
+	Requests       []Request // first those that wait, in the order of their queues
+	LastMark       uint64    // of CatchUp
+	Invalidations  []invalidation.Pending
+}
+
+// Export returns the state of a suspended Loop.
+func (l *Loop) Export() Handover {
+	s := &l.suspension
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return Handover{
+		Init:           l.handshake.request,
+		Capabilities:   l.handshake.capabilities.Load(),
+		RequestTimeout: l.handshake.requestTimeout,
+		Requests:       append(l.parked.listIdle(), s.backlog...),
+		LastMark:       l.marks.last.Load(),
+		Invalidations:  l.invalidations.Pending(),
+	}
+}
+
+// maxLateMarks is larger than the number of marks that the Loop before may still send.
+const maxLateMarks = 1 << 32
+
+// TakeOver returns the loop of a mount that another Loop has served. It neither answers the kernel nor sends it anything before Serve, which
+// first does the requests of the Handover: see CaughtUp. If it is not to be served after all, Abandon ends it.
+func TakeOver(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Options, h Handover) (*Loop, error) {
+	l := NewLoop(m, fs, poller, o)
+	err := l.repeatHandshake(h)
+	for _, r := range h.Requests {
+		if err == nil && (len(r.Bytes) < inHeaderSize || len(r.Bytes) > len(*l.frames.in)) {
+			err = fmt.Errorf("the daemon before handed over a request of %d bytes", len(r.Bytes))
+		}
+	}
+	if err != nil {
+		l.Abandon()
+		return nil, fmt.Errorf("mount %s: %w", m.MountPoint(), err)
+	}
+	l.openDirectoryNotifier()
+	l.marks.last.Store(h.LastMark + maxLateMarks)
+	l.invalidations.Add(h.Invalidations)
+	l.suspension.backlog, l.suspension.caughtUp = h.Requests, make(chan struct{})
+	l.suspension.isOn.Store(true)
+	return l, nil
+}
+
+// minInitSize is the size of INIT before Linux 5.17, which has no second word of flags.
+const minInitSize = inHeaderSize + 16
+
+// repeatHandshake gives go-fuse's server the INIT request again. The server gets only the capabilities that were agreed on then, since the
+// kernel keeps to these.
+func (l *Loop) repeatHandshake(h Handover) error {
+	if len(h.Init) < minInitSize {
+		return errors.New("the daemon before handed over no INIT request")
+	}
+	request := append(make([]byte, 0, sizeOf[fuse.InitIn]()), h.Init...)
+	in := viewAs[fuse.InitIn](request[:cap(request)])
+	in.Flags &= uint32(h.Capabilities) | fuse.CAP_INIT_EXT
+	in.Flags2 &= uint32(h.Capabilities >> 32)
+	reply := make([]byte, outHeaderSize+maxOutStruct)
+	n, _ := l.server.HandleRequest([][]byte{request}, [][]byte{reply})
+	l.handshake.complete(reply[:n])
+	if agreed := l.handshake.capabilities.Load(); agreed != h.Capabilities {
+		return fmt.Errorf("this version of the program cannot serve what the kernel and the daemon before agreed on: capabilities %#x, not %#x; "+
+			"unmount it and mount it again", agreed, h.Capabilities)
+	}
+	l.handshake.request, l.handshake.requestTimeout = h.Init, h.RequestTimeout
+	return nil
+}

@@ -1,0 +1,269 @@
+package conn
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/internal/fusemount"
+	"github.com/lockfs/lockfs/fs/mountinfo"
+)
+
+func init() {
+	// serve DIR mounts a testFS, prints whether other users may use it, and serves until it is killed or stdin ends.
+	children["serve"] = func(args []string) error {
+		c, err := fusemount.New(fusemount.Options{MountPoint: args[0], AllowOther: true, FSName: hostileName})
+		if err != nil {
+			return err
+		}
+		fs := newTestFS()
+		l := NewLoop(c, fs, fs, Options{})
+		fs.loop = l
+		served := make(chan error, 1)
+		go func() { served <- l.Serve() }()
+		<-l.Ready()
+		fmt.Printf("ready allow_other=%v\n", c.AllowOther())
+		go func() {
+			_, _ = io.Copy(io.Discard, os.Stdin)
+			if err := l.Close(); err != nil {
+				fmt.Println("close:", err)
+			}
+		}()
+		err = <-served
+		fmt.Println("over", err)
+		return nil
+	}
+}
+
+// hostileName is a source name that would add options of its own if it were not escaped.
+const hostileName = `a,suid,allow_other,fsname=b\,user_id=7 c`
+
+// server is a process that serves a testFS.
+type server struct {
+	cmd   *exec.Cmd
+	stdin io.WriteCloser
+	lines *bufio.Scanner
+}
+
+// startServer starts a server as a user and waits until it is ready.
+func startServer(t *testing.T, dir string, uid uint32) *server {
+	t.Helper()
+	cmd := selfCommand("serve", dir)
+	if uid != 0 {
+		exe := filepath.Join(dir, "..", "server")
+		if _, err := os.Stat(exe); err != nil { // else a guard of the last server may still run it
+			copyFile(t, "/proc/self/exe", exe)
+		}
+		cmd.Path = exe
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}}
+		cmd.Dir = "/"
+	}
+	s := &server{cmd: cmd}
+	s.stdin, _ = cmd.StdinPipe()
+	out, _ := cmd.StdoutPipe()
+	s.lines = bufio.NewScanner(out)
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait(); _ = unix.Unmount(dir, unix.MNT_DETACH) })
+	if !s.lines.Scan() {
+		_ = cmd.Wait()
+		t.Fatalf("the server said nothing: %s", stderr.String())
+	}
+	return s
+}
+
+func copyFile(t *testing.T, from, to string) {
+	t.Helper()
+	b, err := os.ReadFile(from)
+	if err == nil {
+		err = os.WriteFile(to, b, 0o755)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// client runs a shell script in a directory, which may be a mount that hangs.
+func client(t *testing.T, dir, script string, uid uint32) (string, error) {
+	t.Helper()
+	cmd := exec.Command("/bin/sh", "-c", "cd "+dir+" && "+script)
+	if uid != 0 {
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}}
+	}
+	kill := time.AfterFunc(limit, func() { _ = cmd.Process.Kill() })
+	defer kill.Stop()
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+// TestRemountAfterKill kills a server while it handles a request, and mounts again at the same place.
+func TestRemountAfterKill(t *testing.T) {
+	needRoot(t)
+	dir := t.TempDir()
+	first := startServer(t, dir, 0)
+	if out, err := client(t, dir, "cat file-a", 0); err != nil || out != testData {
+		t.Fatalf("%v %q", err, out)
+	}
+
+	if _, err := fusemount.New(fusemount.Options{MountPoint: dir}); !errors.Is(err, unix.EBUSY) || !strings.Contains(err.Error(), "living") {
+		t.Errorf("mounting over a living one: %v", err)
+	}
+	if _, err := fusemount.New(fusemount.Options{MountPoint: dir + "/dir"}); err == nil {
+		t.Error("mounting inside a living one did not fail")
+	}
+
+	blocked := exec.Command("/bin/sh", "-c", "exec 9>"+dir+"/gate-a")
+	if err := blocked.Start(); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(50 * time.Millisecond)
+	_ = first.cmd.Process.Kill()
+	_ = first.cmd.Wait()
+	if err := blocked.Wait(); err == nil {
+		t.Error("an open outlived its daemon")
+	}
+	if out, err := client(t, dir, "true", 0); err == nil {
+		t.Errorf("the mount is not stale: %q", out)
+	}
+
+	startServer(t, dir, 0)
+	if out, err := client(t, dir, "cat file-a", 0); err != nil || out != testData {
+		t.Errorf("after the remount: %v %q", err, out)
+	}
+	if mounts, err := os.ReadFile("/proc/self/mountinfo"); err != nil || strings.Count(string(mounts), dir) != 1 {
+		t.Errorf("%v: %d mounts at the place", err, strings.Count(string(mounts), dir))
+	}
+}
+
+// TestUnprivileged mounts by fusermount3 as an ordinary user. It runs in a mount namespace of its own, in which /dev/fuse is open to all
+// users, as udev configures it. The namespace ends with the test, and with it all mounts that should be left.
+func TestUnprivileged(t *testing.T) {
+	const nobody = 65534
+	if _, err := exec.LookPath("fusermount3"); err != nil {
+		t.Skip("NOT TESTED: mounting by fusermount3:", err)
+	}
+	if !inNamespace(t) {
+		return
+	}
+	openDevice(t)
+	parent, err := os.MkdirTemp("", "conn")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(parent) })
+	dir := filepath.Join(parent, "mount, point")
+	for _, err := range []error{os.Chmod(parent, 0o755), os.Mkdir(dir, 0o755), os.Chown(dir, nobody, nobody)} {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for round, end := range []string{"kill", "close", "close"} {
+		if round == 2 {
+			permitOther(t)
+		}
+		s := startServer(t, dir, nobody)
+		wantOther := permitsAllowOther(t)
+		if got := s.lines.Text(); got != fmt.Sprintf("ready allow_other=%v", wantOther) {
+			t.Errorf("the server says %q", got)
+		}
+		if out, err := client(t, "'"+dir+"'", "cat file-a && flock -n file-a true && echo x | cat >file-b", nobody); err != nil || out != testData {
+			t.Errorf("round %d: %v %q", round, err, out)
+		}
+		if out, err := client(t, "'"+dir+"'", "cat file-a", 0); (err == nil) != wantOther {
+			t.Errorf("allow_other=%v, but root gets %v %q", wantOther, err, out)
+		}
+		p, err := mountinfo.Find(dir)
+		if err != nil || p.Mount.Type != "fuse.lockfs" || !p.IsMountPoint() {
+			t.Errorf("%+v %v", p, err)
+		}
+		if end == "kill" {
+			_ = s.cmd.Process.Kill()
+		} else {
+			s.stdin.Close()
+			if s.lines.Scan(); s.lines.Text() != "over <nil>" {
+				t.Errorf("the server ends with %q", s.lines.Text())
+			}
+		}
+		_ = s.cmd.Wait()
+	}
+	if p, err := mountinfo.Find(dir); err != nil || p.IsMountPoint() {
+		t.Errorf("still mounted: %+v %v", p, err)
+	}
+}
+
+// inNamespace runs the test again, in a process with a mount namespace of its own, and reports whether this is that one.
+func inNamespace(t *testing.T) bool {
+	t.Helper()
+	needRoot(t)
+	const inside = "LOCKFS_CONN_TEST_NAMESPACE"
+	if os.Getenv(inside) != "" {
+		if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+			t.Fatal(err)
+		}
+		return true
+	}
+	cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v")
+	cmd.Env = append(os.Environ(), inside+"=1")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS}
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Errorf("%v: %s", err, out)
+	}
+	t.Logf("in a namespace: %s", out)
+	return false
+}
+
+// openDevice puts a /dev/fuse that is open to all in the place of the namespace's.
+func openDevice(t *testing.T) {
+	t.Helper()
+	dir := t.TempDir()
+	node := dir + "/fuse"
+	for _, err := range []error{
+		unix.Mount("tmpfs", dir, "tmpfs", 0, ""),
+		unix.Mknod(node, unix.S_IFCHR, int(unix.Mkdev(10, 229))),
+		os.Chmod(node, 0o666),
+		unix.Mount(node, "/dev/fuse", "", unix.MS_BIND, ""),
+	} {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Cleanup(func() { _ = unix.Unmount("/dev/fuse", unix.MNT_DETACH); _ = unix.Unmount(dir, unix.MNT_DETACH) })
+}
+
+// permitsAllowOther reports whether the fuse.conf of this machine, or namespace, lets ordinary users mount with allow_other.
+func permitsAllowOther(t *testing.T) bool {
+	t.Helper()
+	conf, err := os.ReadFile("/etc/fuse.conf")
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		t.Fatal(err)
+	}
+	return regexp.MustCompile(`(?m)^\s*user_allow_other\s*$`).Match(conf)
+}
+
+// permitOther puts a fuse.conf with user_allow_other in the place of the namespace's.
+func permitOther(t *testing.T) {
+	t.Helper()
+	conf := filepath.Join(t.TempDir(), "fuse.conf")
+	if err := os.WriteFile(conf, []byte("user_allow_other\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Mount(conf, "/etc/fuse.conf", "", unix.MS_BIND, ""); err != nil {
+		t.Skip("NOT TESTED: allow_other of ordinary users:", err)
+	}
+	t.Cleanup(func() { _ = unix.Unmount("/etc/fuse.conf", unix.MNT_DETACH) })
+}

@@ -1,0 +1,44 @@
+package conn
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/invalidation"
+)
+
+// TestInvalidationAfterUnmountIsNoError writes invalidations when the connection has ended but its descriptor is still open.
+func TestInvalidationAfterUnmountIsNoError(t *testing.T) {
+	m := serveTest(t, nil)
+	var log strings.Builder
+	w := notificationWriter{device: m.loop.device, logger: slog.New(slog.NewTextHandler(&log, nil))}
+	if !w.device.acquire() {
+		t.Fatal("the device is closed")
+	}
+	defer w.device.release()
+
+	invalidate := func(kind invalidation.Kind, name string) {
+		var v invalidation.Invalidation
+		v.Kind, v.Ino, v.Name = kind, fuse.FUSE_ROOT_ID, name
+		w.invalidate(&v)
+	}
+	invalidate(invalidation.Entry, strings.Repeat("x", 5000))
+	if !strings.Contains(log.String(), "file name too long") {
+		t.Errorf("the log of a wrong invalidation: %q", &log)
+	}
+	log.Reset()
+
+	if err := m.loop.mount.Unmount(); err != nil {
+		t.Fatal(err)
+	}
+	m.awaitEnd()
+	for _, kind := range []invalidation.Kind{invalidation.Inode, invalidation.Value, invalidation.Entry} {
+		invalidate(kind, "a")
+	}
+	if log.Len() != 0 {
+		t.Errorf("the log after the unmount:\n%s", &log)
+	}
+}

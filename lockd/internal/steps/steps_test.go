@@ -1,0 +1,67 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"testing"
+)
+
+const (
+	// maxEntrySteps is what one entry may cost, whatever the size of the state.
+	maxEntrySteps = 12_000_000
+
+	// maxGrowth is how many times the steps of a load ten times as large may take.
+	maxGrowth = 15
+
+	// defaultShortSize is the largest size of a load unless LOCKFS_LIMITS is set.
+	defaultShortSize = 10_000
+)
+
+// TestStepsAreBounded runs each load at a tenth of its size and at the whole.
+func TestStepsAreBounded(t *testing.T) {
+	program := filepath.Join(t.TempDir(), "steps")
+	build := exec.Command("go", "build", "-buildvcs=false", "-o", program, "-cover", "-covermode=atomic",
+		"-coverpkg=.,../../state,../../queue,../../internal/table,github.com/google/btree", ".")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	for _, name := range slices.Sorted(maps.Keys(loads)) {
+		t.Run(name, func(t *testing.T) {
+			load := loads[name]
+			size := load.limit
+			if os.Getenv("LOCKFS_LIMITS") == "" {
+				size = min(size, cmp.Or(load.shortSize, defaultShortSize))
+			}
+			tenth, _ := runLoad(t, program, name, size/10)
+			whole, most := runLoad(t, program, name, size)
+			t.Logf("size %d: %d steps, %.1f times those of a tenth; at most %d in an entry", size, whole, float64(whole)/float64(tenth), most)
+			if most > maxEntrySteps {
+				t.Errorf("an entry takes %d steps, want at most %d", most, maxEntrySteps)
+			}
+			if whole > maxGrowth*tenth {
+				t.Errorf("ten times the size takes more than %d times the steps", maxGrowth)
+			}
+		})
+	}
+}
+
+// runLoad returns the steps of all entries of a load, and those of the most expensive one.
+func runLoad(t *testing.T, program, name string, size int) (total, most uint64) {
+	t.Helper()
+	cmd := exec.Command(program, name, strconv.Itoa(size))
+	cmd.Env = append(os.Environ(), "GOCOVERDIR="+t.TempDir())
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("size %d: %v: %s", size, err, out)
+	}
+	if _, err := fmt.Sscan(string(out), &total, &most); err != nil || most == 0 {
+		t.Fatalf("size %d: no steps in %q: %v", size, out, err)
+	}
+	return total, most
+}

@@ -1,0 +1,150 @@
+package main
+
+import (
+	"log"
+
+	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// The loads of this file are for the table of one host. Each has a crowd of waiting requests, and
+// does as many things that concern few of them.
+
+// tableWithOwners lets each of many processes wait for a directory in which it holds a file, and
+// convert and release that file.
+func tableWithOwners(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		var own []*table.Lock
+		for range size {
+			dir := h.makeNode(state.Root)
+			h.request(h.makeNode(dir), queue.PR)
+			own = append(own, h.request(h.makeNode(dir), queue.PR))
+			h.request(dir, queue.EX, own[len(own)-1])
+		}
+		h.requireWaits(size)
+		for i := range own {
+			l := own[len(own)-1-i]
+			h.table.Convert(l, queue.CR, 0, nil)
+			h.table.Release(l)
+			h.answerCommands()
+		}
+	})
+}
+
+// tableWithMoves moves locked files and pins unused ones, beside the crowd.
+func tableWithMoves(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		h.addCrowd(size)
+		from, to := h.makeNode(state.Root), h.makeNode(state.Root)
+		h.request(h.makeNode(to), queue.PR)
+		for range size {
+			file, unused := h.makeNode(from), h.makeNode(from)
+			l := h.request(file, queue.PR)
+			h.parents[file] = to
+			h.table.ApplyChange(state.Change{Kind: state.NodeMoved, Ino: file, Parent: from, NewParent: to})
+			if !l.Held() || !h.table.Pin(unused) {
+				log.Fatal("a moved lock is lost, or an unused file is busy")
+			}
+			h.table.Unpin(unused)
+			h.answerCommands()
+		}
+	})
+}
+
+// tableWithConversion releases the locks below a directory whose conversion they block, beside the crowd.
+func tableWithConversion(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		h.addCrowd(size)
+		dir := h.makeNode(state.Root)
+		converting := h.request(dir, queue.CR)
+		below := each(size, func(int) *table.Lock { return h.request(h.makeNode(dir), queue.PR) })
+		h.table.Convert(converting, queue.EX, 0, nil)
+		h.requireWaits(size + 1)
+		for _, l := range below {
+			h.table.Release(l)
+			h.answerCommands()
+		}
+		h.requireWaits(size)
+	})
+}
+
+// host is a table whose cluster grants all that it asks for.
+type host struct {
+	table   *table.Table
+	parents map[uint64]uint64
+	seq     uint64
+}
+
+const hostSession = 1
+
+// onTable counts the steps of a load on a new table.
+func (c *cluster) onTable(load func(h *host)) {
+	h := &host{parents: map[uint64]uint64{state.Root: 0}}
+	h.table = table.New(table.Config{Tree: h})
+	h.table.BeginSession(hostSession, 0)
+	steps, err := countSteps(func() { load(h) })
+	if err != nil {
+		log.Fatal(err)
+	}
+	c.totalSteps += steps
+}
+
+func (h *host) Parent(ino uint64) (uint64, bool) {
+	parent, ok := h.parents[ino]
+	return parent, ok
+}
+
+func (h *host) Ephemeral(uint64) bool { return false }
+
+func (h *host) makeNode(dir uint64) uint64 {
+	ino := state.Root + uint64(len(h.parents))
+	h.parents[ino] = dir
+	return ino
+}
+
+func (h *host) request(ino uint64, mode queue.Mode, own ...*table.Lock) *table.Lock {
+	l := &table.Lock{Ino: ino}
+	h.table.Request(l, mode, 0, own)
+	h.answerCommands()
+	return l
+}
+
+// addCrowd lets so many requests wait for a new file.
+func (h *host) addCrowd(size int) {
+	file := h.makeNode(state.Root)
+	for range size + 1 {
+		h.request(file, queue.EX)
+	}
+	h.requireWaits(size)
+}
+
+func (h *host) requireWaits(want int) {
+	if got := h.table.WaitingCount(); got != want {
+		log.Fatalf("%d requests wait, want %d", got, want)
+	}
+}
+
+func (h *host) answerCommands() {
+	for h.table.HasOutput() {
+		cmds := h.table.TakeOutput().Proposals
+		for _, cmd := range cmds {
+			h.seq++
+			cmd.Session, cmd.Seq = hostSession, h.seq
+		}
+		for _, cmd := range cmds {
+			h.answer(cmd)
+		}
+	}
+}
+
+func (h *host) answer(cmd *statepb.Command) {
+	for _, s := range cmd.GetAcquire().GetSteps() {
+		h.table.ApplyChange(state.Change{Kind: state.HostGranted, Session: hostSession, Ino: s.Ino, Mode: queue.Mode(s.Want), GrantSeq: cmd.Seq})
+	}
+	if op := cmd.GetRelease(); op != nil {
+		h.table.ApplyChange(state.Change{Kind: state.HostLowered, Session: hostSession, Ino: op.Ino, Mode: queue.Mode(op.Keep)})
+	}
+	h.table.ApplyChange(state.Change{Kind: state.CommandDone, Session: hostSession, Seq: cmd.Seq})
+}
