@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 )
 
 // heapTimeout limits the wait for a garbage collection of a daemon.
@@ -38,7 +38,7 @@ func (p benchDirs) heapSize() (bytes int64, err error) {
 
 // daemonHeapSize returns the live heap of a daemon, from .lockfs/status, after a garbage collection that began after
 // the call.
-func daemonHeapSize(m client.Mount) (bytes int64, err error) {
+func daemonHeapSize(m control.Mount) (bytes int64, err error) {
 	first := int64(-1)
 	for began := time.Now(); time.Since(began) < heapTimeout; {
 		status, err := m.Status("bench")
@@ -65,7 +65,7 @@ func daemonHeapSize(m client.Mount) (bytes int64, err error) {
 
 // causeGarbage makes a daemon allocate memory, so that its next garbage collection comes sooner. The metrics take much more than the
 // listing of a few locks, but not every user may read them.
-func causeGarbage(m client.Mount) error {
+func causeGarbage(m control.Mount) error {
 	_, err := os.ReadFile(m.Control("metrics"))
 	if errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist) {
 		_, err = os.ReadDir(m.Control("held"))

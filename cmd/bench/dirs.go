@@ -6,13 +6,13 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 // benchDirs are a directory made for the benchmark, as seen through several mounts of one tree.
 type benchDirs struct {
-	mounts []client.Mount
+	mounts []control.Mount
 	dirs   []string
 }
 
@@ -27,7 +27,7 @@ func makeBenchDirs(dirs []string) (benchDirs, error) {
 		dirs = []string{""}
 	}
 	for _, dir := range dirs {
-		m, rel, err := client.Find("bench", dir)
+		m, rel, err := control.Find("bench", dir)
 		if err != nil {
 			p.remove()
 			return p, err

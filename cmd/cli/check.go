@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/ioc"
@@ -34,7 +34,7 @@ token; their sequencers are all valid while one of these locks is held.`,
 	mount := mountFlag(cmd.Flags())
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		m, _, err := client.Find("check", *mount)
+		m, _, err := control.Find("check", *mount)
 		if err != nil {
 			return err
 		}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/run"
 	"github.com/lockfs/lockfs/fs/ioc"
@@ -35,7 +35,7 @@ mode is granted at once. A conversion from PW or EX to another mode commits the 
 			if !ok {
 				return exit.Usagef("convert", "%q is not a mode; expected nl, cr, cw, pr, pw or ex", args[1])
 			}
-			fd, _, err := client.Descriptor("convert", args[0])
+			fd, _, err := control.Descriptor("convert", args[0])
 			if err != nil {
 				return err
 			}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
@@ -25,7 +25,7 @@ may stat every file. A request that is blocked only by locks of its own process 
 	}
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		m, _, err := client.Find("deadlocks", firstArgument(args))
+		m, _, err := control.Find("deadlocks", firstArgument(args))
 		if err != nil {
 			return err
 		}
@@ -41,11 +41,11 @@ may stat every file. A request that is blocked only by locks of its own process 
 	return cmd
 }
 
-func printDeadlocks(w io.Writer, list []client.Deadlock, now time.Time) error {
+func printDeadlocks(w io.Writer, list []control.Deadlock, now time.Time) error {
 	b := &strings.Builder{}
 	for _, d := range list {
 		get := func(key string) string { return output.Printable(d.Fields.Get(key)) }
-		fmt.Fprintf(b, "%s ago: %s (%s) got EDEADLK for %s\n", client.Age(now, client.ParseTime(d.Fields.Get("time"))), get("victim"),
+		fmt.Fprintf(b, "%s ago: %s (%s) got EDEADLK for %s\n", control.Age(now, control.ParseTime(d.Fields.Get("time"))), get("victim"),
 			get("comm"),
 			pathText(d.Fields, "path"))
 		for _, wait := range d.Waits {
@@ -59,7 +59,7 @@ func printDeadlocks(w io.Writer, list []client.Deadlock, now time.Time) error {
 }
 
 // pathText returns the path of a file in a deadlock. The file may have been removed since.
-func pathText(f client.Fields, key string) string {
+func pathText(f control.Fields, key string) string {
 	if path := f.Get(key); path != "" {
 		return output.Printable(path)
 	}
@@ -67,7 +67,7 @@ func pathText(f client.Fields, key string) string {
 }
 
 // blockerText describes the lock, request or byte range that blocked a wait.
-func blockerText(wait client.Fields) string {
+func blockerText(wait control.Fields) string {
 	get := func(key string) string { return output.Printable(wait.Get(key)) }
 	who := get("of")
 	if c := get("of-comm"); c != "" {

@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/cmd/run"
-	locks "github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/client"
 )
 
 func eventsCommand() *cobra.Command {
@@ -68,7 +68,7 @@ is one line with their number, n. Byte ranges are not kept.`,
 			}
 			count = -1
 		}
-		m, path, err := client.Find("events", firstArgument(args))
+		m, path, err := control.Find("events", firstArgument(args))
 		if err != nil {
 			return err
 		}
@@ -79,7 +79,7 @@ is one line with their number, n. Byte ranges are not kept.`,
 			limit = time.Duration(wait)
 		}
 		timer := time.AfterFunc(limit, cancel)
-		for event, err := range locks.Watch(ctx, m.PathInMount(path)) {
+		for event, err := range client.Watch(ctx, m.PathInMount(path)) {
 			switch {
 			case errors.Is(err, context.Canceled):
 				return exit.Status(exit.Busy)

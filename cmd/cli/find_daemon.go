@@ -10,8 +10,8 @@ import (
 
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/daemon"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 	"github.com/lockfs/lockfs/fs"
@@ -36,13 +36,13 @@ func (f *daemonFinder) namesDirectory() bool {
 
 // foundDaemon is a daemon with a mount, one that waits, or a witness.
 type foundDaemon struct {
-	mount     client.Mount
+	mount     control.Mount
 	unmounted *daemon.Status // nil: it serves the mount
 	dir       string         // data directory of one without a mount
 }
 
 // find returns the daemon whose mount contains path. If there is none, it looks for one that has no mount. An empty path is as for
-// client.Find.
+// control.Find.
 func (f *daemonFinder) find(path string) (d foundDaemon, err error) {
 	if f.namesDirectory() {
 		if path != "" {
@@ -50,7 +50,7 @@ func (f *daemonFinder) find(path string) (d foundDaemon, err error) {
 		}
 		return f.findByDirectory()
 	}
-	if d.mount, _, err = client.Find(f.op, path); err == nil {
+	if d.mount, _, err = control.Find(f.op, path); err == nil {
 		_, err = d.mount.Status(f.op) // fails if the mount is a dead one, whose next daemon may wait
 	}
 	if code := exit.Code(err); code != exit.Unavailable && code != exit.Usage { // several dead mounts may be those of one daemon
@@ -84,31 +84,31 @@ func (f *daemonFinder) findByDirectory() (d foundDaemon, err error) {
 	case len(s.Mounts) == 0:
 		return d, &exit.Error{Op: f.op, Path: d.dir, What: "the daemon is starting", Do: "try again in a moment", Code: exit.Unavailable}
 	}
-	var mounts []client.Mount
+	var mounts []control.Mount
 	for _, point := range s.Mounts {
-		var m client.Mount
-		if m, _, err = client.Find(f.op, point); err == nil {
+		var m control.Mount
+		if m, _, err = control.Find(f.op, point); err == nil {
 			mounts = append(mounts, m)
 		}
 	}
 	if len(mounts) == 0 {
 		return d, err
 	}
-	d.mount = client.PreferUnrestricted(f.op, mounts)
+	d.mount = control.PreferUnrestricted(f.op, mounts)
 	return d, nil
 }
 
 // servesLater reports whether a daemon that waits will serve a path.
 func (d *foundDaemon) servesLater(path string) bool {
 	if path == "" {
-		path = client.MountVariable()
+		path = control.MountVariable()
 	}
 	abs, err := filepath.Abs(path)
 	return path == "" || err == nil && slices.ContainsFunc(d.unmounted.Mounts, func(m string) bool { return abs == m || strings.HasPrefix(abs, m+"/") })
 }
 
 // status returns the fields of .lockfs/status, or those that a daemon without a mount has.
-func (d *foundDaemon) status(op string) (client.Fields, error) {
+func (d *foundDaemon) status(op string) (control.Fields, error) {
 	if d.unmounted == nil {
 		return d.mount.Status(op)
 	}
@@ -116,22 +116,22 @@ func (d *foundDaemon) status(op string) (client.Fields, error) {
 }
 
 // hosts returns the fields of the hosts.
-func (d *foundDaemon) hosts(op string) ([]client.Fields, error) {
+func (d *foundDaemon) hosts(op string) ([]control.Fields, error) {
 	if d.unmounted == nil {
 		return d.mount.Hosts(op)
 	}
-	list := []client.Fields{} // not nil: JSON shows it
+	list := []control.Fields{} // not nil: JSON shows it
 	for _, h := range d.unmounted.Hosts {
-		list = append(list, append(client.Fields{{Key: "host", Value: h.Name}}, fieldsOf(h.Facts)...))
+		list = append(list, append(control.Fields{{Key: "host", Value: h.Name}}, fieldsOf(h.Facts)...))
 	}
 	return list, nil
 }
 
 // fieldsOf returns facts as the mount shows them: without those that are empty.
-func fieldsOf(facts []fs.Fact) (fields client.Fields) {
+func fieldsOf(facts []fs.Fact) (fields control.Fields) {
 	for _, f := range facts {
 		if f.Value != "" {
-			fields = append(fields, client.Field{Key: f.Key, Value: f.Value})
+			fields = append(fields, control.Field{Key: f.Key, Value: f.Value})
 		}
 	}
 	return fields

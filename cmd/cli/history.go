@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/duration"
 )
@@ -61,7 +61,7 @@ func parsePastTime(text string, now time.Time) (time.Time, bool) {
 
 // printHistory prints what happened to the locks of a path. What is missing goes to standard error.
 func printHistory(cmd *cobra.Command, path string, since time.Time, asJSON bool) error {
-	m, rel, err := client.Find("events", path)
+	m, rel, err := control.Find("events", path)
 	if err != nil {
 		return err
 	}
@@ -75,9 +75,9 @@ func printHistory(cmd *cobra.Command, path string, since time.Time, asJSON bool)
 		case at == "#":
 			output.Linef(cmd.ErrOrStderr(), "lockfs: events: %s", notice)
 		case asJSON:
-			err = output.JSON(cmd.OutOrStdout(), append(client.Fields{{Key: "time", Value: at}}, noticeObject(notice)...))
+			err = output.JSON(cmd.OutOrStdout(), append(control.Fields{{Key: "time", Value: at}}, noticeObject(notice)...))
 		default:
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s %s\n", client.ParseTime(at).Local().Format("2006-01-02 15:04:05.000"), notice)
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s %s\n", control.ParseTime(at).Local().Format("2006-01-02 15:04:05.000"), notice)
 		}
 		if err != nil {
 			return err

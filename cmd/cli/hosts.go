@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
@@ -53,7 +53,7 @@ its cluster, by its data directory.`,
 			return output.JSON(cmd.OutOrStdout(), list)
 		}
 		keys := []string{"host", "role", "state", "address", "session", "log", "version", "vote", "zone", "fence"}
-		if slices.ContainsFunc(list, func(h client.Fields) bool { return h.Get("secret") != "" }) {
+		if slices.ContainsFunc(list, func(h control.Fields) bool { return h.Get("secret") != "" }) {
 			keys = append(keys, "secret")
 		}
 		rows := [][]string{strings.Fields("NAME " + strings.ToUpper(strings.Join(keys[1:], " ")))}
@@ -70,7 +70,7 @@ its cluster, by its data directory.`,
 }
 
 // hostWarnings returns what an operator must know beside the list of hosts.
-func hostWarnings(d *foundDaemon, hosts []client.Fields) (warnings []string) {
+func hostWarnings(d *foundDaemon, hosts []control.Fields) (warnings []string) {
 	if text := d.waitText(); text != "" {
 		return []string{text}
 	}
@@ -93,7 +93,7 @@ func hostWarnings(d *foundDaemon, hosts []client.Fields) (warnings []string) {
 }
 
 // hostText returns a field of a host for the table.
-func hostText(h client.Fields, key string) string {
+func hostText(h control.Fields, key string) string {
 	value := h.Get(key)
 	switch {
 	case key == "state" && value == "left": // programs read this word, and a person takes it for a host that is no member

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
@@ -75,12 +75,12 @@ Its other orphan locks stay. Without a majority of the voters leave fails at onc
 }
 
 // reportHolders prints which processes of this host still hold locks. To leave takes until they have released them, or --drain has passed.
-func reportHolders(w io.Writer, m client.Mount, status client.Fields) {
+func reportHolders(w io.Writer, m control.Mount, status control.Fields) {
 	held, err := m.Held("")
 	if err != nil {
 		return // the command that follows fails, too
 	}
-	held = slices.DeleteFunc(held, func(l client.Lock) bool { return l.Host != status.Get("host") })
+	held = slices.DeleteFunc(held, func(l control.Lock) bool { return l.Host != status.Get("host") })
 	if len(held) == 0 {
 		return
 	}
@@ -95,7 +95,7 @@ func reportHolders(w io.Writer, m client.Mount, status client.Fields) {
 }
 
 // leaveSelf makes this host leave its cluster. It returns when the daemon has ended.
-func leaveSelf(d *foundDaemon, status client.Fields) error {
+func leaveSelf(d *foundDaemon, status control.Fields) error {
 	daemon := -1
 	if pid, err := strconv.Atoi(status.Get("pid")); err == nil {
 		daemon, _ = unix.PidfdOpen(pid, 0) // fails for a process in another PID namespace

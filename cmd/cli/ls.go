@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
@@ -48,8 +48,8 @@ If a lock is fenced, the column FENCE says what ends its holder at a loss: kill 
 
 // listLocks returns the holders and waiting requests at a path of the command line and below it. fault says why the list may be old, or is
 // empty.
-func listLocks(op, path string) (locks []client.Lock, fault string, err error) {
-	m, rel, err := client.Find(op, path)
+func listLocks(op, path string) (locks []control.Lock, fault string, err error) {
+	m, rel, err := control.Find(op, path)
 	if err != nil {
 		return nil, "", err
 	}
@@ -65,14 +65,14 @@ func listLocks(op, path string) (locks []client.Lock, fault string, err error) {
 	if err != nil {
 		return nil, "", exit.Of(op, path, err)
 	}
-	return client.MergeQueues(held, waiting), fault, nil
+	return control.MergeQueues(held, waiting), fault, nil
 }
 
-func printLocks(w io.Writer, locks []client.Lock, now time.Time) error {
+func printLocks(w io.Writer, locks []control.Lock, now time.Time) error {
 	rows := [][]string{{"PATH", "MODE", "STATE", "FOR", "PROCESS", "USER", "COMMAND"}}
 	fences := []string{"FENCE"}
 	for _, l := range locks {
-		rows = append(rows, []string{l.Path, l.ModeText(), l.StateText(), client.Age(now, l.Since), l.HolderName(), l.User(), l.Command()})
+		rows = append(rows, []string{l.Path, l.ModeText(), l.StateText(), control.Age(now, l.Since), l.HolderName(), l.User(), l.Command()})
 		fences = append(fences, cmp.Or(l.Fields.Get("fence"), "-"))
 	}
 	if slices.ContainsFunc(fences[1:], func(fence string) bool { return fence != "-" }) {

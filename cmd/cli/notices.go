@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/cmd/run"
@@ -37,7 +37,7 @@ share the queue: each notice goes to one of them.`,
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "wait for more until the lock is lost")
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		fd, _, err := client.Descriptor("notices", args[0])
+		fd, _, err := control.Descriptor("notices", args[0])
 		if err != nil {
 			return err
 		}
@@ -86,9 +86,9 @@ func printNotices(w io.Writer, fd int, asJSON bool) (n int, err error) {
 }
 
 // noticeObject returns a notice as the fields of a JSON object: its kind, then its key=value words.
-func noticeObject(line string) client.Fields {
-	kind, fields := client.ParseWords(line)
-	return append(client.Fields{{Key: "kind", Value: kind}}, fields...)
+func noticeObject(line string) control.Fields {
+	kind, fields := control.ParseWords(line)
+	return append(control.Fields{{Key: "kind", Value: kind}}, fields...)
 }
 
 // waitNotice waits for a notice, for up to millis milliseconds, or without limit if millis is negative. If the lock

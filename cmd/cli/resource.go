@@ -5,26 +5,26 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 // resource is the file or directory that a path of the command line names.
 type resource struct {
-	mount client.Mount
+	mount control.Mount
 	path  string // in the tree, "" for its root
 	isDir bool
 }
 
 // findResource finds the resource of a path. DIR/.lock stands for the directory.
 func findResource(op, path string) (r resource, err error) {
-	if r.mount, r.path, err = client.Find(op, path); err != nil {
+	if r.mount, r.path, err = control.Find(op, path); err != nil {
 		return r, err
 	}
 	if r.isDir, err = r.mount.IsDir(r.path); err != nil {
 		return r, exit.Of(op, path, err)
 	}
-	if client.IsLockFile(r.mount.PathInMount(r.path)) {
+	if control.IsLockFile(r.mount.PathInMount(r.path)) {
 		r.path, r.isDir = strings.TrimPrefix(filepath.Dir("/"+r.path), "/"), true
 	}
 	return r, nil
@@ -39,14 +39,14 @@ func (r resource) listing() string {
 }
 
 // holders returns the held locks of the resource.
-func (r resource) holders() ([]client.Lock, error) {
+func (r resource) holders() ([]control.Lock, error) {
 	held, err := r.mount.HeldHere(r.listing())
 	return r.ownLocks(held), err
 }
 
 // ownLocks returns the locks of the resource among those of its listing. The listing DIR/.lock has those
 // of the directory and of a file with this name. The locks of a file may show another of its names.
-func (r resource) ownLocks(locks []client.Lock) []client.Lock {
+func (r resource) ownLocks(locks []control.Lock) []control.Lock {
 	dir := filepath.Dir("/" + r.listing())
-	return slices.DeleteFunc(locks, func(l client.Lock) bool { return (l.Fields.Get("path") == dir) != r.isDir })
+	return slices.DeleteFunc(locks, func(l control.Lock) bool { return (l.Fields.Get("path") == dir) != r.isDir })
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
@@ -63,7 +63,7 @@ Root and the owner of PATH may do this.`,
 const maxNamedHolders = 20
 
 // chooseHolders returns the locks that the arguments mean.
-func chooseHolders(held []client.Lock, args []string, all bool) ([]client.Lock, error) {
+func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock, error) {
 	var names []string
 	isNamed := make(map[string]bool)
 	for _, l := range held {
@@ -79,7 +79,7 @@ func chooseHolders(held []client.Lock, args []string, all bool) ([]client.Lock, 
 	case len(args) == 2 && all:
 		return nil, exit.Usagef("revoke", "give HOLDER or --all, not both")
 	case len(args) == 2:
-		named := slices.DeleteFunc(slices.Clone(held), func(l client.Lock) bool { return args[1] != l.HolderName() && args[1] != l.Host })
+		named := slices.DeleteFunc(slices.Clone(held), func(l control.Lock) bool { return args[1] != l.HolderName() && args[1] != l.Host })
 		if len(named) > 0 {
 			return named, nil
 		}
@@ -98,11 +98,11 @@ func chooseHolders(held []client.Lock, args []string, all bool) ([]client.Lock, 
 // revokeLocks takes locks away. A lock may not be found under its name: it was released or converted,
 // or another lock of its process was taken in its place. So revokeLocks lists the locks again, and
 // goes on with those that are left of these processes. It does not touch their new locks.
-func (r resource) revokeLocks(cmd *cobra.Command, locks []client.Lock) error {
-	var revoker client.Revoker
+func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock) error {
+	var revoker control.Revoker
 	defer revoker.Close()
 	for isFirst := true; ; isFirst = false {
-		missed := make(map[string][]client.Lock) // by process
+		missed := make(map[string][]control.Lock) // by process
 		hasRevoked := false
 		for _, l := range locks {
 			switch err := revokeLock(cmd.ErrOrStderr(), &revoker, l); {
@@ -127,14 +127,14 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []client.Lock) error {
 }
 
 // leftLocks returns the held locks that may be missed ones of the tried locks.
-func leftLocks(held, tried []client.Lock, missed map[string][]client.Lock) []client.Lock {
+func leftLocks(held, tried []control.Lock, missed map[string][]control.Lock) []control.Lock {
 	newest := make(map[string]time.Time)
 	for _, l := range tried {
 		if name := l.HolderName(); l.Since.After(newest[name]) {
 			newest[name] = l.Since
 		}
 	}
-	return slices.DeleteFunc(held, func(l client.Lock) bool {
+	return slices.DeleteFunc(held, func(l control.Lock) bool {
 		ofProcess := missed[l.HolderName()]
 		isConverted := len(ofProcess) > 0 && ofProcess[0].Mode != l.Mode
 		return len(ofProcess) == 0 || !isConverted && l.Since.After(newest[l.HolderName()].Add(clockJitter))
@@ -149,7 +149,7 @@ const revokeLimit = time.Minute
 
 // revokeLock takes a lock away. It returns when the process does not have it any more, and os.ErrNotExist if it did
 // not have it.
-func revokeLock(log io.Writer, revoker *client.Revoker, l client.Lock) error {
+func revokeLock(log io.Writer, revoker *control.Revoker, l control.Lock) error {
 	for begin, waits := time.Now(), false; ; waits = true {
 		err := revoker.Revoke(l)
 		switch {

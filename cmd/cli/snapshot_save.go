@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/cmd/client"
 	"github.com/lockfs/lockfs/cmd/daemon"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
@@ -92,7 +92,7 @@ reads the log to its end, and says so: everything is there that the host had rec
 type snapshotSource func(w io.Writer) error
 
 // saveFromMount returns the source for a daemon with a mount.
-func saveFromMount(op string, m client.Mount) snapshotSource {
+func saveFromMount(op string, m control.Mount) snapshotSource {
 	return func(w io.Writer) error {
 		from, err := m.OpenSnapshot(op)
 		if err != nil {

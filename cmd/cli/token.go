@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/ioc"
@@ -31,7 +31,7 @@ one word) for lockfs check.`,
 	cmd.Flags().BoolVar(&sequencer, "sequencer", false, "print the sequencer instead")
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		fd, info, err := client.Descriptor("token", args[0])
+		fd, info, err := control.Descriptor("token", args[0])
 		if err != nil {
 			return err
 		}
@@ -48,9 +48,9 @@ one word) for lockfs check.`,
 				Token     uint64 `json:"token"`
 				Mode      string `json:"mode"`
 				Path      string `json:"path"`
-				Bytes     []byte `json:"path-bytes,omitempty"` // see client.NonUTF8
+				Bytes     []byte `json:"path-bytes,omitempty"` // see control.NonUTF8
 				Sequencer string `json:"sequencer"`
-			}{seq.Token, queue.Mode(info.Mode).String(), info.Path, client.NonUTF8(info.Path), seq.Text})
+			}{seq.Token, queue.Mode(info.Mode).String(), info.Path, control.NonUTF8(info.Path), seq.Text})
 		}
 		t, err := ioc.TokenOf(fd)
 		if err != nil {

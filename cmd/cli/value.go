@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/ioc"
@@ -35,7 +35,7 @@ with a warning.`,
 	cmd.Flags().StringVar(&set, "set", "", "replace the value; - reads it from standard input")
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		fd, _, err := client.Descriptor("value", args[0])
+		fd, _, err := control.Descriptor("value", args[0])
 		if err != nil {
 			return err
 		}

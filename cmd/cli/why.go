@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
@@ -62,16 +62,16 @@ For a persistent slot, why names the host that has left it, and says if that hos
 
 // A lockSituation is everything that can block a request for one resource.
 type lockSituation struct {
-	Path    string        `json:"path"`
-	Bytes   []byte        `json:"path-bytes,omitempty"` // see client.NonUTF8
-	Held    []client.Lock `json:"held"`
-	Waiting []client.Lock `json:"waiting"`
-	Above   []client.Lock `json:"above"` // locks on the directories above it
-	Below   []client.Lock `json:"below"` // locks below it, if it is a directory
+	Path    string         `json:"path"`
+	Bytes   []byte         `json:"path-bytes,omitempty"` // see control.NonUTF8
+	Held    []control.Lock `json:"held"`
+	Waiting []control.Lock `json:"waiting"`
+	Above   []control.Lock `json:"above"` // locks on the directories above it
+	Below   []control.Lock `json:"below"` // locks below it, if it is a directory
 
-	mount      client.Mount
-	allWaiting []client.Lock // all waiting requests of the tree
-	fault      string        // why all this may be old, or empty
+	mount      control.Mount
+	allWaiting []control.Lock // all waiting requests of the tree
+	fault      string         // why all this may be old, or empty
 }
 
 func (r lockSituation) isFree() bool {
@@ -85,13 +85,13 @@ func findBlockers(path string) (r lockSituation, err error) {
 		return r, err
 	}
 	m, rel := about.mount, about.path
-	r = lockSituation{Path: "/" + rel, Bytes: client.NonUTF8("/" + rel), fault: m.NoContact(), Above: []client.Lock{}, Below: []client.Lock{}}
+	r = lockSituation{Path: "/" + rel, Bytes: control.NonUTF8("/" + rel), fault: m.NoContact(), Above: []control.Lock{}, Below: []control.Lock{}}
 	r.mount = m
 	if about.isDir {
 		if r.Below, err = m.Held(rel); err != nil {
 			return r, exit.Of("why", path, err)
 		}
-		r.Below = slices.DeleteFunc(r.Below, func(l client.Lock) bool { // the listing DIR/.lock also has the locks of DIR
+		r.Below = slices.DeleteFunc(r.Below, func(l control.Lock) bool { // the listing DIR/.lock also has the locks of DIR
 			path := l.Fields.Get("path")
 			return path == r.Path || path == filepath.Dir(r.Path)
 		})
@@ -141,7 +141,7 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 }
 
 // describe names the process of a lock, with its user and command.
-func describe(l client.Lock) string {
+func describe(l control.Lock) string {
 	who := l.HolderName() + " (" + l.User()
 	if c := l.Command(); c != "-" {
 		who += ", " + c
@@ -150,23 +150,23 @@ func describe(l client.Lock) string {
 }
 
 // describeHeld returns what follows the path of a lock in a sentence.
-func (r lockSituation) describeHeld(now time.Time, l client.Lock) string {
+func (r lockSituation) describeHeld(now time.Time, l control.Lock) string {
 	if l.IsOrphan() && r.mount.IsSlot(l.Path) {
 		host := output.Printable(l.Host)
 		if _, err := os.Stat(r.mount.Control("hosts/" + l.Host)); errors.Is(err, os.ErrNotExist) {
 			return fmt.Sprintf("is the slot of %s, which is no longer a host of the cluster; lockfs leave %[1]s frees it", host)
 		}
-		return fmt.Sprintf("is the slot of %s, left by %s %s ago; that host can adopt it", host, describe(l), client.Age(now, l.Since))
+		return fmt.Sprintf("is the slot of %s, left by %s %s ago; that host can adopt it", host, describe(l), control.Age(now, l.Since))
 	}
 	if l.IsOrphan() {
-		return fmt.Sprintf("has an orphan lock %s, left by %s %s ago; adopt or revoke it", l.ModeText(), describe(l), client.Age(now, l.Since))
+		return fmt.Sprintf("has an orphan lock %s, left by %s %s ago; adopt or revoke it", l.ModeText(), describe(l), control.Age(now, l.Since))
 	}
 	return fmt.Sprintf("is held %s by %s%s", l.ModeText(), describe(l), heldSince(now, l))
 }
 
-func heldSince(now time.Time, l client.Lock) string {
+func heldSince(now time.Time, l control.Lock) string {
 	if l.Since.IsZero() {
 		return ""
 	}
-	return " for " + client.Age(now, l.Since)
+	return " for " + control.Age(now, l.Since)
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
@@ -24,12 +24,12 @@ type chainPrinter struct {
 	out *bufio.Writer
 	now time.Time
 
-	waitsOf      map[string][]client.Lock // by the name of their process, and of each one whose locks that inherited
-	holders      map[string]bool          // processes with a lock of the resource, above it or below it
-	ahead        map[string]bool          // processes of the requests that were printed
-	followed     map[string]bool          // processes whose waits were printed
-	explained    map[requestKey]bool      // requests whose blockers were printed, or will be
-	lastBlockers []string                 // of the request before, without those that only wait ahead
+	waitsOf      map[string][]control.Lock // by the name of their process, and of each one whose locks that inherited
+	holders      map[string]bool           // processes with a lock of the resource, above it or below it
+	ahead        map[string]bool           // processes of the requests that were printed
+	followed     map[string]bool           // processes whose waits were printed
+	explained    map[requestKey]bool       // requests whose blockers were printed, or will be
+	lastBlockers []string                  // of the request before, without those that only wait ahead
 }
 
 // requestKey identifies a request.
@@ -40,7 +40,7 @@ type requestKey struct {
 
 func newChainPrinter(out *bufio.Writer, now time.Time, r lockSituation) *chainPrinter {
 	p := &chainPrinter{
-		out: out, now: now, waitsOf: map[string][]client.Lock{},
+		out: out, now: now, waitsOf: map[string][]control.Lock{},
 		holders: map[string]bool{}, ahead: map[string]bool{}, followed: map[string]bool{}, explained: map[requestKey]bool{},
 	}
 	for _, l := range r.allWaiting {
@@ -71,7 +71,7 @@ func processName(party string) string {
 
 // printBlockers prints what blocks the next request for the resource. The requests ahead of it have
 // lines of their own, so it only names the first of them.
-func (p *chainPrinter) printBlockers(l client.Lock) {
+func (p *chainPrinter) printBlockers(l control.Lock) {
 	var blockers, ahead []string
 	for _, by := range l.BlockedBy() {
 		if name := processName(by); p.ahead[name] && !p.holders[name] {

@@ -7,10 +7,10 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/input"
-	locks "github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -47,7 +47,7 @@ func (o *options) acquireRange(path string) (heldLock, error) {
 	if err != nil {
 		return heldLock{}, err
 	}
-	if client.IsLockFile(file) {
+	if control.IsLockFile(file) {
 		return heldLock{}, noBytesError(path)
 	}
 	fd, err := o.openForRange(file)
@@ -57,7 +57,7 @@ func (o *options) acquireRange(path string) (heldLock, error) {
 	if err := o.lockRange(fd, file); err != nil {
 		return heldLock{}, err
 	}
-	l, err := locks.Inherited(fd)
+	l, err := client.Inherited(fd)
 	if err != nil {
 		return heldLock{}, exit.Of("run", file, err)
 	}
@@ -77,7 +77,7 @@ func (o *options) openForRange(file string) (int, error) {
 	if o.requestedMode() == queue.EX {
 		unix.Close(fd)
 		name := file
-		if client.IsAlias(file + "@nl") { // in this view an open for writing would take EX
+		if control.IsAlias(file + "@nl") { // in this view an open for writing would take EX
 			name += "@nl"
 		}
 		if fd, err = WithSignalsBlocked(func() (int, error) { return unix.Open(name, unix.O_RDWR|unix.O_CLOEXEC, 0) }); err != nil {

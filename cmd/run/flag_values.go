@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/input"
-	locks "github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -62,8 +62,8 @@ func (f slotsFlag) String() string {
 
 func (f slotsFlag) Set(s string) error {
 	n, err := strconv.Atoi(s)
-	if err != nil || n < 1 || n > locks.MaxSlots {
-		return fmt.Errorf("expected a number from 1 to %d", locks.MaxSlots)
+	if err != nil || n < 1 || n > client.MaxSlots {
+		return fmt.Errorf("expected a number from 1 to %d", client.MaxSlots)
 	}
 	*f.n = n
 	return nil

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
@@ -42,7 +42,7 @@ func (o *options) reportHolders(path string, describe func() string) (stop func(
 // request is not found. Then describeBlockers names all holders of the resource. It returns "" if the request has just
 // been granted.
 func describeBlockers(path string) string {
-	m, rel, err := client.Locate("run", path)
+	m, rel, err := control.Locate("run", path)
 	if err != nil {
 		return "holders unknown"
 	}
@@ -72,19 +72,19 @@ func describeBlockers(path string) string {
 // others, they would keep the daemon busy.
 const maxListedWaiters = 100
 
-func isCrowded(m client.Mount) bool {
+func isCrowded(m control.Mount) bool {
 	status, _ := m.Status("run") // without it there is no number
 	waiting, _ := strconv.Atoi(status.Get("waiting"))
 	return waiting > maxListedWaiters
 }
 
-func isOwnHost(m client.Mount, host string) bool {
+func isOwnHost(m control.Mount, host string) bool {
 	status, _ := m.Status("run") // without it there is no name
 	return status.Get("host") == host
 }
 
 // adviseOnOrphan returns a sentence to append if a resource has an orphan lock, for which a request may wait for ever.
-func adviseOnOrphan(m client.Mount, rel string) string {
+func adviseOnOrphan(m control.Mount, rel string) string {
 	locks, _ := m.HeldHere(rel) // without them there is no advice
 	for _, l := range locks {
 		if l.IsOrphan() {
@@ -96,7 +96,7 @@ func adviseOnOrphan(m client.Mount, rel string) string {
 
 // describeSlotHolders names the holders of a directory's slots.
 func describeSlotHolders(dir string) string {
-	m, rel, err := client.Locate("run", dir)
+	m, rel, err := control.Locate("run", dir)
 	if err != nil {
 		return "holders unknown"
 	}
@@ -122,7 +122,7 @@ func describeSlotHolders(dir string) string {
 }
 
 // describeHolder returns the host, PID and program of a lock's process.
-func describeHolder(l client.Lock) string {
+func describeHolder(l control.Lock) string {
 	comm := l.Fields.Get("comm")
 	if comm == "" {
 		comm = l.Fields.Get("command")
@@ -146,7 +146,7 @@ func noContact(path string) string {
 	if fd, is := strings.CutPrefix(path, "FD "); is {
 		path, _ = os.Readlink("/proc/self/fd/" + fd) // "" if it is closed
 	}
-	if m, _, err := client.Locate("run", path); path != "" && err == nil {
+	if m, _, err := control.Locate("run", path); path != "" && err == nil {
 		return m.NoContact()
 	}
 	return ""

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
@@ -89,7 +89,7 @@ func isDirectory(fd int) bool {
 func (o *options) suitsFlock(fd int, info ioc.Info) bool {
 	path, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd)) // without /proc the daemon refuses a .lock
 	return info.View == ioc.ViewPosix && o.requestedMode() == queue.EX && o.request.Bits() == 0 && o.ttl == 0 &&
-		!isDirectory(fd) && !client.IsLockFile(path)
+		!isDirectory(fd) && !control.IsLockFile(path)
 }
 
 // lockByFlock takes EX with flock(2). Like that call it releases a weaker lock first.

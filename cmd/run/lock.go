@@ -10,10 +10,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
-	locks "github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -28,7 +28,7 @@ type heldLock struct {
 	slot  int // number of the slot with --slots, else 0
 
 	isJoined bool // another process took the lock: see --reentrant
-	events   *locks.HeldLock
+	events   *client.HeldLock
 }
 
 // Blocked is that of supervise.Lock.
@@ -37,7 +37,7 @@ func (h heldLock) Blocked() <-chan struct{} { return h.events.Blocked() }
 // LossReason is that of supervise.Lock.
 func (h heldLock) LossReason() string {
 	if err := h.events.Err(); err != nil {
-		return strings.TrimPrefix(strings.TrimPrefix(err.Error(), locks.ErrLost.Error()), ": ")
+		return strings.TrimPrefix(strings.TrimPrefix(err.Error(), client.ErrLost.Error()), ": ")
 	}
 	return ""
 }
@@ -60,7 +60,7 @@ func (o *options) acquireLock(path string) (heldLock, error) {
 	if err != nil {
 		return heldLock{}, err
 	}
-	l, err := locks.Inherited(fd)
+	l, err := client.Inherited(fd)
 	if err != nil {
 		return heldLock{}, exit.Of("run", path, err)
 	}
@@ -79,7 +79,7 @@ func lockFileOf(path string) (string, error) {
 	}
 	file, err := lockfile.Of(abs)
 	if err != nil {
-		if _, _, err := client.Find("run", abs); err != nil { // it says what to do
+		if _, _, err := control.Find("run", abs); err != nil { // it says what to do
 			return "", err
 		}
 		return "", exit.Of("run", path, err)
@@ -111,7 +111,7 @@ func (o *options) tryOpenAndLock(path string) (int, ioc.Request, error) {
 		return 0, ioc.Request{}, o.requestError(path, err)
 	}
 	if isRefusedOpen(err) && (o.requestedMode().Writes() || o.requestedMode() == queue.CW) {
-		if alias := path + "@" + strings.ToLower(o.requestedMode().String()); client.IsAlias(alias) {
+		if alias := path + "@" + strings.ToLower(o.requestedMode().String()); control.IsAlias(alias) {
 			return o.openAlias(path, alias)
 		}
 		fd, err = unix.Open(path, unix.O_WRONLY|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
@@ -220,7 +220,7 @@ func openError(path string, err error) error {
 
 // lockDescriptor locks, converts or unlocks an inherited descriptor, as flock(1) does with a number.
 func (o *options) lockDescriptor(arg string) error {
-	fd, info, err := client.Descriptor("run", arg)
+	fd, info, err := control.Descriptor("run", arg)
 	if err != nil {
 		return err
 	}

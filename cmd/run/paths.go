@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -18,13 +18,13 @@ func pathInMount(path string) (string, error) {
 	if err != nil {
 		return "", exit.Of("run", path, err)
 	}
-	if _, _, err := client.Locate("run", abs); err != nil {
+	if _, _, err := control.Locate("run", abs); err != nil {
 		if target, ok := missingTarget(abs); ok {
 			return pathInMount(target)
 		}
 		return "", err
 	}
-	if client.IsAlias(abs) {
+	if control.IsAlias(abs) {
 		suffix := abs[strings.LastIndexByte(abs, '@'):]
 		word, _, _ := strings.Cut(suffix[1:], ",")
 		if _, ok := queue.ParseMode(word); ok {

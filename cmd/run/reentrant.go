@@ -10,10 +10,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
-	locks "github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -53,7 +53,7 @@ func (o *options) joinOrAcquireLock(path string) (heldLock, error) {
 	case fd < 0:
 		return o.acquireLock(path)
 	}
-	l, err := locks.Inherited(fd)
+	l, err := client.Inherited(fd)
 	if err != nil {
 		return heldLock{}, exit.Of("run", file, err)
 	}
@@ -69,12 +69,12 @@ func (o *options) joinOrAcquireLock(path string) (heldLock, error) {
 // findCoveringLock returns the descriptor whose lock on path covers the requested mode, or -1. Without one it fails if a descriptor has lost
 // its lock on path, or has one that a new request would wait for.
 func (o *options) findCoveringLock(path string, descriptors []int) (int, error) {
-	m, rel, err := client.Locate("run", path)
+	m, rel, err := control.Locate("run", path)
 	if err != nil {
 		return -1, err
 	}
 	resource, wanted := filepath.Join("/", rel), o.requestedMode()
-	if client.IsLockFile(path) {
+	if control.IsLockFile(path) {
 		resource = filepath.Dir(strings.TrimPrefix(resource, "/.lockfs/tree"))
 	}
 	var file unix.Stat_t

@@ -11,7 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
-	locks "github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -32,7 +32,7 @@ func (o *options) acquireSlot(dir string) (heldLock, error) {
 	began := time.Now()
 	stop := o.reportHolders(dir, func() string { return fmt.Sprintf("one of %d slots, %s", o.slots, describeSlotHolders(dir)) })
 	ctx, stopWatching := o.withCancellation(ctx)
-	l, err := locks.LockSlot(ctx, dir, o.slots, o.lockRequest().Flags)
+	l, err := client.LockSlot(ctx, dir, o.slots, o.lockRequest().Flags)
 	stopWatching()
 	stop()
 	if err != nil {
@@ -52,11 +52,11 @@ func (o *options) acquireSlot(dir string) (heldLock, error) {
 
 // slotError returns the error for a slot that was not granted.
 func (o *options) slotError(dir string, err error) error {
-	count := new(locks.SlotCountError)
+	count := new(client.SlotCountError)
 	switch {
 	case o.isCancelled():
 		return errCancelled
-	case errors.Is(err, locks.ErrNoOrphanLock):
+	case errors.Is(err, client.ErrNoOrphanLock):
 		return &exit.Error{Op: "run", Path: dir, What: "this host has left no slot to adopt", Code: exit.NoInput, Err: err,
 			Do: "omit --adopt to take a new one"}
 	case o.isAdoption() && isBusy(err) && o.waiting.ConflictCode == exit.Busy:
@@ -68,10 +68,10 @@ func (o *options) slotError(dir string, err error) error {
 	case errors.As(err, &count):
 		return &exit.Error{Op: "run", Path: dir, What: count.Error(), Code: exit.Usage,
 			Do: fmt.Sprintf("give --slots %d, or ask its owner to change it: setfattr -n %s -v %d %s", count.Actual, state.XattrSlots, o.slots, dir)}
-	case errors.Is(err, locks.ErrSlotsNotSet):
+	case errors.Is(err, client.ErrSlotsNotSet):
 		return &exit.Error{Op: "run", Path: dir, What: "the number of slots is not set", Code: exit.Refused, Err: err,
 			Do: fmt.Sprintf("its owner or root can set it: setfattr -n %s -v %d %s", state.XattrSlots, o.slots, dir)}
-	case errors.Is(err, locks.ErrView):
+	case errors.Is(err, client.ErrView):
 		return exit.Usagef("run", "--slots needs a mount with the view lock or posix; %s is in a mount with the view dlmfs", dir)
 	case errors.Is(err, context.DeadlineExceeded):
 		return o.waiting.Error("run", dir, unix.ETIMEDOUT)

@@ -6,14 +6,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
 // A monitor shows the locks at and below one path.
 type monitor struct {
-	mount     client.Mount
+	mount     control.Mount
 	path      string // path in the tree
 	givenPath string // path on the command line
 	selection
@@ -25,7 +25,7 @@ func newWatch(args []string, s selection) (*monitor, error) {
 		w.givenPath = args[0]
 	}
 	var err error
-	if w.mount, w.path, err = client.Find("top", w.givenPath); err != nil {
+	if w.mount, w.path, err = control.Find("top", w.givenPath); err != nil {
 		return nil, err
 	}
 	if _, err := w.mount.IsDir(w.path); err != nil {

@@ -4,25 +4,25 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 )
 
 // A sample is the state of the hosts and locks at one time.
 type sample struct {
 	time     time.Time
 	readTime time.Duration // time needed to read it
-	hosts    []client.Fields
+	hosts    []control.Fields
 	rows     []row
 }
 
 // A row is a lock or a waiting request.
 type row struct {
-	client.Lock
+	control.Lock
 	waiters int // requests that this one may block: for a lock all requests of the resource, for a request those behind it
 }
 
 // readLocks reads the locks and requests at a path and below it.
-func readLocks(m client.Mount, path string) (sample, error) {
+func readLocks(m control.Mount, path string) (sample, error) {
 	r := sample{time: time.Now()}
 	var err error
 	if r.hosts, err = m.Hosts("top"); err != nil {
@@ -40,7 +40,7 @@ func readLocks(m client.Mount, path string) (sample, error) {
 	for _, l := range waiting {
 		queue[l.Path]++
 	}
-	for _, l := range client.MergeQueues(held, waiting) {
+	for _, l := range control.MergeQueues(held, waiting) {
 		r.rows = append(r.rows, row{l, max(0, queue[l.Path]-l.Place)})
 	}
 	r.readTime = time.Since(r.time)
@@ -59,18 +59,18 @@ func (r *sample) count() (held, waiting int) {
 
 // A jsonSample is a sample for --json.
 type jsonSample struct {
-	Time    time.Time       `json:"time"`
-	Held    int             `json:"held"` // total, like Waiting
-	Waiting int             `json:"waiting"`
-	Hosts   []client.Fields `json:"hosts"`
-	Locks   []client.Fields `json:"locks"` // only those that match the filter
+	Time    time.Time        `json:"time"`
+	Held    int              `json:"held"` // total, like Waiting
+	Waiting int              `json:"waiting"`
+	Hosts   []control.Fields `json:"hosts"`
+	Locks   []control.Fields `json:"locks"` // only those that match the filter
 }
 
 func (r *sample) toJSON(rows []row) jsonSample {
-	o := jsonSample{Time: r.time, Hosts: r.hosts, Locks: make([]client.Fields, len(rows))} // not nil: JSON shows it
+	o := jsonSample{Time: r.time, Hosts: r.hosts, Locks: make([]control.Fields, len(rows))} // not nil: JSON shows it
 	o.Held, o.Waiting = r.count()
 	for i, x := range rows {
-		o.Locks[i] = append(x.AllFields(), client.Field{Key: "waiters", Value: strconv.Itoa(x.waiters)})
+		o.Locks[i] = append(x.AllFields(), control.Field{Key: "waiters", Value: strconv.Itoa(x.waiters)})
 	}
 	return o
 }

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
@@ -25,7 +25,7 @@ func (r row) cells(now time.Time) []string {
 		}
 	}
 	return []string{output.Printable(r.Path), r.ModeText(), r.StateText(), output.Printable(r.HolderName()), r.User(),
-		client.Age(now, r.Since), waiters, by, r.Command()}
+		control.Age(now, r.Since), waiters, by, r.Command()}
 }
 
 // summary returns the line above the table.

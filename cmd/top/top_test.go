@@ -7,7 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -16,13 +16,13 @@ var now = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 // some returns a sample with three locks and two requests.
 func some() sample {
 	lock := func(path string, mode queue.Mode, place, pid int, age time.Duration, waiters int, by string) row {
-		l := client.Lock{Path: path, Mode: mode, Place: place, Host: "h", PID: pid, Owner: "4000000", Since: now.Add(-age)}
-		l.Fields = client.Fields{{Key: "comm", Value: fmt.Sprint("cmd", pid)}, {Key: "blocked-by", Value: by}}
+		l := control.Lock{Path: path, Mode: mode, Place: place, Host: "h", PID: pid, Owner: "4000000", Since: now.Add(-age)}
+		l.Fields = control.Fields{{Key: "comm", Value: fmt.Sprint("cmd", pid)}, {Key: "blocked-by", Value: by}}
 		return row{l, waiters}
 	}
 	return sample{
 		time:  now,
-		hosts: []client.Fields{{{Key: "host", Value: "h"}, {Key: "role", Value: "leader"}, {Key: "state", Value: "alive"}}, {{Key: "state", Value: "failed"}}},
+		hosts: []control.Fields{{{Key: "host", Value: "h"}, {Key: "role", Value: "leader"}, {Key: "state", Value: "alive"}}, {{Key: "state", Value: "failed"}}},
 		rows: []row{
 			lock("/a", queue.PR, 0, 1, time.Hour, 2, ""), lock("/a", queue.EX, 1, 2, time.Minute, 1, "h:1/cmd1,h:9"),
 			lock("/a", queue.PR, 2, 3, time.Second, 0, "h:2"), lock("/b\x1b[2J", queue.EX, 0, 4, 48*time.Hour, 0, ""),

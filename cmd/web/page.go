@@ -4,7 +4,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/lockfs/lockfs/cmd/client"
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
@@ -61,7 +61,7 @@ func (l *Locks) Truncated() bool {
 // Path is the path of a file, empty if that is not known or not public.
 type Path struct {
 	Path  string `json:"path,omitempty"`
-	Bytes []byte `json:"path-bytes,omitempty"` // see client.NonUTF8
+	Bytes []byte `json:"path-bytes,omitempty"` // see control.NonUTF8
 	Text  string `json:"path-text,omitempty"`  // for people: what cannot be printed is escaped
 	Cut   bool   `json:"path-cut,omitempty"`   // the path is too long, and "…" replaces its middle
 }
@@ -76,7 +76,7 @@ func NewPath(path string) Path {
 		head, tail := characterStart(path, maxPath/2), characterStart(path, len(path)-maxPath/2+2*utf8.UTFMax)
 		path = path[:head] + "…" + path[tail:]
 	}
-	return Path{Path: path, Bytes: client.NonUTF8(path), Text: output.Printable(path), Cut: isCut}
+	return Path{Path: path, Bytes: control.NonUTF8(path), Text: output.Printable(path), Cut: isCut}
 }
 
 // characterStart returns the index of the first byte of the character at an index.
