@@ -47,7 +47,7 @@ func hostOf(n *testNode) *lockd.Host                                            
 func withLockd(o testOptions) testOptions {
 	o.host = func(n *testNode) Host {
 		return lockd.New(lockd.Config{
-			Name: n.name(), Log: n.Node, Version: "test", FormerGone: true, Logger: n.config.Logger, Processes: noProcesses{},
+			Name: n.name(), Log: n.Node, Version: "test", FormerSessionsUnused: true, Logger: n.config.Logger, Processes: noProcesses{},
 			SessionTTL: 5 * time.Second, OpTimeout: 5 * time.Second,
 		})
 	}

@@ -162,14 +162,14 @@ func (w *memberWatcher) releaseIdleLocks() {
 		}
 	}
 	if h, is := w.host.(idleReleaser); is && withSession <= voters/2 {
-		h.GiveUpIdle()
+		h.ReleaseCachedLocks()
 	}
 }
 
 // idleReleaser is an optional interface of a Host.
 type idleReleaser interface {
-	// GiveUpIdle makes the host release its cached locks. It must be quick.
-	GiveUpIdle()
+	// ReleaseCachedLocks makes the host release its cached locks. It must be quick.
+	ReleaseCachedLocks()
 }
 
 // dropRemovedHosts ends the connections of hosts that were removed. These learn of it when they connect again.

@@ -57,7 +57,7 @@ func (f *FS) fillAttr(a *fuse.Attr, node uint64, n *state.Node) {
 	default:
 		a.Mode = fileType(n) | n.Perm
 		a.Nlink += uint32(len(n.Links))
-		if n.IsOrphan() {
+		if n.IsUnlinked() {
 			a.Nlink = 0
 		}
 	}
@@ -169,7 +169,7 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 	}
 	if op := setAttrCommand(in, resourceOf(node)); op != nil {
 		setsTimes := (op.Atime != nil || op.Mtime != nil) && in.Valid&fuse.FATTR_SIZE == 0
-		op.ByWriter = setsTimes && f.openNodes.hasWriter(op.Ino) && f.host.View().TellsOfWriters()
+		op.ByWriter = setsTimes && f.openNodes.hasWriter(op.Ino) && f.host.View().HasSetAttrByWriter()
 		c := f.call(&in.InHeader, nil)
 		if isLockFile(node) {
 			c.Origin = nil // the attributes of the directory change too, and the kernel does not know that

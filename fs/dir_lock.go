@@ -49,7 +49,7 @@ func (d *dirHandle) ensureLockHandle(f *FS, c *lockd.Call) (*handle, syscall.Err
 	v := f.host.View()
 	n := v.Node(d.ino)
 	switch {
-	case !v.LocksByDirectories(): // version 0.3 could take the mount over, and would never close the handle
+	case !v.HasDirectoryDescriptorLocks(): // version 0.3 could take the mount over, and would never close the handle
 		return nil, syscall.EOPNOTSUPP
 	case n == nil:
 		return nil, syscall.ESTALE

@@ -19,7 +19,7 @@ const emptyCloseInterval = time.Second
 func (h *handle) announceEmptyClose() {
 	f, v := h.fs, h.fs.host.View()
 	n := v.Node(h.ino)
-	if n == nil || n.Generation > 0 || n.IsOrphan() || !v.TellsOfWriters() {
+	if n == nil || n.Generation > 0 || n.IsUnlinked() || !v.HasSetAttrByWriter() {
 		return
 	}
 	if isNew := n.Ctime == n.Mtime; !isNew && time.Since(time.Unix(0, n.Ctime)).Abs() < emptyCloseInterval {

@@ -55,7 +55,7 @@ func NewHostMounts(host *lockd.Host) *HostMounts {
 
 // endedNode returns a node that has ended with the changes that are being passed on.
 func (m *HostMounts) endedNode(ino uint64) endedNode {
-	if n, index := m.host.View().Ended(ino); n != nil {
+	if n, index := m.host.View().EndedNode(ino); n != nil {
 		return endedNode{n, index}
 	}
 	return endedNode{node: m.previous.Node(ino)} // a snapshot replaced the entry

@@ -188,7 +188,7 @@ func (f *FS) withoutHidden(c state.Change) *state.Change {
 	case c.Kind == state.NodeMoved && from && !to:
 		c.Kind, c.Parent, c.Name = state.NodeMade, c.NewParent, c.NewName
 	case c.Kind == state.NodeMoved && to && !from:
-		c.Kind, c.Orphan = state.NodeRemoved, true
+		c.Kind, c.Unlinked = state.NodeRemoved, true
 	case from && (c.Kind == state.NodeMoved || c.Kind == state.NodeMade || c.Kind == state.NodeRemoved || c.Kind == state.LinkRemoved):
 		c.Kind = 0
 	}

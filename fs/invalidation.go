@@ -34,7 +34,7 @@ func (f *FS) queueInvalidations(index uint64, changes []state.Change, from []any
 				f.invalidations.Inode(index, c.Parent, 0, 0)
 			}
 		case state.NodeRemoved:
-			if !c.Orphan {
+			if !c.Unlinked {
 				f.openNodes.noteEnd(f.hostMounts.endedNode(c.Ino))
 			}
 			if c.Parent != 0 {

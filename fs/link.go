@@ -23,7 +23,7 @@ func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.Ent
 		return fuse.EPERM
 	}
 	st := fuse.Status(syscall.ESTALE)
-	if n := view.Node(in.Oldnodeid); n != nil && !n.IsOrphan() {
+	if n := view.Node(in.Oldnodeid); n != nil && !n.IsUnlinked() {
 		if !f.mayLink(&in.InHeader, view, n) {
 			return fuse.EPERM
 		}

@@ -71,7 +71,7 @@ func (f *FS) keepOrphan(c *lockd.Call, ino uint64) bool {
 	view := f.host.View()
 	n := view.Node(ino)
 	switch {
-	case !f.rules.hasOrphans || !view.SharesOrphans() || n != nil && !n.IsOrphan():
+	case !f.rules.hasOrphans || !view.SharesUnlinkedFiles() || n != nil && !n.IsUnlinked():
 		return false
 	case view.IsKeeper(ino, f.host.Session()):
 		return true // since a moment ago
@@ -83,7 +83,7 @@ func (f *FS) keepOrphan(c *lockd.Call, ino uint64) bool {
 		if ended.index == 0 {
 			return false
 		}
-		op.Ended = state.CopyEnded(ended.node, ended.index)
+		op.Ended = state.CopyEndedFile(ended.node, ended.index)
 	}
 	_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_Keep{Keep: op}})
 	return err == nil || errors.Is(err, state.NotFound) || errors.Is(err, state.Stale) // in the last cases the file has just ended, once more
@@ -93,7 +93,7 @@ func (f *FS) keepOrphan(c *lockd.Call, ino uint64) bool {
 func (f *FS) descriptorClosed(ino uint64) {
 	if f.openNodes.remove(ino) {
 		view := f.host.View()
-		if n := view.Node(ino); n == nil || n.IsOrphan() && len(view.Keepers(ino)) > 1 { // else the log brings the end of the file
+		if n := view.Node(ino); n == nil || n.IsUnlinked() && len(view.Keepers(ino)) > 1 { // else the log brings the end of the file
 			f.raiseClosed(ino)
 		}
 	} else if f.openNodes.mayBeUsed(ino) {
@@ -125,7 +125,7 @@ func (f *FS) forgetOrphan(ino uint64) {
 // when another host removed the file.
 func (m *HostMounts) forgetClosedOrphans(changes []state.Change) {
 	for i := range changes {
-		if c := &changes[i]; c.Kind == state.NodeRemoved && c.Orphan && len(m.all()) > 0 {
+		if c := &changes[i]; c.Kind == state.NodeRemoved && c.Unlinked && len(m.all()) > 0 {
 			m.all()[0].forgetOrphan(c.Ino)
 		}
 	}

@@ -134,7 +134,7 @@ func (r restrictedFS) reaches(h *fuse.InHeader, node uint64) bool {
 		}
 	}
 	n := r.host.View().Node(ino)
-	return n == nil || n.IsOrphan() || r.visibilityOf(r.call(h, nil)).reaches(ino)
+	return n == nil || n.IsUnlinked() || r.visibilityOf(r.call(h, nil)).reaches(ino)
 }
 
 // classBits returns the permission bits that apply to the user of a request.

@@ -257,7 +257,7 @@ func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 // nodeToOpen returns the node for an OPEN, or nil if the answer is ESTALE. A removed node can be opened only without a lock. The caller
 // calls opened when it has the lock.
 func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, opened func()) {
-	if n = h.currentNode(); n == nil || n.IsOrphan() && in.Pid != 0 { // without the thread's ID nothing is known of its repeated calls
+	if n = h.currentNode(); n == nil || n.IsUnlinked() && in.Pid != 0 { // without the thread's ID nothing is known of its repeated calls
 		h.fs.host.AwaitObservers(func() { h.fs.park(in) })
 		if n = h.fs.nodeOfStaleCall(in, h.ino); n == nil || mode != queue.None {
 			return nil, doNothing

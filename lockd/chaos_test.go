@@ -169,7 +169,7 @@ func (c *chaos) disturb(rnd *rand.Rand) {
 		m.SetFate(func([]byte) lockdtest.Outcome {
 			mu.Lock()
 			defer mu.Unlock()
-			return []lockdtest.Outcome{lockdtest.Commit, lockdtest.Drop, lockdtest.CommitFail}[fates.IntN(3)]
+			return []lockdtest.Outcome{lockdtest.Store, lockdtest.Drop, lockdtest.StoreAndFail}[fates.IntN(3)]
 		})
 	case 7:
 		m.SetFate(nil)

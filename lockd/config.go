@@ -42,9 +42,9 @@ type Config struct {
 
 	UID, GID uint32 // of the mounter: the owner of the root directory if this is the first session ever
 
-	// FormerGone says that no process can still work under a session of a former run on this boot, since none uses its mount. Start then ends
+	// FormerSessionsUnused says that no process can still work under a session of a former run on this boot, since none uses its mount. Start then ends
 	// such sessions at once, unless they have fenced locks. Sessions of another boot it always ends.
-	FormerGone bool
+	FormerSessionsUnused bool
 
 	// Run names this daemon among those of the machine. It is the same in each run, and two daemons with one name never run at once. Under
 	// it the host notes the locks for writing, for the next run after a crash. Empty: it does not.

@@ -63,7 +63,7 @@ func (d *deadlocks) startConfirming(id uint64) {
 }
 
 // concernsHost reports whether a link of a cycle is about this host.
-func (d *deadlocks) concernsHost(l state.Link) bool {
+func (d *deadlocks) concernsHost(l state.CycleLink) bool {
 	return d.sessionID() != 0 && (l.Wait.Session == d.sessionID() || l.Blocker.Session == d.sessionID())
 }
 
@@ -185,7 +185,7 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 }
 
 // isStillWaiting reports whether a wait of this host is as the link of a cycle says.
-func (d *deadlocks) isStillWaiting(v *state.View, l *state.Link) bool {
+func (d *deadlocks) isStillWaiting(v *state.View, l *state.CycleLink) bool {
 	_, waits := d.findReport(l.Wait)
 	r := v.Report(l.Wait)
 	switch {

@@ -16,7 +16,7 @@ import (
 func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 	for _, gone := range []bool{true, false} {
 		t.Run(fmt.Sprintf("mounts in use %v", !gone), func(t *testing.T) {
-			cfg := lockd.Config{Name: "host1", Run: fmt.Sprintf("test-%d-%v", os.Getpid(), gone), FormerGone: gone}
+			cfg := lockd.Config{Name: "host1", Run: fmt.Sprintf("test-%d-%v", os.Getpid(), gone), FormerSessionsUnused: gone}
 			bubbleWith(t, cfg, func(r *rig) {
 				closed, held, read, shared, other := r.make("closed"), r.make("held"), r.make("read"), r.make("shared"), r.make("d/other")
 				for _, ino := range []uint64{closed, read, shared, other} {

@@ -208,7 +208,7 @@ func TestSessionWithFencedLocksExpires(t *testing.T) {
 				lock(r)
 				session := r.h.Session()
 				r.must(r.h.CloseWithin(time.Second))
-				r.start(lockd.Config{Name: r.h.Name(), FormerGone: true})
+				r.start(lockd.Config{Name: r.h.Name(), FormerSessionsUnused: true})
 				if !r.hasSession(session) {
 					t.Error("the session has ended before its time")
 				}

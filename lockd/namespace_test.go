@@ -129,7 +129,7 @@ func TestRemoveHere(t *testing.T) {
 		if err := remove(true); err != nil {
 			t.Errorf("posix: %v", err)
 		}
-		if n := r.h.View().Node(ino); n == nil || !n.IsOrphan() || r.h.CheckLock(l) != nil {
+		if n := r.h.View().Node(ino); n == nil || !n.IsUnlinked() || r.h.CheckLock(l) != nil {
 			t.Errorf("the open file: %+v, %v", n, r.h.CheckLock(l))
 		}
 		r.h.Release(l)

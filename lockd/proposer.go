@@ -99,7 +99,7 @@ func (p *proposer) entryDone(q *commandQueue, start int64, err error) {
 	took := time.Duration(p.cfg.Now() - start)
 	p.mu.Lock()
 	if err == nil {
-		p.counts.Commit.add(took)
+		p.counts.Proposal.add(took)
 	} else {
 		p.counts.Failed++
 	}

@@ -41,7 +41,7 @@ func TestFailedProposalsAreAppliedOnce(t *testing.T) {
 		r.m.SetFate(func([]byte) lockdtest.Outcome {
 			mu.Lock()
 			defer mu.Unlock()
-			fate := []lockdtest.Outcome{lockdtest.Commit, lockdtest.Commit, lockdtest.Drop, lockdtest.CommitFail}[rnd.IntN(4)]
+			fate := []lockdtest.Outcome{lockdtest.Store, lockdtest.Store, lockdtest.Drop, lockdtest.StoreAndFail}[rnd.IntN(4)]
 			fates[fate]++
 			return fate
 		})

@@ -55,7 +55,7 @@ func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 	h.beginRequest(l, c, r.Ino)
 	l.t.Task = r.Task
 	if !h.needsGuard(l, r.Mode) && h.table.TryRequest(&l.t, r.Mode, r.Flags) {
-		h.counts.Warm++
+		h.counts.CachedGrants++
 		l.t.Since = now
 		h.noteGrant(l, r.TTL, false)
 		h.unlock()
@@ -78,7 +78,7 @@ func (h *Host) LockAsync(c *Call, l *Lock, r Request) error {
 	h.beginRequest(l, c, r.Ino)
 	l.t.Task = r.Task
 	if !h.needsGuard(l, r.Mode) && h.table.TryRequest(&l.t, r.Mode, r.Flags) {
-		h.counts.Warm++
+		h.counts.CachedGrants++
 		l.t.Since = now
 		h.noteGrant(l, r.TTL, false)
 		h.notifier.notifyListener(l, h.lockNotice(NoticeGranted, l))
@@ -160,7 +160,7 @@ func (h *Host) tryConvert(l *Lock, r *Request, now int64) (granted bool, err err
 	if h.needsGuard(l, r.Mode) || !h.table.TryConvert(&l.t, r.Mode, r.Flags) {
 		return false, nil
 	}
-	h.counts.Warm++
+	h.counts.CachedGrants++
 	l.t.Since = now
 	h.noteGrant(l, r.TTL, true)
 	return true, nil

@@ -93,7 +93,7 @@ func (s *session) endFormerSessions() {
 		if former.Host != s.cfg.Name || former.ID == s.id() {
 			continue
 		}
-		ends := s.cfg.FormerGone && !v.HasFencedLocks(former.ID) || former.BootID != s.cfg.BootID
+		ends := s.cfg.FormerSessionsUnused && !v.HasFencedLocks(former.ID) || former.BootID != s.cfg.BootID
 		s.lowerFormerLocks(former, v, ends)
 		if ends {
 			s.proposeEnd(former.ID, statepb.EndReason_RESTART)

@@ -316,7 +316,7 @@ func TestFormerSessions(t *testing.T) {
 				log.Command(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host1", Nonce: 7, BootId: test.boot}}})
 				log.Command(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host2", Nonce: 8, BootId: "x"}}})
 				synctest.Wait()
-				h, _, err := log.Start(lockd.Config{BootID: "boot", FormerGone: test.gone, Now: func() int64 { return time.Now().UnixNano() }})
+				h, _, err := log.Start(lockd.Config{BootID: "boot", FormerSessionsUnused: test.gone, Now: func() int64 { return time.Now().UnixNano() }})
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -44,24 +44,24 @@ func (s Status) State() string {
 
 // Counters count events since the start.
 type Counters struct {
-	Grants      uint64  // locks and conversions granted
-	Warm        uint64  // granted at once from the cache
-	Waits       uint64  // requests that could not be granted at once
-	Busy        uint64  // tries that were refused
-	Timeouts    uint64  // waits that ended by their timeout
-	Interrupts  uint64  // waits that were interrupted
-	Blocking    uint64  // blocking notices to holders
-	LocksLost   uint64  // with the session, or by their time to live
-	Commands    uint64  // proposed
-	Entries     uint64  // with these commands
-	Failed      uint64  // entries whose proposal failed: their commands are proposed again
-	RangeLocks  uint64  // requests for byte-range locks
-	Notices     uint64  // to subscribers
-	Recalls     uint64  // of host locks, for other hosts
-	Reports     uint64  // locks and waits reported to the cluster
-	Commits     uint64  // of values
-	Commit      Latency // time from the proposal of an entry to its commit
-	Subscribers int
+	Grants       uint64  // locks and conversions granted
+	CachedGrants uint64  // granted at once from the cache
+	Waits        uint64  // requests that could not be granted at once
+	Busy         uint64  // tries that were refused
+	Timeouts     uint64  // waits that ended by their timeout
+	Interrupts   uint64  // waits that were interrupted
+	Blocking     uint64  // blocking notices to holders
+	LocksLost    uint64  // with the session, or by their time to live
+	Commands     uint64  // proposed
+	Entries      uint64  // with these commands
+	Failed       uint64  // entries whose proposal failed: their commands are proposed again
+	RangeLocks   uint64  // requests for byte-range locks
+	Notices      uint64  // to subscribers
+	Recalls      uint64  // of host locks, for other hosts
+	Reports      uint64  // locks and waits reported to the cluster
+	Commits      uint64  // of values
+	Proposal     Latency // time from the proposal of an entry to its commit
+	Subscribers  int
 }
 
 // Status returns the status of the host.
@@ -86,8 +86,8 @@ func (h *Host) LongestWait() time.Duration {
 	return h.reporter.longestWait(h.cfg.Now())
 }
 
-// GiveUpIdle releases all cached locks, within a moment. Package cluster calls it.
-func (h *Host) GiveUpIdle() {
+// ReleaseCachedLocks releases all cached locks, within a moment. Package cluster calls it.
+func (h *Host) ReleaseCachedLocks() {
 	h.lockUpdated()
 	h.table.ReleaseIdle()
 	h.ticker.tickFast()

@@ -44,7 +44,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	}
 	d.log.Debug("checked whether the session of the previous run can end now", "can_end", gone, "why", why)
 	config := d.hostConfig(d.node.Name(), d.node.Identity().Host, d.node)
-	config.FormerGone = gone
+	config.FormerSessionsUnused = gone
 	d.host = lockd.New(config)
 	d.host.OnChange(d.setWaitingLimits)
 	shared := fs.NewHostMounts(d.host)

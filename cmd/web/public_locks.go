@@ -35,8 +35,8 @@ type publicReader struct {
 	view   *state.View
 	from   *fs.FS
 	now    time.Time
-	filter string                         // part of the path, as the page shows it; "": all
-	cycles map[state.ReportKey]state.Link // the requests in suspected deadlocks
+	filter string                              // part of the path, as the page shows it; "": all
+	cycles map[state.ReportKey]state.CycleLink // the requests in suspected deadlocks
 
 	locksRead    int // by find
 	dirLocksRead int
@@ -45,7 +45,7 @@ type publicReader struct {
 // PublicLocks returns the locks and requests that every user of this machine may see, and whose paths contain a text. It returns nil if no
 // mount is open to all users.
 func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) *Locks {
-	p := publicReader{view: v, now: now, filter: filter, cycles: map[state.ReportKey]state.Link{}}
+	p := publicReader{view: v, now: now, filter: filter, cycles: map[state.ReportKey]state.CycleLink{}}
 	for _, m := range mounts {
 		if isPublic(m) {
 			p.from = m.FS()

@@ -196,9 +196,9 @@ var _ lockd.Log = (*Member)(nil)
 type Outcome uint8
 
 const (
-	Commit     Outcome = iota // the entry is committed, and the host knows it
-	Drop                      // the entry is not committed, and the host gets an error
-	CommitFail                // the entry is committed, but the host gets an error
+	Store        Outcome = iota // the entry is committed, and the host knows it
+	Drop                        // the entry is not committed, and the host gets an error
+	StoreAndFail                // the entry is committed, but the host gets an error
 )
 
 // Member adds the connection of a host. Attach must be called before the host is started.
@@ -295,7 +295,7 @@ func (m *Member) Renewals() int {
 // Propose implements lockd.Log.
 func (m *Member) Propose(data []byte, done func(error)) {
 	m.mu.Lock()
-	fate := Commit
+	fate := Store
 	if m.fate != nil {
 		fate = m.fate(data)
 	}
@@ -307,7 +307,7 @@ func (m *Member) Propose(data []byte, done func(error)) {
 	switch fate {
 	case Drop:
 		m.callAsync(func() { done(ErrNoLeader) })
-	case CommitFail:
+	case StoreAndFail:
 		m.log.append(entry{data, func() { done(ErrNoLeader) }})
 	default:
 		m.log.append(entry{data, func() { done(nil) }})

@@ -110,7 +110,7 @@ func (h *host) handleChanges(changes []state.Change) {
 		case state.NodeMoved:
 			h.s.tracef("%s: inode %d moved to %d", h.name, c.Ino, c.NewParent)
 		case state.NodeRemoved:
-			h.s.tracef("%s: inode %d removed, orphan %v", h.name, c.Ino, c.Orphan)
+			h.s.tracef("%s: inode %d removed, orphan %v", h.name, c.Ino, c.Unlinked)
 			h.noteRemoval(&c)
 		case state.LinkRemoved:
 			h.noteLinkRemoval(&c)
@@ -196,7 +196,7 @@ func (h *host) catchUpBySnapshot(source *state.View) {
 	if !lives {
 		h.rejoin()
 	} else {
-		for ino := range h.view.Orphans() {
+		for ino := range h.view.UnlinkedFiles() {
 			if h.view.IsKeeper(ino, h.session) {
 				h.orphans = append(h.orphans, ino)
 			}

@@ -17,11 +17,11 @@ func (p *proc) lockOpenFile() {
 	switch {
 	case h.session == 0:
 		return
-	case n != nil && !n.IsOrphan() || h.view.IsKeeper(ino, h.session):
+	case n != nil && !n.IsUnlinked() || h.view.IsKeeper(ino, h.session):
 		p.openFiles = p.openFiles[1:]
 		p.requestLockOf(n)
 		return
-	case !h.view.SharesOrphans(), n == nil && h.ended[ino] == nil: // in the second case the host has missed the end of the file
+	case !h.view.SharesUnlinkedFiles(), n == nil && h.ended[ino] == nil: // in the second case the host has missed the end of the file
 		p.openFiles = p.openFiles[1:]
 		return
 	}
@@ -47,7 +47,7 @@ func (p *proc) lockOpenFile() {
 
 // noteRemoval notes an orphan that the session keeps, and copies a file that has ended.
 func (h *host) noteRemoval(c *state.Change) {
-	if c.Orphan && c.Session != h.session {
+	if c.Unlinked && c.Session != h.session {
 		h.checkOutlivesName(c.Ino)
 	}
 	if h.view.IsKeeper(c.Ino, h.session) {
@@ -56,8 +56,8 @@ func (h *host) noteRemoval(c *state.Change) {
 			h.s.SharedOrphans++
 		}
 	}
-	if n, index := h.view.Ended(c.Ino); n != nil && !n.Dir {
-		h.ended[c.Ino] = state.CopyEnded(n, index)
+	if n, index := h.view.EndedNode(c.Ino); n != nil && !n.Dir {
+		h.ended[c.Ino] = state.CopyEndedFile(n, index)
 	}
 }
 

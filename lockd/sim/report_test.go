@@ -128,7 +128,7 @@ func (h *host) answerSuspicions() {
 	}
 	answered := make(map[uint64]answeredRounds)
 	for _, x := range h.view.Suspicions() {
-		if !slices.ContainsFunc(x.Links, func(l state.Link) bool { return l.Wait.Session == h.session || l.Blocker.Session == h.session }) {
+		if !slices.ContainsFunc(x.Links, func(l state.CycleLink) bool { return l.Wait.Session == h.session || l.Blocker.Session == h.session }) {
 			continue
 		}
 		a := h.answers[x.ID]
@@ -170,7 +170,7 @@ func (h *host) checkLinks(x *state.Suspicion) (stands, stuck bool) {
 	return true, stuck
 }
 
-func (h *host) isWaitCurrent(l state.Link) bool {
+func (h *host) isWaitCurrent(l state.CycleLink) bool {
 	w, r := h.findReported(l.Wait.ID), h.view.Report(l.Wait)
 	if w == nil || r == nil || w.lock.WaitsAt() != r.WaitsAt || w.lock.Wanted != r.Mode {
 		return false
@@ -202,7 +202,7 @@ func (h *host) cancelVictim(c *state.Change) {
 
 // suspectedCycle has the links of a suspicion.
 type suspectedCycle struct {
-	links   []state.Link
+	links   []state.CycleLink
 	existed bool // the whole cycle existed when it was suspected last
 }
 
@@ -227,7 +227,7 @@ func (s *sim) findReported(k state.ReportKey) *reportedItem {
 }
 
 // linksExist reports whether each process of the links waits, and the next one blocks it.
-func (s *sim) linksExist(links []state.Link) bool {
+func (s *sim) linksExist(links []state.CycleLink) bool {
 	for i, l := range links {
 		w, by, next := s.findReported(l.Wait), s.findReported(l.Blocker), s.findReported(links[(i+1)%len(links)].Wait)
 		if w == nil || by == nil || next == nil || by.lock.proc != next.lock.proc {

@@ -10,7 +10,7 @@ import (
 // writableNode returns a node that the session may change and lock, or nil. Only its keepers may do so with an orphan.
 func (s *State) writableNode(ino, session uint64) *Node {
 	n := s.cur.Node(ino)
-	if n == nil || n.IsOrphan() && !s.cur.IsKeeper(ino, session) {
+	if n == nil || n.IsUnlinked() && !s.cur.IsKeeper(ino, session) {
 		return nil
 	}
 	return n

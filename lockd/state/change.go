@@ -143,7 +143,7 @@ type Change struct {
 	Reason    Reason
 	Try       bool
 	Converted bool
-	Orphan    bool
+	Unlinked  bool
 	Dir       bool // NodeMade, NodeRemoved, NodeMoved: the node is a directory
 	InPlace   bool // ValueCommitted: by one write(2) or truncation of the view posix, so more may follow. AttrChanged: by_writer
 	MtimeOnly bool // AttrChanged: of the two times only that of the last change was set
@@ -226,7 +226,7 @@ func (c Change) String() string {
 	word("reason", c.Reason.String(), c.Kind == SessionEnded)
 	flag("try", c.Try)
 	flag("converted", c.Converted)
-	flag("orphan", c.Orphan)
+	flag("orphan", c.Unlinked)
 	flag("dir", c.Dir)
 	return string(b)
 }

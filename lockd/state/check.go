@@ -47,10 +47,10 @@ func (v *View) checkCounters() error {
 	if n := max(v.index, v.nextIno, v.lastGrantSeq, v.lastSession, v.tokenBase); n >= maxCounter {
 		return fmt.Errorf("a counter is at %d", n)
 	}
-	if v.sweep.passes > 2 || v.sweep.passes == 0 && v.sweep != (searchSweep{}) || !v.WorksInParts() && (v.sweep.passes > 0 || v.nextDelay != 0) {
+	if v.sweep.passes > 2 || v.sweep.passes == 0 && v.sweep != (searchSweep{}) || !v.BoundsEntryWork() && (v.sweep.passes > 0 || v.nextDelay != 0) {
 		return fmt.Errorf("the sweep %+v and the next lock delay %d at level %d", v.sweep, v.nextDelay, v.level)
 	}
-	if n := len(v.orphanEnds); n != 0 && n != orphanEndCount || !v.SharesOrphans() && n > 0 {
+	if n := len(v.orphanEnds); n != 0 && n != orphanEndCount || !v.SharesUnlinkedFiles() && n > 0 {
 		return fmt.Errorf("%d ends of orphans at level %d", n, v.level)
 	}
 	return nil
@@ -62,7 +62,7 @@ func (v *View) checkNodes() error {
 	err := firstError(v.nodes.Scan, func(ino uint64, n *Node) error {
 		bytes += n.size()
 		links += len(n.Links)
-		if n.IsOrphan() {
+		if n.IsUnlinked() {
 			orphans++
 		}
 		return v.checkNode(ino, n)
@@ -92,7 +92,7 @@ func (v *View) checkNode(ino uint64, n *Node) error {
 	if err := v.checkLinks(n); err != nil || ino == Root {
 		return err
 	}
-	if n.IsOrphan() {
+	if n.IsUnlinked() {
 		return v.checkOrphan(n)
 	}
 	if e, ok := v.names.Get(n); !ok || e.Ino != ino || e != n && (!n.Dir || e.size() > 0) {
@@ -125,7 +125,7 @@ func (v *View) checkContents(n *Node) error {
 // checkOrphan checks a node without a name and its keepers.
 func (v *View) checkOrphan(n *Node) error {
 	keepers := v.Keepers(n.Ino)
-	if n.Dir || n.Name != "" || len(keepers) == 0 || len(keepers) > 1 && !v.SharesOrphans() {
+	if n.Dir || n.Name != "" || len(keepers) == 0 || len(keepers) > 1 && !v.SharesUnlinkedFiles() {
 		return fmt.Errorf("node %d is an orphan of the sessions %v", n.Ino, keepers)
 	}
 	for i, session := range keepers {
@@ -221,7 +221,7 @@ func (v *View) isValidEnd(x *session) bool {
 	if _, isListed := v.endingSessions.Get(x.ID); !isListed {
 		return x.end == sessionEnd{}
 	}
-	return v.WorksInParts() && !x.isAlive() && x.end.stage < stageCount && int(x.end.reason) < len(endReasons)
+	return v.BoundsEntryWork() && !x.isAlive() && x.end.stage < stageCount && int(x.end.reason) < len(endReasons)
 }
 
 // checkEndProgress checks that a session has nothing left at a node that a stage of its end has passed.
@@ -246,7 +246,7 @@ func (v *View) checkLocks() error {
 			return fmt.Errorf("locks of unknown node %d", ino)
 		}
 		for h := range v.HostLocks(ino) {
-			if n.IsOrphan() && !v.IsKeeper(ino, h.Session) || h.GrantSeq > v.lastGrantSeq || (h.GrantSeq == 0) != (h.Mode == queue.None) {
+			if n.IsUnlinked() && !v.IsKeeper(ino, h.Session) || h.GrantSeq > v.lastGrantSeq || (h.GrantSeq == 0) != (h.Mode == queue.None) {
 				return fmt.Errorf("node %d: lock %+v", ino, h)
 			}
 		}
@@ -256,7 +256,7 @@ func (v *View) checkLocks() error {
 			}
 			return nil
 		}
-		if ceiling := v.ceilingOf(ino); ceiling != queue.EX && ceiling != lockDelayCeiling && (!v.DelaysAllWays() || !v.Node(ino).Dir) {
+		if ceiling := v.ceilingOf(ino); ceiling != queue.EX && ceiling != lockDelayCeiling && (!v.HasInheritedLockDelays() || !v.Node(ino).Dir) {
 			return fmt.Errorf("node %d: ceiling %v", ino, ceiling)
 		}
 		if _, delayed := v.delays.Get(ino); delayed != v.InLockDelay(ino) {
@@ -296,7 +296,7 @@ func (v *View) checkRanges() error {
 		if n == nil || f.size() == 0 || f.locks == nil && !v.delaysRanges(ino) {
 			return fmt.Errorf("byte ranges of node %d", ino)
 		}
-		if n.IsOrphan() {
+		if n.IsUnlinked() {
 			for session := range f.sessions() {
 				if !v.IsKeeper(ino, session) {
 					return fmt.Errorf("session %d has byte ranges of orphan %d and is no keeper", session, ino)

@@ -14,7 +14,7 @@ func (v *View) checkPersistentLocks() error {
 	modes := make(persistentModes)
 	for p := range v.AllPersistentLocks() {
 		n := v.Node(p.Ino)
-		if !v.HasPersistentLocks() || n == nil || n.IsOrphan() || p.ID == 0 || p.IsOrphan() && p.ID > v.lastGrantSeq {
+		if !v.HasPersistentLocks() || n == nil || n.IsUnlinked() || p.ID == 0 || p.IsOrphan() && p.ID > v.lastGrantSeq {
 			return fmt.Errorf("persistent lock %+v at level %d", *p, v.level)
 		}
 		for ino, mode := range v.modesOnPath(p) {

@@ -14,7 +14,7 @@ func (v *View) checkReports() error {
 		counts[r.Session]++
 		_, ok := parseReport(r.Session, r.ToProto(), r.ReportDetails)
 		switch {
-		case !ok || r.Ino == 0 || r.Ino >= v.nextIno || v.Node(r.Ino) == nil && !v.WorksInParts(): // see dropNodeReports
+		case !ok || r.Ino == 0 || r.Ino >= v.nextIno || v.Node(r.Ino) == nil && !v.BoundsEntryWork(): // see dropNodeReports
 			bad = fmt.Errorf("report %v of session %d", r.ToProto(), r.Session)
 		case r.IsWait() != (r.FirstIndex > 0) || r.FirstIndex > v.index:
 			bad = fmt.Errorf("report %v of session %d and entry %d at index %d", r.ToProto(), r.Session, r.FirstIndex, v.index)
@@ -75,7 +75,7 @@ func (v *View) checkSuspicions() error {
 	}
 	seen := make(map[ReportKey]bool)
 	for _, k := range v.deferredSearches {
-		if v.Report(k) == nil && !v.WorksInParts() || seen[k] { // not every entry looks at them
+		if v.Report(k) == nil && !v.BoundsEntryWork() || seen[k] { // not every entry looks at them
 			return fmt.Errorf("a search for deadlocks through %v", k)
 		}
 		seen[k] = true

@@ -59,7 +59,7 @@ type rangeWaitKey struct{ session, id uint64 }
 type searchStep struct {
 	wait   *Report
 	parent int // index of the step to that other wait; -1: the search began there
-	link   Link
+	link   CycleLink
 }
 
 // resourceMode is a resource and the mode requested there.
@@ -72,7 +72,7 @@ type resourceMode struct {
 type waitEdge struct{ from, to ReportKey }
 
 // visitWait records that w depends on another wait, unless the dependency is rejected or the wait was visited before.
-func (f *cycleFinder) visitWait(w, to *Report, l Link) {
+func (f *cycleFinder) visitWait(w, to *Report, l CycleLink) {
 	if f.reachedTarget || to.Flags&queue.NoDlckWt != 0 {
 		return
 	}
@@ -122,8 +122,8 @@ func (f *cycleFinder) visitHolders(w, h *Report) {
 	}
 	for to := range f.state.reportIndex.waitsOfHolders(h) {
 		f.stepsLeft--
-		f.visitWait(w, to, Link{Cause: CauseLock, Blocker: h.ReportKey})
-		if f.state.cur.WorksInParts() && !f.canContinue() {
+		f.visitWait(w, to, CycleLink{Cause: CauseLock, Blocker: h.ReportKey})
+		if f.state.cur.BoundsEntryWork() && !f.canContinue() {
 			return
 		}
 	}
@@ -190,7 +190,7 @@ func (f *cycleFinder) visitLocksBelow(w *Report) {
 			if w.Tgid != 0 && isSameProcess(w, to) || f.rejected[waitEdge{w.ReportKey, to.ReportKey}] || !f.keepsIntent(w, to, p.ino) {
 				all = false
 			} else {
-				f.visitWait(w, to, Link{Cause: CauseWait, Blocker: to.ReportKey})
+				f.visitWait(w, to, CycleLink{Cause: CauseWait, Blocker: to.ReportKey})
 			}
 		}
 		f.state.reportIndex.eachDelayedLock(&f.state.cur, to, func(h *Report) bool {
@@ -202,13 +202,13 @@ func (f *cycleFinder) visitLocksBelow(w *Report) {
 			case isOwnLock(w, h):
 				all = false
 			default:
-				f.visitWait(w, to, Link{Cause: CauseLock, Blocker: h.ReportKey})
+				f.visitWait(w, to, CycleLink{Cause: CauseLock, Blocker: h.ReportKey})
 			}
 			return f.canContinue()
 		})
 		return f.canContinue()
 	}
-	if f.state.cur.WorksInParts() {
+	if f.state.cur.BoundsEntryWork() {
 		f.state.reportIndex.allWaits.Ascend(func(to *Report) bool { return f.canContinue() && visit(to) })
 	} else {
 		f.state.reportIndex.waits.Ascend(visit)
@@ -248,7 +248,7 @@ func (f *cycleFinder) visitWaitsAhead(w *Report) {
 			return false
 		}
 		if a.Flags&queue.NoDlckBlk == 0 {
-			f.visitWait(w, a, Link{Cause: CauseWait, Blocker: a.ReportKey})
+			f.visitWait(w, a, CycleLink{Cause: CauseWait, Blocker: a.ReportKey})
 		}
 		return true
 	}
@@ -321,7 +321,7 @@ func (f *cycleFinder) visitHostsAhead(w *Report) {
 // visitHostQueue visits the first wait of another host at the same resource.
 func (f *cycleFinder) visitHostQueue(w *Report, session uint64) {
 	if to := f.state.reportIndex.firstWait(w.WaitsAt, session); to != nil && to.Flags&queue.NoDlckBlk == 0 {
-		f.visitWait(w, to, Link{Cause: CauseWait, Blocker: to.ReportKey})
+		f.visitWait(w, to, CycleLink{Cause: CauseWait, Blocker: to.ReportKey})
 	}
 }
 
@@ -349,7 +349,7 @@ func (f *cycleFinder) visitRanges(w *Report) {
 		visited[process] = true
 		for to := range f.state.reportIndex.waitsOfProcess(h.Session, h.PID) {
 			f.stepsLeft -= f.state.cur.boundedSteps(1)
-			f.visitWait(w, to, Link{Cause: CauseRange, Blocker: ReportKey{Ino: w.Ino, Session: h.Session}, BlockerPID: h.PID})
+			f.visitWait(w, to, CycleLink{Cause: CauseRange, Blocker: ReportKey{Ino: w.Ino, Session: h.Session}, BlockerPID: h.PID})
 		}
 	}
 	if files.hasOwner(want.owner()) {
@@ -360,7 +360,7 @@ func (f *cycleFinder) visitRanges(w *Report) {
 			continue
 		}
 		if to := f.rangeWaitReport(w.Ino, &x.RangeWait); to != nil {
-			f.visitWait(w, to, Link{Cause: CauseWait, Blocker: to.ReportKey})
+			f.visitWait(w, to, CycleLink{Cause: CauseWait, Blocker: to.ReportKey})
 		}
 	}
 }
@@ -368,7 +368,7 @@ func (f *cycleFinder) visitRanges(w *Report) {
 // rangeWaitReport returns the report of a wait for a byte range of a file, or nil. Below format level
 // 4 the first one of a file costs a step for each report of that file.
 func (f *cycleFinder) rangeWaitReport(ino uint64, w *RangeWait) *Report {
-	if !f.state.cur.WorksInParts() && !f.chargedFiles[ino] {
+	if !f.state.cur.BoundsEntryWork() && !f.chargedFiles[ino] {
 		f.chargedFiles[ino] = true
 		for range f.state.cur.Reports(ino) {
 			f.stepsLeft--

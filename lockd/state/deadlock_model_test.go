@@ -339,7 +339,7 @@ func compareSuspicions(t *rapid.T, s *State) {
 						return false
 					}
 				}
-				return slices.ContainsFunc(x.Links, func(l Link) bool { return part[l.Wait] || stale[l.Wait] })
+				return slices.ContainsFunc(x.Links, func(l CycleLink) bool { return part[l.Wait] || stale[l.Wait] })
 			}) {
 				t.Fatalf("no suspicion of the cycle through %v in\n%v", w, edges)
 			}

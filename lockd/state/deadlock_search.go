@@ -13,7 +13,7 @@ import (
 // queue, and from the remaining waits of a suspicion that ended. A wait that blocks no other wait cannot be in a cycle, which spares
 // most waits the search. Searches that would take an entry too long continue with the next entries.
 //
-// With [View.WorksInParts] a change is judged when it happens: a cycle needs a wait that depends on its newest part. If too many searches
+// With [View.BoundsEntryWork] a change is judged when it happens: a cycle needs a wait that depends on its newest part. If too many searches
 // are due all the same, the state stops listing them and makes a sweep over all waits. The commands of hosts only get short searches.
 // Long and deferred ones are left to Barriers of the leader, which pauses between them. So one user's crowd does not slow every entry.
 
@@ -46,7 +46,7 @@ func (s *State) startSweep() {
 // scheduleSearch requests a search for cycles through a wait, at the end of the command. It returns false if a sweep takes the place
 // of this and all further requests.
 func (s *State) scheduleSearch(w *Report) bool {
-	if s.cur.WorksInParts() && len(s.searchQueue) >= s.queueLimit {
+	if s.cur.BoundsEntryWork() && len(s.searchQueue) >= s.queueLimit {
 		s.startSweep()
 		return false
 	}
@@ -61,7 +61,7 @@ func (s *State) scheduleSearches(waits iter.Seq[*Report]) {
 
 // scheduleSearchesFor requests searches for the cycles that a new report may close.
 func (s *State) scheduleSearchesFor(r *Report) {
-	isJudgedLater := !s.cur.WorksInParts()
+	isJudgedLater := !s.cur.BoundsEntryWork()
 	switch {
 	case r.IsWait() && (isJudgedLater || s.mayBlockWaits(r)):
 		s.scheduleSearch(r)
@@ -72,7 +72,7 @@ func (s *State) scheduleSearchesFor(r *Report) {
 
 // scheduleRangeSearch requests a search from the report of a wait for a byte range, if it has one.
 func (s *State) scheduleRangeSearch(ino uint64, w *RangeWait) {
-	if !s.cur.WorksInParts() || s.isReported(ino, w) {
+	if !s.cur.BoundsEntryWork() || s.isReported(ino, w) {
 		s.scheduleSearches(s.reportIndex.waitsOfProcess(w.Session, w.PID))
 	}
 }
@@ -85,7 +85,7 @@ func (s *State) isReported(ino uint64, w *RangeWait) bool {
 func (s *State) scheduleSearchesBehind(ended *Report) {
 	g := &s.reportIndex
 	runContinues := isSameRun(waitAhead(g.blocking, ended), ended) || isSameRun(ended, waitBehind(g.blocking, ended))
-	if !s.cur.WorksInParts() || !runContinues && ended.Flags&queue.NoDlckBlk == 0 {
+	if !s.cur.BoundsEntryWork() || !runContinues && ended.Flags&queue.NoDlckBlk == 0 {
 		s.scheduleSearchesAt(ended.WaitsAt, ended.Session)
 	} else if head := waitBehind(g.waits, ended); head != nil && waitAhead(g.waits, ended) == nil {
 		s.scheduleSearch(head) // the waits of other hosts depend on this one
@@ -96,7 +96,7 @@ func (s *State) scheduleSearchesBehind(ended *Report) {
 // the state's queue, and only if other hosts have waits there.
 func (s *State) scheduleSearchesAt(ino, session uint64) {
 	g := &s.reportIndex
-	if g.waits.Len() == 0 || s.cur.WorksInParts() && !g.hasWaitsOfOthers(ino, session) {
+	if g.waits.Len() == 0 || s.cur.BoundsEntryWork() && !g.hasWaitsOfOthers(ino, session) {
 		return
 	}
 	var run *Report // the first wait that blocks others
@@ -113,7 +113,7 @@ func (s *State) scheduleSearchesAt(ino, session uint64) {
 
 // maySearchLong reports whether the searches after a command have maxSteps and not shortSteps.
 func (s *State) maySearchLong(c *statepb.Command) bool {
-	return !s.cur.WorksInParts() || c.Session == 0 && c.GetBarrier() != nil && !s.cur.HasDeferredWork()
+	return !s.cur.BoundsEntryWork() || c.Session == 0 && c.GetBarrier() != nil && !s.cur.HasDeferredWork()
 }
 
 // searchLimit returns the steps that the next search may take.
@@ -158,9 +158,9 @@ func (s *State) runSearches(mayBeLong bool) {
 	}
 }
 
-// boundedSteps returns the steps of a search that count only with WorksInParts.
+// boundedSteps returns the steps of a search that count only with BoundsEntryWork.
 func (v *View) boundedSteps(steps int) int {
-	if v.WorksInParts() {
+	if v.BoundsEntryWork() {
 		return steps
 	}
 	return 0
@@ -177,7 +177,7 @@ func (s *State) resumeSearches(mayBeLong, wasDeferred bool) {
 		s.runSearches(true)
 		s.continueSweep()
 	}
-	if s.cur.WorksInParts() && len(s.searchQueue) > s.queueLimit {
+	if s.cur.BoundsEntryWork() && len(s.searchQueue) > s.queueLimit {
 		s.searchQueue = s.searchQueue[:s.queueLimit]
 		s.startSweep()
 	}
@@ -224,7 +224,7 @@ const maxJudgedLocks = 16
 // mayBlockWaits reports whether a wait, or a lock whose release it delays, may block another wait. It may return true wrongly, but
 // not false.
 func (s *State) mayBlockWaits(w *Report) bool {
-	isBounded := s.cur.WorksInParts()
+	isBounded := s.cur.BoundsEntryWork()
 	switch {
 	case !isBounded && (w.Kind == ReportRange || s.cur.rangeWaits > 0 || w.WaitsAt != w.Ino):
 		return true
@@ -280,7 +280,7 @@ func (s *State) hasWaitsAbove(ino uint64, itself bool) bool {
 
 // findCycle returns a shortest cycle through a wait, or nil. It ignores rejected dependencies and releasable locks. A search that
 // reaches the limit of steps is not complete.
-func (s *State) findCycle(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool, limit int) (links []Link, isComplete bool) {
+func (s *State) findCycle(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool, limit int) (links []CycleLink, isComplete bool) {
 	f := s.newCycleFinder(w)
 	f.rejected, f.releasable, f.stepsLeft = rejected, releasable, limit
 	f.expandWait(w)
@@ -302,7 +302,7 @@ func (s *State) findCycle(w *Report, rejected map[waitEdge]bool, releasable map[
 }
 
 // linkStands reports whether, in the current state, the wait of a link still depends on the next wait.
-func (s *State) linkStands(l *Link, next *Report) bool {
+func (s *State) linkStands(l *CycleLink, next *Report) bool {
 	w := s.cur.Report(l.Wait)
 	if w == nil || next == nil {
 		return false

@@ -36,12 +36,12 @@ func (d *treeDiff) addRemoval(n *Node, orphan bool) {
 	for _, name := range n.Links {
 		d.removals = append(d.removals, Change{Kind: LinkRemoved, Parent: n.Parent, Name: name, Ino: n.Ino})
 	}
-	d.removals = append(d.removals, Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Orphan: orphan})
+	d.removals = append(d.removals, Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Unlinked: orphan})
 }
 
 // addCreation adds a new node. An orphan has no name, but a host may have known the file before it ended and was made again.
 func (d *treeDiff) addCreation(n *Node) {
-	if n.IsOrphan() {
+	if n.IsUnlinked() {
 		d.others = append(d.others, Change{Kind: AttrChanged, Ino: n.Ino}, Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation})
 		return
 	}
@@ -72,7 +72,7 @@ func (d *treeDiff) addNameChanges(a, b *Node) {
 
 func (d *treeDiff) addDifferences(a, b *Node) {
 	switch {
-	case !a.IsOrphan() && b.IsOrphan():
+	case !a.IsUnlinked() && b.IsUnlinked():
 		d.addRemoval(a, true)
 	case a.Parent != b.Parent || a.Name != b.Name || !slices.Equal(a.Links, b.Links):
 		d.addNameChanges(a, b)

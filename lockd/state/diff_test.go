@@ -19,7 +19,7 @@ func treeOf(v *View) namedTree {
 	t := namedTree{map[dirent]bool{}, map[uint64]string{}}
 	v.names.Ascend(func(n *Node) bool { t.names[dirent{n.Parent, n.Ino, n.Name}] = true; return true })
 	v.nodes.Scan(func(ino uint64, n *Node) bool {
-		if !n.IsOrphan() {
+		if !n.IsUnlinked() {
 			t.nodes[ino] = describeNode(n)
 		}
 		return true
@@ -49,7 +49,7 @@ func (t namedTree) apply(changes []Change, v *View) {
 			set = append(set, from)
 			t.nodes[c.Ino] = describeNode(v.Node(c.Ino))
 		default:
-			if !v.Node(c.Ino).IsOrphan() {
+			if !v.Node(c.Ino).IsUnlinked() {
 				t.nodes[c.Ino] = describeNode(v.Node(c.Ino))
 			}
 		}

@@ -95,7 +95,7 @@ func (s *State) checkFenceChange(n *Node, session uint64, holdsLock bool) Code {
 	switch {
 	case n.UID != 0:
 		return NotOfRoot
-	case n.IsOrphan():
+	case n.IsUnlinked():
 		return NotFound
 	case !holdsLock, !s.holdsPath(n.Ino, session, queue.EX), s.hasRangesWithin(n):
 		return Busy

@@ -62,7 +62,7 @@ func (v *View) floorAt(p place) uint64 { return max(p.subtreeFloor, v.floors.flo
 // nextGeneration returns the generation of a node's next value.
 func (v *View) nextGeneration(n *Node) uint64 {
 	last := v.Generation(n)
-	if last == 0 && v.floors.Len()+v.subtreeFloors.Len() > 0 && !n.IsOrphan() {
+	if last == 0 && v.floors.Len()+v.subtreeFloors.Len() > 0 && !n.IsUnlinked() {
 		dir := v.placeIn(n.Parent, "")
 		last = v.floorAt(dir.named(n.Name))
 		for _, name := range n.Links {
@@ -74,7 +74,7 @@ func (v *View) nextGeneration(n *Node) uint64 {
 
 // noteGeneration keeps highestGeneration at or above the generation of a node.
 func (v *View) noteGeneration(n *Node) {
-	if v.HasGenerationFloors() && !n.IsOrphan() {
+	if v.HasGenerationFloors() && !n.IsUnlinked() {
 		v.highestGeneration = max(v.highestGeneration, n.Generation)
 	}
 }

@@ -22,7 +22,7 @@ type seenValue struct {
 // check returns an error if another value has a generation that its path has had.
 func (seen pathGenerations) check(v *View) error {
 	return firstError(v.nodes.Scan, func(ino uint64, n *Node) error {
-		if !v.HasGenerationFloors() || n.IsOrphan() || n.Generation == 0 {
+		if !v.HasGenerationFloors() || n.IsUnlinked() || n.Generation == 0 {
 			return nil
 		}
 		now := seenValue{ino, v.Generation(n), string(n.Value)}

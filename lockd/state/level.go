@@ -19,9 +19,9 @@ func (v *View) Level() uint32 { return v.level }
 // Level returns the format level after the last entry.
 func (s *State) Level() uint32 { return s.cur.level }
 
-// SharesOrphans reports whether an orphan may have several keepers. Below this level only the session that removed a file keeps it, and a
+// SharesUnlinkedFiles reports whether an orphan may have several keepers. Below this level only the session that removed a file keeps it, and a
 // lock, wait or byte range of another session forbids the removal.
-func (v *View) SharesOrphans() bool { return v.level >= 2 }
+func (v *View) SharesUnlinkedFiles() bool { return v.level >= 2 }
 
 // ReservesLockName reports whether no entry of the tree can be named `.lock`. From the next level on it is an ordinary name.
 func (v *View) ReservesLockName() bool { return v.level < 2 }
@@ -46,22 +46,22 @@ func (v *View) knowsXattr(name string) bool {
 	return (name != XattrReaderLocks || v.HasReaderLocksXattr()) && (name != XattrFence || v.HasFenceXattr())
 }
 
-// DelaysAllWays reports whether a lock delay is inherited, and holds for byte ranges and for the
+// HasInheritedLockDelays reports whether a lock delay is inherited, and holds for byte ranges and for the
 // directories above. Below this level it holds only for the locks of the node that has the attribute.
-func (v *View) DelaysAllWays() bool { return v.level >= 4 }
+func (v *View) HasInheritedLockDelays() bool { return v.level >= 4 }
 
 // HasGenerationFloors reports whether a generation never comes back under one path.
 func (v *View) HasGenerationFloors() bool { return v.level >= 4 }
 
-// LocksByDirectories reports whether all daemons know a lock that the descriptor of a directory holds.
-func (v *View) LocksByDirectories() bool { return v.level >= 4 }
+// HasDirectoryDescriptorLocks reports whether all daemons know a lock that the descriptor of a directory holds.
+func (v *View) HasDirectoryDescriptorLocks() bool { return v.level >= 4 }
 
 // KeepsLockedNames reports whether another session's lock that stands for the name of a node forbids a
 // Rename with posix within its directory.
 func (v *View) KeepsLockedNames() bool { return v.level >= 4 }
 
-// TellsOfWriters reports whether a SetAttr can say that its file is open for writing.
-func (v *View) TellsOfWriters() bool { return v.level >= 4 }
+// HasSetAttrByWriter reports whether a SetAttr can say that its file is open for writing.
+func (v *View) HasSetAttrByWriter() bool { return v.level >= 4 }
 
 // HasLinks reports whether the tree can have hard and symbolic links.
 func (v *View) HasLinks() bool { return v.level >= 4 }

@@ -43,7 +43,7 @@ func (n *Node) linkEntry(name string) *Node {
 func (s *State) linkNode(op *statepb.Make, done *Change) {
 	n := s.cur.Node(op.Link)
 	switch {
-	case n == nil || n.IsOrphan():
+	case n == nil || n.IsUnlinked():
 		done.Code = Stale
 	case n.Dir:
 		done.Code = IsDir

@@ -387,7 +387,7 @@ func (s *State) protectResource(ino, session uint64, reason Reason) *contendedLo
 	if s.cur.mayDelayPaths() {
 		s.delayPath(ino, session)
 	}
-	if s.cur.DelaysAllWays() || mode <= queue.NL {
+	if s.cur.HasInheritedLockDelays() || mode <= queue.NL {
 		return nil
 	}
 	delay := s.cur.Node(ino).ownProtection().delay

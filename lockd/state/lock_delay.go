@@ -46,10 +46,12 @@ func (v *View) ceilingOf(ino uint64) queue.Mode {
 }
 
 // delaysRanges reports whether a lock delay keeps byte ranges from a file.
-func (v *View) delaysRanges(ino uint64) bool { return v.DelaysAllWays() && v.IsWithheld(ino) }
+func (v *View) delaysRanges(ino uint64) bool { return v.HasInheritedLockDelays() && v.IsWithheld(ino) }
 
 // mayDelayPaths reports whether the end of a session may begin lock delays at several nodes for one lock.
-func (v *View) mayDelayPaths() bool { return v.DelaysAllWays() && v.strongestBelow(allNodes).delay > 0 }
+func (v *View) mayDelayPaths() bool {
+	return v.HasInheritedLockDelays() && v.strongestBelow(allNodes).delay > 0
+}
 
 // delayPath begins the lock delays for what a session that ended had of a resource.
 func (s *State) delayPath(ino, session uint64) {
@@ -145,7 +147,7 @@ func (s *State) endLockDelays(inos []uint64) {
 		c := s.writableLock(ino)
 		s.recordGrants(ino, c, c.q.SetCeiling(queue.EX))
 		s.storeContended(ino, c)
-		if _, ok := s.cur.ranges.Get(ino); ok && s.cur.DelaysAllWays() {
+		if _, ok := s.cur.ranges.Get(ino); ok && s.cur.HasInheritedLockDelays() {
 			f := s.editRanges(ino)
 			f.noteFreed([]*rangeEntry{lockEntry(Range{End: MaxOffset})})
 			f.store()

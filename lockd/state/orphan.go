@@ -16,10 +16,10 @@ import (
 //
 // The state does not know on which hosts a file is open. So a host that has it open without a lock becomes a keeper by Keep, when a process
 // wants to lock or change the file. If the file has ended by then, the host sends its copy. All hosts have the same copy, because each one
-// reads it from the entry in which the file ended, see View.Ended.
+// reads it from the entry in which the file ended, see View.EndedNode.
 
-// IsOrphan reports whether the node is a removed file that is still open.
-func (n *Node) IsOrphan() bool { return n.Parent == 0 && n.Ino != Root }
+// IsUnlinked reports whether the node is a removed file that is still open.
+func (n *Node) IsUnlinked() bool { return n.Parent == 0 && n.Ino != Root }
 
 // Keepers returns the keepers of an orphan in ascending order. The slice is read only.
 func (v *View) Keepers(ino uint64) []uint64 {
@@ -30,8 +30,8 @@ func (v *View) Keepers(ino uint64) []uint64 {
 // IsKeeper reports whether a session is a keeper of an orphan.
 func (v *View) IsKeeper(ino, session uint64) bool { return slices.Contains(v.Keepers(ino), session) }
 
-// Orphans returns the inode numbers of all orphans in ascending order.
-func (v *View) Orphans() iter.Seq[uint64] {
+// UnlinkedFiles returns the inode numbers of all orphans in ascending order.
+func (v *View) UnlinkedFiles() iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		v.orphans.Scan(func(ino uint64, _ []uint64) bool { return yield(ino) })
 	}
@@ -43,9 +43,9 @@ type endedNode struct {
 	index uint64 // of the entry
 }
 
-// Ended returns a node as it was when it ended, and the index of that entry. It returns nil unless that happened in the last entries, those
+// EndedNode returns a node as it was when it ended, and the index of that entry. It returns nil unless that happened in the last entries, those
 // between the previous view of the state and this one.
-func (v *View) Ended(ino uint64) (n *Node, index uint64) {
+func (v *View) EndedNode(ino uint64) (n *Node, index uint64) {
 	e := v.ended[ino]
 	return e.node, e.index
 }
@@ -65,7 +65,7 @@ func (s *State) keepersOf(n *Node, r removal) (keepers []uint64) {
 	if !r.makesOrphan(n) {
 		return nil
 	}
-	if s.cur.SharesOrphans() {
+	if s.cur.SharesUnlinkedFiles() {
 		for h := range s.cur.HostLocks(n.Ino) {
 			keepers = append(keepers, h.Session)
 		}
@@ -128,7 +128,7 @@ func (s *State) keepOrphan(op *statepb.Keep, done *Change) {
 		done.Code = NotFound
 	case n == nil:
 		done.Code = s.makeAgain(op.Ino, op.Ended, done.Session)
-	case !n.IsOrphan():
+	case !n.IsUnlinked():
 		done.Code = Exists
 	case !s.cur.IsKeeper(op.Ino, done.Session):
 		keepers := append(slices.Clone(s.cur.Keepers(op.Ino)), done.Session)
@@ -137,8 +137,8 @@ func (s *State) keepOrphan(op *statepb.Keep, done *Change) {
 	}
 }
 
-// CopyEnded returns a copy of a file that ended in the entry with this index, for the command Keep.
-func CopyEnded(n *Node, index uint64) *statepb.EndedFile {
+// CopyEndedFile returns a copy of a file that ended in the entry with this index, for the command Keep.
+func CopyEndedFile(n *Node, index uint64) *statepb.EndedFile {
 	f := &statepb.EndedFile{
 		Index: index, Perm: n.Perm, Uid: n.UID, Gid: n.GID, Atime: n.Atime, Mtime: n.Mtime, Ctime: n.Ctime,
 		Generation: n.Generation, Invalid: n.Invalid, Value: n.Value,
@@ -178,7 +178,7 @@ const orphanEndCount = 64
 // The record has a fixed size: inode numbers share the places of orphanEnds modulo their number. So a new copy may wrongly be refused too,
 // and the host sends it again. An old one is never accepted.
 func (s *State) noteOrphanEnd(ino uint64) {
-	if !s.cur.SharesOrphans() {
+	if !s.cur.SharesUnlinkedFiles() {
 		return // nothing can make the file again
 	}
 	ends := make([]uint64, orphanEndCount) // views share the old list

@@ -207,7 +207,7 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 // checkPersistable returns OK if a lock may be recorded. One process can hold a directory and a file below it in modes that exclude each
 // other. As orphan locks they would have no common owner, and neither could be adopted. So only one of them can be persistent.
 func (s *State) checkPersistable(p *PersistentLock) Code {
-	if n := s.cur.Node(p.Ino); n == nil || n.IsOrphan() {
+	if n := s.cur.Node(p.Ino); n == nil || n.IsUnlinked() {
 		return NotFound
 	}
 	for ino, mode := range s.cur.modesOnPath(p) {

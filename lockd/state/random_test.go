@@ -336,7 +336,7 @@ func (g *commandGenerator) randomOperation() any {
 	case 48:
 		return &statepb.Format{Uid: uint32(g.number("uid", 2))}
 	}
-	if g.state.cur.SharesOrphans() && g.chance("orphan") {
+	if g.state.cur.SharesUnlinkedFiles() && g.chance("orphan") {
 		return g.randomOrphanOperation()
 	}
 	op := &statepb.Acquire{Pid: uint32(g.number("pid", 2)), Comm: g.name()}
@@ -367,7 +367,7 @@ func (g *commandGenerator) randomOrphanOperation() any {
 		return &statepb.Keep{Ino: g.randomNode()}
 	}
 	e := rapid.SampledFrom(g.ended).Draw(g.t, "ended")
-	return &statepb.Keep{Ino: e.node.Ino, Ended: CopyEnded(e.node, e.index)}
+	return &statepb.Keep{Ino: e.node.Ino, Ended: CopyEndedFile(e.node, e.index)}
 }
 
 // checkCtimes checks that a node whose value, attributes or place changed has a later Ctime.

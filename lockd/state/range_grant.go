@@ -101,7 +101,7 @@ func (f *rangeEdit) grant(r Range) {
 		}
 	}
 	f.add(lockEntry(r))
-	if f.waits != nil || !f.state.cur.WorksInParts() {
+	if f.waits != nil || !f.state.cur.BoundsEntryWork() {
 		f.state.scheduleSearches(f.state.reportIndex.waitsOfProcess(r.Session, r.PID))
 	}
 }

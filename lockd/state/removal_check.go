@@ -23,7 +23,7 @@ func (s *State) newRemovalCheck(session uint64) *removalCheck {
 
 // checkRemoved checks the locks of a node that is to be removed.
 func (w *removalCheck) checkRemoved(n *Node, r removal) {
-	if r.makesOrphan(n) && w.s.cur.SharesOrphans() {
+	if r.makesOrphan(n) && w.s.cur.SharesUnlinkedFiles() {
 		w.checkOrphan(n.Ino)
 		return
 	}
@@ -55,7 +55,7 @@ func (w *removalCheck) askHolder(ino, session uint64, removable bool) {
 		return
 	}
 	w.recalls = append(w.recalls, Change{
-		Kind: Recall, Session: session, Ino: ino, OtherSession: w.session, Wanted: queue.EX, Try: true, Orphan: true,
+		Kind: Recall, Session: session, Ino: ino, OtherSession: w.session, Wanted: queue.EX, Try: true, Unlinked: true,
 	})
 }
 
@@ -110,11 +110,11 @@ func (w *removalCheck) checkTree(n *Node, lives bool) {
 		return
 	}
 	entries := w.markedEntries(n.Ino, lives)
-	if !w.s.cur.WorksInParts() {
+	if !w.s.cur.BoundsEntryWork() {
 		entries = w.s.cur.ReadDir(n.Ino, "") // all versions must recall the same locks
 	}
 	for c := range entries {
-		if w.busy || len(w.recalls) >= recallsAtOnce && w.s.cur.WorksInParts() {
+		if w.busy || len(w.recalls) >= recallsAtOnce && w.s.cur.BoundsEntryWork() {
 			return
 		}
 		w.checkTree(c, lives)

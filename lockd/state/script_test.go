@@ -222,7 +222,7 @@ func (r *script) showTree(out *strings.Builder, ino uint64) {
 	if n.Invalid {
 		out.WriteString(" invalid")
 	}
-	if n.IsOrphan() {
+	if n.IsUnlinked() {
 		fmt.Fprintf(out, " orphan=%s", strings.ReplaceAll(strings.Trim(fmt.Sprint(v.Keepers(ino)), "[]"), " ", ","))
 	}
 	for _, x := range n.Xattrs {
@@ -233,7 +233,7 @@ func (r *script) showTree(out *strings.Builder, ino uint64) {
 		r.showTree(out, c.Ino)
 	}
 	if ino == Root {
-		for o := range v.Orphans() {
+		for o := range v.UnlinkedFiles() {
 			r.showTree(out, o)
 		}
 	}
@@ -303,7 +303,7 @@ func (r *script) applyEntry(out *strings.Builder, cmds []*statepb.Command) {
 	}
 	v := r.state.View()
 	for _, c := range changes {
-		if n, index := v.Ended(c.Ino); c.Kind == NodeRemoved && n != nil {
+		if n, index := v.EndedNode(c.Ino); c.Kind == NodeRemoved && n != nil {
 			r.copies[endedCopy{c.Ino, index}] = n
 		}
 	}
@@ -516,7 +516,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 			if n == nil {
 				r.t.Fatalf("line %q: node %d did not end in entry %d", line, op.Ino, index)
 			}
-			op.Ended = CopyEnded(n, index)
+			op.Ended = CopyEndedFile(n, index)
 		}
 		c.Op = &statepb.Command_Keep{Keep: op}
 	case "removable", "fixed":

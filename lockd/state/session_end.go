@@ -52,7 +52,7 @@ func (s *State) endSession(op *statepb.EndSession) {
 	}
 	s.emit(Change{Kind: SessionEnded, Session: x.ID, Host: x.Host, Reason: reason})
 	steps := stepChange * s.sessionIndex.useCount(x.ID)
-	if !s.cur.WorksInParts() || steps <= max(s.workSteps, 0) && !s.cur.mayDelayPaths() {
+	if !s.cur.BoundsEntryWork() || steps <= max(s.workSteps, 0) && !s.cur.mayDelayPaths() {
 		s.spend(steps)
 		s.dropSession(x.ID, reason)
 		return

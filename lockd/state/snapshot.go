@@ -200,7 +200,7 @@ func (v *View) nodeRecord(n *Node) *statepb.Record {
 	for _, name := range n.Links {
 		s.Links = append(s.Links, []byte(name))
 	}
-	if n.IsOrphan() {
+	if n.IsUnlinked() {
 		keepers := v.Keepers(n.Ino)
 		s.Orphan, s.Keepers = keepers[0], keepers[1:]
 	}

@@ -75,7 +75,7 @@ func (v *View) loadNode(x *statepb.SavedNode) error {
 // it would have been granted before the snapshot.
 func (v *View) loadLock(x *statepb.SavedLock) error {
 	bad := corruptLock(x.Ino)
-	if x.Ceiling != 0 && (!x.Withheld || !v.DelaysAllWays() || x.Ceiling <= uint32(lockDelayCeiling) || x.Ceiling >= uint32(queue.EX)) {
+	if x.Ceiling != 0 && (!x.Withheld || !v.HasInheritedLockDelays() || x.Ceiling <= uint32(lockDelayCeiling) || x.Ceiling >= uint32(queue.EX)) {
 		return bad
 	}
 	if len(x.Holds) > v.sessions.Len()+1 || len(x.Waits) > v.sessions.Len() { // OrphanHolder is one more

@@ -128,7 +128,7 @@ func (v *View) loadSuspicion(p *statepb.SavedSuspicion) error {
 	}
 	x := &Suspicion{ID: p.Id, Round: p.Round}
 	for _, l := range p.Links {
-		x.Links = append(x.Links, Link{
+		x.Links = append(x.Links, CycleLink{
 			Wait:  ReportKey{Ino: l.Ino, Session: l.Session, ID: l.Id},
 			Cause: Cause(min(l.By, 255)), Blocker: ReportKey{Ino: l.ByIno, Session: l.BySession, ID: l.ById}, BlockerPID: l.ByPid,
 		})

@@ -25,7 +25,7 @@ func TestLargestRecordsCanBeRead(t *testing.T) {
 		},
 	}
 	q.apply(t, s, 1, &statepb.Report{Set: []*statepb.Reported{wait.ToProto()}})
-	x := &Suspicion{Links: slices.Repeat([]Link{{Wait: wait.ReportKey, Cause: CauseWait, Blocker: wait.ReportKey}}, maxParties)}
+	x := &Suspicion{Links: slices.Repeat([]CycleLink{{Wait: wait.ReportKey, Cause: CauseWait, Blocker: wait.ReportKey}}, maxParties)}
 	s.cur.deadlocks = []*DeadlockRecord{s.cur.describeDeadlock(x, 0)}
 	comm := bytes.Repeat([]byte("c"), maxRecord)
 	for _, comm := range [][]byte{comm, comm[:maxComm]} {

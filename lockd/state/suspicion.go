@@ -31,8 +31,8 @@ const (
 	CauseRange                  // a byte range of the process of the next wait
 )
 
-// Link is one wait of a cycle with the lock or wait that blocks it. The wait of the next link belongs to the owner of that.
-type Link struct {
+// CycleLink is one wait of a cycle with the lock or wait that blocks it. The wait of the next link belongs to the owner of that.
+type CycleLink struct {
 	Wait       ReportKey
 	Cause      Cause
 	Blocker    ReportKey // the lock or wait; for a byte range only Ino and Session are set
@@ -43,7 +43,7 @@ type Link struct {
 type Suspicion struct {
 	ID      uint64
 	Round   uint64
-	Links   []Link // beginning with the wait that has the lowest key
+	Links   []CycleLink // beginning with the wait that has the lowest key
 	Answers []Answer
 }
 
@@ -90,7 +90,7 @@ func (x *Suspicion) sessions() (list []uint64) {
 
 // includes reports whether a report is part of the cycle.
 func (x *Suspicion) includes(k ReportKey) bool {
-	return slices.ContainsFunc(x.Links, func(l Link) bool { return l.Wait == k || l.Cause != CauseRange && l.Blocker == k })
+	return slices.ContainsFunc(x.Links, func(l CycleLink) bool { return l.Wait == k || l.Cause != CauseRange && l.Blocker == k })
 }
 
 // answerOf returns the answer of a session in the current round, if there is one.
@@ -103,7 +103,7 @@ func (x *Suspicion) answerOf(session uint64) (a Answer, given bool) {
 }
 
 // addSuspicion adds a suspicion for a cycle, unless there is one already.
-func (s *State) addSuspicion(links []Link) {
+func (s *State) addSuspicion(links []CycleLink) {
 	first := 0
 	for i := range links {
 		if links[i].Wait.compare(links[first].Wait) < 0 {
@@ -234,10 +234,10 @@ func (x *Suspicion) edge(i int) waitEdge {
 // rejectedLinks returns the indexes of the links that a host did not confirm, at least one: wrong queue positions of its waits;
 // otherwise its locks and byte ranges; otherwise all links with its waits, of which the host will soon send new reports.
 func (x *Suspicion) rejectedLinks(a Answer) (links []int) {
-	for _, denies := range []func(l *Link) bool{
-		func(l *Link) bool { return a.Wrong && l.Cause == CauseWait && l.Wait.Session == a.Session },
-		func(l *Link) bool { return l.Cause != CauseWait && l.Blocker.Session == a.Session },
-		func(l *Link) bool { return l.Wait.Session == a.Session || l.Blocker.Session == a.Session },
+	for _, denies := range []func(l *CycleLink) bool{
+		func(l *CycleLink) bool { return a.Wrong && l.Cause == CauseWait && l.Wait.Session == a.Session },
+		func(l *CycleLink) bool { return l.Cause != CauseWait && l.Blocker.Session == a.Session },
+		func(l *CycleLink) bool { return l.Wait.Session == a.Session || l.Blocker.Session == a.Session },
 	} {
 		for i := range x.Links {
 			if denies(&x.Links[i]) {
@@ -294,7 +294,7 @@ func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 // the session has just gained a lock. The host may have confirmed its part before it knew of the grant, and the wait may be over.
 func (s *State) restartRounds(ino, session uint64) {
 	s.spend(s.cur.linkCount())
-	doubtful := func(l Link) bool {
+	doubtful := func(l CycleLink) bool {
 		return l.Cause == CauseWait && l.Wait.Session == session && l.Blocker.Session != session && s.cur.Report(l.Wait).WaitsAt == ino
 	}
 	for _, old := range s.cur.suspicions {

@@ -177,7 +177,7 @@ func (s *State) unlinkNode(n *Node, name string, r removal) {
 	}
 	keepers := s.keepersOf(n, r)
 	s.emit(Change{
-		Kind: NodeRemoved, Session: r.session, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Orphan: len(keepers) > 0,
+		Kind: NodeRemoved, Session: r.session, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Unlinked: len(keepers) > 0,
 	})
 	s.removeEntry(n)
 	if len(keepers) == 0 {

@@ -18,9 +18,9 @@ const (
 	maxWorkSteps = 1 << 20
 )
 
-// WorksInParts reports whether the work of one entry is bounded. Below this level an entry ends a
+// BoundsEntryWork reports whether the work of one entry is bounded. Below this level an entry ends a
 // session of any size, and carries out all its commands.
-func (v *View) WorksInParts() bool { return v.level >= 4 }
+func (v *View) BoundsEntryWork() bool { return v.level >= 4 }
 
 // HasDeferredWork reports whether the state waits for further entries, see [WorkDeferred].
 func (v *View) HasDeferredWork() bool { return v.endingSessions.Len() > 0 || v.HasDeferredDelays() }
@@ -36,7 +36,7 @@ func (s *State) SetStepsPerEntry(steps int) { s.stepsPerEntry = steps }
 func (s *State) spend(steps int) { s.workSteps -= steps }
 
 // hasSteps reports whether the entry may begin more work.
-func (s *State) hasSteps() bool { return s.workSteps > 0 || !s.cur.WorksInParts() }
+func (s *State) hasSteps() bool { return s.workSteps > 0 || !s.cur.BoundsEntryWork() }
 
 // continueWork does the next part of the work that earlier commands have left.
 func (s *State) continueWork() {

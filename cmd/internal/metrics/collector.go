@@ -124,8 +124,8 @@ func (g collection) sendLocks(s lockd.Status) {
 	g.send(locksHeld, float64(s.Locks-s.Waiting))
 	g.send(locksWaiting, float64(s.Waiting))
 	g.send(locksCached, float64(s.Cached))
-	g.sendCount(grants, c.Warm, "cached")
-	g.sendCount(grants, c.Grants-c.Warm, "cold")
+	g.sendCount(grants, c.CachedGrants, "cached")
+	g.sendCount(grants, c.Grants-c.CachedGrants, "cold")
 	g.sendCount(waits, c.Waits)
 	for _, r := range []struct {
 		reason string
@@ -148,7 +148,7 @@ func (g collection) sendLocks(s lockd.Status) {
 	}
 	g.send(leaseLeft, s.Lease.Seconds())
 	g.sendBool(leaderKnown, s.Leader != "")
-	g.sendHistogram(commit, c.Commit)
+	g.sendHistogram(commit, c.Proposal)
 }
 
 // sendHistogram sends a distribution in the form of Prometheus, where each bucket includes all lower ones.

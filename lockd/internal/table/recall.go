@@ -84,7 +84,7 @@ func (t *Table) applyRecall(c state.Change) {
 	}
 	if c.Try {
 		details := r.recall.ensureDetails()
-		details.tries = append(details.tries, tryRecall{waiter: c.OtherSession, wanted: c.Wanted, orphan: c.Orphan})
+		details.tries = append(details.tries, tryRecall{waiter: c.OtherSession, wanted: c.Wanted, orphan: c.Unlinked})
 	} else {
 		if r.recall.mode == queue.None {
 			t.recallCount++

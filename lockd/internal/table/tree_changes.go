@@ -13,7 +13,7 @@ func (t *Table) applyRemoved(c state.Change) {
 	if r == nil {
 		return
 	}
-	if c.Orphan {
+	if c.Unlinked {
 		t.makeOrphan(r)
 		t.processChanges()
 		return
