@@ -84,7 +84,7 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 		return w.err
 	}
 	h.beginWait(l, h.cfg.Now())
-	if r.Flags&(queue.NoQueue|queue.Try) != 0 {
+	if r.Flags&queue.TryFlags != 0 {
 		h.ticker.tickFast() // the table ends it by the clock
 	}
 	if c != nil && !async {
@@ -158,7 +158,7 @@ func (w *waiter) endIdle() {
 // isHeldIncompatibly reports whether a lock of the very resource refuses a try, whichever process holds it. Then no process needs to be
 // looked at.
 func (h *Host) isHeldIncompatibly(l *Lock, r *Request) bool {
-	if r.Flags&(queue.AltPR|queue.AltCW) != 0 {
+	if r.Flags&queue.AlternateFlags != 0 {
 		return false
 	}
 	for t := range h.table.ConflictingLocks(r.Ino, r.Mode) {

@@ -41,6 +41,41 @@ const (
 	allFlags = Persistent<<1 - 1
 )
 
+// Groups of flags that belong together.
+const (
+	// DeadlockFlags exclude a wait or a lock from the search for deadlocks.
+	DeadlockFlags = NoDlckWt | NoDlckBlk
+	// AlternateFlags accept another mode than the requested one.
+	AlternateFlags = AltPR | AltCW
+	// TryFlags keep a request from waiting for the holder of a lock.
+	TryFlags = NoQueue | Try
+)
+
+// A request passes from the table of its host to the replicated state. At each station a mask drops
+// the flags that have no meaning there, so a new flag has no effect until it is in the right masks.
+// TestEveryFlagIsInAMaskOrLeftOut lists the flags that each mask leaves out, and why.
+const (
+	// TableRequestMask passes to the table's queue of the requested resource.
+	TableRequestMask = QueCvt | HeadQue | DeadlockFlags
+	// TableConversionMask passes to that queue for a conversion that cannot wait.
+	TableConversionMask = QueCvt | DeadlockFlags
+	// TableGrantMask passes to that queue for a new lock that is granted at once or is taken over.
+	TableGrantMask = DeadlockFlags
+	// IntentMask passes to the directories above the resource, in the table and in an Acquire.
+	IntentMask = DeadlockFlags
+	// AcquireMask passes to the step of an Acquire for the requested resource.
+	AcquireMask = QueCvt | HeadQue | DeadlockFlags
+)
+
+// The masks of the replicated state belong to the format level. They decide how a command is applied
+// and what a snapshot contains, so a change of one needs a new level, and the old mask below it.
+const (
+	// StateRequestMask passes from a step of an Acquire to the state's queue.
+	StateRequestMask = NoQueue | QueCvt | HeadQue | AlternateFlags
+	// StateWaitMask stays with a request while it waits there, also in a snapshot.
+	StateWaitMask = AlternateFlags
+)
+
 var flagNames = [...]string{
 	"noqueue", "expedite", "quecvt", "headque", "altpr", "altcw", "nobast", "nodlckwt", "nodlckblk", "try", "persistent",
 }

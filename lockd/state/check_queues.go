@@ -57,7 +57,7 @@ func (c *contendedLock) checkWaiters() error {
 	waiters, tries := c.waitersInOrder(), 0
 	for e := range c.q.WaitingEntries() {
 		w := waiters[e.Place-1]
-		if e.Holder != w.session || e.Wanted != w.wanted || e.Flags&waitFlags != w.flags || e.Convert != w.convert ||
+		if e.Holder != w.session || e.Wanted != w.wanted || e.Flags&queue.StateWaitMask != w.flags || e.Convert != w.convert ||
 			e.Convert && e.Mode == queue.None {
 			return fmt.Errorf("the wait %+v is %+v in the queue", *w, e)
 		}

@@ -68,7 +68,7 @@ type lockWaiter struct {
 
 	// Copies from the queue.
 	wanted queue.Mode
-	flags  queue.Flags // only waitFlags
+	flags  queue.Flags // only queue.StateWaitMask
 	order  int64
 }
 
@@ -142,7 +142,7 @@ func (c *contendedLock) copyQueue() {
 		}
 		if e, order, isWaiting := c.q.WaitingEntry(session); isWaiting {
 			w := *c.findWaiter(session)
-			w.wanted, w.flags, w.order = e.Wanted, e.Flags&waitFlags, order
+			w.wanted, w.flags, w.order = e.Wanted, e.Flags&queue.StateWaitMask, order
 			c.waiters.Set(session, w)
 		}
 	}

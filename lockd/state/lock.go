@@ -131,9 +131,6 @@ type lockRequest struct {
 	comm             string
 }
 
-// clusterFlags are the request flags that have a meaning between hosts.
-const clusterFlags = queue.NoQueue | queue.QueCvt | queue.HeadQue | queue.AltPR | queue.AltCW
-
 // requestContended takes a step for a resource that other sessions have locked or wait for.
 func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest) Code {
 	c := s.writableLock(op.Ino)
@@ -154,7 +151,7 @@ func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest
 		s.recordGrants(op.Ino, c, gs)
 	}
 	s.lowerLock(op.Ino, c, session, a.have, a.keep)
-	r := queue.Request[uint64]{Holder: session, Mode: a.want, Flags: a.flags & clusterFlags}
+	r := queue.Request[uint64]{Holder: session, Mode: a.want, Flags: a.flags & queue.StateRequestMask}
 	convert := op.Convert && a.keep != queue.None
 	var out queue.Outcome
 	var mode queue.Mode

@@ -235,9 +235,6 @@ func lockRecord(ino uint64, l lock) *statepb.Record {
 	return r
 }
 
-// waitFlags are the flags with an effect while a request waits. The other flags have an effect only when it arrives.
-const waitFlags = queue.AltPR | queue.AltCW
-
 // yieldRangeRecords yields the records of a file with byte ranges, first the locks, then the waits. It returns false once yield did.
 func yieldRangeRecords(ino uint64, f *fileRanges, yield func(*statepb.Record) bool) bool {
 	s := &statepb.SavedRanges{Ino: ino}

@@ -143,7 +143,7 @@ func (corruptLock) Unwrap() error { return ErrCorrupt }
 func (c *contendedLock) restoreWaiter(w *statepb.SavedWait) bool {
 	m := queue.Mode(w.Mode)
 	flags := queue.Flags(w.Flags)
-	if w.Mode > uint32(queue.EX) || !m.Valid() || c.findWaiter(w.Session) != nil || flags&^waitFlags != 0 {
+	if w.Mode > uint32(queue.EX) || !m.Valid() || c.findWaiter(w.Session) != nil || flags&^queue.StateWaitMask != 0 {
 		return false
 	}
 	r := queue.Request[uint64]{Holder: w.Session, Mode: m, Flags: flags}

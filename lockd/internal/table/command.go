@@ -89,9 +89,9 @@ type acquireBuilder struct {
 
 // addStep adds a raise of r from the mode in use to want, for the waiting lock l.
 func (a *acquireBuilder) addStep(r *resource, l *Lock, use, want queue.Mode, convert bool) {
-	flags := l.Flags & (queue.NoDlckWt | queue.NoDlckBlk)
+	flags := l.Flags & queue.IntentMask
 	if r == l.resource {
-		flags |= l.Flags & (queue.QueCvt | queue.HeadQue)
+		flags = l.Flags & queue.AcquireMask
 	}
 	if l.isTry() {
 		flags |= queue.Try

@@ -46,7 +46,7 @@ func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	if t.grantsFrozen || climb && !t.takeIntents(l, r, intent) {
 		return false
 	}
-	req := queue.Request[*Lock]{Holder: l, Mode: mode, Flags: queue.NoQueue | flags&(queue.QueCvt|deadlockFlags)}
+	req := queue.Request[*Lock]{Holder: l, Mode: mode, Flags: queue.NoQueue | flags&queue.TableConversionMask}
 	out, _, grants := r.q.Convert(req)
 	t.noteGrants(r, grants)
 	if out != queue.Granted {

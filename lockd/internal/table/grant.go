@@ -21,7 +21,7 @@ func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	if intent != queue.None && !t.takeIntents(l, r, intent) {
 		return false
 	}
-	if _, ok := r.q.TryGrant(queue.Request[*Lock]{Holder: l, Mode: mode, Flags: flags & deadlockFlags}); !ok {
+	if _, ok := r.q.TryGrant(queue.Request[*Lock]{Holder: l, Mode: mode, Flags: flags & queue.TableGrantMask}); !ok {
 		if intent != queue.None {
 			t.returnIntents(r, nil, intent)
 		}

@@ -128,7 +128,7 @@ func (t *Table) RestoreLock(l *Lock, held HeldLock) bool {
 		}
 	}
 	t.addLock(l, r)
-	r.q.RestoreGrant(queue.Request[*Lock]{Holder: l, Mode: held.Mode, Flags: held.Flags & deadlockFlags})
+	r.q.RestoreGrant(queue.Request[*Lock]{Holder: l, Mode: held.Mode, Flags: held.Flags & queue.TableGrantMask})
 	for a := r.parent; a != nil && intent != queue.None; a = a.parent {
 		a.q.AddIntent(intent)
 		t.removeIdle(a)

@@ -12,7 +12,7 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // IsShort reports whether a request never waits for the holder of another lock: it is a try, or it
 // requests NL.
 func IsShort(mode queue.Mode, flags queue.Flags) bool {
-	return mode == queue.NL || flags&(queue.NoQueue|queue.Try) != 0
+	return mode == queue.NL || flags&queue.TryFlags != 0
 }
 
 // SetPaused begins or ends a pause. During it Request and Convert grant short requests only, and

@@ -7,9 +7,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// deadlockFlags are the flags that the queue's search for cycles observes.
-const deadlockFlags = queue.NoDlckWt | queue.NoDlckBlk
-
 // passedLock is a lock that the queue of a resource let pass. It goes on down its path.
 type passedLock struct {
 	lock     *Lock
@@ -56,14 +53,14 @@ func (t *Table) Cancel(l *Lock) (granted bool) {
 func (t *Table) beginRequest(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock, conv bool) {
 	t.lastRank++
 	l.Flags = flags
-	alts := flags & (queue.AltPR | queue.AltCW)
-	if alts != 0 && flags&(queue.NoQueue|queue.Try) == 0 {
+	alts := flags & queue.AlternateFlags
+	if alts != 0 && flags&queue.TryFlags == 0 {
 		alts |= altWait
 	}
 	l.waiting = &waitState{rank: t.lastRank, isConversion: conv, mainMode: mode, alternates: alts}
 	t.replaceOwnLocks(l, own)
 	t.addMutualOwnLocks(l)
-	t.startAttempt(l, mode, alts != 0 || flags&(queue.NoQueue|queue.Try) != 0)
+	t.startAttempt(l, mode, alts != 0 || flags&queue.TryFlags != 0)
 }
 
 // startAttempt requests one mode: the one wanted or an alternate.
@@ -125,11 +122,11 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 		t.markDirty(r) // the ceiling may depend on the first waiter
 	}
 	mode := l.modeAt(r)
-	req := queue.Request[*Lock]{Holder: l, Mode: mode, Flags: l.Flags & (queue.QueCvt | queue.HeadQue | deadlockFlags)}
+	req := queue.Request[*Lock]{Holder: l, Mode: mode, Flags: l.Flags & queue.TableRequestMask}
 	req.OwnEntries, req.OwnIntents = t.findExemptions(l, r)
 	req.Paused = t.isPausedAt(l, r)
 	if r != l.resource {
-		req.Intent, req.Flags = true, l.Flags&deadlockFlags
+		req.Intent, req.Flags = true, l.Flags&queue.IntentMask
 		if !t.grantsFrozen && r.pins == 0 && t.ownerCoversIntent(l, r, mode) {
 			r.q.AddIntent(mode)
 			return true
