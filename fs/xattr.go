@@ -40,9 +40,6 @@ var computedXattrs = []computedXattr{
 	{"waiters", func(f *FS, n *state.Node) string { return strconv.Itoa(f.countLocks(n.Ino, true)) }},
 }
 
-// settableXattrs are the attributes below user.lockfs. that the file's owner and root can set.
-var settableXattrs = []string{state.XattrEphemeral, state.XattrLockDelay, state.XattrReaderLocks, state.XattrSlots}
-
 // countLocks returns the number of locks that are held on a resource or, with waiting, of requests that wait for one.
 func (f *FS) countLocks(ino uint64, waiting bool) (n int) {
 	f.host.LocksOf(ino, func(mode, wanted queue.Mode, _ uint64) {
@@ -167,15 +164,7 @@ func checkXattr(h *fuse.InHeader, n *state.Node, name string) syscall.Errno {
 	if !strings.HasPrefix(name, state.XattrPrefix) {
 		return 0
 	}
-	for _, settable := range settableXattrs {
-		if name == settable {
-			if h.Uid == 0 || h.Uid == n.UID {
-				return 0
-			}
-			break
-		}
-	}
-	if name == state.XattrFence && h.Uid == 0 { // it has the processes of other users killed
+	if rule, ok := state.FindXattrRule(name); ok && (h.Uid == 0 || h.Uid == n.UID && !rule.IsRootOnly) {
 		return 0
 	}
 	return syscall.EPERM
@@ -189,7 +178,7 @@ func (f *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, data 
 	switch {
 	case name == state.XattrLockDelay:
 		data = secondsOf(data)
-	case name == state.XattrReaderLocks && !f.host.View().HasReaderLocksXattr():
+	case name != state.XattrFence && !f.host.View().LevelPermitsXattr(name): // Host.ChangeFence checks the level itself
 		return status(lockd.ErrFormatLevel, forTree)
 	}
 	return f.changeXattr(&in.InHeader, name, func(ino uint64) *statepb.Command {

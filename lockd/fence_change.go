@@ -12,7 +12,7 @@ import (
 // ChangeFence executes a command that sets or removes state.XattrFence of a node. It returns ErrBusy
 // while the node or one below it is locked, or a directory above it in PR, PW or EX.
 func (h *Host) ChangeFence(c *Call, ino uint64, cmd *statepb.Command) error {
-	if !h.View().HasFenceXattr() {
+	if !h.View().LevelPermitsXattr(state.XattrFence) {
 		return ErrFormatLevel
 	}
 	if _, err := h.Execute(c, cmd); err != state.Busy { // a command that changes nothing needs no lock

@@ -115,7 +115,7 @@ func (v *View) checkContents(n *Node) error {
 		return fmt.Errorf("node %d has a value of %d bytes", n.Ino, len(n.Value))
 	}
 	for _, x := range n.Xattrs {
-		if !v.knowsXattr(x.Name) || x.Name == XattrFence && n.UID != 0 {
+		if !v.LevelPermitsXattr(x.Name) || x.Name == XattrFence && n.UID != 0 {
 			return fmt.Errorf("node %d of user %d has %s at level %d", n.Ino, n.UID, x.Name, v.level)
 		}
 	}

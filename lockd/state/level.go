@@ -10,7 +10,7 @@ import "github.com/lockfs/lockfs/lockd/state/statepb"
 // The page lockd/README.md has all steps that a new level needs.
 const (
 	FirstLevel  = 1 // up to commit 2620714
-	NewestLevel = 4 // the methods of View that ask for the level say what each one brings
+	NewestLevel = 4 // the methods of View that ask for the level, and xattrRules, say what each one brings
 )
 
 // Level returns the format level of the cluster.
@@ -34,17 +34,6 @@ func (v *View) HasPersistentLocks() bool { return v.level >= 3 }
 
 // HasUpdates reports whether one command can store several values.
 func (v *View) HasUpdates() bool { return v.level >= 3 }
-
-// HasReaderLocksXattr reports whether a node can have the attribute XattrReaderLocks.
-func (v *View) HasReaderLocksXattr() bool { return v.level >= 4 }
-
-// HasFenceXattr reports whether a node can have the attribute XattrFence.
-func (v *View) HasFenceXattr() bool { return v.level >= 4 }
-
-// knowsXattr reports whether the format level permits an attribute.
-func (v *View) knowsXattr(name string) bool {
-	return (name != XattrReaderLocks || v.HasReaderLocksXattr()) && (name != XattrFence || v.HasFenceXattr())
-}
 
 // HasInheritedLockDelays reports whether a lock delay is inherited, and holds for byte ranges and for the
 // directories above. Below this level it holds only for the locks of the node that has the attribute.

@@ -26,7 +26,7 @@ type lockDelay struct {
 
 // parseLockDelay returns the time of a value of XattrLockDelay, which may be nil.
 func parseLockDelay(value []byte) time.Duration {
-	seconds, _ := parseNumber(value, 60)
+	seconds, _ := parseNumber(value, maxLockDelaySeconds)
 	return time.Duration(seconds) * time.Second
 }
 

@@ -1,0 +1,82 @@
+package state
+
+import (
+	"strconv"
+	"strings"
+)
+
+// The attributes that change how the state treats a node. All other names with XattrPrefix are refused.
+const (
+	XattrPrefix    = "user.lockfs."
+	XattrEphemeral = "user.lockfs.ephemeral" // of a directory: with "1" its files are removed with their last lock; or "0"
+	XattrLockDelay = "user.lockfs.lockdelay" // seconds, 0 to 60, see lock_delay.go
+	XattrSlots     = "user.lockfs.slots"     // of a directory: the count for `lockfs run --slots`, 1 to 1<<20
+
+	XattrReaderLocks = "user.lockfs.readerlocks" // "0" or "1", see [View.LetsReadersLock]
+	XattrFence       = "user.lockfs.fence"       // "kill" or "reset", see [View.FenceOf]
+)
+
+// XattrRule describes one attribute with XattrPrefix.
+type XattrRule struct {
+	IsRootOnly bool // only root may set or remove it; otherwise the owner of the node may, too
+
+	level   uint32 // the first format level at which a node can have it
+	isValid func(n *Node, value []byte) bool
+}
+
+// xattrRules has all attributes with XattrPrefix that a node can have. A new one needs the newest
+// format level, since a host with an older program refuses it.
+var xattrRules = map[string]XattrRule{
+	XattrEphemeral: {level: FirstLevel, isValid: func(n *Node, value []byte) bool {
+		return n.Dir && isZeroOrOne(value)
+	}},
+	XattrLockDelay: {level: FirstLevel, isValid: func(_ *Node, value []byte) bool {
+		_, ok := parseNumber(value, maxLockDelaySeconds)
+		return ok
+	}},
+	XattrSlots: {level: FirstLevel, isValid: func(n *Node, value []byte) bool {
+		count, ok := parseNumber(value, maxSlots)
+		return n.Dir && ok && count > 0
+	}},
+	XattrReaderLocks: {level: 4, isValid: func(_ *Node, value []byte) bool {
+		return isZeroOrOne(value)
+	}},
+	// A fence has the processes of other users killed.
+	XattrFence: {level: 4, IsRootOnly: true, isValid: func(_ *Node, value []byte) bool {
+		return parseFence(value) != NoFence
+	}},
+}
+
+const (
+	maxLockDelaySeconds = 60
+	maxSlots            = 1 << 20
+)
+
+// FindXattrRule returns the rule of an attribute with XattrPrefix; ok is false if no node can have it.
+func FindXattrRule(name string) (rule XattrRule, ok bool) {
+	rule, ok = xattrRules[name]
+	return rule, ok
+}
+
+// LevelPermitsXattr reports whether the format level is high enough for an attribute. If it is not, a
+// SetXattr is answered Invalid, as an older program answers it. So levelOf does not look at the name.
+func (v *View) LevelPermitsXattr(name string) bool { return xattrRules[name].level <= v.level }
+
+// checkXattr reports whether the node may have the attribute with this value.
+func checkXattr(n *Node, name string, value []byte) bool {
+	if rule, ok := xattrRules[name]; ok {
+		return rule.isValid(n, value)
+	}
+	return !strings.HasPrefix(name, XattrPrefix)
+}
+
+func isZeroOrOne(value []byte) bool { return string(value) == "0" || string(value) == "1" }
+
+// parseNumber parses a plain decimal number and reports whether it is at most limit.
+func parseNumber(v []byte, limit uint64) (uint64, bool) {
+	if len(v) == 0 || len(v) > 10 || v[0] == '+' || v[0] == '-' {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(string(v), 10, 64)
+	return n, err == nil && n <= limit
+}
