@@ -15,6 +15,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -62,15 +63,12 @@ func (h *Host) ConfirmLock(c *Call, l HeldLock) (held bool, err error) {
 func (h *Host) possibleHolders(l HeldLock) (hosts []string) {
 	v := h.View()
 	for x := range v.HostLocks(l.Ino) {
-		if x.Session != state.OrphanHolder && x.Mode.Covers(l.Mode) && x.Token(v.TokenBase()) >= l.Token&^uint64(maxLocalGrants) {
+		if x.Session != state.OrphanHolder && x.Mode.Covers(l.Mode) && x.Token(v.TokenBase()) >= l.Token&^table.MaxTokenCount {
 			hosts = append(hosts, v.HostOf(x.Session))
 		}
 	}
 	return hosts
 }
-
-// maxLocalGrants masks the bits of a token that count the grants under one host lock.
-const maxLocalGrants = 1<<20 - 1
 
 // confirmOn asks a host, which may be this one, whether it holds the lock: nil, ErrNotHeld, or ErrNoAnswer.
 func (h *Host) confirmOn(ctx context.Context, host string, l HeldLock) error {

@@ -22,9 +22,6 @@ type HostLock struct {
 	Removable bool // the lock permits to make the file an orphan, see SetRemovable in state.proto
 }
 
-// Token returns the token of the grant for a token base, with the host's count at 0.
-func (h *HostLock) Token(base uint64) uint64 { return (base + h.GrantSeq) << 20 }
-
 // HostLock returns the mode of a session's host lock, or None.
 func (v *View) HostLock(ino, session uint64) queue.Mode {
 	l, ok := v.locks.Get(ino)

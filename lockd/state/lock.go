@@ -30,12 +30,6 @@ func (s *State) removeIfEphemeral(ino uint64) {
 	s.destroyNode(n)
 }
 
-// nextGrantSeq returns the sequence number of a new grant. It is greater than all earlier ones and at least the index of the entry.
-func (s *State) nextGrantSeq() uint64 {
-	s.cur.lastGrantSeq = max(s.cur.lastGrantSeq+1, s.entryIndex)
-	return s.cur.lastGrantSeq
-}
-
 // addLockCount counts a host lock of a session that begins (1) or ends (-1).
 func (s *State) addLockCount(session, ino uint64, by int) {
 	s.sessionIndex.add(session, ino, by)

@@ -29,7 +29,6 @@ const (
 	snapshotMagic   = "lockfsSS"
 	snapshotVersion = 1
 	trailerMark     = 1<<32 - 1
-	trailerLen      = 4 + 8 + 4
 	maxRecord       = maxValueLen + 2*maxXattrLen + MaxNames*(maxNameLen+4) + 1<<16
 	rangesPerRecord = 1024
 )

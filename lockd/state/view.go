@@ -84,9 +84,6 @@ func (x *session) isAlive() bool { return x.end.stage == stageAlive }
 // Index returns the index of the last entry applied.
 func (v *View) Index() uint64 { return v.index }
 
-// TokenBase returns the number that is added to the sequence number of a grant for its token.
-func (v *View) TokenBase() uint64 { return v.tokenBase }
-
 // Formatted reports whether the root has an owner.
 func (v *View) Formatted() bool { return v.formatted }
 

@@ -16,6 +16,7 @@
 //   - Table.TryRequest (grant.go) is the hot path, and Table.Request (request.go) the one that waits.
 //   - Table.reconcileHostLock (host_lock.go) decides on the host lock of a resource after every change.
 //   - Table.ApplyChange (change.go) receives the decisions of the cluster.
+//   - Table.assignToken (token.go) makes the token of a grant.
 //   - persistent.go and adopt.go have the locks that outlive their process.
 //   - deferred_grants.go divides the grants to a crowd into parts.
 //   - pause.go and handover.go have the way from one daemon to the next.
@@ -76,12 +77,6 @@
 //   - A request for an intent that its owner already has reuses it.
 //   - A request of an owner that already holds something on the resource counts as a conversion, ahead of new requests.
 //   - Its other locks on the same resource do block it. That is a [Deadlock].
-//
-// # Tokens
-//
-// A grant of PW or EX has the token (base + sequence) << 20 | count. The sequence is the number of the last raise of the
-// host lock, and count the number of such grants since then. A conversion from PW to EX keeps the token. When the count
-// is full, the next grant needs a new raise.
 //
 // # Duties of the caller
 //

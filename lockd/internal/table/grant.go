@@ -2,7 +2,6 @@ package table
 
 import (
 	"fmt"
-	"math"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -77,17 +76,8 @@ func (t *Table) addLock(l *Lock, r *resource) {
 
 // recordGrant records that l was granted mode, and sets its token.
 func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
-	r := l.resource
 	t.updateWriteCounts(l.Ino, l.Mode, mode)
-	if mode.Writes() && !l.Mode.Writes() { // a conversion from PW to EX keeps its token
-		r.host.tokenCount++
-		l.Token = t.currentToken(r)
-		if r.host.tokenCount >= maxTokenCount {
-			t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r))) // usually lower than before; testdata/spent has the exception
-		}
-	} else if !mode.Writes() {
-		l.Token = t.currentToken(r)
-	}
+	t.assignToken(l, mode)
 	l.Mode, l.Since = mode, t.now
 	t.recheckOwnersWaits(l)
 }
@@ -113,26 +103,4 @@ func (t *Table) replaceGrant(l *Lock, mode queue.Mode, taken bool) {
 		t.noteGrants(a, a.q.ReleaseIntent(old))
 		t.afterRelease(a)
 	}
-}
-
-// currentToken returns the token of the last grant of PW or EX at r.
-func (t *Table) currentToken(r *resource) uint64 {
-	return (t.tokenBase+r.host.grantSeq)<<20 | uint64(r.host.tokenCount)
-}
-
-// RequireLoggedGrant makes the next grant of l's resource go through the log, behind all commands proposed so far, as
-// if the token's counter were full. The caller uses it when it cannot know whether a commit of the value is still to be
-// applied.
-func (t *Table) RequireLoggedGrant(l *Lock) {
-	r := l.resource
-	if r == nil {
-		return
-	}
-	t.updateWriteCounts(r.ino, queue.None, queue.EX) // counted until the session ends: the value may be about to become invalid
-	r.host.tokenCount, r.host.ignoredRaises = maxTokenCount, uint8(min(r.host.pendingRaises, math.MaxUint8-1))
-	if r.host.raiseMode != queue.None || len(t.unanswered) > 0 { // a raise may wait in the state, which may grant it before it learns of this
-		r.host.ignoredRaises++
-	}
-	t.markDirty(r)
-	t.processChanges()
 }

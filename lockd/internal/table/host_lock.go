@@ -30,9 +30,6 @@ type hostLock struct {
 	lastWriteUse int64  // time of the last local use of PW or EX, or of the last raise
 }
 
-// maxTokenCount is the greatest number of local grants under one raise: 20 bits of the token.
-const maxTokenCount = 1<<20 - 1
-
 // effectiveMode returns the host lock as it will be after all proposed commands, without their raises. The table may
 // grant no more than this.
 func (h *hostLock) effectiveMode() queue.Mode {
@@ -40,15 +37,6 @@ func (h *hostLock) effectiveMode() queue.Mode {
 		return queue.Meet(h.mode, h.keptMode)
 	}
 	return h.mode
-}
-
-// recordRaise records that the state raised the host lock, with the grant's sequence number.
-func (h *hostLock) recordRaise(grantSeq uint64) {
-	h.grantSeq, h.tokenCount, h.grantCount = grantSeq, 0, 0
-	if h.ignoredRaises > 0 {
-		h.ignoredRaises--
-		h.tokenCount = maxTokenCount
-	}
 }
 
 // reconcileHostLock brings a resource in line with its queue: it sets the ceiling, proposes a raise that the first
@@ -110,7 +98,7 @@ func (t *Table) ceilingOf(r *resource) queue.Mode {
 	if r.recall.cohortEnded && !r.canConvertHead(m) {
 		m = queue.Meet(m, r.recall.mode.StrongestCompatible())
 	}
-	if r.host.tokenCount >= maxTokenCount {
+	if r.host.tokenCount >= MaxTokenCount {
 		m = queue.Meet(m, queue.CR)
 	}
 	return m
@@ -206,11 +194,6 @@ func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*
 	// The recall comes after the cohort, whose request waits only for a local lock.
 	cohort := waiting && !r.recall.cohortEnded && !t.grantsFrozen && !t.isPinned(r) && has.Covers(next.Wanted)
 	return !cohort
-}
-
-// isTokenCountFull reports whether mode needs a new token and the token's counter is full.
-func (t *Table) isTokenCountFull(r *resource, mode queue.Mode) bool {
-	return r.host.tokenCount >= maxTokenCount && !queue.CR.Covers(mode)
 }
 
 // requestNull requests NL while a raise for an earlier waiter waits in the state. NL never waits.
