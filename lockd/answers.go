@@ -3,9 +3,7 @@
 
 package lockd
 
-import (
-	"github.com/lockfs/lockfs/lockd/state"
-)
+import "github.com/lockfs/lockfs/lockd/state"
 
 // answer ends the command that the change answers. The commands before it were answered where this host did not see it.
 func (p *proposer) answer(c *state.Change) {

@@ -2,9 +2,7 @@
 
 package lockd
 
-import (
-	"github.com/lockfs/lockfs/lockd/state"
-)
+import "github.com/lockfs/lockfs/lockd/state"
 
 // Applied handles an applied entry: its changes, and the state after it. Package cluster calls it for every entry, in order, from the
 // goroutine that applies. It is quick and never waits.
@@ -85,7 +83,7 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 			h.extendLease(c.Stamp)
 		}
 	case state.SessionEnded:
-		at.own = h.isOwnSession(c.Session)
+		at.own = h.session.isOwn(c.Session)
 		h.sessionEnded(c)
 		h.notifier.remote.updateWatched(at.view, h.session.id())
 	case state.WatchesSet:

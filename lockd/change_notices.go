@@ -2,16 +2,14 @@
 
 package lockd
 
-import (
-	"github.com/lockfs/lockfs/lockd/state"
-)
+import "github.com/lockfs/lockfs/lockd/state"
 
 // publishChange sends the notices of one applied change.
 func (nf *notifier) publishChange(c *state.Change, at applyContext) {
 	v := at.view
 	switch c.Kind {
 	case state.ValueCommitted, state.ValueInvalidated:
-		if c.Kind == state.ValueCommitted && c.Session == nf.sessionID() {
+		if c.Kind == state.ValueCommitted && c.Session == nf.session.id() {
 			nf.counts.Commits++
 		}
 		nf.publishValue(c, at)
@@ -97,7 +95,7 @@ func (nf *notifier) publishValue(c *state.Change, at applyContext) {
 	if c.Kind == state.ValueInvalidated {
 		n.Kind = NoticeInvalid
 	}
-	author := nf.committingLock(c, at.rest)
+	author := nf.proposer.committingLock(c, at.rest)
 	for _, l := range listening {
 		if l != author {
 			nf.notifyListener(l, n)
@@ -141,7 +139,7 @@ func (nf *notifier) publishReleasedWith(session state.Session, why string, at ap
 
 // publishRelayed passes a notice of another host to the subscriptions of this one.
 func (nf *notifier) publishRelayed(c *state.Change, at applyContext) {
-	if nf.subs.Len() == 0 || nf.isOwnSession(c.Session) {
+	if nf.subs.Len() == 0 || nf.session.isOwn(c.Session) {
 		return
 	}
 	n := Notice{

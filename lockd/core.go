@@ -14,6 +14,7 @@ import (
 
 // core is what the parts of a [Host] share. Its mutex guards the fields of all parts, where they do not say otherwise.
 type core struct {
+	host   *Host // for the few steps that involve all parts, such as unlock and the end of a wait
 	cfg    Config
 	log    *slog.Logger
 	memory *memory.Ledger
@@ -24,8 +25,7 @@ type core struct {
 
 	suspender atomic.Pointer[chan struct{}] // wakes Host.Suspend and Host.AwaitFreshLease; holds one token. nil: it does not wait
 
-	mu     sync.Mutex
-	unlock func() // releases mu and passes on what the parts have put out, see Host.flushAndUnlock
+	mu sync.Mutex
 
 	// Guarded by mu.
 	phase  phase
@@ -41,6 +41,9 @@ const (
 	draining
 	closed
 )
+
+// unlock releases mu, and passes on the commands and notices that the parts have put out.
+func (c *core) unlock() { c.host.flushAndUnlock() }
 
 // View returns the state after the last entry that was applied here.
 func (c *core) View() *state.View { return c.view.Load() }

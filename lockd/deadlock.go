@@ -8,7 +8,6 @@
 package lockd
 
 import (
-	"log/slog"
 	"slices"
 	"time"
 
@@ -28,17 +27,14 @@ const (
 // deadlocks looks after the waits of this host that may be deadlocks.
 type deadlocks struct {
 	*core
-	table          *table.Table
-	threads        process.Threads
-	sessionID      func() uint64
-	queueInternal  func(*statepb.Command)
-	findReport     func(state.ReportKey) (held *Lock, waits *waitReport)
-	reportNow      func() // has everything reported at once
-	withdrawLock   func(*Lock, *waiter, error)
-	notifyListener func(*Lock, Notice)
-	publish        func(Notice)
-	logLater       func(level slog.Level, msg string, args ...any)
-	lookTurn       chan struct{} // holds one token, see isStuck
+	session  *session
+	proposer *proposer
+	notifier *notifier
+	reporter *reporter
+	table    *table.Table
+	threads  *threads
+
+	lookTurn chan struct{} // holds one token, see isStuck
 
 	// Guarded by core.mu.
 	suspicions map[uint64]chan struct{} // suspicions that a goroutine looks after; a token makes it look now
@@ -64,7 +60,7 @@ func (d *deadlocks) startConfirming(id uint64) {
 
 // concernsHost reports whether a link of a cycle is about this host.
 func (d *deadlocks) concernsHost(l state.CycleLink) bool {
-	return d.sessionID() != 0 && (l.Wait.Session == d.sessionID() || l.Blocker.Session == d.sessionID())
+	return d.session.id() != 0 && (l.Wait.Session == d.session.id() || l.Blocker.Session == d.session.id())
 }
 
 // confirmSuspicion confirms a suspicion in each of its rounds until it is over.
@@ -82,7 +78,7 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 			d.mu.Unlock()
 			return
 		}
-		session := d.sessionID()
+		session := d.session.id()
 		part, stands := d.localPartOf(x)
 		every := suspicionTick * time.Duration(1+len(d.suspicions)/fewSuspicions)
 		d.mu.Unlock()
@@ -96,7 +92,7 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 				_, stuck = d.localPartOf(x) // check again
 			}
 			switch {
-			case d.sessionID() != session:
+			case d.session.id() != session:
 			case stuck:
 				confirmed = x.Round
 				d.answerSuspicion(x, true, false)
@@ -132,7 +128,7 @@ func (d *deadlocks) isStuck(canRelease func([]process.Descriptor, process.Thread
 // answerSuspicion tells the state whether this host's part of a cycle is stuck, or wrong because a wait or lock is over. The caller holds
 // the mutex.
 func (d *deadlocks) answerSuspicion(x *state.Suspicion, stuck, wrong bool) {
-	d.queueInternal(&statepb.Command{Op: &statepb.Command_Confirm{Confirm: &statepb.Confirm{
+	d.proposer.queueInternal(&statepb.Command{Op: &statepb.Command_Confirm{Confirm: &statepb.Confirm{
 		Suspicion: x.ID, Round: x.Round, Stuck: stuck, Wrong: wrong,
 	}}})
 }
@@ -152,20 +148,20 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 	v := d.View()
 	for i := range x.Links {
 		l := &x.Links[i]
-		if l.Wait.Session == d.sessionID() {
+		if l.Wait.Session == d.session.id() {
 			if !d.isStillWaiting(v, l) {
 				return p, false
 			}
-			if _, waits := d.findReport(l.Wait); waits.lock != nil && waits.lock.wait != nil && waits.lock.wait.ignoresDeadlockWait {
+			if _, waits := d.reporter.find(l.Wait); waits.lock != nil && waits.lock.wait != nil && waits.lock.wait.ignoresDeadlockWait {
 				p.ignoresDeadlockWait = true
 			}
 		}
-		if l.Blocker.Session != d.sessionID() {
+		if l.Blocker.Session != d.session.id() {
 			continue
 		}
 		switch l.Cause {
 		case state.CauseLock:
-			held, _ := d.findReport(l.Blocker)
+			held, _ := d.reporter.find(l.Blocker)
 			r := v.Report(l.Blocker)
 			if held == nil || r == nil || held.t.Mode != r.Mode {
 				return p, false
@@ -186,7 +182,7 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 
 // isStillWaiting reports whether a wait of this host is as the link of a cycle says.
 func (d *deadlocks) isStillWaiting(v *state.View, l *state.CycleLink) bool {
-	_, waits := d.findReport(l.Wait)
+	_, waits := d.reporter.find(l.Wait)
 	r := v.Report(l.Wait)
 	switch {
 	case waits == nil || r == nil:
@@ -201,11 +197,11 @@ func (d *deadlocks) isStillWaiting(v *state.View, l *state.CycleLink) bool {
 	if l.Cause != state.CauseWait {
 		return true // two incompatible locks are incompatible in every queue
 	}
-	if l.Blocker.Session != d.sessionID() {
+	if l.Blocker.Session != d.session.id() {
 		_, byHost := d.isBlockedBy(waits.lock, nil)
 		return byHost
 	}
-	_, other := d.findReport(l.Blocker)
+	_, other := d.reporter.find(l.Blocker)
 	if other == nil || other.lock == nil {
 		return false
 	}
@@ -239,7 +235,7 @@ func (d *deadlocks) handleVerdict(c *state.Change, v *state.View) {
 	if i >= 0 {
 		d.notifyParties(cycles[i], c.Index, v)
 	}
-	if c.Session == d.sessionID() {
+	if c.Session == d.session.id() {
 		d.endVictimWait(victim)
 	}
 }
@@ -265,14 +261,14 @@ func (d *deadlocks) notifyParties(x *state.DeadlockRecord, index uint64, v *stat
 		notified = append(notified, l)
 		mine := d.lockNotice(NoticeDeadlock, l)
 		mine.By, mine.Wanted, mine.Reason, mine.Index = n.By, n.Wanted, reason, index
-		d.notifyListener(l, mine)
+		d.notifier.notifyListener(l, mine)
 	}
 	for _, p := range x.Parties {
 		for _, k := range []state.ReportKey{p.Wait.ReportKey, p.Blocker.ReportKey} {
-			if k.Session != d.sessionID() || k.ID == 0 {
+			if k.Session != d.session.id() || k.ID == 0 {
 				continue
 			}
-			l, waits := d.findReport(k)
+			l, waits := d.reporter.find(k)
 			if waits != nil {
 				l = waits.lock
 			}
@@ -283,17 +279,17 @@ func (d *deadlocks) notifyParties(x *state.DeadlockRecord, index uint64, v *stat
 			notify(l, reason)
 		}
 	}
-	d.publish(n)
+	d.notifier.publish(n)
 }
 
 // endVictimWait ends the wait of this host that is the victim of a deadlock.
 func (d *deadlocks) endVictimWait(k state.ReportKey) {
-	_, waits := d.findReport(k)
+	_, waits := d.reporter.find(k)
 	switch {
 	case waits == nil:
 		return
 	case waits.lock != nil:
-		d.withdrawLock(waits.lock, waits.lock.wait, ErrDeadlock)
+		d.host.withdrawLock(waits.lock, waits.lock.wait, ErrDeadlock)
 	default:
 		waits.wait.finish(ErrDeadlock)
 	}
@@ -303,7 +299,7 @@ func (d *deadlocks) endVictimWait(k state.ReportKey) {
 // restore handles the verdicts and suspicions of a snapshot.
 func (d *deadlocks) restore(v *state.View) {
 	for _, x := range v.Deadlocks() {
-		if k := x.Parties[0].Wait.ReportKey; k.Session == d.sessionID() && d.sessionID() != 0 {
+		if k := x.Parties[0].Wait.ReportKey; k.Session == d.session.id() && d.session.id() != 0 {
 			d.endVictimWait(k)
 		}
 	}

@@ -75,10 +75,10 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 	}
 	x.Abandon()
 	if x.Lock != nil {
-		p.requireLoggedGrant(x.Lock) // the commit may still be applied, but not under the next holder
+		p.table.RequireLoggedGrant(&x.Lock.t) // the commit may still be applied, but not under the next holder
 	}
 	if limits.holdsLock && x.Lock.t.Held() && p.phase != closed {
-		p.holdUntilApplied(x.Lock, newBarrier())
+		p.host.holdUntilApplied(x.Lock, newBarrier())
 	}
 	if !limits.keep {
 		p.withdraw(x)
@@ -113,9 +113,9 @@ func (p *proposer) submit(x *pendingCommand) (done <-chan struct{}, err error) {
 		return nil, ErrLost
 	}
 	if x.Lock != nil {
-		x.Session = p.sessionID()
+		x.Session = p.session.id()
 	}
-	if x.Session != 0 && x.Session != p.sessionID() {
+	if x.Session != 0 && x.Session != p.session.id() {
 		return nil, ErrLost
 	}
 	done = x.Await()

@@ -125,7 +125,7 @@ func (s *session) lowerFormerLocks(former state.Session, v *state.View, ends boo
 			continue // a process may still work below it
 		}
 		seq++
-		s.queueControl(&statepb.Command{
+		s.proposer.queueControl(&statepb.Command{
 			Session: former.ID, Seq: seq, TimeUnixNs: s.wall().UnixNano(),
 			Op: &statepb.Command_Release{Release: &statepb.Release{Ino: l.Ino, Keep: uint32(queue.PR)}},
 		})

@@ -179,7 +179,7 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 		return "", ErrDraining
 	case h.phase != running:
 		return "", ErrClosed
-	case h.session.id() == 0 || p.formerQueue != nil || len(p.awaitingSession) > 0 || h.now() >= h.session.lease.end:
+	case h.session.id() == 0 || p.formerQueue != nil || len(p.awaitingSession) > 0 || h.cfg.Now() >= h.session.lease.end:
 		return "the host waits for a session", nil
 	case len(p.control) > 0 || p.proposing.Load():
 		return "commands are being proposed", nil
@@ -215,8 +215,6 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 	}
 	return "", nil
 }
-
-func (h *Host) now() int64 { return h.cfg.Now() }
 
 // Resume ends a suspension. The host goes on.
 func (h *Host) Resume() {

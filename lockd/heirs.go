@@ -30,7 +30,7 @@ func (rp *reporter) reportHeirs() {
 				l.tgid = heir
 				rp.byRequester.add(heir, l)
 				rp.locks.add(l)
-				rp.tickFast()
+				rp.ticker.tickFast()
 			}
 		}
 		rp.unlock()
@@ -76,7 +76,7 @@ func (rp *reporter) locksOfEndedProcesses() map[*Lock]lostLock {
 
 // otherFiles returns all other open files of the inode of a descriptor, with and without locks.
 func (rp *reporter) otherFiles(d process.Descriptor) (others []process.Descriptor) {
-	for x := range rp.openFiles() {
+	for x := range rp.mounts.openFiles() {
 		if x.File == d.File && (x.Opened != d.Opened || x.Opener != d.FallbackThread) {
 			others = append(others, x)
 		}

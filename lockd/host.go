@@ -77,7 +77,7 @@ func New(cfg Config) *Host {
 
 		searchTurn: make(chan struct{}, 2),
 	}
-	h.unlock = h.flushAndUnlock
+	h.host = h
 	h.memory = memory.NewLedger(quota.Limit{Total: uint64(cfg.Limits.Memory), PerUser: uint64(cfg.Limits.UserMemory)})
 	var formerWrites, writes *table.WriteCounts
 	if cfg.Run != "" {
@@ -105,7 +105,7 @@ func New(cfg Config) *Host {
 	})
 	h.connectParts(formerWrites)
 	if cfg.Processes == nil {
-		h.cfg.Processes = localProcesses{&process.InheritanceCache{OpenFiles: h.openFiles}}
+		h.cfg.Processes = localProcesses{&process.InheritanceCache{OpenFiles: h.mounts.openFiles}}
 	}
 	h.view.Store(state.New().View())
 	return h

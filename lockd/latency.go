@@ -1,8 +1,6 @@
 package lockd
 
-import (
-	"time"
-)
+import "time"
 
 // LatencyBounds are the upper bounds of a Latency's buckets. There is one more bucket, for longer times.
 var LatencyBounds = [...]time.Duration{

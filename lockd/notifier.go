@@ -9,18 +9,17 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // notifier delivers notices: to the listeners of locks, to the subscriptions of this host, and through the log to other hosts. A notice
 // goes out after the mutex was released, by one goroutine at a time and in the order of the events.
 type notifier struct {
 	*core
-	table          *table.Table
-	sessionID      func() uint64
-	isOwnSession   func(id uint64) bool
-	committingLock func(c *state.Change, rest []state.Change) *Lock
-	remote         remoteNotices
+	session  *session
+	proposer *proposer
+	table    *table.Table
+
+	remote remoteNotices
 
 	subs subscriptionIndex
 

@@ -1,4 +1,5 @@
-// How the parts of a Host are connected. A part never has the Host: it gets the functions of the others that it needs.
+// How the parts of a Host are connected. Each part has the core, and pointers to the other parts that
+// it calls.
 
 package lockd
 
@@ -12,82 +13,61 @@ import (
 func (h *Host) connectParts(formerWrites *table.WriteCounts) {
 	h.session = session{
 		core:         &h.core,
-		queueControl: h.proposer.queueControl,
-		logLater:     h.notifier.logLater,
+		proposer:     &h.proposer,
+		notifier:     &h.notifier,
 		formerWrites: formerWrites,
 		run:          uint64(rand.Uint32()|1) << 32,
 		opened:       make(chan struct{}),
 	}
 	h.ticker = ticker{core: &h.core, wake: make(chan struct{}, 1)}
 	h.notifier = notifier{
-		core:           &h.core,
-		table:          h.table,
-		sessionID:      h.session.id,
-		isOwnSession:   h.isOwnSession,
-		committingLock: h.proposer.committingLock,
-		remote: remoteNotices{
-			core:          &h.core,
-			hasSession:    h.proposer.hasSession,
-			queueCommand:  h.proposer.queueNotices,
-			queueInternal: h.proposer.queueInternal,
-		},
+		core:     &h.core,
+		table:    h.table,
+		session:  &h.session,
+		proposer: &h.proposer,
+		remote:   remoteNotices{core: &h.core, proposer: &h.proposer},
 	}
-	h.recorder = recorder{core: &h.core, lockNotice: h.notifier.lockNotice, callLater: h.notifier.callLater}
+	h.recorder = recorder{core: &h.core, notifier: &h.notifier}
 	h.proposer = proposer{
-		core:               &h.core,
-		sessionID:          h.session.id,
-		flushNotices:       h.notifier.remote.flush,
-		flushDueNotices:    h.notifier.remote.flushDue,
-		holdUntilApplied:   h.holdUntilApplied,
-		requireLoggedGrant: func(l *Lock) { h.table.RequireLoggedGrant(&l.t) },
-		wake:               make(chan struct{}, 1),
+		core:    &h.core,
+		table:   h.table,
+		session: &h.session,
+		remote:  &h.notifier.remote,
+		wake:    make(chan struct{}, 1),
 	}
 	h.reporter = reporter{
-		core:          &h.core,
-		table:         h.table,
-		sessionID:     h.session.id,
-		tickFast:      h.ticker.tickFast,
-		queueInternal: h.proposer.queueInternal,
-		isAnswered:    h.proposer.isAnswered,
-		delays:        delayBudget{byUser: make(map[uint32]int)},
-		openFiles:     h.openFiles,
-		wake:          make(chan struct{}, 1),
-		waitsByID:     make(map[uint64]*waitReport),
-		byRequester:   make(locksByProcess),
-		byOpener:      make(locksByProcess),
-		byOtherFile:   make(locksByFile),
+		core:        &h.core,
+		table:       h.table,
+		session:     &h.session,
+		ticker:      &h.ticker,
+		proposer:    &h.proposer,
+		mounts:      &h.mounts,
+		delays:      delayBudget{byUser: make(map[uint32]int)},
+		wake:        make(chan struct{}, 1),
+		waitsByID:   make(map[uint64]*waitReport),
+		byRequester: make(locksByProcess),
+		byOpener:    make(locksByProcess),
+		byOtherFile: make(locksByFile),
 	}
 	h.threads = threads{core: &h.core, waits: make(map[uint32]int)}
 	h.ranges = rangeLocks{
-		core:           &h.core,
-		sessionID:      h.session.id,
-		currentID:      h.Session,
-		execute:        h.proposer.execute,
-		queueInternal:  h.proposer.queueInternal,
-		removeAwaiting: h.proposer.removeAwaiting,
-		hasPending:     h.proposer.hasPending,
-		beginWait:      h.threads.beginWait,
-		endWait:        h.threads.endWait,
-		beginReport:    h.reporter.beginWait,
-		endReport:      h.reporter.endWait,
-		takeFormerWait: h.takeFormerWait,
-		resumeReport:   h.reporter.resumeReport,
-		tickFast:       h.ticker.tickFast,
-		waits:          make(map[uint64]*rangeWait),
+		core:     &h.core,
+		session:  &h.session,
+		ticker:   &h.ticker,
+		proposer: &h.proposer,
+		reporter: &h.reporter,
+		threads:  &h.threads,
+		waits:    make(map[uint64]*rangeWait),
 	}
 	h.deadlocks = deadlocks{
-		lookTurn:       make(chan struct{}, 1),
-		core:           &h.core,
-		table:          h.table,
-		threads:        &h.threads,
-		sessionID:      h.session.id,
-		queueInternal:  h.proposer.queueInternal,
-		findReport:     h.reporter.find,
-		reportNow:      h.reportNow,
-		withdrawLock:   h.withdrawLock,
-		notifyListener: h.notifier.notifyListener,
-		publish:        h.notifier.publish,
-		logLater:       h.notifier.logLater,
-		suspicions:     make(map[uint64]chan struct{}),
+		core:       &h.core,
+		table:      h.table,
+		session:    &h.session,
+		proposer:   &h.proposer,
+		notifier:   &h.notifier,
+		reporter:   &h.reporter,
+		threads:    &h.threads,
+		lookTurn:   make(chan struct{}, 1),
+		suspicions: make(map[uint64]chan struct{}),
 	}
 }

@@ -172,10 +172,10 @@ func (h *Host) AddMount(open iter.Seq[*Lock]) {
 }
 
 // openFiles yields the open files of all mounts.
-func (h *Host) openFiles() iter.Seq[process.Descriptor] {
-	h.mounts.mu.Lock()
-	mounts := h.mounts.open
-	h.mounts.mu.Unlock()
+func (m *mounts) openFiles() iter.Seq[process.Descriptor] {
+	m.mu.Lock()
+	mounts := m.open
+	m.mu.Unlock()
 	return func(yield func(process.Descriptor) bool) {
 		for _, open := range mounts {
 			for l := range open {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/propose"
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -20,11 +21,9 @@ type (
 // [propose.Queue] until the state answers them, see answers.go.
 type proposer struct {
 	*core
-	sessionID          func() uint64
-	flushNotices       func()      // queues the collected notices for other hosts, which must precede the next command
-	flushDueNotices    func()      // does so unless earlier ones are under way
-	requireLoggedGrant func(*Lock) // makes the next grant of the lock's resource an entry of the log
-	holdUntilApplied   func(*Lock, *statepb.Command)
+	table   *table.Table
+	session *session
+	remote  *remoteNotices
 
 	wake         chan struct{} // wakes run; holds one token
 	pendingBytes atomic.Int64  // length of all commands for which callers wait
@@ -72,7 +71,7 @@ func (p *proposer) proposeEntry() bool {
 		p.cfg.Log.Propose(state.EncodeEntry(control), func(error) {}) // the ticker repeats what did not work
 		return true
 	}
-	p.flushDueNotices()
+	p.remote.flushDue()
 	q := p.queue
 	if q == nil || !q.HasBatch() {
 		p.mu.Unlock()
@@ -121,7 +120,7 @@ func (p *proposer) queueCommand(x *pendingCommand) {
 		}
 		return
 	}
-	p.flushNotices()
+	p.remote.flush()
 	p.queue.Add(x)
 }
 
@@ -134,7 +133,7 @@ func (p *proposer) queueInternal(cmd *statepb.Command) {
 	if cmd.TimeUnixNs == 0 {
 		cmd.TimeUnixNs = p.wall().UnixNano()
 	}
-	p.flushNotices()
+	p.remote.flush()
 	x := &pendingCommand{Internal: true}
 	if cmd.GetAcquire() != nil || cmd.GetPersist() != nil || cmd.GetAdopt() != nil {
 		p.addLimits(cmd)
@@ -241,7 +240,8 @@ func (p *proposer) isCommitting(l *Lock) bool {
 	return false
 }
 
-// queueNotices queues a Tell command and returns its number.
+// queueNotices queues a Tell command and returns its number. Unlike other commands it is not
+// preceded by the collected notices.
 func (p *proposer) queueNotices(cmd *statepb.Command) (seq uint64) {
 	x := &pendingCommand{Internal: true, Unencoded: cmd}
 	p.queue.Add(x)

@@ -20,19 +20,11 @@ type Range struct {
 // rangeLocks holds the requests of this host for byte-range locks until they are granted, refused or withdrawn.
 type rangeLocks struct {
 	*core
-	sessionID      func() uint64 // the caller holds the mutex
-	currentID      func() uint64 // for callers without the mutex
-	execute        func(*Call, *statepb.Command, *pendingCommand, waitLimits) (Result, error)
-	queueInternal  func(*statepb.Command)
-	removeAwaiting func(*pendingCommand) bool
-	hasPending     func() bool
-	beginWait      func(thread uint32) // for the search for deadlocks, as the next four
-	endWait        func(thread uint32)
-	beginReport    func(*waitReport, int64)
-	endReport      func(*waitReport)
-	takeFormerWait func(thread uint32, ino uint64, want *Range) *FormerWait
-	resumeReport   func(*waitReport, *FormerWait)
-	tickFast       func()
+	session  *session
+	ticker   *ticker
+	proposer *proposer
+	reporter *reporter
+	threads  *threads
 
 	// Guarded by core.mu.
 	waits  map[uint64]*rangeWait // by ID
@@ -105,19 +97,19 @@ func (rl *rangeLocks) lock(c *Call, ino uint64, r Range, wait bool) (session uin
 	w.command.OnLateAnswer = func(res Result) {
 		switch {
 		case res.Code == state.Waiting:
-			rl.queueInternal(cancelRangeCommand(w.ino, w.id))
+			rl.proposer.queueInternal(cancelRangeCommand(w.ino, w.id))
 		case res.Code != state.OK:
 		case wait && rl.waits[id] == w: // the interrupted caller has no answer yet, see interrupt
-			if res.Session == rl.sessionID() {
+			if res.Session == rl.session.id() {
 				w.grant(res.Session)
 			}
 		default:
 			rl.unlockUnclaimed(w)
 		}
 	}
-	res, err := Result{Session: rl.currentID()}, errUnseen // of a wait that the state has since the run before
+	res, err := Result{Session: rl.session.currentID.Load()}, errUnseen // of a wait that the state has since the run before
 	if !w.isAnswered() {
-		res, err = rl.execute(c, cmd, &w.command, rl.answerLimits(c, wait))
+		res, err = rl.proposer.execute(c, cmd, &w.command, rl.answerLimits(c, wait))
 	}
 	switch {
 	case err == ErrInterrupted:
@@ -148,7 +140,7 @@ func (rl *rangeLocks) lock(c *Call, ino uint64, r Range, wait bool) (session uin
 // stays until the owner unlocks it or closes the file, since the owner may know of a part of it. The caller holds the mutex.
 func (rl *rangeLocks) unlockUnclaimed(w *rangeWait) {
 	if !w.hadRanges && rl.isOnlyRange(w.ino, w.want) {
-		rl.queueInternal(unlockRangeCommand(w.ino, w.want))
+		rl.proposer.queueInternal(unlockRangeCommand(w.ino, w.want))
 	}
 }
 
@@ -161,7 +153,7 @@ func (rl *rangeLocks) isOnlyRange(ino uint64, want Range) bool {
 	}
 	n := 0
 	for r := range rl.View().Ranges(ino) {
-		if r.Session != rl.sessionID() || r.Owner != want.Owner {
+		if r.Session != rl.session.id() || r.Owner != want.Owner {
 			continue
 		}
 		if n++; n > 1 || r.Start != want.Start || r.End != want.End || r.Write != want.Write {
@@ -189,7 +181,7 @@ func (rl *rangeLocks) withdraw(w *rangeWait, session uint64) error {
 			rl.unlockUnclaimed(w)
 		}
 	}}
-	_, err := rl.execute(nil, cancelRangeCommand(w.ino, w.id), p, waitLimits{timeout: rl.cfg.OpTimeout, keep: true})
+	_, err := rl.proposer.execute(nil, cancelRangeCommand(w.ino, w.id), p, waitLimits{timeout: rl.cfg.OpTimeout, keep: true})
 	return err
 }
 
@@ -198,7 +190,7 @@ func (rl *rangeLocks) handleAnswer(w *rangeWait, id uint64, res Result, err erro
 	rl.mu.Lock()
 	defer rl.mu.Unlock()
 	switch {
-	case res.Session != rl.sessionID():
+	case res.Session != rl.session.id():
 		w.finish(errSessionLost)
 	case err != nil:
 		rl.restoreWait(id, w, rl.View())
@@ -234,14 +226,14 @@ func (rl *rangeLocks) begin(c *Call, ino uint64, r Range, wait bool) (*rangeWait
 		w.uid = c.UID
 		if wait {
 			w.tid = c.PID
-			rl.beginWait(w.tid)
+			rl.threads.beginWait(w.tid)
 		}
 	}
 	rl.counts.RangeLocks++
 	w.hadRanges = rl.hasAny(ino, r.Owner)
 	var former *FormerWait
 	if wait {
-		former = rl.takeFormerWait(w.tid, ino, &r)
+		former = rl.host.takeFormerWait(w.tid, ino, &r)
 	}
 	if former != nil {
 		w.id, w.command.Seq = former.Range.ID, 1 // it was answered
@@ -252,11 +244,11 @@ func (rl *rangeLocks) begin(c *Call, ino uint64, r Range, wait bool) (*rangeWait
 	rl.waits[w.id] = w
 	if w.tid != 0 && !r.OFD {
 		w.report.wait = w
-		rl.beginReport(&w.report, rl.cfg.Now())
+		rl.reporter.beginWait(&w.report, rl.cfg.Now())
 		if former != nil {
-			rl.resumeReport(&w.report, former)
+			rl.reporter.resumeReport(&w.report, former)
 		}
-		rl.tickFast()
+		rl.ticker.tickFast()
 	}
 	return w, w.id, nil
 }
@@ -266,8 +258,8 @@ func (rl *rangeLocks) end(w *rangeWait, id uint64) {
 	rl.mu.Lock()
 	defer rl.mu.Unlock()
 	delete(rl.waits, id)
-	rl.endReport(&w.report)
-	rl.endWait(w.tid)
+	rl.reporter.endWait(&w.report)
+	rl.threads.endWait(w.tid)
 }
 
 // interrupt withdraws a request whose caller was interrupted. If the lock was granted meanwhile, it is held. The log may take the commands
@@ -276,7 +268,7 @@ func (rl *rangeLocks) interrupt(w *rangeWait, id uint64) (session uint64, err er
 	if rl.withdrawUnsent(&w.command) {
 		return 0, ErrInterrupted
 	}
-	_ = rl.withdraw(w, rl.currentID()) // w shows whether the lock was granted
+	_ = rl.withdraw(w, rl.session.currentID.Load()) // w shows whether the lock was granted
 	rl.mu.Lock()
 	defer rl.mu.Unlock()
 	if w.finished && w.err == nil {
@@ -290,7 +282,7 @@ func (rl *rangeLocks) interrupt(w *rangeWait, id uint64) (session uint64, err er
 func (rl *rangeLocks) withdrawUnsent(x *pendingCommand) bool {
 	rl.mu.Lock()
 	defer rl.mu.Unlock()
-	return rl.removeAwaiting(x)
+	return rl.proposer.removeAwaiting(x)
 }
 
 // rangeError returns this package's error for an answer of the state.
@@ -357,12 +349,12 @@ func (h *Host) HasRanges(ino, owner uint64) bool { return h.ranges.hasAny(ino, o
 func (rl *rangeLocks) hasAny(ino, owner uint64) bool {
 	v := rl.View()
 	for r := range v.Ranges(ino) {
-		if r.Owner == owner && r.Session == rl.currentID() {
+		if r.Owner == owner && r.Session == rl.session.currentID.Load() {
 			return true
 		}
 	}
 	for r := range v.RangeWaits(ino) {
-		if r.Owner == owner && r.Session == rl.currentID() {
+		if r.Owner == owner && r.Session == rl.session.currentID.Load() {
 			return true
 		}
 	}
@@ -397,7 +389,7 @@ func (rl *rangeLocks) refuseAll(err error) {
 	for _, w := range rl.waits {
 		if !w.finished {
 			w.finish(err)
-			rl.queueInternal(cancelRangeCommand(w.ino, w.id))
+			rl.proposer.queueInternal(cancelRangeCommand(w.ino, w.id))
 		}
 	}
 }
@@ -422,12 +414,12 @@ func (rl *rangeLocks) restoreWait(id uint64, w *rangeWait, v *state.View) {
 		return
 	}
 	for r := range v.RangeWaits(w.ino) {
-		if r.Session == rl.sessionID() && r.ID == id {
+		if r.Session == rl.session.id() && r.ID == id {
 			return
 		}
 	}
 	for r := range v.Ranges(w.ino) {
-		if r.Session == rl.sessionID() && r.Owner == w.want.Owner && r.Write == w.want.Write && r.Start <= w.want.Start && r.End >= w.want.End {
+		if r.Session == rl.session.id() && r.Owner == w.want.Owner && r.Write == w.want.Write && r.Start <= w.want.Start && r.End >= w.want.End {
 			w.grant(r.Session)
 			return
 		}

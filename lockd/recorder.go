@@ -19,8 +19,7 @@ import (
 // of what a process did with one resource in a second there are at most two notices, the first one and the last one with their number.
 type recorder struct {
 	*core
-	lockNotice func(NoticeKind, *Lock) Notice
-	callLater  func(func())
+	notifier *notifier
 
 	// Guarded by core.mu.
 	uses    map[lockUseKey]*lockUse
@@ -98,7 +97,7 @@ func (r *recorder) begin(key lockUseKey, n Notice) *lockUse {
 	u.comm = new(atomic.Pointer[string])
 	r.comms[key.process] = u.comm
 	if key.process != 0 {
-		r.callLater(func() {
+		r.notifier.callLater(func() {
 			comm := r.cfg.Processes.Comm(key.process)
 			u.comm.Store(&comm)
 		})

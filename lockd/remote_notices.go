@@ -23,9 +23,7 @@ const maxRemoteNotices = 4 * state.MaxNotices
 // remoteNotices holds the resources that this host watches on other hosts, and the notices that other hosts watch here.
 type remoteNotices struct {
 	*core
-	hasSession    func() bool
-	queueCommand  func(*statepb.Command) (seq uint64) // queues a command behind those that are queued, and nothing before it
-	queueInternal func(*statepb.Command)
+	proposer *proposer
 
 	// Guarded by core.mu.
 	watching []uint64        // resources that this host watches, as last proposed
@@ -69,7 +67,7 @@ func (nf *notifier) updateWatches() {
 
 func (r *remoteNotices) proposeWatches(want []uint64) {
 	r.watching = want
-	r.queueInternal(&statepb.Command{Op: &statepb.Command_Watch{Watch: &statepb.Watch{Inos: want}}})
+	r.proposer.queueInternal(&statepb.Command{Op: &statepb.Command_Watch{Watch: &statepb.Watch{Inos: want}}})
 }
 
 // renewWatches repeats in a new session what this host watches. Notices from the time without a session are lost.
@@ -81,7 +79,7 @@ func (nf *notifier) renewWatches(v *state.View) {
 	}
 	nf.remote.proposeWatches(want)
 	for s := range v.Sessions() {
-		if s.ID != nf.sessionID() {
+		if s.ID != nf.session.id() {
 			nf.publishLocally(Notice{Kind: NoticeOverflow, Time: nf.wall()}) // without a count, which is not known
 			return
 		}
@@ -107,7 +105,7 @@ func (r *remoteNotices) updateWatched(v *state.View, own uint64) {
 // add collects a notice of a lock on this host if another host watches the resource.
 func (r *remoteNotices) add(n *Notice) {
 	event, relayed := stateEvents[n.Kind]
-	if !relayed || !r.hasSession() || !r.watched[n.Ino] &&
+	if !relayed || !r.proposer.hasSession() || !r.watched[n.Ino] &&
 		!slices.ContainsFunc(n.above, func(d *state.Node) bool { return r.watched[d.Ino] }) {
 		return
 	}
@@ -137,7 +135,7 @@ func (r *remoteNotices) flush() {
 		if len(r.list) == 0 {
 			r.list = nil
 		}
-		r.lastTell = r.queueCommand(cmd)
+		r.lastTell = r.proposer.queueNotices(cmd)
 		r.unheard += len(told)
 		r.tells = append(r.tells, tell{r.lastTell, len(told)})
 	}
@@ -152,7 +150,7 @@ func (r *remoteNotices) flushDue() {
 
 // isDue reports whether collected notices can be sent now. One Tell is under way at a time, and further notices are collected meanwhile.
 func (r *remoteNotices) isDue() bool {
-	return (len(r.list) > 0 || r.dropped > 0) && r.lastTell == 0 && r.hasSession()
+	return (len(r.list) > 0 || r.dropped > 0) && r.lastTell == 0 && r.proposer.hasSession()
 }
 
 // answered notes that a command was answered, and so all before it.

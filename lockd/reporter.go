@@ -9,12 +9,10 @@
 package lockd
 
 import (
-	"iter"
 	"sync/atomic"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
-	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -39,14 +37,14 @@ const (
 // reporter sends the reports of this host.
 type reporter struct {
 	*core
-	table         *table.Table
-	sessionID     func() uint64
-	tickFast      func()
-	queueInternal func(*statepb.Command)
-	openFiles     func() iter.Seq[process.Descriptor] // of all mounts
-	isAnswered    func(seq uint64) bool
-	wake          chan struct{}      // wakes run; holds one token
-	lost          map[*Lock]lostLock // see reportHeirs, which alone uses it
+	session  *session
+	ticker   *ticker
+	proposer *proposer
+	mounts   *mounts
+	table    *table.Table
+
+	wake chan struct{}      // wakes run; holds one token
+	lost map[*Lock]lostLock // see reportHeirs, which alone uses it
 
 	isHeldBack atomic.Bool // no batch begins, since the host is to be suspended between two of them
 
@@ -123,9 +121,9 @@ func (rp *reporter) longestWait(now int64) time.Duration {
 
 // withdraw has a report withdrawn.
 func (rp *reporter) withdraw(ino, id uint64) {
-	if rp.sessionID() != 0 {
+	if rp.session.id() != 0 {
 		rp.withdrawn = append(rp.withdrawn, &statepb.ReportKey{Ino: ino, Id: id})
-		rp.tickFast()
+		rp.ticker.tickFast()
 	}
 }
 
@@ -169,7 +167,7 @@ func (rp *reporter) run() {
 // sendBatch sends the reports that are due now, up to a limit, and reports whether there may be more.
 func (rp *reporter) sendBatch() (more bool) {
 	rp.mu.Lock()
-	session := rp.sessionID()
+	session := rp.session.id()
 	if session == 0 || rp.phase == closed || rp.isHeldBack.Load() {
 		rp.mu.Unlock()
 		return false
@@ -183,7 +181,7 @@ func (rp *reporter) sendBatch() (more bool) {
 	rp.addProcesses(list)
 	rp.mu.Lock()
 	rp.sending, rp.drafts = false, nil
-	if rp.sessionID() == session {
+	if rp.session.id() == session {
 		rp.queueReports(withdrawn, list)
 	}
 	rp.unlock()
@@ -199,13 +197,13 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 	}
 	base := rp.bootWallTime()
 	n := 0
-	if rp.isAnswered(rp.withdrawalSeq) {
+	if rp.proposer.isAnswered(rp.withdrawalSeq) {
 		n = min(len(rp.withdrawn), maxWithdrawals)
 		withdrawn, rp.withdrawn = rp.withdrawn[:n:n], rp.withdrawn[n:]
 	}
 	// After the grant to a crowd its waits are withdrawn first. Else all hosts would search for deadlocks
 	// between the new locks and waits that are over.
-	if !rp.isAnswered(rp.reportSeq) || len(rp.withdrawn) > maxWithdrawals && !rp.urgent {
+	if !rp.proposer.isAnswered(rp.reportSeq) || len(rp.withdrawn) > maxWithdrawals && !rp.urgent {
 		return withdrawn, nil
 	}
 	for _, l := range rp.locks.takeOlder(before, before+int64(reportAfter-reportAlong)) {
@@ -228,7 +226,7 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 		}
 	}
 	for t := rp.waits.first; t != nil && n < maxWaitReports && t.since <= before; t = rp.waits.first {
-		if !rp.isAnswered(t.seq) && !rp.urgent {
+		if !rp.proposer.isAnswered(t.seq) && !rp.urgent {
 			break // it may wait for a slow log only, which its report would make slower
 		}
 		t.drop()
@@ -271,7 +269,7 @@ func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []reportDr
 		return
 	}
 	cmd := &statepb.Command{Op: &statepb.Command_Report{Report: op}}
-	rp.queueInternal(cmd)
+	rp.proposer.queueInternal(cmd)
 	if len(withdrawn) > 0 {
 		rp.withdrawalSeq = cmd.Seq
 	}
@@ -324,4 +322,10 @@ func (rp *reporter) indexCrowd(ino uint64) {
 		l := t.User.(*Lock)
 		rp.crowds[l.reportID] = l
 	}
+}
+
+// reportNow has all locks and waits reported at once, since some of them are in a deadlock already.
+func (rp *reporter) reportNow() {
+	rp.urgent = true
+	rp.ticker.wakeDue = true
 }

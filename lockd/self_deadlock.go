@@ -16,7 +16,7 @@ func (d *deadlocks) handleCycle(l *Lock) {
 		return
 	}
 	if d.table.SelfDeadlock(&l.t) == nil {
-		d.reportNow()
+		d.reporter.reportNow()
 		return
 	}
 	if !l.selfDeadlock {
@@ -121,11 +121,11 @@ func (d *deadlocks) endYoungerWait(l, own *Lock) {
 		if x != victim {
 			n.Reason = "party"
 		}
-		d.notifyListener(x, n)
+		d.notifier.notifyListener(x, n)
 		if x == victim {
-			d.publish(n)
+			d.notifier.publish(n)
 		}
 	}
 	d.count++
-	d.withdrawLock(victim, victim.wait, ErrDeadlock)
+	d.host.withdrawLock(victim, victim.wait, ErrDeadlock)
 }

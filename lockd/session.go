@@ -3,14 +3,12 @@
 package lockd
 
 import (
-	"log/slog"
 	"math"
 	"sync/atomic"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // How a session's time to live is divided.
@@ -26,8 +24,9 @@ const reopenAfter = 200 * time.Millisecond
 // session is the session of this host: how long the host may act under it, when it is renewed, and the attempts to open a new one.
 type session struct {
 	*core
-	queueControl func(*statepb.Command)
-	logLater     func(level slog.Level, msg string, args ...any)
+	proposer *proposer
+	notifier *notifier
+
 	formerWrites *table.WriteCounts // locks for writing that the former run of this daemon held at its end; nil: not known
 	run          uint64             // number of this run of the daemon, the high half of its nonces
 

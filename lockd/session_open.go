@@ -44,7 +44,7 @@ func (s *session) open() {
 	if o.end != 0 {
 		s.proposeEnd(o.end, statepb.EndReason_RESTART)
 	}
-	s.queueControl(&statepb.Command{
+	s.proposer.queueControl(&statepb.Command{
 		TimeUnixNs: s.wall().UnixNano(),
 		Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{
 			Host: s.cfg.Name, Nonce: o.nonce, Uid: s.cfg.UID, Gid: s.cfg.GID, Version: s.cfg.Version, BootId: s.cfg.BootID,
@@ -66,7 +66,7 @@ func (s *session) giveUpAttempt() {
 	o := &s.opening
 	o.retire()
 	if o.attempts++; o.attempts&(o.attempts-1) == 0 {
-		s.logLater(slog.LevelWarn, "cannot open a session yet: the cluster has no majority, or its limit of sessions is reached",
+		s.notifier.logLater(slog.LevelWarn, "cannot open a session yet: the cluster has no majority, or its limit of sessions is reached",
 			"attempts", o.attempts)
 	}
 }
@@ -79,7 +79,7 @@ func isSameRun(a, b uint64) bool { return a>>32 == b>>32 }
 
 // proposeEnd proposes to end a session of this host.
 func (s *session) proposeEnd(id uint64, reason statepb.EndReason) {
-	s.queueControl(&statepb.Command{
+	s.proposer.queueControl(&statepb.Command{
 		TimeUnixNs: s.wall().UnixNano(),
 		Op:         &statepb.Command_EndSession{EndSession: &statepb.EndSession{Session: id, Reason: reason}},
 	})
@@ -109,7 +109,7 @@ func (h *Host) sessionOpened(c *state.Change, v *state.View) {
 		return // refused; the ticker tries again
 	}
 	if c.Nonce != o.nonce || o.nonce == 0 {
-		if o.stale[c.Nonce] && !h.isOwnSession(c.Session) {
+		if o.stale[c.Nonce] && !h.session.isOwn(c.Session) {
 			s.proposeEnd(c.Session, statepb.EndReason_LEAVE)
 		}
 		return
@@ -136,7 +136,7 @@ func (h *Host) sessionOpened(c *state.Change, v *state.View) {
 	h.notifier.logLater(slog.LevelInfo, "session open", "session", c.Session, "index", c.Index)
 }
 
-// isOwnSession reports whether a session is or was of this run of the daemon.
-func (h *Host) isOwnSession(id uint64) bool {
-	return id == h.session.id() || h.proposer.isFormerSession(id) || id == h.session.opening.end
+// isOwn reports whether a session belongs or belonged to this run of the daemon.
+func (s *session) isOwn(id uint64) bool {
+	return id == s.id() || s.proposer.isFormerSession(id) || id == s.opening.end
 }

@@ -2,9 +2,7 @@
 
 package lockd
 
-import (
-	"github.com/lockfs/lockfs/lockd/state"
-)
+import "github.com/lockfs/lockfs/lockd/state"
 
 // Restored replaces the state by that of a snapshot: at the start, or after the host was so far behind that the entries are not available.
 // The session continues if the snapshot has it. OnChange functions and subscriptions get all changes of the tree at once

@@ -2,9 +2,7 @@
 
 package lockd
 
-import (
-	"time"
-)
+import "time"
 
 // Status describes a host, for `.lockfs/status` and the like.
 type Status struct {

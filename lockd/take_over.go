@@ -299,7 +299,7 @@ func (rp *reporter) withdrawUnclaimed(v *state.View) {
 	for _, k := range rp.withdrawn {
 		known[k.Id] = true
 	}
-	session := rp.sessionID()
+	session := rp.session.id()
 	for r := range v.AllReports() {
 		if r.Session == session && !known[r.ID] && rp.waitsByID[r.ID] == nil {
 			rp.withdraw(r.Ino, r.ID)

@@ -73,12 +73,6 @@ func (h *Host) runTicker() {
 	}
 }
 
-// reportNow has all locks and waits reported at once, since some of them are in a deadlock already.
-func (h *Host) reportNow() {
-	h.reporter.urgent = true
-	h.ticker.wakeDue = true
-}
-
 // tickPeriod returns the time until the next tick. The lease's middle and end are never missed.
 func (h *Host) tickPeriod(now int64) time.Duration {
 	period := maxTick

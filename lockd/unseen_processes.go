@@ -37,7 +37,7 @@ func (d *deadlocks) noteUnseen(l *Lock) {
 	if d.cfg.UnseenWait > 0 {
 		waits = "end with EDEADLK after " + d.cfg.UnseenWait.String()
 	}
-	d.logLater(slog.LevelWarn,
+	d.notifier.logLater(slog.LevelWarn,
 		"a process in another PID namespace uses a mount and is not visible here: run the daemon in the PID namespace of the host",
 		"values", "marked invalid, unless the writer calls fsync before it closes", "waits", "of such processes for each other "+waits)
 }
@@ -104,7 +104,7 @@ func (d *deadlocks) unseenObstacles(l *Lock) (found []obstacle) {
 		return found
 	}
 	for r := range d.View().Reports(l.t.WaitsAt()) {
-		if r.IsWait() || r.PID != 0 || r.Session == d.sessionID() || r.Flags&queue.NoDlckBlk != 0 || queue.Compatible(r.Mode, l.t.Wanted) {
+		if r.IsWait() || r.PID != 0 || r.Session == d.session.id() || r.Flags&queue.NoDlckBlk != 0 || queue.Compatible(r.Mode, l.t.Wanted) {
 			continue
 		}
 		if found = append(found, obstacle{report: r.ReportKey}); len(found) == maxObstacles {
@@ -122,8 +122,8 @@ func (d *deadlocks) endUnseen(l *Lock, by obstacle) {
 	}
 	n := d.lockNotice(NoticeDeadlock, l)
 	n.By, n.Wanted, n.Reason = d.partyOf(l), l.wait.mode, "victim"
-	d.notifyListener(l, n)
-	d.publish(n)
+	d.notifier.notifyListener(l, n)
+	d.notifier.publish(n)
 	d.count++
-	d.withdrawLock(l, l.wait, ErrDeadlock)
+	d.host.withdrawLock(l, l.wait, ErrDeadlock)
 }
