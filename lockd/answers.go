@@ -14,7 +14,7 @@ func (p *proposer) answer(c *state.Change) {
 		}
 	}
 	for x := q.First(); x != nil && x.Seq < c.Seq; x = q.First() {
-		q.TakeAnswered(x.Seq).Finish(Result{Session: q.Session()}, errUnseen)
+		q.TakeAnswered(x.Seq).Finish(Result{Session: q.Session()}, errAnswerMissed)
 	}
 	if x := q.TakeAnswered(c.Seq); x != nil {
 		x.Finish(Result{Index: c.Index, Ino: c.Ino, Generation: c.Generation, Code: c.Code, Session: c.Session}, nil)
@@ -34,13 +34,13 @@ func (p *proposer) restore(q *commandQueue, v *state.View) (exists bool) {
 	s, exists := v.Session(q.Session())
 	if !exists {
 		for x := range q.All() {
-			x.Finish(Result{Session: q.Session()}, errUnseen) // it may have been applied before the session ended
+			x.Finish(Result{Session: q.Session()}, errAnswerMissed) // it may have been applied before the session ended
 		}
 		q.Clear()
 		return false
 	}
 	for x := q.First(); x != nil && x.Seq <= s.Seq; x = q.First() {
-		q.TakeAnswered(x.Seq).Finish(Result{Session: q.Session()}, errUnseen)
+		q.TakeAnswered(x.Seq).Finish(Result{Session: q.Session()}, errAnswerMissed)
 	}
 	q.ResendAll()
 	return true

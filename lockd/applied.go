@@ -30,14 +30,14 @@ func (h *Host) Applied(index uint64, changes []state.Change, view *state.View) {
 		case state.SessionRenewed:
 			renewals, own = true, own || c.Session == h.session.id()
 		case state.BatchRenewed:
-			if h.session.followBatch(h.cfg.Now(), c.Index, view) {
+			if h.session.alignWithBatch(h.cfg.Now(), c.Index, view) {
 				h.ticker.wakeDue = true
 			}
 		}
 		h.handleChange(c, applyContext{rest: changes[i+1:], old: old, view: view})
 	}
 	if renewals {
-		if h.session.followRenewals(h.cfg.Now(), own) {
+		if h.session.alignWithRenewals(h.cfg.Now(), own) {
 			h.ticker.wakeDue = true
 		}
 	}
@@ -53,15 +53,15 @@ func (h *Host) RenewLease(session uint64, stamp int64) {
 		return
 	}
 	h.extendLease(stamp)
-	h.session.followRenewals(h.cfg.Now(), true)
+	h.session.alignWithRenewals(h.cfg.Now(), true)
 	h.unlock()
 }
 
 // applyContext is the context of a change in its entry.
 type applyContext struct {
-	rest      []state.Change // the changes that follow in the entry
-	old, view *state.View    // the state before and after the entry
-	own       bool           // the ended session was of this run of the daemon
+	rest         []state.Change // the changes that follow in the entry
+	old, view    *state.View    // the state before and after the entry
+	isOwnSession bool           // the ended session was of this run of the daemon
 }
 
 // handleChange handles one change.
@@ -69,7 +69,7 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 	switch c.Kind {
 	case state.CommandDone:
 		if q := h.proposer.queue; q != nil && q.Session() == c.Session {
-			h.notifier.remote.answered(c.Seq)
+			h.notifier.remote.noteAnswer(c.Seq)
 		}
 		h.proposer.answer(c)
 	case state.SeqGap:
@@ -83,7 +83,7 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 			h.extendLease(c.Stamp)
 		}
 	case state.SessionEnded:
-		at.own = h.session.isOwn(c.Session)
+		at.isOwnSession = h.session.isOwn(c.Session)
 		h.sessionEnded(c)
 		h.notifier.remote.updateWatched(at.view, h.session.id())
 	case state.WatchesSet:

@@ -18,7 +18,7 @@ func (nf *notifier) publishChange(c *state.Change, at applyContext) {
 	if nf.subs.Len() == 0 {
 		return
 	}
-	n := Notice{Time: nf.wall(), Ino: c.Ino, Dir: c.Dir, Index: c.Index, By: nf.sessionHost(c.Session, v)}
+	n := Notice{Time: nf.wallTime(), Ino: c.Ino, Dir: c.Dir, Index: c.Index, By: nf.sessionHost(c.Session, v)}
 	switch c.Kind {
 	case state.NodeMade:
 		n.Kind, n.Path, n.above = NoticeCreated, at.path(c.Parent, c.Name), at.dirsFrom(c.Parent)
@@ -42,7 +42,7 @@ func (nf *notifier) publishChange(c *state.Change, at applyContext) {
 		}
 		n = Notice{Kind: NoticeHostLeft, Time: n.Time, Index: c.Index, By: Party{Host: c.Host}, Reason: c.Reason.String()}
 		nf.publishLocally(n)
-		if c.Reason != state.ReasonLeft && !at.own { // a host that leaves has sent the notices itself
+		if c.Reason != state.ReasonLeft && !at.isOwnSession { // a host that leaves has sent the notices itself
 			nf.publishReleasedWith(state.Session{ID: c.Session, Host: c.Host}, c.Reason.String(), at)
 		}
 		return
@@ -86,7 +86,7 @@ func (nf *notifier) publishValue(c *state.Change, at applyContext) {
 		return
 	}
 	n := Notice{
-		Kind: NoticeValue, Time: nf.wall(), Ino: c.Ino, Index: c.Index, Generation: c.Generation,
+		Kind: NoticeValue, Time: nf.wallTime(), Ino: c.Ino, Index: c.Index, Generation: c.Generation,
 		Path: at.view.Path(c.Ino), By: nf.sessionHost(c.Session, at.view),
 	}
 	if n.By.Host == "" {
@@ -128,12 +128,12 @@ func (nf *notifier) publishReleasedWith(session state.Session, why string, at ap
 			continue
 		}
 		nf.publishLocally(Notice{
-			Kind: NoticeReleased, Time: nf.wall(), Ino: r.Ino, Mode: r.Mode, Token: r.Token, Index: at.view.Index(), Reason: why,
+			Kind: NoticeReleased, Time: nf.wallTime(), Ino: r.Ino, Mode: r.Mode, Token: r.Token, Index: at.view.Index(), Reason: why,
 			By: Party{Host: session.Host, PID: r.PID, Comm: r.Comm}, Path: at.old.Path(r.Ino), above: dirsAbove(at.old, r.Ino),
 		})
 	}
 	if rest > 0 {
-		nf.publishLocally(Notice{Kind: NoticeOverflow, Time: nf.wall(), Count: rest})
+		nf.publishLocally(Notice{Kind: NoticeOverflow, Time: nf.wallTime(), Count: rest})
 	}
 }
 
@@ -143,7 +143,7 @@ func (nf *notifier) publishRelayed(c *state.Change, at applyContext) {
 		return
 	}
 	n := Notice{
-		Kind: noticeKinds[c.Event], Time: nf.wall(), Ino: c.Ino, Mode: c.Mode, Wanted: c.Wanted, Token: c.Token, Reason: c.NewName,
+		Kind: noticeKinds[c.Event], Time: nf.wallTime(), Ino: c.Ino, Mode: c.Mode, Wanted: c.Wanted, Token: c.Token, Reason: c.NewName,
 		Index: c.Index, Count: c.ID, By: nf.sessionHost(c.Session, at.view),
 	}
 	if n.By.Host == "" {

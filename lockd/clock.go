@@ -18,37 +18,37 @@ func bootTime() int64 {
 	ahead := t.UnixNano() - mono
 	o := clockOffsets.Load()
 	if o == nil || ahead-o.wall > clockDrift || o.wall-ahead > clockDrift {
-		o = &offsets{wall: ahead, boot: bootAhead()}
+		o = &clockOffset{wall: ahead, boot: bootTimeOffset()}
 		clockOffsets.Store(o)
 	}
 	return mono + o.boot
 }
 
-// bootAhead returns how far CLOCK_BOOTTIME is ahead of the monotonic clock since clockStart. The two cannot be read at once. If the thread
+// bootTimeOffset returns how far CLOCK_BOOTTIME is ahead of the monotonic clock since clockStart. The two cannot be read at once. If the thread
 // was paused between them it reads them again. Otherwise the clock would be fast by the pause, until it is set anew and goes back, and a
 // lease would last that much longer than the cluster thinks.
-func bootAhead() int64 {
+func bootTimeOffset() int64 {
 	for {
 		before := time.Since(clockStart)
 		boot := readBootTime()
-		if time.Since(clockStart)-before < clockApart {
+		if time.Since(clockStart)-before < maxReadingGap {
 			return boot - int64(before)
 		}
 	}
 }
 
-// clockApart is the largest time between two readings that count as one: some hundred times of what they take.
-const clockApart = 50 * time.Microsecond
+// maxReadingGap is the largest time between two readings that count as one: some hundred times of what they take.
+const maxReadingGap = 50 * time.Microsecond
 
 // clockDrift is how far the clocks may drift apart before CLOCK_BOOTTIME is read. A shorter suspension is not noticed.
 const clockDrift = int64(time.Millisecond)
 
-// offsets say how far the time of day and CLOCK_BOOTTIME are ahead of the monotonic clock since clockStart.
-type offsets struct{ wall, boot int64 }
+// clockOffset say how far the time of day and CLOCK_BOOTTIME are ahead of the monotonic clock since clockStart.
+type clockOffset struct{ wall, boot int64 }
 
 var (
 	clockStart   = time.Now()
-	clockOffsets atomic.Pointer[offsets]
+	clockOffsets atomic.Pointer[clockOffset]
 )
 
 func readBootTime() int64 { return int64(boottime.Now()) }

@@ -25,7 +25,7 @@ func TestBootTime(t *testing.T) {
 		clockOffsets.Store(nil)
 		bootTime() // sets it
 		got := bootTime()
-		if ahead := got - readBootTime(); ahead > int64(clockApart) {
+		if ahead := got - readBootTime(); ahead > int64(maxReadingGap) {
 			t.Fatalf("ahead by %d ns", ahead)
 		}
 	}

@@ -102,7 +102,7 @@ func (h *Host) HoldsLock(ctx context.Context, l HeldLock) (bool, error) {
 			return false, err
 		}
 	}
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
 	for t := range h.table.LocksOf(l.Ino) {
 		if l.isHeldBy(t.User.(*Lock)) {
@@ -114,5 +114,5 @@ func (h *Host) HoldsLock(ctx context.Context, l HeldLock) (bool, error) {
 
 // isHeldBy reports whether a lock in the table is the named one, and a process has it.
 func (l HeldLock) isHeldBy(held *Lock) bool {
-	return held.t.Mode == l.Mode && held.t.Token == l.Token && held.unclaimed() == nil && !held.lost.Load()
+	return held.t.Mode == l.Mode && held.t.Token == l.Token && held.unclaimedGrant() == nil && !held.lost.Load()
 }

@@ -51,14 +51,14 @@ func (c *core) View() *state.View { return c.view.Load() }
 // Memory returns the ledger of the host's client memory.
 func (c *core) Memory() *memory.Ledger { return c.memory }
 
-// wall returns the time of day.
-func (c *core) wall() time.Time { return time.Now().Round(0) }
+// wallTime returns the time of day.
+func (c *core) wallTime() time.Time { return time.Now().Round(0) }
 
 // bootWallTime returns the time of day at which CLOCK_BOOTTIME was 0. Adding a time of that clock gives its time of day.
-func (c *core) bootWallTime() time.Time { return c.wall().Add(-time.Duration(c.cfg.Now())) }
+func (c *core) bootWallTime() time.Time { return c.wallTime().Add(-time.Duration(c.cfg.Now())) }
 
-// after runs f in a goroutine after a time, unless the host is closed before. The caller holds the mutex.
-func (c *core) after(d time.Duration, f func()) {
+// runAfter runs f in a goroutine after a time, unless the host is closed before. The caller holds the mutex.
+func (c *core) runAfter(d time.Duration, f func()) {
 	if c.phase == closed {
 		return
 	}

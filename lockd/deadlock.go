@@ -34,12 +34,12 @@ type deadlocks struct {
 	table    *table.Table
 	threads  *threads
 
-	lookTurn chan struct{} // holds one token, see isStuck
+	processCheckTurn chan struct{} // holds one token, see isStuck
 
 	// Guarded by core.mu.
 	suspicions map[uint64]chan struct{} // suspicions that a goroutine looks after; a token makes it look now
 	count      uint64                   // waits that were ended
-	unseen     unseen
+	unseen     unseenCounts
 }
 
 // startConfirming starts a goroutine that looks after a suspicion, or wakes the one that does. The caller holds the mutex.
@@ -117,8 +117,8 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 // hold the mutex.
 func (d *deadlocks) isStuck(canRelease func([]process.Descriptor, process.Threads) bool, descriptors []process.Descriptor) bool {
 	select {
-	case d.lookTurn <- struct{}{}:
-		defer func() { <-d.lookTurn }()
+	case d.processCheckTurn <- struct{}{}:
+		defer func() { <-d.processCheckTurn }()
 		return !canRelease(descriptors, d.threads)
 	case <-d.stopped:
 		return false
@@ -167,7 +167,7 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 				return p, false
 			}
 			if !held.convertsAsync() {
-				p.descriptors = append(p.descriptors, descriptor(&held.t))
+				p.descriptors = append(p.descriptors, descriptorOf(&held.t))
 			}
 			p.reports = append(p.reports, r)
 			if next := v.Report(x.Links[(i+1)%len(x.Links)].Wait); next != nil && slices.Contains(next.HeldByParents, l.Blocker) {
@@ -244,7 +244,7 @@ func (d *deadlocks) handleVerdict(c *state.Change, v *state.View) {
 func (d *deadlocks) notifyParties(x *state.DeadlockRecord, index uint64, v *state.View) {
 	victim := x.Parties[0]
 	n := Notice{
-		Kind: NoticeDeadlock, Time: d.wall(), Ino: victim.Wait.Ino, Path: v.Path(victim.Wait.Ino), Index: index,
+		Kind: NoticeDeadlock, Time: d.wallTime(), Ino: victim.Wait.Ino, Path: v.Path(victim.Wait.Ino), Index: index,
 		By:     Party{Host: victim.Host, PID: victim.Wait.PID, Comm: victim.Wait.Comm},
 		Wanted: victim.Wait.Mode, Reason: "victim",
 	}

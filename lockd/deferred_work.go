@@ -41,16 +41,16 @@ func (h *Host) hasDeferredWork() bool {
 	return len(h.deferred.blocking) > 0 || h.table.HasDeferredGrants()
 }
 
-// endPart has the next part done, if there is one. The caller is about to release the mutex.
-func (h *Host) endPart() {
+// scheduleDeferredWork has the next part done, if there is one. The caller is about to release the mutex.
+func (h *Host) scheduleDeferredWork() {
 	h.deferred.blockingCount = 0
 	if h.hasDeferredWork() && !h.deferred.isScheduled && h.phase != closed {
 		h.deferred.isScheduled = true
-		h.work.Go(h.runPart)
+		h.work.Go(h.runDeferredWork)
 	}
 }
 
-func (h *Host) runPart() {
+func (h *Host) runDeferredWork() {
 	h.mu.Lock()
 	defer h.unlock()
 	b := &h.deferred

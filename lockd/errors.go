@@ -45,8 +45,8 @@ var (
 	ErrFlags = errors.New("the flags of the request do not fit its mode")
 )
 
-// errUnseen ends a command that was answered in a part of the log that this host never saw.
-var errUnseen = fmt.Errorf("the result was lost while this host caught up from a snapshot: %w", ErrNoQuorum)
+// errAnswerMissed ends a command that was answered in a part of the log that this host never saw.
+var errAnswerMissed = fmt.Errorf("the result was lost while this host caught up from a snapshot: %w", ErrNoQuorum)
 
 // errSessionLost ends a wait that begins again in the next session.
 var errSessionLost = errors.New("the session was lost")

@@ -7,14 +7,14 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/lockfs/lockfs/lockd/internal/propose"
+	"github.com/lockfs/lockfs/lockd/internal/pending"
 	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // Result is the answer to a command.
-type Result = propose.Result
+type Result = pending.Result
 
 // waitLimits says how long a caller waits for the answer to its command.
 type waitLimits struct {
@@ -30,7 +30,7 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 		return Result{}, ErrNoSpace
 	}
 	if cmd.TimeUnixNs == 0 {
-		cmd.TimeUnixNs = p.wall().UnixNano()
+		cmd.TimeUnixNs = p.wallTime().UnixNano()
 	}
 	p.addLimits(cmd)
 	var timeout <-chan time.Time
@@ -46,7 +46,7 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 			return Result{}, ErrNoQuorum
 		}
 	}
-	x.Body, x.Origin = propose.EncodeCommand(cmd), c.origin()
+	x.Body, x.Origin = pending.EncodeCommand(cmd), c.origin()
 	size := int64(len(x.Body))
 	defer p.pendingBytes.Add(-size)
 	if p.pendingBytes.Add(size) > int64(p.cfg.Limits.Pending) {

@@ -19,16 +19,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// holders has what a host knows of the holders that are sure to be ended.
-type holders struct {
+// endableHolders has what a host knows of the holders that are sure to be ended.
+type endableHolders struct {
 	hasFenced atomic.Bool // there has been a fenced holder; for readers without the mutex
 	closes    heirCloses
 
 	// Guarded by core.mu.
 	lastID      uint64
 	ranges      map[rangeHolderKey]*rangeHolder
-	pending     int           // calls of the guard that are under way, and holders that are being ended
-	settled     chan struct{} // closed when pending falls to 0
+	workCount   int           // calls of the guard that are under way, and holders that are being ended
+	workDone    chan struct{} // closed when pending falls to 0
 	lastRefusal string        // the last reason in the log, and when it was logged
 	refusedAt   int64
 }
@@ -40,10 +40,10 @@ var errUnseenHolder = errors.New("its daemon cannot see the process; run the dae
 
 // fencedHolder returns the holder that the guard knows for a lock, or nil. The caller holds core.mu.
 func (l *Lock) fencedHolder() *FencedHolder {
-	if l.extra == nil {
+	if l.rare == nil {
 		return nil
 	}
-	return l.extra.fenced
+	return l.rare.fenced
 }
 
 // isFencing reports whether the table has granted the lock, and the grant waits for the guard.
@@ -51,7 +51,7 @@ func (l *Lock) isFencing() bool { return l.wait != nil && l.wait.isFencing }
 
 // needsGuard reports whether the guard has to learn of the holder before a lock gets a mode.
 func (h *Host) needsGuard(l *Lock, mode queue.Mode) bool {
-	return h.View().FenceOf(l.t.Ino, mode) != state.NoFence && (l.extra == nil || l.extra.fenced == nil && !l.extra.isInternal)
+	return h.View().FenceOf(l.t.Ino, mode) != state.NoFence && (l.rare == nil || l.rare.fenced == nil && !l.rare.isInternal)
 }
 
 // describeHolder returns a holder of a resource, without its ID and its process.
@@ -74,7 +74,7 @@ func (h *Host) describeLockHolder(l *Lock, mode queue.Mode) FencedHolder {
 }
 
 // nextID returns the ID of a new holder. By the clock it differs from those of earlier runs.
-func (hs *holders) nextID(now int64) uint64 {
+func (hs *endableHolders) nextID(now int64) uint64 {
 	hs.hasFenced.Store(true)
 	hs.lastID = max(hs.lastID+1, uint64(now))
 	return hs.lastID
@@ -140,23 +140,23 @@ func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 		h.undoGrant(l, ErrInterrupted)
 		return
 	}
-	w.isFencing, l.extras().isAdopting = true, w.isAdoption
+	w.isFencing, l.ensureRare().isAdopting = true, w.isAdoption
 	w.endIdle()
 	h.reporter.endWait(&w.report)
 	x := h.describeLockHolder(l, l.t.Mode)
 	x.ID, x.Token, x.Requested = h.holders.nextID(h.cfg.Now()), l.t.Token, cmp.Or(time.Duration(w.report.since), x.Requested)
-	h.goPending(func() {
+	h.goForHolder(func() {
 		if w.converter != 0 {
 			x.PID = cmp.Or(h.cfg.Processes.Tgid(w.converter), x.PID)
 		}
-		asked, err := h.hold(&x)
-		h.lockUpdated()
+		asked, err := h.registerHolder(&x)
+		h.lockAndUpdateTime()
 		defer h.unlock()
 		switch {
 		case l.wait == w && err != nil:
 			h.undoGrant(l, h.refuseHolder(&x, err))
 		case l.wait == w:
-			l.extras().fenced, l.extra.isAdopting = &x, false
+			l.ensureRare().fenced, l.rare.isAdopting = &x, false
 			h.checkMissedClose(&x, asked)
 			if w.isAdoption && !w.isPersistent {
 				h.table.EndPersistence(&l.t)
@@ -169,17 +169,17 @@ func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 	})
 }
 
-// hold calls Guard.Hold, and returns when it did. The caller does not hold the mutex.
-func (h *Host) hold(x *FencedHolder) (asked time.Duration, err error) {
+// registerHolder calls Guard.Hold, and returns when it did. The caller does not hold the mutex.
+func (h *Host) registerHolder(x *FencedHolder) (asked time.Duration, err error) {
 	asked = h.Now()
-	x.MayBeDetached = h.holders.closes.mayHaveHappened(x, x.Opened)
+	x.MayBeDetached = h.holders.closes.mayHaveClosed(x, x.Opened)
 	return asked, askGuard(h.cfg.Guard.Hold, *x)
 }
 
 // checkMissedClose is called when NoteClose begins to find a holder, which went to the guard at a time.
 func (h *Host) checkMissedClose(x *FencedHolder, asked time.Duration) {
-	if id := x.ID; h.holders.closes.mayHaveHappened(x, asked) {
-		h.goPending(func() { h.cfg.Guard.NoteMissedClose(id) })
+	if id := x.ID; h.holders.closes.mayHaveClosed(x, asked) {
+		h.goForHolder(func() { h.cfg.Guard.NoteMissedClose(id) })
 	}
 }
 
@@ -189,7 +189,7 @@ func (h *Host) undoGrant(l *Lock, err error) {
 	h.finishWait(l, err)
 	if held == queue.None {
 		h.releaseOrLeave(l)
-		l.extras().isAdopting = false
+		l.ensureRare().isAdopting = false
 		return
 	}
 	if !wasPersistent {
@@ -201,14 +201,14 @@ func (h *Host) undoGrant(l *Lock, err error) {
 // dropUnneededFence lets the guard forget a holder whose lock was converted to a mode without a fence.
 func (h *Host) dropUnneededFence(l *Lock) {
 	if x := l.fencedHolder(); x != nil && h.View().FenceOf(l.t.Ino, l.t.Mode) == state.NoFence {
-		l.extra.fenced = nil
+		l.rare.fenced = nil
 		h.forgetHolder(x.ID)
 	}
 }
 
 // forgetHolder tells the guard of a holder that has given its lock up, or never got it.
 func (h *Host) forgetHolder(id uint64) {
-	h.goPending(func() { h.cfg.Guard.Release(id) })
+	h.goForHolder(func() { h.cfg.Guard.Release(id) })
 }
 
 // NoteHeirClose says that a thread closes the descriptor of a lock that it has not opened. The lock
@@ -223,8 +223,8 @@ func (c *heirCloses) slot(opened time.Duration) *atomic.Int64 {
 	return &c[uint64(opened)%uint64(len(c))]
 }
 
-// mayHaveHappened reports whether an heir may have closed the descriptor of a holder since a time.
-func (c *heirCloses) mayHaveHappened(x *FencedHolder, since time.Duration) bool {
+// mayHaveClosed reports whether an heir may have closed the descriptor of a holder since a time.
+func (c *heirCloses) mayHaveClosed(x *FencedHolder, since time.Duration) bool {
 	return x.Opened != 0 && time.Duration(c.slot(x.Opened).Load()) >= since
 }
 

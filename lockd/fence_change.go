@@ -28,19 +28,19 @@ func (h *Host) ChangeFence(c *Call, ino uint64, cmd *statepb.Command) error {
 		cmd.GetRemoveXattr().HoldsLock = true
 	}
 	_, err = h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, waitLimits{timeout: h.cfg.OpTimeout})
-	h.whenDecided(err, func() { h.Release(l) })
+	h.runWhenDecided(err, func() { h.Release(l) })
 	return err
 }
 
 // tryInternalLock takes a lock for the daemon itself, without a wait. It has no owner and no fence.
 func (h *Host) tryInternalLock(c *Call, ino uint64, mode queue.Mode) (*Lock, error) {
 	c.ParkOnce()
-	l := &Lock{extra: &extra{isInternal: true}}
+	l := &Lock{rare: &rareFields{isInternal: true}}
 	return l, h.Lock(nil, l, Request{Ino: ino, Mode: mode, Flags: queue.NoQueue})
 }
 
-// whenDecided calls f once a command that has ended with err cannot be applied any more.
-func (h *Host) whenDecided(err error, f func()) {
+// runWhenDecided calls f once a command that has ended with err cannot be applied any more.
+func (h *Host) runWhenDecided(err error, f func()) {
 	session := h.Session()
 	if err != ErrNoQuorum || session == 0 {
 		f()

@@ -70,7 +70,7 @@ func (h *Host) fenceRange(c *Call, ino uint64, r Range, session uint64) error {
 		return nil
 	}
 	key, x := rangeHolderKey{ino, r.Owner}, &rangeHolder{FencedHolder: h.describeRangeHolder(c, ino, r), busy: make(chan struct{})}
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
 	for known := h.holders.ranges[key]; known != nil; known = h.holders.ranges[key] {
 		if known.isHeld() {
@@ -81,7 +81,7 @@ func (h *Host) fenceRange(c *Call, ino uint64, r Range, session uint64) error {
 		busy := known.busy // another thread of the owner waits for the guard
 		h.unlock()
 		<-busy
-		h.lockUpdated()
+		h.lockAndUpdateTime()
 		if h.holders.ranges[key] == nil {
 			return ErrCannotFence // its ranges are being unlocked
 		}
@@ -96,12 +96,12 @@ func (h *Host) fenceRange(c *Call, ino uint64, r Range, session uint64) error {
 func (h *Host) holdRangeOwner(key rangeHolderKey, x *rangeHolder) error {
 	x.ID = h.holders.nextID(h.cfg.Now())
 	h.holders.ranges[key] = x
-	h.beginPending()
-	defer h.endPending()
+	h.beginHolderWork()
+	defer h.endHolderWork()
 	holder := x.FencedHolder
 	h.unlock()
-	asked, err := h.hold(&holder)
-	h.lockUpdated()
+	asked, err := h.registerHolder(&holder)
+	h.lockAndUpdateTime()
 	close(x.busy)
 	x.busy = nil
 	switch {
@@ -151,7 +151,7 @@ func (h *Host) loseRangeHolder(key rangeHolderKey, why string) bool {
 	if e := h.beginRangeHolderEnd(key, x); e != nil {
 		h.endLostHolder(e, why)
 	} else if x.end != nil {
-		x.end.hurry(why)
+		x.end.limitWait(why)
 	}
 	return true
 }
@@ -190,7 +190,7 @@ type FencedRangesHandover struct {
 	Holder FencedHolder
 }
 
-func (hs *holders) exportRanges() (list []FencedRangesHandover) {
+func (hs *endableHolders) exportRanges() (list []FencedRangesHandover) {
 	for key, x := range hs.ranges {
 		list = append(list, FencedRangesHandover{Owner: key.owner, Holder: x.FencedHolder})
 	}

@@ -126,7 +126,7 @@ func (s *session) lowerFormerLocks(former state.Session, v *state.View, ends boo
 		}
 		seq++
 		s.proposer.queueControl(&statepb.Command{
-			Session: former.ID, Seq: seq, TimeUnixNs: s.wall().UnixNano(),
+			Session: former.ID, Seq: seq, TimeUnixNs: s.wallTime().UnixNano(),
 			Op: &statepb.Command_Release{Release: &statepb.Release{Ino: l.Ino, Keep: uint32(queue.PR)}},
 		})
 	}

@@ -21,7 +21,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/lockfs/lockfs/lockd/internal/propose"
+	"github.com/lockfs/lockfs/lockd/internal/pending"
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -53,7 +53,7 @@ type Handover struct {
 // CommandHandover is a command without an answer.
 type CommandHandover struct {
 	Seq  uint64
-	Body []byte // as propose.EncodeCommand returns it
+	Body []byte // as pending.EncodeCommand returns it
 }
 
 // ReportHandover names a report of this session.
@@ -133,7 +133,7 @@ func (h *Host) PauseGrants() { h.setPaused(true) }
 func (h *Host) ResumeGrants() { h.setPaused(false) }
 
 func (h *Host) setPaused(paused bool) {
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
 	h.table.SetPaused(paused)
 }
@@ -152,7 +152,7 @@ func (h *Host) Suspend(ctx context.Context) error {
 		h.mu.Lock()
 		obstacle, err := h.suspendObstacle()
 		if obstacle == "" && err == nil {
-			h.recorder.append(h.recorder.take()) // the next run goes on with it
+			h.recorder.append(h.recorder.takeLines()) // the next run goes on with it
 			return nil
 		}
 		h.isSuspending = true // its own unlock is no progress
@@ -189,7 +189,7 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 		return "many locks are being granted or notified", nil
 	case h.revocations > 0:
 		return "a lock is being taken away", nil
-	case h.holders.pending > 0:
+	case h.holders.workCount > 0:
 		return holderObstacle, nil
 	case h.table.IsChangingRecords():
 		return "a persistent lock is being recorded", nil
@@ -203,7 +203,7 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 	}
 	for t := range h.table.AllLocks() { // an interrupted request that comes again loses its place
 		l := t.User.(*Lock)
-		if g := l.unclaimed(); g != nil {
+		if g := l.unclaimedGrant(); g != nil {
 			h.endInterrupted(l, g)
 		} else if l.wait != nil && l.wait.interrupted != nil {
 			h.endInterrupted(l, l.wait.interrupted)
@@ -243,13 +243,13 @@ func (h *Host) Export() Handover {
 		LastUnseen: h.deadlocks.unseen.lastNumber, Watching: h.notifier.remote.watching,
 		LastJoined: h.notifier.lastJoined, Leaving: make(map[uint64][]LockHandover), FencedRanges: h.holders.exportRanges(),
 	}
-	for nonce := range s.opening.stale {
+	for nonce := range s.opening.staleNonces {
 		x.Stale = append(x.Stale, nonce)
 	}
 	for c := range p.queue.All() {
 		if c.Unencoded != nil {
 			p.addProcessNames(c.Unencoded, make(map[uint32][]byte))
-			c.Body, c.Unencoded = propose.EncodeCommand(c.Unencoded), nil
+			c.Body, c.Unencoded = pending.EncodeCommand(c.Unencoded), nil
 		}
 		x.Commands = append(x.Commands, CommandHandover{c.Seq, c.Body})
 	}
@@ -282,10 +282,10 @@ func (h *Host) Export() Handover {
 func (l *Lock) Export() LockHandover {
 	x := LockHandover{
 		Held: l.t.Export(),
-		PID:  l.t.PID, UID: l.t.UID, Process: l.tgid, Task: l.t.Task, Unseen: l.unseen(), ReportID: l.reportID, Lost: l.lost.Load(),
+		PID:  l.t.PID, UID: l.t.UID, Process: l.tgid, Task: l.t.Task, Unseen: l.unseenNumber(), ReportID: l.reportID, Lost: l.lost.Load(),
 	}
-	if l.extra != nil {
-		x.Fenced, x.Grace = l.extra.fenced, l.extra.grace
+	if l.rare != nil {
+		x.Fenced, x.Grace = l.rare.fenced, l.rare.grace
 	}
 	if t := l.ttl(); t != nil {
 		x.TTLEnd = t.end
@@ -351,7 +351,7 @@ func (x NoticeHandover) Import() Notice {
 // unansweredCommands returns the commands of a handover, for the queue and for the table.
 func (x *Handover) unansweredCommands() (list []*pendingCommand, cmds []*statepb.Command, err error) {
 	for _, c := range x.Commands {
-		cmd, err := propose.DecodeCommand(c.Body)
+		cmd, err := pending.DecodeCommand(c.Body)
 		if err != nil {
 			return nil, nil, fmt.Errorf("command %d: %w", c.Seq, err)
 		}

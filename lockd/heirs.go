@@ -17,9 +17,9 @@ const maxHeirs = 16
 
 // reportHeirs finds the processes that have inherited reported locks, and has these locks reported again.
 func (rp *reporter) reportHeirs() {
-	lost := rp.locksOfEndedProcesses()
-	for l, x := range lost {
-		if !x.wasLost { // a lock of a process that has just ended is released in a moment
+	locks := rp.locksOfEndedProcesses()
+	for l, x := range locks {
+		if !x.hadEnded { // a lock of a process that has just ended is released in a moment
 			continue
 		}
 		heir := rp.cfg.Processes.Heir(x.descriptor, rp.otherFiles(x.descriptor))
@@ -35,18 +35,18 @@ func (rp *reporter) reportHeirs() {
 		}
 		rp.unlock()
 	}
-	rp.lost = lost
+	rp.ofEndedProcesses = locks
 }
 
-// lostLock is a reported lock whose process has ended.
-type lostLock struct {
+// endedProcessLock is a reported lock whose process has ended.
+type endedProcessLock struct {
 	reportID   uint64
 	descriptor process.Descriptor
-	wasLost    bool // already at the last look
+	hadEnded   bool // already at the last look
 }
 
 // locksOfEndedProcesses returns some of the reported locks whose processes have ended.
-func (rp *reporter) locksOfEndedProcesses() map[*Lock]lostLock {
+func (rp *reporter) locksOfEndedProcesses() map[*Lock]endedProcessLock {
 	rp.mu.Lock()
 	pids := make([]uint32, 0, len(rp.byRequester))
 	for pid := range rp.byRequester {
@@ -55,7 +55,7 @@ func (rp *reporter) locksOfEndedProcesses() map[*Lock]lostLock {
 		}
 	}
 	rp.mu.Unlock()
-	var found map[*Lock]lostLock
+	var found map[*Lock]endedProcessLock
 	for _, pid := range pids {
 		if len(found) >= maxHeirs || rp.cfg.Processes.Tgid(pid) != 0 {
 			continue
@@ -64,9 +64,9 @@ func (rp *reporter) locksOfEndedProcesses() map[*Lock]lostLock {
 		for l := range rp.byRequester[pid].All {
 			if l.t.Held() && l.reportID != 0 && len(found) < maxHeirs {
 				if found == nil {
-					found = make(map[*Lock]lostLock)
+					found = make(map[*Lock]endedProcessLock)
 				}
-				found[l] = lostLock{reportID: l.reportID, descriptor: descriptor(&l.t), wasLost: rp.lost[l].reportID == l.reportID}
+				found[l] = endedProcessLock{reportID: l.reportID, descriptor: descriptorOf(&l.t), hadEnded: rp.ofEndedProcesses[l].reportID == l.reportID}
 			}
 		}
 		rp.mu.Unlock()

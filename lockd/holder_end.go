@@ -28,8 +28,8 @@ func (h *Host) newHolderEnd(ino, id uint64, free func()) *holderEnd {
 	return &holderEnd{id: id, path: h.View().Path(ino), closed: make(chan struct{}), revoke: make(chan string, 1), free: free}
 }
 
-// hurry limits the wait for the writers of a dead holder to one session.
-func (e *holderEnd) hurry(why string) {
+// limitWait limits the wait for the writers of a dead holder to one session.
+func (e *holderEnd) limitWait(why string) {
 	select {
 	case e.revoke <- why:
 	default:
@@ -40,42 +40,42 @@ func (e *holderEnd) hurry(why string) {
 // lock, and then closes the descriptor. A lock that is taken from it passes on only then, or after one
 // session. The lock may still wait. The grace ends with Release, or with a grace of 0.
 func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
 	if l.lost.Load() {
 		return ErrLost
 	}
-	l.extras().grace = grace
+	l.ensureRare().grace = grace
 	return nil
 }
 
 // holderEnd returns the end that a substitute keeps the lock for, or that waits for the close of a
 // lost lock. It returns nil if there is none.
 func (l *Lock) holderEnd() *holderEnd {
-	if l.extra == nil {
+	if l.rare == nil {
 		return nil
 	}
-	return l.extra.end
+	return l.rare.end
 }
 
 // isEndable reports whether the holder of a lock is sure to be ended.
 func (l *Lock) isEndable() bool {
-	return l.extra != nil && (l.extra.fenced != nil || l.extra.grace > 0 && l.Mode() != 0)
+	return l.rare != nil && (l.rare.fenced != nil || l.rare.grace > 0 && l.Mode() != 0)
 }
 
 // beginHolderEnd returns the end of a lock's holder. If the lock is in the table, a substitute takes
 // its place.
 func (h *Host) beginHolderEnd(l *Lock) *holderEnd {
 	e := h.newHolderEnd(l.t.Ino, 0, func() {})
-	if e.grace = l.extra.grace; l.extra.fenced != nil {
-		e.id = l.extra.fenced.ID
+	if e.grace = l.rare.grace; l.rare.fenced != nil {
+		e.id = l.rare.fenced.ID
 	}
 	if !l.t.Held() {
 		return e
 	}
 	substitute := l.newSubstitute()
 	substitute.lost.Store(true)
-	substitute.extras().end = e
+	substitute.ensureRare().end = e
 	h.table.Substitute(&l.t, &substitute.t)
 	h.reporter.locks.add(substitute)
 	e.free = func() {
@@ -90,7 +90,7 @@ func (h *Host) endLostHolder(e *holderEnd, why string) {
 	if e.id != 0 && h.session.id() == 0 {
 		e.grace = 0 // the lock passes on with the session
 	}
-	h.goPending(func() {
+	h.goForHolder(func() {
 		h.awaitDeath(e, why)
 		h.freeLock(e)
 	})
@@ -124,17 +124,17 @@ func (h *Host) awaitDeath(e *holderEnd, why string) {
 // endReleasedHolder frees a fenced lock that its holder has released: at once, or when the writers
 // of a dead holder are dead too. The caller holds the mutex, which endReleasedHolder releases.
 func (h *Host) endReleasedHolder(e *holderEnd) {
-	h.beginPending()
+	h.beginHolderWork()
 	h.unlock()
 	dead := h.cfg.Guard.Release(e.id)
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
-	defer h.endPending()
+	defer h.endHolderWork()
 	if dead == nil {
 		e.free()
 		return
 	}
-	h.goPending(func() {
+	h.goForHolder(func() {
 		select {
 		case <-dead:
 		case <-h.stopped:
@@ -147,7 +147,7 @@ func (h *Host) endReleasedHolder(e *holderEnd) {
 }
 
 func (h *Host) freeLock(e *holderEnd) {
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
 	e.free()
 }
@@ -156,43 +156,43 @@ func (h *Host) freeLock(e *holderEnd) {
 // mount has ended. A holder that is sure to be ended loses its lock, which stays until it is dead.
 func (h *Host) LoseUnclosed(l *Lock, ino uint64, rangeOwners []uint64) {
 	const why = "its mount has ended"
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
 	if l.isEndable() {
 		h.revokeLock(l, why)
 	}
 	if l.holderEnd() != nil {
-		l.extra.end = nil // the Release that follows says nothing of the holder
+		l.rare.end = nil // the Release that follows says nothing of the holder
 	}
 	for _, owner := range rangeOwners {
 		h.loseRangeHolder(rangeHolderKey{ino, owner}, why)
 	}
 }
 
-// goPending runs f in a goroutine, and counts it as pending. The caller holds the mutex.
-func (h *Host) goPending(f func()) {
+// goForHolder runs f in a goroutine, and counts it as pending. The caller holds the mutex.
+func (h *Host) goForHolder(f func()) {
 	if h.phase == closed {
 		return // the guard acts by the end of the lease
 	}
-	h.beginPending()
+	h.beginHolderWork()
 	h.work.Go(func() {
 		f()
 		h.mu.Lock()
 		defer h.unlock()
-		h.endPending()
+		h.endHolderWork()
 	})
 }
 
-func (h *Host) beginPending() {
-	if h.holders.pending++; h.holders.pending == 1 {
-		h.holders.settled = make(chan struct{})
+func (h *Host) beginHolderWork() {
+	if h.holders.workCount++; h.holders.workCount == 1 {
+		h.holders.workDone = make(chan struct{})
 	}
 }
 
-func (h *Host) endPending() {
-	if h.holders.pending--; h.holders.pending == 0 {
-		close(h.holders.settled)
-		h.holders.settled = nil
+func (h *Host) endHolderWork() {
+	if h.holders.workCount--; h.holders.workCount == 0 {
+		close(h.holders.workDone)
+		h.holders.workDone = nil
 		h.session.opening.awaitsHolders = false
 	}
 }
@@ -201,7 +201,7 @@ func (h *Host) endPending() {
 // context was done.
 func (h *Host) awaitHolders(ctx context.Context) bool {
 	h.mu.Lock()
-	settled := h.holders.settled
+	settled := h.holders.workDone
 	h.mu.Unlock()
 	if settled == nil {
 		return true

@@ -21,19 +21,19 @@ import (
 // Host is one host's part of the lock manager. Any goroutine may call its methods.
 type Host struct {
 	core
-	session   session      // the session, its lease and its renewals
-	ticker    ticker       // tells the host the time
-	proposer  proposer     // sends commands to the log, and gives the answers to their callers
-	notifier  notifier     // delivers notices
-	recorder  recorder     // writes the history of the locks
-	reporter  reporter     // reports locks and waits to the cluster
-	ranges    rangeLocks   // byte-range locks
-	threads   threads      // which threads wait here
-	deadlocks deadlocks    // confirms and ends deadlocks
-	observers observers    // the OnChange functions
-	mounts    mounts       // the open files
-	deferred  deferredWork // the work for a crowd that is done in parts
-	holders   holders      // the holders that are sure to be ended
+	session   session        // the session, its lease and its renewals
+	ticker    ticker         // tells the host the time
+	proposer  proposer       // sends commands to the log, and gives the answers to their callers
+	notifier  notifier       // delivers notices
+	recorder  recorder       // writes the history of the locks
+	reporter  reporter       // reports locks and waits to the cluster
+	ranges    rangeLocks     // byte-range locks
+	threads   threads        // which threads wait here
+	deadlocks deadlocks      // confirms and ends deadlocks
+	observers observers      // the OnChange functions
+	mounts    mounts         // the open files
+	deferred  deferredWork   // the work for a crowd that is done in parts
+	holders   endableHolders // the holders that are sure to be ended
 
 	// Set before Start.
 	onLost          []func()
@@ -73,7 +73,7 @@ func New(cfg Config) *Host {
 		core:    core{cfg: cfg, log: cfg.Logger, stopped: make(chan struct{})},
 		waiting: waitingLocks{byFile: make(locksByFile), byProcess: make(locksByProcess), byTarget: make(locksBy[waitTarget])},
 		recalls: make(map[*recallWatch]struct{}),
-		holders: holders{ranges: make(map[rangeHolderKey]*rangeHolder)},
+		holders: endableHolders{ranges: make(map[rangeHolderKey]*rangeHolder)},
 
 		searchTurn: make(chan struct{}, 2),
 	}
@@ -93,7 +93,7 @@ func New(cfg Config) *Host {
 	}
 	h.table = table.New(table.Config{
 		WriteCounts:    writes,
-		Tree:           tree{&h.core},
+		Tree:           viewTree{&h.core},
 		MaxLocks:       cfg.Limits.Locks,
 		MaxWaiters:     cfg.Limits.Waiters,
 		MaxUserLocks:   cfg.Limits.UserLocks,
@@ -208,7 +208,7 @@ func (h *Host) close(limit time.Duration) {
 	if !mayLeave {
 		h.log.Warn("former holders of locks still live: the session of this host will expire", "session", session)
 	} else if started && session != 0 {
-		if h.closeErr = h.leave(session, limit); h.closeErr == nil && h.cfg.Run != "" {
+		if h.closeErr = h.endOwnSession(session, limit); h.closeErr == nil && h.cfg.Run != "" {
 			os.Remove(writesPath(h.cfg.Run)) // the next run needs nothing of this one
 		}
 	}
@@ -237,7 +237,7 @@ func (h *Host) flushAndUnlock() {
 	if h.ticker.isSlow && h.table.NeedsTick() {
 		h.ticker.isSlow, h.ticker.wakeDue = false, true
 	}
-	h.endPart()
+	h.scheduleDeferredWork()
 	tick := h.ticker.wakeDue
 	h.ticker.wakeDue = false
 	progress := !h.isSuspending
@@ -274,10 +274,10 @@ func (h *Host) collectTableOutput() {
 	}
 }
 
-// tree gives the table the directories of the view.
-type tree struct{ *core }
+// viewTree gives the table the directories of the view.
+type viewTree struct{ *core }
 
-func (t tree) Parent(ino uint64) (uint64, bool) {
+func (t viewTree) Parent(ino uint64) (uint64, bool) {
 	n := t.View().Node(ino)
 	if n == nil {
 		return 0, false
@@ -285,7 +285,7 @@ func (t tree) Parent(ino uint64) (uint64, bool) {
 	return n.Parent, true
 }
 
-func (t tree) Ephemeral(ino uint64) bool {
+func (t viewTree) Ephemeral(ino uint64) bool {
 	n := t.View().Node(ino)
 	return n != nil && n.Ephemeral
 }

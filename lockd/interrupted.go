@@ -57,12 +57,12 @@ func (h *Host) endInterrupted(l *Lock, g *interruptedWait) {
 	switch {
 	case l.wait != nil && l.wait.interrupted == g:
 		h.withdrawLock(l, l.wait, ErrInterrupted)
-	case l.unclaimed() != g:
+	case l.unclaimedGrant() != g:
 	case g.heldMode == queue.None:
-		l.claim()
+		l.claimGrant()
 		h.table.Release(&l.t)
 	default:
-		l.claim()
+		l.claimGrant()
 		h.table.Convert(&l.t, g.heldMode, 0, nil)
 	}
 }
@@ -70,7 +70,7 @@ func (h *Host) endInterrupted(l *Lock, g *interruptedWait) {
 // resumeInterrupted is called before every other operation on a lock. It ends an interrupted request of the lock, unless r repeats it. Then
 // w is its wait, or claimed says that the lock is granted. held is the lock's present mode.
 func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) (w *waiter, claimed bool) {
-	g := l.unclaimed()
+	g := l.unclaimedGrant()
 	if l.wait != nil {
 		g = l.wait.interrupted
 	}
@@ -86,8 +86,8 @@ func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) 
 	if c != nil {
 		h.setRequester(l, c)
 	}
-	if l.unclaimed() == g {
-		l.claim()
+	if l.unclaimedGrant() == g {
+		l.claimGrant()
 		h.noteGrant(l, r.TTL, held != queue.None)
 		h.table.NotifyBlocking(&l.t) // there were no notices at the grant
 		return nil, true

@@ -56,7 +56,7 @@ func (h *Host) Locks(ino uint64) []LockInfo {
 
 // DescribeLock returns the description of one lock; ok is false if it is neither held nor waiting.
 func (h *Host) DescribeLock(l *Lock) (info LockInfo, ok bool) {
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	if !l.t.Held() && l.wait == nil {
 		h.unlock()
 		return LockInfo{}, false
@@ -77,7 +77,7 @@ func (h *Host) LocksOf(ino uint64, f func(mode, wanted queue.Mode, token uint64)
 		token        uint64
 	}
 	var locks []lock
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	own := h.session.id()
 	for t := range h.table.LocksOf(ino) {
 		locks = append(locks, lock{t.Mode, t.Wanted, t.Token})
@@ -124,7 +124,7 @@ func (h *Host) EachLockState(f func(ino uint64, held, waits bool)) {
 		}
 		part = part[:0]
 	}
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	own := h.session.id()
 	for use := range h.table.Uses() {
 		if part = append(part, use); len(part) == resourcesPerPart {
@@ -160,7 +160,7 @@ func (h *Host) EachLockState(f func(ino uint64, held, waits bool)) {
 
 // IsLocked reports whether another lock of a resource is held or awaited on this host.
 func (h *Host) IsLocked(ino uint64, except *Lock) bool {
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
 	for t := range h.table.LocksOf(ino) {
 		if t != &except.t {
@@ -172,7 +172,7 @@ func (h *Host) IsLocked(ino uint64, except *Lock) bool {
 
 // IsNameLocked reports whether a lock or request of this host forbids a posix removal of a file, see Lock.OutlivesName.
 func (h *Host) IsNameLocked(ino uint64) bool {
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
 	for t := range h.table.LocksOf(ino) {
 		if !t.OutlivesName {
@@ -184,7 +184,7 @@ func (h *Host) IsNameLocked(ino uint64) bool {
 
 // WriterListener returns the listener of this host's lock that permits writing to the value of a resource, nil if there is none.
 func (h *Host) WriterListener(ino uint64) Listener {
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
 	for t := range h.table.LocksOf(ino) {
 		if t.Mode.Writes() {
@@ -196,7 +196,7 @@ func (h *Host) WriterListener(ino uint64) Listener {
 
 // IsBlocking reports whether a request on this or another host waits because of a lock.
 func (h *Host) IsBlocking(l *Lock) bool {
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
 	for range h.table.ReportedWaitsBlockedBy(&l.t, h.View()) {
 		return true
@@ -209,14 +209,14 @@ func (h *Host) lockInfo(t *table.Lock, base time.Time) LockInfo {
 	l := t.User.(*Lock)
 	info := LockInfo{
 		Ino: t.Ino, Host: h.cfg.Name, Here: true, Listener: l.Listener, Mode: t.Mode, Wanted: t.Wanted, Convert: t.Converts(), Flags: t.Flags,
-		PID: t.PID, Tgid: l.tgid, Unseen: l.unseen(), UID: t.UID, Since: base.Add(time.Duration(t.Since)), Token: t.Token, lock: l,
+		PID: t.PID, Tgid: l.tgid, Unseen: l.unseenNumber(), UID: t.UID, Since: base.Add(time.Duration(t.Since)), Token: t.Token, lock: l,
 	}
 	if t := l.ttl(); t != nil {
-		info.TTL = max(t.end.Sub(h.wall()), 1)
+		info.TTL = max(t.end.Sub(h.wallTime()), 1)
 	}
 	mode, wanted, since := t.Mode, t.Wanted, t.Since
 	info.isCurrent = func() bool {
-		h.lockUpdated()
+		h.lockAndUpdateTime()
 		defer h.unlock()
 		return t.Mode == mode && t.Wanted == wanted && t.Since == since
 	}

@@ -20,12 +20,12 @@ const (
 // findBlockers returns the processes that block a request of this host, and those whose locks its process has inherited.
 // Lister.Blockers adds the names of the blockers that are on this host.
 func (h *Host) findBlockers(l *Lock) (blockedBy, inherits []Party) {
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	looks := 0
 	for b := range h.table.Blockers(&l.t) {
 		switch {
 		case b.Lock != nil:
-			p := Party{Host: h.cfg.Name, PID: descriptor(b.Lock).Opener, Unseen: b.Lock.User.(*Lock).unseen()}
+			p := Party{Host: h.cfg.Name, PID: descriptorOf(b.Lock).Opener, Unseen: b.Lock.User.(*Lock).unseenNumber()}
 			if !slices.Contains(blockedBy, p) {
 				blockedBy = append(blockedBy, p)
 			}

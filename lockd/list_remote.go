@@ -23,12 +23,12 @@ func (h *Host) remoteLocks(reports iter.Seq[*state.Report]) (infos []LockInfo) {
 			waits = append(waits, r)
 		case isReleased(v, r):
 		default:
-			infos = append(infos, h.reportInfo(v, r))
+			infos = append(infos, h.reportedLockInfo(v, r))
 		}
 	}
 	sortWaits(v, waits)
 	for _, r := range waits {
-		info := h.reportInfo(v, r)
+		info := h.reportedLockInfo(v, r)
 		info.findBlockers = func() (blockedBy, inherits []Party) { return reportedBlockers(v, r, 0), findParents(v, r) }
 		infos = append(infos, info)
 	}
@@ -44,7 +44,7 @@ func (h *Host) remoteLocks(reports iter.Seq[*state.Report]) (infos []LockInfo) {
 	return infos
 }
 
-func (h *Host) reportInfo(v *state.View, r *state.Report) LockInfo {
+func (h *Host) reportedLockInfo(v *state.View, r *state.Report) LockInfo {
 	info := LockInfo{
 		Ino: r.Ino, Host: v.HostOf(r.Session), Convert: r.Kind == state.ReportConversion, Flags: r.Flags, PID: r.PID, Tgid: r.Tgid,
 		Unseen: unseenNumber(r), UID: r.UID, Comm: r.Comm, Since: time.Unix(0, r.Since), Token: r.Token, reportID: r.ID,

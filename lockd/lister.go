@@ -23,7 +23,7 @@ func (h *Host) NewLister() *Lister {
 // The locks of this host lack the names of their processes, see [Lister.Comm].
 func (ls *Lister) Locks(ino uint64) []LockInfo {
 	h := ls.host
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	var infos []LockInfo
 	base, place := h.bootWallTime(), 0
 	for t := range h.table.LocksOf(ino) {
@@ -44,7 +44,7 @@ func (ls *Lister) Locks(ino uint64) []LockInfo {
 // hold the mutex.
 func (ls *Lister) addProcesses(infos []LockInfo) {
 	tgid := func(tid uint32) uint32 {
-		return cached(ls.tgids, tid, func() uint32 { return ls.host.cfg.Processes.Tgid(tid) })
+		return getOrCompute(ls.tgids, tid, func() uint32 { return ls.host.cfg.Processes.Tgid(tid) })
 	}
 	for i := range infos {
 		info := &infos[i]
@@ -68,7 +68,7 @@ func (ls *Lister) Comm(info *LockInfo) string {
 }
 
 func (ls *Lister) comm(tid uint32) string {
-	return cached(ls.comms, tid, func() string { return ls.host.cfg.Processes.Comm(tid) })
+	return getOrCompute(ls.comms, tid, func() string { return ls.host.cfg.Processes.Comm(tid) })
 }
 
 // Blockers returns the processes that block a request, and those whose locks the requester has
@@ -96,5 +96,5 @@ func (ls *Lister) Cmdline(c *Call, info *LockInfo) string {
 	}
 	c.ParkOnce()
 	pid := cmp.Or(info.Tgid, info.PID)
-	return cached(ls.cmdlines, pid, func() string { return ls.host.cfg.Processes.Cmdline(pid) })
+	return getOrCompute(ls.cmdlines, pid, func() string { return ls.host.cfg.Processes.Cmdline(pid) })
 }

@@ -28,10 +28,10 @@ type Lock struct {
 	lost  atomic.Bool
 
 	// Guarded by core.mu.
-	wait     *waiter // nil: no request waits
-	extra    *extra  // nil for most locks
-	reportID uint64  // of the report to the cluster, 0: not reported
-	prev     *Lock   // in the list of unreported locks
+	wait     *waiter     // nil: no request waits
+	rare     *rareFields // nil for most locks
+	reportID uint64      // of the report to the cluster, 0: not reported
+	prev     *Lock       // in the list of unreported locks
 	next     *Lock
 	tgid     uint32 // process of t.PID, 0: not known
 
@@ -44,14 +44,14 @@ type Lock struct {
 	OutlivesName bool
 }
 
-// extra holds the fields that few locks need. It goes with the lock's release.
-type extra struct {
-	unclaimed       *interruptedWait // the interrupted wait whose lock was granted but not yet claimed
-	ttl             *ttl
-	blockingNotices []blockingNotice // sent since the grant
-	lookedAt        int64            // when it was last checked whether a process can release the lock (self_deadlock.go)
-	unseen          uint64           // number of the unseen process that requested the lock first; 0: none did
-	opener          uint32           // process that opened the descriptor, if it is not the requester; 0: the same, or not reported
+// rareFields holds the fields that few locks need. It goes with the lock's release.
+type rareFields struct {
+	unclaimed          *interruptedWait // the interrupted wait whose lock was granted but not yet claimed
+	ttl                *ttl
+	blockingNotices    []blockingNotice // sent since the grant
+	processesCheckedAt int64            // when it was last checked whether a process can release the lock (self_deadlock.go)
+	unseen             uint64           // number of the unseen process that requested the lock first; 0: none did
+	opener             uint32           // process that opened the descriptor, if it is not the requester; 0: the same, or not reported
 
 	fenced     *FencedHolder // nil: the guard does not know the holder
 	grace      time.Duration // see Host.SetGrace; 0: none
@@ -60,47 +60,47 @@ type extra struct {
 	isAdopting bool          // the lock was an orphan lock, and its adoption waits for the guard
 }
 
-// extras returns the extra fields of a lock, to be changed. The caller holds core.mu.
-func (l *Lock) extras() *extra {
-	if l.extra == nil {
-		l.extra = new(extra)
+// ensureRare returns the extra fields of a lock, to be changed. The caller holds core.mu.
+func (l *Lock) ensureRare() *rareFields {
+	if l.rare == nil {
+		l.rare = new(rareFields)
 	}
-	return l.extra
+	return l.rare
 }
 
-// unclaimed returns the interrupted wait whose lock was granted but not yet claimed, or nil.
-func (l *Lock) unclaimed() *interruptedWait {
-	if l.extra == nil {
+// unclaimedGrant returns the interrupted wait whose lock was granted but not yet claimed, or nil.
+func (l *Lock) unclaimedGrant() *interruptedWait {
+	if l.rare == nil {
 		return nil
 	}
-	return l.extra.unclaimed
+	return l.rare.unclaimed
 }
 
 // convertsAsync reports whether an asynchronous conversion of the lock waits. No thread waits for it, but it counts as one that does: a lock
 // that its process wants to be stronger is not about to be released. The caller holds core.mu.
 func (l *Lock) convertsAsync() bool { return l.wait != nil && l.async && l.wait.convert }
 
-// unseen returns the number of the lock's requester if that is an unseen process, else 0.
-func (l *Lock) unseen() uint64 {
-	if l.extra == nil || l.t.PID != 0 || l.tgid != 0 {
+// unseenNumber returns the number of the lock's requester if that is an unseen process, else 0.
+func (l *Lock) unseenNumber() uint64 {
+	if l.rare == nil || l.t.PID != 0 || l.tgid != 0 {
 		return 0
 	}
-	return l.extra.unseen
+	return l.rare.unseen
 }
 
-// claim makes an unclaimed grant a claimed one.
-func (l *Lock) claim() {
-	if l.extra != nil {
-		l.extra.unclaimed = nil
+// claimGrant makes an unclaimed grant a claimed one.
+func (l *Lock) claimGrant() {
+	if l.rare != nil {
+		l.rare.unclaimed = nil
 	}
 }
 
 // ttl returns the lock's time to live, nil if it is unlimited.
 func (l *Lock) ttl() *ttl {
-	if l.extra == nil {
+	if l.rare == nil {
 		return nil
 	}
-	return l.extra.ttl
+	return l.rare.ttl
 }
 
 // Mode returns the granted mode, or None.

@@ -14,7 +14,7 @@ import (
 // lockNotice returns a notice about a lock. Its party is the lock's owner; a blocking notice names the requester instead.
 func (c *core) lockNotice(kind NoticeKind, l *Lock) Notice {
 	return Notice{
-		Kind: kind, Time: c.wall(), Ino: l.t.Ino, Mode: l.t.Mode, Token: l.t.Token,
+		Kind: kind, Time: c.wallTime(), Ino: l.t.Ino, Mode: l.t.Mode, Token: l.t.Token,
 		By:   c.partyOf(l),
 		Path: c.View().Path(l.t.Ino),
 	}
@@ -22,13 +22,13 @@ func (c *core) lockNotice(kind NoticeKind, l *Lock) Notice {
 
 // partyOf returns the process that requested a lock of this host.
 func (c *core) partyOf(l *Lock) Party {
-	return Party{Host: c.cfg.Name, PID: cmp.Or(l.tgid, l.t.PID), Unseen: l.unseen()}
+	return Party{Host: c.cfg.Name, PID: cmp.Or(l.tgid, l.t.PID), Unseen: l.unseenNumber()}
 }
 
 // notifyBlocking sends the blocking notices for one request that a lock blocks. Subscriptions get one for each blocked request. The lock's
 // own listener gets one for each requested mode, and another one once the requester that caused it has stopped waiting.
 func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
-	if l.unclaimed() != nil || l.Listener == nil && !nf.hasSubscribers() {
+	if l.unclaimedGrant() != nil || l.Listener == nil && !nf.hasSubscribers() {
 		return
 	}
 	mode, request := nf.noteBlocked(l, e)
@@ -68,7 +68,7 @@ const maxBlockingNotices = 16
 // noteBlocked remembers a blocking notice. newMode reports whether no other known request waits for this mode, newRequest whether there was
 // no notice of this request before. A request of another host comes twice: without delay by a recall, and later by its report.
 func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bool) {
-	if l.extra != nil && !nf.hasSubscribers() && slices.ContainsFunc(l.extra.blockingNotices,
+	if l.rare != nil && !nf.hasSubscribers() && slices.ContainsFunc(l.rare.blockingNotices,
 		func(t blockingNotice) bool { return t.mode == e.Mode && nf.stillBlocked(&t) }) {
 		return false, false
 	}
@@ -81,7 +81,7 @@ func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bo
 	} else {
 		now.since = nf.View().HostWaitSince(e.Ino, e.Requester.Session)
 	}
-	extra := l.extras()
+	extra := l.ensureRare()
 	if len(extra.blockingNotices) >= maxBlockingNotices {
 		extra.blockingNotices = slices.Delete(extra.blockingNotices, 0, 1)
 	}

@@ -20,7 +20,7 @@ const maxRecallWait = time.Second
 // on also those of other hosts that outlive the name (Lock.OutlivesName), except where [state.View.KeepsName]. If a
 // directory has entries, the error is state.NotEmpty, whatever is locked below it.
 func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
-	var r recalled
+	var r removalTargets
 	v := h.View()
 	n := v.Lookup(op.Parent, string(op.Name))
 	if n != nil && v.KeepsName(n) {
@@ -42,7 +42,7 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 // to the target. With Posix the locks of this host move along: then the error is ErrBusy if a mode in which another directory is locked
 // excludes them, or if the source is a locked directory. A node with a fence does not move below a directory that is locked in PR, PW or EX.
 func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
-	var r recalled
+	var r removalTargets
 	v := h.View()
 	from, to := v.Lookup(op.Parent, string(op.Name)), v.Lookup(op.NewParent, string(op.NewName))
 	if from != nil && v.ForbidsPosixRename(from, to, op.NewParent) {
@@ -56,7 +56,7 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 		if lockErr != nil {
 			return Result{}, lockErr
 		}
-		defer func() { h.whenDecided(err, func() { h.Release(l) }) }()
+		defer func() { h.runWhenDecided(err, func() { h.Release(l) }) }()
 		op.LocksNewParent = true
 	}
 	r.mayGainFence = v.IsFenced(op.NewParent)
@@ -78,7 +78,7 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 
 // holdsLockOf reports whether a process of this host has a lock of a resource in a mode above NL.
 func (h *Host) holdsLockOf(ino uint64) bool {
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
 	for t := range h.table.LocksOf(ino) {
 		if t.Mode > queue.NL && (t.Mode != queue.CW || t.User.(*Lock).Listener != nil) { // else it is that of another move
@@ -102,15 +102,15 @@ func (h *Host) lockForMove(c *Call, ino, dir uint64) (unlock func(), err error) 
 	return func() { h.Release(l) }, nil
 }
 
-// recalled are the resources that a command removes or moves.
-type recalled struct {
+// removalTargets are the resources that a command removes or moves.
+type removalTargets struct {
 	inos []uint64 // whose locks on other hosts are recalled
 	pins []uint64 // those of them that must not be locked on this host
 
 	mayGainFence bool // the pins stay for as long as the command may be applied
 }
 
-func (r *recalled) add(ino uint64, pin bool) {
+func (r *removalTargets) add(ino uint64, pin bool) {
 	r.inos = append(r.inos, ino)
 	if pin {
 		r.pins = append(r.pins, ino)
@@ -119,7 +119,7 @@ func (r *recalled) add(ino uint64, pin bool) {
 
 // proposeWithRecalls proposes a command while some resources are pinned, and repeats it while other hosts are recalled. If the session is
 // lost it begins again in the next one, since the pins are lost with it.
-func (h *Host) proposeWithRecalls(c *Call, r recalled, command *statepb.Command) (Result, error) {
+func (h *Host) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Command) (Result, error) {
 	for {
 		res, err := h.proposeInSession(c, r, command)
 		if err != errSessionLost {
@@ -129,7 +129,7 @@ func (h *Host) proposeWithRecalls(c *Call, r recalled, command *statepb.Command)
 }
 
 // proposeInSession is proposeWithRecalls for one session. If that is lost during a recall it returns errSessionLost.
-func (h *Host) proposeInSession(c *Call, r recalled, command *statepb.Command) (_ Result, err error) {
+func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Command) (_ Result, err error) {
 	session := h.Session()
 	unpin, err := h.pin(r.pins)
 	if err != nil {
@@ -137,7 +137,7 @@ func (h *Host) proposeInSession(c *Call, r recalled, command *statepb.Command) (
 	}
 	defer func() {
 		if r.mayGainFence {
-			h.whenDecided(err, unpin)
+			h.runWhenDecided(err, unpin)
 		} else {
 			unpin()
 		}

@@ -47,9 +47,9 @@ const (
 	fewNotices = 64
 	// maxPublished limits the notices that wait to be offered to the subscriptions. Later ones are lost.
 	maxPublished = 1 << 16
-	// maxBatchOffers is how many times a batch offers a notice to a subscription. The listeners wait
+	// maxOffersPerPart is how many times a batch offers a notice to a subscription. The listeners wait
 	// for no more than that, however many subscriptions there are.
-	maxBatchOffers = 1024
+	maxOffersPerPart = 1024
 )
 
 // queuedCount returns the number of deliveries and published notices that wait.
@@ -68,20 +68,20 @@ func (nf *notifier) deliver(most int) {
 			})
 			return
 		}
-		nf.deliverBatch()
+		nf.deliverPart()
 	}
 	nf.delivering = false
 }
 
-// deliverBatch delivers the present outbox, and the first of the published notices.
-func (nf *notifier) deliverBatch() {
-	batch := nf.outbox
+// deliverPart delivers the present outbox, and the first of the published notices.
+func (nf *notifier) deliverPart() {
+	outbox := nf.outbox
 	nf.outbox, nf.spare, nf.sharedCalls = nf.spare[:0], nil, 0
-	published := nf.takePublished(1 + maxBatchOffers/max(nf.subs.Len(), 1))
+	published := nf.takePublished(1 + maxOffersPerPart/max(nf.subs.Len(), 1))
 	nf.mu.Unlock()
 	names := make(map[uint32]string)
-	for i := range batch {
-		if d := &batch[i]; d.call != nil {
+	for i := range outbox {
+		if d := &outbox[i]; d.call != nil {
 			d.call()
 		} else {
 			nf.addProcessName(&d.n, names)
@@ -100,9 +100,9 @@ func (nf *notifier) deliverBatch() {
 			s.offer(n, shared)
 		}
 	}
-	clear(batch)
+	clear(outbox)
 	nf.mu.Lock()
-	nf.spare = batch
+	nf.spare = outbox
 }
 
 // takePublished removes the oldest published notices. It fills the room with a notice of the lost
@@ -114,7 +114,7 @@ func (nf *notifier) takePublished(most int) []Notice {
 		nf.published = nil
 	}
 	if nf.lostCount > 0 {
-		nf.published = append(nf.published, Notice{Kind: NoticeOverflow, Time: nf.wall(), Count: nf.lostCount})
+		nf.published = append(nf.published, Notice{Kind: NoticeOverflow, Time: nf.wallTime(), Count: nf.lostCount})
 		nf.lostCount = 0
 	}
 	return taken
@@ -124,7 +124,7 @@ func (nf *notifier) takePublished(most int) []Notice {
 // for the other notices of the batch.
 func (nf *notifier) addProcessName(n *Notice, names map[uint32]string) {
 	if by := &n.By; by.PID != 0 && by.Comm == "" && by.Host == nf.cfg.Name {
-		by.Comm = cached(names, by.PID, func() string { return nf.cfg.Processes.Comm(by.PID) })
+		by.Comm = getOrCompute(names, by.PID, func() string { return nf.cfg.Processes.Comm(by.PID) })
 	}
 }
 

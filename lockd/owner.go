@@ -58,10 +58,10 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Loc
 // newRivals returns the rivals of findRivals that are not in seen, and adds them to it.
 func (h *Host) newRivals(l *Lock, mode queue.Mode, by *requester, seen map[*table.Lock]bool) (rivals []rival) {
 	for _, t := range h.findRivals(l, mode, by) {
-		if !seen[t] && !isAlike(&l.t, t) && !t.IsLeaving() && t.User.(*Lock).holderEnd() == nil &&
+		if !seen[t] && !waitsForSameResource(&l.t, t) && !t.IsLeaving() && t.User.(*Lock).holderEnd() == nil &&
 			!h.areRivalTasks(l, mode, t.User.(*Lock)) {
 			seen[t] = true
-			rivals = append(rivals, rival{lock: t, desc: descriptor(t)})
+			rivals = append(rivals, rival{lock: t, desc: descriptorOf(t)})
 		}
 	}
 	return rivals
@@ -79,9 +79,9 @@ func (h *Host) areRivalTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
 		isAbove(h.View(), l.t.Ino, rival.t.Ino) && !queue.Compatible(mode, other.Intent())
 }
 
-// isAlike reports whether a rival only waits, and for the very resource of the request. Its owner does not matter then: requests of one
+// waitsForSameResource reports whether a rival only waits, and for the very resource of the request. Its owner does not matter then: requests of one
 // process for one resource queue behind each other like those of strangers. A process may have thousands of them.
-func isAlike(l, rival *table.Lock) bool {
+func waitsForSameResource(l, rival *table.Lock) bool {
 	return rival.Ino == l.Ino && rival.WaitsAt() == l.Ino && !rival.Held()
 }
 
@@ -196,8 +196,8 @@ func (w *waitingLocks) onSamePath(v *state.View, of waitTarget) iter.Seq[*Lock] 
 	}
 }
 
-// descriptor returns a lock's descriptor as package process identifies it.
-func descriptor(t *table.Lock) process.Descriptor {
+// descriptorOf returns a lock's descriptor as package process identifies it.
+func descriptorOf(t *table.Lock) process.Descriptor {
 	l := t.User.(*Lock)
 	d := process.Descriptor{Opener: t.PID, FallbackThread: l.Opener, File: l.File, Opened: l.Opened}
 	if l.tgid != 0 {

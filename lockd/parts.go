@@ -60,14 +60,14 @@ func (h *Host) connectParts(formerWrites *table.WriteCounts) {
 		waits:    make(map[uint64]*rangeWait),
 	}
 	h.deadlocks = deadlocks{
-		core:       &h.core,
-		table:      h.table,
-		session:    &h.session,
-		proposer:   &h.proposer,
-		notifier:   &h.notifier,
-		reporter:   &h.reporter,
-		threads:    &h.threads,
-		lookTurn:   make(chan struct{}, 1),
-		suspicions: make(map[uint64]chan struct{}),
+		core:             &h.core,
+		table:            h.table,
+		session:          &h.session,
+		proposer:         &h.proposer,
+		notifier:         &h.notifier,
+		reporter:         &h.reporter,
+		threads:          &h.threads,
+		processCheckTurn: make(chan struct{}, 1),
+		suspicions:       make(map[uint64]chan struct{}),
 	}
 }

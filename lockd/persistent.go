@@ -32,7 +32,7 @@ func (h *Host) checkPersistent(l *Lock, r *Request) error {
 // outlivesProcess reports whether the lock is persistent, and its process knows that it has it or an earlier process did.
 // The caller holds the mutex.
 func (l *Lock) outlivesProcess() bool {
-	return l.t.IsPersistent() && (l.Mode() != queue.None || l.extra != nil && (l.extra.isAdopting || l.extra.end != nil))
+	return l.t.IsPersistent() && (l.Mode() != queue.None || l.rare != nil && (l.rare.isAdopting || l.rare.end != nil))
 }
 
 // releaseOrLeave takes a lock out of the table. A persistent one becomes an orphan lock.
@@ -56,7 +56,7 @@ func (l *Lock) newSubstitute() *Lock {
 // EndPersistence makes a persistent lock an ordinary one, and waits until the cluster knows that. It does nothing for other locks. The
 // error is ErrBusy while a conversion waits.
 func (h *Host) EndPersistence(c *Call, l *Lock) error {
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	isPersistent, waits := l.t.IsPersistent(), l.wait != nil
 	if isPersistent && !waits {
 		h.table.EndPersistence(&l.t)
@@ -167,7 +167,7 @@ func (h *Host) mayBeLeaving(ctx context.Context, v *state.View, a *Adoption) boo
 
 // adoptLock takes over one orphan lock. It waits for the answer of the log, or for the end of the lease.
 func (h *Host) adoptLock(c *Call, l *Lock, orphan *state.PersistentLock, a *Adoption) error {
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	if err := h.checkRequest(l, &a.Request); err != nil {
 		h.unlock()
 		return err
@@ -201,7 +201,7 @@ func (h *Host) awaitRecord(w *waiter) error {
 // revokeOrphanLock ends an orphan lock of a listing.
 func (h *Host) revokeOrphanLock(c *Call, l *LockInfo, reason string) error {
 	n := Notice{
-		Kind: NoticeLost, Time: h.wall(), Ino: l.Ino, Mode: l.Mode, Token: l.Token, By: Party{Host: l.Host, PID: l.PID, Comm: l.Comm},
+		Kind: NoticeLost, Time: h.wallTime(), Ino: l.Ino, Mode: l.Mode, Token: l.Token, By: Party{Host: l.Host, PID: l.PID, Comm: l.Comm},
 		Path: h.View().Path(l.Ino), Reason: reason,
 	}
 	op := &statepb.RevokeOrphanLock{Ino: l.Ino, OrphanId: l.orphanID}

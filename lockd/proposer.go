@@ -6,19 +6,19 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lockfs/lockfs/lockd/internal/propose"
+	"github.com/lockfs/lockfs/lockd/internal/pending"
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 type (
-	pendingCommand = propose.Command[*Lock]
-	commandQueue   = propose.Queue[*Lock]
+	pendingCommand = pending.Command[*Lock]
+	commandQueue   = pending.Queue[*Lock]
 )
 
 // proposer numbers the commands of this host's session and hands them to the log, in order and several in one entry. The commands wait in a
-// [propose.Queue] until the state answers them, see answers.go.
+// [pending.Queue] until the state answers them, see answers.go.
 type proposer struct {
 	*core
 	table   *table.Table
@@ -53,7 +53,7 @@ func (p *proposer) run() {
 
 // hasWork reports whether an entry can be proposed now.
 func (p *proposer) hasWork() bool {
-	return len(p.control) > 0 || p.queue != nil && p.queue.HasBatch()
+	return len(p.control) > 0 || p.queue != nil && p.queue.CanPropose()
 }
 
 // proposeEntry hands one entry to the log. It returns false if there is nothing to propose.
@@ -73,23 +73,23 @@ func (p *proposer) proposeEntry() bool {
 	}
 	p.remote.flushDue()
 	q := p.queue
-	if q == nil || !q.HasBatch() {
+	if q == nil || !q.CanPropose() {
 		p.mu.Unlock()
 		return false
 	}
-	batch := q.NextBatch()
+	commands := q.TakeForEntry()
 	p.counts.Entries++
-	p.counts.Commands += uint64(len(batch))
+	p.counts.Commands += uint64(len(commands))
 	p.mu.Unlock()
 	names := make(map[uint32][]byte)
-	for _, x := range batch {
+	for _, x := range commands {
 		if x.Unencoded != nil {
 			p.addProcessNames(x.Unencoded, names)
-			x.Body, x.Unencoded = propose.EncodeCommand(x.Unencoded), nil
+			x.Body, x.Unencoded = pending.EncodeCommand(x.Unencoded), nil
 		}
 	}
 	start := p.cfg.Now()
-	p.cfg.Log.Propose(q.EncodeEntry(batch, p.View().Level()), func(err error) { p.entryDone(q, start, err) })
+	p.cfg.Log.Propose(q.EncodeEntry(commands, p.View().Level()), func(err error) { p.entryDone(q, start, err) })
 	return true
 }
 
@@ -103,7 +103,7 @@ func (p *proposer) entryDone(q *commandQueue, start int64, err error) {
 		p.counts.Failed++
 	}
 	if pause := q.EntryDone(err); pause > 0 {
-		p.after(pause, func() {
+		p.runAfter(pause, func() {
 			p.mu.Lock()
 			q.EndPause()
 			p.unlock()
@@ -131,7 +131,7 @@ func (p *proposer) queueInternal(cmd *statepb.Command) {
 		return
 	}
 	if cmd.TimeUnixNs == 0 {
-		cmd.TimeUnixNs = p.wall().UnixNano()
+		cmd.TimeUnixNs = p.wallTime().UnixNano()
 	}
 	p.remote.flush()
 	x := &pendingCommand{Internal: true}
@@ -139,7 +139,7 @@ func (p *proposer) queueInternal(cmd *statepb.Command) {
 		p.addLimits(cmd)
 		x.Unencoded = cmd // it gets the name of a process
 	} else {
-		x.Body = propose.EncodeCommand(cmd)
+		x.Body = pending.EncodeCommand(cmd)
 	}
 	p.queue.Add(x)
 	cmd.Session, cmd.Seq = p.queue.Session(), x.Seq
@@ -170,8 +170,8 @@ func (p *proposer) withdraw(x *pendingCommand) {
 	if p.removeAwaiting(x) || p.queue == nil {
 		return
 	}
-	p.queue.Replace(x, &pendingCommand{Internal: true, OnLateAnswer: x.OnLateAnswer, Body: propose.EncodeCommand(&statepb.Command{
-		TimeUnixNs: p.wall().UnixNano(),
+	p.queue.Replace(x, &pendingCommand{Internal: true, OnLateAnswer: x.OnLateAnswer, Body: pending.EncodeCommand(&statepb.Command{
+		TimeUnixNs: p.wallTime().UnixNano(),
 		Op:         &statepb.Command_Barrier{Barrier: &statepb.Barrier{}},
 	})})
 }
@@ -187,7 +187,7 @@ func (p *proposer) removeAwaiting(x *pendingCommand) bool {
 }
 
 // beginSession starts the queue of a new session.
-func (p *proposer) beginSession(id uint64) { p.queue = propose.NewQueue[*Lock](id) }
+func (p *proposer) beginSession(id uint64) { p.queue = pending.NewQueue[*Lock](id) }
 
 // queueAwaiting queues the commands that waited for a session.
 func (p *proposer) queueAwaiting() {

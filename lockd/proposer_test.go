@@ -70,8 +70,8 @@ func TestFailedProposalsAreAppliedOnce(t *testing.T) {
 	})
 }
 
-// TestBatching checks that commands are proposed in one entry if they come while another entry is under way.
-func TestBatching(t *testing.T) {
+// TestWaitingCommandsShareAnEntry checks that commands are proposed in one entry if they come while another entry is under way.
+func TestWaitingCommandsShareAnEntry(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		before := r.m.Proposals()

@@ -85,11 +85,11 @@ func (h *Host) LockRange(c *Call, ino uint64, r Range, wait bool) (session uint6
 
 // lock requests a lock in the present session. If the session is lost meanwhile it returns errSessionLost.
 func (rl *rangeLocks) lock(c *Call, ino uint64, r Range, wait bool) (session uint64, err error) {
-	w, id, err := rl.begin(c, ino, r, wait)
+	w, id, err := rl.beginRequest(c, ino, r, wait)
 	if err != nil {
 		return 0, err
 	}
-	defer rl.end(w, id)
+	defer rl.endRequest(w, id)
 	cmd := &statepb.Command{Op: &statepb.Command_RangeLock{RangeLock: &statepb.RangeLock{
 		Ino: ino, Owner: r.Owner, Write: r.Write, Start: r.Start, End: r.End, Pid: r.PID, Id: id, Wait: wait, Ofd: r.OFD,
 		Uid: w.uid, Comm: truncateComm(rl.cfg.Processes.Comm(r.PID)),
@@ -107,14 +107,14 @@ func (rl *rangeLocks) lock(c *Call, ino uint64, r Range, wait bool) (session uin
 			rl.unlockUnclaimed(w)
 		}
 	}
-	res, err := Result{Session: rl.session.currentID.Load()}, errUnseen // of a wait that the state has since the run before
+	res, err := Result{Session: rl.session.currentID.Load()}, errAnswerMissed // of a wait that the state has since the run before
 	if !w.isAnswered() {
 		res, err = rl.proposer.execute(c, cmd, &w.command, rl.answerLimits(c, wait))
 	}
 	switch {
 	case err == ErrInterrupted:
 		return rl.interrupt(w, id)
-	case err != nil && err != errUnseen:
+	case err != nil && err != errAnswerMissed:
 		return 0, rangeError(err)
 	}
 	rl.handleAnswer(w, id, res, err)
@@ -210,8 +210,8 @@ func (rl *rangeLocks) answerLimits(c *Call, wait bool) waitLimits {
 	return waitLimits{timeout: rl.cfg.OpTimeout}
 }
 
-// begin adds a request before its command is proposed, so that no grant is missed.
-func (rl *rangeLocks) begin(c *Call, ino uint64, r Range, wait bool) (*rangeWait, uint64, error) {
+// beginRequest adds a request before its command is proposed, so that no grant is missed.
+func (rl *rangeLocks) beginRequest(c *Call, ino uint64, r Range, wait bool) (*rangeWait, uint64, error) {
 	rl.mu.Lock()
 	defer rl.mu.Unlock()
 	switch rl.phase {
@@ -253,8 +253,8 @@ func (rl *rangeLocks) begin(c *Call, ino uint64, r Range, wait bool) (*rangeWait
 	return w, w.id, nil
 }
 
-// end removes a request.
-func (rl *rangeLocks) end(w *rangeWait, id uint64) {
+// endRequest removes a request.
+func (rl *rangeLocks) endRequest(w *rangeWait, id uint64) {
 	rl.mu.Lock()
 	defer rl.mu.Unlock()
 	delete(rl.waits, id)

@@ -48,26 +48,26 @@ type lockUse struct {
 	comm   *atomic.Pointer[string] // name of the process, which may end soon
 }
 
-// note notes that a lock was granted, converted, released or lost. The mode and token are those that it had then.
-func (r *recorder) note(kind NoticeKind, l *Lock, mode queue.Mode, token uint64, reason string) {
+// noteEvent notes that a lock was granted, converted, released or lost. The mode and token are those that it had then.
+func (r *recorder) noteEvent(kind NoticeKind, l *Lock, mode queue.Mode, token uint64, reason string) {
 	if r.cfg.History == nil {
 		return
 	}
-	key := lockUseKey{ino: l.t.Ino, unseen: l.unseen(), process: cmp.Or(l.tgid, l.t.PID)}
+	key := lockUseKey{ino: l.t.Ino, unseen: l.unseenNumber(), process: cmp.Or(l.tgid, l.t.PID)}
 	if !r.isDue {
 		r.isDue = true
-		r.after(recordInterval, r.write)
+		r.runAfter(recordInterval, r.write)
 	}
 	u := r.uses[key]
 	switch {
 	case u != nil:
 		u.last = u.first
-		u.last.Time = r.wall()
+		u.last.Time = r.wallTime()
 	case !r.shares.admitUse(l.t.UID):
 		r.dropped++
 		return
 	default:
-		u = r.begin(key, r.lockNotice(kind, l))
+		u = r.beginUse(key, r.lockNotice(kind, l))
 		u.uid = l.t.UID
 	}
 	n := &u.first
@@ -80,8 +80,8 @@ func (r *recorder) note(kind NoticeKind, l *Lock, mode queue.Mode, token uint64,
 	}
 }
 
-// begin adds a use.
-func (r *recorder) begin(key lockUseKey, n Notice) *lockUse {
+// beginUse adds a use.
+func (r *recorder) beginUse(key lockUseKey, n Notice) *lockUse {
 	if r.uses == nil {
 		r.uses, r.comms = make(map[lockUseKey]*lockUse), make(map[uint32]*atomic.Pointer[string])
 	}
@@ -108,16 +108,16 @@ func (r *recorder) begin(key lockUseKey, n Notice) *lockUse {
 // write writes what was noted.
 func (r *recorder) write() {
 	r.mu.Lock()
-	lines := r.take()
+	lines := r.takeLines()
 	r.mu.Unlock()
 	r.append(lines)
 }
 
-// take returns the lines to write, and forgets them. The caller holds the mutex.
-func (r *recorder) take() []byte {
+// takeLines returns the lines to write, and forgets them. The caller holds the mutex.
+func (r *recorder) takeLines() []byte {
 	lines := r.takeUses()
 	if r.dropped > 0 {
-		lines = appendRecord(lines, &Notice{Kind: NoticeOverflow, Time: r.wall(), Count: r.dropped, By: Party{Host: r.cfg.Name}}, 0)
+		lines = appendRecord(lines, &Notice{Kind: NoticeOverflow, Time: r.wallTime(), Count: r.dropped, By: Party{Host: r.cfg.Name}}, 0)
 	}
 	r.dropped, r.isDue = 0, false
 	r.shares.beginInterval(r.cfg.Now())
@@ -178,7 +178,7 @@ func (r *recorder) append(lines []byte) {
 // noteStart writes that this run of the daemon begins, without any lock.
 func (r *recorder) noteStart() {
 	if r.cfg.History != nil {
-		n := Notice{Kind: NoticeHostJoined, Time: r.wall(), By: Party{Host: r.cfg.Name}, Reason: "the daemon was started"}
+		n := Notice{Kind: NoticeHostJoined, Time: r.wallTime(), By: Party{Host: r.cfg.Name}, Reason: "the daemon was started"}
 		r.append(appendRecord(nil, &n, 0))
 	}
 }

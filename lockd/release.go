@@ -27,7 +27,7 @@ func (h *Host) Release(l *Lock) {
 	case l.fencedHolder() != nil:
 		end = h.beginHolderEnd(l)
 	case l.holderEnd() != nil:
-		close(l.extra.end.closed)
+		close(l.rare.end.closed)
 	default:
 		h.releaseOrLeave(l)
 	}
@@ -46,7 +46,7 @@ func (h *Host) noteRelease(l *Lock) {
 	if l.outlivesProcess() {
 		reason = leftReason
 	}
-	h.recorder.note(NoticeReleased, l, l.t.Mode, l.t.Token, reason)
+	h.recorder.noteEvent(NoticeReleased, l, l.t.Mode, l.t.Token, reason)
 	if h.notifier.hasSubscribers() {
 		n := h.lockNotice(NoticeReleased, l)
 		n.Reason = reason
@@ -70,8 +70,8 @@ func (h *Host) setTTL(l *Lock, d time.Duration) {
 	if d == Forever {
 		return
 	}
-	t := &ttl{end: h.wall().Add(d)}
-	l.extras().ttl = t
+	t := &ttl{end: h.wallTime().Add(d)}
+	l.ensureRare().ttl = t
 	t.timer = time.AfterFunc(d, func() {
 		h.mu.Lock()
 		if l.ttl() == t && h.phase != closed {
@@ -97,7 +97,7 @@ func (h *Host) revokeExpired(l *Lock) {
 func (l *Lock) stopTTL() {
 	if t := l.ttl(); t != nil {
 		t.timer.Stop()
-		l.extra.ttl = nil
+		l.rare.ttl = nil
 	}
 }
 
@@ -106,7 +106,7 @@ func (h *Host) revokeLock(l *Lock, why string) {
 	switch {
 	case !l.t.Held() || l.t.IsLeaving():
 	case l.holderEnd() != nil:
-		l.extra.end.hurry(why)
+		l.rare.end.limitWait(why)
 	default:
 		h.markLost(l, h.lockNotice(NoticeLost, l), why)
 	}
@@ -127,10 +127,10 @@ func (h *Host) markLost(l *Lock, n Notice, why string) {
 	h.counts.LocksLost++
 	h.clearLock(l)
 	if end != nil {
-		l.extras().end = end
+		l.ensureRare().end = end
 		h.endLostHolder(end, why)
 	}
-	h.recorder.note(NoticeLost, l, n.Mode, n.Token, why)
+	h.recorder.noteEvent(NoticeLost, l, n.Mode, n.Token, why)
 	n.Reason = why
 	h.notifier.notifyListener(l, n)
 	h.notifier.publish(n)
@@ -139,7 +139,7 @@ func (h *Host) markLost(l *Lock, n Notice, why string) {
 // clearLock clears the fields of a lock that has ended, and withdraws its report.
 func (h *Host) clearLock(l *Lock) {
 	l.stopTTL()
-	if g := l.unclaimed(); g != nil {
+	if g := l.unclaimedGrant(); g != nil {
 		g.timer.Stop()
 	}
 	h.reporter.locks.drop(l)
@@ -147,12 +147,12 @@ func (h *Host) clearLock(l *Lock) {
 		h.reporter.withdraw(l.t.Ino, l.reportID)
 		h.reporter.byOtherFile.drop(l.File, l)
 		h.reporter.byRequester.drop(l.tgid, l)
-		if l.extra != nil {
-			h.reporter.byOpener.drop(l.extra.opener, l)
+		if l.rare != nil {
+			h.reporter.byOpener.drop(l.rare.opener, l)
 		}
 		l.reportID = 0
 	}
-	l.extra = nil
+	l.rare = nil
 	l.mode.Store(0)
 	l.token.Store(0)
 }

@@ -26,17 +26,17 @@ type remoteNotices struct {
 	proposer *proposer
 
 	// Guarded by core.mu.
-	watching []uint64        // resources that this host watches, as last proposed
-	watched  map[uint64]bool // resources that other hosts watch
-	list     []*statepb.Told // collected notices
-	dropped  uint64          // notices that were dropped since the last Tell
-	lastTell uint64          // number of the last Tell while one is not answered, else 0
-	unheard  int             // notices in the Tells that are not answered
-	tells    []tell          // these Tells, in order
+	watching        []uint64         // resources that this host watches, as last proposed
+	watched         map[uint64]bool  // resources that other hosts watch
+	list            []*statepb.Told  // collected notices
+	dropped         uint64           // notices that were dropped since the last Tell
+	lastTell        uint64           // number of the last Tell while one is not answered, else 0
+	unansweredCount int              // notices in the Tells that are not answered
+	tells           []unansweredTell // these Tells, in order
 }
 
-// tell is a Tell that is not answered yet: its number and how many notices it has.
-type tell struct {
+// unansweredTell is a Tell that is not answered yet: its number and how many notices it has.
+type unansweredTell struct {
 	seq     uint64
 	notices int
 }
@@ -80,7 +80,7 @@ func (nf *notifier) renewWatches(v *state.View) {
 	nf.remote.proposeWatches(want)
 	for s := range v.Sessions() {
 		if s.ID != nf.session.id() {
-			nf.publishLocally(Notice{Kind: NoticeOverflow, Time: nf.wall()}) // without a count, which is not known
+			nf.publishLocally(Notice{Kind: NoticeOverflow, Time: nf.wallTime()}) // without a count, which is not known
 			return
 		}
 	}
@@ -109,7 +109,7 @@ func (r *remoteNotices) add(n *Notice) {
 		!slices.ContainsFunc(n.above, func(d *state.Node) bool { return r.watched[d.Ino] }) {
 		return
 	}
-	if len(r.list)+r.unheard >= maxRemoteNotices {
+	if len(r.list)+r.unansweredCount >= maxRemoteNotices {
 		r.dropped++
 		return
 	}
@@ -128,7 +128,7 @@ func (r *remoteNotices) flush() {
 	for len(r.list) > 0 || r.dropped > 0 && r.lastTell == 0 {
 		told := r.list[:min(len(r.list), state.MaxNotices)]
 		cmd := &statepb.Command{
-			TimeUnixNs: r.wall().UnixNano(),
+			TimeUnixNs: r.wallTime().UnixNano(),
 			Op:         &statepb.Command_Tell{Tell: &statepb.Tell{Lost: r.dropped, Told: told}},
 		}
 		r.list, r.dropped = r.list[len(told):], 0
@@ -136,8 +136,8 @@ func (r *remoteNotices) flush() {
 			r.list = nil
 		}
 		r.lastTell = r.proposer.queueNotices(cmd)
-		r.unheard += len(told)
-		r.tells = append(r.tells, tell{r.lastTell, len(told)})
+		r.unansweredCount += len(told)
+		r.tells = append(r.tells, unansweredTell{r.lastTell, len(told)})
 	}
 }
 
@@ -153,10 +153,10 @@ func (r *remoteNotices) isDue() bool {
 	return (len(r.list) > 0 || r.dropped > 0) && r.lastTell == 0 && r.proposer.hasSession()
 }
 
-// answered notes that a command was answered, and so all before it.
-func (r *remoteNotices) answered(seq uint64) {
+// noteAnswer notes that a command was answered, and so all before it.
+func (r *remoteNotices) noteAnswer(seq uint64) {
 	for len(r.tells) > 0 && r.tells[0].seq <= seq {
-		r.unheard -= r.tells[0].notices
+		r.unansweredCount -= r.tells[0].notices
 		r.tells = r.tells[1:]
 	}
 	if len(r.tells) == 0 {
@@ -166,7 +166,7 @@ func (r *remoteNotices) answered(seq uint64) {
 
 // clear drops the notices of a lost session, since its end releases all its locks.
 func (r *remoteNotices) clear() {
-	r.list, r.tells, r.dropped, r.lastTell, r.unheard = nil, nil, 0, 0, 0
+	r.list, r.tells, r.dropped, r.lastTell, r.unansweredCount = nil, nil, 0, 0, 0
 }
 
 // AwaitWatches waits until the other hosts know of a new subscription, so that they send notices of all later events. It waits for a second

@@ -125,19 +125,19 @@ func (rp *reporter) findDelayedLocks(list []reportDraft) {
 		if r.Kind == uint32(state.ReportConversion) {
 			query.converted = x.file
 		}
-		x.delayed.inherited = cached(inherited, query, func() []*statepb.ReportKey { return rp.locksOfProcess(query, x.file) })
+		x.delayed.inherited = getOrCompute(inherited, query, func() []*statepb.ReportKey { return rp.locksOfProcess(query, x.file) })
 		if x.bounded {
 			continue // it ends by itself, and then so do the waits for this process
 		}
-		if parents := cached(parentsOf, pid, func() []uint32 { return rp.cfg.Processes.WaitingParents(pid) }); len(parents) > 0 {
+		if parents := getOrCompute(parentsOf, pid, func() []uint32 { return rp.cfg.Processes.WaitingParents(pid) }); len(parents) > 0 {
 			x.delayed.parents = parents
-			x.delayed.ofParents = cached(ofParents, parents[0], func() []*statepb.ReportKey { return rp.locksOfParents(parents) })
+			x.delayed.ofParents = getOrCompute(ofParents, parents[0], func() []*statepb.ReportKey { return rp.locksOfParents(parents) })
 		}
 	}
 }
 
-// cached returns the value of a key, and computes it if it is not known.
-func cached[K comparable, V any](known map[K]V, key K, compute func() V) V {
+// getOrCompute returns the value of a key, and computes it if it is not known.
+func getOrCompute[K comparable, V any](known map[K]V, key K, compute func() V) V {
 	v, ok := known[key]
 	if !ok {
 		v = compute()
@@ -178,7 +178,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 	add := func(from iter.Seq[*Lock], most int) {
 		for l := range from {
 			if l.reportID != 0 && (l.tgid == 0 || l.tgid != of.except) {
-				locks = append(locks, candidate{&statepb.ReportKey{Ino: l.t.Ino, Id: l.reportID}, descriptor(&l.t)})
+				locks = append(locks, candidate{&statepb.ReportKey{Ino: l.t.Ino, Id: l.reportID}, descriptorOf(&l.t)})
 			}
 			if most--; most == 0 {
 				return

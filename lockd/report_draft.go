@@ -36,7 +36,7 @@ func (rp *reporter) draftLockReport(l *Lock, base time.Time) reportDraft {
 	return reportDraft{lock: l, replaces: old, report: &statepb.Reported{
 		Ino: l.t.Ino, Id: l.reportID, Kind: uint32(state.ReportHeld), Mode: uint32(l.t.Mode), Flags: uint32(l.t.Flags),
 		Pid: l.t.PID, Tgid: l.tgid, Uid: l.t.UID, Since: base.Add(time.Duration(l.t.Since)).UnixNano(), Token: l.t.Token,
-		Started: l.unseen(),
+		Started: l.unseenNumber(),
 	}}
 }
 
@@ -56,7 +56,7 @@ func (rp *reporter) draftWaitReport(t *waitReport, base time.Time) reportDraft {
 	l := t.lock
 	x.bounded, x.file = l.wait.bounded, l.wait.file(l)
 	r.Ino, r.Kind, r.Mode, r.Flags = l.t.Ino, uint32(state.ReportWait), uint32(l.t.Wanted), uint32(l.t.Flags)
-	r.Pid, r.Uid, r.Started = l.t.PID, l.t.UID, l.unseen()
+	r.Pid, r.Uid, r.Started = l.t.PID, l.t.UID, l.unseenNumber()
 	if l.wait.tid != 0 {
 		r.Pid = l.wait.tid
 	}
@@ -121,7 +121,7 @@ func (rp *reporter) noteOwners(list []reportDraft) {
 			l.tgid = list[i].report.Tgid
 			rp.byRequester.add(l.tgid, l)
 			if opener := list[i].opener; opener != 0 && opener != l.tgid {
-				l.extras().opener = opener
+				l.ensureRare().opener = opener
 				rp.byOpener.add(opener, l)
 			}
 		}

@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	reportAfter = 50 * time.Millisecond  // age at which a lock or wait is reported
-	reportAlong = 10 * time.Millisecond  // age at which a lock is reported together with an older one, to have fewer and larger entries
-	recheckTick = 100 * time.Millisecond // how often reported waits are checked for another place in their queue
-	fewRechecks = 1000                   // with more reported waits the pause is longer in proportion, so that the checks cost no more
+	reportAfter         = 50 * time.Millisecond  // age at which a lock or wait is reported
+	reportTogetherAfter = 10 * time.Millisecond  // age at which a lock is reported together with an older one, to have fewer and larger entries
+	recheckTick         = 100 * time.Millisecond // how often reported waits are checked for another place in their queue
+	fewRechecks         = 1000                   // with more reported waits the pause is longer in proportion, so that the checks cost no more
 )
 
 // Limits of one entry of reports, and of its parts.
@@ -43,8 +43,8 @@ type reporter struct {
 	mounts   *mounts
 	table    *table.Table
 
-	wake chan struct{}      // wakes run; holds one token
-	lost map[*Lock]lostLock // see reportHeirs, which alone uses it
+	wake             chan struct{}              // wakes run; holds one token
+	ofEndedProcesses map[*Lock]endedProcessLock // see reportHeirs, which alone uses it
 
 	isHeldBack atomic.Bool // no batch begins, since the host is to be suspended between two of them
 
@@ -69,7 +69,7 @@ type reporter struct {
 	byOpener    locksByProcess // by the process that opened the descriptor, if it is another one
 	byOtherFile locksByFile    // by the open file, if its number is not the resource's: an alias, or the .lock of a directory
 
-	crowds map[uint64]*Lock // some of them by the ID of the report, see findHeld; entries may be out of date
+	byReportID map[uint64]*Lock // some of them by the ID of the report, see findHeld; entries may be out of date
 }
 
 // hasUnreported reports whether something is to be reported soon.
@@ -159,13 +159,13 @@ func (rp *reporter) run() {
 			continue
 		case <-rp.wake:
 		}
-		for rp.sendBatch() {
+		for rp.sendDueReports() {
 		}
 	}
 }
 
-// sendBatch sends the reports that are due now, up to a limit, and reports whether there may be more.
-func (rp *reporter) sendBatch() (more bool) {
+// sendDueReports sends the reports that are due now, up to a limit, and reports whether there may be more.
+func (rp *reporter) sendDueReports() (more bool) {
 	rp.mu.Lock()
 	session := rp.session.id()
 	if session == 0 || rp.phase == closed || rp.isHeldBack.Load() {
@@ -206,7 +206,7 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 	if !rp.proposer.isAnswered(rp.reportSeq) || len(rp.withdrawn) > maxWithdrawals && !rp.urgent {
 		return withdrawn, nil
 	}
-	for _, l := range rp.locks.takeOlder(before, before+int64(reportAfter-reportAlong)) {
+	for _, l := range rp.locks.takeOlder(before, before+int64(reportAfter-reportTogetherAfter)) {
 		if !l.t.Held() {
 			continue
 		}
@@ -295,7 +295,7 @@ const (
 // findHeld returns the held lock of a resource that was reported under an ID, or nil. Searches come in
 // series, as when all locks of a file are revoked, so only the first one passes the whole crowd.
 func (rp *reporter) findHeld(ino, id uint64) *Lock {
-	if l := rp.crowds[id]; l != nil && l.reportID == id && l.t.Ino == ino && l.t.Held() {
+	if l := rp.byReportID[id]; l != nil && l.reportID == id && l.t.Ino == ino && l.t.Held() {
 		return l
 	}
 	for t := range rp.table.HeldLocks(ino) {
@@ -310,17 +310,17 @@ func (rp *reporter) findHeld(ino, id uint64) *Lock {
 }
 
 func (rp *reporter) indexCrowd(ino uint64) {
-	if rp.crowds == nil {
-		rp.crowds = make(map[uint64]*Lock, rp.table.HeldCount(ino))
-		rp.after(crowdTime, func() {
+	if rp.byReportID == nil {
+		rp.byReportID = make(map[uint64]*Lock, rp.table.HeldCount(ino))
+		rp.runAfter(crowdTime, func() {
 			rp.mu.Lock()
 			defer rp.mu.Unlock()
-			rp.crowds = nil
+			rp.byReportID = nil
 		})
 	}
 	for t := range rp.table.HeldLocks(ino) {
 		l := t.User.(*Lock)
-		rp.crowds[l.reportID] = l
+		rp.byReportID[l.reportID] = l
 	}
 }
 

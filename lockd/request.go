@@ -40,7 +40,7 @@ const Forever time.Duration = math.MaxInt64
 //   - ErrLost: l was lost before and not released.
 func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 	h.mu.Lock()
-	if l.wait != nil || l.unclaimed() != nil {
+	if l.wait != nil || l.unclaimedGrant() != nil {
 		h.updateTime()
 		if w, claimed := h.resumeInterrupted(c, l, &r, queue.None); claimed || w != nil {
 			h.unlock()
@@ -149,7 +149,7 @@ func (h *Host) tryConvert(l *Lock, r *Request, now int64) (granted bool, err err
 	}
 	if r.Mode == l.t.Mode && l.t.IsPersistent() == (r.Flags&queue.Persistent != 0) {
 		if l.t.Flags&^r.Flags&queue.NoBAST != 0 {
-			l.extras().blockingNotices = nil
+			l.ensureRare().blockingNotices = nil
 			h.table.NotifyBlocking(&l.t)
 			h.table.NotifyOfReportedWaits(&l.t, h.View())
 		}
@@ -241,8 +241,8 @@ func (h *Host) ProcessOf(l *Lock, thread uint32) uint32 {
 func (h *Host) noteGrant(l *Lock, expires time.Duration, convert bool) {
 	l.mode.Store(uint32(l.t.Mode))
 	l.token.Store(l.t.Token)
-	if l.extra != nil {
-		l.extra.blockingNotices = nil
+	if l.rare != nil {
+		l.rare.blockingNotices = nil
 		h.dropUnneededFence(l)
 	}
 	h.counts.Grants++
@@ -255,7 +255,7 @@ func (h *Host) noteGrant(l *Lock, expires time.Duration, convert bool) {
 	if convert {
 		kind = NoticeConverted
 	}
-	h.recorder.note(kind, l, l.t.Mode, l.t.Token, "")
+	h.recorder.noteEvent(kind, l, l.t.Mode, l.t.Token, "")
 	if h.notifier.hasSubscribers() {
 		h.notifier.publish(h.lockNotice(kind, l))
 	}

@@ -98,11 +98,11 @@ func (h *Host) revokeHere(r Revocation, listed *Lock) (held bool) {
 	if r.RangeOwner != 0 {
 		return h.revokeRanges(r)
 	}
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
 	l := h.findRevoked(&r, listed)
 	if l != nil {
-		h.takeAway(l, r.Reason)
+		h.revokeAndInvalidate(l, r.Reason)
 		return true
 	}
 	for t := range h.table.HeldLocks(r.Ino) { // the lock of a holder that is being ended
@@ -118,7 +118,7 @@ func (h *Host) revokeHere(r Revocation, listed *Lock) (held bool) {
 // findRevoked returns a lock that a revocation means, or nil. The caller holds the mutex.
 func (h *Host) findRevoked(r *Revocation, listed *Lock) *Lock {
 	isMeant := func(l *Lock) bool {
-		return l.t.Ino == r.Ino && r.isHeldBy(l) && (r.PID == l.t.PID || r.PID == l.tgid) && l.unseen() == r.Unseen
+		return l.t.Ino == r.Ino && r.isHeldBy(l) && (r.PID == l.t.PID || r.PID == l.tgid) && l.unseenNumber() == r.Unseen
 	}
 	if listed == nil && r.ReportID != 0 {
 		listed = h.reporter.findHeld(r.Ino, r.ReportID)
@@ -141,9 +141,9 @@ func (h *Host) findRevoked(r *Revocation, listed *Lock) *Lock {
 	return nil
 }
 
-// takeAway revokes a lock. If its holder could write the value, a lock without a process stays until the value is marked invalid, so nobody
+// revokeAndInvalidate revokes a lock. If its holder could write the value, a lock without a process stays until the value is marked invalid, so nobody
 // gets the lock before that, and no commit of the next holder is marked.
-func (h *Host) takeAway(l *Lock, why string) {
+func (h *Host) revokeAndInvalidate(l *Lock, why string) {
 	h.table.EndPersistence(&l.t)
 	if l.t.Mode.Writes() {
 		h.holdUntilApplied(l, &statepb.Command{Op: &statepb.Command_Invalidate{Invalidate: &statepb.Invalidate{Ino: l.t.Ino}}})
@@ -153,9 +153,9 @@ func (h *Host) takeAway(l *Lock, why string) {
 
 // holdUntilApplied proposes a command, and keeps a copy of a held lock in the table until that is applied. The caller holds the mutex.
 func (h *Host) holdUntilApplied(l *Lock, cmd *statepb.Command) {
-	keeper := l.newSubstitute()
-	keeper.lost.Store(true)
-	if !h.table.RestoreLock(&keeper.t, table.HeldLock{Mode: l.t.Mode, Flags: l.t.Flags, Since: l.t.Since, Token: l.t.Token}) {
+	substitute := l.newSubstitute()
+	substitute.lost.Store(true)
+	if !h.table.RestoreLock(&substitute.t, table.HeldLock{Mode: l.t.Mode, Flags: l.t.Flags, Since: l.t.Since, Token: l.t.Token}) {
 		panic("lockfs: the host lock does not cover a lock that is held")
 	}
 	h.revocations++
@@ -169,7 +169,7 @@ func (h *Host) holdUntilApplied(l *Lock, cmd *statepb.Command) {
 		defer h.unlock()
 		h.revocations--
 		h.noteProgress()
-		h.table.Release(&keeper.t)
+		h.table.Release(&substitute.t)
 	})
 }
 
@@ -200,7 +200,7 @@ func (h *Host) revokeRanges(r Revocation) (held bool) {
 // publishRevokedRange tells subscribers of the loss. Byte-range locks have no notices else, as they have no listener.
 func (h *Host) publishRevokedRange(r Revocation) {
 	h.notifier.publish(Notice{
-		Kind: NoticeLost, Time: h.wall(), Ino: r.Ino, Mode: r.Mode, By: Party{Host: h.cfg.Name, PID: r.PID, Unseen: r.Unseen},
+		Kind: NoticeLost, Time: h.wallTime(), Ino: r.Ino, Mode: r.Mode, By: Party{Host: h.cfg.Name, PID: r.PID, Unseen: r.Unseen},
 		Path: h.View().Path(r.Ino), Reason: r.Reason,
 	})
 }

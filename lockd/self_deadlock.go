@@ -69,18 +69,18 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 		old = old && !l.wait.ignoresDeadlockWait
 		var descs []process.Descriptor
 		if !own.convertsAsync() {
-			descs = append(descs, descriptor(&own.t))
+			descs = append(descs, descriptorOf(&own.t))
 		}
 		if l.t.Held() && !l.convertsAsync() {
-			descs = append(descs, descriptor(&l.t))
+			descs = append(descs, descriptorOf(&l.t))
 		}
-		looks := l.t.Held() || d.takeLook(own)
+		looks := l.t.Held() || d.isProcessCheckDue(own)
 		d.unlock()
 
 		if looks && (d.isStuck(d.cfg.Processes.CanRelease, descs) || old && d.isStuck(d.cfg.Processes.OpenerCanRelease, descs)) {
 			d.mu.Lock()
-			if own.extra != nil {
-				own.extra.lookedAt = 0 // other waits for this lock may be deadlocks too
+			if own.rare != nil {
+				own.rare.processesCheckedAt = 0 // other waits for this lock may be deadlocks too
 			}
 			if again, now := d.findSelfDeadlock(l); again == own && now == orders {
 				d.endYoungerWait(l, own)
@@ -96,15 +96,15 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 	}
 }
 
-// takeLook reports whether it is time to look which processes can release a lock, and notes that the caller does so. Many threads of a
+// isProcessCheckDue reports whether it is time to look which processes can release a lock, and notes that the caller does so. Many threads of a
 // process may wait for a lock of another one, and one look serves them all. The caller holds the mutex.
-func (d *deadlocks) takeLook(own *Lock) bool {
+func (d *deadlocks) isProcessCheckDue(own *Lock) bool {
 	now := d.cfg.Now()
-	x := own.extras()
-	if x.lookedAt != 0 && now < x.lookedAt+int64(suspicionTick)*9/10 {
+	x := own.ensureRare()
+	if x.processesCheckedAt != 0 && now < x.processesCheckedAt+int64(suspicionTick)*9/10 {
 		return false
 	}
-	x.lookedAt = now
+	x.processesCheckedAt = now
 	return true
 }
 

@@ -13,9 +13,9 @@ import (
 
 // How a session's time to live is divided.
 const (
-	renewals   = 5  // renewals in one time to live
-	retries    = 10 // a renewal that was not applied is repeated after this part of it
-	marginPart = 40 // the lease ends this part of it earlier than the cluster's session: 2.5%
+	renewalsPerTTL = 5  // renewals in one time to live
+	retriesPerTTL  = 10 // a renewal that was not applied is repeated after this part of it
+	marginPart     = 40 // the lease ends this part of it earlier than the cluster's session: 2.5%
 )
 
 // reopenAfter is the time between two attempts to open a session.
@@ -36,7 +36,7 @@ type session struct {
 
 	// Guarded by core.mu.
 	lease      lease
-	opening    opening
+	opening    openAttempt
 	opened     chan struct{} // closed when a session is open; replaced when it is lost
 	leaving    bool          // Close ends the session
 	losses     uint64        // sessions lost
@@ -45,17 +45,17 @@ type session struct {
 
 // lease says how long this host may act under its session. All times are of CLOCK_BOOTTIME.
 type lease struct {
-	session  uint64 // 0: there is no session
-	ttl      int64  // of the session, as the cluster counts it; after a take-over it may differ from Config.SessionTTL
-	start    int64  // when the last renewal that was applied here was sent
-	halfway  int64  // the lease is in jeopardy from then on
-	end      int64
-	edge     int64 // the next of these two times: a request that is earlier need not look at the lease
-	jeopardy bool
+	session   uint64 // 0: there is no session
+	ttl       int64  // of the session, as the cluster counts it; after a take-over it may differ from Config.SessionTTL
+	start     int64  // when the last renewal that was applied here was sent
+	halfway   int64  // the lease is in jeopardy from then on
+	end       int64
+	nextCheck int64 // the next of these two times: a request that is earlier need not look at the lease
+	jeopardy  bool
 
-	renewed int64 // when a renewal was last sent
-	due     int64 // when the next one is to be sent
-	dueNext int64 // when the one after that is due, if other hosts set the rhythm; 0: an interval after the next is applied
+	renewalSent int64 // when a renewal was last sent
+	due         int64 // when the next one is to be sent
+	dueNext     int64 // when the one after that is due, if other hosts set the rhythm; 0: an interval after the next is applied
 }
 
 // id returns the present session, 0 if there is none.
@@ -65,7 +65,7 @@ func (s *session) id() uint64 { return s.lease.session }
 func (s *session) clear() {
 	s.leaseEnd.Store(0)
 	s.currentID.Store(0)
-	s.lease = lease{edge: math.MaxInt64}
+	s.lease = lease{nextCheck: math.MaxInt64}
 }
 
 // setLease starts the lease anew, from the time at which the session's opening or renewal was sent.
@@ -74,20 +74,20 @@ func (s *session) setLease(start int64) {
 	s.lease.start = start
 	s.lease.halfway = start + ttl/2
 	s.lease.end = start + ttl - ttl/marginPart
-	s.lease.setEdge(s.cfg.Now())
+	s.lease.setNextCheck(s.cfg.Now())
 	s.leaseEnd.Store(s.lease.end)
 	s.cfg.Guard.SetLeaseEnd(s.lease.session, time.Duration(s.lease.end))
 }
 
-// setEdge finds the time at which requests must look at the lease again.
-func (l *lease) setEdge(now int64) {
+// setNextCheck finds the time at which requests must look at the lease again.
+func (l *lease) setNextCheck(now int64) {
 	switch {
 	case l.session == 0:
-		l.edge = math.MaxInt64
+		l.nextCheck = math.MaxInt64
 	case now < l.halfway:
-		l.edge = l.halfway
+		l.nextCheck = l.halfway
 	default:
-		l.edge = l.end
+		l.nextCheck = l.end
 	}
 }
 
@@ -97,23 +97,23 @@ func (s *session) takeRenewal(now int64, alive bool) uint64 {
 	if l.session == 0 || !alive || now < l.due {
 		return 0
 	}
-	l.renewed, l.due = now, now+l.ttl/retries
+	l.renewalSent, l.due = now, now+l.ttl/retriesPerTTL
 	return l.session
 }
 
-// followRenewals sees an entry of renewals that was applied now, and decides when this host's next renewal is due. If other hosts have just
+// alignWithRenewals sees an entry of renewals that was applied now, and decides when this host's next renewal is due. If other hosts have just
 // renewed and this host is due within half an interval, it renews now and keeps their rhythm: then renewNow is true. So the leader gathers
 // the renewals of all hosts into one entry an interval, and an idle cluster writes no more than that.
-func (s *session) followRenewals(now int64, own bool) (renewNow bool) {
+func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 	l := &s.lease
-	interval := l.ttl / renewals
+	interval := l.ttl / renewalsPerTTL
 	switch {
 	case l.session == 0:
 	case own && l.dueNext != 0:
 		l.due, l.dueNext = l.dueNext, 0
 	case own:
 		l.due = now + interval
-	case l.renewed > l.start: // a renewal is under way
+	case l.renewalSent > l.start: // a renewal is under way
 		l.dueNext = now + interval
 	case l.due-now <= interval/2:
 		l.due, l.dueNext = now, now+interval
@@ -122,9 +122,9 @@ func (s *session) followRenewals(now int64, own bool) (renewNow bool) {
 	return false
 }
 
-// followBatch is followRenewals for a batch in the entry with an index. Only the oldest session with this host's time to live sets the
+// alignWithBatch is alignWithRenewals for a batch in the entry with an index. Only the oldest session with this host's time to live sets the
 // rhythm. Otherwise two groups of hosts could follow each other for ever, and the leader would hold back the renewals of both.
-func (s *session) followBatch(now int64, index uint64, view *state.View) (renewNow bool) {
+func (s *session) alignWithBatch(now int64, index uint64, view *state.View) (renewNow bool) {
 	l := &s.lease
 	own, lives := view.Session(l.session)
 	if !lives || own.Renewed >= index { // Host.RenewLease follows
@@ -133,8 +133,8 @@ func (s *session) followBatch(now int64, index uint64, view *state.View) (renewN
 	if oldestSession(view, own.TTL).Renewed != index {
 		return false
 	}
-	l.dueNext = now + l.ttl/renewals
-	if l.renewed > l.start { // a renewal is under way
+	l.dueNext = now + l.ttl/renewalsPerTTL
+	if l.renewalSent > l.start { // a renewal is under way
 		return false
 	}
 	l.due = now

@@ -18,22 +18,22 @@ func (h *Host) advanceTime(now int64) {
 		h.loseSession("the session was not renewed in time")
 	}
 	h.table.Tick(now)
-	h.session.lease.setEdge(now)
+	h.session.lease.setNextCheck(now)
 }
 
 // updateTime tells the table the time and returns it. A method that grants locks calls it first, so that it grants nothing under a lease
 // that ended while this process was stopped.
 func (h *Host) updateTime() int64 {
 	now := h.cfg.Now()
-	if now >= h.session.lease.edge {
+	if now >= h.session.lease.nextCheck {
 		h.advanceTime(now)
 	}
 	h.table.SetTime(now)
 	return now
 }
 
-// lockUpdated locks the mutex for a method that only reads, and notices the end of the lease before.
-func (h *Host) lockUpdated() {
+// lockAndUpdateTime locks the mutex for a method that only reads, and notices the end of the lease before.
+func (h *Host) lockAndUpdateTime() {
 	h.mu.Lock()
 	h.updateTime()
 }
@@ -68,7 +68,7 @@ func (h *Host) loseSession(why string) {
 	h.proposer.endSession()
 	s.opened = make(chan struct{})
 	h.loseRangeHolders(why)
-	s.opening.end, s.opening.awaitsHolders = old, h.holders.pending > 0
+	s.opening.formerSession, s.opening.awaitsHolders = old, h.holders.workCount > 0
 	h.ranges.loseSession()
 	h.notifier.remote.clear()
 	h.reporter.reset()
@@ -93,8 +93,8 @@ func (h *Host) sessionEnded(c *state.Change) {
 	if h.proposer.isFormerSession(c.Session) {
 		h.proposer.endFormerQueue()
 	}
-	if s.opening.end == c.Session {
-		s.opening.end = 0
+	if s.opening.formerSession == c.Session {
+		s.opening.formerSession = 0
 	}
 }
 
@@ -127,8 +127,8 @@ func (h *Host) refuseWaiting(err error) {
 	h.ranges.refuseAll(err)
 }
 
-// leave proposes to end the session for good, and waits for that at most for the limit.
-func (h *Host) leave(session uint64, limit time.Duration) error {
+// endOwnSession proposes to end the session for good, and waits for that at most for the limit.
+func (h *Host) endOwnSession(session uint64, limit time.Duration) error {
 	cmd := &statepb.Command{Op: &statepb.Command_EndSession{EndSession: &statepb.EndSession{
 		Session: session, Reason: statepb.EndReason_LEAVE,
 	}}}

@@ -10,17 +10,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// opening is the attempt to open a session.
-type opening struct {
-	nonce uint64 // names the attempt; 0: there is none
-	stamp int64  // when it was first sent: the lease counts from then
-	sent  int64  // when it was last sent
-	end   uint64 // the former session, to be ended before; 0: none
+// openAttempt is the attempt to open a session.
+type openAttempt struct {
+	nonce         uint64 // names the attempt; 0: there is none
+	stamp         int64  // when it was first sent: the lease counts from then
+	sent          int64  // when it was last sent
+	formerSession uint64 // the former session, to be ended before; 0: none
 
 	awaitsHolders bool // holders of the former session are being ended: until they are dead it may only expire
 
-	stale    map[uint64]bool // nonces of ended attempts: a session that one of them opens later is ended
-	attempts uint64          // attempts that were given up
+	staleNonces map[uint64]bool // nonces of ended attempts: a session that one of them opens later is ended
+	attempts    uint64          // attempts that were given up
 }
 
 // maxStale bounds the nonces that are remembered. A session that was opened by a forgotten one expires.
@@ -31,7 +31,7 @@ const maxStale = 256
 func (s *session) open() {
 	now := s.cfg.Now()
 	o := &s.opening
-	if o.end != 0 && o.awaitsHolders {
+	if o.formerSession != 0 && o.awaitsHolders {
 		return
 	}
 	if o.nonce == 0 || now-o.stamp > int64(s.cfg.SessionTTL/4) {
@@ -41,11 +41,11 @@ func (s *session) open() {
 		o.nonce, o.stamp = s.newNonce(), now
 	}
 	o.sent = now
-	if o.end != 0 {
-		s.proposeEnd(o.end, statepb.EndReason_RESTART)
+	if o.formerSession != 0 {
+		s.proposeEnd(o.formerSession, statepb.EndReason_RESTART)
 	}
 	s.proposer.queueControl(&statepb.Command{
-		TimeUnixNs: s.wall().UnixNano(),
+		TimeUnixNs: s.wallTime().UnixNano(),
 		Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{
 			Host: s.cfg.Name, Nonce: o.nonce, Uid: s.cfg.UID, Gid: s.cfg.GID, Version: s.cfg.Version, BootId: s.cfg.BootID,
 			Ttl: int64(s.cfg.SessionTTL),
@@ -53,18 +53,18 @@ func (s *session) open() {
 	})
 }
 
-// retire remembers the nonce of an ended attempt: its command may have been proposed more than once, and may open another session later.
-func (o *opening) retire() {
-	if o.stale == nil || len(o.stale) >= maxStale {
-		o.stale = make(map[uint64]bool)
+// retireNonce remembers the nonce of an ended attempt: its command may have been proposed more than once, and may open another session later.
+func (o *openAttempt) retireNonce() {
+	if o.staleNonces == nil || len(o.staleNonces) >= maxStale {
+		o.staleNonces = make(map[uint64]bool)
 	}
-	o.stale[o.nonce] = true
+	o.staleNonces[o.nonce] = true
 }
 
 // giveUpAttempt ends an attempt to open a session. It logs the first, second, fourth … one.
 func (s *session) giveUpAttempt() {
 	o := &s.opening
-	o.retire()
+	o.retireNonce()
 	if o.attempts++; o.attempts&(o.attempts-1) == 0 {
 		s.notifier.logLater(slog.LevelWarn, "cannot open a session yet: the cluster has no majority, or its limit of sessions is reached",
 			"attempts", o.attempts)
@@ -80,7 +80,7 @@ func isSameRun(a, b uint64) bool { return a>>32 == b>>32 }
 // proposeEnd proposes to end a session of this host.
 func (s *session) proposeEnd(id uint64, reason statepb.EndReason) {
 	s.proposer.queueControl(&statepb.Command{
-		TimeUnixNs: s.wall().UnixNano(),
+		TimeUnixNs: s.wallTime().UnixNano(),
 		Op:         &statepb.Command_EndSession{EndSession: &statepb.EndSession{Session: id, Reason: reason}},
 	})
 }
@@ -109,7 +109,7 @@ func (h *Host) sessionOpened(c *state.Change, v *state.View) {
 		return // refused; the ticker tries again
 	}
 	if c.Nonce != o.nonce || o.nonce == 0 {
-		if o.stale[c.Nonce] && !h.session.isOwn(c.Session) {
+		if o.staleNonces[c.Nonce] && !h.session.isOwn(c.Session) {
 			s.proposeEnd(c.Session, statepb.EndReason_LEAVE)
 		}
 		return
@@ -118,10 +118,10 @@ func (h *Host) sessionOpened(c *state.Change, v *state.View) {
 		return
 	}
 	start := o.stamp
-	o.retire()
-	*o = opening{stale: o.stale}
+	o.retireNonce()
+	*o = openAttempt{staleNonces: o.staleNonces}
 	ttl := int64(h.cfg.SessionTTL)
-	s.lease = lease{session: c.Session, ttl: ttl, renewed: start, due: start + ttl/renewals}
+	s.lease = lease{session: c.Session, ttl: ttl, renewalSent: start, due: start + ttl/renewalsPerTTL}
 	s.currentID.Store(c.Session)
 	s.setLease(start)
 	h.proposer.beginSession(c.Session)
@@ -138,5 +138,5 @@ func (h *Host) sessionOpened(c *state.Change, v *state.View) {
 
 // isOwn reports whether a session belongs or belonged to this run of the daemon.
 func (s *session) isOwn(id uint64) bool {
-	return id == s.id() || s.proposer.isFormerSession(id) || id == s.opening.end
+	return id == s.id() || s.proposer.isFormerSession(id) || id == s.opening.formerSession
 }

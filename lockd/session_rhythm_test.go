@@ -26,7 +26,7 @@ func TestOldestSessionSetsRhythmOfBatches(t *testing.T) {
 	}{{[]uint64{2}, true}, {[]uint64{2, 4}, false}, {[]uint64{1, 3}, false}} {
 		apply(&statepb.Command{Op: &statepb.Command_Renew{Renew: &statepb.Renew{Batch: 1, Sessions: c.batch}}})
 		s := session{lease: lease{session: 4, ttl: int64(ttl), due: now + 1}}
-		if got := s.followBatch(now, st.View().Index(), st.View()); got != c.joins || got != (s.lease.dueNext == now+int64(ttl/renewals)) {
+		if got := s.alignWithBatch(now, st.View().Index(), st.View()); got != c.joins || got != (s.lease.dueNext == now+int64(ttl/renewalsPerTTL)) {
 			t.Errorf("after a batch of %v, session 4 renews at once: %v; %+v", c.batch, got, s.lease)
 		}
 	}

@@ -28,7 +28,7 @@ func (h *Host) Restored(view *state.View) {
 		return
 	}
 	h.updateTime()
-	h.notifier.publishLocally(Notice{Kind: NoticeOverflow, Time: h.wall(), Index: view.Index()}) // notices of other hosts are not in the state
+	h.notifier.publishLocally(Notice{Kind: NoticeOverflow, Time: h.wallTime(), Index: view.Index()}) // notices of other hosts are not in the state
 	own := h.session.id()
 	for _, q := range []*commandQueue{h.proposer.queue, h.proposer.formerQueue} {
 		if q != nil && !h.proposer.restore(q, view) {
@@ -42,7 +42,7 @@ func (h *Host) Restored(view *state.View) {
 	h.table.RestoreView(view)
 	h.restoreSessions(own, applyContext{old: old, view: view})
 	h.deadlocks.restore(view)
-	h.notifier.remote.answered(h.notifier.remote.lastTell)
+	h.notifier.remote.noteAnswer(h.notifier.remote.lastTell)
 	h.notifier.remote.updateWatched(view, h.session.id())
 	for i := range changes {
 		h.notifier.publishChange(&changes[i], applyContext{old: old, view: view})
@@ -62,7 +62,7 @@ func (h *Host) restoreSessions(own uint64, at applyContext) {
 	for s := range old.Sessions() {
 		if _, lives := v.Session(s.ID); !lives {
 			// the reason is not known
-			h.notifier.publishLocally(Notice{Kind: NoticeHostLeft, Time: h.wall(), Index: v.Index(), By: Party{Host: s.Host}})
+			h.notifier.publishLocally(Notice{Kind: NoticeHostLeft, Time: h.wallTime(), Index: v.Index(), By: Party{Host: s.Host}})
 			if s.ID != own {
 				h.notifier.publishReleasedWith(s, "", at)
 			}

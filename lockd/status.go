@@ -67,7 +67,7 @@ func (h *Host) Status() Status {
 	v := h.View()
 	s := Status{Name: h.cfg.Name, Lease: h.LeaseLeft(), Index: v.Index()}
 	s.Nodes, s.Bytes = v.Counts()
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	defer h.unlock()
 	s.Session, s.Jeopardy, s.Draining, s.Leader = h.session.id(), h.session.lease.jeopardy, h.phase == draining, h.leader
 	s.Locks, s.Waiting, s.Cached = h.table.Len(), h.table.WaitingCount(), h.table.CachedCount()
@@ -86,7 +86,7 @@ func (h *Host) LongestWait() time.Duration {
 
 // ReleaseCachedLocks releases all cached locks, within a moment. Package cluster calls it.
 func (h *Host) ReleaseCachedLocks() {
-	h.lockUpdated()
+	h.lockAndUpdateTime()
 	h.table.ReleaseIdle()
 	h.ticker.tickFast()
 	h.unlock()
@@ -98,7 +98,7 @@ func (h *Host) SetLeader(name string) {
 	if h.leader != name {
 		h.leader = name
 		h.hasLostLeader.Store(name == "")
-		h.notifier.publish(Notice{Kind: NoticeLeader, Time: h.wall(), By: Party{Host: name}})
+		h.notifier.publish(Notice{Kind: NoticeLeader, Time: h.wallTime(), By: Party{Host: name}})
 	}
 	h.unlock()
 }

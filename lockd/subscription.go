@@ -87,7 +87,7 @@ func (s *Subscription) Next() (n Notice, ok bool) {
 	defer s.mu.Unlock()
 	switch {
 	case s.lost > 0:
-		n = Notice{Kind: NoticeOverflow, Count: s.lost, Time: s.host.wall()}
+		n = Notice{Kind: NoticeOverflow, Count: s.lost, Time: s.host.wallTime()}
 		s.lost = 0
 	case s.count > 0:
 		n = *s.takeOldest()

@@ -39,13 +39,13 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	case table.Deadlock:
 		h.deadlocks.handleCycle(l)
 	case table.Lost:
-		if l.lost.Load() { // it is a substitute: see takeAway and beginHolderEnd
+		if l.lost.Load() { // it is a substitute: see revokeAndInvalidate and beginHolderEnd
 			h.clearLock(l)
 			return
 		}
-		if g := l.unclaimed(); g != nil && g.heldMode == queue.None {
+		if g := l.unclaimedGrant(); g != nil && g.heldMode == queue.None {
 			g.timer.Stop()
-			l.claim() // no process has it
+			l.claimGrant() // no process has it
 			return
 		}
 		n := h.lockNotice(NoticeLost, l)
@@ -67,14 +67,14 @@ func (h *Host) handleGrant(l *Lock, e *table.Event) {
 	w := l.wait
 	l.t.Since = h.cfg.Now()
 	switch {
-	case w == nil && l.unclaimed() == nil && l.Mode() == e.Mode:
+	case w == nil && l.unclaimedGrant() == nil && l.Mode() == e.Mode:
 		// a grant of which the requester did not know was given back
 	case w == nil:
 		h.noteGrant(l, 0, e.Converted)
 	case h.needsGuard(l, e.Mode):
 		h.fenceGrant(l, e.Converted)
 	case w.interrupted != nil:
-		l.extras().unclaimed = w.interrupted
+		l.ensureRare().unclaimed = w.interrupted
 		h.finishWait(l, nil)
 	default:
 		h.finishGrant(l, e.Converted)
@@ -105,7 +105,7 @@ func (h *Host) setJeopardy(on bool) {
 	} else {
 		h.notifier.logLater(slog.LevelInfo, "lease renewed: locks are granted from the cache again", "session", h.session.id())
 	}
-	n := Notice{Kind: kind, Time: h.wall(), By: Party{Host: h.cfg.Name}}
+	n := Notice{Kind: kind, Time: h.wallTime(), By: Party{Host: h.cfg.Name}}
 	h.notifier.notifyAllListeners(n)
 	h.notifier.publish(n)
 }

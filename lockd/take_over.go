@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockfs/lockfs/lockd/internal/propose"
+	"github.com/lockfs/lockfs/lockd/internal/pending"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -46,16 +46,16 @@ func (h *Host) TakeOver(v *state.View, x Handover) error {
 
 	s := &h.session
 	s.run = x.Run
-	s.opening.stale = make(map[uint64]bool)
+	s.opening.staleNonces = make(map[uint64]bool)
 	for _, nonce := range x.Stale {
-		s.opening.stale[nonce] = true
+		s.opening.staleNonces[nonce] = true
 	}
 	s.currentID.Store(x.Session)
-	s.lease = lease{session: x.Session, ttl: int64(h.SessionTTL()), renewed: x.LeaseStart, due: now}
+	s.lease = lease{session: x.Session, ttl: int64(h.SessionTTL()), renewalSent: x.LeaseStart, due: now}
 	s.setLease(x.LeaseStart)
 	close(s.opened)
 
-	h.proposer.queue = propose.ContinueQueue(x.Session, x.NextSeq, list)
+	h.proposer.queue = pending.ContinueQueue(x.Session, x.NextSeq, list)
 	h.lastOrder, h.reporter.lastID, h.ranges.lastID = x.LastOrder, x.LastReport, x.LastRange
 	for _, k := range x.Withdrawn {
 		h.reporter.withdrawn = append(h.reporter.withdrawn, &statepb.ReportKey{Ino: k.Ino, Id: k.ID})
@@ -90,7 +90,7 @@ func (h *Host) ImportLock(l *Lock, ino uint64, x LockHandover) {
 func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 	l.lost.Store(x.Lost)
 	if x.Grace != 0 {
-		l.extras().grace = x.Grace
+		l.ensureRare().grace = x.Grace
 	}
 	if x.Held.Mode == 0 && x.Async == nil {
 		return
@@ -98,7 +98,7 @@ func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 	l.t.Ino, l.t.PID, l.t.UID, l.t.User, l.t.OutlivesName, l.tgid = ino, x.PID, x.UID, l, l.OutlivesName, x.Process
 	l.t.Task = x.Task
 	if x.Unseen != 0 {
-		l.extras().unseen = x.Unseen
+		l.ensureRare().unseen = x.Unseen
 	}
 	if x.Held.Mode != 0 {
 		h.importHeld(l, x)
@@ -139,7 +139,7 @@ func (h *Host) FinishImport() {
 
 func (h *Host) importHeld(l *Lock, x LockHandover) {
 	if x.Fenced != nil {
-		l.extras().fenced = x.Fenced
+		l.ensureRare().fenced = x.Fenced
 		h.continueHolder(*x.Fenced)
 	}
 	if !h.table.RestoreLock(&l.t, x.Held) {

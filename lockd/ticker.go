@@ -48,7 +48,7 @@ func (h *Host) runTicker() {
 		case <-h.ticker.wake:
 		case <-timer.C:
 		}
-		alive := h.ticker.probes.answer()
+		alive := h.ticker.probes.allAnswer()
 		now := h.cfg.Now()
 		if alive {
 			h.ticker.answeredAt.Store(now)
@@ -83,7 +83,7 @@ func (h *Host) tickPeriod(now int64) time.Duration {
 		period = min(period, recheckTick)
 	}
 	if l := &h.session.lease; l.session != 0 {
-		period = min(period, time.Duration(l.edge-now))
+		period = min(period, time.Duration(l.nextCheck-now))
 		if left := time.Duration(l.due - now); left > 0 {
 			period = min(period, left)
 		} else { // a part of the daemon does not answer
@@ -113,8 +113,8 @@ func (h *Host) AddProbe(alive func() bool) (remove func()) {
 	}
 }
 
-// answer reports whether all probes return true.
-func (p *probes) answer() bool {
+// allAnswer reports whether all probes return true.
+func (p *probes) allAnswer() bool {
 	p.mu.Lock()
 	list := p.list
 	p.mu.Unlock()

@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// unseen counts what a host knows of unseen processes.
-type unseen struct {
+// unseenCounts counts what a host knows of unseen processes.
+type unseenCounts struct {
 	requests   uint64 // for locks
 	ended      uint64 // waits that were ended
 	lastNumber uint64 // that was given to an unseen process, also in earlier runs of the daemon with the same session
@@ -25,7 +25,7 @@ type unseen struct {
 // noteUnseen counts a request of an unseen process, and logs the first one. The lock gets a number, which it keeps until its release. The
 // caller holds the mutex.
 func (d *deadlocks) noteUnseen(l *Lock) {
-	if x := l.extras(); x.unseen == 0 {
+	if x := l.ensureRare(); x.unseen == 0 {
 		d.unseen.lastNumber++
 		x.unseen = d.unseen.lastNumber
 	}
@@ -49,54 +49,54 @@ func (h *Host) UnseenRequests() uint64 {
 	return h.deadlocks.unseen.requests
 }
 
-// obstacle is a grant that blocks a wait: of this host, or as another host has reported it.
-type obstacle struct {
+// blockingGrant is a grant that blocks a wait: of this host, or as another host has reported it.
+type blockingGrant struct {
 	lock   *Lock
 	since  int64 // of the grant
 	report state.ReportKey
 }
 
-// maxObstacles bounds how many grants are remembered for a wait.
-const maxObstacles = 16
+// maxBlockingGrants bounds how many grants are remembered for a wait.
+const maxBlockingGrants = 16
 
-// limitUnseen ends the wait of an unseen process once the same grant to an unseen process has blocked it for Config.UnseenWait. The caller
+// limitUnseenWait ends the wait of an unseen process once the same grant to an unseen process has blocked it for Config.UnseenWait. The caller
 // holds the mutex.
-func (d *deadlocks) limitUnseen(l *Lock, flags queue.Flags) {
+func (d *deadlocks) limitUnseenWait(l *Lock, flags queue.Flags) {
 	if d.cfg.UnseenWait > 0 && l.t.PID == 0 && l.wait != nil && !l.wait.bounded && flags&queue.NoDlckWt == 0 {
-		d.watchUnseen(l, l.wait, d.unseenObstacles(l), d.unseen.ended)
+		d.watchUnseenWait(l, l.wait, d.grantsBlockingUnseen(l), d.unseen.ended)
 	}
 }
 
-// watchUnseen looks at a wait again after Config.UnseenWait. before are its obstacles at the beginning of that time, and ended is the
+// watchUnseenWait looks at a wait again after Config.UnseenWait. before are its obstacles at the beginning of that time, and ended is the
 // number of waits that had been ended by then. If one more was ended, that may have broken the cycle of this wait, which then gets its full
 // time again.
-func (d *deadlocks) watchUnseen(l *Lock, w *waiter, before []obstacle, ended uint64) {
-	d.after(d.cfg.UnseenWait, func() {
+func (d *deadlocks) watchUnseenWait(l *Lock, w *waiter, before []blockingGrant, ended uint64) {
+	d.runAfter(d.cfg.UnseenWait, func() {
 		d.mu.Lock()
 		defer d.unlock()
 		if l.wait != w {
 			return
 		}
-		now := d.unseenObstacles(l)
-		i := slices.IndexFunc(now, func(o obstacle) bool { return slices.Contains(before, o) })
+		now := d.grantsBlockingUnseen(l)
+		i := slices.IndexFunc(now, func(o blockingGrant) bool { return slices.Contains(before, o) })
 		if i < 0 || w.interrupted != nil || ended != d.unseen.ended {
-			d.watchUnseen(l, w, now, d.unseen.ended)
+			d.watchUnseenWait(l, w, now, d.unseen.ended)
 			return
 		}
 		d.unseen.ended++
-		d.endUnseen(l, now[i])
+		d.endUnseenWait(l, now[i])
 	})
 }
 
-// unseenObstacles returns the grants to unseen processes that block a wait.
-func (d *deadlocks) unseenObstacles(l *Lock) (found []obstacle) {
+// grantsBlockingUnseen returns the grants to unseen processes that block a wait.
+func (d *deadlocks) grantsBlockingUnseen(l *Lock) (found []blockingGrant) {
 	others := false
 	for b := range d.table.Blockers(&l.t) {
 		others = others || b.Host
 		if b.Lock == nil || b.Waiting || b.Lock.PID != 0 || b.Lock.Flags&queue.NoDlckBlk != 0 {
 			continue
 		}
-		if found = append(found, obstacle{lock: b.Lock.User.(*Lock), since: b.Lock.Since}); len(found) == maxObstacles {
+		if found = append(found, blockingGrant{lock: b.Lock.User.(*Lock), since: b.Lock.Since}); len(found) == maxBlockingGrants {
 			return found
 		}
 	}
@@ -107,15 +107,15 @@ func (d *deadlocks) unseenObstacles(l *Lock) (found []obstacle) {
 		if r.IsWait() || r.PID != 0 || r.Session == d.session.id() || r.Flags&queue.NoDlckBlk != 0 || queue.Compatible(r.Mode, l.t.Wanted) {
 			continue
 		}
-		if found = append(found, obstacle{report: r.ReportKey}); len(found) == maxObstacles {
+		if found = append(found, blockingGrant{report: r.ReportKey}); len(found) == maxBlockingGrants {
 			break
 		}
 	}
 	return found
 }
 
-// endUnseen ends a wait that may be a deadlock.
-func (d *deadlocks) endUnseen(l *Lock, by obstacle) {
+// endUnseenWait ends a wait that may be a deadlock.
+func (d *deadlocks) endUnseenWait(l *Lock, by blockingGrant) {
 	if by.lock != nil {
 		d.endYoungerWait(l, by.lock)
 		return

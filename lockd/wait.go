@@ -100,7 +100,7 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 	h.resumeWait(l, &r)
 	h.collectTableOutput()
 	w.report.seq = h.proposer.lastSeq()
-	h.deadlocks.limitUnseen(l, r.Flags)
+	h.deadlocks.limitUnseenWait(l, r.Flags)
 	w.accepted = true
 	err := w.err
 	if !async {
@@ -128,7 +128,7 @@ func (h *Host) beginWait(l *Lock, since int64) {
 
 // boundWait lets the wait of an asynchronous request end after a time.
 func (h *Host) boundWait(l *Lock, w *waiter, d time.Duration) {
-	w.bounded, w.waitEnd = true, h.wall().Add(d)
+	w.bounded, w.waitEnd = true, h.wallTime().Add(d)
 	w.timeout = time.AfterFunc(d, func() {
 		h.mu.Lock()
 		if h.phase != closed { // else the next run of the daemon has the request

@@ -94,7 +94,7 @@ func TestLeaseCountsOnlyFromRenewalInEntry(t *testing.T) {
 		host.RenewOwn(l.now, Renewal{Session: l.ids[0], Stamp: stamp}, l.state.View())
 		sendUp(host, relay)
 	}
-	commit := func() {
+	applyDue := func() {
 		l.apply(l.takeNext()...)
 		for _, d := range l.TakeDeliveries() {
 			relay.AddReceipt(d.Receipt)
@@ -114,7 +114,7 @@ func TestLeaseCountsOnlyFromRenewalInEntry(t *testing.T) {
 	renew(10)
 	sendUp(relay, l.Tracker)
 	renew(20) // it misses the batch of the relay
-	commit()
+	applyDue()
 	want("before the entry is applied", before)
 	want("after that", l.state.View(), 10)
 
@@ -124,14 +124,14 @@ func TestLeaseCountsOnlyFromRenewalInEntry(t *testing.T) {
 	relay.TakeBatch() // it is lost, with the second renewal
 	relay.RenewOwn(l.now, Renewal{Session: l.ids[1]}, l.state.View())
 	sendUp(relay, l.Tracker)
-	commit()
+	applyDue()
 	want("after the receipt for a later batch", l.state.View())
 
 	renew(30)
 	relay.TakeBatch()
 	relay.RepeatBatches(l.now)
 	sendUp(relay, l.Tracker)
-	commit()
+	applyDue()
 	want("after a lost batch was repeated", l.state.View(), 30)
 }
 

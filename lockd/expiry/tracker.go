@@ -12,9 +12,9 @@ import (
 
 // Parts of a session's time to live.
 const (
-	tenth     = 10  // at least a tenth of it passes between two entries of renewals, and between two attempts to end the session
-	fortieth  = 40  // in place of a tenth between two batches, so that a receipt comes well before a host repeats its renewal
-	hundredth = 100 // the first renewal waits a hundredth of it for others
+	renewalPausesPerTTL = 10  // at least a tenth of it passes between two entries of renewals, and between two attempts to end the session
+	batchPausesPerTTL   = 40  // in place of a tenth between two batches, so that a receipt comes well before a host repeats its renewal
+	gatherTimesPerTTL   = 100 // the first renewal waits a hundredth of it for others
 )
 
 // The pause between two parts of a deferred search for deadlocks is as long as the last part took to
@@ -228,11 +228,11 @@ func (t *Tracker) Next() (at int64, ok bool) {
 // renewalsDue returns when the pending renewals are to be proposed: a hundredth of their shortest time to live after the first of them
 // arrived, but not before a tenth or fortieth of it has passed since renewals were last proposed.
 func (t *Tracker) renewalsDue() int64 {
-	pause := int64(t.shortestTTL) / tenth
+	pause := int64(t.shortestTTL) / renewalPausesPerTTL
 	if t.hasBatches {
-		pause = int64(t.shortestTTL) / fortieth
+		pause = int64(t.shortestTTL) / batchPausesPerTTL
 	}
-	return max(t.first+int64(t.shortestTTL)/hundredth, t.lastProposed+pause)
+	return max(t.first+int64(t.shortestTTL)/gatherTimesPerTTL, t.lastProposed+pause)
 }
 
 // TakeDue returns the commands to propose now, in one entry, and the sessions that they end. wall is the time of day in nanoseconds, for
@@ -258,7 +258,7 @@ func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []Exp
 			Session: id, RenewedIndex: s.renewed, Reason: statepb.EndReason_EXPIRED,
 		}}})
 		ended = append(ended, ExpiredSession{Session: id, Host: s.host, TTL: s.ttl})
-		s.ends = now + int64(s.ttl)/tenth // when to propose it again if this command is not applied
+		s.ends = now + int64(s.ttl)/renewalPausesPerTTL // when to propose it again if this command is not applied
 		t.sessions[id] = s
 	}
 	t.recount()

@@ -121,7 +121,7 @@ func (h *host) handleChanges(changes []state.Change) {
 		}
 	}
 	h.flush()
-	h.forgetOrphans()
+	h.forgetUnlinkedFiles()
 }
 
 // beginSession begins a session, if it has not ended already.
@@ -198,7 +198,7 @@ func (h *host) catchUpBySnapshot(source *state.View) {
 	} else {
 		for ino := range h.view.UnlinkedFiles() {
 			if h.view.IsKeeper(ino, h.session) {
-				h.orphans = append(h.orphans, ino)
+				h.unlinked = append(h.unlinked, ino)
 			}
 		}
 	}

@@ -49,10 +49,10 @@ type host struct {
 	lastCountedRenewal   int64 // local time
 	slowSince, slowUntil int64
 
-	table   *table.Table
-	procs   []*proc
-	orphans []uint64
-	ended   map[uint64]*statepb.EndedFile // copies of files that have ended, by inode number
+	table    *table.Table
+	procs    []*proc
+	unlinked []uint64
+	ended    map[uint64]*statepb.EndedFile // copies of files that have ended, by inode number
 
 	session       uint64
 	formerSession uint64 // an earlier session of the host, which must end
@@ -107,7 +107,7 @@ func (h *host) start() {
 	h.resending = false
 	h.view = h.state.View()
 	h.tracker, h.trackerTimer, h.knownLeader = expiry.New(uint64(h.id)<<32|uint64(h.life)), 0, nil
-	h.orphans, h.ended = nil, map[uint64]*statepb.EndedFile{}
+	h.unlinked, h.ended = nil, map[uint64]*statepb.EndedFile{}
 	h.newTable()
 	h.catchUpSoon()
 	h.firstNonce = h.nonce + 1

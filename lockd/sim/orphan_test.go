@@ -33,11 +33,11 @@ func (p *proc) lockOpenFile() {
 		switch {
 		case !known || h.session == 0:
 		case c.Code == state.OK:
-			s.KeptOrphans++
+			s.KeptUnlinked++
 			if op.Ended != nil {
 				s.MadeAgain++
 			}
-			h.orphans = append(h.orphans, ino)
+			h.unlinked = append(h.unlinked, ino)
 		case c.Code == state.OverQuota && s.limitsUsers():
 		case c.Code != state.NoSpace && c.Code != state.Stale && c.Code != state.NotFound: // it may have ended once more since the command was sent
 			s.failf("%s: %v: %v", h.name, op, c.Code)
@@ -51,9 +51,9 @@ func (h *host) noteRemoval(c *state.Change) {
 		h.checkOutlivesName(c.Ino)
 	}
 	if h.view.IsKeeper(c.Ino, h.session) {
-		h.orphans = append(h.orphans, c.Ino)
+		h.unlinked = append(h.unlinked, c.Ino)
 		if len(h.view.Keepers(c.Ino)) > 1 {
-			h.s.SharedOrphans++
+			h.s.SharedUnlinked++
 		}
 	}
 	if n, index := h.view.EndedNode(c.Ino); n != nil && !n.Dir {
@@ -70,10 +70,10 @@ func (h *host) checkOutlivesName(ino uint64) {
 	}
 }
 
-// forgetOrphans ends the orphans that no process of the host has open.
-func (h *host) forgetOrphans() {
-	kept := h.orphans[:0]
-	for _, ino := range h.orphans {
+// forgetUnlinkedFiles ends the orphans that no process of the host has open.
+func (h *host) forgetUnlinkedFiles() {
+	kept := h.unlinked[:0]
+	for _, ino := range h.unlinked {
 		switch {
 		case h.session == 0 || !h.view.IsKeeper(ino, h.session):
 		case h.isOpen(ino):
@@ -83,7 +83,7 @@ func (h *host) forgetOrphans() {
 			h.sendFrom(h.seq)
 		}
 	}
-	h.orphans = kept
+	h.unlinked = kept
 }
 
 // isOpen reports whether a process of the host has a file open.

@@ -56,7 +56,7 @@ func (p *proc) scheduleStep() {
 			h.tickIfDue()
 			p.takeStep()
 			h.flush()
-			h.forgetOrphans()
+			h.forgetUnlinkedFiles()
 			p.scheduleStep()
 		}
 	})
@@ -433,7 +433,7 @@ func (k *lock) scheduleRelease() {
 			}
 			h.needsCheck = true
 			h.flush()
-			h.forgetOrphans()
+			h.forgetUnlinkedFiles()
 		}
 	})
 }

@@ -199,11 +199,11 @@ func (r *raft) commitCommand(cmd *statepb.Command) []state.Change {
 // checkRefusal checks that no host sends an invalid command. There are two exceptions, which change nothing: InUse and SetRemovable for a lock
 // that was released in the meantime, and Release for a removed file that its host has forgotten in a command shortly before.
 func (r *raft) checkRefusal(entry []byte, c *state.Change) {
-	var batch statepb.Batch
-	if err := proto.Unmarshal(entry, &batch); err != nil {
+	var decoded statepb.Batch
+	if err := proto.Unmarshal(entry, &decoded); err != nil {
 		r.s.failf("%v", err)
 	}
-	for _, cmd := range batch.Commands {
+	for _, cmd := range decoded.Commands {
 		if cmd.Session == c.Session && cmd.Seq == c.Seq && !r.mayComeLate(cmd) {
 			r.s.failf("a command of session %d was answered %v: %v", c.Session, c.Code, cmd)
 		}

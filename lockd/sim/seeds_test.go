@@ -103,7 +103,7 @@ func (s *sim) tracef(format string, args ...any) {
 // counts are the numbers of events of each kind.
 type counts struct {
 	Events, Entries, Grants, Cached, Waits, Refused, Lost, Deadlocks, Cancels, Commits, GivenUp, Removals, Moves, Replaced int
-	SharedOrphans, KeptOrphans, MadeAgain, Removable, Links, LinkRemovals                                                  int
+	SharedUnlinked, KeptUnlinked, MadeAgain, Removable, Links, LinkRemovals                                                int
 
 	Left, LeftLate, Adopted int // persistent locks
 

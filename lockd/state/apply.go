@@ -24,7 +24,7 @@ func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) ([]C
 		return nil, fmt.Errorf("lockfs: apply entry %d: entry %d is applied already; the log and the state do not match: "+
 			"restore this host from a snapshot, or reset it and join again", index, s.cur.index)
 	}
-	batch, err := decodeEntry(entry, s.cur.level) // the state keeps the byte slices of the batch
+	decoded, err := decodeEntry(entry, s.cur.level) // the state keeps the byte slices of the batch
 	switch {
 	case errors.Is(err, ErrCorrupt):
 		return nil, fmt.Errorf("lockfs: apply entry %d: %w; the log of this host is damaged: reset the host and join again", index, err)
@@ -35,13 +35,13 @@ func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) ([]C
 	s.entryIndex, s.cur.index = index, index
 	s.suspicionCount, s.searchSteps, s.workSteps = 0, maxSteps, s.stepsPerEntry
 	s.changedParts |= partRest
-	s.changes = slices.Grow(changes, changesPerCommand*len(batch.Commands))
-	for _, c := range batch.Commands {
+	s.changes = slices.Grow(changes, changesPerCommand*len(decoded.Commands))
+	for _, c := range decoded.Commands {
 		s.applyCommand(c)
 	}
 	s.continueWork()
 	if len(s.searchQueue) > 0 || s.cur.HasDeferredSearch() {
-		s.resumeSearches(slices.ContainsFunc(batch.Commands, s.maySearchLong), wasDeferred)
+		s.resumeSearches(slices.ContainsFunc(decoded.Commands, s.maySearchLong), wasDeferred)
 	}
 	changes, s.changes = s.changes, nil
 	return changes, nil
@@ -123,9 +123,9 @@ func (s *State) runOperation(c *statepb.Command, done *Change) {
 	case *statepb.Command_RemoveXattr:
 		s.removeXattr(op.RemoveXattr, done)
 	case *statepb.Command_Forget:
-		s.forgetOrphan(op.Forget, done)
+		s.forgetUnlinkedFile(op.Forget, done)
 	case *statepb.Command_Keep:
-		s.keepOrphan(op.Keep, done)
+		s.keepUnlinkedFile(op.Keep, done)
 	case *statepb.Command_Acquire:
 		s.acquireLocks(op.Acquire, done)
 	case *statepb.Command_Release:

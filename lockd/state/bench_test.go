@@ -36,10 +36,10 @@ type proposer struct {
 }
 
 func (q *proposer) apply(tb testing.TB, s *State, session uint64, op any) []Change {
-	return q.applyBatch(tb, s, session, op)
+	return q.applyInOneEntry(tb, s, session, op)
 }
 
-func (q *proposer) applyBatch(tb testing.TB, s *State, session uint64, ops ...any) []Change {
+func (q *proposer) applyInOneEntry(tb testing.TB, s *State, session uint64, ops ...any) []Change {
 	cmds := make([]*statepb.Command, len(ops))
 	for i, op := range ops {
 		cmds[i] = newCommand(op)
@@ -88,7 +88,7 @@ func BenchmarkApply(b *testing.B) {
 			q.apply(b, s, 2, acquire(3))
 		}
 		from := uint64(1 + i%2)
-		q.applyBatch(b, s, from, &statepb.Release{Ino: 3}, acquire(3))
+		q.applyInOneEntry(b, s, from, &statepb.Release{Ino: 3}, acquire(3))
 	})
 	run("commit", func(q *proposer, s *State, i int) {
 		q.apply(b, s, 1, &statepb.Commit{Ino: file(i), Posix: true, Change: &statepb.Commit_Whole{Whole: []byte("a value of some bytes")}})
@@ -113,7 +113,7 @@ func BenchmarkApply(b *testing.B) {
 				ops[k] = &statepb.Release{Ino: file(i/2*64 + k)}
 			}
 		}
-		q.applyBatch(b, s, 1, ops...)
+		q.applyInOneEntry(b, s, 1, ops...)
 	})
 }
 
@@ -134,7 +134,7 @@ func BenchmarkMakeLocked(b *testing.B) {
 				Comm: []byte("worker"), Since: 1, Token: 1,
 			})
 		}
-		q.applyBatch(b, s, 1, append(ops, told)...)
+		q.applyInOneEntry(b, s, 1, append(ops, told)...)
 		s.View()
 	}
 }

@@ -226,7 +226,7 @@ func (c Change) String() string {
 	word("reason", c.Reason.String(), c.Kind == SessionEnded)
 	flag("try", c.Try)
 	flag("converted", c.Converted)
-	flag("orphan", c.Unlinked)
+	flag("unlinked", c.Unlinked)
 	flag("dir", c.Dir)
 	return string(b)
 }

@@ -15,7 +15,7 @@ func (s *State) Check() error {
 		return err
 	}
 	return cmp.Or(s.checkQueues(), s.checkReportIndex(), s.checkPersistentModes(), s.cur.checkUsage(), s.checkSessionIndex(), s.checkRangeIndex(),
-		s.checkEndProgress(), s.cur.checkProtections(), s.checkSubtrees(), s.cur.checkSemaphores())
+		s.checkEndProgress(), s.cur.checkProtections(), s.checkSubtrees(), s.cur.checkSlotDirectories())
 }
 
 // Check returns an error for a broken invariant, see [State.Check].
@@ -50,7 +50,7 @@ func (v *View) checkCounters() error {
 	if v.sweep.passes > 2 || v.sweep.passes == 0 && v.sweep != (searchSweep{}) || !v.BoundsEntryWork() && (v.sweep.passes > 0 || v.nextDelay != 0) {
 		return fmt.Errorf("the sweep %+v and the next lock delay %d at level %d", v.sweep, v.nextDelay, v.level)
 	}
-	if n := len(v.orphanEnds); n != 0 && n != orphanEndCount || !v.SharesUnlinkedFiles() && n > 0 {
+	if n := len(v.unlinkedEnds); n != 0 && n != unlinkedEndCount || !v.SharesUnlinkedFiles() && n > 0 {
 		return fmt.Errorf("%d ends of orphans at level %d", n, v.level)
 	}
 	return nil
@@ -58,12 +58,12 @@ func (v *View) checkCounters() error {
 
 func (v *View) checkNodes() error {
 	var bytes uint64
-	var orphans, links int
+	var unlinked, links int
 	err := firstError(v.nodes.Scan, func(ino uint64, n *Node) error {
 		bytes += n.size()
 		links += len(n.Links)
 		if n.IsUnlinked() {
-			orphans++
+			unlinked++
 		}
 		return v.checkNode(ino, n)
 	})
@@ -74,10 +74,10 @@ func (v *View) checkNodes() error {
 		return fmt.Errorf("the root is not a valid root directory")
 	case bytes != v.bytes:
 		return fmt.Errorf("%d bytes of values and attributes, counted %d", bytes, v.bytes)
-	case v.orphans.Len() != orphans:
-		return fmt.Errorf("%d orphans, %d listed", orphans, v.orphans.Len())
-	case v.names.Len() != v.nodes.Len()-1-orphans+links:
-		return fmt.Errorf("%d names for %d nodes, %d orphans and %d links", v.names.Len(), v.nodes.Len(), orphans, links)
+	case v.unlinked.Len() != unlinked:
+		return fmt.Errorf("%d orphans, %d listed", unlinked, v.unlinked.Len())
+	case v.names.Len() != v.nodes.Len()-1-unlinked+links:
+		return fmt.Errorf("%d names for %d nodes, %d orphans and %d links", v.names.Len(), v.nodes.Len(), unlinked, links)
 	}
 	return nil
 }
@@ -93,7 +93,7 @@ func (v *View) checkNode(ino uint64, n *Node) error {
 		return err
 	}
 	if n.IsUnlinked() {
-		return v.checkOrphan(n)
+		return v.checkUnlinkedFile(n)
 	}
 	if e, ok := v.names.Get(n); !ok || e.Ino != ino || e != n && (!n.Dir || e.size() > 0) {
 		return fmt.Errorf("node %d: %d/%q leads to %+v", ino, n.Parent, n.Name, e)
@@ -122,8 +122,8 @@ func (v *View) checkContents(n *Node) error {
 	return n.checkXattrs()
 }
 
-// checkOrphan checks a node without a name and its keepers.
-func (v *View) checkOrphan(n *Node) error {
+// checkUnlinkedFile checks a node without a name and its keepers.
+func (v *View) checkUnlinkedFile(n *Node) error {
 	keepers := v.Keepers(n.Ino)
 	if n.Dir || n.Name != "" || len(keepers) == 0 || len(keepers) > 1 && !v.SharesUnlinkedFiles() {
 		return fmt.Errorf("node %d is an orphan of the sessions %v", n.Ino, keepers)

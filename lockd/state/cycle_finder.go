@@ -33,7 +33,7 @@ type cycleFinder struct {
 	deadEnds      map[uint64]bool            // resources for which isDeadEnd was determined
 	skippedLocks  map[resourceMode][]*Report // conflicting locks not yet visited, because they were the waiting process's own
 	searchedBelow map[resourceMode]bool
-	queues        map[hostQueue]*queueProgress
+	queues        map[resourceSession]*queueProgress
 	chargedFiles  map[uint64]bool // see rangeWaitReport
 }
 
@@ -47,7 +47,7 @@ func (s *State) newCycleFinder(target *Report) *cycleFinder {
 		deadEnds:      make(map[uint64]bool),
 		skippedLocks:  make(map[resourceMode][]*Report),
 		searchedBelow: make(map[resourceMode]bool),
-		queues:        make(map[hostQueue]*queueProgress),
+		queues:        make(map[resourceSession]*queueProgress),
 		chargedFiles:  make(map[uint64]bool),
 	}
 }
@@ -236,7 +236,7 @@ func (f *cycleFinder) keepsIntent(w, to *Report, dir uint64) bool {
 // visitWaitsAhead visits the waits ahead in the queue of the host. If there are none, it visits the first waits of other hosts: of
 // those ahead in the state's queue, or of the one for whose request this host was asked to lower its lock.
 func (f *cycleFinder) visitWaitsAhead(w *Report) {
-	k := hostQueue{w.WaitsAt, w.Session}
+	k := resourceSession{w.WaitsAt, w.Session}
 	ln := f.queues[k]
 	if ln == nil {
 		ln = new(queueProgress)
@@ -257,7 +257,7 @@ func (f *cycleFinder) visitWaitsAhead(w *Report) {
 		ln.skipped, ln.firstSkipped = skipped[:0], nil
 		for _, a := range skipped {
 			if a.comparePlace(w) >= 0 {
-				f.stepsLeft -= f.state.cur.boundedSteps(1)
+				f.stepsLeft -= f.state.cur.stepsIfBounded(1)
 			} else if visit(a) {
 				continue
 			}
@@ -293,8 +293,8 @@ func (p *queueProgress) skip(w *Report) {
 	}
 }
 
-// hostQueue identifies the queue of a host at a resource.
-type hostQueue struct{ at, session uint64 }
+// resourceSession identifies the queue of a host at a resource.
+type resourceSession struct{ at, session uint64 }
 
 // visitHostsAhead visits the first waits of the other hosts that block the first wait of a host.
 func (f *cycleFinder) visitHostsAhead(w *Report) {
@@ -303,7 +303,7 @@ func (f *cycleFinder) visitHostsAhead(w *Report) {
 		return
 	}
 	c := l.contended
-	f.stepsLeft -= f.state.cur.boundedSteps((c.holders.Len() + c.waiters.Len()) / 4)
+	f.stepsLeft -= f.state.cur.stepsIfBounded((c.holders.Len() + c.waiters.Len()) / 4)
 	if c.findWaiter(w.Session) != nil {
 		for b := range c.q.Blockers(w.Session) {
 			if b.Waiting {
@@ -348,7 +348,7 @@ func (f *cycleFinder) visitRanges(w *Report) {
 		}
 		visited[process] = true
 		for to := range f.state.reportIndex.waitsOfProcess(h.Session, h.PID) {
-			f.stepsLeft -= f.state.cur.boundedSteps(1)
+			f.stepsLeft -= f.state.cur.stepsIfBounded(1)
 			f.visitWait(w, to, CycleLink{Cause: CauseRange, Blocker: ReportKey{Ino: w.Ino, Session: h.Session}, BlockerPID: h.PID})
 		}
 	}
@@ -374,7 +374,7 @@ func (f *cycleFinder) rangeWaitReport(ino uint64, w *RangeWait) *Report {
 			f.stepsLeft--
 		}
 	}
-	f.stepsLeft -= f.state.cur.boundedSteps(1)
+	f.stepsLeft -= f.state.cur.stepsIfBounded(1)
 	return f.state.reportIndex.rangeWaitReport(ino, w)
 }
 

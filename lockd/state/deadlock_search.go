@@ -134,14 +134,14 @@ func (s *State) runSearches(mayBeLong bool) {
 	i, knowsAnswers := 0, false
 	for ; i < len(s.searchQueue) && s.searchLimit(mayBeLong) > 0; i++ {
 		limit := s.searchLimit(mayBeLong)
-		s.searchSteps -= s.cur.boundedSteps(stepWait)
+		s.searchSteps -= s.cur.stepsIfBounded(stepWait)
 		w := s.cur.Report(s.searchQueue[i])
 		if w == nil || !w.IsWait() || slices.Contains(s.searchQueue[:min(i, 64)], w.ReportKey) || !s.mayBlockWaits(w) {
 			continue
 		}
 		if !knowsAnswers {
 			rejected, releasable, knowsAnswers = s.rejectedEdges(), s.releasableLocks(), true
-			s.searchSteps -= s.cur.boundedSteps(len(s.cur.suspicions) + len(rejected))
+			s.searchSteps -= s.cur.stepsIfBounded(len(s.cur.suspicions) + len(rejected))
 		}
 		links, isComplete := s.findCycle(w, rejected, releasable, limit)
 		if links == nil && len(rejected) > 0 && (isComplete || mayBeLong) {
@@ -158,8 +158,8 @@ func (s *State) runSearches(mayBeLong bool) {
 	}
 }
 
-// boundedSteps returns the steps of a search that count only with BoundsEntryWork.
-func (v *View) boundedSteps(steps int) int {
+// stepsIfBounded returns the steps of a search that count only with BoundsEntryWork.
+func (v *View) stepsIfBounded(steps int) int {
 	if v.BoundsEntryWork() {
 		return steps
 	}
@@ -195,8 +195,8 @@ func (s *State) resumeSearches(mayBeLong, wasDeferred bool) {
 	}
 }
 
-// sweepBatch is the number of waits that a sweep queues at a time.
-const sweepBatch = 64
+// sweepWaitsAtOnce is the number of waits that a sweep queues at a time.
+const sweepWaitsAtOnce = 64
 
 // continueSweep searches from further waits while the entry has steps.
 func (s *State) continueSweep() {
@@ -204,7 +204,7 @@ func (s *State) continueSweep() {
 		from := &Report{ReportKey: sweep.next}
 		sweep.next = ReportKey{}
 		s.reportIndex.allWaits.AscendGreaterOrEqual(from, func(w *Report) bool {
-			if len(s.searchQueue) >= min(sweepBatch, s.queueLimit) {
+			if len(s.searchQueue) >= min(sweepWaitsAtOnce, s.queueLimit) {
 				sweep.next = w.ReportKey
 				return false
 			}
@@ -301,8 +301,8 @@ func (s *State) findCycle(w *Report, rejected map[waitEdge]bool, releasable map[
 	return links, true
 }
 
-// linkStands reports whether, in the current state, the wait of a link still depends on the next wait.
-func (s *State) linkStands(l *CycleLink, next *Report) bool {
+// isLinkStillValid reports whether, in the current state, the wait of a link still depends on the next wait.
+func (s *State) isLinkStillValid(l *CycleLink, next *Report) bool {
 	w := s.cur.Report(l.Wait)
 	if w == nil || next == nil {
 		return false

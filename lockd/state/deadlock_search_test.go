@@ -37,7 +37,7 @@ func (t *waitingState) addOp(session uint64, op any) {
 
 func (t *waitingState) applyOps(session uint64) []Change {
 	defer func() { t.ops = nil }()
-	return t.applyBatch(t, t.State, session, t.ops...)
+	return t.applyInOneEntry(t, t.State, session, t.ops...)
 }
 
 func (t *waitingState) reportLock(pid int, ino uint64, mode queue.Mode) {
@@ -231,7 +231,7 @@ func reread(t *testing.T, s *State) *State {
 // still release the lock, hosts are asked to confirm only a few of the cycles, however many children there are. Once it cannot, each
 // child is refused in turn.
 func TestParentWaitsForManyChildren(t *testing.T) {
-	const batches = 8
+	const rounds = 8
 	for _, stuck := range []bool{false, true} {
 		s := newWaitingState(t, 3)
 		s.reportLock(1, 4, queue.EX)
@@ -250,7 +250,7 @@ func TestParentWaitsForManyChildren(t *testing.T) {
 				}
 			}
 		}
-		for i := range batches {
+		for i := range rounds {
 			op := &statepb.Report{}
 			for j := range 16 {
 				w := s.newWait(2+16*i+j, 4, queue.EX)
@@ -268,8 +268,8 @@ func TestParentWaitsForManyChildren(t *testing.T) {
 			s.ops = []any{&statepb.Confirm{Suspicion: x.ID, Round: x.Round, Stuck: true}}
 			answer(s.applyOps(1))
 		}
-		if verdicts != 16*batches {
-			t.Errorf("%d of %d waits were refused", verdicts, 16*batches)
+		if verdicts != 16*rounds {
+			t.Errorf("%d of %d waits were refused", verdicts, 16*rounds)
 		}
 	}
 }
@@ -292,7 +292,7 @@ func TestLongSearchIsLeftToTheLeader(t *testing.T) {
 	reportCycle(0, n)
 	reportCycle(n, 2)
 	x.apply(t, x.State, 1, &statepb.Barrier{})
-	for _, c := range x.applyBatch(t, x.State, 0, &statepb.Renew{}) {
+	for _, c := range x.applyInOneEntry(t, x.State, 0, &statepb.Renew{}) {
 		if c.Kind == SearchDeferred {
 			t.Error("a renewal asks for one more Barrier")
 		}

@@ -32,11 +32,11 @@ func (v *View) ChangesSince(old *View) []Change {
 // treeDiff collects the changes in the order in which ChangesSince returns them.
 type treeDiff struct{ removals, moves, others []Change }
 
-func (d *treeDiff) addRemoval(n *Node, orphan bool) {
+func (d *treeDiff) addRemoval(n *Node, isUnlinked bool) {
 	for _, name := range n.Links {
 		d.removals = append(d.removals, Change{Kind: LinkRemoved, Parent: n.Parent, Name: name, Ino: n.Ino})
 	}
-	d.removals = append(d.removals, Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Unlinked: orphan})
+	d.removals = append(d.removals, Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Unlinked: isUnlinked})
 }
 
 // addCreation adds a new node. An orphan has no name, but a host may have known the file before it ended and was made again.

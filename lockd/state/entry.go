@@ -33,11 +33,11 @@ func EncodeEntry(cmds []*statepb.Command) []byte {
 // of a format level would refuse the entry, because in the log that entry would stop every host: ErrCorrupt or ErrNewerVersion, wrapped. It
 // also returns an error for an entry that raises the level. Only the leader knows whether all hosts read the next one.
 func CheckEntry(entry []byte, level uint32) error {
-	batch, err := decodeEntry(entry, level)
+	decoded, err := decodeEntry(entry, level)
 	if err != nil {
 		return err
 	}
-	for _, c := range batch.Commands {
+	for _, c := range decoded.Commands {
 		if c.GetRaiseLevel() != nil {
 			return errors.New("only the leader raises the format level")
 		}
@@ -46,21 +46,21 @@ func CheckEntry(entry []byte, level uint32) error {
 }
 
 func decodeEntry(entry []byte, level uint32) (*statepb.Batch, error) {
-	batch := new(statepb.Batch)
-	if err := proto.Unmarshal(entry, batch); err != nil {
+	decoded := new(statepb.Batch)
+	if err := proto.Unmarshal(entry, decoded); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	if err := checkBatch(batch); err != nil {
+	if err := checkEntryFields(decoded); err != nil {
 		return nil, err
 	}
-	if batch.Version > level {
-		return nil, fmt.Errorf("%w: the entry has format level %d, and the cluster has level %d", ErrCorrupt, batch.Version, level)
+	if decoded.Version > level {
+		return nil, fmt.Errorf("%w: the entry has format level %d, and the cluster has level %d", ErrCorrupt, decoded.Version, level)
 	}
-	return batch, nil
+	return decoded, nil
 }
 
-// checkBatch returns an error if the batch has a version, command or field that this program does not know.
-func checkBatch(b *statepb.Batch) error {
+// checkEntryFields returns an error if the batch has a version, command or field that this program does not know.
+func checkEntryFields(b *statepb.Batch) error {
 	if b.Version < FirstLevel || b.Version > NewestLevel {
 		return fmt.Errorf("%w: format level %d, this program reads level %d", ErrNewerVersion, b.Version, NewestLevel)
 	}

@@ -60,7 +60,7 @@ func (v *View) KeepsName(n *Node) bool { return v.HasSlots(n) || v.IsFenced(n.In
 // KeepsNamesIn reports whether KeepsName holds for every file of a directory.
 func (v *View) KeepsNamesIn(dir uint64) bool {
 	n := v.Node(dir)
-	return n != nil && (n.isSemaphore() || v.FenceOf(dir, queue.CW) != NoFence)
+	return n != nil && (n.hasSlotsXattr() || v.FenceOf(dir, queue.CW) != NoFence)
 }
 
 // IsFenced reports whether a lock of a node in EX has a fence.

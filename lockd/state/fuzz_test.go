@@ -35,7 +35,7 @@ func seedEntries() [][]byte {
 		p.Kind, p.At, p.Rank, p.Holds = uint32(ReportWait), ino, int64(id), holds
 		return p
 	}
-	batches := [][]*statepb.Command{
+	commandLists := [][]*statepb.Command{
 		{of(0, 0, &statepb.OpenSession{Host: "a", Nonce: 1, Version: "v", BootId: "b"}), of(0, 0, &statepb.OpenSession{Host: "b", Nonce: 2}),
 			of(0, 0, &statepb.OpenSession{Host: "c", Nonce: 3, Ttl: 3e9}),
 			of(0, 0, &statepb.SetHost{Id: "1", Name: "a", Address: "10.0.0.1:7420", Gossip: "10.0.0.1:7421", Durable: true, Version: "v"}),
@@ -74,7 +74,7 @@ func seedEntries() [][]byte {
 			of(0, 0, &statepb.SetHost{Id: "3", Name: "a"})},
 	}
 	var entries [][]byte
-	for _, b := range batches {
+	for _, b := range commandLists {
 		entries = append(entries, EncodeEntry(b))
 	}
 	return entries

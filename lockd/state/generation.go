@@ -13,38 +13,40 @@ package state
 // below it at most: 1,024.
 const stepsPerMovedNode = 4 * stepChange
 
-// A place is a path, as far as generations depend on it.
-type place struct {
+// A pathFloor is a path, as far as generations depend on it.
+type pathFloor struct {
 	hash         pathHash
 	subtreeFloor uint64 // the highest one of the directories above
 }
 
-// named returns the place of a name, if p is the result of inside.
-func (p place) named(name string) place { return place{p.hash.extend(name), p.subtreeFloor} }
+// withName returns the place of a name, if p is the result of inside.
+func (p pathFloor) withName(name string) pathFloor {
+	return pathFloor{p.hash.extend(name), p.subtreeFloor}
+}
 
 // lift returns the generation that a value with a stored generation has at the place.
-func (p place) lift(stored uint64) uint64 {
+func (p pathFloor) lift(stored uint64) uint64 {
 	if stored == 0 {
 		return 0
 	}
 	return max(stored, p.subtreeFloor+1)
 }
 
-// inside returns the beginning of the places of the entries of a directory.
-func (v *View) inside(dir place) place {
-	return place{dir.hash.extend("/"), max(dir.subtreeFloor, v.subtreeFloors.floorOf(dir.hash))}
+// pathFloorBelow returns the beginning of the places of the entries of a directory.
+func (v *View) pathFloorBelow(dir pathFloor) pathFloor {
+	return pathFloor{dir.hash.extend("/"), max(dir.subtreeFloor, v.subtreeFloors.floorOf(dir.hash))}
 }
 
-// placeIn returns the place of a name in a directory. The root has the name "" in directory 0.
-func (v *View) placeIn(dir uint64, name string) place {
-	p := place{hash: emptyPathHash.extend("/")}
+// pathFloorIn returns the place of a name in a directory. The root has the name "" in directory 0.
+func (v *View) pathFloorIn(dir uint64, name string) pathFloor {
+	p := pathFloor{hash: emptyPathHash.extend("/")}
 	var buf [16]uint64
 	for _, ino := range v.Ancestors(buf[:0], dir) {
 		if ino != Root {
-			p = v.inside(p.named(v.Node(ino).Name))
+			p = v.pathFloorBelow(p.withName(v.Node(ino).Name))
 		}
 	}
-	return p.named(name)
+	return p.withName(name)
 }
 
 // Generation returns the generation of a node's value as programs see it. It may be above that of
@@ -53,20 +55,20 @@ func (v *View) Generation(n *Node) uint64 {
 	if v.subtreeFloors.Len() == 0 || n.Generation == 0 {
 		return n.Generation
 	}
-	return v.placeIn(n.Parent, n.Name).lift(n.Generation)
+	return v.pathFloorIn(n.Parent, n.Name).lift(n.Generation)
 }
 
 // floorAt returns the highest generation that may have left a place.
-func (v *View) floorAt(p place) uint64 { return max(p.subtreeFloor, v.floors.floorOf(p.hash)) }
+func (v *View) floorAt(p pathFloor) uint64 { return max(p.subtreeFloor, v.floors.floorOf(p.hash)) }
 
 // nextGeneration returns the generation of a node's next value.
 func (v *View) nextGeneration(n *Node) uint64 {
 	last := v.Generation(n)
 	if last == 0 && v.floors.Len()+v.subtreeFloors.Len() > 0 && !n.IsUnlinked() {
-		dir := v.placeIn(n.Parent, "")
-		last = v.floorAt(dir.named(n.Name))
+		dir := v.pathFloorIn(n.Parent, "")
+		last = v.floorAt(dir.withName(n.Name))
 		for _, name := range n.Links {
-			last = max(last, v.floorAt(dir.named(name)))
+			last = max(last, v.floorAt(dir.withName(name)))
 		}
 	}
 	return last + 1
@@ -79,8 +81,8 @@ func (v *View) noteGeneration(n *Node) {
 	}
 }
 
-// leavePlace notes that the value of a node leaves a place.
-func (s *State) leavePlace(n *Node, p place) {
+// leavePath notes that the value of a node leaves a place.
+func (s *State) leavePath(n *Node, p pathFloor) {
 	if s.cur.HasGenerationFloors() && n.Generation != 0 {
 		s.spend(stepChange)
 		s.cur.floors.raise(p.hash, p.lift(n.Generation))
@@ -88,9 +90,9 @@ func (s *State) leavePlace(n *Node, p place) {
 	}
 }
 
-// enterPlace raises the generation of a node that has come to a place: above the floor there, and to
+// enterPath raises the generation of a node that has come to a place: above the floor there, and to
 // the one that it had before. It reports whether the node has changed.
-func (s *State) enterPlace(n *Node, p place, before uint64) bool {
+func (s *State) enterPath(n *Node, p pathFloor, before uint64) bool {
 	needed := max(before, s.cur.floorAt(p)+1)
 	if n.Generation == 0 || p.lift(n.Generation) >= needed {
 		return false
@@ -105,11 +107,11 @@ func (s *State) enterPlace(n *Node, p place, before uint64) bool {
 // A movedNode is a node whose path has changed.
 type movedNode struct {
 	*Node
-	from, to place
+	from, to pathFloor
 }
 
-// changePlaces keeps the rule for a node that has moved, and for the nodes below it.
-func (s *State) changePlaces(top movedNode) {
+// changePaths keeps the rule for a node that has moved, and for the nodes below it.
+func (s *State) changePaths(top movedNode) {
 	v := &s.cur
 	if !v.HasGenerationFloors() {
 		return
@@ -122,8 +124,8 @@ func (s *State) changePlaces(top movedNode) {
 		s.changedParts |= partRest
 	}
 	for i, x := range nodes {
-		s.leavePlace(x.Node, x.from)
-		if s.enterPlace(v.Node(x.Ino), x.to, x.from.lift(x.Generation)) && i > 0 {
+		s.leavePath(x.Node, x.from)
+		if s.enterPath(v.Node(x.Ino), x.to, x.from.lift(x.Generation)) && i > 0 {
 			s.emit(Change{Kind: AttrChanged, Ino: x.Ino})
 		}
 	}
@@ -136,13 +138,13 @@ func (s *State) listMovedNodes(top movedNode) (nodes []movedNode, isSmall bool) 
 		if !nodes[i].Dir {
 			continue
 		}
-		from, to := s.cur.inside(nodes[i].from), s.cur.inside(nodes[i].to)
+		from, to := s.cur.pathFloorBelow(nodes[i].from), s.cur.pathFloorBelow(nodes[i].to)
 		for name, child := range s.cur.Entries(nodes[i].Ino, "") {
 			if len(nodes) > s.stepsPerEntry/stepsPerMovedNode {
 				return nodes[:1], false
 			}
 			s.spend(stepLookup)
-			nodes = append(nodes, movedNode{child, from.named(name), to.named(name)})
+			nodes = append(nodes, movedNode{child, from.withName(name), to.withName(name)})
 		}
 	}
 	return nodes, true

@@ -59,7 +59,7 @@ func (s *State) linkNode(op *statepb.Make, done *Change) {
 	}
 	name := string(op.Name)
 	n = s.setNames(n, n.Parent, append(n.Names(), name))
-	s.enterPlace(n, s.cur.placeIn(n.Parent, name), 0)
+	s.enterPath(n, s.cur.pathFloorIn(n.Parent, name), 0)
 	s.touchDirectory(n.Parent)
 	s.emit(Change{Kind: NodeMade, Session: done.Session, Parent: n.Parent, Name: name, Ino: n.Ino})
 	s.emit(Change{Kind: AttrChanged, Session: done.Session, Ino: n.Ino})
@@ -68,7 +68,7 @@ func (s *State) linkNode(op *statepb.Make, done *Change) {
 
 // removeLink takes a name from a file that has others, and returns the changed file.
 func (s *State) removeLink(n *Node, name string, session uint64) *Node {
-	s.leavePlace(n, s.cur.placeIn(n.Parent, name))
+	s.leavePath(n, s.cur.pathFloorIn(n.Parent, name))
 	s.emit(Change{Kind: LinkRemoved, Session: session, Parent: n.Parent, Name: name, Ino: n.Ino})
 	s.emit(Change{Kind: AttrChanged, Session: session, Ino: n.Ino})
 	return s.setNames(n, n.Parent, slices.DeleteFunc(n.Names(), func(x string) bool { return x == name }))

@@ -23,7 +23,7 @@ func (n *Node) IsUnlinked() bool { return n.Parent == 0 && n.Ino != Root }
 
 // Keepers returns the keepers of an orphan in ascending order. The slice is read only.
 func (v *View) Keepers(ino uint64) []uint64 {
-	keepers, _ := v.orphans.Get(ino)
+	keepers, _ := v.unlinked.Get(ino)
 	return keepers
 }
 
@@ -33,7 +33,7 @@ func (v *View) IsKeeper(ino, session uint64) bool { return slices.Contains(v.Kee
 // UnlinkedFiles returns the inode numbers of all orphans in ascending order.
 func (v *View) UnlinkedFiles() iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
-		v.orphans.Scan(func(ino uint64, _ []uint64) bool { return yield(ino) })
+		v.unlinked.Scan(func(ino uint64, _ []uint64) bool { return yield(ino) })
 	}
 }
 
@@ -52,17 +52,17 @@ func (v *View) EndedNode(ino uint64) (n *Node, index uint64) {
 
 // removal says how a session removes a node.
 type removal struct {
-	session uint64
-	posix   bool
-	drop    bool // no process of the session's host has the file open
+	session  uint64
+	posix    bool
+	isUnused bool // no process of the session's host has the file open
 }
 
-// makesOrphan reports whether the node can live on without its name.
-func (r removal) makesOrphan(n *Node) bool { return r.posix && !n.Dir && !n.Symlink }
+// canLeaveUnlinked reports whether the node can live on without its name.
+func (r removal) canLeaveUnlinked(n *Node) bool { return r.posix && !n.Dir && !n.Symlink }
 
 // keepersOf returns the sessions for which a file lives on after its removal, in ascending order. If there are none, the file ends.
 func (s *State) keepersOf(n *Node, r removal) (keepers []uint64) {
-	if !r.makesOrphan(n) {
+	if !r.canLeaveUnlinked(n) {
 		return nil
 	}
 	if s.cur.SharesUnlinkedFiles() {
@@ -72,11 +72,11 @@ func (s *State) keepersOf(n *Node, r removal) (keepers []uint64) {
 		if f, ok := s.cur.ranges.Get(n.Ino); ok {
 			keepers = slices.AppendSeq(keepers, f.sessions())
 		}
-		if r.drop && !slices.ContainsFunc(keepers, func(session uint64) bool { return session != r.session }) {
+		if r.isUnused && !slices.ContainsFunc(keepers, func(session uint64) bool { return session != r.session }) {
 			return nil
 		}
 	}
-	if !r.drop {
+	if !r.isUnused {
 		keepers = append(keepers, r.session)
 	}
 	slices.Sort(keepers)
@@ -93,14 +93,14 @@ func (s *State) setKeepers(ino uint64, keepers []uint64) {
 	}
 	s.spend(stepLookup * len(keepers))
 	if len(keepers) == 0 {
-		s.cur.orphans.Delete(ino)
+		s.cur.unlinked.Delete(ino)
 	} else {
-		s.cur.orphans.Set(ino, keepers)
+		s.cur.unlinked.Set(ino, keepers)
 	}
 	s.changedParts |= partRest
 }
 
-func (s *State) forgetOrphan(op *statepb.Forget, done *Change) {
+func (s *State) forgetUnlinkedFile(op *statepb.Forget, done *Change) {
 	if !s.cur.IsKeeper(op.Ino, done.Session) {
 		done.Code = NotFound
 		return
@@ -121,13 +121,13 @@ func (s *State) dropKeeper(ino, session uint64) {
 	s.dropFileRanges(ino, session)
 }
 
-func (s *State) keepOrphan(op *statepb.Keep, done *Change) {
+func (s *State) keepUnlinkedFile(op *statepb.Keep, done *Change) {
 	done.Ino = op.Ino
 	switch n := s.cur.Node(op.Ino); {
 	case n == nil && op.Ended == nil:
 		done.Code = NotFound
 	case n == nil:
-		done.Code = s.makeAgain(op.Ino, op.Ended, done.Session)
+		done.Code = s.reviveEndedFile(op.Ino, op.Ended, done.Session)
 	case !n.IsUnlinked():
 		done.Code = Exists
 	case !s.cur.IsKeeper(op.Ino, done.Session):
@@ -149,14 +149,14 @@ func CopyEndedFile(n *Node, index uint64) *statepb.EndedFile {
 	return f
 }
 
-// makeAgain makes a file that has ended an orphan of the session.
-func (s *State) makeAgain(ino uint64, f *statepb.EndedFile, session uint64) Code {
+// reviveEndedFile makes a file that has ended an orphan of the session.
+func (s *State) reviveEndedFile(ino uint64, f *statepb.EndedFile, session uint64) Code {
 	n := &Node{Ino: ino, Perm: f.Perm, UID: f.Uid, GID: f.Gid, Atime: f.Atime, Mtime: f.Mtime, Ctime: f.Ctime, Invalid: f.Invalid}
 	n.SetContents(Contents{Generation: f.Generation, Value: f.Value, Xattrs: xattrsFromProto(f.Xattrs)})
 	switch {
 	case ino <= Root || s.cur.checkContents(n) != nil:
 		return Invalid
-	case f.Index < s.cur.lastEndLike(ino):
+	case f.Index < s.cur.lastUnlinkedEnd(ino):
 		return Stale
 	}
 	if code := s.cur.CheckRoom(n.UID, 1, s.cur.countedBytes(n)); code != OK {
@@ -169,31 +169,31 @@ func (s *State) makeAgain(ino uint64, f *statepb.EndedFile, session uint64) Code
 	return OK
 }
 
-// orphanEndCount is the length of View.orphanEnds.
-const orphanEndCount = 64
+// unlinkedEndCount is the length of View.unlinkedEnds.
+const unlinkedEndCount = 64
 
-// noteOrphanEnd records that an orphan ended in this entry. A host may be about to make the file again from a copy that it made at an
+// noteUnlinkedEnd records that an orphan ended in this entry. A host may be about to make the file again from a copy that it made at an
 // earlier end. That copy lacks what the keepers have committed since, so it must be refused.
 //
-// The record has a fixed size: inode numbers share the places of orphanEnds modulo their number. So a new copy may wrongly be refused too,
+// The record has a fixed size: inode numbers share the places of unlinkedEnds modulo their number. So a new copy may wrongly be refused too,
 // and the host sends it again. An old one is never accepted.
-func (s *State) noteOrphanEnd(ino uint64) {
+func (s *State) noteUnlinkedEnd(ino uint64) {
 	if !s.cur.SharesUnlinkedFiles() {
 		return // nothing can make the file again
 	}
-	ends := make([]uint64, orphanEndCount) // views share the old list
-	copy(ends, s.cur.orphanEnds)
-	ends[ino%orphanEndCount] = s.entryIndex
-	s.cur.orphanEnds = ends
+	ends := make([]uint64, unlinkedEndCount) // views share the old list
+	copy(ends, s.cur.unlinkedEnds)
+	ends[ino%unlinkedEndCount] = s.entryIndex
+	s.cur.unlinkedEnds = ends
 	s.changedParts |= partRest
 }
 
-// lastEndLike returns the index of the last entry in which an orphan ended that shares the place of this one. It is 0 if there is none.
-func (v *View) lastEndLike(ino uint64) uint64 {
-	if len(v.orphanEnds) == 0 {
+// lastUnlinkedEnd returns the index of the last entry in which an orphan ended that shares the place of this one. It is 0 if there is none.
+func (v *View) lastUnlinkedEnd(ino uint64) uint64 {
+	if len(v.unlinkedEnds) == 0 {
 		return 0
 	}
-	return v.orphanEnds[ino%orphanEndCount]
+	return v.unlinkedEnds[ino%unlinkedEndCount]
 }
 
 // setRemovable records whether a session's host lock permits to make the file an orphan.

@@ -122,7 +122,7 @@ func (v *View) modesOnPath(p *PersistentLock) iter.Seq2[uint64, queue.Mode] {
 }
 
 // persistentModes counts by mode the persistent locks and their intents that a session, or OrphanHolder, has at a resource.
-type persistentModes map[hostQueue][queue.EX + 1]int32
+type persistentModes map[resourceSession][queue.EX + 1]int32
 
 func countPersistentModes(v *View) persistentModes {
 	m := make(persistentModes)
@@ -134,7 +134,7 @@ func countPersistentModes(v *View) persistentModes {
 
 func (m persistentModes) add(v *View, p *PersistentLock, by int32) {
 	for ino, mode := range v.modesOnPath(p) {
-		key := hostQueue{ino, p.Session}
+		key := resourceSession{ino, p.Session}
 		counts := m[key]
 		counts[mode] += by
 		if m[key] = counts; slices.Max(counts[:]) == 0 {
@@ -145,7 +145,7 @@ func (m persistentModes) add(v *View, p *PersistentLock, by int32) {
 
 // neededMode returns the weakest host lock that covers them all.
 func (m persistentModes) neededMode(ino, session uint64) (needed queue.Mode) {
-	for mode, count := range m[hostQueue{ino, session}] {
+	for mode, count := range m[resourceSession{ino, session}] {
 		if count > 0 {
 			needed = queue.Join(needed, queue.Mode(mode))
 		}

@@ -336,8 +336,8 @@ func (g *commandGenerator) randomOperation() any {
 	case 48:
 		return &statepb.Format{Uid: uint32(g.number("uid", 2))}
 	}
-	if g.state.cur.SharesUnlinkedFiles() && g.chance("orphan") {
-		return g.randomOrphanOperation()
+	if g.state.cur.SharesUnlinkedFiles() && g.chance("keeper") {
+		return g.randomKeeperOperation()
 	}
 	op := &statepb.Acquire{Pid: uint32(g.number("pid", 2)), Comm: g.name()}
 	for range 1 + g.number("steps", 2) {
@@ -358,8 +358,8 @@ func (g *commandGenerator) randomOperation() any {
 	return op
 }
 
-// randomOrphanOperation draws one of the commands that exist from format level 2 on.
-func (g *commandGenerator) randomOrphanOperation() any {
+// randomKeeperOperation draws one of the commands that exist from format level 2 on.
+func (g *commandGenerator) randomKeeperOperation() any {
 	if g.chance("allow") {
 		return &statepb.SetRemovable{Ino: g.busyNode(), Removable: !g.chance("fixed")}
 	}

@@ -10,7 +10,7 @@ import (
 type rangeIndex struct {
 	byOwner   counts[rangeOwner]            // locks and waits
 	byProcess counts[hostProcess]           // locks
-	bySession counts[hostQueue]             // locks and waits, by file and session
+	bySession counts[resourceSession]       // locks and waits, by file and session
 	waitFiles map[rangeOwner]counts[uint64] // waits, by owner and file
 }
 
@@ -31,7 +31,7 @@ func (c counts[K]) add(key K, by int) {
 
 func buildRangeIndex(v *View) rangeIndex {
 	x := rangeIndex{
-		byOwner: counts[rangeOwner]{}, byProcess: counts[hostProcess]{}, bySession: counts[hostQueue]{}, waitFiles: map[rangeOwner]counts[uint64]{},
+		byOwner: counts[rangeOwner]{}, byProcess: counts[hostProcess]{}, bySession: counts[resourceSession]{}, waitFiles: map[rangeOwner]counts[uint64]{},
 	}
 	for ino, f := range v.ranges.Scan {
 		for e := range f.all {
@@ -44,7 +44,7 @@ func buildRangeIndex(v *View) rangeIndex {
 func (x rangeIndex) add(ino uint64, e *rangeEntry, by int) {
 	o := e.owner()
 	x.byOwner.add(o, by)
-	x.bySession.add(hostQueue{ino, e.Session}, by)
+	x.bySession.add(resourceSession{ino, e.Session}, by)
 	if !e.isWait() {
 		x.byProcess.add(hostProcess{e.Session, e.PID}, by)
 		return
@@ -65,7 +65,7 @@ func (s *State) countRange(ino uint64, e *rangeEntry, by int) {
 	s.rangeIndex.add(ino, e, by)
 	s.cur.addUsage(e.UID, Usage{Ranges: 1}, by)
 	s.sessionIndex.add(e.Session, ino, by)
-	s.setMark(ino, markRanges|mark(e.Session), s.rangeIndex.bySession[hostQueue{ino, e.Session}] > 0)
+	s.setMark(ino, markRanges|mark(e.Session), s.rangeIndex.bySession[resourceSession{ino, e.Session}] > 0)
 	if x := s.writableSession(e.Session); x != nil {
 		x.Ranges += uint64(by)
 	}

@@ -23,17 +23,17 @@ func (s *State) newRemovalCheck(session uint64) *removalCheck {
 
 // checkRemoved checks the locks of a node that is to be removed.
 func (w *removalCheck) checkRemoved(n *Node, r removal) {
-	if r.makesOrphan(n) && w.s.cur.SharesUnlinkedFiles() {
-		w.checkOrphan(n.Ino)
+	if r.canLeaveUnlinked(n) && w.s.cur.SharesUnlinkedFiles() {
+		w.checkUnlink(n.Ino)
 		return
 	}
-	w.checkNode(n.Ino, r.makesOrphan(n) && !r.drop)
+	w.checkNode(n.Ino, r.canLeaveUnlinked(n) && !r.isUnused)
 }
 
-// checkOrphan checks the locks of a file that lives on for all sessions that use it. Waits and byte ranges go on with the file. But a lock
+// checkUnlink checks the locks of a file that lives on for all sessions that use it. Waits and byte ranges go on with the file. But a lock
 // that a process took by the file's name in the view lock stands for that name. The state does not know which locks do, so it recalls the
 // host locks of the other sessions. Their hosts answer with a release, SetRemovable or InUse.
-func (w *removalCheck) checkOrphan(ino uint64) {
+func (w *removalCheck) checkUnlink(ino uint64) {
 	l, ok := w.s.cur.locks.Get(ino)
 	switch {
 	case !ok:
@@ -61,11 +61,11 @@ func (w *removalCheck) askHolder(ino, session uint64, removable bool) {
 
 // checkNode checks the locks of one node. The session's own host lock never forbids the removal, because its host decides about it.
 // The session's byte ranges and waits do, unless the node and they live on (posix).
-func (w *removalCheck) checkNode(ino uint64, lives bool) {
+func (w *removalCheck) checkNode(ino uint64, livesOn bool) {
 	if w.busy {
 		return
 	}
-	if r, ok := w.s.cur.ranges.Get(ino); ok && (!lives || r.usedByOthers(w.session)) {
+	if r, ok := w.s.cur.ranges.Get(ino); ok && (!livesOn || r.usedByOthers(w.session)) {
 		w.busy = true
 		return
 	}
@@ -80,7 +80,7 @@ func (w *removalCheck) checkNode(ino uint64, lives bool) {
 		c := l.contended
 		w.busy = c.ceiling != queue.EX
 		for waiter := range c.waiters.Values {
-			w.busy = w.busy || !lives || waiter.session != w.session
+			w.busy = w.busy || !livesOn || waiter.session != w.session
 		}
 		for h := range c.holders.Values {
 			w.addRecall(ino, h.session)
@@ -103,13 +103,13 @@ func (w *removalCheck) checkDirectoryLock(ino uint64) {
 }
 
 // checkTree checks a node and the nodes below it.
-func (w *removalCheck) checkTree(n *Node, lives bool) {
+func (w *removalCheck) checkTree(n *Node, livesOn bool) {
 	w.s.spend(stepChange)
-	w.checkNode(n.Ino, lives)
+	w.checkNode(n.Ino, livesOn)
 	if !n.Dir {
 		return
 	}
-	entries := w.markedEntries(n.Ino, lives)
+	entries := w.markedEntries(n.Ino, livesOn)
 	if !w.s.cur.BoundsEntryWork() {
 		entries = w.s.cur.ReadDir(n.Ino, "") // all versions must recall the same locks
 	}
@@ -117,17 +117,17 @@ func (w *removalCheck) checkTree(n *Node, lives bool) {
 		if w.busy || len(w.recalls) >= recallsAtOnce && w.s.cur.BoundsEntryWork() {
 			return
 		}
-		w.checkTree(c, lives)
+		w.checkTree(c, livesOn)
 	}
 }
 
 // markedEntries yields the entries of a directory that lead to a recall or to Busy. A wait of the
 // session itself is among them, since another session or a lock delay blocks it.
-func (w *removalCheck) markedEntries(dir uint64, lives bool) iter.Seq[*Node] {
+func (w *removalCheck) markedEntries(dir uint64, livesOn bool) iter.Seq[*Node] {
 	return func(yield func(*Node) bool) {
 		x, seen := w.s.subtreeMarks, map[uint64]bool{}
 		for m := range x.marks(dir) {
-			if m == markLock|mark(w.session) || lives && m == markRanges|mark(w.session) {
+			if m == markLock|mark(w.session) || livesOn && m == markRanges|mark(w.session) {
 				continue
 			}
 			for ino := range x.entries(dir, m) {

@@ -20,7 +20,7 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 		done.Code = Stale
 		return
 	}
-	replaced := removal{session: done.Session, posix: op.Posix, drop: op.Drop}
+	replaced := removal{session: done.Session, posix: op.Posix, isUnused: op.Drop}
 	w := s.newRemovalCheck(done.Session)
 	switch {
 	case !op.Posix || op.Parent != op.NewParent:
@@ -29,7 +29,7 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	case n.Dir:
 		w.checkDirectoryLock(n.Ino)
 	default:
-		w.checkOrphan(n.Ino) // the file leaves its name as in a removal
+		w.checkUnlink(n.Ino) // the file leaves its name as in a removal
 	}
 	if target != nil {
 		w.checkRemoved(target, replaced)
@@ -52,7 +52,7 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 		Kind: NodeMoved, Session: done.Session, Ino: m.Ino, Dir: m.Dir,
 		Parent: n.Parent, Name: name, NewParent: m.Parent, NewName: newName,
 	})
-	s.changePlaces(movedNode{m, s.cur.placeIn(n.Parent, name), s.cur.placeIn(m.Parent, newName)})
+	s.changePaths(movedNode{m, s.cur.pathFloorIn(n.Parent, name), s.cur.pathFloorIn(m.Parent, newName)})
 }
 
 // moveSubtree updates the indexes of the tree for a node that has moved into another directory.
@@ -61,9 +61,9 @@ func (s *State) moveSubtree(from, to *Node) {
 	height := s.subtreeHeights.height(from.Ino)
 	s.countEntry(from.Parent, height, -1)
 	s.countEntry(to.Parent, height, 1)
-	semaphores, _ := s.cur.semaphores.Get(from.Ino)
-	s.cur.addSemaphores(from.Parent, -semaphores)
-	s.cur.addSemaphores(to.Parent, semaphores)
+	slotDirectories, _ := s.cur.slotDirectories.Get(from.Ino)
+	s.cur.addSlotDirectories(from.Parent, -slotDirectories)
+	s.cur.addSlotDirectories(to.Parent, slotDirectories)
 	s.moveMarks(from, to)
 }
 

@@ -17,7 +17,7 @@ import (
 // TestScripts runs the golden scripts. In each, hosts are named and every line is a command:
 //
 //	apply [t=SECONDS]       one entry for each line
-//	batch [t=SECONDS]       one entry with all lines
+//	entry [t=SECONDS]       one entry with all lines
 //	HOST open [ttl=MS]      HOST leave|expire|restart|renew [clock=]    - tick [clock=]
 //	HOST mkdir|make PATH [perm=] [uid=] [lock]
 //	HOST ln PATH NEW-PATH    HOST symlink PATH TARGET [uid=]
@@ -72,13 +72,13 @@ func (r *script) run(t *testing.T, d *datadriven.TestData) string {
 	r.t = t
 	var out strings.Builder
 	switch d.Cmd {
-	case "apply", "batch":
+	case "apply", "entry":
 		if d.HasArg("t") {
 			var sec int64
 			d.ScanArgs(t, "t", &sec)
 			r.time = sec
 		}
-		r.applyLines(&out, strings.Split(strings.TrimSpace(d.Input), "\n"), d.Cmd == "batch")
+		r.applyLines(&out, strings.Split(strings.TrimSpace(d.Input), "\n"), d.Cmd == "entry")
 	case "tree":
 		r.showTree(&out, Root)
 	case "locks":
@@ -223,7 +223,7 @@ func (r *script) showTree(out *strings.Builder, ino uint64) {
 		out.WriteString(" invalid")
 	}
 	if n.IsUnlinked() {
-		fmt.Fprintf(out, " orphan=%s", strings.ReplaceAll(strings.Trim(fmt.Sprint(v.Keepers(ino)), "[]"), " ", ","))
+		fmt.Fprintf(out, " keepers=%s", strings.ReplaceAll(strings.Trim(fmt.Sprint(v.Keepers(ino)), "[]"), " ", ","))
 	}
 	for _, x := range n.Xattrs {
 		fmt.Fprintf(out, " %s=%q", x.Name, x.Value)
@@ -272,11 +272,11 @@ func (r *script) splitPath(path string) (uint64, string) {
 	return ino, name
 }
 
-func (r *script) applyLines(out *strings.Builder, lines []string, batch bool) {
+func (r *script) applyLines(out *strings.Builder, lines []string, isOneEntry bool) {
 	var cmds []*statepb.Command
 	for i, line := range lines {
 		cmds = append(cmds, r.parseCommand(line))
-		if !batch || i == len(lines)-1 {
+		if !isOneEntry || i == len(lines)-1 {
 			r.applyEntry(out, cmds)
 			cmds = nil
 		}

@@ -17,10 +17,10 @@ import (
 // HasSlots reports whether a node is a slot, a directory with slots, or a directory that contains one. For these, [statepb.Remove]
 // and [statepb.Rename] with posix are answered Stale, because the host did not know of the slots.
 func (v *View) HasSlots(n *Node) bool {
-	if dir := v.Node(n.Parent); dir != nil && dir.isSemaphore() {
+	if dir := v.Node(n.Parent); dir != nil && dir.hasSlotsXattr() {
 		return true
 	}
-	_, has := v.semaphores.Get(n.Ino)
+	_, has := v.slotDirectories.Get(n.Ino)
 	return has
 }
 
@@ -38,7 +38,7 @@ func (v *View) PersistentSlots(host string) iter.Seq[*PersistentLock] {
 
 func (v *View) isSlot(n *Node) bool {
 	dir := v.Node(n.Parent)
-	return IsSlotName(n.Name) && dir != nil && dir.isSemaphore()
+	return IsSlotName(n.Name) && dir != nil && dir.hasSlotsXattr()
 }
 
 // IsSlotName reports whether a file with this name is a slot, if its directory has slots.
@@ -47,49 +47,49 @@ func IsSlotName(name string) bool {
 	return err == nil && number > 0
 }
 
-func (n *Node) isSemaphore() bool {
+func (n *Node) hasSlotsXattr() bool {
 	_, has := n.findXattr(XattrSlots)
 	return has
 }
 
-// addSemaphores counts directories with slots that a directory, and each one above it, gains or loses.
-func (v *View) addSemaphores(dir uint64, by int) {
+// addSlotDirectories counts directories with slots that a directory, and each one above it, gains or loses.
+func (v *View) addSlotDirectories(dir uint64, by int) {
 	for ; by != 0 && dir != 0; dir = v.Node(dir).Parent {
-		if count, _ := v.semaphores.Get(dir); count+by == 0 {
-			v.semaphores.Delete(dir)
+		if count, _ := v.slotDirectories.Get(dir); count+by == 0 {
+			v.slotDirectories.Delete(dir)
 		} else {
-			v.semaphores.Set(dir, count+by)
+			v.slotDirectories.Set(dir, count+by)
 		}
 	}
 }
 
-// setSemaphore records whether a directory has slots. n is the directory before the change.
-func (s *State) setSemaphore(n *Node, has bool) {
-	if has == n.isSemaphore() {
+// setHasSlots records whether a directory has slots. n is the directory before the change.
+func (s *State) setHasSlots(n *Node, has bool) {
+	if has == n.hasSlotsXattr() {
 		return
 	}
 	s.spend(stepLookup * int(s.cur.depth(n.Ino)))
 	if has {
-		s.cur.addSemaphores(n.Ino, 1)
+		s.cur.addSlotDirectories(n.Ino, 1)
 	} else {
-		s.cur.addSemaphores(n.Ino, -1)
+		s.cur.addSlotDirectories(n.Ino, -1)
 	}
 }
 
-// countSemaphores computes View.semaphores from the beginning.
-func (v *View) countSemaphores() inodeMap[int] {
+// countSlotDirectories computes View.semaphores from the beginning.
+func (v *View) countSlotDirectories() inodeMap[int] {
 	counted := View{nodes: v.nodes}
 	for ino, n := range v.nodes.Scan {
-		if n.isSemaphore() {
-			counted.addSemaphores(ino, 1)
+		if n.hasSlotsXattr() {
+			counted.addSlotDirectories(ino, 1)
 		}
 	}
-	return counted.semaphores
+	return counted.slotDirectories
 }
 
-func (v *View) checkSemaphores() error {
-	counted := v.countSemaphores()
-	if got, want := maps.Collect(v.semaphores.Scan), maps.Collect(counted.Scan); !maps.Equal(got, want) {
+func (v *View) checkSlotDirectories() error {
+	counted := v.countSlotDirectories()
+	if got, want := maps.Collect(v.slotDirectories.Scan), maps.Collect(counted.Scan); !maps.Equal(got, want) {
 		return fmt.Errorf("the directories contain %v directories with slots, counted %v", want, got)
 	}
 	return nil

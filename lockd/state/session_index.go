@@ -32,7 +32,7 @@ func buildSessionIndex(v *View) sessionIndex {
 	for r := range v.AllReports() {
 		x.add(r.Session, r.Ino, 1)
 	}
-	for ino, keepers := range v.orphans.Scan {
+	for ino, keepers := range v.unlinked.Scan {
 		for _, session := range keepers {
 			x.add(session, ino, 1)
 		}

@@ -124,41 +124,41 @@ func (v *View) yieldRecords(yield func(*statepb.Record) bool) {
 			return
 		}
 	}
-	rest := true
+	wantsMore := true
 	v.nodes.Scan(func(_ uint64, n *Node) bool {
-		rest = yield(v.nodeRecord(n))
-		return rest
+		wantsMore = yield(v.nodeRecord(n))
+		return wantsMore
 	})
-	if rest {
+	if wantsMore {
 		v.locks.Scan(func(ino uint64, l lock) bool {
-			rest = yield(lockRecord(ino, l))
-			return rest
+			wantsMore = yield(lockRecord(ino, l))
+			return wantsMore
 		})
 	}
-	if rest {
+	if wantsMore {
 		v.ranges.Scan(func(ino uint64, f *fileRanges) bool {
-			rest = yieldRangeRecords(ino, f, yield)
-			return rest
+			wantsMore = yieldRangeRecords(ino, f, yield)
+			return wantsMore
 		})
 	}
-	if rest {
+	if wantsMore {
 		v.delays.Scan(func(ino uint64, d lockDelay) bool {
-			rest = yield(&statepb.Record{Record: &statepb.Record_Delay{Delay: &statepb.SavedDelay{Ino: ino, Left: d.duration,
+			wantsMore = yield(&statepb.Record{Record: &statepb.Record_Delay{Delay: &statepb.SavedDelay{Ino: ino, Left: d.duration,
 				Until: d.until, Clock: d.clockID}}})
-			return rest
+			return wantsMore
 		})
 	}
 	for h := range v.hosts.Values {
-		rest = rest && yield(&statepb.Record{Record: &statepb.Record_Host{Host: h.toProto()}})
+		wantsMore = wantsMore && yield(&statepb.Record{Record: &statepb.Record_Host{Host: h.toProto()}})
 	}
-	if rest {
+	if wantsMore {
 		v.yieldReportRecords(func(r *statepb.Record) bool {
-			rest = yield(r)
-			return rest
+			wantsMore = yield(r)
+			return wantsMore
 		})
 	}
 	for p := range v.AllPersistentLocks() {
-		rest = rest && yield(persistentRecord(p))
+		wantsMore = wantsMore && yield(persistentRecord(p))
 	}
 }
 
@@ -176,7 +176,7 @@ func (v *View) header() *statepb.Record {
 		SweepPasses: v.sweep.passes, SweepIno: v.sweep.next.Ino, SweepSession: v.sweep.next.Session, SweepId: v.sweep.next.ID,
 	}
 	if v.level > FirstLevel { // a program of the first level refuses a header with this field
-		h.Level, h.OrphanEnds = v.level, v.orphanEnds
+		h.Level, h.OrphanEnds = v.level, v.unlinkedEnds
 	}
 	v.saveFloors(h)
 	return &statepb.Record{Record: &statepb.Record_Header{Header: h}}

@@ -62,7 +62,7 @@ func (v *View) loadNode(x *statepb.SavedNode) error {
 	v.bytes += n.size()
 	switch {
 	case x.Orphan != 0 || len(x.Keepers) > 0:
-		v.orphans.Set(n.Ino, append([]uint64{x.Orphan}, x.Keepers...))
+		v.unlinked.Set(n.Ino, append([]uint64{x.Orphan}, x.Keepers...))
 	case n.Ino != Root:
 		if _, twice := v.names.ReplaceOrInsert(n); twice {
 			return fmt.Errorf("%w: node %d has the name of another node", ErrCorrupt, n.Ino)

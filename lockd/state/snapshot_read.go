@@ -241,7 +241,7 @@ func (r *snapshotReader) loadHeader(h *statepb.Header) error {
 	v := &r.s.cur
 	v.level = max(h.Level, FirstLevel)
 	v.index, v.formatted, v.nextIno, v.lastSession = h.Index, h.Formatted, h.NextIno, h.LastSession
-	v.lastGrantSeq, v.tokenBase, v.limits, v.orphanEnds = h.Raises, h.TokenBase, l, h.OrphanEnds
+	v.lastGrantSeq, v.tokenBase, v.limits, v.unlinkedEnds = h.Raises, h.TokenBase, l, h.OrphanEnds
 	v.nextDelay = h.NextDelay
 	v.sweep = searchSweep{passes: h.SweepPasses, next: ReportKey{Ino: h.SweepIno, Session: h.SweepSession, ID: h.SweepId}}
 	if !v.loadFloors(h) {

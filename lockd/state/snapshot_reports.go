@@ -11,23 +11,23 @@ import (
 // This file converts reports, suspicions and deadlock records to and from the records of a snapshot.
 
 // yieldReportRecords yields the records of reports, suspicions, deadlocks and deferred searches, until yield returns false.
-func (v *View) yieldReportRecords(yield func(*statepb.Record) bool) (rest bool) {
-	rest = true
+func (v *View) yieldReportRecords(yield func(*statepb.Record) bool) (wantsMore bool) {
+	wantsMore = true
 	v.reports.Scan(func(r *Report) bool {
-		rest = yield(&statepb.Record{Record: &statepb.Record_Report{Report: reportToProto(r)}})
-		return rest
+		wantsMore = yield(&statepb.Record{Record: &statepb.Record_Report{Report: reportToProto(r)}})
+		return wantsMore
 	})
 	for _, x := range v.suspicions {
-		rest = rest && yield(&statepb.Record{Record: &statepb.Record_Suspicion{Suspicion: x.toProto()}})
+		wantsMore = wantsMore && yield(&statepb.Record{Record: &statepb.Record_Suspicion{Suspicion: x.toProto()}})
 	}
 	for _, c := range v.deadlocks {
-		rest = rest && yield(&statepb.Record{Record: &statepb.Record_Deadlock{Deadlock: c.toProto()}})
+		wantsMore = wantsMore && yield(&statepb.Record{Record: &statepb.Record_Deadlock{Deadlock: c.toProto()}})
 	}
 	for _, k := range v.deferredSearches {
 		x := &statepb.SavedUnsearched{Session: k.Session, Ino: k.Ino, Id: k.ID}
-		rest = rest && yield(&statepb.Record{Record: &statepb.Record_Unsearched{Unsearched: x}})
+		wantsMore = wantsMore && yield(&statepb.Record{Record: &statepb.Record_Unsearched{Unsearched: x}})
 	}
-	return rest
+	return wantsMore
 }
 
 func reportToProto(r *Report) *statepb.SavedReport {

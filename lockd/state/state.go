@@ -63,7 +63,7 @@ func (s *State) buildIndexes() {
 	v := &s.cur
 	s.reportIndex, s.rangeIndex, s.sessionIndex = buildReportIndex(v), buildRangeIndex(v), buildSessionIndex(v)
 	s.persistentModes = countPersistentModes(v)
-	s.subtreeMarks, s.subtreeHeights, v.semaphores = buildSubtreeMarks(v), buildSubtreeHeights(v), v.countSemaphores()
+	s.subtreeMarks, s.subtreeHeights, v.slotDirectories = buildSubtreeMarks(v), buildSubtreeHeights(v), v.countSlotDirectories()
 	v.protectionsBelow = v.buildProtections()
 	s.sessionIDs = v.liveSessionIDs()
 	v.buildUsage()
@@ -82,8 +82,8 @@ func (s *State) View() *View {
 	*v = s.cur
 	old := s.lastView
 	v.nodes, v.usage, v.locks = s.cur.nodes.Copy(), s.cur.usage.Copy(), s.cur.locks.Copy()
-	v.ranges, v.orphans, v.delays = s.cur.ranges.Copy(), s.cur.orphans.Copy(), s.cur.delays.Copy()
-	v.semaphores, v.protectionsBelow = s.cur.semaphores.Copy(), s.cur.protectionsBelow.Copy()
+	v.ranges, v.unlinked, v.delays = s.cur.ranges.Copy(), s.cur.unlinked.Copy(), s.cur.delays.Copy()
+	v.slotDirectories, v.protectionsBelow = s.cur.slotDirectories.Copy(), s.cur.protectionsBelow.Copy()
 	v.sessions, v.endingSessions = s.cur.sessions.Copy(), s.cur.endingSessions.Copy()
 	if old != nil && s.changedParts&partNames == 0 {
 		v.names = old.names

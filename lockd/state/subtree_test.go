@@ -44,11 +44,11 @@ func compareWithWalk(s *State, session uint64, lives bool) error {
 		}
 		got, want := s.newRemovalCheck(session), s.newRemovalCheck(session)
 		got.checkTree(n, lives)
-		height, hasSlots := uint64(0), s.cur.Node(n.Parent).isSemaphore()
+		height, hasSlots := uint64(0), s.cur.Node(n.Parent).hasSlotsXattr()
 		for below, b := range s.cur.nodes.Scan {
 			if s.cur.isWithin(below, ino) {
 				want.checkNode(below, lives)
-				height, hasSlots = max(height, s.cur.depth(below)-s.cur.depth(ino)), hasSlots || b.isSemaphore()
+				height, hasSlots = max(height, s.cur.depth(below)-s.cur.depth(ino)), hasSlots || b.hasSlotsXattr()
 			}
 		}
 		slices.SortStableFunc(got.recalls, func(a, b Change) int { return cmp.Compare(a.Ino, b.Ino) })

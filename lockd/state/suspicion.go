@@ -321,7 +321,7 @@ func (x *Suspicion) isConfirmed() bool {
 func (s *State) chooseVictim(x *Suspicion) {
 	victim := 0
 	for i := range x.Links {
-		if !s.linkStands(&x.Links[i], s.cur.Report(x.Links[(i+1)%len(x.Links)].Wait)) {
+		if !s.isLinkStillValid(&x.Links[i], s.cur.Report(x.Links[(i+1)%len(x.Links)].Wait)) {
 			i, _ := s.cur.findSuspicion(x.ID)
 			s.setSuspicions(slices.Delete(slices.Clone(s.cur.suspicions), i, i+1))
 			s.searchOtherCycles(x)

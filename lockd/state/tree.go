@@ -145,7 +145,7 @@ func (s *State) removeNode(op *statepb.Remove, done *Change) {
 		return
 	}
 	done.Ino = n.Ino
-	r := removal{session: done.Session, posix: op.Posix, drop: op.Drop}
+	r := removal{session: done.Session, posix: op.Posix, isUnused: op.Drop}
 	w := s.newRemovalCheck(done.Session)
 	w.checkRemoved(n, r)
 	if done.Code = w.result(); done.Code != OK {
@@ -196,12 +196,12 @@ func (s *State) unlinkNode(n *Node, name string, r removal) {
 // removeEntry takes a file or an empty directory out of its directory, and out of the indexes of the tree.
 func (s *State) removeEntry(n *Node) {
 	if n.Generation != 0 {
-		s.leavePlace(n, s.cur.placeIn(n.Parent, n.Name))
+		s.leavePath(n, s.cur.pathFloorIn(n.Parent, n.Name))
 	}
 	for _, m := range s.cur.ownMarks(n.Ino) {
 		s.setMark(n.Ino, m, false)
 	}
-	s.setSemaphore(n, false)
+	s.setHasSlots(n, false)
 	s.countEntry(n.Parent, 0, -1)
 	s.deleteName(n)
 }
@@ -217,7 +217,7 @@ func (s *State) destroyNode(n *Node) {
 		s.touchDirectory(n.Parent)
 	} else {
 		s.setKeepers(n.Ino, nil)
-		s.noteOrphanEnd(n.Ino)
+		s.noteUnlinkedEnd(n.Ino)
 	}
 	s.deleteNode(n.Ino)
 	s.dropNodeLocks(n.Ino)

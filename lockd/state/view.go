@@ -28,13 +28,13 @@ type View struct {
 	usage            inodeMap[Usage]      // by user
 	locks            lockTree
 	ranges           inodeMap[*fileRanges]
-	orphans          inodeMap[[]uint64] // keepers, in ascending order; views share the slices
+	unlinked         inodeMap[[]uint64] // keepers, in ascending order; views share the slices
 	delays           inodeMap[lockDelay]
 	protectionsBelow inodeMap[[]protectionCount] // by directory, see inherited.go; views share the slices
 	reports          reportTree
 	persistent       *btree.BTreeG[*PersistentLock]
 	sessions         inodeMap[*session]         // by ID
-	semaphores       inodeMap[int]              // the number of directories with slots at or below each directory; derived
+	slotDirectories  inodeMap[int]              // the number of directories with slots at or below each directory; derived
 	hosts            orderedMap[string, Host]   // by ID
 	hostIDs          orderedMap[string, string] // by name
 	suspicions       []*Suspicion               // by id
@@ -43,7 +43,7 @@ type View struct {
 	sweep            searchSweep
 	endingSessions   inodeMap[struct{}] // sessions that have ended and still have locks
 	nextDelay        uint64             // see expireLockDelays
-	orphanEnds       []uint64           // see noteOrphanEnd
+	unlinkedEnds     []uint64           // see noteUnlinkedEnd
 
 	floors, subtreeFloors floorTable // see generation.go
 	highestGeneration     uint64     // that any path has had; 0 without HasGenerationFloors

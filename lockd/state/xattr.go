@@ -117,7 +117,7 @@ func (s *State) storeXattrs(old *Node, name string, xs []Attribute, done *Change
 		v, _ := n.Xattr(XattrEphemeral)
 		n.Ephemeral = string(v) == "1"
 	case XattrSlots:
-		s.setSemaphore(old, n.isSemaphore())
+		s.setHasSlots(old, n.hasSlotsXattr())
 	}
 	s.setNode(&n)
 	done.Ino = n.Ino

@@ -26,8 +26,8 @@ var mayImport = map[string][]string{
 	"lockd/state":            {"lockd/queue", "lockd/quota"},
 	"lockd/internal/table":   {"lockd/state", "lockd/queue", "lockd/quota"},
 	"lockd/expiry":           {"lockd/state"},
-	"lockd/internal/propose": {"lockd/state"},
-	"lockd":                  {"lockd/boottime", "lockd/internal/propose", "lockd/internal/table", "lockd/state", "lockd/queue", "lockd/process", "lockd/quota", "lockd/memory"},
+	"lockd/internal/pending": {"lockd/state"},
+	"lockd":                  {"lockd/boottime", "lockd/internal/pending", "lockd/internal/table", "lockd/state", "lockd/queue", "lockd/process", "lockd/quota", "lockd/memory"},
 
 	"cluster/internal/ratelog":     {},
 	"cluster/clusterpb":            {},
@@ -61,7 +61,7 @@ var mayImport = map[string][]string{
 // pure are the packages that decide and do no I/O; mustNot is what they may never import, noClock what of package time they
 // may never call (durations are numbers).
 var (
-	pure    = []string{"lockd/queue", "lockd/quota", "lockd/state", "lockd/internal/table", "lockd/expiry", "lockd/internal/propose", "cluster/relay"}
+	pure    = []string{"lockd/queue", "lockd/quota", "lockd/state", "lockd/internal/table", "lockd/expiry", "lockd/internal/pending", "cluster/relay"}
 	mustNot = []string{"os", "net", "math/rand", "math/rand/v2", "sync", "syscall", "golang.org/x/sys/unix", "log", "log/slog"}
 	noClock = regexp.MustCompile(`\btime\.(Now|Since|Until|After|AfterFunc|Sleep|Tick|NewTimer|NewTicker)\b`)
 )

@@ -9,8 +9,8 @@ import (
 // AltPR and AltCW request another mode if the one wanted is not available at once. That depends on other hosts, too. So
 // a request with alternates tries each mode in turn, and then waits for the first one unless it is a try itself.
 
-// altWait, in waitState.alternates, means that the request waits for its own mode after all alternates.
-const altWait queue.Flags = 1 << 15
+// waitAfterAlternates, in waitState.alternates, means that the request waits for its own mode after all alternates.
+const waitAfterAlternates queue.Flags = 1 << 15
 
 // tryNextAlternate tries the next alternate mode of a request whose attempt failed, and reports whether there was one.
 func (t *Table) tryNextAlternate(l *Lock) bool {
@@ -21,7 +21,7 @@ func (t *Table) tryNextAlternate(l *Lock) bool {
 		mode, l.waiting.alternates = queue.PR, l.waiting.alternates&^queue.AltPR
 	case l.waiting.alternates&queue.AltCW != 0:
 		mode, l.waiting.alternates = queue.CW, l.waiting.alternates&^queue.AltCW
-	case l.waiting.alternates&altWait != 0:
+	case l.waiting.alternates&waitAfterAlternates != 0:
 		mode, l.waiting.alternates, last = l.waiting.mainMode, 0, true
 	default:
 		return false

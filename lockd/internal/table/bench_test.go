@@ -105,7 +105,7 @@ func TestIdleLocksAreReleasedInParts(t *testing.T) {
 		before := tab.CachedCount()
 		tab.Tick(now)
 		n := len(tab.output.Proposals)
-		if tab.Tick(now); n == 0 || n > minReleaseBatch || len(tab.output.Proposals) != n {
+		if tab.Tick(now); n == 0 || n > minReleasesAtOnce || len(tab.output.Proposals) != n {
 			t.Fatalf("%d released at once, and %d more before their answers", n, len(tab.output.Proposals)-n)
 		}
 		grantAll(tab, &seq)

@@ -82,7 +82,7 @@ func (c *checker) checkLocks() {
 		c.require(l.isConversion() == (l.Mode != queue.None), "inode %d: isConversion is %v for a lock with mode %v", l.Ino,
 			l.isConversion(), l.Mode)
 		for _, o := range l.ownLocks() {
-			_, isLister := c.t.listers[o][l]
+			_, isLister := c.t.ownLockUsers[o][l]
 			c.require(isLister, "inode %d: a request is not among the listers of one of its own locks", l.Ino)
 			c.ownRefs[o]++
 		}
@@ -241,8 +241,8 @@ func (c *checker) checkTotals() {
 	}
 	c.require(maps.Equal(t.lockCount.ByUser(), c.seen.ByUser()), "locks: %v counted, want %v", t.lockCount, c.seen)
 	c.require(maps.Equal(t.waitCount.ByUser(), c.waits.ByUser()), "waiting: %v counted, want %v", t.waitCount, c.waits)
-	c.require(len(t.listers) == len(c.ownRefs), "%d locks have listers, want %d", len(t.listers), len(c.ownRefs))
+	c.require(len(t.ownLockUsers) == len(c.ownRefs), "%d locks have listers, want %d", len(t.ownLockUsers), len(c.ownRefs))
 	for l, n := range c.ownRefs {
-		c.require(len(t.listers[l]) == n && l.resource != nil, "inode %d: a lock has %d listers, want %d", l.Ino, len(t.listers[l]), n)
+		c.require(len(t.ownLockUsers[l]) == n && l.resource != nil, "inode %d: a lock has %d listers, want %d", l.Ino, len(t.ownLockUsers[l]), n)
 	}
 }

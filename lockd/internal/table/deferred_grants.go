@@ -13,7 +13,7 @@ func (t *Table) HasDeferredGrants() bool { return len(t.deferred) > 0 && !t.isTa
 // GrantDeferred lets the next part of the deferred requests pass. Tick does that, too.
 func (t *Table) GrantDeferred() {
 	t.passCount = 0
-	for n := t.cfg.MaxGrants; n > 0 && t.HasDeferredGrants() && !t.hasPassedEnough(); n-- {
+	for n := t.cfg.MaxGrants; n > 0 && t.HasDeferredGrants() && !t.isPartFull(); n-- {
 		r := t.deferred[0]
 		t.deferred[0] = nil
 		t.deferred = t.deferred[1:]
@@ -23,11 +23,11 @@ func (t *Table) GrantDeferred() {
 	}
 }
 
-func (t *Table) hasPassedEnough() bool { return t.passCount >= int(t.cfg.MaxGrants) }
+func (t *Table) isPartFull() bool { return t.passCount >= int(t.cfg.MaxGrants) }
 
-// deferIfEnough defers the queue of r if enough requests have passed and it has more.
-func (t *Table) deferIfEnough(r *resource) {
-	if !t.hasPassedEnough() || r.isDeferred || r.q.WaiterCount() == 0 {
+// deferQueueIfPartIsFull defers the queue of r if enough requests have passed and it has more.
+func (t *Table) deferQueueIfPartIsFull(r *resource) {
+	if !t.isPartFull() || r.isDeferred || r.q.WaiterCount() == 0 {
 		return
 	}
 	r.isDeferred = true

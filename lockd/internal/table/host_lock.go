@@ -42,7 +42,7 @@ func (h *hostLock) effectiveMode() queue.Mode {
 // reconcileHostLock brings a resource in line with its queue: it sets the ceiling, proposes a raise that the first
 // waiter needs, and lowers or caches a host lock that is not needed.
 func (t *Table) reconcileHostLock(r *resource) {
-	t.deferIfEnough(r)
+	t.deferQueueIfPartIsFull(r)
 	n := len(t.passedLocks)
 	t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r)))
 	if len(t.passedLocks) > n {

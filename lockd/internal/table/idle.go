@@ -51,9 +51,9 @@ func (t *Table) removeIdle(r *resource) {
 	t.idleCount--
 }
 
-// minReleaseBatch is the least number of idle locks that are released at once, if so many are due. More are released in
+// minReleasesAtOnce is the least number of idle locks that are released at once, if so many are due. More are released in
 // parts: a log that has to release a hundred thousand locks at once has no room for renewals.
-const minReleaseBatch = 256
+const minReleasesAtOnce = 256
 
 // ReleaseIdle makes the next Ticks release all locks that are idle at this time.
 func (t *Table) ReleaseIdle() { t.releaseIdleBefore = t.now + 1 }
@@ -67,18 +67,18 @@ func (t *Table) NeedsTick() bool {
 // releaseExpiredIdle releases a part of the idle locks that are too many or idle for too long. It releases none while
 // the commands of the last part have no answer. See NeedsTick.
 func (t *Table) releaseExpiredIdle() {
-	batch := max(minReleaseBatch, (t.idleCount-t.cfg.MaxIdle)/minReleaseBatch)
-	if len(t.unanswered) >= batch {
+	room := max(minReleasesAtOnce, (t.idleCount-t.cfg.MaxIdle)/minReleasesAtOnce)
+	if len(t.unanswered) >= room {
 		return
 	}
-	for r := t.firstIdle; r != nil && t.isIdleExpired(r) && batch > 0; r = t.firstIdle {
+	for r := t.firstIdle; r != nil && t.isIdleExpired(r) && room > 0; r = t.firstIdle {
 		t.removeIdle(r)
 		r.recall.bounces, r.usage = 0, 0
 		if r.host.effectiveMode() != queue.None {
 			t.proposeLower(r, queue.None)
 		}
 		t.markDirty(r)
-		batch--
+		room--
 	}
 }
 
@@ -92,13 +92,13 @@ func (t *Table) isIdleExpired(r *resource) bool {
 const releasesPerTimeout = 4
 
 // releaseRarelyUsed releases host locks that were rarely used, or are not to be cached, and have been
-// idle for Config.ShortIdleTimeout. Each Tick releases a part of them, and none while minReleaseBatch
+// idle for Config.ShortIdleTimeout. Each Tick releases a part of them, and none while minReleasesAtOnce
 // commands have no answer.
 func (t *Table) releaseRarelyUsed() {
 	timeout := int64(t.cfg.ShortIdleTimeout)
 	dueSince := t.now - t.now%max(timeout/releasesPerTimeout, 1) - timeout
-	batch := minReleaseBatch - len(t.unanswered)
-	for n := 0; n < lowerChecksPerTick && batch > 0; n++ {
+	room := minReleasesAtOnce - len(t.unanswered)
+	for n := 0; n < lowerChecksPerTick && room > 0; n++ {
 		r := t.firstRecentIdle
 		if r == nil || r.idleSince > dueSince {
 			return
@@ -107,7 +107,7 @@ func (t *Table) releaseRarelyUsed() {
 		if r.host.effectiveMode() != queue.None && (!r.usage.isOften() || t.isUncacheable(r)) {
 			t.proposeLower(r, queue.None)
 			t.markDirty(r)
-			batch--
+			room--
 		}
 	}
 }

@@ -138,12 +138,12 @@ func (t *Table) replaceOwnLocks(l *Lock, own []*Lock) {
 		t.waitsWithOwn--
 	}
 	for _, o := range l.ownLocks() {
-		t.removeLister(o, l)
+		t.removeOwnLockUser(o, l)
 	}
 	l.waiting.ownLocks = l.waiting.ownLocks[:0]
 	for _, o := range own {
-		if _, isListed := t.listers[o][l]; o != l && o.resource != nil && !isListed {
-			t.addLister(o, l)
+		if _, isListed := t.ownLockUsers[o][l]; o != l && o.resource != nil && !isListed {
+			t.addOwnLockUser(o, l)
 			l.waiting.ownLocks = append(l.waiting.ownLocks, o)
 		}
 	}
@@ -158,14 +158,14 @@ func (t *Table) replaceOwnLocks(l *Lock, own []*Lock) {
 // block them.
 func (t *Table) addMutualOwnLocks(l *Lock) {
 	for _, o := range l.ownLocks() {
-		if _, isListed := t.listers[l][o]; o.waitResource() == nil || isListed {
+		if _, isListed := t.ownLockUsers[l][o]; o.waitResource() == nil || isListed {
 			continue
 		}
 		if len(o.ownLocks()) == 0 {
 			t.waitsWithOwn++
 		}
 		o.waiting.ownLocks = append(o.waiting.ownLocks, l)
-		t.addLister(l, o)
+		t.addOwnLockUser(l, o)
 	}
 }
 
@@ -233,7 +233,7 @@ func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
 
 // recheckOwnersWaits rechecks the waiting locks that list o among their own locks.
 func (t *Table) recheckOwnersWaits(o *Lock) {
-	for _, l := range t.waitingListers(o) {
+	for _, l := range t.waitingOwnLockUsers(o) {
 		if l.waitResource().q.WantedMode(l) != queue.None {
 			t.recheckWaiting(l)
 		}
@@ -242,12 +242,12 @@ func (t *Table) recheckOwnersWaits(o *Lock) {
 
 // removeFromOwnLocks removes o, which is no longer in the table, from all lists of own locks.
 func (t *Table) removeFromOwnLocks(o *Lock) {
-	for _, l := range t.waitingListers(o) {
+	for _, l := range t.waitingOwnLockUsers(o) {
 		i := slices.Index(l.ownLocks(), o)
 		if l.waiting.ownLocks = slices.Delete(l.waiting.ownLocks, i, i+1); len(l.waiting.ownLocks) == 0 {
 			t.waitsWithOwn--
 		}
-		t.removeLister(o, l)
+		t.removeOwnLockUser(o, l)
 		if l.waitResource().q.WantedMode(l) != queue.None {
 			own, intents := t.findExemptions(l, l.waitResource())
 			t.noteGrants(l.waitResource(), l.waitResource().q.SetOwn(l, own, intents))

@@ -17,7 +17,7 @@ type recallState struct {
 	isListed      bool       // the resource is in Table.recalled
 
 	removable           bool  // the host has permitted the removal of the file, and grants nothing before it has taken that back
-	takesBack           bool  // the last SetRemovable takes it back
+	isTakingBack        bool  // the last SetRemovable takes it back
 	unansweredRemovable uint8 // commands SetRemovable without an answer
 
 	details *recallDetails // nil: no request on another host is blocked
@@ -35,9 +35,9 @@ type recallDetails struct {
 
 // tryRecall is a recall for a try: it wants an answer.
 type tryRecall struct {
-	waiter uint64 // the session that waits for it
-	wanted queue.Mode
-	orphan bool // it asks to remove a file that lives on without its name
+	waiter      uint64 // the session that waits for it
+	wanted      queue.Mode
+	isForUnlink bool // it asks to remove a file that lives on without its name
 }
 
 // maxBounces is the number of recalls without a second local use after which a host lock is not cached.
@@ -84,7 +84,7 @@ func (t *Table) applyRecall(c state.Change) {
 	}
 	if c.Try {
 		details := r.recall.ensureDetails()
-		details.tries = append(details.tries, tryRecall{waiter: c.OtherSession, wanted: c.Wanted, orphan: c.Unlinked})
+		details.tries = append(details.tries, tryRecall{waiter: c.OtherSession, wanted: c.Wanted, isForUnlink: c.Unlinked})
 	} else {
 		if r.recall.mode == queue.None {
 			t.recallCount++
@@ -162,7 +162,7 @@ func (t *Table) answerRecalls() {
 			case r.host.effectiveMode() == queue.None: // a proposed command releases it
 			case try.wanted != queue.EX && r.host.raiseMode == queue.None && queue.Compatible(r.host.effectiveMode(), try.wanted):
 				// A proposed command lowers it enough. EX may be for a removal, which even NL forbids.
-			case try.orphan && r.outlivesName():
+			case try.isForUnlink && r.outlivesName():
 				t.permitRemoval(r)
 			default:
 				t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_InUse{InUse: &statepb.InUse{Ino: r.ino, Waiter: try.waiter}}}})

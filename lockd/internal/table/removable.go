@@ -22,7 +22,7 @@ func (r *resource) outlivesName() bool {
 
 // permitRemoval lets other hosts remove the name of a file that is locked here.
 func (t *Table) permitRemoval(r *resource) {
-	if r.recall.removable && !r.recall.takesBack && r.recall.unansweredRemovable > 0 {
+	if r.recall.removable && !r.recall.isTakingBack && r.recall.unansweredRemovable > 0 {
 		return // the command is under way
 	}
 	t.proposeRemovable(r, true)
@@ -54,14 +54,14 @@ func (t *Table) proposeRemovable(r *resource, removable bool) {
 
 // noteRemovable follows the proposal of a SetRemovable. The permission begins with the proposal, and ends with the answer.
 func (s *recallState) noteRemovable(removable bool) {
-	s.removable, s.takesBack = true, !removable
+	s.removable, s.isTakingBack = true, !removable
 	s.unansweredRemovable++
 }
 
 // removableAnswered follows the answer to a SetRemovable. The host grants locks again once the last one took the permission back.
 func (s *recallState) removableAnswered() {
 	s.unansweredRemovable--
-	if s.unansweredRemovable == 0 && s.takesBack {
-		s.removable, s.takesBack = false, false
+	if s.unansweredRemovable == 0 && s.isTakingBack {
+		s.removable, s.isTakingBack = false, false
 	}
 }

@@ -55,7 +55,7 @@ func (t *Table) beginRequest(l *Lock, mode queue.Mode, flags queue.Flags, own []
 	l.Flags = flags
 	alts := flags & queue.AlternateFlags
 	if alts != 0 && flags&queue.TryFlags == 0 {
-		alts |= altWait
+		alts |= waitAfterAlternates
 	}
 	l.waiting = &waitState{rank: t.lastRank, isConversion: conv, mainMode: mode, alternates: alts}
 	t.replaceOwnLocks(l, own)

@@ -101,7 +101,7 @@ func (t *Table) rebuildTree() {
 		case !ok:
 			missing = append(missing, r)
 		case parent == 0 && oldParent != 0:
-			t.makeOrphan(r)
+			t.unlinkResource(r)
 		case parent != oldParent:
 			move := state.Change{Ino: r.ino, Parent: oldParent, NewParent: parent}
 			t.applyMoved(move)

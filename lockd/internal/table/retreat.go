@@ -18,18 +18,18 @@ import (
 
 // wouldRetreat reports whether the waiting request o would retreat to r for l, or for another host if l is nil. It
 // would not if it or its owner has an intent at r by a held lock: then its own request counts as a conversion, too.
-func (t *Table) wouldRetreat(o *Lock, r *resource, l *Lock) bool {
-	if o.Mode.Intent() != queue.None || o == l || l != nil && slices.Contains(l.ownLocks(), o) {
+func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool {
+	if request.Mode.Intent() != queue.None || request == conversion || conversion != nil && slices.Contains(conversion.ownLocks(), request) {
 		return false
 	}
-	return !o.ownerHoldsAt(r)
+	return !request.ownerHoldsAt(r)
 }
 
 // countRetreatingIntents returns how many of the CR and CW intents at r belong to requests that would retreat.
-func (t *Table) countRetreatingIntents(r *resource, l *Lock) (n [2]uint32) {
-	for o := t.firstWaiting; o != nil; o = o.waiting.next {
-		if t.wouldRetreat(o, r, l) {
-			m := o.intentsAt(r)
+func (t *Table) countRetreatingIntents(r *resource, conversion *Lock) (n [2]uint32) {
+	for request := t.firstWaiting; request != nil; request = request.waiting.next {
+		if t.wouldRetreat(request, r, conversion) {
+			m := request.intentsAt(r)
 			n[0] += m[0]
 			n[1] += m[1]
 		}
@@ -43,17 +43,17 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 	if !waiting || !head.Convert {
 		return false
 	}
-	l := head.Holder
+	conversion := head.Holder
 	var retreating [2]uint32
 	var blocking [2]bool
-	for b := range r.q.Blockers(l) {
+	for b := range r.q.Blockers(conversion) {
 		switch {
 		case b.Ceiling:
 		case !b.Intent, int(b.Count) > t.waitIntents[r][intentIndex(b.Mode)]:
 			return false
 		default:
 			if retreating == [2]uint32{} {
-				retreating = t.countRetreatingIntents(r, l)
+				retreating = t.countRetreatingIntents(r, conversion)
 			}
 			i := intentIndex(b.Mode)
 			if blocking[i] = b.Count == retreating[i]; !blocking[i] {
@@ -61,7 +61,7 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 			}
 		}
 	}
-	return t.retreatAll(r, l, blocking)
+	return t.retreatAll(r, conversion, blocking)
 }
 
 // retreatForHost does the same for a request of another host for the mode wanted.
@@ -89,72 +89,72 @@ func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 
 // retreatAll makes the requests below r retreat to r that have an intent there of a kind set in blocking, unless they
 // belong to l's owner. It reports whether any did.
-func (t *Table) retreatAll(r *resource, l *Lock, blocking [2]bool) bool {
+func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool {
 	if blocking == [2]bool{} {
 		return false
 	}
 	var retreating []*Lock
-	for o := t.firstWaiting; o != nil; o = o.waiting.next {
-		if n := o.intentsAt(r); t.wouldRetreat(o, r, l) && (blocking[0] && n[0] > 0 || blocking[1] && n[1] > 0) {
-			retreating = append(retreating, o)
+	for request := t.firstWaiting; request != nil; request = request.waiting.next {
+		if n := request.intentsAt(r); t.wouldRetreat(request, r, conversion) && (blocking[0] && n[0] > 0 || blocking[1] && n[1] > 0) {
+			retreating = append(retreating, request)
 		}
 	}
-	for _, o := range retreating { // no request below may overtake one that retreats, too; reconcileHostLock restores the ceiling
-		for a := o.waitResource(); a != r; a = a.parent {
+	for _, request := range retreating { // no request below may overtake one that retreats, too; reconcileHostLock restores the ceiling
+		for a := request.waitResource(); a != r; a = a.parent {
 			a.q.SetCeiling(queue.None)
 			t.markDirty(a)
 		}
 	}
-	for _, o := range retreating {
-		t.retreatTo(o, r)
+	for _, request := range retreating {
+		t.retreatTo(request, r)
 	}
 	slices.SortFunc(retreating, func(a, b *Lock) int { return int(b.waiting.rank - a.waiting.rank) })
-	for _, o := range retreating { // each is put at the head, the oldest last, so that it comes first
-		t.waitAfterRetreat(o, r)
+	for _, request := range retreating { // each is put at the head, the oldest last, so that it comes first
+		t.waitAfterRetreat(request, r)
 	}
 	return len(retreating) > 0
 }
 
 // retreatTo withdraws a request from the queue where it waits, up to r. It is in no queue until waitAfterRetreat.
-func (t *Table) retreatTo(o *Lock, r *resource) {
-	path := slices.Clone(t.requestPath(o))
-	i, j := slices.Index(path, r), slices.Index(path, o.waitResource())
+func (t *Table) retreatTo(request *Lock, r *resource) {
+	path := slices.Clone(t.requestPath(request))
+	i, j := slices.Index(path, r), slices.Index(path, request.waitResource())
 	if i < 0 || j <= i {
-		panic(fmt.Sprintf("table: inode %d: a request that waits at %d retreats to %d", o.Ino, o.waitResource().ino, r.ino))
+		panic(fmt.Sprintf("table: inode %d: a request that waits at %d retreats to %d", request.Ino, request.waitResource().ino, r.ino))
 	}
-	at := o.waitResource()
-	grants, was := at.q.Cancel(o)
+	at := request.waitResource()
+	grants, was := at.q.Cancel(request)
 	if !was {
-		panic(fmt.Sprintf("table: inode %d: a request that retreats does not wait at %d", o.Ino, at.ino))
+		panic(fmt.Sprintf("table: inode %d: a request that retreats does not wait at %d", request.Ino, at.ino))
 	}
 	t.noteGrants(at, grants)
-	t.setWaitResource(o, r)
-	t.recheckOwnersWaits(o) // before its intents are released, see replaceGrant
+	t.setWaitResource(request, r)
+	t.recheckOwnersWaits(request) // before its intents are released, see replaceGrant
 	for _, s := range path[j:] {
-		if s.host.raiseWaiter == o {
+		if s.host.raiseWaiter == request {
 			s.host.raiseWaiter = nil
 		}
 		t.markDirty(s)
 	}
 	for _, a := range path[i:j] {
-		t.noteGrants(a, a.q.ReleaseIntent(o.Wanted.Intent()))
+		t.noteGrants(a, a.q.ReleaseIntent(request.Wanted.Intent()))
 		t.markDirty(a)
 	}
 }
 
 // waitAfterRetreat queues a request at r after its retreat. It waits there as a new request behind the conversions,
 // even if its owner holds something there: the caller may not have looked for own locks at r yet, see Waiting.
-func (t *Table) waitAfterRetreat(o *Lock, r *resource) {
+func (t *Table) waitAfterRetreat(request *Lock, r *resource) {
 	t.lastPlace++
-	o.waiting.place = -t.lastPlace
-	req := queue.Request[*Lock]{Holder: o, Mode: o.modeAt(r), Intent: true, Flags: queue.HeadQue}
+	request.waiting.place = -t.lastPlace
+	req := queue.Request[*Lock]{Holder: request, Mode: request.modeAt(r), Intent: true, Flags: queue.HeadQue}
 	if out, _ := r.q.Request(req); out == queue.Granted {
-		t.passedLocks = append(t.passedLocks, passedLock{o, r})
+		t.passedLocks = append(t.passedLocks, passedLock{request, r})
 		return
 	}
-	if o.isTry() && t.isBlockedHere(o, r) {
-		t.refuseRequest(o, Busy)
+	if request.isTry() && t.isBlockedHere(request, r) {
+		t.refuseRequest(request, Busy)
 		return
 	}
-	t.emit(Event{Kind: Waiting, Lock: o, Ino: r.ino})
+	t.emit(Event{Kind: Waiting, Lock: request, Ino: r.ino})
 }

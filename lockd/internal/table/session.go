@@ -54,7 +54,7 @@ func (t *Table) EndSession() {
 	}
 	clear(t.resources)
 	clear(t.firstWaitingFor)
-	clear(t.listers)
+	clear(t.ownLockUsers)
 	clear(t.waitIntents)
 	t.firstResource, t.lastResource, t.firstIdle, t.lastIdle, t.idleCount = nil, nil, nil, nil, 0
 	t.unanswered, t.passedLocks, t.deferred, t.dirtyResources, t.recalled = nil, nil, nil, nil, nil
@@ -67,7 +67,7 @@ func (t *Table) EndSession() {
 	}
 	for _, l := range waiting {
 		mode, flags, since := l.waiting.mainMode, l.Flags, l.Since
-		try := l.isTry() && l.waiting.alternates&altWait == 0
+		try := l.isTry() && l.waiting.alternates&waitAfterAlternates == 0
 		resetLock(l)
 		if try {
 			t.emit(Event{Kind: Refused, Lock: l, Reason: Busy})

@@ -31,8 +31,8 @@ type Table struct {
 	lowerChecksLeft           int         // entries of unusedWrites still to be checked this time
 	recalled                  []*resource // every recalled resource, and some whose recall has ended
 
-	listers     map[*Lock]map[*Lock]struct{} // for each lock, the locks that have it in their ownLocks
-	waitIntents map[*resource][2]int         // CR and CW intents of waiting locks that have no other intent
+	ownLockUsers map[*Lock]map[*Lock]struct{} // for each lock, the locks that have it in their ownLocks
+	waitIntents  map[*resource][2]int         // CR and CW intents of waiting locks that have no other intent
 
 	lastPersistentID uint32
 	leaving          []*Lock // see Leave
@@ -61,7 +61,7 @@ type Table struct {
 func New(cfg Config) *Table {
 	return &Table{
 		cfg: cfg.withDefaults(), resources: make(map[uint64]*resource), firstWaitingFor: make(map[uint64]*Lock),
-		listers: make(map[*Lock]map[*Lock]struct{}), waitIntents: make(map[*resource][2]int), grantsFrozen: true,
+		ownLockUsers: make(map[*Lock]map[*Lock]struct{}), waitIntents: make(map[*resource][2]int), grantsFrozen: true,
 	}
 }
 
@@ -120,7 +120,7 @@ func (t *Table) noteGrants(r *resource, grants []queue.Grant[*Lock]) {
 	}
 	if len(grants) > 0 {
 		t.passCount += len(grants)
-		t.deferIfEnough(r)
+		t.deferQueueIfPartIsFull(r)
 	}
 }
 

@@ -14,7 +14,7 @@ func (t *Table) applyRemoved(c state.Change) {
 		return
 	}
 	if c.Unlinked {
-		t.makeOrphan(r)
+		t.unlinkResource(r)
 		t.processChanges()
 		return
 	}
@@ -42,9 +42,9 @@ func (t *Table) applyRemoved(c state.Change) {
 	}
 }
 
-// makeOrphan takes a file out of the tree. Its locks give up their intents. Requests that stand for the name are refused.
-func (t *Table) makeOrphan(r *resource) {
-	r.recall.removable, r.recall.takesBack = false, false
+// unlinkResource takes a file out of the tree. Its locks give up their intents. Requests that stand for the name are refused.
+func (t *Table) unlinkResource(r *resource) {
+	r.recall.removable, r.recall.isTakingBack = false, false
 	t.markDirty(r)
 	for _, l := range slices.Collect(t.LocksOf(r.ino)) {
 		if l.Mode == queue.None && !l.OutlivesName {

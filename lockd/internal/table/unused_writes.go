@@ -27,13 +27,13 @@ func (t *Table) noteUnusedWrite(r *resource) {
 }
 
 // lowerUnusedWrites lowers host locks in PW or EX that no process has used in such a mode for
-// Config.UnusedWriteTimeout. Each Tick lowers a part of them, and none while minReleaseBatch commands have no answer.
+// Config.UnusedWriteTimeout. Each Tick lowers a part of them, and none while minReleasesAtOnce commands have no answer.
 func (t *Table) lowerUnusedWrites() {
 	if t.lowerChecksLeft == 0 && t.now >= t.nextLowering {
 		t.lowerChecksLeft, t.nextLowering = len(t.unusedWrites), t.now+int64(t.cfg.UnusedWriteTimeout)/loweringsPerTimeout
 	}
-	batch := minReleaseBatch - len(t.unanswered)
-	for n := 0; n < lowerChecksPerTick && t.lowerChecksLeft > 0 && batch > 0; n++ {
+	room := minReleasesAtOnce - len(t.unanswered)
+	for n := 0; n < lowerChecksPerTick && t.lowerChecksLeft > 0 && room > 0; n++ {
 		r := t.unusedWrites[0]
 		t.unusedWrites[0] = nil
 		t.unusedWrites = t.unusedWrites[1:]
@@ -47,7 +47,7 @@ func (t *Table) lowerUnusedWrites() {
 		default:
 			r.host.inUnusedWrites = false
 			t.proposeLower(r, r.modeWithoutWrites(use))
-			batch--
+			room--
 		}
 	}
 }

@@ -9,15 +9,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestManyUnusedWritesAreLoweredInBatches checks that a hundred thousand unused locks in EX are lowered in batches, so
+// TestManyUnusedWritesAreLoweredInParts checks that a hundred thousand unused locks in EX are lowered in batches, so
 // that a request never waits behind more than one batch.
-func TestManyUnusedWritesAreLoweredInBatches(t *testing.T) { lowerInBatches(t, time.Hour, queue.PR) }
+func TestManyUnusedWritesAreLoweredInParts(t *testing.T) { lowerInParts(t, time.Hour, queue.PR) }
 
-func TestManyRarelyUsedLocksAreReleasedInBatches(t *testing.T) {
-	lowerInBatches(t, time.Second, queue.None)
+func TestManyRarelyUsedLocksAreReleasedInParts(t *testing.T) {
+	lowerInParts(t, time.Second, queue.None)
 }
 
-func lowerInBatches(t *testing.T, shortIdleTimeout time.Duration, keep queue.Mode) {
+func lowerInParts(t *testing.T, shortIdleTimeout time.Duration, keep queue.Mode) {
 	const locks = 100_000
 	tree := fakeTree{1: 0}
 	for ino := range uint64(locks) {
@@ -32,14 +32,14 @@ func lowerInBatches(t *testing.T, shortIdleTimeout time.Duration, keep queue.Mod
 	now := int64(4 * time.Second)
 	lowered := 0
 	for ticks := 0; lowered < locks; ticks++ {
-		if ticks > locks/minReleaseBatch+locks/lowerChecksPerTick+10 {
+		if ticks > locks/minReleasesAtOnce+locks/lowerChecksPerTick+10 {
 			t.Fatalf("%d of %d locks are lowered after %d ticks", lowered, locks, ticks)
 		}
 		now += int64(25 * time.Millisecond)
 		tab.Tick(now)
 		waiting := tab.output.Proposals
 		tab.Tick(now) // without answers, no more commands follow
-		if n := len(tab.output.Proposals); n != len(waiting) || n > minReleaseBatch {
+		if n := len(tab.output.Proposals); n != len(waiting) || n > minReleasesAtOnce {
 			t.Fatalf("%d commands at once, then %d", len(waiting), n)
 		}
 		for _, cmd := range waiting {

@@ -33,27 +33,27 @@ func (t *Table) appendWaitsWithin(waits []*Lock, r *resource) []*Lock {
 	return waits
 }
 
-// addLister records that the request of l lists o among its own locks.
-func (t *Table) addLister(o, l *Lock) {
-	if t.listers[o] == nil {
-		t.listers[o] = make(map[*Lock]struct{})
+// addOwnLockUser records that the request of l lists o among its own locks.
+func (t *Table) addOwnLockUser(o, l *Lock) {
+	if t.ownLockUsers[o] == nil {
+		t.ownLockUsers[o] = make(map[*Lock]struct{})
 	}
-	t.listers[o][l] = struct{}{}
+	t.ownLockUsers[o][l] = struct{}{}
 }
 
-// removeLister undoes addLister.
-func (t *Table) removeLister(o, l *Lock) {
-	if delete(t.listers[o], l); len(t.listers[o]) == 0 {
-		delete(t.listers, o)
+// removeOwnLockUser undoes addOwnLockUser.
+func (t *Table) removeOwnLockUser(o, l *Lock) {
+	if delete(t.ownLockUsers[o], l); len(t.ownLockUsers[o]) == 0 {
+		delete(t.ownLockUsers, o)
 	}
 }
 
-// waitingListers returns the waiting locks that list o among their own locks.
-func (t *Table) waitingListers(o *Lock) (locks []*Lock) {
-	if len(t.listers) == 0 {
+// waitingOwnLockUsers returns the waiting locks that list o among their own locks.
+func (t *Table) waitingOwnLockUsers(o *Lock) (locks []*Lock) {
+	if len(t.ownLockUsers) == 0 {
 		return nil
 	}
-	for l := range t.listers[o] {
+	for l := range t.ownLockUsers[o] {
 		if l.waitResource() != nil {
 			locks = append(locks, l)
 		}

@@ -1,21 +1,21 @@
-package propose
+package pending
 
 import "testing"
 
-func TestEntriesWaitForTheAnswersToCommittedOnes(t *testing.T) {
+func TestEntriesWaitForTheAnswersToStoredOnes(t *testing.T) {
 	q := NewQueue[int](1)
 	for range 2 * maxUnanswered {
 		q.Add(new(Command[int]))
 	}
 	sent := 0
-	for q.HasBatch() {
-		sent += len(q.NextBatch())
+	for q.CanPropose() {
+		sent += len(q.TakeForEntry())
 		q.EntryDone(nil)
 	}
 	if sent != maxUnanswered {
 		t.Fatalf("%d commands are proposed without an answer, want %d", sent, maxUnanswered)
 	}
-	if q.TakeAnswered(1); !q.HasBatch() {
+	if q.TakeAnswered(1); !q.CanPropose() {
 		t.Error("no entry follows an answer")
 	}
 }

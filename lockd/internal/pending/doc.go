@@ -1,7 +1,7 @@
-// Package propose holds the commands of one session that the replicated state has not answered yet. It numbers them, packs them into log
+// Package pending holds the commands of one session that the replicated state has not answered yet. It numbers them, packs them into log
 // entries, and decides when the next entry may be proposed and which commands must be proposed again.
 //
-//	Add ──► waiting ── NextBatch, EncodeEntry ──► proposed ── TakeAnswered ──► Command.Finish
+//	Add ──► waiting ── TakeForEntry, EncodeEntry ──► proposed ── TakeAnswered ──► Command.Finish
 //	           ▲                                     │
 //	           └──────────── ResendAll ──────────────┘  a proposal failed, or the state reported a gap in the numbers
 //
@@ -9,4 +9,4 @@
 // twice, and after a failure a [Queue] proposes everything again that is not answered.
 //
 // The package is pure: package lockd locks its mutex around each call, gives the entries to the log and waits for the pauses.
-package propose
+package pending

@@ -1,4 +1,4 @@
-package propose
+package pending
 
 import (
 	"google.golang.org/protobuf/encoding/protowire"
@@ -12,8 +12,8 @@ import (
 
 // Field numbers of Batch and Command in state.proto.
 const (
-	batchVersion   protowire.Number = 1
-	batchCommand   protowire.Number = 2
+	entryVersion   protowire.Number = 1
+	entryCommand   protowire.Number = 2
 	commandSession protowire.Number = 1
 	commandSeq     protowire.Number = 2
 )
@@ -27,9 +27,9 @@ func EncodeCommand(cmd *statepb.Command) []byte {
 	return body
 }
 
-// appendBatch appends the start of an entry of a format level.
-func appendBatch(entry []byte, level uint32) []byte {
-	entry = protowire.AppendTag(entry, batchVersion, protowire.VarintType)
+// appendEntryStart appends the start of an entry of a format level.
+func appendEntryStart(entry []byte, level uint32) []byte {
+	entry = protowire.AppendTag(entry, entryVersion, protowire.VarintType)
 	return protowire.AppendVarint(entry, uint64(level))
 }
 
@@ -40,7 +40,7 @@ func appendCommand(entry []byte, session, seq uint64, body []byte) []byte {
 	head = protowire.AppendVarint(head, session)
 	head = protowire.AppendTag(head, commandSeq, protowire.VarintType)
 	head = protowire.AppendVarint(head, seq)
-	entry = protowire.AppendTag(entry, batchCommand, protowire.BytesType)
+	entry = protowire.AppendTag(entry, entryCommand, protowire.BytesType)
 	entry = protowire.AppendVarint(entry, uint64(len(head)+len(body)))
 	entry = append(entry, head...)
 	return append(entry, body...)

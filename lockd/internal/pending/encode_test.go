@@ -1,4 +1,4 @@
-package propose
+package pending
 
 import (
 	"testing"
@@ -19,7 +19,7 @@ func TestEncode(t *testing.T) {
 		{Session: 3, Seq: 9, Op: &statepb.Command_Make{Make: &statepb.Make{Parent: 1, Name: []byte("a\xff"), Lock: true}}},
 	}
 	size := 0
-	entry := appendBatch(nil, state.FirstLevel)
+	entry := appendEntryStart(nil, state.FirstLevel)
 	for _, cmd := range cmds {
 		body := EncodeCommand(cmd)
 		size += len(body) + commandOverhead

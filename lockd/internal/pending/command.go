@@ -1,4 +1,4 @@
-package propose
+package pending
 
 import (
 	"google.golang.org/protobuf/proto"

@@ -1,4 +1,4 @@
-package propose
+package pending
 
 import (
 	"iter"
@@ -115,8 +115,8 @@ func (q *Queue[L]) TakeAnswered(seq uint64) *Command[L] {
 // Clear removes all commands.
 func (q *Queue[L]) Clear() { q.list, q.sent = nil, 0 }
 
-// HasBatch reports whether an entry may be proposed now.
-func (q *Queue[L]) HasBatch() bool {
+// CanPropose reports whether an entry may be proposed now.
+func (q *Queue[L]) CanPropose() bool {
 	waiting, most := len(q.list)-q.sent, usualEntries
 	switch {
 	case waiting >= maxCommands:
@@ -127,30 +127,30 @@ func (q *Queue[L]) HasBatch() bool {
 	return waiting > 0 && q.entries < most && q.sent < maxUnanswered && !q.failed && !q.pausing
 }
 
-// NextBatch returns the commands for the next entry. EntryDone must be called when the proposal of that entry has ended.
-func (q *Queue[L]) NextBatch() (batch []*Command[L]) {
+// TakeForEntry returns the commands for the next entry. EntryDone must be called when the proposal of that entry has ended.
+func (q *Queue[L]) TakeForEntry() (commands []*Command[L]) {
 	size := 0
-	for q.sent < len(q.list) && len(batch) < maxCommands {
+	for q.sent < len(q.list) && len(commands) < maxCommands {
 		c := q.list[q.sent]
-		if size += c.size() + commandOverhead; size > maxBytes && len(batch) > 0 {
+		if size += c.size() + commandOverhead; size > maxBytes && len(commands) > 0 {
 			break
 		}
-		batch = append(batch, c)
+		commands = append(commands, c)
 		q.sent++
 	}
 	q.entries++
-	return batch
+	return commands
 }
 
 // EncodeEntry encodes a batch whose commands all have a Body, for a cluster of a format level. It may be called while other goroutines use
 // the queue.
-func (q *Queue[L]) EncodeEntry(batch []*Command[L], level uint32) []byte {
+func (q *Queue[L]) EncodeEntry(commands []*Command[L], level uint32) []byte {
 	size := 2 + commandOverhead
-	for _, c := range batch {
+	for _, c := range commands {
 		size += len(c.Body) + commandOverhead
 	}
-	entry := appendBatch(make([]byte, 0, size), level)
-	for _, c := range batch {
+	entry := appendEntryStart(make([]byte, 0, size), level)
+	for _, c := range commands {
 		entry = appendCommand(entry, q.session, c.Seq, c.Body)
 	}
 	return entry
