@@ -10,7 +10,7 @@ import (
 )
 
 // In a view with orphans a file can be removed while it is open, on whatever host. It then stays in the replicated state without a name, as an
-// orphan, for the hosts that use it (state/orphan.go). A host that only has it open reads it from the state or, once it has ended there, from
+// orphan, for the hosts that use it (state/unlinked_file.go). A host that only has it open reads it from the state or, once it has ended there, from
 // its own copy (open_nodes.go). When a program locks or changes it, the host first becomes a keeper of it.
 
 // removal says how to remove a file that may be open.

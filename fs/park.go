@@ -9,7 +9,7 @@ import (
 )
 
 // This file parks requests. A handler that is about to wait first parks its request, so that the loop's next reader takes over and other
-// requests go on. The functions here park the request and then wait. The wait for a lock itself is in lockd/wait.go.
+// requests go on. The functions here park the request and then wait. The wait for a lock itself is in lockd/lock_wait.go.
 
 // call returns the lockd.Call of a request.
 func (f *FS) call(h *fuse.InHeader, cancel <-chan struct{}) *lockd.Call {

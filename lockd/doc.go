@@ -15,18 +15,18 @@
 //
 // # Where things are
 //
-//	a process requests a lock                     request.go
-//	a blocked request sleeps, and is woken        wait.go
-//	a lock is released, lost, or expires          release.go
+//	a process requests a lock                     lock_request.go
+//	a blocked request sleeps, and is woken        lock_wait.go
+//	a lock is released, lost, or expires          lock_release.go
 //	a lock outlives its process, and is adopted   persistent.go
 //	a lock is fenced; its holder is ended         fence.go, fenced_ranges.go, fence_change.go, guard.go; holder_end.go
-//	a command is proposed                         execute.go, then proposer.go
-//	a command is answered                         answers.go
-//	an entry or snapshot of the log is applied    applied.go, snapshot.go
-//	a session is opened; its lease ends           session_open.go; session_end.go
+//	a command is proposed                         command_execute.go, then command_proposer.go
+//	a command is answered                         command_answers.go
+//	an entry or snapshot of the log is applied    apply_entry.go, apply_snapshot.go
+//	a session is opened; its lease ends           session_open.go; session_loss.go
 //	a deadlock is found and ended                 deadlock.go, self_deadlock.go
 //	a program reads notices                       subscription.go, from notifier.go
-//	how the parts of a Host are connected         parts.go
+//	how the parts of a Host are connected         host_parts.go
 //
 // # What blocks
 //

@@ -53,7 +53,7 @@ type Host struct {
 
 	hasLostLeader atomic.Bool
 
-	writesFile *os.File // in which this run notes the locks for writing, see former_writes.go; nil: it does not
+	writesFile *os.File // in which this run notes the locks for writing, see crash_write_locks.go; nil: it does not
 	closing    sync.Once
 	closeErr   error
 

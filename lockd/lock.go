@@ -1,4 +1,4 @@
-// The lock of one open descriptor. It is requested in request.go, waits in wait.go, and ends in release.go.
+// The lock of one open descriptor. It is requested in lock_request.go, waits in lock_wait.go, and ends in lock_release.go.
 
 package lockd
 

@@ -13,20 +13,20 @@
 //
 // # Files
 //
-//	log entries             entry.go (encoding), apply.go (which method carries out which command), work.go (the bound of an entry)
-//	results                 change.go, code.go
+//	log entries             entry.go (encoding), apply.go (which method carries out which command), entry_steps.go (the bound of an entry)
+//	results                 change.go, result_code.go
 //	data                    state.go, view.go, limits.go; check.go and check_*.go have the invariants
-//	tree                    node.go, tree.go, rename.go, removal_check.go, orphan.go, attr.go, value.go, update.go, semaphore.go, diff.go,
+//	tree                    node.go, tree.go, rename.go, removal_check.go, unlinked_file.go, attr.go, value_commit.go, value_update.go, slots.go, tree_diff.go,
 //	                        link.go
 //	moves without a walk    subtree_marks.go, subtree_heights.go
-//	hosts and sessions      host.go, session.go, session_end.go, session_index.go, watch.go (notices for other hosts)
-//	host locks              lock.go (acquire, release), contended_lock.go, lock_tree.go, recall.go, lock_delay.go, host_lock.go (listings)
-//	inherited attributes    inherited.go, fence.go
+//	hosts and sessions      host_list.go, session.go, session_end.go, session_index.go, remote_notices.go (notices for other hosts)
+//	host locks              host_lock_acquire.go (acquire, release), host_lock_contended.go, host_lock_tree.go, recall.go, lock_delay.go, host_lock_listing.go (listings)
+//	inherited attributes    xattr_inheritance.go, fence.go
 //	persistent locks        persistent.go, orphan_lock.go
 //	byte-range locks        ranges.go, range_grant.go, range_file.go, range_tree.go, range_index.go, range_deadlock.go
-//	deadlocks of processes  report.go, report_index.go, report_queue.go, deadlock_search.go, cycle_finder.go, suspicion.go,
+//	deadlocks of processes  report.go, report_index.go, report_queue.go, deadlock_search.go, deadlock_cycle_finder.go, deadlock_suspicion.go,
 //	                        deadlock_record.go
-//	snapshots               snapshot.go, snapshot_read.go, snapshot_load.go, snapshot_reports.go, reset.go (restore into a new cluster)
+//	snapshots               snapshot.go, snapshot_read.go, snapshot_load.go, snapshot_reports.go, snapshot_restore.go (restore into a new cluster)
 //
 // # Sessions and locks
 //
@@ -44,7 +44,7 @@
 // The sequence number of a session's command must be that of the session's last command plus one. A repeated command is
 // ignored. A command after a gap changes nothing and is answered with [SeqGap], and the host sends all commands from the gap
 // on again. A command of a session that has ended is answered with [CommandDone] and [NoSession]. Commands without a session
-// are harmless when repeated. [SeqGap] also answers the commands for which an entry has no steps left (work.go).
+// are harmless when repeated. [SeqGap] also answers the commands for which an entry has no steps left (entry_steps.go).
 //
 // # Recalls
 //

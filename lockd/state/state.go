@@ -16,7 +16,7 @@ type State struct {
 	subtreeMarks    subtreeMarks
 	subtreeHeights  subtreeHeights
 
-	workSteps     int // steps that the entry may still spend, see work.go
+	workSteps     int // steps that the entry may still spend, see entry_steps.go
 	stepsPerEntry int // see SetStepsPerEntry
 	queueLimit    int // maxQueuedSearches, except in tests
 

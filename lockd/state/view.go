@@ -30,7 +30,7 @@ type View struct {
 	ranges           inodeMap[*fileRanges]
 	unlinked         inodeMap[[]uint64] // keepers, in ascending order; views share the slices
 	delays           inodeMap[lockDelay]
-	protectionsBelow inodeMap[[]protectionCount] // by directory, see inherited.go; views share the slices
+	protectionsBelow inodeMap[[]protectionCount] // by directory, see xattr_inheritance.go; views share the slices
 	reports          reportTree
 	persistent       *btree.BTreeG[*PersistentLock]
 	sessions         inodeMap[*session]         // by ID

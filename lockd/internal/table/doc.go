@@ -15,11 +15,11 @@
 //
 //   - Table.TryRequest (grant.go) is the hot path, and Table.Request (request.go) the one that waits.
 //   - Table.reconcileHostLock (host_lock.go) decides on the host lock of a resource after every change.
-//   - Table.ApplyChange (change.go) receives the decisions of the cluster.
+//   - Table.ApplyChange (apply_change.go) receives the decisions of the cluster.
 //   - Table.assignToken (token.go) makes the token of a grant.
 //   - persistent.go and adopt.go have the locks that outlive their process.
 //   - deferred_grants.go divides the grants to a crowd into parts.
-//   - pause.go and handover.go have the way from one daemon to the next.
+//   - pause.go and take_over.go have the way from one daemon to the next.
 //   - The scripts in testdata show each rule by an example.
 //
 // # Terms
@@ -66,7 +66,7 @@
 // unused_writes.go.
 //
 // The recall for a posix removal may have another answer, since locks of the mount view posix go on without the name of their file:
-// see removable.go.
+// see removal_permission.go.
 //
 // # Owners
 //

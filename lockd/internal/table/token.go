@@ -27,7 +27,7 @@ func (t *Table) assignToken(l *Lock, mode queue.Mode) {
 		r.host.tokenCount++
 		l.Token = t.currentToken(r)
 		if r.host.tokenCount >= MaxTokenCount {
-			t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r))) // usually lower than before; testdata/spent has the exception
+			t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r))) // usually lower than before; testdata/retreat_after_cohort has the exception
 		}
 	} else if !mode.Writes() {
 		l.Token = t.currentToken(r)

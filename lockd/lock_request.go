@@ -1,4 +1,4 @@
-// How a process requests and converts a lock. A request that the host can grant from its cache is granted here; others wait, see wait.go.
+// How a process requests and converts a lock. A request that the host can grant from its cache is granted here; others wait, see lock_wait.go.
 
 package lockd
 
@@ -17,7 +17,7 @@ type Request struct {
 	Wait  time.Duration // then ErrTimeout; 0: without end
 	TTL   time.Duration // time after the grant at which the lock is lost; 0: never, and for a conversion: as before
 	// ResumeWithin is how long the request keeps its place in the queue after an interrupt, so that the caller can repeat it: see
-	// interrupted.go. 0: it loses its place.
+	// lock_interrupt.go. 0: it loses its place.
 	ResumeWithin time.Duration
 	Task         uint32 // the part of its process that makes a new request; 0: the whole process. See areRivalTasks
 	Opens        bool   // open(2) makes the request: no process has the descriptor before the answer

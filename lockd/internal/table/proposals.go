@@ -21,7 +21,7 @@ type commandStep struct {
 	lock          *Lock // the waiting lock that needs the raise; nil: the command only lowers, or another table proposed it
 	isRaise       bool
 	isNullRequest bool // it requests NL in addition to a waiting raise
-	setsRemovable bool // see removable.go
+	setsRemovable bool // see removal_permission.go
 }
 
 // propose adds a command to the output and to the unanswered ones.

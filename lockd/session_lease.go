@@ -1,4 +1,4 @@
-// The session of this host and its lease. The lease ends in session_end.go.
+// The session of this host and its lease. The lease ends in session_loss.go.
 
 package lockd
 

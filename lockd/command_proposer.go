@@ -18,7 +18,7 @@ type (
 )
 
 // proposer numbers the commands of this host's session and hands them to the log, in order and several in one entry. The commands wait in a
-// [pending.Queue] until the state answers them, see answers.go.
+// [pending.Queue] until the state answers them, see command_answers.go.
 type proposer struct {
 	*core
 	table   *table.Table
