@@ -16,17 +16,21 @@
 // # Where things are
 //
 //	a process requests a lock                     lock_request.go
-//	a blocked request sleeps, and is woken        lock_wait.go
-//	a lock is released, lost, or expires          lock_release.go
+//	a blocked request sleeps; it is woken         lock_wait.go; lock_wakeup.go
+//	a lock is released or lost; it expires        lock_release.go; lock_ttl.go
 //	a lock outlives its process, and is adopted   persistent.go
-//	a lock is fenced; its holder is ended         fence.go, fenced_ranges.go, fence_change.go, guard.go; holder_end.go
+//	a lock is fenced; its holder is ended         fence*.go, guard.go; holder_end.go
+//	a value is committed                          value_commit.go
 //	a command is proposed                         command_execute.go, then command_proposer.go
 //	a command is answered                         command_answers.go
 //	an entry or snapshot of the log is applied    apply_entry.go, apply_snapshot.go
-//	a session is opened; its lease ends           session_open.go; session_loss.go
-//	a deadlock is found and ended                 deadlock.go, self_deadlock.go
+//	a session is opened, renewed, and lost        session_*.go, ticker.go
+//	locks and waits are reported to the cluster   reporter.go, report_*.go
+//	a deadlock is confirmed and ended             deadlock.go, self_deadlock.go
 //	a program reads notices                       subscription.go, from notifier.go
-//	how the parts of a Host are connected         host_parts.go
+//	the next daemon takes over                    suspend.go, handover.go, take_over.go
+//	a host shuts down                             host_shutdown.go
+//	the parts of a Host are connected             host_parts.go
 //
 // # What blocks
 //

@@ -1,4 +1,4 @@
-// A host from its start to its end.
+// A host, its start, and what it does each time that it releases its mutex.
 
 package lockd
 
@@ -8,7 +8,6 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
-	"time"
 	"unicode/utf8"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
@@ -115,10 +114,6 @@ func New(cfg Config) *Host {
 // be called before Start.
 func (h *Host) OnLost(f func()) { h.onLost = append(h.onLost, f) }
 
-// OnDrain adds a function that is called when the host shuts down. It releases the locks that no program holds, so that Drain does not wait
-// for them. OnDrain must be called before Start.
-func (h *Host) OnDrain(f func()) { h.onDrain = append(h.onDrain, f) }
-
 // Start ends the sessions of former runs of this daemon, if no process can still work under them. Then it opens a session and waits until
 // that is applied. Applied and Restored may be called before, and then only change the view. After an error the host continues to try until
 // it is closed.
@@ -154,75 +149,6 @@ func (h *Host) startGoroutines() {
 	go h.proposer.run()
 	go h.runTicker()
 	go h.reporter.run()
-}
-
-// Drain refuses new locks and waits until all are released, or the context is done: then the remaining locks are lost. Operations on names,
-// commits and releases still work. Then Drain waits for the holders that are sure to be ended, at most for one session.
-func (h *Host) Drain(ctx context.Context) {
-	h.mu.Lock()
-	if h.phase != running {
-		h.mu.Unlock()
-		return
-	}
-	h.phase = draining
-	h.idle = make(chan struct{})
-	idle := h.idle
-	h.refuseWaiting(ErrDraining)
-	h.unlock()
-	for _, f := range h.onDrain {
-		f()
-	}
-	select {
-	case <-idle:
-	case <-ctx.Done():
-	case <-h.stopped:
-	}
-	h.mu.Lock()
-	h.loseLocks("the host shuts down")
-	h.unlock()
-	h.awaitHoldersWithin(h.SessionTTL() + h.SessionTTL()/marginPart) // each holder has its own limit of one session
-}
-
-// Close ends the session and all goroutines. It waits at most OpTimeout until the end of the session is applied. Callers that still wait
-// get ErrClosed, ErrDraining or ErrLost. If a holder that is sure to be ended still lives after that time, the session expires instead.
-func (h *Host) Close() error { return h.CloseWithin(h.cfg.OpTimeout) }
-
-// CloseWithin is Close with another limit, for a cluster that has no majority.
-func (h *Host) CloseWithin(limit time.Duration) error {
-	h.closing.Do(func() { h.close(limit) })
-	return h.closeErr
-}
-
-func (h *Host) close(limit time.Duration) {
-	h.mu.Lock()
-	started := h.phase != fresh
-	h.phase = draining
-	h.refuseWaiting(ErrDraining)
-	h.loseLocks("the host shuts down")
-	h.unlock()
-	mayLeave := h.awaitHoldersWithin(limit)
-	h.mu.Lock()
-	session := h.session.id()
-	h.session.leaving = true
-	h.unlock()
-	if !mayLeave {
-		h.log.Warn("former holders of locks still live: the session of this host will expire", "session", session)
-	} else if started && session != 0 {
-		if h.closeErr = h.endOwnSession(session, limit); h.closeErr == nil && h.cfg.Run != "" {
-			os.Remove(writesPath(h.cfg.Run)) // the next run needs nothing of this one
-		}
-	}
-	if h.writesFile != nil {
-		h.writesFile.Close()
-	}
-	h.mu.Lock()
-	h.phase = closed
-	h.session.leaseEnd.Store(0)
-	h.proposer.failAll(ErrClosed)
-	h.unlock()
-	close(h.stopped)
-	h.work.Wait()
-	h.recorder.write()
 }
 
 // flushAndUnlock releases the mutex after a method that may have changed something. It queues the commands that the table has put out, and

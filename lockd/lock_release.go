@@ -1,12 +1,8 @@
-// How a lock ends: its process releases it, its time to live ends, or it is lost.
+// How a lock ends: its process releases it, or it is lost.
 
 package lockd
 
-import (
-	"time"
-
-	"github.com/lockfs/lockfs/lockd/queue"
-)
+import "github.com/lockfs/lockfs/lockd/queue"
 
 // Release releases a lock, or withdraws the request that waits. A persistent lock stays as an orphan lock. A lost lock becomes the zero
 // value again and can be requested. A fenced lock whose holder has died stays until its writers are dead. Release never waits.
@@ -51,53 +47,6 @@ func (h *Host) noteRelease(l *Lock) {
 		n := h.lockNotice(NoticeReleased, l)
 		n.Reason = reason
 		h.notifier.publish(n)
-	}
-}
-
-// ttl is the time to live of a lock.
-type ttl struct {
-	timer *time.Timer
-	end   time.Time
-	over  bool // the lock is lost as soon as its commits are answered, see revokeExpired
-}
-
-// setTTL sets the time to live of a lock. 0 leaves it as it is.
-func (h *Host) setTTL(l *Lock, d time.Duration) {
-	if d == 0 {
-		return
-	}
-	l.stopTTL()
-	if d == Forever {
-		return
-	}
-	t := &ttl{end: h.wallTime().Add(d)}
-	l.ensureRare().ttl = t
-	t.timer = time.AfterFunc(d, func() {
-		h.mu.Lock()
-		if l.ttl() == t && h.phase != closed {
-			t.over = true
-			h.revokeExpired(l)
-		}
-		h.unlock()
-	})
-}
-
-// revokeExpired takes a lock whose time to live is over. While a commit under the lock is not answered it does nothing: else the next
-// holder on this host would have the lock at once, and the value would change under it.
-func (h *Host) revokeExpired(l *Lock) {
-	if t := l.ttl(); t == nil || !t.over {
-		return
-	}
-	if !h.proposer.isCommitting(l) {
-		h.revokeLock(l, "its time to live is over")
-	}
-}
-
-// stopTTL makes the time to live unlimited.
-func (l *Lock) stopTTL() {
-	if t := l.ttl(); t != nil {
-		t.timer.Stop()
-		l.rare.ttl = nil
 	}
 }
 

@@ -1,5 +1,5 @@
-// A blocked request sleeps in Host.awaitGrant, also that of open(2). Host.finishWait wakes it: the lock table has granted or refused the
-// request (table_events.go), a deadlock or the loss of the session has ended it, or the lock was released.
+// A request that cannot be granted at once is queued here, and its caller sleeps in
+// Host.awaitGrant. lock_wakeup.go wakes it.
 
 package lockd
 
@@ -8,7 +8,6 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // waiter is a request that could not be granted at once.
@@ -207,65 +206,4 @@ func (h *Host) awaitGrant(c *Call, l *Lock, w *waiter, r Request) error {
 	}
 	h.withdrawLock(l, w, err)
 	return w.err
-}
-
-// withdrawLock withdraws a request unless it is finished, or is being granted at this moment.
-func (h *Host) withdrawLock(l *Lock, w *waiter, err error) {
-	if w.finished || l.wait != w || w.order != 0 && !l.t.Waits() || l.t.IsRecording() || w.isFencing {
-		return
-	}
-	h.table.Cancel(&l.t)
-	h.finishWait(l, err)
-}
-
-// finishWait ends the wait of a lock and wakes its caller. err is nil if the lock is granted.
-func (h *Host) finishWait(l *Lock, err error) {
-	w := l.wait
-	h.waiting.drop(l)
-	l.wait = nil
-	if w.isBeyondLimit {
-		l.t.Flags &^= queue.NoQueue
-		if err == ErrBusy {
-			err = ErrNoLocks
-		}
-	}
-	w.finished, w.err = true, err
-	w.endIdle()
-	if w.timeout != nil {
-		w.timeout.Stop()
-	}
-	h.reporter.endWait(&w.report)
-	h.threads.endWait(w.tid)
-	switch err {
-	case ErrBusy:
-		h.counts.Busy++
-	case ErrTimeout:
-		h.counts.Timeouts++
-	case ErrInterrupted:
-		h.counts.Interrupts++
-	}
-	if w.done != nil {
-		close(w.done)
-		return
-	}
-	if err != nil && err != ErrLost && err != ErrInterrupted && w.accepted && w.interrupted == nil {
-		n := h.lockNotice(NoticeFailed, l)
-		n.Err, n.Wanted = err, w.mode
-		h.notifier.notifyListener(l, n)
-	}
-}
-
-// refusalError returns the error for the table's reason to refuse a request.
-func refusalError(r table.Reason) error {
-	switch r {
-	case table.Busy, table.NoLease:
-		return ErrBusy
-	case table.NoLocks:
-		return ErrNoLocks
-	case table.Overlap:
-		return ErrDeadlock
-	case table.NotFound:
-		return state.NotFound
-	}
-	return r
 }

@@ -1,15 +1,13 @@
-// The end of a session or lease. Host.advanceTime notices that the lease has ended, sessionEnded that the cluster has ended the session;
-// loseSession then takes all locks and asks for a new session.
+// How a host loses its session. Host.advanceTime notices that the lease has ended, and sessionEnded
+// that the cluster has ended the session. loseSession then takes all locks and asks for a new
+// session. The leader decides on the end in lockd/expiry.
 
 package lockd
 
 import (
 	"log/slog"
-	"slices"
-	"time"
 
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // advanceTime tells the table the time, and ends the session if its lease has ended.
@@ -96,45 +94,4 @@ func (h *Host) sessionEnded(c *state.Change) {
 	if s.opening.formerSession == c.Session {
 		s.opening.formerSession = 0
 	}
-}
-
-// loseLocks takes all locks of a host that shuts down.
-func (h *Host) loseLocks(why string) {
-	h.session.lossReason = why
-	var all []*Lock
-	for t := range h.table.AllLocks() {
-		if l := t.User.(*Lock); t.Held() {
-			all = append(all, l)
-		}
-	}
-	for _, l := range all {
-		h.revokeLock(l, why)
-	}
-	h.loseRangeHolders(why)
-}
-
-// refuseWaiting ends all waits for locks with an error.
-func (h *Host) refuseWaiting(err error) {
-	var all []*Lock
-	for t := range h.table.AllLocks() {
-		if l := t.User.(*Lock); l.wait != nil {
-			all = append(all, l)
-		}
-	}
-	for _, l := range slices.Backward(all) { // from the last one, so that few are granted meanwhile
-		h.withdrawLock(l, l.wait, err)
-	}
-	h.ranges.refuseAll(err)
-}
-
-// endOwnSession proposes to end the session for good, and waits for that at most for the limit.
-func (h *Host) endOwnSession(session uint64, limit time.Duration) error {
-	cmd := &statepb.Command{Op: &statepb.Command_EndSession{EndSession: &statepb.EndSession{
-		Session: session, Reason: statepb.EndReason_LEAVE,
-	}}}
-	_, err := h.proposer.execute(nil, cmd, &pendingCommand{Session: session}, waitLimits{timeout: limit})
-	if err == ErrLost || err == state.NoSession {
-		return nil
-	}
-	return err
 }

@@ -62,38 +62,6 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	}
 }
 
-// handleGrant ends the wait of a request that is granted now.
-func (h *Host) handleGrant(l *Lock, e *table.Event) {
-	w := l.wait
-	l.t.Since = h.cfg.Now()
-	switch {
-	case w == nil && l.unclaimedGrant() == nil && l.Mode() == e.Mode:
-		// a grant of which the requester did not know was given back
-	case w == nil:
-		h.noteGrant(l, 0, e.Converted)
-	case h.needsGuard(l, e.Mode):
-		h.fenceGrant(l, e.Converted)
-	case w.interrupted != nil:
-		l.ensureRare().unclaimed = w.interrupted
-		h.finishWait(l, nil)
-	default:
-		h.finishGrant(l, e.Converted)
-	}
-}
-
-// finishGrant gives a granted lock to its requester.
-func (h *Host) finishGrant(l *Lock, isConversion bool) {
-	h.noteGrant(l, l.wait.ttl, isConversion)
-	if l.async {
-		kind := NoticeGranted
-		if isConversion {
-			kind = NoticeConverted
-		}
-		h.notifier.notifyListener(l, h.lockNotice(kind, l))
-	}
-	h.finishWait(l, nil)
-}
-
 // setJeopardy notes and reports that half of the lease has passed without a renewal, or that the session is renewed again.
 func (h *Host) setJeopardy(on bool) {
 	h.session.lease.jeopardy = on

@@ -54,13 +54,6 @@ type session struct {
 	host    string
 }
 
-// ExpiredSession is a session that TakeDue ends.
-type ExpiredSession struct {
-	Session uint64
-	Host    string
-	TTL     time.Duration
-}
-
 // New returns the tracker of a host that does not lead. Each tracker in a cluster needs a clock number of its own, also after a restart.
 func New(clock uint64) *Tracker {
 	return &Tracker{
@@ -252,28 +245,9 @@ func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []Exp
 		}
 		cmds, t.nextPart, t.lastPart = append(cmds, cmd), 0, now
 	}
-	for _, id := range t.expiredSessions(now) {
-		s := t.sessions[id]
-		cmds = append(cmds, &statepb.Command{TimeUnixNs: wall, Op: &statepb.Command_EndSession{EndSession: &statepb.EndSession{
-			Session: id, RenewedIndex: s.renewed, Reason: statepb.EndReason_EXPIRED,
-		}}})
-		ended = append(ended, ExpiredSession{Session: id, Host: s.host, TTL: s.ttl})
-		s.ends = now + int64(s.ttl)/renewalPausesPerTTL // when to propose it again if this command is not applied
-		t.sessions[id] = s
-	}
+	cmds, ended = t.endExpiredSessions(cmds, now, wall)
 	t.recount()
 	return cmds, ended
-}
-
-// expiredSessions returns the sessions whose time is over, in ascending order.
-func (t *Tracker) expiredSessions(now int64) (ids []uint64) {
-	for id, s := range t.sessions {
-		if now >= s.ends {
-			ids = append(ids, id)
-		}
-	}
-	slices.Sort(ids)
-	return ids
 }
 
 // takePending returns one command with all pending renewals.

@@ -13,20 +13,21 @@
 //
 // # Files
 //
-//	log entries             entry.go (encoding), apply.go (which method carries out which command), entry_steps.go (the bound of an entry)
-//	results                 change.go, result_code.go
-//	data                    state.go, view.go, limits.go; check.go and check_*.go have the invariants
-//	tree                    node.go, tree.go, rename.go, removal_check.go, unlinked_file.go, attr.go, value_commit.go, value_update.go, slots.go, tree_diff.go,
-//	                        link.go
-//	moves without a walk    subtree_marks.go, subtree_heights.go
-//	hosts and sessions      host_list.go, session.go, session_end.go, session_index.go, remote_notices.go (notices for other hosts)
-//	host locks              host_lock_acquire.go (acquire, release), host_lock_contended.go, host_lock_tree.go, recall.go, lock_delay.go, host_lock_listing.go (listings)
-//	inherited attributes    xattr_inheritance.go, fence.go
-//	persistent locks        persistent.go, orphan_lock.go
-//	byte-range locks        ranges.go, range_grant.go, range_file.go, range_tree.go, range_index.go, range_deadlock.go
-//	deadlocks of processes  report.go, report_index.go, report_queue.go, deadlock_search.go, deadlock_cycle_finder.go, deadlock_suspicion.go,
-//	                        deadlock_record.go
-//	snapshots               snapshot.go, snapshot_read.go, snapshot_load.go, snapshot_reports.go, snapshot_restore.go (restore into a new cluster)
+//	log entries              entry.go (encoding), entry_steps.go, level.go,
+//	                         apply.go (which method carries out which command)
+//	results                  change.go, result_code.go
+//	data                     state.go, view.go, limits.go, usage.go
+//	invariants               check*.go
+//	tree                     node.go, tree*.go, link.go, rename.go, removal_check.go,
+//	                         unlinked_file.go, slots.go, subtree_*.go
+//	values                   value_*.go, generation*.go
+//	attributes               attr.go, xattr*.go, fence.go, lock_delay.go
+//	hosts and sessions       host_list.go, session*.go, remote_notices.go
+//	host locks               host_lock_*.go, recall.go, grant_sequence.go
+//	persistent locks         persistent.go, orphan_lock.go
+//	byte-range locks         ranges.go, range_*.go
+//	deadlocks of processes   report*.go, deadlock_*.go
+//	snapshots                snapshot*.go
 //
 // # Sessions and locks
 //

@@ -1,0 +1,104 @@
+// The index by which a request finds the waiting requests of its own process.
+
+package lockd
+
+import (
+	"iter"
+
+	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// waitingLocks holds the locks that wait, by the file and by the process. So the host need not look at all of them to find those of a
+// process.
+type waitingLocks struct {
+	byFile    locksByFile    // the file on which the descriptor is open; without requests of open(2), which has no descriptor yet
+	byProcess locksByProcess // the process of the requester
+	byTarget  locksBy[waitTarget]
+}
+
+// waitTarget is a process with the resource that it requests.
+type waitTarget struct {
+	process uint32
+	ino     uint64
+}
+
+// Each request lists the waiting requests of its process that it meets, and is listed by them. So of
+// a process with more than fewWaits, a request meets only those for directories above its resource or
+// for nodes below it, which would block it, and of these at most maxOwnWaits.
+const (
+	fewWaits    = 16
+	maxOwnWaits = 128
+)
+
+func (w *waitingLocks) add(l *Lock) {
+	if !l.wait.opens {
+		w.byFile.add(l.File, l)
+	}
+	l.wait.process = l.tgid
+	w.byProcess.add(l.wait.process, l)
+	w.byTarget.add(waitTarget{l.wait.process, l.t.Ino}, l)
+}
+
+func (w *waitingLocks) drop(l *Lock) {
+	w.byFile.drop(l.File, l)
+	w.byProcess.drop(l.wait.process, l)
+	w.byTarget.drop(waitTarget{l.wait.process, l.t.Ino}, l)
+}
+
+// ofProcess yields the waiting locks that may be of the process that requests l. It may have inherited
+// the descriptors that are open on files.
+func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, process uint32) iter.Seq[*table.Lock] {
+	return func(yield func(*table.Lock) bool) {
+		own := w.byProcess[process].All
+		if w.byProcess[process].Len() > fewWaits {
+			own = w.onSamePath(v, waitTarget{process, l.t.Ino})
+		}
+		count := 0
+		for o := range own {
+			if count++; process == 0 || count > maxOwnWaits {
+				break
+			}
+			if !yield(&o.t) {
+				return
+			}
+		}
+		count = w.byProcess[process].Len() // the files may be its own, if it opened them as soon as it began
+		for _, file := range files {
+			count += w.byFile[file].Len()
+		}
+		for _, file := range files {
+			for o := range w.byFile[file].All {
+				if count > fewWaits && !isAbove(v, o.t.Ino, l.t.Ino) && !isAbove(v, l.t.Ino, o.t.Ino) {
+					break // the others request the same resource
+				}
+				if !yield(&o.t) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// onSamePath yields the waiting locks of a process for the directories above a resource, and for the
+// nodes below it.
+func (w *waitingLocks) onSamePath(v *state.View, of waitTarget) iter.Seq[*Lock] {
+	return func(yield func(*Lock) bool) {
+		for _, dir := range dirsAbove(v, of.ino) {
+			for l := range w.byTarget[waitTarget{of.process, dir.Ino}].All {
+				if !yield(l) {
+					return
+				}
+			}
+		}
+		if !v.HasChildren(of.ino) || w.byTarget[of].Len() == w.byProcess[of.process].Len() {
+			return
+		}
+		for l := range w.byProcess[of.process].All {
+			if isAbove(v, of.ino, l.t.Ino) && !yield(l) {
+				return
+			}
+		}
+	}
+}

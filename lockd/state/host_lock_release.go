@@ -1,0 +1,163 @@
+package state
+
+import (
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+func (s *State) releaseLock(op *statepb.Release, done *Change) {
+	l, _ := s.cur.locks.Get(op.Ino)
+	have := l.grantedMode(done.Session)
+	done.Ino = op.Ino
+	switch keep := queue.Mode(min(op.Keep, 255)); {
+	case keep > queue.EX, !keep.Covers(s.persistentModes.neededMode(op.Ino, done.Session)):
+		done.Code = Invalid
+	case !have.Covers(keep):
+		done.Code = NotHolder
+	case have == keep:
+	case l.contended == nil && keep != queue.None:
+		l.mode = keep
+		s.setLock(op.Ino, l)
+		s.emit(Change{Kind: HostLowered, Session: done.Session, Ino: op.Ino, Mode: keep})
+	case l.contended == nil:
+		s.deleteLock(op.Ino)
+		s.addLockCount(done.Session, op.Ino, -1)
+		s.emit(Change{Kind: HostLowered, Session: done.Session, Ino: op.Ino})
+		s.removeIfEphemeral(op.Ino)
+	default:
+		c := s.writableLock(op.Ino)
+		s.lowerLock(op.Ino, c, done.Session, have, keep)
+		s.storeRequest(op.Ino, c, done.Session, true)
+	}
+}
+
+// lowerLock lowers a session's host lock of a contended resource.
+func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, keep queue.Mode) {
+	if have == keep {
+		return
+	}
+	s.emit(Change{Kind: HostLowered, Session: session, Ino: ino, Mode: keep})
+	w := c.findWaiter(session)
+	if keep != queue.None || w == nil || !w.convert {
+		s.recordGrants(ino, c, c.lower(session, keep))
+		return
+	}
+	// The lock of a waiting conversion was released, so the conversion becomes a new request behind the others.
+	r := queue.Request[uint64]{Holder: session, Mode: c.q.WantedMode(session)}
+	c.dropHolder(session)
+	request := *w
+	request.convert = false
+	c.setWaiter(request)
+	s.recordGrants(ino, c, c.q.Release(session))
+	if out, mode := c.q.Request(r); out == queue.Granted {
+		s.recordGrant(ino, c, session, mode, false)
+	}
+	s.scheduleSearchesAt(ino, session)
+}
+
+func (s *State) cancelWait(op *statepb.Cancel, done *Change) {
+	done.Ino = op.Ino
+	s.withdrawWait(op.Ino, done.Session)
+}
+
+// withdrawWait ends the wait of a session. Its granted lock stays.
+func (s *State) withdrawWait(ino, session uint64) {
+	l, _ := s.cur.locks.Get(ino)
+	if l.contended == nil || l.contended.findWaiter(session) == nil {
+		return
+	}
+	c := s.writableLock(ino)
+	c.dropWaiter(session)
+	gs, _ := c.q.Cancel(session)
+	s.recordGrants(ino, c, gs)
+	s.storeRequest(ino, c, session, true)
+	s.scheduleSearchesAt(ino, session) // other waits of this host may now be behind another host
+}
+
+// dropSessionLock ends the host lock and the wait of a session that ended, if it has any.
+func (s *State) dropSessionLock(ino, session uint64, reason Reason) {
+	l, _ := s.cur.locks.Get(ino)
+	if !l.involves(session) {
+		return
+	}
+	s.addLockCount(session, ino, -1)
+	c := s.protectResource(ino, session, reason)
+	switch {
+	case c != nil:
+	case l.contended == nil:
+		s.deleteLock(ino)
+		s.removeIfEphemeral(ino)
+		return
+	default:
+		c = s.writableLock(ino)
+	}
+	c.dropHolder(session)
+	c.dropWaiter(session)
+	s.recordGrants(ino, c, c.q.Release(session))
+	s.storeContended(ino, c)
+}
+
+// protectResource marks the value invalid and begins the lock delay, as far as the locks of a session
+// that ended call for that. If it returns a lock, the caller must pass that to storeContended.
+func (s *State) protectResource(ino, session uint64, reason Reason) *contendedLock {
+	mode := s.cur.HostLock(ino, session)
+	if reason == ReasonLeft {
+		return nil
+	}
+	if mode.Writes() {
+		s.markInvalid(ino, session)
+	}
+	if s.cur.mayDelayPaths() {
+		s.delayPath(ino, session)
+	}
+	if s.cur.HasInheritedLockDelays() || mode <= queue.NL {
+		return nil
+	}
+	delay := s.cur.Node(ino).ownProtection().delay
+	if delay == 0 {
+		return nil
+	}
+	c := s.writableLock(ino)
+	s.startLockDelay(ino, session, c, int64(delay), lockDelayCeiling)
+	return c
+}
+
+// dropNodeLocks ends the locks, waits and reports of a node that was removed.
+func (s *State) dropNodeLocks(ino uint64) {
+	s.dropNodeReports(ino)
+	l, ok := s.cur.locks.Get(ino)
+	if !ok {
+		return
+	}
+	s.deleteLock(ino)
+	if l.contended == nil {
+		s.addLockCount(l.holder, ino, -1)
+		return
+	}
+	for h := range l.contended.holders.Values {
+		s.addLockCount(h.session, ino, -1)
+	}
+	for w := range l.contended.waiters.Values {
+		if l.contended.findHolder(w.session) == nil {
+			s.addLockCount(w.session, ino, -1)
+		}
+	}
+	if _, found := s.cur.delays.Delete(ino); found {
+		s.changedParts |= partRest
+	}
+}
+
+// removeIfEphemeral removes a file without locks if its directory is ephemeral.
+func (s *State) removeIfEphemeral(ino uint64) {
+	n := s.cur.Node(ino)
+	if n == nil || n.Dir || n.Parent == 0 || !s.cur.Node(n.Parent).Ephemeral {
+		return
+	}
+	if _, ok := s.cur.ranges.Get(ino); ok {
+		return
+	}
+	if _, ok := s.cur.locks.Get(ino); ok {
+		return
+	}
+	s.destroyNode(n)
+}
