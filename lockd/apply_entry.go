@@ -44,8 +44,9 @@ func (h *Host) Applied(index uint64, changes []state.Change, view *state.View) {
 	h.unlock()
 }
 
-// RenewLease handles a renewal that the log has without its stamp. Package cluster calls it from any goroutine, after Applied of the entry.
-// stamp is the one that Log.Renew got. A lease that has ended stays so.
+// RenewLease handles a renewal that was part of a batch, so that the log does not have its stamp.
+// Package cluster calls it from any goroutine, after Applied of the entry. stamp is the one that
+// Log.Renew got. A lease that has ended is not revived.
 func (h *Host) RenewLease(session uint64, stamp int64) {
 	h.mu.Lock()
 	if h.phase == fresh || h.phase == closed || session != h.session.id() || stamp <= h.session.lease.start {

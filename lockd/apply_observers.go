@@ -1,4 +1,4 @@
-// Functions that other packages have called for every applied entry.
+// Other packages register functions here, which the host calls for every applied entry.
 
 package lockd
 
@@ -23,8 +23,8 @@ func (h *Host) OnChange(f func(index uint64, changes []state.Change, from []any)
 	h.observers.list = append(h.observers.list, f)
 }
 
-// AwaitObservers returns once the OnChange functions know everything that View has shown so far. If that takes time, it calls wait first:
-// for a snapshot it may take long.
+// AwaitObservers returns once the OnChange functions have been called for every state that View has
+// returned so far. If it has to wait for that, it calls wait first, since a snapshot may take long.
 func (h *Host) AwaitObservers(wait func()) {
 	if !h.observers.mu.TryLock() {
 		wait()

@@ -14,8 +14,9 @@ type Call struct {
 
 	// Idle is called with true when the caller begins to wait for a lock, a byte range or a notice, and with false when that wait is over,
 	// before the caller continues. In between the caller has changed nothing that the same call could not do again: a request that is idle
-	// can be handed over to the next daemon. A try is never idle, nor is a request for NL.
-	// Idle may be called under a mutex and from any goroutine; it must only note the value. May be nil.
+	// can be handed over to the next daemon. A try is never idle, and neither is a request for NL.
+	// Idle may be called under a mutex and from any goroutine; it must only note the value. May be
+	// nil.
 	Idle   func(idle bool)
 	Origin any // passed to OnChange with the changes that the call makes; must be comparable
 
@@ -23,7 +24,8 @@ type Call struct {
 	// nil: a process owns the range, or it is not fenced.
 	RangeFile *Lock
 
-	// IsDaemon says that the daemon itself takes a lock, which belongs to no process and only counts for the user.
+	// IsDaemon says that the daemon itself takes a lock, which belongs to no process. It only
+	// counts against the limits of the user.
 	IsDaemon bool
 
 	parked bool // Park was called
@@ -37,8 +39,9 @@ func (c *Call) ParkOnce() {
 	}
 }
 
-// Proceed follows each operation that may have been idle: see Idle. If the caller has waited it calls Park again, which returns when the
-// caller may go on. The caller holds no mutex.
+// Proceed must be called after each operation in which the caller may have been idle, see
+// Call.Idle. If the caller has waited, Proceed calls Park again, which returns when the caller may
+// go on. The caller holds no mutex.
 func (c *Call) Proceed() {
 	if c != nil && c.parked {
 		c.Park()

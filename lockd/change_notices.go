@@ -32,7 +32,7 @@ func (nf *notifier) publishChange(c *state.Change, at applyContext) {
 		n.above, n.to = at.dirsFrom(c.Parent), at.dirsFrom(c.NewParent)
 	case state.SessionOpened:
 		if c.Session <= nf.lastJoined || isDuplicateSession(c, v) {
-			return // there was a notice of it
+			return // a notice has announced this host already
 		}
 		nf.lastJoined = c.Session
 		n = Notice{Kind: NoticeHostJoined, Time: n.Time, Index: c.Index, By: Party{Host: c.Host}}

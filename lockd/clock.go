@@ -11,7 +11,8 @@ import (
 //
 // Every request reads it, and for a Go program reading it is a system call. So it is computed from the monotonic clock, which needs none,
 // plus the time spent suspended. A suspension also moves the time of day ahead of the monotonic clock. Only if the distance of these two
-// has changed is CLOCK_BOOTTIME read again. If the time of day is set, this costs one reading too many.
+// has changed is CLOCK_BOOTTIME read again. If an administrator sets the time of day, this causes
+// one needless reading.
 func bootTime() int64 {
 	t := time.Now()
 	mono := int64(t.Sub(clockStart))
@@ -24,9 +25,10 @@ func bootTime() int64 {
 	return mono + o.boot
 }
 
-// bootTimeOffset returns how far CLOCK_BOOTTIME is ahead of the monotonic clock since clockStart. The two cannot be read at once. If the thread
-// was paused between them it reads them again. Otherwise the clock would be fast by the pause, until it is set anew and goes back, and a
-// lease would last that much longer than the cluster thinks.
+// bootTimeOffset returns how far CLOCK_BOOTTIME is ahead of the monotonic clock since clockStart.
+// The two clocks cannot be read at once, so it reads them again if the thread was paused between
+// the readings. Otherwise bootTime would be ahead by that pause, and would jump back at the next
+// correction. A lease would then last that much longer than the cluster thinks.
 func bootTimeOffset() int64 {
 	for {
 		before := time.Since(clockStart)
@@ -37,7 +39,8 @@ func bootTimeOffset() int64 {
 	}
 }
 
-// maxReadingGap is the largest time between two readings that count as one: some hundred times of what they take.
+// maxReadingGap is the largest time between two readings that count as simultaneous. It is some
+// hundred times the time that they take.
 const maxReadingGap = 50 * time.Microsecond
 
 // clockDrift is how far the clocks may drift apart before CLOCK_BOOTTIME is read. A shorter suspension is not noticed.

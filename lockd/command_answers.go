@@ -5,7 +5,8 @@ package lockd
 
 import "github.com/lockfs/lockfs/lockd/state"
 
-// answer ends the command that the change answers. The commands before it were answered where this host did not see it.
+// answer ends the command that the change answers. Commands with lower numbers end with
+// errAnswerMissed, since their answers were in entries that this host has not applied.
 func (p *proposer) answer(c *state.Change) {
 	q := p.queue
 	if q == nil || q.Session() != c.Session {
@@ -21,7 +22,8 @@ func (p *proposer) answer(c *state.Change) {
 	}
 }
 
-// resendAll proposes the unanswered commands again: the state met a gap in their numbers and refused all behind it.
+// resendAll proposes the unanswered commands again: the state has found a gap in their numbers, and
+// has refused all commands after the gap.
 func (p *proposer) resendAll(session uint64) {
 	if p.queue != nil && p.queue.Session() == session {
 		p.queue.ResendAll()

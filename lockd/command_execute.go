@@ -141,8 +141,8 @@ func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
 	return h.proposer.execute(c, cmd, &pendingCommand{}, waitLimits{timeout: h.cfg.OpTimeout})
 }
 
-// Barrier waits until this host has applied everything that was committed before the call. A read from View after it is linearizable. The
-// barrier passes through the log.
+// Barrier waits until this host has applied all entries that a majority had stored before the call.
+// A read from View after it is linearizable. The barrier passes through the log.
 func (h *Host) Barrier(c *Call) (Result, error) {
 	return h.Execute(c, newBarrier())
 }

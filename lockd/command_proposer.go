@@ -165,7 +165,7 @@ func (p *proposer) addLimits(cmd *statepb.Command) {
 func (p *proposer) queueControl(cmd *statepb.Command) { p.control = append(p.control, cmd) }
 
 // withdraw removes a command whose caller has given up. A command that was never proposed will then not be applied; one that was proposed
-// may be. Its number must be used all the same, so a barrier takes its place.
+// may be. The numbers of a session must have no gap, so a barrier takes its place.
 func (p *proposer) withdraw(x *pendingCommand) {
 	if p.removeAwaiting(x) || p.queue == nil {
 		return
@@ -251,7 +251,8 @@ func (p *proposer) queueNotices(cmd *statepb.Command) (seq uint64) {
 // hasSession reports whether there is a session whose queue takes commands.
 func (p *proposer) hasSession() bool { return p.queue != nil }
 
-// isAnswered reports whether the command with a number has been answered in the present session. Of number 0 it is true.
+// isAnswered reports whether the command with a number has been answered in the present session.
+// For the number 0 it returns true.
 func (p *proposer) isAnswered(seq uint64) bool { return p.queue.IsAnswered(seq) }
 
 // lastSeq returns the number of the last command of the present session, 0 if there is none.

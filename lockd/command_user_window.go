@@ -1,5 +1,6 @@
 // How much of the log one user may occupy. The commands of a host are applied in one order, so
-// without a limit every cold lock would wait behind all that another user's threads write.
+// without a limit every request that needs the log would wait behind all that another user's
+// threads write.
 
 package lockd
 

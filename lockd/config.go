@@ -17,8 +17,9 @@ import (
 // Log is the replicated log as a host uses it. Package cluster implements it, and lockdtest has one in memory.
 type Log interface {
 	// Propose proposes one entry and returns at once. One goroutine calls it, and the entries stay in that order. done is called once, from
-	// any goroutine and not from within Propose: with nil when the entry is committed, else with an error: then it may still be committed.
-	// The entry must not be changed after the call.
+	// any goroutine and not from within Propose: with nil when a majority has stored the entry,
+	// else with an error. After an error the entry may still enter the log. The entry must not be
+	// changed after the call.
 	Propose(entry []byte, done func(error))
 	// Renew asks the leader to renew the session, and returns at once. stamp is the present time of Config.Now.
 	Renew(session uint64, stamp int64)
@@ -42,12 +43,15 @@ type Config struct {
 
 	UID, GID uint32 // of the mounter: the owner of the root directory if this is the first session ever
 
-	// FormerSessionsUnused says that no process can still work under a session of a former run on this boot, since none uses its mount. Start then ends
-	// such sessions at once, unless they have fenced locks. Sessions of another boot it always ends.
+	// FormerSessionsUnused says that no process can still work under a session that an earlier run
+	// of the daemon had since the machine booted, because no process uses the mounts of that run.
+	// Start then ends such sessions at once, unless they have fenced locks. It always ends the
+	// sessions of an earlier boot.
 	FormerSessionsUnused bool
 
-	// Run names this daemon among those of the machine. It is the same in each run, and two daemons with one name never run at once. Under
-	// it the host notes the locks for writing, for the next run after a crash. Empty: it does not.
+	// Run names this daemon among those of the machine. It is the same in each run, and two daemons
+	// with one name never run at once. The host notes its locks for writing in a file of this name,
+	// which the next run reads after a crash. Empty: the host notes nothing.
 	Run string
 
 	// TakesOver says that this run continues the session of a run that has not ended yet: see Host.TakeOver.
@@ -56,7 +60,7 @@ type Config struct {
 	// Guard ends the holders of fenced locks. nil: the host refuses these locks.
 	Guard Guard
 
-	// History gets what happens to the locks of this host. nil: nothing keeps it.
+	// History gets what happens to the locks of this host. nil: no history is kept.
 	History *history.Log
 
 	SessionTTL   time.Duration // how long the cluster keeps the session of a silent host; default 10 s, at most an hour

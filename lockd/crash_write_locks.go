@@ -1,6 +1,7 @@
 // The locks for writing of the daemon's former run. The end of a session makes the value of every resource invalid that its host has in PW
-// or EX. After a crash of the daemon the next run on the same machine knows better: which of these locks a process could use is noted in
-// shared memory (table.WriteCounts), which outlives the daemon but not the machine's boot. In the name of the former session the next run
+// or EX. After a crash of the daemon the next run on the same machine knows more. The former run
+// has noted in shared memory (table.WriteCounts) which of these locks a process was using. That
+// memory outlives the daemon, but not a reboot. In the name of the former session the next run
 // lowers the other locks, as the former run would have done soon, and only then ends the session.
 //
 //	former run ──► /dev/shm/lockfs-writes-ID ──► this run ──► Release … EndSession
@@ -60,7 +61,7 @@ func createWrites(path string) (*table.WriteCounts, *os.File, error) {
 	}
 	var room []byte
 	if err = unix.Flock(int(h.Fd()), unix.LOCK_EX); err == nil {
-		_, err = h.Write(make([]byte, writesSize)) // allocates the memory: a later write that fails would be a signal
+		_, err = h.Write(make([]byte, writesSize)) // allocates the memory: if a later write found no space, the process would get SIGBUS
 	}
 	if err == nil {
 		room, err = unix.Mmap(int(h.Fd()), 0, writesSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)

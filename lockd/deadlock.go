@@ -37,7 +37,7 @@ type deadlocks struct {
 	processCheckTurn chan struct{} // holds one token, see isStuck
 
 	// Guarded by core.mu.
-	suspicions map[uint64]chan struct{} // suspicions that a goroutine looks after; a token makes it look now
+	suspicions map[uint64]chan struct{} // by ID; a send wakes the goroutine that confirms it
 	count      uint64                   // waits that were ended
 	unseen     unseenCounts
 }
@@ -69,7 +69,7 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	begin := d.cfg.Now()
-	var denied, confirmed uint64 // the last of these rounds
+	var denied, confirmed uint64 // the last round with each of the two answers
 	for {
 		d.mu.Lock()
 		x := d.View().Suspicion(id)
@@ -112,9 +112,10 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 	}
 }
 
-// isStuck reports whether canRelease says no. It looks at all threads of some processes, so a
-// thousand calls at once would leave no processor for the lease. They take turns. The caller does not
-// hold the mutex.
+// isStuck reports whether no process can release one of the descriptors, according to canRelease.
+// That function looks at all threads of some processes, and a thousand calls at once would leave no
+// processor for the renewal of the lease. So the calls take turns. The caller does not hold the
+// mutex.
 func (d *deadlocks) isStuck(canRelease func([]process.Descriptor, process.Threads) bool, descriptors []process.Descriptor) bool {
 	select {
 	case d.processCheckTurn <- struct{}{}:
@@ -180,7 +181,8 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 	return p, true
 }
 
-// isStillWaiting reports whether a wait of this host is as the link of a cycle says.
+// isStillWaiting reports whether a wait of this host still exists, and is still blocked as the link
+// of a cycle says.
 func (d *deadlocks) isStillWaiting(v *state.View, l *state.CycleLink) bool {
 	_, waits := d.reporter.find(l.Wait)
 	r := v.Report(l.Wait)

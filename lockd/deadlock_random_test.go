@@ -30,7 +30,7 @@ type crowd struct {
 	stuck   map[int]time.Time // waits on a cycle, by number, since when
 	waits   int
 	found   int
-	over    chan struct{} // closed when the test has failed: nobody waits any more
+	over    chan struct{} // closed when the test has failed: no process waits any more
 }
 
 // fail fails the test and ends all processes. The caller holds mu.

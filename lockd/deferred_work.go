@@ -26,8 +26,8 @@ type lateBlocking struct {
 	since int64
 }
 
-// handleBlocking tells a lock of a request that it blocks, now or in a later part. The list has room
-// for one event of each lock.
+// handleBlocking tells a lock of a request that it blocks, now or in a later part. It defers at
+// most as many events as the table has locks, which bounds their memory.
 func (h *Host) handleBlocking(l *Lock, e *table.Event) {
 	b := &h.deferred
 	if b.blockingCount++; b.blockingCount > maxBlockingEvents && len(b.blocking) < h.table.Len() {
@@ -41,7 +41,8 @@ func (h *Host) hasDeferredWork() bool {
 	return len(h.deferred.blocking) > 0 || h.table.HasDeferredGrants()
 }
 
-// scheduleDeferredWork has the next part done, if there is one. The caller is about to release the mutex.
+// scheduleDeferredWork starts a goroutine for the next part, if work is left. The caller is about
+// to release the mutex.
 func (h *Host) scheduleDeferredWork() {
 	h.deferred.blockingCount = 0
 	if h.hasDeferredWork() && !h.deferred.isScheduled && h.phase != closed {

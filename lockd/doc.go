@@ -35,8 +35,9 @@
 // # What blocks
 //
 // The methods that take a [Call] may wait. Before the first wait
-// they call Call.Park, once. Release, Token, listings, reads of [Host.View] and grants from the cache never wait. Only a request for a
-// lock can wait without end. Other operations end after Config.OpTimeout with [ErrNoQuorum].
+// they call Call.Park, once. Release, Token, listings, reads of [Host.View] and grants from the
+// cache never wait. Only a request for a lock can wait without a limit. Other operations end after
+// Config.OpTimeout with [ErrNoQuorum].
 //
 // # Commands
 //
@@ -55,5 +56,5 @@
 //
 // One mutex, core.mu, guards the table, the locks and all parts of a Host. It is held for microseconds and never during I/O, a look at a
 // process, a callback or a channel send. Notices go out after it was released, by one goroutine at a time and in the order of the events.
-// observers.mu is locked before core.mu, and notifier.subsMu after it.
+// observers.mu is locked before core.mu, and subscriptionIndex.mu after it.
 package lockd

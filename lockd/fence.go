@@ -19,7 +19,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// endableHolders has what a host knows of the holders that are sure to be ended.
+// endableHolders has what a host knows of the holders that end when they lose their lock: the guard
+// kills them, or they have announced a grace.
 type endableHolders struct {
 	hasFenced atomic.Bool // there has been a fenced holder; for readers without the mutex
 	closes    heirCloses
@@ -73,7 +74,8 @@ func (h *Host) describeLockHolder(l *Lock, mode queue.Mode) FencedHolder {
 	return x
 }
 
-// nextID returns the ID of a new holder. By the clock it differs from those of earlier runs.
+// nextID returns the ID of a new holder. The ID is never below the present time, so it differs from
+// those of earlier runs.
 func (hs *endableHolders) nextID(now int64) uint64 {
 	hs.hasFenced.Store(true)
 	hs.lastID = max(hs.lastID+1, uint64(now))
@@ -112,7 +114,7 @@ func (h *Host) refuseHolder(x *FencedHolder, reason error) error {
 		h.notifier.logLater(slog.LevelWarn, "lock refused: this host cannot fence its holder",
 			"path", x.Path, "fence", x.Fence.String(), "pid", x.PID, "why", text)
 	}
-	return fmt.Errorf("%w: %s", ErrCannotFence, text) // an errno in the reason is not that of the request
+	return fmt.Errorf("%w: %s", ErrCannotFence, text) // %s, so that fs does not take an errno in the reason for that of the request
 }
 
 // ExplainFence returns the fence of a lock in EX, and the reason if the caller would be refused for it.
@@ -169,14 +171,16 @@ func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 	})
 }
 
-// registerHolder calls Guard.Hold, and returns when it did. The caller does not hold the mutex.
+// registerHolder calls Guard.Hold, and returns the time of that call. The caller does not hold the
+// mutex.
 func (h *Host) registerHolder(x *FencedHolder) (asked time.Duration, err error) {
 	asked = h.Now()
 	x.MayBeDetached = h.holders.closes.mayHaveClosed(x, x.Opened)
 	return asked, askGuard(h.cfg.Guard.Hold, *x)
 }
 
-// checkMissedClose is called when NoteClose begins to find a holder, which went to the guard at a time.
+// checkMissedClose tells the guard if an heir may have closed the holder's descriptor since the
+// guard was asked. NoteClose did not know the holder during that time.
 func (h *Host) checkMissedClose(x *FencedHolder, asked time.Duration) {
 	if id := x.ID; h.holders.closes.mayHaveClosed(x, asked) {
 		h.goForHolder(func() { h.cfg.Guard.NoteMissedClose(id) })
@@ -216,7 +220,8 @@ func (h *Host) forgetHolder(id uint64) {
 func (h *Host) NoteHeirClose(l *Lock) { h.holders.closes.slot(l.Opened).Store(int64(h.Now())) }
 
 // heirCloses has the time of the last NoteHeirClose for each descriptor, by the time of its open. A
-// Lock has no room for that. Descriptors share a slot, which at worst causes a needless search.
+// field for that would make every Lock larger. Several descriptors may share an element, which at
+// worst causes a needless search.
 type heirCloses [1021]atomic.Int64
 
 func (c *heirCloses) slot(opened time.Duration) *atomic.Int64 {

@@ -1,5 +1,6 @@
-// Changes of fences. A holder that is cut off would never learn that its lock has become fenced. So the
-// host excludes all locks that a change concerns by a try of its own, which recalls the cached ones.
+// Changes of fences. A holder that is cut off would never learn that its lock has become fenced. So
+// the host that changes a fence first takes the lock in EX by a try. That try fails if a lock is in
+// use, and recalls the cached locks.
 
 package lockd
 

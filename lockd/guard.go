@@ -12,8 +12,7 @@ import (
 )
 
 // Guard ends the holders of fenced locks, also while the daemon is stopped or dead. All times are
-// those of Host.Now. No take-over happens between a call of Release or Kill and the end of the wait
-// for it.
+// those of Host.Now. No take-over happens while the host waits for the result of Release or Kill.
 //
 //	Check ──► the request waits ──► Hold ──► the grant returns ──┬─ Release ──► the lock is free
 //	                                                             └─ Kill ─────► the lock is free
@@ -71,13 +70,15 @@ type FencedHolder struct {
 	UID       uint32        // its user
 	Requested time.Duration // when it did: a younger process with this PID is another one
 
-	// Opener is the thread that opened the descriptor, and Opened the time of that; 0: not known. Its
-	// process is the holder if the requester ends, as flock(1) does after `exec 9>file; flock 9`.
+	// Opener is the thread that opened the descriptor, and Opened the time of that; 0: not known.
+	// If the requester ends, the opener's process is the holder, as flock(1) does after `exec
+	// 9>file; flock 9`.
 	Opener uint32
 	Opened time.Duration
 
 	// MayBeDetached says that a process other than the opener may have closed the descriptor before the
-	// grant. Its children may have it still, and descend from no process of the holder.
+	// grant. The children of that process may still have the descriptor, although they descend from
+	// no process that the guard knows.
 	MayBeDetached bool
 }
 

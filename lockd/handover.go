@@ -1,17 +1,18 @@
-// A host can hand its session over to the next run of its daemon, with all locks and waits, so that no process notices a new version. What
-// goes over is the state, the unanswered commands, and what this package and its table know beyond the state:
+// A host can hand its session over to the next run of its daemon, with all locks and waits, so that
+// no process notices a new version. The next run gets the state, the unanswered commands, and what
+// this package and its table know beyond the state:
 //
 //	present run   AwaitFreshLease ── PauseGrants ── Suspend ── Export, Lock.Export, … ──► Abandon      or Resume, ResumeGrants
 //	next run      TakeOver ── ImportLock … ── FinishImport ── the waiting requests again ── FinishTakeOver ──► StartProposing
 //
 // A request that waits is not handed over itself. Package fs makes it again with the next run, from the bytes of the kernel's request.
-// FormerWait then gives it back its place, its age and its report.
+// Its FormerWait then gives the request back its place, its age and its report.
 //
 // So each request must be either answered by the present run or not granted at all. That is why
 // PauseGrants comes first, before the mounts begin to stop: from then on no request that is idle
 // (Call.Idle) is granted, however long the rest takes. A byte range is granted by the state, which
-// no host can pause. Its wait is handed over all the same, and the next run finds the grant in the
-// state.
+// no host can pause. The wait for it is handed over even if it has ended, and the next run finds
+// the grant in the state.
 
 package lockd
 

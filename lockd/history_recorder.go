@@ -15,8 +15,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// recorder writes notices of the locks of this host to its history, once a second. A program may lock a file ten thousand times a second. So
-// of what a process did with one resource in a second there are at most two notices, the first one and the last one with their number.
+// recorder writes notices of the locks of this host to its history, once a second. A program may
+// lock a file ten thousand times a second. So for one process and one resource the history gets at
+// most two notices a second: the first one, and the last one with the number of grants.
 type recorder struct {
 	*core
 	notifier *notifier
@@ -189,7 +190,7 @@ func (h *Host) ReadHistory(q history.Query) (history.Answer, error) {
 		return history.Answer{}, nil
 	}
 	h.mu.Lock()
-	lines := h.recorder.takeUses() // without the line overflow, which no user pays for
+	lines := h.recorder.takeUses() // without the overflow line, which counts against no user's share
 	h.mu.Unlock()
 	h.recorder.append(lines)
 	return h.cfg.History.Read(q)

@@ -14,8 +14,9 @@ const (
 	// maxRecordedPath limits the bytes that a path takes in a line, with its escapes.
 	maxRecordedPath = 1024
 
-	// maxUses limits the uses of one user in a recordInterval. If one program locks a hundred thousand files, the history must not consist
-	// of that. maxSharedUses limits those of all users but root.
+	// maxUses limits the uses of one user in a recordInterval. If one program locks a hundred
+	// thousand files, these must not push all other lines out of the history. maxSharedUses limits
+	// those of all users but root.
 	maxUses       = 1000
 	maxSharedUses = 4 * maxUses
 

@@ -1,5 +1,6 @@
-// The end of a holder that is sure to be ended: its lock is fenced, or it has announced a grace. The
-// holder has its notice at once. A lock without a descriptor takes its place until it is dead:
+// How a holder is ended that loses a fenced lock, or a lock for which it has announced a grace. The
+// holder gets its notice at once. A substitute, which is a lock without a descriptor, takes the
+// place of its lock until the holder is dead:
 //
 //	revoke, time to live, drain ──► grace or last close ──► Guard.Kill ──► dead ──► the lock is free
 //	                            └────────────────── one session ──────────────────► the lock is free
@@ -49,8 +50,9 @@ func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
 	return nil
 }
 
-// holderEnd returns the end that a substitute keeps the lock for, or that waits for the close of a
-// lost lock. It returns nil if there is none.
+// holderEnd returns the end of the lock's holder while that is under way, and otherwise nil. Both
+// the substitute and the lost lock itself have it: the close of the lost lock ends the holder's
+// grace.
 func (l *Lock) holderEnd() *holderEnd {
 	if l.rare == nil {
 		return nil
@@ -58,7 +60,8 @@ func (l *Lock) holderEnd() *holderEnd {
 	return l.rare.end
 }
 
-// isEndable reports whether the holder of a lock is sure to be ended.
+// isEndable reports whether the holder ends when it loses the lock: the lock is fenced, or the
+// holder has announced a grace.
 func (l *Lock) isEndable() bool {
 	return l.rare != nil && (l.rare.fenced != nil || l.rare.grace > 0 && l.Mode() != 0)
 }
@@ -162,17 +165,18 @@ func (h *Host) LoseUnclosed(l *Lock, ino uint64, rangeOwners []uint64) {
 		h.revokeLock(l, why)
 	}
 	if l.holderEnd() != nil {
-		l.rare.end = nil // the Release that follows says nothing of the holder
+		l.rare.end = nil // the Release that follows does not mean that the holder has ended
 	}
 	for _, owner := range rangeOwners {
 		h.loseRangeHolder(rangeHolderKey{ino, owner}, why)
 	}
 }
 
-// goForHolder runs f in a goroutine, and counts it as pending. The caller holds the mutex.
+// goForHolder runs f in a goroutine, for which awaitHolders and Suspend wait. The caller holds the
+// mutex.
 func (h *Host) goForHolder(f func()) {
 	if h.phase == closed {
-		return // the guard acts by the end of the lease
+		return // the guard kills the holder by the end of the lease
 	}
 	h.beginHolderWork()
 	h.work.Go(func() {

@@ -40,11 +40,11 @@ type Lock struct {
 	async        bool // the Listener gets a notice of the grant
 
 	// OutlivesName says that the lock goes on if a posix Remove or Rename removes its file. Otherwise it forbids the removal.
-	// It stands here so that no bytes are wasted.
+	// The field stands beside the other bools, so that the struct needs no padding for it.
 	OutlivesName bool
 }
 
-// rareFields holds the fields that few locks need. It goes with the lock's release.
+// rareFields holds the fields that few locks need. It is dropped when the lock is released.
 type rareFields struct {
 	unclaimed          *interruptedWait // the interrupted wait whose lock was granted but not yet claimed
 	ttl                *ttl
@@ -76,8 +76,9 @@ func (l *Lock) unclaimedGrant() *interruptedWait {
 	return l.rare.unclaimed
 }
 
-// convertsAsync reports whether an asynchronous conversion of the lock waits. No thread waits for it, but it counts as one that does: a lock
-// that its process wants to be stronger is not about to be released. The caller holds core.mu.
+// convertsAsync reports whether an asynchronous conversion of the lock waits. No thread waits for
+// such a conversion. The search for deadlocks still counts the process as waiting, since a process
+// that wants a stronger lock is not about to release it. The caller holds core.mu.
 func (l *Lock) convertsAsync() bool { return l.wait != nil && l.async && l.wait.convert }
 
 // unseenNumber returns the number of the lock's requester if that is an unseen process, else 0.

@@ -1,6 +1,7 @@
 // Confirming a lock for a third party, which has the lock's sequencer and asks whether the lock is still held. The replicated state only
-// knows the host lock, which the host shares out to its processes without an entry. After a barrier it does prove which hosts can have the
-// lock at all. These are asked, and only a host's own yes counts:
+// knows the host lock, which the host shares out to its processes without an entry. But after a
+// barrier the state shows which hosts may have the lock. These hosts are asked, and the lock is
+// confirmed only if one of them says that it has it:
 //
 //	the host lock is gone or weaker        the lock is released: a host lock is never lowered below the locks that are in use
 //	the host has it and says yes           the lock was held at some moment since the question
@@ -89,8 +90,9 @@ func (h *Host) confirmOn(ctx context.Context, host string, l HeldLock) error {
 	return nil
 }
 
-// OnConfirm adds a function that is called before this host says whether it holds a lock of a resource. It waits until the descriptors that
-// programs have closed by then are released. OnConfirm must be called before Start.
+// OnConfirm adds a function that is called before this host says whether it holds a lock of a
+// resource. The function waits until the daemon has released all descriptors that programs have
+// closed so far. OnConfirm must be called before Start.
 func (h *Host) OnConfirm(f func(ctx context.Context, ino uint64) error) {
 	h.onConfirm = append(h.onConfirm, f)
 }

@@ -46,7 +46,7 @@ func TestConfirmLockAsksTheHolder(t *testing.T) {
 		r.confirm(r.h, second, true, nil)
 		host2.Release(next)
 
-		// The host lock is gone: nobody needs to be asked.
+		// The host lock is gone: no host needs to be asked.
 		mine := r.lock(ino, queue.EX, 3)
 		m2.SetCut(true)
 		r.confirm(r.h, second, false, nil)

@@ -29,8 +29,9 @@ func (g *interruptedWait) matches(r *Request, held queue.Mode) bool {
 	return g.heldMode == held && g.request.Ino == r.Ino && g.request.Mode == r.Mode && g.request.Flags == r.Flags
 }
 
-// keepPlace lets an interrupted request keep its place, and reports whether it does. A conversion that would give up a part of the held
-// mode, as from CW to PR, does not: its grant could not be undone at once. Nor does that of a persistent lock.
+// keepPlace lets an interrupted request keep its place, and reports whether it does. A conversion
+// that would give up a part of the held mode, as from CW to PR, keeps no place, since its grant
+// could not be undone at once. Neither does a request of a persistent lock.
 func (h *Host) keepPlace(l *Lock, w *waiter, r *Request) bool {
 	if r.ResumeWithin <= 0 || w.finished || l.wait != w || h.phase != running || !r.Mode.Covers(l.t.Mode) || l.t.IsPersistent() {
 		return false
@@ -67,8 +68,9 @@ func (h *Host) endInterrupted(l *Lock, g *interruptedWait) {
 	}
 }
 
-// resumeInterrupted is called before every other operation on a lock. It ends an interrupted request of the lock, unless r repeats it. Then
-// w is its wait, or claimed says that the lock is granted. held is the lock's present mode.
+// resumeInterrupted is called before every other operation on a lock. It ends an interrupted
+// request of the lock, unless r repeats that request. For a repetition it returns the wait that
+// continues, or claimed if the lock was granted meanwhile. held is the lock's present mode.
 func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) (w *waiter, claimed bool) {
 	g := l.unclaimedGrant()
 	if l.wait != nil {

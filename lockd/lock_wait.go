@@ -32,12 +32,12 @@ type waiter struct {
 	accepted    bool             // the caller of an asynchronous request knows that it waits
 
 	ignoresDeadlockWait bool // see Request
-	isBeyondLimit       bool // it may not wait for another lock, so it is made as a try
+	isBeyondLimit       bool // a limit of waiting requests is reached, so it is made as a try
 
 	// For fenceGrant.
 	isFencing    bool // the table has granted the request, and the grant waits for the guard
 	isAdoption   bool
-	isPersistent bool   // the lock is so before the conversion, or after the adoption
+	isPersistent bool   // before the conversion, or after the adoption
 	converter    uint32 // the thread that requested the conversion
 
 	searching   bool // a goroutine searches the locks of the same process
@@ -137,8 +137,8 @@ func (h *Host) boundWait(l *Lock, w *waiter, d time.Duration) {
 	})
 }
 
-// beginIdle notes that the caller has nothing to do until the wait is finished, if
-// Host.PauseGrants holds the request back. Any other request ends soon, and a hand-over waits for it.
+// beginIdle tells the caller that it is idle (see Call.Idle), if the request is one that
+// Host.PauseGrants holds back. Any other request ends soon, and a hand-over waits for it.
 func (w *waiter) beginIdle(c *Call, l *Lock) {
 	if !w.finished && l.t.Waits() && !table.IsShort(w.mode, l.t.Flags) {
 		w.noteIdle = c.noteIdle()
@@ -154,8 +154,9 @@ func (w *waiter) endIdle() {
 	}
 }
 
-// isHeldIncompatibly reports whether a lock of the very resource refuses a try, whichever process holds it. Then no process needs to be
-// looked at.
+// isHeldIncompatibly reports whether another lock of the same resource conflicts with a try. Such a
+// lock blocks the try even if it belongs to the same process, so the host need not look at any
+// process.
 func (h *Host) isHeldIncompatibly(l *Lock, r *Request) bool {
 	if r.Flags&queue.AlternateFlags != 0 {
 		return false

@@ -24,9 +24,10 @@ type waitTarget struct {
 	ino     uint64
 }
 
-// Each request lists the waiting requests of its process that it meets, and is listed by them. So of
-// a process with more than fewWaits, a request meets only those for directories above its resource or
-// for nodes below it, which would block it, and of these at most maxOwnWaits.
+// A request and the waiting requests of its process list each other as own locks, so the cost grows
+// with the square of their number. If a process has more than fewWaits of them, a request lists
+// only those that could block it: the requests for a directory above its resource, or for a node
+// below it. It lists at most maxOwnWaits.
 const (
 	fewWaits    = 16
 	maxOwnWaits = 128
@@ -64,7 +65,7 @@ func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, p
 				return
 			}
 		}
-		count = w.byProcess[process].Len() // the files may be its own, if it opened them as soon as it began
+		count = w.byProcess[process].Len() // the process may have opened the files itself, right at its start
 		for _, file := range files {
 			count += w.byFile[file].Len()
 		}

@@ -16,7 +16,7 @@ func (h *Host) handleGrant(l *Lock, e *table.Event) {
 	l.t.Since = h.cfg.Now()
 	switch {
 	case w == nil && l.unclaimedGrant() == nil && l.Mode() == e.Mode:
-		// a grant of which the requester did not know was given back
+		// the lock is back in its former mode, after a grant that its requester never saw
 	case w == nil:
 		h.noteGrant(l, 0, e.Converted)
 	case h.needsGuard(l, e.Mode):

@@ -47,8 +47,8 @@ const (
 	fewNotices = 64
 	// maxPublished limits the notices that wait to be offered to the subscriptions. Later ones are lost.
 	maxPublished = 1 << 16
-	// maxOffersPerPart is how many times a batch offers a notice to a subscription. The listeners wait
-	// for no more than that, however many subscriptions there are.
+	// maxOffersPerPart is how many times deliverPart offers a notice to a subscription. The
+	// listeners wait for no more than that, however many subscriptions there are.
 	maxOffersPerPart = 1024
 )
 
@@ -105,8 +105,8 @@ func (nf *notifier) deliverPart() {
 	nf.spare = outbox
 }
 
-// takePublished removes the oldest published notices. It fills the room with a notice of the lost
-// ones, if there are any.
+// takePublished removes the oldest published notices. If notices were lost, it appends an overflow
+// notice with their number.
 func (nf *notifier) takePublished(most int) []Notice {
 	n := min(most, len(nf.published))
 	taken := nf.published[:n]
@@ -121,7 +121,7 @@ func (nf *notifier) takePublished(most int) []Notice {
 }
 
 // addProcessName fills in the name of a process of this host. It reads /proc. names keeps the results
-// for the other notices of the batch.
+// for the other notices of the same part.
 func (nf *notifier) addProcessName(n *Notice, names map[uint32]string) {
 	if by := &n.By; by.PID != 0 && by.Comm == "" && by.Host == nf.cfg.Name {
 		by.Comm = getOrCompute(names, by.PID, func() string { return nf.cfg.Processes.Comm(by.PID) })

@@ -67,8 +67,8 @@ func (h *Host) newRivals(l *Lock, mode queue.Mode, by *requester, seen map[*tabl
 }
 
 // areRivalTasks reports whether two tasks of one process exclude each other through a directory: one
-// has or wants the directory in a mode that conflicts with the lock of the other one below it. In all
-// else the tasks stay one owner, since one of them may wait for the other.
+// has or wants the directory in a mode that conflicts with the lock of the other one below it. For
+// all other purposes the tasks count as one owner, since one of them may wait for the other.
 func (h *Host) areRivalTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
 	if l.t.Task == 0 || rival.t.Task == 0 || l.t.Task == rival.t.Task || l.tgid != rival.tgid {
 		return false

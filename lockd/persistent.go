@@ -29,8 +29,9 @@ func (h *Host) checkPersistent(l *Lock, r *Request) error {
 	return nil
 }
 
-// outlivesProcess reports whether the lock is persistent, and its process knows that it has it or an earlier process did.
-// The caller holds the mutex.
+// outlivesProcess reports whether the lock is to become an orphan lock when it is released. That is
+// so for a persistent lock, unless no process has ever learned of its grant. The caller holds the
+// mutex.
 func (l *Lock) outlivesProcess() bool {
 	return l.t.IsPersistent() && (l.Mode() != queue.None || l.rare != nil && (l.rare.isAdopting || l.rare.end != nil))
 }
@@ -88,8 +89,9 @@ const (
 	leavingPause = 2 * time.Millisecond
 )
 
-// Adopt takes over an orphan lock of a resource that has the requested mode: the oldest one that was left on this host, or else on any. It
-// never waits for another process. Its errors are those of Lock, and
+// Adopt takes over an orphan lock of a resource in the requested mode. If there are several, it
+// takes the oldest one that this host has left. If this host has left none, it takes the oldest of
+// all. It never waits for another process. Its errors are those of Lock, and
 //
 //   - ErrNoOrphanLock: the resource has none.
 //   - ErrBusy: they have other modes, the resource is in a lock delay, or the host of a persistent lock does not answer. With
@@ -151,8 +153,10 @@ func (h *Host) chooseOrphanLock(v *state.View, a *Adoption, uid uint32) (oldest 
 	return oldest, nil
 }
 
-// mayBeLeaving reports whether the resource has a persistent lock of which its host does not say that a process has it. close(2) does not wait
-// for the daemon, so a program may be sure that the lock was left before the log has that.
+// mayBeLeaving reports whether a persistent lock of the resource may be about to become an orphan
+// lock: the state has its record, but its host does not confirm that a process has it. close(2)
+// does not wait for the daemon, so a program may know that the lock was left before the log has
+// that entry.
 func (h *Host) mayBeLeaving(ctx context.Context, v *state.View, a *Adoption) bool {
 	for p := range v.PersistentLocks(a.Ino) {
 		if a.OfThisHost && p.Host != h.cfg.Name {

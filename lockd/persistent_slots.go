@@ -12,7 +12,7 @@ import (
 const slotPause = 100 * time.Millisecond
 
 // FreeSlots ends the orphan locks that a host has left on slots, and returns their paths. The other
-// orphan locks of the host stay, since they stand for things that are still there. If another host
+// orphan locks of the host stay, since they may protect things that still exist. If another host
 // has a persistent slot in its session, FreeSlots waits for the end of that session until ctx ends.
 func (h *Host) FreeSlots(ctx context.Context, host string) (paths []string, err error) {
 	for {

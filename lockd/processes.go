@@ -19,7 +19,8 @@ type Processes interface {
 	Cmdline(pid uint32) string
 	// Comm returns the name of a thread, empty if it has ended.
 	Comm(tid uint32) string
-	// Owner returns a function for many descriptors that says which are the process's own: see process.OwnerOf.
+	// Owner returns an Owner, which says of many descriptors whether they are the process's own:
+	// see process.OwnerOf.
 	Owner(tid uint32, through process.File) Owner
 	// Heir returns a process that has inherited an open file whose process has ended: see process.FindHeir.
 	Heir(lost process.Descriptor, strangers []process.Descriptor) uint32

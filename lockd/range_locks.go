@@ -173,8 +173,9 @@ func (rl *rangeLocks) endVictim(w *rangeWait) (session uint64, err error) {
 	return 0, ErrDeadlock
 }
 
-// withdraw withdraws a request in a session. The error NotFound says that the state has no such wait, so it may have granted the lock. If
-// this is known only when no caller waits, and the caller does not know of the grant, the range is unlocked.
+// withdraw withdraws a request in a session. The error NotFound says that the state has no such
+// wait, so it may have granted the lock. If that answer comes after the caller has gone without
+// learning of the grant, the range is unlocked.
 func (rl *rangeLocks) withdraw(w *rangeWait, session uint64) error {
 	p := &pendingCommand{Session: session, OnLateAnswer: func(res Result) {
 		if isClaimed := w.finished && w.err == nil; res.Code == state.NotFound && !isClaimed {
@@ -262,8 +263,8 @@ func (rl *rangeLocks) endRequest(w *rangeWait, id uint64) {
 	rl.threads.endWait(w.tid)
 }
 
-// interrupt withdraws a request whose caller was interrupted. If the lock was granted meanwhile, it is held. The log may take the commands
-// at any time, but this one comes after the request.
+// interrupt withdraws a request whose caller was interrupted. If the lock was granted meanwhile, it
+// is held. The request may not be in the log yet, but its withdrawal is sure to follow it there.
 func (rl *rangeLocks) interrupt(w *rangeWait, id uint64) (session uint64, err error) {
 	if rl.withdrawUnsent(&w.command) {
 		return 0, ErrInterrupted
@@ -374,8 +375,8 @@ func (h *Host) TestRange(ino uint64, r Range) (conflict state.Range, host string
 	return conflict, v.HostOf(conflict.Session), true
 }
 
-// loseSession ends the waits in a lost session: their callers request the lock again in the next one. A command that is not answered yet is
-// proposed again by itself.
+// loseSession ends the waits in a lost session: their callers request the lock again in the next
+// one. The proposer itself repeats a command that is not answered yet.
 func (rl *rangeLocks) loseSession() {
 	for _, w := range rl.waits {
 		if w.isAnswered() {

@@ -297,7 +297,7 @@ func TestConvertedLockHearsOfWaiterBehindAnother(t *testing.T) {
 	}
 }
 
-// The view posix renames a directory in spite of locks below it, but not in spite of its own.
+// The mount view posix renames a directory in spite of locks below it, but not in spite of its own.
 func TestLockedDirectoryKeepsItsName(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})

@@ -81,16 +81,18 @@ func (h *Host) holdsLockOf(ino uint64) bool {
 	h.lockAndUpdateTime()
 	defer h.unlock()
 	for t := range h.table.LocksOf(ino) {
-		if t.Mode > queue.NL && (t.Mode != queue.CW || t.User.(*Lock).Listener != nil) { // else it is that of another move
+		if t.Mode > queue.NL && (t.Mode != queue.CW || t.User.(*Lock).Listener != nil) { // else it is the lock that lockForMove has taken
 			return true
 		}
 	}
 	return false
 }
 
-// lockForMove lets the locks of a node and of everything below it move along into another directory. Their intents must exist there before,
-// so it locks that directory in CW until unlock is called, which brings the intents above it. It returns ErrBusy if that is not possible at
-// once. If there is no lock or request below the node, it pins the node instead, so that there will be none.
+// lockForMove lets the locks of a node and of everything below it move along into another
+// directory. Their intents must exist there before the move. So lockForMove locks that directory in
+// CW, which also takes the intents above it, until unlock is called. It returns ErrBusy if that is
+// not possible at once. If there is no lock or request below the node, it pins the node instead, so
+// that there will be none.
 func (h *Host) lockForMove(c *Call, ino, dir uint64) (unlock func(), err error) {
 	if unpin, err := h.pin([]uint64{ino}); err == nil {
 		return unpin, nil
@@ -107,7 +109,7 @@ type removalTargets struct {
 	inos []uint64 // whose locks on other hosts are recalled
 	pins []uint64 // those of them that must not be locked on this host
 
-	mayGainFence bool // the pins stay for as long as the command may be applied
+	mayGainFence bool // the nodes may move below a fence, so the pins stay for as long as the command may be applied
 }
 
 func (r *removalTargets) add(ino uint64, pin bool) {
@@ -145,7 +147,7 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 	deadline := time.NewTimer(maxRecallWait)
 	defer deadline.Stop()
 	pause := time.Millisecond
-	var only uint64 // session of the command; 0 at first: then it may go to the next session, ahead of all others there
+	var only uint64 // the only session for the command; 0 in the first attempt, which may go to the next session
 	for {
 		answered := h.awaitRecall(r.inos)
 		res, err := h.proposer.execute(c, command, &pendingCommand{Session: only}, waitLimits{timeout: h.cfg.OpTimeout})

@@ -17,7 +17,7 @@ import (
 
 // The lengths of each of the two lists of a report, and what all reports of a host share.
 const (
-	fewDelayedLocks   = 16 // so many are outside the budget
+	fewDelayedLocks   = 16 // a list of up to this length costs nothing of the budget
 	maxDelayedLocks   = 4096
 	delayedLockBudget = 1 << 17
 )
@@ -127,7 +127,7 @@ func (rp *reporter) findDelayedLocks(list []reportDraft) {
 		}
 		x.delayed.inherited = getOrCompute(inherited, query, func() []*statepb.ReportKey { return rp.locksOfProcess(query, x.file) })
 		if x.bounded {
-			continue // it ends by itself, and then so do the waits for this process
+			continue // the wait has a time limit, so it delays the locks of its parents only until then
 		}
 		if parents := getOrCompute(parentsOf, pid, func() []uint32 { return rp.cfg.Processes.WaitingParents(pid) }); len(parents) > 0 {
 			x.delayed.parents = parents
@@ -164,8 +164,8 @@ type processLockQuery struct {
 }
 
 // locksOfProcess returns the reported locks that a process has. It looks at the files that the process has open, however many locks the
-// host has. Of a process with many descriptors it only sees those that may be inherited, and the locks that the host knows to be the
-// process's own. For requestFile see process.OwnerOf.
+// host has. If the process has many descriptors, it finds only the locks that the process may have
+// inherited, and those that the host knows to be its own. For requestFile see process.OwnerOf.
 func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) (keys []*statepb.ReportKey) {
 	type candidate struct {
 		key  *statepb.ReportKey

@@ -25,7 +25,7 @@ func (rp *reporter) reportHeirs() {
 		heir := rp.cfg.Processes.Heir(x.descriptor, rp.otherFiles(x.descriptor))
 		rp.mu.Lock()
 		if l.reportID == x.reportID {
-			rp.byRequester.drop(l.tgid, l) // without an heir it is not searched again
+			rp.byRequester.drop(l.tgid, l) // so a lock without an heir is not searched for again
 			if heir != 0 {
 				l.tgid = heir
 				rp.byRequester.add(heir, l)
@@ -42,7 +42,7 @@ func (rp *reporter) reportHeirs() {
 type endedProcessLock struct {
 	reportID   uint64
 	descriptor process.Descriptor
-	hadEnded   bool // already at the last look
+	hadEnded   bool // the process had ended already at the previous check
 }
 
 // locksOfEndedProcesses returns some of the reported locks whose processes have ended.

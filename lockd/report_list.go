@@ -40,8 +40,9 @@ func (u *unreportedLocks) drop(l *Lock) {
 	l.unreported, l.prev, l.next = false, nil, nil
 }
 
-// takeOlder removes and returns the locks that are to be reported. If the first lock was granted by the time first, these are all that were
-// granted by the time before.
+// takeOlder removes and returns the locks that are to be reported. It returns none unless the
+// oldest lock was granted at or before the time first. Otherwise it returns those that were granted
+// at or before the time before.
 func (u *unreportedLocks) takeOlder(first, before int64) (list []*Lock) {
 	if u.first == nil || u.first.t.Since > first {
 		return nil

@@ -46,7 +46,7 @@ type reporter struct {
 	wake             chan struct{}              // wakes run; holds one token
 	ofEndedProcesses map[*Lock]endedProcessLock // see reportHeirs, which alone uses it
 
-	isHeldBack atomic.Bool // no batch begins, since the host is to be suspended between two of them
+	isHeldBack atomic.Bool // sendDueReports does nothing, since the host is about to be suspended
 
 	// Guarded by core.mu.
 	locks         unreportedLocks
@@ -61,15 +61,15 @@ type reporter struct {
 	delays        delayBudget
 	lastID        uint64
 	urgent        bool          // report everything at once, however new
-	sending       bool          // a batch is being completed
-	drafts        []reportDraft // of that batch
+	sending       bool          // sendDueReports is adding the processes to its drafts
+	drafts        []reportDraft // those drafts
 
 	// Reported locks.
 	byRequester locksByProcess // by the process that requested the lock
 	byOpener    locksByProcess // by the process that opened the descriptor, if it is another one
 	byOtherFile locksByFile    // by the open file, if its number is not the resource's: an alias, or the .lock of a directory
 
-	byReportID map[uint64]*Lock // some of them by the ID of the report, see findHeld; entries may be out of date
+	byReportID map[uint64]*Lock // those of crowded resources, see findHeld; entries may be out of date
 }
 
 // hasUnreported reports whether something is to be reported soon.
@@ -201,8 +201,9 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 		n = min(len(rp.withdrawn), maxWithdrawals)
 		withdrawn, rp.withdrawn = rp.withdrawn[:n:n], rp.withdrawn[n:]
 	}
-	// After the grant to a crowd its waits are withdrawn first. Else all hosts would search for deadlocks
-	// between the new locks and waits that are over.
+	// After a grant to many requests, the reports of their waits are withdrawn before their locks
+	// are reported. Else all hosts would search for deadlocks between the new locks and waits that
+	// are over.
 	if !rp.proposer.isAnswered(rp.reportSeq) || len(rp.withdrawn) > maxWithdrawals && !rp.urgent {
 		return withdrawn, nil
 	}
@@ -227,7 +228,7 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 	}
 	for t := rp.waits.first; t != nil && n < maxWaitReports && t.since <= before; t = rp.waits.first {
 		if !rp.proposer.isAnswered(t.seq) && !rp.urgent {
-			break // it may wait for a slow log only, which its report would make slower
+			break // the wait may be caused only by a slow log, which a report would slow down further
 		}
 		t.drop()
 		rp.reportedWaits.add(t)
@@ -286,14 +287,16 @@ func (rp *reporter) find(k state.ReportKey) (held *Lock, waits *waitReport) {
 	return rp.findHeld(k.Ino, k.ID), nil
 }
 
-// A resource with minCrowd locks is in reporter.crowds for up to crowdTime after a search.
+// The locks of a resource that has at least minCrowd are in reporter.byReportID for up to crowdTime
+// after a search.
 const (
 	minCrowd  = 64
 	crowdTime = 2 * time.Second
 )
 
 // findHeld returns the held lock of a resource that was reported under an ID, or nil. Searches come in
-// series, as when all locks of a file are revoked, so only the first one passes the whole crowd.
+// series, as when all locks of a file are revoked, so the first search builds an index for the
+// following ones.
 func (rp *reporter) findHeld(ino, id uint64) *Lock {
 	if l := rp.byReportID[id]; l != nil && l.reportID == id && l.t.Ino == ino && l.t.Held() {
 		return l

@@ -20,7 +20,7 @@ type Revocation struct {
 	PID        uint32 // the thread that requested it, or its process
 	Unseen     uint64 // number of the process if that is an unseen one
 	RangeOwner uint64 // owner of byte-range locks, all of which end; 0: a lock of the whole resource
-	ReportID   uint64 // tells the lock from others of its process that are alike; 0: any of them
+	ReportID   uint64 // distinguishes the lock from equal locks of its process; 0: any of them
 	Reason     string // for the holder
 }
 
@@ -141,8 +141,9 @@ func (h *Host) findRevoked(r *Revocation, listed *Lock) *Lock {
 	return nil
 }
 
-// revokeAndInvalidate revokes a lock. If its holder could write the value, a lock without a process stays until the value is marked invalid, so nobody
-// gets the lock before that, and no commit of the next holder is marked.
+// revokeAndInvalidate revokes a lock. If its holder could write the value, a substitute keeps the
+// lock until the value is marked invalid. So no process gets the lock before that, and the mark
+// cannot hit a value of the next holder.
 func (h *Host) revokeAndInvalidate(l *Lock, why string) {
 	h.table.EndPersistence(&l.t)
 	if l.t.Mode.Writes() {
@@ -197,7 +198,8 @@ func (h *Host) revokeRanges(r Revocation) (held bool) {
 	return false
 }
 
-// publishRevokedRange tells subscribers of the loss. Byte-range locks have no notices else, as they have no listener.
+// publishRevokedRange tells subscribers of the loss. It is the only notice of a byte-range lock,
+// which has no listener.
 func (h *Host) publishRevokedRange(r Revocation) {
 	h.notifier.publish(Notice{
 		Kind: NoticeLost, Time: h.wallTime(), Ino: r.Ino, Mode: r.Mode, By: Party{Host: h.cfg.Name, PID: r.PID, Unseen: r.Unseen},

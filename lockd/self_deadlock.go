@@ -45,9 +45,10 @@ func (d *deadlocks) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint64) {
 }
 
 // watchSelfDeadlock looks at a request that waits for another descriptor of its own process until that is over. The request gets
-// ErrDeadlock once no thread of any process with the descriptor can release the lock, however long that takes: it is no deadlock if one
-// thread works under a lock for long while another one waits for it. If only heirs of the descriptor can release it, they get
-// Config.DeadlockWait for that.
+// ErrDeadlock once no thread of any process with the descriptor can release the lock, however long
+// that takes. It is no deadlock if one thread works under a lock for a long time while another
+// thread waits for it. If only heirs of the descriptor can release it, they get Config.DeadlockWait
+// for that.
 func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 	defer d.work.Done()
 	timer := time.NewTimer(0)
@@ -96,8 +97,9 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 	}
 }
 
-// isProcessCheckDue reports whether it is time to look which processes can release a lock, and notes that the caller does so. Many threads of a
-// process may wait for a lock of another one, and one look serves them all. The caller holds the mutex.
+// isProcessCheckDue reports whether it is time to check which processes can release a lock. If so,
+// it notes that the caller does it. Many threads of a process may wait for the lock of another
+// thread, and one check serves them all. The caller holds the mutex.
 func (d *deadlocks) isProcessCheckDue(own *Lock) bool {
 	now := d.cfg.Now()
 	x := own.ensureRare()

@@ -50,7 +50,7 @@ type lease struct {
 	start     int64  // when the last renewal that was applied here was sent
 	halfway   int64  // the lease is in jeopardy from then on
 	end       int64
-	nextCheck int64 // the next of these two times: a request that is earlier need not look at the lease
+	nextCheck int64 // halfway or end, whichever comes next; before it a request need not check the lease
 	jeopardy  bool
 
 	renewalSent int64 // when a renewal was last sent
@@ -101,9 +101,11 @@ func (s *session) takeRenewal(now int64, alive bool) uint64 {
 	return l.session
 }
 
-// alignWithRenewals sees an entry of renewals that was applied now, and decides when this host's next renewal is due. If other hosts have just
-// renewed and this host is due within half an interval, it renews now and keeps their rhythm: then renewNow is true. So the leader gathers
-// the renewals of all hosts into one entry an interval, and an idle cluster writes no more than that.
+// alignWithRenewals is called for an applied entry of renewals, and decides when this host's next
+// renewal is due. own says that the entry has a renewal of this host. If other hosts have just
+// renewed, and this host is due within half an interval, it renews now and from then on at the same
+// times as they do. So the leader gathers the renewals of all hosts into one entry for each
+// interval, and an idle cluster writes no more than that.
 func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 	l := &s.lease
 	interval := l.ttl / renewalsPerTTL

@@ -26,8 +26,9 @@ type openAttempt struct {
 // maxStale bounds the nonces that are remembered. A session that was opened by a forgotten one expires.
 const maxStale = 256
 
-// open proposes to open a session. The ticker calls it until there is one. A nonce is used as long as its lease would still be worth
-// having, since that counts from the first attempt with this nonce.
+// open proposes to open a session. The ticker calls it until there is one. A lease counts from the
+// first attempt with a nonce. So after a quarter of the time to live a new nonce is used, or the
+// lease would begin with too little time left.
 func (s *session) open() {
 	now := s.cfg.Now()
 	o := &s.opening

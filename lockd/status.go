@@ -58,7 +58,7 @@ type Counters struct {
 	Recalls      uint64  // of host locks, for other hosts
 	Reports      uint64  // locks and waits reported to the cluster
 	Commits      uint64  // of values
-	Proposal     Latency // time from the proposal of an entry to its commit
+	Proposal     Latency // time from the proposal of an entry until a majority has stored it
 	Subscribers  int
 }
 

@@ -103,13 +103,6 @@ func (s *Subscription) Next() (n Notice, ok bool) {
 	return n, true
 }
 
-// Ready returns a channel that is closed while Next has a notice, and after Close.
-func (s *Subscription) Ready() <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.ready
-}
-
 // Waiting reports whether Next has a notice.
 func (s *Subscription) Waiting() bool {
 	s.mu.Lock()

@@ -30,8 +30,8 @@ func (h *Host) AwaitFreshLease(ctx context.Context) error {
 	return nil
 }
 
-// PauseGrants lets all requests for locks that wait go on waiting until ResumeGrants, and those
-// that begin to wait. Tries, requests for NL and all other operations go on.
+// PauseGrants keeps every waiting request for a lock waiting until ResumeGrants, also a request
+// that begins to wait later. Tries, requests for NL and all other operations go on.
 func (h *Host) PauseGrants() { h.setPaused(true) }
 
 // ResumeGrants ends PauseGrants. Without a pause it does nothing.
@@ -60,7 +60,7 @@ func (h *Host) Suspend(ctx context.Context) error {
 			h.recorder.append(h.recorder.takeLines()) // the next run goes on with it
 			return nil
 		}
-		h.isSuspending = true // its own unlock is no progress
+		h.isSuspending = true // so that the next line does not wake this loop
 		h.unlock()
 		h.applying.Unlock()
 		if err != nil {
@@ -106,7 +106,7 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 			return "a request waits for the cluster", nil
 		}
 	}
-	for t := range h.table.AllLocks() { // an interrupted request that comes again loses its place
+	for t := range h.table.AllLocks() { // interrupted requests are not handed over, so they lose their places
 		l := t.User.(*Lock)
 		if g := l.unclaimedGrant(); g != nil {
 			h.endInterrupted(l, g)
@@ -121,7 +121,7 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 	return "", nil
 }
 
-// Resume ends a suspension. The host goes on.
+// Resume ends a suspension, after which this host continues its work.
 func (h *Host) Resume() {
 	h.unlock()
 	h.applying.Unlock()

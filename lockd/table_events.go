@@ -39,7 +39,7 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	case table.Deadlock:
 		h.deadlocks.handleCycle(l)
 	case table.Lost:
-		if l.lost.Load() { // it is a substitute: see revokeAndInvalidate and beginHolderEnd
+		if l.lost.Load() { // it is a substitute: see holdUntilApplied and beginHolderEnd
 			h.clearLock(l)
 			return
 		}

@@ -193,9 +193,9 @@ func (h *Host) takeFormerWait(thread uint32, ino uint64, want *Range) *FormerWai
 	return &w
 }
 
-// FormerRange returns a request for a byte range as the thread made it in the run before, if it
-// waited there. r.OFD is ignored. LockRange continues that wait if it is called before
-// FinishTakeOver.
+// FormerRange reports whether the thread waited for a byte range in the run before. If it did,
+// FormerRange returns r with the field OFD of that wait. LockRange continues that wait if it is
+// called before FinishTakeOver.
 func (h *Host) FormerRange(thread uint32, ino uint64, r Range) (former Range, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -290,7 +290,8 @@ func (rp *reporter) resumeReport(t *waitReport, w *FormerWait) {
 }
 
 // withdrawUnclaimed withdraws the reports of this session that belong to no lock and no wait of this
-// run. Whatever a run before has not handed over is then not listed for ever.
+// run. Otherwise a lock or wait that the run before has not handed over would stay in the listings
+// for ever.
 func (rp *reporter) withdrawUnclaimed(v *state.View) {
 	known := make(map[uint64]bool)
 	for t := range rp.table.AllLocks() {

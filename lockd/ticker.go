@@ -73,7 +73,8 @@ func (h *Host) runTicker() {
 	}
 }
 
-// tickPeriod returns the time until the next tick. The lease's middle and end are never missed.
+// tickPeriod returns the time until the next tick. There is always a tick at the middle and at the
+// end of the lease.
 func (h *Host) tickPeriod(now int64) time.Duration {
 	period := maxTick
 	if h.session.id() == 0 || now < h.ticker.fastUntil || h.reporter.hasUnreported() || h.table.NeedsTick() {

@@ -1,9 +1,10 @@
 // Processes that this host cannot see. If the PID namespace of a process is not contained in that of this daemon, the kernel gives 0 as its
 // ID, and nothing can be looked up for it. Its locks work as all others.
 //
-// Nothing tells whether two such locks belong to one process. So no lock counts as the requester's own, and each has a number by which
-// listings tell it from the others. But a deadlock of such a process with itself looks like a wait for another process that works for long.
-// Such a wait continues by default. If Config.UnseenWait is set, it ends with ErrDeadlock after that time.
+// The host cannot tell whether two such locks belong to one process. So no lock counts as the
+// requester's own, and each has a number by which listings tell it from the others. But a deadlock
+// of such a process with itself looks like a wait for another process that works for long. Such a
+// wait continues by default. If Config.UnseenWait is set, it ends with ErrDeadlock after that time.
 
 package lockd
 
@@ -67,9 +68,10 @@ func (d *deadlocks) limitUnseenWait(l *Lock, flags queue.Flags) {
 	}
 }
 
-// watchUnseenWait looks at a wait again after Config.UnseenWait. before are its obstacles at the beginning of that time, and ended is the
-// number of waits that had been ended by then. If one more was ended, that may have broken the cycle of this wait, which then gets its full
-// time again.
+// watchUnseenWait looks at a wait again after Config.UnseenWait. before are the grants that blocked
+// it at the beginning of that time, and ended is the number of waits that had been ended by then.
+// If one more was ended, that may have broken the cycle of this wait, which then gets its full time
+// again.
 func (d *deadlocks) watchUnseenWait(l *Lock, w *waiter, before []blockingGrant, ended uint64) {
 	d.runAfter(d.cfg.UnseenWait, func() {
 		d.mu.Lock()

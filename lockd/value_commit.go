@@ -16,8 +16,9 @@ func (h *Host) CheckSpace(n *state.Node, size int) error {
 	return h.View().CheckRoom(n.UID, 0, size-len(n.Value)).Err()
 }
 
-// Commit stores or changes a value and returns its new generation. The lock is that of the committing descriptor, nil in the posix view.
-// With a lock the commit fails with ErrLost once the lock is lost, also if that happens while the commit is under way. A commit that was
+// Commit stores or changes a value and returns its new generation. The lock is that of the
+// committing descriptor, nil in the mount view posix. With a lock the commit fails with ErrLost
+// once the lock is lost, also if that happens while the commit is under way. A commit that was
 // applied before the loss stays.
 func (h *Host) Commit(c *Call, l *Lock, commit *statepb.Commit) (generation uint64, err error) {
 	if l != nil {

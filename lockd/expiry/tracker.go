@@ -10,11 +10,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Parts of a session's time to live.
+// Each of these divides a session's time to live.
 const (
-	renewalPausesPerTTL = 10  // at least a tenth of it passes between two entries of renewals, and between two attempts to end the session
-	batchPausesPerTTL   = 40  // in place of a tenth between two batches, so that a receipt comes well before a host repeats its renewal
-	gatherTimesPerTTL   = 100 // the first renewal waits a hundredth of it for others
+	renewalPausesPerTTL = 10  // the least pause between two entries of renewals, and between two attempts to end a session
+	batchPausesPerTTL   = 40  // the same for batches, so that a receipt comes well before a host repeats its renewal
+	gatherTimesPerTTL   = 100 // the time for which the first renewal waits for others
 )
 
 // The pause between two parts of a deferred search for deadlocks is as long as the last part took to

@@ -196,9 +196,9 @@ var _ lockd.Log = (*Member)(nil)
 type Outcome uint8
 
 const (
-	Store        Outcome = iota // the entry is committed, and the host knows it
-	Drop                        // the entry is not committed, and the host gets an error
-	StoreAndFail                // the entry is committed, but the host gets an error
+	Store        Outcome = iota // the log stores the entry, and the host knows it
+	Drop                        // the log does not store the entry, and the host gets an error
+	StoreAndFail                // the log stores the entry, but the host gets an error
 )
 
 // Member adds the connection of a host. Attach must be called before the host is started.
@@ -271,7 +271,7 @@ func (m *Member) SetDelay(d time.Duration) {
 	m.delay = d
 }
 
-// SetFate sets the function that decides the fate of each proposal; nil: all are committed.
+// SetFate sets the function that decides the fate of each proposal; nil: all are stored.
 func (m *Member) SetFate(f func(entry []byte) Outcome) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -115,9 +115,6 @@ func (q *Queue[H]) WaiterCount() int {
 	return len(q.waitList.waiters) - int(q.waitList.start)
 }
 
-// Len returns the number of listed locks and waiting requests. A holder that waits for a conversion counts twice.
-func (q *Queue[H]) Len() int { return q.HolderCount() + q.WaiterCount() }
-
 // Empty reports whether nothing is granted, including intents, and nothing waits.
 func (q *Queue[H]) Empty() bool { return q.presentModes == 0 && q.WaiterCount() == 0 }
 

@@ -110,7 +110,7 @@ func (h *host) handleChanges(changes []state.Change) {
 		case state.NodeMoved:
 			h.s.tracef("%s: inode %d moved to %d", h.name, c.Ino, c.NewParent)
 		case state.NodeRemoved:
-			h.s.tracef("%s: inode %d removed, orphan %v", h.name, c.Ino, c.Unlinked)
+			h.s.tracef("%s: inode %d removed, unlinked %v", h.name, c.Ino, c.Unlinked)
 			h.noteRemoval(&c)
 		case state.LinkRemoved:
 			h.noteLinkRemoval(&c)

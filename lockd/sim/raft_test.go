@@ -176,7 +176,7 @@ func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 		case state.SessionEnded:
 			r.checkSessionEnd(c)
 		case state.LockDelayStarted:
-			r.lockDelayStart[c.Ino] = since // the leader had decided then that the session ends, and nobody gets the locks before
+			r.lockDelayStart[c.Ino] = since // the leader had decided then that the session ends, and no host gets the locks before
 		case state.LockDelayEnded:
 			r.checkLockDelay(c.Ino)
 		}

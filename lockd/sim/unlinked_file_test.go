@@ -45,7 +45,7 @@ func (p *proc) lockOpenFile() {
 	})
 }
 
-// noteRemoval notes an orphan that the session keeps, and copies a file that has ended.
+// noteRemoval notes an unlinked file that the session keeps, and copies a file that has ended.
 func (h *host) noteRemoval(c *state.Change) {
 	if c.Unlinked && c.Session != h.session {
 		h.checkOutlivesName(c.Ino)
@@ -70,7 +70,7 @@ func (h *host) checkOutlivesName(ino uint64) {
 	}
 }
 
-// forgetUnlinkedFiles ends the orphans that no process of the host has open.
+// forgetUnlinkedFiles ends the unlinked files that no process of the host has open.
 func (h *host) forgetUnlinkedFiles() {
 	kept := h.unlinked[:0]
 	for _, ino := range h.unlinked {

@@ -24,7 +24,7 @@ func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) ([]C
 		return nil, fmt.Errorf("lockfs: apply entry %d: entry %d is applied already; the log and the state do not match: "+
 			"restore this host from a snapshot, or reset it and join again", index, s.cur.index)
 	}
-	decoded, err := decodeEntry(entry, s.cur.level) // the state keeps the byte slices of the batch
+	decoded, err := decodeEntry(entry, s.cur.level) // the state keeps the byte slices of the decoded entry
 	switch {
 	case errors.Is(err, ErrCorrupt):
 		return nil, fmt.Errorf("lockfs: apply entry %d: %w; the log of this host is damaged: reset the host and join again", index, err)

@@ -2,7 +2,8 @@ package state
 
 import "github.com/lockfs/lockfs/lockd/state/statepb"
 
-// writableNode returns a node that the session may change and lock, or nil. Only its keepers may do so with an orphan.
+// writableNode returns a node that the session may change and lock, or nil. An unlinked file may be
+// changed and locked only by its keepers.
 func (s *State) writableNode(ino, session uint64) *Node {
 	n := s.cur.Node(ino)
 	if n == nil || n.IsUnlinked() && !s.cur.IsKeeper(ino, session) {

@@ -24,7 +24,7 @@ const (
 	SeqGap
 
 	NodeMade         // Parent, Name, Ino, Session. For a further name of a file AttrChanged follows
-	NodeRemoved      // Parent, Name, Ino, Session; Orphan: the file lives on without a name for its keepers. Parent 0: an orphan ended
+	NodeRemoved      // Parent, Name, Ino, Session; Unlinked: the file lives on without a name for its keepers. Parent 0: an unlinked file ended
 	LinkRemoved      // Parent, Name, Ino, Session: the file has lost a name, and has others. AttrChanged follows
 	NodeMoved        // Parent, Name, NewParent, NewName, Ino, Session. For a replaced target its removal comes first
 	AttrChanged      // Ino, Session: mode, owner, times or the number of names
@@ -44,7 +44,7 @@ const (
 	// Recall asks the holder, Session, to lower its host lock on Ino, which blocks a request of OtherSession for Wanted. PID and Name
 	// are those of the requesting thread (0 and empty: unknown). With Try the request is a try, and the holder must answer with a
 	// release or with InUse. A recall replaces the earlier one with the same Try. A recall for a Remove or Rename replaces none and is
-	// never cancelled. With Orphan the file is to live on without its name: then the answer may also be SetRemovable.
+	// never cancelled. With Unlinked the file is to live on without its name: then the answer may also be SetRemovable.
 	Recall
 	// RecallCancelled says that the holder's lock on Ino blocks no request: Session, Ino, Try.
 	RecallCancelled
@@ -76,13 +76,13 @@ const (
 	WatchesSet // Session: its list of watched resources is new, see Session.Watches
 	// NoticeRelayed carries a notice about a lock of a process to the hosts that watch the resource: Session, Event, Ino, Mode, Token,
 	// PID and Name of the process. For EventBlocking, PID and Name are those of the requester, with Host and Wanted. For EventLost,
-	// NewName is the reason. For EventDropped, ID is the number of dropped notices.
+	// NewName is the reason. For EventOverflow, ID is the number of dropped notices.
 	NoticeRelayed
 	// SearchDeferred says that a search for deadlocks was too long for this entry and continues with a later one. The leader ensures
 	// that one comes (package expiry).
 	SearchDeferred
 	LevelRaised   // the format level is higher, see [View.Level]
-	HostRemovable // Session, Ino: the host lock permits to make the file an orphan, see SetRemovable
+	HostRemovable // Session, Ino: the host lock permits to make the file an unlinked file, see SetRemovable
 	// WorkDeferred says that the end of a session or of lock delays was too much for this entry. The
 	// leader ensures that a next entry comes soon (package expiry).
 	WorkDeferred
@@ -145,8 +145,8 @@ type Change struct {
 	Converted bool
 	Unlinked  bool
 	Dir       bool // NodeMade, NodeRemoved, NodeMoved: the node is a directory
-	InPlace   bool // ValueCommitted: by one write(2) or truncation of the view posix, so more may follow. AttrChanged: by_writer
-	MtimeOnly bool // AttrChanged: of the two times only that of the last change was set
+	InPlace   bool // ValueCommitted: by one write(2) or truncation of the mount view posix, so more may follow. AttrChanged: the file is open for writing
+	MtimeOnly bool // AttrChanged: Mtime was set, and Atime was not
 	Closed    bool // AttrChanged: a writer has closed the file, and set no attribute
 	Symlink   bool // NodeRemoved: the node is a symbolic link
 	Event     Event

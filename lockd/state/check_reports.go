@@ -75,7 +75,7 @@ func (v *View) checkSuspicions() error {
 	}
 	seen := make(map[ReportKey]bool)
 	for _, k := range v.deferredSearches {
-		if v.Report(k) == nil && !v.BoundsEntryWork() || seen[k] { // not every entry looks at them
+		if v.Report(k) == nil && !v.BoundsEntryWork() || seen[k] { // with bounded work, an ended wait may stay listed
 			return fmt.Errorf("a search for deadlocks through %v", k)
 		}
 		seen[k] = true

@@ -15,8 +15,8 @@ import (
 //	           that are ahead in the state's queue
 //	       ──► a conflicting byte range that was locked or requested earlier
 //
-// It visits the waits ahead in a queue once for the whole queue and not once for each wait, so a queue of a thousand
-// waits costs a thousand steps.
+// The search visits the waits ahead in a queue once for the whole queue and not once for each wait,
+// so a queue of a thousand waits costs a thousand steps.
 
 // cycleFinder is a breadth-first search from one wait to a target.
 type cycleFinder struct {
@@ -219,8 +219,9 @@ func (f *cycleFinder) visitLocksBelow(w *Report) {
 	f.searchedBelow[p] = all
 }
 
-// keepsIntent reports whether a wait below a directory keeps its intent there while another wait needs the directory. If that one is
-// of another host, the intent is given back (see package table), unless the owner has a lock there or below.
+// keepsIntent reports whether a wait below a directory keeps its intent there while another wait
+// needs the directory. If the other wait belongs to another host, the request retreats and gives
+// the intent back (table/retreat.go), unless its owner has a lock of the directory or below it.
 func (f *cycleFinder) keepsIntent(w, to *Report, dir uint64) bool {
 	keeps := to.Session == w.Session
 	if !keeps {
@@ -233,8 +234,9 @@ func (f *cycleFinder) keepsIntent(w, to *Report, dir uint64) bool {
 	return keeps
 }
 
-// visitWaitsAhead visits the waits ahead in the queue of the host. If there are none, it visits the first waits of other hosts: of
-// those ahead in the state's queue, or of the one for whose request this host was asked to lower its lock.
+// visitWaitsAhead visits the waits ahead in the queue of the host. If there are none, it visits the
+// first waits of other hosts. These are the hosts that are ahead in the state's queue, or else the
+// host for which this host's lock was recalled.
 func (f *cycleFinder) visitWaitsAhead(w *Report) {
 	k := resourceSession{w.WaitsAt, w.Session}
 	ln := f.queues[k]

@@ -9,8 +9,8 @@ type DeadlockRecord struct {
 	Parties []Party
 }
 
-// Party is a wait in a deadlock, with the lock or wait that blocks it. That belongs to the next party, and for the last party to the
-// first one. The first party is the victim.
+// Party is a wait in a deadlock, with the lock or wait that blocks it. The blocker belongs to the
+// next party, and for the last party to the first one. The first party is the victim.
 type Party struct {
 	Wait        *Report
 	Host        string

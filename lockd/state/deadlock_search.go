@@ -13,9 +13,11 @@ import (
 // queue, and from the remaining waits of a suspicion that ended. A wait that blocks no other wait cannot be in a cycle, which spares
 // most waits the search. Searches that would take an entry too long continue with the next entries.
 //
-// With [View.BoundsEntryWork] a change is judged when it happens: a cycle needs a wait that depends on its newest part. If too many searches
-// are due all the same, the state stops listing them and makes a sweep over all waits. The commands of hosts only get short searches.
-// Long and deferred ones are left to Barriers of the leader, which pauses between them. So one user's crowd does not slow every entry.
+// With [View.BoundsEntryWork] the state checks at each change whether any wait depends on the new
+// lock or wait, and schedules a search only then. If too many searches are due all the same, the
+// state stops listing them and makes a sweep over all waits. The commands of hosts only get short
+// searches. Long and deferred ones are left to Barriers of the leader, which pauses between them.
+// So one user's crowd does not slow every entry.
 
 // Steps measure the cost of a search: one step for each report, and stepWait steps (some 4 µs) for each wait from which the search
 // continues. No search begins once the entry has used maxSteps, and a search ends after maxSearch steps, which is more than the
@@ -32,7 +34,7 @@ const (
 
 // searchSweep is a search from every wait, in the order of the keys.
 type searchSweep struct {
-	passes uint32    // that are not complete: 0, 1, or 2 if something has changed behind the present one
+	passes uint32    // still to be completed: 0, 1, or 2 if something has changed since the present pass began
 	next   ReportKey // the present pass continues from this key
 }
 
@@ -81,7 +83,8 @@ func (s *State) isReported(ino uint64, w *RangeWait) bool {
 	return s.reportIndex.rangeWaitReport(ino, w) != nil
 }
 
-// scheduleSearchesBehind requests searches from the waits that have become first ones by the end of another first one.
+// scheduleSearchesBehind is called when the first wait of a host's queue has ended. It requests
+// searches from the waits that are first now.
 func (s *State) scheduleSearchesBehind(ended *Report) {
 	g := &s.reportIndex
 	runContinues := isSameRun(waitAhead(g.blocking, ended), ended) || isSameRun(ended, waitBehind(g.blocking, ended))
@@ -158,7 +161,8 @@ func (s *State) runSearches(mayBeLong bool) {
 	}
 }
 
-// stepsIfBounded returns the steps of a search that count only with BoundsEntryWork.
+// stepsIfBounded returns steps if the format level has BoundsEntryWork, and 0 below it, where this
+// work was not counted.
 func (v *View) stepsIfBounded(steps int) int {
 	if v.BoundsEntryWork() {
 		return steps
@@ -221,8 +225,8 @@ func (s *State) continueSweep() {
 // maxJudgedLocks is the number of locks of a process above which mayBlockWaits does not look at them.
 const maxJudgedLocks = 16
 
-// mayBlockWaits reports whether a wait, or a lock whose release it delays, may block another wait. It may return true wrongly, but
-// not false.
+// mayBlockWaits reports whether a wait, or a lock whose release it delays, may block another wait.
+// If it is not sure, it returns true.
 func (s *State) mayBlockWaits(w *Report) bool {
 	isBounded := s.cur.BoundsEntryWork()
 	switch {
@@ -263,7 +267,8 @@ func (s *State) hasRangeFollowers(w *Report) bool {
 	return false
 }
 
-// hasWaitsAbove reports whether there are waits at a directory above a resource or, with itself, at the resource.
+// hasWaitsAbove reports whether there are waits at a directory above a resource or, if itself is
+// set, at the resource.
 func (s *State) hasWaitsAbove(ino uint64, itself bool) bool {
 	for ino != 0 {
 		if itself && s.reportIndex.hasWaits(ino) {

@@ -31,7 +31,8 @@ const (
 	CauseRange                  // a byte range of the process of the next wait
 )
 
-// CycleLink is one wait of a cycle with the lock or wait that blocks it. The wait of the next link belongs to the owner of that.
+// CycleLink is one wait of a cycle with the lock or wait that blocks it. The wait of the next link
+// belongs to the owner of that blocker.
 type CycleLink struct {
 	Wait       ReportKey
 	Cause      Cause
@@ -173,8 +174,9 @@ func (s *State) searchOtherCycles(x *Suspicion) {
 	}
 }
 
-// rejectedEdges returns the dependencies that hosts did not confirm, or nil if there are none: from locks and byte ranges that could
-// still be released, and from waits to waits that are not really ahead of them.
+// rejectedEdges returns the dependencies that hosts did not confirm, or nil if there are none. They
+// lead from a lock or byte range that can still be released, or from a wait to one that is not
+// really ahead of it.
 func (s *State) rejectedEdges() (rejected map[waitEdge]bool) {
 	for _, x := range s.cur.suspicions {
 		for _, a := range x.Answers {
@@ -198,9 +200,10 @@ func (x *Suspicion) selfWaitLock() (lock ReportKey, ok bool) {
 	return x.Links[0].Blocker, len(x.Links) == 1 && x.Links[0].Cause == CauseLock
 }
 
-// releasableLocks returns the locks of selfWaitLock that can still be released, according to their host. Any other cycle through
-// such a lock cannot be a deadlock before that one is, so it is not searched until then. There may be thousands of them: a shell can
-// hold the lock for which all its children wait.
+// releasableLocks returns the locks of selfWaitLock that can still be released, according to their
+// host. While that is so, no other cycle through such a lock is a deadlock, and the search ignores
+// the lock. There may be thousands of them: a shell can hold the lock for which all its children
+// wait.
 func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
 	for _, x := range s.cur.suspicions {
 		if lock, ok := x.selfWaitLock(); ok && slices.ContainsFunc(x.Answers, func(a Answer) bool { return !a.Stuck && !a.Wrong }) {
@@ -231,8 +234,12 @@ func (x *Suspicion) edge(i int) waitEdge {
 	return waitEdge{l.Blocker, x.Links[(i+1)%len(x.Links)].Wait}
 }
 
-// rejectedLinks returns the indexes of the links that a host did not confirm, at least one: wrong queue positions of its waits;
-// otherwise its locks and byte ranges; otherwise all links with its waits, of which the host will soon send new reports.
+// rejectedLinks returns the indexes of the links that a host did not confirm, at least one. It
+// takes the first of these groups that is not empty:
+//
+//  1. if the host answered Wrong, the links from its waits to the waits ahead of them
+//  2. the links to its locks and byte ranges
+//  3. all links with its waits, of which the host will soon send new reports
 func (x *Suspicion) rejectedLinks(a Answer) (links []int) {
 	for _, denies := range []func(l *CycleLink) bool{
 		func(l *CycleLink) bool { return a.Wrong && l.Cause == CauseWait && l.Wait.Session == a.Session },

@@ -59,7 +59,8 @@ func decodeEntry(entry []byte, level uint32) (*statepb.Batch, error) {
 	return decoded, nil
 }
 
-// checkEntryFields returns an error if the batch has a version, command or field that this program does not know.
+// checkEntryFields returns an error if the entry has a version, command or field that this program
+// does not know.
 func checkEntryFields(b *statepb.Batch) error {
 	if b.Version < FirstLevel || b.Version > NewestLevel {
 		return fmt.Errorf("%w: format level %d, this program reads level %d", ErrNewerVersion, b.Version, NewestLevel)

@@ -4,27 +4,28 @@ package state
 // not come back under one path. The state remembers the generation with which a value left its path,
 // the floor of that path. Each later value there gets a higher one.
 //
-// The move of a small directory does that for each node below it. A large directory has too many nodes
-// for one entry. Its old and its new path each get a subtree floor instead: the highest generation of
-// the cluster. No node changes then. [View.Generation] lifts each value above the subtree floors of the
-// directories above it.
+// The move of a small directory raises the floor for each node below it. A large directory has too
+// many nodes for one entry. Its old and its new path each get a subtree floor instead: the highest
+// generation of the cluster. No node changes then. [View.Generation] lifts each value above the
+// subtree floors of the directories above it.
 
-// stepsPerMovedNode divides the steps of an entry into the number of nodes that a small directory has
-// below it at most: 1,024.
+// stepsPerMovedNode is the cost of one node below a moved directory. A directory is small if the
+// steps of one entry suffice for all nodes below it, which is up to 1,024 nodes.
 const stepsPerMovedNode = 4 * stepChange
 
-// A pathFloor is a path, as far as generations depend on it.
+// A pathFloor is what generations need to know of a path: the key of its own floor, and the subtree
+// floor that applies to it.
 type pathFloor struct {
 	hash         pathHash
 	subtreeFloor uint64 // the highest one of the directories above
 }
 
-// withName returns the place of a name, if p is the result of inside.
+// withName returns the pathFloor of an entry of a directory. p is the result of pathFloorBelow.
 func (p pathFloor) withName(name string) pathFloor {
 	return pathFloor{p.hash.extend(name), p.subtreeFloor}
 }
 
-// lift returns the generation that a value with a stored generation has at the place.
+// lift returns the generation that a value with a stored generation has at the path.
 func (p pathFloor) lift(stored uint64) uint64 {
 	if stored == 0 {
 		return 0
@@ -32,12 +33,14 @@ func (p pathFloor) lift(stored uint64) uint64 {
 	return max(stored, p.subtreeFloor+1)
 }
 
-// pathFloorBelow returns the beginning of the places of the entries of a directory.
+// pathFloorBelow returns the pathFloor of a directory's path with a slash behind it, to which
+// withName adds the name of an entry.
 func (v *View) pathFloorBelow(dir pathFloor) pathFloor {
 	return pathFloor{dir.hash.extend("/"), max(dir.subtreeFloor, v.subtreeFloors.floorOf(dir.hash))}
 }
 
-// pathFloorIn returns the place of a name in a directory. The root has the name "" in directory 0.
+// pathFloorIn returns the pathFloor of a name in a directory. The root has the name "" in directory
+// 0.
 func (v *View) pathFloorIn(dir uint64, name string) pathFloor {
 	p := pathFloor{hash: emptyPathHash.extend("/")}
 	var buf [16]uint64
@@ -58,7 +61,7 @@ func (v *View) Generation(n *Node) uint64 {
 	return v.pathFloorIn(n.Parent, n.Name).lift(n.Generation)
 }
 
-// floorAt returns the highest generation that may have left a place.
+// floorAt returns the highest generation that may have left a path.
 func (v *View) floorAt(p pathFloor) uint64 { return max(p.subtreeFloor, v.floors.floorOf(p.hash)) }
 
 // nextGeneration returns the generation of a node's next value.
@@ -81,7 +84,7 @@ func (v *View) noteGeneration(n *Node) {
 	}
 }
 
-// leavePath notes that the value of a node leaves a place.
+// leavePath notes that the value of a node leaves a path.
 func (s *State) leavePath(n *Node, p pathFloor) {
 	if s.cur.HasGenerationFloors() && n.Generation != 0 {
 		s.spend(stepChange)
@@ -90,8 +93,9 @@ func (s *State) leavePath(n *Node, p pathFloor) {
 	}
 }
 
-// enterPath raises the generation of a node that has come to a place: above the floor there, and to
-// the one that it had before. It reports whether the node has changed.
+// enterPath raises the generation of a node that has come to a path. The generation gets above the
+// floor of that path, and is at least the one that the node had before. It reports whether the node
+// has changed.
 func (s *State) enterPath(n *Node, p pathFloor, before uint64) bool {
 	needed := max(before, s.cur.floorAt(p)+1)
 	if n.Generation == 0 || p.lift(n.Generation) >= needed {
@@ -110,7 +114,8 @@ type movedNode struct {
 	from, to pathFloor
 }
 
-// changePaths keeps the rule for a node that has moved, and for the nodes below it.
+// changePaths updates the floors and generations for a node that has moved, and for the nodes below
+// it.
 func (s *State) changePaths(top movedNode) {
 	v := &s.cur
 	if !v.HasGenerationFloors() {

@@ -4,7 +4,8 @@ import "github.com/lockfs/lockfs/lockd/state/statepb"
 
 // A floorTable has a generation for each path, its floor, in bounded memory. The key of a floor is a
 // hash of its path. When there are maxOwnFloors, the further paths share floors, by the last bits of
-// that hash. A shared floor is too high at worst. The zero value has the floor 0 for all paths.
+// that hash. A shared floor may be higher than a path needs, which is harmless. The zero value has
+// the floor 0 for all paths.
 type floorTable struct {
 	orderedMap[uint64, generationFloor]
 }

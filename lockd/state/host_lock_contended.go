@@ -24,7 +24,7 @@ type lock struct {
 // the queue is changed in place and only the State may use it. Views read the other fields, to which
 // storeContended copies what has changed in the queue.
 type contendedLock struct {
-	epoch   uint64                         // it may be written to in this epoch, before a view shares it
+	epoch   uint64                         // the only epoch in which it may be written to; later a view shares it
 	holders orderedMap[uint64, lockHolder] // by session
 	waiters orderedMap[uint64, lockWaiter] // by session
 	ceiling queue.Mode
@@ -42,7 +42,7 @@ type lockHolder struct {
 	recalls  [2]recall  // indexes: recallWait, recallTry
 	mode     queue.Mode // a copy from the queue
 
-	removable bool // the lock permits to make the file an orphan, see SetRemovable in state.proto
+	removable bool // the lock permits to make the file an unlinked file, see SetRemovable in state.proto
 }
 
 // recall is the last recall that a holder received. The zero value means none.

@@ -19,7 +19,7 @@ func (v *View) Level() uint32 { return v.level }
 // Level returns the format level after the last entry.
 func (s *State) Level() uint32 { return s.cur.level }
 
-// SharesUnlinkedFiles reports whether an orphan may have several keepers. Below this level only the session that removed a file keeps it, and a
+// SharesUnlinkedFiles reports whether an unlinked file may have several keepers. Below this level only the session that removed a file keeps it, and a
 // lock, wait or byte range of another session forbids the removal.
 func (v *View) SharesUnlinkedFiles() bool { return v.level >= 2 }
 
@@ -36,17 +36,19 @@ func (v *View) HasPersistentLocks() bool { return v.level >= 3 }
 func (v *View) HasUpdates() bool { return v.level >= 3 }
 
 // HasInheritedLockDelays reports whether a lock delay is inherited, and holds for byte ranges and for the
-// directories above. Below this level it holds only for the locks of the node that has the attribute.
+// directories above. Below this level a lock delay holds only for the locks of the node that has
+// the attribute.
 func (v *View) HasInheritedLockDelays() bool { return v.level >= 4 }
 
 // HasGenerationFloors reports whether a generation never comes back under one path.
 func (v *View) HasGenerationFloors() bool { return v.level >= 4 }
 
-// HasDirectoryDescriptorLocks reports whether all daemons know a lock that the descriptor of a directory holds.
+// HasDirectoryDescriptorLocks reports whether the descriptor of a directory can hold the
+// directory's lock. Below this level some daemons do not know such a lock.
 func (v *View) HasDirectoryDescriptorLocks() bool { return v.level >= 4 }
 
-// KeepsLockedNames reports whether another session's lock that stands for the name of a node forbids a
-// Rename with posix within its directory.
+// KeepsLockedNames reports whether a Rename with posix is refused also within one directory, if
+// another session has a lock that stands for the name of the node.
 func (v *View) KeepsLockedNames() bool { return v.level >= 4 }
 
 // HasSetAttrByWriter reports whether a SetAttr can say that its file is open for writing.

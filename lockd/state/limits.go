@@ -12,7 +12,7 @@ type Limits struct {
 	NameLen   uint64 // bytes of a name
 	Depth     uint64 // names in a path; the root has 0
 	ValueLen  uint64 // bytes of a value
-	Nodes     uint64 // files and directories, orphans and the root included
+	Nodes     uint64 // files and directories, unlinked files and the root included
 	Bytes     uint64 // total of all values and attributes
 	XattrLen  uint64 // bytes of an attribute's value
 	XattrsLen uint64 // bytes of all attributes of a node, names included

@@ -6,14 +6,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// When a session ends without its host's leave, a resource with XattrLockDelay stays locked for that
-// time. The delay is a ceiling of the resource's queue, and stands for what the session had there:
+// When a session expires or its daemon was restarted, a resource with XattrLockDelay stays locked
+// for that time. The delay is a ceiling of the resource's queue, and stands for what the session
+// had there:
 //
 //	a lock or byte range of a file   nothing but NL is granted, and no byte range
 //	PR, PW or EX of a directory      likewise, for the longest delay of the directory and the nodes below
 //	an intent for one of these       the modes that are compatible with the intent are granted
 //
-// So no directory above can be locked in place of the resource, and its other entries stay usable.
+// So a process cannot get around the delay by locking a directory above the resource. The other
+// entries of that directory stay usable.
 
 // lockDelay is the lock delay of a resource whose holder's session ended. It is measured by the leader's clock, which renewals
 // carry, and begins with the first renewal after the session's end. A new leader has another clock, so the delay then begins anew
@@ -48,7 +50,8 @@ func (v *View) ceilingOf(ino uint64) queue.Mode {
 // delaysRanges reports whether a lock delay keeps byte ranges from a file.
 func (v *View) delaysRanges(ino uint64) bool { return v.HasInheritedLockDelays() && v.IsWithheld(ino) }
 
-// mayDelayPaths reports whether the end of a session may begin lock delays at several nodes for one lock.
+// mayDelayPaths reports whether the end of a session may begin lock delays at the directories above
+// its locks, too.
 func (v *View) mayDelayPaths() bool {
 	return v.HasInheritedLockDelays() && v.strongestBelow(allNodes).delay > 0
 }

@@ -7,8 +7,8 @@ const Root uint64 = 1
 // file `.lock`. A Node is immutable and shared by views; a change makes a new one.
 type Node struct {
 	Ino    uint64
-	Parent uint64 // 0 for the root and for orphans
-	Name   string // empty for the root and for orphans; of several names the oldest
+	Parent uint64 // 0 for the root and for unlinked files
+	Name   string // empty for the root and for unlinked files; of several names the oldest
 
 	Perm      uint32 // 07777
 	UID, GID  uint32

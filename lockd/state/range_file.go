@@ -25,7 +25,8 @@ func lockEntry(r Range) *rangeEntry { return &rangeEntry{RangeWait: RangeWait{Ra
 
 func (e *rangeEntry) isWait() bool { return e.place != 0 }
 
-// isSameLine reports whether two waits are for the same bytes and the same type of lock.
+// isSameLine reports whether two waits are in one line: they are for the same bytes and the same
+// type of lock.
 func isSameLine(a, b *rangeEntry) bool {
 	return a.Start == b.Start && a.End == b.End && a.Write == b.Write
 }

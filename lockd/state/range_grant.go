@@ -10,8 +10,9 @@ import (
 // rangeEdit is a change of the byte ranges of one file. It keeps all counts up to date, and notes
 // the waits that may have become grantable.
 //
-// The waits for the same bytes and the same type of lock form a line. Whatever blocks one of them
-// nearly always blocks those behind it, so an unlock looks at the head of a line and not at a crowd.
+// The waits for the same bytes and the same type of lock form a line. A lock that blocks one of
+// them nearly always blocks those behind it, so an unlock looks at the head of a line and not at a
+// crowd.
 type rangeEdit struct {
 	fileRanges
 	state *State
@@ -148,7 +149,8 @@ func (f *rangeEdit) store() {
 	s.removeIfEphemeral(f.ino)
 }
 
-// grantWait grants a wait. Its lock blocks all that the wait has blocked.
+// grantWait grants a wait. That makes no other wait grantable, since the lock blocks all that the
+// wait has blocked.
 func (f *rangeEdit) grantWait(w *rangeEntry) {
 	f.remove(w)
 	r := w.Range

@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// modeRecalls has for each granted mode the recalls that a lock of this mode gets, unless its holder
-// has made one of these requests itself.
+// modeRecalls has, for each granted mode, the recalls that a lock in this mode gets. They do not
+// apply to a holder that has made the blocked request itself.
 type modeRecalls [queue.EX + 1][2]recall
 
 // of returns the recalls for a mode. m may be nil.
@@ -59,8 +59,9 @@ func (c *contendedLock) findModeRecalls() (m *modeRecalls, steps int) {
 	return m, steps
 }
 
-// holdersToRecheck returns the holders whose recalls may have changed, ordered by session. These are
-// all only if a holder that has not changed itself has a mode whose recalls have changed.
+// holdersToRecheck returns the holders whose recalls may have changed, ordered by session. Usually
+// these are the holders that have changed themselves. If the recalls for a mode have changed and
+// another holder has that mode, it returns all holders.
 func (c *contendedLock) holdersToRecheck(old *modeRecalls) (list []*lockHolder) {
 	sessions := c.changed
 	for mode := queue.CR; mode <= queue.EX; mode++ {

@@ -6,7 +6,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// removalCheck finds the locks that forbid a session to remove or move nodes. A persistent lock always does, so its ancestors never change.
+// removalCheck finds the locks that forbid a session to remove or move nodes. A persistent lock
+// always forbids that, so the directories above it never change.
 type removalCheck struct {
 	s       *State
 	session uint64
@@ -30,9 +31,11 @@ func (w *removalCheck) checkRemoved(n *Node, r removal) {
 	w.checkNode(n.Ino, r.canLeaveUnlinked(n) && !r.isUnused)
 }
 
-// checkUnlink checks the locks of a file that lives on for all sessions that use it. Waits and byte ranges go on with the file. But a lock
-// that a process took by the file's name in the view lock stands for that name. The state does not know which locks do, so it recalls the
-// host locks of the other sessions. Their hosts answer with a release, SetRemovable or InUse.
+// checkUnlink checks the locks of a file that loses its name and stays open for all sessions that
+// use it. Waits and byte ranges go on with the file. But a lock that a process took by the file's
+// name in the mount view lock stands for that name. The state does not know which locks do, so it
+// recalls the host locks of the other sessions. Their hosts answer with a release, SetRemovable or
+// InUse.
 func (w *removalCheck) checkUnlink(ino uint64) {
 	l, ok := w.s.cur.locks.Get(ino)
 	switch {
@@ -60,7 +63,8 @@ func (w *removalCheck) askHolder(ino, session uint64, removable bool) {
 }
 
 // checkNode checks the locks of one node. The session's own host lock never forbids the removal, because its host decides about it.
-// The session's byte ranges and waits do, unless the node and they live on (posix).
+// The session's byte ranges and waits do forbid it, unless livesOn says that they go on with the
+// node (posix).
 func (w *removalCheck) checkNode(ino uint64, livesOn bool) {
 	if w.busy {
 		return

@@ -99,8 +99,8 @@ const (
 	maxHolds = 4096
 )
 
-// parseReport returns the report that a host sent, or false if it is not valid. The report shares the details `near` if it is of a lock and
-// has the same ones. They may be nil.
+// parseReport returns the report that a host sent, or false if it is not valid. near, which may be
+// nil, are the details of another report. The report of a lock shares them if its own are equal.
 func parseReport(session uint64, p *statepb.Reported, near *ReportDetails) (*Report, bool) {
 	r := &Report{ReportKey: ReportKey{Ino: p.Ino, Session: session, ID: p.Id}, ReportDetails: near, Since: p.Since, Token: p.Token}
 	details := ReportDetails{
@@ -292,7 +292,8 @@ func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 }
 
 // maxOwnReports is the number of reports of its own host among which Blockers looks for the requests
-// ahead of a wait. These are the oldest, so the first waits of a crowd do not look at all behind them.
+// ahead of a wait. It looks at the oldest reports, since the requests ahead are among these. So the
+// first waits of a crowd do not scan all the others.
 const maxOwnReports = 1024
 
 // locksAndOwnWaits returns the locks of the resource at which a wait is, and then the oldest waits for

@@ -12,9 +12,10 @@ import (
 //
 //	EndSession ──► stageProtect ──► stageLeave ──► stageRelease ──► the session is forgotten
 //
-// So no lock passes to another host before all values are invalid and all lock delays have begun,
-// and no directory before the persistent locks below it are orphan locks. If lock delays may reach the
-// directories above, every session ends by these stages, a small one within its entry.
+// So no lock passes to another host before all values are invalid and all lock delays have begun.
+// And no directory passes on before the persistent locks below it have become orphan locks. If lock
+// delays may reach the directories above, every session ends by these stages. A session with few
+// locks passes all of them in one entry.
 
 // endStage says how far the end of a session has come.
 type endStage uint8

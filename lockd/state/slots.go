@@ -11,8 +11,8 @@ import (
 // them. If a held slot could be removed, replaced or moved, another one could be made in its place, and one command too many would
 // run. A posix mount view may otherwise remove and move locked files, but not here:
 //
-//	rm, mv of      /sem/1 (a slot)   /sem (has slots)   /jobs (contains /sem)   /sem/x/y, /other
-//	posix view     as other views    as other views     as other views          allowed, open files live on
+//	/sem/1 (a slot), /sem (has slots), /jobs (contains /sem)   as in the other mount views
+//	/sem/x/y, /other                                           allowed, open files live on
 
 // HasSlots reports whether a node is a slot, a directory with slots, or a directory that contains one. For these, [statepb.Remove]
 // and [statepb.Rename] with posix are answered Stale, because the host did not know of the slots.

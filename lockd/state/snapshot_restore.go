@@ -12,8 +12,9 @@ import (
 // the old cluster granted after the snapshot occurs again. The list of hosts becomes empty, because they belonged to the old
 // cluster. The new cluster has the newest format level, as no host with an older program can be in it.
 //
-// This step is in no log, so it may use the reports of processes rather than their host locks, which may be only cached. It does not
-// notice a process that held its lock for too short a time to be reported; the value is then the one that was committed last.
+// This step is in no log. So it can take the values in use from the reports of processes, which are
+// more exact than the host locks: these may be only cached. It does not notice a process that held
+// its lock for too short a time to be reported; the value is then the one that was committed last.
 func (s *State) ResetForRestore() {
 	s.entryIndex, s.commandTime = s.cur.index, 0
 	written := s.cur.reportedWrites()

@@ -114,8 +114,9 @@ func (s *State) emit(c Change) {
 
 // setNode stores a node in place of an earlier one with the same inode number, and updates the byte count.
 //
-// The tree of names needs only Ino, Parent and Name. It gets the new node so that the earlier one takes no memory. That is not worth its
-// time for a directory without contents, which changes with each new file.
+// The tree of names needs only Ino, Parent and Name. It still gets the new node, so that the
+// earlier one can be freed. For a directory without contents that is not worth the time, since it
+// changes with each new file.
 func (s *State) setNode(n *Node) {
 	old, _ := s.cur.nodes.Set(n.Ino, n)
 	if old != nil {

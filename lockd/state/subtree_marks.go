@@ -8,8 +8,8 @@ import (
 	"github.com/google/btree"
 )
 
-// mark is a use of a node that may forbid to move the node or a directory above it: a kind, and for
-// markRanges and markLock a session in the bits below it.
+// mark is a use of a node that may forbid the move of the node, or of a directory above it. Its
+// high bits are the kind. For markRanges and markLock its low bits are a session.
 type mark uint64
 
 // The kinds of marks. Those that no recall can remove come first.

@@ -168,7 +168,7 @@ func (s *State) checkRemovable(n *Node, dir bool) Code {
 	return OK
 }
 
-// unlinkNode removes a name of a node. After its last name, a file that has keepers lives on as an orphan, with its locks. Otherwise the
+// unlinkNode removes a name of a node. After its last name, a file that has keepers lives on as an unlinked file, with its locks. Otherwise the
 // node ends here with all its locks, including those of the session.
 func (s *State) unlinkNode(n *Node, name string, r removal) {
 	if len(n.Links) > 0 {
@@ -206,7 +206,7 @@ func (s *State) removeEntry(n *Node) {
 	s.deleteName(n)
 }
 
-// destroyNode ends an orphan, or an ephemeral file that lost its last lock, with all its names.
+// destroyNode ends an unlinked file, or an ephemeral file that lost its last lock, with all its names.
 func (s *State) destroyNode(n *Node) {
 	for len(n.Links) > 0 {
 		n = s.removeLink(n, n.Links[0], 0)

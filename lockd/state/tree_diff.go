@@ -39,7 +39,7 @@ func (d *treeDiff) addRemoval(n *Node, isUnlinked bool) {
 	d.removals = append(d.removals, Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Unlinked: isUnlinked})
 }
 
-// addCreation adds a new node. An orphan has no name, but a host may have known the file before it ended and was made again.
+// addCreation adds a new node. An unlinked file has no name, but a host may have known the file before it ended and was made again.
 func (d *treeDiff) addCreation(n *Node) {
 	if n.IsUnlinked() {
 		d.others = append(d.others, Change{Kind: AttrChanged, Ino: n.Ino}, Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation})

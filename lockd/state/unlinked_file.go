@@ -8,10 +8,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// An orphan is a removed file that is still open. It has no name, but its value, attributes and locks work as before. Its keepers are the
-// sessions whose hosts may lock and change it:
+// An unlinked file is a removed file that is still open. It has no name, but its value, attributes
+// and locks work as before. Its keepers are the sessions whose hosts may lock and change it:
 //
-//	Remove, Rename ──► orphan ──► Forget of the last keeper ──► the file has ended ──► Keep with a copy ──► orphan again
+//	Remove, Rename ──► unlinked ── Forget of the last keeper ──► ended ── Keep with a copy ──► unlinked
 //	                    ▲ Keep
 //
 // The state does not know on which hosts a file is open. So a host that has it open without a lock becomes a keeper by Keep, when a process
@@ -21,16 +21,16 @@ import (
 // IsUnlinked reports whether the node is a removed file that is still open.
 func (n *Node) IsUnlinked() bool { return n.Parent == 0 && n.Ino != Root }
 
-// Keepers returns the keepers of an orphan in ascending order. The slice is read only.
+// Keepers returns the keepers of an unlinked file in ascending order. The slice is read only.
 func (v *View) Keepers(ino uint64) []uint64 {
 	keepers, _ := v.unlinked.Get(ino)
 	return keepers
 }
 
-// IsKeeper reports whether a session is a keeper of an orphan.
+// IsKeeper reports whether a session is a keeper of an unlinked file.
 func (v *View) IsKeeper(ino, session uint64) bool { return slices.Contains(v.Keepers(ino), session) }
 
-// UnlinkedFiles returns the inode numbers of all orphans in ascending order.
+// UnlinkedFiles returns the inode numbers of all unlinked files in ascending order.
 func (v *View) UnlinkedFiles() iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		v.unlinked.Scan(func(ino uint64, _ []uint64) bool { return yield(ino) })
@@ -83,7 +83,7 @@ func (s *State) keepersOf(n *Node, r removal) (keepers []uint64) {
 	return slices.Compact(keepers)
 }
 
-// setKeepers replaces the keepers of an orphan. Without keepers it is not an orphan.
+// setKeepers replaces the keepers of an unlinked file. Without keepers it is not an unlinked file.
 func (s *State) setKeepers(ino uint64, keepers []uint64) {
 	for _, session := range keepers {
 		s.sessionIndex.add(session, ino, 1)
@@ -108,7 +108,7 @@ func (s *State) forgetUnlinkedFile(op *statepb.Forget, done *Change) {
 	s.dropKeeper(op.Ino, done.Session)
 }
 
-// dropKeeper ends the locks and waits of a keeper. The orphan ends with its last keeper.
+// dropKeeper ends the locks and waits of a keeper. The unlinked file ends with its last keeper.
 func (s *State) dropKeeper(ino, session uint64) {
 	keepers := s.cur.Keepers(ino)
 	if len(keepers) == 1 {
@@ -149,7 +149,7 @@ func CopyEndedFile(n *Node, index uint64) *statepb.EndedFile {
 	return f
 }
 
-// reviveEndedFile makes a file that has ended an orphan of the session.
+// reviveEndedFile makes a file that has ended an unlinked file of the session.
 func (s *State) reviveEndedFile(ino uint64, f *statepb.EndedFile, session uint64) Code {
 	n := &Node{Ino: ino, Perm: f.Perm, UID: f.Uid, GID: f.Gid, Atime: f.Atime, Mtime: f.Mtime, Ctime: f.Ctime, Invalid: f.Invalid}
 	n.SetContents(Contents{Generation: f.Generation, Value: f.Value, Xattrs: xattrsFromProto(f.Xattrs)})
@@ -172,11 +172,12 @@ func (s *State) reviveEndedFile(ino uint64, f *statepb.EndedFile, session uint64
 // unlinkedEndCount is the length of View.unlinkedEnds.
 const unlinkedEndCount = 64
 
-// noteUnlinkedEnd records that an orphan ended in this entry. A host may be about to make the file again from a copy that it made at an
+// noteUnlinkedEnd records that an unlinked file ended in this entry. A host may be about to make the file again from a copy that it made at an
 // earlier end. That copy lacks what the keepers have committed since, so it must be refused.
 //
-// The record has a fixed size: inode numbers share the places of unlinkedEnds modulo their number. So a new copy may wrongly be refused too,
-// and the host sends it again. An old one is never accepted.
+// The record has a fixed size: inode numbers share the elements of unlinkedEnds modulo their
+// number. So a copy that is up to date may be refused too, and the host then sends it again. A copy
+// that is out of date is never accepted.
 func (s *State) noteUnlinkedEnd(ino uint64) {
 	if !s.cur.SharesUnlinkedFiles() {
 		return // nothing can make the file again
@@ -188,7 +189,8 @@ func (s *State) noteUnlinkedEnd(ino uint64) {
 	s.changedParts |= partRest
 }
 
-// lastUnlinkedEnd returns the index of the last entry in which an orphan ended that shares the place of this one. It is 0 if there is none.
+// lastUnlinkedEnd returns the index of the last entry in which this file ended as an unlinked file,
+// or another one with the same element of View.unlinkedEnds did. It is 0 if there is none.
 func (v *View) lastUnlinkedEnd(ino uint64) uint64 {
 	if len(v.unlinkedEnds) == 0 {
 		return 0
@@ -196,7 +198,7 @@ func (v *View) lastUnlinkedEnd(ino uint64) uint64 {
 	return v.unlinkedEnds[ino%unlinkedEndCount]
 }
 
-// setRemovable records whether a session's host lock permits to make the file an orphan.
+// setRemovable records whether a session's host lock permits to make the file an unlinked file.
 func (s *State) setRemovable(op *statepb.SetRemovable, done *Change) {
 	done.Ino = op.Ino
 	l, _ := s.cur.locks.Get(op.Ino)

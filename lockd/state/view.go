@@ -143,7 +143,7 @@ func (v *View) Entries(parent uint64, after string) iter.Seq2[string, *Node] {
 	}
 }
 
-// Path returns the path of a node from the root, such as "/a/b", or "" for an orphan or an unknown node.
+// Path returns the path of a node from the root, such as "/a/b", or "" for an unlinked file or an unknown node.
 func (v *View) Path(ino uint64) string {
 	var names []string
 	for ino != Root {
@@ -159,7 +159,7 @@ func (v *View) Path(ino uint64) string {
 }
 
 // Ancestors appends to buf the inode numbers from the root to the node, both included, and returns it. It appends nothing for an
-// unknown node, and only the node itself for an orphan.
+// unknown node, and only the node itself for an unlinked file.
 func (v *View) Ancestors(buf []uint64, ino uint64) []uint64 {
 	start := len(buf)
 	for ino != 0 {

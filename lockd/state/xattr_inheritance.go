@@ -9,8 +9,9 @@ import (
 )
 
 // A node without XattrReaderLocks, XattrFence or XattrLockDelay inherits the attribute from the
-// nearest directory above that has it. The last two also protect a node against the holder of a
-// directory above, whose lock covers the node. So each directory counts the protections below it:
+// nearest directory above that has it. XattrFence and XattrLockDelay also protect a node against
+// the holder of a directory above, whose lock covers the node. So each directory counts the
+// protections below it:
 //
 //	/vms (kill)   ──► inheritedXattr ──►   /vms/a/disk
 //	/             ◄── protectionsBelow ◄── /vms (kill)
@@ -56,7 +57,7 @@ type protectionCount struct {
 	nodes int
 }
 
-// allNodes is the key in View.protectionsBelow that counts all nodes, also the root and orphans.
+// allNodes is the key in View.protectionsBelow that counts all nodes, also the root and unlinked files.
 const allNodes = 0
 
 // strongestBelow returns the strongest fence and the longest lock delay of the nodes below a directory.

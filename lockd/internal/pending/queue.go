@@ -12,17 +12,19 @@ const (
 	maxBytes    = 512 << 10
 )
 
-// Limits of the entries under way: those that are proposed and not committed yet. An entry costs every host more than the commands in it,
-// so commands are gathered. While one entry is under way, the next is proposed once as many commands wait as are under way. While
-// usualEntries are under way, the next is proposed once maxCommands wait. There are never more than maxEntries, since renewals of sessions
-// go through the same log.
+// Limits of the entries under way: those that are proposed, and that no majority has stored yet. An
+// entry costs every host more than the commands in it, so commands are gathered. While one entry is
+// under way, the next is proposed once as many commands wait as are under way. While usualEntries
+// are under way, the next is proposed once maxCommands wait. There are never more than maxEntries,
+// since renewals of sessions go through the same log.
 const (
 	usualEntries = 2
 	maxEntries   = 4
 )
 
 // maxUnanswered is the number of proposed commands from which on the next entry waits for answers. A
-// host may apply entries more slowly than they are committed, and its renewals wait behind them.
+// host may apply entries more slowly than a majority stores them, and its renewals wait behind
+// them.
 const maxUnanswered = maxEntries * maxCommands
 
 // The pause after a failed proposal doubles from the first to the second.
@@ -95,7 +97,8 @@ func (q *Queue[L]) Replace(old, c *Command[L]) {
 	}
 }
 
-// IsAnswered reports whether the command with a number has been answered. Of number 0 it is true.
+// IsAnswered reports whether the command with a number has been answered. For the number 0 it
+// returns true.
 func (q *Queue[L]) IsAnswered(seq uint64) bool { return len(q.list) == 0 || q.list[0].Seq > seq }
 
 // TakeAnswered removes and returns the first command if it has this number, else it returns nil.
@@ -142,8 +145,8 @@ func (q *Queue[L]) TakeForEntry() (commands []*Command[L]) {
 	return commands
 }
 
-// EncodeEntry encodes a batch whose commands all have a Body, for a cluster of a format level. It may be called while other goroutines use
-// the queue.
+// EncodeEntry encodes commands that all have a Body, for a cluster of a format level. It may be
+// called while other goroutines use the queue.
 func (q *Queue[L]) EncodeEntry(commands []*Command[L], level uint32) []byte {
 	size := 2 + commandOverhead
 	for _, c := range commands {
@@ -156,8 +159,9 @@ func (q *Queue[L]) EncodeEntry(commands []*Command[L], level uint32) []byte {
 	return entry
 }
 
-// EntryDone notes that the proposal of an entry has ended, with an error if the entry is not known to be committed. If it returns a pause,
-// the caller must call EndPause after it: then all unanswered commands are proposed again.
+// EntryDone notes that the proposal of an entry has ended, with an error if it is not known that a
+// majority has stored the entry. If it returns a pause, the caller must call EndPause after it:
+// then all unanswered commands are proposed again.
 func (q *Queue[L]) EntryDone(err error) (pause time.Duration) {
 	q.entries--
 	switch {

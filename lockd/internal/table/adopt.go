@@ -8,11 +8,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Adopt takes over an orphan lock of l's resource. The answer is an event, Granted or Refused; until then the caller leaves l alone. The
-// lock stays persistent only if flags say so.
+// Adopt takes over an orphan lock of l's resource. The answer is an event, Granted or Refused;
+// until then the caller must not use l. The lock stays persistent only if flags say so.
 //
 // An adoption passes no queue, since the requests there may wait for this very lock. The state raises the host locks of its path at once.
-// Until the answer the table grants nothing from that raise, and proposes no other change of these host locks.
+// Until the state has answered, the table grants nothing from that raise, and proposes no other
+// change of these host locks.
 func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) {
 	defer t.processChanges()
 	r := t.findResource(l.Ino)

@@ -9,8 +9,9 @@ import (
 
 // This file emits the blocking notices (VMS: blocking ASTs): the events that tell a lock which request it blocks.
 
-// maxNotifiedAgain is the number of locks up to which each waiting request notifies them. More get a
-// notice only for the first request in each mode, not for those that wait behind it.
+// maxNotifiedAgain limits repeated notices. If at most so many locks block a request, they get a
+// notice for every such request. If more locks do, they get one only for the first request in each
+// mode.
 const maxNotifiedAgain = 64
 
 // notifyBlockers notifies the locks that block l at r.

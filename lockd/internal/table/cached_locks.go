@@ -2,8 +2,8 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// idleEntry is the entry of a resource in the idle list: of the resources that no process uses. The least recently used
-// one is first.
+// idleEntry is the entry of a resource in the idle list, which has the resources that no process
+// uses. The least recently used one is first.
 type idleEntry struct {
 	idleSince int64
 	prevIdle  *resource
@@ -87,7 +87,7 @@ func (t *Table) isIdleExpired(r *resource) bool {
 	return t.idleCount > t.cfg.MaxIdle || t.now-r.idleSince >= int64(t.cfg.IdleTimeout) || r.idleSince < t.releaseIdleBefore
 }
 
-// releasesPerTimeout is the number of batches in which the rarely used locks of one
+// releasesPerTimeout is the number of steps in which the rarely used locks of one
 // Config.ShortIdleTimeout are released. So a busy host needs few entries for them.
 const releasesPerTimeout = 4
 

@@ -10,7 +10,7 @@ import (
 
 // Tree answers questions about the tree as of the last change applied. The caller answers them from the state's view.
 type Tree interface {
-	// Parent returns the directory of a node: 0 for the root and for an orphan. ok is false if there is no such node.
+	// Parent returns the directory of a node: 0 for the root and for an unlinked file. ok is false if there is no such node.
 	Parent(ino uint64) (parent uint64, ok bool)
 	// Ephemeral reports whether the files in a directory are removed with their last lock. It is false for a file.
 	Ephemeral(ino uint64) bool
@@ -59,7 +59,7 @@ func (c Config) withDefaults() Config {
 	orInt(&c.MaxLocks, 1<<20)
 	orInt(&c.MaxWaiters, 1<<16)
 	c.MaxGrants = cmp.Or(c.MaxGrants, math.MaxUint8)
-	orInt(&c.CohortSize, 4) // 16 would hand over more often between busy hosts, but raise the longest wait from 5 fair turns to 7
+	orInt(&c.CohortSize, 4) // with 16, busy hosts would pass the lock on more often, but the longest wait would be 7 fair turns and not 5
 	c.CohortSize = max(c.CohortSize, 0)
 	orTime(&c.CohortTime, 50*time.Millisecond)
 	orInt(&c.MaxIdle, 10_000)

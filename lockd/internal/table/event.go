@@ -15,8 +15,9 @@ const (
 	_ EventKind = iota
 	// Granted means that the request or conversion of Lock was granted in Mode, with Token.
 	Granted
-	// Refused means that the request or conversion of Lock was withdrawn, for Reason. A mode granted before stays; after
-	// Recording only as much of it as the requested mode covers.
+	// Refused means that the request or conversion of Lock was withdrawn, for Reason. The lock
+	// keeps the mode that it had. If the refusal follows Recording, the lock keeps only the part of
+	// that mode which the requested mode covers.
 	Refused
 	// Blocking means that Lock blocks a request for Mode: that of Waiter on this host, or of Requester on another.
 	Blocking

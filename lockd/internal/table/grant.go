@@ -52,8 +52,8 @@ func (t *Table) takeIntents(l *Lock, r *resource, intent queue.Mode) bool {
 	return true
 }
 
-// returnIntents takes back the intents that were just added on r's ancestors below a. No waiting request becomes
-// grantable by that, since none was before.
+// returnIntents takes back the intents that were just added on r's ancestors below a. This makes no
+// waiting request grantable, since none was grantable before the intents were added.
 func (t *Table) returnIntents(r, a *resource, intent queue.Mode) {
 	for p := r.parent; p != a; p = p.parent {
 		p.q.ReleaseIntent(intent)
@@ -85,9 +85,10 @@ func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 // replaceGrant makes mode the granted mode of l, and replaces the intents of the old mode by those of the new one.
 // taken means that l has the new intents already.
 //
-// The order matters to waiting requests of the same owner, which do not mind these intents. A new intent is counted
-// before it is exempted, and an old one is exempted until it is released. Otherwise another owner's intent would be
-// taken for an exempted one.
+// The order of the steps matters to waiting requests of the same owner. These are not blocked by
+// the intents of l, because the queue subtracts their number, the exemptions, from its count. So a
+// new intent must be counted before it is exempted, and an old one must stop being exempted before
+// it is released. Otherwise the queue would subtract another owner's intent.
 func (t *Table) replaceGrant(l *Lock, mode queue.Mode, taken bool) {
 	old, now := l.Mode.Intent(), mode.Intent()
 	if old != now && now != queue.None && !taken {

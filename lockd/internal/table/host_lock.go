@@ -104,8 +104,9 @@ func (t *Table) ceilingOf(r *resource) queue.Mode {
 	return m
 }
 
-// canConvertHead reports whether the first waiter is a conversion that the host lock covers. It goes ahead of a recall,
-// since its holder releases nothing while it waits. That is no reason for a holder of NL alone: two
+// canConvertHead reports whether the first waiter is a conversion that the host lock covers. Such a
+// conversion goes ahead of a recall, since its holder releases nothing while it waits. A holder
+// that has only NL blocks no other host, so its conversion does not go ahead. Otherwise two
 // processes that convert from NL in turn would keep the host lock for ever.
 func (r *resource) canConvertHead(has queue.Mode) bool {
 	head, waiting := r.q.Head()
@@ -116,10 +117,13 @@ func (r *resource) canConvertHead(has queue.Mode) bool {
 		slices.ContainsFunc(head.Holder.ownLocks(), func(o *Lock) bool { return o.resource == r && o.Mode >= queue.CR })
 }
 
-// raiseIsFutile reports whether a raise for the request next would be of no use. That is so if the host lock covered it
-// before, but a local lock kept it waiting until other hosts wanted the host lock back (unused), and still does.
-// Another raise would take the lock from the other hosts again, and so on forever. No deadlock would then last long
-// enough to be found.
+// raiseIsFutile reports whether a raise for the request next would be of no use, because a local
+// lock still blocks that request.
+//
+// unused says that the host lock covers the request and is now lowered for another host, while the
+// request has waited for the local lock all the time. From then on the table proposes no raise for
+// the request while a local lock blocks it. Otherwise the hosts would take the lock from each other
+// for ever, and no deadlock would last long enough to be found.
 func (t *Table) raiseIsFutile(r *resource, next queue.Entry[*Lock], unused bool) bool {
 	if unused {
 		r.host.futileFor = next.Holder
@@ -154,8 +158,8 @@ func (t *Table) dropStaleRaise(r *resource, use queue.Mode, next queue.Entry[*Lo
 	case r.host.raiseMode == queue.None:
 		return false
 	case !waiting:
-		// The raise was requested ahead, and its request still waits further up. If the raise waits in the state it
-		// blocks other hosts for nothing.
+		// The raise was proposed in advance, for a request that still waits at a directory above.
+		// If the raise waits in the state, it blocks other hosts for nothing.
 		stale = r.host.raiseWaiter == nil || r.host.pendingRaises == 0
 	case r.host.pendingRaises > 0 || t.isPinned(r):
 		return false
@@ -179,8 +183,9 @@ func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*
 	wouldUnblock := func(wanted queue.Mode) bool {
 		return !queue.Compatible(has, wanted) && queue.Compatible(use, wanted)
 	}
-	// A try does not take what a local conversion waits for. The same command would request it again and get it, since
-	// conversions go first; with the try behind another request that would never end. The next Tick answers the try
+	// The host lock is not lowered for a try while a local conversion waits for it. The same
+	// command would request the mode again and get it, since conversions go first. If the try is
+	// behind another request, that would repeat for ever. Instead, the next Tick answers the try
 	// that the lock is in use.
 	converts := waiting && next.Convert && has.Covers(next.Wanted)
 	for _, try := range r.recall.tries() {
@@ -191,7 +196,7 @@ func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*
 	if r.recall.mode == queue.None || !wouldUnblock(r.recall.mode) {
 		return false
 	}
-	// The recall comes after the cohort, whose request waits only for a local lock.
+	// While the cohort lasts, a request that waits only for a local lock goes ahead of the recall.
 	cohort := waiting && !r.recall.cohortEnded && !t.grantsFrozen && !t.isPinned(r) && has.Covers(next.Wanted)
 	return !cohort
 }
@@ -219,7 +224,7 @@ func (t *Table) cacheOrRelease(r *resource) {
 		return
 	}
 	has := r.host.effectiveMode()
-	if has != queue.None && t.isUncacheable(r) && r.host.grantCount > 0 { // else its user is about to take it
+	if has != queue.None && t.isUncacheable(r) && r.host.grantCount > 0 { // without a grant so far, a process is about to take it
 		t.proposeLower(r, queue.None)
 		has = queue.None
 	}

@@ -11,16 +11,17 @@ import (
 // locks. It does if the request would have to wait at a resource on its path that other locks of this host use or wait
 // for.
 //
-// It depends on them even where only the host lock blocks the request. If another host waits for EX on db, and a
-// process here that has db/x requests db/y, each would otherwise wait for the other.
+// The owners matter even where only the host lock blocks the request. If another host waits for EX
+// on db, and a process here that has db/x requests db/y, each would otherwise wait for the other.
 func (t *Table) OwnersMatter(l *Lock, mode queue.Mode) bool {
 	return t.contestedResource(l, mode) != nil
 }
 
-// Rivals returns the locks whose owner matters for such a request. These are the locks at the first such resource:
-// those that hold it, those held below it, and those of waiting that wait for it. The caller limits waiting, since
-// there may be many. It finds out which rivals have the same owner as l, and passes these to Request, Convert or
-// SetOwnLocks.
+// Rivals returns the locks whose owners matter for a request, see OwnersMatter. They are the locks
+// at the first resource where the request would wait: the locks that hold it, those that are held
+// below it, and the requests that wait for it. Of the last kind it looks only at those in waiting,
+// since there may be many. The caller finds out which rivals have the same owner as l, and passes
+// these to Request, Convert or SetOwnLocks.
 func (t *Table) Rivals(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock]) (rivals []*Lock) {
 	r := t.contestedResource(l, mode)
 	if r == nil {
@@ -106,9 +107,9 @@ func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 	return nil
 }
 
-// SetOwnLocks sets which Rivals of the waiting lock l have the same owner. Own locks known from other resources are
-// kept. Otherwise l would give up a directory for another host although it passed there thanks to its owner's locks,
-// and would pass again at once.
+// SetOwnLocks sets which Rivals of the waiting lock l have the same owner. It keeps the own locks
+// that l knows from other resources, since l may have passed a directory because of them. Without
+// them, l would retreat to that directory for another host, and would pass it again at once.
 func (t *Table) SetOwnLocks(l *Lock, own []*Lock) {
 	at := l.waitResource()
 	if at == nil {
@@ -169,8 +170,8 @@ func (t *Table) addMutualOwnLocks(l *Lock) {
 	}
 }
 
-// recheckWaiting grants l where it waits if its own locks permit that, or moves it to the place in the queue that it
-// has by them.
+// recheckWaiting grants l where it waits if its own locks permit that, or else moves it to the
+// place in the queue to which they entitle it.
 func (t *Table) recheckWaiting(l *Lock) {
 	r := l.waitResource()
 	t.markDirty(r)
@@ -189,8 +190,9 @@ func (t *Table) recheckWaiting(l *Lock) {
 	t.assignPlace(l, r)
 }
 
-// ownerHoldsAt reports whether another lock of l's owner is held in CR or more at r, or has an intent there, and does
-// not block l. Waiting requests do not count, since they would retreat.
+// ownerHoldsAt reports whether the owner of l holds another lock that has an intent at r, or that
+// holds r itself in CR or more while l requests something below r. Waiting requests do not count,
+// since they would retreat.
 func (l *Lock) ownerHoldsAt(r *resource) bool {
 	return slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
 		return o.resource == r && l.resource != r && o.Mode >= queue.CR || o.Mode.Intent() != queue.None && o.resource.isBelow(r)

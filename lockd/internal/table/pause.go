@@ -34,8 +34,8 @@ func (t *Table) isPausedAt(l *Lock, r *resource) bool {
 	return t.isPaused && r == l.resource && !IsShort(l.waiting.mainMode, l.Flags)
 }
 
-// firstUnpausedToRaiseFor returns the first waiter that needs a raise, if only paused requests
-// that need none are ahead of it. It overtakes them.
+// firstUnpausedToRaiseFor returns the first waiter that is not paused, if the host lock covers all
+// paused requests ahead of it. That waiter overtakes them, so a raise may be proposed for it.
 func (t *Table) firstUnpausedToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock], bool) {
 	for e := range r.q.WaitingEntries() {
 		if isPaused := t.isPausedAt(e.Holder, r); !isPaused || !has.Covers(e.Wanted) {

@@ -137,8 +137,10 @@ func (l *Lock) forgetRecord() {
 	l.Flags &^= queue.Persistent
 }
 
-// Leave makes an orphan lock of a persistent lock, and takes l out of the table. substitute is an unused Lock of the same resource. It holds
-// the lock until the event Left, which comes late if the owner still has a lock above or below that excludes the orphan lock.
+// Leave makes an orphan lock of a persistent lock, and takes l out of the table. substitute is an
+// unused Lock of the same resource. The substitute holds the lock until the event Left. That event
+// is delayed while the owner has another lock, above or below, that would conflict with the orphan
+// lock.
 func (t *Table) Leave(l, substitute *Lock) {
 	if !l.IsPersistent() {
 		panic("table: a lock to leave is not persistent")

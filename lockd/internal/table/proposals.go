@@ -6,7 +6,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// pendingCommand is a proposed command without an answer. What it lowers counts as lowered from its proposal on.
+// pendingCommand is a proposed command without an answer. A host lock that it lowers counts as
+// lowered from the proposal on.
 type pendingCommand struct {
 	command *statepb.Command
 	steps   []commandStep

@@ -69,9 +69,9 @@ func (s *recallState) clearTries() {
 	}
 }
 
-// applyRecall records that the host lock blocks a request on another host. It does so until the state cancels or
-// replaces the recall, or the host has released the lock entirely. A raise that overtakes the waiting request brings no
-// new recall.
+// applyRecall records that the host lock blocks a request on another host. The record stays until
+// the state cancels or replaces the recall, or the host has released the lock entirely. A raise
+// that overtakes the waiting request brings no new recall.
 func (t *Table) applyRecall(c state.Change) {
 	r := t.resources[c.Ino]
 	if r == nil || r.host.mode == queue.None {
@@ -143,7 +143,7 @@ func (t *Table) countCohortGrant(r *resource, mode queue.Mode) {
 	}
 	if r.recall.details.cohortLeft--; r.recall.details.cohortLeft <= 0 {
 		r.recall.cohortEnded = true
-		t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r))) // usually lower than before; higher only if an answer that raised it is not processed yet
+		t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r))) // the ceiling falls, unless an answer has just raised the host lock
 		t.markDirty(r)                                  // requests that only wait below may retreat now
 	}
 }

@@ -67,8 +67,8 @@ func (t *Table) dropLock(l *Lock) {
 	t.releaseGrant(l)
 }
 
-// afterRelease updates r after a lock or intent on it was released. It completes the usual case itself: the resource
-// becomes idle and its host lock stays cached.
+// afterRelease updates r after a lock or intent on it was released. In the usual case the resource
+// becomes idle and its host lock stays cached. All other cases are left to reconcileHostLock.
 func (t *Table) afterRelease(r *resource) {
 	if r.host.mode.Writes() && !r.host.inUnusedWrites {
 		t.noteUnusedWrite(r)

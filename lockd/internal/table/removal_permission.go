@@ -2,10 +2,10 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/state/statepb"
 
-// A host that wants to remove a file in the view posix asks the hosts that have it locked:
+// A host that wants to remove a file in the mount view posix asks the hosts that have it locked:
 //
-//	Recall (try, orphan) ──► all locks here outlive the name ──► SetRemovable ──► the other host removes the file
-//	                     └─► one stands for the name ──────────► InUse
+//	Recall (Try, Unlinked) ─┬─ all locks here outlive the name ──► SetRemovable ──► it is removed
+//	                        └─ a lock stands for the name ───────► InUse
 //
 // After SetRemovable this host grants nothing on the file, because the next lock may stand for the name. When a request needs a grant, the host
 // first takes the permission back.

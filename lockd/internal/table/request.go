@@ -140,7 +140,8 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 	return out == queue.Granted
 }
 
-// startWaiting records that l waits at r. later means that it had waited further up.
+// startWaiting records that l waits at r. hasPassed means that it has waited at a directory above
+// before.
 func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 	if l.waitResource() == nil {
 		t.addWaiting(l)

@@ -7,17 +7,23 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A waiting request has intents on the ancestors that it has passed. They block later requests, which is fair, but they
-// must not cause a deadlock. For example:
+// A waiting request has intents on the directories that it has passed. These intents block later
+// requests, which is fair. But they must not cause a deadlock, as they would here:
 //
 //	P holds db/x, Q waits for db/x and so has CW on db, P requests EX on db
 //
-// Q waits for P, and P for Q's intent. P's request counts as a conversion of its own intents, ahead of all new
-// requests. So Q retreats: it gives up its place below db, and waits at db, first among the new requests. The same
-// happens if P is on another host and the intents block its recall, but only after the cohort has ended.
+// Q waits for P's lock, and P waits for Q's intent. P already has an intent on db, so its request
+// counts as a conversion, which goes ahead of all new requests. Therefore Q retreats: it gives up
+// its intent and its place below db, and waits at db, as the first of the new requests. Q also
+// retreats if P is on another host and Q's intent blocks the recall of db, but only after the
+// cohort has ended.
 
-// wouldRetreat reports whether the waiting request o would retreat to r for l, or for another host if l is nil. It
-// would not if it or its owner has an intent at r by a held lock: then its own request counts as a conversion, too.
+// wouldRetreat reports whether a waiting request would retreat to the directory r, to make way for
+// a conversion there. conversion is nil if a request of another host needs the directory.
+//
+// A request does not retreat for a conversion of its own owner. Nor does it retreat if it converts
+// a lock that has an intent at r, or if its owner holds such a lock or r itself. The request then
+// counts as a conversion at r, too.
 func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool {
 	if request.Mode.Intent() != queue.None || request == conversion || conversion != nil && slices.Contains(conversion.ownLocks(), request) {
 		return false
@@ -37,8 +43,8 @@ func (t *Table) countRetreatingIntents(r *resource, conversion *Lock) (n [2]uint
 	return n
 }
 
-// retreatForConversion makes requests below r retreat if they alone block the first waiter of r and that is a
-// conversion. It reports whether any did.
+// retreatForConversion handles a conversion that is the first waiter of r. If only the intents of
+// waiting requests block it, these requests retreat. It reports whether any did.
 func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiting bool) bool {
 	if !waiting || !head.Convert {
 		return false
@@ -64,7 +70,8 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 	return t.retreatAll(r, conversion, blocking)
 }
 
-// retreatForHost does the same for a request of another host for the mode wanted.
+// retreatForHost handles a request of another host for the mode wanted. If only the intents of
+// waiting requests block it, these requests retreat. It reports whether any did.
 func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 	for range r.q.ConflictingHolders(wanted) {
 		return false
@@ -87,8 +94,8 @@ func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 	return t.retreatAll(r, nil, blocking)
 }
 
-// retreatAll makes the requests below r retreat to r that have an intent there of a kind set in blocking, unless they
-// belong to l's owner. It reports whether any did.
+// retreatAll makes requests retreat to r, and reports whether any did. blocking says which intents,
+// CR and CW, are in the way there. A request retreats if it has such an intent and wouldRetreat.
 func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool {
 	if blocking == [2]bool{} {
 		return false
@@ -99,7 +106,7 @@ func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool
 			retreating = append(retreating, request)
 		}
 	}
-	for _, request := range retreating { // no request below may overtake one that retreats, too; reconcileHostLock restores the ceiling
+	for _, request := range retreating { // stop the grants below r, until reconcileHostLock restores the ceilings
 		for a := request.waitResource(); a != r; a = a.parent {
 			a.q.SetCeiling(queue.None)
 			t.markDirty(a)
@@ -115,7 +122,8 @@ func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool
 	return len(retreating) > 0
 }
 
-// retreatTo withdraws a request from the queue where it waits, up to r. It is in no queue until waitAfterRetreat.
+// retreatTo takes a request out of the queue where it waits, and releases its intents on r and
+// below. The request is in no queue until waitAfterRetreat.
 func (t *Table) retreatTo(request *Lock, r *resource) {
 	path := slices.Clone(t.requestPath(request))
 	i, j := slices.Index(path, r), slices.Index(path, request.waitResource())
@@ -143,7 +151,8 @@ func (t *Table) retreatTo(request *Lock, r *resource) {
 }
 
 // waitAfterRetreat queues a request at r after its retreat. It waits there as a new request behind the conversions,
-// even if its owner holds something there: the caller may not have looked for own locks at r yet, see Waiting.
+// even if its owner holds something there. The caller may not have looked for own locks at r yet,
+// and does so after the event Waiting.
 func (t *Table) waitAfterRetreat(request *Lock, r *resource) {
 	t.lastPlace++
 	request.waiting.place = -t.lastPlace

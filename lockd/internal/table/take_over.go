@@ -70,8 +70,9 @@ func (t *Table) TakeOver(session uint64, v *state.View, locks []HostLockHandover
 	}
 }
 
-// restoreUnanswered takes over a command of the other table. What it lowers counts as lowered, as it did there. Which request needs its
-// raise is not known: after the answer the first one that waits takes it over, if it needs the same.
+// restoreUnanswered takes over a command of the other table. A host lock that the command lowers
+// counts as lowered, as it did there. It is not known which request needed a raise. After the
+// answer, the first waiting request takes the raise over if it needs the same one.
 func (t *Table) restoreUnanswered(cmd *statepb.Command) {
 	pending := pendingCommand{command: cmd}
 	lower := func(ino uint64, keep uint32, raise *statepb.Step) {

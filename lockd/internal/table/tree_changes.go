@@ -7,7 +7,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// applyRemoved removes the resource of a removed node, or takes it out of the tree if the node lives on as an orphan.
+// applyRemoved removes the resource of a removed node, or takes it out of the tree if the node lives on as an unlinked file.
 func (t *Table) applyRemoved(c state.Change) {
 	r := t.resources[c.Ino]
 	if r == nil {

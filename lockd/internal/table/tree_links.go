@@ -8,7 +8,7 @@ import (
 
 // treeLinks connects a resource with its directory and its children in the table.
 type treeLinks struct {
-	parent      *resource // nil for the root and for an orphan
+	parent      *resource // nil for the root and for an unlinked file
 	firstChild  *resource
 	prevSibling *resource
 	nextSibling *resource

@@ -7,9 +7,10 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // without a process that uses them. It lowers the host lock to PR, which serves the next readers from the cache, or to
 // CW for a directory, which serves requests below it. A lock that is used again and again is never lowered.
 //
-// The last seconds before a crash remain. A value is invalid after it if its writer closed it within
-// Config.UnusedWriteTimeout, and one or two ticks, before the end of the session. So is a value for which a process
-// here waits in PW or EX while the host has that mode.
+// This does not help in the last seconds before a crash. A value still becomes invalid if its
+// writer closed it within Config.UnusedWriteTimeout, plus one or two ticks, before the end of the
+// session. It also becomes invalid if a process here waits for PW or EX while the host has that
+// mode.
 
 // The table checks for unused writes loweringsPerTimeout times in Config.UnusedWriteTimeout. That is rare, so that a
 // busy host lowers many locks in few entries. One Tick makes at most lowerChecksPerTick checks, since other inputs wait

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestManyUnusedWritesAreLoweredInParts checks that a hundred thousand unused locks in EX are lowered in batches, so
-// that a request never waits behind more than one batch.
+// TestManyUnusedWritesAreLoweredInParts checks that a hundred thousand unused locks in EX are
+// lowered in parts, so that a request never waits behind more than one part.
 func TestManyUnusedWritesAreLoweredInParts(t *testing.T) { lowerInParts(t, time.Hour, queue.PR) }
 
 func TestManyRarelyUsedLocksAreReleasedInParts(t *testing.T) {

@@ -6,8 +6,8 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // [Table] keeps it up to date in memory that the caller provides and that may outlive the process. The next run of the
 // same host then knows for which resources the former run merely cached the lock.
 //
-// Inode numbers share the counts modulo their number. So a resource may wrongly be taken for a held one, but never the
-// other way round.
+// Inode numbers share the counts modulo their number. So a resource that is not held may be taken
+// for a held one, but a held one is never missed.
 type WriteCounts struct {
 	Session uint64 // the session that the counts belong to; 0: none
 	counts  [1 << 13]uint32

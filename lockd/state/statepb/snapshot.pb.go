@@ -277,7 +277,7 @@ type Header struct {
 	Clock       int64                  `protobuf:"varint,7,opt,name=clock,proto3" json:"clock,omitempty"` // reserved, 0
 	Limits      *SetLimits             `protobuf:"bytes,8,opt,name=limits,proto3" json:"limits,omitempty"`
 	Level       uint32                 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`                                     // the format level; absent: 1
-	OrphanEnds  []uint64               `protobuf:"varint,10,rep,packed,name=orphan_ends,json=orphanEnds,proto3" json:"orphan_ends,omitempty"` // from level 2 on, see state.View; empty: all 0
+	OrphanEnds  []uint64               `protobuf:"varint,10,rep,packed,name=orphan_ends,json=orphanEnds,proto3" json:"orphan_ends,omitempty"` // from level 2 on, see unlinkedEnds in state.View; empty: all 0
 	// From level 4 on: work that the next entries continue.
 	NextDelay    uint64 `protobuf:"varint,20,opt,name=next_delay,json=nextDelay,proto3" json:"next_delay,omitempty"`       // the node from which on the next Renew looks at lock delays
 	SweepPasses  uint32 `protobuf:"varint,21,opt,name=sweep_passes,json=sweepPasses,proto3" json:"sweep_passes,omitempty"` // passes that the search for deadlocks has yet to make over all waits
@@ -619,7 +619,7 @@ type SavedNode struct {
 	Ctime         int64                  `protobuf:"fixed64,10,opt,name=ctime,proto3" json:"ctime,omitempty"`
 	Generation    uint64                 `protobuf:"varint,11,opt,name=generation,proto3" json:"generation,omitempty"`
 	Invalid       bool                   `protobuf:"varint,12,opt,name=invalid,proto3" json:"invalid,omitempty"`
-	Orphan        uint64                 `protobuf:"varint,13,opt,name=orphan,proto3" json:"orphan,omitempty"` // the first keeper of an orphan
+	Orphan        uint64                 `protobuf:"varint,13,opt,name=orphan,proto3" json:"orphan,omitempty"` // the first keeper of an unlinked file
 	Value         []byte                 `protobuf:"bytes,14,opt,name=value,proto3" json:"value,omitempty"`
 	Xattrs        []*SavedXattr          `protobuf:"bytes,15,rep,name=xattrs,proto3" json:"xattrs,omitempty"`
 	Keepers       []uint64               `protobuf:"varint,16,rep,packed,name=keepers,proto3" json:"keepers,omitempty"` // the other keepers, strictly ascending; from level 2 on

@@ -847,7 +847,7 @@ type SetLimits struct {
 	NameLen       uint64                 `protobuf:"varint,1,opt,name=name_len,json=nameLen,proto3" json:"name_len,omitempty"`       // bytes
 	Depth         uint64                 `protobuf:"varint,2,opt,name=depth,proto3" json:"depth,omitempty"`                          // names in a path; the root has 0
 	ValueLen      uint64                 `protobuf:"varint,3,opt,name=value_len,json=valueLen,proto3" json:"value_len,omitempty"`    // bytes
-	Nodes         uint64                 `protobuf:"varint,4,opt,name=nodes,proto3" json:"nodes,omitempty"`                          // files and directories, orphans included
+	Nodes         uint64                 `protobuf:"varint,4,opt,name=nodes,proto3" json:"nodes,omitempty"`                          // files and directories, unlinked files included
 	Bytes         uint64                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`                          // of all values and attributes
 	XattrLen      uint64                 `protobuf:"varint,6,opt,name=xattr_len,json=xattrLen,proto3" json:"xattr_len,omitempty"`    // bytes of one attribute's value
 	XattrsLen     uint64                 `protobuf:"varint,7,opt,name=xattrs_len,json=xattrsLen,proto3" json:"xattrs_len,omitempty"` // bytes of all attributes of a node, names included
@@ -1085,7 +1085,7 @@ func (x *Make) GetLink() uint64 {
 }
 
 // Remove removes a file or an empty directory. In the mount views lock and dlmfs, no other session may hold or await a lock on it,
-// and no process a byte range. With posix, a file that is in use lives on without a name, as an orphan, with its locks, byte ranges
+// and no process a byte range. With posix, a file that is in use lives on without a name, as an unlinked file, with its locks, byte ranges
 // and waits. It ends when all its keepers have sent Forget. The keepers are the session, unless drop says that no process of this host
 // has the file open, and at level 2 every session that holds or awaits a lock or a byte range there. At level 1 none of these may be
 // another session. At level 2 the host locks of other sessions must permit it, see SetRemovable. Where View.KeepsName returns true, a
@@ -1176,7 +1176,7 @@ func (x *Remove) GetIno() uint64 {
 
 // Rename moves a name. It replaces an existing one, unless noreplace is set. The conditions of Remove apply to the source with
 // everything below it, and to the replaced node. With posix, a move within one directory does not depend on the locks of the source,
-// and a replaced file becomes an orphan unless drop is set. A file with several names stays in its directory.
+// and a replaced file becomes an unlinked file unless drop is set. A file with several names stays in its directory.
 type Rename struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Parent         uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
@@ -1530,8 +1530,8 @@ func (x *RemoveXattr) GetHoldsLock() bool {
 	return false
 }
 
-// Forget says that no process of this host has an orphan open. The session is then no keeper of it and has no locks and waits there. The
-// orphan ends with its last keeper.
+// Forget says that no process of this host has an unlinked file open. The session is then no keeper of it and has no locks and waits there. The
+// unlinked file ends with its last keeper.
 type Forget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
@@ -1576,13 +1576,13 @@ func (x *Forget) GetIno() uint64 {
 	return 0
 }
 
-// Keep makes the session a keeper of an orphan, because a process of its host has the file open and wants to lock or change it. If the
+// Keep makes the session a keeper of an unlinked file, because a process of its host has the file open and wants to lock or change it. If the
 // file has ended, Keep makes it again with the same inode number. The answer is then Stale if the file was made again and ended once more
 // after the host made its copy.
 type Keep struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
-	Ended         *EndedFile             `protobuf:"bytes,2,opt,name=ended,proto3" json:"ended,omitempty"` // absent: the orphan must exist
+	Ended         *EndedFile             `protobuf:"bytes,2,opt,name=ended,proto3" json:"ended,omitempty"` // absent: the unlinked file must exist
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2100,7 +2100,7 @@ func (x *InUse) GetWaiter() uint64 {
 	return 0
 }
 
-// SetRemovable says whether the session's host lock of a file permits a posix Remove or Rename, after which the file lives on as an orphan.
+// SetRemovable says whether the session's host lock of a file permits a posix Remove or Rename, after which the file lives on as an unlinked file.
 // It does if all locks that processes of this host hold on the file outlive its name. The host sends it with removable as an answer to a
 // recall. It then grants nothing to a process before it has taken that back.
 type SetRemovable struct {
