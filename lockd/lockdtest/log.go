@@ -31,7 +31,6 @@ type Log struct {
 	state   *state.State
 	index   uint64
 	err     error
-	history [][]state.Change // of every entry applied
 	room    error
 
 	wake    chan struct{}
@@ -65,23 +64,6 @@ func (l *Log) View() *state.View {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.state.View()
-}
-
-// Err returns the error of an entry that could not be applied, or nil.
-func (l *Log) Err() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.err
-}
-
-// History returns all changes so far.
-func (l *Log) History() (all []state.Change) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, changes := range l.history {
-		all = append(all, changes...)
-	}
-	return all
 }
 
 // SetRoom makes Room of all members return err.
@@ -147,7 +129,6 @@ func (l *Log) applyNext() bool {
 		l.mu.Unlock()
 		panic(err)
 	}
-	l.history = append(l.history, changes)
 	a := applied{index: l.index, changes: changes, view: l.state.View()}
 	members, isLast := l.members, len(l.entries) == 0
 	l.mu.Unlock()
