@@ -81,7 +81,7 @@ func (t *Table) applyHostGranted(c state.Change) {
 	if r.recall.mode != queue.None {
 		t.startCohort(r)
 	}
-	r.host.lastWriteUse = t.now // a PW or EX lock is about to be used
+	r.host.lastModeUse = t.now // a PW or EX lock is about to be used
 	t.markDirty(r)
 }
 

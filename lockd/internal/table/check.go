@@ -172,7 +172,7 @@ func (c *checker) checkResource(r *resource) {
 	}
 	got := [2]int{r.q.IntentCount(queue.CR), r.q.IntentCount(queue.CW)}
 	c.require(got == n, "inode %d: %v intents counted, but %v held", r.ino, got, n)
-	c.require(r.host.inUnusedWrites || use.Writes() || !r.host.effectiveMode().Writes(),
+	c.require(r.host.inUnusedModes || !r.hasUnusedMode(),
 		"inode %d: the host has %v, %v is in use, and nothing would lower the host lock", r.ino, r.host.effectiveMode(), use)
 	low := c.unansweredSteps[r]
 	c.require(r.host.pendingLowers == low[0] && r.host.pendingRaises == low[1],

@@ -57,7 +57,7 @@ func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	}
 	l.Flags = flags
 	t.replaceGrant(l, mode, climb)
-	t.countCohortGrant(r, mode)
+	t.countGrant(r, mode)
 	t.afterRelease(r)
 	t.notifyFirstBlocked(l)
 	t.processChanges()
@@ -78,9 +78,7 @@ func (t *Table) convertDown(l *Lock, mode queue.Mode) bool {
 		return false
 	}
 	r := l.resource
-	if l.Mode.Writes() {
-		r.host.lastWriteUse = t.now
-	}
+	t.noteModeUse(r, l.Mode)
 	t.replaceGrant(l, mode, false)
 	if l.IsPersistent() {
 		t.proposePersist(l, nil)

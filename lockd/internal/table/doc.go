@@ -62,8 +62,9 @@
 // usage.go. If more than Config.MaxIdle are idle, the least recently used ones are released. A host
 // lock that is recalled three times without a second local use is not cached until it returns without
 // another host having had it. Files below an ephemeral directory are not cached after their first use.
-// PW and EX are lowered after Config.UnusedWriteTimeout, so that a crash leaves the value valid: see
-// unused_writes.go.
+// PW and EX are lowered after Config.UnusedWriteTimeout, so that a crash leaves the value valid, and
+// other modes above the one in use after Config.IdleTimeout: see
+// unused_modes.go.
 //
 // The recall for a posix removal may have another answer, since locks of the mount view posix go on without the name of their file:
 // see removal_permission.go.

@@ -29,7 +29,7 @@ func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	t.addLock(l, r)
 	l.Flags = flags
 	t.recordGrant(l, mode)
-	t.countCohortGrant(r, mode)
+	t.countGrant(r, mode)
 	if t.recallCount > 0 {
 		t.notifyFirstBlocked(l)
 		t.processChanges()
@@ -47,7 +47,7 @@ func (t *Table) takeIntents(l *Lock, r *resource, intent queue.Mode) bool {
 		if a.isIdle {
 			t.removeIdle(a)
 		}
-		t.countCohortGrant(a, intent)
+		t.countGrant(a, intent)
 	}
 	return true
 }

@@ -17,7 +17,7 @@ type hostLock struct {
 	raiseIsConversion bool
 	nullRequested     bool  // a request for NL is proposed in addition to the waiting raise
 	ignoredRaises     uint8 // raises that do not reset tokenCount, since they may have been under way at the last RequireLoggedGrant
-	inUnusedWrites    bool  // the resource is in Table.unusedWrites
+	inUnusedModes    bool  // the resource is in Table.unusedModes
 
 	pendingLowers uint32 // unanswered commands that lower the lock to keptMode or more; raises do so, too
 	pendingRaises uint32 // those of them that are raises
@@ -27,7 +27,7 @@ type hostLock struct {
 	grantSeq     uint64 // number of the last raise
 	raiseWaiter  *Lock  // the waiting lock for which the raise was proposed
 	futileFor    *Lock  // the waiting lock for which the last raise was futile, see raiseIsFutile
-	lastWriteUse int64  // time of the last local use of PW or EX, or of the last raise
+	lastModeUse int64  // time of the last local use of PW, EX or the host lock's own mode, or of the last raise
 }
 
 // effectiveMode returns the host lock as it will be after all proposed commands, without their raises. The table may
@@ -53,9 +53,7 @@ func (t *Table) reconcileHostLock(r *resource) {
 		return
 	}
 	use, has := r.q.GroupMode(), r.host.effectiveMode()
-	if has.Writes() && !use.Writes() && !r.host.inUnusedWrites {
-		t.noteUnusedWrite(r)
-	}
+	t.noteUnusedMode(r)
 	if r.adoptions > 0 {
 		return // again after the answer, see Adopt
 	}

@@ -135,9 +135,10 @@ func (t *Table) startCohort(r *resource) {
 	r.recall.cohortEnded = t.cfg.CohortSize == 0 && r.host.grantCount > 0
 }
 
-// countCohortGrant counts a grant, and ends the cohort after its last one.
-func (t *Table) countCohortGrant(r *resource, mode queue.Mode) {
+// countGrant counts a grant on r, and ends the cohort after its last one.
+func (t *Table) countGrant(r *resource, mode queue.Mode) {
 	r.host.grantCount++
+	t.noteUnusedMode(r)
 	if r.recall.mode == queue.None || r.recall.cohortEnded || queue.Compatible(mode, r.recall.mode) {
 		return
 	}

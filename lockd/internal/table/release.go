@@ -25,16 +25,15 @@ func (t *Table) releaseGrant(l *Lock) {
 	t.removeFromOwnLocks(l)
 	if mode != queue.None {
 		t.updateWriteCounts(r.ino, mode, queue.None)
-		if mode.Writes() {
-			r.host.lastWriteUse = t.now
-		}
 		t.noteGrants(r, r.q.Lower(l, queue.None))
 		r.usage.countUse()
+		t.noteModeUse(r, mode)
 		t.afterRelease(r)
 		if intent := mode.Intent(); intent != queue.None {
 			for a := r.parent; a != nil; a = a.parent {
 				t.noteGrants(a, a.q.ReleaseIntent(intent))
 				a.usage.countUse()
+				t.noteModeUse(a, intent)
 				t.afterRelease(a)
 			}
 		}
@@ -70,9 +69,7 @@ func (t *Table) dropLock(l *Lock) {
 // afterRelease updates r after a lock or intent on it was released. In the usual case the resource
 // becomes idle and its host lock stays cached. All other cases are left to reconcileHostLock.
 func (t *Table) afterRelease(r *resource) {
-	if r.host.mode.Writes() && !r.host.inUnusedWrites {
-		t.noteUnusedWrite(r)
-	}
+	t.noteUnusedMode(r)
 	switch {
 	case r.recall.mode != queue.None || r.host.raiseMode != queue.None || len(r.recall.tries()) > 0 || r.q.WaiterCount() > 0:
 		t.markDirty(r)

@@ -103,14 +103,14 @@ func (t *Table) advanceRequest(l *Lock, from *resource) {
 	i := 0
 	if from != nil {
 		i = slices.Index(path, from) + 1
-		t.countCohortGrant(from, l.modeAt(from))
+		t.countGrant(from, l.modeAt(from))
 	}
 	for ; i < len(path); i++ {
 		if !t.requestAt(l, path[i]) {
 			t.startWaiting(l, path[i], from != nil)
 			return
 		}
-		t.countCohortGrant(path[i], l.modeAt(path[i]))
+		t.countGrant(path[i], l.modeAt(path[i]))
 	}
 	t.completeRequest(l)
 }

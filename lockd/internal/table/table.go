@@ -26,9 +26,9 @@ type Table struct {
 	recallCount               int         // resources recalled for a waiting request
 	tryCount                  int         // waiting locks that are tries
 	waitsWithOwn              int         // waiting locks that list other locks of their owner
-	unusedWrites              []*resource // host lock is PW or EX and may be unused
-	nextLowering              int64       // time of the next check of unusedWrites
-	lowerChecksLeft           int         // entries of unusedWrites still to be checked this time
+	unusedModes              []*resource // the mode of their host lock may be unused
+	nextLowering              int64       // time of the next check of unusedModes
+	lowerChecksLeft           int         // entries of unusedModes still to be checked this time
 	recalled                  []*resource // every recalled resource, and some whose recall has ended
 
 	ownLockUsers map[*Lock]map[*Lock]struct{} // for each lock, the locks that have it in their ownLocks

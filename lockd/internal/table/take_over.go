@@ -65,7 +65,7 @@ func (t *Table) TakeOver(session uint64, v *state.View, locks []HostLockHandover
 		t.restoreUnanswered(cmd)
 	}
 	for r := t.firstResource; r != nil; r = r.next {
-		r.host.lastWriteUse = t.now
+		r.host.lastModeUse = t.now
 		r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: no request waits
 	}
 }
@@ -132,6 +132,7 @@ func (t *Table) RestoreLock(l *Lock, held HeldLock) bool {
 	r.q.RestoreGrant(queue.Request[*Lock]{Holder: l, Mode: held.Mode, Flags: held.Flags & queue.TableGrantMask})
 	for a := r.parent; a != nil && intent != queue.None; a = a.parent {
 		a.q.AddIntent(intent)
+		t.noteUnusedMode(a)
 		t.removeIdle(a)
 	}
 	t.updateWriteCounts(l.Ino, queue.None, held.Mode)

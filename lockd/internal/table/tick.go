@@ -11,7 +11,7 @@ func (t *Table) Tick(now int64) {
 		t.answerRecalls()
 		t.releaseExpiredIdle()
 		t.releaseRarelyUsed()
-		t.lowerUnusedWrites()
+		t.lowerUnusedModes()
 	}
 	t.processChanges()
 	t.GrantDeferred()

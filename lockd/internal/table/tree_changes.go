@@ -116,6 +116,7 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 		}
 		for a := to; a != nil; a = a.parent {
 			a.q.AddIntent(intent)
+			t.noteUnusedMode(a)
 			t.removeIdle(a)
 		}
 		for a := old; a != nil; a = a.parent {
