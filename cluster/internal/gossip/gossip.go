@@ -59,21 +59,21 @@ type Gossip struct {
 	advertise net.IP
 	port      int
 
-	self          atomic.Pointer[Member]
-	joinError     atomic.Pointer[string] // see JoinError
-	lastOtherKey  atomic.Pointer[otherKeyMessage]
-	lastAttempt   atomic.Pointer[joinAttempt]
-	named         atomic.Pointer[[]string] // Config.Join, resolved
-	hasTriedAll   atomic.Bool              // the first round of joins has ended
-	check         clusterCheck
-	roundRequests chan chan struct{} // see Rejoin
-	changed       chan struct{}      // capacity 1
-	events        chan serf.Event
-	stop          chan struct{}
-	goroutines    sync.WaitGroup
-	serf          *serf.Serf // nil until Start
-	joinAddresses func() []string
-	joining       chan struct{} // capacity 1: has a value while this host joins, and while it leaves
+	self           atomic.Pointer[Member]
+	joinError      atomic.Pointer[string] // see JoinError
+	lastOtherKey   atomic.Pointer[otherKeyMessage]
+	lastAttempt    atomic.Pointer[joinAttempt]
+	named          atomic.Pointer[[]string] // Config.Join, resolved
+	isJoinAnswered atomic.Bool              // a host of Config.Join has answered, or it names no other host
+	check          clusterCheck
+	roundRequests  chan chan struct{} // see Rejoin
+	changed        chan struct{}      // capacity 1
+	events         chan serf.Event
+	stop           chan struct{}
+	goroutines     sync.WaitGroup
+	serf           *serf.Serf // nil until Start
+	joinAddresses  func() []string
+	joining        chan struct{} // capacity 1: has a value while this host joins, and while it leaves
 }
 
 // Listen opens the port. No gossip is sent or received before Start. The caller must call Close.

@@ -125,6 +125,23 @@ func TestNamedClusterIsJoinedAndNotACaller(t *testing.T) {
 	}
 }
 
+func TestCallerIsNotJoinedWhileNamedHostIsDown(t *testing.T) {
+	w, err := Listen(Config{Bind: "127.0.11.61:0", Join: []string{"127.0.11.60:1"}, Logger: slog.New(slog.DiscardHandler), Fast: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { w.Close() })
+	if err := w.Start(Member{ID: "w"}, func() []string { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	start(t, "127.0.11.62", Member{ID: "caller", Cluster: "y"}, nil, w)
+	waitForMembers(t, w, map[string]string{"caller": "y"})
+	w.Rejoin(t.Context())
+	if got := w.JoinCandidates(); len(got) != 0 {
+		t.Error(got)
+	}
+}
+
 func TestOnlyHostsWithTheSameKeyMeet(t *testing.T) {
 	key := bytes.Repeat([]byte{1}, 32)
 	a := start(t, "127.0.11.60", Member{ID: "a", Cluster: "x"}, key)

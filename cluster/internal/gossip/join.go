@@ -61,9 +61,9 @@ func (g *Gossip) Rejoin(ctx context.Context) {
 
 // JoinCandidates returns the living hosts that a host without a cluster may ask to admit it. These
 // are the hosts of the clusters that Config.Join names. A cluster that has only called this host, or
-// that it has heard of, counts if Config.Join has led to no cluster.
+// that it has heard of, counts only if a host of Config.Join has answered and has no cluster.
 func (g *Gossip) JoinCandidates() []Member {
-	hasTriedAll, named := g.hasTriedAll.Load(), g.named.Load() // before the members that they explain
+	isAnswered, named := g.isJoinAnswered.Load(), g.named.Load() // before the members that they explain
 	members := slices.DeleteFunc(g.Members(), func(m Member) bool { return m.Cluster == "" || m.State != Alive })
 	isNamed := map[string]bool{}
 	for _, m := range members {
@@ -71,7 +71,7 @@ func (g *Gossip) JoinCandidates() []Member {
 			isNamed[m.Cluster] = true
 		}
 	}
-	if len(isNamed) == 0 && hasTriedAll {
+	if len(isNamed) == 0 && isAnswered {
 		return members
 	}
 	return slices.DeleteFunc(members, func(m Member) bool { return !isNamed[m.Cluster] })
@@ -87,8 +87,8 @@ func (g *Gossip) keepJoined() {
 		}
 		g.named.Store(new(slices.Concat(named...)))
 		missing := g.missingAddresses(slices.Concat(named, known))
-		strangers := g.tryJoin(missing)
-		g.hasTriedAll.Store(true)
+		strangers, joined := g.tryJoin(missing)
+		g.noteAnswers(named, joined)
 		g.checkCluster(slices.Concat(named...), slices.Concat(known...), strangers)
 		close(ended)
 		if pause = min(2*pause, maxJoinPause); len(missing) == 0 {
@@ -104,17 +104,19 @@ func (g *Gossip) keepJoined() {
 	}
 }
 
-// tryJoin joins at each of the addresses, sets joinError, and returns the hosts that cannot be joined.
+// tryJoin joins at each of the addresses, sets joinError, and returns the hosts that cannot be joined
+// and the addresses that were.
 // It may wait long for a host that does not answer, so it checks for the end of the Gossip in between.
-func (g *Gossip) tryJoin(addresses []string) (strangers []stranger) {
+func (g *Gossip) tryJoin(addresses []string) (strangers []stranger, joined []string) {
 	for _, address := range addresses {
 		select {
 		case <-g.stop:
-			return strangers
+			return strangers, joined
 		default:
 		}
 		err := g.join(address)
 		if err == nil {
+			joined = append(joined, address)
 			continue
 		}
 		g.log.Debug("gossip: cannot join", "at", address, "err", err)
@@ -130,7 +132,24 @@ func (g *Gossip) tryJoin(addresses []string) (strangers []stranger) {
 	if len(strangers) == 0 {
 		g.joinError.Store(nil)
 	}
-	return strangers
+	return strangers, joined
+}
+
+// noteAnswers sets isJoinAnswered after a round of joins. named is Config.Join, resolved.
+func (g *Gossip) noteAnswers(named [][]string, joined []string) {
+	if g.isJoinAnswered.Load() {
+		return
+	}
+	for _, m := range g.Members() {
+		if m.State == Alive {
+			joined = append(joined, m.Gossip)
+		}
+	}
+	others := slices.DeleteFunc(slices.Concat(named...), func(address string) bool { return address == g.Addr() })
+	namesOnlyItself := len(others) == 0 && len(named) == len(g.config.Join)
+	if namesOnlyItself || slices.ContainsFunc(others, func(address string) bool { return slices.Contains(joined, address) }) {
+		g.isJoinAnswered.Store(true)
+	}
 }
 
 // A joinAttempt is a join that is under way.
