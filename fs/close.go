@@ -146,7 +146,7 @@ func (h *handle) close() {
 		h.releaseMemory()
 		h.fs.descriptorClosed(h.ino)
 		if h.openKind&openedEmpty != 0 {
-			h.announceEmptyClose()
+			h.noteEmptyClose()
 		}
 		return
 	}

@@ -82,7 +82,7 @@ type FS struct {
 	writingHandles writingHandles
 	rangeOwners    rangeOwners
 	rangeRequests  rangeRequests
-	emptyCloses    sync.Map       // by inode: the calls of announceEmptyClose that are under way
+	emptyFiles     emptyFiles
 	background     sync.WaitGroup // goroutines that finish the work of closed descriptors, of orphans and of control files
 
 	controlIDs    nodeIDs[controlNode]

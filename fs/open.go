@@ -64,6 +64,7 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 		h.close()
 		return fuse.Status(errno)
 	}
+	f.emptyFiles.madeSlot(o.ino).CompareAndSwap(o.ino, 0)
 	f.staleSizes.fileOpened(in.NodeId)
 	f.awaitKernel(&in.InHeader, cancel)
 	if h.isLost(0) { // the lease may have ended during these waits
@@ -182,6 +183,7 @@ func (h *handle) truncateAtOpen(c *lockd.Call) syscall.Errno {
 		if n.Generation > 0 {
 			return syscall.Errno(h.fs.truncate(c, h.ino, 0))
 		}
+		return h.fs.touchEmptyFile(c, h.ino)
 	case truncateInBatch:
 		if n.Generation > 0 || h.lock.Mode() == queue.None {
 			h.fs.writingHandles.add(h)

@@ -69,6 +69,7 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 		return fuse.Status(errno)
 	}
 	f.staleCalls.noteLookup(h.Pid, inotify.Name{Parent: parent, Name: name}, n.Ino)
+	f.emptyFiles.madeSlot(n.Ino).Store(n.Ino)
 	f.fillEntry(out, n.Ino, n)
 	if in.Ephemeral && !dir {
 		out.SetEntryTimeout(0)

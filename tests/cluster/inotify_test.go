@@ -125,7 +125,10 @@ func testEventsOfWatchedFile(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	dir := startInotify(t, b.LockMount+"/self")
 	a.MustRunScript(t, `: > $M/self/f; : > $P/self/marker`)
-	dir.waitForEvents(t, "CLOSE_WRITE f", "CLOSE_WRITE marker")
+	dir.waitForEvents(t, "CLOSE_WRITE f")
+	harness.WaitUntil(t, limit, "the first close", func() (string, bool) { return "", dir.countEvents("CLOSE_WRITE marker") > 0 })
+	a.MustRunScript(t, `cd $P/self; made=$(stat -c %y marker); : > marker; test "$(stat -c %y marker)" != "$made"`)
+	harness.WaitUntil(t, limit, "the next close", func() (string, bool) { return "", dir.countEvents("CLOSE_WRITE marker") > 1 })
 	here, there := startInotify(t, a.LockMount+"/self/f"), startInotify(t, b.PosixMount+"/self/f")
 	for _, step := range [][2]string{
 		{`$BIN commit $M/self f=1`, "CLOSE_WRITE "},
