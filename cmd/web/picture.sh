@@ -13,11 +13,12 @@ mount -t tmpfs tmpfs /run
 cd /run
 
 # start_host N FLAG…: starts the daemon of hostN with the mount ./hostN, and waits until it is ready.
+# The session is long, so that a busy machine does not lose it while the browser starts.
 start_host() {
 	local line
 	mkdir "host$1"
 	read -r line < <("$program" mount --name "host$1" --bind "127.0.0.$1:7420" --data-dir "data$1" \
-		--log-level error "${@:2}" "host$1")
+		--session-ttl 10m --log-level error "${@:2}" "host$1")
 	[ "$line" = ready ]
 }
 
@@ -47,8 +48,13 @@ start_job backup host2 ex /jobs/nightly pr /db/orders
 start_job report host3 pr /db/orders
 start_job cleanup host3 ex /jobs/nightly
 
-HOME=/run chromium --headless --no-sandbox --disable-gpu --disable-dev-shm-usage --no-first-run \
-	--user-data-dir=/run/chromium --hide-scrollbars --disable-lcd-text --window-size=940,470 \
-	--virtual-time-budget=500 --screenshot=picture.png http://127.0.0.1:7480/ 2>chromium.log ||
-	{ cat chromium.log >&2; exit 1; }
+# The browser must not raise its priority above that of the daemons.
+HOME=/run setpriv --bounding-set -sys_nice chromium --headless --no-sandbox --disable-gpu \
+	--disable-dev-shm-usage --no-first-run --user-data-dir=/run/chromium --hide-scrollbars \
+	--disable-lcd-text --window-size=940,470 --virtual-time-budget=500 --screenshot=picture.png \
+	--dump-dom http://127.0.0.1:7480/ >page.html 2>chromium.log || { cat chromium.log >&2; exit 1; }
+if ! grep -q '>Ready<' page.html || ! grep -q '>3 requests wait\.<' page.html; then
+	echo "the page did not show a ready host with three waits; is the machine too busy?" >&2
+	exit 1
+fi
 cp picture.png "$picture"
