@@ -7,14 +7,17 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/alias"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 const (
-	blockSize = 4096
-	maxLink   = 1 // of a node with one name; for a directory it means that subdirectories are not counted, which find(1) understands
+	maxLink = 1 // of a node with one name; for a directory it means that subdirectories are not counted, which find(1) understands
 
 	// maxValid bounds the time for which the kernel may keep names and attributes, however long the lease is.
 	maxValid = time.Minute
@@ -40,7 +43,7 @@ func (f *FS) fillAttr(a *fuse.Attr, node uint64, n *state.Node) {
 	*a = fuse.Attr{
 		Ino:     node,
 		Nlink:   maxLink,
-		Blksize: blockSize,
+		Blksize: virtualfile.BlockSize,
 		Owner:   fuse.Owner{Uid: n.UID, Gid: n.GID},
 	}
 	a.Atime, a.Atimensec = splitTime(n.Atime)
@@ -49,8 +52,8 @@ func (f *FS) fillAttr(a *fuse.Attr, node uint64, n *state.Node) {
 		a.Ctime, a.Ctimensec = splitTime(n.Ctime)
 	}
 	switch {
-	case isLockFile(node):
-		a.Mode = syscall.S_IFREG | resourcePerm(n)
+	case nodeid.IsLockFile(node):
+		a.Mode = syscall.S_IFREG | rights.ResourcePerm(n)
 	case n.Dir:
 		a.Mode = syscall.S_IFDIR | n.Perm
 		return
@@ -79,37 +82,29 @@ func splitTime(ns int64) (sec uint64, nsec uint32) {
 func (f *FS) fillAliasAttr(a *fuse.Attr, id uint64, al aliasNode, n *state.Node) {
 	f.fillAttr(a, al.node|lockBitOf(n), n)
 	a.Ino = id
-	a.Mode = syscall.S_IFREG | aliasPerm(resourcePerm(n), al.neededRights())
-	if al.kind != aliasMode {
-		showVirtualSize(a)
+	a.Mode = syscall.S_IFREG | rights.AliasPerm(rights.ResourcePerm(n), al.NeededRights())
+	if al.Kind != alias.Lock {
+		virtualfile.ShowSize(a)
 	}
-}
-
-// neededRights returns the permission that is needed to open the alias.
-func (a alias) neededRights() rights {
-	if a.kind == aliasMode {
-		return modeNeeds[a.mode]
-	}
-	return mayRead
 }
 
 // lockBitOf returns the bit that makes a directory's node id that of its .lock file. For a file it is 0.
 func lockBitOf(n *state.Node) uint64 {
 	if n.Dir {
-		return lockBit
+		return nodeid.LockFileBit
 	}
 	return 0
 }
 
 // GetAttr answers stat(2). The kernel must not keep the size of an uncommitted value, since that value may be dropped.
 func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
-	if isControl(in.NodeId) {
-		return f.getControlAttr(in, out)
+	if nodeid.IsControl(in.NodeId) {
+		return f.control.GetAttr(in.NodeId, out)
 	}
 	if st := f.checkStat(&in.InHeader); st != fuse.OK {
 		return st
 	}
-	if IsAlias(in.NodeId) {
+	if nodeid.IsAlias(in.NodeId) {
 		return f.getAliasAttr(in, out)
 	}
 	n, links := f.node(in.NodeId), uint32(state.MaxNames)
@@ -129,11 +124,11 @@ func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) f
 }
 
 func (f *FS) getAliasAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
-	a, ok := f.aliases.get(in.NodeId)
+	a, ok := f.aliases.Get(in.NodeId)
 	if !ok {
 		return fuse.Status(syscall.ESTALE)
 	}
-	n := f.host.View().Node(resourceOf(a.node))
+	n := f.host.View().Node(nodeid.Resource(a.node))
 	if n == nil {
 		return fuse.Status(syscall.ESTALE)
 	}
@@ -143,12 +138,12 @@ func (f *FS) getAliasAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 
 // SetAttr changes the mode, owner and times and, through a handle, the size. The kernel has checked the caller's permissions.
 func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
-	if isControl(in.NodeId) {
+	if nodeid.IsControl(in.NodeId) {
 		return fuse.EPERM
 	}
 	node := in.NodeId
-	if IsAlias(node) {
-		a, ok := f.aliases.get(node)
+	if nodeid.IsAlias(node) {
+		a, ok := f.aliases.Get(node)
 		if !ok {
 			return fuse.Status(syscall.ESTALE)
 		}
@@ -157,21 +152,21 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 		}
 		node = a.node
 	}
-	if isLockFile(node) || IsAlias(in.NodeId) {
+	if nodeid.IsLockFile(node) || nodeid.IsAlias(in.NodeId) {
 		if in.Valid&(fuse.FATTR_MODE|fuse.FATTR_UID|fuse.FATTR_GID) != 0 {
 			return fuse.EPERM
 		}
 	}
 	if in.Valid&fuse.FATTR_SIZE != 0 {
-		if st := f.setSize(cancel, in, resourceOf(node)); st != fuse.OK {
+		if st := f.setSize(cancel, in, nodeid.Resource(node)); st != fuse.OK {
 			return st
 		}
 	}
-	if op := setAttrCommand(in, resourceOf(node)); op != nil {
+	if op := setAttrCommand(in, nodeid.Resource(node)); op != nil {
 		setsTimes := (op.Atime != nil || op.Mtime != nil) && in.Valid&fuse.FATTR_SIZE == 0
-		op.ByWriter = setsTimes && f.openNodes.hasWriter(op.Ino) && f.host.View().HasSetAttrByWriter()
+		op.ByWriter = setsTimes && f.openNodes.HasWriter(op.Ino) && f.host.View().HasSetAttrByWriter()
 		c := f.call(&in.InHeader, nil)
-		if isLockFile(node) {
+		if nodeid.IsLockFile(node) {
 			c.Origin = nil // the attributes of the directory change too, and the kernel does not know that
 		}
 		err := f.whileKept(c, op.Ino, func() error {
@@ -211,10 +206,10 @@ func (f *FS) dropCachedAttr(ino uint64) {
 // alias. The kernel has asked the permission bits of the alias, which let a reader write.
 func (f *FS) mayTouchByAlias(in *fuse.SetAttrIn, a aliasNode) bool {
 	if h, ok := f.handles.get(in.Fh).(*handle); ok && in.Valid&fuse.FATTR_FH != 0 {
-		return h.rights.include(mayWrite)
+		return h.rights.Include(rights.Write)
 	}
 	n := f.node(a.node)
-	return n == nil || in.InHeader.Uid == n.UID || f.rightsFor(f.call(&in.InHeader, nil), n, a.neededRights()).include(mayWrite)
+	return n == nil || in.InHeader.Uid == n.UID || f.rights.OnFile(f.call(&in.InHeader, nil), n, a.NeededRights()).Include(rights.Write)
 }
 
 // setAttrCommand returns the command for a SETATTR, or nil if at most the size changes.
@@ -265,7 +260,7 @@ func (f *FS) setSize(cancel <-chan struct{}, in *fuse.SetAttrIn, ino uint64) fus
 	switch {
 	case f.rules.truncate == ignoreTruncate:
 		return fuse.OK
-	case f.rules.truncate == truncateInBatch && h == nil:
+	case f.rules.truncate == truncateInDraft && h == nil:
 		return fuse.EACCES
 	}
 	c := f.call(&in.InHeader, nil)
@@ -294,11 +289,11 @@ func (f *FS) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fu
 		available -= quota.Limit{Total: available}.Reserve()
 	}
 	*out = fuse.StatfsOut{
-		Bsize:   blockSize,
-		Frsize:  blockSize,
-		Blocks:  limits.Bytes / blockSize,
-		Bfree:   free(limits.Bytes, bytes) / blockSize,
-		Bavail:  free(available, bytes) / blockSize,
+		Bsize:   virtualfile.BlockSize,
+		Frsize:  virtualfile.BlockSize,
+		Blocks:  limits.Bytes / virtualfile.BlockSize,
+		Bfree:   free(limits.Bytes, bytes) / virtualfile.BlockSize,
+		Bavail:  free(available, bytes) / virtualfile.BlockSize,
 		Files:   limits.Nodes,
 		Ffree:   free(limits.Nodes, nodes),
 		NameLen: uint32(limits.NameLen),

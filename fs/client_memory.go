@@ -6,41 +6,32 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/fs/internal/draft"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
 
 // This file has the sizes that users are charged in the host's client memory (package memory). The
 // table of handles charges the opener of a file for what the file has from its OPEN to its RELEASE.
 // Whatever grows later has a memory.Charge of its own, for the same user.
 
-const (
-	// fileBytes is the memory of an open file that has no data: for a handle also its handleWork, and
-	// its places in the tables of handles and open nodes.
-	fileBytes = 512
-	// streamBytes is the memory of a stream of notices, with its ring and the first notices.
-	streamBytes = lockd.UnchargedNotices + 16<<10
-	// nodeIDBytes is the memory of an alias or control node that the kernel knows, without its name.
-	nodeIDBytes = 320
-)
+// fileBytes is the memory of an open file that has no data: for a handle also its handleWork, and
+// its places in the tables of handles and open nodes.
+const fileBytes = 512
 
 // fixedBytes returns the memory of an open file that does not change until its RELEASE.
 func fixedBytes(file openFile) int {
 	bytes := fileBytes
 	switch file := file.(type) {
-	case *textFile:
-		bytes += cap(file.text)
-	case *controlListing:
+	case virtualfile.File:
+		bytes += file.FixedBytes()
+	case *fixedListing:
 		bytes += file.size()
-	case *noticeStream:
-		bytes += streamBytes
-	case *commandStream:
-		bytes += maxCommandLine
 	}
 	return bytes
 }
 
 // size returns the memory of a listing's entries.
-func (l *controlListing) size() (bytes int) {
+func (l *fixedListing) size() (bytes int) {
 	for i := range l.entries {
 		bytes += entryBytes(l.entries[i].Name)
 	}
@@ -62,7 +53,7 @@ func (f *FS) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Sta
 
 // size returns the memory of the values that a handle writes and reads.
 func (w *handleWork) size() int {
-	bytes := cap(w.batch.data) + len(w.reading.value)
+	bytes := w.draft.Memory() + len(w.reading.value)
 	for i := range w.pieces {
 		bytes += cap(w.pieces[i].Bytes)
 	}
@@ -82,11 +73,11 @@ func (h *handle) settleWork() {
 	}
 }
 
-// chargeBatch follows a write to the batch, which had an error or not. It makes the batch fail if the
+// chargeDraft follows a write to the draft, which had an error or not. It makes the draft fail if the
 // user gets no memory for it. The caller holds mu.
-func (h *handle) chargeBatch(errno syscall.Errno) syscall.Errno {
+func (h *handle) chargeDraft(errno syscall.Errno) syscall.Errno {
 	if refusal := h.chargeWork(); refusal != 0 {
-		errno = h.work.batch.fail(refusal)
+		errno = h.work.draft.Fail(refusal)
 		h.settleWork()
 	}
 	return errno
@@ -97,7 +88,7 @@ func (h *handle) releaseMemory() {
 	h.countAliasOpen(-1)
 	h.mu.Lock()
 	if w := h.work; w != nil {
-		w.batch, w.reading, w.pieces = batch{}, partialRead{}, nil
+		w.draft, w.reading, w.pieces = draft.Draft{}, partialRead{}, nil
 		h.settleWork()
 	}
 	h.mu.Unlock()

@@ -3,7 +3,6 @@ package fs
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
@@ -37,19 +36,5 @@ func TestSlowListingKeepsItsEntriesAndNotTheState(t *testing.T) {
 	r.lock.ReleaseDir(&fuse.ReleaseIn{Fh: out.Fh})
 	if left := r.host.Memory().Total(); left != 0 {
 		t.Errorf("%d bytes are charged after the close", left)
-	}
-}
-
-func TestAbsentNameIsKnownWhileTheKernelMayCacheIt(t *testing.T) {
-	var a absentNames
-	a.add(1, "x", time.Hour, time.Minute)
-	a.add(1, "x", time.Hour, 0)
-	switch {
-	case !a.has(1, "x", time.Hour+time.Minute):
-		t.Error("it is forgotten too early")
-	case a.has(2, "x", time.Hour):
-		t.Error("it is known in another directory")
-	case a.has(1, "x", time.Hour+time.Minute+absentMargin):
-		t.Error("it is not forgotten")
 	}
 }

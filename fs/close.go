@@ -5,6 +5,9 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/draft"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -14,7 +17,7 @@ import (
 // does not wait for it. So this is the way of `echo v > file` in a shell: OPEN, FLUSH (the shell closes a duplicate, before anything is
 // written), WRITE, FLUSH, which commits the value, and RELEASE, which releases the lock.
 
-// Flush answers the close of a descriptor by one process. It commits the batch if this process has written since the last commit, and ends
+// Flush answers the close of a descriptor by one process. It commits the draft if this process has written since the last commit, and ends
 // the process's fcntl(2) locks on the file.
 func (f *FS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	h, ok := f.handles.get(in.Fh).(*handle)
@@ -27,7 +30,7 @@ func (f *FS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	if f.host.HasFencedHolders() {
 		f.host.NoteClose(f.call(&in.InHeader, cancel), &h.lock, h.ino, h.rangeOwnersWith(in.LockOwner))
 	}
-	if f.rangeOwners.hasAny() {
+	if f.rangeOwners.HasAny() {
 		f.dropRanges(f.call(&in.InHeader, cancel), h, in.LockOwner)
 	}
 	if !h.needsFlush() {
@@ -36,19 +39,19 @@ func (f *FS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	return h.flush(f.call(&in.InHeader, cancel), in.LockOwner)
 }
 
-// needsFlush reports whether a FLUSH may have anything to do: there is a batch, or a lock whose holder's death makes the value invalid.
+// needsFlush reports whether a FLUSH may have anything to do: there is a draft, or a lock whose holder's death makes the value invalid.
 func (h *handle) needsFlush() bool {
 	if h.lock.Mode().Writes() {
 		return true
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.work.state() != batchNone
+	return h.work.draftState() != draft.None
 }
 
 func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
 	h.mu.Lock()
-	wrote := h.work != nil && h.work.batch.hasWriter(owner)
+	wrote := h.work != nil && h.work.draft.HasWriter(owner)
 	h.mu.Unlock()
 	if process.Killed(c.PID) {
 		return h.flushKilled(c, wrote)
@@ -62,8 +65,8 @@ func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.work.state() == batchFailed {
-		h.work.batch.discard()
+	if h.work.draftState() == draft.Failed {
+		h.work.draft.Discard()
 		h.settleWork()
 	}
 	return fuse.Status(errno)
@@ -92,7 +95,7 @@ func (h *handle) flushKilled(c *lockd.Call, wrote bool) fuse.Status {
 	h.mu.Lock()
 	held := killed != 0 && killed == h.holder
 	if h.work != nil && (wrote || held) {
-		h.work.batch.discard()
+		h.work.draft.Discard()
 		h.settleWork()
 	}
 	h.mu.Unlock()
@@ -125,7 +128,7 @@ func (h *handle) invalidateUnlessPersistent(c *lockd.Call) {
 // Release answers the last close of a descriptor. It must not wait.
 func (f *FS) Release(_ <-chan struct{}, in *fuse.ReleaseIn) { f.closeFile(f.handles.remove(in.Fh)) }
 
-// close ends the handle: it commits what is left of the batch and releases the lock. A commit continues in a goroutine after close has
+// close ends the handle: it commits what is left of the draft and releases the lock. A commit continues in a goroutine after close has
 // returned, and later requests for the file wait for it. So does the invalidation of ioc.IvClose.
 func (h *handle) close() {
 	h.mu.Lock()
@@ -138,8 +141,8 @@ func (h *handle) close() {
 	}
 	h.mu.Unlock()
 	h.fs.dropHandleRanges(h.ino, owners)
-	if h.rights.include(barred) {
-		h.fs.openNodes.countBarred(h.ino, -1)
+	if h.rights.Include(rights.LocksBarred) {
+		h.fs.openNodes.CountBarred(h.ino, -1)
 	}
 	if !commit && !invalidates {
 		h.releaseLock()
@@ -151,10 +154,10 @@ func (h *handle) close() {
 		return
 	}
 	c := &lockd.Call{}
-	if !IsAlias(h.nodeID()) {
+	if !nodeid.IsAlias(h.nodeID()) {
 		c.Origin = h.fs
 	}
-	done := h.fs.hostMounts.closing.begin(h.ino)
+	done := h.fs.hostMounts.closing.Begin(h.ino)
 	h.fs.background.Go(func() {
 		defer done()
 		if errno := h.commit(c); errno != 0 {

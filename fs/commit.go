@@ -5,16 +5,17 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file commits values. A batch commits as a whole: at a FLUSH or RELEASE (close.go), at an FSYNC, before a conversion to a mode that
-// does not permit writing (lock_request.go), and when ioctl(2) sets a value. In a view without batches each write commits at once.
+// This file commits values. A draft commits as a whole: at a FLUSH or RELEASE (close.go), at an FSYNC, before a conversion to a mode that
+// does not permit writing (lock_request.go), and when ioctl(2) sets a value. In a view without drafts each write commits at once.
 
-// commit commits the batch, if there is one, and waits for the answer. A batch that has failed returns its error and stays, and a commit
-// that fails makes the batch fail.
+// commit commits the draft, if there is one, and waits for the answer. A draft that has failed returns its error and stays, and a commit
+// that fails makes the draft fail.
 func (h *handle) commit(c *lockd.Call) syscall.Errno {
 	done, errno := h.commitExclusively(c)
 	done()
@@ -36,31 +37,26 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 		h.settleWork()
 		close(over)
 	}
-	switch w.state() {
-	case batchNone:
+	switch w.draftState() {
+	case draft.None:
 		return done, 0
-	case batchFailed:
-		return done, w.batch.failure
+	case draft.Failed:
+		return done, w.draft.Failure()
 	}
 	if n := h.currentNode(); n != nil {
-		w.batch.begin(n.Value, n.Generation)
-		w.batch.followGeneration(n.Value, n.Generation)
+		w.draft.Begin(n.Value, n.Generation)
+		w.draft.FollowGeneration(n.Value, n.Generation)
 	}
-	op := &statepb.Commit{
-		Ino:            h.ino,
-		BaseGeneration: w.batch.base,
-		Change:         &statepb.Commit_Whole{Whole: w.batch.data},
-		Mtime:          w.batch.mtime,
-	}
+	op := w.draft.Command(h.ino)
 	h.mu.Unlock()
 	_, err := h.fs.host.Commit(c, &h.lock, op)
 	h.mu.Lock()
 	h.endPartialRead()
 	if err != nil {
 		h.refreshSize()
-		return done, w.batch.fail(commitErrno(err))
+		return done, w.draft.Fail(commitErrno(err))
 	}
-	w.batch.discard()
+	w.draft.Discard()
 	return done, 0
 }
 
@@ -86,7 +82,7 @@ func commitErrno(err error) syscall.Errno {
 	return syscall.EIO
 }
 
-// Fsync commits the batch, whichever process wrote it. If the lock is lost it returns an error even without a batch, because the caller
+// Fsync commits the draft, whichever process wrote it. If the lock is lost it returns an error even without a draft, because the caller
 // must not conclude that all is well.
 func (f *FS) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	h, ok := f.handles.get(in.Fh).(*handle)
@@ -100,7 +96,7 @@ func (f *FS) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	return fuse.Status(errno)
 }
 
-// replace commits a whole new value, which replaces the batch. It serves ioctl(2).
+// replace commits a whole new value, which replaces the draft. It serves ioctl(2).
 func (h *handle) replace(c *lockd.Call, value []byte) syscall.Errno {
 	if errno := h.fs.dropSetIDBits(c, h.ino); errno != 0 {
 		return errno
@@ -118,12 +114,12 @@ func (h *handle) replace(c *lockd.Call, value []byte) syscall.Errno {
 		h.mu.Unlock()
 		return syscall.EACCES
 	}
-	h.ensureWork().batch.replace(value, n.Generation)
+	h.ensureWork().draft.Replace(value, n.Generation)
 	h.mu.Unlock()
 	return h.commit(c)
 }
 
-// commitAtOnce commits a change to the newest value, without a batch. If the program holds a flock(2) or byte-range locks, the change is
+// commitAtOnce commits a change to the newest value, without a draft. If the program holds a flock(2) or byte-range locks, the change is
 // valid only in the session of these.
 func (h *handle) commitAtOnce(c *lockd.Call, owner uint64, commit *statepb.Commit) error {
 	commit.Ino, commit.Posix = h.ino, true

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 )
@@ -68,7 +69,7 @@ func TestReadersOfOneValueSeeOneValue(t *testing.T) {
 	r.read(r.lock, fh, next)
 }
 
-func TestFailedBatch(t *testing.T) {
+func TestFailedDraft(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")
 	fh := r.open(r.lock, node, syscall.O_RDWR, 0, fuse.OK)
@@ -100,9 +101,9 @@ func TestFailedCommit(t *testing.T) {
 	r.wantValue(node, "")
 }
 
-// TestUnmountDropsBatch ends the connection while a file is open for writing. Neither uncommitted writes nor an open with O_TRUNC change
+// TestUnmountDropsDraft ends the connection while a file is open for writing. Neither uncommitted writes nor an open with O_TRUNC change
 // the value.
-func TestUnmountDropsBatch(t *testing.T) {
+func TestUnmountDropsDraft(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")
 	fh := r.open(r.lock, node, syscall.O_WRONLY, 0, fuse.OK)
@@ -255,7 +256,7 @@ func TestLostLock(t *testing.T) {
 	r.write(r.lock, fh, 3, "two", writer, fuse.EIO)
 	r.flush(r.lock, fh, writer, fuse.EIO)
 	r.flock(r.lock, fh, syscall.F_RDLCK, fuse.Status(syscall.ENOLCK))
-	if got := r.lock.Poll(fh, 0, 0, 0); got != pollLost {
+	if got := r.lock.Poll(fh, 0, 0, 0); got != conn.PollLost {
 		t.Errorf("poll: %#x", got)
 	}
 	r.wantValue(node, "")

@@ -6,7 +6,10 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/controldir"
 	"github.com/lockfs/lockfs/fs/internal/inotify"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
 
 // dispatcher is the file system that the loop of a mount sees. It passes requests of the daemon's own threads to daemonFS, and all others
@@ -36,7 +39,7 @@ func (f *FS) dispatcher() dispatcher { return dispatcher{f, daemonFS{f}} }
 type daemonFS struct{ *FS }
 
 // stagedBit marks staged nodes among the control nodes. Their lowest bit is set for a directory.
-const stagedBit = controlBit | 1<<60
+const stagedBit = nodeid.ControlBit | 1<<60
 
 // newStaged returns the node id of a new staged node.
 func (f *FS) newStaged(dir bool) uint64 {
@@ -59,7 +62,7 @@ const unwatchedName = "unwatched"
 
 // raiserName returns a name as the raiser knows it.
 func (d daemonFS) raiserName(parent uint64, name string) inotify.Name {
-	if name == unwatchedName && d.isControlRoot(parent) {
+	if name == unwatchedName && d.control.IsRoot(parent) {
 		return inotify.Name{}
 	}
 	return inotify.Name{Parent: parent, Name: name}
@@ -171,7 +174,7 @@ func permit(ok bool) fuse.Status {
 
 // Lookup finds a name as the call in progress must see it, or a node by its number.
 func (d daemonFS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
-	if d.isControlRoot(h.NodeId) && name != unwatchedName {
+	if d.control.IsRoot(h.NodeId) && name != unwatchedName {
 		return d.lookupNumber(name, out)
 	}
 	if d.raiser != nil && h.Pid == d.raiser.ThreadID() {
@@ -185,7 +188,7 @@ func (d daemonFS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse
 			return d.replyMoved(e.Ino, out)
 		}
 	}
-	if isControl(h.NodeId) || h.NodeId == rootIno && name == controlName {
+	if nodeid.IsControl(h.NodeId) || h.NodeId == rootIno && name == controlName {
 		return d.lookupControl(h, name, out)
 	}
 	view := d.host.View()
@@ -204,13 +207,13 @@ func (d daemonFS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse
 // lookupNumber finds a node by its number: an existing file or alias, or a removed node that the call in progress is about.
 func (d daemonFS) lookupNumber(name string, out *fuse.EntryOut) fuse.Status {
 	node, err := strconv.ParseUint(name, 16, 64)
-	if err != nil || isControl(node) {
+	if err != nil || nodeid.IsControl(node) {
 		return fuse.ENOENT
 	}
 	if !d.attr(node, &out.Attr) || out.Mode&syscall.S_IFMT == syscall.S_IFDIR && d.node(node) != nil {
 		return fuse.ENOENT
 	}
-	if IsAlias(node) && !d.aliases.addLookup(node) {
+	if nodeid.IsAlias(node) && !d.aliases.AddLookup(node) {
 		return fuse.ENOENT
 	}
 	out.NodeId, out.Generation = node, d.generation(node)
@@ -219,9 +222,9 @@ func (d daemonFS) lookupNumber(name string, out *fuse.EntryOut) fuse.Status {
 
 // attr fills in the attributes of an existing or removed node. It returns false if the node is not known.
 func (d daemonFS) attr(node uint64, a *fuse.Attr) bool {
-	if IsAlias(node) {
-		al, _ := d.aliases.get(node)
-		n := d.host.View().Node(resourceOf(al.node))
+	if nodeid.IsAlias(node) {
+		al, _ := d.aliases.Get(node)
+		n := d.host.View().Node(nodeid.Resource(al.node))
 		if n != nil {
 			d.fillAliasAttr(a, node, al, n)
 		}
@@ -229,7 +232,7 @@ func (d daemonFS) attr(node uint64, a *fuse.Attr) bool {
 	}
 	n := d.node(node)
 	if n == nil {
-		n = d.openNodes.removedNode(resourceOf(node))
+		n = d.openNodes.Removed(nodeid.Resource(node))
 	}
 	if n != nil {
 		d.fillAttr(a, node, n)
@@ -247,7 +250,7 @@ func (d daemonFS) attr(node uint64, a *fuse.Attr) bool {
 
 // fillStagedAttr writes attributes that permit the daemon everything.
 func fillStagedAttr(a *fuse.Attr, node uint64, dir bool) {
-	*a = fuse.Attr{Ino: node, Nlink: maxLink, Blksize: blockSize, Mode: syscall.S_IFREG | 0o600, Owner: fuse.Owner{Uid: daemonUID}}
+	*a = fuse.Attr{Ino: node, Nlink: maxLink, Blksize: virtualfile.BlockSize, Mode: syscall.S_IFREG | 0o600, Owner: fuse.Owner{Uid: controldir.DaemonUID}}
 	if dir {
 		a.Mode = syscall.S_IFDIR | 0o700
 	}
@@ -277,7 +280,7 @@ func (d daemonFS) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.
 		fillStagedAttr(&out.Attr, in.NodeId, in.NodeId&1 != 0)
 		return fuse.OK
 	}
-	if st := d.FS.GetAttr(cancel, in, out); st == fuse.OK || isControl(in.NodeId) || !d.attr(in.NodeId, &out.Attr) {
+	if st := d.FS.GetAttr(cancel, in, out); st == fuse.OK || nodeid.IsControl(in.NodeId) || !d.attr(in.NodeId, &out.Attr) {
 		return st
 	}
 	return fuse.OK
@@ -302,7 +305,7 @@ func (d daemonFS) permitsTouch(node uint64) bool {
 // moveStaged answers RENAME of a staged node, or of a file by its number.
 func (d daemonFS) moveStaged(in *fuse.RenameIn, oldName, newName string) fuse.Status {
 	from, to := d.raiserName(in.NodeId, oldName), d.raiserName(in.Newdir, newName)
-	if node, err := strconv.ParseUint(oldName, 16, 64); err == nil && d.isControlRoot(in.NodeId) {
+	if node, err := strconv.ParseUint(oldName, 16, 64); err == nil && d.control.IsRoot(in.NodeId) {
 		return permit(to == inotify.Name{} && d.permitsTouch(node))
 	}
 	return permit(d.raiser.PermitsMove(from, to))
@@ -332,7 +335,7 @@ func (d daemonFS) removeStaged(h *fuse.InHeader, name string, dir bool) fuse.Sta
 	if d.raiser == nil {
 		return fuse.EBUSY
 	}
-	if d.isControlRoot(h.NodeId) {
+	if d.control.IsRoot(h.NodeId) {
 		node, err := strconv.ParseUint(name, 16, 64)
 		return permit(err == nil && d.raiser.PermitsEnd(node, dir))
 	}

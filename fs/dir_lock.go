@@ -53,17 +53,17 @@ func (d *dirHandle) ensureLockHandle(f *FS, c *lockd.Call) (*handle, syscall.Err
 		return nil, syscall.EOPNOTSUPP
 	case n == nil:
 		return nil, syscall.ESTALE
-	case !f.visibilityOf(c).user.maySearch(ownershipOf(n)): // as for the name DIR/.lock
+	case !f.rights.VisibilityOf(c).User.MaySearch(n): // as for the name DIR/.lock
 		return nil, syscall.EACCES
 	}
 	if err := f.host.Memory().Check(c.UID, fileBytes); err != nil {
 		return nil, errno(err, forLock)
 	}
-	h := &handle{fs: f, ino: d.ino, rights: f.rightsFor(c, n, 0)}
+	h := &handle{fs: f, ino: d.ino, rights: f.rights.OnFile(c, n, 0)}
 	h.describeLock(d.ino, d.opener, d.opened)
 	h.lock.OpenerUID = c.UID
 	f.host.NoteHeirClose(&h.lock) // other processes may close the descriptor unnoticed
-	f.openNodes.add(d.ino, c.UID, false)
+	f.openNodes.Add(d.ino, c.UID, false)
 	d.lockID = f.handles.add(h, c.UID)
 	return h, 0
 }

@@ -3,7 +3,7 @@
 //
 //	kernel ──requests──► conn.Loop ──► FS methods ──► lockd.Host        lock, convert, commit, make, remove
 //	   ▲                                  │  ▲
-//	   │                                  │  └── handle (one open file description: lock, rights, batch, notices)
+//	   │                                  │  └── handle (one open file description: lock, rights, draft, notices)
 //	   └── INVAL_*, NOTIFY_POLL ◄─────────┴── invalidation.Queue ◄── Host.OnChange (changes that the log brings)
 //
 // # Where it is
@@ -12,7 +12,7 @@
 //	flock(2), fcntl(2), ioctl(2)         flock.go, range_locks.go, ioctl.go
 //	look at a file after a lost lock     lost_holders.go
 //	read a value                         read.go
-//	write a value                        write.go; the writes gather in a batch (batch.go) until the commit
+//	write a value                        write.go; the writes gather in a draft (package draft) until the commit
 //	commit a value                       commit.go; close.go calls it at each close, such as the end of a shell's `echo v > file`
 //	make, remove and rename files        tree.go; in the view dlmfs dlmfs_requests.go
 //	removed files that are still open    orphan.go, open_nodes.go
@@ -29,14 +29,14 @@
 //
 // A node id is the kernel's number for a file or directory: the inode number of the replicated tree, or one with a high bit set
 // (node_ids.go). A mount view is a row in a table of rules ([View], viewRules). An alias is a name that asks for something of its file. A
-// handle is an open file description. It owns at most one lock, which flock(2), the ioctls and conversions change. A batch is the
+// handle is an open file description. It owns at most one lock, which flock(2), the ioctls and conversions change. A draft is the
 // uncommitted writes of a handle. Rights are the permissions of the opener, computed at the OPEN.
 //
 // # Requests that may wait
 //
 // OPEN, GETLK, SETLKW, IOCTL, uncached READ, FLUSH, FSYNC and the commits of namespace operations may wait. Before it waits, a handler
 // parks its request, so that the loop's next reader takes over (park.go). RELEASE never waits: a goroutine finishes its commit, and later
-// requests for the file wait for that goroutine (closingFiles). No mutex of this package is held while a request waits.
+// requests for the file wait for that goroutine (await.Operations). No mutex of this package is held while a request waits.
 //
 // # Handing over
 //
@@ -51,7 +51,7 @@
 // The kernel caches names, listings and attributes, at most until the lease ends. It does not cache values. A read through the page cache
 // takes the size from the attributes and the bytes from a page, so a read during a change could return the length of one value with the
 // bytes of another. This can happen to a value of a single page too: no lock of the kernel keeps the size from changing between the two,
-// and a WRITE to another descriptor's batch or an open with O_TRUNC changes it at once. A program that reads to the end, such as cat(1),
+// and a WRITE to another descriptor's draft or an open with O_TRUNC changes it at once. A program that reads to the end, such as cat(1),
 // would append the rest of a longer new value. So every descriptor is FOPEN_DIRECT_IO, with the one exception in sqlite_wal.go. (Memory
 // mappings use pages all the same.) A program that reads often can keep a copy of the value: as long as the ctime, which is cached, is
 // the same, so is the value (see fillAttr).

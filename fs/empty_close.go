@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -74,7 +75,7 @@ func (h *handle) noteEmptyClose() {
 		return
 	}
 	var origin any
-	if !IsAlias(h.nodeID()) {
+	if !nodeid.IsAlias(h.nodeID()) {
 		origin = f
 	}
 	f.background.Go(func() { f.announceEmptyCloses(ino, origin) })

@@ -46,7 +46,7 @@ func (h *handle) wouldDeleteReadOnly() bool {
 // awaitEphemeral waits until the log has decided whether a file of an ephemeral directory is deleted. With an empty name it waits for all
 // files of the directory.
 func (f *FS) awaitEphemeral(h *fuse.InHeader, cancel <-chan struct{}, dir uint64, name string) fuse.Status {
-	if f.hostMounts.closing.allDone() == nil {
+	if f.hostMounts.closing.AllDone() == nil {
 		return fuse.OK
 	}
 	v := f.host.View()
@@ -60,5 +60,5 @@ func (f *FS) awaitEphemeral(h *fuse.InHeader, cancel <-chan struct{}, dir uint64
 	if n == nil {
 		return fuse.OK
 	}
-	return f.await(h, cancel, f.hostMounts.closing.doneOf(n.Ino))
+	return f.await(h, cancel, f.hostMounts.closing.DoneOf(n.Ino))
 }

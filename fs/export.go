@@ -1,11 +1,14 @@
 package fs
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"syscall"
 
+	"github.com/lockfs/lockfs/fs/internal/controldir"
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -19,118 +22,104 @@ func (m *Mounted) Export() (h Handover, device int, err error) {
 	if mount, err = m.mount.Export(); err != nil {
 		return Handover{}, -1, err
 	}
-	f.changedDirs.flush(func(dir uint64) { f.invalidations.Inode(0, dir, 0, 0) })
+	f.changedDirs.Flush(func(dir uint64) { f.invalidations.Inode(0, dir, 0, 0) })
 	h = Handover{
 		Mount: mount, Loop: m.loop.Export(), View: f.rules.name,
-		LastStaged: f.stagedCount.Load(), RangeOwners: f.rangeOwners.export(), StaleSizes: f.staleSizes.export(),
+		LastStaged: f.stagedCount.Load(), StaleSizes: f.staleSizes.export(),
 		StaleCalls: f.staleCalls.export(),
 	}
-	h.Removed = f.openNodes.exportRemoved(h.StaleCalls)
+	for k, g := range f.rangeOwners.Grants() {
+		h.RangeOwners = append(h.RangeOwners, RangeOwnerHandover{k.Ino, k.ID, g.Session, g.PID})
+	}
+	var found []uint64 // by the calls that the kernel repeats
+	for _, call := range h.StaleCalls {
+		found = append(found, call.Lookups[1].Ino)
+	}
+	for _, e := range f.openNodes.Export(found) {
+		h.Removed = append(h.Removed, RemovedHandover{exportNode(e.Node), e.Index})
+	}
 	if f.raiser != nil {
 		h.Inotify = f.raiser.Export()
 	}
-	h.LastAlias = f.aliases.each(func(id uint64, a aliasNode, lookups uint64) {
+	h.LastAlias = f.aliases.Each(func(id uint64, a aliasNode, lookups uint64) {
 		h.Aliases = append(h.Aliases, AliasHandover{
-			ID: id, Lookups: lookups, Node: a.node, Kind: uint8(a.kind), Mode: a.mode, Wait: a.wait,
-			Async: a.flags&ioc.Async != 0, Flags: a.flags,
+			ID: id, Lookups: lookups, Node: a.node, Kind: uint8(a.Kind), Mode: a.Mode, Wait: a.Wait,
+			Async: a.Flags&ioc.Async != 0, Flags: a.Flags,
 		})
 	})
-	h.LastControl = f.controlIDs.each(func(id uint64, n controlNode, lookups uint64) {
-		x := f.describeControlNode(n)
-		x.ID, x.Lookups = id, lookups
-		h.ControlNodes = append(h.ControlNodes, x)
-	})
+	nodes, last := f.control.ExportNodes()
+	for _, x := range nodes {
+		h.ControlNodes = append(h.ControlNodes, ControlNodeHandover(x))
+	}
+	h.LastControl = last
 	if f.rules.hasDomains {
-		h.DlmfsNames = f.hostMounts.dlmfsNames.export()
+		for _, x := range f.hostMounts.dlmfsNames.Export() {
+			h.DlmfsNames = append(h.DlmfsNames, DlmfsNameHandover(x))
+		}
 	}
 	h.FileUses = f.handles.each(func(id uint64, file openFile, uid uint32) {
-		x := FileHandover{ID: id, UID: uid}
-		file.(interface{ export(*FS, *FileHandover) }).export(f, &x)
+		x := f.exportFile(file)
+		x.ID, x.UID = id, uid
 		h.Files = append(h.Files, x)
 	})
 	return h, m.mount.Device(), nil
 }
 
-func (h *handle) export(_ *FS, x *FileHandover) {
+// exportFile returns an open file for the next daemon, without its id and its user.
+func (f *FS) exportFile(file openFile) FileHandover {
+	switch file := file.(type) {
+	case *handle:
+		return FileHandover{Handle: file.export()}
+	case *dirHandle:
+		return FileHandover{Dir: file.export(f)}
+	case *fixedListing:
+		return FileHandover{Dir: &DirHandover{Entries: file.entries}}
+	case *virtualfile.Text:
+		return FileHandover{Text: &TextHandover{file.Bytes}}
+	case *virtualfile.NoticeStream:
+		return FileHandover{Stream: file.Export()}
+	case *controldir.CommandStream:
+		return FileHandover{Command: file.Export()}
+	case *controldir.SnapshotStream:
+		return FileHandover{Snapshot: file.Export()}
+	}
+	panic(fmt.Sprintf("an open file of the type %T cannot be handed over", file))
+}
+
+func (h *handle) export() *HandleHandover {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
-	x.Handle = &HandleHandover{
+	x := &HandleHandover{
 		Node: h.nodeID(), Ino: h.ino, Thread: h.lock.Opener, Opened: h.lock.Opened, Rights: uint8(h.rights), Holder: h.holder,
 		OwnMode: h.ownMode, Lock: h.lock.Export(),
 	}
 	if h.isSync() {
-		x.Handle.Flags = syscall.O_SYNC
+		x.Flags = syscall.O_SYNC
 	}
 	if w := h.work; w != nil {
-		x.Handle.Reading, x.Handle.ReadTo = w.reading.value, w.reading.next
-		x.Handle.Batch, x.Handle.Pieces, x.Handle.RangeOwners = w.batch.export(), w.pieces, w.rangeOwners
-		x.Handle.InvalidatesAtClose = w.invalidatesAtClose
+		x.Reading, x.ReadTo = w.reading.value, w.reading.next
+		x.Batch, x.Pieces, x.RangeOwners = (*BatchHandover)(w.draft.Export()), w.pieces, w.rangeOwners
+		x.InvalidatesAtClose = w.invalidatesAtClose
 		if len(w.pieces) == 1 {
-			x.Handle.NewValue = w.pieces[0].Bytes
+			x.NewValue = w.pieces[0].Bytes
 		}
 	}
 	if n := h.notices; n != nil {
-		x.Handle.PollKey = n.pollWaiters.Key()
+		x.PollKey = n.pollWaiters.Key()
 		for _, notice := range n.queue {
-			x.Handle.Notices = append(x.Handle.Notices, notice.Export())
+			x.Notices = append(x.Notices, notice.Export())
 		}
-		x.Handle.DroppedNotices, x.Handle.Blocking, x.Handle.FailedErrno = n.dropped, n.blocking, int(errno(n.failed, forLock))
-	}
-}
-
-func (b *batch) export() *BatchHandover {
-	x := &BatchHandover{
-		State: uint8(b.state), Base: b.base, BeforeLock: b.beforeLock, Data: b.data, Errno: int(b.failure), Writers: b.writers,
-		UnknownWriter: b.unknownWriter,
-	}
-	if b.mtime != nil {
-		x.HasTime, x.Time = true, *b.mtime
+		x.DroppedNotices, x.Blocking, x.FailedErrno = n.dropped, n.blocking, int(errno(n.failed, forLock))
 	}
 	return x
 }
 
-func (d *dirHandle) export(f *FS, x *FileHandover) {
+func (d *dirHandle) export(f *FS) *DirHandover {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	x.Dir = &DirHandover{Ino: d.ino, Entries: d.entries(f), Thread: d.opener, Opened: d.opened, LockID: d.lockID}
-}
-
-func (l *controlListing) export(_ *FS, x *FileHandover) { x.Dir = &DirHandover{Entries: l.entries} }
-
-func (t *textFile) export(_ *FS, x *FileHandover) { x.Text = &TextHandover{t.text} }
-
-func (s *noticeStream) export(_ *FS, x *FileHandover) {
-	x.Stream = &StreamHandover{
-		Ino: s.ino, UID: s.reader.uid, GID: s.reader.gid, NonBlocking: !s.block, PollKey: s.waiters.Key(), Rest: s.rest,
-		Groups: s.reader.listGroups(), Subscription: s.subscription.Export(),
-	}
-}
-
-func (s *commandStream) export(_ *FS, x *FileHandover) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	x.Command = &CommandHandover{NonBlocking: !s.block, PollKey: s.waiters.Key(), Line: s.line, HasAnswer: s.command != nil}
-	if s.command != nil {
-		x.Command.Answer = s.command.answer
-	}
-	if s.reader != nil {
-		x.Command.IsHistory, x.Command.UID, x.Command.GID, x.Command.Groups = true, s.reader.uid, s.reader.gid, s.reader.listGroups()
-	}
-}
-
-func (s *snapshotStream) export(_ *FS, x *FileHandover) {
-	x.Snapshot = &SnapshotHandover{Rest: s.rest, Offset: s.offset, Failed: s.err != nil}
-}
-
-func (o *rangeOwners) export() (list []RangeOwnerHandover) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for k, g := range o.grants {
-		list = append(list, RangeOwnerHandover{k.ino, k.owner, g.session, g.pid})
-	}
-	return list
+	return &DirHandover{Ino: d.ino, Entries: d.entries(f), Thread: d.opener, Opened: d.opened, LockID: d.lockID}
 }
 
 func (s *staleSizes) export() []uint64 {
@@ -153,77 +142,6 @@ func (s *staleCalls) export() (list []StaleCallHandover) {
 		list = append(list, x)
 	}
 	return list
-}
-
-func (o *openNodes) exportRemoved(calls []StaleCallHandover) (list []RemovedHandover) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, e := range o.removed {
-		list = append(list, RemovedHandover{exportNode(e.node), e.index})
-	}
-	for _, call := range calls {
-		if e := o.recent.get(call.Lookups[1].Ino); e.node != nil {
-			list = append(list, RemovedHandover{exportNode(e.node), e.index})
-		}
-	}
-	return list
-}
-
-func (d *dlmfsNames) export() (list []DlmfsNameHandover) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for ino, n := range d.names {
-		list = append(list, DlmfsNameHandover{Ino: ino, Removed: n.removed, Removals: n.removals, Lock: n.lock.Export()})
-	}
-	return list
-}
-
-// describeControlNode returns the place of a node below .lockfs.
-func (f *FS) describeControlNode(n controlNode) (x ControlNodeHandover) {
-	setLocks := func(d lockDir) {
-		x.Entry, x.Ino, x.Own = heldName, d.ino, d.own
-		if d.waiting {
-			x.Entry = waitingName
-		}
-	}
-	switch n := n.(type) {
-	case controlRoot:
-	case lockDir:
-		setLocks(n)
-	case lockFile:
-		setLocks(n.dir)
-		x.File = n.name
-	case hostFile:
-		x.Entry, x.File = hostsName, n.name
-	case treeDir:
-		x.Entry, x.Ino = treeName, n.ino
-	default:
-		for _, e := range f.controlRoot {
-			if e.node == n {
-				x.Entry = e.name
-			}
-		}
-	}
-	return x
-}
-
-// importControlNode returns the node that describeControlNode has described, or nil if this version has none.
-func (f *FS) importControlNode(x ControlNodeHandover) controlNode {
-	dir := lockDir{ino: x.Ino, waiting: x.Entry == waitingName, own: x.Own}
-	switch {
-	case x.Entry == "":
-		return controlRoot{}
-	case x.Entry == treeName:
-		return treeDir{x.Ino}
-	case x.Ino != 0 && x.File != "":
-		return lockFile{dir: dir, name: x.File}
-	case x.Ino != 0:
-		return dir
-	case x.Entry == hostsName && x.File != "":
-		return hostFile{name: x.File}
-	}
-	n, _ := controlRoot{}.lookup(f, x.Entry)
-	return n
 }
 
 func exportNode(n *state.Node) *NodeHandover {

@@ -39,9 +39,3 @@ func (f *FS) changeFence(c *lockd.Call, ino uint64, command *statepb.Command) er
 func (f *FS) takesFenceAway(h *fuse.InHeader, n *state.Node) bool {
 	return h.Uid != 0 && n != nil && f.host.View().ContainsFence(n)
 }
-
-// mayKillHolder reports whether the caller may revoke a lock as far as its fence is concerned. A fenced
-// holder is killed, which only root and its own user may cause. Owning the file is not enough.
-func (f *FS) mayKillHolder(c *lockd.Call, l *lockd.LockInfo) bool {
-	return c.UID == 0 || c.UID == l.UID || f.host.View().FenceOf(l.Ino, l.Mode) == state.NoFence
-}

@@ -6,6 +6,8 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/await"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -30,7 +32,7 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	if !ok {
 		return fuse.EBADF
 	}
-	if st := f.await(&in.InHeader, cancel, f.hostMounts.closing.doneOf(h.ino)); st != fuse.OK {
+	if st := f.await(&in.InHeader, cancel, f.hostMounts.closing.DoneOf(h.ino)); st != fuse.OK {
 		return st
 	}
 	if in.LkFlags&fuse.LK_FLOCK == 0 {
@@ -62,7 +64,7 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 	}
 	c := h.fs.call(&in.InHeader, cancel)
 	for {
-		busy := h.lockTurn.enter()
+		busy := h.lockTurn.TryEnter()
 		if busy == nil {
 			break
 		}
@@ -72,11 +74,11 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 		if !wait {
 			return fuse.EAGAIN
 		}
-		if !waitIdle(c, busy) {
+		if !await.DoneIdly(c, busy) {
 			return fuse.EINTR
 		}
 	}
-	defer h.lockTurn.leave()
+	defer h.lockTurn.Leave()
 	r := lockd.Request{Ino: h.ino, Mode: modes.take, ResumeWithin: restartTime}
 	if !wait {
 		r.Flags, r.ResumeWithin = queue.NoQueue, 0
@@ -95,7 +97,7 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 // checkFlock returns the error if the handle has no permission for a plain flock(2). In the view
 // posix any descriptor of a file may take either mode, as on other file systems.
 func (h *handle) checkFlock(mode queue.Mode) error {
-	if h.fs.rules.commitsAtOnce && !isLockFile(h.nodeID()) && !h.isBarredReader() && !h.wouldDeleteReadOnly() {
+	if h.fs.rules.commitsAtOnce && !nodeid.IsLockFile(h.nodeID()) && !h.isBarredReader() && !h.wouldDeleteReadOnly() {
 		return nil
 	}
 	return h.checkRequest(mode, 0)

@@ -10,6 +10,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
@@ -82,7 +83,7 @@ func (f *FS) outdateCaches(h *fuse.InHeader) {
 // so no other mount may say any longer that the name is absent.
 func (f *FS) outdateAbsentName(h *fuse.InHeader, name string) {
 	for _, g := range f.hostMounts.all() {
-		if g == f || g.invalidations == nil || !g.knownDirs.absentNames.has(h.NodeId, name, f.host.Now()) {
+		if g == f || g.invalidations == nil || !g.absentNames.Has(h.NodeId, name, f.host.Now()) {
 			continue
 		}
 		if !g.invalidations.IsWritten(f.host.View().Index()) {
@@ -129,7 +130,7 @@ func (f *FS) replyOnNewName(h *fuse.InHeader, parent uint64, name string, st fus
 // FsyncDir waits until this host shows all that was committed before the call. There is nothing to
 // write, because each operation on names is durable before its reply.
 func (f *FS) FsyncDir(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
-	if isControl(in.NodeId) {
+	if nodeid.IsControl(in.NodeId) {
 		return fuse.OK
 	}
 	st := f.awaitCommitted(&in.InHeader)
@@ -149,7 +150,7 @@ func (f *FS) awaitCommitted(h *fuse.InHeader) fuse.Status {
 // linearize is awaitCommitted on a mount with Options.Linearizable. .lockfs needs no cluster, so that
 // it still tells what is wrong.
 func (f *FS) linearize(h *fuse.InHeader) fuse.Status {
-	if !f.options.Linearizable || isControl(h.NodeId) {
+	if !f.options.Linearizable || nodeid.IsControl(h.NodeId) {
 		return fuse.OK
 	}
 	return f.awaitCommitted(h)

@@ -9,12 +9,23 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/byterange"
 	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/controldir"
 	"github.com/lockfs/lockfs/fs/internal/inotify"
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/opennodes"
+	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
-	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"
+)
+
+const (
+	rootIno     = state.Root
+	lockName    = state.LockName
+	controlName = state.ControlName
 )
 
 // Options are the arguments of [New]. Host must be set.
@@ -42,25 +53,19 @@ type Options struct {
 	// Control runs a command that was written to .lockfs/control, one line without its newline, and returns the answer. It must return
 	// soon after the context ends, which happens after a minute or when the mount is closed. If it is nil there is no such file.
 	Control func(ctx context.Context, line string) (answer string, err error)
-
-	// Groups looks up the supplementary groups of a thread; nil: process.Groups.
-	Groups func(tid uint32) ([]uint32, error)
 }
-
-// Fact is one key=value line of .lockfs/status. One with an empty value is left out.
-type Fact struct{ Key, Value string }
 
 // FS is the file system of one mount point. The loop of package conn calls its methods, several at once.
 type FS struct {
 	fuse.RawFileSystem // answers ENOSYS to all other requests. For CREATE this makes the kernel send MKNOD and OPEN instead.
 
-	options    Options // as passed to New; control files call its functions
+	options    Options // as passed to New
 	host       *lockd.Host
 	hostMounts *HostMounts
 	view       View
 	rules      *viewRules
 	log        *slog.Logger
-	groups     func(tid uint32) ([]uint32, error)
+	rights     rights.Checker
 	ctx        context.Context // ends with the mount
 	cancel     context.CancelFunc
 
@@ -70,27 +75,24 @@ type FS struct {
 	raiser        *inotify.Raiser     // nil also if inotify events cannot be raised
 	stagedCount   atomic.Uint64       // number of staged nodes so far
 	staleSizes    staleSizes
-	changedDirs   changedDirs
-	knownDirs     knownDirs
+	changedDirs   invalidation.ChangedDirs
+	knownDirs     invalidation.KnownDirs
+	absentNames   invalidation.AbsentNames
 	dev           uint64   // st_dev of the mount
 	stop          []func() // called at the unmount
 
 	handles        handleTable
-	aliases        nodeIDs[aliasNode]
-	openNodes      openNodes
+	aliases        nodeid.Table[aliasNode]
+	openNodes      opennodes.Table
 	staleCalls     staleCalls
 	writingHandles writingHandles
-	rangeOwners    rangeOwners
-	rangeRequests  rangeRequests
+	rangeOwners    byterange.Owners
+	rangeRequests  byterange.Requests
 	emptyFiles     emptyFiles
 	background     sync.WaitGroup // goroutines that finish the work of closed descriptors, of orphans and of control files
 
-	controlIDs    nodeIDs[controlNode]
-	controlRoot   []controlRootEntry
-	listings      listingCache
-	snapshotCount atomic.Int32 // open descriptors of .lockfs/snapshot
-	commands      closingFiles // running commands of .lockfs/control
-	commandCounts commandCounts
+	control *controldir.FS // .lockfs
+	notices virtualfile.NoticeSource
 }
 
 var (
@@ -110,12 +112,10 @@ func New(o Options) *FS {
 		view:          o.View,
 		rules:         &rulesByView[o.View],
 		log:           o.Logger,
-		groups:        o.Groups,
-		controlRoot:   controlRootEntries(&o),
 	}
 	ledger := o.Host.Memory()
-	f.handles.memory, f.openNodes.memory, f.aliases.memory, f.controlIDs.memory = ledger, ledger, ledger, ledger
-	f.aliases.fileOf = func(a aliasNode) uint64 { return a.node }
+	f.handles.memory, f.openNodes.Memory, f.aliases.Memory = ledger, ledger, ledger
+	f.aliases.FileOf = func(a aliasNode) uint64 { return a.node }
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	if f.hostMounts == nil {
 		f.hostMounts = NewHostMounts(o.Host)
@@ -123,9 +123,9 @@ func New(o Options) *FS {
 	if f.log == nil {
 		f.log = slog.Default()
 	}
-	if f.groups == nil {
-		f.groups = process.Groups
-	}
+	f.rights = rights.Checker{Host: f.host, Logger: f.log, GroupsOf: f.options.Restrictions.groupsOf}
+	f.notices = virtualfile.NoticeSource{Host: f.host, Rights: &f.rights, Waker: kernelNotifier{f}}
+	f.control = f.newControlDir()
 	f.host.AddMount(f.eachLock)
 	return f
 }
@@ -137,7 +137,7 @@ func (f *FS) String() string { return "lockfs:" + f.rules.name }
 func (f *FS) View() View { return f.view }
 
 // node returns the tree's node for a node id that is neither an alias nor a control node.
-func (f *FS) node(node uint64) *state.Node { return f.host.View().Node(resourceOf(node)) }
+func (f *FS) node(node uint64) *state.Node { return f.host.View().Node(nodeid.Resource(node)) }
 
 // OnUnmount closes all open files, because the kernel sends no RELEASE when a connection ends. It waits for the last commits of
 // descriptors that were closed before. No other method may be called after it.

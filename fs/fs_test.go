@@ -11,6 +11,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 )
@@ -138,7 +139,7 @@ func (r *rig) flock(f *FS, fh uint64, typ uint32, want fuse.Status) {
 // wantValue fails the test if the committed value is not the expected one.
 func (r *rig) wantValue(node uint64, want string) {
 	r.tb.Helper()
-	if n := r.host.View().Node(resourceOf(node)); n == nil || string(n.Value) != want {
+	if n := r.host.View().Node(nodeid.Resource(node)); n == nil || string(n.Value) != want {
 		r.tb.Fatalf("committed value %+v, want %q", n, want)
 	}
 }

@@ -8,6 +8,10 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/await"
+	"github.com/lockfs/lockfs/fs/internal/draft"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/process"
@@ -24,9 +28,9 @@ import (
 type handle struct {
 	fs       *FS
 	lock     lockd.Lock
-	ino      uint64    // of the resource
-	lockTurn turnstile // admits one request at a time that changes the lock
-	rights   rights
+	ino      uint64          // of the resource
+	lockTurn await.Turnstile // admits one request at a time that changes the lock
+	rights   rights.Set
 	openKind openKind
 
 	// Guarded by mu, which stands behind them so that no bytes are wasted: see TestHandleIsSmall.
@@ -61,7 +65,7 @@ func (h *handle) isSync() bool { return h.openKind&openedSync != 0 }
 // handleWork is the work in progress of a handle.
 type handleWork struct {
 	reading     partialRead
-	batch       batch
+	draft       draft.Draft
 	committing  chan struct{} // closed at the end of the commit in progress; nil if there is none
 	pieces      partialValues
 	charge      memory.Charge // for the three values above
@@ -83,15 +87,15 @@ func (w *handleWork) uncommittedValue() (value []byte, ok bool) {
 	if w == nil {
 		return nil, false
 	}
-	return w.batch.uncommittedValue()
+	return w.draft.Value()
 }
 
-// state returns the state of the batch.
-func (w *handleWork) state() batchState {
+// draftState returns the state of the draft.
+func (w *handleWork) draftState() draft.State {
 	if w == nil {
-		return batchNone
+		return draft.None
 	}
-	return w.batch.state
+	return w.draft.State()
 }
 
 // commitDone returns a channel that is closed at the end of the commit in progress, or nil if there is none.
@@ -121,8 +125,8 @@ func (h *handle) describeLock(node uint64, thread uint32, opened time.Duration) 
 
 // countAliasOpen counts the handle for its alias, if it has one.
 func (h *handle) countAliasOpen(by int) {
-	if IsAlias(h.nodeID()) {
-		h.fs.aliases.countOpen(h.nodeID(), by)
+	if nodeid.IsAlias(h.nodeID()) {
+		h.fs.aliases.CountOpen(h.nodeID(), by)
 	}
 }
 
@@ -160,13 +164,13 @@ func (h *handle) currentValue() (n *state.Node, generation uint64) {
 }
 
 // writeLimit returns the limit for writes through the handle.
-func (h *handle) writeLimit() valueLimit {
+func (h *handle) writeLimit() draft.Limit {
 	rules := h.fs.rules
 	size := int(h.fs.host.View().Limits().ValueLen)
 	if rules.fixedSize != 0 {
 		size = min(size, rules.fixedSize)
 	}
-	return valueLimit{size: size, errno: rules.fullErrno}
+	return draft.Limit{Size: size, Errno: rules.fullErrno}
 }
 
 // isLost reports whether the handle's lock is lost, or byte-range locks that were taken through it or by the owner of a request (0:
@@ -184,7 +188,7 @@ func (h *handle) isLost(owner uint64) bool {
 func (h *handle) checkRead(owner uint64) syscall.Errno {
 	mode, ownMode := h.lock.Mode(), h.hasOwnMode()
 	switch {
-	case h.rights&mayRead == 0:
+	case h.rights&rights.Read == 0:
 		return syscall.EACCES
 	case h.isLost(owner), h.fs.host.CheckLease() != nil:
 		return syscall.EIO
@@ -200,7 +204,7 @@ func (h *handle) checkRead(owner uint64) syscall.Errno {
 func (h *handle) checkWrite(owner uint64) syscall.Errno {
 	mode := h.lock.Mode()
 	switch {
-	case h.rights&mayWrite == 0:
+	case h.rights&rights.Write == 0:
 		return syscall.EACCES
 	case h.isLost(owner):
 		return syscall.EIO
@@ -260,7 +264,7 @@ func (h *handle) setTime(mtime int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.work != nil {
-		h.work.batch.setTime(mtime)
+		h.work.draft.SetTime(mtime)
 	}
 }
 
@@ -269,7 +273,7 @@ func (h *handle) discard() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.work != nil {
-		h.work.batch.discard()
+		h.work.draft.Discard()
 		h.settleWork()
 	}
 }

@@ -3,11 +3,12 @@ package fs
 import (
 	"sync"
 
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
 )
 
-// openFile is the value of a handle id: *handle, *dirHandle, virtualFile or *controlListing.
+// openFile is the value of a handle id: *handle, *dirHandle, virtualfile.File or *fixedListing.
 type openFile any
 
 // handleTable assigns ids to open files. It never reuses an id, so an id of a closed file finds nothing.
@@ -154,7 +155,7 @@ func (f *FS) closeFile(file openFile) {
 		file.close()
 	case *dirHandle:
 		file.close(f)
-	case virtualFile:
-		file.release()
+	case virtualfile.File:
+		file.Release()
 	}
 }

@@ -6,8 +6,12 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/controldir"
+	"github.com/lockfs/lockfs/fs/internal/dlmfs"
+	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 	"github.com/lockfs/lockfs/fs/internal/inotify"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -51,13 +55,7 @@ type AliasHandover struct {
 }
 
 // ControlNodeHandover is a node of .lockfs that the kernel knows.
-type ControlNodeHandover struct {
-	ID, Lookups uint64
-	Entry       string // the name below .lockfs; "": .lockfs itself
-	Ino         uint64 // below held, waiting and tree: the resource
-	Own         bool   // there: the `.lock` of a directory
-	File        string // the name of a file in hosts, held or waiting; "": a directory
-}
+type ControlNodeHandover controldir.NodeHandover
 
 // FileHandover is an open file. One of the pointers is set.
 type FileHandover struct {
@@ -66,9 +64,9 @@ type FileHandover struct {
 	Handle   *HandleHandover
 	Dir      *DirHandover
 	Text     *TextHandover
-	Stream   *StreamHandover
-	Command  *CommandHandover
-	Snapshot *SnapshotHandover
+	Stream   *virtualfile.StreamHandover
+	Command  *controldir.CommandHandover
+	Snapshot *controldir.SnapshotHandover
 }
 
 // HandleHandover is an open file of the tree.
@@ -98,18 +96,8 @@ type HandleHandover struct {
 	FailedErrno    int // of an asynchronous request
 }
 
-// BatchHandover are uncommitted writes.
-type BatchHandover struct {
-	State         uint8
-	Base          uint64
-	BeforeLock    bool
-	Data          []byte
-	Errno         int
-	HasTime       bool
-	Time          int64
-	Writers       []uint64
-	UnknownWriter bool
-}
+// BatchHandover is the draft of a handle.
+type BatchHandover draft.Handover
 
 // DirHandover is an open directory.
 type DirHandover struct {
@@ -122,36 +110,6 @@ type DirHandover struct {
 
 // TextHandover is an open file whose text was made at the open.
 type TextHandover struct{ Text []byte }
-
-// StreamHandover is an open name@events or .lockfs/events.
-type StreamHandover struct {
-	Ino          uint64
-	UID, GID     uint32
-	Groups       []uint32
-	NonBlocking  bool
-	PollKey      uint64
-	Rest         []byte
-	Subscription lockd.SubscriptionHandover
-}
-
-// CommandHandover is an open .lockfs/control or .lockfs/history, on which no command runs.
-type CommandHandover struct {
-	IsHistory   bool // then it has a reader
-	UID, GID    uint32
-	Groups      []uint32
-	NonBlocking bool
-	PollKey     uint64
-	Line        []byte
-	HasAnswer   bool
-	Answer      []byte
-}
-
-// SnapshotHandover is an open .lockfs/snapshot, with all that the program has not read.
-type SnapshotHandover struct {
-	Rest   []byte
-	Offset uint64
-	Failed bool
-}
 
 // StaleCallHandover is a system call that the kernel repeats after ESTALE. It does so once only, so
 // the next daemon must know that this is the second time.
@@ -196,9 +154,4 @@ type RangeOwnerHandover struct {
 }
 
 // DlmfsNameHandover is a name that the host has through its mounts of the view dlmfs.
-type DlmfsNameHandover struct {
-	Ino      uint64
-	Removed  bool
-	Removals uint64
-	Lock     lockd.LockHandover
-}
+type DlmfsNameHandover dlmfs.NameHandover

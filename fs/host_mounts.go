@@ -2,11 +2,15 @@ package fs
 
 import (
 	"context"
-	"encoding/hex"
 	"slices"
 	"sync"
 	"sync/atomic"
 
+	"github.com/lockfs/lockfs/fs/internal/await"
+	"github.com/lockfs/lockfs/fs/internal/byterange"
+	"github.com/lockfs/lockfs/fs/internal/controldir"
+	"github.com/lockfs/lockfs/fs/internal/dlmfs"
+	"github.com/lockfs/lockfs/fs/internal/opennodes"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -14,23 +18,19 @@ import (
 // HostMounts is the state that all mounts of one host share. It passes the changes of the log on to each of them.
 type HostMounts struct {
 	host         *lockd.Host
-	dlmfsNames   *dlmfsNames
-	closing      closingFiles
+	dlmfsNames   *dlmfs.Names
+	closing      await.Operations
 	leaseReaders leaseReaders
-	listingTurns [16]turnstile // by user: see openControlDir
-	previous     *state.View   // before the changes that are being passed on
+	control      controldir.Shared
+	previous     *state.View // before the changes that are being passed on
 
 	mu     sync.Mutex            // held while mounts is replaced
 	mounts atomic.Pointer[[]*FS] // the slice is never changed, only replaced
-
-	digestMu    sync.Mutex // held during the computation, so that several readers cause only one
-	digestIndex uint64     // the applied index of the last digest
-	digestText  string     // the last digest; empty if there is none
 }
 
 // NewHostMounts returns the shared state for a host that has not been started yet.
 func NewHostMounts(host *lockd.Host) *HostMounts {
-	m := &HostMounts{host: host, dlmfsNames: newDlmfsNames(host), previous: host.View()}
+	m := &HostMounts{host: host, dlmfsNames: dlmfs.NewNames(host), previous: host.View()}
 	m.mounts.Store(new([]*FS))
 	host.OnChange(func(index uint64, changes []state.Change, from []any) {
 		for _, f := range m.all() {
@@ -42,7 +42,7 @@ func NewHostMounts(host *lockd.Host) *HostMounts {
 	host.OnConfirm(m.awaitClosed)
 	host.OnRangesRevoked(func(ino, owner uint64) {
 		for _, f := range m.all() {
-			f.rangeOwners.markLost(rangeOwner{ino, owner})
+			f.rangeOwners.MarkLost(byterange.Owner{Ino: ino, ID: owner})
 		}
 	})
 	host.OnLost(func() {
@@ -53,12 +53,12 @@ func NewHostMounts(host *lockd.Host) *HostMounts {
 	return m
 }
 
-// endedNode returns a node that has ended with the changes that are being passed on.
-func (m *HostMounts) endedNode(ino uint64) endedNode {
+// opennodes.EndedNode returns a node that has ended with the changes that are being passed on.
+func (m *HostMounts) endedNode(ino uint64) opennodes.EndedNode {
 	if n, index := m.host.View().EndedNode(ino); n != nil {
-		return endedNode{n, index}
+		return opennodes.EndedNode{Node: n, Index: index}
 	}
-	return endedNode{node: m.previous.Node(ino)} // a snapshot replaced the entry
+	return opennodes.EndedNode{Node: m.previous.Node(ino)} // a snapshot replaced the entry
 }
 
 // all returns the mounts that are served.
@@ -76,7 +76,7 @@ func (m *HostMounts) add(f *FS) (remove func()) {
 		list := slices.DeleteFunc(slices.Clone(m.all()), func(g *FS) bool { return g == f })
 		m.mounts.Store(&list)
 		if !slices.ContainsFunc(list, func(g *FS) bool { return g.rules.hasDomains }) {
-			m.dlmfsNames.releaseAll()
+			m.dlmfsNames.ReleaseAll()
 		}
 	}
 }
@@ -102,7 +102,7 @@ func (m *HostMounts) awaitClosed(ctx context.Context, ino uint64) error {
 			return ctx.Err()
 		}
 	}
-	done := m.closing.doneOf(ino)
+	done := m.closing.DoneOf(ino)
 	if done == nil {
 		return nil
 	}
@@ -112,15 +112,4 @@ func (m *HostMounts) awaitClosed(ctx context.Context, ino uint64) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-}
-
-// digest returns the hash of a view in hexadecimal digits. The time it takes grows with the state, except for the view of the last call.
-func (m *HostMounts) digest(v *state.View) string {
-	m.digestMu.Lock()
-	defer m.digestMu.Unlock()
-	if m.digestText == "" || m.digestIndex != v.Index() {
-		sum := v.Digest()
-		m.digestIndex, m.digestText = v.Index(), hex.EncodeToString(sum[:])
-	}
-	return m.digestText
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 	"github.com/lockfs/lockfs/fs/internal/inotify"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -49,13 +50,13 @@ type raiserTree struct{ fs *FS }
 func (t raiserTree) Root() uint64 { return rootIno }
 
 func (t raiserTree) NameOf(node uint64) (inotify.Name, bool) {
-	n := t.fs.host.View().Node(resourceOf(node))
+	n := t.fs.host.View().Node(nodeid.Resource(node))
 	switch {
 	case n == nil:
 		return inotify.Name{}, false
-	case isLockFile(node) && t.fs.isLockName(lockName):
+	case nodeid.IsLockFile(node) && t.fs.isLockName(lockName):
 		return inotify.Name{Parent: n.Ino, Name: lockName}, true
-	case isLockFile(node), n.Parent == 0, t.fs.isLockName(n.Name):
+	case nodeid.IsLockFile(node), n.Parent == 0, t.fs.isLockName(n.Name):
 		return inotify.Name{}, false
 	}
 	return inotify.Name{Parent: n.Parent, Name: n.Name}, true
@@ -215,7 +216,7 @@ func (f *FS) raiseRemoved(t *inotify.ChangeBatch, c *state.Change, isReplaced bo
 	}
 	switch {
 	case c.Kind != state.NodeRemoved:
-	case f.openNodes.isOpen(c.Ino):
+	case f.openNodes.IsOpen(c.Ino):
 		t.AddEvent(c.Ino, inotify.Attrib)
 	default:
 		entry.Symlink = c.Symlink

@@ -1,11 +1,9 @@
 package fs
 
 import (
-	"sync"
-	"time"
-
 	"github.com/lockfs/lockfs/fs/internal/inotify"
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -28,14 +26,14 @@ func (f *FS) queueInvalidations(index uint64, changes []state.Change, from []any
 		visible = visible || isVisibleChange(c)
 		switch c.Kind {
 		case state.NodeMade:
-			if own || f.knownDirs.absentNames.has(c.Parent, c.Name, f.host.Now()) {
+			if own || f.absentNames.Has(c.Parent, c.Name, f.host.Now()) {
 				f.invalidateName(index, c.Parent, c.Name, own)
 			} else {
 				f.invalidations.Inode(index, c.Parent, 0, 0)
 			}
 		case state.NodeRemoved:
 			if !c.Unlinked {
-				f.openNodes.noteEnd(f.hostMounts.endedNode(c.Ino))
+				f.openNodes.NoteEnd(f.hostMounts.endedNode(c.Ino))
 			}
 			if c.Parent != 0 {
 				f.invalidateName(index, c.Parent, c.Name, own)
@@ -50,7 +48,7 @@ func (f *FS) queueInvalidations(index uint64, changes []state.Change, from []any
 		case state.AttrChanged, state.XattrChanged:
 			f.invalidations.Inode(index, c.Ino, -1, 0)
 			if f.isDir(c.Ino) {
-				f.invalidations.Inode(index, c.Ino|lockBit, -1, 0)
+				f.invalidations.Inode(index, c.Ino|nodeid.LockFileBit, -1, 0)
 			}
 		case state.ValueCommitted, state.ValueInvalidated:
 			f.invalidateValue(index, c, own)
@@ -61,14 +59,14 @@ func (f *FS) queueInvalidations(index uint64, changes []state.Change, from []any
 	}
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeRemoved && c.Dir {
-			f.knownDirs.remove(c.Ino)
+			f.knownDirs.Remove(c.Ino)
 		}
 	}
 }
 
 // isUnseen reports whether a change only makes a name in a directory that the kernel does not have.
 func (f *FS) isUnseen(c *state.Change) bool {
-	return c.Kind == state.NodeMade && !f.knownDirs.has(c.Parent)
+	return c.Kind == state.NodeMade && c.Parent != rootIno && !f.knownDirs.Has(c.Parent)
 }
 
 // isOwnChange reports whether a request of this mount made the change with that index.
@@ -77,7 +75,7 @@ func (f *FS) isOwnChange(i int, from []any) bool { return i < len(from) && from[
 // invalidateValue makes the kernel drop the pages and attributes of a file and of its aliases. After the mount's own writes the kernel
 // knows the file's size, but an alias has a size of its own.
 func (f *FS) invalidateValue(index uint64, c *state.Change, own bool) {
-	node, isOpen := f.fileOf(c.Ino), func() bool { return f.openNodes.isOpen(c.Ino) }
+	node, isOpen := f.fileOf(c.Ino), func() bool { return f.openNodes.IsOpen(c.Ino) }
 	var name invalidation.Name
 	if n, ok := (raiserTree{f}).NameOf(node); ok {
 		name = invalidation.Name{Parent: n.Parent, Name: n.Name}
@@ -91,9 +89,9 @@ func (f *FS) invalidateValue(index uint64, c *state.Change, own bool) {
 	if f.rules.fixedSize != 0 {
 		return // the size never changes
 	}
-	for _, alias := range f.aliases.ofFile(node) {
-		f.staleSizes.add(alias, isOpen)
-		f.invalidations.Value(index, alias, name)
+	for _, id := range f.aliases.OfFile(node) {
+		f.staleSizes.add(id, isOpen)
+		f.invalidations.Value(index, id, name)
 	}
 }
 
@@ -108,7 +106,7 @@ func (f *FS) invalidateValue(index uint64, c *state.Change, own bool) {
 // kernel treat a directory as removed that still exists elsewhere.
 func (f *FS) invalidateName(index, parent uint64, name string, own bool) {
 	if own {
-		f.changedDirs.add(parent, func(dir uint64) { f.invalidations.Inode(0, dir, 0, 0) })
+		f.changedDirs.Add(parent, func(dir uint64) { f.invalidations.Inode(0, dir, 0, 0) })
 		return
 	}
 	if !f.isLockName(name) { // else the name still leads to the lock file
@@ -117,40 +115,10 @@ func (f *FS) invalidateName(index, parent uint64, name string, own bool) {
 	f.invalidations.Inode(index, parent, 0, 0)
 }
 
-// changedDirs collects the directories in which requests of this mount change names, for changedDirsTime.
-type changedDirs struct {
-	mu   sync.Mutex
-	dirs map[uint64]struct{}
-}
-
-const changedDirsTime = 50 * time.Millisecond
-
-// add adds a directory. At the end of the time it calls invalidate once for each directory.
-func (c *changedDirs) add(dir uint64, invalidate func(dir uint64)) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.dirs == nil {
-		c.dirs = make(map[uint64]struct{})
-		time.AfterFunc(changedDirsTime, func() { c.flush(invalidate) })
-	}
-	c.dirs[dir] = struct{}{}
-}
-
-// flush calls invalidate for the directories so far.
-func (c *changedDirs) flush(invalidate func(dir uint64)) {
-	c.mu.Lock()
-	dirs := c.dirs
-	c.dirs = nil
-	c.mu.Unlock()
-	for dir := range dirs {
-		invalidate(dir)
-	}
-}
-
 // fileOf returns the node id of a resource's file: for a directory that of its .lock file.
 func (f *FS) fileOf(ino uint64) uint64 {
 	if f.isDir(ino) {
-		return ino | lockBit
+		return ino | nodeid.LockFileBit
 	}
 	return ino
 }

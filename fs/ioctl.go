@@ -7,6 +7,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/sequencer"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -27,7 +28,7 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 		return f.answerIoctl(nil, in.Cmd, h, payload, reply)
 	}
 	if h != nil {
-		if st := f.await(&in.InHeader, cancel, f.hostMounts.closing.doneOf(h.ino)); st != fuse.OK {
+		if st := f.await(&in.InHeader, cancel, f.hostMounts.closing.DoneOf(h.ino)); st != fuse.OK {
 			return st
 		}
 	}
@@ -138,10 +139,10 @@ func (h *handle) ioctlRequest(c *lockd.Call, payload, reply []byte) syscall.Errn
 	if err != nil || r.Mode == 0 {
 		return syscall.EINVAL
 	}
-	if errno := h.lockTurn.take(c, r.Flags&ioc.NoQueue != 0); errno != 0 {
+	if errno := h.lockTurn.Enter(c, r.Flags&ioc.NoQueue != 0); errno != 0 {
 		return errno
 	}
-	defer h.lockTurn.leave()
+	defer h.lockTurn.Leave()
 	request := toLockRequest(r)
 	request.Task = r.Task
 	if err := h.requestMode(c, request, r.Flags); err != nil {
@@ -157,10 +158,10 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 	if err != nil || r.Mode == 0 || r.Flags&ioc.Adopt != 0 {
 		return syscall.EINVAL
 	}
-	if errno := h.lockTurn.take(c, r.Flags&ioc.NoQueue != 0); errno != 0 {
+	if errno := h.lockTurn.Enter(c, r.Flags&ioc.NoQueue != 0); errno != 0 {
 		return errno
 	}
-	defer h.lockTurn.leave()
+	defer h.lockTurn.Leave()
 	err = h.convert(c, toLockRequest(r), r.Flags&ioc.Async != 0)
 	var failed commitFailure
 	if errors.As(err, &failed) {
@@ -180,10 +181,10 @@ func (h *handle) ioctlCancel(c *lockd.Call, payload, reply []byte) syscall.Errno
 	if _, err := ioc.DecodeToken(payload); err != nil {
 		return syscall.EINVAL
 	}
-	if errno := h.lockTurn.take(c, false); errno != 0 {
+	if errno := h.lockTurn.Enter(c, false); errno != 0 {
 		return errno
 	}
-	defer h.lockTurn.leave()
+	defer h.lockTurn.Leave()
 	if !h.fs.host.Cancel(&h.lock) {
 		return syscall.EINVAL
 	}
@@ -197,10 +198,10 @@ func (h *handle) ioctlCancel(c *lockd.Call, payload, reply []byte) syscall.Errno
 
 // ioctlEndPersistence makes the lock one that ends with its descriptor.
 func (h *handle) ioctlEndPersistence(c *lockd.Call, payload, reply []byte) syscall.Errno {
-	if errno := h.lockTurn.take(c, false); errno != 0 {
+	if errno := h.lockTurn.Enter(c, false); errno != 0 {
 		return errno
 	}
-	defer h.lockTurn.leave()
+	defer h.lockTurn.Leave()
 	if errno := h.ioctlToken(c, payload, reply); errno != 0 {
 		return errno
 	}
@@ -212,10 +213,10 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 	if _, err := ioc.DecodeToken(payload); err != nil {
 		return syscall.EINVAL
 	}
-	if errno := h.lockTurn.take(c, false); errno != 0 {
+	if errno := h.lockTurn.Enter(c, false); errno != 0 {
 		return errno
 	}
-	defer h.lockTurn.leave()
+	defer h.lockTurn.Leave()
 	if h.isLost(0) { // the descriptor must go on to say so
 		return syscall.EIO
 	}
@@ -249,7 +250,7 @@ func (h *handle) ioctlToken(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 	if errno != 0 {
 		return errno
 	}
-	ioc.Token{Token: s.token, Mode: uint32(s.mode)}.Encode(reply)
+	ioc.Token{Token: s.Token, Mode: uint32(s.Mode)}.Encode(reply)
 	return 0
 }
 
@@ -265,7 +266,7 @@ func (h *handle) ioctlSequencer(_ *lockd.Call, payload, reply []byte) syscall.Er
 	if len(text) > ioc.MaxSequencer {
 		return syscall.ENAMETOOLONG
 	}
-	ioc.Check{Token: s.token, Text: text}.Encode(reply)
+	ioc.Check{Token: s.Token, Text: text}.Encode(reply)
 	return 0
 }
 
@@ -275,7 +276,7 @@ func (f *FS) ioctlCheck(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	if err != nil {
 		return syscall.EINVAL
 	}
-	s, ok := parseSequencer(q.Text)
+	s, ok := sequencer.Parse(q.Text)
 	if !ok {
 		return syscall.EINVAL
 	}

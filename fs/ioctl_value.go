@@ -47,8 +47,8 @@ func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Err
 		return errno
 	}
 	limit := h.writeLimit()
-	if int64(v.Size) > int64(limit.size) {
-		return limit.errno
+	if int64(v.Size) > int64(limit.Size) {
+		return limit.Errno
 	}
 	value, isComplete, errno := h.addPiece(c, v)
 	if v.Data = nil; !isComplete {

@@ -26,7 +26,7 @@ type writingHandles struct {
 	handles map[uint64]*handle
 }
 
-// add notes that a handle has a batch, or is about to begin one.
+// add notes that a handle has a draft, or is about to begin one.
 func (w *writingHandles) add(h *handle) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -37,7 +37,7 @@ func (w *writingHandles) add(h *handle) {
 	w.count.Store(int64(len(w.handles)))
 }
 
-// remove notes that a handle has no batch.
+// remove notes that a handle has no draft.
 func (w *writingHandles) remove(h *handle) {
 	if w.count.Load() == 0 {
 		return

@@ -8,8 +8,8 @@ import (
 
 func TestEachLeaseReaderShortensTheLease(t *testing.T) {
 	r := newRig(t)
-	r.lockInNewDirectory("d", 0o755, 0)
-	file := r.lookup(r.lock, r.lookup(r.lock, rootIno, "d"), "f0@pr")
+	r.makeFile(r.lock, "f")
+	file := r.lookup(r.lock, rootIno, "f@pr")
 	var readers leaseReaders
 	var handles []*handle
 	for n := range 30 {

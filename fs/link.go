@@ -5,6 +5,8 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -19,7 +21,7 @@ import (
 // Link gives a file a further name in its directory.
 func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
 	view := f.host.View()
-	if !f.makesLinks(view) || isControl(in.Oldnodeid) || isLockFile(in.Oldnodeid) {
+	if !f.makesLinks(view) || nodeid.IsControl(in.Oldnodeid) || nodeid.IsLockFile(in.Oldnodeid) {
 		return fuse.EPERM
 	}
 	st := fuse.Status(syscall.ESTALE)
@@ -51,10 +53,10 @@ func (f *FS) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	switch dir := view.Node(n.Parent); {
 	case h.Uid == 0 || h.Uid == n.UID:
 		return true
-	case isSticky(dir) && h.Uid != dir.UID, n.Symlink, n.Perm&syscall.S_ISUID != 0, n.Perm&setGID == setGID:
+	case rights.IsSticky(dir) && h.Uid != dir.UID, n.Symlink, n.Perm&syscall.S_ISUID != 0, n.Perm&setGID == setGID:
 		return false
 	}
-	return f.rightsFor(f.call(h, nil), n, 0) == mayAll
+	return f.rights.OnFile(f.call(h, nil), n, 0) == rights.All
 }
 
 // Symlink makes a symbolic link.

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"syscall"
 
+	"github.com/lockfs/lockfs/fs/internal/await"
+	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -21,14 +23,14 @@ func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 // busy waits for these and tries again.
 func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) error {
 	for retried := false; ; {
-		closing := f.hostMounts.closing.allDone()
+		closing := f.hostMounts.closing.AllDone()
 		err := request()
 		c.Proceed()
 		switch {
 		case !errors.Is(err, lockd.ErrBusy):
 			return err
 		case closing != nil:
-			if !wait(c, closing) {
+			if !await.Done(c, closing) {
 				return lockd.ErrInterrupted
 			}
 		case retried:
@@ -76,7 +78,7 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 	switch {
 	case h.fs.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0, h.wouldDeleteReadOnly():
 		return syscall.EROFS
-	case !h.rights.include(requestNeeds(mode, flags)):
+	case !h.rights.Include(rights.ForRequest(mode, flags)):
 		return syscall.EACCES
 	case h.lock.Mode() != queue.None && h.lock.Mode().Covers(mode): // a holder can always give way
 	case h.isBarredReader():
@@ -89,7 +91,7 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 // an owner has turned the locks of readers off. That counts also for files that are open already, and
 // lasts until the close for those that were opened then.
 func (h *handle) isBarredReader() bool {
-	return h.rights.include(barred) || !h.rights.include(mayWrite) && !h.fs.host.View().LetsReadersLock(h.ino)
+	return h.rights.Include(rights.LocksBarred) || !h.rights.Include(rights.Write) && !h.fs.host.View().LetsReadersLock(h.ino)
 }
 
 // adoptLock takes over an orphan lock.
@@ -105,11 +107,11 @@ func (h *handle) adoptLock(c *lockd.Call, r lockd.Request, flags ioc.Flags) erro
 func (h *handle) mayAdoptAny(uid uint32) bool {
 	view := h.fs.host.View()
 	n := view.Node(h.ino)
-	if n == nil || !h.rights.include(mayWrite) {
+	if n == nil || !h.rights.Include(rights.Write) {
 		return false
 	}
 	dir := view.Node(n.Parent)
-	return !isSticky(dir) || uid == 0 || uid == n.UID || uid == dir.UID
+	return !rights.IsSticky(dir) || uid == 0 || uid == n.UID || uid == dir.UID
 }
 
 // convert changes the mode of the handle's lock. If the new mode does not permit writing, it first commits what was written. The caller has
@@ -153,7 +155,7 @@ func (h *handle) releaseLock() {
 		f.host.Release(&h.lock)
 		return
 	}
-	fileDone, dirDone := f.hostMounts.closing.begin(n.Ino), f.hostMounts.closing.begin(n.Parent)
+	fileDone, dirDone := f.hostMounts.closing.Begin(n.Ino), f.hostMounts.closing.Begin(n.Parent)
 	f.host.Release(&h.lock)
 	used := false
 	f.host.LocksOf(n.Ino, func(mode, wanted queue.Mode, _ uint64) { used = used || mode != queue.None || wanted != queue.None })

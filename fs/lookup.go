@@ -7,14 +7,17 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/alias"
 	"github.com/lockfs/lockfs/fs/internal/inotify"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // Lookup finds a name in a directory: an entry, the lock file .lock, .lockfs in the root, or an alias of one of them.
 func (f *FS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	parent := h.NodeId
-	if isControl(parent) || parent == rootIno && name == controlName {
+	if nodeid.IsControl(parent) || parent == rootIno && name == controlName {
 		return f.lookupControl(h, name, out)
 	}
 	base, a, errno := f.parseAliasIn(parent, name)
@@ -28,7 +31,7 @@ func (f *FS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *
 		return fuse.ENOENT
 	}
 	view := f.host.View()
-	if a.kind != 0 {
+	if a.Kind != 0 {
 		_, n := f.findNode(view, parent, base)
 		return f.lookupAlias(h, name, n, a, out)
 	}
@@ -49,28 +52,28 @@ func (f *FS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *
 	return fuse.OK
 }
 
-// parseAliasIn parses a name in a directory as parseAlias does, unless a file has exactly this name: programs that know nothing of lockfs
+// parseAliasIn parses a name in a directory as alias.Parse does, unless a file has exactly this name: programs that know nothing of lockfs
 // may give their files such names (site@nl). For the same reason the view posix has no aliases.
-func (f *FS) parseAliasIn(parent uint64, name string) (base string, a alias, errno syscall.Errno) {
+func (f *FS) parseAliasIn(parent uint64, name string) (base string, a alias.Alias, errno syscall.Errno) {
 	if !f.rules.hasAliases || strings.IndexByte(name, '@') < 0 {
-		return name, alias{}, 0
+		return name, alias.Alias{}, 0
 	}
 	view := f.host.View()
 	if n := view.Lookup(parent, name); n != nil && !isAliasOfOtherUser(view, parent, name, n.UID) {
-		return name, alias{}, 0
+		return name, alias.Alias{}, 0
 	}
-	return parseAlias(name)
+	return alias.Parse(name)
 }
 
 // isAliasOfOtherUser reports whether a name in a sticky directory is an alias of something that a
 // user may not remove there. That user cannot make a file with this name, and one that it has made
 // before does not replace the alias: an open of the alias would take no lock then.
 func isAliasOfOtherUser(view *state.View, parent uint64, name string, uid uint32) bool {
-	base, a, errno := parseAlias(name)
-	if a.kind == 0 || errno != 0 {
+	base, a, errno := alias.Parse(name)
+	if a.Kind == 0 || errno != 0 {
 		return false
 	}
-	if dir := view.Node(parent); !isSticky(dir) || uid == 0 || uid == dir.UID {
+	if dir := view.Node(parent); !rights.IsSticky(dir) || uid == 0 || uid == dir.UID {
 		return false
 	}
 	n := view.Lookup(parent, base)
@@ -90,7 +93,7 @@ func (f *FS) findNode(view *state.View, parent uint64, name string) (uint64, *st
 		if dir == nil || !dir.Dir {
 			return 0, nil
 		}
-		return parent | lockBit, dir
+		return parent | nodeid.LockFileBit, dir
 	}
 	n := view.Lookup(parent, name)
 	if n == nil {
@@ -106,8 +109,8 @@ func (f *FS) replyAbsent(view *state.View, parent uint64, name string, out *fuse
 	}
 	out.NodeId = 0
 	valid := min(f.validFor(), absentTime())
-	f.knownDirs.absentNames.add(parent, name, f.host.Now(), valid)
-	if now := f.host.View(); now == view || now.Lookup(parent, name) == nil { // else its change may have come too early for absentNames
+	f.absentNames.Add(parent, name, f.host.Now(), valid)
+	if now := f.host.View(); now == view || now.Lookup(parent, name) == nil { // else its change may have come too early for invalidation.AbsentNames
 		out.SetEntryTimeout(valid)
 	}
 	return fuse.OK
@@ -121,7 +124,7 @@ const entryAttrTime = time.Second
 // fillEntry fills in the reply to a LOOKUP or MKNOD of a node.
 func (f *FS) fillEntry(out *fuse.EntryOut, node uint64, n *state.Node) {
 	if n.Dir {
-		f.knownDirs.add(n.Ino)
+		f.knownDirs.Add(n.Ino)
 	}
 	out.NodeId = node
 	out.Generation = f.generation(node)
@@ -136,16 +139,16 @@ func (f *FS) fillEntry(out *fuse.EntryOut, node uint64, n *state.Node) {
 }
 
 // lookupAlias finds or makes the inode of an alias of n, which may be nil. The kernel caches neither an alias nor its absence.
-func (f *FS) lookupAlias(h *fuse.InHeader, name string, n *state.Node, a alias, out *fuse.EntryOut) fuse.Status {
+func (f *FS) lookupAlias(h *fuse.InHeader, name string, n *state.Node, a alias.Alias, out *fuse.EntryOut) fuse.Status {
 	if n == nil {
 		return fuse.ENOENT
 	}
 	if n.Symlink {
 		return status(state.IsSymlink, forTree)
 	}
-	node := aliasNode{alias: a, node: n.Ino | lockBitOf(n)}
-	id, err := f.aliases.add(aliasBit, node, h, name)
-	f.aliases.dropOldNames(f.invalidations)
+	node := aliasNode{Alias: a, node: n.Ino | lockBitOf(n)}
+	id, err := f.aliases.Add(nodeid.AliasBit, node, h, name)
+	f.aliases.DropOldNames(f.invalidations)
 	if err != nil {
 		return status(err, forTree)
 	}
@@ -158,11 +161,14 @@ func (f *FS) lookupAlias(h *fuse.InHeader, name string, n *state.Node, a alias, 
 // Forget drops the data of an inode that the kernel has dropped.
 func (f *FS) Forget(node, nlookup uint64) {
 	switch {
-	case IsAlias(node):
-		f.aliases.forget(node, nlookup)
-	case isControl(node):
-		f.controlIDs.forget(node, nlookup)
+	case nodeid.IsAlias(node):
+		f.aliases.Forget(node, nlookup)
+	case nodeid.IsControl(node):
+		f.control.Forget(node, nlookup)
 	default:
 		f.staleSizes.forget(node)
 	}
 }
+
+// IsLockFile reports whether an inode number, as stat(2) returns it in a mount, is that of a directory's lock file.
+func IsLockFile(ino uint64) bool { return nodeid.IsLockFile(ino) }

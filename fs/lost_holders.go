@@ -1,11 +1,9 @@
 package fs
 
 import (
-	"maps"
-	"sync"
-
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/byterange"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 )
@@ -22,7 +20,7 @@ func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 	}
 	ino := f.inoOf(in.NodeId)
 	isOnPaths := in.NodeId == ino && f.isDir(ino) // every path below a directory needs its attributes
-	if isOnPaths || !f.openNodes.isOpen(ino) {
+	if isOnPaths || !f.openNodes.IsOpen(ino) {
 		return fuse.OK
 	}
 	f.park(in)
@@ -44,55 +42,24 @@ func (f *FS) hasLostLock(ino uint64, pid uint32) bool {
 			return true
 		}
 	}
-	return f.rangeOwners.hasLost(f.host.CheckSession, rangeProcess{ino, pid})
+	return f.rangeOwners.HasLost(f.host.CheckSession, byterange.Process{Ino: ino, PID: pid})
 }
 
 // hasLostRanges reports whether a process or its parent has lost byte ranges of a file.
-func (f *FS) hasLostRanges(p rangeProcess) bool {
-	return f.rangeOwners.hasLost(f.host.CheckSession) &&
-		f.rangeOwners.hasLost(f.host.CheckSession, p, rangeProcess{p.ino, process.Parent(p.pid)})
-}
-
-// rangeRequests are the requests for byte ranges that are in progress, by the number that the
-// kernel gave them.
-type rangeRequests struct {
-	mu        sync.Mutex
-	processes map[uint64]rangeProcess
-}
-
-func (r *rangeRequests) add(unique uint64, p rangeProcess) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.processes == nil {
-		r.processes = make(map[uint64]rangeProcess)
-	}
-	r.processes[unique] = p
-}
-
-// remove reports whether the request was there.
-func (r *rangeRequests) remove(unique uint64) (known bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	_, known = r.processes[unique]
-	delete(r.processes, unique)
-	return known
-}
-
-func (r *rangeRequests) all() map[uint64]rangeProcess {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return maps.Clone(r.processes)
+func (f *FS) hasLostRanges(p byterange.Process) bool {
+	return f.rangeOwners.HasLost(f.host.CheckSession) &&
+		f.rangeOwners.HasLost(f.host.CheckSession, p, byterange.Process{Ino: p.Ino, PID: process.Parent(p.PID)})
 }
 
 // unlessRangesLost runs a request for a byte range. It returns ErrLost if the process or its parent
 // has lost byte ranges of the file, before the request or while it waits.
-func (f *FS) unlessRangesLost(unique uint64, p rangeProcess, request func() error) error {
-	f.rangeRequests.add(unique, p)
+func (f *FS) unlessRangesLost(unique uint64, p byterange.Process, request func() error) error {
+	f.rangeRequests.Add(unique, p)
 	err := lockd.ErrLost
 	if !f.hasLostRanges(p) {
 		err = request()
 	}
-	if isEnded := !f.rangeRequests.remove(unique); isEnded && err != nil {
+	if isEnded := !f.rangeRequests.Remove(unique); isEnded && err != nil {
 		return lockd.ErrLost
 	}
 	return err
@@ -101,8 +68,8 @@ func (f *FS) unlessRangesLost(unique uint64, p rangeProcess, request func() erro
 // endLostRangeRequests follows the loss of the session. A periodic check has often begun before
 // it, and would wait for as long as the host is cut off.
 func (f *FS) endLostRangeRequests() {
-	for unique, p := range f.rangeRequests.all() {
-		if f.hasLostRanges(p) && f.rangeRequests.remove(unique) {
+	for unique, p := range f.rangeRequests.All() {
+		if f.hasLostRanges(p) && f.rangeRequests.Remove(unique) {
 			f.loop.Interrupt(unique)
 		}
 	}

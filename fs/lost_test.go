@@ -8,6 +8,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -101,10 +102,10 @@ var afterLease = []struct {
 		in.NodeId, in.Fh, in.Valid = l.lookup(l.posix, rootIno, "c"), l.flocked, fuse.FATTR_SIZE|fuse.FATTR_FH
 		return l.posix.SetAttr(nil, &in, new(fuse.AttrOut))
 	}, fuse.EIO},
-	{"poll of a lock", func(l *lease) fuse.Status { return pollOf(l.lock, l.locked) }, pollLost},
-	{"poll of a flock", func(l *lease) fuse.Status { return pollOf(l.posix, l.flocked) }, pollLost},
-	{"poll of a range", func(l *lease) fuse.Status { return pollOf(l.posix, l.ranged) }, pollLost},
-	{"poll of a plain file", func(l *lease) fuse.Status { return pollOf(l.lock, l.plain) }, pollReadable | pollWritable},
+	{"poll of a lock", func(l *lease) fuse.Status { return pollOf(l.lock, l.locked) }, conn.PollLost},
+	{"poll of a flock", func(l *lease) fuse.Status { return pollOf(l.posix, l.flocked) }, conn.PollLost},
+	{"poll of a range", func(l *lease) fuse.Status { return pollOf(l.posix, l.ranged) }, conn.PollLost},
+	{"poll of a plain file", func(l *lease) fuse.Status { return pollOf(l.lock, l.plain) }, conn.PollReadable | conn.PollWritable},
 	{"try", func(l *lease) fuse.Status {
 		in := fuse.OpenIn{InHeader: header(l.free, 0), Flags: syscall.O_RDWR | syscall.O_NONBLOCK}
 		return l.lock.Open(nil, &in, new(fuse.OpenOut))
@@ -175,7 +176,7 @@ func TestRequestsAfterLeaseEnd(t *testing.T) {
 					t.Fatalf("%v, want %v", st, test.want)
 				}
 				if test.name == "flush" {
-					return // the first flush has discarded the batch
+					return // the first flush has discarded the draft
 				}
 			}
 		})

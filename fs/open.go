@@ -7,11 +7,12 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/alias"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
-	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
@@ -21,32 +22,32 @@ type openRequest struct {
 	mode   queue.Mode    // of the lock; None: the open takes no lock
 	wait   time.Duration // bounds the wait for the lock; 0: no bound, negative: no wait
 	flags  ioc.Flags     // of an alias
-	proven rights        // permissions that the kernel has checked already
+	proven rights.Set    // permissions that the kernel has checked already
 }
 
 // Open opens a file and takes the lock that its name or access mode stands for. It may wait for the lock, for the last commit of a
 // descriptor that was closed before, and for invalidations.
 func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
-	if isControl(in.NodeId) {
+	if nodeid.IsControl(in.NodeId) {
 		return f.openControlFile(cancel, in, out)
 	}
-	o := openRequest{ino: resourceOf(in.NodeId)}
-	if IsAlias(in.NodeId) {
-		a, ok := f.aliases.get(in.NodeId)
+	o := openRequest{ino: nodeid.Resource(in.NodeId)}
+	if nodeid.IsAlias(in.NodeId) {
+		a, ok := f.aliases.Get(in.NodeId)
 		if !ok {
 			return fuse.Status(syscall.ESTALE)
 		}
-		if a.kind != aliasMode {
+		if a.Kind != alias.Lock {
 			return f.openAliasFile(cancel, in, a, out)
 		}
-		o = openRequest{ino: resourceOf(a.node), mode: a.mode, wait: a.wait, flags: a.flags, proven: a.neededRights()}
+		o = openRequest{ino: nodeid.Resource(a.node), mode: a.Mode, wait: a.Wait, flags: a.Flags, proven: a.NeededRights()}
 	} else {
 		access := in.Flags & syscall.O_ACCMODE
 		if access > syscall.O_RDWR {
 			return fuse.EINVAL
 		}
 		o.mode = f.rules.openModes[access]
-		o.proven = [...]rights{mayRead, mayWrite, mayAll}[access]
+		o.proven = [...]rights.Set{rights.Read, rights.Write, rights.All}[access]
 	}
 	if err := f.host.Memory().Check(in.Uid, fileBytes); err != nil {
 		return status(err, forLock)
@@ -87,12 +88,12 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 // removal reads the count after it has begun: so one of the two always notices the other.
 func (f *FS) countOpen(cancel <-chan struct{}, in *fuse.OpenIn, ino uint64) fuse.Status {
 	for {
-		f.openNodes.add(ino, in.Uid, in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY)
-		done := f.hostMounts.closing.doneOf(ino)
+		f.openNodes.Add(ino, in.Uid, in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY)
+		done := f.hostMounts.closing.DoneOf(ino)
 		if done == nil {
 			return fuse.OK
 		}
-		f.openNodes.remove(ino)
+		f.openNodes.Remove(ino)
 		if st := f.await(&in.InHeader, cancel, done); st != fuse.OK {
 			return st
 		}
@@ -111,13 +112,13 @@ func (h *handle) open(c *lockd.Call, in *fuse.OpenIn, o openRequest) syscall.Err
 	if n == nil {
 		return syscall.ESTALE
 	}
-	if h.rights = h.fs.rightsFor(c, n, o.proven); h.isBarredReader() {
-		h.rights |= barred
-		h.fs.openNodes.countBarred(h.ino, 1)
+	if h.rights = h.fs.rights.OnFile(c, n, o.proven); h.isBarredReader() {
+		h.rights |= rights.LocksBarred
+		h.fs.openNodes.CountBarred(h.ino, 1)
 	}
 	truncates := in.Flags&syscall.O_TRUNC != 0
-	if truncates && h.fs.rules.truncate == truncateInBatch && !o.mode.Writes() {
-		return syscall.EACCES // a batch needs PW or EX
+	if truncates && h.fs.rules.truncate == truncateInDraft && !o.mode.Writes() {
+		return syscall.EACCES // a draft needs PW or EX
 	}
 	if o.mode != queue.None {
 		h.ownMode = true
@@ -164,14 +165,14 @@ func (h *handle) requestOpenLock(c *lockd.Call, o openRequest, try bool) syscall
 	return errno(err, forLock)
 }
 
-// truncateAtOpen handles O_TRUNC. Depending on the view it begins a batch, commits at once, or does nothing.
+// truncateAtOpen handles O_TRUNC. Depending on the view it begins a draft, commits at once, or does nothing.
 func (h *handle) truncateAtOpen(c *lockd.Call) syscall.Errno {
 	n := h.currentNode()
 	if n == nil {
 		if errno := syscall.Errno(h.fs.truncate(c, h.ino, 0)); errno != syscall.ESTALE {
 			return errno
 		}
-		return h.fs.openNodes.truncate(h.ino)
+		return h.fs.openNodes.Truncate(h.ino)
 	}
 	if isNew := n.Generation == 0 && n.UID == c.UID; !isNew && h.fs.rules.truncate != ignoreTruncate {
 		if errno := h.fs.dropSetIDBits(c, h.ino); errno != 0 {
@@ -184,11 +185,11 @@ func (h *handle) truncateAtOpen(c *lockd.Call) syscall.Errno {
 			return syscall.Errno(h.fs.truncate(c, h.ino, 0))
 		}
 		return h.fs.touchEmptyFile(c, h.ino)
-	case truncateInBatch:
+	case truncateInDraft:
 		if n.Generation > 0 || h.lock.Mode() == queue.None {
 			h.fs.writingHandles.add(h)
 			h.mu.Lock()
-			h.ensureWork().batch.truncate(n.Value, n.Generation, h.lock.Mode().Writes())
+			h.ensureWork().draft.Truncate(n.Value, n.Generation, h.lock.Mode().Writes())
 			h.mu.Unlock()
 		}
 	}
@@ -202,27 +203,4 @@ func (f *FS) truncate(c *lockd.Call, ino, size uint64) fuse.Status {
 		return err
 	})
 	return status(err, forTree)
-}
-
-// rightsFor computes the caller's rights on a file, or on the lock file of a directory.
-func (f *FS) rightsFor(c *lockd.Call, n *state.Node, proven rights) rights {
-	file := ownership{perm: resourcePerm(n), uid: n.UID, gid: n.GID}
-	return rightsOf(file, opener{uid: c.UID, gid: c.GID, groups: func() []uint32 {
-		if process.InOtherNamespace(c.PID) {
-			return nil
-		}
-		groups, err := f.groupsOf(c)
-		if err != nil {
-			f.log.Debug("cannot read supplementary groups", "thread", c.PID, "err", err)
-		}
-		return groups
-	}}, proven)
-}
-
-// groupsOf returns the supplementary groups of a caller. The user that replaces others has none.
-func (f *FS) groupsOf(c *lockd.Call) ([]uint32, error) {
-	if f.options.Restrictions.isSquashed(c.UID) {
-		return nil, nil
-	}
-	return f.groups(c.PID)
 }

@@ -29,7 +29,7 @@ func (f *FS) planRemoval(n *state.Node) (r removal, done func(), errno syscall.E
 	if n == nil || n.Dir {
 		return removal{posix: true, drop: true}, doNothing, 0
 	}
-	done = f.hostMounts.closing.begin(n.Ino)
+	done = f.hostMounts.closing.Begin(n.Ino)
 	if f.host.IsNameLocked(n.Ino) {
 		done()
 		return removal{}, nil, syscall.EBUSY
@@ -42,11 +42,11 @@ func doNothing() {}
 // mayBeUsedHere reports whether a descriptor at any mount of this host can lock or write a file. The
 // others read a copy, which counts for their user and not for the owner of the file.
 func (f *FS) mayBeUsedHere(ino uint64) bool {
-	if f.openNodes.mayBeUsed(ino) {
+	if f.openNodes.MayBeUsed(ino) {
 		return true
 	}
 	for _, g := range f.hostMounts.all() {
-		if g.openNodes.mayBeUsed(ino) {
+		if g.openNodes.MayBeUsed(ino) {
 			return true
 		}
 	}
@@ -78,12 +78,12 @@ func (f *FS) keepOrphan(c *lockd.Call, ino uint64) bool {
 	}
 	op := &statepb.Keep{Ino: ino}
 	if n == nil {
-		f.host.AwaitObservers(c.ParkOnce) // openNodes may not have been told of the end yet
-		ended := f.openNodes.endedNode(ino)
-		if ended.index == 0 {
+		f.host.AwaitObservers(c.ParkOnce) // opennodes.Table may not have been told of the end yet
+		ended := f.openNodes.Ended(ino)
+		if ended.Index == 0 {
 			return false
 		}
-		op.Ended = state.CopyEndedFile(ended.node, ended.index)
+		op.Ended = state.CopyEndedFile(ended.Node, ended.Index)
 	}
 	_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_Keep{Keep: op}})
 	return err == nil || errors.Is(err, state.NotFound) || errors.Is(err, state.Stale) // in the last cases the file has just ended, once more
@@ -91,12 +91,12 @@ func (f *FS) keepOrphan(c *lockd.Call, ino uint64) bool {
 
 // descriptorClosed follows the close of a descriptor.
 func (f *FS) descriptorClosed(ino uint64) {
-	if f.openNodes.remove(ino) {
+	if f.openNodes.Remove(ino) {
 		view := f.host.View()
 		if n := view.Node(ino); n == nil || n.IsUnlinked() && len(view.Keepers(ino)) > 1 { // else the log brings the end of the file
 			f.raiseClosed(ino)
 		}
-	} else if f.openNodes.mayBeUsed(ino) {
+	} else if f.openNodes.MayBeUsed(ino) {
 		return
 	}
 	f.forgetOrphan(ino)
@@ -107,7 +107,7 @@ func (f *FS) forgetOrphan(ino uint64) {
 	if !f.host.View().IsKeeper(ino, f.host.Session()) {
 		return
 	}
-	done := f.hostMounts.closing.begin(ino)
+	done := f.hostMounts.closing.Begin(ino)
 	if f.mayBeUsedHere(ino) {
 		done()
 		return

@@ -5,6 +5,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd"
 )
 
@@ -14,7 +15,7 @@ import (
 // call returns the lockd.Call of a request.
 func (f *FS) call(h *fuse.InHeader, cancel <-chan struct{}) *lockd.Call {
 	c := &lockd.Call{PID: h.Pid, UID: h.Uid, GID: h.Gid, Cancel: cancel}
-	if !IsAlias(h.NodeId) { // for an alias the kernel raises inotify events of the alias's inode only
+	if !nodeid.IsAlias(h.NodeId) { // for an alias the kernel raises inotify events of the alias's inode only
 		c.Origin = f
 	}
 	if f.loop != nil {
@@ -49,27 +50,6 @@ func (f *FS) await(h *fuse.InHeader, cancel <-chan struct{}, done <-chan struct{
 	case <-cancel:
 		return fuse.EINTR
 	}
-}
-
-// wait waits until done is closed. It returns false if the caller is interrupted.
-func wait(c *lockd.Call, done <-chan struct{}) bool {
-	c.ParkOnce()
-	select {
-	case <-done:
-		return true
-	case <-c.Cancel:
-		return false
-	}
-}
-
-// waitIdle is wait for something that another program must do first. The caller has changed nothing yet.
-func waitIdle(c *lockd.Call, done <-chan struct{}) bool {
-	if c.Idle != nil {
-		c.Idle(true)
-		defer c.Proceed()
-		defer c.Idle(false)
-	}
-	return wait(c, done)
 }
 
 // settleTime bounds the wait for the kernel to take in notifications. The kernel takes longer only if it waits for a program itself.

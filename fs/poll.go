@@ -3,14 +3,9 @@ package fs
 import (
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd/queue"
-)
-
-// The events of poll(2).
-const (
-	pollReadable = unix.POLLIN | 0x40   // POLLRDNORM
-	pollWritable = unix.POLLOUT | 0x100 // POLLWRNORM
-	pollLost     = unix.POLLERR | unix.POLLHUP
 )
 
 // Poll answers poll(2) with the events that are true of a descriptor now. See [conn.Poller].
@@ -19,8 +14,8 @@ func (f *FS) Poll(fh, kh uint64, flags, _ uint32) uint32 {
 	case *handle:
 		file.notePoll(kh, flags)
 		return file.pollEvents()
-	case virtualFile:
-		return file.poll(kh, flags)
+	case virtualfile.File:
+		return file.Poll(kh, flags)
 	}
 	return unix.POLLNVAL
 }
@@ -50,17 +45,17 @@ func (h *handle) pollEvents() uint32 {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	if lost || h.notices != nil && h.notices.failed != nil {
-		return pollLost
+		return conn.PollLost
 	}
 	if mode == queue.None && !ownMode {
-		return pollReadable | pollWritable // as any regular file
+		return conn.PollReadable | conn.PollWritable // as any regular file
 	}
 	var events uint32
 	if mode.Reads() || !ownMode {
-		events |= pollReadable
+		events |= conn.PollReadable
 	}
 	if mode.Writes() {
-		events |= pollWritable
+		events |= conn.PollWritable
 	}
 	if h.notices != nil && len(h.notices.queue) > 0 {
 		events |= unix.POLLPRI
@@ -77,7 +72,7 @@ func (h *handle) pollBlocking() uint32 {
 	}
 	h.noticesMu.Unlock()
 	if h.isLost(0) {
-		return pollLost
+		return conn.PollLost
 	}
 	if !blocking || !h.fs.host.IsBlocking(&h.lock) {
 		return 0
@@ -85,5 +80,5 @@ func (h *handle) pollBlocking() uint32 {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	h.notices.blocking = true
-	return pollReadable
+	return conn.PollReadable
 }

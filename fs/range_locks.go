@@ -5,6 +5,8 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/byterange"
+	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -47,9 +49,9 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	}
 	// The owner is noted before the request. If its process is killed while it waits, the close then drops a lock that was granted.
 	h.addRangeOwner(in.Owner)
-	h.fs.rangeOwners.add(rangeOwner{h.ino, in.Owner})
+	h.fs.rangeOwners.Add(byterange.Owner{Ino: h.ino, ID: in.Owner})
 	var session uint64
-	err := h.fs.unlessRangesLost(in.Unique, rangeProcess{h.ino, r.PID}, func() error {
+	err := h.fs.unlessRangesLost(in.Unique, byterange.Process{Ino: h.ino, PID: r.PID}, func() error {
 		return h.fs.whileKept(c, h.ino, func() (err error) {
 			session, err = h.fs.host.LockRange(c, h.ino, r, wait)
 			return err
@@ -58,7 +60,7 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	if err != nil {
 		return status(err, forRange)
 	}
-	if !h.fs.rangeOwners.noteGrant(rangeOwner{h.ino, in.Owner}, rangeGrant{session, r.PID}) {
+	if !h.fs.rangeOwners.NoteGrant(byterange.Owner{Ino: h.ino, ID: in.Owner}, byterange.Grant{Session: session, PID: r.PID}) {
 		_ = h.fs.host.UnlockRange(c, h.ino, r) // whatever the answer, the range will be unlocked
 		return status(lockd.ErrLost, forRange)
 	}
@@ -75,24 +77,24 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 // checked the access mode of the descriptor, but an alias can be opened with any.
 func (h *handle) mayLockRange(r lockd.Range) bool {
 	if r.Write {
-		return h.rights.include(mayWrite)
+		return h.rights.Include(rights.Write)
 	}
-	return h.rights.include(mayRead) && !h.isBarredReader()
+	return h.rights.Include(rights.Read) && !h.isBarredReader()
 }
 
 // unlockRange answers F_UNLCK. Lost locks need no unlocking. When the owner unlocks the whole file it has noticed the loss, and can take
 // new locks.
 func (h *handle) unlockRange(c *lockd.Call, r lockd.Range) fuse.Status {
-	k := rangeOwner{h.ino, r.Owner}
-	if session := h.fs.rangeOwners.session(k); session == 0 || h.fs.host.CheckSession(session) == nil {
+	k := byterange.Owner{Ino: h.ino, ID: r.Owner}
+	if session := h.fs.rangeOwners.Session(k); session == 0 || h.fs.host.CheckSession(session) == nil {
 		err := h.fs.host.UnlockRange(c, h.ino, r)
-		h.fs.rangeOwners.noteUnlock(k, func(session uint64) bool {
+		h.fs.rangeOwners.NoteUnlock(k, func(session uint64) bool {
 			return err == nil && !h.fs.host.HasRanges(h.ino, r.Owner) && h.fs.host.CheckSession(session) == nil
 		})
 		return status(err, forRange)
 	}
 	if r.Start == 0 && r.End >= state.MaxOffset {
-		h.fs.rangeOwners.remove(k)
+		h.fs.rangeOwners.Remove(k)
 	}
 	return fuse.OK
 }
@@ -100,11 +102,11 @@ func (h *handle) unlockRange(c *lockd.Call, r lockd.Range) fuse.Status {
 // checkRanges returns ErrLost if byte-range locks are lost that were taken through the handle, or on its file by the owner of a request (0:
 // unknown). Otherwise it returns their session, 0 if there are none.
 func (h *handle) checkRanges(owner uint64) (session uint64, err error) {
-	if !h.fs.rangeOwners.hasAny() {
+	if !h.fs.rangeOwners.HasAny() {
 		return 0, nil
 	}
 	for _, owner := range h.rangeOwnersWith(owner) {
-		s := h.fs.rangeOwners.session(rangeOwner{h.ino, owner})
+		s := h.fs.rangeOwners.Session(byterange.Owner{Ino: h.ino, ID: owner})
 		if s == 0 {
 			continue
 		}
@@ -160,7 +162,7 @@ func (f *FS) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) f
 // quorum the process would seem to hang. The owner of OFD locks never sends a FLUSH of its own.
 func (f *FS) dropRanges(c *lockd.Call, h *handle, owner uint64) {
 	h.removeRangeOwner(owner)
-	if f.rangeOwners.remove(rangeOwner{h.ino, owner}) && f.host.DropRanges(h.ino, owner) && !process.Killed(c.PID) {
+	if f.rangeOwners.Remove(byterange.Owner{Ino: h.ino, ID: owner}) && f.host.DropRanges(h.ino, owner) && !process.Killed(c.PID) {
 		_, _ = f.host.Barrier(c) // without quorum the locks are released later
 	}
 }
@@ -168,7 +170,7 @@ func (f *FS) dropRanges(c *lockd.Call, h *handle, owner uint64) {
 // dropHandleRanges ends the locks that were taken through a closed handle and belong to it, not to a process (OFD).
 func (f *FS) dropHandleRanges(ino uint64, owners []uint64) {
 	for _, owner := range owners {
-		f.rangeOwners.remove(rangeOwner{ino, owner})
+		f.rangeOwners.Remove(byterange.Owner{Ino: ino, ID: owner})
 		f.host.DropRanges(ino, owner)
 	}
 }

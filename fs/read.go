@@ -4,6 +4,8 @@ import (
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
 
 // partialRead is the value that a program is reading in several READs, so that all of them return parts of one generation. It ends with the
@@ -29,11 +31,11 @@ func (f *FS) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.Rea
 	case *handle:
 		n, st := file.readAt(cancel, in, buf[:min(len(buf), int(in.Size))])
 		return fuse.ReadResultData(buf[:n]), st
-	case virtualFile:
+	case virtualfile.File:
 		if in.ReadFlags&fuse.READ_LOCKOWNER == 0 {
 			return nil, fuse.EINVAL
 		}
-		n, errno := file.read(f.call(&in.InHeader, cancel), in.Offset, buf[:min(len(buf), int(in.Size))])
+		n, errno := file.Read(f.call(&in.InHeader, cancel), in.Offset, buf[:min(len(buf), int(in.Size))])
 		return fuse.ReadResultData(buf[:n]), fuse.Status(errno)
 	}
 	return nil, fuse.EBADF
@@ -47,7 +49,7 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	if errno := h.checkRead(owner); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
-	if st := h.fs.await(&in.InHeader, cancel, h.fs.hostMounts.closing.doneOf(h.ino)); st != fuse.OK {
+	if st := h.fs.await(&in.InHeader, cancel, h.fs.hostMounts.closing.DoneOf(h.ino)); st != fuse.OK {
 		return 0, st
 	}
 	if h.isSync() || h.fs.options.Linearizable {
@@ -67,7 +69,7 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	return n, st
 }
 
-// readValue reads from the batch, else from the value of the read in progress, else from the newest value.
+// readValue reads from the draft, else from the value of the read in progress, else from the newest value.
 func (h *handle) readValue(buf []byte, off uint64) (int, fuse.Status) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

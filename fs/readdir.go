@@ -7,6 +7,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -27,10 +28,10 @@ type dirHandle struct {
 	next  uint64 // the offset of the entry behind after
 	after string // the last name listed
 
-	viewTimer *time.Timer     // calls dropView; nil before the first listing
-	copied    *controlListing // in place of the view, also if the listing began in the daemon before; nil: none
-	charge    memory.Charge   // for copied
-	isDropped bool            // the user got no memory for the copy, so the listing cannot go on
+	viewTimer *time.Timer   // calls dropView; nil before the first listing
+	copied    *fixedListing // in place of the view, also if the listing began in the daemon before; nil: none
+	charge    memory.Charge // for copied
+	isDropped bool          // the user got no memory for the copy, so the listing cannot go on
 }
 
 // maxViewTime is how long a listing keeps its view.
@@ -56,7 +57,7 @@ func isLarge(view *state.View, dir uint64) bool {
 
 // OpenDir opens a directory. Unless the directory is large, the kernel caches its listing until an entry changes.
 func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
-	if isControl(in.NodeId) {
+	if nodeid.IsControl(in.NodeId) {
 		return f.openControlDir(cancel, in, out)
 	}
 	n := f.node(in.NodeId)
@@ -122,7 +123,7 @@ func (f *FS) readEntries(in *fuse.ReadIn, add addEntry) fuse.Status {
 		}
 		d.list(f, in.Offset, add)
 		return fuse.OK
-	case *controlListing:
+	case *fixedListing:
 		d.readDir(in.Offset, add)
 		return fuse.OK
 	}
@@ -159,7 +160,7 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 		}
 		ino, mode := n.Ino, fileType(n)
 		if f.isLockName(name) {
-			ino, mode = d.ino|lockBit, syscall.S_IFREG
+			ino, mode = d.ino|nodeid.LockFileBit, syscall.S_IFREG
 		}
 		if !add(fuse.DirEntry{Name: name, Ino: ino, Mode: mode, Off: d.next + 1}) {
 			return
@@ -193,9 +194,9 @@ func (d *dirHandle) dropView(f *FS, view *state.View) {
 	d.mu.Lock()
 	charge := memory.Charge{UID: d.charge.UID}
 	d.mu.Unlock()
-	var copied *controlListing
+	var copied *fixedListing
 	if chargeListing(f.host.Memory(), &charge, view, d.ino) == nil {
-		copied = &controlListing{(&dirHandle{ino: d.ino, view: view}).entries(f)}
+		copied = &fixedListing{(&dirHandle{ino: d.ino, view: view}).entries(f)}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -255,3 +256,17 @@ func (d *dirHandle) seek(offset uint64) {
 
 // ReleaseDir closes a directory.
 func (f *FS) ReleaseDir(in *fuse.ReleaseIn) { f.closeFile(f.handles.remove(in.Fh)) }
+
+// fixedListing is a listing whose entries do not change: an open directory of .lockfs, or the copy that
+// a dirHandle has made. An entry without a name is left out.
+type fixedListing struct{ entries []fuse.DirEntry }
+
+func (l *fixedListing) readDir(offset uint64, add addEntry) {
+	for i := offset; i < uint64(len(l.entries)); i++ {
+		e := l.entries[i]
+		e.Off = i + 1
+		if e.Name != "" && !add(e) {
+			return
+		}
+	}
+}

@@ -4,6 +4,9 @@ import (
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/rights"
 )
 
 // This file answers the requests that need a permission, for a mount with restrictions. Requests with a handle need none: the OPEN has
@@ -11,7 +14,7 @@ import (
 
 // Lookup checks the names below .lockfs, which the kernel does not cache.
 func (r restrictedFS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
-	if isControl(h.NodeId) {
+	if nodeid.IsControl(h.NodeId) {
 		if st := r.check(h, h.NodeId, mayExecute); st != fuse.OK {
 			return st
 		}
@@ -143,7 +146,7 @@ func (r restrictedFS) checkXattrChange(h *fuse.InHeader) fuse.Status {
 	if r.isReadOnly(h, h.NodeId) {
 		return readOnlyStatus
 	}
-	if n := r.host.View().Node(h.NodeId); r.isSquashed(h.Uid) && isSticky(n) && h.Uid != n.UID {
+	if n := r.host.View().Node(h.NodeId); r.isSquashed(h.Uid) && rights.IsSticky(n) && h.Uid != n.UID {
 		return fuse.EPERM
 	}
 	return r.check(h, h.NodeId, mayChange)

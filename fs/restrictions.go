@@ -5,6 +5,11 @@ import (
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
 )
 
 // Restrictions limit what programs may do through one mount, as NFS's exports do. The zero value limits nothing. A mount with any
@@ -35,6 +40,14 @@ func (r Restrictions) String() string {
 // isSquashed reports whether requests of a user may come from a user that the restrictions have replaced.
 func (r *Restrictions) isSquashed(uid uint32) bool {
 	return (r.SquashRoot || r.SquashAll) && uid == r.UID
+}
+
+// groupsOf returns the supplementary groups of a caller. The user that replaces others has none.
+func (r *Restrictions) groupsOf(c *lockd.Call) ([]uint32, error) {
+	if r.isSquashed(c.UID) {
+		return nil, nil
+	}
+	return process.Groups(c.PID)
 }
 
 // replaceUser replaces the user of a request.
@@ -121,20 +134,14 @@ func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.St
 // reaches reports whether the user of a request may search the directories above a node. A removed node has none.
 func (r restrictedFS) reaches(h *fuse.InHeader, node uint64) bool {
 	ino := r.inoOf(node)
-	if isControl(node) {
-		switch c, _ := r.controlIDs.get(node); c := c.(type) {
-		case lockDir:
-			ino = c.ino
-		case lockFile:
-			ino = c.dir.ino
-		case treeDir:
-			ino = c.ino
-		default:
+	if nodeid.IsControl(node) {
+		var ok bool
+		if ino, ok = r.control.Resource(node); !ok {
 			return true
 		}
 	}
 	n := r.host.View().Node(ino)
-	return n == nil || n.IsUnlinked() || r.visibilityOf(r.call(h, nil)).reaches(ino)
+	return n == nil || n.IsUnlinked() || r.rights.VisibilityOf(r.call(h, nil)).CanStat(ino)
 }
 
 // classBits returns the permission bits that apply to the user of a request.
@@ -158,7 +165,7 @@ func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) f
 	}
 	view := r.host.View()
 	n, parent := view.Lookup(dir, removed), view.Node(dir)
-	if n != nil && isSticky(parent) && h.Uid != n.UID && h.Uid != parent.UID {
+	if n != nil && rights.IsSticky(parent) && h.Uid != n.UID && h.Uid != parent.UID {
 		return fuse.EPERM
 	}
 	return fuse.OK
@@ -166,7 +173,7 @@ func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) f
 
 // isReadOnly reports whether a request must not change a node. A write to a file of .lockfs is no change.
 func (r restrictedFS) isReadOnly(h *fuse.InHeader, node uint64) bool {
-	return r.ReadOnly && !isControl(node) && !r.isDaemonThread(h)
+	return r.ReadOnly && !nodeid.IsControl(node) && !r.isDaemonThread(h)
 }
 
 // checkSetAttr returns the error if the user may not change attributes.
@@ -201,11 +208,8 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 // checkOpen returns the error if the user may not open a file in this way. An owner may always, as on NFS: open(2) with O_CREAT permits more
 // than the permission bits of the file that it makes, and the owner could change these.
 func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
-	if isControl(in.NodeId) {
-		switch c, _ := r.controlIDs.get(in.NodeId); c.(type) {
-		case commandFile, snapshotFile:
-			return fuse.EACCES
-		}
+	if nodeid.IsControl(in.NodeId) && r.control.IsAdministrative(in.NodeId) {
+		return fuse.EACCES
 	}
 	need := [4]uint32{mayList, mayChange, mayList | mayChange, mayList | mayChange}[in.Flags&syscall.O_ACCMODE]
 	if in.Flags&syscall.O_TRUNC != 0 {

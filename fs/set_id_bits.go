@@ -4,6 +4,7 @@ import (
 	"syscall"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
@@ -19,7 +20,7 @@ func (f *FS) dropSetIDBits(c *lockd.Call, ino uint64) syscall.Errno {
 		return 0
 	}
 	perm := n.Perm &^ syscall.S_ISUID
-	if perm&syscall.S_IXGRP != 0 || !f.visibilityOf(c).user.isInGroup(n.GID) {
+	if perm&syscall.S_IXGRP != 0 || !f.rights.VisibilityOf(c).User.IsInGroup(n.GID) {
 		perm &^= syscall.S_ISGID
 	}
 	if perm == n.Perm {
@@ -38,4 +39,12 @@ func (f *FS) dropSetIDBits(c *lockd.Call, ino uint64) syscall.Errno {
 func dropsOnlySetIDBits(oldMode, newMode uint32) bool {
 	changed := (oldMode ^ newMode) & 0o7777
 	return changed != 0 && changed&^(oldMode&(syscall.S_ISUID|syscall.S_ISGID)) == 0
+}
+
+// Public reports whether every user with access to the mount could stat a node.
+func (f *FS) Public(ino uint64) bool { return f.rights.PublicVisibility().CanStat(ino) }
+
+// PublicCycle reports whether every user with access to the mount could stat all resources of a deadlock.
+func (f *FS) PublicCycle(c *state.DeadlockRecord) bool {
+	return f.rights.PublicVisibility().CanStatAll(c)
 }

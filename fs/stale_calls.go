@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/internal/inotify"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -211,8 +212,8 @@ func (c staleCall) foundNoName() bool { return c.lookups[1].ino == 0 }
 // removedNode returns a node that was removed, if the request may still use it: the node is open here, or the caller's call is repeated and
 // found it by name. Otherwise it returns nil and the answer is ESTALE.
 func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
-	f.host.AwaitObservers(func() { f.park(h) }) // openNodes may not have been told of the removal yet
-	if n := f.openNodes.removedNode(ino); n != nil {
+	f.host.AwaitObservers(func() { f.park(h) }) // opennodes.Table may not have been told of the removal yet
+	if n := f.openNodes.Removed(ino); n != nil {
 		return n
 	}
 	return f.nodeOfStaleCall(h, ino)
@@ -223,7 +224,7 @@ func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
 // inotify_add_watch(2) checks the permissions after its path walk, and the kernel does not repeat that call. So it gets the removed node at
 // once, as on a local disk. The node has no link, which makes the kernel raise IN_DELETE_SELF for the new watch.
 func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
-	ino := resourceOf(h.NodeId)
+	ino := nodeid.Resource(h.NodeId)
 	if n := f.removedNode(h, ino); n != nil {
 		return n, 0
 	}
@@ -235,7 +236,7 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 		return nil, syscall.ESTALE
 	}
 	f.staleCalls.remove(h.Pid)()
-	if n := f.openNodes.removedOrRecent(ino); n != nil {
+	if n := f.openNodes.RemovedOrRecent(ino); n != nil {
 		return n, 0
 	}
 	return nil, syscall.ENOENT
@@ -248,7 +249,7 @@ func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 		if n := f.node(ino); n != nil { // an orphan
 			return n
 		}
-		return f.openNodes.removedOrRecent(ino)
+		return f.openNodes.RemovedOrRecent(ino)
 	}
 	f.staleCalls.add(h.Pid)
 	return nil

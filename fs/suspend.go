@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/controldir"
 )
 
 // Suspend stops the given mounts, which must be all of a host, so that another daemon can take them over. Programs notice nothing but a
@@ -28,7 +29,9 @@ func Suspend(ctx context.Context, mounts []*Mounted) (err error) {
 		return nil
 	}
 	// A command may take long, so the requests go on until it has ended.
-	if err := each(func(f *FS) error { return awaitClosing(ctx, &f.commands, "a command to the daemon still runs") }); err != nil {
+	if err := each(func(f *FS) error {
+		return awaitOperations(ctx, f.control.CommandsDone(), "a command to the daemon still runs")
+	}); err != nil {
 		return err
 	}
 	loops := make([]*conn.Loop, len(mounts))
@@ -43,15 +46,15 @@ func Suspend(ctx context.Context, mounts []*Mounted) (err error) {
 		return err
 	}
 	return each(func(f *FS) error {
-		if err := awaitClosing(ctx, &f.commands, "a command to the daemon still runs"); err != nil {
+		if err := awaitOperations(ctx, f.control.CommandsDone(), "a command to the daemon still runs"); err != nil {
 			return err
 		}
-		if err := awaitClosing(ctx, &f.hostMounts.closing, "the value of a closed file is not committed"); err != nil {
+		if err := awaitOperations(ctx, f.hostMounts.closing.AllDone(), "the value of a closed file is not committed"); err != nil {
 			return err
 		}
 		for _, file := range f.handles.all() {
-			if s, ok := file.(*snapshotStream); ok {
-				if err := s.buffer(ctx); err != nil {
+			if s, ok := file.(*controldir.SnapshotStream); ok {
+				if err := s.ReadAhead(ctx); err != nil {
 					return err
 				}
 			}
@@ -60,9 +63,9 @@ func Suspend(ctx context.Context, mounts []*Mounted) (err error) {
 	})
 }
 
-// awaitClosing waits for operations that continue after the program's call.
-func awaitClosing(ctx context.Context, operations *closingFiles, obstacle string) error {
-	done := operations.allDone()
+// awaitOperations waits for operations that continue after the program's call. done is nil if there
+// are none.
+func awaitOperations(ctx context.Context, done <-chan struct{}, obstacle string) error {
 	if done == nil {
 		return nil
 	}

@@ -2,16 +2,23 @@ package fs
 
 import (
 	"fmt"
-	"io"
 	"syscall"
 	"time"
 
+	"github.com/lockfs/lockfs/fs/internal/alias"
+	"github.com/lockfs/lockfs/fs/internal/byterange"
 	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/controldir"
+	"github.com/lockfs/lockfs/fs/internal/dlmfs"
+	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/opennodes"
+	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
-	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -80,10 +87,10 @@ func (f *FS) resumeEvents() {
 			if file.isNoticedBlocking() {
 				f.hostMounts.raiseBlocking(file)
 			}
-		case *noticeStream:
-			file.waiters.Wake(f.loop)
-		case *commandStream:
-			file.waiters.Wake(f.loop)
+		case *virtualfile.NoticeStream:
+			file.WakePollers()
+		case *controldir.CommandStream:
+			file.WakePollers()
 		}
 	}
 }
@@ -96,29 +103,27 @@ func (h *handle) isNoticedBlocking() bool {
 
 func (f *FS) importState(h Handover) {
 	f.hostMounts.previous = f.host.View()
-	f.knownDirs.formerEnd = f.host.View().NextIno()
-	f.knownDirs.absentNames.formerEnd = f.host.Now() + maxValid + absentMargin
+	f.knownDirs.AddAllBelow(f.host.View().NextIno())
+	f.absentNames.AddAll(f.host.Now(), maxValid)
 	f.validFor() // the queue of invalidations learns for how long the replies of the former daemon are cached
 	f.stagedCount.Store(h.LastStaged)
 	for _, a := range h.Aliases {
-		node := aliasNode{alias{kind: aliasKind(a.Kind), mode: a.Mode, wait: a.Wait, flags: a.Flags}, a.Node}
+		node := aliasNode{alias.Alias{Kind: alias.Kind(a.Kind), Mode: a.Mode, Wait: a.Wait, Flags: a.Flags}, a.Node}
 		if a.Async {
-			node.flags |= ioc.Async
+			node.Flags |= ioc.Async
 		}
-		f.aliases.restore(a.ID, node, a.Lookups)
+		f.aliases.Restore(a.ID, node, a.Lookups)
 	}
-	f.aliases.last = h.LastAlias
+	f.aliases.RestoreCounter(h.LastAlias)
 	for _, x := range h.ControlNodes {
-		if n := f.importControlNode(x); n != nil {
-			f.controlIDs.restore(x.ID, n, x.Lookups)
-		}
+		f.control.ImportNode(controldir.NodeHandover(x))
 	}
-	f.controlIDs.last = h.LastControl
+	f.control.ImportNodeCounter(h.LastControl)
 	for _, o := range h.RangeOwners {
-		f.rangeOwners.noteGrant(rangeOwner{o.Ino, o.Owner}, rangeGrant{o.Session, o.PID})
+		f.rangeOwners.NoteGrant(byterange.Owner{Ino: o.Ino, ID: o.Owner}, byterange.Grant{Session: o.Session, PID: o.PID})
 	}
 	for _, x := range h.DlmfsNames {
-		f.hostMounts.dlmfsNames.restore(x)
+		f.hostMounts.dlmfsNames.Restore(dlmfs.NameHandover(x))
 	}
 	files := make(map[uint64]handleSlot, len(h.Files))
 	for _, x := range h.Files {
@@ -126,11 +131,11 @@ func (f *FS) importState(h Handover) {
 	}
 	f.handles.restore(h.FileUses, files)
 	for _, x := range h.Removed {
-		f.openNodes.noteEnd(endedNode{importNode(x.Node), x.Index})
+		f.openNodes.NoteEnd(opennodes.EndedNode{Node: importNode(x.Node), Index: x.Index})
 	}
 	f.staleCalls.restore(f.host, h.StaleCalls)
 	for _, node := range h.StaleSizes {
-		f.staleSizes.add(node, func() bool { return f.openNodes.isOpen(f.inoOf(node)) })
+		f.staleSizes.add(node, func() bool { return f.openNodes.IsOpen(f.inoOf(node)) })
 	}
 	if f.raiser != nil {
 		f.raiser.Import(h.Inotify)
@@ -139,10 +144,10 @@ func (f *FS) importState(h Handover) {
 
 // inoOf returns the inode number of the resource behind any node id of the tree.
 func (f *FS) inoOf(node uint64) uint64 {
-	if a, ok := f.aliases.get(node); ok {
+	if a, ok := f.aliases.Get(node); ok {
 		node = a.node
 	}
-	return resourceOf(node)
+	return nodeid.Resource(node)
 }
 
 // importFile returns an open file of the daemon before.
@@ -151,37 +156,37 @@ func (f *FS) importFile(x FileHandover) openFile {
 	case x.Handle != nil:
 		return f.importHandle(x.Handle, x.UID)
 	case x.Dir != nil && x.Dir.Ino == 0:
-		return &controlListing{x.Dir.Entries}
+		return &fixedListing{x.Dir.Entries}
 	case x.Dir != nil:
 		return f.importDir(x.Dir, x.UID)
 	case x.Text != nil:
-		return &textFile{x.Text.Text}
+		return &virtualfile.Text{Bytes: x.Text.Text}
 	case x.Stream != nil:
-		return f.importStream(x.Stream)
+		return f.notices.Import(x.Stream)
 	case x.Command != nil:
-		return f.importCommand(x.Command)
+		return f.control.ImportCommand(x.Command)
 	case x.Snapshot != nil:
-		return importSnapshot(x.Snapshot)
+		return controldir.ImportSnapshot(x.Snapshot)
 	}
-	return &textFile{} // of a kind that this version does not know
+	return &virtualfile.Text{} // of a kind that this version does not know
 }
 
 func (f *FS) importHandle(x *HandleHandover, uid uint32) *handle {
-	h := &handle{fs: f, ino: x.Ino, openKind: openKindOf(uint32(x.Flags)), rights: rights(x.Rights), holder: x.Holder, ownMode: x.OwnMode}
+	h := &handle{fs: f, ino: x.Ino, openKind: openKindOf(x.Flags), rights: rights.Set(x.Rights), holder: x.Holder, ownMode: x.OwnMode}
 	h.describeLock(x.Node, x.Thread, x.Opened)
 	h.lock.OpenerUID = uid
-	f.host.NoteHeirClose(&h.lock)                           // the daemon before may have seen one
-	f.openNodes.add(x.Ino, uid, h.rights.include(mayWrite)) // the access mode is not handed over
-	if h.rights.include(barred) {
-		f.openNodes.countBarred(x.Ino, 1)
+	f.host.NoteHeirClose(&h.lock)                               // the daemon before may have seen one
+	f.openNodes.Add(x.Ino, uid, h.rights.Include(rights.Write)) // the access mode is not handed over
+	if h.rights.Include(rights.LocksBarred) {
+		f.openNodes.CountBarred(x.Ino, 1)
 	}
 	if len(x.Pieces) == 0 && len(x.NewValue) > 0 {
 		x.Pieces = partialValues{{Bytes: x.NewValue}}
 	}
 	if x.Batch != nil {
 		w := h.ensureWork()
-		w.batch, w.pieces, w.rangeOwners = importBatch(x.Batch), x.Pieces, x.RangeOwners
-		if h.work.state() != batchNone {
+		w.draft, w.pieces, w.rangeOwners = draft.Import((*draft.Handover)(x.Batch)), x.Pieces, x.RangeOwners
+		if h.work.draftState() != draft.None {
 			f.writingHandles.add(h)
 		}
 	}
@@ -209,70 +214,13 @@ func (f *FS) importHandle(x *HandleHandover, uid uint32) *handle {
 	return h
 }
 
-func importBatch(x *BatchHandover) batch {
-	b := batch{
-		state: batchState(x.State), base: x.Base, beforeLock: x.BeforeLock, data: x.Data, failure: syscall.Errno(x.Errno), writers: x.Writers,
-		unknownWriter: x.UnknownWriter,
-	}
-	if x.HasTime {
-		b.mtime = &x.Time
-	}
-	return b
-}
-
 func (f *FS) importDir(x *DirHandover, uid uint32) *dirHandle {
 	d := &dirHandle{ino: x.Ino, opener: x.Thread, opened: x.Opened, lockID: x.LockID, charge: memory.Charge{UID: uid}}
 	if x.Entries != nil {
-		d.copied = &controlListing{x.Entries}
+		d.copied = &fixedListing{x.Entries}
 		f.host.Memory().Set(&d.charge, d.copied.size())
 	}
 	return d
-}
-
-func (f *FS) importStream(x *StreamHandover) *noticeStream {
-	reader := opener{uid: x.UID, gid: x.GID, groups: func() []uint32 { return x.Groups }}
-	s := &noticeStream{fs: f, ino: x.Ino, reader: reader, block: !x.NonBlocking, rest: x.Rest}
-	s.waiters.NotePoll(x.PollKey, conn.PollScheduleNotify)
-	s.subscription = f.host.ImportSubscription(s.filter(), x.Subscription)
-	return s
-}
-
-func (f *FS) importCommand(x *CommandHandover) *commandStream {
-	s := &commandStream{fs: f, block: !x.NonBlocking, run: f.options.Control}
-	if x.IsHistory {
-		s = f.newHistoryStream(!x.NonBlocking, opener{uid: x.UID, gid: x.GID, groups: func() []uint32 { return x.Groups }})
-	}
-	s.line = x.Line
-	s.waiters.NotePoll(x.PollKey, conn.PollScheduleNotify)
-	if x.HasAnswer {
-		s.command = &runningCommand{done: make(chan struct{}), answer: s.chargeAnswer(x.Answer)}
-		close(s.command.done)
-	}
-	return s
-}
-
-func importSnapshot(x *SnapshotHandover) *snapshotStream {
-	s := &snapshotStream{pieces: make(chan []byte), closed: make(chan struct{}), rest: x.Rest, offset: x.Offset}
-	if x.Failed {
-		s.err = io.ErrUnexpectedEOF
-	}
-	close(s.pieces)
-	return s
-}
-
-// restore takes over a name of the daemon before, unless another mount of the host has done so.
-func (d *dlmfsNames) restore(x DlmfsNameHandover) {
-	d.mu.Lock()
-	if d.names[x.Ino] != nil {
-		d.mu.Unlock()
-		return
-	}
-	n := &dlmfsName{removed: x.Removed, removals: x.Removals}
-	d.names[x.Ino] = n
-	d.mu.Unlock()
-	if x.Lock.Held.Mode != queue.None || x.Lock.Lost {
-		d.host.ImportLock(&n.lock, x.Ino, x.Lock)
-	}
 }
 
 // restore takes over the calls of the daemon before.

@@ -8,6 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/internal/inotify"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -123,13 +125,13 @@ func (f *FS) existsErrno(h *fuse.InHeader) syscall.Errno {
 // mayOpenExisting reports whether a caller that wants to make a file may get an existing one instead. The kernel takes it for a new file
 // and checks no permission, so the caller needs all rights.
 func (f *FS) mayOpenExisting(h *fuse.InHeader, n *state.Node) bool {
-	return !n.Dir && !n.Symlink && f.rightsFor(f.call(h, nil), n, 0) == mayAll
+	return !n.Dir && !n.Symlink && f.rights.OnFile(f.call(h, nil), n, 0) == rights.All
 }
 
 // Unlink removes a file. In a view with orphans a file that is open here continues to exist without a name until its last close.
 func (f *FS) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	if isControl(h.NodeId) {
-		return f.revokeLock(f.call(h, cancel), h.NodeId, name)
+	if nodeid.IsControl(h.NodeId) {
+		return status(f.control.Revoke(f.call(h, cancel), h.NodeId, name), forTree)
 	}
 	if f.rules.hasDomains {
 		return f.removeDlmfsName(h, name, false)
@@ -164,7 +166,7 @@ func (f *FS) retryBusy(h *fuse.InHeader, names []inotify.Name, operation func() 
 		}
 	}
 	waited := f.awaitOtherMounts(f.call(h, nil), files...)
-	if f.hostMounts.dlmfsNames.releaseUnused(files) || waited {
+	if f.hostMounts.dlmfsNames.ReleaseUnused(files) || waited {
 		return operation()
 	}
 	return st
@@ -288,10 +290,10 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 // checkName returns the error for names that cannot be made, removed or renamed: EINVAL for aliases, valid or not, and EPERM for lock
 // files and .lockfs.
 func (f *FS) checkName(parent uint64, name string) syscall.Errno {
-	if isControl(parent) || f.isLockName(name) || parent == rootIno && name == controlName {
+	if nodeid.IsControl(parent) || f.isLockName(name) || parent == rootIno && name == controlName {
 		return syscall.EPERM
 	}
-	if _, a, _ := f.parseAliasIn(parent, name); a.kind != 0 {
+	if _, a, _ := f.parseAliasIn(parent, name); a.Kind != 0 {
 		return syscall.EINVAL
 	}
 	if uint64(len(name)) > f.host.View().Limits().NameLen {

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 )
 
 func TestMakeRefuses(t *testing.T) {
@@ -86,7 +88,7 @@ func TestLookups(t *testing.T) {
 		{"none", fuse.OK, 0, true, false}, // absence is kept too
 		{"none@ex", fuse.ENOENT, 0, false, false},
 		{"a@ex", fuse.OK, 0, false, true},
-		{".lock", fuse.OK, rootIno | lockBit, true, false},
+		{".lock", fuse.OK, rootIno | nodeid.LockFileBit, true, false},
 		{".lock@pr", fuse.OK, 0, false, true},
 		{"a@pr,wait=no", fuse.EINVAL, 0, false, false},
 		{"a@zz", fuse.OK, 0, true, false},
@@ -99,7 +101,7 @@ func TestLookups(t *testing.T) {
 		if got := out.EntryTimeout() > 0; got != test.kept {
 			t.Errorf("lookup %s: kept for %v", test.name, out.EntryTimeout())
 		}
-		if IsAlias(out.NodeId) != test.alias || !test.alias && out.NodeId != test.node {
+		if nodeid.IsAlias(out.NodeId) != test.alias || !test.alias && out.NodeId != test.node {
 			t.Errorf("lookup %s: node id %#x", test.name, out.NodeId)
 		}
 		if test.alias {
@@ -111,16 +113,14 @@ func TestLookups(t *testing.T) {
 				t.Errorf("lookup %s once more: %v, node id %#x", test.name, st, out.NodeId)
 			}
 			r.lock.Forget(id, 1)
-			if _, known := r.lock.aliases.get(id); !known {
+			if _, known := r.lock.aliases.Get(id); !known {
 				t.Errorf("%s was dropped before its last LOOKUP was forgotten", test.name)
 			}
 			r.lock.Forget(id, 1)
 			r.open(r.lock, out.NodeId, syscall.O_RDONLY, 0, fuse.Status(syscall.ESTALE))
 		}
 	}
-	if left := len(r.lock.aliases.nodes) + len(r.lock.aliases.ids); left != 0 {
-		t.Errorf("%d aliases left", left)
-	}
+	r.lock.aliases.Each(func(id uint64, _ aliasNode, _ uint64) { t.Errorf("alias %#x is left", id) })
 }
 
 // TestListingWithAttributes checks that a listing comes with the present attributes of its entries, and without any for entries that were
@@ -209,7 +209,7 @@ func TestListing(t *testing.T) {
 
 func TestLockFileAttributes(t *testing.T) {
 	r := newRig(t)
-	node := rootIno | lockBit
+	node := rootIno | nodeid.LockFileBit
 	set := fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: header(node, 0), Valid: fuse.FATTR_MODE, Mode: 0o600}}
 	r.wantStatus("chmod .lock", r.lock.SetAttr(nil, &set, new(fuse.AttrOut)), fuse.EPERM)
 	set.Valid, set.NodeId = fuse.FATTR_MODE, rootIno
@@ -242,7 +242,7 @@ func TestErrorsLeaveNothingOpen(t *testing.T) {
 	if n := len(r.lock.handles.all()); n != 1 {
 		t.Errorf("%d handles", n)
 	}
-	if r.posix.openNodes.isOpen(12345) {
+	if r.posix.openNodes.IsOpen(12345) {
 		t.Error("a failed open counts")
 	}
 	r.release(r.lock, held)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"syscall"
 
+	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -26,10 +27,10 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 	case v.Size > ioc.MaxUpdateSize:
 		return syscall.E2BIG
 	}
-	if errno := h.lockTurn.take(c, false); errno != 0 { // the lock keeps its mode
+	if errno := h.lockTurn.Enter(c, false); errno != 0 { // the lock keeps its mode
 		return errno
 	}
-	defer h.lockTurn.leave()
+	defer h.lockTurn.Leave()
 	switch {
 	case h.isLost(0):
 		return syscall.EIO
@@ -95,7 +96,7 @@ func (h *handle) prepareUpdate(c *lockd.Call, u ioc.Update) (op *statepb.Update,
 		return nil, 0, syscall.ENOTDIR
 	case h.fs.rules.hasDomains:
 		return nil, 0, syscall.EPERM
-	case !h.fs.visibilityOf(c).user.maySearch(ownershipOf(dir)):
+	case !h.fs.rights.VisibilityOf(c).User.MaySearch(dir):
 		return nil, 0, syscall.EACCES
 	}
 	op = &statepb.Update{Dir: dir.Ino, Perm: u.Perm, Uid: c.UID, Gid: c.GID}
@@ -123,9 +124,9 @@ func (f *FS) prepareFileUpdate(c *lockd.Call, v *state.View, dir *state.Node, fi
 	if errno := f.checkName(dir.Ino, file.Name); errno != 0 {
 		return nil, errno
 	}
-	part, needed := &statepb.FileUpdate{Name: []byte(file.Name)}, mayRead
+	part, needed := &statepb.FileUpdate{Name: []byte(file.Name)}, rights.Read
 	if file.SetsValue {
-		part.Value, needed = file.Value, mayWrite
+		part.Value, needed = file.Value, rights.Write
 	}
 	if file.ChecksGeneration {
 		part.Generation = &file.Generation
@@ -134,7 +135,7 @@ func (f *FS) prepareFileUpdate(c *lockd.Call, v *state.View, dir *state.Node, fi
 	if n := v.Lookup(dir.Ino, file.Name); n != nil {
 		part.Ino, decisive = n.Ino, n
 	}
-	if f.rightsFor(c, decisive, 0)&needed == 0 {
+	if f.rights.OnFile(c, decisive, 0)&needed == 0 {
 		return nil, syscall.EACCES
 	}
 	return part, errno(v.CheckFileUpdate(dir.Ino, part).Err(), forTree)

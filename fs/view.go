@@ -37,7 +37,7 @@ type viewRules struct {
 
 	openModes     [3]queue.Mode // lock that a plain open takes, by access mode: O_RDONLY, O_WRONLY, O_RDWR
 	busyErrno     syscall.Errno // of an open with O_NONBLOCK whose lock is busy
-	commitsAtOnce bool          // each write commits at once to the newest value, without a lock; false: writes go to a batch
+	commitsAtOnce bool          // each write commits at once to the newest value, without a lock; false: writes go to a draft
 	hasOrphans    bool          // a file can be removed while it is open
 	hasLinks      bool          // links can be made, and symbolic links are followed
 	hasAliases    bool          // a name like orders@ex asks for something of orders, unless a file has this very name
@@ -56,7 +56,7 @@ type viewRules struct {
 type truncation uint8
 
 const (
-	truncateInBatch truncation = iota // O_TRUNC and ftruncate(2) go to the batch, truncate(2) by path is EACCES
+	truncateInDraft truncation = iota // O_TRUNC and ftruncate(2) go to the draft, truncate(2) by path is EACCES
 	truncateAtOnce                    // each commits at once
 	ignoreTruncate                    // all are ignored, as by dlmfs_file_setattr
 )
@@ -68,7 +68,7 @@ var rulesByView = [...]viewRules{
 		hasLockFiles: true,
 		openModes:    [3]queue.Mode{queue.None, queue.PW, queue.EX},
 		busyErrno:    syscall.EAGAIN,
-		truncate:     truncateInBatch,
+		truncate:     truncateInDraft,
 		fullErrno:    syscall.EFBIG,
 	},
 	ViewPosix: {

@@ -5,15 +5,17 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/draft"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Write writes to the handle's batch, which is committed later (commit.go). In a view without batches it commits at once.
+// Write writes to the handle's draft, which is committed later (commit.go). In a view without drafts it commits at once.
 func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	file := f.handles.get(in.Fh)
-	if w, ok := file.(writableVirtualFile); ok {
-		n, errno := w.write(data)
+	if w, ok := file.(virtualfile.WritableFile); ok {
+		n, errno := w.Write(data)
 		return uint32(n), fuse.Status(errno)
 	}
 	h, ok := file.(*handle)
@@ -37,10 +39,10 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 		if atEnd { // as dlmfs_file_open: O_APPEND makes no sense for a value block
 			off, atEnd = 0, false
 		}
-		if off >= uint64(limit.size) {
-			return 0, fuse.Status(limit.errno)
+		if off >= uint64(limit.Size) {
+			return 0, fuse.Status(limit.Errno)
 		}
-		data = data[:min(len(data), limit.size-int(off))]
+		data = data[:min(len(data), limit.Size-int(off))]
 	}
 	if h.fs.rules.commitsAtOnce {
 		return h.writeAtOnce(h.fs.call(&in.InHeader, cancel), writeOwner(in), writtenBytes{off, atEnd, data}, limit)
@@ -54,14 +56,14 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 		return 0, fuse.Status(syscall.ESTALE)
 	}
 	h.fs.writingHandles.add(h)
-	b := &h.ensureWork().batch
-	b.begin(n.Value, n.Generation)
-	b.addWriter(in.LockOwner, in.WriteFlags&fuse.WRITE_LOCKOWNER != 0)
-	errno := b.write(data, off, atEnd, limit)
-	if err := h.fs.host.CheckSpace(n, len(b.data)); errno == 0 && err != nil {
-		errno = b.fail(commitErrno(err)) // at once, because shells ignore an error of the close
+	d := &h.ensureWork().draft
+	d.Begin(n.Value, n.Generation)
+	d.AddWriter(in.LockOwner, in.WriteFlags&fuse.WRITE_LOCKOWNER != 0)
+	errno := d.Write(data, off, atEnd, limit)
+	if err := h.fs.host.CheckSpace(n, d.Len()); errno == 0 && err != nil {
+		errno = d.Fail(commitErrno(err)) // at once, because shells ignore an error of the close
 	}
-	if errno = h.chargeBatch(errno); errno != 0 {
+	if errno = h.chargeDraft(errno); errno != 0 {
 		h.refreshSize()
 		return 0, fuse.Status(errno)
 	}
@@ -84,13 +86,13 @@ type writtenBytes struct {
 }
 
 // writeAtOnce commits a write to the newest value.
-func (h *handle) writeAtOnce(c *lockd.Call, owner uint64, w writtenBytes, limit valueLimit) (uint32, fuse.Status) {
+func (h *handle) writeAtOnce(c *lockd.Call, owner uint64, w writtenBytes, limit draft.Limit) (uint32, fuse.Status) {
 	commit := &statepb.Commit{}
 	switch {
 	case w.atEnd:
 		commit.Change = &statepb.Commit_Append{Append: w.data}
-	case w.off > uint64(limit.size) || uint64(len(w.data)) > uint64(limit.size)-w.off:
-		return 0, fuse.Status(limit.errno)
+	case w.off > uint64(limit.Size) || uint64(len(w.data)) > uint64(limit.Size)-w.off:
+		return 0, fuse.Status(limit.Errno)
 	default:
 		commit.Change = &statepb.Commit_Write{Write: &statepb.Write{Offset: w.off, Bytes: w.data}}
 	}
@@ -122,7 +124,7 @@ func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, owner ui
 	}
 }
 
-// resize answers ftruncate(2) in a view with batches.
+// resize answers ftruncate(2) in a view with drafts.
 func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status {
 	if errno := h.checkWrite(resizeOwner(in)); errno != 0 {
 		return fuse.Status(errno)
@@ -136,10 +138,10 @@ func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status 
 		return fuse.Status(syscall.ESTALE)
 	}
 	h.fs.writingHandles.add(h)
-	b := &h.ensureWork().batch
-	b.begin(n.Value, n.Generation)
-	b.addWriter(in.LockOwner, in.Valid&fuse.FATTR_LOCKOWNER != 0)
-	return fuse.Status(h.chargeBatch(b.resize(in.Size, h.writeLimit())))
+	d := &h.ensureWork().draft
+	d.Begin(n.Value, n.Generation)
+	d.AddWriter(in.LockOwner, in.Valid&fuse.FATTR_LOCKOWNER != 0)
+	return fuse.Status(h.chargeDraft(d.Resize(in.Size, h.writeLimit())))
 }
 
 // resizeOwner returns the owner of byte-range locks that an ftruncate(2) names, 0 if it names none.
@@ -150,7 +152,7 @@ func resizeOwner(in *fuse.SetAttrIn) uint64 {
 	return in.LockOwner
 }
 
-// resizeAtOnce answers ftruncate(2) in a view without batches.
+// resizeAtOnce answers ftruncate(2) in a view without drafts.
 func (h *handle) resizeAtOnce(c *lockd.Call, in *fuse.SetAttrIn) fuse.Status {
 	owner := resizeOwner(in)
 	return status(h.commitAtOnce(c, owner, &statepb.Commit{Change: &statepb.Commit_Truncate{Truncate: in.Size}}), forTree)

@@ -10,6 +10,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/duration"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -66,8 +68,8 @@ func (f *FS) newestToken(ino uint64) (newest uint64) {
 // xattrNode returns the node whose extended attributes a request means: for an alias those of its file. It returns nil if there is none.
 func (f *FS) xattrNode(h *fuse.InHeader) *state.Node {
 	node := h.NodeId
-	if IsAlias(node) {
-		a, ok := f.aliases.get(node)
+	if nodeid.IsAlias(node) {
+		a, ok := f.aliases.Get(node)
 		if !ok {
 			return nil
 		}
@@ -76,18 +78,18 @@ func (f *FS) xattrNode(h *fuse.InHeader) *state.Node {
 	if n := f.node(node); n != nil {
 		return n
 	}
-	return f.removedNode(h, resourceOf(node))
+	return f.removedNode(h, nodeid.Resource(node))
 }
 
 // hasXattrRights reports whether the caller has rights on the node of a request for an extended
 // attribute. The kernel has checked them, except for an alias: its permission bits say who may open
 // it, and nothing else.
-func (f *FS) hasXattrRights(h *fuse.InHeader, n *state.Node, need rights) bool {
-	if !IsAlias(h.NodeId) {
+func (f *FS) hasXattrRights(h *fuse.InHeader, n *state.Node, need rights.Set) bool {
+	if !nodeid.IsAlias(h.NodeId) {
 		return true
 	}
-	a, ok := f.aliases.get(h.NodeId)
-	return ok && f.rightsFor(f.call(h, nil), n, a.neededRights()).include(need)
+	a, ok := f.aliases.Get(h.NodeId)
+	return ok && f.rights.OnFile(f.call(h, nil), n, a.NeededRights()).Include(need)
 }
 
 // GetXAttr reads an attribute. For other namespaces it returns EOPNOTSUPP: after that ls(1) asks for access control lists and security
@@ -96,7 +98,7 @@ func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []b
 	if !strings.HasPrefix(name, userPrefix) {
 		return 0, fuse.Status(syscall.EOPNOTSUPP)
 	}
-	if isControl(h.NodeId) {
+	if nodeid.IsControl(h.NodeId) {
 		return 0, fuse.ENOATTR
 	}
 	if st := f.linearize(h); st != fuse.OK {
@@ -119,7 +121,7 @@ func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []b
 			}
 		}
 	}
-	if !f.hasXattrRights(h, n, mayRead) {
+	if !f.hasXattrRights(h, n, rights.Read) {
 		return 0, fuse.EACCES
 	}
 	v, ok := n.Xattr(name)
@@ -139,7 +141,7 @@ func replyXattr(dest, value []byte) (uint32, fuse.Status) {
 
 // ListXAttr lists the attributes that programs have set.
 func (f *FS) ListXAttr(_ <-chan struct{}, h *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
-	if isControl(h.NodeId) {
+	if nodeid.IsControl(h.NodeId) {
 		return 0, fuse.OK
 	}
 	if st := f.linearize(h); st != fuse.OK {
@@ -213,21 +215,21 @@ func (f *FS) RemoveXAttr(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.
 }
 
 func (f *FS) changeXattr(h *fuse.InHeader, name string, command func(ino uint64) *statepb.Command) fuse.Status {
-	if isControl(h.NodeId) {
+	if nodeid.IsControl(h.NodeId) {
 		return fuse.EPERM
 	}
 	n := f.xattrNode(h)
 	if n == nil {
 		return fuse.Status(syscall.ESTALE)
 	}
-	if !f.hasXattrRights(h, n, mayWrite) {
+	if !f.hasXattrRights(h, n, rights.Write) {
 		return fuse.EACCES
 	}
 	if errno := checkXattr(h, n, name); errno != 0 {
 		return fuse.Status(errno)
 	}
 	c := f.call(h, nil)
-	if isLockFile(h.NodeId) {
+	if nodeid.IsLockFile(h.NodeId) {
 		c.Origin = nil // the attributes of the directory change too, and the kernel does not know that
 	}
 	err := f.whileKept(c, n.Ino, func() error {

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 )
 
 // Poller answers POLL requests, so that programs can wait for files by poll(2), select(2) and epoll(7).
@@ -57,3 +58,10 @@ func (l *Loop) answerPoll(request, reply []byte) []byte {
 	native.PutUint32(reply[outHeaderSize+4:], 0)
 	return reply[:size]
 }
+
+// The events of poll(2).
+const (
+	PollReadable = unix.POLLIN | 0x40   // POLLRDNORM
+	PollWritable = unix.POLLOUT | 0x100 // POLLWRNORM
+	PollLost     = unix.POLLERR | unix.POLLHUP
+)

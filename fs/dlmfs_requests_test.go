@@ -1,0 +1,77 @@
+package fs
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/lockd"
+)
+
+// TestNameReleasedDuringLookupLeavesNoLock releases a name, as a rename through another view does, just before its lock is requested.
+func TestNameReleasedDuringLookupLeavesNoLock(t *testing.T) {
+	r := newRig(t)
+	var domain fuse.EntryOut
+	r.wantStatus("mkdir", r.lock.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootIno}, Mode: 0o755}, "domain", &domain), fuse.OK)
+	ino, names := domain.NodeId, r.lock.hostMounts.dlmfsNames
+	names.Acquire(&lockd.Call{Park: func() { names.Release(ino) }}, ino, false)
+	if names.Has(ino) || names.IsInUse(ino) {
+		t.Errorf("the host has the name: %v, and a lock: %v", names.Has(ino), names.IsInUse(ino))
+	}
+}
+
+// makeDomain makes a domain of root through the view lock, with a file for each of the permissions. It is named after them, in octal.
+func (r *rig) makeDomain(perms ...uint32) (domain uint64) {
+	var out fuse.EntryOut
+	r.wantStatus("mkdir", r.lock.Mkdir(nil, &fuse.MkdirIn{InHeader: header(rootIno, 0), Mode: 0o755}, "domain", &out), fuse.OK)
+	domain = out.NodeId
+	for _, perm := range perms {
+		r.wantStatus("mknod", r.posix.Mknod(nil, &fuse.MknodIn{InHeader: header(domain, 0), Mode: perm}, fmt.Sprintf("%o", perm), &out), fuse.OK)
+	}
+	return domain
+}
+
+func TestOnlyWriterGivesTheHostAName(t *testing.T) {
+	r := newRig(t)
+	domain := r.makeDomain(0o600, 0o644, 0o666)
+	readOnly := New(Options{Host: r.host, View: ViewDlmfs, HostMounts: r.hostMounts, Restrictions: Restrictions{ReadOnly: true}})
+	t.Cleanup(readOnly.OnUnmount)
+	for _, c := range []struct {
+		fs       *FS
+		uid      uint32
+		parent   uint64
+		name     string
+		isCached bool
+		isKept   bool
+	}{
+		{fs: r.dlmfs, uid: 7, parent: rootIno, name: "domain"},
+		{fs: r.dlmfs, uid: 7, parent: domain, name: "600@pr"},
+		{fs: r.dlmfs, uid: 7, parent: domain, name: "644"},
+		{fs: readOnly, parent: domain, name: "666", isCached: true},
+		{fs: r.dlmfs, uid: 7, parent: domain, name: "666", isCached: true, isKept: true},
+	} {
+		h, out := header(c.parent, c.uid), fuse.EntryOut{}
+		r.wantStatus("lookup", c.fs.Lookup(nil, &h, c.name, &out), fuse.OK)
+		locks := r.host.Locks(r.host.View().Lookup(c.parent, Resource(c.name)).Ino)
+		isKept := len(locks) == 1 && locks[0].UID == c.uid && locks[0].PID == 0 && locks[0].Unseen == 0
+		if isKept != c.isKept || !isKept && len(locks) > 0 || (out.EntryTimeout() > 0) != c.isCached {
+			t.Errorf("%s of user %d: cached for %v, locks %+v", c.name, c.uid, out.EntryTimeout(), locks)
+		}
+	}
+	if usage := r.host.UsageByUser(); usage[7].Locks != 1 || usage[0].Locks != 0 {
+		t.Errorf("the name counts for %+v and not %+v", usage[0], usage[7])
+	}
+}
+
+// The kernel checks no permission for a file that it takes for a new one.
+func TestMakingNameOfOtherHostNeedsPermission(t *testing.T) {
+	r := newRig(t)
+	domain := r.makeDomain(0o644, 0o666)
+	for name, want := range map[string]fuse.Status{"644": fuse.EACCES, "666": fuse.OK} {
+		r.wantStatus("mknod "+name, r.dlmfs.Mknod(nil, &fuse.MknodIn{InHeader: header(domain, 7), Mode: 0o666}, name, new(fuse.EntryOut)), want)
+		if has := r.hostMounts.dlmfsNames.Has(r.host.View().Lookup(domain, name).Ino); has != (want == fuse.OK) {
+			t.Errorf("the host has %s: %v", name, has)
+		}
+	}
+}

@@ -1,0 +1,118 @@
+package alias
+
+import (
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+func TestParseAlias(t *testing.T) {
+	for _, test := range []struct {
+		name  string
+		base  string
+		want  Alias
+		errno syscall.Errno
+	}{
+		{"orders", "orders", Alias{}, 0},
+		{"orders@ex", "orders", Alias{Kind: Lock, Mode: queue.EX}, 0},
+		{"a@pr@nl", "a@pr", Alias{Kind: Lock, Mode: queue.NL}, 0},
+		{"a@b", "a@b", Alias{}, 0},
+		{"a@EX", "a@EX", Alias{}, 0},
+		{"a@exx", "a@exx", Alias{}, 0},
+		{"a@ex@", "a@ex@", Alias{}, 0},
+		{"a@", "a@", Alias{}, 0},
+		{"a@,", "a@,", Alias{}, 0},
+		{"a@zz,wait=soon", "a@zz,wait=soon", Alias{}, 0},
+		{"user@host", "user@host", Alias{}, 0},
+		{".lock@cw", ".lock", Alias{Kind: Lock, Mode: queue.CW}, 0},
+		{"a@ex,wait=5s", "a", Alias{Kind: Lock, Mode: queue.EX, Wait: 5 * time.Second}, 0},
+		{"a@ex,async", "a", Alias{Kind: Lock, Mode: queue.EX, Flags: ioc.Async}, 0},
+		{"a@pr,persistent,adopt", "a", Alias{Kind: Lock, Mode: queue.PR, Flags: ioc.Persistent | ioc.Adopt}, 0},
+		{"a@pw,async,wait=1m30s", "a", Alias{Kind: Lock, Mode: queue.PW, Flags: ioc.Async, Wait: 90 * time.Second}, 0},
+		{"a@pw,wait=0s", "a", Alias{Kind: Lock, Mode: queue.PW, Wait: -1}, 0},
+		{"a@events", "a", Alias{Kind: Events}, 0},
+		{"a@token", "a", Alias{Kind: Token}, 0},
+		{"a@sequencer", "a", Alias{Kind: Sequencer}, 0},
+		{"a@ex,wait=soon", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,wait=", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,wait=5", "a", Alias{Kind: Lock, Mode: queue.EX, Wait: 5 * time.Second}, 0},
+		{"a@ex,wait= -5", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,wait=-5s", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,wait=+5s", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,wait=1s,wait=2s", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,wait=999999h", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,,async", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,async,async", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,headque", "a", Alias{}, syscall.EINVAL},
+		{"a@events,async", "a", Alias{}, syscall.EINVAL},
+		{"@ex", "", Alias{}, syscall.EINVAL},
+	} {
+		base, got, errno := Parse(test.name)
+		if base != test.base || errno != test.errno || errno == 0 && got != test.want {
+			t.Errorf("parseAlias(%q) = %q, %+v, %v, want %q, %+v, %v", test.name, base, got, errno, test.base, test.want, test.errno)
+		}
+	}
+}
+
+// FuzzAlias checks the grammar against its wording: the last @, exactly a known word, then the end or a comma.
+func FuzzAlias(f *testing.F) {
+	for _, s := range []string{"a", "a@ex", "a@ex,wait=5s", "a@ex,async", "a@ex,wait=soon", "@", "@@", "a@events,", "a@zz,x"} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, name string) {
+		base, a, errno := Parse(name)
+		if a.Kind == 0 {
+			if base != name || errno != 0 {
+				t.Fatalf("%q is plain, but base %q errno %v", name, base, errno)
+			}
+			at := strings.LastIndexByte(name, '@')
+			word, _, _ := strings.Cut(name[at+1:], ",")
+			if _, known := words[word]; at >= 0 && known {
+				t.Fatalf("%q was taken for plain", name)
+			}
+			return
+		}
+		if !strings.HasPrefix(name, base+"@") || strings.Contains(name[len(base)+1:], "@") {
+			t.Fatalf("%q: base %q is not what stands before its last @", name, base)
+		}
+		if errno != 0 {
+			if errno != syscall.EINVAL {
+				t.Fatalf("%q: %v", name, errno)
+			}
+			return
+		}
+		if base == "" || (a.Kind == Lock) != a.Mode.Valid() || a.Wait > maxWait || a.Wait < -1 {
+			t.Fatalf("%q: base %q, %+v", name, base, a)
+		}
+		if a.Kind != Lock && (a.Wait != 0 || a.Flags != 0) {
+			t.Fatalf("%q has options: %+v", name, a)
+		}
+	})
+}
+
+func TestGrammarInManualHasTheWordsOfAliases(t *testing.T) {
+	page, err := os.ReadFile("../../ALIASES.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, m := range regexp.MustCompile(`"([a-z=]+)"`).FindAllStringSubmatch(string(page), -1) {
+		got = append(got, m[1])
+	}
+	want := slices.AppendSeq([]string{"wait="}, maps.Keys(words))
+	want = slices.AppendSeq(want, maps.Keys(flagOptions))
+	slices.Sort(got)
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
+		t.Errorf("the grammar in ALIASES.md has the words %q, want %q", got, want)
+	}
+}

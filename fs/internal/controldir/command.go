@@ -1,0 +1,241 @@
+package controldir
+
+import (
+	"bytes"
+	"context"
+	"sync"
+	"syscall"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/await"
+	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/quota"
+)
+
+// Limits of .lockfs/control.
+const (
+	maxCommandLine   = 4096 // bytes of a command, including the newline
+	maxCommands      = 8    // running commands of one mount
+	maxQuestions     = 8    // to the history, of one mount; root has its own beside these
+	maxUserQuestions = 4
+	commandTimeout   = time.Minute // for one command
+)
+
+// commandFile is .lockfs/control, which takes commands to the daemon.
+type commandFile struct{}
+
+func (commandFile) attr(_ *FS, a *fuse.Attr) bool {
+	a.Mode, a.Uid = syscall.S_IFREG|0o600, DaemonUID
+	return true
+}
+
+func (commandFile) checkOpen(c *lockd.Call, _ uint32) syscall.Errno { return checkDaemonUser(c) }
+
+func (commandFile) open(f *FS, _ *lockd.Call, flags uint32) (virtualfile.File, syscall.Errno) {
+	return &CommandStream{fs: f, block: flags&syscall.O_NONBLOCK == 0, run: f.options.Control}, 0
+}
+
+// CommandStream is an open .lockfs/control or .lockfs/history. A program writes a command, which is one line, and reads the answer through the same
+// descriptor. Both may take several calls, and offsets do not matter:
+//
+//	exec 9<>/locks/.lockfs/control; echo "remove host2" >&9; cat <&9
+//
+// The first word of the answer is `ok`, or `error` with the reason behind it. More lines may follow.
+//
+// The command starts when its newline is written. Neither a signal nor a close stops it. A READ waits for the answer; with O_NONBLOCK it
+// fails with EAGAIN, and poll(2) reports when the answer is there. While a command runs, a further write is EBUSY. The next command
+// replaces the answer.
+//
+// A write fails with EINVAL if it is not a line of text, with E2BIG if the line is too long, and with EAGAIN if too many commands run.
+type CommandStream struct {
+	fs      *FS
+	block   bool // reads wait
+	run     func(ctx context.Context, line string) (answer string, err error)
+	reader  *rights.User // of .lockfs/history; nil: it is .lockfs/control
+	waiters conn.PollWaiters
+
+	mu       sync.Mutex
+	line     []byte          // the beginning of a command
+	command  *runningCommand // the last one; nil before the first
+	charge   memory.Charge   // for the last answer
+	isClosed bool
+}
+
+// runningCommand is a command that has started, and its answer.
+type runningCommand struct {
+	done   chan struct{} // closed when the answer is there
+	answer []byte        // the part that was not read yet; guarded by CommandStream.mu
+}
+
+var _ virtualfile.WritableFile = (*CommandStream)(nil)
+
+// Write takes a part of a line.
+func (s *CommandStream) Write(data []byte) (int, syscall.Errno) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.command.isRunning() {
+		return 0, syscall.EBUSY
+	}
+	if len(s.line)+len(data) > maxCommandLine {
+		s.line = nil
+		return 0, syscall.E2BIG
+	}
+	line := append(s.line, data...)
+	end := bytes.IndexByte(line, '\n')
+	if end < 0 {
+		s.line = line
+		return len(data), 0
+	}
+	s.line = nil
+	if end == 0 || end != len(line)-1 || !isPrintable(line[:end]) {
+		return 0, syscall.EINVAL
+	}
+	return len(data), s.start(string(line[:end]))
+}
+
+// isPrintable reports whether a line is valid UTF-8 with printable characters only.
+func isPrintable(line []byte) bool {
+	return utf8.Valid(line) && bytes.IndexFunc(line, func(r rune) bool { return !unicode.IsPrint(r) }) < 0
+}
+
+// commandCounts limits the commands that run. Questions to the history have room of their own, of
+// which one user cannot take all.
+type commandCounts struct {
+	mu        sync.Mutex
+	control   int
+	questions quota.Counter
+}
+
+// add counts a command, unless there are too many. reader is as in CommandStream.
+func (c *commandCounts) add(reader *rights.User) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case reader == nil && c.control < maxCommands:
+		c.control++
+	case reader != nil && c.questions.ByUser()[reader.UID] < maxUserQuestions && (reader.UID == quota.Root || c.questions.Total() < maxQuestions):
+		c.questions.Add(reader.UID, 1)
+	default:
+		return false
+	}
+	return true
+}
+
+func (c *commandCounts) remove(reader *rights.User) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if reader == nil {
+		c.control--
+	} else {
+		c.questions.Add(reader.UID, -1)
+	}
+}
+
+// start runs a command in a goroutine. The caller holds mu.
+func (s *CommandStream) start(line string) syscall.Errno {
+	f := s.fs
+	if !f.commandCounts.add(s.reader) {
+		return syscall.EAGAIN
+	}
+	end := f.commands.Begin(0)
+	command := &runningCommand{done: make(chan struct{})}
+	s.command = command
+	f.options.Background.Go(func() {
+		defer end()
+		ctx, cancel := context.WithTimeout(f.options.Context, commandTimeout)
+		defer cancel()
+		answer, err := s.run(ctx, line)
+		text := append([]byte("ok\n"), answer...)
+		if err != nil {
+			text = []byte("error " + err.Error())
+		}
+		if text[len(text)-1] != '\n' {
+			text = append(text, '\n')
+		}
+		f.commandCounts.remove(s.reader)
+		s.mu.Lock()
+		command.answer = s.chargeAnswer(text)
+		close(command.done)
+		s.mu.Unlock()
+		s.WakePollers()
+	})
+	return 0
+}
+
+// chargeAnswer returns an answer, or an error in its place if the reader gets no memory for it. The
+// caller holds mu.
+func (s *CommandStream) chargeAnswer(text []byte) []byte {
+	if s.isClosed {
+		return nil
+	}
+	if s.reader != nil {
+		s.charge.UID = s.reader.UID
+	}
+	if err := s.fs.host.Memory().TrySet(&s.charge, cap(text)); err != nil {
+		return []byte("error " + err.Error() + "\n")
+	}
+	return text
+}
+
+// isRunning reports whether there is a command without an answer.
+func (r *runningCommand) isRunning() bool {
+	if r == nil {
+		return false
+	}
+	select {
+	case <-r.done:
+		return false
+	default:
+		return true
+	}
+}
+
+func (s *CommandStream) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.Errno) {
+	s.mu.Lock()
+	command := s.command
+	s.mu.Unlock()
+	switch {
+	case command == nil:
+		return 0, 0
+	case !command.isRunning():
+	case !s.block:
+		return 0, syscall.EAGAIN
+	case !await.Done(c, command.done):
+		return 0, syscall.EINTR
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := copy(buf, command.answer)
+	command.answer = command.answer[n:]
+	return n, 0
+}
+
+func (s *CommandStream) Poll(kh uint64, flags uint32) uint32 {
+	s.waiters.NotePoll(kh, flags)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.command.isRunning() {
+		return 0
+	}
+	return conn.PollReadable | conn.PollWritable
+}
+
+// WakePollers makes the programs that poll the stream look at it again.
+func (s *CommandStream) WakePollers() { s.fs.options.Kernel.Wake(&s.waiters) }
+
+func (s *CommandStream) FixedBytes() int { return maxCommandLine }
+
+func (s *CommandStream) Release() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.isClosed = true
+	s.fs.host.Memory().Set(&s.charge, 0)
+}

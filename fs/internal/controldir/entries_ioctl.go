@@ -1,0 +1,71 @@
+package controldir
+
+import (
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// maxEntryLooks is the number of names and locks after which one call of ioc.CmdEntries returns.
+const maxEntryLooks = 1024
+
+// DescribeEntries answers ioc.CmdEntries for an open directory, of which List has returned the entries.
+func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, payload, reply []byte) syscall.Errno {
+	node, _ := f.nodes.Get(id)
+	dir, isLockDir := node.(locksDir)
+	if !isLockDir {
+		return syscall.ENOTTY
+	}
+	request, err := ioc.DecodeEntries(payload)
+	if err != nil || len(reply) < ioc.ValueSize {
+		return syscall.EINVAL
+	}
+	c.ParkOnce() // a file can have as many locks as the host
+	visible, lister := f.options.Rights.VisibilityOf(c), f.host.NewLister()
+	var text keyValueLines
+	next := uint64(request.Next)
+	for looks := 0; next < uint64(len(entries)) && looks < maxEntryLooks; next++ {
+		prefix, locks := dir.locksOfName(f, visible, lister, entries[next].Name)
+		looks += 1 + len(locks)
+		start := len(text)
+		for i := 0; i < len(locks) && len(text) <= ioc.MaxEntriesText; i++ {
+			text.add("entry", prefix+locks[i].fileName)
+			f.describeLock(&text, c, lister, &locks[i].LockInfo)
+		}
+		if len(text) > ioc.MaxEntriesText {
+			if text = text[:start]; start > 0 {
+				break // the next call begins with this name
+			}
+		}
+	}
+	if next >= uint64(len(entries)) {
+		next = 0
+	}
+	ioc.Entries{Next: uint32(next), Text: string(text)}.Encode(reply)
+	return 0
+}
+
+// locksOfName returns the lock that has a name in d, or the locks below a name that stands for a file.
+// prefix leads from d to their names. The kernel has not checked that the user may search d.
+func (d locksDir) locksOfName(f *FS, visible rights.Visibility, lister *lockd.Lister, name string) (prefix string, locks []namedLock) {
+	v := f.host.View()
+	n := v.Node(d.ino)
+	if n == nil || name == "." || name == ".." || name == state.LockName {
+		return "", nil
+	}
+	if !n.Dir || d.own {
+		if lock, ok := (lockInfoFile{dir: d, name: name}).find(f); ok {
+			locks = append(locks, lock)
+		}
+		return "", locks
+	}
+	if child := v.Lookup(d.ino, name); child != nil && !child.Dir && visible.CanStat(child.Ino) {
+		return name + "/", locksDir{ino: child.Ino, waiting: d.waiting}.locks(f, lister)
+	}
+	return "", nil
+}

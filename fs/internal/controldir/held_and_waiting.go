@@ -1,0 +1,248 @@
+package controldir
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// locksDir is a directory of .lockfs/held, which shows locks, or of .lockfs/waiting, which shows waiting requests. Both repeat the
+// directories of the tree, so held/db/orders is the locksDir of the resource db/orders.
+//
+//   - The locksDir of a file contains a lockInfoFile for each lock of the file.
+//   - The locksDir of a directory contains a locksDir for each entry that has locks at or below it, and `.lock` with the directory's own
+//     locks, and those of a file with this name. A lookup also finds the entries without locks.
+//   - If the entry named `.lock` is a directory, its locksDir is `.lock/dir` instead: see HiddenDirName.
+type locksDir struct {
+	ino     uint64 // of the resource
+	waiting bool   // part of .lockfs/waiting
+	own     bool   // the `.lock` of a directory
+}
+
+// hiddenDir returns the directory that has the name of d in the tree, or nil.
+func (d locksDir) hiddenDir(v *state.View) *state.Node {
+	if entry := v.Lookup(d.ino, state.LockName); d.own && entry != nil && entry.Dir {
+		return entry
+	}
+	return nil
+}
+
+// attr gives the directory of a directory its permissions, so that readers see what they could stat(2) in the tree.
+func (d locksDir) attr(f *FS, a *fuse.Attr) bool {
+	n := f.host.View().Node(d.ino)
+	if n == nil {
+		return false
+	}
+	a.Uid, a.Gid = n.UID, n.GID
+	switch {
+	case n.Dir && !d.own:
+		a.Mode = syscall.S_IFDIR | n.Perm&0o555
+	case d.waiting:
+		a.Mode = syscall.S_IFDIR | 0o555
+	default:
+		a.Mode = syscall.S_IFDIR | 0o755 // the owner can take locks away, see Revoke
+	}
+	return true
+}
+
+func (d locksDir) lookup(f *FS, name string) (controlNode, bool) {
+	v := f.host.View()
+	n := v.Node(d.ino)
+	if n == nil {
+		return nil, false
+	}
+	if hidden := d.hiddenDir(v); hidden != nil && name == HiddenDirName {
+		return locksDir{ino: hidden.Ino, waiting: d.waiting}, true
+	}
+	if !n.Dir || d.own {
+		return lockInfoFile{dir: d, name: name}, true // its attr tells whether it exists
+	}
+	if name == state.LockName {
+		return locksDir{ino: d.ino, waiting: d.waiting, own: true}, true
+	}
+	child := v.Lookup(d.ino, name)
+	if child == nil {
+		return nil, false
+	}
+	return locksDir{ino: child.Ino, waiting: d.waiting}, true
+}
+
+func (d locksDir) list(f *FS) (entries []fuse.DirEntry) {
+	v := f.host.View()
+	n := v.Node(d.ino)
+	if n == nil {
+		return nil
+	}
+	if !n.Dir || d.own {
+		locks := d.locks(f, f.host.NewLister())
+		for _, l := range locks {
+			entries = append(entries, dirEntry(l.fileName, false, d.ino))
+		}
+		f.listings.listed.Store(newLockListing(d, locks))
+		f.listings.looked.Store(nil) // it may lack locks of this listing
+		if hidden := d.hiddenDir(v); hidden != nil {
+			entries = append(entries, dirEntry(HiddenDirName, true, hidden.Ino))
+		}
+		return entries
+	}
+	locked := f.lockedNodesFor(d)
+	entry := v.Lookup(d.ino, state.LockName)
+	if locked[d.ino]&lockedItself != 0 || entry != nil && locked[entry.Ino] != 0 {
+		entries = append(entries, dirEntry(state.LockName, true, d.ino))
+	}
+	if locked[d.ino]&lockedBelow == 0 {
+		return entries
+	}
+	for child := range v.ReadDir(d.ino, "") {
+		if locked[child.Ino] != 0 && child != entry {
+			entries = append(entries, dirEntry(child.Name, true, child.Ino))
+		}
+	}
+	return entries
+}
+
+// namedLock is a lock with the name of its file.
+type namedLock struct {
+	fileName string
+	lockd.LockInfo
+}
+
+// locks returns the locks or waiting requests of the directory's resource, with their file names: `EX@host1:4711`, in waiting
+// `001.EX@host2:99`, for a byte-range lock `PR.0-99@host1:4711`, for an unseen process (see package lockd) `EX@host1:0#7`. Equal names get
+// "#2", "#3" and so on.
+func (d locksDir) locks(f *FS, lister *lockd.Lister) []namedLock {
+	var list []namedLock
+	count := make(map[string]int)
+	position := 0
+	locks := lister.Locks(d.ino)
+	if entry := f.host.View().Lookup(d.ino, state.LockName); d.own && entry != nil && !entry.Dir {
+		locks = append(locks, lister.Locks(entry.Ino)...)
+	}
+	for _, l := range locks {
+		mode, prefix := l.Mode, ""
+		if d.waiting {
+			mode = l.Wanted
+		}
+		if mode == queue.None {
+			continue
+		}
+		if d.waiting {
+			position++
+			prefix = fmt.Sprintf("%03d.", position)
+		}
+		name := prefix + mode.String() + rangeSuffix(l.Range) + "@" + strings.ReplaceAll(l.Host, "/", "_") + ":" +
+			strconv.FormatUint(uint64(processID(l)), 10)
+		if l.Unseen != 0 {
+			name += "#" + strconv.FormatUint(l.Unseen, 10)
+		}
+		count[name]++
+		if n := count[name]; n > 1 {
+			name += "#" + strconv.Itoa(n)
+		}
+		list = append(list, namedLock{name, l})
+	}
+	return list
+}
+
+// rangeSuffix follows the mode in the file name of a byte-range lock: `.0-99`, or `.100-` if the range reaches to the end of the file.
+func rangeSuffix(r *lockd.ByteRange) string {
+	if r == nil {
+		return ""
+	}
+	return "." + r.String()
+}
+
+// processID returns the ID of the lock's process or, if that has ended, of the thread that requested the lock.
+func processID(l lockd.LockInfo) uint32 {
+	if l.Tgid != 0 {
+		return l.Tgid
+	}
+	return l.PID
+}
+
+// lockInfoFile is a file of a locksDir: one lock or waiting request.
+type lockInfoFile struct {
+	publicFile
+	dir  locksDir
+	name string
+}
+
+// attr shows the user of the lock's process as owner, and the time of the grant or request as all times.
+func (l lockInfoFile) attr(f *FS, a *fuse.Attr) bool {
+	lock, ok := l.find(f)
+	if !ok {
+		return false
+	}
+	a.Uid = lock.UID
+	since := uint64(lock.Since.UnixNano())
+	a.Mtime, a.Mtimensec = since/1e9, uint32(since%1e9)
+	a.Ctime, a.Ctimensec = a.Mtime, a.Mtimensec
+	a.Atime, a.Atimensec = a.Mtime, a.Mtimensec
+	return true
+}
+
+func (l lockInfoFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
+	lock, ok := l.find(f)
+	if !ok {
+		return nil, syscall.ENOENT
+	}
+	var t keyValueLines
+	f.describeLock(&t, c, f.host.NewLister(), &lock.LockInfo)
+	return &virtualfile.Text{Bytes: t}, 0
+}
+
+// describeLock adds the contents of a lockInfoFile. Only the lock's owner and root see the command line of the process.
+func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister, lock *lockd.LockInfo) {
+	t.add("path", f.host.View().Path(lock.Ino))
+	t.add("host", lock.Host)
+	t.add("pid", strconv.FormatUint(uint64(processID(*lock)), 10))
+	if lock.Unseen != 0 {
+		t.add("unseen", strconv.FormatUint(lock.Unseen, 10))
+	}
+	t.add("uid", strconv.FormatUint(uint64(lock.UID), 10))
+	t.add("comm", lister.Comm(lock))
+	if c.UID == 0 || c.UID == lock.UID {
+		t.add("command", lister.Cmdline(c, lock))
+	}
+	t.add("mode", modeName(lock.Mode))
+	t.add("wanted", modeName(lock.Wanted))
+	if lock.Convert {
+		t.add("converting", "1")
+	}
+	if lock.IsOrphan() {
+		t.add("orphan", "1")
+	}
+	t.add("since", formatTime(lock.Since))
+	if lock.Range != nil {
+		t.add("range", lock.Range.String())
+	}
+	if lock.Mode != queue.None && lock.Range == nil {
+		t.add("token", strconv.FormatUint(lock.Token, 10))
+	}
+	if lock.TTL > 0 {
+		t.add("ttl", lock.TTL.String())
+	}
+	if fence := f.host.View().FenceOf(lock.Ino, fencedMode(lock)); fence != state.NoFence && !lock.IsOrphan() {
+		t.add("fence", fence.String())
+	}
+	t.add("options", lock.Flags.String())
+	blockedBy, inherits := lister.Blockers(lock)
+	t.add("blocked-by", formatParties(blockedBy))
+	t.add("inherits", formatParties(inherits))
+}
+
+// fencedMode returns the mode that decides whether a lock, or the request for it, is fenced.
+func fencedMode(l *lockd.LockInfo) queue.Mode {
+	if l.Range != nil {
+		return queue.EX
+	}
+	return max(l.Mode, l.Wanted)
+}

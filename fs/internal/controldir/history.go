@@ -1,0 +1,117 @@
+package controldir
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/duration"
+	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/fs/mountinfo"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/history"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// historyFile is .lockfs/history, which answers questions for what happened to locks. A question is a time, or how long ago that is, and a
+// path, escaped as in notices:
+//
+//	exec 9<>/locks/.lockfs/history; echo "2h /db/orders" >&9; cat <&9
+//
+// After the line `ok` come the notices of all hosts, each behind its time, in the order of their clocks. A line that begins with # says what is
+// missing. Users see what they could stat(2) today.
+type historyFile struct{}
+
+func (historyFile) attr(_ *FS, a *fuse.Attr) bool {
+	a.Mode = syscall.S_IFREG | 0o666
+	return true
+}
+
+func (historyFile) checkOpen(*lockd.Call, uint32) syscall.Errno { return 0 }
+
+func (historyFile) open(f *FS, c *lockd.Call, flags uint32) (virtualfile.File, syscall.Errno) {
+	return f.newHistoryStream(flags&syscall.O_NONBLOCK == 0, f.options.Rights.VisibilityOf(c).User), 0
+}
+
+func (f *FS) newHistoryStream(block bool, reader rights.User) *CommandStream {
+	return &CommandStream{fs: f, block: block, reader: &reader, run: func(_ context.Context, line string) (string, error) {
+		return f.answerHistory(line, rights.Visibility{Host: f.host, User: reader})
+	}}
+}
+
+func (f *FS) answerHistory(line string, reader rights.Visibility) (string, error) {
+	since, resource, _ := strings.Cut(line, " ")
+	q := history.Query{Path: strings.TrimSuffix(resource, "/")}
+	var err error
+	if ago, ok := duration.ParseAge(since); ok {
+		q.Since = time.Now().Add(-ago)
+	} else if q.Since, err = time.Parse(time.RFC3339, since); err != nil {
+		return "", fmt.Errorf("expected a time as in 2026-01-31T03:00:00Z or 2h, then a path, and not %q", line)
+	}
+	if resource != "" && resource[0] != '/' {
+		return "", errors.New("the path must begin with a slash, which is the root of the mount")
+	}
+	var lines [][]byte
+	var remarks strings.Builder
+	asked, _ := mountinfo.UnescapeStrictly(q.Path)
+	_, isHidden := reader.Resolve(asked)
+	for _, a := range f.host.History(q) {
+		a.Cut = a.Cut && !isHidden
+		lines = append(lines, bytes.SplitAfter(a.Lines, []byte{'\n'})...)
+		remarks.WriteString(missingHistory(&a, q.Since))
+	}
+	slices.SortStableFunc(lines, bytes.Compare) // they begin with the time
+	var text strings.Builder
+	for _, line := range lines {
+		if line, parent := history.CutParent(line); seesNotice(reader, line, parent) {
+			text.Write(line)
+		}
+	}
+	return text.String() + remarks.String(), nil
+}
+
+// missingHistory returns a line for what the answer of a host lacks, or nothing.
+func missingHistory(a *lockd.HostHistory, since time.Time) string {
+	host := lockd.AppendEscaped([]byte("# "), a.Host)
+	switch {
+	case errors.Is(a.Err, lockd.ErrOlderVersion):
+		return fmt.Sprintf("%s runs an older version of lockfs, which keeps no history\n", host)
+	case a.Err != nil:
+		return fmt.Sprintf("%s does not answer\n", host)
+	case a.Cut:
+		return fmt.Sprintf("%s has more than it can send at once: ask for a later time, or for a path\n", host)
+	case a.First.IsZero():
+		return fmt.Sprintf("%s has no history\n", host)
+	case a.First.After(since):
+		return fmt.Sprintf("%s knows nothing from before %s\n", host, a.First.UTC().Format(time.RFC3339))
+	}
+	return ""
+}
+
+// seesNotice reports whether the user may see a line, whose resource was in the directory parent.
+// That very directory must still be on the path, and the user must be able to search it and all
+// above it. The permissions of a removed directory are not known, and those of a later one with the
+// same name do not count.
+func seesNotice(v rights.Visibility, line []byte, parent uint64) bool {
+	if v.User.UID == 0 {
+		return true
+	}
+	_, word, hasPath := strings.Cut(string(line), " path=")
+	if !hasPath {
+		return !bytes.Contains(line, []byte(" mode=")) // else it is about the lock of a removed file
+	}
+	word, _, _ = strings.Cut(strings.TrimSpace(word), " ")
+	resource, ok := mountinfo.UnescapeStrictly(word)
+	dir, _ := v.Resolve(path.Dir(resource))
+	return ok && dir != nil && dir.Ino == cmp.Or(parent, state.Root) && v.User.MaySearch(dir)
+}

@@ -1,0 +1,130 @@
+package controldir
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// listingCache keeps what is expensive to compute for .lockfs/held and .lockfs/waiting. A program
+// that walks them makes several requests for each lock, and none of these may look at all locks.
+type listingCache struct {
+	listed    atomic.Pointer[lockListing] // of the last long directory that was read; nil: none
+	looked    atomic.Pointer[lockListing] // that a lookup has made; nil: none that is recent
+	lockedSet atomic.Pointer[lockedTree]  // nil: none that is recent
+}
+
+const (
+	// minLockListing is the number of locks from which on a listing is kept.
+	minLockListing = 64
+	// manyLocks is the number of locks from which on an answer may be a little old: by reuseFactor times
+	// the time that it took to compute it. So no more than a tenth of the time goes into that.
+	manyLocks   = 1024
+	reuseFactor = 10
+)
+
+// lockListing has the locks of a locksDir.
+type lockListing struct {
+	dir   locksDir
+	locks map[string]namedLock // by file name
+}
+
+// newLockListing returns the listing to keep, nil if it is too short.
+func newLockListing(d locksDir, locks []namedLock) *lockListing {
+	if len(locks) < minLockListing {
+		return nil
+	}
+	l := &lockListing{dir: d, locks: make(map[string]namedLock, len(locks))}
+	for _, lock := range locks {
+		l.locks[lock.fileName] = lock
+	}
+	return l
+}
+
+// find returns a lock of the listing that is still as it was. The listing may be nil.
+func (l *lockListing) find(file lockInfoFile) (namedLock, bool) {
+	if l == nil || l.dir != file.dir {
+		return namedLock{}, false
+	}
+	lock, ok := l.locks[file.name]
+	return lock, ok && lock.IsCurrent()
+}
+
+// find returns the lock. A lock of the last long listing keeps its name for as long as it exists,
+// though its position in the queue changes.
+func (l lockInfoFile) find(f *FS) (namedLock, bool) {
+	if lock, ok := f.listings.listed.Load().find(l); ok {
+		return lock, true
+	}
+	if looked := f.listings.looked.Load(); looked != nil && looked.dir == l.dir {
+		return looked.find(l)
+	}
+	began := time.Now()
+	locks := l.dir.locks(f, f.host.NewLister())
+	if len(locks) >= manyLocks {
+		keepForWhile(&f.listings.looked, newLockListing(l.dir, locks), began)
+	}
+	for _, lock := range locks {
+		if lock.fileName == l.name {
+			return lock, true
+		}
+	}
+	return namedLock{}, false
+}
+
+// keepForWhile keeps a result whose computation began at a time, see manyLocks.
+func keepForWhile[T any](slot *atomic.Pointer[T], result *T, began time.Time) {
+	slot.Store(result)
+	time.AfterFunc(reuseFactor*time.Since(began), func() { slot.CompareAndSwap(result, nil) })
+}
+
+// lockedNodes says which nodes have locks, or waiting requests.
+type lockedNodes map[uint64]uint8
+
+const (
+	lockedItself = 1 << iota
+	lockedBelow
+)
+
+// lockedTree is the lockedNodes that one walk through the directories uses.
+type lockedTree struct {
+	waiting bool
+	nodes   lockedNodes
+	listed  sync.Map // the directories that were listed from it, by inode number
+}
+
+// lockedNodesFor returns the locked nodes for the listing of a directory. The second listing of a
+// directory begins a new walk, and is never old.
+func (f *FS) lockedNodesFor(d locksDir) lockedNodes {
+	if t := f.listings.lockedSet.Load(); t != nil && t.waiting == d.waiting && t.nodes[d.ino] != 0 {
+		if _, again := t.listed.LoadOrStore(d.ino, true); !again {
+			return t.nodes
+		}
+	}
+	began := time.Now()
+	nodes, locks := f.findLockedNodes(d.waiting)
+	t := &lockedTree{waiting: d.waiting, nodes: nodes}
+	if max(len(nodes), locks) < manyLocks {
+		f.listings.lockedSet.Store(nil)
+		return t.nodes
+	}
+	t.listed.Store(d.ino, true)
+	keepForWhile(&f.listings.lockedSet, t, began)
+	return t.nodes
+}
+
+// findLockedNodes also returns the number of resources and reports that it has looked at.
+func (f *FS) findLockedNodes(waiting bool) (_ lockedNodes, locks int) {
+	v, nodes := f.host.View(), make(lockedNodes)
+	f.host.EachLockState(func(ino uint64, held, waits bool) {
+		locks++
+		if waiting && !waits || !waiting && !held {
+			return
+		}
+		nodes[ino] |= lockedItself
+		for n := v.Node(ino); n != nil && n.Parent != 0 && nodes[n.Parent]&lockedBelow == 0; n = v.Node(n.Parent) {
+			nodes[n.Parent] |= lockedBelow
+		}
+	})
+	return nodes, locks
+}

@@ -1,0 +1,43 @@
+package controldir
+
+import (
+	"fmt"
+	"syscall"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// Revoke answers UNLINK below .lockfs. The removal of the file of a held lock takes the lock from its process. Root, the daemon's own user
+// and the owner of the resource may do this.
+func (f *FS) Revoke(c *lockd.Call, dir uint64, name string) error {
+	node, _ := f.nodes.Get(dir)
+	locks, ok := node.(locksDir)
+	if !ok || locks.waiting {
+		return syscall.EPERM
+	}
+	lock, ok := lockInfoFile{dir: locks, name: name}.find(f)
+	if !ok {
+		return syscall.ENOENT
+	}
+	if f.options.ReadOnly {
+		return syscall.EROFS
+	}
+	if n := f.host.View().Node(lock.Ino); checkDaemonUser(c) != 0 && (n == nil || c.UID != n.UID) {
+		return syscall.EPERM
+	}
+	if !f.mayKillHolder(c, &lock.LockInfo) {
+		return syscall.EPERM
+	}
+	user := "root"
+	if c.UID != 0 {
+		user = fmt.Sprintf("user %d", c.UID)
+	}
+	return f.host.Revoke(c, &lock.LockInfo, "revoked by "+user+" on "+f.host.Name())
+}
+
+// mayKillHolder reports whether the caller may revoke a lock as far as its fence is concerned. A fenced
+// holder is killed, which only root and its own user may cause. Owning the file is not enough.
+func (f *FS) mayKillHolder(c *lockd.Call, l *lockd.LockInfo) bool {
+	return c.UID == 0 || c.UID == l.UID || f.host.View().FenceOf(l.Ino, l.Mode) == state.NoFence
+}

@@ -1,0 +1,73 @@
+package controldir
+
+import (
+	"slices"
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// rootDir is the directory .lockfs.
+type rootDir struct{}
+
+// Names below .lockfs that stand for more than one kind of node.
+const (
+	heldName    = "held"
+	hostsName   = "hosts"
+	treeName    = "tree"
+	waitingName = "waiting"
+)
+
+// HiddenDirName is the name below .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock that stands for a directory DIR/.lock of the tree.
+const HiddenDirName = "dir"
+
+// rootEntry is an entry of .lockfs.
+type rootEntry struct {
+	name   string
+	node   controlNode
+	exists bool // false if the caller of New does not provide the data
+}
+
+// rootEntries returns the entries of .lockfs in the order of its listing.
+func rootEntries(o *Options) []rootEntry {
+	entries := []rootEntry{
+		{"control", commandFile{}, o.Control != nil},                  // commands to the daemon
+		{"deadlocks", deadlocksFile{}, true},                          // the last deadlocks, each in full
+		{"digest", digestFile{}, true},                                // a hash of the whole state
+		{"events", eventsFile{}, true},                                // the notices of the whole tree
+		{heldName, locksDir{ino: state.Root}, true},                   // held/PATH…/: one file for each lock
+		{"history", historyFile{}, true},                              // questions for what happened to locks
+		{hostsName, hostsDir{}, o.Hosts != nil},                       // hosts/NAME: one file for each host of the cluster
+		{"metrics", metricsFile{}, o.Metrics != nil},                  // the metrics of the daemon
+		{"snapshot", snapshotFile{}, o.Snapshot != nil},               // the whole state
+		{"status", statusFile{}, true},                                // the state of this host
+		{treeName, treeDir{ino: state.Root}, o.HasTree},               // tree/DIR…/.lock: the lock files of the directories
+		{waitingName, locksDir{ino: state.Root, waiting: true}, true}, // waiting/PATH…/: one file for each waiting request
+	}
+	return slices.DeleteFunc(entries, func(e rootEntry) bool { return !e.exists })
+}
+
+// attr makes the daemon's user the owner, so that the daemon's own calls may change names there; see fs/daemon_requests.go.
+func (rootDir) attr(_ *FS, a *fuse.Attr) bool {
+	a.Mode, a.Uid = syscall.S_IFDIR|0o755, DaemonUID
+	return true
+}
+
+func (rootDir) lookup(f *FS, name string) (controlNode, bool) {
+	for _, e := range f.root {
+		if e.name == name {
+			return e.node, true
+		}
+	}
+	return nil, false
+}
+
+func (rootDir) list(f *FS) (entries []fuse.DirEntry) {
+	for _, e := range f.root {
+		_, dir := e.node.(controlDir)
+		entries = append(entries, dirEntry(e.name, dir, 0))
+	}
+	return entries
+}

@@ -1,0 +1,142 @@
+package controldir
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"syscall"
+
+	"github.com/lockfs/lockfs/fs/internal/await"
+	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/lockd"
+)
+
+const (
+	maxSnapshotReaders = 2         // descriptors of .lockfs/snapshot that a mount has at once: each keeps a whole state in memory
+	snapshotBuffer     = 256 << 10 // bytes of a snapshot that are written before a reader asks for them
+	maxHandedOver      = 64 << 20  // bytes of a snapshot that are kept in memory for the next daemon
+)
+
+var errLargeSnapshot = errors.New("a large snapshot is being read; try again when it is saved")
+
+// snapshotFile is .lockfs/snapshot: the whole state of the cluster, as a file that `lockfs snapshot restore` takes.
+type snapshotFile struct{ privateFile }
+
+// SnapshotStream is an open .lockfs/snapshot: the state at the time of the OPEN. It is written as fast as it is read, so it has to be read
+// in order: a READ at another offset than the end of the last one is ESPIPE. If the snapshot cannot be completed, the READ fails with EIO.
+type SnapshotStream struct {
+	fs     *FS
+	pieces chan []byte   // closed by the writer at the end
+	closed chan struct{} // closed by RELEASE, which stops the writer
+	err    error         // of the writer; valid once pieces is closed
+
+	turn   await.Turnstile // admits one reader at a time; guards the next two
+	rest   []byte          // the part of the last piece that was not read yet
+	offset uint64          // of rest
+}
+
+var _ virtualfile.File = (*SnapshotStream)(nil)
+
+func (snapshotFile) open(f *FS, _ *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
+	if f.snapshotCount.Add(1) > maxSnapshotReaders {
+		f.snapshotCount.Add(-1)
+		return nil, syscall.EBUSY
+	}
+	s := &SnapshotStream{fs: f, pieces: make(chan []byte), closed: make(chan struct{})}
+	f.options.Background.Go(func() {
+		defer f.snapshotCount.Add(-1)
+		w := bufio.NewWriterSize(snapshotWriter{s}, snapshotBuffer)
+		err := f.options.Snapshot(w)
+		if err == nil {
+			err = w.Flush()
+		}
+		if err != nil && err != io.ErrClosedPipe {
+			f.options.Logger.Error("cannot write a snapshot for a reader of .lockfs/snapshot", "err", err)
+		}
+		s.err = err
+		close(s.pieces)
+	})
+	return s, 0
+}
+
+// snapshotWriter is the writer's side of a SnapshotStream.
+type snapshotWriter struct{ *SnapshotStream }
+
+// Write passes a copy of p to a reader. It blocks until a reader takes it.
+func (w snapshotWriter) Write(p []byte) (int, error) {
+	select {
+	case w.pieces <- append([]byte(nil), p...):
+		return len(p), nil
+	case <-w.closed:
+		return 0, io.ErrClosedPipe
+	}
+}
+
+func (s *SnapshotStream) Read(c *lockd.Call, off uint64, buf []byte) (int, syscall.Errno) {
+	if errno := s.turn.Enter(c, false); errno != 0 {
+		return 0, errno
+	}
+	defer s.turn.Leave()
+	if off != s.offset {
+		return 0, syscall.ESPIPE
+	}
+	n := 0
+	for n < len(buf) {
+		if len(s.rest) == 0 {
+			piece, errno := s.nextPiece(c)
+			if errno != 0 && n == 0 {
+				return 0, errno
+			}
+			if piece == nil {
+				break
+			}
+			s.rest = piece
+		}
+		copied := copy(buf[n:], s.rest)
+		s.rest = s.rest[copied:]
+		n += copied
+	}
+	s.offset += uint64(n)
+	return n, 0
+}
+
+// ReadAhead reads the rest of the snapshot into memory, so that the next daemon can continue the stream. No program reads meanwhile.
+func (s *SnapshotStream) ReadAhead(ctx context.Context) error {
+	if len(s.rest) > maxHandedOver {
+		return errLargeSnapshot
+	}
+	for {
+		select {
+		case piece, ok := <-s.pieces:
+			if !ok {
+				return nil
+			}
+			if s.rest = append(s.rest, piece...); len(s.rest) > maxHandedOver {
+				return errLargeSnapshot
+			}
+		case <-ctx.Done():
+			return fmt.Errorf("a snapshot is being read: %w", context.Cause(ctx))
+		}
+	}
+}
+
+// nextPiece waits for the next piece. It returns nil at the end.
+func (s *SnapshotStream) nextPiece(c *lockd.Call) ([]byte, syscall.Errno) {
+	c.ParkOnce()
+	select {
+	case piece, ok := <-s.pieces:
+		if !ok && s.err != nil {
+			return nil, syscall.EIO
+		}
+		return piece, 0
+	case <-c.Cancel:
+		return nil, syscall.EINTR
+	}
+}
+
+func (s *SnapshotStream) Poll(uint64, uint32) uint32 { return conn.PollReadable }
+func (s *SnapshotStream) FixedBytes() int            { return 0 }
+func (s *SnapshotStream) Release()                   { close(s.closed) }

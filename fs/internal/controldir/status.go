@@ -1,0 +1,115 @@
+package controldir
+
+import (
+	"bytes"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"syscall"
+
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// Fact is one key=value line of .lockfs/status. One with an empty value is left out.
+type Fact struct{ Key, Value string }
+
+// statusFile is .lockfs/status: key=value lines on this host.
+type statusFile struct{ publicFile }
+
+func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
+	s, v := f.host.Status(), f.host.View()
+	limits := v.Limits()
+	var t keyValueLines
+	number := func(key string, n uint64) { t.add(key, strconv.FormatUint(n, 10)) }
+	t.add("host", s.Name)
+	t.add("state", s.State())
+	number("session", s.Session)
+	t.add("lease", s.Lease.String())
+	t.add("leader", s.Leader)
+	t.add("view", f.options.MountView)
+	t.add("restrictions", f.options.Restrictions)
+	if f.options.Linearizable {
+		t.add("reads", "linearizable")
+	}
+	number("index", v.Index())
+	number("nodes", s.Nodes)
+	number("bytes", s.Bytes)
+	number("locks", uint64(s.Locks))
+	number("waiting", uint64(s.Waiting))
+	number("cached", uint64(s.Cached))
+	number("pending", uint64(s.Pending))
+	number("deadlocks", s.Deadlocks)
+	number("sessions-lost", s.Losses)
+	number("client-memory", uint64(f.host.Memory().Total()))
+	for _, l := range f.host.SharedLimits() {
+		if number("max-"+l.Name, l.Total); l.PerUser != 0 {
+			number("max-user-"+l.Name, l.PerUser)
+		}
+	}
+	number("max-value", limits.ValueLen)
+	if f.options.Facts != nil {
+		for _, fact := range f.options.Facts() {
+			t.add(fact.Key, fact.Value)
+		}
+	}
+	f.addUsage(&t, c)
+	return &virtualfile.Text{Bytes: t}, 0
+}
+
+// addUsage adds a line for each user that has anything. Only root and the daemon's own user see those of others.
+func (f *FS) addUsage(t *keyValueLines, c *lockd.Call) {
+	byUser := f.host.UsageByUser()
+	for _, uid := range slices.Sorted(maps.Keys(byUser)) {
+		if u := byUser[uid]; uid == c.UID || checkDaemonUser(c) == 0 {
+			t.add(fmt.Sprint("user-", uid), fmt.Sprintf("nodes=%d bytes=%d persistent-locks=%d ranges=%d locks=%d waiters=%d client-memory=%d",
+				u.Nodes, u.Bytes, u.PersistentLocks, u.Ranges, u.Locks, u.Waiting, u.Memory))
+		}
+	}
+}
+
+// digestFile is .lockfs/digest: a hash of the whole state. Hosts that show the same index there must show the same digest.
+type digestFile struct{ privateFile }
+
+func (digestFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
+	c.ParkOnce() // the hash takes as long as the state is large
+	v := f.host.View()
+	var t keyValueLines
+	t.add("index", strconv.FormatUint(v.Index(), 10))
+	t.add("digest", f.options.Shared.digest(v))
+	return &virtualfile.Text{Bytes: t}, 0
+}
+
+// metricsFile is .lockfs/metrics: the metrics of the daemon in Prometheus's text format.
+type metricsFile struct{ privateFile }
+
+func (metricsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
+	c.ParkOnce() // it reads files of /proc
+	var text bytes.Buffer
+	if err := f.options.Metrics(&text); err != nil {
+		f.options.Logger.Error("cannot collect the metrics for .lockfs/metrics", "err", err)
+		return nil, syscall.EIO
+	}
+	return &virtualfile.Text{Bytes: text.Bytes()}, 0
+}
+
+// eventsFile is .lockfs/events: the notices of the whole tree.
+type eventsFile struct{ publicFile }
+
+func (eventsFile) open(f *FS, c *lockd.Call, flags uint32) (virtualfile.File, syscall.Errno) {
+	return f.notices.Subscribe(c, 0, flags), 0
+}
+
+// digest returns the hash of a view in hexadecimal digits. The time it takes grows with the state, except for the view of the last call.
+func (s *Shared) digest(v *state.View) string {
+	s.digestMu.Lock()
+	defer s.digestMu.Unlock()
+	if s.digestText == "" || s.digestIndex != v.Index() {
+		sum := v.Digest()
+		s.digestIndex, s.digestText = v.Index(), hex.EncodeToString(sum[:])
+	}
+	return s.digestText
+}

@@ -1,0 +1,202 @@
+package nodeid
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/invalidation"
+	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// Table assigns node ids to nodes that are not in the tree: aliases and control nodes. A node keeps its id for as long as the kernel
+// knows it. The kernel forgets unused nodes only when the machine lacks memory, so it is made to drop the oldest ones: see DropOldNames.
+type Table[T comparable] struct {
+	FileOf func(T) uint64 // the file that a node belongs to; nil if OfFile is not needed
+	Memory *memory.Ledger
+
+	mu     sync.Mutex
+	last   uint64
+	ids    map[T]uint64
+	nodes  map[uint64]*countedNode[T]
+	byFile map[uint64][]uint64 // ids by the result of FileOf
+	names  []nodeName          // of the first LOOKUPs, the oldest first; the kernel may have forgotten some
+}
+
+// nodeBytes is the client memory of a node that the kernel knows, without its name.
+const nodeBytes = 320
+
+// nodeName is a name under which the kernel has got a node.
+type nodeName struct {
+	id, parent uint64
+	name       string
+}
+
+// countedNode is a node that the kernel knows.
+type countedNode[T comparable] struct {
+	node    T
+	lookups uint64        // LOOKUPs that the kernel has not forgotten yet
+	opens   int           // handles
+	charge  memory.Charge // to the user that looked it up first
+}
+
+// Add counts a LOOKUP of a node and returns its id, which has the given bit. It fails if the node is new and the user
+// gets no memory for it.
+func (t *Table[T]) Add(bit uint64, node T, h *fuse.InHeader, name string) (uint64, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.init()
+	id, ok := t.ids[node]
+	if !ok {
+		charge := memory.Charge{UID: h.Uid}
+		if err := t.Memory.TrySet(&charge, nodeBytes+len(name)); err != nil {
+			return 0, err
+		}
+		t.last++
+		id = bit | t.last
+		t.set(id, node)
+		t.nodes[id].charge = charge
+		if name != state.ControlName { // the daemon's own calls use it
+			t.names = append(t.names, nodeName{id, h.NodeId, name})
+		}
+	}
+	t.nodes[id].lookups++
+	return id, nil
+}
+
+// CountOpen counts a handle of a node that is opened (1) or closed (-1).
+func (t *Table[T]) CountOpen(id uint64, by int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if n := t.nodes[id]; n != nil {
+		n.opens += by
+	}
+}
+
+const (
+	// maxKeptNames is how many names of one table the kernel may keep without using them. Under a low
+	// limit of client memory they are fewer, so that they take at most an eighth of a user's.
+	maxKeptNames = 1 << 16
+	// dropsPerLookup is how many old names a LOOKUP looks at.
+	dropsPerLookup = 4
+	// shortQueue is the number of queued invalidations from which on no name is dropped, so that
+	// those that a grant waits for are not delayed.
+	shortQueue = 16
+)
+
+// DropOldNames follows each LOOKUP. If there are too many names, it makes the kernel drop some of the
+// oldest, and so forget their nodes. The name of a handle stays, since programs find it in /proc.
+func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
+	kept := min(maxKeptNames, int(t.Memory.Limit().PerUser/nodeBytes/8))
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i := 0; i < dropsPerLookup && len(t.names) > kept && q != nil; i++ {
+		switch old, n := t.names[0], t.nodes[t.names[0].id]; {
+		case n == nil:
+		case n.opens > 0:
+			t.names = append(t.names, old)
+		case q.Len() >= shortQueue:
+			return
+		default:
+			q.Entry(0, old.parent, old.name, 0)
+		}
+		t.names = t.names[1:]
+	}
+}
+
+// init makes the maps. The caller holds mu.
+func (t *Table[T]) init() {
+	if t.ids == nil {
+		t.ids, t.nodes = make(map[T]uint64), make(map[uint64]*countedNode[T])
+	}
+}
+
+// set gives a node an id. The caller holds mu.
+func (t *Table[T]) set(id uint64, node T) {
+	t.ids[node], t.nodes[id] = id, &countedNode[T]{node: node}
+	if t.FileOf == nil {
+		return
+	}
+	if t.byFile == nil {
+		t.byFile = make(map[uint64][]uint64)
+	}
+	t.byFile[t.FileOf(node)] = append(t.byFile[t.FileOf(node)], id)
+}
+
+// Each calls yield for every node. It returns the counter of the ids.
+func (t *Table[T]) Each(yield func(id uint64, node T, lookups uint64)) (last uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, n := range t.nodes {
+		yield(id, n.node, n.lookups)
+	}
+	return t.last
+}
+
+// Restore adds a node that each has yielded in the daemon before.
+func (t *Table[T]) Restore(id uint64, node T, lookups uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.init()
+	t.set(id, node)
+	t.nodes[id].lookups = lookups
+}
+
+// RestoreCounter sets the counter of the ids to the one that Each returned in the daemon before.
+func (t *Table[T]) RestoreCounter(last uint64) { t.last = last }
+
+// Get returns the node of an id, if the kernel still knows it.
+func (t *Table[T]) Get(id uint64) (node T, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n, ok := t.nodes[id]
+	if ok {
+		node = n.node
+	}
+	return node, ok
+}
+
+// AddLookup counts one more LOOKUP of an id. It returns false if the kernel does not know the id any longer.
+func (t *Table[T]) AddLookup(id uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n, ok := t.nodes[id]
+	if ok {
+		n.lookups++
+	}
+	return ok
+}
+
+// Forget answers FORGET. It drops the id once the kernel has forgotten all its LOOKUPs.
+func (t *Table[T]) Forget(id, lookups uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n, ok := t.nodes[id]
+	if !ok {
+		return
+	}
+	if n.lookups -= min(lookups, n.lookups); n.lookups > 0 {
+		return
+	}
+	t.Memory.Set(&n.charge, 0)
+	delete(t.nodes, id)
+	delete(t.ids, n.node)
+	if t.FileOf == nil {
+		return
+	}
+	file := t.FileOf(n.node)
+	if rest := slices.DeleteFunc(t.byFile[file], func(other uint64) bool { return other == id }); len(rest) > 0 {
+		t.byFile[file] = rest
+	} else {
+		delete(t.byFile, file)
+	}
+}
+
+// OfFile returns the ids of the nodes that belong to a file.
+func (t *Table[T]) OfFile(file uint64) []uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Clone(t.byFile[file])
+}

@@ -1,0 +1,37 @@
+package nodeid
+
+import (
+	"testing"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/quota"
+)
+
+func TestNodeIDsAreForgotten(t *testing.T) {
+	table := Table[string]{Memory: memory.NewLedger(quota.Limit{Total: nodeBytes})}
+	add := func() uint64 {
+		id, err := table.Add(ControlBit, "status", &fuse.InHeader{}, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return id
+	}
+	a := add()
+	if again := add(); again != a {
+		t.Fatalf("the same node has ids %#x and %#x", a, again)
+	}
+	table.Forget(a, 1)
+	if _, ok := table.Get(a); !ok {
+		t.Fatal("forgotten while the kernel still knows it")
+	}
+	table.Forget(a, 1)
+	if _, ok := table.Get(a); ok || len(table.ids) != 0 {
+		t.Fatal("not forgotten")
+	}
+	if b := add(); b == a {
+		t.Fatalf("id %#x was given out again", a)
+	}
+	table.Forget(1<<61|99, 5) // unknown: nothing happens
+}
