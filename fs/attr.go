@@ -11,13 +11,15 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 const (
-	maxLink = 1 // of a node with one name; for a directory it means that subdirectories are not counted, which find(1) understands
+	// oneLink is the link count of a node with one name. For a directory it means that subdirectories are not counted, which find(1) understands.
+	oneLink = 1
 
 	// maxValid bounds the time for which the kernel may keep names and attributes, however long the lease is.
 	maxValid = time.Minute
@@ -42,7 +44,7 @@ func (f *FS) validFor() time.Duration {
 func (f *FS) fillAttr(a *fuse.Attr, node uint64, n *state.Node) {
 	*a = fuse.Attr{
 		Ino:     node,
-		Nlink:   maxLink,
+		Nlink:   oneLink,
 		Blksize: virtualfile.BlockSize,
 		Owner:   fuse.Owner{Uid: n.UID, Gid: n.GID},
 	}
@@ -169,7 +171,7 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 		if nodeid.IsLockFile(node) {
 			c.Origin = nil // the attributes of the directory change too, and the kernel does not know that
 		}
-		err := f.whileKept(c, op.Ino, func() error {
+		err := f.retryAsKeeper(c, op.Ino, func() error {
 			_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetAttr{SetAttr: op}})
 			return err
 		})
@@ -275,9 +277,6 @@ func (f *FS) setSize(cancel <-chan struct{}, in *fuse.SetAttrIn, ino uint64) fus
 	return h.resize(cancel, in)
 }
 
-// Access is never called in practice: with default_permissions the kernel checks permissions itself.
-func (f *FS) Access(<-chan struct{}, *fuse.AccessIn) fuse.Status { return fuse.ENOSYS }
-
 // StatFs shows the cluster's limits of nodes and bytes as the size of the file system.
 func (f *FS) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
 	v := f.host.View()
@@ -299,4 +298,37 @@ func (f *FS) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fu
 		NameLen: uint32(limits.NameLen),
 	}
 	return fuse.OK
+}
+
+// dropSetIDBits clears the set-user-ID and set-group-ID bits of a file before a user other than
+// root changes its value, as other file systems do. The kernel does that itself only for some
+// truncations: it knows nothing of aliases, ioctls and squashed users, and leaves direct writes to
+// the daemon.
+//
+// A member of the file's group keeps a set-group-ID bit if the group may not execute the file.
+func (f *FS) dropSetIDBits(c *lockd.Call, ino uint64) syscall.Errno {
+	n := f.host.View().Node(ino)
+	if c.UID == 0 || n == nil || n.Dir || n.Perm&(syscall.S_ISUID|syscall.S_ISGID) == 0 {
+		return 0
+	}
+	perm := n.Perm &^ syscall.S_ISUID
+	if perm&syscall.S_IXGRP != 0 || !f.rights.VisibilityOf(c).User.IsInGroup(n.GID) {
+		perm &^= syscall.S_ISGID
+	}
+	if perm == n.Perm {
+		return 0
+	}
+	command := &statepb.Command{Op: &statepb.Command_SetAttr{SetAttr: &statepb.SetAttr{Ino: ino, Perm: &perm}}}
+	err := f.retryAsKeeper(c, ino, func() error {
+		_, err := f.host.Execute(c, command)
+		return err
+	})
+	f.dropCachedAttr(ino)
+	return errno(err, forTree)
+}
+
+// dropsOnlySetIDBits reports whether a new mode is the old one without one or both of these bits.
+func dropsOnlySetIDBits(oldMode, newMode uint32) bool {
+	changed := (oldMode ^ newMode) & 0o7777
+	return changed != 0 && changed&^(oldMode&(syscall.S_ISUID|syscall.S_ISGID)) == 0
 }

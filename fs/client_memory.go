@@ -60,25 +60,25 @@ func (w *handleWork) size() int {
 	return bytes
 }
 
-// chargeWork follows a growth of the handle's work. After ENOMEM the caller must drop what it has
-// added, and call settleWork. The caller holds mu.
+// chargeWork charges the user after the handle's work has grown. After ENOMEM the caller must drop what it has
+// added, and call updateWorkCharge. The caller holds mu.
 func (h *handle) chargeWork() syscall.Errno {
 	return errno(h.fs.host.Memory().TrySet(&h.work.charge, h.work.size()), forTree)
 }
 
-// settleWork follows any other change of the handle's work. The caller holds mu.
-func (h *handle) settleWork() {
+// updateWorkCharge corrects the charge after any other change of the handle's work. It cannot fail. The caller holds mu.
+func (h *handle) updateWorkCharge() {
 	if h.work != nil {
 		h.fs.host.Memory().Set(&h.work.charge, h.work.size())
 	}
 }
 
-// chargeDraft follows a write to the draft, which had an error or not. It makes the draft fail if the
-// user gets no memory for it. The caller holds mu.
+// chargeDraft charges the user after a write to the draft, and returns the errno of that write. If the
+// user gets no memory, the draft fails instead. The caller holds mu.
 func (h *handle) chargeDraft(errno syscall.Errno) syscall.Errno {
 	if refusal := h.chargeWork(); refusal != 0 {
 		errno = h.work.draft.Fail(refusal)
-		h.settleWork()
+		h.updateWorkCharge()
 	}
 	return errno
 }
@@ -89,7 +89,7 @@ func (h *handle) releaseMemory() {
 	h.mu.Lock()
 	if w := h.work; w != nil {
 		w.draft, w.reading, w.pieces = draft.Draft{}, partialRead{}, nil
-		h.settleWork()
+		h.updateWorkCharge()
 	}
 	h.mu.Unlock()
 	h.noticesMu.Lock()
@@ -97,6 +97,12 @@ func (h *handle) releaseMemory() {
 	h.isClosed = true
 	if h.notices != nil {
 		h.notices.queue = nil
-		h.settleNotices()
+		h.updateNoticesCharge()
 	}
+}
+
+// replyVirtual answers an OPEN with a virtual file.
+func (f *FS) replyVirtual(in *fuse.OpenIn, file virtualfile.File, out *fuse.OpenOut) fuse.Status {
+	out.OpenFlags = fuse.FOPEN_DIRECT_IO
+	return f.addFile(in, file, out)
 }

@@ -67,7 +67,7 @@ func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
 	defer h.mu.Unlock()
 	if h.work.draftState() == draft.Failed {
 		h.work.draft.Discard()
-		h.settleWork()
+		h.updateWorkCharge()
 	}
 	return fuse.Status(errno)
 }
@@ -85,7 +85,7 @@ func (h *handle) invalidateIfUnsure(c *lockd.Call) {
 			return
 		}
 	}
-	h.invalidate(c)
+	h.markValueInvalid(c)
 }
 
 // flushKilled answers the FLUSH of a process that was killed by a signal. It commits nothing. If the process opened the descriptor or wrote
@@ -96,18 +96,18 @@ func (h *handle) flushKilled(c *lockd.Call, wrote bool) fuse.Status {
 	held := killed != 0 && killed == h.holder
 	if h.work != nil && (wrote || held) {
 		h.work.draft.Discard()
-		h.settleWork()
+		h.updateWorkCharge()
 	}
 	h.mu.Unlock()
 	if !wrote && !held {
 		return fuse.OK
 	}
-	h.invalidate(c)
+	h.markValueInvalid(c)
 	return fuse.OK
 }
 
-// invalidate marks the value invalid if the handle's lock permits writing it.
-func (h *handle) invalidate(c *lockd.Call) {
+// markValueInvalid marks the value invalid if the handle's lock permits writing it.
+func (h *handle) markValueInvalid(c *lockd.Call) {
 	if !h.lock.Mode().Writes() {
 		return
 	}
@@ -121,7 +121,7 @@ func (h *handle) invalidate(c *lockd.Call) {
 func (h *handle) invalidateUnlessPersistent(c *lockd.Call) {
 	l, _ := h.fs.host.DescribeLock(&h.lock)
 	if n := h.currentNode(); n != nil && !n.Invalid && l.Flags&queue.Persistent == 0 {
-		h.invalidate(c)
+		h.markValueInvalid(c)
 	}
 }
 
@@ -147,7 +147,7 @@ func (h *handle) close() {
 	if !commit && !invalidates {
 		h.releaseLock()
 		h.releaseMemory()
-		h.fs.descriptorClosed(h.ino)
+		h.fs.noteClose(h.ino)
 		if h.openKind&openedEmpty != 0 {
 			h.noteEmptyClose()
 		}
@@ -157,7 +157,7 @@ func (h *handle) close() {
 	if !nodeid.IsAlias(h.nodeID()) {
 		c.Origin = h.fs
 	}
-	done := h.fs.hostMounts.closing.Begin(h.ino)
+	done := h.fs.hostMounts.unfinished.Begin(h.ino)
 	h.fs.background.Go(func() {
 		defer done()
 		if errno := h.commit(c); errno != 0 {
@@ -170,6 +170,6 @@ func (h *handle) close() {
 		}
 		h.releaseLock()
 		h.releaseMemory()
-		h.fs.descriptorClosed(h.ino)
+		h.fs.noteClose(h.ino)
 	})
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // This file commits values. A draft commits as a whole: at a FLUSH or RELEASE (close.go), at an FSYNC, before a conversion to a mode that
-// does not permit writing (lock_request.go), and when ioctl(2) sets a value. In a view without drafts each write commits at once.
+// does not permit writing (lock_request.go), and when ioctl(2) sets a value. In a mount view without drafts each write commits at once.
 
 // commit commits the draft, if there is one, and waits for the answer. A draft that has failed returns its error and stays, and a commit
 // that fails makes the draft fail.
@@ -34,7 +34,7 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		w.committing = nil
-		h.settleWork()
+		h.updateWorkCharge()
 		close(over)
 	}
 	switch w.draftState() {
@@ -96,8 +96,8 @@ func (f *FS) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	return fuse.Status(errno)
 }
 
-// replace commits a whole new value, which replaces the draft. It serves ioctl(2).
-func (h *handle) replace(c *lockd.Call, value []byte) syscall.Errno {
+// replaceValue commits a whole new value, which replaces the draft. It serves ioctl(2).
+func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 	if errno := h.fs.dropSetIDBits(c, h.ino); errno != 0 {
 		return errno
 	}
@@ -123,7 +123,7 @@ func (h *handle) replace(c *lockd.Call, value []byte) syscall.Errno {
 // valid only in the session of these.
 func (h *handle) commitAtOnce(c *lockd.Call, owner uint64, commit *statepb.Commit) error {
 	commit.Ino, commit.Posix = h.ino, true
-	return h.fs.whileKept(c, h.ino, func() error {
+	return h.fs.retryAsKeeper(c, h.ino, func() error {
 		session, err := h.checkRanges(owner)
 		switch {
 		case err != nil:

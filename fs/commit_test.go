@@ -111,7 +111,7 @@ func TestUnmountDropsDraft(t *testing.T) {
 	r.flush(r.lock, fh, writer, fuse.OK)
 	r.release(r.lock, fh)
 	for _, data := range []string{"", "half"} {
-		f := New(Options{Host: r.host, View: ViewLock, HostMounts: r.hostMounts})
+		f := New(Options{Host: r.host, MountView: ViewLock, HostMounts: r.hostMounts})
 		fh := r.open(f, node, syscall.O_WRONLY|syscall.O_TRUNC, 0, fuse.OK)
 		if data != "" {
 			r.write(f, fh, 0, data, writer, fuse.OK)

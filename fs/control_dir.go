@@ -9,7 +9,6 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/controldir"
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
 )
 
@@ -33,7 +32,7 @@ func (f *FS) newControlDir() *controldir.FS {
 		Context: f.ctx, Background: &f.background,
 
 		MountView: f.rules.name, Restrictions: o.Restrictions.String(), Linearizable: o.Linearizable,
-		ReadOnly: o.Restrictions.ReadOnly, HasTree: o.View == ViewPosix,
+		ReadOnly: o.Restrictions.ReadOnly, HasTree: o.MountView == ViewPosix,
 
 		Facts: o.Facts, Hosts: o.Hosts, Snapshot: o.Snapshot, Metrics: o.Metrics, Control: o.Control,
 	})
@@ -71,12 +70,6 @@ func (f *FS) openControlFile(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.
 		return fuse.Status(errno)
 	}
 	return f.replyVirtual(in, file, out)
-}
-
-// replyVirtual answers an OPEN with a virtual file.
-func (f *FS) replyVirtual(in *fuse.OpenIn, file virtualfile.File, out *fuse.OpenOut) fuse.Status {
-	out.OpenFlags = fuse.FOPEN_DIRECT_IO
-	return f.addFile(in, file, out)
 }
 
 // openControlDir answers OPENDIR of a directory of .lockfs.

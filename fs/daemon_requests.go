@@ -52,9 +52,9 @@ func (f *FS) newStaged(dir bool) uint64 {
 
 func isStaged(node uint64) bool { return node&^(1<<60-1) == stagedBit }
 
-// byNumber returns a path below the root by which the daemon's own threads reach a node, whatever its name is. It does not work for
+// pathByNumber returns a path below the root by which the daemon's own threads reach a node, whatever its name is. It does not work for
 // existing directories, since the kernel knows a directory by one name only.
-func byNumber(node uint64) string { return controlName + "/" + strconv.FormatUint(node, 16) }
+func pathByNumber(node uint64) string { return controlName + "/" + strconv.FormatUint(node, 16) }
 
 // unwatchedName is a name in .lockfs for the raiser's thread alone. A move from or to it shows only
 // its other half to watchers.
@@ -80,7 +80,7 @@ func (d dispatcher) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string
 		return d.daemon.Lookup(h, name, out)
 	}
 	if h.NodeId != rootIno || name != controlName {
-		if st := d.linearize(h); st != fuse.OK {
+		if st := d.awaitIfLinearizable(h); st != fuse.OK {
 			return st
 		}
 	}
@@ -97,7 +97,7 @@ func (d dispatcher) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fus
 		return d.daemon.GetAttr(cancel, in, out)
 	}
 	if in.NodeId != rootIno { // which is on the way to .lockfs
-		if st := d.linearize(&in.InHeader); st != fuse.OK {
+		if st := d.awaitIfLinearizable(&in.InHeader); st != fuse.OK {
 			return st
 		}
 	}
@@ -116,56 +116,56 @@ func (d dispatcher) Mknod(cancel <-chan struct{}, in *fuse.MknodIn, name string,
 	if d.isDaemonThread(&in.InHeader) {
 		return d.daemon.makeStaged(&in.InHeader, name, false, out)
 	}
-	return d.replyOnNewName(&in.InHeader, in.NodeId, name, d.FS.Mknod(cancel, in, name, out))
+	return d.refreshAfterNewName(&in.InHeader, in.NodeId, name, d.FS.Mknod(cancel, in, name, out))
 }
 
 func (d dispatcher) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
 	if d.isDaemonThread(&in.InHeader) {
 		return d.daemon.makeStaged(&in.InHeader, name, true, out)
 	}
-	return d.replyOnNewName(&in.InHeader, in.NodeId, name, d.FS.Mkdir(cancel, in, name, out))
+	return d.refreshAfterNewName(&in.InHeader, in.NodeId, name, d.FS.Mkdir(cancel, in, name, out))
 }
 
 func (d dispatcher) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
 	if d.isDaemonThread(h) {
 		return d.daemon.removeStaged(h, name, false)
 	}
-	return d.replyOnNames(h, d.FS.Unlink(cancel, h, name))
+	return d.refreshAfterRefusal(h, d.FS.Unlink(cancel, h, name))
 }
 
 func (d dispatcher) Rmdir(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
 	if d.isDaemonThread(h) {
 		return d.daemon.removeStaged(h, name, true)
 	}
-	return d.replyOnNames(h, d.FS.Rmdir(cancel, h, name))
+	return d.refreshAfterRefusal(h, d.FS.Rmdir(cancel, h, name))
 }
 
 func (d dispatcher) Rename(cancel <-chan struct{}, in *fuse.RenameIn, oldName, newName string) fuse.Status {
 	if d.isDaemonThread(&in.InHeader) {
 		return d.daemon.moveStaged(in, oldName, newName)
 	}
-	return d.replyOnNewName(&in.InHeader, in.Newdir, newName, d.FS.Rename(cancel, in, oldName, newName))
+	return d.refreshAfterNewName(&in.InHeader, in.Newdir, newName, d.FS.Rename(cancel, in, oldName, newName))
 }
 
 func (d dispatcher) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
-	return d.replyOnNewName(&in.InHeader, in.NodeId, name, d.FS.Link(cancel, in, name, out))
+	return d.refreshAfterNewName(&in.InHeader, in.NodeId, name, d.FS.Link(cancel, in, name, out))
 }
 
 func (d dispatcher) Symlink(cancel <-chan struct{}, h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
-	return d.replyOnNewName(h, h.NodeId, name, d.FS.Symlink(cancel, h, target, name, out))
+	return d.refreshAfterNewName(h, h.NodeId, name, d.FS.Symlink(cancel, h, target, name, out))
 }
 
 // Open gives the daemon's threads no handle, so their FLUSH and RELEASE do nothing.
 func (d dispatcher) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if d.isDaemonThread(&in.InHeader) {
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_KEEP_CACHE
-		return permit(d.daemon.permitsTouch(in.NodeId))
+		return statusOfPermission(d.daemon.permitsTouch(in.NodeId))
 	}
 	return d.FS.Open(cancel, in, out)
 }
 
-// permit answers a request that returns no data. After EBUSY the kernel changes nothing in its caches.
-func permit(ok bool) fuse.Status {
+// statusOfPermission answers a request that returns no data. After EBUSY the kernel changes nothing in its caches.
+func statusOfPermission(ok bool) fuse.Status {
 	if !ok {
 		return fuse.EBUSY
 	}
@@ -250,7 +250,7 @@ func (d daemonFS) attr(node uint64, a *fuse.Attr) bool {
 
 // fillStagedAttr writes attributes that permit the daemon everything.
 func fillStagedAttr(a *fuse.Attr, node uint64, dir bool) {
-	*a = fuse.Attr{Ino: node, Nlink: maxLink, Blksize: virtualfile.BlockSize, Mode: syscall.S_IFREG | 0o600, Owner: fuse.Owner{Uid: controldir.DaemonUID}}
+	*a = fuse.Attr{Ino: node, Nlink: oneLink, Blksize: virtualfile.BlockSize, Mode: syscall.S_IFREG | 0o600, Owner: fuse.Owner{Uid: controldir.DaemonUID}}
 	if dir {
 		a.Mode = syscall.S_IFDIR | 0o700
 	}
@@ -306,9 +306,9 @@ func (d daemonFS) permitsTouch(node uint64) bool {
 func (d daemonFS) moveStaged(in *fuse.RenameIn, oldName, newName string) fuse.Status {
 	from, to := d.raiserName(in.NodeId, oldName), d.raiserName(in.Newdir, newName)
 	if node, err := strconv.ParseUint(oldName, 16, 64); err == nil && d.control.IsRoot(in.NodeId) {
-		return permit(to == inotify.Name{} && d.permitsTouch(node))
+		return statusOfPermission(to == inotify.Name{} && d.permitsTouch(node))
 	}
-	return permit(d.raiser.PermitsMove(from, to))
+	return statusOfPermission(d.raiser.PermitsMove(from, to))
 }
 
 // makeStaged answers MKNOD and MKDIR with a staged node. The exception is a directory that other processes found before the call. The call
@@ -337,7 +337,7 @@ func (d daemonFS) removeStaged(h *fuse.InHeader, name string, dir bool) fuse.Sta
 	}
 	if d.control.IsRoot(h.NodeId) {
 		node, err := strconv.ParseUint(name, 16, 64)
-		return permit(err == nil && d.raiser.PermitsEnd(node, dir))
+		return statusOfPermission(err == nil && d.raiser.PermitsEnd(node, dir))
 	}
-	return permit(d.raiser.PermitsRemove(inotify.Name{Parent: h.NodeId, Name: name}, dir))
+	return statusOfPermission(d.raiser.PermitsRemove(inotify.Name{Parent: h.NodeId, Name: name}, dir))
 }

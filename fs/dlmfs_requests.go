@@ -24,7 +24,7 @@ func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 		return true // there is no such name to acquire
 	}
 	c := f.call(h, nil)
-	if (dispatcher{FS: f}).isDaemonThread(h) || !f.mayKeepName(c, n) {
+	if f.isOwnThread(h.Pid) || !f.mayKeepName(c, n) {
 		return !f.hostMounts.dlmfsNames.IsRemoved(n.Ino)
 	}
 	return f.hostMounts.dlmfsNames.Acquire(c, n.Ino, false)
@@ -37,8 +37,8 @@ func (f *FS) mayKeepName(c *lockd.Call, n *state.Node) bool {
 	return !f.options.Restrictions.ReadOnly && v.CanStat(n.Ino) && v.User.OnNode(n).Include(rights.Write)
 }
 
-// awaitsName reports whether the next look at a node must reach the daemon, since it may give this host the name.
-func (f *FS) awaitsName(view *state.View, n *state.Node) bool {
+// mayAcquireName reports whether the next look at a node must reach the daemon, since it may give this host the name.
+func (f *FS) mayAcquireName(view *state.View, n *state.Node) bool {
 	return f.rules.hasDomains && !f.options.Restrictions.ReadOnly && dlmfs.IsInDomain(view, n) && !f.hostMounts.dlmfsNames.Has(n.Ino)
 }
 
@@ -61,10 +61,10 @@ func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool,
 		return fuse.Status(errno)
 	}
 	for {
-		n := f.nodeOfOthers(h.NodeId, name)
+		n := f.nodeOfOtherHosts(h.NodeId, name)
 		if n == nil {
 			st := f.makeName(h, name, &statepb.Make{Perm: perm, Dir: dir}, out)
-			switch n = f.nodeOfOthers(h.NodeId, name); {
+			switch n = f.nodeOfOtherHosts(h.NodeId, name); {
 			case st == fuse.OK:
 				f.hostMounts.dlmfsNames.Acquire(f.call(h, nil), out.NodeId, true)
 				return fuse.OK
@@ -83,8 +83,8 @@ func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool,
 	}
 }
 
-// nodeOfOthers returns the node of a name that is in the tree and that this host does not have, else nil.
-func (f *FS) nodeOfOthers(parent uint64, name string) *state.Node {
+// nodeOfOtherHosts returns the node of a name that is in the tree and that this host does not have, else nil.
+func (f *FS) nodeOfOtherHosts(parent uint64, name string) *state.Node {
 	n := f.host.View().Lookup(parent, name)
 	if n == nil || f.hostMounts.dlmfsNames.Has(n.Ino) {
 		return nil

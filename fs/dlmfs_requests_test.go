@@ -35,7 +35,7 @@ func (r *rig) makeDomain(perms ...uint32) (domain uint64) {
 func TestOnlyWriterGivesTheHostAName(t *testing.T) {
 	r := newRig(t)
 	domain := r.makeDomain(0o600, 0o644, 0o666)
-	readOnly := New(Options{Host: r.host, View: ViewDlmfs, HostMounts: r.hostMounts, Restrictions: Restrictions{ReadOnly: true}})
+	readOnly := New(Options{Host: r.host, MountView: ViewDlmfs, HostMounts: r.hostMounts, Restrictions: Restrictions{ReadOnly: true}})
 	t.Cleanup(readOnly.OnUnmount)
 	for _, c := range []struct {
 		fs       *FS

@@ -1,50 +1,107 @@
-// Package fs is the file system that lockfs mounts: a fuse.RawFileSystem over one host's lockd.Host. One [FS] is one mount point, in one of
-// three mount views. All mounts of a host show the same tree.
+// Package fs is the file system that lockfs mounts: a fuse.RawFileSystem over one host's lockd.Host.
+// One [FS] is one mount point, in one of three mount views. All mounts of a host show the same tree.
 //
-//	kernel ──requests──► conn.Loop ──► FS methods ──► lockd.Host        lock, convert, commit, make, remove
+//	kernel ──requests──► conn.Loop ──► FS methods ──► lockd.Host (lock, convert, commit, remove)
 //	   ▲                                  │  ▲
-//	   │                                  │  └── handle (one open file description: lock, rights, draft, notices)
-//	   └── INVAL_*, NOTIFY_POLL ◄─────────┴── invalidation.Queue ◄── Host.OnChange (changes that the log brings)
+//	   │                                  │  └── handle (an open file: lock, rights, draft, notices)
+//	   └── INVAL_*, NOTIFY_POLL ◄─────────┴── invalidation.Queue ◄── Host.OnChange (the log)
 //
 // # Where it is
 //
-//	open a file and take its lock        open.go, lock_request.go
-//	flock(2), fcntl(2), ioctl(2)         flock.go, range_locks.go, ioctl.go
-//	look at a file after a lost lock     lost_holders.go
-//	read a value                         read.go
-//	write a value                        write.go; the writes gather in a draft (package draft) until the commit
-//	commit a value                       commit.go; close.go calls it at each close, such as the end of a shell's `echo v > file`
-//	make, remove and rename files        tree.go; in the view dlmfs dlmfs_requests.go
-//	removed files that are still open    orphan.go, open_nodes.go
-//	aliases such as db/orders@pr         alias.go (grammar), lookup.go (inodes), alias_files.go (@events, @token, @sequencer)
-//	the files below .lockfs              control_root.go (the table of them), control.go (how to add one)
-//	changes made on other hosts          invalidation.go (caches of the kernel), inotify.go (events for programs)
-//	replies that promise a newest state  freshness.go
-//	permissions                          rights.go, visibility.go (hidden names), restrictions.go (read-only, squashed users)
-//	rules that differ between views      view.go
-//	the errno for an error               errno.go
-//	the next daemon takes a mount over   suspend.go, export.go, take_over.go; handover.go has what goes over
+// Mounts:
+//
+//	mount and unmount                     mount.go, fs.go
+//	what the mounts of a host share       host_mounts.go
+//	rules that differ by mount view       mount_views.go
+//	read-only mounts, squashed users      restrictions.go
+//	the errno for an error                errno.go
+//	the memory that a user is charged     client_memory.go
+//	the files below .lockfs               control_dir.go passes them to package controldir
+//
+// Locks. A request that must wait sleeps in lockd/lock_wait.go, and lockd/lock_wakeup.go wakes it.
+//
+//	open a file and take its lock         open.go, lock_request.go
+//	open files, and their ids             handle.go, handle_table.go
+//	flock(2), fcntl(2)                    flock.go, range_locks.go
+//	ioctl(2)                              ioctl.go; ioctl_directory.go for a directory's descriptor
+//	a holder asks for its lease           ioctl_lease.go
+//	notices to a holder, and poll(2)      notices.go, poll.go
+//	a program checks a lock that it lost  lost_lock_checks.go
+//	name@token, name@sequencer            tokens_and_sequencers.go
+//	the rules of fenced locks             fence.go
+//
+// Values:
+//
+//	read and write a value                read.go, write.go, ioctl_value.go
+//	commit a value                        commit.go; close.go calls it at each close
+//	commit several values as one          ioctl_update.go
+//	`: >FILE` on a file without a value   empty_markers.go
+//	the size that the kernel knows        kernel_size.go
+//	SQLite's write-ahead log              sqlite_wal.go
+//
+// Names and attributes:
+//
+//	look a name or an alias up            lookup.go
+//	list a directory                      readdir.go
+//	make, remove and rename               make_remove_rename.go, link.go, dlmfs_requests.go
+//	stat(2), chmod(2), setxattr(2)        attr.go, xattr.go
+//	removed files that are still open     unlinked_files.go
+//	files that end with their last lock   ephemeral.go
+//	calls that are repeated after ESTALE  stale_calls.go
+//
+// Changes made on other hosts:
+//
+//	the kernel drops what it has cached   invalidation.go
+//	a reply waits until it has done so    freshness.go
+//	watchers get inotify events           inotify.go
+//	the daemon's calls in its own mount   daemon_requests.go
+//
+// The take-over by the next daemon, in the order of its steps:
+//
+//	the old daemon stops answering        handover_suspend.go
+//	it describes its mounts               handover_export.go
+//	the data that it sends                handover_format.go
+//	the new daemon goes on with them      handover_import.go
+//
+// The packages below internal know nothing of FS:
+//
+//	conn, fusemount        the loop that reads the kernel's requests; the mount system call
+//	invalidation, inotify  notifications to the kernel; events for watchers
+//	pause, thread, await   a gate for suspensions; a thread for own calls; waits between requests
+//	controldir             the directory .lockfs
+//	virtualfile            open files whose contents the daemon generates, such as name@events
+//	alias, sequencer       the grammar of orders@ex and of sequencers
+//	rights                 what a user may lock, write and see
+//	draft                  the uncommitted writes of a handle
+//	nodeid, opennodes      node ids; which nodes are open, and copies of removed ones
+//	byterange              the owners of fcntl(2) locks
+//	dlmfs                  the names that a host has in the mount view dlmfs
 //
 // # Terms
 //
-// A node id is the kernel's number for a file or directory: the inode number of the replicated tree, or one with a high bit set
-// (node_ids.go). A mount view is a row in a table of rules ([View], viewRules). An alias is a name that asks for something of its file. A
-// handle is an open file description. It owns at most one lock, which flock(2), the ioctls and conversions change. A draft is the
-// uncommitted writes of a handle. Rights are the permissions of the opener, computed at the OPEN.
+// A node id is the kernel's number for a file or directory. A mount view is a row in a table of
+// rules ([MountView]), while a view alone is a state.View. An alias is a name that asks for something
+// of its file. A handle is an open file description. It owns at most one lock, which flock(2), the
+// ioctls and conversions change. Its draft is what it has written and not committed, and its rights
+// are the permissions of its opener, computed at the OPEN. An unlinked file is a file that was removed
+// and is still open.
 //
 // # Requests that may wait
 //
-// OPEN, GETLK, SETLKW, IOCTL, uncached READ, FLUSH, FSYNC and the commits of namespace operations may wait. Before it waits, a handler
-// parks its request, so that the loop's next reader takes over (park.go). RELEASE never waits: a goroutine finishes its commit, and later
-// requests for the file wait for that goroutine (await.Operations). No mutex of this package is held while a request waits.
+// OPEN, GETLK, SETLKW, IOCTL, uncached READ, FLUSH, FSYNC and the operations on names may wait. Before
+// it waits, a handler parks its request, so that the loop's next reader takes over (FS.park). RELEASE
+// never waits: a goroutine finishes its commit, and later requests for the file wait for that goroutine
+// (HostMounts.unfinished). No mutex of this package is held while a request waits.
 //
-// # Handing over
+// # The take-over
 //
-// A new version of the daemon goes on with the mounts of the running one, with all open files and waiting requests. A handler that waits for
-// a lock, a byte range or a notice is idle meanwhile (lockd.Call.Idle), and must have changed nothing before: the next daemon makes its
-// request again from the beginning. After such a wait it calls lockd.Call.Proceed. It must not park before it has its place in the
-// queue, or a later request may overtake it there. [Suspend] pauses the grants first, so an idle request never has a
-// lock that only this daemon knows of. New state of a handle or of a mount belongs in [Handover] too.
+// A new version of the daemon goes on with the mounts of the running one, with all open files and
+// waiting requests. A handler that waits for a lock, a byte range or a notice is idle meanwhile
+// (lockd.Call.Idle). It must have changed nothing before, because the next daemon makes its request
+// again from the beginning. After such a wait it calls lockd.Call.Proceed. It must not park before it
+// has its place in the queue, or a later request may overtake it there. [Suspend] pauses the grants
+// first, so an idle request never has a lock that only this daemon knows of. New state of a handle or
+// of a mount belongs in [Handover] too.
 //
 // # Caches of the kernel
 //

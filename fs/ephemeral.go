@@ -19,9 +19,9 @@ func isEphemeral(v *state.View, n *state.Node) bool {
 	return dir != nil && dir.Ephemeral
 }
 
-// isSpared reports whether a node is an ephemeral file that has no lock yet, as one that was made in the view posix. It stays until a
+// isUnlockedEphemeral reports whether a node is an ephemeral file that has no lock yet, such as one that was made in the view posix. It stays until a
 // program locks it. Every other ephemeral file is deleted whatever further locks it gets.
-func isSpared(v *state.View, n *state.Node) bool {
+func isUnlockedEphemeral(v *state.View, n *state.Node) bool {
 	if !isEphemeral(v, n) {
 		return false
 	}
@@ -40,13 +40,13 @@ func (h *handle) wouldDeleteReadOnly() bool {
 		return false
 	}
 	v := h.fs.host.View()
-	return isSpared(v, v.Node(h.ino))
+	return isUnlockedEphemeral(v, v.Node(h.ino))
 }
 
 // awaitEphemeral waits until the log has decided whether a file of an ephemeral directory is deleted. With an empty name it waits for all
 // files of the directory.
 func (f *FS) awaitEphemeral(h *fuse.InHeader, cancel <-chan struct{}, dir uint64, name string) fuse.Status {
-	if f.hostMounts.closing.AllDone() == nil {
+	if f.hostMounts.unfinished.AllDone() == nil {
 		return fuse.OK
 	}
 	v := f.host.View()
@@ -60,5 +60,5 @@ func (f *FS) awaitEphemeral(h *fuse.InHeader, cancel <-chan struct{}, dir uint64
 	if n == nil {
 		return fuse.OK
 	}
-	return f.await(h, cancel, f.hostMounts.closing.DoneOf(n.Ino))
+	return f.await(h, cancel, f.hostMounts.unfinished.DoneOf(n.Ino))
 }

@@ -14,8 +14,8 @@ func TestReadOnlyMountDeletesNoEphemeralFile(t *testing.T) {
 	dir := r.makeDomain(0o644)
 	r.wantStatus("setxattr", r.lock.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: header(dir, 0)}, state.XattrEphemeral, []byte("1")), fuse.OK)
 	file := r.lookup(r.posix, dir, "644")
-	mount := func(v View) *FS {
-		f := New(Options{Host: r.host, View: v, HostMounts: r.hostMounts, Restrictions: Restrictions{ReadOnly: true}})
+	mount := func(v MountView) *FS {
+		f := New(Options{Host: r.host, MountView: v, HostMounts: r.hostMounts, Restrictions: Restrictions{ReadOnly: true}})
 		t.Cleanup(f.OnUnmount)
 		return f
 	}

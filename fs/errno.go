@@ -11,23 +11,23 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// purpose is the kind of system call that returns an error. One error can need different errnos for a call that takes a lock and for one
+// callKind is the kind of system call that returns an error. One error can need different errnos for a call that takes a lock and for one
 // that removes a file.
-type purpose uint8
+type callKind uint8
 
 const (
-	forTree  purpose = iota // names, attributes, the value
-	forLock                 // OPEN, and ioctl(2) requests for a lock
-	forFlock                // flock(2): never EIO, because flock(1) would then open the file again
-	forRange                // fcntl(2) byte-range locks
-	purposes                // the number of purposes
+	forTree   callKind = iota // names, attributes, the value
+	forLock                   // OPEN, and ioctl(2) requests for a lock
+	forFlock                  // flock(2): never EIO, because flock(1) would then open the file again
+	forRange                  // fcntl(2) byte-range locks
+	callKinds                 // the number of purposes
 )
 
-// errnos turns errors of the layers below into errnos, everywhere except in busyErrno (view.go) and commitErrno (commit.go). The first row
+// errnos turns errors of the layers below into errnos, everywhere except in busyErrno (mount_views.go) and commitErrno (commit.go). The first row
 // whose error matches (errors.Is) counts.
 var errnos = []struct {
 	err   error
-	errno [purposes]syscall.Errno
+	errno [callKinds]syscall.Errno
 }{
 	//                          tree             lock               flock              range
 	{lockd.ErrBusy, errnoRow(syscall.EBUSY, syscall.EAGAIN, syscall.EAGAIN, syscall.EAGAIN)},
@@ -77,15 +77,15 @@ var errnos = []struct {
 	{state.Deadlock, errnoRow(syscall.EDEADLK, syscall.EDEADLK, syscall.EDEADLK, syscall.EDEADLK)},
 }
 
-func errnoRow(tree, lock, flock, ranges syscall.Errno) [purposes]syscall.Errno {
-	return [purposes]syscall.Errno{tree, lock, flock, ranges}
+func errnoRow(tree, lock, flock, ranges syscall.Errno) [callKinds]syscall.Errno {
+	return [callKinds]syscall.Errno{tree, lock, flock, ranges}
 }
 
 // unknownErrno is the row for errors that are not in the table.
 var unknownErrno = errnoRow(syscall.EIO, syscall.EIO, syscall.ENOLCK, syscall.ENOLCK)
 
 // errno returns the errno of an error, 0 for nil. If the error is an errno already, it returns that.
-func errno(err error, p purpose) syscall.Errno {
+func errno(err error, p callKind) syscall.Errno {
 	if err == nil {
 		return 0
 	}
@@ -102,4 +102,4 @@ func errno(err error, p purpose) syscall.Errno {
 }
 
 // status returns the errno of an error as the answer to a request.
-func status(err error, p purpose) fuse.Status { return fuse.Status(errno(err, p)) }
+func status(err error, p callKind) fuse.Status { return fuse.Status(errno(err, p)) }

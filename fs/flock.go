@@ -32,7 +32,7 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	if !ok {
 		return fuse.EBADF
 	}
-	if st := f.await(&in.InHeader, cancel, f.hostMounts.closing.DoneOf(h.ino)); st != fuse.OK {
+	if st := f.await(&in.InHeader, cancel, f.hostMounts.unfinished.DoneOf(h.ino)); st != fuse.OK {
 		return st
 	}
 	if in.LkFlags&fuse.LK_FLOCK == 0 {

@@ -11,10 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// Some replies tell a program how far the log has come: EEXIST, ENOTEMPTY, or the end of an fsync(2)
+// This file keeps a program from finding old data in the kernel's caches after a reply. Most replies
+// simply wait for the invalidations (awaitInvalidations).
+//
+// Other replies also tell a program how far the log has come: EEXIST, ENOTEMPTY, or the end of an fsync(2)
 // of a directory. The program must find nothing older in the kernel's cache afterwards. But the kernel
 // holds the lock of a directory for these requests, and the invalidations may be waiting for that lock.
 // So such a reply does without them:
@@ -105,13 +109,13 @@ func (f *FS) awaitOverdue(h *fuse.InHeader) {
 	}
 	f.park(h)
 	if !f.awaitAbsentNames(index, kernelTime()) && process.OnlyLooksUp(h.Pid) {
-		f.invalidations.Wait(index, f.invalidations.Paused(), settleTime) // a hand-over waits for this request
+		f.invalidations.Wait(index, f.invalidations.Paused(), settleTime) // a suspension waits for this request
 	}
 }
 
-// replyOnNames returns the answer to an operation on names. After a refusal that tells of a name, this
+// refreshAfterRefusal returns the answer to an operation on names. After a refusal that tells of a name, this
 // host shows nothing older.
-func (f *FS) replyOnNames(h *fuse.InHeader, st fuse.Status) fuse.Status {
+func (f *FS) refreshAfterRefusal(h *fuse.InHeader, st fuse.Status) fuse.Status {
 	switch syscall.Errno(st) {
 	case syscall.EEXIST, syscall.ENOTEMPTY, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR:
 		f.outdateCaches(h)
@@ -119,39 +123,83 @@ func (f *FS) replyOnNames(h *fuse.InHeader, st fuse.Status) fuse.Status {
 	return st
 }
 
-// replyOnNewName is replyOnNames for an operation that makes a name.
-func (f *FS) replyOnNewName(h *fuse.InHeader, parent uint64, name string, st fuse.Status) fuse.Status {
-	if errno := syscall.Errno(f.replyOnNames(h, st)); errno == syscall.EEXIST || errno == syscall.ENOTEMPTY {
+// refreshAfterNewName is refreshAfterRefusal for an operation that makes a name.
+func (f *FS) refreshAfterNewName(h *fuse.InHeader, parent uint64, name string, st fuse.Status) fuse.Status {
+	if errno := syscall.Errno(f.refreshAfterRefusal(h, st)); errno == syscall.EEXIST || errno == syscall.ENOTEMPTY {
 		f.noteFound(parent, name)
 	}
 	return st
 }
 
-// FsyncDir waits until this host shows all that was committed before the call. There is nothing to
+// FsyncDir waits until this host shows every change that the cluster had made before the call. There is nothing to
 // write, because each operation on names is durable before its reply.
 func (f *FS) FsyncDir(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	if nodeid.IsControl(in.NodeId) {
 		return fuse.OK
 	}
-	st := f.awaitCommitted(&in.InHeader)
+	st := f.awaitLatestState(&in.InHeader)
 	if st == fuse.OK {
 		f.outdateCaches(&in.InHeader)
 	}
 	return st
 }
 
-// awaitCommitted waits until this host has applied all that was committed before the call. It ends
+// awaitLatestState waits until this host has applied every entry that a majority had stored before the call. It ends
 // within the timeout for operations. A signal does not end it, since programs expect no EINTR here.
-func (f *FS) awaitCommitted(h *fuse.InHeader) fuse.Status {
+func (f *FS) awaitLatestState(h *fuse.InHeader) fuse.Status {
 	_, err := f.host.Barrier(f.call(h, nil))
 	return status(err, forTree)
 }
 
-// linearize is awaitCommitted on a mount with Options.Linearizable. .lockfs needs no cluster, so that
+// awaitIfLinearizable is awaitLatestState on a mount with Options.Linearizable. .lockfs needs no cluster, so that
 // it still tells what is wrong.
-func (f *FS) linearize(h *fuse.InHeader) fuse.Status {
+func (f *FS) awaitIfLinearizable(h *fuse.InHeader) fuse.Status {
 	if !f.options.Linearizable || nodeid.IsControl(h.NodeId) {
 		return fuse.OK
 	}
-	return f.awaitCommitted(h)
+	return f.awaitLatestState(h)
+}
+
+// settleTime bounds the wait for the kernel to take in notifications. The kernel takes longer only if it waits for a program itself.
+// The wait for invalidations then goes on until the names and attributes in its cache have expired.
+const settleTime = time.Second
+
+// awaitInvalidations waits until the kernel has been told, at all mounts of the host, of every change that this host has applied. After its
+// reply the caller then finds nothing older in the kernel's caches. Requests that the kernel sends under a directory's lock must not call
+// it (package comment).
+func (f *FS) awaitInvalidations(h *fuse.InHeader, cancel <-chan struct{}) {
+	if f.invalidations == nil {
+		return
+	}
+	f.host.AwaitObservers(func() { f.park(h) })
+	index := f.host.View().Index()
+	for _, g := range f.hostMounts.all() {
+		if !g.invalidations.IsWritten(index) {
+			f.park(h)
+			g.invalidations.Wait(index, cancel, settleTime)
+		}
+	}
+}
+
+// awaitKernel calls awaitInvalidations, and then waits until the kernel has the true sizes of the files that are open here. A lock is granted only
+// after it. A signal does not end the wait for invalidations, since the caller gets the lock all the same.
+func (f *FS) awaitKernel(h *fuse.InHeader, cancel <-chan struct{}) {
+	f.awaitInvalidations(h, nil)
+	f.awaitSizes(h, cancel)
+}
+
+// awaitOtherMounts waits until the other mounts of the host have handled the requests that the kernel had sent them before. One of these
+// can be the RELEASE of a closed descriptor, whose lock on one of the resources is held until then: close(2) does not wait for it. It
+// returns true if it waited, so that a busy resource is worth another try.
+func (f *FS) awaitOtherMounts(c *lockd.Call, inos ...uint64) (waited bool) {
+	for _, g := range f.hostMounts.all() {
+		for i := 0; g != f && i < len(inos); i++ {
+			c.ParkOnce()
+			if g.loop.CatchUp(g.fileOf(inos[i]), c.Cancel, settleTime) {
+				waited = true
+				break
+			}
+		}
+	}
+	return waited
 }

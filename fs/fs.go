@@ -31,12 +31,12 @@ const (
 // Options are the arguments of [New]. Host must be set.
 type Options struct {
 	Host       *lockd.Host
-	View       View
+	MountView  MountView
 	HostMounts *HostMounts  // shared by all mounts of the host; nil if this is its only mount, made before the Host starts
 	Logger     *slog.Logger // nil: slog.Default()
 
 	Restrictions Restrictions // for the programs that use this mount
-	Linearizable bool         // each lookup and read waits until the host has all that is committed
+	Linearizable bool         // each lookup and read waits until the host has applied the whole log
 
 	// The functions below provide the data of control files. Each may be nil. Facts and Hosts must return at once, because the kernel
 	// holds the lock of a directory while they run. The others may run several times at once.
@@ -57,13 +57,15 @@ type Options struct {
 
 // FS is the file system of one mount point. The loop of package conn calls its methods, several at once.
 type FS struct {
-	fuse.RawFileSystem // answers ENOSYS to all other requests. For CREATE this makes the kernel send MKNOD and OPEN instead.
+	// RawFileSystem answers ENOSYS to all other requests. For CREATE this makes the kernel send MKNOD and
+	// OPEN instead. For LSEEK it makes the kernel treat a value as one piece of data, without holes.
+	fuse.RawFileSystem
 
 	options    Options // as passed to New
 	host       *lockd.Host
 	hostMounts *HostMounts
-	view       View
-	rules      *viewRules
+	mountView  MountView
+	rules      *mountViewRules
 	log        *slog.Logger
 	rights     rights.Checker
 	ctx        context.Context // ends with the mount
@@ -79,7 +81,7 @@ type FS struct {
 	knownDirs     invalidation.KnownDirs
 	absentNames   invalidation.AbsentNames
 	dev           uint64   // st_dev of the mount
-	stop          []func() // called at the unmount
+	atUnmount     []func() // called at the unmount
 
 	handles        handleTable
 	aliases        nodeid.Table[aliasNode]
@@ -89,7 +91,7 @@ type FS struct {
 	rangeOwners    byterange.Owners
 	rangeRequests  byterange.Requests
 	emptyFiles     emptyFiles
-	background     sync.WaitGroup // goroutines that finish the work of closed descriptors, of orphans and of control files
+	background     sync.WaitGroup // goroutines that finish the work of closed descriptors, of unlinked files and of control files
 
 	control *controldir.FS // .lockfs
 	notices virtualfile.NoticeSource
@@ -109,8 +111,8 @@ func New(o Options) *FS {
 		options:       o,
 		host:          o.Host,
 		hostMounts:    o.HostMounts,
-		view:          o.View,
-		rules:         &rulesByView[o.View],
+		mountView:     o.MountView,
+		rules:         &rulesByMountView[o.MountView],
 		log:           o.Logger,
 	}
 	ledger := o.Host.Memory()
@@ -133,8 +135,8 @@ func New(o Options) *FS {
 // String returns the name of the file system for go-fuse's messages.
 func (f *FS) String() string { return "lockfs:" + f.rules.name }
 
-// View returns the mount view.
-func (f *FS) View() View { return f.view }
+// MountView returns the mount view.
+func (f *FS) MountView() MountView { return f.mountView }
 
 // node returns the tree's node for a node id that is neither an alias nor a control node.
 func (f *FS) node(node uint64) *state.Node { return f.host.View().Node(nodeid.Resource(node)) }
@@ -142,7 +144,7 @@ func (f *FS) node(node uint64) *state.Node { return f.host.View().Node(nodeid.Re
 // OnUnmount closes all open files, because the kernel sends no RELEASE when a connection ends. It waits for the last commits of
 // descriptors that were closed before. No other method may be called after it.
 func (f *FS) OnUnmount() {
-	for _, stop := range f.stop {
+	for _, stop := range f.atUnmount {
 		stop()
 	}
 	f.cancel()
@@ -151,19 +153,68 @@ func (f *FS) OnUnmount() {
 		if h, ok := file.(*handle); ok {
 			f.host.LoseUnclosed(&h.lock, h.ino, h.rangeOwnersWith())
 		}
-		f.abandon(file)
+		f.discardAndClose(file)
 	}
 	f.background.Wait()
 }
 
 // OpenFailed closes the handle of an OPEN whose reply could not be delivered.
-func (f *FS) OpenFailed(_, fh uint64) { f.abandon(f.handles.remove(fh)) }
+func (f *FS) OpenFailed(_, fh uint64) { f.discardAndClose(f.handles.remove(fh)) }
 
-// abandon closes a file that no program has closed. Uncommitted writes are dropped and the old value stands, because they may be half of a
+// discardAndClose closes a file that no program has closed. Uncommitted writes are dropped and the old value stands, because they may be half of a
 // value.
-func (f *FS) abandon(file openFile) {
+func (f *FS) discardAndClose(file openFile) {
 	if h, ok := file.(*handle); ok {
-		h.discard()
+		h.discardDraft()
 	}
 	f.closeFile(file)
+}
+
+// call returns the lockd.Call of a request.
+func (f *FS) call(h *fuse.InHeader, cancel <-chan struct{}) *lockd.Call {
+	c := &lockd.Call{PID: h.Pid, UID: h.Uid, GID: h.Gid, Cancel: cancel}
+	if !nodeid.IsAlias(h.NodeId) { // for an alias the kernel raises inotify events of the alias's inode only
+		c.Origin = f
+	}
+	if f.loop != nil {
+		unique := h.Unique
+		c.Park = func() { f.loop.Park(unique) }
+		c.Idle = func(idle bool) { f.loop.SetIdle(unique, idle) }
+	}
+	return c
+}
+
+// park lets the loop's next reader take over, so that other requests go on. The handler of a request
+// calls it before it waits.
+func (f *FS) park(h *fuse.InHeader) {
+	if f.loop != nil {
+		f.loop.Park(h.Unique)
+	}
+}
+
+// await waits until done is closed; nil counts as closed. It returns EINTR if the request is interrupted.
+func (f *FS) await(h *fuse.InHeader, cancel <-chan struct{}, done <-chan struct{}) fuse.Status {
+	if done == nil {
+		return fuse.OK
+	}
+	select {
+	case <-done:
+		return fuse.OK
+	default:
+	}
+	f.park(h)
+	select {
+	case <-done:
+		return fuse.OK
+	case <-cancel:
+		return fuse.EINTR
+	}
+}
+
+// Public reports whether every user with access to the mount could stat a node.
+func (f *FS) Public(ino uint64) bool { return f.rights.PublicVisibility().CanStat(ino) }
+
+// PublicCycle reports whether every user with access to the mount could stat all resources of a deadlock.
+func (f *FS) PublicCycle(c *state.DeadlockRecord) bool {
+	return f.rights.PublicVisibility().CanStatAll(c)
 }

@@ -21,8 +21,7 @@ import (
 
 // handle is an open file description of the tree, from its OPEN to its RELEASE. It has at most one lock.
 //
-// Its methods are spread over the files for what they do: open.go, lock_request.go, flock.go, range_locks.go, read.go, write.go, commit.go,
-// close.go, notices.go and ioctl.go.
+// Its methods are in the files that are named after their requests, such as open.go, flock.go and write.go.
 //
 // Locking order: mu, the Host's own mutex, noticesMu. Neither mu nor noticesMu is held while a request waits.
 type handle struct {
@@ -109,17 +108,17 @@ func (w *handleWork) commitDone() chan struct{} {
 // newHandle returns a handle for an OPEN. The caller adds it to the table of handles.
 func (f *FS) newHandle(in *fuse.OpenIn, ino uint64) *handle {
 	h := &handle{fs: f, ino: ino, openKind: openKindOf(in.Flags)}
-	h.describeLock(in.NodeId, in.Pid, f.host.Now())
+	h.initLock(in.NodeId, in.Pid, f.host.Now())
 	h.lock.OpenerUID = in.Uid
 	return h
 }
 
-// describeLock sets the exported fields of the lock, before its first use.
-func (h *handle) describeLock(node uint64, thread uint32, opened time.Duration) {
+// initLock sets the exported fields of the lock, before its first use.
+func (h *handle) initLock(node uint64, thread uint32, opened time.Duration) {
 	h.lock.Listener = h
 	h.lock.File = process.File{Dev: h.fs.dev, Ino: node}
 	h.lock.Opener, h.lock.Opened = thread, opened
-	h.lock.OutlivesName = h.fs.rules.hasOrphans
+	h.lock.OutlivesName = h.fs.rules.hasUnlinkedFiles
 	h.countAliasOpen(1)
 }
 
@@ -133,8 +132,8 @@ func (h *handle) countAliasOpen(by int) {
 // nodeID returns the node id that was opened: for an alias its own.
 func (h *handle) nodeID() uint64 { return h.lock.File.Ino }
 
-// noteGrant follows each grant. The next READ returns the value that came with the grant. If the lock permits writing, the process that
-// opened the handle becomes the holder, whose death makes the value invalid. In a view that commits at once, programs have protocols of
+// noteGrant is called after each grant. The next READ returns the value that came with the grant. If the lock permits writing, the process that
+// opened the handle becomes the holder, whose death makes the value invalid. In a mount view that commits at once, programs have protocols of
 // their own, so a plain flock(2) does not do that.
 func (h *handle) noteGrant() {
 	writes := h.lock.Mode().Writes() && (!h.fs.rules.commitsAtOnce || h.hasOwnMode())
@@ -200,7 +199,8 @@ func (h *handle) checkRead(owner uint64) syscall.Errno {
 	return 0
 }
 
-// checkWrite does the same for a WRITE.
+// checkWrite returns the error for a WRITE, if the handle does not permit it now. owner is as for
+// checkRead.
 func (h *handle) checkWrite(owner uint64) syscall.Errno {
 	mode := h.lock.Mode()
 	switch {
@@ -247,7 +247,7 @@ func (h *handle) setInvalidatesAtClose(invalidates bool) {
 	defer h.mu.Unlock()
 	if invalidates || h.work != nil {
 		h.ensureWork().invalidatesAtClose = invalidates
-		h.settleWork()
+		h.updateWorkCharge()
 	}
 }
 
@@ -268,13 +268,13 @@ func (h *handle) setTime(mtime int64) {
 	}
 }
 
-// discard drops the uncommitted writes.
-func (h *handle) discard() {
+// discardDraft drops the uncommitted writes.
+func (h *handle) discardDraft() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.work != nil {
 		h.work.draft.Discard()
-		h.settleWork()
+		h.updateWorkCharge()
 	}
 }
 

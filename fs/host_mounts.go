@@ -17,12 +17,14 @@ import (
 
 // HostMounts is the state that all mounts of one host share. It passes the changes of the log on to each of them.
 type HostMounts struct {
-	host         *lockd.Host
-	dlmfsNames   *dlmfs.Names
-	closing      await.Operations
+	host       *lockd.Host
+	dlmfsNames *dlmfs.Names
+	// unfinished are the operations that go on after the call of a program has returned: last commits of
+	// closed descriptors (close(2) does not wait for RELEASE), ends of unlinked files, and removals.
+	unfinished   await.Operations
 	leaseReaders leaseReaders
 	control      controldir.Shared
-	previous     *state.View // before the changes that are being passed on
+	previousView *state.View // before the changes that are being passed on
 
 	mu     sync.Mutex            // held while mounts is replaced
 	mounts atomic.Pointer[[]*FS] // the slice is never changed, only replaced
@@ -30,14 +32,14 @@ type HostMounts struct {
 
 // NewHostMounts returns the shared state for a host that has not been started yet.
 func NewHostMounts(host *lockd.Host) *HostMounts {
-	m := &HostMounts{host: host, dlmfsNames: dlmfs.NewNames(host), previous: host.View()}
+	m := &HostMounts{host: host, dlmfsNames: dlmfs.NewNames(host), previousView: host.View()}
 	m.mounts.Store(new([]*FS))
 	host.OnChange(func(index uint64, changes []state.Change, from []any) {
 		for _, f := range m.all() {
 			f.queueInvalidations(index, changes, from)
 		}
-		m.forgetClosedOrphans(changes)
-		m.previous = host.View()
+		m.resignForClosedFiles(changes)
+		m.previousView = host.View()
 	})
 	host.OnConfirm(m.awaitClosed)
 	host.OnRangesRevoked(func(ino, owner uint64) {
@@ -47,18 +49,18 @@ func NewHostMounts(host *lockd.Host) *HostMounts {
 	})
 	host.OnLost(func() {
 		for _, f := range m.all() {
-			f.sessionLost()
+			f.noteSessionLoss()
 		}
 	})
 	return m
 }
 
-// opennodes.EndedNode returns a node that has ended with the changes that are being passed on.
+// endedNode returns a node that has ended with the changes that are being passed on.
 func (m *HostMounts) endedNode(ino uint64) opennodes.EndedNode {
 	if n, index := m.host.View().EndedNode(ino); n != nil {
 		return opennodes.EndedNode{Node: n, Index: index}
 	}
-	return opennodes.EndedNode{Node: m.previous.Node(ino)} // a snapshot replaced the entry
+	return opennodes.EndedNode{Node: m.previousView.Node(ino)} // a snapshot replaced the entry
 }
 
 // all returns the mounts that are served.
@@ -102,7 +104,7 @@ func (m *HostMounts) awaitClosed(ctx context.Context, ino uint64) error {
 			return ctx.Err()
 		}
 	}
-	done := m.closing.DoneOf(ino)
+	done := m.unfinished.DoneOf(ino)
 	if done == nil {
 		return nil
 	}

@@ -30,7 +30,7 @@ type raiserMount struct {
 	loop *conn.Loop
 }
 
-func (m raiserMount) PathByNumber(node uint64) string { return byNumber(node) }
+func (m raiserMount) PathByNumber(node uint64) string { return pathByNumber(node) }
 
 func (m raiserMount) UnwatchedPath() string { return controlName + "/" + unwatchedName }
 
@@ -76,14 +76,14 @@ func isVisibleChange(c *state.Change) bool {
 
 // raiseChanges tells the raiser of the changes of one log entry. For changes by requests of this mount the kernel has raised the events
 // itself, so the raiser only has to know the names.
-func (f *FS) raiseChanges(t *inotify.ChangeBatch, changes []state.Change, from []any) {
+func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from []any) {
 	f.raiseSnapshotMoves(t, changes)
 	former := formerNames(changes)
 	var replaced *state.Change // the removal of the target of the next move
 	for i := range changes {
 		c, own := &changes[i], f.isOwnChange(i, from)
 		if c.Name == lockName || c.NewName == lockName {
-			c = f.withoutHidden(*c)
+			c = f.changeWithoutHiddenName(*c)
 		}
 		name, newName := inotify.Name{Parent: c.Parent, Name: c.Name}, inotify.Name{Parent: c.NewParent, Name: c.NewName}
 		entry := inotify.Entry{Ino: c.Ino, Dir: c.Dir}
@@ -95,7 +95,7 @@ func (f *FS) raiseChanges(t *inotify.ChangeBatch, changes []state.Change, from [
 			t.MarkShown(newName)
 		case own && (c.Kind == state.NodeMade || c.Kind == state.NodeRemoved || c.Kind == state.LinkRemoved):
 			t.MarkShown(name)
-		case own, f.isUnseen(c):
+		case own, f.isInUnknownDir(c):
 		case c.Kind == state.NodeMade:
 			t.AddName(name, entry)
 		case c.Kind == state.NodeRemoved, c.Kind == state.LinkRemoved:
@@ -148,7 +148,7 @@ func formerNames(changes []state.Change) (names map[int]inotify.Name) {
 
 // raiseAttrChange raises the events of new attributes. A writer that sets the times, as touch(1) does,
 // closes the file next.
-func (f *FS) raiseAttrChange(t *inotify.ChangeBatch, c *state.Change) {
+func (f *FS) raiseAttrChange(t *inotify.EntryChanges, c *state.Change) {
 	events := inotify.Attrib
 	if c.MtimeOnly {
 		events |= inotify.Modify
@@ -160,7 +160,7 @@ func (f *FS) raiseAttrChange(t *inotify.ChangeBatch, c *state.Change) {
 
 // raiseSnapshotMoves adds the old names of the moves that a snapshot has brought. These have no
 // session, and no order: two files may have swapped their names. So all old names go first.
-func (f *FS) raiseSnapshotMoves(t *inotify.ChangeBatch, changes []state.Change) {
+func (f *FS) raiseSnapshotMoves(t *inotify.EntryChanges, changes []state.Change) {
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeMoved && c.Session == 0 && !f.isLockName(c.Name) && !f.isLockName(c.NewName) {
 			t.RemoveName(inotify.Name{Parent: c.Parent, Name: c.Name}, inotify.Entry{Ino: c.Ino, Dir: c.Dir})
@@ -181,9 +181,9 @@ func isReplaced(removal *state.Change, later []state.Change) bool {
 	return false
 }
 
-// withoutHidden returns a change of names as the mount shows it: a hidden entry does not exist (isLockName). So a move from or to its name makes
+// changeWithoutHiddenName returns a change of names as the mount shows it: a hidden entry does not exist (isLockName). So a move from or to its name makes
 // or removes the other name.
-func (f *FS) withoutHidden(c state.Change) *state.Change {
+func (f *FS) changeWithoutHiddenName(c state.Change) *state.Change {
 	from, to := f.isLockName(c.Name), f.isLockName(c.NewName)
 	switch {
 	case c.Kind == state.NodeMoved && from && !to:
@@ -197,7 +197,7 @@ func (f *FS) withoutHidden(c state.Change) *state.Change {
 }
 
 // raiseDeadlock raises an event on each file of a deadlock.
-func (f *FS) raiseDeadlock(t *inotify.ChangeBatch, id uint64) {
+func (f *FS) raiseDeadlock(t *inotify.EntryChanges, id uint64) {
 	for _, cycle := range f.host.View().Deadlocks() {
 		if cycle.ID == id {
 			for i := range cycle.Parties {
@@ -209,7 +209,7 @@ func (f *FS) raiseDeadlock(t *inotify.ChangeBatch, id uint64) {
 
 // raiseRemoved raises the events of a removal. A name that a move has replaced gets no IN_DELETE. A file
 // that is open here has only lost its name; raiseClosed later raises the event of its end.
-func (f *FS) raiseRemoved(t *inotify.ChangeBatch, c *state.Change, isReplaced bool) {
+func (f *FS) raiseRemoved(t *inotify.EntryChanges, c *state.Change, isReplaced bool) {
 	entry := inotify.Entry{Ino: c.Ino, Dir: c.Dir}
 	if c.Parent != 0 && !isReplaced {
 		t.RemoveName(inotify.Name{Parent: c.Parent, Name: c.Name}, entry)
@@ -227,6 +227,6 @@ func (f *FS) raiseRemoved(t *inotify.ChangeBatch, c *state.Change, isReplaced bo
 // raiseClosed raises the event for the end of a removed file whose last descriptor here was closed.
 func (f *FS) raiseClosed(ino uint64) {
 	if f.raiser != nil {
-		f.raiser.AddChanges(0, func(t *inotify.ChangeBatch) { t.EndNode(inotify.Entry{Ino: ino}) })
+		f.raiser.AddChanges(0, func(t *inotify.EntryChanges) { t.EndNode(inotify.Entry{Ino: ino}) })
 	}
 }

@@ -19,7 +19,7 @@ func (f *FS) queueInvalidations(index uint64, changes []state.Change, from []any
 	visible := false
 	for i := range changes {
 		c := &changes[i]
-		if f.isUnseen(c) {
+		if f.isInUnknownDir(c) {
 			continue
 		}
 		own := f.isOwnChange(i, from)
@@ -55,7 +55,7 @@ func (f *FS) queueInvalidations(index uint64, changes []state.Change, from []any
 		}
 	}
 	if f.raiser != nil && visible {
-		f.raiser.AddChanges(index, func(t *inotify.ChangeBatch) { f.raiseChanges(t, changes, from) })
+		f.raiser.AddChanges(index, func(t *inotify.EntryChanges) { f.raiseChanges(t, changes, from) })
 	}
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeRemoved && c.Dir {
@@ -64,8 +64,8 @@ func (f *FS) queueInvalidations(index uint64, changes []state.Change, from []any
 	}
 }
 
-// isUnseen reports whether a change only makes a name in a directory that the kernel does not have.
-func (f *FS) isUnseen(c *state.Change) bool {
+// isInUnknownDir reports whether a change only makes a name in a directory that the kernel does not have.
+func (f *FS) isInUnknownDir(c *state.Change) bool {
 	return c.Kind == state.NodeMade && c.Parent != rootIno && !f.knownDirs.Has(c.Parent)
 }
 
@@ -115,22 +115,9 @@ func (f *FS) invalidateName(index, parent uint64, name string, own bool) {
 	f.invalidations.Inode(index, parent, 0, 0)
 }
 
-// fileOf returns the node id of a resource's file: for a directory that of its .lock file.
-func (f *FS) fileOf(ino uint64) uint64 {
-	if f.isDir(ino) {
-		return ino | nodeid.LockFileBit
-	}
-	return ino
-}
-
-func (f *FS) isDir(ino uint64) bool {
-	n := f.host.View().Node(ino)
-	return n != nil && n.Dir
-}
-
-// sessionLost follows the loss of the host's session. The kernel keeps names and attributes no longer than the lease anyway, so only the
+// noteSessionLoss is called after the loss of the host's session. The kernel keeps names and attributes no longer than the lease anyway, so only the
 // pages of mappings are invalidated. Programs that poll a descriptor with byte-range locks are woken, because these locks are lost.
-func (f *FS) sessionLost() {
+func (f *FS) noteSessionLoss() {
 	if f.invalidations == nil {
 		return
 	}

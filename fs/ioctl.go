@@ -24,11 +24,11 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 	if errno != 0 {
 		return fuse.Status(errno)
 	}
-	if in.Cmd == ioc.CmdLease { // its answer depends on neither
+	if in.Cmd == ioc.CmdLease { // its answer depends neither on a commit nor on invalidations
 		return f.answerIoctl(nil, in.Cmd, h, payload, reply)
 	}
 	if h != nil {
-		if st := f.await(&in.InHeader, cancel, f.hostMounts.closing.DoneOf(h.ino)); st != fuse.OK {
+		if st := f.await(&in.InHeader, cancel, f.hostMounts.unfinished.DoneOf(h.ino)); st != fuse.OK {
 			return st
 		}
 	}
@@ -217,7 +217,7 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 		return errno
 	}
 	defer h.lockTurn.Leave()
-	if h.isLost(0) { // the descriptor must go on to say so
+	if h.isLost(0) { // the lock is not released, so that later requests report the loss too
 		return syscall.EIO
 	}
 	if h.lock.Mode().Writes() {

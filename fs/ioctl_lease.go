@@ -1,7 +1,10 @@
 package fs
 
 import (
+	"maps"
+	"sync"
 	"syscall"
+	"time"
 
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
@@ -31,4 +34,38 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 	}
 	l.Encode(reply)
 	return 0
+}
+
+// leaseReaders are the holders of a host that count the lease down. At its end they all need the
+// processors at once. So the more holders there are, the shorter is the lease that each one is told.
+type leaseReaders struct {
+	mu      sync.Mutex
+	handles map[*handle]struct{}
+	pruned  time.Duration // when those without a lock were last removed
+}
+
+const (
+	// timePerReader is the time that a busy machine needs for the end of one lockfs run.
+	timePerReader = 10 * time.Millisecond
+	// maxLeaseReaders bounds the work of one ioctl.
+	maxLeaseReaders = 1024
+	// readersPruneInterval is the longest time for which a lock counts after its release.
+	readersPruneInterval = 100 * time.Millisecond
+)
+
+// add notes a reader, and returns the time that the others need: at most a tenth of the session.
+func (r *leaseReaders) add(h *handle, now, sessionTTL time.Duration) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if now-r.pruned >= readersPruneInterval {
+		maps.DeleteFunc(r.handles, func(h *handle, _ struct{}) bool { return h.lock.Mode() == queue.None })
+		r.pruned = now
+	}
+	if r.handles == nil {
+		r.handles = map[*handle]struct{}{}
+	}
+	if len(r.handles) < maxLeaseReaders {
+		r.handles[h] = struct{}{}
+	}
+	return min(time.Duration(len(r.handles)-1)*timePerReader, sessionTTL/10)
 }

@@ -206,7 +206,7 @@ func (s *staleSizes) update(nodes map[uint64]struct{}) {
 	defer unix.Close(root)
 	times := []unix.Timespec{{Nsec: unix.UTIME_NOW}, {Nsec: unix.UTIME_OMIT}}
 	for node := range nodes {
-		path := byNumber(node)
+		path := pathByNumber(node)
 		err := unix.UtimesNanoAt(root, path, times, 0)
 		if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) {
 			var st unix.Statx_t

@@ -11,9 +11,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// requestLock requests a lock, with the retries of requestWithRetry and whileKept.
+// requestLock requests a lock, with the retries of requestWithRetry and retryAsKeeper.
 func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
-	return f.whileKept(c, r.Ino, func() error {
+	return f.retryAsKeeper(c, r.Ino, func() error {
 		return f.requestWithRetry(c, r.Ino, func() error { return f.host.Lock(c, l, r) })
 	})
 }
@@ -23,7 +23,7 @@ func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 // busy waits for these and tries again.
 func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) error {
 	for retried := false; ; {
-		closing := f.hostMounts.closing.AllDone()
+		closing := f.hostMounts.unfinished.AllDone()
 		err := request()
 		c.Proceed()
 		switch {
@@ -60,7 +60,7 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) er
 	case flags&ioc.Adopt != 0:
 		err = h.adoptLock(c, r, flags)
 	case flags&ioc.Async != 0:
-		h.fs.keepOrphan(c, h.ino) // if it was removed; the answer to LockAsync would come too late for that
+		h.fs.becomeKeeper(c, h.ino) // if it was removed; the answer to LockAsync would come too late for that
 		err = h.fs.host.LockAsync(c, &h.lock, r)
 	default:
 		err = h.fs.requestLock(c, &h.lock, r)
@@ -80,7 +80,7 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 		return syscall.EROFS
 	case !h.rights.Include(rights.ForRequest(mode, flags)):
 		return syscall.EACCES
-	case h.lock.Mode() != queue.None && h.lock.Mode().Covers(mode): // a holder can always give way
+	case h.lock.Mode() != queue.None && h.lock.Mode().Covers(mode): // a holder may always convert to a weaker mode
 	case h.isBarredReader():
 		return syscall.EACCES
 	}
@@ -155,7 +155,7 @@ func (h *handle) releaseLock() {
 		f.host.Release(&h.lock)
 		return
 	}
-	fileDone, dirDone := f.hostMounts.closing.Begin(n.Ino), f.hostMounts.closing.Begin(n.Parent)
+	fileDone, dirDone := f.hostMounts.unfinished.Begin(n.Ino), f.hostMounts.unfinished.Begin(n.Parent)
 	f.host.Release(&h.lock)
 	used := false
 	f.host.LocksOf(n.Ino, func(mode, wanted queue.Mode, _ uint64) { used = used || mode != queue.None || wanted != queue.None })

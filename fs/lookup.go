@@ -46,7 +46,7 @@ func (f *FS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *
 	}
 	f.staleCalls.noteLookup(h.Pid, inotify.Name{Parent: parent, Name: name}, n.Ino)
 	f.fillEntry(out, node, n)
-	if isEphemeral(view, n) || f.awaitsName(view, n) {
+	if isEphemeral(view, n) || f.mayAcquireName(view, n) {
 		out.SetEntryTimeout(0)
 	}
 	return fuse.OK
@@ -110,7 +110,7 @@ func (f *FS) replyAbsent(view *state.View, parent uint64, name string, out *fuse
 	out.NodeId = 0
 	valid := min(f.validFor(), absentTime())
 	f.absentNames.Add(parent, name, f.host.Now(), valid)
-	if now := f.host.View(); now == view || now.Lookup(parent, name) == nil { // else its change may have come too early for invalidation.AbsentNames
+	if now := f.host.View(); now == view || now.Lookup(parent, name) == nil { // else its change may have come too early for absentNames
 		out.SetEntryTimeout(valid)
 	}
 	return fuse.OK
@@ -172,3 +172,39 @@ func (f *FS) Forget(node, nlookup uint64) {
 
 // IsLockFile reports whether an inode number, as stat(2) returns it in a mount, is that of a directory's lock file.
 func IsLockFile(ino uint64) bool { return nodeid.IsLockFile(ino) }
+
+// inoOf returns the inode number of the resource behind any node id of the tree.
+func (f *FS) inoOf(node uint64) uint64 {
+	if a, ok := f.aliases.Get(node); ok {
+		node = a.node
+	}
+	return nodeid.Resource(node)
+}
+
+// fileOf returns the node id of a resource's file: for a directory that of its .lock file.
+func (f *FS) fileOf(ino uint64) uint64 {
+	if f.isDir(ino) {
+		return ino | nodeid.LockFileBit
+	}
+	return ino
+}
+
+func (f *FS) isDir(ino uint64) bool {
+	n := f.host.View().Node(ino)
+	return n != nil && n.Dir
+}
+
+// IsAlias reports whether an inode number, as stat(2) returns it in a mount, is that of an alias.
+func IsAlias(ino uint64) bool { return nodeid.IsAlias(ino) }
+
+// Resource returns the name of the file or directory behind an alias. It returns any other name
+// unchanged.
+func Resource(name string) string { return alias.Resource(name) }
+
+// aliasNode is an alias of one file. Equal aliases share an inode. If each LOOKUP made a new one, the kernel would drop the name for all
+// other processes that are looking it up, and thousands that open one alias at once would drop it over and over. The attributes of the
+// inode are not cached: each LOOKUP and each check of permissions computes them.
+type aliasNode struct {
+	alias.Alias
+	node uint64 // node id of the file, or of the directory's .lock file
+}

@@ -51,7 +51,7 @@ func Mount(o MountOptions) (*Mounted, error) {
 	if err := m.connect(); err != nil {
 		return nil, errors.Join(err, m.loop.Close())
 	}
-	m.begin()
+	m.startServing()
 	select {
 	case <-m.loop.Ready():
 		if m.fs.raiser != nil {
@@ -89,16 +89,16 @@ func (m *Mounted) connect() (err error) {
 	if f.staleSizes.thread, err = thread.New(); err != nil {
 		return fmt.Errorf("mount %s: %w", m.MountPoint(), err)
 	}
-	f.stop = append(f.stop, f.hostMounts.add(f), f.host.AddProbe(m.loop.Alive))
-	f.stop = append(f.stop, f.staleSizes.close)
+	f.atUnmount = append(f.atUnmount, f.hostMounts.add(f), f.host.AddProbe(m.loop.Alive))
+	f.atUnmount = append(f.atUnmount, f.staleSizes.close)
 	if f.raiser != nil {
-		f.stop = append(f.stop, f.raiser.Close)
+		f.atUnmount = append(f.atUnmount, f.raiser.Close)
 	}
 	return nil
 }
 
-// begin begins to serve the mount.
-func (m *Mounted) begin() {
+// startServing begins to serve the mount.
+func (m *Mounted) startServing() {
 	go func() {
 		defer close(m.done)
 		m.err = m.loop.Serve()

@@ -43,9 +43,9 @@ func (n *notices) size() int {
 	return bytes
 }
 
-// settleNotices charges the user for the notices. If it gets no memory, only the newest one stays.
+// updateNoticesCharge charges the user for the notices. If it gets no memory, only the newest one stays.
 // The caller holds noticesMu.
-func (h *handle) settleNotices() {
+func (h *handle) updateNoticesCharge() {
 	ledger, n := h.fs.host.Memory(), h.notices
 	if ledger.TrySet(&n.charge, n.size()) != nil {
 		last := len(n.queue) - 1
@@ -111,7 +111,7 @@ func (h *handle) Notice(n lockd.Notice) {
 	default:
 		h.notices.add(n)
 	}
-	h.settleNotices()
+	h.updateNoticesCharge()
 	h.noticesMu.Unlock()
 	h.wakePollers()
 }
@@ -128,7 +128,7 @@ func (h *handle) dropBlockingNotices() {
 	h.notices.queue = slices.DeleteFunc(h.notices.queue, func(n lockd.Notice) bool {
 		return n.Kind == lockd.NoticeBlocking && (mode == queue.None || n.Mode != mode)
 	})
-	h.settleNotices()
+	h.updateNoticesCharge()
 }
 
 // takeNotice removes the oldest notice of the handle. ok is false if there is none.
@@ -138,6 +138,6 @@ func (h *handle) takeNotice() (t takenNotice, ok bool) {
 	if h.notices == nil {
 		return takenNotice{}, false
 	}
-	defer h.settleNotices()
+	defer h.updateNoticesCharge()
 	return h.notices.take()
 }

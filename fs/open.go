@@ -10,6 +10,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/alias"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -84,12 +85,32 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 	return fuse.OK
 }
 
+// openAliasFile answers OPEN of name@events, name@token or name@sequencer.
+func (f *FS) openAliasFile(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
+	n := f.host.View().Node(nodeid.Resource(a.node))
+	if n == nil {
+		return fuse.Status(syscall.ESTALE)
+	}
+	if errno := virtualfile.CheckReadOnly(in.Flags); errno != 0 {
+		return fuse.Status(errno)
+	}
+	c := f.call(&in.InHeader, cancel)
+	if a.Kind == alias.Events {
+		return f.replyVirtual(in, f.notices.Subscribe(c, n.Ino, in.Flags), out)
+	}
+	text, errno := f.describeOwnLock(c, a.Kind, n)
+	if errno != 0 {
+		return fuse.Status(errno)
+	}
+	return f.replyVirtual(in, &virtualfile.Text{Bytes: text}, out)
+}
+
 // countOpen waits for operations that are about to complete on a file, and counts one more descriptor of it. It counts first, because a
 // removal reads the count after it has begun: so one of the two always notices the other.
 func (f *FS) countOpen(cancel <-chan struct{}, in *fuse.OpenIn, ino uint64) fuse.Status {
 	for {
 		f.openNodes.Add(ino, in.Uid, in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY)
-		done := f.hostMounts.closing.DoneOf(ino)
+		done := f.hostMounts.unfinished.DoneOf(ino)
 		if done == nil {
 			return fuse.OK
 		}
@@ -198,7 +219,7 @@ func (h *handle) truncateAtOpen(c *lockd.Call) syscall.Errno {
 
 // truncate commits a new length of a value, without a lock.
 func (f *FS) truncate(c *lockd.Call, ino, size uint64) fuse.Status {
-	err := f.whileKept(c, ino, func() error {
+	err := f.retryAsKeeper(c, ino, func() error {
 		_, err := f.host.Commit(c, nil, &statepb.Commit{Ino: ino, Posix: true, Change: &statepb.Commit_Truncate{Truncate: size}})
 		return err
 	})

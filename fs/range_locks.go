@@ -52,7 +52,7 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	h.fs.rangeOwners.Add(byterange.Owner{Ino: h.ino, ID: in.Owner})
 	var session uint64
 	err := h.fs.unlessRangesLost(in.Unique, byterange.Process{Ino: h.ino, PID: r.PID}, func() error {
-		return h.fs.whileKept(c, h.ino, func() (err error) {
+		return h.fs.retryAsKeeper(c, h.ino, func() (err error) {
 			session, err = h.fs.host.LockRange(c, h.ino, r, wait)
 			return err
 		})

@@ -9,7 +9,7 @@ import (
 )
 
 // partialRead is the value that a program is reading in several READs, so that all of them return parts of one generation. It ends with the
-// value and with each new lock. A view that commits at once has none: there a program reads a part, takes its own lock, and reads on.
+// value and with each new lock. A mount view that commits at once has none: there a program reads a part, takes its own lock, and reads on.
 type partialRead struct {
 	value []byte
 	next  uint64 // offset of the end of the last READ
@@ -49,7 +49,7 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	if errno := h.checkRead(owner); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
-	if st := h.fs.await(&in.InHeader, cancel, h.fs.hostMounts.closing.DoneOf(h.ino)); st != fuse.OK {
+	if st := h.fs.await(&in.InHeader, cancel, h.fs.hostMounts.unfinished.DoneOf(h.ino)); st != fuse.OK {
 		return 0, st
 	}
 	if h.isSync() || h.fs.options.Linearizable {
@@ -108,7 +108,7 @@ func (h *handle) readValue(buf []byte, off uint64) (int, fuse.Status) {
 func (h *handle) endPartialRead() {
 	if h.work != nil {
 		h.work.reading = partialRead{}
-		h.settleWork()
+		h.updateWorkCharge()
 	}
 }
 
@@ -119,6 +119,3 @@ func copyFrom(buf, v []byte, off uint64) int {
 	}
 	return copy(buf, v[off:])
 }
-
-// Lseek answers SEEK_DATA and SEEK_HOLE with ENOSYS: the kernel then treats the value as one piece of data.
-func (f *FS) Lseek(<-chan struct{}, *fuse.LseekIn, *fuse.LseekOut) fuse.Status { return fuse.ENOSYS }

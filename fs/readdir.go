@@ -22,10 +22,10 @@ type dirHandle struct {
 	opened time.Duration // by the clock of the host
 
 	mu     sync.Mutex
-	lockID uint64 // of the handle for the directory's lock, see dir_lock.go; 0: none
+	lockID uint64 // of the handle for the directory's lock, see ioctl_directory.go; 0: none
 
 	view  *state.View
-	next  uint64 // the offset of the entry behind after
+	next  uint64 // the offset of the entry that follows the last name listed
 	after string // the last name listed
 
 	viewTimer *time.Timer   // calls dropView; nil before the first listing
@@ -44,8 +44,8 @@ const firstEntry = 2
 // GETATTR for each entry whose attributes have expired. A listing from here brings the attributes of some hundred entries at once.
 const maxCachedEntries = 200
 
-// isLarge reports whether a directory has more than maxCachedEntries.
-func isLarge(view *state.View, dir uint64) bool {
+// isLargeDir reports whether a directory has more than maxCachedEntries.
+func isLargeDir(view *state.View, dir uint64) bool {
 	entries := 0
 	for range view.Entries(dir, "") {
 		if entries++; entries > maxCachedEntries {
@@ -74,7 +74,7 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 		return st
 	}
 	f.awaitInvalidations(&in.InHeader, cancel)
-	if f.validFor() > 0 && !f.rules.hasDomains && !isLarge(f.host.View(), n.Ino) {
+	if f.validFor() > 0 && !f.rules.hasDomains && !isLargeDir(f.host.View(), n.Ino) {
 		out.OpenFlags = fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
 	return f.addFile(in, &dirHandle{ino: n.Ino, opener: in.Pid, opened: f.host.Now(), charge: memory.Charge{UID: in.Uid}}, out)
@@ -110,7 +110,7 @@ type addEntry func(fuse.DirEntry) bool
 
 func (f *FS) readEntries(in *fuse.ReadIn, add addEntry) fuse.Status {
 	if in.Offset == 0 {
-		if st := f.linearize(&in.InHeader); st != fuse.OK {
+		if st := f.awaitIfLinearizable(&in.InHeader); st != fuse.OK {
 			return st
 		}
 	}

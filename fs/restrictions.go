@@ -97,13 +97,13 @@ const readOnlyStatus = fuse.Status(syscall.EROFS)
 
 // Permission bits of one class of users.
 const (
-	mayExecute = 1
-	mayChange  = 2
-	mayList    = 4
+	permExecute = 1
+	permWrite   = 2
+	permRead    = 4
 )
 
-// check returns the error if the replacing user lacks permissions on a node.
-func (r restrictedFS) check(h *fuse.InHeader, node uint64, need uint32) fuse.Status {
+// checkPermission returns the error if the replacing user lacks permissions on a node.
+func (r restrictedFS) checkPermission(h *fuse.InHeader, node uint64, need uint32) fuse.Status {
 	a, st := r.attrOf(h, node)
 	switch {
 	case a == nil:
@@ -120,7 +120,7 @@ func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.St
 	if !r.isSquashed(h.Uid) || r.isDaemonThread(h) {
 		return nil, fuse.OK
 	}
-	if !r.reaches(h, node) {
+	if !r.canStat(h, node) {
 		return nil, fuse.EACCES
 	}
 	in, out := fuse.GetAttrIn{InHeader: *h}, fuse.AttrOut{}
@@ -131,8 +131,8 @@ func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.St
 	return &out.Attr, fuse.OK
 }
 
-// reaches reports whether the user of a request may search the directories above a node. A removed node has none.
-func (r restrictedFS) reaches(h *fuse.InHeader, node uint64) bool {
+// canStat reports whether the user of a request may search the directories above a node. A removed node has none.
+func (r restrictedFS) canStat(h *fuse.InHeader, node uint64) bool {
 	ino := r.inoOf(node)
 	if nodeid.IsControl(node) {
 		var ok bool
@@ -160,7 +160,7 @@ func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) f
 	if r.isReadOnly(h, dir) {
 		return readOnlyStatus
 	}
-	if st := r.check(h, dir, mayChange|mayExecute); st != fuse.OK || !r.isSquashed(h.Uid) || removed == "" {
+	if st := r.checkPermission(h, dir, permWrite|permExecute); st != fuse.OK || !r.isSquashed(h.Uid) || removed == "" {
 		return st
 	}
 	view := r.host.View()
@@ -186,7 +186,7 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 		return st
 	}
 	const times, now = fuse.FATTR_ATIME | fuse.FATTR_MTIME, fuse.FATTR_ATIME_NOW | fuse.FATTR_MTIME_NOW
-	owns, writes := in.InHeader.Uid == a.Uid, classBits(a, &in.InHeader)&mayChange != 0
+	owns, writes := in.InHeader.Uid == a.Uid, classBits(a, &in.InHeader)&permWrite != 0
 	uid, setsUID := in.GetUID()
 	gid, setsGID := in.GetGID()
 	mode, setsMode := in.GetMode()
@@ -211,11 +211,11 @@ func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
 	if nodeid.IsControl(in.NodeId) && r.control.IsAdministrative(in.NodeId) {
 		return fuse.EACCES
 	}
-	need := [4]uint32{mayList, mayChange, mayList | mayChange, mayList | mayChange}[in.Flags&syscall.O_ACCMODE]
+	need := [4]uint32{permRead, permWrite, permRead | permWrite, permRead | permWrite}[in.Flags&syscall.O_ACCMODE]
 	if in.Flags&syscall.O_TRUNC != 0 {
-		need |= mayChange
+		need |= permWrite
 	}
-	if need&mayChange != 0 && r.isReadOnly(&in.InHeader, in.NodeId) {
+	if need&permWrite != 0 && r.isReadOnly(&in.InHeader, in.NodeId) {
 		return readOnlyStatus
 	}
 	a, st := r.attrOf(&in.InHeader, in.NodeId)
@@ -228,7 +228,150 @@ func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
 // checkMovedDir returns the error if the user may not change the ".." of a directory that moves.
 func (r restrictedFS) checkMovedDir(in *fuse.RenameIn, name string) fuse.Status {
 	if n := r.host.View().Lookup(in.NodeId, name); n != nil && n.Dir && in.Newdir != in.NodeId {
-		return r.check(&in.InHeader, n.Ino, mayChange)
+		return r.checkPermission(&in.InHeader, n.Ino, permWrite)
 	}
 	return fuse.OK
+}
+
+// The methods below answer the requests that need a permission, for a mount with restrictions. Requests with a handle need none: the OPEN has
+// checked it.
+
+// Lookup checks the names below .lockfs, which the kernel does not cache.
+func (r restrictedFS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+	if nodeid.IsControl(h.NodeId) {
+		if st := r.checkPermission(h, h.NodeId, permExecute); st != fuse.OK {
+			return st
+		}
+	}
+	return r.dispatcher.Lookup(cancel, h, name, out)
+}
+
+func (r restrictedFS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if st := r.checkOpen(in); st != fuse.OK {
+		return st
+	}
+	return r.dispatcher.Open(cancel, in, out)
+}
+
+func (r restrictedFS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	if st := r.checkPermission(&in.InHeader, in.NodeId, permRead); st != fuse.OK {
+		return st
+	}
+	return r.dispatcher.OpenDir(cancel, in, out)
+}
+
+// Access answers access(2) and chdir(2). The kernel sends it only if it checks no permissions itself, see fusemount.Options.
+func (r restrictedFS) Access(_ <-chan struct{}, in *fuse.AccessIn) fuse.Status {
+	if in.Mask&permWrite != 0 && r.isReadOnly(&in.InHeader, in.NodeId) {
+		return readOnlyStatus
+	}
+	return r.checkPermission(&in.InHeader, in.NodeId, in.Mask&7)
+}
+
+func (r restrictedFS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
+	if st := r.checkSetAttr(in); st != fuse.OK {
+		return st
+	}
+	return r.dispatcher.SetAttr(cancel, in, out)
+}
+
+func (r restrictedFS) Mknod(cancel <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
+	if st := r.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK {
+		return st
+	}
+	if dir := r.node(in.NodeId); r.isSquashed(in.Uid) && dir != nil && dir.Perm&syscall.S_ISGID != 0 && dir.GID != r.GID {
+		in.Mode &^= syscall.S_ISGID // the file gets a group that the user is not in
+	}
+	return r.dispatcher.Mknod(cancel, in, name, out)
+}
+
+func (r restrictedFS) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
+	if st := r.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK {
+		return st
+	}
+	return r.dispatcher.Mkdir(cancel, in, name, out)
+}
+
+func (r restrictedFS) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
+	if st := r.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK {
+		return st
+	}
+	return r.dispatcher.Link(cancel, in, name, out)
+}
+
+func (r restrictedFS) Symlink(cancel <-chan struct{}, h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
+	if st := r.checkNames(h, h.NodeId, ""); st != fuse.OK {
+		return st
+	}
+	return r.dispatcher.Symlink(cancel, h, target, name, out)
+}
+
+func (r restrictedFS) Readlink(cancel <-chan struct{}, h *fuse.InHeader) ([]byte, fuse.Status) {
+	if st := r.checkPermission(h, h.NodeId, 0); st != fuse.OK {
+		return nil, st
+	}
+	return r.dispatcher.Readlink(cancel, h)
+}
+
+func (r restrictedFS) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
+	if st := r.checkNames(h, h.NodeId, name); st != fuse.OK {
+		return st
+	}
+	return r.dispatcher.Unlink(cancel, h, name)
+}
+
+func (r restrictedFS) Rmdir(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
+	if st := r.checkNames(h, h.NodeId, name); st != fuse.OK {
+		return st
+	}
+	return r.dispatcher.Rmdir(cancel, h, name)
+}
+
+func (r restrictedFS) Rename(cancel <-chan struct{}, in *fuse.RenameIn, oldName, newName string) fuse.Status {
+	for _, st := range []fuse.Status{
+		r.checkNames(&in.InHeader, in.NodeId, oldName), r.checkNames(&in.InHeader, in.Newdir, newName), r.checkMovedDir(in, oldName),
+	} {
+		if st != fuse.OK {
+			return st
+		}
+	}
+	return r.dispatcher.Rename(cancel, in, oldName, newName)
+}
+
+func (r restrictedFS) GetXAttr(cancel <-chan struct{}, h *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
+	if st := r.checkPermission(h, h.NodeId, permRead); st != fuse.OK {
+		return 0, st
+	}
+	return r.dispatcher.GetXAttr(cancel, h, name, dest)
+}
+
+func (r restrictedFS) ListXAttr(cancel <-chan struct{}, h *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
+	if st := r.checkPermission(h, h.NodeId, 0); st != fuse.OK {
+		return 0, st
+	}
+	return r.dispatcher.ListXAttr(cancel, h, dest)
+}
+
+func (r restrictedFS) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name string, data []byte) fuse.Status {
+	if st := r.checkXattrChange(&in.InHeader); st != fuse.OK {
+		return st
+	}
+	return r.dispatcher.SetXAttr(cancel, in, name, data)
+}
+
+func (r restrictedFS) RemoveXAttr(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
+	if st := r.checkXattrChange(h); st != fuse.OK {
+		return st
+	}
+	return r.dispatcher.RemoveXAttr(cancel, h, name)
+}
+
+func (r restrictedFS) checkXattrChange(h *fuse.InHeader) fuse.Status {
+	if r.isReadOnly(h, h.NodeId) {
+		return readOnlyStatus
+	}
+	if n := r.host.View().Node(h.NodeId); r.isSquashed(h.Uid) && rights.IsSticky(n) && h.Uid != n.UID {
+		return fuse.EPERM
+	}
+	return r.checkPermission(h, h.NodeId, permWrite)
 }

@@ -47,7 +47,7 @@ type keptFile struct {
 	timer   *time.Timer
 }
 
-// limitTime has the lock, which is held, released after staleCallTime at the latest.
+// limitTime arranges that the lock is released after staleCallTime at the latest.
 func (k *keptFile) limitTime(host *lockd.Host) {
 	k.release = sync.OnceFunc(func() { host.Release(&k.lock) })
 	k.timer = time.AfterFunc(staleCallTime, k.release)
@@ -61,7 +61,7 @@ type lookupResult struct {
 
 const (
 	// staleCallTime bounds the time that the kernel needs to repeat a path walk. After it the entry belongs to a call that has ended.
-	// The walk may wait for the lock of a directory during an election, or during a hand-over.
+	// The walk may wait for the lock of a directory during an election, or during a take-over.
 	staleCallTime = 5 * time.Second
 
 	// maxStaleCalls is the number of entries from which on expired ones are deleted.
@@ -212,7 +212,7 @@ func (c staleCall) foundNoName() bool { return c.lookups[1].ino == 0 }
 // removedNode returns a node that was removed, if the request may still use it: the node is open here, or the caller's call is repeated and
 // found it by name. Otherwise it returns nil and the answer is ESTALE.
 func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
-	f.host.AwaitObservers(func() { f.park(h) }) // opennodes.Table may not have been told of the removal yet
+	f.host.AwaitObservers(func() { f.park(h) }) // openNodes may not have been told of the removal yet
 	if n := f.openNodes.Removed(ino); n != nil {
 		return n
 	}
@@ -228,7 +228,7 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	if n := f.removedNode(h, ino); n != nil {
 		return n, 0
 	}
-	if f.dispatcher().isDaemonThread(h) {
+	if f.isOwnThread(h.Pid) {
 		return nil, syscall.ESTALE
 	}
 	f.park(h)
@@ -246,7 +246,7 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 // answer is ESTALE.
 func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 	if call, repeated := f.staleCalls.get(h.Pid); repeated && call.isFor(ino) {
-		if n := f.node(ino); n != nil { // an orphan
+		if n := f.node(ino); n != nil { // an unlinked file
 			return n
 		}
 		return f.openNodes.RemovedOrRecent(ino)
@@ -271,7 +271,7 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 // cannot open a removed file. A removal in between finds the file in use. It returns false if the file was removed before. made says that
 // the call has made the file.
 func (f *FS) keepUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
-	if _, repeated := f.staleCalls.get(h.Pid); !repeated || n.Dir || !made && isSpared(f.host.View(), n) { // its open may be refused
+	if _, repeated := f.staleCalls.get(h.Pid); !repeated || n.Dir || !made && isUnlockedEphemeral(f.host.View(), n) { // a lock would delete that file, even if its open is refused
 		return true
 	}
 	flags, known := process.OpenFlags(h.Pid)

@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Write writes to the handle's draft, which is committed later (commit.go). In a view without drafts it commits at once.
+// Write writes to the handle's draft, which is committed later (commit.go). In a mount view without drafts it commits at once.
 func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	file := f.handles.get(in.Fh)
 	if w, ok := file.(virtualfile.WritableFile); ok {
@@ -124,7 +124,7 @@ func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, owner ui
 	}
 }
 
-// resize answers ftruncate(2) in a view with drafts.
+// resize answers ftruncate(2) in a mount view with drafts.
 func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status {
 	if errno := h.checkWrite(resizeOwner(in)); errno != 0 {
 		return fuse.Status(errno)
@@ -152,7 +152,7 @@ func resizeOwner(in *fuse.SetAttrIn) uint64 {
 	return in.LockOwner
 }
 
-// resizeAtOnce answers ftruncate(2) in a view without drafts.
+// resizeAtOnce answers ftruncate(2) in a mount view without drafts.
 func (h *handle) resizeAtOnce(c *lockd.Call, in *fuse.SetAttrIn) fuse.Status {
 	owner := resizeOwner(in)
 	return status(h.commitAtOnce(c, owner, &statepb.Commit{Change: &statepb.Commit_Truncate{Truncate: in.Size}}), forTree)

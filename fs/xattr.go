@@ -101,7 +101,7 @@ func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []b
 	if nodeid.IsControl(h.NodeId) {
 		return 0, fuse.ENOATTR
 	}
-	if st := f.linearize(h); st != fuse.OK {
+	if st := f.awaitIfLinearizable(h); st != fuse.OK {
 		return 0, st
 	}
 	n := f.xattrNode(h)
@@ -144,7 +144,7 @@ func (f *FS) ListXAttr(_ <-chan struct{}, h *fuse.InHeader, dest []byte) (uint32
 	if nodeid.IsControl(h.NodeId) {
 		return 0, fuse.OK
 	}
-	if st := f.linearize(h); st != fuse.OK {
+	if st := f.awaitIfLinearizable(h); st != fuse.OK {
 		return 0, st
 	}
 	n := f.xattrNode(h)
@@ -232,7 +232,7 @@ func (f *FS) changeXattr(h *fuse.InHeader, name string, command func(ino uint64)
 	if nodeid.IsLockFile(h.NodeId) {
 		c.Origin = nil // the attributes of the directory change too, and the kernel does not know that
 	}
-	err := f.whileKept(c, n.Ino, func() error {
+	err := f.retryAsKeeper(c, n.Ino, func() error {
 		if name == state.XattrFence {
 			return f.changeFence(c, n.Ino, command(n.Ino))
 		}

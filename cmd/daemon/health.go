@@ -59,7 +59,7 @@ func (d *daemon) Ready() error {
 	for _, m := range a.Mounts {
 		select {
 		case <-m.Done():
-			return fmt.Errorf("a mount with the view %v has ended", m.FS().View())
+			return fmt.Errorf("a mount with the view %v has ended", m.FS().MountView())
 		default:
 		}
 	}

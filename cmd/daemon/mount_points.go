@@ -15,7 +15,7 @@ import (
 
 // A MountPoint is a directory where the daemon shows the tree, with its view.
 type MountPoint struct {
-	View fs.View
+	View fs.MountView
 	Dir  string
 }
 
@@ -26,7 +26,7 @@ func (o *Options) completeMounts(args []string) error {
 	for _, arg := range args {
 		m := MountPoint{View: fs.ViewLock, Dir: arg}
 		if word, dir, ok := strings.Cut(arg, ":"); ok && !strings.Contains(word, "/") {
-			view, ok := fs.ParseView(word)
+			view, ok := fs.ParseMountView(word)
 			if !ok {
 				return &exit.Error{Op: "mount", Path: arg, What: fmt.Sprintf("%q is not a view", word),
 					Do: "the views are lock, posix and dlmfs; for a directory of that name write ./" + arg, Code: exit.Usage}

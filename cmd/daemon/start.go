@@ -109,7 +109,7 @@ func (d *daemon) mount(shared *fs.HostMounts, m MountPoint) error {
 func (d *daemon) mountOptions(shared *fs.HostMounts, m MountPoint) fs.MountOptions {
 	return fs.MountOptions{
 		Options: fs.Options{
-			Host: d.host, View: m.View, HostMounts: shared, Logger: d.log, Restrictions: d.o.restrictions.of(m.Dir),
+			Host: d.host, MountView: m.View, HostMounts: shared, Logger: d.log, Restrictions: d.o.restrictions.of(m.Dir),
 			Linearizable: d.o.restrictions.linearizable.has(m.Dir),
 			Facts:        d.statusFacts, Hosts: d.hostFacts, Snapshot: d.saveSnapshot, Control: d.runControlCommand, Metrics: d.writeMetrics,
 		},

@@ -128,7 +128,7 @@ func (r *request) addOption(option string) (err error) {
 		r.log, err = input.Path(value)
 		return err
 	case name == "view":
-		if _, ok := fs.ParseView(value); !ok {
+		if _, ok := fs.ParseMountView(value); !ok {
 			return fmt.Errorf("view=%s: the views are lock, posix and dlmfs", value)
 		}
 		r.view = value

@@ -186,12 +186,12 @@ func startServedHost(log *lockdtest.Log, name string, logger *slog.Logger, mount
 	}
 	for _, mount := range mounts {
 		name, point, _ := strings.Cut(mount, ":")
-		view, ok := fs.ParseView(name)
+		view, ok := fs.ParseMountView(name)
 		if !ok {
 			return s, fmt.Errorf("no view %q", name)
 		}
 		m, err := fs.Mount(fs.MountOptions{
-			Options:    fakeClusterOptions(fs.Options{Host: s.host, View: view, HostMounts: shared, Logger: logger}),
+			Options:    fakeClusterOptions(fs.Options{Host: s.host, MountView: view, HostMounts: shared, Logger: logger}),
 			MountPoint: point,
 			AllowOther: true,
 		})

@@ -79,7 +79,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	g.sendFencing(s.Fence.Status())
 	for i, m := range s.Mounts {
 		// Anyone may read metrics, so they contain the number of the mount point on the command line, not its path.
-		at, view := strconv.Itoa(i+1), m.FS().View().String()
+		at, view := strconv.Itoa(i+1), m.FS().MountView().String()
 		for op, n := range m.Requests() {
 			g.send(fuseRequests, float64(n), at, view, op)
 		}

@@ -55,7 +55,7 @@ func (r *Raiser) Export() Handover {
 
 // Import adds what the Raiser before has not raised. It must be called before all changes.
 func (r *Raiser) Import(h Handover) {
-	r.AddChanges(h.Index, func(*ChangeBatch) { r.backlog.Import(h) })
+	r.AddChanges(h.Index, func(*EntryChanges) { r.backlog.Import(h) })
 }
 
 // Export returns the steps in their order, but the events of nodes apart. A step that has begun counts

@@ -161,7 +161,7 @@ func (r *Raiser) run() {
 		}
 		for node, locks := range blocking {
 			if slices.ContainsFunc(locks, func(isBlocking func() bool) bool { return isBlocking() }) {
-				r.AddChanges(0, func(b *ChangeBatch) { b.AddEvent(node, Attrib) })
+				r.AddChanges(0, func(b *EntryChanges) { b.AddEvent(node, Attrib) })
 			}
 		}
 	}

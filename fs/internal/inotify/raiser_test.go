@@ -56,9 +56,9 @@ func (*laggingMount) AwaitInvalidations(_ uint64, stop <-chan struct{}) { <-stop
 // TestPauseDoesNotWaitForInvalidations pauses a Raiser whose next event waits for invalidations.
 // The event is handed over.
 func TestPauseDoesNotWaitForInvalidations(t *testing.T) {
-	for _, add := range []func(*ChangeBatch){
-		func(b *ChangeBatch) { b.AddName(Name{1, "a"}, Entry{Ino: 2}) },
-		func(b *ChangeBatch) { b.AddEvent(2, Modify) },
+	for _, add := range []func(*EntryChanges){
+		func(b *EntryChanges) { b.AddName(Name{1, "a"}, Entry{Ino: 2}) },
+		func(b *EntryChanges) { b.AddEvent(2, Modify) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r, err := New(Options{Mount: new(laggingMount), Tree: namelessTree{}, Logger: slog.Default()})

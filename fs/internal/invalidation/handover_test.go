@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 )
 
-// TestPauseKeepsTheRest pauses a queue in the middle of a batch. What is left is written once: by another queue, and by this one after
+// TestPauseKeepsTheRest pauses a queue while it writes what it has taken. What is left is written once: by another queue, and by this one after
 // Resume.
 func TestPauseKeepsTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -4,7 +4,8 @@
 // Some of them block in the kernel: that of a name while the kernel holds the directory's lock for a request of the daemon, that of pages
 // while a cached READ of the file is unanswered. So a [Queue] writes them from a goroutine of its own, and a reply that must not overtake
 // them waits for it. If the queue falls behind, the reply waits until the kernel's cache has expired
-// instead: see expiry.go.
+// instead: see expiry.go. [KnownDirs], [AbsentNames] and [ChangedDirs] let a mount leave out
+// invalidations that are not needed.
 package invalidation
 
 import (
@@ -30,13 +31,13 @@ type Queue struct {
 	mu           sync.Mutex
 	queue        []*Invalidation
 	lowestQueued uint64                    // the lowest index in queue, or noIndex
-	bySubject    map[subject]*Invalidation // the invalidations in queue, without the batch that is being written
+	bySubject    map[subject]*Invalidation // the invalidations in queue, without the taken ones, which are being written
 	waiters      []waiter
 	closed       bool
 	paused       chan struct{}   // see Paused; nil: there was no call since the last Resume
-	unwritten    []*Invalidation // the part of the batch whose write has not begun
+	unwritten    []*Invalidation // the taken invalidations whose write has not begun
 	writing      *Invalidation   // the one that is being written, or nil
-	lowestTaken  uint64          // the lowest index of the batch that is not written yet, or noIndex
+	lowestTaken  uint64          // the lowest index of a taken invalidation that is not written yet, or noIndex
 	expiry       expiry
 
 	gate pause.Gate    // passed before each write
@@ -74,7 +75,7 @@ type Invalidation struct {
 	At             Name   // for Value: a name of the file
 
 	index      uint64 // of the log entry that caused it, or 0
-	lowestNext uint64 // the lowest index of those behind it in its batch, or noIndex
+	lowestNext uint64 // the lowest index of those that were taken with it and come after it, or noIndex
 }
 
 // Name is a name in a directory.
@@ -242,12 +243,12 @@ func (q *Queue) run() {
 			return
 		case <-q.wake:
 		}
-		batch := q.takeBatch()
-		for i, v := range batch {
+		taken := q.takeAll()
+		for i, v := range taken {
 			if !q.gate.Enter(q.stop) {
 				return
 			}
-			isOpen := q.beginWrite(v, batch[i+1:])
+			isOpen := q.beginWrite(v, taken[i+1:])
 			if isOpen {
 				q.write(v)
 				q.endWrite(v)
@@ -260,22 +261,22 @@ func (q *Queue) run() {
 	}
 }
 
-// takeBatch empties the queue. An invalidation that is queued from then on is never merged into one of the batch: it may be of a change
+// takeAll empties the queue. An invalidation that is queued from then on is never merged into one of the taken ones: it may be of a change
 // that came after the write has begun.
-func (q *Queue) takeBatch() []*Invalidation {
+func (q *Queue) takeAll() []*Invalidation {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	batch := q.queue
-	q.queue, q.unwritten, q.lowestTaken, q.lowestQueued = nil, batch, q.lowestQueued, noIndex
+	taken := q.queue
+	q.queue, q.unwritten, q.lowestTaken, q.lowestQueued = nil, taken, q.lowestQueued, noIndex
 	clear(q.bySubject)
 	lowest := uint64(noIndex)
-	for i := len(batch) - 1; i >= 0; i-- {
-		batch[i].lowestNext = lowest
-		if index := batch[i].index; index != 0 {
+	for i := len(taken) - 1; i >= 0; i-- {
+		taken[i].lowestNext = lowest
+		if index := taken[i].index; index != 0 {
 			lowest = min(lowest, index)
 		}
 	}
-	return batch
+	return taken
 }
 
 // beginWrite notes the next write, and what follows it. It returns false if the queue is closed.

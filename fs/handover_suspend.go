@@ -8,6 +8,9 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/controldir"
 )
 
+// This file is the first step of a take-over: the old daemon stops answering requests, so that its
+// mounts do not change while it exports them.
+
 // Suspend stops the given mounts, which must be all of a host, so that another daemon can take them over. Programs notice nothing but a
 // pause: see [conn.Suspend]. After it the host can be suspended too, and Export describes the mounts. Then either Resume or Abandon must
 // follow for each mount. After an error all mounts go on, and the error says what did not end before the context.
@@ -49,7 +52,7 @@ func Suspend(ctx context.Context, mounts []*Mounted) (err error) {
 		if err := awaitOperations(ctx, f.control.CommandsDone(), "a command to the daemon still runs"); err != nil {
 			return err
 		}
-		if err := awaitOperations(ctx, f.hostMounts.closing.AllDone(), "the value of a closed file is not committed"); err != nil {
+		if err := awaitOperations(ctx, f.hostMounts.unfinished.AllDone(), "the value of a closed file is not committed"); err != nil {
 			return err
 		}
 		for _, file := range f.handles.all() {

@@ -8,40 +8,40 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// View is a mount view: the rules by which a mount shows the tree. A lock is the same lock through every view.
-type View uint8
+// MountView is one set of rules by which a mount shows the tree. A lock is the same lock through every mount view.
+type MountView uint8
 
 const (
-	ViewLock  View = iota // a plain open takes a lock that follows from its access mode
-	ViewPosix             // a plain open takes no lock, and each write commits at once
-	ViewDlmfs             // like the kernel's dlmfs, for libo2dlm
+	ViewLock  MountView = iota // a plain open takes a lock that follows from its access mode
+	ViewPosix                  // a plain open takes no lock, and each write commits at once
+	ViewDlmfs                  // like the kernel's dlmfs, for libo2dlm
 )
 
-// ParseView returns the view with that name.
-func ParseView(name string) (View, bool) {
-	for v := range rulesByView {
-		if rulesByView[v].name == name {
-			return View(v), true
+// ParseMountView returns the mount view with that name.
+func ParseMountView(name string) (MountView, bool) {
+	for v := range rulesByMountView {
+		if rulesByMountView[v].name == name {
+			return MountView(v), true
 		}
 	}
 	return 0, false
 }
 
-// String returns the view's name.
-func (v View) String() string { return rulesByView[v].name }
+// String returns the name of the mount view.
+func (v MountView) String() string { return rulesByMountView[v].name }
 
-// viewRules are the rules of one view.
-type viewRules struct {
+// mountViewRules are the rules of one mount view.
+type mountViewRules struct {
 	name string
 	ioc  ioc.View
 
-	openModes     [3]queue.Mode // lock that a plain open takes, by access mode: O_RDONLY, O_WRONLY, O_RDWR
-	busyErrno     syscall.Errno // of an open with O_NONBLOCK whose lock is busy
-	commitsAtOnce bool          // each write commits at once to the newest value, without a lock; false: writes go to a draft
-	hasOrphans    bool          // a file can be removed while it is open
-	hasLinks      bool          // links can be made, and symbolic links are followed
-	hasAliases    bool          // a name like orders@ex asks for something of orders, unless a file has this very name
-	hasLockFiles  bool          // DIR/.lock is the lock file of the directory, even if the tree has an entry with this name
+	openModes        [3]queue.Mode // lock that a plain open takes, by access mode: O_RDONLY, O_WRONLY, O_RDWR
+	busyErrno        syscall.Errno // of an open with O_NONBLOCK whose lock is busy
+	commitsAtOnce    bool          // each write commits at once to the newest value, without a lock; false: writes go to a draft
+	hasUnlinkedFiles bool          // a file can be removed while it is open
+	hasLinks         bool          // links can be made, and symbolic links are followed
+	hasAliases       bool          // a name like orders@ex asks for something of orders, unless a file has this very name
+	hasLockFiles     bool          // DIR/.lock is the lock file of the directory, even if the tree has an entry with this name
 
 	truncate truncation // O_TRUNC and truncate(2)
 
@@ -52,7 +52,7 @@ type viewRules struct {
 	hasDomains    bool          // the root contains only directories ("domains"), these only files, and there is no rename
 }
 
-// truncation says how a view truncates files.
+// truncation says how a mount view truncates files.
 type truncation uint8
 
 const (
@@ -61,7 +61,7 @@ const (
 	ignoreTruncate                    // all are ignored, as by dlmfs_file_setattr
 )
 
-var rulesByView = [...]viewRules{
+var rulesByMountView = [...]mountViewRules{
 	ViewLock: {
 		name: "lock", ioc: ioc.ViewLock,
 		hasAliases:   true,
@@ -73,12 +73,12 @@ var rulesByView = [...]viewRules{
 	},
 	ViewPosix: {
 		name: "posix", ioc: ioc.ViewPosix,
-		busyErrno:     syscall.EAGAIN,
-		commitsAtOnce: true,
-		hasOrphans:    true,
-		hasLinks:      true,
-		truncate:      truncateAtOnce,
-		fullErrno:     syscall.EFBIG,
+		busyErrno:        syscall.EAGAIN,
+		commitsAtOnce:    true,
+		hasUnlinkedFiles: true,
+		hasLinks:         true,
+		truncate:         truncateAtOnce,
+		fullErrno:        syscall.EFBIG,
 	},
 	ViewDlmfs: { // as Linux's fs/ocfs2/dlmfs/dlmfs.c
 		name: "dlmfs", ioc: ioc.ViewDlmfs,
@@ -101,8 +101,8 @@ const (
 	dlmfsLockLen   = 32 // USER_DLM_LOCK_ID_MAX_LEN
 )
 
-// checkNewName returns the error for a name that the view does not allow to be made. inRoot says whether it is made in the root.
-func (r *viewRules) checkNewName(name string, dir, inRoot bool) syscall.Errno {
+// checkNewName returns the error for a name that the mount view does not allow to be made. inRoot says whether it is made in the root.
+func (r *mountViewRules) checkNewName(name string, dir, inRoot bool) syscall.Errno {
 	switch {
 	case !r.hasDomains:
 		return 0
@@ -118,8 +118,8 @@ func (r *viewRules) checkNewName(name string, dir, inRoot bool) syscall.Errno {
 	return 0
 }
 
-// shownValue returns a value as the view shows it.
-func (r *viewRules) shownValue(value []byte, invalid bool) []byte {
+// shownValue returns a value as the mount view shows it.
+func (r *mountViewRules) shownValue(value []byte, invalid bool) []byte {
 	switch {
 	case r.fixedSize == 0:
 		return value
@@ -133,8 +133,8 @@ func (r *viewRules) shownValue(value []byte, invalid bool) []byte {
 	return shown
 }
 
-// shownSize returns the size that the view shows for a value of n bytes.
-func (r *viewRules) shownSize(n int) uint64 {
+// shownSize returns the size that the mount view shows for a value of n bytes.
+func (r *mountViewRules) shownSize(n int) uint64 {
 	if r.fixedSize != 0 {
 		return uint64(r.fixedSize)
 	}

@@ -94,7 +94,7 @@ func (f *FS) makeNode(h *fuse.InHeader, op *statepb.Make) (*state.Node, syscall.
 		case err != nil && (op.Dir || isLink || !errors.Is(err, state.Exists)):
 			return nil, errno(err, forTree)
 		case err != nil && !f.acceptsExisting(h):
-			return nil, f.existsErrno(h)
+			return nil, f.errnoForExistingName(h)
 		case n == nil: // another process has removed it again
 		case err != nil && !f.mayOpenExisting(h, n):
 			f.staleCalls.add(h.Pid)
@@ -112,8 +112,8 @@ func (f *FS) acceptsExisting(h *fuse.InHeader) bool {
 	return known && flags&unix.O_CREAT != 0 && flags&unix.O_EXCL == 0
 }
 
-// existsErrno returns the error for a caller that wants to make a name which exists: see makeNode.
-func (f *FS) existsErrno(h *fuse.InHeader) syscall.Errno {
+// errnoForExistingName returns the error for a caller that wants to make a name which exists: see makeNode.
+func (f *FS) errnoForExistingName(h *fuse.InHeader) syscall.Errno {
 	if call, repeated := f.staleCalls.get(h.Pid); repeated && call.foundNoName() {
 		f.staleCalls.remove(h.Pid)()
 		return syscall.EEXIST
@@ -128,7 +128,7 @@ func (f *FS) mayOpenExisting(h *fuse.InHeader, n *state.Node) bool {
 	return !n.Dir && !n.Symlink && f.rights.OnFile(f.call(h, nil), n, 0) == rights.All
 }
 
-// Unlink removes a file. In a view with orphans a file that is open here continues to exist without a name until its last close.
+// Unlink removes a file. In the view posix a file that is open here continues to exist without a name until its last close.
 func (f *FS) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
 	if nodeid.IsControl(h.NodeId) {
 		return status(f.control.Revoke(f.call(h, cancel), h.NodeId, name), forTree)
@@ -263,7 +263,7 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 	if f.takesFenceAway(&in.InHeader, n) || f.takesFenceAway(&in.InHeader, target) {
 		return syscall.EPERM
 	}
-	if !n.Dir && n != target && f.rules.hasOrphans && f.host.IsNameLocked(n.Ino) {
+	if !n.Dir && n != target && f.rules.hasUnlinkedFiles && f.host.IsNameLocked(n.Ino) {
 		return syscall.EBUSY
 	}
 	op := &statepb.Rename{

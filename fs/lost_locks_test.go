@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// lease is a host with open files, for tests that end its lease.
-type lease struct {
+// leaseRig is a host with open files, for tests that end its lease.
+type leaseRig struct {
 	*rig
 	node, free      uint64 // a file that is locked, and one whose lock this host has cached
 	locked, plain   uint64 // descriptors of the view lock: of node with EX, and of free without a lock
@@ -32,9 +32,9 @@ func (r *rig) setRange(fh uint64, typ uint32, start, end, owner uint64, want fus
 	r.wantStatus("fcntl", r.posix.SetLk(nil, &in), want)
 }
 
-func newLease(t *testing.T) *lease {
+func newLeaseRig(t *testing.T) *leaseRig {
 	r := newRig(t)
-	l := &lease{rig: r, node: r.makeFile(r.lock, "a"), free: r.makeFile(r.lock, "b")}
+	l := &leaseRig{rig: r, node: r.makeFile(r.lock, "a"), free: r.makeFile(r.lock, "b")}
 	l.locked = r.open(r.lock, l.node, syscall.O_RDWR, 0, fuse.OK)
 	r.write(r.lock, l.locked, 0, "uncommitted", writer, fuse.OK)
 	l.plain = r.open(r.lock, l.free, syscall.O_RDONLY, 0, fuse.OK)
@@ -46,7 +46,7 @@ func newLease(t *testing.T) *lease {
 }
 
 // replaceSession ends the host's session and waits for the next one.
-func (l *lease) replaceSession() {
+func (l *leaseRig) replaceSession() {
 	old := l.host.Session()
 	l.log.EndSession(old)
 	for l.host.Session() == old || l.host.CheckLease() != nil {
@@ -55,7 +55,7 @@ func (l *lease) replaceSession() {
 }
 
 // ioctl sends a request whose payload prepare encodes.
-func (l *lease) ioctl(fh uint64, cmd uint32, prepare func(payload []byte)) fuse.Status {
+func (l *leaseRig) ioctl(fh uint64, cmd uint32, prepare func(payload []byte)) fuse.Status {
 	payload, reply := make([]byte, ioc.Size(cmd)), make([]byte, ioc.Size(cmd))
 	prepare(payload)
 	return l.lock.Ioctl(nil, &fuse.IoctlIn{InHeader: header(l.node, 0), Fh: fh, Cmd: cmd}, payload, new(fuse.IoctlOut), reply)
@@ -76,76 +76,76 @@ func pollOf(f *FS, fh uint64) fuse.Status { return fuse.Status(f.Poll(fh, 1, 0, 
 // afterLease lists every request that needs the lease, with its answer after the lease has ended.
 var afterLease = []struct {
 	name string
-	do   func(l *lease) fuse.Status
+	do   func(l *leaseRig) fuse.Status
 	want fuse.Status
 }{
-	{"read under a lock", func(l *lease) fuse.Status { return readOf(l.lock, l.locked) }, fuse.EIO},
-	{"read without a lock", func(l *lease) fuse.Status { return readOf(l.lock, l.plain) }, fuse.EIO},
-	{"read under flock", func(l *lease) fuse.Status { return readOf(l.posix, l.flocked) }, fuse.EIO},
-	{"read under a range", func(l *lease) fuse.Status { return readOf(l.posix, l.ranged) }, fuse.EIO},
-	{"write under a lock", func(l *lease) fuse.Status { return writeOf(l.lock, l.locked) }, fuse.EIO},
-	{"write under flock", func(l *lease) fuse.Status { return writeOf(l.posix, l.flocked) }, fuse.EIO},
-	{"write under a range", func(l *lease) fuse.Status { return writeOf(l.posix, l.ranged) }, fuse.EIO},
-	{"fsync", func(l *lease) fuse.Status { return l.lock.Fsync(nil, &fuse.FsyncIn{Fh: l.locked}) }, fuse.EIO},
-	{"fsync of nothing", func(l *lease) fuse.Status { return l.posix.Fsync(nil, &fuse.FsyncIn{Fh: l.flocked}) }, fuse.EIO},
-	{"fsync of a plain file", func(l *lease) fuse.Status { return l.lock.Fsync(nil, &fuse.FsyncIn{Fh: l.plain}) }, fuse.OK},
-	{"flush", func(l *lease) fuse.Status {
+	{"read under a lock", func(l *leaseRig) fuse.Status { return readOf(l.lock, l.locked) }, fuse.EIO},
+	{"read without a lock", func(l *leaseRig) fuse.Status { return readOf(l.lock, l.plain) }, fuse.EIO},
+	{"read under flock", func(l *leaseRig) fuse.Status { return readOf(l.posix, l.flocked) }, fuse.EIO},
+	{"read under a range", func(l *leaseRig) fuse.Status { return readOf(l.posix, l.ranged) }, fuse.EIO},
+	{"write under a lock", func(l *leaseRig) fuse.Status { return writeOf(l.lock, l.locked) }, fuse.EIO},
+	{"write under flock", func(l *leaseRig) fuse.Status { return writeOf(l.posix, l.flocked) }, fuse.EIO},
+	{"write under a range", func(l *leaseRig) fuse.Status { return writeOf(l.posix, l.ranged) }, fuse.EIO},
+	{"fsync", func(l *leaseRig) fuse.Status { return l.lock.Fsync(nil, &fuse.FsyncIn{Fh: l.locked}) }, fuse.EIO},
+	{"fsync of nothing", func(l *leaseRig) fuse.Status { return l.posix.Fsync(nil, &fuse.FsyncIn{Fh: l.flocked}) }, fuse.EIO},
+	{"fsync of a plain file", func(l *leaseRig) fuse.Status { return l.lock.Fsync(nil, &fuse.FsyncIn{Fh: l.plain}) }, fuse.OK},
+	{"flush", func(l *leaseRig) fuse.Status {
 		return l.lock.Flush(nil, &fuse.FlushIn{InHeader: header(0, 0), Fh: l.locked, LockOwner: writer})
 	}, fuse.EIO},
-	{"ftruncate", func(l *lease) fuse.Status {
+	{"ftruncate", func(l *leaseRig) fuse.Status {
 		in := fuse.SetAttrIn{}
 		in.NodeId, in.Fh, in.Valid = l.node, l.locked, fuse.FATTR_SIZE|fuse.FATTR_FH
 		return l.lock.SetAttr(nil, &in, new(fuse.AttrOut))
 	}, fuse.EIO},
-	{"ftruncate under flock", func(l *lease) fuse.Status {
+	{"ftruncate under flock", func(l *leaseRig) fuse.Status {
 		in := fuse.SetAttrIn{}
 		in.NodeId, in.Fh, in.Valid = l.lookup(l.posix, rootIno, "c"), l.flocked, fuse.FATTR_SIZE|fuse.FATTR_FH
 		return l.posix.SetAttr(nil, &in, new(fuse.AttrOut))
 	}, fuse.EIO},
-	{"poll of a lock", func(l *lease) fuse.Status { return pollOf(l.lock, l.locked) }, conn.PollLost},
-	{"poll of a flock", func(l *lease) fuse.Status { return pollOf(l.posix, l.flocked) }, conn.PollLost},
-	{"poll of a range", func(l *lease) fuse.Status { return pollOf(l.posix, l.ranged) }, conn.PollLost},
-	{"poll of a plain file", func(l *lease) fuse.Status { return pollOf(l.lock, l.plain) }, conn.PollReadable | conn.PollWritable},
-	{"try", func(l *lease) fuse.Status {
+	{"poll of a lock", func(l *leaseRig) fuse.Status { return pollOf(l.lock, l.locked) }, conn.PollLost},
+	{"poll of a flock", func(l *leaseRig) fuse.Status { return pollOf(l.posix, l.flocked) }, conn.PollLost},
+	{"poll of a range", func(l *leaseRig) fuse.Status { return pollOf(l.posix, l.ranged) }, conn.PollLost},
+	{"poll of a plain file", func(l *leaseRig) fuse.Status { return pollOf(l.lock, l.plain) }, conn.PollReadable | conn.PollWritable},
+	{"try", func(l *leaseRig) fuse.Status {
 		in := fuse.OpenIn{InHeader: header(l.free, 0), Flags: syscall.O_RDWR | syscall.O_NONBLOCK}
 		return l.lock.Open(nil, &in, new(fuse.OpenOut))
 	}, fuse.EAGAIN},
-	{"flock try", func(l *lease) fuse.Status { return l.flockOf(l.lock, l.plain, syscall.F_RDLCK) }, fuse.EAGAIN},
-	{"flock again", func(l *lease) fuse.Status { return l.flockOf(l.posix, l.flocked, syscall.F_WRLCK) }, fuse.Status(syscall.ENOLCK)},
-	{"flock converts", func(l *lease) fuse.Status { return l.flockOf(l.lock, l.locked, syscall.F_RDLCK) }, fuse.Status(syscall.ENOLCK)},
-	{"unlock of a flock", func(l *lease) fuse.Status { return l.flockOf(l.posix, l.flocked, syscall.F_UNLCK) }, fuse.OK},
-	{"range", func(l *lease) fuse.Status {
+	{"flock try", func(l *leaseRig) fuse.Status { return l.flockOf(l.lock, l.plain, syscall.F_RDLCK) }, fuse.EAGAIN},
+	{"flock again", func(l *leaseRig) fuse.Status { return l.flockOf(l.posix, l.flocked, syscall.F_WRLCK) }, fuse.Status(syscall.ENOLCK)},
+	{"flock converts", func(l *leaseRig) fuse.Status { return l.flockOf(l.lock, l.locked, syscall.F_RDLCK) }, fuse.Status(syscall.ENOLCK)},
+	{"unlock of a flock", func(l *leaseRig) fuse.Status { return l.flockOf(l.posix, l.flocked, syscall.F_UNLCK) }, fuse.OK},
+	{"range", func(l *leaseRig) fuse.Status {
 		in := fuse.LkIn{InHeader: header(0, 0), Fh: l.ranged, Owner: rangeOwnerID, Lk: fuse.FileLock{Typ: syscall.F_WRLCK, Start: 20, End: 30}}
 		return l.posix.SetLk(nil, &in)
 	}, fuse.Status(syscall.ENOLCK)},
-	{"test of a range", func(l *lease) fuse.Status {
+	{"test of a range", func(l *leaseRig) fuse.Status {
 		in := fuse.LkIn{InHeader: header(0, 0), Fh: l.ranged, Owner: 1, Lk: fuse.FileLock{Typ: syscall.F_WRLCK}}
 		return l.posix.GetLk(nil, &in, new(fuse.LkOut))
 	}, fuse.Status(syscall.ENOLCK)},
-	{"token", func(l *lease) fuse.Status {
+	{"token", func(l *leaseRig) fuse.Status {
 		return l.ioctl(l.locked, ioc.CmdToken, func(p []byte) { ioc.Token{}.Encode(p) })
 	}, fuse.EIO},
-	{"sequencer", func(l *lease) fuse.Status {
+	{"sequencer", func(l *leaseRig) fuse.Status {
 		return l.ioctl(l.locked, ioc.CmdSequencer, func(p []byte) { ioc.Check{}.Encode(p) })
 	}, fuse.EIO},
-	{"check of a sequencer", func(l *lease) fuse.Status {
+	{"check of a sequencer", func(l *leaseRig) fuse.Status {
 		return l.ioctl(l.plain, ioc.CmdCheck, func(p []byte) { ioc.Check{Text: "lockfs1:EX:1:/a"}.Encode(p) })
 	}, fuse.EIO},
-	{"value", func(l *lease) fuse.Status {
+	{"value", func(l *leaseRig) fuse.Status {
 		return l.ioctl(l.locked, ioc.CmdValueGet, func(p []byte) { ioc.Value{}.Encode(p) })
 	}, fuse.EIO},
-	{"value without a lock", func(l *lease) fuse.Status {
+	{"value without a lock", func(l *leaseRig) fuse.Status {
 		return l.ioctl(l.plain, ioc.CmdValueGet, func(p []byte) { ioc.Value{}.Encode(p) })
 	}, fuse.EIO},
-	{"set of a value", func(l *lease) fuse.Status {
+	{"set of a value", func(l *leaseRig) fuse.Status {
 		return l.ioctl(l.locked, ioc.CmdValueSet, func(p []byte) { ioc.Value{Size: 1, Data: []byte("x")}.Encode(p) })
 	}, fuse.EIO},
-	{"conversion", func(l *lease) fuse.Status {
+	{"conversion", func(l *leaseRig) fuse.Status {
 		return l.ioctl(l.locked, ioc.CmdConvert, func(p []byte) { ioc.Request{Mode: 1}.Encode(p) })
 	}, fuse.EIO},
-	{"xattr token", func(l *lease) fuse.Status { return l.xattr("user.lockfs.token") }, fuse.EIO},
-	{"xattr mode", func(l *lease) fuse.Status { return l.xattr("user.lockfs.mode") }, fuse.EIO},
-	{"name@token", func(l *lease) fuse.Status {
+	{"xattr token", func(l *leaseRig) fuse.Status { return l.xattr("user.lockfs.token") }, fuse.EIO},
+	{"xattr mode", func(l *leaseRig) fuse.Status { return l.xattr("user.lockfs.mode") }, fuse.EIO},
+	{"name@token", func(l *leaseRig) fuse.Status {
 		in := fuse.OpenIn{InHeader: header(l.lookup(l.lock, rootIno, "a@token"), 0)}
 		return l.lock.Open(nil, &in, new(fuse.OpenOut))
 	}, fuse.EIO},
@@ -156,7 +156,7 @@ func (r *rig) flockOf(f *FS, fh uint64, typ uint32) fuse.Status {
 	return f.SetLk(nil, &in)
 }
 
-func (l *lease) xattr(name string) fuse.Status {
+func (l *leaseRig) xattr(name string) fuse.Status {
 	h := header(l.node, 0)
 	_, st := l.lock.GetXAttr(nil, &h, name, make([]byte, 100))
 	return st
@@ -168,7 +168,7 @@ func TestRequestsAfterLeaseEnd(t *testing.T) {
 	for _, test := range afterLease {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			l := newLease(t)
+			l := newLeaseRig(t)
 			l.member.SetCut(true)
 			l.clockAhead.Store(int64(time.Hour))
 			for range 2 {
@@ -185,7 +185,7 @@ func TestRequestsAfterLeaseEnd(t *testing.T) {
 
 // TestNothingKeptAfterLease checks that the kernel keeps names and attributes at most until the end of the lease.
 func TestNothingKeptAfterLease(t *testing.T) {
-	l := newLease(t)
+	l := newLeaseRig(t)
 	var entry fuse.EntryOut
 	var attr fuse.AttrOut
 	h := header(rootIno, 0)
@@ -217,7 +217,7 @@ func TestNothingKeptAfterLease(t *testing.T) {
 // TestRangesLost ends the session of a program with byte-range locks. In the next session the program cannot write until it has unlocked
 // the whole file.
 func TestRangesLost(t *testing.T) {
-	l := newLease(t)
+	l := newLeaseRig(t)
 	node := l.lookup(l.posix, rootIno, "d")
 	second := l.open(l.posix, node, syscall.O_RDWR, 0, fuse.OK) // of the same process
 	heir := l.open(l.posix, node, syscall.O_RDWR, 0, fuse.OK)
@@ -239,7 +239,7 @@ func TestRangesLost(t *testing.T) {
 
 // TestFlockLostBeforeCommit loses a flock(2) between the check of a write and its commit. The write must not pass as one without a lock.
 func TestFlockLostBeforeCommit(t *testing.T) {
-	l := newLease(t)
+	l := newLeaseRig(t)
 	l.write(l.posix, l.flocked, 0, "under", writer, fuse.OK)
 	l.replaceSession()
 	h, request := l.posix.handles.get(l.flocked).(*handle), header(0, 0)

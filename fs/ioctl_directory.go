@@ -60,7 +60,7 @@ func (d *dirHandle) ensureLockHandle(f *FS, c *lockd.Call) (*handle, syscall.Err
 		return nil, errno(err, forLock)
 	}
 	h := &handle{fs: f, ino: d.ino, rights: f.rights.OnFile(c, n, 0)}
-	h.describeLock(d.ino, d.opener, d.opened)
+	h.initLock(d.ino, d.opener, d.opened)
 	h.lock.OpenerUID = c.UID
 	f.host.NoteHeirClose(&h.lock) // other processes may close the descriptor unnoticed
 	f.openNodes.Add(d.ino, c.UID, false)

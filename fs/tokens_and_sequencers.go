@@ -4,36 +4,15 @@ import (
 	"strconv"
 	"syscall"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
-
 	"github.com/lockfs/lockfs/fs/internal/alias"
-	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/fs/internal/sequencer"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// openAliasFile answers OPEN of name@events, name@token or name@sequencer.
-func (f *FS) openAliasFile(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
-	n := f.host.View().Node(nodeid.Resource(a.node))
-	if n == nil {
-		return fuse.Status(syscall.ESTALE)
-	}
-	if errno := virtualfile.CheckReadOnly(in.Flags); errno != 0 {
-		return fuse.Status(errno)
-	}
-	c := f.call(&in.InHeader, cancel)
-	if a.Kind == alias.Events {
-		return f.replyVirtual(in, f.notices.Subscribe(c, n.Ino, in.Flags), out)
-	}
-	text, errno := f.describeOwnLock(c, a.Kind, n)
-	if errno != 0 {
-		return fuse.Status(errno)
-	}
-	return f.replyVirtual(in, &virtualfile.Text{Bytes: text}, out)
-}
+// This file gives programs the token and the sequencer of their lock, and checks sequencers.
 
 // describeOwnLock returns the text of name@token or name@sequencer for the caller's lock on a resource: see ownLock.
 func (f *FS) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]byte, syscall.Errno) {
@@ -85,17 +64,31 @@ func (f *FS) ownLock(thread uint32, ino uint64) (own *handle, _ syscall.Errno) {
 	return nil, syscall.EINVAL
 }
 
-// IsAlias reports whether an inode number, as stat(2) returns it in a mount, is that of an alias.
-func IsAlias(ino uint64) bool { return nodeid.IsAlias(ino) }
+// sequencer returns the sequencer of the handle's lock.
+func (h *handle) sequencer() (sequencer.Sequencer, syscall.Errno) {
+	switch mode := h.lock.Mode(); {
+	case h.fs.host.CheckLock(&h.lock) != nil:
+		return sequencer.Sequencer{}, syscall.EIO
+	case mode == queue.None:
+		return sequencer.Sequencer{}, syscall.EINVAL
+	default:
+		return sequencer.Sequencer{Mode: mode, Token: h.lock.Token(), Path: h.fs.host.View().Path(h.ino)}, 0
+	}
+}
 
-// Resource returns the name of the file or directory behind an alias. It returns any other name
-// unchanged.
-func Resource(name string) string { return alias.Resource(name) }
-
-// aliasNode is an alias of one file. Equal aliases share an inode. If each LOOKUP made a new one, the kernel would drop the name for all
-// other processes that are looking it up, and thousands that open one alias at once would drop it over and over. The attributes of the
-// inode are not cached: each LOOKUP and each check of permissions computes them.
-type aliasNode struct {
-	alias.Alias
-	node uint64 // node id of the file, or of the directory's .lock file
+// checkSequencer reports whether the lock that a sequencer names is still held with that token. newest is the highest token of the
+// resource that this host knows. The error is EACCES if the caller could not stat(2) the path.
+func (f *FS) checkSequencer(c *lockd.Call, s sequencer.Sequencer) (held bool, newest uint64, err error) {
+	if _, err := f.host.Barrier(c); err != nil {
+		return false, 0, err
+	}
+	n, isHidden := f.rights.VisibilityOf(c).Resolve(s.Path)
+	switch {
+	case isHidden:
+		return false, 0, syscall.EACCES
+	case n == nil:
+		return false, 0, nil
+	}
+	held, err = f.host.ConfirmLock(c, lockd.HeldLock{Ino: n.Ino, Mode: s.Mode, Token: s.Token})
+	return held, f.newestToken(n.Ino), err
 }

@@ -53,8 +53,8 @@ func newRig(tb testing.TB) *rig {
 		r.member.SetDeaf(false)
 		r.host.Close()
 	})
-	view := func(v View) *FS {
-		f := New(Options{Host: r.host, View: v, HostMounts: r.hostMounts, Logger: logger})
+	view := func(v MountView) *FS {
+		f := New(Options{Host: r.host, MountView: v, HostMounts: r.hostMounts, Logger: logger})
 		tb.Cleanup(f.OnUnmount)
 		return f
 	}

@@ -65,8 +65,8 @@ func (f *FS) unlessRangesLost(unique uint64, p byterange.Process, request func()
 	return err
 }
 
-// endLostRangeRequests follows the loss of the session. A periodic check has often begun before
-// it, and would wait for as long as the host is cut off.
+// endLostRangeRequests interrupts the requests of processes that have lost their byte ranges with the
+// session. A periodic check has often begun before the loss, and would wait for as long as the host is cut off.
 func (f *FS) endLostRangeRequests() {
 	for unique, p := range f.rangeRequests.All() {
 		if f.hasLostRanges(p) && f.rangeRequests.Remove(unique) {

@@ -7,12 +7,12 @@ import (
 )
 
 func TestParseView(t *testing.T) {
-	for _, v := range []View{ViewLock, ViewPosix, ViewDlmfs} {
-		if got, ok := ParseView(v.String()); !ok || got != v {
+	for _, v := range []MountView{ViewLock, ViewPosix, ViewDlmfs} {
+		if got, ok := ParseMountView(v.String()); !ok || got != v {
 			t.Errorf("ParseView(%q) = %v, %v", v, got, ok)
 		}
 	}
-	if _, ok := ParseView("nfs"); ok {
+	if _, ok := ParseMountView("nfs"); ok {
 		t.Error("nfs is a view")
 	}
 }
@@ -20,7 +20,7 @@ func TestParseView(t *testing.T) {
 func TestCheckMake(t *testing.T) {
 	long := strings.Repeat("x", 100)
 	for _, test := range []struct {
-		view   View
+		view   MountView
 		name   string
 		dir    bool
 		inRoot bool
@@ -38,14 +38,14 @@ func TestCheckMake(t *testing.T) {
 		{ViewDlmfs, strings.Repeat("x", 63), true, true, 0},
 		{ViewDlmfs, strings.Repeat("x", 64), true, true, syscall.EINVAL},
 	} {
-		if got := rulesByView[test.view].checkNewName(test.name, test.dir, test.inRoot); got != test.want {
+		if got := rulesByMountView[test.view].checkNewName(test.name, test.dir, test.inRoot); got != test.want {
 			t.Errorf("%v: make %q (directory %v, in root %v): %v, want %v", test.view, test.name, test.dir, test.inRoot, got, test.want)
 		}
 	}
 }
 
 func TestShow(t *testing.T) {
-	p := &rulesByView[ViewDlmfs]
+	p := &rulesByMountView[ViewDlmfs]
 	if got := p.shownValue([]byte("ab"), false); string(got) != "ab"+strings.Repeat("\x00", 62) {
 		t.Errorf("short value shows as %q", got)
 	}
@@ -55,7 +55,7 @@ func TestShow(t *testing.T) {
 	if got := p.shownValue([]byte("ab"), true); len(got) != 0 {
 		t.Errorf("invalid value shows as %q", got)
 	}
-	if got := rulesByView[ViewLock].shownValue([]byte("ab"), true); string(got) != "ab" {
+	if got := rulesByMountView[ViewLock].shownValue([]byte("ab"), true); string(got) != "ab" {
 		t.Errorf("view lock: invalid value shows as %q", got)
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/dlmfs"
 	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
-	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/opennodes"
 	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
@@ -22,13 +21,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
+// This file is the last step of a take-over: the new daemon rebuilds a mount from its Handover, and
+// serves it.
+
 // TakeOver returns a mount that another daemon serves until now, see Mounted.Export. The mount point, the view and the permissions are those
 // of the Handover. The host must have taken over its session, and must not have applied a later entry of the log.
 //
 // Until Serve the kernel gets no message, and Abandon ends the mount in this process without an effect on the other one. The device belongs
 // to the mount; after an error it is closed.
 func TakeOver(o MountOptions, h Handover, device int) (*Mounted, error) {
-	view, ok := ParseView(h.View)
+	view, ok := ParseMountView(h.View)
 	if !ok {
 		_ = syscall.Close(device)
 		return nil, fmt.Errorf("mount %s: this version of the program has no view %q", h.Mount.MountPoint, h.View)
@@ -41,7 +43,7 @@ func TakeOver(o MountOptions, h Handover, device int) (*Mounted, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.View = view
+	o.MountView = view
 	m := newMounted(o, mount)
 	m.loop, err = conn.TakeOver(mount, m.fs.fileSystem(), m.fs, m.fs.loopOptions(), h.Loop)
 	if err != nil {
@@ -58,7 +60,7 @@ func TakeOver(o MountOptions, h Handover, device int) (*Mounted, error) {
 // Serve begins to serve a mount that TakeOver returned. First the requests are made again that waited in the daemon before. When each of them
 // has ended or waits, caughtUp is called.
 func (m *Mounted) Serve(caughtUp func()) {
-	m.begin()
+	m.startServing()
 	go func() {
 		select {
 		case <-m.loop.CaughtUp():
@@ -102,7 +104,7 @@ func (h *handle) isNoticedBlocking() bool {
 }
 
 func (f *FS) importState(h Handover) {
-	f.hostMounts.previous = f.host.View()
+	f.hostMounts.previousView = f.host.View()
 	f.knownDirs.AddAllBelow(f.host.View().NextIno())
 	f.absentNames.AddAll(f.host.Now(), maxValid)
 	f.validFor() // the queue of invalidations learns for how long the replies of the former daemon are cached
@@ -142,14 +144,6 @@ func (f *FS) importState(h Handover) {
 	}
 }
 
-// inoOf returns the inode number of the resource behind any node id of the tree.
-func (f *FS) inoOf(node uint64) uint64 {
-	if a, ok := f.aliases.Get(node); ok {
-		node = a.node
-	}
-	return nodeid.Resource(node)
-}
-
 // importFile returns an open file of the daemon before.
 func (f *FS) importFile(x FileHandover) openFile {
 	switch {
@@ -173,7 +167,7 @@ func (f *FS) importFile(x FileHandover) openFile {
 
 func (f *FS) importHandle(x *HandleHandover, uid uint32) *handle {
 	h := &handle{fs: f, ino: x.Ino, openKind: openKindOf(x.Flags), rights: rights.Set(x.Rights), holder: x.Holder, ownMode: x.OwnMode}
-	h.describeLock(x.Node, x.Thread, x.Opened)
+	h.initLock(x.Node, x.Thread, x.Opened)
 	h.lock.OpenerUID = uid
 	f.host.NoteHeirClose(&h.lock)                               // the daemon before may have seen one
 	f.openNodes.Add(x.Ino, uid, h.rights.Include(rights.Write)) // the access mode is not handed over
@@ -194,7 +188,7 @@ func (f *FS) importHandle(x *HandleHandover, uid uint32) *handle {
 	if x.Reading != nil {
 		h.ensureWork().reading = partialRead{value: x.Reading, next: x.ReadTo}
 	}
-	h.settleWork()
+	h.updateWorkCharge()
 	if len(x.Notices) > 0 || x.Blocking || x.FailedErrno != 0 || x.PollKey != 0 {
 		h.ensureNotices()
 		h.notices.dropped, h.notices.blocking = x.DroppedNotices, x.Blocking
@@ -202,7 +196,7 @@ func (f *FS) importHandle(x *HandleHandover, uid uint32) *handle {
 		for _, n := range x.Notices {
 			h.notices.queue = append(h.notices.queue, n.Import())
 		}
-		h.settleNotices()
+		h.updateNoticesCharge()
 		if x.FailedErrno != 0 {
 			h.notices.failed = syscall.Errno(x.FailedErrno)
 		}

@@ -54,14 +54,14 @@ func (e *emptyFiles) takeClose(ino uint64) bool {
 	return again
 }
 
-// touchEmptyFile is O_TRUNC for a file without a value, in a view that truncates at once. Like a
+// touchEmptyFile is O_TRUNC for a file without a value, in a mount view that truncates at once. Like a
 // disk it sets the time of the last change, unless the open has just made the file.
 func (f *FS) touchEmptyFile(c *lockd.Call, ino uint64) syscall.Errno {
 	if f.emptyFiles.madeSlot(ino).Load() == ino {
 		return 0
 	}
 	op := &statepb.SetAttr{Ino: ino, Mtime: new(time.Now().UnixNano())}
-	return errno(f.whileKept(c, ino, func() error {
+	return errno(f.retryAsKeeper(c, ino, func() error {
 		_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetAttr{SetAttr: op}})
 		return err
 	}), forTree)
