@@ -13,7 +13,8 @@ import (
 
 // Functions that the commands share: arguments, flags and output.
 
-// argumentCount checks the number of arguments. names stands for missing ones in the message.
+// argumentCount checks the number of arguments. The message for too few arguments shows names in
+// place of the missing ones.
 func argumentCount(least, most int, names string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch {

@@ -17,7 +17,8 @@ import (
 	"github.com/lockfs/lockfs/fs"
 )
 
-// A daemonFinder finds the daemon for a command that also serves those without a mount: by a path in the mount, else by the data directory.
+// A daemonFinder finds the daemon for a command that also works with a daemon that has no mount. It
+// looks by a path in the mount, and otherwise by the data directory.
 type daemonFinder struct {
 	op    string
 	flags *pflag.FlagSet

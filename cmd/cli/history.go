@@ -32,7 +32,8 @@ func (t *pastTime) Set(text string) error {
 	return nil
 }
 
-// parsePastTime parses a time before now, or the duration since then. A time of day is the last such time.
+// parsePastTime parses a time in the past, or the duration since that time. A time of day without a
+// date means its last occurrence.
 func parsePastTime(text string, now time.Time) (time.Time, bool) {
 	year, month, day := now.Date()
 	if daysAgo := slices.Index([]string{"today", "yesterday"}, strings.ToLower(text)); daysAgo >= 0 {
@@ -59,7 +60,8 @@ func parsePastTime(text string, now time.Time) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// printHistory prints what happened to the locks of a path. What is missing goes to standard error.
+// printHistory prints what happened to the locks of a path. Notes on missing parts of the history
+// go to standard error.
 func printHistory(cmd *cobra.Command, path string, since time.Time, asJSON bool) error {
 	m, rel, err := control.Find("events", path)
 	if err != nil {

@@ -74,7 +74,8 @@ Its other orphan locks stay. Without a majority of the voters leave fails at onc
 	return cmd
 }
 
-// reportHolders prints which processes of this host still hold locks. To leave takes until they have released them, or --drain has passed.
+// reportHolders prints which processes of this host still hold locks. The host leaves only when
+// they have released them, or when --drain has passed.
 func reportHolders(w io.Writer, m control.Mount, status control.Fields) {
 	held, err := m.Held("")
 	if err != nil {

@@ -44,8 +44,9 @@ func (r resource) holders() ([]control.Lock, error) {
 	return r.ownLocks(held), err
 }
 
-// ownLocks returns the locks of the resource among those of its listing. The listing DIR/.lock has those
-// of the directory and of a file with this name. The locks of a file may show another of its names.
+// ownLocks picks the locks of the resource out of its listing. The listing DIR/.lock has the locks
+// of the directory, and also those of a file that is named .lock. The locks of a file may be listed
+// under another name of that file.
 func (r resource) ownLocks(locks []control.Lock) []control.Lock {
 	dir := filepath.Dir("/" + r.listing())
 	return slices.DeleteFunc(locks, func(l control.Lock) bool { return (l.Fields.Get("path") == dir) != r.isDir })

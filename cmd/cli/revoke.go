@@ -126,7 +126,9 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock) error {
 	}
 }
 
-// leftLocks returns the held locks that may be missed ones of the tried locks.
+// leftLocks returns those of the held locks that revokeLocks must try again. They belong to a
+// process of which a lock was missed, and are either converted or no newer than the tried locks of
+// that process.
 func leftLocks(held, tried []control.Lock, missed map[string][]control.Lock) []control.Lock {
 	newest := make(map[string]time.Time)
 	for _, l := range tried {

@@ -75,9 +75,9 @@ func (a *AddressBook) Update(heard []gossip.Member, view *state.View) {
 	a.sources = sources
 }
 
-// NoteAddress takes over the address that a host tells of itself. So the others find a voter that
-// moved before it is listed there. An election may need its vote, and the entry that lists it may
-// need its log.
+// NoteAddress records the address that a host tells of itself. In this way the others find a voter
+// that has moved, before the list of hosts has its new address. That is needed because an election
+// may depend on its vote, and the entry that lists the new address may depend on its log.
 func (a *AddressBook) NoteAddress(id, address string) {
 	if id == a.Self || CheckAddress(address) != nil || !a.isConfigured(raft.ServerID(id)) {
 		return

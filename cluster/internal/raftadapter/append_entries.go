@@ -12,10 +12,12 @@ import (
 // each with an answer of its own. So a broken connection costs no more than one of them, a follower applies the first entries while the
 // others are on their way, and a leader that was replaced learns it in between.
 
-// limitCommit returns the message with a commit index of at most the last entry that it vouches for: the last one in it or, without entries, the
-// one before. Between the two reads of its log and of its commit index a leader may have committed more than it sends. A follower (raft v1.8.0)
-// then takes what it has up to that index for committed. If it has led before, that can be an entry that no other host has, and it would apply
-// it: its state would differ from that of the others for good.
+// limitCommit returns the message with a commit index of at most the last entry that the message
+// vouches for (lastIndex). A leader reads its log and its commit index at different moments, so it
+// may have committed more than it sends. A follower (raft v1.8.0) then takes all its own entries up
+// to that index for committed. If the follower was the leader before, one of these can be an entry
+// that no other host has. It would apply that entry, and its state would differ from that of the
+// others for good.
 func limitCommit(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	last := lastIndex(r)
 	if r.LeaderCommitIndex <= last {
@@ -137,8 +139,11 @@ func (t *Transport) awaitSendable(to raft.ServerID, req *raft.AppendEntriesReque
 	return nil
 }
 
-// takesVoteEarly reports whether a message leaves its receiver without a vote by a configuration
-// that is not committed yet. Such a message must wait; the commit does not need this receiver.
+// takesVoteEarly reports whether a message takes the vote of its receiver by a configuration that
+// is not committed yet. Such a message must wait for that commit, which does not need this
+// receiver. If the message were sent and the leader then failed, the other hosts might need the
+// receiver's vote. The receiver would refuse its vote, since its log is longer. Nor could it become
+// the leader, since raft never lets a host without a vote stand for election.
 //
 // If the leader failed then, the other hosts might need the receiver's vote. It would refuse that,
 // since its log is longer, and raft never lets a host without a vote stand for election.

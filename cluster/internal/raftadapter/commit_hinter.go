@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// CommitTimeout is raft's: without further entries, a leader tells followers of a commit after this time, or up to twice that.
+// CommitTimeout is raft's setting of that name. If no further entries come, a leader tells its
+// followers of a commit after this time, or after up to twice this time.
 const CommitTimeout = 2 * time.Second
 
 // CommitHinter tells followers of a commit at once. raft tells them with its next message, which may come as late as CommitTimeout says. So

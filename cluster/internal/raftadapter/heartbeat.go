@@ -35,8 +35,8 @@ type heartbeat struct {
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // answerHeartbeat answers a heartbeat within heartbeatWait. A host that stores no entries answers
-// with an error. It might else keep a leader in office that can commit nothing, beside a majority
-// that could.
+// with an error. Its answers might otherwise keep a leader in office that can commit nothing,
+// although another majority of the voters could.
 func (t *Transport) answerHeartbeat(rpc raft.RPC) {
 	response, err := t.takeHeartbeat(rpc.Command.(*raft.AppendEntriesRequest))
 	if err == nil && t.log.isFailing(t.config.HangTime) {

@@ -14,8 +14,9 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
-// LibraryLogger passes the log lines of raft and raft-wal to slog. These libraries log every step at Info and ordinary elections at Warn.
-// So their levels are lowered by one, and lines that do not interest an operator further (ordinary). Lines that they repeat as long as a
+// LibraryLogger passes the log lines of raft and raft-wal to slog. These libraries log every step
+// at Info and ordinary elections at Warn. So their levels are lowered by one. Lines that do not
+// interest an operator (ordinary) are lowered further. Lines that the libraries repeat as long as a
 // host cannot be reached are logged once a minute.
 type LibraryLogger struct {
 	to   *slog.Logger

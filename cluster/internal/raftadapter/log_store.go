@@ -90,10 +90,10 @@ func (s *logStore) DeleteRange(first, last uint64) error {
 
 // GetLog reads an entry.
 //
-// After raft has dropped its log for a snapshot, it still takes the old last entry for its end. If
-// that is after the snapshot, raft asks for the old entries when it gets others in their place, and
-// without an answer it would refuse these for good. So it gets entries with a term that no leader
-// has. It then drops them and continues.
+// After raft has dropped its log for a snapshot, it still takes the old last entry for the end of
+// the log. If that entry comes after the snapshot, raft asks for the old entries when the leader
+// sends others in their place. Without an answer it would refuse the new entries for good. So
+// GetLog answers with entries of a term that no leader has. raft then drops them and continues.
 func (s *logStore) GetLog(index uint64, entry *raft.Log) (err error) {
 	s.repeat(func() error {
 		if err = s.cache.GetLog(index, entry); errors.Is(err, raft.ErrLogNotFound) {

@@ -60,9 +60,9 @@ func (r *Raft) RelayedLog() RelayedLog { return RelayedLog{r.trans} }
 // Leader returns the leader as this host knows it.
 func (r *Raft) Leader() Leader { return r.trans.Leader() }
 
-// State returns the role of this host. It is a follower whenever it knows of another leader. raft
-// may be too busy to learn of that, and after StartElection it stays a candidate for seconds
-// although it follows the winner.
+// State returns the role of this host. The host counts as a follower whenever it knows of another
+// leader, although raft may say otherwise. raft may be too busy to learn of that leader, and after
+// StartElection it stays a candidate for seconds although it follows the winner.
 func (r *Raft) State() raft.RaftState {
 	state := r.Raft.State()
 	if l := r.Leader(); state != raft.Shutdown && l.ID != "" && string(l.ID) != r.trans.book.Self {

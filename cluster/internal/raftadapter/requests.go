@@ -96,7 +96,8 @@ func (t *Transport) InjectRequest(command any, within time.Duration) (response a
 	return call(ctx, t.passToRaft, raft.RPC{Command: command})
 }
 
-// withIdleRaft calls f when raft is done with all requests, and gets none but those that f sends.
+// withIdleRaft calls f when raft is done with all requests. While f runs, raft gets no requests but
+// those that f sends.
 func (t *Transport) withIdleRaft(f func() error) error {
 	if err := takeTurn(t.running, t.turn); err != nil {
 		return err

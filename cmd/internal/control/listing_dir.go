@@ -154,7 +154,8 @@ func (d openListing) newLock(entry string, fields Fields) (Lock, bool) {
 	return l, true
 }
 
-// share returns a text with the memory of a path if that begins with it, else a copy.
+// share returns a text without a reference to its original memory. If the path begins with the
+// text, the result shares the memory of the path. Otherwise it is a copy.
 func share(path, text string) string {
 	if strings.HasPrefix(path, text) {
 		return path[:len(text)]

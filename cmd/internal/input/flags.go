@@ -90,8 +90,9 @@ var (
 	exponentForm = regexp.MustCompile(`^[0-9.]+[eE]\+?[0-9]+$`)
 )
 
-// wholeNumber makes 010 ten, where pflag would read it as octal, and writes 1e6 out. The flag
-// refuses 1,000 and 1.000, which are one or a thousand.
+// wholeNumber rewrites a number for pflag: 010 becomes 10, which pflag would otherwise read as
+// octal, and 1e6 becomes 1000000. The flag refuses 1,000 and 1.000, because they may mean one or a
+// thousand.
 func wholeNumber(text string) (string, error) {
 	text = strings.TrimSpace(text)
 	if n, err := strconv.ParseFloat(text, 64); err == nil && exponentForm.MatchString(text) && n == math.Trunc(n) {

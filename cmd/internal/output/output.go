@@ -1,6 +1,7 @@
-// Package output keeps text from being more than text. Names of files, processes and hosts come
-// from other users, and may contain characters that move the cursor of a terminal, begin a false
-// line, or reverse the direction of writing. Whatever prints such a name goes through this package.
+// Package output prints text so that a terminal does not interpret it. Names of files, processes
+// and hosts come from other users. They may contain characters that move the cursor of a terminal,
+// begin a false line, or reverse the direction of writing. All code that prints such a name goes
+// through this package.
 package output
 
 import (
@@ -51,8 +52,8 @@ func escapeUnprintable(s string, escape func(character string) string) string {
 	return b.String()
 }
 
-// Linef prints one line for a person, and adds its end. All of it is made Printable. A message that
-// cannot be written has no other way to its reader, so there is no error.
+// Linef prints one line for a person, and adds the newline. The whole line is made Printable. Linef
+// returns no error, because there would be no other way to show one.
 func Linef(w io.Writer, format string, args ...any) {
 	fmt.Fprintln(w, Printable(fmt.Sprintf(format, args...)))
 }

@@ -183,7 +183,7 @@ func (r *reaper) checkEnd(status syscall.WaitStatus, results chan<- syscall.Wait
 	case (r.job.IsJoined || isKilled) && isLost(r.job.FD, 0): // the enclosing run or a fence has learned of the loss first
 		lose(reported)
 		return
-	case !r.job.IsJoined && hasChildren(): // they may have the descriptor, and nobody will end them
+	case !r.job.IsJoined && hasChildren(): // they may have the descriptor, and no other process will end them
 		_, _ = lease.Read(r.job.FD, ioc.NoGrace) // after an error a revocation takes one session
 	}
 	results <- status
