@@ -95,7 +95,8 @@ func (cr *creator) createCluster() error {
 	if err := cr.checkNoCluster(); err != nil {
 		return err
 	}
-	if err := cr.replica.prepareVote(context.Background()); err != nil { // the log may be in memory, if a crash cut off an attempt to join a cluster
+	// The log may be in memory, if a crash cut off an attempt to join a cluster.
+	if err := cr.replica.prepareVote(context.Background()); err != nil {
 		return err
 	}
 	c, cluster := &cr.creation, storage.NewID()

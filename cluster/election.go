@@ -59,7 +59,8 @@ type leaderStop struct {
 
 // noteLeaderStopped notes that the daemon of a leader has ended, unless that is noted already and the leader was not heard since.
 func (e *elector) noteLeaderStopped(l raftadapter.Leader) {
-	if was := e.leaderStopped.Load(); was == nil || was.leader != l || e.replica.raft.LastContact().After(was.at) {
+	if was := e.leaderStopped.Load(); was == nil || was.leader != l ||
+		e.replica.raft.LastContact().After(was.at) {
 		e.leaderStopped.Store(&leaderStop{l, time.Now()})
 		signal(e.wakeups.checkLeader)
 	}
@@ -69,7 +70,8 @@ func (e *elector) noteLeaderStopped(l raftadapter.Leader) {
 // found that the contact with the majority is lost.
 func (e *elector) isLostLeader(id raft.ServerID) bool {
 	stop := e.leaderStopped.Load()
-	return id == e.replica.leader().ID || stop != nil && stop.leader.ID == id && !e.replica.raft.LastContact().After(stop.at)
+	return id == e.replica.leader().ID ||
+		stop != nil && stop.leader.ID == id && !e.replica.raft.LastContact().After(stop.at)
 }
 
 // watchLeader is the goroutine that starts an election when there is no leader.
@@ -119,7 +121,8 @@ func (e *elector) watchLeader() {
 			missing = started // otherwise two hosts that started elections at once would continue to do so
 		}
 		// If another voter is the candidate, this host waits for it first.
-		if missed, _ = e.missesLeader(); !missed || !isCandidate && time.Since(missing) < e.config.leaderTimeout {
+		if missed, _ = e.missesLeader(); !missed ||
+			!isCandidate && time.Since(missing) < e.config.leaderTimeout {
 			continue
 		}
 		e.startElection(oldLeader)
@@ -134,7 +137,8 @@ func (e *elector) watchLeader() {
 // again and step down, over and over. So it leaves the election to the others for a while.
 func (e *elector) mayStand() bool {
 	voters := e.roster.voters()
-	return slices.Contains(voters, raft.ServerID(e.id())) && (len(voters) == 1 || !e.replica.raft.IsLogFailing(failedLogFactor*e.config.leaderTimeout))
+	return slices.Contains(voters, raft.ServerID(e.id())) &&
+		(len(voters) == 1 || !e.replica.raft.IsLogFailing(failedLogFactor*e.config.leaderTimeout))
 }
 
 // failedLogFactor is how long a host does not stand after a failed append, in multiples of Config.leaderTimeout.
@@ -152,7 +156,8 @@ func (e *elector) missesLeader() (missed bool, again time.Duration) {
 		return true, soon
 	}
 	contact := e.replica.raft.LastContact()
-	if s, l := e.leaderStopped.Load(), e.replica.leader(); s != nil && (s.leader == l || l == raftadapter.Leader{}) && !contact.After(s.at) {
+	if s, l := e.leaderStopped.Load(), e.replica.leader(); s != nil &&
+		(s.leader == l || l == raftadapter.Leader{}) && !contact.After(s.at) {
 		return true, soon
 	}
 	if contact.IsZero() {
@@ -218,7 +223,9 @@ func (e *elector) askVoter(ctx context.Context, id string, end logEnd) *candidat
 		return nil
 	}
 	defer c.Close()
-	a, err := clusterpb.NewClusterClient(c).Vacant(ctx, &clusterpb.VacantRequest{LastTerm: end.term, LastIndex: end.index, Address: e.roster.book.Own})
+	a, err := clusterpb.NewClusterClient(c).Vacant(ctx, &clusterpb.VacantRequest{
+		LastTerm: end.term, LastIndex: end.index, Address: e.roster.book.Own,
+	})
 	e.silent.set(id, err != nil)
 	if err != nil || !a.Missed {
 		return nil

@@ -16,7 +16,10 @@ type census struct {
 
 func (r *roster) takeCensus() *census {
 	others := r.otherHosts()
-	c := &census{roster: r, view: r.replica.view(), members: make(map[string]gossip.Member, len(others)), sessions: make(map[string]uint64, len(others))}
+	c := &census{
+		roster: r, view: r.replica.view(), members: make(map[string]gossip.Member, len(others)),
+		sessions: make(map[string]uint64, len(others)),
+	}
 	for _, m := range others {
 		c.members[m.ID] = m
 	}

@@ -55,7 +55,8 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	if e := m.checkReads(req); e != nil {
 		return refuse(e)
 	}
-	if _, listed := m.replica.view().Host(m.id()); !listed && req.Host != m.id() { // a later leader would take this host for a removed one
+	// A later leader would take this host for a removed one.
+	if _, listed := m.replica.view().Host(m.id()); !listed && req.Host != m.id() {
 		return refuse(replication.EncodeError(fmt.Errorf("%w: this host has just created the cluster", replication.ErrNoLeader)))
 	}
 	if e := m.checkAdmissible(req); e != nil {
@@ -87,7 +88,8 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 // describeMember returns the answer for a host that was admitted. The caller has begun a change of the members.
 func (m *membership) describeMember(id raft.ServerID) *clusterpb.AdmitAnswer {
 	a := &clusterpb.AdmitAnswer{
-		Cluster: m.Identity().Cluster, Suffrage: clusterpb.Suffrage_NONVOTER, Index: m.replica.stateIndex(), Committed: m.replica.raft.CommitIndex(),
+		Cluster: m.Identity().Cluster, Suffrage: clusterpb.Suffrage_NONVOTER,
+		Index: m.replica.stateIndex(), Committed: m.replica.raft.CommitIndex(),
 	}
 	switch s, configured := m.roster.configured(id); {
 	case !configured:
@@ -186,9 +188,11 @@ const (
 // checkHostName returns an error if a host's name cannot stand in file names, listings and commands.
 func checkHostName(name string) error {
 	isValid := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_.", r)
+		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' ||
+			strings.ContainsRune("-_.", r)
 	}
-	if name == "" || len(name) > maxHostName || strings.HasPrefix(name, ".") || strings.HasPrefix(name, "-") ||
+	if name == "" || len(name) > maxHostName || strings.HasPrefix(name, ".") ||
+		strings.HasPrefix(name, "-") ||
 		strings.IndexFunc(name, func(r rune) bool { return !isValid(r) }) >= 0 {
 		return fmt.Errorf("%q is not a host name: expected 1 to %d letters, digits, - _ and dots, not beginning with - or a dot",
 			name[:min(len(name), maxHostName)], maxHostName)
@@ -209,7 +213,8 @@ func checkAdmitRequest(req *clusterpb.AdmitRequest) error {
 			return err
 		}
 	}
-	if req.Host == "" || len(req.Host) > maxHostID || len(req.Version) > maxVersion || printable(req.Version) != req.Version {
+	if req.Host == "" || len(req.Host) > maxHostID || len(req.Version) > maxVersion ||
+		printable(req.Version) != req.Version {
 		return errors.New("its id or version is malformed")
 	}
 	return nil

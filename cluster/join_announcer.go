@@ -128,7 +128,8 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 		return an.handleAdmitAnswer(an.membership.admit(ctx, req))
 	}
 	cluster, targets := an.admissionTargets()
-	asked := map[string]bool{an.roster.book.Own: true} // a former host had this address, or this host was elected and does not know it yet
+	// A former host had this address, or this host was elected and does not know it yet.
+	asked := map[string]bool{an.roster.book.Own: true}
 	outcomes := make(chan admitOutcome)
 	var followers []string // the hosts that have answered that they do not lead
 	for pending := 0; pending+len(targets) > 0 && !an.replica.isLeading(); {
@@ -159,7 +160,8 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 				targets = slices.Insert(targets, 0, leader)
 			}
 		case <-time.After(nextTargetDelay):
-			if len(targets) == 0 && an.isAnnouncementUrgent() { // the silent host may be a leader that has failed
+			// The silent host may be a leader that has failed.
+			if len(targets) == 0 && an.isAnnouncementUrgent() {
 				for _, address := range followers {
 					delete(asked, address)
 				}
@@ -181,7 +183,8 @@ func (an *announcer) stopIfRefused(o admitOutcome) bool {
 	case wire.IsRefusal(o.err, wire.SameHost) && !an.wasAnnounced(): // the host that was there first continues
 		an.fail(&kindError{ErrRefused, refusedPrefix + fmt.Sprintf(copiedHostText, o.address)})
 	default:
-		if refused, ok := errors.AsType[*wire.Refused](o.err); ok && refused.Code != wire.Starting && refused.Code != wire.Itself {
+		if refused, ok := errors.AsType[*wire.Refused](o.err); ok &&
+			refused.Code != wire.Starting && refused.Code != wire.Itself {
 			an.noteRefusal(refused.Error())
 		}
 		return false

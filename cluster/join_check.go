@@ -27,7 +27,8 @@ func (n *Node) Peers() []Peer {
 		peers[0].Gossip = n.roster.gossip.Addr()
 	}
 	for h := range n.replica.view().Hosts() {
-		if h.ID != n.id() && h.Gossip != "" && len(peers) < maxTargets && census.hostState(h.ID) == StateAlive {
+		if h.ID != n.id() && h.Gossip != "" && len(peers) < maxTargets &&
+			census.hostState(h.ID) == StateAlive {
 			peers = append(peers, Peer{h.Address, h.Gossip})
 		}
 	}
@@ -142,7 +143,8 @@ func explainJoinDial(address string, err error) error {
 
 // checkJoinsAs returns an error if the leader would refuse the host's ID or its name.
 func (c Config) checkJoinsAs(id string, members *clusterpb.HostsAnswer) error {
-	if id != "" && !slices.ContainsFunc(members.Hosts, func(h *clusterpb.HostStatus) bool { return h.Host == id }) {
+	if id != "" &&
+		!slices.ContainsFunc(members.Hosts, func(h *clusterpb.HostStatus) bool { return h.Host == id }) {
 		return &kindError{ErrRemoved, "this host left that cluster or was removed from it; give --reset to join as a new host"}
 	}
 	for _, h := range members.Hosts {

@@ -36,11 +36,13 @@ func (s *leaderService) serveForward(stream clusterpb.Cluster_ForwardServer) err
 		return err
 	}
 	from, _ := wire.PeerOf(stream.Context())
-	ctx := s.forwardStreams.add(stream.Context(), from.Host) // before the check, so that no dismissal is missed
+	// The stream is added before the check, so that no dismissal is missed.
+	ctx := s.forwardStreams.add(stream.Context(), from.Host)
 	if _, is := s.roster.configured(raft.ServerID(from.Host)); !is {
 		return status.Error(codes.PermissionDenied, "the host is neither a voter nor a spare")
 	}
-	return s.replica.serveFollower(ctx, stream, l.over, &clusterpb.Accepted{Term: l.term, Index: s.replica.stateIndex(), Name: s.Name()},
+	accepted := &clusterpb.Accepted{Term: l.term, Index: s.replica.stateIndex(), Name: s.Name()}
+	return s.replica.serveFollower(ctx, stream, l.over, accepted,
 		replication.FollowerStreamConfig{Propose: s.proposeForwarded, IsFull: func() bool { return s.room.check() != nil }})
 }
 

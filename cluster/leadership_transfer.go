@@ -15,7 +15,8 @@ func (k *leadershipKeeper) transferLeadership() {
 		return
 	}
 	// A witness would hand the leadership on once more. It gets it if no other voter takes it.
-	if voters := k.roster.servingVoters(); len(voters) > 0 && k.roster.hasWitness() && k.replica.raft.LeadershipTransferToServer(transferTimeout, voters...) == nil {
+	if voters := k.roster.servingVoters(); len(voters) > 0 && k.roster.hasWitness() &&
+		k.replica.raft.LeadershipTransferToServer(transferTimeout, voters...) == nil {
 		return
 	}
 	if err := k.replica.raft.LeadershipTransfer(transferTimeout); err != nil { // often the other host is stopping too

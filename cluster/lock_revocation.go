@@ -21,8 +21,8 @@ type lockRevoker interface {
 func (n *Node) RevokeLock(ctx context.Context, host string, r lockd.Revocation) (held bool, err error) {
 	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
 		a, err := c.RevokeLock(ctx, &clusterpb.RevokeLockRequest{
-			Ino: r.Ino, Mode: uint32(r.Mode), Token: r.Token, Pid: r.PID, Unseen: r.Unseen, RangeOwner: r.RangeOwner, Reason: r.Reason,
-			ReportId: r.ReportID,
+			Ino: r.Ino, Mode: uint32(r.Mode), Token: r.Token, Pid: r.PID, Unseen: r.Unseen,
+			RangeOwner: r.RangeOwner, Reason: r.Reason, ReportId: r.ReportID,
 		})
 		held = a.GetHeld()
 		return err
@@ -44,6 +44,7 @@ func (s *service) RevokeLock(ctx context.Context, req *clusterpb.RevokeLockReque
 	}
 	lock := lockd.HeldLock{Ino: req.Ino, Mode: queue.Mode(min(req.Mode, 255)), Token: req.Token}
 	return &clusterpb.RevokeLockAnswer{Held: h.RevokeHere(lockd.Revocation{
-		HeldLock: lock, PID: req.Pid, Unseen: req.Unseen, RangeOwner: req.RangeOwner, Reason: req.Reason, ReportID: req.ReportId,
+		HeldLock: lock, PID: req.Pid, Unseen: req.Unseen, RangeOwner: req.RangeOwner,
+		Reason: req.Reason, ReportID: req.ReportId,
 	})}, nil
 }

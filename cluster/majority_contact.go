@@ -34,12 +34,14 @@ func (n *Node) Contact() Contact {
 	for _, s := range n.roster.book.Configured() {
 		id := string(s.ID)
 		m, found := others[id]
-		answers := found && m.State == gossip.Alive && !n.elector.silent.has(id) && !n.elector.isLostLeader(s.ID)
+		answers := found && m.State == gossip.Alive && !n.elector.silent.has(id) &&
+			!n.elector.isLostLeader(s.ID)
 		if id == n.id() || s.Suffrage != raft.Voter || answers {
 			continue
 		}
 		h, _ := view.Host(id)
-		address := cmp.Or(h.Address, n.roster.book.AddressOf(id)) // the book may have only the one at which the host joined
+		// The book may have only the address at which the host joined.
+		address := cmp.Or(h.Address, n.roster.book.AddressOf(id))
 		c.Missing = append(c.Missing, printable(cmp.Or(h.Name, m.Name, id))+" ("+printable(address)+")")
 	}
 	slices.Sort(c.Missing)

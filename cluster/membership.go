@@ -57,7 +57,8 @@ func (m *membership) listHost(ctx context.Context, h state.Host) error {
 		return nil
 	}
 	err := m.replica.proposeAndWait(ctx, &statepb.Command{Op: &statepb.Command_SetHost{SetHost: &statepb.SetHost{
-		Id: h.ID, Name: h.Name, Address: h.Address, Gossip: h.Gossip, Version: h.Version, Durable: h.Durable,
+		Id: h.ID, Name: h.Name, Address: h.Address, Gossip: h.Gossip, Version: h.Version,
+		Durable: h.Durable,
 	}}})
 	if err != nil {
 		return err
@@ -115,7 +116,8 @@ func (m *membership) removeFromRaftLocked(id raft.ServerID) error {
 
 // explainChangeError adds replication.ErrNoLeader to an error of raft if the leadership has ended.
 func explainChangeError(err error) error {
-	if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipLost) || errors.Is(err, raft.ErrLeadershipTransferInProgress) {
+	if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipLost) ||
+		errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 		return fmt.Errorf("%w (%w)", replication.ErrNoLeader, err)
 	}
 	return err

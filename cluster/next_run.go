@@ -31,7 +31,8 @@ const (
 // starts. It also transfers the leadership to another voter, if there is one, so that the other
 // hosts need not wait for this one.
 func (n *Node) PrepareForNextRun() {
-	if s := n.data.Stats(); s.LastIndex > s.SnapshotIndex+maxRepeatedEntries || s.LogBytes > maxRepeatedBytes {
+	if s := n.data.Stats(); s.LastIndex > s.SnapshotIndex+maxRepeatedEntries ||
+		s.LogBytes > maxRepeatedBytes {
 		if err := n.replica.takeSnapshot(); err != nil {
 			n.log.Info("no snapshot could be taken before the take-over, which may take longer", "err", err)
 		}

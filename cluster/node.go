@@ -88,7 +88,8 @@ func newNode(c Config, was *storage.Contents) *Node {
 		forwardStreams: streams, memberChange: make(chan struct{}, 1),
 	}
 	n.memberWatcher = &memberWatcher{
-		localHost: h, replica: replica, roster: roster, placement: placement, membership: n.membership,
+		localHost: h, replica: replica, roster: roster, placement: placement,
+		membership: n.membership,
 	}
 	n.memberWatcher.peers.Store(&was.Peers)
 	n.creator = &creator{localHost: h, replica: replica, roster: roster}
@@ -116,8 +117,9 @@ func (n *Node) Start(host Host) error {
 	}, r.router.WakeStream)
 	r.expirer.RenewLease = r.renewLease
 	r.machine = replication.NewStateMachine(replication.StateEvents{
-		Host: host, Committed: n.noteCommit, Applied: n.applied, Restored: n.restored, Published: r.expirer.Published,
-		Raised: n.data.RaiseFormat, Installed: n.data.SnapshotInstalled, Fail: n.fail,
+		Host: host, Committed: n.noteCommit, Applied: n.applied, Restored: n.restored,
+		Published: r.expirer.Published, Raised: n.data.RaiseFormat,
+		Installed: n.data.SnapshotInstalled, Fail: n.fail,
 	})
 	first := state.New()
 	if n.start.Snapshot != nil && n.start.Snapshot.State != nil {

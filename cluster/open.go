@@ -87,8 +87,8 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 		}
 	}()
 	n.data, err = storage.Open(dir, storage.Options{
-		Limits: c.limits, Logger: c.Logger, LibraryLogger: n.libraryLogger, Disconnect: n.disconnectLeader, Fail: n.fail,
-		Fault: c.fault,
+		Limits: c.limits, Logger: c.Logger, LibraryLogger: n.libraryLogger,
+		Disconnect: n.disconnectLeader, Fail: n.fail, Fault: c.fault,
 	})
 	if err != nil {
 		return nil, err
@@ -97,8 +97,9 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 		return nil, err
 	}
 	n.roster.port, err = wire.New(wire.Config{
-		Listener: listener.Listener, Advertise: listener.advertise, TLS: c.TLS, Self: n.wireIdentity, Removed: n.isRemoved,
-		OwnUserOnly: c.OwnUserOnly, Dial: c.dial, Logger: c.Logger,
+		Listener: listener.Listener, Advertise: listener.advertise, TLS: c.TLS,
+		Self: n.wireIdentity, Removed: n.isRemoved, OwnUserOnly: c.OwnUserOnly, Dial: c.dial,
+		Logger: c.Logger,
 	})
 	return n, err
 }

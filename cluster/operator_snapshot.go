@@ -38,7 +38,8 @@ func (n *Node) SaveSnapshot(w io.Writer) error {
 		return errors.New("lockfs: this host is not up to date yet: try again when it is ready")
 	}
 	return storage.SaveSnapshot(w, view, storage.SnapshotInfo{
-		Cluster: n.Identity().Cluster, Host: n.Name(), Index: view.Index(), Created: time.Now().UTC(), LogEnd: end,
+		Cluster: n.Identity().Cluster, Host: n.Name(), Index: view.Index(),
+		Created: time.Now().UTC(), LogEnd: end,
 	})
 }
 

@@ -11,8 +11,9 @@ import (
 func (r *roster) admitRequest() *clusterpb.AdmitRequest {
 	id := r.Identity()
 	req := &clusterpb.AdmitRequest{
-		Host: id.Host, Name: id.Name, Address: r.book.Own, Durable: r.data.IsLogOnDisk(), CanBeDurable: true, Version: r.config.Version,
-		Commands: state.FirstLevel, Reads: state.NewestLevel, Cluster: id.Cluster,
+		Host: id.Host, Name: id.Name, Address: r.book.Own, Durable: r.data.IsLogOnDisk(),
+		CanBeDurable: true, Version: r.config.Version, Commands: state.FirstLevel,
+		Reads: state.NewestLevel, Cluster: id.Cluster,
 	}
 	if r.gossip != nil {
 		req.Gossip = r.gossip.Addr()
@@ -24,9 +25,10 @@ func (r *roster) admitRequest() *clusterpb.AdmitRequest {
 func (r *roster) gossipMember() gossip.Member {
 	id := r.Identity()
 	m := gossip.Member{
-		ID: id.Host, Name: id.Name, Address: r.book.Own, Version: r.config.Version, Reads: state.NewestLevel, Durable: r.data.IsLogOnDisk(),
-		DiskFull: r.room.full.Load(),
-		Vote:     string(r.config.Vote), Zone: r.config.Zone, Fence: r.ownFence(), Witness: r.config.Witness,
+		ID: id.Host, Name: id.Name, Address: r.book.Own, Version: r.config.Version,
+		Reads: state.NewestLevel, Durable: r.data.IsLogOnDisk(), DiskFull: r.room.full.Load(),
+		Vote: string(r.config.Vote), Zone: r.config.Zone, Fence: r.ownFence(),
+		Witness: r.config.Witness,
 	}
 	if id.Stage() == storage.Member {
 		m.Cluster = id.Cluster

@@ -40,8 +40,9 @@ func (n *Node) startRaft() error {
 	c.NotifyCh = n.keeper.leads
 	c.Logger = n.libraryLogger("raft")
 	r.trans = raftadapter.NewTransport(raftadapter.TransportConfig{
-		Port: n.roster.port, Book: n.roster.book, Timeout: raftadapter.TransportTimeout, Logger: n.libraryLogger("transport"),
-		HangTime: hangFactor * n.config.leaderTimeout, StallTime: cmp.Or(n.config.snapshotStall, stallTimeout), Disconnect: n.disconnect,
+		Port: n.roster.port, Book: n.roster.book, Timeout: raftadapter.TransportTimeout,
+		Logger: n.libraryLogger("transport"), HangTime: hangFactor * n.config.leaderTimeout,
+		StallTime: cmp.Or(n.config.snapshotStall, stallTimeout), Disconnect: n.disconnect,
 		Deschedule: n.config.deschedule,
 	})
 	r.trans.VoteAnswered = n.elector.voteAnswered

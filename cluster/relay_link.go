@@ -64,7 +64,9 @@ func (u *uplink) followRelays() {
 // host has taken this one.
 func (u *uplink) followNextRelay(lastRelay string) (id string, err error) {
 	search := relay.NewSearch(relay.SearchOptions{
-		Self: u.id(), Leader: cmp.Or(string(u.replica.leader().ID), u.placement.admission.Load().GetLeaderHost()), LastRelay: lastRelay, Shuffle: rand.Shuffle,
+		Self:      u.id(),
+		Leader:    cmp.Or(string(u.replica.leader().ID), u.placement.admission.Load().GetLeaderHost()),
+		LastRelay: lastRelay, Shuffle: rand.Shuffle,
 	})
 	peers := map[string]*clusterpb.Peer{}
 	for next := u.placement.roots(); u.placement.isRelayed(); {
@@ -124,7 +126,8 @@ func (l *relayLink) run(to *clusterpb.Peer) error {
 	if !slices.Contains(addresses, to.Address) {
 		addresses = append(addresses, to.Address)
 	}
-	c, err := u.roster.port.ConnectHost(ctx, to.Host, addresses...) // the end of the node closes the connection
+	// The end of the node closes the connection.
+	c, err := u.roster.port.ConnectHost(ctx, to.Host, addresses...)
 	if err != nil {
 		return err
 	}
@@ -195,12 +198,14 @@ func (l *relayLink) forward(ctx context.Context, c *wire.Client) error {
 	if err != nil {
 		return err
 	}
-	return l.uplink.forwardEntries(stream, first.Full, max(first.Accepted.GetIndex(), l.uplink.placement.admission.Load().GetIndex()))
+	index := max(first.Accepted.GetIndex(), l.uplink.placement.admission.Load().GetIndex())
+	return l.uplink.forwardEntries(stream, first.Full, index)
 }
 
 // progress returns how far this host is, for the watch of its relay.
 func (r *replica) progress() relay.Progress {
 	return relay.Progress{
-		Committed: r.relayedLog.Committed(), LeaderIndex: r.router.LeaderIndex(), Renewals: r.renewals.Load(), Leases: r.leases.Load(),
+		Committed: r.relayedLog.Committed(), LeaderIndex: r.router.LeaderIndex(),
+		Renewals: r.renewals.Load(), Leases: r.leases.Load(),
 	}
 }

@@ -30,8 +30,9 @@ func (s *relayService) sendLog(req *clusterpb.FollowRequest, stream clusterpb.Cl
 	}
 	defer s.relaying.removeFollower(id, f)
 	sender := replication.FeedSender{
-		Stream: stream, Log: s.replica.raft.Log(), Snapshots: s.data.Snapshots, Term: s.replica.raft.CurrentTerm,
-		Heartbeat: s.config.leaderTimeout / relay.Heartbeats, Committed: s.relaying.committed.Load, NewEntries: f.newEntries, NewRoute: f.newRoute,
+		Stream: stream, Log: s.replica.raft.Log(), Snapshots: s.data.Snapshots,
+		Term: s.replica.raft.CurrentTerm, Heartbeat: s.config.leaderTimeout / relay.Heartbeats,
+		Committed: s.relaying.committed.Load, NewEntries: f.newEntries, NewRoute: f.newRoute,
 		Route: func() (*clusterpb.Route, error) {
 			_, err := s.checkFollower(stream.Context()) // the host may have been removed since
 			return s.routeMessage(), err
@@ -73,7 +74,9 @@ func (s *relayService) route() (_ relay.Route, leaderName string) {
 	}
 	route := upstream.Extend(s.id())
 	// A host that cannot write its log still hears the leader, but has no entries to pass on.
-	route.HasContact = route.HasContact && time.Since(s.replica.raft.LastContact()) < s.config.leaderTimeout && s.data.WriteError() == nil
+	route.HasContact = route.HasContact &&
+		time.Since(s.replica.raft.LastContact()) < s.config.leaderTimeout &&
+		s.data.WriteError() == nil
 	return route, leaderName
 }
 
@@ -81,6 +84,7 @@ func (s *relayService) routeMessage() *clusterpb.Route {
 	route, name := s.route()
 	l := s.replica.leader()
 	return &clusterpb.Route{
-		Leader: &clusterpb.Peer{Host: string(l.ID), Address: string(l.Address)}, LeaderName: name, Path: route.Path, HasContact: route.HasContact,
+		Leader: &clusterpb.Peer{Host: string(l.ID), Address: string(l.Address)}, LeaderName: name,
+		Path: route.Path, HasContact: route.HasContact,
 	}
 }

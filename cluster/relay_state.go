@@ -41,7 +41,8 @@ func (r *relayState) noteCommit(index uint64) {
 func (r *relayState) setUpstream(route *relay.Route) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if was := r.upstream; was == nil || route == nil || was.HasContact != route.HasContact || !slices.Equal(was.Path, route.Path) {
+	if was := r.upstream; was == nil || route == nil || was.HasContact != route.HasContact ||
+		!slices.Equal(was.Path, route.Path) {
 		r.upstream = route
 		r.signalNewRoute()
 	}

@@ -50,10 +50,11 @@ func (s *service) Status(context.Context, *clusterpb.StatusRequest) (*clusterpb.
 	st := s.node.Status()
 	id := s.node.replica.leader().ID
 	return &clusterpb.StatusAnswer{
-		Cluster: st.Cluster, Host: st.Host, Name: st.Name, Address: st.Address, Role: st.Role, Term: st.Term,
-		Leader: st.Leader, LeaderHost: string(id), Version: s.node.config.Version, Commands: state.FirstLevel,
-		Reads: state.NewestLevel, Running: int64(time.Since(s.node.startTime)),
-		First: st.First, Last: st.Last, Committed: st.Committed, Applied: st.Applied, Durable: st.Durable,
+		Cluster: st.Cluster, Host: st.Host, Name: st.Name, Address: st.Address, Role: st.Role,
+		Term: st.Term, Leader: st.Leader, LeaderHost: string(id), Version: s.node.config.Version,
+		Commands: state.FirstLevel, Reads: state.NewestLevel,
+		Running: int64(time.Since(s.node.startTime)), First: st.First, Last: st.Last,
+		Committed: st.Committed, Applied: st.Applied, Durable: st.Durable,
 	}, nil
 }
 
@@ -83,8 +84,9 @@ func (s *service) Hosts(ctx context.Context, _ *clusterpb.HostsRequest) (*cluste
 	}
 	for _, h := range s.node.Hosts() {
 		a.Hosts = append(a.Hosts, &clusterpb.HostStatus{
-			Host: h.ID, Name: h.Name, Address: h.Address, Suffrage: suffrages[h.Role], Leader: h.Role == "leader", Durable: h.Durable,
-			Version: h.Version, Session: h.Session, State: string(h.State),
+			Host: h.ID, Name: h.Name, Address: h.Address, Suffrage: suffrages[h.Role],
+			Leader: h.Role == "leader", Durable: h.Durable, Version: h.Version, Session: h.Session,
+			State: string(h.State),
 		})
 	}
 	return a, nil

@@ -106,13 +106,16 @@ func (m *membership) dismissSpare(ctx context.Context, id raft.ServerID) error {
 		return err
 	}
 	defer done()
-	if s, configured := m.roster.configured(id); !configured || s.Suffrage == raft.Voter || !m.roster.mayBeRelayed(string(id)) {
+	if s, configured := m.roster.configured(id); !configured || s.Suffrage == raft.Voter ||
+		!m.roster.mayBeRelayed(string(id)) {
 		return nil
 	}
 	if err := m.replica.raft.Await(m.replica.raft.RemoveServer(id, 0, 0)); err != nil {
 		return explainChangeError(err)
 	}
-	m.forwardStreams.end(string(id)) // raft may not tell it. Its next link is refused, so it announces itself and learns of the change
+	// raft may not tell the host of the change. Its next link is refused, so it announces itself and
+	// learns of it.
+	m.forwardStreams.end(string(id))
 	m.log.Info("a host is no longer a spare, and follows a relay", "host", m.roster.nameOf(id))
 	return nil
 }

@@ -46,11 +46,12 @@ func (n *Node) Status() Status {
 	leader := r.leader().Address
 	id, disk := n.Identity(), n.data.Stats()
 	s := Status{
-		Cluster: id.Cluster, Host: id.Host, Name: id.Name,
-		Role: roles[r.raft.State()], Address: string(r.trans.LocalAddr()), Leader: string(leader),
-		Term: r.raft.CurrentTerm(), Committed: r.raft.CommitIndex(), Applied: r.machine.AppliedIndex(),
-		First: disk.FirstIndex, Last: disk.LastIndex, LogBytes: disk.LogBytes, Snapshot: disk.SnapshotIndex, SnapBytes: disk.SnapshotBytes,
-		Snapshots: disk.Snapshots, Durable: n.data.IsLogOnDisk(), Free: max(0, n.room.left.Load()),
+		Cluster: id.Cluster, Host: id.Host, Name: id.Name, Role: roles[r.raft.State()],
+		Address: string(r.trans.LocalAddr()), Leader: string(leader), Term: r.raft.CurrentTerm(),
+		Committed: r.raft.CommitIndex(), Applied: r.machine.AppliedIndex(), First: disk.FirstIndex,
+		Last: disk.LastIndex, LogBytes: disk.LogBytes, Snapshot: disk.SnapshotIndex,
+		SnapBytes: disk.SnapshotBytes, Snapshots: disk.Snapshots, Durable: n.data.IsLogOnDisk(),
+		Free: max(0, n.room.left.Load()),
 	}
 	s.Appended, s.Forwarded = r.router.Counts()
 	s.Received = n.leaderService.received.Load()

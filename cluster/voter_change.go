@@ -100,7 +100,8 @@ func (m *membership) demoteLocked(id raft.ServerID) error {
 	isAlive := func(voter raft.ServerID) bool {
 		return string(voter) == m.id() || m.roster.hostState(string(voter)) == StateAlive
 	}
-	if err := checkQuorumWithout(id, m.roster.voters(), isAlive); err != nil || !slices.Contains(m.roster.voters(), id) {
+	if err := checkQuorumWithout(id, m.roster.voters(), isAlive); err != nil ||
+		!slices.Contains(m.roster.voters(), id) {
 		return err
 	}
 	others := slices.DeleteFunc(m.roster.voters(), func(voter raft.ServerID) bool { return voter == id || string(voter) == m.id() })

@@ -24,7 +24,8 @@ func (k *leadershipKeeper) yieldAsWitness(l *leadership) {
 			return
 		}
 		// A transfer holds all proposals back, so it begins only if it can succeed.
-		if voters := k.roster.servingVoters(); len(voters) > 0 && k.replica.raft.AwaitWriters(1, voters, writerTimeout) {
+		if voters := k.roster.servingVoters(); len(voters) > 0 &&
+			k.replica.raft.AwaitWriters(1, voters, writerTimeout) {
 			if err := k.replica.raft.LeadershipTransferToServer(transferTimeout, voters...); err != nil {
 				k.rateLog.Warn("witness", "this witness cannot hand the leadership on yet", "err", err)
 			}
@@ -36,7 +37,8 @@ func (k *leadershipKeeper) yieldAsWitness(l *leadership) {
 func (r *roster) servingVoters() (list []raft.ServerID) {
 	census := r.takeCensus()
 	for _, id := range r.voters() {
-		if string(id) != r.id() && census.hostState(string(id)) == StateAlive && !census.isWitness(string(id)) {
+		if string(id) != r.id() && census.hostState(string(id)) == StateAlive &&
+			!census.isWitness(string(id)) {
 			list = append(list, id)
 		}
 	}
