@@ -3,7 +3,6 @@
 GO         ?= go
 PREFIX     ?= /usr/local
 SBIN       ?= /sbin
-LINTER      = github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
 FUZZTIME   ?= 1m
 SEEDS      ?= 20000
 CLUSTER_SEEDS ?= 2000
@@ -49,7 +48,7 @@ race: ## the packages with goroutines, under the race detector
 
 .PHONY: lint
 lint: ## golangci-lint with .golangci.yml: go vet, staticcheck, gofmt and unhandled errors, in tests too
-	$(GO) run $(LINTER) run ./...
+	@tests/lint.sh
 
 .PHONY: fuzz
 fuzz: ## every fuzz target for FUZZTIME (1m)

@@ -130,7 +130,8 @@ tests mounts -count=1 -timeout 20m -vet=off -parallel 4 -skip "^($own)\$" ./test
 unset LOCKFS_TEST_BINARY
 tests memory -count=1 -timeout 20m -vet=off -parallel 4 -run "^($own)\$" ./tests/mount
 tests pure -count=1 -timeout 20m -vet=off $(go list ./lockd/... | grep -E "$pure")
-race_tests race -count=1 -timeout 20m -vet=off $(go list ./lockd/... ./fs/... ./cmd/... ./cluster/... | grep -vE "$pure|/cluster$")
+# The race detector makes the random models slow, so they try fewer cases here than in make race.
+RAPID_CHECKS=40 race_tests race -count=1 -timeout 20m -vet=off $(go list ./lockd/... ./fs/... ./cmd/... ./cluster/... | grep -vE "$pure|/cluster$")
 step sim-cluster make sim-cluster CLUSTER_SEEDS=40
 step manifests env --chdir=tests/kubernetes go test -count=1 ./...
 joined cluster

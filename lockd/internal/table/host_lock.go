@@ -17,16 +17,16 @@ type hostLock struct {
 	raiseIsConversion bool
 	nullRequested     bool  // a request for NL is proposed in addition to the waiting raise
 	ignoredRaises     uint8 // raises that do not reset tokenCount, since they may have been under way at the last RequireLoggedGrant
-	inUnusedModes    bool  // the resource is in Table.unusedModes
+	inUnusedModes     bool  // the resource is in Table.unusedModes
 
 	pendingLowers uint32 // unanswered commands that lower the lock to keptMode or more; raises do so, too
 	pendingRaises uint32 // those of them that are raises
 	tokenCount    uint32 // grants of PW and EX since the last raise, part of the token
 	grantCount    uint32 // locks and intents granted since the last raise
 
-	grantSeq     uint64 // number of the last raise
-	raiseWaiter  *Lock  // the waiting lock for which the raise was proposed
-	futileFor    *Lock  // the waiting lock for which the last raise was futile, see raiseIsFutile
+	grantSeq    uint64 // number of the last raise
+	raiseWaiter *Lock  // the waiting lock for which the raise was proposed
+	futileFor   *Lock  // the waiting lock for which the last raise was futile, see raiseIsFutile
 	lastModeUse int64  // time of the last local use of PW, EX or the host lock's own mode, or of the last raise
 }
 

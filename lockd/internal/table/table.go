@@ -26,7 +26,7 @@ type Table struct {
 	recallCount               int         // resources recalled for a waiting request
 	tryCount                  int         // waiting locks that are tries
 	waitsWithOwn              int         // waiting locks that list other locks of their owner
-	unusedModes              []*resource // the mode of their host lock may be unused
+	unusedModes               []*resource // the mode of their host lock may be unused
 	nextLowering              int64       // time of the next check of unusedModes
 	lowerChecksLeft           int         // entries of unusedModes still to be checked this time
 	recalled                  []*resource // every recalled resource, and some whose recall has ended
