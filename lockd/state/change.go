@@ -82,7 +82,7 @@ const (
 	// that one comes (package expiry).
 	SearchDeferred
 	LevelRaised   // the format level is higher, see [View.Level]
-	HostRemovable // Session, Ino: the host lock permits to make the file an unlinked file, see SetRemovable
+	HostRemovable // Session, Ino: the host lock permits other hosts to unlink the file, see SetRemovable
 	// WorkDeferred says that the end of a session or of lock delays was too much for this entry. The
 	// leader ensures that a next entry comes soon (package expiry).
 	WorkDeferred

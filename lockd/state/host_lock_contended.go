@@ -42,7 +42,7 @@ type lockHolder struct {
 	recalls  [2]recall  // indexes: recallWait, recallTry
 	mode     queue.Mode // a copy from the queue
 
-	removable bool // the lock permits to make the file an unlinked file, see SetRemovable in state.proto
+	removable bool // the lock permits other hosts to unlink the file, see SetRemovable in state.proto
 }
 
 // recall is the last recall that a holder received. The zero value means none.

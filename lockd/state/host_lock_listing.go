@@ -19,7 +19,7 @@ type HostLock struct {
 	Convert  bool       // the request waits in the conversion queue
 	Try      bool       // the request is a try: it only waits for the answer to its recalls
 
-	Removable bool // the lock permits to make the file an unlinked file, see SetRemovable in state.proto
+	Removable bool // the lock permits other hosts to unlink the file, see SetRemovable in state.proto
 }
 
 // HostLock returns the mode of a session's host lock, or None.

@@ -9,7 +9,7 @@ import (
 
 // The files of a directory with user.lockfs.slots are the slots of `lockfs run --slots`; the name of the directory stands for all of
 // them. If a held slot could be removed, replaced or moved, another one could be made in its place, and one command too many would
-// run. A posix mount view may otherwise remove and move locked files, but not here:
+// run. The mount view posix may otherwise remove and move locked files. Here rm and mv are:
 //
 //	/sem/1 (a slot), /sem (has slots), /jobs (contains /sem)   as in the other mount views
 //	/sem/x/y, /other                                           allowed, open files live on

@@ -83,7 +83,8 @@ func (s *State) keepersOf(n *Node, r removal) (keepers []uint64) {
 	return slices.Compact(keepers)
 }
 
-// setKeepers replaces the keepers of an unlinked file. Without keepers it is not an unlinked file.
+// setKeepers replaces the keepers of an unlinked file. Without keepers the file leaves the list of
+// unlinked files.
 func (s *State) setKeepers(ino uint64, keepers []uint64) {
 	for _, session := range keepers {
 		s.sessionIndex.add(session, ino, 1)
@@ -149,7 +150,8 @@ func CopyEndedFile(n *Node, index uint64) *statepb.EndedFile {
 	return f
 }
 
-// reviveEndedFile makes a file that has ended an unlinked file of the session.
+// reviveEndedFile makes a file again that has ended, from a copy. It is unlinked, and the session
+// is its keeper.
 func (s *State) reviveEndedFile(ino uint64, f *statepb.EndedFile, session uint64) Code {
 	n := &Node{Ino: ino, Perm: f.Perm, UID: f.Uid, GID: f.Gid, Atime: f.Atime, Mtime: f.Mtime, Ctime: f.Ctime, Invalid: f.Invalid}
 	n.SetContents(Contents{Generation: f.Generation, Value: f.Value, Xattrs: xattrsFromProto(f.Xattrs)})
@@ -198,7 +200,7 @@ func (v *View) lastUnlinkedEnd(ino uint64) uint64 {
 	return v.unlinkedEnds[ino%unlinkedEndCount]
 }
 
-// setRemovable records whether a session's host lock permits to make the file an unlinked file.
+// setRemovable records whether a session's host lock permits other hosts to unlink the file.
 func (s *State) setRemovable(op *statepb.SetRemovable, done *Change) {
 	done.Ino = op.Ino
 	l, _ := s.cur.locks.Get(op.Ino)

@@ -29,7 +29,7 @@ type Config struct {
 	CohortTime         time.Duration // time for these grants; default 50 ms
 	MaxIdle            int           // cached locks; default 10,000
 	IdleTimeout        time.Duration // time for which an unused host lock stays cached; default 10 s
-	ShortIdleTimeout   time.Duration // the same for one that was rarely used, see usage.go; default 1 s
+	ShortIdleTimeout   time.Duration // the same for one that was rarely used, see cache_usage.go; default 1 s
 	UnusedWriteTimeout time.Duration // time for which an unused PW or EX stays cached, see unused_modes.go; default 3 s
 	TryTimeout         time.Duration // time for which a try waits for the answer to a recall; default 1 s
 }

@@ -59,7 +59,7 @@
 // release may still be on its way from the kernel.
 //
 // An idle host lock is released after Config.IdleTimeout, and sooner if it was rarely used: see
-// usage.go. If more than Config.MaxIdle are idle, the least recently used ones are released. A host
+// cache_usage.go. If more than Config.MaxIdle are idle, the least recently used ones are released. A host
 // lock that is recalled three times without a second local use is not cached until it returns without
 // another host having had it. Files below an ephemeral directory are not cached after their first use.
 // PW and EX are lowered after Config.UnusedWriteTimeout, so that a crash leaves the value valid, and

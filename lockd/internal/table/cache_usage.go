@@ -15,7 +15,7 @@ import "github.com/lockfs/lockfs/lockd/queue"
 type usage uint8
 
 const (
-	oftenUsed usage = 3 // the count of uses ends here. A script that reads and then writes makes two.
+	oftenUsed usage = 3 // uses are counted up to this number; a script that reads and then writes makes two
 	useCount  usage = 3 // the bits of that count
 	written   usage = 4 // the bit that says that a process has committed a value under its lock
 )
@@ -37,8 +37,8 @@ func (t *Table) applyOwnCommit(ino uint64) {
 	}
 }
 
-// applyGrantElsewhere records that another host was granted a node. A grant beside a lock that this
-// host keeps does not end its usage.
+// applyGrantElsewhere records that another host was granted a node. If this host keeps its own lock
+// meanwhile, the usage is kept too.
 func (t *Table) applyGrantElsewhere(ino uint64) {
 	r := t.resources[ino]
 	if r == nil {
