@@ -25,9 +25,9 @@ func (r *rig) hosts(n int) (hosts []*lockd.Host, members []*lockdtest.Member) {
 	return hosts, members
 }
 
-// TestStormBelow has three hosts that lock and release CW below a directory without pause, with several processes each. A fourth host gets
+// TestDirectoryLockIsGrantedAmidLocksBelow has three hosts that lock and release CW below a directory without pause, with several processes each. A fourth host gets
 // EX on the directory, and afterwards each of the three gets its lock again.
-func TestStormBelow(t *testing.T) {
+func TestDirectoryLockIsGrantedAmidLocksBelow(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, members := r.hosts(4)
 		for _, m := range members {
@@ -109,9 +109,9 @@ func TestFIFOBetweenHosts(t *testing.T) {
 	})
 }
 
-// TestListedOnce checks that a listing never shows the holder of a lock together with its former holder on another host, whose report is
+// TestListingNeverShowsFormerHolder checks that a listing never shows the holder of a lock together with its former holder on another host, whose report is
 // not withdrawn yet.
-func TestListedOnce(t *testing.T) {
+func TestListingNeverShowsFormerHolder(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, _ := r.hosts(2)
 		ino := r.make("/a")
@@ -171,9 +171,9 @@ func TestCohort(t *testing.T) {
 	})
 }
 
-// TestFreshNamesAtOnce lets several hosts make the same name at once. One makes it and has EX; the others learn which node it is, and wait
+// TestOneOfSeveralHostsMakesANewName lets several hosts make the same name at once. One makes it and has EX; the others learn which node it is, and wait
 // for it.
-func TestFreshNamesAtOnce(t *testing.T) {
+func TestOneOfSeveralHostsMakesANewName(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, members := r.hosts(3)
 		for i := range 100 {
@@ -268,9 +268,9 @@ func TestWithoutQuorum(t *testing.T) {
 	})
 }
 
-// TestCutOffCaches isolates a host that has cached locks below a directory. Operations on names there return busy within their time limit
+// TestCachedLocksOfIsolatedHostKeepNamesBusy isolates a host that has cached locks below a directory. Operations on names there return busy within their time limit
 // until the host's session ends. New names are made at once.
-func TestCutOffCaches(t *testing.T) {
+func TestCachedLocksOfIsolatedHostKeepNamesBusy(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.log.Lead()
 		hosts, members := r.hosts(2)
@@ -316,8 +316,8 @@ func TestCutOffCaches(t *testing.T) {
 	})
 }
 
-// TestLostBeforeGranted checks that an isolated host loses its locks before another host gets them, whatever isolates it.
-func TestLostBeforeGranted(t *testing.T) {
+// TestLockIsLostBeforeAnotherHostGetsIt checks that an isolated host loses its locks before another host gets them, whatever isolates it.
+func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 	for name, cut := range map[string]func(m *lockdtest.Member){
 		"cut off":               func(m *lockdtest.Member) { m.SetCut(true); m.SetDeaf(true) },
 		"hears nothing":         func(m *lockdtest.Member) { m.SetDeaf(true) },

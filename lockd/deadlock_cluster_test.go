@@ -223,8 +223,8 @@ func TestRingDeadlock(t *testing.T) {
 	})
 }
 
-// TestConversionDeadlockAcross has two hosts that hold PR and both request EX.
-func TestConversionDeadlockAcross(t *testing.T) {
+// TestConversionDeadlockOfTwoHosts has two hosts that hold PR and both request EX.
+func TestConversionDeadlockOfTwoHosts(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a := m.make("/a")
 		first, second := m.has(0, 1, a, queue.PR), m.has(1, 2, a, queue.PR)
@@ -330,9 +330,9 @@ func TestNestedDeadlock(t *testing.T) {
 	})
 }
 
-// TestRequesterGoneDeadlock has a requester that has ended since its lock was reported, like a flock(1) for a descriptor of a shell. The
+// TestDeadlockAfterRequesterHasEnded has a requester that has ended since its lock was reported, like a flock(1) for a descriptor of a shell. The
 // shell and its child still have the lock.
-func TestRequesterGoneDeadlock(t *testing.T) {
+func TestDeadlockAfterRequesterHasEnded(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
 		l := &lockd.Lock{Listener: &recorder{}, Opener: 1}
@@ -353,8 +353,8 @@ func TestRequesterGoneDeadlock(t *testing.T) {
 	})
 }
 
-// TestThreadGoneDeadlock has threads that ended as soon as they had their locks, before these were reported.
-func TestThreadGoneDeadlock(t *testing.T) {
+// TestDeadlockAfterRequestingThreadHasEnded has threads that ended as soon as they had their locks, before these were reported.
+func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		inos := [2]uint64{m.make("/a"), m.make("/b")}
 		for i, ino := range inos {
@@ -402,9 +402,9 @@ func TestBehindWaiterDeadlock(t *testing.T) {
 	}
 }
 
-// TestThreadsDeadlockAcross checks that a cycle must last for a while if another thread could release a lock. If that thread does so, no
+// TestCycleOfHostsMustLastIfAThreadCanRelease checks that a cycle must last for a while if another thread could release a lock. If that thread does so, no
 // wait is ended.
-func TestThreadsDeadlockAcross(t *testing.T) {
+func TestCycleOfHostsMustLastIfAThreadCanRelease(t *testing.T) {
 	for _, lets := range []bool{false, true} {
 		t.Run(fmt.Sprint(lets), func(t *testing.T) {
 			hosts(t, 2, func(m *many) {
@@ -435,8 +435,8 @@ func TestThreadsDeadlockAcross(t *testing.T) {
 	}
 }
 
-// TestLooseCycle checks that a cycle that a process could break does not hide one that no process can break.
-func TestLooseCycle(t *testing.T) {
+// TestBreakableCycleHidesNoDeadlock checks that a cycle that a process could break does not hide one that no process can break.
+func TestBreakableCycleHidesNoDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
 		m.procs[0].set(func(p *processes) { p.busy[1] = true })

@@ -23,7 +23,7 @@ type crowd struct {
 	mu      sync.Mutex
 	inos    []uint64 // the directory, files in it, a file elsewhere; byte ranges are locked on the last
 	dir     uint64
-	ordered bool // everybody asks in one order and converts nothing: there can be no deadlock
+	ordered bool // all processes request in one order and convert nothing: there can be no deadlock
 	end     time.Time
 	people  []*person
 	seen    uint64            // the last deadlock looked at
@@ -153,7 +153,7 @@ func (c *crowd) take(p *person) {
 	i := p.rng.IntN(len(c.inos))
 	for _, h := range p.held {
 		at := slices.Index(c.inos, h.ino)
-		if at == i || c.ordered && (at > i || h.ino == c.dir && i < 4) { // two who share the directory exclude each other below
+		if at == i || c.ordered && (at > i || h.ino == c.dir && i < 4) { // two processes that share the directory exclude each other below
 			return
 		}
 	}

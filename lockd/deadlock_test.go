@@ -73,8 +73,8 @@ func TestConversionDeadlockThreads(t *testing.T) {
 	})
 }
 
-// TestConversionDeadlockSoon has another thread that begins to wait as well.
-func TestConversionDeadlockSoon(t *testing.T) {
+// TestConversionDeadlockOnceAllThreadsWait has another thread that begins to wait as well.
+func TestConversionDeadlockOnceAllThreadsWait(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
 		r.procs.set(func(p *processes) { p.busy[1] = true })
@@ -91,8 +91,8 @@ func TestConversionDeadlockSoon(t *testing.T) {
 	})
 }
 
-// TestConversionDeadlockLetGo has another thread that releases the lock after 2 s, so that no wait is ended.
-func TestConversionDeadlockLetGo(t *testing.T) {
+// TestNoConversionDeadlockIfAThreadReleases has another thread that releases the lock after 2 s, so that no wait is ended.
+func TestNoConversionDeadlockIfAThreadReleases(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
 		r.procs.set(func(p *processes) { p.busy[1] = true })
@@ -142,8 +142,8 @@ func TestNoDlckWt(t *testing.T) {
 	})
 }
 
-// TestThreeConvert has three conversions of one resource: each cycle has one victim, and the last process gets its lock.
-func TestThreeConvert(t *testing.T) {
+// TestEachCycleOfThreeConversionsHasOneVictim has three conversions of one resource: each cycle has one victim, and the last process gets its lock.
+func TestEachCycleOfThreeConversionsHasOneVictim(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
 		ino := r.make("/a")

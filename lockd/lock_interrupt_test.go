@@ -90,7 +90,7 @@ func TestInterruptedGranted(t *testing.T) {
 				if got.parked.Load() != 0 || first.l.Token() == 0 {
 					t.Errorf("parked %d, token %d", got.parked.Load(), first.l.Token())
 				}
-				if told := rec.kinds(); told != "blocking:EX" { // who came before the grant waits for this lock, too
+				if told := rec.kinds(); told != "blocking:EX" { // a request that came before the grant waits for this lock, too
 					t.Errorf("told %q", told)
 				}
 				time.Sleep(time.Second)
@@ -107,8 +107,8 @@ func TestInterruptedGranted(t *testing.T) {
 	}
 }
 
-// TestInterruptedSomethingElse checks that another request for the same descriptor ends the interrupted one.
-func TestInterruptedSomethingElse(t *testing.T) {
+// TestOtherRequestEndsTheInterruptedOne checks that another request for the same descriptor ends the interrupted one.
+func TestOtherRequestEndsTheInterruptedOne(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		holder := r.lock(ino, queue.PR, 1)
@@ -154,9 +154,9 @@ func TestInterruptedConversion(t *testing.T) {
 	}
 }
 
-// TestInterruptedKeepsWhatItHas checks that an interrupted conversion from CW to PR is withdrawn: PR would take a part of CW from a caller
+// TestInterruptedConversionToPRKeepsCW checks that an interrupted conversion from CW to PR is withdrawn: PR would take a part of CW from a caller
 // that does not wait.
-func TestInterruptedKeepsWhatItHas(t *testing.T) {
+func TestInterruptedConversionToPRKeepsCW(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		first, second := r.lock(ino, queue.CW, 1), r.lock(ino, queue.CW, 2)

@@ -19,8 +19,8 @@ import (
 
 var modes = []queue.Mode{queue.NL, queue.CR, queue.CW, queue.PR, queue.PW, queue.EX}
 
-// TestTryIsTheMatrix tries every mode while every mode is held.
-func TestTryIsTheMatrix(t *testing.T) {
+// TestTryFollowsTheCompatibilityOfModes tries every mode while every mode is held.
+func TestTryFollowsTheCompatibilityOfModes(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		for _, held := range modes {
@@ -99,8 +99,8 @@ func TestTimeout(t *testing.T) {
 	})
 }
 
-// TestInterruptedNextNotHeldUp checks that a withdrawn request blocks no other.
-func TestInterruptedNextNotHeldUp(t *testing.T) {
+// TestWithdrawnRequestBlocksNoOther checks that a withdrawn request blocks no other.
+func TestWithdrawnRequestBlocksNoOther(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		l := r.lock(ino, queue.PR, 1)
@@ -434,9 +434,9 @@ func TestTTLDuringCommit(t *testing.T) {
 	})
 }
 
-// TestCommitGivenUp has a commit that is applied after its caller has given up. The next holder gets the lock after that, and the value
+// TestAbandonedCommitPrecedesTheNextHolder has a commit that is applied after its caller has given up. The next holder gets the lock after that, and the value
 // does not change under its lock.
-func TestCommitGivenUp(t *testing.T) {
+func TestAbandonedCommitPrecedesTheNextHolder(t *testing.T) {
 	bubbleWith(t, lockd.Config{OpTimeout: time.Second}, func(r *rig) {
 		ino := r.make("/a")
 		l := r.lock(ino, queue.EX, 1)
@@ -455,8 +455,8 @@ func TestCommitGivenUp(t *testing.T) {
 	})
 }
 
-// TestTTLAnew checks that a conversion keeps, sets or ends the time to live, and that a conversion to the same mode changes nothing else.
-func TestTTLAnew(t *testing.T) {
+// TestConversionKeepsSetsOrEndsTheTTL checks that a conversion keeps, sets or ends the time to live, and that a conversion to the same mode changes nothing else.
+func TestConversionKeepsSetsOrEndsTheTTL(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		rec := &recorder{}
@@ -490,7 +490,7 @@ func TestTTLAnew(t *testing.T) {
 	})
 }
 
-func TestEnqueue(t *testing.T) {
+func TestLockAsync(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		rec := [4]*recorder{{}, {}, {}, {}}

@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestWatchElsewhere checks that a reader gets the notices of locks on another host, in order, as soon as it subscribes.
-func TestWatchElsewhere(t *testing.T) {
+// TestReaderGetsNoticesOfAnotherHost checks that a reader gets the notices of locks on another host, in order, as soon as it subscribes.
+func TestReaderGetsNoticesOfAnotherHost(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		a, other := r.make("/d/a"), r.make("/other")
@@ -148,8 +148,8 @@ func TestWatchInTheOrderOfTheLog(t *testing.T) {
 	})
 }
 
-// TestWatchTooMuch checks that dropped notices are counted.
-func TestWatchTooMuch(t *testing.T) {
+// TestDroppedRemoteNoticesAreCounted checks that dropped notices are counted.
+func TestDroppedRemoteNoticesAreCounted(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
@@ -210,8 +210,8 @@ func TestWatchEndOfSession(t *testing.T) {
 	})
 }
 
-// TestLeavesTwice checks that the end of a duplicate session is not shown as a host that has left.
-func TestLeavesTwice(t *testing.T) {
+// TestEndOfDuplicateSessionIsNoHostLeft checks that the end of a duplicate session is not shown as a host that has left.
+func TestEndOfDuplicateSessionIsNoHostLeft(t *testing.T) {
 	bubble(t, func(r *rig) {
 		s := r.h.Subscribe(lockd.Filter{})
 		for i, op := range []*statepb.Command{
@@ -234,9 +234,9 @@ func TestLeavesTwice(t *testing.T) {
 	})
 }
 
-// TestJoinsOnce has several attempts to open a session that are applied after a network failure. One of them causes a notice, and so does a
+// TestDuplicateSessionsCauseOneHostJoined has several attempts to open a session that are applied after a network failure. One of them causes a notice, and so does a
 // new run of the daemon.
-func TestJoinsOnce(t *testing.T) {
+func TestDuplicateSessionsCauseOneHostJoined(t *testing.T) {
 	bubble(t, func(r *rig) {
 		s := r.h.Subscribe(lockd.Filter{})
 		open := func(nonce uint64) {
@@ -252,8 +252,8 @@ func TestJoinsOnce(t *testing.T) {
 	})
 }
 
-// TestWatchAgain checks that a host that lost its session repeats what it watches, and that its readers learn that notices may be missing.
-func TestWatchAgain(t *testing.T) {
+// TestWatchesAreRepeatedInANewSession checks that a host that lost its session repeats what it watches, and that its readers learn that notices may be missing.
+func TestWatchesAreRepeatedInANewSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")

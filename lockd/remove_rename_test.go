@@ -93,7 +93,7 @@ func TestRemoveRecalls(t *testing.T) {
 	})
 }
 
-func TestRemoveHere(t *testing.T) {
+func TestRemovalOfFileLockedOnThisHost(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino, dir := r.make("/d/a"), r.make("/d/")
 		remove := func(posix bool) error {
@@ -166,9 +166,9 @@ func TestLocksOfOtherHostOutliveName(t *testing.T) {
 	})
 }
 
-// TestLocksGoAlong moves a locked file into another directory, of which this host has no lock. There the lock excludes the same modes as
+// TestLocksMoveWithTheirFile moves a locked file into another directory, of which this host has no lock. There the lock excludes the same modes as
 // before; otherwise the file is not moved.
-func TestLocksGoAlong(t *testing.T) {
+func TestLocksMoveWithTheirFile(t *testing.T) {
 	bubble(t, func(r *rig) {
 		x, from, to := r.make("/from/x"), r.make("/from/"), r.make("/to/")
 		other, _ := r.start(lockd.Config{Name: "host2"})

@@ -93,9 +93,9 @@ func TestOtherHostRevokesTheListedOneOfLocksThatAreAlike(t *testing.T) {
 	})
 }
 
-// TestRevokeAwaitsTheMark checks that a process of the same host is not served before the value is marked invalid, and that the lock does not
+// TestRevokedValueIsInvalidBeforeTheNextGrant checks that a process of the same host is not served before the value is marked invalid, and that the lock does not
 // count as held meanwhile.
-func TestRevokeAwaitsTheMark(t *testing.T) {
+func TestRevokedValueIsInvalidBeforeTheNextGrant(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		holder := r.lock(ino, queue.EX, 1)

@@ -184,8 +184,8 @@ func TestTakeOverOfRanges(t *testing.T) {
 	})
 }
 
-// TestSuspendIsTakenBack resumes a host that was suspended, and refuses to suspend one that waits for the cluster.
-func TestSuspendIsTakenBack(t *testing.T) {
+// TestSuspendedHostResumes resumes a host that was suspended, and refuses to suspend one that waits for the cluster.
+func TestSuspendedHostResumes(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		held := r.lock(ino, queue.EX, 1)

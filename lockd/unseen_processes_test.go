@@ -45,8 +45,8 @@ func TestUnseenCrossedLocks(t *testing.T) {
 	})
 }
 
-// TestUnseenHonestWaits checks waits that no such process can cause, and waits that make progress.
-func TestUnseenHonestWaits(t *testing.T) {
+// TestUnseenWaitsWithoutDeadlockContinue checks waits that no such process can cause, and waits that make progress.
+func TestUnseenWaitsWithoutDeadlockContinue(t *testing.T) {
 	const wait = 10 * time.Second
 	for _, test := range []struct {
 		name           string
@@ -108,8 +108,8 @@ func TestUnseenCrossedHosts(t *testing.T) {
 	})
 }
 
-// TestUnseenProcessesHaveNumbers checks that listings on both hosts tell two unseen processes apart, and name the same one as the obstacle of
-// a request.
+// TestUnseenProcessesHaveNumbers checks that listings on both hosts tell two unseen processes
+// apart, and name the same one as the blocker of a request.
 func TestUnseenProcessesHaveNumbers(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")
