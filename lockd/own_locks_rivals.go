@@ -57,8 +57,8 @@ func (h *Host) findCandidates(by *requester, requests lockSet) (list []*table.Lo
 	for l := rp.locks.first; l != nil; l = l.next {
 		list = append(list, &l.t)
 	}
-	for i := range rp.drafts {
-		if l := rp.drafts[i].lock; l != nil {
+	for i := range rp.unsent {
+		if l := rp.unsent[i].lock; l != nil {
 			list = append(list, &l.t)
 		}
 	}

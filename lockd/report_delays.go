@@ -78,7 +78,7 @@ func (b *delayBudget) giveBack(share *delayShare) {
 
 // nameDelayedLocks puts into the report of a wait as many of its delayed locks as the budget allows.
 // The caller holds the mutex.
-func (rp *reporter) nameDelayedLocks(x *reportDraft) {
+func (rp *reporter) nameDelayedLocks(x *unsentReport) {
 	r, share := x.report, &x.wait.share
 	rp.delays.giveBack(share)
 	share.uid = r.Uid
@@ -109,9 +109,9 @@ func (rp *reporter) parentLockOn(ino uint64, parents []uint32) *statepb.ReportKe
 
 func compareReportIDs(a, b *statepb.ReportKey) int { return cmp.Compare(a.Id, b.Id) }
 
-// findDelayedLocks adds the delayed locks to the drafts of waits. It looks at each process once. The
+// findDelayedLocks adds the delayed locks to the unsent reports of waits. It looks at each process once. The
 // caller does not hold the mutex.
-func (rp *reporter) findDelayedLocks(list []reportDraft) {
+func (rp *reporter) findDelayedLocks(list []unsentReport) {
 	inherited := make(map[processLockQuery][]*statepb.ReportKey)
 	parentsOf := make(map[uint32][]uint32)
 	ofParents := make(map[uint32][]*statepb.ReportKey) // by the first parent, which determines the others

@@ -60,9 +60,9 @@ type reporter struct {
 	reportSeq     uint64                 // none is reported until this command is applied, since renewals wait behind them
 	delays        delayBudget
 	lastID        uint64
-	urgent        bool          // report everything at once, however new
-	sending       bool          // sendDueReports is adding the processes to its drafts
-	drafts        []reportDraft // those drafts
+	urgent        bool // report everything at once, however new
+	sending       bool // sendDueReports is adding the processes to the reports in unsent
+	unsent        []unsentReport
 
 	// Reported locks.
 	byRequester locksByProcess // by the process that requested the lock
@@ -173,14 +173,14 @@ func (rp *reporter) sendDueReports() (more bool) {
 		return false
 	}
 	withdrawn, list := rp.takeDue()
-	rp.sending, rp.drafts = len(withdrawn)+len(list) > 0, list
+	rp.sending, rp.unsent = len(withdrawn)+len(list) > 0, list
 	rp.mu.Unlock()
 	if len(withdrawn)+len(list) == 0 {
 		return false
 	}
 	rp.addProcesses(list)
 	rp.mu.Lock()
-	rp.sending, rp.drafts = false, nil
+	rp.sending, rp.unsent = false, nil
 	if rp.session.id() == session {
 		rp.queueReports(withdrawn, list)
 	}
@@ -189,7 +189,7 @@ func (rp *reporter) sendDueReports() (more bool) {
 }
 
 // takeDue takes the reports that are due now. The caller holds the mutex.
-func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraft) {
+func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentReport) {
 	now := rp.cfg.Now()
 	before := now - int64(reportAfter)
 	if rp.urgent {
@@ -211,7 +211,7 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 		if !l.t.Held() {
 			continue
 		}
-		list = append(list, rp.draftLockReport(l, base))
+		list = append(list, rp.newLockReport(l, base))
 		rp.table.NotifyOfReportedWaits(&l.t, rp.View())
 	}
 	n = 0
@@ -223,7 +223,7 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 	for ; checked.cursor != nil && n < maxWaitReports; checked.cursor = checked.cursor.next {
 		if t := checked.cursor; t.lock != nil && t.lock.t.Waits() && rp.hasMoved(t) {
 			n++
-			list = append(list, rp.draftWaitReport(t, base))
+			list = append(list, rp.newWaitReport(t, base))
 		}
 	}
 	for t := rp.waits.first; t != nil && n < maxWaitReports && t.since <= before; t = rp.waits.first {
@@ -236,14 +236,14 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []reportDraf
 		t.id = rp.lastID
 		rp.waitsByID[t.id] = t
 		n++
-		list = append(list, rp.draftWaitReport(t, base))
+		list = append(list, rp.newWaitReport(t, base))
 	}
 	rp.urgent = rp.urgent && (len(list) >= maxWaitReports)
 	return withdrawn, list
 }
 
 // queueReports proposes the reports that are still true. The caller holds the mutex.
-func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []reportDraft) {
+func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []unsentReport) {
 	op := &statepb.Report{Gone: withdrawn}
 	for i := range list {
 		x := &list[i]

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// reportDraft is one lock or wait that is being reported.
-type reportDraft struct {
+// unsentReport is one lock or wait that is being reported.
+type unsentReport struct {
 	report   *statepb.Reported
 	replaces uint64 // the report of the lock's former grant; 0: there is none
 	lock     *Lock
@@ -25,25 +25,25 @@ type reportDraft struct {
 	delayed delayedLocks
 }
 
-// draftLockReport describes a lock that is held, under a new ID.
-func (rp *reporter) draftLockReport(l *Lock, base time.Time) reportDraft {
+// newLockReport describes a lock that is held, under a new ID.
+func (rp *reporter) newLockReport(l *Lock, base time.Time) unsentReport {
 	old := l.reportID
 	rp.lastID++
 	l.reportID = rp.lastID
 	if l.File.Ino != l.t.Ino {
 		rp.byOtherFile.add(l.File, l)
 	}
-	return reportDraft{lock: l, replaces: old, report: &statepb.Reported{
+	return unsentReport{lock: l, replaces: old, report: &statepb.Reported{
 		Ino: l.t.Ino, Id: l.reportID, Kind: uint32(state.ReportHeld), Mode: uint32(l.t.Mode), Flags: uint32(l.t.Flags),
 		Pid: l.t.PID, Tgid: l.tgid, Uid: l.t.UID, Since: base.Add(time.Duration(l.t.Since)).UnixNano(), Token: l.t.Token,
 		Started: l.unseenNumber(),
 	}}
 }
 
-// draftWaitReport describes a wait.
-func (rp *reporter) draftWaitReport(t *waitReport, base time.Time) reportDraft {
+// newWaitReport describes a wait.
+func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 	r := &statepb.Reported{Id: t.id, Since: base.Add(time.Duration(t.since)).UnixNano()}
-	x := reportDraft{wait: t, report: r}
+	x := unsentReport{wait: t, report: r}
 	if w := t.wait; w != nil {
 		r.Ino, r.At, r.Kind, r.Range = w.ino, w.ino, uint32(state.ReportRange), w.id
 		r.Pid, r.Tgid, r.Uid, r.Mode = w.tid, w.want.PID, w.uid, uint32(queue.PR)
@@ -79,7 +79,7 @@ func (rp *reporter) hasMoved(t *waitReport) bool {
 }
 
 // addProcesses completes reports with what is to be known of the processes. The caller does not hold the mutex.
-func (rp *reporter) addProcesses(list []reportDraft) {
+func (rp *reporter) addProcesses(list []unsentReport) {
 	look := rp.newProcessLookup()
 	for i := range list {
 		x := &list[i]
@@ -112,7 +112,7 @@ func (rp *reporter) addProcesses(list []reportDraft) {
 }
 
 // noteOwners stores in the locks which processes they belong to.
-func (rp *reporter) noteOwners(list []reportDraft) {
+func (rp *reporter) noteOwners(list []unsentReport) {
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
 	for i := range list {
