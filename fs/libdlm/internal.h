@@ -1,12 +1,16 @@
-/* What the parts of the library share.
+/* What the parts of the library share. A file calls only the files below it in this list.
 
-	lock.c       dlm_ls_lock, dlm_ls_unlock and their variants
-	requests.c   a lock's ioctls
-	events.c     notices of lockfs become ASTs; dlm_dispatch and the waits
-	lockspace.c  open lockspaces, and the thread that delivers ASTs
-	directory.c  the directories of lockspaces, and names
-	members.c    the members of lockspaces, as lvmlockd reads them
-	purge.c      dlm_ls_purge
+	default.c     the calls without a lockspace
+	purge.c       dlm_ls_purge
+	lock.c        dlm_ls_lock, dlm_ls_unlock and their variants
+	lockspace.c   open lockspaces, dlm_dispatch, and the thread that delivers ASTs
+	events.c      notices of lockfs become ASTs; the waits
+	lock_table.c  the locks of a lockspace by their IDs, and claims
+	requests.c    a lock's requests and values
+	answers.c     answers go to calls that wait, or into the queue of ASTs
+	members.c     the members of lockspaces, as lvmlockd reads them
+	directory.c   the directories of lockspaces, and names
+	ioctl.c       one ioctl
 
    Each lock is an open descriptor of a file. A thread that makes calls for a lock claims it first; then all fields are the thread's own,
    but for those that the lockspace's mutex guards. No thread holds a mutex during calls that can wait for the cluster. */
@@ -92,6 +96,9 @@ struct lockspace {
 	int references;
 };
 
+/* ioctl.c */
+int call_lock(int fd, unsigned long command, void *argument);
+
 /* directory.c; an error is -1 with errno. */
 void encode_name(char file[FILE_NAME_SIZE], const void *name, unsigned int length);
 int open_directory(struct lockspace *ls, const char *name, mode_t mode, uint32_t flags, bool create);
@@ -103,10 +110,16 @@ int find_control_paths(struct lockspace *ls, char status[CONTROL_PATH_SIZE], cha
 int publish_members(struct lockspace *ls);
 void withdraw_members(const char *path);
 
+/* answers.c */
+void finish(struct lockspace *ls, struct lock *l, int status);
+void post(struct lockspace *ls, struct event *e);
+void wake(struct lockspace *ls);
+void write_lksb(const struct event *e);
+
 /* requests.c; they return an errno or 0. */
-int call_lock(int fd, unsigned long command, void *argument);
 int reopen(struct lockspace *ls, struct lock *l);
 int send_request(struct lockspace *ls, struct lock *l);
+void grant(struct lockspace *ls, struct lock *l, uint32_t mode);
 int read_value(int fd, struct event *answer);
 int read_value_unlocked(struct lockspace *ls, struct lock *l, struct event *answer);
 int write_value(int fd, const char value[DLM_LVB_LEN]);
@@ -115,19 +128,16 @@ int end_persistence(struct lock *l);
 void withdraw_request(struct lock *l);
 void lower_to_null(struct lock *l);
 
-/* events.c */
-struct lock *claim(struct lockspace *ls, uint32_t id, bool wait);
-void settle(struct lockspace *ls, struct lock *l);
-void grant(struct lockspace *ls, struct lock *l, uint32_t mode);
-void finish(struct lockspace *ls, struct lock *l, int status);
-void post(struct lockspace *ls, struct event *e);
-void wake(struct lockspace *ls);
-int dispatch(struct lockspace *ls, int timeout);
-void await(struct lockspace *ls, bool *done);
-
-/* lock.c */
+/* lock_table.c */
 int add_lock(struct lockspace *ls, struct lock *l);
 void remove_lock(struct lockspace *ls, struct lock *l);
+struct lock *claim(struct lockspace *ls, uint32_t id, bool wait);
+void unclaim(struct lockspace *ls, struct lock *l);
+
+/* events.c */
+void settle(struct lockspace *ls, struct lock *l);
+int dispatch(struct lockspace *ls, int timeout);
+void await(struct lockspace *ls, bool *done);
 
 /* lockspace.c */
 struct lockspace *get_lockspace(dlm_lshandle_t handle);

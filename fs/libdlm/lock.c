@@ -4,55 +4,10 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/epoll.h>
 #include <unistd.h>
 
 #define UNSUPPORTED LKF_NOQUEUEBAST
 #define KNOWN (LKF_TIMEOUT * 2 - 1)
-
-/* add_lock gives a claimed lock its ID: the descriptor, and above it a number that tells it from earlier locks. */
-int add_lock(struct lockspace *ls, struct lock *l)
-{
-	if (l->fd > 0xfffff) {
-		errno = EMFILE;
-		return -1;
-	}
-	pthread_mutex_lock(&ls->mutex);
-	if ((uint32_t)l->fd >= ls->size) {
-		uint32_t size = l->fd * 2 + 64;
-		struct lock **locks = realloc(ls->locks, size * sizeof *locks);
-		if (!locks) {
-			pthread_mutex_unlock(&ls->mutex);
-			return -1;
-		}
-		memset(locks + ls->size, 0, (size - ls->size) * sizeof *locks);
-		ls->locks = locks;
-		ls->size = size;
-	}
-	ls->generation = ls->generation % 0x7ff + 1;
-	l->id = ls->generation << 20 | l->fd;
-	l->claimed = true;
-	ls->locks[l->fd] = l;
-	pthread_mutex_unlock(&ls->mutex);
-	return 0;
-}
-
-/* remove_lock releases a claimed lock, and withdraws its request. A persistent lock stays as an orphan lock. */
-void remove_lock(struct lockspace *ls, struct lock *l)
-{
-	withdraw_request(l);
-	if (!l->persistent)
-		lower_to_null(l);
-	pthread_mutex_lock(&ls->mutex);
-	if (l->polled)
-		epoll_ctl(ls->epoll, EPOLL_CTL_DEL, l->fd, NULL);
-	ls->locks[l->fd] = NULL;
-	pthread_cond_broadcast(&ls->changed);
-	pthread_mutex_unlock(&ls->mutex);
-	close(l->fd);
-	free(l->request.answer);
-	free(l);
-}
 
 /* arguments are those of a request or conversion. */
 struct arguments {

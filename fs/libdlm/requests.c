@@ -6,17 +6,7 @@
 #include <poll.h>
 #include <string.h>
 #include <sys/epoll.h>
-#include <sys/ioctl.h>
 #include <unistd.h>
-
-int call_lock(int fd, unsigned long command, void *argument)
-{
-	int result;
-	do
-		result = ioctl(fd, command, argument);
-	while (result < 0 && errno == EINTR);
-	return result < 0 ? errno : 0;
-}
 
 /* request_flags returns the flags of lockfs for those of a request. */
 static uint32_t request_flags(const struct lock *l)
@@ -77,6 +67,26 @@ static int call_request(struct lock *l, struct lockfs_request *r)
 		error = call_lock(l->fd, command, r);
 	}
 	return error == EAGAIN && l->request.expired ? ETIMEDOUT : error;
+}
+
+/* grant answers the request of a claimed lock with a mode. A new lock, and a conversion that gives up nothing, return the value block. */
+void grant(struct lockspace *ls, struct lock *l, uint32_t mode)
+{
+	struct event *answer = l->request.answer;
+	uint32_t old = l->mode;
+	pthread_mutex_lock(&ls->mutex);
+	l->mode = mode;
+	pthread_mutex_unlock(&ls->mutex);
+	if (mode != l->request.mode)
+		answer->flags |= DLM_SBF_ALTMODE;
+	int error = 0;
+	if (l->request.flags & LKF_PERSISTENT)
+		l->persistent = true;
+	else
+		error = end_persistence(l); /* as in Linux, the flags of the last conversion count */
+	if (!error && (l->request.flags & LKF_VALBLK) && mode > LOCKFS_NL && mode >= old && old < LOCKFS_EX && !(old == LOCKFS_PW && mode == old))
+		error = read_value(l->fd, answer);
+	finish(ls, l, error);
 }
 
 /* reopen replaces the descriptor of a file that ended with its last lock before this one could have it. */
