@@ -1,4 +1,4 @@
-// The messages between the daemons of one cluster, except those of raft. Both use the same port (package cluster/wire). A receiver
+// The messages between the daemons of one cluster, except those of raft. Both use the same port (package cluster/internal/wire). A receiver
 // ignores fields that it does not know. So a change that an older host must not ignore needs a new protocol version in the preface
 // of the connection.
 
