@@ -1,4 +1,5 @@
-# Two targets are all that a visitor needs: make demo and make test. The others are for those who work on lockfs.
+# Two targets are all that a visitor needs: make demo and make test. The others are for those who
+# work on lockfs.
 
 GO         ?= go
 PREFIX     ?= /usr/local

@@ -8,7 +8,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// TestBacklogOverBreakingLink: what a follower lacks gets there, though its connections break whenever it has got a little of it.
+// TestBacklogOverBreakingLink: what a follower lacks gets there, though its connections break
+// whenever it has got a little of it.
 func TestBacklogOverBreakingLink(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: withoutTimeouts})
 	w := newWriter(c)

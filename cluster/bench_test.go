@@ -20,8 +20,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Run these beside each other: what a commit costs on this disk (Fsync), in raft-wal (WAL), in raft as it comes (BareRaft), and
-// here (Propose); Applied is until the host is told, which is what a request waits for.
+// Run these beside each other: what a commit costs on this disk (Fsync), in raft-wal (WAL), in raft
+// as it comes (BareRaft), and here (Propose); Applied is until the host is told, which is what a
+// request waits for.
 
 // latencies reports p50 and p99 of what f takes.
 func latencies(b *testing.B, f func()) {
@@ -188,7 +189,8 @@ func BenchmarkApplied(b *testing.B) {
 	})
 }
 
-// BenchmarkBesidePlainRaft takes turns between raft as it comes and this package, so that both see the same disk and machine.
+// BenchmarkBesidePlainRaft takes turns between raft as it comes and this package, so that both see
+// the same disk and machine.
 func BenchmarkBesidePlainRaft(b *testing.B) {
 	r := bareRaft(b)
 	n, _ := benchNode(b)

@@ -16,8 +16,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// A host without Config.Join creates a cluster when its directory is new. A host that waits to join one creates a cluster when
-// storage.RequestInit asks for it.
+// A host without Config.Join creates a cluster when its directory is new. A host that waits to join
+// one creates a cluster when storage.RequestInit asks for it.
 
 // creator creates a cluster whose only host is this one.
 type creator struct {
@@ -28,8 +28,8 @@ type creator struct {
 	creation creationClaim
 }
 
-// writeFirstEntry writes the first entry of a new cluster, whose only voter is this host. It may be repeated after a crash: the ID of the
-// cluster was on disk before, so it is the same again.
+// writeFirstEntry writes the first entry of a new cluster, whose only voter is this host. It may be
+// repeated after a crash: the ID of the cluster was on disk before, so it is the same again.
 func (cr *creator) writeFirstEntry(trans raft.Transport, config *raft.Config) error {
 	if id := cr.Identity(); id.Stage() != storage.Creating {
 		return nil
@@ -60,10 +60,12 @@ type creationClaim struct {
 	until    time.Time // that host has it until then
 }
 
-// deferPeriod is how long a host creates no cluster after it has agreed to the claim of another host. By then gossip tells of that cluster.
+// deferPeriod is how long a host creates no cluster after it has agreed to the claim of another
+// host. By then gossip tells of that cluster.
 const deferPeriod = 10 * time.Second
 
-// deferCreation leaves the creation of a cluster to another host. It returns false if this host creates one, or has done so.
+// deferCreation leaves the creation of a cluster to another host. It returns false if this host
+// creates one, or has done so.
 func (cr *creator) deferCreation(req *clusterpb.AdmitRequest) bool {
 	c := &cr.creation
 	c.mu.Lock()
@@ -87,7 +89,8 @@ func errOtherCreates(host string) error {
 	return fmt.Errorf("host %s is already creating a cluster; this host will join it", host)
 }
 
-// createCluster makes this host, which waits to join a cluster, create one. It returns the reason if it must not.
+// createCluster makes this host, which waits to join a cluster, create one. It returns the reason
+// if it must not.
 func (cr *creator) createCluster() error {
 	if id := cr.config.ClusterID; id != "" {
 		return fmt.Errorf("the setting cluster-id says that this host belongs to the cluster %s; to create another one, remove that setting", id)
@@ -102,7 +105,8 @@ func (cr *creator) createCluster() error {
 	c, cluster := &cr.creation, storage.NewID()
 	c.mu.Lock()
 	err := c.checkLocked()
-	c.claiming = err == nil // set before the claims are sent, or several hosts might all give way, each to another one
+	// set before the claims are sent, or several hosts might all give way, each to another one
+	c.claiming = err == nil
 	c.mu.Unlock()
 	if err != nil {
 		return err
@@ -124,7 +128,8 @@ func (cr *creator) createCluster() error {
 	return cr.bootstrapLog()
 }
 
-// claimCreation asks the other hosts to leave the creation of a cluster to this host. Hosts that cannot be reached do not count.
+// claimCreation asks the other hosts to leave the creation of a cluster to this host. Hosts that
+// cannot be reached do not count.
 func (cr *creator) claimCreation(cluster string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), storage.InitTimeout/2)
 	defer cancel()
@@ -163,7 +168,8 @@ func (cr *creator) claimCreationFrom(ctx context.Context, m gossip.Member, req *
 	return nil
 }
 
-// bootstrapLog begins the log of the new cluster. If a crash interrupts it, the next start continues.
+// bootstrapLog begins the log of the new cluster. If a crash interrupts it, the next start
+// continues.
 func (cr *creator) bootstrapLog() error {
 	if err := cr.replica.raft.BootstrapCluster(soleVoter(raft.ServerID(cr.id()), cr.replica.trans)).Error(); err != nil {
 		return fmt.Errorf("create the cluster: %w", err)

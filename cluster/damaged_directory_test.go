@@ -27,8 +27,8 @@ import (
 // smallLog makes segments and snapshots come often.
 var smallLog = storage.Limits{Entries: 1 << 20, Bytes: 1 << 40, TrailingEntries: 60, TrailingBytes: 1 << 30, SegmentBytes: 64 << 10}
 
-// filled makes a data directory with several segments and a snapshot, stopped cleanly or as by a crash, and returns it
-// with the session whose files f0…f299 are in it.
+// filled makes a data directory with several segments and a snapshot, stopped cleanly or as by a
+// crash, and returns it with the session whose files f0…f299 are in it.
 func filled(t testing.TB, clean bool) (dir string, c Config) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "data")
@@ -253,8 +253,8 @@ func TestDamageIsRefused(t *testing.T) {
 	}
 }
 
-// TestCrashLeftovers opens what a crash leaves: unfinished and half-removed snapshots, segments being made or removed, a
-// torn batch.
+// TestCrashLeftovers opens what a crash leaves: unfinished and half-removed snapshots, segments
+// being made or removed, a torn batch.
 func TestCrashLeftovers(t *testing.T) {
 	dir, c := filled(t, false)
 	name := filepath.Base(filepath.Dir(glob(t, dir, snapsName, "*", snapMeta)[0]))
@@ -264,7 +264,8 @@ func TestCrashLeftovers(t *testing.T) {
 	must(t, os.Mkdir(filepath.Join(dir, snapsName, fmt.Sprintf("%d-%d-%d", term, index-50, ms)), 0o700))
 	must(t, os.Mkdir(filepath.Join(dir, snapsName, "9-999999-5.tmp"), 0o700))
 	must(t, os.WriteFile(filepath.Join(dir, snapsName, "9-999999-5.tmp", snapState), []byte("half"), 0o600))
-	must(t, os.WriteFile(filepath.Join(dir, snapsName, "permTest"), nil, 0o600)) // raft's trial whether it may write there
+	// raft's trial whether it may write there
+	must(t, os.WriteFile(filepath.Join(dir, snapsName, "permTest"), nil, 0o600))
 	var list types.PersistentState
 	getValue(t, dir, "log", "segments", &list)
 	next := filepath.Join(dir, logName, fmt.Sprintf("%020d-%016x.wal", 700, list.NextSegmentID))
@@ -278,8 +279,10 @@ func TestCrashLeftovers(t *testing.T) {
 		for i := at; i < end; i++ {
 			b[i] = 'x'
 		}
-		frame := []byte{1, 0, 0, 0, 0, 16, 0, 0, 'c', 'r', 'c', '!', 0, 16, 0, 0} // an entry of 4096 bytes
-		copy(b[at:end], frame)                                                    // of which the first sector came to disk
+		// an entry of 4096 bytes
+		frame := []byte{1, 0, 0, 0, 0, 16, 0, 0, 'c', 'r', 'c', '!', 0, 16, 0, 0}
+		// of which the first sector came to disk
+		copy(b[at:end], frame)
 		return b
 	})
 
@@ -320,7 +323,8 @@ func TestSecondDaemonIsRefused(t *testing.T) {
 	stop(t, n)
 }
 
-// TestHungDaemonIsRefused: a daemon that was killed and still waits for the kernel has lost the lock file, not the store.
+// TestHungDaemonIsRefused: a daemon that was killed and still waits for the kernel has lost the
+// lock file, not the store.
 func TestHungDaemonIsRefused(t *testing.T) {
 	dir, c := filled(t, true)
 	c.Dir = dir

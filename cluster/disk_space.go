@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// diskRoom is how much the state may grow before growth is refused. It asks the file system at most every roomPeriod, and counts proposed
-// bytes in between.
+// diskRoom is how much the state may grow before growth is refused. It asks the file system at most
+// every roomPeriod, and counts proposed bytes in between.
 type diskRoom struct {
 	*localHost
 
@@ -27,9 +27,10 @@ const roomPeriod = 250 * time.Millisecond
 // spend counts the bytes of an entry twice: in the log and in the next snapshot.
 func (r *diskRoom) spend(n int) { r.left.Add(-2 * int64(n)) }
 
-// Room returns an error (storage.ErrNoSpace) if commands that make the state grow must be refused, because the disk of this host or of the
-// leader is full. Space for the next segment of the log, the next snapshot and the reserve stays free, so that renewals, releases and
-// removals continue. Room is cheap enough to be called before every such command.
+// Room returns an error (storage.ErrNoSpace) if commands that make the state grow must be refused,
+// because the disk of this host or of the leader is full. Space for the next segment of the log,
+// the next snapshot and the reserve stays free, so that renewals, releases and removals continue.
+// Room is cheap enough to be called before every such command.
 func (n *Node) Room() error { return n.room.check() }
 
 func (r *diskRoom) check() error {
@@ -39,7 +40,8 @@ func (r *diskRoom) check() error {
 			return fmt.Errorf("lockfs: ask for the room left in %s: %w", r.config.Dir, err)
 		}
 		r.left.Store(left)
-		r.askAgain.Store(now + int64(roomPeriod)) // not before, or another caller would find no room at first
+		// not before, or another caller would find no room at first
+		r.askAgain.Store(now + int64(roomPeriod))
 		if full := left <= 0 || r.data.FullError() != nil; r.full.Swap(full) != full {
 			signal(r.wakeups.reviewMembers) // reports it
 		}
@@ -56,8 +58,8 @@ func (r *diskRoom) check() error {
 	return nil
 }
 
-// FullDisks returns the names of the hosts whose disks are full, as far as this host knows. Their programs get ENOSPC, and if one of these
-// hosts leads, all programs do.
+// FullDisks returns the names of the hosts whose disks are full, as far as this host knows. Their
+// programs get ENOSPC, and if one of these hosts leads, all programs do.
 func (n *Node) FullDisks() []string { return n.roster.fullDisks(n.roster.otherHosts()) }
 
 func (r *roster) fullDisks(others []gossip.Member) []string {
@@ -74,7 +76,8 @@ func (r *roster) fullDisks(others []gossip.Member) []string {
 	return names
 }
 
-// diskReporter logs which disks are full, and tells the other hosts about the one here. The goroutine watchMembers uses it.
+// diskReporter logs which disks are full, and tells the other hosts about the one here. The
+// goroutine watchMembers uses it.
 type diskReporter struct {
 	roster *roster
 	full   []string // as reported

@@ -35,9 +35,9 @@ func fill(t *testing.T, path string) {
 	}
 }
 
-// TestFullDisk fills the disk under a node: growth is refused, what is small goes on as long as the reserve lasts, then
-// nothing can be appended and the node waits; when there is room again all goes on, and nothing that was
-// acknowledged is gone.
+// TestFullDisk fills the disk under a node: growth is refused, what is small goes on as long as the
+// reserve lasts, then nothing can be appended and the node waits; when there is room again all goes
+// on, and nothing that was acknowledged is gone.
 func TestFullDisk(t *testing.T) {
 	disk := fixture.MountTmpfs(t, "size=12m")
 	c := testConfig(t, filepath.Join(disk, "data"))
@@ -126,7 +126,8 @@ func TestFullDisk(t *testing.T) {
 	h.await(t, "all that was acknowledged", func(v *state.View) bool { return v.Node(state.Root).Mtime >= int64(seq) })
 }
 
-// TestLeadersDiskIsFull: a host that has room itself learns that the leader has none, and when it has some again.
+// TestLeadersDiskIsFull: a host that has room itself learns that the leader has none, and when it
+// has some again.
 func TestLeadersDiskIsFull(t *testing.T) {
 	disk := fixture.MountTmpfs(t, "size=16m")
 	c := newTestCluster(t, 1, testOptions{config: func(i int, c *Config) {

@@ -1,11 +1,13 @@
-// Package cluster is a host's part in its cluster: membership, votes, the election of a leader, and the leader's work for all hosts.
+// Package cluster is a host's part in its cluster: membership, votes, the election of a leader, and
+// the leader's work for all hosts.
 //
 //	lockd ── Propose, Renew ──► Node ──► replication ──► raft ──► storage      entries, log and snapshots on disk
 //	lockd ◄─ Applied, Restored ───────────────┘            │
 //	                                      wire, gossip ◄───┘                   connections, other hosts
 //
-// A [Node] is opened in two steps. [Open] locks and verifies the data directory and takes the port. It answers whether this host can run at
-// all, and changes nothing if not. [Node.Start] applies the log and takes part in the cluster.
+// A [Node] is opened in two steps. [Open] locks and verifies the data directory and takes the port.
+// It answers whether this host can run at all, and changes nothing if not. [Node.Start] applies the
+// log and takes part in the cluster.
 //
 // # The parts of a Node
 //
@@ -54,8 +56,9 @@
 //
 // # Stages of a host
 //
-// A host creates a cluster, or waits until a member lets it join. lockfs.db records the stage before the host acts on it, so after a crash
-// a host neither creates a second cluster nor forgets the first one.
+// A host creates a cluster, or waits until a member lets it join. lockfs.db records the stage
+// before the host acts on it, so after a crash a host neither creates a second cluster nor forgets
+// the first one.
 //
 //	           storage.RequestInit
 //	Waiting ───────────────────────► Creating ──► Member ─────────────► Removed
@@ -66,27 +69,30 @@
 //
 // # Members and voters
 //
-// Only the leader changes the members, one at a time. It gives a vote to enough live hosts. An entry is committed once a majority of the
-// voters has it on disk. A host without a vote keeps its log in memory. Before it may get a vote, its log moves to disk (log_to_disk.go).
+// Only the leader changes the members, one at a time. It gives a vote to enough live hosts. An
+// entry is committed once a majority of the voters has it on disk. A host without a vote keeps its
+// log in memory. Before it may get a vote, its log moves to disk (log_to_disk.go).
 //
-// The list of hosts in the state has their names and addresses. All known addresses of a host are dialed, and the host that answers
-// must be the expected one (raftadapter.AddressBook).
+// The list of hosts in the state has their names and addresses. All known addresses of a host are
+// dialed, and the host that answers must be the expected one (raftadapter.AddressBook).
 //
 // # Relays
 //
-// From format level 3 on, raft's configuration has only the voters and a few spares. Every other host follows a relay, which may be any host.
-// Its raft runs all the same, and gets the committed log from that relay (raftadapter.RelayedLog). So it can become a spare or a voter at any
-// time.
+// From format level 3 on, raft's configuration has only the voters and a few spares. Every other
+// host follows a relay, which may be any host. Its raft runs all the same, and gets the committed
+// log from that relay (raftadapter.RelayedLog). So it can become a spare or a voter at any time.
 //
 // # Leaders
 //
-// raft elects the leader. The voters make sure that an election starts soon and succeeds: they agree that the leader is gone, and which of
-// them has the longest log. A leader that stops transfers its leadership first. A leader whose disk hangs goes silent, so that the others
-// elect another one.
+// raft elects the leader. The voters make sure that an election starts soon and succeeds: they
+// agree that the leader is gone, and which of them has the longest log. A leader that stops
+// transfers its leadership first. A leader whose disk hangs goes silent, so that the others elect
+// another one.
 //
 // # A full disk
 //
-// [Node.Room] refuses growth while there is still space for the next segment and snapshot. If appends fail all the same, raft steps down
-// and proposals fail with storage.ErrNoSpace. The node continues as soon as there is space. No acknowledged entry is lost and reads
-// continue, but leases run out.
+// [Node.Room] refuses growth while there is still space for the next segment and snapshot. If
+// appends fail all the same, raft steps down and proposals fail with storage.ErrNoSpace. The node
+// continues as soon as there is space. No acknowledged entry is lost and reads continue, but leases
+// run out.
 package cluster

@@ -15,32 +15,37 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
-// When its machine or network fails, a leader disappears without a message. raft alone would find another one slowly: each voter starts an
-// election when its own timeout ends. A voter that has not noticed the failure refuses its vote, and so does a voter with a longer log; the
-// refused candidate then waits for seconds.
+// When its machine or network fails, a leader disappears without a message. raft alone would find
+// another one slowly: each voter starts an election when its own timeout ends. A voter that has not
+// noticed the failure refuses its vote, and so does a voter with a longer log; the refused
+// candidate then waits for seconds.
 //
-// So the voters ask each other first. A voter that misses the leader asks the others whether they miss it too, and how long their logs are.
-// An election starts once a majority misses the leader. Of these voters the one with the longest log is the candidate, and all vote for it.
+// So the voters ask each other first. A voter that misses the leader asks the others whether they
+// miss it too, and how long their logs are. An election starts once a majority misses the leader.
+// Of these voters the one with the longest log is the candidate, and all vote for it.
 //
 //	          a leads          a fails
 //	b ───────────●──────────────────── misses a ── asks c: no ────────── is asked by c, has a longer log; asks c: yes ── is the candidate
 //	c ─────────────────●─────────────────────────── misses a ── asks b: yes ──┘
 //
-// A voter that lost only its own link to the leader learns that the others hear it, and does nothing. If only the daemon of the leader has
-// ended, the others notice at once: the link breaks, and the leader's port refuses connections.
+// A voter that lost only its own link to the leader learns that the others hear it, and does
+// nothing. If only the daemon of the leader has ended, the others notice at once: the link breaks,
+// and the leader's port refuses connections.
 //
-// An election is lost when too many voters have refused (election_tally.go). The next one starts at once, in a new term in which every
-// voter can vote again.
+// An election is lost when too many voters have refused (election_tally.go). The next one starts at
+// once, in a new term in which every voter can vote again.
 //
 // The waits for other hosts and for this host's raft are fractions of Config.leaderTimeout.
 
-// stragglerTime is how long to wait for the answers of the remaining voters after a majority has answered.
+// stragglerTime is how long to wait for the answers of the remaining voters after a majority has
+// answered.
 const stragglerTime = 30 * time.Millisecond
 
 // minRetry is the pause before the next election after two lost ones. It is doubled each time.
 const minRetry = 20 * time.Millisecond
 
-// elector notices that the leader is gone, and starts an election if this host is the best candidate.
+// elector notices that the leader is gone, and starts an election if this host is the best
+// candidate.
 type elector struct {
 	*localHost
 	replica *replica
@@ -57,7 +62,8 @@ type leaderStop struct {
 	at     time.Time
 }
 
-// noteLeaderStopped notes that the daemon of a leader has ended, unless that is noted already and the leader was not heard since.
+// noteLeaderStopped notes that the daemon of a leader has ended, unless that is noted already and
+// the leader was not heard since.
 func (e *elector) noteLeaderStopped(l raftadapter.Leader) {
 	if was := e.leaderStopped.Load(); was == nil || was.leader != l ||
 		e.replica.raft.LastContact().After(was.at) {
@@ -78,7 +84,8 @@ func (e *elector) isLostLeader(id raft.ServerID) bool {
 func (e *elector) watchLeader() {
 	next := time.NewTimer(0)
 	defer next.Stop()
-	var missing, started time.Time // since when a majority misses the leader, and when this host last started an election
+	// since when a majority misses the leader, and when this host last started an election
+	var missing, started time.Time
 	var oldLeader raft.ServerID
 	pause := time.Duration(0) // after an election that is still open; slow disks may delay it
 	retry := time.Duration(0) // the pause after an election that is known to be lost
@@ -118,7 +125,8 @@ func (e *elector) watchLeader() {
 			missing = time.Now()
 		}
 		if started.After(missing) {
-			missing = started // otherwise two hosts that started elections at once would continue to do so
+			// otherwise two hosts that started elections at once would continue to do so
+			missing = started
 		}
 		// If another voter is the candidate, this host waits for it first.
 		if missed, _ = e.missesLeader(); !missed ||
@@ -141,7 +149,8 @@ func (e *elector) mayStand() bool {
 		(len(voters) == 1 || !e.replica.raft.IsLogFailing(failedLogFactor*e.config.leaderTimeout))
 }
 
-// failedLogFactor is how long a host does not stand after a failed append, in multiples of Config.leaderTimeout.
+// failedLogFactor is how long a host does not stand after a failed append, in multiples of
+// Config.leaderTimeout.
 const failedLogFactor = 3
 
 // missesLeader reports whether this host takes the leader for gone, and when to check again. A host
@@ -181,8 +190,9 @@ func (c candidate) precedes(o candidate) bool {
 	return cmp.Or(cmp.Compare(c.term, o.term), cmp.Compare(c.index, o.index), cmp.Compare(c.id, o.id)) > 0
 }
 
-// pollVoters asks the other voters. It reports whether a majority of all voters misses the leader, and whether this host should be the
-// candidate. A voter that precedes this host checks the leader itself when it is asked.
+// pollVoters asks the other voters. It reports whether a majority of all voters misses the leader,
+// and whether this host should be the candidate. A voter that precedes this host checks the leader
+// itself when it is asked.
 func (e *elector) pollVoters() (majority, isCandidate bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), e.config.leaderTimeout/2)
 	defer cancel()
@@ -214,8 +224,8 @@ func (e *elector) pollVoters() (majority, isCandidate bool) {
 	return missing >= needed, isCandidate
 }
 
-// askVoter asks one voter whether it misses the leader. It returns nil if it does not, or does not answer. end is the end of this host's
-// log.
+// askVoter asks one voter whether it misses the leader. It returns nil if it does not, or does not
+// answer. end is the end of this host's log.
 func (e *elector) askVoter(ctx context.Context, id string, end logEnd) *candidate {
 	c, err := e.roster.connect(ctx, id)
 	if err != nil {

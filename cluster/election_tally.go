@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// electionTally counts the voters that refuse this host their vote. raft does not notice a lost election: it waits until the time of the
-// election is over, which takes seconds.
+// electionTally counts the voters that refuse this host their vote. raft does not notice a lost
+// election: it waits until the time of the election is over, which takes seconds.
 type electionTally struct {
 	mu           sync.Mutex
 	term         uint64        // of the election that is counted

@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestElectionTally: an election is lost with the refusal after which too few votes are left, whatever the old leader and earlier elections
-// say.
+// TestElectionTally: an election is lost with the refusal after which too few votes are left,
+// whatever the old leader and earlier elections say.
 func TestElectionTally(t *testing.T) {
 	voters := []raft.ServerID{"self", "b", "c", "d", "e"}
 	for _, c := range []struct {

@@ -14,12 +14,14 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// withoutTimeouts sets timeouts so long that voters miss their leader only when its daemon has ended, and have time to agree on the next one.
+// withoutTimeouts sets timeouts so long that voters miss their leader only when its daemon has
+// ended, and have time to agree on the next one.
 func withoutTimeouts(_ int, c *Config) {
 	c.leaderTimeout, c.raftTimeout = 10*time.Minute, 20*time.Minute
 }
 
-// TestLeaderEnds checks that a leader whose daemon ended has a successor long before the timeout for a silent leader.
+// TestLeaderEnds checks that a leader whose daemon ended has a successor long before the timeout
+// for a silent leader.
 func TestLeaderEnds(t *testing.T) {
 	c := newTestCluster(t, 4, testOptions{config: withoutTimeouts})
 	for range 2 {
@@ -33,8 +35,9 @@ func TestLeaderEnds(t *testing.T) {
 	c.agree()
 }
 
-// TestVoterWithLongestLogStartsElection checks that a voter that misses the leader does nothing as long as the others hear it. When most voters miss the leader,
-// only the one with the longest log starts an election.
+// TestVoterWithLongestLogStartsElection checks that a voter that misses the leader does nothing as
+// long as the others hear it. When most voters miss the leader, only the one with the longest log
+// starts an election.
 func TestVoterWithLongestLogStartsElection(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: withoutTimeouts})
 	c.agree()
@@ -45,7 +48,9 @@ func TestVoterWithLongestLogStartsElection(t *testing.T) {
 	fixture.Eventually(t, "the entry", func() bool { return ahead.replica.stateIndex() >= leader.replica.stateIndex() })
 	c.net.Freeze(leader.ip())
 	c.net.Thaw(behind.ip())
-	misses := func(n *testNode) { // as if the leader's port refused connections, even if its messages still arrive; no goroutine is woken
+	// as if the leader's port refused connections, even if its messages still arrive; no goroutine
+	// is woken
+	misses := func(n *testNode) {
 		n.elector.leaderStopped.Store(&leaderStop{n.replica.leader(), time.Now().Add(time.Hour)})
 	}
 	misses(ahead)
@@ -61,7 +66,8 @@ func TestVoterWithLongestLogStartsElection(t *testing.T) {
 	c.agree()
 }
 
-// TestSilentLeader cuts the leader off while all write, again and again: the others go on with another one.
+// TestSilentLeader cuts the leader off while all write, again and again: the others go on with
+// another one.
 func TestSilentLeader(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{})
 	w := newWriter(c)
@@ -78,7 +84,8 @@ func TestSilentLeader(t *testing.T) {
 	}
 }
 
-// TestLeaderWithStalledDiskIsReplaced: a leader whose disk does not answer has a successor, and follows it when the disk is well again.
+// TestLeaderWithStalledDiskIsReplaced: a leader whose disk does not answer has a successor, and
+// follows it when the disk is well again.
 func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 	var hangs atomic.Pointer[testNode]
 	well := make(chan struct{})
@@ -110,7 +117,8 @@ func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 	c.agree()
 }
 
-// TestLostElection: a voter that is refused by one that has voted for another host stands again at once, and not when its time is up.
+// TestLostElection: a voter that is refused by one that has voted for another host stands again at
+// once, and not when its time is up.
 func TestLostElection(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: withoutTimeouts})
 	insist(t, func() error { return propose(c.leader().Node, openSession("x", 1)) })
@@ -131,10 +139,12 @@ func TestLostElection(t *testing.T) {
 		t.Fatal("no vote for the host that is gone")
 	}
 	for _, n := range []*testNode{refuses, stands} {
-		n.elector.leaderStopped.Store(&leaderStop{n.replica.leader(), time.Now().Add(time.Hour)}) // as if the port of the leader refused it
+		// as if the port of the leader refused it
+		n.elector.leaderStopped.Store(&leaderStop{n.replica.leader(), time.Now().Add(time.Hour)})
 	}
 	signal(stands.wakeups.checkLeader)
-	if now := c.leader().replica.raft.CurrentTerm(); now <= term { // the other voter wins if it has stored a last entry since
+	// the other voter wins if it has stored a last entry since
+	if now := c.leader().replica.raft.CurrentTerm(); now <= term {
 		t.Errorf("elected in term %d, in which another host had a vote", now)
 	}
 	c.net.Thaw(leader.ip())

@@ -11,14 +11,16 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// The kinds of errors of Open and Node.Err, for errors.Is. Every other error of Open means that the directory cannot be used as it is.
+// The kinds of errors of Open and Node.Err, for errors.Is. Every other error of Open means that the
+// directory cannot be used as it is.
 var (
 	ErrInUse   = storage.ErrInUse
 	ErrRemoved = errors.New("removed") // the host was removed from its cluster
 	ErrRefused = errors.New("refused") // the cluster refuses the host as it is
 	ErrDamaged = storage.ErrDamaged
 
-	ErrNoAddress = errors.New("no such address") // this machine does not have an address, or a name is not known; later it may be
+	// this machine does not have an address, or a name is not known; later it may be
+	ErrNoAddress = errors.New("no such address")
 )
 
 // ErrUnknownHost is the kind of the error of Node.RemoveHost for a name that no host has.
@@ -37,7 +39,8 @@ func refusal(kind clusterpb.ErrorKind, format string, args ...any) *clusterpb.Er
 	return &clusterpb.Error{Kind: kind, Text: fmt.Sprintf(format, args...)}
 }
 
-// printable replaces what a terminal would interpret in a text of another host, and cuts it to 1024 bytes.
+// printable replaces what a terminal would interpret in a text of another host, and cuts it to 1024
+// bytes.
 func printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {

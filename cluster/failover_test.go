@@ -68,7 +68,8 @@ func withLockd(o testOptions) testOptions {
 	return o
 }
 
-// work is clients that count in values under EX and make files, on all nodes, and what they were told of it.
+// work is clients that count in values under EX and make files, on all nodes, and what they were
+// told of it.
 type work struct {
 	t     testing.TB
 	files []uint64
@@ -229,8 +230,8 @@ func (w *work) done() (files, counts int) {
 	return len(w.made), counts
 }
 
-// progress waits until some more files were made, which shows that there is a leader, and something more was counted: the locks on the
-// counts may be a gone host's, until its session ends.
+// progress waits until some more files were made, which shows that there is a leader, and something
+// more was counted: the locks on the counts may be a gone host's, until its session ends.
 func (w *work) progress() (file, counted time.Duration) {
 	w.t.Helper()
 	files, counts := w.done()
@@ -244,8 +245,9 @@ func (w *work) progress() (file, counted time.Duration) {
 	return file.Round(time.Millisecond), time.Since(started).Round(time.Millisecond)
 }
 
-// TestNothingIsLostWhenLeaderChanges has clients on three hosts count under EX and make files while the leader is stopped, killed, cut off and
-// replaced, many times. Everything acknowledged must be there, once, on all.
+// TestNothingIsLostWhenLeaderChanges has clients on three hosts count under EX and make files while
+// the leader is stopped, killed, cut off and replaced, many times. Everything acknowledged must be
+// there, once, on all.
 func TestNothingIsLostWhenLeaderChanges(t *testing.T) {
 	w := newWork(t)
 	c := newTestCluster(t, 3, withLockd(testOptions{ending: func(n *testNode) { w.end(n, false) }}))
@@ -298,7 +300,8 @@ func TestNothingIsLostWhenLeaderChanges(t *testing.T) {
 	w.check(c)
 }
 
-// TestFollowerDiskFails has the disk of a follower fail while others write, again and again: it catches up whenever it works again.
+// TestFollowerDiskFails has the disk of a follower fail while others write, again and again: it
+// catches up whenever it works again.
 func TestFollowerDiskFails(t *testing.T) {
 	var fails atomic.Pointer[string]
 	c := newTestCluster(t, 3, testOptions{config: func(_ int, c *Config) {

@@ -7,34 +7,39 @@ import (
 	"strings"
 )
 
-// The format level says what the log and the snapshots of a cluster may contain (state.NewestLevel). It lets hosts with programs of
-// several versions be in one cluster:
+// The format level says what the log and the snapshots of a cluster may contain
+// (state.NewestLevel). It lets hosts with programs of several versions be in one cluster:
 //
 //   - A new cluster has the newest level from its beginning (raiseNewCluster).
-//   - The leader raises the level of an older cluster, by an entry. It does so one hour after the last host began to run a program that
-//     reads the next level, or when an operator asks for it (Node.Upgrade). Until then every host may go back to its older program.
-//   - The leader first asks every member which levels its program reads. One member that does not answer, or reads less, is enough to
-//     keep the level.
+//   - The leader raises the level of an older cluster, by an entry. It does so one hour after the
+//     last host began to run a program that reads the next level, or when an operator asks for it
+//     (Node.Upgrade). Until then every host may go back to its older program.
+//   - The leader first asks every member which levels its program reads. One member that does not
+//     answer, or reads less, is enough to keep the level.
 //   - From then on the leader admits no host whose program reads less.
-//   - A host records the level in its data directory before it uses it (storage.Directory.RaiseFormat), so that an older program refuses the
-//     directory at once.
+//   - A host records the level in its data directory before it uses it
+//     (storage.Directory.RaiseFormat), so that an older program refuses the directory at once.
 
 // FormatLevel is the format level of the cluster, with what decides on the next one.
 type FormatLevel struct {
 	Level uint32 `json:"format-level"`
 	Next  uint32 `json:"next-level"` // 0: no member reads a higher level
-	// Obstacle names the members that keep the cluster from the next level, and says what to do. Empty: there are none.
+	// Obstacle names the members that keep the cluster from the next level, and says what to do.
+	// Empty: there are none.
 	Obstacle string `json:"obstacle"`
-	// Wait is the time in seconds after which the leader raises the level, if there is no obstacle. 0: not known, or at once.
+	// Wait is the time in seconds after which the leader raises the level, if there is no obstacle.
+	// 0: not known, or at once.
 	Wait  float64       `json:"wait"`
 	Hosts []HostProgram `json:"hosts"` // all members, ordered by name
 }
 
 // HostProgram is the program that a member runs.
 type HostProgram struct {
-	Host    string `json:"host"`    // its name, or its ID if the cluster knows no name
-	Version string `json:"version"` // if the host does not answer, the version that it had when it was admitted
-	Reads   uint32 `json:"reads"`   // the newest format level that the program reads; 0: the host does not answer
+	Host string `json:"host"` // its name, or its ID if the cluster knows no name
+	// if the host does not answer, the version that it had when it was admitted
+	Version string `json:"version"`
+	// the newest format level that the program reads; 0: the host does not answer
+	Reads uint32 `json:"reads"`
 	// Running is the time in seconds since this run of the program began. 0: not known.
 	Running float64 `json:"running"`
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// createOldCluster makes the data directory of a host that creates a cluster of the first format level, as an older program does.
+// createOldCluster makes the data directory of a host that creates a cluster of the first format
+// level, as an older program does.
 func (h *gossiper) createOldCluster() *gossiper {
 	h.all.t.Helper()
 	dir, err := storage.Lock(h.config.Dir, storage.LockOptions{})
@@ -50,8 +51,8 @@ func TestNewClusterHasNewestLevel(t *testing.T) {
 	c.ready().hasLevel(state.NewestLevel)
 }
 
-// Each start reads the log again from the last snapshot on, so the data directory has a higher format than the state for a while, as after a
-// crash between the two steps.
+// Each start reads the log again from the last snapshot on, so the data directory has a higher
+// format than the state for a while, as after a crash between the two steps.
 func TestHostStartsAgainWhileLevelRises(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").createOldCluster().start().ready()
@@ -107,7 +108,8 @@ func TestLeaderRaisesLevelByItself(t *testing.T) {
 	b.hasLevel(state.NewestLevel)
 }
 
-// A host that joins late gets the level with the leader's snapshot, and records it before the snapshot is in its place.
+// A host that joins late gets the level with the leader's snapshot, and records it before the
+// snapshot is in its place.
 func TestSnapshotOfLeaderBringsLevel(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")

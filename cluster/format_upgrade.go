@@ -17,7 +17,8 @@ import (
 // raiseAfter is the default of Config.raiseAfter.
 const raiseAfter = time.Hour
 
-// levelReviewPeriod is how often the leader looks whether the level can rise, unless Config.raiseAfter is shorter.
+// levelReviewPeriod is how often the leader looks whether the level can rise, unless
+// Config.raiseAfter is shorter.
 const levelReviewPeriod = time.Minute
 
 // upgrader finds out which format levels the members read, and raises the level of the cluster.
@@ -28,8 +29,8 @@ type upgrader struct {
 	membership *membership
 }
 
-// FormatLevel returns the format level as this host knows it from its state and gossip, at once. It does not know how long the other members
-// have run their programs.
+// FormatLevel returns the format level as this host knows it from its state and gossip, at once. It
+// does not know how long the other members have run their programs.
 func (n *Node) FormatLevel() FormatLevel { return n.upgrader.formatLevel() }
 
 func (u *upgrader) formatLevel() FormatLevel {
@@ -89,7 +90,8 @@ func (u *upgrader) askFormatLevel(ctx context.Context) FormatLevel {
 	return f
 }
 
-// watchFormatLevel is the goroutine that raises the level on the leader. It ends once the cluster has the newest level.
+// watchFormatLevel is the goroutine that raises the level on the leader. It ends once the cluster
+// has the newest level.
 func (u *upgrader) watchFormatLevel() {
 	for u.replica.view().Level() < state.NewestLevel {
 		leadership, changed := u.replica.leadership.get()
@@ -107,8 +109,9 @@ func (u *upgrader) watchFormatLevel() {
 	}
 }
 
-// reviewFormatLevel raises the level on the leader, if that is due. It returns the time after which to review it again if no host is admitted
-// before. Where gossip knows of an obstacle, no member is asked.
+// reviewFormatLevel raises the level on the leader, if that is due. It returns the time after which
+// to review it again if no host is admitted before. Where gossip knows of an obstacle, no member is
+// asked.
 func (u *upgrader) reviewFormatLevel() time.Duration {
 	period := min(levelReviewPeriod, u.config.raiseAfter)
 	if f := u.formatLevel(); u.roster.gossip != nil && f.Obstacle != "" {
@@ -129,10 +132,11 @@ func (u *upgrader) reviewFormatLevel() time.Duration {
 	return period
 }
 
-// raiseLevel raises the level on the leader, to the highest one that every member reads. Unless now is set, they must have run
-// their programs for long enough.
+// raiseLevel raises the level on the leader, to the highest one that every member reads. Unless now
+// is set, they must have run their programs for long enough.
 func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
-	done, err := u.membership.beginMemberChange(ctx) // no host is admitted between the answers of the members and the entry
+	// no host is admitted between the answers of the members and the entry
+	done, err := u.membership.beginMemberChange(ctx)
 	if err != nil {
 		return err
 	}
@@ -151,7 +155,8 @@ func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
 	return nil
 }
 
-// proposeLevel proposes the entry that raises the level. The caller has begun a change of the members.
+// proposeLevel proposes the entry that raises the level. The caller has begun a change of the
+// members.
 func (m *membership) proposeLevel(ctx context.Context, level uint32) error {
 	return m.replica.proposeAndWait(ctx, &statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: level}}})
 }
@@ -166,14 +171,16 @@ func (m *membership) raiseNewCluster(ctx context.Context) error {
 	return nil
 }
 
-// Upgrade raises the format level at once, if every member reads the next one. It returns when this host has applied that.
+// Upgrade raises the format level at once, if every member reads the next one. It returns when this
+// host has applied that.
 func (n *Node) Upgrade(ctx context.Context) error { return n.upgrader.upgrade(ctx) }
 
 func (u *upgrader) upgrade(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	switch f := u.askFormatLevel(ctx); {
-	case f.Obstacle != "": // the leader may be the host with the older program, which does not know this request
+	case f.Obstacle != "":
+		// the leader may be the host with the older program, which does not know this request
 		return f.obstacleError()
 	case f.Next == 0:
 		return nil

@@ -35,7 +35,8 @@ func TestProposeAnywhere(t *testing.T) {
 	}
 }
 
-// TestLagging: a node that missed more than the log keeps gets a snapshot, and its directory passes verification after.
+// TestLagging: a node that missed more than the log keeps gets a snapshot, and its directory passes
+// verification after.
 func TestLagging(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: func(_ int, c *Config) {
 		c.limits = storage.Limits{Entries: 200, Bytes: 1 << 40, TrailingEntries: 20, TrailingBytes: 1 << 30, SegmentBytes: 32 << 10}

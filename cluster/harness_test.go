@@ -19,7 +19,8 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// testCluster is some nodes in this process, on addresses of their own, with real raft over TCP and real disks.
+// testCluster is some nodes in this process, on addresses of their own, with real raft over TCP and
+// real disks.
 type testCluster struct {
 	testOptions
 	t     testing.TB
@@ -31,8 +32,8 @@ type testCluster struct {
 // testOptions say how the nodes of a testCluster are. All may be nil.
 type testOptions struct {
 	config func(i int, c *Config)
-	// host makes the host that a node is started for, each time it is; nil: a testHost. started is called when the node is
-	// ready, and ending before it is stopped.
+	// host makes the host that a node is started for, each time it is; nil: a testHost. started is
+	// called when the node is ready, and ending before it is stopped.
 	host    func(n *testNode) Host
 	opened  func(n *testNode) // between Open and Start
 	started func(n *testNode)
@@ -50,7 +51,8 @@ type testNode struct {
 	gone    chan struct{} // closed when a crash is through
 }
 
-// newTestCluster starts a cluster of so many voters. Everything ends with the test, and every goroutine.
+// newTestCluster starts a cluster of so many voters. Everything ends with the test, and every
+// goroutine.
 func newTestCluster(t testing.TB, size int, o testOptions) *testCluster {
 	t.Helper()
 	ignore := goleak.IgnoreCurrent()
@@ -244,7 +246,8 @@ func (c *testCluster) agree() {
 
 func (n *testNode) view() *state.View { return n.replica.machine.View() }
 
-// insist proposes the same again while there is no leader: on a busy machine that may be so at any time.
+// insist proposes the same again while there is no leader: on a busy machine that may be so at any
+// time.
 func insist(t testing.TB, propose func() error) {
 	t.Helper()
 	var err error

@@ -85,8 +85,9 @@ func (n *Node) Hosts() []HostStatus {
 	return list
 }
 
-// DiscoveredHosts lists the other hosts that gossip finds, members or not, as NAME (ADDRESS). Valid after Start. If a host waits to join a
-// cluster and finds none, its Join has wrong addresses, they cannot be reached, or they use other GossipKeys.
+// DiscoveredHosts lists the other hosts that gossip finds, members or not, as NAME (ADDRESS). Valid
+// after Start. If a host waits to join a cluster and finds none, its Join has wrong addresses, they
+// cannot be reached, or they use other GossipKeys.
 func (n *Node) DiscoveredHosts() []string {
 	var list []string
 	for _, m := range n.roster.otherHosts() {

@@ -85,7 +85,8 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	return m.describeMember(id)
 }
 
-// describeMember returns the answer for a host that was admitted. The caller has begun a change of the members.
+// describeMember returns the answer for a host that was admitted. The caller has begun a change of
+// the members.
 func (m *membership) describeMember(id raft.ServerID) *clusterpb.AdmitAnswer {
 	a := &clusterpb.AdmitAnswer{
 		Cluster: m.Identity().Cluster, Suffrage: clusterpb.Suffrage_NONVOTER,
@@ -185,7 +186,8 @@ const (
 	maxVersion  = 64
 )
 
-// checkHostName returns an error if a host's name cannot stand in file names, listings and commands.
+// checkHostName returns an error if a host's name cannot stand in file names, listings and
+// commands.
 func checkHostName(name string) error {
 	isValid := func(r rune) bool {
 		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' ||

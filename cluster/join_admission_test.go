@@ -119,8 +119,8 @@ func TestAHostLeavesForItselfOnly(t *testing.T) {
 	a.are("a:voter b:voter")
 }
 
-// A host was elected, and the others know it before the host itself does. It asks them for the leader, and does not take itself for another
-// host.
+// A host was elected, and the others know it before the host itself does. It asks them for the
+// leader, and does not take itself for another host.
 func TestNewLeaderDoesNotAskItself(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
@@ -202,7 +202,8 @@ func TestAdmittedAndNothingCame(t *testing.T) {
 	a.are("a:voter w:voter")
 }
 
-// A host has the cluster's id and the leader, sure to be it, does not know it: it was removed, perhaps long ago.
+// A host has the cluster's id and the leader, sure to be it, does not know it: it was removed,
+// perhaps long ago.
 func TestRemovedLongAgo(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
@@ -244,7 +245,8 @@ func TestInterruptedCreationGoesOn(t *testing.T) {
 	}
 }
 
-// A host was about to be admitted as one that follows, with its log in memory, and founds a cluster instead: all hangs on its log.
+// A host was about to be admitted as one that follows, with its log in memory, and founds a cluster
+// instead: all hangs on its log.
 func TestCreationAfterInterruptedAdmission(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")

@@ -42,7 +42,8 @@ type announcer struct {
 	refusal atomic.Pointer[lastRefusal] // nil since this host was admitted
 }
 
-// announce is the goroutine that announces this host. While the host waits to join a cluster, it also looks for a request to create one.
+// announce is the goroutine that announces this host. While the host waits to join a cluster, it
+// also looks for a request to create one.
 func (an *announcer) announce() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -174,13 +175,15 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 	return false
 }
 
-// stopIfRefused stops this host if the error of a request refuses it for good. It reports whether it has.
+// stopIfRefused stops this host if the error of a request refuses it for good. It reports whether
+// it has.
 func (an *announcer) stopIfRefused(o admitOutcome) bool {
 	an.log.Debug("cannot ask a member", "at", o.address, "err", o.err)
 	switch {
 	case wire.IsRefusal(o.err, wire.Removed) && an.Identity().Cluster != "":
 		an.stopAsRemoved()
-	case wire.IsRefusal(o.err, wire.SameHost) && !an.wasAnnounced(): // the host that was there first continues
+	case wire.IsRefusal(o.err, wire.SameHost) && !an.wasAnnounced():
+		// the host that was there first continues
 		an.fail(&kindError{ErrRefused, refusedPrefix + fmt.Sprintf(copiedHostText, o.address)})
 	default:
 		if refused, ok := errors.AsType[*wire.Refused](o.err); ok &&
@@ -195,7 +198,8 @@ func (an *announcer) stopIfRefused(o admitOutcome) bool {
 // maxTargets is how many hosts a member asks in one attempt, beside the leader and the roots.
 const maxTargets = 16
 
-// admissionTargets returns addresses of members, the leader's first. For a waiting host it also returns the ID of their cluster.
+// admissionTargets returns addresses of members, the leader's first. For a waiting host it also
+// returns the ID of their cluster.
 func (an *announcer) admissionTargets() (cluster string, addresses []string) {
 	if an.Identity().Cluster != "" {
 		if l := an.replica.leader(); l.Address != "" && string(l.ID) != an.id() {
@@ -230,7 +234,8 @@ func shuffle(list []string) {
 	rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 }
 
-// sendAdmitRequest asks one host. cluster, if not empty, is the cluster that this host must belong to.
+// sendAdmitRequest asks one host. cluster, if not empty, is the cluster that this host must belong
+// to.
 func (an *announcer) sendAdmitRequest(ctx context.Context, address, cluster string, req *clusterpb.AdmitRequest) (*clusterpb.AdmitAnswer, error) {
 	c, err := an.roster.port.Connect(ctx, address)
 	if err != nil {

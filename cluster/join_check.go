@@ -20,7 +20,8 @@ type Peer struct {
 	Gossip  string `json:"gossip"`
 }
 
-// Peers returns the addresses of this host, and then those of the members that are alive. Valid after Start.
+// Peers returns the addresses of this host, and then those of the members that are alive. Valid
+// after Start.
 func (n *Node) Peers() []Peer {
 	peers, census := []Peer{{Address: n.roster.book.Own}}, n.roster.takeCensus()
 	if n.roster.gossip != nil {
@@ -36,8 +37,8 @@ func (n *Node) Peers() []Peer {
 }
 
 // CheckJoin returns an error if a host with this configuration could not join the cluster of
-// Config.ClusterID, of which peers are members. id is the ID of the host if it has joined that cluster
-// before; then ErrRemoved says that it is no member any more. CheckJoin changes nothing.
+// Config.ClusterID, of which peers are members. id is the ID of the host if it has joined that
+// cluster before; then ErrRemoved says that it is no member any more. CheckJoin changes nothing.
 func CheckJoin(ctx context.Context, config Config, id string, peers []Peer) error {
 	c := config.withDefaults()
 	c.Logger = slog.New(slog.DiscardHandler)
@@ -65,7 +66,8 @@ func CheckJoin(ctx context.Context, config Config, id string, peers []Peer) erro
 		}
 	}
 	for _, address := range alive {
-		if _, err := port.Dial(ctx, address, wire.RPC); err != nil { // the port closes the connection
+		// the port closes the connection
+		if _, err := port.Dial(ctx, address, wire.RPC); err != nil {
 			return explainJoinDial(address, err)
 		}
 	}
@@ -84,7 +86,8 @@ func (c Config) newGuestPort(cluster string) (*wire.Port, error) {
 	})
 }
 
-// askForHosts returns the members of the cluster, from the first peer that answers and knows a leader.
+// askForHosts returns the members of the cluster, from the first peer that answers and knows a
+// leader.
 func askForHosts(ctx context.Context, port *wire.Port, peers []Peer) (*clusterpb.HostsAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -155,7 +158,8 @@ func (c Config) checkJoinsAs(id string, members *clusterpb.HostsAnswer) error {
 	return nil
 }
 
-// checkOwnPorts returns an error if a member cannot connect to the TCP ports that this host will have.
+// checkOwnPorts returns an error if a member cannot connect to the TCP ports that this host will
+// have.
 func (c Config) checkOwnPorts(ctx context.Context, port *wire.Port, members []string) error {
 	own, err := net.ResolveTCPAddr("tcp", cmp.Or(c.Advertise, c.Bind))
 	if err != nil {
@@ -179,7 +183,8 @@ func (c Config) checkOwnPorts(ctx context.Context, port *wire.Port, members []st
 		if p.reached.Port == 0 {
 			continue
 		}
-		if l, err := net.Listen("tcp", p.bind); err == nil { // else the running daemon listens there
+		// else the running daemon listens there
+		if l, err := net.Listen("tcp", p.bind); err == nil {
 			defer l.Close()
 		}
 		if err := checkReachable(ctx, port, members, p.reached); err != nil {

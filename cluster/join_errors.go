@@ -6,14 +6,15 @@ import (
 	"time"
 )
 
-// A lastRefusal is the reason why an attempt of this host to announce itself has failed, if an operator
-// must do something about it.
+// A lastRefusal is the reason why an attempt of this host to announce itself has failed, if an
+// operator must do something about it.
 type lastRefusal struct {
 	text string
 	time time.Time
 }
 
-// refusalLifetime is how long a refusal counts. As long as its cause lasts, the next attempt renews it.
+// refusalLifetime is how long a refusal counts. As long as its cause lasts, the next attempt renews
+// it.
 const refusalLifetime = requestTimeout + 2*maxAnnouncePause
 
 func (an *announcer) noteRefusal(text string) { an.refusal.Store(&lastRefusal{text, time.Now()}) }
@@ -28,8 +29,8 @@ func (n *Node) Refusal() string {
 }
 
 // JoinError returns what is wrong with a host that answers at an address of Config.Join, or at that
-// of a member, and what to do. It is empty if nothing is. A host that grants locks may have one: two
-// clusters then grant the same locks. Valid after Start.
+// of a member, and what to do. It is empty if nothing is. A host that grants locks may have one:
+// two clusters then grant the same locks. Valid after Start.
 func (n *Node) JoinError() string { return n.roster.joinError() }
 
 func (r *roster) joinError() string {
@@ -51,8 +52,8 @@ func (r *roster) describeCaller() string {
 		"cluster, both grant the same locks: remove it there with lockfs leave, and run lockfs join --reset here"
 }
 
-// WrongCluster returns the JoinError if Config.Join leads to another cluster and to no other host of
-// this one, else "". This host should not grant locks then. Valid after Start.
+// WrongCluster returns the JoinError if Config.Join leads to another cluster and to no other host
+// of this one, else "". This host should not grant locks then. Valid after Start.
 func (n *Node) WrongCluster() string {
 	if n.roster.gossip == nil {
 		return ""
@@ -63,8 +64,8 @@ func (n *Node) WrongCluster() string {
 // joinCheckTimeout limits the wait for the hosts of Config.Join, some of which may be down.
 const joinCheckTimeout = 4 * time.Second
 
-// AwaitRightCluster waits until the hosts of Config.Join were asked, and then while WrongCluster has a
-// reason. Valid after Start.
+// AwaitRightCluster waits until the hosts of Config.Join were asked, and then while WrongCluster
+// has a reason. Valid after Start.
 func (n *Node) AwaitRightCluster(ctx context.Context) error {
 	if n.roster.gossip == nil {
 		return nil

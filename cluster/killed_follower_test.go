@@ -33,10 +33,11 @@ const (
 
 // The ways to follow.
 const (
-	plainly    = ""
-	inMemory   = "memory"  // with its log in memory, from its first start on
-	preparing  = "prepare" // takes the log to disk meanwhile
-	installing = "install" // is killed when a snapshot of the leader's is there and the log not yet dropped
+	plainly   = ""
+	inMemory  = "memory"  // with its log in memory, from its first start on
+	preparing = "prepare" // takes the log to disk meanwhile
+	// is killed when a snapshot of the leader's is there and the log not yet dropped
+	installing = "install"
 )
 
 // follower is a node in a process of its own.
@@ -233,8 +234,8 @@ func (f *follower) follows(leader *Node) {
 	}
 }
 
-// TestKilledAfterInstall kills a process when the leader's snapshot is on its disk and the log before it is, too. That is
-// told from a log that lost its end.
+// TestKilledAfterInstall kills a process when the leader's snapshot is on its disk and the log
+// before it is, too. That is told from a log that lost its end.
 func TestKilledAfterInstall(t *testing.T) {
 	leader, write := crashLeader(t)
 	f := newFollower(t)
@@ -269,8 +270,9 @@ func TestKilledAfterInstall(t *testing.T) {
 	f.kill()
 }
 
-// TestKilledFollower kills a process that follows at random moments, many times: while it gets entries and snapshots, with its
-// log in memory, while that goes to disk, and after. What it leaves is always in order, and what it once had on disk stays.
+// TestKilledFollower kills a process that follows at random moments, many times: while it gets
+// entries and snapshots, with its log in memory, while that goes to disk, and after. What it leaves
+// is always in order, and what it once had on disk stays.
 func TestKilledFollower(t *testing.T) {
 	rounds := 30
 	if testing.Short() {

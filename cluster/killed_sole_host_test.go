@@ -42,8 +42,8 @@ func killConfig(dir string) Config {
 	}
 }
 
-// hammer makes files without end and writes the name of each to stdout once its proposal is done. Names go on from
-// what is there.
+// hammer makes files without end and writes the name of each to stdout once its proposal is done.
+// Names go on from what is there.
 func hammer(dir string) {
 	check := func(err error) {
 		if err != nil {
@@ -78,8 +78,9 @@ func hammer(dir string) {
 	}
 }
 
-// TestKill kills a process that makes files at random moments, many times over, and wants every file back that it said
-// was made, a data directory that passes verification, and none of the files out of order.
+// TestKill kills a process that makes files at random moments, many times over, and wants every
+// file back that it said was made, a data directory that passes verification, and none of the files
+// out of order.
 func TestKill(t *testing.T) {
 	rounds := 20
 	if testing.Short() {

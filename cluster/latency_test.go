@@ -72,7 +72,8 @@ func (f *figures) report(b *testing.B) {
 // The figure that counts is the last beside the first.
 func BenchmarkCluster(b *testing.B) { benchmarkCluster(b, nil) }
 
-// BenchmarkSlowDisks is BenchmarkCluster with disks that take 2 ms longer for each write. It shows for how many writes in a row a commit waits.
+// BenchmarkSlowDisks is BenchmarkCluster with disks that take 2 ms longer for each write. It shows
+// for how many writes in a row a commit waits.
 func BenchmarkSlowDisks(b *testing.B) {
 	benchmarkCluster(b, func(op storage.Operation) error {
 		if op.Kind == storage.OpSync {

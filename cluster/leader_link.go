@@ -19,11 +19,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// While another host leads, this host keeps a link to it: a stream that carries its entries and renewals to the leader. A host
-// outside raft's configuration has a link to a relay instead (relay_link.go).
+// While another host leads, this host keeps a link to it: a stream that carries its entries and
+// renewals to the leader. A host outside raft's configuration has a link to a relay instead
+// (relay_link.go).
 
 const (
-	minLinkPause  = 10 * time.Millisecond  // before the first new attempt to connect to the leader; doubled each time
+	// before the first new attempt to connect to the leader; doubled each time
+	minLinkPause  = 10 * time.Millisecond
 	maxLinkPause  = 250 * time.Millisecond // at most
 	linkWarnAfter = 3 * time.Second        // of failed attempts
 
@@ -43,7 +45,8 @@ type uplink struct {
 	relayChanges atomic.Uint64 // links to a relay that have failed
 }
 
-// linkToLeaders is the goroutine that keeps the link. A link ends when raft has another leader, or none.
+// linkToLeaders is the goroutine that keeps the link. A link ends when raft has another leader, or
+// none.
 func (u *uplink) linkToLeaders() {
 	changes := u.wakeups.linkChanged
 	o := raft.NewObserver(changes, false, func(o *raft.Observation) bool {
@@ -97,14 +100,16 @@ func (u *uplink) linkToLeaders() {
 	}
 }
 
-// reannounceIfUnknown makes this host announce itself again if err means that the leader does not know it.
+// reannounceIfUnknown makes this host announce itself again if err means that the leader does not
+// know it.
 func (u *uplink) reannounceIfUnknown(err error) {
 	if wire.IsRefusal(err, wire.Removed) || status.Code(err) == codes.PermissionDenied {
 		signal(u.wakeups.reannounce)
 	}
 }
 
-// keepLink keeps a link to a leader until it breaks or there is another leader. It reports whether the link ever worked.
+// keepLink keeps a link to a leader until it breaks or there is another leader. It reports whether
+// the link ever worked.
 func (u *uplink) keepLink(to raftadapter.Leader, changes <-chan raft.Observation) (worked bool, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -160,8 +165,8 @@ func (u *uplink) runLink(ctx context.Context, to raftadapter.Leader) (worked boo
 	return true, u.forwardEntries(stream, first.Full, accepted.Index)
 }
 
-// forwardEntries sends entries and renewals until a stream breaks that the leader or a relay has accepted. This host is up to date once it has
-// applied the entry with the index.
+// forwardEntries sends entries and renewals until a stream breaks that the leader or a relay has
+// accepted. This host is up to date once it has applied the entry with the index.
 func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, isLeaderFull bool, index uint64) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	caughtUp := make(chan struct{})

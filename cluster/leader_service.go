@@ -56,7 +56,8 @@ func (s *leaderService) proposeForwarded(entry []byte, done func(error)) error {
 	return err
 }
 
-// serveFollower accepts a stream and takes its entries and renewals, until ctx ends or over is closed. c has Propose and IsFull.
+// serveFollower accepts a stream and takes its entries and renewals, until ctx ends or over is
+// closed. c has Propose and IsFull.
 func (r *replica) serveFollower(ctx context.Context, stream clusterpb.Cluster_ForwardServer, over <-chan struct{}, accepted *clusterpb.Accepted,
 	c replication.FollowerStreamConfig) error {
 	full := c.IsFull()

@@ -10,7 +10,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 )
 
-// leadership is a time in which this host leads. It begins at a barrier: by then this host has applied all entries of earlier leaders.
+// leadership is a time in which this host leads. It begins at a barrier: by then this host has
+// applied all entries of earlier leaders.
 type leadership struct {
 	term  uint64
 	began time.Time
@@ -48,7 +49,8 @@ func (r *replica) isLeading() bool {
 	return l != nil
 }
 
-// awaitLeadership returns the present leadership. If raft has just made this host the leader, it waits until the leadership begins.
+// awaitLeadership returns the present leadership. If raft has just made this host the leader, it
+// waits until the leadership begins.
 func (r *replica) awaitLeadership(ctx context.Context) (*leadership, error) {
 	for {
 		l, changed := r.leadership.get()
@@ -68,7 +70,8 @@ func (r *replica) awaitLeadership(ctx context.Context) (*leadership, error) {
 	}
 }
 
-// leadershipKeeper begins and ends the leaderships of this host, and transfers them to other voters.
+// leadershipKeeper begins and ends the leaderships of this host, and transfers them to other
+// voters.
 type leadershipKeeper struct {
 	*localHost
 	replica        *replica
@@ -83,7 +86,8 @@ type leadershipKeeper struct {
 // reserveCheckPeriod is how often the reserve is refilled if it shrank.
 const reserveCheckPeriod = 10 * time.Second
 
-// watchLeadership is the goroutine that begins and ends leaderships when raft does. It also looks after the reserve on the disk.
+// watchLeadership is the goroutine that begins and ends leaderships when raft does. It also looks
+// after the reserve on the disk.
 func (k *leadershipKeeper) watchLeadership() {
 	reserveCheck := time.NewTicker(reserveCheckPeriod)
 	defer reserveCheck.Stop()
@@ -114,7 +118,8 @@ func (k *leadershipKeeper) watchLeadership() {
 	}
 }
 
-// startLeading begins a leadership. From now on the leases of all sessions run, and entries go to this host's raft.
+// startLeading begins a leadership. From now on the leases of all sessions run, and entries go to
+// this host's raft.
 func (k *leadershipKeeper) startLeading() {
 	k.replica.hints.SetLeading(!k.config.noHints)
 	k.replica.expirer.StartLeading(k.replica.machine.View)

@@ -6,10 +6,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// transferTimeout is the time within which another voter becomes the leader. If it does not, the voters notice that this host is gone.
+// transferTimeout is the time within which another voter becomes the leader. If it does not, the
+// voters notice that this host is gone.
 const transferTimeout = time.Second
 
-// transferLeadership makes another voter the leader if this host leads. So the others need not notice first that it is gone.
+// transferLeadership makes another voter the leader if this host leads. So the others need not
+// notice first that it is gone.
 func (k *leadershipKeeper) transferLeadership() {
 	if k.replica.raft.State() != raft.Leader || len(k.roster.voters()) < 2 {
 		return
@@ -19,7 +21,8 @@ func (k *leadershipKeeper) transferLeadership() {
 		k.replica.raft.LeadershipTransferToServer(transferTimeout, voters...) == nil {
 		return
 	}
-	if err := k.replica.raft.LeadershipTransfer(transferTimeout); err != nil { // often the other host is stopping too
+	// often the other host is stopping too
+	if err := k.replica.raft.LeadershipTransfer(transferTimeout); err != nil {
 		k.log.Info("no other host could be made the leader", "err", err)
 	}
 }

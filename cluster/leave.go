@@ -17,7 +17,8 @@ import (
 // errLast is the reason why the only host of a cluster cannot leave it.
 var errLast = errors.New("it is the only host of its cluster")
 
-// leaver asks the leader to remove this host or another one. member_removal.go has the leader's side.
+// leaver asks the leader to remove this host or another one. member_removal.go has the leader's
+// side.
 type leaver struct {
 	*localHost
 	replica    *replica
@@ -25,10 +26,12 @@ type leaver struct {
 	membership *membership
 }
 
-// Leave removes this host from its cluster for good. It transfers leadership and the vote to other hosts. Afterwards the data directory can
-// be used only with Config.Reset. The caller should have ended the host's session before, and must close this node after.
+// Leave removes this host from its cluster for good. It transfers leadership and the vote to other
+// hosts. Afterwards the data directory can be used only with Config.Reset. The caller should have
+// ended the host's session before, and must close this node after.
 //
-// After an error, or when ctx ends first, the host may or may not have left. Leave can be called again.
+// After an error, or when ctx ends first, the host may or may not have left. Leave can be called
+// again.
 func (n *Node) Leave(ctx context.Context) error {
 	n.isLeaving.Store(true)
 	if err := n.leaver.leave(ctx); err != nil {
@@ -120,9 +123,10 @@ func (l *leaver) leave(ctx context.Context) error {
 	})
 }
 
-// RemoveHost removes another host that is gone and will not come back. With force it removes even a host that seems to be alive
-// (replication.ErrAlive); that host then stops, and its session expires. The host is given by its name, or by its ID if the cluster does
-// not know the name. Without a majority RemoveHost fails at once.
+// RemoveHost removes another host that is gone and will not come back. With force it removes even a
+// host that seems to be alive (replication.ErrAlive); that host then stops, and its session
+// expires. The host is given by its name, or by its ID if the cluster does not know the name.
+// Without a majority RemoveHost fails at once.
 func (n *Node) RemoveHost(ctx context.Context, name string, force bool) error {
 	return n.leaver.removeHost(ctx, name, force)
 }
@@ -130,7 +134,9 @@ func (n *Node) RemoveHost(ctx context.Context, name string, force bool) error {
 func (l *leaver) removeHost(ctx context.Context, name string, force bool) error {
 	req := &clusterpb.LeaveRequest{Name: name, Operator: true, Force: force}
 	if id := l.roster.idOf(name); l.roster.isMember(id) {
-		req.Host = id // so that the request can be repeated: at the next attempt no host, or another one, may have the name
+		// so that the request can be repeated: at the next attempt no host, or another one, may
+		// have the name
+		req.Host = id
 	}
 	err := l.retryUntilDone(ctx, func() (bool, error) {
 		if err := l.checkMajority(); err != nil {
@@ -144,7 +150,8 @@ func (l *leaver) removeHost(ctx context.Context, name string, force bool) error 
 	return nil
 }
 
-// requestLeave sends one request to the leader, which may be this host. After an error it reports whether another attempt may succeed.
+// requestLeave sends one request to the leader, which may be this host. After an error it reports
+// whether another attempt may succeed.
 func (l *leaver) requestLeave(ctx context.Context, req *clusterpb.LeaveRequest) (retry bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

@@ -19,8 +19,8 @@ type listenPort struct {
 	ip        net.IP // of advertise, when the port was opened
 }
 
-// dnsAddress is an address with a DNS name. The other hosts get the name, look it up for each connection, and check certificates against
-// it.
+// dnsAddress is an address with a DNS name. The other hosts get the name, look it up for each
+// connection, and check certificates against it.
 type dnsAddress string
 
 func (a dnsAddress) Network() string { return "tcp" }
@@ -55,7 +55,8 @@ func (c Config) listen() (*listenPort, error) {
 	return s, nil
 }
 
-// listenError explains why a port is not available and what to do. flag is the one that sets the address.
+// listenError explains why a port is not available and what to do. flag is the one that sets the
+// address.
 func listenError(at, flag string, err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):

@@ -81,7 +81,8 @@ func (h *localHost) libraryLogger(name string) hclog.Logger {
 	return raftadapter.NewLibraryLogger(h.log, name, h.rateLog, h.stop)
 }
 
-// Ready waits until entries can be proposed: there is a leader, it knows this host, and this host has applied all earlier entries.
+// Ready waits until entries can be proposed: there is a leader, it knows this host, and this host
+// has applied all earlier entries.
 func (h *localHost) Ready(ctx context.Context) error {
 	select {
 	case <-h.ready:
@@ -105,7 +106,8 @@ func (h *localHost) IsReady() bool {
 	}
 }
 
-// awaitFirstLeader waits until this host is ready or, after the start, has had the time to find a leader. It reports whether it is ready.
+// awaitFirstLeader waits until this host is ready or, after the start, has had the time to find a
+// leader. It reports whether it is ready.
 func (h *localHost) awaitFirstLeader() bool {
 	select {
 	case <-h.ready:
@@ -115,7 +117,8 @@ func (h *localHost) awaitFirstLeader() bool {
 	return h.IsReady()
 }
 
-// noteCaughtUp notes that this host's state was up to date. Ready waits for this and for noteAnnounced.
+// noteCaughtUp notes that this host's state was up to date. Ready waits for this and for
+// noteAnnounced.
 func (h *localHost) noteCaughtUp() { h.setReady(&h.caughtUp) }
 
 // noteAnnounced notes that the leader knows this host.
@@ -138,7 +141,8 @@ func (h *localHost) setReady(condition *bool) {
 	}
 }
 
-// Failed returns a channel that is closed when the node cannot continue. The daemon must stop then, for the reason that Err returns.
+// Failed returns a channel that is closed when the node cannot continue. The daemon must stop then,
+// for the reason that Err returns.
 func (h *localHost) Failed() <-chan struct{} { return h.failed }
 
 // Err returns the reason why Failed is closed.

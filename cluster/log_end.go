@@ -9,7 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// viewWithHosts returns a view that lists the hosts. After a restart without a majority, the state may lack them while the log has them.
+// viewWithHosts returns a view that lists the hosts. After a restart without a majority, the state
+// may lack them while the log has them.
 func (r *replica) viewWithHosts() *state.View {
 	view := r.view()
 	for range view.Hosts() {
@@ -28,7 +29,8 @@ func (r *replica) viewWithHosts() *state.View {
 	return view
 }
 
-// viewAtLogEnd returns the state with every entry of this host's log. The log must not change meanwhile, which only a leader can cause.
+// viewAtLogEnd returns the state with every entry of this host's log. The log must not change
+// meanwhile, which only a leader can cause.
 func (r *replica) viewAtLogEnd() (*state.View, *storage.LogPosition, error) {
 	snapshot := r.data.Stats().SnapshotIndex // before the view, which has at least its entries
 	view, end := r.machine.View(), r.logEnd()

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// TestSaveLogEnd saves the data directory of a stopped host whose log has many segments, before and after a snapshot. The result is the
-// host's last state, and the directory does not change.
+// TestSaveLogEnd saves the data directory of a stopped host whose log has many segments, before and
+// after a snapshot. The result is the host's last state, and the directory does not change.
 func TestSaveLogEnd(t *testing.T) {
 	c := testConfig(t, filepath.Join(t.TempDir(), "data"))
 	c.limits = smallLog

@@ -13,11 +13,15 @@ import (
 
 // Contact says whether this host hears of a majority of the voters.
 type Contact struct {
-	Lost    time.Time // since when it does not, at first since the start of the daemon; zero: it does
-	Missing []string  // the voters that do not answer, as NAME (ADDRESS); those that failed a moment ago may be missing here
+	// since when it does not, at first since the start of the daemon; zero: it does
+	Lost time.Time
+	// the voters that do not answer, as NAME (ADDRESS); those that failed a moment ago may be
+	// missing here
+	Missing []string
 }
 
-// lostContactFactor is the time without a leader, in multiples of Config.leaderTimeout, after which the contact counts as lost. An election takes less.
+// lostContactFactor is the time without a leader, in multiples of Config.leaderTimeout, after which
+// the contact counts as lost. An election takes less.
 const lostContactFactor = 2
 
 // Contact returns the present contact. Valid after Start.
@@ -51,7 +55,8 @@ func (n *Node) Contact() Contact {
 // String returns the missing hosts, for a sentence.
 func (c Contact) String() string { return strings.Join(c.Missing, ", ") }
 
-// contactLost returns since when this host has no contact with a majority, or the zero time if it has.
+// contactLost returns since when this host has no contact with a majority, or the zero time if it
+// has.
 func (r *replica) contactLost() time.Time {
 	if r.Identity().Cluster == "" || r.raft.State() == raft.Leader {
 		return time.Time{}

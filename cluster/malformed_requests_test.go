@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// TestMalformedIsRefused has a member send what would end the daemon of another one or stop the cluster for good: it is told no, and
-// all go on.
+// TestMalformedIsRefused has a member send what would end the daemon of another one or stop the
+// cluster for good: it is told no, and all go on.
 func TestMalformedIsRefused(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: withoutTimeouts})
 	w := newWriter(c)
@@ -66,7 +66,8 @@ func TestMalformedIsRefused(t *testing.T) {
 	}
 }
 
-// TestUnknownCommandsStayOut checks that the leader refuses a forwarded command that no host can apply. In the log it would stop all hosts.
+// TestUnknownCommandsStayOut checks that the leader refuses a forwarded command that no host can
+// apply. In the log it would stop all hosts.
 func TestUnknownCommandsStayOut(t *testing.T) {
 	c := newTestCluster(t, 2, testOptions{})
 	from := c.followers()[0]

@@ -13,9 +13,9 @@ import (
 )
 
 // removeMember takes the vote of a host, then takes the host off the list in the state, then out of
-// raft's configuration. The vote goes first: the host stops for good when it is off the list, and an
-// election must not need it afterwards. removeMember may be repeated at any time. from is the host
-// that asks.
+// raft's configuration. The vote goes first: the host stops for good when it is off the list, and
+// an election must not need it afterwards. removeMember may be repeated at any time. from is the
+// host that asks.
 func (m *membership) removeMember(ctx context.Context, from string, req *clusterpb.LeaveRequest) *clusterpb.LeaveAnswer {
 	refuse := func(err error) *clusterpb.LeaveAnswer {
 		return &clusterpb.LeaveAnswer{Error: replication.EncodeError(err), Leader: string(m.replica.leader().Address)}
@@ -47,7 +47,8 @@ func (m *membership) removeMember(ctx context.Context, from string, req *cluster
 	return &clusterpb.LeaveAnswer{}
 }
 
-// findHostToRemove returns the host that a request means, or "" if that is not a member. It returns an error if the host must stay.
+// findHostToRemove returns the host that a request means, or "" if that is not a member. It returns
+// an error if the host must stay.
 func (m *membership) findHostToRemove(from string, req *clusterpb.LeaveRequest) (raft.ServerID, error) {
 	id := req.Host
 	if id == "" {
@@ -61,7 +62,8 @@ func (m *membership) findHostToRemove(from string, req *clusterpb.LeaveRequest) 
 		return "", &kindError{replication.ErrUnknown, fmt.Sprintf("no host of the cluster has the name %q; see lockfs hosts",
 			printable(req.Name))}
 	case !isMember: // the caller knows that it was one
-		if err := m.replica.raft.VerifyLeader(); err != nil { // under another leader it may still be one
+		// under another leader it may still be one
+		if err := m.replica.raft.VerifyLeader(); err != nil {
 			return "", explainChangeError(err)
 		}
 		return "", nil

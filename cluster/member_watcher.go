@@ -32,7 +32,8 @@ const (
 	pausePerHost = 10 * time.Millisecond
 )
 
-// watchMembers is the goroutine that knows where the other hosts are. On the leader it also looks after the votes.
+// watchMembers is the goroutine that knows where the other hosts are. On the leader it also looks
+// after the votes.
 func (w *memberWatcher) watchMembers() {
 	var changed <-chan struct{} // of gossip
 	if w.roster.gossip != nil {
@@ -100,7 +101,8 @@ func (w *memberWatcher) updatePeers(others []gossip.Member) {
 			}
 		}
 	}
-	// The next start needs them on disk: it can read the list only when entries are applied, for which it may have to find a leader first.
+	// The next start needs them on disk: it can read the list only when entries are applied, for
+	// which it may have to find a leader first.
 	if was := *w.peers.Load(); len(peers) > 0 && !slices.Equal(peers, was) {
 		w.peers.Store(&peers)
 		if err := w.data.SavePeers(peers); err != nil {
@@ -113,7 +115,8 @@ func (w *memberWatcher) updatePeers(others []gossip.Member) {
 // joinAddresses returns the addresses at which gossip looks for the other members.
 func (w *memberWatcher) joinAddresses() []string { return *w.peers.Load() }
 
-// noteChanges handles changes of the state that concern the members. The goroutine that applies entries calls it.
+// noteChanges handles changes of the state that concern the members. The goroutine that applies
+// entries calls it.
 func (w *memberWatcher) noteChanges(changes []state.Change) {
 	if id := w.Identity(); id.Joined && !id.Founded {
 		// The first entries are here. If they are missing at a later start, that is damage.
@@ -172,7 +175,8 @@ type idleReleaser interface {
 	ReleaseCachedLocks()
 }
 
-// dropRemovedHosts ends the connections of hosts that were removed. These learn of it when they connect again.
+// dropRemovedHosts ends the connections of hosts that were removed. These learn of it when they
+// connect again.
 func (w *memberWatcher) dropRemovedHosts() {
 	for _, h := range w.takeHostsToDrop() {
 		w.roster.port.Drop(h)

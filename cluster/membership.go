@@ -13,10 +13,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The members of a cluster are in two places: raft's configuration, and the list of hosts in the state, which has their names and
-// addresses. A new host is put on the list first and into the configuration second, without a vote. A removed host is taken off the list
-// first and out of the configuration second. So if a host is in the configuration and its removal was applied, any leader must take it out
-// there. From format level 3 on, the configuration has only voters and spares (spares.go). The other hosts are on the list alone.
+// The members of a cluster are in two places: raft's configuration, and the list of hosts in the
+// state, which has their names and addresses. A new host is put on the list first and into the
+// configuration second, without a vote. A removed host is taken off the list first and out of the
+// configuration second. So if a host is in the configuration and its removal was applied, any
+// leader must take it out there. From format level 3 on, the configuration has only voters and
+// spares (spares.go). The other hosts are on the list alone.
 //
 // Only the leader changes the members, one at a time (beginMemberChange).
 
@@ -34,8 +36,8 @@ type membership struct {
 	memberChange chan struct{} // capacity 1: has a value during a change of the members
 }
 
-// beginMemberChange begins a change of the members. There is one at a time, and only while this host leads. The caller must call done at
-// its end.
+// beginMemberChange begins a change of the members. There is one at a time, and only while this
+// host leads. The caller must call done at its end.
 func (m *membership) beginMemberChange(ctx context.Context) (done func(), err error) {
 	if _, err := m.replica.awaitLeadership(ctx); err != nil {
 		return nil, fmt.Errorf("%w: this host is not the leader", replication.ErrNoLeader)
@@ -50,7 +52,8 @@ func (m *membership) beginMemberChange(ctx context.Context) (done func(), err er
 	}
 }
 
-// listHost puts a host on the list in the state, or changes its entry there. It returns when that is applied.
+// listHost puts a host on the list in the state, or changes its entry there. It returns when that
+// is applied.
 func (m *membership) listHost(ctx context.Context, h state.Host) error {
 	was, listed := m.replica.view().Host(h.ID)
 	if listed && was == h {
@@ -74,8 +77,9 @@ func (m *membership) listHost(ctx context.Context, h state.Host) error {
 
 // addNonvoter puts a host into raft's configuration without a vote, unless it is there.
 //
-// The address that raft gets never changes afterwards, since raft reads it without its lock while it replicates; the AddressBook knows
-// newer ones. raft accepts no two hosts at one address. So a host that comes to the former address of another one gets a placeholder.
+// The address that raft gets never changes afterwards, since raft reads it without its lock while
+// it replicates; the AddressBook knows newer ones. raft accepts no two hosts at one address. So a
+// host that comes to the former address of another one gets a placeholder.
 func (m *membership) addNonvoter(id raft.ServerID, address raft.ServerAddress) error {
 	if _, is := m.roster.configured(id); is {
 		return nil

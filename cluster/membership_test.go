@@ -28,7 +28,8 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// gossipers are hosts in this process that find each other by gossip, on loopback addresses of their own.
+// gossipers are hosts in this process that find each other by gossip, on loopback addresses of
+// their own.
 type gossipers struct {
 	t     testing.TB
 	loop  string // beginning of their addresses
@@ -159,7 +160,8 @@ func proposeTo(n *Node, c *statepb.Command) error {
 	return <-done
 }
 
-// are waits until a host knows of the hosts and roles given, as "a:voter b:nonvoter"; a leader is a voter.
+// are waits until a host knows of the hosts and roles given, as "a:voter b:nonvoter"; a leader is a
+// voter.
 func (h *gossiper) are(want string) {
 	h.all.t.Helper()
 	got := ""
@@ -236,7 +238,8 @@ func TestHostsJoinInAnyOrder(t *testing.T) {
 	}
 }
 
-// threeWaiting starts a, b and c, all with the same Join, and returns when they have heard of each other.
+// threeWaiting starts a, b and c, all with the same Join, and returns when they have heard of each
+// other.
 func threeWaiting(t *testing.T) (all []*gossiper) {
 	g := newGossipers(t)
 	for _, name := range []string{"a", "b", "c"} {
@@ -338,9 +341,11 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 	x.start().ready()
 	a.ready()
 	x.stop()
-	x.config.Join = []string{a.config.Gossip} // it has a cluster: that it is told to join another is of no avail
+	// it has a cluster: that it is told to join another is of no avail
+	x.config.Join = []string{a.config.Gossip}
 	x.start().ready()
-	w := g.host("a", a, x).start() // its name is taken in both. It hears of both, and must not let them hear of each other
+	// its name is taken in both. It hears of both, and must not let them hear of each other
+	w := g.host("a", a, x).start()
 	fixture.Eventually(t, "w hears of both", func() bool { return len(w.roster.otherHosts()) == 2 })
 	b := g.host("b", a).start().ready()
 	a.are("a:voter b:voter")
@@ -401,8 +406,8 @@ func TestAddressesChange(t *testing.T) {
 	}
 }
 
-// A copy of a host's data directory is started elsewhere while the host runs, and leads or not: it is refused, and the host keeps its
-// place.
+// A copy of a host's data directory is started elsewhere while the host runs, and leads or not: it
+// is refused, and the host keeps its place.
 func TestACopyIsRefused(t *testing.T) {
 	g := newGossipers(t)
 	a, b, _ := g.three()
@@ -438,7 +443,8 @@ func TestACopyIsRefused(t *testing.T) {
 	refused(second)
 }
 
-// The founder has no Join; when it moves it finds the others by their gossip addresses, which it keeps.
+// The founder has no Join; when it moves it finds the others by their gossip addresses, which it
+// keeps.
 func TestFirstHostChangesItsAddress(t *testing.T) {
 	g := newGossipers(t)
 	a, b, c := g.three()
@@ -505,8 +511,8 @@ func TestVotersAreLimited(t *testing.T) {
 	}
 }
 
-// TestVotesFollowWishes checks that a host that should not vote does so only while it is alone, even if it leads, and that one that should
-// takes a vote over.
+// TestVotesFollowWishes checks that a host that should not vote does so only while it is alone,
+// even if it leads, and that one that should takes a vote over.
 func TestVotesFollowWishes(t *testing.T) {
 	g := newGossipers(t)
 	laptop := g.host("a")
@@ -615,8 +621,8 @@ func TestLeaderLeaves(t *testing.T) {
 	last.openSession()
 }
 
-// The leader ends the connections of a host that has left, maybe before that one has its answer: when it asks again it is told that it was
-// removed.
+// The leader ends the connections of a host that has left, maybe before that one has its answer:
+// when it asks again it is told that it was removed.
 func TestTheAnswerToLeavingIsLost(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
@@ -651,7 +657,8 @@ func TestRemovedByAnOperator(t *testing.T) {
 	if leader == c {
 		b, c = c, b
 	}
-	for _, h := range []*gossiper{b, c} { // a host with a session counts as alive, however slow the machine
+	// a host with a session counts as alive, however slow the machine
+	for _, h := range []*gossiper{b, c} {
 		h.openSession()
 	}
 	for _, name := range []string{c.config.Name, c.id(), b.config.Name} {
@@ -687,8 +694,8 @@ func TestRemovedByAnOperator(t *testing.T) {
 	}
 }
 
-// A removal is applied, but the answer is lost with its connection. The requester asks again, and does not get the error for an unknown
-// host.
+// A removal is applied, but the answer is lost with its connection. The requester asks again, and
+// does not get the error for an unknown host.
 func TestTheAnswerToRemovingIsLost(t *testing.T) {
 	g := newGossipers(t)
 	var removed atomic.Pointer[func() bool] // the next connection breaks when it is so
@@ -757,7 +764,8 @@ func TestRemovedWhileAlive(t *testing.T) {
 	}
 }
 
-// A host was taken off the list, and the leader that was to take it out of raft's configuration ended before it did.
+// A host was taken off the list, and the leader that was to take it out of raft's configuration
+// ended before it did.
 func TestRemovedByHalf(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
@@ -800,7 +808,8 @@ func TestDeadVoterIsReplaced(t *testing.T) {
 	newHost := func(name string, join ...*gossiper) *gossiper {
 		h := g.host(name, join...)
 		h.config.goneAfter = 2 * time.Second
-		h.start().ready().openSession() // a host with a session does not count as gone, however slow the machine
+		// a host with a session does not count as gone, however slow the machine
+		h.start().ready().openSession()
 		return h
 	}
 	a := newHost("a")
@@ -849,8 +858,8 @@ func TestTheNameIsTaken(t *testing.T) {
 	a.are("a:voter b:voter c:voter")
 }
 
-// A host was removed while it may still hold locks, and a new one comes under its name: it would take the session for one of its own
-// former runs and end it.
+// A host was removed while it may still hold locks, and a new one comes under its name: it would
+// take the session for one of its own former runs and end it.
 func TestTheNameHasASession(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()

@@ -2,7 +2,8 @@ package cluster
 
 import "github.com/lockfs/lockfs/lockd/state"
 
-// A host can hand its part in the cluster over to the next run of its daemon, which does not wait for the log to be read again:
+// A host can hand its part in the cluster over to the next run of its daemon, which does not wait
+// for the log to be read again:
 //
 //	this run:  PrepareForNextRun ── EntriesAfter ──► CloseForNextRun
 //	next run:  Open waits for the data directory, with Config.Continue ──► Start continues with that state

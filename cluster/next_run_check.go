@@ -139,7 +139,8 @@ func listensAt(bind string, address *net.TCPAddr) bool {
 	if b.IP != nil && !b.IP.IsUnspecified() {
 		return b.IP.Equal(address.IP)
 	}
-	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: address.IP, Zone: address.Zone}) // fails for an address of another machine
+	// fails for an address of another machine
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: address.IP, Zone: address.Zone})
 	return err == nil && l.Close() == nil
 }
 
@@ -150,9 +151,9 @@ func isRemoteAddress(address string) bool {
 	return ip != nil && !ip.IsLoopback()
 }
 
-// checkCredentials connects to other hosts with the TLS settings of a port, and as this user. It returns an error if a
-// host refuses these settings and none accepts them. If the secrets change, one refusal is enough:
-// that host has missed a round of the change.
+// checkCredentials connects to other hosts with the TLS settings of a port, and as this user. It
+// returns an error if a host refuses these settings and none accepts them. If the secrets change,
+// one refusal is enough: that host has missed a round of the change.
 func checkCredentials(ctx context.Context, port *wire.Port, addresses []string, secretsChange bool) error {
 	results := make(chan error, len(addresses))
 	for _, address := range addresses {

@@ -9,7 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestNextRunContinues hands a host over to its next run while entries are written: alone, as a leader of three, and as a follower.
+// TestNextRunContinues hands a host over to its next run while entries are written: alone, as a
+// leader of three, and as a follower.
 func TestNextRunContinues(t *testing.T) {
 	limit := uint64(100)
 	writeLimits := func(n *testNode) {

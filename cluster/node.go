@@ -103,8 +103,8 @@ func newNode(c Config, was *storage.Contents) *Node {
 	return n
 }
 
-// Start restores the state from the snapshot and tells the host of it. Then the node takes part in the cluster: it applies entries and
-// tells the host of each change. Start is called once.
+// Start restores the state from the snapshot and tells the host of it. Then the node takes part in
+// the cluster: it applies entries and tells the host of each change. Start is called once.
 func (n *Node) Start(host Host) error {
 	r, roster := n.replica, n.roster
 	n.startTime = time.Now()
@@ -165,13 +165,15 @@ func (n *Node) Start(host Host) error {
 	return nil
 }
 
-// noteCommit tells the hosts that get the log from this one of an entry that is about to be applied.
+// noteCommit tells the hosts that get the log from this one of an entry that is about to be
+// applied.
 func (n *Node) noteCommit(index, term uint64) {
 	n.replica.hints.Committed(index, term)
 	n.relaying.noteCommit(index)
 }
 
-// applied handles entries that were applied together, before the host does. The goroutine that applies entries calls it.
+// applied handles entries that were applied together, before the host does. The goroutine that
+// applies entries calls it.
 func (n *Node) applied(b replication.AppliedEntries) {
 	if b.MembersChanged {
 		n.replica.hints.MembersChanged()
@@ -191,18 +193,21 @@ func (n *Node) restored(view *state.View) {
 	n.replica.appliedWaiters.Wake(view.Index())
 }
 
-// Propose appends an entry to the log. It returns at once. done is called once, never from within Propose, when the entry was applied here
-// or has failed; it must be quick. Propose does not copy the entry, so the caller must not change it afterwards.
+// Propose appends an entry to the log. It returns at once. done is called once, never from within
+// Propose, when the entry was applied here or has failed; it must be quick. Propose does not copy
+// the entry, so the caller must not change it afterwards.
 //
-// Entries are appended in the order of the calls. After an error, though, a later entry may have been applied and an earlier one not; the
-// state accepts the commands of a session in their order only. While there is no leader, entries wait, at most Config.OpTimeout.
+// Entries are appended in the order of the calls. After an error, though, a later entry may have
+// been applied and an earlier one not; the state accepts the commands of a session in their order
+// only. While there is no leader, entries wait, at most Config.OpTimeout.
 func (n *Node) Propose(entry []byte, done func(error)) {
 	n.room.spend(len(entry))
 	n.replica.router.Propose(entry, done)
 }
 
-// Renew renews a session with the next entry of renewals, after a tenth of the TTL at the latest. The host gets the stamp back when that is
-// applied: by its RenewLease or, below format level 3, in a SessionRenewed. It calls Renew again if the stamp does not come.
+// Renew renews a session with the next entry of renewals, after a tenth of the TTL at the latest.
+// The host gets the stamp back when that is applied: by its RenewLease or, below format level 3, in
+// a SessionRenewed. It calls Renew again if the stamp does not come.
 func (n *Node) Renew(session uint64, stamp int64) {
 	n.replica.renewals.Add(1)
 	n.replica.expirer.RenewOwn(expiry.Renewal{Session: session, Stamp: stamp}, n.replica.view())

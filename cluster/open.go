@@ -9,11 +9,13 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// Open locks the data directory against a second daemon, verifies everything in it, opens the port and opens the log. A directory that is
-// missing or empty becomes that of a new cluster of one or, with Config.Join or ClusterID, of a host that waits to join one.
+// Open locks the data directory against a second daemon, verifies everything in it, opens the port
+// and opens the log. A directory that is missing or empty becomes that of a new cluster of one or,
+// with Config.Join or ClusterID, of a host that waits to join one.
 //
-// Open repairs what a crash left. Everything else that is wrong is an error that says what to do: a damaged or missing file, a newer
-// format, rights that are too wide or too narrow, a port that is in use. Then nothing in the directory was changed.
+// Open repairs what a crash left. Everything else that is wrong is an error that says what to do: a
+// damaged or missing file, a newer format, rights that are too wide or too narrow, a port that is
+// in use. Then nothing in the directory was changed.
 //
 // No entry is applied before Start. The caller must Close the node in any case.
 func Open(config Config) (*Node, error) {
@@ -116,7 +118,8 @@ func (n *Node) SaveMounts(record []byte) error {
 	return nil
 }
 
-// newIdentity returns the identity for a new directory: that of a cluster of one, or of a host that waits to join a cluster.
+// newIdentity returns the identity for a new directory: that of a cluster of one, or of a host that
+// waits to join a cluster.
 func (c Config) newIdentity() storage.Identity {
 	id := storage.NewIdentity(storage.HostName(c.Name, ""))
 	switch {
@@ -131,7 +134,8 @@ func (c Config) newIdentity() storage.Identity {
 // awaitsCluster reports whether a new host waits to join a cluster, instead of creating one.
 func (c Config) awaitsCluster() bool { return len(c.Join) > 0 || c.ClusterID != "" }
 
-// checkStage returns an error if the host of an existing directory must not start with this configuration.
+// checkStage returns an error if the host of an existing directory must not start with this
+// configuration.
 func (c Config) checkStage(id *storage.Identity) error {
 	switch {
 	case id.Stage() == storage.Removed:

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// SaveSnapshot writes an operator's snapshot, for storage.VerifySnapshot and storage.Restore. It has everything that was committed before the
-// call. Valid after Start.
+// SaveSnapshot writes an operator's snapshot, for storage.VerifySnapshot and storage.Restore. It
+// has everything that was committed before the call. Valid after Start.
 //
 // Without contact with a majority, this host does not learn which entries of its log are committed.
 // After a restart it has not even applied the entries that follow its last snapshot. In that case

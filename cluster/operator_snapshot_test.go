@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// saved makes a node with some files and their locks, one of which a process holds, and returns an operator's snapshot of it and what was
-// in it.
+// saved makes a node with some files and their locks, one of which a process holds, and returns an
+// operator's snapshot of it and what was in it.
 func saved(t testing.TB) ([]byte, *state.View, storage.Identity) {
 	t.Helper()
 	n, h := start(t, testConfig(t, filepath.Join(t.TempDir(), "data")))
@@ -95,7 +95,8 @@ func TestDamagedSave(t *testing.T) {
 		if err == nil {
 			t.Fatalf("%s at byte %d: restored", what, at)
 		}
-		newer := errors.Is(err, state.ErrNewerVersion) || at >= len("lockfsSV") && at < len("lockfsSV")+4 // as its version says
+		// as its version says
+		newer := errors.Is(err, state.ErrNewerVersion) || at >= len("lockfsSV") && at < len("lockfsSV")+4
 		if !errors.Is(err, storage.ErrSnapshot) && !newer {
 			t.Fatalf("%s at byte %d: %v", what, at, err)
 		}
@@ -135,8 +136,8 @@ func TestRestoreIsRefused(t *testing.T) {
 	}
 }
 
-// TestRestoreCutOff leaves a restore at each step, as a crash does: such a directory is not used, but can be restored to
-// again.
+// TestRestoreCutOff leaves a restore at each step, as a crash does: such a directory is not used,
+// but can be restored to again.
 func TestRestoreCutOff(t *testing.T) {
 	b, _, _ := saved(t)
 	whole := filepath.Join(t.TempDir(), "data")

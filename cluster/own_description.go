@@ -21,7 +21,8 @@ func (r *roster) admitRequest() *clusterpb.AdmitRequest {
 	return req
 }
 
-// gossipMember describes this host for gossip. It names the cluster only once that exists, since no host could join it before.
+// gossipMember describes this host for gossip. It names the cluster only once that exists, since no
+// host could join it before.
 func (r *roster) gossipMember() gossip.Member {
 	id := r.Identity()
 	m := gossip.Member{
@@ -36,7 +37,8 @@ func (r *roster) gossipMember() gossip.Member {
 	return m
 }
 
-// updateGossip tells gossip the present description of this host. It does not wait for that, which may take a second.
+// updateGossip tells gossip the present description of this host. It does not wait for that, which
+// may take a second.
 func (r *roster) updateGossip() {
 	if r.gossip == nil {
 		return
@@ -55,5 +57,6 @@ func (h *localHost) ownFence() string {
 	return h.config.Fence()
 }
 
-// AnnounceFence tells the other hosts that the result of Config.Fence has changed. Valid after Start.
+// AnnounceFence tells the other hosts that the result of Config.Fence has changed. Valid after
+// Start.
 func (n *Node) AnnounceFence() { n.roster.updateGossip() }

@@ -16,13 +16,16 @@ import (
 // sends a message about commits every raftadapter.CommitTimeout, or twice that. Hints have usually
 // told of these commits before.
 const (
-	defaultLeaderTimeout = 1200 * time.Millisecond // of silence, after which a voter misses the leader, and a leader without a quorum steps down
+	// of silence, after which a voter misses the leader, and a leader without a quorum steps down
+	defaultLeaderTimeout = 1200 * time.Millisecond
 	defaultRaftTimeout   = 4 * time.Second
 
-	// The leader's disk counts as hanging when an append takes longer than hangFactor times defaultLeaderTimeout. The leader then goes silent.
+	// The leader's disk counts as hanging when an append takes longer than hangFactor times
+	// defaultLeaderTimeout. The leader then goes silent.
 	hangFactor = 2
 
-	stallTimeout = 5 * time.Second // after which a snapshot from the leader is given up if nothing more of it arrives
+	// after which a snapshot from the leader is given up if nothing more of it arrives
+	stallTimeout = 5 * time.Second
 )
 
 func (n *Node) startRaft() error {
@@ -33,8 +36,9 @@ func (n *Node) startRaft() error {
 	c.CommitTimeout = raftadapter.CommitTimeout
 	c.BatchApplyCh = true
 	c.TrailingLogs = n.config.limits.TrailingEntries
-	c.SnapshotThreshold, c.SnapshotInterval = 1<<62, 24*time.Hour // raft takes none by itself: takeSnapshots does
-	c.NoSnapshotRestoreOnStart = true                             // Start has restored it
+	// raft takes none by itself: takeSnapshots does
+	c.SnapshotThreshold, c.SnapshotInterval = 1<<62, 24*time.Hour
+	c.NoSnapshotRestoreOnStart = true // Start has restored it
 	c.ShutdownOnRemove = false
 	c.NoLegacyTelemetry = true
 	c.NotifyCh = n.keeper.leads

@@ -16,10 +16,12 @@ import (
 	"github.com/lockfs/lockfs/cluster/relay"
 )
 
-// A host outside raft's configuration keeps a link to a relay in place of one to the leader. The link has two streams: Follow brings the log,
-// and Relay carries entries and renewals up. Package relay has the rules by which the host finds a relay and leaves it.
+// A host outside raft's configuration keeps a link to a relay in place of one to the leader. The
+// link has two streams: Follow brings the log, and Relay carries entries and renewals up. Package
+// relay has the rules by which the host finds a relay and leaves it.
 
-// searchPausePerHost lengthens the longest pause between two searches. While there is no leader, all hosts search and ask the same few roots.
+// searchPausePerHost lengthens the longest pause between two searches. While there is no leader,
+// all hosts search and ask the same few roots.
 const searchPausePerHost = 200 * time.Microsecond
 
 var (
@@ -60,8 +62,8 @@ func (u *uplink) followRelays() {
 	}
 }
 
-// followNextRelay searches for a relay and follows it until the link ends. It returns the ID of that relay, or "" and the last error if no
-// host has taken this one.
+// followNextRelay searches for a relay and follows it until the link ends. It returns the ID of
+// that relay, or "" and the last error if no host has taken this one.
 func (u *uplink) followNextRelay(lastRelay string) (id string, err error) {
 	search := relay.NewSearch(relay.SearchOptions{
 		Self:      u.id(),
@@ -115,7 +117,8 @@ type relayLink struct {
 	referral *clusterpb.Referral
 }
 
-// run asks a host to be the relay. If that host agrees, run follows it. It returns the reason why the link has ended.
+// run asks a host to be the relay. If that host agrees, run follows it. It returns the reason why
+// the link has ended.
 func (l *relayLink) run(to *clusterpb.Peer) error {
 	u := l.uplink
 	ctx, cancel := context.WithCancelCause(context.Background())

@@ -34,7 +34,8 @@ func (p *placement) notePlacement(a *clusterpb.AdmitAnswer) {
 	signal(p.wakeups.reviewMembers) // records the roots
 }
 
-// isAhead reports whether an answer of the leader is newer than this host's copy of the configuration.
+// isAhead reports whether an answer of the leader is newer than this host's copy of the
+// configuration.
 func (p *placement) isAhead(a *clusterpb.AdmitAnswer) bool {
 	return a.GetCommitted() > p.replica.raft.AppliedIndex()
 }
@@ -64,8 +65,8 @@ func (p *placement) roots() []*clusterpb.Peer {
 	return list
 }
 
-// saveRoots records the addresses of the roots for the next start. The leader does not call a host outside the configuration, and gossip may
-// not work then, as after a change of its key.
+// saveRoots records the addresses of the roots for the next start. The leader does not call a host
+// outside the configuration, and gossip may not work then, as after a change of its key.
 func (p *placement) saveRoots() {
 	if !p.replica.view().HasRelays() || p.isAhead(p.admission.Load()) && !p.isRelayed() {
 		return

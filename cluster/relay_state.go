@@ -16,8 +16,9 @@ type relayState struct {
 	stop      chan struct{} // closed when this host takes no more entries of followers
 	committed atomic.Uint64 // see replication.FeedSender.Committed
 
-	mu         sync.Mutex
-	upstream   *relay.Route // of this host's relay, empty while it searches for one; nil: this host is a root
+	mu sync.Mutex
+	// of this host's relay, empty while it searches for one; nil: this host is a root
+	upstream   *relay.Route
 	leaderName string
 	followers  map[string]*relayFollower // by host ID
 }
@@ -80,7 +81,8 @@ func (r *relayState) relayID() string {
 	return ""
 }
 
-// addFollower adds a follower, or returns nil if there are enough. A host that comes again takes the place of its broken link.
+// addFollower adds a follower, or returns nil if there are enough. A host that comes again takes
+// the place of its broken link.
 func (r *relayState) addFollower(id string, limit int) *relayFollower {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -18,7 +18,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// relayCluster has hosts with one follower each, so that few of them make a deep tree. By default it has one voter and no spare.
+// relayCluster has hosts with one follower each, so that few of them make a deep tree. By default
+// it has one voter and no spare.
 type relayCluster struct {
 	*gossipers
 	net       *fixture.Net // gossip does not use it
@@ -90,7 +91,8 @@ func (c *relayCluster) mustWork(hosts ...*gossiper) {
 	}
 }
 
-// tryRenewal opens a short session, whose renewal the leader proposes soon, and reports whether the host gets a lease before it ends.
+// tryRenewal opens a short session, whose renewal the leader proposes soon, and reports whether the
+// host gets a lease before it ends.
 func (h *gossiper) tryRenewal(stamp int64) bool {
 	op := &statepb.OpenSession{Host: "short-" + h.Name(), Nonce: uint64(time.Now().UnixNano()), Ttl: int64(state.MinTTL)}
 	if proposeTo(h.Node, &statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: op}}) != nil {
@@ -120,7 +122,8 @@ func TestRelayedHostsRestartLeaveAndAreRemoved(t *testing.T) {
 
 	b.crash()
 	g.mustWork(c, d, e)
-	b.config.GossipKeys = [][]byte{make([]byte, 16)} // gossip finds no host, and the log in memory is gone
+	// gossip finds no host, and the log in memory is gone
+	b.config.GossipKeys = [][]byte{make([]byte, 16)}
 	g.mustWork(b.start().ready())
 
 	must(t, c.Leave(testContext(t)))

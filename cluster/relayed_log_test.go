@@ -15,7 +15,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// sessionEntries returns the entries from the index first on, with these terms. Each opens a session whose host is named INDEX/TERM.
+// sessionEntries returns the entries from the index first on, with these terms. Each opens a
+// session whose host is named INDEX/TERM.
 func sessionEntries(first uint64, terms ...uint64) (list []*raft.Log) {
 	for i, term := range terms {
 		index := first + uint64(i)
@@ -25,7 +26,8 @@ func sessionEntries(first uint64, terms ...uint64) (list []*raft.Log) {
 	return list
 }
 
-// startWithUncommittedEntries returns a host that has acknowledged five entries of term 1, and knows that the first one is committed.
+// startWithUncommittedEntries returns a host that has acknowledged five entries of term 1, and
+// knows that the first one is committed.
 func startWithUncommittedEntries(t *testing.T) *Node {
 	config := testConfig(t, t.TempDir()+"/data")
 	config.joins = storage.NewID()

@@ -17,7 +17,8 @@ func (h *localHost) noteListed(id string) {
 	delete(h.removed, id)
 }
 
-// isRemoved reports whether the removal of a host was applied here. Removals before the snapshot that this host started from are not known.
+// isRemoved reports whether the removal of a host was applied here. Removals before the snapshot
+// that this host started from are not known.
 func (h *localHost) isRemoved(id string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

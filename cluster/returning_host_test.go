@@ -16,8 +16,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// TestLogIsKeptWhileASnapshotIsSent: the log is not dropped under a host that is being sent a snapshot, and for it alone it does
-// not grow without end.
+// TestLogIsKeptWhileASnapshotIsSent: the log is not dropped under a host that is being sent a
+// snapshot, and for it alone it does not grow without end.
 func TestLogIsKeptWhileASnapshotIsSent(t *testing.T) {
 	c := testConfig(t, filepath.Join(t.TempDir(), "data"))
 	c.limits = tinyLog
@@ -60,8 +60,9 @@ func TestLogIsKeptWhileASnapshotIsSent(t *testing.T) {
 	}
 }
 
-// TestReturningHostsGetSnapshot has one host of three away while much more is written than the logs may hold, in large entries, and
-// a fourth one new: both get a snapshot, while more is written, and all disks stay as small as they may be.
+// TestReturningHostsGetSnapshot has one host of three away while much more is written than the logs
+// may hold, in large entries, and a fourth one new: both get a snapshot, while more is written, and
+// all disks stay as small as they may be.
 func TestReturningHostsGetSnapshot(t *testing.T) {
 	limits := storage.Limits{Entries: 2000, Bytes: 1 << 20, TrailingEntries: 200, TrailingBytes: 256 << 10, SegmentBytes: 256 << 10}
 	c := newTestCluster(t, 3, testOptions{
@@ -148,7 +149,8 @@ func TestReturningHostsGetSnapshot(t *testing.T) {
 		if st.Snapshot == 0 {
 			t.Errorf("%s has no snapshot", n.name())
 		}
-		// As in TestLogIsBounded, and once more what is between two snapshots for a host that is sent one.
+		// As in TestLogIsBounded, and once more what is between two snapshots for a host that is
+		// sent one.
 		use := diskUse(n.config.Dir)
 		if bound := 12*limits.Bytes + limits.TrailingBytes + 3*limits.SegmentBytes + 8<<20; use > bound {
 			t.Errorf("%s has %d bytes on disk, bound %d: %+v", n.name(), use, bound, st)

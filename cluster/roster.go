@@ -32,7 +32,8 @@ func (r *roster) isMember(id string) bool {
 	return listed || configured
 }
 
-// members returns all members by ID: the hosts on the list, and those in raft's configuration, of which only the ID may be known.
+// members returns all members by ID: the hosts on the list, and those in raft's configuration, of
+// which only the ID may be known.
 func (r *roster) members() map[string]state.Host {
 	members := map[string]state.Host{}
 	for _, s := range r.book.Configured() {
@@ -64,7 +65,8 @@ func (r *roster) voters() (all []raft.ServerID) {
 	return all
 }
 
-// mayBeRelayed reports whether a host is a member of the cluster even if it is outside raft's configuration.
+// mayBeRelayed reports whether a host is a member of the cluster even if it is outside raft's
+// configuration.
 func (r *roster) mayBeRelayed(id string) bool {
 	view := r.replica.view()
 	_, listed := view.Host(id)
@@ -79,7 +81,8 @@ func (r *roster) nameOf(id raft.ServerID) string {
 	return string(id)
 }
 
-// idOf returns the ID of the host with this name. If there is none, the name may be an ID, and idOf returns it.
+// idOf returns the ID of the host with this name. If there is none, the name may be an ID, and idOf
+// returns it.
 func (r *roster) idOf(name string) string {
 	if h, is := r.replica.view().HostByName(name); is {
 		return h.ID

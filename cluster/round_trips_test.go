@@ -20,12 +20,12 @@ import (
 	"github.com/lockfs/lockfs/tests/simnet"
 )
 
-// roundTrip is so short that no lock is old enough to be reported. The entry of a report can delay a
-// command by part of a round trip.
+// roundTrip is so short that no lock is old enough to be reported. The entry of a report can delay
+// a command by part of a round trip.
 const roundTrip = 2 * time.Millisecond
 
-// TestRoundTrips counts the round trips of trips.Operations, with lockd and this package as they are.
-// Time is simulated, and passes only on the network. The other host is a follower.
+// TestRoundTrips counts the round trips of trips.Operations, with lockd and this package as they
+// are. Time is simulated, and passes only on the network. The other host is a follower.
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
 	var goals []float64
@@ -62,7 +62,8 @@ func checkRoundTrips(t *testing.T, voters int, want map[string][]float64) {
 // startDistantHosts starts the leader, the other voters and one relayed host, in this order.
 func startDistantHosts(t *testing.T, voters int) (hosts []distantHost) {
 	network := simnet.New(1, 0)
-	t.Cleanup(func() { time.Sleep(time.Minute) }) // some goroutines of the libraries end only at their next timeout
+	// some goroutines of the libraries end only at their next timeout
+	t.Cleanup(func() { time.Sleep(time.Minute) })
 	var nodes []*Node
 	for i := range voters + 1 {
 		dir, err := os.MkdirTemp("/dev/shm", "lockfs-trips") // a real disk would only cost time
@@ -105,7 +106,8 @@ func startDistantHosts(t *testing.T, voters int) (hosts []distantHost) {
 	return hosts
 }
 
-// dialWithDelay returns a function that makes connections with a round trip time of exactly roundTrip.
+// dialWithDelay returns a function that makes connections with a round trip time of exactly
+// roundTrip.
 func dialWithDelay(p *simnet.Process) func(context.Context, string) (net.Conn, error) {
 	line := trips.Line{Delay: roundTrip / 2, Sleep: time.Sleep}
 	return func(ctx context.Context, address string) (net.Conn, error) {

@@ -7,11 +7,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// closeTimeout bounds how long Close waits for operations under way. Only a disk that hangs needs so long.
+// closeTimeout bounds how long Close waits for operations under way. Only a disk that hangs needs
+// so long.
 const closeTimeout = 5 * time.Second
 
-// Close ends the node. Waiting entries fail with replication.ErrClosed, and the outcomes of those that raft has are reported. The host
-// stays a member of the cluster and keeps its session, unless the caller has ended that before.
+// Close ends the node. Waiting entries fail with replication.ErrClosed, and the outcomes of those
+// that raft has are reported. The host stays a member of the cluster and keeps its session, unless
+// the caller has ended that before.
 func (n *Node) Close() error {
 	r, roster := n.replica, n.roster
 	if wasClosed := n.markClosed(); wasClosed {
@@ -115,8 +117,8 @@ func (n *Node) stayForQuorum() {
 	}
 }
 
-// isNeededForQuorum reports whether this host has a vote without which the voters with a session have no quorum, and whether any other host
-// has a session.
+// isNeededForQuorum reports whether this host has a vote without which the voters with a session
+// have no quorum, and whether any other host has a session.
 func (n *Node) isNeededForQuorum() (needed, othersHaveSessions bool) {
 	voters, withSession, isVoter := 0, 0, false
 	for _, s := range n.roster.book.Configured() {

@@ -63,7 +63,8 @@ var removals = []removal{
 
 // TestRemovedCorrections checks that each removal fits the source. For those whose names match
 // LOCKFS_CLUSTER_REMOVE, it also builds the simulation without the correction, and runs seeds until
-// one fails. It is an error if none of LOCKFS_CLUSTER_SEEDS does: the simulation then lacks a fault.
+// one fails. It is an error if none of LOCKFS_CLUSTER_SEEDS does: the simulation then lacks a
+// fault.
 func TestRemovedCorrections(t *testing.T) {
 	pattern := os.Getenv("LOCKFS_CLUSTER_REMOVE")
 	for _, r := range removals {

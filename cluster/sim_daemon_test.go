@@ -88,7 +88,8 @@ func (d *simDaemon) run(ctx context.Context) {
 	}
 }
 
-// serve runs a node until it must end. It returns what the next run continues with, if there is one.
+// serve runs a node until it must end. It returns what the next run continues with, if there is
+// one.
 func (d *simDaemon) serve(ctx context.Context, node *Node) (*Continuation, error) {
 	d.mu.Lock()
 	d.isSuspended = false
@@ -149,7 +150,8 @@ func (d *simDaemon) checkRaft(n *Node) {
 	was, now := d.seen, d.seen
 	now.node, now.term, now.applied = n, n.replica.raft.CurrentTerm(), n.replica.raft.AppliedIndex()
 	if now != was { // the rest costs more
-		now.snapshot, _ = strconv.ParseUint(n.replica.raft.Stats()["last_snapshot_index"], 10, 64) // raft writes numbers
+		// raft writes numbers
+		now.snapshot, _ = strconv.ParseUint(n.replica.raft.Stats()["last_snapshot_index"], 10, 64)
 	}
 	if d.seen = now; was.node == n && (now.term < was.term || now.applied < was.applied || now.snapshot < was.snapshot) {
 		d.sim.fail("%s goes back from term %d, entry %d and snapshot %d to %d, %d and %d", d.name,

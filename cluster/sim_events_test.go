@@ -183,8 +183,8 @@ var (
 	}
 )
 
-// delay lets some messages of one kind come seconds late, or never. Their senders give up and repeat
-// them over new connections.
+// delay lets some messages of one kind come seconds late, or never. Their senders give up and
+// repeat them over new connections.
 func (r *randomRun) delay(kind messageKind) {
 	r.logf("delay %s", kind.name)
 	r.network.SetLoss(func(_, _ string, data []byte) time.Duration {

@@ -42,7 +42,8 @@ func fiveVoters(o *simOptions) { o.voters = 5 }
 // outrunAbsentHosts lets a leader drop entries that the hosts lack which are away.
 func (s *simulation) outrunAbsentHosts(leader *simHost) {
 	s.awaitCommit(commitLimit)
-	s.pause(2 * raftadapter.TransportTimeout) // the message that the leader repeats for them is made
+	// the message that the leader repeats for them is made
+	s.pause(2 * raftadapter.TransportTimeout)
 	proposeEmpty(leader.node(), 100)
 	s.awaitCommit(commitLimit)
 	must(s.t, leader.node().Snapshot())
@@ -172,7 +173,8 @@ func TestVoterThatDoesNotKnowOfItsVoteVotes(t *testing.T) {
 		daemon := third.daemon
 		s.network.SetLoss(func(_, to string, data []byte) time.Duration {
 			n := daemon.node.Load()
-			if to == third.ip && n != nil && bytes.Contains(data, []byte(n.id()+"\xa8Suffrage\x00")) { // a voter in raft's encoding
+			// a voter in raft's encoding
+			if to == third.ip && n != nil && bytes.Contains(data, []byte(n.id()+"\xa8Suffrage\x00")) {
 				return time.Minute
 			}
 			return 0
@@ -208,7 +210,8 @@ func TestHostThatHasLeftIsNotNeeded(t *testing.T) {
 			func(op storage.Operation) bool { return hasField("Suffrage")(op.Data) && h[1].isRemoved() },
 			func() { disk.setTrouble(diskHangs) },
 		})
-		s.goroutines.Go(func() { _ = leaver.Leave(context.Background()) }) // the answer does not come
+		// the answer does not come
+		s.goroutines.Go(func() { _ = leaver.Leave(context.Background()) })
 		s.within(commitLimit, "the removal", h[1].isRemoved)
 		s.pause(time.Second)
 		h[1].kill()

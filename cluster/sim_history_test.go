@@ -63,7 +63,8 @@ func (h *simHistory) noteApplied(host string, after, last uint64, changes []stat
 	hashes := map[uint64]uint64{}
 	for _, c := range changes {
 		sum := fnv.New64()
-		_, _ = fmt.Fprint(sum, hashes[c.Index], c.Kind, c.Code, c.Session, c.Nonce, c.Host) // a hash takes everything
+		// a hash takes everything
+		_, _ = fmt.Fprint(sum, hashes[c.Index], c.Kind, c.Code, c.Session, c.Nonce, c.Host)
 		hashes[c.Index] = sum.Sum64()
 	}
 	h.mu.Lock()

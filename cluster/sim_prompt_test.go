@@ -29,7 +29,8 @@ var promptChecks = []struct {
 	{"a snapshot stalls", stallSnapshot},
 }
 
-// settle waits until the timeouts of earlier faults are over. It returns the leader and the other voters.
+// settle waits until the timeouts of earlier faults are over. It returns the leader and the other
+// voters.
 func (s *simulation) settle() (leader *simHost, followers []*simHost) {
 	s.t.Helper()
 	s.writePause.Store(0)
@@ -51,7 +52,8 @@ func proposeEmpty(n *Node, entries int) {
 	}
 }
 
-// The shortest sessions that outlive a leader that fails, and one whose disk hangs. FAILURES.md names them.
+// The shortest sessions that outlive a leader that fails, and one whose disk hangs. FAILURES.md
+// names them.
 const (
 	shortestTTL = 4 * time.Second
 	hangTTL     = 7 * time.Second

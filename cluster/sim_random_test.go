@@ -123,8 +123,8 @@ func runAtRandom(s *simulation) {
 	check.run(s)
 }
 
-// growWithFaults lets a cluster that lacks voters get them at a bad time. A cluster grows only once,
-// so later steps would seldom meet that.
+// growWithFaults lets a cluster that lacks voters get them at a bad time. A cluster grows only
+// once, so later steps would seldom meet that.
 func (r *randomRun) growWithFaults() {
 	if len(r.hosts) >= r.options.voters || r.random.IntN(3) == 0 {
 		return
@@ -222,7 +222,8 @@ func (r *randomRun) commitWithoutMinority(limit time.Duration) {
 		choose(r.random, func() {}, h.powerOff, h.powerOff, func() { r.troubleDisk(h) })()
 	}
 	defer r.supervise(minority)()
-	r.pause(5 * (r.options.network + r.options.disk)) // the leader may have just decided to take a vote
+	// the leader may have just decided to take a vote
+	r.pause(5 * (r.options.network + r.options.disk))
 	if r.tolerated() < len(minority) {
 		return
 	}
@@ -254,8 +255,8 @@ func (r *randomRun) supervise(except []*simHost) (stop func()) {
 	return stop
 }
 
-// tolerated returns how many hosts are a minority in the committed configuration, and in every later
-// one that some host has.
+// tolerated returns how many hosts are a minority in the committed configuration, and in every
+// later one that some host has.
 func (r *randomRun) tolerated() int {
 	r.observe()
 	index, voters := r.history.lastVoters()

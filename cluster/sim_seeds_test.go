@@ -21,7 +21,8 @@ import (
 // seedVariable makes TestRandomFaults run this one seed in its own process, and print the log.
 const seedVariable = "LOCKFS_CLUSTER_SEED"
 
-// TestRandomFaults runs the simulation with LOCKFS_CLUSTER_SEEDS seeds, from LOCKFS_CLUSTER_FIRST on.
+// TestRandomFaults runs the simulation with LOCKFS_CLUSTER_SEEDS seeds, from LOCKFS_CLUSTER_FIRST
+// on.
 func TestRandomFaults(t *testing.T) {
 	if os.Getenv(seedVariable) != "" {
 		simulate(t, randomOptions(numberOf(t, seedVariable, 0)), os.Stdout, runAtRandom)
@@ -64,7 +65,8 @@ func runSeeds(ctx context.Context, program string, first, count uint64, failed f
 }
 
 func runSeed(program string, seed uint64) (log []byte, err error) {
-	dir, err := os.MkdirTemp("/dev/shm", "lockfs-seed") // a process that panics cannot remove its files
+	// a process that panics cannot remove its files
+	dir, err := os.MkdirTemp("/dev/shm", "lockfs-seed")
 	if err != nil {
 		return []byte(err.Error()), err
 	}

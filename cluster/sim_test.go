@@ -24,7 +24,8 @@ import (
 )
 
 // simulation runs this package as it is, with raft, raft-wal, bbolt, gRPC and serf, in simulated
-// time. Only the network and the timing and faults of the disks are made up. One goroutine drives it.
+// time. Only the network and the timing and faults of the disks are made up. One goroutine drives
+// it.
 //
 // A seed chooses the faults. The order of goroutines and the timeouts of the libraries do not come
 // from it, so a run cannot be repeated exactly.
@@ -78,7 +79,8 @@ const simDirVariable = "LOCKFS_SIM_DIR"
 
 // simulate runs a test on a cluster without hosts. The log of all hosts goes to out.
 func simulate(t *testing.T, o simOptions, out io.Writer, test func(*simulation)) {
-	dir, err := os.MkdirTemp(cmp.Or(os.Getenv(simDirVariable), "/dev/shm"), "lockfs-sim") // a real disk would only cost time
+	// a real disk would only cost time
+	dir, err := os.MkdirTemp(cmp.Or(os.Getenv(simDirVariable), "/dev/shm"), "lockfs-sim")
 	must(t, err)
 	defer os.RemoveAll(dir)
 	synctest.Test(t, func(t *testing.T) {
@@ -111,7 +113,8 @@ func (s *simulation) end() {
 	for _, h := range s.hosts {
 		h.kill()
 	}
-	for end := time.After(time.Minute); ; { // some goroutines of the libraries end only at their next timeout
+	// some goroutines of the libraries end only at their next timeout
+	for end := time.After(time.Minute); ; {
 		select {
 		case request := <-s.requests:
 			request()
@@ -161,7 +164,8 @@ func (s *simulation) pause(d time.Duration) {
 	}
 }
 
-// observe checks what the hosts are like at present, and notes what is needed of a host when it is down.
+// observe checks what the hosts are like at present, and notes what is needed of a host when it is
+// down.
 func (s *simulation) observe() {
 	synctest.Wait()
 	for _, h := range s.hosts {
@@ -217,7 +221,8 @@ func (s *simulation) commits() func() bool {
 	}
 }
 
-// awaitCatchUp waits until hosts are ready and have applied what any host had applied before the call.
+// awaitCatchUp waits until hosts are ready and have applied what any host had applied before the
+// call.
 func (s *simulation) awaitCatchUp(limit time.Duration, hosts ...*simHost) time.Duration {
 	s.t.Helper()
 	index, _ := s.history.progress()
@@ -357,7 +362,8 @@ func (h *simHost) start() {
 	s.goroutines.Go(func() { d.run(ctx) })
 }
 
-// daemonLog leaves out of the log what a killed daemon says, and that the sessions of writes expire.
+// daemonLog leaves out of the log what a killed daemon says, and that the sessions of writes
+// expire.
 type daemonLog struct {
 	slog.Handler
 	daemon *simDaemon

@@ -17,8 +17,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// TestDeposedWithLongTail gives a leader that was cut off more entries of its own than the other hosts have written since. It then gets a
-// snapshot of an entry in the midst of these.
+// TestDeposedWithLongTail gives a leader that was cut off more entries of its own than the other
+// hosts have written since. It then gets a snapshot of an entry in the midst of these.
 func TestDeposedWithLongTail(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: func(_ int, c *Config) {
 		c.limits = tinyLog
@@ -67,8 +67,8 @@ func snapshotBytes(t testing.TB, n *testNode) (*raft.SnapshotMeta, []byte) {
 	return meta, b
 }
 
-// TestBadSnapshotIsRefused has a member send another one snapshots that are damaged, cut off, of something else and endless:
-// it keeps the one that it has, says no, and goes on.
+// TestBadSnapshotIsRefused has a member send another one snapshots that are damaged, cut off, of
+// something else and endless: it keeps the one that it has, says no, and goes on.
 func TestBadSnapshotIsRefused(t *testing.T) {
 	c := newTestCluster(t, 2, testOptions{config: func(_ int, c *Config) { c.limits.SegmentBytes, c.limits.Entries, c.limits.Bytes = 64<<10, 1<<20, 1<<40 }})
 	w := newWriter(c)
@@ -115,7 +115,8 @@ func TestBadSnapshotIsRefused(t *testing.T) {
 	c.agree()
 }
 
-// TestStalledSnapshot: a leader that stops in the middle of a snapshot does not hold up the host that it is for.
+// TestStalledSnapshot: a leader that stops in the middle of a snapshot does not hold up the host
+// that it is for.
 func TestStalledSnapshot(t *testing.T) {
 	broken := make(chan struct{}, 1)
 	c := newTestCluster(t, 2, testOptions{config: func(_ int, c *Config) {
@@ -135,7 +136,8 @@ func TestStalledSnapshot(t *testing.T) {
 		sent <- leader.replica.trans.InstallSnapshot(victim.id, raft.ServerAddress(victim.address), req, &resp, body)
 		body.Close()
 	}()
-	_, _ = more.Write(good[:len(good)/2]) // all of it, unless the machine is so slow that it is broken off before
+	// all of it, unless the machine is so slow that it is broken off before
+	_, _ = more.Write(good[:len(good)/2])
 	fixture.Eventually(t, "it is broken off", func() bool { return len(broken) > 0 })
 	w.files(3) // for which both are needed
 	c.agree()
@@ -145,7 +147,8 @@ func TestStalledSnapshot(t *testing.T) {
 	}
 }
 
-// installRequest is that of a leader which sends a snapshot. It names an entry that no follower has.
+// installRequest is that of a leader which sends a snapshot. It names an entry that no follower
+// has.
 func installRequest(leader *testNode, meta *raft.SnapshotMeta) *raft.InstallSnapshotRequest {
 	return &raft.InstallSnapshotRequest{
 		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(leader.address)},

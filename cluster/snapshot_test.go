@@ -40,8 +40,8 @@ func setValue(s, seq, ino uint64, value []byte) *statepb.Command {
 	}}}
 }
 
-// TestLogIsBounded writes many times what the log may hold, in small entries and in large ones, and looks at the disk all
-// the while. The state stays small, so the disk must.
+// TestLogIsBounded writes many times what the log may hold, in small entries and in large ones, and
+// looks at the disk all the while. The state stays small, so the disk must.
 func TestLogIsBounded(t *testing.T) {
 	for _, x := range []struct {
 		name    string
@@ -81,8 +81,9 @@ func TestLogIsBounded(t *testing.T) {
 			st := n.Status()
 			t.Logf("%d entries, %.1f MiB; on disk at most %.1f MiB; log %d to %d, snapshot %d", x.entries, float64(wrote)/(1<<20),
 				float64(peak)/(1<<20), st.First, st.Last, st.Snapshot)
-			// The log before a snapshot, what is appended while it is written (on a disk that is busy a multiple of that), the
-			// trailing part, segments begun, two snapshots and lockfs.db.
+			// The log before a snapshot, what is appended while it is written (on a disk that is
+			// busy a multiple of that), the trailing part, segments begun, two snapshots and
+			// lockfs.db.
 			if bound := 8*c.limits.Bytes + c.limits.TrailingBytes + 3*c.limits.SegmentBytes + 8<<20; peak > bound {
 				t.Errorf("at most %d bytes on disk, bound %d", peak, bound)
 			}
@@ -100,7 +101,8 @@ func TestLogIsBounded(t *testing.T) {
 	}
 }
 
-// TestSnapshotWhileApplying takes snapshots of a large state while entries go on: none of these may wait for one.
+// TestSnapshotWhileApplying takes snapshots of a large state while entries go on: none of these may
+// wait for one.
 func TestSnapshotWhileApplying(t *testing.T) {
 	c := testConfig(t, filepath.Join(t.TempDir(), "data"))
 	n, h := start(t, c)
@@ -188,7 +190,8 @@ func TestUnknownEntryStopsTheNode(t *testing.T) {
 	must(t, n.Close())
 }
 
-// TestNothingIsLeftRunning opens, starts and closes nodes at every point and wants every goroutine and file to end.
+// TestNothingIsLeftRunning opens, starts and closes nodes at every point and wants every goroutine
+// and file to end.
 func TestNothingIsLeftRunning(t *testing.T) {
 	defer fixture.NoLeaks(t, goleak.IgnoreCurrent())
 	before := openFiles(t)

@@ -11,8 +11,8 @@ import (
 // snapshotRetry is the pause after a snapshot that failed, for example because the disk is full.
 const snapshotRetry = 10 * time.Second
 
-// takeSnapshots is the goroutine that takes snapshots when the log has grown enough. Taking the state needs no time; it is written while
-// entries are applied.
+// takeSnapshots is the goroutine that takes snapshots when the log has grown enough. Taking the
+// state needs no time; it is written while entries are applied.
 func (r *replica) takeSnapshots() {
 	for {
 		select {
@@ -34,7 +34,8 @@ func (r *replica) takeSnapshots() {
 	}
 }
 
-// Snapshot writes a snapshot and drops the log's entries before it, except for some that followers may need.
+// Snapshot writes a snapshot and drops the log's entries before it, except for some that followers
+// may need.
 func (n *Node) Snapshot() error { return n.replica.takeSnapshot() }
 
 func (r *replica) takeSnapshot() error {
@@ -49,7 +50,8 @@ func (r *replica) takeSnapshot() error {
 	})
 }
 
-// disconnectLeader breaks the connections with the leader or the relay, whose snapshot is not to continue.
+// disconnectLeader breaks the connections with the leader or the relay, whose snapshot is not to
+// continue.
 func (n *Node) disconnectLeader(reason string) {
 	n.disconnect(cmp.Or(raft.ServerID(n.relaying.relayID()), n.replica.trans.Leader().ID), reason)
 }

@@ -8,9 +8,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A spare is a host in raft's configuration that has no vote. It is a root of the tree of relays, and the first choice for a free vote. Once
-// the format level has relays, the leader keeps the configuration at Config.Voters and Config.Spares hosts. So its work, and that of an
-// election, does not grow with the cluster.
+// A spare is a host in raft's configuration that has no vote. It is a root of the tree of relays,
+// and the first choice for a free vote. Once the format level has relays, the leader keeps the
+// configuration at Config.Voters and Config.Spares hosts. So its work, and that of an election,
+// does not grow with the cluster.
 
 // rootCount returns how many hosts should be in raft's configuration.
 func (c Config) rootCount() int { return c.Voters + max(c.Spares, 0) }
@@ -83,7 +84,8 @@ func (m *membership) addSpare(ctx context.Context, id raft.ServerID) error {
 	return m.addSpareLocked(id)
 }
 
-// addSpareLocked is addSpare for a caller that has begun a change of the members. It does nothing for a host in the configuration.
+// addSpareLocked is addSpare for a caller that has begun a change of the members. It does nothing
+// for a host in the configuration.
 func (m *membership) addSpareLocked(id raft.ServerID) error {
 	if _, configured := m.roster.configured(id); configured {
 		return nil
@@ -113,8 +115,8 @@ func (m *membership) dismissSpare(ctx context.Context, id raft.ServerID) error {
 	if err := m.replica.raft.Await(m.replica.raft.RemoveServer(id, 0, 0)); err != nil {
 		return explainChangeError(err)
 	}
-	// raft may not tell the host of the change. Its next link is refused, so it announces itself and
-	// learns of it.
+	// raft may not tell the host of the change. Its next link is refused, so it announces itself
+	// and learns of it.
 	m.forwardStreams.end(string(id))
 	m.log.Info("a host is no longer a spare, and follows a relay", "host", m.roster.nameOf(id))
 	return nil

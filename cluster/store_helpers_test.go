@@ -22,7 +22,8 @@ const (
 	snapState = "state.bin"
 )
 
-// updateStore changes lockfs.db without the code that is tested. Each value has a CRC-32C of its bucket, its key and itself before it.
+// updateStore changes lockfs.db without the code that is tested. Each value has a CRC-32C of its
+// bucket, its key and itself before it.
 func updateStore(t fixture.TB, dir string, change func(b *bbolt.Tx) error) {
 	t.Helper()
 	db, err := bbolt.Open(filepath.Join(dir, storeName), 0o600, nil)
@@ -68,7 +69,8 @@ func createData(t fixture.TB, dir string, id storage.Identity) {
 	d.Release()
 }
 
-// hasEntriesOnDisk reports whether the log in a data directory has any entry, whether it counts or not.
+// hasEntriesOnDisk reports whether the log in a data directory has any entry, whether it counts or
+// not.
 func hasEntriesOnDisk(t testing.TB, dir string) bool {
 	t.Helper()
 	const header = 32

@@ -12,7 +12,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 )
 
-// maxLagForVote is how many entries a host may be behind when it gets a vote. From then on commits may wait for it.
+// maxLagForVote is how many entries a host may be behind when it gets a vote. From then on commits
+// may wait for it.
 const maxLagForVote = 256
 
 // promote gives a host a vote, if it has caught up and its log is on disk.
@@ -95,7 +96,8 @@ func (m *membership) demote(ctx context.Context, id raft.ServerID) error {
 	return nil
 }
 
-// demoteLocked takes the vote of another host, if it has one. The caller has begun a change of the members.
+// demoteLocked takes the vote of another host, if it has one. The caller has begun a change of the
+// members.
 func (m *membership) demoteLocked(id raft.ServerID) error {
 	isAlive := func(voter raft.ServerID) bool {
 		return string(voter) == m.id() || m.roster.hostState(string(voter)) == StateAlive
@@ -105,7 +107,8 @@ func (m *membership) demoteLocked(id raft.ServerID) error {
 		return err
 	}
 	others := slices.DeleteFunc(m.roster.voters(), func(voter raft.ServerID) bool { return voter == id || string(voter) == m.id() })
-	if !m.replica.raft.AwaitWriters((len(others)+1)/2, others, writerTimeout) { // gossip needs seconds, and knows nothing of disks
+	// gossip needs seconds, and knows nothing of disks
+	if !m.replica.raft.AwaitWriters((len(others)+1)/2, others, writerTimeout) {
 		return m.explainMissingWriters(fmt.Errorf("%w: too few of the %d remaining voters store entries", replication.ErrQuorum, len(others)+1))
 	}
 	return explainChangeError(m.replica.raft.Await(m.replica.raft.DemoteVoter(id, 0, 0)))

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestVoteChoice distributes votes as the leader does until nothing is left to do. A host is written as ZONE:WISH, with * if it has a vote and
-// ! if it does not answer.
+// TestVoteChoice distributes votes as the leader does until nothing is left to do. A host is
+// written as ZONE:WISH, with * if it has a vote and ! if it does not answer.
 func TestVoteChoice(t *testing.T) {
 	for _, test := range []struct {
 		voters      int

@@ -8,11 +8,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file decides which hosts may vote. How a host casts its vote is in package raftadapter (vote.go), and how it stores it in package
-// storage (vote_store.go).
+// This file decides which hosts may vote. How a host casts its vote is in package raftadapter
+// (vote.go), and how it stores it in package storage (vote_store.go).
 
-// reviewPeriod is how often the leader reviews the voters while something remains to be done. It also does so whenever there is news about
-// a host.
+// reviewPeriod is how often the leader reviews the voters while something remains to be done. It
+// also does so whenever there is news about a host.
 const reviewPeriod = time.Second
 
 // goneAfter is how long a voter is gone before another host replaces it.
@@ -20,15 +20,18 @@ const goneAfter = 60 * time.Second
 
 // voteReviewer decides on the leader which hosts have a vote, during one leadership. Its rules:
 //
-//   - If there are fewer voters than Config.Voters, a live host that has caught up gets a vote. Its log moves to disk before (log_to_disk.go).
-//   - If a voter is gone (gossip does not find it and it has no session) for goneAfter, such a host takes over its vote. The voter stays a
-//     member, and follows the log again when it comes back.
-//   - Hosts with the wish VotePrefer come first, then those in zones with few voters. If a host should rather have a vote than a voter has, it
-//     takes its vote over.
+//   - If there are fewer voters than Config.Voters, a live host that has caught up gets a vote. Its
+//     log moves to disk before (log_to_disk.go).
+//   - If a voter is gone (gossip does not find it and it has no session) for goneAfter, such a host
+//     takes over its vote. The voter stays a member, and follows the log again when it comes back.
+//   - Hosts with the wish VotePrefer come first, then those in zones with few voters. If a host
+//     should rather have a vote than a voter has, it takes its vote over.
 //   - A host with the wish VoteNever has a vote only while no other can have it.
-//   - If there are too many voters (the setting was lowered, or a replaced one came back), one loses its vote, an absent one first.
-//   - If a host is in raft's configuration but was not on the list for goneAfter, it was removed: the leader that removed it did not
-//     finish, and this host does not know of the removal because it began with a later snapshot. It is taken out of the configuration.
+//   - If there are too many voters (the setting was lowered, or a replaced one came back), one
+//     loses its vote, an absent one first.
+//   - If a host is in raft's configuration but was not on the list for goneAfter, it was removed:
+//     the leader that removed it did not finish, and this host does not know of the removal because
+//     it began with a later snapshot. It is taken out of the configuration.
 //   - If no vote changes, the spares are reviewed (spares.go).
 type voteReviewer struct {
 	membership *membership
@@ -42,7 +45,8 @@ type voteReviewer struct {
 // meet the condition at present.
 type conditionTimes map[raft.ServerID]time.Time
 
-// lasts notes whether a host meets the condition, and reports whether it has met it for the given time.
+// lasts notes whether a host meets the condition, and reports whether it has met it for the given
+// time.
 func (s conditionTimes) lasts(id raft.ServerID, met bool, period time.Duration) bool {
 	if !met {
 		delete(s, id)
@@ -54,7 +58,8 @@ func (s conditionTimes) lasts(id raft.ServerID, met bool, period time.Duration) 
 	return time.Since(s[id]) >= period
 }
 
-// review makes the next change, if one is due. It reports whether to review again soon, even without news.
+// review makes the next change, if one is due. It reports whether to review again soon, even
+// without news.
 func (v *voteReviewer) review() (again bool) {
 	m := v.membership
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
@@ -62,7 +67,8 @@ func (v *voteReviewer) review() (again bool) {
 	servers := m.roster.book.Configured()
 	for _, s := range servers {
 		_, listed := m.replica.view().Host(string(s.ID))
-		listed = listed || string(s.ID) == m.id() // the host that creates a cluster is its first member, and on the list after that
+		// the host that creates a cluster is its first member, and on the list after that
+		listed = listed || string(s.ID) == m.id()
 		if v.unlisted.lasts(s.ID, !listed, m.config.goneAfter) || m.isRemoved(string(s.ID)) {
 			v.report("cannot take a removed host out of the configuration", m.removeFromRaft(ctx, s.ID))
 			return true
@@ -140,7 +146,8 @@ func (c *census) listMemberFacts(servers []raft.Server) (list []memberFacts) {
 	return list
 }
 
-// report logs an error only once changes have failed for reportAfter. It is ordinary that a host has yet to catch up.
+// report logs an error only once changes have failed for reportAfter. It is ordinary that a host
+// has yet to catch up.
 func (v *voteReviewer) report(msg string, err error) {
 	switch {
 	case err == nil:

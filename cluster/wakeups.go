@@ -5,13 +5,16 @@ import "github.com/hashicorp/raft"
 // wakeups are the channels by which any part wakes the goroutine of another one, without knowing
 // that part. Each has the capacity 1.
 type wakeups struct {
-	linkChanged     chan raft.Observation // for linkToLeaders: there is another leader, or this host may need a relay
-	peersChanged    chan struct{}         // for announce: gossip or the list of hosts changed
-	reviewMembers   chan struct{}         // for watchMembers: the members or their sessions changed
-	reannounce      chan struct{}         // for announce: the leader may not know this host as it is
-	checkLeader     chan struct{}         // for watchLeader: the leader may be gone
-	sessionEnded    chan struct{}         // for stayForQuorum
-	programsChanged chan struct{}         // for watchFormatLevel: a member may run another program, or the level rose
+	// for linkToLeaders: there is another leader, or this host may need a relay
+	linkChanged   chan raft.Observation
+	peersChanged  chan struct{} // for announce: gossip or the list of hosts changed
+	reviewMembers chan struct{} // for watchMembers: the members or their sessions changed
+	// for announce: the leader may not know this host as it is
+	reannounce   chan struct{}
+	checkLeader  chan struct{} // for watchLeader: the leader may be gone
+	sessionEnded chan struct{} // for stayForQuorum
+	// for watchFormatLevel: a member may run another program, or the level rose
+	programsChanged chan struct{}
 }
 
 func newWakeups() wakeups {

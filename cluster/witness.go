@@ -9,11 +9,12 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/gossip"
 )
 
-// A witness is a voter on a small machine that serves no programs. It must be able to lead, since it
-// may be the only living voter that has all committed entries. It hands the leadership on as soon as
-// another voter has them too.
+// A witness is a voter on a small machine that serves no programs. It must be able to lead, since
+// it may be the only living voter that has all committed entries. It hands the leadership on as
+// soon as another voter has them too.
 
-// yieldAsWitness makes a voter that is no witness the leader. It returns when the leadership is over.
+// yieldAsWitness makes a voter that is no witness the leader. It returns when the leadership is
+// over.
 func (k *leadershipKeeper) yieldAsWitness(l *leadership) {
 	for {
 		select {

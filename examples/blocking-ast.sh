@@ -1,6 +1,7 @@
 #!/bin/sh
-# The blocking AST: a program holds a lock as long as nobody else needs it. When another request waits, lockfs run sends the
-# program a signal. The program finishes the current item and releases the lock.
+# The blocking AST: a program holds a lock as long as nobody else needs it. When another request
+# waits, lockfs run sends the program a signal. The program finishes the current item and releases
+# the lock.
 set -eu
 cd "${LOCKS:-/locks}"
 

@@ -1,8 +1,8 @@
 #!/bin/sh
-# A cache with consistent copies, as OpenVMS programs build it. Every host keeps a copy of a value under a shared lock
-# (PR) and reads the copy without asking another host. To change the value, a program requests EX. The blocking AST
-# tells the other hosts to release their locks. When they hold the lock again, the number of commits (the generation)
-# shows whether the value has changed.
+# A cache with consistent copies, as OpenVMS programs build it. Every host keeps a copy of a value
+# under a shared lock (PR) and reads the copy without asking another host. To change the value, a
+# program requests EX. The blocking AST tells the other hosts to release their locks. When they hold
+# the lock again, the number of commits (the generation) shows whether the value has changed.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts of three hosts; to try it, one host is enough
 work=$(mktemp -d)

@@ -1,6 +1,7 @@
 #!/bin/sh
-# A configuration file that programs on all hosts watch with inotify, like any other file. One host writes it as a
-# whole. A moment later it is the same on all hosts, and no program ever reads a part of it.
+# A configuration file that programs on all hosts watch with inotify, like any other file. One host
+# writes it as a whole. A moment later it is the same on all hosts, and no program ever reads a part
+# of it.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts of three hosts; to try it, one host is enough
 work=$(mktemp -d)

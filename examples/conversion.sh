@@ -1,6 +1,6 @@
 #!/bin/sh
-# Conversion: a descriptor changes the mode of its lock without releasing it. A conversion to a weaker mode is granted
-# at once. One to a stronger mode waits, ahead of all new requests.
+# Conversion: a descriptor changes the mode of its lock without releasing it. A conversion to a
+# weaker mode is granted at once. One to a stronger mode waits, ahead of all new requests.
 set -eu
 cd "${LOCKS:-/locks}"
 

@@ -1,7 +1,7 @@
 #!/bin/sh
-# A cron job that every host starts and one host does. While it runs, the others fail at once (-n, exit 1). A host that
-# starts it later, because its clock is behind, reads in the value that today's job is done. Any program can read there
-# when the job last ran.
+# A cron job that every host starts and one host does. While it runs, the others fail at once (-n,
+# exit 1). A host that starts it later, because its clock is behind, reads in the value that today's
+# job is done. Any program can read there when the job last ran.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts of three hosts; to try it, one host is enough
 work=$(mktemp -d)

@@ -1,8 +1,8 @@
 #!/bin/sh
-# A deadlock between two hosts, and how to resolve it. One job locks x and then y, the other y and then x, so each waits
-# for the other. lockfs finds the deadlock within a second and ends the younger wait with EDEADLK (flock and lockfs run
-# exit with 65). That job must release all its locks and start again. Better avoid deadlocks: take locks in the same
-# order everywhere.
+# A deadlock between two hosts, and how to resolve it. One job locks x and then y, the other y and
+# then x, so each waits for the other. lockfs finds the deadlock within a second and ends the
+# younger wait with EDEADLK (flock and lockfs run exit with 65). That job must release all its locks
+# and start again. Better avoid deadlocks: take locks in the same order everywhere.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a}                      # mounts of two hosts; to try it, one host is enough
 work=$(mktemp -d)

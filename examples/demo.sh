@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
-# make demo: shows lockfs step by step, prints every command and checks its output. It starts three hosts on this
-# machine, each with a daemon, a loopback address and a mount in a temporary directory of the checkout. It needs no
-# input, removes everything at the end, and fails if a step has an unexpected result.
+# make demo: shows lockfs step by step, prints every command and checks its output. It starts three
+# hosts on this machine, each with a daemon, a loopback address and a mount in a temporary directory
+# of the checkout. It needs no input, removes everything at the end, and fails if a step has an
+# unexpected result.
 #
-# Three shells A, B and C run on the hosts a, b and c: bash processes that get one command at a time.
+# Three shells A, B and C run on the hosts a, b and c: bash processes that get one command at a
+# time.
 #
 #   A 'command'          runs a command in A to its end, and prints its output
 #   starts A 'command'   starts a command in A without waiting for it

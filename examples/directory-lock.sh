@@ -1,6 +1,6 @@
 #!/bin/sh
-# A directory is a resource too: DIR/.lock is its lock file. EX on it excludes all locks below the directory. A lock
-# below the directory implies an intent on it, which need not be requested.
+# A directory is a resource too: DIR/.lock is its lock file. EX on it excludes all locks below the
+# directory. A lock below the directory implies an intent on it, which need not be requested.
 set -eu
 cd "${LOCKS:-/locks}"
 

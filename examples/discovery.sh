@@ -1,7 +1,8 @@
 #!/bin/sh
-# Service discovery: every service holds the lock of its own file in a directory, with its address as the value. The
-# directory is ephemeral, so a file is removed with its last lock: when the service ends, is killed, or its host fails.
-# Clients list the directory, read the addresses, and watch for changes.
+# Service discovery: every service holds the lock of its own file in a directory, with its address
+# as the value. The directory is ephemeral, so a file is removed with its last lock: when the
+# service ends, is killed, or its host fails. Clients list the directory, read the addresses, and
+# watch for changes.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts of three hosts; to try it, one host is enough
 work=$(mktemp -d)

@@ -1,6 +1,7 @@
 #!/bin/sh
-# Fencing: the token of a lock grows with every grant. A third party (here a file outside the mount) refuses requests
-# whose token is lower than the highest it has seen. So a holder that lost the lock without noticing does no harm.
+# Fencing: the token of a lock grows with every grant. A third party (here a file outside the mount)
+# refuses requests whose token is lower than the highest it has seen. So a holder that lost the lock
+# without noticing does no harm.
 set -eu
 cd "${LOCKS:-/locks}"
 store=$(mktemp); echo 0 >"$store"

@@ -1,7 +1,8 @@
 #!/bin/sh
-# Leader election: the holder of the lock `leader` leads, and the value of the lock is the leader's address. The
-# candidates, one on each host, wait in the queue. When the leader dies, the next candidate leads at once. Followers
-# read the value, and inotify reports every change to them, on all hosts.
+# Leader election: the holder of the lock `leader` leads, and the value of the lock is the leader's
+# address. The candidates, one on each host, wait in the queue. When the leader dies, the next
+# candidate leads at once. Followers read the value, and inotify reports every change to them, on
+# all hosts.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts of three hosts; to try it, one host is enough
 work=$(mktemp -d)

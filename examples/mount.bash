@@ -1,4 +1,5 @@
-# Hosts for run.sh and demo.sh, with their data and mounts in a temporary directory of the checkout. To be sourced by bash.
+# Hosts for run.sh and demo.sh, with their data and mounts in a temporary directory of the checkout.
+# To be sourced by bash.
 #
 #   lockfs_up [N]         builds lockfs, unless LOCKFS_BIN names a binary, and starts N hosts (default 1) named a, b, c. Sets LOCKS, the
 #                         mount of a, and lockfs_dir, where HOST/locks is the mount of HOST. Adds lockfs to PATH.

@@ -1,6 +1,7 @@
 #!/bin/sh
-# A migration that fails half way must keep others out until it is repaired, also if its host fails. So its lock is
-# persistent, and the command releases it only after success. Another host adopts the lock and completes the work.
+# A migration that fails half way must keep others out until it is repaired, also if its host fails.
+# So its lock is persistent, and the command releases it only after success. Another host adopts the
+# lock and completes the work.
 set -eu
 a=${LOCKS:-/locks}
 b=${LOCKS2:-$a}

@@ -1,7 +1,8 @@
 #!/bin/sh
-# A rolling restart: every host restarts its servers as soon as it is told to, all at once, and lockfs lets only two run
-# the restart at a time, on all hosts together. A restart holds its slot until the server works again. If a host dies
-# during a restart, its slot is free when its session ends.
+# A rolling restart: every host restarts its servers as soon as it is told to, all at once, and
+# lockfs lets only two run the restart at a time, on all hosts together. A restart holds its slot
+# until the server works again. If a host dies during a restart, its slot is free when its session
+# ends.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts of three hosts; to try it, one host is enough
 work=$(mktemp -d)

@@ -1,6 +1,7 @@
 #!/bin/sh
-# A host and a port belong together. Two operators change both, from what they have read: one succeeds, and the other
-# is told to read again. No reader sees the host of one with the port of the other.
+# A host and a port belong together. Two operators change both, from what they have read: one
+# succeeds, and the other is told to read again. No reader sees the host of one with the port of the
+# other.
 set -eu
 a=${LOCKS:-/locks}
 b=${LOCKS2:-$a}

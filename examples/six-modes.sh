@@ -1,6 +1,7 @@
 #!/bin/sh
-# The six lock modes. Opening NAME@MODE locks NAME in that mode; lockfs run -m MODE does so for a command. CR
-# (concurrent read) is compatible with CW (concurrent write). PR excludes writers. EX excludes all modes but NL.
+# The six lock modes. Opening NAME@MODE locks NAME in that mode; lockfs run -m MODE does so for a
+# command. CR (concurrent read) is compatible with CW (concurrent write). PR excludes writers. EX
+# excludes all modes but NL.
 set -eu
 cd "${LOCKS:-/locks}"
 

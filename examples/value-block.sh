@@ -1,6 +1,7 @@
 #!/bin/sh
-# The value block: data that a lock protects can be stored in the lock itself, up to 256 KiB. A reader on any host sees
-# the old value or the new one, never a mixture, and does not wait for the lock.
+# The value block: data that a lock protects can be stored in the lock itself, up to 256 KiB. A
+# reader on any host sees the old value or the new one, never a mixture, and does not wait for the
+# lock.
 set -eu
 cd "${LOCKS:-/locks}"
 
@@ -16,7 +17,8 @@ value=$(cat orders)
 echo "value: $value, commit number $(getfattr --only-values -n user.lockfs.generation orders)"
 test "$value" = v42
 
-# A writer that is killed before it closes the file commits nothing. The value is marked invalid until the next commit.
+# A writer that is killed before it closes the file commits nothing. The value is marked invalid
+# until the next commit.
 perl -e 'open F, "+<", "orders"; syswrite F, "half"; kill KILL => $$' || true
 echo "after a killed writer: $(cat orders), valid $(getfattr --only-values -n user.lockfs.valid orders)"
 test "$(cat orders)" = v42

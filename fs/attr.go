@@ -18,14 +18,17 @@ import (
 )
 
 const (
-	// oneLink is the link count of a node with one name. For a directory it means that subdirectories are not counted, which find(1) understands.
+	// oneLink is the link count of a node with one name. For a directory it means that
+	// subdirectories are not counted, which find(1) understands.
 	oneLink = 1
 
-	// maxValid bounds the time for which the kernel may keep names and attributes, however long the lease is.
+	// maxValid bounds the time for which the kernel may keep names and attributes, however long the
+	// lease is.
 	maxValid = time.Minute
 )
 
-// validFor returns for how long the kernel may keep the names and attributes of a reply: at most for the rest of the lease.
+// validFor returns for how long the kernel may keep the names and attributes of a reply: at most
+// for the rest of the lease.
 func (f *FS) validFor() time.Duration {
 	valid := min(max(f.host.LeaseLeft(), 0), maxValid)
 	if f.invalidations != nil {
@@ -37,10 +40,11 @@ func (f *FS) validFor() time.Duration {
 	return valid
 }
 
-// fillAttr writes the attributes of a node: those of the .lock file if the node id is that of a directory's .lock file.
+// fillAttr writes the attributes of a node: those of the .lock file if the node id is that of a
+// directory's .lock file.
 //
-// The ctime grows with each change (state.Node), so a program that finds it unchanged still has the value. After the end of the lease it
-// is 0, which matches no copy.
+// The ctime grows with each change (state.Node), so a program that finds it unchanged still has the
+// value. After the end of the lease it is 0, which matches no copy.
 func (f *FS) fillAttr(a *fuse.Attr, node uint64, n *state.Node) {
 	*a = fuse.Attr{
 		Ino:     node,
@@ -80,7 +84,8 @@ func splitTime(ns int64) (sec uint64, nsec uint32) {
 	return uint64(s), uint32(rest)
 }
 
-// fillAliasAttr writes the attributes of an alias: those of its file, with the permissions for what the alias asks for.
+// fillAliasAttr writes the attributes of an alias: those of its file, with the permissions for what
+// the alias asks for.
 func (f *FS) fillAliasAttr(a *fuse.Attr, id uint64, al aliasNode, n *state.Node) {
 	f.fillAttr(a, al.node|lockBitOf(n), n)
 	a.Ino = id
@@ -90,7 +95,8 @@ func (f *FS) fillAliasAttr(a *fuse.Attr, id uint64, al aliasNode, n *state.Node)
 	}
 }
 
-// lockBitOf returns the bit that makes a directory's node id that of its .lock file. For a file it is 0.
+// lockBitOf returns the bit that makes a directory's node id that of its .lock file. For a file it
+// is 0.
 func lockBitOf(n *state.Node) uint64 {
 	if n.Dir {
 		return nodeid.LockFileBit
@@ -98,7 +104,8 @@ func lockBitOf(n *state.Node) uint64 {
 	return 0
 }
 
-// GetAttr answers stat(2). The kernel must not keep the size of an uncommitted value, since that value may be dropped.
+// GetAttr answers stat(2). The kernel must not keep the size of an uncommitted value, since that
+// value may be dropped.
 func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if nodeid.IsControl(in.NodeId) {
 		return f.control.GetAttr(in.NodeId, out)
@@ -138,7 +145,8 @@ func (f *FS) getAliasAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	return fuse.OK
 }
 
-// SetAttr changes the mode, owner and times and, through a handle, the size. The kernel has checked the caller's permissions.
+// SetAttr changes the mode, owner and times and, through a handle, the size. The kernel has checked
+// the caller's permissions.
 func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if nodeid.IsControl(in.NodeId) {
 		return fuse.EPERM
@@ -169,7 +177,8 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 		op.ByWriter = setsTimes && f.openNodes.HasWriter(op.Ino) && f.host.View().HasSetAttrByWriter()
 		c := f.call(&in.InHeader, nil)
 		if nodeid.IsLockFile(node) {
-			c.Origin = nil // the attributes of the directory change too, and the kernel does not know that
+			// the attributes of the directory change too, and the kernel does not know that
+			c.Origin = nil
 		}
 		err := f.retryAsKeeper(c, op.Ino, func() error {
 			_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetAttr{SetAttr: op}})
@@ -241,8 +250,8 @@ func setAttrCommand(in *fuse.SetAttrIn, ino uint64) *statepb.SetAttr {
 	return op
 }
 
-// toNanoseconds returns a time in nanoseconds since the epoch. Like other file systems it returns the nearest possible time for one outside
-// the range, which reaches from 1677 to 2262.
+// toNanoseconds returns a time in nanoseconds since the epoch. Like other file systems it returns
+// the nearest possible time for one outside the range, which reaches from 1677 to 2262.
 func toNanoseconds(t time.Time) int64 {
 	switch first, last := time.Unix(0, math.MinInt64), time.Unix(0, math.MaxInt64); {
 	case t.Before(first):

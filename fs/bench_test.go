@@ -33,7 +33,8 @@ func BenchmarkOpenClose(b *testing.B) {
 	}
 }
 
-// firstLocks returns a function that makes the five requests of a lock on a new file. The log is in memory and has one host.
+// firstLocks returns a function that makes the five requests of a lock on a new file. The log is in
+// memory and has one host.
 func firstLocks(r *rig) func() {
 	files := 0
 	return func() {
@@ -60,7 +61,8 @@ func TestFirstLockAllocatesLittle(t *testing.T) {
 	const limit = 70 // with room for what the host does in the background
 	once := firstLocks(newRig(t))
 	n := testing.AllocsPerRun(50, once)
-	for range 40 { // the least counts: on a slow machine some rounds include the release of earlier locks
+	// the least counts: on a slow machine some rounds include the release of earlier locks
+	for range 40 {
 		n = min(n, testing.AllocsPerRun(50, once))
 	}
 	if n > limit {

@@ -60,21 +60,22 @@ func (w *handleWork) size() int {
 	return bytes
 }
 
-// chargeWork charges the user after the handle's work has grown. After ENOMEM the caller must drop what it has
-// added, and call updateWorkCharge. The caller holds mu.
+// chargeWork charges the user after the handle's work has grown. After ENOMEM the caller must drop
+// what it has added, and call updateWorkCharge. The caller holds mu.
 func (h *handle) chargeWork() syscall.Errno {
 	return errno(h.fs.host.Memory().TrySet(&h.work.charge, h.work.size()), forTree)
 }
 
-// updateWorkCharge corrects the charge after any other change of the handle's work. It cannot fail. The caller holds mu.
+// updateWorkCharge corrects the charge after any other change of the handle's work. It cannot fail.
+// The caller holds mu.
 func (h *handle) updateWorkCharge() {
 	if h.work != nil {
 		h.fs.host.Memory().Set(&h.work.charge, h.work.size())
 	}
 }
 
-// chargeDraft charges the user after a write to the draft, and returns the errno of that write. If the
-// user gets no memory, the draft fails instead. The caller holds mu.
+// chargeDraft charges the user after a write to the draft, and returns the errno of that write. If
+// the user gets no memory, the draft fails instead. The caller holds mu.
 func (h *handle) chargeDraft(errno syscall.Errno) syscall.Errno {
 	if refusal := h.chargeWork(); refusal != 0 {
 		errno = h.work.draft.Fail(refusal)

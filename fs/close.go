@@ -13,12 +13,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Each close(2) of a descriptor, a duplicate or an inherited descriptor sends FLUSH and waits for it. The last close then sends RELEASE and
-// does not wait for it. So this is the way of `echo v > file` in a shell: OPEN, FLUSH (the shell closes a duplicate, before anything is
+// Each close(2) of a descriptor, a duplicate or an inherited descriptor sends FLUSH and waits for
+// it. The last close then sends RELEASE and does not wait for it. So this is the way of
+// `echo v > file` in a shell: OPEN, FLUSH (the shell closes a duplicate, before anything is
 // written), WRITE, FLUSH, which commits the value, and RELEASE, which releases the lock.
 
-// Flush answers the close of a descriptor by one process. It commits the draft if this process has written since the last commit, and ends
-// the process's fcntl(2) locks on the file.
+// Flush answers the close of a descriptor by one process. It commits the draft if this process has
+// written since the last commit, and ends the process's fcntl(2) locks on the file.
 func (f *FS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	h, ok := f.handles.get(in.Fh).(*handle)
 	if !ok {
@@ -39,7 +40,8 @@ func (f *FS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	return h.flush(f.call(&in.InHeader, cancel), in.LockOwner)
 }
 
-// needsFlush reports whether a FLUSH may have anything to do: there is a draft, or a lock whose holder's death makes the value invalid.
+// needsFlush reports whether a FLUSH may have anything to do: there is a draft, or a lock whose
+// holder's death makes the value invalid.
 func (h *handle) needsFlush() bool {
 	if h.lock.Mode().Writes() {
 		return true
@@ -72,11 +74,13 @@ func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
 	return fuse.Status(errno)
 }
 
-// invalidateIfUnsure marks the value invalid that was committed at the close by a process in another PID namespace. Such a process may have
-// closed the file itself, or it was killed between two writes and the kernel closed the file: nothing tells the two apart.
+// invalidateIfUnsure marks the value invalid that was committed at the close by a process in
+// another PID namespace. Such a process may have closed the file itself, or it was killed between
+// two writes and the kernel closed the file: nothing tells the two apart.
 //
-// Where an invalid value reads as empty, this would drop everything that such processes write. So there it happens only after an INTERRUPT.
-// The kernel sends one at once if the process has a signal pending, as after SIGKILL, SIGTERM or SIGINT.
+// Where an invalid value reads as empty, this would drop everything that such processes write. So
+// there it happens only after an INTERRUPT. The kernel sends one at once if the process has a
+// signal pending, as after SIGKILL, SIGTERM or SIGINT.
 func (h *handle) invalidateIfUnsure(c *lockd.Call) {
 	if h.fs.rules.fixedSize != 0 {
 		select {
@@ -88,8 +92,9 @@ func (h *handle) invalidateIfUnsure(c *lockd.Call) {
 	h.markValueInvalid(c)
 }
 
-// flushKilled answers the FLUSH of a process that was killed by a signal. It commits nothing. If the process opened the descriptor or wrote
-// through it, and the lock is PW or EX, the value becomes invalid.
+// flushKilled answers the FLUSH of a process that was killed by a signal. It commits nothing. If
+// the process opened the descriptor or wrote through it, and the lock is PW or EX, the value
+// becomes invalid.
 func (h *handle) flushKilled(c *lockd.Call, wrote bool) fuse.Status {
 	killed := process.Tgid(c.PID)
 	h.mu.Lock()
@@ -128,8 +133,9 @@ func (h *handle) invalidateUnlessPersistent(c *lockd.Call) {
 // Release answers the last close of a descriptor. It must not wait.
 func (f *FS) Release(_ <-chan struct{}, in *fuse.ReleaseIn) { f.closeFile(f.handles.remove(in.Fh)) }
 
-// close ends the handle: it commits what is left of the draft and releases the lock. A commit continues in a goroutine after close has
-// returned, and later requests for the file wait for it. So does the invalidation of ioc.IvClose.
+// close ends the handle: it commits what is left of the draft and releases the lock. A commit
+// continues in a goroutine after close has returned, and later requests for the file wait for it.
+// So does the invalidation of ioc.IvClose.
 func (h *handle) close() {
 	h.mu.Lock()
 	_, uncommitted := h.work.uncommittedValue()

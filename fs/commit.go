@@ -11,19 +11,20 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file commits values. A draft commits as a whole: at a FLUSH or RELEASE (close.go), at an FSYNC, before a conversion to a mode that
-// does not permit writing (lock_request.go), and when ioctl(2) sets a value. In a mount view without drafts each write commits at once.
+// This file commits values. A draft commits as a whole: at a FLUSH or RELEASE (close.go), at an
+// FSYNC, before a conversion to a mode that does not permit writing (lock_request.go), and when
+// ioctl(2) sets a value. In a mount view without drafts each write commits at once.
 
-// commit commits the draft, if there is one, and waits for the answer. A draft that has failed returns its error and stays, and a commit
-// that fails makes the draft fail.
+// commit commits the draft, if there is one, and waits for the answer. A draft that has failed
+// returns its error and stays, and a commit that fails makes the draft fail.
 func (h *handle) commit(c *lockd.Call) syscall.Errno {
 	done, errno := h.commitExclusively(c)
 	done()
 	return errno
 }
 
-// commitExclusively is a commit after which the handle neither writes nor commits until the caller calls done. In between the caller can
-// change the lock to a mode that does not permit writing.
+// commitExclusively is a commit after which the handle neither writes nor commits until the caller
+// calls done. In between the caller can change the lock to a mode that does not permit writing.
 func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Errno) {
 	h.lockAfterCommit(c)
 	defer h.mu.Unlock()
@@ -60,7 +61,8 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 	return done, 0
 }
 
-// lockAfterCommit locks mu once no commit is in progress. It cannot be interrupted, but a commit ends within the timeout for operations.
+// lockAfterCommit locks mu once no commit is in progress. It cannot be interrupted, but a commit
+// ends within the timeout for operations.
 func (h *handle) lockAfterCommit(c *lockd.Call) {
 	for {
 		h.mu.Lock()
@@ -82,8 +84,8 @@ func commitErrno(err error) syscall.Errno {
 	return syscall.EIO
 }
 
-// Fsync commits the draft, whichever process wrote it. If the lock is lost it returns an error even without a draft, because the caller
-// must not conclude that all is well.
+// Fsync commits the draft, whichever process wrote it. If the lock is lost it returns an error even
+// without a draft, because the caller must not conclude that all is well.
 func (f *FS) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	h, ok := f.handles.get(in.Fh).(*handle)
 	if !ok {
@@ -110,7 +112,8 @@ func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 		h.mu.Unlock()
 		return syscall.ESTALE
 	}
-	if mode := h.lock.Mode(); mode != queue.None && !mode.Writes() { // another thread has converted the lock since the check
+	// another thread has converted the lock since the check
+	if mode := h.lock.Mode(); mode != queue.None && !mode.Writes() {
 		h.mu.Unlock()
 		return syscall.EACCES
 	}
@@ -119,8 +122,8 @@ func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 	return h.commit(c)
 }
 
-// commitAtOnce commits a change to the newest value, without a draft. If the program holds a flock(2) or byte-range locks, the change is
-// valid only in the session of these.
+// commitAtOnce commits a change to the newest value, without a draft. If the program holds a
+// flock(2) or byte-range locks, the change is valid only in the session of these.
 func (h *handle) commitAtOnce(c *lockd.Call, owner uint64, commit *statepb.Commit) error {
 	commit.Ino, commit.Posix = h.ino, true
 	return h.fs.retryAsKeeper(c, h.ino, func() error {
@@ -130,7 +133,8 @@ func (h *handle) commitAtOnce(c *lockd.Call, owner uint64, commit *statepb.Commi
 			return err
 		case h.lock.Mode() != queue.None:
 			_, err = h.fs.host.Commit(c, &h.lock, commit)
-		case h.lock.Err() != nil: // the lock has no mode because it was lost since the caller's check
+		case h.lock.Err() != nil:
+			// the lock has no mode because it was lost since the caller's check
 			err = lockd.ErrLost
 		default:
 			err = h.fs.host.CommitInSession(c, session, commit)

@@ -101,8 +101,8 @@ func TestFailedCommit(t *testing.T) {
 	r.wantValue(node, "")
 }
 
-// TestUnmountDropsDraft ends the connection while a file is open for writing. Neither uncommitted writes nor an open with O_TRUNC change
-// the value.
+// TestUnmountDropsDraft ends the connection while a file is open for writing. Neither uncommitted
+// writes nor an open with O_TRUNC change the value.
 func TestUnmountDropsDraft(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")
@@ -121,8 +121,9 @@ func TestUnmountDropsDraft(t *testing.T) {
 	}
 }
 
-// TestWriteWhileConverted writes without a pause while the lock is converted to a mode that does not permit writing. Writes after the
-// conversion's commit are refused. They are not committed under the next holder's lock.
+// TestWriteWhileConverted writes without a pause while the lock is converted to a mode that does
+// not permit writing. Writes after the conversion's commit are refused. They are not committed
+// under the next holder's lock.
 func TestWriteWhileConverted(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")

@@ -20,8 +20,8 @@ type Fact = controldir.Fact
 // HostFacts are the contents of .lockfs/hosts/NAME: facts on one host of the cluster.
 type HostFacts = controldir.HostFacts
 
-// HiddenDirName is the name below .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock that stands for a
-// directory DIR/.lock of the tree.
+// HiddenDirName is the name below .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock that stands
+// for a directory DIR/.lock of the tree.
 const HiddenDirName = controldir.HiddenDirName
 
 // newControlDir returns .lockfs of the mount.

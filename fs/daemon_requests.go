@@ -12,21 +12,26 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
 
-// dispatcher is the file system that the loop of a mount sees. It passes requests of the daemon's own threads to daemonFS, and all others
-// to FS.
+// dispatcher is the file system that the loop of a mount sees. It passes requests of the daemon's
+// own threads to daemonFS, and all others to FS.
 //
-// The daemon makes system calls in its own mount where only a call has an effect on the kernel: to raise an inotify event (package
-// inotify), or to correct the size of a file (kernel_size.go). Their requests propose nothing to the log and never wait. They must not
-// disturb other processes that use the same names and nodes at that moment. So a call never removes, moves or replaces a node that
-// another process uses:
+// The daemon makes system calls in its own mount where only a call has an effect on the kernel: to
+// raise an inotify event (package inotify), or to correct the size of a file (kernel_size.go).
+// Their requests propose nothing to the log and never wait. They must not disturb other processes
+// that use the same names and nodes at that moment. So a call never removes, moves or replaces a
+// node that another process uses:
 //
-//   - A name that a call makes, removes or moves leads to a staged node. That is a new node each time, and only this call gets it.
-//     Only a cached directory is moved itself, to the name that it has got in the log.
-//   - A removed node is ended by its number, in a directory that shows such names to the daemon's threads only.
-//   - Everything else, such as the way to a directory, looks the same to the calls as to other processes.
+//   - A name that a call makes, removes or moves leads to a staged node. That is a new node each
+//     time, and only this call gets it. Only a cached directory is moved itself, to the name that
+//     it has got in the log.
+//   - A removed node is ended by its number, in a directory that shows such names to the daemon's
+//     threads only.
+//   - Everything else, such as the way to a directory, looks the same to the calls as to other
+//     processes.
 //
-// A request contains the directory and the name, but not the node that the kernel has there. So it is permitted only if the kernel has
-// looked up the name in the same call, under the lock of the directory, and got the staged node.
+// A request contains the directory and the name, but not the node that the kernel has there. So it
+// is permitted only if the kernel has looked up the name in the same call, under the lock of the
+// directory, and got the staged node.
 type dispatcher struct {
 	*FS
 	daemon daemonFS
@@ -52,8 +57,9 @@ func (f *FS) newStaged(dir bool) uint64 {
 
 func isStaged(node uint64) bool { return node&^(1<<60-1) == stagedBit }
 
-// pathByNumber returns a path below the root by which the daemon's own threads reach a node, whatever its name is. It does not work for
-// existing directories, since the kernel knows a directory by one name only.
+// pathByNumber returns a path below the root by which the daemon's own threads reach a node,
+// whatever its name is. It does not work for existing directories, since the kernel knows a
+// directory by one name only.
 func pathByNumber(node uint64) string { return controlName + "/" + strconv.FormatUint(node, 16) }
 
 // unwatchedName is a name in .lockfs for the raiser's thread alone. A move from or to it shows only
@@ -164,7 +170,8 @@ func (d dispatcher) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Open
 	return d.FS.Open(cancel, in, out)
 }
 
-// statusOfPermission answers a request that returns no data. After EBUSY the kernel changes nothing in its caches.
+// statusOfPermission answers a request that returns no data. After EBUSY the kernel changes nothing
+// in its caches.
 func statusOfPermission(ok bool) fuse.Status {
 	if !ok {
 		return fuse.EBUSY
@@ -197,14 +204,16 @@ func (d daemonFS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse
 		return fuse.ENOENT
 	}
 	d.fillEntry(out, node, n)
-	out.SetAttrTimeout(0) // see entryAttrTime: a program that has not asked must not get old attributes
+	// see entryAttrTime: a program that has not asked must not get old attributes
+	out.SetAttrTimeout(0)
 	if isEphemeral(view, n) {
 		out.SetEntryTimeout(0)
 	}
 	return fuse.OK
 }
 
-// lookupNumber finds a node by its number: an existing file or alias, or a removed node that the call in progress is about.
+// lookupNumber finds a node by its number: an existing file or alias, or a removed node that the
+// call in progress is about.
 func (d daemonFS) lookupNumber(name string, out *fuse.EntryOut) fuse.Status {
 	node, err := strconv.ParseUint(name, 16, 64)
 	if err != nil || nodeid.IsControl(node) {
@@ -220,7 +229,8 @@ func (d daemonFS) lookupNumber(name string, out *fuse.EntryOut) fuse.Status {
 	return fuse.OK
 }
 
-// attr fills in the attributes of an existing or removed node. It returns false if the node is not known.
+// attr fills in the attributes of an existing or removed node. It returns false if the node is not
+// known.
 func (d daemonFS) attr(node uint64, a *fuse.Attr) bool {
 	if nodeid.IsAlias(node) {
 		al, _ := d.aliases.Get(node)
@@ -243,7 +253,8 @@ func (d daemonFS) attr(node uint64, a *fuse.Attr) bool {
 	}
 	e, ok := d.raiser.RemovedEntry(node)
 	if fillStagedAttr(a, node, e.Dir); e.Symlink {
-		a.Mode = syscall.S_IFLNK | 0o777 // with another type the kernel would take it for another node
+		// with another type the kernel would take it for another node
+		a.Mode = syscall.S_IFLNK | 0o777
 	}
 	return ok
 }
@@ -286,8 +297,9 @@ func (d daemonFS) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.
 	return fuse.OK
 }
 
-// SetAttr changes nothing. The kernel raises the event of a change, and takes over the attributes of the reply.
-// It must not keep them: unlike those of a GETATTR, it takes them even after a later invalidation.
+// SetAttr changes nothing. The kernel raises the event of a change, and takes over the attributes
+// of the reply. It must not keep them: unlike those of a GETATTR, it takes them even after a later
+// invalidation.
 func (d daemonFS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if !d.staleSizes.isThread(in.Pid) && !d.permitsTouch(in.NodeId) {
 		return fuse.EBUSY
@@ -311,8 +323,9 @@ func (d daemonFS) moveStaged(in *fuse.RenameIn, oldName, newName string) fuse.St
 	return statusOfPermission(d.raiser.PermitsMove(from, to))
 }
 
-// makeStaged answers MKNOD and MKDIR with a staged node. The exception is a directory that other processes found before the call. The call
-// gives them the same directory under its name again, since a process may work in it.
+// makeStaged answers MKNOD and MKDIR with a staged node. The exception is a directory that other
+// processes found before the call. The call gives them the same directory under its name again,
+// since a process may work in it.
 func (d daemonFS) makeStaged(h *fuse.InHeader, name string, dir bool, out *fuse.EntryOut) fuse.Status {
 	if d.raiser == nil {
 		return fuse.EBUSY

@@ -13,10 +13,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file answers the requests for names in the view dlmfs, where each host has its own names: see dlmfs.Names.
+// This file answers the requests for names in the view dlmfs, where each host has its own names:
+// see dlmfs.Names.
 
-// acquireName gives this host a name that a program looks up, if the program may keep it. It returns false if the name is removed on this
-// host. The daemon's own calls acquire no names, since they only repeat what other hosts do.
+// acquireName gives this host a name that a program looks up, if the program may keep it. It
+// returns false if the name is removed on this host. The daemon's own calls acquire no names, since
+// they only repeat what other hosts do.
 func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 	view := f.host.View()
 	n := view.Lookup(parent, name)
@@ -30,19 +32,22 @@ func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 	return f.hostMounts.dlmfsNames.Acquire(c, n.Ino, false)
 }
 
-// mayKeepName reports whether a caller may give this host the name of a node. The lock of a name outlasts the process, as a persistent
-// lock does. So it needs write permission too, and a mount that is not read-only.
+// mayKeepName reports whether a caller may give this host the name of a node. The lock of a name
+// outlasts the process, as a persistent lock does. So it needs write permission too, and a mount
+// that is not read-only.
 func (f *FS) mayKeepName(c *lockd.Call, n *state.Node) bool {
 	v := f.rights.VisibilityOf(c)
 	return !f.options.Restrictions.ReadOnly && v.CanStat(n.Ino) && v.User.OnNode(n).Include(rights.Write)
 }
 
-// mayAcquireName reports whether the next look at a node must reach the daemon, since it may give this host the name.
+// mayAcquireName reports whether the next look at a node must reach the daemon, since it may give
+// this host the name.
 func (f *FS) mayAcquireName(view *state.View, n *state.Node) bool {
 	return f.rules.hasDomains && !f.options.Restrictions.ReadOnly && dlmfs.IsInDomain(view, n) && !f.hostMounts.dlmfsNames.Has(n.Ino)
 }
 
-// isListed reports whether a listing contains a node: in the view dlmfs only if this host has the name.
+// isListed reports whether a listing contains a node: in the view dlmfs only if this host has the
+// name.
 func (f *FS) isListed(ino uint64) bool {
 	return !f.rules.hasDomains || f.hostMounts.dlmfsNames.Has(ino)
 }
@@ -55,7 +60,8 @@ func (f *FS) generation(node uint64) uint64 {
 	return f.hostMounts.dlmfsNames.Generation(nodeid.Resource(node))
 }
 
-// makeDlmfsName makes a domain, or a lock in a domain. If the name exists on other hosts only, this host acquires it too.
+// makeDlmfsName makes a domain, or a lock in a domain. If the name exists on other hosts only, this
+// host acquires it too.
 func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool, out *fuse.EntryOut) fuse.Status {
 	if errno := f.rules.checkNewName(name, dir, h.NodeId == rootIno); errno != 0 {
 		return fuse.Status(errno)
@@ -83,7 +89,8 @@ func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool,
 	}
 }
 
-// nodeOfOtherHosts returns the node of a name that is in the tree and that this host does not have, else nil.
+// nodeOfOtherHosts returns the node of a name that is in the tree and that this host does not have,
+// else nil.
 func (f *FS) nodeOfOtherHosts(parent uint64, name string) *state.Node {
 	n := f.host.View().Lookup(parent, name)
 	if n == nil || f.hostMounts.dlmfsNames.Has(n.Ino) {
@@ -92,8 +99,8 @@ func (f *FS) nodeOfOtherHosts(parent uint64, name string) *state.Node {
 	return n
 }
 
-// removeDlmfsName removes a domain, or a lock in a domain, on this host. The node remains in the tree if other hosts have the name or use
-// the node, and if other hosts have names in the domain.
+// removeDlmfsName removes a domain, or a lock in a domain, on this host. The node remains in the
+// tree if other hosts have the name or use the node, and if other hosts have names in the domain.
 func (f *FS) removeDlmfsName(h *fuse.InHeader, name string, dir bool) fuse.Status {
 	names := f.hostMounts.dlmfsNames
 	n := f.host.View().Lookup(h.NodeId, name)
@@ -103,7 +110,8 @@ func (f *FS) removeDlmfsName(h *fuse.InHeader, name string, dir bool) fuse.Statu
 		return fuse.ENOENT
 	case dir && f.hasNamesIn(n.Ino):
 		return fuse.Status(syscall.ENOTEMPTY)
-	case names.IsInUse(n.Ino) && (!f.awaitOtherMounts(f.call(h, nil), n.Ino) || names.IsInUse(n.Ino)): // see retryBusy
+	case names.IsInUse(n.Ino) && (!f.awaitOtherMounts(f.call(h, nil), n.Ino) || names.IsInUse(n.Ino)):
+		// see retryBusy
 		return fuse.Status(syscall.EBUSY)
 	}
 	names.Remove(n.Ino)
@@ -132,7 +140,8 @@ func (f *FS) hasNamesIn(domain uint64) bool {
 	return false
 }
 
-// expireAtOtherMounts makes the kernel look a name up again at the host's other mounts of the view dlmfs.
+// expireAtOtherMounts makes the kernel look a name up again at the host's other mounts of the view
+// dlmfs.
 func (f *FS) expireAtOtherMounts(parent uint64, name string) {
 	for _, g := range f.hostMounts.all() {
 		if g != f && g.rules.hasDomains {

@@ -9,7 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// TestNameReleasedDuringLookupLeavesNoLock releases a name, as a rename through another view does, just before its lock is requested.
+// TestNameReleasedDuringLookupLeavesNoLock releases a name, as a rename through another view does,
+// just before its lock is requested.
 func TestNameReleasedDuringLookupLeavesNoLock(t *testing.T) {
 	r := newRig(t)
 	var domain fuse.EntryOut
@@ -21,7 +22,8 @@ func TestNameReleasedDuringLookupLeavesNoLock(t *testing.T) {
 	}
 }
 
-// makeDomain makes a domain of root through the view lock, with a file for each of the permissions. It is named after them, in octal.
+// makeDomain makes a domain of root through the view lock, with a file for each of the permissions.
+// It is named after them, in octal.
 func (r *rig) makeDomain(perms ...uint32) (domain uint64) {
 	var out fuse.EntryOut
 	r.wantStatus("mkdir", r.lock.Mkdir(nil, &fuse.MkdirIn{InHeader: header(rootIno, 0), Mode: 0o755}, "domain", &out), fuse.OK)

@@ -1,5 +1,6 @@
-// Package fs is the file system that lockfs mounts: a fuse.RawFileSystem over one host's lockd.Host.
-// One [FS] is one mount point, in one of three mount views. All mounts of a host show the same tree.
+// Package fs is the file system that lockfs mounts: a fuse.RawFileSystem over one host's
+// lockd.Host. One [FS] is one mount point, in one of three mount views. All mounts of a host show
+// the same tree.
 //
 //	kernel ──requests──► conn.Loop ──► FS methods ──► lockd.Host (lock, convert, commit, remove)
 //	   ▲                                  │  ▲
@@ -80,45 +81,52 @@
 // # Terms
 //
 // A node id is the kernel's number for a file or directory. A mount view is a row in a table of
-// rules ([MountView]), while a view alone is a state.View. An alias is a name that asks for something
-// of its file. A handle is an open file description. It owns at most one lock, which flock(2), the
-// ioctls and conversions change. Its draft is what it has written and not committed, and its rights
-// are the permissions of its opener, computed at the OPEN. An unlinked file is a file that was removed
-// and is still open.
+// rules ([MountView]), while a view alone is a state.View. An alias is a name that asks for
+// something of its file. A handle is an open file description. It owns at most one lock, which
+// flock(2), the ioctls and conversions change. Its draft is what it has written and not committed,
+// and its rights are the permissions of its opener, computed at the OPEN. An unlinked file is a
+// file that was removed and is still open.
 //
 // # Requests that may wait
 //
-// OPEN, GETLK, SETLKW, IOCTL, uncached READ, FLUSH, FSYNC and the operations on names may wait. Before
-// it waits, a handler parks its request, so that the loop's next reader takes over (FS.park). RELEASE
-// never waits: a goroutine finishes its commit, and later requests for the file wait for that goroutine
-// (HostMounts.unfinished). No mutex of this package is held while a request waits.
+// OPEN, GETLK, SETLKW, IOCTL, uncached READ, FLUSH, FSYNC and the operations on names may wait.
+// Before it waits, a handler parks its request, so that the loop's next reader takes over
+// (FS.park). RELEASE never waits: a goroutine finishes its commit, and later requests for the file
+// wait for that goroutine (HostMounts.unfinished). No mutex of this package is held while a request
+// waits.
 //
 // # The take-over
 //
 // A new version of the daemon goes on with the mounts of the running one, with all open files and
 // waiting requests. A handler that waits for a lock, a byte range or a notice is idle meanwhile
 // (lockd.Call.Idle). It must have changed nothing before, because the next daemon makes its request
-// again from the beginning. After such a wait it calls lockd.Call.Proceed. It must not park before it
-// has its place in the queue, or a later request may overtake it there. [Suspend] pauses the grants
-// first, so an idle request never has a lock that only this daemon knows of. New state of a handle or
-// of a mount belongs in [Handover] too.
+// again from the beginning. After such a wait it calls lockd.Call.Proceed. It must not park before
+// it has its place in the queue, or a later request may overtake it there. [Suspend] pauses the
+// grants first, so an idle request never has a lock that only this daemon knows of. New state of a
+// handle or of a mount belongs in [Handover] too.
 //
 // # Caches of the kernel
 //
-// The kernel caches names, listings and attributes, at most until the lease ends. It does not cache values. A read through the page cache
-// takes the size from the attributes and the bytes from a page, so a read during a change could return the length of one value with the
-// bytes of another. This can happen to a value of a single page too: no lock of the kernel keeps the size from changing between the two,
-// and a WRITE to another descriptor's draft or an open with O_TRUNC changes it at once. A program that reads to the end, such as cat(1),
-// would append the rest of a longer new value. So every descriptor is FOPEN_DIRECT_IO, with the one exception in sqlite_wal.go. (Memory
-// mappings use pages all the same.) A program that reads often can keep a copy of the value: as long as the ctime, which is cached, is
-// the same, so is the value (see fillAttr).
+// The kernel caches names, listings and attributes, at most until the lease ends. It does not cache
+// values. A read through the page cache takes the size from the attributes and the bytes from a
+// page, so a read during a change could return the length of one value with the bytes of another.
+// This can happen to a value of a single page too: no lock of the kernel keeps the size from
+// changing between the two, and a WRITE to another descriptor's draft or an open with O_TRUNC
+// changes it at once. A program that reads to the end, such as cat(1), would append the rest of a
+// longer new value. So every descriptor is FOPEN_DIRECT_IO, with the one exception in
+// sqlite_wal.go. (Memory mappings use pages all the same.) A program that reads often can keep a
+// copy of the value: as long as the ctime, which is cached, is the same, so is the value (see
+// fillAttr).
 //
-// A queue of invalidations tells the kernel of each change that the log brings, in order. The replies to OPEN, READ, SETLK(W) and IOCTL
-// wait, with a bound, until it has passed on all changes that this host has applied. Requests that the kernel sends under a directory's
-// lock (LOOKUP, MKNOD, MKDIR, UNLINK, RMDIR, RENAME, SETATTR) must never wait for the queue, because the queue may be waiting for that
-// lock. The same holds for FSYNCDIR. freshness.go says what they do instead.
+// A queue of invalidations tells the kernel of each change that the log brings, in order. The
+// replies to OPEN, READ, SETLK(W) and IOCTL wait, with a bound, until it has passed on all changes
+// that this host has applied. Requests that the kernel sends under a directory's lock (LOOKUP,
+// MKNOD, MKDIR, UNLINK, RMDIR, RENAME, SETATTR) must never wait for the queue, because the queue
+// may be waiting for that lock. The same holds for FSYNCDIR. freshness.go says what they do
+// instead.
 //
 // # Sizes
 //
-// The kernel keeps one size of each file and uses it without asking. kernel_size.go keeps it right for the holders of locks.
+// The kernel keeps one size of each file and uses it without asking. kernel_size.go keeps it right
+// for the holders of locks.
 package fs

@@ -54,8 +54,8 @@ func (e *emptyFiles) takeClose(ino uint64) bool {
 	return again
 }
 
-// touchEmptyFile is O_TRUNC for a file without a value, in a mount view that truncates at once. Like a
-// disk it sets the time of the last change, unless the open has just made the file.
+// touchEmptyFile is O_TRUNC for a file without a value, in a mount view that truncates at once.
+// Like a disk it sets the time of the last change, unless the open has just made the file.
 func (f *FS) touchEmptyFile(c *lockd.Call, ino uint64) syscall.Errno {
 	if f.emptyFiles.madeSlot(ino).Load() == ino {
 		return 0

@@ -6,9 +6,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// A file in an ephemeral directory is deleted with its last lock. The log does this, a moment after the close(2) or LOCK_UN that released
-// the lock. Programs on this host must not see the file after that call. So the kernel caches no names of such directories, and LOOKUP,
-// OPEN, OPENDIR and RMDIR wait for the log. On other hosts the file exists until they apply the entry, as with every change.
+// A file in an ephemeral directory is deleted with its last lock. The log does this, a moment after
+// the close(2) or LOCK_UN that released the lock. Programs on this host must not see the file after
+// that call. So the kernel caches no names of such directories, and LOOKUP, OPEN, OPENDIR and RMDIR
+// wait for the log. On other hosts the file exists until they apply the entry, as with every
+// change.
 
 // isEphemeral reports whether a node is a file that is deleted with its last lock.
 func isEphemeral(v *state.View, n *state.Node) bool {
@@ -19,8 +21,9 @@ func isEphemeral(v *state.View, n *state.Node) bool {
 	return dir != nil && dir.Ephemeral
 }
 
-// isUnlockedEphemeral reports whether a node is an ephemeral file that has no lock yet, such as one that was made in the view posix. It stays until a
-// program locks it. Every other ephemeral file is deleted whatever further locks it gets.
+// isUnlockedEphemeral reports whether a node is an ephemeral file that has no lock yet, such as one
+// that was made in the view posix. It stays until a program locks it. Every other ephemeral file is
+// deleted whatever further locks it gets.
 func isUnlockedEphemeral(v *state.View, n *state.Node) bool {
 	if !isEphemeral(v, n) {
 		return false
@@ -34,7 +37,8 @@ func isUnlockedEphemeral(v *state.View, n *state.Node) bool {
 	return true
 }
 
-// wouldDeleteReadOnly reports whether a lock through the handle would delete its file, though the mount is read-only.
+// wouldDeleteReadOnly reports whether a lock through the handle would delete its file, though the
+// mount is read-only.
 func (h *handle) wouldDeleteReadOnly() bool {
 	if !h.fs.options.Restrictions.ReadOnly {
 		return false
@@ -43,8 +47,8 @@ func (h *handle) wouldDeleteReadOnly() bool {
 	return isUnlockedEphemeral(v, v.Node(h.ino))
 }
 
-// awaitEphemeral waits until the log has decided whether a file of an ephemeral directory is deleted. With an empty name it waits for all
-// files of the directory.
+// awaitEphemeral waits until the log has decided whether a file of an ephemeral directory is
+// deleted. With an empty name it waits for all files of the directory.
 func (f *FS) awaitEphemeral(h *fuse.InHeader, cancel <-chan struct{}, dir uint64, name string) fuse.Status {
 	if f.hostMounts.unfinished.AllDone() == nil {
 		return fuse.OK

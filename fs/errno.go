@@ -11,20 +11,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// callKind is the kind of system call that returns an error. One error can need different errnos for a call that takes a lock and for one
-// that removes a file.
+// callKind is the kind of system call that returns an error. One error can need different errnos
+// for a call that takes a lock and for one that removes a file.
 type callKind uint8
 
 const (
-	forTree   callKind = iota // names, attributes, the value
-	forLock                   // OPEN, and ioctl(2) requests for a lock
-	forFlock                  // flock(2): never EIO, because flock(1) would then open the file again
-	forRange                  // fcntl(2) byte-range locks
-	callKinds                 // the number of purposes
+	forTree callKind = iota // names, attributes, the value
+	forLock                 // OPEN, and ioctl(2) requests for a lock
+	// flock(2): never EIO, because flock(1) would then open the file again
+	forFlock
+	forRange  // fcntl(2) byte-range locks
+	callKinds // the number of purposes
 )
 
-// errnos turns errors of the layers below into errnos, everywhere except in busyErrno (mount_views.go) and commitErrno (commit.go). The first row
-// whose error matches (errors.Is) counts.
+// errnos turns errors of the layers below into errnos, everywhere except in busyErrno
+// (mount_views.go) and commitErrno (commit.go). The first row whose error matches (errors.Is)
+// counts.
 var errnos = []struct {
 	err   error
 	errno [callKinds]syscall.Errno
@@ -84,7 +86,8 @@ func errnoRow(tree, lock, flock, ranges syscall.Errno) [callKinds]syscall.Errno 
 // unknownErrno is the row for errors that are not in the table.
 var unknownErrno = errnoRow(syscall.EIO, syscall.EIO, syscall.ENOLCK, syscall.ENOLCK)
 
-// errno returns the errno of an error, 0 for nil. If the error is an errno already, it returns that.
+// errno returns the errno of an error, 0 for nil. If the error is an errno already, it returns
+// that.
 func errno(err error, p callKind) syscall.Errno {
 	if err == nil {
 		return 0

@@ -12,11 +12,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// fencingXattr is a read-only attribute like those of computedXattrs. Its value depends on the caller.
+// fencingXattr is a read-only attribute like those of computedXattrs. Its value depends on the
+// caller.
 const fencingXattr = state.XattrPrefix + "fencing"
 
-// describeFencing returns the value of fencingXattr: the fence of a lock in EX, and the reason if this
-// host would refuse the caller such a lock.
+// describeFencing returns the value of fencingXattr: the fence of a lock in EX, and the reason if
+// this host would refuse the caller such a lock.
 func (f *FS) describeFencing(c *lockd.Call, ino uint64) []byte {
 	fence, refusal := f.host.ExplainFence(c, ino)
 	if refusal != nil {
@@ -25,7 +26,8 @@ func (f *FS) describeFencing(c *lockd.Call, ino uint64) []byte {
 	return []byte(fence.String())
 }
 
-// changeFence sets or removes a fence. A lock whose descriptor was closed just before is no obstacle.
+// changeFence sets or removes a fence. A lock whose descriptor was closed just before is no
+// obstacle.
 func (f *FS) changeFence(c *lockd.Call, ino uint64, command *statepb.Command) error {
 	err := f.host.ChangeFence(c, ino, command)
 	if errors.Is(err, lockd.ErrBusy) && f.awaitOtherMounts(c, ino) {
@@ -34,8 +36,9 @@ func (f *FS) changeFence(c *lockd.Call, ino uint64, command *statepb.Command) er
 	return err
 }
 
-// takesFenceAway reports whether a user other than root would remove, replace or move a node that has
-// the attribute, or has it below. A new file of the same name would have no fence. n may be nil.
+// takesFenceAway reports whether a user other than root would remove, replace or move a node that
+// has the attribute, or has it below. A new file of the same name would have no fence. n may be
+// nil.
 func (f *FS) takesFenceAway(h *fuse.InHeader, n *state.Node) bool {
 	return h.Uid != 0 && n != nil && f.host.View().ContainsFence(n)
 }

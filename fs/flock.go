@@ -46,15 +46,16 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	return st
 }
 
-// flockModes are the modes that flock(2) stands for: to take a plain lock, and to convert the lock of a handle with its own mode.
+// flockModes are the modes that flock(2) stands for: to take a plain lock, and to convert the lock
+// of a handle with its own mode.
 var flockModes = map[uint32]struct{ take, convert queue.Mode }{
 	syscall.F_RDLCK: {queue.PR, queue.PR},
 	syscall.F_WRLCK: {queue.EX, queue.EX},
 	syscall.F_UNLCK: {queue.None, queue.NL},
 }
 
-// restartTime is the time for which a flock(2) that was interrupted by a signal keeps its place in the queue. After the signal's handler
-// the kernel restarts the call as a new request.
+// restartTime is the time for which a flock(2) that was interrupted by a signal keeps its place in
+// the queue. After the signal's handler the kernel restarts the call as a new request.
 const restartTime = 50 * time.Millisecond
 
 func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {

@@ -15,17 +15,19 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// This file keeps a program from finding old data in the kernel's caches after a reply. Most replies
-// simply wait for the invalidations (awaitInvalidations).
+// This file keeps a program from finding old data in the kernel's caches after a reply. Most
+// replies simply wait for the invalidations (awaitInvalidations).
 //
-// Other replies also tell a program how far the log has come: EEXIST, ENOTEMPTY, or the end of an fsync(2)
-// of a directory. The program must find nothing older in the kernel's cache afterwards. But the kernel
-// holds the lock of a directory for these requests, and the invalidations may be waiting for that lock.
-// So such a reply does without them:
+// Other replies also tell a program how far the log has come: EEXIST, ENOTEMPTY, or the end of an
+// fsync(2) of a directory. The program must find nothing older in the kernel's cache afterwards.
+// But the kernel holds the lock of a directory for these requests, and the invalidations may be
+// waiting for that lock. So such a reply does without them:
 //
-//   - The kernel keeps the absence of a name only for absentTime. The reply waits until that is over.
-//   - The reply drops the attributes of all nodes with pending invalidations, which takes no lock. The
-//     kernel then sends a GETATTR before it looks into such a directory, and that waits instead.
+//   - The kernel keeps the absence of a name only for absentTime. The reply waits until that is
+//     over.
+//   - The reply drops the attributes of all nodes with pending invalidations, which takes no lock.
+//     The kernel then sends a GETATTR before it looks into such a directory, and that waits
+//     instead.
 
 // kernelTick returns the step in which the kernel counts the time of its caches.
 var kernelTick = sync.OnceValue(func() time.Duration {
@@ -36,8 +38,8 @@ var kernelTick = sync.OnceValue(func() time.Duration {
 	return time.Duration(step.Nano())
 })
 
-// absentTime returns for how long the kernel may keep that a name does not exist: whole ticks of about
-// 4 ms. A program that asks all the time still gets nearly all answers from the kernel.
+// absentTime returns for how long the kernel may keep that a name does not exist: whole ticks of
+// about 4 ms. A program that asks all the time still gets nearly all answers from the kernel.
 func absentTime() time.Duration {
 	return max(1, (4*time.Millisecond+kernelTick()/2)/kernelTick()) * kernelTick()
 }
@@ -45,12 +47,14 @@ func absentTime() time.Duration {
 // kernelTime returns the time of the kernel's last tick.
 func kernelTime() time.Duration {
 	var now unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC_COARSE, &now) // Linux has had this clock since 2.6.32
+	// Linux has had this clock since 2.6.32
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC_COARSE, &now)
 	return time.Duration(now.Nano())
 }
 
-// awaitAbsentNames waits until the invalidations of a mount up to an index are written, or the absent
-// names that the kernel had cached at a kernelTime have expired. It returns true in the first case.
+// awaitAbsentNames waits until the invalidations of a mount up to an index are written, or the
+// absent names that the kernel had cached at a kernelTime have expired. It returns true in the
+// first case.
 func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 	for !f.invalidations.IsWritten(index) {
 		if kernelTime()-since > absentTime()+kernelTick()/2 {
@@ -83,8 +87,8 @@ func (f *FS) outdateCaches(h *fuse.InHeader) {
 	}
 }
 
-// outdateAbsentName is for a LOOKUP that has found a name. The kernel may make EEXIST of that by itself,
-// so no other mount may say any longer that the name is absent.
+// outdateAbsentName is for a LOOKUP that has found a name. The kernel may make EEXIST of that by
+// itself, so no other mount may say any longer that the name is absent.
 func (f *FS) outdateAbsentName(h *fuse.InHeader, name string) {
 	for _, g := range f.hostMounts.all() {
 		if g == f || g.invalidations == nil || !g.absentNames.Has(h.NodeId, name, f.host.Now()) {
@@ -109,12 +113,13 @@ func (f *FS) awaitOverdue(h *fuse.InHeader) {
 	}
 	f.park(h)
 	if !f.awaitAbsentNames(index, kernelTime()) && process.OnlyLooksUp(h.Pid) {
-		f.invalidations.Wait(index, f.invalidations.Paused(), settleTime) // a suspension waits for this request
+		// a suspension waits for this request
+		f.invalidations.Wait(index, f.invalidations.Paused(), settleTime)
 	}
 }
 
-// refreshAfterRefusal returns the answer to an operation on names. After a refusal that tells of a name, this
-// host shows nothing older.
+// refreshAfterRefusal returns the answer to an operation on names. After a refusal that tells of a
+// name, this host shows nothing older.
 func (f *FS) refreshAfterRefusal(h *fuse.InHeader, st fuse.Status) fuse.Status {
 	switch syscall.Errno(st) {
 	case syscall.EEXIST, syscall.ENOTEMPTY, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR:
@@ -131,8 +136,8 @@ func (f *FS) refreshAfterNewName(h *fuse.InHeader, parent uint64, name string, s
 	return st
 }
 
-// FsyncDir waits until this host shows every change that the cluster had made before the call. There is nothing to
-// write, because each operation on names is durable before its reply.
+// FsyncDir waits until this host shows every change that the cluster had made before the call.
+// There is nothing to write, because each operation on names is durable before its reply.
 func (f *FS) FsyncDir(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	if nodeid.IsControl(in.NodeId) {
 		return fuse.OK
@@ -144,15 +149,16 @@ func (f *FS) FsyncDir(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	return st
 }
 
-// awaitLatestState waits until this host has applied every entry that a majority had stored before the call. It ends
-// within the timeout for operations. A signal does not end it, since programs expect no EINTR here.
+// awaitLatestState waits until this host has applied every entry that a majority had stored before
+// the call. It ends within the timeout for operations. A signal does not end it, since programs
+// expect no EINTR here.
 func (f *FS) awaitLatestState(h *fuse.InHeader) fuse.Status {
 	_, err := f.host.Barrier(f.call(h, nil))
 	return status(err, forTree)
 }
 
-// awaitIfLinearizable is awaitLatestState on a mount with Options.Linearizable. .lockfs needs no cluster, so that
-// it still tells what is wrong.
+// awaitIfLinearizable is awaitLatestState on a mount with Options.Linearizable. .lockfs needs no
+// cluster, so that it still tells what is wrong.
 func (f *FS) awaitIfLinearizable(h *fuse.InHeader) fuse.Status {
 	if !f.options.Linearizable || nodeid.IsControl(h.NodeId) {
 		return fuse.OK
@@ -160,13 +166,15 @@ func (f *FS) awaitIfLinearizable(h *fuse.InHeader) fuse.Status {
 	return f.awaitLatestState(h)
 }
 
-// settleTime bounds the wait for the kernel to take in notifications. The kernel takes longer only if it waits for a program itself.
-// The wait for invalidations then goes on until the names and attributes in its cache have expired.
+// settleTime bounds the wait for the kernel to take in notifications. The kernel takes longer only
+// if it waits for a program itself. The wait for invalidations then goes on until the names and
+// attributes in its cache have expired.
 const settleTime = time.Second
 
-// awaitInvalidations waits until the kernel has been told, at all mounts of the host, of every change that this host has applied. After its
-// reply the caller then finds nothing older in the kernel's caches. Requests that the kernel sends under a directory's lock must not call
-// it (package comment).
+// awaitInvalidations waits until the kernel has been told, at all mounts of the host, of every
+// change that this host has applied. After its reply the caller then finds nothing older in the
+// kernel's caches. Requests that the kernel sends under a directory's lock must not call it
+// (package comment).
 func (f *FS) awaitInvalidations(h *fuse.InHeader, cancel <-chan struct{}) {
 	if f.invalidations == nil {
 		return
@@ -181,16 +189,18 @@ func (f *FS) awaitInvalidations(h *fuse.InHeader, cancel <-chan struct{}) {
 	}
 }
 
-// awaitKernel calls awaitInvalidations, and then waits until the kernel has the true sizes of the files that are open here. A lock is granted only
-// after it. A signal does not end the wait for invalidations, since the caller gets the lock all the same.
+// awaitKernel calls awaitInvalidations, and then waits until the kernel has the true sizes of the
+// files that are open here. A lock is granted only after it. A signal does not end the wait for
+// invalidations, since the caller gets the lock all the same.
 func (f *FS) awaitKernel(h *fuse.InHeader, cancel <-chan struct{}) {
 	f.awaitInvalidations(h, nil)
 	f.awaitSizes(h, cancel)
 }
 
-// awaitOtherMounts waits until the other mounts of the host have handled the requests that the kernel had sent them before. One of these
-// can be the RELEASE of a closed descriptor, whose lock on one of the resources is held until then: close(2) does not wait for it. It
-// returns true if it waited, so that a busy resource is worth another try.
+// awaitOtherMounts waits until the other mounts of the host have handled the requests that the
+// kernel had sent them before. One of these can be the RELEASE of a closed descriptor, whose lock
+// on one of the resources is held until then: close(2) does not wait for it. It returns true if it
+// waited, so that a busy resource is worth another try.
 func (f *FS) awaitOtherMounts(c *lockd.Call, inos ...uint64) (waited bool) {
 	for _, g := range f.hostMounts.all() {
 		for i := 0; g != f && i < len(inos); i++ {

@@ -30,35 +30,42 @@ const (
 
 // Options are the arguments of [New]. Host must be set.
 type Options struct {
-	Host       *lockd.Host
-	MountView  MountView
-	HostMounts *HostMounts  // shared by all mounts of the host; nil if this is its only mount, made before the Host starts
+	Host      *lockd.Host
+	MountView MountView
+	// shared by all mounts of the host; nil if this is its only mount, made before the Host starts
+	HostMounts *HostMounts
 	Logger     *slog.Logger // nil: slog.Default()
 
 	Restrictions Restrictions // for the programs that use this mount
 	Linearizable bool         // each lookup and read waits until the host has applied the whole log
 
-	// The functions below provide the data of control files. Each may be nil. Facts and Hosts must return at once, because the kernel
-	// holds the lock of a directory while they run. The others may run several times at once.
+	// The functions below provide the data of control files. Each may be nil. Facts and Hosts must
+	// return at once, because the kernel holds the lock of a directory while they run. The others
+	// may run several times at once.
 
 	// Facts returns more lines for .lockfs/status: on the cluster and the process.
 	Facts func() []Fact
-	// Hosts returns the hosts of the cluster for .lockfs/hosts. If it is nil there is no such directory.
+	// Hosts returns the hosts of the cluster for .lockfs/hosts. If it is nil there is no such
+	// directory.
 	Hosts func() []HostFacts
-	// Snapshot writes a snapshot of the present state for .lockfs/snapshot. It returns early with the error of w. If it is nil there is
-	// no such file.
+	// Snapshot writes a snapshot of the present state for .lockfs/snapshot. It returns early with
+	// the error of w. If it is nil there is no such file.
 	Snapshot func(w io.Writer) error
-	// Metrics writes the metrics of the daemon in Prometheus's text format for .lockfs/metrics. If it is nil there is no such file.
+	// Metrics writes the metrics of the daemon in Prometheus's text format for .lockfs/metrics. If
+	// it is nil there is no such file.
 	Metrics func(w io.Writer) error
-	// Control runs a command that was written to .lockfs/control, one line without its newline, and returns the answer. It must return
-	// soon after the context ends, which happens after a minute or when the mount is closed. If it is nil there is no such file.
+	// Control runs a command that was written to .lockfs/control, one line without its newline, and
+	// returns the answer. It must return soon after the context ends, which happens after a minute
+	// or when the mount is closed. If it is nil there is no such file.
 	Control func(ctx context.Context, line string) (answer string, err error)
 }
 
-// FS is the file system of one mount point. The loop of package conn calls its methods, several at once.
+// FS is the file system of one mount point. The loop of package conn calls its methods, several at
+// once.
 type FS struct {
-	// RawFileSystem answers ENOSYS to all other requests. For CREATE this makes the kernel send MKNOD and
-	// OPEN instead. For LSEEK it makes the kernel treat a value as one piece of data, without holes.
+	// RawFileSystem answers ENOSYS to all other requests. For CREATE this makes the kernel send
+	// MKNOD and OPEN instead. For LSEEK it makes the kernel treat a value as one piece of data,
+	// without holes.
 	fuse.RawFileSystem
 
 	options    Options // as passed to New
@@ -71,7 +78,8 @@ type FS struct {
 	ctx        context.Context // ends with the mount
 	cancel     context.CancelFunc
 
-	// These are set by Mount. Tests and benchmarks run without a kernel: then loop, invalidations and raiser are nil.
+	// These are set by Mount. Tests and benchmarks run without a kernel: then loop, invalidations
+	// and raiser are nil.
 	loop          *conn.Loop
 	invalidations *invalidation.Queue // of loop
 	raiser        *inotify.Raiser     // nil also if inotify events cannot be raised
@@ -91,7 +99,8 @@ type FS struct {
 	rangeOwners    byterange.Owners
 	rangeRequests  byterange.Requests
 	emptyFiles     emptyFiles
-	background     sync.WaitGroup // goroutines that finish the work of closed descriptors, of unlinked files and of control files
+	// goroutines that finish the work of closed descriptors, of unlinked files and of control files
+	background sync.WaitGroup
 
 	control *controldir.FS // .lockfs
 	notices virtualfile.NoticeSource
@@ -141,8 +150,9 @@ func (f *FS) MountView() MountView { return f.mountView }
 // node returns the tree's node for a node id that is neither an alias nor a control node.
 func (f *FS) node(node uint64) *state.Node { return f.host.View().Node(nodeid.Resource(node)) }
 
-// OnUnmount closes all open files, because the kernel sends no RELEASE when a connection ends. It waits for the last commits of
-// descriptors that were closed before. No other method may be called after it.
+// OnUnmount closes all open files, because the kernel sends no RELEASE when a connection ends. It
+// waits for the last commits of descriptors that were closed before. No other method may be called
+// after it.
 func (f *FS) OnUnmount() {
 	for _, stop := range f.atUnmount {
 		stop()
@@ -161,8 +171,8 @@ func (f *FS) OnUnmount() {
 // OpenFailed closes the handle of an OPEN whose reply could not be delivered.
 func (f *FS) OpenFailed(_, fh uint64) { f.discardAndClose(f.handles.remove(fh)) }
 
-// discardAndClose closes a file that no program has closed. Uncommitted writes are dropped and the old value stands, because they may be half of a
-// value.
+// discardAndClose closes a file that no program has closed. Uncommitted writes are dropped and the
+// old value stands, because they may be half of a value.
 func (f *FS) discardAndClose(file openFile) {
 	if h, ok := file.(*handle); ok {
 		h.discardDraft()
@@ -173,7 +183,8 @@ func (f *FS) discardAndClose(file openFile) {
 // call returns the lockd.Call of a request.
 func (f *FS) call(h *fuse.InHeader, cancel <-chan struct{}) *lockd.Call {
 	c := &lockd.Call{PID: h.Pid, UID: h.Uid, GID: h.Gid, Cancel: cancel}
-	if !nodeid.IsAlias(h.NodeId) { // for an alias the kernel raises inotify events of the alias's inode only
+	// for an alias the kernel raises inotify events of the alias's inode only
+	if !nodeid.IsAlias(h.NodeId) {
 		c.Origin = f
 	}
 	if f.loop != nil {
@@ -184,15 +195,16 @@ func (f *FS) call(h *fuse.InHeader, cancel <-chan struct{}) *lockd.Call {
 	return c
 }
 
-// park lets the loop's next reader take over, so that other requests go on. The handler of a request
-// calls it before it waits.
+// park lets the loop's next reader take over, so that other requests go on. The handler of a
+// request calls it before it waits.
 func (f *FS) park(h *fuse.InHeader) {
 	if f.loop != nil {
 		f.loop.Park(h.Unique)
 	}
 }
 
-// await waits until done is closed; nil counts as closed. It returns EINTR if the request is interrupted.
+// await waits until done is closed; nil counts as closed. It returns EINTR if the request is
+// interrupted.
 func (f *FS) await(h *fuse.InHeader, cancel <-chan struct{}, done <-chan struct{}) fuse.Status {
 	if done == nil {
 		return fuse.OK
@@ -214,7 +226,8 @@ func (f *FS) await(h *fuse.InHeader, cancel <-chan struct{}, done <-chan struct{
 // Public reports whether every user with access to the mount could stat a node.
 func (f *FS) Public(ino uint64) bool { return f.rights.PublicVisibility().CanStat(ino) }
 
-// PublicCycle reports whether every user with access to the mount could stat all resources of a deadlock.
+// PublicCycle reports whether every user with access to the mount could stat all resources of a
+// deadlock.
 func (f *FS) PublicCycle(c *state.DeadlockRecord) bool {
 	return f.rights.PublicVisibility().CanStatAll(c)
 }

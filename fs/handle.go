@@ -19,11 +19,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// handle is an open file description of the tree, from its OPEN to its RELEASE. It has at most one lock.
+// handle is an open file description of the tree, from its OPEN to its RELEASE. It has at most one
+// lock.
 //
-// Its methods are in the files that are named after their requests, such as open.go, flock.go and write.go.
+// Its methods are in the files that are named after their requests, such as open.go, flock.go and
+// write.go.
 //
-// Locking order: mu, the Host's own mutex, noticesMu. Neither mu nor noticesMu is held while a request waits.
+// Locking order: mu, the Host's own mutex, noticesMu. Neither mu nor noticesMu is held while a
+// request waits.
 type handle struct {
 	fs       *FS
 	lock     lockd.Lock
@@ -33,11 +36,14 @@ type handle struct {
 	openKind openKind
 
 	// Guarded by mu, which stands behind them so that no bytes are wasted: see TestHandleIsSmall.
-	ownMode  bool        // the lock has a mode that flock(2) converts; false: flock(2) takes and releases the lock
-	isClosed bool        // guarded by noticesMu instead: later notices are dropped
-	holder   uint32      // the process that opened, determined by the first grant of a mode that permits writing; 0 before
-	work     *handleWork // nil before the first read, write or byte-range lock
-	mu       sync.Mutex
+	// the lock has a mode that flock(2) converts; false: flock(2) takes and releases the lock
+	ownMode  bool
+	isClosed bool // guarded by noticesMu instead: later notices are dropped
+	// the process that opened, determined by the first grant of a mode that permits writing; 0
+	// before
+	holder uint32
+	work   *handleWork // nil before the first read, write or byte-range lock
+	mu     sync.Mutex
 
 	noticesMu sync.Mutex
 	notices   *notices // nil before the first notice or poll
@@ -63,12 +69,13 @@ func (h *handle) isSync() bool { return h.openKind&openedSync != 0 }
 
 // handleWork is the work in progress of a handle.
 type handleWork struct {
-	reading     partialRead
-	draft       draft.Draft
-	committing  chan struct{} // closed at the end of the commit in progress; nil if there is none
-	pieces      partialValues
-	charge      memory.Charge // for the three values above
-	rangeOwners []uint64      // owners that took byte-range locks through this handle and have not closed it yet
+	reading    partialRead
+	draft      draft.Draft
+	committing chan struct{} // closed at the end of the commit in progress; nil if there is none
+	pieces     partialValues
+	charge     memory.Charge // for the three values above
+	// owners that took byte-range locks through this handle and have not closed it yet
+	rangeOwners []uint64
 
 	invalidatesAtClose bool // see ioc.IvClose
 }
@@ -81,7 +88,8 @@ func (h *handle) ensureWork() *handleWork {
 	return h.work
 }
 
-// uncommittedValue returns the value with the handle's own writes. ok is false if there are none and the committed value counts.
+// uncommittedValue returns the value with the handle's own writes. ok is false if there are none
+// and the committed value counts.
 func (w *handleWork) uncommittedValue() (value []byte, ok bool) {
 	if w == nil {
 		return nil, false
@@ -97,7 +105,8 @@ func (w *handleWork) draftState() draft.State {
 	return w.draft.State()
 }
 
-// commitDone returns a channel that is closed at the end of the commit in progress, or nil if there is none.
+// commitDone returns a channel that is closed at the end of the commit in progress, or nil if there
+// is none.
 func (w *handleWork) commitDone() chan struct{} {
 	if w == nil {
 		return nil
@@ -132,9 +141,10 @@ func (h *handle) countAliasOpen(by int) {
 // nodeID returns the node id that was opened: for an alias its own.
 func (h *handle) nodeID() uint64 { return h.lock.File.Ino }
 
-// noteGrant is called after each grant. The next READ returns the value that came with the grant. If the lock permits writing, the process that
-// opened the handle becomes the holder, whose death makes the value invalid. In a mount view that commits at once, programs have protocols of
-// their own, so a plain flock(2) does not do that.
+// noteGrant is called after each grant. The next READ returns the value that came with the grant.
+// If the lock permits writing, the process that opened the handle becomes the holder, whose death
+// makes the value invalid. In a mount view that commits at once, programs have protocols of their
+// own, so a plain flock(2) does not do that.
 func (h *handle) noteGrant() {
 	writes := h.lock.Mode().Writes() && (!h.fs.rules.commitsAtOnce || h.hasOwnMode())
 	h.mu.Lock()
@@ -172,8 +182,9 @@ func (h *handle) writeLimit() draft.Limit {
 	return draft.Limit{Size: size, Errno: rules.fullErrno}
 }
 
-// isLost reports whether the handle's lock is lost, or byte-range locks that were taken through it or by the owner of a request (0:
-// unknown). It reads the clock itself, so it notices an expired lease at once. After a loss the handle neither reads nor writes.
+// isLost reports whether the handle's lock is lost, or byte-range locks that were taken through it
+// or by the owner of a request (0: unknown). It reads the clock itself, so it notices an expired
+// lease at once. After a loss the handle neither reads nor writes.
 func (h *handle) isLost(owner uint64) bool {
 	if h.fs.host.CheckLock(&h.lock) != nil {
 		return true
@@ -182,8 +193,8 @@ func (h *handle) isLost(owner uint64) bool {
 	return err != nil
 }
 
-// checkRead returns the error for a READ of the value, if the handle does not permit it now. owner is the owner of byte-range locks that
-// the request names, 0 if it names none.
+// checkRead returns the error for a READ of the value, if the handle does not permit it now. owner
+// is the owner of byte-range locks that the request names, 0 if it names none.
 func (h *handle) checkRead(owner uint64) syscall.Errno {
 	mode, ownMode := h.lock.Mode(), h.hasOwnMode()
 	switch {
@@ -218,8 +229,8 @@ func (h *handle) checkWrite(owner uint64) syscall.Errno {
 	return 0
 }
 
-// notGrantedErrno returns the error for the use of a lock that was requested asynchronously and is not granted: EAGAIN while the request
-// waits, and its own error if it failed.
+// notGrantedErrno returns the error for the use of a lock that was requested asynchronously and is
+// not granted: EAGAIN while the request waits, and its own error if it failed.
 func (h *handle) notGrantedErrno() syscall.Errno {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
@@ -251,7 +262,8 @@ func (h *handle) setInvalidatesAtClose(invalidates bool) {
 	}
 }
 
-// uncommittedSize returns the size of the value with the handle's own writes. ok is false if there are none.
+// uncommittedSize returns the size of the value with the handle's own writes. ok is false if there
+// are none.
 func (h *handle) uncommittedSize() (size int, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -287,7 +299,8 @@ func (h *handle) addRangeOwner(owner uint64) {
 	}
 }
 
-// removeRangeOwner follows the close by an owner's process, which ends the owner's byte-range locks.
+// removeRangeOwner follows the close by an owner's process, which ends the owner's byte-range
+// locks.
 func (h *handle) removeRangeOwner(owner uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

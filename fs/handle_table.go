@@ -11,8 +11,8 @@ import (
 // openFile is the value of a handle id: *handle, *dirHandle, virtualfile.File or *fixedListing.
 type openFile any
 
-// handleTable assigns ids to open files. It never reuses an id, so an id of a closed file finds nothing.
-// It charges the opener of each file for its fixedBytes.
+// handleTable assigns ids to open files. It never reuses an id, so an id of a closed file finds
+// nothing. It charges the opener of each file for its fixedBytes.
 type handleTable struct {
 	memory *memory.Ledger
 

@@ -17,8 +17,8 @@ import (
 // This file is the second step of a take-over: the old daemon describes a suspended mount in a
 // Handover.
 
-// Export returns what the next daemon needs of a suspended mount, and the descriptor of its device, which must go over with it. The host must
-// be suspended too.
+// Export returns what the next daemon needs of a suspended mount, and the descriptor of its device,
+// which must go over with it. The host must be suspended too.
 func (m *Mounted) Export() (h Handover, device int, err error) {
 	f := m.fs
 	var mount fusemount.Handover

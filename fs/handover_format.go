@@ -18,8 +18,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Handover is what the next daemon needs of a mount. It is encoded by encoding/gob. The two daemons may be of different versions, so fields
-// may be added, but none may change its meaning: a field that a daemon does not know is dropped, and one that it does not get is zero.
+// Handover is what the next daemon needs of a mount. It is encoded by encoding/gob. The two daemons
+// may be of different versions, so fields may be added, but none may change its meaning: a field
+// that a daemon does not know is dropped, and one that it does not get is zero.
 //
 // The locks of the host and its session go over beside it, in lockd.Handover.
 type Handover struct {
@@ -28,8 +29,9 @@ type Handover struct {
 	Inotify inotify.Handover
 	View    string
 
-	Aliases      []AliasHandover
-	LastAlias    uint64 // the counters must go on: an id of the kernel must never stand for another file
+	Aliases []AliasHandover
+	// the counters must go on: an id of the kernel must never stand for another file
+	LastAlias    uint64
 	ControlNodes []ControlNodeHandover
 	LastControl  uint64
 	LastStaged   uint64
@@ -128,13 +130,15 @@ type LookupHandover struct {
 	Ino  uint64
 }
 
-// RemovedHandover is a removed node that is open or that a repeated call has found, as it was when it ended in the state.
+// RemovedHandover is a removed node that is open or that a repeated call has found, as it was when
+// it ended in the state.
 type RemovedHandover struct {
 	Node  *NodeHandover
 	Index uint64 // of the log entry; 0: not known
 }
 
-// NodeHandover is a state.Node with all fields at one level, as daemons of every version encode it. gob would nest the embedded Contents.
+// NodeHandover is a state.Node with all fields at one level, as daemons of every version encode it.
+// gob would nest the embedded Contents.
 type NodeHandover struct {
 	Ino, Parent             uint64
 	Name                    string

@@ -24,11 +24,12 @@ import (
 // This file is the last step of a take-over: the new daemon rebuilds a mount from its Handover, and
 // serves it.
 
-// TakeOver returns a mount that another daemon serves until now, see Mounted.Export. The mount point, the view and the permissions are those
-// of the Handover. The host must have taken over its session, and must not have applied a later entry of the log.
+// TakeOver returns a mount that another daemon serves until now, see Mounted.Export. The mount
+// point, the view and the permissions are those of the Handover. The host must have taken over its
+// session, and must not have applied a later entry of the log.
 //
-// Until Serve the kernel gets no message, and Abandon ends the mount in this process without an effect on the other one. The device belongs
-// to the mount; after an error it is closed.
+// Until Serve the kernel gets no message, and Abandon ends the mount in this process without an
+// effect on the other one. The device belongs to the mount; after an error it is closed.
 func TakeOver(o MountOptions, h Handover, device int) (*Mounted, error) {
 	view, ok := ParseMountView(h.View)
 	if !ok {
@@ -57,8 +58,8 @@ func TakeOver(o MountOptions, h Handover, device int) (*Mounted, error) {
 	return m, nil
 }
 
-// Serve begins to serve a mount that TakeOver returned. First the requests are made again that waited in the daemon before. When each of them
-// has ended or waits, caughtUp is called.
+// Serve begins to serve a mount that TakeOver returned. First the requests are made again that
+// waited in the daemon before. When each of them has ended or waits, caughtUp is called.
 func (m *Mounted) Serve(caughtUp func()) {
 	m.startServing()
 	go func() {
@@ -77,7 +78,8 @@ func (m *Mounted) Serve(caughtUp func()) {
 	}()
 }
 
-// resumeEvents begins to raise events. The daemon before may have missed some at its end, so programs look once more.
+// resumeEvents begins to raise events. The daemon before may have missed some at its end, so
+// programs look once more.
 func (f *FS) resumeEvents() {
 	if f.raiser != nil {
 		f.raiser.Start()
@@ -107,7 +109,8 @@ func (f *FS) importState(h Handover) {
 	f.hostMounts.previousView = f.host.View()
 	f.knownDirs.AddAllBelow(f.host.View().NextIno())
 	f.absentNames.AddAll(f.host.Now(), maxValid)
-	f.validFor() // the queue of invalidations learns for how long the replies of the former daemon are cached
+	// the queue of invalidations learns for how long the replies of the former daemon are cached
+	f.validFor()
 	f.stagedCount.Store(h.LastStaged)
 	for _, a := range h.Aliases {
 		node := aliasNode{alias.Alias{Kind: alias.Kind(a.Kind), Mode: a.Mode, Wait: a.Wait, Flags: a.Flags}, a.Node}
@@ -169,8 +172,10 @@ func (f *FS) importHandle(x *HandleHandover, uid uint32) *handle {
 	h := &handle{fs: f, ino: x.Ino, openKind: openKindOf(x.Flags), rights: rights.Set(x.Rights), holder: x.Holder, ownMode: x.OwnMode}
 	h.initLock(x.Node, x.Thread, x.Opened)
 	h.lock.OpenerUID = uid
-	f.host.NoteHeirClose(&h.lock)                               // the daemon before may have seen one
-	f.openNodes.Add(x.Ino, uid, h.rights.Include(rights.Write)) // the access mode is not handed over
+	// the daemon before may have seen one
+	f.host.NoteHeirClose(&h.lock)
+	// the access mode is not handed over
+	f.openNodes.Add(x.Ino, uid, h.rights.Include(rights.Write))
 	if h.rights.Include(rights.LocksBarred) {
 		f.openNodes.CountBarred(x.Ino, 1)
 	}

@@ -11,9 +11,10 @@ import (
 // This file is the first step of a take-over: the old daemon stops answering requests, so that its
 // mounts do not change while it exports them.
 
-// Suspend stops the given mounts, which must be all of a host, so that another daemon can take them over. Programs notice nothing but a
-// pause: see [conn.Suspend]. After it the host can be suspended too, and Export describes the mounts. Then either Resume or Abandon must
-// follow for each mount. After an error all mounts go on, and the error says what did not end before the context.
+// Suspend stops the given mounts, which must be all of a host, so that another daemon can take them
+// over. Programs notice nothing but a pause: see [conn.Suspend]. After it the host can be suspended
+// too, and Export describes the mounts. Then either Resume or Abandon must follow for each mount.
+// After an error all mounts go on, and the error says what did not end before the context.
 //
 // Suspend pauses the grants of the host before it stops anything. A request that was granted before
 // is answered here, and every other one is still waiting when the host is suspended.
@@ -93,8 +94,8 @@ func (f *FS) pauseOwnCalls(ctx context.Context) error {
 	return nil
 }
 
-// Resume ends a suspension, or an attempt at one: the mount goes on, and the host grants locks again. The host
-// must not be suspended.
+// Resume ends a suspension, or an attempt at one: the mount goes on, and the host grants locks
+// again. The host must not be suspended.
 func (m *Mounted) Resume() {
 	m.fs.host.ResumeGrants()
 	m.loop.Resume()
@@ -104,12 +105,13 @@ func (m *Mounted) Resume() {
 	}
 }
 
-// DisarmGuard lets this process be killed without an effect on the mount. It is the first thing to do when the next daemon serves the mount,
-// at once; Abandon follows.
+// DisarmGuard lets this process be killed without an effect on the mount. It is the first thing to
+// do when the next daemon serves the mount, at once; Abandon follows.
 func (m *Mounted) DisarmGuard() { m.mount.DisarmGuard() }
 
-// Abandon leaves a suspended mount to the next daemon, which serves it from then on. It also ends a mount that TakeOver returned and that was
-// never served. It calls no method of the host, which may still be suspended.
+// Abandon leaves a suspended mount to the next daemon, which serves it from then on. It also ends a
+// mount that TakeOver returned and that was never served. It calls no method of the host, which may
+// still be suspended.
 func (m *Mounted) Abandon() {
 	m.loop.Abandon()
 	m.fs.cancel()

@@ -15,12 +15,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// HostMounts is the state that all mounts of one host share. It passes the changes of the log on to each of them.
+// HostMounts is the state that all mounts of one host share. It passes the changes of the log on to
+// each of them.
 type HostMounts struct {
 	host       *lockd.Host
 	dlmfsNames *dlmfs.Names
-	// unfinished are the operations that go on after the call of a program has returned: last commits of
-	// closed descriptors (close(2) does not wait for RELEASE), ends of unlinked files, and removals.
+	// unfinished are the operations that go on after the call of a program has returned: last
+	// commits of closed descriptors (close(2) does not wait for RELEASE), ends of unlinked files,
+	// and removals.
 	unfinished   await.Operations
 	leaseReaders leaseReaders
 	control      controldir.Shared
@@ -83,7 +85,8 @@ func (m *HostMounts) add(f *FS) (remove func()) {
 	}
 }
 
-// raiseBlocking raises the inotify event of a blocking notice on the lock's file, if the lock still blocks a request a moment later.
+// raiseBlocking raises the inotify event of a blocking notice on the lock's file, if the lock still
+// blocks a request a moment later.
 func (m *HostMounts) raiseBlocking(h *handle) {
 	blocks := func() bool { return m.host.IsBlocking(&h.lock) }
 	for _, f := range m.all() {
@@ -93,11 +96,13 @@ func (m *HostMounts) raiseBlocking(h *handle) {
 	}
 }
 
-// awaitClosed waits until the locks of all descriptors of a resource that programs closed before the call are released: close(2) waits
-// neither for its RELEASE nor for the commit that follows from it. It returns the error of the context if that ends first.
+// awaitClosed waits until the locks of all descriptors of a resource that programs closed before
+// the call are released: close(2) waits neither for its RELEASE nor for the commit that follows
+// from it. It returns the error of the context if that ends first.
 func (m *HostMounts) awaitClosed(ctx context.Context, ino uint64) error {
 	for _, f := range m.all() {
-		if f.loop.AwaitEarlier(ctx) != nil && ctx.Err() == nil { // nothing is mounted there any more, but files may still be open
+		// nothing is mounted there any more, but files may still be open
+		if f.loop.AwaitEarlier(ctx) != nil && ctx.Err() == nil {
 			f.loop.CatchUp(f.fileOf(ino), ctx.Done(), settleTime)
 		}
 		if ctx.Err() != nil {

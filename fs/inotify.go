@@ -11,8 +11,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Programs that watch files of this mount with inotify(7) also get events for changes made elsewhere. Package inotify raises them by system
-// calls in the mount. This file tells its Raiser of the changes; daemon_requests.go answers the requests of its calls.
+// Programs that watch files of this mount with inotify(7) also get events for changes made
+// elsewhere. Package inotify raises them by system calls in the mount. This file tells its Raiser
+// of the changes; daemon_requests.go answers the requests of its calls.
 
 // newRaiser returns the raiser of a mount, or nil if it cannot be made.
 func (f *FS) newRaiser(m *fusemount.Mount, l *conn.Loop) *inotify.Raiser {
@@ -74,8 +75,8 @@ func isVisibleChange(c *state.Change) bool {
 	return c.Kind.ChangesTree() || c.Kind == state.DeadlockFound
 }
 
-// raiseChanges tells the raiser of the changes of one log entry. For changes by requests of this mount the kernel has raised the events
-// itself, so the raiser only has to know the names.
+// raiseChanges tells the raiser of the changes of one log entry. For changes by requests of this
+// mount the kernel has raised the events itself, so the raiser only has to know the names.
 func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from []any) {
 	f.raiseSnapshotMoves(t, changes)
 	former := formerNames(changes)
@@ -128,8 +129,8 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 	}
 }
 
-// formerNames returns the names that files had at the commits among some changes, by their index, if
-// later changes have taken these names. The tree has only the names after the last change.
+// formerNames returns the names that files had at the commits among some changes, by their index,
+// if later changes have taken these names. The tree has only the names after the last change.
 func formerNames(changes []state.Change) (names map[int]inotify.Name) {
 	var left map[uint64]inotify.Name // by inode
 	for i := len(changes) - 1; i >= 0; i-- {
@@ -146,8 +147,8 @@ func formerNames(changes []state.Change) (names map[int]inotify.Name) {
 	return names
 }
 
-// raiseAttrChange raises the events of new attributes. A writer that sets the times, as touch(1) does,
-// closes the file next.
+// raiseAttrChange raises the events of new attributes. A writer that sets the times, as touch(1)
+// does, closes the file next.
 func (f *FS) raiseAttrChange(t *inotify.EntryChanges, c *state.Change) {
 	events := inotify.Attrib
 	if c.MtimeOnly {
@@ -168,7 +169,8 @@ func (f *FS) raiseSnapshotMoves(t *inotify.EntryChanges, changes []state.Change)
 	}
 }
 
-// isReplaced reports whether the removal of a name is part of a move to that name, which follows it.
+// isReplaced reports whether the removal of a name is part of a move to that name, which follows
+// it.
 func isReplaced(removal *state.Change, later []state.Change) bool {
 	for i := range later {
 		switch c := &later[i]; c.Kind {
@@ -181,8 +183,8 @@ func isReplaced(removal *state.Change, later []state.Change) bool {
 	return false
 }
 
-// changeWithoutHiddenName returns a change of names as the mount shows it: a hidden entry does not exist (isLockName). So a move from or to its name makes
-// or removes the other name.
+// changeWithoutHiddenName returns a change of names as the mount shows it: a hidden entry does not
+// exist (isLockName). So a move from or to its name makes or removes the other name.
 func (f *FS) changeWithoutHiddenName(c state.Change) *state.Change {
 	from, to := f.isLockName(c.Name), f.isLockName(c.NewName)
 	switch {
@@ -207,8 +209,8 @@ func (f *FS) raiseDeadlock(t *inotify.EntryChanges, id uint64) {
 	}
 }
 
-// raiseRemoved raises the events of a removal. A name that a move has replaced gets no IN_DELETE. A file
-// that is open here has only lost its name; raiseClosed later raises the event of its end.
+// raiseRemoved raises the events of a removal. A name that a move has replaced gets no IN_DELETE. A
+// file that is open here has only lost its name; raiseClosed later raises the event of its end.
 func (f *FS) raiseRemoved(t *inotify.EntryChanges, c *state.Change, isReplaced bool) {
 	entry := inotify.Entry{Ino: c.Ino, Dir: c.Dir}
 	if c.Parent != 0 && !isReplaced {

@@ -7,9 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// queueInvalidations queues the invalidations of the kernel's caches, and the inotify events, for the changes of one log entry. from[i]
-// is the mount whose request made changes[i]. That mount's kernel updates its own cache when it gets the reply, and raises the events
-// itself.
+// queueInvalidations queues the invalidations of the kernel's caches, and the inotify events, for
+// the changes of one log entry. from[i] is the mount whose request made changes[i]. That mount's
+// kernel updates its own cache when it gets the reply, and raises the events itself.
 //
 // It is called by the goroutine that applies the log, so it only queues.
 func (f *FS) queueInvalidations(index uint64, changes []state.Change, from []any) {
@@ -64,7 +64,8 @@ func (f *FS) queueInvalidations(index uint64, changes []state.Change, from []any
 	}
 }
 
-// isInUnknownDir reports whether a change only makes a name in a directory that the kernel does not have.
+// isInUnknownDir reports whether a change only makes a name in a directory that the kernel does not
+// have.
 func (f *FS) isInUnknownDir(c *state.Change) bool {
 	return c.Kind == state.NodeMade && c.Parent != rootIno && !f.knownDirs.Has(c.Parent)
 }
@@ -72,8 +73,9 @@ func (f *FS) isInUnknownDir(c *state.Change) bool {
 // isOwnChange reports whether a request of this mount made the change with that index.
 func (f *FS) isOwnChange(i int, from []any) bool { return i < len(from) && from[i] == any(f) }
 
-// invalidateValue makes the kernel drop the pages and attributes of a file and of its aliases. After the mount's own writes the kernel
-// knows the file's size, but an alias has a size of its own.
+// invalidateValue makes the kernel drop the pages and attributes of a file and of its aliases.
+// After the mount's own writes the kernel knows the file's size, but an alias has a size of its
+// own.
 func (f *FS) invalidateValue(index uint64, c *state.Change, own bool) {
 	node, isOpen := f.fileOf(c.Ino), func() bool { return f.openNodes.IsOpen(c.Ino) }
 	var name invalidation.Name
@@ -95,15 +97,18 @@ func (f *FS) invalidateValue(index uint64, c *state.Change, own bool) {
 	}
 }
 
-// invalidateName makes the kernel look a name up again, and read the listing and attributes of its directory again.
+// invalidateName makes the kernel look a name up again, and read the listing and attributes of its
+// directory again.
 //
-// After a request of this mount the kernel does this itself. But it may still take over the answer to a GETATTR of the directory that was
-// sent before the change. So the directory is invalidated all the same, a moment later and once for many names, because each time costs the
-// next user of the directory a GETATTR.
+// After a request of this mount the kernel does this itself. But it may still take over the answer
+// to a GETATTR of the directory that was sent before the change. So the directory is invalidated
+// all the same, a moment later and once for many names, because each time costs the next user of
+// the directory a GETATTR.
 //
-// After a change from elsewhere the kernel must forget the name, not only expire it: the answer to a request in progress could make an
-// expired name valid again. Then a new watch on the old file would never report anything, and an rmdir(2) of the name would make the
-// kernel treat a directory as removed that still exists elsewhere.
+// After a change from elsewhere the kernel must forget the name, not only expire it: the answer to
+// a request in progress could make an expired name valid again. Then a new watch on the old file
+// would never report anything, and an rmdir(2) of the name would make the kernel treat a directory
+// as removed that still exists elsewhere.
 func (f *FS) invalidateName(index, parent uint64, name string, own bool) {
 	if own {
 		f.changedDirs.Add(parent, func(dir uint64) { f.invalidations.Inode(0, dir, 0, 0) })
@@ -115,8 +120,9 @@ func (f *FS) invalidateName(index, parent uint64, name string, own bool) {
 	f.invalidations.Inode(index, parent, 0, 0)
 }
 
-// noteSessionLoss is called after the loss of the host's session. The kernel keeps names and attributes no longer than the lease anyway, so only the
-// pages of mappings are invalidated. Programs that poll a descriptor with byte-range locks are woken, because these locks are lost.
+// noteSessionLoss is called after the loss of the host's session. The kernel keeps names and
+// attributes no longer than the lease anyway, so only the pages of mappings are invalidated.
+// Programs that poll a descriptor with byte-range locks are woken, because these locks are lost.
 func (f *FS) noteSessionLoss() {
 	if f.invalidations == nil {
 		return

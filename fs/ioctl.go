@@ -13,8 +13,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Ioctl answers ioctl(2) with the requests of package ioc, which the lockfs command and other programs send. Like OPEN it waits for the
-// last commit of a descriptor that was closed before, and for invalidations.
+// Ioctl answers ioctl(2) with the requests of package ioc, which the lockfs command and other
+// programs send. Like OPEN it waits for the last commit of a descriptor that was closed before, and
+// for invalidations.
 func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
 	if in.Cmd == ioc.CmdEntries {
 		return fuse.Status(f.ioctlEntries(f.call(&in.InHeader, cancel), in, payload, reply))
@@ -33,7 +34,8 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 		}
 	}
 	if st := f.answerIoctl(c, in.Cmd, h, payload, reply); st != fuse.OK {
-		if in.Cmd == ioc.CmdUpdate && h != nil && len(payload) == ioc.ValueSize { // the kernel copies the reply only with an error in Result
+		// the kernel copies the reply only with an error in Result
+		if in.Cmd == ioc.CmdUpdate && h != nil && len(payload) == ioc.ValueSize {
 			out.Result, st = -int32(st), fuse.OK
 		}
 		return st
@@ -57,8 +59,8 @@ func needsLock(cmd uint32) bool {
 	return true
 }
 
-// answerIoctl decodes the payload, answers the request, and encodes the answer into reply. h is nil if the descriptor is not one of the
-// tree.
+// answerIoctl decodes the payload, answers the request, and encodes the answer into reply. h is nil
+// if the descriptor is not one of the tree.
 func (f *FS) answerIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply []byte) fuse.Status {
 	size := ioc.Size(cmd)
 	if size == 0 {
@@ -98,7 +100,8 @@ var ioctls = map[uint32]func(h *handle, c *lockd.Call, payload, reply []byte) sy
 	ioc.CmdLease:          (*handle).ioctlLease,
 }
 
-// ioctlFlags pairs the flags of package ioc with those of the lock manager. This package handles the others.
+// ioctlFlags pairs the flags of package ioc with those of the lock manager. This package handles
+// the others.
 var ioctlFlags = [...]struct {
 	ioc   ioc.Flags
 	queue queue.Flags
@@ -176,7 +179,8 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 	return 0
 }
 
-// ioctlCancel withdraws an asynchronous request or conversion. If no lock remains, the descriptor can request one again.
+// ioctlCancel withdraws an asynchronous request or conversion. If no lock remains, the descriptor
+// can request one again.
 func (h *handle) ioctlCancel(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeToken(payload); err != nil {
 		return syscall.EINVAL

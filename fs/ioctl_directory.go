@@ -9,12 +9,12 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// The kernel keeps flock(2) on a directory to itself, but passes ioctl(2) on. So the descriptor of a
-// directory can hold the directory's lock, as one of DIR/.lock does. At its first request it gets a
-// handle, which has an id of its own in the table and ends with the directory's RELEASEDIR.
+// The kernel keeps flock(2) on a directory to itself, but passes ioctl(2) on. So the descriptor of
+// a directory can hold the directory's lock, as one of DIR/.lock does. At its first request it gets
+// a handle, which has an id of its own in the table and ends with the directory's RELEASEDIR.
 //
-// The kernel sends neither POLL nor FLUSH for a directory. So such a lock has no notices to wait for,
-// and cannot write the directory's value.
+// The kernel sends neither POLL nor FLUSH for a directory. So such a lock has no notices to wait
+// for, and cannot write the directory's value.
 
 // suitsDirectory reports whether the descriptor of a directory takes a request.
 func suitsDirectory(cmd uint32) bool {
@@ -39,7 +39,8 @@ func (f *FS) ioctlHandle(c *lockd.Call, in *fuse.IoctlIn) (*handle, syscall.Errn
 	return nil, 0
 }
 
-// ensureLockHandle returns the handle for the lock of the directory. It has the rights of the first caller.
+// ensureLockHandle returns the handle for the lock of the directory. It has the rights of the first
+// caller.
 func (d *dirHandle) ensureLockHandle(f *FS, c *lockd.Call) (*handle, syscall.Errno) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -49,7 +50,8 @@ func (d *dirHandle) ensureLockHandle(f *FS, c *lockd.Call) (*handle, syscall.Err
 	v := f.host.View()
 	n := v.Node(d.ino)
 	switch {
-	case !v.HasDirectoryDescriptorLocks(): // version 0.3 could take the mount over, and would never close the handle
+	case !v.HasDirectoryDescriptorLocks():
+		// version 0.3 could take the mount over, and would never close the handle
 		return nil, syscall.EOPNOTSUPP
 	case n == nil:
 		return nil, syscall.ESTALE

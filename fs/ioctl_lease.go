@@ -37,7 +37,8 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 }
 
 // leaseReaders are the holders of a host that count the lease down. At its end they all need the
-// processors at once. So the more holders there are, the shorter is the lease that each one is told.
+// processors at once. So the more holders there are, the shorter is the lease that each one is
+// told.
 type leaseReaders struct {
 	mu      sync.Mutex
 	handles map[*handle]struct{}

@@ -12,9 +12,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file commits several values as one, see ioc.Update. The kernel sees none of the names, so all permissions are checked here.
+// This file commits several values as one, see ioc.Update. The kernel sees none of the names, so
+// all permissions are checked here.
 
-// ioctlUpdate takes a piece of an update, and commits the update with its last piece. The reply counts also after an error.
+// ioctlUpdate takes a piece of an update, and commits the update with its last piece. The reply
+// counts also after an error.
 func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	var position int
 	defer func() { ioc.Value{Offset: uint64(position)}.Encode(reply) }()
@@ -52,10 +54,13 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 	return errno
 }
 
-// commitUpdate commits an update. position is that of the file to which an error is due, from 1; 0: none.
+// commitUpdate commits an update. position is that of the file to which an error is due, from 1; 0:
+// none.
 func (h *handle) commitUpdate(c *lockd.Call, u ioc.Update) (position int, e syscall.Errno) {
-	c.Origin = nil // for an ioctl(2) the kernel neither raises inotify events nor drops what it has cached
-	// Names, and values in the view posix, change without a lock. So a refusal counts only if this host has applied all earlier changes.
+	// for an ioctl(2) the kernel neither raises inotify events nor drops what it has cached
+	c.Origin = nil
+	// Names, and values in the view posix, change without a lock. So a refusal counts only if this
+	// host has applied all earlier changes.
 	for attempt := range maxRepeats {
 		op, position, e := h.prepareUpdate(c, u)
 		if e == 0 {

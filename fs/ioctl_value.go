@@ -34,7 +34,8 @@ func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Err
 	return 0
 }
 
-// ioctlValueSet takes a part of a new value, and commits the value with its last part. The parts come in order.
+// ioctlValueSet takes a part of a new value, and commits the value with its last part. The parts
+// come in order.
 func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	v, err := ioc.DecodeValue(payload)
 	if err != nil {
@@ -103,20 +104,24 @@ func (h *handle) addPiece(c *lockd.Call, v ioc.Value) (all []byte, isComplete bo
 	return all, isComplete, errno
 }
 
-// partialValue is what has arrived of a value or an update that comes by ioctl(2), in pieces. Its fields are exported for a handover.
+// partialValue is what has arrived of a value or an update that comes by ioctl(2), in pieces. Its
+// fields are exported for a handover.
 type partialValue struct {
 	Process uint32 // that sends it; 0: not known
 	Tag     uint64 // see ioc.Value.Generation
 	Bytes   []byte
 }
 
-// partialValues are those of one handle, the oldest first. Several processes and threads that share a descriptor may send at once.
+// partialValues are those of one handle, the oldest first. Several processes and threads that share
+// a descriptor may send at once.
 type partialValues []partialValue
 
-// maxPartialValues limits them, since a sender may die before its last piece. Beyond it the oldest one is dropped.
+// maxPartialValues limits them, since a sender may die before its last piece. Beyond it the oldest
+// one is dropped.
 const maxPartialValues = 16
 
-// addPiece adds a piece of a process to those that came before. With the last piece it returns all their bytes.
+// addPiece adds a piece of a process to those that came before. With the last piece it returns all
+// their bytes.
 func (p *partialValues) addPiece(process uint32, v ioc.Value) (all []byte, isComplete bool, errno syscall.Errno) {
 	isSame := func(x partialValue) bool { return (x.Process == process || x.Process == 0) && x.Tag == v.Generation }
 	i := slices.IndexFunc(*p, isSame)

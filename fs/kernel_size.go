@@ -14,12 +14,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// The kernel keeps one size of each file, for all processes. lseek(2) to the end, the offset after an append, sendfile(2), splice(2),
-// copy_file_range(2) and mappings use it, mostly without asking. This file keeps it right in two cases: while a handle has uncommitted
-// writes (writingHandles), and after the value was changed on another host or through another mount (staleSizes).
+// The kernel keeps one size of each file, for all processes. lseek(2) to the end, the offset after
+// an append, sendfile(2), splice(2), copy_file_range(2) and mappings use it, mostly without asking.
+// This file keeps it right in two cases: while a handle has uncommitted writes (writingHandles),
+// and after the value was changed on another host or through another mount (staleSizes).
 
-// writingHandles are the handles with uncommitted writes, by resource. There is at most one for each resource, since only one lock permits
-// writing. While it writes, the kernel's size of the file must be that of the uncommitted value: the kernel puts the next append there.
+// writingHandles are the handles with uncommitted writes, by resource. There is at most one for
+// each resource, since only one lock permits writing. While it writes, the kernel's size of the
+// file must be that of the uncommitted value: the kernel puts the next append there.
 type writingHandles struct {
 	count   atomic.Int64
 	mu      sync.Mutex
@@ -60,7 +62,8 @@ func (w *writingHandles) get(ino uint64) *handle {
 	return w.handles[ino]
 }
 
-// sizeOf returns the size that the kernel must have of a file. If it is that of an uncommitted value, the kernel must not keep it.
+// sizeOf returns the size that the kernel must have of a file. If it is that of an uncommitted
+// value, the kernel must not keep it.
 func (f *FS) sizeOf(n *state.Node) (size int, uncommitted bool) {
 	if h := f.writingHandles.get(n.Ino); h != nil {
 		if size, ok := h.uncommittedSize(); ok {
@@ -71,13 +74,14 @@ func (f *FS) sizeOf(n *state.Node) (size int, uncommitted bool) {
 	return len(n.Value), false
 }
 
-// staleSizes are the files whose size the kernel may have wrong, because their values were changed on another host or through another
-// mount.
+// staleSizes are the files whose size the kernel may have wrong, because their values were changed
+// on another host or through another mount.
 //
-// The kernel takes over the size from each answer to GETATTR, unless anything else happened to the attributes while the request was in
-// progress, such as an invalidation or a stat(2) of another process: then it drops the answer. So before a lock is granted or a file is
-// opened, the daemon itself makes a call that changes the time of the file. The kernel takes over the answer to that in any case, and does
-// so under the file's own lock, after all earlier requests.
+// The kernel takes over the size from each answer to GETATTR, unless anything else happened to the
+// attributes while the request was in progress, such as an invalidation or a stat(2) of another
+// process: then it drops the answer. So before a lock is granted or a file is opened, the daemon
+// itself makes a call that changes the time of the file. The kernel takes over the answer to that
+// in any case, and does so under the file's own lock, after all earlier requests.
 //
 // A grant updates only files that are open here. The others are updated when they are opened.
 type staleSizes struct {
@@ -92,7 +96,8 @@ type staleSizes struct {
 	mu       sync.Mutex
 	due      map[uint64]struct{} // node ids of files that are open here
 	deferred map[uint64]struct{} // node ids of files that are not
-	round    chan struct{}       // closed at the end of the present round of updates; nil between rounds
+	// closed at the end of the present round of updates; nil between rounds
+	round    chan struct{}
 	updating map[uint64]struct{} // the nodes of that round
 	closed   bool
 }
@@ -100,14 +105,16 @@ type staleSizes struct {
 // isThread reports whether a request comes from the thread that makes the calls.
 func (s *staleSizes) isThread(thread uint32) bool { return s.thread != nil && s.thread.ID() == thread }
 
-// add notes that the kernel may have the size of a file wrong. isOpen reports whether the file is open here.
+// add notes that the kernel may have the size of a file wrong. isOpen reports whether the file is
+// open here.
 func (s *staleSizes) add(node uint64, isOpen func() bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.due == nil {
 		s.due, s.deferred = make(map[uint64]struct{}), make(map[uint64]struct{})
 	}
-	// isOpen is called under mu. So a concurrent open either is seen by it, or calls fileOpened later and finds the file in deferred.
+	// isOpen is called under mu. So a concurrent open either is seen by it, or calls fileOpened
+	// later and finds the file in deferred.
 	if _, due := s.due[node]; due || isOpen() {
 		delete(s.deferred, node)
 		s.due[node] = struct{}{}
@@ -166,8 +173,9 @@ func (s *staleSizes) close() {
 	}
 }
 
-// startRound starts a round of updates, unless one is in progress. It returns a channel that is closed at the end of the round, or nil if
-// nothing is due. last is false if the caller has to wait for one more round.
+// startRound starts a round of updates, unless one is in progress. It returns a channel that is
+// closed at the end of the round, or nil if nothing is due. last is false if the caller has to wait
+// for one more round.
 func (s *staleSizes) startRound() (done <-chan struct{}, last bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -196,8 +204,9 @@ func (s *staleSizes) startRound() (done <-chan struct{}, last bool) {
 
 // update makes the kernel take over the sizes of files. It runs on the thread.
 //
-// It changes the time of the last access only, so that programs that watch the file get IN_ACCESS, which they must expect from readers on
-// other hosts anyway. If the daemon runs as an ordinary user it may not do this with other users' files; then a statx(2) has to do.
+// It changes the time of the last access only, so that programs that watch the file get IN_ACCESS,
+// which they must expect from readers on other hosts anyway. If the daemon runs as an ordinary user
+// it may not do this with other users' files; then a statx(2) has to do.
 func (s *staleSizes) update(nodes map[uint64]struct{}) {
 	root, ok := s.mount.OpenRoot()
 	if !ok {
@@ -210,12 +219,14 @@ func (s *staleSizes) update(nodes map[uint64]struct{}) {
 		err := unix.UtimesNanoAt(root, path, times, 0)
 		if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) {
 			var st unix.Statx_t
-			_ = unix.Statx(root, path, unix.AT_STATX_FORCE_SYNC, unix.STATX_SIZE, &st) // an error means that the file was removed
+			// an error means that the file was removed
+			_ = unix.Statx(root, path, unix.AT_STATX_FORCE_SYNC, unix.STATX_SIZE, &st)
 		}
 	}
 }
 
-// awaitSizes waits until the kernel has the true size of all files that are open here and were changed elsewhere before the call.
+// awaitSizes waits until the kernel has the true size of all files that are open here and were
+// changed elsewhere before the call.
 func (f *FS) awaitSizes(h *fuse.InHeader, cancel <-chan struct{}) {
 	if f.staleSizes.thread == nil || f.staleSizes.dueCount.Load() == 0 {
 		return
@@ -228,11 +239,13 @@ func (f *FS) awaitSizes(h *fuse.InHeader, cancel <-chan struct{}) {
 	}
 }
 
-// ValueUnknown implements [conn.ValueObserver]: a value has changed, but the kernel does not have its file.
+// ValueUnknown implements [conn.ValueObserver]: a value has changed, but the kernel does not have
+// its file.
 func (f *FS) ValueUnknown(node uint64) { f.staleSizes.forget(node) }
 
-// refreshSize makes the kernel take over the size of the handle's file again. It follows requests that leave the kernel with a wrong size:
-// written bytes were dropped, or an append went to another place than the end that the kernel knew.
+// refreshSize makes the kernel take over the size of the handle's file again. It follows requests
+// that leave the kernel with a wrong size: written bytes were dropped, or an append went to another
+// place than the end that the kernel knew.
 func (h *handle) refreshSize() {
 	if h.fs.invalidations != nil {
 		h.fs.staleSizes.add(h.nodeID(), func() bool { return true })

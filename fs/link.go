@@ -13,10 +13,10 @@ import (
 
 // This file makes hard and symbolic links, see state/link.go. All views show both kinds.
 //
-// A symbolic link may lead anywhere, also out of the mount, where an open takes no lock. And no lock
-// keeps it from being replaced. So it is not followed where a name stands for a lock: in the views
-// lock and dlmfs, among slots, and below a fence. The kernel follows a link by READLINK alone, and
-// caches no target. So Readlink has this rule, and only aliases need it once more.
+// A symbolic link may lead anywhere, also out of the mount, where an open takes no lock. And no
+// lock keeps it from being replaced. So it is not followed where a name stands for a lock: in the
+// views lock and dlmfs, among slots, and below a fence. The kernel follows a link by READLINK
+// alone, and caches no target. So Readlink has this rule, and only aliases need it once more.
 
 // Link gives a file a further name in its directory.
 func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
@@ -31,7 +31,8 @@ func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.Ent
 		}
 		st = f.makeName(&in.InHeader, name, &statepb.Make{Link: n.Ino}, out)
 	}
-	if st == fuse.Status(syscall.ESTALE) { // the file was removed; the kernel looks its name up again, once
+	// the file was removed; the kernel looks its name up again, once
+	if st == fuse.Status(syscall.ESTALE) {
 		if _, repeated := f.staleCalls.get(in.Pid); !repeated {
 			f.staleCalls.add(in.Pid)
 			return st
@@ -45,9 +46,9 @@ func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.Ent
 func (f *FS) makesLinks(view *state.View) bool { return f.rules.hasLinks && view.HasLinks() }
 
 // mayLink reports whether a caller may give a file a further name. The rule is that of
-// fs.protected_hardlinks, whatever the host has set: the name counts against the limit of the file's
-// owner. In a sticky directory the caller must also be able to remove the name. A name that belongs to
-// another user could replace an alias there, see isAliasOfOtherUser.
+// fs.protected_hardlinks, whatever the host has set: the name counts against the limit of the
+// file's owner. In a sticky directory the caller must also be able to remove the name. A name that
+// belongs to another user could replace an alias there, see isAliasOfOtherUser.
 func (f *FS) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	const setGID = syscall.S_ISGID | syscall.S_IXGRP
 	switch dir := view.Node(n.Parent); {

@@ -18,9 +18,10 @@ func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 	})
 }
 
-// requestWithRetry calls request, which requests or converts a lock. To the caller a lock is free once its descriptor is closed. But the
-// last commit of that descriptor may be in progress, or another mount may not have read its RELEASE yet. So a try that finds the lock
-// busy waits for these and tries again.
+// requestWithRetry calls request, which requests or converts a lock. To the caller a lock is free
+// once its descriptor is closed. But the last commit of that descriptor may be in progress, or
+// another mount may not have read its RELEASE yet. So a try that finds the lock busy waits for
+// these and tries again.
 func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) error {
 	for retried := false; ; {
 		closing := f.hostMounts.unfinished.AllDone()
@@ -48,8 +49,8 @@ func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) e
 	}
 }
 
-// requestMode takes a lock through a handle without one, and makes the mode the handle's own. It serves ioctl(2). The caller has the
-// handle's lockTurn.
+// requestMode takes a lock through a handle without one, and makes the mode the handle's own. It
+// serves ioctl(2). The caller has the handle's lockTurn.
 func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) error {
 	err := h.checkRequest(r.Mode, flags)
 	r.Ino = h.ino
@@ -60,7 +61,8 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) er
 	case flags&ioc.Adopt != 0:
 		err = h.adoptLock(c, r, flags)
 	case flags&ioc.Async != 0:
-		h.fs.becomeKeeper(c, h.ino) // if it was removed; the answer to LockAsync would come too late for that
+		// if it was removed; the answer to LockAsync would come too late for that
+		h.fs.becomeKeeper(c, h.ino)
 		err = h.fs.host.LockAsync(c, &h.lock, r)
 	default:
 		err = h.fs.requestLock(c, &h.lock, r)
@@ -80,15 +82,16 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 		return syscall.EROFS
 	case !h.rights.Include(rights.ForRequest(mode, flags)):
 		return syscall.EACCES
-	case h.lock.Mode() != queue.None && h.lock.Mode().Covers(mode): // a holder may always convert to a weaker mode
+	case h.lock.Mode() != queue.None && h.lock.Mode().Covers(mode):
+		// a holder may always convert to a weaker mode
 	case h.isBarredReader():
 		return syscall.EACCES
 	}
 	return nil
 }
 
-// isBarredReader reports whether the handle may not lock at all: it has no write permission, and
-// an owner has turned the locks of readers off. That counts also for files that are open already, and
+// isBarredReader reports whether the handle may not lock at all: it has no write permission, and an
+// owner has turned the locks of readers off. That counts also for files that are open already, and
 // lasts until the close for those that were opened then.
 func (h *handle) isBarredReader() bool {
 	return h.rights.Include(rights.LocksBarred) || !h.rights.Include(rights.Write) && !h.fs.host.View().LetsReadersLock(h.ino)
@@ -114,8 +117,9 @@ func (h *handle) mayAdoptAny(uid uint32) bool {
 	return !rights.IsSticky(dir) || uid == 0 || uid == n.UID || uid == dir.UID
 }
 
-// convert changes the mode of the handle's lock. If the new mode does not permit writing, it first commits what was written. The caller has
-// the handle's lockTurn. With async it does not wait for the grant.
+// convert changes the mode of the handle's lock. If the new mode does not permit writing, it first
+// commits what was written. The caller has the handle's lockTurn. With async it does not wait for
+// the grant.
 func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 	if err := h.checkRequest(r.Mode, toIocFlags(r.Flags)); err != nil {
 		return err
@@ -144,8 +148,8 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 	return err
 }
 
-// releaseLock releases the handle's lock. If that can delete an ephemeral file, later requests for the file wait until the log has decided:
-// see ephemeral.go.
+// releaseLock releases the handle's lock. If that can delete an ephemeral file, later requests for
+// the file wait until the log has decided: see ephemeral.go.
 func (h *handle) releaseLock() {
 	defer h.dropBlockingNotices()
 	f := h.fs
@@ -167,13 +171,14 @@ func (h *handle) releaseLock() {
 	f.background.Go(func() {
 		defer fileDone()
 		defer dirDone()
-		// The barrier comes after the commands of Release. If it fails there is no quorum, and the file's fate is unknown.
+		// The barrier comes after the commands of Release. If it fails there is no quorum, and the
+		// file's fate is unknown.
 		_, _ = f.host.Barrier(nil)
 	})
 }
 
-// commitFailure is the error of a conversion whose commit failed. For flock(2) it becomes ENOLCK, since flock(2) must never return EIO; the
-// close then returns the true error.
+// commitFailure is the error of a conversion whose commit failed. For flock(2) it becomes ENOLCK,
+// since flock(2) must never return EIO; the close then returns the true error.
 type commitFailure struct{ errno syscall.Errno }
 
 func (e commitFailure) Error() string {

@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Lookup finds a name in a directory: an entry, the lock file .lock, .lockfs in the root, or an alias of one of them.
+// Lookup finds a name in a directory: an entry, the lock file .lock, .lockfs in the root, or an
+// alias of one of them.
 func (f *FS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	parent := h.NodeId
 	if nodeid.IsControl(parent) || parent == rootIno && name == controlName {
@@ -52,8 +53,9 @@ func (f *FS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *
 	return fuse.OK
 }
 
-// parseAliasIn parses a name in a directory as alias.Parse does, unless a file has exactly this name: programs that know nothing of lockfs
-// may give their files such names (site@nl). For the same reason the view posix has no aliases.
+// parseAliasIn parses a name in a directory as alias.Parse does, unless a file has exactly this
+// name: programs that know nothing of lockfs may give their files such names (site@nl). For the
+// same reason the view posix has no aliases.
 func (f *FS) parseAliasIn(parent uint64, name string) (base string, a alias.Alias, errno syscall.Errno) {
 	if !f.rules.hasAliases || strings.IndexByte(name, '@') < 0 {
 		return name, alias.Alias{}, 0
@@ -80,13 +82,15 @@ func isAliasOfOtherUser(view *state.View, parent uint64, name string, uid uint32
 	return base == lockName || n != nil && n.UID != uid
 }
 
-// isLockName reports whether a name leads to the lock file of its directory. An entry of the tree with this name is hidden then: it is listed
-// and can be removed, so that its directory can be removed too, but it cannot be opened.
+// isLockName reports whether a name leads to the lock file of its directory. An entry of the tree
+// with this name is hidden then: it is listed and can be removed, so that its directory can be
+// removed too, but it cannot be opened.
 func (f *FS) isLockName(name string) bool {
 	return name == lockName && (f.rules.hasLockFiles || f.host.View().ReservesLockName())
 }
 
-// findNode returns the node id and the node of a name that is not an alias. For a lock file the node is the directory.
+// findNode returns the node id and the node of a name that is not an alias. For a lock file the
+// node is the directory.
 func (f *FS) findNode(view *state.View, parent uint64, name string) (uint64, *state.Node) {
 	if f.isLockName(name) {
 		dir := view.Node(parent)
@@ -110,15 +114,16 @@ func (f *FS) replyAbsent(view *state.View, parent uint64, name string, out *fuse
 	out.NodeId = 0
 	valid := min(f.validFor(), absentTime())
 	f.absentNames.Add(parent, name, f.host.Now(), valid)
-	if now := f.host.View(); now == view || now.Lookup(parent, name) == nil { // else its change may have come too early for absentNames
+	// else its change may have come too early for absentNames
+	if now := f.host.View(); now == view || now.Lookup(parent, name) == nil {
 		out.SetEntryTimeout(valid)
 	}
 	return fuse.OK
 }
 
-// entryAttrTime bounds the time for which the kernel keeps attributes that come with a name. If they change while the reply is on its
-// way, the invalidation can fail, because the kernel does not have the node yet. Attributes from a later GETATTR are safe, and stay valid
-// as long as the lease.
+// entryAttrTime bounds the time for which the kernel keeps attributes that come with a name. If
+// they change while the reply is on its way, the invalidation can fail, because the kernel does not
+// have the node yet. Attributes from a later GETATTR are safe, and stay valid as long as the lease.
 const entryAttrTime = time.Second
 
 // fillEntry fills in the reply to a LOOKUP or MKNOD of a node.
@@ -129,16 +134,19 @@ func (f *FS) fillEntry(out *fuse.EntryOut, node uint64, n *state.Node) {
 	out.NodeId = node
 	out.Generation = f.generation(node)
 	valid := f.validFor()
-	if !f.rules.hasAliases || Resource(n.Name) == n.Name && len(n.Links) == 0 { // else a change of another name can make this one an alias
+	// else a change of another name can make this one an alias
+	if !f.rules.hasAliases || Resource(n.Name) == n.Name && len(n.Links) == 0 {
 		out.SetEntryTimeout(valid)
 	}
-	if _, uncommitted := f.sizeOf(n); !uncommitted && len(n.Links) == 0 { // invalidateValue waits for LOOKUPs of one name only
+	// invalidateValue waits for LOOKUPs of one name only
+	if _, uncommitted := f.sizeOf(n); !uncommitted && len(n.Links) == 0 {
 		out.SetAttrTimeout(min(valid, entryAttrTime))
 	}
 	f.fillAttr(&out.Attr, node, n)
 }
 
-// lookupAlias finds or makes the inode of an alias of n, which may be nil. The kernel caches neither an alias nor its absence.
+// lookupAlias finds or makes the inode of an alias of n, which may be nil. The kernel caches
+// neither an alias nor its absence.
 func (f *FS) lookupAlias(h *fuse.InHeader, name string, n *state.Node, a alias.Alias, out *fuse.EntryOut) fuse.Status {
 	if n == nil {
 		return fuse.ENOENT
@@ -170,7 +178,8 @@ func (f *FS) Forget(node, nlookup uint64) {
 	}
 }
 
-// IsLockFile reports whether an inode number, as stat(2) returns it in a mount, is that of a directory's lock file.
+// IsLockFile reports whether an inode number, as stat(2) returns it in a mount, is that of a
+// directory's lock file.
 func IsLockFile(ino uint64) bool { return nodeid.IsLockFile(ino) }
 
 // inoOf returns the inode number of the resource behind any node id of the tree.
@@ -201,9 +210,10 @@ func IsAlias(ino uint64) bool { return nodeid.IsAlias(ino) }
 // unchanged.
 func Resource(name string) string { return alias.Resource(name) }
 
-// aliasNode is an alias of one file. Equal aliases share an inode. If each LOOKUP made a new one, the kernel would drop the name for all
-// other processes that are looking it up, and thousands that open one alias at once would drop it over and over. The attributes of the
-// inode are not cached: each LOOKUP and each check of permissions computes them.
+// aliasNode is an alias of one file. Equal aliases share an inode. If each LOOKUP made a new one,
+// the kernel would drop the name for all other processes that are looking it up, and thousands that
+// open one alias at once would drop it over and over. The attributes of the inode are not cached:
+// each LOOKUP and each check of permissions computes them.
 type aliasNode struct {
 	alias.Alias
 	node uint64 // node id of the file, or of the directory's .lock file

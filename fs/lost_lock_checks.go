@@ -19,7 +19,8 @@ func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 		return fuse.OK
 	}
 	ino := f.inoOf(in.NodeId)
-	isOnPaths := in.NodeId == ino && f.isDir(ino) // every path below a directory needs its attributes
+	// every path below a directory needs its attributes
+	isOnPaths := in.NodeId == ino && f.isDir(ino)
 	if isOnPaths || !f.openNodes.IsOpen(ino) {
 		return fuse.OK
 	}
@@ -34,7 +35,8 @@ func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 }
 
 // hasLostLock reports whether a process has lost byte ranges of a file, or the lock of a descriptor
-// that it has opened. Inherited locks do not count: cat(1) of coreutils 9.1 crashes if fstat(2) fails.
+// that it has opened. Inherited locks do not count: cat(1) of coreutils 9.1 crashes if fstat(2)
+// fails.
 func (f *FS) hasLostLock(ino uint64, pid uint32) bool {
 	for _, file := range f.handles.all() {
 		h, ok := file.(*handle)
@@ -65,8 +67,9 @@ func (f *FS) unlessRangesLost(unique uint64, p byterange.Process, request func()
 	return err
 }
 
-// endLostRangeRequests interrupts the requests of processes that have lost their byte ranges with the
-// session. A periodic check has often begun before the loss, and would wait for as long as the host is cut off.
+// endLostRangeRequests interrupts the requests of processes that have lost their byte ranges with
+// the session. A periodic check has often begun before the loss, and would wait for as long as the
+// host is cut off.
 func (f *FS) endLostRangeRequests() {
 	for unique, p := range f.rangeRequests.All() {
 		if f.hasLostRanges(p) && f.rangeRequests.Remove(unique) {

@@ -18,9 +18,11 @@ import (
 // leaseRig is a host with open files, for tests that end its lease.
 type leaseRig struct {
 	*rig
-	node, free      uint64 // a file that is locked, and one whose lock this host has cached
-	locked, plain   uint64 // descriptors of the view lock: of node with EX, and of free without a lock
-	flocked, ranged uint64 // descriptors of the view posix, of other files: with a flock(2), and with a byte-range lock
+	node, free uint64 // a file that is locked, and one whose lock this host has cached
+	// descriptors of the view lock: of node with EX, and of free without a lock
+	locked, plain uint64
+	// descriptors of the view posix, of other files: with a flock(2), and with a byte-range lock
+	flocked, ranged uint64
 }
 
 const rangeOwnerID = 77
@@ -162,8 +164,8 @@ func (l *leaseRig) xattr(name string) fuse.Status {
 	return st
 }
 
-// TestRequestsAfterLeaseEnd stops a daemon for longer than its lease. Whichever request comes first afterwards, the daemon notices the
-// end of the lease, and the second answer is the same.
+// TestRequestsAfterLeaseEnd stops a daemon for longer than its lease. Whichever request comes first
+// afterwards, the daemon notices the end of the lease, and the second answer is the same.
 func TestRequestsAfterLeaseEnd(t *testing.T) {
 	for _, test := range afterLease {
 		t.Run(test.name, func(t *testing.T) {
@@ -183,7 +185,8 @@ func TestRequestsAfterLeaseEnd(t *testing.T) {
 	}
 }
 
-// TestNothingKeptAfterLease checks that the kernel keeps names and attributes at most until the end of the lease.
+// TestNothingKeptAfterLease checks that the kernel keeps names and attributes at most until the end
+// of the lease.
 func TestNothingKeptAfterLease(t *testing.T) {
 	l := newLeaseRig(t)
 	var entry fuse.EntryOut
@@ -214,8 +217,8 @@ func TestNothingKeptAfterLease(t *testing.T) {
 	}
 }
 
-// TestRangesLost ends the session of a program with byte-range locks. In the next session the program cannot write until it has unlocked
-// the whole file.
+// TestRangesLost ends the session of a program with byte-range locks. In the next session the
+// program cannot write until it has unlocked the whole file.
 func TestRangesLost(t *testing.T) {
 	l := newLeaseRig(t)
 	node := l.lookup(l.posix, rootIno, "d")
@@ -237,7 +240,8 @@ func TestRangesLost(t *testing.T) {
 	l.wantValue(node, "UNder")
 }
 
-// TestFlockLostBeforeCommit loses a flock(2) between the check of a write and its commit. The write must not pass as one without a lock.
+// TestFlockLostBeforeCommit loses a flock(2) between the check of a write and its commit. The write
+// must not pass as one without a lock.
 func TestFlockLostBeforeCommit(t *testing.T) {
 	l := newLeaseRig(t)
 	l.write(l.posix, l.flocked, 0, "under", writer, fuse.OK)

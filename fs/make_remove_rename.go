@@ -15,10 +15,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file makes, removes and renames files and directories. The kernel holds the lock of the directory during these operations. So they
-// end within the timeout for operations, are not interrupted, and never wait for an invalidation.
+// This file makes, removes and renames files and directories. The kernel holds the lock of the
+// directory during these operations. So they end within the timeout for operations, are not
+// interrupted, and never wait for an invalidation.
 
-// maxRepeats bounds how often an operation is repeated because other processes change its names each time.
+// maxRepeats bounds how often an operation is repeated because other processes change its names
+// each time.
 const maxRepeats = 100
 
 // Mknod makes a file. The kernel sends it for O_CREAT too, since CREATE is not implemented.
@@ -79,12 +81,13 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 	return fuse.OK
 }
 
-// makeNode makes a node. If another process made a file of that name since the kernel's LOOKUP, the answer depends on the caller's open(2):
+// makeNode makes a node. If another process made a file of that name since the kernel's LOOKUP, the
+// answer depends on the caller's open(2):
 //
-//   - Without O_EXCL it gets the existing file. The kernel is not asked to look the name up again, because the file may be removed by then,
-//     made again by a third process, and so on.
-//   - With O_EXCL, or if the flags are unknown, it gets ESTALE the first time. The kernel then looks the name up again and returns EEXIST
-//     to an open(2) with O_EXCL itself.
+//   - Without O_EXCL it gets the existing file. The kernel is not asked to look the name up again,
+//     because the file may be removed by then, made again by a third process, and so on.
+//   - With O_EXCL, or if the flags are unknown, it gets ESTALE the first time. The kernel then
+//     looks the name up again and returns EEXIST to an open(2) with O_EXCL itself.
 func (f *FS) makeNode(h *fuse.InHeader, op *statepb.Make) (*state.Node, syscall.Errno) {
 	isLink := op.Link != 0 || len(op.Target) > 0
 	for range maxRepeats {
@@ -106,13 +109,15 @@ func (f *FS) makeNode(h *fuse.InHeader, op *statepb.Make) (*state.Node, syscall.
 	return nil, syscall.ESTALE
 }
 
-// acceptsExisting reports whether the caller is known to be in an open(2) with O_CREAT and without O_EXCL.
+// acceptsExisting reports whether the caller is known to be in an open(2) with O_CREAT and without
+// O_EXCL.
 func (f *FS) acceptsExisting(h *fuse.InHeader) bool {
 	flags, known := process.OpenFlags(h.Pid)
 	return known && flags&unix.O_CREAT != 0 && flags&unix.O_EXCL == 0
 }
 
-// errnoForExistingName returns the error for a caller that wants to make a name which exists: see makeNode.
+// errnoForExistingName returns the error for a caller that wants to make a name which exists: see
+// makeNode.
 func (f *FS) errnoForExistingName(h *fuse.InHeader) syscall.Errno {
 	if call, repeated := f.staleCalls.get(h.Pid); repeated && call.foundNoName() {
 		f.staleCalls.remove(h.Pid)()
@@ -122,13 +127,15 @@ func (f *FS) errnoForExistingName(h *fuse.InHeader) syscall.Errno {
 	return syscall.ESTALE
 }
 
-// mayOpenExisting reports whether a caller that wants to make a file may get an existing one instead. The kernel takes it for a new file
-// and checks no permission, so the caller needs all rights.
+// mayOpenExisting reports whether a caller that wants to make a file may get an existing one
+// instead. The kernel takes it for a new file and checks no permission, so the caller needs all
+// rights.
 func (f *FS) mayOpenExisting(h *fuse.InHeader, n *state.Node) bool {
 	return !n.Dir && !n.Symlink && f.rights.OnFile(f.call(h, nil), n, 0) == rights.All
 }
 
-// Unlink removes a file. In the view posix a file that is open here continues to exist without a name until its last close.
+// Unlink removes a file. In the view posix a file that is open here continues to exist without a
+// name until its last close.
 func (f *FS) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
 	if nodeid.IsControl(h.NodeId) {
 		return status(f.control.Revoke(f.call(h, cancel), h.NodeId, name), forTree)
@@ -151,8 +158,8 @@ func (f *FS) Rmdir(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status
 
 // retryBusy calls operation, and once more if a file was in use that need not be:
 //
-//   - A descriptor of another mount was closed, but its RELEASE has not been handled yet. The kernel does not order the requests of
-//     different mounts.
+//   - A descriptor of another mount was closed, but its RELEASE has not been handled yet. The
+//     kernel does not order the requests of different mounts.
 //   - This host has the file as a name of the view dlmfs, and no program of the host uses it.
 func (f *FS) retryBusy(h *fuse.InHeader, names []inotify.Name, operation func() fuse.Status) fuse.Status {
 	st := operation()
@@ -181,7 +188,8 @@ func (f *FS) removeName(h *fuse.InHeader, name string, dir bool) fuse.Status {
 	return f.repeatStale(func() error { return f.removeNode(h, name, dir) })
 }
 
-// repeatStale repeats an operation on names for as long as other processes change their meaning during the operation.
+// repeatStale repeats an operation on names for as long as other processes change their meaning
+// during the operation.
 func (f *FS) repeatStale(operation func() error) fuse.Status {
 	for range maxRepeats {
 		if err := operation(); !errors.Is(err, state.Stale) {
@@ -271,7 +279,8 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 		Noreplace: in.Flags&unix.RENAME_NOREPLACE != 0, Ino: n.Ino,
 	}
 	if target != nil && target.Dir && view.ChecksRenameTarget() {
-		op.Target = target.Ino // else the kernel would take a directory for removed that another host has just moved away
+		// else the kernel would take a directory for removed that another host has just moved away
+		op.Target = target.Ino
 	}
 	removal, done, errno := f.planRemoval(target)
 	if errno != 0 {
@@ -287,8 +296,8 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 	return nil
 }
 
-// checkName returns the error for names that cannot be made, removed or renamed: EINVAL for aliases, valid or not, and EPERM for lock
-// files and .lockfs.
+// checkName returns the error for names that cannot be made, removed or renamed: EINVAL for
+// aliases, valid or not, and EPERM for lock files and .lockfs.
 func (f *FS) checkName(parent uint64, name string) syscall.Errno {
 	if nodeid.IsControl(parent) || f.isLockName(name) || parent == rootIno && name == controlName {
 		return syscall.EPERM
@@ -302,8 +311,8 @@ func (f *FS) checkName(parent uint64, name string) syscall.Errno {
 	return 0
 }
 
-// expireName makes the kernel look a name up again. An earlier invalidation of the name may have had no effect, because the kernel had a
-// request for it in progress.
+// expireName makes the kernel look a name up again. An earlier invalidation of the name may have
+// had no effect, because the kernel had a request for it in progress.
 func (f *FS) expireName(parent uint64, name string) {
 	if f.invalidations != nil {
 		f.invalidations.Entry(0, parent, name, 0)

@@ -47,8 +47,9 @@ func TestMakeRefuses(t *testing.T) {
 	r.wantStatus("rename in dlmfs", r.dlmfs.Rename(nil, &rename, "a", "b"), fuse.EPERM)
 }
 
-// TestMakeExistingName makes a name that another process has made since the LOOKUP. The first answer is ESTALE, after which the kernel
-// looks the name up again. If the name is still absent then, the second answer is EEXIST.
+// TestMakeExistingName makes a name that another process has made since the LOOKUP. The first
+// answer is ESTALE, after which the kernel looks the name up again. If the name is still absent
+// then, the second answer is EEXIST.
 func TestMakeExistingName(t *testing.T) {
 	r := newRig(t)
 	r.makeFile(r.lock, "a")
@@ -123,8 +124,8 @@ func TestLookups(t *testing.T) {
 	r.lock.aliases.Each(func(id uint64, _ aliasNode, _ uint64) { t.Errorf("alias %#x is left", id) })
 }
 
-// TestListingWithAttributes checks that a listing comes with the present attributes of its entries, and without any for entries that were
-// removed or replaced since it began.
+// TestListingWithAttributes checks that a listing comes with the present attributes of its entries,
+// and without any for entries that were removed or replaced since it began.
 func TestListingWithAttributes(t *testing.T) {
 	r := newRig(t)
 	for _, name := range []string{"kept", "moved", "removed"} {

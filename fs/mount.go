@@ -19,8 +19,9 @@ type MountOptions struct {
 	MountPoint string
 	AllowOther bool // let other users use the mount, if this machine permits that
 
-	// Mounted is called before any file of the mount can be opened. others says whether other users may use the mount. If it returns an
-	// error, Mount unmounts again and returns the error. It may be nil.
+	// Mounted is called before any file of the mount can be opened. others says whether other users
+	// may use the mount. If it returns an error, Mount unmounts again and returns the error. It may
+	// be nil.
 	Mounted func(mountPoint string, others bool) error
 }
 
@@ -33,8 +34,9 @@ type Mounted struct {
 	done  chan struct{} // closed when the loop has ended
 }
 
-// Mount mounts a view of a host and serves it until it is unmounted or closed. It returns when the mount can be used. As long as the
-// mount is served, the host renews its lease only while the loop of the mount responds.
+// Mount mounts a view of a host and serves it until it is unmounted or closed. It returns when the
+// mount can be used. As long as the mount is served, the host renews its lease only while the loop
+// of the mount responds.
 func Mount(o MountOptions) (*Mounted, error) {
 	mount, err := fusemount.New(fusemount.Options{MountPoint: o.MountPoint, AllowOther: o.AllowOther, Logger: o.Logger,
 		AllowAll: o.Restrictions.SquashAll})
@@ -111,10 +113,12 @@ func (m *Mounted) FS() *FS { return m.fs }
 // MountPoint returns the absolute path of the mount point, without symbolic links.
 func (m *Mounted) MountPoint() string { return m.mount.MountPoint() }
 
-// AllowOther reports whether other users may use the mount: the options asked for it and the machine permits it.
+// AllowOther reports whether other users may use the mount: the options asked for it and the
+// machine permits it.
 func (m *Mounted) AllowOther() bool { return m.mount.AllowOther() }
 
-// Requests returns the number of requests of each kind that the kernel has sent: see [conn.Loop.RequestCounts].
+// Requests returns the number of requests of each kind that the kernel has sent: see
+// [conn.Loop.RequestCounts].
 func (m *Mounted) Requests() iter.Seq2[string, uint64] { return m.loop.RequestCounts() }
 
 // Parked returns the number of requests that wait, for a lock or for the cluster.
@@ -123,13 +127,15 @@ func (m *Mounted) Parked() int { return m.loop.ParkedCount() }
 // Done returns a channel that is closed when the mount has ended. Err then returns the reason.
 func (m *Mounted) Done() <-chan struct{} { return m.done }
 
-// Err returns the error that ended the mount, nil after an unmount or Close. It is valid once Done is closed.
+// Err returns the error that ended the mount, nil after an unmount or Close. It is valid once Done
+// is closed.
 func (m *Mounted) Err() error { return m.err }
 
 // Unmount detaches the mount point. Programs with open files can use these until they close them.
 func (m *Mounted) Unmount() error { return m.mount.Unmount() }
 
-// Close unmounts and ends the connection, even if files are open. Their locks are released. It returns when the loop has ended.
+// Close unmounts and ends the connection, even if files are open. Their locks are released. It
+// returns when the loop has ended.
 func (m *Mounted) Close() error {
 	if m.fs.raiser != nil {
 		m.fs.raiser.Close() // while its calls are still answered

@@ -8,7 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// MountView is one set of rules by which a mount shows the tree. A lock is the same lock through every mount view.
+// MountView is one set of rules by which a mount shows the tree. A lock is the same lock through
+// every mount view.
 type MountView uint8
 
 const (
@@ -35,30 +36,38 @@ type mountViewRules struct {
 	name string
 	ioc  ioc.View
 
-	openModes        [3]queue.Mode // lock that a plain open takes, by access mode: O_RDONLY, O_WRONLY, O_RDWR
-	busyErrno        syscall.Errno // of an open with O_NONBLOCK whose lock is busy
-	commitsAtOnce    bool          // each write commits at once to the newest value, without a lock; false: writes go to a draft
-	hasUnlinkedFiles bool          // a file can be removed while it is open
-	hasLinks         bool          // links can be made, and symbolic links are followed
-	hasAliases       bool          // a name like orders@ex asks for something of orders, unless a file has this very name
-	hasLockFiles     bool          // DIR/.lock is the lock file of the directory, even if the tree has an entry with this name
+	// lock that a plain open takes, by access mode: O_RDONLY, O_WRONLY, O_RDWR
+	openModes [3]queue.Mode
+	busyErrno syscall.Errno // of an open with O_NONBLOCK whose lock is busy
+	// each write commits at once to the newest value, without a lock; false: writes go to a draft
+	commitsAtOnce    bool
+	hasUnlinkedFiles bool // a file can be removed while it is open
+	hasLinks         bool // links can be made, and symbolic links are followed
+	// a name like orders@ex asks for something of orders, unless a file has this very name
+	hasAliases bool
+	// DIR/.lock is the lock file of the directory, even if the tree has an entry with this name
+	hasLockFiles bool
 
 	truncate truncation // O_TRUNC and truncate(2)
 
-	fixedSize     int           // size that every value has, filled up with zeros; 0: values have their own sizes
-	fullErrno     syscall.Errno // of a write beyond the limit of a value
-	writesPartly  bool          // a write across the limit writes the part that fits; false: it writes nothing
-	pollsBlocking bool          // poll(2) reports a blocked request as POLLIN, and nothing else
-	hasDomains    bool          // the root contains only directories ("domains"), these only files, and there is no rename
+	// size that every value has, filled up with zeros; 0: values have their own sizes
+	fixedSize int
+	fullErrno syscall.Errno // of a write beyond the limit of a value
+	// a write across the limit writes the part that fits; false: it writes nothing
+	writesPartly  bool
+	pollsBlocking bool // poll(2) reports a blocked request as POLLIN, and nothing else
+	// the root contains only directories ("domains"), these only files, and there is no rename
+	hasDomains bool
 }
 
 // truncation says how a mount view truncates files.
 type truncation uint8
 
 const (
-	truncateInDraft truncation = iota // O_TRUNC and ftruncate(2) go to the draft, truncate(2) by path is EACCES
-	truncateAtOnce                    // each commits at once
-	ignoreTruncate                    // all are ignored, as by dlmfs_file_setattr
+	// O_TRUNC and ftruncate(2) go to the draft, truncate(2) by path is EACCES
+	truncateInDraft truncation = iota
+	truncateAtOnce             // each commits at once
+	ignoreTruncate             // all are ignored, as by dlmfs_file_setattr
 )
 
 var rulesByMountView = [...]mountViewRules{
@@ -101,7 +110,8 @@ const (
 	dlmfsLockLen   = 32 // USER_DLM_LOCK_ID_MAX_LEN
 )
 
-// checkNewName returns the error for a name that the mount view does not allow to be made. inRoot says whether it is made in the root.
+// checkNewName returns the error for a name that the mount view does not allow to be made. inRoot
+// says whether it is made in the root.
 func (r *mountViewRules) checkNewName(name string, dir, inRoot bool) syscall.Errno {
 	switch {
 	case !r.hasDomains:

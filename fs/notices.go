@@ -10,14 +10,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// notices are the notices to the holder of one lock that the program has not taken yet, the oldest first. If there are too many, the oldest
-// are dropped.
+// notices are the notices to the holder of one lock that the program has not taken yet, the oldest
+// first. If there are too many, the oldest are dropped.
 type notices struct {
 	queue   []lockd.Notice
 	dropped uint64 // notices dropped since the last one was taken
 	charge  memory.Charge
 
-	blocking bool  // view dlmfs: there was a blocking notice, and the lock may still block a request
+	// view dlmfs: there was a blocking notice, and the lock may still block a request
+	blocking bool
 	failed   error // the error of an asynchronous request, after which the handle has no lock
 
 	pollWaiters conn.PollWaiters
@@ -43,8 +44,8 @@ func (n *notices) size() int {
 	return bytes
 }
 
-// updateNoticesCharge charges the user for the notices. If it gets no memory, only the newest one stays.
-// The caller holds noticesMu.
+// updateNoticesCharge charges the user for the notices. If it gets no memory, only the newest one
+// stays. The caller holds noticesMu.
 func (h *handle) updateNoticesCharge() {
 	ledger, n := h.fs.host.Memory(), h.notices
 	if ledger.TrySet(&n.charge, n.size()) != nil {
@@ -116,8 +117,8 @@ func (h *handle) Notice(n lockd.Notice) {
 	h.wakePollers()
 }
 
-// dropBlockingNotices follows the release or conversion of the lock. It drops the blocking notices for
-// earlier modes: if the present mode blocks a request, it gets a notice of its own.
+// dropBlockingNotices follows the release or conversion of the lock. It drops the blocking notices
+// for earlier modes: if the present mode blocks a request, it gets a notice of its own.
 func (h *handle) dropBlockingNotices() {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()

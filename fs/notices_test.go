@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// blockRequest requests a lock that is busy, and returns when the request waits and the holder has its blocking notice. cancel ends the
-// request.
+// blockRequest requests a lock that is busy, and returns when the request waits and the holder has
+// its blocking notice. cancel ends the request.
 func (r *rig) blockRequest(ino uint64, mode queue.Mode) (cancel func()) {
 	interrupt, parked, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	go func() {
@@ -26,8 +26,9 @@ func (r *rig) blockRequest(ino uint64, mode queue.Mode) (cancel func()) {
 	}
 }
 
-// TestBlockedAfterConversion makes a request between the conversion of a lock and the call of dropBlockingNotices. The holder keeps the
-// notice of this request, and loses those for the earlier mode.
+// TestBlockedAfterConversion makes a request between the conversion of a lock and the call of
+// dropBlockingNotices. The holder keeps the notice of this request, and loses those for the earlier
+// mode.
 func TestBlockedAfterConversion(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")

@@ -26,8 +26,8 @@ type openRequest struct {
 	proven rights.Set    // permissions that the kernel has checked already
 }
 
-// Open opens a file and takes the lock that its name or access mode stands for. It may wait for the lock, for the last commit of a
-// descriptor that was closed before, and for invalidations.
+// Open opens a file and takes the lock that its name or access mode stands for. It may wait for the
+// lock, for the last commit of a descriptor that was closed before, and for invalidations.
 func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if nodeid.IsControl(in.NodeId) {
 		return f.openControlFile(cancel, in, out)
@@ -61,7 +61,8 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 	errno := h.open(c, in, o)
 	if errno != 0 {
 		if o.flags&(ioc.Persistent|ioc.Adopt) == ioc.Persistent {
-			_ = f.host.EndPersistence(c, &h.lock) // if this fails too, an orphan lock may stay, as after any loss
+			// if this fails too, an orphan lock may stay, as after any loss
+			_ = f.host.EndPersistence(c, &h.lock)
 		}
 		h.close()
 		return fuse.Status(errno)
@@ -75,7 +76,9 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 	}
 	n := h.currentNode()
 	if in.Flags&syscall.O_TRUNC != 0 && f.rules.truncate == truncateAtOnce && n != nil && n.Generation > 0 {
-		h.refreshSize() // after the reply the kernel sets the size to 0, even if other processes have appended since
+		// after the reply the kernel sets the size to 0, even if other processes have appended
+		// since
+		h.refreshSize()
 	}
 	if in.Flags&syscall.O_TRUNC != 0 && in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY && n != nil && n.Generation == 0 {
 		h.openKind |= openedEmpty
@@ -105,8 +108,9 @@ func (f *FS) openAliasFile(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode,
 	return f.replyVirtual(in, &virtualfile.Text{Bytes: text}, out)
 }
 
-// countOpen waits for operations that are about to complete on a file, and counts one more descriptor of it. It counts first, because a
-// removal reads the count after it has begun: so one of the two always notices the other.
+// countOpen waits for operations that are about to complete on a file, and counts one more
+// descriptor of it. It counts first, because a removal reads the count after it has begun: so one
+// of the two always notices the other.
 func (f *FS) countOpen(cancel <-chan struct{}, in *fuse.OpenIn, ino uint64) fuse.Status {
 	for {
 		f.openNodes.Add(ino, in.Uid, in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY)
@@ -123,7 +127,8 @@ func (f *FS) countOpen(cancel <-chan struct{}, in *fuse.OpenIn, ino uint64) fuse
 
 // open does the work of an OPEN. The caller closes the handle after an error.
 func (h *handle) open(c *lockd.Call, in *fuse.OpenIn, o openRequest) syscall.Errno {
-	if h.isSync() && o.mode == queue.None { // first, so that the kernel looks again for a file that was replaced
+	// first, so that the kernel looks again for a file that was replaced
+	if h.isSync() && o.mode == queue.None {
 		if _, err := h.fs.host.Barrier(c); err != nil {
 			return errno(err, forLock)
 		}
@@ -186,7 +191,8 @@ func (h *handle) requestOpenLock(c *lockd.Call, o openRequest, try bool) syscall
 	return errno(err, forLock)
 }
 
-// truncateAtOpen handles O_TRUNC. Depending on the view it begins a draft, commits at once, or does nothing.
+// truncateAtOpen handles O_TRUNC. Depending on the view it begins a draft, commits at once, or does
+// nothing.
 func (h *handle) truncateAtOpen(c *lockd.Call) syscall.Errno {
 	n := h.currentNode()
 	if n == nil {

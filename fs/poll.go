@@ -68,7 +68,8 @@ func (h *handle) pollBlocking() uint32 {
 	h.noticesMu.Lock()
 	blocking := h.notices != nil && h.notices.blocking
 	if blocking {
-		h.notices.blocking = false // before the call of IsBlocking, since the next request may come right after it
+		// before the call of IsBlocking, since the next request may come right after it
+		h.notices.blocking = false
 	}
 	h.noticesMu.Unlock()
 	if h.isLost(0) {

@@ -47,7 +47,8 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	if h.fs.host.View().IsFenced(h.ino) && (r.OFD || !wait && process.WaitsForOFD(in.Pid)) {
 		c.RangeFile = &h.lock
 	}
-	// The owner is noted before the request. If its process is killed while it waits, the close then drops a lock that was granted.
+	// The owner is noted before the request. If its process is killed while it waits, the close
+	// then drops a lock that was granted.
 	h.addRangeOwner(in.Owner)
 	h.fs.rangeOwners.Add(byterange.Owner{Ino: h.ino, ID: in.Owner})
 	var session uint64
@@ -64,7 +65,8 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 		_ = h.fs.host.UnlockRange(c, h.ino, r) // whatever the answer, the range will be unlocked
 		return status(lockd.ErrLost, forRange)
 	}
-	if h.fs.hasWALConflict(h.ino, r) { // another host got its lock before or at the same time; in the latter case neither keeps it
+	// another host got its lock before or at the same time; in the latter case neither keeps it
+	if h.fs.hasWALConflict(h.ino, r) {
 		_ = h.fs.host.UnlockRange(c, h.ino, r)
 		return fuse.EAGAIN
 	}
@@ -82,8 +84,8 @@ func (h *handle) mayLockRange(r lockd.Range) bool {
 	return h.rights.Include(rights.Read) && !h.isBarredReader()
 }
 
-// unlockRange answers F_UNLCK. Lost locks need no unlocking. When the owner unlocks the whole file it has noticed the loss, and can take
-// new locks.
+// unlockRange answers F_UNLCK. Lost locks need no unlocking. When the owner unlocks the whole file
+// it has noticed the loss, and can take new locks.
 func (h *handle) unlockRange(c *lockd.Call, r lockd.Range) fuse.Status {
 	k := byterange.Owner{Ino: h.ino, ID: r.Owner}
 	if session := h.fs.rangeOwners.Session(k); session == 0 || h.fs.host.CheckSession(session) == nil {
@@ -99,8 +101,9 @@ func (h *handle) unlockRange(c *lockd.Call, r lockd.Range) fuse.Status {
 	return fuse.OK
 }
 
-// checkRanges returns ErrLost if byte-range locks are lost that were taken through the handle, or on its file by the owner of a request (0:
-// unknown). Otherwise it returns their session, 0 if there are none.
+// checkRanges returns ErrLost if byte-range locks are lost that were taken through the handle, or
+// on its file by the owner of a request (0: unknown). Otherwise it returns their session, 0 if
+// there are none.
 func (h *handle) checkRanges(owner uint64) (session uint64, err error) {
 	if !h.fs.rangeOwners.HasAny() {
 		return 0, nil
@@ -128,8 +131,9 @@ func (h *handle) rangeOwnersWith(owners ...uint64) []uint64 {
 	return owners
 }
 
-// testRange answers F_GETLK. It returns the process of the lock if that is on this host, else 0. (`lockfs why` names it.) The caller may
-// have heard of a lock, or of its end, from another host, so the answer is that of the whole cluster at the time of the call.
+// testRange answers F_GETLK. It returns the process of the lock if that is on this host, else 0.
+// (`lockfs why` names it.) The caller may have heard of a lock, or of its end, from another host,
+// so the answer is that of the whole cluster at the time of the call.
 func (f *FS) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) fuse.Status {
 	h, ok := f.handles.get(in.Fh).(*handle)
 	if !ok {
@@ -157,9 +161,10 @@ func (f *FS) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) f
 	return fuse.OK
 }
 
-// dropRanges ends the byte-range locks of the owner of a FLUSH, as POSIX demands at every close. It waits until the log has released them,
-// since programs on any host may try the lock as soon as they hear of the close. For a killed process it does not wait, because without
-// quorum the process would seem to hang. The owner of OFD locks never sends a FLUSH of its own.
+// dropRanges ends the byte-range locks of the owner of a FLUSH, as POSIX demands at every close. It
+// waits until the log has released them, since programs on any host may try the lock as soon as
+// they hear of the close. For a killed process it does not wait, because without quorum the process
+// would seem to hang. The owner of OFD locks never sends a FLUSH of its own.
 func (f *FS) dropRanges(c *lockd.Call, h *handle, owner uint64) {
 	h.removeRangeOwner(owner)
 	if f.rangeOwners.Remove(byterange.Owner{Ino: h.ino, ID: owner}) && f.host.DropRanges(h.ino, owner) && !process.Killed(c.PID) {
@@ -167,7 +172,8 @@ func (f *FS) dropRanges(c *lockd.Call, h *handle, owner uint64) {
 	}
 }
 
-// dropHandleRanges ends the locks that were taken through a closed handle and belong to it, not to a process (OFD).
+// dropHandleRanges ends the locks that were taken through a closed handle and belong to it, not to
+// a process (OFD).
 func (f *FS) dropHandleRanges(ino uint64, owners []uint64) {
 	for _, owner := range owners {
 		f.rangeOwners.Remove(byterange.Owner{Ino: ino, ID: owner})

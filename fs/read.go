@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
 
-// partialRead is the value that a program is reading in several READs, so that all of them return parts of one generation. It ends with the
-// value and with each new lock. A mount view that commits at once has none: there a program reads a part, takes its own lock, and reads on.
+// partialRead is the value that a program is reading in several READs, so that all of them return
+// parts of one generation. It ends with the value and with each new lock. A mount view that commits
+// at once has none: there a program reads a part, takes its own lock, and reads on.
 type partialRead struct {
 	value []byte
 	next  uint64 // offset of the end of the last READ
@@ -20,9 +21,10 @@ var finishedValue = []byte{0}
 
 // Read reads from an open file. For a handle it returns the value with the handle's own writes.
 //
-// Only a READ for read(2) names a lock owner. One for a mapping must not wait for the invalidations, because these may be waiting for the
-// very page. Virtual files refuse it, and with it sendfile(2), because the kernel would stop at the size that stat(2) shows. Programs then go
-// on with read(2).
+// Only a READ for read(2) names a lock owner. One for a mapping must not wait for the
+// invalidations, because these may be waiting for the very page. Virtual files refuse it, and with
+// it sendfile(2), because the kernel would stop at the size that stat(2) shows. Programs then go on
+// with read(2).
 func (f *FS) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	if in.ReadFlags&fuse.READ_LOCKOWNER != 0 {
 		defer f.awaitInvalidations(&in.InHeader, cancel)
@@ -63,13 +65,15 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 			n, st = copyFrom(buf, h.fs.rules.shownValue(removed.Value, removed.Invalid), in.Offset), fuse.OK
 		}
 	}
-	if errno := h.checkRead(owner); errno != 0 { // the daemon may have been stopped during the read, until after the end of the lease
+	// the daemon may have been stopped during the read, until after the end of the lease
+	if errno := h.checkRead(owner); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
 	return n, st
 }
 
-// readValue reads from the draft, else from the value of the read in progress, else from the newest value.
+// readValue reads from the draft, else from the value of the read in progress, else from the newest
+// value.
 func (h *handle) readValue(buf []byte, off uint64) (int, fuse.Status) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -79,7 +83,8 @@ func (h *handle) readValue(buf []byte, off uint64) (int, fuse.Status) {
 	reading := &h.ensureWork().reading
 	v := reading.value
 	if off == 0 || off != reading.next || off >= uint64(len(v)) {
-		if off != 0 && off == reading.next && v != nil { // the end of the value of the read in progress
+		// the end of the value of the read in progress
+		if off != 0 && off == reading.next && v != nil {
 			h.endPartialRead()
 			return 0, fuse.OK
 		}
@@ -104,7 +109,8 @@ func (h *handle) readValue(buf []byte, off uint64) (int, fuse.Status) {
 	return n, fuse.OK
 }
 
-// endPartialRead makes the next READ return the newest value, whatever its offset. The caller holds mu.
+// endPartialRead makes the next READ return the newest value, whatever its offset. The caller holds
+// mu.
 func (h *handle) endPartialRead() {
 	if h.work != nil {
 		h.work.reading = partialRead{}

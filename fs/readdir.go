@@ -12,7 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// dirHandle is an open directory of the tree. A listing from its beginning to its end shows the state at its beginning.
+// dirHandle is an open directory of the tree. A listing from its beginning to its end shows the
+// state at its beginning.
 //
 // A view keeps all values of its time in memory. So after maxViewTime the handle copies the listing
 // and drops the view.
@@ -28,8 +29,9 @@ type dirHandle struct {
 	next  uint64 // the offset of the entry that follows the last name listed
 	after string // the last name listed
 
-	viewTimer *time.Timer   // calls dropView; nil before the first listing
-	copied    *fixedListing // in place of the view, also if the listing began in the daemon before; nil: none
+	viewTimer *time.Timer // calls dropView; nil before the first listing
+	// in place of the view, also if the listing began in the daemon before; nil: none
+	copied    *fixedListing
 	charge    memory.Charge // for copied
 	isDropped bool          // the user got no memory for the copy, so the listing cannot go on
 }
@@ -40,8 +42,9 @@ const maxViewTime = time.Second
 // firstEntry is the offset of the first entry in the order of names. 0 is ".", 1 is "..".
 const firstEntry = 2
 
-// maxCachedEntries is the size up to which the kernel caches the listing of a directory. With a cached listing `ls -l` has to send a
-// GETATTR for each entry whose attributes have expired. A listing from here brings the attributes of some hundred entries at once.
+// maxCachedEntries is the size up to which the kernel caches the listing of a directory. With a
+// cached listing `ls -l` has to send a GETATTR for each entry whose attributes have expired. A
+// listing from here brings the attributes of some hundred entries at once.
 const maxCachedEntries = 200
 
 // isLargeDir reports whether a directory has more than maxCachedEntries.
@@ -55,7 +58,8 @@ func isLargeDir(view *state.View, dir uint64) bool {
 	return false
 }
 
-// OpenDir opens a directory. Unless the directory is large, the kernel caches its listing until an entry changes.
+// OpenDir opens a directory. Unless the directory is large, the kernel caches its listing until an
+// entry changes.
 func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if nodeid.IsControl(in.NodeId) {
 		return f.openControlDir(cancel, in, out)
@@ -80,16 +84,18 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 	return f.addFile(in, &dirHandle{ino: n.Ino, opener: in.Pid, opened: f.host.Now(), charge: memory.Charge{UID: in.Uid}}, out)
 }
 
-// ReadDir lists a directory. It never lists .lockfs and aliases, and .lock only if the tree has such an entry.
+// ReadDir lists a directory. It never lists .lockfs and aliases, and .lock only if the tree has
+// such an entry.
 func (f *FS) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return f.readEntries(in, out.AddDirEntry)
 }
 
-// ReadDirPlus lists a directory and looks up its entries at the same time, which saves `ls -l` a request for each. The kernel sends it as
-// long as the program does look at the entries.
+// ReadDirPlus lists a directory and looks up its entries at the same time, which saves `ls -l` a
+// request for each. The kernel sends it as long as the program does look at the entries.
 //
-// The attributes are those of the present state, even if the listing is older, because the kernel has been told of all changes since. An
-// entry comes without attributes if it is a different node by now, or if the kernel must not cache it.
+// The attributes are those of the present state, even if the listing is older, because the kernel
+// has been told of all changes since. An entry comes without attributes if it is a different node
+// by now, or if the kernel must not cache it.
 func (f *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return f.readEntries(in, func(e fuse.DirEntry) bool {
 		view := f.host.View()
@@ -170,8 +176,8 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 	}
 }
 
-// entries returns the listing that a program is reading, nil if there is none. An entry is at its offset, and one that was left out has no
-// name. The caller holds mu.
+// entries returns the listing that a program is reading, nil if there is none. An entry is at its
+// offset, and one that was left out has no name. The caller holds mu.
 func (d *dirHandle) entries(f *FS) (list []fuse.DirEntry) {
 	switch {
 	case d.copied != nil:
@@ -188,8 +194,8 @@ func (d *dirHandle) entries(f *FS) (list []fuse.DirEntry) {
 	return list
 }
 
-// dropView replaces the view of a listing by a copy of the entries. It holds no mutex meanwhile, since
-// a READDIR would wait for it with the reading role.
+// dropView replaces the view of a listing by a copy of the entries. It holds no mutex meanwhile,
+// since a READDIR would wait for it with the reading role.
 func (d *dirHandle) dropView(f *FS, view *state.View) {
 	d.mu.Lock()
 	charge := memory.Charge{UID: d.charge.UID}
@@ -239,7 +245,8 @@ func (d *dirHandle) close(f *FS) {
 	f.closeFile(f.handles.remove(lockID))
 }
 
-// seek moves to the entry at an offset. If the program reads on in order, the handle is there already.
+// seek moves to the entry at an offset. If the program reads on in order, the handle is there
+// already.
 func (d *dirHandle) seek(offset uint64) {
 	if offset == d.next {
 		return
@@ -257,8 +264,8 @@ func (d *dirHandle) seek(offset uint64) {
 // ReleaseDir closes a directory.
 func (f *FS) ReleaseDir(in *fuse.ReleaseIn) { f.closeFile(f.handles.remove(in.Fh)) }
 
-// fixedListing is a listing whose entries do not change: an open directory of .lockfs, or the copy that
-// a dirHandle has made. An entry without a name is left out.
+// fixedListing is a listing whose entries do not change: an open directory of .lockfs, or the copy
+// that a dirHandle has made. An entry without a name is left out.
 type fixedListing struct{ entries []fuse.DirEntry }
 
 func (l *fixedListing) readDir(offset uint64, add addEntry) {

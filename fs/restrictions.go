@@ -12,8 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// Restrictions limit what programs may do through one mount, as NFS's exports do. The zero value limits nothing. A mount with any
-// restriction takes no commands for the daemon and gives out no snapshot.
+// Restrictions limit what programs may do through one mount, as NFS's exports do. The zero value
+// limits nothing. A mount with any restriction takes no commands for the daemon and gives out no
+// snapshot.
 type Restrictions struct {
 	ReadOnly bool // names, values and attributes cannot be changed; locks can be taken
 
@@ -37,7 +38,8 @@ func (r Restrictions) String() string {
 	return strings.Join(names, ",")
 }
 
-// isSquashed reports whether requests of a user may come from a user that the restrictions have replaced.
+// isSquashed reports whether requests of a user may come from a user that the restrictions have
+// replaced.
 func (r *Restrictions) isSquashed(uid uint32) bool {
 	return (r.SquashRoot || r.SquashAll) && uid == r.UID
 }
@@ -60,12 +62,13 @@ func (r *Restrictions) replaceUser(h *fuse.InHeader) {
 	}
 }
 
-// restrictedFS is the file system that the loop of a mount with restrictions sees. The kernel has checked the permissions of the real user,
-// who may be root. So it checks those of the replacing user itself, also for the directories above a node, which the kernel lets root pass
-// without a request.
+// restrictedFS is the file system that the loop of a mount with restrictions sees. The kernel has
+// checked the permissions of the real user, who may be root. So it checks those of the replacing
+// user itself, also for the directories above a node, which the kernel lets root pass without a
+// request.
 //
-// stat(2) of a known name works even if that user may not search the directory, because the kernel shares its cached names among all users.
-// Everything else is refused there.
+// stat(2) of a known name works even if that user may not search the directory, because the kernel
+// shares its cached names among all users. Everything else is refused there.
 type restrictedFS struct {
 	dispatcher
 	*Restrictions
@@ -79,7 +82,8 @@ func (f *FS) fileSystem() fuse.RawFileSystem {
 	return restrictedFS{f.dispatcher(), &f.options.Restrictions}
 }
 
-// userReplacer returns the function that replaces the user of each request, nil if none is replaced. The daemon's own threads stay root.
+// userReplacer returns the function that replaces the user of each request, nil if none is
+// replaced. The daemon's own threads stay root.
 func (f *FS) userReplacer() func(*fuse.InHeader) {
 	r, d := &f.options.Restrictions, f.dispatcher()
 	if !r.SquashRoot && !r.SquashAll {
@@ -114,8 +118,8 @@ func (r restrictedFS) checkPermission(h *fuse.InHeader, node uint64, need uint32
 	return fuse.OK
 }
 
-// attrOf returns the attributes of a node that the replacing user can reach, or the error. Both are zero if the user of the request was not
-// replaced.
+// attrOf returns the attributes of a node that the replacing user can reach, or the error. Both are
+// zero if the user of the request was not replaced.
 func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.Status) {
 	if !r.isSquashed(h.Uid) || r.isDaemonThread(h) {
 		return nil, fuse.OK
@@ -131,7 +135,8 @@ func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.St
 	return &out.Attr, fuse.OK
 }
 
-// canStat reports whether the user of a request may search the directories above a node. A removed node has none.
+// canStat reports whether the user of a request may search the directories above a node. A removed
+// node has none.
 func (r restrictedFS) canStat(h *fuse.InHeader, node uint64) bool {
 	ino := r.inoOf(node)
 	if nodeid.IsControl(node) {
@@ -155,7 +160,8 @@ func classBits(a *fuse.Attr, h *fuse.InHeader) uint32 {
 	return a.Mode & 7
 }
 
-// checkNames returns the error if the user may not change the names of a directory. removed is the name that is removed or moved; "": none.
+// checkNames returns the error if the user may not change the names of a directory. removed is the
+// name that is removed or moved; "": none.
 func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) fuse.Status {
 	if r.isReadOnly(h, dir) {
 		return readOnlyStatus
@@ -171,7 +177,8 @@ func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) f
 	return fuse.OK
 }
 
-// isReadOnly reports whether a request must not change a node. A write to a file of .lockfs is no change.
+// isReadOnly reports whether a request must not change a node. A write to a file of .lockfs is no
+// change.
 func (r restrictedFS) isReadOnly(h *fuse.InHeader, node uint64) bool {
 	return r.ReadOnly && !nodeid.IsControl(node) && !r.isDaemonThread(h)
 }
@@ -191,7 +198,8 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 	gid, setsGID := in.GetGID()
 	mode, setsMode := in.GetMode()
 	switch {
-	case !owns && setsMode && (!writes || !dropsOnlySetIDBits(a.Mode, mode)), // the kernel drops them before a truncation
+	// the kernel drops them before a truncation
+	case !owns && setsMode && (!writes || !dropsOnlySetIDBits(a.Mode, mode)),
 		setsUID && (!owns || uid != a.Uid),
 		setsGID && (!owns || gid != a.Gid && gid != r.GID),
 		!owns && in.Valid&times != 0 && (!writes || in.Valid&now == 0):
@@ -205,8 +213,9 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 	return fuse.OK
 }
 
-// checkOpen returns the error if the user may not open a file in this way. An owner may always, as on NFS: open(2) with O_CREAT permits more
-// than the permission bits of the file that it makes, and the owner could change these.
+// checkOpen returns the error if the user may not open a file in this way. An owner may always, as
+// on NFS: open(2) with O_CREAT permits more than the permission bits of the file that it makes, and
+// the owner could change these.
 func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
 	if nodeid.IsControl(in.NodeId) && r.control.IsAdministrative(in.NodeId) {
 		return fuse.EACCES
@@ -233,8 +242,8 @@ func (r restrictedFS) checkMovedDir(in *fuse.RenameIn, name string) fuse.Status 
 	return fuse.OK
 }
 
-// The methods below answer the requests that need a permission, for a mount with restrictions. Requests with a handle need none: the OPEN has
-// checked it.
+// The methods below answer the requests that need a permission, for a mount with restrictions.
+// Requests with a handle need none: the OPEN has checked it.
 
 // Lookup checks the names below .lockfs, which the kernel does not cache.
 func (r restrictedFS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
@@ -260,7 +269,8 @@ func (r restrictedFS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse
 	return r.dispatcher.OpenDir(cancel, in, out)
 }
 
-// Access answers access(2) and chdir(2). The kernel sends it only if it checks no permissions itself, see fusemount.Options.
+// Access answers access(2) and chdir(2). The kernel sends it only if it checks no permissions
+// itself, see fusemount.Options.
 func (r restrictedFS) Access(_ <-chan struct{}, in *fuse.AccessIn) fuse.Status {
 	if in.Mask&permWrite != 0 && r.isReadOnly(&in.InHeader, in.NodeId) {
 		return readOnlyStatus

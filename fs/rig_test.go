@@ -16,7 +16,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 )
 
-// rig is a host with a log in memory, and a file system for each view. There is no kernel: tests call the methods as the loop would.
+// rig is a host with a log in memory, and a file system for each view. There is no kernel: tests
+// call the methods as the loop would.
 type rig struct {
 	tb         testing.TB
 	clockAhead atomic.Int64 // nanoseconds by which the host's clock is ahead

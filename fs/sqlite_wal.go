@@ -8,9 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// SQLite's processes share the index of a write-ahead log (WAL) in memory. Each maps the file DATABASE-shm, which is beside DATABASE-wal,
-// and holds a read lock on one byte of it as long as it uses the map. Hosts cannot share memory, so only one host at a time may hold such
-// a lock.
+// SQLite's processes share the index of a write-ahead log (WAL) in memory. Each maps the file
+// DATABASE-shm, which is beside DATABASE-wal, and holds a read lock on one byte of it as long as it
+// uses the map. Hosts cannot share memory, so only one host at a time may hold such a lock.
 
 // isWALIndex reports whether a file is the index of a write-ahead log.
 func (f *FS) isWALIndex(ino uint64) bool {
@@ -26,8 +26,9 @@ func (f *FS) isWALIndex(ino uint64) bool {
 	return ok && v.Lookup(n.Parent, database+"-wal") != nil
 }
 
-// openFlags returns the flags for the reply to an OPEN. Before Linux 6.6 the kernel refuses shared mappings of files with
-// FOPEN_DIRECT_IO. So there the index goes through the page cache for read(2) and write(2) too, and these see the pages that SQLite maps.
+// openFlags returns the flags for the reply to an OPEN. Before Linux 6.6 the kernel refuses shared
+// mappings of files with FOPEN_DIRECT_IO. So there the index goes through the page cache for
+// read(2) and write(2) too, and these see the pages that SQLite maps.
 func (f *FS) openFlags(ino uint64) uint32 {
 	if f.loop != nil && !f.loop.SharesDirectFiles() && f.isWALIndex(ino) {
 		return 0
@@ -35,8 +36,9 @@ func (f *FS) openFlags(ino uint64) uint32 {
 	return fuse.FOPEN_DIRECT_IO
 }
 
-// hasWALConflict reports whether a read lock on the index of a write-ahead log overlaps a lock of another host. If both hosts continued,
-// each would overwrite what the other commits to the database.
+// hasWALConflict reports whether a read lock on the index of a write-ahead log overlaps a lock of
+// another host. If both hosts continued, each would overwrite what the other commits to the
+// database.
 func (f *FS) hasWALConflict(ino uint64, r lockd.Range) bool {
 	if r.Write || !f.isWALIndex(ino) {
 		return false

@@ -18,13 +18,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// staleCalls are the threads whose system call got ESTALE, because another process changed a name between the kernel's LOOKUP and the
-// operation: the node was removed, or a name that the call wanted to make exists.
+// staleCalls are the threads whose system call got ESTALE, because another process changed a name
+// between the kernel's LOOKUP and the operation: the node was removed, or a name that the call
+// wanted to make exists.
 //
-// After ESTALE the kernel repeats the path walk once, with a new LOOKUP of each name. A second ESTALE goes to the program. So the
-// repeated call must not fail for the same reason again. If a node was removed since the LOOKUP of the repeated call, the name meant this
-// node during the call, and the call gets it like a file that is removed while it is open. The first call does not get it: the kernel may
-// have cached that LOOKUP long ago, and the program may know of the removal.
+// After ESTALE the kernel repeats the path walk once, with a new LOOKUP of each name. A second
+// ESTALE goes to the program. So the repeated call must not fail for the same reason again. If a
+// node was removed since the LOOKUP of the repeated call, the name meant this node during the call,
+// and the call gets it like a file that is removed while it is open. The first call does not get
+// it: the kernel may have cached that LOOKUP long ago, and the program may know of the removal.
 type staleCalls struct {
 	count atomic.Int64 // length of calls
 	mu    sync.Mutex
@@ -34,10 +36,11 @@ type staleCalls struct {
 // staleCall is a thread's call since its ESTALE.
 type staleCall struct {
 	since       time.Time
-	awaitedName inotify.Name    // see expectLookup; zero: none
-	lookups     [2]lookupResult // the results of its last LOOKUPs and MKNODs of different names, the newest last
-	kept        *keptFile       // see keepUntilOpen; nil: none
-	isOpening   bool            // see holdDuringOpen
+	awaitedName inotify.Name // see expectLookup; zero: none
+	// the results of its last LOOKUPs and MKNODs of different names, the newest last
+	lookups   [2]lookupResult
+	kept      *keptFile // see keepUntilOpen; nil: none
+	isOpening bool      // see holdDuringOpen
 }
 
 // keptFile is a lock in NL that keeps a file from being removed.
@@ -60,15 +63,17 @@ type lookupResult struct {
 }
 
 const (
-	// staleCallTime bounds the time that the kernel needs to repeat a path walk. After it the entry belongs to a call that has ended.
-	// The walk may wait for the lock of a directory during an election, or during a take-over.
+	// staleCallTime bounds the time that the kernel needs to repeat a path walk. After it the entry
+	// belongs to a call that has ended. The walk may wait for the lock of a directory during an
+	// election, or during a take-over.
 	staleCallTime = 5 * time.Second
 
 	// maxStaleCalls is the number of entries from which on expired ones are deleted.
 	maxStaleCalls = 64
 )
 
-// add notes that a thread's call gets ESTALE. It ignores threads of other PID namespaces, which have no known ID.
+// add notes that a thread's call gets ESTALE. It ignores threads of other PID namespaces, which
+// have no known ID.
 func (s *staleCalls) add(thread uint32) {
 	if thread == 0 {
 		return
@@ -90,8 +95,9 @@ func (s *staleCalls) add(thread uint32) {
 	s.count.Store(int64(len(s.calls)))
 }
 
-// expectLookup lets the time of a thread's call begin again at its next LOOKUP of a name. For RMDIR and RENAME the kernel first takes the lock
-// of the directory, which other calls may hold for longer than staleCallTime.
+// expectLookup lets the time of a thread's call begin again at its next LOOKUP of a name. For RMDIR
+// and RENAME the kernel first takes the lock of the directory, which other calls may hold for
+// longer than staleCallTime.
 func (s *staleCalls) expectLookup(thread uint32, name inotify.Name) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,7 +118,8 @@ func (s *staleCalls) noteLookup(thread uint32, name inotify.Name, ino uint64) {
 		if call.awaitedName == name {
 			call.since, call.awaitedName = time.Now(), inotify.Name{}
 		}
-		if call.lookups[1].Name != name { // the kernel looks a name up twice if its meaning has changed
+		// the kernel looks a name up twice if its meaning has changed
+		if call.lookups[1].Name != name {
 			call.lookups[0] = call.lookups[1]
 		}
 		call.lookups[1] = lookupResult{name, ino}
@@ -131,7 +138,8 @@ func (s *staleCalls) get(thread uint32) (staleCall, bool) {
 	return call, ok && !call.isExpired()
 }
 
-// remove deletes the call of a thread. The caller calls releaseFile when the file that was kept for it may be removed.
+// remove deletes the call of a thread. The caller calls releaseFile when the file that was kept for
+// it may be removed.
 func (s *staleCalls) remove(thread uint32) (releaseFile func()) {
 	if s.count.Load() == 0 {
 		return doNothing
@@ -184,7 +192,8 @@ func (s *staleCalls) holdDuringOpen(thread uint32) (opened func()) {
 	defer s.mu.Unlock()
 	s.calls[thread] = call
 	return func() {
-		if call, _ := s.get(thread); call.isOpening { // else the OPEN got ESTALE, which began another call
+		// else the OPEN got ESTALE, which began another call
+		if call, _ := s.get(thread); call.isOpening {
 			s.remove(thread)()
 		}
 	}
@@ -200,8 +209,8 @@ func (c staleCall) age() time.Duration {
 
 func (c staleCall) isExpired() bool { return c.age() > staleCallTime }
 
-// isFor reports whether the call is about this resource: it found the resource by the last name, or looked up no name at all, as by
-// /proc/self/fd.
+// isFor reports whether the call is about this resource: it found the resource by the last name, or
+// looked up no name at all, as by /proc/self/fd.
 func (c staleCall) isFor(ino uint64) bool {
 	return c.lookups[1].ino == ino || c.lookups[1] == lookupResult{}
 }
@@ -209,10 +218,12 @@ func (c staleCall) isFor(ino uint64) bool {
 // foundNoName reports whether the last name did not exist, so that the call is about to make it.
 func (c staleCall) foundNoName() bool { return c.lookups[1].ino == 0 }
 
-// removedNode returns a node that was removed, if the request may still use it: the node is open here, or the caller's call is repeated and
-// found it by name. Otherwise it returns nil and the answer is ESTALE.
+// removedNode returns a node that was removed, if the request may still use it: the node is open
+// here, or the caller's call is repeated and found it by name. Otherwise it returns nil and the
+// answer is ESTALE.
 func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
-	f.host.AwaitObservers(func() { f.park(h) }) // openNodes may not have been told of the removal yet
+	// openNodes may not have been told of the removal yet
+	f.host.AwaitObservers(func() { f.park(h) })
 	if n := f.openNodes.Removed(ino); n != nil {
 		return n
 	}
@@ -221,8 +232,9 @@ func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
 
 // removedNodeForAttr returns the removed node with which a GETATTR is answered, or the error.
 //
-// inotify_add_watch(2) checks the permissions after its path walk, and the kernel does not repeat that call. So it gets the removed node at
-// once, as on a local disk. The node has no link, which makes the kernel raise IN_DELETE_SELF for the new watch.
+// inotify_add_watch(2) checks the permissions after its path walk, and the kernel does not repeat
+// that call. So it gets the removed node at once, as on a local disk. The node has no link, which
+// makes the kernel raise IN_DELETE_SELF for the new watch.
 func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	ino := nodeid.Resource(h.NodeId)
 	if n := f.removedNode(h, ino); n != nil {
@@ -242,8 +254,8 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	return nil, syscall.ENOENT
 }
 
-// nodeOfStaleCall returns a node that was removed since the LOOKUP of the caller's repeated call. Otherwise it returns nil, and the
-// answer is ESTALE.
+// nodeOfStaleCall returns a node that was removed since the LOOKUP of the caller's repeated call.
+// Otherwise it returns nil, and the answer is ESTALE.
 func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 	if call, repeated := f.staleCalls.get(h.Pid); repeated && call.isFor(ino) {
 		if n := f.node(ino); n != nil { // an unlinked file
@@ -255,10 +267,11 @@ func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 	return nil
 }
 
-// nodeToOpen returns the node for an OPEN, or nil if the answer is ESTALE. A removed node can be opened only without a lock. The caller
-// calls opened when it has the lock.
+// nodeToOpen returns the node for an OPEN, or nil if the answer is ESTALE. A removed node can be
+// opened only without a lock. The caller calls opened when it has the lock.
 func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, opened func()) {
-	if n = h.currentNode(); n == nil || n.IsUnlinked() && in.Pid != 0 { // without the thread's ID nothing is known of its repeated calls
+	// without the thread's ID nothing is known of its repeated calls
+	if n = h.currentNode(); n == nil || n.IsUnlinked() && in.Pid != 0 {
 		h.fs.host.AwaitObservers(func() { h.fs.park(in) })
 		if n = h.fs.nodeOfStaleCall(in, h.ino); n == nil || mode != queue.None {
 			return nil, doNothing
@@ -267,11 +280,13 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 	return n, h.fs.staleCalls.holdDuringOpen(in.Pid)
 }
 
-// keepUntilOpen protects a file from removal until a repeated call has opened it. It does so only for opens that take a lock, since these
-// cannot open a removed file. A removal in between finds the file in use. It returns false if the file was removed before. made says that
-// the call has made the file.
+// keepUntilOpen protects a file from removal until a repeated call has opened it. It does so only
+// for opens that take a lock, since these cannot open a removed file. A removal in between finds
+// the file in use. It returns false if the file was removed before. made says that the call has
+// made the file.
 func (f *FS) keepUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
-	if _, repeated := f.staleCalls.get(h.Pid); !repeated || n.Dir || !made && isUnlockedEphemeral(f.host.View(), n) { // a lock would delete that file, even if its open is refused
+	// a lock would delete that file, even if its open is refused
+	if _, repeated := f.staleCalls.get(h.Pid); !repeated || n.Dir || !made && isUnlockedEphemeral(f.host.View(), n) {
 		return true
 	}
 	flags, known := process.OpenFlags(h.Pid)
@@ -289,15 +304,18 @@ func (f *FS) keepUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 	return true
 }
 
-// checkKernelDirs checks that the kernel has the same directories under some names as the tree has now.
+// checkKernelDirs checks that the kernel has the same directories under some names as the tree has
+// now.
 //
-// RMDIR and RENAME contain names, and after success the kernel treats the directory that it has under the name as removed or moved. If that
-// is another directory, which still exists elsewhere, it would look empty on this host for good. So while the kernel has not been told of
-// every change, the answer is ESTALE: then the kernel looks the names up again, and has what these LOOKUPs found.
+// RMDIR and RENAME contain names, and after success the kernel treats the directory that it has
+// under the name as removed or moved. If that is another directory, which still exists elsewhere,
+// it would look empty on this host for good. So while the kernel has not been told of every change,
+// the answer is ESTALE: then the kernel looks the names up again, and has what these LOOKUPs found.
 //
-// A directory may have been moved since even then. The program then gets an answer that was right at some time during its call, because it
-// does not expect ESTALE. The first name is that of the directory to remove or move, the second one the new name. current are the nodes that
-// they lead to.
+// A directory may have been moved since even then. The program then gets an answer that was right
+// at some time during its call, because it does not expect ESTALE. The first name is that of the
+// directory to remove or move, the second one the new name. current are the nodes that they lead
+// to.
 func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...*state.Node) syscall.Errno {
 	if f.invalidations == nil {
 		return 0
@@ -310,7 +328,8 @@ func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...
 	call, repeated := f.staleCalls.get(h.Pid)
 	lookups := call.lookups[len(call.lookups)-len(names):]
 	for i, name := range names {
-		repeated = repeated && lookups[i].Name == name // else the ESTALE was for an earlier call of this thread
+		// else the ESTALE was for an earlier call of this thread
+		repeated = repeated && lookups[i].Name == name
 	}
 	if !repeated {
 		f.staleCalls.add(h.Pid)
@@ -323,7 +342,8 @@ func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...
 			if i == 0 {
 				return syscall.ENOENT // the name was free between the one directory and the other
 			}
-			return syscall.ENOTEMPTY // as if the directory there had been in use, before it was moved
+			// as if the directory there had been in use, before it was moved
+			return syscall.ENOTEMPTY
 		}
 	}
 	return 0

@@ -9,15 +9,17 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 )
 
-// TestRmdirAfterStaleCall removes a directory while the kernel has not been told of every change, in a thread whose previous call got ESTALE
-// twice and ended with it. What that call has looked up says nothing about this directory: the kernel must look its name up once more.
+// TestRmdirAfterStaleCall removes a directory while the kernel has not been told of every change,
+// in a thread whose previous call got ESTALE twice and ended with it. What that call has looked up
+// says nothing about this directory: the kernel must look its name up once more.
 func TestRmdirAfterStaleCall(t *testing.T) {
 	r := newRig(t)
 	h := header(rootIno, 0)
 	for _, name := range []string{"other", "dir"} {
 		r.wantStatus("mkdir", r.posix.Mkdir(nil, &fuse.MkdirIn{InHeader: h, Mode: 0o755}, name, new(fuse.EntryOut)), fuse.OK)
 	}
-	r.posix.invalidations = invalidation.New(func(*invalidation.Invalidation) {}) // not started, so it writes nothing
+	// not started, so it writes nothing
+	r.posix.invalidations = invalidation.New(func(*invalidation.Invalidation) {})
 	r.posix.invalidations.Inode(1, rootIno, 0, 0)
 
 	r.posix.staleCalls.add(h.Pid)
@@ -38,7 +40,8 @@ func newRigWithStaleRmdir(t *testing.T) (*rig, fuse.InHeader) {
 	return r, h
 }
 
-// TestRepeatedRmdirMayWaitForItsDirectory repeats an rmdir long after its ESTALE, as when other calls hold the kernel's lock of the parent.
+// TestRepeatedRmdirMayWaitForItsDirectory repeats an rmdir long after its ESTALE, as when other
+// calls hold the kernel's lock of the parent.
 func TestRepeatedRmdirMayWaitForItsDirectory(t *testing.T) {
 	r, h := newRigWithStaleRmdir(t)
 
@@ -49,8 +52,8 @@ func TestRepeatedRmdirMayWaitForItsDirectory(t *testing.T) {
 	r.wantStatus("the repeated rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.OK)
 }
 
-// TestRmdirIsRepeatedWithTheNextDaemon hands a mount over between the LOOKUP of a repeated rmdir and
-// its RMDIR. A second ESTALE would reach the program.
+// TestRmdirIsRepeatedWithTheNextDaemon hands a mount over between the LOOKUP of a repeated rmdir
+// and its RMDIR. A second ESTALE would reach the program.
 func TestRmdirIsRepeatedWithTheNextDaemon(t *testing.T) {
 	r, h := newRigWithStaleRmdir(t)
 	r.lookup(r.posix, rootIno, "dir")

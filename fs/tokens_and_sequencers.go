@@ -14,7 +14,8 @@ import (
 
 // This file gives programs the token and the sequencer of their lock, and checks sequencers.
 
-// describeOwnLock returns the text of name@token or name@sequencer for the caller's lock on a resource: see ownLock.
+// describeOwnLock returns the text of name@token or name@sequencer for the caller's lock on a
+// resource: see ownLock.
 func (f *FS) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]byte, syscall.Errno) {
 	c.ParkOnce() // ownLock reads files of /proc
 	h, errno := f.ownLock(c.PID, n.Ino)
@@ -31,8 +32,9 @@ func (f *FS) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]b
 	return append([]byte(s.String()), '\n'), 0
 }
 
-// ownLock returns the handle with the lock that the process of a thread has on a resource, through its own descriptors or inherited ones.
-// The error is EINVAL if there is no such lock or more than one, and EIO if there was one and it is lost.
+// ownLock returns the handle with the lock that the process of a thread has on a resource, through
+// its own descriptors or inherited ones. The error is EINVAL if there is no such lock or more than
+// one, and EIO if there was one and it is lost.
 func (f *FS) ownLock(thread uint32, ino uint64) (own *handle, _ syscall.Errno) {
 	if process.InOtherNamespace(thread) {
 		return nil, syscall.EINVAL
@@ -76,8 +78,9 @@ func (h *handle) sequencer() (sequencer.Sequencer, syscall.Errno) {
 	}
 }
 
-// checkSequencer reports whether the lock that a sequencer names is still held with that token. newest is the highest token of the
-// resource that this host knows. The error is EACCES if the caller could not stat(2) the path.
+// checkSequencer reports whether the lock that a sequencer names is still held with that token.
+// newest is the highest token of the resource that this host knows. The error is EACCES if the
+// caller could not stat(2) the path.
 func (f *FS) checkSequencer(c *lockd.Call, s sequencer.Sequencer) (held bool, newest uint64, err error) {
 	if _, err := f.host.Barrier(c); err != nil {
 		return false, 0, err

@@ -11,9 +11,9 @@ import (
 
 // In the view posix a file can be removed while it is open, on whatever host. It then stays in the
 // replicated state without a name, as an unlinked file, for the hosts that use it
-// (lockd/state/unlinked_file.go). A host that only has it open reads it from the state or, once it has
-// ended there, from its own copy (package opennodes). When a program locks or changes it, the host first
-// becomes a keeper of it.
+// (lockd/state/unlinked_file.go). A host that only has it open reads it from the state or, once it
+// has ended there, from its own copy (package opennodes). When a program locks or changes it, the
+// host first becomes a keeper of it.
 
 // removalPlan says how to remove a file that may be open.
 type removalPlan struct {
@@ -21,9 +21,9 @@ type removalPlan struct {
 	drop  bool // with posix: no descriptor of this host can lock or write it
 }
 
-// planRemoval decides how a namespace operation removes a node; nil: the operation removes none. Until the caller calls done, an OPEN of
-// the file waits, so that no program opens a file that was believed to be closed. The error is EBUSY if a lock of this host stands for the
-// file's name.
+// planRemoval decides how a namespace operation removes a node; nil: the operation removes none.
+// Until the caller calls done, an OPEN of the file waits, so that no program opens a file that was
+// believed to be closed. The error is EBUSY if a lock of this host stands for the file's name.
 func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno syscall.Errno) {
 	if !f.rules.hasUnlinkedFiles {
 		return removalPlan{}, doNothing, 0
@@ -41,8 +41,8 @@ func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno sysca
 
 func doNothing() {}
 
-// mayBeUsedHere reports whether a descriptor at any mount of this host can lock or write a file. The
-// others read a copy, which counts for their user and not for the owner of the file.
+// mayBeUsedHere reports whether a descriptor at any mount of this host can lock or write a file.
+// The others read a copy, which counts for their user and not for the owner of the file.
 func (f *FS) mayBeUsedHere(ino uint64) bool {
 	if f.openNodes.MayBeUsed(ino) {
 		return true
@@ -55,8 +55,9 @@ func (f *FS) mayBeUsedHere(ino uint64) bool {
 	return false
 }
 
-// retryAsKeeper carries out an operation that locks or changes a file. If the state refuses that because the file was removed and this host is
-// not a keeper of it, the host becomes one, and the operation is repeated.
+// retryAsKeeper carries out an operation that locks or changes a file. If the state refuses that
+// because the file was removed and this host is not a keeper of it, the host becomes one, and the
+// operation is repeated.
 func (f *FS) retryAsKeeper(c *lockd.Call, ino uint64, operation func() error) error {
 	for range maxRepeats {
 		err := operation()
@@ -67,8 +68,8 @@ func (f *FS) retryAsKeeper(c *lockd.Call, ino uint64, operation func() error) er
 	return state.Stale
 }
 
-// becomeKeeper makes this host a keeper of a removed file that is open here. It returns false if that is not possible or not needed. Then the
-// file can be read, and nothing else.
+// becomeKeeper makes this host a keeper of a removed file that is open here. It returns false if
+// that is not possible or not needed. Then the file can be read, and nothing else.
 func (f *FS) becomeKeeper(c *lockd.Call, ino uint64) bool {
 	view := f.host.View()
 	n := view.Node(ino)
@@ -88,15 +89,17 @@ func (f *FS) becomeKeeper(c *lockd.Call, ino uint64) bool {
 		op.Ended = state.CopyEndedFile(ended.Node, ended.Index)
 	}
 	_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_Keep{Keep: op}})
-	return err == nil || errors.Is(err, state.NotFound) || errors.Is(err, state.Stale) // with these errors the file has just ended again, so the caller repeats
+	// with these errors the file has just ended again, so the caller repeats
+	return err == nil || errors.Is(err, state.NotFound) || errors.Is(err, state.Stale)
 }
 
-// noteClose counts the close of a descriptor. If that was the last one that could use an unlinked file,
-// the host stops being its keeper.
+// noteClose counts the close of a descriptor. If that was the last one that could use an unlinked
+// file, the host stops being its keeper.
 func (f *FS) noteClose(ino uint64) {
 	if f.openNodes.Remove(ino) {
 		view := f.host.View()
-		if n := view.Node(ino); n == nil || n.IsUnlinked() && len(view.Keepers(ino)) > 1 { // else the log brings the end of the file
+		// else the log brings the end of the file
+		if n := view.Node(ino); n == nil || n.IsUnlinked() && len(view.Keepers(ino)) > 1 {
 			f.raiseClosed(ino)
 		}
 	} else if f.openNodes.MayBeUsed(ino) {
@@ -105,7 +108,8 @@ func (f *FS) noteClose(ino uint64) {
 	f.resignAsKeeper(ino)
 }
 
-// resignAsKeeper ends the host's part in an unlinked file that cannot be used here. It does nothing if the host is not a keeper of it.
+// resignAsKeeper ends the host's part in an unlinked file that cannot be used here. It does nothing
+// if the host is not a keeper of it.
 func (f *FS) resignAsKeeper(ino uint64) {
 	if !f.host.View().IsKeeper(ino, f.host.Session()) {
 		return
@@ -124,9 +128,9 @@ func (f *FS) resignAsKeeper(ino uint64) {
 	})
 }
 
-// resignForClosedFiles calls resignAsKeeper for the files that some changes have unlinked. The log can
-// make this host the keeper of a file that is closed here already, because the close was under way when
-// another host removed the file.
+// resignForClosedFiles calls resignAsKeeper for the files that some changes have unlinked. The log
+// can make this host the keeper of a file that is closed here already, because the close was under
+// way when another host removed the file.
 func (m *HostMounts) resignForClosedFiles(changes []state.Change) {
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeRemoved && c.Unlinked && len(m.all()) > 0 {

@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Write writes to the handle's draft, which is committed later (commit.go). In a mount view without drafts it commits at once.
+// Write writes to the handle's draft, which is committed later (commit.go). In a mount view without
+// drafts it commits at once.
 func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	file := f.handles.get(in.Fh)
 	if w, ok := file.(virtualfile.WritableFile); ok {
@@ -105,8 +106,8 @@ func (h *handle) writeAtOnce(c *lockd.Call, owner uint64, w writtenBytes, limit 
 	return uint32(len(w.data)), fuse.OK
 }
 
-// lockToWrite locks mu for a write by an owner of byte-range locks. It first waits for a commit in progress, after which the lock may have
-// another mode.
+// lockToWrite locks mu for a write by an owner of byte-range locks. It first waits for a commit in
+// progress, after which the lock may have another mode.
 func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, owner uint64) fuse.Status {
 	for {
 		h.mu.Lock()

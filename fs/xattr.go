@@ -21,8 +21,8 @@ import (
 // userPrefix is the only supported namespace of extended attributes.
 const userPrefix = "user."
 
-// computedXattr is a read-only attribute with a fact about a resource. It is not listed, because mv, rsync -X and tar --xattrs try to set
-// all listed attributes on the copy.
+// computedXattr is a read-only attribute with a fact about a resource. It is not listed, because
+// mv, rsync -X and tar --xattrs try to set all listed attributes on the copy.
 type computedXattr struct {
 	name  string
 	value func(f *FS, n *state.Node) string
@@ -42,7 +42,8 @@ var computedXattrs = []computedXattr{
 	{"waiters", func(f *FS, n *state.Node) string { return strconv.Itoa(f.countLocks(n.Ino, true)) }},
 }
 
-// countLocks returns the number of locks that are held on a resource or, with waiting, of requests that wait for one.
+// countLocks returns the number of locks that are held on a resource or, with waiting, of requests
+// that wait for one.
 func (f *FS) countLocks(ino uint64, waiting bool) (n int) {
 	f.host.LocksOf(ino, func(mode, wanted queue.Mode, _ uint64) {
 		if waiting && wanted != queue.None || !waiting && mode != queue.None {
@@ -58,14 +59,15 @@ func (f *FS) strongestMode(ino uint64) (m queue.Mode) {
 	return m
 }
 
-// newestToken returns the highest token of a resource that this host knows. The true one may be higher, since grants from the cache of
-// another host are not in the log.
+// newestToken returns the highest token of a resource that this host knows. The true one may be
+// higher, since grants from the cache of another host are not in the log.
 func (f *FS) newestToken(ino uint64) (newest uint64) {
 	f.host.LocksOf(ino, func(_, _ queue.Mode, token uint64) { newest = max(newest, token) })
 	return newest
 }
 
-// xattrNode returns the node whose extended attributes a request means: for an alias those of its file. It returns nil if there is none.
+// xattrNode returns the node whose extended attributes a request means: for an alias those of its
+// file. It returns nil if there is none.
 func (f *FS) xattrNode(h *fuse.InHeader) *state.Node {
 	node := h.NodeId
 	if nodeid.IsAlias(node) {
@@ -92,8 +94,8 @@ func (f *FS) hasXattrRights(h *fuse.InHeader, n *state.Node, need rights.Set) bo
 	return ok && f.rights.OnFile(f.call(h, nil), n, a.NeededRights()).Include(need)
 }
 
-// GetXAttr reads an attribute. For other namespaces it returns EOPNOTSUPP: after that ls(1) asks for access control lists and security
-// labels only once, not for every file.
+// GetXAttr reads an attribute. For other namespaces it returns EOPNOTSUPP: after that ls(1) asks
+// for access control lists and security labels only once, not for every file.
 func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
 	if !strings.HasPrefix(name, userPrefix) {
 		return 0, fuse.Status(syscall.EOPNOTSUPP)
@@ -158,7 +160,8 @@ func (f *FS) ListXAttr(_ <-chan struct{}, h *fuse.InHeader, dest []byte) (uint32
 	return replyXattr(dest, list)
 }
 
-// checkXattr returns the error if the caller may not set or remove an attribute. The caller may write to the file.
+// checkXattr returns the error if the caller may not set or remove an attribute. The caller may
+// write to the file.
 func checkXattr(h *fuse.InHeader, n *state.Node, name string) syscall.Errno {
 	if !strings.HasPrefix(name, userPrefix) {
 		return syscall.EOPNOTSUPP
@@ -180,7 +183,8 @@ func (f *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, data 
 	switch {
 	case name == state.XattrLockDelay:
 		data = secondsOf(data)
-	case name != state.XattrFence && !f.host.View().LevelPermitsXattr(name): // Host.ChangeFence checks the level itself
+	case name != state.XattrFence && !f.host.View().LevelPermitsXattr(name):
+		// Host.ChangeFence checks the level itself
 		return status(lockd.ErrFormatLevel, forTree)
 	}
 	return f.changeXattr(&in.InHeader, name, func(ino uint64) *statepb.Command {
@@ -191,8 +195,8 @@ func (f *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, data 
 	})
 }
 
-// secondsOf returns a time as the state has it, a number of seconds. People also write it as a flag has it: 5s, 1m. Anything else stays as it is,
-// and the state refuses it.
+// secondsOf returns a time as the state has it, a number of seconds. People also write it as a flag
+// has it: 5s, 1m. Anything else stays as it is, and the state refuses it.
 func secondsOf(text []byte) []byte {
 	d, err := duration.Parse(string(text))
 	if err != nil || d%time.Second != 0 {
@@ -230,7 +234,8 @@ func (f *FS) changeXattr(h *fuse.InHeader, name string, command func(ino uint64)
 	}
 	c := f.call(h, nil)
 	if nodeid.IsLockFile(h.NodeId) {
-		c.Origin = nil // the attributes of the directory change too, and the kernel does not know that
+		// the attributes of the directory change too, and the kernel does not know that
+		c.Origin = nil
 	}
 	err := f.retryAsKeeper(c, n.Ino, func() error {
 		if name == state.XattrFence {

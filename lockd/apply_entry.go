@@ -4,8 +4,8 @@ package lockd
 
 import "github.com/lockfs/lockfs/lockd/state"
 
-// Applied handles an applied entry: its changes, and the state after it. Package cluster calls it for every entry, in order, from the
-// goroutine that applies. It is quick and never waits.
+// Applied handles an applied entry: its changes, and the state after it. Package cluster calls it
+// for every entry, in order, from the goroutine that applies. It is quick and never waits.
 func (h *Host) Applied(index uint64, changes []state.Change, view *state.View) {
 	h.applying.Lock()
 	defer h.applying.Unlock()

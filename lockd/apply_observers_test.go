@@ -13,7 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestOnChangeOrigins checks that OnChange gets the origin of the call that made a change, and no other.
+// TestOnChangeOrigins checks that OnChange gets the origin of the call that made a change, and no
+// other.
 func TestOnChangeOrigins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := lockdtest.New()

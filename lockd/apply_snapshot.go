@@ -4,10 +4,12 @@ package lockd
 
 import "github.com/lockfs/lockfs/lockd/state"
 
-// Restored replaces the state by that of a snapshot: at the start, or after the host was so far behind that the entries are not available.
-// The session continues if the snapshot has it. OnChange functions and subscriptions get all changes of the tree at once
-// (state.View.ChangesSince). The table finds in the state what was granted to this host, what it waits for and what is recalled. Answers in
-// the missed entries are not known: their callers get ErrNoQuorum. Restored takes time in proportion to the size of the state.
+// Restored replaces the state by that of a snapshot: at the start, or after the host was so far
+// behind that the entries are not available. The session continues if the snapshot has it. OnChange
+// functions and subscriptions get all changes of the tree at once (state.View.ChangesSince). The
+// table finds in the state what was granted to this host, what it waits for and what is recalled.
+// Answers in the missed entries are not known: their callers get ErrNoQuorum. Restored takes time
+// in proportion to the size of the state.
 func (h *Host) Restored(view *state.View) {
 	h.applying.Lock()
 	defer h.applying.Unlock()
@@ -28,7 +30,8 @@ func (h *Host) Restored(view *state.View) {
 		return
 	}
 	h.updateTime()
-	h.notifier.publishLocally(Notice{Kind: NoticeOverflow, Time: h.wallTime(), Index: view.Index()}) // notices of other hosts are not in the state
+	// notices of other hosts are not in the state
+	h.notifier.publishLocally(Notice{Kind: NoticeOverflow, Time: h.wallTime(), Index: view.Index()})
 	own := h.session.id()
 	for _, q := range []*commandQueue{h.proposer.queue, h.proposer.formerQueue} {
 		if q != nil && !h.proposer.restore(q, view) {
@@ -56,7 +59,8 @@ func (h *Host) isRunning() bool {
 	return h.phase != fresh && h.phase != closed
 }
 
-// restoreSessions handles the sessions that were opened and ended meanwhile, also those of this host.
+// restoreSessions handles the sessions that were opened and ended meanwhile, also those of this
+// host.
 func (h *Host) restoreSessions(own uint64, at applyContext) {
 	old, v := at.old, at.view
 	for s := range old.Sessions() {

@@ -104,7 +104,8 @@ func TestRestoredTree(t *testing.T) {
 	})
 }
 
-// TestRestoredGrant checks that a lock that was granted in a gap is held, with the new value and a larger token.
+// TestRestoredGrant checks that a lock that was granted in a gap is held, with the new value and a
+// larger token.
 func TestRestoredGrant(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -125,7 +126,8 @@ func TestRestoredGrant(t *testing.T) {
 	})
 }
 
-// TestRestoredRecall checks that a cached lock that was recalled in a gap is released, and that the holder of a used one gets a notice.
+// TestRestoredRecall checks that a cached lock that was recalled in a gap is released, and that the
+// holder of a used one gets a notice.
 func TestRestoredRecall(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -172,7 +174,8 @@ func TestRestoredTry(t *testing.T) {
 	})
 }
 
-// TestRestoredRanges checks that a range that was granted in a gap is held, and that others continue to wait.
+// TestRestoredRanges checks that a range that was granted in a gap is held, and that others
+// continue to wait.
 func TestRestoredRanges(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})

@@ -184,8 +184,9 @@ func BenchmarkMemory(b *testing.B) {
 	}
 }
 
-// BenchmarkWaiters passes a lock to the first of many waiting processes of a host, and adds another one at the end. With 10,000 of them
-// each waits long enough to be reported to the cluster, which makes the difference.
+// BenchmarkWaiters passes a lock to the first of many waiting processes of a host, and adds another
+// one at the end. With 10,000 of them each waits long enough to be reported to the cluster, which
+// makes the difference.
 func BenchmarkWaiters(b *testing.B) {
 	for _, n := range []int{10, 1000, 10_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

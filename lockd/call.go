@@ -4,7 +4,8 @@ package lockd
 
 import "github.com/lockfs/lockfs/lockd/quota"
 
-// Call is the caller of an operation, from the header of a FUSE request. The host does not keep it after the call.
+// Call is the caller of an operation, from the header of a FUSE request. The host does not keep it
+// after the call.
 type Call struct {
 	PID    uint32          // ID of the calling thread; 0 if it is not visible in this PID namespace
 	UID    uint32          // of the thread
@@ -12,16 +13,16 @@ type Call struct {
 	Cancel <-chan struct{} // closed when the caller is interrupted; nil: never
 	Park   func()          // called before the first wait, and by Proceed; may be nil
 
-	// Idle is called with true when the caller begins to wait for a lock, a byte range or a notice, and with false when that wait is over,
-	// before the caller continues. In between the caller has changed nothing that the same call could not do again: a request that is idle
-	// can be handed over to the next daemon. A try is never idle, and neither is a request for NL.
-	// Idle may be called under a mutex and from any goroutine; it must only note the value. May be
-	// nil.
+	// Idle is called with true when the caller begins to wait for a lock, a byte range or a notice,
+	// and with false when that wait is over, before the caller continues. In between the caller has
+	// changed nothing that the same call could not do again: a request that is idle can be handed
+	// over to the next daemon. A try is never idle, and neither is a request for NL. Idle may be
+	// called under a mutex and from any goroutine; it must only note the value. May be nil.
 	Idle   func(idle bool)
 	Origin any // passed to OnChange with the changes that the call makes; must be comparable
 
-	// RangeFile is the lock of the open file description that owns a requested byte range, for the guard.
-	// nil: a process owns the range, or it is not fenced.
+	// RangeFile is the lock of the open file description that owns a requested byte range, for the
+	// guard. nil: a process owns the range, or it is not fenced.
 	RangeFile *Lock
 
 	// IsDaemon says that the daemon itself takes a lock, which belongs to no process. It only
@@ -48,7 +49,8 @@ func (c *Call) Proceed() {
 	}
 }
 
-// noteIdle returns a function that tells the caller's Idle whether the caller waits. It does nothing without a caller.
+// noteIdle returns a function that tells the caller's Idle whether the caller waits. It does
+// nothing without a caller.
 func (c *Call) noteIdle() func(bool) {
 	if c == nil || c.Idle == nil {
 		return func(bool) {}

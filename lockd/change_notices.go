@@ -42,7 +42,8 @@ func (nf *notifier) publishChange(c *state.Change, at applyContext) {
 		}
 		n = Notice{Kind: NoticeHostLeft, Time: n.Time, Index: c.Index, By: Party{Host: c.Host}, Reason: c.Reason.String()}
 		nf.publishLocally(n)
-		if c.Reason != state.ReasonLeft && !at.isOwnSession { // a host that leaves has sent the notices itself
+		// a host that leaves has sent the notices itself
+		if c.Reason != state.ReasonLeft && !at.isOwnSession {
 			nf.publishReleasedWith(state.Session{ID: c.Session, Host: c.Host}, c.Reason.String(), at)
 		}
 		return
@@ -52,8 +53,8 @@ func (nf *notifier) publishChange(c *state.Change, at applyContext) {
 	nf.publishLocally(n)
 }
 
-// isDuplicateSession reports whether a session was opened by a run of a daemon that has one already. Several attempts of it may be applied
-// after a network failure.
+// isDuplicateSession reports whether a session was opened by a run of a daemon that has one
+// already. Several attempts of it may be applied after a network failure.
 func isDuplicateSession(c *state.Change, v *state.View) bool {
 	for s := range v.Sessions() {
 		if s.Host == c.Host && s.ID < c.Session && isSameRun(s.Nonce, c.Nonce) {
@@ -73,8 +74,8 @@ func hostHasSession(host string, v *state.View) bool {
 	return false
 }
 
-// publishValue sends the notices of a new or invalid value: also to the locks of the resource on this host, except the one that committed
-// it.
+// publishValue sends the notices of a new or invalid value: also to the locks of the resource on
+// this host, except the one that committed it.
 func (nf *notifier) publishValue(c *state.Change, at applyContext) {
 	var listening []*Lock
 	for t := range nf.table.LocksOf(c.Ino) {
@@ -112,8 +113,9 @@ func (nf *notifier) sessionHost(session uint64, v *state.View) Party {
 	return Party{Host: v.HostOf(session)}
 }
 
-// publishReleasedWith sends the notices of the locks that were released by the end of another host's session, since that host cannot send
-// them. Locks that the host held for less than reportAfter are not known here.
+// publishReleasedWith sends the notices of the locks that were released by the end of another
+// host's session, since that host cannot send them. Locks that the host held for less than
+// reportAfter are not known here.
 func (nf *notifier) publishReleasedWith(session state.Session, why string, at applyContext) {
 	if nf.subs.Len() == 0 {
 		return
@@ -160,7 +162,8 @@ func (nf *notifier) publishRelayed(c *state.Change, at applyContext) {
 	nf.publishLocally(n)
 }
 
-// path returns the path of a name in a directory, which may have been removed by the end of the log entry.
+// path returns the path of a name in a directory, which may have been removed by the end of the log
+// entry.
 func (at *applyContext) path(dir uint64, name string) string {
 	switch path := at.viewWith(dir).Path(dir); path {
 	case "":

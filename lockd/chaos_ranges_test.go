@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// TestChaosRanges locks byte ranges from several hosts whose connections fail. Two owners never hold the same range in valid sessions, and
-// at the end the state has no range left.
+// TestChaosRanges locks byte ranges from several hosts whose connections fail. Two owners never
+// hold the same range in valid sessions, and at the end the state has no range left.
 func TestChaosRanges(t *testing.T) {
 	for round := range 3 {
 		seed := seedOf(t, round)
@@ -80,7 +80,8 @@ func (c *chaosRanges) lock(h *lockd.Host, rnd *rand.Rand, owner uint64) {
 	call := &lockd.Call{PID: uint32(owner), Cancel: cancel}
 	session, err := h.LockRange(call, c.file, want, rnd.IntN(4) > 0)
 	if err != nil {
-		if errors.Is(err, lockd.ErrNoQuorum) { // it may have been granted: a program closes the file
+		// it may have been granted: a program closes the file
+		if errors.Is(err, lockd.ErrNoQuorum) {
 			h.DropRanges(c.file, owner)
 		}
 		time.Sleep(time.Duration(rnd.IntN(100)) * time.Millisecond)

@@ -27,7 +27,8 @@ func seedOf(t *testing.T, round int) uint64 {
 	return seed
 }
 
-// chaos increments counters in value blocks under EX, on several hosts whose connections to the log fail in both directions.
+// chaos increments counters in value blocks under EX, on several hosts whose connections to the log
+// fail in both directions.
 type chaos struct {
 	*rig
 	hosts   []*lockd.Host
@@ -42,7 +43,8 @@ type chaos struct {
 	losses int
 }
 
-// TestChaos checks that two hosts never hold a valid lock at once, that tokens grow, and that each acknowledged increment is applied once.
+// TestChaos checks that two hosts never hold a valid lock at once, that tokens grow, and that each
+// acknowledged increment is applied once.
 func TestChaos(t *testing.T) {
 	rounds := 3
 	if testing.Short() {

@@ -7,12 +7,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// bootTime returns CLOCK_BOOTTIME in ns. Unlike the clock of package time it continues while the machine is suspended.
+// bootTime returns CLOCK_BOOTTIME in ns. Unlike the clock of package time it continues while the
+// machine is suspended.
 //
-// Every request reads it, and for a Go program reading it is a system call. So it is computed from the monotonic clock, which needs none,
-// plus the time spent suspended. A suspension also moves the time of day ahead of the monotonic clock. Only if the distance of these two
-// has changed is CLOCK_BOOTTIME read again. If an administrator sets the time of day, this causes
-// one needless reading.
+// Every request reads it, and for a Go program reading it is a system call. So it is computed from
+// the monotonic clock, which needs none, plus the time spent suspended. A suspension also moves the
+// time of day ahead of the monotonic clock. Only if the distance of these two has changed is
+// CLOCK_BOOTTIME read again. If an administrator sets the time of day, this causes one needless
+// reading.
 func bootTime() int64 {
 	t := time.Now()
 	mono := int64(t.Sub(clockStart))
@@ -43,10 +45,12 @@ func bootTimeOffset() int64 {
 // hundred times the time that they take.
 const maxReadingGap = 50 * time.Microsecond
 
-// clockDrift is how far the clocks may drift apart before CLOCK_BOOTTIME is read. A shorter suspension is not noticed.
+// clockDrift is how far the clocks may drift apart before CLOCK_BOOTTIME is read. A shorter
+// suspension is not noticed.
 const clockDrift = int64(time.Millisecond)
 
-// clockOffset say how far the time of day and CLOCK_BOOTTIME are ahead of the monotonic clock since clockStart.
+// clockOffset say how far the time of day and CLOCK_BOOTTIME are ahead of the monotonic clock since
+// clockStart.
 type clockOffset struct{ wall, boot int64 }
 
 var (

@@ -6,8 +6,9 @@ import (
 	"testing"
 )
 
-// TestBootTime sets the clock anew again and again while the machine is so busy that threads are paused between any two instructions. The
-// clock is never ahead of the system's, since a lease would then last too long.
+// TestBootTime sets the clock anew again and again while the machine is so busy that threads are
+// paused between any two instructions. The clock is never ahead of the system's, since a lease
+// would then last too long.
 func TestBootTime(t *testing.T) {
 	old := clockOffsets.Load()
 	defer clockOffsets.Store(old)

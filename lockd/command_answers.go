@@ -1,5 +1,5 @@
-// A host's command is answered here: when the host applies the entry that contains the command, or learns from a snapshot that it has
-// missed that entry.
+// A host's command is answered here: when the host applies the entry that contains the command, or
+// learns from a snapshot that it has missed that entry.
 
 package lockd
 
@@ -30,13 +30,15 @@ func (p *proposer) resendAll(session uint64) {
 	}
 }
 
-// restore ends the commands of a queue that were answered before a snapshot was taken: their answers are not known. The rest is proposed
-// again, since the state may have met a gap in the numbers and refused them. It reports whether the session of the queue still exists.
+// restore ends the commands of a queue that were answered before a snapshot was taken: their
+// answers are not known. The rest is proposed again, since the state may have met a gap in the
+// numbers and refused them. It reports whether the session of the queue still exists.
 func (p *proposer) restore(q *commandQueue, v *state.View) (exists bool) {
 	s, exists := v.Session(q.Session())
 	if !exists {
 		for x := range q.All() {
-			x.Finish(Result{Session: q.Session()}, errAnswerMissed) // it may have been applied before the session ended
+			// it may have been applied before the session ended
+			x.Finish(Result{Session: q.Session()}, errAnswerMissed)
 		}
 		q.Clear()
 		return false
@@ -62,7 +64,8 @@ func (p *proposer) failAll(err error) {
 	}
 }
 
-// originOf returns the Call.Origin of the caller that waits for the answer to a command, nil if no caller does.
+// originOf returns the Call.Origin of the caller that waits for the answer to a command, nil if no
+// caller does.
 func (p *proposer) originOf(session, seq uint64) any {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -75,8 +78,9 @@ func (p *proposer) originOf(session, seq uint64) any {
 	return nil
 }
 
-// committingLock returns the lock whose commit made a change, nil if it is not a lock of this host. rest are the changes that follow in the
-// entry: the next answer to this session is the answer to the commit.
+// committingLock returns the lock whose commit made a change, nil if it is not a lock of this host.
+// rest are the changes that follow in the entry: the next answer to this session is the answer to
+// the commit.
 func (p *proposer) committingLock(c *state.Change, rest []state.Change) *Lock {
 	if p.queue == nil || c.Session != p.queue.Session() || p.queue.Len() == 0 {
 		return nil

@@ -17,13 +17,15 @@ type Result = pending.Result
 
 // waitLimits says how long a caller waits for the answer to its command.
 type waitLimits struct {
-	timeout   time.Duration   // then ErrNoQuorum; 0: without end
-	cancel    <-chan struct{} // then ErrInterrupted
-	holdsLock bool            // if the caller gives up, its lock excludes others until the fate of the command is known
-	keep      bool            // the command stays in the queue when its caller gives up
+	timeout time.Duration   // then ErrNoQuorum; 0: without end
+	cancel  <-chan struct{} // then ErrInterrupted
+	// if the caller gives up, its lock excludes others until the fate of the command is known
+	holdsLock bool
+	keep      bool // the command stays in the queue when its caller gives up
 }
 
-// execute proposes a command and waits for the answer. x says what else matters about the command, such as its lock.
+// execute proposes a command and waits for the answer. x says what else matters about the command,
+// such as its lock.
 func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, limits waitLimits) (Result, error) {
 	if needsSpace(cmd) && p.cfg.Log.Room() != nil {
 		return Result{}, ErrNoSpace
@@ -38,7 +40,8 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 		defer timer.Stop()
 		timeout = timer.C
 	}
-	if c.user() != quota.Root && !limits.keep { // a command that is kept must be queued whatever happens
+	// a command that is kept must be queued whatever happens
+	if c.user() != quota.Root && !limits.keep {
 		ticket := p.windows.enter(c.UID, proto.Size(cmd))
 		defer p.windows.leave(ticket)
 		if !awaitAdmission(c, ticket, timeout) {
@@ -74,7 +77,8 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 	}
 	x.Abandon()
 	if x.Lock != nil {
-		p.table.RequireLoggedGrant(&x.Lock.t) // the commit may still be applied, but not under the next holder
+		// the commit may still be applied, but not under the next holder
+		p.table.RequireLoggedGrant(&x.Lock.t)
 	}
 	if limits.holdsLock && x.Lock.t.Held() && p.phase != closed {
 		p.host.holdUntilApplied(x.Lock, newBarrier())
@@ -122,7 +126,8 @@ func (p *proposer) submit(x *pendingCommand) (done <-chan struct{}, err error) {
 	return done, nil
 }
 
-// needsSpace reports whether a command makes the state larger, so that it is refused while there is no space.
+// needsSpace reports whether a command makes the state larger, so that it is refused while there is
+// no space.
 func needsSpace(cmd *statepb.Command) bool {
 	switch op := cmd.Op.(type) {
 	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_RangeLock, *statepb.Command_Update:
@@ -134,9 +139,10 @@ func needsSpace(cmd *statepb.Command) bool {
 	return false
 }
 
-// Execute proposes one operation and waits until it is applied here, at most for Config.OpTimeout: then it returns ErrNoQuorum. The
-// command's Op must be set. Its Session and Seq are ignored, and a time of 0 means the present time. The caller may reuse the command as
-// soon as Execute returns. If the state refuses the command, the error is its state.Code, and the result is set even then.
+// Execute proposes one operation and waits until it is applied here, at most for Config.OpTimeout:
+// then it returns ErrNoQuorum. The command's Op must be set. Its Session and Seq are ignored, and a
+// time of 0 means the present time. The caller may reuse the command as soon as Execute returns. If
+// the state refuses the command, the error is its state.Code, and the result is set even then.
 func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
 	return h.proposer.execute(c, cmd, &pendingCommand{}, waitLimits{timeout: h.cfg.OpTimeout})
 }
@@ -151,7 +157,8 @@ func newBarrier() *statepb.Command {
 	return &statepb.Command{Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}}
 }
 
-// executeUnderLock executes a command that makes sense only while a lock is held. The lock may be nil.
+// executeUnderLock executes a command that makes sense only while a lock is held. The lock may be
+// nil.
 func (h *Host) executeUnderLock(c *Call, l *Lock, cmd *statepb.Command, wait waitLimits) (Result, error) {
 	res, err := h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, wait)
 	if l != nil {

@@ -17,8 +17,9 @@ type (
 	commandQueue   = pending.Queue[*Lock]
 )
 
-// proposer numbers the commands of this host's session and hands them to the log, in order and several in one entry. The commands wait in a
-// [pending.Queue] until the state answers them, see command_answers.go.
+// proposer numbers the commands of this host's session and hands them to the log, in order and
+// several in one entry. The commands wait in a [pending.Queue] until the state answers them, see
+// command_answers.go.
 type proposer struct {
 	*core
 	table   *table.Table
@@ -31,10 +32,12 @@ type proposer struct {
 	proposing    atomic.Bool // an entry is being encoded and handed to the log
 
 	// Guarded by core.mu.
-	queue           *commandQueue      // of the present session; nil: there is none
-	formerQueue     *commandQueue      // of a session that is lost here but may not have ended in the state; nil: there is none
-	control         []*statepb.Command // commands that open or end sessions; they have no answer and are repeated until they work
-	awaitingSession []*pendingCommand  // commands for the next session
+	queue *commandQueue // of the present session; nil: there is none
+	// of a session that is lost here but may not have ended in the state; nil: there is none
+	formerQueue *commandQueue
+	// commands that open or end sessions; they have no answer and are repeated until they work
+	control         []*statepb.Command
+	awaitingSession []*pendingCommand // commands for the next session
 }
 
 // run is the goroutine that proposes entries.
@@ -68,7 +71,8 @@ func (p *proposer) proposeEntry() bool {
 	p.control = nil
 	if len(control) > 0 {
 		p.mu.Unlock()
-		p.cfg.Log.Propose(state.EncodeEntry(control), func(error) {}) // the ticker repeats what did not work
+		// the ticker repeats what did not work
+		p.cfg.Log.Propose(state.EncodeEntry(control), func(error) {})
 		return true
 	}
 	p.remote.flushDue()
@@ -93,7 +97,8 @@ func (p *proposer) proposeEntry() bool {
 	return true
 }
 
-// entryDone is called when the proposal of an entry has ended. start is the time at which it was proposed.
+// entryDone is called when the proposal of an entry has ended. start is the time at which it was
+// proposed.
 func (p *proposer) entryDone(q *commandQueue, start int64, err error) {
 	took := time.Duration(p.cfg.Now() - start)
 	p.mu.Lock()
@@ -124,8 +129,9 @@ func (p *proposer) queueCommand(x *pendingCommand) {
 	p.queue.Add(x)
 }
 
-// queueInternal queues a command for which no caller waits. It makes sense in the present session only; without one it is dropped. The
-// session and number of the command are set, since the table recognizes the answers to its own commands by them.
+// queueInternal queues a command for which no caller waits. It makes sense in the present session
+// only; without one it is dropped. The session and number of the command are set, since the table
+// recognizes the answers to its own commands by them.
 func (p *proposer) queueInternal(cmd *statepb.Command) {
 	if p.queue == nil {
 		return
@@ -164,8 +170,9 @@ func (p *proposer) addLimits(cmd *statepb.Command) {
 // queueControl queues a command that opens or ends a session, or that is of a former session.
 func (p *proposer) queueControl(cmd *statepb.Command) { p.control = append(p.control, cmd) }
 
-// withdraw removes a command whose caller has given up. A command that was never proposed will then not be applied; one that was proposed
-// may be. The numbers of a session must have no gap, so a barrier takes its place.
+// withdraw removes a command whose caller has given up. A command that was never proposed will then
+// not be applied; one that was proposed may be. The numbers of a session must have no gap, so a
+// barrier takes its place.
 func (p *proposer) withdraw(x *pendingCommand) {
 	if p.removeAwaiting(x) || p.queue == nil {
 		return
@@ -198,7 +205,8 @@ func (p *proposer) queueAwaiting() {
 	}
 }
 
-// endSession keeps the queue of a lost session, since its commands may still be answered until the session ends in the state.
+// endSession keeps the queue of a lost session, since its commands may still be answered until the
+// session ends in the state.
 func (p *proposer) endSession() {
 	if p.formerQueue != nil {
 		p.endFormerQueue()
@@ -206,8 +214,9 @@ func (p *proposer) endSession() {
 	p.formerQueue, p.queue = p.queue, nil
 }
 
-// endFormerQueue is called once the former session has ended in the state: what is not answered was not applied. Commands that need the
-// locks of that session fail, the others are proposed again in the next session.
+// endFormerQueue is called once the former session has ended in the state: what is not answered was
+// not applied. Commands that need the locks of that session fail, the others are proposed again in
+// the next session.
 func (p *proposer) endFormerQueue() {
 	q := p.formerQueue
 	p.formerQueue = nil
@@ -275,8 +284,9 @@ func (p *proposer) pendingCount() int {
 	return n
 }
 
-// addProcessNames fills in the names of processes in a command that shows them to other hosts. It reads /proc, so the caller does not hold
-// the mutex. names keeps the results for the other commands of the entry.
+// addProcessNames fills in the names of processes in a command that shows them to other hosts. It
+// reads /proc, so the caller does not hold the mutex. names keeps the results for the other
+// commands of the entry.
 func (p *proposer) addProcessNames(cmd *statepb.Command, names map[uint32][]byte) {
 	name := func(pid uint32) []byte {
 		comm, ok := names[pid]

@@ -25,8 +25,8 @@ func appendTo(ino uint64, text string) *statepb.Command {
 
 func (r *rig) value(ino uint64) string { return string(r.h.View().Node(ino).Value) }
 
-// TestFailedProposalsAreAppliedOnce lets proposals fail in every way while many callers work. Each command is applied once, and those of
-// one caller in their order.
+// TestFailedProposalsAreAppliedOnce lets proposals fail in every way while many callers work. Each
+// command is applied once, and those of one caller in their order.
 func TestFailedProposalsAreAppliedOnce(t *testing.T) {
 	seed := seedOf(t, 0)
 	bubble(t, func(r *rig) {
@@ -70,7 +70,8 @@ func TestFailedProposalsAreAppliedOnce(t *testing.T) {
 	})
 }
 
-// TestWaitingCommandsShareAnEntry checks that commands are proposed in one entry if they come while another entry is under way.
+// TestWaitingCommandsShareAnEntry checks that commands are proposed in one entry if they come while
+// another entry is under way.
 func TestWaitingCommandsShareAnEntry(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -95,7 +96,8 @@ func TestWaitingCommandsShareAnEntry(t *testing.T) {
 	})
 }
 
-// TestNoQuorum checks that operations end in time, and that a command that was never sent is never applied.
+// TestNoQuorum checks that operations end in time, and that a command that was never sent is never
+// applied.
 func TestNoQuorum(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -123,7 +125,8 @@ func TestNoQuorum(t *testing.T) {
 	})
 }
 
-// TestNoQuorumTries checks that without a quorum a try for a lock that is not cached ends within a second, and that other requests wait.
+// TestNoQuorumTries checks that without a quorum a try for a lock that is not cached ends within a
+// second, and that other requests wait.
 func TestNoQuorumTries(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -240,7 +243,8 @@ func (a *pendingCall) mustWaitUnparked() *pendingCall {
 	return a.mustWait()
 }
 
-// TestNamespaceOutlastsSession checks that a command that needs no lock is repeated in the next session, and applied once.
+// TestNamespaceOutlastsSession checks that a command that needs no lock is repeated in the next
+// session, and applied once.
 func TestNamespaceOutlastsSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

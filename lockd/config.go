@@ -14,34 +14,40 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Log is the replicated log as a host uses it. Package cluster implements it, and lockdtest has one in memory.
+// Log is the replicated log as a host uses it. Package cluster implements it, and lockdtest has one
+// in memory.
 type Log interface {
-	// Propose proposes one entry and returns at once. One goroutine calls it, and the entries stay in that order. done is called once, from
-	// any goroutine and not from within Propose: with nil when a majority has stored the entry,
-	// else with an error. After an error the entry may still enter the log. The entry must not be
-	// changed after the call.
+	// Propose proposes one entry and returns at once. One goroutine calls it, and the entries stay
+	// in that order. done is called once, from any goroutine and not from within Propose: with nil
+	// when a majority has stored the entry, else with an error. After an error the entry may still
+	// enter the log. The entry must not be changed after the call.
 	Propose(entry []byte, done func(error))
-	// Renew asks the leader to renew the session, and returns at once. stamp is the present time of Config.Now.
+	// Renew asks the leader to renew the session, and returns at once. stamp is the present time of
+	// Config.Now.
 	Renew(session uint64, stamp int64)
-	// Room returns an error if the log and state cannot grow now, for instance because a disk is full. It returns at once.
+	// Room returns an error if the log and state cannot grow now, for instance because a disk is
+	// full. It returns at once.
 	Room() error
-	// ConfirmLock asks another host for the result of its [Host.HoldsLock]. It returns an error if there is no answer.
+	// ConfirmLock asks another host for the result of its [Host.HoldsLock]. It returns an error if
+	// there is no answer.
 	ConfirmLock(ctx context.Context, host string, l HeldLock) (held bool, err error)
-	// RevokeLock asks another host for its [Host.RevokeHere]. It returns ErrOlderVersion if that does not know the request, and another error
-	// if there is no answer.
+	// RevokeLock asks another host for its [Host.RevokeHere]. It returns ErrOlderVersion if that
+	// does not know the request, and another error if there is no answer.
 	RevokeLock(ctx context.Context, host string, r Revocation) (held bool, err error)
 	// History asks another host for its [Host.ReadHistory]. Its errors are those of RevokeLock.
 	History(ctx context.Context, host string, q history.Query) (history.Answer, error)
 }
 
-// Config is the configuration of a Host. Name and Log must be set; the zero value of every other field means its default.
+// Config is the configuration of a Host. Name and Log must be set; the zero value of every other
+// field means its default.
 type Config struct {
 	Name    string // of the host in the cluster
 	Log     Log
 	Version string // of the program, for listings
 	BootID  string // of the machine; default: /proc/sys/kernel/random/boot_id
 
-	UID, GID uint32 // of the mounter: the owner of the root directory if this is the first session ever
+	// of the mounter: the owner of the root directory if this is the first session ever
+	UID, GID uint32
 
 	// FormerSessionsUnused says that no process can still work under a session that an earlier run
 	// of the daemon had since the machine booted, because no process uses the mounts of that run.
@@ -54,7 +60,8 @@ type Config struct {
 	// which the next run reads after a crash. Empty: the host notes nothing.
 	Run string
 
-	// TakesOver says that this run continues the session of a run that has not ended yet: see Host.TakeOver.
+	// TakesOver says that this run continues the session of a run that has not ended yet: see
+	// Host.TakeOver.
 	TakesOver bool
 
 	// Guard ends the holders of fenced locks. nil: the host refuses these locks.
@@ -63,11 +70,15 @@ type Config struct {
 	// History gets what happens to the locks of this host. nil: no history is kept.
 	History *history.Log
 
-	SessionTTL   time.Duration // how long the cluster keeps the session of a silent host; default 10 s, at most an hour
-	OpTimeout    time.Duration // for namespace operations and commits; default 5 s
-	DeadlockWait time.Duration // how long a cycle that a process might still break must last; default 10 s; negative: without end
-	UnseenWait   time.Duration // how long an unseen process waits for an unseen process (unseen_processes.go); 0: without end
-	TryTimeout   time.Duration // how long a try waits for the recall of cached locks; default 1 s
+	// how long the cluster keeps the session of a silent host; default 10 s, at most an hour
+	SessionTTL time.Duration
+	OpTimeout  time.Duration // for namespace operations and commits; default 5 s
+	// how long a cycle that a process might still break must last; default 10 s; negative: without
+	// end
+	DeadlockWait time.Duration
+	// how long an unseen process waits for an unseen process (unseen_processes.go); 0: without end
+	UnseenWait time.Duration
+	TryTimeout time.Duration // how long a try waits for the recall of cached locks; default 1 s
 
 	Limits Limits
 
@@ -78,17 +89,18 @@ type Config struct {
 
 // Limits are the limits of one host. Zero means the default.
 type Limits struct {
-	Locks       int           // held and waiting; default 1<<20
-	Waiters     int           // the waiting ones of these; default 1<<16
-	UserLocks   int           // Locks for each user but root; default none
-	UserWaiters int           // Waiters for each user but root; default none
-	Memory      int           // bytes of client memory; default 1 KiB for each of Locks, at least 1 GiB
-	UserMemory  int           // Memory for each user but root; default half of it
-	CohortSize  int           // local grants after a recall; default 4, negative: none
-	CohortTime  time.Duration // time for these; default 50 ms
-	MaxIdle     int           // cached locks; default 10,000
-	Pending     int           // bytes of commands that are not answered yet; default 128 MiB
-	Notices     int           // notices kept for one slow subscriber; default 1024
+	Locks       int // held and waiting; default 1<<20
+	Waiters     int // the waiting ones of these; default 1<<16
+	UserLocks   int // Locks for each user but root; default none
+	UserWaiters int // Waiters for each user but root; default none
+	// bytes of client memory; default 1 KiB for each of Locks, at least 1 GiB
+	Memory     int
+	UserMemory int           // Memory for each user but root; default half of it
+	CohortSize int           // local grants after a recall; default 4, negative: none
+	CohortTime time.Duration // time for these; default 50 ms
+	MaxIdle    int           // cached locks; default 10,000
+	Pending    int           // bytes of commands that are not answered yet; default 128 MiB
+	Notices    int           // notices kept for one slow subscriber; default 1024
 }
 
 func (c Config) withDefaults() Config {
@@ -98,7 +110,8 @@ func (c Config) withDefaults() Config {
 		}
 	}
 	setDefault(&c.SessionTTL, state.DefaultTTL)
-	c.SessionTTL = min(c.SessionTTL, state.MaxTTL) // the lease must not last longer than the session
+	// the lease must not last longer than the session
+	c.SessionTTL = min(c.SessionTTL, state.MaxTTL)
 	setDefault(&c.OpTimeout, 5*time.Second)
 	setDefault(&c.DeadlockWait, 10*time.Second)
 	setDefault(&c.TryTimeout, time.Second)

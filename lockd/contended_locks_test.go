@@ -25,8 +25,9 @@ func (r *rig) hosts(n int) (hosts []*lockd.Host, members []*lockdtest.Member) {
 	return hosts, members
 }
 
-// TestDirectoryLockIsGrantedAmidLocksBelow has three hosts that lock and release CW below a directory without pause, with several processes each. A fourth host gets
-// EX on the directory, and afterwards each of the three gets its lock again.
+// TestDirectoryLockIsGrantedAmidLocksBelow has three hosts that lock and release CW below a
+// directory without pause, with several processes each. A fourth host gets EX on the directory, and
+// afterwards each of the three gets its lock again.
 func TestDirectoryLockIsGrantedAmidLocksBelow(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, members := r.hosts(4)
@@ -109,8 +110,8 @@ func TestFIFOBetweenHosts(t *testing.T) {
 	})
 }
 
-// TestListingNeverShowsFormerHolder checks that a listing never shows the holder of a lock together with its former holder on another host, whose report is
-// not withdrawn yet.
+// TestListingNeverShowsFormerHolder checks that a listing never shows the holder of a lock together
+// with its former holder on another host, whose report is not withdrawn yet.
 func TestListingNeverShowsFormerHolder(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, _ := r.hosts(2)
@@ -129,7 +130,8 @@ func TestListingNeverShowsFormerHolder(t *testing.T) {
 	})
 }
 
-// TestCohort checks that a host whose own processes always wait for a lock passes it on after some of them.
+// TestCohort checks that a host whose own processes always wait for a lock passes it on after some
+// of them.
 func TestCohort(t *testing.T) {
 	const cohort = 5
 	bubbleWith(t, lockd.Config{Limits: lockd.Limits{CohortSize: cohort, CohortTime: time.Hour}}, func(r *rig) {
@@ -171,8 +173,8 @@ func TestCohort(t *testing.T) {
 	})
 }
 
-// TestOneOfSeveralHostsMakesANewName lets several hosts make the same name at once. One makes it and has EX; the others learn which node it is, and wait
-// for it.
+// TestOneOfSeveralHostsMakesANewName lets several hosts make the same name at once. One makes it
+// and has EX; the others learn which node it is, and wait for it.
 func TestOneOfSeveralHostsMakesANewName(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, members := r.hosts(3)
@@ -223,7 +225,8 @@ func TestOneOfSeveralHostsMakesANewName(t *testing.T) {
 	})
 }
 
-// TestWithoutQuorum checks that operations that need the log wait or end as requested, and that cached locks are granted until jeopardy.
+// TestWithoutQuorum checks that operations that need the log wait or end as requested, and that
+// cached locks are granted until jeopardy.
 func TestWithoutQuorum(t *testing.T) {
 	bubble(t, func(r *rig) {
 		warm, cold := r.make("/warm"), r.make("/cold")
@@ -268,8 +271,9 @@ func TestWithoutQuorum(t *testing.T) {
 	})
 }
 
-// TestCachedLocksOfIsolatedHostKeepNamesBusy isolates a host that has cached locks below a directory. Operations on names there return busy within their time limit
-// until the host's session ends. New names are made at once.
+// TestCachedLocksOfIsolatedHostKeepNamesBusy isolates a host that has cached locks below a
+// directory. Operations on names there return busy within their time limit until the host's session
+// ends. New names are made at once.
 func TestCachedLocksOfIsolatedHostKeepNamesBusy(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.log.Lead()
@@ -316,7 +320,8 @@ func TestCachedLocksOfIsolatedHostKeepNamesBusy(t *testing.T) {
 	})
 }
 
-// TestLockIsLostBeforeAnotherHostGetsIt checks that an isolated host loses its locks before another host gets them, whatever isolates it.
+// TestLockIsLostBeforeAnotherHostGetsIt checks that an isolated host loses its locks before another
+// host gets them, whatever isolates it.
 func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 	for name, cut := range map[string]func(m *lockdtest.Member){
 		"cut off":               func(m *lockdtest.Member) { m.SetCut(true); m.SetDeaf(true) },
@@ -353,7 +358,8 @@ func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 					members[0].SetDeaf(false)
 					members[0].SetDelay(0)
 					r.h.Release(l)
-					again := r.request(1, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil) // it is back by itself
+					// it is back by itself
+					again := r.request(1, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil)
 					r.h.Release(again.l)
 				}
 			})
@@ -361,8 +367,8 @@ func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 	}
 }
 
-// TestLockDelayBetweenHosts checks that a resource stays locked for its lock delay after its holder's session has expired, but not after
-// the host has left.
+// TestLockDelayBetweenHosts checks that a resource stays locked for its lock delay after its
+// holder's session has expired, but not after the host has left.
 func TestLockDelayBetweenHosts(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.log.Lead()

@@ -1,13 +1,15 @@
-// The locks for writing of the daemon's former run. The end of a session makes the value of every resource invalid that its host has in PW
-// or EX. After a crash of the daemon the next run on the same machine knows more. The former run
-// has noted in shared memory (table.WriteCounts) which of these locks a process was using. That
-// memory outlives the daemon, but not a reboot. In the name of the former session the next run
-// lowers the other locks, as the former run would have done soon, and only then ends the session.
+// The locks for writing of the daemon's former run. The end of a session makes the value of every
+// resource invalid that its host has in PW or EX. After a crash of the daemon the next run on the
+// same machine knows more. The former run has noted in shared memory (table.WriteCounts) which of
+// these locks a process was using. That memory outlives the daemon, but not a reboot. In the name
+// of the former session the next run lowers the other locks, as the former run would have done
+// soon, and only then ends the session.
 //
 //	former run ──► /dev/shm/lockfs-writes-ID ──► this run ──► Release … EndSession
 //
-// This is not possible after a power failure, for a host that was isolated, or if no daemon starts again before the session expires. Then a
-// value is also invalid if its last writer closed it in the seconds before (see table.Config.UnusedWriteTimeout).
+// This is not possible after a power failure, for a host that was isolated, or if no daemon starts
+// again before the session expires. Then a value is also invalid if its last writer closed it in
+// the seconds before (see table.Config.UnusedWriteTimeout).
 
 package lockd
 
@@ -29,8 +31,8 @@ import (
 // sharedMemory is the start of the files' names. Writes to shared memory wait for no disk.
 const sharedMemory = "/dev/shm/lockfs-writes-"
 
-// maxLowered bounds how many host locks of a former session are lowered, since all must fit into one entry with the session's end. The
-// other values become invalid.
+// maxLowered bounds how many host locks of a former session are lowered, since all must fit into
+// one entry with the session's end. The other values become invalid.
 const maxLowered = 10_000
 
 const writesSize = int(unsafe.Sizeof(table.WriteCounts{}))
@@ -40,7 +42,8 @@ func writesPath(run string) string { return sharedMemory + run }
 // nextWritesPath returns the file of a run that takes over, until the run before has ended.
 func nextWritesPath(run string) string { return sharedMemory + run + "-next" }
 
-// openWrites returns what the former run of a daemon noted, nil if there is nothing, and memory in which this run notes its locks.
+// openWrites returns what the former run of a daemon noted, nil if there is nothing, and memory in
+// which this run notes its locks.
 func openWrites(run string) (former, now *table.WriteCounts, file *os.File, err error) {
 	path := writesPath(run)
 	former = readWrites(path)
@@ -49,8 +52,9 @@ func openWrites(run string) (former, now *table.WriteCounts, file *os.File, err 
 	return former, now, file, err
 }
 
-// createWrites returns memory in which a run notes its locks. The memory is never unmapped, since locks may be released until the process
-// ends. The file is locked while it is open, which shows that a daemon uses it.
+// createWrites returns memory in which a run notes its locks. The memory is never unmapped, since
+// locks may be released until the process ends. The file is locked while it is open, which shows
+// that a daemon uses it.
 func createWrites(path string) (*table.WriteCounts, *os.File, error) {
 	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
 		return nil, nil, err
@@ -61,7 +65,8 @@ func createWrites(path string) (*table.WriteCounts, *os.File, error) {
 	}
 	var room []byte
 	if err = unix.Flock(int(h.Fd()), unix.LOCK_EX); err == nil {
-		_, err = h.Write(make([]byte, writesSize)) // allocates the memory: if a later write found no space, the process would get SIGBUS
+		// allocates the memory: if a later write found no space, the process would get SIGBUS
+		_, err = h.Write(make([]byte, writesSize))
 	}
 	if err == nil {
 		room, err = unix.Mmap(int(h.Fd()), 0, writesSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
@@ -74,7 +79,8 @@ func createWrites(path string) (*table.WriteCounts, *os.File, error) {
 	return (*table.WriteCounts)(unsafe.Pointer(unsafe.SliceData(room))), h, nil
 }
 
-// removeStaleWrites removes the files of daemons that crashed and never started again, once their sessions have expired.
+// removeStaleWrites removes the files of daemons that crashed and never started again, once their
+// sessions have expired.
 func removeStaleWrites() {
 	paths, _ := filepath.Glob(sharedMemory + "*")
 	for _, path := range paths {
@@ -92,7 +98,8 @@ func removeStaleWrites() {
 	}
 }
 
-// readWrites reads the file of a former run. It ignores a file that another user could have written.
+// readWrites reads the file of a former run. It ignores a file that another user could have
+// written.
 func readWrites(path string) *table.WriteCounts {
 	h, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -111,8 +118,9 @@ func readWrites(path string) *table.WriteCounts {
 	return w
 }
 
-// lowerFormerLocks proposes to lower the host locks that a former session has in PW or EX and that no process held when its daemon ended.
-// If ends is false the session is not ended next, and its other locks remain until it expires.
+// lowerFormerLocks proposes to lower the host locks that a former session has in PW or EX and that
+// no process held when its daemon ended. If ends is false the session is not ended next, and its
+// other locks remain until it expires.
 func (s *session) lowerFormerLocks(former state.Session, v *state.View, ends bool) {
 	if s.formerWrites == nil || s.formerWrites.Session != former.ID {
 		return

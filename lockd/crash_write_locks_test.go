@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestCrashInvalidatesOnlyWhatWasHeld checks that after a crash of the daemon the next run knows which locks were released just before, and
-// keeps their values valid.
+// TestCrashInvalidatesOnlyWhatWasHeld checks that after a crash of the daemon the next run knows
+// which locks were released just before, and keeps their values valid.
 func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 	for _, gone := range []bool{true, false} {
 		t.Run(fmt.Sprintf("mounts in use %v", !gone), func(t *testing.T) {
@@ -53,8 +53,9 @@ func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 	}
 }
 
-// TestExpiryKeepsWhatWasClosedLongBefore has a host that fails for good, some time after its last writers closed their files: the values
-// stay valid. A lock that is taken again every second causes no entry, however long that lasts.
+// TestExpiryKeepsWhatWasClosedLongBefore has a host that fails for good, some time after its last
+// writers closed their files: the values stay valid. A lock that is taken again every second causes
+// no entry, however long that lasts.
 func TestExpiryKeepsWhatWasClosedLongBefore(t *testing.T) {
 	bubble(t, func(r *rig) {
 		closed, busy, held := r.make("closed"), r.make("busy"), r.make("held")

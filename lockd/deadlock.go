@@ -1,9 +1,12 @@
-// Deadlocks between processes, also of several hosts. The state finds cycles of waits in the reports of the hosts (reporter.go). It asks
-// each host of a cycle to confirm its part: that the reported waits and locks still exist, and that no process can release one of the
-// locks, since all its threads wait here, or in wait(2) for a process that does. If a process could release one, the cycle must last for
-// Config.DeadlockWait. Once all hosts have confirmed, the state names the victim, and its host ends that wait.
+// Deadlocks between processes, also of several hosts. The state finds cycles of waits in the
+// reports of the hosts (reporter.go). It asks each host of a cycle to confirm its part: that the
+// reported waits and locks still exist, and that no process can release one of the locks, since all
+// its threads wait here, or in wait(2) for a process that does. If a process could release one, the
+// cycle must last for Config.DeadlockWait. Once all hosts have confirmed, the state names the
+// victim, and its host ends that wait.
 //
-// A request that waits for another descriptor of its own process is found by the host alone, see self_deadlock.go.
+// A request that waits for another descriptor of its own process is found by the host alone, see
+// self_deadlock.go.
 
 package lockd
 
@@ -17,8 +20,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The processes of a suspected cycle are looked at again after suspicionTick. If there are more cycles than fewSuspicions, it takes longer
-// in proportion.
+// The processes of a suspected cycle are looked at again after suspicionTick. If there are more
+// cycles than fewSuspicions, it takes longer in proportion.
 const (
 	suspicionTick = 250 * time.Millisecond
 	fewSuspicions = 64
@@ -42,7 +45,8 @@ type deadlocks struct {
 	unseen     unseenCounts
 }
 
-// startConfirming starts a goroutine that looks after a suspicion, or wakes the one that does. The caller holds the mutex.
+// startConfirming starts a goroutine that looks after a suspicion, or wakes the one that does. The
+// caller holds the mutex.
 func (d *deadlocks) startConfirming(id uint64) {
 	if woken := d.suspicions[id]; woken != nil {
 		wake(woken)
@@ -126,8 +130,8 @@ func (d *deadlocks) isStuck(canRelease func([]process.Descriptor, process.Thread
 	}
 }
 
-// answerSuspicion tells the state whether this host's part of a cycle is stuck, or wrong because a wait or lock is over. The caller holds
-// the mutex.
+// answerSuspicion tells the state whether this host's part of a cycle is stuck, or wrong because a
+// wait or lock is over. The caller holds the mutex.
 func (d *deadlocks) answerSuspicion(x *state.Suspicion, stuck, wrong bool) {
 	d.proposer.queueInternal(&statepb.Command{Op: &statepb.Command_Confirm{Confirm: &statepb.Confirm{
 		Suspicion: x.ID, Round: x.Round, Stuck: stuck, Wrong: wrong,
@@ -138,13 +142,14 @@ func (d *deadlocks) answerSuspicion(x *state.Suspicion, stuck, wrong bool) {
 type localPart struct {
 	descriptors []process.Descriptor
 	reports     []*state.Report // of these locks
-	// ignoresDeadlockWait says that the cycle is a deadlock only if no thread can release a lock, however
-	// long it lasts. A request has asked for that, or a lock is not held by a waiting process but by a
-	// parent that waits for the end of that process.
+	// ignoresDeadlockWait says that the cycle is a deadlock only if no thread can release a lock,
+	// however long it lasts. A request has asked for that, or a lock is not held by a waiting
+	// process but by a parent that waits for the end of that process.
 	ignoresDeadlockWait bool
 }
 
-// localPartOf returns this host's part of a cycle, and whether all of it still exists. The caller holds the mutex.
+// localPartOf returns this host's part of a cycle, and whether all of it still exists. The caller
+// holds the mutex.
 func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 	v := d.View()
 	for i := range x.Links {
@@ -211,7 +216,8 @@ func (d *deadlocks) isStillWaiting(v *state.View, l *state.CycleLink) bool {
 	return byLock
 }
 
-// isBlockedBy reports whether a lock waits for another lock of this host, and whether it waits for other hosts.
+// isBlockedBy reports whether a lock waits for another lock of this host, and whether it waits for
+// other hosts.
 func (d *deadlocks) isBlockedBy(l *Lock, other *table.Lock) (byLock, byHost bool) {
 	for b := range d.table.Blockers(&l.t) {
 		byLock = byLock || b.Lock != nil && b.Lock == other
@@ -220,7 +226,8 @@ func (d *deadlocks) isBlockedBy(l *Lock, other *table.Lock) (byLock, byHost bool
 	return byLock, byHost
 }
 
-// processesUnchanged reports whether the IDs in the reports still belong to the same processes, since IDs are used again.
+// processesUnchanged reports whether the IDs in the reports still belong to the same processes,
+// since IDs are used again.
 func (d *deadlocks) processesUnchanged(p localPart) bool {
 	return !slices.ContainsFunc(p.reports, func(r *state.Report) bool {
 		info, err := d.cfg.Processes.Look(r.Tgid)
@@ -228,8 +235,8 @@ func (d *deadlocks) processesUnchanged(p localPart) bool {
 	})
 }
 
-// handleVerdict handles the state's decision that a cycle is a deadlock: it sends the notices and ends the wait of the victim. The caller
-// holds the mutex.
+// handleVerdict handles the state's decision that a cycle is a deadlock: it sends the notices and
+// ends the wait of the victim. The caller holds the mutex.
 func (d *deadlocks) handleVerdict(c *state.Change, v *state.View) {
 	cycles := v.Deadlocks()
 	i := slices.IndexFunc(cycles, func(x *state.DeadlockRecord) bool { return x.ID == c.ID })
@@ -242,7 +249,8 @@ func (d *deadlocks) handleVerdict(c *state.Change, v *state.View) {
 	}
 }
 
-// notifyParties sends the notices of a deadlock to the locks and waits of this host in the cycle, and to the subscriptions.
+// notifyParties sends the notices of a deadlock to the locks and waits of this host in the cycle,
+// and to the subscriptions.
 func (d *deadlocks) notifyParties(x *state.DeadlockRecord, index uint64, v *state.View) {
 	victim := x.Parties[0]
 	n := Notice{

@@ -13,7 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// many is a rig with several hosts. Each has processes of its own, whose threads only wait where the test sees it.
+// many is a rig with several hosts. Each has processes of its own, whose threads only wait where
+// the test sees it.
 type many struct {
 	*rig
 	hosts   []*lockd.Host
@@ -74,8 +75,8 @@ func (m *many) lockRangeFrom(host int, pid uint32, ino uint64) *pendingCall {
 	})
 }
 
-// oneVictim waits for at most a second until one of several requests is refused because of a deadlock. It returns the victim and the
-// others.
+// oneVictim waits for at most a second until one of several requests is refused because of a
+// deadlock. It returns the victim and the others.
 func (m *many) oneVictim(all ...*pendingCall) (victim *pendingCall, others []*pendingCall) {
 	m.Helper()
 	for range 40 {
@@ -153,7 +154,8 @@ func TestTwoHostsDeadlock(t *testing.T) {
 	})
 }
 
-// TestThreadDeadlock has a lock that was requested by a thread which is not the first of its process, and so began later.
+// TestThreadDeadlock has a lock that was requested by a thread which is not the first of its
+// process, and so began later.
 func TestThreadDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -193,7 +195,8 @@ func TestOneHostDeadlock(t *testing.T) {
 	})
 }
 
-// TestRingDeadlock has a cycle of three hosts. After the victim has given up, the other two get their locks one after the other.
+// TestRingDeadlock has a cycle of three hosts. After the victim has given up, the other two get
+// their locks one after the other.
 func TestRingDeadlock(t *testing.T) {
 	hosts(t, 3, func(m *many) {
 		var inos []uint64
@@ -330,8 +333,8 @@ func TestNestedDeadlock(t *testing.T) {
 	})
 }
 
-// TestDeadlockAfterRequesterHasEnded has a requester that has ended since its lock was reported, like a flock(1) for a descriptor of a shell. The
-// shell and its child still have the lock.
+// TestDeadlockAfterRequesterHasEnded has a requester that has ended since its lock was reported,
+// like a flock(1) for a descriptor of a shell. The shell and its child still have the lock.
 func TestDeadlockAfterRequesterHasEnded(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -353,7 +356,8 @@ func TestDeadlockAfterRequesterHasEnded(t *testing.T) {
 	})
 }
 
-// TestDeadlockAfterRequestingThreadHasEnded has threads that ended as soon as they had their locks, before these were reported.
+// TestDeadlockAfterRequestingThreadHasEnded has threads that ended as soon as they had their locks,
+// before these were reported.
 func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		inos := [2]uint64{m.make("/a"), m.make("/b")}
@@ -372,8 +376,9 @@ func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 	})
 }
 
-// TestBehindWaiterDeadlock has a request of host 3 for PR that is compatible with the lock of host 1 but waits behind a request of host 2
-// for EX. (It would not if 1 and 2 were the same host, which soon gives PR to the other host.)
+// TestBehindWaiterDeadlock has a request of host 3 for PR that is compatible with the lock of host
+// 1 but waits behind a request of host 2 for EX. (It would not if 1 and 2 were the same host, which
+// soon gives PR to the other host.)
 func TestBehindWaiterDeadlock(t *testing.T) {
 	for _, on := range [][3]int{{0, 0, 0}, {0, 1, 2}, {0, 1, 1}, {0, 1, 0}} {
 		t.Run(fmt.Sprint(on), func(t *testing.T) {
@@ -402,8 +407,8 @@ func TestBehindWaiterDeadlock(t *testing.T) {
 	}
 }
 
-// TestCycleOfHostsMustLastIfAThreadCanRelease checks that a cycle must last for a while if another thread could release a lock. If that thread does so, no
-// wait is ended.
+// TestCycleOfHostsMustLastIfAThreadCanRelease checks that a cycle must last for a while if another
+// thread could release a lock. If that thread does so, no wait is ended.
 func TestCycleOfHostsMustLastIfAThreadCanRelease(t *testing.T) {
 	for _, lets := range []bool{false, true} {
 		t.Run(fmt.Sprint(lets), func(t *testing.T) {
@@ -435,7 +440,8 @@ func TestCycleOfHostsMustLastIfAThreadCanRelease(t *testing.T) {
 	}
 }
 
-// TestBreakableCycleHidesNoDeadlock checks that a cycle that a process could break does not hide one that no process can break.
+// TestBreakableCycleHidesNoDeadlock checks that a cycle that a process could break does not hide
+// one that no process can break.
 func TestBreakableCycleHidesNoDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -455,7 +461,8 @@ func TestBreakableCycleHidesNoDeadlock(t *testing.T) {
 	})
 }
 
-// TestDeadlockCutOff checks that a suspicion lasts while a host of the cycle does not answer, until its session ends.
+// TestDeadlockCutOff checks that a suspicion lasts while a host of the cycle does not answer, until
+// its session ends.
 func TestDeadlockCutOff(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -528,7 +535,8 @@ func TestDeadlockOptOut(t *testing.T) {
 	})
 }
 
-// TestReportsEndWithSession checks that a wait continues in the next session, and is reported there again.
+// TestReportsEndWithSession checks that a wait continues in the next session, and is reported there
+// again.
 func TestReportsEndWithSession(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a := m.make("/a")

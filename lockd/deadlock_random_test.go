@@ -17,11 +17,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// crowd is a number of processes on several hosts that lock and release at random, and what the test knows of each.
+// crowd is a number of processes on several hosts that lock and release at random, and what the
+// test knows of each.
 type crowd struct {
 	*many
-	mu      sync.Mutex
-	inos    []uint64 // the directory, files in it, a file elsewhere; byte ranges are locked on the last
+	mu sync.Mutex
+	// the directory, files in it, a file elsewhere; byte ranges are locked on the last
+	inos    []uint64
 	dir     uint64
 	ordered bool // all processes request in one order and convert nothing: there can be no deadlock
 	end     time.Time
@@ -124,7 +126,8 @@ func (c *crowd) begins(p *person, w *stay) {
 	p.past = append(p.past, w)
 }
 
-// ends notes the end of a wait. After a deadlock, a timeout or an interrupt the process releases all its locks.
+// ends notes the end of a wait. After a deadlock, a timeout or an interrupt the process releases
+// all its locks.
 func (c *crowd) ends(p *person, err error) {
 	c.mu.Lock()
 	w := p.waits
@@ -153,7 +156,8 @@ func (c *crowd) take(p *person) {
 	i := p.rng.IntN(len(c.inos))
 	for _, h := range p.held {
 		at := slices.Index(c.inos, h.ino)
-		if at == i || c.ordered && (at > i || h.ino == c.dir && i < 4) { // two processes that share the directory exclude each other below
+		// two processes that share the directory exclude each other below
+		if at == i || c.ordered && (at > i || h.ino == c.dir && i < 4) {
 			return
 		}
 	}
@@ -234,7 +238,8 @@ func (c *crowd) letGo(p *person, i int) {
 	c.hosts[p.host].Release(s.lock)
 }
 
-// look checks the present state of all processes: no deadlock has lasted for longer than a second, and no verdict was wrong.
+// look checks the present state of all processes: no deadlock has lasted for longer than a second,
+// and no verdict was wrong.
 func (c *crowd) look() {
 	synctest.Wait()
 	c.mu.Lock()
@@ -271,7 +276,8 @@ func (c *crowd) look() {
 	}
 }
 
-// above reports whether a wait is still blocked at the directory, perhaps by a process that does not wait.
+// above reports whether a wait is still blocked at the directory, perhaps by a process that does
+// not wait.
 func (c *crowd) above(p *person) bool {
 	for r := range c.hosts[0].View().Reports(p.waits.ino) {
 		if r.IsWait() && r.Tgid == p.pid && r.WaitsAt != r.Ino {
@@ -394,7 +400,8 @@ func randomRun(t *testing.T, seed uint64, ordered bool) (found int) {
 	return found
 }
 
-// TestRandomDeadlocks runs crowds that get into deadlocks, and crowds that cannot. LOCKFS_DEADLOCK_RUNS is the number of each.
+// TestRandomDeadlocks runs crowds that get into deadlocks, and crowds that cannot.
+// LOCKFS_DEADLOCK_RUNS is the number of each.
 func TestRandomDeadlocks(t *testing.T) {
 	runs, first := uint64(12), uint64(1)
 	if n, err := strconv.ParseUint(os.Getenv("LOCKFS_DEADLOCK_RUNS"), 10, 64); err == nil {

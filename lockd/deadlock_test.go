@@ -28,8 +28,8 @@ func (r *rig) twoShared() (first, second *lockd.Lock) {
 	return first, second
 }
 
-// TestConversionDeadlock checks that the youngest wait gets EDEADLK at once, and the other one its lock as soon as the victim releases its
-// own.
+// TestConversionDeadlock checks that the youngest wait gets EDEADLK at once, and the other one its
+// lock as soon as the victim releases its own.
 func TestConversionDeadlock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -57,7 +57,8 @@ func TestConversionDeadlock(t *testing.T) {
 	})
 }
 
-// TestConversionDeadlockThreads checks that a cycle must last for a while if another thread could release a lock.
+// TestConversionDeadlockThreads checks that a cycle must last for a while if another thread could
+// release a lock.
 func TestConversionDeadlockThreads(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -91,7 +92,8 @@ func TestConversionDeadlockOnceAllThreadsWait(t *testing.T) {
 	})
 }
 
-// TestNoConversionDeadlockIfAThreadReleases has another thread that releases the lock after 2 s, so that no wait is ended.
+// TestNoConversionDeadlockIfAThreadReleases has another thread that releases the lock after 2 s, so
+// that no wait is ended.
 func TestNoConversionDeadlockIfAThreadReleases(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -142,7 +144,8 @@ func TestNoDlckWt(t *testing.T) {
 	})
 }
 
-// TestEachCycleOfThreeConversionsHasOneVictim has three conversions of one resource: each cycle has one victim, and the last process gets its lock.
+// TestEachCycleOfThreeConversionsHasOneVictim has three conversions of one resource: each cycle has
+// one victim, and the last process gets its lock.
 func TestEachCycleOfThreeConversionsHasOneVictim(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -159,8 +162,8 @@ func TestEachCycleOfThreeConversionsHasOneVictim(t *testing.T) {
 	})
 }
 
-// TestSelfDeadlock is `exec 9<>M/a; echo x > M/a`: only another descriptor of the same process blocks the request, and no other process can
-// release it.
+// TestSelfDeadlock is `exec 9<>M/a; echo x > M/a`: only another descriptor of the same process
+// blocks the request, and no other process can release it.
 func TestSelfDeadlock(t *testing.T) {
 	for _, test := range []struct {
 		name   string
@@ -232,7 +235,8 @@ func TestNoSelfDeadlockForStrangers(t *testing.T) {
 		ino := r.make("/a")
 		l := r.lock(ino, queue.EX, 1)
 		a := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		b := r.request(0, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait() // of a foreign pid namespace
+		// of a foreign pid namespace
+		b := r.request(0, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		time.Sleep(time.Hour)
 		a.mustWait()
 		b.mustWait()
@@ -245,8 +249,8 @@ func TestNoSelfDeadlockForStrangers(t *testing.T) {
 	})
 }
 
-// TestThreadsOfHolderWait has a thread that works under a lock while others of its process wait for it. However many they are, one look at
-// the processes serves them all.
+// TestThreadsOfHolderWait has a thread that works under a lock while others of its process wait for
+// it. However many they are, one look at the processes serves them all.
 func TestThreadsOfHolderWait(t *testing.T) {
 	const threads = 100
 	bubble(t, func(r *rig) {
@@ -277,8 +281,8 @@ func TestThreadsOfHolderWait(t *testing.T) {
 	})
 }
 
-// TestSelfDeadlockWithHeir has a process that waits for itself while a child in the background has the descriptor too. The child may
-// release the lock, so it gets the time for that.
+// TestSelfDeadlockWithHeir has a process that waits for itself while a child in the background has
+// the descriptor too. The child may release the lock, so it gets the time for that.
 func TestSelfDeadlockWithHeir(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

@@ -1,5 +1,5 @@
-// Work for a crowd of locks is done in parts. The renewal of the session needs the mutex, and on the
-// leader the renewals of all hosts do, so a goroutine releases it after each part.
+// Work for a crowd of locks is done in parts. The renewal of the session needs the mutex, and on
+// the leader the renewals of all hosts do, so a goroutine releases it after each part.
 
 package lockd
 
@@ -11,8 +11,8 @@ import (
 // maxBlockingEvents is the number of table.Blocking events in one part.
 const maxBlockingEvents = 1024
 
-// deferredWork is what is left for later parts, apart from the deferred grants of the table. It is guarded
-// by core.mu.
+// deferredWork is what is left for later parts, apart from the deferred grants of the table. It is
+// guarded by core.mu.
 type deferredWork struct {
 	blocking      []lateBlocking
 	blockingCount int  // events that were handled in the present part
@@ -64,7 +64,8 @@ func (h *Host) runDeferredWork() {
 	}
 	for i := range part {
 		x := &part[i]
-		if t := x.event.Lock; t.Held() && t.Mode == x.mode && t.Since == x.since { // a later grant has events of its own
+		// a later grant has events of its own
+		if t := x.event.Lock; t.Held() && t.Mode == x.mode && t.Since == x.since {
 			h.handleBlocking(t.User.(*Lock), &x.event)
 		}
 	}

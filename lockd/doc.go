@@ -1,5 +1,6 @@
-// Package lockd is one host's part of the lock manager. It connects the file system, the lock table of the host (lockd/internal/table) and the
-// replicated state (lockd/state), which it changes through the log that package cluster keeps.
+// Package lockd is one host's part of the lock manager. It connects the file system, the lock table
+// of the host (lockd/internal/table) and the replicated state (lockd/state), which it changes
+// through the log that package cluster keeps.
 //
 //	fs ── Lock Convert Release Commit … ──► Host ──► table            the locks of this host's processes
 //	 ▲                                       │  ▲
@@ -9,9 +10,10 @@
 //
 // # Main types
 //
-// A [Host] is the lock manager of this daemon; there is one for all its mounts. A [Lock] is the lock of one open descriptor, allocated
-// inside the handle that fs keeps for the descriptor. A [Call] is the caller of an operation. A [Notice] is one line of an event stream; a
-// lock's [Listener] gets the notices of the lock.
+// A [Host] is the lock manager of this daemon; there is one for all its mounts. A [Lock] is the
+// lock of one open descriptor, allocated inside the handle that fs keeps for the descriptor. A
+// [Call] is the caller of an operation. A [Notice] is one line of an event stream; a lock's
+// [Listener] gets the notices of the lock.
 //
 // # Where things are
 //
@@ -41,20 +43,25 @@
 //
 // # Commands
 //
-// A command gets the next number of the session and goes to the log, in one entry with the commands that wait at the same time. It is
-// answered when this host applies that entry. After a failed proposal the host proposes all unanswered commands again; the state applies
-// each number once. A command that is not answered when its session ends is repeated in the next session, unless it needs a lost lock.
+// A command gets the next number of the session and goes to the log, in one entry with the commands
+// that wait at the same time. It is answered when this host applies that entry. After a failed
+// proposal the host proposes all unanswered commands again; the state applies each number once. A
+// command that is not answered when its session ends is repeated in the next session, unless it
+// needs a lost lock.
 //
 // # The lease
 //
-// The host may act on its locks until its lease ends. The lease counts from the moment at which the host sent the last renewal that it has
-// itself applied, and is 2.5% shorter than the session's time to live. It is timed by CLOCK_BOOTTIME. In its second half the host is in
-// jeopardy and grants nothing from its cache. At its end all locks are lost, and the host opens a new session. [Host.CheckLock] reads the
-// clock itself, so a host that was stopped does not answer from an old state.
+// The host may act on its locks until its lease ends. The lease counts from the moment at which the
+// host sent the last renewal that it has itself applied, and is 2.5% shorter than the session's
+// time to live. It is timed by CLOCK_BOOTTIME. In its second half the host is in jeopardy and
+// grants nothing from its cache. At its end all locks are lost, and the host opens a new session.
+// [Host.CheckLock] reads the clock itself, so a host that was stopped does not answer from an old
+// state.
 //
 // # Locking order
 //
-// One mutex, core.mu, guards the table, the locks and all parts of a Host. It is held for microseconds and never during I/O, a look at a
-// process, a callback or a channel send. Notices go out after it was released, by one goroutine at a time and in the order of the events.
+// One mutex, core.mu, guards the table, the locks and all parts of a Host. It is held for
+// microseconds and never during I/O, a look at a process, a callback or a channel send. Notices go
+// out after it was released, by one goroutine at a time and in the order of the events.
 // observers.mu is locked before core.mu, and subscriptionIndex.mu after it.
 package lockd

@@ -5,19 +5,24 @@ import (
 	"fmt"
 )
 
-// The errors of a Host. An operation may also return a state.Code. Package fs chooses the errno of each.
+// The errors of a Host. An operation may also return a state.Code. Package fs chooses the errno of
+// each.
 var (
-	// ErrBusy refuses a try for a lock that is not available, and an operation on a node that is in use.
+	// ErrBusy refuses a try for a lock that is not available, and an operation on a node that is in
+	// use.
 	ErrBusy = errors.New("the lock is busy; wait for it, or see its holders in .lockfs/held")
 	// ErrTimeout ends a wait after Request.Wait.
 	ErrTimeout = errors.New("the lock was not granted in the given time")
-	// ErrInterrupted ends a wait whose caller was interrupted, or whose lock was released meanwhile.
+	// ErrInterrupted ends a wait whose caller was interrupted, or whose lock was released
+	// meanwhile.
 	ErrInterrupted = errors.New("interrupted; the request is withdrawn")
 	// ErrDeadlock ends a wait that would never end by itself.
 	ErrDeadlock = errors.New("deadlock: this request and another one wait for each other; release a lock and try again")
-	// ErrLost says that a lock was lost: the lease ended, the lock's time to live ended, or the host shuts down.
+	// ErrLost says that a lock was lost: the lease ended, the lock's time to live ended, or the
+	// host shuts down.
 	ErrLost = errors.New("the lock is lost: its session or time to live ended; close the descriptor and lock again")
-	// ErrNoQuorum ends an operation that was not applied within Config.OpTimeout. It may still be applied.
+	// ErrNoQuorum ends an operation that was not applied within Config.OpTimeout. It may still be
+	// applied.
 	ErrNoQuorum = errors.New("no answer from a majority of the cluster; see .lockfs/status and try again")
 	// ErrNoAnswer ends a question that only another host can answer.
 	ErrNoAnswer = errors.New("the host that has the lock does not answer; see .lockfs/hosts and try again")
@@ -35,7 +40,8 @@ var (
 	ErrNoSpace = errors.New("no space left in the cluster's data directory; remove files, or enlarge the disk")
 	// ErrNoLocks refuses a lock beyond the limit of locks or waiting requests.
 	ErrNoLocks = errors.New("too many locks or waiting requests on this host or in its session; raise the limit")
-	// ErrCannotFence refuses a fenced lock whose holder this host could not end. It is wrapped with the reason.
+	// ErrCannotFence refuses a fenced lock whose holder this host could not end. It is wrapped with
+	// the reason.
 	ErrCannotFence = errors.New("the lock is fenced, and this host cannot fence its holder")
 	// ErrDraining refuses new requests of a host that shuts down.
 	ErrDraining = errors.New("this host is shutting down")

@@ -26,9 +26,10 @@ type endableHolders struct {
 	closes    heirCloses
 
 	// Guarded by core.mu.
-	lastID      uint64
-	ranges      map[rangeHolderKey]*rangeHolder
-	workCount   int           // calls of the guard that are under way, and holders that are being ended
+	lastID uint64
+	ranges map[rangeHolderKey]*rangeHolder
+	// calls of the guard that are under way, and holders that are being ended
+	workCount   int
 	workDone    chan struct{} // closed when pending falls to 0
 	lastRefusal string        // the last reason in the log, and when it was logged
 	refusedAt   int64
@@ -39,7 +40,8 @@ const refusalLogInterval = time.Minute
 
 var errUnseenHolder = errors.New("its daemon cannot see the process; run the daemon in the PID namespace of the host")
 
-// fencedHolder returns the holder that the guard knows for a lock, or nil. The caller holds core.mu.
+// fencedHolder returns the holder that the guard knows for a lock, or nil. The caller holds
+// core.mu.
 func (l *Lock) fencedHolder() *FencedHolder {
 	if l.rare == nil {
 		return nil
@@ -102,8 +104,8 @@ func (h *Host) checkFence(c *Call, l *Lock, mode queue.Mode) error {
 	return h.refuseHolder(&x, askGuard(h.cfg.Guard.Check, x))
 }
 
-// refuseHolder returns the error for the guard's reason, which may be nil. It logs the reason, since
-// the program gets only an errno. The caller holds the mutex.
+// refuseHolder returns the error for the guard's reason, which may be nil. It logs the reason,
+// since the program gets only an errno. The caller holds the mutex.
 func (h *Host) refuseHolder(x *FencedHolder, reason error) error {
 	if reason == nil {
 		return nil
@@ -114,10 +116,12 @@ func (h *Host) refuseHolder(x *FencedHolder, reason error) error {
 		h.notifier.logLater(slog.LevelWarn, "lock refused: this host cannot fence its holder",
 			"path", x.Path, "fence", x.Fence.String(), "pid", x.PID, "why", text)
 	}
-	return fmt.Errorf("%w: %s", ErrCannotFence, text) // %s, so that fs does not take an errno in the reason for that of the request
+	// %s, so that fs does not take an errno in the reason for that of the request
+	return fmt.Errorf("%w: %s", ErrCannotFence, text)
 }
 
-// ExplainFence returns the fence of a lock in EX, and the reason if the caller would be refused for it.
+// ExplainFence returns the fence of a lock in EX, and the reason if the caller would be refused for
+// it.
 func (h *Host) ExplainFence(c *Call, ino uint64) (fence state.Fence, refusal error) {
 	x := h.describeHolder(ino, queue.EX, c.UID)
 	if x.Fence == state.NoFence {
@@ -131,8 +135,8 @@ func (h *Host) ExplainFence(c *Call, ino uint64) (fence state.Fence, refusal err
 	return x.Fence, askGuard(h.cfg.Guard.Check, x)
 }
 
-// fenceGrant tells the guard of a lock that the table has granted, and then ends its wait. Until then
-// the request cannot be withdrawn.
+// fenceGrant tells the guard of a lock that the table has granted, and then ends its wait. Until
+// then the request cannot be withdrawn.
 func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 	w := l.wait
 	switch {
@@ -187,7 +191,8 @@ func (h *Host) checkMissedClose(x *FencedHolder, asked time.Duration) {
 	}
 }
 
-// undoGrant takes back a grant of which the requester does not know, and ends its wait with an error.
+// undoGrant takes back a grant of which the requester does not know, and ends its wait with an
+// error.
 func (h *Host) undoGrant(l *Lock, err error) {
 	held, wasPersistent := l.Mode(), l.wait.isPersistent
 	h.finishWait(l, err)
@@ -202,7 +207,8 @@ func (h *Host) undoGrant(l *Lock, err error) {
 	h.table.Convert(&l.t, queue.Meet(held, l.t.Mode), l.t.Flags&^queue.QueCvt, nil)
 }
 
-// dropUnneededFence lets the guard forget a holder whose lock was converted to a mode without a fence.
+// dropUnneededFence lets the guard forget a holder whose lock was converted to a mode without a
+// fence.
 func (h *Host) dropUnneededFence(l *Lock) {
 	if x := l.fencedHolder(); x != nil && h.View().FenceOf(l.t.Ino, l.t.Mode) == state.NoFence {
 		l.rare.fenced = nil

@@ -10,13 +10,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// ChangeFence executes a command that sets or removes state.XattrFence of a node. It returns ErrBusy
-// while the node or one below it is locked, or a directory above it in PR, PW or EX.
+// ChangeFence executes a command that sets or removes state.XattrFence of a node. It returns
+// ErrBusy while the node or one below it is locked, or a directory above it in PR, PW or EX.
 func (h *Host) ChangeFence(c *Call, ino uint64, cmd *statepb.Command) error {
 	if !h.View().LevelPermitsXattr(state.XattrFence) {
 		return ErrFormatLevel
 	}
-	if _, err := h.Execute(c, cmd); err != state.Busy { // a command that changes nothing needs no lock
+	// a command that changes nothing needs no lock
+	if _, err := h.Execute(c, cmd); err != state.Busy {
 		return err
 	}
 	l, err := h.tryInternalLock(c, ino, queue.EX)

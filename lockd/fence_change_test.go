@@ -73,7 +73,8 @@ func TestLockedFileDoesNotChangeItsFenceByAMove(t *testing.T) {
 	})
 }
 
-// The command is applied after its caller has given up. No lock may be granted from the cache meanwhile.
+// The command is applied after its caller has given up. No lock may be granted from the cache
+// meanwhile.
 func TestChangeOfAFenceThatTimesOutKeepsLocksAway(t *testing.T) {
 	fenceBubbleWith(t, lockd.Config{SessionTTL: time.Minute, OpTimeout: time.Second}, func(r *fenceRig) {
 		r.file = r.make("/a")

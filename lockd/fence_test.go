@@ -83,7 +83,8 @@ func (g *fakeGuard) Kill(id uint64, _ string, _ time.Duration) <-chan struct{} {
 	return g.dead
 }
 
-// fenceRig has host1 and host2, each with a guard, and the file /vms/a below a directory with the fence kill.
+// fenceRig has host1 and host2, each with a guard, and the file /vms/a below a directory with the
+// fence kill.
 type fenceRig struct {
 	*rig
 	g         *fakeGuard // of host1
@@ -119,7 +120,8 @@ func setFence(h *lockd.Host, ino uint64, value string) error {
 	return h.ChangeFence(nil, ino, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}})
 }
 
-// guardSaw fails the test unless the guard of host1 has had exactly these calls since the last check.
+// guardSaw fails the test unless the guard of host1 has had exactly these calls since the last
+// check.
 func (r *fenceRig) guardSaw(want ...string) {
 	r.Helper()
 	synctest.Wait()
@@ -294,7 +296,8 @@ func TestAdoptionOfAFencedLock(t *testing.T) {
 		r.g.hasDied = true
 		r.h.Release(l)
 		adoption := lockd.Adoption{Request: lockd.Request{Ino: r.file, Mode: queue.EX}, OfAnyUser: true}
-		r.mustFail(r.other.Adopt(call(2), l, adoption), lockd.ErrBusy) // the writers of the holder live
+		// the writers of the holder live
+		r.mustFail(r.other.Adopt(call(2), l, adoption), lockd.ErrBusy)
 		close(r.g.dead)
 		synctest.Wait()
 		r.g.set(func() { r.g.holdErr = errors.New("no") })

@@ -13,9 +13,10 @@ type rangeHolderKey struct{ ino, owner uint64 }
 // rangeHolder is the owner of byte ranges of one fenced file.
 type rangeHolder struct {
 	FencedHolder
-	busy   chan struct{} // closed when Guard.Hold has returned, or the holder's end is over; nil: neither is under way
-	end    *holderEnd    // nil: the holder is not being ended
-	isGone bool          // its ranges ended during Guard.Hold
+	// closed when Guard.Hold has returned, or the holder's end is over; nil: neither is under way
+	busy   chan struct{}
+	end    *holderEnd // nil: the holder is not being ended
+	isGone bool       // its ranges ended during Guard.Hold
 }
 
 // isHeld reports whether the guard knows the holder, and it is not being ended.
@@ -34,8 +35,8 @@ func (h *Host) describeRangeHolder(c *Call, ino uint64, r Range) FencedHolder {
 }
 
 // checkRangeFence returns the error for a request for a byte range whose holder this host cannot
-// fence. The kernel may give the number of a dead owner to a new one, which must not share its ranges.
-// So the request also waits for the end of a holder with that number.
+// fence. The kernel may give the number of a dead owner to a new one, which must not share its
+// ranges. So the request also waits for the end of a holder with that number.
 func (h *Host) checkRangeFence(c *Call, ino uint64, r Range, wait bool) error {
 	if !h.View().IsFenced(ino) {
 		return nil
@@ -169,7 +170,8 @@ func (h *Host) forgetUnlockedOwner(key rangeHolderKey) {
 	if x == nil || !x.isHeld() || holdsRange(h.View(), key, x.Session) {
 		return
 	}
-	if _, lives := h.View().Session(x.Session); lives { // else the owner has lost its ranges, and is about to be ended
+	// else the owner has lost its ranges, and is about to be ended
+	if _, lives := h.View().Session(x.Session); lives {
 		delete(h.holders.ranges, key)
 		h.forgetHolder(x.ID)
 	}

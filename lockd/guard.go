@@ -22,22 +22,24 @@ type Guard interface {
 	Check(FencedHolder) error
 
 	// Hold returns nil once the holder is sure to be dead at the end of the lease. The grant waits
-	// for that, so Hold needs a time limit. After an error the lock is refused and the ID is unused.
+	// for that, so Hold needs a time limit. After an error the lock is refused and the ID is
+	// unused.
 	Hold(FencedHolder) error
 
 	// Continue names a holder that the run before has passed to Hold, during a take-over. That may
 	// still fail. Continue is called under a mutex and must not block.
 	Continue(FencedHolder)
 
-	// SetLeaseEnd gives each new end of the lease, also while there is no holder. It is called under
-	// a mutex and must not block. At the loss of the session Kill follows for each holder.
+	// SetLeaseEnd gives each new end of the lease, also while there is no holder. It is called
+	// under a mutex and must not block. At the loss of the session Kill follows for each holder.
 	SetLeaseEnd(session uint64, end time.Duration)
 
-	// NoteClose says that a thread closes a descriptor of a holder's lock, which need not be the last
-	// one. The close waits for the call, so a process that exits still has its children.
+	// NoteClose says that a thread closes a descriptor of a holder's lock, which need not be the
+	// last one. The close waits for the call, so a process that exits still has its children.
 	NoteClose(id uint64, thread uint32)
 
-	// NoteMissedClose says that a process may have closed a descriptor of a holder's lock during Hold.
+	// NoteMissedClose says that a process may have closed a descriptor of a holder's lock during
+	// Hold.
 	NoteMissedClose(id uint64)
 
 	// Release says that a lock was unlocked or closed. If the holder lives, Release forgets it and
@@ -47,9 +49,9 @@ type Guard interface {
 	// unless the result is nil.
 	Release(id uint64) (dead <-chan struct{})
 
-	// Kill ends a holder that has lost its lock, and its writers. It returns a channel that is closed
-	// when they are dead. At the deadline the lock passes on in any case. Kill may follow a Release
-	// whose channel is still open. It must not wait.
+	// Kill ends a holder that has lost its lock, and its writers. It returns a channel that is
+	// closed when they are dead. At the deadline the lock passes on in any case. Kill may follow a
+	// Release whose channel is still open. It must not wait.
 	Kill(id uint64, reason string, deadline time.Duration) (dead <-chan struct{})
 }
 
@@ -61,10 +63,11 @@ type FencedHolder struct {
 
 	Ino    uint64
 	Parent uint64
-	Path   string       // from the root of the tree, as "/vms/a"; empty for a removed file
-	File   process.File // of the descriptor; zero, as Opener, for byte ranges that belong to a process
-	Mode   queue.Mode   // of the first grant that was fenced; for byte ranges PR or EX
-	Token  uint64       // likewise; 0 for byte ranges
+	Path   string // from the root of the tree, as "/vms/a"; empty for a removed file
+	// of the descriptor; zero, as Opener, for byte ranges that belong to a process
+	File  process.File
+	Mode  queue.Mode // of the first grant that was fenced; for byte ranges PR or EX
+	Token uint64     // likewise; 0 for byte ranges
 
 	PID       uint32        // the process that requested the lock; never 0, but it may have ended
 	UID       uint32        // its user
@@ -76,9 +79,9 @@ type FencedHolder struct {
 	Opener uint32
 	Opened time.Duration
 
-	// MayBeDetached says that a process other than the opener may have closed the descriptor before the
-	// grant. The children of that process may still have the descriptor, although they descend from
-	// no process that the guard knows.
+	// MayBeDetached says that a process other than the opener may have closed the descriptor before
+	// the grant. The children of that process may still have the descriptor, although they descend
+	// from no process that the guard knows.
 	MayBeDetached bool
 }
 

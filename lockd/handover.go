@@ -5,8 +5,9 @@
 //	present run   AwaitFreshLease ── PauseGrants ── Suspend ── Export, Lock.Export, … ──► Abandon      or Resume, ResumeGrants
 //	next run      TakeOver ── ImportLock … ── FinishImport ── the waiting requests again ── FinishTakeOver ──► StartProposing
 //
-// A request that waits is not handed over itself. Package fs makes it again with the next run, from the bytes of the kernel's request.
-// Its FormerWait then gives the request back its place, its age and its report.
+// A request that waits is not handed over itself. Package fs makes it again with the next run, from
+// the bytes of the kernel's request. Its FormerWait then gives the request back its place, its age
+// and its report.
 //
 // So each request must be either answered by the present run or not granted at all. That is why
 // PauseGrants comes first, before the mounts begin to stop: from then on no request that is idle
@@ -45,7 +46,8 @@ type Handover struct {
 	Watching    []uint64
 	LastJoined  uint64
 	ActingAlone map[uint32]time.Duration
-	Leaving     map[uint64][]LockHandover // locks without a descriptor by resource, see table.Lock.IsLeaving
+	// locks without a descriptor by resource, see table.Lock.IsLeaving
+	Leaving map[uint64][]LockHandover
 
 	FencedRanges []FencedRangesHandover
 }
@@ -85,7 +87,8 @@ type LockHandover struct {
 	TTLEnd   time.Time // zero: unlimited
 	Lost     bool
 	Async    *AsyncHandover // a request whose caller does not wait for it; nil: none
-	// AsyncConversion is the same for a conversion. Versions that have no such conversions ignore it.
+	// AsyncConversion is the same for a conversion. Versions that have no such conversions ignore
+	// it.
 	AsyncConversion *AsyncHandover
 
 	Fenced *FencedHolder // nil: the lock is not fenced
@@ -133,7 +136,8 @@ func (h *Host) Export() Handover {
 			x.Withdrawn = append(x.Withdrawn, ReportHandover{t.Ino, l.wait.report.id})
 		}
 	}
-	for id, w := range h.ranges.waits { // also those that have ended: their callers have not acted on that
+	// also those that have ended: their callers have not acted on that
+	for id, w := range h.ranges.waits {
 		x.Waits = append(x.Waits, FormerWait{
 			Thread: w.tid, Ino: w.ino, Since: w.report.since, ReportID: w.report.id, Range: &RangeHandover{id, w.want},
 		})

@@ -45,11 +45,13 @@ type lockUse struct {
 	last   Notice // of another kind, or later than the first one; zero: none
 	grants uint64
 	uid    uint32
-	parent uint64                  // the directory of the resource at the first notice; 0: it has none
+	// the directory of the resource at the first notice; 0: it has none
+	parent uint64
 	comm   *atomic.Pointer[string] // name of the process, which may end soon
 }
 
-// noteEvent notes that a lock was granted, converted, released or lost. The mode and token are those that it had then.
+// noteEvent notes that a lock was granted, converted, released or lost. The mode and token are
+// those that it had then.
 func (r *recorder) noteEvent(kind NoticeKind, l *Lock, mode queue.Mode, token uint64, reason string) {
 	if r.cfg.History == nil {
 		return
@@ -190,7 +192,8 @@ func (h *Host) ReadHistory(q history.Query) (history.Answer, error) {
 		return history.Answer{}, nil
 	}
 	h.mu.Lock()
-	lines := h.recorder.takeUses() // without the overflow line, which counts against no user's share
+	// without the overflow line, which counts against no user's share
+	lines := h.recorder.takeUses()
 	h.mu.Unlock()
 	h.recorder.append(lines)
 	return h.cfg.History.Read(q)
@@ -206,7 +209,8 @@ type HostHistory struct {
 // historyTimeout limits how long a host may take to answer.
 const historyTimeout = 5 * time.Second
 
-// History asks all hosts of the cluster what happened to their locks. The answers are sorted by host.
+// History asks all hosts of the cluster what happened to their locks. The answers are sorted by
+// host.
 func (h *Host) History(q history.Query) []HostHistory {
 	ctx, cancel := context.WithTimeout(context.Background(), historyTimeout)
 	defer cancel()

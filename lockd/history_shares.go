@@ -25,7 +25,8 @@ const (
 	shareTime  = time.Hour
 )
 
-// shortenPath returns a path for the history. A longer one than maxRecordedPath keeps the directories that fit, and ends in "/…".
+// shortenPath returns a path for the history. A longer one than maxRecordedPath keeps the
+// directories that fit, and ends in "/…".
 func shortenPath(path string) string {
 	if len(path) <= maxRecordedPath/len(`\000`) {
 		return path
@@ -41,7 +42,8 @@ func shortenPath(path string) string {
 	return path
 }
 
-// historyShares counts what each user has written to the history. The zero value has counted nothing.
+// historyShares counts what each user has written to the history. The zero value has counted
+// nothing.
 type historyShares struct {
 	uses       map[uint32]int   // in this interval
 	sharedUses int              // the sum of uses, without root

@@ -38,8 +38,8 @@ func (e *holderEnd) limitWait(why string) {
 }
 
 // SetGrace announces that the holder of a lock ends its work within a time after it has lost the
-// lock, and then closes the descriptor. A lock that is taken from it passes on only then, or after one
-// session. The lock may still wait. The grace ends with Release, or with a grace of 0.
+// lock, and then closes the descriptor. A lock that is taken from it passes on only then, or after
+// one session. The lock may still wait. The grace ends with Release, or with a grace of 0.
 func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
 	h.lockAndUpdateTime()
 	defer h.unlock()
@@ -66,8 +66,8 @@ func (l *Lock) isEndable() bool {
 	return l.rare != nil && (l.rare.fenced != nil || l.rare.grace > 0 && l.Mode() != 0)
 }
 
-// beginHolderEnd returns the end of a lock's holder. If the lock is in the table, a substitute takes
-// its place.
+// beginHolderEnd returns the end of a lock's holder. If the lock is in the table, a substitute
+// takes its place.
 func (h *Host) beginHolderEnd(l *Lock) *holderEnd {
 	e := h.newHolderEnd(l.t.Ino, 0, func() {})
 	if e.grace = l.rare.grace; l.rare.fenced != nil {
@@ -155,8 +155,9 @@ func (h *Host) freeLock(e *holderEnd) {
 	e.free()
 }
 
-// LoseUnclosed is called before Release for a descriptor that its process has not closed, because the
-// mount has ended. A holder that is sure to be ended loses its lock, which stays until it is dead.
+// LoseUnclosed is called before Release for a descriptor that its process has not closed, because
+// the mount has ended. A holder that is sure to be ended loses its lock, which stays until it is
+// dead.
 func (h *Host) LoseUnclosed(l *Lock, ino uint64, rangeOwners []uint64) {
 	const why = "its mount has ended"
 	h.lockAndUpdateTime()

@@ -185,7 +185,8 @@ func TestHostDoesNotEndALostSessionBeforeItsHolders(t *testing.T) {
 		time.Sleep(r.h.LeaseLeft())
 		r.guardSaw("hold 1 /vms/a kill", "kill 1 /vms/a kill")
 		r.m.SetCut(false)
-		time.Sleep(220 * time.Millisecond) // more than between two attempts to open a session, less than the lease's margin
+		// more than between two attempts to open a session, less than the lease's margin
+		time.Sleep(220 * time.Millisecond)
 		if !r.hasSession(session) {
 			t.Error("the session has ended before its time")
 		}

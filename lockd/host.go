@@ -41,8 +41,9 @@ type Host struct {
 	onRangesRevoked []func(ino, owner uint64)
 	revocations     int // values of revoked locks that are being marked invalid; guarded by core.mu
 
-	applying   sync.Mutex // held while an entry or snapshot is handled, and by Suspend; locked before all others
-	takingOver *takeOver  // nil: no take-over is under way; guarded by core.mu
+	// held while an entry or snapshot is handled, and by Suspend; locked before all others
+	applying   sync.Mutex
+	takingOver *takeOver // nil: no take-over is under way; guarded by core.mu
 
 	isSuspending bool // Suspend holds core.mu, which guards this
 
@@ -52,7 +53,8 @@ type Host struct {
 
 	hasLostLeader atomic.Bool
 
-	writesFile *os.File // in which this run notes the locks for writing, see crash_write_locks.go; nil: it does not
+	// in which this run notes the locks for writing, see crash_write_locks.go; nil: it does not
+	writesFile *os.File
 	closing    sync.Once
 	closeErr   error
 
@@ -110,13 +112,14 @@ func New(cfg Config) *Host {
 	return h
 }
 
-// OnLost adds a function that is called whenever the session was lost, to drop kernel caches. It is called like a [Listener]. OnLost must
-// be called before Start.
+// OnLost adds a function that is called whenever the session was lost, to drop kernel caches. It is
+// called like a [Listener]. OnLost must be called before Start.
 func (h *Host) OnLost(f func()) { h.onLost = append(h.onLost, f) }
 
-// Start ends the sessions of former runs of this daemon, if no process can still work under them. Then it opens a session and waits until
-// that is applied. Applied and Restored may be called before, and then only change the view. After an error the host continues to try until
-// it is closed.
+// Start ends the sessions of former runs of this daemon, if no process can still work under them.
+// Then it opens a session and waits until that is applied. Applied and Restored may be called
+// before, and then only change the view. After an error the host continues to try until it is
+// closed.
 func (h *Host) Start(ctx context.Context) error {
 	if h.cfg.Name == "" || !utf8.ValidString(h.cfg.Name) || h.cfg.Log == nil {
 		return errors.New("lockd: a host needs a name in UTF-8 and a log")
@@ -151,8 +154,8 @@ func (h *Host) startGoroutines() {
 	go h.reporter.run()
 }
 
-// flushAndUnlock releases the mutex after a method that may have changed something. It queues the commands that the table has put out, and
-// delivers the notices. All code calls it as core.unlock.
+// flushAndUnlock releases the mutex after a method that may have changed something. It queues the
+// commands that the table has put out, and delivers the notices. All code calls it as core.unlock.
 func (h *Host) flushAndUnlock() {
 	h.collectTableOutput()
 	propose := h.hasProposals()
@@ -183,7 +186,8 @@ func (h *Host) flushAndUnlock() {
 // hasProposals reports whether the proposer has something to do.
 func (h *Host) hasProposals() bool { return h.proposer.hasWork() || h.notifier.remote.isDue() }
 
-// collectTableOutput queues the commands and handles the events that the table has put out, until there are no more.
+// collectTableOutput queues the commands and handles the events that the table has put out, until
+// there are no more.
 func (h *Host) collectTableOutput() {
 	for h.table.HasOutput() {
 		out := h.table.TakeOutput()

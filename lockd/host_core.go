@@ -12,7 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// core is what the parts of a [Host] share. Its mutex guards the fields of all parts, where they do not say otherwise.
+// core is what the parts of a [Host] share. Its mutex guards the fields of all parts, where they do
+// not say otherwise.
 type core struct {
 	host   *Host // for the few steps that involve all parts, such as unlock and the end of a wait
 	cfg    Config
@@ -23,7 +24,8 @@ type core struct {
 	stopped chan struct{}  // closed by Close
 	work    sync.WaitGroup // all goroutines of the host
 
-	suspender atomic.Pointer[chan struct{}] // wakes Host.Suspend and Host.AwaitFreshLease; holds one token. nil: it does not wait
+	// wakes Host.Suspend and Host.AwaitFreshLease; holds one token. nil: it does not wait
+	suspender atomic.Pointer[chan struct{}]
 
 	mu sync.Mutex
 
@@ -54,10 +56,12 @@ func (c *core) Memory() *memory.Ledger { return c.memory }
 // wallTime returns the time of day.
 func (c *core) wallTime() time.Time { return time.Now().Round(0) }
 
-// bootWallTime returns the time of day at which CLOCK_BOOTTIME was 0. Adding a time of that clock gives its time of day.
+// bootWallTime returns the time of day at which CLOCK_BOOTTIME was 0. Adding a time of that clock
+// gives its time of day.
 func (c *core) bootWallTime() time.Time { return c.wallTime().Add(-time.Duration(c.cfg.Now())) }
 
-// runAfter runs f in a goroutine after a time, unless the host is closed before. The caller holds the mutex.
+// runAfter runs f in a goroutine after a time, unless the host is closed before. The caller holds
+// the mutex.
 func (c *core) runAfter(d time.Duration, f func()) {
 	if c.phase == closed {
 		return

@@ -1,5 +1,5 @@
-// How the parts of a Host are connected. Each part has the core, and pointers to the other parts that
-// it calls.
+// How the parts of a Host are connected. Each part has the core, and pointers to the other parts
+// that it calls.
 
 package lockd
 

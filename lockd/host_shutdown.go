@@ -13,12 +13,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// OnDrain adds a function that is called when the host shuts down. It releases the locks that no program holds, so that Drain does not wait
-// for them. OnDrain must be called before Start.
+// OnDrain adds a function that is called when the host shuts down. It releases the locks that no
+// program holds, so that Drain does not wait for them. OnDrain must be called before Start.
 func (h *Host) OnDrain(f func()) { h.onDrain = append(h.onDrain, f) }
 
-// Drain refuses new locks and waits until all are released, or the context is done: then the remaining locks are lost. Operations on names,
-// commits and releases still work. Then Drain waits for the holders that are sure to be ended, at most for one session.
+// Drain refuses new locks and waits until all are released, or the context is done: then the
+// remaining locks are lost. Operations on names, commits and releases still work. Then Drain waits
+// for the holders that are sure to be ended, at most for one session.
 func (h *Host) Drain(ctx context.Context) {
 	h.mu.Lock()
 	if h.phase != running {
@@ -41,11 +42,13 @@ func (h *Host) Drain(ctx context.Context) {
 	h.mu.Lock()
 	h.loseLocks("the host shuts down")
 	h.unlock()
-	h.awaitHoldersWithin(h.SessionTTL() + h.SessionTTL()/marginPart) // each holder has its own limit of one session
+	// each holder has its own limit of one session
+	h.awaitHoldersWithin(h.SessionTTL() + h.SessionTTL()/marginPart)
 }
 
-// Close ends the session and all goroutines. It waits at most OpTimeout until the end of the session is applied. Callers that still wait
-// get ErrClosed, ErrDraining or ErrLost. If a holder that is sure to be ended still lives after that time, the session expires instead.
+// Close ends the session and all goroutines. It waits at most OpTimeout until the end of the
+// session is applied. Callers that still wait get ErrClosed, ErrDraining or ErrLost. If a holder
+// that is sure to be ended still lives after that time, the session expires instead.
 func (h *Host) Close() error { return h.CloseWithin(h.cfg.OpTimeout) }
 
 // CloseWithin is Close with another limit, for a cluster that has no majority.

@@ -2,7 +2,8 @@ package lockd
 
 import "time"
 
-// LatencyBounds are the upper bounds of a Latency's buckets. There is one more bucket, for longer times.
+// LatencyBounds are the upper bounds of a Latency's buckets. There is one more bucket, for longer
+// times.
 var LatencyBounds = [...]time.Duration{
 	100 * time.Microsecond, 250 * time.Microsecond, 500 * time.Microsecond,
 	time.Millisecond, 2500 * time.Microsecond, 5 * time.Millisecond,

@@ -10,25 +10,28 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// LockInfo describes one lock or request in a listing. For a lock of another host it is what that host has reported, some 100 ms later
-// (reporter.go). Then the time to live is not known, and a conversion appears twice, as lock and as request. For byte ranges see
-// rangeInfos.
+// LockInfo describes one lock or request in a listing. For a lock of another host it is what that
+// host has reported, some 100 ms later (reporter.go). Then the time to live is not known, and a
+// conversion appears twice, as lock and as request. For byte ranges see rangeInfos.
 type LockInfo struct {
-	Ino      uint64
-	Host     string
-	Here     bool       // of this host
-	Mode     queue.Mode // granted, or None
-	Wanted   queue.Mode // waited for, or None
-	Convert  bool       // the request is a conversion
-	Flags    queue.Flags
-	PID      uint32 // the thread that requested it
-	Tgid     uint32 // its process; 0: it has ended
-	Unseen   uint64 // the number of an unseen process, which has no PID and Tgid; 0: it is none, or the number is not known
-	UID      uint32
-	Comm     string
-	Since    time.Time // of the grant, or of the request while nothing is granted
-	Token    uint64
-	Place    int           // among the waits for this resource on the host, from 1; 0: it does not wait
+	Ino     uint64
+	Host    string
+	Here    bool       // of this host
+	Mode    queue.Mode // granted, or None
+	Wanted  queue.Mode // waited for, or None
+	Convert bool       // the request is a conversion
+	Flags   queue.Flags
+	PID     uint32 // the thread that requested it
+	Tgid    uint32 // its process; 0: it has ended
+	// the number of an unseen process, which has no PID and Tgid; 0: it is none, or the number is
+	// not known
+	Unseen uint64
+	UID    uint32
+	Comm   string
+	Since  time.Time // of the grant, or of the request while nothing is granted
+	Token  uint64
+	// among the waits for this resource on the host, from 1; 0: it does not wait
+	Place    int
 	TTL      time.Duration // rest of the time to live; 0: unlimited
 	Listener Listener      // of a lock of this host
 	Range    *ByteRange    // a byte-range lock; nil: a lock of the whole resource
@@ -41,7 +44,8 @@ type LockInfo struct {
 	isCurrent    func() bool                          // nil: not known
 }
 
-// IsCurrent reports whether the lock or request is known to be as it was listed, apart from its place.
+// IsCurrent reports whether the lock or request is known to be as it was listed, apart from its
+// place.
 func (l *LockInfo) IsCurrent() bool { return l.isCurrent != nil && l.isCurrent() }
 
 // Locks is [Lister.Locks] for one resource, with the names of all processes.
@@ -69,8 +73,9 @@ func (h *Host) DescribeLock(l *Lock) (info LockInfo, ok bool) {
 	return infos[0], true
 }
 
-// LocksOf calls f with the granted mode, the requested mode and the token of each lock of a resource, for other hosts as they have
-// reported. A host lock, perhaps only cached, comes without modes: its token is a lower bound of the next. It looks at no process.
+// LocksOf calls f with the granted mode, the requested mode and the token of each lock of a
+// resource, for other hosts as they have reported. A host lock, perhaps only cached, comes without
+// modes: its token is a lower bound of the next. It looks at no process.
 func (h *Host) LocksOf(ino uint64, f func(mode, wanted queue.Mode, token uint64)) {
 	type lock struct {
 		mode, wanted queue.Mode
@@ -112,8 +117,8 @@ func (h *Host) LocksOf(ino uint64, f func(mode, wanted queue.Mode, token uint64)
 // resourcesPerPart is the number of resources after which EachLockState releases the mutex.
 const resourcesPerPart = 1024
 
-// EachLockState calls f for the resources with locks or requests, of this host and of others. The same
-// resource may come several times. It looks at no process.
+// EachLockState calls f for the resources with locks or requests, of this host and of others. The
+// same resource may come several times. It looks at no process.
 func (h *Host) EachLockState(f func(ino uint64, held, waits bool)) {
 	var part []table.ResourceUse
 	flush := func() {
@@ -170,7 +175,8 @@ func (h *Host) IsLocked(ino uint64, except *Lock) bool {
 	return false
 }
 
-// IsNameLocked reports whether a lock or request of this host forbids a posix removal of a file, see Lock.OutlivesName.
+// IsNameLocked reports whether a lock or request of this host forbids a posix removal of a file,
+// see Lock.OutlivesName.
 func (h *Host) IsNameLocked(ino uint64) bool {
 	h.lockAndUpdateTime()
 	defer h.unlock()
@@ -182,7 +188,8 @@ func (h *Host) IsNameLocked(ino uint64) bool {
 	return false
 }
 
-// WriterListener returns the listener of this host's lock that permits writing to the value of a resource, nil if there is none.
+// WriterListener returns the listener of this host's lock that permits writing to the value of a
+// resource, nil if there is none.
 func (h *Host) WriterListener(ino uint64) Listener {
 	h.lockAndUpdateTime()
 	defer h.unlock()

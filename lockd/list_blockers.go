@@ -10,15 +10,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// maxBlockers bounds the processes that the description of one request names, and maxBlockerLooks the
-// locks and requests that are looked at for that: they may all be of one process.
+// maxBlockers bounds the processes that the description of one request names, and maxBlockerLooks
+// the locks and requests that are looked at for that: they may all be of one process.
 const (
 	maxBlockers     = 64
 	maxBlockerLooks = 4 * maxBlockers
 )
 
-// findBlockers returns the processes that block a request of this host, and those whose locks its process has inherited.
-// Lister.Blockers adds the names of the blockers that are on this host.
+// findBlockers returns the processes that block a request of this host, and those whose locks its
+// process has inherited. Lister.Blockers adds the names of the blockers that are on this host.
 func (h *Host) findBlockers(l *Lock) (blockedBy, inherits []Party) {
 	h.lockAndUpdateTime()
 	looks := 0
@@ -46,8 +46,8 @@ func (h *Host) findBlockers(l *Lock) (blockedBy, inherits []Party) {
 	return blockedBy, inherits
 }
 
-// remoteBlockers names the processes of other hosts whose locks of a resource block a request. If a host has not reported any yet, it names
-// the host.
+// remoteBlockers names the processes of other hosts whose locks of a resource block a request. If a
+// host has not reported any yet, it names the host.
 func (h *Host) remoteBlockers(t *table.Lock, at uint64) (list []Party) {
 	v := h.View()
 	w := &state.Report{
@@ -70,7 +70,8 @@ func (h *Host) remoteBlockers(t *table.Lock, at uint64) (list []Party) {
 	return list
 }
 
-// reportedBlockers names the processes whose orphan locks, reported locks or earlier requests block a wait, except those of one session.
+// reportedBlockers names the processes whose orphan locks, reported locks or earlier requests block
+// a wait, except those of one session.
 func reportedBlockers(v *state.View, w *state.Report, except uint64) (list []Party) {
 	list = orphanBlockers(v, w)
 	looks := 0

@@ -10,11 +10,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// IsOrphan reports whether the lock has outlived its process. Since is then the time at which it was left.
+// IsOrphan reports whether the lock has outlived its process. Since is then the time at which it
+// was left.
 func (l *LockInfo) IsOrphan() bool { return l.orphanID != 0 }
 
-// withPersistentLocks adds to the locks of a resource its orphan locks, and the persistent locks that are missing because they are not
-// reported yet or are about to be left. So a lock is in every listing from its grant to its end.
+// withPersistentLocks adds to the locks of a resource its orphan locks, and the persistent locks
+// that are missing because they are not reported yet or are about to be left. So a lock is in every
+// listing from its grant to its end.
 func (h *Host) withPersistentLocks(infos []LockInfo, ino uint64) []LockInfo {
 	var listed map[holderKey]bool
 	for p := range h.View().PersistentLocks(ino) {

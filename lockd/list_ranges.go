@@ -26,8 +26,8 @@ func (r ByteRange) String() string {
 	return s
 }
 
-// rangeInfos lists the byte-range locks of a file on all hosts: first those held, by their start, then those that wait, in order. The state
-// has them as soon as they exist. They have no tokens.
+// rangeInfos lists the byte-range locks of a file on all hosts: first those held, by their start,
+// then those that wait, in order. The state has them as soon as they exist. They have no tokens.
 func (h *Host) rangeInfos(ino uint64) (infos []LockInfo) {
 	v, own := h.View(), h.Session()
 	for r := range v.Ranges(ino) {
@@ -61,8 +61,8 @@ func rangeInfo(v *state.View, ino uint64, r state.Range, own uint64) LockInfo {
 	}
 }
 
-// unseenOwner returns a number for the owner of a range if that is an unseen process, else 0. It is made of the kernel's number of the
-// owner, so all ranges of the process have the same.
+// unseenOwner returns a number for the owner of a range if that is an unseen process, else 0. It is
+// made of the kernel's number of the owner, so all ranges of the process have the same.
 func unseenOwner(r state.Range) uint64 {
 	if r.PID != 0 {
 		return 0
@@ -78,7 +78,8 @@ func rangeMode(r state.Range) queue.Mode {
 	return queue.PR
 }
 
-// conflictingRanges names the processes that hold or requested before a range that conflicts with a waiting one.
+// conflictingRanges names the processes that hold or requested before a range that conflicts with a
+// waiting one.
 func conflictingRanges(v *state.View, ino uint64, w state.RangeWait) (list []Party) {
 	add := func(r state.Range) {
 		own := r.Session == w.Session && r.Owner == w.Owner

@@ -12,7 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// remoteLocks lists the reported locks and waits of other hosts. The waits come in the order of the queues, as far as that is known.
+// remoteLocks lists the reported locks and waits of other hosts. The waits come in the order of the
+// queues, as far as that is known.
 func (h *Host) remoteLocks(reports iter.Seq[*state.Report]) (infos []LockInfo) {
 	v, own := h.View(), h.Session()
 	var waits []*state.Report
@@ -69,8 +70,8 @@ func unseenNumber(r *state.Report) uint64 {
 	return r.Started
 }
 
-// isReleased reports whether a reported lock is released, since its host does not have that much of the resource any more. The report is
-// withdrawn later.
+// isReleased reports whether a reported lock is released, since its host does not have that much of
+// the resource any more. The report is withdrawn later.
 func isReleased(v *state.View, r *state.Report) bool {
 	return !r.IsWait() && (!v.HostLock(r.Ino, r.Session).Covers(r.Mode) || r.Flags&queue.Persistent != 0 && wasLeft(v, r))
 }
@@ -85,8 +86,8 @@ func wasLeft(v *state.View, r *state.Report) bool {
 	return false
 }
 
-// sortWaits sorts waits by resource, then by the place of their hosts in the state's queue, then by their places in the queues of the
-// hosts.
+// sortWaits sorts waits by resource, then by the place of their hosts in the state's queue, then by
+// their places in the queues of the hosts.
 func sortWaits(v *state.View, waits []*state.Report) {
 	type key struct{ ino, session uint64 }
 	places := make(map[key]int)

@@ -4,8 +4,8 @@ package lockd
 
 import "cmp"
 
-// A Lister describes locks for one request. A look at a process takes some 10 µs, and one process may
-// have all of the locks, so a Lister looks at each process once. Only one goroutine may use it.
+// A Lister describes locks for one request. A look at a process takes some 10 µs, and one process
+// may have all of the locks, so a Lister looks at each process once. Only one goroutine may use it.
 type Lister struct {
 	host     *Host
 	tgids    map[uint32]uint32
@@ -56,7 +56,8 @@ func (ls *Lister) addProcesses(infos []LockInfo) {
 	}
 }
 
-// Comm returns the name of the thread that requested a lock, or of its process if the thread has ended.
+// Comm returns the name of the thread that requested a lock, or of its process if the thread has
+// ended.
 func (ls *Lister) Comm(info *LockInfo) string {
 	if info.lock == nil || info.Tgid == 0 {
 		return info.Comm
@@ -87,9 +88,9 @@ func (ls *Lister) Blockers(info *LockInfo) (blockedBy, inherits []Party) {
 	return blockedBy, inherits
 }
 
-// Cmdline returns the command line of the process that has a lock of this host, empty if it has ended.
-// It parks: the kernel reads the command line from the memory of the process, which may be mapped from
-// a file that this daemon serves.
+// Cmdline returns the command line of the process that has a lock of this host, empty if it has
+// ended. It parks: the kernel reads the command line from the memory of the process, which may be
+// mapped from a file that this daemon serves.
 func (ls *Lister) Cmdline(c *Call, info *LockInfo) string {
 	if !info.Here || info.PID == 0 {
 		return ""

@@ -1,4 +1,5 @@
-// The lock of one open descriptor. It is requested in lock_request.go, waits in lock_wait.go, and ends in lock_release.go.
+// The lock of one open descriptor. It is requested in lock_request.go, waits in lock_wait.go, and
+// ends in lock_release.go.
 
 package lockd
 
@@ -11,14 +12,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Lock is the lock of one open descriptor, or its request. The zero value is no lock. Package fs allocates it inside its handle, sets the
-// exported fields before the first request, and must not copy it after that. A lock can be requested again after its release. Any goroutine
-// may call its methods at any time.
+// Lock is the lock of one open descriptor, or its request. The zero value is no lock. Package fs
+// allocates it inside its handle, sets the exported fields before the first request, and must not
+// copy it after that. A lock can be requested again after its release. Any goroutine may call its
+// methods at any time.
 type Lock struct {
-	Listener Listener      // gets the notices of the lock, and is shown in listings; may be nil
-	File     process.File  // the inode as the kernel shows it, to find the processes that have the descriptor
-	Opened   time.Duration // when the descriptor was opened, by Host.Now; 0: not known
-	Opener   uint32        // the thread that opened it; it stands for a requester that has ended, as flock(1) soon does; 0: not known
+	Listener Listener // gets the notices of the lock, and is shown in listings; may be nil
+	// the inode as the kernel shows it, to find the processes that have the descriptor
+	File   process.File
+	Opened time.Duration // when the descriptor was opened, by Host.Now; 0: not known
+	// the thread that opened it; it stands for a requester that has ended, as flock(1) soon does;
+	// 0: not known
+	Opener uint32
 	// OpenerUID is the user that opened it.
 	OpenerUID uint32
 
@@ -39,19 +44,24 @@ type Lock struct {
 	selfDeadlock bool // a goroutine looks after its wait, see self_deadlock.go
 	async        bool // the Listener gets a notice of the grant
 
-	// OutlivesName says that the lock goes on if a posix Remove or Rename removes its file. Otherwise it forbids the removal.
-	// The field stands beside the other bools, so that the struct needs no padding for it.
+	// OutlivesName says that the lock goes on if a posix Remove or Rename removes its file.
+	// Otherwise it forbids the removal. The field stands beside the other bools, so that the struct
+	// needs no padding for it.
 	OutlivesName bool
 }
 
 // rareFields holds the fields that few locks need. It is dropped when the lock is released.
 type rareFields struct {
-	unclaimed          *interruptedWait // the interrupted wait whose lock was granted but not yet claimed
-	ttl                *ttl
-	blockingNotices    []blockingNotice // sent since the grant
-	processesCheckedAt int64            // when it was last checked whether a process can release the lock (self_deadlock.go)
-	unseen             uint64           // number of the unseen process that requested the lock first; 0: none did
-	opener             uint32           // process that opened the descriptor, if it is not the requester; 0: the same, or not reported
+	// the interrupted wait whose lock was granted but not yet claimed
+	unclaimed       *interruptedWait
+	ttl             *ttl
+	blockingNotices []blockingNotice // sent since the grant
+	// when it was last checked whether a process can release the lock (self_deadlock.go)
+	processesCheckedAt int64
+	// number of the unseen process that requested the lock first; 0: none did
+	unseen uint64
+	// process that opened the descriptor, if it is not the requester; 0: the same, or not reported
+	opener uint32
 
 	fenced     *FencedHolder // nil: the guard does not know the holder
 	grace      time.Duration // see Host.SetGrace; 0: none
@@ -107,8 +117,9 @@ func (l *Lock) ttl() *ttl {
 // Mode returns the granted mode, or None.
 func (l *Lock) Mode() queue.Mode { return queue.Mode(l.mode.Load()) }
 
-// Token returns the fencing token of the last grant, 0 if nothing is granted. It grows strictly over the grants of PW and EX of a resource.
-// For other modes it is a lower bound of the next token.
+// Token returns the fencing token of the last grant, 0 if nothing is granted. It grows strictly
+// over the grants of PW and EX of a resource. For other modes it is a lower bound of the next
+// token.
 func (l *Lock) Token() uint64 { return l.token.Load() }
 
 // Err returns ErrLost if the lock was lost since its grant, else nil. See also [Host.CheckLock].
@@ -119,16 +130,17 @@ func (l *Lock) Err() error {
 	return nil
 }
 
-// Listener gets the notices of a lock, in order and after the events. Notice must be quick, must not block, and may call methods of the
-// Host that do not wait.
+// Listener gets the notices of a lock, in order and after the events. Notice must be quick, must
+// not block, and may call methods of the Host that do not wait.
 type Listener interface {
 	Notice(n Notice)
 }
 
-// CheckLock returns ErrLost once the lock is lost. It reads the clock itself, so it notices an expired lease at once. Each operation on a
-// descriptor calls it first.
+// CheckLock returns ErrLost once the lock is lost. It reads the clock itself, so it notices an
+// expired lease at once. Each operation on a descriptor calls it first.
 func (h *Host) CheckLock(l *Lock) error {
-	// lost is read last. It is set before the mode is cleared and before the next lease begins, so a loss during this call is not missed.
+	// lost is read last. It is set before the mode is cleared and before the next lease begins, so
+	// a loss during this call is not missed.
 	if h.cfg.Now() >= h.session.leaseEnd.Load() && l.mode.Load() != 0 || l.lost.Load() {
 		return ErrLost
 	}

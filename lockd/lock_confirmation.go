@@ -1,7 +1,7 @@
-// Confirming a lock for a third party, which has the lock's sequencer and asks whether the lock is still held. The replicated state only
-// knows the host lock, which the host shares out to its processes without an entry. But after a
-// barrier the state shows which hosts may have the lock. These hosts are asked, and the lock is
-// confirmed only if one of them says that it has it:
+// Confirming a lock for a third party, which has the lock's sequencer and asks whether the lock is
+// still held. The replicated state only knows the host lock, which the host shares out to its
+// processes without an entry. But after a barrier the state shows which hosts may have the lock.
+// These hosts are asked, and the lock is confirmed only if one of them says that it has it:
 //
 //	the host lock is gone or weaker        the lock is released: a host lock is never lowered below the locks that are in use
 //	the host has it and says yes           the lock was held at some moment since the question
@@ -29,8 +29,8 @@ type HeldLock struct {
 }
 
 // ConfirmLock reports whether a process of any host holds a lock, or has left it as an orphan lock.
-// The caller must have passed a [Host.Barrier]. It waits for the answers of
-// other hosts for at most Config.OpTimeout, and then returns ErrNoAnswer. Like a Barrier it is not interrupted.
+// The caller must have passed a [Host.Barrier]. It waits for the answers of other hosts for at most
+// Config.OpTimeout, and then returns ErrNoAnswer. Like a Barrier it is not interrupted.
 func (h *Host) ConfirmLock(c *Call, l HeldLock) (held bool, err error) {
 	for p := range h.View().PersistentLocks(l.Ino) {
 		if p.IsOrphan() && p.Mode == l.Mode && p.Token == l.Token {
@@ -60,7 +60,8 @@ func (h *Host) ConfirmLock(c *Call, l HeldLock) (held bool, err error) {
 	return false, err
 }
 
-// possibleHolders returns the hosts that may have a lock: their host lock covers it and is not older than its grant.
+// possibleHolders returns the hosts that may have a lock: their host lock covers it and is not
+// older than its grant.
 func (h *Host) possibleHolders(l HeldLock) (hosts []string) {
 	v := h.View()
 	for x := range v.HostLocks(l.Ino) {
@@ -71,7 +72,8 @@ func (h *Host) possibleHolders(l HeldLock) (hosts []string) {
 	return hosts
 }
 
-// confirmOn asks a host, which may be this one, whether it holds the lock: nil, ErrNotHeld, or ErrNoAnswer.
+// confirmOn asks a host, which may be this one, whether it holds the lock: nil, ErrNotHeld, or
+// ErrNoAnswer.
 func (h *Host) confirmOn(ctx context.Context, host string, l HeldLock) error {
 	var held bool
 	var err error
@@ -97,7 +99,8 @@ func (h *Host) OnConfirm(f func(ctx context.Context, ino uint64) error) {
 	h.onConfirm = append(h.onConfirm, f)
 }
 
-// HoldsLock reports whether a process of this host holds a lock now. It returns an error if that cannot be known.
+// HoldsLock reports whether a process of this host holds a lock now. It returns an error if that
+// cannot be known.
 func (h *Host) HoldsLock(ctx context.Context, l HeldLock) (bool, error) {
 	for _, awaitCloses := range h.onConfirm {
 		if err := awaitCloses(ctx, l.Ino); err != nil {

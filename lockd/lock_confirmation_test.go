@@ -21,8 +21,8 @@ func (r *rig) confirm(on *lockd.Host, l lockd.HeldLock, held bool, want error) {
 	}
 }
 
-// TestConfirmLockAsksTheHolder checks that only the answer of the host that has the lock counts, not its reports. Without an answer there
-// is an error.
+// TestConfirmLockAsksTheHolder checks that only the answer of the host that has the lock counts,
+// not its reports. Without an answer there is an error.
 func TestConfirmLockAsksTheHolder(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
@@ -72,8 +72,8 @@ func TestConfirmSharedLock(t *testing.T) {
 	})
 }
 
-// TestHoldsLockWaitsForClosedDescriptors checks that a host answers only after the descriptors that programs have closed are released. If
-// that takes too long it does not answer.
+// TestHoldsLockWaitsForClosedDescriptors checks that a host answers only after the descriptors that
+// programs have closed are released. If that takes too long it does not answer.
 func TestHoldsLockWaitsForClosedDescriptors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var settled error

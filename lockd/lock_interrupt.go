@@ -1,8 +1,10 @@
-// Interrupted requests. The kernel restarts a flock(2) that a signal interrupts, as a new request. A process that gets signals at short
-// intervals, from a profiler or an interval timer, would go to the end of the queue with each signal. So a request with
-// Request.ResumeWithin keeps its place for that time after an interrupt, and the same request for the same lock continues the wait. If the
-// lock is granted meanwhile, the grant can be claimed for the rest of that time. Another request for the lock, or its release, ends this at
-// once. A process that dies closes its descriptor, which releases the lock.
+// Interrupted requests. The kernel restarts a flock(2) that a signal interrupts, as a new request.
+// A process that gets signals at short intervals, from a profiler or an interval timer, would go to
+// the end of the queue with each signal. So a request with Request.ResumeWithin keeps its place for
+// that time after an interrupt, and the same request for the same lock continues the wait. If the
+// lock is granted meanwhile, the grant can be claimed for the rest of that time. Another request
+// for the lock, or its release, ends this at once. A process that dies closes its descriptor, which
+// releases the lock.
 //
 //	interrupt ──► keeps its place ──┬─ same request ──► continues to wait
 //	                                ├─ granted ──► unclaimed ──┬─ same request ──► has the lock

@@ -21,7 +21,8 @@ func (r *rig) again(pid uint32, l *lockd.Lock, req lockd.Request) *pendingCall {
 	return r.callAsync(pid, l, func(c *lockd.Call, l *lockd.Lock) error { return r.h.Lock(c, l, req) })
 }
 
-// TestInterruptedKeepsItsPlace checks that a process that gets signals all the time gets the lock in its turn.
+// TestInterruptedKeepsItsPlace checks that a process that gets signals all the time gets the lock
+// in its turn.
 func TestInterruptedKeepsItsPlace(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -45,7 +46,8 @@ func TestInterruptedKeepsItsPlace(t *testing.T) {
 	})
 }
 
-// TestInterruptedEnds checks that an interrupted request that is not repeated is withdrawn, and the next one granted.
+// TestInterruptedEnds checks that an interrupted request that is not repeated is withdrawn, and the
+// next one granted.
 func TestInterruptedEnds(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -90,7 +92,8 @@ func TestInterruptedGranted(t *testing.T) {
 				if got.parked.Load() != 0 || first.l.Token() == 0 {
 					t.Errorf("parked %d, token %d", got.parked.Load(), first.l.Token())
 				}
-				if told := rec.kinds(); told != "blocking:EX" { // a request that came before the grant waits for this lock, too
+				// a request that came before the grant waits for this lock, too
+				if told := rec.kinds(); told != "blocking:EX" {
 					t.Errorf("told %q", told)
 				}
 				time.Sleep(time.Second)
@@ -107,7 +110,8 @@ func TestInterruptedGranted(t *testing.T) {
 	}
 }
 
-// TestOtherRequestEndsTheInterruptedOne checks that another request for the same descriptor ends the interrupted one.
+// TestOtherRequestEndsTheInterruptedOne checks that another request for the same descriptor ends
+// the interrupted one.
 func TestOtherRequestEndsTheInterruptedOne(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -154,8 +158,8 @@ func TestInterruptedConversion(t *testing.T) {
 	}
 }
 
-// TestInterruptedConversionToPRKeepsCW checks that an interrupted conversion from CW to PR is withdrawn: PR would take a part of CW from a caller
-// that does not wait.
+// TestInterruptedConversionToPRKeepsCW checks that an interrupted conversion from CW to PR is
+// withdrawn: PR would take a part of CW from a caller that does not wait.
 func TestInterruptedConversionToPRKeepsCW(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// lockNotice returns a notice about a lock. Its party is the lock's owner; a blocking notice names the requester instead.
+// lockNotice returns a notice about a lock. Its party is the lock's owner; a blocking notice names
+// the requester instead.
 func (c *core) lockNotice(kind NoticeKind, l *Lock) Notice {
 	return Notice{
 		Kind: kind, Time: c.wallTime(), Ino: l.t.Ino, Mode: l.t.Mode, Token: l.t.Token,
@@ -25,8 +26,9 @@ func (c *core) partyOf(l *Lock) Party {
 	return Party{Host: c.cfg.Name, PID: cmp.Or(l.tgid, l.t.PID), Unseen: l.unseenNumber()}
 }
 
-// notifyBlocking sends the blocking notices for one request that a lock blocks. Subscriptions get one for each blocked request. The lock's
-// own listener gets one for each requested mode, and another one once the requester that caused it has stopped waiting.
+// notifyBlocking sends the blocking notices for one request that a lock blocks. Subscriptions get
+// one for each blocked request. The lock's own listener gets one for each requested mode, and
+// another one once the requester that caused it has stopped waiting.
 func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 	if l.unclaimedGrant() != nil || l.Listener == nil && !nf.hasSubscribers() {
 		return
@@ -65,8 +67,9 @@ type blockingNotice struct {
 // maxBlockingNotices bounds the blocking notices that are remembered for one lock.
 const maxBlockingNotices = 16
 
-// noteBlocked remembers a blocking notice. newMode reports whether no other known request waits for this mode, newRequest whether there was
-// no notice of this request before. A request of another host comes twice: without delay by a recall, and later by its report.
+// noteBlocked remembers a blocking notice. newMode reports whether no other known request waits for
+// this mode, newRequest whether there was no notice of this request before. A request of another
+// host comes twice: without delay by a recall, and later by its report.
 func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bool) {
 	if l.rare != nil && !nf.hasSubscribers() && slices.ContainsFunc(l.rare.blockingNotices,
 		func(t blockingNotice) bool { return t.mode == e.Mode && nf.stillBlocked(&t) }) {

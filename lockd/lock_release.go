@@ -4,8 +4,9 @@ package lockd
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// Release releases a lock, or withdraws the request that waits. A persistent lock stays as an orphan lock. A lost lock becomes the zero
-// value again and can be requested. A fenced lock whose holder has died stays until its writers are dead. Release never waits.
+// Release releases a lock, or withdraws the request that waits. A persistent lock stays as an
+// orphan lock. A lost lock becomes the zero value again and can be requested. A fenced lock whose
+// holder has died stays until its writers are dead. Release never waits.
 func (h *Host) Release(l *Lock) {
 	h.mu.Lock()
 	if h.table.WaitingCount() > 0 || h.ticker.isSlow {

@@ -1,4 +1,5 @@
-// How a process requests and converts a lock. A request that the host can grant from its cache is granted here; others wait, see lock_wait.go.
+// How a process requests and converts a lock. A request that the host can grant from its cache is
+// granted here; others wait, see lock_wait.go.
 
 package lockd
 
@@ -15,27 +16,32 @@ type Request struct {
 	Mode  queue.Mode
 	Flags queue.Flags
 	Wait  time.Duration // then ErrTimeout; 0: without end
-	TTL   time.Duration // time after the grant at which the lock is lost; 0: never, and for a conversion: as before
-	// ResumeWithin is how long the request keeps its place in the queue after an interrupt, so that the caller can repeat it: see
-	// lock_interrupt.go. 0: it loses its place.
+	// time after the grant at which the lock is lost; 0: never, and for a conversion: as before
+	TTL time.Duration
+	// ResumeWithin is how long the request keeps its place in the queue after an interrupt, so that
+	// the caller can repeat it: see lock_interrupt.go. 0: it loses its place.
 	ResumeWithin time.Duration
-	Task         uint32 // the part of its process that makes a new request; 0: the whole process. See areRivalTasks
-	Opens        bool   // open(2) makes the request: no process has the descriptor before the answer
-	// IgnoresDeadlockWait says that a cycle with this wait is a deadlock only if no thread can release
-	// a lock. Config.DeadlockWait does not end it.
+	// the part of its process that makes a new request; 0: the whole process. See areRivalTasks
+	Task uint32
+	// open(2) makes the request: no process has the descriptor before the answer
+	Opens bool
+	// IgnoresDeadlockWait says that a cycle with this wait is a deadlock only if no thread can
+	// release a lock. Config.DeadlockWait does not end it.
 	IgnoresDeadlockWait bool
 }
 
 // Forever is the TTL of a conversion after which the time to live is unlimited.
 const Forever time.Duration = math.MaxInt64
 
-// Lock requests a lock and waits until it is granted. The lock must not be held or waiting. Lock returns
+// Lock requests a lock and waits until it is granted. The lock must not be held or waiting. Lock
+// returns
 //
 //   - nil: granted. An interrupt that came too late is ignored: the caller has the lock.
 //   - ErrBusy: NoQueue was set and the lock cannot be granted now.
 //   - ErrTimeout, ErrInterrupted: the request is withdrawn.
 //   - ErrDeadlock: the request waits for its own process, or is the youngest of a cycle.
-//   - ErrNoLocks, ErrDraining, ErrClosed, ErrFlags, ErrFormatLevel, state.NotFound: the request was not accepted.
+//   - ErrNoLocks, ErrDraining, ErrClosed, ErrFlags, ErrFormatLevel, state.NotFound: the request was
+//     not accepted.
 //   - ErrCannotFence: the lock is fenced, and the guard has refused its holder.
 //   - ErrLost: l was lost before and not released.
 func (h *Host) Lock(c *Call, l *Lock, r Request) error {
@@ -64,8 +70,9 @@ func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 	return h.queueRequest(c, l, r, false)
 }
 
-// LockAsync requests a lock and returns at once: nil if the request is accepted, whether it is granted or waits, else the errors of Lock.
-// The Listener gets a notice of the grant (NoticeGranted), or of the error that ended the request (NoticeFailed), which is ErrTimeout after
+// LockAsync requests a lock and returns at once: nil if the request is accepted, whether it is
+// granted or waits, else the errors of Lock. The Listener gets a notice of the grant
+// (NoticeGranted), or of the error that ended the request (NoticeFailed), which is ErrTimeout after
 // Request.Wait.
 func (h *Host) LockAsync(c *Call, l *Lock, r Request) error {
 	h.mu.Lock()
@@ -88,10 +95,11 @@ func (h *Host) LockAsync(c *Call, l *Lock, r Request) error {
 	return h.queueRequest(c, l, r, true)
 }
 
-// Convert changes the mode of a lock that is held. A weaker mode is granted at once. While the conversion waits the lock keeps its mode,
-// and also after an error other than ErrLost. A conversion to the present mode changes only the flags and the time to live, and sends no
-// notices, except the blocking notices that NoBAST had suppressed. The Ino of the request is ignored.
-// The errors are those of Lock.
+// Convert changes the mode of a lock that is held. A weaker mode is granted at once. While the
+// conversion waits the lock keeps its mode, and also after an error other than ErrLost. A
+// conversion to the present mode changes only the flags and the time to live, and sends no notices,
+// except the blocking notices that NoBAST had suppressed. The Ino of the request is ignored. The
+// errors are those of Lock.
 func (h *Host) Convert(c *Call, l *Lock, r Request) error {
 	h.mu.Lock()
 	now := h.updateTime()
@@ -107,9 +115,10 @@ func (h *Host) Convert(c *Call, l *Lock, r Request) error {
 	return h.queueRequest(c, l, r, false)
 }
 
-// ConvertAsync changes the mode of a lock that is held, and returns at once: nil if the conversion is accepted, whether it is granted or
-// waits, else the errors of Convert. The Listener gets a notice of the grant (NoticeConverted), also if the lock has the mode already, or of
-// the error that ended the conversion (NoticeFailed). After an error the lock has the mode that it had.
+// ConvertAsync changes the mode of a lock that is held, and returns at once: nil if the conversion
+// is accepted, whether it is granted or waits, else the errors of Convert. The Listener gets a
+// notice of the grant (NoticeConverted), also if the lock has the mode already, or of the error
+// that ended the conversion (NoticeFailed). After an error the lock has the mode that it had.
 func (h *Host) ConvertAsync(c *Call, l *Lock, r Request) error {
 	h.mu.Lock()
 	now := h.updateTime()
@@ -126,8 +135,9 @@ func (h *Host) ConvertAsync(c *Call, l *Lock, r Request) error {
 	return h.queueRequest(c, l, r, true)
 }
 
-// Cancel withdraws an asynchronous request or conversion that waits. A lock that was to be converted keeps its mode. Cancel returns false if
-// nothing waits: then the notice of the answer was sent, or is on its way.
+// Cancel withdraws an asynchronous request or conversion that waits. A lock that was to be
+// converted keeps its mode. Cancel returns false if nothing waits: then the notice of the answer
+// was sent, or is on its way.
 func (h *Host) Cancel(l *Lock) bool {
 	h.mu.Lock()
 	defer h.unlock()
@@ -210,8 +220,9 @@ func (h *Host) beginRequest(l *Lock, c *Call, ino uint64) {
 	}
 }
 
-// setRequester stores the requester in a lock. Its process is looked up now, since the thread may end as soon as it has the lock. Then the
-// owner of the lock would not be known, nor the deadlocks that it is part of.
+// setRequester stores the requester in a lock. Its process is looked up now, since the thread may
+// end as soon as it has the lock. Then the owner of the lock would not be known, nor the deadlocks
+// that it is part of.
 func (h *Host) setRequester(l *Lock, c *Call) {
 	switch {
 	case c == nil || c.IsDaemon:
@@ -225,8 +236,8 @@ func (h *Host) setRequester(l *Lock, c *Call) {
 	}
 }
 
-// ProcessOf returns the process of a thread that has the lock's descriptor, 0 if it has ended. The process of the last requester is known
-// even then.
+// ProcessOf returns the process of a thread that has the lock's descriptor, 0 if it has ended. The
+// process of the last requester is known even then.
 func (h *Host) ProcessOf(l *Lock, thread uint32) uint32 {
 	h.mu.Lock()
 	requester, process := l.t.PID, l.tgid

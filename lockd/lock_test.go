@@ -64,7 +64,8 @@ func TestWaitAndRelease(t *testing.T) {
 	})
 }
 
-// TestPark checks that a request that is granted or refused at once does not park, and one that needs a look at processes does.
+// TestPark checks that a request that is granted or refused at once does not park, and one that
+// needs a look at processes does.
 func TestPark(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -105,7 +106,8 @@ func TestWithdrawnRequestBlocksNoOther(t *testing.T) {
 		ino := r.make("/a")
 		l := r.lock(ino, queue.PR, 1)
 		second := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		third := r.request(3, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait() // FIFO behind the EX
+		// FIFO behind the EX
+		third := r.request(3, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
 		close(second.cancel)
 		second.mustEnd(lockd.ErrInterrupted)
 		third.mustEnd(nil)
@@ -214,7 +216,8 @@ func TestConvert(t *testing.T) {
 		}
 		r.mode(l, queue.PR)
 		up := r.callAsync(1, l, func(c *lockd.Call, l *lockd.Lock) error { return r.h.Convert(c, l, lockd.Request{Mode: queue.EX}) }).mustWait()
-		newcomer := r.request(3, lockd.Request{Ino: ino, Mode: queue.CR}).mustWait() // behind the conversion
+		// behind the conversion
+		newcomer := r.request(3, lockd.Request{Ino: ino, Mode: queue.CR}).mustWait()
 		if err := r.h.Convert(call(2), other, lockd.Request{Mode: queue.NL}); err != nil {
 			t.Errorf("down: %v", err)
 		}
@@ -239,7 +242,8 @@ func TestConvert(t *testing.T) {
 	})
 }
 
-// TestConvertWithdrawn checks that a lock keeps its mode after an interrupt or timeout of its conversion.
+// TestConvertWithdrawn checks that a lock keeps its mode after an interrupt or timeout of its
+// conversion.
 func TestConvertWithdrawn(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -264,7 +268,8 @@ func TestConvertWithdrawn(t *testing.T) {
 	})
 }
 
-// TestTokensGrow checks that the token grows strictly over the grants of PW and EX, whatever else is granted in between.
+// TestTokensGrow checks that the token grows strictly over the grants of PW and EX, whatever else
+// is granted in between.
 func TestTokensGrow(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -296,7 +301,8 @@ func TestHierarchy(t *testing.T) {
 	})
 }
 
-// TestOwnIntents has a process P that holds db/x, a process Q that waits for db@ex, and then P that opens db/y and db@ex.
+// TestOwnIntents has a process P that holds db/x, a process Q that waits for db@ex, and then P that
+// opens db/y and db@ex.
 func TestOwnIntents(t *testing.T) {
 	bubble(t, func(r *rig) {
 		const p, q = 10, 20
@@ -332,7 +338,8 @@ func TestOwnIntentsTry(t *testing.T) {
 	})
 }
 
-// TestOwnerSeenLate has a request of P that waits behind another process's for a directory, while P gets an intent there.
+// TestOwnerSeenLate has a request of P that waits behind another process's for a directory, while P
+// gets an intent there.
 func TestOwnerSeenLate(t *testing.T) {
 	bubble(t, func(r *rig) {
 		const p, q = 10, 20
@@ -408,8 +415,8 @@ func TestTTL(t *testing.T) {
 	})
 }
 
-// TestTTLDuringCommit ends the time to live of a lock during a commit. The next holder sees the committed value, which does not change
-// under its lock.
+// TestTTLDuringCommit ends the time to live of a lock during a commit. The next holder sees the
+// committed value, which does not change under its lock.
 func TestTTLDuringCommit(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -434,8 +441,8 @@ func TestTTLDuringCommit(t *testing.T) {
 	})
 }
 
-// TestAbandonedCommitPrecedesTheNextHolder has a commit that is applied after its caller has given up. The next holder gets the lock after that, and the value
-// does not change under its lock.
+// TestAbandonedCommitPrecedesTheNextHolder has a commit that is applied after its caller has given
+// up. The next holder gets the lock after that, and the value does not change under its lock.
 func TestAbandonedCommitPrecedesTheNextHolder(t *testing.T) {
 	bubbleWith(t, lockd.Config{OpTimeout: time.Second}, func(r *rig) {
 		ino := r.make("/a")
@@ -455,7 +462,8 @@ func TestAbandonedCommitPrecedesTheNextHolder(t *testing.T) {
 	})
 }
 
-// TestConversionKeepsSetsOrEndsTheTTL checks that a conversion keeps, sets or ends the time to live, and that a conversion to the same mode changes nothing else.
+// TestConversionKeepsSetsOrEndsTheTTL checks that a conversion keeps, sets or ends the time to
+// live, and that a conversion to the same mode changes nothing else.
 func TestConversionKeepsSetsOrEndsTheTTL(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -551,8 +559,8 @@ func TestLockAsyncFails(t *testing.T) {
 	})
 }
 
-// TestConvertAsync converts without waiting. The listener is told of the grant, of a timeout and of a deadlock, and a conversion that was
-// cancelled leaves the lock as it was.
+// TestConvertAsync converts without waiting. The listener is told of the grant, of a timeout and of
+// a deadlock, and a conversion that was cancelled leaves the lock as it was.
 func TestConvertAsync(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -592,7 +600,8 @@ func TestConvertAsync(t *testing.T) {
 		check("", queue.PR)
 
 		convert(first, 1, lockd.Request{Mode: queue.EX})
-		r.procs.set(func(p *processes) { p.busy[1], p.busy[2] = true, true }) // as threads that do not wait
+		// as threads that do not wait
+		r.procs.set(func(p *processes) { p.busy[1], p.busy[2] = true, true })
 		start := time.Now()
 		convert(second, 2, lockd.Request{Mode: queue.EX})
 		time.Sleep(time.Second)
@@ -629,8 +638,8 @@ type listenFunc func(lockd.Notice)
 
 func (f listenFunc) Notice(n lockd.Notice) { f(n) }
 
-// TestInterruptsRaceGrants has many processes that request, convert and release locks at random, with interrupts and timeouts. Two never
-// hold incompatible modes, and at the end no lock is left.
+// TestInterruptsRaceGrants has many processes that request, convert and release locks at random,
+// with interrupts and timeouts. Two never hold incompatible modes, and at the end no lock is left.
 func TestInterruptsRaceGrants(t *testing.T) {
 	seed := seedOf(t, 0)
 	bubble(t, func(r *rig) {
@@ -700,7 +709,8 @@ func TestInterruptsRaceGrants(t *testing.T) {
 	})
 }
 
-// TestReleaseRacesWait has a thread that closes the descriptor while another one waits for its lock.
+// TestReleaseRacesWait has a thread that closes the descriptor while another one waits for its
+// lock.
 func TestReleaseRacesWait(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

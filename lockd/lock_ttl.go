@@ -32,8 +32,9 @@ func (h *Host) setTTL(l *Lock, d time.Duration) {
 	})
 }
 
-// revokeExpired takes a lock whose time to live is over. While a commit under the lock is not answered it does nothing: else the next
-// holder on this host would have the lock at once, and the value would change under it.
+// revokeExpired takes a lock whose time to live is over. While a commit under the lock is not
+// answered it does nothing: else the next holder on this host would have the lock at once, and the
+// value would change under it.
 func (h *Host) revokeExpired(l *Lock) {
 	if t := l.ttl(); t == nil || !t.over {
 		return

@@ -12,7 +12,8 @@ import (
 
 // waiter is a request that could not be granted at once.
 type waiter struct {
-	done     chan struct{} // closed when finished; nil for an asynchronous request, and for one that was interrupted
+	// closed when finished; nil for an asynchronous request, and for one that was interrupted
+	done     chan struct{}
 	finished bool
 	err      error  // why it was not granted
 	tid      uint32 // the thread that waits, 0: none
@@ -44,7 +45,8 @@ type waiter struct {
 	searchAgain bool // and has to do so again
 }
 
-// queueRequest lets a request wait that could not be granted at once. The caller holds the mutex, which queueRequest releases.
+// queueRequest lets a request wait that could not be granted at once. The caller holds the mutex,
+// which queueRequest releases.
 func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 	if err := h.checkFence(c, l, r.Mode); err != nil {
 		h.unlock()
@@ -72,7 +74,9 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 		return w.err
 	}
 	var own []*table.Lock
-	if h.takingOver == nil { // else the request must be in its queue before the next one is made, and its own locks are searched later
+	// else the request must be in its queue before the next one is made, and its own locks are
+	// searched later
+	if h.takingOver == nil {
 		own = h.findOwnLocks(c, l, r.Mode)
 	}
 	if !w.finished && h.phase != running && (!convert || h.phase != draining) {
@@ -169,7 +173,8 @@ func (h *Host) isHeldIncompatibly(l *Lock, r *Request) bool {
 	return false
 }
 
-// awaitGrant waits for the end of a request, and withdraws it after an interrupt or timeout. Without a waiter the lock is granted already.
+// awaitGrant waits for the end of a request, and withdraws it after an interrupt or timeout.
+// Without a waiter the lock is granted already.
 func (h *Host) awaitGrant(c *Call, l *Lock, w *waiter, r Request) error {
 	if w == nil {
 		return nil

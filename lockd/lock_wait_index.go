@@ -10,10 +10,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// waitingLocks holds the locks that wait, by the file and by the process. So the host need not look at all of them to find those of a
-// process.
+// waitingLocks holds the locks that wait, by the file and by the process. So the host need not look
+// at all of them to find those of a process.
 type waitingLocks struct {
-	byFile    locksByFile    // the file on which the descriptor is open; without requests of open(2), which has no descriptor yet
+	// the file on which the descriptor is open; without requests of open(2), which has no
+	// descriptor yet
+	byFile    locksByFile
 	byProcess locksByProcess // the process of the requester
 	byTarget  locksBy[waitTarget]
 }
@@ -48,8 +50,8 @@ func (w *waitingLocks) drop(l *Lock) {
 	w.byTarget.drop(waitTarget{l.wait.process, l.t.Ino}, l)
 }
 
-// ofProcess yields the waiting locks that may be of the process that requests l. It may have inherited
-// the descriptors that are open on files.
+// ofProcess yields the waiting locks that may be of the process that requests l. It may have
+// inherited the descriptors that are open on files.
 func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, process uint32) iter.Seq[*table.Lock] {
 	return func(yield func(*table.Lock) bool) {
 		own := w.byProcess[process].All
@@ -65,7 +67,8 @@ func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, p
 				return
 			}
 		}
-		count = w.byProcess[process].Len() // the process may have opened the files itself, right at its start
+		// the process may have opened the files itself, right at its start
+		count = w.byProcess[process].Len()
 		for _, file := range files {
 			count += w.byFile[file].Len()
 		}
@@ -82,8 +85,8 @@ func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, p
 	}
 }
 
-// onSamePath yields the waiting locks of a process for the directories above a resource, and for the
-// nodes below it.
+// onSamePath yields the waiting locks of a process for the directories above a resource, and for
+// the nodes below it.
 func (w *waitingLocks) onSamePath(v *state.View, of waitTarget) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		for _, dir := range dirsAbove(v, of.ino) {

@@ -34,7 +34,8 @@ func TestProcessWithManyWaitsDoesNotBlockItself(t *testing.T) {
 	}
 }
 
-// TestWaitsBelowDirectoryNeedLittleMemory guards against requests of one process that all list each other.
+// TestWaitsBelowDirectoryNeedLittleMemory guards against requests of one process that all list each
+// other.
 func TestWaitsBelowDirectoryNeedLittleMemory(t *testing.T) {
 	bubble(t, func(r *rig) {
 		dir := r.make("/db/")

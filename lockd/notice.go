@@ -33,9 +33,11 @@ const (
 	NoticeHostJoined
 	NoticeHostLeft
 	NoticeOverflow
-	// NoticeFailed goes only to the listener of an asynchronous request: the request was refused, and Err says why.
+	// NoticeFailed goes only to the listener of an asynchronous request: the request was refused,
+	// and Err says why.
 	NoticeFailed
-	// NoticeKilled is only in the history, to which the guard writes it: it has ended the holder of a fenced lock.
+	// NoticeKilled is only in the history, to which the guard writes it: it has ended the holder of
+	// a fenced lock.
 	NoticeKilled
 	numNoticeKinds
 )
@@ -64,17 +66,20 @@ type Party struct {
 	Comm   string // empty: not known
 }
 
-// Notice is one event of a resource or of the cluster. Which fields are set depends on Kind. The text leaves out fields that are not known.
+// Notice is one event of a resource or of the cluster. Which fields are set depends on Kind. The
+// text leaves out fields that are not known.
 type Notice struct {
-	Kind       NoticeKind
-	Time       time.Time
-	Ino        uint64 // the resource; 0: none
-	Dir        bool   // created, removed, renamed: a directory
-	Path       string // of the resource; created, removed, renamed: of the name
-	To         string // renamed: the new path
-	Mode       queue.Mode
-	Wanted     queue.Mode // blocking, deadlock: the requested mode
-	By         Party      // blocking: the requester; granted, converted, released, lost: the owner; leader, host-…: the host
+	Kind   NoticeKind
+	Time   time.Time
+	Ino    uint64 // the resource; 0: none
+	Dir    bool   // created, removed, renamed: a directory
+	Path   string // of the resource; created, removed, renamed: of the name
+	To     string // renamed: the new path
+	Mode   queue.Mode
+	Wanted queue.Mode // blocking, deadlock: the requested mode
+	// blocking: the requester; granted, converted, released, lost: the owner; leader, host-…: the
+	// host
+	By         Party
 	Token      uint64
 	Generation uint64 // value
 	Count      uint64 // overflow: how many notices were lost
@@ -102,8 +107,8 @@ func (n Notice) copyToKeep() *Notice {
 //
 //	blocking mode=EX wanted=PR by=host2:4711 comm=backup path=/db/orders token=1234
 //
-// In values every byte that is no printable character, and blank and backslash, is written as a backslash and three octal digits, as in
-// /proc/mounts; printf %b of a shell decodes it.
+// In values every byte that is no printable character, and blank and backslash, is written as a
+// backslash and three octal digits, as in /proc/mounts; printf %b of a shell decodes it.
 func (n Notice) String() string { return string(n.Append(nil)) }
 
 // Append appends the line to buf.
@@ -160,8 +165,8 @@ func (p Party) append(buf []byte) []byte {
 // String returns host:pid, for an unseen process host:0#number, or the host alone.
 func (p Party) String() string { return string(p.append(nil)) }
 
-// AppendEscaped appends a value of a notice or listing: blanks, backslashes and whatever is not printable become backslash and three octal
-// digits, byte by byte.
+// AppendEscaped appends a value of a notice or listing: blanks, backslashes and whatever is not
+// printable become backslash and three octal digits, byte by byte.
 func AppendEscaped(buf []byte, s string) []byte {
 	for i := 0; i < len(s); {
 		plain := i

@@ -239,7 +239,8 @@ func TestSubscriptionWait(t *testing.T) {
 	})
 }
 
-// TestValueNotices checks that the other locks of a resource get a notice of a commit, and the committing lock does not.
+// TestValueNotices checks that the other locks of a resource get a notice of a commit, and the
+// committing lock does not.
 func TestValueNotices(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -258,8 +259,8 @@ func TestValueNotices(t *testing.T) {
 	})
 }
 
-// TestBlockingOncePerMode checks that there is one blocking notice for each newly blocked mode, and another one after the wait that caused
-// it has ended.
+// TestBlockingOncePerMode checks that there is one blocking notice for each newly blocked mode, and
+// another one after the wait that caused it has ended.
 func TestBlockingOncePerMode(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

@@ -11,8 +11,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// notifier delivers notices: to the listeners of locks, to the subscriptions of this host, and through the log to other hosts. A notice
-// goes out after the mutex was released, by one goroutine at a time and in the order of the events.
+// notifier delivers notices: to the listeners of locks, to the subscriptions of this host, and
+// through the log to other hosts. A notice goes out after the mutex was released, by one goroutine
+// at a time and in the order of the events.
 type notifier struct {
 	*core
 	session  *session
@@ -41,11 +42,13 @@ type delivery struct {
 }
 
 const (
-	// fewNotices is the number of notices that the goroutine which caused them delivers, each counted
-	// once for each subscription. More are delivered by a goroutine of their own, so that they do not
-	// delay the application of entries, the renewal of the session or the kernel's requests.
+	// fewNotices is the number of notices that the goroutine which caused them delivers, each
+	// counted once for each subscription. More are delivered by a goroutine of their own, so that
+	// they do not delay the application of entries, the renewal of the session or the kernel's
+	// requests.
 	fewNotices = 64
-	// maxPublished limits the notices that wait to be offered to the subscriptions. Later ones are lost.
+	// maxPublished limits the notices that wait to be offered to the subscriptions. Later ones are
+	// lost.
 	maxPublished = 1 << 16
 	// maxOffersPerPart is how many times deliverPart offers a notice to a subscription. The
 	// listeners wait for no more than that, however many subscriptions there are.
@@ -55,8 +58,8 @@ const (
 // queuedCount returns the number of deliveries and published notices that wait.
 func (nf *notifier) queuedCount() int { return len(nf.outbox) + len(nf.published) }
 
-// deliver delivers all that is queued, also what is added meanwhile. It releases the mutex during the calls. If there are more
-// notices than most, it leaves the rest to a goroutine of its own.
+// deliver delivers all that is queued, also what is added meanwhile. It releases the mutex during
+// the calls. If there are more notices than most, it leaves the rest to a goroutine of its own.
 func (nf *notifier) deliver(most int) {
 	nf.delivering = true
 	for sent := 0; nf.queuedCount() > 0; {
@@ -120,8 +123,8 @@ func (nf *notifier) takePublished(most int) []Notice {
 	return taken
 }
 
-// addProcessName fills in the name of a process of this host. It reads /proc. names keeps the results
-// for the other notices of the same part.
+// addProcessName fills in the name of a process of this host. It reads /proc. names keeps the
+// results for the other notices of the same part.
 func (nf *notifier) addProcessName(n *Notice, names map[uint32]string) {
 	if by := &n.By; by.PID != 0 && by.Comm == "" && by.Host == nf.cfg.Name {
 		by.Comm = getOrCompute(names, by.PID, func() string { return nf.cfg.Processes.Comm(by.PID) })

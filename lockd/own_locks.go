@@ -1,4 +1,5 @@
-// Which of the locks that block a request belong to its own process: an owner's locks on a directory do not block its requests below it.
+// Which of the locks that block a request belong to its own process: an owner's locks on a
+// directory do not block its requests below it.
 
 package lockd
 
@@ -11,7 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// maxLookups is how often the rivals of a request are looked at, if new ones appear while the host looks at processes.
+// maxLookups is how often the rivals of a request are looked at, if new ones appear while the host
+// looks at processes.
 const maxLookups = 3
 
 // rival is a lock that may block a request, and its descriptor.
@@ -20,8 +22,8 @@ type rival struct {
 	desc process.Descriptor
 }
 
-// findOwnLocks returns the locks that block a request and belong to its own process. While it looks at processes, after Park, it releases
-// the mutex; it holds it again on return.
+// findOwnLocks returns the locks that block a request and belong to its own process. While it looks
+// at processes, after Park, it releases the mutex; it holds it again on return.
 func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Lock) {
 	if l.t.PID == 0 || !h.table.OwnersMatter(&l.t, mode) {
 		return nil
@@ -66,9 +68,9 @@ func (h *Host) newRivals(l *Lock, mode queue.Mode, by *requester, seen map[*tabl
 	return rivals
 }
 
-// areRivalTasks reports whether two tasks of one process exclude each other through a directory: one
-// has or wants the directory in a mode that conflicts with the lock of the other one below it. For
-// all other purposes the tasks count as one owner, since one of them may wait for the other.
+// areRivalTasks reports whether two tasks of one process exclude each other through a directory:
+// one has or wants the directory in a mode that conflicts with the lock of the other one below it.
+// For all other purposes the tasks count as one owner, since one of them may wait for the other.
 func (h *Host) areRivalTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
 	if l.t.Task == 0 || rival.t.Task == 0 || l.t.Task == rival.t.Task || l.tgid != rival.tgid {
 		return false
@@ -78,13 +80,15 @@ func (h *Host) areRivalTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
 		isAbove(h.View(), l.t.Ino, rival.t.Ino) && !queue.Compatible(mode, other.Intent())
 }
 
-// waitsForSameResource reports whether a rival only waits, and for the very resource of the request. Its owner does not matter then: requests of one
-// process for one resource queue behind each other like those of strangers. A process may have thousands of them.
+// waitsForSameResource reports whether a rival only waits, and for the very resource of the
+// request. Its owner does not matter then: requests of one process for one resource queue behind
+// each other like those of strangers. A process may have thousands of them.
 func waitsForSameResource(l, rival *table.Lock) bool {
 	return rival.Ino == l.Ino && rival.WaitsAt() == l.Ino && !rival.Held()
 }
 
-// file returns the file of the descriptor for which a request is made, or the zero value if the process does not have the descriptor yet.
+// file returns the file of the descriptor for which a request is made, or the zero value if the
+// process does not have the descriptor yet.
 func (w *waiter) file(l *Lock) process.File {
 	if w.opens {
 		return process.File{}
@@ -112,7 +116,8 @@ func descriptorOf(t *table.Lock) process.Descriptor {
 	return d
 }
 
-// searchOwnLocks starts a goroutine that searches the locks of the same process where a request waits now.
+// searchOwnLocks starts a goroutine that searches the locks of the same process where a request
+// waits now.
 func (h *Host) searchOwnLocks(l *Lock) {
 	w := l.wait
 	if w == nil || h.phase == closed || l.t.PID == 0 {

@@ -19,9 +19,9 @@ type requester struct {
 	files   []process.File // see Owner.Files
 }
 
-// findRivals returns the rivals of a request that may belong to its process. by is nil while that is
-// not known. In a crowd it looks at the locks of the process instead of those of the resource, if they
-// are fewer. The caller holds the mutex.
+// findRivals returns the rivals of a request that may belong to its process. by is nil while that
+// is not known. In a crowd it looks at the locks of the process instead of those of the resource,
+// if they are fewer. The caller holds the mutex.
 func (h *Host) findRivals(l *Lock, mode queue.Mode, by *requester) []*table.Lock {
 	count := h.table.RivalCount(&l.t, mode)
 	if by == nil {
@@ -31,7 +31,8 @@ func (h *Host) findRivals(l *Lock, mode queue.Mode, by *requester) []*table.Lock
 		return h.table.Rivals(&l.t, mode, noLocks)
 	}
 	waiting := h.waiting.ofProcess(h.View(), l, by.files, by.process)
-	passing := h.waiting.byProcess[by.process] // they have intents on the directories that they have passed
+	// they have intents on the directories that they have passed
+	passing := h.waiting.byProcess[by.process]
 	if passing.Len() == h.waiting.byTarget[waitTarget{by.process, l.t.Ino}].Len() {
 		passing = lockSet{}
 	}

@@ -32,7 +32,8 @@ func (o countingOwner) Has(d process.Descriptor) bool {
 }
 
 // TestRequestFindsItsOwnLocksInCrowd requests a directory below which there are the locks of many
-// processes. The requester has one of them, which is reported or not yet, and has inherited another.
+// processes. The requester has one of them, which is reported or not yet, and has inherited
+// another.
 func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 	const p, parent = 10, 11
 	for _, age := range []time.Duration{0, time.Second} {

@@ -1,4 +1,5 @@
-// Locks that outlive their process. The rules are in lockd/internal/table and lockd/state; this file connects them with descriptors and users.
+// Locks that outlive their process. The rules are in lockd/internal/table and lockd/state; this
+// file connects them with descriptors and users.
 
 package lockd
 
@@ -15,8 +16,8 @@ import (
 // leftReason is the reason in the notice that a process has closed a persistent lock.
 const leftReason = "it stays as an orphan lock"
 
-// checkPersistent returns the error for a request or conversion whose lock cannot be persistent. A time to live needs a host that keeps
-// the time, which an orphan lock does not have.
+// checkPersistent returns the error for a request or conversion whose lock cannot be persistent. A
+// time to live needs a host that keeps the time, which an orphan lock does not have.
 func (h *Host) checkPersistent(l *Lock, r *Request) error {
 	switch {
 	case r.Flags&queue.Persistent == 0 && !l.t.IsPersistent():
@@ -54,8 +55,8 @@ func (l *Lock) newSubstitute() *Lock {
 	return substitute
 }
 
-// EndPersistence makes a persistent lock an ordinary one, and waits until the cluster knows that. It does nothing for other locks. The
-// error is ErrBusy while a conversion waits.
+// EndPersistence makes a persistent lock an ordinary one, and waits until the cluster knows that.
+// It does nothing for other locks. The error is ErrBusy while a conversion waits.
 func (h *Host) EndPersistence(c *Call, l *Lock) error {
 	h.lockAndUpdateTime()
 	isPersistent, waits := l.t.IsPersistent(), l.wait != nil
@@ -82,8 +83,8 @@ type Adoption struct {
 	Notify     bool // the Listener gets a notice of the grant
 }
 
-// leavingTime is the time for which an adoption waits for a persistent lock whose process has just closed it, and leavingPause the pause
-// between two looks.
+// leavingTime is the time for which an adoption waits for a persistent lock whose process has just
+// closed it, and leavingPause the pause between two looks.
 const (
 	leavingTime  = time.Second
 	leavingPause = 2 * time.Millisecond
@@ -94,14 +95,16 @@ const (
 // all. It never waits for another process. Its errors are those of Lock, and
 //
 //   - ErrNoOrphanLock: the resource has none.
-//   - ErrBusy: they have other modes, the resource is in a lock delay, or the host of a persistent lock does not answer. With
-//     Adoption.OfThisHost also: a process of this host has a persistent lock.
+//   - ErrBusy: they have other modes, the resource is in a lock delay, or the host of a persistent
+//     lock does not answer. With Adoption.OfThisHost also: a process of this host has a persistent
+//     lock.
 //   - ErrOtherUser: see Adoption.OfAnyUser.
 func (h *Host) Adopt(c *Call, l *Lock, a Adoption) error {
 	if !h.View().HasPersistentLocks() {
 		return ErrFormatLevel
 	}
-	if a.OfThisHost { // the view has all persistent locks of this host, so a search among many slots needs no entries
+	// the view has all persistent locks of this host, so a search among many slots needs no entries
+	if a.OfThisHost {
 		if _, err := h.chooseOrphanLock(h.View(), &a, c.UID); err == ErrNoOrphanLock {
 			return err
 		}
@@ -115,7 +118,8 @@ func (h *Host) Adopt(c *Call, l *Lock, a Adoption) error {
 		v := h.View()
 		orphan, err := h.chooseOrphanLock(v, &a, c.UID)
 		if err == nil {
-			if err := h.adoptLock(c, l, orphan, &a); err != state.NotFound { // else another process was faster
+			// else another process was faster
+			if err := h.adoptLock(c, l, orphan, &a); err != state.NotFound {
 				return err
 			}
 		} else if !h.mayBeLeaving(ctx, v, &a) {
@@ -169,7 +173,8 @@ func (h *Host) mayBeLeaving(ctx context.Context, v *state.View, a *Adoption) boo
 	return false
 }
 
-// adoptLock takes over one orphan lock. It waits for the answer of the log, or for the end of the lease.
+// adoptLock takes over one orphan lock. It waits for the answer of the log, or for the end of the
+// lease.
 func (h *Host) adoptLock(c *Call, l *Lock, orphan *state.PersistentLock, a *Adoption) error {
 	h.lockAndUpdateTime()
 	if err := h.checkRequest(l, &a.Request); err != nil {

@@ -45,7 +45,8 @@ func TestPersistentLockNeedsItsLevelAndNoTTL(t *testing.T) {
 	})
 }
 
-// The host has the lock cached, and applies no entries for a while. The time of the request ends meanwhile.
+// The host has the lock cached, and applies no entries for a while. The time of the request ends
+// meanwhile.
 func TestPersistentGrantWaitsForItsRecord(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.raiseLevel()
@@ -100,7 +101,8 @@ func TestPersistentLocksAreTakenOver(t *testing.T) {
 	})
 }
 
-// The host has the file's lock cached. It must not grant that while the fate of the update is unknown.
+// The host has the file's lock cached. It must not grant that while the fate of the update is
+// unknown.
 func TestUnansweredUpdateExcludesLaterLocks(t *testing.T) {
 	bubbleWith(t, lockd.Config{OpTimeout: time.Second}, func(r *rig) {
 		r.raiseLevel()

@@ -10,19 +10,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// Processes are the functions of package process that a host uses, as an interface for tests. They may block for a short time.
+// Processes are the functions of package process that a host uses, as an interface for tests. They
+// may block for a short time.
 type Processes interface {
 	Look(tid uint32) (process.Info, error)
 	// Tgid returns the process of a thread, 0 if it has ended.
 	Tgid(tid uint32) uint32
-	// Cmdline returns the arguments of a process. It may wait for a request to this very daemon: see process.Cmdline.
+	// Cmdline returns the arguments of a process. It may wait for a request to this very daemon:
+	// see process.Cmdline.
 	Cmdline(pid uint32) string
 	// Comm returns the name of a thread, empty if it has ended.
 	Comm(tid uint32) string
 	// Owner returns an Owner, which says of many descriptors whether they are the process's own:
 	// see process.OwnerOf.
 	Owner(tid uint32, through process.File) Owner
-	// Heir returns a process that has inherited an open file whose process has ended: see process.FindHeir.
+	// Heir returns a process that has inherited an open file whose process has ended: see
+	// process.FindHeir.
 	Heir(lost process.Descriptor, strangers []process.Descriptor) uint32
 	// WaitingParents returns the processes that wait for the end of a thread's process.
 	WaitingParents(tid uint32) []uint32
@@ -35,11 +38,13 @@ type Processes interface {
 // Owner says which descriptors belong to one process.
 type Owner interface {
 	Has(process.Descriptor) bool
-	// Files yields the files whose descriptors it may have inherited, and perhaps others: see process.Owner.
+	// Files yields the files whose descriptors it may have inherited, and perhaps others: see
+	// process.Owner.
 	Files() iter.Seq[process.File]
 	// Process returns the process, 0 if it has ended.
 	Process() uint32
-	// Complete reports whether Files yields all that it has open, except the descriptor of the look-up.
+	// Complete reports whether Files yields all that it has open, except the descriptor of the
+	// look-up.
 	Complete() bool
 }
 
@@ -78,7 +83,8 @@ type mounts struct {
 	open []iter.Seq[*Lock]
 }
 
-// AddMount adds a mount. open yields the locks of all its open files, also of those that hold no lock.
+// AddMount adds a mount. open yields the locks of all its open files, also of those that hold no
+// lock.
 func (h *Host) AddMount(open iter.Seq[*Lock]) {
 	h.mounts.mu.Lock()
 	defer h.mounts.mu.Unlock()

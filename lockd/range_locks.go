@@ -1,4 +1,5 @@
-// Byte-range locks, as fcntl(2) has them. The replicated state has their queues, so each request is a command, and there is no cache.
+// Byte-range locks, as fcntl(2) has them. The replicated state has their queues, so each request is
+// a command, and there is no cache.
 
 package lockd
 
@@ -9,7 +10,8 @@ import (
 
 // Range is a byte range of a file, with the owner of its lock.
 type Range struct {
-	Owner uint64 // the kernel's number of the owner; the kernel may use it again when the owner is gone
+	// the kernel's number of the owner; the kernel may use it again when the owner is gone
+	Owner uint64
 	Write bool
 	Start uint64
 	End   uint64 // inclusive; state.MaxOffset: to the end of the file, however it grows
@@ -17,7 +19,8 @@ type Range struct {
 	OFD   bool   // the owner is an open file description, so there is never EDEADLK
 }
 
-// rangeLocks holds the requests of this host for byte-range locks until they are granted, refused or withdrawn.
+// rangeLocks holds the requests of this host for byte-range locks until they are granted, refused
+// or withdrawn.
 type rangeLocks struct {
 	*core
 	session  *session
@@ -48,7 +51,8 @@ type rangeWait struct {
 	noteIdle  func(bool) // see Call.Idle
 }
 
-// finish ends the wait with an error. A wait that has ended stays as it is. The caller holds the mutex.
+// finish ends the wait with an error. A wait that has ended stays as it is. The caller holds the
+// mutex.
 func (r *rangeWait) finish(err error) { r.end(0, err) }
 
 // grant ends the wait with a lock.
@@ -62,12 +66,15 @@ func (r *rangeWait) end(session uint64, err error) {
 	}
 }
 
-// isAnswered reports whether the state has answered the command, so that the wait, if there is one, is in the state.
+// isAnswered reports whether the state has answered the command, so that the wait, if there is one,
+// is in the state.
 func (r *rangeWait) isAnswered() bool { return r.command.Seq != 0 && !r.command.IsAwaited() }
 
-// LockRange locks a byte range and returns the session in which the lock is held. The lock is lost with that session. If wait is false it
-// returns ErrBusy for a conflict, and ErrNoQuorum without an answer in time. Other errors are ErrInterrupted, ErrDeadlock for a cycle of
-// POSIX owners, ErrNoLocks and ErrCannotFence. A request that waits outlasts the loss of the session; a lock does not.
+// LockRange locks a byte range and returns the session in which the lock is held. The lock is lost
+// with that session. If wait is false it returns ErrBusy for a conflict, and ErrNoQuorum without an
+// answer in time. Other errors are ErrInterrupted, ErrDeadlock for a cycle of POSIX owners,
+// ErrNoLocks and ErrCannotFence. A request that waits outlasts the loss of the session; a lock does
+// not.
 func (h *Host) LockRange(c *Call, ino uint64, r Range, wait bool) (session uint64, err error) {
 	if err := h.checkRangeFence(c, ino, r, wait); err != nil {
 		return 0, err
@@ -83,7 +90,8 @@ func (h *Host) LockRange(c *Call, ino uint64, r Range, wait bool) (session uint6
 	}
 }
 
-// lock requests a lock in the present session. If the session is lost meanwhile it returns errSessionLost.
+// lock requests a lock in the present session. If the session is lost meanwhile it returns
+// errSessionLost.
 func (rl *rangeLocks) lock(c *Call, ino uint64, r Range, wait bool) (session uint64, err error) {
 	w, id, err := rl.beginRequest(c, ino, r, wait)
 	if err != nil {
@@ -107,7 +115,8 @@ func (rl *rangeLocks) lock(c *Call, ino uint64, r Range, wait bool) (session uin
 			rl.unlockUnclaimed(w)
 		}
 	}
-	res, err := Result{Session: rl.session.currentID.Load()}, errAnswerMissed // of a wait that the state has since the run before
+	// of a wait that the state has since the run before
+	res, err := Result{Session: rl.session.currentID.Load()}, errAnswerMissed
 	if !w.isAnswered() {
 		res, err = rl.proposer.execute(c, cmd, &w.command, rl.answerLimits(c, wait))
 	}
@@ -136,15 +145,17 @@ func (rl *rangeLocks) lock(c *Call, ino uint64, r Range, wait bool) (session uin
 	return w.session, w.err
 }
 
-// unlockUnclaimed unlocks a range that was granted after its caller had gone, if its owner has no other lock of the file. Else the lock
-// stays until the owner unlocks it or closes the file, since the owner may know of a part of it. The caller holds the mutex.
+// unlockUnclaimed unlocks a range that was granted after its caller had gone, if its owner has no
+// other lock of the file. Else the lock stays until the owner unlocks it or closes the file, since
+// the owner may know of a part of it. The caller holds the mutex.
 func (rl *rangeLocks) unlockUnclaimed(w *rangeWait) {
 	if !w.hadRanges && rl.isOnlyRange(w.ino, w.want) {
 		rl.proposer.queueInternal(unlockRangeCommand(w.ino, w.want))
 	}
 }
 
-// isOnlyRange reports whether an owner has exactly this lock of a file and requests no other. The caller holds the mutex.
+// isOnlyRange reports whether an owner has exactly this lock of a file and requests no other. The
+// caller holds the mutex.
 func (rl *rangeLocks) isOnlyRange(ino uint64, want Range) bool {
 	for _, w := range rl.waits {
 		if w.ino == ino && w.want.Owner == want.Owner {
@@ -163,7 +174,8 @@ func (rl *rangeLocks) isOnlyRange(ino uint64, want Range) bool {
 	return n == 1
 }
 
-// endVictim withdraws a request that is the victim of a deadlock. If the state had granted it before, the lock is held.
+// endVictim withdraws a request that is the victim of a deadlock. If the state had granted it
+// before, the lock is held.
 func (rl *rangeLocks) endVictim(w *rangeWait) (session uint64, err error) {
 	res, _ := w.command.Answer()
 	session = res.Session
@@ -203,7 +215,8 @@ func (rl *rangeLocks) handleAnswer(w *rangeWait, id uint64, res Result, err erro
 	}
 }
 
-// answerLimits returns how long to wait for the answer to a request: if the request may wait, until it is interrupted.
+// answerLimits returns how long to wait for the answer to a request: if the request may wait, until
+// it is interrupted.
 func (rl *rangeLocks) answerLimits(c *Call, wait bool) waitLimits {
 	if wait {
 		return waitLimits{cancel: c.cancel(), keep: true}
@@ -299,7 +312,8 @@ func rangeError(err error) error {
 	return err
 }
 
-// UnlockRange unlocks a byte range of its owner. After ErrNoQuorum the range will still be unlocked.
+// UnlockRange unlocks a byte range of its owner. After ErrNoQuorum the range will still be
+// unlocked.
 func (h *Host) UnlockRange(c *Call, ino uint64, r Range) error {
 	_, err := h.proposer.execute(c, unlockRangeCommand(ino, r), &pendingCommand{}, waitLimits{timeout: h.cfg.OpTimeout, keep: true})
 	return err
@@ -315,9 +329,10 @@ func unlockRangeCommand(ino uint64, r Range) *statepb.Command {
 	}}}
 }
 
-// DropRanges unlocks all ranges of an owner in a file, and reports whether the owner had or awaited any. If there are none and no command
-// is under way, it does nothing and is quick. It does not wait for the answer, which comes before that of any later command of this host.
-// The fenced ranges of an owner that has died stay until its writers are dead.
+// DropRanges unlocks all ranges of an owner in a file, and reports whether the owner had or awaited
+// any. If there are none and no command is under way, it does nothing and is quick. It does not
+// wait for the answer, which comes before that of any later command of this host. The fenced ranges
+// of an owner that has died stay until its writers are dead.
 func (h *Host) DropRanges(ino, owner uint64) (has bool) {
 	has = h.ranges.hasAny(ino, owner)
 	h.mu.Lock()
@@ -343,7 +358,8 @@ func (h *Host) unlockAllRanges(ino, owner uint64) {
 	}
 }
 
-// HasRanges reports whether an owner has or awaits a lock of a file in the present session. It does not block.
+// HasRanges reports whether an owner has or awaits a lock of a file in the present session. It does
+// not block.
 func (h *Host) HasRanges(ino, owner uint64) bool { return h.ranges.hasAny(ino, owner) }
 
 // hasAny reports whether an owner has or awaits a lock of a file.
@@ -362,8 +378,8 @@ func (rl *rangeLocks) hasAny(ino, owner uint64) bool {
 	return false
 }
 
-// TestRange returns the first lock that conflicts with a range, and its host; ok is false if there is none. Locks of the range's owner do
-// not conflict.
+// TestRange returns the first lock that conflicts with a range, and its host; ok is false if there
+// is none. Locks of the range's owner do not conflict.
 func (h *Host) TestRange(ino uint64, r Range) (conflict state.Range, host string, ok bool) {
 	v := h.View()
 	conflict, ok = v.RangeConflict(ino, state.Range{
@@ -409,7 +425,8 @@ func (rl *rangeLocks) restore(v *state.View) {
 	}
 }
 
-// restoreWait ends a wait that is not in a snapshot. A command that is not answered yet is answered as usual.
+// restoreWait ends a wait that is not in a snapshot. A command that is not answered yet is answered
+// as usual.
 func (rl *rangeLocks) restoreWait(id uint64, w *rangeWait, v *state.View) {
 	if !w.isAnswered() {
 		return

@@ -91,8 +91,8 @@ func TestRangeInterruptRacesGrant(t *testing.T) {
 	})
 }
 
-// TestRangeInterruptedBeforeAnswer has a request without a quorum that may still reach the log after the interrupt. Nothing of it may be
-// left.
+// TestRangeInterruptedBeforeAnswer has a request without a quorum that may still reach the log
+// after the interrupt. Nothing of it may be left.
 func TestRangeInterruptedBeforeAnswer(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -109,8 +109,8 @@ func TestRangeInterruptedBeforeAnswer(t *testing.T) {
 	})
 }
 
-// TestRangeInterruptedAtTheAnswer has an interrupt while a request without a conflict is on its way through the log. The caller gets the
-// result that the state has.
+// TestRangeInterruptedAtTheAnswer has an interrupt while a request without a conflict is on its way
+// through the log. The caller gets the result that the state has.
 func TestRangeInterruptedAtTheAnswer(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -126,7 +126,8 @@ func TestRangeInterruptedAtTheAnswer(t *testing.T) {
 	})
 }
 
-// TestRangeGrantedBeforeWithdrawal has a grant, and no answer to the withdrawal in time. The caller keeps the range that it knows to have.
+// TestRangeGrantedBeforeWithdrawal has a grant, and no answer to the withdrawal in time. The caller
+// keeps the range that it knows to have.
 func TestRangeGrantedBeforeWithdrawal(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -148,7 +149,8 @@ func TestRangeGrantedBeforeWithdrawal(t *testing.T) {
 	})
 }
 
-// TestRangeGrantedAfterInterrupt has a grant that the host learns of after the caller was told that it has no lock.
+// TestRangeGrantedAfterInterrupt has a grant that the host learns of after the caller was told that
+// it has no lock.
 func TestRangeGrantedAfterInterrupt(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -182,7 +184,8 @@ func TestRangeDeadlock(t *testing.T) {
 	})
 }
 
-// TestRangeOutlastsSession checks that a lost session takes the locks, and that waits continue in the next one.
+// TestRangeOutlastsSession checks that a lost session takes the locks, and that waits continue in
+// the next one.
 func TestRangeOutlastsSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -202,8 +205,8 @@ func TestRangeOutlastsSession(t *testing.T) {
 	})
 }
 
-// TestRangeWaitsThroughClose has a thread that closes another descriptor of the file while one of the same process waits. The process loses
-// its locks of the file, but the wait continues.
+// TestRangeWaitsThroughClose has a thread that closes another descriptor of the file while one of
+// the same process waits. The process loses its locks of the file, but the wait continues.
 func TestRangeWaitsThroughClose(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

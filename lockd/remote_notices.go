@@ -1,11 +1,13 @@
-// Notices for other hosts. A host does not write an entry for most grants and releases of its processes. If programs on other hosts read
-// notices, the host sends them through the log, in the background:
+// Notices for other hosts. A host does not write an entry for most grants and releases of its
+// processes. If programs on other hosts read notices, the host sends them through the log, in the
+// background:
 //
 //	b: a program opens a@events ── Watch{a} ──► log ──► a: others watch /a
 //	a: a is granted ── Tell{granted} ──► log ──► b: the notice
 //
-// A Tell precedes every command that is queued after its events. So watchers hear of a release before the next host gets the lock. If no
-// host watches a resource, its notices are not sent and cost nothing.
+// A Tell precedes every command that is queued after its events. So watchers hear of a release
+// before the next host gets the lock. If no host watches a resource, its notices are not sent and
+// cost nothing.
 
 package lockd
 
@@ -17,10 +19,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// maxRemoteNotices bounds the notices for other hosts that are collected or sent and not answered. Further ones are dropped and counted.
+// maxRemoteNotices bounds the notices for other hosts that are collected or sent and not answered.
+// Further ones are dropped and counted.
 const maxRemoteNotices = 4 * state.MaxNotices
 
-// remoteNotices holds the resources that this host watches on other hosts, and the notices that other hosts watch here.
+// remoteNotices holds the resources that this host watches on other hosts, and the notices that
+// other hosts watch here.
 type remoteNotices struct {
 	*core
 	proposer *proposer
@@ -56,7 +60,8 @@ var noticeKinds = func() map[state.Event]NoticeKind {
 	return kinds
 }()
 
-// updateWatches tells the other hosts what this host watches, if that has changed. The caller holds no mutex.
+// updateWatches tells the other hosts what this host watches, if that has changed. The caller holds
+// no mutex.
 func (nf *notifier) updateWatches() {
 	nf.mu.Lock()
 	if want := nf.subs.resources(); !slices.Equal(want, nf.remote.watching) {
@@ -70,7 +75,8 @@ func (r *remoteNotices) proposeWatches(want []uint64) {
 	r.proposer.queueInternal(&statepb.Command{Op: &statepb.Command_Watch{Watch: &statepb.Watch{Inos: want}}})
 }
 
-// renewWatches repeats in a new session what this host watches. Notices from the time without a session are lost.
+// renewWatches repeats in a new session what this host watches. Notices from the time without a
+// session are lost.
 func (nf *notifier) renewWatches(v *state.View) {
 	nf.remote.watching = nil
 	want := nf.subs.resources()
@@ -80,7 +86,8 @@ func (nf *notifier) renewWatches(v *state.View) {
 	nf.remote.proposeWatches(want)
 	for s := range v.Sessions() {
 		if s.ID != nf.session.id() {
-			nf.publishLocally(Notice{Kind: NoticeOverflow, Time: nf.wallTime()}) // without a count, which is not known
+			// without a count, which is not known
+			nf.publishLocally(Notice{Kind: NoticeOverflow, Time: nf.wallTime()})
 			return
 		}
 	}
@@ -123,7 +130,8 @@ func (r *remoteNotices) add(n *Notice) {
 	r.list = append(r.list, t)
 }
 
-// flush queues a Tell with the collected notices. It must precede every other command that is queued.
+// flush queues a Tell with the collected notices. It must precede every other command that is
+// queued.
 func (r *remoteNotices) flush() {
 	for len(r.list) > 0 || r.dropped > 0 && r.lastTell == 0 {
 		told := r.list[:min(len(r.list), state.MaxNotices)]
@@ -148,7 +156,8 @@ func (r *remoteNotices) flushDue() {
 	}
 }
 
-// isDue reports whether collected notices can be sent now. One Tell is under way at a time, and further notices are collected meanwhile.
+// isDue reports whether collected notices can be sent now. One Tell is under way at a time, and
+// further notices are collected meanwhile.
 func (r *remoteNotices) isDue() bool {
 	return (len(r.list) > 0 || r.dropped > 0) && r.lastTell == 0 && r.proposer.hasSession()
 }
@@ -169,8 +178,8 @@ func (r *remoteNotices) clear() {
 	r.list, r.tells, r.dropped, r.lastTell, r.unansweredCount = nil, nil, 0, 0, 0
 }
 
-// AwaitWatches waits until the other hosts know of a new subscription, so that they send notices of all later events. It waits for a second
-// at most.
+// AwaitWatches waits until the other hosts know of a new subscription, so that they send notices of
+// all later events. It waits for a second at most.
 func (h *Host) AwaitWatches(c *Call) {
 	others := false
 	for s := range h.View().Sessions() {

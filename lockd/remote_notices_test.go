@@ -13,7 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestReaderGetsNoticesOfAnotherHost checks that a reader gets the notices of locks on another host, in order, as soon as it subscribes.
+// TestReaderGetsNoticesOfAnotherHost checks that a reader gets the notices of locks on another
+// host, in order, as soon as it subscribes.
 func TestReaderGetsNoticesOfAnotherHost(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -65,8 +66,8 @@ func TestReaderGetsNoticesOfAnotherHost(t *testing.T) {
 	})
 }
 
-// TestNoticesNameProcesses checks that notices name the process, whichever of its threads takes the lock, and also after the thread has
-// ended.
+// TestNoticesNameProcesses checks that notices name the process, whichever of its threads takes the
+// lock, and also after the thread has ended.
 func TestNoticesNameProcesses(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -96,7 +97,8 @@ func TestNoticesNameProcesses(t *testing.T) {
 	})
 }
 
-// TestWatchInTheOrderOfTheLog checks that every reader gets the notice of a release before that of the next grant on another host.
+// TestWatchInTheOrderOfTheLog checks that every reader gets the notice of a release before that of
+// the next grant on another host.
 func TestWatchInTheOrderOfTheLog(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts := []*lockd.Host{r.h}
@@ -184,7 +186,8 @@ func TestDroppedRemoteNoticesAreCounted(t *testing.T) {
 	})
 }
 
-// TestWatchEndOfSession checks that the other hosts send the notices of the locks that end with an expired session.
+// TestWatchEndOfSession checks that the other hosts send the notices of the locks that end with an
+// expired session.
 func TestWatchEndOfSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
@@ -210,7 +213,8 @@ func TestWatchEndOfSession(t *testing.T) {
 	})
 }
 
-// TestEndOfDuplicateSessionIsNoHostLeft checks that the end of a duplicate session is not shown as a host that has left.
+// TestEndOfDuplicateSessionIsNoHostLeft checks that the end of a duplicate session is not shown as
+// a host that has left.
 func TestEndOfDuplicateSessionIsNoHostLeft(t *testing.T) {
 	bubble(t, func(r *rig) {
 		s := r.h.Subscribe(lockd.Filter{})
@@ -234,8 +238,8 @@ func TestEndOfDuplicateSessionIsNoHostLeft(t *testing.T) {
 	})
 }
 
-// TestDuplicateSessionsCauseOneHostJoined has several attempts to open a session that are applied after a network failure. One of them causes a notice, and so does a
-// new run of the daemon.
+// TestDuplicateSessionsCauseOneHostJoined has several attempts to open a session that are applied
+// after a network failure. One of them causes a notice, and so does a new run of the daemon.
 func TestDuplicateSessionsCauseOneHostJoined(t *testing.T) {
 	bubble(t, func(r *rig) {
 		s := r.h.Subscribe(lockd.Filter{})
@@ -252,7 +256,8 @@ func TestDuplicateSessionsCauseOneHostJoined(t *testing.T) {
 	})
 }
 
-// TestWatchesAreRepeatedInANewSession checks that a host that lost its session repeats what it watches, and that its readers learn that notices may be missing.
+// TestWatchesAreRepeatedInANewSession checks that a host that lost its session repeats what it
+// watches, and that its readers learn that notices may be missing.
 func TestWatchesAreRepeatedInANewSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -316,7 +321,8 @@ func TestLockedDirectoryKeepsItsName(t *testing.T) {
 			}
 			r.h.Release(l)
 		}
-		r.must(r.h.Lock(call(1), l, lockd.Request{Ino: file, Mode: queue.EX})) // EX on the directory is cached
+		// EX on the directory is cached
+		r.must(r.h.Lock(call(1), l, lockd.Request{Ino: file, Mode: queue.EX}))
 		r.must(rename(host2))
 		renameFile := &statepb.Rename{Parent: dir, Name: []byte("a"), NewParent: dir, NewName: []byte("b"), Posix: true}
 		if _, err := host2.Rename(call(9), renameFile); err != lockd.ErrBusy {
@@ -329,8 +335,8 @@ func TestLockedDirectoryKeepsItsName(t *testing.T) {
 	})
 }
 
-// TestBlockingBehindAnother checks that a lock's listener gets a notice of a new mode that a process of another host requests behind the
-// first request.
+// TestBlockingBehindAnother checks that a lock's listener gets a notice of a new mode that a
+// process of another host requests behind the first request.
 func TestBlockingBehindAnother(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -377,7 +383,8 @@ func TestBlockingBehindAnother(t *testing.T) {
 	})
 }
 
-// TestMovesOutOfSight checks that a name that moves out of sight appears as removed, and one that moves into sight as created.
+// TestMovesOutOfSight checks that a name that moves out of sight appears as removed, and one that
+// moves into sight as created.
 func TestMovesOutOfSight(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.make("/secret/")

@@ -1,5 +1,5 @@
-// Removing and renaming. The state refuses both while other hosts hold locks below the name. It then recalls the locks, and the host tries
-// again.
+// Removing and renaming. The state refuses both while other hosts hold locks below the name. It
+// then recalls the locks, and the host tries again.
 
 package lockd
 
@@ -15,10 +15,12 @@ import (
 // maxRecallWait is how long a removal or rename waits for other hosts to release cached locks.
 const maxRecallWait = time.Second
 
-// Remove removes a name. It returns ErrBusy if a process of this host holds or awaits a lock of the node, or one of another host uses it.
-// Locks that other hosts only cache are recalled, for at most a second. With Posix this host's locks of a file are ignored, and from format level 2
-// on also those of other hosts that outlive the name (Lock.OutlivesName), except where [state.View.KeepsName]. If a
-// directory has entries, the error is state.NotEmpty, whatever is locked below it.
+// Remove removes a name. It returns ErrBusy if a process of this host holds or awaits a lock of the
+// node, or one of another host uses it. Locks that other hosts only cache are recalled, for at most
+// a second. With Posix this host's locks of a file are ignored, and from format level 2 on also
+// those of other hosts that outlive the name (Lock.OutlivesName), except where
+// [state.View.KeepsName]. If a directory has entries, the error is state.NotEmpty, whatever is
+// locked below it.
 func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 	var r removalTargets
 	v := h.View()
@@ -38,9 +40,11 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 	return res, err
 }
 
-// Rename moves a name, and replaces the target if there is one. The conditions of Remove apply to the source with everything below it and
-// to the target. With Posix the locks of this host move along: then the error is ErrBusy if a mode in which another directory is locked
-// excludes them, or if the source is a locked directory. A node with a fence does not move below a directory that is locked in PR, PW or EX.
+// Rename moves a name, and replaces the target if there is one. The conditions of Remove apply to
+// the source with everything below it and to the target. With Posix the locks of this host move
+// along: then the error is ErrBusy if a mode in which another directory is locked excludes them, or
+// if the source is a locked directory. A node with a fence does not move below a directory that is
+// locked in PR, PW or EX.
 func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 	var r removalTargets
 	v := h.View()
@@ -81,7 +85,8 @@ func (h *Host) holdsLockOf(ino uint64) bool {
 	h.lockAndUpdateTime()
 	defer h.unlock()
 	for t := range h.table.LocksOf(ino) {
-		if t.Mode > queue.NL && (t.Mode != queue.CW || t.User.(*Lock).Listener != nil) { // else it is the lock that lockForMove has taken
+		// else it is the lock that lockForMove has taken
+		if t.Mode > queue.NL && (t.Mode != queue.CW || t.User.(*Lock).Listener != nil) {
 			return true
 		}
 	}
@@ -109,7 +114,8 @@ type removalTargets struct {
 	inos []uint64 // whose locks on other hosts are recalled
 	pins []uint64 // those of them that must not be locked on this host
 
-	mayGainFence bool // the nodes may move below a fence, so the pins stay for as long as the command may be applied
+	// the nodes may move below a fence, so the pins stay for as long as the command may be applied
+	mayGainFence bool
 }
 
 func (r *removalTargets) add(ino uint64, pin bool) {
@@ -119,8 +125,9 @@ func (r *removalTargets) add(ino uint64, pin bool) {
 	}
 }
 
-// proposeWithRecalls proposes a command while some resources are pinned, and repeats it while other hosts are recalled. If the session is
-// lost it begins again in the next one, since the pins are lost with it.
+// proposeWithRecalls proposes a command while some resources are pinned, and repeats it while other
+// hosts are recalled. If the session is lost it begins again in the next one, since the pins are
+// lost with it.
 func (h *Host) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Command) (Result, error) {
 	for {
 		res, err := h.proposeInSession(c, r, command)
@@ -130,7 +137,8 @@ func (h *Host) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Co
 	}
 }
 
-// proposeInSession is proposeWithRecalls for one session. If that is lost during a recall it returns errSessionLost.
+// proposeInSession is proposeWithRecalls for one session. If that is lost during a recall it
+// returns errSessionLost.
 func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Command) (_ Result, err error) {
 	session := h.Session()
 	unpin, err := h.pin(r.pins)
@@ -147,7 +155,8 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 	deadline := time.NewTimer(maxRecallWait)
 	defer deadline.Stop()
 	pause := time.Millisecond
-	var only uint64 // the only session for the command; 0 in the first attempt, which may go to the next session
+	// the only session for the command; 0 in the first attempt, which may go to the next session
+	var only uint64
 	for {
 		answered := h.awaitRecall(r.inos)
 		res, err := h.proposer.execute(c, command, &pendingCommand{Session: only}, waitLimits{timeout: h.cfg.OpTimeout})
@@ -209,7 +218,8 @@ func (w *recallWatch) stop() {
 	delete(w.h.recalls, w)
 }
 
-// recallAnswered handles the change that a host lock was lowered or permits the removal, or that a command of this host was refused.
+// recallAnswered handles the change that a host lock was lowered or permits the removal, or that a
+// command of this host was refused.
 func (h *Host) recallAnswered(c *state.Change, v *state.View) {
 	if len(h.recalls) == 0 {
 		return
@@ -221,14 +231,16 @@ func (h *Host) recallAnswered(c *state.Change, v *state.View) {
 		case c.Kind != state.HostRefused:
 			w.done = true
 			close(w.lowered)
-		case c.Session == h.session.id() && c.Wanted == queue.None: // else a try for the lock was refused
+		case c.Session == h.session.id() && c.Wanted == queue.None:
+			// else a try for the lock was refused
 			w.done = true
 			close(w.refused)
 		}
 	}
 }
 
-// pin prevents new locks of resources during a removal. It returns ErrBusy if one of them is held or awaited on this host.
+// pin prevents new locks of resources during a removal. It returns ErrBusy if one of them is held
+// or awaited on this host.
 func (h *Host) pin(inos []uint64) (unpin func(), err error) {
 	h.mu.Lock()
 	defer h.unlock()

@@ -17,8 +17,8 @@ func (r *rig) requestOn(h *lockd.Host, pid uint32, req lockd.Request) *pendingCa
 	return r.callAsync(pid, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error { return h.Lock(c, l, req) })
 }
 
-// TestTwoHosts passes a lock between two hosts: a cached lock is recalled, the holder of a used one gets a blocking notice, and tokens
-// grow.
+// TestTwoHosts passes a lock between two hosts: a cached lock is recalled, the holder of a used one
+// gets a blocking notice, and tokens grow.
 func TestTwoHosts(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -57,7 +57,8 @@ func TestTwoHosts(t *testing.T) {
 	})
 }
 
-// TestRemoveRecalls checks that a removal recalls locks that another host only caches, but not those in use.
+// TestRemoveRecalls checks that a removal recalls locks that another host only caches, but not
+// those in use.
 func TestRemoveRecalls(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
@@ -137,7 +138,8 @@ func TestRemovalOfFileLockedOnThisHost(t *testing.T) {
 	})
 }
 
-// TestLocksOfOtherHostOutliveName removes a file that another host has locked. The removal waits for that host's answer, not for its lock.
+// TestLocksOfOtherHostOutliveName removes a file that another host has locked. The removal waits
+// for that host's answer, not for its lock.
 func TestLocksOfOtherHostOutliveName(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/x")
@@ -166,8 +168,8 @@ func TestLocksOfOtherHostOutliveName(t *testing.T) {
 	})
 }
 
-// TestLocksMoveWithTheirFile moves a locked file into another directory, of which this host has no lock. There the lock excludes the same modes as
-// before; otherwise the file is not moved.
+// TestLocksMoveWithTheirFile moves a locked file into another directory, of which this host has no
+// lock. There the lock excludes the same modes as before; otherwise the file is not moved.
 func TestLocksMoveWithTheirFile(t *testing.T) {
 	bubble(t, func(r *rig) {
 		x, from, to := r.make("/from/x"), r.make("/from/"), r.make("/to/")
@@ -211,8 +213,8 @@ func TestLocksMoveWithTheirFile(t *testing.T) {
 	})
 }
 
-// TestLostByMove has a move whose caller gave up, so that nothing was prepared for it. It is applied when another host has a lock that
-// excludes the moved one.
+// TestLostByMove has a move whose caller gave up, so that nothing was prepared for it. It is
+// applied when another host has a lock that excludes the moved one.
 func TestLostByMove(t *testing.T) {
 	bubble(t, func(r *rig) {
 		x, from, to := r.make("/from/x"), r.make("/from/"), r.make("/to/")
@@ -239,7 +241,8 @@ func TestLostByMove(t *testing.T) {
 	})
 }
 
-// TestMovedBelowOwnLock has another host that moves the resource for which a process waits into a directory that this process has locked.
+// TestMovedBelowOwnLock has another host that moves the resource for which a process waits into a
+// directory that this process has locked.
 func TestMovedBelowOwnLock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		x, from, to := r.make("/from/x"), r.make("/from/"), r.make("/to/")
@@ -265,8 +268,8 @@ func TestMovedBelowOwnLock(t *testing.T) {
 	})
 }
 
-// TestRemoveInAnotherSession has a removal that waits for a recall while its own host loses the session. A process that gets the lock here
-// in the next session keeps it.
+// TestRemoveInAnotherSession has a removal that waits for a recall while its own host loses the
+// session. A process that gets the lock here in the next session keeps it.
 func TestRemoveInAnotherSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino, dir := r.make("/d/a"), r.make("/d/")
@@ -310,7 +313,8 @@ func TestPinnedRequestsQueue(t *testing.T) {
 	})
 }
 
-// TestSessionEndsElsewhere checks that a request of another host is granted when the holder's session ends, not before.
+// TestSessionEndsElsewhere checks that a request of another host is granted when the holder's
+// session ends, not before.
 func TestSessionEndsElsewhere(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})

@@ -17,7 +17,9 @@ type unsentReport struct {
 	report   *statepb.Reported
 	replaces uint64 // the report of the lock's former grant; 0: there is none
 	lock     *Lock
-	opener   uint32 // of a lock: the process that opened its descriptor, if it is not the one that requested the lock
+	// of a lock: the process that opened its descriptor, if it is not the one that requested the
+	// lock
+	opener uint32
 
 	wait    *waitReport
 	bounded bool         // the wait ends by itself after a time
@@ -72,13 +74,15 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 	return x
 }
 
-// hasMoved reports whether a wait has another place than was reported. It may have retreated to a directory and come back behind others.
+// hasMoved reports whether a wait has another place than was reported. It may have retreated to a
+// directory and come back behind others.
 func (rp *reporter) hasMoved(t *waitReport) bool {
 	first, rank := rp.table.Place(&t.lock.t)
 	return t.lock.t.WaitsAt() != t.at || first != t.first || rank != t.rank
 }
 
-// addProcesses completes reports with what is to be known of the processes. The caller does not hold the mutex.
+// addProcesses completes reports with what is to be known of the processes. The caller does not
+// hold the mutex.
 func (rp *reporter) addProcesses(list []unsentReport) {
 	look := rp.newProcessLookup()
 	for i := range list {
@@ -107,7 +111,8 @@ func (rp *reporter) addProcesses(list []unsentReport) {
 	rp.findDelayedLocks(list)
 	for i := range list {
 		r := list[i].report
-		r.Pid = cmp.Or(rp.cfg.Processes.Tgid(r.Pid), r.Pid) // reports name processes, not threads, as notices do
+		// reports name processes, not threads, as notices do
+		r.Pid = cmp.Or(rp.cfg.Processes.Tgid(r.Pid), r.Pid)
 	}
 }
 
@@ -131,7 +136,8 @@ func (rp *reporter) noteOwners(list []unsentReport) {
 // truncateComm bounds the name of a process.
 func truncateComm(comm string) []byte { return []byte(comm[:min(len(comm), maxCommLength)]) }
 
-// newProcessLookup returns a function that looks at each thread once. It returns no information about thread 0 and threads that have ended.
+// newProcessLookup returns a function that looks at each thread once. It returns no information
+// about thread 0 and threads that have ended.
 func (c *core) newProcessLookup() func(tid uint32) process.Info {
 	seen := make(map[uint32]process.Info)
 	return func(tid uint32) process.Info {

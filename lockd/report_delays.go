@@ -1,6 +1,6 @@
 // The locks that the report of a wait names: those that its process inherited, and those of the
-// parents that wait for the process to exit. A thousand waits can each delay the same thousand locks,
-// and every host would keep the product. So all waits of a host share a budget.
+// parents that wait for the process to exit. A thousand waits can each delay the same thousand
+// locks, and every host would keep the product. So all waits of a host share a budget.
 
 package lockd
 
@@ -22,14 +22,16 @@ const (
 	delayedLockBudget = 1 << 17
 )
 
-// delayedLocks are the reported locks whose release a wait delays, ordered by ID. Waits share the lists.
+// delayedLocks are the reported locks whose release a wait delays, ordered by ID. Waits share the
+// lists.
 type delayedLocks struct {
 	inherited []*statepb.ReportKey
 	ofParents []*statepb.ReportKey
 	parents   []uint32
 }
 
-// delayBudget counts the locks that reported waits name beyond fewDelayedLocks. It is guarded by core.mu.
+// delayBudget counts the locks that reported waits name beyond fewDelayedLocks. It is guarded by
+// core.mu.
 type delayBudget struct {
 	total  int
 	byUser map[uint32]int
@@ -41,8 +43,8 @@ type delayShare struct {
 	locks int32
 }
 
-// take returns some locks of a list, first those of the resource ino, and adds their cost to a share.
-// A user gets at most half of the budget that the other users leave.
+// take returns some locks of a list, first those of the resource ino, and adds their cost to a
+// share. A user gets at most half of the budget that the other users leave.
 func (b *delayBudget) take(share *delayShare, locks []*statepb.ReportKey, ino uint64) (keys []*statepb.ReportKey) {
 	left := max(0, delayedLockBudget-b.total-b.byUser[share.uid]) / 2
 	room := min(maxDelayedLocks, fewDelayedLocks+left)
@@ -76,8 +78,8 @@ func (b *delayBudget) giveBack(share *delayShare) {
 	share.locks = 0
 }
 
-// nameDelayedLocks puts into the report of a wait as many of its delayed locks as the budget allows.
-// The caller holds the mutex.
+// nameDelayedLocks puts into the report of a wait as many of its delayed locks as the budget
+// allows. The caller holds the mutex.
 func (rp *reporter) nameDelayedLocks(x *unsentReport) {
 	r, share := x.report, &x.wait.share
 	rp.delays.giveBack(share)
@@ -95,8 +97,8 @@ func (rp *reporter) nameDelayedLocks(x *unsentReport) {
 	})
 }
 
-// parentLockOn returns the first reported lock of a resource if one of the parents has requested it.
-// The list of a parent with very many locks may lack it. The caller holds the mutex.
+// parentLockOn returns the first reported lock of a resource if one of the parents has requested
+// it. The list of a parent with very many locks may lack it. The caller holds the mutex.
 func (rp *reporter) parentLockOn(ino uint64, parents []uint32) *statepb.ReportKey {
 	for t := range rp.table.HeldLocks(ino) {
 		if l := t.User.(*Lock); l.reportID != 0 && slices.Contains(parents, l.tgid) {
@@ -109,12 +111,13 @@ func (rp *reporter) parentLockOn(ino uint64, parents []uint32) *statepb.ReportKe
 
 func compareReportIDs(a, b *statepb.ReportKey) int { return cmp.Compare(a.Id, b.Id) }
 
-// findDelayedLocks adds the delayed locks to the unsent reports of waits. It looks at each process once. The
-// caller does not hold the mutex.
+// findDelayedLocks adds the delayed locks to the unsent reports of waits. It looks at each process
+// once. The caller does not hold the mutex.
 func (rp *reporter) findDelayedLocks(list []unsentReport) {
 	inherited := make(map[processLockQuery][]*statepb.ReportKey)
 	parentsOf := make(map[uint32][]uint32)
-	ofParents := make(map[uint32][]*statepb.ReportKey) // by the first parent, which determines the others
+	// by the first parent, which determines the others
+	ofParents := make(map[uint32][]*statepb.ReportKey)
 	for i := range list {
 		x, r := &list[i], list[i].report
 		if x.wait == nil || r.Pid == 0 {
@@ -127,7 +130,8 @@ func (rp *reporter) findDelayedLocks(list []unsentReport) {
 		}
 		x.delayed.inherited = getOrCompute(inherited, query, func() []*statepb.ReportKey { return rp.locksOfProcess(query, x.file) })
 		if x.bounded {
-			continue // the wait has a time limit, so it delays the locks of its parents only until then
+			// the wait has a time limit, so it delays the locks of its parents only until then
+			continue
 		}
 		if parents := getOrCompute(parentsOf, pid, func() []uint32 { return rp.cfg.Processes.WaitingParents(pid) }); len(parents) > 0 {
 			x.delayed.parents = parents
@@ -163,9 +167,10 @@ type processLockQuery struct {
 	except    uint32       // the process whose own requests are left out; 0: none
 }
 
-// locksOfProcess returns the reported locks that a process has. It looks at the files that the process has open, however many locks the
-// host has. If the process has many descriptors, it finds only the locks that the process may have
-// inherited, and those that the host knows to be its own. For requestFile see process.OwnerOf.
+// locksOfProcess returns the reported locks that a process has. It looks at the files that the
+// process has open, however many locks the host has. If the process has many descriptors, it finds
+// only the locks that the process may have inherited, and those that the host knows to be its own.
+// For requestFile see process.OwnerOf.
 func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) (keys []*statepb.ReportKey) {
 	type candidate struct {
 		key  *statepb.ReportKey

@@ -19,7 +19,8 @@ func (r *rig) namedLocks() map[uint32]int {
 	return named
 }
 
-// TestCrowdOfWaitsNamesBoundedLocks lets many threads of a child wait while its parent has many locks.
+// TestCrowdOfWaitsNamesBoundedLocks lets many threads of a child wait while its parent has many
+// locks.
 func TestCrowdOfWaitsNamesBoundedLocks(t *testing.T) {
 	const parent, holder, child, stranger, strangersParent = 1, 2, 3, 4, 5
 	const locks, threads, budget, few = 500, 400, 1 << 17, 16

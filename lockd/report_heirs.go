@@ -1,5 +1,5 @@
-// Locks whose process has ended while another one, usually its child, still has the descriptor. Listings must name the process that has the
-// lock, since that is the one to end.
+// Locks whose process has ended while another one, usually its child, still has the descriptor.
+// Listings must name the process that has the lock, since that is the one to end.
 
 package lockd
 
@@ -15,7 +15,8 @@ const heirInterval = 2 * time.Second
 // maxHeirs limits the search for heirs: each takes milliseconds. The next ones follow later.
 const maxHeirs = 16
 
-// reportHeirs finds the processes that have inherited reported locks, and has these locks reported again.
+// reportHeirs finds the processes that have inherited reported locks, and has these locks reported
+// again.
 func (rp *reporter) reportHeirs() {
 	locks := rp.locksOfEndedProcesses()
 	for l, x := range locks {

@@ -8,7 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestHeirIsNamed ends the process that requested a lock while its child has the descriptor. All hosts then name the child.
+// TestHeirIsNamed ends the process that requested a lock while its child has the descriptor. All
+// hosts then name the child.
 func TestHeirIsNamed(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})

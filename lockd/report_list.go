@@ -2,7 +2,8 @@
 
 package lockd
 
-// unreportedLocks is a list of the locks that are not reported yet, in the order of their grants. It is guarded by core.mu.
+// unreportedLocks is a list of the locks that are not reported yet, in the order of their grants.
+// It is guarded by core.mu.
 type unreportedLocks struct{ first, last *Lock }
 
 // add appends a lock, or moves it to the end.
@@ -54,7 +55,8 @@ func (u *unreportedLocks) takeOlder(first, before int64) (list []*Lock) {
 	return list
 }
 
-// waitReport is the report of a wait, and its place in a list. It is part of a waiter or of a rangeWait.
+// waitReport is the report of a wait, and its place in a list. It is part of a waiter or of a
+// rangeWait.
 type waitReport struct {
 	lock *Lock      // that waits; nil: wait is set
 	wait *rangeWait // for a byte range
@@ -62,8 +64,9 @@ type waitReport struct {
 	prev *waitReport
 	next *waitReport
 
-	since int64  // when the wait began
-	seq   uint64 // the last command that was queued then; the wait is not reported before its answer
+	since int64 // when the wait began
+	// the last command that was queued then; the wait is not reported before its answer
+	seq   uint64
 	id    uint64 // of the report; 0: not reported yet
 	share delayShare
 

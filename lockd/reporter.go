@@ -1,10 +1,11 @@
-// Reports: what a host tells the cluster of its processes' locks and waits, for listings and for the search for deadlocks.
+// Reports: what a host tells the cluster of its processes' locks and waits, for listings and for
+// the search for deadlocks.
 //
 //	granted ──► unreported ──┬─ released within 50 ms: there is no report
 //	                         └─ 50 ms ──► reported ── released ──► the report is withdrawn
 //
-// A lock that is released soon costs no more than its place in a list, which is linked through the locks, so that granting a cached lock
-// allocates nothing.
+// A lock that is released soon costs no more than its place in a list, which is linked through the
+// locks, so that granting a cached lock allocates nothing.
 
 package lockd
 
@@ -18,18 +19,24 @@ import (
 )
 
 const (
-	reportAfter         = 50 * time.Millisecond  // age at which a lock or wait is reported
-	reportTogetherAfter = 10 * time.Millisecond  // age at which a lock is reported together with an older one, to have fewer and larger entries
-	recheckTick         = 100 * time.Millisecond // how often reported waits are checked for another place in their queue
-	fewRechecks         = 1000                   // with more reported waits the pause is longer in proportion, so that the checks cost no more
+	reportAfter = 50 * time.Millisecond // age at which a lock or wait is reported
+	// age at which a lock is reported together with an older one, to have fewer and larger entries
+	reportTogetherAfter = 10 * time.Millisecond
+	// how often reported waits are checked for another place in their queue
+	recheckTick = 100 * time.Millisecond
+	// with more reported waits the pause is longer in proportion, so that the checks cost no more
+	fewRechecks = 1000
 )
 
 // Limits of one entry of reports, and of its parts.
 const (
 	maxLockReports = 256
 	maxWaitReports = 64
-	maxWithdrawals = 1024                  // no more are sent until these are applied, since a process with a hundred thousand locks may end
-	maxReportCost  = 256 * fewDelayedLocks // the same for new reports; a wait costs the locks that it may name
+	// no more are sent until these are applied, since a process with a hundred thousand locks may
+	// end
+	maxWithdrawals = 1024
+	// the same for new reports; a wait costs the locks that it may name
+	maxReportCost  = 256 * fewDelayedLocks
 	lockReportCost = fewDelayedLocks / 4
 	maxCommLength  = 64
 )
@@ -53,23 +60,28 @@ type reporter struct {
 	waits         waitReportList // not reported yet
 	reportedWaits waitReportList
 	waitsByID     map[uint64]*waitReport // of these
-	checkedAt     int64                  // when the last check of all reported waits for another place began
-	withdrawn     []*statepb.ReportKey   // reports that are over and not withdrawn yet
-	withdrawalSeq uint64                 // number of the last command that withdrew some
-	reportCost    int                    // of the locks and waits that were reported since the command reportSeq
-	reportSeq     uint64                 // none is reported until this command is applied, since renewals wait behind them
-	delays        delayBudget
-	lastID        uint64
-	urgent        bool // report everything at once, however new
-	sending       bool // sendDueReports is adding the processes to the reports in unsent
-	unsent        []unsentReport
+	// when the last check of all reported waits for another place began
+	checkedAt     int64
+	withdrawn     []*statepb.ReportKey // reports that are over and not withdrawn yet
+	withdrawalSeq uint64               // number of the last command that withdrew some
+	// of the locks and waits that were reported since the command reportSeq
+	reportCost int
+	// none is reported until this command is applied, since renewals wait behind them
+	reportSeq uint64
+	delays    delayBudget
+	lastID    uint64
+	urgent    bool // report everything at once, however new
+	sending   bool // sendDueReports is adding the processes to the reports in unsent
+	unsent    []unsentReport
 
 	// Reported locks.
 	byRequester locksByProcess // by the process that requested the lock
 	byOpener    locksByProcess // by the process that opened the descriptor, if it is another one
-	byOtherFile locksByFile    // by the open file, if its number is not the resource's: an alias, or the .lock of a directory
+	// by the open file, if its number is not the resource's: an alias, or the .lock of a directory
+	byOtherFile locksByFile
 
-	byReportID map[uint64]*Lock // those of crowded resources, see findHeld; entries may be out of date
+	// those of crowded resources, see findHeld; entries may be out of date
+	byReportID map[uint64]*Lock
 }
 
 // hasUnreported reports whether something is to be reported soon.
@@ -108,7 +120,8 @@ func (rp *reporter) endWait(t *waitReport) {
 	t.id = 0
 }
 
-// longestWait returns the age of the oldest wait, 0 if there is none. It looks at all waits, since those of a former run are not in order.
+// longestWait returns the age of the oldest wait, 0 if there is none. It looks at all waits, since
+// those of a former run are not in order.
 func (rp *reporter) longestWait(now int64) time.Duration {
 	oldest := now
 	for _, list := range []*waitReportList{&rp.reportedWaits, &rp.waits} {
@@ -127,7 +140,8 @@ func (rp *reporter) withdraw(ino, id uint64) {
 	}
 }
 
-// reset begins anew after the loss of a session, with which all its reports have ended. The locks are lost, but the waits continue.
+// reset begins anew after the loss of a session, with which all its reports have ended. The locks
+// are lost, but the waits continue.
 func (rp *reporter) reset() {
 	rp.withdrawn, rp.withdrawalSeq, rp.reportSeq = nil, 0, 0
 	clear(rp.waitsByID)
@@ -164,7 +178,8 @@ func (rp *reporter) run() {
 	}
 }
 
-// sendDueReports sends the reports that are due now, up to a limit, and reports whether there may be more.
+// sendDueReports sends the reports that are due now, up to a limit, and reports whether there may
+// be more.
 func (rp *reporter) sendDueReports() (more bool) {
 	rp.mu.Lock()
 	session := rp.session.id()
@@ -228,7 +243,8 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentRepo
 	}
 	for t := rp.waits.first; t != nil && n < maxWaitReports && t.since <= before; t = rp.waits.first {
 		if !rp.proposer.isAnswered(t.seq) && !rp.urgent {
-			break // the wait may be caused only by a slow log, which a report would slow down further
+			// the wait may be caused only by a slow log, which a report would slow down further
+			break
 		}
 		t.drop()
 		rp.reportedWaits.add(t)
@@ -279,7 +295,8 @@ func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []unsentRe
 	}
 }
 
-// find returns the lock or wait of this host that was reported under a key; both are nil if it is over.
+// find returns the lock or wait of this host that was reported under a key; both are nil if it is
+// over.
 func (rp *reporter) find(k state.ReportKey) (held *Lock, waits *waitReport) {
 	if t := rp.waitsByID[k.ID]; t != nil {
 		return nil, t
@@ -294,8 +311,8 @@ const (
 	crowdTime = 2 * time.Second
 )
 
-// findHeld returns the held lock of a resource that was reported under an ID, or nil. Searches come in
-// series, as when all locks of a file are revoked, so the first search builds an index for the
+// findHeld returns the held lock of a resource that was reported under an ID, or nil. Searches come
+// in series, as when all locks of a file are revoked, so the first search builds an index for the
 // following ones.
 func (rp *reporter) findHeld(ino, id uint64) *Lock {
 	if l := rp.byReportID[id]; l != nil && l.reportID == id && l.t.Ino == ino && l.t.Held() {

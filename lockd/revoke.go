@@ -17,9 +17,10 @@ import (
 // Revocation names a lock to take away, as a listing describes it.
 type Revocation struct {
 	HeldLock
-	PID        uint32 // the thread that requested it, or its process
-	Unseen     uint64 // number of the process if that is an unseen one
-	RangeOwner uint64 // owner of byte-range locks, all of which end; 0: a lock of the whole resource
+	PID    uint32 // the thread that requested it, or its process
+	Unseen uint64 // number of the process if that is an unseen one
+	// owner of byte-range locks, all of which end; 0: a lock of the whole resource
+	RangeOwner uint64
 	ReportID   uint64 // distinguishes the lock from equal locks of its process; 0: any of them
 	Reason     string // for the holder
 }
@@ -27,9 +28,10 @@ type Revocation struct {
 // revokeTimeout limits how long another host may take to answer.
 const revokeTimeout = 2 * time.Second
 
-// Revoke takes a lock from its holder, on whatever host. The holder gets a notice, its uncommitted writes are dropped, and a value that it
-// could write becomes invalid before the next request is served. Revoke returns ErrNotHeld if the process does not have the lock any more,
-// and ErrNoAnswer if its host does not answer. Then the lock ends with the session of that host.
+// Revoke takes a lock from its holder, on whatever host. The holder gets a notice, its uncommitted
+// writes are dropped, and a value that it could write becomes invalid before the next request is
+// served. Revoke returns ErrNotHeld if the process does not have the lock any more, and ErrNoAnswer
+// if its host does not answer. Then the lock ends with the session of that host.
 func (h *Host) Revoke(c *Call, l *LockInfo, reason string) error {
 	if l.IsOrphan() {
 		return h.revokeOrphanLock(c, l, reason)
@@ -62,8 +64,9 @@ func (h *Host) Revoke(c *Call, l *LockInfo, reason string) error {
 	return nil
 }
 
-// finishRevocation waits until the state has no record of a persistent lock whose host was asked to end it. If its process has closed the
-// lock before, or its host has failed since, it ends the orphan lock.
+// finishRevocation waits until the state has no record of a persistent lock whose host was asked to
+// end it. If its process has closed the lock before, or its host has failed since, it ends the
+// orphan lock.
 func (h *Host) finishRevocation(c *Call, l *LockInfo, reason string) error {
 	for start := time.Now(); time.Since(start) < leavingTime; time.Sleep(leavingPause) {
 		if _, err := h.Barrier(c); err != nil {
@@ -152,7 +155,8 @@ func (h *Host) revokeAndInvalidate(l *Lock, why string) {
 	h.revokeLock(l, why)
 }
 
-// holdUntilApplied proposes a command, and keeps a copy of a held lock in the table until that is applied. The caller holds the mutex.
+// holdUntilApplied proposes a command, and keeps a copy of a held lock in the table until that is
+// applied. The caller holds the mutex.
 func (h *Host) holdUntilApplied(l *Lock, cmd *statepb.Command) {
 	substitute := l.newSubstitute()
 	substitute.lost.Store(true)
@@ -174,7 +178,8 @@ func (h *Host) holdUntilApplied(l *Lock, cmd *statepb.Command) {
 	})
 }
 
-// OnRangesRevoked adds a function that is called when the byte-range locks of an owner are taken away. It must be called before Start.
+// OnRangesRevoked adds a function that is called when the byte-range locks of an owner are taken
+// away. It must be called before Start.
 func (h *Host) OnRangesRevoked(f func(ino, owner uint64)) {
 	h.onRangesRevoked = append(h.onRangesRevoked, f)
 }

@@ -26,7 +26,8 @@ func (r *rig) revoke(on *lockd.Host, ino uint64, want error) {
 	r.Fatalf("%s lists no holder", on.Name())
 }
 
-// TestRevoke takes locks away, on this and on another host. The next one is served, and finds the value invalid if the holder could write.
+// TestRevoke takes locks away, on this and on another host. The next one is served, and finds the
+// value invalid if the holder could write.
 func TestRevoke(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -93,8 +94,8 @@ func TestOtherHostRevokesTheListedOneOfLocksThatAreAlike(t *testing.T) {
 	})
 }
 
-// TestRevokedValueIsInvalidBeforeTheNextGrant checks that a process of the same host is not served before the value is marked invalid, and that the lock does not
-// count as held meanwhile.
+// TestRevokedValueIsInvalidBeforeTheNextGrant checks that a process of the same host is not served
+// before the value is marked invalid, and that the lock does not count as held meanwhile.
 func TestRevokedValueIsInvalidBeforeTheNextGrant(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -122,7 +123,8 @@ func TestRevokedValueIsInvalidBeforeTheNextGrant(t *testing.T) {
 	})
 }
 
-// TestRevokeOnSilentHost checks that a lock whose host does not answer is left to the end of its session.
+// TestRevokeOnSilentHost checks that a lock whose host does not answer is left to the end of its
+// session.
 func TestRevokeOnSilentHost(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.log.Lead()

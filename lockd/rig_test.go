@@ -34,7 +34,8 @@ type rig struct {
 	m     *lockdtest.Member
 }
 
-// bubble runs a test with one host, "host1", in fake time: a wait takes no real time, and the test waits for events.
+// bubble runs a test with one host, "host1", in fake time: a wait takes no real time, and the test
+// waits for events.
 func bubble(t *testing.T, f func(r *rig)) { bubbleWith(t, lockd.Config{}, f) }
 
 func bubbleWith(t *testing.T, cfg lockd.Config, f func(r *rig)) {
@@ -65,7 +66,8 @@ func (r *rig) start(cfg lockd.Config) (*lockd.Host, *lockdtest.Member) {
 	return h, m
 }
 
-// make makes a file, or a directory if the path ends in a slash, with its directories. It returns the inode.
+// make makes a file, or a directory if the path ends in a slash, with its directories. It returns
+// the inode.
 func (r *rig) make(path string) uint64 {
 	r.Helper()
 	ino := state.Root
@@ -214,7 +216,8 @@ func (r *recorder) kinds() string {
 	return strings.Join(words, " ")
 }
 
-// processes plays the processes of a machine: which threads exist, and which process inherited a descriptor.
+// processes plays the processes of a machine: which threads exist, and which process inherited a
+// descriptor.
 type processes struct {
 	mu     sync.Mutex
 	of     map[uint32]uint32   // thread → process; a thread that is not listed is its own process
@@ -300,7 +303,8 @@ func (o owner) Process() uint32 { return o.p.Tgid(o.tid) }
 func (o owner) Complete() bool  { return true }
 
 func (o owner) Files() iter.Seq[process.File] {
-	return func(yield func(process.File) bool) { yield(process.File{}) } // as all locks have it here
+	// as all locks have it here
+	return func(yield func(process.File) bool) { yield(process.File{}) }
 }
 
 // who returns a thread that has a descriptor, 0 if there is none.

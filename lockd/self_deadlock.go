@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// handleCycle handles a cycle that the table found in one queue. If the locks belong to several processes, the state finds it too as soon
-// as it is reported.
+// handleCycle handles a cycle that the table found in one queue. If the locks belong to several
+// processes, the state finds it too as soon as it is reported.
 func (d *deadlocks) handleCycle(l *Lock) {
 	if d.phase == closed {
 		return
@@ -26,8 +26,8 @@ func (d *deadlocks) handleCycle(l *Lock) {
 	}
 }
 
-// findSelfDeadlock returns the lock of the same process for which a request waits, nil if there is none. orders says which waits of the two
-// locks these are; 0: the lock does not wait.
+// findSelfDeadlock returns the lock of the same process for which a request waits, nil if there is
+// none. orders says which waits of the two locks these are; 0: the lock does not wait.
 func (d *deadlocks) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint64) {
 	if l.wait == nil {
 		return nil, orders
@@ -44,11 +44,11 @@ func (d *deadlocks) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint64) {
 	return own, orders
 }
 
-// watchSelfDeadlock looks at a request that waits for another descriptor of its own process until that is over. The request gets
-// ErrDeadlock once no thread of any process with the descriptor can release the lock, however long
-// that takes. It is no deadlock if one thread works under a lock for a long time while another
-// thread waits for it. If only heirs of the descriptor can release it, they get Config.DeadlockWait
-// for that.
+// watchSelfDeadlock looks at a request that waits for another descriptor of its own process until
+// that is over. The request gets ErrDeadlock once no thread of any process with the descriptor can
+// release the lock, however long that takes. It is no deadlock if one thread works under a lock for
+// a long time while another thread waits for it. If only heirs of the descriptor can release it,
+// they get Config.DeadlockWait for that.
 func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 	defer d.work.Done()
 	timer := time.NewTimer(0)

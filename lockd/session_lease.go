@@ -21,16 +21,19 @@ const (
 // reopenAfter is the time between two attempts to open a session.
 const reopenAfter = 200 * time.Millisecond
 
-// session is the session of this host: how long the host may act under it, when it is renewed, and the attempts to open a new one.
+// session is the session of this host: how long the host may act under it, when it is renewed, and
+// the attempts to open a new one.
 type session struct {
 	*core
 	proposer *proposer
 	notifier *notifier
 
-	formerWrites *table.WriteCounts // locks for writing that the former run of this daemon held at its end; nil: not known
-	run          uint64             // number of this run of the daemon, the high half of its nonces
+	// locks for writing that the former run of this daemon held at its end; nil: not known
+	formerWrites *table.WriteCounts
+	run          uint64 // number of this run of the daemon, the high half of its nonces
 
-	// The present session and the end of its lease, for readers without the mutex; 0: there is no session.
+	// The present session and the end of its lease, for readers without the mutex; 0: there is no
+	// session.
 	currentID atomic.Uint64
 	leaseEnd  atomic.Int64
 
@@ -45,17 +48,22 @@ type session struct {
 
 // lease says how long this host may act under its session. All times are of CLOCK_BOOTTIME.
 type lease struct {
-	session   uint64 // 0: there is no session
-	ttl       int64  // of the session, as the cluster counts it; after a take-over it may differ from Config.SessionTTL
-	start     int64  // when the last renewal that was applied here was sent
-	halfway   int64  // the lease is in jeopardy from then on
-	end       int64
-	nextCheck int64 // halfway or end, whichever comes next; before it a request need not check the lease
+	session uint64 // 0: there is no session
+	// of the session, as the cluster counts it; after a take-over it may differ from
+	// Config.SessionTTL
+	ttl     int64
+	start   int64 // when the last renewal that was applied here was sent
+	halfway int64 // the lease is in jeopardy from then on
+	end     int64
+	// halfway or end, whichever comes next; before it a request need not check the lease
+	nextCheck int64
 	jeopardy  bool
 
 	renewalSent int64 // when a renewal was last sent
 	due         int64 // when the next one is to be sent
-	dueNext     int64 // when the one after that is due, if other hosts set the rhythm; 0: an interval after the next is applied
+	// when the one after that is due, if other hosts set the rhythm; 0: an interval after the next
+	// is applied
+	dueNext int64
 }
 
 // id returns the present session, 0 if there is none.
@@ -91,7 +99,8 @@ func (l *lease) setNextCheck(now int64) {
 	}
 }
 
-// takeRenewal returns the session if it is to be renewed now, else 0. It is not renewed while a part of the daemon does not answer.
+// takeRenewal returns the session if it is to be renewed now, else 0. It is not renewed while a
+// part of the daemon does not answer.
 func (s *session) takeRenewal(now int64, alive bool) uint64 {
 	l := &s.lease
 	if l.session == 0 || !alive || now < l.due {
@@ -124,8 +133,9 @@ func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 	return false
 }
 
-// alignWithBatch is alignWithRenewals for a batch in the entry with an index. Only the oldest session with this host's time to live sets the
-// rhythm. Otherwise two groups of hosts could follow each other for ever, and the leader would hold back the renewals of both.
+// alignWithBatch is alignWithRenewals for a batch in the entry with an index. Only the oldest
+// session with this host's time to live sets the rhythm. Otherwise two groups of hosts could follow
+// each other for ever, and the leader would hold back the renewals of both.
 func (s *session) alignWithBatch(now int64, index uint64, view *state.View) (renewNow bool) {
 	l := &s.lease
 	own, lives := view.Session(l.session)
@@ -167,7 +177,8 @@ func (h *Host) SessionTTL() time.Duration {
 	return h.cfg.SessionTTL
 }
 
-// CheckLease returns nil while the host may answer reads without a lock from its own state, and ErrNoQuorum once its lease has ended.
+// CheckLease returns nil while the host may answer reads without a lock from its own state, and
+// ErrNoQuorum once its lease has ended.
 func (h *Host) CheckLease() error {
 	if h.cfg.Now() >= h.session.leaseEnd.Load() {
 		return ErrNoQuorum
@@ -175,15 +186,18 @@ func (h *Host) CheckLease() error {
 	return nil
 }
 
-// CheckSession returns nil while this is the host's present session and its lease lasts, else ErrLost. It reads the clock itself.
+// CheckSession returns nil while this is the host's present session and its lease lasts, else
+// ErrLost. It reads the clock itself.
 func (h *Host) CheckSession(session uint64) error {
-	if h.CheckLease() != nil || h.Session() != session { // in this order: a session does not come back
+	// in this order: a session does not come back
+	if h.CheckLease() != nil || h.Session() != session {
 		return ErrLost
 	}
 	return nil
 }
 
-// LeaseLeft returns how long the host may still act on its state, and so how long kernel caches may last.
+// LeaseLeft returns how long the host may still act on its state, and so how long kernel caches may
+// last.
 func (h *Host) LeaseLeft() time.Duration {
 	return max(0, time.Duration(h.session.leaseEnd.Load()-h.cfg.Now()))
 }

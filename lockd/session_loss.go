@@ -19,8 +19,8 @@ func (h *Host) advanceTime(now int64) {
 	h.session.lease.setNextCheck(now)
 }
 
-// updateTime tells the table the time and returns it. A method that grants locks calls it first, so that it grants nothing under a lease
-// that ended while this process was stopped.
+// updateTime tells the table the time and returns it. A method that grants locks calls it first, so
+// that it grants nothing under a lease that ended while this process was stopped.
 func (h *Host) updateTime() int64 {
 	now := h.cfg.Now()
 	if now >= h.session.lease.nextCheck {
@@ -30,7 +30,8 @@ func (h *Host) updateTime() int64 {
 	return now
 }
 
-// lockAndUpdateTime locks the mutex for a method that only reads, and notices the end of the lease before.
+// lockAndUpdateTime locks the mutex for a method that only reads, and notices the end of the lease
+// before.
 func (h *Host) lockAndUpdateTime() {
 	h.mu.Lock()
 	h.updateTime()
@@ -49,8 +50,8 @@ func (h *Host) extendLease(stamp int64) {
 	h.table.RenewLease(h.session.lease.halfway, h.session.lease.end)
 }
 
-// loseSession ends the session on this host: it takes all locks and begins to open a new session. Commands that were proposed in the old
-// session may still be applied, until the state ends it.
+// loseSession ends the session on this host: it takes all locks and begins to open a new session.
+// Commands that were proposed in the old session may still be applied, until the state ends it.
 func (h *Host) loseSession(why string) {
 	s := &h.session
 	old := s.id()
@@ -78,7 +79,8 @@ func (h *Host) loseSession(why string) {
 	}
 }
 
-// sessionEnded handles the end of a session of this host in the state. Commands of that session that are not answered yet never will be.
+// sessionEnded handles the end of a session of this host in the state. Commands of that session
+// that are not answered yet never will be.
 func (h *Host) sessionEnded(c *state.Change) {
 	s := &h.session
 	if c.Session == s.id() && s.leaving {

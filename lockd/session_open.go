@@ -17,13 +17,16 @@ type openAttempt struct {
 	sent          int64  // when it was last sent
 	formerSession uint64 // the former session, to be ended before; 0: none
 
-	awaitsHolders bool // holders of the former session are being ended: until they are dead it may only expire
+	// holders of the former session are being ended: until they are dead it may only expire
+	awaitsHolders bool
 
-	staleNonces map[uint64]bool // nonces of ended attempts: a session that one of them opens later is ended
-	attempts    uint64          // attempts that were given up
+	// nonces of ended attempts: a session that one of them opens later is ended
+	staleNonces map[uint64]bool
+	attempts    uint64 // attempts that were given up
 }
 
-// maxStale bounds the nonces that are remembered. A session that was opened by a forgotten one expires.
+// maxStale bounds the nonces that are remembered. A session that was opened by a forgotten one
+// expires.
 const maxStale = 256
 
 // open proposes to open a session. The ticker calls it until there is one. A lease counts from the
@@ -54,7 +57,8 @@ func (s *session) open() {
 	})
 }
 
-// retireNonce remembers the nonce of an ended attempt: its command may have been proposed more than once, and may open another session later.
+// retireNonce remembers the nonce of an ended attempt: its command may have been proposed more than
+// once, and may open another session later.
 func (o *openAttempt) retireNonce() {
 	if o.staleNonces == nil || len(o.staleNonces) >= maxStale {
 		o.staleNonces = make(map[uint64]bool)
@@ -72,7 +76,8 @@ func (s *session) giveUpAttempt() {
 	}
 }
 
-// newNonce returns a number for one attempt to open a session. Its high half names the run of the daemon, see isSameRun.
+// newNonce returns a number for one attempt to open a session. Its high half names the run of the
+// daemon, see isSameRun.
 func (s *session) newNonce() uint64 { return s.run | uint64(rand.Uint32()) }
 
 // isSameRun reports whether two nonces are of one run of a daemon.
@@ -86,8 +91,9 @@ func (s *session) proposeEnd(id uint64, reason statepb.EndReason) {
 	})
 }
 
-// endFormerSessions ends the sessions of former runs of this daemon, if no process can still work under them. The others expire.
-// The writers of a fenced holder need not use the mount, so they may live until the end of the lease.
+// endFormerSessions ends the sessions of former runs of this daemon, if no process can still work
+// under them. The others expire. The writers of a fenced holder need not use the mount, so they may
+// live until the end of the lease.
 func (s *session) endFormerSessions() {
 	v := s.View()
 	for former := range v.Sessions() {

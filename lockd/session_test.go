@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestRenewalsKeepStep checks that hosts that started at different times come to renew at the same time, so that the leader has one entry
-// for all.
+// TestRenewalsKeepStep checks that hosts that started at different times come to renew at the same
+// time, so that the leader has one entry for all.
 func TestRenewalsKeepStep(t *testing.T) {
 	bubble(t, func(r *rig) {
 		members := []*lockdtest.Member{r.m}
@@ -61,7 +61,8 @@ func (l *slowListener) Notice(lockd.Notice) {
 	l.heard.Add(1)
 }
 
-// TestManyNotices checks that the session is renewed while very many notices of jeopardy are delivered.
+// TestManyNotices checks that the session is renewed while very many notices of jeopardy are
+// delivered.
 func TestManyNotices(t *testing.T) {
 	bubble(t, func(r *rig) {
 		const locks = 100
@@ -115,7 +116,8 @@ func TestLease(t *testing.T) {
 		if err := r.h.CheckLock(l); err != nil {
 			t.Errorf("half-way: %v", err)
 		}
-		warm := r.request(3, lockd.Request{Ino: cold, Mode: queue.PR}).mustWait() // cached, but nothing is granted
+		// cached, but nothing is granted
+		warm := r.request(3, lockd.Request{Ino: cold, Mode: queue.PR}).mustWait()
 		r.m.SetDeaf(false)
 		warm.mustEnd(nil)
 		if got := rec.kinds(); got != "safe" {
@@ -156,8 +158,8 @@ func TestLease(t *testing.T) {
 	})
 }
 
-// TestStoppedClock stops the process for longer than its lease. The first operation afterwards does not use the old state, even if no
-// goroutine has looked at the clock yet.
+// TestStoppedClock stops the process for longer than its lease. The first operation afterwards does
+// not use the old state, even if no goroutine has looked at the clock yet.
 func TestStoppedClock(t *testing.T) {
 	for _, test := range []struct {
 		name string
@@ -202,7 +204,8 @@ func TestStoppedClock(t *testing.T) {
 	}
 }
 
-// TestStoppedRelease checks that a release after the lease's end does not grant the lock to a local process.
+// TestStoppedRelease checks that a release after the lease's end does not grant the lock to a local
+// process.
 func TestStoppedRelease(t *testing.T) {
 	var ahead atomic.Int64
 	synctest.Test(t, func(t *testing.T) {
@@ -264,7 +267,8 @@ func TestProbe(t *testing.T) {
 	})
 }
 
-// TestOnLost checks that the OnLost functions are called once for each loss, and that a waiting conversion is lost with its lock.
+// TestOnLost checks that the OnLost functions are called once for each loss, and that a waiting
+// conversion is lost with its lock.
 func TestOnLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
@@ -332,7 +336,8 @@ func TestFormerSessions(t *testing.T) {
 	}
 }
 
-// TestSessionTTL checks that the cluster knows the session's time to live, which is never shorter than the host's lease.
+// TestSessionTTL checks that the cluster knows the session's time to live, which is never shorter
+// than the host's lease.
 func TestSessionTTL(t *testing.T) {
 	for _, test := range []struct{ asked, session, lease time.Duration }{
 		{0, 10 * time.Second, 9750 * time.Millisecond},
@@ -363,7 +368,8 @@ func TestSessionTTL(t *testing.T) {
 	}
 }
 
-// TestLateOpen has a session that takes long to open. A session that was opened by an abandoned attempt is ended.
+// TestLateOpen has a session that takes long to open. A session that was opened by an abandoned
+// attempt is ended.
 func TestLateOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
@@ -417,7 +423,8 @@ func TestNoRoomForSession(t *testing.T) {
 	})
 }
 
-// TestSessionOpenedTwice has an opening that was proposed twice and is applied again after its session has ended. No session is left of it.
+// TestSessionOpenedTwice has an opening that was proposed twice and is applied again after its
+// session has ended. No session is left of it.
 func TestSessionOpenedTwice(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, _ := r.h.View().Session(r.h.Session())
@@ -440,8 +447,9 @@ func TestSessionOpenedTwice(t *testing.T) {
 	})
 }
 
-// TestLostSessionOpenedTwice has an opening that is applied again after the session was lost here and before it has ended. The session then
-// still ends as a lost one does: the values that were locked for writing in it are invalid.
+// TestLostSessionOpenedTwice has an opening that is applied again after the session was lost here
+// and before it has ended. The session then still ends as a lost one does: the values that were
+// locked for writing in it are invalid.
 func TestLostSessionOpenedTwice(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, _ := r.h.View().Session(r.h.Session())
@@ -498,7 +506,8 @@ func TestStartErrors(t *testing.T) {
 	})
 }
 
-// TestDrain checks that a draining host refuses new requests, gives holders time, and then takes the remaining locks.
+// TestDrain checks that a draining host refuses new requests, gives holders time, and then takes
+// the remaining locks.
 func TestDrain(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")
@@ -551,13 +560,15 @@ func TestDrainIdle(t *testing.T) {
 	})
 }
 
-// TestDrainGrants checks that a request that is granted because another wait ended is not refused afterwards.
+// TestDrainGrants checks that a request that is granted because another wait ended is not refused
+// afterwards.
 func TestDrainGrants(t *testing.T) {
 	bubble(t, func(r *rig) {
 		d, a, b := r.make("/d/"), r.make("/d/a"), r.make("/d/b")
 		own, other := r.lock(a, queue.PR, 1), r.lock(b, queue.PR, 2)
 		below := r.request(1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
-		above := r.request(3, lockd.Request{Ino: d, Mode: queue.PR}).mustWait() // for the intent of the one below
+		// for the intent of the one below
+		above := r.request(3, lockd.Request{Ino: d, Mode: queue.PR}).mustWait()
 		done := make(chan struct{})
 		go func() { r.h.Drain(r.ctx(10 * time.Second)); close(done) }()
 		below.mustEnd(lockd.ErrDraining)

@@ -27,7 +27,8 @@ type Status struct {
 // States are the possible results of State.
 var States = []string{"safe", "jeopardy", "lost", "draining"}
 
-// State returns one word for the host: safe, jeopardy (half of its lease is over), lost (it has no session) or draining.
+// State returns one word for the host: safe, jeopardy (half of its lease is over), lost (it has no
+// session) or draining.
 func (s Status) State() string {
 	switch {
 	case s.Draining:
@@ -77,7 +78,8 @@ func (h *Host) Status() Status {
 	return s
 }
 
-// LongestWait returns how long the oldest waiting request of this host has waited, for a lock or a byte range. It returns 0 if none waits.
+// LongestWait returns how long the oldest waiting request of this host has waited, for a lock or a
+// byte range. It returns 0 if none waits.
 func (h *Host) LongestWait() time.Duration {
 	h.mu.Lock()
 	defer h.unlock()
@@ -92,7 +94,8 @@ func (h *Host) ReleaseCachedLocks() {
 	h.unlock()
 }
 
-// SetLeader sets the host that leads the cluster, for status and notices; empty: none. Package cluster calls it.
+// SetLeader sets the host that leads the cluster, for status and notices; empty: none. Package
+// cluster calls it.
 func (h *Host) SetLeader(name string) {
 	h.mu.Lock()
 	if h.leader != name {
@@ -103,5 +106,6 @@ func (h *Host) SetLeader(name string) {
 	h.unlock()
 }
 
-// HasLostLeader reports whether this host has known a leader, and knows none at present. It takes no lock.
+// HasLostLeader reports whether this host has known a leader, and knows none at present. It takes
+// no lock.
 func (h *Host) HasLostLeader() bool { return h.hasLostLeader.Load() }

@@ -9,7 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestLongestWait follows the age of the oldest wait, for locks and byte ranges, also after another run has taken them over in another order.
+// TestLongestWait follows the age of the oldest wait, for locks and byte ranges, also after another
+// run has taken them over in another order.
 func TestLongestWait(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")

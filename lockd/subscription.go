@@ -13,15 +13,18 @@ import (
 
 // Filter chooses the notices of a subscription.
 type Filter struct {
-	// Ino, if not 0, chooses the notices of a resource, and of everything below it if it is a directory.
+	// Ino, if not 0, chooses the notices of a resource, and of everything below it if it is a
+	// directory.
 	Ino uint64
 	// Path, if not empty, chooses the notices of a path and of everything below it.
 	Path string
-	// IsVisible, if not nil, reports whether the reader may see a node below all these directories. There are none if the node has no name.
-	// A name that moves out of sight or into it appears as removed or created. IsVisible is called under the subscription's mutex, must be
-	// quick and must not call the Host.
+	// IsVisible, if not nil, reports whether the reader may see a node below all these directories.
+	// There are none if the node has no name. A name that moves out of sight or into it appears as
+	// removed or created. IsVisible is called under the subscription's mutex, must be quick and
+	// must not call the Host.
 	IsVisible func(dirs []*state.Node) bool
-	// Wake, if not nil, is called when the first notice arrives after Next returned none. It must be quick and not block.
+	// Wake, if not nil, is called when the first notice arrives after Next returned none. It must
+	// be quick and not block.
 	Wake func()
 	// Limit is how many notices are kept for a slow reader; 0: Limits.Notices of the host.
 	Limit int
@@ -33,7 +36,8 @@ type Filter struct {
 // client memory. The caller of Subscribe charges the user for them.
 const UnchargedNotices = 48 << 10
 
-// Subscription is a stream of notices. A slow reader loses the oldest ones and then gets a notice with their number.
+// Subscription is a stream of notices. A slow reader loses the oldest ones and then gets a notice
+// with their number.
 type Subscription struct {
 	host   *Host
 	filter Filter
@@ -81,7 +85,8 @@ func (s *Subscription) Close() {
 	}
 }
 
-// Next takes the oldest notice; ok is false if there is none. After a loss it first returns a NoticeOverflow.
+// Next takes the oldest notice; ok is false if there is none. After a loss it first returns a
+// NoticeOverflow.
 func (s *Subscription) Next() (n Notice, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -51,8 +51,8 @@ func (x *subscriptionIndex) remove(s *Subscription) {
 	x.count.Add(-1)
 }
 
-// find returns the subscriptions of the resource of a notice, of the directories above it, and of the
-// whole tree.
+// find returns the subscriptions of the resource of a notice, of the directories above it, and of
+// the whole tree.
 func (x *subscriptionIndex) find(n *Notice) (found []*Subscription) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -72,8 +72,8 @@ func (x *subscriptionIndex) find(n *Notice) (found []*Subscription) {
 	return found
 }
 
-// resources returns the resources of all subscriptions, in order. If they are too many it returns the
-// root, which stands for all.
+// resources returns the resources of all subscriptions, in order. If they are too many it returns
+// the root, which stands for all.
 func (x *subscriptionIndex) resources() []uint64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()

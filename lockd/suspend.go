@@ -43,9 +43,10 @@ func (h *Host) setPaused(paused bool) {
 	h.table.SetPaused(paused)
 }
 
-// Suspend stops the host: it grants, proposes and applies nothing until Resume. First it waits until no caller waits for an answer of the
-// log. Until Resume or Abandon only the methods for a handover may be called, and those that take no mutex; all others block. After an error
-// the host goes on, and the error says what it waited for.
+// Suspend stops the host: it grants, proposes and applies nothing until Resume. First it waits
+// until no caller waits for an answer of the log. Until Resume or Abandon only the methods for a
+// handover may be called, and those that take no mutex; all others block. After an error the host
+// goes on, and the error says what it waited for.
 func (h *Host) Suspend(ctx context.Context) error {
 	progress := make(chan struct{}, 1)
 	h.suspender.Store(&progress)
@@ -76,7 +77,8 @@ func (h *Host) Suspend(ctx context.Context) error {
 
 const holderObstacle = "the former holder of a lock is being ended"
 
-// suspendObstacle returns what must end before the host can be suspended, or "". The caller holds the mutex.
+// suspendObstacle returns what must end before the host can be suspended, or "". The caller holds
+// the mutex.
 func (h *Host) suspendObstacle() (obstacle string, err error) {
 	p := &h.proposer
 	switch {
@@ -106,7 +108,8 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 			return "a request waits for the cluster", nil
 		}
 	}
-	for t := range h.table.AllLocks() { // interrupted requests are not handed over, so they lose their places
+	// interrupted requests are not handed over, so they lose their places
+	for t := range h.table.AllLocks() {
 		l := t.User.(*Lock)
 		if g := l.unclaimedGrant(); g != nil {
 			h.endInterrupted(l, g)
@@ -127,7 +130,8 @@ func (h *Host) Resume() {
 	h.applying.Unlock()
 }
 
-// Abandon ends a suspended host for good: another run continues its session. It proposes nothing any more, and every method fails.
+// Abandon ends a suspended host for good: another run continues its session. It proposes nothing
+// any more, and every method fails.
 func (h *Host) Abandon() {
 	h.closing.Do(func() {
 		h.phase = closed

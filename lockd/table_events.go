@@ -62,7 +62,8 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	}
 }
 
-// setJeopardy notes and reports that half of the lease has passed without a renewal, or that the session is renewed again.
+// setJeopardy notes and reports that half of the lease has passed without a renewal, or that the
+// session is renewed again.
 func (h *Host) setJeopardy(on bool) {
 	h.session.lease.jeopardy = on
 	kind := NoticeSafe

@@ -28,8 +28,9 @@ type asyncImport struct {
 	request *AsyncHandover
 }
 
-// TakeOver continues the session of the run before, in place of Start. v is the state in which that run was suspended. Until StartProposing
-// the host only grants what it has, and its commands wait. Config.TakesOver must be set.
+// TakeOver continues the session of the run before, in place of Start. v is the state in which that
+// run was suspended. Until StartProposing the host only grants what it has, and its commands wait.
+// Config.TakesOver must be set.
 func (h *Host) TakeOver(v *state.View, x Handover) error {
 	list, cmds, err := x.unansweredCommands()
 	if err != nil {
@@ -79,8 +80,8 @@ func (h *Host) TakeOver(v *state.View, x Handover) error {
 	return nil
 }
 
-// ImportLock takes over the lock of an open descriptor. Its exported fields and inode must be set. It is called before any request for the
-// descriptor.
+// ImportLock takes over the lock of an open descriptor. Its exported fields and inode must be set.
+// It is called before any request for the descriptor.
 func (h *Host) ImportLock(l *Lock, ino uint64, x LockHandover) {
 	h.mu.Lock()
 	defer h.unlock()
@@ -111,8 +112,8 @@ func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 	}
 }
 
-// FinishImport follows the last ImportLock: it makes the asynchronous requests again, the oldest first. Before, the locks that they wait for
-// may be missing in the table.
+// FinishImport follows the last ImportLock: it makes the asynchronous requests again, the oldest
+// first. Before, the locks that they wait for may be missing in the table.
 func (h *Host) FinishImport() {
 	h.mu.Lock()
 	defer h.unlock()
@@ -176,8 +177,8 @@ func (h *Host) ImportSubscription(f Filter, x SubscriptionHandover) *Subscriptio
 	return s
 }
 
-// takeFormerWait returns the wait of a thread in the run before, nil if it is not known. want is the byte range that it waits for, nil for a
-// lock.
+// takeFormerWait returns the wait of a thread in the run before, nil if it is not known. want is
+// the byte range that it waits for, nil for a lock.
 func (h *Host) takeFormerWait(thread uint32, ino uint64, want *Range) *FormerWait {
 	if h.takingOver == nil {
 		return nil
@@ -230,8 +231,8 @@ func (h *Host) resumeWait(l *Lock, r *Request) {
 	}
 }
 
-// FinishTakeOver is called when every request that waited in the run before was made again. The host then proposes what the waiting requests
-// need, and withdraws what none of them needs.
+// FinishTakeOver is called when every request that waited in the run before was made again. The
+// host then proposes what the waiting requests need, and withdraws what none of them needs.
 func (h *Host) FinishTakeOver() {
 	h.mu.Lock()
 	defer h.unlock()
@@ -289,9 +290,9 @@ func (rp *reporter) resumeReport(t *waitReport, w *FormerWait) {
 	rp.waitsByID[t.id] = t
 }
 
-// withdrawUnclaimed withdraws the reports of this session that belong to no lock and no wait of this
-// run. Otherwise a lock or wait that the run before has not handed over would stay in the listings
-// for ever.
+// withdrawUnclaimed withdraws the reports of this session that belong to no lock and no wait of
+// this run. Otherwise a lock or wait that the run before has not handed over would stay in the
+// listings for ever.
 func (rp *reporter) withdrawUnclaimed(v *state.View) {
 	known := make(map[uint64]bool)
 	for t := range rp.table.AllLocks() {

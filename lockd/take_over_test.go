@@ -64,7 +64,8 @@ func (r *rig) takeOverWithGuard(ttl time.Duration, guard lockd.Guard, locks []*l
 	synctest.Wait()
 }
 
-// TestTakeOverAsync has asynchronous requests that are taken over before the lock that they wait for. They still wait for it, in their order.
+// TestTakeOverAsync has asynchronous requests that are taken over before the lock that they wait
+// for. They still wait for it, in their order.
 func TestTakeOverAsync(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -92,7 +93,8 @@ func TestTakeOverAsync(t *testing.T) {
 	})
 }
 
-// TestTakeOver hands a session over while its locks are held, awaited here and on another host, and wanted by both.
+// TestTakeOver hands a session over while its locks are held, awaited here and on another host, and
+// wanted by both.
 func TestTakeOver(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b, dir := r.make("/a"), r.make("/b"), r.make("/d/")
@@ -184,7 +186,8 @@ func TestTakeOverOfRanges(t *testing.T) {
 	})
 }
 
-// TestSuspendedHostResumes resumes a host that was suspended, and refuses to suspend one that waits for the cluster.
+// TestSuspendedHostResumes resumes a host that was suspended, and refuses to suspend one that waits
+// for the cluster.
 func TestSuspendedHostResumes(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

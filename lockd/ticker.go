@@ -11,8 +11,9 @@ import (
 
 // The periods of the ticker.
 const (
-	fastTick    = 25 * time.Millisecond // while something counts in milliseconds, such as a cohort or a try
-	fastTickFor = 2 * time.Second       // after each event that begins such a time
+	// while something counts in milliseconds, such as a cohort or a try
+	fastTick    = 25 * time.Millisecond
+	fastTickFor = 2 * time.Second // after each event that begins such a time
 	maxTick     = 2 * time.Second
 )
 
@@ -36,7 +37,8 @@ func (t *ticker) tickFast() {
 	t.fastUntil = now + int64(fastTickFor)
 }
 
-// runTicker is the goroutine that tells the table the time, renews the session and opens a new one after a loss.
+// runTicker is the goroutine that tells the table the time, renews the session and opens a new one
+// after a loss.
 func (h *Host) runTicker() {
 	defer h.work.Done()
 	timer := time.NewTimer(0)
@@ -94,14 +96,16 @@ func (h *Host) tickPeriod(now int64) time.Duration {
 	return max(period, time.Millisecond)
 }
 
-// probes are functions that say whether their part of the daemon answers. They are called before each renewal.
+// probes are functions that say whether their part of the daemon answers. They are called before
+// each renewal.
 type probes struct {
 	mu   sync.Mutex
 	list []*func() bool
 }
 
-// AddProbe adds a function that reports whether its part of the daemon (a FUSE loop) has made progress since the last call. It is called at
-// every tick and must return at once. While any probe returns false the session is not renewed. The returned function removes the probe.
+// AddProbe adds a function that reports whether its part of the daemon (a FUSE loop) has made
+// progress since the last call. It is called at every tick and must return at once. While any probe
+// returns false the session is not renewed. The returned function removes the probe.
 func (h *Host) AddProbe(alive func() bool) (remove func()) {
 	p := &h.ticker.probes
 	p.mu.Lock()
@@ -126,8 +130,8 @@ func (p *probes) allAnswer() bool {
 	return alive
 }
 
-// SilentFor returns how long a part of the daemon, a FUSE loop or the ticker itself, has not answered. It takes no lock, so it works
-// whatever hangs. It returns 0 before Start.
+// SilentFor returns how long a part of the daemon, a FUSE loop or the ticker itself, has not
+// answered. It takes no lock, so it works whatever hangs. It returns 0 before Start.
 func (h *Host) SilentFor() time.Duration {
 	answered := h.ticker.answeredAt.Load()
 	if answered == 0 {

@@ -1,5 +1,6 @@
-// Processes that this host cannot see. If the PID namespace of a process is not contained in that of this daemon, the kernel gives 0 as its
-// ID, and nothing can be looked up for it. Its locks work as all others.
+// Processes that this host cannot see. If the PID namespace of a process is not contained in that
+// of this daemon, the kernel gives 0 as its ID, and nothing can be looked up for it. Its locks work
+// as all others.
 //
 // The host cannot tell whether two such locks belong to one process. So no lock counts as the
 // requester's own, and each has a number by which listings tell it from the others. But a deadlock
@@ -18,13 +19,14 @@ import (
 
 // unseenCounts counts what a host knows of unseen processes.
 type unseenCounts struct {
-	requests   uint64 // for locks
-	ended      uint64 // waits that were ended
-	lastNumber uint64 // that was given to an unseen process, also in earlier runs of the daemon with the same session
+	requests uint64 // for locks
+	ended    uint64 // waits that were ended
+	// that was given to an unseen process, also in earlier runs of the daemon with the same session
+	lastNumber uint64
 }
 
-// noteUnseen counts a request of an unseen process, and logs the first one. The lock gets a number, which it keeps until its release. The
-// caller holds the mutex.
+// noteUnseen counts a request of an unseen process, and logs the first one. The lock gets a number,
+// which it keeps until its release. The caller holds the mutex.
 func (d *deadlocks) noteUnseen(l *Lock) {
 	if x := l.ensureRare(); x.unseen == 0 {
 		d.unseen.lastNumber++
@@ -60,8 +62,8 @@ type blockingGrant struct {
 // maxBlockingGrants bounds how many grants are remembered for a wait.
 const maxBlockingGrants = 16
 
-// limitUnseenWait ends the wait of an unseen process once the same grant to an unseen process has blocked it for Config.UnseenWait. The caller
-// holds the mutex.
+// limitUnseenWait ends the wait of an unseen process once the same grant to an unseen process has
+// blocked it for Config.UnseenWait. The caller holds the mutex.
 func (d *deadlocks) limitUnseenWait(l *Lock, flags queue.Flags) {
 	if d.cfg.UnseenWait > 0 && l.t.PID == 0 && l.wait != nil && !l.wait.bounded && flags&queue.NoDlckWt == 0 {
 		d.watchUnseenWait(l, l.wait, d.grantsBlockingUnseen(l), d.unseen.ended)

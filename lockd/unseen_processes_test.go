@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestUnseenWaitEnds checks that a process of another PID namespace that waits for such a process, perhaps for itself, gets EDEADLK after
-// the configured time.
+// TestUnseenWaitEnds checks that a process of another PID namespace that waits for such a process,
+// perhaps for itself, gets EDEADLK after the configured time.
 func TestUnseenWaitEnds(t *testing.T) {
 	bubbleWith(t, lockd.Config{UnseenWait: 10 * time.Second}, func(r *rig) {
 		ino := r.make("/a")
@@ -27,7 +27,8 @@ func TestUnseenWaitEnds(t *testing.T) {
 	})
 }
 
-// TestUnseenCrossedLocks checks that one of two such processes that wait for each other gets its lock.
+// TestUnseenCrossedLocks checks that one of two such processes that wait for each other gets its
+// lock.
 func TestUnseenCrossedLocks(t *testing.T) {
 	bubbleWith(t, lockd.Config{UnseenWait: 10 * time.Second}, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")
@@ -45,7 +46,8 @@ func TestUnseenCrossedLocks(t *testing.T) {
 	})
 }
 
-// TestUnseenWaitsWithoutDeadlockContinue checks waits that no such process can cause, and waits that make progress.
+// TestUnseenWaitsWithoutDeadlockContinue checks waits that no such process can cause, and waits
+// that make progress.
 func TestUnseenWaitsWithoutDeadlockContinue(t *testing.T) {
 	const wait = 10 * time.Second
 	for _, test := range []struct {

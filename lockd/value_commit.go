@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// CheckSpace returns an error if a node cannot get a value of this size now. So a write can be refused that would otherwise fail at its
-// commit, where many programs do not check.
+// CheckSpace returns an error if a node cannot get a value of this size now. So a write can be
+// refused that would otherwise fail at its commit, where many programs do not check.
 func (h *Host) CheckSpace(n *state.Node, size int) error {
 	if h.cfg.Log.Room() != nil {
 		return ErrNoSpace
@@ -31,8 +31,9 @@ func (h *Host) Commit(c *Call, l *Lock, commit *statepb.Commit) (generation uint
 	return res.Generation, err
 }
 
-// Update stores the values of several files, all or none. l is a lock of their directory in EX. The errors are those of Commit. After
-// ErrNoQuorum the values may still be stored, but not under any later lock of these files.
+// Update stores the values of several files, all or none. l is a lock of their directory in EX. The
+// errors are those of Commit. After ErrNoQuorum the values may still be stored, but not under any
+// later lock of these files.
 func (h *Host) Update(c *Call, l *Lock, op *statepb.Update) error {
 	if !h.View().HasUpdates() {
 		return ErrFormatLevel
@@ -45,16 +46,17 @@ func (h *Host) Update(c *Call, l *Lock, op *statepb.Update) error {
 	return err
 }
 
-// CommitInSession is Commit without a lock, for a commit that makes sense in one session only, because the caller holds byte ranges in it.
-// It fails with ErrLost once that session is lost. Session 0 means any session.
+// CommitInSession is Commit without a lock, for a commit that makes sense in one session only,
+// because the caller holds byte ranges in it. It fails with ErrLost once that session is lost.
+// Session 0 means any session.
 func (h *Host) CommitInSession(c *Call, session uint64, commit *statepb.Commit) error {
 	cmd := &statepb.Command{Op: &statepb.Command_Commit{Commit: commit}}
 	_, err := h.proposer.execute(c, cmd, &pendingCommand{Session: session}, waitLimits{timeout: h.cfg.OpTimeout})
 	return err
 }
 
-// Invalidate marks the value of a resource invalid, because a process that held l in PW or EX was killed. It does nothing if the lock is
-// lost, since the end of the session invalidates the value.
+// Invalidate marks the value of a resource invalid, because a process that held l in PW or EX was
+// killed. It does nothing if the lock is lost, since the end of the session invalidates the value.
 func (h *Host) Invalidate(c *Call, l *Lock, ino uint64) error {
 	cmd := &statepb.Command{Op: &statepb.Command_Invalidate{Invalidate: &statepb.Invalidate{Ino: ino}}}
 	_, err := h.executeUnderLock(c, l, cmd, waitLimits{timeout: h.cfg.OpTimeout, keep: true})

@@ -10,20 +10,23 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// threads knows which threads wait in a request to this host, and which act alone for their processes. The search for deadlocks uses it as
-// a [process.Threads].
+// threads knows which threads wait in a request to this host, and which act alone for their
+// processes. The search for deadlocks uses it as a [process.Threads].
 type threads struct {
 	*core
 	waits map[uint32]int // number of requests in which a thread waits; guarded by core.mu
 
 	aloneMu sync.Mutex
-	alone   map[uint32]time.Duration // when each thread that acts alone began, since its ID may be used again
-	limit   int                      // with more entries in alone, those of ended threads are removed
+	// when each thread that acts alone began, since its ID may be used again
+	alone map[uint32]time.Duration
+	// with more entries in alone, those of ended threads are removed
+	limit int
 }
 
 var _ process.Threads = (*threads)(nil)
 
-// beginWait notes that a thread waits in a request to this host. The caller holds core.mu, as that of endWait.
+// beginWait notes that a thread waits in a request to this host. The caller holds core.mu, as that
+// of endWait.
 func (t *threads) beginWait(tid uint32) {
 	if tid != 0 {
 		t.waits[tid]++
@@ -64,12 +67,14 @@ func (t *threads) isAlone(tid uint32) bool {
 	return err == nil && info.Started == began
 }
 
-// minAloneLimit is the least number of threads in threads.alone at which those that have ended are removed.
+// minAloneLimit is the least number of threads in threads.alone at which those that have ended are
+// removed.
 const minAloneLimit = 64
 
-// ActAlone notes that the caller's thread acts alone for its process: while it waits, no other thread of the process releases a lock. So a
-// deadlock is found at once and not only after Config.DeadlockWait, even if the process has idle threads. This lasts until the thread calls
-// it with false, or ends. It returns an error if the thread is not visible.
+// ActAlone notes that the caller's thread acts alone for its process: while it waits, no other
+// thread of the process releases a lock. So a deadlock is found at once and not only after
+// Config.DeadlockWait, even if the process has idle threads. This lasts until the thread calls it
+// with false, or ends. It returns an error if the thread is not visible.
 func (h *Host) ActAlone(c *Call, alone bool) error {
 	info, err := h.cfg.Processes.Look(c.PID)
 	if err != nil {

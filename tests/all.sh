@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# make test, on a fresh Debian as root with Go installed: installs what the tests need, builds, checks, and runs every
-# test, those on real mounts, the examples and the demo included. A skipped test is a failure here. The last line counts.
+# make test, on a fresh Debian as root with Go installed: installs what the tests need, builds,
+# checks, and runs every test, those on real mounts, the examples and the demo included. A skipped
+# test is a failure here. The last line counts.
 #
 #   tests/all.sh            all of it
 #   tests/all.sh STEP…      only these steps: see the end of this file for their names
@@ -8,7 +9,8 @@ set -u
 cd "$(dirname "$0")/.." || exit 1
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
 export PATH=$PATH:/usr/local/go/bin:/root/go/bin:$PWD/build/tools
-# These are the settings of the packages and of the released versions, so each library is compiled once for all of them.
+# These are the settings of the packages and of the released versions, so each library is compiled
+# once for all of them.
 GOFLAGS="$(go env GOFLAGS) -trimpath"
 export GOFLAGS CGO_ENABLED=0
 export GOGC=400 # compiling takes half of the time. The tests run without it.
@@ -34,7 +36,8 @@ step() {
 	fi
 }
 
-# beside NAME COMMAND…: begins one of these functions with a step of that name and goes on; joined NAME waits for its end and shows it.
+# beside NAME COMMAND…: begins one of these functions with a step of that name and goes on; joined
+# NAME waits for its end and shows it.
 beside() {
 	local name=$1
 	shift
@@ -50,7 +53,8 @@ joined() {
 	passed=$((passed + p)) failed=$((failed + f)) skipped=$((skipped + s))
 }
 
-# tests NAME ARGUMENTS…: go test -v with these arguments; its tests are counted one by one, subtests too.
+# tests NAME ARGUMENTS…: go test -v with these arguments; its tests are counted one by one, subtests
+# too.
 tests() {
 	local name=$1 began=$SECONDS status p f s
 	shift
@@ -82,7 +86,8 @@ tests() {
 	fi
 }
 
-# race_tests is tests under the race detector, which needs cgo. The programs that these tests build do not.
+# race_tests is tests under the race detector, which needs cgo. The programs that these tests build
+# do not.
 race_tests() { CGO_ENABLED=1 tests "$1" -race "${@:2}"; }
 
 packages() {
@@ -97,7 +102,8 @@ packages() {
 	go version
 }
 
-# unpack_promtool takes this program out of its package. Installing the package would start a Prometheus.
+# unpack_promtool takes this program out of its package. Installing the package would start a
+# Prometheus.
 unpack_promtool() {
 	mkdir -p build/tools || return 1
 	(cd build/tools && apt-get download -q -o APT::Sandbox::User=root prometheus && dpkg-deb --fsys-tarfile prometheus_*.deb |
@@ -119,11 +125,13 @@ step build make build
 beside lint step lint nice -n 19 make lint # takes what the tests leave of the processors, as the next one does
 beside dist step dist nice -n 19 tests/packages/run.sh quick
 before=$(git status --porcelain) mounted=$(mounts)
-# Each test runs once. Packages with goroutines run under the race detector; those that tests/layout keeps pure have none.
+# Each test runs once. Packages with goroutines run under the race detector; those that tests/layout
+# keeps pure have none.
 pure='/lockd/(queue|state|internal/(table|propose|steps)|expiry|sim)$'
 beside cluster race_tests cluster -count=1 -timeout 20m -vet=off ./cluster # waits most of its time
 chmod 755 "$out" && cp build/lockfs "$out" && export LOCKFS_TEST_BINARY=$out/lockfs # other users run it too
-# The tests that cut hosts off from their log, or have several hosts in one process, use the daemon in the test binary, all others the program.
+# The tests that cut hosts off from their log, or have several hosts in one process, use the daemon
+# in the test binary, all others the program.
 own=$(awk '/^func / {name = $2; sub(/\(.*/, "", name)} /harness\.Start(Hosts|Short)\(/ {print name}' tests/mount/*_test.go | sort -u | paste -sd'|')
 tests hosts -count=1 -timeout 20m -vet=off -p 3 -parallel 4 $(go list ./tests/... | grep -v /tests/mount$)
 tests mounts -count=1 -timeout 20m -vet=off -parallel 4 -skip "^($own)\$" ./tests/mount

@@ -1,4 +1,5 @@
-// Package relay has the rules of the tree in which hosts outside raft's configuration follow the committed log.
+// Package relay has the rules of the tree in which hosts outside raft's configuration follow the
+// committed log.
 //
 //	               leader
 //	        ┌────────┼────────┐        raft
@@ -8,13 +9,16 @@
 //	  ┌─┴─┐
 //	host host
 //
-// No host plans the tree. A host asks a root to be its relay. A relay that is full names its followers, and the host asks one of them
-// ([Search]). So each host has a bounded number of followers, and the depth grows with the logarithm of the number of hosts. A relay tells its
-// followers its [Route], which prevents cycles. A host leaves a relay that is silent, cut off or behind ([Watch]), and keeps its own
-// followers meanwhile.
+// No host plans the tree. A host asks a root to be its relay. A relay that is full names its
+// followers, and the host asks one of them ([Search]). So each host has a bounded number of
+// followers, and the depth grows with the logarithm of the number of hosts. A relay tells its
+// followers its [Route], which prevents cycles. A host leaves a relay that is silent, cut off or
+// behind ([Watch]), and keeps its own followers meanwhile.
 //
-// These rules decide only whether a host makes progress. Locks are safe whatever the tree is: a relay sends committed entries only, and a
-// lease depends on the host's own state (package lockd/expiry).
+// These rules decide only whether a host makes progress. Locks are safe whatever the tree is: a
+// relay sends committed entries only, and a lease depends on the host's own state (package
+// lockd/expiry).
 //
-// The package is pure: the caller passes the time and the random order. Package cluster gives it connections, lockd/sim simulated ones.
+// The package is pure: the caller passes the time and the random order. Package cluster gives it
+// connections, lockd/sim simulated ones.
 package relay

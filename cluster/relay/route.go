@@ -21,13 +21,15 @@ func (r Route) Extend(host string) Route {
 // Admits reports whether a host may begin to follow the relay, or one of the relay's followers.
 func (r Route) Admits(host string) bool { return r.HasContact && r.canReach(host) }
 
-// canReach reports whether the route can lead to a host without a cycle, and without getting too long.
+// canReach reports whether the route can lead to a host without a cycle, and without getting too
+// long.
 func (r Route) canReach(host string) bool {
 	return len(r.Path) <= maxDepth && !slices.Contains(r.Path, host)
 }
 
-// CountKnown returns how many entries of a message a host must skip, because it has them. The message has count entries from the index first
-// on. follows is false if entries are missing between the host's last committed entry and the message.
+// CountKnown returns how many entries of a message a host must skip, because it has them. The
+// message has count entries from the index first on. follows is false if entries are missing
+// between the host's last committed entry and the message.
 func CountKnown(committed, first uint64, count int) (known int, follows bool) {
 	if first > committed+1 {
 		return 0, false

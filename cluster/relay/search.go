@@ -2,7 +2,8 @@ package relay
 
 import "slices"
 
-// Search is one search for a relay: it goes down the tree, and asks no host twice. Hosts are named by their IDs.
+// Search is one search for a relay: it goes down the tree, and asks no host twice. Hosts are named
+// by their IDs.
 type Search struct {
 	options    SearchOptions
 	candidates []string // the next one is at the end
@@ -12,10 +13,12 @@ type Search struct {
 
 // SearchOptions describe the host that searches.
 type SearchOptions struct {
-	Self      string
-	Leader    string                           // is asked after the others, to spare it the work; may be empty
-	LastRelay string                           // has just failed, and is asked last; may be empty
-	Shuffle   func(n int, swap func(i, j int)) // as rand.Shuffle; it spreads the hosts over the tree
+	Self string
+	// is asked after the others, to spare it the work; may be empty
+	Leader    string
+	LastRelay string // has just failed, and is asked last; may be empty
+	// as rand.Shuffle; it spreads the hosts over the tree
+	Shuffle func(n int, swap func(i, j int))
 }
 
 // NewSearch returns a search without candidates. The caller adds the roots.
@@ -23,7 +26,8 @@ func NewSearch(o SearchOptions) *Search {
 	return &Search{options: o, isKnown: map[string]bool{o.Self: true}}
 }
 
-// Add adds the roots, or the followers that a full relay has named. They are asked before the earlier candidates.
+// Add adds the roots, or the followers that a full relay has named. They are asked before the
+// earlier candidates.
 func (s *Search) Add(hosts []string) {
 	hosts = slices.Clone(hosts)
 	s.options.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })

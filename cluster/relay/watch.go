@@ -17,7 +17,8 @@ var (
 // Heartbeats is how many heartbeats a relay sends within the timeout of a Watch.
 const Heartbeats = 3
 
-// maxRenewals is how many renewals a host sends without success before it leaves its relay. Two are ordinary if the leader is busy.
+// maxRenewals is how many renewals a host sends without success before it leaves its relay. Two are
+// ordinary if the leader is busy.
 const maxRenewals = 3
 
 // Watch decides when a host leaves its relay. Times are nanoseconds of a monotonic clock.
@@ -41,14 +42,16 @@ type Progress struct {
 	Leases      uint64 // number of renewals that have extended its lease
 }
 
-// NewWatch returns the watch of a host that a relay has just taken. The timeout is how long the relay may be silent.
+// NewWatch returns the watch of a host that a relay has just taken. The timeout is how long the
+// relay may be silent.
 func NewWatch(now int64, self string, timeout time.Duration, p Progress) *Watch {
 	return &Watch{
 		self: self, timeout: int64(timeout), lastMessage: now, lastContact: now, lastProgress: now, progress: p, renewalsDone: p.Renewals,
 	}
 }
 
-// NoteMessage notes that the host has handled a message of the relay. The route is the last one that the relay has sent.
+// NoteMessage notes that the host has handled a message of the relay. The route is the last one
+// that the relay has sent.
 func (w *Watch) NoteMessage(now int64, route Route) {
 	if route.HasContact || w.route.HasContact {
 		w.lastContact = now
@@ -56,8 +59,8 @@ func (w *Watch) NoteMessage(now int64, route Route) {
 	w.route, w.lastMessage = route, now
 }
 
-// Check returns the reason to leave the relay, or nil. Except for silence, a deeper host waits longer. So the host right below a fault moves
-// first, and the hosts below it can stay.
+// Check returns the reason to leave the relay, or nil. Except for silence, a deeper host waits
+// longer. So the host right below a fault moves first, and the hosts below it can stay.
 func (w *Watch) Check(now int64, p Progress) error {
 	if p.Committed > w.progress.Committed || w.progress.Committed >= w.progress.LeaderIndex {
 		w.lastProgress = now

@@ -39,13 +39,15 @@ type Options struct {
 	LibraryLogger func(name string) hclog.Logger
 	// Disconnect breaks the connections with the leader, whose snapshot is refused.
 	Disconnect func(reason string)
-	// Fail is called when an entry is damaged, or when a snapshot from the leader was written by a newer version: the node must stop.
+	// Fail is called when an entry is damaged, or when a snapshot from the leader was written by a
+	// newer version: the node must stop.
 	Fail func(error)
 	// Fault is for tests. nil: there is none.
 	Fault Fault
 }
 
-// Open opens a data directory for use and repairs what a crash left. After an error the caller still has to Release the locked directory.
+// Open opens a data directory for use and repairs what a crash left. After an error the caller
+// still has to Release the locked directory.
 func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 	if o.Limits == (Limits{}) {
 		o.Limits = DefaultLimits
@@ -158,9 +160,10 @@ func (d *Directory) UpdateIdentity(change func(*Identity)) error {
 	return d.identity.change(d.Store, change)
 }
 
-// RaiseFormat records that the log and the snapshot may have a format level from now on. It returns when that is on disk, and does nothing if
-// they could have that level before. The caller must not use the level earlier: a program that does not read it refuses the directory by
-// this record alone, before it changes anything.
+// RaiseFormat records that the log and the snapshot may have a format level from now on. It returns
+// when that is on disk, and does nothing if they could have that level before. The caller must not
+// use the level earlier: a program that does not read it refuses the directory by this record
+// alone, before it changes anything.
 func (d *Directory) RaiseFormat(level uint32) error {
 	if d.Identity().Format >= level {
 		return nil
@@ -171,7 +174,8 @@ func (d *Directory) RaiseFormat(level uint32) error {
 	return nil
 }
 
-// SaveMounts stores the daemon's record of its mounts, a JSON text. It returns when that is on disk.
+// SaveMounts stores the daemon's record of its mounts, a JSON text. It returns when that is on
+// disk.
 func (d *Directory) SaveMounts(record []byte) error {
 	return d.Store.putJSON(bucketDaemon, keyMounts, json.RawMessage(record))
 }
@@ -186,8 +190,9 @@ func (d *Directory) SaveRoots(addresses []string) error {
 	return d.Store.putJSON(bucketDaemon, keyRoots, addresses)
 }
 
-// WriteFirstEntry writes the first entry of a new cluster's log, with its members. It does nothing if the log has an entry. An earlier
-// attempt that a crash cut off may have left raft's term, or the term and the entry.
+// WriteFirstEntry writes the first entry of a new cluster's log, with its members. It does nothing
+// if the log has an entry. An earlier attempt that a crash cut off may have left raft's term, or
+// the term and the entry.
 func (d *Directory) WriteFirstEntry(config *raft.Config, trans raft.Transport, members raft.Configuration) error {
 	last, err := d.Log.LastIndex()
 	if err != nil || last > 0 {
@@ -199,8 +204,9 @@ func (d *Directory) WriteFirstEntry(config *raft.Config, trans raft.Transport, m
 	return raft.BootstrapCluster(config, d.Log, d.Store, d.Snapshots, trans, members)
 }
 
-// MarkStopped records where the log ends, so that the next start notices if entries were lost. Nothing may be appended afterwards. It does
-// nothing if the log is in memory or could not be written.
+// MarkStopped records where the log ends, so that the next start notices if entries were lost.
+// Nothing may be appended afterwards. It does nothing if the log is in memory or could not be
+// written.
 func (d *Directory) MarkStopped() error {
 	if d.Log.isBroken() || d.Log.inMemory() {
 		return nil
@@ -212,11 +218,12 @@ func (d *Directory) MarkStopped() error {
 	return d.Store.putJSON(bucketDaemon, keyStopped, stopped{end.Index, end.Term})
 }
 
-// IsLogOnDisk reports whether the entries that this host acknowledges are on its disk. Once they are, they always will be.
+// IsLogOnDisk reports whether the entries that this host acknowledges are on its disk. Once they
+// are, they always will be.
 func (d *Directory) IsLogOnDisk() bool { return !d.Log.inMemory() }
 
-// KeepLogInMemory keeps the log in memory, also after a restart. It does nothing if the host has a log already; IsLogOnDisk reports the
-// result.
+// KeepLogInMemory keeps the log in memory, also after a restart. It does nothing if the host has a
+// log already; IsLogOnDisk reports the result.
 func (d *Directory) KeepLogInMemory() error {
 	if d.hadLog {
 		return nil
@@ -228,8 +235,8 @@ func (d *Directory) KeepLogInMemory() error {
 	return nil
 }
 
-// MoveLogToDisk moves the log from memory to disk, where it stays. Appends wait meanwhile. It may be called again after an error, and does
-// nothing if the log is on disk.
+// MoveLogToDisk moves the log from memory to disk, where it stays. Appends wait meanwhile. It may
+// be called again after an error, and does nothing if the log is on disk.
 //
 // A crash in between leaves entries on disk that do not count: the log's place is recorded last.
 func (d *Directory) MoveLogToDisk() error {
@@ -271,8 +278,8 @@ func (d *Directory) FullError() error {
 	return nil
 }
 
-// SpaceLeft returns how many bytes the state may still grow by. It is negative if too little is free for the next segment of the log, the
-// next snapshot and the reserve.
+// SpaceLeft returns how many bytes the state may still grow by. It is negative if too little is
+// free for the next segment of the log, the next snapshot and the reserve.
 func (d *Directory) SpaceLeft() (int64, error) {
 	free, err := freeSpace(d.Path)
 	return free - d.requiredSpace(), err
@@ -284,7 +291,8 @@ func (d *Directory) requiredSpace() int64 {
 	return d.limits.SegmentBytes + snapshot + snapshot/4 + d.reserve.missing() + 1<<20
 }
 
-// RefillReserve restores the reserve if there is space for it. The caller does this from time to time.
+// RefillReserve restores the reserve if there is space for it. The caller does this from time to
+// time.
 func (d *Directory) RefillReserve() {
 	if d.reserve.missing() == 0 {
 		return
@@ -303,7 +311,8 @@ func (d *Directory) SnapshotWanted() <-chan struct{} { return d.trigger.wanted }
 // RetrySnapshot sends to SnapshotWanted again if a snapshot is still due.
 func (d *Directory) RetrySnapshot() { d.trigger.addEntries(0, 0) }
 
-// TakeSnapshot has take write a snapshot through Snapshots. raft must leave trailing entries in the log before it.
+// TakeSnapshot has take write a snapshot through Snapshots. raft must leave trailing entries in the
+// log before it.
 func (d *Directory) TakeSnapshot(take func(trailing uint64) error) error {
 	t := &d.trigger
 	t.taking.Lock()
@@ -323,7 +332,8 @@ func (d *Directory) TakeSnapshot(take func(trailing uint64) error) error {
 	return nil
 }
 
-// checkSpaceToInstall returns an error if the disk has no space for more of a snapshot from the leader.
+// checkSpaceToInstall returns an error if the disk has no space for more of a snapshot from the
+// leader.
 func (d *Directory) checkSpaceToInstall() error {
 	free, err := freeSpace(d.Path)
 	if err == nil && free < d.limits.SegmentBytes+d.reserve.missing()+spaceStep {
@@ -341,7 +351,8 @@ func (d *Directory) noteInstall(by installed, level uint32) error {
 	return d.Store.putJSON(bucketLog, keyInstalled, by)
 }
 
-// SnapshotInstalled is called when a snapshot from the leader has replaced the state and is on disk.
+// SnapshotInstalled is called when a snapshot from the leader has replaced the state and is on
+// disk.
 func (d *Directory) SnapshotInstalled() {
 	list, err := d.Snapshots.List()
 	if err != nil || len(list) == 0 {

@@ -14,21 +14,26 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// DiskLog is the replicated log of this host, raft's log store. It is on disk, or in memory until it moves to disk (see memoryLog).
+// DiskLog is the replicated log of this host, raft's log store. It is on disk, or in memory until
+// it moves to disk (see memoryLog).
 //
-// On disk it is raft-wal, repaired after failures. raft-wal v0.4.0 refuses every further append after an append that failed, and after a
-// crash or failure between the last append to a segment and the start of the next one. So DiskLog then closes raft-wal, repairs the files
-// and opens it again, before the next append. Meanwhile raft has stepped down and was elected again. It does not know of the entries whose
-// append failed, so these are cut off.
+// On disk it is raft-wal, repaired after failures. raft-wal v0.4.0 refuses every further append
+// after an append that failed, and after a crash or failure between the last append to a segment
+// and the start of the next one. So DiskLog then closes raft-wal, repairs the files and opens it
+// again, before the next append. Meanwhile raft has stepped down and was elected again. It does not
+// know of the entries whose append failed, so these are cut off.
 type DiskLog struct {
 	dir         string
 	segmentSize int64
 	list        *segmentList
 	logger      hclog.Logger
-	onAppend    func(error)                       // gets the result of each append to disk; may be nil
-	onGrowth    func(entries uint64, bytes int64) // gets the appended entries; may be nil
-	droppable   func(last uint64) uint64          // returns the last entry that may be dropped, of those up to last; nil: last
-	onDamage    func(error)                       // gets the error for an entry that is not as it was written; may be nil
+	// gets the result of each append to disk; may be nil
+	onAppend func(error)
+	onGrowth func(entries uint64, bytes int64) // gets the appended entries; may be nil
+	// returns the last entry that may be dropped, of those up to last; nil: last
+	droppable func(last uint64) uint64
+	// gets the error for an entry that is not as it was written; may be nil
+	onDamage func(error)
 
 	mu     ioLock     // held for writing by every method that changes wal or memory
 	memory *memoryLog // not nil: it has the entries, and those in wal do not count
@@ -85,8 +90,8 @@ func (l *DiskLog) repairTail() error {
 		return err
 	}
 	if len(list.Segments) == 0 {
-		// raft-wal notes the files that are not listed, makes the first segment, and deletes the noted
-		// files. If a crash has left one of that name, it would then write to a deleted file.
+		// raft-wal notes the files that are not listed, makes the first segment, and deletes the
+		// noted files. If a crash has left one of that name, it would then write to a deleted file.
 		return l.list.files.removeLeftover(types.SegmentInfo{BaseIndex: 1, ID: list.NextSegmentID})
 	}
 	tail := &list.Segments[len(list.Segments)-1]
@@ -124,7 +129,8 @@ func (l *DiskLog) repairTail() error {
 	return l.list.CommitState(list)
 }
 
-// StoreLogs appends entries. It returns when they are on disk, or at once for a log in memory. raft calls it in one goroutine.
+// StoreLogs appends entries. It returns when they are on disk, or at once for a log in memory. raft
+// calls it in one goroutine.
 func (l *DiskLog) StoreLogs(logs []*raft.Log) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -147,7 +153,8 @@ func (l *DiskLog) StoreLogs(logs []*raft.Log) error {
 	return err
 }
 
-// appendWithRetry appends entries to wal. It tries twice: the first append may fail only because it needs a new segment or the reserve.
+// appendWithRetry appends entries to wal. It tries twice: the first append may fail only because it
+// needs a new segment or the reserve.
 func (l *DiskLog) appendWithRetry(logs []*raft.Log) error {
 	err := l.append(logs)
 	if err != nil {
@@ -331,8 +338,8 @@ func (l *DiskLog) read(index uint64, e *raft.Log) error {
 	return err
 }
 
-// DeleteRange drops entries at the start, after a snapshot, or at the end. Dropping at the start frees space on a full disk, so
-// it works even while appends fail.
+// DeleteRange drops entries at the start, after a snapshot, or at the end. Dropping at the start
+// frees space on a full disk, so it works even while appends fail.
 func (l *DiskLog) DeleteRange(first, last uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -399,8 +406,9 @@ func (l *DiskLog) toMemory(m *memoryLog, record func() error) error {
 	return nil
 }
 
-// toDisk moves all entries from memory to disk, where they stay. When they are there, it calls record to record that. It can be called
-// again after an error, and does nothing if the entries are on disk. Appends wait meanwhile.
+// toDisk moves all entries from memory to disk, where they stay. When they are there, it calls
+// record to record that. It can be called again after an error, and does nothing if the entries are
+// on disk. Appends wait meanwhile.
 func (l *DiskLog) toDisk(record func() error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -78,8 +78,8 @@ func (j *testLog) tag(t fixture.TB, index uint64) byte {
 	return l.Data[0]
 }
 
-// TestDiskLogAfterFailures is what raft-wal v0.4.0 does not survive alone: an append that failed, a segment that was
-// full when there was no room for the next, and a stop in that moment.
+// TestDiskLogAfterFailures is what raft-wal v0.4.0 does not survive alone: an append that failed, a
+// segment that was full when there was no room for the next, and a stop in that moment.
 func TestDiskLogAfterFailures(t *testing.T) {
 	for _, op := range []string{"write", "sync"} {
 		t.Run(op, func(t *testing.T) {
@@ -169,8 +169,8 @@ func TestDiskLogAfterFailures(t *testing.T) {
 	})
 }
 
-// TestDiskLogModel does anything in any order to a log and to a list, with a disk that fails and restarts at any
-// moment (a kill leaves the files as Close does), and wants them to be the same.
+// TestDiskLogModel does anything in any order to a log and to a list, with a disk that fails and
+// restarts at any moment (a kill leaves the files as Close does), and wants them to be the same.
 func TestDiskLogModel(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		dir, err := os.MkdirTemp(t.TempDir(), "")
@@ -179,7 +179,8 @@ func TestDiskLogModel(t *testing.T) {
 		j := newTestLog(r, dir)
 		var model []*raft.Log // by index from first
 		first := uint64(1)
-		var maybe [][]*raft.Log // their append failed: a restart may find those of one of them, or the first of them
+		// their append failed: a restart may find those of one of them, or the first of them
+		var maybe [][]*raft.Log
 		restarted := func(r *rapid.T) {
 			j.open(r)
 			last, err := j.LastIndex()

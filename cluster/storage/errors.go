@@ -6,12 +6,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// The kinds of errors, for errors.Is. Every other error of Lock and Open means that the directory cannot be used as it is.
+// The kinds of errors, for errors.Is. Every other error of Lock and Open means that the directory
+// cannot be used as it is.
 var (
-	ErrInUse    = errors.New("in use")  // another daemon uses the data directory, or another program the port
-	ErrDamaged  = errors.New("damaged") // something in the data directory is not as it was written
-	ErrNoSpace  = errors.New("the disk of the data directory is full")
-	ErrSnapshot = errors.New("not a valid snapshot") // an operator's snapshot is incomplete or damaged
+	// another daemon uses the data directory, or another program the port
+	ErrInUse   = errors.New("in use")
+	ErrDamaged = errors.New("damaged") // something in the data directory is not as it was written
+	ErrNoSpace = errors.New("the disk of the data directory is full")
+	// an operator's snapshot is incomplete or damaged
+	ErrSnapshot = errors.New("not a valid snapshot")
 )
 
 // ErrNothingStored says that there is nothing of which a snapshot could be made.
@@ -33,7 +36,8 @@ type versionError struct{ text string }
 func (e *versionError) Error() string        { return e.text }
 func (e *versionError) Is(target error) bool { return target == state.ErrNewerVersion }
 
-// damageError describes damage. Paths in its text are relative to the data directory, which the caller names.
+// damageError describes damage. Paths in its text are relative to the data directory, which the
+// caller names.
 type damageError struct {
 	text  string
 	cause error

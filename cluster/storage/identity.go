@@ -10,14 +10,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Identity says which host a data directory belongs to. It is made with the directory and kept; only the name may change. It also
-// records how far the host has come with its cluster, so that after a crash the host neither creates a second cluster nor forgets
-// the first one.
+// Identity says which host a data directory belongs to. It is made with the directory and kept;
+// only the name may change. It also records how far the host has come with its cluster, so that
+// after a crash the host neither creates a second cluster nor forgets the first one.
 type Identity struct {
-	Format  uint32    `json:"format"`  // highest format level that the log and the snapshot may have, see Directory.RaiseFormat
-	Cluster string    `json:"cluster"` // ID of the cluster, made when the cluster is created; empty: there is none yet
-	Host    string    `json:"host"`    // ID of this host in raft
-	Name    string    `json:"name"`    // name of this host
+	// highest format level that the log and the snapshot may have, see Directory.RaiseFormat
+	Format uint32 `json:"format"`
+	// ID of the cluster, made when the cluster is created; empty: there is none yet
+	Cluster string    `json:"cluster"`
+	Host    string    `json:"host"` // ID of this host in raft
+	Name    string    `json:"name"` // name of this host
 	Created time.Time `json:"created"`
 	Founded bool      `json:"founded"` // the log has its first entry
 	Joined  bool      `json:"joined"`  // the host joined its cluster and did not create it
@@ -29,8 +31,8 @@ func NewIdentity(name string) Identity {
 	return Identity{Format: state.FirstLevel, Host: NewID(), Name: name, Created: time.Now().UTC()}
 }
 
-// SetNewCluster makes the host the first one of a new cluster with this ID. That cluster has the newest format level from its beginning,
-// because it never had a host with an older program.
+// SetNewCluster makes the host the first one of a new cluster with this ID. That cluster has the
+// newest format level from its beginning, because it never had a host with an older program.
 func (id *Identity) SetNewCluster(cluster string) { id.Cluster, id.Format = cluster, state.NewestLevel }
 
 // NewID returns a random ID of 128 bits in hex.

@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// `lockfs init` and the daemon talk through two files in the data directory. RequestInit makes the file init. A daemon that waits to join a
-// cluster finds it, creates a cluster, and removes the file. If it fails, it writes the reason to init.answer first.
+// `lockfs init` and the daemon talk through two files in the data directory. RequestInit makes the
+// file init. A daemon that waits to join a cluster finds it, creates a cluster, and removes the
+// file. If it fails, it writes the reason to init.answer first.
 
 // InitTimeout is the time within which a waiting daemon creates a cluster.
 const InitTimeout = 10 * time.Second
@@ -17,8 +18,9 @@ const InitTimeout = 10 * time.Second
 // InitPollInterval is how often a waiting daemon looks for a request.
 const InitPollInterval = 200 * time.Millisecond
 
-// RequestInit asks the daemon that uses a data directory to create a cluster. The daemon must be waiting to join one. RequestInit returns
-// when the cluster exists, or returns the reason why there is none.
+// RequestInit asks the daemon that uses a data directory to create a cluster. The daemon must be
+// waiting to join one. RequestInit returns when the cluster exists, or returns the reason why there
+// is none.
 func RequestInit(dir string) error {
 	path, answer := filepath.Join(dir, initName), filepath.Join(dir, initAnswerName)
 	if _, err := os.Stat(filepath.Join(dir, storeName)); errors.Is(err, os.ErrNotExist) {
@@ -67,7 +69,8 @@ func (d *Directory) InitRequested() bool {
 	return err == nil
 }
 
-// AnswerInit ends the request of RequestInit. reason says why there is no cluster; nil: it was created.
+// AnswerInit ends the request of RequestInit. reason says why there is no cluster; nil: it was
+// created.
 func (d *Directory) AnswerInit(reason error) (err error) {
 	if reason != nil {
 		if err = os.WriteFile(filepath.Join(d.Path, initAnswerName), []byte(reason.Error()), 0o600); err != nil {

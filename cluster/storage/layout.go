@@ -43,8 +43,8 @@ func makeDirs(dir string) error {
 	return syncDir(dir)
 }
 
-// isNew reports whether a data directory has yet to be filled. It is an error if lockfs.db is missing from a directory that was used, or
-// if the directory belongs to something else.
+// isNew reports whether a data directory has yet to be filled. It is an error if lockfs.db is
+// missing from a directory that was used, or if the directory belongs to something else.
 func isNew(dir string) (bool, error) {
 	if _, err := os.Lstat(filepath.Join(dir, storeName)); err == nil {
 		return false, nil
@@ -79,9 +79,9 @@ func isNew(dir string) (bool, error) {
 	return true, nil
 }
 
-// checkRights returns an error if the owner or mode of a data directory, or of a file in it, is wrong. Values may be secret, so no other
-// user may read the log and the snapshots; and a user that can write here could forge the log. The modes of files
-// further inside follow the umask.
+// checkRights returns an error if the owner or mode of a data directory, or of a file in it, is
+// wrong. Values may be secret, so no other user may read the log and the snapshots; and a user that
+// can write here could forge the log. The modes of files further inside follow the umask.
 func checkRights(dir string) error {
 	uid := uint32(os.Geteuid())
 	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
@@ -140,8 +140,9 @@ func isOld(name string) bool { return strings.HasPrefix(name, oldPrefix) }
 // contentNames are the contents of a data directory, in the order in which they are moved.
 var contentNames = []string{logName, snapsName, storeName + tmpSuffix, storeName}
 
-// moveAside moves the contents of a data directory to old-TIME in it. After a crash a part of them is moved, and the next reset moves the
-// rest. lockfs.db is moved last, so a directory without it is either new or was moved aside completely.
+// moveAside moves the contents of a data directory to old-TIME in it. After a crash a part of them
+// is moved, and the next reset moves the rest. lockfs.db is moved last, so a directory without it
+// is either new or was moved aside completely.
 func moveAside(dir string) (to string, err error) {
 	var all []string
 	for _, name := range contentNames {

@@ -2,8 +2,8 @@ package storage
 
 // Limits bound the space that the log takes on disk and the time that a start takes.
 type Limits struct {
-	// A snapshot is taken after so many entries, or after so many bytes of them. If the last snapshot
-	// is larger than Bytes, both grow in proportion to it.
+	// A snapshot is taken after so many entries, or after so many bytes of them. If the last
+	// snapshot is larger than Bytes, both grow in proportion to it.
 	Entries uint64
 	Bytes   int64
 
@@ -11,7 +11,8 @@ type Limits struct {
 	TrailingEntries uint64
 	TrailingBytes   int64
 
-	// SegmentBytes is the size at which the log continues in the next file. The last batch may go past it.
+	// SegmentBytes is the size at which the log continues in the next file. The last batch may go
+	// past it.
 	SegmentBytes int64
 }
 

@@ -13,7 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// LockedDirectory is a data directory that no other daemon can use. Everything in it was verified, and nothing was changed.
+// LockedDirectory is a data directory that no other daemon can use. Everything in it was verified,
+// and nothing was changed.
 type LockedDirectory struct {
 	Path     string    // without symbolic links
 	Contents *Contents // empty for a new directory, and for one to be reset
@@ -28,12 +29,14 @@ type LockOptions struct {
 	Reset bool // accept any contents, for MoveAside
 
 	// Continued, if not nil, is the state of a daemon that uses the directory and is about to end.
-	// Lock then waits for it, and does not read again what that daemon had in use until this moment.
+	// Lock then waits for it, and does not read again what that daemon had in use until this
+	// moment.
 	Continued *state.View
 }
 
-// Lock locks a data directory against other daemons and verifies everything in it. It makes the directory if it is missing. An error says
-// what is wrong with the directory and what to do; then nothing was changed.
+// Lock locks a data directory against other daemons and verifies everything in it. It makes the
+// directory if it is missing. An error says what is wrong with the directory and what to do; then
+// nothing was changed.
 func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 	if path == "" {
 		return nil, errors.New("no directory is named; use --data-dir DIR")
@@ -56,7 +59,8 @@ func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 	if err := checkRights(d.Path); err != nil {
 		return nil, err
 	}
-	if _, err := isNew(d.Path); err != nil { // before this makes a lock file in another program's directory
+	// before this makes a lock file in another program's directory
+	if _, err := isNew(d.Path); err != nil {
 		return nil, err
 	}
 	if d.lock, err = lockDir(d.Path, o.Continued != nil); err != nil {
@@ -92,8 +96,8 @@ func (d *LockedDirectory) Release() {
 	}
 }
 
-// MoveAside moves the former contents to a directory old-TIME in this one and returns its path, or "" if there were none. The
-// directory is new then.
+// MoveAside moves the former contents to a directory old-TIME in this one and returns its path, or
+// "" if there were none. The directory is new then.
 func (d *LockedDirectory) MoveAside() (to string, err error) {
 	to, err = moveAside(d.Path)
 	d.isNew = d.isNew || err == nil
@@ -112,14 +116,15 @@ func (d *LockedDirectory) Create(id Identity) error {
 	return nil
 }
 
-// dirLock is the flock on the lock file of a data directory. The daemon holds it as long as it runs.
+// dirLock is the flock on the lock file of a data directory. The daemon holds it as long as it
+// runs.
 type dirLock struct {
 	h    *os.File
 	made bool // lockDir made the file
 }
 
-// lockDir takes the lock of a data directory, and waits for it if wait is set. It makes the lock file if it is missing, and writes nothing
-// into it.
+// lockDir takes the lock of a data directory, and waits for it if wait is set. It makes the lock
+// file if it is missing, and writes nothing into it.
 func lockDir(dir string, wait bool) (*dirLock, error) {
 	path := filepath.Join(dir, lockName)
 	_, missing := os.Lstat(path)
@@ -144,7 +149,8 @@ func lockDir(dir string, wait bool) (*dirLock, error) {
 	return nil, inUseError(h)
 }
 
-// CheckUnused returns an ErrInUse if another daemon uses a data directory. It changes nothing there.
+// CheckUnused returns an ErrInUse if another daemon uses a data directory. It changes nothing
+// there.
 func CheckUnused(dir string) error {
 	h, err := os.Open(filepath.Join(dir, lockName))
 	if err != nil {
@@ -162,7 +168,8 @@ func inUseError(lock *os.File) error {
 		"or give this one a directory of its own with --data-dir (and --bind)", describeHolder(lock))}
 }
 
-// describeHolder returns the PID in a lock file and that process's command line, in parentheses; "" if there is no PID.
+// describeHolder returns the PID in a lock file and that process's command line, in parentheses; ""
+// if there is no PID.
 func describeHolder(h *os.File) string {
 	b := make([]byte, 32)
 	n, _ := h.ReadAt(b, 0)
@@ -177,7 +184,8 @@ func describeHolder(h *os.File) string {
 	return fmt.Sprintf(" (pid %d)", pid)
 }
 
-// writePID writes this process's PID into the lock file, for the messages of other daemons. A full disk is no error.
+// writePID writes this process's PID into the lock file, for the messages of other daemons. A full
+// disk is no error.
 func (l *dirLock) writePID() error {
 	if err := l.h.Truncate(0); err != nil {
 		return err

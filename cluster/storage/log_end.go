@@ -15,9 +15,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// SaveLogEnd writes an operator's snapshot of a data directory that no daemon uses. It has every entry of the log. The last ones may never
-// have been committed, and the directory alone cannot tell: the leader knew. SaveLogEnd changes nothing in the directory, which may be on a
-// read-only file system.
+// SaveLogEnd writes an operator's snapshot of a data directory that no daemon uses. It has every
+// entry of the log. The last ones may never have been committed, and the directory alone cannot
+// tell: the leader knew. SaveLogEnd changes nothing in the directory, which may be on a read-only
+// file system.
 func SaveLogEnd(w io.Writer, dir string) error {
 	lock, err := lockForReading(dir)
 	if err != nil {
@@ -79,7 +80,8 @@ func (c *Contents) stateAtLogEnd(dir string) (*state.State, LogPosition, error) 
 				return nil, end, err
 			}
 			_, err = scanSegment(b, info, func(l *raft.Log) error {
-				if l.Index <= end.Index || !info.SealTime.IsZero() && l.Index > info.MaxIndex { // in the snapshot, or cut off
+				// in the snapshot, or cut off
+				if l.Index <= end.Index || !info.SealTime.IsZero() && l.Index > info.MaxIndex {
 					return nil
 				}
 				end = LogPosition{l.Term, l.Index}

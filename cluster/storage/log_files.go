@@ -11,10 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// logFiles is the file system as raft-wal sees it (types.VFS). It makes the log's files so that they can be verified:
+// logFiles is the file system as raft-wal sees it (types.VFS). It makes the log's files so that
+// they can be verified:
 //
-//   - A segment has its full size on disk, and its directory is synced, before lockfs.db lists it. raft-wal would make the file afterwards,
-//     and would take a missing last segment for one that a crash kept from being made.
+//   - A segment has its full size on disk, and its directory is synced, before lockfs.db lists it.
+//     raft-wal would make the file afterwards, and would take a missing last segment for one that a
+//     crash kept from being made.
 //   - When there is no space for the next segment, the reserve shrinks.
 type logFiles struct {
 	dir     string
@@ -138,11 +140,12 @@ func (f *segmentFile) WriteAt(b []byte, off int64) (int, error) {
 	return n, err
 }
 
-// blockSlack is the space that a file system may need for a write beside its bytes: for partly filled blocks and its own records.
+// blockSlack is the space that a file system may need for a write beside its bytes: for partly
+// filled blocks and its own records.
 const blockSlack = 64 << 10
 
-// Sync writes the data to the disk, and of the inode only what is needed to read them. The file's times would mean a second write for
-// most commits.
+// Sync writes the data to the disk, and of the inode only what is needed to read them. The file's
+// times would mean a second write for most commits.
 func (f *segmentFile) Sync() error {
 	if err := f.files.fault.check(Operation{Kind: OpSync, Name: f.name}); err != nil {
 		return err

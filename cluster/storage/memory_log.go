@@ -7,21 +7,24 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// memoryLog holds the replicated log of a host without a vote. The cluster does not count on the entries that this host acknowledges, so
-// they need not be on disk. The mu of its DiskLog guards it.
+// memoryLog holds the replicated log of a host without a vote. The cluster does not count on the
+// entries that this host acknowledges, so they need not be on disk. The mu of its DiskLog guards
+// it.
 type memoryLog struct {
 	entries []*raft.Log // without gaps
 	bytes   int64       // of them, with entryOverhead
-	wasCut  bool        // the end was dropped; raft cannot go on, nor take a snapshot, before its next append
+	// the end was dropped; raft cannot go on, nor take a snapshot, before its next append
+	wasCut bool
 
-	// The bounds. Snapshots normally keep the log far below them. The leader sends entries again that the log refuses.
+	// The bounds. Snapshots normally keep the log far below them. The leader sends entries again
+	// that the log refuses.
 	maxEntries func() int
 	maxBytes   func() int64
 	onFull     func() // asks for a snapshot; may be nil
 }
 
-// memorySlack is the bound of the log in memory, in multiples of the log between two snapshots. It matters while no snapshot can be
-// written.
+// memorySlack is the bound of the log in memory, in multiples of the log between two snapshots. It
+// matters while no snapshot can be written.
 const memorySlack = 4
 
 var errMemoryFull = errors.New("the log in memory is full: no snapshot could be written that would make room")
@@ -95,11 +98,13 @@ func (m *memoryLog) drop(first, last uint64) error {
 	if from > 0 {
 		left, m.wasCut = m.entries[:from], true
 	}
-	m.entries = append([]*raft.Log(nil), left...) // a new array, so that the dropped entries are freed
+	// a new array, so that the dropped entries are freed
+	m.entries = append([]*raft.Log(nil), left...)
 	return nil
 }
 
-// The bounds of one group of entries when the log moves from memory to disk: about as many entries as raft appends at once.
+// The bounds of one group of entries when the log moves from memory to disk: about as many entries
+// as raft appends at once.
 const (
 	maxGroupEntries = 128
 	maxGroupBytes   = 1 << 20

@@ -12,8 +12,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestMemoryModel does anything in any order to a log in memory and to a list, takes it to disk with failures at any
-// step, and stops and opens it at any moment as prepare would find it. What is in memory is gone then, what is on disk not.
+// TestMemoryModel does anything in any order to a log in memory and to a list, takes it to disk
+// with failures at any step, and stops and opens it at any moment as prepare would find it. What is
+// in memory is gone then, what is on disk not.
 func TestMemoryModel(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		dir, err := os.MkdirTemp(t.TempDir(), "")
@@ -121,7 +122,8 @@ func TestMemoryModel(t *testing.T) {
 	})
 }
 
-// TestMemoryIsBounded checks that entries beyond the limits are refused, and accepted once there is room.
+// TestMemoryIsBounded checks that entries beyond the limits are refused, and accepted once there is
+// room.
 func TestMemoryIsBounded(t *testing.T) {
 	m := &memoryLog{maxEntries: func() int { return 10 }, maxBytes: func() int64 { return 10_000 }}
 	must(t, m.append(entries(1, 10, 1, 'a')))
@@ -140,8 +142,8 @@ func TestMemoryIsBounded(t *testing.T) {
 	must(t, m.append(entries(100, 1, 1, 'a')))
 }
 
-// TestMemoryRefusesAndRecovers checks that the log in memory refuses entries when it is full because no snapshot can be written, and
-// accepts them again after a snapshot.
+// TestMemoryRefusesAndRecovers checks that the log in memory refuses entries when it is full
+// because no snapshot can be written, and accepts them again after a snapshot.
 func TestMemoryRefusesAndRecovers(t *testing.T) {
 	m := newMemoryLog(&snapshotTrigger{limits: Limits{Entries: 20, TrailingEntries: 5, Bytes: 4000, TrailingBytes: 1000}})
 	for i := uint64(1); ; i++ {

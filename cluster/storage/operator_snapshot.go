@@ -24,7 +24,8 @@ import (
 //	end      0 u32
 //	sum      SHA-256 of everything before it
 //
-// with all numbers little-endian. It can be written and read as a stream, and a reader notices if its end was cut off.
+// with all numbers little-endian. It can be written and read as a stream, and a reader notices if
+// its end was cut off.
 const (
 	operatorMagic     = "lockfsSV"
 	operatorFormat    = 1
@@ -39,7 +40,8 @@ type SnapshotInfo struct {
 	Index   uint64    `json:"index"`   // last entry in it
 	Created time.Time `json:"created"`
 
-	// LogEnd is set if the host had no contact with a majority. Then the snapshot has every entry of its log, committed or not.
+	// LogEnd is set if the host had no contact with a majority. Then the snapshot has every entry
+	// of its log, committed or not.
 	LogEnd *LogPosition `json:"log-end,omitempty"`
 
 	Nodes uint64 `json:"-"` // number of files and directories in it
@@ -98,15 +100,16 @@ func (c *chunkWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// VerifySnapshot reads an operator's snapshot to its end and describes it. The error is an ErrSnapshot if the snapshot is incomplete or
-// damaged. A snapshot that a newer version of lockfs wrote is an error too.
+// VerifySnapshot reads an operator's snapshot to its end and describes it. The error is an
+// ErrSnapshot if the snapshot is incomplete or damaged. A snapshot that a newer version of lockfs
+// wrote is an error too.
 func VerifySnapshot(r io.Reader) (SnapshotInfo, error) {
 	info, _, err := readOperatorSnapshot(r)
 	return info, err
 }
 
-// readOperatorSnapshot reads and verifies an operator's snapshot. It allocates memory only for bytes that it has read, whatever lengths
-// they claim.
+// readOperatorSnapshot reads and verifies an operator's snapshot. It allocates memory only for
+// bytes that it has read, whatever lengths they claim.
 func readOperatorSnapshot(r io.Reader) (SnapshotInfo, *state.State, error) {
 	sum := sha256.New()
 	c := &chunkReader{from: bufio.NewReader(r), sum: sum}

@@ -8,13 +8,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// outgoingSnapshots knows which snapshots are being sent to other hosts. A host that gets one needs the entries after it next, so the log
-// keeps these meanwhile. Otherwise a busy cluster might send a host one snapshot after another.
+// outgoingSnapshots knows which snapshots are being sent to other hosts. A host that gets one needs
+// the entries after it next, so the log keeps these meanwhile. Otherwise a busy cluster might send
+// a host one snapshot after another.
 type outgoingSnapshots struct {
 	mu      sync.Mutex
 	opening int // snapshots that Open is about to add to open
 	open    map[*outgoingSnapshot]struct{}
-	sent    map[uint64]time.Time // by the entry that a snapshot is of: until when the entries after it are kept
+	// by the entry that a snapshot is of: until when the entries after it are kept
+	sent map[uint64]time.Time
 }
 
 // keepAfterSending is how long the entries after a snapshot are kept when it was sent.
@@ -33,7 +35,8 @@ func (s *SnapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	defer s.outgoing.addOpening(-1)
 	meta, r, err := s.FileSnapshotStore.Open(id)
 	if err != nil {
-		if s.onUnreadable != nil { // a host that needs a snapshot would wait until the log has grown enough for the next one
+		// a host that needs a snapshot would wait until the log has grown enough for the next one
+		if s.onUnreadable != nil {
 			s.onUnreadable()
 		}
 		return nil, nil, err
@@ -73,7 +76,8 @@ func (s *outgoingSnapshot) Close() error {
 	return s.ReadCloser.Close()
 }
 
-// oldest returns the entry that the oldest outgoing snapshot is of. exists is false if no host needs the entries after one.
+// oldest returns the entry that the oldest outgoing snapshot is of. exists is false if no host
+// needs the entries after one.
 func (o *outgoingSnapshots) oldest(now time.Time) (index uint64, exists bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

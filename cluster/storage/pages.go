@@ -7,9 +7,10 @@ import (
 	"slices"
 )
 
-// bbolt trusts its file. A damaged page makes it panic or read outside its memory map, and only its two meta pages have a checksum. So
-// checkPages checks the whole file, which is small, before bbolt opens it: both meta pages, every reachable page, the free list, and that
-// each page is either reachable or free. The values have checksums of their own (store.go).
+// bbolt trusts its file. A damaged page makes it panic or read outside its memory map, and only its
+// two meta pages have a checksum. So checkPages checks the whole file, which is small, before bbolt
+// opens it: both meta pages, every reachable page, the free list, and that each page is either
+// reachable or free. The values have checksums of their own (store.go).
 //
 // Layout: bbolt v1.5 internal/common/{page,meta,inode,bucket}.go.
 const (
@@ -37,7 +38,8 @@ type pageWalk struct {
 	kv   func(bucket string, key, value []byte) error
 }
 
-// checkPages returns an error if the bbolt file b is damaged. It calls kv for each value of each top-level bucket.
+// checkPages returns an error if the bbolt file b is damaged. It calls kv for each value of each
+// top-level bucket.
 func checkPages(b []byte, kv func(bucket string, key, value []byte) error) (err error) {
 	defer func() {
 		if r := recover(); r != nil { // an offset that leads out of the file
@@ -171,7 +173,8 @@ func (w *pageWalk) checkLeaf(flags int, bucket string, key, value []byte) error 
 	return fmt.Errorf("%q is in the wrong place", key)
 }
 
-// checkFreeList checks that the pages of the free list are in range, and that every page is either used or free.
+// checkFreeList checks that the pages of the free list are in range, and that every page is either
+// used or free.
 func (w *pageWalk) checkFreeList(id uint64) error {
 	if id == noFreelist {
 		return fmt.Errorf("the free list is missing")

@@ -9,8 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reserve is a file of allocated space. When the disk is full it shrinks, so that the log can still start some segments. These take the
-// renewals and releases that must continue while growth is refused.
+// reserve is a file of allocated space. When the disk is full it shrinks, so that the log can still
+// start some segments. These take the renewals and releases that must continue while growth is
+// refused.
 type reserve struct {
 	path string
 	size int64
@@ -19,7 +20,8 @@ type reserve struct {
 	have int64
 }
 
-// reserveSegments is the size of the reserve in segments. With one renewal a second, of 64 bytes, two of 4 MiB last a day and a half.
+// reserveSegments is the size of the reserve in segments. With one renewal a second, of 64 bytes,
+// two of 4 MiB last a day and a half.
 const reserveSegments = 2
 
 func newReserve(dir string, segment int64) *reserve {
@@ -73,8 +75,8 @@ func (r *reserve) missing() int64 {
 // isFull reports whether an error means that the disk is full, or the user's quota.
 func isFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
 
-// freeSpace returns the number of bytes that can still be written to the file system of dir. The space that the file system keeps for
-// root does not count, even for root.
+// freeSpace returns the number of bytes that can still be written to the file system of dir. The
+// space that the file system keeps for root does not count, even for root.
 func freeSpace(dir string) (int64, error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {

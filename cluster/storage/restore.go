@@ -14,18 +14,21 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// restoreName is a file that exists while a snapshot is being restored to a directory. The restore ends with renaming lockfs.db into place
-// and removing this file. So the directory is complete once lockfs.db exists, and useless before.
+// restoreName is a file that exists while a snapshot is being restored to a directory. The restore
+// ends with renaming lockfs.db into place and removing this file. So the directory is complete once
+// lockfs.db exists, and useless before.
 const restoreName = "restore" + tmpSuffix
 
 // restoredTerm is raft's term of a restored snapshot.
 const restoredTerm = 1
 
-// Restore makes dir the data directory of a new cluster, which begins with the state of an operator's snapshot. The cluster has an ID of
-// its own. All sessions, locks and waits have ended in it, and its tokens continue far above the old ones (state.ResetForRestore).
+// Restore makes dir the data directory of a new cluster, which begins with the state of an
+// operator's snapshot. The cluster has an ID of its own. All sessions, locks and waits have ended
+// in it, and its tokens continue far above the old ones (state.ResetForRestore).
 //
-// The only member is this host, named name or, if that is empty, after the machine. Other hosts join it with empty directories. dir must be
-// missing or empty. Open refuses a directory whose restore was cut off by a crash; Restore can be called on it again.
+// The only member is this host, named name or, if that is empty, after the machine. Other hosts
+// join it with empty directories. dir must be missing or empty. Open refuses a directory whose
+// restore was cut off by a crash; Restore can be called on it again.
 //
 // Restore reads and verifies the whole snapshot before it writes anything.
 func Restore(dir, name string, r io.Reader) error {
@@ -61,14 +64,15 @@ func restore(dir, name string, r io.Reader) error {
 		return err
 	}
 	defer lock.Close()
-	if _, err := checkRestorable(dir); err != nil { // again, as no other process can change it since it is locked
+	// again, as no other process can change it since it is locked
+	if _, err := checkRestorable(dir); err != nil {
 		return err
 	}
 	return fillRestored(dir, HostName(name, ""), s)
 }
 
-// checkRestorable returns an error if a snapshot cannot be restored to a directory. missing reports whether the directory has yet to be
-// made.
+// checkRestorable returns an error if a snapshot cannot be restored to a directory. missing reports
+// whether the directory has yet to be made.
 func checkRestorable(dir string) (missing bool, err error) {
 	list, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -100,7 +104,8 @@ func checkRestorable(dir string) (missing bool, err error) {
 	return false, nil
 }
 
-// fillRestored makes a data directory of a locked one that is empty or has the rest of a restore that was cut off.
+// fillRestored makes a data directory of a locked one that is empty or has the rest of a restore
+// that was cut off.
 func fillRestored(dir, name string, s *state.State) error {
 	mark := filepath.Join(dir, restoreName)
 	if err := errors.Join(os.WriteFile(mark, nil, 0o600), syncDir(dir)); err != nil {
@@ -132,7 +137,8 @@ func fillRestored(dir, name string, s *state.State) error {
 	return errors.Join(os.Remove(mark), syncDir(dir))
 }
 
-// placeholderAddress is the address of the only member in a restored snapshot. It is never used: a leader tells its own.
+// placeholderAddress is the address of the only member in a restored snapshot. It is never used: a
+// leader tells its own.
 const placeholderAddress = "127.0.0.1:7420"
 
 // writeRestored writes the snapshot that the new cluster begins with.

@@ -8,14 +8,15 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// This file adapts raft-wal (v0.4.0): segmentList and segmentFiler correct what it stores of its segments, and rotation keeps it from a
-// race.
+// This file adapts raft-wal (v0.4.0): segmentList and segmentFiler correct what it stores of its
+// segments, and rotation keeps it from a race.
 
 // segmentList is raft-wal's list of segments, kept in lockfs.db.
 type segmentList struct {
-	store    *Store
-	files    *logFiles
-	withFile []string // names of the files; raft-wal gives an ID to another segment if it could not open the first
+	store *Store
+	files *logFiles
+	// names of the files; raft-wal gives an ID to another segment if it could not open the first
+	withFile []string
 	rotation rotation
 }
 
@@ -57,9 +58,11 @@ func (m *segmentList) Close() error                         { return nil }
 
 // segmentFiler makes and opens segments for raft-wal.
 //
-// raft-wal writes its own codec into every new segment, whatever codec it was given, and would refuse these segments at the next start. So
-// segmentFiler and segmentList put in the right one. raft-wal also seals a segment whose end it cut off without writing the index that it
-// needs to read the segment at the next start. segmentFiler reads such a segment from start to end, as the last one.
+// raft-wal writes its own codec into every new segment, whatever codec it was given, and would
+// refuse these segments at the next start. So segmentFiler and segmentList put in the right one.
+// raft-wal also seals a segment whose end it cut off without writing the index that it needs to
+// read the segment at the next start. segmentFiler reads such a segment from start to end, as the
+// last one.
 type segmentFiler struct {
 	*segment.Filer
 	files    *logFiles
@@ -89,8 +92,8 @@ func (f segmentFiler) Open(info types.SegmentInfo) (types.SegmentReader, error) 
 	return f.Filer.Open(info)
 }
 
-// tailSegment is the segment that entries are appended to. raft-wal calls Sealed after an append. If the segment is full, raft-wal starts
-// the next one in another goroutine.
+// tailSegment is the segment that entries are appended to. raft-wal calls Sealed after an append.
+// If the segment is full, raft-wal starts the next one in another goroutine.
 type tailSegment struct {
 	types.SegmentWriter
 	rotation *rotation
@@ -104,8 +107,9 @@ func (t tailSegment) Sealed() (bool, uint64, error) {
 	return sealed, index, err
 }
 
-// rotation is the start of the next segment. raft-wal lets DeleteRange run between the append that filled a segment and the start of the
-// next one. It would then take a new segment for the full one. So DiskLog waits for the rotation before it changes anything.
+// rotation is the start of the next segment. raft-wal lets DeleteRange run between the append that
+// filled a segment and the start of the next one. It would then take a new segment for the full
+// one. So DiskLog waits for the rotation before it changes anything.
 type rotation struct {
 	mu   sync.Mutex
 	done chan struct{} // closed at the end of the rotation under way; nil: there is none

@@ -10,12 +10,14 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// raft-wal reads its last segment up to the first bytes that are not a frame, and takes these for the end, since a crash leaves a torn
-// batch there. So damage in the middle of a segment would silently drop acknowledged entries. scanSegment tells the two apart.
+// raft-wal reads its last segment up to the first bytes that are not a frame, and takes these for
+// the end, since a crash leaves a torn batch there. So damage in the middle of a segment would
+// silently drop acknowledged entries. scanSegment tells the two apart.
 //
-// A torn batch was being written when the machine stopped. It is the last batch of all. Some of its sectors are on disk and the others are
-// still zeros, because a new segment is full of zeros. Everything else is damage: other bytes, a complete batch with a wrong checksum, a
-// valid batch further on.
+// A torn batch was being written when the machine stopped. It is the last batch of all. Some of its
+// sectors are on disk and the others are still zeros, because a new segment is full of zeros.
+// Everything else is damage: other bytes, a complete batch with a wrong checksum, a valid batch
+// further on.
 //
 // Layout of a segment (raft-wal v0.4.0, segment/format.go), all little-endian:
 //
@@ -108,7 +110,8 @@ type batch struct {
 
 var errNoBatch = fmt.Errorf("no more entries")
 
-// readBatch reads the batch that starts at byte start, at 0 with the header. It returns errNoBatch if only zeros follow.
+// readBatch reads the batch that starts at byte start, at 0 with the header. It returns errNoBatch
+// if only zeros follow.
 func readBatch(b []byte, start int64, info types.SegmentInfo, next uint64) (*batch, error) {
 	if isZero(b[min(start, int64(len(b))):]) {
 		return nil, errNoBatch
@@ -265,8 +268,8 @@ func isTorn(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 	}
 }
 
-// lacksSector reports whether a sector of b[from:to] was never written. Such a sector is past the end of the file, or its part that
-// belongs to the batch, which starts at byte start, is zeros.
+// lacksSector reports whether a sector of b[from:to] was never written. Such a sector is past the
+// end of the file, or its part that belongs to the batch, which starts at byte start, is zeros.
 func lacksSector(b []byte, start, from, to int64) bool {
 	if to > int64(len(b)) {
 		return true

@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// testSegment writes batches of entries (sizes of their data) through raft-wal's own writer and returns the file's
-// bytes and where each batch ends.
+// testSegment writes batches of entries (sizes of their data) through raft-wal's own writer and
+// returns the file's bytes and where each batch ends.
 func testSegment(t testing.TB, limit uint32, batches ...[]int) ([]byte, types.SegmentInfo, []int64) {
 	t.Helper()
 	dir := t.TempDir()
@@ -110,7 +110,8 @@ func TestScanFullSegment(t *testing.T) {
 	}
 }
 
-// TestTornBatch drops sectors of the last batch, as a power cut may: all that was written before is found, nothing more.
+// TestTornBatch drops sectors of the last batch, as a power cut may: all that was written before is
+// found, nothing more.
 func TestTornBatch(t *testing.T) {
 	for name, sizes := range map[string][]int{
 		"large": {3000, 40, 700}, "small": {10}, "crossing": {300, 300}, "sealing": {2400, 70, 1700},
@@ -160,7 +161,8 @@ func TestTornFirstBatch(t *testing.T) {
 	}
 }
 
-// TestDamageInTail flips each byte of an unsealed segment: none may pass for a torn batch or go unnoticed.
+// TestDamageInTail flips each byte of an unsealed segment: none may pass for a torn batch or go
+// unnoticed.
 func TestDamageInTail(t *testing.T) {
 	b, info, ends := testSegment(t, 16<<10, []int{10}, []int{700, 90}, []int{33}, []int{1200, 4})
 	for at := range int(ends[3]) {

@@ -13,13 +13,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// The most bytes that a snapshot from the leader may have, and the step in which the free space is checked.
+// The most bytes that a snapshot from the leader may have, and the step in which the free space is
+// checked.
 const (
 	maxInstalled = 16 << 30
 	spaceStep    = 1 << 20
 )
 
-// snapshotSink is a snapshot that is being written. It comes from the leader, unless StateSnapshot.Persist marks it as local.
+// snapshotSink is a snapshot that is being written. It comes from the leader, unless
+// StateSnapshot.Persist marks it as local.
 type snapshotSink struct {
 	raft.SnapshotSink
 	store    *SnapshotStore
@@ -29,11 +31,13 @@ type snapshotSink struct {
 	unsynced int // for a local one: bytes that may not be on disk
 
 	// For one from the leader:
-	size         int64
-	checkedSize  int64          // size at the last check of the free space
-	verifier     *io.PipeWriter // leads to the goroutine that verifies the bytes; nil before the first byte
-	verification chan error     // capacity 1: the result
-	level        uint32         // format level of the state; set before verification gets the result
+	size        int64
+	checkedSize int64 // size at the last check of the free space
+	// leads to the goroutine that verifies the bytes; nil before the first byte
+	verifier     *io.PipeWriter
+	verification chan error // capacity 1: the result
+	// format level of the state; set before verification gets the result
+	level uint32
 }
 
 func (s *snapshotSink) Write(b []byte) (int, error) {
@@ -50,8 +54,9 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// syncStep is the number of bytes after which a local snapshot is synced. raft syncs only at the end: for a large snapshot this would delay
-// the log, and so every request for a lock, by a second and more.
+// syncStep is the number of bytes after which a local snapshot is synced. raft syncs only at the
+// end: for a large snapshot this would delay the log, and so every request for a lock, by a second
+// and more.
 const syncStep = 1 << 20
 
 // sync syncs what the file has so far.
@@ -141,7 +146,8 @@ func (s *snapshotSink) prepare() error {
 	if err := s.store.fault.check(Operation{Kind: OpSnapshot}); err != nil {
 		return err
 	}
-	return syncDir(filepath.Join(s.store.dir, s.ID()+tmpSuffix)) // raft syncs the files, but not their names
+	// raft syncs the files, but not their names
+	return syncDir(filepath.Join(s.store.dir, s.ID()+tmpSuffix))
 }
 
 // Cancel drops what was written.
@@ -160,10 +166,12 @@ func (s *snapshotSink) Cancel() error {
 
 // removeUnfinished removes the files that raft leaves when it cannot write the end.
 func (s *snapshotSink) removeUnfinished() {
-	_ = os.RemoveAll(filepath.Join(s.store.dir, s.ID()+tmpSuffix)) // the next start removes them otherwise
+	// the next start removes them otherwise
+	_ = os.RemoveAll(filepath.Join(s.store.dir, s.ID()+tmpSuffix))
 }
 
-// StateSnapshot writes a view of the state while later entries are applied. raft calls this an FSMSnapshot.
+// StateSnapshot writes a view of the state while later entries are applied. raft calls this an
+// FSMSnapshot.
 type StateSnapshot struct{ View *state.View }
 
 var _ raft.FSMSnapshot = StateSnapshot{}

@@ -12,19 +12,24 @@ import (
 
 // SnapshotStore is raft's store of snapshots, on disk.
 //
-// A snapshot from the leader (raft calls this installing) replaces the present snapshot and the log. raft has no checksum for its way
-// through the network. So the store reads such a snapshot as a state, to its end, before it touches anything.
+// A snapshot from the leader (raft calls this installing) replaces the present snapshot and the
+// log. raft has no checksum for its way through the network. So the store reads such a snapshot as
+// a state, to its end, before it touches anything.
 type SnapshotStore struct {
 	*raft.FileSnapshotStore
 	dir      string
 	outgoing outgoingSnapshots
 
-	beforeInstall  func(by installed, level uint32) error // called just before a snapshot from the leader takes its place
-	checkSpace     func() error                           // returns an error if there is no space for more of one
-	onNewerVersion func(error)                            // called when a newer version of lockfs wrote one
-	onUnreadable   func()                                 // called when a snapshot cannot be opened; may be nil
-	fault          Fault
-	disconnect     func(reason string) // see Options.Disconnect; may be nil
+	// called just before a snapshot from the leader takes its place
+	beforeInstall func(by installed, level uint32) error
+	// returns an error if there is no space for more of one
+	checkSpace func() error
+	// called when a newer version of lockfs wrote one
+	onNewerVersion func(error)
+	// called when a snapshot cannot be opened; may be nil
+	onUnreadable func()
+	fault        Fault
+	disconnect   func(reason string) // see Options.Disconnect; may be nil
 }
 
 var _ raft.SnapshotStore = (*SnapshotStore)(nil)
@@ -48,13 +53,13 @@ func (s *SnapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 	return &snapshotSink{SnapshotSink: to, store: s, snapshot: installed{index, term}}, nil
 }
 
-// freeStep is how much of a replaced snapshot is freed at once. Freeing a large file at once would delay the log, and so every request
-// for a lock, by some tenths of a second.
+// freeStep is how much of a replaced snapshot is freed at once. Freeing a large file at once would
+// delay the log, and so every request for a lock, by some tenths of a second.
 const freeStep = 4 << 20
 
-// openReplaced opens the present snapshots before another one replaces them. The returned function must be called after the replacement. It
-// frees the snapshots that were removed since, step by step. A snapshot that is being sent is freed when its last reader closes it, all at
-// once.
+// openReplaced opens the present snapshots before another one replaces them. The returned function
+// must be called after the replacement. It frees the snapshots that were removed since, step by
+// step. A snapshot that is being sent is freed when its last reader closes it, all at once.
 func (s *SnapshotStore) openReplaced() (free func()) {
 	var files []*os.File
 	names, _ := listSnapshots(s.dir) // without them raft frees them all at once

@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshotTrigger decides when to take a snapshot: after so many entries, or so many bytes of them. raft counts entries only, and one
-// entry may have 256 KiB.
+// snapshotTrigger decides when to take a snapshot: after so many entries, or so many bytes of them.
+// raft counts entries only, and one entry may have 256 KiB.
 type snapshotTrigger struct {
 	limits  Limits
 	wanted  chan struct{} // capacity 1: a snapshot should be taken
@@ -58,7 +58,8 @@ func (t *snapshotTrigger) setInstalled(m *raft.SnapshotMeta) {
 	t.bytes.Store(0)
 }
 
-// trailingEntries returns how many entries stay in the log before a snapshot: about as many as make up TrailingBytes.
+// trailingEntries returns how many entries stay in the log before a snapshot: about as many as make
+// up TrailingBytes.
 func (t *snapshotTrigger) trailingEntries() uint64 {
 	return min(t.limits.TrailingEntries, max(1, t.entriesIn(t.limits.TrailingBytes)))
 }
@@ -72,8 +73,9 @@ func (t *snapshotTrigger) entriesIn(bytes int64) uint64 {
 	return uint64(float64(bytes) * float64(e) / float64(b))
 }
 
-// droppable returns the last entry that may be dropped, if raft wants to drop all up to last. The entries after a snapshot that is being
-// sent, which is of entry sent, stay in the log, but no more of them than there may be between two snapshots.
+// droppable returns the last entry that may be dropped, if raft wants to drop all up to last. The
+// entries after a snapshot that is being sent, which is of entry sent, stay in the log, but no more
+// of them than there may be between two snapshots.
 func (t *snapshotTrigger) droppable(last, sent uint64) uint64 {
 	if sent >= last || last-sent > min(t.maxLogEntries(), t.entriesIn(t.maxLogBytes())) {
 		return last

@@ -17,8 +17,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file verifies the snapshots that an earlier run left. raft.FileSnapshotStore wrote them: each is a directory
-// TERM-INDEX-MILLISECONDS, whose name ends in .tmp until it is complete, with these files.
+// This file verifies the snapshots that an earlier run left. raft.FileSnapshotStore wrote them:
+// each is a directory TERM-INDEX-MILLISECONDS, whose name ends in .tmp until it is complete, with
+// these files.
 const (
 	snapMeta  = "meta.json"
 	snapState = "state.bin"
@@ -39,9 +40,10 @@ type snapshotName struct {
 	name            string
 }
 
-// newestSnapshot verifies the newest snapshot and returns it, or nil if there is none. If raft cannot read the newest one, it takes the
-// next older one and so forgets acknowledged entries; here that is an error. A crash may leave snapshots older than the newest, which
-// were about to be removed.
+// newestSnapshot verifies the newest snapshot and returns it, or nil if there is none. If raft
+// cannot read the newest one, it takes the next older one and so forgets acknowledged entries; here
+// that is an error. A crash may leave snapshots older than the newest, which were about to be
+// removed.
 func newestSnapshot(dir string, continued *state.View) (*Snapshot, error) {
 	names, err := listSnapshots(dir)
 	if err != nil || len(names) == 0 {
@@ -59,8 +61,8 @@ func newestSnapshot(dir string, continued *state.View) (*Snapshot, error) {
 	return s, nil
 }
 
-// raftTrial is a file that raft makes at each start, to test whether it may, and removes at once. A daemon that is killed in between leaves
-// it.
+// raftTrial is a file that raft makes at each start, to test whether it may, and removes at once. A
+// daemon that is killed in between leaves it.
 const raftTrial = "permTest"
 
 // listSnapshots lists the complete snapshots, oldest first.
@@ -136,7 +138,8 @@ func readSnapshot(path string, name snapshotName, continued *state.View) (*Snaps
 	return &Snapshot{meta.SnapshotMeta, s}, nil
 }
 
-// clearSnapshots removes everything except the snapshot named keep: a crash leaves unfinished snapshots and older ones.
+// clearSnapshots removes everything except the snapshot named keep: a crash leaves unfinished
+// snapshots and older ones.
 func clearSnapshots(dir, keep string) error {
 	list, err := os.ReadDir(dir)
 	if err != nil {

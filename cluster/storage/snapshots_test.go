@@ -15,7 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// TestReplacedSnapshot checks that a snapshot is freed once another has replaced it and no reader has it open, and not before.
+// TestReplacedSnapshot checks that a snapshot is freed once another has replaced it and no reader
+// has it open, and not before.
 func TestReplacedSnapshot(t *testing.T) {
 	store, err := openSnapshotStore(t.TempDir(), hclog.NewNullLogger())
 	must(t, err)
@@ -55,7 +56,8 @@ func TestReplacedSnapshot(t *testing.T) {
 	}
 }
 
-// TestSinkBounds checks that a snapshot without room is refused before the disk is full, and leaves no files.
+// TestSinkBounds checks that a snapshot without room is refused before the disk is full, and leaves
+// no files.
 func TestSinkBounds(t *testing.T) {
 	d, release := openTestDirectory(t)
 	defer release()

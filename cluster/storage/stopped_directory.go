@@ -10,8 +10,8 @@ import (
 
 // Functions for a data directory that no daemon uses, while its host moves to a cluster.
 
-// ReadStopped returns the identity in a data directory, and the state with every entry of its log. Both
-// are empty if no daemon has used the directory. ReadStopped changes nothing.
+// ReadStopped returns the identity in a data directory, and the state with every entry of its log.
+// Both are empty if no daemon has used the directory. ReadStopped changes nothing.
 func ReadStopped(dir string) (Identity, *state.View, error) {
 	empty := state.New().View()
 	if isNew, err := isNew(dir); isNew || errors.Is(err, os.ErrNotExist) {
@@ -48,8 +48,8 @@ func IsRemoved(dir string) bool {
 	return c.readStore(filepath.Join(dir, storeName)) == nil && c.Identity.Stage() == Removed
 }
 
-// SetAside moves the contents of a data directory to a directory old-TIME in it, as a reset does. It
-// returns the path of that directory, or "" if there were no contents.
+// SetAside moves the contents of a data directory to a directory old-TIME in it, as a reset does.
+// It returns the path of that directory, or "" if there were no contents.
 func SetAside(dir string) (former string, err error) {
 	d, err := Lock(dir, LockOptions{Reset: true})
 	if err != nil {
@@ -59,8 +59,8 @@ func SetAside(dir string) (former string, err error) {
 	return d.MoveAside()
 }
 
-// PutBack reverses SetAside, whose result is former. It removes the contents that the data directory has
-// got since.
+// PutBack reverses SetAside, whose result is former. It removes the contents that the data
+// directory has got since.
 func PutBack(dir, former string) error {
 	d, err := Lock(dir, LockOptions{Reset: true})
 	if err != nil {

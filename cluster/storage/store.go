@@ -16,8 +16,9 @@ import (
 	bbolterrors "go.etcd.io/bbolt/errors"
 )
 
-// Store is the file lockfs.db, a bbolt database of small values that rarely change: the host's identity, raft's term and vote, the list
-// of the log's segments, and facts for the next start. Every value has a checksum, because bbolt has none for values.
+// Store is the file lockfs.db, a bbolt database of small values that rarely change: the host's
+// identity, raft's term and vote, the list of the log's segments, and facts for the next start.
+// Every value has a checksum, because bbolt has none for values.
 //
 // Its exported methods are raft's stable store.
 type Store struct {
@@ -56,31 +57,34 @@ const (
 	keyVoteCandidate = "LastVoteCand"
 )
 
-// stopped marks a clean stop: this was the last entry of the log. If the log ends elsewhere at the next start, it is damaged.
+// stopped marks a clean stop: this was the last entry of the log. If the log ends elsewhere at the
+// next start, it is damaged.
 type stopped struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
 }
 
-// logPlace says where the log is kept. As long as it is not recorded, the log is on disk if there is one. A log on disk stays there.
+// logPlace says where the log is kept. As long as it is not recorded, the log is on disk if there
+// is one. A log on disk stays there.
 type logPlace struct {
 	Memory bool `json:"memory"` // the files of the log do not count
 }
 
-// installed names the newest snapshot that replaced this host's log: the leader's, or an operator's. It is recorded before that
-// snapshot is in its place.
+// installed names the newest snapshot that replaced this host's log: the leader's, or an
+// operator's. It is recorded before that snapshot is in its place.
 type installed struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
 }
 
-// storeSize is the size that lockfs.db gets at once. It is many times the size of its values, so that no vote and no change of segments
-// ever waits for space on the disk.
+// storeSize is the size that lockfs.db gets at once. It is many times the size of its values, so
+// that no vote and no change of segments ever waits for space on the disk.
 const storeSize = 256 << 10
 
 var errSum = errors.New("the value's checksum does not match it")
 
-// createStore makes lockfs.db completely or not at all. fill, which may be nil, puts further values into it.
+// createStore makes lockfs.db completely or not at all. fill, which may be nil, puts further values
+// into it.
 func createStore(dir string, id Identity, fill func(*Store) error) (err error) {
 	path := filepath.Join(dir, storeName)
 	tmp := path + tmpSuffix
@@ -132,7 +136,8 @@ func OpenStore(dir string) (*Store, error) { return openStoreFile(filepath.Join(
 func openStoreFile(path string) (*Store, error) {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, NoStatistics: true})
 	switch {
-	case errors.Is(err, bbolterrors.ErrTimeout): // the lock file was free: an ending process closes its mapped files last
+	case errors.Is(err, bbolterrors.ErrTimeout):
+		// the lock file was free: an ending process closes its mapped files last
 		return nil, &kindError{ErrInUse,
 			"a lockfs daemon that was killed has yet to end; if it does not, `umount -f MOUNTPOINT` ends what it waits for"}
 	case err != nil:

@@ -12,7 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// openTestDirectory makes and opens a data directory whose log has several segments. release closes it.
+// openTestDirectory makes and opens a data directory whose log has several segments. release closes
+// it.
 func openTestDirectory(t testing.TB) (d *Directory, release func()) {
 	t.Helper()
 	l, err := Lock(filepath.Join(t.TempDir(), "data"), LockOptions{})
@@ -43,7 +44,8 @@ func openLocked(t testing.TB, l *LockedDirectory) *Directory {
 // lastByte returns where the data of a file ends that is filled up with zeros.
 func lastByte(b []byte) int { return len(bytes.TrimRight(b, "\x00")) - 1 }
 
-// TestStoreBits flips bits all over lockfs.db. The file is then refused, unless the bit lies in an unused part.
+// TestStoreBits flips bits all over lockfs.db. The file is then refused, unless the bit lies in an
+// unused part.
 func TestStoreBits(t *testing.T) {
 	d, release := openTestDirectory(t)
 	must(t, d.SavePeers([]string{"192.0.2.1:7421"}))

@@ -37,17 +37,19 @@ type Contents struct {
 
 	first    uint64 // first entry of the log, 0 if there is none
 	lastTerm uint64
-	snapTerm uint64 // term that the log has for the entry that the snapshot is of, 0 if it lacks that entry
+	// term that the log has for the entry that the snapshot is of, 0 if it lacks that entry
+	snapTerm uint64
 	entries  uint64 // after the snapshot
 	bytes    int64  // data of those entries
 }
 
-// Verify reads a whole data directory. An error says what is wrong with it and what to do. It writes nothing.
+// Verify reads a whole data directory. An error says what is wrong with it and what to do. It
+// writes nothing.
 func Verify(dir string) (*Contents, error) { return verify(dir, nil) }
 
 // VerifyInUse verifies what a take-over needs of a directory whose daemon still runs, and has this
-// state. Files that change while they are read look damaged, but in another way each time. So only an
-// error that repeats itself is returned.
+// state. Files that change while they are read look damaged, but in another way each time. So only
+// an error that repeats itself is returned.
 func VerifyInUse(dir string, view *state.View) error {
 	const attempts, repeats = 10, 3
 	last, count := "", 0
@@ -93,7 +95,8 @@ func verify(dir string, continued *state.View) (*Contents, error) {
 	return c, nil
 }
 
-// afterDamage says what to do after damage. An older copy of the directory lacks votes and entries that this host has acknowledged since.
+// afterDamage says what to do after damage. An older copy of the directory lacks votes and entries
+// that this host has acknowledged since.
 const afterDamage = "join the other hosts again with --reset or, where there are none, make a new cluster of a snapshot " +
 	"(lockfs snapshot restore); " +
 	"do not put an older copy of the directory in its place"
@@ -161,7 +164,8 @@ func (c *Contents) readSnapshots(dir string) error {
 	return err
 }
 
-// readLog verifies every segment that lockfs.db lists, and that the log and the snapshot together have every entry.
+// readLog verifies every segment that lockfs.db lists, and that the log and the snapshot together
+// have every entry.
 func (c *Contents) readLog(dir string) error {
 	if c.continued != nil && c.stopped != nil {
 		c.Last, c.entries = c.stopped.Index, c.stopped.Index
@@ -270,8 +274,9 @@ func (c *Contents) readSegment(path string, info types.SegmentInfo, tail bool) e
 	return nil
 }
 
-// checkUnlistedFiles checks the files of the log that lockfs.db does not list. raft-wal removes them. That is right if a crash came between
-// the change of the list and that of the files, but wrong if lockfs.db is older than the log.
+// checkUnlistedFiles checks the files of the log that lockfs.db does not list. raft-wal removes
+// them. That is right if a crash came between the change of the list and that of the files, but
+// wrong if lockfs.db is older than the log.
 func (c *Contents) checkUnlistedFiles(dir string) error {
 	list, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -308,7 +313,8 @@ func (c *Contents) checkUnlistedFiles(dir string) error {
 	return nil
 }
 
-// checkContinuity returns an error if entries are missing between the snapshot and the log, or at the end.
+// checkContinuity returns an error if entries are missing between the snapshot and the log, or at
+// the end.
 func (c *Contents) checkContinuity() error {
 	snap := uint64(0)
 	if c.Snapshot != nil {
@@ -319,7 +325,8 @@ func (c *Contents) checkContinuity() error {
 		if c.Snapshot != nil || c.Last > 1 {
 			return fmt.Errorf("%s says that the cluster was never created, but there is a log", storeName)
 		}
-	case c.first == 0 && snap == 0 && !c.Identity.Founded: // it joined, and no entry has arrived yet
+	case c.first == 0 && snap == 0 && !c.Identity.Founded:
+		// it joined, and no entry has arrived yet
 	case c.first == 0 && snap == 0:
 		return fmt.Errorf("%s has no entries and there is no snapshot: what was stored is gone", logName)
 	case c.first > snap+1:

@@ -9,14 +9,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// VoteStore stores this host's votes and refuses a second vote in one term. It is the stable store of a running raft, on top of a Store,
-// and differs from that in three points:
+// VoteStore stores this host's votes and refuses a second vote in one term. It is the stable store
+// of a running raft, on top of a Store, and differs from that in three points:
 //
-//   - It stores the last vote as one value. raft writes the term first and the candidate after it. A crash in between would leave the new
-//     term with the candidate of an older one, and raft would then vote for that candidate without looking at its log.
-//   - It stores this host's vote for itself by the host's ID, not by its address. Package raftadapter says why (vote.go).
-//   - It repeats a write that fails until it succeeds, because raft panics when it cannot store its term. lockfs.db has its space
-//     allocated, so only a failing disk causes this.
+//   - It stores the last vote as one value. raft writes the term first and the candidate after it.
+//     A crash in between would leave the new term with the candidate of an older one, and raft
+//     would then vote for that candidate without looking at its log.
+//   - It stores this host's vote for itself by the host's ID, not by its address. Package
+//     raftadapter says why (vote.go).
+//   - It repeats a write that fails until it succeeds, because raft panics when it cannot store its
+//     term. lockfs.db has its space allocated, so only a failing disk causes this.
 type VoteStore struct {
 	*Store
 	reserve *reserve        // may be nil
@@ -28,8 +30,9 @@ type VoteStore struct {
 
 var _ raft.StableStore = (*VoteStore)(nil)
 
-// NewVoteStore returns the stable store for the raft of host id. raft names this host by address in its vote for itself. Once stop is
-// closed, a write that fails ends the goroutine of raft that made it.
+// NewVoteStore returns the stable store for the raft of host id. raft names this host by address in
+// its vote for itself. Once stop is closed, a write that fails ends the goroutine of raft that made
+// it.
 func (d *Directory) NewVoteStore(id raft.ServerID, address []byte, stop <-chan struct{}) *VoteStore {
 	return &VoteStore{Store: d.Store, reserve: d.reserve, stop: stop, id: id, address: address}
 }
@@ -43,7 +46,8 @@ func (v *VoteStore) SetUint64(key []byte, value uint64) error {
 	return v.retry(func() error { return v.Store.SetUint64(key, value) })
 }
 
-// Set stores a value. It stores a vote together with its term, and refuses a second vote in one term: raft then does not cast it.
+// Set stores a value. It stores a vote together with its term, and refuses a second vote in one
+// term: raft then does not cast it.
 func (v *VoteStore) Set(key, value []byte) error {
 	if string(key) != keyVoteCandidate {
 		return v.retry(func() error { return v.Store.Set(key, value) })

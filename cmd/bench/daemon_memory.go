@@ -36,8 +36,8 @@ func (p benchDirs) heapSize() (bytes int64, err error) {
 	return bytes, nil
 }
 
-// daemonHeapSize returns the live heap of a daemon, from .lockfs/status, after a garbage collection that began after
-// the call.
+// daemonHeapSize returns the live heap of a daemon, from .lockfs/status, after a garbage collection
+// that began after the call.
 func daemonHeapSize(m control.Mount) (bytes int64, err error) {
 	first := int64(-1)
 	for began := time.Now(); time.Since(began) < heapTimeout; {
@@ -63,8 +63,8 @@ func daemonHeapSize(m control.Mount) (bytes int64, err error) {
 	return 0, fmt.Errorf("the daemon's memory: no collection within %v", heapTimeout)
 }
 
-// causeGarbage makes a daemon allocate memory, so that its next garbage collection comes sooner. The metrics take much more than the
-// listing of a few locks, but not every user may read them.
+// causeGarbage makes a daemon allocate memory, so that its next garbage collection comes sooner.
+// The metrics take much more than the listing of a few locks, but not every user may read them.
 func causeGarbage(m control.Mount) error {
 	_, err := os.ReadFile(m.Control("metrics"))
 	if errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist) {

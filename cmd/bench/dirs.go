@@ -19,8 +19,8 @@ type benchDirs struct {
 // visibleTimeout limits the time until a new directory is visible on another host.
 const visibleTimeout = 10 * time.Second
 
-// makeBenchDirs makes a directory below the first of dirs and finds it below the others. Without dirs it uses the
-// only mount of this host.
+// makeBenchDirs makes a directory below the first of dirs and finds it below the others. Without
+// dirs it uses the only mount of this host.
 func makeBenchDirs(dirs []string) (benchDirs, error) {
 	var p benchDirs
 	if len(dirs) == 0 {

@@ -53,8 +53,8 @@ func (o *options) measureAll(w io.Writer) error {
 	return r.print(w)
 }
 
-// measureRow measures one workload with n clients, in o.rounds rounds. If beside is not empty, it alternates between
-// the mount and that directory.
+// measureRow measures one workload with n clients, in o.rounds rounds. If beside is not empty, it
+// alternates between the mount and that directory.
 func (o *options) measureRow(c *load.Pool, w load.Workload, n int, p benchDirs, beside string) (result, error) {
 	j := load.Job{Workload: w.Name, Clients: n, Addresses: p.addresses(), For: o.duration, Locks: o.locks}
 	var held *memoryOfLocks

@@ -22,7 +22,8 @@ type result struct {
 	Mount     load.Figures   `json:"mount"`
 	Held      *memoryOfLocks `json:"held,omitempty"` // W4
 	Beside    *load.Figures  `json:"beside,omitempty"`
-	// Ratio is the median over all rounds of this mount's p50 divided by that of the other directory.
+	// Ratio is the median over all rounds of this mount's p50 divided by that of the other
+	// directory.
 	Ratio float64 `json:"ratio,omitempty"`
 }
 

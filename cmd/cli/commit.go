@@ -108,7 +108,8 @@ func commitError(dir string, err error) error {
 		e.Do, e.Code = "commit fewer or smaller values", exit.Refused
 	case errno == unix.EIO:
 		e.Do = "all values are stored or none: read them before you try again"
-	case errno == unix.EOPNOTSUPP, errno == unix.ENOTTY: // an older daemon does not know the request
+	case errno == unix.EOPNOTSUPP, errno == unix.ENOTTY:
+		// an older daemon does not know the request
 		return exit.LevelTooLow("commit", dir)
 	}
 	return e

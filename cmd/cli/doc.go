@@ -1,5 +1,6 @@
-// Package cli is the command line of lockfs. root.go has the root command, which lists all others. Each small command
-// is in the file of its name (`lockfs ls` in ls.go, `lockfs cert` in cert.go). The larger commands are packages:
+// Package cli is the command line of lockfs. root.go has the root command, which lists all others.
+// Each small command is in the file of its name (`lockfs ls` in ls.go, `lockfs cert` in cert.go).
+// The larger commands are packages:
 //
 //	lockfs mount    cmd/daemon
 //	lockfs run      cmd/run
@@ -8,10 +9,9 @@
 //	lockfs top      cmd/top
 //	mount.lockfs    cmd/fstab
 //
-// All commands but mount, invite, join, init and snapshot restore use a running daemon, through its mount alone
-// (package client).
-// arguments.go has the functions that the commands share.
+// All commands but mount, invite, join, init and snapshot restore use a running daemon, through its
+// mount alone (package client). arguments.go has the functions that the commands share.
 //
-// The help text of a command says what it does, gives examples and lists the exit codes. `lockfs man DIR` makes
-// manual pages from the same texts.
+// The help text of a command says what it does, gives examples and lists the exit codes.
+// `lockfs man DIR` makes manual pages from the same texts.
 package cli

@@ -42,8 +42,8 @@ type foundDaemon struct {
 	dir       string         // data directory of one without a mount
 }
 
-// find returns the daemon whose mount contains path. If there is none, it looks for one that has no mount. An empty path is as for
-// control.Find.
+// find returns the daemon whose mount contains path. If there is none, it looks for one that has no
+// mount. An empty path is as for control.Find.
 func (f *daemonFinder) find(path string) (d foundDaemon, err error) {
 	if f.namesDirectory() {
 		if path != "" {
@@ -52,9 +52,11 @@ func (f *daemonFinder) find(path string) (d foundDaemon, err error) {
 		return f.findByDirectory()
 	}
 	if d.mount, _, err = control.Find(f.op, path); err == nil {
-		_, err = d.mount.Status(f.op) // fails if the mount is a dead one, whose next daemon may wait
+		// fails if the mount is a dead one, whose next daemon may wait
+		_, err = d.mount.Status(f.op)
 	}
-	if code := exit.Code(err); code != exit.Unavailable && code != exit.Usage { // several dead mounts may be those of one daemon
+	// several dead mounts may be those of one daemon
+	if code := exit.Code(err); code != exit.Unavailable && code != exit.Usage {
 		return d, err
 	}
 	other, otherErr := f.findByDirectory()

@@ -96,7 +96,8 @@ func hostWarnings(d *foundDaemon, hosts []control.Fields) (warnings []string) {
 func hostText(h control.Fields, key string) string {
 	value := h.Get(key)
 	switch {
-	case key == "state" && value == "left": // programs read this word, and a person takes it for a host that is no member
+	case key == "state" && value == "left":
+		// programs read this word, and a person takes it for a host that is no member
 		return "stopped"
 	case key == "vote" && h.Get("witness") != "":
 		return "witness"

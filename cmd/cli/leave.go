@@ -43,7 +43,8 @@ Its other orphan locks stay. Without a majority of the voters leave fails at onc
 	finder := newDaemonFinder("leave", cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 && (args[0] == "" || strings.Contains(args[0], " ") || output.Printable(args[0]) != args[0]) {
-			return exit.Usagef("leave", "%q is not the name of a host", args[0]) // the daemon would read a second word as an option
+			// the daemon would read a second word as an option
+			return exit.Usagef("leave", "%q is not the name of a host", args[0])
 		}
 		d, err := finder.find(*mount)
 		if err != nil {

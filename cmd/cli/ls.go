@@ -46,8 +46,8 @@ If a lock is fenced, the column FENCE says what ends its holder at a loss: kill 
 	return cmd
 }
 
-// listLocks returns the holders and waiting requests at a path of the command line and below it. fault says why the list may be old, or is
-// empty.
+// listLocks returns the holders and waiting requests at a path of the command line and below it.
+// fault says why the list may be old, or is empty.
 func listLocks(op, path string) (locks []control.Lock, fault string, err error) {
 	m, rel, err := control.Find(op, path)
 	if err != nil {

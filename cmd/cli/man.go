@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
-// manCommand returns `lockfs man`, which writes manual pages made from the help texts of the commands.
+// manCommand returns `lockfs man`, which writes manual pages made from the help texts of the
+// commands.
 func manCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:    "man DIR",
@@ -113,7 +114,8 @@ func manOption(f *pflag.Flag) string {
 	return fmt.Sprintf(".TP\n.B %s\n%s\n", escapeRoff(head), escapeRoff(usage))
 }
 
-// manText formats paragraphs that are separated by empty lines. Indented lines keep their line breaks.
+// manText formats paragraphs that are separated by empty lines. Indented lines keep their line
+// breaks.
 func manText(text string) string {
 	b := &strings.Builder{}
 	verbatim := false

@@ -91,8 +91,8 @@ func noticeObject(line string) control.Fields {
 	return append(control.Fields{{Key: "kind", Value: kind}}, fields...)
 }
 
-// waitNotice waits for a notice, for up to millis milliseconds, or without limit if millis is negative. If the lock
-// is lost and no notice is left, it returns EIO.
+// waitNotice waits for a notice, for up to millis milliseconds, or without limit if millis is
+// negative. If the lock is lost and no notice is left, it returns EIO.
 func waitNotice(fd int, millis int) (ready bool, err error) {
 	poll := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLPRI}}
 	for {

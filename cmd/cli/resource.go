@@ -30,7 +30,8 @@ func findResource(op, path string) (r resource, err error) {
 	return r, nil
 }
 
-// listing returns the directory below .lockfs/held and .lockfs/waiting that has the locks of the resource.
+// listing returns the directory below .lockfs/held and .lockfs/waiting that has the locks of the
+// resource.
 func (r resource) listing() string {
 	if r.isDir {
 		return filepath.Join(r.path, ".lock")

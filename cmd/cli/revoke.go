@@ -95,9 +95,10 @@ func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock
 	return held, nil
 }
 
-// revokeLocks takes locks away. A lock may not be found under its name: it was released or converted,
-// or another lock of its process was taken in its place. So revokeLocks lists the locks again, and
-// goes on with those that are left of these processes. It does not touch their new locks.
+// revokeLocks takes locks away. A lock may not be found under its name: it was released or
+// converted, or another lock of its process was taken in its place. So revokeLocks lists the locks
+// again, and goes on with those that are left of these processes. It does not touch their new
+// locks.
 func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock) error {
 	var revoker control.Revoker
 	defer revoker.Close()
@@ -149,13 +150,14 @@ const clockJitter = time.Millisecond
 // revokeLimit limits how long revoke waits for the end of a session.
 const revokeLimit = time.Minute
 
-// revokeLock takes a lock away. It returns when the process does not have it any more, and os.ErrNotExist if it did
-// not have it.
+// revokeLock takes a lock away. It returns when the process does not have it any more, and
+// os.ErrNotExist if it did not have it.
 func revokeLock(log io.Writer, revoker *control.Revoker, l control.Lock) error {
 	for begin, waits := time.Now(), false; ; waits = true {
 		err := revoker.Revoke(l)
 		switch {
-		case err == nil, waits && errors.Is(err, os.ErrNotExist): // the session of its host has ended
+		case err == nil, waits && errors.Is(err, os.ErrNotExist):
+			// the session of its host has ended
 			return nil
 		case errors.Is(err, os.ErrNotExist):
 			return err

@@ -18,8 +18,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/top"
 )
 
-// Main runs the command line of this process and returns its exit code. If the program is called as mount.lockfs, it
-// is that command.
+// Main runs the command line of this process and returns its exit code. If the program is called as
+// mount.lockfs, it is that command.
 func Main() int {
 	if filepath.Base(os.Args[0]) == fstab.Name {
 		return fstab.Main(os.Args[1:], os.Stdout, os.Stderr)
@@ -29,7 +29,8 @@ func Main() int {
 	}
 	awaited := daemon.IsAwaited()
 	build := New
-	if len(os.Args) > 1 && os.Args[1] == "run" { // scripts call it in loops, so it does not wait for the flags of all commands
+	// scripts call it in loops, so it does not wait for the flags of all commands
+	if len(os.Args) > 1 && os.Args[1] == "run" {
 		build = func() *cobra.Command { return newRoot(run.Command(daemon.Version)) }
 	}
 	root := build()
@@ -100,7 +101,8 @@ lockfs hosts lists its hosts, and lockfs leave removes one.`,
 	return root
 }
 
-// printHosts runs `lockfs hosts` for the daemon that uses a data directory, with the output of a command.
+// printHosts runs `lockfs hosts` for the daemon that uses a data directory, with the output of a
+// command.
 func printHosts(cmd *cobra.Command, dataDir string) error {
 	root := New()
 	root.SetOut(cmd.OutOrStdout())

@@ -127,8 +127,8 @@ func saveFromDirectory(op, dir string) snapshotSource {
 	}
 }
 
-// saveSnapshot writes a snapshot to a temporary file next to name, reads it back to verify it, and renames it to
-// name.
+// saveSnapshot writes a snapshot to a temporary file next to name, reads it back to verify it, and
+// renames it to name.
 func saveSnapshot(name string, write snapshotSource) (info storage.SnapshotInfo, err error) {
 	dir := filepath.Dir(name)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(name)+".*") // mode 0600

@@ -72,7 +72,8 @@ afterwards. --now ends this hour at once.
 	return cmd
 }
 
-// printFormatLevel prints the programs of the hosts, and what keeps the format level of the cluster from rising.
+// printFormatLevel prints the programs of the hosts, and what keeps the format level of the cluster
+// from rising.
 func printFormatLevel(w io.Writer, f *cluster.FormatLevel) error {
 	rows := [][]string{{"NAME", "VERSION", "READS", "RUNNING"}}
 	for _, h := range f.Hosts {

@@ -91,7 +91,8 @@ func findBlockers(path string) (r lockSituation, err error) {
 		if r.Below, err = m.Held(rel); err != nil {
 			return r, exit.Of("why", path, err)
 		}
-		r.Below = slices.DeleteFunc(r.Below, func(l control.Lock) bool { // the listing DIR/.lock also has the locks of DIR
+		// the listing DIR/.lock also has the locks of DIR
+		r.Below = slices.DeleteFunc(r.Below, func(l control.Lock) bool {
 			path := l.Fields.Get("path")
 			return path == r.Path || path == filepath.Dir(r.Path)
 		})

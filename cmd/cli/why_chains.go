@@ -24,12 +24,15 @@ type chainPrinter struct {
 	out *bufio.Writer
 	now time.Time
 
-	waitsOf      map[string][]control.Lock // by the name of their process, and of each one whose locks that inherited
-	holders      map[string]bool           // processes with a lock of the resource, above it or below it
-	ahead        map[string]bool           // processes of the requests that were printed
-	followed     map[string]bool           // processes whose waits were printed
-	explained    map[requestKey]bool       // requests whose blockers were printed, or will be
-	lastBlockers []string                  // of the request before, without those that only wait ahead
+	// by the name of their process, and of each one whose locks that inherited
+	waitsOf map[string][]control.Lock
+	// processes with a lock of the resource, above it or below it
+	holders   map[string]bool
+	ahead     map[string]bool     // processes of the requests that were printed
+	followed  map[string]bool     // processes whose waits were printed
+	explained map[requestKey]bool // requests whose blockers were printed, or will be
+	// of the request before, without those that only wait ahead
+	lastBlockers []string
 }
 
 // requestKey identifies a request.

@@ -53,8 +53,8 @@ func (d *daemon) openNode(next *cluster.Continuation) (err error) {
 	return nil
 }
 
-// clusterError returns an error of package cluster as the error of the command, with the exit code for it, or usual
-// if none is special.
+// clusterError returns an error of package cluster as the error of the command, with the exit code
+// for it, or usual if none is special.
 func clusterError(err error, usual int) error {
 	e := &exit.Error{Op: "mount", What: strings.TrimPrefix(err.Error(), "lockfs: "), Code: usual, Err: err}
 	switch {
@@ -73,7 +73,8 @@ func clusterError(err error, usual int) error {
 // waitReportInterval is the time between two log lines of a host that waits for its cluster.
 const waitReportInterval = time.Minute
 
-// awaitMembership waits until this host is a member of the right cluster, which has a leader. It logs what the host waits for.
+// awaitMembership waits until this host is a member of the right cluster, which has a leader. It
+// logs what the host waits for.
 func (d *daemon) awaitMembership(ctx context.Context) error {
 	if d.node.Identity().Cluster == "" {
 		d.notifyManager("STATUS=waiting to join " + d.o.joinGoal())

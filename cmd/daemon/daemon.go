@@ -67,10 +67,11 @@ type daemon struct {
 	leaseWatch leaseWatch // for the status page
 	hostList   hostListCache
 
-	leaveRequests     chan *leaveRequest
-	earlierMounts     earlierMounts
-	recordedMounts    []mountuse.Mount // mounts of this run, as recorded for the next one
-	certificateExpiry func() time.Time // returns when this host's certificate expires; nil without TLS
+	leaveRequests  chan *leaveRequest
+	earlierMounts  earlierMounts
+	recordedMounts []mountuse.Mount // mounts of this run, as recorded for the next one
+	// returns when this host's certificate expires; nil without TLS
+	certificateExpiry func() time.Time
 
 	lastReset string // why the watchdog last reset this machine; empty: not known
 
@@ -80,8 +81,8 @@ type daemon struct {
 // monitorSlack is how late the monitor thread of the Go runtime may wake up.
 const monitorSlack = time.Millisecond
 
-// serve starts a daemon and runs it until a signal, a failure, lockfs leave or umount ends it. Then it stops the
-// daemon.
+// serve starts a daemon and runs it until a signal, a failure, lockfs leave or umount ends it. Then
+// it stops the daemon.
 func serve(o *Options, out, logTo io.Writer) error {
 	closeInheritedFiles()
 	d := &daemon{o: o, log: newLogger(o, logTo), out: out, leaveRequests: make(chan *leaveRequest), handedOver: make(chan struct{})}
@@ -157,7 +158,8 @@ func serve(o *Options, out, logTo io.Writer) error {
 		if idles && err == nil {
 			err = d.becomeIdle(signals)
 		}
-		if d.isService() && (end.signaled || len(signals) > 0) { // the manager stops the service and knows this process only
+		// the manager stops the service and knows this process only
+		if d.isService() && (end.signaled || len(signals) > 0) {
 			err = errors.Join(err, signalAndWait(d.successor, unix.SIGTERM))
 		} else if d.isService() && hasEnded(d.successor) { // the manager takes no dead main process, and goes by this exit code
 			err = &exit.Error{Op: "mount", What: "the next daemon has ended just after it took over", Do: "start it again", Code: exit.OS}
@@ -193,7 +195,8 @@ type ending struct {
 	handedOver bool // another run of the program serves
 }
 
-// awaitEnd waits until a signal, `lockfs leave`, the end of the log or the end of a mount ends the daemon.
+// awaitEnd waits until a signal, `lockfs leave`, the end of the log or the end of a mount ends the
+// daemon.
 func (d *daemon) awaitEnd(signals chan os.Signal) ending {
 	var mountsEnded <-chan error
 	if !d.o.Witness {

@@ -10,8 +10,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/input"
 )
 
-// DataDirFlags adds --data-dir and --config to a command that uses the data directory itself. dir returns the
-// directory that `lockfs mount` would use with these flags, the environment and the file.
+// DataDirFlags adds --data-dir and --config to a command that uses the data directory itself. dir
+// returns the directory that `lockfs mount` would use with these flags, the environment and the
+// file.
 func DataDirFlags(f *pflag.FlagSet) (dir func() (string, error)) {
 	data := f.String("data-dir", "", "the daemon's data directory is `DIR` (default as for lockfs mount)")
 	config := f.String("config", "", "the daemon's configuration is in the TOML `FILE`")

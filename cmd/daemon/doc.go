@@ -1,5 +1,5 @@
-// Package daemon is `lockfs mount`: it reads the settings, starts the host's part of the cluster, its lock manager
-// and one file system for each mount point, and stops them in the opposite order.
+// Package daemon is `lockfs mount`: it reads the settings, starts the host's part of the cluster,
+// its lock manager and one file system for each mount point, and stops them in the opposite order.
 //
 //	flag > LOCKFS_… > --config file > default ─► Options
 //	cluster.Open ─► lockd.Host ─► fs.Mount … ─► "ready", sd_notify

@@ -18,8 +18,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// prepareFencing makes the client of the guard, and checks that the watchdog works with a session of
-// this length. The data directory must exist.
+// prepareFencing makes the client of the guard, and checks that the watchdog works with a session
+// of this length. The data directory must exist.
 func (d *daemon) prepareFencing(sessionTTL time.Duration) error {
 	o := &d.o.fence
 	d.reportLastReset() // first, since a guard replaces the record

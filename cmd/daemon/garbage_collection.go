@@ -7,8 +7,9 @@ import (
 	"runtime/metrics"
 )
 
-// heapRoom is how much a daemon with a small heap may allocate before the next garbage collection. By default that is as much as it has, and
-// a daemon with few locks has so little that it would collect garbage many times a second.
+// heapRoom is how much a daemon with a small heap may allocate before the next garbage collection.
+// By default that is as much as it has, and a daemon with few locks has so little that it would
+// collect garbage many times a second.
 const heapRoom = 32 << 20
 
 // defaultGCPercent is the default of the Go runtime.
@@ -40,7 +41,8 @@ func gcPercent(live, withPointers uint64) int {
 	return max(minGCPercent, int(heapRoom*100/max(live, heapRoom/16))-25)
 }
 
-// keepHeapRoom sets the percentage after each garbage collection. A GOGC in the environment comes first.
+// keepHeapRoom sets the percentage after each garbage collection. A GOGC in the environment comes
+// first.
 func keepHeapRoom() {
 	if os.Getenv("GOGC") != "" {
 		return
@@ -52,7 +54,8 @@ func keepHeapRoom() {
 	adjust = func(c *collected) {
 		metrics.Read(heap)
 		percent := gcPercent(heap[0].Value.Uint64(), heap[1].Value.Uint64())
-		if percent*5 < current*4 || percent*4 > current*5 { // each change stops the program for a moment
+		// each change stops the program for a moment
+		if percent*5 < current*4 || percent*4 > current*5 {
 			current = percent
 			debug.SetGCPercent(percent)
 		}

@@ -7,13 +7,15 @@ import (
 	"time"
 )
 
-// Health and readiness for --http. Anyone who can connect may read the errors, so they contain no paths.
+// Health and readiness for --http. Anyone who can connect may read the errors, so they contain no
+// paths.
 
-// maxSilence is how long a mount may leave the host's ticker without an answer before the daemon is unhealthy.
+// maxSilence is how long a mount may leave the host's ticker without an answer before the daemon is
+// unhealthy.
 const maxSilence = 5 * time.Second
 
-// Healthy returns nil while the FUSE loops answer and the log can continue. A daemon that waits for its cluster is
-// healthy.
+// Healthy returns nil while the FUSE loops answer and the log can continue. A daemon that waits for
+// its cluster is healthy.
 func (d *daemon) Healthy() error {
 	a := d.webSources.Load()
 	if a == nil {

@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/fs"
 )
 
-// A list of at least manyHosts hosts is used for hostListLifetime. `lockfs hosts` opens a file for each host, and each needs the whole list.
+// A list of at least manyHosts hosts is used for hostListLifetime. `lockfs hosts` opens a file for
+// each host, and each needs the whole list.
 const (
 	manyHosts        = 256
 	hostListLifetime = time.Second

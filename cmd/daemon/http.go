@@ -14,14 +14,16 @@ import (
 	"github.com/lockfs/lockfs/cmd/web"
 )
 
-// listenHTTP opens the port of --http. It runs before anything else starts, so that a port in use is an error at once.
+// listenHTTP opens the port of --http. It runs before anything else starts, so that a port in use
+// is an error at once.
 func (d *daemon) listenHTTP() error {
 	if d.o.HTTP == "" {
 		return nil
 	}
 	l, err := net.Listen("tcp", d.o.HTTP)
 	if err != nil {
-		if inUse := storage.CheckUnused(d.o.DataDir); inUse != nil { // by a daemon that has this port, too
+		// by a daemon that has this port, too
+		if inUse := storage.CheckUnused(d.o.DataDir); inUse != nil {
 			return clusterError(fmt.Errorf("open the data directory %s: %w", d.o.DataDir, inUse), exit.NoInput)
 		}
 		return port{"--http", "tcp", d.o.HTTP}.listenError(err)
@@ -50,8 +52,8 @@ type webSources struct {
 	mounted bool // every mount is served
 }
 
-// publishSources makes the parts that have started available to HTTP requests. The goroutine that starts the daemon
-// calls it.
+// publishSources makes the parts that have started available to HTTP requests. The goroutine that
+// starts the daemon calls it.
 func (d *daemon) publishSources(mounted bool) {
 	d.webSources.Store(&webSources{
 		Sources: metrics.Sources{Version: Version, Host: d.host, Node: d.node, Mounts: d.mounts, Fence: d.fence, Expires: d.certificateExpiry},

@@ -34,7 +34,8 @@ func (d *daemon) becomeIdle(signals chan os.Signal) error {
 
 // replaceProcess runs this program again in this process. It returns nil if a signal came before.
 func replaceProcess(signals chan os.Signal, args, environment []string) error {
-	signal.Stop(signals) // from here on a signal ends the process by itself, also while it starts again
+	// from here on a signal ends the process by itself, also while it starts again
+	signal.Stop(signals)
 	select {
 	case <-signals:
 		return nil

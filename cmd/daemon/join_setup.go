@@ -28,8 +28,9 @@ func StoredSettingsFile(config string) string {
 type Setup struct {
 	ConfigFile string // absolute; empty: there is none
 	DataDir    string
-	Own        map[string]Setting // the operator's flags, variables and configuration file, by the names of flags
-	Stored     map[string]string  // see StoredSettingsFile
+	// the operator's flags, variables and configuration file, by the names of flags
+	Own    map[string]Setting
+	Stored map[string]string // see StoredSettingsFile
 
 	options *Options
 	flags   *pflag.FlagSet
@@ -44,7 +45,8 @@ type Setting struct {
 // Value returns the value of a setting, or "" if it has its default.
 func (s Setup) Value(name string) string { return cmp.Or(s.Own[name].Value, s.Stored[name]) }
 
-// ReadSetup returns the setup of `lockfs mount` with this --config and --data-dir, which may be empty.
+// ReadSetup returns the setup of `lockfs mount` with this --config and --data-dir, which may be
+// empty.
 func ReadSetup(config, dataDir string) (Setup, error) {
 	var args []string
 	for _, flag := range [][2]string{{"--config", config}, {"--data-dir", dataDir}} {
@@ -55,7 +57,8 @@ func ReadSetup(config, dataDir string) (Setup, error) {
 	return readSetup(args)
 }
 
-// readSetup returns the setup of `lockfs mount` with these arguments, in the environment of this process.
+// readSetup returns the setup of `lockfs mount` with these arguments, in the environment of this
+// process.
 func readSetup(args []string) (Setup, error) {
 	s := Setup{Own: map[string]Setting{}, options: &Options{}, flags: pflag.NewFlagSet("mount", pflag.ContinueOnError)}
 	s.options.Register(s.flags)
@@ -80,7 +83,8 @@ func readSetup(args []string) (Setup, error) {
 	s.flags.Visit(func(f *pflag.Flag) {
 		value := f.Value.String()
 		if input.IsPath(f) && value != "" {
-			value, _ = filepath.Abs(value) // the data directory has shown that there is a working directory
+			// the data directory has shown that there is a working directory
+			value, _ = filepath.Abs(value)
 		}
 		if source := cmp.Or(s.options.sources[f.Name], "--"+f.Name); source != stored.sourceOf(f.Name) {
 			s.Own[f.Name] = Setting{value, source}
@@ -99,8 +103,8 @@ type JoinPlan struct {
 	PID      int            // of the daemon that runs until then; 0: none
 }
 
-// CheckJoin returns an error if a daemon with this setup and plan could not start, or could not join.
-// The setup is a result of ReadSetup.
+// CheckJoin returns an error if a daemon with this setup and plan could not start, or could not
+// join. The setup is a result of ReadSetup.
 func (s Setup) CheckJoin(ctx context.Context, p JoinPlan) error {
 	for name, value := range p.Settings {
 		if _, isGiven := s.Own[name]; !isGiven {
@@ -110,7 +114,8 @@ func (s Setup) CheckJoin(ctx context.Context, p JoinPlan) error {
 		}
 	}
 	o := *s.options
-	o.restrictions, o.fence = restrictionOptions{}, fenceOptions{} // they name mount points, which only the service knows
+	// they name mount points, which only the service knows
+	o.restrictions, o.fence = restrictionOptions{}, fenceOptions{}
 	if err := o.complete(nil); err != nil {
 		return err
 	}

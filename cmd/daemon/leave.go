@@ -16,7 +16,8 @@ type leaveRequest struct {
 	err  error         // the result; read it after done is closed
 }
 
-// requestLeave hands the command to serve and waits for its result. It refuses a command that is bound to fail.
+// requestLeave hands the command to serve and waits for its result. It refuses a command that is
+// bound to fail.
 func (d *daemon) requestLeave(ctx context.Context) error {
 	if len(d.node.Hosts()) < 2 {
 		return fmt.Errorf("this host is the only one of its cluster, so the state would be lost; "+
@@ -46,8 +47,9 @@ func (d *daemon) requestLeave(ctx context.Context) error {
 // leaveTimeout limits the time in which the other hosts must remove this host.
 const leaveTimeout = 30 * time.Second
 
-// leaveCluster removes this host from its cluster: processes may release their locks until hurry is closed, then the
-// session ends and the membership. The mounts stay until the command has read its answer.
+// leaveCluster removes this host from its cluster: processes may release their locks until hurry is
+// closed, then the session ends and the membership. The mounts stay until the command has read its
+// answer.
 func (d *daemon) leaveCluster(l *leaveRequest, hurry <-chan struct{}) error {
 	d.drain(hurry)
 	if _, err := d.freeSlots(context.Background(), d.host.Name()); err != nil {
@@ -108,7 +110,8 @@ func (d *daemon) freeSlots(ctx context.Context, host string) (paths []string, er
 // answerTimeout limits the time in which a command must read its answer before the mounts end.
 const answerTimeout = 5 * time.Second
 
-// unmount unmounts everything. It waits for programs that still read an answer from .lockfs/control.
+// unmount unmounts everything. It waits for programs that still read an answer from
+// .lockfs/control.
 func (d *daemon) unmount() {
 	for _, m := range d.mounts {
 		if err := m.Unmount(); err != nil {

@@ -16,7 +16,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// shareOptions are the limit of client memory, and the limits for each user but root. 0 is the default.
+// shareOptions are the limit of client memory, and the limits for each user but root. 0 is the
+// default.
 type shareOptions struct {
 	memory, userMemory, userBytes     input.Size
 	userNodes, userLocks, userWaiters int
@@ -65,7 +66,8 @@ func (h *handover) checkMemory(limit quota.Limit) error {
 		return nil
 	}
 	ledger := memory.NewLedger(limit)
-	for _, uid := range slices.Backward(slices.Sorted(maps.Keys(h.Memory))) { // root may use the reserve, so it comes last
+	// root may use the reserve, so it comes last
+	for _, uid := range slices.Backward(slices.Sorted(maps.Keys(h.Memory))) {
 		if used := h.Memory[uid]; ledger.Take(uid, used) != nil {
 			return fmt.Errorf("the %d KiB of client memory that user %d has do not fit into the new --max-client-memory and "+
 				"--max-user-client-memory; give more, or end its programs first", used>>10, uid)

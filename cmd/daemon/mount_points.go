@@ -19,8 +19,8 @@ type MountPoint struct {
 	Dir  string
 }
 
-// completeMounts parses MOUNTPOINT [VIEW:MOUNTPOINT…]. A mount point without a view has the view lock. A directory
-// whose name begins like a view is written as ./posix:x.
+// completeMounts parses MOUNTPOINT [VIEW:MOUNTPOINT…]. A mount point without a view has the view
+// lock. A directory whose name begins like a view is written as ./posix:x.
 func (o *Options) completeMounts(args []string) error {
 	seen := map[string]bool{}
 	for _, arg := range args {
@@ -58,19 +58,21 @@ func (o *Options) completeMounts(args []string) error {
 	return nil
 }
 
-// checkMountPoints fails if a mount point is not a directory. With --mkdir it makes the missing ones. It runs first, because a host that
-// joins mounts only once it is a member.
+// checkMountPoints fails if a mount point is not a directory. With --mkdir it makes the missing
+// ones. It runs first, because a host that joins mounts only once it is a member.
 func (o *Options) checkMountPoints() error {
 	for _, m := range o.Mounts {
 		if o.MakeDirs {
 			_ = os.Mkdir(m.Dir, 0o755) // Open reports what is missing then
 		}
-		fd, err := unix.Open(m.Dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0) // does not wait for the daemon of a dead mount
+		// does not wait for the daemon of a dead mount
+		fd, err := unix.Open(m.Dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return &exit.Error{Op: "mount", Path: m.Dir, What: err.Error(), Do: "create the directory first, or give another one",
 				Code: exit.NoInput}
 		}
-		real, _ := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", fd)) // without symbolic links; "" if there is no /proc
+		// without symbolic links; "" if there is no /proc
+		real, _ := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", fd))
 		unix.Close(fd)
 		for _, needed := range []string{"/proc", "/sys", "/dev"} {
 			if real == needed || real == "/" {

@@ -67,7 +67,8 @@ func (n *Network) registerNetwork(f *pflag.FlagSet) {
 	f.BoolVar(&n.Reset, "reset", false, "move the old data aside and start as a new host (only on the command line)")
 }
 
-// maxZone is how long the name of a zone may be. It has a place in the few hundred bytes by which gossip describes a host.
+// maxZone is how long the name of a zone may be. It has a place in the few hundred bytes by which
+// gossip describes a host.
 const maxZone = 32
 
 var clusterIDPattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
@@ -79,8 +80,8 @@ func isLoopback(address string) bool {
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-// isUnspecified reports whether an address stands for all interfaces, as 0.0.0.0 does, so that no other host can
-// connect to it.
+// isUnspecified reports whether an address stands for all interfaces, as 0.0.0.0 does, so that no
+// other host can connect to it.
 func isUnspecified(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	ip := net.ParseIP(host)
@@ -102,7 +103,8 @@ func addressFault(address string) string {
 	return ""
 }
 
-// withPort adds a port to an IP address or a name that has none. It returns any other text without the blanks around it.
+// withPort adds a port to an IP address or a name that has none. It returns any other text without
+// the blanks around it.
 func withPort(address, port string) string {
 	address = strings.TrimSpace(address)
 	if host := strings.Trim(address, "[]"); input.CheckHost(host) == nil {
@@ -111,8 +113,8 @@ func withPort(address, port string) string {
 	return address
 }
 
-// completeNetwork fills in the default addresses, checks all of them, and refuses ports that are open without
-// protection.
+// completeNetwork fills in the default addresses, checks all of them, and refuses ports that are
+// open without protection.
 func (o *Options) completeNetwork() error {
 	n := &o.Network
 	n.Bind, n.Gossip, n.Vote = withPort(n.Bind, bindPort), withPort(n.Gossip, gossipPort), strings.ToLower(n.Vote)
@@ -163,7 +165,8 @@ func (o *Options) completeNetwork() error {
 // completeJoin adds the default port to the addresses of --join.
 func (o *Options) completeJoin() error {
 	addresses := input.List(o.Join)
-	if len(addresses) == 0 && len(o.Join) > 0 { // without an address this host would create a cluster
+	// without an address this host would create a cluster
+	if len(addresses) == 0 && len(o.Join) > 0 {
 		addresses = []string{""}
 	}
 	o.Join = addresses
@@ -177,8 +180,8 @@ func (o *Options) completeJoin() error {
 	return nil
 }
 
-// checkNetworkSecurity refuses an address that other machines can connect to without TLS or a gossip key, unless
-// --insecure is given. A secret provides both.
+// checkNetworkSecurity refuses an address that other machines can connect to without TLS or a
+// gossip key, unless --insecure is given. A secret provides both.
 func (o *Options) checkNetworkSecurity() error {
 	given, missing := 0, ""
 	for _, f := range []struct{ flag, value string }{{"tls-ca", o.TLS.CA}, {"tls-cert", o.TLS.Cert}, {"tls-key", o.TLS.Key}} {
@@ -208,8 +211,8 @@ func (o *Options) checkNetworkSecurity() error {
 	return nil
 }
 
-// dialedHost returns the host that other hosts connect to: that of --advertise as it is given, else the IP address of
-// --bind.
+// dialedHost returns the host that other hosts connect to: that of --advertise as it is given, else
+// the IP address of --bind.
 func (o *Options) dialedHost() (string, error) {
 	if o.Advertise != "" {
 		host, _, err := net.SplitHostPort(o.Advertise)

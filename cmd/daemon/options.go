@@ -53,7 +53,8 @@ type Options struct {
 	TakeOver takeOverMode
 	Instance string // the same for all runs of one container; empty: not known
 
-	unseenWait time.Duration // DeadlockWait if it is given, else 0: the limit for processes that the daemon cannot see
+	// DeadlockWait if it is given, else 0: the limit for processes that the daemon cannot see
+	unseenWait time.Duration
 
 	launcher int // process ID of the launcher of this run; 0: none
 
@@ -135,8 +136,8 @@ func (o *Options) bounds() []bound {
 	}
 }
 
-// clusterLimits returns the given limits of the cluster, or nil if none is given. The cluster keeps its value of a
-// limit that is not given.
+// clusterLimits returns the given limits of the cluster, or nil if none is given. The cluster keeps
+// its value of a limit that is not given.
 func (o *Options) clusterLimits(given func(flag string) bool) *statepb.SetLimits {
 	l, any := &statepb.SetLimits{}, false
 	for _, c := range []struct {
@@ -189,7 +190,8 @@ func (o *Options) complete(args []string) error {
 	return o.checkRestrictions()
 }
 
-// settingError says that a value is wrong, and names the flag, variable or line of the file that it came from.
+// settingError says that a value is wrong, and names the flag, variable or line of the file that it
+// came from.
 func (o *Options) settingError(flag, value, format string, args ...any) error {
 	source := o.sources[flag]
 	if source == "" {
@@ -199,7 +201,8 @@ func (o *Options) settingError(flag, value, format string, args ...any) error {
 		Do: "see lockfs mount --help", Code: exit.Usage}
 }
 
-// maxHostName limits the name of a host. File names under .lockfs contain it together with a mode and a PID.
+// maxHostName limits the name of a host. File names under .lockfs contain it together with a mode
+// and a PID.
 const maxHostName = 64
 
 func (o *Options) completeName() error {

@@ -19,7 +19,8 @@ import (
 // reloadTimeout limits the time in which the next run must be ready.
 const reloadTimeout = loadTimeout + 30*time.Second
 
-// reload starts the installed program with the arguments of this daemon, so that it takes over, and answers with the result.
+// reload starts the installed program with the arguments of this daemon, so that it takes over, and
+// answers with the result.
 func (d *daemon) reload(c *socket.Conn) {
 	if d.o.TakeOver == takeOverIfRunning {
 		_ = c.Send(reloadAnswer{Code: exit.Unavailable, Failed: "the daemon runs with --take-over=if-running, and its container would end the next " +
@@ -28,7 +29,8 @@ func (d *daemon) reload(c *socket.Conn) {
 	}
 	d.reloads.Add(1)
 	defer d.reloads.Done()
-	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout)) // an error comes with the answer, too
+	// an error comes with the answer, too
+	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout))
 	text, code, err := d.startNextRun()
 	a := reloadAnswer{Text: text, Code: code}
 	if err != nil {
@@ -42,7 +44,8 @@ func (d *daemon) reload(c *socket.Conn) {
 	}
 }
 
-// startNextRun starts the installed program and waits until it serves or has ended. It returns what the program printed, and its exit code.
+// startNextRun starts the installed program and waits until it serves or has ended. It returns what
+// the program printed, and its exit code.
 func (d *daemon) startNextRun() (text string, code int, err error) {
 	d.startedRuns.Add(1)
 	defer d.startedRuns.Add(-1)
@@ -151,8 +154,8 @@ reload finds the daemon by its data directory.`,
 	return cmd
 }
 
-// Reload lets the installed program take over from the daemon that uses a data directory. It returns
-// what the new daemon has printed.
+// Reload lets the installed program take over from the daemon that uses a data directory. It
+// returns what the new daemon has printed.
 func Reload(dir string) (string, error) {
 	c, err := socket.Dial(dir)
 	if err != nil {
@@ -160,7 +163,8 @@ func Reload(dir string) (string, error) {
 			Do: "give the daemon's --data-dir or --config; a daemon of an older version must be stopped and started again", Code: exit.Unavailable}
 	}
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout)) // an error comes with the next call, too
+	// an error comes with the next call, too
+	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout))
 	var a reloadAnswer
 	if err = c.Send(request{Reload: &reloadRequest{}}); err == nil {
 		err = c.Receive(&a)

@@ -18,7 +18,8 @@ import (
 // nobody is the user and group that other users act as by default.
 const nobody = 65534
 
-// restrictionOptions are the settings for what programs may do through the mounts, and what they see.
+// restrictionOptions are the settings for what programs may do through the mounts, and what they
+// see.
 type restrictionOptions struct {
 	readOnly   mountSet
 	squashRoot squashFlag
@@ -140,7 +141,8 @@ func (s *squashFlag) Set(text string) error {
 	return s.mounts.Set(parts[2])
 }
 
-// lookUpID returns the number of a user or a group. It returns a number, or a name that is not known, as it is.
+// lookUpID returns the number of a user or a group. It returns a number, or a name that is not
+// known, as it is.
 func lookUpID(name string, isGroup bool) string {
 	if strings.Trim(name, "0123456789") == "" {
 		return name

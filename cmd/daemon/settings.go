@@ -20,8 +20,9 @@ import (
 // maxSettingsFile limits the size of a configuration file.
 const maxSettingsFile = 1 << 20
 
-// loadSettings sets the flags that the command line does not set, from the environment, else from the configuration
-// file, else from the stored settings beside it. An empty variable counts as not set. It returns the origin of each value that it set.
+// loadSettings sets the flags that the command line does not set, from the environment, else from
+// the configuration file, else from the stored settings beside it. An empty variable counts as not
+// set. It returns the origin of each value that it set.
 func loadSettings(flags *pflag.FlagSet, env func(string) string) (sources map[string]string, failed error) {
 	input.AcceptAsTyped(flags)
 	// setFromVariable reports whether the variable of a flag is set.
@@ -83,8 +84,8 @@ func setFlag(flags *pflag.FlagSet, name, text string) error {
 	return flags.Set(name, text)
 }
 
-// isSetting reports whether the environment and the file may set a flag. They cannot set --reset, which is meant for
-// one start only.
+// isSetting reports whether the environment and the file may set a flag. They cannot set --reset,
+// which is meant for one start only.
 func isSetting(f *pflag.Flag) bool {
 	return f.Name != "help" && f.Name != "config" && f.Name != "reset" && f.Name != "take-over"
 }
@@ -94,8 +95,8 @@ func envName(flag string) string {
 	return "LOCKFS_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// otherVariables matches variables that are no settings: those of `lockfs run` and of tests, and those that Kubernetes sets for a service whose
-// name begins with lockfs.
+// otherVariables matches variables that are no settings: those of `lockfs run` and of tests, and
+// those that Kubernetes sets for a service whose name begins with lockfs.
 var otherVariables = regexp.MustCompile(`^LOCKFS_((MOUNT|PATH|TOKEN|MODE|FD|SLOT)$|TEST_|(.*_)?SERVICE_(HOST|PORT)|(.*_)?PORT(_|$))`)
 
 // unknownVariables returns the names of variables that look like settings, and are none.
@@ -127,8 +128,8 @@ type settingsFile struct {
 	values map[string]string
 }
 
-// readSettings reads a TOML file whose keys are the names of flags. For any other key it returns an error with the
-// line.
+// readSettings reads a TOML file whose keys are the names of flags. For any other key it returns an
+// error with the line.
 func readSettings(name string, flags *pflag.FlagSet) (settingsFile, error) {
 	s := settingsFile{name: name, values: map[string]string{}}
 	stat, err := os.Stat(name)
@@ -250,8 +251,8 @@ func (s settingsFile) keyError(key, what, do string) error {
 		Do: do, Code: exit.Usage}
 }
 
-// lineOf returns the number of the line that sets a key, from 1. The TOML library reports no lines for keys that it
-// could decode.
+// lineOf returns the number of the line that sets a key, from 1. The TOML library reports no lines
+// for keys that it could decode.
 func (s settingsFile) lineOf(key string) int {
 	quoted := regexp.QuoteMeta(key)
 	at := regexp.MustCompile(`(?m)^[ \t]*(?:\[+[ \t]*)?["']?` + quoted + `["']?[ \t]*[=.\]]`).FindIndex(s.text)

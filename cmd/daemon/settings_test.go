@@ -21,7 +21,8 @@ func settings() (*Options, *pflag.FlagSet) {
 	return o, f
 }
 
-// TestPrecedence checks the order: flag, environment, file, default. An empty variable counts as not set.
+// TestPrecedence checks the order: flag, environment, file, default. An empty variable counts as
+// not set.
 func TestPrecedence(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "lockfs.toml")
 	if err := os.WriteFile(file, []byte("name = \"file\"\ndrain = \"3s\"\nmax-nodes = 5000\nmax-value = \"2KiB\"\n"), 0o644); err != nil {
@@ -153,7 +154,8 @@ func TestReadmeSettings(t *testing.T) {
 	}
 }
 
-// TestPackagedSettings checks that the file that packages install sets nothing, and that a daemon accepts each of its lines without the #.
+// TestPackagedSettings checks that the file that packages install sets nothing, and that a daemon
+// accepts each of its lines without the #.
 func TestPackagedSettings(t *testing.T) {
 	text, err := os.ReadFile("../../examples/lockfs.toml")
 	if err != nil {

@@ -7,8 +7,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// request is the first message of a connection to the socket in the data directory. One field is set. A daemon of an older version ignores
-// the fields that it does not know, and ends the connection.
+// request is the first message of a connection to the socket in the data directory. One field is
+// set. A daemon of an older version ignores the fields that it does not know, and ends the
+// connection.
 type request struct {
 	TakeOver *takeOverRequest
 	Reload   *reloadRequest
@@ -22,7 +23,8 @@ type request struct {
 	Command     *commandRequest
 }
 
-// listenSocket answers on the socket in the data directory until the daemon ends. The node and the host have started.
+// listenSocket answers on the socket in the data directory until the daemon ends. The node and the
+// host have started.
 func (d *daemon) listenSocket() {
 	l, err := socket.Listen(d.o.DataDir)
 	if err != nil {
@@ -75,7 +77,8 @@ func (d *daemon) answerSocket(c *socket.Conn) {
 	}
 }
 
-// ask sends a request to the daemon that uses a data directory, and receives the answer. It returns socket.ErrNoDaemon if there is none.
+// ask sends a request to the daemon that uses a data directory, and receives the answer. It returns
+// socket.ErrNoDaemon if there is none.
 func ask(dir string, r request, answer any) error {
 	c, err := socket.Dial(dir)
 	if err != nil {

@@ -11,8 +11,9 @@ import (
 // membershipRequest asks for a Membership.
 type membershipRequest struct{}
 
-// Membership is what a daemon tells lockfs invite and join through the socket in its data directory.
-// Only root and the daemon's own user can connect there, and both can read the secret's file too.
+// Membership is what a daemon tells lockfs invite and join through the socket in its data
+// directory. Only root and the daemon's own user can connect there, and both can read the secret's
+// file too.
 type Membership struct {
 	PID      int
 	HostID   string
@@ -70,7 +71,8 @@ func (d *daemon) membershipAnswer() Membership {
 	return m
 }
 
-// AskMembership asks the daemon that uses a data directory. It returns socket.ErrNoDaemon if there is none.
+// AskMembership asks the daemon that uses a data directory. It returns socket.ErrNoDaemon if there
+// is none.
 func AskMembership(dir string) (m Membership, err error) {
 	return m, ask(dir, request{Membership: &membershipRequest{}}, &m)
 }

@@ -37,7 +37,8 @@ func (d *daemon) sendSnapshot(c *socket.Conn) {
 	_ = c.Send(last) // without it the reader finds the snapshot incomplete
 }
 
-// SaveSnapshot copies an operator's snapshot from the daemon that uses a data directory. It returns socket.ErrNoDaemon if there is none.
+// SaveSnapshot copies an operator's snapshot from the daemon that uses a data directory. It returns
+// socket.ErrNoDaemon if there is none.
 func SaveSnapshot(w io.Writer, dir string) error {
 	c, err := socket.Dial(dir)
 	if err != nil {

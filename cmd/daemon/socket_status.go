@@ -7,11 +7,13 @@ import (
 // statusRequest asks for a Status.
 type statusRequest struct{}
 
-// Status is what a daemon tells through the socket in its data directory, also before it has a mount.
+// Status is what a daemon tells through the socket in its data directory, also before it has a
+// mount.
 type Status struct {
-	Mounts   []string // its mount points
-	WaitsFor string   // what it waits for before it serves them, and what to do; empty: it serves them
-	Witness  bool     // it never has a mount
+	Mounts []string // its mount points
+	// what it waits for before it serves them, and what to do; empty: it serves them
+	WaitsFor string
+	Witness  bool // it never has a mount
 	Facts    []fs.Fact
 	Hosts    []fs.HostFacts
 }
@@ -40,7 +42,8 @@ func (d *daemon) statusAnswer() (s Status) {
 	return s
 }
 
-// AskStatus asks the daemon that uses a data directory. It returns socket.ErrNoDaemon if there is none.
+// AskStatus asks the daemon that uses a data directory. It returns socket.ErrNoDaemon if there is
+// none.
 func AskStatus(dir string) (s Status, err error) {
 	return s, ask(dir, request{Status: &statusRequest{}}, &s)
 }

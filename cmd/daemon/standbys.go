@@ -18,7 +18,8 @@ type standbyCall struct{ TakeOver bool }
 const (
 	// standbyDelay is how long the run before may take to become idle and to connect.
 	standbyDelay = 5 * time.Second
-	// giveBackTimeout is how long a daemon that must end waits until an idle process has taken over.
+	// giveBackTimeout is how long a daemon that must end waits until an idle process has taken
+	// over.
 	giveBackTimeout = 10 * time.Second
 )
 
@@ -26,8 +27,9 @@ const (
 type standbys struct {
 	mu        sync.Mutex
 	instances map[*socket.Conn]string
-	expected  chan struct{} // closed when the run before has connected or is too late; nil: none is expected
-	arrive    func()        // closes expected
+	// closed when the run before has connected or is too late; nil: none is expected
+	expected chan struct{}
+	arrive   func() // closes expected
 }
 
 // expect makes find wait for the run that has just handed over.

@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/history"
 )
 
-// start starts all parts, from the log to the mounts. If it fails, stop must stop the parts that have started. ctx
-// ends when the daemon ends, which can be before it is ready.
+// start starts all parts, from the log to the mounts. If it fails, stop must stop the parts that
+// have started. ctx ends when the daemon ends, which can be before it is ready.
 func (d *daemon) start(ctx context.Context) (err error) {
 	o := d.o
 	if err := o.checkMountPoints(); err != nil {
@@ -118,7 +118,8 @@ func (d *daemon) mountOptions(shared *fs.HostMounts, m MountPoint) fs.MountOptio
 	}
 }
 
-// hasLog reports whether the log is open. While this run takes over, the mounts answer before it is.
+// hasLog reports whether the log is open. While this run takes over, the mounts answer before it
+// is.
 func (d *daemon) hasLog() bool { return d.webSources.Load() != nil }
 
 // saveSnapshot writes the contents of .lockfs/snapshot.

@@ -38,7 +38,8 @@ func (o *Options) joinGoal() string {
 	return "a cluster; if none exists yet, run `lockfs init` on one of its hosts, once"
 }
 
-// findObstacle returns what this host waits for at present, before it serves its mounts. The node has started.
+// findObstacle returns what this host waits for at present, before it serves its mounts. The node
+// has started.
 func (d *daemon) findObstacle() obstacle {
 	if text := d.node.WrongCluster(); text != "" {
 		return obstacle{slog.LevelWarn, "because --join names another cluster", wrongCluster + text, nil}

@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// The contents of .lockfs/status and .lockfs/hosts, as far as they are about the log, the cluster and this process.
+// The contents of .lockfs/status and .lockfs/hosts, as far as they are about the log, the cluster
+// and this process.
 
 // logLocation says where a host's copy of the log is, by whether it is durable.
 var logLocation = map[bool]string{true: "disk", false: "memory"}
@@ -25,8 +26,8 @@ var diskState = map[bool]string{true: "full"}
 // witnessMark is the value of the line witness, which other hosts do not have.
 var witnessMark = map[bool]string{true: "1"}
 
-// statusFacts returns the lines of .lockfs/status about the log and this process. heap is the live heap after the
-// last garbage collection, and gc the number of collections.
+// statusFacts returns the lines of .lockfs/status about the log and this process. heap is the live
+// heap after the last garbage collection, and gc the number of collections.
 func (d *daemon) statusFacts() []fs.Fact {
 	if !d.hasLog() {
 		return nil
@@ -51,7 +52,8 @@ func (d *daemon) statusFacts() []fs.Fact {
 		{Key: "drain", Value: d.o.Drain.String()},
 		{Key: "version", Value: Version}, {Key: "pid", Value: strconv.Itoa(os.Getpid())},
 		{Key: "format-level", Value: number(uint64(d.host.View().Level()))}, {Key: "format-waits-for", Value: d.formatWaitText()},
-		{Key: "unseen-requests", Value: number(d.host.UnseenRequests())}, // requests of processes in other PID namespaces
+		// requests of processes in other PID namespaces
+		{Key: "unseen-requests", Value: number(d.host.UnseenRequests())},
 		{Key: "heap", Value: number(heap[0].Value.Uint64())}, {Key: "gc", Value: number(heap[1].Value.Uint64())},
 	}
 	if d.o.Witness {
@@ -60,7 +62,8 @@ func (d *daemon) statusFacts() []fs.Fact {
 	return append(facts, d.fenceFacts()...)
 }
 
-// formatWaitText says what keeps the format level of the cluster from rising, or "" if this program reads no higher one.
+// formatWaitText says what keeps the format level of the cluster from rising, or "" if this program
+// reads no higher one.
 func (d *daemon) formatWaitText() string {
 	if d.host.View().Level() >= state.NewestLevel {
 		return ""
@@ -71,7 +74,8 @@ func (d *daemon) formatWaitText() string {
 	return "one hour without a restart of any host; lockfs upgrade --now does not wait"
 }
 
-// certificateExpiryText returns the time at which this host's certificate expires, or "" without TLS.
+// certificateExpiryText returns the time at which this host's certificate expires, or "" without
+// TLS.
 func (d *daemon) certificateExpiryText() string {
 	if d.certificateExpiry == nil {
 		return ""

@@ -8,7 +8,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/web"
 )
 
-// Page returns the contents of the status page. names permits names of files and processes; filter selects locks by their paths.
+// Page returns the contents of the status page. names permits names of files and processes; filter
+// selects locks by their paths.
 func (d *daemon) Page(names bool, filter string) *web.Page {
 	p := &web.Page{Host: output.Printable(d.o.Name), State: "starting", Made: time.Now(), Facts: []web.Fact{}, Hosts: []web.Host{}}
 	if err := d.Ready(); err != nil {

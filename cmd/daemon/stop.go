@@ -9,8 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// watchMounts returns a channel that receives a value when the daemon must end: nil after every mount was unmounted,
-// or the error of the first mount that failed. The daemon cannot serve such a mount again while it serves the others.
+// watchMounts returns a channel that receives a value when the daemon must end: nil after every
+// mount was unmounted, or the error of the first mount that failed. The daemon cannot serve such a
+// mount again while it serves the others.
 func (d *daemon) watchMounts() <-chan error {
 	end := make(chan error, len(d.mounts)+1)
 	var serving sync.WaitGroup
@@ -32,8 +33,8 @@ func (d *daemon) watchMounts() <-chan error {
 // noQuorumTimeout limits the time in which a host without a quorum tries to end its session.
 const noQuorumTimeout = time.Second
 
-// stop stops all parts in the opposite order. It refuses new requests and gives processes time to release their locks
-// until hurry is closed. Then it unmounts, ends the session and closes the log.
+// stop stops all parts in the opposite order. It refuses new requests and gives processes time to
+// release their locks until hurry is closed. Then it unmounts, ends the session and closes the log.
 func (d *daemon) stop(hurry <-chan struct{}) error {
 	var errs []error
 	if d.host != nil {
@@ -70,7 +71,8 @@ func (d *daemon) stop(hurry <-chan struct{}) error {
 	return errors.Join(errs...)
 }
 
-// drain refuses new requests and waits until all locks are released, --drain has passed, or hurry is closed.
+// drain refuses new requests and waits until all locks are released, --drain has passed, or hurry
+// is closed.
 func (d *daemon) drain(hurry <-chan struct{}) {
 	ctx, cancel := context.WithTimeout(context.Background(), d.o.Drain)
 	defer cancel()

@@ -25,8 +25,8 @@ func hasManager() bool { return os.Getenv("NOTIFY_SOCKET") != "" }
 // Each container is a service of its own.
 func (d *daemon) isService() bool { return hasManager() && d.o.TakeOver != takeOverIfRunning }
 
-// sendToSystemd reports the state of this process to the service manager, as sd_notify(3) does. state is one or more
-// lines such as READY=1. Without NOTIFY_SOCKET it does nothing.
+// sendToSystemd reports the state of this process to the service manager, as sd_notify(3) does.
+// state is one or more lines such as READY=1. Without NOTIFY_SOCKET it does nothing.
 func sendToSystemd(state string) error {
 	name := os.Getenv("NOTIFY_SOCKET")
 	if name == "" {

@@ -65,9 +65,11 @@ func launchNextRun() error {
 		select {
 		case sig := <-signals:
 			if sig == dismissSignal {
-				return exit.Status(exit.Unavailable) // the running daemon reads it only if the take-over fails
+				// the running daemon reads it only if the take-over fails
+				return exit.Status(exit.Unavailable)
 			}
-			_ = next.Process.Kill() // it has changed nothing yet, and may hang in a read of its settings
+			// it has changed nothing yet, and may hang in a read of its settings
+			_ = next.Process.Kill()
 		case err := <-ended:
 			if code := next.ProcessState.ExitCode(); code >= 0 {
 				return exit.Status(code)

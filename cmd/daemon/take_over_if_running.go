@@ -9,14 +9,16 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// With --take-over=if-running each daemon of a host is in a container of its own, and all have the same arguments:
+// With --take-over=if-running each daemon of a host is in a container of its own, and all have the
+// same arguments:
 //
 //	first container    serves ───────────► hands over ── idle ── SIGTERM ── ends
 //	next container           starts ─────► takes over ── serves …
 //
 // The service manager would start a container again that ends by itself, so the first one stays
-// until it is told to end (idle_process.go). If the next one is told to end instead, as when an update is
-// undone, it gives the mounts back to the first one (standbys.go). So either container may end.
+// until it is told to end (idle_process.go). If the next one is told to end instead, as when an
+// update is undone, it gives the mounts back to the first one (standbys.go). So either container
+// may end.
 
 // takeOverMode is the value of --take-over.
 type takeOverMode string
@@ -65,8 +67,9 @@ func (a *takeOverAnswer) reason() error {
 // retryInterval is the time between two attempts while another daemon is starting or ending.
 const retryInterval = 200 * time.Millisecond
 
-// takeOverOrStart takes over from the running daemon, or starts if there is none. The lock of the data directory decides between two that
-// start at once: the other one then waits until it can take over.
+// takeOverOrStart takes over from the running daemon, or starts if there is none. The lock of the
+// data directory decides between two that start at once: the other one then waits until it can take
+// over.
 func (d *daemon) takeOverOrStart(ctx context.Context) error {
 	for waits := false; ; waits = true {
 		var err error

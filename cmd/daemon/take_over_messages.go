@@ -23,8 +23,9 @@ import (
 // The decision is the last act of the running daemon. If the connection ends before the decision,
 // the running daemon goes on and the next run ends. So exactly one of the two serves the mounts.
 
-// handoverFormat is the format of these messages, and of everything in them. Both sides use the highest that both know. Fields may be added
-// within a format, since encoding/gob ignores those that the other side does not know.
+// handoverFormat is the format of these messages, and of everything in them. Both sides use the
+// highest that both know. Fields may be added within a format, since encoding/gob ignores those
+// that the other side does not know.
 const handoverFormat = 1
 
 // takeOverRequest describes the next run.
@@ -79,9 +80,10 @@ type takeOverReport struct{ Failed string }
 // handover is all that the next run needs beside the state that was sent before. The devices of the
 // mounts come with it, in the order of Mounts.
 type handover struct {
-	Failed      string          // why there is none; the running daemon goes on
-	Entries     []cluster.Entry // since the state that was sent
-	State       []byte          // the whole state instead, if these entries are no longer in the log
+	Failed  string          // why there is none; the running daemon goes on
+	Entries []cluster.Entry // since the state that was sent
+	// the whole state instead, if these entries are no longer in the log
+	State       []byte
 	Host        lockd.Handover
 	Mounts      []fs.Handover
 	Fence       fence.Handover

@@ -233,8 +233,8 @@ func (d *daemon) keepSessionSettings() {
 	}
 }
 
-// continueLog opens the log once the daemon before has closed it. Until then requests that need the cluster wait.
-// It fails only if this host cannot continue the log, since an error costs all locks.
+// continueLog opens the log once the daemon before has closed it. Until then requests that need the
+// cluster wait. It fails only if this host cannot continue the log, since an error costs all locks.
 func (d *daemon) continueLog(s *state.State, log *futureLog, since time.Duration) error {
 	d.keepSessionSettings()
 	if err := d.openNode(&cluster.Continuation{State: s}); err != nil {

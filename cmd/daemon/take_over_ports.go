@@ -53,7 +53,8 @@ func (o *Options) checkPorts(pid int) error {
 	return o.checkAdvertisedPort(addresses[0], pid)
 }
 
-// checkAdvertisedPort returns an error if the running daemon listens at --advertise, and this run would not.
+// checkAdvertisedPort returns an error if the running daemon listens at --advertise, and this run
+// would not.
 func (o *Options) checkAdvertisedPort(bind *net.TCPAddr, pid int) error {
 	a, err := net.ResolveTCPAddr("tcp", o.Advertise)
 	if err != nil || a.Port == 0 || overlap(a, bind) || !errors.Is(tryListen("tcp", a.String()), unix.EADDRINUSE) || isUsedByOthers("tcp", a, pid) {

@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/fs"
 )
 
-// A witness is a daemon without mounts. It has a session like every host, so that the others judge it
-// by the same rules. The commands reach it through the socket in its data directory.
+// A witness is a daemon without mounts. It has a session like every host, so that the others judge
+// it by the same rules. The commands reach it through the socket in its data directory.
 
 // mountArguments returns the mount points of the daemon. A witness ignores them, and the settings
 // that concern them, so that it can have the unit and the configuration of the other hosts.
@@ -26,7 +26,8 @@ func (o *Options) mountArguments(args []string) ([]string, error) {
 	return args, nil
 }
 
-// witnessFacts returns the first lines of the status of a witness, which a mount has from package fs.
+// witnessFacts returns the first lines of the status of a witness, which a mount has from package
+// fs.
 func (d *daemon) witnessFacts() []fs.Fact {
 	s := d.host.Status()
 	return []fs.Fact{

@@ -37,8 +37,8 @@ func findObstacle() error {
 }
 
 // isInOwnContainer reports whether this process has another root directory and other cgroups than
-// PID 1, as in a container with the PID namespace of the machine. At the end of such a container all
-// processes of its cgroup are killed, and the holders outside it go on.
+// PID 1, as in a container with the PID namespace of the machine. At the end of such a container
+// all processes of its cgroup are killed, and the holders outside it go on.
 func isInOwnContainer() bool {
 	own, ownErr := os.ReadFile("/proc/self/cgroup")
 	first, firstErr := os.ReadFile("/proc/1/cgroup")
@@ -101,8 +101,8 @@ func (c *Client) watchdog() *guard.Watchdog {
 	return &guard.Watchdog{Device: c.config.Watchdog, Timeout: c.watchdogTimeout}
 }
 
-// maxWatchdogTimeout is the timeout that is asked for if the session is long. A holder has that much
-// time to die, and is killed that much earlier.
+// maxWatchdogTimeout is the timeout that is asked for if the session is long. A holder has that
+// much time to die, and is killed that much earlier.
 const maxWatchdogTimeout = 10 * time.Second
 
 // CheckWatchdog returns an error unless the watchdog, if there is one, works with a session of this

@@ -17,9 +17,9 @@ import (
 // a thousand threads may close a lock. So the lister keeps the list of a process with many threads
 // for a moment, and completes it from the PIDs that the kernel has given out since.
 type childLister struct {
-	// mu is held while the files are read: hundreds of readings at once would leave no processor for
-	// the lease. The file stat is not read under it. That waits for an execve(2), whose close may wait
-	// for mu.
+	// mu is held while the files are read: hundreds of readings at once would leave no processor
+	// for the lease. The file stat is not read under it. That waits for an execve(2), whose close
+	// may wait for mu.
 	mu    sync.Mutex
 	lists map[int]childList
 }
@@ -39,7 +39,8 @@ const (
 	listLife = 250 * time.Millisecond
 	// maxNewPIDs limits a completion.
 	maxNewPIDs = 4096
-	// unfinishedForks is how far a completion looks back: a child has its PID before its parent lists it.
+	// unfinishedForks is how far a completion looks back: a child has its PID before its parent
+	// lists it.
 	unfinishedForks = 64
 )
 

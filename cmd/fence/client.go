@@ -78,7 +78,8 @@ func (c *Client) Start(host string, sessionTTL time.Duration) {
 	go c.keepLink()
 }
 
-// Close sends what is left to send, and ends the connection. The guard goes on while it has holders.
+// Close sends what is left to send, and ends the connection. The guard goes on while it has
+// holders.
 func (c *Client) Close() {
 	if err := c.flush(); err != nil {
 		c.config.Logger.Warn("the guard may kill processes that have released their locks", "err", err)

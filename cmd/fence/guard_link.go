@@ -243,7 +243,8 @@ func (c *Client) handleMessage(m *guard.Message) error {
 // process may have been stopped itself, and not the guard.
 func (c *Client) awaitSilence(ctx context.Context, pid int, answers *atomic.Uint64, limit time.Duration) {
 	const ticks = 4
-	pidfd, err := unix.PidfdOpen(pid, 0) // fails if the guard has ended, or is in another PID namespace
+	// fails if the guard has ended, or is in another PID namespace
+	pidfd, err := unix.PidfdOpen(pid, 0)
 	if err == nil {
 		defer unix.Close(pidfd)
 	}

@@ -74,8 +74,9 @@ func findProcesses(f *lockd.FencedHolder) (p Processes) {
 	return p
 }
 
-// searchTurn is held while all processes are examined, so that many grants at once leave a processor
-// for the lease. No close waits for it: the search may wait for the close in an execve(2).
+// searchTurn is held while all processes are examined, so that many grants at once leave a
+// processor for the lease. No close waits for it: the search may wait for the close in an
+// execve(2).
 var searchTurn sync.Mutex
 
 // findSharers returns the other processes of this machine that have the descriptor of a holder.

@@ -6,8 +6,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Abilities are the values of Status.Ability: the strongest fence that a host grants. With LogOnly it
-// grants reset locks, but is never reset.
+// Abilities are the values of Status.Ability: the strongest fence that a host grants. With LogOnly
+// it grants reset locks, but is never reset.
 var Abilities = []string{"none", "kill", LogOnly, "reset"}
 
 // Status describes the fencing of a host.

@@ -8,7 +8,8 @@ import (
 )
 
 // Handover is what the next daemon needs to replace a guard that is killed. The guard itself just
-// goes on. Handover is encoded by encoding/gob, so fields may be added, but none may change its meaning.
+// goes on. Handover is encoded by encoding/gob, so fields may be added, but none may change its
+// meaning.
 type Handover struct {
 	Lease    guard.Lease
 	Watchdog string               // as in Config
@@ -56,8 +57,9 @@ func (c *Client) Import(x Handover) error {
 	return nil
 }
 
-// HasFormerHolders reports whether the guard of an earlier daemon still has holders, or may have. If
-// so, the client connects to it after Start, so that it spares this daemon and reports its kills.
+// HasFormerHolders reports whether the guard of an earlier daemon still has holders, or may have.
+// If so, the client connects to it after Start, so that it spares this daemon and reports its
+// kills.
 func (c *Client) HasFormerHolders() bool {
 	conn, err := guard.Dial(c.config.DataDir)
 	if errors.Is(err, guard.ErrNotRunning) {

@@ -19,9 +19,10 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// previousRunTimeout is how long mount.lockfs waits for an earlier daemon that still uses the data directory, since
-// umount(8) does not wait for its end. networkTimeout is how long it waits for an address or a name that is not there yet, as while the machine
-// boots; after networkPatience it says so. The intervals are the times between two attempts.
+// previousRunTimeout is how long mount.lockfs waits for an earlier daemon that still uses the data
+// directory, since umount(8) does not wait for its end. networkTimeout is how long it waits for an
+// address or a name that is not there yet, as while the machine boots; after networkPatience it
+// says so. The intervals are the times between two attempts.
 const (
 	previousRunTimeout = 15 * time.Second
 	networkTimeout     = 2 * time.Minute
@@ -30,7 +31,8 @@ const (
 	networkInterval    = time.Second
 )
 
-// startDaemon starts the daemon and waits until it is ready or has ended. It returns the exit code of mount.lockfs.
+// startDaemon starts the daemon and waits until it is ready or has ended. It returns the exit code
+// of mount.lockfs.
 func (r request) startDaemon(errs io.Writer) int {
 	log, err := openLog(r.log)
 	if err != nil {
@@ -114,7 +116,8 @@ func (r request) tryStart(log *os.File, errs io.Writer, signals <-chan os.Signal
 // readyLine is the line that a daemon prints when its mounts answer.
 const readyLine = "ready"
 
-// readOutput reads the output of a daemon until it is ready or ends. It prints at once what the daemon waits for.
+// readOutput reads the output of a daemon until it is ready or ends. It prints at once what the
+// daemon waits for.
 func readOutput(r io.Reader, errs io.Writer) (lines []string) {
 	in := bufio.NewScanner(r)
 	for in.Scan() {

@@ -1,5 +1,6 @@
-// Package fstab is mount.lockfs, the program that mount(8) runs for file systems of type lockfs. It starts a daemon
-// in the background, waits until its mounts answer, and returns. It is the lockfs binary under another name.
+// Package fstab is mount.lockfs, the program that mount(8) runs for file systems of type lockfs. It
+// starts a daemon in the background, waits until its mounts answer, and returns. It is the lockfs
+// binary under another name.
 //
 //	/etc/fstab ─► mount(8) ─► mount.lockfs SOURCE DIR -o OPTIONS
 //	                            │ starts  lockfs mount FLAGS DIR   in its own session; it logs to a file or the journal

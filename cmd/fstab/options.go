@@ -25,7 +25,8 @@ type request struct {
 	verbose  bool
 }
 
-// ignoredOptions are options of mount(8), systemd and others that have no meaning for lockfs or are always in effect.
+// ignoredOptions are options of mount(8), systemd and others that have no meaning for lockfs or are
+// always in effect.
 var ignoredOptions = map[string]bool{
 	"defaults": true, "auto": true, "noauto": true, "nofail": true, "_netdev": true, "nosuid": true, "nodev": true,
 	"async": true, "atime": true, "noatime": true, "relatime": true, "norelatime": true, "strictatime": true,
@@ -36,7 +37,8 @@ var ignoredOptions = map[string]bool{
 	"allow_other": true, "default_permissions": true,
 }
 
-// parse parses the command line from mount(8): SOURCE DIR [-sfnv] [-N NAMESPACE] [-t TYPE] [-o OPTIONS].
+// parse parses the command line from mount(8): SOURCE DIR [-sfnv] [-N NAMESPACE] [-t TYPE] [-o
+// OPTIONS].
 func parse(args []string) (r request, err error) {
 	var words, options []string
 	sloppy := false
@@ -93,8 +95,8 @@ var mountFlags = func() *pflag.FlagSet {
 	return f
 }()
 
-// mountFlagOf returns the flag of lockfs mount for an option, or nil. There is none for reset, which is meant for one
-// start only.
+// mountFlagOf returns the flag of lockfs mount for an option, or nil. There is none for reset,
+// which is meant for one start only.
 func mountFlagOf(name string) *pflag.Flag {
 	if name == "reset" {
 		return nil

@@ -41,7 +41,8 @@ func listLocalAddresses() (all []localAddress, err error) {
 	return all, nil
 }
 
-// guestBridge matches the devices that lead only to the containers and virtual machines of this host.
+// guestBridge matches the devices that lead only to the containers and virtual machines of this
+// host.
 var guestBridge = regexp.MustCompile(`^((docker|podman|cni-podman|cni|virbr|lxcbr|lxdbr|incusbr)[0-9]+|br-[0-9a-f]{12})$`)
 
 // chooseAddress returns the only address by which other machines can reach this one. The IPv6
@@ -68,8 +69,8 @@ func chooseAddress(all []localAddress) (netip.Addr, error) {
 		Do: "give the one that the other hosts reach, with --address IP", Code: exit.Usage}
 }
 
-// findAddressTowards returns the address from which this machine connects to the first of some hosts
-// to which it has a route. It sends nothing.
+// findAddressTowards returns the address from which this machine connects to the first of some
+// hosts to which it has a route. It sends nothing.
 func findAddressTowards(hosts []cluster.Peer) (netip.Addr, error) {
 	var first error
 	for _, h := range hosts {
@@ -99,8 +100,8 @@ func parseAddress(text string) (netip.Addr, error) {
 	return ip.Unmap(), nil
 }
 
-// ipOfSetting returns the IP address in the value of a setting, which may have a port. It returns the
-// zero address for a name.
+// ipOfSetting returns the IP address in the value of a setting, which may have a port. It returns
+// the zero address for a name.
 func ipOfSetting(value string) netip.Addr {
 	if host, _, err := net.SplitHostPort(value); err == nil {
 		value = host

@@ -55,8 +55,8 @@ func lockSettings(config string) (*os.File, error) {
 	return dir, nil
 }
 
-// deferSignals keeps Ctrl-C and a lost terminal from ending the command in the middle of its changes.
-// They end the context instead.
+// deferSignals keeps Ctrl-C and a lost terminal from ending the command in the middle of its
+// changes. They end the context instead.
 func deferSignals(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGPIPE)
 }

@@ -22,7 +22,8 @@ import (
 //
 //	lockfs-invitation-FORMAT:BODY:SUM
 //
-// BODY is JSON in base64, and SUM the CRC-32 of BODY. A reader ignores fields that it does not know.
+// BODY is JSON in base64, and SUM the CRC-32 of BODY. A reader ignores fields that it does not
+// know.
 type invitation struct {
 	Cluster string         `json:"cluster"` // ID
 	Secrets cert.Secrets   `json:"secrets"`
@@ -55,8 +56,8 @@ var (
 
 const pipeExample = "ssh HOST sudo lockfs invite | sudo lockfs join"
 
-// parseInvitation finds the invitation in a text. The text may have other lines, such as the greeting
-// of a login shell, and a mail program may have wrapped it. No error quotes the text.
+// parseInvitation finds the invitation in a text. The text may have other lines, such as the
+// greeting of a login shell, and a mail program may have wrapped it. No error quotes the text.
 func parseInvitation(text []byte) (v invitation, err error) {
 	compact := strings.Join(strings.Fields(string(input.FileText(text))), "")
 	starts := invitationStart.FindAllStringSubmatch(compact, 2)

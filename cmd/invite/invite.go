@@ -178,7 +178,8 @@ func (i *inviter) openCluster(ctx context.Context, m *daemon.Membership) (*daemo
 		return nil, i.changes.undo(err)
 	}
 	if _, err := daemon.Reload(i.dataDir); err != nil {
-		if now, _ := askDaemon(i.dataDir); now != nil && now.PID == m.PID { // else the next daemon may have the new settings
+		// else the next daemon may have the new settings
+		if now, _ := askDaemon(i.dataDir); now != nil && now.PID == m.PID {
 			err = i.changes.undo(err)
 		}
 		return nil, err

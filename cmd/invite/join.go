@@ -21,7 +21,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// JoinCommand returns `lockfs join`. printHosts lists the hosts for the daemon with a data directory.
+// JoinCommand returns `lockfs join`. printHosts lists the hosts for the daemon with a data
+// directory.
 func JoinCommand(printHosts func(cmd *cobra.Command, dataDir string) error) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join [FLAGS] [FILE]",
@@ -124,12 +125,14 @@ type joiner struct {
 	timeout    time.Duration
 	notes      io.Writer
 
-	setup     daemon.Setup
-	running   *daemon.Membership // the daemon's last answer; nil: none runs
-	service   serviceState       // before the changes
-	isMember  bool               // the data directory belongs to a member of the inviting cluster, and stays
-	isWaiting bool               // it waits to join. It stays too, since the cluster may admit it at any moment
-	settings  map[string]string  // to be stored
+	setup   daemon.Setup
+	running *daemon.Membership // the daemon's last answer; nil: none runs
+	service serviceState       // before the changes
+	// the data directory belongs to a member of the inviting cluster, and stays
+	isMember bool
+	// it waits to join. It stays too, since the cluster may admit it at any moment
+	isWaiting bool
+	settings  map[string]string // to be stored
 	changes   changeList
 }
 
@@ -146,7 +149,8 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 		return err
 	}
 	defer lock.Close()
-	if j.setup, err = daemon.ReadSetup(config, ""); err != nil { // another command may have changed it before the lock
+	// another command may have changed it before the lock
+	if j.setup, err = daemon.ReadSetup(config, ""); err != nil {
 		return err
 	}
 	if j.running, err = askDaemon(j.setup.DataDir); err != nil {
@@ -155,7 +159,8 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 	if !j.runsAsMember() {
 		err = j.check(ctx)
 	}
-	if j.isWaiting && j.running != nil { // it may have joined during the checks, which then take it for another host
+	// it may have joined during the checks, which then take it for another host
+	if j.isWaiting && j.running != nil {
 		if now, _ := askDaemon(j.setup.DataDir); now != nil {
 			j.running = now
 		}
@@ -175,7 +180,8 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 	return j.change(ctx)
 }
 
-// runsAsMember reports whether the running daemon is a member of the inviting cluster, and has its secret.
+// runsAsMember reports whether the running daemon is a member of the inviting cluster, and has its
+// secret.
 func (j *joiner) runsAsMember() bool {
 	m := j.running
 	return m != nil && m.Cluster == j.invitation.Cluster && j.invitation.sharesSecret(m.Secrets)
@@ -227,7 +233,8 @@ func (j *joiner) store() error {
 		j.running = nil
 		j.changes.add("", func() error { return controlService("start", "--no-block") })
 	}
-	if secrets, _ := readSecrets(j.setup); !j.invitation.sharesSecret(secrets) { // a damaged file is replaced
+	// a damaged file is replaced
+	if secrets, _ := readSecrets(j.setup); !j.invitation.sharesSecret(secrets) {
 		if err := j.changes.writeFile("the secret", secretFileOf(j.setup), j.invitation.Secrets.FileText(), 0o600); err != nil {
 			return err
 		}
@@ -256,7 +263,8 @@ func (j *joiner) startService() error {
 		}
 		j.changes.add("enabled "+unit, func() error { return controlService("disable") })
 	}
-	_ = controlService("reset-failed") // it fails for a unit that systemd has not loaded, which has no failure
+	// it fails for a unit that systemd has not loaded, which has no failure
+	_ = controlService("reset-failed")
 	if err := controlService("start", "--no-block"); err != nil {
 		return err
 	}
@@ -264,8 +272,8 @@ func (j *joiner) startService() error {
 	return nil
 }
 
-// awaitReady waits until the daemon grants the locks of the inviting cluster. started is the time at
-// which join has started the service, or zero.
+// awaitReady waits until the daemon grants the locks of the inviting cluster. started is the time
+// at which join has started the service, or zero.
 func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, j.timeout)
 	defer cancel()

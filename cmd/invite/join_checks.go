@@ -69,7 +69,8 @@ func (j *joiner) checkService() (err error) {
 	return device.Close()
 }
 
-// chooseSettings sets the settings to be stored. It returns an error if those of the operator are in the way.
+// chooseSettings sets the settings to be stored. It returns an error if those of the operator are
+// in the way.
 func (j *joiner) chooseSettings() error {
 	s, v := j.setup, j.invitation
 	var join []string
@@ -126,8 +127,8 @@ func (j *joiner) chooseBind() (err error) {
 	return err
 }
 
-// checkData returns an error if joining would give up a tree or a cluster without --reset. It returns
-// the ID of this host if its data directory belongs to the inviting cluster.
+// checkData returns an error if joining would give up a tree or a cluster without --reset. It
+// returns the ID of this host if its data directory belongs to the inviting cluster.
 func (j *joiner) checkData() (hostID string, err error) {
 	dir := j.setup.DataDir
 	var own daemon.Membership

@@ -1,4 +1,5 @@
-// Command lockfs is the daemon of the lock file system and all its commands. Package cli has the list of commands.
+// Command lockfs is the daemon of the lock file system and all its commands. Package cli has the
+// list of commands.
 package main
 
 import (

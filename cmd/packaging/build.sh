@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# make dist: writes a release to build/dist, for each architecture an archive, a .deb, an .rpm, an image for containers and the two packages
-# of libdlm, and SHA256SUMS. One commit gives the same bytes in every directory and at any time, if the compilers are the same.
+# make dist: writes a release to build/dist, for each architecture an archive, a .deb, an .rpm, an
+# image for containers and the two packages of libdlm, and SHA256SUMS. One commit gives the same
+# bytes in every directory and at any time, if the compilers are the same.
 #
 #   cmd/packaging/build.sh [ARCH…]   as in GOARCH (default: amd64 arm64)
 #   OUT=DIR                          write there instead; what is there is replaced
@@ -25,7 +26,8 @@ main() {
 	export SOURCE_DATE_EPOCH
 	build "" "$work/lockfs"
 	name=$("$work/lockfs" version | cut -d' ' -f2)
-	# Between two releases each commit is a version of its own, so that the package of a later one is an upgrade.
+	# Between two releases each commit is a version of its own, so that the package of a later one
+	# is an upgrade.
 	VERSION=$name
 	[[ $name != *-dev ]] || VERSION=$name.$(date -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S)
 	export VERSION
@@ -64,8 +66,9 @@ release() {
 	go run ./cmd/packaging/image --arch "$arch" --name "lockfs:$name" --time "$SOURCE_DATE_EPOCH" --out "$out/$base.image.tar" "$work/$arch/usr/bin/lockfs"
 }
 
-# release_libdlm writes the packages of libdlm for one architecture. The library is outside the loader's path: a program that shares locks
-# with users of the kernel's DLM must not move to lockfs just because a package was installed.
+# release_libdlm writes the packages of libdlm for one architecture. The library is outside the
+# loader's path: a program that shares locks with users of the kernel's DLM must not move to lockfs
+# just because a package was installed.
 release_libdlm() {
 	local base=lockfs-libdlm_${name}_$1
 	local usr=$work/$base/usr
@@ -95,7 +98,8 @@ package() {
 	(cd "$work/$1" && go run "$nfpm" package --config nfpm.yaml --packager "${2##*.}" --target "$2") >"$work/log" || { cat "$work/log" >&2; return 1; }
 }
 
-# stage lays out the files that the packages install, and what nfpm needs beside them, in a directory.
+# stage lays out the files that the packages install, and what nfpm needs beside them, in a
+# directory.
 stage() {
 	local usr=$2/usr page
 	mkdir -p "$usr"/{bin,sbin,include,lib/systemd/system,share/doc/lockfs,share/man/man1,share/man/man8} \

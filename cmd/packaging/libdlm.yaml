@@ -1,4 +1,5 @@
-# The contents of the packages of libdlm, for nfpm. build.sh runs it in a directory with the files, and sets the variables.
+# The contents of the packages of libdlm, for nfpm. build.sh runs it in a directory with the files,
+# and sets the variables.
 name: lockfs-libdlm
 version: ${VERSION}
 release: ${RELEASE}

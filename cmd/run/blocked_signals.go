@@ -8,11 +8,11 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// Waits in the kernel that survive signals. A signal that interrupts a wait costs the request its place in the queue,
-// and the Go runtime sends signals to its own threads.
+// Waits in the kernel that survive signals. A signal that interrupts a wait costs the request its
+// place in the queue, and the Go runtime sends signals to its own threads.
 
-// WithSoloThread runs f, a lock request through fd, with signals blocked. It also tells the daemon that no other
-// thread of this process releases a lock meanwhile.
+// WithSoloThread runs f, a lock request through fd, with signals blocked. It also tells the daemon
+// that no other thread of this process releases a lock meanwhile.
 func WithSoloThread[T any](fd int, f func() (T, error)) (T, error) {
 	return WithSignalsBlocked(func() (T, error) {
 		defer beginSoloThread(fd)()
@@ -20,10 +20,10 @@ func WithSoloThread[T any](fd int, f func() (T, error)) (T, error) {
 	})
 }
 
-// beginSoloThread tells the daemon that no other thread of this process releases a lock while the calling thread
-// waits, until end is called. The daemon then breaks a deadlock at once. Otherwise it waits for --deadlock-wait,
-// because the idle threads of the Go runtime might resolve it. The caller must have locked the goroutine to its
-// thread.
+// beginSoloThread tells the daemon that no other thread of this process releases a lock while the
+// calling thread waits, until end is called. The daemon then breaks a deadlock at once. Otherwise
+// it waits for --deadlock-wait, because the idle threads of the Go runtime might resolve it. The
+// caller must have locked the goroutine to its thread.
 func beginSoloThread(fd int) (end func()) {
 	if ioc.ActAlone(fd, true) != nil {
 		return func() {} // the daemon does not see this process; breaking a deadlock takes longer
@@ -31,9 +31,9 @@ func beginSoloThread(fd int) (end func()) {
 	return func() { _ = ioc.ActAlone(fd, false) }
 }
 
-// WithSignalsBlocked runs f on a thread with all signals blocked, so that only a fatal signal interrupts its wait in
-// the kernel. Other threads handle the signals. The thread is kept afterwards, because listings show it as the holder
-// of the lock.
+// WithSignalsBlocked runs f on a thread with all signals blocked, so that only a fatal signal
+// interrupts its wait in the kernel. Other threads handle the signals. The thread is kept
+// afterwards, because listings show it as the holder of the lock.
 func WithSignalsBlocked[T any](f func() (T, error)) (v T, err error) {
 	done := make(chan struct{})
 	go func() {
@@ -48,7 +48,8 @@ func WithSignalsBlocked[T any](f func() (T, error)) (v T, err error) {
 			return
 		}
 		v, err = f()
-		_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil) // cannot fail: it is what was set before
+		// cannot fail: it is what was set before
+		_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
 	}()
 	<-done
 	return v, err

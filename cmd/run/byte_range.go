@@ -40,8 +40,8 @@ func (o *options) suitsByteRange() bool {
 		o.request.Bits() == 0 && o.slots == 0 && o.ttl == 0 && o.onBlocking == 0 && !o.reentrant
 }
 
-// acquireRange is acquireLock for a byte range. The descriptor also gets a lock in NL, which excludes
-// nothing: by that lock the command is watched like any other.
+// acquireRange is acquireLock for a byte range. The descriptor also gets a lock in NL, which
+// excludes nothing: by that lock the command is watched like any other.
 func (o *options) acquireRange(path string) (heldLock, error) {
 	file, err := lockFileOf(path)
 	if err != nil {
@@ -68,7 +68,8 @@ func noBytesError(dir string) error {
 	return exit.Usagef("run", "%s is a directory, which has no bytes to lock: omit --fcntl, --start and --length", dir)
 }
 
-// openForRange returns a descriptor with a lock in NL, and with the access mode that fcntl(2) demands.
+// openForRange returns a descriptor with a lock in NL, and with the access mode that fcntl(2)
+// demands.
 func (o *options) openForRange(file string) (int, error) {
 	fd, err := lockfile.Open(file, unix.O_NONBLOCK)
 	if err != nil {

@@ -86,8 +86,8 @@ func replaceProcess(binary string, argv, env []string) error {
 	}))
 }
 
-// commandEnvironment returns the environment of CMD: that of this process with the variables LOCKFS_… of the lock.
-// Variables of an outer run are removed.
+// commandEnvironment returns the environment of CMD: that of this process with the variables
+// LOCKFS_… of the lock. Variables of an outer run are removed.
 func commandEnvironment(h heldLock, inherits bool) []string {
 	env := slices.DeleteFunc(os.Environ(), func(s string) bool {
 		name, _, _ := strings.Cut(s, "=")

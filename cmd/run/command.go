@@ -89,7 +89,8 @@ func newCommand() (*cobra.Command, *options) {
   73   PATH cannot be created
   74   the lock was lost and CMD was ended`},
 		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 || args[0] == "" { // a variable that is not set does not mean the working directory
+			// a variable that is not set does not mean the working directory
+			if len(args) == 0 || args[0] == "" {
 				return exit.Usagef("run", "PATH is missing")
 			}
 			return nil

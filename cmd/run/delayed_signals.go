@@ -16,8 +16,8 @@ import (
 )
 
 // A cancellation delays the signals that end run while it takes a persistent lock or adopts one. If
-// the process died right after the grant, it would leave an orphan lock of a command that never ran,
-// or release an adopted one.
+// the process died right after the grant, it would leave an orphan lock of a command that never
+// ran, or release an adopted one.
 type cancellation struct {
 	signals    chan os.Signal
 	isCatching bool
@@ -29,10 +29,11 @@ type cancellation struct {
 var errCancelled = errors.New("cancelled by a signal")
 
 const (
-	// interruptSignal ends the wait of a thread. It is a real-time signal without any other use. The Go
-	// runtime has a handler for it that does nothing.
+	// interruptSignal ends the wait of a thread. It is a real-time signal without any other use.
+	// The Go runtime has a handler for it that does nothing.
 	interruptSignal = unix.Signal(50)
-	// interruptInterval is the time between two of them. One that arrives before the wait has no effect.
+	// interruptInterval is the time between two of them. One that arrives before the wait has no
+	// effect.
 	interruptInterval = 5 * time.Millisecond
 )
 
@@ -98,8 +99,8 @@ func (c *cancellation) withCancellation(parent context.Context) (ctx context.Con
 	return ctx, func() { cancel(); watching.Wait() }
 }
 
-// forbidRestart takes SA_RESTART from the handler of a signal, as siginterrupt(3) does. The Go runtime
-// sets that flag, and the kernel would then begin an interrupted F_OFD_SETLKW again.
+// forbidRestart takes SA_RESTART from the handler of a signal, as siginterrupt(3) does. The Go
+// runtime sets that flag, and the kernel would then begin an interrupted F_OFD_SETLKW again.
 func forbidRestart(sig unix.Signal) error {
 	const saRestart, sigsetSize = 0x10000000, 8
 	var action struct {
@@ -116,7 +117,8 @@ func forbidRestart(sig unix.Signal) error {
 	return nil
 }
 
-// interruptAfterSignal waits for a signal or the time limit, and then interrupts a thread until its wait has returned.
+// interruptAfterSignal waits for a signal or the time limit, and then interrupts a thread until its
+// wait has returned.
 func (c *cancellation) interruptAfterSignal(thread int, returned <-chan struct{}) {
 	for signals, again := c.signals, (<-chan time.Time)(nil); ; again = time.After(interruptInterval) {
 		select {
@@ -127,11 +129,13 @@ func (c *cancellation) interruptAfterSignal(thread int, returned <-chan struct{}
 		case <-returned:
 			return
 		}
-		_ = unix.Tgkill(os.Getpid(), thread, interruptSignal) // the thread exists, as the wait keeps it
+		// the thread exists, as the wait keeps it
+		_ = unix.Tgkill(os.Getpid(), thread, interruptSignal)
 	}
 }
 
-// endIfCancelled lets a delayed signal end this process if err is errCancelled. It returns other errors.
+// endIfCancelled lets a delayed signal end this process if err is errCancelled. It returns other
+// errors.
 func (c *cancellation) endIfCancelled(err error) error {
 	if !errors.Is(err, errCancelled) {
 		return err

@@ -1,6 +1,6 @@
-// Package run is `lockfs run`: it takes a lock, runs a command, and releases the lock when the command ends, as
-// flock(1) does. It adds the six modes, request flags and tokens. It also reacts to two events that flock(1) ignores:
-// another request waits for the lock, and the lock is lost.
+// Package run is `lockfs run`: it takes a lock, runs a command, and releases the lock when the
+// command ends, as flock(1) does. It adds the six modes, request flags and tokens. It also reacts
+// to two events that flock(1) ignores: another request waits for the lock, and the lock is lost.
 //
 //	open PATH ─► request the lock ─► start CMD in its own process group ─► exit code of CMD
 //	                                    ▲
@@ -9,16 +9,18 @@
 //	poll(2) POLLERR: the lock is lost ──┤ signal of --on-loss, then SIGKILL
 //	the lease is about to end ──────────┘ the same
 //
-// CMD inherits the descriptor of the lock, unless -o is given. The lock is then held until the last process that
-// inherited it has ended.
+// CMD inherits the descriptor of the lock, unless -o is given. The lock is then held until the last
+// process that inherited it has ended.
 //
 // Where to find what:
 //
 //   - the command and its flags: command.go, options.go, flag_values.go, request_flags.go
 //   - the spellings of flock(1), and the use of flock(2): like_flock.go
-//   - taking the lock: lock.go, paths.go, blocked_signals.go; the message about its holders: holders.go
+//   - taking the lock: lock.go, paths.go, blocked_signals.go; the message about its holders:
+//     holders.go
 //   - a lock on a range of bytes: byte_range.go
-//   - running the command: child.go; signals, loss of the lock and exit code: package internal/supervise
+//   - running the command: child.go; signals, loss of the lock and exit code: package
+//     internal/supervise
 //   - --reentrant: reentrant.go, enclosing_runs.go
 //   - --persistent, --adopt: persistent.go, delayed_signals.go
 //   - --slots: semaphore.go; the algorithm is in package fs/client

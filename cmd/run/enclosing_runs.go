@@ -12,23 +12,26 @@ import (
 	"github.com/lockfs/lockfs/cmd/run/internal/supervise"
 )
 
-// runsVariable names the runs that enclose a command, as words PID:FD. With it a nested run finds a lock whose descriptor it has not
-// inherited: after -o, or below a program that closes descriptors, as Python's subprocess does.
+// runsVariable names the runs that enclose a command, as words PID:FD. With it a nested run finds a
+// lock whose descriptor it has not inherited: after -o, or below a program that closes descriptors,
+// as Python's subprocess does.
 const runsVariable = "LOCKFS_RUNS"
 
-// enclosingRunsWith returns the value of runsVariable for the command of this run, whose lock has the descriptor fd.
+// enclosingRunsWith returns the value of runsVariable for the command of this run, whose lock has
+// the descriptor fd.
 func enclosingRunsWith(fd int) string {
 	return strings.TrimSpace(fmt.Sprintf("%s %d:%d", os.Getenv(runsVariable), os.Getpid(), fd))
 }
 
-// permitNestedRuns lets the descendants of this process copy its descriptors where the kernel's module Yama would forbid that. The other
-// rules of ptrace(2) still apply.
+// permitNestedRuns lets the descendants of this process copy its descriptors where the kernel's
+// module Yama would forbid that. The other rules of ptrace(2) still apply.
 func permitNestedRuns() {
 	_ = unix.Prctl(unix.PR_SET_PTRACER, uintptr(os.Getpid()), 0, 0, 0) // EINVAL without Yama
 }
 
-// copyEnclosingDescriptors returns copies of the descriptors of the enclosing runs, as far as the kernel permits them. Only ancestors count:
-// a daemon that a command has started keeps the variable, but is no part of that command.
+// copyEnclosingDescriptors returns copies of the descriptors of the enclosing runs, as far as the
+// kernel permits them. Only ancestors count: a daemon that a command has started keeps the
+// variable, but is no part of that command.
 func copyEnclosingDescriptors() (copies []int) {
 	ancestors := findAncestors()
 	for word := range strings.FieldsSeq(os.Getenv(runsVariable)) {

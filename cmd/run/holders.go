@@ -13,8 +13,9 @@ import (
 
 // These functions print to standard error what a request waits for.
 
-// reportHolders prints the text of describe to standard error until stop is called: first after a second, then at
-// intervals that double up to a minute. It leaves out empty texts and those that have not changed.
+// reportHolders prints the text of describe to standard error until stop is called: first after a
+// second, then at intervals that double up to a minute. It leaves out empty texts and those that
+// have not changed.
 func (o *options) reportHolders(path string, describe func() string) (stop func()) {
 	if o.quiet || o.waiting.NoWait {
 		return func() {}
@@ -37,10 +38,10 @@ func (o *options) reportHolders(path string, describe func() string) (stop func(
 	return func() { close(done) }
 }
 
-// describeBlockers names the processes that block this process's request for path: holders of locks on the resource,
-// above it or below it, and earlier requests. In a container the daemon may know this process by another ID, so that its
-// request is not found. Then describeBlockers names all holders of the resource. It returns "" if the request has just
-// been granted.
+// describeBlockers names the processes that block this process's request for path: holders of locks
+// on the resource, above it or below it, and earlier requests. In a container the daemon may know
+// this process by another ID, so that its request is not found. Then describeBlockers names all
+// holders of the resource. It returns "" if the request has just been granted.
 func describeBlockers(path string) string {
 	m, rel, err := control.Locate("run", path)
 	if err != nil {
@@ -83,7 +84,8 @@ func isOwnHost(m control.Mount, host string) bool {
 	return status.Get("host") == host
 }
 
-// adviseOnOrphan returns a sentence to append if a resource has an orphan lock, for which a request may wait for ever.
+// adviseOnOrphan returns a sentence to append if a resource has an orphan lock, for which a request
+// may wait for ever.
 func adviseOnOrphan(m control.Mount, rel string) string {
 	locks, _ := m.HeldHere(rel) // without them there is no advice
 	for _, l := range locks {

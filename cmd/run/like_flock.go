@@ -22,8 +22,8 @@ import (
 // This file has what run needs only to take the command lines of flock(1).
 
 // flockOptions are the long options of flock(1), with the flag of run for each. A beginning of one
-// stands for it, as in getopt_long(3). The second set came with util-linux 2.41 and later; it does not
-// make an abbreviation of the first set ambiguous.
+// stands for it, as in getopt_long(3). The second set came with util-linux 2.41 and later; it does
+// not make an abbreviation of the first set ambiguous.
 var flockOptions = []map[string]string{
 	{
 		"shared": "shared", "exclusive": "exclusive", "unlock": "unlock", "nonblocking": "nonblock", "nb": "nb",
@@ -61,7 +61,8 @@ func addFlockSpellings(cmd *cobra.Command, o *options) {
 	cmd.SetVersionTemplate("lockfs {{.Version}}\n")
 }
 
-// findProgram finds a program as execvp(3) does: also by a relative entry of PATH, and without PATH.
+// findProgram finds a program as execvp(3) does: also by a relative entry of PATH, and without
+// PATH.
 func findProgram(name string) (string, error) {
 	file := name
 	if _, hasPath := os.LookupEnv("PATH"); !hasPath && !strings.Contains(name, "/") {
@@ -78,16 +79,18 @@ func findProgram(name string) (string, error) {
 	return binary, nil
 }
 
-// isDirectory reports whether a descriptor is that of a directory. It sends no request to the daemon.
+// isDirectory reports whether a descriptor is that of a directory. It sends no request to the
+// daemon.
 func isDirectory(fd int) bool {
 	var st unix.Statx_t
 	return unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR
 }
 
-// suitsFlock reports whether flock(2) can stand in for a request that was refused for its permissions.
-// In the view posix that call takes EX on any file that the caller may read.
+// suitsFlock reports whether flock(2) can stand in for a request that was refused for its
+// permissions. In the view posix that call takes EX on any file that the caller may read.
 func (o *options) suitsFlock(fd int, info ioc.Info) bool {
-	path, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd)) // without /proc the daemon refuses a .lock
+	// without /proc the daemon refuses a .lock
+	path, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))
 	return info.View == ioc.ViewPosix && o.requestedMode() == queue.EX && o.request.Bits() == 0 && o.ttl == 0 &&
 		!isDirectory(fd) && !control.IsLockFile(path)
 }

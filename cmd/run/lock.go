@@ -87,8 +87,8 @@ func lockFileOf(path string) (string, error) {
 	return file, nil
 }
 
-// openAndLock opens the file and requests the lock with all flags of the command line. It tries again if another
-// process removed the file in between.
+// openAndLock opens the file and requests the lock with all flags of the command line. It tries
+// again if another process removed the file in between.
 func (o *options) openAndLock(path string) (int, ioc.Request, error) {
 	for {
 		fd, granted, err := o.tryOpenAndLock(path)
@@ -98,9 +98,10 @@ func (o *options) openAndLock(path string) (int, ioc.Request, error) {
 	}
 }
 
-// tryOpenAndLock opens the file without a lock and then requests the lock. A user with write permission only cannot
-// open the file for reading. Then CW, PW and EX are requested through the alias path@MODE; without aliases, as in the
-// view posix, the file is opened for writing, which does not lock it there.
+// tryOpenAndLock opens the file without a lock and then requests the lock. A user with write
+// permission only cannot open the file for reading. Then CW, PW and EX are requested through the
+// alias path@MODE; without aliases, as in the view posix, the file is opened for writing, which
+// does not lock it there.
 func (o *options) tryOpenAndLock(path string) (int, ioc.Request, error) {
 	open := lockfile.Open
 	if o.isAdoption() {
@@ -147,7 +148,8 @@ func (o *options) requestLock(fd int, info ioc.Info) (ioc.Request, error) {
 
 func hasLock(info ioc.Info) bool { return info.State == ioc.Held || info.State == ioc.Converting }
 
-// openAlias locks a file by opening its alias PATH@MODE. An alias has no room for most request flags and a time to live.
+// openAlias locks a file by opening its alias PATH@MODE. An alias has no room for most request
+// flags and a time to live.
 func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	if o.request.Bits()&^(ioc.Persistent|ioc.Adopt) != 0 || o.ttl != 0 {
 		return 0, ioc.Request{}, &exit.Error{Op: "run", Path: path, What: "--ttl and request flags need read permission",
@@ -218,7 +220,8 @@ func openError(path string, err error) error {
 	return e
 }
 
-// lockDescriptor locks, converts or unlocks an inherited descriptor, as flock(1) does with a number.
+// lockDescriptor locks, converts or unlocks an inherited descriptor, as flock(1) does with a
+// number.
 func (o *options) lockDescriptor(arg string) error {
 	fd, info, err := control.Descriptor("run", arg)
 	if err != nil {
@@ -250,7 +253,8 @@ func unlockDescriptor(fd int) error {
 		return unix.Flock(fd, unix.LOCK_UN)
 	}
 	_, err := WithSignalsBlocked(func() (any, error) {
-		if err := ioc.EndPersistence(fd); err != nil && !errors.Is(err, unix.EINVAL) { // EINVAL: it holds no lock
+		// EINVAL: it holds no lock
+		if err := ioc.EndPersistence(fd); err != nil && !errors.Is(err, unix.EINVAL) {
 			return nil, err
 		}
 		return nil, ioc.Release(fd)

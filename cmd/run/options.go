@@ -47,8 +47,8 @@ func (o *options) setShellCommand(command string) {
 	o.shell = []string{shellPath(), "-c", command}
 }
 
-// parseArguments checks the flags and returns the command line of CMD: the arguments after PATH, or the shell with
-// the string of -c. It returns nil if args[0] is the number of a descriptor.
+// parseArguments checks the flags and returns the command line of CMD: the arguments after PATH, or
+// the shell with the string of -c. It returns nil if args[0] is the number of a descriptor.
 func (o *options) parseArguments(args []string) ([]string, error) {
 	if err := o.checkPersistence(); err != nil {
 		return nil, err

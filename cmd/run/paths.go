@@ -12,7 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// pathInMount returns the absolute path of a name in a lockfs mount. It refuses aliases that name a mode.
+// pathInMount returns the absolute path of a name in a lockfs mount. It refuses aliases that name a
+// mode.
 func pathInMount(path string) (string, error) {
 	abs, err := lockfile.Abs(path)
 	if err != nil {
@@ -34,10 +35,11 @@ func pathInMount(path string) (string, error) {
 	return abs, nil
 }
 
-// missingTarget returns the target of a symbolic link that leads to no file. An open that creates the
-// file makes that target.
+// missingTarget returns the target of a symbolic link that leads to no file. An open that creates
+// the file makes that target.
 func missingTarget(link string) (target string, ok bool) {
-	if _, err := os.Stat(link); !errors.Is(err, os.ErrNotExist) { // so the kernel would follow it, and there is no loop
+	// so the kernel would follow it, and there is no loop
+	if _, err := os.Stat(link); !errors.Is(err, os.ErrNotExist) {
 		return "", false
 	}
 	target, err := os.Readlink(link)

@@ -18,7 +18,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// JoinOrLock returns a descriptor with EX on path, as `lockfs run --reentrant` gets it. Messages name the command op.
+// JoinOrLock returns a descriptor with EX on path, as `lockfs run --reentrant` gets it. Messages
+// name the command op.
 func JoinOrLock(op, path string, waiting WaitFlags) (fd int, err error) {
 	o := options{commandName: op, waiting: waiting}
 	h, err := o.joinOrAcquireLock(path)
@@ -28,8 +29,8 @@ func JoinOrLock(op, path string, waiting WaitFlags) (fd int, err error) {
 	return h.fd, err
 }
 
-// joinOrAcquireLock is acquireLock for --reentrant. It first looks for the lock among the descriptors of this process and of the runs that
-// enclose it.
+// joinOrAcquireLock is acquireLock for --reentrant. It first looks for the lock among the
+// descriptors of this process and of the runs that enclose it.
 func (o *options) joinOrAcquireLock(path string) (heldLock, error) {
 	file, err := lockFileOf(path)
 	if err != nil {
@@ -66,8 +67,9 @@ func (o *options) joinOrAcquireLock(path string) (heldLock, error) {
 	return heldLock{fd: fd, path: file, mode: queue.Mode(l.Mode()), token: l.Token(), isJoined: true, events: l}, nil
 }
 
-// findCoveringLock returns the descriptor whose lock on path covers the requested mode, or -1. Without one it fails if a descriptor has lost
-// its lock on path, or has one that a new request would wait for.
+// findCoveringLock returns the descriptor whose lock on path covers the requested mode, or -1.
+// Without one it fails if a descriptor has lost its lock on path, or has one that a new request
+// would wait for.
 func (o *options) findCoveringLock(path string, descriptors []int) (int, error) {
 	m, rel, err := control.Locate("run", path)
 	if err != nil {
@@ -83,7 +85,8 @@ func (o *options) findCoveringLock(path string, descriptors []int) (int, error) 
 	for _, fd := range m.DescriptorsOfDaemon("run", descriptors) {
 		info, err := WithSignalsBlocked(func() (ioc.Info, error) { return ioc.InfoOf(fd) })
 		switch held := queue.Mode(info.Mode); {
-		case err != nil || info.Path != resource && (!hasLinks || info.Ino != file.Ino): // not a lock file, or another one
+		case err != nil || info.Path != resource && (!hasLinks || info.Ino != file.Ino):
+			// not a lock file, or another one
 		case info.State == ioc.LostLock:
 			obstacle = &exit.Error{Op: "run", Path: path, What: "the lock to join was lost", Do: "see lockfs status", Code: exit.Lost}
 		case held.Covers(wanted):

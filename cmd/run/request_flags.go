@@ -34,8 +34,8 @@ func (w *WaitFlags) Register(fs *pflag.FlagSet) {
 	fs.Lookup("timeout").Hidden = true
 }
 
-// Error turns the error of a lock request into the error of the command op. If the lock is busy, the exit code is
-// that of -E.
+// Error turns the error of a lock request into the error of the command op. If the lock is busy,
+// the exit code is that of -E.
 func (w WaitFlags) Error(op, path string, err error) error {
 	if isBusy(err) {
 		if fault := noContact(path); fault != "" {
@@ -63,7 +63,8 @@ func (w WaitFlags) Error(op, path string, err error) error {
 	return e
 }
 
-// isBusy reports whether a request failed because others use the lock: at once, or at the end of its time limit.
+// isBusy reports whether a request failed because others use the lock: at once, or at the end of
+// its time limit.
 func isBusy(err error) bool {
 	return errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.ETIMEDOUT) || errors.Is(err, unix.ETXTBSY)
 }
@@ -92,7 +93,8 @@ var requestFlags = [...]struct {
 	{ioc.Adopt, "adopt", false, "take over an orphan lock of this mode"},
 }
 
-// Register adds the flags that apply to a new request, or with conversion those that apply to a conversion.
+// Register adds the flags that apply to a new request, or with conversion those that apply to a
+// conversion.
 func (r *RequestFlags) Register(fs *pflag.FlagSet, conversion bool) {
 	for i, f := range requestFlags {
 		if !conversion && f.bit == ioc.QueCvt || conversion && !f.conversion {

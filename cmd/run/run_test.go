@@ -102,7 +102,8 @@ func TestCommandLine(t *testing.T) {
 // fakeEvents are the events of a lock that only this test can lose.
 func TestEnvironment(t *testing.T) {
 	for _, s := range os.Environ() {
-		if name, _, _ := strings.Cut(s, "="); strings.HasPrefix(name, "LOCKFS_") { // variables of the caller
+		// variables of the caller
+		if name, _, _ := strings.Cut(s, "="); strings.HasPrefix(name, "LOCKFS_") {
 			t.Setenv(name, "")
 			os.Unsetenv(name)
 		}

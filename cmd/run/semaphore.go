@@ -17,7 +17,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// acquireSlot takes one slot of a directory, which it creates if needed. With -n it does not queue, and fails if it has found every slot busy.
+// acquireSlot takes one slot of a directory, which it creates if needed. With -n it does not queue,
+// and fails if it has found every slot busy.
 func (o *options) acquireSlot(dir string) (heldLock, error) {
 	dir, err := pathInMount(dir)
 	if err != nil {

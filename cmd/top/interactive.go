@@ -69,8 +69,8 @@ func (w *monitor) runInteractive(t *terminal) error {
 	}
 }
 
-// suspend restores the terminal and stops the whole job, as Ctrl-Z does. It takes the terminal again when the job
-// continues.
+// suspend restores the terminal and stops the whole job, as Ctrl-Z does. It takes the terminal
+// again when the job continues.
 func (t *terminal) suspend(signals <-chan os.Signal) error {
 	t.restore()
 	if err := unix.Kill(0, unix.SIGTSTP); err != nil {

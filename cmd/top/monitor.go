@@ -45,8 +45,8 @@ func (w *monitor) readSample() (sample, error) {
 // period is the time from one refresh to the next.
 const period = time.Second
 
-// pauseAfter returns how long to wait after a refresh that took a given time. Reading the locks takes at most a
-// quarter of the time.
+// pauseAfter returns how long to wait after a refresh that took a given time. Reading the locks
+// takes at most a quarter of the time.
 func pauseAfter(took time.Duration) time.Duration { return max(period-took, 3*took) }
 
 // printRounds prints tables or JSON objects, as many as rounds, or without end if rounds is 0.

@@ -18,7 +18,9 @@ type sample struct {
 // A row is a lock or a waiting request.
 type row struct {
 	control.Lock
-	waiters int // requests that this one may block: for a lock all requests of the resource, for a request those behind it
+	// requests that this one may block: for a lock all requests of the resource, for a request
+	// those behind it
+	waiters int
 }
 
 // readLocks reads the locks and requests at a path and below it.
@@ -67,7 +69,8 @@ type jsonSample struct {
 }
 
 func (r *sample) toJSON(rows []row) jsonSample {
-	o := jsonSample{Time: r.time, Hosts: r.hosts, Locks: make([]control.Fields, len(rows))} // not nil: JSON shows it
+	// not nil: JSON shows it
+	o := jsonSample{Time: r.time, Hosts: r.hosts, Locks: make([]control.Fields, len(rows))}
 	o.Held, o.Waiting = r.count()
 	for i, x := range rows {
 		o.Locks[i] = append(x.AllFields(), control.Field{Key: "waiters", Value: strconv.Itoa(x.waiters)})

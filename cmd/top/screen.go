@@ -31,7 +31,8 @@ const (
 	keyRubout    key = 127
 )
 
-// handleKey handles a key on a screen with height lines. It returns true if the key ends the program.
+// handleKey handles a key on a screen with height lines. It returns true if the key ends the
+// program.
 func (s *screen) handleKey(k key, height int) (quit bool) {
 	if k == keyInterrupt {
 		return true
@@ -94,8 +95,8 @@ func (s *screen) editFilter(k key) {
 // fixedLines is the number of lines that are not rows: summary, headings and keys.
 const fixedLines = 3
 
-// render returns the lines for a screen of the given size. It never returns more lines than height or longer ones
-// than width.
+// render returns the lines for a screen of the given size. It never returns more lines than height
+// or longer ones than width.
 func (s *screen) render(width, height int, now time.Time) []string {
 	rows := s.apply(s.last.rows)
 	room := max(0, height-fixedLines)
@@ -107,7 +108,8 @@ func (s *screen) render(width, height int, now time.Time) []string {
 	}
 	lines = append(lines[:max(0, min(len(lines), height-1))], s.keyLine(len(rows)))
 	for i, line := range lines {
-		if r := []rune(line); len(r) > width { // a terminal would print the rest of the line in its last column
+		// a terminal would print the rest of the line in its last column
+		if r := []rune(line); len(r) > width {
 			lines[i] = string(r[:width])
 		}
 	}

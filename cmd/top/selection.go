@@ -39,7 +39,8 @@ type selection struct {
 	filter  string
 }
 
-// apply returns the rows that match the filter, sorted. Equal rows keep the order of their paths and queues.
+// apply returns the rows that match the filter, sorted. Equal rows keep the order of their paths
+// and queues.
 func (s selection) apply(rows []row) []row {
 	list := slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return !r.contains(s.filter) })
 	slices.SortStableFunc(list, func(a, b row) int {

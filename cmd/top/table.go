@@ -47,8 +47,8 @@ func (r *sample) summary() string {
 // minResource is the least width of the first column.
 const minResource = 16
 
-// table returns the lines of a table with its headings. It cuts the beginning of resources so that each line fits
-// into width, if possible. Width 0 stands for no limit.
+// table returns the lines of a table with its headings. It cuts the beginning of resources so that
+// each line fits into width, if possible. Width 0 stands for no limit.
 func table(rows []row, now time.Time, width int) []string {
 	cells := [][]string{columns}
 	for _, r := range rows {

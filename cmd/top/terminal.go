@@ -84,8 +84,8 @@ var sequences = []struct {
 	{"\x1b[H", keyHome}, {"\x1bOH", keyHome}, {"\x1b[1~", keyHome}, {"\x1b[F", keyEnd}, {"\x1bOF", keyEnd}, {"\x1b[4~", keyEnd},
 }
 
-// readKeys sends the typed keys until the input ends. It runs until the process ends, because only a key ends a read
-// from a terminal.
+// readKeys sends the typed keys until the input ends. It runs until the process ends, because only
+// a key ends a read from a terminal.
 func (t *terminal) readKeys(to chan<- key) {
 	defer close(to)
 	buffer := make([]byte, 256)

@@ -1,15 +1,17 @@
-// Draws which process waits for which. Holders stand at the left, and a process that waits to the right of those that it waits for.
+// Draws which process waits for which. Holders stand at the left, and a process that waits to the
+// right of those that it waits for.
 
 const maxBoxes = 40; // processes that are drawn at most
 const maxQueue = 8; // requests for one file
 const maxLines = 3; // locks and requests named in one box
 const gapX = 56, gapY = 12, lineHeight = 18, padding = 12;
 
-// describe names what a process has or wants: the mode, the bytes of a byte-range lock, and the path.
+// describe names what a process has or wants: the mode, the bytes of a byte-range lock, and the
+// path.
 export const describe = (x) => [x.orphan && "orphan", x.mode, x.range, "of", x["path-text"]].filter(Boolean).join(" ");
 
-// drawGraph draws requests of status.json into an element and returns how many of them it has drawn. It changes nothing if the element
-// shows the same graph already.
+// drawGraph draws requests of status.json into an element and returns how many of them it has
+// drawn. It changes nothing if the element shows the same graph already.
 export function drawGraph(element, waits, verb = "waits for") {
 	const { boxes, arrows, drawn } = collect(waits, verb);
 	element.parentElement.hidden = drawn === 0;
@@ -22,8 +24,8 @@ export function drawGraph(element, waits, verb = "waits for") {
 	return drawn;
 }
 
-// collect returns the processes and the arrows between them. A process that has the locks of its parent too shares the parent's box: only
-// when it goes on does the parent release them.
+// collect returns the processes and the arrows between them. A process that has the locks of its
+// parent too shares the parent's box: only when it goes on does the parent release them.
 function collect(waits, verb) {
 	const boxes = new Map(), queues = new Map(), arrows = [];
 	const chosen = waits.filter((w) => {
@@ -74,8 +76,8 @@ function groups(boxes, arrows) {
 	return [...new Set(group.values())];
 }
 
-// columnsOf gives each box a column: the holder's is 0, and a request is to the right of what it waits for. The arrow that closes a cycle
-// leads to the right.
+// columnsOf gives each box a column: the holder's is 0, and a request is to the right of what it
+// waits for. The arrow that closes a cycle leads to the right.
 function columnsOf(boxes, arrows) {
 	const column = new Map(), open = new Set();
 	const visit = (b) => {
@@ -90,7 +92,8 @@ function columnsOf(boxes, arrows) {
 	return column;
 }
 
-// layOut places the boxes. An arrow that passes a column gets a place of its own there, so that it is not hidden by a box.
+// layOut places the boxes. An arrow that passes a column gets a place of its own there, so that it
+// is not hidden by a box.
 function layOut({ boxes, arrows }, width) {
 	const column = columnsOf(boxes, arrows), columns = [];
 	const place = (x, height) => {
@@ -160,8 +163,8 @@ function drawBox(b, place, width) {
 	return box;
 }
 
-// arrowPath returns the line and head of an arrow. Arrows to the left and to the right are a little apart, so that two processes that wait
-// for each other have two.
+// arrowPath returns the line and head of an arrow. Arrows to the left and to the right are a little
+// apart, so that two processes that wait for each other have two.
 function arrowPath(route, width) {
 	const right = route.at(-1).x > route[0].x, shift = right ? 6 : -6;
 	const start = (p) => p.x * (width + gapX) + (right ? width : 0), end = (p) => p.x * (width + gapX) + (right ? 0 : width);

@@ -8,7 +8,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// A Page is what the status page shows. As JSON it is /status.json, whose field names are promised to users.
+// A Page is what the status page shows. As JSON it is /status.json, whose field names are promised
+// to users.
 type Page struct {
 	Made     time.Time `json:"time"`
 	Host     string    `json:"host"`
@@ -28,14 +29,15 @@ type Fact struct {
 
 // A Host is a host of the cluster.
 type Host struct {
-	Name     string  `json:"name"`
-	Role     string  `json:"role"`
-	State    string  `json:"state"`
-	Address  string  `json:"address"`
-	Version  string  `json:"version"`
-	Session  uint64  `json:"session,omitempty"`       // 0: none
-	Lease    float64 `json:"lease-seconds,omitempty"` // time until the session ends, unless it is renewed
-	TTL      float64 `json:"ttl-seconds,omitempty"`   // the lease right after a renewal
+	Name    string `json:"name"`
+	Role    string `json:"role"`
+	State   string `json:"state"`
+	Address string `json:"address"`
+	Version string `json:"version"`
+	Session uint64 `json:"session,omitempty"` // 0: none
+	// time until the session ends, unless it is renewed
+	Lease    float64 `json:"lease-seconds,omitempty"`
+	TTL      float64 `json:"ttl-seconds,omitempty"` // the lease right after a renewal
 	Zone     string  `json:"zone,omitempty"`
 	Fence    string  `json:"fence,omitempty"` // the strongest fence that it grants
 	DiskFull bool    `json:"disk-full,omitempty"`
@@ -44,13 +46,15 @@ type Host struct {
 
 // Locks are the locks and requests that anyone may see, and whose paths contain the filter.
 type Locks struct {
-	Filter       string     `json:"filter"`
-	HeldTotal    int        `json:"held-total"`
-	WaitingTotal int        `json:"waiting-total"`
-	More         bool       `json:"more"`    // the totals are too low: there are more locks than one page reads
-	Held         []Lock     `json:"held"`    // some of them, the oldest
-	Waiting      []Lock     `json:"waiting"` // some of them: those in deadlocks, then the oldest of each file
-	Deadlocks    []Deadlock `json:"deadlocks"`
+	Filter       string `json:"filter"`
+	HeldTotal    int    `json:"held-total"`
+	WaitingTotal int    `json:"waiting-total"`
+	// the totals are too low: there are more locks than one page reads
+	More bool   `json:"more"`
+	Held []Lock `json:"held"` // some of them, the oldest
+	// some of them: those in deadlocks, then the oldest of each file
+	Waiting   []Lock     `json:"waiting"`
+	Deadlocks []Deadlock `json:"deadlocks"`
 }
 
 // Truncated reports whether the page leaves out locks or requests.
@@ -89,9 +93,10 @@ func characterStart(s string, i int) int {
 
 // Process is a process on some host.
 type Process struct {
-	Name   string `json:"process"` // HOST:PID
-	Comm   string `json:"comm,omitempty"`
-	Orphan bool   `json:"orphan,omitempty"` // the process has left the lock, which is now an orphan lock
+	Name string `json:"process"` // HOST:PID
+	Comm string `json:"comm,omitempty"`
+	// the process has left the lock, which is now an orphan lock
+	Orphan bool `json:"orphan,omitempty"`
 }
 
 // Mode is what a process has of a file, or asks for.
@@ -105,13 +110,16 @@ type Lock struct {
 	Path
 	Process
 	Mode
-	Fence        string        `json:"fence,omitempty"` // kill or reset
-	Since        time.Time     `json:"since"`
-	Age          time.Duration `json:"-"`
-	BlockedBy    []Blocker     `json:"blocked-by,omitempty"`
-	MoreBlockers bool          `json:"more-blockers,omitempty"` // there may be others than BlockedBy
-	Inherits     []string      `json:"inherits,omitempty"`      // processes whose locks the requesting one has too
-	Deadlock     bool          `json:"deadlock,omitempty"`      // the request is part of a cycle of requests
+	Fence     string        `json:"fence,omitempty"` // kill or reset
+	Since     time.Time     `json:"since"`
+	Age       time.Duration `json:"-"`
+	BlockedBy []Blocker     `json:"blocked-by,omitempty"`
+	// there may be others than BlockedBy
+	MoreBlockers bool `json:"more-blockers,omitempty"`
+	// processes whose locks the requesting one has too
+	Inherits []string `json:"inherits,omitempty"`
+	// the request is part of a cycle of requests
+	Deadlock bool `json:"deadlock,omitempty"`
 }
 
 // A Blocker is a lock, or an earlier request, that blocks a request.
@@ -125,8 +133,9 @@ type Blocker struct {
 
 // A Deadlock is a deadlock that was broken.
 type Deadlock struct {
-	Time    time.Time     `json:"time"`
-	Ago     time.Duration `json:"-"`
-	Waits   []Lock        `json:"waits"`              // the one that was ended comes first; the next one has what blocks it
-	LeftOut int           `json:"left-out,omitempty"` // further waits of the cycle
+	Time time.Time     `json:"time"`
+	Ago  time.Duration `json:"-"`
+	// the one that was ended comes first; the next one has what blocks it
+	Waits   []Lock `json:"waits"`
+	LeftOut int    `json:"left-out,omitempty"` // further waits of the cycle
 }

@@ -1,4 +1,5 @@
-// Keeps the status page up to date with status.json. Names go into the page as text alone, in the escaped form that the daemon gives.
+// Keeps the status page up to date with status.json. Names go into the page as text alone, in the
+// escaped form that the daemon gives.
 
 import { describe, drawGraph } from "./graph.js";
 
@@ -15,8 +16,8 @@ function formatAge(seconds) {
 	return `${Math.floor(s / 86400)}d`;
 }
 
-// fillTable shows rows of cells. A cell is a text, or an element as [name, properties]. Rows that stay the same keep their elements, and so
-// the keyboard's focus.
+// fillTable shows rows of cells. A cell is a text, or an element as [name, properties]. Rows that
+// stay the same keep their elements, and so the keyboard's focus.
 function fillTable(table, rows) {
 	const body = table.tBodies[0];
 	const old = new Map(Array.from(body.rows, (row) => [row.cellsText, row]));
@@ -50,7 +51,8 @@ const ageCell = (since) => ["time", { dateTime: since }];
 const modeText = (x) => (x.range ? `${x.mode} ${x.range}` : x.mode);
 const processText = (x) => (x.comm ? `${x.process} ${x.comm}` : x.process) + (x.orphan ? " (orphan)" : "");
 
-// blockerText says what blocks a request. Without blockers it waits for an earlier request of another host.
+// blockerText says what blocks a request. Without blockers it waits for an earlier request of
+// another host.
 function blockerText(wait) {
 	const lines = (wait["blocked-by"] ?? []).map((b) => {
 		const what = b["path-text"] === wait["path-text"] ? modeText(b) : b["path-text"] && describe(b);

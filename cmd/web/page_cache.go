@@ -25,7 +25,8 @@ const (
 	maxPages = 8           // contents that are kept, one for each filter
 )
 
-// A pageCache makes the contents of the status page, one at a time, and at most once in pageTime for each filter.
+// A pageCache makes the contents of the status page, one at a time, and at most once in pageTime
+// for each filter.
 type pageCache struct {
 	make func(filter string) *Page
 
@@ -39,7 +40,8 @@ type cachedPage struct {
 	page   *Page
 }
 
-// get returns the contents for a filter, made anew if they are too old. Concurrent requests wait for them.
+// get returns the contents for a filter, made anew if they are too old. Concurrent requests wait
+// for them.
 func (c *pageCache) get(filter string) *Page {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -55,7 +57,8 @@ func (c *pageCache) get(filter string) *Page {
 	return page
 }
 
-// serveHTML answers with the page. It has its contents for readers without JavaScript; with it, they come from serveJSON.
+// serveHTML answers with the page. It has its contents for readers without JavaScript; with it,
+// they come from serveJSON.
 func (c *pageCache) serveHTML(w http.ResponseWriter, r *http.Request) {
 	c.serve(w, r, "text/html; charset=utf-8", func(b *bytes.Buffer, p *Page) error { return pageTemplate.Execute(b, p) })
 }

@@ -12,8 +12,8 @@ ip link set lo up
 mount -t tmpfs tmpfs /run
 cd /run
 
-# start_host N FLAG…: starts the daemon of hostN with the mount ./hostN, and waits until it is ready.
-# The session is long, so that a busy machine does not lose it while the browser starts.
+# start_host N FLAG…: starts the daemon of hostN with the mount ./hostN, and waits until it is
+# ready. The session is long, so that a busy machine does not lose it while the browser starts.
 start_host() {
 	local line
 	mkdir "host$1"

@@ -26,8 +26,10 @@ const (
 	pageBlockers  = 8 // of one request
 	pageInherited = 8 // inherited locks of one request that are looked at
 
-	blockersRead = 64      // locks and requests that are looked at as blockers of one request
-	dirLocksRead = 500_000 // what blocks the lock of a directory is found among all locks: this limits the sum for one page
+	blockersRead = 64 // locks and requests that are looked at as blockers of one request
+	// what blocks the lock of a directory is found among all locks: this limits the sum for one
+	// page
+	dirLocksRead = 500_000
 )
 
 // A publicReader describes the locks and requests that every user of this machine may see.
@@ -42,8 +44,8 @@ type publicReader struct {
 	dirLocksRead int
 }
 
-// PublicLocks returns the locks and requests that every user of this machine may see, and whose paths contain a text. It returns nil if no
-// mount is open to all users.
+// PublicLocks returns the locks and requests that every user of this machine may see, and whose
+// paths contain a text. It returns nil if no mount is open to all users.
 func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) *Locks {
 	p := publicReader{view: v, now: now, filter: filter, cycles: map[state.ReportKey]state.CycleLink{}}
 	for _, m := range mounts {
@@ -59,7 +61,8 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 			p.cycles[link.Wait] = link
 		}
 	}
-	l := &Locks{Filter: filter, Held: []Lock{}, Waiting: []Lock{}, Deadlocks: []Deadlock{}} // not nil: JSON shows them
+	// not nil: JSON shows them
+	l := &Locks{Filter: filter, Held: []Lock{}, Waiting: []Lock{}, Deadlocks: []Deadlock{}}
 	held, waits := p.find(&l.More)
 	held = append(held, p.findOrphans(&l.More)...)
 	l.HeldTotal, l.WaitingTotal = len(held), len(waits)
@@ -78,7 +81,8 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 	return l
 }
 
-// find returns the public locks and requests that match the filter. more is set if there are too many to read.
+// find returns the public locks and requests that match the filter. more is set if there are too
+// many to read.
 func (p *publicReader) find(more *bool) (held, waits []*state.Report) {
 	last, matches := uint64(0), false // reports are ordered by file
 	for r := range p.view.AllReports() {
@@ -104,7 +108,8 @@ func (p *publicReader) matches(ino uint64) bool {
 	return p.filter == "" || strings.Contains(NewPath(p.view.Path(ino)).Text, p.filter)
 }
 
-// chooseWaits returns the requests for the page: those in suspected deadlocks, then the oldest ones of each file, then the others.
+// chooseWaits returns the requests for the page: those in suspected deadlocks, then the oldest ones
+// of each file, then the others.
 func (p *publicReader) chooseWaits(waits []*state.Report) []*state.Report {
 	slices.SortFunc(waits, compareAge)
 	rank, queued := make(map[*state.Report]int, len(waits)), map[uint64]int{}
@@ -157,7 +162,8 @@ func (p *publicReader) wait(r *state.Report) Lock {
 	return l
 }
 
-// addBlockers adds the processes whose locks block a request or, if there are none, those whose earlier requests do.
+// addBlockers adds the processes whose locks block a request or, if there are none, those whose
+// earlier requests do.
 func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 	if n := p.view.Node(r.WaitsAt); n != nil && n.Dir {
 		if p.dirLocksRead += p.locksRead; p.dirLocksRead > dirLocksRead {
@@ -212,8 +218,8 @@ func rangeMode(r state.Range) Mode {
 	return Mode{Mode: mode.String(), Range: lockd.ByteRange{Start: r.Start, End: r.End}.String()}
 }
 
-// isPublicBlocker reports whether the page may name a process that blocks a request by its lock of a
-// resource. If not, the request only says that it has more blockers.
+// isPublicBlocker reports whether the page may name a process that blocks a request by its lock of
+// a resource. If not, the request only says that it has more blockers.
 func (p *publicReader) isPublicBlocker(l *Lock, ino uint64) bool {
 	isPublic := p.from.Public(ino)
 	l.MoreBlockers = l.MoreBlockers || !isPublic
@@ -236,7 +242,8 @@ func (p *publicReader) deadlock(x *state.DeadlockRecord) Deadlock {
 		w.Process = processOf(party.Wait, party.Host)
 		w.Deadlock = true
 		w.BlockedBy = []Blocker{p.blocker(party.Blocker, party.BlockerHost, true)}
-		before := x.Parties[(i+len(x.Parties)-1)%len(x.Parties)] // this process has its blocker, perhaps by inheritance
+		// this process has its blocker, perhaps by inheritance
+		before := x.Parties[(i+len(x.Parties)-1)%len(x.Parties)]
 		if from := processOf(before.Blocker, before.BlockerHost); from.Name != w.Name {
 			w.Inherits = []string{from.Name}
 		}

@@ -7,9 +7,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// No host reports an orphan lock. The status page makes a report of its record, and then treats it like any other lock.
+// No host reports an orphan lock. The status page makes a report of its record, and then treats it
+// like any other lock.
 
-// findOrphans returns the public orphan locks that match the filter. more is set if there are too many to read.
+// findOrphans returns the public orphan locks that match the filter. more is set if there are too
+// many to read.
 func (p *publicReader) findOrphans(more *bool) (held []*state.Report) {
 	read := 0
 	for x := range p.view.AllPersistentLocks() {

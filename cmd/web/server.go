@@ -25,17 +25,18 @@ const (
 	closeTime      = time.Second // for requests in progress when the server ends
 )
 
-// A Daemon provides the answers. Several goroutines call its methods, from the start of the daemon to its end.
+// A Daemon provides the answers. Several goroutines call its methods, from the start of the daemon
+// to its end.
 type Daemon interface {
-	// Healthy returns nil while all parts of the daemon answer. It takes no lock. Anyone who can connect may read its
-	// error, and that of Ready.
+	// Healthy returns nil while all parts of the daemon answer. It takes no lock. Anyone who can
+	// connect may read its error, and that of Ready.
 	Healthy() error
 	// Ready returns nil while the host can grant locks, else why it cannot.
 	Ready() error
 	// Warning returns what is wrong while the host is ready, or "".
 	Warning() string
-	// Page returns the contents of the status page, with or without names of files and processes. With a filter it has only
-	// the locks of files whose path contains that text.
+	// Page returns the contents of the status page, with or without names of files and processes.
+	// With a filter it has only the locks of files whose path contains that text.
 	Page(names bool, filter string) *Page
 }
 
@@ -82,7 +83,8 @@ func (s *Server) Close() error {
 	return err
 }
 
-// writeCheck answers a health check: "ok" and the warning, if there is one, or the error with status 503.
+// writeCheck answers a health check: "ok" and the warning, if there is one, or the error with
+// status 503.
 func writeCheck(w http.ResponseWriter, err error, warning string) {
 	if err != nil {
 		w.WriteHeader(http.StatusServiceUnavailable)
@@ -95,9 +97,10 @@ func writeCheck(w http.ResponseWriter, err error, warning string) {
 	}
 }
 
-// checkRequests sets the security headers and refuses requests that no handler needs to see. A foreign web page can
-// make a browser send requests to a loopback address under a host name of the page's choice (DNS rebinding). So where
-// the page shows names of files, the host name must be an IP address or localhost.
+// checkRequests sets the security headers and refuses requests that no handler needs to see. A
+// foreign web page can make a browser send requests to a loopback address under a host name of the
+// page's choice (DNS rebinding). So where the page shows names of files, the host name must be an
+// IP address or localhost.
 func checkRequests(next http.Handler, names bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()

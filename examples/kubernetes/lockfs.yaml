@@ -1,4 +1,5 @@
-# lockfs on every node of a cluster. Before you apply it, create the secret as README.md shows, and set the image.
+# lockfs on every node of a cluster. Before you apply it, create the secret as README.md shows, and
+# set the image.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -6,7 +7,8 @@ metadata:
   labels:
     pod-security.kubernetes.io/enforce: privileged
 ---
-# The name by which the daemons find each other. It resolves to the addresses of all nodes that run one.
+# The name by which the daemons find each other. It resolves to the addresses of all nodes that run
+# one.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,5 @@
-# Tests of alerts.yml: promtool test rules alerts_test.yml. Each alert fires once, and the first test keeps all of them silent.
+# Tests of alerts.yml: promtool test rules alerts_test.yml. Each alert fires once, and the first
+# test keeps all of them silent.
 rule_files:
   - alerts.yml
 

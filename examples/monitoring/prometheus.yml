@@ -1,4 +1,5 @@
-# A configuration of Prometheus for one cluster of lockfs. Each daemon needs --http with an address that Prometheus reaches.
+# A configuration of Prometheus for one cluster of lockfs. Each daemon needs --http with an address
+# that Prometheus reaches.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -13,11 +13,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// Context returns a copy of a context for the work under the lock. It ends when the lock is lost, and
-// 2 seconds before the deadline of Lost, or a fifth of the session if that is less. So the work has time
-// to stop before another host can get the lock. context.Cause then matches ErrLost. The context stays
-// ended even if the lease is renewed at the last moment. It also ends with Unlock, with the cause
-// ErrUnlocked.
+// Context returns a copy of a context for the work under the lock. It ends when the lock is lost,
+// and 2 seconds before the deadline of Lost, or a fifth of the session if that is less. So the work
+// has time to stop before another host can get the lock. context.Cause then matches ErrLost. The
+// context stays ended even if the lease is renewed at the last moment. It also ends with Unlock,
+// with the cause ErrUnlocked.
 func (l *HeldLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, end := context.WithCancelCause(parent)
 	l.Lost()
@@ -44,7 +44,8 @@ type deadlineKey struct {
 	isEarly bool   // the alarms are due a grace before the deadline
 }
 
-// A deadlineWatch asks one daemon for its lease, for any number of locks. It exists while it has alarms.
+// A deadlineWatch asks one daemon for its lease, for any number of locks. It exists while it has
+// alarms.
 type deadlineWatch struct {
 	key    deadlineKey
 	stop   context.CancelFunc

@@ -8,8 +8,8 @@
 //	defer l.Unlock()
 //
 // Get the package with `go get github.com/lockfs/lockfs/fs/client`. It talks only to the mount,
-// through files, ioctl(2) and epoll(7). So there is no connection to open or to close, and a process
-// that ends releases its locks.
+// through files, ioctl(2) and epoll(7). So there is no connection to open or to close, and a
+// process that ends releases its locks.
 //
 //   - [Lock] waits for a lock, and [TryLock] fails if the lock is busy.
 //   - [LockSlot] lets N processes work at a time.
@@ -24,8 +24,8 @@
 // # When a lock is lost
 //
 // A lock can end before Unlock is called. That happens when an operator takes it away, when the
-// daemon ends, and when the host has no contact with the cluster for longer than its lease. The lease
-// is the time for which a host may use its locks without hearing from the cluster.
+// daemon ends, and when the host has no contact with the cluster for longer than its lease. The
+// lease is the time for which a host may use its locks without hearing from the cluster.
 //
 // [HeldLock.Lost] reports the loss at once, and the process must then stop its work:
 //
@@ -37,21 +37,21 @@
 //	}
 //
 // [HeldLock.Context] gives the work time to stop. Its context ends 2 seconds before the lease does,
-// even if the daemon is stopped. If the work stops within those 2 seconds, it has stopped before the
-// cluster gives the lock of a failed host to another host.
+// even if the daemon is stopped. If the work stops within those 2 seconds, it has stopped before
+// the cluster gives the lock of a failed host to another host.
 //
 //	ctx, cancel := l.Context(ctx)
 //	defer cancel()
 //	return work(ctx)
 //
-// A process that was paused learns of the loss too late. So send [HeldLock.Token] with each write to
-// another system, and let that system refuse a token that is lower than the highest it has seen.
+// A process that was paused learns of the loss too late. So send [HeldLock.Token] with each write
+// to another system, and let that system refuse a token that is lower than the highest it has seen.
 //
 // # Locks that outlive their process
 //
-// The flag ioc.Persistent, given to Lock or Convert, makes a lock persistent. Such a lock stays when
-// its process ends, when its host fails, and when [HeldLock.Leave] is called. It is then an orphan
-// lock. Unlock releases it as usual. Note that a deferred Unlock also runs during a panic.
+// The flag ioc.Persistent, given to Lock or Convert, makes a lock persistent. Such a lock stays
+// when its process ends, when its host fails, and when [HeldLock.Leave] is called. It is then an
+// orphan lock. Unlock releases it as usual. Note that a deferred Unlock also runs during a panic.
 //
 // Lock with the flag ioc.Adopt takes over an orphan lock of the same mode, on any host and without
 // waiting. The error matches [ErrNoOrphanLock] if there is no orphan lock, and [ErrBusy] if it has
@@ -63,20 +63,21 @@
 // Each call takes a lock of its own, so two goroutines exclude each other like two processes.
 //
 // That holds for directories too: an exclusive lock on a directory keeps other goroutines from
-// locking the files below it. The goroutine that has locked a directory may itself lock below it, and
-// one that has locked a file may lock the directory above. Any other goroutine may do the same if it
-// uses the context that [LockReentrant] returned for the first lock.
+// locking the files below it. The goroutine that has locked a directory may itself lock below it,
+// and one that has locked a file may lock the directory above. Any other goroutine may do the same
+// if it uses the context that [LockReentrant] returned for the first lock.
 //
 // The search for deadlocks sees only processes, and not goroutines. If two processes wait for each
-// other's locks, one request fails with [ErrDeadlock] after 10 seconds (the daemon's --deadlock-wait),
-// even if other goroutines would release the locks later. To prevent that, give such requests the flag
-// ioc.NoDlckWt.
+// other's locks, one request fails with [ErrDeadlock] after 10 seconds (the daemon's
+// --deadlock-wait), even if other goroutines would release the locks later. To prevent that, give
+// such requests the flag ioc.NoDlckWt.
 //
 // The package starts one goroutine that serves all waits and channels of the process, and a few for
 // each mount that follow the lease. They end when the last lock is released.
 //
 // # Mounts
 //
-// The mount may have the view lock or posix. It may also be a bind mount of a part of the tree, as in
-// a container. The pages fs/README.md and fs/VALUES.md describe locks, tokens and values in general.
+// The mount may have the view lock or posix. It may also be a bind mount of a part of the tree, as
+// in a container. The pages fs/README.md and fs/VALUES.md describe locks, tokens and values in
+// general.
 package client

@@ -14,9 +14,10 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// Campaign waits until this process leads, and returns the lock by which it does. The leader of an election is the holder of EX on path, and
-// value, such as its address, is what Observe returns on all hosts. Candidates lead in the order in which they came. The leadership ends with
-// Unlock, which also empties the value, with a loss of the lock, and with the process.
+// Campaign waits until this process leads, and returns the lock by which it does. The leader of an
+// election is the holder of EX on path, and value, such as its address, is what Observe returns on
+// all hosts. Candidates lead in the order in which they came. The leadership ends with Unlock,
+// which also empties the value, with a loss of the lock, and with the process.
 func Campaign(ctx context.Context, path string, value []byte) (*HeldLock, error) {
 	l, err := Lock(ctx, path, EX)
 	if err != nil {
@@ -30,7 +31,8 @@ func Campaign(ctx context.Context, path string, value []byte) (*HeldLock, error)
 	return l, nil
 }
 
-// Observe returns the value of the leader of an election, then that of each later one, and nil whenever there is none.
+// Observe returns the value of the leader of an election, then that of each later one, and nil
+// whenever there is none.
 //
 //	for leader, err := range client.Observe(ctx, "/locks/leader") {
 //		if err != nil {
@@ -39,8 +41,8 @@ func Campaign(ctx context.Context, path string, value []byte) (*HeldLock, error)
 //		connect(string(leader))
 //	}
 //
-// The directory of the file must exist. Observers learn of a change after the fact, so that only the
-// leader's token protects other systems.
+// The directory of the file must exist. Observers learn of a change after the fact, so that only
+// the leader's token protects other systems.
 //
 // A leader that ends without Unlock leaves its value behind. So Observe begins with a try for CR,
 // which fails as long as there is a leader. If the caller may not lock the file, the value counts.
@@ -61,18 +63,21 @@ func Observe(ctx context.Context, path string) iter.Seq2[[]byte, error] {
 // errLoopEnded says that the caller of Observe wants no more values.
 var errLoopEnded = errors.New("the loop has ended")
 
-// An observer follows the leader of an election. A value that it reads may be newer than the event that made it read. Events from before that
-// value are then still to come, and say nothing of its leader.
+// An observer follows the leader of an election. A value that it reads may be newer than the event
+// that made it read. Events from before that value are then still to come, and say nothing of its
+// leader.
 type observer struct {
 	path       string
 	yield      func([]byte, error) bool
 	hasYielded bool
 	leader     leader
-	told       uint64 // generation of the newest value that an event told of, or that was there before the first event
+	// generation of the newest value that an event told of, or that was there before the first
+	// event
+	told uint64
 }
 
-// follow yields the leaders of the file that has the path. It returns nil when another file may have
-// that path.
+// follow yields the leaders of the file that has the path. It returns nil when another file may
+// have that path.
 func (o *observer) follow(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -10,23 +10,32 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// Every error of this package is an *fs.PathError and matches one of these, the error of the context, or an errno.
+// Every error of this package is an *fs.PathError and matches one of these, the error of the
+// context, or an errno.
 var (
-	ErrBusy         = errors.New("held by another process")                   // a try would have to wait
-	ErrDeadlock     = errors.New("waiting would deadlock")                    // release a lock and try again
-	ErrLost         = errors.New("the lock was lost")                         // see HeldLock.Lost
-	ErrUnlocked     = errors.New("the lock was released")                     // a method was called after Unlock
-	ErrDisconnected = errors.New("this host has no contact with its cluster") // or its daemon has ended
-	ErrNotMounted   = lockfile.ErrNotMounted                                  // the path is not in a lockfs mount
-	ErrSlotsNotSet  = errors.New("the number of slots is not set")            // only the owner of the directory and root can set it
-	ErrView         = lockfile.ErrView                                        // the mount has the view dlmfs, which this package does not support
-	ErrNoOrphanLock = errors.New("there is no orphan lock")                   // for ioc.Adopt
-	ErrChanged      = errors.New("the value changed after it was read")       // see Update
-	ErrFormatLevel  = errors.New("the cluster's format level is too low")     // see lockfs upgrade
+	// a try would have to wait
+	ErrBusy = errors.New("held by another process")
+	// release a lock and try again
+	ErrDeadlock = errors.New("waiting would deadlock")
+	ErrLost     = errors.New("the lock was lost") // see HeldLock.Lost
+	// a method was called after Unlock
+	ErrUnlocked = errors.New("the lock was released")
+	// or its daemon has ended
+	ErrDisconnected = errors.New("this host has no contact with its cluster")
+	// the path is not in a lockfs mount
+	ErrNotMounted = lockfile.ErrNotMounted
+	// only the owner of the directory and root can set it
+	ErrSlotsNotSet = errors.New("the number of slots is not set")
+	// the mount has the view dlmfs, which this package does not support
+	ErrView         = lockfile.ErrView
+	ErrNoOrphanLock = errors.New("there is no orphan lock")               // for ioc.Adopt
+	ErrChanged      = errors.New("the value changed after it was read")   // see Update
+	ErrFormatLevel  = errors.New("the cluster's format level is too low") // see lockfs upgrade
 	errRequest      = errors.New("the flags do not apply to the requested mode")
 )
 
-// requestErrors are the meanings of an errno for a request, heldErrors those for a lock that is held, updateErrors those for Update.
+// requestErrors are the meanings of an errno for a request, heldErrors those for a lock that is
+// held, updateErrors those for Update.
 var (
 	requestErrors = map[unix.Errno]error{
 		unix.EAGAIN: ErrBusy, unix.EDEADLK: ErrDeadlock, unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected,
@@ -38,7 +47,8 @@ var (
 	}
 	updateErrors = map[unix.Errno]error{
 		unix.ESTALE: ErrChanged, unix.EIO: ErrLost, unix.ENOTCONN: ErrLost, unix.ECONNABORTED: ErrLost,
-		unix.EOPNOTSUPP: ErrFormatLevel, unix.ENOTTY: ErrFormatLevel, // an older daemon does not know the request
+		// an older daemon does not know the request
+		unix.EOPNOTSUPP: ErrFormatLevel, unix.ENOTTY: ErrFormatLevel,
 	}
 )
 

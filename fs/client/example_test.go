@@ -15,7 +15,8 @@ import (
 
 func Example() {
 	ctx := context.Background()
-	l, err := client.Lock(ctx, "/locks/nightly", client.EX) // waits until no other process has it, on any host
+	// waits until no other process has it, on any host
+	l, err := client.Lock(ctx, "/locks/nightly", client.EX)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -125,7 +126,8 @@ func ExampleLockSlot() {
 func ExampleCampaign() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	l, err := client.Campaign(ctx, "/locks/leader", []byte("10.0.0.1:80")) // waits until this process leads
+	// waits until this process leads
+	l, err := client.Campaign(ctx, "/locks/leader", []byte("10.0.0.1:80"))
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// A HeldLock is a lock that this process holds until it calls Unlock, ends, or loses the lock. Several goroutines may use it at once.
+// A HeldLock is a lock that this process holds until it calls Unlock, ends, or loses the lock.
+// Several goroutines may use it at once.
 type HeldLock struct {
 	path  string
 	slot  int  // of LockSlot, else 0
@@ -46,10 +47,12 @@ type HeldLock struct {
 	events   uint32     // that the watch reports
 }
 
-// Lock waits for a lock on path and returns it. If ctx ends first, the request is withdrawn, and the error matches that of ctx.
+// Lock waits for a lock on path and returns it. If ctx ends first, the request is withdrawn, and
+// the error matches that of ctx.
 //
-// A missing file is created. If path is a directory, the lock is on the directory: EX then excludes all locks below it. The caller needs
-// permission to read the file, and for CW, PW and EX also to write it. The flags are those of package ioc, as ioc.HeadQue.
+// A missing file is created. If path is a directory, the lock is on the directory: EX then excludes
+// all locks below it. The caller needs permission to read the file, and for CW, PW and EX also to
+// write it. The flags are those of package ioc, as ioc.HeadQue.
 func Lock(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (*HeldLock, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
@@ -70,14 +73,15 @@ func Lock(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (*Hel
 	return l, nil
 }
 
-// TryLock is Lock without a wait: the error matches ErrBusy if another process holds the lock, or waits for it. It may take a second if
-// another host does not answer.
+// TryLock is Lock without a wait: the error matches ErrBusy if another process holds the lock, or
+// waits for it. It may take a second if another host does not answer.
 func TryLock(path string, mode Mode, flags ...ioc.Flags) (*HeldLock, error) {
 	return Lock(context.Background(), path, mode, append(flags, ioc.NoQueue)...)
 }
 
-// Inherited returns the lock of a descriptor that this process was started with, such as LOCKFS_FD of `lockfs run`. Its Unlock closes the
-// descriptor. The lock is released when all processes that have it have closed it, unless it is persistent.
+// Inherited returns the lock of a descriptor that this process was started with, such as LOCKFS_FD
+// of `lockfs run`. Its Unlock closes the descriptor. The lock is released when all processes that
+// have it have closed it, unless it is persistent.
 func Inherited(fd int) (*HeldLock, error) {
 	info, err := retryInterrupted(func() (ioc.Info, error) { return ioc.InfoOf(fd) })
 	if err == nil && info.State != ioc.Held && info.State != ioc.Converting {
@@ -111,8 +115,9 @@ func newHeldLock(fd int, path string, g grant) *HeldLock {
 	return l
 }
 
-// Unlock releases the lock. If the lock was lost before, Err says so also afterwards: then another process may have had it at the same time.
-// A persistent lock is released too, unless Err says otherwise; see Leave. Calls after the first do nothing.
+// Unlock releases the lock. If the lock was lost before, Err says so also afterwards: then another
+// process may have had it at the same time. A persistent lock is released too, unless Err says
+// otherwise; see Leave. Calls after the first do nothing.
 func (l *HeldLock) Unlock() {
 	if l.leads {
 		_ = l.SetValue(nil) // fails if the lock was lost, which is noted below, or released
@@ -169,9 +174,10 @@ func (l *HeldLock) Slot() int { return l.slot }
 // host had it before the call.
 func (l *HeldLock) IsAdopted() bool { return l.isAdopted }
 
-// FD returns the descriptor of the lock, for the calls of package ioc and for child processes that are to share the lock. It is valid until
-// Unlock. After a call of FD the lock lasts until every copy of the descriptor is closed, also that of
-// a program which another goroutine is just starting.
+// FD returns the descriptor of the lock, for the calls of package ioc and for child processes that
+// are to share the lock. It is valid until Unlock. After a call of FD the lock lasts until every
+// copy of the descriptor is closed, also that of a program which another goroutine is just
+// starting.
 func (l *HeldLock) FD() int {
 	l.isShared.Store(true)
 	return l.fd
@@ -180,8 +186,9 @@ func (l *HeldLock) FD() int {
 // Mode returns the mode of the lock.
 func (l *HeldLock) Mode() Mode { return l.lastGrant().mode }
 
-// Token returns the fencing token of the lock. Each grant of PW or EX has a higher one than all grants of the same file before. Send it with
-// each request to another system, which refuses a token that is lower than the highest it has seen.
+// Token returns the fencing token of the lock. Each grant of PW or EX has a higher one than all
+// grants of the same file before. Send it with each request to another system, which refuses a
+// token that is lower than the highest it has seen.
 func (l *HeldLock) Token() uint64 { return l.lastGrant().token }
 
 func (l *HeldLock) lastGrant() grant {
@@ -190,8 +197,8 @@ func (l *HeldLock) lastGrant() grant {
 	return l.grant
 }
 
-// Convert changes the mode of the lock without releasing it. A weaker mode is granted at once. While a stronger one waits, and if ctx ends
-// first, the lock stays as it is.
+// Convert changes the mode of the lock without releasing it. A weaker mode is granted at once.
+// While a stronger one waits, and if ctx ends first, the lock stays as it is.
 func (l *HeldLock) Convert(ctx context.Context, mode Mode, flags ...ioc.Flags) error {
 	done, err := l.use()
 	if err != nil {

@@ -300,7 +300,8 @@ func TestInherited(t *testing.T) {
 	mustUnlock(t, l)
 }
 
-// TestLockInDirectoryWithoutReadPermission checks that an ordinary user can make a lock in a directory that it may only write and search.
+// TestLockInDirectoryWithoutReadPermission checks that an ordinary user can make a lock in a
+// directory that it may only write and search.
 func TestLockInDirectoryWithoutReadPermission(t *testing.T) {
 	const user = "LOCKFS_CLIENT_TEST_USER"
 	dir := filepath.Join(lockView, "drop")
@@ -317,7 +318,8 @@ func TestLockInDirectoryWithoutReadPermission(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustUnlock(t, mustLock(t, filepath.Join(lockView, "of-root"), client.EX))
-	binary := filepath.Join(t.TempDir(), "test") // the directory of the test binary may be closed to others
+	// the directory of the test binary may be closed to others
+	binary := filepath.Join(t.TempDir(), "test")
 	if out, err := exec.Command("sh", "-c", `cp "$0" "$1" && chmod 755 "$1" "${1%/*}" "${1%/*/*}"`, os.Args[0], binary).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

@@ -11,12 +11,14 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// Lost returns a channel that is closed when the lock is lost: its host has lost contact with the cluster for too long, its daemon has ended,
-// or somebody took the lock away with `lockfs revoke`. Err then says why. The process must stop its work, as another one may get the lock.
-// Unlock does not close the channel.
+// Lost returns a channel that is closed when the lock is lost: its host has lost contact with the
+// cluster for too long, its daemon has ended, or somebody took the lock away with `lockfs revoke`.
+// Err then says why. The process must stop its work, as another one may get the lock. Unlock does
+// not close the channel.
 //
-// The channel is closed at the deadline at the latest, just before the host's lease ends, also if the daemon is stopped. Context gives
-// notice earlier. A daemon before version 0.4 tells no deadline.
+// The channel is closed at the deadline at the latest, just before the host's lease ends, also if
+// the daemon is stopped. Context gives notice earlier. A daemon before version 0.4 tells no
+// deadline.
 func (l *HeldLock) Lost() <-chan struct{} {
 	l.watchLoss.Do(func() {
 		context.AfterFunc(l.unlocking, l.setAlarm(false, l.markLost))
@@ -25,16 +27,17 @@ func (l *HeldLock) Lost() <-chan struct{} {
 	return l.losing.Done()
 }
 
-// Blocked returns a channel that receives a value when a request of another process begins to wait for this lock. Several requests may cause
-// one value.
+// Blocked returns a channel that receives a value when a request of another process begins to wait
+// for this lock. Several requests may cause one value.
 func (l *HeldLock) Blocked() <-chan struct{} {
 	l.watchBlocking.Do(func() { go l.watchFor(unix.EPOLLPRI) })
 	return l.blocked
 }
 
-// Err returns nil unless the lock was lost. Then the error matches ErrLost and says why. It asks the daemon, so it tells of a loss before the
-// channel of Lost does. After Unlock it tells whether the lock was held until then. If the daemon is stopped, Err waits for it,
-// or until the channel of an earlier call of Lost is closed.
+// Err returns nil unless the lock was lost. Then the error matches ErrLost and says why. It asks
+// the daemon, so it tells of a loss before the channel of Lost does. After Unlock it tells whether
+// the lock was held until then. If the daemon is stopped, Err waits for it, or until the channel of
+// an earlier call of Lost is closed.
 func (l *HeldLock) Err() error {
 	if l.losing.Err() != nil {
 		return context.Cause(l.losing)
@@ -57,16 +60,18 @@ func (l *HeldLock) Err() error {
 // checkLoss asks the daemon whether the lock is lost.
 func (l *HeldLock) checkLoss() {
 	_, err := retryInterrupted(func() (ioc.Token, error) { return ioc.TokenOf(l.fd) })
-	if err != nil && !errors.Is(err, unix.ESTALE) { // ESTALE: the file was removed, which the view posix permits
+	// ESTALE: the file was removed, which the view posix permits
+	if err != nil && !errors.Is(err, unix.ESTALE) {
 		l.lose()
 	}
 }
 
-// firstPolls lets one call of watchFor run at a time. Each would block a thread while the daemon is stopped.
+// firstPolls lets one call of watchFor run at a time. Each would block a thread while the daemon is
+// stopped.
 var firstPolls sync.Mutex
 
-// watchFor begins to watch the lock for its loss and for more events. It waits while the daemon is stopped, so it has a goroutine
-// of its own.
+// watchFor begins to watch the lock for its loss and for more events. It waits while the daemon is
+// stopped, so it has a goroutine of its own.
 func (l *HeldLock) watchFor(events uint32) {
 	firstPolls.Lock()
 	defer firstPolls.Unlock()
@@ -115,7 +120,8 @@ func (l *HeldLock) handleEvents(events uint32) {
 	}
 }
 
-// takeNotices takes all notices of the lock. It reports whether a request waits for the lock, and the reason of a loss.
+// takeNotices takes all notices of the lock. It reports whether a request waits for the lock, and
+// the reason of a loss.
 func (l *HeldLock) takeNotices() (blocking bool, reason string) {
 	for {
 		n, err := retryInterrupted(func() (ioc.Notice, error) { return ioc.TakeNotice(l.fd) })

@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// The tests and examples run in a child process of TestOnMounts, which finds the mounts at fixed places: a process that uses a mount could
-// hang with it.
+// The tests and examples run in a child process of TestOnMounts, which finds the mounts at fixed
+// places: a process that uses a mount could hang with it.
 const (
 	lockView  = "/locks"
 	posixView = "/posix"
@@ -34,8 +34,8 @@ func TestMain(m *testing.M) {
 	harness.MainWithBinary(m, nil)
 }
 
-// enterRoot is a script that runs a command with a root directory like that of the machine, in which the mounts are at the fixed places. It
-// changes nothing outside its mount namespace.
+// enterRoot is a script that runs a command with a root directory like that of the machine, in
+// which the mounts are at the fixed places. It changes nothing outside its mount namespace.
 const enterRoot = `
 mkdir -p "$T/root" "$M/part" && mount -t tmpfs tmpfs "$T/root" || exit 1
 for entry in /*; do

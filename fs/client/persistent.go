@@ -14,8 +14,9 @@ import (
 // persistenceFlags are the flags whose effect outlasts the process.
 const persistenceFlags = ioc.Persistent | ioc.Adopt
 
-// Leave gives up a persistent lock without releasing it, as the end of the process would: it stays as an orphan lock. For other locks Leave
-// is Unlock. A later Unlock does nothing, so that one can be deferred.
+// Leave gives up a persistent lock without releasing it, as the end of the process would: it stays
+// as an orphan lock. For other locks Leave is Unlock. A later Unlock does nothing, so that one can
+// be deferred.
 func (l *HeldLock) Leave() {
 	if !l.isPersistent.Swap(false) {
 		l.Unlock()
@@ -49,7 +50,8 @@ func errNoOrphanLock(path string) error {
 	return &fs.PathError{Op: "adopt", Path: path, Err: fmt.Errorf("%w (%w)", ErrNoOrphanLock, unix.ENOENT)}
 }
 
-// withdrawRequest withdraws a request that waits. It returns false if the answer has come or is on its way.
+// withdrawRequest withdraws a request that waits. It returns false if the answer has come or is on
+// its way.
 func withdrawRequest(fd int) bool {
 	_, err := retryInterrupted(func() (ioc.Token, error) { return ioc.Cancel(fd) })
 	return !errors.Is(err, unix.EINVAL)

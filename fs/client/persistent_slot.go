@@ -18,8 +18,8 @@ import (
 )
 
 // A persistent slot belongs to a host, which has at most one in a directory. The requests of a host
-// take turns by EX on DIR/.queue.HOST. Each one looks for the slot of its host first, and enters the
-// common queue only if there is none.
+// take turns by EX on DIR/.queue.HOST. Each one looks for the slot of its host first, and enters
+// the common queue only if there is none.
 //
 //	LockSlot ──► DIR/.queue.HOST EX ──► adopt the slot of this host ──► none: wait for a slot,
 //	                                                                    and make it persistent

@@ -8,9 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A poller waits for events of all descriptors that this package watches, with one goroutine and one thread. It exists while there are any.
+// A poller waits for events of all descriptors that this package watches, with one goroutine and
+// one thread. It exists while there are any.
 //
-// The Go runtime could poll these descriptors as well. But a poll is a request to the daemon: if that hangs, so would every goroutine.
+// The Go runtime could poll these descriptors as well. But a poll is a request to the daemon: if
+// that hangs, so would every goroutine.
 type poller struct {
 	epoll, wake int
 
@@ -35,8 +37,8 @@ type watch struct {
 // pollFailed are the events of a lock that was lost or refused. A watch always reports them.
 const pollFailed = unix.EPOLLERR | unix.EPOLLHUP
 
-// newWatch watches a descriptor until stop is called, which must happen before the descriptor is closed. onEvent runs in the goroutine of the
-// poller and must not wait.
+// newWatch watches a descriptor until stop is called, which must happen before the descriptor is
+// closed. onEvent runs in the goroutine of the poller and must not wait.
 func newWatch(fd int, onEvent func(events uint32)) (*watch, error) {
 	polling.mu.Lock()
 	defer polling.mu.Unlock()
@@ -72,7 +74,8 @@ func (w *watch) stop() {
 	delete(w.poller.watches, w.number)
 	if len(w.poller.watches) == 0 {
 		polling.current = nil
-		_, _ = unix.Write(w.poller.wake, binary.NativeEndian.AppendUint64(nil, 1)) // cannot fail: the counter is 0
+		// cannot fail: the counter is 0
+		_, _ = unix.Write(w.poller.wake, binary.NativeEndian.AppendUint64(nil, 1))
 	}
 }
 
@@ -83,7 +86,8 @@ func startPoller() (*poller, error) {
 	}
 	wake, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	if err == nil {
-		err = unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, wake, &unix.EpollEvent{Events: unix.EPOLLIN}) // watch number 0
+		// watch number 0
+		err = unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, wake, &unix.EpollEvent{Events: unix.EPOLLIN})
 	}
 	if err != nil {
 		unix.Close(epoll)

@@ -12,8 +12,9 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// A ReentrantLock is one caller's share of a lock that nested calls can join. The lock keeps its mode, and is released when all shares are
-// unlocked. Several goroutines may use a ReentrantLock at once.
+// A ReentrantLock is one caller's share of a lock that nested calls can join. The lock keeps its
+// mode, and is released when all shares are unlocked. Several goroutines may use a ReentrantLock at
+// once.
 type ReentrantLock struct {
 	lock    *HeldLock
 	outer   *ReentrantLock // the next share in the context, of any file; may be nil
@@ -28,16 +29,19 @@ type ReentrantLock struct {
 // reentrantKey is the key of a context's innermost ReentrantLock.
 type reentrantKey struct{}
 
-// LockReentrant is Lock for functions that call each other. It also returns a context that carries the lock. A call with that context, for
-// the same file of the same mount, joins the lock instead of waiting for it. Always pass the returned context on, also after a join.
+// LockReentrant is Lock for functions that call each other. It also returns a context that carries
+// the lock. A call with that context, for the same file of the same mount, joins the lock instead
+// of waiting for it. Always pass the returned context on, also after a join.
 //
-// Goroutines with unrelated contexts exclude each other as with Lock. Goroutines that got the same context join a lock in PW or EX one at a
-// time. The function that gave them the context is not excluded: it must wait for them before it touches what the lock protects. After
-// Unlock a context carries the lock no longer.
+// Goroutines with unrelated contexts exclude each other as with Lock. Goroutines that got the same
+// context join a lock in PW or EX one at a time. The function that gave them the context is not
+// excluded: it must wait for them before it touches what the lock protects. After Unlock a context
+// carries the lock no longer.
 //
-// A join needs a lock whose mode covers the requested one, as EX covers PR. Otherwise the error matches ErrDeadlock; if the lock was lost, it
-// matches ErrLost. Of the flags only ioc.NoQueue applies to a join, and ioc.Persistent and ioc.Adopt are refused. With an error
-// the context is returned as it was.
+// A join needs a lock whose mode covers the requested one, as EX covers PR. Otherwise the error
+// matches ErrDeadlock; if the lock was lost, it matches ErrLost. Of the flags only ioc.NoQueue
+// applies to a join, and ioc.Persistent and ioc.Adopt are refused. With an error the context is
+// returned as it was.
 func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (context.Context, *ReentrantLock, error) {
 	for outer := innermostShare(ctx); outer != nil && ctx.Err() == nil; outer = outer.outer {
 		if outer.isUnlocked.Load() || !outer.lock.isLockOf(path) {
@@ -60,8 +64,8 @@ func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Fla
 	return ctx, r, nil
 }
 
-// Reentrant lets calls of LockReentrant join a lock that came from another function, such as Inherited or Campaign. From then on use the
-// returned lock in place of l.
+// Reentrant lets calls of LockReentrant join a lock that came from another function, such as
+// Inherited or Campaign. From then on use the returned lock in place of l.
 func (l *HeldLock) Reentrant(ctx context.Context) (context.Context, *ReentrantLock) {
 	return newShare(ctx, l, l.Unlock)
 }
@@ -129,7 +133,8 @@ func (r *ReentrantLock) SetValue(value []byte) error {
 	return r.lock.SetValue(value)
 }
 
-// enter joins this share until leave is called. It returns neither that function nor an error if the share was unlocked meanwhile.
+// enter joins this share until leave is called. It returns neither that function nor an error if
+// the share was unlocked meanwhile.
 func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (leave func(), err error) {
 	if mode < NL || mode > EX || flags&persistenceFlags != 0 {
 		return nil, unix.EINVAL
@@ -148,7 +153,8 @@ func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (
 	return func() { endTurn(); r.removeUser() }, nil
 }
 
-// takeTurn waits until no other call has joined this share. Below PW it does not wait, because locks of those modes go with each other.
+// takeTurn waits until no other call has joined this share. Below PW it does not wait, because
+// locks of those modes go with each other.
 func (r *ReentrantLock) takeTurn(ctx context.Context, flags ioc.Flags) (end func(), err error) {
 	if r.Mode() < PW {
 		return func() {}, nil

@@ -20,8 +20,8 @@ type grant struct {
 
 func grantOf(r ioc.Request) grant { return grant{Mode(r.Mode), r.Token, r.Valid} }
 
-// requestLock opens a lock file and waits for its lock. The context ends the wait. It begins again if the file was removed or replaced
-// meanwhile: the lock would exclude nobody.
+// requestLock opens a lock file and waits for its lock. The context ends the wait. It begins again
+// if the file was removed or replaced meanwhile: the lock would exclude nobody.
 func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, error) {
 	if r.Flags&ioc.Adopt != 0 {
 		return adoptLock(file, r)
@@ -48,21 +48,23 @@ func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, e
 	}
 }
 
-// release ends the lock or the request of a descriptor, and closes it. A close alone would not do: a
-// program that another goroutine starts has a copy of the descriptor until it executes.
+// release ends the lock or the request of a descriptor, and closes it. A close alone would not do:
+// a program that another goroutine starts has a copy of the descriptor until it executes.
 func release(fd int) {
-	_, _ = retryInterrupted(func() (any, error) { return nil, ioc.Release(fd) }) // else the close does it
+	// else the close does it
+	_, _ = retryInterrupted(func() (any, error) { return nil, ioc.Release(fd) })
 	unix.Close(fd)
 }
 
-// isNamed reports whether a file still has its name. In the view posix a locked file can be removed and replaced.
+// isNamed reports whether a file still has its name. In the view posix a locked file can be removed
+// and replaced.
 func isNamed(fd int, file string) bool {
 	var open, named unix.Stat_t
 	return unix.Fstat(fd, &open) == nil && unix.Stat(file, &named) == nil && open.Ino == named.Ino && open.Dev == named.Dev
 }
 
-// lockDescriptor requests a lock for an open file and waits for it. With ioc.NoQueue it does not wait, but the daemon may have to ask another
-// host, for up to a second.
+// lockDescriptor requests a lock for an open file and waits for it. With ioc.NoQueue it does not
+// wait, but the daemon may have to ask another host, for up to a second.
 func lockDescriptor(ctx context.Context, fd int, r ioc.Request) (grant, error) {
 	if r.Flags&ioc.NoQueue == 0 {
 		r.Flags |= ioc.Async
@@ -86,7 +88,8 @@ func lockDescriptor(ctx context.Context, fd int, r ioc.Request) (grant, error) {
 			if r.Flags&ioc.Persistent == 0 || withdrawRequest(fd) {
 				return grant{}, ctx.Err()
 			}
-			ended = nil // the grant counts, because closing the descriptor now would leave an orphan lock
+			// the grant counts, because closing the descriptor now would leave an orphan lock
+			ended = nil
 		case events := <-answered:
 			if g, err := readAnswer(fd, events); !errors.Is(err, errWaiting) {
 				return g, err
@@ -110,7 +113,8 @@ func sendRequest(fd int, r ioc.Request) (ioc.Request, error) {
 	return granted, err
 }
 
-// pollAnswer are the events of a descriptor whose request was granted: the value can be read, or in mode NL there is the notice of the grant.
+// pollAnswer are the events of a descriptor whose request was granted: the value can be read, or in
+// mode NL there is the notice of the grant.
 const pollAnswer = unix.EPOLLIN | unix.EPOLLPRI
 
 // errWaiting says that a request still waits.
@@ -119,13 +123,15 @@ var errWaiting = errors.New("the request waits")
 // readAnswer returns the answer to an asynchronous request after some events of its descriptor.
 func readAnswer(fd int, events uint32) (grant, error) {
 	if events&pollFailed != 0 {
-		_, err := retryInterrupted(func() (int, error) { return unix.Read(fd, make([]byte, 1)) }) // fails with the reason
+		// fails with the reason
+		_, err := retryInterrupted(func() (int, error) { return unix.Read(fd, make([]byte, 1)) })
 		if err == nil {
 			err = unix.ENOLCK
 		}
 		return grant{}, err
 	}
-	// A request that waits may have other notices, as of a deadlock. Those behind the notice of the grant belong to the lock.
+	// A request that waits may have other notices, as of a deadlock. Those behind the notice of the
+	// grant belong to the lock.
 	for {
 		n, err := retryInterrupted(func() (ioc.Notice, error) { return ioc.TakeNotice(fd) })
 		if err != nil || n.Kind == ioc.Granted {
@@ -139,7 +145,8 @@ func readAnswer(fd int, events uint32) (grant, error) {
 	return grant{Mode(info.Mode), info.Token, info.Valid}, err
 }
 
-// retryInterrupted calls f again while signals interrupt it. The Go runtime sends some to its own threads.
+// retryInterrupted calls f again while signals interrupt it. The Go runtime sends some to its own
+// threads.
 func retryInterrupted[T any](f func() (T, error)) (T, error) {
 	for {
 		if v, err := f(); !errors.Is(err, unix.EINTR) {

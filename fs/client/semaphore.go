@@ -17,18 +17,21 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// A directory is a semaphore with N slots. A lock in EX on the file DIR/k is slot k. Requests that wait queue for EX on DIR/.queue. Only the
-// first in the queue requests slots: in the end all of them at once. It keeps the first slot that is granted, withdraws the other requests and
-// leaves the queue.
+// A directory is a semaphore with N slots. A lock in EX on the file DIR/k is slot k. Requests that
+// wait queue for EX on DIR/.queue. Only the first in the queue requests slots: in the end all of
+// them at once. It keeps the first slot that is granted, withdraws the other requests and leaves
+// the queue.
 //
 //	LockSlot ──► DIR/.queue EX ──► DIR/1 … DIR/N EX, asynchronous ──► one is granted ──► release DIR/.queue and
 //	             first come,       ignored by the search for                             withdraw the others
 //	             first served      deadlocks: any slot will do
 //
-// So a free slot wakes one waiter only, and N slots with W waiters cost N+W requests, not N·W. A try cannot overtake the queue, because the
-// first in the queue already waits for each slot. When a process dies, its descriptors are closed, which releases its locks and withdraws its
-// requests. A process that is only stopped (SIGSTOP) blocks the others for a short time: its place at the head of the queue, and a slot that it
-// is granted meanwhile, have a time to live. The limit of N does not depend on the queue; the locks of the slots enforce it.
+// So a free slot wakes one waiter only, and N slots with W waiters cost N+W requests, not N·W. A
+// try cannot overtake the queue, because the first in the queue already waits for each slot. When a
+// process dies, its descriptors are closed, which releases its locks and withdraws its requests. A
+// process that is only stopped (SIGSTOP) blocks the others for a short time: its place at the head
+// of the queue, and a slot that it is granted meanwhile, have a time to live. The limit of N does
+// not depend on the queue; the locks of the slots enforce it.
 
 const (
 	queueName  = ".queue"            // lock file for the queue of a semaphore
@@ -46,17 +49,19 @@ func (e *SlotCountError) Error() string {
 	return fmt.Sprintf("it has %d slots, not %d", e.Actual, e.Requested)
 }
 
-// LockSlot waits for one of the n slots of a directory, so that at most n processes work at a time on all hosts together. It is
-// `lockfs run --slots`, and both may use the same directory. The lock is on the file named after the number of the slot.
+// LockSlot waits for one of the n slots of a directory, so that at most n processes work at a time
+// on all hosts together. It is `lockfs run --slots`, and both may use the same directory. The lock
+// is on the file named after the number of the slot.
 //
-// The first caller creates the directory and sets its number of slots; a call with another number gets a SlotCountError. Waits are served first
-// come, first served. If ctx ends first, nothing is left behind.
+// The first caller creates the directory and sets its number of slots; a call with another number
+// gets a SlotCountError. Waits are served first come, first served. If ctx ends first, nothing is
+// left behind.
 //
 // With ioc.Persistent the slot stays with this host through a reboot. A host has one such slot in a
 // directory: if it has left one, LockSlot returns that one at once, and while another process of
 // the host has it, LockSlot waits. With ioc.Adopt, LockSlot takes only the slot that this host has
-// left and never waits; the error matches ErrNoOrphanLock if there is none. Unlock releases the slot
-// in both cases.
+// left and never waits; the error matches ErrNoOrphanLock if there is none. Unlock releases the
+// slot in both cases.
 func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*HeldLock, error) {
 	if n < 1 || n > MaxSlots || join(flags)&flagsEX != 0 {
 		return nil, pathError("lock slot", dir, fmt.Errorf("%w: 1 to %d slots, always in EX", unix.EINVAL, MaxSlots), nil)
@@ -92,7 +97,8 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 }
 
 func lockSlot(ctx context.Context, dir string, n int, flags ioc.Flags) (*HeldLock, error) {
-	order := withoutSlots(slotOrder(dir, n), inheritedSlots(dir)) // waiting for a slot that the parent process holds would never end
+	// waiting for a slot that the parent process holds would never end
+	order := withoutSlots(slotOrder(dir, n), inheritedSlots(dir))
 	if len(order) == 0 && flags&ioc.NoQueue == 0 {
 		return nil, unix.EDEADLK
 	}
@@ -112,7 +118,8 @@ func lockSlot(ctx context.Context, dir string, n int, flags ioc.Flags) (*HeldLoc
 	return s.run(ctx)
 }
 
-// openSemaphore finds or creates the directory with the requested number of slots, and returns its absolute path.
+// openSemaphore finds or creates the directory with the requested number of slots, and returns its
+// absolute path.
 func openSemaphore(dir string, n int) (string, error) {
 	dir, err := lockfile.Abs(dir)
 	if err != nil {
@@ -147,7 +154,8 @@ func openSemaphore(dir string, n int) (string, error) {
 	}
 }
 
-// checkSlotCount returns an error if a directory does not have n slots, ENODATA if the number is not set.
+// checkSlotCount returns an error if a directory does not have n slots, ENODATA if the number is
+// not set.
 func checkSlotCount(dir string, n int) error {
 	var b [16]byte
 	size, err := unix.Getxattr(dir, slotsXattr, b[:])
@@ -160,8 +168,8 @@ func checkSlotCount(dir string, n int) error {
 	return nil
 }
 
-// slotOrder returns the slots in the order in which to request them. Each host begins with a different slot, which it probably still has in
-// its cache.
+// slotOrder returns the slots in the order in which to request them. Each host begins with a
+// different slot, which it probably still has in its cache.
 func slotOrder(dir string, n int) []int {
 	sum := fnv.New32a()
 	host, _ := os.Hostname()
@@ -178,8 +186,9 @@ func withoutSlots(order, some []int) []int {
 	return slices.DeleteFunc(slices.Clone(order), func(slot int) bool { return slices.Contains(some, slot) })
 }
 
-// inheritedSlots returns the slots of a directory that this process holds through inherited descriptors: those of `lockfs run`, which started
-// it. Only inherited descriptors stay open in the next program; those of this package do not.
+// inheritedSlots returns the slots of a directory that this process holds through inherited
+// descriptors: those of `lockfs run`, which started it. Only inherited descriptors stay open in the
+// next program; those of this package do not.
 func inheritedSlots(dir string) (slots []int) {
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = real
@@ -205,8 +214,8 @@ func inheritedSlots(dir string) (slots []int) {
 	return slots
 }
 
-// heldSlots returns the slots of a directory that are held on any host, as far as this host knows. It returns none if the listings cannot be
-// reached.
+// heldSlots returns the slots of a directory that are held on any host, as far as this host knows.
+// It returns none if the listings cannot be reached.
 func heldSlots(dir string) (taken []int) {
 	tree, err := lockfile.Locate(dir)
 	if err != nil {

@@ -74,7 +74,8 @@ func TestSlotWaitEndsWithItsContext(t *testing.T) {
 	})
 }
 
-// TestSlotFilesHaveTheRightsOfTheirDirectory checks that all users of a directory can use its slots, whatever the umask of the first one.
+// TestSlotFilesHaveTheRightsOfTheirDirectory checks that all users of a directory can use its
+// slots, whatever the umask of the first one.
 func TestSlotFilesHaveTheRightsOfTheirDirectory(t *testing.T) {
 	dir := filepath.Join(lockView, "shared")
 	if err := os.Mkdir(dir, 0o700); err != nil {

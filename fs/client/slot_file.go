@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// openSlot opens a lock file of a semaphore without locking it. It creates a missing file with the permissions of the directory, so that all
-// users of the directory can use the slot.
+// openSlot opens a lock file of a semaphore without locking it. It creates a missing file with the
+// permissions of the directory, so that all users of the directory can use the slot.
 func openSlot(ctx context.Context, path string) (int, error) {
 	return openUnlessEnded(ctx, func() (int, error) { return openOrMakeSlot(path) })
 }
@@ -34,7 +34,8 @@ func openOrMakeSlot(path string) (int, error) {
 	}
 }
 
-// makeFile creates a file with exactly these permissions. The umask belongs to all threads of a process, so a thread of its own changes it.
+// makeFile creates a file with exactly these permissions. The umask belongs to all threads of a
+// process, so a thread of its own changes it.
 func makeFile(path string, perm uint32) error {
 	result := make(chan error)
 	go func() {

@@ -15,11 +15,12 @@ import (
 )
 
 const (
-	// placeTTL is the time to live of the first place in the queue, and of a granted slot until the process has confirmed it. A slow process
-	// that loses them requests them again.
+	// placeTTL is the time to live of the first place in the queue, and of a granted slot until the
+	// process has confirmed it. A slow process that loses them requests them again.
 	placeTTL = 3 * time.Second
-	// groupInterval is the time for the requested slots to be granted before more are requested. A free slot is granted in less time. So the
-	// other files need not be created, and other hosts keep the slots in their caches.
+	// groupInterval is the time for the requested slots to be granted before more are requested. A
+	// free slot is granted in less time. So the other files need not be created, and other hosts
+	// keep the slots in their caches.
 	groupInterval = 10 * time.Millisecond
 )
 
@@ -47,7 +48,8 @@ type slotRequest struct {
 	watch *watch
 }
 
-// run requests one free slot, then more in groups that double, at last also those that are held. It returns the first slot that is granted.
+// run requests one free slot, then more in groups that double, at last also those that are held. It
+// returns the first slot that is granted.
 func (s *slotSearch) run(ctx context.Context) (*HeldLock, error) {
 	renewal := time.NewTicker(placeTTL / 3)
 	defer renewal.Stop()
@@ -160,8 +162,9 @@ func (s *slotSearch) takeAnswer(ctx context.Context, a slotAnswer) (*HeldLock, e
 	return nil, s.refusal(err)
 }
 
-// confirm makes a granted slot the caller's: it removes the time to live of the request. It returns ESTALE if the file was renamed between its
-// open and the grant, so that another file is the slot. From the grant on, nobody can rename the file.
+// confirm makes a granted slot the caller's: it removes the time to live of the request. It returns
+// ESTALE if the file was renamed between its open and the grant, so that another file is the slot.
+// From the grant on, nobody can rename the file.
 func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 	r := ioc.Request{Mode: uint32(EX), TTL: ioc.Forever, Flags: s.flags &^ (ioc.HeadQue | ioc.NoQueue)}
 	granted, err := retryInterrupted(func() (ioc.Request, error) { return ioc.Convert(fd, r) })
@@ -178,8 +181,9 @@ func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 
 func (s *slotSearch) path(slot int) string { return filepath.Join(s.dir, strconv.Itoa(slot)) }
 
-// shouldRetry reports whether to request a slot or the first place again: the file was removed or renamed, or the time to live
-// of the grant ended before this process could act on it, as during a slow reload.
+// shouldRetry reports whether to request a slot or the first place again: the file was removed or
+// renamed, or the time to live of the grant ended before this process could act on it, as during a
+// slow reload.
 func shouldRetry(err error) bool { return errors.Is(err, unix.ESTALE) || errors.Is(err, unix.EIO) }
 
 // refusal returns the error of a refused request, or nil if a try found the slot busy.
@@ -222,8 +226,9 @@ func awaitQueueHead(ctx context.Context, path string, flags ioc.Flags) (*queuePl
 	}
 }
 
-// renew extends the time to live of the place, if a third of it has passed. The result does not matter: if the place is lost, the next process
-// in the queue also requests the slots, but behind this one.
+// renew extends the time to live of the place, if a third of it has passed. The result does not
+// matter: if the place is lost, the next process in the queue also requests the slots, but behind
+// this one.
 func (p *queuePlace) renew() {
 	if p != nil && time.Since(p.renewed) >= placeTTL/3 {
 		_, _ = ioc.Convert(p.fd, ioc.Request{Mode: uint32(EX), TTL: placeTTL})

@@ -9,7 +9,8 @@ import (
 // A subtree selects the events of one path and everything below it from those of the whole tree.
 type subtree struct{ path string } // in the tree, beginning with "/"
 
-// matches reports whether an event belongs to the subtree. After a rename it continues with the new path.
+// matches reports whether an event belongs to the subtree. After a rename it continues with the new
+// path.
 func (s *subtree) matches(line string) bool {
 	kind, _, _ := strings.Cut(line, " ")
 	from, to := ioc.Field(line, "path"), ioc.Field(line, "to")

@@ -7,16 +7,16 @@ import (
 	"strconv"
 )
 
-// taskOf returns the ioc.Request.Task of a call: that of the innermost lock in its context, or else a
-// number for the calling goroutine.
+// taskOf returns the ioc.Request.Task of a call: that of the innermost lock in its context, or else
+// a number for the calling goroutine.
 func taskOf(ctx context.Context) uint32 {
 	for share := innermostShare(ctx); share != nil; share = share.outer {
 		if !share.isUnlocked.Load() {
 			return share.lock.task
 		}
 	}
-	// Lock has no argument that tells a nested call from that of another goroutine, and Go tells the
-	// number of a goroutine only in the first line of its stack: "goroutine 7 [running]:".
+	// Lock has no argument that tells a nested call from that of another goroutine, and Go tells
+	// the number of a goroutine only in the first line of its stack: "goroutine 7 [running]:".
 	var stack [32]byte
 	text := bytes.TrimPrefix(stack[:runtime.Stack(stack[:], false)], []byte("goroutine "))
 	number, _, _ := bytes.Cut(text, []byte(" "))

@@ -16,18 +16,21 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// A Tx reads and sets values of the files of one directory, for [Update]. It is for one goroutine, until the function that got it returns.
+// A Tx reads and sets values of the files of one directory, for [Update]. It is for one goroutine,
+// until the function that got it returns.
 type Tx struct {
 	dir   string
 	files map[string]ioc.FileUpdate // Value is also kept for a file that was only read
 }
 
-// Update changes several values of a directory as one. It waits for EX on the directory, or joins that lock as [LockReentrant] does, and calls
-// change once. If that returns nil and ctx has not ended, it stores all values that were set, or none of them. An error of change is
-// returned as it is. A reader that needs values which belong together takes PR on the directory.
+// Update changes several values of a directory as one. It waits for EX on the directory, or joins
+// that lock as [LockReentrant] does, and calls change once. If that returns nil and ctx has not
+// ended, it stores all values that were set, or none of them. An error of change is returned as it
+// is. A reader that needs values which belong together takes PR on the directory.
 //
-// The lock does not stop writes in the view posix, nor locks that change itself takes below the directory. If such a write has changed a value that
-// was read, nothing is stored and the error matches ErrChanged. After ErrLost the values may have been stored or not. The limits and other
+// The lock does not stop writes in the view posix, nor locks that change itself takes below the
+// directory. If such a write has changed a value that was read, nothing is stored and the error
+// matches ErrChanged. After ErrLost the values may have been stored or not. The limits and other
 // errors are those of ioc.Update; files that were read count too.
 func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 	dir, err := lockfile.Abs(dir)
@@ -67,14 +70,15 @@ func (tx *Tx) Get(name string) ([]byte, error) {
 	return bytes.Clone(tx.files[name].Value), nil
 }
 
-// Generation returns the generation of a value before this update: 0 if the file is missing or was never written. To compare and set,
-// compare it with the generation that was seen earlier.
+// Generation returns the generation of a value before this update: 0 if the file is missing or was
+// never written. To compare and set, compare it with the generation that was seen earlier.
 func (tx *Tx) Generation(name string) (uint64, error) {
 	err := tx.load(name)
 	return tx.files[name].Generation, err
 }
 
-// Set gives a file a copy of a value. A missing file is created. Update reports a name that no file can have.
+// Set gives a file a copy of a value. A missing file is created. Update reports a name that no file
+// can have.
 func (tx *Tx) Set(name string, value []byte) {
 	f := tx.files[name]
 	f.SetsValue, f.Value = true, bytes.Clone(value)
@@ -102,7 +106,8 @@ func (tx *Tx) load(name string) error {
 	return nil
 }
 
-// readStoredValue returns the value of a file without locking it, and the zero Value if the file is missing.
+// readStoredValue returns the value of a file without locking it, and the zero Value if the file is
+// missing.
 func readStoredValue(path string) (ioc.Value, error) {
 	fd, err := lockfile.OpenExisting(path, unix.O_NONBLOCK)
 	if errors.Is(err, unix.ENOENT) {

@@ -17,7 +17,8 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// An Event tells what happened to a lock, a value or a name on any host. The manual's page on events lists the kinds and their fields.
+// An Event tells what happened to a lock, a value or a name on any host. The manual's page on
+// events lists the kinds and their fields.
 type Event struct {
 	Kind string // granted, released, blocking, value, created …
 	Path string // in the tree, beginning with "/"; empty for an event of a host
@@ -27,8 +28,9 @@ type Event struct {
 // Field returns another field of the event, as "by" or "token", and "" if it has none of this name.
 func (e Event) Field(name string) string { return ioc.Field(e.Line, name) }
 
-// Watch returns what happens to a file or, for a directory, to everything below it, from the call on. With the mount point it also returns the
-// events of the hosts. A slow reader loses events and gets one of the kind overflow. The watch ends with the loop, or with ctx.
+// Watch returns what happens to a file or, for a directory, to everything below it, from the call
+// on. With the mount point it also returns the events of the hosts. A slow reader loses events and
+// gets one of the kind overflow. The watch ends with the loop, or with ctx.
 //
 //	for event, err := range client.Watch(ctx, "/locks/db") {
 //		if err != nil {
@@ -65,7 +67,8 @@ func Watch(ctx context.Context, path string) iter.Seq2[Event, error] {
 	}
 }
 
-// eventStream reads events line by line, from NAME@events or, where the view has no such names, from .lockfs/events.
+// eventStream reads events line by line, from NAME@events or, where the view has no such names,
+// from .lockfs/events.
 type eventStream struct {
 	only  *subtree // nil: all
 	watch *watch
@@ -94,7 +97,8 @@ func openEvents(path string) (*eventStream, error) {
 	return s, nil
 }
 
-// eventsFile returns the file with the events of a path, and a filter for them if it has those of the whole tree.
+// eventsFile returns the file with the events of a path, and a filter for them if it has those of
+// the whole tree.
 func eventsFile(path string) (name string, only *subtree, err error) {
 	if path, err = lockfile.Abs(path); err != nil {
 		return "", nil, err
@@ -170,7 +174,8 @@ func (s *eventStream) next(ctx context.Context) (string, error) {
 	}
 }
 
-// read reads what there is. If there is nothing, it returns EAGAIN, and ready receives a token once there is something.
+// read reads what there is. If there is nothing, it returns EAGAIN, and ready receives a token once
+// there is something.
 func (s *eventStream) read() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,8 +1,10 @@
-// Package fusectl controls FUSE connections through the kernel's file system fusectl, which is usually mounted at /sys/fs/fuse/connections.
-// [OpenAbortSwitch] opens the switch that aborts a connection, [Exists] looks for a connection.
+// Package fusectl controls FUSE connections through the kernel's file system fusectl, which is
+// usually mounted at /sys/fs/fuse/connections. [OpenAbortSwitch] opens the switch that aborts a
+// connection, [Exists] looks for a connection.
 //
-// A connection lasts until the last mount of its file system has ended and the last file in it is closed, in any process. Its number is the
-// minor device number of the file system. The kernel uses the number again for later connections.
+// A connection lasts until the last mount of its file system has ended and the last file in it is
+// closed, in any process. Its number is the minor device number of the file system. The kernel uses
+// the number again for later connections.
 package fusectl
 
 import (
@@ -12,9 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// OpenAbortSwitch opens the switch that aborts a connection. It does not abort it: the first write to the switch does. Then all waiting
-// requests fail with ECONNABORTED, and reads of the device with ENODEV. The open switch never acts on a later connection with the same
-// number. Only root and the user who mounted may open it.
+// OpenAbortSwitch opens the switch that aborts a connection. It does not abort it: the first write
+// to the switch does. Then all waiting requests fail with ECONNABORTED, and reads of the device
+// with ENODEV. The open switch never acts on a later connection with the same number. Only root and
+// the user who mounted may open it.
 func OpenAbortSwitch(number uint32) (*os.File, error) {
 	dir, err := openDir()
 	if err != nil {
@@ -29,7 +32,8 @@ func OpenAbortSwitch(number uint32) (*os.File, error) {
 	return os.NewFile(uintptr(fd), path), nil
 }
 
-// Exists reports whether a connection with that number exists. If that cannot be determined, it returns true.
+// Exists reports whether a connection with that number exists. If that cannot be determined, it
+// returns true.
 func Exists(number uint32) bool {
 	dir, err := openDir()
 	if err != nil {
@@ -40,8 +44,8 @@ func Exists(number uint32) bool {
 	return unix.Statx(dir, strconv.FormatUint(uint64(number), 10), 0, 0, &st) != unix.ENOENT
 }
 
-// openDir opens the directory of connections where it is usually mounted. If it is not mounted there, openDir makes a detached mount that
-// no other process sees. Only root may do that.
+// openDir opens the directory of connections where it is usually mounted. If it is not mounted
+// there, openDir makes a detached mount that no other process sees. Only root may do that.
 func openDir() (dir int, err error) {
 	var st unix.Statfs_t
 	const path, magic = "/sys/fs/fuse/connections", 0x65735543

@@ -1,13 +1,15 @@
 package ioc
 
-// Alone is the struct of CmdAlone. With it the calling thread states that it acts alone for its process: while it waits, in a request to
-// lockfs or in wait(2), no other thread of the process releases a lock of the process. Then lockfs breaks a deadlock within a second.
-// Otherwise an idle thread might still release a lock, as far as the daemon knows, so lockfs waits until the cycle has lasted for
-// `--deadlock-wait`. The call works on any descriptor of the mount.
+// Alone is the struct of CmdAlone. With it the calling thread states that it acts alone for its
+// process: while it waits, in a request to lockfs or in wait(2), no other thread of the process
+// releases a lock of the process. Then lockfs breaks a deadlock within a second. Otherwise an idle
+// thread might still release a lock, as far as the daemon knows, so lockfs waits until the cycle
+// has lasted for `--deadlock-wait`. The call works on any descriptor of the mount.
 //
-// The statement holds until the thread withdraws it or ends. A thread must withdraw it before execve(2), as the new program may have
-// threads of its own. If several threads of a process make it, it holds while all of them wait. The error is ESRCH if the caller is in
-// another PID namespace, where the daemon does not see it.
+// The statement holds until the thread withdraws it or ends. A thread must withdraw it before
+// execve(2), as the new program may have threads of its own. If several threads of a process make
+// it, it holds while all of them wait. The error is ESRCH if the caller is in another PID
+// namespace, where the daemon does not see it.
 type Alone struct {
 	Alone bool // in; false withdraws the statement
 }

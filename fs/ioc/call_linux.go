@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// call makes an ioctl. It blocks while the request waits. It returns EINTR if the thread handles a signal.
+// call makes an ioctl. It blocks while the request waits. It returns EINTR if the thread handles a
+// signal.
 func call(fd int, cmd uint32, b []byte) error {
 	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), uintptr(cmd), uintptr(unsafe.Pointer(&b[0])))
 	if errno != 0 {
@@ -21,7 +22,8 @@ func call(fd int, cmd uint32, b []byte) error {
 // Lock requests a lock for a descriptor that has none. It returns the granted lock.
 func Lock(fd int, r Request) (Request, error) { return request(fd, CmdRequest, r) }
 
-// Convert changes the mode of a descriptor's lock. The descriptor keeps the lock while the conversion waits.
+// Convert changes the mode of a descriptor's lock. The descriptor keeps the lock while the
+// conversion waits.
 func Convert(fd int, r Request) (Request, error) { return request(fd, CmdConvert, r) }
 
 func request(fd int, cmd uint32, r Request) (Request, error) {
@@ -36,13 +38,15 @@ func request(fd int, cmd uint32, r Request) (Request, error) {
 // Cancel withdraws an Async request or conversion that waits. It returns the lock that remains.
 func Cancel(fd int) (Token, error) { return token(fd, CmdCancel) }
 
-// Invalidate marks the value invalid until the next commit. The descriptor needs a lock in PW or EX.
+// Invalidate marks the value invalid until the next commit. The descriptor needs a lock in PW or
+// EX.
 func Invalidate(fd int) error {
 	_, err := token(fd, CmdInvalid)
 	return err
 }
 
-// EndPersistence makes a descriptor's lock an ordinary one, which is released when the descriptor is closed.
+// EndPersistence makes a descriptor's lock an ordinary one, which is released when the descriptor
+// is closed.
 func EndPersistence(fd int) error {
 	_, err := token(fd, CmdEndPersistence)
 	return err
@@ -74,7 +78,8 @@ func SequencerOf(fd int) (Check, error) {
 	return DecodeCheck(b)
 }
 
-// CheckSequencer checks whether the lock of a sequencer is still held. fd is any descriptor of the mount.
+// CheckSequencer checks whether the lock of a sequencer is still held. fd is any descriptor of the
+// mount.
 func CheckSequencer(fd int, sequencer string) (Check, error) {
 	if len(sequencer) > MaxSequencer {
 		return Check{}, syscall.EINVAL
@@ -87,15 +92,16 @@ func CheckSequencer(fd int, sequencer string) (Check, error) {
 	return DecodeCheck(b)
 }
 
-// ActAlone states that the calling thread acts alone for its process, or withdraws that: see Alone. fd is any descriptor of the mount. The
-// caller must have locked the thread (runtime.LockOSThread).
+// ActAlone states that the calling thread acts alone for its process, or withdraws that: see Alone.
+// fd is any descriptor of the mount. The caller must have locked the thread (runtime.LockOSThread).
 func ActAlone(fd int, alone bool) error {
 	b := make([]byte, AloneSize)
 	Alone{alone}.Encode(b)
 	return call(fd, CmdAlone, b)
 }
 
-// ReadEntries describes some locks of an open directory of .lockfs/held or .lockfs/waiting. For next see Entries.
+// ReadEntries describes some locks of an open directory of .lockfs/held or .lockfs/waiting. For
+// next see Entries.
 func ReadEntries(fd int, next uint32) (Entries, error) {
 	b := make([]byte, ValueSize)
 	Entries{Next: next}.Encode(b)
@@ -115,7 +121,8 @@ func LeaseOf(fd int, grace time.Duration) (Lease, error) {
 	return DecodeLease(b)
 }
 
-// TakeNotice removes and returns the oldest notice of a descriptor. It returns EAGAIN if none is queued.
+// TakeNotice removes and returns the oldest notice of a descriptor. It returns EAGAIN if none is
+// queued.
 func TakeNotice(fd int) (Notice, error) {
 	b := make([]byte, TextSize)
 	if err := call(fd, CmdNotice, b); err != nil {
@@ -144,7 +151,8 @@ func GetValue(fd int) (Value, error) {
 	}
 }
 
-// getOnce reads all pieces of the value. same is false if a commit changed the value between two of them.
+// getOnce reads all pieces of the value. same is false if a commit changed the value between two of
+// them.
 func getOnce(fd int, b []byte) (whole Value, same bool, err error) {
 	for {
 		Value{Offset: uint64(len(whole.Data))}.Encode(b)
@@ -167,7 +175,8 @@ func getOnce(fd int, b []byte) (whole Value, same bool, err error) {
 	}
 }
 
-// SetValue replaces the whole value through a descriptor, commits it and returns the new generation.
+// SetValue replaces the whole value through a descriptor, commits it and returns the new
+// generation.
 func SetValue(fd int, data []byte) (generation uint64, err error) {
 	if uint64(len(data)) > 1<<32-1 {
 		return 0, syscall.EFBIG

@@ -21,7 +21,8 @@ const (
 	LostLock                // the lock was lost
 )
 
-// Info is the struct of CmdInfo. It describes a descriptor and its lock. It works on any descriptor of a mount.
+// Info is the struct of CmdInfo. It describes a descriptor and its lock. It works on any descriptor
+// of a mount.
 type Info struct {
 	Ino        uint64 // of the resource in the tree
 	Generation uint64
@@ -79,20 +80,25 @@ type Verdict uint32
 
 const (
 	Unchecked Verdict = iota // in the request
-	Stands                   // valid: the lock that the sequencer names is still held, with that token
-	Passed                   // NOT valid: the lock is not held with that token; refuse the request that carries the sequencer
+	// valid: the lock that the sequencer names is still held, with that token
+	Stands
+	// NOT valid: the lock is not held with that token; refuse the request that carries the
+	// sequencer
+	Passed
 )
 
 // Check is the struct of CmdSequencer and CmdCheck.
 //
 // CmdSequencer returns the sequencer of the descriptor's lock in Text (EINVAL without a lock).
 //
-// CmdCheck checks the sequencer in Text, with the log and the host that holds the lock. It works on any descriptor of the mount (the
-// commands use .lockfs/status). The error is EINVAL if the sequencer is malformed, and EIO without a quorum.
+// CmdCheck checks the sequencer in Text, with the log and the host that holds the lock. It works on
+// any descriptor of the mount (the commands use .lockfs/status). The error is EINVAL if the
+// sequencer is malformed, and EIO without a quorum.
 type Check struct {
 	Verdict Verdict // out
-	Token   uint64  // sequencer: out, its token; check: out, the highest token known of that resource
-	Text    string  // sequencer: out; check: in
+	// sequencer: out, its token; check: out, the highest token known of that resource
+	Token uint64
+	Text  string // sequencer: out; check: in
 }
 
 // DecodeCheck reads a payload.

@@ -6,7 +6,8 @@ import (
 	"fmt"
 )
 
-// The sizes of the structs. An ioctl number has 14 bits for the size, so each must be smaller than 16 KiB.
+// The sizes of the structs. An ioctl number has 14 bits for the size, so each must be smaller than
+// 16 KiB.
 const (
 	RequestSize = 48
 	TokenSize   = 16
@@ -89,7 +90,8 @@ func text(b []byte, head int, n uint32, name string) (string, error) {
 	return string(b[head : head+int(n)]), nil
 }
 
-// putText writes s after the head and clears the rest. It cuts a text that is too long. It returns the length.
+// putText writes s after the head and clears the rest. It cuts a text that is too long. It returns
+// the length.
 func putText(b []byte, head int, s string) uint32 {
 	n := copy(b[head:], s)
 	clear(b[head+n:])

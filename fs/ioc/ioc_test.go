@@ -98,7 +98,8 @@ func TestNumbers(t *testing.T) {
 	}
 }
 
-// FuzzDecode: no payload of the right or a wrong size panics, and what is accepted survives encoding.
+// FuzzDecode: no payload of the right or a wrong size panics, and what is accepted survives
+// encoding.
 func FuzzDecode(f *testing.F) {
 	f.Add(uint8(0), []byte{6, 0, 0, 0, 1}, 0)
 	f.Add(uint8(2), []byte{1, 2, 3}, 0)

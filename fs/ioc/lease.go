@@ -9,14 +9,15 @@ const NoGrace time.Duration = -1
 // daemon answers at once, also without contact with its cluster. A daemon before version 0.4
 // answers ENOTTY.
 //
-// Add Left to CLOCK_BOOTTIME as read before the call, and ask again from time to time. Work that has
-// ended by that time has ended before another host gets the lock, even if the daemon is stopped.
-// Package fs/lease does this. If many holders of a host ask, Left ends up to a tenth of the session early.
+// Add Left to CLOCK_BOOTTIME as read before the call, and ask again from time to time. Work that
+// has ended by that time has ended before another host gets the lock, even if the daemon is
+// stopped. Package fs/lease does this. If many holders of a host ask, Left ends up to a tenth of
+// the session early.
 type Lease struct {
 	// Grace is in. A positive one announces that the holder ends its work within this time after a
 	// loss, and then closes the descriptor. If the lock is revoked, its time to live ends or the
-	// daemon stops, the next request waits for that close, at most for one session. The announcement
-	// ends with the lock. 0 changes nothing.
+	// daemon stops, the next request waits for that close, at most for one session. The
+	// announcement ends with the lock. 0 changes nothing.
 	Grace time.Duration
 
 	Left       time.Duration // out: 0 without a lease

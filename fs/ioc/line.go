@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// Fields returns the key=value pairs of a line such as that of a notice, in their order. Words without a "=" are left out.
+// Fields returns the key=value pairs of a line such as that of a notice, in their order. Words
+// without a "=" are left out.
 func Fields(line string) iter.Seq2[string, string] {
 	return func(yield func(key, value string) bool) {
 		for word := range strings.FieldsSeq(line) {

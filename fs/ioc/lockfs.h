@@ -1,4 +1,5 @@
-/* The ioctl interface of a lockfs descriptor; see doc.go beside this file for what each call means. */
+/* The ioctl interface of a lockfs descriptor; see doc.go beside this file for what each call
+   means. */
 #ifndef LOCKFS_H
 #define LOCKFS_H
 
@@ -44,10 +45,12 @@ struct lockfs_request {
 	};
 };
 
-/* LOCKFS_IOC_CANCEL withdraws an asynchronous request or conversion that waits, and tells which lock remains. EINVAL: nothing waits.
-   LOCKFS_IOC_END_PERSISTENCE lets a persistent lock end with its descriptor. EAGAIN: a conversion waits.
-   LOCKFS_IOC_RELEASE does with the lock what the last close would do, although copies of the descriptor are open. ENOTTY before version 0.4.
-   LOCKFS_IOC_INVALID marks the value invalid until the next commit. EACCES: the lock is neither PW nor EX. */
+/* LOCKFS_IOC_CANCEL withdraws an asynchronous request or conversion that waits, and tells which
+   lock remains. EINVAL: nothing waits. LOCKFS_IOC_END_PERSISTENCE lets a persistent lock end with
+   its descriptor. EAGAIN: a conversion waits. LOCKFS_IOC_RELEASE does with the lock what the last
+   close would do, although copies of the descriptor are open. ENOTTY before version 0.4.
+   LOCKFS_IOC_INVALID marks the value invalid until the next commit. EACCES: the lock is neither PW
+   nor EX. */
 struct lockfs_token {
 	__u64 token; /* out */
 	__u32 mode;  /* out */
@@ -64,9 +67,10 @@ struct lockfs_value {
 	char data[16288];
 };
 
-/* LOCKFS_IOC_UPDATE stores several values of a directory that the descriptor has locked in EX, all or none. It takes, in pieces like a value,
-   a struct lockfs_update and then for each file a struct lockfs_update_file, its name and its value, without padding. After an error that is
-   due to one file, size is 0 and offset is the position of that file, from 1. update.go has the errors. */
+/* LOCKFS_IOC_UPDATE stores several values of a directory that the descriptor has locked in EX, all
+   or none. It takes, in pieces like a value, a struct lockfs_update and then for each file a struct
+   lockfs_update_file, its name and its value, without padding. After an error that is due to one
+   file, size is 0 and offset is the position of that file, from 1. update.go has the errors. */
 struct lockfs_update {
 	__u32 files; /* at most 1024 */
 	__u32 perm;  /* of the files that are made */
@@ -136,16 +140,17 @@ struct lockfs_check {
 	char text[8176];
 };
 
-/* States that the calling thread acts alone for its process: while it waits, no other thread releases a lock of the process.
-   So a deadlock is found at once, even if the process has idle threads. It holds until the thread withdraws it or ends.
-   Set it to 0 before execve(2). */
+/* States that the calling thread acts alone for its process: while it waits, no other thread
+   releases a lock of the process. So a deadlock is found at once, even if the process has idle
+   threads. It holds until the thread withdraws it or ends. Set it to 0 before execve(2). */
 struct lockfs_alone {
 	__u32 alone; /* in: 1 states it, 0 withdraws it */
 	__u32 pad;
 };
 
-/* How long this host may still act on its locks. Add left_ns to CLOCK_BOOTTIME as read before the call, and ask again from time to time.
-   Work that has ended by then has ended before another host gets the lock. lease.go has the details. ENOTTY before version 0.4. */
+/* How long this host may still act on its locks. Add left_ns to CLOCK_BOOTTIME as read before the
+   call, and ask again from time to time. Work that has ended by then has ended before another host
+   gets the lock. lease.go has the details. ENOTTY before version 0.4. */
 struct lockfs_lease {
 	__s64 grace_ns;       /* in: over 0 announces that the holder ends its work and closes this long after a loss; -1 withdraws that */
 	__u64 left_ns;        /* out */
@@ -155,8 +160,8 @@ struct lockfs_lease {
 	__u32 pad;
 };
 
-/* Reads many files of an open directory of .lockfs/held or .lockfs/waiting at once. It may leave names out. entries.go has the details.
-   ENOTTY before version 0.4. */
+/* Reads many files of an open directory of .lockfs/held or .lockfs/waiting at once. It may leave
+   names out. entries.go has the details. ENOTTY before version 0.4. */
 struct lockfs_entries {
 	__u32 next;       /* in: 0 at first, then as the last call returned it; out: 0 after the last name */
 	__u32 length;     /* out: of the text */

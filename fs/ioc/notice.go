@@ -36,7 +36,8 @@ func (k Kind) String() string {
 	return ""
 }
 
-// Notice is the struct of CmdNotice, which removes and returns the oldest notice of a descriptor. The error is EAGAIN if none is queued.
+// Notice is the struct of CmdNotice, which removes and returns the oldest notice of a descriptor.
+// The error is EAGAIN if none is queued.
 type Notice struct {
 	Kind   Kind
 	Mode   uint32 // of the descriptor's lock

@@ -9,21 +9,32 @@ import (
 type Flags uint32
 
 const (
-	NoQueue    Flags = 1 << iota // fail with EAGAIN instead of waiting
-	Expedite                     // for NL only: grant without queueing
-	QueCvt                       // an upward conversion queues behind the waiting conversions
-	HeadQue                      // queue at the head
-	AltPR                        // grant PR if the requested mode is not available at once
-	AltCW                        // grant CW if the requested mode is not available at once
-	NoBAST                       // no blocking notices for this lock
-	NoDlckWt                     // the deadlock search ignores its wait
-	NoDlckBlk                    // the deadlock search ignores that it blocks others
-	Async                        // return at once; poll(2) and a notice report the grant, or the notice Failed the error
-	Persistent                   // the lock stays as an orphan lock when its descriptor is closed; it remains persistent through conversions
-	Adopt                        // take over an orphan lock of this mode, at once: ENOENT if there is none, EAGAIN if it has another mode
-	ThisHost                     // with Adopt: only one that this host has left; EAGAIN while a process of this host has a persistent lock
-	IvClose                      // a close in PW or EX makes the value invalid, unless the lock is persistent; until the next conversion
-	NoDlckTime                   // a cycle with this wait is a deadlock only if no thread can release a lock, however long it lasts
+	NoQueue   Flags = 1 << iota // fail with EAGAIN instead of waiting
+	Expedite                    // for NL only: grant without queueing
+	QueCvt                      // an upward conversion queues behind the waiting conversions
+	HeadQue                     // queue at the head
+	AltPR                       // grant PR if the requested mode is not available at once
+	AltCW                       // grant CW if the requested mode is not available at once
+	NoBAST                      // no blocking notices for this lock
+	NoDlckWt                    // the deadlock search ignores its wait
+	NoDlckBlk                   // the deadlock search ignores that it blocks others
+	// return at once; poll(2) and a notice report the grant, or the notice Failed the error
+	Async
+	// the lock stays as an orphan lock when its descriptor is closed; it remains persistent through
+	// conversions
+	Persistent
+	// take over an orphan lock of this mode, at once: ENOENT if there is none, EAGAIN if it has
+	// another mode
+	Adopt
+	// with Adopt: only one that this host has left; EAGAIN while a process of this host has a
+	// persistent lock
+	ThisHost
+	// a close in PW or EX makes the value invalid, unless the lock is persistent; until the next
+	// conversion
+	IvClose
+	// a cycle with this wait is a deadlock only if no thread can release a lock, however long it
+	// lasts
+	NoDlckTime
 
 	allFlags = 1<<iota - 1
 )
@@ -34,17 +45,21 @@ const MaxMode = 6
 // Forever is the TTL of a conversion that removes the time to live of a lock.
 const Forever time.Duration = math.MaxInt64
 
-// Request is the struct of CmdRequest, which takes a lock on a descriptor that has none, and of CmdConvert, which changes the mode of one
-// that has.
+// Request is the struct of CmdRequest, which takes a lock on a descriptor that has none, and of
+// CmdConvert, which changes the mode of one that has.
 type Request struct {
-	Mode  uint32        // in: requested, 1..6; out: held (another one with AltPR, AltCW), 0 or the old one while an async request waits
+	// in: requested, 1..6; out: held (another one with AltPR, AltCW), 0 or the old one while an
+	// async request waits
+	Mode  uint32
 	Flags Flags         // in
 	Wait  time.Duration // in: fail with ETIMEDOUT after this time; 0: wait for ever
-	TTL   time.Duration // in: the lock is lost this long after the grant; 0: never, or for a conversion as before
+	// in: the lock is lost this long after the grant; 0: never, or for a conversion as before
+	TTL time.Duration
 
-	// Task (in) names the part of its process that requests a new lock, such as a goroutine. The locks of
-	// a process do not block its own requests above and below them, unless two different tasks ask.
-	// 0 stands for the whole process. A daemon before version 0.4 refuses another number with EINVAL.
+	// Task (in) names the part of its process that requests a new lock, such as a goroutine. The
+	// locks of a process do not block its own requests above and below them, unless two different
+	// tasks ask. 0 stands for the whole process. A daemon before version 0.4 refuses another number
+	// with EINVAL.
 	Task uint32
 
 	Token      uint64 // out: the fencing token of the grant
@@ -98,18 +113,21 @@ func (r Request) Encode(b []byte) {
 	}
 }
 
-// Token is the struct of CmdToken: the token and mode of the descriptor's lock. The error is EINVAL without a lock, and EIO if the lock is
-// lost.
+// Token is the struct of CmdToken: the token and mode of the descriptor's lock. The error is EINVAL
+// without a lock, and EIO if the lock is lost.
 //
-// It is also the struct of CmdCancel, which withdraws an Async request or conversion that waits. Then it says which lock remains: none, or
-// the one that was to be converted. The error is EINVAL if nothing waits; then the notice of the answer was sent or is on its way.
+// It is also the struct of CmdCancel, which withdraws an Async request or conversion that waits.
+// Then it says which lock remains: none, or the one that was to be converted. The error is EINVAL
+// if nothing waits; then the notice of the answer was sent or is on its way.
 //
-// It is the struct of CmdEndPersistence, after which a persistent lock ends with its descriptor. The error is EAGAIN while a conversion waits.
+// It is the struct of CmdEndPersistence, after which a persistent lock ends with its descriptor.
+// The error is EAGAIN while a conversion waits.
 //
-// It is the struct of CmdRelease, which does with the lock or the request what the last close would do.
-// Copies of the descriptor that other processes have cannot delay that.
+// It is the struct of CmdRelease, which does with the lock or the request what the last close would
+// do. Copies of the descriptor that other processes have cannot delay that.
 //
-// And it is the struct of CmdInvalid, which marks the value invalid until the next commit. The error is EACCES without PW or EX.
+// And it is the struct of CmdInvalid, which marks the value invalid until the next commit. The
+// error is EACCES without PW or EX.
 type Token struct {
 	Token uint64 // out
 	Mode  uint32 // out

@@ -6,11 +6,12 @@ const (
 	MaxUpdateSize  = 4 << 20 // bytes of its encoding
 )
 
-// Update stores the values of several files of a directory, all or none. The descriptor is one of the directory (DIR/.lock, DIR@ex) and has
-// a lock in EX.
+// Update stores the values of several files of a directory, all or none. The descriptor is one of
+// the directory (DIR/.lock, DIR@ex) and has a lock in EX.
 //
-// CmdUpdate takes the encoding of an Update in pieces, as CmdValueSet takes a value. The last piece commits it. If the error is due to one
-// file, Offset is then the position of that file, from 1, else 0. The errors are
+// CmdUpdate takes the encoding of an Update in pieces, as CmdValueSet takes a value. The last piece
+// commits it. If the error is due to one file, Offset is then the position of that file, from 1,
+// else 0. The errors are
 //
 //	ESTALE            a file has another generation than its condition says
 //	EACCES            the lock is not EX, or the caller may not write or make a file
@@ -22,7 +23,8 @@ const (
 //	EOPNOTSUPP        the cluster has a format level below 3
 //	EIO               the lock is lost, or no answer came: then all values may still be stored
 type Update struct {
-	Perm  uint32 // permission bits of the files that are made, at most 0777; the umask is not applied
+	// permission bits of the files that are made, at most 0777; the umask is not applied
+	Perm  uint32
 	Files []FileUpdate
 }
 
@@ -32,7 +34,8 @@ type FileUpdate struct {
 	SetsValue        bool // false: only the condition counts
 	Value            []byte
 	ChecksGeneration bool
-	Generation       uint64 // that the value must have; 0 for a file that is missing or was never written
+	// that the value must have; 0 for a file that is missing or was never written
+	Generation uint64
 }
 
 // The sizes of struct lockfs_update and struct lockfs_update_file, and the flags of the latter.
@@ -47,7 +50,8 @@ const (
 // maxName is the length of the longest name that the encoding can express.
 const maxName = 1<<16 - 1
 
-// Encode returns the encoding. A name of more than 65535 bytes is cut there, which leaves it too long for any file.
+// Encode returns the encoding. A name of more than 65535 bytes is cut there, which leaves it too
+// long for any file.
 func (u Update) Encode() []byte {
 	b := order.AppendUint32(order.AppendUint32(nil, uint32(len(u.Files))), u.Perm)
 	for _, f := range u.Files {

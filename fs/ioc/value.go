@@ -1,18 +1,22 @@
 package ioc
 
-// Value is the struct of CmdValueGet and CmdValueSet: one piece of the value block. A value of more than MaxPiece bytes takes several
-// calls.
+// Value is the struct of CmdValueGet and CmdValueSet: one piece of the value block. A value of more
+// than MaxPiece bytes takes several calls.
 //
-// CmdValueGet returns the bytes from Offset on that read(2) on the descriptor would return. If Generation changes between two pieces, the
-// caller must start again. The descriptor needs the same lock as for read(2), but need not be open for reading.
+// CmdValueGet returns the bytes from Offset on that read(2) on the descriptor would return. If
+// Generation changes between two pieces, the caller must start again. The descriptor needs the same
+// lock as for read(2), but need not be open for reading.
 //
-// CmdValueSet collects pieces in the descriptor. A piece with Offset 0 starts a new value. Each further piece must begin where the last one
-// ended (EINVAL). The piece that reaches Size replaces the whole value, commits it and returns the new Generation. This drops uncommitted
-// data of write(2) in the descriptor. The call needs a PW or EX lock (in view posix write permission). The error is EFBIG if Size exceeds
-// the limit.
+// CmdValueSet collects pieces in the descriptor. A piece with Offset 0 starts a new value. Each
+// further piece must begin where the last one ended (EINVAL). The piece that reaches Size replaces
+// the whole value, commits it and returns the new Generation. This drops uncommitted data of
+// write(2) in the descriptor. The call needs a PW or EX lock (in view posix write permission). The
+// error is EFBIG if Size exceeds the limit.
 type Value struct {
-	Offset     uint64 // in
-	Generation uint64 // out; set: also in, any number that is the same in all pieces, to tell them from those of other threads
+	Offset uint64 // in
+	// out; set: also in, any number that is the same in all pieces, to tell them from those of
+	// other threads
+	Generation uint64
 	Size       uint32 // get: out, set: in; of the whole value
 	Valid      bool   // out
 	Data       []byte // get: out, set: in; decoded it points into the payload

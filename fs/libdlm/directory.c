@@ -14,7 +14,8 @@
 
 #define EPHEMERAL "user.lockfs.ephemeral"
 
-/* encode_name writes the file name for a name of any bytes. README.md has the rule, which must never change. */
+/* encode_name writes the file name for a name of any bytes. README.md has the rule, which must
+   never change. */
 void encode_name(char file[FILE_NAME_SIZE], const void *name, unsigned int length)
 {
 	const unsigned char *c = name;
@@ -77,8 +78,8 @@ static char *find_parent(void)
 	return NULL;
 }
 
-/* set_up makes a new directory ephemeral, so that a resource ends with its last lock. A user can lock in it who could read and write a
-   device with the mode. */
+/* set_up makes a new directory ephemeral, so that a resource ends with its last lock. A user can
+   lock in it who could read and write a device with the mode. */
 static int set_up(int dir)
 {
 	struct stat st;
@@ -92,7 +93,8 @@ static int set_up(int dir)
 	return mode == (st.st_mode & 0777) ? 0 : fchmod(dir, mode);
 }
 
-/* open_descriptors opens the directory and locks it. With exclusive no process of this host may have it open (EEXIST). */
+/* open_descriptors opens the directory and locks it. With exclusive no process of this host may
+   have it open (EEXIST). */
 static int open_descriptors(struct lockspace *ls, bool exclusive)
 {
 	char alias[strlen(ls->path) + 4];

@@ -3,7 +3,8 @@
 	lock's descriptor ── POLLPRI ──► epoll set ──► dispatch ──► settle: takes the notices ──► post ──┬─► a queue, whose ASTs dispatch calls
 	                                                                                                 └─► a call that waits
 
-   One thread at a time polls: the library's own, if there is one, else the one that calls dlm_dispatch or waits. */
+   One thread at a time polls: the library's own, if there is one, else the one that calls
+   dlm_dispatch or waits. */
 #include "internal.h"
 
 #include <errno.h>
@@ -12,7 +13,8 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
-/* refuse answers the request of a claimed lock with an error, unless the request can be made again. */
+/* refuse answers the request of a claimed lock with an error, unless the request can be made
+   again. */
 static void refuse(struct lockspace *ls, struct lock *l, int error)
 {
 	if (error == ESTALE && l->mode == 0) {
@@ -44,7 +46,8 @@ static void call_back(struct lockspace *ls, struct lock *l, uint32_t wanted)
 	post(ls, e);
 }
 
-/* lose notes that lockfs has taken the lock away. The program is asked for it, as there is no other message. */
+/* lose notes that lockfs has taken the lock away. The program is asked for it, as there is no other
+   message. */
 static void lose(struct lockspace *ls, struct lock *l)
 {
 	l->lost = true;
@@ -53,7 +56,8 @@ static void lose(struct lockspace *ls, struct lock *l)
 	call_back(ls, l, LOCKFS_EX);
 }
 
-/* settle takes the notices of a claimed lock and ends the claim. A lock that was not granted is removed. */
+/* settle takes the notices of a claimed lock and ends the claim. A lock that was not granted is
+   removed. */
 void settle(struct lockspace *ls, struct lock *l)
 {
 	uint32_t left = 1;
@@ -93,7 +97,8 @@ static bool still_blocks(struct lockspace *ls, uint32_t id, uint32_t wanted)
 	return l && l->id == id && (excluded[l->mode] >> wanted & 1);
 }
 
-/* call_asts calls the ASTs of the queue. A lock that no longer blocks anybody needs no blocking AST. */
+/* call_asts calls the ASTs of the queue. A lock that no longer blocks anybody needs no blocking
+   AST. */
 static void call_asts(struct lockspace *ls)
 {
 	for (;;) {
@@ -121,7 +126,8 @@ static bool may_poll(struct lockspace *ls)
 	return !ls->threaded || pthread_equal(ls->thread, self);
 }
 
-/* dispatch waits for events, for at most timeout ms, and calls their ASTs, unless another thread does. */
+/* dispatch waits for events, for at most timeout ms, and calls their ASTs, unless another thread
+   does. */
 int dispatch(struct lockspace *ls, int timeout)
 {
 	pthread_mutex_lock(&ls->mutex);

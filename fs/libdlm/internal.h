@@ -12,8 +12,9 @@
 	directory.c   the directories of lockspaces, and names
 	ioctl.c       one ioctl
 
-   Each lock is an open descriptor of a file. A thread that makes calls for a lock claims it first; then all fields are the thread's own,
-   but for those that the lockspace's mutex guards. No thread holds a mutex during calls that can wait for the cluster. */
+   Each lock is an open descriptor of a file. A thread that makes calls for a lock claims it first;
+   then all fields are the thread's own, but for those that the lockspace's mutex guards. No thread
+   holds a mutex during calls that can wait for the cluster. */
 #ifndef INTERNAL_H
 #define INTERNAL_H
 
@@ -29,7 +30,8 @@
 #include <libdlm.h>
 #pragma GCC visibility pop
 
-/* The size of a file name, with its end, for the 64 bytes that names of lockspaces and resources can have. */
+/* The size of a file name, with its end, for the 64 bytes that names of lockspaces and resources
+   can have. */
 #define FILE_NAME_SIZE (3 * DLM_RESNAME_MAXLEN + 1)
 
 /* The size of a path below .lockfs. */

@@ -1,5 +1,6 @@
-/* The functions of libdlm.so.3, with the names, values and layouts of Linux's library: a program compiled with either header runs with
-   either library. README.md beside this file says what differs. */
+/* The functions of libdlm.so.3, with the names, values and layouts of Linux's library: a program
+   compiled with either header runs with either library. README.md beside this file says what
+   differs. */
 #ifndef LOCKFS_LIBDLM_H
 #define LOCKFS_LIBDLM_H
 

@@ -57,7 +57,8 @@ static struct lock *new_lock(struct lockspace *ls, const struct arguments *a)
 	return NULL;
 }
 
-/* give_value commits the value block, or marks it invalid, before a lock gives up the right to do so. */
+/* give_value commits the value block, or marks it invalid, before a lock gives up the right to do
+   so. */
 static int give_value(struct lock *l, uint32_t flags, const struct dlm_lksb *lksb)
 {
 	if (flags & LKF_IVVALBLK)
@@ -147,7 +148,8 @@ static int request(dlm_lshandle_t handle, const struct arguments *a)
 
 typedef void ast_function(void *);
 
-/* real_function returns NULL for the address 1, which lvmlockd gives for ASTs that it does not expect. */
+/* real_function returns NULL for the address 1, which lvmlockd gives for ASTs that it does not
+   expect. */
 static ast_function *real_function(ast_function *f)
 {
 	return (uintptr_t)f == 1 ? NULL : f;
@@ -188,9 +190,9 @@ int dlm_ls_lock_wait(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *lksb, ui
 	return dlm_ls_lock(ls, mode, lksb, flags | LKF_WAIT, name, namelen, parent, NULL, arg, bast, range);
 }
 
-/* cancel ends a waiting request with a status, and reports whether it did: the request may have been
-   answered before. The completion AST gets arg, unless that is NULL. The request's own status block
-   gets the status with the AST; lksb, if it is another one, gets it at once. */
+/* cancel ends a waiting request with a status, and reports whether it did: the request may have
+   been answered before. The completion AST gets arg, unless that is NULL. The request's own status
+   block gets the status with the AST; lksb, if it is another one, gets it at once. */
 static bool cancel(struct lockspace *ls, struct lock *l, int status, struct dlm_lksb *lksb, void *arg)
 {
 	struct lockfs_token remaining = {0};

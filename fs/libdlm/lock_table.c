@@ -7,7 +7,8 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
-/* add_lock gives a claimed lock its ID: the descriptor, and above it a number that tells it from earlier locks. */
+/* add_lock gives a claimed lock its ID: the descriptor, and above it a number that tells it from
+   earlier locks. */
 int add_lock(struct lockspace *ls, struct lock *l)
 {
 	if (l->fd > 0xfffff) {
@@ -34,7 +35,8 @@ int add_lock(struct lockspace *ls, struct lock *l)
 	return 0;
 }
 
-/* remove_lock releases a claimed lock, and withdraws its request. A persistent lock stays as an orphan lock. */
+/* remove_lock releases a claimed lock, and withdraws its request. A persistent lock stays as an
+   orphan lock. */
 void remove_lock(struct lockspace *ls, struct lock *l)
 {
 	withdraw_request(l);
@@ -51,7 +53,8 @@ void remove_lock(struct lockspace *ls, struct lock *l)
 	free(l);
 }
 
-/* claim returns a lock for calls by this thread alone, or NULL if there is no such lock, or another thread has it and wait is false. */
+/* claim returns a lock for calls by this thread alone, or NULL if there is no such lock, or another
+   thread has it and wait is false. */
 struct lock *claim(struct lockspace *ls, uint32_t id, bool wait)
 {
 	struct lock *l;
@@ -75,8 +78,9 @@ struct lock *claim(struct lockspace *ls, uint32_t id, bool wait)
 	return l;
 }
 
-/* unclaim ends a claim. If more notices can come that matter, the descriptor is polled from then on. Each event of a descriptor comes once
-   (EPOLLONESHOT); one that meets a claimed lock comes again here. */
+/* unclaim ends a claim. If more notices can come that matter, the descriptor is polled from then
+   on. Each event of a descriptor comes once (EPOLLONESHOT); one that meets a claimed lock comes
+   again here. */
 void unclaim(struct lockspace *ls, struct lock *l)
 {
 	pthread_mutex_lock(&ls->mutex);

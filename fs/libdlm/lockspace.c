@@ -265,7 +265,8 @@ static void *deliver(void *argument)
 	return NULL;
 }
 
-/* start_thread starts the thread that delivers ASTs. A program may ask once for one that is implicit. */
+/* start_thread starts the thread that delivers ASTs. A program may ask once for one that is
+   implicit. */
 static int start_thread(dlm_lshandle_t handle, bool implicit)
 {
 	struct lockspace *ls = get_lockspace(handle); /* the thread puts it */

@@ -15,8 +15,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* describe_lockspace asks for the path of a lockspace in the tree. O_SYNC waits for the log, so that the locks of a process that has just
-   ended are orphan locks afterwards. */
+/* describe_lockspace asks for the path of a lockspace in the tree. O_SYNC waits for the log, so
+   that the locks of a process that has just ended are orphan locks afterwards. */
 static int describe_lockspace(struct lockspace *ls, struct lockfs_info *info)
 {
 	memset(info, 0, sizeof *info);

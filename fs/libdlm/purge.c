@@ -1,4 +1,5 @@
-/* dlm_ls_purge ends orphan locks by removing their files below .lockfs/held. The functions here return an errno or 0. */
+/* dlm_ls_purge ends orphan locks by removing their files below .lockfs/held. The functions here
+   return an errno or 0. */
 #include "internal.h"
 
 #include <dirent.h>
@@ -41,8 +42,9 @@ static int read_facts(int dir, const char *name, struct facts *facts)
 
 typedef int purge_function(int dir, const char *name, const struct facts *wanted);
 
-/* purge_entries calls a function for each entry of a directory. It goes backwards, because the removal of a lock renumbers the later ones
-   of the same process. An entry that has gone meanwhile is no error. */
+/* purge_entries calls a function for each entry of a directory. It goes backwards, because the
+   removal of a lock renumbers the later ones of the same process. An entry that has gone meanwhile
+   is no error. */
 static int purge_entries(int parent, const char *name, const struct facts *wanted, purge_function *purge)
 {
 	int dir = openat(parent, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -75,7 +77,8 @@ static int purge_resource(int dir, const char *name, const struct facts *wanted)
 	return purge_entries(dir, name, wanted, purge_lock);
 }
 
-/* purge_orphans ends the orphan locks that a process of this host has left in a lockspace; with pid 0 those of all its processes. */
+/* purge_orphans ends the orphan locks that a process of this host has left in a lockspace; with pid
+   0 those of all its processes. */
 static int purge_orphans(struct lockspace *ls, int pid)
 {
 	char status[CONTROL_PATH_SIZE], held[CONTROL_PATH_SIZE];
@@ -89,7 +92,8 @@ static int purge_orphans(struct lockspace *ls, int pid)
 	return purge_entries(AT_FDCWD, held, &wanted, purge_resource);
 }
 
-/* is_this_node reports whether a node ID means this host. Hosts of lockfs have no numbers, and a wrong guess would end the wrong locks. */
+/* is_this_node reports whether a node ID means this host. Hosts of lockfs have no numbers, and a
+   wrong guess would end the wrong locks. */
 static bool is_this_node(int nodeid)
 {
 	const char *own = secure_getenv("LOCKFS_NODEID");

@@ -69,7 +69,8 @@ static int call_request(struct lock *l, struct lockfs_request *r)
 	return error == EAGAIN && l->request.expired ? ETIMEDOUT : error;
 }
 
-/* grant answers the request of a claimed lock with a mode. A new lock, and a conversion that gives up nothing, return the value block. */
+/* grant answers the request of a claimed lock with a mode. A new lock, and a conversion that gives
+   up nothing, return the value block. */
 void grant(struct lockspace *ls, struct lock *l, uint32_t mode)
 {
 	struct event *answer = l->request.answer;
@@ -89,7 +90,8 @@ void grant(struct lockspace *ls, struct lock *l, uint32_t mode)
 	finish(ls, l, error);
 }
 
-/* reopen replaces the descriptor of a file that ended with its last lock before this one could have it. */
+/* reopen replaces the descriptor of a file that ended with its last lock before this one could have
+   it. */
 int reopen(struct lockspace *ls, struct lock *l)
 {
 	int fd = open_resource(ls, l->name, true);
@@ -106,7 +108,8 @@ int reopen(struct lockspace *ls, struct lock *l)
 	return result < 0 ? error : 0;
 }
 
-/* send_request requests or converts a claimed lock. Unless it may not wait, a notice brings the answer. */
+/* send_request requests or converts a claimed lock. Unless it may not wait, a notice brings the
+   answer. */
 int send_request(struct lockspace *ls, struct lock *l)
 {
 	for (;;) {
@@ -143,7 +146,8 @@ int read_value(int fd, struct event *answer)
 	return 0;
 }
 
-/* read_value_unlocked does so for a lock in NL, which cannot read. O_SYNC waits for the newest value. */
+/* read_value_unlocked does so for a lock in NL, which cannot read. O_SYNC waits for the newest
+   value. */
 int read_value_unlocked(struct lockspace *ls, struct lock *l, struct event *answer)
 {
 	int fd;
@@ -202,8 +206,9 @@ static void skip_to_answer(struct lock *l)
 	}
 }
 
-/* withdraw_request withdraws the request of a lock that is about to be removed. If it is too late for that, the grant must not leave an
-   orphan lock of which the program never knew, nor make the value invalid at the close. */
+/* withdraw_request withdraws the request of a lock that is about to be removed. If it is too late
+   for that, the grant must not leave an orphan lock of which the program never knew, nor make the
+   value invalid at the close. */
 void withdraw_request(struct lock *l)
 {
 	struct lockfs_token held = {0};
@@ -218,7 +223,8 @@ void withdraw_request(struct lock *l)
 	call_lock(l->fd, LOCKFS_IOC_CONVERT, &lowered);
 }
 
-/* lower_to_null converts a lock to NL, so that it excludes nobody even if a child process has inherited the descriptor. */
+/* lower_to_null converts a lock to NL, so that it excludes nobody even if a child process has
+   inherited the descriptor. */
 void lower_to_null(struct lock *l)
 {
 	struct lockfs_request r = {.mode = LOCKFS_NL, .flags = LOCKFS_NOBAST};

@@ -1,5 +1,5 @@
-// Package lockfile finds and opens the file that a lock is taken on, without locking it. It needs only the mount: `lockfs run` and package
-// client use it.
+// Package lockfile finds and opens the file that a lock is taken on, without locking it. It needs
+// only the mount: `lockfs run` and package client use it.
 package lockfile
 
 import (
@@ -17,8 +17,8 @@ import (
 // dirLock is the name of a directory's own lock file.
 const dirLock = ".lock"
 
-// Abs is filepath.Abs, but takes ".." as the kernel does: behind a symbolic link it leads to the parent
-// of the link's target. The working directory may have been reached by such a link too.
+// Abs is filepath.Abs, but takes ".." as the kernel does: behind a symbolic link it leads to the
+// parent of the link's target. The working directory may have been reached by such a link too.
 func Abs(path string) (string, error) {
 	last := strings.LastIndex("/"+path+"/", "/../")
 	if last < 0 {
@@ -36,8 +36,8 @@ func Abs(path string) (string, error) {
 	return filepath.Join(dir, rest), err
 }
 
-// Of returns the absolute path of the lock file of a path: for a file the path itself, for a directory .lock in it or, in the view posix,
-// in .lockfs/tree.
+// Of returns the absolute path of the lock file of a path: for a file the path itself, for a
+// directory .lock in it or, in the view posix, in .lockfs/tree.
 func Of(path string) (string, error) {
 	abs, err := Abs(path)
 	if err != nil {
@@ -54,7 +54,8 @@ func Of(path string) (string, error) {
 	return tree.Control("tree", tree.Path, dirLock), err
 }
 
-// isDirectoryLock reports whether a file named .lock is the lock of its directory. In the view posix it is an ordinary file.
+// isDirectoryLock reports whether a file named .lock is the lock of its directory. In the view
+// posix it is an ordinary file.
 func isDirectoryLock(file string) bool {
 	fd, err := OpenExisting(file, unix.O_NONBLOCK)
 	if err != nil {
@@ -65,18 +66,21 @@ func isDirectoryLock(file string) bool {
 	return err == nil && info.View != ioc.ViewPosix
 }
 
-// Open opens a lock file without locking it, and creates it if it is missing. It creates nothing outside a lockfs mount. flags are added to
-// those of open(2). The error is an fs.PathError with the operation "create" or "open".
+// Open opens a lock file without locking it, and creates it if it is missing. It creates nothing
+// outside a lockfs mount. flags are added to those of open(2). The error is an fs.PathError with
+// the operation "create" or "open".
 func Open(path string, flags int) (int, error) {
 	fd, err := OpenExisting(path, flags)
 	if !errors.Is(err, unix.ENOENT) {
 		return fd, err
 	}
-	if err := CheckMounted(parentOf(path)); errors.Is(err, ErrNotMounted) { // a directory that the caller cannot read has other errors
+	// a directory that the caller cannot read has other errors
+	if err := CheckMounted(parentOf(path)); errors.Is(err, ErrNotMounted) {
 		return -1, &fs.PathError{Op: "create", Path: path, Err: err}
 	}
 	fd, err = open(path, flags|unix.O_CREAT)
-	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) { // another process may have created it
+	// another process may have created it
+	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) {
 		if fd, existing := OpenExisting(path, flags); existing == nil {
 			return fd, nil
 		}
@@ -99,8 +103,9 @@ func OpenExisting(path string, flags int) (int, error) {
 	return fd, nil
 }
 
-// open calls open(2) again if a signal interrupts it, or if the file was removed between the search for its name and the open. It avoids
-// package os, whose files the Go runtime polls: a daemon that hangs would then stop the whole program.
+// open calls open(2) again if a signal interrupts it, or if the file was removed between the search
+// for its name and the open. It avoids package os, whose files the Go runtime polls: a daemon that
+// hangs would then stop the whole program.
 func open(path string, flags int) (int, error) {
 	for {
 		fd, err := unix.Open(path, flags|unix.O_RDONLY|unix.O_NOCTTY|unix.O_CLOEXEC, 0o666)
@@ -113,8 +118,8 @@ func open(path string, flags int) (int, error) {
 // maxSymlinks is the number of symbolic links that the kernel follows in one path.
 const maxSymlinks = 40
 
-// parentOf returns the directory in which open(2) creates a missing file, whose name may be a chain of
-// symbolic links. It cleans no path, since ".." may follow a link.
+// parentOf returns the directory in which open(2) creates a missing file, whose name may be a chain
+// of symbolic links. It cleans no path, since ".." may follow a link.
 func parentOf(path string) string {
 	for range maxSymlinks {
 		target, err := os.Readlink(path)

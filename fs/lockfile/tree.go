@@ -15,7 +15,8 @@ var (
 	ErrNotMounted = errors.New("not in a lockfs mount")
 	// ErrView says that a path is in a mount with the view dlmfs, where every open takes a lock.
 	ErrView = errors.New("the mount has the view dlmfs")
-	// ErrPartlyMounted says that .lockfs cannot be reached, as in a container that has a part of the tree.
+	// ErrPartlyMounted says that .lockfs cannot be reached, as in a container that has a part of
+	// the tree.
 	ErrPartlyMounted = errors.New("only a part of the tree of locks is mounted here")
 )
 
@@ -62,8 +63,8 @@ func (t Tree) Control(elem ...string) string {
 	return filepath.Join(append([]string{t.Point, ".lockfs"}, elem...)...)
 }
 
-// Locate returns a mount of the whole tree for a directory. If the directory is in a bind mount of a part of the tree, that is another mount
-// of the same daemon and view.
+// Locate returns a mount of the whole tree for a directory. If the directory is in a bind mount of
+// a part of the tree, that is another mount of the same daemon and view.
 func Locate(dir string) (Tree, error) {
 	place, err := mountinfo.Find(dir)
 	if err != nil {

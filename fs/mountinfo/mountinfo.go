@@ -1,5 +1,6 @@
-// Package mountinfo reads which file systems are mounted where, from /proc/self/mountinfo: see proc_pid_mountinfo(5). [Read] lists all
-// mounts that this process sees, [Find] returns the mount that a directory belongs to.
+// Package mountinfo reads which file systems are mounted where, from /proc/self/mountinfo: see
+// proc_pid_mountinfo(5). [Read] lists all mounts that this process sees, [Find] returns the mount
+// that a directory belongs to.
 package mountinfo
 
 import (
@@ -51,9 +52,8 @@ func number(s string) uint32 {
 	return uint32(n)
 }
 
-// Unescape replaces each backslash with three octal digits by the byte that they stand for. Mountinfo and the listings of lockfs escape
-// names this way.
-// Any other backslash stays as it is.
+// Unescape replaces each backslash with three octal digits by the byte that they stand for.
+// Mountinfo and the listings of lockfs escape names this way. Any other backslash stays as it is.
 func Unescape(s string) string {
 	text, _ := unescape(s)
 	return text

@@ -20,8 +20,9 @@ type Place struct {
 // IsMountPoint reports whether the directory is the root of the mount.
 func (p Place) IsMountPoint() bool { return p.Path == p.Mount.Point }
 
-// Find returns the mount that a directory belongs to. It opens the directory with O_PATH: for the root of a FUSE mount that sends no
-// request to the daemon, so it also works where the daemon is dead or hangs.
+// Find returns the mount that a directory belongs to. It opens the directory with O_PATH: for the
+// root of a FUSE mount that sends no request to the daemon, so it also works where the daemon is
+// dead or hangs.
 func Find(path string) (Place, error) {
 	fd, err := unix.Open(path, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {

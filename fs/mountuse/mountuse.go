@@ -1,11 +1,14 @@
-// Package mountuse finds out whether processes still use the mounts of an earlier run of the daemon.
+// Package mountuse finds out whether processes still use the mounts of an earlier run of the
+// daemon.
 //
-// A process may go on working under its locks after the daemon that gave them has ended: its mount was detached, or the daemon was
-// killed. Then the session of that run must not be ended early. Each run records its mounts in a [Record], and the next run calls
-// [CanEndSessions] with it. A file keeps its mount alive, so the package looks for processes with files of these mounts.
+// A process may go on working under its locks after the daemon that gave them has ended: its mount
+// was detached, or the daemon was killed. Then the session of that run must not be ended early.
+// Each run records its mounts in a [Record], and the next run calls [CanEndSessions] with it. A
+// file keeps its mount alive, so the package looks for processes with files of these mounts.
 //
-// Files that are passed through a socket at that moment, and those of a thread that shares no descriptors with its process, are not
-// found. For these the kernel's list of FUSE connections decides: a mount that still exists has a user.
+// Files that are passed through a socket at that moment, and those of a thread that shares no
+// descriptors with its process, are not found. For these the kernel's list of FUSE connections
+// decides: a mount that still exists has a user.
 package mountuse
 
 import (
@@ -23,7 +26,8 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// Record lists the mounts of a run, and those of earlier runs that were still in use when it started.
+// Record lists the mounts of a run, and those of earlier runs that were still in use when it
+// started.
 type Record struct {
 	BootID string  `json:"boot_id"` // of the machine, see BootID
 	Mounts []Mount `json:"mounts"`
@@ -37,7 +41,8 @@ type Mount struct {
 	Others bool   `json:"others"` // other users may use it (allow_other)
 }
 
-// MountOf returns the mount whose root is path. It asks the kernel only, not the daemon that serves the mount.
+// MountOf returns the mount whose root is path. It asks the kernel only, not the daemon that serves
+// the mount.
 func MountOf(path string) (Mount, error) {
 	var st unix.Statx_t
 	flags := unix.AT_STATX_DONT_SYNC | unix.AT_NO_AUTOMOUNT | unix.AT_SYMLINK_NOFOLLOW
@@ -56,8 +61,10 @@ func BootID() (string, error) {
 // Users are the processes that have files of a mount open or mapped.
 type Users struct {
 	PIDs   []int
-	Hidden int  // number of processes that may have one, but that this process may not inspect
-	Unseen bool // a process has one that /proc does not show: hidepid hides it, or it is in another PID namespace
+	Hidden int // number of processes that may have one, but that this process may not inspect
+	// a process has one that /proc does not show: hidepid hides it, or it is in another PID
+	// namespace
+	Unseen bool
 }
 
 func (u Users) exist() bool { return len(u.PIDs)+u.Hidden > 0 || u.Unseen }
@@ -76,8 +83,9 @@ func (u Users) String() string {
 	return "nobody"
 }
 
-// CanEndSessions reports whether the sessions of the recorded runs can end at once. It returns the reason either way, and the mounts
-// that are still in use. bootID is the current one; findUsers is FindUsers, or a replacement in tests.
+// CanEndSessions reports whether the sessions of the recorded runs can end at once. It returns the
+// reason either way, and the mounts that are still in use. bootID is the current one; findUsers is
+// FindUsers, or a replacement in tests.
 func CanEndSessions(r Record, bootID string, findUsers func([]Mount) (Users, error)) (canEnd bool, reason string, inUse []Mount) {
 	if r.BootID == "" {
 		return true, "it had no mount yet", nil
@@ -105,8 +113,8 @@ func CanEndSessions(r Record, bootID string, findUsers func([]Mount) (Users, err
 
 // FindUsers finds the processes that may still use the mounts of earlier runs.
 //
-// It first unmounts the mounts that have neither a daemon nor users, and searches all processes only if some mounts remain. If a mount
-// remains although no process was found, its user is unseen.
+// It first unmounts the mounts that have neither a daemon nor users, and searches all processes
+// only if some mounts remain. If a mount remains although no process was found, its user is unseen.
 func FindUsers(mounts []Mount) (Users, error) {
 	var left []Mount
 	for _, m := range mounts {
@@ -117,7 +125,8 @@ func FindUsers(mounts []Mount) (Users, error) {
 	}
 	users, err := scanProcesses(left)
 	if err == nil && !users.exist() {
-		users.Unseen = slices.ContainsFunc(left, stillExists) // checked again: the last file may have been closed meanwhile
+		// checked again: the last file may have been closed meanwhile
+		users.Unseen = slices.ContainsFunc(left, stillExists)
 	}
 	return users, err
 }
@@ -132,19 +141,22 @@ func unmountDead(m Mount) {
 		return
 	}
 	answered, err := statfs(m.Path)
-	if !answered { // the rest of the old daemon has released the data directory, but waits for its own mount
+	// the rest of the old daemon has released the data directory, but waits for its own mount
+	if !answered {
 		abort(m.Dev)
 		_, err = statfs(m.Path)
 	}
 	if err == unix.ENOTCONN {
-		_ = unix.Unmount(m.Path, unix.UMOUNT_NOFOLLOW) // fails with EBUSY if it is used, and with EPERM for ordinary users
+		// fails with EBUSY if it is used, and with EPERM for ordinary users
+		_ = unix.Unmount(m.Path, unix.UMOUNT_NOFOLLOW)
 	}
 }
 
 // answerTime is the time within which the daemon of a live mount answers.
 const answerTime = time.Second
 
-// statfs calls statfs(2) for a mount. answered is false if the daemon did not answer within answerTime.
+// statfs calls statfs(2) for a mount. answered is false if the daemon did not answer within
+// answerTime.
 func statfs(path string) (answered bool, err error) {
 	answer := make(chan error, 1)
 	go func() {
@@ -159,7 +171,8 @@ func statfs(path string) (answered bool, err error) {
 	}
 }
 
-// abort ends the connection of a FUSE file system: every request that waits for its daemon fails with ECONNABORTED.
+// abort ends the connection of a FUSE file system: every request that waits for its daemon fails
+// with ECONNABORTED.
 func abort(dev uint64) {
 	if f, err := fusectl.OpenAbortSwitch(unix.Minor(dev)); err == nil {
 		_, _ = f.WriteString("1") // if it fails, the mount stays and counts as used
@@ -167,8 +180,8 @@ func abort(dev uint64) {
 	}
 }
 
-// isReused reports whether a live mount has the device number of an earlier one. The kernel reuses a number only when no file
-// of the earlier mount is open.
+// isReused reports whether a live mount has the device number of an earlier one. The kernel reuses
+// a number only when no file of the earlier mount is open.
 func isReused(dev uint64) bool {
 	mounts, _ := mountinfo.Read()
 	for _, m := range mounts {

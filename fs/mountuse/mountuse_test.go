@@ -16,7 +16,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// hold runs a command that says "held" and then waits for its standard input to end; it returns the command's pid.
+// hold runs a command that says "held" and then waits for its standard input to end; it returns the
+// command's pid.
 func hold(t *testing.T, name string, args ...string) (pid int, release func()) {
 	t.Helper()
 	cmd := exec.Command(name, args...)
@@ -68,7 +69,8 @@ func TestScanProcesses(t *testing.T) {
 				t.Fatalf("nobody has it open yet: %+v %v", before, err)
 			}
 			if before.Hidden > 0 {
-				t.Logf("%d processes are hidden from this one", before.Hidden) // pid 1 in some sandboxes, even from root
+				// pid 1 in some sandboxes, even from root
+				t.Logf("%d processes are hidden from this one", before.Hidden)
 			}
 			args := x.args(dir)
 			pid, release := hold(t, args[0], args[1:]...)

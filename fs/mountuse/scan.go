@@ -14,8 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// scanProcesses finds the processes that have files of these mounts open or mapped, other than this process. It recognises the files by
-// their device number, so it finds them in any mount namespace and in detached mounts (umount -l).
+// scanProcesses finds the processes that have files of these mounts open or mapped, other than this
+// process. It recognises the files by their device number, so it finds them in any mount namespace
+// and in detached mounts (umount -l).
 func scanProcesses(mounts []Mount) (Users, error) {
 	var users Users
 	if len(mounts) == 0 {
@@ -35,7 +36,8 @@ func scanProcesses(mounts []Mount) (Users, error) {
 		switch {
 		case uses:
 			users.PIDs = append(users.PIDs, pid)
-		case err == nil, errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ESRCH): // the last two: the process ended meanwhile
+		case err == nil, errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ESRCH):
+			// the last two: the process ended meanwhile
 		case s.mayUse(p.Name()):
 			users.Hidden++
 		}
@@ -46,7 +48,8 @@ func scanProcesses(mounts []Mount) (Users, error) {
 // scan is a search for files of some mounts.
 type scan struct{ mounts []Mount }
 
-// usedBy reports whether a process has a file of the mounts open or mapped. dir is its directory in /proc.
+// usedBy reports whether a process has a file of the mounts open or mapped. dir is its directory in
+// /proc.
 func (s *scan) usedBy(dir string) (bool, error) {
 	fds, err := os.ReadDir(filepath.Join(dir, "fd"))
 	if err != nil {
@@ -54,7 +57,8 @@ func (s *scan) usedBy(dir string) (bool, error) {
 	}
 	for _, fd := range fds {
 		var st unix.Statx_t
-		flags := unix.AT_STATX_DONT_SYNC | unix.AT_NO_AUTOMOUNT // follows the link to the file, without a request to its daemon
+		// follows the link to the file, without a request to its daemon
+		flags := unix.AT_STATX_DONT_SYNC | unix.AT_NO_AUTOMOUNT
 		err := unix.Statx(unix.AT_FDCWD, filepath.Join(dir, "fd", fd.Name()), flags, 0, &st)
 		switch {
 		case errors.Is(err, unix.ENOENT): // closed meanwhile
@@ -71,7 +75,8 @@ func (s *scan) hasDevice(dev uint64) bool {
 	return slices.ContainsFunc(s.mounts, func(m Mount) bool { return m.Dev == dev })
 }
 
-// mappedBy reports whether a process has a file of the mounts mapped. A mapping keeps a file in use after its descriptor is closed.
+// mappedBy reports whether a process has a file of the mounts mapped. A mapping keeps a file in use
+// after its descriptor is closed.
 func (s *scan) mappedBy(dir string) (bool, error) {
 	h, err := os.Open(filepath.Join(dir, "maps"))
 	if err != nil {
@@ -92,8 +97,8 @@ func (s *scan) mappedBy(dir string) (bool, error) {
 	return false, lines.Err()
 }
 
-// mayUse reports whether a process that this one may not inspect can have a file of the mounts open. It cannot if it belongs to
-// another user and the mounts served this process's user alone.
+// mayUse reports whether a process that this one may not inspect can have a file of the mounts
+// open. It cannot if it belongs to another user and the mounts served this process's user alone.
 func (s *scan) mayUse(pid string) bool {
 	if slices.ContainsFunc(s.mounts, func(m Mount) bool { return m.Others }) {
 		return true

@@ -1,6 +1,7 @@
-// Package boottime is the clock of leases and deadlines, CLOCK_BOOTTIME. Unlike the clock of package
-// time it continues while the machine is suspended. It differs between time namespaces, so a process
-// that learns a deadline from another one asks for a duration and adds that to its own clock.
+// Package boottime is the clock of leases and deadlines, CLOCK_BOOTTIME. Unlike the clock of
+// package time it continues while the machine is suspended. It differs between time namespaces, so
+// a process that learns a deadline from another one asks for a duration and adds that to its own
+// clock.
 package boottime
 
 import (

@@ -20,7 +20,8 @@ type BatchID struct {
 	Count uint64 // counts the batches of that tracker, from 1 on
 }
 
-// Receipt says that the entry Index was made after a batch was sent, and so after all earlier batches of its tracker.
+// Receipt says that the entry Index was made after a batch was sent, and so after all earlier
+// batches of its tracker.
 type Receipt struct {
 	Batch BatchID
 	Index uint64
@@ -64,14 +65,15 @@ type ownRenewal struct {
 	index uint64 // of its receipt; 0: there is none yet
 }
 
-// The most parts and own renewals that wait. Beyond that the oldest are forgotten: their hosts have sent newer ones.
+// The most parts and own renewals that wait. Beyond that the oldest are forgotten: their hosts have
+// sent newer ones.
 const (
 	maxParts       = 1 << 12
 	maxOwnRenewals = 16
 )
 
-// RenewOwn adds a renewal of this host, whose state is the view. If the format level has batches, TakeLeases returns the renewal once it
-// counts. Otherwise a change SessionRenewed has its stamp.
+// RenewOwn adds a renewal of this host, whose state is the view. If the format level has batches,
+// TakeLeases returns the renewal once it counts. Otherwise a change SessionRenewed has its stamp.
 func (t *Tracker) RenewOwn(now int64, r Renewal, view *state.View) {
 	if !view.HasRelays() {
 		t.Renew(now, r.Session, r.Stamp)
@@ -89,8 +91,8 @@ func (t *Tracker) AddBatch(now int64, sender Sender, batch Batch) {
 	b.parts = keepLast(append(b.parts, batchPart{count: b.count + 1, sender: sender, batch: batch}), maxParts)
 }
 
-// RepeatBatches puts all renewals without a receipt into the next batch. The caller has a new link towards the leader, and the old one may have
-// lost the renewals of many hosts.
+// RepeatBatches puts all renewals without a receipt into the next batch. The caller has a new link
+// towards the leader, and the old one may have lost the renewals of many hosts.
 func (t *Tracker) RepeatBatches(now int64) {
 	for _, p := range t.batches.parts {
 		t.addSessions(now, p.batch.Sessions...)
@@ -112,7 +114,8 @@ func (t *Tracker) addSessions(now int64, ids ...uint64) {
 
 func keepLast[T any](list []T, n int) []T { return list[max(0, len(list)-n):] }
 
-// TakeBatch returns the batch to send towards the leader. There is none if this host leads or has no renewals.
+// TakeBatch returns the batch to send towards the leader. There is none if this host leads or has
+// no renewals.
 func (t *Tracker) TakeBatch() (batch Batch, exists bool) {
 	b := &t.batches
 	if t.leading || len(b.sessions) == 0 {
@@ -124,8 +127,9 @@ func (t *Tracker) TakeBatch() (batch Batch, exists bool) {
 	return batch, true
 }
 
-// encodeBatch puts the leader's next batch into a command. It lists the sessions without a renewal or those with one, whichever are fewer. A
-// session that is opened later has a higher ID, so the command never renews it.
+// encodeBatch puts the leader's next batch into a command. It lists the sessions without a renewal
+// or those with one, whichever are fewer. A session that is opened later has a higher ID, so the
+// command never renews it.
 func (t *Tracker) encodeBatch(op *statepb.Renew) {
 	b := &t.batches
 	for id := range t.sessions {
@@ -147,7 +151,8 @@ func (t *Tracker) encodeBatch(op *statepb.Renew) {
 	clear(b.sessions)
 }
 
-// AddReceipt takes the receipt for a batch. It ignores one for a batch that this tracker has not made.
+// AddReceipt takes the receipt for a batch. It ignores one for a batch that this tracker has not
+// made.
 func (t *Tracker) AddReceipt(r Receipt) {
 	b := &t.batches
 	if r.Batch.Run != t.clock || r.Batch.Count > b.count {
@@ -164,15 +169,16 @@ func (t *Tracker) AddReceipt(r Receipt) {
 	}
 }
 
-// TakeDeliveries returns the receipts to send to followers. There may be new ones after Applied and AddReceipt.
+// TakeDeliveries returns the receipts to send to followers. There may be new ones after Applied and
+// AddReceipt.
 func (t *Tracker) TakeDeliveries() []Delivery {
 	all := t.batches.deliveries
 	t.batches.deliveries = nil
 	return all
 }
 
-// TakeLeases returns the renewals of this host from whose stamps its lease may count. The view is the state that the host acts on. There may
-// be new ones after Applied and AddReceipt.
+// TakeLeases returns the renewals of this host from whose stamps its lease may count. The view is
+// the state that the host acts on. There may be new ones after Applied and AddReceipt.
 func (t *Tracker) TakeLeases(view *state.View) (leases []Renewal) {
 	t.batches.renewals = slices.DeleteFunc(t.batches.renewals, func(own ownRenewal) bool {
 		if own.index == 0 || own.index > view.Index() {

@@ -135,8 +135,8 @@ func TestLeaseCountsOnlyFromRenewalInEntry(t *testing.T) {
 	want("after a lost batch was repeated", l.state.View(), 30)
 }
 
-// BenchmarkLeader measures the work of the leader that grows with the sessions: a round of renewals, and the entry of one command. The model
-// of `make scale` reads the results.
+// BenchmarkLeader measures the work of the leader that grows with the sessions: a round of
+// renewals, and the entry of one command. The model of `make scale` reads the results.
 func BenchmarkLeader(b *testing.B) {
 	l := newTestLeader(b, 10_000)
 	b.Run("renewals", func(b *testing.B) {
@@ -158,7 +158,8 @@ func BenchmarkLeader(b *testing.B) {
 	})
 }
 
-// reportCPU reports the CPU time since a start. It includes the garbage collector, and not the other programs of a busy machine.
+// reportCPU reports the CPU time since a start. It includes the garbage collector, and not the
+// other programs of a busy machine.
 func (l *testLeader) reportCPU(b *testing.B, start int64) {
 	b.ReportMetric(float64(cpuTime(b)-start)/float64(b.N*len(l.ids)), "cpu-ns/session")
 }

@@ -26,7 +26,8 @@ func (t *Tracker) endExpiredSessions(cmds []*statepb.Command, now, wall int64) (
 			Session: id, RenewedIndex: s.renewed, Reason: statepb.EndReason_EXPIRED,
 		}}})
 		ended = append(ended, ExpiredSession{Session: id, Host: s.host, TTL: s.ttl})
-		s.ends = now + int64(s.ttl)/renewalPausesPerTTL // when to propose it again if this command is not applied
+		// when to propose it again if this command is not applied
+		s.ends = now + int64(s.ttl)/renewalPausesPerTTL
 		t.sessions[id] = s
 	}
 	return cmds, ended

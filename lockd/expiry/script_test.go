@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestScripts runs the golden scripts. Every directive begins with a time in seconds. Before its lines run, the test prints and applies all
-// commands that are due by then. The lines are:
+// TestScripts runs the golden scripts. Every directive begins with a time in seconds. Before its
+// lines run, the test prints and applies all commands that are due by then. The lines are:
 //
 //	run at=S
 //	lead|follow|hand-over       start leading, stop leading, show the renewals for another leader

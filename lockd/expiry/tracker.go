@@ -12,13 +12,15 @@ import (
 
 // Each of these divides a session's time to live.
 const (
-	renewalPausesPerTTL = 10  // the least pause between two entries of renewals, and between two attempts to end a session
-	batchPausesPerTTL   = 40  // the same for batches, so that a receipt comes well before a host repeats its renewal
-	gatherTimesPerTTL   = 100 // the time for which the first renewal waits for others
+	// the least pause between two entries of renewals, and between two attempts to end a session
+	renewalPausesPerTTL = 10
+	// the same for batches, so that a receipt comes well before a host repeats its renewal
+	batchPausesPerTTL = 40
+	gatherTimesPerTTL = 100 // the time for which the first renewal waits for others
 )
 
-// The pause between two parts of a deferred search for deadlocks is as long as the last part took to
-// be applied, within these limits. So searches leave at least half of the time to other entries.
+// The pause between two parts of a deferred search for deadlocks is as long as the last part took
+// to be applied, within these limits. So searches leave at least half of the time to other entries.
 const (
 	minSearchPause = int64(50 * time.Millisecond)
 	maxSearchPause = int64(2 * time.Second)
@@ -27,7 +29,8 @@ const (
 // workAfter is the pause between two parts of deferred work, in which other entries are applied.
 const workAfter = int64(2 * time.Millisecond)
 
-// Tracker holds the sessions and pending renewals of one host, which may lead or not. Only one goroutine may use it at a time.
+// Tracker holds the sessions and pending renewals of one host, which may lead or not. Only one
+// goroutine may use it at a time.
 type Tracker struct {
 	clock        uint64 // number of the clock that the times belong to
 	leading      bool
@@ -35,13 +38,15 @@ type Tracker struct {
 	pending      map[uint64]int64   // renewals not proposed yet: stamps by session
 	first        int64              // when the first of these arrived
 	lastProposed int64              // when an entry of renewals was last proposed
-	nextPart     int64              // when an entry is due to continue deferred work or a deferred search, 0: never
-	lastPart     int64              // when the last such entry was proposed
-	needsClock   bool               // that entry must carry the time
-	hasBatches   bool               // the format level permits batches
-	batches      batches
+	// when an entry is due to continue deferred work or a deferred search, 0: never
+	nextPart   int64
+	lastPart   int64 // when the last such entry was proposed
+	needsClock bool  // that entry must carry the time
+	hasBatches bool  // the format level permits batches
+	batches    batches
 
-	// These follow from sessions and the pending renewals. With them, an entry that concerns no session costs the same for any number of hosts.
+	// These follow from sessions and the pending renewals. With them, an entry that concerns no
+	// session costs the same for any number of hosts.
 	firstEnd    int64         // when the first session expires
 	shortestTTL time.Duration // of the sessions with a pending renewal
 }
@@ -54,7 +59,8 @@ type session struct {
 	host    string
 }
 
-// New returns the tracker of a host that does not lead. Each tracker in a cluster needs a clock number of its own, also after a restart.
+// New returns the tracker of a host that does not lead. Each tracker in a cluster needs a clock
+// number of its own, also after a restart.
 func New(clock uint64) *Tracker {
 	return &Tracker{
 		clock: clock, sessions: map[uint64]session{}, pending: map[uint64]int64{}, lastProposed: math.MinInt64 / 2,
@@ -63,8 +69,9 @@ func New(clock uint64) *Tracker {
 	}
 }
 
-// StartLeading begins a leadership. The view must include all entries of former leaders. Every session gets its full time to live again. On
-// a host that leads already it only replaces the sessions, for a state that was replaced.
+// StartLeading begins a leadership. The view must include all entries of former leaders. Every
+// session gets its full time to live again. On a host that leads already it only replaces the
+// sessions, for a state that was replaced.
 func (t *Tracker) StartLeading(now int64, view *state.View) {
 	t.leading, t.hasBatches = true, view.HasRelays()
 	clear(t.sessions)
@@ -103,7 +110,8 @@ func (t *Tracker) StopLeading() {
 // Leading reports whether this host leads.
 func (t *Tracker) Leading() bool { return t.leading }
 
-// Applied takes note of applied changes, which must come in order. The view is the state after them.
+// Applied takes note of applied changes, which must come in order. The view is the state after
+// them.
 func (t *Tracker) Applied(now int64, changes []state.Change, view *state.View) {
 	t.hasBatches = view.HasRelays()
 	sessionsChanged := false
@@ -119,12 +127,14 @@ func (t *Tracker) Applied(now int64, changes []state.Change, view *state.View) {
 	if sessionsChanged {
 		t.recount()
 	}
-	if t.leading && t.nextPart == 0 && view.HasDeferredSearch() && now-t.lastPart > 2*maxSearchPause { // the last part was lost
+	// the last part was lost
+	if t.leading && t.nextPart == 0 && view.HasDeferredSearch() && now-t.lastPart > 2*maxSearchPause {
 		t.planNextPart(now, view)
 	}
 }
 
-// timeChange updates the leader's times by one change. It reports whether the change concerns sessions.
+// timeChange updates the leader's times by one change. It reports whether the change concerns
+// sessions.
 func (t *Tracker) timeChange(now int64, c *state.Change, view *state.View) bool {
 	switch c.Kind {
 	case state.SessionOpened:
@@ -184,8 +194,8 @@ func (t *Tracker) notePending(now int64, session uint64) {
 	}
 }
 
-// Renew adds a host's renewal whose stamp goes into the log. The stamp is the time at which the host sent it, by the host's clock. Of several
-// renewals of one session the newest counts.
+// Renew adds a host's renewal whose stamp goes into the log. The stamp is the time at which the
+// host sent it, by the host's clock. Of several renewals of one session the newest counts.
 func (t *Tracker) Renew(now int64, session uint64, stamp int64) {
 	t.notePending(now, session)
 	if old, exists := t.pending[session]; !exists || stamp > old {
@@ -193,7 +203,8 @@ func (t *Tracker) Renew(now int64, session uint64, stamp int64) {
 	}
 }
 
-// TakeRenewals returns the renewals that another host must propose, since this one does not lead: stamps by session.
+// TakeRenewals returns the renewals that another host must propose, since this one does not lead:
+// stamps by session.
 func (t *Tracker) TakeRenewals() map[uint64]int64 {
 	if t.leading || len(t.pending) == 0 {
 		return nil
@@ -203,7 +214,8 @@ func (t *Tracker) TakeRenewals() map[uint64]int64 {
 	return all
 }
 
-// Next returns the time at which TakeDue will return something if nothing happens before; ok is false if there is no such time.
+// Next returns the time at which TakeDue will return something if nothing happens before; ok is
+// false if there is no such time.
 func (t *Tracker) Next() (at int64, ok bool) {
 	if !t.leading {
 		return 0, false
@@ -218,8 +230,9 @@ func (t *Tracker) Next() (at int64, ok bool) {
 	return at, at != math.MaxInt64
 }
 
-// renewalsDue returns when the pending renewals are to be proposed: a hundredth of their shortest time to live after the first of them
-// arrived, but not before a tenth or fortieth of it has passed since renewals were last proposed.
+// renewalsDue returns when the pending renewals are to be proposed: a hundredth of their shortest
+// time to live after the first of them arrived, but not before a tenth or fortieth of it has passed
+// since renewals were last proposed.
 func (t *Tracker) renewalsDue() int64 {
 	pause := int64(t.shortestTTL) / renewalPausesPerTTL
 	if t.hasBatches {
@@ -228,8 +241,8 @@ func (t *Tracker) renewalsDue() int64 {
 	return max(t.first+int64(t.shortestTTL)/gatherTimesPerTTL, t.lastProposed+pause)
 }
 
-// TakeDue returns the commands to propose now, in one entry, and the sessions that they end. wall is the time of day in nanoseconds, for
-// the commands.
+// TakeDue returns the commands to propose now, in one entry, and the sessions that they end. wall
+// is the time of day in nanoseconds, for the commands.
 func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []ExpiredSession) {
 	if !t.leading {
 		return nil, nil

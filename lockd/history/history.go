@@ -1,10 +1,11 @@
-// Package history keeps what happened to the locks of a host. It outlives the daemon, in two files of bounded size that people can read, too.
-// Each line is a time and a notice, as notices are written everywhere:
+// Package history keeps what happened to the locks of a host. It outlives the daemon, in two files
+// of bounded size that people can read, too. Each line is a time and a notice, as notices are
+// written everywhere:
 //
 //	2026-12-21T03:00:12.123456Z granted mode=EX by=host1:4711 comm=backup path=/db/orders token=1234 parent=7
 //
-// The last word is the inode number of the resource's directory, whose permissions decide who may see the line. It is missing for the top
-// directory, and in lines of versions before 0.4.
+// The last word is the inode number of the resource's directory, whose permissions decide who may
+// see the line. It is missing for the top directory, and in lines of versions before 0.4.
 package history
 
 import (
@@ -26,7 +27,8 @@ const (
 	maxSize = 16 << 20
 )
 
-// timeLayout is RFC 3339 with a fixed length, so that times can be compared as text. They are in UTC.
+// timeLayout is RFC 3339 with a fixed length, so that times can be compared as text. They are in
+// UTC.
 const timeLayout = "2006-01-02T15:04:05.000000Z"
 
 // AppendTime appends a time as the lines begin with it.
@@ -60,7 +62,8 @@ type Log struct {
 	torn bool // the last line is not whole
 }
 
-// Open opens the history in a directory, or begins it. The daemon before, which hands over to this one, may still write to it.
+// Open opens the history in a directory, or begins it. The daemon before, which hands over to this
+// one, may still write to it.
 func Open(dir string) (*Log, error) {
 	l := &Log{dir: dir, maxSize: maxSize, torn: true}
 	return l, l.open()
@@ -101,7 +104,8 @@ func AppendIn(dir string, lines []byte) error {
 	if err := l.open(); err != nil {
 		return err
 	}
-	_, err := l.file.Write(append([]byte{'\n'}, lines...)) // a daemon that was killed may have left a torn line
+	// a daemon that was killed may have left a torn line
+	_, err := l.file.Write(append([]byte{'\n'}, lines...))
 	return errors.Join(err, l.file.Close())
 }
 

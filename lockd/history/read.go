@@ -14,20 +14,23 @@ import (
 // Query chooses lines of a history.
 type Query struct {
 	Since time.Time
-	Path  string // escaped as in notices; the lines of this path and of all below it. "/" and "": all
+	// escaped as in notices; the lines of this path and of all below it. "/" and "": all
+	Path string
 }
 
 // Answer is what one host knows.
 type Answer struct {
 	Lines []byte
 	First time.Time // of the oldest line that is left, whatever the query; zero: there is none
-	Cut   bool      // there were more lines than an answer has room for, and only the last ones are here
+	// there were more lines than an answer has room for, and only the last ones are here
+	Cut bool
 }
 
 // maxAnswer limits the lines of an Answer.
 const maxAnswer = 2 << 20
 
-// Read returns the lines that a query chooses. Before those since its time come the grants of the locks that were held then.
+// Read returns the lines that a query chooses. Before those since its time come the grants of the
+// locks that were held then.
 func (l *Log) Read(q Query) (a Answer, err error) {
 	var files []io.Reader
 	l.mu.Lock() // so that no line is missing because its file is renamed meanwhile
@@ -61,15 +64,17 @@ func (l *Log) Read(q Query) (a Answer, err error) {
 // reader chooses lines.
 type reader struct {
 	since []byte
-	path  []byte            // see pathWord
-	held  map[string][]byte // before since: the grant of each lock that is held, by path and process
+	path  []byte // see pathWord
+	// before since: the grant of each lock that is held, by path and process
+	held  map[string][]byte
 	first []byte
 	begun bool // since has passed
 	lines []byte
 	cut   bool
 }
 
-// pathWord returns what precedes a path in a line, and the path. It returns nil for the path of the whole tree.
+// pathWord returns what precedes a path in a line, and the path. It returns nil for the path of the
+// whole tree.
 func pathWord(path string) []byte {
 	if path == "" || path == "/" {
 		return nil

@@ -125,8 +125,8 @@ func (p *Process) status() fields { return readFields(p.dir, "status") }
 // exists reports whether the process has not been reaped.
 func (p *Process) exists() bool { return p.CountThreads() > 0 }
 
-// CountThreads returns the number of threads, or 0 if the process has ended and was reaped. It reads
-// no file.
+// CountThreads returns the number of threads, or 0 if the process has ended and was reaped. It
+// reads no file.
 func (p *Process) CountThreads() int {
 	var st unix.Stat_t
 	if unix.Fstatat(p.dir, "task", &st, 0) != nil {

@@ -14,19 +14,21 @@ const (
 	// stopTime limits how long Kill waits for the members to stop. One that has SIGSTOP pending
 	// executes no instruction of its program meanwhile.
 	stopTime = 50 * time.Millisecond
-	// The kernel does not report that a process hangs in its exit, so Await looks at these intervals.
+	// The kernel does not report that a process hangs in its exit, so Await looks at these
+	// intervals.
 	firstPause, lastPause = 500 * time.Microsecond, 20 * time.Millisecond
 )
 
 // Kill sends SIGKILL to all members of some trees, also to those that are being started. Its first
-// pass stops them all, in some 30 µs for each. The rest takes 50 ms at most, plus some 100 µs for each.
-// It reports for each tree whether a member was alive.
+// pass stops them all, in some 30 µs for each. The rest takes 50 ms at most, plus some 100 µs for
+// each. It reports for each tree whether a member was alive.
 func Kill(trees ...*Tree) (wasAlive []bool) {
 	stop(trees)
 	wasAlive = make([]bool, len(trees))
 	var refused []int
 	for i, t := range trees {
-		// Children come first: the kernel continues a stopped process group when its last parent ends.
+		// Children come first: the kernel continues a stopped process group when its last parent
+		// ends.
 		t.walk(nil, func(p *Process) {
 			wasAlive[i] = wasAlive[i] || !p.IsDead()
 			if errors.Is(p.signal(unix.SIGKILL), unix.EPERM) && !p.IsDead() {

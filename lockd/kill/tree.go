@@ -17,9 +17,11 @@ type Tree struct {
 	// Roots are members. They stay the caller's to close. The calling process is never signalled:
 	// as a root it stands for its descendants.
 	Roots []*Process
-	// Parents are no members, but their descendants are. One that descends from another comes first.
+	// Parents are no members, but their descendants are. One that descends from another comes
+	// first.
 	Parents []*Process
-	// Cgroups are directories of cgroups. Their processes and those of the cgroups below are members.
+	// Cgroups are directories of cgroups. Their processes and those of the cgroups below are
+	// members.
 	Cgroups []string
 	// Spared are PIDs that are left alone, with their descendants. PID 1 always is.
 	Spared []int
@@ -54,7 +56,8 @@ func (t *Tree) Members() []int { return slices.Collect(maps.Keys(t.walk(nil, nil
 
 // Signal sends a signal to each member once, parents first.
 func (t *Tree) Signal(sig unix.Signal) {
-	t.walk(nil, nil)                                    // first, since a parent that dies of the signal hides its children
+	// first, since a parent that dies of the signal hides its children
+	t.walk(nil, nil)
 	t.walk(func(p *Process) { _ = p.signal(sig) }, nil) // Survivors tells of refusals
 }
 

@@ -30,7 +30,8 @@ func DeclareWatcher() {
 			return
 		}
 		text := []byte(watcherThread + "\x00")
-		_, _, _ = unix.Syscall(unix.SYS_PRCTL, unix.PR_SET_NAME, uintptr(unsafe.Pointer(&text[0])), 0) // else it is killed, too
+		// else it is killed, too
+		_, _, _ = unix.Syscall(unix.SYS_PRCTL, unix.PR_SET_NAME, uintptr(unsafe.Pointer(&text[0])), 0)
 		close(isNamed)
 		select {}
 	}

@@ -1,11 +1,13 @@
-// Package lockdtest has a replicated log in memory, for tests of a lockd.Host and its users. A [Log] applies encoded entries to a real
-// state.State, in order and in a goroutine of its own, and passes the changes to every host.
+// Package lockdtest has a replicated log in memory, for tests of a lockd.Host and its users. A
+// [Log] applies encoded entries to a real state.State, in order and in a goroutine of its own, and
+// passes the changes to every host.
 //
 //	host a ─ Member ─┐                     ┌─ feed ─► host a.Applied
 //	                 ├─► entries ─► Apply ─┤
 //	host b ─ Member ─┘                     └─ feed ─► host b.Applied
 //
-// Each host has a [Member]. A test can cut or delay the member's connection to the log, in each direction, and make proposals fail.
+// Each host has a [Member]. A test can cut or delay the member's connection to the log, in each
+// direction, and make proposals fail.
 package lockdtest
 
 import (
@@ -113,7 +115,8 @@ func (l *Log) run() {
 	}
 }
 
-// applyNext applies one entry and passes the changes to the members. It returns false if there is none.
+// applyNext applies one entry and passes the changes to the members. It returns false if there is
+// none.
 func (l *Log) applyNext() bool {
 	l.mu.Lock()
 	if len(l.entries) == 0 || l.err != nil {
@@ -158,7 +161,8 @@ type applied struct {
 type Member struct {
 	log *Log
 
-	feedMu    sync.Mutex // held during calls of Host.Applied and Host.Restored; locked before log.mu and mu
+	// held during calls of Host.Applied and Host.Restored; locked before log.mu and mu
+	feedMu    sync.Mutex
 	mu        sync.Mutex
 	host      *lockd.Host
 	outbox    []applied
@@ -203,7 +207,8 @@ func (m *Member) Attach(h *lockd.Host) {
 	m.log.members = append(m.log.members, m)
 }
 
-// Replace connects another host in place of the present one. It gets all further entries, and those that are held back.
+// Replace connects another host in place of the present one. It gets all further entries, and those
+// that are held back.
 func (m *Member) Replace(h *lockd.Host) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -216,7 +221,8 @@ func (m *Member) Detach() {
 	m.SetCut(true)
 }
 
-// SetCut cuts the connection to the log, or restores it. While it is cut, proposals fail and renewals are lost.
+// SetCut cuts the connection to the log, or restores it. While it is cut, proposals fail and
+// renewals are lost.
 func (m *Member) SetCut(cut bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -231,7 +237,8 @@ func (m *Member) SetDeaf(deaf bool) {
 	wake(m.wake)
 }
 
-// Restore drops the entries that were held back, and gives the host a snapshot of the newest state instead.
+// Restore drops the entries that were held back, and gives the host a snapshot of the newest state
+// instead.
 func (m *Member) Restore() {
 	m.feedMu.Lock()
 	defer m.feedMu.Unlock()
@@ -425,7 +432,8 @@ func (m *Member) deliverNext() bool {
 	return true
 }
 
-// Start starts a log with one host. stop closes both. The Name in the configuration defaults to "host1", and its Log is replaced.
+// Start starts a log with one host. stop closes both. The Name in the configuration defaults to
+// "host1", and its Log is replaced.
 func Start(cfg lockd.Config) (h *lockd.Host, m *Member, stop func(), err error) {
 	l := New()
 	h, m, err = l.Start(cfg)

@@ -2,8 +2,8 @@
 // files, uncommitted values, unread notices, listings and waiting requests. Locks and the tree have
 // limits of their own.
 //
-// The holder of such a thing asks the [Ledger] before it keeps more. If that is refused, the program
-// gets ENOMEM, or loses its oldest notices. The sizes are estimates from above.
+// The holder of such a thing asks the [Ledger] before it keeps more. If that is refused, the
+// program gets ENOMEM, or loses its oldest notices. The sizes are estimates from above.
 package memory
 
 import (

@@ -7,24 +7,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Threads answers questions about the threads of this host from what the daemon knows. Its methods accept any thread
-// and are safe for concurrent use.
+// Threads answers questions about the threads of this host from what the daemon knows. Its methods
+// accept any thread and are safe for concurrent use.
 type Threads interface {
 	// IsWaiting reports whether a thread waits in a request to the daemon.
 	IsWaiting(tid uint32) bool
-	// ActsAlone reports whether a thread has declared that it acts alone for its process: while it waits, no other
-	// thread of the process releases anything.
+	// ActsAlone reports whether a thread has declared that it acts alone for its process: while it
+	// waits, no other thread of the process releases anything.
 	ActsAlone(tid uint32) bool
 }
 
-// CanRelease reports whether a process could still release one of these descriptors. That is so if a thread of a
-// process that has one of them is neither waiting in a request to this daemon, nor in wait(2) or vfork(2) for a process
-// of which the same is true. If threads act alone for a process, only these count.
+// CanRelease reports whether a process could still release one of these descriptors. That is so if
+// a thread of a process that has one of them is neither waiting in a request to this daemon, nor in
+// wait(2) or vfork(2) for a process of which the same is true. If threads act alone for a process,
+// only these count.
 //
-// A process that cannot be examined (it has ended, or permission is missing) counts as able to release, so that no
-// request is refused on a guess. CanRelease examines every process of the host, which takes milliseconds, but only if
-// the processes known to have the descriptors are all stuck. The goroutine that reads the FUSE device must not call it
-// (see the package comment).
+// A process that cannot be examined (it has ended, or permission is missing) counts as able to
+// release, so that no request is refused on a guess. CanRelease examines every process of the host,
+// which takes milliseconds, but only if the processes known to have the descriptors are all stuck.
+// The goroutine that reads the FUSE device must not call it (see the package comment).
 func CanRelease(descriptors []Descriptor, threads Threads) bool {
 	s := stuckSearch{threads: threads, stuck: map[uint32]bool{}}
 	for _, d := range descriptors {
@@ -36,9 +37,10 @@ func CanRelease(descriptors []Descriptor, threads Threads) bool {
 	return len(descriptors) > 0 && s.hasFreeHolder(descriptors)
 }
 
-// OpenerCanRelease is CanRelease for a deadlock that has lasted for long. It examines only the process known to have
-// each descriptor and not its heirs, since the lock stays until all of them have closed it. A thread that waits for its
-// children is stuck if one of them is. That includes a thread that waits for their signal, as timeout(1) does.
+// OpenerCanRelease is CanRelease for a deadlock that has lasted for long. It examines only the
+// process known to have each descriptor and not its heirs, since the lock stays until all of them
+// have closed it. A thread that waits for its children is stuck if one of them is. That includes a
+// thread that waits for their signal, as timeout(1) does.
 func OpenerCanRelease(descriptors []Descriptor, threads Threads) bool {
 	s := stuckSearch{threads: threads, stuck: map[uint32]bool{}, isLongStanding: true}
 	return slices.ContainsFunc(descriptors, func(d Descriptor) bool {
@@ -54,7 +56,8 @@ type stuckSearch struct {
 	stuck          map[uint32]bool
 }
 
-// hasFreeHolder reports whether any process of the host has one of the descriptors and is not stuck.
+// hasFreeHolder reports whether any process of the host has one of the descriptors and is not
+// stuck.
 func (s *stuckSearch) hasFreeHolder(wanted []Descriptor) bool {
 	pids, err := readNumbers("/proc")
 	if err != nil {
@@ -145,7 +148,8 @@ func (s *stuckSearch) waitsForStuckChild(pid, tid uint32) bool {
 	if s.isLongStanding {
 		return slices.ContainsFunc(children, func(child uint32) bool { return !hasEnded(child) && s.isStuck(child) })
 	}
-	for _, child := range slices.Backward(children) { // a shell's foreground process is its youngest child
+	// a shell's foreground process is its youngest child
+	for _, child := range slices.Backward(children) {
 		if hasEnded(child) || !s.isStuck(child) {
 			return false // a child that has ended ends the wait
 		}
@@ -153,7 +157,8 @@ func (s *stuckSearch) waitsForStuckChild(pid, tid uint32) bool {
 	return true
 }
 
-// isVforkChildStuck reports whether the child that uses this process's memory after vfork(2) is stuck.
+// isVforkChildStuck reports whether the child that uses this process's memory after vfork(2) is
+// stuck.
 func (s *stuckSearch) isVforkChildStuck(pid uint32) bool {
 	found := false
 	for _, child := range childrenOf(pid) {
@@ -171,8 +176,9 @@ func (s *stuckSearch) isVforkChildStuck(pid uint32) bool {
 // maxWaitingParents is the number of generations that WaitingParents examines.
 const maxWaitingParents = 16
 
-// WaitingParents returns the processes that wait in wait(2) or vfork(2) for the process of a thread to end, as far as
-// that is known: its parent if that waits for any child, then the parent's parent, and so on.
+// WaitingParents returns the processes that wait in wait(2) or vfork(2) for the process of a thread
+// to end, as far as that is known: its parent if that waits for any child, then the parent's
+// parent, and so on.
 func WaitingParents(tid uint32) (pids []uint32) {
 	pid := Tgid(tid)
 	for pid != 0 && len(pids) < maxWaitingParents {
@@ -192,7 +198,8 @@ func WaitingParents(tid uint32) (pids []uint32) {
 
 const waitidPid = 1 // P_PID, waitid(2)
 
-// awaitedChild returns the process that a thread's wait4 or waitid names, and 0 if it names none or is unknown.
+// awaitedChild returns the process that a thread's wait4 or waitid names, and 0 if it names none or
+// is unknown.
 func awaitedChild(tid uint32) uint32 {
 	nr, first, second := readSystemCall(tid)
 	switch {

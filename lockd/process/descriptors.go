@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// matchDescriptors returns those of a process's descriptors that are the open file d. sure is false if the opener has
-// several descriptors of the file, since any of them could be d.
+// matchDescriptors returns those of a process's descriptors that are the open file d. sure is false
+// if the opener has several descriptors of the file, since any of them could be d.
 func matchDescriptors(pid uint32, fds []uint32, d Descriptor) (same []uint32, sure bool) {
 	opener := d.holderProcess()
 	if opener == 0 {
@@ -38,8 +38,8 @@ func sameOpenFile(pidA, fdA, pidB, fdB uint32) bool {
 	return errno == 0 && r == 0
 }
 
-// liveThread returns a thread that has the descriptors of a process. The first thread has none after
-// pthread_exit(3), while the others go on. If all are exiting, it returns pid.
+// liveThread returns a thread that has the descriptors of a process. The first thread has none
+// after pthread_exit(3), while the others go on. If all are exiting, it returns pid.
 func liveThread(pid uint32) uint32 {
 	if hasMemory(pid) { // a thread gives up its memory before its descriptors
 		return pid
@@ -58,8 +58,8 @@ func sameMemory(pidA, pidB uint32) bool {
 	return errno == 0 && r == 0
 }
 
-// descriptorsOf returns the descriptors that a process has of an inode. It returns nil if there are none, or the
-// process has ended or cannot be examined.
+// descriptorsOf returns the descriptors that a process has of an inode. It returns nil if there are
+// none, or the process has ended or cannot be examined.
 func descriptorsOf(pid uint32, file File) []uint32 { return readDescriptors(pid)[file] }
 
 // readDescriptors returns the descriptors of a process by inode.

@@ -2,9 +2,11 @@ package process
 
 import "slices"
 
-// FindHeir returns a process that has an open file after the one that opened it has ended, or 0 if there is none. strangers are the other open
-// files of that inode: a process that has one of these does not count because of it. FindHeir examines every process of the host, which takes
-// milliseconds. The goroutine that reads the FUSE device must not call it (see the package comment).
+// FindHeir returns a process that has an open file after the one that opened it has ended, or 0 if
+// there is none. strangers are the other open files of that inode: a process that has one of these
+// does not count because of it. FindHeir examines every process of the host, which takes
+// milliseconds. The goroutine that reads the FUSE device must not call it (see the package
+// comment).
 func FindHeir(d Descriptor, strangers []Descriptor) uint32 {
 	for _, pid := range List() {
 		if d.Opened != 0 && !MayHaveStartedSince(pid, d.Opened) {

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestFindHeir ends a process that has a file open. Its child has inherited the descriptor, and a stranger has opened the file itself.
+// TestFindHeir ends a process that has a file open. Its child has inherited the descriptor, and a
+// stranger has opened the file itself.
 func TestFindHeir(t *testing.T) {
 	path, file := newFile(t)
 	stranger := start(t, "sh", `exec 9<>"$1"; echo ready; read x`, path)

@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrGone is returned for a process or thread that does not exist or is outside the PID namespace of this daemon.
+// ErrGone is returned for a process or thread that does not exist or is outside the PID namespace
+// of this daemon.
 var ErrGone = errors.New("no such process")
 
 // maxCmdline is the number of bytes that are kept of a command line.
@@ -25,8 +26,8 @@ type Info struct {
 	Started time.Duration // since boot, in steps of 10 ms
 }
 
-// ReadInfo returns the information on a thread that listings show, except its user and its command line. It takes some
-// 6 µs.
+// ReadInfo returns the information on a thread that listings show, except its user and its command
+// line. It takes some 6 µs.
 func ReadInfo(tid uint32) (Info, error) {
 	if tid == 0 {
 		return Info{}, ErrGone
@@ -48,8 +49,9 @@ func ReadInfo(tid uint32) (Info, error) {
 	return info, nil
 }
 
-// Tgid returns the process (thread group) of a thread, or 0 if there is none. It takes one system call for a thread
-// that leads its group, as the only thread of a process does, and for others that were looked up recently.
+// Tgid returns the process (thread group) of a thread, or 0 if there is none. It takes one system
+// call for a thread that leads its group, as the only thread of a process does, and for others that
+// were looked up recently.
 func Tgid(tid uint32) uint32 {
 	if tid == 0 {
 		return 0
@@ -77,12 +79,13 @@ func Parent(pid uint32) uint32 {
 	return st.ppid
 }
 
-// recentGroups caches the groups of threads that do not lead theirs: the thread in the high half, its group in the low
-// half.
+// recentGroups caches the groups of threads that do not lead theirs: the thread in the high half,
+// its group in the low half.
 var recentGroups [1024]atomic.Uint64
 
-// isInGroup reports whether thread tid exists and belongs to thread group tgid. tgkill(2) with signal 0 checks exactly
-// that: ESRCH means no; EPERM means yes, although this process may not signal it.
+// isInGroup reports whether thread tid exists and belongs to thread group tgid. tgkill(2) with
+// signal 0 checks exactly that: ESRCH means no; EPERM means yes, although this process may not
+// signal it.
 func isInGroup(tgid, tid uint32) bool {
 	if tgid == 0 || tid == 0 {
 		return false
@@ -91,8 +94,8 @@ func isInGroup(tgid, tid uint32) bool {
 	return err == nil || err == unix.EPERM
 }
 
-// InOtherNamespace reports whether a caller is outside the PID namespace of this daemon. The kernel then reports 0 as
-// its ID, and nothing can be looked up for it.
+// InOtherNamespace reports whether a caller is outside the PID namespace of this daemon. The kernel
+// then reports 0 as its ID, and nothing can be looked up for it.
 func InOtherNamespace(tid uint32) bool { return tid == 0 }
 
 // Groups returns the supplementary groups of a thread.
@@ -132,12 +135,14 @@ func Comm(tid uint32) string {
 	return strings.TrimSuffix(string(buf[:n]), "\n")
 }
 
-// Cmdline returns the arguments of a process, joined by spaces and cut at 4096 bytes. It is empty for a process that
-// has ended, a zombie and a kernel thread. The bytes are chosen by the process: escape them before showing them.
+// Cmdline returns the arguments of a process, joined by spaces and cut at 4096 bytes. It is empty
+// for a process that has ended, a zombie and a kernel thread. The bytes are chosen by the process:
+// escape them before showing them.
 //
-// The kernel reads them from the process's memory, which may be mapped from a file of our own mount. Cmdline then waits
-// until the daemon has served the page. So the goroutine that reads the FUSE device must not call it, nor may a caller
-// that holds a mutex. It is a system call that the Go scheduler knows of.
+// The kernel reads them from the process's memory, which may be mapped from a file of our own
+// mount. Cmdline then waits until the daemon has served the page. So the goroutine that reads the
+// FUSE device must not call it, nor may a caller that holds a mutex. It is a system call that the
+// Go scheduler knows of.
 func Cmdline(pid uint32) string {
 	fd, err := unix.Open("/proc/"+strconv.FormatUint(uint64(pid), 10)+"/cmdline", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

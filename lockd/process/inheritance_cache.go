@@ -10,19 +10,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// InheritanceCache finds the open files that processes have inherited. Reading a process's descriptors takes some 3 µs
-// each. So for a process with many descriptors the cache keeps those that may be inherited, and reads the others only
-// once: a file that was opened after the process began is not inherited. The zero value keeps nothing.
+// InheritanceCache finds the open files that processes have inherited. Reading a process's
+// descriptors takes some 3 µs each. So for a process with many descriptors the cache keeps those
+// that may be inherited, and reads the others only once: a file that was opened after the process
+// began is not inherited. The zero value keeps nothing.
 type InheritanceCache struct {
-	// OpenFiles returns all open files that the daemon serves, with the time at which each was opened. If it is nil,
-	// nothing is cached.
+	// OpenFiles returns all open files that the daemon serves, with the time at which each was
+	// opened. If it is nil, nothing is cached.
 	OpenFiles func() iter.Seq[Descriptor]
 
 	lookups atomic.Uint64 // number of descriptors read
 
-	mu        sync.Mutex
-	processes map[uint32]*processFiles // by process ID: processes with many descriptors, and those that are being read
-	openers   map[uint32]*openerFiles  // by process ID
+	mu sync.Mutex
+	// by process ID: processes with many descriptors, and those that are being read
+	processes map[uint32]*processFiles
+	openers   map[uint32]*openerFiles // by process ID
 }
 
 // processFiles are the open files that a process may have inherited.
@@ -33,16 +35,17 @@ type processFiles struct {
 	isPartial bool              // the process has more descriptors than these
 }
 
-// fewDescriptors is the greatest number of descriptors for which a process is read each time. maxProcesses is the
-// number of processes in the cache.
+// fewDescriptors is the greatest number of descriptors for which a process is read each time.
+// maxProcesses is the number of processes in the cache.
 const (
 	fewDescriptors = 64
 	maxProcesses   = 1024
 )
 
-// inheritedFiles returns the descriptors by which a process may have inherited open files. For a process with few
-// descriptors these are all of them. many reports that they come from the cache, so that the caller has to check each
-// one before it relies on it. The caller must not change the map.
+// inheritedFiles returns the descriptors by which a process may have inherited open files. For a
+// process with few descriptors these are all of them. many reports that they come from the cache,
+// so that the caller has to check each one before it relies on it. The caller must not change the
+// map.
 func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[File][]uint32, many bool) {
 	if t.OpenFiles == nil {
 		return t.readFiles(pid), false
@@ -131,11 +134,12 @@ func (t *InheritanceCache) stillRefersTo(pid, fd uint32, file File) bool {
 	return err == nil && file == File{Dev: unix.Mkdev(st.Dev_major, st.Dev_minor), Ino: st.Ino}
 }
 
-// startMargin is greater than the rounding error of a process's start time plus the difference of the clocks.
+// startMargin is greater than the rounding error of a process's start time plus the difference of
+// the clocks.
 const startMargin = 2 * clockTick
 
-// startedBefore reports whether a process began, at start in clock ticks, before a file was opened. An opened of 0
-// means that the time is unknown; the answer is then false.
+// startedBefore reports whether a process began, at start in clock ticks, before a file was opened.
+// An opened of 0 means that the time is unknown; the answer is then false.
 func startedBefore(start uint64, opened time.Duration) bool {
 	return opened != 0 && time.Duration(start)*clockTick+startMargin < opened
 }

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestInheritanceOfManyDescriptors checks that the inherited files of a process with a thousand descriptors are found,
-// and that all descriptors are read only once for many questions.
+// TestInheritanceOfManyDescriptors checks that the inherited files of a process with a thousand
+// descriptors are found, and that all descriptors are read only once for many questions.
 func TestInheritanceOfManyDescriptors(t *testing.T) {
 	path, file := newFile(t)
 	parent := start(t, "bash", `exec 9<>"$1"; bash -c '

@@ -7,23 +7,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openingCalls are the system calls that open a file, by architecture and number, with the index of their flags
-// argument.
+// openingCalls are the system calls that open a file, by architecture and number, with the index of
+// their flags argument.
 var openingCalls = map[string]map[uint64]int{
-	"amd64": {2: 1, 85: creat, 257: 2, 5: 1, 8: creat, 295: 2}, // the last three belong to 32-bit programs
+	// the last three belong to 32-bit programs
+	"amd64": {2: 1, 85: creat, 257: 2, 5: 1, 8: creat, 295: 2},
 	"arm64": {56: 2, 5: 1, 8: creat, 322: 2},
 }
 
 // creat stands for the flags of creat(2), which has no such argument.
 const creat = -1
 
-// lowestAddress is where the memory of a process begins. A lower first argument is a descriptor and not a path: the
-// numbers of the 32-bit open(2) and creat(2) are also those of fstat(2) and lseek(2) on amd64.
+// lowestAddress is where the memory of a process begins. A lower first argument is a descriptor and
+// not a path: the numbers of the 32-bit open(2) and creat(2) are also those of fstat(2) and
+// lseek(2) on amd64.
 const lowestAddress = 1 << 16
 
-// OpenFlags returns the flags of a thread's open(2) call. The kernel does not pass them to a file system when it looks
-// a name up or creates a file. They are unknown if the thread is in another system call, in openat2(2), which has them
-// in memory, or in none, as a thread of io_uring(7). They are also unknown if the daemon may not read the call.
+// OpenFlags returns the flags of a thread's open(2) call. The kernel does not pass them to a file
+// system when it looks a name up or creates a file. They are unknown if the thread is in another
+// system call, in openat2(2), which has them in memory, or in none, as a thread of io_uring(7).
+// They are also unknown if the daemon may not read the call.
 func OpenFlags(tid uint32) (flags int, known bool) {
 	if tid == 0 {
 		return 0, false
@@ -50,15 +53,16 @@ func parseOpenFlags(arch string, words [][]byte) (flags int, known bool) {
 	return int(uint32(parseHex(words[1+at]))), true
 }
 
-// lookingCalls are the system calls that look a path up and change nothing, by architecture: those of
-// the families of stat(2), access(2) and readlink(2), chdir(2), execve(2) and inotify_add_watch(2).
+// lookingCalls are the system calls that look a path up and change nothing, by architecture: those
+// of the families of stat(2), access(2) and readlink(2), chdir(2), execve(2) and
+// inotify_add_watch(2).
 var lookingCalls = map[string][]uint64{
 	"amd64": {4, 6, 262, 332, 21, 269, 439, 89, 267, 80, 59, 254},
 	"arm64": {79, 291, 48, 439, 78, 49, 221, 27},
 }
 
-// OnlyLooksUp reports whether a thread is known to be in a system call that looks a path up and changes
-// no name. Such a call holds no lock of a directory while it checks permissions.
+// OnlyLooksUp reports whether a thread is known to be in a system call that looks a path up and
+// changes no name. Such a call holds no lock of a directory while it checks permissions.
 func OnlyLooksUp(tid uint32) bool {
 	return tid != 0 && onlyLooksUp(runtime.GOARCH, readCallerCall(tid))
 }

@@ -10,7 +10,8 @@ import (
 
 // openerFiles are the descriptors of a process by inode, at one moment.
 type openerFiles struct {
-	mu      sync.Mutex    // held while they are read, so that a thousand questions wait for one reading
+	// held while they are read, so that a thousand questions wait for one reading
+	mu      sync.Mutex
 	readAt  time.Duration // since boot, before the reading began
 	files   map[File][]uint32
 	hasMany bool // else they are read for each question
@@ -33,7 +34,8 @@ func (t *InheritanceCache) openerDescriptors(opener uint32, file File, heirStart
 	isMoved := func(fd uint32) bool { return !t.stillRefersTo(opener, fd, file) }
 	if !o.hasMany || !startedBefore(heirStart, o.readAt) || slices.ContainsFunc(o.files[file], isMoved) {
 		var now unix.Timespec
-		_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &now) // after an error the reading is not used again
+		// after an error the reading is not used again
+		_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &now)
 		o.readAt, o.files = time.Duration(now.Nano()), t.readFiles(opener)
 		o.hasMany = countDescriptors(o.files) > fewDescriptors
 	}

@@ -6,13 +6,14 @@ import (
 	"time"
 )
 
-// File identifies an inode as every process sees it: by the device number of the mount's super block (st_dev) and the
-// inode number that FUSE reported.
+// File identifies an inode as every process sees it: by the device number of the mount's super
+// block (st_dev) and the inode number that FUSE reported.
 type File struct {
 	Dev, Ino uint64
 }
 
-// Descriptor identifies an open file by its inode and by a thread whose process has it, usually the one that opened it.
+// Descriptor identifies an open file by its inode and by a thread whose process has it, usually the
+// one that opened it.
 type Descriptor struct {
 	Opener         uint32
 	FallbackThread uint32 // used after Opener has ended; 0: unknown
@@ -30,8 +31,8 @@ func (d Descriptor) holderProcess() uint32 {
 	return 0
 }
 
-// Owner determines which of many descriptors belong to one process. It reads the descriptors of that process once, when
-// it first needs them. So it is for one decision and is not kept.
+// Owner determines which of many descriptors belong to one process. It reads the descriptors of
+// that process once, when it first needs them. So it is for one decision and is not kept.
 type Owner struct {
 	cache       *InheritanceCache
 	thread      uint32
@@ -40,13 +41,16 @@ type Owner struct {
 	threads     map[uint32]bool   // whether each thread belongs to the process
 	files       map[File][]uint32 // descriptors of the process by inode; nil: not read yet
 	unmatched   map[File][]uint32 // replaces entries of files of which some descriptors are matched
-	isPartial   bool              // files come from the cache and contain only those that may be inherited
-	startTick   uint64            // when the process began, in clock ticks since boot; 0: not read yet
+	// files come from the cache and contain only those that may be inherited
+	isPartial bool
+	// when the process began, in clock ticks since boot; 0: not read yet
+	startTick uint64
 }
 
-// OwnerOf returns the Owner for the process of a thread. requestFile is the file on whose descriptor the thread makes
-// its request, or zero if it has none yet. If the process has no other descriptor of that file, every other open file
-// of that inode belongs to a stranger, and the Owner need not compare them.
+// OwnerOf returns the Owner for the process of a thread. requestFile is the file on whose
+// descriptor the thread makes its request, or zero if it has none yet. If the process has no other
+// descriptor of that file, every other open file of that inode belongs to a stranger, and the Owner
+// need not compare them.
 func OwnerOf(thread uint32, requestFile File) *Owner {
 	return new(InheritanceCache).Owner(thread, requestFile)
 }
@@ -56,13 +60,15 @@ func (t *InheritanceCache) Owner(thread uint32, requestFile File) *Owner {
 	return &Owner{cache: t, thread: thread, pid: Tgid(thread), requestFile: requestFile}
 }
 
-// Has reports whether the descriptor d counts as the process's own. That is so if one of its threads opened it, or if
-// the process has inherited the same open file, which kcmp(2) tells. For most strangers it takes less than 1 µs.
+// Has reports whether the descriptor d counts as the process's own. That is so if one of its
+// threads opened it, or if the process has inherited the same open file, which kcmp(2) tells. For
+// most strangers it takes less than 1 µs.
 //
-// There is nothing to compare with once Opener and FallbackThread have ended or closed the file. The answer is then
-// false, and their other heirs count as strangers. (The daemon could identify the open file only by a copy of an heir's
-// descriptor, by pidfd_getfd(2). It would then have a file of its own mount open and delay the last close.) The
-// goroutine that reads the FUSE device must not call Has (see the package comment).
+// There is nothing to compare with once Opener and FallbackThread have ended or closed the file.
+// The answer is then false, and their other heirs count as strangers. (The daemon could identify
+// the open file only by a copy of an heir's descriptor, by pidfd_getfd(2). It would then have a
+// file of its own mount open and delay the last close.) The goroutine that reads the FUSE device
+// must not call Has (see the package comment).
 func (o *Owner) Has(d Descriptor) bool {
 	if o.pid == 0 || d.Opener == 0 {
 		return false
@@ -88,7 +94,8 @@ func (o *Owner) Has(d Descriptor) bool {
 	if opener == 0 {
 		return false
 	}
-	// An inherited descriptor keeps its number, so try that before reading all descriptors of the opener.
+	// An inherited descriptor keeps its number, so try that before reading all descriptors of the
+	// opener.
 	if o.isPartial && slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, opener, fd) }) {
 		return true
 	}
@@ -99,9 +106,9 @@ func (o *Owner) Has(d Descriptor) bool {
 	return len(matched) > 0
 }
 
-// startedBefore reports whether the process began before the file was opened. Then it cannot have inherited it. For
-// most processes that compete for a lock this replaces a check of each of their descriptors. (A descriptor received
-// through a socket is not inherited.)
+// startedBefore reports whether the process began before the file was opened. Then it cannot have
+// inherited it. For most processes that compete for a lock this replaces a check of each of their
+// descriptors. (A descriptor received through a socket is not inherited.)
 func (o *Owner) startedBefore(d Descriptor) bool {
 	return d.Opened != 0 && o.findStart() && startedBefore(o.startTick, d.Opened)
 }
@@ -121,7 +128,8 @@ func (o *Owner) findStart() bool {
 // Process returns the process, or 0 if it has ended.
 func (o *Owner) Process() uint32 { return o.pid }
 
-// Complete reports whether Files returns all open files. It does not for a process with many descriptors.
+// Complete reports whether Files returns all open files. It does not for a process with many
+// descriptors.
 func (o *Owner) Complete() bool {
 	if o.pid != 0 {
 		o.readFiles()
@@ -129,8 +137,8 @@ func (o *Owner) Complete() bool {
 	return !o.isPartial
 }
 
-// Files returns the files that the process has open, except the descriptor on which it makes its request. For a process
-// with many descriptors these are only the ones that it may have inherited.
+// Files returns the files that the process has open, except the descriptor on which it makes its
+// request. For a process with many descriptors these are only the ones that it may have inherited.
 func (o *Owner) Files() iter.Seq[File] {
 	if o.pid != 0 {
 		o.readFiles()

@@ -224,7 +224,8 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-// TestKilled examines processes that have ended but were not reaped. They look like a dying process.
+// TestKilled examines processes that have ended but were not reaped. They look like a dying
+// process.
 func TestKilled(t *testing.T) {
 	tests := []struct {
 		name, script string
@@ -274,8 +275,8 @@ func TestKilledAllocatesNothing(t *testing.T) {
 
 func TestOwner(t *testing.T) {
 	path, file := newFile(t)
-	// The parent has descriptor 9. Its first child inherits it, the second closes it, and the third opens the file
-	// again.
+	// The parent has descriptor 9. Its first child inherits it, the second closes it, and the third
+	// opens the file again.
 	parent := start(t, "bash", `
 		exec 9<>"$1"
 		( echo $BASHPID; read x ) <&0 & 
@@ -349,8 +350,8 @@ func startTime(t *testing.T, pid uint32) time.Duration {
 	return info.Started
 }
 
-// TestOwnerIgnoresRequestFile checks that the descriptor on which a process makes its request causes no comparison with
-// other holders of the file.
+// TestOwnerIgnoresRequestFile checks that the descriptor on which a process makes its request
+// causes no comparison with other holders of the file.
 func TestOwnerIgnoresRequestFile(t *testing.T) {
 	path, file := newFile(t)
 	parent := start(t, "bash", `exec 9<>"$1"; ( exec 8<>"$1"; echo $BASHPID; exec sleep 1000 ) & wait`, path)
@@ -393,10 +394,12 @@ func (k knownThreads) ActsAlone(tid uint32) bool { return k.alone != nil && k.al
 // TestCanRelease uses a read of a FIFO without a writer in place of a request to the daemon.
 func TestCanRelease(t *testing.T) {
 	tests := []struct {
-		name   string
-		shell  string
-		script string // $1 is the file, $2 the FIFO; it prints the ID of the requester, then of other processes that wait for the daemon
-		asks   int    // number of lines with IDs
+		name  string
+		shell string
+		// $1 is the file, $2 the FIFO; it prints the ID of the requester, then of other processes
+		// that wait for the daemon
+		script string
+		asks   int // number of lines with IDs
 		want   bool
 	}{
 		{"alone", "sh", `exec 9<>"$1"; echo $$; read x <"$2"`, 1, false},
@@ -457,8 +460,8 @@ libc.posix_spawnp(ctypes.byref(pid), b"true", acts, None, argv, None)
 	}
 }
 
-// TestCanReleaseCountsAllThreads asks about this process, whose other threads wait neither for the daemon nor for a
-// child.
+// TestCanReleaseCountsAllThreads asks about this process, whose other threads wait neither for the
+// daemon nor for a child.
 func TestCanReleaseCountsAllThreads(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -12,7 +12,8 @@ import (
 // pathBuffer holds a path below /proc with its final zero byte on the caller's stack.
 type pathBuffer [48]byte
 
-// format writes the path of a file of thread tid. name begins with a slash and has at most 20 bytes.
+// format writes the path of a file of thread tid. name begins with a slash and has at most 20
+// bytes.
 func (p *pathBuffer) format(tid uint32, name string) *byte {
 	path := strconv.AppendUint(append(p[:0], "/proc/"...), uint64(tid), 10)
 	p[len(path)+copy(p[len(path):], name)] = 0
@@ -33,9 +34,10 @@ func threadPath(tgid, tid uint32, file string) string {
 	return "/proc/" + strconv.FormatUint(uint64(tgid), 10) + "/task/" + strconv.FormatUint(uint64(tid), 10) + file
 }
 
-// readFile reads a small file of /proc with one read(2) into buf. It does not allocate. The read is no raw
-// system call: the file stat waits for a process in execve(2), whose close may wait for this daemon. A raw
-// call would keep the processor meanwhile, and stop all goroutines at the next garbage collection.
+// readFile reads a small file of /proc with one read(2) into buf. It does not allocate. The read is
+// no raw system call: the file stat waits for a process in execve(2), whose close may wait for this
+// daemon. A raw call would keep the processor meanwhile, and stop all goroutines at the next
+// garbage collection.
 func readFile(path *byte, buf []byte) (int, error) {
 	fd, err := rawOpen(path)
 	if err != nil {
@@ -126,7 +128,8 @@ func readDirNumbers(fd int) ([]uint32, error) {
 	}
 }
 
-// appendNumbers appends the names that are numbers from a block of directory entries (struct linux_dirent64).
+// appendNumbers appends the names that are numbers from a block of directory entries (struct
+// linux_dirent64).
 func appendNumbers(numbers []uint32, block []byte) []uint32 {
 	const nameOffset = 19
 	for len(block) > nameOffset {
@@ -188,7 +191,8 @@ func nextWord(line []byte) (word, rest []byte) {
 
 func isBlank(c byte) bool { return c == ' ' || c == '\t' || c == '\n' }
 
-// parseNumber parses a decimal number. It skips a sign and stops at the first byte that is not a digit.
+// parseNumber parses a decimal number. It skips a sign and stops at the first byte that is not a
+// digit.
 func parseNumber(word []byte) (uint64, bool) {
 	if len(word) > 0 && word[0] == '-' {
 		word = word[1:]

@@ -42,7 +42,8 @@ func List() []uint32 {
 	return pids
 }
 
-// Exists reports whether a number is that of a process, and not of another thread. It reads no file.
+// Exists reports whether a number is that of a process, and not of another thread. It reads no
+// file.
 func Exists(pid uint32) bool { return isInGroup(pid, pid) }
 
 // MayHaveStartedSince reports whether a process exists and may have started after a time. Only such
@@ -52,8 +53,9 @@ func MayHaveStartedSince(pid uint32, since time.Duration) bool {
 	return st.read(pid) == nil && !startedBefore(st.start, since)
 }
 
-// FindSharers returns the processes that have inherited an open file, which some known processes have
-// and which was opened at a time. It examines every process of the host, in some 10 µs for each.
+// FindSharers returns the processes that have inherited an open file, which some known processes
+// have and which was opened at a time. It examines every process of the host, in some 10 µs for
+// each.
 func FindSharers(known []uint32, file File, opened time.Duration) (pids []uint32) {
 	var theirs []Reference
 	for _, pid := range known {

@@ -9,9 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WaitsForOFD reports whether a thread waits in fcntl(2) for a lock of an open file description (F_OFD_SETLKW) rather
-// than one of its process. The request to a FUSE daemon does not say which. WaitsForOFD returns false if the thread
-// cannot be examined. The goroutine that reads the FUSE device must not call it (see the package comment).
+// WaitsForOFD reports whether a thread waits in fcntl(2) for a lock of an open file description
+// (F_OFD_SETLKW) rather than one of its process. The request to a FUSE daemon does not say which.
+// WaitsForOFD returns false if the thread cannot be examined. The goroutine that reads the FUSE
+// device must not call it (see the package comment).
 func WaitsForOFD(tid uint32) bool {
 	if tid == 0 {
 		return false
@@ -20,8 +21,9 @@ func WaitsForOFD(tid uint32) bool {
 	return nr == unix.SYS_FCNTL && cmd == unix.F_OFD_SETLKW
 }
 
-// AddsWatch reports whether a thread is in inotify_add_watch(2) or fanotify_mark(2). It returns false if the thread cannot be examined. The
-// goroutine that reads the FUSE device must not call it.
+// AddsWatch reports whether a thread is in inotify_add_watch(2) or fanotify_mark(2). It returns
+// false if the thread cannot be examined. The goroutine that reads the FUSE device must not call
+// it.
 func AddsWatch(tid uint32) bool {
 	if tid == 0 {
 		return false
@@ -30,18 +32,19 @@ func AddsWatch(tid uint32) bool {
 	return nr == unix.SYS_INOTIFY_ADD_WATCH || nr == unix.SYS_FANOTIFY_MARK
 }
 
-// sleepDelay is the longest time that a thread may take from sending a request to sleeping until the answer. sleepPoll
-// is the time between two checks for this.
+// sleepDelay is the longest time that a thread may take from sending a request to sleeping until
+// the answer. sleepPoll is the time between two checks for this.
 const (
 	sleepDelay = 20 * time.Millisecond
 	sleepPoll  = 50 * time.Microsecond
 )
 
-// readCallerCall returns the words of /proc/TID/syscall for a thread whose request waits for this daemon, or nil if
-// they cannot be read. The file says only "running" until the thread sleeps.
+// readCallerCall returns the words of /proc/TID/syscall for a thread whose request waits for this
+// daemon, or nil if they cannot be read. The file says only "running" until the thread sleeps.
 func readCallerCall(tid uint32) (words [][]byte) {
 	for began := time.Now(); ; time.Sleep(sleepPoll) {
-		text, err := os.ReadFile("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/syscall") // may block on exec_update_lock
+		// may block on exec_update_lock
+		text, err := os.ReadFile("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/syscall")
 		if err != nil {
 			return nil
 		}
@@ -52,10 +55,11 @@ func readCallerCall(tid uint32) (words [][]byte) {
 	}
 }
 
-// readSystemCall returns the number and the first two arguments of the system call that blocks a thread. The number is
-// -1 if there is none or it cannot be read.
+// readSystemCall returns the number and the first two arguments of the system call that blocks a
+// thread. The number is -1 if there is none or it cannot be read.
 func readSystemCall(tid uint32) (nr int64, first, second uint64) {
-	text, err := os.ReadFile("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/syscall") // may block on exec_update_lock
+	// may block on exec_update_lock
+	text, err := os.ReadFile("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/syscall")
 	if err != nil {
 		return -1, 0, 0
 	}

@@ -11,14 +11,15 @@ import (
 type waitKind uint8
 
 const (
-	_          waitKind = iota
-	waitChild           // in wait(2), for a child to end
-	waitVfork           // in vfork(2), for a child to execute a program or end
-	waitSignal          // in sigsuspend(2) or pause(2), for a signal, such as that of a child that ends
+	_         waitKind = iota
+	waitChild          // in wait(2), for a child to end
+	waitVfork          // in vfork(2), for a child to execute a program or end
+	// in sigsuspend(2) or pause(2), for a signal, such as that of a child that ends
+	waitSignal
 )
 
-// waitKindByCall maps the numbers of system calls to what a thread waits for in them, by architecture. A clone(2) that
-// blocks is a vfork(2).
+// waitKindByCall maps the numbers of system calls to what a thread waits for in them, by
+// architecture. A clone(2) that blocks is a vfork(2).
 var waitKindByCall = map[string]map[int64]waitKind{
 	"amd64": {
 		61: waitChild, 247: waitChild, // wait4, waitid
@@ -34,9 +35,10 @@ var waitKindByFunction = map[string]waitKind{
 	"sigsuspend": waitSignal, "__do_sys_pause": waitSignal, "__x64_sys_pause": waitSignal,
 }
 
-// readWaitKind returns what a thread waits for. It first reads the kernel function, which an ordinary user may see for
-// all of its own processes. Linux 5.10 on x86-64 shows 0 there; then it reads the system call. The goroutine that reads
-// the FUSE device must not call it (see the package comment).
+// readWaitKind returns what a thread waits for. It first reads the kernel function, which an
+// ordinary user may see for all of its own processes. Linux 5.10 on x86-64 shows 0 there; then it
+// reads the system call. The goroutine that reads the FUSE device must not call it (see the package
+// comment).
 func readWaitKind(tid uint32) waitKind {
 	var path pathBuffer
 	var buf [64]byte
@@ -44,7 +46,8 @@ func readWaitKind(tid uint32) waitKind {
 	if err != nil {
 		return 0
 	}
-	function, _, _ := bytes.Cut(buf[:n], []byte(".")) // the compiler may append a suffix to the function's name
+	// the compiler may append a suffix to the function's name
+	function, _, _ := bytes.Cut(buf[:n], []byte("."))
 	if string(function) != "0" {
 		return waitKindByFunction[string(function)]
 	}

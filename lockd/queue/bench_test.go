@@ -20,7 +20,8 @@ func crowd(n int) (*Queue[*lock], []*lock) {
 	return &q, locks
 }
 
-// BenchmarkTryRelease measures the hot path: a lock is granted and released while many others are held.
+// BenchmarkTryRelease measures the hot path: a lock is granted and released while many others are
+// held.
 func BenchmarkTryRelease(b *testing.B) {
 	for _, n := range []int{0, 1, 15, 100, 10_000} {
 		b.Run(fmt.Sprintf("holders=%d", n), func(b *testing.B) {
@@ -78,7 +79,8 @@ func BenchmarkConvert(b *testing.B) {
 	}
 }
 
-// BenchmarkHandOff releases a lock to the first of n waiters. The former holder then waits behind the others.
+// BenchmarkHandOff releases a lock to the first of n waiters. The former holder then waits behind
+// the others.
 func BenchmarkHandOff(b *testing.B) {
 	for _, n := range []int{1, 10, 1000} {
 		b.Run(fmt.Sprintf("waiters=%d", n), func(b *testing.B) {
@@ -121,7 +123,8 @@ func BenchmarkBlockedRelease(b *testing.B) {
 	}
 }
 
-// BenchmarkCycle searches for a deadlock after a conversion that causes none, while many new requests wait.
+// BenchmarkCycle searches for a deadlock after a conversion that causes none, while many new
+// requests wait.
 func BenchmarkCycle(b *testing.B) {
 	for _, n := range []int{0, 1000} {
 		b.Run(fmt.Sprintf("waiters=%d", n), func(b *testing.B) {
@@ -142,8 +145,8 @@ func BenchmarkCycle(b *testing.B) {
 	}
 }
 
-// BenchmarkClone measures the copy that the state makes before it changes a queue: two hosts with intents, and one that
-// waits.
+// BenchmarkClone measures the copy that the state makes before it changes a queue: two hosts with
+// intents, and one that waits.
 func BenchmarkClone(b *testing.B) {
 	q := New[uint64](EX)
 	q.Request(Request[uint64]{Holder: 1, Mode: CW})

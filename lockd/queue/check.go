@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Check returns an error if an invariant is broken. Tests and simulations call it after every step. Its cost grows with
-// the square of the number of waiters. The invariants are:
+// Check returns an error if an invariant is broken. Tests and simulations call it after every step.
+// Its cost grows with the square of the number of waiters. The invariants are:
 //
 //   - Counts, sets and the index agree with the lists.
 //   - No two granted locks are incompatible, except those of one owner.
@@ -64,8 +64,8 @@ func (q *Queue[H]) checkIndex() error {
 	return nil
 }
 
-// checkGranted checks that granted locks are compatible. The queue does not know owners, so it leaves out locks that
-// are marked as granted despite a lock of their owner.
+// checkGranted checks that granted locks are compatible. The queue does not know owners, so it
+// leaves out locks that are marked as granted despite a lock of their owner.
 func (q *Queue[H]) checkGranted() error {
 	var count [modeCount]int
 	for k, n := range q.intents {

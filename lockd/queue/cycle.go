@@ -2,19 +2,20 @@ package queue
 
 import "slices"
 
-// Cycle returns a cycle of waits inside this queue: it begins with h, each holder waits for the next one, and the last
-// for h. It returns nil if there is none. The usual cycle is the conversion deadlock, in which two holders of PR
-// request EX.
+// Cycle returns a cycle of waits inside this queue: it begins with h, each holder waits for the
+// next one, and the last for h. It returns nil if there is none. The usual cycle is the conversion
+// deadlock, in which two holders of PR request EX.
 //
-// A waiter waits for another one that is ahead of it, or that has a conflicting lock or intent while it waits itself. A
-// conversion has one, and so does a request whose owner has the lock (OwnEntries) or the intents (OwnIntents). The lock
-// of a holder that waits for a stronger one by Request does not count, since the holder may lower it at any time.
+// A waiter waits for another one that is ahead of it, or that has a conflicting lock or intent
+// while it waits itself. A conversion has one, and so does a request whose owner has the lock
+// (OwnEntries) or the intents (OwnIntents). The lock of a holder that waits for a stronger one by
+// Request does not count, since the holder may lower it at any time.
 //
-// NoDlckWt and NoDlckBlk work as in $ENQ: a request with the first waits for no other, and a lock or request with the
-// second blocks no other.
+// NoDlckWt and NoDlckBlk work as in $ENQ: a request with the first waits for no other, and a lock
+// or request with the second blocks no other.
 //
-// Every cycle is a deadlock as far as this queue knows. The caller must check whether another thread of an owner could
-// still release a lock.
+// Every cycle is a deadlock as far as this queue knows. The caller must check whether another
+// thread of an owner could still release a lock.
 func (q *Queue[H]) Cycle(h H) []H {
 	start := q.waiterIndex(h)
 	if start < 0 {
@@ -108,8 +109,8 @@ func (q *Queue[H]) isBlockedByLockOf(w *waiter[H], had Mode, o H) bool {
 	return i >= 0 && q.granted[i].flags&NoDlckBlk == 0 && w.isBlockedInAllModes(had, q.granted[i].mode)
 }
 
-// isBlockedInAllModes reports whether the granted mode m conflicts with the mode that w requests and with each of its
-// alternates.
+// isBlockedInAllModes reports whether the granted mode m conflicts with the mode that w requests
+// and with each of its alternates.
 func (w *waiter[H]) isBlockedInAllModes(had, m Mode) bool {
 	if !w.isBlockedBy(had, m) {
 		return false

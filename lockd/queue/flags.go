@@ -6,34 +6,37 @@ import (
 	"strings"
 )
 
-// Flags are the options of a request. Their values, like those of Mode, are part of the replicated log: append, never
-// renumber.
+// Flags are the options of a request. Their values, like those of Mode, are part of the replicated
+// log: append, never renumber.
 type Flags uint16
 
 const (
 	// NoQueue refuses a request that cannot be granted at once (LCK$M_NOQUEUE).
 	NoQueue Flags = 1 << iota
-	// Expedite grants a new NL request although others wait (LCK$M_EXPEDITE). In lockfs this holds for every NL
-	// request, so the flag changes nothing here.
+	// Expedite grants a new NL request although others wait (LCK$M_EXPEDITE). In lockfs this holds
+	// for every NL request, so the flag changes nothing here.
 	Expedite
-	// QueCvt puts a conversion behind the waiting conversions, even if it could be granted at once (LCK$M_QUECVT).
+	// QueCvt puts a conversion behind the waiting conversions, even if it could be granted at once
+	// (LCK$M_QUECVT).
 	QueCvt
-	// HeadQue puts a request at the head of its queue (DLM_LKF_HEADQUE). A new request still waits for the waiting
-	// conversions.
+	// HeadQue puts a request at the head of its queue (DLM_LKF_HEADQUE). A new request still waits
+	// for the waiting conversions.
 	HeadQue
 	// AltPR accepts PR if the mode requested is not available (DLM_LKF_ALTPR).
 	AltPR
-	// AltCW accepts CW if the mode requested is not available. With AltPR, PR is tried first (DLM_LKF_ALTCW).
+	// AltCW accepts CW if the mode requested is not available. With AltPR, PR is tried first
+	// (DLM_LKF_ALTCW).
 	AltCW
 	// NoBAST suppresses blocking notices to the holder of the lock. The queue only stores it.
 	NoBAST
 	// NoDlckWt excludes the wait from the search for deadlocks (LCK$M_NODLCKWT).
 	NoDlckWt
-	// NoDlckBlk excludes the lock from the search for deadlocks: it blocks no request there (LCK$M_NODLCKBLK).
+	// NoDlckBlk excludes the lock from the search for deadlocks: it blocks no request there
+	// (LCK$M_NODLCKBLK).
 	NoDlckBlk
-	// Try marks a request that does not wait for users of the lock, but waits for the recall of a cached one. The queue
-	// lets it wait; the state refuses it when a host answers that the lock is in use. It excludes NoQueue, which
-	// refuses at once.
+	// Try marks a request that does not wait for users of the lock, but waits for the recall of a
+	// cached one. The queue lets it wait; the state refuses it when a host answers that the lock is
+	// in use. It excludes NoQueue, which refuses at once.
 	Try
 	// Persistent lets the lock outlive its process (DLM_LKF_PERSISTENT). The queue ignores it.
 	Persistent
@@ -67,8 +70,9 @@ const (
 	AcquireMask = QueCvt | HeadQue | DeadlockFlags
 )
 
-// The masks of the replicated state belong to the format level. They decide how a command is applied
-// and what a snapshot contains, so a change of one needs a new level, and the old mask below it.
+// The masks of the replicated state belong to the format level. They decide how a command is
+// applied and what a snapshot contains, so a change of one needs a new level, and the old mask
+// below it.
 const (
 	// StateRequestMask passes from a step of an Acquire to the state's queue.
 	StateRequestMask = NoQueue | QueCvt | HeadQue | AlternateFlags
@@ -112,9 +116,9 @@ var (
 	ErrQueCvt   = errors.New("quecvt is for conversions to a mode that the present one does not cover")
 )
 
-// Check returns an error if these flags are not valid for a conversion from one mode to another, or for a new request
-// if from is None. The rules are those of set_lock_args and validate_lock_args in Linux fs/dlm/lock.c (with
-// __quecvt_compat_matrix). The queue itself does not check them.
+// Check returns an error if these flags are not valid for a conversion from one mode to another, or
+// for a new request if from is None. The rules are those of set_lock_args and validate_lock_args in
+// Linux fs/dlm/lock.c (with __quecvt_compat_matrix). The queue itself does not check them.
 func (f Flags) Check(from, to Mode) error {
 	switch {
 	case !to.Valid() || int(from) >= modeCount:

@@ -24,7 +24,8 @@ func TestEveryFlagIsInAMaskOrLeftOut(t *testing.T) {
 		mask, leftOut Flags
 	}{
 		{"TableRequestMask", TableRequestMask, byTable | byHost},
-		{"TableConversionMask", TableConversionMask, byTable | byHost | HeadQue}, // it does not wait
+		// it does not wait
+		{"TableConversionMask", TableConversionMask, byTable | byHost | HeadQue},
 		{"TableGrantMask", TableGrantMask, byTable | byHost | place},
 		{"IntentMask", IntentMask, byTable | byHost | place},
 		{"AcquireMask", AcquireMask, byTable | byHost},

@@ -61,8 +61,8 @@ func (w *waiter[H]) resultingMode(had, m Mode) Mode {
 	return Join(had, m)
 }
 
-// firstPermittedMode returns the first permitted mode among the one requested and its alternates, or None. A
-// paused request has none.
+// firstPermittedMode returns the first permitted mode among the one requested and its alternates,
+// or None. A paused request has none.
 func (q *Queue[H]) firstPermittedMode(w *waiter[H], had Mode) Mode {
 	if w.isPaused {
 		return None
@@ -81,8 +81,9 @@ func (q *Queue[H]) firstPermittedMode(w *waiter[H], had Mode) Mode {
 	return None
 }
 
-// alternates returns the modes to try if the requested one is not available (fs/dlm/lock.c, can_be_granted). Unlike
-// Linux it tries both flags in turn, and never a mode that gives up a part of the holder's lock.
+// alternates returns the modes to try if the requested one is not available (fs/dlm/lock.c,
+// can_be_granted). Unlike Linux it tries both flags in turn, and never a mode that gives up a part
+// of the holder's lock.
 func (w *waiter[H]) alternates(had Mode) (alt [2]Mode) {
 	if w.flags&AltPR != 0 && w.mode != PR && !w.intent {
 		alt[0] = w.resultingMode(had, PR)
@@ -98,8 +99,8 @@ func (w *waiter[H]) alternates(had Mode) (alt [2]Mode) {
 	return alt
 }
 
-// isPermitted reports whether the ceiling covers m and m is compatible with all granted locks except w's own entries.
-// It uses counts, so its cost does not depend on the number of holders.
+// isPermitted reports whether the ceiling covers m and m is compatible with all granted locks
+// except w's own entries. It uses counts, so its cost does not depend on the number of holders.
 func (q *Queue[H]) isPermitted(w *waiter[H], had, m Mode) bool {
 	if !q.ceiling.Covers(m) {
 		return false
@@ -117,8 +118,8 @@ func (q *Queue[H]) isPermitted(w *waiter[H], had, m Mode) bool {
 	return n == q.countExempt(w, had, bad)
 }
 
-// countExempt returns how many granted locks and intents in these modes do not block w: its own lock and those of its
-// owner.
+// countExempt returns how many granted locks and intents in these modes do not block w: its own
+// lock and those of its owner.
 func (q *Queue[H]) countExempt(w *waiter[H], had Mode, bad modeSet) (n uint32) {
 	if had.bit()&bad != 0 && had != None {
 		n++
@@ -158,9 +159,9 @@ func (q *Queue[H]) grantLock(w *waiter[H], m Mode) {
 	}
 }
 
-// grantWaiters grants all grantable waiters in order: conversions first, then new requests if no conversion is left.
-// Only requests of the same owner overtake a waiter, and NL as soon as the ceiling covers it. See also SetPaused
-// and SetMaxGrants.
+// grantWaiters grants all grantable waiters in order: conversions first, then new requests if no
+// conversion is left. Only requests of the same owner overtake a waiter, and NL as soon as the
+// ceiling covers it. See also SetPaused and SetMaxGrants.
 func (q *Queue[H]) grantWaiters() (grants []Grant[H]) {
 	if q.WaiterCount() == 0 || q.ceiling == None {
 		return nil
@@ -180,7 +181,8 @@ func (q *Queue[H]) grantWaiters() (grants []Grant[H]) {
 		}
 		grants = append(grants, q.grantWaiter(i, had, m))
 		if !m.Covers(had) {
-			i = 0 // a change between PR and CW releases something, too: the first waiter may be grantable
+			// a change between PR and CW releases something, too: the first waiter may be grantable
+			i = 0
 		}
 	}
 	return grants

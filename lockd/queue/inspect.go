@@ -21,9 +21,11 @@ type Entry[H comparable] struct {
 
 // Blocker describes one thing that blocks a request.
 type Blocker[H comparable] struct {
-	Holder  H      // holder of the lock or request; zero for Intent and Ceiling
-	Mode    Mode   // granted mode; if Waiting, the mode requested; if Ceiling, the ceiling
-	Waiting bool   // it waits itself, ahead; it blocks even if compatible, since the queue is first come, first served
+	Holder H    // holder of the lock or request; zero for Intent and Ceiling
+	Mode   Mode // granted mode; if Waiting, the mode requested; if Ceiling, the ceiling
+	// it waits itself, ahead; it blocks even if compatible, since the queue is first come, first
+	// served
+	Waiting bool
 	Intent  bool   // granted intents of this mode
 	Count   uint32 // number of these intents
 	Ceiling bool   // the ceiling is too low
@@ -40,7 +42,8 @@ func (q *Queue[H]) GroupMode() Mode {
 	return m
 }
 
-// HasOverlap reports whether a granted lock or intent of mode m is incompatible with another one here, which is then of the same owner.
+// HasOverlap reports whether a granted lock or intent of mode m is incompatible with another one
+// here, which is then of the same owner.
 func (q *Queue[H]) HasOverlap(m Mode) bool {
 	conflicts := q.presentModes & conflictingModes[m]
 	if q.modeCounts[m] == 1 {
@@ -74,8 +77,9 @@ func (q *Queue[H]) IsConverting(h H) bool {
 	return j >= 0 && j < q.conversionCount()
 }
 
-// WaitersConflict reports whether the mode that some waiter requests is incompatible with m, or with
-// a granted lock or intent. It uses counts, so its cost does not depend on the number of waiters.
+// WaitersConflict reports whether the mode that some waiter requests is incompatible with m, or
+// with a granted lock or intent. It uses counts, so its cost does not depend on the number of
+// waiters.
 func (q *Queue[H]) WaitersConflict(m Mode) bool {
 	return q.wantedModes()&(conflictingModes[m]|conflictingModes[q.GroupMode()]) != 0
 }
@@ -149,7 +153,8 @@ func (q *Queue[H]) entry(i int) Entry[H] {
 	return e
 }
 
-// WaitingEntries returns the waiters in the order in which they will be granted: conversions, then new requests.
+// WaitingEntries returns the waiters in the order in which they will be granted: conversions, then
+// new requests.
 func (q *Queue[H]) WaitingEntries() iter.Seq[Entry[H]] {
 	return func(yield func(Entry[H]) bool) {
 		for i := range q.waiters() {
@@ -171,8 +176,8 @@ func (q *Queue[H]) Holders() iter.Seq[H] {
 	}
 }
 
-// ConflictingHolders returns the holders of the listed locks that are incompatible with m. The queue
-// must not change during the iteration.
+// ConflictingHolders returns the holders of the listed locks that are incompatible with m. The
+// queue must not change during the iteration.
 func (q *Queue[H]) ConflictingHolders(m Mode) iter.Seq[H] {
 	return func(yield func(H) bool) {
 		for i := q.nextConflict(0, m); i < len(q.granted); i = q.nextConflict(i+1, m) {
@@ -183,9 +188,9 @@ func (q *Queue[H]) ConflictingHolders(m Mode) iter.Seq[H] {
 	}
 }
 
-// All returns every holder once: first those with a lock, with the mode that they wait for, then the other waiters in
-// their order. The order is the same on every replica that has made the same calls, or was restored from their result.
-// The queue must not change during the iteration.
+// All returns every holder once: first those with a lock, with the mode that they wait for, then
+// the other waiters in their order. The order is the same on every replica that has made the same
+// calls, or was restored from their result. The queue must not change during the iteration.
 func (q *Queue[H]) All() iter.Seq[Entry[H]] {
 	return func(yield func(Entry[H]) bool) {
 		places := q.waitersWithLock()
@@ -227,9 +232,9 @@ func (w *waiter[H]) isBlockedBy(had, m Mode) bool {
 	return !compatibleModes[w.resultingMode(had, w.mode)][m]
 }
 
-// Blockers returns what blocks a waiting request in the mode it requests: the ceiling, incompatible locks and intents,
-// and all waiters ahead of it. Its own entries do not count. It returns nothing if the holder does not wait.
-// A paused request counts as blocked by the ceiling.
+// Blockers returns what blocks a waiting request in the mode it requests: the ceiling, incompatible
+// locks and intents, and all waiters ahead of it. Its own entries do not count. It returns nothing
+// if the holder does not wait. A paused request counts as blocked by the ceiling.
 func (q *Queue[H]) Blockers(h H) iter.Seq[Blocker[H]] {
 	return func(yield func(Blocker[H]) bool) {
 		if j := q.waiterIndex(h); j >= 0 {
@@ -239,8 +244,8 @@ func (q *Queue[H]) Blockers(h H) iter.Seq[Blocker[H]] {
 	}
 }
 
-// BlockersOf returns what would block a request that has not been made; convert makes it a conversion. It returns
-// nothing if the request would be granted at once.
+// BlockersOf returns what would block a request that has not been made; convert makes it a
+// conversion. It returns nothing if the request would be granted at once.
 func (q *Queue[H]) BlockersOf(r Request[H], convert bool) iter.Seq[Blocker[H]] {
 	return func(yield func(Blocker[H]) bool) {
 		w := q.waiter(&r)
@@ -293,8 +298,8 @@ func (q *Queue[H]) FirstNullWaiter() (h H, ok bool) {
 	return line[i].holder, true
 }
 
-// BlockedBy returns the waiting requests that conflict with the holder's granted lock, in their order. The holder gets
-// a blocking notice for them.
+// BlockedBy returns the waiting requests that conflict with the holder's granted lock, in their
+// order. The holder gets a blocking notice for them.
 func (q *Queue[H]) BlockedBy(h H) iter.Seq[H] {
 	m := q.GrantedMode(h)
 	return q.filterWaiters(m, func(w *waiter[H]) bool {
@@ -308,15 +313,15 @@ func (q *Queue[H]) BlockedByMode(m Mode) iter.Seq[H] {
 	return q.filterWaiters(m, func(w *waiter[H]) bool { return w.isBlockedBy(q.heldMode(w), m) })
 }
 
-// BlockedByIntents returns the waiting requests that conflict with granted intents of mode CR or CW, in their order. It
-// leaves out a request whose owner has all these intents.
+// BlockedByIntents returns the waiting requests that conflict with granted intents of mode CR or
+// CW, in their order. It leaves out a request whose owner has all these intents.
 func (q *Queue[H]) BlockedByIntents(m Mode) iter.Seq[H] {
 	i := intentIndex(m)
 	return q.filterWaiters(m, func(w *waiter[H]) bool { return q.intents[i] > w.ownIntents[i] && w.isBlockedBy(q.heldMode(w), m) })
 }
 
-// filterWaiters returns the holders of the waiters that match. Only one that a granted lock or intent
-// in mode m blocks may match.
+// filterWaiters returns the holders of the waiters that match. Only one that a granted lock or
+// intent in mode m blocks may match.
 func (q *Queue[H]) filterWaiters(m Mode, by func(*waiter[H]) bool) iter.Seq[H] {
 	return func(yield func(H) bool) {
 		line := q.waiters()

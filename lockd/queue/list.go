@@ -24,7 +24,8 @@ func (q *Queue[H]) lockIndex(h H) int {
 	return -1
 }
 
-// addToIndex enters the lock at i, the last one, in the index. It creates the index when the list has become long.
+// addToIndex enters the lock at i, the last one, in the index. It creates the index when the list
+// has become long.
 func (q *Queue[H]) addToIndex(i int) {
 	if q.index != nil {
 		q.index.add(i, &q.granted[i])
@@ -60,8 +61,8 @@ func (q *Queue[H]) removeLock(i int) {
 	}
 }
 
-// reuseList returns an empty list with the capacity of an emptied one. It drops a large one, so that a resource does
-// not keep the memory of its busiest time.
+// reuseList returns an empty list with the capacity of an emptied one. It drops a large one, so
+// that a resource does not keep the memory of its busiest time.
 func reuseList[E any](emptied []E) []E {
 	if cap(emptied) > 4*indexAbove {
 		return nil
@@ -82,8 +83,8 @@ func (q *Queue[H]) setMode(i int, m Mode) {
 	q.countGrant(m)
 }
 
-// nextConflict returns the first index in granted, from i on, whose lock is incompatible with m. Without
-// such a lock it returns the length of the list.
+// nextConflict returns the first index in granted, from i on, whose lock is incompatible with m.
+// Without such a lock it returns the length of the list.
 func (q *Queue[H]) nextConflict(i int, m Mode) int {
 	modes := q.presentModes & conflictingModes[m]
 	switch {
@@ -168,8 +169,9 @@ func (q *Queue[H]) insertionIndex(w *waiter[H]) int {
 	return q.WaiterCount()
 }
 
-// overtakerCount returns 1 if w might overtake other waiters, or block those ahead of it: if it requests NL, which only
-// the ceiling blocks, or has own entries or intents. A paused request counts too, since others may overtake it.
+// overtakerCount returns 1 if w might overtake other waiters, or block those ahead of it: if it
+// requests NL, which only the ceiling blocks, or has own entries or intents. A paused request
+// counts too, since others may overtake it.
 func (w *waiter[H]) overtakerCount() uint32 {
 	if w.mode == NL || w.isPaused || len(w.ownEntries) > 0 || w.ownIntents != [2]uint32{} {
 		return 1
@@ -224,8 +226,8 @@ func (q *Queue[H]) insertWaiter(request waiter[H]) {
 	}
 }
 
-// removeWaiter removes the waiter at index i. It moves those before it or those behind it, whichever are fewer.
-// Without waiters there is no wait list.
+// removeWaiter removes the waiter at index i. It moves those before it or those behind it,
+// whichever are fewer. Without waiters there is no wait list.
 func (q *Queue[H]) removeWaiter(i int) {
 	l := q.waitList
 	at := int(l.start) + i

@@ -1,7 +1,7 @@
 package queue
 
-// Mode is one of the six VMS lock modes, or None. The constants have the order of the VMS manual. That is not an order
-// of strength, since neither of CW and PR is stronger: see [Mode.Covers].
+// Mode is one of the six VMS lock modes, or None. The constants have the order of the VMS manual.
+// That is not an order of strength, since neither of CW and PR is stronger: see [Mode.Covers].
 type Mode uint8
 
 const (
@@ -17,8 +17,9 @@ const (
 // modeCount is the number of values of Mode, including None.
 const modeCount = int(EX) + 1
 
-// compatibleModes is the compatibility matrix of OpenVMS (Programming Concepts, table "Compatibility of Lock Modes")
-// and of Linux fs/dlm/lock.c (__dlm_compat_matrix). It is symmetric. None is compatible with every mode.
+// compatibleModes is the compatibility matrix of OpenVMS (Programming Concepts, table
+// "Compatibility of Lock Modes") and of Linux fs/dlm/lock.c (__dlm_compat_matrix). It is symmetric.
+// None is compatible with every mode.
 var compatibleModes = [modeCount][modeCount]bool{
 	//     None  NL    CR     CW     PR     PW     EX
 	None: {true, true, true, true, true, true, true},
@@ -30,8 +31,8 @@ var compatibleModes = [modeCount][modeCount]bool{
 	EX:   {true, true, false, false, false, false, false},
 }
 
-// coveredModes[m][n] is true if m grants all rights of n and excludes all that n excludes. CW and PR do not cover each
-// other.
+// coveredModes[m][n] is true if m grants all rights of n and excludes all that n excludes. CW and
+// PR do not cover each other.
 var coveredModes = [modeCount][modeCount]bool{
 	//     None  NL     CR     CW     PR     PW     EX
 	None: {true, false, false, false, false, false, false},
@@ -62,17 +63,19 @@ var strongestCompatibleModes = [modeCount]Mode{None: EX, NL: EX, CR: PW, CW: CW,
 
 var modeNames = [modeCount]string{"None", "NL", "CR", "CW", "PR", "PW", "EX"}
 
-// Compatible reports whether two locks with these modes can be granted on one resource at the same time.
+// Compatible reports whether two locks with these modes can be granted on one resource at the same
+// time.
 func Compatible(a, b Mode) bool { return compatibleModes[a][b] }
 
-// Covers reports whether m grants all rights of n and excludes all that n excludes. A holder of m then needs nothing
-// more for n.
+// Covers reports whether m grants all rights of n and excludes all that n excludes. A holder of m
+// then needs nothing more for n.
 func (m Mode) Covers(n Mode) bool { return coveredModes[m][n] }
 
 // Join returns the weakest mode that covers both. Join(CW, PR) is PW.
 func Join(a, b Mode) Mode { return joinedModes[a][b] }
 
-// Meet returns the strongest mode that a and b both cover. One of them covers the other, except for CW and PR, whose meet is CR.
+// Meet returns the strongest mode that a and b both cover. One of them covers the other, except for
+// CW and PR, whose meet is CR.
 func Meet(a, b Mode) Mode {
 	switch {
 	case a.Covers(b):
@@ -86,8 +89,8 @@ func Meet(a, b Mode) Mode {
 // StrongestCompatible returns the mode that is compatible with m and covers all others that are.
 func (m Mode) StrongestCompatible() Mode { return strongestCompatibleModes[m] }
 
-// Intent returns the mode that a holder of m needs on every ancestor of the resource: CR for CR and PR, CW for CW, PW
-// and EX, None for NL and None.
+// Intent returns the mode that a holder of m needs on every ancestor of the resource: CR for CR and
+// PR, CW for CW, PW and EX, None for NL and None.
 func (m Mode) Intent() Mode { return intentModes[m] }
 
 // Reads reports whether m permits reading the value: CR or stronger.
@@ -107,8 +110,8 @@ func (m Mode) String() string {
 	return "Mode(?)"
 }
 
-// ParseMode returns the mode with the given name, in capitals or small letters ("EX", "ex"), and whether there is one.
-// It does not accept None.
+// ParseMode returns the mode with the given name, in capitals or small letters ("EX", "ex"), and
+// whether there is one. It does not accept None.
 func ParseMode(name string) (Mode, bool) {
 	if len(name) != 2 {
 		return None, false

@@ -5,8 +5,9 @@ import (
 	"testing"
 )
 
-// rights describes the meaning of a mode (OpenVMS Programming Concepts, "Lock Modes"): what its holder does with the
-// resource, and what it allows others to do. The test derives the tables from it; mode.go has them written out.
+// rights describes the meaning of a mode (OpenVMS Programming Concepts, "Lock Modes"): what its
+// holder does with the resource, and what it allows others to do. The test derives the tables from
+// it; mode.go has them written out.
 type rights struct{ do, allow uint8 }
 
 const (
@@ -69,8 +70,8 @@ func TestTablesFollowFromMeaning(t *testing.T) {
 	}
 }
 
-// TestJoinConflicts checks that a mode compatible with two modes is compatible with their join. So a queue may use the
-// join of a holder's modes instead of each of them.
+// TestJoinConflicts checks that a mode compatible with two modes is compatible with their join. So
+// a queue may use the join of a holder's modes instead of each of them.
 func TestJoinConflicts(t *testing.T) {
 	for a := None; a <= EX; a++ {
 		for b := None; b <= EX; b++ {
@@ -122,8 +123,8 @@ func TestParseMode(t *testing.T) {
 	}
 }
 
-// quecvt is the matrix of fs/dlm/lock.c (__quecvt_compat_matrix) without UN and PD. The rows are granted modes and the
-// columns requested ones, NL to EX.
+// quecvt is the matrix of fs/dlm/lock.c (__quecvt_compat_matrix) without UN and PD. The rows are
+// granted modes and the columns requested ones, NL to EX.
 var quecvt = [6][6]int{
 	{0, 1, 1, 1, 1, 1},
 	{0, 0, 1, 1, 1, 1},

@@ -7,9 +7,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// model is a queue that follows the rules as plainly as possible, for comparison. It uses lists instead of counts,
-// derives its tables from the meaning of the modes, and after each step searches all waiting requests for the first
-// grantable one.
+// model is a queue that follows the rules as plainly as possible, for comparison. It uses lists
+// instead of counts, derives its tables from the meaning of the modes, and after each step searches
+// all waiting requests for the first grantable one.
 type model struct {
 	ceiling Mode
 	granted map[int]Mode

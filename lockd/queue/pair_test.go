@@ -77,8 +77,8 @@ func (p *pair) mode(t *rapid.T) Mode {
 	return rapid.SampledFrom([]Mode{NL, CR, CW, PR, PW, EX, EX}).Draw(t, "mode")
 }
 
-// drawRequest draws a request of a holder that does not wait. Holders 1 to 3 have one owner, 4 to 6 the next, and so
-// on.
+// drawRequest draws a request of a holder that does not wait. Holders 1 to 3 have one owner, 4 to 6
+// the next, and so on.
 func (p *pair) drawRequest(t *rapid.T, h int) modelRequest {
 	a := modelRequest{Request: Request[int]{Holder: h, Mode: p.mode(t)}}
 	if rapid.IntRange(0, 2).Draw(t, "plain") > 0 {
@@ -402,7 +402,8 @@ func (p *pair) checkAll(t *rapid.T) {
 	}
 }
 
-// TestRequestCopiesOwn checks that the caller may reuse its list once Request or SetOwn has returned.
+// TestRequestCopiesOwn checks that the caller may reuse its list once Request or SetOwn has
+// returned.
 func TestRequestCopiesOwn(t *testing.T) {
 	q := New[int](EX)
 	for h := 1; h <= 3; h++ {

@@ -24,17 +24,18 @@ type Request[H comparable] struct {
 	Mode Mode
 	// Flags are the options of the request. Check them with [Flags.Check].
 	Flags Flags
-	// Intent marks an intent (mode CR or CW). A granted intent is counted by mode and not listed; ReleaseIntent
-	// releases it. To strengthen an intent, request the other mode with the old intent in OwnIntents, then release the
-	// old one.
+	// Intent marks an intent (mode CR or CW). A granted intent is counted by mode and not listed;
+	// ReleaseIntent releases it. To strengthen an intent, request the other mode with the old
+	// intent in OwnIntents, then release the old one.
 	Intent bool
-	// OwnEntries are entries of the same owner, granted or waiting, that never block this request. They contain no
-	// entry twice, and not Holder. The queue copies the list if the request waits. It exempts all of them without a
-	// check. So the caller decides: it names the owner's lock for an intent below it, say, but not another lock on the
-	// same resource, since two descriptors of one process exclude each other like any two.
+	// OwnEntries are entries of the same owner, granted or waiting, that never block this request.
+	// They contain no entry twice, and not Holder. The queue copies the list if the request waits.
+	// It exempts all of them without a check. So the caller decides: it names the owner's lock for
+	// an intent below it, say, but not another lock on the same resource, since two descriptors of
+	// one process exclude each other like any two.
 	OwnEntries []H
-	// OwnIntents are the numbers of granted CR and CW intents that belong to the same owner and do not block this
-	// request.
+	// OwnIntents are the numbers of granted CR and CW intents that belong to the same owner and do
+	// not block this request.
 	OwnIntents [2]uint32
 	// Paused makes the request wait even if it could be granted, see [Queue.SetPaused].
 	Paused bool
@@ -42,32 +43,37 @@ type Request[H comparable] struct {
 
 // Grant reports that a waiting request was granted.
 type Grant[H comparable] struct {
-	Holder    H
-	Mode      Mode // the mode held: the one requested, an alternate, or its join with the mode held before
+	Holder H
+	// the mode held: the one requested, an alternate, or its join with the mode held before
+	Mode      Mode
 	Intent    bool // an intent, which is counted and not listed
 	Converted bool // it replaces a lock that the holder had here
 }
 
-// Queue contains the locks and requests of one resource. The zero value has the ceiling None and grants nothing; see
-// [New]. Methods that release something return the grants that this made possible, in their order.
+// Queue contains the locks and requests of one resource. The zero value has the ceiling None and
+// grants nothing; see [New]. Methods that release something return the grants that this made
+// possible, in their order.
 type Queue[H comparable] struct {
-	granted            []grantedLock[H]  // listed locks, in no particular order
-	index              *longListIndex[H] // of granted; nil for a short list
-	waitList           *waitList[H]      // nil: no request waits
-	modeCounts         [modeCount]uint32 // granted locks and intents by mode
-	intents            [2]uint32         // those of them that are intents: CR, CW
-	presentModes       modeSet           // modes with a count above 0
-	overlappingIntents modeSet           // modes of intents that may overlap locks of their own owner (for Check)
+	granted      []grantedLock[H]  // listed locks, in no particular order
+	index        *longListIndex[H] // of granted; nil for a short list
+	waitList     *waitList[H]      // nil: no request waits
+	modeCounts   [modeCount]uint32 // granted locks and intents by mode
+	intents      [2]uint32         // those of them that are intents: CR, CW
+	presentModes modeSet           // modes with a count above 0
+	// modes of intents that may overlap locks of their own owner (for Check)
+	overlappingIntents modeSet
 	ceiling            Mode
 	maxGrants          uint8 // see SetMaxGrants; 0: no limit
 }
 
 // waitList is the list of waiting requests.
 type waitList[H comparable] struct {
-	waiters     []*waiter[H]      // from start on: first conversions, then new requests; pointers, since a removal moves many
-	start       uint32            // entries before it are free
-	conversions uint32            // number of conversions
-	overtakers  uint32            // number of waiters that might overtake others, see overtakerCount
+	// from start on: first conversions, then new requests; pointers, since a removal moves many
+	waiters     []*waiter[H]
+	start       uint32 // entries before it are free
+	conversions uint32 // number of conversions
+	// number of waiters that might overtake others, see overtakerCount
+	overtakers  uint32
 	modeCounts  [modeCount]uint32 // waiters by the mode that they request
 	lastOrder   int64
 	orders      map[H]int64 // holder → order of its waiter; nil for a short list
@@ -90,7 +96,8 @@ type waiter[H comparable] struct {
 	flags        Flags
 	intent       bool
 	isConversion bool // in the conversion queue
-	replacesMode bool // a grant replaces the granted mode (Convert); otherwise it joins it (Request)
+	// a grant replaces the granted mode (Convert); otherwise it joins it (Request)
+	replacesMode bool
 	isPaused     bool // see SetPaused
 	ownIntents   [2]uint32
 	ownEntries   []H
@@ -113,29 +120,30 @@ func (q *Queue[H]) SetCeiling(m Mode) []Grant[H] {
 }
 
 // SetMaxGrants limits the grants that one call returns. After a call that has returned so many,
-// grantable requests may still wait. The caller then lowers the ceiling to None before any other call,
-// and raises it again when it wants the next grants.
+// grantable requests may still wait. The caller then lowers the ceiling to None before any other
+// call, and raises it again when it wants the next grants.
 func (q *Queue[H]) SetMaxGrants(n uint8) { q.maxGrants = n }
 
-// Request requests a lock. It returns Granted with the mode (an alternate one if AltPR or AltCW was needed), Waiting,
-// or Refused if NoQueue is set.
+// Request requests a lock. It returns Granted with the mode (an alternate one if AltPR or AltCW was
+// needed), Waiting, or Refused if NoQueue is set.
 //
-// A holder that has a lock here requests a stronger one by this: it waits in the wait queue like a new request, keeps
-// its lock meanwhile, and the grant joins both modes. So a host that always holds an intent does not overtake a request
-// for EX forever.
+// A holder that has a lock here requests a stronger one by this: it waits in the wait queue like a
+// new request, keeps its lock meanwhile, and the grant joins both modes. So a host that always
+// holds an intent does not overtake a request for EX forever.
 //
-// If the owner of the request has a lock of CR or more here, by OwnEntries or OwnIntents, the request counts as a
-// conversion of that lock and follows the rules of Convert. The requests ahead may be waiting for that very lock.
+// If the owner of the request has a lock of CR or more here, by OwnEntries or OwnIntents, the
+// request counts as a conversion of that lock and follows the rules of Convert. The requests ahead
+// may be waiting for that very lock.
 //
-// A holder must not call Request while it waits here, but Cancel first. Only Check detects this. TryGrant may grant it
-// NL during its wait.
+// A holder must not call Request while it waits here, but Cancel first. Only Check detects this.
+// TryGrant may grant it NL during its wait.
 func (q *Queue[H]) Request(r Request[H]) (Outcome, Mode) {
 	w := q.waiter(&r)
 	return q.grantOrQueue(&w)
 }
 
-// TryGrant grants a request at once, or changes nothing. It returns the mode and whether it was granted. It allocates
-// only when the queue holds more locks than ever before.
+// TryGrant grants a request at once, or changes nothing. It returns the mode and whether it was
+// granted. It allocates only when the queue holds more locks than ever before.
 func (q *Queue[H]) TryGrant(r Request[H]) (Mode, bool) {
 	w := q.waiter(&r)
 	m := q.grantableMode(&w)
@@ -146,16 +154,18 @@ func (q *Queue[H]) TryGrant(r Request[H]) (Mode, bool) {
 	return m, true
 }
 
-// RestoreGrant grants a lock without any check: it was granted in another queue, which this one replaces.
+// RestoreGrant grants a lock without any check: it was granted in another queue, which this one
+// replaces.
 func (q *Queue[H]) RestoreGrant(r Request[H]) {
 	w := q.waiter(&r)
 	q.grantLock(&w, r.Mode)
 }
 
-// Convert changes the mode of a granted lock to r.Mode. A mode that the present one covers is granted at once. So is
-// any other mode that is compatible with all other granted locks, even while conversions wait, unless QueCvt is set
-// (fs/dlm/lock.c, 6-5 to 6-7). Otherwise the conversion waits in the conversion queue, ahead of new requests, and the
-// holder keeps its lock. An alternate mode is tried only if it covers the present one.
+// Convert changes the mode of a granted lock to r.Mode. A mode that the present one covers is
+// granted at once. So is any other mode that is compatible with all other granted locks, even while
+// conversions wait, unless QueCvt is set (fs/dlm/lock.c, 6-5 to 6-7). Otherwise the conversion
+// waits in the conversion queue, ahead of new requests, and the holder keeps its lock. An alternate
+// mode is tried only if it covers the present one.
 //
 // Convert panics if the holder has no lock here. The holder must not be waiting.
 func (q *Queue[H]) Convert(r Request[H]) (Outcome, Mode, []Grant[H]) {
@@ -216,8 +226,9 @@ func (q *Queue[H]) grantOrQueue(w *waiter[H]) (Outcome, Mode) {
 	return Waiting, None
 }
 
-// Lower lowers a granted lock to m. It panics if the present mode does not cover m. None releases the lock. A waiting
-// request or conversion of the holder goes on waiting. Lower does nothing if the holder has no lock here.
+// Lower lowers a granted lock to m. It panics if the present mode does not cover m. None releases
+// the lock. A waiting request or conversion of the holder goes on waiting. Lower does nothing if
+// the holder has no lock here.
 func (q *Queue[H]) Lower(h H, m Mode) []Grant[H] {
 	i := q.lockIndex(h)
 	if i < 0 {
@@ -238,7 +249,8 @@ func (q *Queue[H]) Lower(h H, m Mode) []Grant[H] {
 	return q.grantWaiters()
 }
 
-// Release removes the holder's lock, and its waiting request or conversion. It does nothing if there is none of these.
+// Release removes the holder's lock, and its waiting request or conversion. It does nothing if
+// there is none of these.
 func (q *Queue[H]) Release(h H) []Grant[H] {
 	i, j := q.lockIndex(h), -1
 	if q.WaiterCount() > 0 {
@@ -256,7 +268,8 @@ func (q *Queue[H]) Release(h H) []Grant[H] {
 	return q.grantWaiters()
 }
 
-// AddIntent counts one more intent (CR or CW) without any check: its owner already has an intent that covers it.
+// AddIntent counts one more intent (CR or CW) without any check: its owner already has an intent
+// that covers it.
 func (q *Queue[H]) AddIntent(m Mode) {
 	if q.presentModes&conflictingModes[m] != 0 {
 		q.overlappingIntents |= m.bit()
@@ -265,8 +278,8 @@ func (q *Queue[H]) AddIntent(m Mode) {
 	q.countGrant(m)
 }
 
-// ReleaseIntent releases one intent. It panics if there is none. If the owner of the intent waits here itself, the
-// caller first lowers its OwnIntents with SetOwn.
+// ReleaseIntent releases one intent. It panics if there is none. If the owner of the intent waits
+// here itself, the caller first lowers its OwnIntents with SetOwn.
 func (q *Queue[H]) ReleaseIntent(m Mode) []Grant[H] {
 	i := intentIndex(m)
 	if q.intents[i] == 0 {
@@ -288,7 +301,8 @@ func intentIndex(m Mode) int {
 	return int(m - CR)
 }
 
-// Cancel withdraws the holder's waiting request or conversion, and reports whether there was one. A granted lock stays.
+// Cancel withdraws the holder's waiting request or conversion, and reports whether there was one. A
+// granted lock stays.
 func (q *Queue[H]) Cancel(h H) ([]Grant[H], bool) {
 	j := q.waiterIndex(h)
 	if j < 0 {
@@ -298,8 +312,8 @@ func (q *Queue[H]) Cancel(h H) ([]Grant[H], bool) {
 	return q.grantWaiters(), true
 }
 
-// SetOwn replaces the own entries and intents of a waiting request, which keeps its place. It does nothing if the
-// holder does not wait.
+// SetOwn replaces the own entries and intents of a waiting request, which keeps its place. It does
+// nothing if the holder does not wait.
 func (q *Queue[H]) SetOwn(h H, own []H, shared [2]uint32) []Grant[H] {
 	j := q.waiterIndex(h)
 	if j < 0 {

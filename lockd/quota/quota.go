@@ -1,4 +1,5 @@
-// Package quota is the one rule by which users share a limit, whether of files, bytes, locks or memory:
+// Package quota is the one rule by which users share a limit, whether of files, bytes, locks or
+// memory:
 //
 //	0                                                 95%      Total
 //	├── each other user: at most PerUser ──────────────┤ reserve │

@@ -95,7 +95,8 @@ func (h *host) handleChanges(changes []state.Change) {
 				h.beginSession(c.Session)
 				continue
 			} else if n >= h.firstNonce && n < h.nonce {
-				h.endSession(c.Session, statepb.EndReason_LEAVE) // it was requested with a nonce that the host has abandoned
+				// it was requested with a nonce that the host has abandoned
+				h.endSession(c.Session, statepb.EndReason_LEAVE)
 			}
 		case state.SessionRenewed:
 			if c.Session == h.session {

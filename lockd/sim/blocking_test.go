@@ -6,8 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// checkBlockingNotices checks that each holder that blocks a request has had a blocking notice since
-// its last grant. The request is one of this host, or the one for which the host lock is recalled.
+// checkBlockingNotices checks that each holder that blocks a request has had a blocking notice
+// since its last grant. The request is one of this host, or the one for which the host lock is
+// recalled.
 func (h *host) checkBlockingNotices() {
 	var untold, waiting []*lock
 	for l := range h.table.AllLocks() {

@@ -47,7 +47,8 @@ type heldLock struct {
 	path []uint64 // from the root to its resource
 }
 
-// checkExclusion checks that no two locks of different owners conflict, and no two locks of one owner on one resource.
+// checkExclusion checks that no two locks of different owners conflict, and no two locks of one
+// owner on one resource.
 func (s *sim) checkExclusion() {
 	var all []heldLock
 	for _, h := range s.hosts {
@@ -87,7 +88,8 @@ func (s *sim) checkExclusion() {
 	}
 }
 
-// findConflict returns the modes in which two locks conflict at a resource, and its inode number, or 0.
+// findConflict returns the modes in which two locks conflict at a resource, and its inode number,
+// or 0.
 func findConflict(a, b heldLock) (x, y queue.Mode, ino uint64) {
 	own := a.lock.proc == b.lock.proc
 	for _, ino := range a.path {
@@ -104,7 +106,8 @@ func findConflict(a, b heldLock) (x, y queue.Mode, ino uint64) {
 	return 0, 0, 0
 }
 
-// modeAt returns the mode of a lock at a resource on its path: its intent above the locked resource.
+// modeAt returns the mode of a lock at a resource on its path: its intent above the locked
+// resource.
 func (k *lock) modeAt(ino uint64) queue.Mode {
 	if ino == k.Ino {
 		return k.Mode
@@ -125,8 +128,9 @@ func (s *sim) checkToken(k *lock) {
 	s.tokens[k.Ino] = grantedToken{k.Token, k}
 }
 
-// checkValue checks that a lock of PR or stronger shows the newest value. A lock does not exclude every
-// rename or link, so one that the host has not applied yet may have raised the generation of that value.
+// checkValue checks that a lock of PR or stronger shows the newest value. A lock does not exclude
+// every rename or link, so one that the host has not applied yet may have raised the generation of
+// that value.
 func (s *sim) checkValue(k *lock) {
 	if k.Mode < queue.PR {
 		return
@@ -170,8 +174,8 @@ func (s *sim) checkHostLocks() {
 	}
 }
 
-// startDraining ends all faults and all new requests. Processes that do not wait release their locks; the others keep theirs and
-// continue to wait.
+// startDraining ends all faults and all new requests. Processes that do not wait release their
+// locks; the others keep theirs and continue to wait.
 func (s *sim) startDraining() {
 	s.tracef("drain")
 	s.draining = true
@@ -184,8 +188,8 @@ func (s *sim) startDraining() {
 	}
 }
 
-// checkNoWaits checks that no process waits. A process that still waits is either in a deadlock that was not found, or no lock and
-// no other wait blocks it.
+// checkNoWaits checks that no process waits. A process that still waits is either in a deadlock
+// that was not found, or no lock and no other wait blocks it.
 func (s *sim) checkNoWaits() {
 	var all, stuck []*lock
 	for _, h := range s.hosts {
@@ -266,8 +270,9 @@ func (k *lock) isExcludedAt(o *lock, path, other []uint64) bool {
 	return false
 }
 
-// isBehind reports whether o blocks the request of k by the intents that o acquired on the way to the resource at which it waits. It
-// does not if o would give them back, which o does only for a conversion or another host, and only if its owner has no lock there.
+// isBehind reports whether o blocks the request of k by the intents that o acquired on the way to
+// the resource at which it waits. It does not if o would give them back, which o does only for a
+// conversion or another host, and only if its owner has no lock there.
 func (k *lock) isBehind(o *lock) bool {
 	if o.proc == k.proc {
 		return false
@@ -285,7 +290,8 @@ func (k *lock) isBehind(o *lock) bool {
 	return !queue.Compatible(want, o.Wanted.Intent())
 }
 
-// ownerHoldsAt reports whether the owner of k has a lock at or below a resource, so that k's request there counts as a conversion.
+// ownerHoldsAt reports whether the owner of k has a lock at or below a resource, so that k's
+// request there counts as a conversion.
 func (k *lock) ownerHoldsAt(ino uint64) bool {
 	return slices.ContainsFunc(k.proc.locks, func(l *lock) bool {
 		return l.modeAt(ino) >= queue.CR && (l == k || l.Ino != ino || k.Ino != ino) &&
@@ -293,7 +299,8 @@ func (k *lock) ownerHoldsAt(ino uint64) bool {
 	})
 }
 
-// isQuiet reports whether there are no locks, waits or unanswered commands, and all former sessions have ended.
+// isQuiet reports whether there are no locks, waits or unanswered commands, and all former sessions
+// have ended.
 func (s *sim) isQuiet() bool {
 	sessions := 0
 	for range s.raft.view.Sessions() {
@@ -310,8 +317,8 @@ func (s *sim) isQuiet() bool {
 	return true
 }
 
-// checkFinalState checks that no process waits, that all hosts have reached the same state, and that all acknowledged commits are in
-// the values.
+// checkFinalState checks that no process waits, that all hosts have reached the same state, and
+// that all acknowledged commits are in the values.
 func (s *sim) checkFinalState() {
 	for _, h := range s.hosts {
 		if !h.up || h.session == 0 {

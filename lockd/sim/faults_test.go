@@ -45,7 +45,8 @@ func (h *host) cutNetwork() {
 	s.tracef("%s: cut off for %v", h.name, time.Duration(h.cutUntil-s.now))
 }
 
-// holdLog prevents the host from applying entries for a while, although it can still send. Its lease must not continue.
+// holdLog prevents the host from applying entries for a while, although it can still send. Its
+// lease must not continue.
 func (h *host) holdLog() {
 	s := h.s
 	s.LogsHeld++
@@ -66,8 +67,8 @@ func (h *host) holdLog() {
 	})
 }
 
-// pause stops the daemon, as SIGSTOP does, or the whole machine with its monotonic clock. The events of that time happen afterwards,
-// in random order.
+// pause stops the daemon, as SIGSTOP does, or the whole machine with its monotonic clock. The
+// events of that time happen afterwards, in random order.
 func (h *host) pause() {
 	s := h.s
 	d := s.randomTime(h.ttl * 3 / 2)
@@ -119,7 +120,8 @@ func (h *host) heal() {
 	h.catchUpSoon()
 }
 
-// crash ends the daemon and all processes of the host. After a while, the host starts again from its disk.
+// crash ends the daemon and all processes of the host. After a while, the host starts again from
+// its disk.
 func (h *host) crash() {
 	s := h.s
 	s.Crashes++
@@ -158,7 +160,8 @@ func (s *sim) scheduleDepositions() {
 	})
 }
 
-// schedule calls do after the time d, if the host is still in this life, and not before the end of a pause.
+// schedule calls do after the time d, if the host is still in this life, and not before the end of
+// a pause.
 func (h *host) schedule(d int64, do func()) {
 	life := h.life
 	h.s.schedule(d, func() { h.runInLife(life, do) })

@@ -38,11 +38,12 @@ func (w *writer) modeAt(ino uint64) queue.Mode {
 	return w.mode.Intent()
 }
 
-// hasFences reports whether the run has fences. Its cluster has the newest level from the beginning.
+// hasFences reports whether the run has fences. Its cluster has the newest level from the
+// beginning.
 func (s *sim) hasFences() bool { return s.seed%4 < 2 && s.seed%5 < 3 }
 
-// startWriting follows a grant. It checks that no writer of an old holder is left beside the new one,
-// and tells the guard of the new holder if its host sees a fence.
+// startWriting follows a grant. It checks that no writer of an old holder is left beside the new
+// one, and tells the guard of the new holder if its host sees a fence.
 func (k *lock) startWriting() {
 	h, s := k.proc.h, k.proc.h.s
 	if k.onGrant != nil {
@@ -64,7 +65,8 @@ func (k *lock) startWriting() {
 	}
 }
 
-// excludes reports whether two writers must not work at one time. Two files of one name count as one.
+// excludes reports whether two writers must not work at one time. Two files of one name count as
+// one.
 func (w *writer) excludes(next *writer) bool {
 	if w.lock.Ino == next.lock.Ino || w.name == next.name && w.name != "" {
 		return !queue.Compatible(w.mode, next.mode)
@@ -81,15 +83,17 @@ func (k *lock) stopWriting() {
 	}
 }
 
-// checkGuarded checks that the guard knows the holder of each lock that is fenced in the leader's state.
+// checkGuarded checks that the guard knows the holder of each lock that is fenced in the leader's
+// state.
 func (s *sim) checkGuarded(k *lock) {
 	if k.writer == nil && k.onGrant == nil && !k.ended && k.proc.waitingLock != k && s.raft.view.FenceOf(k.Ino, k.Mode) != state.NoFence {
 		s.failf("%s:%v has %v of a fenced resource, and the guard does not know it", k.proc.h.name, k, k.Mode)
 	}
 }
 
-// endFencedHolder takes a fenced lock from its holder, as a revocation, its time to live or the death
-// of its process does. The guard needs some time for the writer, and the lock stays until then.
+// endFencedHolder takes a fenced lock from its holder, as a revocation, its time to live or the
+// death of its process does. The guard needs some time for the writer, and the lock stays until
+// then.
 func (k *lock) endFencedHolder() {
 	h, s := k.proc.h, k.proc.h.s
 	s.Kills++
@@ -111,7 +115,8 @@ func (k *lock) endFencedHolder() {
 	})
 }
 
-// changeFence sets or removes the fence of a node under a lock of the daemon, as Host.ChangeFence does.
+// changeFence sets or removes the fence of a node under a lock of the daemon, as Host.ChangeFence
+// does.
 func (p *proc) changeFence() {
 	h, n := p.h, p.randomNode()
 	if h.session == 0 || n == nil {
@@ -140,8 +145,8 @@ func (p *proc) changeFence() {
 	h.table.Request(&k.Lock, queue.EX, queue.NoQueue, nil)
 }
 
-// mayEndSession reports whether a daemon ends a former session of its host, or lets it expire. A new
-// daemon decides that when it has caught up with the log.
+// mayEndSession reports whether a daemon ends a former session of its host, or lets it expire. A
+// new daemon decides that when it has caught up with the log.
 func (s *sim) mayEndSession(id uint64) bool {
 	if s.raft.view.HasFencedLocks(id) {
 		s.LeftToExpire++

@@ -82,7 +82,8 @@ func (h *host) localTime() int64 { return h.localTimeAt(h.s.now) }
 
 func (h *host) localTimeAt(at int64) int64 { return h.offset + int64(float64(at)*h.rate) }
 
-// monotonicTime returns the time of the host's monotonic clock, which stops while the machine sleeps.
+// monotonicTime returns the time of the host's monotonic clock, which stops while the machine
+// sleeps.
 func (h *host) monotonicTime() int64 { return h.localTime() - h.slept }
 
 // Parent and Ephemeral implement table.Tree.
@@ -148,8 +149,8 @@ func (h *host) repeat(d int64, do func()) {
 	h.schedule(h.s.rng.Int64N(d), again)
 }
 
-// openSession requests a session until the host has one. It changes the nonce after a quarter of the session's duration, because the
-// lease counts from the first request with the nonce.
+// openSession requests a session until the host has one. It changes the nonce after a quarter of
+// the session's duration, because the lease counts from the first request with the nonce.
 func (h *host) openSession() {
 	h.session, h.unacked = 0, nil
 	h.nonce++

@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// linkFile gives a file a further name. The file may be locked, or have moved by the time of the entry.
+// linkFile gives a file a further name. The file may be locked, or have moved by the time of the
+// entry.
 func (p *proc) linkFile(n *state.Node) {
 	s := p.h.s
 	if n.Dir || n.Name == "slow" || len(n.Links) >= 2 || !p.h.view.HasLinks() {

@@ -8,7 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// In a third of the runs some locks are persistent. Processes leave them, adopt them and revoke them.
+// In a third of the runs some locks are persistent. Processes leave them, adopt them and revoke
+// them.
 
 // randomPersistence returns the flag Persistent, or none.
 func (h *host) randomPersistence() queue.Flags {
@@ -54,7 +55,8 @@ func revokeCommand(p *state.PersistentLock) *statepb.Command {
 	return &statepb.Command{Op: &statepb.Command_RevokeOrphanLock{RevokeOrphanLock: &statepb.RevokeOrphanLock{Ino: p.Ino, OrphanId: p.ID}}}
 }
 
-// revokeLeftLocks ends the locks without a process from time to time, as an operator would, so that all waits can end.
+// revokeLeftLocks ends the locks without a process from time to time, as an operator would, so that
+// all waits can end.
 func (s *sim) revokeLeftLocks() {
 	for _, h := range s.hosts {
 		if !h.up || h.session == 0 || s.now < h.pausedUntil {
@@ -75,8 +77,8 @@ func (s *sim) revokeLeftLocks() {
 	s.schedule(200*ms, s.revokeLeftLocks)
 }
 
-// checkPersistence checks that a persistent lock is in the state from the moment at which its process learns of the grant, and that no lock
-// is held beside an orphan lock that excludes it.
+// checkPersistence checks that a persistent lock is in the state from the moment at which its
+// process learns of the grant, and that no lock is held beside an orphan lock that excludes it.
 func (s *sim) checkPersistence(held heldLock) {
 	k, v := held.lock, s.raft.view
 	if k.IsPersistent() && !k.IsRecording() {

@@ -11,8 +11,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// proc is a process, and so an owner of locks. It requests one lock at a time, holds up to four, converts them, writes, and releases
-// them. Processes that wait in the wrong order cause a deadlock; each gives up after a while.
+// proc is a process, and so an owner of locks. It requests one lock at a time, holds up to four,
+// converts them, writes, and releases them. Processes that wait in the wrong order cause a
+// deadlock; each gives up after a while.
 type proc struct {
 	h            *host
 	owner        int
@@ -167,7 +168,8 @@ func (s *sim) anyFlags() queue.Flags {
 	return 0
 }
 
-// requestLock requests a lock: from the cache of the host, or otherwise from the cluster, with the list of the owner's own locks.
+// requestLock requests a lock: from the cache of the host, or otherwise from the cluster, with the
+// list of the owner's own locks.
 func (p *proc) requestLock() {
 	if n := p.randomNode(); n != nil {
 		p.requestLockOf(n)
@@ -251,7 +253,8 @@ func (k *lock) convert() {
 	}
 	h.s.tracef("%s: %v converts %v to %v %v", h.name, k, k.Mode, mode, flags)
 	if k.writer != nil {
-		k.writer.mode = queue.Meet(k.writer.mode, mode) // the holder stops what the new mode does not permit
+		// the holder stops what the new mode does not permit
+		k.writer.mode = queue.Meet(k.writer.mode, mode)
 	}
 	if h.table.TryConvert(&k.Lock, mode, flags) {
 		k.checkGrant()
@@ -280,10 +283,12 @@ func (k *lock) release() {
 	}
 }
 
-// commitCounter counts the commits to a value. The value is a number, and each commit increments it.
+// commitCounter counts the commits to a value. The value is a number, and each commit increments
+// it.
 type commitCounter struct{ proposed, done, refused int }
 
-// commit increments the number in the value. No other process may have written since the lock was granted.
+// commit increments the number in the value. No other process may have written since the lock was
+// granted.
 func (k *lock) commit() {
 	h := k.proc.h
 	n := h.view.Node(k.Ino)
@@ -332,8 +337,8 @@ func (k *lock) commit() {
 	})
 }
 
-// abandonCommit releases a lock whose commit was not answered in time, as a close does. The commit may still be applied, but not
-// under the next holder.
+// abandonCommit releases a lock whose commit was not answered in time, as a close does. The commit
+// may still be applied, but not under the next holder.
 func (k *lock) abandonCommit(commit *pendingCommand) {
 	h := k.proc.h
 	h.s.GivenUp++
@@ -515,7 +520,8 @@ func (p *proc) propose(cmd *statepb.Command, then func(state.Change, bool)) {
 	h.sendFrom(h.seq)
 }
 
-// namesFile reports whether a lock or request on this host stands for the name of a file. Then fs does not remove the file.
+// namesFile reports whether a lock or request on this host stands for the name of a file. Then fs
+// does not remove the file.
 func (h *host) namesFile(n *state.Node) bool {
 	for l := range h.table.LocksOf(n.Ino) {
 		if !l.OutlivesName {
@@ -525,7 +531,8 @@ func (h *host) namesFile(n *state.Node) bool {
 	return false
 }
 
-// removeNode removes a name. A posix unlink needs no pin, because the locks live on, except those of slots.
+// removeNode removes a name. A posix unlink needs no pin, because the locks live on, except those
+// of slots.
 func (p *proc) removeNode(n *state.Node, posix bool) {
 	h := p.h
 	if n.Parent == 0 || n.Name == "slow" || n.Name == "tmp" {
@@ -582,8 +589,8 @@ func (p *proc) moveNode(n *state.Node, posix bool) {
 	})
 }
 
-// replaceFile moves a file over another one. A posix rename needs no pins, because the locks of the replaced file live on, except
-// those of slots.
+// replaceFile moves a file over another one. A posix rename needs no pins, because the locks of the
+// replaced file live on, except those of slots.
 func (p *proc) replaceFile(n *state.Node, posix bool) {
 	h := p.h
 	over := p.randomNode()

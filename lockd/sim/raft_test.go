@@ -11,10 +11,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// raft simulates the result of raft without its messages: one sequence of committed entries, and one leader at a time, which can
-// commit entries while it reaches a majority. A former leader that does not know of its successor can append
-// entries, but they are never committed. Of the entries that a leader had not committed when it was deposed, the last ones are lost,
-// and the next leader commits the others.
+// raft simulates the result of raft without its messages: one sequence of committed entries, and
+// one leader at a time, which can commit entries while it reaches a majority. A former leader that
+// does not know of its successor can append entries, but they are never committed. Of the entries
+// that a leader had not committed when it was deposed, the last ones are lost, and the next leader
+// commits the others.
 type raft struct {
 	s              *sim
 	log            [][]byte            // the committed entries; entry i has index i+1
@@ -57,7 +58,8 @@ func (r *raft) hasMajority() bool {
 	return 2*n > r.s.cfg.voters
 }
 
-// heartbeat checks the leader regularly, starts elections, and informs the hosts that are reachable.
+// heartbeat checks the leader regularly, starts elections, and informs the hosts that are
+// reachable.
 func (r *raft) heartbeat() {
 	s := r.s
 	switch {
@@ -139,7 +141,8 @@ func (r *raft) commit(n int) {
 	}
 }
 
-// commitEntry adds an entry to the log, checks its changes, and lets the hosts apply it. since is when a leader appended it.
+// commitEntry adds an entry to the log, checks its changes, and lets the hosts apply it. since is
+// when a leader appended it.
 func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 	s := r.s
 	r.log = append(r.log, entry)
@@ -176,7 +179,8 @@ func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 		case state.SessionEnded:
 			r.checkSessionEnd(c)
 		case state.LockDelayStarted:
-			r.lockDelayStart[c.Ino] = since // the leader had decided then that the session ends, and no host gets the locks before
+			// the leader had decided then that the session ends, and no host gets the locks before
+			r.lockDelayStart[c.Ino] = since
 		case state.LockDelayEnded:
 			r.checkLockDelay(c.Ino)
 		}
@@ -196,8 +200,9 @@ func (r *raft) commitCommand(cmd *statepb.Command) []state.Change {
 	return r.commitEntry(state.EncodeEntry([]*statepb.Command{cmd}), r.s.now)
 }
 
-// checkRefusal checks that no host sends an invalid command. There are two exceptions, which change nothing: InUse and SetRemovable for a lock
-// that was released in the meantime, and Release for a removed file that its host has forgotten in a command shortly before.
+// checkRefusal checks that no host sends an invalid command. There are two exceptions, which change
+// nothing: InUse and SetRemovable for a lock that was released in the meantime, and Release for a
+// removed file that its host has forgotten in a command shortly before.
 func (r *raft) checkRefusal(entry []byte, c *state.Change) {
 	var decoded statepb.Batch
 	if err := proto.Unmarshal(entry, &decoded); err != nil {
@@ -219,7 +224,8 @@ func (r *raft) mayComeLate(cmd *statepb.Command) bool {
 	return cmd.GetInUse() != nil || cmd.GetSetRemovable() != nil
 }
 
-// checkSessionEnd checks that no lease outlives its session, by the clock of its host, even if the host is stopped.
+// checkSessionEnd checks that no lease outlives its session, by the clock of its host, even if the
+// host is stopped.
 func (r *raft) checkSessionEnd(c *state.Change) {
 	s := r.s
 	if c.Reason == state.ReasonExpired {
@@ -234,7 +240,8 @@ func (r *raft) checkSessionEnd(c *state.Change) {
 	}
 }
 
-// checkLockDelay checks that a lock delay lasts for the second of the file /slow, even if the leader and its clock have changed.
+// checkLockDelay checks that a lock delay lasts for the second of the file /slow, even if the
+// leader and its clock have changed.
 func (r *raft) checkLockDelay(ino uint64) {
 	s := r.s
 	s.Delays++
@@ -272,7 +279,8 @@ func (s *sim) rereadSnapshot(v *state.View) *state.State {
 	return s.withSteps(st)
 }
 
-// withSteps gives the entries of some runs so few steps that sessions end in parts and commands are sent again.
+// withSteps gives the entries of some runs so few steps that sessions end in parts and commands are
+// sent again.
 func (s *sim) withSteps(st *state.State) *state.State {
 	if s.seed%4 == 2 {
 		st.SetStepsPerEntry(300)
@@ -280,8 +288,8 @@ func (s *sim) withSteps(st *state.State) *state.State {
 	return st
 }
 
-// heartbeat updates what the host knows of the leader. A leader steps down when it learns of another one, or after it has lost the
-// majority.
+// heartbeat updates what the host knows of the leader. A leader steps down when it learns of
+// another one, or after it has lost the majority.
 func (h *host) heartbeat() {
 	s := h.s
 	switch {
@@ -344,7 +352,8 @@ func (h *host) proposeDue() {
 		}
 		entry := state.EncodeEntry(cmds)
 		h.appendEntry(entry)
-		if h.leadsTerm != h.s.raft.term && h.s.chance(0.5) { // it may forward an entry that it could not append
+		// it may forward an entry that it could not append
+		if h.leadsTerm != h.s.raft.term && h.s.chance(0.5) {
 			h.schedule(h.s.randomTime(300*ms), func() { h.send(func(to *host) { to.appendEntry(entry) }) })
 		}
 	}

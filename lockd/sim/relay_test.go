@@ -8,15 +8,17 @@ import (
 	"github.com/lockfs/lockfs/cluster/relay"
 )
 
-// In a third of the runs only the first hosts vote. The others follow relays once they have applied a format level with relays. They find and
-// leave them by the rules of cluster/relay. Every fault of a host may hit a relay, and a relay may also be slow.
+// In a third of the runs only the first hosts vote. The others follow relays once they have applied
+// a format level with relays. They find and leave them by the rules of cluster/relay. Every fault
+// of a host may hit a relay, and a relay may also be slow.
 
 const (
 	relayTimeout = 150 * ms
 	relayFanout  = 2
 )
 
-// link is the connection of a host to its relay. Messages down the link keep their order, but may be lost.
+// link is the connection of a host to its relay. Messages down the link keep their order, but may
+// be lost.
 type link struct {
 	relay       *host
 	relayLife   int
@@ -58,7 +60,8 @@ func (h *host) upstream() *host {
 	return h.link.relay
 }
 
-// tendLinks sends heartbeats to the followers, checks the host's own relay, and searches for one if it has none.
+// tendLinks sends heartbeats to the followers, checks the host's own relay, and searches for one if
+// it has none.
 func (h *host) tendLinks() {
 	for _, f := range h.followers() {
 		h.sendFeed(f)
@@ -121,7 +124,8 @@ func hostNames(hosts []*host) (names []string) {
 	return names
 }
 
-// sendFeed sends a follower the route, and the entries that this host has applied since its last message.
+// sendFeed sends a follower the route, and the entries that this host has applied since its last
+// message.
 func (h *host) sendFeed(f *host) {
 	s, l, route, view := h.s, f.link, h.route(), h.view
 	first := l.sentIndex + 1

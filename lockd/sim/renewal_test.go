@@ -7,7 +7,8 @@ func (h *host) renew() {
 	if h.session == 0 {
 		return
 	}
-	if now := h.localTime(); now-h.lastCountedRenewal >= h.ttl/10 { // lockd renews no more often, and relay.Watch relies on that
+	// lockd renews no more often, and relay.Watch relies on that
+	if now := h.localTime(); now-h.lastCountedRenewal >= h.ttl/10 {
 		h.lastCountedRenewal = now
 		h.progress.Renewals++
 	}
@@ -38,7 +39,8 @@ func (h *host) sendRenewals() {
 	}
 }
 
-// handleReceipts passes receipts on and extends the lease. A receipt may reach a later life of the host that has sent the batch.
+// handleReceipts passes receipts on and extends the lease. A receipt may reach a later life of the
+// host that has sent the batch.
 func (h *host) handleReceipts() {
 	for _, d := range h.tracker.TakeDeliveries() {
 		h.sendTo(h.s.hosts[d.Sender], func(to *host) {
@@ -61,7 +63,8 @@ func (h *host) handleReceipts() {
 	}
 }
 
-// checkStamp checks that a lease counts from a moment before the commit of the entry that has last renewed its session.
+// checkStamp checks that a lease counts from a moment before the commit of the entry that has last
+// renewed its session.
 func (h *host) checkStamp(r expiry.Renewal) {
 	x, _ := h.view.Session(r.Session)
 	if commit := h.localTimeAt(h.s.raft.commitTimes[x.Renewed-1]); r.Stamp > commit {

@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file has the hosts' part in the search for deadlocks: they report locks and waits from time to time, answer suspicions, and
-// end the wait of a victim. Each process has one thread, so it cannot release a lock while it waits.
+// This file has the hosts' part in the search for deadlocks: they report locks and waits from time
+// to time, answer suspicions, and end the wait of a victim. Each process has one thread, so it
+// cannot release a lock while it waits.
 
 // reportedItem is a lock or wait that the host has reported in this session.
 type reportedItem struct {
@@ -114,7 +115,8 @@ func (h *host) newReport(x *reportedItem) *statepb.Reported {
 	return r.ToProto()
 }
 
-// answerSuspicions answers the suspicions that concern the host. It also ends waits for a lock of the same process.
+// answerSuspicions answers the suspicions that concern the host. It also ends waits for a lock of
+// the same process.
 func (h *host) answerSuspicions() {
 	if h.tickIfDue(); h.session == 0 {
 		return
@@ -148,10 +150,12 @@ func (h *host) answerSuspicions() {
 	h.answers = answered
 }
 
-// answeredRounds has the last rounds in which the host answered a suspicion with "stuck" and with "not stuck".
+// answeredRounds has the last rounds in which the host answered a suspicion with "stuck" and with
+// "not stuck".
 type answeredRounds struct{ stuck, denied uint64 }
 
-// checkLinks reports whether the host's links of a cycle exist, and whether the holders of its locks all wait.
+// checkLinks reports whether the host's links of a cycle exist, and whether the holders of its
+// locks all wait.
 func (h *host) checkLinks(x *state.Suspicion) (stands, stuck bool) {
 	stuck = true
 	for _, l := range x.Links {
@@ -233,7 +237,8 @@ func (s *sim) linksExist(links []state.CycleLink) bool {
 		if w == nil || by == nil || next == nil || by.lock.proc != next.lock.proc {
 			return false
 		}
-		alternates := w.lock.Flags&(queue.AltPR|queue.AltCW) != 0 // it may be trying another mode than the reported one for a moment
+		// it may be trying another mode than the reported one for a moment
+		alternates := w.lock.Flags&(queue.AltPR|queue.AltCW) != 0
 		// The hosts may not have applied the move of a file that closes the cycle.
 		moved := w.lock.isExcludedAt(by.lock, s.raft.view.Ancestors(nil, w.lock.Ino), s.raft.view.Ancestors(nil, by.lock.Ino))
 		if l.Cause == state.CauseLock && !alternates && !w.lock.isExcludedBy(by.lock) && !moved {
@@ -243,7 +248,8 @@ func (s *sim) linksExist(links []state.CycleLink) bool {
 	return true
 }
 
-// checkVictim checks that the cycle existed, that its victim is the youngest wait, and that the cycle had no victim before.
+// checkVictim checks that the cycle existed, that its victim is the youngest wait, and that the
+// cycle had no victim before.
 func (s *sim) checkVictim(c *state.Change) {
 	s.Verdicts++
 	x := s.cycles[c.ID]

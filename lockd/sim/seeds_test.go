@@ -107,7 +107,8 @@ type counts struct {
 
 	Left, LeftLate, Adopted int // persistent locks
 
-	OverQuota, UserBytes, UserRanges, UserLocks int // what users but root had is summed over the checks
+	// what users but root had is summed over the checks
+	OverQuota, UserBytes, UserRanges, UserLocks int
 
 	Fenced, FenceChanges, Kills, LeftToExpire int
 
@@ -125,7 +126,8 @@ func (c *counts) add(d *counts) {
 	}
 }
 
-// requireAll fails the test for each kind of event that never happened, because the simulation then tests less than it should.
+// requireAll fails the test for each kind of event that never happened, because the simulation then
+// tests less than it should.
 func (c *counts) requireAll(t *testing.T) {
 	v := reflect.ValueOf(c).Elem()
 	for i := range v.NumField() {

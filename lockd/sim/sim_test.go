@@ -15,11 +15,13 @@ const (
 	second = int64(time.Second)
 )
 
-// sim is one run of the simulation. Time is in nanoseconds; each host sees it through its own clock.
+// sim is one run of the simulation. Time is in nanoseconds; each host sees it through its own
+// clock.
 type sim struct {
-	seed      uint64
-	rng       *rand.Rand
-	versions  *rand.Rand // decides on the programs of the hosts, so that all else in a run is the same without them
+	seed uint64
+	rng  *rand.Rand
+	// decides on the programs of the hosts, so that all else in a run is the same without them
+	versions  *rand.Rand
 	now       int64
 	events    agenda
 	serial    uint64
@@ -49,21 +51,26 @@ type config struct {
 	slow                   float64 // events in a second: a relay becomes slow
 	length                 int64
 	loss, duplicate, delay float64 // probabilities for a message
-	crash, cut, pause      float64 // events in a second: the host crashes, its network fails, its daemon is stopped
-	holdLog, depose        float64 // events in a second: the host applies no entries, the leader is deposed
-	takeOver               float64 // events in a second: a new daemon takes over the host's session
-	snapshot, memory       float64 // probabilities: to catch up by a snapshot, to start from one after a crash
-	stepInterval           int64   // mean time between two steps of a process
-	nestedLocks            float64 // probability that a process requests a further lock
-	nameChanges            float64 // probability that a step changes names
-	sleep                  float64 // probability that a process sleeps for a second between two steps, with its locks
-	idleMax                int
-	cohort                 int
-	waitLimit              int64 // mean time for which a process waits
-	reportInterval         int64 // interval between reports of a host
+	// events in a second: the host crashes, its network fails, its daemon is stopped
+	crash, cut, pause float64
+	// events in a second: the host applies no entries, the leader is deposed
+	holdLog, depose float64
+	takeOver        float64 // events in a second: a new daemon takes over the host's session
+	// probabilities: to catch up by a snapshot, to start from one after a crash
+	snapshot, memory float64
+	stepInterval     int64   // mean time between two steps of a process
+	nestedLocks      float64 // probability that a process requests a further lock
+	nameChanges      float64 // probability that a step changes names
+	// probability that a process sleeps for a second between two steps, with its locks
+	sleep          float64
+	idleMax        int
+	cohort         int
+	waitLimit      int64 // mean time for which a process waits
+	reportInterval int64 // interval between reports of a host
 }
 
-// event is a function that runs at a given time. Events of one time run in the order in which they were scheduled.
+// event is a function that runs at a given time. Events of one time run in the order in which they
+// were scheduled.
 type event struct {
 	at     int64
 	serial uint64

@@ -38,8 +38,9 @@ func (k *lock) checkPause() {
 	k.isPausable = false // the record of a persistent lock may be answered during a later pause
 }
 
-// takeOver replaces the daemon of a host by a new one that continues its session, with all locks and waits. Processes notice nothing. It
-// does so only while no process waits for the answer to a command, as the daemon does.
+// takeOver replaces the daemon of a host by a new one that continues its session, with all locks
+// and waits. Processes notice nothing. It does so only while no process waits for the answer to a
+// command, as the daemon does.
 func (h *host) takeOver() {
 	s := h.s
 	if h.session == 0 || slices.ContainsFunc(h.procs, func(p *proc) bool { return p.awaitsAnswer }) {

@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// lockOpenFile locks a file that the process had locked before and has still open. If the file was removed meanwhile, the host first becomes
-// a keeper of it.
+// lockOpenFile locks a file that the process had locked before and has still open. If the file was
+// removed meanwhile, the host first becomes a keeper of it.
 func (p *proc) lockOpenFile() {
 	h, s := p.h, p.h.s
 	ino := p.openFiles[0]
@@ -21,7 +21,8 @@ func (p *proc) lockOpenFile() {
 		p.openFiles = p.openFiles[1:]
 		p.requestLockOf(n)
 		return
-	case !h.view.SharesUnlinkedFiles(), n == nil && h.ended[ino] == nil: // in the second case the host has missed the end of the file
+	case !h.view.SharesUnlinkedFiles(), n == nil && h.ended[ino] == nil:
+		// in the second case the host has missed the end of the file
 		p.openFiles = p.openFiles[1:]
 		return
 	}
@@ -39,7 +40,8 @@ func (p *proc) lockOpenFile() {
 			}
 			h.unlinked = append(h.unlinked, ino)
 		case c.Code == state.OverQuota && s.limitsUsers():
-		case c.Code != state.NoSpace && c.Code != state.Stale && c.Code != state.NotFound: // it may have ended once more since the command was sent
+		case c.Code != state.NoSpace && c.Code != state.Stale && c.Code != state.NotFound:
+			// it may have ended once more since the command was sent
 			s.failf("%s: %v: %v", h.name, op, c.Code)
 		}
 	})
@@ -61,7 +63,8 @@ func (h *host) noteRemoval(c *state.Change) {
 	}
 }
 
-// checkOutlivesName checks that no process holds a lock that stands for the name of a file which another host has removed.
+// checkOutlivesName checks that no process holds a lock that stands for the name of a file which
+// another host has removed.
 func (h *host) checkOutlivesName(ino uint64) {
 	for l := range h.table.LocksOf(ino) {
 		if l.Mode != queue.None && !l.OutlivesName {

@@ -16,7 +16,8 @@ const userNodes = 2
 
 func (p *proc) uid() uint32 { return users[p.owner%len(users)] }
 
-// limitsUsers reports whether the run has the limit userNodes. Its cluster has the newest level from the beginning.
+// limitsUsers reports whether the run has the limit userNodes. Its cluster has the newest level
+// from the beginning.
 func (s *sim) limitsUsers() bool { return s.seed%8 == 1 }
 
 // startUsers sets the limit of the users.
@@ -26,7 +27,8 @@ func (s *sim) startUsers() {
 	}
 }
 
-// changeUsage gives a node to another user, sets an attribute of it, or locks or unlocks some of its bytes.
+// changeUsage gives a node to another user, sets an attribute of it, or locks or unlocks some of
+// its bytes.
 func (p *proc) changeUsage(n *state.Node) {
 	s, cmd := p.h.s, new(statepb.Command)
 	start := s.rng.Uint64N(8)

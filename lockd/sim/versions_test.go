@@ -5,9 +5,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// In half of the runs the cluster is new and has the newest format level. In the others it begins with the first level, and hosts begin with a
-// program that reads no other: in a quarter of the runs all hosts, in the last quarter some of them. Each of these hosts gets the present program
-// at a random time, or never. The leader raises the level at a random moment, once all hosts read the next one.
+// In half of the runs the cluster is new and has the newest format level. In the others it begins
+// with the first level, and hosts begin with a program that reads no other: in a quarter of the
+// runs all hosts, in the last quarter some of them. Each of these hosts gets the present program at
+// a random time, or never. The leader raises the level at a random moment, once all hosts read the
+// next one.
 
 // startVersions decides on the format level.
 func (s *sim) startVersions() {
@@ -45,7 +47,8 @@ func raiseCommand(level uint32) *statepb.Command {
 	return &statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: level}}}
 }
 
-// scheduleRaise makes the leader raise the level at a random time, and tries again until it has the newest one.
+// scheduleRaise makes the leader raise the level at a random time, and tries again until it has the
+// newest one.
 func (s *sim) scheduleRaise() {
 	s.schedule(int64(s.versions.ExpFloat64()*float64(200*ms)), func() {
 		if s.raft.view.Level() == state.NewestLevel {

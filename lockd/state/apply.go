@@ -8,23 +8,26 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// changesPerCommand is the expected number of changes of a command, for the capacity of a slice. A new locked file makes three.
+// changesPerCommand is the expected number of changes of a command, for the capacity of a slice. A
+// new locked file makes three.
 const changesPerCommand = 3
 
-// Apply applies a log entry and returns its changes in order. The index must grow from entry to entry. After an error the state is
-// as before, but this program cannot apply the entry and the daemon must stop.
+// Apply applies a log entry and returns its changes in order. The index must grow from entry to
+// entry. After an error the state is as before, but this program cannot apply the entry and the
+// daemon must stop.
 func (s *State) Apply(index uint64, entry []byte) ([]Change, error) {
 	return s.AppendApplied(nil, index, entry)
 }
 
-// AppendApplied is Apply, but appends the changes to a list. The changes are most of the memory that an entry needs, so a caller that applies
-// many entries uses one list again and again.
+// AppendApplied is Apply, but appends the changes to a list. The changes are most of the memory
+// that an entry needs, so a caller that applies many entries uses one list again and again.
 func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) ([]Change, error) {
 	if index <= s.cur.index {
 		return nil, fmt.Errorf("lockfs: apply entry %d: entry %d is applied already; the log and the state do not match: "+
 			"restore this host from a snapshot, or reset it and join again", index, s.cur.index)
 	}
-	decoded, err := decodeEntry(entry, s.cur.level) // the state keeps the byte slices of the decoded entry
+	// the state keeps the byte slices of the decoded entry
+	decoded, err := decodeEntry(entry, s.cur.level)
 	switch {
 	case errors.Is(err, ErrCorrupt):
 		return nil, fmt.Errorf("lockfs: apply entry %d: %w; the log of this host is damaged: reset the host and join again", index, err)
@@ -76,7 +79,8 @@ func (s *State) applyCommand(c *statepb.Command) {
 	}
 }
 
-// runOperation carries out the operation of a command and fills in its answer. The operations in the second switch need a session.
+// runOperation carries out the operation of a command and fills in its answer. The operations in
+// the second switch need a session.
 func (s *State) runOperation(c *statepb.Command, done *Change) {
 	switch op := c.Op.(type) {
 	case *statepb.Command_Format:

@@ -10,7 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// newFilledState returns a state with two sessions and so many files, in directories of 1000 files each.
+// newFilledState returns a state with two sessions and so many files, in directories of 1000 files
+// each.
 func newFilledState(tb testing.TB, files int, lock bool) (*State, *proposer) {
 	s, q := New(), &proposer{}
 	q.apply(tb, s, 0, &statepb.OpenSession{Host: "a", Nonce: 1})
@@ -57,8 +58,8 @@ func (q *proposer) applyInOneEntry(tb testing.TB, s *State, session uint64, ops 
 	return changes
 }
 
-// BenchmarkApply applies entries of one command each, in a tree of 100,000 files, and makes a view after each. The time includes the
-// encoding; BenchmarkEncode measures that alone.
+// BenchmarkApply applies entries of one command each, in a tree of 100,000 files, and makes a view
+// after each. The time includes the encoding; BenchmarkEncode measures that alone.
 func BenchmarkApply(b *testing.B) {
 	const files = 100_000
 	s, q := newFilledState(b, files, false)
@@ -80,7 +81,8 @@ func BenchmarkApply(b *testing.B) {
 		s.View()
 		q.apply(b, s, 1, &statepb.Release{Ino: file(i)})
 	})
-	run("handoff", func(q *proposer, s *State, i int) { // the sessions take the lock from each other in turn, and wait for it again
+	// the sessions take the lock from each other in turn, and wait for it again
+	run("handoff", func(q *proposer, s *State, i int) {
 		if i == 0 {
 			q.apply(b, s, 1, &statepb.Release{Ino: 3})
 			q.apply(b, s, 2, &statepb.Release{Ino: 3})
@@ -117,8 +119,8 @@ func BenchmarkApply(b *testing.B) {
 	})
 }
 
-// BenchmarkMakeLocked makes new files in many directories, each locked and reported, ten in an entry, and makes a view after each
-// entry.
+// BenchmarkMakeLocked makes new files in many directories, each locked and reported, ten in an
+// entry, and makes a view after each entry.
 func BenchmarkMakeLocked(b *testing.B) {
 	s, q := newFilledState(b, 100_000, true)
 	b.ReportAllocs()
@@ -139,7 +141,8 @@ func BenchmarkMakeLocked(b *testing.B) {
 	}
 }
 
-// TestNewLockedFileAllocatesLittle counts what every host pays for a first lock, and the encoding of its entry.
+// TestNewLockedFileAllocatesLittle counts what every host pays for a first lock, and the encoding
+// of its entry.
 func TestNewLockedFileAllocatesLittle(t *testing.T) {
 	const limit = 56
 	s, q := newFilledState(t, 10_000, true)
@@ -152,7 +155,8 @@ func TestNewLockedFileAllocatesLittle(t *testing.T) {
 	}
 }
 
-// BenchmarkEndSession ends a session with 30,000 reported locks, as when a host dies. No other entry is applied in the meantime.
+// BenchmarkEndSession ends a session with 30,000 reported locks, as when a host dies. No other
+// entry is applied in the meantime.
 func BenchmarkEndSession(b *testing.B) {
 	const files = 30_000
 	for _, delay := range []string{"0", "5"} {

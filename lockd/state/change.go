@@ -10,49 +10,65 @@ import (
 // Kind is the kind of a [Change].
 type Kind uint8
 
-// Each kind lists the fields that it sets, in addition to Kind and Index. Session is the session concerned: for [CommandDone] and
-// [SeqGap] the session of the command, for changes of the tree the session that caused them (0: none, or the leader).
+// Each kind lists the fields that it sets, in addition to Kind and Index. Session is the session
+// concerned: for [CommandDone] and [SeqGap] the session of the command, for changes of the tree the
+// session that caused them (0: none, or the leader).
 const (
 	_ Kind = iota
 
-	// CommandDone answers a command: Session, Seq, Code, and Ino and Generation if there are any. It follows all other changes of the
-	// command. The answer to Acquire has Ino and Wanted of the step that waits (Code Waiting) or is refused (Busy, TooMany). The answer
-	// to RangeLock has Code Waiting and ID if the request waits. The answer to Make has Ino, with Code Exists that of the existing node.
+	// CommandDone answers a command: Session, Seq, Code, and Ino and Generation if there are any.
+	// It follows all other changes of the command. The answer to Acquire has Ino and Wanted of the
+	// step that waits (Code Waiting) or is refused (Busy, TooMany). The answer to RangeLock has
+	// Code Waiting and ID if the request waits. The answer to Make has Ino, with Code Exists that
+	// of the existing node.
 	CommandDone
-	// SeqGap refuses a command because commands before it are missing, or have used up the steps of the entry: Session, Seq (of the
-	// command), NextSeq (the expected one). The command changed nothing; the host must send all commands from NextSeq on again, in order.
+	// SeqGap refuses a command because commands before it are missing, or have used up the steps of
+	// the entry: Session, Seq (of the command), NextSeq (the expected one). The command changed
+	// nothing; the host must send all commands from NextSeq on again, in order.
 	SeqGap
 
-	NodeMade         // Parent, Name, Ino, Session. For a further name of a file AttrChanged follows
-	NodeRemoved      // Parent, Name, Ino, Session; Unlinked: the file lives on without a name for its keepers. Parent 0: an unlinked file ended
-	LinkRemoved      // Parent, Name, Ino, Session: the file has lost a name, and has others. AttrChanged follows
-	NodeMoved        // Parent, Name, NewParent, NewName, Ino, Session. For a replaced target its removal comes first
-	AttrChanged      // Ino, Session: mode, owner, times or the number of names
-	XattrChanged     // Ino, Name (the attribute), Session
-	ValueCommitted   // Ino, Generation, Session: the value is new. Node.Invalid says whether it is valid
-	ValueInvalidated // Ino, Session (that held the lock): the value is invalid until the next commit under PW or EX
+	NodeMade // Parent, Name, Ino, Session. For a further name of a file AttrChanged follows
+	// Parent, Name, Ino, Session; Unlinked: the file lives on without a name for its keepers.
+	// Parent 0: an unlinked file ended
+	NodeRemoved
+	// Parent, Name, Ino, Session: the file has lost a name, and has others. AttrChanged follows
+	LinkRemoved
+	// Parent, Name, NewParent, NewName, Ino, Session. For a replaced target its removal comes first
+	NodeMoved
+	AttrChanged  // Ino, Session: mode, owner, times or the number of names
+	XattrChanged // Ino, Name (the attribute), Session
+	// Ino, Generation, Session: the value is new. Node.Invalid says whether it is valid
+	ValueCommitted
+	// Ino, Session (that held the lock): the value is invalid until the next commit under PW or EX
+	ValueInvalidated
 
-	// HostGranted says that a host lock was granted or raised: Session, Ino, Mode (the whole new mode), GrantSeq, Converted (the request
-	// waited in the conversion queue).
+	// HostGranted says that a host lock was granted or raised: Session, Ino, Mode (the whole new
+	// mode), GrantSeq, Converted (the request waited in the conversion queue).
 	HostGranted
-	// HostLowered says that a host lock was lowered to Mode (None: released): Session, Ino. The end of a session and the removal of a
-	// node release locks without it.
+	// HostLowered says that a host lock was lowered to Mode (None: released): Session, Ino. The end
+	// of a session and the removal of a node release locks without it.
 	HostLowered
-	// HostRefused says that a waiting try was refused, because session OtherSession answered its recall with InUse: Session, Ino,
-	// Wanted. The session of a Remove or Rename that was answered Recalling receives it too.
+	// HostRefused says that a waiting try was refused, because session OtherSession answered its
+	// recall with InUse: Session, Ino, Wanted. The session of a Remove or Rename that was answered
+	// Recalling receives it too.
 	HostRefused
-	// Recall asks the holder, Session, to lower its host lock on Ino, which blocks a request of OtherSession for Wanted. PID and Name
-	// are those of the requesting thread (0 and empty: unknown). With Try the request is a try, and the holder must answer with a
-	// release or with InUse. A recall replaces the earlier one with the same Try. A recall for a Remove or Rename replaces none and is
-	// never cancelled. With Unlinked the file is to live on without its name: then the answer may also be SetRemovable.
+	// Recall asks the holder, Session, to lower its host lock on Ino, which blocks a request of
+	// OtherSession for Wanted. PID and Name are those of the requesting thread (0 and empty:
+	// unknown). With Try the request is a try, and the holder must answer with a release or with
+	// InUse. A recall replaces the earlier one with the same Try. A recall for a Remove or Rename
+	// replaces none and is never cancelled. With Unlinked the file is to live on without its name:
+	// then the answer may also be SetRemovable.
 	Recall
 	// RecallCancelled says that the holder's lock on Ino blocks no request: Session, Ino, Try.
 	RecallCancelled
 
-	SessionOpened  // Session, Host, Nonce, TTL. If it was refused, Session is 0 and Code is TooMany or NameTooLong
+	// Session, Host, Nonce, TTL. If it was refused, Session is 0 and Code is TooMany or NameTooLong
+	SessionOpened
 	SessionRenewed // Session, Stamp
 	SessionEnded   // Session, Host, Reason. The changes that follow from the end come after it
-	BatchRenewed   // Nonce (the leader's clock), ID (the batch): Session.Renewed shows which sessions the entry renewed
+	// Nonce (the leader's clock), ID (the batch): Session.Renewed shows which sessions the entry
+	// renewed
+	BatchRenewed
 
 	RangeGranted     // Session, Ino, Owner, ID: a waiting byte-range lock was granted
 	RangeReleased    // Session, Ino, Owner: byte ranges were unlocked
@@ -60,31 +76,35 @@ const (
 	LockDelayEnded   // Ino
 	LimitsSet        // the limits were changed, or refused with Code Invalid
 
-	// HostSet answers a SetHost, also if nothing changed: Host (the ID), Name. If it was refused, nothing changed and Code is Exists
-	// (another host has the name), TooMany, NameTooLong or Invalid (ID or name is empty).
+	// HostSet answers a SetHost, also if nothing changed: Host (the ID), Name. If it was refused,
+	// nothing changed and Code is Exists (another host has the name), TooMany, NameTooLong or
+	// Invalid (ID or name is empty).
 	HostSet
 	HostRemoved // Host (the ID), Name: the host left the list. Its session, if any, continues
-	// CycleSuspected asks each host of a suspicion (ID, see [View.Suspicion]) to answer it with the command Confirm in the current
-	// round.
+	// CycleSuspected asks each host of a suspicion (ID, see [View.Suspicion]) to answer it with the
+	// command Confirm in the current round.
 	CycleSuspected
-	// DeadlockFound says that a suspicion was confirmed: ID (see [View.Deadlocks]). Its victim is the wait that Session reported on Ino
-	// with the ID Owner, for Wanted.
+	// DeadlockFound says that a suspicion was confirmed: ID (see [View.Deadlocks]). Its victim is
+	// the wait that Session reported on Ino with the ID Owner, for Wanted.
 	DeadlockFound
-	// WaitReported says that a host has reported a waiting request of one of its processes: Session, Ino (the resource at which it
-	// waits), Wanted, PID and Name of the thread, ID of the report. It may be the request for which a Recall was sent, or one behind it.
+	// WaitReported says that a host has reported a waiting request of one of its processes:
+	// Session, Ino (the resource at which it waits), Wanted, PID and Name of the thread, ID of the
+	// report. It may be the request for which a Recall was sent, or one behind it.
 	WaitReported
 	WatchesSet // Session: its list of watched resources is new, see Session.Watches
-	// NoticeRelayed carries a notice about a lock of a process to the hosts that watch the resource: Session, Event, Ino, Mode, Token,
-	// PID and Name of the process. For EventBlocking, PID and Name are those of the requester, with Host and Wanted. For EventLost,
-	// NewName is the reason. For EventOverflow, ID is the number of dropped notices.
+	// NoticeRelayed carries a notice about a lock of a process to the hosts that watch the
+	// resource: Session, Event, Ino, Mode, Token, PID and Name of the process. For EventBlocking,
+	// PID and Name are those of the requester, with Host and Wanted. For EventLost, NewName is the
+	// reason. For EventOverflow, ID is the number of dropped notices.
 	NoticeRelayed
-	// SearchDeferred says that a search for deadlocks was too long for this entry and continues with a later one. The leader ensures
-	// that one comes (package expiry).
+	// SearchDeferred says that a search for deadlocks was too long for this entry and continues
+	// with a later one. The leader ensures that one comes (package expiry).
 	SearchDeferred
-	LevelRaised   // the format level is higher, see [View.Level]
-	HostRemovable // Session, Ino: the host lock permits other hosts to unlink the file, see SetRemovable
-	// WorkDeferred says that the end of a session or of lock delays was too much for this entry. The
-	// leader ensures that a next entry comes soon (package expiry).
+	LevelRaised // the format level is higher, see [View.Level]
+	// Session, Ino: the host lock permits other hosts to unlink the file, see SetRemovable
+	HostRemovable
+	// WorkDeferred says that the end of a session or of lock delays was too much for this entry.
+	// The leader ensures that a next entry comes soon (package expiry).
 	WorkDeferred
 	numKinds
 )
@@ -145,7 +165,9 @@ type Change struct {
 	Converted bool
 	Unlinked  bool
 	Dir       bool // NodeMade, NodeRemoved, NodeMoved: the node is a directory
-	InPlace   bool // ValueCommitted: by one write(2) or truncation of the mount view posix, so more may follow. AttrChanged: the file is open for writing
+	// ValueCommitted: by one write(2) or truncation of the mount view posix, so more may follow.
+	// AttrChanged: the file is open for writing
+	InPlace   bool
 	MtimeOnly bool // AttrChanged: Mtime was set, and Atime was not
 	Closed    bool // AttrChanged: a writer has closed the file, and set no attribute
 	Symlink   bool // NodeRemoved: the node is a symbolic link
@@ -174,7 +196,8 @@ type Change struct {
 	Host    string
 }
 
-// String returns the change on one line: its kind and all fields that are not zero, except the index.
+// String returns the change on one line: its kind and all fields that are not zero, except the
+// index.
 func (c Change) String() string {
 	b := []byte(c.Kind.String())
 	if c.Kind == CommandDone || c.Code != OK {

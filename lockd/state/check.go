@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Check returns an error for a broken invariant. Simulations and tests call it after every step, and [ReadSnapshot] at the end. Its
-// cost grows with the size of the state.
+// Check returns an error for a broken invariant. Simulations and tests call it after every step,
+// and [ReadSnapshot] at the end. Its cost grows with the size of the state.
 func (s *State) Check() error {
 	if err := s.cur.check(); err != nil {
 		return err
@@ -40,7 +40,8 @@ func firstError[K, V any](scan func(func(K, V) bool), check func(K, V) error) (e
 	return err
 }
 
-// maxCounter is a limit that no counter ever reaches. Package fs uses the bits above it in inode numbers.
+// maxCounter is a limit that no counter ever reaches. Package fs uses the bits above it in inode
+// numbers.
 const maxCounter = 1 << 60
 
 func (v *View) checkCounters() error {
@@ -136,7 +137,8 @@ func (v *View) checkUnlinkedFile(n *Node) error {
 	return nil
 }
 
-// checkStoredName checks a name against the largest possible limit, because the limit may have been lowered since.
+// checkStoredName checks a name against the largest possible limit, because the limit may have been
+// lowered since.
 func (v *View) checkStoredName(n *Node) Code {
 	w := View{level: v.level, limits: Limits{NameLen: maxNameLen}}
 	return w.checkName(n.Parent, []byte(n.Name))
@@ -224,7 +226,8 @@ func (v *View) isValidEnd(x *session) bool {
 	return v.BoundsEntryWork() && !x.isAlive() && x.end.stage < stageCount && int(x.end.reason) < len(endReasons)
 }
 
-// checkEndProgress checks that a session has nothing left at a node that a stage of its end has passed.
+// checkEndProgress checks that a session has nothing left at a node that a stage of its end has
+// passed.
 func (s *State) checkEndProgress() error {
 	for id := range s.cur.endingSessions.Scan {
 		end := s.cur.findSession(id).end
@@ -352,8 +355,8 @@ func (f *fileRanges) check(isDelayed bool) error {
 	return nil
 }
 
-// rangeReach records how far a set of ranges reaches: the offset after the last byte, for the owner that reaches furthest and for
-// the next owner.
+// rangeReach records how far a set of ranges reaches: the offset after the last byte, for the owner
+// that reaches furthest and for the next owner.
 type rangeReach struct {
 	first, second struct {
 		owner rangeOwner

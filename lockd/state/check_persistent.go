@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// checkPersistentLocks checks that persistent locks are compatible with each other and covered by host locks, and that OrphanHolder has
-// no more than the orphan locks need.
+// checkPersistentLocks checks that persistent locks are compatible with each other and covered by
+// host locks, and that OrphanHolder has no more than the orphan locks need.
 func (v *View) checkPersistentLocks() error {
 	modes := make(persistentModes)
 	for p := range v.AllPersistentLocks() {

@@ -14,7 +14,8 @@ func (v *View) checkReports() error {
 		counts[r.Session]++
 		_, ok := parseReport(r.Session, r.ToProto(), r.ReportDetails)
 		switch {
-		case !ok || r.Ino == 0 || r.Ino >= v.nextIno || v.Node(r.Ino) == nil && !v.BoundsEntryWork(): // see dropNodeReports
+		case !ok || r.Ino == 0 || r.Ino >= v.nextIno || v.Node(r.Ino) == nil && !v.BoundsEntryWork():
+			// see dropNodeReports
 			bad = fmt.Errorf("report %v of session %d", r.ToProto(), r.Session)
 		case r.IsWait() != (r.FirstIndex > 0) || r.FirstIndex > v.index:
 			bad = fmt.Errorf("report %v of session %d and entry %d at index %d", r.ToProto(), r.Session, r.FirstIndex, v.index)
@@ -75,7 +76,8 @@ func (v *View) checkSuspicions() error {
 	}
 	seen := make(map[ReportKey]bool)
 	for _, k := range v.deferredSearches {
-		if v.Report(k) == nil && !v.BoundsEntryWork() || seen[k] { // with bounded work, an ended wait may stay listed
+		// with bounded work, an ended wait may stay listed
+		if v.Report(k) == nil && !v.BoundsEntryWork() || seen[k] {
 			return fmt.Errorf("a search for deadlocks through %v", k)
 		}
 		seen[k] = true

@@ -20,18 +20,20 @@ import (
 
 // cycleFinder is a breadth-first search from one wait to a target.
 type cycleFinder struct {
-	state         *State
-	target        *Report
-	rejected      map[waitEdge]bool
-	releasable    map[ReportKey]bool // see releasableLocks
-	visited       []searchStep       // in the order in which the search continues from them
-	seen          map[*Report]bool
-	current       int // index in visited of the wait from which the search continues; -1: the first wait
+	state      *State
+	target     *Report
+	rejected   map[waitEdge]bool
+	releasable map[ReportKey]bool // see releasableLocks
+	visited    []searchStep       // in the order in which the search continues from them
+	seen       map[*Report]bool
+	// index in visited of the wait from which the search continues; -1: the first wait
+	current       int
 	reachedTarget bool
 	stepsLeft     int
 
-	deadEnds      map[uint64]bool            // resources for which isDeadEnd was determined
-	skippedLocks  map[resourceMode][]*Report // conflicting locks not yet visited, because they were the waiting process's own
+	deadEnds map[uint64]bool // resources for which isDeadEnd was determined
+	// conflicting locks not yet visited, because they were the waiting process's own
+	skippedLocks  map[resourceMode][]*Report
 	searchedBelow map[resourceMode]bool
 	queues        map[resourceSession]*queueProgress
 	chargedFiles  map[uint64]bool // see rangeWaitReport
@@ -71,7 +73,8 @@ type resourceMode struct {
 // waitEdge is a dependency: from a lock or wait to the wait on which its release depends.
 type waitEdge struct{ from, to ReportKey }
 
-// visitWait records that w depends on another wait, unless the dependency is rejected or the wait was visited before.
+// visitWait records that w depends on another wait, unless the dependency is rejected or the wait
+// was visited before.
 func (f *cycleFinder) visitWait(w, to *Report, l CycleLink) {
 	if f.reachedTarget || to.Flags&queue.NoDlckWt != 0 {
 		return
@@ -104,7 +107,8 @@ func (f *cycleFinder) expandWait(w *Report) {
 	}
 }
 
-// isDeadEnd reports whether no cycle can pass through the waits at a resource. It remembers the result.
+// isDeadEnd reports whether no cycle can pass through the waits at a resource. It remembers the
+// result.
 func (f *cycleFinder) isDeadEnd(at uint64) bool {
 	ends, seen := f.deadEnds[at]
 	if !seen {
@@ -129,8 +133,9 @@ func (f *cycleFinder) visitHolders(w, h *Report) {
 	}
 }
 
-// isOwnLock reports whether the process of a wait has acquired or inherited a lock, so that the lock does not block the wait here.
-// (Package table finds a process that waits for its own lock on the same resource.)
+// isOwnLock reports whether the process of a wait has acquired or inherited a lock, so that the
+// lock does not block the wait here. (Package table finds a process that waits for its own lock on
+// the same resource.)
 func isOwnLock(w, h *Report) bool {
 	return w.Session == h.Session && (w.Tgid != 0 && w.Tgid == h.Tgid || slices.Contains(w.HeldLocks, h.ReportKey))
 }
@@ -138,7 +143,8 @@ func isOwnLock(w, h *Report) bool {
 // isSameProcess reports whether two waits belong to the same process.
 func isSameProcess(a, b *Report) bool { return a.Session == b.Session && a.Tgid == b.Tgid }
 
-// hasBlockingIntent reports whether a wait has passed the directory of p and keeps an intent there that conflicts with p.mode.
+// hasBlockingIntent reports whether a wait has passed the directory of p and keeps an intent there
+// that conflicts with p.mode.
 func (r *Report) hasBlockingIntent(v *View, p resourceMode) bool {
 	intent := r.Mode.Intent()
 	return r.Kind != ReportRange && r.WaitsAt != p.ino && intent != queue.None && r.Flags&queue.NoDlckBlk == 0 &&
@@ -174,9 +180,10 @@ func (f *cycleFinder) visitLocks(w *Report) {
 	f.skippedLocks[p] = left
 }
 
-// visitLocksBelow visits waits whose processes have conflicting intents at a directory: by a lock below it, or by a wait below it
-// that keeps the intents of the directories that it has passed. It scans the waits, because there are fewer waits than locks and the
-// locks of processes without a wait do not matter.
+// visitLocksBelow visits waits whose processes have conflicting intents at a directory: by a lock
+// below it, or by a wait below it that keeps the intents of the directories that it has passed. It
+// scans the waits, because there are fewer waits than locks and the locks of processes without a
+// wait do not matter.
 func (f *cycleFinder) visitLocksBelow(w *Report) {
 	p := resourceMode{w.WaitsAt, w.neededMode()}
 	n := f.state.cur.Node(p.ino)
@@ -327,8 +334,9 @@ func (f *cycleFinder) visitHostQueue(w *Report, session uint64) {
 	}
 }
 
-// visitRanges visits the waits that depend on byte ranges which block a wait for a byte range. It ignores ranges of open file
-// descriptions, because any process with the description may unlock them.
+// visitRanges visits the waits that depend on byte ranges which block a wait for a byte range. It
+// ignores ranges of open file descriptions, because any process with the description may unlock
+// them.
 func (f *cycleFinder) visitRanges(w *Report) {
 	files, _ := f.state.cur.ranges.Get(w.Ino)
 	if files == nil {
@@ -367,8 +375,8 @@ func (f *cycleFinder) visitRanges(w *Report) {
 	}
 }
 
-// rangeWaitReport returns the report of a wait for a byte range of a file, or nil. Below format level
-// 4 the first one of a file costs a step for each report of that file.
+// rangeWaitReport returns the report of a wait for a byte range of a file, or nil. Below format
+// level 4 the first one of a file costs a step for each report of that file.
 func (f *cycleFinder) rangeWaitReport(ino uint64, w *RangeWait) *Report {
 	if !f.state.cur.BoundsEntryWork() && !f.chargedFiles[ino] {
 		f.chargedFiles[ino] = true
@@ -380,7 +388,8 @@ func (f *cycleFinder) rangeWaitReport(ino uint64, w *RangeWait) *Report {
 	return f.state.reportIndex.rangeWaitReport(ino, w)
 }
 
-// eachRangeWait calls visit with the report of each wait for a byte range of a file, in their order, until visit returns false.
+// eachRangeWait calls visit with the report of each wait for a byte range of a file, in their
+// order, until visit returns false.
 func (f *cycleFinder) eachRangeWait(ino uint64, visit func(*Report) bool) {
 	files, _ := f.state.cur.ranges.Get(ino)
 	for w := range files.waits.All {

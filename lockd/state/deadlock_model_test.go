@@ -125,7 +125,8 @@ func naiveRangeEdge(v *View, w, to *Report, rejected map[waitEdge]bool) bool {
 	})
 }
 
-// onCycles returns each wait that can reach itself, with all waits that it reaches and that reach it.
+// onCycles returns each wait that can reach itself, with all waits that it reaches and that reach
+// it.
 func onCycles(edges map[ReportKey][]ReportKey) map[ReportKey]map[ReportKey]bool {
 	reach := make(map[ReportKey]map[ReportKey]bool)
 	for k := range edges {
@@ -167,11 +168,11 @@ func inCycle(x *Suspicion, edges map[ReportKey][]ReportKey) bool {
 	return true
 }
 
-// TestDeadlockModel compares the search with a naive one: each cycle is suspected, each suspicion that consists of locks is a cycle,
-// and the victim is the youngest wait of its cycle.
+// TestDeadlockModel compares the search with a naive one: each cycle is suspected, each suspicion
+// that consists of locks is a cycle, and the victim is the youngest wait of its cycle.
 //
-// It draws the same histories in every run unless -rapid.seed is set, and three times as many as rapid's default unless
-// -rapid.checks is set.
+// It draws the same histories in every run unless -rapid.seed is set, and three times as many as
+// rapid's default unless -rapid.checks is set.
 func TestDeadlockModel(t *testing.T) {
 	for name, value := range map[string]string{"rapid.seed": "1", "rapid.checks": "300"} {
 		if f := flag.Lookup(name); f.Value.String() == f.DefValue {
@@ -309,7 +310,8 @@ func TestDeadlockModel(t *testing.T) {
 
 func compareSuspicions(t *rapid.T, s *State) {
 	edges := naiveEdges(s, nil)
-	stale := make(map[ReportKey]bool) // in a suspicion that is outdated, because queues or byte ranges have changed
+	// in a suspicion that is outdated, because queues or byte ranges have changed
+	stale := make(map[ReportKey]bool)
 	for _, x := range s.cur.suspicions {
 		if inCycle(x, edges) {
 			continue
@@ -334,7 +336,9 @@ func compareSuspicions(t *rapid.T, s *State) {
 		for w, part := range onCycles(edges) {
 			if !slices.ContainsFunc(s.cur.suspicions, func(x *Suspicion) bool {
 				denied := slices.ContainsFunc(x.Answers, func(a Answer) bool { return !a.Stuck })
-				for i := range x.Links { // a suspicion with a rejected dependency does not count here, unless its hosts have yet to answer
+				// a suspicion with a rejected dependency does not count here, unless its hosts have
+				// yet to answer
+				for i := range x.Links {
 					if denied && rejected[x.edge(i)] {
 						return false
 					}

@@ -22,8 +22,9 @@ type Party struct {
 // Deadlocks returns the last confirmed deadlocks, the newest last.
 func (v *View) Deadlocks() []*DeadlockRecord { return v.deadlocks }
 
-// withoutHeldLocks returns the report without the lists of held locks. With thousands of locks for each party, the record in a
-// snapshot would exceed maxRecord. The first of HeldLocks stays: it is the lock that a conversion converts.
+// withoutHeldLocks returns the report without the lists of held locks. With thousands of locks for
+// each party, the record in a snapshot would exceed maxRecord. The first of HeldLocks stays: it is
+// the lock that a conversion converts.
 func (r *Report) withoutHeldLocks() *Report {
 	if r == nil || len(r.HeldLocks)+len(r.HeldByParents) == 0 {
 		return r

@@ -8,10 +8,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file decides from which waits to search for cycles, and when. A new cycle always contains something that has changed, so the
-// search begins from new waits, from the waits of a process that gained a lock, from a request that moved to the end of the state's
-// queue, and from the remaining waits of a suspicion that ended. A wait that blocks no other wait cannot be in a cycle, which spares
-// most waits the search. Searches that would take an entry too long continue with the next entries.
+// This file decides from which waits to search for cycles, and when. A new cycle always contains
+// something that has changed, so the search begins from new waits, from the waits of a process that
+// gained a lock, from a request that moved to the end of the state's queue, and from the remaining
+// waits of a suspicion that ended. A wait that blocks no other wait cannot be in a cycle, which
+// spares most waits the search. Searches that would take an entry too long continue with the next
+// entries.
 //
 // With [View.BoundsEntryWork] the state checks at each change whether any wait depends on the new
 // lock or wait, and schedules a search only then. If too many searches are due all the same, the
@@ -19,9 +21,10 @@ import (
 // searches. Long and deferred ones are left to Barriers of the leader, which pauses between them.
 // So one user's crowd does not slow every entry.
 
-// Steps measure the cost of a search: one step for each report, and stepWait steps (some 4 µs) for each wait from which the search
-// continues. No search begins once the entry has used maxSteps, and a search ends after maxSearch steps, which is more than the
-// waits of one host can need. A cycle may have maxCycleLinks links.
+// Steps measure the cost of a search: one step for each report, and stepWait steps (some 4 µs) for
+// each wait from which the search continues. No search begins once the entry has used maxSteps, and
+// a search ends after maxSearch steps, which is more than the waits of one host can need. A cycle
+// may have maxCycleLinks links.
 const (
 	stepWait      = 8
 	maxSteps      = 1 << 16
@@ -34,7 +37,8 @@ const (
 
 // searchSweep is a search from every wait, in the order of the keys.
 type searchSweep struct {
-	passes uint32    // still to be completed: 0, 1, or 2 if something has changed since the present pass began
+	// still to be completed: 0, 1, or 2 if something has changed since the present pass began
+	passes uint32
 	next   ReportKey // the present pass continues from this key
 }
 
@@ -45,8 +49,8 @@ func (s *State) startSweep() {
 	}
 }
 
-// scheduleSearch requests a search for cycles through a wait, at the end of the command. It returns false if a sweep takes the place
-// of this and all further requests.
+// scheduleSearch requests a search for cycles through a wait, at the end of the command. It returns
+// false if a sweep takes the place of this and all further requests.
 func (s *State) scheduleSearch(w *Report) bool {
 	if s.cur.BoundsEntryWork() && len(s.searchQueue) >= s.queueLimit {
 		s.startSweep()
@@ -95,8 +99,8 @@ func (s *State) scheduleSearchesBehind(ended *Report) {
 	}
 }
 
-// scheduleSearchesAt requests searches from the first waits of a session at a resource. Only these depend on the session's place in
-// the state's queue, and only if other hosts have waits there.
+// scheduleSearchesAt requests searches from the first waits of a session at a resource. Only these
+// depend on the session's place in the state's queue, and only if other hosts have waits there.
 func (s *State) scheduleSearchesAt(ino, session uint64) {
 	g := &s.reportIndex
 	if g.waits.Len() == 0 || s.cur.BoundsEntryWork() && !g.hasWaitsOfOthers(ino, session) {
@@ -130,7 +134,8 @@ func (s *State) searchLimit(mayBeLong bool) int {
 	return 0
 }
 
-// runSearches searches for the cycles that the command may have closed, until the steps of the entry are used up.
+// runSearches searches for the cycles that the command may have closed, until the steps of the
+// entry are used up.
 func (s *State) runSearches(mayBeLong bool) {
 	var rejected map[waitEdge]bool
 	var releasable map[ReportKey]bool
@@ -170,8 +175,8 @@ func (v *View) stepsIfBounded(steps int) int {
 	return 0
 }
 
-// resumeSearches continues the searches that earlier entries deferred, after all new ones, and defers those for which this entry has
-// no steps left.
+// resumeSearches continues the searches that earlier entries deferred, after all new ones, and
+// defers those for which this entry has no steps left.
 func (s *State) resumeSearches(mayBeLong, wasDeferred bool) {
 	if !mayBeLong && len(s.searchQueue) == 0 {
 		return
@@ -222,7 +227,8 @@ func (s *State) continueSweep() {
 	}
 }
 
-// maxJudgedLocks is the number of locks of a process above which mayBlockWaits does not look at them.
+// maxJudgedLocks is the number of locks of a process above which mayBlockWaits does not look at
+// them.
 const maxJudgedLocks = 16
 
 // mayBlockWaits reports whether a wait, or a lock whose release it delays, may block another wait.
@@ -236,7 +242,8 @@ func (s *State) mayBlockWaits(w *Report) bool {
 		return true
 	case w.Kind == ReportRange && s.hasRangeFollowers(w):
 		return true
-	case w.Kind != ReportRange && (s.reportIndex.hasFollowers(w) || s.hasWaitsAbove(w.WaitsAt, false)): // it keeps intents above
+	case w.Kind != ReportRange && (s.reportIndex.hasFollowers(w) || s.hasWaitsAbove(w.WaitsAt, false)):
+		// it keeps intents above
 		return true
 	}
 	found, looks := false, 0
@@ -283,8 +290,8 @@ func (s *State) hasWaitsAbove(ino uint64, itself bool) bool {
 	return false
 }
 
-// findCycle returns a shortest cycle through a wait, or nil. It ignores rejected dependencies and releasable locks. A search that
-// reaches the limit of steps is not complete.
+// findCycle returns a shortest cycle through a wait, or nil. It ignores rejected dependencies and
+// releasable locks. A search that reaches the limit of steps is not complete.
 func (s *State) findCycle(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool, limit int) (links []CycleLink, isComplete bool) {
 	f := s.newCycleFinder(w)
 	f.rejected, f.releasable, f.stepsLeft = rejected, releasable, limit
@@ -306,7 +313,8 @@ func (s *State) findCycle(w *Report, rejected map[waitEdge]bool, releasable map[
 	return links, true
 }
 
-// isLinkStillValid reports whether, in the current state, the wait of a link still depends on the next wait.
+// isLinkStillValid reports whether, in the current state, the wait of a link still depends on the
+// next wait.
 func (s *State) isLinkStillValid(l *CycleLink, next *Report) bool {
 	w := s.cur.Report(l.Wait)
 	if w == nil || next == nil {

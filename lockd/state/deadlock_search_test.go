@@ -18,7 +18,8 @@ type waitingState struct {
 	lastID uint64
 }
 
-// newWaitingState returns a state with two sessions and so many nodes in the root. The first, with inode number 3, is a directory.
+// newWaitingState returns a state with two sessions and so many nodes in the root. The first, with
+// inode number 3, is a directory.
 func newWaitingState(tb testing.TB, files int) *waitingState {
 	s, q := newFilledState(tb, 0, false)
 	t := &waitingState{State: s, proposer: *q, TB: tb}
@@ -59,8 +60,9 @@ func (t *waitingState) reportWait(pid int, ino uint64, mode queue.Mode) {
 	t.addOp(1, &statepb.Report{Set: []*statepb.Reported{t.newWait(pid, ino, mode)}})
 }
 
-// BenchmarkDeadlockSearch adds and removes the report of one more wait in a state with 10,000 waits. The new wait blocks no other
-// one (so there is no search), or can reach all others, or closes a cycle of all.
+// BenchmarkDeadlockSearch adds and removes the report of one more wait in a state with 10,000
+// waits. The new wait blocks no other one (so there is no search), or can reach all others, or
+// closes a cycle of all.
 func BenchmarkDeadlockSearch(b *testing.B) {
 	const n = 10_000
 	for _, bench := range []struct {
@@ -75,7 +77,8 @@ func BenchmarkDeadlockSearch(b *testing.B) {
 			}
 			return n + 2, 4
 		}},
-		{"queue-behind", func(t *waitingState) (int, uint64) { // the last one also has a lock for which another waits
+		// the last one also has a lock for which another waits
+		{"queue-behind", func(t *waitingState) (int, uint64) {
 			t.reportLock(1, 4, queue.EX)
 			t.reportLock(n+2, 5, queue.EX)
 			for i := range n {
@@ -104,7 +107,8 @@ func BenchmarkDeadlockSearch(b *testing.B) {
 			}
 			return n + 1, 4
 		}},
-		{"shared", func(t *waitingState) (int, uint64) { // 10,000 processes have one lock and wait for another one
+		// 10,000 processes have one lock and wait for another one
+		{"shared", func(t *waitingState) (int, uint64) {
 			t.reportLock(1, 4, queue.EX)
 			for i := range n {
 				t.reportLock(2+i, 5, queue.PR)
@@ -114,7 +118,8 @@ func BenchmarkDeadlockSearch(b *testing.B) {
 			t.reportWait(n+3, 6, queue.EX)
 			return n + 2, 5
 		}},
-		{"dense", func(t *waitingState) (int, uint64) { // each of 100 files is locked by 100 processes, which wait for the next file
+		// each of 100 files is locked by 100 processes, which wait for the next file
+		{"dense", func(t *waitingState) (int, uint64) {
 			for i := range 100 {
 				for j := range 100 {
 					t.reportLock(2+i*100+j, uint64(4+i), queue.CR)
@@ -125,7 +130,8 @@ func BenchmarkDeadlockSearch(b *testing.B) {
 			t.reportWait(n+3, 110, queue.EX)
 			return 1, 4
 		}},
-		{"directory", func(t *waitingState) (int, uint64) { // one process wants the root, the others have and want locks below it
+		// one process wants the root, the others have and want locks below it
+		{"directory", func(t *waitingState) (int, uint64) {
 			for i := range n {
 				t.reportLock(2+i, uint64(4+i%1000), queue.CR)
 				t.reportWait(2+i, uint64(4+i%1000+1), queue.EX)
@@ -152,8 +158,8 @@ func BenchmarkDeadlockSearch(b *testing.B) {
 	}
 }
 
-// TestLongSearchContinuesInLaterEntries checks that an entry leaves a part of a long search to the next entries, in the same way on
-// all hosts.
+// TestLongSearchContinuesInLaterEntries checks that an entry leaves a part of a long search to the
+// next entries, in the same way on all hosts.
 func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 	const n, most = 1000, 60
 	x := newWaitingState(t, n+2*most+10)
@@ -170,8 +176,10 @@ func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 		many = append(many, x.newWait(n+1+i, 4, queue.EX))
 	}
 	x.applyOps(1)
-	many[most-1].Rank = 0                                                                      // otherwise it would be behind the others, and all of them in the cycle
-	x.addOp(1, &statepb.Report{Set: append(many, x.newWait(n, uint64(4+n+most-1), queue.EX))}) // the end of the chain waits for the last one
+	// otherwise it would be behind the others, and all of them in the cycle
+	many[most-1].Rank = 0
+	// the end of the chain waits for the last one
+	x.addOp(1, &statepb.Report{Set: append(many, x.newWait(n, uint64(4+n+most-1), queue.EX))})
 	putOff := func(changes []Change) bool { return changes[len(changes)-1].Kind == SearchDeferred }
 	told := putOff(x.applyOps(1))
 	left := len(x.cur.deferredSearches)
@@ -227,9 +235,9 @@ func reread(t *testing.T, s *State) *State {
 	return x
 }
 
-// TestParentWaitsForManyChildren: a process has the lock for which all its children wait, and waits for their exit. While it may
-// still release the lock, hosts are asked to confirm only a few of the cycles, however many children there are. Once it cannot, each
-// child is refused in turn.
+// TestParentWaitsForManyChildren: a process has the lock for which all its children wait, and waits
+// for their exit. While it may still release the lock, hosts are asked to confirm only a few of the
+// cycles, however many children there are. Once it cannot, each child is refused in turn.
 func TestParentWaitsForManyChildren(t *testing.T) {
 	const rounds = 8
 	for _, stuck := range []bool{false, true} {

@@ -9,8 +9,9 @@ import (
 
 // This file confirms deadlocks. deadlock_victim.go then chooses the wait that is refused.
 //
-// A suspicion is a cycle of waits that the reports show. Reports arrive late, so each host in the cycle must confirm, in one round,
-// that its links are correct and that none of its processes in the cycle can release the lock concerned:
+// A suspicion is a cycle of waits that the reports show. Reports arrive late, so each host in the
+// cycle must confirm, in one round, that its links are correct and that none of its processes in
+// the cycle can release the lock concerned:
 //
 //	cycle found ──► CycleSuspected ──┬─ all hosts answer "stuck" ──► DeadlockFound: the youngest wait is the victim
 //	                                 ├─ a host answers "not stuck" ──► the suspicion stays, and the search looks for other cycles,
@@ -19,8 +20,8 @@ import (
 //	                                 ├─ a host whose wait is behind another host's gains a lock ──► CycleSuspected again, with a new round
 //	                                 └─ one of its waits or locks ends ──► the suspicion ends
 //
-// A wait or lock that existed before the suspicion and still exists when its host confirms it existed all the time in between. So
-// there was a moment at which the whole cycle existed.
+// A wait or lock that existed before the suspicion and still exists when its host confirms it
+// existed all the time in between. So there was a moment at which the whole cycle existed.
 
 // Cause is the kind of thing that blocks a wait.
 type Cause uint8
@@ -51,8 +52,10 @@ type Suspicion struct {
 // Answer is the answer of a host in the current round.
 type Answer struct {
 	Session uint64
-	Stuck   bool // all links of the host are correct, and none of its processes in the cycle can release its lock
-	Wrong   bool // a link of the host is not correct, such as the order in a queue
+	// all links of the host are correct, and none of its processes in the cycle can release its
+	// lock
+	Stuck bool
+	Wrong bool // a link of the host is not correct, such as the order in a queue
 }
 
 const (
@@ -138,8 +141,8 @@ func (s *State) replaceSuspicion(x *Suspicion) {
 	s.setSuspicions(list)
 }
 
-// endSuspicionsWith ends the suspicions that include a removed report, and schedules searches for other cycles through their
-// remaining waits.
+// endSuspicionsWith ends the suspicions that include a removed report, and schedules searches for
+// other cycles through their remaining waits.
 func (s *State) endSuspicionsWith(k ReportKey) {
 	s.spend(s.cur.linkCount())
 	if !slices.ContainsFunc(s.cur.suspicions, func(x *Suspicion) bool { return x.includes(k) }) {
@@ -194,8 +197,8 @@ func (s *State) rejectedEdges() (rejected map[waitEdge]bool) {
 	return rejected
 }
 
-// selfWaitLock returns the lock of a cycle with a single wait: the holder of the lock waits for the exit of the very process that
-// waits for the lock.
+// selfWaitLock returns the lock of a cycle with a single wait: the holder of the lock waits for the
+// exit of the very process that waits for the lock.
 func (x *Suspicion) selfWaitLock() (lock ReportKey, ok bool) {
 	return x.Links[0].Blocker, len(x.Links) == 1 && x.Links[0].Cause == CauseLock
 }
@@ -216,7 +219,8 @@ func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
 	return releasable
 }
 
-// searchReleasedLocks schedules the searches that releasableLocks had prevented for the lock of a suspicion.
+// searchReleasedLocks schedules the searches that releasableLocks had prevented for the lock of a
+// suspicion.
 func (s *State) searchReleasedLocks(x *Suspicion) {
 	if lock, ok := x.selfWaitLock(); ok {
 		if h := s.cur.Report(lock); h != nil {
@@ -297,8 +301,9 @@ func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 	}
 }
 
-// restartRounds begins a new round for each suspicion in which a wait of the session is behind another host's at a resource where
-// the session has just gained a lock. The host may have confirmed its part before it knew of the grant, and the wait may be over.
+// restartRounds begins a new round for each suspicion in which a wait of the session is behind
+// another host's at a resource where the session has just gained a lock. The host may have
+// confirmed its part before it knew of the grant, and the wait may be over.
 func (s *State) restartRounds(ino, session uint64) {
 	s.spend(s.cur.linkCount())
 	doubtful := func(l CycleLink) bool {

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// chooseVictim makes the youngest wait of a confirmed cycle its victim, unless the queues have changed in the meantime.
+// chooseVictim makes the youngest wait of a confirmed cycle its victim, unless the queues have
+// changed in the meantime.
 func (s *State) chooseVictim(x *Suspicion) {
 	victim := 0
 	for i := range x.Links {

@@ -10,13 +10,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// ErrNewerVersion is wrapped by the errors of [State.Apply] and [ReadSnapshot] for data that a newer program wrote.
+// ErrNewerVersion is wrapped by the errors of [State.Apply] and [ReadSnapshot] for data that a
+// newer program wrote.
 var ErrNewerVersion = errors.New("written by a newer version of lockfs")
 
 // ErrCorrupt is wrapped by the errors of [State.Apply] and [ReadSnapshot] for damaged data.
 var ErrCorrupt = errors.New("corrupt")
 
-// EncodeEntry returns the log entry that holds the commands. It has the lowest format level that has all of them.
+// EncodeEntry returns the log entry that holds the commands. It has the lowest format level that
+// has all of them.
 func EncodeEntry(cmds []*statepb.Command) []byte {
 	level := uint32(FirstLevel)
 	for _, c := range cmds {
@@ -24,14 +26,17 @@ func EncodeEntry(cmds []*statepb.Command) []byte {
 	}
 	b, err := proto.Marshal(&statepb.Batch{Version: level, Commands: cmds})
 	if err != nil {
-		panic("lockfs: state: encode a batch: " + err.Error()) // the only cause is invalid UTF-8 in the name of a host
+		// the only cause is invalid UTF-8 in the name of a host
+		panic("lockfs: state: encode a batch: " + err.Error())
 	}
 	return b
 }
 
-// CheckEntry checks an entry that another host sent to the leader, before the entry enters the log. It returns the error with which a state
-// of a format level would refuse the entry, because in the log that entry would stop every host: ErrCorrupt or ErrNewerVersion, wrapped. It
-// also returns an error for an entry that raises the level. Only the leader knows whether all hosts read the next one.
+// CheckEntry checks an entry that another host sent to the leader, before the entry enters the log.
+// It returns the error with which a state of a format level would refuse the entry, because in the
+// log that entry would stop every host: ErrCorrupt or ErrNewerVersion, wrapped. It also returns an
+// error for an entry that raises the level. Only the leader knows whether all hosts read the next
+// one.
 func CheckEntry(entry []byte, level uint32) error {
 	decoded, err := decodeEntry(entry, level)
 	if err != nil {

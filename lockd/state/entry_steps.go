@@ -1,8 +1,8 @@
 package state
 
-// An entry must not keep a host busy for long, since renewals of sessions wait behind it. The size of
-// an entry is limited, so only the work that grows with the state needs a bound. It is counted in
-// steps, which are the same on every host:
+// An entry must not keep a host busy for long, since renewals of sessions wait behind it. The size
+// of an entry is limited, so only the work that grows with the state needs a bound. It is counted
+// in steps, which are the same on every host:
 //
 //	commands of the entry ──► maxWorkSteps ──► further commands of sessions are answered SeqGap
 //	sessions that end     ──► maxWorkSteps ──► WorkDeferred, see session_end.go
@@ -18,8 +18,8 @@ const (
 	maxWorkSteps = 1 << 20
 )
 
-// BoundsEntryWork reports whether the work of one entry is bounded. Below this level an entry ends a
-// session of any size, and carries out all its commands.
+// BoundsEntryWork reports whether the work of one entry is bounded. Below this level an entry ends
+// a session of any size, and carries out all its commands.
 func (v *View) BoundsEntryWork() bool { return v.level >= 4 }
 
 // HasDeferredWork reports whether the state waits for further entries, see [WorkDeferred].
@@ -28,8 +28,8 @@ func (v *View) HasDeferredWork() bool { return v.endingSessions.Len() > 0 || v.H
 // HasDeferredDelays reports whether deferred work needs the leader's clock, which a Renew carries.
 func (v *View) HasDeferredDelays() bool { return v.nextDelay != 0 }
 
-// SetStepsPerEntry replaces maxWorkSteps, so that a simulation with few locks has work in parts. All
-// states that apply one log need the same number, also one that was read from a snapshot.
+// SetStepsPerEntry replaces maxWorkSteps, so that a simulation with few locks has work in parts.
+// All states that apply one log need the same number, also one that was read from a snapshot.
 func (s *State) SetStepsPerEntry(steps int) { s.stepsPerEntry = steps }
 
 // spend counts steps of the entry.

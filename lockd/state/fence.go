@@ -71,8 +71,9 @@ func (v *View) ForbidsPosixRename(n, target *Node, newParent uint64) bool {
 	return v.KeepsName(n) || target != nil && v.KeepsName(target) || v.FenceOf(newParent, queue.CW) != NoFence
 }
 
-// HasFencedLocks reports whether a process may hold a fenced lock under a session. The lock may also
-// be only cached. If there are fences, it takes time in proportion to the locks of the cluster.
+// HasFencedLocks reports whether a process may hold a fenced lock under a session. The lock may
+// also be only cached. If there are fences, it takes time in proportion to the locks of the
+// cluster.
 func (v *View) HasFencedLocks(session uint64) bool {
 	if !v.HasFences() {
 		return false

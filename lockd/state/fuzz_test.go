@@ -136,7 +136,8 @@ func FuzzApply(f *testing.F) {
 	})
 }
 
-// FuzzReadSnapshot reads arbitrary bytes, both as they are and with corrected checksums, so that the records themselves are tested.
+// FuzzReadSnapshot reads arbitrary bytes, both as they are and with corrected checksums, so that
+// the records themselves are tested.
 func FuzzReadSnapshot(f *testing.F) {
 	for _, s := range seedSnapshots(f) {
 		f.Add(s)
@@ -164,7 +165,8 @@ func FuzzReadSnapshot(f *testing.F) {
 	})
 }
 
-// rewriteChecksums returns the bytes with new lengths and checksums for the records that it can tell apart.
+// rewriteChecksums returns the bytes with new lengths and checksums for the records that it can
+// tell apart.
 func rewriteChecksums(b []byte) []byte {
 	const head = len(snapshotMagic) + 4
 	var out bytes.Buffer
@@ -239,8 +241,8 @@ func TestUnknownEntries(t *testing.T) {
 	}
 }
 
-// TestUnknownFields adds an unknown field to every message of an entry and of a snapshot. This program must refuse each of them,
-// because a newer program may have written it.
+// TestUnknownFields adds an unknown field to every message of an entry and of a snapshot. This
+// program must refuse each of them, because a newer program may have written it.
 func TestUnknownFields(t *testing.T) {
 	unknown := protowire.AppendVarint(protowire.AppendTag(nil, 9999, protowire.VarintType), 1)
 	var each func(m protoreflect.Message, root func() error)
@@ -280,7 +282,8 @@ func TestUnknownFields(t *testing.T) {
 	}
 	b := &statepb.Batch{Version: FirstLevel}
 	each(b.ProtoReflect(), func() error {
-		if cmds := b.Commands; len(cmds) > 0 && cmds[0].Op == nil { // the field is in the command itself
+		// the field is in the command itself
+		if cmds := b.Commands; len(cmds) > 0 && cmds[0].Op == nil {
 			cmds[0].Op = &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}
 		}
 		entry, err := proto.Marshal(b)
@@ -330,8 +333,9 @@ func TestDamagedSnapshots(t *testing.T) {
 	}
 }
 
-// TestHostileSnapshots changes, removes, repeats and swaps records of snapshots with valid checksums. ReadSnapshot must refuse the
-// result or return a valid state, which must stay valid when entries are applied to it.
+// TestHostileSnapshots changes, removes, repeats and swaps records of snapshots with valid
+// checksums. ReadSnapshot must refuse the result or return a valid state, which must stay valid
+// when entries are applied to it.
 func TestHostileSnapshots(t *testing.T) {
 	snapshots, entries := seedSnapshots(t), seedEntries()
 	rng := rand.New(rand.NewPCG(1, 2))

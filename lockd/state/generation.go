@@ -1,8 +1,8 @@
 package state
 
-// A program that compares and sets knows a value by its path and its generation. So a generation must
-// not come back under one path. The state remembers the generation with which a value left its path,
-// the floor of that path. Each later value there gets a higher one.
+// A program that compares and sets knows a value by its path and its generation. So a generation
+// must not come back under one path. The state remembers the generation with which a value left its
+// path, the floor of that path. Each later value there gets a higher one.
 //
 // The move of a small directory raises the floor for each node below it. A large directory has too
 // many nodes for one entry. Its old and its new path each get a subtree floor instead: the highest
@@ -136,7 +136,8 @@ func (s *State) changePaths(top movedNode) {
 	}
 }
 
-// listMovedNodes returns a node that has moved and, unless it is a large directory, all nodes below it.
+// listMovedNodes returns a node that has moved and, unless it is a large directory, all nodes below
+// it.
 func (s *State) listMovedNodes(top movedNode) (nodes []movedNode, isSmall bool) {
 	nodes = []movedNode{top}
 	for i := 0; i < len(nodes); i++ {

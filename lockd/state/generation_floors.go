@@ -2,10 +2,10 @@ package state
 
 import "github.com/lockfs/lockfs/lockd/state/statepb"
 
-// A floorTable has a generation for each path, its floor, in bounded memory. The key of a floor is a
-// hash of its path. When there are maxOwnFloors, the further paths share floors, by the last bits of
-// that hash. A shared floor may be higher than a path needs, which is harmless. The zero value has
-// the floor 0 for all paths.
+// A floorTable has a generation for each path, its floor, in bounded memory. The key of a floor is
+// a hash of its path. When there are maxOwnFloors, the further paths share floors, by the last bits
+// of that hash. A shared floor may be higher than a path needs, which is harmless. The zero value
+// has the floor 0 for all paths.
 type floorTable struct {
 	orderedMap[uint64, generationFloor]
 }
@@ -17,7 +17,8 @@ const (
 
 type generationFloor struct{ key, generation uint64 }
 
-// pathHash is the FNV-1a hash of a path. The hash of a longer path follows from that of its beginning.
+// pathHash is the FNV-1a hash of a path. The hash of a longer path follows from that of its
+// beginning.
 type pathHash uint64
 
 const emptyPathHash pathHash = 14695981039346656037
@@ -67,7 +68,8 @@ func (t *floorTable) save() (keys, generations []uint64) {
 	return keys, generations
 }
 
-// load is the reverse of save. It returns false if the lists are malformed, or a floor is above highest.
+// load is the reverse of save. It returns false if the lists are malformed, or a floor is above
+// highest.
 func (t *floorTable) load(keys, generations []uint64, highest uint64) bool {
 	if len(keys) != len(generations) {
 		return false

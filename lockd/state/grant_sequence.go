@@ -6,7 +6,8 @@ package state
 // TokenCountBits is the number of low bits of a token in which a host counts its own grants.
 const TokenCountBits = 20
 
-// nextGrantSeq returns the sequence number of a new grant. It is greater than all earlier ones and at least the index of the entry.
+// nextGrantSeq returns the sequence number of a new grant. It is greater than all earlier ones and
+// at least the index of the entry.
 func (s *State) nextGrantSeq() uint64 {
 	s.cur.lastGrantSeq = max(s.cur.lastGrantSeq+1, s.entryIndex)
 	return s.cur.lastGrantSeq

@@ -6,8 +6,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Host is an entry in the list of the cluster's hosts, as the leader last set it. The votes are not part of the state but of raft's
-// configuration. A host in neither was removed.
+// Host is an entry in the list of the cluster's hosts, as the leader last set it. The votes are not
+// part of the state but of raft's configuration. A host in neither was removed.
 type Host struct {
 	ID      string // as in raft's configuration; 1 to 255 bytes, as Name
 	Name    string // unique in the cluster
@@ -26,8 +26,9 @@ const (
 // relayLevel is the first format level with relays.
 const relayLevel = 3
 
-// HasRelays reports whether a host on the list may be outside raft's configuration and follow a relay. Sessions are then renewed in batches,
-// and the cluster has room for 16,384 hosts and sessions instead of 1,024.
+// HasRelays reports whether a host on the list may be outside raft's configuration and follow a
+// relay. Sessions are then renewed in batches, and the cluster has room for 16,384 hosts and
+// sessions instead of 1,024.
 func (v *View) HasRelays() bool { return v.level >= relayLevel }
 
 // hostLimit returns the largest length of the list at the present format level.
@@ -82,7 +83,8 @@ func (s *State) takeHost(id string) *Host {
 	return h
 }
 
-// check returns Invalid for a host without an ID or name, and NameTooLong if one of its strings is too long.
+// check returns Invalid for a host without an ID or name, and NameTooLong if one of its strings is
+// too long.
 func (h *Host) check() Code {
 	switch {
 	case h.ID == "" || h.Name == "":

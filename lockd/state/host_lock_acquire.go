@@ -37,7 +37,8 @@ func (s *State) recordGrant(ino uint64, c *contendedLock, session uint64, mode q
 	s.emit(Change{Kind: HostGranted, Session: session, Ino: ino, Mode: mode, GrantSeq: seq, Converted: converted})
 	s.restartRounds(ino, session)
 	if c.waiters.Len() > 0 {
-		s.scheduleSearchesAt(ino, session) // their waits may have been behind the one that was granted
+		// their waits may have been behind the one that was granted
+		s.scheduleSearchesAt(ino, session)
 	}
 }
 
@@ -120,7 +121,8 @@ func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest
 			repeated := *w
 			repeated.pid, repeated.comm = a.pid, a.comm
 			c.setWaiter(repeated)
-			s.lowerLock(op.Ino, c, session, a.have, a.keep) // the request is a repetition and keeps its place
+			// the request is a repetition and keeps its place
+			s.lowerLock(op.Ino, c, session, a.have, a.keep)
 			code := c.requestCode(session)
 			s.storeRequest(op.Ino, c, session, had)
 			return code
@@ -184,8 +186,8 @@ func (c *contendedLock) requestCode(session uint64) Code {
 	return OK
 }
 
-// storeRequest stores a lock after a request of the session and counts the session's locks. had says whether the session held or awaited
-// the lock before.
+// storeRequest stores a lock after a request of the session and counts the session's locks. had
+// says whether the session held or awaited the lock before.
 func (s *State) storeRequest(ino uint64, c *contendedLock, session uint64, had bool) {
 	if has := c.involves(session); has && !had {
 		s.addLockCount(session, ino, 1)
@@ -195,8 +197,8 @@ func (s *State) storeRequest(ino uint64, c *contendedLock, session uint64, had b
 	s.storeContended(ino, c)
 }
 
-// mustRefuseTry reports whether a try would have to wait for more than recalls: for a conflicting request ahead of it that is not a
-// try, for an orphan lock, or for the end of a lock delay.
+// mustRefuseTry reports whether a try would have to wait for more than recalls: for a conflicting
+// request ahead of it that is not a try, for an orphan lock, or for the end of a lock delay.
 func (s *State) mustRefuseTry(c *contendedLock, session uint64) bool {
 	want := c.q.WantedMode(session)
 	s.spend(c.holders.Len() + c.waiters.Len())
@@ -247,7 +249,8 @@ func (s *State) raiseLock(ino, session uint64, mode queue.Mode) {
 	}
 }
 
-// setSoleLock sets the mode of a session's host lock if no other session has or awaits a lock on the resource.
+// setSoleLock sets the mode of a session's host lock if no other session has or awaits a lock on
+// the resource.
 func (s *State) setSoleLock(ino, session uint64, mode queue.Mode) {
 	old, ok := s.cur.locks.Get(ino)
 	if !ok {

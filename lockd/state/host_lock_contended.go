@@ -7,8 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// lock holds the host locks and the waiting requests of one resource. Most resources have a single holder and no waiting request;
-// they need no memory beyond the tree entry. All others have a contendedLock. Each lock has exactly one of the two forms.
+// lock holds the host locks and the waiting requests of one resource. Most resources have a single
+// holder and no waiting request; they need no memory beyond the tree entry. All others have a
+// contendedLock. Each lock has exactly one of the two forms.
 type lock struct {
 	contended *contendedLock // nil if holder alone has the lock, with mode
 	holder    uint64
@@ -18,19 +19,22 @@ type lock struct {
 	removable bool // see lockHolder
 }
 
-// contendedLock is the lock of a resource with several holders, with waiting requests, or in a lock delay.
+// contendedLock is the lock of a resource with several holders, with waiting requests, or in a lock
+// delay.
 //
 // Every host holds an intent on the root, so a change must not copy or visit all holders. Therefore
-// the queue is changed in place and only the State may use it. Views read the other fields, to which
-// storeContended copies what has changed in the queue.
+// the queue is changed in place and only the State may use it. Views read the other fields, to
+// which storeContended copies what has changed in the queue.
 type contendedLock struct {
-	epoch   uint64                         // the only epoch in which it may be written to; later a view shares it
+	// the only epoch in which it may be written to; later a view shares it
+	epoch   uint64
 	holders orderedMap[uint64, lockHolder] // by session
 	waiters orderedMap[uint64, lockWaiter] // by session
 	ceiling queue.Mode
 
-	q           *queue.Queue[uint64]
-	changed     []uint64     // the sessions whose entries in the queue may have changed after the last store
+	q *queue.Queue[uint64]
+	// the sessions whose entries in the queue may have changed after the last store
+	changed     []uint64
 	tries       int          // the number of waiters that are tries
 	modeRecalls *modeRecalls // nil without waiters
 }
@@ -42,7 +46,8 @@ type lockHolder struct {
 	recalls  [2]recall  // indexes: recallWait, recallTry
 	mode     queue.Mode // a copy from the queue
 
-	removable bool // the lock permits other hosts to unlink the file, see SetRemovable in state.proto
+	// the lock permits other hosts to unlink the file, see SetRemovable in state.proto
+	removable bool
 }
 
 // recall is the last recall that a holder received. The zero value means none.
@@ -51,7 +56,8 @@ type recall struct {
 	wanted queue.Mode
 }
 
-// Indexes of lockHolder.recalls: the recall for the first blocked request, and the one for the first blocked try.
+// Indexes of lockHolder.recalls: the recall for the first blocked request, and the one for the
+// first blocked try.
 const (
 	recallWait = iota
 	recallTry
@@ -79,14 +85,16 @@ func (w *lockWaiter) tryCount() int {
 	return 0
 }
 
-// lockDelayCeiling is the strongest mode that a resource grants during its lock delay. NL blocks no request.
+// lockDelayCeiling is the strongest mode that a resource grants during its lock delay. NL blocks no
+// request.
 const lockDelayCeiling = queue.NL
 
 func newContendedLock(epoch uint64) *contendedLock {
 	return &contendedLock{epoch: epoch, ceiling: queue.EX, q: new(queue.New[uint64](queue.EX))}
 }
 
-// findHolder returns the host lock of a session, or nil. Views share it, so a change needs setHolder.
+// findHolder returns the host lock of a session, or nil. Views share it, so a change needs
+// setHolder.
 func (c *contendedLock) findHolder(session uint64) *lockHolder { return c.holders.Get(session) }
 
 // findWaiter returns the request of a session, or nil. Views share it, so a change needs setWaiter.
@@ -169,8 +177,8 @@ func (l *lock) involves(session uint64) bool {
 	return l.mode != queue.None && l.holder == session
 }
 
-// writableLock returns the lock of a resource as a contendedLock that may be written to. The caller must pass it to storeContended
-// afterwards.
+// writableLock returns the lock of a resource as a contendedLock that may be written to. The caller
+// must pass it to storeContended afterwards.
 func (s *State) writableLock(ino uint64) *contendedLock {
 	l, ok := s.cur.locks.Get(ino)
 	switch {
@@ -189,10 +197,11 @@ func (s *State) writableLock(ino uint64) *contendedLock {
 	return &c
 }
 
-// storeContended stores a lock that was written to, in its shorter form if possible. It updates the recalls of the holders, and
-// removes an ephemeral file that has lost its last lock.
+// storeContended stores a lock that was written to, in its shorter form if possible. It updates the
+// recalls of the holders, and removes an ephemeral file that has lost its last lock.
 func (s *State) storeContended(ino uint64, c *contendedLock) {
-	s.spend(stepLookup*(1+len(c.changed)) + c.waiters.Len()/stepLookup) // the queue may have moved its waiters
+	// the queue may have moved its waiters
+	s.spend(stepLookup*(1+len(c.changed)) + c.waiters.Len()/stepLookup)
 	c.copyQueue()
 	s.spend(c.updateRecalls(func(h *lockHolder, before [2]recall) { s.emitRecalls(ino, c, h, before) }))
 	s.setMark(ino, markDelay, c.ceiling != queue.EX)

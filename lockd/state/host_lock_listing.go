@@ -7,19 +7,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// HostLock is the lock that one session holds of a resource, and its waiting request for a stronger one.
+// HostLock is the lock that one session holds of a resource, and its waiting request for a stronger
+// one.
 type HostLock struct {
-	Ino      uint64
-	Session  uint64
-	Mode     queue.Mode // the mode held, or None
-	Wanted   queue.Mode // the mode for which it waits, or None
-	GrantSeq uint64     // sequence number of the last grant, without the token base; 0 if nothing is held
-	Since    uint64     // index of the entry with the request for Wanted
-	Place    int        // place among the waiting requests, from 1; 0 if it does not wait
-	Convert  bool       // the request waits in the conversion queue
-	Try      bool       // the request is a try: it only waits for the answer to its recalls
+	Ino     uint64
+	Session uint64
+	Mode    queue.Mode // the mode held, or None
+	Wanted  queue.Mode // the mode for which it waits, or None
+	// sequence number of the last grant, without the token base; 0 if nothing is held
+	GrantSeq uint64
+	Since    uint64 // index of the entry with the request for Wanted
+	Place    int    // place among the waiting requests, from 1; 0 if it does not wait
+	Convert  bool   // the request waits in the conversion queue
+	Try      bool   // the request is a try: it only waits for the answer to its recalls
 
-	Removable bool // the lock permits other hosts to unlink the file, see SetRemovable in state.proto
+	// the lock permits other hosts to unlink the file, see SetRemovable in state.proto
+	Removable bool
 }
 
 // HostLock returns the mode of a session's host lock, or None.
@@ -31,7 +34,8 @@ func (v *View) HostLock(ino, session uint64) queue.Mode {
 	return l.grantedMode(session)
 }
 
-// HostWaitSince returns the index of the entry with the session's waiting request, or 0 if it does not wait.
+// HostWaitSince returns the index of the entry with the session's waiting request, or 0 if it does
+// not wait.
 func (v *View) HostWaitSince(ino, session uint64) uint64 {
 	l, _ := v.locks.Get(ino)
 	if l.contended == nil {
@@ -44,8 +48,8 @@ func (v *View) HostWaitSince(ino, session uint64) uint64 {
 	return w.since
 }
 
-// HostLocks returns the host locks and waiting requests of one resource: first the holders, ordered by session, then the sessions
-// that only wait, in the order of the queue.
+// HostLocks returns the host locks and waiting requests of one resource: first the holders, ordered
+// by session, then the sessions that only wait, in the order of the queue.
 func (v *View) HostLocks(ino uint64) iter.Seq[HostLock] {
 	return func(yield func(HostLock) bool) {
 		if l, ok := v.locks.Get(ino); ok {
@@ -54,15 +58,17 @@ func (v *View) HostLocks(ino uint64) iter.Seq[HostLock] {
 	}
 }
 
-// AllHostLocks returns the host locks and waiting requests of all resources, ordered by inode number.
+// AllHostLocks returns the host locks and waiting requests of all resources, ordered by inode
+// number.
 func (v *View) AllHostLocks() iter.Seq[HostLock] {
 	return func(yield func(HostLock) bool) {
 		v.locks.Scan(func(ino uint64, l lock) bool { return l.eachHostLock(ino, yield) })
 	}
 }
 
-// Recalls returns the recalls that a holder must still obey, as Recall changes: for the first request that its lock blocks and for
-// the first such try. A host that was restored from a snapshot begins with them.
+// Recalls returns the recalls that a holder must still obey, as Recall changes: for the first
+// request that its lock blocks and for the first such try. A host that was restored from a snapshot
+// begins with them.
 func (v *View) Recalls(ino, session uint64) iter.Seq[Change] {
 	return func(yield func(Change) bool) {
 		l, _ := v.locks.Get(ino)

@@ -42,7 +42,8 @@ func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, ke
 		s.recordGrants(ino, c, c.lower(session, keep))
 		return
 	}
-	// The lock of a waiting conversion was released, so the conversion becomes a new request behind the others.
+	// The lock of a waiting conversion was released, so the conversion becomes a new request behind
+	// the others.
 	r := queue.Request[uint64]{Holder: session, Mode: c.q.WantedMode(session)}
 	c.dropHolder(session)
 	request := *w
@@ -97,8 +98,9 @@ func (s *State) dropSessionLock(ino, session uint64, reason Reason) {
 	s.storeContended(ino, c)
 }
 
-// protectResource marks the value invalid and begins the lock delay, as far as the locks of a session
-// that ended call for that. If it returns a lock, the caller must pass that to storeContended.
+// protectResource marks the value invalid and begins the lock delay, as far as the locks of a
+// session that ended call for that. If it returns a lock, the caller must pass that to
+// storeContended.
 func (s *State) protectResource(ino, session uint64, reason Reason) *contendedLock {
 	mode := s.cur.HostLock(ino, session)
 	if reason == ReasonLeft {

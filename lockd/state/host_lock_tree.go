@@ -4,8 +4,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// lockTree has the locks by inode number. Most have one holder and no waiting request, and take 16 bytes in the tree. A contended
-// lock is in a tree of its own, and a marker in the tree of all locks keeps the order.
+// lockTree has the locks by inode number. Most have one holder and no waiting request, and take 16
+// bytes in the tree. A contended lock is in a tree of its own, and a marker in the tree of all
+// locks keeps the order.
 type lockTree struct {
 	all       inodeMap[packedLock]
 	contended inodeMap[*contendedLock]

@@ -6,10 +6,12 @@ import (
 	"slices"
 )
 
-// inodeMap is an ordered map by inode number, or by the ID of a user or session, that is copied in O(1). The zero value is empty.
+// inodeMap is an ordered map by inode number, or by the ID of a user or session, that is copied in
+// O(1). The zero value is empty.
 //
-// Inode numbers are given out one after the other. A B-tree stores each of them, and its nodes stay half empty when keys only grow. This is
-// a trie by the digits of the number: it stores no keys, and a branch has room only for the digits that occur.
+// Inode numbers are given out one after the other. A B-tree stores each of them, and its nodes stay
+// half empty when keys only grow. This is a trie by the digits of the number: it stores no keys,
+// and a branch has room only for the digits that occur.
 type inodeMap[V any] struct {
 	root  *inodeBranch[V]
 	shift uint // position of the digit by which root branches
@@ -17,7 +19,8 @@ type inodeMap[V any] struct {
 	epoch uint64 // branches of this epoch are in no copy, and may be written to
 }
 
-// inodeBranch has the elements whose numbers begin alike. The branch for the last digit has values, all others have children.
+// inodeBranch has the elements whose numbers begin alike. The branch for the last digit has values,
+// all others have children.
 type inodeBranch[V any] struct {
 	epoch    uint64
 	digits   uint32 // a bit for each digit that has a child or value
@@ -30,7 +33,8 @@ const (
 	digitMask = 1<<digitBits - 1
 )
 
-// findDigit returns the bit of a number's digit, and the position that its child or value has or would have.
+// findDigit returns the bit of a number's digit, and the position that its child or value has or
+// would have.
 func (b *inodeBranch[V]) findDigit(ino uint64, shift uint) (bit uint32, position int) {
 	bit = 1 << (ino >> shift & digitMask)
 	return bit, bits.OnesCount32(b.digits & (bit - 1))

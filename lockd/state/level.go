@@ -2,15 +2,19 @@ package state
 
 import "github.com/lockfs/lockfs/lockd/state/statepb"
 
-// The format level is a part of the state. It says what the log entries and snapshots of the cluster may contain, and by which rules
-// commands are applied. A program reads every level up to NewestLevel. In the log it writes the level that the cluster has, so programs of
-// several versions can be in one cluster. The leader raises the level once every host has a program that reads the next one.
+// The format level is a part of the state. It says what the log entries and snapshots of the
+// cluster may contain, and by which rules commands are applied. A program reads every level up to
+// NewestLevel. In the log it writes the level that the cluster has, so programs of several versions
+// can be in one cluster. The leader raises the level once every host has a program that reads the
+// next one.
 //
-// A rule that depends on the level asks [View.Level] while it applies a command. So the same log leads to the same state in every version.
-// The page lockd/README.md has all steps that a new level needs.
+// A rule that depends on the level asks [View.Level] while it applies a command. So the same log
+// leads to the same state in every version. The page lockd/README.md has all steps that a new level
+// needs.
 const (
-	FirstLevel  = 1 // up to commit 2620714
-	NewestLevel = 4 // the methods of View that ask for the level, and xattrRules, say what each one brings
+	FirstLevel = 1 // up to commit 2620714
+	// the methods of View that ask for the level, and xattrRules, say what each one brings
+	NewestLevel = 4
 )
 
 // Level returns the format level of the cluster.
@@ -19,11 +23,13 @@ func (v *View) Level() uint32 { return v.level }
 // Level returns the format level after the last entry.
 func (s *State) Level() uint32 { return s.cur.level }
 
-// SharesUnlinkedFiles reports whether an unlinked file may have several keepers. Below this level only the session that removed a file keeps it, and a
-// lock, wait or byte range of another session forbids the removal.
+// SharesUnlinkedFiles reports whether an unlinked file may have several keepers. Below this level
+// only the session that removed a file keeps it, and a lock, wait or byte range of another session
+// forbids the removal.
 func (v *View) SharesUnlinkedFiles() bool { return v.level >= 2 }
 
-// ReservesLockName reports whether no entry of the tree can be named `.lock`. From the next level on it is an ordinary name.
+// ReservesLockName reports whether no entry of the tree can be named `.lock`. From the next level
+// on it is an ordinary name.
 func (v *View) ReservesLockName() bool { return v.level < 2 }
 
 // ChecksRenameTarget reports whether a Rename can name the node that it replaces.
@@ -35,9 +41,9 @@ func (v *View) HasPersistentLocks() bool { return v.level >= 3 }
 // HasUpdates reports whether one command can store several values.
 func (v *View) HasUpdates() bool { return v.level >= 3 }
 
-// HasInheritedLockDelays reports whether a lock delay is inherited, and holds for byte ranges and for the
-// directories above. Below this level a lock delay holds only for the locks of the node that has
-// the attribute.
+// HasInheritedLockDelays reports whether a lock delay is inherited, and holds for byte ranges and
+// for the directories above. Below this level a lock delay holds only for the locks of the node
+// that has the attribute.
 func (v *View) HasInheritedLockDelays() bool { return v.level >= 4 }
 
 // HasGenerationFloors reports whether a generation never comes back under one path.
@@ -57,10 +63,12 @@ func (v *View) HasSetAttrByWriter() bool { return v.level >= 4 }
 // HasLinks reports whether the tree can have hard and symbolic links.
 func (v *View) HasLinks() bool { return v.level >= 4 }
 
-// HasUserLimits reports whether root keeps a reserve of each limit, and other users can have limits of their own: see Usage.
+// HasUserLimits reports whether root keeps a reserve of each limit, and other users can have limits
+// of their own: see Usage.
 func (v *View) HasUserLimits() bool { return v.level >= 4 }
 
-// carriesUserLimit reports whether a command has a field that only a state with HasUserLimits knows.
+// carriesUserLimit reports whether a command has a field that only a state with HasUserLimits
+// knows.
 func carriesUserLimit(c *statepb.Command) bool {
 	limits, persist := c.GetSetLimits(), c.GetPersist()
 	return limits.GetUserNodes()|limits.GetUserBytes()|persist.GetLimit()|persist.GetUserLimit()|

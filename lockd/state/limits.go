@@ -6,8 +6,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Limits are the limits of the cluster. They are part of the state, so they are the same on every host. A SetLimits command changes
-// them; existing data that exceeds a new limit stays.
+// Limits are the limits of the cluster. They are part of the state, so they are the same on every
+// host. A SetLimits command changes them; existing data that exceeds a new limit stays.
 type Limits struct {
 	NameLen   uint64 // bytes of a name
 	Depth     uint64 // names in a path; the root has 0
@@ -17,7 +17,9 @@ type Limits struct {
 	XattrLen  uint64 // bytes of an attribute's value
 	XattrsLen uint64 // bytes of all attributes of a node, names included
 	Sessions  uint64
-	Ranges    uint64 // byte-range locks and waits of one session; a new lock needs room for two, because it may split another one
+	// byte-range locks and waits of one session; a new lock needs room for two, because it may
+	// split another one
+	Ranges    uint64
 	HostLocks uint64 // host locks of one session, including those for which it only waits
 	UserNodes uint64 // Nodes for each user but root; 0: no limit of its own
 	UserBytes uint64 // Bytes for each user but root; 0: no limit of its own
@@ -26,7 +28,8 @@ type Limits struct {
 // NoUserLimit removes UserNodes or UserBytes. In a SetLimits command 0 means no change.
 const NoUserLimit uint64 = math.MaxUint64
 
-// DefaultLimits are the limits of a new cluster. The limit of sessions rises with the format level (see [View.HasRelays]).
+// DefaultLimits are the limits of a new cluster. The limit of sessions rises with the format level
+// (see [View.HasRelays]).
 func DefaultLimits() Limits {
 	return Limits{
 		NameLen: 255, Depth: 64, ValueLen: 256 << 10, Nodes: 1 << 20, Bytes: 1 << 30,
@@ -34,7 +37,8 @@ func DefaultLimits() Limits {
 	}
 }
 
-// Upper bounds of the limits. The protocol and the snapshot format depend on them; a SetLimits command beyond them is refused.
+// Upper bounds of the limits. The protocol and the snapshot format depend on them; a SetLimits
+// command beyond them is refused.
 const (
 	maxNameLen  = 255
 	maxDepth    = 1024
@@ -43,7 +47,8 @@ const (
 	maxSessions = 1 << 14
 )
 
-// merge returns the limits with the changes of a command, and whether these are within the upper bounds.
+// merge returns the limits with the changes of a command, and whether these are within the upper
+// bounds.
 func (l Limits) merge(op *statepb.SetLimits) (Limits, bool) {
 	set := func(to *uint64, v uint64) {
 		if v != 0 {
@@ -86,7 +91,8 @@ func (s *State) setLimits(op *statepb.SetLimits) Code {
 	return OK
 }
 
-// liftSessionLimit makes room for the sessions of relayed hosts, unless a command has set another limit than the default.
+// liftSessionLimit makes room for the sessions of relayed hosts, unless a command has set another
+// limit than the default.
 func (s *State) liftSessionLimit() {
 	if s.cur.limits.Sessions == DefaultLimits().Sessions {
 		s.cur.limits.Sessions = maxSessions

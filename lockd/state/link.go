@@ -23,7 +23,8 @@ const (
 	maxTargetLen = 4095 // of a symbolic link: PATH_MAX without the final zero
 )
 
-// Names returns a new slice with the names of a node, Name first. The root and unlinked files have none.
+// Names returns a new slice with the names of a node, Name first. The root and unlinked files have
+// none.
 func (n *Node) Names() []string {
 	if n.Parent == 0 {
 		return nil

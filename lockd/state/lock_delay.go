@@ -17,9 +17,10 @@ import (
 // So a process cannot get around the delay by locking a directory above the resource. The other
 // entries of that directory stay usable.
 
-// lockDelay is the lock delay of a resource whose holder's session ended. It is measured by the leader's clock, which renewals
-// carry, and begins with the first renewal after the session's end. A new leader has another clock, so the delay then begins anew
-// and is never too short. Under one leader it is too long by at most the interval between renewals.
+// lockDelay is the lock delay of a resource whose holder's session ended. It is measured by the
+// leader's clock, which renewals carry, and begins with the first renewal after the session's end.
+// A new leader has another clock, so the delay then begins anew and is never too short. Under one
+// leader it is too long by at most the interval between renewals.
 type lockDelay struct {
 	duration int64  // ns, from the node's attribute
 	until    int64  // end by the leader's clock; 0: not known yet
@@ -32,11 +33,12 @@ func parseLockDelay(value []byte) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// InLockDelay reports whether a resource is in a lock delay, or a directory withholds some modes for
-// the lock delay of a node below it.
+// InLockDelay reports whether a resource is in a lock delay, or a directory withholds some modes
+// for the lock delay of a node below it.
 func (v *View) InLockDelay(ino uint64) bool { return v.ceilingOf(ino) != queue.EX }
 
-// IsWithheld reports whether a lock delay keeps all locks but NL from a resource, and all byte ranges.
+// IsWithheld reports whether a lock delay keeps all locks but NL from a resource, and all byte
+// ranges.
 func (v *View) IsWithheld(ino uint64) bool { return v.ceilingOf(ino) == lockDelayCeiling }
 
 // ceilingOf returns the strongest mode that a resource grants.

@@ -330,7 +330,8 @@ func TestRangeModel(t *testing.T) {
 		}
 		ino := applyTo(t, s, 1, &statepb.Make{Parent: Root, Name: []byte("x")})[0].Ino
 		m := new(rangeModel)
-		lastByte := rapid.SampledFrom([]int{1, 3, modelBytes - 1}).Draw(t, "last byte") // few bytes make long lines
+		// few bytes make long lines
+		lastByte := rapid.SampledFrom([]int{1, 3, modelBytes - 1}).Draw(t, "last byte")
 		for id := uint64(1); id < 60; id++ {
 			owner := uint64(rapid.IntRange(0, modelOwners-1).Draw(t, "owner"))
 			session := owner%2 + 1

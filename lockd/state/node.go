@@ -3,8 +3,9 @@ package state
 // Root is the inode number of the root directory.
 const Root uint64 = 1
 
-// Node is a file or directory, and so a resource with its value block. Value, Generation and Invalid of a directory are those of its
-// file `.lock`. A Node is immutable and shared by views; a change makes a new one.
+// Node is a file or directory, and so a resource with its value block. Value, Generation and
+// Invalid of a directory are those of its file `.lock`. A Node is immutable and shared by views; a
+// change makes a new one.
 type Node struct {
 	Ino    uint64
 	Parent uint64 // 0 for the root and for unlinked files
@@ -23,8 +24,8 @@ type Node struct {
 	*Contents // never nil; copies of the node share it, so a change needs SetContents
 }
 
-// Contents are the value, the extended attributes and the further names of a node. They are allocated
-// apart, since most lock files have none.
+// Contents are the value, the extended attributes and the further names of a node. They are
+// allocated apart, since most lock files have none.
 type Contents struct {
 	Generation uint64 // grows with each commit, see generation.go; 0: there was none
 	Value      []byte
@@ -48,8 +49,9 @@ func (n *Node) SetContents(c Contents) {
 	}
 }
 
-// advanceCtime records a change. Two changes never have the same Ctime, even in one tick of the clock or if the clock was set back.
-// So if the Ctime has not changed, a program's copy of the value is current.
+// advanceCtime records a change. Two changes never have the same Ctime, even in one tick of the
+// clock or if the clock was set back. So if the Ctime has not changed, a program's copy of the
+// value is current.
 func (n *Node) advanceCtime(now int64) { n.Ctime = max(now, n.Ctime+1) }
 
 // size returns the bytes that count against the cluster's limit of bytes.

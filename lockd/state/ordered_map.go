@@ -6,8 +6,8 @@ import (
 	"github.com/google/btree"
 )
 
-// orderedMap is a map that is copied in O(1), for keys that are too sparse for an inodeMap. Views share
-// its values, so a change needs a new value. The zero value is empty.
+// orderedMap is a map that is copied in O(1), for keys that are too sparse for an inodeMap. Views
+// share its values, so a change needs a new value. The zero value is empty.
 type orderedMap[K cmp.Ordered, V any] struct{ tree *btree.BTreeG[mapItem[K, V]] }
 
 type mapItem[K cmp.Ordered, V any] struct {

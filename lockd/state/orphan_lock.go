@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// An orphan lock passes between a session and OrphanHolder within one command. The new holder gets its host locks before the old one lowers
-// its own, so no waiting request is granted in between.
+// An orphan lock passes between a session and OrphanHolder within one command. The new holder gets
+// its host locks before the old one lowers its own, so no waiting request is granted in between.
 
 func (s *State) leaveLock(op *statepb.LeaveLock, done *Change) {
 	done.Ino = op.Ino
@@ -34,7 +34,8 @@ func (s *State) leavePersistentLock(key PersistentKey) bool {
 	return true
 }
 
-// makeOrphanLock gives a persistent lock to OrphanHolder and returns it, or nil if there is none. The caller lowers the session's host locks.
+// makeOrphanLock gives a persistent lock to OrphanHolder and returns it, or nil if there is none.
+// The caller lowers the session's host locks.
 func (s *State) makeOrphanLock(key PersistentKey) *PersistentLock {
 	p, ok := s.takePersistent(key)
 	if !ok {
@@ -54,7 +55,8 @@ func (s *State) makeOrphanLock(key PersistentKey) *PersistentLock {
 	return &p
 }
 
-// refuseTriesFor refuses the waiting tries that a new orphan lock blocks, since no host answers for it.
+// refuseTriesFor refuses the waiting tries that a new orphan lock blocks, since no host answers for
+// it.
 func (s *State) refuseTriesFor(p *PersistentLock) {
 	for ino := range s.cur.modesOnPath(p) {
 		if l, _ := s.cur.locks.Get(ino); l.contended == nil || l.contended.tries == 0 {

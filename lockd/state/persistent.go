@@ -13,19 +13,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A persistent lock outlives its process. While the process has it, it is an ordinary lock under the host locks of a session, and the
-// state has a record of it. Afterwards it is an orphan lock (orphan_lock.go).
+// A persistent lock outlives its process. While the process has it, it is an ordinary lock under
+// the host locks of a session, and the state has a record of it. Afterwards it is an orphan lock
+// (orphan_lock.go).
 //
 //	               Persist                LeaveLock, end of the session
 //	ordinary lock ────────► persistent ──────────────────────────────► orphan lock ── RevokeOrphanLock ──► ends
 //	              ◄────────    lock    ◄──────────────────────────────
 //	            EndPersistence                       Adopt
 
-// OrphanHolder stands in the place of a session for all orphan locks. Its host lock of a resource is the join of the orphan locks there
-// and the intents of those below, so the queues treat them like the locks of any host. It is never recalled.
+// OrphanHolder stands in the place of a session for all orphan locks. Its host lock of a resource
+// is the join of the orphan locks there and the intents of those below, so the queues treat them
+// like the locks of any host. It is never recalled.
 const OrphanHolder uint64 = math.MaxUint64
 
-// PersistentKey identifies a persistent lock. The ID of an orphan lock is never used again, and grows with the time of leaving.
+// PersistentKey identifies a persistent lock. The ID of an orphan lock is never used again, and
+// grows with the time of leaving.
 type PersistentKey struct{ Ino, Session, ID uint64 }
 
 // PersistentLock is a persistent lock of a process, or an orphan lock.
@@ -68,7 +71,8 @@ func (v *View) PersistentLock(k PersistentKey) *PersistentLock {
 	return p
 }
 
-// PersistentLocks returns the persistent locks of a resource, and then its orphan locks, the oldest first.
+// PersistentLocks returns the persistent locks of a resource, and then its orphan locks, the oldest
+// first.
 func (v *View) PersistentLocks(ino uint64) iter.Seq[*PersistentLock] {
 	return v.persistentFrom(PersistentKey{Ino: ino})
 }
@@ -110,7 +114,8 @@ func (v *View) hasPersistentLock(ino uint64) bool {
 	return false
 }
 
-// modesOnPath returns the resources at which a lock has an intent, from the root on, and then its own, each with the mode there.
+// modesOnPath returns the resources at which a lock has an intent, from the root on, and then its
+// own, each with the mode there.
 func (v *View) modesOnPath(p *PersistentLock) iter.Seq2[uint64, queue.Mode] {
 	return func(yield func(uint64, queue.Mode) bool) {
 		for _, ino := range v.Ancestors(nil, p.Ino) {
@@ -121,7 +126,8 @@ func (v *View) modesOnPath(p *PersistentLock) iter.Seq2[uint64, queue.Mode] {
 	}
 }
 
-// persistentModes counts by mode the persistent locks and their intents that a session, or OrphanHolder, has at a resource.
+// persistentModes counts by mode the persistent locks and their intents that a session, or
+// OrphanHolder, has at a resource.
 type persistentModes map[resourceSession][queue.EX + 1]int32
 
 func countPersistentModes(v *View) persistentModes {
@@ -162,7 +168,8 @@ func (s *State) addPersistent(p *PersistentLock) {
 	s.changedParts |= partPersistent
 }
 
-// takePersistent removes the record of a lock and returns a copy of it. ok is false if there is none.
+// takePersistent removes the record of a lock and returns a copy of it. ok is false if there is
+// none.
 func (s *State) takePersistent(k PersistentKey) (p PersistentLock, ok bool) {
 	old, ok := s.cur.persistent.Delete(&PersistentLock{PersistentKey: k})
 	if !ok {
@@ -204,8 +211,9 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 	}
 }
 
-// checkPersistable returns OK if a lock may be recorded. One process can hold a directory and a file below it in modes that exclude each
-// other. As orphan locks they would have no common owner, and neither could be adopted. So only one of them can be persistent.
+// checkPersistable returns OK if a lock may be recorded. One process can hold a directory and a
+// file below it in modes that exclude each other. As orphan locks they would have no common owner,
+// and neither could be adopted. So only one of them can be persistent.
 func (s *State) checkPersistable(p *PersistentLock) Code {
 	if n := s.cur.Node(p.Ino); n == nil || n.IsUnlinked() {
 		return NotFound

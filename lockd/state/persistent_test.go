@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// parsePersistence parses a command of a script about the persistent lock with an ID. An orphan lock is the oldest one of its resource.
+// parsePersistence parses a command of a script about the persistent lock with an ID. An orphan
+// lock is the oldest one of its resource.
 func (r *script) parsePersistence(verb string, ino uint64, id uint32, mode queue.Mode) any {
 	orphan := new(PersistentLock)
 	for p := range r.state.cur.PersistentLocks(ino) {
@@ -54,7 +55,8 @@ func (r *script) parseUpdate(dir uint64, files []string) *statepb.Update {
 	return op
 }
 
-// randomPersistence draws an update, or a command about persistent locks. It may choose another sender.
+// randomPersistence draws an update, or a command about persistent locks. It may choose another
+// sender.
 func (g *commandGenerator) randomPersistence() any {
 	v := &g.state.cur
 	all, id := slices.Collect(v.AllPersistentLocks()), uint32(g.number("id", 3))

@@ -99,7 +99,8 @@ func newCommand(op any) *statepb.Command {
 	return c
 }
 
-// commandGenerator draws random commands that often succeed, for three hosts, a few names and short times.
+// commandGenerator draws random commands that often succeed, for three hosts, a few names and short
+// times.
 type commandGenerator struct {
 	t        *rapid.T
 	state    *State
@@ -111,7 +112,8 @@ type commandGenerator struct {
 	ended []endedNode // as hosts have them
 }
 
-// drawEntry draws the commands of the entry with this index. Each of the first three entries also opens a session.
+// drawEntry draws the commands of the entry with this index. Each of the first three entries also
+// opens a session.
 func (g *commandGenerator) drawEntry(index uint64) []*statepb.Command {
 	g.lastSeqs = map[uint64]uint64{}
 	ended := g.state.View().ended
@@ -135,7 +137,8 @@ func (g *commandGenerator) number(label string, most int) uint64 {
 	return uint64(rapid.IntRange(0, most).Draw(g.t, label))
 }
 
-// uniformNumber draws a number with so many bits, each value with the same probability. (IntRange mostly draws small ones.)
+// uniformNumber draws a number with so many bits, each value with the same probability. (IntRange
+// mostly draws small ones.)
 func (g *commandGenerator) uniformNumber(label string, bits int) (n int) {
 	for _, bit := range rapid.SliceOfN(rapid.Bool(), bits, bits).Draw(g.t, label) {
 		n <<= 1
@@ -386,8 +389,9 @@ func checkCtimes(before, after *View) error {
 	})
 }
 
-// TestRandomHistories applies random commands to two states, one of which is now and then replaced by its snapshot. Both must
-// produce the same changes and digests, satisfy the invariants, and leave earlier views unchanged.
+// TestRandomHistories applies random commands to two states, one of which is now and then replaced
+// by its snapshot. Both must produce the same changes and digests, satisfy the invariants, and
+// leave earlier views unchanged.
 func TestRandomHistories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, replica := New(), New()

@@ -5,9 +5,10 @@ import (
 	"slices"
 )
 
-// closesRangeCycle reports whether a wait for a byte range would close a cycle of waits, that is, whether a blocking owner waits for
-// the requesting owner, directly or through others. As in Linux (fs/locks.c, posix_locks_deadlock), the search covers the waits of
-// POSIX owners, here on all files and hosts. It ignores the waits of open file descriptions, because any process with the
+// closesRangeCycle reports whether a wait for a byte range would close a cycle of waits, that is,
+// whether a blocking owner waits for the requesting owner, directly or through others. As in Linux
+// (fs/locks.c, posix_locks_deadlock), the search covers the waits of POSIX owners, here on all
+// files and hosts. It ignores the waits of open file descriptions, because any process with the
 // description may unlock.
 func (s *State) closesRangeCycle(ino uint64, want *Range) bool {
 	if s.cur.rangeWaits == 0 || s.rangeIndex.byOwner[want.owner()] == 0 {

@@ -6,8 +6,8 @@ import (
 )
 
 // fileRanges has the byte-range locks and waits of one file, in each order by which they are looked
-// up. The trees are immutable, so a change begins with a copy of this struct. The locks of one owner
-// do not overlap, and adjacent ones of one type are joined.
+// up. The trees are immutable, so a change begins with a copy of this struct. The locks of one
+// owner do not overlap, and adjacent ones of one type are joined.
 type fileRanges struct {
 	locks        *rangeTree[locksByStart]
 	locksByOwner *rangeTree[locksByOwner]

@@ -64,7 +64,8 @@ func (f *rangeEdit) addCandidate(w *rangeEntry) {
 	f.candidates.ReplaceOrInsert(w)
 }
 
-// noteFreed notes the waits for the bytes from the first to the last of some ranges that have ended.
+// noteFreed notes the waits for the bytes from the first to the last of some ranges that have
+// ended.
 func (f *rangeEdit) noteFreed(ended []*rangeEntry) {
 	if len(ended) == 0 || f.waits == nil {
 		return

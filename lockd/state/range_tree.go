@@ -72,8 +72,9 @@ func compareOwners(a, b *rangeEntry, x, y uint64) int {
 }
 
 // rangeTree is an immutable search tree that is balanced by weight. nil is the empty tree. Unlike a
-// B-tree of a library it knows how far each subtree reaches, so it finds overlapping ranges quickly.
-// Its shape depends on its history, so no result and no count of steps may depend on the shape.
+// B-tree of a library it knows how far each subtree reaches, so it finds overlapping ranges
+// quickly. Its shape depends on its history, so no result and no count of steps may depend on the
+// shape.
 type rangeTree[O rangeOrder] struct {
 	entry       *rangeEntry
 	left, right *rangeTree[O]

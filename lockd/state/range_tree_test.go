@@ -7,7 +7,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestRangeTreeAgreesWithList inserts and deletes waits, and compares each query with a sorted list.
+// TestRangeTreeAgreesWithList inserts and deletes waits, and compares each query with a sorted
+// list.
 func TestRangeTreeAgreesWithList(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var tree *rangeTree[waitsByStart]

@@ -6,15 +6,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// MaxOffset is the largest offset in a byte range. It means the end of the file, even if the file grows.
+// MaxOffset is the largest offset in a byte range. It means the end of the file, even if the file
+// grows.
 const MaxOffset = 1<<63 - 1
 
-// maxFileRanges is the largest number of byte-range locks and waits of one file, of all owners. One command may end or grant all
-// of them, and is never divided.
+// maxFileRanges is the largest number of byte-range locks and waits of one file, of all owners. One
+// command may end or grant all of them, and is never divided.
 const maxFileRanges = 4096
 
-// Range is a byte-range lock or a request for one. Its owner is a session together with a number, by which the session's host
-// identifies a process (POSIX) or an open file description (OFD).
+// Range is a byte-range lock or a request for one. Its owner is a session together with a number,
+// by which the session's host identifies a process (POSIX) or an open file description (OFD).
 type Range struct {
 	Session uint64
 	Owner   uint64
@@ -25,7 +26,9 @@ type Range struct {
 	Write   bool
 	OFD     bool   // the owner is an open file description
 	Comm    string // of the process
-	Since   int64  // of the last grant or, for a wait, of the request: ns since 1970, by the clock of the host whose command caused it
+	// of the last grant or, for a wait, of the request: ns since 1970, by the clock of the host
+	// whose command caused it
+	Since int64
 }
 
 func (r *Range) owner() rangeOwner { return rangeOwner{r.Session, r.Owner} }
@@ -114,7 +117,8 @@ func (s *State) lockRange(op *statepb.RangeLock, done *Change) {
 		return
 	}
 	f := s.editRanges(op.Ino)
-	if !s.hasRoomForRanges(done.Session, op.Uid, f.size(), 2, op.UserLimit) { // a new lock may split another one
+	// a new lock may split another one
+	if !s.hasRoomForRanges(done.Session, op.Uid, f.size(), 2, op.UserLimit) {
 		done.Code = TooMany
 		return
 	}
@@ -168,7 +172,8 @@ func (s *State) unlockRange(op *statepb.RangeUnlock, done *Change) {
 	}
 	for w := range f.waitsOf(r.owner()) {
 		s.spend(stepLookup)
-		s.scheduleRangeSearch(op.Ino, &w.RangeWait) // an owner without a lock on the file may not overtake
+		// an owner without a lock on the file may not overtake
+		s.scheduleRangeSearch(op.Ino, &w.RangeWait)
 	}
 	f.store()
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestRangesPerFileAreLimited checks that one file cannot have so many byte ranges that they keep all hosts busy, and that the limit
-// does not affect other files.
+// TestRangesPerFileAreLimited checks that one file cannot have so many byte ranges that they keep
+// all hosts busy, and that the limit does not affect other files.
 func TestRangesPerFileAreLimited(t *testing.T) {
 	s, q := newFilledState(t, 2, false)
 	lock := func(ino, at uint64) Code {
@@ -34,7 +34,8 @@ func TestRangesPerFileAreLimited(t *testing.T) {
 	}
 }
 
-// TestSplitRangesAreCounted checks that each part of a lock that unlocking has split counts towards the limit.
+// TestSplitRangesAreCounted checks that each part of a lock that unlocking has split counts towards
+// the limit.
 func TestSplitRangesAreCounted(t *testing.T) {
 	s, q := newFilledState(t, 2, false)
 	code := func(op any) Code {

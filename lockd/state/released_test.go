@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// releasedState is the state machine of the released version. It runs as a process of its own, because one program cannot contain
-// two versions of package statepb.
+// releasedState is the state machine of the released version. It runs as a process of its own,
+// because one program cannot contain two versions of package statepb.
 type releasedState struct {
 	in  *gob.Encoder
 	out *gob.Decoder
@@ -71,9 +71,10 @@ func (r *releasedState) send(t rapid.TB, q releasedRequest) releasedReply {
 	return a
 }
 
-// apply applies an entry to a state and to the state of the released version. Both versions must accept it or both must refuse it,
-// and the digests must be equal afterwards. With swap, each version then continues from the snapshot of the other one. It returns
-// the state, and whether the entry was refused.
+// apply applies an entry to a state and to the state of the released version. Both versions must
+// accept it or both must refuse it, and the digests must be equal afterwards. With swap, each
+// version then continues from the snapshot of the other one. It returns the state, and whether the
+// entry was refused.
 func (r *releasedState) apply(t rapid.TB, s *State, index uint64, entry []byte, swap bool) (*State, bool) {
 	_, err := s.Apply(index, entry)
 	a := r.send(t, releasedRequest{Index: index, Entry: entry, Save: swap})
@@ -113,15 +114,17 @@ func (g *commandGenerator) damage(entry []byte) []byte {
 	return append(b, byte(g.number("field", 255)), byte(g.number("byte", 255)))
 }
 
-// TestReleasedVersionComesToSameDigests applies the same logs with this version and with each released one: the seed history and
-// random ones. Hosts of both versions may be in one cluster, which would not notice if their states differed.
+// TestReleasedVersionComesToSameDigests applies the same logs with this version and with each
+// released one: the seed history and random ones. Hosts of both versions may be in one cluster,
+// which would not notice if their states differed.
 func TestReleasedVersionComesToSameDigests(t *testing.T) {
 	for _, v := range released.All {
 		t.Run(v.Name, func(t *testing.T) { compareWithReleased(t, v) })
 	}
 }
 
-// compareWithReleased compares with one version. The random logs rise through the format levels that it reads.
+// compareWithReleased compares with one version. The random logs rise through the format levels
+// that it reads.
 func compareWithReleased(t *testing.T, v released.Version) {
 	released := startReleased(t, v)
 	s := New()
@@ -143,7 +146,8 @@ func compareWithReleased(t *testing.T, v released.Version) {
 				drawn[c.ProtoReflect().WhichOneof(operationField).Name()]++
 			}
 			entry := EncodeEntry(cmds)
-			if !raises && g.number("damaged", 30) == 0 { // the present version rightly accepts a higher level
+			// the present version rightly accepts a higher level
+			if !raises && g.number("damaged", 30) == 0 {
 				entry = g.damage(entry)
 			}
 			t.Logf("entry %d: %v", index, cmds)

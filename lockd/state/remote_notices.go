@@ -8,9 +8,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The state does not contain the locks of single processes, and most events of these locks cause no log entry. If readers of notices
-// are on other hosts, their hosts subscribe with the command Watch. The host with the lock then sends its notices through the log
-// with the command Tell, so that every host sees them in the one order of all events.
+// The state does not contain the locks of single processes, and most events of these locks cause no
+// log entry. If readers of notices are on other hosts, their hosts subscribe with the command
+// Watch. The host with the lock then sends its notices through the log with the command Tell, so
+// that every host sees them in the one order of all events.
 
 // Event is the kind of a notice in a [NoticeRelayed] change.
 type Event uint8
@@ -55,7 +56,8 @@ func (s *State) setWatches(op *statepb.Watch, done *Change) {
 	s.emit(Change{Kind: WatchesSet, Session: done.Session})
 }
 
-// validWatches reports whether there are at most MaxWatches inode numbers, strictly ascending and without 0.
+// validWatches reports whether there are at most MaxWatches inode numbers, strictly ascending and
+// without 0.
 func validWatches(inos []uint64) bool {
 	for i, ino := range inos {
 		if ino == 0 || i > 0 && inos[i-1] >= ino {
@@ -65,7 +67,8 @@ func validWatches(inos []uint64) bool {
 	return len(inos) <= MaxWatches
 }
 
-// relayNotices emits the notices that a host sends about the locks of its processes. It omits invalid ones and then answers Invalid.
+// relayNotices emits the notices that a host sends about the locks of its processes. It omits
+// invalid ones and then answers Invalid.
 func (s *State) relayNotices(op *statepb.Tell, done *Change) {
 	if len(op.Told) > MaxNotices {
 		done.Code = Invalid

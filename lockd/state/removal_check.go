@@ -15,7 +15,8 @@ type removalCheck struct {
 	recalls []Change
 }
 
-// recallsAtOnce is the largest number of recalls for one attempt to move a directory. The next attempt recalls further locks.
+// recallsAtOnce is the largest number of recalls for one attempt to move a directory. The next
+// attempt recalls further locks.
 const recallsAtOnce = 1024
 
 func (s *State) newRemovalCheck(session uint64) *removalCheck {
@@ -62,9 +63,9 @@ func (w *removalCheck) askHolder(ino, session uint64, removable bool) {
 	})
 }
 
-// checkNode checks the locks of one node. The session's own host lock never forbids the removal, because its host decides about it.
-// The session's byte ranges and waits do forbid it, unless livesOn says that they go on with the
-// node (posix).
+// checkNode checks the locks of one node. The session's own host lock never forbids the removal,
+// because its host decides about it. The session's byte ranges and waits do forbid it, unless
+// livesOn says that they go on with the node (posix).
 func (w *removalCheck) checkNode(ino uint64, livesOn bool) {
 	if w.busy {
 		return
@@ -92,8 +93,8 @@ func (w *removalCheck) checkNode(ino uint64, livesOn bool) {
 	}
 }
 
-// checkDirectoryLock checks the locks of a directory itself, and not those below it. A host lock in CR
-// or CW may be an intent, so only the stronger modes count.
+// checkDirectoryLock checks the locks of a directory itself, and not those below it. A host lock in
+// CR or CW may be an intent, so only the stronger modes count.
 func (w *removalCheck) checkDirectoryLock(ino uint64) {
 	for l := range w.s.cur.HostLocks(ino) {
 		switch w.s.spend(stepLookup); {
@@ -152,8 +153,8 @@ func (w *removalCheck) addRecall(ino, session uint64) {
 	}
 }
 
-// result returns OK if no lock forbids the removal, Busy if a lock does that a recall cannot remove, or Recalling after it has
-// recalled the host locks of other sessions.
+// result returns OK if no lock forbids the removal, Busy if a lock does that a recall cannot
+// remove, or Recalling after it has recalled the host locks of other sessions.
 func (w *removalCheck) result() Code {
 	switch {
 	case w.busy:

@@ -67,7 +67,8 @@ func (s *State) moveSubtree(from, to *Node) {
 	s.moveMarks(from, to)
 }
 
-// checkRename returns the node to move and the node that it replaces, if any. It checks everything except locks.
+// checkRename returns the node to move and the node that it replaces, if any. It checks everything
+// except locks.
 func (s *State) checkRename(op *statepb.Rename) (n, target *Node, code Code) {
 	if n, code = s.findEntry(op.Parent, op.Name, op.Ino); code != OK {
 		return nil, nil, code

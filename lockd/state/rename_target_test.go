@@ -6,7 +6,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestRenameTarget moves a directory over another one. If the name leads elsewhere by then, nothing changes.
+// TestRenameTarget moves a directory over another one. If the name leads elsewhere by then, nothing
+// changes.
 func TestRenameTarget(t *testing.T) {
 	var q proposer
 	s := New()

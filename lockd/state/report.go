@@ -12,14 +12,16 @@ import (
 type ReportKind uint8
 
 const (
-	ReportHeld       ReportKind = iota + 1 // a lock
-	ReportWait                             // a request for a lock
-	ReportConversion                       // a request for another mode of a held lock, which has its own report
-	ReportRange                            // a request for a byte range; Mode is PR or EX
+	ReportHeld ReportKind = iota + 1 // a lock
+	ReportWait                       // a request for a lock
+	// a request for another mode of a held lock, which has its own report
+	ReportConversion
+	ReportRange // a request for a byte range; Mode is PR or EX
 )
 
-// Report describes one lock or one wait of a process. Its host sends it once the lock or wait is older than a short time. A Report
-// is immutable, and small, because there is one for every lock in the cluster.
+// Report describes one lock or one wait of a process. Its host sends it once the lock or wait is
+// older than a short time. A Report is immutable, and small, because there is one for every lock in
+// the cluster.
 type Report struct {
 	ReportKey
 	*ReportDetails        // never nil
@@ -27,7 +29,8 @@ type Report struct {
 	Token          uint64 // of a held lock
 }
 
-// ReportDetails are the properties in which the locks of a process seldom differ. Reports with equal ones share them.
+// ReportDetails are the properties in which the locks of a process seldom differ. Reports with
+// equal ones share them.
 type ReportDetails struct {
 	Process
 	*WaitDetails        // never nil; noWaitDetails for a lock
@@ -39,9 +42,11 @@ type ReportDetails struct {
 
 // Process is the owner of a lock, as it was when its host reported the lock.
 type Process struct {
-	Tgid    uint32 // 0: not known
-	UID     uint32
-	Started uint64 // start time in the host's own unit, or a number if the ID is not known; it distinguishes processes with the same ID
+	Tgid uint32 // 0: not known
+	UID  uint32
+	// start time in the host's own unit, or a number if the ID is not known; it distinguishes
+	// processes with the same ID
+	Started uint64
 	Comm    string // the name of the requesting thread
 }
 
@@ -54,8 +59,9 @@ type WaitDetails struct {
 	RangeID          uint64      // the ID of a wait for a byte range
 	FirstIndex       uint64      // index of the entry that reported the wait first
 
-	// HeldByParents are locks of processes that wait in wait(2) for the process of this wait to end, so they are not released before the
-	// wait ends. Unlike HeldLocks, they can block the wait itself.
+	// HeldByParents are locks of processes that wait in wait(2) for the process of this wait to
+	// end, so they are not released before the wait ends. Unlike HeldLocks, they can block the wait
+	// itself.
 	HeldByParents []ReportKey
 }
 
@@ -192,7 +198,8 @@ func (s *State) applyReport(op *statepb.Report, done *Change) {
 	}
 }
 
-// setReport stores a report in place of an earlier one with the same key, and schedules a search for the cycles that it may close.
+// setReport stores a report in place of an earlier one with the same key, and schedules a search
+// for the cycles that it may close.
 func (s *State) setReport(r *Report) {
 	old := s.cur.Report(r.ReportKey)
 	if old != nil {
@@ -256,9 +263,9 @@ func (s *State) dropNodeReports(ino uint64) {
 	}
 }
 
-// Blockers returns the reports of the locks and waits that block a wait: conflicting locks on its resource or below, and requests of
-// its own host that are ahead of it, or that have passed the resource and keep an intent there. It omits requests of other hosts and
-// byte ranges.
+// Blockers returns the reports of the locks and waits that block a wait: conflicting locks on its
+// resource or below, and requests of its own host that are ahead of it, or that have passed the
+// resource and keep an intent there. It omits requests of other hosts and byte ranges.
 func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		n := v.Node(w.WaitsAt)
@@ -291,13 +298,13 @@ func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 	}
 }
 
-// maxOwnReports is the number of reports of its own host among which Blockers looks for the requests
-// ahead of a wait. It looks at the oldest reports, since the requests ahead are among these. So the
-// first waits of a crowd do not scan all the others.
+// maxOwnReports is the number of reports of its own host among which Blockers looks for the
+// requests ahead of a wait. It looks at the oldest reports, since the requests ahead are among
+// these. So the first waits of a crowd do not scan all the others.
 const maxOwnReports = 1024
 
-// locksAndOwnWaits returns the locks of the resource at which a wait is, and then the oldest waits for
-// it that the host of the wait has reported.
+// locksAndOwnWaits returns the locks of the resource at which a wait is, and then the oldest waits
+// for it that the host of the wait has reported.
 func (v *View) locksAndOwnWaits(w *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		wantsMore := true

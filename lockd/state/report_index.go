@@ -8,16 +8,21 @@ import (
 	"github.com/google/btree"
 )
 
-// reportIndex finds reports for the deadlock search. It is derived from the reports and is not part of a snapshot.
+// reportIndex finds reports for the deadlock search. It is derived from the reports and is not part
+// of a snapshot.
 type reportIndex struct {
-	waits     *btree.BTreeG[*Report] // waits, by the resource at which they wait, session, and order there
-	byProcess *btree.BTreeG[*Report] // reports with a known process, by session and process, locks before waits
+	// waits, by the resource at which they wait, session, and order there
+	waits *btree.BTreeG[*Report]
+	// reports with a known process, by session and process, locks before waits
+	byProcess *btree.BTreeG[*Report]
 	heirs     *btree.BTreeG[heir]    // see heir
 	allWaits  *btree.BTreeG[*Report] // by key, with the waits for byte ranges
 
-	rangeWaits map[rangeWaitAt][]*Report // the reports of each wait for a byte range, by key; a correct host sends one
+	// the reports of each wait for a byte range, by key; a correct host sends one
+	rangeWaits map[rangeWaitAt][]*Report
 
-	// A run is a series of waits of one process in the queue of a host. Waits with NoDlckBlk do not count.
+	// A run is a series of waits of one process in the queue of a host. Waits with NoDlckBlk do not
+	// count.
 	blocking *btree.BTreeG[*Report] // the waits that count, in the order of waits
 	runHeads *btree.BTreeG[*Report] // the first wait of each run, in the same order
 
@@ -31,8 +36,8 @@ type rangeWaitAt struct {
 	rangeWaitKey
 }
 
-// An heir links a lock to a wait that delays its release: the waiting process inherited the lock, is converting it, or is a process
-// for whose exit the holder waits.
+// An heir links a lock to a wait that delays its release: the waiting process inherited the lock,
+// is converting it, or is a process for whose exit the holder waits.
 type heir struct {
 	lock ReportKey
 	wait *Report
@@ -76,7 +81,8 @@ func (r *Report) comparePlace(x *Report) int {
 	return cmp.Or(cmp.Compare(r.ID, x.ID), cmp.Compare(r.Ino, x.Ino))
 }
 
-// compareProcess compares only as much as it must, because there is an entry for every reported lock.
+// compareProcess compares only as much as it must, because there is an entry for every reported
+// lock.
 func (r *Report) compareProcess(x *Report) int {
 	switch {
 	case r.Session != x.Session:
@@ -153,12 +159,13 @@ func (g *reportIndex) rangeWaitReport(ino uint64, w *RangeWait) *Report {
 	return nil
 }
 
-// maxDeadEndLocks is the number of locks up to which isDeadEnd checks a resource. A resource with more locks is searched without the
-// check.
+// maxDeadEndLocks is the number of locks up to which isDeadEnd checks a resource. A resource with
+// more locks is searched without the check.
 const maxDeadEndLocks = 16
 
-// isDeadEnd reports whether no holder of a file's locks waits for anything, except for releasable locks. Then the waits at the file
-// depend only on these holders and on each other in their order, so no cycle passes through them.
+// isDeadEnd reports whether no holder of a file's locks waits for anything, except for releasable
+// locks. Then the waits at the file depend only on these holders and on each other in their order,
+// so no cycle passes through them.
 func (g *reportIndex) isDeadEnd(v *View, ino uint64, releasable map[ReportKey]bool) bool {
 	n, ends := 0, true
 	v.reports.ScanLocks(ino, func(h *Report) bool {
@@ -172,7 +179,8 @@ func (g *reportIndex) isDeadEnd(v *View, ino uint64, releasable map[ReportKey]bo
 // minReport sorts before all reports in a comparison of keys.
 var minReport Report
 
-// delayedKeys returns the locks whose release the wait delays, except those that its own process acquired.
+// delayedKeys returns the locks whose release the wait delays, except those that its own process
+// acquired.
 func (r *Report) delayedKeys() iter.Seq[ReportKey] {
 	return func(yield func(ReportKey) bool) {
 		for _, keys := range [...][]ReportKey{r.HeldLocks, r.HeldByParents} {
@@ -185,8 +193,8 @@ func (r *Report) delayedKeys() iter.Seq[ReportKey] {
 	}
 }
 
-// waitsOfHolders returns the waits that delay the release of a lock: those of its owner, of the processes that inherited it, and of
-// the processes for whose exit a holder waits.
+// waitsOfHolders returns the waits that delay the release of a lock: those of its owner, of the
+// processes that inherited it, and of the processes for whose exit a holder waits.
 func (g *reportIndex) waitsOfHolders(h *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		for w := range g.waitsOfProcess(h.Session, h.Tgid) {
@@ -207,8 +215,9 @@ func isEmpty(waits iter.Seq[*Report]) bool {
 	return true
 }
 
-// processKey returns a key that sorts before the locks (ReportHeld) or the waits (ReportWait) of a process. It is valid until the
-// next call; every reported lock needs one, so the memory is used again.
+// processKey returns a key that sorts before the locks (ReportHeld) or the waits (ReportWait) of a
+// process. It is valid until the next call; every reported lock needs one, so the memory is used
+// again.
 func (g *reportIndex) processKey(session uint64, tgid uint32, kind ReportKind) *Report {
 	g.searchDetails.Tgid, g.searchDetails.Kind = tgid, kind
 	g.searchKey = Report{ReportKey: ReportKey{Session: session}, ReportDetails: &g.searchDetails}
@@ -240,8 +249,8 @@ func (g *reportIndex) waitsOfProcess(session uint64, tgid uint32) iter.Seq[*Repo
 	}
 }
 
-// eachDelayedLock calls f with each lock whose release the wait delays, until f returns false: those of its process, and those of
-// delayedKeys.
+// eachDelayedLock calls f with each lock whose release the wait delays, until f returns false:
+// those of its process, and those of delayedKeys.
 func (g *reportIndex) eachDelayedLock(v *View, w *Report, f func(*Report) bool) {
 	more := true
 	if w.Tgid != 0 {

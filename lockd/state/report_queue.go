@@ -22,14 +22,16 @@ func (g *reportIndex) firstWait(at, session uint64) (head *Report) {
 	return head
 }
 
-// eachWaitOfSession calls f with each wait of a session at a resource, in their order, until f returns false.
+// eachWaitOfSession calls f with each wait of a session at a resource, in their order, until f
+// returns false.
 func (g *reportIndex) eachWaitOfSession(at, session uint64, f func(*Report) bool) {
 	first := firstWaitKey(at)
 	first.Session = session
 	g.waits.AscendGreaterOrEqual(first, func(r *Report) bool { return r.WaitsAt == at && r.Session == session && f(r) })
 }
 
-// eachWaitAhead calls f with each wait ahead of w in the queue of its host, the nearest first, until f returns false.
+// eachWaitAhead calls f with each wait ahead of w in the queue of its host, the nearest first,
+// until f returns false.
 func (g *reportIndex) eachWaitAhead(w *Report, f func(*Report) bool) {
 	g.waits.DescendLessOrEqual(w, func(r *Report) bool {
 		return r == w || r.WaitsAt == w.WaitsAt && r.Session == w.Session && f(r)
@@ -58,8 +60,8 @@ func (g *reportIndex) hasWaitsOfOthers(at, session uint64) bool {
 	return found
 }
 
-// hasFollowers reports whether w may block another wait: one behind it in the queue of its host or, if w is the first of its host
-// there, one of another host.
+// hasFollowers reports whether w may block another wait: one behind it in the queue of its host or,
+// if w is the first of its host there, one of another host.
 func (g *reportIndex) hasFollowers(w *Report) bool {
 	return waitBehind(g.waits, w) != nil || waitAhead(g.waits, w) == nil && g.hasWaitsOfOthers(w.WaitsAt, w.Session)
 }
@@ -89,7 +91,8 @@ func (g *reportIndex) removeFromRun(w *Report) {
 	}
 }
 
-// updateRunHead records whether w, which is directly behind another wait, begins a run. Each may be nil.
+// updateRunHead records whether w, which is directly behind another wait, begins a run. Each may be
+// nil.
 func (g *reportIndex) updateRunHead(ahead, w *Report) {
 	switch {
 	case w == nil:
@@ -112,7 +115,8 @@ func waitBehind(waits *btree.BTreeG[*Report], w *Report) (behind *Report) {
 	return behind
 }
 
-// findNeighbour returns an iterator that stores the first wait other than w, if that is in its queue.
+// findNeighbour returns an iterator that stores the first wait other than w, if that is in its
+// queue.
 func findNeighbour(w *Report, neighbour **Report) btree.ItemIteratorG[*Report] {
 	return func(r *Report) bool {
 		if r != w && r.WaitsAt == w.WaitsAt && r.Session == w.Session {

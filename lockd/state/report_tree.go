@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// reportTree has reports in the order of their keys. Most resources have one report. It is found by the inode number alone, which takes half
-// the memory of a B-tree and reads no other report.
+// reportTree has reports in the order of their keys. Most resources have one report. It is found by
+// the inode number alone, which takes half the memory of a B-tree and reads no other report.
 type reportTree struct {
 	first  inodeMap[*Report]      // the report with the lowest key of each resource
 	others *btree.BTreeG[*Report] // all further reports
@@ -34,8 +34,8 @@ func (a waitByMode) less(b waitByMode) bool {
 	return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.mode, b.mode), cmp.Compare(a.key.Session, b.key.Session), a.key.compare(b.key)) < 0
 }
 
-// WaitsBlockedBy returns reported waits at a resource that a lock or intent of a session blocks: one
-// of another session for each mode, with that mode.
+// WaitsBlockedBy returns reported waits at a resource that a lock or intent of a session blocks:
+// one of another session for each mode, with that mode.
 func (v *View) WaitsBlockedBy(ino, session uint64, held queue.Mode) iter.Seq2[queue.Mode, *Report] {
 	return func(yield func(queue.Mode, *Report) bool) {
 		for from := (waitByMode{at: ino}); v.reports.waits.Len() > 0; {

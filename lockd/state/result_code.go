@@ -6,33 +6,40 @@ import "strconv"
 type Code uint8
 
 const (
-	OK             Code = iota
-	Waiting             // the request waits (Acquire, RangeLock)
-	NotFound            // the name, node or wait does not exist
-	Exists              // the name or attribute exists already
-	NotEmpty            // the directory has entries
-	NotDir              // the node is not a directory
-	IsDir               // the node is a directory
-	Busy                // the node is locked or awaited, or a NOQUEUE request cannot be granted at once
-	Recalling           // other hosts have locks here, perhaps only cached ones; these were recalled, so try again
-	NoSpace             // the limit of nodes or bytes of the cluster is reached
-	TooBig              // the value or attribute exceeds its limit
-	Stale               // the value has another generation, the name leads to another node, or (posix) to a slot
-	NotHolder           // the session does not hold the lock that the command needs
-	NoSession           // the session does not exist or has ended
-	Invalid             // the command or the value of an attribute is not valid
-	NameTooLong         // the name exceeds its limit
-	TooDeep             // the path exceeds its limit
-	NoAttr              // the attribute does not exist
-	Reserved            // lockfs uses the name itself: .lockfs in the root and, if View.ReservesLockName, .lock
-	Loop                // a directory cannot move below itself
-	TooMany             // the limit of sessions, or of the locks and waits of one session, is reached
-	Deadlock            // the request would close a cycle of byte-range waits, or persistent locks would exclude each other
-	OverQuota           // the owner of the file has reached its own limit of nodes or bytes
-	NotOfRoot           // a node with a fence must belong to root
-	IsSymlink           // the node is a symbolic link
-	OtherDirectory      // the names of a file must be in one directory
-	TooManyNames        // the file has MaxNames
+	OK       Code = iota
+	Waiting       // the request waits (Acquire, RangeLock)
+	NotFound      // the name, node or wait does not exist
+	Exists        // the name or attribute exists already
+	NotEmpty      // the directory has entries
+	NotDir        // the node is not a directory
+	IsDir         // the node is a directory
+	// the node is locked or awaited, or a NOQUEUE request cannot be granted at once
+	Busy
+	// other hosts have locks here, perhaps only cached ones; these were recalled, so try again
+	Recalling
+	NoSpace // the limit of nodes or bytes of the cluster is reached
+	TooBig  // the value or attribute exceeds its limit
+	// the value has another generation, the name leads to another node, or (posix) to a slot
+	Stale
+	NotHolder   // the session does not hold the lock that the command needs
+	NoSession   // the session does not exist or has ended
+	Invalid     // the command or the value of an attribute is not valid
+	NameTooLong // the name exceeds its limit
+	TooDeep     // the path exceeds its limit
+	NoAttr      // the attribute does not exist
+	// lockfs uses the name itself: .lockfs in the root and, if View.ReservesLockName, .lock
+	Reserved
+	Loop // a directory cannot move below itself
+	// the limit of sessions, or of the locks and waits of one session, is reached
+	TooMany
+	// the request would close a cycle of byte-range waits, or persistent locks would exclude each
+	// other
+	Deadlock
+	OverQuota      // the owner of the file has reached its own limit of nodes or bytes
+	NotOfRoot      // a node with a fence must belong to root
+	IsSymlink      // the node is a symbolic link
+	OtherDirectory // the names of a file must be in one directory
+	TooManyNames   // the file has MaxNames
 	numCodes
 )
 

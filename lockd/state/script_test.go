@@ -36,11 +36,13 @@ import (
 //	- limits NAME=N...   - format uid gid    - barrier
 //	- host ID NAME [ADDRESS] [durable]    - unhost ID    - level to=LEVEL
 //
-// `held` after mv, xattr or rmxattr says that the host holds the lock that a fence needs.
-// `seq=N` replaces the sequence number. PATH may be #INO. The directives `reports`, `suspicions`, `deadlocks`, `tree`, `locks`,
-// `ranges`, `sessions`, `level`, `hosts`, `usage` and `counts` print the state, and `getlk` asks for a conflicting byte range. `limit steps=N`
-// sets the steps of an entry. After every step the invariants must hold, a replica that was read from the snapshot of the step
-// before must have produced the same changes and digest, and earlier views must be unchanged.
+// `held` after mv, xattr or rmxattr says that the host holds the lock that a fence needs. `seq=N`
+// replaces the sequence number. PATH may be #INO. The directives `reports`, `suspicions`,
+// `deadlocks`, `tree`, `locks`, `ranges`, `sessions`, `level`, `hosts`, `usage` and `counts` print
+// the state, and `getlk` asks for a conflicting byte range. `limit steps=N` sets the steps of an
+// entry. After every step the invariants must hold, a replica that was read from the snapshot of
+// the step before must have produced the same changes and digest, and earlier views must be
+// unchanged.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {
 		r := newScript(t)

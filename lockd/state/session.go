@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The time for which a session lasts without a renewal: the default, and the bounds of what a host can request.
+// The time for which a session lasts without a renewal: the default, and the bounds of what a host
+// can request.
 const (
 	DefaultTTL = 10 * time.Second
 	MinTTL     = 500 * time.Millisecond
@@ -36,8 +37,8 @@ func (v *View) liveSessionIDs() map[sessionRequest]uint64 {
 	return ids
 }
 
-// openSession opens a session. Its ID is the index of the entry or, if that is taken, the next ID that no session ever had. Host,
-// version and boot ID may have 255 bytes each.
+// openSession opens a session. Its ID is the index of the entry or, if that is taken, the next ID
+// that no session ever had. Host, version and boot ID may have 255 bytes each.
 func (s *State) openSession(op *statepb.OpenSession) Code {
 	request := sessionRequest{op.Host, op.Nonce}
 	if x, ok := s.cur.Session(s.sessionIDs[request]); ok {

@@ -6,9 +6,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A session ends in the entry that has the command. If it has too many locks for one entry, they end
-// in the following ones. Until then they block requests as before, and the session can neither be
-// renewed nor send commands. Each stage passes over all nodes of the session before the next begins:
+// A session ends in the entry that has the command. If it has too many locks for one entry, they
+// end in the following ones. Until then they block requests as before, and the session can neither
+// be renewed nor send commands. Each stage passes over all nodes of the session before the next
+// begins:
 //
 //	EndSession ──► stageProtect ──► stageLeave ──► stageRelease ──► the session is forgotten
 //
@@ -62,7 +63,8 @@ func (s *State) endSession(op *statepb.EndSession) {
 	s.cur.endingSessions.Set(x.ID, struct{}{})
 }
 
-// dropSession removes a session and all that it has at once. Its persistent locks become orphan locks.
+// dropSession removes a session and all that it has at once. Its persistent locks become orphan
+// locks.
 func (s *State) dropSession(session uint64, reason Reason) {
 	s.forgetSession(session)
 	inos := s.sessionIndex.nodes(session)

@@ -9,8 +9,8 @@ import (
 // the state. It is derived from the state and is not part of a snapshot.
 type sessionIndex map[uint64]*sessionUses
 
-// sessionUses counts the host locks, persistent locks, byte ranges, reports and kept unlinked files of a
-// session.
+// sessionUses counts the host locks, persistent locks, byte ranges, reports and kept unlinked files
+// of a session.
 type sessionUses struct {
 	byNode inodeMap[int32]
 	total  int

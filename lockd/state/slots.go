@@ -7,15 +7,17 @@ import (
 	"strconv"
 )
 
-// The files of a directory with user.lockfs.slots are the slots of `lockfs run --slots`; the name of the directory stands for all of
-// them. If a held slot could be removed, replaced or moved, another one could be made in its place, and one command too many would
-// run. The mount view posix may otherwise remove and move locked files. Here rm and mv are:
+// The files of a directory with user.lockfs.slots are the slots of `lockfs run --slots`; the name
+// of the directory stands for all of them. If a held slot could be removed, replaced or moved,
+// another one could be made in its place, and one command too many would run. The mount view posix
+// may otherwise remove and move locked files. Here rm and mv are:
 //
 //	/sem/1 (a slot), /sem (has slots), /jobs (contains /sem)   as in the other mount views
 //	/sem/x/y, /other                                           allowed, open files live on
 
-// HasSlots reports whether a node is a slot, a directory with slots, or a directory that contains one. For these, [statepb.Remove]
-// and [statepb.Rename] with posix are answered Stale, because the host did not know of the slots.
+// HasSlots reports whether a node is a slot, a directory with slots, or a directory that contains
+// one. For these, [statepb.Remove] and [statepb.Rename] with posix are answered Stale, because the
+// host did not know of the slots.
 func (v *View) HasSlots(n *Node) bool {
 	if dir := v.Node(n.Parent); dir != nil && dir.hasSlotsXattr() {
 		return true
@@ -52,7 +54,8 @@ func (n *Node) hasSlotsXattr() bool {
 	return has
 }
 
-// addSlotDirectories counts directories with slots that a directory, and each one above it, gains or loses.
+// addSlotDirectories counts directories with slots that a directory, and each one above it, gains
+// or loses.
 func (v *View) addSlotDirectories(dir uint64, by int) {
 	for ; by != 0 && dir != 0; dir = v.Node(dir).Parent {
 		if count, _ := v.slotDirectories.Get(dir); count+by == 0 {

@@ -22,9 +22,9 @@ import (
 //	record …    length u32, CRC-32C of the payload u32, payload: a statepb.Record
 //	trailer     0xffffffff u32, number of records u64, CRC-32C of all bytes before it u32
 //
-// with all numbers in little-endian order. The first record is a header. Sessions, nodes, locks, ranges and delays follow, each
-// ordered by number, then hosts ordered by ID, reports, suspicions, deadlocks, deferred searches and persistent locks.
-// Equal states give equal bytes.
+// with all numbers in little-endian order. The first record is a header. Sessions, nodes, locks,
+// ranges and delays follow, each ordered by number, then hosts ordered by ID, reports, suspicions,
+// deadlocks, deferred searches and persistent locks. Equal states give equal bytes.
 const (
 	snapshotMagic   = "lockfsSS"
 	snapshotVersion = 1
@@ -49,7 +49,8 @@ func (v *View) WriteTo(w io.Writer) (int64, error) {
 	return sw.n, nil
 }
 
-// Digest returns a hash of the whole state. It is equal on all hosts that have applied the same entries.
+// Digest returns a hash of the whole state. It is equal on all hosts that have applied the same
+// entries.
 func (v *View) Digest() [sha256.Size]byte {
 	h := sha256.New()
 	if _, err := v.WriteTo(h); err != nil {
@@ -234,7 +235,8 @@ func lockRecord(ino uint64, l lock) *statepb.Record {
 	return r
 }
 
-// yieldRangeRecords yields the records of a file with byte ranges, first the locks, then the waits. It returns false once yield did.
+// yieldRangeRecords yields the records of a file with byte ranges, first the locks, then the waits.
+// It returns false once yield did.
 func yieldRangeRecords(ino uint64, f *fileRanges, yield func(*statepb.Record) bool) bool {
 	s := &statepb.SavedRanges{Ino: ino}
 	flush := func(limit int) bool {

@@ -52,7 +52,8 @@ func (v *View) loadNode(x *statepb.SavedNode) error {
 	var links []string
 	for _, name := range x.Links {
 		links = append(links, string(name))
-		v.names.ReplaceOrInsert(n.linkEntry(string(name))) // checkLinks finds a name that two nodes have
+		// checkLinks finds a name that two nodes have
+		v.names.ReplaceOrInsert(n.linkEntry(string(name)))
 	}
 	n.SetContents(Contents{Generation: x.Generation, Value: x.Value, Xattrs: xattrsFromProto(x.Xattrs), Links: links})
 	if e, _ := n.Xattr(XattrEphemeral); string(e) == "1" {
@@ -71,14 +72,15 @@ func (v *View) loadNode(x *statepb.SavedNode) error {
 	return nil
 }
 
-// loadLock rebuilds a lock and its queue: first the granted locks, then the waits in their order. No wait may be grantable, because
-// it would have been granted before the snapshot.
+// loadLock rebuilds a lock and its queue: first the granted locks, then the waits in their order.
+// No wait may be grantable, because it would have been granted before the snapshot.
 func (v *View) loadLock(x *statepb.SavedLock) error {
 	bad := corruptLock(x.Ino)
 	if x.Ceiling != 0 && (!x.Withheld || !v.HasInheritedLockDelays() || x.Ceiling <= uint32(lockDelayCeiling) || x.Ceiling >= uint32(queue.EX)) {
 		return bad
 	}
-	if len(x.Holds) > v.sessions.Len()+1 || len(x.Waits) > v.sessions.Len() { // OrphanHolder is one more
+	// OrphanHolder is one more
+	if len(x.Holds) > v.sessions.Len()+1 || len(x.Waits) > v.sessions.Len() {
 		return bad
 	}
 	for _, h := range x.Holds {
@@ -130,7 +132,8 @@ func (v *View) loadLock(x *statepb.SavedLock) error {
 	return nil
 }
 
-// corruptLock is the error for an impossible lock, identified by its inode number. It is formatted only if it occurs.
+// corruptLock is the error for an impossible lock, identified by its inode number. It is formatted
+// only if it occurs.
 type corruptLock uint64
 
 func (ino corruptLock) Error() string {

@@ -16,8 +16,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// ReadSnapshot reads a snapshot to its end. For any input, it returns either a state that satisfies [State.Check] or an error, and
-// uses at most a small multiple of the memory of the input.
+// ReadSnapshot reads a snapshot to its end. For any input, it returns either a state that satisfies
+// [State.Check] or an error, and uses at most a small multiple of the memory of the input.
 func ReadSnapshot(r io.Reader) (*State, error) {
 	sr := &snapshotReader{r: bufio.NewReaderSize(r, 1<<16), sum: crc32.New(castagnoli)}
 	s, err := sr.read()
@@ -83,8 +83,8 @@ func (r *snapshotReader) read() (*State, error) {
 // readChunk is the largest number of bytes for which memory is allocated before they are read.
 const readChunk = 64 << 10
 
-// readBytes reads n bytes, which are valid until the next call. It allocates memory as the bytes arrive, not for the length that the
-// snapshot claims.
+// readBytes reads n bytes, which are valid until the next call. It allocates memory as the bytes
+// arrive, not for the length that the snapshot claims.
 func (r *snapshotReader) readBytes(n uint32) ([]byte, error) {
 	buf := r.buf[:0]
 	for left := int(n); left > 0; {
@@ -164,7 +164,8 @@ func (r *snapshotReader) readTrailer() error {
 	return nil
 }
 
-// loadRecord adds a record to the state. It checks the order of the records, which [State.Check] cannot see later.
+// loadRecord adds a record to the state. It checks the order of the records, which [State.Check]
+// cannot see later.
 func (r *snapshotReader) loadRecord(rec *statepb.Record) error {
 	if err := checkFields(rec); err != nil {
 		return err
@@ -208,8 +209,9 @@ func (r *snapshotReader) loadRecord(rec *statepb.Record) error {
 	return fmt.Errorf("%w: empty", ErrCorrupt)
 }
 
-// loadInOrder checks the position of a record before it loads it. Kinds follow each other and numbers grow, but one file may have
-// several records of byte ranges and several reports. (loadHost checks the order of hosts, whose IDs are not numbers.)
+// loadInOrder checks the position of a record before it loads it. Kinds follow each other and
+// numbers grow, but one file may have several records of byte ranges and several reports. (loadHost
+// checks the order of hosts, whose IDs are not numbers.)
 func (r *snapshotReader) loadInOrder(stage int, number uint64, m proto.Message, load func() error) error {
 	if err := checkFields(m); err != nil {
 		return err

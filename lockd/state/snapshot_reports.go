@@ -8,9 +8,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file converts reports, suspicions and deadlock records to and from the records of a snapshot.
+// This file converts reports, suspicions and deadlock records to and from the records of a
+// snapshot.
 
-// yieldReportRecords yields the records of reports, suspicions, deadlocks and deferred searches, until yield returns false.
+// yieldReportRecords yields the records of reports, suspicions, deadlocks and deferred searches,
+// until yield returns false.
 func (v *View) yieldReportRecords(yield func(*statepb.Record) bool) (wantsMore bool) {
 	wantsMore = true
 	v.reports.Scan(func(r *Report) bool {
@@ -73,7 +75,8 @@ func checkSavedFields(list ...*statepb.SavedReport) error {
 	return nil
 }
 
-// reportFromProto reads a report that reportToProto wrote. The reports in a deadlock record need not be valid reports of a host.
+// reportFromProto reads a report that reportToProto wrote. The reports in a deadlock record need
+// not be valid reports of a host.
 func reportFromProto(p *statepb.SavedReport) (*Report, error) {
 	if p.GetReport() == nil {
 		return nil, fmt.Errorf("%w: an empty report", ErrCorrupt)

@@ -6,11 +6,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// ResetForRestore prepares a state for a new cluster that an operator restores from a snapshot. All sessions, locks and waits end,
-// without lock delays, except persistent locks, which become orphan locks.
-// Values that a process held in PW or EX become invalid. The token base grows by 2^36, so that no token that
-// the old cluster granted after the snapshot occurs again. The list of hosts becomes empty, because they belonged to the old
-// cluster. The new cluster has the newest format level, as no host with an older program can be in it.
+// ResetForRestore prepares a state for a new cluster that an operator restores from a snapshot. All
+// sessions, locks and waits end, without lock delays, except persistent locks, which become orphan
+// locks. Values that a process held in PW or EX become invalid. The token base grows by 2^36, so
+// that no token that the old cluster granted after the snapshot occurs again. The list of hosts
+// becomes empty, because they belonged to the old cluster. The new cluster has the newest format
+// level, as no host with an older program can be in it.
 //
 // This step is in no log. So it can take the values in use from the reports of processes, which are
 // more exact than the host locks: these may be only cached. It does not notice a process that held

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestLargestRecordsCanBeRead checks that a snapshot with the largest possible records can be read. Otherwise no host could start
-// from it.
+// TestLargestRecordsCanBeRead checks that a snapshot with the largest possible records can be read.
+// Otherwise no host could start from it.
 func TestLargestRecordsCanBeRead(t *testing.T) {
 	s, q := newFilledState(t, 2, false)
 	keys := make([]ReportKey, maxHolds)

@@ -2,7 +2,8 @@ package state
 
 import "github.com/google/btree"
 
-// State is the replicated state machine. Only one goroutine may use it; other goroutines read a [View].
+// State is the replicated state machine. Only one goroutine may use it; other goroutines read a
+// [View].
 type State struct {
 	cur          View
 	lastView     *View // the last view that View returned, or nil
@@ -31,7 +32,8 @@ type State struct {
 	pathBuf     []uint64 // buffer for ancestors
 }
 
-// parts is a set of parts of the state. [State.View] clones only the B-trees that changed, since a clone allocates.
+// parts is a set of parts of the state. [State.View] clones only the B-trees that changed, since a
+// clone allocates.
 type parts uint16
 
 const (
@@ -69,8 +71,8 @@ func (s *State) buildIndexes() {
 	v.buildUsage()
 }
 
-// treeDegree is the degree of the B-trees. After each view, the next change copies the tree nodes on its path, so small ones are
-// cheaper.
+// treeDegree is the degree of the B-trees. After each view, the next change copies the tree nodes
+// on its path, so small ones are cheaper.
 const treeDegree = 16
 
 // View returns an immutable view of the state. Its cost does not depend on the size of the state.
@@ -112,7 +114,8 @@ func (s *State) emit(c Change) {
 	s.changes = append(s.changes, c)
 }
 
-// setNode stores a node in place of an earlier one with the same inode number, and updates the byte count.
+// setNode stores a node in place of an earlier one with the same inode number, and updates the byte
+// count.
 //
 // The tree of names needs only Ino, Parent and Name. It still gets the new node, so that the
 // earlier one can be freed. For a directory without contents that is not worth the time, since it

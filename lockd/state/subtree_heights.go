@@ -8,7 +8,8 @@ import (
 
 // subtreeHeights counts the entries of each directory by their height, so that a move can check the
 // limit of depth without a walk. The height of a node is the number of levels below it. The root is
-// left out, since it never moves. The counts are derived from the tree and are not part of a snapshot.
+// left out, since it never moves. The counts are derived from the tree and are not part of a
+// snapshot.
 type subtreeHeights struct{ counts *btree.BTreeG[heightCount] }
 
 // heightCount is the number of entries of a directory that have one height.
@@ -67,7 +68,8 @@ func (s *State) countEntry(dir uint64, height, by int32) {
 	} else {
 		x.counts.ReplaceOrInsert(c)
 	}
-	if after := x.height(dir); after != before { // only one of these calls changes the parent's height
+	// only one of these calls changes the parent's height
+	if after := x.height(dir); after != before {
 		parent := s.cur.Node(dir).Parent
 		s.countEntry(parent, after, 1)
 		s.countEntry(parent, before, -1)

@@ -22,8 +22,8 @@ const (
 
 // subtreeMarks leads from a directory to the marked nodes below it, so that a move need not visit
 // the others. For each directory and mark it has the entries that have the mark, or have it below
-// them. A directory that has the mark itself counts as its own entry. The root is left out, since it
-// never moves. The index is derived from the state and is not part of a snapshot.
+// them. A directory that has the mark itself counts as its own entry. The root is left out, since
+// it never moves. The index is derived from the state and is not part of a snapshot.
 //
 //	/a/b/f is locked by session 7:   (a, lock of 7) ──► {b, …}   (b, lock of 7) ──► {f, …}
 type subtreeMarks struct{ blocks *btree.BTreeG[markedBlock] }
@@ -109,7 +109,8 @@ func (x subtreeMarks) marks(dir uint64) iter.Seq[mark] {
 	}
 }
 
-// entries yields the entries of a directory that have a mark or have it below them, in ascending order.
+// entries yields the entries of a directory that have a mark or have it below them, in ascending
+// order.
 func (x subtreeMarks) entries(dir uint64, m mark) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		x.blocks.AscendRange(markedBlock{dir: dir, mark: m}, markedBlock{dir: dir, mark: m + 1}, func(b markedBlock) bool {
@@ -151,7 +152,8 @@ func (x subtreeMarks) setEntry(v *View, n *Node, m mark, isSet bool) (changed in
 		if isSet {
 			b.offsets = slices.Insert(old.offsets, i, offset)
 		} else if b.offsets = slices.Delete(old.offsets, i, i+1); len(b.offsets) < cap(b.offsets)/4 {
-			b.offsets = slices.Clone(b.offsets) // the last entries of a crowd must not keep its room
+			// the last entries of a crowd must not keep its room
+			b.offsets = slices.Clone(b.offsets)
 		}
 		if len(b.offsets) > 0 {
 			x.blocks.ReplaceOrInsert(b)

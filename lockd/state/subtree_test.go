@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestMoveFindsWhatWalkFinds compares the indexes of the tree with a walk over all nodes, after each
-// entry of a random log.
+// TestMoveFindsWhatWalkFinds compares the indexes of the tree with a walk over all nodes, after
+// each entry of a random log.
 func TestMoveFindsWhatWalkFinds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()
@@ -62,7 +62,8 @@ func compareWithWalk(s *State, session uint64, lives bool) error {
 	})
 }
 
-// TestMoveRecallsInParts moves a directory below which another session has more locks than one attempt recalls.
+// TestMoveRecallsInParts moves a directory below which another session has more locks than one
+// attempt recalls.
 func TestMoveRecallsInParts(t *testing.T) {
 	s, q := newFilledState(t, 0, false)
 	q.apply(t, s, 0, &statepb.RaiseLevel{Level: NewestLevel})

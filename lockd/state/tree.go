@@ -9,12 +9,14 @@ import (
 
 // Names that package fs provides.
 const (
-	LockName    = ".lock"   // in every directory: its lock file, except in the mount view posix; see ReservesLockName
+	// in every directory: its lock file, except in the mount view posix; see ReservesLockName
+	LockName    = ".lock"
 	ControlName = ".lockfs" // in the root: the control directory. It cannot be an entry of the tree
 )
 
-// checkName returns whether a directory may have an entry with this name: OK, Invalid (empty, ".", "..", with a slash or a NUL),
-// NameTooLong or Reserved. An alias ("name@ex") is a plain name here; package fs never creates one.
+// checkName returns whether a directory may have an entry with this name: OK, Invalid (empty, ".",
+// "..", with a slash or a NUL), NameTooLong or Reserved. An alias ("name@ex") is a plain name here;
+// package fs never creates one.
 func (v *View) checkName(parent uint64, name []byte) Code {
 	switch {
 	case len(name) == 0 || string(name) == "." || string(name) == "..":
@@ -41,7 +43,8 @@ func (s *State) checkDirectory(ino uint64) Code {
 	return OK
 }
 
-// findEntry returns the node with this name in a directory. If ino is not 0, the node must have that inode number.
+// findEntry returns the node with this name in a directory. If ino is not 0, the node must have
+// that inode number.
 func (s *State) findEntry(parent uint64, name []byte, ino uint64) (*Node, Code) {
 	if code := s.checkDirectory(parent); code != OK {
 		return nil, code
@@ -114,7 +117,8 @@ func (s *State) touchDirectory(ino uint64) {
 	s.setNode(&n)
 }
 
-// lockNewNode grants the session that made a node EX on it and CW on its ancestors, if all of these can be granted at once.
+// lockNewNode grants the session that made a node EX on it and CW on its ancestors, if all of these
+// can be granted at once.
 func (s *State) lockNewNode(n *Node, session uint64) {
 	path := s.cur.Ancestors(s.pathBuf[:0], n.Parent)
 	s.pathBuf = path
@@ -155,7 +159,8 @@ func (s *State) removeNode(op *statepb.Remove, done *Change) {
 	s.touchDirectory(op.Parent)
 }
 
-// checkRemovable returns OK if the node is of the requested kind (a directory if dir is set, otherwise a file) and has no entries.
+// checkRemovable returns OK if the node is of the requested kind (a directory if dir is set,
+// otherwise a file) and has no entries.
 func (s *State) checkRemovable(n *Node, dir bool) Code {
 	switch {
 	case dir && !n.Dir:
@@ -168,8 +173,9 @@ func (s *State) checkRemovable(n *Node, dir bool) Code {
 	return OK
 }
 
-// unlinkNode removes a name of a node. After its last name, a file that has keepers lives on as an unlinked file, with its locks. Otherwise the
-// node ends here with all its locks, including those of the session.
+// unlinkNode removes a name of a node. After its last name, a file that has keepers lives on as an
+// unlinked file, with its locks. Otherwise the node ends here with all its locks, including those
+// of the session.
 func (s *State) unlinkNode(n *Node, name string, r removal) {
 	if len(n.Links) > 0 {
 		s.removeLink(n, name, r.session)
@@ -193,7 +199,8 @@ func (s *State) unlinkNode(n *Node, name string, r removal) {
 	s.setKeepers(o.Ino, keepers)
 }
 
-// removeEntry takes a file or an empty directory out of its directory, and out of the indexes of the tree.
+// removeEntry takes a file or an empty directory out of its directory, and out of the indexes of
+// the tree.
 func (s *State) removeEntry(n *Node) {
 	if n.Generation != 0 {
 		s.leavePath(n, s.cur.pathFloorIn(n.Parent, n.Name))
@@ -206,7 +213,8 @@ func (s *State) removeEntry(n *Node) {
 	s.deleteName(n)
 }
 
-// destroyNode ends an unlinked file, or an ephemeral file that lost its last lock, with all its names.
+// destroyNode ends an unlinked file, or an ephemeral file that lost its last lock, with all its
+// names.
 func (s *State) destroyNode(n *Node) {
 	for len(n.Links) > 0 {
 		n = s.removeLink(n, n.Links[0], 0)

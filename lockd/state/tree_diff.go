@@ -5,9 +5,10 @@ import (
 	"slices"
 )
 
-// ChangesSince compares this view with an older one of the same cluster and returns the changes of the tree between them, as
-// applying the entries would have returned them: removals first, then moves, then creations and other changes. Nodes that were made
-// and removed in between do not appear, and Session is 0 in all changes. The cost grows with the size of both trees.
+// ChangesSince compares this view with an older one of the same cluster and returns the changes of
+// the tree between them, as applying the entries would have returned them: removals first, then
+// moves, then creations and other changes. Nodes that were made and removed in between do not
+// appear, and Session is 0 in all changes. The cost grows with the size of both trees.
 func (v *View) ChangesSince(old *View) []Change {
 	var d treeDiff
 	for ino, before := range old.nodes.Scan {
@@ -39,7 +40,8 @@ func (d *treeDiff) addRemoval(n *Node, isUnlinked bool) {
 	d.removals = append(d.removals, Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Unlinked: isUnlinked})
 }
 
-// addCreation adds a new node. An unlinked file has no name, but a host may have known the file before it ended and was made again.
+// addCreation adds a new node. An unlinked file has no name, but a host may have known the file
+// before it ended and was made again.
 func (d *treeDiff) addCreation(n *Node) {
 	if n.IsUnlinked() {
 		d.others = append(d.others, Change{Kind: AttrChanged, Ino: n.Ino}, Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation})
@@ -90,7 +92,8 @@ func (d *treeDiff) addDifferences(a, b *Node) {
 	}
 }
 
-// addXattrChanges adds each extended attribute that was set, changed or removed. Both lists are ordered by name.
+// addXattrChanges adds each extended attribute that was set, changed or removed. Both lists are
+// ordered by name.
 func (d *treeDiff) addXattrChanges(a, b *Node) {
 	i, k := 0, 0
 	for i < len(a.Xattrs) || k < len(b.Xattrs) {

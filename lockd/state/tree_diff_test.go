@@ -9,7 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// namedTree has the parts of a tree that changes describe: all directory entries, and the other properties of each node with a name.
+// namedTree has the parts of a tree that changes describe: all directory entries, and the other
+// properties of each node with a name.
 type namedTree struct {
 	names map[dirent]bool
 	nodes map[uint64]string
@@ -59,8 +60,8 @@ func (t namedTree) apply(changes []Change, v *View) {
 	}
 }
 
-// TestChangesSinceLeadToSameTree checks that the changes between two views turn the tree of one into that of the other, also if a
-// snapshot came in between.
+// TestChangesSinceLeadToSameTree checks that the changes between two views turn the tree of one
+// into that of the other, also if a snapshot came in between.
 func TestChangesSinceLeadToSameTree(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()

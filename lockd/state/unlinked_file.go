@@ -14,9 +14,10 @@ import (
 //	Remove, Rename ──► unlinked ── Forget of the last keeper ──► ended ── Keep with a copy ──► unlinked
 //	                    ▲ Keep
 //
-// The state does not know on which hosts a file is open. So a host that has it open without a lock becomes a keeper by Keep, when a process
-// wants to lock or change the file. If the file has ended by then, the host sends its copy. All hosts have the same copy, because each one
-// reads it from the entry in which the file ended, see View.EndedNode.
+// The state does not know on which hosts a file is open. So a host that has it open without a lock
+// becomes a keeper by Keep, when a process wants to lock or change the file. If the file has ended
+// by then, the host sends its copy. All hosts have the same copy, because each one reads it from
+// the entry in which the file ended, see View.EndedNode.
 
 // IsUnlinked reports whether the node is a removed file that is still open.
 func (n *Node) IsUnlinked() bool { return n.Parent == 0 && n.Ino != Root }
@@ -43,8 +44,9 @@ type endedNode struct {
 	index uint64 // of the entry
 }
 
-// EndedNode returns a node as it was when it ended, and the index of that entry. It returns nil unless that happened in the last entries, those
-// between the previous view of the state and this one.
+// EndedNode returns a node as it was when it ended, and the index of that entry. It returns nil
+// unless that happened in the last entries, those between the previous view of the state and this
+// one.
 func (v *View) EndedNode(ino uint64) (n *Node, index uint64) {
 	e := v.ended[ino]
 	return e.node, e.index
@@ -60,7 +62,8 @@ type removal struct {
 // canLeaveUnlinked reports whether the node can live on without its name.
 func (r removal) canLeaveUnlinked(n *Node) bool { return r.posix && !n.Dir && !n.Symlink }
 
-// keepersOf returns the sessions for which a file lives on after its removal, in ascending order. If there are none, the file ends.
+// keepersOf returns the sessions for which a file lives on after its removal, in ascending order.
+// If there are none, the file ends.
 func (s *State) keepersOf(n *Node, r removal) (keepers []uint64) {
 	if !r.canLeaveUnlinked(n) {
 		return nil
@@ -138,7 +141,8 @@ func (s *State) keepUnlinkedFile(op *statepb.Keep, done *Change) {
 	}
 }
 
-// CopyEndedFile returns a copy of a file that ended in the entry with this index, for the command Keep.
+// CopyEndedFile returns a copy of a file that ended in the entry with this index, for the command
+// Keep.
 func CopyEndedFile(n *Node, index uint64) *statepb.EndedFile {
 	f := &statepb.EndedFile{
 		Index: index, Perm: n.Perm, Uid: n.UID, Gid: n.GID, Atime: n.Atime, Mtime: n.Mtime, Ctime: n.Ctime,
@@ -174,8 +178,9 @@ func (s *State) reviveEndedFile(ino uint64, f *statepb.EndedFile, session uint64
 // unlinkedEndCount is the length of View.unlinkedEnds.
 const unlinkedEndCount = 64
 
-// noteUnlinkedEnd records that an unlinked file ended in this entry. A host may be about to make the file again from a copy that it made at an
-// earlier end. That copy lacks what the keepers have committed since, so it must be refused.
+// noteUnlinkedEnd records that an unlinked file ended in this entry. A host may be about to make
+// the file again from a copy that it made at an earlier end. That copy lacks what the keepers have
+// committed since, so it must be refused.
 //
 // The record has a fixed size: inode numbers share the elements of unlinkedEnds modulo their
 // number. So a copy that is up to date may be refused too, and the host then sends it again. A copy

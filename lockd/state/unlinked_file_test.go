@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestRemovedFileKeepsItsCommits lets three hosts write to a removed file, close it, and make it again from any copy that they have had. The
-// value must contain every commit that was acknowledged.
+// TestRemovedFileKeepsItsCommits lets three hosts write to a removed file, close it, and make it
+// again from any copy that they have had. The value must contain every commit that was
+// acknowledged.
 func TestRemovedFileKeepsItsCommits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()

@@ -10,8 +10,8 @@ import (
 )
 
 // Usage is what one user has in the state. Nodes and bytes count for the owner of a file, whichever
-// user writes to it. Usage is derived from the rest of the state, so no snapshot has it. It is counted
-// at every format level, and limited from [View.HasUserLimits] on.
+// user writes to it. Usage is derived from the rest of the state, so no snapshot has it. It is
+// counted at every format level, and limited from [View.HasUserLimits] on.
 type Usage struct {
 	Nodes           int // a file counts once for each name
 	Bytes           int // see [Node.Size]
@@ -105,8 +105,8 @@ func (v *View) checkUsage() error {
 	return nil
 }
 
-// checkLimit applies the rule of package quota, and returns OK, NoSpace or OverQuota. Below the level
-// that has this rule every user is treated as root.
+// checkLimit applies the rule of package quota, and returns OK, NoSpace or OverQuota. Below the
+// level that has this rule every user is treated as root.
 func (v *View) checkLimit(l quota.Limit, uid uint32, total uint64, byUser, more int) Code {
 	if !v.HasUserLimits() {
 		uid = quota.Root
@@ -148,8 +148,8 @@ func (v *View) countedBytes(n *Node) int {
 	return int(n.size())
 }
 
-// hasRoomForRanges reports whether a user may have more byte-range locks, in a session and in a file
-// that has some already. userLimit is 0 for none.
+// hasRoomForRanges reports whether a user may have more byte-range locks, in a session and in a
+// file that has some already. userLimit is 0 for none.
 func (s *State) hasRoomForRanges(session uint64, uid uint32, inFile, more int, userLimit uint64) bool {
 	v := &s.cur
 	inSession := quota.Limit{Total: v.limits.Ranges, PerUser: userLimit}

@@ -44,7 +44,8 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 	done.Generation = n.Generation
 }
 
-// storeValue stores the copy of a node with a new value, as the next generation. inPlace goes into the Change.
+// storeValue stores the copy of a node with a new value, as the next generation. inPlace goes into
+// the Change.
 func (s *State) storeValue(n *Node, value []byte, session uint64, inPlace bool) {
 	n.SetContents(Contents{Generation: s.cur.nextGeneration(n), Value: value, Xattrs: n.Xattrs, Links: n.Links})
 	n.advanceCtime(s.commandTime)
@@ -86,8 +87,8 @@ func (s *State) newValue(op *statepb.Commit, n *Node) ([]byte, Code) {
 	return v, OK
 }
 
-// newSize returns the length of the value after a commit, and whether the limit allows it. A value that was stored under a higher
-// limit may keep its length.
+// newSize returns the length of the value after a commit, and whether the limit allows it. A value
+// that was stored under a higher limit may keep its length.
 func newSize(op *statepb.Commit, old, limit uint64) (uint64, bool) {
 	size := old
 	switch c := op.Change.(type) {

@@ -8,7 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// updateValues stores the values of several files of a directory, or none. It checks all files before it changes the first.
+// updateValues stores the values of several files of a directory, or none. It checks all files
+// before it changes the first.
 func (s *State) updateValues(op *statepb.Update, done *Change) {
 	done.Ino = op.Dir
 	if done.Code = s.checkUpdate(op, done.Session); done.Code != OK {
@@ -72,7 +73,8 @@ func (s *State) checkUpdate(op *statepb.Update, session uint64) Code {
 	return OK
 }
 
-// CheckFileUpdate returns the code with which an Update of a directory is refused because of one of its files, or OK.
+// CheckFileUpdate returns the code with which an Update of a directory is refused because of one of
+// its files, or OK.
 func (v *View) CheckFileUpdate(dir uint64, f *statepb.FileUpdate) Code {
 	if code := v.checkName(dir, f.Name); code != OK {
 		return code

@@ -9,7 +9,8 @@ import (
 	"github.com/google/btree"
 )
 
-// View is the state after one entry. It is immutable: any goroutine may read it while further entries are applied.
+// View is the state after one entry. It is immutable: any goroutine may read it while further
+// entries are applied.
 type View struct {
 	index        uint64
 	level        uint32 // see Level
@@ -23,23 +24,26 @@ type View struct {
 	limits       Limits
 	rangeWaits   uint64
 
-	nodes            inodeMap[*Node]
-	names            *btree.BTreeG[*Node] // by directory and name, see setNode and link.go
-	usage            inodeMap[Usage]      // by user
-	locks            lockTree
-	ranges           inodeMap[*fileRanges]
-	unlinked         inodeMap[[]uint64] // keepers, in ascending order; views share the slices
-	delays           inodeMap[lockDelay]
-	protectionsBelow inodeMap[[]protectionCount] // by directory, see xattr_inheritance.go; views share the slices
+	nodes    inodeMap[*Node]
+	names    *btree.BTreeG[*Node] // by directory and name, see setNode and link.go
+	usage    inodeMap[Usage]      // by user
+	locks    lockTree
+	ranges   inodeMap[*fileRanges]
+	unlinked inodeMap[[]uint64] // keepers, in ascending order; views share the slices
+	delays   inodeMap[lockDelay]
+	// by directory, see xattr_inheritance.go; views share the slices
+	protectionsBelow inodeMap[[]protectionCount]
 	reports          reportTree
 	persistent       *btree.BTreeG[*PersistentLock]
-	sessions         inodeMap[*session]         // by ID
-	slotDirectories  inodeMap[int]              // the number of directories with slots at or below each directory; derived
-	hosts            orderedMap[string, Host]   // by ID
-	hostIDs          orderedMap[string, string] // by name
-	suspicions       []*Suspicion               // by id
-	deadlocks        []*DeadlockRecord          // the last ones, oldest first
-	deferredSearches []ReportKey                // waits from which a later entry continues the search for deadlocks
+	sessions         inodeMap[*session] // by ID
+	// the number of directories with slots at or below each directory; derived
+	slotDirectories inodeMap[int]
+	hosts           orderedMap[string, Host]   // by ID
+	hostIDs         orderedMap[string, string] // by name
+	suspicions      []*Suspicion               // by id
+	deadlocks       []*DeadlockRecord          // the last ones, oldest first
+	// waits from which a later entry continues the search for deadlocks
+	deferredSearches []ReportKey
 	sweep            searchSweep
 	endingSessions   inodeMap[struct{}] // sessions that have ended and still have locks
 	nextDelay        uint64             // see expireLockDelays
@@ -48,7 +52,8 @@ type View struct {
 	floors, subtreeFloors floorTable // see generation.go
 	highestGeneration     uint64     // that any path has had; 0 without HasGenerationFloors
 
-	ended map[uint64]endedNode // nodes that ended after the previous view, by inode number; not a part of snapshots
+	// nodes that ended after the previous view, by inode number; not a part of snapshots
+	ended map[uint64]endedNode
 }
 
 func nameLess(a, b *Node) bool {
@@ -60,16 +65,18 @@ type Session struct {
 	ID      uint64
 	Host    string
 	Nonce   uint64
-	Version string        // of the program
-	BootID  string        // of the machine
-	Seq     uint64        // sequence number of the last applied command
-	Renewed uint64        // index of the entry with the last renewal, at first with the opening
-	Stamp   int64         // the host's own time, sent with the last renewal; 0 at first
-	TTL     time.Duration // the leader ends the session if it is not renewed for this time, by the leader's clock
-	Locks   uint64        // host locks, held or awaited
-	Ranges  uint64        // byte-range locks and waits
-	Reports uint64        // reports of its locks and waits
-	Watches []uint64      // the resources for which the host wants notices, in ascending order; read only
+	Version string // of the program
+	BootID  string // of the machine
+	Seq     uint64 // sequence number of the last applied command
+	Renewed uint64 // index of the entry with the last renewal, at first with the opening
+	Stamp   int64  // the host's own time, sent with the last renewal; 0 at first
+	// the leader ends the session if it is not renewed for this time, by the leader's clock
+	TTL     time.Duration
+	Locks   uint64 // host locks, held or awaited
+	Ranges  uint64 // byte-range locks and waits
+	Reports uint64 // reports of its locks and waits
+	// the resources for which the host wants notices, in ascending order; read only
+	Watches []uint64
 }
 
 // session is a Session that may be written to in its epoch, before a view shares it.
@@ -93,7 +100,8 @@ func (v *View) NextIno() uint64 { return v.nextIno }
 // Limits returns the cluster's limits.
 func (v *View) Limits() Limits { return v.limits }
 
-// Counts returns the number of nodes and the bytes of values and attributes, as they count against the limits.
+// Counts returns the number of nodes and the bytes of values and attributes, as they count against
+// the limits.
 func (v *View) Counts() (nodes, bytes uint64) {
 	if v.HasUserLimits() {
 		return uint64(v.totalUsage.Nodes), uint64(v.totalUsage.Bytes)
@@ -116,8 +124,8 @@ func (v *View) Lookup(parent uint64, name string) *Node {
 	return v.Node(e.Ino)
 }
 
-// ReadDir returns the nodes in a directory whose Name follows `after`, in byte order of the names. A
-// file with several names comes once.
+// ReadDir returns the nodes in a directory whose Name follows `after`, in byte order of the names.
+// A file with several names comes once.
 func (v *View) ReadDir(parent uint64, after string) iter.Seq[*Node] {
 	return func(yield func(*Node) bool) {
 		for name, n := range v.Entries(parent, after) {
@@ -143,7 +151,8 @@ func (v *View) Entries(parent uint64, after string) iter.Seq2[string, *Node] {
 	}
 }
 
-// Path returns the path of a node from the root, such as "/a/b", or "" for an unlinked file or an unknown node.
+// Path returns the path of a node from the root, such as "/a/b", or "" for an unlinked file or an
+// unknown node.
 func (v *View) Path(ino uint64) string {
 	var names []string
 	for ino != Root {
@@ -158,8 +167,8 @@ func (v *View) Path(ino uint64) string {
 	return "/" + strings.Join(names, "/")
 }
 
-// Ancestors appends to buf the inode numbers from the root to the node, both included, and returns it. It appends nothing for an
-// unknown node, and only the node itself for an unlinked file.
+// Ancestors appends to buf the inode numbers from the root to the node, both included, and returns
+// it. It appends nothing for an unknown node, and only the node itself for an unlinked file.
 func (v *View) Ancestors(buf []uint64, ino uint64) []uint64 {
 	start := len(buf)
 	for ino != 0 {

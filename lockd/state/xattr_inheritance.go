@@ -35,7 +35,8 @@ func (v *View) LetsReadersLock(ino uint64) bool {
 	return string(v.inheritedXattr(ino, XattrReaderLocks)) != "0"
 }
 
-// protection is what stands between an old holder of a lock and the next one. The zero value is none.
+// protection is what stands between an old holder of a lock and the next one. The zero value is
+// none.
 type protection struct {
 	fence Fence
 	delay time.Duration
@@ -57,10 +58,12 @@ type protectionCount struct {
 	nodes int
 }
 
-// allNodes is the key in View.protectionsBelow that counts all nodes, also the root and unlinked files.
+// allNodes is the key in View.protectionsBelow that counts all nodes, also the root and unlinked
+// files.
 const allNodes = 0
 
-// strongestBelow returns the strongest fence and the longest lock delay of the nodes below a directory.
+// strongestBelow returns the strongest fence and the longest lock delay of the nodes below a
+// directory.
 func (v *View) strongestBelow(dir uint64) (p protection) {
 	counts, _ := v.protectionsBelow.Get(dir)
 	for _, c := range counts {
@@ -69,8 +72,8 @@ func (v *View) strongestBelow(dir uint64) (p protection) {
 	return p
 }
 
-// replaceProtection updates the counts for a node that changes. old is nil for a new node, and n for
-// one that ends.
+// replaceProtection updates the counts for a node that changes. old is nil for a new node, and n
+// for one that ends.
 func (s *State) replaceProtection(old, n *Node) {
 	if old != nil && n != nil && old.Parent == n.Parent && old.ownProtection() == n.ownProtection() {
 		return

@@ -5,12 +5,15 @@ import (
 	"strings"
 )
 
-// The attributes that change how the state treats a node. All other names with XattrPrefix are refused.
+// The attributes that change how the state treats a node. All other names with XattrPrefix are
+// refused.
 const (
-	XattrPrefix    = "user.lockfs."
-	XattrEphemeral = "user.lockfs.ephemeral" // of a directory: with "1" its files are removed with their last lock; or "0"
+	XattrPrefix = "user.lockfs."
+	// of a directory: with "1" its files are removed with their last lock; or "0"
+	XattrEphemeral = "user.lockfs.ephemeral"
 	XattrLockDelay = "user.lockfs.lockdelay" // seconds, 0 to 60, see lock_delay.go
-	XattrSlots     = "user.lockfs.slots"     // of a directory: the count for `lockfs run --slots`, 1 to 1<<20
+	// of a directory: the count for `lockfs run --slots`, 1 to 1<<20
+	XattrSlots = "user.lockfs.slots"
 
 	XattrReaderLocks = "user.lockfs.readerlocks" // "0" or "1", see [View.LetsReadersLock]
 	XattrFence       = "user.lockfs.fence"       // "kill" or "reset", see [View.FenceOf]
@@ -52,14 +55,16 @@ const (
 	maxSlots            = 1 << 20
 )
 
-// FindXattrRule returns the rule of an attribute with XattrPrefix; ok is false if no node can have it.
+// FindXattrRule returns the rule of an attribute with XattrPrefix; ok is false if no node can have
+// it.
 func FindXattrRule(name string) (rule XattrRule, ok bool) {
 	rule, ok = xattrRules[name]
 	return rule, ok
 }
 
-// LevelPermitsXattr reports whether the format level is high enough for an attribute. If it is not, a
-// SetXattr is answered Invalid, as an older program answers it. So levelOf does not look at the name.
+// LevelPermitsXattr reports whether the format level is high enough for an attribute. If it is not,
+// a SetXattr is answered Invalid, as an older program answers it. So levelOf does not look at the
+// name.
 func (v *View) LevelPermitsXattr(name string) bool { return xattrRules[name].level <= v.level }
 
 // checkXattr reports whether the node may have the attribute with this value.

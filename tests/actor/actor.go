@@ -26,8 +26,8 @@ type Actor struct {
 	pendingCall string // the call that was started and has no result yet; empty: none
 }
 
-// Start starts an actor, which is killed at the end of the test. Relative paths in its calls begin at dir. The package's TestMain must
-// give [Program] to the harness under the name "actor".
+// Start starts an actor, which is killed at the end of the test. Relative paths in its calls begin
+// at dir. The package's TestMain must give [Program] to the harness under the name "actor".
 func Start(t testing.TB, dir string) *Actor {
 	t.Helper()
 	self, err := os.Executable()
@@ -36,7 +36,8 @@ func Start(t testing.TB, dir string) *Actor {
 	}
 	a := &Actor{t: t, results: make(chan string, 1)}
 	a.cmd = exec.Command(self, "client", "actor", dir)
-	a.cmd.Env = append(os.Environ(), "GODEBUG=asyncpreemptoff=1") // the runtime's signals would interrupt a waiting open
+	// the runtime's signals would interrupt a waiting open
+	a.cmd.Env = append(os.Environ(), "GODEBUG=asyncpreemptoff=1")
 	a.cmd.Stderr = os.Stderr
 	if a.stdin, err = a.cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
@@ -77,7 +78,8 @@ func (a *Actor) StartCall(call string) {
 	}
 }
 
-// WaitResult waits for the end of the call that was started and returns its result, or "gone" if the actor was killed.
+// WaitResult waits for the end of the call that was started and returns its result, or "gone" if
+// the actor was killed.
 func (a *Actor) WaitResult() string {
 	a.t.Helper()
 	return a.WaitResultWithin(CallTimeout)
@@ -116,7 +118,8 @@ func (a *Actor) Call(call string) string {
 	return a.WaitResult()
 }
 
-// MustReturn makes calls one after the other. The last one must have the result want, all others "ok".
+// MustReturn makes calls one after the other. The last one must have the result want, all others
+// "ok".
 func (a *Actor) MustReturn(want string, calls ...string) {
 	a.t.Helper()
 	for i, call := range calls {
@@ -130,7 +133,8 @@ func (a *Actor) MustReturn(want string, calls ...string) {
 	}
 }
 
-// IsWaiting watches the call that was started for a short time. It returns true if the call still waits, else the result of the call.
+// IsWaiting watches the call that was started for a short time. It returns true if the call still
+// waits, else the result of the call.
 func (a *Actor) IsWaiting() (result string, waiting bool) {
 	select {
 	case s := <-a.results:

@@ -54,7 +54,8 @@ func closeFD(p *interpreter, a []string) (string, error) {
 	return "", err
 }
 
-// quote returns what a call has read as one word: more than eight equal characters in a row appear as {CHARACTER*COUNT}.
+// quote returns what a call has read as one word: more than eight equal characters in a row appear
+// as {CHARACTER*COUNT}.
 func quote(b []byte) string {
 	var s strings.Builder
 	s.WriteByte('"')

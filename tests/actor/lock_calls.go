@@ -24,8 +24,8 @@ func flock(p *interpreter, a []string) (string, error) {
 
 var lockTypes = map[string]int16{"r": unix.F_RDLCK, "w": unix.F_WRLCK, "u": unix.F_UNLCK}
 
-// fcntl makes a lock call with the arguments FD TYPE START LENGTH. START may also be end or end-N, relative to the end of the file, or
-// cur, the descriptor's offset.
+// fcntl makes a lock call with the arguments FD TYPE START LENGTH. START may also be end or end-N,
+// relative to the end of the file, or cur, the descriptor's offset.
 func (p *interpreter) fcntl(cmd int, a []string) (unix.Flock_t, error) {
 	lk := unix.Flock_t{Type: lockTypes[a[1]], Len: parseNumber(a[3])}
 	switch rest, end := strings.CutPrefix(a[2], "end"); {

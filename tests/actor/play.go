@@ -11,8 +11,9 @@ import (
 // playLine has the parts of a line of a play: actor, mark (& = ! or none), call and result.
 var playLine = regexp.MustCompile(`^(\w+)([&=!]?)\s*(.*?)\s*=>\s*(.*)$`)
 
-// Play runs the play in a file. Relative paths in the calls of the first actor begin at the first directory, those of the second at the
-// second one, and so on, with the last one for all further actors.
+// Play runs the play in a file. Relative paths in the calls of the first actor begin at the first
+// directory, those of the second at the second one, and so on, with the last one for all further
+// actors.
 func Play(t *testing.T, file string, dirs ...string) {
 	t.Helper()
 	text, err := os.ReadFile(file)

@@ -13,8 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Program is the main function of an actor's process. It reads calls from standard input and writes their results to standard output. For
-// files of a mount it uses system calls only: package os would add them to the runtime's poller.
+// Program is the main function of an actor's process. It reads calls from standard input and writes
+// their results to standard output. For files of a mount it uses system calls only: package os
+// would add them to the runtime's poller.
 func Program(args []string) int {
 	runtime.LockOSThread()
 	p := &interpreter{dir: args[0], fds: map[string]int{}}
@@ -34,13 +35,15 @@ type interpreter struct {
 	fds map[string]int // by the name that the test gave
 }
 
-// systemCall is a call with a fixed number of arguments. The result is empty if the call returned nothing but its success.
+// systemCall is a call with a fixed number of arguments. The result is empty if the call returned
+// nothing but its success.
 type systemCall struct {
 	argCount int
 	run      func(p *interpreter, a []string) (string, error)
 }
 
-// systemCalls are the calls that a test can make, with their arguments. FD is the name of a descriptor.
+// systemCalls are the calls that a test can make, with their arguments. FD is the name of a
+// descriptor.
 var systemCalls = map[string]systemCall{
 	// Descriptors and contents: file_calls.go
 	"open":      {3, open},      // FD FLAGS PATH: flags in lower case, separated by commas
@@ -93,8 +96,9 @@ var systemCalls = map[string]systemCall{
 	// Waiting for events: poll_calls.go
 	"poll":   {3, poll},     // FD EVENTS MILLISECONDS: events like in,pri,out
 	"select": {3, selectFD}, // the same arguments; in is readable, pri exceptional, out writable
-	"watch":  {3, watch},    // EPOLL-FD FD EVENTS: adds FD to an epoll set, which is created if there is none
-	"epoll":  {2, epoll},    // EPOLL-FD MILLISECONDS
+	// EPOLL-FD FD EVENTS: adds FD to an epoll set, which is created if there is none
+	"watch": {3, watch},
+	"epoll": {2, epoll}, // EPOLL-FD MILLISECONDS
 }
 
 // run makes a call and returns its result: the returned value, "ok" or the name of an errno.
@@ -123,7 +127,8 @@ func (p *interpreter) path(name string) string {
 	return filepath.Join(p.dir, name)
 }
 
-// fd returns the descriptor with a name. An unknown name gives -1, for which every call returns EBADF.
+// fd returns the descriptor with a name. An unknown name gives -1, for which every call returns
+// EBADF.
 func (p *interpreter) fd(name string) int {
 	if fd, ok := p.fds[name]; ok {
 		return fd

@@ -43,8 +43,8 @@ func useLockFile(p *process) error {
 	return nil
 }
 
-// countByLink locks by link(2) and by symlink(2) in turn, both to a file of the worker's own. Such a
-// lock outlasts an error, so the worker's next process goes on with it.
+// countByLink locks by link(2) and by symlink(2) in turn, both to a file of the worker's own. Such
+// a lock outlasts an error, so the worker's next process goes on with it.
 func countByLink(p *process) error {
 	own, lock := filepath.Join(p.posixDir, p.host+"."+strconv.Itoa(os.Getuid())), filepath.Join(p.posixDir, "lock")
 	var mine, holder unix.Stat_t

@@ -120,7 +120,9 @@ func (r *round) checkWorkers() (restarted bool) {
 	if r.lossHost >= 0 && !r.cluster.Hosts[r.lossHost].IsRunning() {
 		for _, w := range r.workers {
 			if w.host == r.lossHost {
-				w.Wait() // while it has files of the dead mount open, the next daemon waits for the old session
+				// while it has files of the dead mount open, the next daemon waits for the old
+				// session
+				w.Wait()
 			}
 		}
 		r.cluster.Hosts[r.lossHost].Start()

@@ -20,10 +20,11 @@ import (
 // work is something that programs do on a mount, again and again. Most works add one to a count
 // under a lock.
 type work struct {
-	name    string
-	step    func(p *process) error // does it once, and prints at least one line
-	rest    time.Duration          // mean time between two steps
-	program string                 // in place of step: a C program that does the same as workProgram
+	name string
+	step func(p *process) error // does it once, and prints at least one line
+	rest time.Duration          // mean time between two steps
+	// in place of step: a C program that does the same as workProgram
+	program string
 
 	hasJournal bool // it writes outside the mount: see writers_test.go
 }
@@ -110,7 +111,8 @@ func workProgram(args []string) int {
 		case errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, lockfs.ErrFormatLevel):
 			client.Print(refusedLine)
 		case err != nil:
-			return errors.New(strings.ReplaceAll(err.Error(), "\n", "; ")) // the whole text, not only its errno
+			// the whole text, not only its errno
+			return errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
 		}
 		return nil
 	})

@@ -28,8 +28,8 @@ func writeUnderRun(p *process) error { return p.write(harness.Binary(), "run", "
 
 func writeUnderFlock(p *process) error { return p.write("flock", "-o", p.posixPath()) }
 
-// write runs the writer in a session of its own, under a command that takes the lock. It does not get
-// the descriptor, since the exit of each sleep would wait for a daemon that is paused.
+// write runs the writer in a session of its own, under a command that takes the lock. It does not
+// get the descriptor, since the exit of each sleep would wait for a daemon that is paused.
 func (p *process) write(locker ...string) error {
 	line := fmt.Sprintf("%s %s-%d", p.host, p.name, p.steps)
 	args := append(locker[1:], "setsid", "--wait", "sh", "-c", writerScript, line, p.journal, flagPath(filepath.Dir(p.journal), p.host))

@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/fs/fusectl"
 )
 
-// TestAbort aborts one mount of a daemon. The daemon must report it and end with an exit code after which
-// examples/lockfs.service restarts it. The next daemon has all mounts.
+// TestAbort aborts one mount of a daemon. The daemon must report it and end with an exit code after
+// which examples/lockfs.service restarts it. The next daemon has all mounts.
 func TestAbort(t *testing.T) {
 	needFUSE(t)
 	bin := publicBinary(t)

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// A browser is a headless Chromium with one page. The test tells it what to do through a pair of pipes (DevTools protocol).
+// A browser is a headless Chromium with one page. The test tells it what to do through a pair of
+// pipes (DevTools protocol).
 type browser struct {
 	t       *testing.T
 	to      *os.File

@@ -11,9 +11,10 @@ import (
 	"time"
 )
 
-// crashScript writes counters to one file for each of four writers. It notes each value after its fsync has returned,
-// together with the token of a lock taken then. It ends when the daemon is dead. (A plain `echo > file` would not do:
-// the shell closes the file by dup2(2), which does not report that the close failed.)
+// crashScript writes counters to one file for each of four writers. It notes each value after its
+// fsync has returned, together with the token of a lock taken then. It ends when the daemon is
+// dead. (A plain `echo > file` would not do: the shell closes the file by dup2(2), which does not
+// report that the close failed.)
 const crashScript = `
 cd "$M" || exit 1
 for w in 1 2 3 4; do
@@ -30,8 +31,9 @@ done
 wait
 `
 
-// TestCrash kills the daemon at random moments while writers are running, and starts a new one on the dead mount.
-// Every value whose commit was confirmed must still exist, and tokens must always have grown.
+// TestCrash kills the daemon at random moments while writers are running, and starts a new one on
+// the dead mount. Every value whose commit was confirmed must still exist, and tokens must always
+// have grown.
 func TestCrash(t *testing.T) {
 	needFUSE(t)
 	rounds := 8
@@ -57,11 +59,13 @@ func TestCrash(t *testing.T) {
 		}
 		for w := 1; w <= 4; w++ {
 			noted := lastNumber(t, filepath.Join(notes, "value"+strconv.Itoa(w)))
-			out, err := shell("cat $M/value" + strconv.Itoa(w) + " | grep . || echo 0").Output() // a file may have been made and not written
+			// a file may have been made and not written
+			out, err := shell("cat $M/value" + strconv.Itoa(w) + " | grep . || echo 0").Output()
 			if err != nil {
 				t.Fatal(err)
 			}
-			// The one after the last noted may have been committed without its close being answered.
+			// The one after the last noted may have been committed without its close being
+			// answered.
 			if have, err := strconv.Atoi(strings.TrimSpace(string(out))); err != nil || have != noted && have != noted+1 {
 				t.Errorf("round %d: value%d is %q, %d was committed", round, w, out, noted)
 			}
@@ -74,7 +78,8 @@ func TestCrash(t *testing.T) {
 		for end := time.Now().Add(time.Minute); round == 0 && lastNumber(t, filepath.Join(notes, "value1")) == 0 && time.Now().Before(end); {
 			time.Sleep(10 * time.Millisecond) // one is committed, however busy the machine is
 		}
-		time.Sleep(100*time.Millisecond + time.Duration(random.Int64N(int64(400*time.Millisecond)))) // the moment of the crash
+		// the moment of the crash
+		time.Sleep(100*time.Millisecond + time.Duration(random.Int64N(int64(400*time.Millisecond))))
 		_ = d.cmd.Process.Kill()
 		_ = d.cmd.Wait()
 		if err := writers.Wait(); err != nil {

@@ -109,14 +109,16 @@ func (d *daemon) kill() {
 		_ = d.cmd.Process.Kill()
 		_ = d.cmd.Wait()
 	}
-	_ = unix.Unmount(d.data(), unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) // scripts may mount a small disk there
+	// scripts may mount a small disk there
+	_ = unix.Unmount(d.data(), unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
 	for _, view := range []string{"lock", "posix", "dlmfs"} {
 		for unix.Unmount(d.point(view), unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) == nil {
 		}
 	}
 }
 
-// shell runs a script, which must succeed, and returns its output. M is the mount with the view lock.
+// shell runs a script, which must succeed, and returns its output. M is the mount with the view
+// lock.
 func (d *daemon) shell(t *testing.T, script string) string {
 	t.Helper()
 	cmd := exec.Command("timeout", "-s", "KILL", "60", "bash", "-c", script)
@@ -128,7 +130,8 @@ func (d *daemon) shell(t *testing.T, script string) string {
 	return string(out)
 }
 
-// runHolder runs a script that takes locks, and returns when it holds them. release ends the script.
+// runHolder runs a script that takes locks, and returns when it holds them. release ends the
+// script.
 func (d *daemon) runHolder(t *testing.T, script string) (release func()) {
 	t.Helper()
 	cmd := exec.Command("bash", "-c", script+"; echo there; read -r")

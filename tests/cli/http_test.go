@@ -105,8 +105,8 @@ func parseMetrics(t *testing.T, text string) map[string]string {
 	return all
 }
 
-// TestHTTP checks metrics, health, readiness and the status page of one host, and that they do not reveal names that
-// others may not see.
+// TestHTTP checks metrics, health, readiness and the status page of one host, and that they do not
+// reveal names that others may not see.
 func TestHTTP(t *testing.T) {
 	d, a := startHTTP(t, "--drain", "1m")
 	d.shell(t, "mkdir $M/open; mkdir -m 700 $M/closed; touch $M/open/seen $M/closed/secret")
@@ -197,8 +197,8 @@ func TestHTTP(t *testing.T) {
 	}
 }
 
-// TestHTTPStrangers connects to an address that is not loopback. No response may contain names of files, whatever the
-// state of the daemon.
+// TestHTTPStrangers connects to an address that is not loopback. No response may contain names of
+// files, whatever the state of the daemon.
 func TestHTTPStrangers(t *testing.T) {
 	d, a := startHTTP(t, "--http", "0.0.0.0:0")
 	d.shell(t, "mkdir $M/open; touch $M/open/seen")

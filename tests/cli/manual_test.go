@@ -19,9 +19,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestManual runs the console blocks of every page of the manual as a reader would type them, one shell for each page, and compares what
-// they print. A … in a page stands for anything. A page that does not mount the tree itself finds it mounted in all three views. A Python
-// program of the page that begins with a line such as "# job.py" is there as a file of that name.
+// TestManual runs the console blocks of every page of the manual as a reader would type them, one
+// shell for each page, and compares what they print. A … in a page stands for anything. A page that
+// does not mount the tree itself finds it mounted in all three views. A Python program of the page
+// that begins with a line such as "# job.py" is there as a file of that name.
 func TestManual(t *testing.T) {
 	needFUSE(t)
 	pages := manualPages(t)
@@ -103,7 +104,8 @@ func pythonPrograms(page string) map[string]string {
 	return programs
 }
 
-// readCommands is a shell that takes commands from descriptor 3, each ended by a NUL, and prints a NUL behind the output of each.
+// readCommands is a shell that takes commands from descriptor 3, each ended by a NUL, and prints a
+// NUL behind the output of each.
 const readCommands = `while IFS= read -r -d '' -u 3 command; do eval "$command" 3<&-; printf '\0'; done`
 
 func runPage(t *testing.T, p page) {

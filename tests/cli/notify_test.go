@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// TestNotify checks that the daemon notifies systemd when the mounts answer, when another process takes over, and when it ends.
+// TestNotify checks that the daemon notifies systemd when the mounts answer, when another process
+// takes over, and when it ends.
 func TestNotify(t *testing.T) {
 	needFUSE(t)
 	bin := publicBinary(t)

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// hostileNames makes files whose names try to break out of the page, or to look like others, and locks them.
+// hostileNames makes files whose names try to break out of the page, or to look like others, and
+// locks them.
 const hostileNames = `cd $M && mkdir '<script>owned=1<' && exec 20<>'<script>owned=1</script>' 21<>'<img src=x onerror=owned=1>' \
 	22<>$'new\nline' 23<>$'gnp.\u202eevil' 24<>$'bytes\xff'`
 
@@ -16,8 +17,8 @@ const hostileTexts = `/<script>owned=1</script>
 /gnp.\u202eevil
 /bytes\xff`
 
-// TestPage opens the status page in a browser and keeps it open: it shows hostile names as text, new waits and deadlocks as they come, and
-// stays usable with 5,000 locks.
+// TestPage opens the status page in a browser and keeps it open: it shows hostile names as text,
+// new waits and deadlocks as they come, and stays usable with 5,000 locks.
 func TestPage(t *testing.T) {
 	b := startBrowser(t)
 	d, a := startHTTP(t, "--deadlock-wait", "1h")
@@ -37,7 +38,8 @@ func TestPage(t *testing.T) {
 		t.Errorf("a name that is not UTF-8 is lost in %s", status)
 	}
 
-	// A child of each of two shells waits for the other shell's lock. The shells could still let go, so the deadlock lasts.
+	// A child of each of two shells waits for the other shell's lock. The shells could still let
+	// go, so the deadlock lasts.
 	for _, script := range []string{"first=one second=two", "first=two second=one"} {
 		d.runHolder(t, script+"; exec 9<>$M/$first; (until [ -e $M/both ]; do sleep 0.05; done; exec 8<>$M/$second) & true")
 	}

@@ -30,8 +30,8 @@ func needFUSE(t *testing.T) {
 	}
 }
 
-// TestScripts runs testdata/*.txtar. `daemon start` mounts the views lock, posix and dlmfs at $M, $P and $D; DATA is
-// the data directory.
+// TestScripts runs testdata/*.txtar. `daemon start` mounts the views lock, posix and dlmfs at $M,
+// $P and $D; DATA is the data directory.
 func TestScripts(t *testing.T) {
 	needFUSE(t)
 	bin := publicBinary(t)
@@ -80,8 +80,8 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// publicBinary copies this binary, as lockfs, to a new directory where other users can execute it, and returns the
-// directory.
+// publicBinary copies this binary, as lockfs, to a new directory where other users can execute it,
+// and returns the directory.
 func publicBinary(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "lockfs-cli")

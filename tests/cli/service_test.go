@@ -70,7 +70,8 @@ func beginReload(t *testing.T, d *daemon, await func(string) string) (next int, 
 	if _, err := fmt.Sscanf(await("MAINPID="), "MAINPID=%d", &next); err != nil {
 		t.Fatal(err)
 	}
-	process, err := os.FindProcess(next) // it keeps to this process, also if the number is used again
+	// it keeps to this process, also if the number is used again
+	process, err := os.FindProcess(next)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,8 +100,8 @@ func TestNextMainProcessIsNoChildOfTheDaemon(t *testing.T) {
 	await("WATCHDOG=1")
 }
 
-// TestDeathOfTheNextDaemonIsAFailure checks that systemd starts the service again, also if it has not
-// taken the next daemon for the main process.
+// TestDeathOfTheNextDaemonIsAFailure checks that systemd starts the service again, also if it has
+// not taken the next daemon for the main process.
 func TestDeathOfTheNextDaemonIsAFailure(t *testing.T) {
 	d, _, await := startService(t)
 	next, _ := beginReload(t, d, await)

@@ -49,7 +49,8 @@ func inTerminal(t *testing.T, env []string, argv ...string) *terminal {
 	w.cmd.Stdin, w.cmd.Stdout, w.cmd.Stderr = slave, slave, slave
 	w.cmd.Env = env
 	w.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	if signal.Ignored(syscall.SIGINT) { // as in the background of a script; the program in the terminal must not inherit that
+	// as in the background of a script; the program in the terminal must not inherit that
+	if signal.Ignored(syscall.SIGINT) {
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGINT)
 	}
 	if err := w.cmd.Start(); err != nil {
@@ -109,7 +110,8 @@ func (w *terminal) awaitText(want string) {
 	}
 }
 
-// promptWithLock starts a daemon and an interactive shell in a terminal. It returns the path of a lock.
+// promptWithLock starts a daemon and an interactive shell in a terminal. It returns the path of a
+// lock.
 func promptWithLock(t *testing.T) (w *terminal, lock string, d *daemon) {
 	t.Helper()
 	needFUSE(t)
@@ -137,12 +139,13 @@ func (w *terminal) exitShell(d *daemon) {
 	}
 }
 
-// lineReader is a command that repeats each line. The shell would read input that arrives before the command, so the command says when it
-// has started.
+// lineReader is a command that repeats each line. The shell would read input that arrives before
+// the command, so the command says when it has started.
 const lineReader = ` bash -c 'echo now he""re; while read -r l; do echo got $l; done'`
 
-// continueLineReader brings a stopped lineReader to the foreground. The shell has stopped reading when it prints the job. A trap for
-// SIGCONT would not do: if the signal arrives just before read(2), bash runs the trap only after the next line.
+// continueLineReader brings a stopped lineReader to the foreground. The shell has stopped reading
+// when it prints the job. A trap for SIGCONT would not do: if the signal arrives just before
+// read(2), bash runs the trap only after the next line.
 func (w *terminal) continueLineReader() {
 	w.t.Helper()
 	w.typeText("fg\r")
@@ -150,8 +153,8 @@ func (w *terminal) continueLineReader() {
 	w.awaitText(lineReader + "\r\n")
 }
 
-// TestTerminal checks that the command of `lockfs run` has the terminal: it can read, Ctrl-C ends it, and Ctrl-Z
-// stops it together with run, as a job of the shell.
+// TestTerminal checks that the command of `lockfs run` has the terminal: it can read, Ctrl-C ends
+// it, and Ctrl-Z stops it together with run, as a job of the shell.
 func TestTerminal(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	w.typeText("lockfs run " + lock + lineReader + "\r")
@@ -192,8 +195,8 @@ func TestTerminalFollowsTheCommand(t *testing.T) {
 	w.exitShell(d)
 }
 
-// TestTerminalInBackground checks that a command in the background gets the terminal when its job is brought to the
-// foreground.
+// TestTerminalInBackground checks that a command in the background gets the terminal when its job
+// is brought to the foreground.
 func TestTerminalInBackground(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	reader := "lockfs run " + lock + lineReader
@@ -226,7 +229,8 @@ func TestTerminalInBackground(t *testing.T) {
 func TestTerminalAfterStopAndKill(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	pidFile := filepath.Join(t.TempDir(), "pid")
-	w.typeText("lockfs run " + lock + " sh -c 'echo $$ >" + pidFile + "; while :; do kill -STOP $$; done'\r") // run may continue it at its start
+	// run may continue it at its start
+	w.typeText("lockfs run " + lock + " sh -c 'echo $$ >" + pidFile + "; while :; do kill -STOP $$; done'\r")
 	w.awaitText("Stopped")
 	w.awaitText("prompt> ")
 	w.typeText("kill -KILL $(<" + pidFile + "); flock " + lock + " echo is fr''ee\r")
@@ -236,10 +240,12 @@ func TestTerminalAfterStopAndKill(t *testing.T) {
 	w.exitShell(d)
 }
 
-// TestTerminalOfScript checks that Ctrl-C also ends the script that calls run, not only the current command.
+// TestTerminalOfScript checks that Ctrl-C also ends the script that calls run, not only the current
+// command.
 func TestTerminalOfScript(t *testing.T) {
 	w, lock, d := promptWithLock(t)
-	for _, end := range []string{"", " | cat"} { // with and without the terminal lent to the command
+	// with and without the terminal lent to the command
+	for _, end := range []string{"", " | cat"} {
 		w.typeText("bash -c 'for i in 1 2; do lockfs run " + lock + ` bash -c "echo now he""re; sleep 60"; echo went "on"; done'` + end + "\r")
 		w.awaitText("now here\r\n")
 		w.typeText("\x03")
@@ -251,8 +257,8 @@ func TestTerminalOfScript(t *testing.T) {
 	w.exitShell(d)
 }
 
-// TestTerminalOfPipeline checks that the command and the next program of a pipeline, such as less, can both read from
-// the terminal.
+// TestTerminalOfPipeline checks that the command and the next program of a pipeline, such as less,
+// can both read from the terminal.
 func TestTerminalOfPipeline(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	reads := ` bash -c 'read -r text; echo now he""re; read -r l </dev/tty; echo $text and $l'`

@@ -26,7 +26,8 @@ func (w *terminal) termios() unix.Termios {
 	return *modes
 }
 
-// TestTop checks the display and keys of `lockfs top`, and that top restores the terminal however it ends.
+// TestTop checks the display and keys of `lockfs top`, and that top restores the terminal however
+// it ends.
 func TestTop(t *testing.T) {
 	d, _ := startHTTP(t)
 	d.shell(t, `touch $M/orders $M/"$(printf 'evil\033[2J')"`)

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestUnit runs the ExecStartPre commands of examples/lockfs.service. They must not prevent a start, whether the
-// mount point is missing, exists, or is the dead mount of a killed daemon.
+// TestUnit runs the ExecStartPre commands of examples/lockfs.service. They must not prevent a
+// start, whether the mount point is missing, exists, or is the dead mount of a killed daemon.
 func TestUnit(t *testing.T) {
 	needFUSE(t)
 	unit, err := os.ReadFile("../../examples/lockfs.service")

@@ -36,7 +36,8 @@ func Start(t testing.TB, program string, args ...string) *Process {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(self, append([]string{"client", program}, args...)...)
-	cmd.Env = append(os.Environ(), "GODEBUG=asyncpreemptoff=1") // the runtime's signals would interrupt system calls
+	// the runtime's signals would interrupt system calls
+	cmd.Env = append(os.Environ(), "GODEBUG=asyncpreemptoff=1")
 	return StartCommand(t, cmd)
 }
 
@@ -108,13 +109,15 @@ func (p *Process) Wait() []string {
 	select {
 	case <-p.exited:
 	case <-time.After(waitLimit):
-		stack, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stack", p.cmd.Process.Pid)) // only more detail
+		// only more detail
+		stack, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stack", p.cmd.Process.Pid))
 		p.t.Fatalf("a client hangs: %v\n%s", p, stack)
 	}
 	return p.Lines()
 }
 
-// MustEnd waits until the client has ended. Its last line must be want. It returns the lines before.
+// MustEnd waits until the client has ended. Its last line must be want. It returns the lines
+// before.
 func (p *Process) MustEnd(want string) []string {
 	p.t.Helper()
 	lines := p.Wait()
@@ -140,7 +143,8 @@ func WaitForMoreLines(t testing.TB, count int, clients ...*Process) {
 	}
 }
 
-// MoreLinesOrEnd does the same, but returns a client that ends before. It returns nil if there is none.
+// MoreLinesOrEnd does the same, but returns a client that ends before. It returns nil if there is
+// none.
 func MoreLinesOrEnd(t testing.TB, count int, clients ...*Process) (ended *Process) {
 	t.Helper()
 	before := make([]int, len(clients))

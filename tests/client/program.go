@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Run calls step again and again, until the test calls Stop or step returns an error. It prints the reason as the last line: "stopped",
-// "done" for io.EOF, the name of an errno, or the text of another error. It returns the exit code of the program.
+// Run calls step again and again, until the test calls Stop or step returns an error. It prints the
+// reason as the last line: "stopped", "done" for io.EOF, the name of an errno, or the text of
+// another error. It returns the exit code of the program.
 func Run(step func() error) int {
 	var stopped atomic.Bool
 	go func() {
@@ -51,7 +52,8 @@ func PrintError(err error) {
 	Print("%v", err)
 }
 
-// Open opens a file, which may wait for a lock. It repeats the call when a signal interrupts it. A new file gets the mode 0644.
+// Open opens a file, which may wait for a lock. It repeats the call when a signal interrupts it. A
+// new file gets the mode 0644.
 func Open(path string, flags int) (int, error) {
 	for {
 		fd, err := unix.Open(path, flags|unix.O_CLOEXEC, 0o666)

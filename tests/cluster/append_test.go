@@ -17,9 +17,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestHolderSeesTheWholeFile lets three hosts append to a file, each under its lock, while other processes read the file, change its
-// attributes, rename files beside it and watch the directory. By every system call each holder finds what the last one has written, and
-// no record is lost.
+// TestHolderSeesTheWholeFile lets three hosts append to a file, each under its lock, while other
+// processes read the file, change its attributes, rename files beside it and watch the directory.
+// By every system call each holder finds what the last one has written, and no record is lost.
 func TestHolderSeesTheWholeFile(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix"}})
@@ -56,7 +56,8 @@ func TestHolderSeesTheWholeFile(t *testing.T) {
 	}
 }
 
-// disturbFile does to the file $0/log and the files beside it everything that is allowed while the file is locked, until its input ends.
+// disturbFile does to the file $0/log and the files beside it everything that is allowed while the
+// file is locked, until its input ends.
 const disturbFile = `cd "$0" && mkdir "n$1" || exit
 until read -t 0.01 || [ $? -le 128 ]; do
 	ls -l . >/dev/null; stat log >/dev/null; chmod 64$((RANDOM % 2 * 4)) log; touch -a log
@@ -66,7 +67,8 @@ done; echo stopped`
 // formatRecord returns the n-th record of a log.
 func formatRecord(n int, host string) []byte { return fmt.Appendf(nil, "%d %s\n", n, host) }
 
-// countRecords returns the number of records in a log. It fails if a record does not have its own number.
+// countRecords returns the number of records in a log. It fails if a record does not have its own
+// number.
 func countRecords(log []byte) (n int, err error) {
 	for line := range bytes.Lines(log) {
 		n++
@@ -77,8 +79,8 @@ func countRecords(log []byte) (n int, err error) {
 	return n, nil
 }
 
-// appendProgram VIEW DIR HOST N appends N records to DIR/log, each under the lock. Before each it checks that every system call reads the
-// same.
+// appendProgram VIEW DIR HOST N appends N records to DIR/log, each under the lock. Before each it
+// checks that every system call reads the same.
 func appendProgram(args []string) int {
 	view, path, host, left := args[0], filepath.Join(args[1], "log"), args[2], int(parseNumber(args[3]))
 	copies, err := openCopyTargets(args[1], host)
@@ -86,7 +88,8 @@ func appendProgram(args []string) int {
 		client.Print("%v", err)
 		return 1
 	}
-	kept := -1 // in the view posix one descriptor for all records: the kernel may remember an old size for it
+	// in the view posix one descriptor for all records: the kernel may remember an old size for it
+	kept := -1
 	if view == "posix" {
 		if kept, err = client.Open(path, unix.O_RDWR); err != nil {
 			client.Print("%v", err)
@@ -99,7 +102,8 @@ func appendProgram(args []string) int {
 		}
 		fd := kept
 		if fd < 0 {
-			names := []string{path, path + "@ex"} // both take the lock; the kernel remembers a size for each
+			// both take the lock; the kernel remembers a size for each
+			names := []string{path, path + "@ex"}
 			if fd, err = client.Open(names[left%2], unix.O_RDWR); err != nil {
 				return err
 			}
@@ -122,8 +126,8 @@ func appendProgram(args []string) int {
 	})
 }
 
-// copyTargets are the files to which a client copies: one on the local disk, and one in the mount, since copy_file_range(2) needs both
-// files in the same file system.
+// copyTargets are the files to which a client copies: one on the local disk, and one in the mount,
+// since copy_file_range(2) needs both files in the same file system.
 type copyTargets struct{ local, mounted int }
 
 func openCopyTargets(dir, host string) (c copyTargets, err error) {
@@ -142,7 +146,8 @@ func openCopyTargets(dir, host string) (c copyTargets, err error) {
 	return c, err
 }
 
-// readWithAllCalls reads a file with every system call that can, and returns the contents. It fails if they differ.
+// readWithAllCalls reads a file with every system call that can, and returns the contents. It fails
+// if they differ.
 func (c copyTargets) readWithAllCalls(fd int, mapped bool) ([]byte, error) {
 	buffer := make([]byte, 1<<18)
 	n, err := unix.Pread(fd, buffer, 0)
@@ -150,7 +155,8 @@ func (c copyTargets) readWithAllCalls(fd int, mapped bool) ([]byte, error) {
 		return nil, fmt.Errorf("pread: %w", err)
 	}
 	want := buffer[:n]
-	// First the calls that use the size that the kernel remembers. The others make the kernel ask for it.
+	// First the calls that use the size that the kernel remembers. The others make the kernel ask
+	// for it.
 	calls := []struct {
 		name string
 		to   int
@@ -226,7 +232,8 @@ func spliceFile(from, to, length int) (n int, err error) {
 	return n, nil
 }
 
-// appendRecord appends a record to a log in one of three ways, and checks the offset of the descriptor afterwards.
+// appendRecord appends a record to a log in one of three ways, and checks the offset of the
+// descriptor afterwards.
 func (c copyTargets) appendRecord(fd, way int, log, record []byte) (err error) {
 	end := int64(len(log) + len(record))
 	switch way % 3 {

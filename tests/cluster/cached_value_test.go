@@ -14,8 +14,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestCachedValueIsNotOld lets a program cache a value for as long as the ctime of the file stays the same, while both hosts commit new
-// values. Once a process of this host has read a newer value, the cached one must not pass for the present one.
+// TestCachedValueIsNotOld lets a program cache a value for as long as the ctime of the file stays
+// the same, while both hosts commit new values. Once a process of this host has read a newer value,
+// the cached one must not pass for the present one.
 func TestCachedValueIsNotOld(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, TTL: long})
@@ -51,8 +52,9 @@ type cachedValue struct {
 	reads int // how often the file was read
 }
 
-// current returns the cached number while the ctime of the file is the same, else it reads the file. It takes the ctime before it reads,
-// so that the cached number is at least as new as this ctime.
+// current returns the cached number while the ctime of the file is the same, else it reads the
+// file. It takes the ctime before it reads, so that the cached number is at least as new as this
+// ctime.
 func (k *cachedValue) current() (int, error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(k.fd, &st); err != nil {
@@ -79,8 +81,8 @@ func readNumberAt(fd int) (int, error) {
 	return strconv.Atoi(strings.TrimSpace(string(b[:n])))
 }
 
-// cachedValueProgram DIR compares the cached value of DIR/number with the file, and ends if the cached one is older. It prints the value
-// after every thousand comparisons.
+// cachedValueProgram DIR compares the cached value of DIR/number with the file, and ends if the
+// cached one is older. It prints the value after every thousand comparisons.
 func cachedValueProgram(args []string) int {
 	fd, err := client.Open(filepath.Join(args[0], "number"), unix.O_RDONLY)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// countProgram DIR NAME increments the number in the file NAME again and again, each time under an EX lock. It prints "> N" before it
-// commits N, and "< N TOKEN" after.
+// countProgram DIR NAME increments the number in the file NAME again and again, each time under an
+// EX lock. It prints "> N" before it commits N, and "< N TOKEN" after.
 func countProgram(args []string) int {
 	path := filepath.Join(args[0], args[1])
 	return client.Run(func() error {
@@ -54,10 +54,12 @@ func increment(fd int) (token uint64, n int, err error) {
 	return t.Token, n, err
 }
 
-// counterHistory is what the clients that ran countProgram have printed, by the name of their counter.
+// counterHistory is what the clients that ran countProgram have printed, by the name of their
+// counter.
 type counterHistory struct {
-	acknowledged   map[string]map[int]uint64 // the token of each step
-	unacknowledged map[string]int            // the number of steps that were begun but not acknowledged
+	acknowledged map[string]map[int]uint64 // the token of each step
+	// the number of steps that were begun but not acknowledged
+	unacknowledged map[string]int
 }
 
 // record adds the lines that a client has printed. It returns the reason for the client's end.
@@ -86,7 +88,8 @@ func (h *counterHistory) record(t *testing.T, counter string, lines []string) st
 	return client.LastLine(lines)
 }
 
-// check compares the history with the counters as a host shows them: no acknowledged step is lost, and tokens have grown.
+// check compares the history with the counters as a host shows them: no acknowledged step is lost,
+// and tokens have grown.
 func (h *counterHistory) check(t *testing.T, d *harness.Daemon) {
 	t.Helper()
 	for counter, tokens := range h.acknowledged {

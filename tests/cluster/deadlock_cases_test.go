@@ -6,8 +6,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// participant is a shell that takes a lock and then requests one that another participant holds. All its commands run in the same shell.
-// They use three directories: $K in the view lock, $Q the same one in the view posix, and $W outside the mounts.
+// participant is a shell that takes a lock and then requests one that another participant holds.
+// All its commands run in the same shell. They use three directories: $K in the view lock, $Q the
+// same one in the view posix, and $W outside the mounts.
 type participant struct {
 	host    int
 	setup   string // takes the first lock
@@ -23,31 +24,39 @@ const (
 	lockAThenB, lockBThenA = "exec 8<$K/a 9<$K/b; flock 8", "exec 8<$K/b 9<$K/a; flock 8"
 	closeAll               = "exec 8<&- 9<&-"
 
-	// waitNoticeThenClose waits until the lock of descriptor 8 has a notice of the deadlock, and releases it.
+	// waitNoticeThenClose waits until the lock of descriptor 8 has a notice of the deadlock, and
+	// releases it.
 	waitNoticeThenClose = `until $BIN notices 8 | grep -q "^deadlock .*wanted="; do sleep 0.05; done; ` + closeAll
 
-	// nestedFlock takes one lock. Once both participants hold theirs, a child process of the holder requests the other lock.
+	// nestedFlock takes one lock. Once both participants hold theirs, a child process of the holder
+	// requests the other lock.
 	nestedFlock = `flock $K/%[1]s sh -c "touch $W/%[1]s; until [ -e $W/%[2]s ]; do sleep 0.02; done; exec flock $K/%[2]s true"`
 
-	// nestedLockfsRun does the same with `lockfs run`, which has idle threads but declares that only one of them uses locks.
+	// nestedLockfsRun does the same with `lockfs run`, which has idle threads but declares that
+	// only one of them uses locks.
 	nestedLockfsRun = `$BIN run -q $K/%[1]s sh -c "touch $W/%[1]s; until [ -e $W/%[2]s ]; do sleep 0.02; done; exec $BIN run -q $K/%[2]s true"`
 
-	// closedBeforeCommand does the same, but the child process does not inherit the lock: its parent holds it and waits for the child.
+	// closedBeforeCommand does the same, but the child process does not inherit the lock: its
+	// parent holds it and waits for the child.
 	closedBeforeCommand = `%[3]s -o $K/%[1]s sh -c "touch $W/%[1]s; until [ -e $W/%[2]s ]; do sleep 0.02; done; exec flock $K/%[2]s true"`
 
-	// rangeHolder starts a process with one thread, which locks a byte range. letPythonRequest lets it request a lock.
+	// rangeHolder starts a process with one thread, which locks a byte range. letPythonRequest lets
+	// it request a lock.
 	rangeHolder = `python3 $W/holder.py r a & until [ -e $W/has ]; do sleep 0.02; done`
 
-	// threadedHolder does the same with a lock instead of the range, and has a second thread that releases it after %s seconds.
+	// threadedHolder does the same with a lock instead of the range, and has a second thread that
+	// releases it after %s seconds.
 	threadedHolder   = `python3 $W/holder.py a b %s & until [ -e $W/has ]; do sleep 0.02; done`
 	letPythonRequest = `touch $W/go; wait $!`
 
-	// killWaiterLater runs the command before it in the background and kills it 4 s after its request for b is listed as waiting.
+	// killWaiterLater runs the command before it in the background and kills it 4 s after its
+	// request for b is listed as waiting.
 	killWaiterLater = ` & until ls ${K/$M/$M/.lockfs/waiting}/b 2>/dev/null | grep -q @; do sleep 0.02; done; sleep 4; kill $!; wait $!`
 )
 
-// pythonHolder is holder.py FIRST [SECOND [SECONDS]]. It locks FIRST, which is a file or r for a byte range. Once the file $W/go exists
-// it locks SECOND. With SECONDS a second thread releases FIRST after this time.
+// pythonHolder is holder.py FIRST [SECOND [SECONDS]]. It locks FIRST, which is a file or r for a
+// byte range. Once the file $W/go exists it locks SECOND. With SECONDS a second thread releases
+// FIRST after this time.
 const pythonHolder = `
 import errno, fcntl, os, sys, threading, time
 K, Q, W = (os.environ[x] for x in "KQW")
@@ -125,13 +134,15 @@ var deadlockCases = []struct {
 		{host: 2, setup: "exec 8<$K/b 9<$K/a; flock 8", request: "flock -s 9", release: waitNoticeThenClose},
 		{host: 0, setup: "exec 8<$K/a 9<$K/b; flock -s 8", request: "flock 9", release: waitNoticeThenClose},
 	}, false},
-	{"by time", []participant{ // another thread could release the lock, but does not within the 1 s that this host waits
+	// another thread could release the lock, but does not within the 1 s that this host waits
+	{"by time", []participant{
 		{host: 1, setup: fmt.Sprintf(threadedHolder, "1000"), request: letPythonRequest},
 		{host: 1, setup: lockBThenA, request: "flock 9", release: waitNoticeThenClose},
 	}, false},
 }
 
-// falseDeadlockCases are cycles of waits that end by themselves, since a participant releases its lock. No request may get EDEADLK.
+// falseDeadlockCases are cycles of waits that end by themselves, since a participant releases its
+// lock. No request may get EDEADLK.
 var falseDeadlockCases = []struct {
 	name         string
 	participants []participant
@@ -144,7 +155,8 @@ var falseDeadlockCases = []struct {
 		{host: 2, setup: fmt.Sprintf(threadedHolder, "4"), request: letPythonRequest},
 		{host: 2, setup: lockBThenA, request: "flock 9", release: closeAll},
 	}},
-	{"a parent releases its lock", []participant{ // which waits for any of its children, on a host that breaks a possible deadlock after 1 s
+	// which waits for any of its children, on a host that breaks a possible deadlock after 1 s
+	{"a parent releases its lock", []participant{
 		{host: 1, setup: "exec 8<$K/a; flock 8", request: "sleep 3 8<&- & flock $K/b true 8<&- & wait -n; exec 8<&-; wait"},
 		{host: 1, setup: lockBThenA, request: "flock 9", release: closeAll},
 	}},

@@ -13,14 +13,15 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestDeadlocks creates deadlocks between processes of three hosts, and waits that only look like one. Exactly the deadlocks are broken,
-// each by one EDEADLK, and every host lists them.
+// TestDeadlocks creates deadlocks between processes of three hosts, and waits that only look like
+// one. Exactly the deadlocks are broken, each by one EDEADLK, and every host lists them.
 func TestDeadlocks(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("python3"); err != nil {
 		t.Skip("NOT TESTED: needs python3")
 	}
-	deadlockWait := []string{"10s", "1s", "0"} // how long each host waits for another thread or process to release a lock
+	// how long each host waits for another thread or process to release a lock
+	deadlockWait := []string{"10s", "1s", "0"}
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
 		return []string{"--deadlock-wait", deadlockWait[host]}
 	}})
@@ -48,8 +49,8 @@ func TestDeadlocks(t *testing.T) {
 	waitForListedDeadlocks(t, c.Hosts[0], found, len(deadlockCases[len(deadlockCases)-1].participants))
 }
 
-// mustRefuseLast checks that the last request gets EDEADLK, and that the others are granted, but only after the last participant has
-// released its lock.
+// mustRefuseLast checks that the last request gets EDEADLK, and that the others are granted, but
+// only after the last participant has released its lock.
 func mustRefuseLast(t *testing.T, participants []participant) {
 	t.Helper()
 	last := len(participants) - 1
@@ -65,7 +66,8 @@ func mustRefuseLast(t *testing.T, participants []participant) {
 	mustAllSucceed(t, participants[:last])
 }
 
-// mustRefuseOne checks that one request gets EDEADLK and the others are granted. The results may arrive in any order.
+// mustRefuseOne checks that one request gets EDEADLK and the others are granted. The results may
+// arrive in any order.
 func mustRefuseOne(t *testing.T, participants []participant) {
 	t.Helper()
 	victims := 0
@@ -86,8 +88,8 @@ func mustRefuseOne(t *testing.T, participants []participant) {
 // minWait is how long the test watches a request that must wait.
 const minWait = 200 * time.Millisecond
 
-// startDeadlock lets each participant take its first lock, and then starts the requests. If ordered, each request waits before the next
-// one starts.
+// startDeadlock lets each participant take its first lock, and then starts the requests. If
+// ordered, each request waits before the next one starts.
 func startDeadlock(t *testing.T, c *harness.Cluster, dir string, participants []participant, ordered bool) {
 	t.Helper()
 	work := t.TempDir()
@@ -125,7 +127,8 @@ func waitFirstAnswer(participants []participant) (int, harness.Result) {
 	return harness.WaitFirst(waits...)
 }
 
-// mustAllSucceed waits for all requests. Each participant releases its locks once its request has ended. No request may get EDEADLK.
+// mustAllSucceed waits for all requests. Each participant releases its locks once its request has
+// ended. No request may get EDEADLK.
 func mustAllSucceed(t *testing.T, participants []participant) {
 	t.Helper()
 	for len(participants) > 0 {
@@ -140,7 +143,8 @@ func mustAllSucceed(t *testing.T, participants []participant) {
 	}
 }
 
-// waitForListedDeadlocks waits until a host lists a number of deadlocks, the last of them with all its waits.
+// waitForListedDeadlocks waits until a host lists a number of deadlocks, the last of them with all
+// its waits.
 func waitForListedDeadlocks(t *testing.T, d *harness.Daemon, deadlocks, waits int) {
 	t.Helper()
 	harness.WaitUntil(t, limit, fmt.Sprintf("%d deadlocks, the last one with %d waits", deadlocks, waits), func() (string, bool) {

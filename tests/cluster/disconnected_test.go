@@ -22,8 +22,9 @@ func hostWithRole(c *harness.Cluster, role string) int {
 	return leader
 }
 
-// TestLinkDown takes down the link of a host that holds a lock. The holder learns that its lock is lost before another host is granted
-// it. When the link is up again, the host takes part again by itself.
+// TestLinkDown takes down the link of a host that holds a lock. The holder learns that its lock is
+// lost before another host is granted it. When the link is up again, the host takes part again by
+// itself.
 func TestLinkDown(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl, Network: true})
@@ -35,7 +36,8 @@ func TestLinkDown(t *testing.T) {
 			waiter, third := actor.Start(t, c.Hosts[others[0]].LockMount), actor.Start(t, c.Hosts[others[1]].LockMount)
 			holder.MustReturn("ok", "open f rdwr,creat "+file, "write f one", "fsync f", "write f two")
 			poller.MustReturn("ok", "open f rdwr,creat "+file+".p")
-			poller.MustReturn("[in]", "poll f in,pri 60000") // the lock is held: poll returns at once
+			// the lock is held: poll returns at once
+			poller.MustReturn("[in]", "poll f in,pri 60000")
 			poller.StartCall(fmt.Sprintf("poll f err %d", limit.Milliseconds()))
 			leaseEnd := earliestLeaseEnd(t, d)
 			c.Network.CutLink(cut)
@@ -63,8 +65,9 @@ func TestLinkDown(t *testing.T) {
 	}
 }
 
-// TestPausedHost stops the daemon of a host that holds locks for longer than its session. Requests of its processes wait for the daemon.
-// When the daemon runs again, their first result is that the lock is lost.
+// TestPausedHost stops the daemon of a host that holds locks for longer than its session. Requests
+// of its processes wait for the daemon. When the daemon runs again, their first result is that the
+// lock is lost.
 func TestPausedHost(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})
@@ -82,8 +85,8 @@ func TestPausedHost(t *testing.T) {
 			waiter.StartCall("open f rdwr,creat " + file)
 			mustBeGrantedAfter(t, waiter, leaseEnd)
 			waiter.MustReturn("ok", "open g rdwr "+file+".w")
-			// Meanwhile the other hosts have new sessions, which the paused host does not know. If it was the leader, it must not end
-			// them.
+			// Meanwhile the other hosts have new sessions, which the paused host does not know. If
+			// it was the leader, it must not end them.
 			keeper.MustReturn("ok", "open f rdwr,creat "+file+".k", "write f kept", "fsync f")
 			d.Continue()
 			if got := writer.WaitResult(); got != "EIO" {
@@ -102,16 +105,19 @@ func TestPausedHost(t *testing.T) {
 	}
 }
 
-// TestJeopardy pauses two of three hosts until the third has had no renewal for half of its lease. The third host reports jeopardy and
-// grants nothing from its cache until the others run again. No lock is lost.
+// TestJeopardy pauses two of three hosts until the third has had no renewal for half of its lease.
+// The third host reports jeopardy and grants nothing from its cache until the others run again. No
+// lock is lost.
 func TestJeopardy(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: 30 * time.Second}) // half of it is left for the others to run again
+	// half of it is left for the others to run again
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: 30 * time.Second})
 	alone := c.OtherHosts(c.Leader())[0]
 	d := c.Hosts[alone]
 	holder, other := actor.Start(t, d.LockMount), actor.Start(t, d.LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat held", "write f one", "fsync f")
-	other.MustReturn("ok", "open f rdwr,creat cached", "close f", "open g rdonly cached@pr") // the host keeps PR
+	// the host keeps PR
+	other.MustReturn("ok", "open f rdwr,creat cached", "close f", "open g rdonly cached@pr")
 	w := &noticeWatcher{Process: client.Start(t, "notices", "block", filepath.Join(d.LockMount, ".lockfs/events")), host: "alone"}
 	w.waitForNotices(t, "ready")
 	for _, i := range c.OtherHosts(alone) {
@@ -132,8 +138,9 @@ func TestJeopardy(t *testing.T) {
 	holder.MustReturn("ok", "pwrite f 0 two", "fsync f")
 }
 
-// TestHostWithoutEntriesLosesItsLease cuts the connections through which a host receives the log, while its own proposals still reach the
-// leader. So its renewals are committed, but the host never applies one. Its lease must end.
+// TestHostWithoutEntriesLosesItsLease cuts the connections through which a host receives the log,
+// while its own proposals still reach the leader. So its renewals are committed, but the host never
+// applies one. Its lease must end.
 func TestHostWithoutEntriesLosesItsLease(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl, Network: true})
@@ -156,8 +163,9 @@ func TestHostWithoutEntriesLosesItsLease(t *testing.T) {
 	}
 }
 
-// TestNamesChangeWhileHostIsCutOff changes names in a directory while a host that caches locks there is cut off. Each operation ends
-// within its time limit, with EBUSY at worst. All succeed once the session of the host has ended.
+// TestNamesChangeWhileHostIsCutOff changes names in a directory while a host that caches locks
+// there is cut off. Each operation ends within its time limit, with EBUSY at worst. All succeed
+// once the session of the host has ended.
 func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Network: true})
@@ -173,8 +181,8 @@ func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
 	away.MustReturn("ok", "open f rdwr,creat d/held")
 	c.Network.CutLink(cut)
 
-	// An operation may wait for the host that is cut off, but at most --op-timeout, which is 5 s. The test does not measure the time,
-	// since the machine may be busy.
+	// An operation may wait for the host that is cut off, but at most --op-timeout, which is 5 s.
+	// The test does not measure the time, since the machine may be busy.
 	for _, step := range []struct {
 		by   *actor.Actor
 		call string

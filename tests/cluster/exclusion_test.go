@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestExclusion locks a file on one host and requests it on another, by each way to lock: descriptors, values, byte ranges, dlmfs and
-// slots.
+// TestExclusion locks a file on one host and requests it on another, by each way to lock:
+// descriptors, values, byte ranges, dlmfs and slots.
 func TestExclusion(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix", "dlmfs"}})
@@ -96,9 +96,9 @@ func TestExclusion(t *testing.T) {
 	t.Run("slots", func(t *testing.T) { testSlots(t, c) })
 }
 
-// testSlots lets all hosts create one semaphore at the same time and run commands in its slots. Meanwhile runners and the leader's daemon
-// are killed, and the files of the semaphore are removed and renamed wherever lockfs permits it. There must never be two commands in one
-// slot.
+// testSlots lets all hosts create one semaphore at the same time and run commands in its slots.
+// Meanwhile runners and the leader's daemon are killed, and the files of the semaphore are removed
+// and renamed wherever lockfs permits it. There must never be two commands in one slot.
 func testSlots(t *testing.T, c *harness.Cluster) {
 	work := t.TempDir()
 	const script = `
@@ -174,7 +174,8 @@ func testSlots(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// TestSequencerIsValidAtOnce checks a sequencer on another host right after the grant, as a server does that gets it from a client.
+// TestSequencerIsValidAtOnce checks a sequencer on another host right after the grant, as a server
+// does that gets it from a client.
 func TestSequencerIsValidAtOnce(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})

@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestNamesOfAnotherHost changes names on one host and uses them on another one at once, in each way
-// that promises the newest state. Host c has --linearizable, also after a take-over.
+// TestNamesOfAnotherHost changes names on one host and uses them on another one at once, in each
+// way that promises the newest state. Host c has --linearizable, also after a take-over.
 func TestNamesOfAnotherHost(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
@@ -35,12 +35,14 @@ func TestNamesOfAnotherHost(t *testing.T) {
 }
 
 // freshnessCases get the paths of a directory on two hosts, and in another mount of the second one.
-// It has the file old with the value "old". The second host has cached that, and that the name new is absent.
+// It has the file old with the value "old". The second host has cached that, and that the name new
+// is absent.
 var freshnessCases = map[string]func(there, here, beside string) error{
 	"mkdir": func(there, here, beside string) error {
 		made := make(chan error)
 		go func() { made <- unix.Mkdir(there+"/new", 0o755) }()
-		for range 100 { // until the lookup of this mount finds the name, which the other one has cached as absent
+		// until the lookup of this mount finds the name, which the other one has cached as absent
+		for range 100 {
 			if unix.Access(beside+"/new", unix.F_OK) == nil || unix.Access(here+"/new", unix.F_OK) == nil {
 				break
 			}

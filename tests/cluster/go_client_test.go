@@ -16,8 +16,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// goClientProgram uses package fs/client: campaign PATH ADDRESS, observe PATH, wait PATH TIME, or both PATH PATH. It prints a line for each
-// step.
+// goClientProgram uses package fs/client: campaign PATH ADDRESS, observe PATH, wait PATH TIME, or
+// both PATH PATH. It prints a line for each step.
 func goClientProgram(args []string) int {
 	ctx := context.Background()
 	var err error
@@ -69,9 +69,9 @@ func lockBoth(ctx context.Context, first, second string) error {
 	return err
 }
 
-// TestGoClientsElectLeader checks an election among programs on three hosts: the next candidate leads when the leader is killed, and when the
-// lock is taken from it, also after new daemons have taken over. All hosts observe the leaders. A candidate that gives up leaves no request
-// behind.
+// TestGoClientsElectLeader checks an election among programs on three hosts: the next candidate
+// leads when the leader is killed, and when the lock is taken from it, also after new daemons have
+// taken over. All hosts observe the leaders. A candidate that gives up leaves no request behind.
 func TestGoClientsElectLeader(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
@@ -129,7 +129,8 @@ func TestGoClientsElectLeader(t *testing.T) {
 	third.MustEnd(locks.ErrLost.Error())
 }
 
-// TestGoClientGetsDeadlock checks that one of two programs that wait for each other gets an error, and the other one its lock.
+// TestGoClientGetsDeadlock checks that one of two programs that wait for each other gets an error,
+// and the other one its lock.
 func TestGoClientGetsDeadlock(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, TTL: long, Args: func(int, string) []string { return []string{"--deadlock-wait", "1s"} }})

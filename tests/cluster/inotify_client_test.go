@@ -18,7 +18,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// inotifyWatcher is a client that prints the inotify events of a directory, a line each: the event's flag and the name.
+// inotifyWatcher is a client that prints the inotify events of a directory, a line each: the
+// event's flag and the name.
 type inotifyWatcher struct {
 	*client.Process
 	nextLine int // the first line that waitForEvents has not passed
@@ -32,7 +33,8 @@ func startInotify(t *testing.T, dir string) *inotifyWatcher {
 	return w
 }
 
-// waitForEvents waits for these events, in this order. There may be others in between. The next call begins after the last of them.
+// waitForEvents waits for these events, in this order. There may be others in between. The next
+// call begins after the last of them.
 func (w *inotifyWatcher) waitForEvents(t *testing.T, want ...string) {
 	t.Helper()
 	harness.WaitUntil(t, limit, fmt.Sprintf("%q", want), func() (string, bool) {
@@ -79,7 +81,8 @@ func newInotify(path string, flags uint32) (int, error) {
 	return fd, err
 }
 
-// waitReadable waits until a descriptor is readable or hung up. After an interruption or an error the caller's next read tells more.
+// waitReadable waits until a descriptor is readable or hung up. After an interruption or an error
+// the caller's next read tells more.
 func waitReadable(milliseconds int, fds ...int) {
 	var poll []unix.PollFd
 	for _, fd := range fds {
@@ -120,8 +123,9 @@ func inotifyProgram(args []string) int {
 	})
 }
 
-// inotifyDelayProgram DIR OTHER-DIR N commits N values to DIR/f. For each it prints how many nanoseconds after the commit inotify reports
-// it in OTHER-DIR, which is the same directory on another host.
+// inotifyDelayProgram DIR OTHER-DIR N commits N values to DIR/f. For each it prints how many
+// nanoseconds after the commit inotify reports it in OTHER-DIR, which is the same directory on
+// another host.
 func inotifyDelayProgram(args []string) int {
 	n := int(parseNumber(args[2]))
 	file, err := client.Open(filepath.Join(args[0], "f"), unix.O_RDWR)
@@ -151,7 +155,8 @@ func inotifyDelayProgram(args []string) int {
 			switch {
 			case err == nil:
 				client.Print("%d", time.Since(committed))
-				time.Sleep(10 * time.Millisecond) // otherwise the kernel may merge the next event with this one
+				// otherwise the kernel may merge the next event with this one
+				time.Sleep(10 * time.Millisecond)
 				return nil
 			case err != unix.EAGAIN && err != unix.EINTR:
 				return err
@@ -163,8 +168,8 @@ func inotifyDelayProgram(args []string) int {
 	})
 }
 
-// followFileProgram FILE prints the contents of a file as programs follow their configuration file: it adds a watch, reads the file,
-// waits for an event and begins again.
+// followFileProgram FILE prints the contents of a file as programs follow their configuration file:
+// it adds a watch, reads the file, waits for an event and begins again.
 func followFileProgram(args []string) int {
 	watch, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
@@ -198,8 +203,8 @@ func followFileProgram(args []string) int {
 	})
 }
 
-// watchReplacedProgram THERE HERE gets two paths of one file, on different hosts. It finds the file here, replaces it there, adds a watch to
-// the file that it found, and waits for IN_DELETE_SELF.
+// watchReplacedProgram THERE HERE gets two paths of one file, on different hosts. It finds the file
+// here, replaces it there, adds a watch to the file that it found, and waits for IN_DELETE_SELF.
 func watchReplacedProgram(args []string) int {
 	there, here := args[0], args[1]
 	return client.Run(func() error {
@@ -224,8 +229,8 @@ func watchReplacedProgram(args []string) int {
 	})
 }
 
-// addLateWatch replaces a file between the two halves of inotify_add_watch(2). A descriptor with O_PATH holds the result of the path walk,
-// and the daemon does not know of it.
+// addLateWatch replaces a file between the two halves of inotify_add_watch(2). A descriptor with
+// O_PATH holds the result of the path walk, and the daemon does not know of it.
 func addLateWatch(watch int, there, here string) error {
 	if err := replaceFile(there, here); err != nil {
 		return err
@@ -262,8 +267,8 @@ func inputClosed() bool {
 	return err == nil && poll[0].Revents&unix.POLLHUP != 0
 }
 
-// changeFilesProgram DIR PREFIX N makes N changes in DIR, one each 30 ms. It creates, writes, moves and removes files of its own, and at
-// last creates PREFIX-end, which stays.
+// changeFilesProgram DIR PREFIX N makes N changes in DIR, one each 30 ms. It creates, writes, moves
+// and removes files of its own, and at last creates PREFIX-end, which stays.
 func changeFilesProgram(args []string) int {
 	dir, prefix, n := args[0], args[1], int(parseNumber(args[2]))
 	next := time.Now()

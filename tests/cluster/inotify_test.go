@@ -48,7 +48,8 @@ func makeDirOnAllHosts(t *testing.T, c *harness.Cluster, name string) {
 	}
 }
 
-// testEventKinds makes each kind of change, and waits for its events on another host and in another mount of the same daemon.
+// testEventKinds makes each kind of change, and waits for its events on another host and in another
+// mount of the same daemon.
 func testEventKinds(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "events")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -90,12 +91,13 @@ func testEventKinds(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// diskScript changes the directory $d without a pause. Each file is written once, so no events can be merged.
+// diskScript changes the directory $d without a pause. Each file is written once, so no events can
+// be merged.
 const diskScript = `echo 1 > $d/a; echo 2 > $d/new; mv $d/new $d/a; mkdir $d/sub; mv $d/a $d/sub/a; mv $d/sub/a $d/b
 	mv $d/sub $d/dir; rmdir $d/dir; echo 3 > $d/lock; rm $d/lock $d/b; mkdir $d/end`
 
-// testEventsAsOnDisk runs a script on a local disk and in each view. A watcher on another host gets the
-// events that one of the disk gets.
+// testEventsAsOnDisk runs a script on a local disk and in each view. A watcher on another host gets
+// the events that one of the disk gets.
 func testEventsAsOnDisk(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	events := func(changed, watched string) []string {
@@ -147,7 +149,8 @@ func testEventsOfWatchedFile(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testWatchedDirectoryAndLink watches a directory that is moved, and a symbolic link that is replaced.
+// testWatchedDirectoryAndLink watches a directory that is moved, and a symbolic link that is
+// replaced.
 func testWatchedDirectoryAndLink(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	makeDirOnAllHosts(t, c, "moving")
@@ -167,7 +170,8 @@ func testWatchedDirectoryAndLink(t *testing.T, c *harness.Cluster) {
 	link.waitForEvents(t, "DELETE_SELF ")
 }
 
-// testEventsArriveOnce checks that each change is reported once: in the mount where it was made, in another one and on another host.
+// testEventsArriveOnce checks that each change is reported once: in the mount where it was made, in
+// another one and on another host.
 func testEventsArriveOnce(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "once")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -194,8 +198,9 @@ func testEventsArriveOnce(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testUnwatchedDirectoryIsFree changes a directory that no process of another host has looked up. The daemon there must send its kernel no
-// requests for these changes, until a process watches the directory.
+// testUnwatchedDirectoryIsFree changes a directory that no process of another host has looked up.
+// The daemon there must send its kernel no requests for these changes, until a process watches the
+// directory.
 func testUnwatchedDirectoryIsFree(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "unseen")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -217,7 +222,8 @@ func testUnwatchedDirectoryIsFree(t *testing.T, c *harness.Cluster) {
 	below.waitForEvents(t, "CREATE last")
 }
 
-// testLockNoticesAsAttrib checks that a blocking notice appears as ATTRIB on the host that holds the lock, and a deadlock on every host.
+// testLockNoticesAsAttrib checks that a blocking notice appears as ATTRIB on the host that holds
+// the lock, and a deadlock on every host.
 func testLockNoticesAsAttrib(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "attrib")
 	a, b, third := c.Hosts[0], c.Hosts[1], c.Hosts[2]
@@ -244,7 +250,8 @@ func testLockNoticesAsAttrib(t *testing.T, c *harness.Cluster) {
 	})
 }
 
-// testEventDelay measures how long after a commit inotify reports it on another host. Every commit must be reported.
+// testEventDelay measures how long after a commit inotify reports it on another host. Every commit
+// must be reported.
 func testEventDelay(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "latency")
 	c.Hosts[0].MustRunScript(t, `echo 0 > $M/latency/f`)
@@ -257,7 +264,8 @@ func testEventDelay(t *testing.T, c *harness.Cluster) {
 		client.Start(t, "inotify-delay", c.Hosts[0].LockMount+"/latency", c.Hosts[1].LockMount+"/latency", "200"))
 }
 
-// logDelays waits for the end of a client that prints delays in nanoseconds, and logs their median and 99th percentile.
+// logDelays waits for the end of a client that prints delays in nanoseconds, and logs their median
+// and 99th percentile.
 func logDelays(t *testing.T, name string, p *client.Process) {
 	t.Helper()
 	var delays []time.Duration
@@ -268,8 +276,9 @@ func logDelays(t *testing.T, name string, p *client.Process) {
 	t.Logf("%s: p50 %v p99 %v", name, delays[len(delays)/2], delays[len(delays)*99/100])
 }
 
-// testFollowReplacedFile lets a program follow a file that another host replaces, sometimes several times in a row. Each time the program
-// ends up with the last text, though nothing but inotify can wake it.
+// testFollowReplacedFile lets a program follow a file that another host replaces, sometimes several
+// times in a row. Each time the program ends up with the last text, though nothing but inotify can
+// wake it.
 func testFollowReplacedFile(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "replaced")
 	a := c.Hosts[0].Shell(t)
@@ -291,8 +300,8 @@ func testFollowReplacedFile(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testWatchOfReplacedFile adds a watch to a file that another host has replaced since the path walk. The call succeeds, and the watch
-// reports the end of the file.
+// testWatchOfReplacedFile adds a watch to a file that another host has replaced since the path
+// walk. The call succeeds, and the watch reports the end of the file.
 func testWatchOfReplacedFile(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "late")
 	for _, mount := range []string{c.Hosts[1].LockMount, c.Hosts[2].PosixMount} {
@@ -300,8 +309,8 @@ func testWatchOfReplacedFile(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testMovedUnderProcess moves a directory that is the working directory of a process on another host. The process learns the new path,
-// and the directory still has its file.
+// testMovedUnderProcess moves a directory that is the working directory of a process on another
+// host. The process learns the new path, and the directory still has its file.
 func testMovedUnderProcess(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "moved")
 	a, b := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)
@@ -318,15 +327,16 @@ func testMovedUnderProcess(t *testing.T, c *harness.Cluster) {
 	b.MustRun(`cd /`)
 }
 
-// inotifywaitLoop runs inotifywait in the directory $0 again after each event, until the clients of testEventsUnderLoad have ended. It
-// prints a line for each event.
+// inotifywaitLoop runs inotifywait in the directory $0 again after each event, until the clients of
+// testEventsUnderLoad have ended. It prints a line for each event.
 const inotifywaitLoop = `until [ -e $0/a-end ] && [ -e $0/b-end ] && [ -e $0/c-end ]; do
 	inotifywait -qq -t 1 $0
 	case $? in 0) echo event;; 2) ;; *) echo "inotifywait failed: $?"; exit;; esac
 done; echo done`
 
-// testEventsUnderLoad changes names and values from all hosts, a hundred times a second. Some watchers stay, others come and go. Nothing
-// hangs, and the events of each watcher add up to the files that exist in the end.
+// testEventsUnderLoad changes names and values from all hosts, a hundred times a second. Some
+// watchers stay, others come and go. Nothing hangs, and the events of each watcher add up to the
+// files that exist in the end.
 func testEventsUnderLoad(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "load")
 	changes := 160
@@ -364,7 +374,8 @@ func testEventsUnderLoad(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// checkEventSum checks that the events of a watcher fit together, and leave the three files that the clients created last.
+// checkEventSum checks that the events of a watcher fit together, and leave the three files that
+// the clients created last.
 func checkEventSum(t *testing.T, w *inotifyWatcher) {
 	t.Helper()
 	files, lines := map[string]bool{}, w.Lines()
@@ -391,8 +402,8 @@ func checkEventSum(t *testing.T, w *inotifyWatcher) {
 	}
 }
 
-// testDaemonKilledUnderWatch kills a daemon while it reports the changes of another host, and its own clients change the same directory.
-// The daemon dies, and its clients do not hang.
+// testDaemonKilledUnderWatch kills a daemon while it reports the changes of another host, and its
+// own clients change the same directory. The daemon dies, and its clients do not hang.
 func testDaemonKilledUnderWatch(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "killed")
 	a, b := c.Hosts[0], c.Hosts[1]

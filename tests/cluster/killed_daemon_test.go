@@ -15,8 +15,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestDaemonKilled kills the daemon of a host whose process holds a lock. The process may work on until the lease ends, so the lock is
-// not granted before. Another host gets it when the session has ended.
+// TestDaemonKilled kills the daemon of a host whose process holds a lock. The process may work on
+// until the lease ends, so the lock is not granted before. Another host gets it when the session
+// has ended.
 func TestDaemonKilled(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})
@@ -48,8 +49,9 @@ func TestDaemonKilled(t *testing.T) {
 	})
 }
 
-// TestDaemonRestarts kills a daemon and starts it again at once. If a process still has a file of the old mount open, its locks stay
-// until the old session ends. If there is no such process, or after a reboot, the locks are free at once.
+// TestDaemonRestarts kills a daemon and starts it again at once. If a process still has a file of
+// the old mount open, its locks stay until the old session ends. If there is no such process, or
+// after a reboot, the locks are free at once.
 func TestDaemonRestarts(t *testing.T) {
 	t.Parallel()
 	const hour = "1h" // time to live of a session that must end before its time
@@ -80,7 +82,8 @@ func TestDaemonRestarts(t *testing.T) {
 		before := len(d.Log())
 		d.Start("--session-ttl", hour, "--log-level", "debug")
 		if strings.Contains(d.Log()[before:], "that this one may not look at") {
-			// Another test has copied the mounts to a namespace of its own. So they may be in use there.
+			// Another test has copied the mounts to a namespace of its own. So they may be in use
+			// there.
 			waiter.MustReturn("EAGAIN", "open f rdwr,nonblock,creat "+file)
 			return
 		}
@@ -108,7 +111,8 @@ func TestDaemonRestarts(t *testing.T) {
 	})
 }
 
-// changeBootID changes the boot ID that a daemon, which must have exited, has left in its data directory.
+// changeBootID changes the boot ID that a daemon, which must have exited, has left in its data
+// directory.
 func changeBootID(t *testing.T, d *harness.Daemon) {
 	t.Helper()
 	db, err := bbolt.Open(filepath.Join(d.Dir, "data", "lockfs.db"), 0o600, &bbolt.Options{Timeout: time.Second})

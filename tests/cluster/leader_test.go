@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestLeaderKilled kills the leader while eight clients on each host count under EX locks. No acknowledged step is lost or done twice,
-// and the clients of the other hosts get no error.
+// TestLeaderKilled kills the leader while eight clients on each host count under EX locks. No
+// acknowledged step is lost or done twice, and the clients of the other hosts get no error.
 func TestLeaderKilled(t *testing.T) {
 	t.Parallel()
 	const clients = 8
@@ -56,8 +56,9 @@ func TestLeaderKilled(t *testing.T) {
 	history.check(t, c.Hosts[0])
 }
 
-// TestDirectoryLockIsGrantedUnderLoad lets clients on three hosts take and release CW locks below a directory without a pause, while a
-// fourth host requests EX of the directory. The request is granted each time: no cohort, cache or queue delays it for ever.
+// TestDirectoryLockIsGrantedUnderLoad lets clients on three hosts take and release CW locks below a
+// directory without a pause, while a fourth host requests EX of the directory. The request is
+// granted each time: no cohort, cache or queue delays it for ever.
 func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 3, TTL: long})
@@ -99,7 +100,8 @@ func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 	}
 }
 
-// lockRepeatedlyProgram DIR NAME opens and closes NAME, which may include a mode, without a pause. It prints a line every hundred times.
+// lockRepeatedlyProgram DIR NAME opens and closes NAME, which may include a mode, without a pause.
+// It prints a line every hundred times.
 func lockRepeatedlyProgram(args []string) int {
 	n := 0
 	return client.Run(func() error {

@@ -1,8 +1,10 @@
-// Package cluster tests the lockfs program on several hosts: three or four daemons on this machine. Each has a data directory, mounts and
-// an address of its own, on loopback or, where links must be cut, in a network namespace.
+// Package cluster tests the lockfs program on several hosts: three or four daemons on this machine.
+// Each has a data directory, mounts and an address of its own, on loopback or, where links must be
+// cut, in a network namespace.
 //
-// The tests run in parallel and on busy machines. So no test expects something within a short time: it waits for a condition with a
-// generous limit. Where an order matters, a test compares times that it took in that order.
+// The tests run in parallel and on busy machines. So no test expects something within a short time:
+// it waits for a condition with a generous limit. Where an order matters, a test compares times
+// that it took in that order.
 package cluster
 
 import (
@@ -15,7 +17,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.EnterMountNamespace() // TestDaemonRestarts needs to see all processes that use its mounts
+	// TestDaemonRestarts needs to see all processes that use its mounts
+	harness.EnterMountNamespace()
 	harness.MainWithBinary(m, map[string]harness.Program{
 		"actor":            actor.Program,
 		"append":           appendProgram,
@@ -59,8 +62,8 @@ func waitForResult(t *testing.T, a *actor.Actor, want, call string) {
 	})
 }
 
-// earliestLeaseEnd returns a time at which the host still has its lease: the end of the lease as the host shows it now. A renewal can only
-// move the end to a later time.
+// earliestLeaseEnd returns a time at which the host still has its lease: the end of the lease as
+// the host shows it now. A renewal can only move the end to a later time.
 func earliestLeaseEnd(t *testing.T, d *harness.Daemon) time.Time {
 	t.Helper()
 	before := time.Now()
@@ -75,8 +78,8 @@ func earliestLeaseEnd(t *testing.T, d *harness.Daemon) time.Time {
 // hasPassed reports whether a time is over.
 func hasPassed(at time.Time) bool { return !time.Now().Before(at) }
 
-// mustBeGrantedAfter waits until the lock that an actor has requested is granted, which must not happen before the lease of its former
-// holder has ended.
+// mustBeGrantedAfter waits until the lock that an actor has requested is granted, which must not
+// happen before the lease of its former holder has ended.
 func mustBeGrantedAfter(t *testing.T, a *actor.Actor, leaseEnd time.Time) {
 	t.Helper()
 	got := a.WaitResult()
@@ -88,7 +91,8 @@ func mustBeGrantedAfter(t *testing.T, a *actor.Actor, leaseEnd time.Time) {
 	}
 }
 
-// mustBeLost checks that the lock of a descriptor is lost: every use of the descriptor fails, and poll returns at once.
+// mustBeLost checks that the lock of a descriptor is lost: every use of the descriptor fails, and
+// poll returns at once.
 func mustBeLost(t *testing.T, a *actor.Actor, fd string) {
 	t.Helper()
 	a.MustReturn("EIO", "pwrite "+fd+" 0 x")

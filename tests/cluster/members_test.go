@@ -22,7 +22,8 @@ func countRoles(t *testing.T, d *harness.Daemon) map[string]int {
 	return roles
 }
 
-// waitForRoles waits until a daemon shows these numbers of voters, which include the leader, and of nonvoters.
+// waitForRoles waits until a daemon shows these numbers of voters, which include the leader, and of
+// nonvoters.
 func waitForRoles(t *testing.T, d *harness.Daemon, voters, nonvoters int) {
 	t.Helper()
 	harness.WaitUntil(t, limit, fmt.Sprintf("%d voters and %d nonvoters", voters, nonvoters), func() (string, bool) {
@@ -31,8 +32,8 @@ func waitForRoles(t *testing.T, d *harness.Daemon, voters, nonvoters int) {
 	})
 }
 
-// TestMembers creates a cluster of hosts with the same configuration by `lockfs init`. Then one host leaves, a dead one is removed and
-// replaced, and one comes back with another address.
+// TestMembers creates a cluster of hosts with the same configuration by `lockfs init`. Then one
+// host leaves, a dead one is removed and replaced, and one comes back with another address.
 func TestMembers(t *testing.T) {
 	t.Parallel()
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 5, Voters: 3, TTL: ttl, AwaitInit: true})
@@ -73,7 +74,8 @@ func TestMembers(t *testing.T) {
 		return
 	}
 
-	t.Run("leaves", func(t *testing.T) { // the leader: its locks are free at once, and another host becomes a voter
+	// the leader: its locks are free at once, and another host becomes a voter
+	t.Run("leaves", func(t *testing.T) {
 		leader := c.Leader()
 		name, left := harness.HostName(leader), h[leader]
 		rest := h[c.OtherHosts(leader)[0]]
@@ -153,8 +155,8 @@ func TestMembers(t *testing.T) {
 	})
 }
 
-// TestHostOfAnotherClusterIsRefused starts a host that belongs to one cluster with --join for another one. It does not join, and its log
-// says why.
+// TestHostOfAnotherClusterIsRefused starts a host that belongs to one cluster with --join for
+// another one. It does not join, and its log says why.
 func TestHostOfAnotherClusterIsRefused(t *testing.T) {
 	t.Parallel()
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 2, TTL: ttl})
@@ -162,7 +164,8 @@ func TestHostOfAnotherClusterIsRefused(t *testing.T) {
 	a.Start()
 	x := actor.Start(t, a.LockMount)
 	x.MustReturn("ok", "mkdir a")
-	alone := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Data: b.Dir + "/data"}) // without --join it creates a cluster of its own
+	// without --join it creates a cluster of its own
+	alone := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Data: b.Dir + "/data"})
 	alone.Start()
 	alone.MustRunScript(t, `mkdir $M/b`)
 	alone.Terminate()
@@ -182,7 +185,8 @@ func TestHostOfAnotherClusterIsRefused(t *testing.T) {
 	waitForRoles(t, a, 2, 0)
 }
 
-// TestSecondHostWithSameNameIsRefused starts a second host with the name of a member. It does not join, and its log says why.
+// TestSecondHostWithSameNameIsRefused starts a second host with the name of a member. It does not
+// join, and its log says why.
 func TestSecondHostWithSameNameIsRefused(t *testing.T) {
 	t.Parallel()
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 2, TTL: ttl})

@@ -37,9 +37,9 @@ func httpGet(address, path string) (code int, text string) {
 	return answer.StatusCode, string(body)
 }
 
-// TestMonitoring reads the state of the cluster on a host that has no part in it: the locks and waits of two other hosts, the list of
-// hosts and a deadlock, in .lockfs, in `lockfs ls` and by HTTP. When the others are killed, this host reports that it is alive but not
-// ready.
+// TestMonitoring reads the state of the cluster on a host that has no part in it: the locks and
+// waits of two other hosts, the list of hosts and a deadlock, in .lockfs, in `lockfs ls` and by
+// HTTP. When the others are killed, this host reports that it is alive but not ready.
 func TestMonitoring(t *testing.T) {
 	t.Parallel()
 	c, addresses := startClusterWithHTTP(t, "lock", "posix")

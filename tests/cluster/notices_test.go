@@ -19,8 +19,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// noticesProgram WAIT PATH prints the lines of a stream of notices until the stream ends. WAIT is how it waits for them: block for a
-// read(2) that waits, or poll, or epoll (edge-triggered).
+// noticesProgram WAIT PATH prints the lines of a stream of notices until the stream ends. WAIT is
+// how it waits for them: block for a read(2) that waits, or poll, or epoll (edge-triggered).
 func noticesProgram(args []string) int {
 	flags := map[string]int{"block": 0, "poll": unix.O_NONBLOCK, "epoll": unix.O_NONBLOCK}[args[0]]
 	fd, err := client.Open(args[1], flags)
@@ -49,7 +49,8 @@ func noticesProgram(args []string) int {
 				return 1 // the test has ended
 			}
 		case err == unix.EAGAIN && args[0] == "poll":
-			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1) // after an error the next read tells more
+			// after an error the next read tells more
+			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1)
 		case err == unix.EAGAIN:
 			_, _ = unix.EpollWait(ep, make([]unix.EpollEvent, 1), -1) // likewise
 		case err != unix.EINTR:
@@ -84,8 +85,8 @@ func startWatchers(t *testing.T, c *harness.Cluster, path string) (list []*notic
 // newLines returns the lines that no waitForNotices has returned.
 func (w *noticeWatcher) newLines() []string { return w.Lines()[w.nextLine:] }
 
-// waitForNotices waits for notices that begin with these words, in this order. There may be others in between. It returns all notices up
-// to the last wanted one; the next call begins after it.
+// waitForNotices waits for notices that begin with these words, in this order. There may be others
+// in between. It returns all notices up to the last wanted one; the next call begins after it.
 func (w *noticeWatcher) waitForNotices(t *testing.T, want ...string) (seen []string) {
 	t.Helper()
 	harness.WaitUntil(t, limit, fmt.Sprintf("host %s has the notices %q", w.host, want), func() (string, bool) {
@@ -110,11 +111,13 @@ var variableFields = regexp.MustCompile(` (token|comm|generation)=\S+`)
 // stripVariableFields returns a notice without the fields that differ from run to run.
 func stripVariableFields(line string) string { return variableFields.ReplaceAllString(line, "") }
 
-// TestEvents watches notices on three hosts while their locks and files change. All hosts get the same notices in the same order.
+// TestEvents watches notices on three hosts while their locks and files change. All hosts get the
+// same notices in the same order.
 func TestEvents(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Args: func(int, string) []string {
-		return []string{"--deadlock-wait", "200ms"} // an actor has idle threads, each of which could release its lock
+		// an actor has idle threads, each of which could release its lock
+		return []string{"--deadlock-wait", "200ms"}
 	}})
 	a, b := actor.Start(t, c.Hosts[0].LockMount), actor.Start(t, c.Hosts[1].LockMount)
 	a.MustReturn("ok", "mkdir d")
@@ -194,14 +197,15 @@ func testNoticeKinds(t *testing.T, c *harness.Cluster, a, b *actor.Actor) {
 	b.MustReturn("ok", "close p", "close q")
 }
 
-// testCrowdNotices lets 200 processes on three hosts wait for one lock. Each is granted it once, on each host in the order of the
-// requests, and every host has a notice of each step.
+// testCrowdNotices lets 200 processes on three hosts wait for one lock. Each is granted it once, on
+// each host in the order of the requests, and every host has a notice of each step.
 func testCrowdNotices(t *testing.T, c *harness.Cluster) {
 	const crowd = 200
 	holder := actor.Start(t, c.Hosts[0].LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat crowd")
 	list := startWatchers(t, c, "crowd@events")
-	holder.MustReturn("ok", "mknod after") // through the log: afterwards the host knows all watchers
+	// through the log: afterwards the host knows all watchers
+	holder.MustReturn("ok", "mknod after")
 	order := filepath.Join(t.TempDir(), "order")
 	var waiting []*harness.Pending
 	started := 0
@@ -271,7 +275,8 @@ func testCrowdNotices(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// checkCrowdNotices checks the notices of one host: each process was blocked and then granted the lock, never two at the same time.
+// checkCrowdNotices checks the notices of one host: each process was blocked and then granted the
+// lock, never two at the same time.
 func checkCrowdNotices(t *testing.T, watcher string, lines []string, pids map[string][]string) {
 	t.Helper()
 	blocked, granted, holder := map[string]int{}, map[string][]string{}, "the first"
@@ -308,7 +313,8 @@ func checkCrowdNotices(t *testing.T, watcher string, lines []string, pids map[st
 	}
 }
 
-// testNoticeOverflow does not read a stream of notices for a while. The oldest notices are lost, and the first line says how many.
+// testNoticeOverflow does not read a stream of notices for a while. The oldest notices are lost,
+// and the first line says how many.
 func testNoticeOverflow(t *testing.T, a *actor.Actor) {
 	const kept, pairs, all = 1024, 600, 1200 // each pair of calls gives two notices
 	a.MustReturn("EAGAIN", "mknod o", "open e rdonly,nonblock o@events", "read e 100")
@@ -334,7 +340,8 @@ func testNoticeOverflow(t *testing.T, a *actor.Actor) {
 	a.MustReturn("ok", "close e", "close f")
 }
 
-// testNoticePermissions watches as a user who may not search a directory. This user gets no notices about files in it.
+// testNoticePermissions watches as a user who may not search a directory. This user gets no notices
+// about files in it.
 func testNoticePermissions(t *testing.T, c *harness.Cluster) {
 	const nobody = 65534
 	work := actor.Start(t, c.Hosts[0].LockMount)
@@ -342,7 +349,8 @@ func testNoticePermissions(t *testing.T, c *harness.Cluster) {
 	cmd := exec.Command("cat", c.Hosts[1].LockMount+"/.lockfs/events")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 	w := &noticeWatcher{Process: client.StartCommand(t, cmd), host: "b"}
-	harness.WaitUntil(t, limit, "the user nobody reads notices", func() (string, bool) { // the first line shows that the watcher has begun
+	// the first line shows that the watcher has begun
+	harness.WaitUntil(t, limit, "the user nobody reads notices", func() (string, bool) {
 		work.MustReturn("ok", "mknod open/x", "unlink open/x")
 		return "", w.LineCount() > 0
 	})
@@ -361,8 +369,9 @@ func testNoticePermissions(t *testing.T, c *harness.Cluster) {
 	w.Kill()
 }
 
-// testHolderKilledNotices kills the daemon of the leader while one of its processes holds a lock that another host waits for. The other
-// hosts have notices of the lost host, the lost lock and the next grant.
+// testHolderKilledNotices kills the daemon of the leader while one of its processes holds a lock
+// that another host waits for. The other hosts have notices of the lost host, the lost lock and the
+// next grant.
 func testHolderKilledNotices(t *testing.T, c *harness.Cluster) {
 	leader := c.Leader()
 	dead, name := c.Hosts[leader], harness.HostName(leader)

@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestPoll checks that the holder of a lock is woken when a request of another host has to wait for it, by each way to wait for events.
+// TestPoll checks that the holder of a lock is woken when a request of another host has to wait for
+// it, by each way to wait for events.
 func TestPoll(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "dlmfs"}})
@@ -38,7 +39,8 @@ func TestPoll(t *testing.T) {
 		maker.MustReturn("ok", "mknod "+file)
 	}
 	for host := range c.Hosts {
-		waitForResult(t, startActor(host, "lock"), "0", "size "+files[len(files)-1]) // the last one that was created
+		// the last one that was created
+		waitForResult(t, startActor(host, "lock"), "0", "size "+files[len(files)-1])
 	}
 
 	for _, test := range []struct{ name, wait, woken, check string }{
@@ -71,7 +73,9 @@ func TestPoll(t *testing.T) {
 		})
 	}
 
-	t.Run("several", func(t *testing.T) { // descriptors and requests: a lock gets one notice for each mode that waits, and only once it is granted
+	// descriptors and requests: a lock gets one notice for each mode that waits, and only once it
+	// is granted
+	t.Run("several", func(t *testing.T) {
 		holder, second := startActor(0, "lock"), startActor(1, "lock")
 		holder.MustReturn("ok", "open f rdonly s1@pr", "open g rdonly s1@cr", "open h rdonly s2@pr", "open i rdonly s1@nl",
 			"watch e f pri", "watch e g pri", "watch e h pri", "watch e i pri")
@@ -94,7 +98,8 @@ func TestPoll(t *testing.T) {
 		holder.MustReturn("ok", "close f", "close g", "close h")
 		second.MustReturn("ok", "close k")
 		first.MustResult("ok")
-		first.MustReturn("[w:pri]", "watch e w pri", "epoll e 60000") // at once, since others already wait for it
+		// at once, since others already wait for it
+		first.MustReturn("[w:pri]", "watch e w pri", "epoll e 60000")
 	})
 
 	t.Run("how soon", func(t *testing.T) {
@@ -128,7 +133,8 @@ func TestPoll(t *testing.T) {
 		requester.MustReturn("granted EX", "notice w")
 	})
 
-	t.Run("lost", func(t *testing.T) { // because its time to live has ended; for the end of a session see TestLinkDown
+	// because its time to live has ended; for the end of a session see TestLinkDown
+	t.Run("lost", func(t *testing.T) {
 		holder, requester := startActor(0, "lock"), startActor(1, "lock")
 		holder.MustReturn("ok", "open f rdonly lost", "request f EX 300", "watch e f pri,et")
 		holder.StartCall("epoll e 60000")
@@ -136,7 +142,8 @@ func TestPoll(t *testing.T) {
 			t.Error(got)
 		}
 		holder.MustReturn("[err hup]", "poll f pri 0")
-		holder.MustReturn("[]", "select f pri 0") // select(2) reports an error as readable and writable
+		// select(2) reports an error as readable and writable
+		holder.MustReturn("[]", "select f pri 0")
 		holder.MustReturn("[in out]", "select f in,out 0")
 		requester.MustReturn("ok", "open w rdwr lost")
 	})
@@ -157,8 +164,9 @@ func TestPoll(t *testing.T) {
 	})
 }
 
-// pollDelayProgram DIR OTHER-DIR NAME N does this N times: it locks NAME in DIR, opens it in OTHER-DIR, which is the same directory on
-// another host, and prints how many nanoseconds after the start of that open poll(2) of the first descriptor returned with POLLPRI.
+// pollDelayProgram DIR OTHER-DIR NAME N does this N times: it locks NAME in DIR, opens it in
+// OTHER-DIR, which is the same directory on another host, and prints how many nanoseconds after the
+// start of that open poll(2) of the first descriptor returned with POLLPRI.
 func pollDelayProgram(args []string) int {
 	n := int(parseNumber(args[3]))
 	return client.Run(func() error {

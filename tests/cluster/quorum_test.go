@@ -9,8 +9,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestQuorumLost kills two of three hosts. On the third, a request that needs the log waits or ends as its options say, and reads succeed
-// until the lease ends. When the others are back, everything works again.
+// TestQuorumLost kills two of three hosts. On the third, a request that needs the log waits or ends
+// as its options say, and reads succeed until the lease ends. When the others are back, everything
+// works again.
 func TestQuorumLost(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})
@@ -19,7 +20,8 @@ func TestQuorumLost(t *testing.T) {
 	d := c.Hosts[left]
 	a, waiter, reader, flocker := actor.Start(t, d.LockMount), actor.Start(t, d.LockMount), actor.Start(t, d.LockMount), actor.Start(t, d.LockMount)
 	a.MustReturn("ok", "open f rdwr,creat a", "write f one", "fsync f")
-	for _, file := range []string{"cold", "tried", "waited"} { // this host knows the files, another one caches their locks
+	// this host knows the files, another one caches their locks
+	for _, file := range []string{"cold", "tried", "waited"} {
 		actor.Start(t, c.Hosts[killed[0]].LockMount).MustReturn("ok", "open f rdwr,creat "+file, "write f two", "close f")
 	}
 	waitForResult(t, reader, `3`, "size waited")
@@ -64,8 +66,8 @@ func TestQuorumLost(t *testing.T) {
 	c.WaitForMembers()
 }
 
-// TestRollingRestart stops each host in turn by SIGTERM and starts it again, the leader too, while clients of the other hosts count. They
-// get no error, and no step is lost.
+// TestRollingRestart stops each host in turn by SIGTERM and starts it again, the leader too, while
+// clients of the other hosts count. They get no error, and no step is lost.
 func TestRollingRestart(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
@@ -108,8 +110,9 @@ func TestRollingRestart(t *testing.T) {
 	}
 }
 
-// TestStoppedOneByOne stops all hosts, each after the one before has exited, and starts them again. The last host has no majority with
-// which it could end its session. Its values must be valid all the same.
+// TestStoppedOneByOne stops all hosts, each after the one before has exited, and starts them again.
+// The last host has no majority with which it could end its session. Its values must be valid all
+// the same.
 func TestStoppedOneByOne(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})

@@ -7,8 +7,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestRangeLocksAreVisibleAtOnce locks a byte range on one host. When the call has returned, another host sees the lock, and after the
-// close of the file that releases it, another host is granted it.
+// TestRangeLocksAreVisibleAtOnce locks a byte range on one host. When the call has returned,
+// another host sees the lock, and after the close of the file that releases it, another host is
+// granted it.
 func TestRangeLocksAreVisibleAtOnce(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix"}})

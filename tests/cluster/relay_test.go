@@ -32,8 +32,9 @@ func findInnerRelay(t *testing.T, c *harness.Cluster) (relay, follower int) {
 	return relay, follower
 }
 
-// TestLeaderKilledAndRelaysFail kills the leader, and kills, stops and replaces relays, while a client on each host counts under EX locks. No
-// acknowledged step is lost or done twice, and only the client of a killed host gets an error.
+// TestLeaderKilledAndRelaysFail kills the leader, and kills, stops and replaces relays, while a
+// client on each host counts under EX locks. No acknowledged step is lost or done twice, and only
+// the client of a killed host gets an error.
 func TestLeaderKilledAndRelaysFail(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 10, Voters: 3, TTL: 4 * long, Args: func(int, string) []string { return relayFlags }})
@@ -79,8 +80,9 @@ func TestLeaderKilledAndRelaysFail(t *testing.T) {
 	history.check(t, c.Hosts[0])
 }
 
-// TestRelayedHostKeepsLockUntilItIsCutOff uses a cluster with TLS. A host two relays from the leader holds a lock and renews its lease. When
-// it is cut off, another host gets the lock, but only after that lease.
+// TestRelayedHostKeepsLockUntilItIsCutOff uses a cluster with TLS. A host two relays from the
+// leader holds a lock and renews its lease. When it is cut off, another host gets the lock, but
+// only after that lease.
 func TestRelayedHostKeepsLockUntilItIsCutOff(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -28,8 +28,9 @@ func readMetric(t *testing.T, address, name string) float64 {
 	return 0
 }
 
-// TestReports takes 200 locks on one host and waits until another host has reports of them all, then releases them and waits until the
-// reports are gone. LOCKFS_REPORTS sets another number of locks, such as 10000; then `go test -v` also shows what the reports cost.
+// TestReports takes 200 locks on one host and waits until another host has reports of them all,
+// then releases them and waits until the reports are gone. LOCKFS_REPORTS sets another number of
+// locks, such as 10000; then `go test -v` also shows what the reports cost.
 func TestReports(t *testing.T) {
 	t.Parallel()
 	locks, measured := 200, false

@@ -11,10 +11,11 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestHostComesBackAtTheLeadersAddress stops a host, which so misses an election. Then the new leader dies, and the stopped host starts
-// again at the leader's address. The third host has voted for this address in the present term, but for another host. So there must be a
-// new election in a later term, with one leader, and no acknowledged value may be lost. The host comes back with another gossip key, as
-// happens while the key is replaced: the others do not find it by gossip.
+// TestHostComesBackAtTheLeadersAddress stops a host, which so misses an election. Then the new
+// leader dies, and the stopped host starts again at the leader's address. The third host has voted
+// for this address in the present term, but for another host. So there must be a new election in a
+// later term, with one leader, and no acknowledged value may be lost. The host comes back with
+// another gossip key, as happens while the key is replaced: the others do not find it by gossip.
 func TestHostComesBackAtTheLeadersAddress(t *testing.T) {
 	t.Parallel()
 	keys := t.TempDir()

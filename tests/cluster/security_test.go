@@ -27,8 +27,9 @@ func certify(t *testing.T, dir, name, address string) []string {
 	return []string{"--tls-ca", ca, "--tls-cert", filepath.Join(dir, name+".pem"), "--tls-key", filepath.Join(dir, name+"-key.pem")}
 }
 
-// TestSecuredClusterRefusesStrangers creates a cluster with certificates and a gossip key from `lockfs cert` and `lockfs keygen`. Hosts
-// without one of them, or with one of another origin, cannot join, and their log says why.
+// TestSecuredClusterRefusesStrangers creates a cluster with certificates and a gossip key from
+// `lockfs cert` and `lockfs keygen`. Hosts without one of them, or with one of another origin,
+// cannot join, and their log says why.
 func TestSecuredClusterRefusesStrangers(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -27,8 +27,9 @@ func mustAnswerCheck(t *testing.T, d *harness.Daemon, sequencer string, want int
 	}
 }
 
-// TestSequencerOfReleasedLockIsRefused checks sequencers on every host. While the lock is held, also right after its grant, every host
-// confirms the sequencer. Once the descriptor is closed, no host confirms it, whether the lock is free then or held again.
+// TestSequencerOfReleasedLockIsRefused checks sequencers on every host. While the lock is held,
+// also right after its grant, every host confirms the sequencer. Once the descriptor is closed, no
+// host confirms it, whether the lock is free then or held again.
 func TestSequencerOfReleasedLockIsRefused(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
@@ -38,8 +39,8 @@ func TestSequencerOfReleasedLockIsRefused(t *testing.T) {
 	}
 }
 
-// sequencersProgram ROUNDS MOUNT… takes a lock on one host after the other, and checks its sequencer on all of them while the lock is
-// held and after.
+// sequencersProgram ROUNDS MOUNT… takes a lock on one host after the other, and checks its
+// sequencer on all of them while the lock is held and after.
 func sequencersProgram(args []string) int {
 	var hosts []int // a descriptor in each mount, for the checks
 	for _, mount := range args[1:] {
@@ -59,7 +60,8 @@ func sequencersProgram(args []string) int {
 	}
 	var former string
 	for i := range int(parseNumber(args[0])) {
-		// Twice on each host: the second time the host has the lock cached and grants it without the cluster.
+		// Twice on each host: the second time the host has the lock cached and grants it without
+		// the cluster.
 		mount, first := args[1+i/2%len(hosts)], i%len(hosts)
 		fd, sequencer, err := lock(mount)
 		if err != nil {
@@ -94,8 +96,9 @@ func sequencersProgram(args []string) int {
 	return 0
 }
 
-// TestPausedHolderIsNotConfirmed pauses the daemon of a host whose process holds a lock. During its session the others cannot know
-// whether the process still holds the lock, so the check has no answer. After the session the lock is lost.
+// TestPausedHolderIsNotConfirmed pauses the daemon of a host whose process holds a lock. During its
+// session the others cannot know whether the process still holds the lock, so the check has no
+// answer. After the session the lock is lost.
 func TestPausedHolderIsNotConfirmed(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl, Args: func(int, string) []string { return []string{"--op-timeout", "1s"} }})
@@ -114,7 +117,8 @@ func TestPausedHolderIsNotConfirmed(t *testing.T) {
 	}
 	mustAnswerCheck(t, third, sequencer, checkOver)
 
-	asking := paused.Shell(t).Start(fmt.Sprintf("$BIN check --mount $M '%s'", sequencer)) // hangs until the daemon runs again
+	// hangs until the daemon runs again
+	asking := paused.Shell(t).Start(fmt.Sprintf("$BIN check --mount $M '%s'", sequencer))
 	paused.Continue()
 	if r := asking.WaitWithin(limit); r.Code == checkHeld {
 		t.Errorf("the paused host confirms the lost lock: %s", r.Out)

@@ -10,8 +10,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestSnapshot saves a snapshot of a running cluster and restores it as a new cluster, which another host joins. The new cluster has the
-// names, values and attributes but no locks, and its tokens are larger than all of the old cluster.
+// TestSnapshot saves a snapshot of a running cluster and restores it as a new cluster, which
+// another host joins. The new cluster has the names, values and attributes but no locks, and its
+// tokens are larger than all of the old cluster.
 func TestSnapshot(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, TTL: ttl})

@@ -8,10 +8,12 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestTakenOverUnderLoadOfOtherHosts replaces daemons while a counter goes from host to host. No step fails or is lost.
+// TestTakenOverUnderLoadOfOtherHosts replaces daemons while a counter goes from host to host. No
+// step fails or is lost.
 func TestTakenOverUnderLoadOfOtherHosts(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: time.Minute}) // a quarter of it limits a take-over
+	// a quarter of it limits a take-over
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: time.Minute})
 	var clients []*client.Process
 	for _, d := range c.Hosts {
 		clients = append(clients, client.Start(t, "count", d.LockMount, "counter"))

@@ -34,8 +34,8 @@ func TestTreeCreateAtOnce(t *testing.T) {
 	t.Run("exclusive", func(t *testing.T) { testConcurrentExclusiveCreate(t, c, manyNames()) })
 }
 
-// TestTreeRandomChanges changes names at random on three hosts at once. Each round removes the names of the last one and creates them
-// again.
+// TestTreeRandomChanges changes names at random on three hosts at once. Each round removes the
+// names of the last one and creates them again.
 func TestTreeRandomChanges(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
@@ -44,8 +44,9 @@ func TestTreeRandomChanges(t *testing.T) {
 	}
 }
 
-// testNamesVisibleAfterBarrier creates files on one host. Another host must list them all once it has passed a barrier: a lock, or a read
-// through the log. Before, this host has listed the directory and cached that the files do not exist.
+// testNamesVisibleAfterBarrier creates files on one host. Another host must list them all once it
+// has passed a barrier: a lock, or a read through the log. Before, this host has listed the
+// directory and cached that the files do not exist.
 func testNamesVisibleAfterBarrier(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)
 	a.MustRun(`mkdir $M/many && echo one > $M/mark`)
@@ -68,7 +69,8 @@ func testNamesVisibleAfterBarrier(t *testing.T, c *harness.Cluster) {
 	b.MustExit(2, `ls -l $M/many/f1000`)
 }
 
-// testVisibilityDelay measures how long after mknod(2) has returned on one host the file is visible on another.
+// testVisibilityDelay measures how long after mknod(2) has returned on one host the file is visible
+// on another.
 func testVisibilityDelay(t *testing.T, c *harness.Cluster) {
 	leader := c.Leader()
 	followers := c.OtherHosts(leader)
@@ -81,8 +83,9 @@ func testVisibilityDelay(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// visibilityDelayProgram DIR OTHER-DIR N creates N files in DIR. For each it prints how many nanoseconds after mknod(2) has returned the
-// file is visible in OTHER-DIR, which is the same directory on another host.
+// visibilityDelayProgram DIR OTHER-DIR N creates N files in DIR. For each it prints how many
+// nanoseconds after mknod(2) has returned the file is visible in OTHER-DIR, which is the same
+// directory on another host.
 func visibilityDelayProgram(args []string) int {
 	n := int(parseNumber(args[2]))
 	return client.Run(func() error {
@@ -126,7 +129,8 @@ func runOnAllHosts(t *testing.T, c *harness.Cluster, script string) []string {
 	return outputs
 }
 
-// testConcurrentCreate opens the same new names on three hosts at once. Each host is granted each lock in its turn; no open fails.
+// testConcurrentCreate opens the same new names on three hosts at once. Each host is granted each
+// lock in its turn; no open fails.
 func testConcurrentCreate(t *testing.T, c *harness.Cluster, names int) {
 	c.Hosts[0].MustRunScript(t, `mkdir $M/create`)
 	runOnAllHosts(t, c, fmt.Sprintf(`(for i in $(seq %d); do
@@ -139,7 +143,8 @@ func testConcurrentCreate(t *testing.T, c *harness.Cluster, names int) {
 	}
 }
 
-// testConcurrentExclusiveCreate creates the same new names with O_EXCL on three hosts at once. Exactly one host creates each.
+// testConcurrentExclusiveCreate creates the same new names with O_EXCL on three hosts at once.
+// Exactly one host creates each.
 func testConcurrentExclusiveCreate(t *testing.T, c *harness.Cluster, names int) {
 	c.Hosts[0].MustRunScript(t, `mkdir $M/excl`)
 	script := fmt.Sprintf(`(set -C; for i in $(seq %d); do
@@ -165,8 +170,8 @@ func testConcurrentExclusiveCreate(t *testing.T, c *harness.Cluster, names int) 
 	t.Logf("created by the hosts: %v", shares)
 }
 
-// testRandomNameChanges changes names at random from three hosts at once. Afterwards all hosts have the same tree, by their digests and by
-// find(1).
+// testRandomNameChanges changes names at random from three hosts at once. Afterwards all hosts have
+// the same tree, by their digests and by find(1).
 func testRandomNameChanges(t *testing.T, c *harness.Cluster, seed uint64, steps int) {
 	c.Hosts[0].MustRunScript(t, `rm -rf $M/storm && mkdir $M/storm`)
 	var running []*client.Process
@@ -196,7 +201,8 @@ func testRandomNameChanges(t *testing.T, c *harness.Cluster, seed uint64, steps 
 	}
 }
 
-// changeNamesProgram DIR SEED N makes N random changes of names in DIR: mkdir, mknod, unlink, rmdir and rename.
+// changeNamesProgram DIR SEED N makes N random changes of names in DIR: mkdir, mknod, unlink, rmdir
+// and rename.
 func changeNamesProgram(args []string) int {
 	seed, n := parseNumber(args[1]), parseNumber(args[2])
 	rnd := rand.New(rand.NewPCG(seed, 0))
@@ -231,8 +237,9 @@ func changeNamesProgram(args []string) int {
 		case unix.ELOOP: // directories in directories, up to the limit of a path
 			return nil
 		case unix.ESTALE:
-			// Other processes have changed the name during the call. The kernel looks it up again and repeats the call once. A name that
-			// changes a second time gives this error, as on other file systems of several hosts.
+			// Other processes have changed the name during the call. The kernel looks it up again
+			// and repeats the call once. A name that changes a second time gives this error, as on
+			// other file systems of several hosts.
 			return nil
 		}
 		client.Print("%d %s %s: %v", call, path, to, err)
@@ -240,7 +247,8 @@ func changeNamesProgram(args []string) int {
 	})
 }
 
-// waitForSameState waits until all hosts have applied the same number of entries. Then their digests must be equal.
+// waitForSameState waits until all hosts have applied the same number of entries. Then their
+// digests must be equal.
 func waitForSameState(t *testing.T, hosts []*harness.Daemon) {
 	t.Helper()
 	harness.WaitUntil(t, limit, "all hosts have the same index", func() (string, bool) {

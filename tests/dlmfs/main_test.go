@@ -1,4 +1,5 @@
-// Package dlmfs tests the view dlmfs with the lockfs program: programs of libo2dlm, and the behaviour of the kernel's dlmfs call by call.
+// Package dlmfs tests the view dlmfs with the lockfs program: programs of libo2dlm, and the
+// behaviour of the kernel's dlmfs call by call.
 package dlmfs
 
 import (
@@ -15,7 +16,8 @@ func TestMain(m *testing.M) {
 	harness.MainWithBinary(m, map[string]harness.Program{"actor": actor.Program})
 }
 
-// TestPlays runs each play on a mount of its own. They describe the behaviour of the kernel's dlmfs.
+// TestPlays runs each play on a mount of its own. They describe the behaviour of the kernel's
+// dlmfs.
 func TestPlays(t *testing.T) {
 	t.Parallel()
 	plays, err := filepath.Glob("testdata/*.play")
@@ -49,7 +51,8 @@ func buildProgram(t *testing.T, source string) (program, preload string) {
 	return program, preload
 }
 
-// TestProgram runs a program that was written for the kernel's dlmfs. A preloaded library answers its two questions to the kernel module.
+// TestProgram runs a program that was written for the kernel's dlmfs. A preloaded library answers
+// its two questions to the kernel module.
 func TestProgram(t *testing.T) {
 	t.Parallel()
 	program, preload := buildProgram(t, "o2dlm.c")

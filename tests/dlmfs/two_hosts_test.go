@@ -20,7 +20,8 @@ func startHosts(t *testing.T) (a, b *harness.Daemon) {
 	return c.Hosts[0], c.Hosts[1]
 }
 
-// TestLeaveDomain removes locks and a domain on one host while another host still has them. They disappear on the first host only.
+// TestLeaveDomain removes locks and a domain on one host while another host still has them. They
+// disappear on the first host only.
 func TestLeaveDomain(t *testing.T) {
 	t.Parallel()
 	one, two := startHosts(t)
@@ -56,7 +57,8 @@ func TestLeaveDomain(t *testing.T) {
 	b.MustRun("rm $D/dom/a; rmdir $D/dom; test -z \"$(ls $M)\"")
 }
 
-// TestLeaveDomainTogether removes the locks of a domain, and the domain, on two hosts at once. No removal fails.
+// TestLeaveDomainTogether removes the locks of a domain, and the domain, on two hosts at once. No
+// removal fails.
 func TestLeaveDomainTogether(t *testing.T) {
 	t.Parallel()
 	one, two := startHosts(t)
@@ -79,8 +81,8 @@ func TestLeaveDomainTogether(t *testing.T) {
 	}
 }
 
-// TestProgramOnTwoHosts runs a program of libo2dlm on two hosts at once, which counts in a value. No count is lost, also when one host
-// leaves first.
+// TestProgramOnTwoHosts runs a program of libo2dlm on two hosts at once, which counts in a value.
+// No count is lost, also when one host leaves first.
 func TestProgramOnTwoHosts(t *testing.T) {
 	t.Parallel()
 	program, preload := buildProgram(t, "counter.c")
@@ -89,7 +91,8 @@ func TestProgramOnTwoHosts(t *testing.T) {
 	const rounds = 50
 	for range 3 {
 		for _, s := range shells {
-			s.MustRun("mkdir -p $D/mydomain; touch $D/mydomain/counter") // so that the host that ends first does not remove the counter
+			// so that the host that ends first does not remove the counter
+			s.MustRun("mkdir -p $D/mydomain; touch $D/mydomain/counter")
 		}
 		run := fmt.Sprintf("LD_PRELOAD=%s %s $D/ %d", preload, program, rounds)
 		highest := 0

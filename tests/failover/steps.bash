@@ -1,7 +1,8 @@
 # The steps of run.sh, which defines `on`. Each one continues where the one before has ended.
 #
 # Three programs write: the service job, a client of PostgreSQL, and a guest. $shared/PROGRAM has a
-# line "TIME HOST" for each write. All three run on one machine, and each fault moves them to the other.
+# line "TIME HOST" for each write. All three run on one machine, and each fault moves them to the
+# other.
 programs='job postgresql guest'
 
 run_steps() {

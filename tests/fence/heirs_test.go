@@ -2,7 +2,8 @@ package fence
 
 import "testing"
 
-// heirFunctions add to functions. Each process that they start writes its PID to a file of its name.
+// heirFunctions add to functions. Each process that they start writes its PID to a file of its
+// name.
 const heirFunctions = `
 export M P T
 detach() { (setsid sh -c 'echo $$ >$T/$0; exec sleep 1000' $1 &); }
@@ -29,7 +30,8 @@ func TestProcessThatLeavesAfterTheDaemonIsKilled(t *testing.T) {
 		job 'exec 9<>$P/kill/b; flock 9; echo $$ >$T/b; eval "$OUTAGE"; detach heir-b'
 		job 'exec 9<>$P/kill/c; flock 9; stay heir-c & eval "$OUTAGE"'
 		started a b heir-c`)
-	// These have the first file open without its lock. They start children after the daemon's death too.
+	// These have the first file open without its lock. They start children after the daemon's death
+	// too.
 	sh.MustRun(`job 'exec 9<>$P/kill/a; echo $$ >$T/waiter; flock 9; detach child; stay waiter'
 		job 'exec 9<$P/kill/a; detach reader'; started waiter reader`)
 	sh.MustRun(`sleep 0.05 # the age of a process is known to 20 ms

@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
-# make test-watchdog: tests --watchdog in an emulated machine, whose watchdog really resets it. watchdog-init has the steps. No watchdog of
-# this machine is opened. The needs are those of tests/kernels/run.sh.
+# make test-watchdog: tests --watchdog in an emulated machine, whose watchdog really resets it.
+# watchdog-init has the steps. No watchdog of this machine is opened. The needs are those of
+# tests/kernels/run.sh.
 #
 #   LIMIT=SECONDS    time limit (default: 1800)
 . "$(dirname "$0")/../kernels/run.sh"
 
-# The kernel for clouds has no driver for the emulated device. The modules are in the order in which they are loaded.
+# The kernel for clouds has no driver for the emulated device. The modules are in the order in which
+# they are loaded.
 flavour=amd64
 modules='fuse virtio virtio_ring virtio_pci_modern_dev virtio_pci_legacy_dev virtio_pci virtio_blk crc32c_generic crc16 mbcache jbd2 ext4
 	watchdog i6300esb'
@@ -13,7 +15,8 @@ at=$dir/watchdog
 
 programs='awk bash cat flock grep insmod ip ls mkdir mount rm rmmod sed setfattr sh sleep sync tail timeout touch umount'
 
-# prepare_watchdog makes a root file system of a few programs of this machine, and an unpacked kernel: the machine boots five times.
+# prepare_watchdog makes a root file system of a few programs of this machine, and an unpacked
+# kernel: the machine boots five times.
 prepare_watchdog() {
 	local to=$at/files program offset
 	modules="$modules softdog ib700wdt" unpack_kernel bookworm "$at" || return 1
@@ -30,7 +33,8 @@ prepare_watchdog() {
 }
 
 mkdir -p "$dir" && prepare packages && prepare watchdog || exit 1
-# With -icount the clocks of the machine count its instructions, so the load of this machine does not make it miss a deadline.
+# With -icount the clocks of the machine count its instructions, so the load of this machine does
+# not make it miss a deadline.
 timeout -k 10 "${LIMIT:-1800}" qemu-system-x86_64 -accel tcg -icount shift=2 -m 512M -nodefaults -nic none -display none \
 	-device i6300esb -device ib700 -drive "file=$at/disk,format=raw,if=virtio,cache=unsafe" \
 	-serial "file:$at/console.log" -serial "file:$at/steps.log" -kernel "$at/vmlinux" -initrd "$at/initrd" \

@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// Cluster is a cluster of several lockfs daemons on this machine. Each has a data directory, mounts and an address of its own. The hosts
-// are named a, b, c and so on; host a creates the cluster.
+// Cluster is a cluster of several lockfs daemons on this machine. Each has a data directory, mounts
+// and an address of its own. The hosts are named a, b, c and so on; host a creates the cluster.
 type Cluster struct {
 	Hosts   []*Daemon
 	Network *Network // nil: the hosts are on loopback
@@ -23,12 +23,13 @@ type Cluster struct {
 
 // ClusterOptions are the settings of all hosts of a cluster.
 type ClusterOptions struct {
-	Hosts     int           // number of hosts; 0: three
-	Voters    int           // wanted number of voters; 0: all hosts, up to the daemon's default
-	TTL       time.Duration // time to live of the sessions; 0: 3 s, and more on an emulated machine
-	Network   bool          // each host has a network namespace, whose link can be cut
-	Views     []string      // default: lock
-	AwaitInit bool          // host a gets --join like the others, so that no host creates a cluster before `lockfs init`
+	Hosts   int           // number of hosts; 0: three
+	Voters  int           // wanted number of voters; 0: all hosts, up to the daemon's default
+	TTL     time.Duration // time to live of the sessions; 0: 3 s, and more on an emulated machine
+	Network bool          // each host has a network namespace, whose link can be cut
+	Views   []string      // default: lock
+	// host a gets --join like the others, so that no host creates a cluster before `lockfs init`
+	AwaitInit bool
 
 	// Args returns more flags of a host. nil: none, except --insecure with a network.
 	Args func(host int, address string) []string
@@ -37,7 +38,8 @@ type ClusterOptions struct {
 // HostName returns the name of a host: a for host 0.
 func HostName(host int) string { return string(rune('a' + host)) }
 
-// PrepareCluster creates the directories of all hosts but starts none. At the end of the test all daemons are killed.
+// PrepareCluster creates the directories of all hosts but starts none. At the end of the test all
+// daemons are killed.
 func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 	t.Helper()
 	if o.Hosts == 0 {
@@ -91,7 +93,8 @@ func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 	return c
 }
 
-// StartCluster starts a cluster and waits until all hosts are members and the wanted number of them are voters.
+// StartCluster starts a cluster and waits until all hosts are members and the wanted number of them
+// are voters.
 func StartCluster(t testing.TB, o ClusterOptions) *Cluster {
 	t.Helper()
 	c := PrepareCluster(t, o)
@@ -114,8 +117,8 @@ func (c *Cluster) kill() {
 	}
 }
 
-// WaitForMembers waits until every running host shows all running hosts as members, one of them as the leader, and the wanted number of
-// them as voters.
+// WaitForMembers waits until every running host shows all running hosts as members, one of them as
+// the leader, and the wanted number of them as voters.
 func (c *Cluster) WaitForMembers() {
 	c.t.Helper()
 	var running []*Daemon

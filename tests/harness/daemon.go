@@ -17,7 +17,8 @@ import (
 	"time"
 )
 
-// Daemon is a lockfs daemon and its mounts. It may be stopped and started again; the mount points stay the same.
+// Daemon is a lockfs daemon and its mounts. It may be stopped and started again; the mount points
+// stay the same.
 type Daemon struct {
 	Dir string // temporary directory with the mount points and, by default, the data directory
 
@@ -51,15 +52,16 @@ type Options struct {
 
 	// Only for the lockfs program:
 
-	Program       string   // path of the program; default: Binary()
-	Data          string   // data directory; default: one in Daemon.Dir
-	Bind          string   // address; default: a free port on loopback
-	CommandPrefix []string // a command that starts the program, such as nsenter(1) with its arguments
+	Program string // path of the program; default: Binary()
+	Data    string // data directory; default: one in Daemon.Dir
+	Bind    string // address; default: a free port on loopback
+	// a command that starts the program, such as nsenter(1) with its arguments
+	CommandPrefix []string
 	Args          []string // more flags
 }
 
-// Start starts a daemon with one mount for each view ("lock", "posix", "dlmfs") and stops it at the end of the test. It skips the test if
-// FUSE is not available.
+// Start starts a daemon with one mount for each view ("lock", "posix", "dlmfs") and stops it at the
+// end of the test. It skips the test if FUSE is not available.
 func Start(t testing.TB, views ...string) *Daemon {
 	t.Helper()
 	d := Prepare(t, Options{Views: views})
@@ -92,7 +94,8 @@ func Prepare(t testing.TB, o Options) *Daemon {
 	return d
 }
 
-// makeMountPoints creates a directory for each view. The suffix tells the hosts of one process apart.
+// makeMountPoints creates a directory for each view. The suffix tells the hosts of one process
+// apart.
 func (d *Daemon) makeMountPoints(suffix string) {
 	t := d.t
 	t.Helper()
@@ -115,7 +118,8 @@ func (d *Daemon) makeMountPoints(suffix string) {
 	}
 }
 
-// Start starts the daemon, for the first time or again, and waits until it is ready. The arguments are more flags for this run only.
+// Start starts the daemon, for the first time or again, and waits until it is ready. The arguments
+// are more flags for this run only.
 func (d *Daemon) Start(args ...string) {
 	d.t.Helper()
 	d.Launch(args...)
@@ -155,7 +159,8 @@ func (d *Daemon) MustNotBeReady(within time.Duration) {
 	}
 }
 
-// MustRefuse starts the daemon, which must exit by itself before it is ready. It returns the exit code and the output of this run.
+// MustRefuse starts the daemon, which must exit by itself before it is ready. It returns the exit
+// code and the output of this run.
 func (d *Daemon) MustRefuse(args ...string) Result {
 	d.t.Helper()
 	before := len(d.Log())
@@ -213,8 +218,9 @@ func (d *Daemon) startProcess(args []string) (ready <-chan struct{}) {
 	return readyTokens
 }
 
-// ExpectFenceGuard lets each later run count as exited when its own process has. Otherwise that waits for all processes that have its
-// standard error, and the guard of fenced locks keeps it through take-overs.
+// ExpectFenceGuard lets each later run count as exited when its own process has. Otherwise that
+// waits for all processes that have its standard error, and the guard of fenced locks keeps it
+// through take-overs.
 func (d *Daemon) ExpectFenceGuard() { d.hasFenceGuard = true }
 
 // openLogPipe returns a pipe that leads to the log for as long as a process has it open.
@@ -230,7 +236,8 @@ func (d *Daemon) openLogPipe() *os.File {
 	return w
 }
 
-// SetProgram sets the lockfs program for the next start. An empty path stands for the program under test.
+// SetProgram sets the lockfs program for the next start. An empty path stands for the program under
+// test.
 func (d *Daemon) SetProgram(path string) { d.options.Program = path }
 
 // PID returns the process ID of the daemon.

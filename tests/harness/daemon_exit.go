@@ -15,7 +15,8 @@ import (
 	"github.com/lockfs/lockfs/fs/fusectl"
 )
 
-// This file has the ways in which a daemon stops: on request, killed, paused, or by force because it hangs.
+// This file has the ways in which a daemon stops: on request, killed, paused, or by force because
+// it hangs.
 
 // IsRunning reports whether the daemon's process exists and is not paused.
 func (d *Daemon) IsRunning() bool {
@@ -36,7 +37,8 @@ func (d *Daemon) Terminate() { d.Signal(syscall.SIGTERM) }
 // Signal sends the daemon a signal. It does nothing if the daemon has exited.
 func (d *Daemon) Signal(sig syscall.Signal) { _ = d.cmd.Process.Signal(sig) }
 
-// WaitExit waits until the daemon has exited and returns its exit code, or -1 if a signal ended it. The test fails after the limit.
+// WaitExit waits until the daemon has exited and returns its exit code, or -1 if a signal ended it.
+// The test fails after the limit.
 func (d *Daemon) WaitExit(limit time.Duration) int {
 	d.t.Helper()
 	select {
@@ -47,8 +49,8 @@ func (d *Daemon) WaitExit(limit time.Duration) int {
 	return d.cmd.ProcessState.ExitCode()
 }
 
-// Kill kills the daemon as kill -9 does and waits until it has exited. Its mounts stay, without a server. The test fails if the daemon
-// cannot die because it waits for its own mount.
+// Kill kills the daemon as kill -9 does and waits until it has exited. Its mounts stay, without a
+// server. The test fails if the daemon cannot die because it waits for its own mount.
 func (d *Daemon) Kill() {
 	d.Signal(syscall.SIGKILL)
 	select {
@@ -60,10 +62,12 @@ func (d *Daemon) Kill() {
 	}
 }
 
-// Pause stops the daemon as SIGSTOP does, until Continue or the end of the test. A process that touches one of its mounts meanwhile hangs.
+// Pause stops the daemon as SIGSTOP does, until Continue or the end of the test. A process that
+// touches one of its mounts meanwhile hangs.
 func (d *Daemon) Pause(t testing.TB) {
 	t.Helper()
-	t.Cleanup(d.Continue) // runs before the cleanups that end the processes which hang in the mounts
+	// runs before the cleanups that end the processes which hang in the mounts
+	t.Cleanup(d.Continue)
 	d.paused = true
 	d.Signal(syscall.SIGSTOP)
 	WaitUntil(t, commandTime, "all threads of the daemon are stopped", func() (string, bool) {
@@ -73,7 +77,8 @@ func (d *Daemon) Pause(t testing.TB) {
 			text, _ := os.ReadFile(stat) // empty if the thread has exited
 			state += string(text)
 			_, flag, _ := strings.Cut(string(text), ") ")
-			// A thread that raises an inotify event may wait in the kernel (D) for an answer of the daemon itself.
+			// A thread that raises an inotify event may wait in the kernel (D) for an answer of the
+			// daemon itself.
 			stopped = stopped && (strings.HasPrefix(flag, "T") || strings.HasPrefix(flag, "D"))
 		}
 		return state, stopped && len(threads) > 0
@@ -86,7 +91,8 @@ func (d *Daemon) Continue() {
 	d.paused = false
 }
 
-// cleanUp stops the daemon at the end of the test and removes its mounts and directories, even if processes hang in them.
+// cleanUp stops the daemon at the end of the test and removes its mounts and directories, even if
+// processes hang in them.
 func (d *Daemon) cleanUp() {
 	d.cleanUpOnce.Do(func() {
 		if d.cmd != nil && d.cmd.Process != nil {
@@ -99,7 +105,8 @@ func (d *Daemon) cleanUp() {
 			}
 		}
 		for _, point := range d.mountPoints() {
-			for unix.Unmount(point, unix.MNT_DETACH) == nil { // a dead mount of an earlier run may be below
+			// a dead mount of an earlier run may be below
+			for unix.Unmount(point, unix.MNT_DETACH) == nil {
 			}
 		}
 		if d.t.Failed() {
@@ -109,15 +116,16 @@ func (d *Daemon) cleanUp() {
 	})
 }
 
-// failHung ends the test because something waited past its time limit. It kills the daemon first, since only that frees a process that the
-// kernel holds in a request.
+// failHung ends the test because something waited past its time limit. It kills the daemon first,
+// since only that frees a process that the kernel holds in a request.
 func (d *Daemon) failHung(name string) {
 	d.t.Helper()
 	d.killWithStacks(2 * time.Second)
 	d.t.Fatalf("still running after its time limit: %s\n%s", name, d.log)
 }
 
-// killWithStacks kills the daemon, but first lets it write the stacks of its goroutines to the log for a short time.
+// killWithStacks kills the daemon, but first lets it write the stacks of its goroutines to the log
+// for a short time.
 func (d *Daemon) killWithStacks(wait time.Duration) {
 	d.Signal(syscall.SIGQUIT)
 	select {

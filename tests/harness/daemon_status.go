@@ -19,13 +19,15 @@ func (d *Daemon) Digest() map[string]string {
 	return d.readFacts(".lockfs/digest")
 }
 
-// HostFacts returns what this daemon shows of a host of its cluster. It is empty if the daemon shows no host with this name.
+// HostFacts returns what this daemon shows of a host of its cluster. It is empty if the daemon
+// shows no host with this name.
 func (d *Daemon) HostFacts(name string) map[string]string {
 	d.t.Helper()
 	return d.readFacts(".lockfs/hosts/" + name)
 }
 
-// readFacts reads the lines KEY=VALUE of a file in the mount of view lock. A file that cannot be read has none.
+// readFacts reads the lines KEY=VALUE of a file in the mount of view lock. A file that cannot be
+// read has none.
 func (d *Daemon) readFacts(path string) map[string]string {
 	d.t.Helper()
 	facts := map[string]string{}
@@ -36,7 +38,8 @@ func (d *Daemon) readFacts(path string) map[string]string {
 	return facts
 }
 
-// CountReplies returns how many times the daemon has called write(2). That is once for each FUSE request, and a few times more.
+// CountReplies returns how many times the daemon has called write(2). That is once for each FUSE
+// request, and a few times more.
 func (d *Daemon) CountReplies() int {
 	d.t.Helper()
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", d.PID()))

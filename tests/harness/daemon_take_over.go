@@ -46,14 +46,15 @@ type Run struct {
 	Exited chan struct{}   // closed when it has exited
 }
 
-// LaunchTakeOver starts the next run of the daemon, which takes the mounts over, and does not wait for that. The Daemon stands for the next
-// run then.
+// LaunchTakeOver starts the next run of the daemon, which takes the mounts over, and does not wait
+// for that. The Daemon stands for the next run then.
 func (d *Daemon) LaunchTakeOver() (before, next Run) {
 	d.t.Helper()
 	return d.LaunchNext("--take-over")
 }
 
-// LaunchNext starts another run of the daemon with more flags, and does not wait. The Daemon stands for that run then.
+// LaunchNext starts another run of the daemon with more flags, and does not wait. The Daemon stands
+// for that run then.
 func (d *Daemon) LaunchNext(args ...string) (before, next Run) {
 	d.t.Helper()
 	before = Run{cmd: d.cmd, Exited: d.exited}

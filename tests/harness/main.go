@@ -15,14 +15,16 @@ import (
 // binaryEnv names the lockfs program to test.
 const binaryEnv = "LOCKFS_TEST_BINARY"
 
-// Binary returns the path of the lockfs program under test, see MainWithBinary. It is empty if the test binary serves the mounts itself.
+// Binary returns the path of the lockfs program under test, see MainWithBinary. It is empty if the
+// test binary serves the mounts itself.
 func Binary() string { return os.Getenv(binaryEnv) }
 
 // Program is the main function of a client process. It returns the exit code.
 type Program func(args []string) int
 
-// Main is the body of a package's TestMain. It runs the tests, except in two kinds of child process: a daemon serves its mounts, and a
-// client runs one of the programs. A shell starts a client with "$C NAME ARGUMENT…".
+// Main is the body of a package's TestMain. It runs the tests, except in two kinds of child
+// process: a daemon serves its mounts, and a client runs one of the programs. A shell starts a
+// client with "$C NAME ARGUMENT…".
 func Main(m *testing.M, programs map[string]Program) {
 	if mounts := os.Getenv(mountsEnv); mounts != "" {
 		os.Exit(runDaemon(strings.Split(mounts, ";")))
@@ -35,13 +37,15 @@ func Main(m *testing.M, programs map[string]Program) {
 		}
 		os.Exit(program(os.Args[3:]))
 	}
-	if signal.Ignored(syscall.SIGINT) { // by a script that started the tests with &; their child processes must not inherit that
+	// by a script that started the tests with &; their child processes must not inherit that
+	if signal.Ignored(syscall.SIGINT) {
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGINT)
 	}
 	os.Exit(runTests(m))
 }
 
-// MainWithBinary is Main for tests of the lockfs program. It builds the program first, unless LOCKFS_TEST_BINARY names one.
+// MainWithBinary is Main for tests of the lockfs program. It builds the program first, unless
+// LOCKFS_TEST_BINARY names one.
 func MainWithBinary(m *testing.M, programs map[string]Program) {
 	if isClient() || Binary() != "" {
 		Main(m, programs)
@@ -77,11 +81,13 @@ func buildAndRunTests(m *testing.M, dir string) int {
 // isClient reports whether this process is a client that a shell started with $C.
 func isClient() bool { return len(os.Args) > 2 && os.Args[1] == "client" }
 
-// parallelTests is how many parallel tests run at the same time unless -parallel is given. It is more than a small machine has processors,
-// since most of these tests wait for a lease, a timeout or another process.
+// parallelTests is how many parallel tests run at the same time unless -parallel is given. It is
+// more than a small machine has processors, since most of these tests wait for a lease, a timeout
+// or another process.
 const parallelTests = "4"
 
-// runTests runs the tests and returns their exit code. An emulated machine, which sets a time scale, runs one test at a time.
+// runTests runs the tests and returns their exit code. An emulated machine, which sets a time
+// scale, runs one test at a time.
 func runTests(m *testing.M) int {
 	flag.Parse()
 	given := false

@@ -24,18 +24,20 @@ import (
 // This file is the daemon that is this test binary: hosts over one log in memory, and their mounts.
 
 const (
-	// mountsEnv tells this binary that it is a daemon. It has the mounts to serve: VIEW:DIR, separated by commas, and semicolons between
-	// the hosts.
+	// mountsEnv tells this binary that it is a daemon. It has the mounts to serve: VIEW:DIR,
+	// separated by commas, and semicolons between the hosts.
 	mountsEnv = "LOCKFS_TEST_MOUNTS"
 
 	// ttlEnv is the time to live of the daemon's sessions. StartHosts overrides it.
 	ttlEnv = "LOCKFS_TEST_TTL"
 
-	// takeOverEnv makes the daemon replace its hosts and mounts again and again, at this interval. So any test becomes one of take-overs.
+	// takeOverEnv makes the daemon replace its hosts and mounts again and again, at this interval.
+	// So any test becomes one of take-overs.
 	takeOverEnv = "LOCKFS_TEST_TAKE_OVER"
 )
 
-// Commands on the daemon's standard input, each followed by the number of a host. The daemon answers with commandDoneLine.
+// Commands on the daemon's standard input, each followed by the number of a host. The daemon
+// answers with commandDoneLine.
 const (
 	disconnectLog = "disconnect-log"
 	reconnectLog  = "reconnect-log"
@@ -51,7 +53,8 @@ const (
 // opTimeout ends an operation that finds no quorum.
 var opTimeout = 2 * time.Second * timeScale
 
-// testBinaryCommand returns the command that starts this binary as a daemon, which takes commands on its standard input.
+// testBinaryCommand returns the command that starts this binary as a daemon, which takes commands
+// on its standard input.
 func (d *Daemon) testBinaryCommand() *exec.Cmd {
 	d.t.Helper()
 	self, err := os.Executable()
@@ -236,7 +239,8 @@ func (s *servedHost) runCommand(command string) error {
 	return nil
 }
 
-// close unmounts and stops the host. A host that is disconnected from its log cannot end its session, which is no fault.
+// close unmounts and stops the host. A host that is disconnected from its log cannot end its
+// session, which is no fault.
 func (s *servedHost) close(logger *slog.Logger) {
 	for _, m := range s.mounts {
 		if err := m.Close(); err != nil {
@@ -248,8 +252,9 @@ func (s *servedHost) close(logger *slog.Logger) {
 	}
 }
 
-// fakeClusterOptions gives a mount what package cluster provides in the lockfs program: the sessions as the list of hosts, the state as
-// the snapshot, and a control command that returns its own text.
+// fakeClusterOptions gives a mount what package cluster provides in the lockfs program: the
+// sessions as the list of hosts, the state as the snapshot, and a control command that returns its
+// own text.
 func fakeClusterOptions(o fs.Options) fs.Options {
 	o.Hosts = func() (hosts []fs.HostFacts) {
 		for s := range o.Host.View().Sessions() {

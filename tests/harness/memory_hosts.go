@@ -6,14 +6,16 @@ import (
 	"time"
 )
 
-// StartShort is Start for a daemon whose log can be disconnected, and whose session ends ttl after that.
+// StartShort is Start for a daemon whose log can be disconnected, and whose session ends ttl after
+// that.
 func StartShort(t testing.TB, ttl time.Duration, views ...string) *Daemon {
 	t.Helper()
 	return StartHosts(t, 1, ttl, views...)[0]
 }
 
-// StartHosts starts one process that serves several hosts of one cluster. They share a log in memory, and each host has mounts of its
-// own. A host's session ends when the log has received nothing from the host for ttl.
+// StartHosts starts one process that serves several hosts of one cluster. They share a log in
+// memory, and each host has mounts of its own. A host's session ends when the log has received
+// nothing from the host for ttl.
 func StartHosts(t testing.TB, n int, ttl time.Duration, views ...string) []*Daemon {
 	t.Helper()
 	if Binary() != "" {
@@ -33,7 +35,8 @@ func StartHosts(t testing.TB, n int, ttl time.Duration, views ...string) []*Daem
 	return append([]*Daemon{d}, d.otherHosts...)
 }
 
-// DisconnectLog cuts the host off from its log: nothing that the host proposes is committed, and it receives no entries.
+// DisconnectLog cuts the host off from its log: nothing that the host proposes is committed, and it
+// receives no entries.
 func (d *Daemon) DisconnectLog() {
 	d.t.Helper()
 	d.sendCommand(disconnectLog)
@@ -45,13 +48,15 @@ func (d *Daemon) ReconnectLog() {
 	d.sendCommand(reconnectLog)
 }
 
-// HoldLog holds back the entries that the host would receive. What the host proposes is still committed.
+// HoldLog holds back the entries that the host would receive. What the host proposes is still
+// committed.
 func (d *Daemon) HoldLog() {
 	d.t.Helper()
 	d.sendCommand(holdLog)
 }
 
-// RestoreLog ends a HoldLog. The host gets a snapshot of the state instead of the entries that were held back.
+// RestoreLog ends a HoldLog. The host gets a snapshot of the state instead of the entries that were
+// held back.
 func (d *Daemon) RestoreLog() {
 	d.t.Helper()
 	d.sendCommand(restoreLog)
@@ -63,13 +68,15 @@ func (d *Daemon) RaiseLevel() {
 	d.sendCommand(raiseLevel)
 }
 
-// BeginTakeOver suspends the mounts of a host of StartHosts. The host goes on with the log until TakeOver does the rest.
+// BeginTakeOver suspends the mounts of a host of StartHosts. The host goes on with the log until
+// TakeOver does the rest.
 func (d *Daemon) BeginTakeOver() {
 	d.t.Helper()
 	d.sendCommand(suspendMounts)
 }
 
-// TakeOver replaces the host and its mounts by others, as the start of another version of the program does. Programs go on.
+// TakeOver replaces the host and its mounts by others, as the start of another version of the
+// program does. Programs go on.
 func (d *Daemon) TakeOver() {
 	if Binary() != "" {
 		d.takeOverProgram()
@@ -79,7 +86,8 @@ func (d *Daemon) TakeOver() {
 	d.sendCommand(takeOver)
 }
 
-// sendCommand sends the daemon a command for this host and waits until the daemon has carried it out.
+// sendCommand sends the daemon a command for this host and waits until the daemon has carried it
+// out.
 func (d *Daemon) sendCommand(command string) {
 	d.t.Helper()
 	if _, err := fmt.Fprintln(d.stdin, command, d.hostNumber); err != nil {

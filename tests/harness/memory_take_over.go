@@ -30,7 +30,8 @@ func (s *servedHost) suspendMounts() error {
 	return err
 }
 
-// takeOver replaces the host and its mounts by others in the same process. All that goes over is encoded in between, as for another process.
+// takeOver replaces the host and its mounts by others in the same process. All that goes over is
+// encoded in between, as for another process.
 func (s *servedHost) takeOver() (err error) {
 	if err := s.suspendMounts(); err != nil {
 		return err

@@ -19,12 +19,12 @@ const (
 	namespaceIsSet = "1"   // in its child processes
 )
 
-// EnterMountNamespace runs this test binary again in a new mount namespace and exits with its exit code. In the new namespace it returns
-// at once.
+// EnterMountNamespace runs this test binary again in a new mount namespace and exits with its exit
+// code. In the new namespace it returns at once.
 //
-// So no other process can have copies of the test's mounts: every new mount namespace on the machine gets copies of all mounts of the
-// namespace that it is created from. Without the permission to create a namespace the function just returns; then there are no mounts
-// either.
+// So no other process can have copies of the test's mounts: every new mount namespace on the
+// machine gets copies of all mounts of the namespace that it is created from. Without the
+// permission to create a namespace the function just returns; then there are no mounts either.
 func EnterMountNamespace() {
 	switch own := os.Getenv(namespaceEnv); {
 	case own == namespaceIsNew:
@@ -59,7 +59,8 @@ func exitWith(err error) {
 	os.Exit(1)
 }
 
-// unmountCopies unmounts, in this namespace, the copies of mounts that daemons elsewhere serve. The copies would outlive these daemons.
+// unmountCopies unmounts, in this namespace, the copies of mounts that daemons elsewhere serve. The
+// copies would outlive these daemons.
 func unmountCopies() {
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {

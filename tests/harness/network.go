@@ -9,10 +9,12 @@ import (
 	"time"
 )
 
-// Network is a virtual network: a bridge, and for each host a network namespace with a link to the bridge. Only the network is separate:
-// the mounts of a daemon in such a namespace are visible to the whole test.
+// Network is a virtual network: a bridge, and for each host a network namespace with a link to the
+// bridge. Only the network is separate: the mounts of a daemon in such a namespace are visible to
+// the whole test.
 //
-// A namespace exists as long as its process, which ends with the test. It has no name that could be left behind.
+// A namespace exists as long as its process, which ends with the test. It has no name that could be
+// left behind.
 type Network struct {
 	t         testing.TB
 	bridgePID int   // process of the bridge's namespace
@@ -40,7 +42,8 @@ func NewNetwork(t testing.TB, hosts int) *Network {
 // linkName returns the name of the bridge's end of a host's link.
 func linkName(host int) string { return "host" + strconv.Itoa(host) }
 
-// startNetworkNamespace starts a process in a new network namespace. The process exits when its standard input is closed.
+// startNetworkNamespace starts a process in a new network namespace. The process exits when its
+// standard input is closed.
 func startNetworkNamespace(t testing.TB) (pid int) {
 	t.Helper()
 	cmd := exec.Command("unshare", "--net", "sh", "-c", "echo ready; exec cat")
@@ -89,8 +92,8 @@ func (n *Network) RestoreLink(host int) {
 	n.runIP(n.bridgePID, "link set "+linkName(host)+" up")
 }
 
-// CutPort drops the packets that the other hosts send to a TCP port of a host. Connections of this host to the same port of the others
-// still work.
+// CutPort drops the packets that the other hosts send to a TCP port of a host. Connections of this
+// host to the same port of the others still work.
 func (n *Network) CutPort(host, port int) {
 	n.t.Helper()
 	n.changePortRules("add", host, port)
@@ -111,7 +114,8 @@ func (n *Network) changePortRules(verb string, host, port int) {
 	}
 }
 
-// LimitRate limits what the other hosts can send to a host, in kilobits a second. The other direction is not limited.
+// LimitRate limits what the other hosts can send to a host, in kilobits a second. The other
+// direction is not limited.
 func (n *Network) LimitRate(host, kilobits int) {
 	n.t.Helper()
 	n.run(n.bridgePID, fmt.Sprintf("tc qdisc replace dev %s root tbf rate %dkbit burst 16kb latency 400ms", linkName(host), kilobits))

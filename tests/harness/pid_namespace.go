@@ -11,8 +11,8 @@ const pidNamespaceEnv = "LOCKFS_TEST_OWN_PIDS"
 
 // EnterPIDNamespace replaces this test binary by one in new PID and mount namespaces, where it
 // returns at once. So a fault in code that kills reaches no other process of the machine, and no
-// process outlives the tests. A shell is PID 1, and reaps the orphans. Without root the function just
-// returns; then there are no mounts either.
+// process outlives the tests. A shell is PID 1, and reaps the orphans. Without root the function
+// just returns; then there are no mounts either.
 func EnterPIDNamespace() {
 	if os.Getenv(pidNamespaceEnv) != "" || os.Geteuid() != 0 {
 		EnterMountNamespace()

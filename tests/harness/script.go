@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// RunScript runs a script in a new bash, with the environment of a Shell. After the limit it kills the daemon and fails the test. A limit
-// of 0 is the one for all commands.
+// RunScript runs a script in a new bash, with the environment of a Shell. After the limit it kills
+// the daemon and fails the test. A limit of 0 is the one for all commands.
 func (d *Daemon) RunScript(t testing.TB, script string, limit time.Duration) Result {
 	t.Helper()
 	if limit == 0 {

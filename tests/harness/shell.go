@@ -21,7 +21,8 @@ type Result struct {
 	Code int    // exit code; 128+N if signal N ended the command
 }
 
-// Shell is a bash that keeps its open descriptors and variables from one command to the next. Its environment has
+// Shell is a bash that keeps its open descriptors and variables from one command to the next. Its
+// environment has
 //
 //	$M $P $D  the mount points of the views lock, posix and dlmfs
 //	$T        the directory that has them all
@@ -75,7 +76,8 @@ func (d *Daemon) ShellAs(t testing.TB, user string) *Shell {
 	return s
 }
 
-// readOutput passes the lines of the output on, until the shell and all its children have closed it.
+// readOutput passes the lines of the output on, until the shell and all its children have closed
+// it.
 func (s *Shell) readOutput(r io.ReadCloser) {
 	defer close(s.lines)
 	defer r.Close()
@@ -153,7 +155,8 @@ func (s *Shell) MustExit(code int, command string) string {
 	return r.Out
 }
 
-// WaitUntil runs a command again and again until it exits with 0. So a test waits until this host knows of a change on another one.
+// WaitUntil runs a command again and again until it exits with 0. So a test waits until this host
+// knows of a change on another one.
 func (s *Shell) WaitUntil(condition string) {
 	s.t.Helper()
 	s.MustRun("until " + condition + "; do sleep 0.02; done")
@@ -187,7 +190,8 @@ func (p *Pending) WaitWithin(limit time.Duration) Result {
 	return p.waitUnscaled(limit * timeScale)
 }
 
-// waitUnscaled waits for the end of the command. After the limit it kills the daemon and fails the test.
+// waitUnscaled waits for the end of the command. After the limit it kills the daemon and fails the
+// test.
 func (p *Pending) waitUnscaled(limit time.Duration) Result {
 	p.shell.t.Helper()
 	select {
@@ -199,7 +203,8 @@ func (p *Pending) waitUnscaled(limit time.Duration) Result {
 	}
 }
 
-// WaitSoon waits for the end of the command. The test fails if the command took so long that it may have waited for the end of a session.
+// WaitSoon waits for the end of the command. The test fails if the command took so long that it may
+// have waited for the end of a session.
 func (p *Pending) WaitSoon() Result {
 	p.shell.t.Helper()
 	begin := time.Now()
@@ -220,7 +225,8 @@ func (p *Pending) MustWait(duration time.Duration) {
 	}
 }
 
-// WaitFirst waits until one of several commands ends. It returns the index of this command and its result.
+// WaitFirst waits until one of several commands ends. It returns the index of this command and its
+// result.
 func WaitFirst(all ...*Pending) (i int, r Result) {
 	shell := all[0].shell
 	shell.t.Helper()

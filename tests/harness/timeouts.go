@@ -7,32 +7,36 @@ import (
 	"time"
 )
 
-// These limits end a wait that would never end by itself. They are far above what a busy machine with a slow disk needs.
+// These limits end a wait that would never end by itself. They are far above what a busy machine
+// with a slow disk needs.
 var (
 	startTime   = 3 * time.Minute * timeScale  // for a daemon to become ready
 	commandTime = 3 * time.Minute * timeScale  // for a command of a shell
 	stopTime    = 60 * time.Second * timeScale // for a daemon to exit
-	clusterTime = 3 * time.Minute * timeScale  // for a cluster to form, to elect a leader or to take a host back
+	// for a cluster to form, to elect a leader or to take a host back
+	clusterTime = 3 * time.Minute * timeScale
 )
 
-// soonTime is shorter than the sessions of the tests that use it: a command that ends within it did not wait for the end of a session.
+// soonTime is shorter than the sessions of the tests that use it: a command that ends within it did
+// not wait for the end of a session.
 var soonTime = 8 * time.Second * timeScale
 
-// timeScale multiplies the limits. LOCKFS_TEST_PATIENCE sets it on emulated machines, which are many times slower.
+// timeScale multiplies the limits. LOCKFS_TEST_PATIENCE sets it on emulated machines, which are
+// many times slower.
 var timeScale = func() time.Duration {
 	n, _ := strconv.Atoi(os.Getenv("LOCKFS_TEST_PATIENCE")) // 0 if it is not set
 	return time.Duration(max(n, 1))
 }()
 
-// Rounds returns how many times a test repeats random events: n times, LOCKFS_CHAOS times as often (make chaos), and less often on an
-// emulated machine.
+// Rounds returns how many times a test repeats random events: n times, LOCKFS_CHAOS times as often
+// (make chaos), and less often on an emulated machine.
 func Rounds(n int) int {
 	factor, _ := strconv.Atoi(os.Getenv("LOCKFS_CHAOS")) // 0 if it is not set
 	return max(n*max(factor, 1)/int(timeScale), min(n, 10))
 }
 
-// WaitUntil calls try every 50 ms until it returns true. After the limit it fails the test with the description of the condition and with
-// the state that try returned last.
+// WaitUntil calls try every 50 ms until it returns true. After the limit it fails the test with the
+// description of the condition and with the state that try returned last.
 func WaitUntil(t testing.TB, limit time.Duration, condition string, try func() (state string, ok bool)) {
 	t.Helper()
 	for end := time.Now().Add(limit); ; time.Sleep(50 * time.Millisecond) {

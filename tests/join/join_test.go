@@ -1,5 +1,6 @@
 // Package join types the commands of the pages on clusters and their secret, on machines that are
-// namespaces. Scripts stand in for ssh, sudo and systemd there; make test-systemd has the real systemd.
+// namespaces. Scripts stand in for ssh, sudo and systemd there; make test-systemd has the real
+// systemd.
 package join
 
 import (

@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
-# make kernels: runs the tests on real mounts under the Linux kernels of several Debian releases, in an emulated machine without a network. It prints
-# a line for each kernel. A failed test, a skipped test and a kernel that is not available count as failures.
+# make kernels: runs the tests on real mounts under the Linux kernels of several Debian releases, in
+# an emulated machine without a network. It prints a line for each kernel. A failed test, a skipped
+# test and a kernel that is not available count as failures.
 #
 #   tests/kernels/run.sh [KERNEL…]    5.10, 6.1 and newest (default: all three)
 #   RUN=REGEXP                        only the tests with these names, as in go test -run
 #   LIMIT=SECONDS                     time limit for one kernel (default: 5400)
 #
-# It needs Debian, root and Go, and installs the emulator with apt. The kernels come from the package server of this machine. They are unpacked below
-# build/kernels, where they stay with their logs; they are never installed.
+# It needs Debian, root and Go, and installs the emulator with apt. The kernels come from the
+# package server of this machine. They are unpacked below build/kernels, where they stay with their
+# logs; they are never installed.
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 PATH=$PATH:/usr/sbin:/sbin:/usr/local/go/bin
@@ -51,7 +53,8 @@ server() {
 	apt-get indextargets --format '$(ORIGIN) $(REPO_URI)' 'Created-By: Packages' | awk '$1 == "Debian" && !/security/ {print $2; exit}' | grep .
 }
 
-# prepare_system makes the root file system of the emulated machine: a small Debian with the programs that the tests run.
+# prepare_system makes the root file system of the emulated machine: a small Debian with the
+# programs that the tests run.
 prepare_system() {
 	local programs=attr,dash,fuse3,git,inotify-tools,iproute2,kmod,perl,procps,python3,sqlite3 from
 	[ ! -e "$dir/system.cpio" ] || return 0
@@ -79,7 +82,8 @@ prepare_tests() {
 	install -m 755 tests/kernels/init "$to/init"
 }
 
-# own_daemon prints the tests that need the daemon in the test binary itself. tests/all.sh finds them in the same way.
+# own_daemon prints the tests that need the daemon in the test binary itself. tests/all.sh finds
+# them in the same way.
 own_daemon() {
 	awk '/^func / {name = $2; sub(/\(.*/, "", name)} /harness\.Start(Hosts|Short)\(/ {print name}' tests/mount/*_test.go | sort -u
 }
@@ -87,7 +91,8 @@ own_daemon() {
 # archive writes a directory as a cpio archive, which the kernel unpacks as its first file system.
 archive() { (cd "$1" && find . | cpio --quiet -o -H newc -R 0:0); }
 
-# unpack_kernel downloads the newest kernel of a release to a directory: vmlinuz and the modules that the tests need.
+# unpack_kernel downloads the newest kernel of a release to a directory: vmlinuz and the modules
+# that the tests need.
 unpack_kernel() {
 	local codename=$1 to=$2 options from packages module file
 	[ ! -e "$to/vmlinuz" ] || return 0

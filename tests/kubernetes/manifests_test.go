@@ -21,7 +21,8 @@ var newObject = map[string]func() any{
 	"apps/v1 DaemonSet":        func() any { return &apps.DaemonSet{} },
 }
 
-// TestManifestsAreValid decodes each object of each manifest. A field that the API does not have, or that is given twice, is an error.
+// TestManifestsAreValid decodes each object of each manifest. A field that the API does not have,
+// or that is given twice, is an error.
 func TestManifestsAreValid(t *testing.T) {
 	files, err := filepath.Glob("../../examples/kubernetes/*.yaml")
 	if err != nil || len(files) < 2 {

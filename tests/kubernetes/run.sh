@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# make test-containers: runs the DaemonSet of examples/kubernetes as three nodes on this machine, with podman and without Kubernetes, from the
-# image that make dist writes. Then the next container of a node takes over while a lock is held and awaited. As root, with podman and runc. It
-# leaves nothing behind.
+# make test-containers: runs the DaemonSet of examples/kubernetes as three nodes on this machine,
+# with podman and without Kubernetes, from the image that make dist writes. Then the next container
+# of a node takes over while a lock is held and awaited. As root, with podman and runc. It leaves
+# nothing behind.
 set -eu
 cd "$(dirname "$0")/../.."
 if [ "${1:-}" != inside ]; then # all mounts end with a mount namespace of its own

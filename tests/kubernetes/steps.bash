@@ -118,8 +118,9 @@ test_new_secret() {
 	[[ $(secret) != "$before" && $(secret) != *,* ]]
 }
 
-# test_earlier_version begins anew with the earlier version, so that the cluster has a format level that
-# both read. That version knows no secret, and has certificates. Then the present one takes over.
+# test_earlier_version begins anew with the earlier version, so that the cluster has a format level
+# that both read. That version knows no secret, and has certificates. Then the present one takes
+# over.
 test_earlier_version() {
 	local flags=(tls-ca=ca.pem tls-cert=node.pem tls-key=node-key.pem gossip-key-file=gossip.key)
 	in_lockfs delete daemonset/lockfs secret/lockfs

@@ -14,8 +14,9 @@ import (
 
 const module = "github.com/lockfs/lockfs/"
 
-// mayImport lists, for each part of the tree (a prefix of the import path), the parts of this module
-// that its packages may import beside their own. A part that is not listed may import nothing.
+// mayImport lists, for each part of the tree (a prefix of the import path), the parts of this
+// module that its packages may import beside their own. A part that is not listed may import
+// nothing.
 var mayImport = map[string][]string{
 	"lockd/queue":            {},
 	"lockd/process":          {},
@@ -72,8 +73,8 @@ var mayImport = map[string][]string{
 	"cmd": {"fs", "fs/duration", "fs/client", "fs/ioc", "fs/lease", "fs/lockfile", "fs/mountinfo", "fs/mountuse", "cluster", "cluster/storage", "lockd", "lockd/boottime", "lockd/kill", "lockd/process", "lockd/state", "lockd/queue", "lockd/quota", "lockd/memory"},
 }
 
-// pure are the packages that decide and do no I/O; mustNot is what they may never import, noClock what of package time they
-// may never call (durations are numbers).
+// pure are the packages that decide and do no I/O; mustNot is what they may never import, noClock
+// what of package time they may never call (durations are numbers).
 var (
 	pure    = []string{"lockd/queue", "lockd/quota", "lockd/state", "lockd/internal/table", "lockd/expiry", "lockd/internal/pending", "cluster/relay"}
 	mustNot = []string{"os", "net", "math/rand", "math/rand/v2", "sync", "syscall", "golang.org/x/sys/unix", "log", "log/slog"}

@@ -1,4 +1,5 @@
-// Package libdlm tests the C library of fs/libdlm with programs that are compiled against Debian's header of the kernel DLM's library.
+// Package libdlm tests the C library of fs/libdlm with programs that are compiled against Debian's
+// header of the kernel DLM's library.
 package libdlm
 
 import (
@@ -93,8 +94,9 @@ func testCalls(t *testing.T, dir string) {
 	}
 }
 
-// testThreeHosts runs programs on three hosts at once. One counts in a value block, and no count is lost. In the other one host keeps its
-// lock until the others want it. At last one program makes calls on all three.
+// testThreeHosts runs programs on three hosts at once. One counts in a value block, and no count is
+// lost. In the other one host keeps its lock until the others want it. At last one program makes
+// calls on all three.
 func testThreeHosts(t *testing.T, dir string) {
 	c := harness.StartCluster(t, harness.ClusterOptions{
 		TTL:  10 * time.Second,

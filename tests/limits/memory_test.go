@@ -39,10 +39,12 @@ func TestUserIsRefusedAtItsLimitOfMemoryAndOthersGoOn(t *testing.T) {
 		}
 		x.end()
 		harness.WaitUntil(t, time.Minute, "the memory for "+c.thing+" is given back", func() (string, bool) {
-			left, cached := usage(d, userA, "client-memory"), 2048 // the kernel keeps a few nodes of .lockfs
+			// the kernel keeps a few nodes of .lockfs
+			left, cached := usage(d, userA, "client-memory"), 2048
 			if c.thing == "aliases" {
 				cached = limit / 4
-				d.MustRunScript(t, `stat $(yes $M/job@pr | head -100) >/dev/null`) // each lookup drops old ones
+				// each lookup drops old ones
+				d.MustRunScript(t, `stat $(yes $M/job@pr | head -100) >/dev/null`)
 			}
 			return strconv.Itoa(left), left <= cached
 		})
@@ -55,8 +57,8 @@ const (
 	limitsMemory = 4608 << 20
 )
 
-// TestFullLimitsFitIntoTheMemoryOfTheManual fills all limits and saves a snapshot. The limits are the
-// defaults divided by LOCKFS_LIMITS_DIVISOR, which make memory sets to 1.
+// TestFullLimitsFitIntoTheMemoryOfTheManual fills all limits and saves a snapshot. The limits are
+// the defaults divided by LOCKFS_LIMITS_DIVISOR, which make memory sets to 1.
 func TestFullLimitsFitIntoTheMemoryOfTheManual(t *testing.T) {
 	divisor, err := strconv.Atoi(cmp.Or(os.Getenv("LOCKFS_LIMITS_DIVISOR"), "128"))
 	if err != nil {
@@ -78,7 +80,8 @@ func TestFullLimitsFitIntoTheMemoryOfTheManual(t *testing.T) {
 	step(0, "files", "ENOSPC")
 	step(0, "bytes", "ENOSPC")
 	locks := 0
-	for x := (taker{errno: "EMFILE"}); x.errno == "EMFILE"; locks += x.count { // one process has too few descriptors
+	// one process has too few descriptors
+	for x := (taker{errno: "EMFILE"}); x.errno == "EMFILE"; locks += x.count {
 		x = takeFrom(t, d, 0, "file-locks", locks+locks/100)
 	}
 	if t.Logf("%d locks: %d MiB at most", locks, peakMemory(t, d)>>20); locks < 1<<20/divisor*9/10 {

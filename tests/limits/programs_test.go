@@ -98,8 +98,8 @@ var things = map[string]func(i int) error{
 // threadCounts are the things that several threads take at once. Each of "threads" waits for ever.
 var threadCounts = map[string]int{"threads": 200, "files": dirs, "file-locks": 64, "bytes": 8}
 
-// takeProgram takes things until it is refused. It prints their number and the errno, and keeps them.
-// A fourth argument is the number of the first thing.
+// takeProgram takes things until it is refused. It prints their number and the errno, and keeps
+// them. A fourth argument is the number of the first thing.
 func takeProgram(args []string) int {
 	becomeUser(args)
 	var next, taken atomic.Int64
@@ -162,8 +162,8 @@ func floodProgram(args []string) int {
 	return 0
 }
 
-// latencyProgram prints the median time of a lock in nanoseconds. A cached lock is always that of one
-// file. For a cold one it locks a byte range, which always goes through the log.
+// latencyProgram prints the median time of a lock in nanoseconds. A cached lock is always that of
+// one file. For a cold one it locks a byte range, which always goes through the log.
 func latencyProgram(args []string) int {
 	becomeUser(args)
 	times := make([]time.Duration, 201)

@@ -62,8 +62,8 @@ func TestLimitOfEachUserStaysUntilItIsSetTo0(t *testing.T) {
 	}
 }
 
-// BenchmarkFlood compares the latency of a user's locks on an idle mount with that while another user
-// floods the mount. It fails above a factor of ten, or if the host loses its session.
+// BenchmarkFlood compares the latency of a user's locks on an idle mount with that while another
+// user floods the mount. It fails above a factor of ten, or if the host loses its session.
 func BenchmarkFlood(b *testing.B) {
 	for _, flood := range slices.Sorted(maps.Keys(floods)) {
 		b.Run(flood, func(b *testing.B) {

@@ -1,8 +1,8 @@
-// Package loopaddr reserves loopback addresses for the hosts of a test. No two test processes get the same address, however many run
-// at the same time.
+// Package loopaddr reserves loopback addresses for the hosts of a test. No two test processes get
+// the same address, however many run at the same time.
 //
-// So a host can listen on a fixed port, and on the same port after a restart. A port chosen by the kernel could meanwhile be taken by
-// another process, or by the local end of a connection.
+// So a host can listen on a fixed port, and on the same port after a restart. A port chosen by the
+// kernel could meanwhile be taken by another process, or by the local end of a connection.
 package loopaddr
 
 import (
@@ -20,16 +20,18 @@ const (
 	GossipPort = 7421
 )
 
-// reservationPort is open on address .254 of a reserved network until the process that reserved it ends.
+// reservationPort is open on address .254 of a reserved network until the process that reserved it
+// ends.
 const reservationPort = 7400
 
 var (
-	mu           sync.Mutex
-	reservations []net.Listener // referenced here, so that the garbage collector does not close them
+	mu sync.Mutex
+	// referenced here, so that the garbage collector does not close them
+	reservations []net.Listener
 )
 
-// ReserveNet reserves a network and returns its first three bytes, such as "127.181.7". The addresses .1 to .253 belong to the caller
-// until its process ends.
+// ReserveNet reserves a network and returns its first three bytes, such as "127.181.7". The
+// addresses .1 to .253 belong to the caller until its process ends.
 func ReserveNet() string {
 	mu.Lock()
 	defer mu.Unlock()

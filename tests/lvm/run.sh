@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# make test-lvm: runs the recipe examples/lvm with Debian's lvm and lvmlockd on three hosts, as root.
-# It prints a line for each step and stops at the first that fails. The logs are in build/lvm.
+# make test-lvm: runs the recipe examples/lvm with Debian's lvm and lvmlockd on three hosts, as
+# root. It prints a line for each step and stops at the first that fails. The logs are in build/lvm.
 #
-# The packages are unpacked, not installed. Each host has a /dev of its own, whose only disk is a loop
-# device over an image. No volume is really activated: LVM takes the locks and leaves device-mapper
-# alone. All runs in namespaces of its own, and ends within LIMIT seconds (900).
+# The packages are unpacked, not installed. Each host has a /dev of its own, whose only disk is a
+# loop device over an image. No volume is really activated: LVM takes the locks and leaves
+# device-mapper alone. All runs in namespaces of its own, and ends within LIMIT seconds (900).
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/packages/common.bash
@@ -139,8 +139,8 @@ create_group() {
 	lvm 3 lvs vg/a vg/b
 }
 
-# change_together creates volumes on all hosts at once. No two get the same extents. lvmlockd gives up
-# on a busy lock after a few tries, so a command may have to be repeated.
+# change_together creates volumes on all hosts at once. No two get the same extents. lvmlockd gives
+# up on a busy lock after a few tries, so a command may have to be repeated.
 change_together() {
 	local jobs=()
 	for host in 1 2 3; do
@@ -163,7 +163,8 @@ activate_volumes() {
 	lvm 3 lvchange -an vg/b
 }
 
-# adopt_lock starts lvmlockd on host 1. It must adopt the orphan lock of vg/a and be able to release it.
+# adopt_lock starts lvmlockd on host 1. It must adopt the orphan lock of vg/a and be able to release
+# it.
 adopt_lock() {
 	await has_orphans 1
 	is_locked 2 vg/a
@@ -213,7 +214,8 @@ revoke_lock() {
 	lvm 3 vgchange --lockstart
 }
 
-# remove_group removes the group once the other hosts have stopped it, and makes one of the same name.
+# remove_group removes the group once the other hosts have stopped it, and makes one of the same
+# name.
 remove_group() {
 	lvm 1 lvremove -y vg
 	for host in 2 3; do

@@ -19,8 +19,9 @@ func TestMetricsPage(t *testing.T) {
 	compareNames(t, "METRICS.md", listedNames(page), metricNames(scrapeDaemon(t)))
 }
 
-// TestStatusPage checks that the manual lists exactly the fields of .lockfs/status and .lockfs/hosts.
-// Many fields appear only after a fault, so the source of the daemon is searched for these.
+// TestStatusPage checks that the manual lists exactly the fields of .lockfs/status and
+// .lockfs/hosts. Many fields appear only after a fault, so the source of the daemon is searched for
+// these.
 func TestStatusPage(t *testing.T) {
 	t.Parallel()
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{
@@ -73,8 +74,8 @@ func listedNames(page string) map[string]bool {
 	return names
 }
 
-// metricNames returns the metrics of lockfs in a scrape, as NAME or NAME{LABEL,LABEL}. The series of a
-// histogram count as one metric.
+// metricNames returns the metrics of lockfs in a scrape, as NAME or NAME{LABEL,LABEL}. The series
+// of a histogram count as one metric.
 func metricNames(scrape string) map[string]bool {
 	// The first series of a metric follows the line with its type.
 	metric := regexp.MustCompile(`(?m)^# TYPE (lockfs_\w+) \w+\n(.*)`)

@@ -1,5 +1,5 @@
-// Package monitoring tests the files of examples/monitoring with promtool. It compares them, and the
-// pages on metrics and on lockfs status, with a real daemon.
+// Package monitoring tests the files of examples/monitoring with promtool. It compares them, and
+// the pages on metrics and on lockfs status, with a real daemon.
 package monitoring
 
 import (
@@ -43,8 +43,8 @@ func readExample(t *testing.T, name string) string {
 	return string(text)
 }
 
-// TestAlerts checks the configuration with its rules, and runs the tests of the rules. Each alert must have one that fires it, and must name a
-// page of the manual that exists.
+// TestAlerts checks the configuration with its rules, and runs the tests of the rules. Each alert
+// must have one that fires it, and must name a page of the manual that exists.
 func TestAlerts(t *testing.T) {
 	mustCheck(t, "check", "config", filepath.Join(examples, "prometheus.yml"))
 	mustCheck(t, "test", "rules", filepath.Join(examples, "alerts_test.yml"))
@@ -89,7 +89,8 @@ func manualTitles(t *testing.T) (titles []string) {
 	return titles
 }
 
-// scrapeDaemon starts a daemon with a certificate, and returns its metrics in Prometheus's text format.
+// scrapeDaemon starts a daemon with a certificate, and returns its metrics in Prometheus's text
+// format.
 func scrapeDaemon(t *testing.T) string {
 	t.Helper()
 	keys := t.TempDir()
@@ -143,7 +144,8 @@ type (
 	}
 )
 
-// scrapedSeries returns the metrics of a daemon as Prometheus would have them after an hour without a change, from the hosts of the tests.
+// scrapedSeries returns the metrics of a daemon as Prometheus would have them after an hour without
+// a change, from the hosts of the tests.
 func scrapedSeries(t *testing.T, metrics string) []series {
 	t.Helper()
 	var all []series
@@ -169,7 +171,8 @@ func scrapedSeries(t *testing.T, metrics string) []series {
 	return all
 }
 
-// dashboardQueries returns the queries of all panels and variables of the dashboard, as Grafana would send them.
+// dashboardQueries returns the queries of all panels and variables of the dashboard, as Grafana
+// would send them.
 func dashboardQueries(t *testing.T) []string {
 	t.Helper()
 	var dashboard struct {
@@ -209,8 +212,9 @@ func dashboardQueries(t *testing.T) []string {
 // selector matches a metric of a daemon in a query or series, with its labels.
 var selector = regexp.MustCompile(`\b(lockfs|process|go)_\w+(\{[^}]*\})?`)
 
-// TestQueriesHaveResults runs the queries of the dashboard on the metrics of a daemon. Each must be correct and have a result. So must each
-// metric in them, in the rules and in the tests of the rules, with its labels.
+// TestQueriesHaveResults runs the queries of the dashboard on the metrics of a daemon. Each must be
+// correct and have a result. So must each metric in them, in the rules and in the tests of the
+// rules, with its labels.
 func TestQueriesHaveResults(t *testing.T) {
 	queries := dashboardQueries(t)
 	for _, text := range append(slices.Clone(queries), readExample(t, "alerts.yml"), readExample(t, "alerts_test.yml")) {

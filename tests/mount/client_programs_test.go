@@ -17,8 +17,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// programs are the clients that tests start with "$C NAME ARGUMENT…" where a shell cannot make the calls. For files of the mount they use
-// system calls: package os would add the files to the runtime's poller.
+// programs are the clients that tests start with "$C NAME ARGUMENT…" where a shell cannot make the
+// calls. For files of the mount they use system calls: package os would add the files to the
+// runtime's poller.
 var programs = map[string]harness.Program{
 	"write-twice":         writeTwiceProgram,
 	"write-around-child":  writeAroundChildProgram,
@@ -46,7 +47,8 @@ func exitOnError(err error) {
 	}
 }
 
-// retryInterrupted repeats a call as long as signals interrupt it. The runtime's own signals interrupt an open that waits.
+// retryInterrupted repeats a call as long as signals interrupt it. The runtime's own signals
+// interrupt an open that waits.
 func retryInterrupted(f func() error) error {
 	for {
 		if err := f(); !errors.Is(err, unix.EINTR) {
@@ -77,8 +79,8 @@ func writeTwiceProgram(args []string) int {
 	return 0
 }
 
-// writeAroundChildProgram PATH writes ONE under EX, runs a child that inherits the descriptor, waits for the end of its standard input,
-// writes TWO and closes the file.
+// writeAroundChildProgram PATH writes ONE under EX, runs a child that inherits the descriptor,
+// waits for the end of its standard input, writes TWO and closes the file.
 func writeAroundChildProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR|unix.O_TRUNC)
 	exitOnError(err)
@@ -143,8 +145,8 @@ func waitPollpriProgram(args []string) int {
 	return 0
 }
 
-// closeThenTryProgram PATH OTHER N does this N times: it opens PATH for EX, closes it, and tries at once to lock OTHER, another name of
-// the same file.
+// closeThenTryProgram PATH OTHER N does this N times: it opens PATH for EX, closes it, and tries at
+// once to lock OTHER, another name of the same file.
 func closeThenTryProgram(args []string) int {
 	n, err := strconv.Atoi(args[2])
 	exitOnError(err)
@@ -163,8 +165,9 @@ func closeThenTryProgram(args []string) int {
 	return 0
 }
 
-// fcntlProgram PATH KIND START LEN [hold] locks a range, KIND being r or w without waiting, R or W with, and with a leading o an
-// OFD lock; the exit code is the errno. With hold it then prints "held" and waits to be killed.
+// fcntlProgram PATH KIND START LEN [hold] locks a range, KIND being r or w without waiting, R or W
+// with, and with a leading o an OFD lock; the exit code is the errno. With hold it then prints
+// "held" and waits to be killed.
 func fcntlProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR)
 	exitOnError(err)
@@ -195,8 +198,9 @@ func fcntlProgram(args []string) int {
 	return 0
 }
 
-// waitWhileClosingProgram PATH waits for a lock of a whole file in one thread, while another thread closes duplicates of the descriptor.
-// When the lock is granted, it closes the file, prints "closed" and waits to be killed.
+// waitWhileClosingProgram PATH waits for a lock of a whole file in one thread, while another thread
+// closes duplicates of the descriptor. When the lock is granted, it closes the file, prints
+// "closed" and waits to be killed.
 func waitWhileClosingProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR)
 	exitOnError(err)
@@ -219,9 +223,9 @@ func waitWhileClosingProgram(args []string) int {
 	}
 }
 
-// checkWholeReadsProgram PATH [keep] reads a value again and again until SIGINT, each time through a new descriptor, or with keep through
-// the same one. A whole value is one character, repeated as often as this character stands for. Any other value ends the program with an
-// error.
+// checkWholeReadsProgram PATH [keep] reads a value again and again until SIGINT, each time through
+// a new descriptor, or with keep through the same one. A whole value is one character, repeated as
+// often as this character stands for. Any other value ends the program with an error.
 func checkWholeReadsProgram(args []string) int {
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, unix.SIGINT)
@@ -276,8 +280,8 @@ func truncateProgram(args []string) int {
 	return 0
 }
 
-// fsyncProgram PATH MARK writes under EX, creates the file MARK, waits until another process has removed MARK, and syncs. The exit code
-// is the errno.
+// fsyncProgram PATH MARK writes under EX, creates the file MARK, waits until another process has
+// removed MARK, and syncs. The exit code is the errno.
 func fsyncProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR)
 	exitOnError(err)
@@ -297,8 +301,8 @@ func fsyncProgram(args []string) int {
 	return 0
 }
 
-// asyncProgram PATH MARK opens an alias with async. A read must return EAGAIN. Then it creates the file MARK, polls until the lock is
-// granted, and writes.
+// asyncProgram PATH MARK opens an alias with async. A read must return EAGAIN. Then it creates the
+// file MARK, polls until the lock is granted, and writes.
 func asyncProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR)
 	exitOnError(err)
@@ -320,8 +324,8 @@ func asyncProgram(args []string) int {
 	return 0
 }
 
-// flockProgram FD HOW calls flock(2) on an inherited descriptor; HOW is share, exclusive, try (exclusive) or unlock. The exit
-// code is the errno.
+// flockProgram FD HOW calls flock(2) on an inherited descriptor; HOW is share, exclusive, try
+// (exclusive) or unlock. The exit code is the errno.
 func flockProgram(args []string) int {
 	fd, err := strconv.Atoi(args[0])
 	exitOnError(err)
@@ -335,7 +339,8 @@ func flockProgram(args []string) int {
 	return 0
 }
 
-// pollErrorProgram FD polls an inherited descriptor until it reports an error, and prints "lost" if that is a lost lock.
+// pollErrorProgram FD polls an inherited descriptor until it reports an error, and prints "lost" if
+// that is a lost lock.
 func pollErrorProgram(args []string) int {
 	fd, err := strconv.Atoi(args[0])
 	exitOnError(err)
@@ -349,7 +354,8 @@ func pollErrorProgram(args []string) int {
 	return 1
 }
 
-// repeatProgram PATH N CALL makes a call N times: stat, read (through one descriptor), cat (open, read, close) or list.
+// repeatProgram PATH N CALL makes a call N times: stat, read (through one descriptor), cat (open,
+// read, close) or list.
 func repeatProgram(args []string) int {
 	n, err := strconv.Atoi(args[1])
 	exitOnError(err)
@@ -381,8 +387,9 @@ func repeatProgram(args []string) int {
 	return 0
 }
 
-// flockUnderSignalsProgram PATH gets a signal every 5 ms while it waits for a flock, and prints "granted" at the end. The runtime
-// installs its signal handlers with SA_RESTART, so the kernel restarts the call each time.
+// flockUnderSignalsProgram PATH gets a signal every 5 ms while it waits for a flock, and prints
+// "granted" at the end. The runtime installs its signal handlers with SA_RESTART, so the kernel
+// restarts the call each time.
 func flockUnderSignalsProgram(args []string) int {
 	runtime.LockOSThread()
 	signal.Notify(make(chan os.Signal, 1), unix.SIGUSR1)

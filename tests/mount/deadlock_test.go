@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// testCrossedLocks lets two shells lock a and b in opposite order. The younger flock gets EDEADLK. The other one succeeds when the first
-// shell has released its lock.
+// testCrossedLocks lets two shells lock a and b in opposite order. The younger flock gets EDEADLK.
+// The other one succeeds when the first shell has released its lock.
 func testCrossedLocks(t *testing.T, one, two *harness.Shell) {
 	t.Helper()
 	one.MustRun("exec 8<$M/a 9<$M/b; flock 8")
@@ -29,7 +29,8 @@ func testCrossedLocks(t *testing.T, one, two *harness.Shell) {
 	}
 }
 
-// mustListDeadlock checks that the host lists one deadlock, with two waits, whose victim waited for a.
+// mustListDeadlock checks that the host lists one deadlock, with two waits, whose victim waited for
+// a.
 func mustListDeadlock(t *testing.T, s *harness.Shell) {
 	t.Helper()
 	s.WaitUntil("grep -q ^deadlock $M/.lockfs/deadlocks")
@@ -40,8 +41,8 @@ func mustListDeadlock(t *testing.T, s *harness.Shell) {
 	}
 }
 
-// TestCrossedLocks makes a deadlock of two shells of one host, which lock two files in opposite order. The shells hold the locks, their
-// child processes wait.
+// TestCrossedLocks makes a deadlock of two shells of one host, which lock two files in opposite
+// order. The shells hold the locks, their child processes wait.
 func TestCrossedLocks(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -61,8 +62,8 @@ func TestCrossedLocksOfTwoHosts(t *testing.T) {
 	mustListDeadlock(t, one)
 }
 
-// TestNestedFlocksDeadlock runs `flock a flock b` against `flock b flock a`. The inner flock has inherited the lock that the other one
-// waits for: one of them gets EDEADLK.
+// TestNestedFlocksDeadlock runs `flock a flock b` against `flock b flock a`. The inner flock has
+// inherited the lock that the other one waits for: one of them gets EDEADLK.
 func TestNestedFlocksDeadlock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -83,8 +84,8 @@ func TestNestedFlocksDeadlock(t *testing.T) {
 	}
 }
 
-// TestWaitsAreListedOnAllHosts lets processes wait for locks of another host. Each host lists the waits, the process that blocks each, and
-// the locks that a waiting process has inherited.
+// TestWaitsAreListedOnAllHosts lets processes wait for locks of another host. Each host lists the
+// waits, the process that blocks each, and the locks that a waiting process has inherited.
 func TestWaitsAreListedOnAllHosts(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")

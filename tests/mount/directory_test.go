@@ -10,8 +10,8 @@ import (
 // probeTime is how long a test watches a command that must wait.
 const probeTime = 300 * time.Millisecond
 
-// TestDirectoryCommands uses directories and files as a shell does. Links and other special files are refused, and so is the removal of
-// .lock.
+// TestDirectoryCommands uses directories and files as a shell does. Links and other special files
+// are refused, and so is the removal of .lock.
 func TestDirectoryCommands(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")

@@ -27,7 +27,8 @@ func TestDlmfsProgram(t *testing.T) {
 	}
 }
 
-// TestDlmfsContract makes the calls of dlmfs by hand: domains, locks by open flags, values of 64 bytes, and ETXTBSY for a busy lock.
+// TestDlmfsContract makes the calls of dlmfs by hand: domains, locks by open flags, values of 64
+// bytes, and ETXTBSY for a busy lock.
 func TestDlmfsContract(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "dlmfs", "lock")
@@ -63,7 +64,8 @@ func TestDlmfsContract(t *testing.T) {
 	b.MustRun("exec 8<&-; rm $D/dom/a; rmdir $D/dom")
 }
 
-// TestDlmfsKeepsNoNameOutsideDomains makes a file in a directory of a domain, which only another view can make.
+// TestDlmfsKeepsNoNameOutsideDomains makes a file in a directory of a domain, which only another
+// view can make.
 func TestDlmfsKeepsNoNameOutsideDomains(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t, "dlmfs", "lock").Shell(t)
@@ -71,7 +73,8 @@ func TestDlmfsKeepsNoNameOutsideDomains(t *testing.T) {
 	s.WaitUntil("! ls $M/.lockfs/held/dom/sub/a | grep NL")
 }
 
-// TestDlmfsInvalidValueIsEmpty kills the holder of an EX lock. The value of its lock reads as empty, until the next one is written.
+// TestDlmfsInvalidValueIsEmpty kills the holder of an EX lock. The value of its lock reads as
+// empty, until the next one is written.
 func TestDlmfsInvalidValueIsEmpty(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "dlmfs")

@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestEphemeralFileGoesWithItsLastLock releases the last lock of files in an ephemeral directory. Each file is gone when the call that
-// released the lock returns.
+// TestEphemeralFileGoesWithItsLastLock releases the last lock of files in an ephemeral directory.
+// Each file is gone when the call that released the lock returns.
 func TestEphemeralFileGoesWithItsLastLock(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")

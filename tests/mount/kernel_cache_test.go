@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestUnchangedFilesAreCached reads the same files and directories again and again, and counts the requests that reach the daemon: the
-// kernel answers from its cache.
+// TestUnchangedFilesAreCached reads the same files and directories again and again, and counts the
+// requests that reach the daemon: the kernel answers from its cache.
 func TestUnchangedFilesAreCached(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")
@@ -38,8 +38,8 @@ func TestUnchangedFilesAreCached(t *testing.T) {
 	}
 }
 
-// TestLongListingNeedsFewRequests lists a large directory with ls -l. The daemon gets one request for some hundred files, also for files
-// that the kernel has cached before.
+// TestLongListingNeedsFewRequests lists a large directory with ls -l. The daemon gets one request
+// for some hundred files, also for files that the kernel has cached before.
 func TestLongListingNeedsFewRequests(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -59,8 +59,8 @@ func TestLongListingNeedsFewRequests(t *testing.T) {
 
 func init() { programs["reread"] = rereadProgram }
 
-// TestLockedReadIsFresh commits values while another process reads the file through a descriptor that it opened before. Under a shared
-// flock the reader must get the new value.
+// TestLockedReadIsFresh commits values while another process reads the file through a descriptor
+// that it opened before. Under a shared flock the reader must get the new value.
 func TestLockedReadIsFresh(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")
@@ -73,8 +73,8 @@ func TestLockedReadIsFresh(t *testing.T) {
 	}
 }
 
-// rereadProgram PATH opens once, and for each line of its input reads the value anew and prints it: under a shared flock, or
-// for the line "plain" without.
+// rereadProgram PATH opens once, and for each line of its input reads the value anew and prints it:
+// under a shared flock, or for the line "plain" without.
 func rereadProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDONLY)
 	exitOnError(err)

@@ -9,7 +9,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestOpenWaitsForLock opens a file that another shell holds. The open waits until the first shell closes it.
+// TestOpenWaitsForLock opens a file that another shell holds. The open waits until the first shell
+// closes it.
 func TestOpenWaitsForLock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -23,7 +24,8 @@ func TestOpenWaitsForLock(t *testing.T) {
 	}
 }
 
-// TestFlockCommand uses flock(1) on a file that another shell holds: with -n it fails at once, with -w after the given time.
+// TestFlockCommand uses flock(1) on a file that another shell holds: with -n it fails at once, with
+// -w after the given time.
 func TestFlockCommand(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -39,7 +41,8 @@ func TestFlockCommand(t *testing.T) {
 	b.MustRun("flock -n $M/a true")
 }
 
-// TestLockOfKilledHolderIsGranted kills the holder of a lock. The next waiting process gets it, and after its death the one after.
+// TestLockOfKilledHolderIsGranted kills the holder of a lock. The next waiting process gets it, and
+// after its death the one after.
 func TestLockOfKilledHolderIsGranted(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -58,15 +61,16 @@ func TestLockOfKilledHolderIsGranted(t *testing.T) {
 	}
 }
 
-// TestKilledWriterCommitsNothing kills a process that has written under EX without a commit. The file keeps its old value, which is marked
-// as invalid until the next commit.
+// TestKilledWriterCommitsNothing kills a process that has written under EX without a commit. The
+// file keeps its old value, which is marked as invalid until the next commit.
 func TestKilledWriterCommitsNothing(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
 	s := d.Shell(t)
 	s.MustRun("echo old > $M/a")
 	s.MustRun(`coproc W { exec $C write-twice $M/a; }; read -u ${W[0]} line; test "$line" = written`)
-	s.MustRun("kill -9 $W_PID; wait $W_PID; exec 8<>$M/a; exec 8>&-; true") // an open for EX waits for the holder's end
+	// an open for EX waits for the holder's end
+	s.MustRun("kill -9 $W_PID; wait $W_PID; exec 8<>$M/a; exec 8>&-; true")
 	if out := s.MustRun("cat $M/a"); out != "old\n" {
 		t.Errorf("value after the kill: %q", out)
 	}
@@ -79,8 +83,8 @@ func TestKilledWriterCommitsNothing(t *testing.T) {
 	}
 }
 
-// TestHeirThatWroteNothingCommitsNothing writes to a locked file, while a child process that has inherited the descriptor exits without a
-// write. Only the close of the writer commits.
+// TestHeirThatWroteNothingCommitsNothing writes to a locked file, while a child process that has
+// inherited the descriptor exits without a write. Only the close of the writer commits.
 func TestHeirThatWroteNothingCommitsNothing(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -103,7 +107,8 @@ func TestHeirThatWroteNothingCommitsNothing(t *testing.T) {
 	}
 }
 
-// TestInterruptedWaiterIsGone interrupts a process that waits in flock(2). Its request is gone at once and blocks no others.
+// TestInterruptedWaiterIsGone interrupts a process that waits in flock(2). Its request is gone at
+// once and blocks no others.
 func TestInterruptedWaiterIsGone(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"INT", "KILL"} {
@@ -121,7 +126,8 @@ func TestInterruptedWaiterIsGone(t *testing.T) {
 	}
 }
 
-// TestInterruptedOpenIsGone kills a process that waits in open(2). Its request is gone and blocks no others.
+// TestInterruptedOpenIsGone kills a process that waits in open(2). Its request is gone and blocks
+// no others.
 func TestInterruptedOpenIsGone(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -134,7 +140,8 @@ func TestInterruptedOpenIsGone(t *testing.T) {
 	c.MustRun("exec 9<>$M/a@pr")
 }
 
-// TestLockModeCompatibility tries each lock mode while another shell holds each. The result is that of the table for OpenVMS.
+// TestLockModeCompatibility tries each lock mode while another shell holds each. The result is that
+// of the table for OpenVMS.
 func TestLockModeCompatibility(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -163,7 +170,8 @@ func TestLockModeCompatibility(t *testing.T) {
 	}
 }
 
-// TestValueIsReadWithoutWaiting reads a file that another shell holds in EX. A plain read takes no lock and does not wait.
+// TestValueIsReadWithoutWaiting reads a file that another shell holds in EX. A plain read takes no
+// lock and does not wait.
 func TestValueIsReadWithoutWaiting(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -177,7 +185,8 @@ func TestValueIsReadWithoutWaiting(t *testing.T) {
 	}
 }
 
-// TestValueTooBig writes more than the largest possible value. The write fails with EFBIG and the old value stays.
+// TestValueTooBig writes more than the largest possible value. The write fails with EFBIG and the
+// old value stays.
 func TestValueTooBig(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -207,8 +216,8 @@ func TestNullLockCannotRead(t *testing.T) {
 	}
 }
 
-// TestConversionDeadlock converts two PR locks of one file to EX. The second conversion gets EDEADLK, the first one is granted when the
-// other lock is released.
+// TestConversionDeadlock converts two PR locks of one file to EX. The second conversion gets
+// EDEADLK, the first one is granted when the other lock is released.
 func TestConversionDeadlock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -228,7 +237,8 @@ func TestConversionDeadlock(t *testing.T) {
 	}
 }
 
-// TestDirectoryLockBlocksFilesBelow locks a directory in EX. A request below it waits, even in the weakest mode.
+// TestDirectoryLockBlocksFilesBelow locks a directory in EX. A request below it waits, even in the
+// weakest mode.
 func TestDirectoryLockBlocksFilesBelow(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"$M/db/.lock@ex", "$M/db@ex"} {
@@ -246,8 +256,8 @@ func TestDirectoryLockBlocksFilesBelow(t *testing.T) {
 	}
 }
 
-// TestOwnLocksDoNotBlock requests a directory of which the same process holds files. Its own locks do not block the request, those of
-// others do.
+// TestOwnLocksDoNotBlock requests a directory of which the same process holds files. Its own locks
+// do not block the request, those of others do.
 func TestOwnLocksDoNotBlock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -264,7 +274,8 @@ func TestOwnLocksDoNotBlock(t *testing.T) {
 	}
 }
 
-// TestRemoveLockedFile removes and renames a file that is locked, which fails with EBUSY. Without locks whole trees can be removed.
+// TestRemoveLockedFile removes and renames a file that is locked, which fails with EBUSY. Without
+// locks whole trees can be removed.
 func TestRemoveLockedFile(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -285,7 +296,8 @@ func TestRemoveLockedFile(t *testing.T) {
 	b.MustRun("rm -r $M/d; test ! -e $M/d")
 }
 
-// TestPermissions locks, reads and writes files as different users. Each lock mode needs the permission to read or to write.
+// TestPermissions locks, reads and writes files as different users. Each lock mode needs the
+// permission to read or to write.
 func TestPermissions(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -316,11 +328,12 @@ func TestPermissions(t *testing.T) {
 	const other = "setpriv --reuid 2000 --regid 2000 "
 	root.MustRun(other + "--groups 77,12345 bash -c 'exec 9<$M/s; flock -n -x 9'")
 	root.MustExit(65, other+"--groups 77 bash -c 'exec 9<$M/s; flock -n -x 9'")
-	root.MustRun("unshare -pf bash -c 'exec 9<>$M/a; echo x >&9; exec 9>&-; flock -n $M/a true'") // another pid namespace
+	// another pid namespace
+	root.MustRun("unshare -pf bash -c 'exec 9<>$M/a; echo x >&9; exec 9>&-; flock -n $M/a true'")
 }
 
-// TestTryLockAfterCloseSucceeds closes a locked file and tries the lock at once, thousands of times. The close has released the lock when
-// it returns.
+// TestTryLockAfterCloseSucceeds closes a locked file and tries the lock at once, thousands of
+// times. The close has released the lock when it returns.
 func TestTryLockAfterCloseSucceeds(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -329,8 +342,8 @@ func TestTryLockAfterCloseSucceeds(t *testing.T) {
 	s.MustRun(fmt.Sprintf("for i in {1..%d}; do exec 9<>$M/a; exec 9>&-; flock -n $M/a true || exit 1; done", harness.Rounds(200)))
 }
 
-// TestAliases uses names with a suffix such as @ex. They are aliases of an existing file: no name of their own, and not to be created or
-// moved.
+// TestAliases uses names with a suffix such as @ex. They are aliases of an existing file: no name
+// of their own, and not to be created or moved.
 func TestAliases(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -361,7 +374,8 @@ func TestAliases(t *testing.T) {
 	}
 }
 
-// TestWaitersDoNotBlockNames changes names in a directory while processes wait for a lock of a file there. No change waits for them.
+// TestWaitersDoNotBlockNames changes names in a directory while processes wait for a lock of a file
+// there. No change waits for them.
 func TestWaitersDoNotBlockNames(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -379,7 +393,8 @@ func TestWaitersDoNotBlockNames(t *testing.T) {
 	}
 }
 
-// TestPollReportsBlockedRequest polls a lock for POLLPRI. It comes when another process has to wait for the lock.
+// TestPollReportsBlockedRequest polls a lock for POLLPRI. It comes when another process has to wait
+// for the lock.
 func TestPollReportsBlockedRequest(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -394,8 +409,9 @@ func TestPollReportsBlockedRequest(t *testing.T) {
 	q.WaitSoon()
 }
 
-// TestInterruptedFlockKeepsItsPlace sends signals to a process that waits in flock(2), which the kernel then restarts. The process keeps
-// its place in the queue. The place is kept for a short time only, so a busy machine may need several attempts.
+// TestInterruptedFlockKeepsItsPlace sends signals to a process that waits in flock(2), which the
+// kernel then restarts. The process keeps its place in the queue. The place is kept for a short
+// time only, so a busy machine may need several attempts.
 func TestInterruptedFlockKeepsItsPlace(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")

@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestLostLocks disconnects a host from its log. When its lease ends, each use of its locks and values fails. After it is reconnected,
-// waiting requests are granted and lost locks stay lost.
+// TestLostLocks disconnects a host from its log. When its lease ends, each use of its locks and
+// values fails. After it is reconnected, waiting requests are granted and lost locks stay lost.
 func TestLostLocks(t *testing.T) {
 	t.Parallel()
 	d := harness.StartShort(t, 3*time.Second, "lock", "posix")

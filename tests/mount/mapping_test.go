@@ -17,7 +17,8 @@ func init() {
 	programs["change-mapping"] = changeMappingProgram
 }
 
-// TestSharedMapping changes a value through a shared mapping. Older kernels refuse such a mapping, and the value stays.
+// TestSharedMapping changes a value through a shared mapping. Older kernels refuse such a mapping,
+// and the value stays.
 func TestSharedMapping(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")
@@ -34,7 +35,8 @@ func TestSharedMapping(t *testing.T) {
 	}
 }
 
-// TestMappingIsGoneAfterLease maps a value and disconnects the host. When the lease ends, the pages of the mapping are gone.
+// TestMappingIsGoneAfterLease maps a value and disconnects the host. When the lease ends, the pages
+// of the mapping are gone.
 func TestMappingIsGoneAfterLease(t *testing.T) {
 	t.Parallel()
 	d := harness.StartShort(t, 4*time.Second, "lock")
@@ -49,7 +51,8 @@ func TestMappingIsGoneAfterLease(t *testing.T) {
 	}
 }
 
-// readMappingProgram PATH MARK maps a value, creates the file MARK, and reads the mapping until the pages are gone, which gives SIGBUS.
+// readMappingProgram PATH MARK maps a value, creates the file MARK, and reads the mapping until the
+// pages are gone, which gives SIGBUS.
 func readMappingProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDONLY)
 	exitOnError(err)

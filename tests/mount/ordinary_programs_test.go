@@ -34,7 +34,8 @@ func TestOrdinaryPrograms(t *testing.T) {
 	}
 }
 
-// TestTimesOutOfRange sets times that lockfs cannot store. They become the nearest possible ones, as on other file systems.
+// TestTimesOutOfRange sets times that lockfs cannot store. They become the nearest possible ones,
+// as on other file systems.
 func TestTimesOutOfRange(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")
@@ -46,8 +47,8 @@ func TestTimesOutOfRange(t *testing.T) {
 	}
 }
 
-// TestExclusiveCreation creates the same names from several processes in two views at once. With O_EXCL exactly one succeeds, without it
-// all do.
+// TestExclusiveCreation creates the same names from several processes in two views at once. With
+// O_EXCL exactly one succeeds, without it all do.
 func TestExclusiveCreation(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")

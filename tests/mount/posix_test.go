@@ -50,8 +50,8 @@ test "$(sqlite3 $P/db 'select n, count(*) from t group by n; pragma integrity_ch
 	}
 }
 
-// TestPosixRangeLocks locks byte ranges with fcntl(2), of processes and of open file descriptions. They conflict where they overlap, also
-// in the other view.
+// TestPosixRangeLocks locks byte ranges with fcntl(2), of processes and of open file descriptions.
+// They conflict where they overlap, also in the other view.
 func TestPosixRangeLocks(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix", "lock")
@@ -73,7 +73,8 @@ func TestPosixRangeLocks(t *testing.T) {
 	b.MustRun("$C fcntl $P/f w 15 1")
 }
 
-// TestPosixFlockIsAdvisory locks a file with flock(2). It excludes other locks, but not reads and writes.
+// TestPosixFlockIsAdvisory locks a file with flock(2). It excludes other locks, but not reads and
+// writes.
 func TestPosixFlockIsAdvisory(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix", "lock")
@@ -89,8 +90,8 @@ func TestPosixFlockIsAdvisory(t *testing.T) {
 	b.MustRun("flock -n $P/f true")
 }
 
-// TestPosixWritesAreVisibleAtOnce writes, appends and truncates through descriptors in the view posix. Every other process sees the result
-// at once.
+// TestPosixWritesAreVisibleAtOnce writes, appends and truncates through descriptors in the view
+// posix. Every other process sees the result at once.
 func TestPosixWritesAreVisibleAtOnce(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")
@@ -104,8 +105,8 @@ func TestPosixWritesAreVisibleAtOnce(t *testing.T) {
 	s.MustExit(1, "dd if=/dev/zero of=$P/big bs=300K count=1 2>/dev/null")
 }
 
-// TestPosixUnlinkWhileOpen removes and replaces files that are open. Their descriptors still work. A file that the view lock holds cannot
-// be removed.
+// TestPosixUnlinkWhileOpen removes and replaces files that are open. Their descriptors still work.
+// A file that the view lock holds cannot be removed.
 func TestPosixUnlinkWhileOpen(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix", "lock")

@@ -18,7 +18,8 @@ func init() {
 	programs["random-calls"] = randomCallsProgram
 }
 
-// TestCounterLosesNoIncrement lets processes count in a value under EX, by each way to lock. No increment may be lost.
+// TestCounterLosesNoIncrement lets processes count in a value under EX, by each way to lock. No
+// increment may be lost.
 func TestCounterLosesNoIncrement(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"open", "alias", "convert", "flock"} {
@@ -72,8 +73,8 @@ func countProgram(args []string) int {
 	return 0
 }
 
-// TestRandomCalls lets processes make random calls on few names, and kills them at any moment. Afterwards no lock is held, no request
-// waits and nothing hangs.
+// TestRandomCalls lets processes make random calls on few names, and kills them at any moment.
+// Afterwards no lock is held, no request waits and nothing hangs.
 func TestRandomCalls(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix", "dlmfs")
@@ -101,7 +102,8 @@ done 2>/dev/null
 	s.MustRun("rm -rf $M/a $M/b $M/d; test -z \"$(ls $M)\"; touch $M/a; flock -n $M/a true")
 }
 
-// randomCallsProgram SEED… makes random calls until it is killed. Most of them fail, so it ignores their errors.
+// randomCallsProgram SEED… makes random calls until it is killed. Most of them fail, so it ignores
+// their errors.
 func randomCallsProgram(args []string) int {
 	var seed uint64
 	for _, a := range args {

@@ -19,7 +19,8 @@ func init() {
 	programs["list-slowly"] = listSlowlyProgram
 }
 
-// takeOverScene begins something that programs do on a mount and returns how it ends. In between other daemons take the mount over.
+// takeOverScene begins something that programs do on a mount and returns how it ends. In between
+// other daemons take the mount over.
 type takeOverScene func(t *testing.T, d *harness.Daemon) (end func())
 
 var takeOverScenes = map[string]takeOverScene{
@@ -189,7 +190,8 @@ var takeOverScenes = map[string]takeOverScene{
 	},
 }
 
-// listSlowlyProgram DIRECTORY FILE reads the first names of a directory, creates FILE.ready, waits until FILE exists, and reads the rest.
+// listSlowlyProgram DIRECTORY FILE reads the first names of a directory, creates FILE.ready, waits
+// until FILE exists, and reads the rest.
 func listSlowlyProgram(args []string) int {
 	fd, err := unix.Open(args[0], unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	exitOnError(err)
@@ -214,7 +216,8 @@ func listSlowlyProgram(args []string) int {
 	return 0
 }
 
-// TestTakeOver replaces the daemon while programs work on its mounts. Twice, since the second daemon must hand over what it has taken over.
+// TestTakeOver replaces the daemon while programs work on its mounts. Twice, since the second
+// daemon must hand over what it has taken over.
 func TestTakeOver(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix", "dlmfs")
@@ -230,8 +233,9 @@ func TestTakeOver(t *testing.T) {
 	}
 }
 
-// TestGrantDuringATakeOver releases the lock of a waiting open while the mounts are suspended. The value has grown during the wait. So the
-// next daemon must tell the kernel the new size before it answers, and needs its own mount for that.
+// TestGrantDuringATakeOver releases the lock of a waiting open while the mounts are suspended. The
+// value has grown during the wait. So the next daemon must tell the kernel the new size before it
+// answers, and needs its own mount for that.
 func TestGrantDuringATakeOver(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
@@ -241,7 +245,8 @@ func TestGrantDuringATakeOver(t *testing.T) {
 	open := waiter.Start("exec 9>>$M/a; echo three >&9; exec 9>&-; cat $M/a")
 	holder.WaitUntil("ls $M/.lockfs/waiting/a | grep -q @host1:")
 	holder.MustRun("echo two >&9; touch $M/later")
-	hosts[0].Shell(t).WaitUntil("test -e $M/later") // the invalidations are written, and stat(2) brings no size up to date
+	// the invalidations are written, and stat(2) brings no size up to date
+	hosts[0].Shell(t).WaitUntil("test -e $M/later")
 	hosts[0].BeginTakeOver()
 	holder.MustRun("exec 9>&-; touch $M/released")
 	hosts[0].TakeOver()
@@ -264,7 +269,8 @@ func TestEachKindOfWaitEndsDuringATakeOver(t *testing.T) {
 		{"range", "lock %s w 0 1", "open f rdwr range@nl", "lockw f w 0 1", "lock f u 0 1"},
 	}
 	holder, s := actor.Start(t, hosts[1].LockMount), hosts[1].Shell(t)
-	// The next daemon numbers its persistent locks from 1 again. It must not replace a record by chance.
+	// The next daemon numbers its persistent locks from 1 again. It must not replace a record by
+	// chance.
 	actor.Start(t, hosts[0].LockMount).MustReturn("ok", "open f rdwr,creat first", "close f",
 		"open f rdonly first@ex,persistent", "flock f un")
 	var waiters []*actor.Actor

@@ -19,7 +19,8 @@ func init() {
 	programs["token"] = tokenProgram
 }
 
-// waitUntilQueued waits until the shell's host lists a request that waits for a file. Every later request is younger.
+// waitUntilQueued waits until the shell's host lists a request that waits for a file. Every later
+// request is younger.
 func waitUntilQueued(s *harness.Shell, name string) {
 	s.WaitUntil("ls $M/.lockfs/waiting/" + name + " 2>/dev/null | grep -q .")
 }
@@ -27,8 +28,8 @@ func waitUntilQueued(s *harness.Shell, name string) {
 // neverExpires is a time to live that is longer than any test.
 const neverExpires = time.Hour
 
-// TestTwoHosts locks a file on one host while another host requests it. The second host gets the lock with the new value and a larger
-// token.
+// TestTwoHosts locks a file on one host while another host requests it. The second host gets the
+// lock with the new value and a larger token.
 func TestTwoHosts(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
@@ -68,8 +69,8 @@ func tokenProgram(args []string) int {
 	return 0
 }
 
-// TestDisconnectedHostLosesItsLocks disconnects a host that holds EX. Its lock is lost before another host is granted it. After it is
-// reconnected, the host works again by itself.
+// TestDisconnectedHostLosesItsLocks disconnects a host that holds EX. Its lock is lost before
+// another host is granted it. After it is reconnected, the host works again by itself.
 func TestDisconnectedHostLosesItsLocks(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, 4*time.Second, "lock", "posix")
@@ -98,8 +99,9 @@ func TestDisconnectedHostLosesItsLocks(t *testing.T) {
 	both.MustRun("test $(cat " + hosts[1].LockMount + "/a) = replaced")
 }
 
-// TestPausedDaemonAnswersWithLostLocks pauses the daemon for longer than its session, while requests for held locks wait in its queue.
-// When it runs again, each request fails, since the locks are lost.
+// TestPausedDaemonAnswersWithLostLocks pauses the daemon for longer than its session, while
+// requests for held locks wait in its queue. When it runs again, each request fails, since the
+// locks are lost.
 func TestPausedDaemonAnswersWithLostLocks(t *testing.T) {
 	t.Parallel()
 	d := harness.StartShort(t, 3*time.Second, "lock", "posix")
@@ -125,8 +127,8 @@ func TestPausedDaemonAnswersWithLostLocks(t *testing.T) {
 	s.MustRun("exec 6<>$M/a && echo -n new >&6 && exec 6>&- && cat <&8 && test $(cat $M/a) = new")
 }
 
-// TestSnapshotReplacesCachedState lets a host miss many changes and then receive them as a snapshot, not as entries of the log. Its
-// kernel must show nothing that it has cached before.
+// TestSnapshotReplacesCachedState lets a host miss many changes and then receive them as a
+// snapshot, not as entries of the log. Its kernel must show nothing that it has cached before.
 func TestSnapshotReplacesCachedState(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock", "posix")
@@ -135,7 +137,8 @@ func TestSnapshotReplacesCachedState(t *testing.T) {
 	look := "for m in $M $P; do ls $m $m/d $m/e; for f in stays moves goes value mode new swap1 swap2; do stat -c '%n %s %a %i' $m/d/$f; cat $m/d/$f; done 2>/dev/null; stat -c '%s' $m/e/moved; done 2>/dev/null; getfattr --absolute-names --only-values -n user.x $M/d/mode"
 	b.WaitUntil("test $(getfattr --absolute-names --only-values -n user.x $M/d/mode 2>/dev/null) = old")
 	before := b.MustRun(look + "; true")
-	b.MustRun("exec 9<$P/d/value; cat <&9 >/dev/null; mkdir $M/mine") // now the kernel has more to remember
+	// now the kernel has more to remember
+	b.MustRun("exec 9<$P/d/value; cat <&9 >/dev/null; mkdir $M/mine")
 	hosts[1].HoldLog()
 	a.MustRun("rm $M/d/goes; mv $M/d/moves $M/e/moved; echo longer value > $M/d/value; chmod 600 $M/d/mode; setfattr -n user.x -v new $M/d/mode")
 	a.MustRun("echo n > $M/d/new; mv $M/d/swap1 $M/t; mv $M/d/swap2 $M/d/swap1; mv $M/t $M/d/swap2; mkdir $M/f; rm -r $M/f")
@@ -155,8 +158,8 @@ func TestSnapshotReplacesCachedState(t *testing.T) {
 	}
 }
 
-// TestNamesFollowTheLog creates and removes files on one host. When another host has taken a lock afterwards, its kernel shows the change
-// in names and listings.
+// TestNamesFollowTheLog creates and removes files on one host. When another host has taken a lock
+// afterwards, its kernel shows the change in names and listings.
 func TestNamesFollowTheLog(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
@@ -175,8 +178,8 @@ func TestNamesFollowTheLog(t *testing.T) {
 	}
 }
 
-// TestFileReplacedByAnotherHost replaces a file that another host has open. Through the open descriptor the old contents can be read to
-// the end, and the link count is 0.
+// TestFileReplacedByAnotherHost replaces a file that another host has open. Through the open
+// descriptor the old contents can be read to the end, and the link count is 0.
 func TestFileReplacedByAnotherHost(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock", "posix")
@@ -194,7 +197,8 @@ func TestFileReplacedByAnotherHost(t *testing.T) {
 	}
 }
 
-// TestConcurrentCreate opens the same new names on three hosts at once. Every open succeeds. With O_EXCL exactly one does.
+// TestConcurrentCreate opens the same new names on three hosts at once. Every open succeeds. With
+// O_EXCL exactly one does.
 func TestConcurrentCreate(t *testing.T) {
 	t.Parallel()
 	const names = 1000
@@ -225,8 +229,8 @@ func TestConcurrentCreate(t *testing.T) {
 	}
 }
 
-// openFreshNamesProgram PREFIX N EXCLUSIVE opens N names with O_CREAT, and with O_EXCL if EXCLUSIVE is true. It prints the number of
-// successful opens. Every error except EEXIST for O_EXCL ends it.
+// openFreshNamesProgram PREFIX N EXCLUSIVE opens N names with O_CREAT, and with O_EXCL if EXCLUSIVE
+// is true. It prints the number of successful opens. Every error except EEXIST for O_EXCL ends it.
 func openFreshNamesProgram(args []string) int {
 	n, err := strconv.Atoi(args[1])
 	exitOnError(err)
@@ -248,15 +252,16 @@ func openFreshNamesProgram(args []string) int {
 	return 0
 }
 
-// TestNamesChangeWhileHostIsCutOff changes names in a directory of which a disconnected host has cached locks. Removals get EBUSY while
-// its session lasts; everything else succeeds.
+// TestNamesChangeWhileHostIsCutOff changes names in a directory of which a disconnected host has
+// cached locks. Removals get EBUSY while its session lasts; everything else succeeds.
 func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 3, 8*time.Second, "lock")
 	a, b, c := hosts[0].Shell(t), hosts[1].Shell(t), hosts[2].Shell(t)
 	a.MustRun("mkdir $M/d $M/d/sub; for i in 1 2 3; do echo v > $M/d/f$i; done; exec 9<>$M/y; exec 9>&-")
 	c.WaitUntil("test -e $M/d/sub")
-	b.MustRun("for use in 1 2 3; do for f in x d/f1 d/f2 d/f3 d/sub/.lock; do exec 9<>$M/$f; exec 9>&-; done; done") // so they stay cached
+	// so they stay cached
+	b.MustRun("for use in 1 2 3; do for f in x d/f1 d/f2 d/f3 d/sub/.lock; do exec 9<>$M/$f; exec 9>&-; done; done")
 	hosts[1].DisconnectLog()
 	var busy []*harness.Pending
 	for _, what := range []string{"rm $M/d/f1", "mv $M/d/f1 $M/d/g", "mv $M/d/f1 $M/d/f2", "rmdir $M/d/sub"} {
@@ -269,14 +274,15 @@ func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
 		}
 	}
 	a.MustRun("mkdir $M/d/new && touch $M/d/file && rm $M/d/file && cat $M/d/f1")
-	a.MustRun("until rm $M/d/f1 2>/dev/null; do sleep 0.1; done; mv $M/d/f2 $M/d/f3 && rmdir $M/d/sub") // succeeds when the session of the other host has ended
+	// succeeds when the session of the other host has ended
+	a.MustRun("until rm $M/d/f1 2>/dev/null; do sleep 0.1; done; mv $M/d/f2 $M/d/f3 && rmdir $M/d/sub")
 	hosts[1].ReconnectLog()
 	b.WaitUntil("test ! -e $M/d/f1")
 	b.MustRun("exec 9<>$M/d/f3 && cat <&9")
 }
 
-// TestDirectoryLockIsGrantedUnderLoad takes and releases CW below a directory on three hosts without a pause, while a fourth host requests
-// EX of the directory. It is granted each time.
+// TestDirectoryLockIsGrantedUnderLoad takes and releases CW below a directory on three hosts
+// without a pause, while a fourth host requests EX of the directory. It is granted each time.
 func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 4, neverExpires, "lock")

@@ -8,7 +8,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestEachCloseCommits writes from several commands that share a descriptor. Each command commits its writes when it closes its copy.
+// TestEachCloseCommits writes from several commands that share a descriptor. Each command commits
+// its writes when it closes its copy.
 func TestEachCloseCommits(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -25,7 +26,8 @@ func TestEachCloseCommits(t *testing.T) {
 	a.MustRun("echo three >> $M/a && test $(wc -l < $M/a) = 3 && echo -n short > $M/a && test $(cat $M/a) = short")
 }
 
-// TestTruncationCommitsOnClose opens a file with O_TRUNC and writes nothing. The close commits the empty value, not the open.
+// TestTruncationCommitsOnClose opens a file with O_TRUNC and writes nothing. The close commits the
+// empty value, not the open.
 func TestTruncationCommitsOnClose(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -41,7 +43,8 @@ func TestTruncationCommitsOnClose(t *testing.T) {
 	a.MustRun("echo old > $M/a; : > $M/a; test -z \"$(cat $M/a)\" && test $(stat -c %s $M/a) = 0")
 }
 
-// TestTruncate truncates a file with truncate(1). By an alias for PR or by path without a lock for writing it is refused.
+// TestTruncate truncates a file with truncate(1). By an alias for PR or by path without a lock for
+// writing it is refused.
 func TestTruncate(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -55,7 +58,8 @@ func TestTruncate(t *testing.T) {
 	s.MustRun("truncate -s 6 $M/a && test $(stat -c %s $M/a) = 6 && test $(tr -d '\\0' < $M/a) = long")
 }
 
-// TestReplacedWhileRead replaces a file while a process reads it. The process reads the old contents to their end.
+// TestReplacedWhileRead replaces a file while a process reads it. The process reads the old
+// contents to their end.
 func TestReplacedWhileRead(t *testing.T) {
 	t.Parallel()
 	r := harness.Start(t, "lock").RunScript(t, `echo value > $M/a; exec 7<$M/a 8<$M/a; read -r x <&8; echo $x
@@ -65,8 +69,8 @@ echo new > $M/b; mv $M/b $M/a; read -r x <&8; echo $?; cat <&7`, 0)
 	}
 }
 
-// TestReadersSeeWholeValues reads a value that changes its size and contents all the time, or at intervals longer than a second. Each read
-// gets one whole value.
+// TestReadersSeeWholeValues reads a value that changes its size and contents all the time, or at
+// intervals longer than a second. Each read gets one whole value.
 func TestReadersSeeWholeValues(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -126,8 +130,8 @@ func TestReadWithSync(t *testing.T) {
 	s.MustRun("echo one > $M/a; test $(dd if=$M/a iflag=sync 2>/dev/null) = one")
 }
 
-// TestFsyncOfOverwrittenValueFails writes under EX in the view lock while a write in the view posix changes the value. The fsync of the
-// first write gets ESTALE.
+// TestFsyncOfOverwrittenValueFails writes under EX in the view lock while a write in the view posix
+// changes the value. The fsync of the first write gets ESTALE.
 func TestFsyncOfOverwrittenValueFails(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")
@@ -153,7 +157,8 @@ func TestLargeDirectory(t *testing.T) {
 	s.MustRun("rm -r $M/d; test ! -e $M/d")
 }
 
-// TestAsyncOpen opens a locked file with @ex,async. The open returns at once, and poll reports when the lock is granted.
+// TestAsyncOpen opens a locked file with @ex,async. The open returns at once, and poll reports when
+// the lock is granted.
 func TestAsyncOpen(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -167,7 +172,8 @@ func TestAsyncOpen(t *testing.T) {
 	}
 }
 
-// TestWaitForRangeLock lets two processes wait for a byte range. One is killed, the other gets the range when its holder dies.
+// TestWaitForRangeLock lets two processes wait for a byte range. One is killed, the other gets the
+// range when its holder dies.
 func TestWaitForRangeLock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")
@@ -188,8 +194,8 @@ func TestWaitForRangeLock(t *testing.T) {
 	}
 }
 
-// TestWaitForRangeLockSurvivesClose closes a duplicate of a descriptor while a thread waits for a byte range of the file. The thread still
-// gets the range, and the next close releases it.
+// TestWaitForRangeLockSurvivesClose closes a duplicate of a descriptor while a thread waits for a
+// byte range of the file. The thread still gets the range, and the next close releases it.
 func TestWaitForRangeLockSurvivesClose(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")

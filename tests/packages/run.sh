@@ -33,7 +33,8 @@ main() {
 
 build_first() { OUT=$dir/first cmd/packaging/build.sh "${built[@]}"; }
 
-# build_elsewhere builds a copy of this checkout in another directory, as another user might have it, and compares the sums.
+# build_elsewhere builds a copy of this checkout in another directory, as another user might have
+# it, and compares the sums.
 build_elsewhere() {
 	copy=$(mktemp -d) || return 1 # not local, for the trap
 	trap 'rm -rf "$copy"' EXIT
@@ -70,7 +71,8 @@ check_contents() {
 	tar --to-stdout -xf "${image[0]}" index.json | grep -F "\"$(sed -n 's/^ *image: //p' examples/kubernetes/lockfs.yaml)\""
 }
 
-# check_programs looks at the program in the archive of each architecture, and runs the one of this machine.
+# check_programs looks at the program in the archive of each architecture, and runs the one of this
+# machine.
 check_programs() {
 	local a program
 	for a in "${built[@]}"; do
@@ -82,8 +84,9 @@ check_programs() {
 	"$dir/lockfs-$arch" version | grep -F "($commit"
 }
 
-# check_libdlm looks at the package of libdlm for each architecture, and builds the program `counter` with that of this machine. The library
-# for arm64 must compile even where no package is made of it.
+# check_libdlm looks at the package of libdlm for each architecture, and builds the program
+# `counter` with that of this machine. The library for arm64 must compile even where no package is
+# made of it.
 check_libdlm() {
 	local a package usr=$dir/libdlm-$arch/usr
 	rm -rf "$dir"/libdlm-*
@@ -113,7 +116,8 @@ run_inside() {
 	rm -rf "$root"
 }
 
-# podman keeps all that it stores in $work. The options of run are for machines that limit what a container may set.
+# podman keeps all that it stores in $work. The options of run are for machines that limit what a
+# container may set.
 podman() {
 	local options=()
 	[ "$1" != run ] || options=(--runtime runc --ulimit nofile=1024:1024 --ulimit nproc=1024:1024)
@@ -121,7 +125,8 @@ podman() {
 		"$1" "${options[@]}" "${@:2}"
 }
 
-# with_podman runs a script that starts containers. The script has a network of its own, and shares its mounts with the containers only.
+# with_podman runs a script that starts containers. The script has a network of its own, and shares
+# its mounts with the containers only.
 with_podman() {
 	work=$(mktemp -d) packages=$dir || return 1 # not local, for the trap
 	trap 'rm -rf "$work"' EXIT
@@ -132,7 +137,8 @@ with_podman() {
 		bash -c 'mount --make-rshared / && ip link set lo up && exec "$0"' "tests/packages/$1"
 }
 
-# install_with_go installs this commit from a module proxy in a directory, as `go install` gets it from the network.
+# install_with_go installs this commit from a module proxy in a directory, as `go install` gets it
+# from the network.
 install_with_go() {
 	local command proxy nested
 	module=github.com/lockfs/lockfs cache=$(go env GOMODCACHE) work=$(mktemp -d) || return 1 # not local, for the trap

@@ -18,7 +18,8 @@ import (
 // A step is what the user does in an attempt.
 type step func(*attempt) error
 
-// errRefused is a refusal without an errno: a command has failed, or an answer leaves something out.
+// errRefused is a refusal without an errno: a command has failed, or an answer leaves something
+// out.
 var errRefused = errors.New("refused")
 
 // open opens a name and then makes calls on the descriptor, up to the first error.
@@ -203,7 +204,8 @@ func seesEvent(stream string) step {
 		}
 		a.asRoot(func() {
 			a.lockOnce("job@pr")
-			a.lockOnce("/.lock@nl") // every user is told of this one, so a reader of the whole tree does not wait for ever
+			// every user is told of this one, so a reader of the whole tree does not wait for ever
+			a.lockOnce("/.lock@nl")
 		})
 		for text, buf := "", make([]byte, 4096); !strings.Contains(text, a.dirName+"/job"); {
 			if strings.Contains(text, "granted mode=NL") && strings.Contains(text, " path=/ ") {
@@ -312,7 +314,8 @@ func giveFile(name string) func(*attempt) {
 }
 
 func makeHistory(a *attempt) {
-	must(errorOf(a.askHistory(a.setupPath("/.lockfs/history")))) // the host writes its notices down, and has room for more
+	// the host writes its notices down, and has room for more
+	must(errorOf(a.askHistory(a.setupPath("/.lockfs/history"))))
 	a.lockOnce("job@ex")
 }
 

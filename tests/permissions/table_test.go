@@ -25,8 +25,9 @@ const (
 	changes effect = true
 )
 
-// Sets of roles. The letters are: owner, writer, neighbour (a writer in a sticky directory), reader,
-// barred reader, stranger (has no permission for the file), outsider (may not search the directory).
+// Sets of roles. The letters are: owner, writer, neighbour (a writer in a sticky directory),
+// reader, barred reader, stranger (has no permission for the file), outsider (may not search the
+// directory).
 const (
 	nobody       = "-------"
 	owner        = "y------"

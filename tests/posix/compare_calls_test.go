@@ -17,8 +17,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// compareCallsProgram SEED STEPS DIR OTHER-DIR makes the same random calls in two directories. It prints the first call with different
-// results, and the calls before it.
+// compareCallsProgram SEED STEPS DIR OTHER-DIR makes the same random calls in two directories. It
+// prints the first call with different results, and the calls before it.
 func compareCallsProgram(args []string) int {
 	seed, err := strconv.ParseUint(args[0], 10, 64)
 	if err != nil {
@@ -39,7 +39,8 @@ func compareCallsProgram(args []string) int {
 	var trace []string
 	for n := range steps {
 		if n == steps/2 {
-			time.Sleep(1100 * time.Millisecond) // the kernel caches values that are older than a second
+			// the kernel caches values that are older than a second
+			time.Sleep(1100 * time.Millisecond)
 		}
 		c := drawCall(rnd)
 		var got [2]string

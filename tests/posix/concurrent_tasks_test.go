@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// concurrentTasks are the tasks that processes on several hosts run at once in one directory. Each returns an error for a result that
-// cannot happen on a local disk.
+// concurrentTasks are the tasks that processes on several hosts run at once in one directory. Each
+// returns an error for a result that cannot happen on a local disk.
 var concurrentTasks = map[string]func(m concurrentTask) error{
 	"create":    (concurrentTask).create,
 	"exclusive": (concurrentTask).exclusive,
@@ -43,7 +43,8 @@ func concurrentTaskProgram(args []string) int {
 	return 0
 }
 
-// openFile is open(2), repeated as long as signals interrupt it. os.OpenFile does the same: the Go runtime sends signals to its threads.
+// openFile is open(2), repeated as long as signals interrupt it. os.OpenFile does the same: the Go
+// runtime sends signals to its threads.
 func openFile(path string, flags int, perm uint32) (fd int, err error) {
 	for fd, err = unix.Open(path, flags, perm); errors.Is(err, unix.EINTR); fd, err = unix.Open(path, flags, perm) {
 	}
@@ -59,7 +60,8 @@ func removeFile(path string) error {
 	return err
 }
 
-// create opens a file with O_CREAT while others remove it. The open may fail only because of a lock.
+// create opens a file with O_CREAT while others remove it. The open may fail only because of a
+// lock.
 func (m concurrentTask) create() error {
 	path := filepath.Join(m.dir, "made")
 	for range m.rounds {
@@ -108,7 +110,8 @@ func (m concurrentTask) exclusive() error {
 	return nil
 }
 
-// replace renames a new file over an old one, and reads the result. There must always be a whole file.
+// replace renames a new file over an old one, and reads the result. There must always be a whole
+// file.
 func (m concurrentTask) replace() error {
 	path, own := filepath.Join(m.dir, "config"), filepath.Join(m.dir, "config."+m.name)
 	for i := range m.rounds {
@@ -131,8 +134,8 @@ func (m concurrentTask) replace() error {
 	return nil
 }
 
-// directory uses a directory as a lock: it creates one with a file in it under another name, and renames it. Only one process at a time
-// may succeed.
+// directory uses a directory as a lock: it creates one with a file in it under another name, and
+// renames it. Only one process at a time may succeed.
 func (m concurrentTask) directory() error {
 	lock, own, guard := filepath.Join(m.dir, "busy"), filepath.Join(m.dir, "busy."+m.name), filepath.Join(m.local, "guard")
 	for range m.rounds {
@@ -174,8 +177,8 @@ func (m concurrentTask) directory() error {
 	return nil
 }
 
-// whileBusy repeats a call that fails with EBUSY. In the view lock that is the answer if a host that caches a lock does not give it up
-// within a second, as on an emulated machine.
+// whileBusy repeats a call that fails with EBUSY. In the view lock that is the answer if a host
+// that caches a lock does not give it up within a second, as on an emulated machine.
 func whileBusy(call func() error) error {
 	for {
 		if err := call(); !errors.Is(err, unix.EBUSY) {

@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestConcurrentNameChanges runs two processes on each of three hosts, which change the same names at once. Their calls return only what
-// they would return on a local disk, where the test runs them first.
+// TestConcurrentNameChanges runs two processes on each of three hosts, which change the same names
+// at once. Their calls return only what they would return on a local disk, where the test runs them
+// first.
 func TestConcurrentNameChanges(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)

@@ -5,8 +5,9 @@ import (
 	"testing"
 )
 
-// TestFilesNamedDotLock makes files and directories named .lock in the view posix, where this is an ordinary name. In the view lock DIR/.lock
-// goes on to be the lock file of the directory. Such an entry is listed there, and can only be removed.
+// TestFilesNamedDotLock makes files and directories named .lock in the view posix, where this is an
+// ordinary name. In the view lock DIR/.lock goes on to be the lock file of the directory. Such an
+// entry is listed there, and can only be removed.
 func TestFilesNamedDotLock(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)
@@ -28,7 +29,8 @@ func TestFilesNamedDotLock(t *testing.T) {
 	b.MustRun(`rm -r $M/f $M/e && test ! -e $P/f && test ! -e $P/e`)
 }
 
-// TestDirectoryLocksInViewPosix locks directories by commands in the view posix, and through .lockfs/tree.
+// TestDirectoryLocksInViewPosix locks directories by commands in the view posix, and through
+// .lockfs/tree.
 func TestDirectoryLocksInViewPosix(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)
@@ -55,7 +57,8 @@ sub"`)
 	nobody.MustExit(66, `$BIN run $P/secret -- true`)
 }
 
-// TestLocksBelowDirectoryNamedDotLock finds and revokes locks on files that the view lock hides, through both views.
+// TestLocksBelowDirectoryNamedDotLock finds and revokes locks on files that the view lock hides,
+// through both views.
 func TestLocksBelowDirectoryNamedDotLock(t *testing.T) {
 	t.Parallel()
 	d := startHosts(t)[0]

@@ -1,5 +1,5 @@
-// Package posix tests the view posix with the lockfs program: it must behave like a local file system, for programs that have a lock
-// protocol of their own.
+// Package posix tests the view posix with the lockfs program: it must behave like a local file
+// system, for programs that have a lock protocol of their own.
 package posix
 
 import (
@@ -30,7 +30,8 @@ func TestMain(m *testing.M) {
 	})
 }
 
-// TestPlays runs each play on a native file system and then on a mount. So the plays are known to expect what the kernel does.
+// TestPlays runs each play on a native file system and then on a mount. So the plays are known to
+// expect what the kernel does.
 func TestPlays(t *testing.T) {
 	t.Parallel()
 	plays, err := filepath.Glob("testdata/*.play")
@@ -52,7 +53,8 @@ func TestPlays(t *testing.T) {
 	}
 }
 
-// TestRandomCallsAgree makes the same random calls on a native file system and on a mount. The results are the same.
+// TestRandomCallsAgree makes the same random calls on a native file system and on a mount. The
+// results are the same.
 func TestRandomCallsAgree(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")

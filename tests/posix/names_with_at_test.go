@@ -13,8 +13,9 @@ func startHosts(t *testing.T) []*harness.Daemon {
 	return harness.StartCluster(t, harness.ClusterOptions{TTL: 8 * time.Second, Views: []string{"posix", "lock"}}).Hosts
 }
 
-// TestNamesWithAt creates files with names such as site@nl, as git branches have them. In the view posix these are ordinary names. In the
-// view lock such a name is the existing file if there is one, and else an alias.
+// TestNamesWithAt creates files with names such as site@nl, as git branches have them. In the view
+// posix these are ordinary names. In the view lock such a name is the existing file if there is
+// one, and else an alias.
 func TestNamesWithAt(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)
@@ -28,9 +29,11 @@ done; cd /`)
 	if out := b.MustRun(`ls $P`); out != "@ex\na@token\nb@ex,wait=soon\nd@pr\norders\norders@ex\nsite@nl\nteam@events\n" {
 		t.Errorf("listed is %q", out)
 	}
-	b.MustExit(2, `ls $P/orders@pr`)                               // the view posix has no aliases
-	b.MustRun(`exec 8<$M/orders@pr`)                               // the view lock has: @pr of orders
-	a.MustExit(1, `exec 9<>$M/orders@ex; flock -n $M/orders true`) // @ex is the file with this name, not an alias
+	b.MustExit(2, `ls $P/orders@pr`) // the view posix has no aliases
+	// the view lock has: @pr of orders
+	b.MustRun(`exec 8<$M/orders@pr`)
+	// @ex is the file with this name, not an alias
+	a.MustExit(1, `exec 9<>$M/orders@ex; flock -n $M/orders true`)
 	b.MustRun(`exec 8<&-`)
 	a.MustRun(`flock -n $M/orders true; exec 9<&-`)
 	b.MustRun(`mv $M/orders@ex $M/moved && mv $M/moved $P/orders@nl && rm $M/orders@nl $M/site@nl "$M/b@ex,wait=soon" && rm -r $M/d@pr`)
@@ -38,7 +41,8 @@ done; cd /`)
 	a.MustRun(`flock $P/orders true; test ! -e $P/site@nl && test ! -e $P/d@pr`)
 }
 
-// TestCommandsInViewPosix runs the commands of lockfs on files in the view posix. They work as in the view lock, where they use aliases.
+// TestCommandsInViewPosix runs the commands of lockfs on files in the view posix. They work as in
+// the view lock, where they use aliases.
 func TestCommandsInViewPosix(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)
@@ -58,6 +62,7 @@ while kill -0 $events 2>/dev/null; do echo other > $P/other; echo new > $P/site@
 	a.MustRun(`touch $P/drop; chmod 622 $P/drop`)
 	writer.MustRun(`$BIN run $P/drop -- sh -c 'test -n "$LOCKFS_TOKEN"'`)
 	writer.MustRun(`$BIN run $M/drop -- true`)
-	a.MustRun(`echo plain > $P/drop@ex; chmod 666 $P/drop@ex`) // now a file has the name of the alias
+	// now a file has the name of the alias
+	a.MustRun(`echo plain > $P/drop@ex; chmod 666 $P/drop@ex`)
 	writer.MustRun(`$BIN run $M/drop -- sh -c 'test -n "$LOCKFS_TOKEN"'; $BIN run $P/drop -- true`)
 }

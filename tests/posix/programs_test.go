@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// startWithPrograms starts a daemon with the view posix. It skips the test if one of the programs is not installed.
+// startWithPrograms starts a daemon with the view posix. It skips the test if one of the programs
+// is not installed.
 func startWithPrograms(t *testing.T, programs ...string) *harness.Daemon {
 	t.Helper()
 	for _, p := range programs {
@@ -22,7 +23,8 @@ func startWithPrograms(t *testing.T, programs ...string) *harness.Daemon {
 	return harness.Start(t, "posix")
 }
 
-// mustRun runs a script, which must exit with 0, and returns its output. $S is the directory testdata.
+// mustRun runs a script, which must exit with 0, and returns its output. $S is the directory
+// testdata.
 func mustRun(t *testing.T, d *harness.Daemon, script string) string {
 	t.Helper()
 	begin := time.Now()
@@ -52,8 +54,9 @@ func TestSqlite(t *testing.T) {
 	}
 }
 
-// TestSqliteWAL uses a write-ahead log, which needs shared memory and so works between processes of one host. The log must fit into the
-// largest value. If it does not, the writer gets an error and no row is lost.
+// TestSqliteWAL uses a write-ahead log, which needs shared memory and so works between processes of
+// one host. The log must fit into the largest value. If it does not, the writer gets an error and
+// no row is lost.
 func TestSqliteWAL(t *testing.T) {
 	t.Parallel()
 	d := startWithPrograms(t, "python3")
@@ -67,8 +70,8 @@ func TestSqliteWAL(t *testing.T) {
 	mustRun(t, d, "python3 $S/sqlite.py $P/fits.db wal 60 50")
 }
 
-// TestLockFiles lets processes count under the locks of several well-known programs. If two could hold such a lock at the same time, the
-// number would be too small.
+// TestLockFiles lets processes count under the locks of several well-known programs. If two could
+// hold such a lock at the same time, the number would be too small.
 func TestLockFiles(t *testing.T) {
 	t.Parallel()
 	d := startWithPrograms(t, "python3")
@@ -86,7 +89,8 @@ cat $P/%[1]s/number`, kind))
 	}
 }
 
-// TestAppend appends lines to one file from four processes at once. No line is lost or torn, and each process finds its lines in order.
+// TestAppend appends lines to one file from four processes at once. No line is lost or torn, and
+// each process finds its lines in order.
 func TestAppend(t *testing.T) {
 	t.Parallel()
 	d := startWithPrograms(t, "python3")

@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ring is an io_uring(7) for one read at a time. The kernel reads files through other code there than for read(2).
+// ring is an io_uring(7) for one read at a time. The kernel reads files through other code there
+// than for read(2).
 type ring struct {
 	fd     int
 	params ringParams

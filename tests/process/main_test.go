@@ -1,5 +1,5 @@
-// Package process tests the lockfs program when it knows little about the processes that use its mounts: they are in another PID
-// namespace, or their locks were inherited by others.
+// Package process tests the lockfs program when it knows little about the processes that use its
+// mounts: they are in another PID namespace, or their locks were inherited by others.
 package process
 
 import (

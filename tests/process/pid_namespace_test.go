@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// runInNamespaces is a script that runs a command in new PID and mount namespaces with their own /proc. It passes SIGTERM on to the
-// command, which dies with the script.
+// runInNamespaces is a script that runs a command in new PID and mount namespaces with their own
+// /proc. It passes SIGTERM on to the command, which dies with the script.
 const runInNamespaces = `
 setpriv --pdeathsig KILL unshare --pid --fork --mount-proc --kill-child "$@" &
 child=$!
@@ -19,8 +19,8 @@ trap 'read -r daemon < /proc/$child/task/$child/children; kill $daemon' TERM
 while kill -0 $child 2>/dev/null; do wait $child; code=$?; done
 exit $code`
 
-// startInNamespaces starts a daemon that cannot see the processes of the test. The function that it returns starts a shell that uses the
-// mounts.
+// startInNamespaces starts a daemon that cannot see the processes of the test. The function that it
+// returns starts a shell that uses the mounts.
 func startInNamespaces(t *testing.T, views []string, args ...string) (d *harness.Daemon, shell func() *harness.Shell) {
 	t.Helper()
 	d = harness.Prepare(t, harness.Options{Views: views, CommandPrefix: []string{"bash", "-c", runInNamespaces, "apart"}})
@@ -43,8 +43,9 @@ func onlyChild[ID int | string](t *testing.T, pid ID) string {
 	return strings.TrimSpace(string(children))
 }
 
-// TestUnseenWriter writes from another PID namespace. The values are committed. But they are valid only after an explicit commit, since
-// the daemon cannot distinguish a close from the death of the process.
+// TestUnseenWriter writes from another PID namespace. The values are committed. But they are valid
+// only after an explicit commit, since the daemon cannot distinguish a close from the death of the
+// process.
 func TestUnseenWriter(t *testing.T) {
 	t.Parallel()
 	d, shell := startInNamespaces(t, []string{"lock", "dlmfs"})
@@ -64,7 +65,8 @@ func TestUnseenWriter(t *testing.T) {
 		}
 	}
 
-	// The view dlmfs shows an invalid value as empty. So here a value from an unknown process stays valid.
+	// The view dlmfs shows an invalid value as empty. So here a value from an unknown process stays
+	// valid.
 	s.MustRun(`echo one > $D/domain/a`)
 	if got := s.MustRun(`tr -d '\0' < $D/domain/a`); got != "one\n" {
 		t.Errorf("dlmfs: %q after echo one", got)
@@ -77,7 +79,8 @@ func TestUnseenWriter(t *testing.T) {
 	}
 }
 
-// TestUnseenDeadlock makes deadlocks of processes that the daemon cannot see. With --deadlock-wait they are broken.
+// TestUnseenDeadlock makes deadlocks of processes that the daemon cannot see. With --deadlock-wait
+// they are broken.
 func TestUnseenDeadlock(t *testing.T) {
 	t.Parallel()
 	_, shell := startInNamespaces(t, []string{"lock"}, "--deadlock-wait", "500ms")
@@ -94,8 +97,9 @@ func TestUnseenDeadlock(t *testing.T) {
 	}
 }
 
-// TestUnseenHolderAtRestart kills a daemon and starts it again, while a process that the daemon cannot see holds a lock of the former
-// run. The lock is not granted to others before the old session ends.
+// TestUnseenHolderAtRestart kills a daemon and starts it again, while a process that the daemon
+// cannot see holds a lock of the former run. The lock is not granted to others before the old
+// session ends.
 func TestUnseenHolderAtRestart(t *testing.T) {
 	t.Parallel()
 	d, shell := startInNamespaces(t, []string{"lock"}, "--session-ttl", "1h")
@@ -109,8 +113,9 @@ func TestUnseenHolderAtRestart(t *testing.T) {
 	holder.MustRun(`exec 9>&-`)
 }
 
-// TestUnseenHoldersAreToldApart has two shells that the daemon cannot see share a lock, and a third one wait for it. Listings give each
-// holder a number, and name it in the same way as the obstacle of the third shell.
+// TestUnseenHoldersAreToldApart has two shells that the daemon cannot see share a lock, and a third
+// one wait for it. Listings give each holder a number, and name it in the same way as the obstacle
+// of the third shell.
 func TestUnseenHoldersAreToldApart(t *testing.T) {
 	t.Parallel()
 	_, shell := startInNamespaces(t, []string{"lock"})
@@ -123,7 +128,8 @@ func TestUnseenHoldersAreToldApart(t *testing.T) {
 	if len(names) != 2 || names[0] == names[1] {
 		t.Fatalf("held: %q", names)
 	}
-	why := x.MustRun(`unshare -m sh -c 'mount -t proc proc /proc && $BIN why $M/a'`) // /proc here is that of the daemon's PID namespace
+	// /proc here is that of the daemon's PID namespace
+	why := x.MustRun(`unshare -m sh -c 'mount -t proc proc /proc && $BIN why $M/a'`)
 	for _, name := range names {
 		holder := strings.TrimPrefix(name, "PR@")
 		_, number, ok := strings.Cut(holder, ":0#")
@@ -139,7 +145,8 @@ func TestUnseenHoldersAreToldApart(t *testing.T) {
 	waiting.WaitWithin(time.Minute)
 }
 
-// lockRanges locks a byte of a file by fcntl(2), then waits until another process has done the same with a second byte, and requests that.
+// lockRanges locks a byte of a file by fcntl(2), then waits until another process has done the same
+// with a second byte, and requests that.
 const lockRanges = `python3 -c '
 import fcntl, os, sys, time
 mine, other, path = int(sys.argv[1]), int(sys.argv[2]), sys.argv[3]
@@ -151,8 +158,8 @@ try: fcntl.lockf(f, fcntl.LOCK_EX, 1, other); print("granted")
 except OSError as e: print(e.strerror)
 ' `
 
-// TestUnseenDeadlockOfRanges crosses fcntl(2) locks of two processes that the daemon cannot see. Since each request names its owner, one of
-// the two gets EDEADLK without --deadlock-wait.
+// TestUnseenDeadlockOfRanges crosses fcntl(2) locks of two processes that the daemon cannot see.
+// Since each request names its owner, one of the two gets EDEADLK without --deadlock-wait.
 func TestUnseenDeadlockOfRanges(t *testing.T) {
 	t.Parallel()
 	_, shell := startInNamespaces(t, []string{"lock", "posix"})

@@ -15,16 +15,19 @@ import (
 	"github.com/lockfs/lockfs/tests/client"
 )
 
-// Kinds of change that a client makes. It prints "> KIND FILE N" before a change and "< KIND FILE N TOKEN" once the call has returned.
+// Kinds of change that a client makes. It prints "> KIND FILE N" before a change and "< KIND FILE N
+// TOKEN" once the call has returned.
 const (
-	valueChange = "value" // FILE's value is "FILE N", committed by close(2) or, every other time, by fsync(2)
+	// FILE's value is "FILE N", committed by close(2) or, every other time, by fsync(2)
+	valueChange = "value"
 	countChange = "count" // the value of the file that all clients share is N, one more than before
 	posixChange = "posix" // FILE's value is "FILE N", written through the view posix
 	fileCreated = "made"  // the file FILE.N exists
 	fileRemoved = "gone"  // the file FILE.N does not exist
 )
 
-// changesProgram ID FROM LOCK-MOUNT POSIX-MOUNT makes random changes until an error ends it. N begins after FROM.
+// changesProgram ID FROM LOCK-MOUNT POSIX-MOUNT makes random changes until an error ends it. N
+// begins after FROM.
 func changesProgram(args []string) int {
 	id := args[0]
 	n, err := strconv.Atoi(args[1])
@@ -162,12 +165,13 @@ func (c *changer) createFile(name string, n int) error {
 
 // changeHistory is what clients have printed, over all runs of the daemon.
 type changeHistory struct {
-	acknowledged map[string]int    // by "KIND FILE": the highest N
-	begun        map[string]int    // likewise, acknowledged or not
-	exists       map[string]bool   // by file name; a file whose last change was not acknowledged is missing here
-	tokens       map[string]uint64 // the highest token of each file
-	counts       map[int]bool      // every acknowledged N of countChange
-	lastN        int
+	acknowledged map[string]int // by "KIND FILE": the highest N
+	begun        map[string]int // likewise, acknowledged or not
+	// by file name; a file whose last change was not acknowledged is missing here
+	exists map[string]bool
+	tokens map[string]uint64 // the highest token of each file
+	counts map[int]bool      // every acknowledged N of countChange
+	lastN  int
 }
 
 func newChangeHistory() *changeHistory {
@@ -176,7 +180,8 @@ func newChangeHistory() *changeHistory {
 	}
 }
 
-// record adds the lines that a client has printed in one run of the daemon. It returns the errno that ended the client.
+// record adds the lines that a client has printed in one run of the daemon. It returns the errno
+// that ended the client.
 func (h *changeHistory) record(t *testing.T, lines []string) string {
 	t.Helper()
 	for i, line := range lines {

@@ -10,7 +10,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// containerArgs are the flags of a daemon in a container. The instance is the same after a restart of the container.
+// containerArgs are the flags of a daemon in a container. The instance is the same after a restart
+// of the container.
 func containerArgs(instance string) []string {
 	return []string{"--take-over=if-running", "--instance", instance}
 }
@@ -26,7 +27,8 @@ func waitUntilIdle(t *testing.T, d *harness.Daemon, r harness.Run) {
 	harness.WaitUntil(t, margin, "the run that has handed over is idle", func() (string, bool) { return d.Log(), isIdle(r) })
 }
 
-// mustEnd ends an idle run. If it has just become idle, the signal itself ends it, else it must exit with 0.
+// mustEnd ends an idle run. If it has just become idle, the signal itself ends it, else it must
+// exit with 0.
 func mustEnd(t *testing.T, r harness.Run) {
 	t.Helper()
 	r.Terminate()
@@ -40,8 +42,9 @@ func mustEnd(t *testing.T, r harness.Run) {
 	}
 }
 
-// TestRollingUpdate starts a daemon in its container, then the next one with the same command line, which takes over. The first container
-// stays until it is told to end. If it starts again before, it does not take over again.
+// TestRollingUpdate starts a daemon in its container, then the next one with the same command line,
+// which takes over. The first container stays until it is told to end. If it starts again before,
+// it does not take over again.
 func TestRollingUpdate(t *testing.T) {
 	d := prepareApart(t)
 	d.Start(containerArgs("first")...)
@@ -74,8 +77,8 @@ func TestRollingUpdate(t *testing.T) {
 	}
 }
 
-// TestKilledContainerIsReplaced kills a daemon. The next one sees the dead mount, which its mount namespace has a copy of, and replaces it for
-// all others, too.
+// TestKilledContainerIsReplaced kills a daemon. The next one sees the dead mount, which its mount
+// namespace has a copy of, and replaces it for all others, too.
 func TestKilledContainerIsReplaced(t *testing.T) {
 	d := prepareApart(t)
 	d.Start(containerArgs("first")...)
@@ -92,7 +95,8 @@ func TestKilledContainerIsReplaced(t *testing.T) {
 	}
 }
 
-// TestContainersStartAtOnce starts two daemons of one host at the same time: one serves, and hands over to the other.
+// TestContainersStartAtOnce starts two daemons of one host at the same time: one serves, and hands
+// over to the other.
 func TestContainersStartAtOnce(t *testing.T) {
 	d := prepareApart(t)
 	d.Launch(containerArgs("a")...)
@@ -107,8 +111,8 @@ func TestContainersStartAtOnce(t *testing.T) {
 	d.Shell(t).MustRun(`until $BIN ready --data-dir $T/data; do sleep 0.02; done; flock -n $M/x true`)
 }
 
-// TestContainerStartsWhileAnotherEnds ends a daemon just before the next one starts. It gives the holder of a lock time, and the next one
-// waits for that.
+// TestContainerStartsWhileAnotherEnds ends a daemon just before the next one starts. It gives the
+// holder of a lock time, and the next one waits for that.
 func TestContainerStartsWhileAnotherEnds(t *testing.T) {
 	d := prepareApart(t)
 	d.Start(append(containerArgs("first"), "--drain", hour)...)

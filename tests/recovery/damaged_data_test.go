@@ -43,7 +43,8 @@ func readTree(t *testing.T, dir string) string {
 	return b.String()
 }
 
-// firstMatch returns the first file that matches a pattern. The parts of the pattern are joined to a path.
+// firstMatch returns the first file that matches a pattern. The parts of the pattern are joined to
+// a path.
 func firstMatch(t *testing.T, parts ...string) string {
 	t.Helper()
 	list, err := filepath.Glob(filepath.Join(parts...))
@@ -66,8 +67,9 @@ func editFile(t *testing.T, path string, change func([]byte) []byte) {
 	}
 }
 
-// TestDamagedData starts daemons with a damaged data directory. Each refuses to start, says what is damaged and what to do, and changes
-// nothing. The tests of package cluster cover every kind of damage; this one checks the messages and exit codes of the program.
+// TestDamagedData starts daemons with a damaged data directory. Each refuses to start, says what is
+// damaged and what to do, and changes nothing. The tests of package cluster cover every kind of
+// damage; this one checks the messages and exit codes of the program.
 func TestDamagedData(t *testing.T) {
 	t.Parallel()
 	original := prepareDaemon(t)
@@ -83,7 +85,8 @@ func TestDamagedData(t *testing.T) {
 		return fmt.Sprint(list, err), len(list) > 0
 	})
 	a.MustReturn("ok", "close f")
-	// After a kill there could be a log segment that the snapshot has replaced. Damage to that is no fault.
+	// After a kill there could be a log segment that the snapshot has replaced. Damage to that is
+	// no fault.
 	original.Terminate()
 	original.WaitExit(margin)
 	middle := func(b []byte) []byte { b[bytes.LastIndexByte(b, 'x')/2] ^= 0x40; return b }
@@ -113,7 +116,8 @@ func TestDamagedData(t *testing.T) {
 			}
 		}, "snapshot"},
 		{"a bit of the stable store", func(t *testing.T, dir string) {
-			editFile(t, filepath.Join(dir, "lockfs.db"), func(b []byte) []byte { // old pages have it too
+			// old pages have it too
+			editFile(t, filepath.Join(dir, "lockfs.db"), func(b []byte) []byte {
 				return bytes.ReplaceAll(b, []byte(`"cluster"`), []byte(`"clusteR"`))
 			})
 		}, "lockfs.db"},

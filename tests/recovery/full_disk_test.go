@@ -28,7 +28,8 @@ func mountSmallDisk(t *testing.T, size string) string {
 	return dir
 }
 
-// fillDisk fills a file system with one file, except for a number of bytes. It returns the path of this file.
+// fillDisk fills a file system with one file, except for a number of bytes. It returns the path of
+// this file.
 func fillDisk(t *testing.T, dir, name string, leave int64) string {
 	t.Helper()
 	var st unix.Statfs_t
@@ -49,8 +50,9 @@ func fillDisk(t *testing.T, dir, name string, leave int64) string {
 	return path
 }
 
-// TestFullDisk fills the disk with the data directory. Operations that need more space get ENOSPC. Reads, locks, releases and removals
-// still succeed, also past the time to live of the session. When there is space again, everything works.
+// TestFullDisk fills the disk with the data directory. Operations that need more space get ENOSPC.
+// Reads, locks, releases and removals still succeed, also past the time to live of the session.
+// When there is space again, everything works.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	dir := mountSmallDisk(t, "40m")

@@ -12,8 +12,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestKilledUnderLoad kills the daemon again and again while clients make changes, and starts it with the same data and mount points. All
-// acknowledged changes are still there, tokens have grown, and no client hangs.
+// TestKilledUnderLoad kills the daemon again and again while clients make changes, and starts it
+// with the same data and mount points. All acknowledged changes are still there, tokens have grown,
+// and no client hangs.
 func TestKilledUnderLoad(t *testing.T) {
 	t.Parallel()
 	rounds := 8
@@ -37,7 +38,8 @@ func TestKilledUnderLoad(t *testing.T) {
 		for id := range 4 {
 			clients = append(clients, client.Start(t, "changes", harness.HostName(id), strconv.Itoa(history.lastN), d.LockMount, d.PosixMount))
 		}
-		client.WaitForMoreLines(t, 4, clients...) // so that some changes are acknowledged, however busy the disk is
+		// so that some changes are acknowledged, however busy the disk is
+		client.WaitForMoreLines(t, 4, clients...)
 		time.Sleep(time.Duration(rnd.IntN(600)) * time.Millisecond)
 		d.Kill()
 		for _, p := range clients {
@@ -81,7 +83,8 @@ func (h *changeHistory) check(t *testing.T, d *harness.Daemon) {
 			t.Errorf("%s exists: %v, want %v", file, got, want)
 		}
 	}
-	for file, old := range h.tokens { // the open waits until the session of the dead daemon has ended
+	// the open waits until the session of the dead daemon has ended
+	for file, old := range h.tokens {
 		a.MustReturn("ok", "open f rdwr "+file)
 		if token := parseNumber(a.Call("token f")); token <= old {
 			t.Errorf("%s: token %d after %d", file, token, old)
@@ -90,7 +93,8 @@ func (h *changeHistory) check(t *testing.T, d *harness.Daemon) {
 	}
 }
 
-// readValue returns a file's value without the end of its line, or the errno if the file cannot be opened.
+// readValue returns a file's value without the end of its line, or the errno if the file cannot be
+// opened.
 func readValue(a *actor.Actor, file string) string {
 	if got := a.Call("open v rdonly " + file); got != "ok" {
 		return got

@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// changeNamesProgram ID DIR creates, renames and removes names in a directory until an error ends it. It prints every eighth number.
+// changeNamesProgram ID DIR creates, renames and removes names in a directory until an error ends
+// it. It prints every eighth number.
 func changeNamesProgram(args []string) int {
 	id, dir, n := args[0], args[1], 0
 	return client.Run(func() error {
@@ -33,9 +34,10 @@ func changeNamesProgram(args []string) int {
 	})
 }
 
-// TestKilledUnderNames kills the daemon while twelve clients change names in one directory, through two mounts. The daemon reports each
-// change to the kernel in the other mount, so at any time most clients and the daemon itself wait in the kernel for the lock of the
-// directory. All clients end, and the next daemon starts.
+// TestKilledUnderNames kills the daemon while twelve clients change names in one directory, through
+// two mounts. The daemon reports each change to the kernel in the other mount, so at any time most
+// clients and the daemon itself wait in the kernel for the lock of the directory. All clients end,
+// and the next daemon starts.
 func TestKilledUnderNames(t *testing.T) {
 	t.Parallel()
 	const rounds, clients = 6, 12

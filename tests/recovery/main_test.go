@@ -1,5 +1,5 @@
-// Package recovery tests what a lockfs daemon leaves behind when it stops, and what the next one makes of it: after kill -9, after
-// SIGTERM, with a damaged data directory and on a full disk.
+// Package recovery tests what a lockfs daemon leaves behind when it stops, and what the next one
+// makes of it: after kill -9, after SIGTERM, with a damaged data directory and on a full disk.
 package recovery
 
 import (
@@ -18,7 +18,9 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	ttl    = 5 * time.Second // time to live of sessions whose end a test may wait for; a busy disk delays renewals for less than that
+	// time to live of sessions whose end a test may wait for; a busy disk delays renewals for less
+	// than that
+	ttl    = 5 * time.Second
 	hour   = "1h"            // time to live of sessions whose end no test may wait for
 	margin = 3 * time.Minute // the limit for every single wait
 )
@@ -44,7 +46,8 @@ func waitForResult(t *testing.T, a *actor.Actor, want, call string) {
 	})
 }
 
-// mustRefuseStart starts the daemon, which must exit with this code and a message that has these words.
+// mustRefuseStart starts the daemon, which must exit with this code and a message that has these
+// words.
 func mustRefuseStart(t *testing.T, d *harness.Daemon, code int, words ...string) {
 	t.Helper()
 	r := d.MustRefuse()

@@ -9,11 +9,11 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// prepareApart returns a daemon whose every run is in a mount namespace of its own, as containers are. The directory of its mount points is
-// shared with them.
+// prepareApart returns a daemon whose every run is in a mount namespace of its own, as containers
+// are. The directory of its mount points is shared with them.
 //
-// Its test must not be parallel. A new namespace gets copies of the mounts of all running tests, whose daemons then find their
-// old mounts in use.
+// Its test must not be parallel. A new namespace gets copies of the mounts of all running tests,
+// whose daemons then find their old mounts in use.
 func prepareApart(t *testing.T) *harness.Daemon {
 	t.Helper()
 	t.Setenv("LOCKFS_TEST_SERIAL", "1") // panics in a parallel test
@@ -35,7 +35,8 @@ func prepareApart(t *testing.T) *harness.Daemon {
 	return d
 }
 
-// TestTakeOverInAnotherMountNamespace replaces a daemon by one in another mount namespace, twice, while a lock is held and awaited.
+// TestTakeOverInAnotherMountNamespace replaces a daemon by one in another mount namespace, twice,
+// while a lock is held and awaited.
 func TestTakeOverInAnotherMountNamespace(t *testing.T) {
 	d := prepareApart(t)
 	d.Start()
@@ -64,7 +65,8 @@ func TestTakeOverInAnotherMountNamespace(t *testing.T) {
 	}
 }
 
-// TestTakeOverWithoutTheMountIsRefused starts the next run where it does not see the mounts. The running daemon goes on.
+// TestTakeOverWithoutTheMountIsRefused starts the next run where it does not see the mounts. The
+// running daemon goes on.
 func TestTakeOverWithoutTheMountIsRefused(t *testing.T) {
 	d := prepareApart(t)
 	d.Start()

@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/actor"
 )
 
-// TestOldSessionKeepsLocksInUse kills the daemon while a process holds a lock, and starts it again. The process may still work under the
-// lock, so no request is granted until the old session has ended by time.
+// TestOldSessionKeepsLocksInUse kills the daemon while a process holds a lock, and starts it again.
+// The process may still work under the lock, so no request is granted until the old session has
+// ended by time.
 func TestOldSessionKeepsLocksInUse(t *testing.T) {
 	t.Parallel()
 	const ttl = 2 * ttl // a try may take a second, and must end before the session does
@@ -55,11 +56,12 @@ func TestOldSessionKeepsLocksInUse(t *testing.T) {
 	holder.MustReturn(`"new"`, "open f rdonly a", "pread f 0 10")
 }
 
-// TestOldSessionEndsWithoutProcesses kills the daemon and the only process that uses its mounts, and starts it again. The old session
-// ends at once. Only the value of the lock that the process held is invalid, not those of cached locks.
+// TestOldSessionEndsWithoutProcesses kills the daemon and the only process that uses its mounts,
+// and starts it again. The old session ends at once. Only the value of the lock that the process
+// held is invalid, not those of cached locks.
 //
-// This needs a mount namespace without copies elsewhere, see harness.EnterMountNamespace. Else the daemon could not know all processes
-// that use its mounts.
+// This needs a mount namespace without copies elsewhere, see harness.EnterMountNamespace. Else the
+// daemon could not know all processes that use its mounts.
 func TestOldSessionEndsWithoutProcesses(t *testing.T) {
 	t.Parallel()
 	d := prepareDaemon(t, "--session-ttl", hour, "--log-level", "debug")
@@ -78,8 +80,8 @@ func TestOldSessionEndsWithoutProcesses(t *testing.T) {
 	b.MustReturn("1", "xattr a user.lockfs.valid")
 }
 
-// TestWaitingCallsEndWithTheDaemon kills the daemon while calls of each kind wait for it. Each returns an error, and so does every later
-// call.
+// TestWaitingCallsEndWithTheDaemon kills the daemon while calls of each kind wait for it. Each
+// returns an error, and so does every later call.
 func TestWaitingCallsEndWithTheDaemon(t *testing.T) {
 	t.Parallel()
 	d := prepareDaemon(t, "--session-ttl", ttl.String())
@@ -129,8 +131,8 @@ func TestWaitingCallsEndWithTheDaemon(t *testing.T) {
 	}
 }
 
-// TestTerminatedDaemonReleasesLocks stops the daemon by SIGTERM and starts it again. The values of all files are valid, and all locks are
-// free at once.
+// TestTerminatedDaemonReleasesLocks stops the daemon by SIGTERM and starts it again. The values of
+// all files are valid, and all locks are free at once.
 func TestTerminatedDaemonReleasesLocks(t *testing.T) {
 	t.Parallel()
 	d := prepareDaemon(t, "--session-ttl", hour)

@@ -10,7 +10,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// mustEndCleanly waits until the daemon exits by itself, which must be with 0 and without its mounts.
+// mustEndCleanly waits until the daemon exits by itself, which must be with 0 and without its
+// mounts.
 func mustEndCleanly(t *testing.T, d *harness.Daemon, limit time.Duration) {
 	t.Helper()
 	if code := d.WaitExit(limit); code != 0 {
@@ -21,8 +22,9 @@ func mustEndCleanly(t *testing.T, d *harness.Daemon, limit time.Duration) {
 	}
 }
 
-// TestDrain sends SIGTERM to a daemon with --drain while its processes hold locks. The daemon grants no more locks and exits when the
-// holders have released theirs. Values that they commit until then are kept.
+// TestDrain sends SIGTERM to a daemon with --drain while its processes hold locks. The daemon
+// grants no more locks and exits when the holders have released theirs. Values that they commit
+// until then are kept.
 func TestDrain(t *testing.T) {
 	t.Parallel()
 	d := prepareDaemon(t, "--drain", hour)
@@ -52,8 +54,8 @@ func TestDrain(t *testing.T) {
 	other.MustReturn("1", "xattr a user.lockfs.valid")
 }
 
-// TestDrainEndsByTime sends SIGTERM while a process holds a lock and does not release it. When the time of --drain is over, the lock is
-// lost.
+// TestDrainEndsByTime sends SIGTERM while a process holds a lock and does not release it. When the
+// time of --drain is over, the lock is lost.
 func TestDrainEndsByTime(t *testing.T) {
 	t.Parallel()
 	const drain = 1500 * time.Millisecond
@@ -86,7 +88,8 @@ func TestDrainEndsByTime(t *testing.T) {
 	holder.MustReturn("ok", "open f rdwr,nonblock a")
 }
 
-// TestSecondSignalEndsDrain sends a second signal while the daemon waits for holders. It exits at once.
+// TestSecondSignalEndsDrain sends a second signal while the daemon waits for holders. It exits at
+// once.
 func TestSecondSignalEndsDrain(t *testing.T) {
 	t.Parallel()
 	d := prepareDaemon(t, "--drain", hour)

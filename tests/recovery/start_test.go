@@ -9,7 +9,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestSecondDaemon starts two daemons with one data directory. The second one refuses to start while the first one runs.
+// TestSecondDaemon starts two daemons with one data directory. The second one refuses to start
+// while the first one runs.
 func TestSecondDaemon(t *testing.T) {
 	t.Parallel()
 	d := prepareDaemon(t)
@@ -26,7 +27,8 @@ func TestSecondDaemon(t *testing.T) {
 	}
 }
 
-// TestMountPoints starts daemons on mount points that they must refuse, and on unusual ones that they must accept.
+// TestMountPoints starts daemons on mount points that they must refuse, and on unusual ones that
+// they must accept.
 func TestMountPoints(t *testing.T) {
 	t.Parallel()
 	t.Run("missing", func(t *testing.T) {

@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestTakeOver replaces the daemon twice while programs hold locks, wait for them, write and read notices.
+// TestTakeOver replaces the daemon twice while programs hold locks, wait for them, write and read
+// notices.
 func TestTakeOver(t *testing.T) {
 	d := harness.Start(t, "lock", "posix")
 	holder, writer, feeder, waiter, watcher := d.Shell(t), d.Shell(t), d.Shell(t), d.Shell(t), d.Shell(t)
@@ -72,8 +73,9 @@ func TestBindMountOnTheMountPoint(t *testing.T) {
 	other.MustExit(1, `grep " $M " /proc/self/mountinfo`)
 }
 
-// TestTakenOverUnderLoad lets the next run take over while clients make changes, and kills one of the two processes at a random moment.
-// Then one of them serves, or none does, as after a crash: never both, and no client hangs. All acknowledged changes are still there.
+// TestTakenOverUnderLoad lets the next run take over while clients make changes, and kills one of
+// the two processes at a random moment. Then one of them serves, or none does, as after a crash:
+// never both, and no client hangs. All acknowledged changes are still there.
 func TestTakenOverUnderLoad(t *testing.T) {
 	t.Parallel()
 	seed := rand.Uint64()
@@ -106,7 +108,8 @@ func TestTakenOverUnderLoad(t *testing.T) {
 		}
 		server := "nothing"
 		if before.IsRunning() {
-			select { // it may be about to end, because the next run had taken over before it was killed
+			// it may be about to end, because the next run had taken over before it was killed
+			select {
 			case <-before.Exited:
 			case <-time.After(ttl / 2):
 				server = "before"
@@ -127,7 +130,9 @@ func TestTakenOverUnderLoad(t *testing.T) {
 			switch {
 			case ended == nil:
 				d.Kill()
-			case victim == "before" && server == "next": // it was killed just after its decision, which aborted a mount: then the next run ends
+			case victim == "before" && server == "next":
+				// it was killed just after its decision, which aborted a mount: then the next run
+				// ends
 				server = "nothing"
 				select {
 				case <-next.Exited:
@@ -153,10 +158,12 @@ func TestTakenOverUnderLoad(t *testing.T) {
 	}
 }
 
-// TestClusterIsReloaded replaces the daemons of three hosts one after the other, while one host holds a lock and the others wait for it.
+// TestClusterIsReloaded replaces the daemons of three hosts one after the other, while one host
+// holds a lock and the others wait for it.
 func TestClusterIsReloaded(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: time.Minute}) // a quarter of it limits a take-over
+	// a quarter of it limits a take-over
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: time.Minute})
 	holder, second, third := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t), c.Hosts[2].Shell(t)
 	holder.MustRun(`exec 9<>$M/a; $BIN value 9 --set 0`)
 	add := `exec 8<>$M/a; read -r n <&8; $BIN value 8 --set $((n + 1)); exec 8>&-`

@@ -10,10 +10,12 @@ import (
 // asUser runs a command as an ordinary user.
 const asUser = "setpriv --reuid=65534 --regid=65534 --clear-groups"
 
-// TestUnprivilegedUser mounts as an ordinary user, which needs fusermount3. inotifywait of this user reports changes that come through
-// another mount. The daemon starts again after it was killed.
+// TestUnprivilegedUser mounts as an ordinary user, which needs fusermount3. inotifywait of this
+// user reports changes that come through another mount. The daemon starts again after it was
+// killed.
 //
-// It changes /dev/fuse for this process and its children, so it does not run in parallel with others.
+// It changes /dev/fuse for this process and its children, so it does not run in parallel with
+// others.
 func TestUnprivilegedUser(t *testing.T) {
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: []string{"--session-ttl", ttl.String()},
 		CommandPrefix: []string{"setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"}})
@@ -28,7 +30,8 @@ func TestUnprivilegedUser(t *testing.T) {
 			t.Fatalf("%s: %d\n%s", script, r.Code, r.Out)
 		}
 	}
-	// In the mount namespace of this process /dev/fuse gets the permissions that udev gives it: everybody may open it.
+	// In the mount namespace of this process /dev/fuse gets the permissions that udev gives it:
+	// everybody may open it.
 	mustRun(`mkdir $T/dev; mount -t tmpfs tmpfs $T/dev; mknod -m 666 $T/dev/fuse c 10 229; mount --bind $T/dev/fuse /dev/fuse`)
 	t.Cleanup(func() { d.RunScript(t, `umount -l /dev/fuse; umount -l $T/dev`, 0) })
 	for _, name := range []string{"one", "two"} {

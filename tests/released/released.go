@@ -1,5 +1,6 @@
-// Package released builds released versions of lockfs, for tests that run them beside the present one. The sources come from the git history
-// of this checkout and the libraries are those of the present version, so the build needs no network.
+// Package released builds released versions of lockfs, for tests that run them beside the present
+// one. The sources come from the git history of this checkout and the libraries are those of the
+// present version, so the build needs no network.
 package released
 
 import (
@@ -29,14 +30,15 @@ var (
 	Last = All[len(All)-1]
 )
 
-// BuildProgram builds the program lockfs and returns its path. The file is removed at the end of the test.
+// BuildProgram builds the program lockfs and returns its path. The file is removed at the end of
+// the test.
 func (v Version) BuildProgram(t testing.TB) string {
 	t.Helper()
 	return build(t, extract(t, v.commit), "./cmd/lockfs")
 }
 
-// BuildMain builds a main package from files of the present version, with the packages of the released one. It returns the path of the
-// program, which is removed at the end of the test.
+// BuildMain builds a main package from files of the present version, with the packages of the
+// released one. It returns the path of the program, which is removed at the end of the test.
 func (v Version) BuildMain(t testing.TB, files ...string) string {
 	t.Helper()
 	dir := extract(t, v.commit)
@@ -46,7 +48,8 @@ func (v Version) BuildMain(t testing.TB, files ...string) string {
 	return build(t, dir, ".")
 }
 
-// extract writes the sources of a commit to a new directory, with the module files of the present version.
+// extract writes the sources of a commit to a new directory, with the module files of the present
+// version.
 func extract(t testing.TB, commit string) string {
 	t.Helper()
 	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), t.TempDir()
@@ -63,8 +66,9 @@ func extract(t testing.TB, commit string) string {
 	return dir
 }
 
-// build builds a main package. Without the paths of the temporary directory in the result, the go command finds the packages in its cache
-// at the next run. It is not optimized, which would take longer than its tests do.
+// build builds a main package. Without the paths of the temporary directory in the result, the go
+// command finds the packages in its cache at the next run. It is not optimized, which would take
+// longer than its tests do.
 func build(t testing.TB, dir, main string) string {
 	t.Helper()
 	mustRun(t, dir, "go", "build", "-trimpath", "-buildvcs=false", "-mod=readonly", "-ldflags=-s -w",

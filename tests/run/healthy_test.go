@@ -35,7 +35,8 @@ func TestHealthyJobSurvives(t *testing.T) {
 	}
 }
 
-// TestCommandThatReleasedItsLockGoesOn checks that the deadline is that of the lock, not of the run.
+// TestCommandThatReleasedItsLockGoesOn checks that the deadline is that of the lock, not of the
+// run.
 func TestCommandThatReleasedItsLockGoesOn(t *testing.T) {
 	t.Parallel()
 	const ttl = 3 * time.Second

@@ -115,8 +115,8 @@ func TestNextHolderWaitsForTheGrace(t *testing.T) {
 	}
 }
 
-// TestProcessOfAnotherUser checks a descendant that run may not signal. It is killed if run may make
-// cgroups, and else named.
+// TestProcessOfAnotherUser checks a descendant that run may not signal. It is killed if run may
+// make cgroups, and else named.
 func TestProcessOfAnotherUser(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(harness.Start(t, "lock"))

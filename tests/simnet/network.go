@@ -1,10 +1,10 @@
 // Package simnet is a network in memory for tests in simulated time (testing/synctest). It has TCP
 // and UDP between machines with one IP address each.
 //
-// Its TCP fails as the real one does. Data that meets a cut link is sent again with doubling pauses,
-// also after Close, so it may arrive seconds late. The connection breaks after ten seconds without
-// an acknowledgement. A machine that is off answers nothing, and one that has started again resets
-// the connections that it does not know. There is no flow control: a Write never blocks.
+// Its TCP fails as the real one does. Data that meets a cut link is sent again with doubling
+// pauses, also after Close, so it may arrive seconds late. The connection breaks after ten seconds
+// without an acknowledgement. A machine that is off answers nothing, and one that has started again
+// resets the connections that it does not know. There is no flow control: a Write never blocks.
 package simnet
 
 import (

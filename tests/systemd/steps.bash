@@ -323,8 +323,8 @@ test_removal() {
 	[ -z "$(find "$root/etc/systemd" -name lockfs.service)" ]
 }
 
-# The last steps make clusters of two hosts by invitations. The machine has the address 10.0.0.1. The
-# other host has a network of its own, and no systemd.
+# The last steps make clusters of two hosts by invitations. The machine has the address 10.0.0.1.
+# The other host has a network of its own, and no systemd.
 
 # on_peer ARGUMENT… runs lockfs on that host.
 on_peer() { LOCKFS_CONFIG=$dir/peers/invited.toml nsenter --net=/run/netns/peer "$dir/peers/lockfs" "$@"; }
@@ -396,7 +396,8 @@ test_join() {
 	await prints shared on cat /locks/value
 }
 
-# test_reboot_in_turn types the recipe for reboots. The other host sees the slot until the machine is healthy.
+# test_reboot_in_turn types the recipe for reboots. The other host sees the slot until the machine
+# is healthy.
 test_reboot_in_turn() {
 	local before recipe=examples/reboot
 	cp $recipe/*.{service,timer} "$root/root"

@@ -19,8 +19,8 @@ import (
 //	snapshot   a snapshot that `lockfs snapshot save` wrote
 //	listing    the tree as that release showed it
 //
-// Each later version must open them all and show the same tree. To add a level, name its last release in package tests/released, and write
-// the directory once:
+// Each later version must open them all and show the same tree. To add a level, name its last
+// release in package tests/released, and write the directory once:
 //
 //	go test ./tests/upgrade -run TestFixturesOpen -write
 var write = flag.Bool("write", false, "write the fixtures of the released version")
@@ -44,7 +44,8 @@ setfattr -n user.note -v kept text
 setfattr -n user.lockfs.slots -v 3 dir/below
 mkdir gone; rmdir gone; mv dir/below/'a name with blanks' dir/moved`
 
-// showTree prints all that makeTree has made. The times of other files than empty are those of the run.
+// showTree prints all that makeTree has made. The times of other files than empty are those of the
+// run.
 const showTree = `cd $P && find . -path ./.lockfs -prune -o -print | sort | while IFS= read -r f; do
 	stat -c '%A %u:%g %s %N' "$f"
 	getfattr -h --absolute-names -d -m - -- "$f" 2>/dev/null | grep =
@@ -118,7 +119,8 @@ func TestFixturesOpen(t *testing.T) {
 					t.Errorf("the tree is\n%s\nand was\n%s", got, want)
 				}
 				d.MustRunScript(t, "for f in text empty; do flock $P/$f true; done")
-				if v.Level >= released.V03.Level && name != "snapshot" { // a restored snapshot has no locks
+				// a restored snapshot has no locks
+				if v.Level >= released.V03.Level && name != "snapshot" {
 					d.MustRunScript(t, "$BIN run --shared --adopt $M/dir/moved true")
 				}
 				want := fmt.Sprint(v.Level)

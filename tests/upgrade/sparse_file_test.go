@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// The fixtures are directories as text. A line with a name and a size begins a file. Each further line has an offset and bytes in base64; all
-// other bytes are zero, as most bytes of a log are.
+// The fixtures are directories as text. A line with a name and a size begins a file. Each further
+// line has an offset and bytes in base64; all other bytes are zero, as most bytes of a log are.
 
 // lineBytes is the number of bytes in a line.
 const lineBytes = 96

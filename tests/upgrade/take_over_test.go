@@ -10,8 +10,9 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// TestVersionsTakeOverFromEachOther has the present version take over from a release on three hosts, give the mounts back, and take
-// them again. All that time one process holds a lock and has a removed file open, and another one waits for the lock.
+// TestVersionsTakeOverFromEachOther has the present version take over from a release on three
+// hosts, give the mounts back, and take them again. All that time one process holds a lock and has
+// a removed file open, and another one waits for the lock.
 func TestVersionsTakeOverFromEachOther(t *testing.T) {
 	t.Parallel()
 	for _, v := range released.All[1:] { // the first release cannot hand over

@@ -1,4 +1,5 @@
-// Package upgrade tests hosts with a released version of lockfs and hosts with the present one in one cluster.
+// Package upgrade tests hosts with a released version of lockfs and hosts with the present one in
+// one cluster.
 package upgrade
 
 import (
@@ -37,8 +38,8 @@ func stop(t *testing.T, d *harness.Daemon) {
 	}
 }
 
-// TestHostsChangeVersionOneByOne begins with three hosts of a released version. Each is replaced by the present version while another one
-// holds a lock.
+// TestHostsChangeVersionOneByOne begins with three hosts of a released version. Each is replaced by
+// the present version while another one holds a lock.
 func TestHostsChangeVersionOneByOne(t *testing.T) {
 	t.Parallel()
 	for _, v := range released.All {
@@ -64,7 +65,8 @@ func changeVersionOneByOne(t *testing.T, v released.Version) {
 
 	a.MustRunScript(t, "touch $M/x $M/y; echo 0 >$M/count")
 	count := 0
-	// works checks on a host that a lock of another one excludes it, that it sees the last value, and that it can change it.
+	// works checks on a host that a lock of another one excludes it, that it sees the last value,
+	// and that it can change it.
 	works := func(d *harness.Daemon, locked string) {
 		t.Helper()
 		got := d.MustRunScript(t, "flock -n $M/"+locked+" true && echo not excluded; flock $M/count cat $M/count; echo $(($(cat $M/count) + 1)) >$M/count")

@@ -20,24 +20,26 @@ import (
 
 // Config is the configuration of a Gossip. Bind is required.
 type Config struct {
-	Bind      string       // ADDR:PORT to listen on, UDP and TCP; port 0: any free port
-	Advertise net.IP       // the address that other hosts use; nil: that of Bind
-	Keys      [][]byte     // all decrypt messages, and the first encrypts them: 16, 24 or 32 bytes; nil: no encryption
-	Secrets   string       // see Member.Secrets
-	Cluster   string       // the cluster that this host is going to join; empty: any
-	Join      []string     // addresses of hosts of the cluster that this host is meant to be in
-	Logger    *slog.Logger // nil: slog.Default()
-	Fast      bool         // for tests: detect failures within a second or two
+	Bind      string // ADDR:PORT to listen on, UDP and TCP; port 0: any free port
+	Advertise net.IP // the address that other hosts use; nil: that of Bind
+	// all decrypt messages, and the first encrypts them: 16, 24 or 32 bytes; nil: no encryption
+	Keys    [][]byte
+	Secrets string       // see Member.Secrets
+	Cluster string       // the cluster that this host is going to join; empty: any
+	Join    []string     // addresses of hosts of the cluster that this host is meant to be in
+	Logger  *slog.Logger // nil: slog.Default()
+	Fast    bool         // for tests: detect failures within a second or two
 
-	// OwnUserOnly refuses every TCP connection, accepted or dialed, whose other end is not a process of this user or of root.
+	// OwnUserOnly refuses every TCP connection, accepted or dialed, whose other end is not a
+	// process of this user or of root.
 	OwnUserOnly bool
 
 	// Transport, if not nil, is a simulated network, in which this host has the address Bind.
 	Transport memberlist.Transport
 }
 
-// The intervals are long, so that idle hosts cost next to nothing: each probes one other host every probeInterval, and sends nothing else.
-// A host that is down counts as failed after about 5 s.
+// The intervals are long, so that idle hosts cost next to nothing: each probes one other host every
+// probeInterval, and sends nothing else. A host that is down counts as failed after about 5 s.
 const (
 	probeInterval     = 2 * time.Second
 	probeTimeout      = 1 * time.Second
@@ -46,7 +48,8 @@ const (
 	forgetAfter       = 24 * time.Hour
 	tcpTimeout        = 3 * time.Second
 	leaveTimeout      = time.Second // for each of the two steps of a leave
-	maxMembers        = 1 << 15     // that Members returns; it bounds what a flood of false members costs
+	// that Members returns; it bounds what a flood of false members costs
+	maxMembers = 1 << 15
 )
 
 // Gossip is this host's part in the gossip.
@@ -59,12 +62,13 @@ type Gossip struct {
 	advertise net.IP
 	port      int
 
-	self           atomic.Pointer[Member]
-	joinError      atomic.Pointer[string] // see JoinError
-	lastOtherKey   atomic.Pointer[otherKeyMessage]
-	lastAttempt    atomic.Pointer[joinAttempt]
-	named          atomic.Pointer[[]string] // Config.Join, resolved
-	isJoinAnswered atomic.Bool              // a host of Config.Join has answered, or it names no other host
+	self         atomic.Pointer[Member]
+	joinError    atomic.Pointer[string] // see JoinError
+	lastOtherKey atomic.Pointer[otherKeyMessage]
+	lastAttempt  atomic.Pointer[joinAttempt]
+	named        atomic.Pointer[[]string] // Config.Join, resolved
+	// a host of Config.Join has answered, or it names no other host
+	isJoinAnswered atomic.Bool
 	check          clusterCheck
 	roundRequests  chan chan struct{} // see Rejoin
 	changed        chan struct{}      // capacity 1
@@ -73,7 +77,8 @@ type Gossip struct {
 	goroutines     sync.WaitGroup
 	serf           *serf.Serf // nil until Start
 	joinAddresses  func() []string
-	joining        chan struct{} // capacity 1: has a value while this host joins, and while it leaves
+	// capacity 1: has a value while this host joins, and while it leaves
+	joining chan struct{}
 }
 
 // Listen opens the port. No gossip is sent or received before Start. The caller must call Close.
@@ -125,7 +130,8 @@ func Listen(c Config) (*Gossip, error) {
 	return g, nil
 }
 
-// bindError returns the error with which a port cannot be opened. The error of memberlist does not wrap it, so bindError tries again.
+// bindError returns the error with which a port cannot be opened. The error of memberlist does not
+// wrap it, so bindError tries again.
 func bindError(ip net.IP, port int, err error) error {
 	l, tcpErr := net.ListenTCP("tcp", &net.TCPAddr{IP: ip, Port: port})
 	if tcpErr == nil {
@@ -144,8 +150,9 @@ func (g *Gossip) Addr() string { return net.JoinHostPort(g.advertise.String(), s
 // Changed returns a channel that gets a value when Members may have changed.
 func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 
-// Start starts the gossip. self is what other hosts learn of this one. joinAddresses returns the addresses of the other members, which
-// are joined like those of Config.Join; it is called repeatedly and must return quickly. Start must be called once.
+// Start starts the gossip. self is what other hosts learn of this one. joinAddresses returns the
+// addresses of the other members, which are joined like those of Config.Join; it is called
+// repeatedly and must return quickly. Start must be called once.
 func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	g.self.Store(&self)
 	m := memberlist.DefaultLANConfig()
@@ -155,7 +162,8 @@ func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	m.SuspicionMult, m.SuspicionMaxTimeoutMult = 2, 2
 	m.GossipInterval, m.PushPullInterval, m.GossipToTheDeadTime = gossipInterval, 60*time.Second, 30*time.Second
 	m.QueueCheckInterval = time.Hour
-	// a host may come back with another address at once: the connections between hosts check identities
+	// a host may come back with another address at once: the connections between hosts check
+	// identities
 	m.DeadNodeReclaimTime = time.Nanosecond
 	if keys := g.config.Keys; len(keys) > 0 {
 		var err error
@@ -180,15 +188,17 @@ func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 		return err
 	}
 	if !slices.ContainsFunc(s.Memberlist().Members(), func(n *memberlist.Node) bool { return n.Name == self.ID }) {
-		// A message about the previous run of this host arrived just as memberlist started. Memberlist then takes this host for dead,
-		// forgets it, and panics when it leaves. Setting the tags adds this host again.
+		// A message about the previous run of this host arrived just as memberlist started.
+		// Memberlist then takes this host for dead, forgets it, and panics when it leaves. Setting
+		// the tags adds this host again.
 		if err := s.SetTags(c.Tags); err != nil {
 			g.log.Debug("gossip", "err", err) // no other host has received the tags yet
 		}
 	}
 	g.serf, g.joinAddresses = s, joinAddresses
 	g.goroutines.Go(g.handleEvents)
-	go g.keepJoined() // Close does not wait for it: a join takes tcpTimeout if the other host is silent
+	// Close does not wait for it: a join takes tcpTimeout if the other host is silent
+	go g.keepJoined()
 	return nil
 }
 
@@ -227,7 +237,8 @@ func (g *Gossip) notifyChanged() {
 	}
 }
 
-// Close stops the gossip and closes the port. The other hosts take this one for failed, unless Leave was called before.
+// Close stops the gossip and closes the port. The other hosts take this one for failed, unless
+// Leave was called before.
 func (g *Gossip) Close() error {
 	close(g.stop)
 	if g.serf == nil {

@@ -76,7 +76,8 @@ func TestMembersHaveTheirProperties(t *testing.T) {
 	waitForMembers(t, a, map[string]string{"b": "x"})
 }
 
-// TestClustersNeverMerge: a host without a cluster knows hosts of two clusters, which never learn of each other through it.
+// TestClustersNeverMerge: a host without a cluster knows hosts of two clusters, which never learn
+// of each other through it.
 func TestClustersNeverMerge(t *testing.T) {
 	a := start(t, "127.0.11.60", Member{ID: "a", Cluster: "x"}, nil)
 	b := start(t, "127.0.11.61", Member{ID: "b", Cluster: "y"}, nil, a)
@@ -85,7 +86,8 @@ func TestClustersNeverMerge(t *testing.T) {
 	waitForMembers(t, a, map[string]string{"w": ""})
 	waitForMembers(t, b, map[string]string{"w": ""})
 	c := start(t, "127.0.11.63", Member{ID: "c", Cluster: "y"}, nil, w)
-	waitForMembers(t, b, map[string]string{"w": "", "c": "y"}) // so the news of c has spread, through w or directly
+	// so the news of c has spread, through w or directly
+	waitForMembers(t, b, map[string]string{"w": "", "c": "y"})
 	waitForMembers(t, c, map[string]string{"w": "", "b": "y"})
 	waitForMembers(t, a, map[string]string{"w": ""})
 	for _, m := range a.serf.Members() {
@@ -163,7 +165,8 @@ func (c logLines) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestKeyMismatchIsLogged: a host logs that another one has a different key, or that only one of them has a key.
+// TestKeyMismatchIsLogged: a host logs that another one has a different key, or that only one of
+// them has a key.
 func TestKeyMismatchIsLogged(t *testing.T) {
 	for name, keys := range map[string][2][]byte{
 		"another":   {bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)},
@@ -220,7 +223,8 @@ func TestListenOnAUsedPort(t *testing.T) {
 	}
 }
 
-// TestLeave closes a host right after Leave, with the intervals of a real cluster: the others know that it left and did not fail.
+// TestLeave closes a host right after Leave, with the intervals of a real cluster: the others know
+// that it left and did not fail.
 func TestLeave(t *testing.T) {
 	var all []*Gossip
 	for _, id := range []string{"a", "b", "c"} {
@@ -263,7 +267,8 @@ func waitForLeft(t *testing.T, g *Gossip, id string) {
 	}
 }
 
-// TestLeaveRightAfterJoin has hosts leave as soon as another one knows them: it must take them for hosts that left, not for failed ones.
+// TestLeaveRightAfterJoin has hosts leave as soon as another one knows them: it must take them for
+// hosts that left, not for failed ones.
 func TestLeaveRightAfterJoin(t *testing.T) {
 	a := start(t, "127.0.11.60", Member{ID: "a", Cluster: "x"}, nil)
 	for i := range 20 {
@@ -277,7 +282,8 @@ func TestLeaveRightAfterJoin(t *testing.T) {
 	}
 }
 
-// TestMergeWithANewHost: a host that has just started knows no members, not even itself. That does not make it one of another cluster.
+// TestMergeWithANewHost: a host that has just started knows no members, not even itself. That does
+// not make it one of another cluster.
 func TestMergeWithANewHost(t *testing.T) {
 	g := new(Gossip)
 	g.self.Store(&Member{ID: "a", Cluster: "x"})

@@ -33,8 +33,8 @@ type otherKeyMessage struct {
 	time time.Time
 }
 
-// CallerWithOtherKey returns the IP address of a host with another key that keeps trying to join this
-// one, or "".
+// CallerWithOtherKey returns the IP address of a host with another key that keeps trying to join
+// this one, or "".
 func (g *Gossip) CallerWithOtherKey() string {
 	m := g.lastOtherKey.Load()
 	if m == nil || time.Since(m.time) > 3*maxJoinPause {
@@ -60,10 +60,11 @@ func (g *Gossip) Rejoin(ctx context.Context) {
 }
 
 // JoinCandidates returns the living hosts that a host without a cluster may ask to admit it. These
-// are the hosts of the clusters that Config.Join names. A cluster that has only called this host, or
-// that it has heard of, counts only if a host of Config.Join has answered and has no cluster.
+// are the hosts of the clusters that Config.Join names. A cluster that has only called this host,
+// or that it has heard of, counts only if a host of Config.Join has answered and has no cluster.
 func (g *Gossip) JoinCandidates() []Member {
-	isAnswered, named := g.isJoinAnswered.Load(), g.named.Load() // before the members that they explain
+	// before the members that they explain
+	isAnswered, named := g.isJoinAnswered.Load(), g.named.Load()
 	members := slices.DeleteFunc(g.Members(), func(m Member) bool { return m.Cluster == "" || m.State != Alive })
 	isNamed := map[string]bool{}
 	for _, m := range members {
@@ -77,7 +78,8 @@ func (g *Gossip) JoinCandidates() []Member {
 	return slices.DeleteFunc(members, func(m Member) bool { return !isNamed[m.Cluster] })
 }
 
-// keepJoined joins the gossip of the hosts at the join addresses, as long as one of these addresses belongs to no living member.
+// keepJoined joins the gossip of the hosts at the join addresses, as long as one of these addresses
+// belongs to no living member.
 func (g *Gossip) keepJoined() {
 	pause, ended := minJoinPause, make(chan struct{})
 	for {
@@ -104,9 +106,9 @@ func (g *Gossip) keepJoined() {
 	}
 }
 
-// tryJoin joins at each of the addresses, sets joinError, and returns the hosts that cannot be joined
-// and the addresses that were.
-// It may wait long for a host that does not answer, so it checks for the end of the Gossip in between.
+// tryJoin joins at each of the addresses, sets joinError, and returns the hosts that cannot be
+// joined and the addresses that were. It may wait long for a host that does not answer, so it
+// checks for the end of the Gossip in between.
 func (g *Gossip) tryJoin(addresses []string) (strangers []stranger, joined []string) {
 	for _, address := range addresses {
 		select {
@@ -208,8 +210,8 @@ func (g *Gossip) resolveAll(addresses []string) (all [][]string) {
 
 // missingAddresses returns the resolved join addresses that belong to no living member.
 //
-// A host name may have several IP addresses, of several hosts or of one host that listens on some of them. They all count as missing until
-// another host is found at any of them.
+// A host name may have several IP addresses, of several hosts or of one host that listens on some
+// of them. They all count as missing until another host is found at any of them.
 func (g *Gossip) missingAddresses(addresses [][]string) (missing []string) {
 	isAlive := map[string]bool{}
 	for _, m := range g.serf.Members() {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// logWriter passes the log lines of serf and memberlist on to the log of the Gossip: at most one line a minute of each kind, and at a lower
-// level than theirs.
+// logWriter passes the log lines of serf and memberlist on to the log of the Gossip: at most one
+// line a minute of each kind, and at a lower level than theirs.
 type logWriter struct{ g *Gossip }
 
 // libraryLevels are the levels at which the lines with a prefix are logged.

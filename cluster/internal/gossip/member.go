@@ -76,8 +76,9 @@ func memberOf(m serf.Member) Member {
 var states = map[serf.MemberStatus]State{serf.StatusAlive: Alive, serf.StatusLeaving: Alive, serf.StatusLeft: Left,
 	serf.StatusFailed: Failed}
 
-// Members returns the other hosts, sorted by ID: those of this host's cluster, and those that are not in a cluster yet. If this host is not
-// in a cluster yet and Config.Cluster is empty, it returns the hosts of all clusters.
+// Members returns the other hosts, sorted by ID: those of this host's cluster, and those that are
+// not in a cluster yet. If this host is not in a cluster yet and Config.Cluster is empty, it
+// returns the hosts of all clusters.
 func (g *Gossip) Members() []Member {
 	self, known := g.self.Load(), g.serf.Members()
 	all := slices.Grow([]Member(nil), max(len(known)-1, 0))
@@ -92,8 +93,8 @@ func (g *Gossip) Members() []Member {
 	return all[:min(len(all), maxMembers)]
 }
 
-// isOtherCluster reports whether a host with this cluster ID is of another cluster than this host is,
-// or is going to be. A host without a cluster is of no other one.
+// isOtherCluster reports whether a host with this cluster ID is of another cluster than this host
+// is, or is going to be. A host without a cluster is of no other one.
 func (g *Gossip) isOtherCluster(id string) bool {
 	own := cmp.Or(g.self.Load().Cluster, g.config.Cluster)
 	return id != "" && own != "" && id != own
@@ -101,11 +102,12 @@ func (g *Gossip) isOtherCluster(id string) bool {
 
 var errOtherCluster = errors.New("it is of another cluster, and two clusters never merge")
 
-// NotifyMerge implements serf.MergeDelegate. Serf calls it for a member that is reported alive, and for all members that another host
-// knows, itself included. An error makes serf ignore them.
+// NotifyMerge implements serf.MergeDelegate. Serf calls it for a member that is reported alive, and
+// for all members that another host knows, itself included. An error makes serf ignore them.
 //
-// A host that is not in a cluster yet may know hosts of several clusters. One acceptable member is enough here, because serf then asks
-// about each member alone. A host that has just started knows no members yet.
+// A host that is not in a cluster yet may know hosts of several clusters. One acceptable member is
+// enough here, because serf then asks about each member alone. A host that has just started knows
+// no members yet.
 func (g *Gossip) NotifyMerge(members []*serf.Member) error {
 	if len(members) == 0 {
 		return nil

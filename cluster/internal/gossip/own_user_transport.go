@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	maxRefusals    = 16          // strangers that are being told of their refusal; more are only closed
+	// strangers that are being told of their refusal; more are only closed
+	maxRefusals    = 16
 	refusalTimeout = time.Second // how long a stranger has to read the reason
 	refusalBytes   = 64 << 10    // how much it may send in that time
 )

@@ -11,8 +11,8 @@ import (
 // probeAttempts is how many pings may stay without an answer.
 const probeAttempts = 3
 
-// Probe returns an error unless the hosts at these gossip addresses answer by TCP and by UDP. It joins
-// none of them. It is called in place of Start, and closes the port.
+// Probe returns an error unless the hosts at these gossip addresses answer by TCP and by UDP. It
+// joins none of them. It is called in place of Start, and closes the port.
 func (g *Gossip) Probe(addresses []string) error {
 	c := memberlist.DefaultLANConfig()
 	c.Name, c.BindPort, c.AdvertiseAddr, c.AdvertisePort = "probe", g.port, g.advertise.String(), g.port

@@ -48,8 +48,8 @@ var ErrClosed = errors.New("it closed the connection")
 var errNotAccepted = errors.New("it does not accept the connection")
 
 // CheckAccepted returns nil if the other end of a connection that this process has accepted belongs
-// to the user of this process or to root. It does not block. Its error is a *Stranger, ErrClosed, or
-// says why the kernel cannot be asked.
+// to the user of this process or to root. It does not block. Its error is a *Stranger, ErrClosed,
+// or says why the kernel cannot be asked.
 func CheckAccepted(c net.Conn) error {
 	local, remote := addressOf(c.LocalAddr()), addressOf(c.RemoteAddr())
 	s, err := findSocket(remote, local)
@@ -77,7 +77,8 @@ const (
 )
 
 // CheckDialed is CheckAccepted for a connection that this process has dialed. It waits until the
-// other side has accepted the connection, or ctx ends. The kernel has no event for that, so it polls.
+// other side has accepted the connection, or ctx ends. The kernel has no event for that, so it
+// polls.
 func CheckDialed(ctx context.Context, c net.Conn) error {
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
 		err := CheckAccepted(c)

@@ -63,7 +63,8 @@ func (a *AddressBook) Update(heard []gossip.Member, view *state.View) {
 		if !isKnown && !a.isConfigured(raft.ServerID(id)) {
 			continue
 		}
-		if s.heard == "" && was.heard != s.listed { // gossip has lost the host before it was listed there
+		// gossip has lost the host before it was listed there
+		if s.heard == "" && was.heard != s.listed {
 			s.heard = was.heard
 		}
 		if was.told != s.listed {
@@ -104,7 +105,8 @@ func (a *AddressBook) Addresses(id string) (list []string) {
 		return list
 	}
 	for _, s := range a.Configured() {
-		if string(s.ID) == id && CheckAddress(string(s.Address)) == nil { // else it is a placeholder
+		// else it is a placeholder
+		if string(s.ID) == id && CheckAddress(string(s.Address)) == nil {
 			return []string{string(s.Address)}
 		}
 	}
@@ -148,8 +150,8 @@ func hasVote(servers []raft.Server, id raft.ServerID) bool {
 	return slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id && s.Suffrage == raft.Voter })
 }
 
-// ServerAddr returns the address to which raft's transport sends a message. For this host it returns the address that the others are told;
-// nothing is ever sent to it.
+// ServerAddr returns the address to which raft's transport sends a message. For this host it
+// returns the address that the others are told; nothing is ever sent to it.
 func (a *AddressBook) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	if string(id) == a.Self {
 		return raft.ServerAddress(a.Own), nil

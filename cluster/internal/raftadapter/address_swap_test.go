@@ -14,14 +14,16 @@ import (
 
 // What a run of TestHostsSwapAddresses does, and how long its hosts wait for each other.
 const (
-	swapSteps  = 25
-	swapValue  = 300 * time.Millisecond // for a leader to be there and acknowledge a value, where there may be one
+	swapSteps = 25
+	// for a leader to be there and acknowledge a value, where there may be one
+	swapValue  = 300 * time.Millisecond
 	swapMissed = 200 * time.Millisecond // without a leader
 )
 
-// TestHostsSwapAddresses stops, starts, moves and cuts off hosts at random, often to the address that a leader just had. There
-// are never two leaders in one term, and at the end every host has every value that was acknowledged. LOCKFS_SWAP_SEED runs one
-// seed again (the hosts' goroutines and the disk are not in it).
+// TestHostsSwapAddresses stops, starts, moves and cuts off hosts at random, often to the address
+// that a leader just had. There are never two leaders in one term, and at the end every host has
+// every value that was acknowledged. LOCKFS_SWAP_SEED runs one seed again (the hosts' goroutines
+// and the disk are not in it).
 func TestHostsSwapAddresses(t *testing.T) {
 	seed := rand.Uint64()
 	if one := os.Getenv("LOCKFS_SWAP_SEED"); one != "" {
@@ -33,8 +35,8 @@ func TestHostsSwapAddresses(t *testing.T) {
 	t.Run("beside 2620714", func(t *testing.T) { swapAddresses(t, seed, true) })
 }
 
-// swapAddresses is one run. With released one host at a time, and not always the same, runs commit 2620714: two of them are as
-// unsafe as without any host of this version (vote.go).
+// swapAddresses is one run. With released one host at a time, and not always the same, runs commit
+// 2620714: two of them are as unsafe as without any host of this version (vote.go).
 func swapAddresses(t *testing.T, seed uint64, released bool) {
 	defer func() {
 		if t.Failed() {
@@ -64,7 +66,8 @@ func swapAddresses(t *testing.T, seed uint64, released bool) {
 	for step := range swapSteps {
 		up, down, free := e.running(true), e.running(false), e.free(len(e.hosts)+1)
 		switch action := random.IntN(10); {
-		case action < 4: // a host misses the last election only, and comes back where that leader was
+		case action < 4:
+			// a host misses the last election only, and comes back where that leader was
 			for _, h := range down {
 				start(h, e.free(len(e.hosts))[0])
 			}

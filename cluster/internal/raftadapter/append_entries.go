@@ -8,9 +8,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft puts up to MaxAppendEntries entries into one message, whatever their size. The transport splits it into messages of MessageBytes,
-// each with an answer of its own. So a broken connection costs no more than one of them, a follower applies the first entries while the
-// others are on their way, and a leader that was replaced learns it in between.
+// raft puts up to MaxAppendEntries entries into one message, whatever their size. The transport
+// splits it into messages of MessageBytes, each with an answer of its own. So a broken connection
+// costs no more than one of them, a follower applies the first entries while the others are on
+// their way, and a leader that was replaced learns it in between.
 
 // limitCommit returns the message with a commit index of at most the last entry that the message
 // vouches for (lastIndex). A leader reads its log and its commit index at different moments, so it
@@ -53,8 +54,9 @@ const (
 	maxSendPause = 250 * time.Millisecond
 )
 
-// AppendEntries sends a message and waits until its entries are in the follower's log. If only the first of them arrive, or the others would
-// be late, it cuts req.Entries down to these and returns no error. raft then sends the others, or a snapshot if that has replaced them.
+// AppendEntries sends a message and waits until its entries are in the follower's log. If only the
+// first of them arrive, or the others would be late, it cuts req.Entries down to these and returns
+// no error. raft then sends the others, or a snapshot if that has replaced them.
 //
 // It repeats a message with entries until the follower answers, or is no follower of this host any
 // more. After an error raft would wait for the next entry, and then for up to ten seconds. Nothing
@@ -66,7 +68,8 @@ func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *
 		if err == nil || len(req.Entries) == 0 || !t.pause(pause) || !t.leads(req.Term) || !t.book.isConfigured(id) {
 			return err
 		}
-		if errors.Is(err, errNotWritten) { // a snapshot can make room for it, of the entries that it knows to be committed
+		// a snapshot can make room for it, of the entries that it knows to be committed
+		if errors.Is(err, errNotWritten) {
 			empty := *req
 			empty.Entries, empty.LeaderCommitIndex = nil, t.raft().CommitIndex()
 			_ = t.sendPart(id, at, &empty, resp) // the next attempt has the same error
@@ -104,21 +107,23 @@ func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.
 	switch {
 	case resp.Term > req.Term:
 		return t.adoptTerm(resp.Term)
-	case !resp.Success && !resp.NoRetryBackoff && len(req.Entries) > 0: // raft would go back in the log, until it sends a snapshot
+	case !resp.Success && !resp.NoRetryBackoff && len(req.Entries) > 0:
+		// raft would go back in the log, until it sends a snapshot
 		return errNotWritten
 	}
 	return nil
 }
 
-// adoptTerm makes this host a follower in the later term that an answer names. raft ignores the term
-// in the answer to a heartbeat, and after other answers it steps down but keeps its own. A spare
-// that is many terms ahead would then depose one leader after the other.
+// adoptTerm makes this host a follower in the later term that an answer names. raft ignores the
+// term in the answer to a heartbeat, and after other answers it steps down but keeps its own. A
+// spare that is many terms ahead would then depose one leader after the other.
 func (t *Transport) adoptTerm(term uint64) error {
 	if err := t.checkTerm(term); err != nil {
 		return err
 	}
 	if term > t.raft().CurrentTerm() {
-		_, _ = t.InjectRequest(emptyRequest(term), heartbeatWait) // else the next answer repeats this
+		// else the next answer repeats this
+		_, _ = t.InjectRequest(emptyRequest(term), heartbeatWait)
 	}
 	return nil
 }
@@ -131,7 +136,8 @@ func (t *Transport) awaitSendable(to raft.ServerID, req *raft.AppendEntriesReque
 		}
 	}
 	switch {
-	case t.raft().CurrentTerm() > req.Term: // raft may have read the entries while another leader replaced them
+	case t.raft().CurrentTerm() > req.Term:
+		// raft may have read the entries while another leader replaced them
 		return errDeposed
 	case t.log.hangs(): // raft would go on with heartbeats, and the others would elect no leader
 		return errDiskHangs
@@ -159,7 +165,8 @@ func (t *Transport) takesVoteEarly(to raft.ServerID, req *raft.AppendEntriesRequ
 	return false
 }
 
-// cutMessage returns the message with as many of its entries as fit, at least one, and the other entries.
+// cutMessage returns the message with as many of its entries as fit, at least one, and the other
+// entries.
 func cutMessage(req *raft.AppendEntriesRequest) (part *raft.AppendEntriesRequest, rest []*raft.Log) {
 	bytes := 0
 	for i, l := range req.Entries {
@@ -182,5 +189,6 @@ func nextMessage(before *raft.AppendEntriesRequest, entries []*raft.Log) *raft.A
 	return &req
 }
 
-// lastIndex returns the last entry that a message vouches for: the last one in it or, without entries, the one before.
+// lastIndex returns the last entry that a message vouches for: the last one in it or, without
+// entries, the one before.
 func lastIndex(r *raft.AppendEntriesRequest) uint64 { return r.PrevLogEntry + uint64(len(r.Entries)) }

@@ -16,7 +16,8 @@ import (
 //	entry    term (u64)  type (u8)  time of the append (u64, ns)  extensions  data
 //	answer   success (u8)  term (u64)  last index of the log (u64)
 //
-// ID, address, extensions and data begin with their length (u32). Another layout needs another wire.Purpose.
+// ID, address, extensions and data begin with their length (u32). Another layout needs another
+// wire.Purpose.
 
 const (
 	maxAppendMessage = MaxEntry + MessageBytes // see cutMessage

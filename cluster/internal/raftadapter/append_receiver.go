@@ -23,8 +23,9 @@ func (t *Transport) acceptPipelines() {
 	}
 }
 
-// servePipeline gives the messages of a pipeline to raft, one after the other. It ends the connection at a message that is not valid. The
-// leader then repeats that message as a single call, whose answer has the reason.
+// servePipeline gives the messages of a pipeline to raft, one after the other. It ends the
+// connection at a message that is not valid. The leader then repeats that message as a single call,
+// whose answer has the reason.
 func (t *Transport) servePipeline(conn net.Conn) {
 	defer conn.Close()
 	defer t.closeAtStop(conn)()

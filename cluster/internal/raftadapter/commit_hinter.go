@@ -15,19 +15,22 @@ import (
 // followers of a commit after this time, or after up to twice this time.
 const CommitTimeout = 2 * time.Second
 
-// CommitHinter tells followers of a commit at once. raft tells them with its next message, which may come as late as CommitTimeout says. So
-// when the leader is about to apply an entry, it sends each follower an AppendEntries without entries, a hint. A hint is safe for these
-// reasons:
+// CommitHinter tells followers of a commit at once. raft tells them with its next message, which
+// may come as late as CommitTimeout says. So when the leader is about to apply an entry, it sends
+// each follower an AppendEntries without entries, a hint. A hint is safe for these reasons:
 //
-//   - Its term is CurrentTerm, which was the same before and after State returned Leader. So this host led in that term.
-//   - Its commit index and its previous entry are the same entry, with the term of that entry. So the follower accepts the hint only if it
-//     has that very entry. Then, by raft's log matching, it has all entries before it as the leader has them.
-//   - It never goes to the leader itself, which could take the term for that of another leader. (The host that answers at a follower's
-//     address is that follower: see wire.RaftAddress.)
+//   - Its term is CurrentTerm, which was the same before and after State returned Leader. So this
+//     host led in that term.
+//   - Its commit index and its previous entry are the same entry, with the term of that entry. So
+//     the follower accepts the hint only if it has that very entry. Then, by raft's log matching,
+//     it has all entries before it as the leader has them.
+//   - It never goes to the leader itself, which could take the term for that of another leader.
+//     (The host that answers at a follower's address is that follower: see wire.RaftAddress.)
 //
-// One hint is in flight to a follower at a time, and only the newest entry counts. A follower that lacks the entry refuses the hint. It is
-// then repeated as long as raft's own message may take, and no longer. If the follower refuses although its log is long enough, its log
-// differs, and raft repairs that.
+// One hint is in flight to a follower at a time, and only the newest entry counts. A follower that
+// lacks the entry refuses the hint. It is then repeated as long as raft's own message may take, and
+// no longer. If the follower refuses although its log is long enough, its log differs, and raft
+// repairs that.
 type CommitHinter struct {
 	raft  Leadership
 	trans raft.Transport
@@ -68,14 +71,16 @@ func (f *hintedFollower) needsHint(c *commit) bool {
 	return sent == nil || sent.term != c.term || sent.index < c.index
 }
 
-// A refused hint is repeated after minHintPause, then after twice that, and so on up to maxHintPause, for hintPeriod.
+// A refused hint is repeated after minHintPause, then after twice that, and so on up to
+// maxHintPause, for hintPeriod.
 const (
 	minHintPause = 200 * time.Microsecond
 	maxHintPause = 20 * time.Millisecond
 	hintPeriod   = CommitTimeout
 )
 
-// NewCommitHinter returns a CommitHinter that sends no hints. SetRaft must be called before SetLeading.
+// NewCommitHinter returns a CommitHinter that sends no hints. SetRaft must be called before
+// SetLeading.
 func NewCommitHinter(trans raft.Transport, self raft.ServerID) *CommitHinter {
 	return &CommitHinter{trans: trans, self: self, followers: map[raft.ServerID]*hintedFollower{}}
 }
@@ -83,7 +88,8 @@ func NewCommitHinter(trans raft.Transport, self raft.ServerID) *CommitHinter {
 // SetRaft sets the raft whose leadership counts.
 func (h *CommitHinter) SetRaft(r Leadership) { h.raft = r }
 
-// Committed tells the followers of an entry that is about to be applied. The goroutine that applies entries calls it.
+// Committed tells the followers of an entry that is about to be applied. The goroutine that applies
+// entries calls it.
 func (h *CommitHinter) Committed(index, term uint64) {
 	if !h.active.Load() {
 		return
@@ -97,7 +103,8 @@ func (h *CommitHinter) Committed(index, term uint64) {
 	}
 }
 
-// CommitSent notes that a follower gets an entry together with its commit. If that message is lost, a hint would not help either.
+// CommitSent notes that a follower gets an entry together with its commit. If that message is lost,
+// a hint would not help either.
 func (h *CommitHinter) CommitSent(to raft.ServerID, index, term uint64) {
 	if !h.active.Load() {
 		return
@@ -109,7 +116,8 @@ func (h *CommitHinter) CommitSent(to raft.ServerID, index, term uint64) {
 	}
 }
 
-// SetLeading starts or stops the hints. The followers are those of raft's configuration at this moment.
+// SetLeading starts or stops the hints. The followers are those of raft's configuration at this
+// moment.
 func (h *CommitHinter) SetLeading(leading bool) {
 	var servers []raft.Server
 	if leading {
@@ -145,8 +153,8 @@ func (h *CommitHinter) SetLeading(leading bool) {
 	h.active.Store(len(list) > 0)
 }
 
-// Remind sends a follower the last hint again. A follower that has just started learns from it which host leads, up to a second before raft
-// would tell.
+// Remind sends a follower the last hint again. A follower that has just started learns from it
+// which host leads, up to a second before raft would tell.
 func (h *CommitHinter) Remind(id raft.ServerID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -166,7 +174,8 @@ func (h *CommitHinter) MembersChanged() {
 	}
 }
 
-// Close stops the hints and waits for those in flight. The transport must be closed before, or it may take long.
+// Close stops the hints and waits for those in flight. The transport must be closed before, or it
+// may take long.
 func (h *CommitHinter) Close() {
 	h.SetLeading(false)
 	h.ended.Wait()
@@ -188,7 +197,8 @@ func newHint(from raft.RPCHeader, term uint64, c commit) *raft.AppendEntriesRequ
 
 // sendHints is the goroutine for one follower.
 func (h *CommitHinter) sendHints(ctx context.Context, f *hintedFollower) {
-	var done uint64 // the follower knows of the commit of this entry, or needs no further hint of it
+	// the follower knows of the commit of this entry, or needs no further hint of it
+	var done uint64
 	for {
 		select {
 		case <-ctx.Done():

@@ -6,7 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fixedLeadership is a raft whose members have one letter each as their ID. Those with a capital letter vote.
+// fixedLeadership is a raft whose members have one letter each as their ID. Those with a capital
+// letter vote.
 type fixedLeadership struct {
 	state   raft.RaftState
 	term    uint64

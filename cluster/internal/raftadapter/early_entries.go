@@ -7,19 +7,23 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft stores an entry on the leader's disk and then sends it, so a commit takes two writes to disk, one after the other. The transport sends
-// the entry early, while the leader stores it, and the two writes overlap:
+// raft stores an entry on the leader's disk and then sends it, so a commit takes two writes to
+// disk, one after the other. The transport sends the entry early, while the leader stores it, and
+// the two writes overlap:
 //
 //	leader   ├─ stores ─────────┤ raft's message, without the entry ─┐          ┌─► committed
 //	voter    └─► early message ├─ stores ─────────┤                  └─► answers ┘
 //
-// The early message has no answer and commits nothing. raft's own message follows as always, but names the entry as the previous one instead of
-// carrying it. This is safe for these reasons:
+// The early message has no answer and commits nothing. raft's own message follows as always, but
+// names the entry as the previous one instead of carrying it. This is safe for these reasons:
 //
-//   - The follower accepts raft's message only if it has that very entry on its disk. So the answer is true of the whole message.
-//   - Nothing is committed before raft's message, which comes after the leader has stored the entry.
-//   - If the leader fails to store the entry, or crashes, it never leads in that term again (dispatchLogs in raft v1.8.0). So no other entry
-//     gets the same index and term. The follower has an uncommitted entry, which a later leader commits or replaces.
+//   - The follower accepts raft's message only if it has that very entry on its disk. So the answer
+//     is true of the whole message.
+//   - Nothing is committed before raft's message, which comes after the leader has stored the
+//     entry.
+//   - If the leader fails to store the entry, or crashes, it never leads in that term again
+//     (dispatchLogs in raft v1.8.0). So no other entry gets the same index and term. The follower
+//     has an uncommitted entry, which a later leader commits or replaces.
 
 // pipelineSet has the open pipelines of a leader. The zero value is empty.
 type pipelineSet struct {
@@ -39,13 +43,15 @@ func (s *pipelineSet) remove(p *pipeline) {
 	s.list = slices.DeleteFunc(s.list, func(other *pipeline) bool { return other == p })
 }
 
-// offerEarly offers entries that this host is about to store to the voters, and reports whether any may get them. It never blocks.
+// offerEarly offers entries that this host is about to store to the voters, and reports whether any
+// may get them. It never blocks.
 func (t *Transport) offerEarly(entries []*raft.Log) (isOffered bool) {
 	s := &t.pipelines
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.list {
-		if p.countUnanswered() > 0 || !hasVote(t.book.Configured(), p.to) { // a busy follower would delay its answer, and a spare has no disk to wait for
+		// a busy follower would delay its answer, and a spare has no disk to wait for
+		if p.countUnanswered() > 0 || !hasVote(t.book.Configured(), p.to) {
 			continue
 		}
 		select {
@@ -57,7 +63,8 @@ func (t *Transport) offerEarly(entries []*raft.Log) (isOffered bool) {
 	return isOffered
 }
 
-// sendEarlyEntries is the goroutine that sends early messages, so that raft's main goroutine never waits for the network.
+// sendEarlyEntries is the goroutine that sends early messages, so that raft's main goroutine never
+// waits for the network.
 func (p *pipeline) sendEarlyEntries() {
 	for {
 		select {
@@ -73,8 +80,9 @@ func (p *pipeline) sendEarlyEntries() {
 	}
 }
 
-// earlyMessage returns the message that brings entries to a follower after raft's last message. It returns nil unless the entries follow that
-// one directly and are commands of its term. A new configuration is left to raft, since a follower uses it as soon as it has it.
+// earlyMessage returns the message that brings entries to a follower after raft's last message. It
+// returns nil unless the entries follow that one directly and are commands of its term. A new
+// configuration is left to raft, since a follower uses it as soon as it has it.
 func earlyMessage(last *raft.AppendEntriesRequest, entries []*raft.Log) *raft.AppendEntriesRequest {
 	if last == nil || entries[0].Index != lastIndex(last)+1 ||
 		slices.ContainsFunc(entries, func(l *raft.Log) bool { return l.Term != last.Term || l.Type != raft.LogCommand }) {
@@ -86,7 +94,8 @@ func earlyMessage(last *raft.AppendEntriesRequest, entries []*raft.Log) *raft.Ap
 	return part
 }
 
-// dropEntries returns a message without its entries up to an index. It names the last of those as the previous entry.
+// dropEntries returns a message without its entries up to an index. It names the last of those as
+// the previous entry.
 func dropEntries(req *raft.AppendEntriesRequest, upTo uint64) *raft.AppendEntriesRequest {
 	if upTo <= req.PrevLogEntry || len(req.Entries) == 0 {
 		return req

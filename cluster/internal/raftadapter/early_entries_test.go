@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// startIdleCluster returns hosts whose leader has an idle pipeline to each follower, and sends nothing but heartbeats by itself.
+// startIdleCluster returns hosts whose leader has an idle pipeline to each follower, and sends
+// nothing but heartbeats by itself.
 func startIdleCluster(t *testing.T, size int) (e *electorate, leader *elector) {
 	e = newElectorate(t, size)
 	e.commitTimeout = patient
@@ -38,14 +39,16 @@ func (h *elector) pipelines() []*pipeline {
 	return slices.Clone(s.list)
 }
 
-// proposeEarly proposes a value, and returns when the followers have stored it and the leader still waits for its disk.
+// proposeEarly proposes a value, and returns when the followers have stored it and the leader still
+// waits for its disk.
 func (e *electorate) proposeEarly(leader *elector, value string) (proposal raft.ApplyFuture, endAppend func(error)) {
 	index := leader.raft.LastIndex() + 1
 	_, endAppend = leader.hangNextAppend()
 	proposal = leader.raft.Apply([]byte(value), 0)
 	for _, h := range e.hosts[1:] {
 		fixture.Eventually(e.t, "the early entry", func() bool { return h.raft.LastIndex() == index })
-		leader.sendRequest(h, &raft.AppendEntriesRequest{PrevLogEntry: 1, PrevLogTerm: 1}) // raft answers it after the early message
+		// raft answers it after the early message
+		leader.sendRequest(h, &raft.AppendEntriesRequest{PrevLogEntry: 1, PrevLogTerm: 1})
 	}
 	for _, h := range e.hosts {
 		if h.raft.CommitIndex() >= index {
@@ -136,7 +139,8 @@ func TestOnlyTheNextCommandsOfTheTermAreSentEarly(t *testing.T) {
 	}
 }
 
-// A message without its first entries vouches for the same last entry, and names the right one before its first.
+// A message without its first entries vouches for the same last entry, and names the right one
+// before its first.
 func TestDropEntries(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		termOf := func(index uint64) uint64 { return index / 2 }

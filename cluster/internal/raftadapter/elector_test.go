@@ -30,8 +30,9 @@ func must(t fixture.TB, err error) {
 	fixture.Must(t, err)
 }
 
-// electorate is a cluster of hosts that have raft, its transport and its votes, and nothing else: they start in milliseconds, so a test
-// can move them hundreds of times. They know of an address only what the test tells them.
+// electorate is a cluster of hosts that have raft, its transport and its votes, and nothing else:
+// they start in milliseconds, so a test can move them hundreds of times. They know of an address
+// only what the test tells them.
 type electorate struct {
 	t     testing.TB
 	loop  string // beginning of the addresses
@@ -65,7 +66,8 @@ type elector struct {
 	end      func()
 }
 
-// newElectorate makes so many hosts, none of which runs yet. Their logs begin with the same configuration, in term 1.
+// newElectorate makes so many hosts, none of which runs yet. Their logs begin with the same
+// configuration, in term 1.
 func newElectorate(t testing.TB, size int) *electorate {
 	ignore := goleak.IgnoreCurrent()
 	t.Cleanup(func() { fixture.NoLeaks(t, ignore) })
@@ -105,7 +107,8 @@ func at(ip string) raft.ServerAddress {
 	return raft.ServerAddress(fmt.Sprintf("%s:%d", ip, loopaddr.Port))
 }
 
-// start starts a host at an address. calm is how long its raft waits for a leader before it stands for election.
+// start starts a host at an address. calm is how long its raft waits for a leader before it stands
+// for election.
 func (h *elector) start(ip string, calm time.Duration) {
 	t := h.all.t
 	t.Helper()
@@ -232,7 +235,8 @@ func (e *electorate) leader() *elector {
 	return nil
 }
 
-// write gives a value to each host that takes itself for the leader, and reports whether one of them acknowledged it in time.
+// write gives a value to each host that takes itself for the leader, and reports whether one of
+// them acknowledged it in time.
 func (e *electorate) write(value string, within time.Duration) (acknowledged bool) {
 	for _, h := range e.running(true) {
 		if h.raft.State() != raft.Leader {
@@ -358,7 +362,8 @@ func (l faultyLog) StoreLogs(entries []*raft.Log) error {
 	return l.LogStore.StoreLogs(entries)
 }
 
-// hangNextAppend lets the host's next append wait until end gives it a result. began is closed when it waits.
+// hangNextAppend lets the host's next append wait until end gives it a result. began is closed when
+// it waits.
 func (h *elector) hangNextAppend() (began <-chan struct{}, end func(error)) {
 	waits, result := make(chan struct{}), make(chan error, 1)
 	hang := func() error {

@@ -13,8 +13,8 @@ import (
 //   - If the main goroutine votes or stands in a later term at the same time, the host falls back
 //     to the earlier term and follows its leader. An entry that this leader then commits with the
 //     host's help is lost under the next leader.
-//   - If the main goroutine waits for work as the leader, it appends the next proposal with the term
-//     of the new leader. It later takes that entry for the one that the new leader has at this
+//   - If the main goroutine waits for work as the leader, it appends the next proposal with the
+//     term of the new leader. It later takes that entry for the one that the new leader has at this
 //     index, and applies it: its state differs from that of the others for good.
 //
 // So heartbeats go through the main goroutine like all other requests. If that is busy, the
@@ -64,7 +64,8 @@ func (t *Transport) takeHeartbeat(req *raft.AppendEntriesRequest) (response any,
 	return &raft.AppendEntriesResponse{RPCHeader: t.header(), Term: max(term, req.Term), Success: req.Term >= term}, nil
 }
 
-// Leader is a host that leads, with the address that it tells. The zero value means that there is none.
+// Leader is a host that leads, with the address that it tells. The zero value means that there is
+// none.
 type Leader struct {
 	ID      raft.ServerID
 	Address raft.ServerAddress

@@ -9,10 +9,10 @@ import (
 )
 
 // raft installs every snapshot that it gets, and drops its whole log for it. But a snapshot may be
-// late: the leader has given up on it and sent another one, and TCP delivers the first all the same.
-// The host would lose entries that it has acknowledged since. So a snapshot is installed only if
-// the host lacks its last entry. All entries that the log has after that index are then ones that
-// will never be committed.
+// late: the leader has given up on it and sent another one, and TCP delivers the first all the
+// same. The host would lose entries that it has acknowledged since. So a snapshot is installed only
+// if the host lacks its last entry. All entries that the log has after that index are then ones
+// that will never be committed.
 //
 // raft also lets a snapshot of its own end after it has installed a later one, and then takes the
 // older one for its last. So the two take turns.

@@ -26,7 +26,8 @@ type LibraryLogger struct {
 	args []any
 }
 
-// NewLibraryLogger returns a logger for the part of a library that name names. stop is closed when the node closes.
+// NewLibraryLogger returns a logger for the part of a library that name names. stop is closed when
+// the node closes.
 func NewLibraryLogger(to *slog.Logger, name string, rate *ratelog.Log, stop <-chan struct{}) *LibraryLogger {
 	return &LibraryLogger{to: to, name: name, rate: rate, stop: stop}
 }
@@ -42,11 +43,13 @@ var ordinary = map[string]bool{
 	"failed to commit logs":                               true, // storage.Directory logs it once
 	"failed to take snapshot":                             true, // cluster.Node logs it
 	"skipping application of old log":                     true,
-	"failed to decode incoming command":                   true, // a connection broke, and the host that made it logs that
-	"failed to flush response":                            true,
+	// a connection broke, and the host that made it logs that
+	"failed to decode incoming command": true,
+	"failed to flush response":          true,
 }
 
-// hintRefusals are the messages of a follower that refuses a hint (commit_hinter.go). If it refuses true entries, the leader logs that too.
+// hintRefusals are the messages of a follower that refuses a hint (commit_hinter.go). If it refuses
+// true entries, the leader logs that too.
 var hintRefusals = map[string]bool{"failed to get previous log": true, "previous log term mis-match": true}
 
 // hostArgs are the arguments that name another host.

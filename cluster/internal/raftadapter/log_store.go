@@ -58,7 +58,9 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	s.appendStart.Store(new(time.Now()))
 	defer s.appendStart.Store(nil)
 	if s.trans.offerEarly(entries) {
-		runtime.Gosched() // the senders run first, on this thread; else they would wait until another thread has woken up
+		// the senders run first, on this thread; else they would wait until another thread has
+		// woken up
+		runtime.Gosched()
 	}
 	store := func() error {
 		err := s.cache.StoreLogs(entries)

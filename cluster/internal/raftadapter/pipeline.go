@@ -11,8 +11,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// AppendEntriesPipeline returns a connection on which the next message is sent before the last one is answered. A follower with an older
-// program has none. raft then sends each message by AppendEntries.
+// AppendEntriesPipeline returns a connection on which the next message is sent before the last one
+// is answered. A follower with an older program has none. raft then sends each message by
+// AppendEntries.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID, _ raft.ServerAddress) (raft.AppendPipeline, error) {
 	if !t.appends.IsOfferedBy(id) {
 		return nil, raft.ErrPipelineReplicationNotSupported
@@ -35,23 +36,25 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, _ raft.ServerAddress
 	return p, nil
 }
 
-// pipeline is the leader's connection to a follower that keeps up with the log. One goroutine of raft sends by it, and another one takes the
-// answers.
+// pipeline is the leader's connection to a follower that keeps up with the log. One goroutine of
+// raft sends by it, and another one takes the answers.
 type pipeline struct {
 	trans *Transport
 	to    raft.ServerID
 	conn  net.Conn
 
-	answers    chan raft.AppendFuture
-	early      chan []*raft.Log // capacity 1: entries that the leader is storing, see early_entries.go
-	progress   chan struct{}    // capacity 1: a message was answered
-	broken     chan struct{}    // closed when no further answers are taken
-	closed     chan struct{}    // closed by Close
+	answers chan raft.AppendFuture
+	// capacity 1: entries that the leader is storing, see early_entries.go
+	early      chan []*raft.Log
+	progress   chan struct{} // capacity 1: a message was answered
+	broken     chan struct{} // closed when no further answers are taken
+	closed     chan struct{} // closed by Close
 	closeOnce  sync.Once
 	goroutines sync.WaitGroup
 	stored     uint64 // the last entry that the follower has acknowledged; receiveAnswers writes it
 
-	writing  sync.Mutex // held during a write, so that each message follows the one that it was made for
+	// held during a write, so that each message follows the one that it was made for
+	writing  sync.Mutex
 	buf      []byte
 	last     *raft.AppendEntriesRequest // raft's last message; nil: there was none
 	earlyEnd uint64                     // the last entry that was sent early
@@ -80,11 +83,12 @@ func (a *pendingAppend) Error() error {
 
 var errPipelineBroken = errors.New("the follower has refused entries before these, or the connection has ended")
 
-// AppendEntries sends entries. The answers come through Consumer, one for each message that they took. It returns when only the last message
-// has no answer: raft gathers the entries that come meanwhile into its next message.
+// AppendEntries sends entries. The answers come through Consumer, one for each message that they
+// took. It returns when only the last message has no answer: raft gathers the entries that come
+// meanwhile into its next message.
 //
-// raft sends one message for each append of its own, however far the follower is behind. So after
-// a full message the pipeline sends the rest of the log too. It leaves the last entries that it sent
+// raft sends one message for each append of its own, however far the follower is behind. So after a
+// full message the pipeline sends the rest of the log too. It leaves the last entries that it sent
 // in req, from which raft learns where to continue.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	end := p.trans.raft().LastIndex()
@@ -149,7 +153,8 @@ func (p *pipeline) write(m appendMessage) error {
 		p.buf = nil // an idle pipeline keeps no large buffer
 	}
 	p.buf = m.encode(p.buf[:0])
-	_ = p.conn.SetWriteDeadline(time.Now().Add(p.trans.config.Timeout)) // fails only if the connection is closed
+	// fails only if the connection is closed
+	_ = p.conn.SetWriteDeadline(time.Now().Add(p.trans.config.Timeout))
 	if _, err := p.conn.Write(p.buf); err != nil {
 		_ = p.conn.Close() // a part of the message may be missing
 		return err
@@ -157,7 +162,8 @@ func (p *pipeline) write(m appendMessage) error {
 	return nil
 }
 
-// receiveAnswers is the goroutine that gives the answers to raft. It ends after a refusal, since raft (v1.8.0) takes no answers after one.
+// receiveAnswers is the goroutine that gives the answers to raft. It ends after a refusal, since
+// raft (v1.8.0) takes no answers after one.
 func (p *pipeline) receiveAnswers() {
 	defer close(p.broken)
 	defer p.conn.Close()
@@ -190,7 +196,8 @@ func (p *pipeline) receiveAnswers() {
 	}
 }
 
-// addUnanswered notes a message that is about to be sent. The oldest such message must be answered in time.
+// addUnanswered notes a message that is about to be sent. The oldest such message must be answered
+// in time.
 func (p *pipeline) addUnanswered(a *pendingAppend) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -232,7 +239,8 @@ func (p *pipeline) Close() error {
 	p.trans.pipelines.remove(p)
 	err := p.conn.Close()
 	p.goroutines.Wait()
-	if p.trans.running.Err() != nil { // logStore may have ended the goroutine of raft that ends the taker of the answers
+	// logStore may have ended the goroutine of raft that ends the taker of the answers
+	if p.trans.running.Err() != nil {
 		select {
 		case p.answers <- &pendingAppend{req: new(raft.AppendEntriesRequest), resp: new(raft.AppendEntriesResponse)}:
 		default:

@@ -7,7 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// openPipeline starts two hosts that elect no leader, and returns a pipeline from the first to the second.
+// openPipeline starts two hosts that elect no leader, and returns a pipeline from the first to the
+// second.
 func openPipeline(t *testing.T) (p raft.AppendPipeline, from, to *elector) {
 	e := newElectorate(t, 3)
 	from, to = e.hosts[0], e.hosts[1]

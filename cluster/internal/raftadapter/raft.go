@@ -93,8 +93,8 @@ func (r *Raft) LastEntry() (term, index uint64) {
 	return term, index
 }
 
-// IsLogFailing reports whether the log hangs or cannot be read, or whether the last append has failed
-// at most so long ago.
+// IsLogFailing reports whether the log hangs or cannot be read, or whether the last append has
+// failed at most so long ago.
 func (r *Raft) IsLogFailing(period time.Duration) bool { return r.trans.log.isFailing(period) }
 
 // VerifyLeader returns nil if this host led at some moment during the call. It commits an entry for
@@ -138,7 +138,8 @@ func (r *Raft) Shutdown(limit time.Duration) raft.Future {
 	late, answered := time.After(limit), make(chan struct{})
 	go func() {
 		if r.Raft.State() == raft.Leader {
-			_, _ = r.trans.InjectRequest(emptyRequest(r.CurrentTerm()), limit) // else its disk hangs
+			// else its disk hangs
+			_, _ = r.trans.InjectRequest(emptyRequest(r.CurrentTerm()), limit)
 		}
 		r.futures.Wait()
 		close(answered)

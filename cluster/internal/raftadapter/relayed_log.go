@@ -11,14 +11,18 @@ import (
 	"github.com/lockfs/lockfs/cluster/relay"
 )
 
-// RelayedLog gives the entries and snapshots of a relay to this host's raft, as requests in the name of the leader. A follower of raft
-// (v1.8.0) takes them although it is not in the configuration. So a relayed host stores, applies and compacts its log like any other, and
-// the leader can take it into the configuration at any moment.
+// RelayedLog gives the entries and snapshots of a relay to this host's raft, as requests in the
+// name of the leader. A follower of raft (v1.8.0) takes them although it is not in the
+// configuration. So a relayed host stores, applies and compacts its log like any other, and the
+// leader can take it into the configuration at any moment.
 //
-// For a while the host may then get both the leader's requests and the relay's, even as a voter. That is safe for these reasons:
+// For a while the host may then get both the leader's requests and the relay's, even as a voter.
+// That is safe for these reasons:
 //
-//   - The entries are committed, and follow the last committed entry of this host. So they replace only entries that are never committed.
-//   - The term of a request is at least the one in which they were committed. So every leader that raft follows afterwards has them.
+//   - The entries are committed, and follow the last committed entry of this host. So they replace
+//     only entries that are never committed.
+//   - The term of a request is at least the one in which they were committed. So every leader that
+//     raft follows afterwards has them.
 //   - A snapshot is installed only if the log lacks its last entry (install_snapshot.go).
 //   - No request of another host comes between these checks and their request.
 type RelayedLog struct{ trans *Transport }
@@ -49,13 +53,15 @@ func (l RelayedLog) Append(o Origin, entries []*raft.Log) error {
 			if !follows {
 				return fmt.Errorf("%w: entry %d after entry %d", ErrMalformed, first, committed)
 			}
-			req.Entries, req.LeaderCommitIndex = entries[known:], entries[len(entries)-1].Index // as after skipCommitted
+			// as after skipCommitted
+			req.Entries, req.LeaderCommitIndex = entries[known:], entries[len(entries)-1].Index
 		}
 		return checkAccepted(call(t.running, t.send, raft.RPC{Command: req}))
 	})
 }
 
-// Install commits everything up to the end of a snapshot. It reads the data only if this host lacks some of that.
+// Install commits everything up to the end of a snapshot. It reads the data only if this host lacks
+// some of that.
 func (l RelayedLog) Install(o Origin, s *clusterpb.FeedSnapshot, data io.Reader) error {
 	empty, err := l.newRequest(o)
 	if err != nil {
@@ -77,7 +83,8 @@ func (l RelayedLog) newRequest(o Origin) (*raft.AppendEntriesRequest, error) {
 	if r.State() == raft.Leader {
 		return nil, errors.New("this host leads")
 	}
-	req := emptyRequest(max(o.Term, r.CurrentTerm())) // a former voter may have a later term than the leader, from an election that it lost
+	// a former voter may have a later term than the leader, from an election that it lost
+	req := emptyRequest(max(o.Term, r.CurrentTerm()))
 	req.ID, req.Addr = []byte(o.Leader.ID), []byte(o.Leader.Address)
 	return req, l.trans.checkTerm(o.Term)
 }

@@ -21,7 +21,8 @@ func (t *Transport) receive() {
 			if err := t.validateRequest(rpc.Command); err != nil {
 				rpc.Respond(nil, err)
 			} else if req, is := rpc.Command.(*raft.InstallSnapshotRequest); is {
-				go func() { rpc.Respond(t.receiveSnapshot(req, rpc.Reader)) }() // it ends with its connection
+				// it ends with its connection
+				go func() { rpc.Respond(t.receiveSnapshot(req, rpc.Reader)) }()
 			} else if err := t.passToRaft(t.running, rpc); err != nil {
 				rpc.Respond(nil, err)
 			}
@@ -117,7 +118,8 @@ func emptyRequest(term uint64) *raft.AppendEntriesRequest {
 
 var errNotAccepted = errors.New("this host's raft has refused the request")
 
-// checkAccepted returns an error unless an answer says that raft has accepted entries or a snapshot.
+// checkAccepted returns an error unless an answer says that raft has accepted entries or a
+// snapshot.
 func checkAccepted(response any, err error) error {
 	switch r := response.(type) {
 	case *raft.AppendEntriesResponse:

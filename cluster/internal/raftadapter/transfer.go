@@ -90,16 +90,18 @@ func (t *Transport) checkTransfer(r *raft.TimeoutNowRequest) error {
 }
 
 // StartElection makes this host a candidate at once, and makes the others vote although their raft
-// may still count on the old leader. begin gets the term of the election before. StartElection gives
-// up if raft is busy for longer than the limit.
+// may still count on the old leader. begin gets the term of the election before. StartElection
+// gives up if raft is busy for longer than the limit.
 func (r *Raft) StartElection(limit time.Duration, begin func(term uint64)) {
-	// A candidate would continue to wait for votes that it does not get. So it becomes a follower first. After an election that this
-	// method started, raft does that only for a later term, and then skips one term.
+	// A candidate would continue to wait for votes that it does not get. So it becomes a follower
+	// first. After an election that this method started, raft does that only for a later term, and
+	// then skips one term.
 	if r.Raft.State() == raft.Candidate {
 		if _, err := r.trans.InjectRequest(emptyRequest(r.CurrentTerm()+1), limit); err != nil {
 			return
 		}
 	}
 	begin(r.CurrentTerm() + 1)
-	_, _ = r.trans.InjectRequest(&raft.TimeoutNowRequest{RPCHeader: r.trans.header()}, limit) // the caller tries again
+	// the caller tries again
+	_, _ = r.trans.InjectRequest(&raft.TimeoutNowRequest{RPCHeader: r.trans.header()}, limit)
 }

@@ -31,18 +31,22 @@ type Transport struct {
 	appends *wire.AppendLayer
 	book    *AddressBook
 
-	// VoteAnswered, if not nil, gets the answer to each request for a vote. It must be set before raft starts.
+	// VoteAnswered, if not nil, gets the answer to each request for a vote. It must be set before
+	// raft starts.
 	VoteAnswered func(voter raft.ServerID, term uint64, granted bool)
-	// CommitSent is told of each message that commits its own entries (deciding_voter.go); nil: none does. It must be set before raft starts.
+	// CommitSent is told of each message that commits its own entries (deciding_voter.go); nil:
+	// none does. It must be set before raft starts.
 	CommitSent func(to raft.ServerID, index, term uint64)
 
 	log       *logStore
 	pipelines pipelineSet
 	heard     atomic.Pointer[heartbeat] // the last one that raft was too busy to answer
 
-	requests     chan raft.RPC   // for raft
-	turn         chan struct{}   // capacity 1: has a value while one goroutine may give requests to raft
-	snapshotTurn chan struct{}   // capacity 1: has a value while a snapshot is taken or installed; taken before turn
+	requests chan raft.RPC // for raft
+	// capacity 1: has a value while one goroutine may give requests to raft
+	turn chan struct{}
+	// capacity 1: has a value while a snapshot is taken or installed; taken before turn
+	snapshotTurn chan struct{}
 	started      chan struct{}   // closed when the book has the raft
 	running      context.Context // done when the transport is closed
 	stop         context.CancelFunc
@@ -61,11 +65,13 @@ type TransportConfig struct {
 	Timeout time.Duration // within which a message must be answered
 	Logger  hclog.Logger
 
-	HangTime  time.Duration // after which an append counts as hanging
-	StallTime time.Duration // after which a snapshot from the leader is given up if nothing more of it arrives
+	HangTime time.Duration // after which an append counts as hanging
+	// after which a snapshot from the leader is given up if nothing more of it arrives
+	StallTime time.Duration
 	// Disconnect breaks the connections with a host whose snapshot stalls.
 	Disconnect func(host raft.ServerID, reason string)
-	// Deschedule lets a simulation delay a goroutine of raft that is making a message, as a busy machine does.
+	// Deschedule lets a simulation delay a goroutine of raft that is making a message, as a busy
+	// machine does.
 	Deschedule func()
 }
 
@@ -142,8 +148,9 @@ func (t *Transport) closeAtStop(conn io.Closer) (cancel func() bool) {
 	return context.AfterFunc(t.running, func() { _ = conn.Close() })
 }
 
-// retryStaleConn repeats a call that raft makes only once. When the other host was restarted, the pool still has connections from before.
-// Each of them fails once, and an election would be lost with it.
+// retryStaleConn repeats a call that raft makes only once. When the other host was restarted, the
+// pool still has connections from before. Each of them fails once, and an election would be lost
+// with it.
 func retryStaleConn(call func() error) error {
 	err := call()
 	for range transportPool {

@@ -12,8 +12,8 @@ import (
 // ErrMalformed is the error for a message that no host of this cluster would send.
 var ErrMalformed = errors.New("the message is malformed")
 
-// maxTerms is how many terms another host may be ahead. There cannot have been more elections while this host was away. After the last
-// possible term there is no further one, and no leader.
+// maxTerms is how many terms another host may be ahead. There cannot have been more elections while
+// this host was away. After the last possible term there is no further one, and no leader.
 const maxTerms = 1 << 32
 
 func (t *Transport) checkTerm(term uint64) error {
@@ -74,8 +74,8 @@ func validateEntries(r *raft.AppendEntriesRequest) error {
 	return nil
 }
 
-// validateConfiguration checks the members in an entry or a snapshot by the rules that raft has for a configuration that it proposes
-// itself.
+// validateConfiguration checks the members in an entry or a snapshot by the rules that raft has for
+// a configuration that it proposes itself.
 func validateConfiguration(b []byte) (err error) {
 	defer func() {
 		if r := recover(); r != nil { // raft panics if it cannot decode one

@@ -20,7 +20,8 @@ const (
 // patient is longer than any of these tests: no host stands for election by itself.
 const patient = 10 * time.Minute
 
-// ask has a host ask another one for its vote. by is how it names itself, as commit 2620714 does; empty: as this version does.
+// ask has a host ask another one for its vote. by is how it names itself, as commit 2620714 does;
+// empty: as this version does.
 func (h *elector) ask(voter *elector, term uint64, by string) (granted bool) {
 	h.all.t.Helper()
 	h.all.tell(h)
@@ -39,8 +40,9 @@ func (h *elector) ask(voter *elector, term uint64, by string) (granted bool) {
 	return resp.Granted
 }
 
-// TestVoteAfterAnAddressChange asks a host for its vote in a term in which it has voted: only the candidate that got it gets it
-// again, whichever host is at that one's address by now, and whichever program stored the vote, reads it and asks.
+// TestVoteAfterAnAddressChange asks a host for its vote in a term in which it has voted: only the
+// candidate that got it gets it again, whichever host is at that one's address by now, and
+// whichever program stored the vote, reads it and asks.
 func TestVoteAfterAnAddressChange(t *testing.T) {
 	e := newElectorate(t, 3)
 	voter, first, second := e.hosts[0], e.hosts[1], e.hosts[2]
@@ -73,7 +75,8 @@ func TestVoteAfterAnAddressChange(t *testing.T) {
 		if got := x.candidate.ask(voter, term, x.by); got != x.granted {
 			t.Errorf("%s: granted %v, want %v", x.name, got, x.granted)
 		}
-		voter.book.Update(nil, state.New().View()) // no host is listed, and gossip does not reach it
+		// no host is listed, and gossip does not reach it
+		voter.book.Update(nil, state.New().View())
 		if got := voter.book.AddressOf(string(x.candidate.id)); !x.released && got != string(at(x.candidate.ip)) {
 			t.Errorf("%s: the voter takes the candidate to be at %s, want %s", x.name, got, at(x.candidate.ip))
 		}
@@ -81,7 +84,8 @@ func TestVoteAfterAnAddressChange(t *testing.T) {
 	}
 }
 
-// TestVotesAreStoredByID elects a host: neither the vote of another host nor that for itself has an address.
+// TestVotesAreStoredByID elects a host: neither the vote of another host nor that for itself has an
+// address.
 func TestVotesAreStoredByID(t *testing.T) {
 	e := newElectorate(t, 3)
 	candidate, voter := e.hosts[0], e.hosts[1]
@@ -104,8 +108,9 @@ func TestVotesAreStoredByID(t *testing.T) {
 	}
 }
 
-// TestVoteIsStoredWhole ends a host between the two values of a vote, of which raft stores the term first: the vote before stands
-// as it was. And there is no second vote in a term, nor one in an earlier term.
+// TestVoteIsStoredWhole ends a host between the two values of a vote, of which raft stores the term
+// first: the vote before stands as it was. And there is no second vote in a term, nor one in an
+// earlier term.
 func TestVoteIsStoredWhole(t *testing.T) {
 	e := newElectorate(t, 1)
 	h := e.hosts[0]
@@ -161,8 +166,9 @@ func TestHeartbeatsWaitForRaftsMainGoroutine(t *testing.T) {
 	})
 }
 
-// TestDeposedLeaderAppendsNothing: a leader hears of its successor by a heartbeat while raft's main goroutine waits for work. An entry that it
-// appended next would have the successor's term. It would take that entry for the successor's own one, and apply it.
+// TestDeposedLeaderAppendsNothing: a leader hears of its successor by a heartbeat while raft's main
+// goroutine waits for work. An entry that it appended next would have the successor's term. It
+// would take that entry for the successor's own one, and apply it.
 func TestDeposedLeaderAppendsNothing(t *testing.T) {
 	e := newElectorate(t, 3)
 	old, successor := e.startWithLeader(), e.hosts[1]
@@ -180,7 +186,8 @@ func TestDeposedLeaderAppendsNothing(t *testing.T) {
 	}
 }
 
-// TestLeaderWithHangingDiskStepsDown: the heartbeat of a successor does not wait for the append, whose entry keeps the term that it has.
+// TestLeaderWithHangingDiskStepsDown: the heartbeat of a successor does not wait for the append,
+// whose entry keeps the term that it has.
 func TestLeaderWithHangingDiskStepsDown(t *testing.T) {
 	e := newElectorate(t, 3)
 	old, successor := e.startWithLeader(), e.hosts[1]

@@ -12,7 +12,8 @@ const (
 	maxKeys = 256         // events that are told apart
 )
 
-// Log logs each event at most once a minute. The next line about an event says how many were not logged.
+// Log logs each event at most once a minute. The next line about an event says how many were not
+// logged.
 type Log struct {
 	log *slog.Logger
 
@@ -40,8 +41,8 @@ func (l *Log) Warn(key, msg string, args ...any) {
 	l.log.Warn(msg, args...)
 }
 
-// IsDue reports whether the caller should log the event with this key, and how many were not logged since the last time. If there are too
-// many keys, the further ones count as one event.
+// IsDue reports whether the caller should log the event with this key, and how many were not logged
+// since the last time. If there are too many keys, the further ones count as one event.
 func (l *Log) IsDue(key string) (unlogged int, due bool) {
 	now := time.Now()
 	l.mu.Lock()

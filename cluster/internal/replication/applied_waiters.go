@@ -14,7 +14,8 @@ type AppliedWaiters struct {
 	wakes map[chan struct{}]uint64 // by the channel to close: the entry
 }
 
-// Wake wakes the goroutines that wait for entries up to index. The goroutine that applies entries calls it.
+// Wake wakes the goroutines that wait for entries up to index. The goroutine that applies entries
+// calls it.
 func (w *AppliedWaiters) Wake(index uint64) {
 	if !w.exist.Load() {
 		return

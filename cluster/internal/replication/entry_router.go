@@ -36,13 +36,15 @@ func (p *proposal) finish(err error) {
 
 // EntryRouter gives entries to raft in order, and reports their outcomes in order.
 //
-// While few entries are under way, Propose gives an entry to raft itself. Otherwise, and while there is no leader, entries wait in a queue
-// for the goroutine feed. raft gathers waiting entries into one append to the log, with one fsync. The goroutine report waits for the
-// outcomes. While another host leads, the LeaderStream takes the entries from the queue.
+// While few entries are under way, Propose gives an entry to raft itself. Otherwise, and while
+// there is no leader, entries wait in a queue for the goroutine feed. raft gathers waiting entries
+// into one append to the log, with one fsync. The goroutine report waits for the outcomes. While
+// another host leads, the LeaderStream takes the entries from the queue.
 type EntryRouter struct {
-	apply   func(entry []byte) raft.ApplyFuture // blocks while raft has MaxAppendEntries entries that it has not looked at
-	explain func(error) error                   // adds a reason to an error of raft
-	timeout time.Duration                       // how long an entry waits for a leader
+	// blocks while raft has MaxAppendEntries entries that it has not looked at
+	apply   func(entry []byte) raft.ApplyFuture
+	explain func(error) error // adds a reason to an error of raft
+	timeout time.Duration     // how long an entry waits for a leader
 
 	wake  chan struct{} // capacity 1: queue or leading changed
 	sent  chan proposal
@@ -63,8 +65,8 @@ type EntryRouter struct {
 	forwarded uint64 // entries sent to the leader
 }
 
-// NewEntryRouter returns an EntryRouter that does not lead. apply gives an entry to raft, explain may add a reason to raft's errors, and timeout
-// is how long an entry waits for a leader.
+// NewEntryRouter returns an EntryRouter that does not lead. apply gives an entry to raft, explain
+// may add a reason to raft's errors, and timeout is how long an entry waits for a leader.
 func NewEntryRouter(apply func([]byte) raft.ApplyFuture, explain func(error) error, timeout time.Duration) *EntryRouter {
 	r := &EntryRouter{apply: apply, explain: explain, timeout: timeout, wake: make(chan struct{}, 1), sent: make(chan proposal, 1024)}
 	r.ended.Go(r.feed)
@@ -80,12 +82,14 @@ func (r *EntryRouter) Propose(entry []byte, done func(error)) {
 	}
 }
 
-// ProposeAsLeader proposes an entry that this host must append itself, or not at all. If it returns an error, done is not called.
+// ProposeAsLeader proposes an entry that this host must append itself, or not at all. If it returns
+// an error, done is not called.
 func (r *EntryRouter) ProposeAsLeader(entry []byte, done func(error)) error {
 	return r.enqueue(proposal{entry: entry, done: done, forwarded: true})
 }
 
-// ProposeAsRelay proposes an entry of a relayed host like one of this host. If it returns an error, done is not called.
+// ProposeAsRelay proposes an entry of a relayed host like one of this host. If it returns an error,
+// done is not called.
 func (r *EntryRouter) ProposeAsRelay(entry []byte, done func(error)) error {
 	return r.enqueue(proposal{entry: entry, done: done})
 }
@@ -196,7 +200,8 @@ func (r *EntryRouter) feed() {
 	}
 }
 
-// takeQueue takes the entries for raft and those that have waited too long. wait is how long the first of the others may still wait.
+// takeQueue takes the entries for raft and those that have waited too long. wait is how long the
+// first of the others may still wait.
 func (r *EntryRouter) takeQueue() (send, fail []proposal, wait time.Duration, closed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -288,7 +293,8 @@ func (r *EntryRouter) awaitOutcome(f raft.ApplyFuture) error {
 	return r.explain(err)
 }
 
-// attachStream makes a stream take the entries from the queue. It returns false if this host leads itself, or stops.
+// attachStream makes a stream take the entries from the queue. It returns false if this host leads
+// itself, or stops.
 func (r *EntryRouter) attachStream(s *LeaderStream) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -317,7 +323,8 @@ func (r *EntryRouter) detachStream(s *LeaderStream, inFlight bool) (behind []pro
 	return behind
 }
 
-// takeForStream takes the next entries for a stream: at least one if there is any, and at most so many entries or bytes.
+// takeForStream takes the next entries for a stream: at least one if there is any, and at most so
+// many entries or bytes.
 func (r *EntryRouter) takeForStream(s *LeaderStream, entries, bytes int) []proposal {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// The errors of a proposal. After any of them the entry may still be applied later. It is harmless to send its commands again, since the
-// state applies each command of a session once.
+// The errors of a proposal. After any of them the entry may still be applied later. It is harmless
+// to send its commands again, since the state applies each command of a session once.
 var (
 	ErrClosed   = raftadapter.ErrClosed
 	ErrNoLeader = errors.New("the cluster has no leader now")
@@ -54,7 +54,8 @@ func EncodeError(err error) *clusterpb.Error {
 	return &clusterpb.Error{Kind: clusterpb.ErrorKind_OTHER, Text: err.Error()}
 }
 
-// KindOf returns the error of this package, or storage.ErrNoSpace, that a kind stands for; nil if it stands for none.
+// KindOf returns the error of this package, or storage.ErrNoSpace, that a kind stands for; nil if
+// it stands for none.
 func KindOf(kind clusterpb.ErrorKind) error {
 	for _, k := range wireKinds {
 		if k.kind == kind {
@@ -72,7 +73,8 @@ func decodeError(e *clusterpb.Error) error {
 	return fmt.Errorf("the leader says: %s", e.GetText())
 }
 
-// IsNotLeader reports whether a stream ended because the other host does not lead. This is ordinary and need not be logged.
+// IsNotLeader reports whether a stream ended because the other host does not lead. This is ordinary
+// and need not be logged.
 func IsNotLeader(err error) bool {
 	return errors.Is(err, context.Canceled) || status.Code(err) == codes.FailedPrecondition || status.Code(err) == codes.Canceled
 }

@@ -19,7 +19,8 @@ type FeedReceiver struct {
 	leader raftadapter.Leader // of the last route
 }
 
-// Handle handles one message, and receives the data that the message announces. After an error the stream must end.
+// Handle handles one message, and receives the data that the message announces. After an error the
+// stream must end.
 func (r *FeedReceiver) Handle(m *clusterpb.Feed) error {
 	switch {
 	case m.Route != nil:

@@ -13,12 +13,12 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
-// feedBytes is the most bytes of entries or of a snapshot in one message. Messages are small, so that a follower can tell a slow network from
-// a silent relay.
+// feedBytes is the most bytes of entries or of a snapshot in one message. Messages are small, so
+// that a follower can tell a slow network from a silent relay.
 const feedBytes = 32 << 10
 
-// FeedSender sends the committed log to one follower of this relay. It reads the entries from the log when the stream has room. So a slow
-// follower costs no memory and delays no other one.
+// FeedSender sends the committed log to one follower of this relay. It reads the entries from the
+// log when the stream has room. So a slow follower costs no memory and delays no other one.
 type FeedSender struct {
 	Stream    clusterpb.Cluster_FollowServer
 	Log       raft.LogStore
@@ -26,8 +26,9 @@ type FeedSender struct {
 	Term      func() uint64 // returns raft's term
 	Heartbeat time.Duration // between two routes
 
-	// Committed returns the last entry that raft has given to the state machine. A snapshot must not count: raft restores it before it drops
-	// the old log, which may have entries that were never committed.
+	// Committed returns the last entry that raft has given to the state machine. A snapshot must
+	// not count: raft restores it before it drops the old log, which may have entries that were
+	// never committed.
 	Committed func() uint64
 	// Route returns the route of this relay, or an error that ends the stream.
 	Route func() (*clusterpb.Route, error)
@@ -118,7 +119,8 @@ func (s *FeedSender) sendSnapshot() error {
 	return s.sendData(data, meta.Size)
 }
 
-// openSnapshot opens the newest snapshot. The store first reads all of it for the checksum, so heartbeats continue meanwhile.
+// openSnapshot opens the newest snapshot. The store first reads all of it for the checksum, so
+// heartbeats continue meanwhile.
 func (s *FeedSender) openSnapshot() (meta *raft.SnapshotMeta, data io.ReadCloser, err error) {
 	list, err := s.Snapshots.List()
 	if err != nil {

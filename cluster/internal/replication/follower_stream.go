@@ -12,8 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// FollowerStream is the leader's end of the stream of a follower. It proposes the follower's entries like this host's own, but they never
-// wait for another leader. A relay has one for each of its followers too, and there entries do wait.
+// FollowerStream is the leader's end of the stream of a follower. It proposes the follower's
+// entries like this host's own, but they never wait for another leader. A relay has one for each of
+// its followers too, and there entries do wait.
 type FollowerStream struct {
 	stream  clusterpb.Cluster_ForwardServer
 	propose func(entry []byte, done func(error)) error
@@ -47,7 +48,8 @@ type FollowerStreamConfig struct {
 	Level   func() uint32 // returns the format level of the cluster
 }
 
-// NewFollowerStream returns the leader's end of a stream. The follower knows whether the leader's disk is full.
+// NewFollowerStream returns the leader's end of a stream. The follower knows whether the leader's
+// disk is full.
 func NewFollowerStream(stream clusterpb.Cluster_ForwardServer, full bool, c FollowerStreamConfig) *FollowerStream {
 	return &FollowerStream{
 		stream: stream, propose: c.Propose, expirer: c.Expirer, index: c.Index, isFull: c.IsFull, level: c.Level, toldFull: full,
@@ -58,7 +60,8 @@ func NewFollowerStream(stream clusterpb.Cluster_ForwardServer, full bool, c Foll
 // ErrNotLeading is the status that ends a follower's stream when this host does not lead.
 var ErrNotLeading = status.Error(codes.FailedPrecondition, "this host is not the leader")
 
-// Receive proposes what arrives, until the stream ends or breaks the protocol, or the leadership is over.
+// Receive proposes what arrives, until the stream ends or breaks the protocol, or the leadership is
+// over.
 func (f *FollowerStream) Receive(over <-chan struct{}) error {
 	sender := f.expirer.addSender(f.queueReceipt)
 	defer f.expirer.removeSender(sender)
@@ -117,7 +120,8 @@ func (f *FollowerStream) setAnswer(id uint64, err error) {
 	}
 }
 
-// queueReceipt queues a receipt for the follower, unless the follower has not read many earlier ones.
+// queueReceipt queues a receipt for the follower, unless the follower has not read many earlier
+// ones.
 func (f *FollowerStream) queueReceipt(r expiry.Receipt) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -127,8 +131,8 @@ func (f *FollowerStream) queueReceipt(r expiry.Receipt) {
 	signal(f.wake)
 }
 
-// fullUpdatePeriod is how often a follower that knows of a full disk hears whether it still is. Such a follower sends fewer entries, whose
-// answers would tell it.
+// fullUpdatePeriod is how often a follower that knows of a full disk hears whether it still is.
+// Such a follower sends fewer entries, whose answers would tell it.
 const fullUpdatePeriod = time.Second
 
 // Send sends answers in order, as many at a time as have arrived.

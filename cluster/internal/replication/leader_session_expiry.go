@@ -12,12 +12,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// SessionExpirer renews and ends the sessions of all hosts while this host leads. Package lockd/expiry has the rules; this type gives them
-// a clock and a timer. While another host leads, it keeps the renewals of this host and its followers for the LeaderStream.
+// SessionExpirer renews and ends the sessions of all hosts while this host leads. Package
+// lockd/expiry has the rules; this type gives them a clock and a timer. While another host leads,
+// it keeps the renewals of this host and its followers for the LeaderStream.
 //
-// Its clock is CLOCK_MONOTONIC, which stops while the machine sleeps. So a leader that slept ends sessions late, never early.
+// Its clock is CLOCK_MONOTONIC, which stops while the machine sleeps. So a leader that slept ends
+// sessions late, never early.
 type SessionExpirer struct {
-	// RenewLease gets each renewal of this host that was applied in a batch. It must be set before the first one.
+	// RenewLease gets each renewal of this host that was applied in a batch. It must be set before
+	// the first one.
 	RenewLease func(session uint64, stamp int64)
 
 	log        *ratelog.Log
@@ -37,8 +40,8 @@ type SessionExpirer struct {
 	isGathering bool // a timer will wake the stream
 }
 
-// NewSessionExpirer returns a SessionExpirer of a host that does not lead. propose proposes commands; wakeStream is called when there are
-// renewals for the leader, and may be nil.
+// NewSessionExpirer returns a SessionExpirer of a host that does not lead. propose proposes
+// commands; wakeStream is called when there are renewals for the leader, and may be nil.
 func NewSessionExpirer(log *ratelog.Log, propose func([]*statepb.Command), wakeStream func()) *SessionExpirer {
 	return &SessionExpirer{
 		log: log, propose: propose, wakeStream: wakeStream, start: time.Now(), tracker: expiry.New(rand.Uint64()),
@@ -48,7 +51,8 @@ func NewSessionExpirer(log *ratelog.Log, propose func([]*statepb.Command), wakeS
 
 func (e *SessionExpirer) now() int64 { return int64(time.Since(e.start)) }
 
-// Applied takes the changes of applied entries, and the state after them. The goroutine that applies entries calls it.
+// Applied takes the changes of applied entries, and the state after them. The goroutine that
+// applies entries calls it.
 func (e *SessionExpirer) Applied(changes []state.Change, view *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -56,7 +60,8 @@ func (e *SessionExpirer) Applied(changes []state.Change, view *state.View) {
 	e.proposeDue()
 }
 
-// StartLeading gives every session a full TTL from now. It calls view when Applied cannot come between, so no change is missed.
+// StartLeading gives every session a full TTL from now. It calls view when Applied cannot come
+// between, so no change is missed.
 func (e *SessionExpirer) StartLeading(view func() *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -73,7 +78,8 @@ func (e *SessionExpirer) StopLeading() {
 	e.wake()
 }
 
-// Restored gives every session a full TTL from now, if this host leads, because a snapshot replaced the state.
+// Restored gives every session a full TTL from now, if this host leads, because a snapshot replaced
+// the state.
 func (e *SessionExpirer) Restored(view *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -101,14 +107,16 @@ func (e *SessionExpirer) wake() {
 	}
 }
 
-// takeRenewals takes the renewals that another host must propose, as stamps by session. There are none while this host leads.
+// takeRenewals takes the renewals that another host must propose, as stamps by session. There are
+// none while this host leads.
 func (e *SessionExpirer) takeRenewals() map[uint64]int64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.tracker.TakeRenewals()
 }
 
-// proposeDue proposes the commands that are due, and sets the timer for the next ones. The caller holds mu.
+// proposeDue proposes the commands that are due, and sets the timer for the next ones. The caller
+// holds mu.
 func (e *SessionExpirer) proposeDue() {
 	if e.timer != nil {
 		e.timer.Stop()

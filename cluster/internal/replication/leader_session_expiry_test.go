@@ -15,7 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// expirerTest is a SessionExpirer whose proposals are applied at once to a state, and a line for each of them with its time.
+// expirerTest is a SessionExpirer whose proposals are applied at once to a state, and a line for
+// each of them with its time.
 type expirerTest struct {
 	*SessionExpirer
 	start time.Time

@@ -10,17 +10,20 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
-// The most entries and bytes that may be in flight from one host to the leader, and that one message may have.
+// The most entries and bytes that may be in flight from one host to the leader, and that one
+// message may have.
 const (
 	maxInFlight      = 1024
 	maxInFlightBytes = 32 << 20
 	messageEntries   = 256
 )
 
-// LeaderStream is this host's stream to the leader, or to its relay. While it runs, it sends the entries of the EntryRouter and the renewals of the
-// SessionExpirer there, in order. It takes no more entries from the EntryRouter than may be in flight. The outcomes come back in order too.
+// LeaderStream is this host's stream to the leader, or to its relay. While it runs, it sends the
+// entries of the EntryRouter and the renewals of the SessionExpirer there, in order. It takes no
+// more entries from the EntryRouter than may be in flight. The outcomes come back in order too.
 //
-// When the stream ends, all entries without an answer fail. The leader may still apply them; lockd sends their commands again.
+// When the stream ends, all entries without an answer fail. The leader may still apply them; lockd
+// sends their commands again.
 type LeaderStream struct {
 	router  *EntryRouter
 	expirer *SessionExpirer
@@ -33,15 +36,16 @@ type LeaderStream struct {
 	answered uint64     // ID of the last entry answered; inFlight[0] has the next one
 }
 
-// NewLeaderStream returns a stream that takes entries from p and renewals from e once it runs. It keeps in full whether the leader's disk
-// is full.
+// NewLeaderStream returns a stream that takes entries from p and renewals from e once it runs. It
+// keeps in full whether the leader's disk is full.
 func NewLeaderStream(p *EntryRouter, e *SessionExpirer, full *atomic.Bool) *LeaderStream {
 	return &LeaderStream{router: p, expirer: e, full: full, wake: make(chan struct{}, 1)}
 }
 
 func (s *LeaderStream) wakeSender() { signal(s.wake) }
 
-// Run serves the stream until it ends. The caller has received its first message, in which the leader accepts it.
+// Run serves the stream until it ends. The caller has received its first message, in which the
+// leader accepts it.
 func (s *LeaderStream) Run(stream clusterpb.Cluster_ForwardClient) error {
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)

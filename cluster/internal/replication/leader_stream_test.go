@@ -144,7 +144,8 @@ func TestLinkOutcomes(t *testing.T) {
 	})
 }
 
-// TestLinkBreaks: what is not answered fails, with what waits behind it; what comes later waits for the next leader.
+// TestLinkBreaks: what is not answered fails, with what waits behind it; what comes later waits for
+// the next leader.
 func TestLinkBreaks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
@@ -246,7 +247,8 @@ func TestLinkRenews(t *testing.T) {
 	})
 }
 
-// TestForwardedNeverWaits: an entry that another host forwarded fails when the leadership ends, and is not forwarded again.
+// TestForwardedNeverWaits: an entry that another host forwarded fails when the leadership ends, and
+// is not forwarded again.
 func TestForwardedNeverWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)

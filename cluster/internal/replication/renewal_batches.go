@@ -8,9 +8,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file has the part of the SessionExpirer that carries batches of renewals up to the leader, and their receipts back.
+// This file has the part of the SessionExpirer that carries batches of renewals up to the leader,
+// and their receipts back.
 
-// gatherTime is how long a relay waits for the batches of its other followers. All hosts renew at about the same moment.
+// gatherTime is how long a relay waits for the batches of its other followers. All hosts renew at
+// about the same moment.
 const gatherTime = 10 * time.Millisecond
 
 // RenewOwn renews the session of this host, whose state is the view.
@@ -37,7 +39,8 @@ func (e *SessionExpirer) Published(view *state.View) {
 	e.deliverAndUnlock()
 }
 
-// addSender adds the stream of a follower. deliver gets the receipts for its batches, and must not block.
+// addSender adds the stream of a follower. deliver gets the receipts for its batches, and must not
+// block.
 func (e *SessionExpirer) addSender(deliver func(expiry.Receipt)) expiry.Sender {
 	e.mu.Lock()
 	defer e.mu.Unlock()

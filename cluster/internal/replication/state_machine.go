@@ -14,19 +14,21 @@ import (
 
 // Host is told of every change of the state: *lockd.Host.
 type Host interface {
-	// Applied is called after each group of entries was applied to this host's state, in order, by the goroutine that applies. index
-	// is the last entry of the group; changes are those of the whole group, and valid only during the call. It must be quick and
-	// never block.
+	// Applied is called after each group of entries was applied to this host's state, in order, by
+	// the goroutine that applies. index is the last entry of the group; changes are those of the
+	// whole group, and valid only during the call. It must be quick and never block.
 	Applied(index uint64, changes []state.Change, view *state.View)
-	// Restored is called instead when the whole state was replaced: at the start, and by a snapshot from the leader.
+	// Restored is called instead when the whole state was replaced: at the start, and by a snapshot
+	// from the leader.
 	Restored(view *state.View)
 }
 
 // StateMachine is raft's FSM. It applies committed entries to the state and tells the host.
 type StateMachine struct {
-	events  StateEvents
-	state   *state.State
-	failure error          // set and read by the applying goroutine only; nothing is applied after it
+	events StateEvents
+	state  *state.State
+	// set and read by the applying goroutine only; nothing is applied after it
+	failure error
 	changes []state.Change // of the entries that are being applied
 	applied atomic.Uint64
 	view    atomic.Pointer[state.View]
@@ -45,8 +47,9 @@ type StateEvents struct {
 	Restored  func(*state.View)        // before Host.Restored
 	Published func(*state.View)        // after the host has got the view; may be nil
 	Installed func()                   // after Host.Restored, if the snapshot came from the leader
-	Raised    func(level uint32) error // an entry raises the format level; before that entry is published
-	Fail      func(error)              // an entry or snapshot cannot be applied: the node must stop
+	// an entry raises the format level; before that entry is published
+	Raised func(level uint32) error
+	Fail   func(error) // an entry or snapshot cannot be applied: the node must stop
 }
 
 // AppliedEntries describes entries that were applied together.
@@ -63,7 +66,8 @@ func NewStateMachine(e StateEvents) *StateMachine { return &StateMachine{events:
 // View returns the state as this host has applied it.
 func (m *StateMachine) View() *state.View { return m.view.Load() }
 
-// AppliedIndex returns the last entry that raft has had applied, whether it changed the state or not.
+// AppliedIndex returns the last entry that raft has had applied, whether it changed the state or
+// not.
 func (m *StateMachine) AppliedIndex() uint64 { return m.applied.Load() }
 
 // Apply applies one entry, as ApplyBatch.
@@ -148,8 +152,8 @@ func (m *StateMachine) Snapshot() (raft.FSMSnapshot, error) {
 	return storage.StateSnapshot{View: m.state.View()}, nil
 }
 
-// Restore replaces the state by that of a snapshot. If the snapshot cannot be read, the node must stop: the leader has no other one, and
-// would send it again and again.
+// Restore replaces the state by that of a snapshot. If the snapshot cannot be read, the node must
+// stop: the leader has no other one, and would send it again and again.
 func (m *StateMachine) Restore(r io.ReadCloser) error {
 	s, err := state.ReadSnapshot(r)
 	if err != nil {

@@ -40,7 +40,8 @@ type levelHost struct{ level uint32 }
 func (h *levelHost) Applied(_ uint64, _ []state.Change, view *state.View) { h.level = view.Level() }
 func (h *levelHost) Restored(view *state.View)                            { h.level = view.Level() }
 
-// The host must not see a level that its data directory does not record. If the record cannot be written, the node stops.
+// The host must not see a level that its data directory does not record. If the record cannot be
+// written, the node stops.
 func TestRaisedLevelIsRecordedFirst(t *testing.T) {
 	raise := &raft.Log{Index: 1, Data: state.EncodeEntry([]*statepb.Command{
 		{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: state.NewestLevel}}},

@@ -51,7 +51,8 @@ const (
 	maxAcceptPause = time.Second
 )
 
-// acceptConnections accepts TCP connections until the port is closed, and handles each in a goroutine of its own.
+// acceptConnections accepts TCP connections until the port is closed, and handles each in a
+// goroutine of its own.
 func (p *Port) acceptConnections() {
 	pause := time.Duration(0)
 	for {
@@ -75,7 +76,9 @@ func (p *Port) acceptConnections() {
 			userErr = peeruser.CheckAccepted(c)
 		}
 		if userErr != nil {
-			ip = netip.Addr{} // on loopback a stranger can choose its address, so all strangers share the limit of one
+			// on loopback a stranger can choose its address, so all strangers share the limit of
+			// one
+			ip = netip.Addr{}
 		}
 		if !p.addPending(c, ip) {
 			p.log.Warn("pending "+ip.String(), "closed a connection: too many others are still in their handshake", "from", c.RemoteAddr())
@@ -95,8 +98,8 @@ func ipOf(a net.Addr) netip.Addr {
 	return ap.Addr().Unmap()
 }
 
-// acceptConnection makes the handshake with a dialer and passes the connection to the listener of its purpose. userErr is
-// the result of the check of the dialer's user.
+// acceptConnection makes the handshake with a dialer and passes the connection to the listener of
+// its purpose. userErr is the result of the check of the dialer's user.
 func (p *Port) acceptConnection(raw net.Conn, userErr error) {
 	ctx, cancel := context.WithTimeout(p.stop, p.config.handshakeTimeout)
 	defer cancel()
@@ -126,8 +129,8 @@ func (p *Port) acceptConnection(raw net.Conn, userErr error) {
 	}
 }
 
-// handshake does TLS and the preface with a dialer. It returns the connection if this host accepts it. Otherwise it has told the dialer the
-// reason, if the connection permitted that.
+// handshake does TLS and the preface with a dialer. It returns the connection if this host accepts
+// it. Otherwise it has told the dialer the reason, if the connection permitted that.
 func (p *Port) handshake(ctx context.Context, raw net.Conn) (*Conn, error) {
 	setUserTimeout(raw)
 	conn := raw
@@ -186,7 +189,8 @@ func (p *Port) checkPreface(pre preface, self Identity) Code {
 		return OtherCluster
 	case pre.purpose.needsMembers() && pre.from.Cluster == "":
 		return NoMember
-	case pre.purpose.needsMembers() && self.Cluster == "": // the leader's connection came before its message that this host has joined
+	case pre.purpose.needsMembers() && self.Cluster == "":
+		// the leader's connection came before its message that this host has joined
 		return Starting
 	case isSameCluster && self.Cluster != "" && p.config.Removed != nil && p.config.Removed(pre.from.Host):
 		return Removed
@@ -196,7 +200,8 @@ func (p *Port) checkPreface(pre preface, self Identity) Code {
 	return accepted
 }
 
-// refuse tells the dialer why this host refuses the connection. It returns the error for this host's log.
+// refuse tells the dialer why this host refuses the connection. It returns the error for this
+// host's log.
 func (p *Port) refuse(c net.Conn, code Code, pre preface, self Identity) error {
 	dialerText, acceptorText := refusalTexts(code, pre, self)
 	a := answer{version: Version, code: code, text: dialerText}
@@ -209,21 +214,23 @@ func (p *Port) refuse(c net.Conn, code Code, pre preface, self Identity) error {
 	return &Refused{Code: code, Address: c.RemoteAddr().String(), Peer: pre.from, Text: acceptorText}
 }
 
-// refuseUser tells a stranger why this host refuses it, and nothing else. It returns the error for this host's log.
+// refuseUser tells a stranger why this host refuses it, and nothing else. It returns the error for
+// this host's log.
 func refuseUser(c net.Conn, userErr error) error {
 	stranger, ok := errors.AsType[*peeruser.Stranger](userErr)
 	if !ok {
 		return userErr
 	}
-	_, _ = readPreface(c) // the dialer sends it once it has checked the user of this end, which must be open until then
+	// the dialer sends it once it has checked the user of this end, which must be open until then
+	_, _ = readPreface(c)
 	if _, err := c.Write(answer{version: Version, code: OtherUser, text: stranger.Answer()}.encode()); err == nil {
 		awaitHangup(c)
 	}
 	return &Refused{Code: OtherUser, Address: c.RemoteAddr().String(), Text: stranger.Error()}
 }
 
-// awaitHangup gives the other side time to read what was written, before the caller closes the connection. To close a connection with
-// unread data resets it, and what was sent is then lost.
+// awaitHangup gives the other side time to read what was written, before the caller closes the
+// connection. To close a connection with unread data resets it, and what was sent is then lost.
 func awaitHangup(c net.Conn) {
 	if w, ok := c.(interface{ CloseWrite() error }); ok && w.CloseWrite() == nil {
 		_ = c.SetReadDeadline(time.Now().Add(hangupTimeout))
@@ -231,8 +238,8 @@ func awaitHangup(c net.Conn) {
 	}
 }
 
-// logFailure logs why a handshake failed. It does not log a connection that the other side just closed, as port scans and health checks do,
-// nor a refusal because this host is still starting.
+// logFailure logs why a handshake failed. It does not log a connection that the other side just
+// closed, as port scans and health checks do, nor a refusal because this host is still starting.
 func (p *Port) logFailure(c net.Conn, err error) {
 	var r *Refused
 	switch {

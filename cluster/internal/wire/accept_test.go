@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// TestInvalidPrefaces: the port closes a connection with invalid bytes within the time for the handshake, and still works afterwards.
+// TestInvalidPrefaces: the port closes a connection with invalid bytes within the time for the
+// handshake, and still works afterwards.
 func TestInvalidPrefaces(t *testing.T) {
 	noLeaks(t)
 	b := newPort(t, Identity{"c", "b"}, func(c *Config) { c.handshakeTimeout = time.Second }).echo()
@@ -47,7 +48,8 @@ func TestInvalidPrefaces(t *testing.T) {
 	eventually(t, "the port still works", func() bool { return dial(t, a, b, Raft) == nil })
 }
 
-// TestTooManyPending: connections that send nothing from one address do not use up the room for other addresses.
+// TestTooManyPending: connections that send nothing from one address do not use up the room for
+// other addresses.
 func TestTooManyPending(t *testing.T) {
 	noLeaks(t)
 	b := newPort(t, Identity{"c", "b"}, func(c *Config) {
@@ -92,7 +94,8 @@ func TestTooManyPending(t *testing.T) {
 	})
 }
 
-// TestConnectionWithoutAccept: a connection for which no goroutine calls Accept is closed after a while.
+// TestConnectionWithoutAccept: a connection for which no goroutine calls Accept is closed after a
+// while.
 func TestConnectionWithoutAccept(t *testing.T) {
 	noLeaks(t)
 	b := newPort(t, Identity{"c", "b"}, func(c *Config) { c.handshakeTimeout = time.Second })

@@ -15,11 +15,12 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/peeruser"
 )
 
-// dialTimeout bounds the time to make a connection. It is short, so that a host that comes back is found again soon.
+// dialTimeout bounds the time to make a connection. It is short, so that a host that comes back is
+// found again soon.
 const dialTimeout = 3 * time.Second
 
-// Dial makes a connection to the port of another host. The error is a *Refused if one of the hosts refuses the other. That has been logged
-// already.
+// Dial makes a connection to the port of another host. The error is a *Refused if one of the hosts
+// refuses the other. That has been logged already.
 func (p *Port) Dial(ctx context.Context, address string, purpose Purpose) (*Conn, error) {
 	self := p.config.Self()
 	if purpose.needsMembers() && self.Cluster == "" {
@@ -92,8 +93,9 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 	return c, nil
 }
 
-// checkAcceptorUser returns an error if this host must not talk to the user of an acceptor. It comes before the preface, since even a
-// refusal has effects: a host that is told that it was removed stops for good.
+// checkAcceptorUser returns an error if this host must not talk to the user of an acceptor. It
+// comes before the preface, since even a refusal has effects: a host that is told that it was
+// removed stops for good.
 func (p *Port) checkAcceptorUser(ctx context.Context, raw net.Conn, address string) error {
 	if !p.config.OwnUserOnly {
 		return nil
@@ -123,7 +125,8 @@ func (p *Port) missingAnswerError(ctx context.Context, address string, err error
 	return fmt.Errorf("connect to %s: %w", address, err)
 }
 
-// checkAnswer returns nil if the acceptor accepts the connection and is a host that this one may talk to.
+// checkAnswer returns nil if the acceptor accepts the connection and is a host that this one may
+// talk to.
 func checkAnswer(a answer, address string, purpose Purpose, self Identity) error {
 	refused := &Refused{Code: a.code, Address: address, Peer: a.from, Text: a.text}
 	switch {
@@ -149,8 +152,8 @@ func checkAnswer(a answer, address string, purpose Purpose, self Identity) error
 	return refused
 }
 
-// setUserTimeout sets how long sent data may stay unacknowledged before the kernel closes the connection. If that fails, the kernel's own
-// limit applies.
+// setUserTimeout sets how long sent data may stay unacknowledged before the kernel closes the
+// connection. If that fails, the kernel's own limit applies.
 func setUserTimeout(c net.Conn) {
 	s, ok := c.(syscall.Conn)
 	if !ok {

@@ -9,7 +9,8 @@ import (
 
 // dialHost dials all addresses at which a host may be, at the same time. It returns the first
 // connection on which that host answers. So an address that the host has left costs no time, even
-// if nothing answers there. While it waits, it also dials the addresses that find adds. find may be nil.
+// if nothing answers there. While it waits, it also dials the addresses that find adds. find may be
+// nil.
 func dialHost(ctx context.Context, host string, addresses []string, find AddressFinder,
 	dial func(context.Context, string) (*Conn, error),
 ) (*Conn, error) {

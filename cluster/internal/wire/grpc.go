@@ -16,14 +16,15 @@ import (
 // maxMessage is the maximum size of a gRPC message in bytes.
 const maxMessage = 20 << 20
 
-// The flow control windows: how many bytes may be sent before the receiver must read some. Their sizes are fixed, so that grpc does not
-// measure the bandwidth with pings.
+// The flow control windows: how many bytes may be sent before the receiver must read some. Their
+// sizes are fixed, so that grpc does not measure the bandwidth with pings.
 const (
 	streamWindow = 1 << 20
 	connWindow   = 4 << 20
 )
 
-// A connection without traffic is pinged after each keepaliveInterval, and closed if there is no answer within keepaliveTimeout.
+// A connection without traffic is pinged after each keepaliveInterval, and closed if there is no
+// answer within keepaliveTimeout.
 const (
 	keepaliveInterval = 10 * time.Second
 	keepaliveTimeout  = 5 * time.Second
@@ -44,7 +45,8 @@ func (p *Port) NewServer(opts ...grpc.ServerOption) *grpc.Server {
 	}, opts...)...)
 }
 
-// Client is one connection for gRPC calls. Once it is broken, all calls fail: the caller must Connect again.
+// Client is one connection for gRPC calls. Once it is broken, all calls fail: the caller must
+// Connect again.
 type Client struct {
 	*grpc.ClientConn
 	conn *Conn
@@ -53,8 +55,8 @@ type Client struct {
 // Peer returns the identity of the other host.
 func (c *Client) Peer() Identity { return c.conn.Peer() }
 
-// Close ends all calls and the connection. It closes the connection first: otherwise grpc tries for seconds to send a last message over one
-// that hangs.
+// Close ends all calls and the connection. It closes the connection first: otherwise grpc tries for
+// seconds to send a last message over one that hangs.
 func (c *Client) Close() error { return errors.Join(c.conn.Close(), c.ClientConn.Close()) }
 
 var errBroken = errors.New("the connection is broken")
@@ -111,7 +113,8 @@ func PeerOf(ctx context.Context) (Identity, bool) {
 	return Identity{}, false
 }
 
-// prefaceCredentials are gRPC's transport credentials for a Conn, whose handshake is already complete.
+// prefaceCredentials are gRPC's transport credentials for a Conn, whose handshake is already
+// complete.
 type prefaceCredentials struct{}
 
 // authInfo tells a gRPC handler the identity of the caller.
@@ -122,7 +125,8 @@ type authInfo struct {
 
 func (authInfo) AuthType() string { return "lockfs" }
 
-// authInfoOf returns the connection and the identity of the other host. It is the whole handshake of gRPC.
+// authInfoOf returns the connection and the identity of the other host. It is the whole handshake
+// of gRPC.
 func (prefaceCredentials) authInfoOf(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, ok := c.(*Conn)
 	if !ok {

@@ -14,17 +14,19 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/ratelog"
 )
 
-// Config is the configuration of a Port. Listener and Self are required. The functions are called for each connection, so they must return
-// quickly.
+// Config is the configuration of a Port. Listener and Self are required. The functions are called
+// for each connection, so they must return quickly.
 type Config struct {
 	Listener net.Listener // a TCP listener; the Port closes it
 	// Advertise is the address that other hosts use. nil: the address of Listener.
 	Advertise net.Addr
-	// TLS returns the current TLS configuration, for connections in both directions: with the certificate of this host, and the cluster's
-	// CA in RootCAs. The Port adds that TLS is mutual and at least version 1.3. Without a ServerName, the certificate of a host must be
-	// valid for the dialed address. nil: no TLS.
+	// TLS returns the current TLS configuration, for connections in both directions: with the
+	// certificate of this host, and the cluster's CA in RootCAs. The Port adds that TLS is mutual
+	// and at least version 1.3. Without a ServerName, the certificate of a host must be valid for
+	// the dialed address. nil: no TLS.
 	TLS func() *tls.Config
-	// OwnUserOnly refuses every connection, accepted or dialed, whose other end is not a process of this user or of root.
+	// OwnUserOnly refuses every connection, accepted or dialed, whose other end is not a process of
+	// this user or of root.
 	OwnUserOnly bool
 	// Self returns the current identity of this host.
 	Self func() Identity
@@ -53,32 +55,37 @@ const (
 	hangupTimeout           = time.Second     // how long a refused dialer has to read the reason
 	hangupBytes             = 64 << 10        // how much it may still send in that time
 
-	// userTimeout is how long sent data may stay unacknowledged before the connection counts as broken.
+	// userTimeout is how long sent data may stay unacknowledged before the connection counts as
+	// broken.
 	userTimeout = 10 * time.Second
 )
 
-// Port is the TCP port of a host, with all its connections: those that it accepted and those that it dialed.
+// Port is the TCP port of a host, with all its connections: those that it accepted and those that
+// it dialed.
 type Port struct {
 	config    Config
 	log       *ratelog.Log
 	listeners map[Purpose]*listener
 	run       uint64 // random number that identifies this Port
 
-	appendOffers sync.Map // by host ID, a bool: Conn.offersAppends of the last connection that raft made to the host
+	// by host ID, a bool: Conn.offersAppends of the last connection that raft made to the host
+	appendOffers sync.Map
 
 	stop   context.Context // done when the port is closed
 	cancel context.CancelFunc
 	work   sync.WaitGroup
 
-	mu           sync.Mutex
-	closed       bool
-	conns        map[*Conn]struct{}      // accepted and dialed connections
-	accepted     int                     // number of accepted ones
-	pending      map[net.Conn]netip.Addr // connections in their handshake, with the IP address of the dialer
+	mu       sync.Mutex
+	closed   bool
+	conns    map[*Conn]struct{} // accepted and dialed connections
+	accepted int                // number of accepted ones
+	// connections in their handshake, with the IP address of the dialer
+	pending      map[net.Conn]netip.Addr
 	pendingPerIP map[netip.Addr]int
 }
 
-// New returns a Port that accepts connections. It refuses those for a purpose until Listen has been called for that purpose.
+// New returns a Port that accepts connections. It refuses those for a purpose until Listen has been
+// called for that purpose.
 func New(c Config) (*Port, error) {
 	if c.Logger == nil {
 		c.Logger = slog.Default()
@@ -112,8 +119,8 @@ func New(c Config) (*Port, error) {
 	return p, nil
 }
 
-// Listen returns a listener for the connections that other hosts make for a purpose. Once it is closed the port refuses such connections;
-// the existing ones stay open.
+// Listen returns a listener for the connections that other hosts make for a purpose. Once it is
+// closed the port refuses such connections; the existing ones stay open.
 func (p *Port) Listen(purpose Purpose) net.Listener {
 	l := p.listeners[purpose]
 	l.open.Store(true)
@@ -162,7 +169,8 @@ func (p *Port) Drop(host string) {
 	}
 }
 
-// add registers a connection after its handshake. It returns false if the port is closed or has too many connections.
+// add registers a connection after its handshake. It returns false if the port is closed or has too
+// many connections.
 func (p *Port) add(c *Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -188,7 +196,8 @@ func (p *Port) remove(c *Conn) {
 	}
 }
 
-// addPending registers a connection before its handshake. It returns false if the port is closed or there are too many.
+// addPending registers a connection before its handshake. It returns false if the port is closed or
+// there are too many.
 func (p *Port) addPending(c net.Conn, ip netip.Addr) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -225,7 +234,8 @@ type Conn struct {
 	err           error // result of Close
 }
 
-// Peer returns the identity that the other host gave in its preface or answer. Its Cluster is empty if the host was not a member then.
+// Peer returns the identity that the other host gave in its preface or answer. Its Cluster is empty
+// if the host was not a member then.
 func (c *Conn) Peer() Identity { return c.peer }
 
 // Close closes the connection.

@@ -135,7 +135,8 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
-// TestInvalidAnswers dials programs that are not a lockfs daemon of this cluster, or whose answers are invalid.
+// TestInvalidAnswers dials programs that are not a lockfs daemon of this cluster, or whose answers
+// are invalid.
 func TestInvalidAnswers(t *testing.T) {
 	noLeaks(t)
 	id := Identity{"c1", "b"}

@@ -18,13 +18,14 @@ const Version = 1
 type Purpose uint8
 
 const (
-	Raft    Purpose = 1 // raft's transport
-	RPC     Purpose = 2 // gRPC
-	Appends Purpose = 3 // the leader's entries for a follower; an older program does not know it, see appendsOffer
+	Raft Purpose = 1 // raft's transport
+	RPC  Purpose = 2 // gRPC
+	// the leader's entries for a follower; an older program does not know it, see appendsOffer
+	Appends Purpose = 3
 )
 
-// appendsOffer is the text of an answer that accepts a connection, if the acceptor also accepts connections for Appends. An older program
-// ignores it.
+// appendsOffer is the text of an answer that accepts a connection, if the acceptor also accepts
+// connections for Appends. An older program ignores it.
 const appendsOffer = "appends"
 
 // needsMembers reports whether both hosts must be members of the cluster.
@@ -75,7 +76,8 @@ func (id Identity) validate() error {
 //
 //	magic "lockfs"  version (u8)  purpose (u8)  bytes after this (u8)  len (u8) cluster  len (u8) host  run (u64)
 //
-// run is a random number of the dialer's Port. If the acceptor has the same host ID and the same run, the dialer is the acceptor itself.
+// run is a random number of the dialer's Port. If the acceptor has the same host ID and the same
+// run, the dialer is the acceptor itself.
 //
 // The acceptor sends an answer. Every version of the protocol must keep all of it:
 //
@@ -119,7 +121,8 @@ func (e *foreignBytes) isTLS() bool {
 	return len(e.head) >= 2 && e.head[0] == 0x16 && e.head[1] == 0x03
 }
 
-// readPreface reads a preface, and no byte after it. If the version is not this host's, it reads only the fields that every version has.
+// readPreface reads a preface, and no byte after it. If the version is not this host's, it reads
+// only the fields that every version has.
 func readPreface(r io.Reader) (preface, error) {
 	var head [prefaceHead]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {

@@ -13,14 +13,17 @@ import (
 
 // progressConn is a TCP connection whose deadlines move on while data is being transferred.
 //
-// Raft allows each message the same time, whatever its length, so a long one would never arrive over a slow link, however often it is
-// sent again. Here the time that a deadline allows counts from the last acknowledgement by the other host's kernel.
+// Raft allows each message the same time, whatever its length, so a long one would never arrive
+// over a slow link, however often it is sent again. Here the time that a deadline allows counts
+// from the last acknowledgement by the other host's kernel.
 //
-// A host that is down acknowledges nothing, so it is noticed after the same time as with a plain deadline. A host whose kernel acknowledges
-// data but whose daemon reads none, because it is stopped, is noticed after userTimeout.
+// A host that is down acknowledges nothing, so it is noticed after the same time as with a plain
+// deadline. A host whose kernel acknowledges data but whose daemon reads none, because it is
+// stopped, is noticed after userTimeout.
 type progressConn struct {
 	net.Conn
-	readTimeout, writeTimeout atomic.Int64 // the time that the last deadline allowed, as a time.Duration
+	// the time that the last deadline allowed, as a time.Duration
+	readTimeout, writeTimeout atomic.Int64
 }
 
 func (c *progressConn) SetDeadline(t time.Time) error {
@@ -59,8 +62,8 @@ func (c *progressConn) Write(b []byte) (written int, err error) {
 	}
 }
 
-// extendDeadline sets a new deadline if err says that the old one has passed, but the other host has acknowledged data since. It reports
-// whether it did.
+// extendDeadline sets a new deadline if err says that the old one has passed, but the other host
+// has acknowledged data since. It reports whether it did.
 func (c *progressConn) extendDeadline(err error, timeout *atomic.Int64, set func(time.Time) error) bool {
 	if err == nil || !errors.Is(err, os.ErrDeadlineExceeded) {
 		return false
@@ -69,7 +72,8 @@ func (c *progressConn) extendDeadline(err error, timeout *atomic.Int64, set func
 	return left > 0 && set(time.Now().Add(left)) == nil
 }
 
-// sinceLastAck returns the time since the other host's kernel last acknowledged data, or a very long time if that is not known.
+// sinceLastAck returns the time since the other host's kernel last acknowledged data, or a very
+// long time if that is not known.
 func (c *progressConn) sinceLastAck() time.Duration {
 	const unknown = 1 << 62
 	s, ok := c.Conn.(syscall.Conn)

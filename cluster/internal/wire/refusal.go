@@ -10,20 +10,22 @@ type Code uint8
 
 const (
 	accepted     Code = 0
-	Malformed    Code = 1  // the dialer's preface is malformed
-	OtherVersion Code = 2  // the hosts use different versions of the protocol
-	OtherCluster Code = 3  // the hosts belong to different clusters
-	NoMember     Code = 4  // raft connections are only for members, and one of the hosts is not a member yet
-	Removed      Code = 5  // the dialer was removed from the cluster
-	SameHost     Code = 6  // another daemon has the same host ID: a data directory was copied
-	NeedTLS      Code = 7  // the acceptor uses TLS, the dialer does not
-	NoTLS        Code = 8  // the dialer uses TLS, the acceptor does not
-	Busy         Code = 9  // the acceptor has too many connections
-	Starting     Code = 10 // the acceptor is still starting
-	Certificate  Code = 11 // one host does not accept the other's certificate; TLS reports it, not an answer
-	NotLockfs    Code = 12 // the other side is not a lockfs daemon
-	Itself       Code = 13 // the dialer is the acceptor
-	OtherUser    Code = 14 // one host talks only to its own user and root, and the other is neither
+	Malformed    Code = 1 // the dialer's preface is malformed
+	OtherVersion Code = 2 // the hosts use different versions of the protocol
+	OtherCluster Code = 3 // the hosts belong to different clusters
+	// raft connections are only for members, and one of the hosts is not a member yet
+	NoMember Code = 4
+	Removed  Code = 5  // the dialer was removed from the cluster
+	SameHost Code = 6  // another daemon has the same host ID: a data directory was copied
+	NeedTLS  Code = 7  // the acceptor uses TLS, the dialer does not
+	NoTLS    Code = 8  // the dialer uses TLS, the acceptor does not
+	Busy     Code = 9  // the acceptor has too many connections
+	Starting Code = 10 // the acceptor is still starting
+	// one host does not accept the other's certificate; TLS reports it, not an answer
+	Certificate Code = 11
+	NotLockfs   Code = 12 // the other side is not a lockfs daemon
+	Itself      Code = 13 // the dialer is the acceptor
+	OtherUser   Code = 14 // one host talks only to its own user and root, and the other is neither
 )
 
 var codeNames = map[Code]string{
@@ -39,8 +41,8 @@ func (c Code) String() string {
 	return fmt.Sprintf("code %d", uint8(c))
 }
 
-// Refused is the error of a refused connection. Either side may have refused it. It has been logged already, unless the other host is only
-// starting.
+// Refused is the error of a refused connection. Either side may have refused it. It has been logged
+// already, unless the other host is only starting.
 type Refused struct {
 	Code    Code
 	Address string   // of the other side
@@ -64,8 +66,9 @@ func idOrNone(id string) string {
 	return id
 }
 
-// refusalTexts returns why the acceptor refuses a connection: a text for the dialer, in which "it" is the acceptor, and one for the log of
-// the acceptor, in which "it" is the dialer. pre is from the dialer, self is the acceptor.
+// refusalTexts returns why the acceptor refuses a connection: a text for the dialer, in which "it"
+// is the acceptor, and one for the log of the acceptor, in which "it" is the dialer. pre is from
+// the dialer, self is the acceptor.
 func refusalTexts(c Code, pre preface, self Identity) (dialer, acceptor string) {
 	switch c {
 	case Malformed:

@@ -21,8 +21,9 @@ func RaftAddress(host string, addresses ...string) raft.ServerAddress {
 // An AddressFinder returns the addresses at which a host may be at present.
 type AddressFinder func(host string) []string
 
-// StreamLayer returns the port in the form that raft's transport needs. It dials only addresses made by RaftAddress, and checks that the
-// host with that ID answers. If another host answered, raft would take its messages, and its vote, for those of the expected host.
+// StreamLayer returns the port in the form that raft's transport needs. It dials only addresses
+// made by RaftAddress, and checks that the host with that ID answers. If another host answered,
+// raft would take its messages, and its vote, for those of the expected host.
 //
 // A dial may take seconds. Meanwhile it also dials each new address that find tells.
 func (p *Port) StreamLayer(find AddressFinder) raft.StreamLayer {
@@ -32,7 +33,8 @@ func (p *Port) StreamLayer(find AddressFinder) raft.StreamLayer {
 // AppendLayer makes and accepts connections for Appends, as a StreamLayer does for Raft.
 type AppendLayer struct{ streamLayer }
 
-// AppendLayer returns the AppendLayer of the port. It must be called before StreamLayer, so that each connection of raft brings the offer.
+// AppendLayer returns the AppendLayer of the port. It must be called before StreamLayer, so that
+// each connection of raft brings the offer.
 func (p *Port) AppendLayer(find AddressFinder) *AppendLayer {
 	return &AppendLayer{streamLayer{p.Listen(Appends), p, Appends, find}}
 }
@@ -53,8 +55,9 @@ type streamLayer struct {
 // redialInterval is the pause between attempts to reach a daemon that is down.
 const redialInterval = 50 * time.Millisecond
 
-// dialUntilUp dials until the daemon is up, as long as ctx allows. Raft doubles its own pause with each failure, up to 10 s, and so would
-// ignore a host that comes back for about as long as it was down.
+// dialUntilUp dials until the daemon is up, as long as ctx allows. Raft doubles its own pause with
+// each failure, up to 10 s, and so would ignore a host that comes back for about as long as it was
+// down.
 func (s streamLayer) dialUntilUp(ctx context.Context, address string) (*Conn, error) {
 	for {
 		c, err := s.port.Dial(ctx, address, s.purpose)

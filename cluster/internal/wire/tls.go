@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// alpn is the application protocol in the TLS handshake. It keeps connections of other services with the same certificates out.
+// alpn is the application protocol in the TLS handshake. It keeps connections of other services
+// with the same certificates out.
 const alpn = "lockfs"
 
 // mutualTLS returns the configurations of this host as dialer and as acceptor.
@@ -35,8 +36,8 @@ func mutualTLS(c *tls.Config) (client, server *tls.Config, err error) {
 	return client, server, nil
 }
 
-// acceptorTLSError returns the error for a failed TLS handshake with a dialer. If the dialer does not use TLS, it gets an answer that says
-// so.
+// acceptorTLSError returns the error for a failed TLS handshake with a dialer. If the dialer does
+// not use TLS, it gets an answer that says so.
 func (p *Port) acceptorTLSError(raw net.Conn, err error) error {
 	var header tls.RecordHeaderError
 	if errors.As(err, &header) {
@@ -77,15 +78,15 @@ func (p *Port) dialerTLSError(address string, err error) error {
 		"the cluster's CA, valid for its address, or the same secret", err)}
 }
 
-// certificateRefused returns the error for an alert in which the other side rejects this host's certificate. In TLS 1.3 the dialer gets it
-// only after the handshake.
+// certificateRefused returns the error for an alert in which the other side rejects this host's
+// certificate. In TLS 1.3 the dialer gets it only after the handshake.
 func (p *Port) certificateRefused(address string, err error) error {
 	return &Refused{Code: Certificate, Address: address, Text: fmt.Sprintf("it does not accept this host's certificate (%v): %s", alertOf(err),
 		p.certificateAdvice("both must have the same secret, or certificates of the cluster's CA"))}
 }
 
-// certificateAdvice returns what to do about this host's certificate, which another host rejects. The alert does not always tell that it has
-// expired.
+// certificateAdvice returns what to do about this host's certificate, which another host rejects.
+// The alert does not always tell that it has expired.
 func (p *Port) certificateAdvice(usual string) string {
 	for _, c := range p.config.TLS().Certificates {
 		if len(c.Certificate) == 0 {

@@ -9,17 +9,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An arena is the memory that the workers of a round share, to check that a contended lock excludes. The worker that
-// holds the lock writes its fields. They are atomic, so that a lock that does not exclude shows as a wrong count and
-// not as a data race.
+// An arena is the memory that the workers of a round share, to check that a contended lock
+// excludes. The worker that holds the lock writes its fields. They are atomic, so that a lock that
+// does not exclude shows as a wrong count and not as a data race.
 type arena struct {
 	holder     atomic.Int64 // number of the holder + 1; 0: free
 	lastHolder atomic.Int64 // number of the last holder + 1
 	released   atomic.Int64 // clock at the beginning of the last release
 	grantCount atomic.Int64 // incremented by load and store, which is only correct under the lock
 
-	outage       [2]atomic.Int64 // W5: clock before and after the leader was killed; [1] is set last
-	firstNewLock atomic.Int64    // W5: clock at the first grant of a new lock that was requested after that
+	// W5: clock before and after the leader was killed; [1] is set last
+	outage [2]atomic.Int64
+	// W5: clock at the first grant of a new lock that was requested after that
+	firstNewLock atomic.Int64
 }
 
 // arenaSize is the size of a page, the least that mmap(2) maps.
@@ -57,8 +59,8 @@ func mapArena(path string) (a *arena, unmap func(), err error) {
 	return (*arena)(unsafe.Pointer(&page[0])), func() { _ = unix.Munmap(page) }, nil
 }
 
-// noteAcquire notes that a worker was granted the lock. It returns the time since the beginning of the last release,
-// and whether another worker released it.
+// noteAcquire notes that a worker was granted the lock. It returns the time since the beginning of
+// the last release, and whether another worker released it.
 func (a *arena) noteAcquire(worker int, now int64) (since int64, handOff bool, err error) {
 	me := int64(worker) + 1
 	if !a.holder.CompareAndSwap(0, me) {
@@ -78,7 +80,8 @@ func (a *arena) noteRelease(worker int, now int64) error {
 	return nil
 }
 
-// clock returns the time in nanoseconds on a clock that is the same for all processes of the machine.
+// clock returns the time in nanoseconds on a clock that is the same for all processes of the
+// machine.
 func clock() int64 {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {

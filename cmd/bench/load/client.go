@@ -1,13 +1,13 @@
 package load
 
-// Dial connects a client to a lock service. The format of an address depends on the service. A worker makes and uses
-// all its clients on one goroutine.
+// Dial connects a client to a lock service. The format of an address depends on the service. A
+// worker makes and uses all its clients on one goroutine.
 type Dial func(address string) (Client, error)
 
 // A Client is a connection of one process to a lock service.
 type Client interface {
-	// Lock returns a lock that may have been used before. It creates everything that the service needs before it can
-	// grant the lock.
+	// Lock returns a lock that may have been used before. It creates everything that the service
+	// needs before it can grant the lock.
 	Lock(name string) (Lock, error)
 	// Fresh returns a lock that was never used. Acquire creates what the service needs.
 	Fresh(name string) (Lock, error)

@@ -2,9 +2,9 @@ package load
 
 import "time"
 
-// prepareContended prepares W3 and W8: all clients request the same lock and release it at once. It measures the wait
-// of each request. If the lock goes to another client, it also measures the time from the beginning of the release to
-// the grant.
+// prepareContended prepares W3 and W8: all clients request the same lock and release it at once. It
+// measures the wait of each request. If the lock goes to another client, it also measures the time
+// from the beginning of the release to the grant.
 func prepareContended(t *workerRound) (workloadSteps, error) {
 	lock, err := t.client.Lock(t.Name)
 	if err != nil {

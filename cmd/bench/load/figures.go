@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Figures are the result of one measurement. The times are those of a pair of acquire and release (W1, W2, W6), of an
-// acquire (W3, W4, W5, W8), or of one call.
+// Figures are the result of one measurement. The times are those of a pair of acquire and release
+// (W1, W2, W6), of an acquire (W3, W4, W5, W8), or of one call.
 type Figures struct {
 	Ops          uint64        `json:"ops"`
 	Elapsed      time.Duration `json:"elapsed_ns"`
@@ -24,26 +24,30 @@ type Figures struct {
 
 // HandOff says how a contended lock moves from client to client.
 type HandOff struct {
-	PerSecond  float64 `json:"per_second"` // grants to a client that was not the last holder
-	P50        uint64  `json:"p50_ns"`     // time from the beginning of the release to the next client's grant
+	PerSecond float64 `json:"per_second"` // grants to a client that was not the last holder
+	// time from the beginning of the release to the next client's grant
+	P50        uint64  `json:"p50_ns"`
 	P99        uint64  `json:"p99_ns"`
-	LeastShare float64 `json:"least_share"`  // fewest grants of a client, divided by the mean
-	MostShare  float64 `json:"most_share"`   // most grants of a client, divided by the mean
-	WaitToFair float64 `json:"wait_to_fair"` // longest wait, divided by that of a strictly fair queue: clients / grants a second
+	LeastShare float64 `json:"least_share"` // fewest grants of a client, divided by the mean
+	MostShare  float64 `json:"most_share"`  // most grants of a client, divided by the mean
+	// longest wait, divided by that of a strictly fair queue: clients / grants a second
+	WaitToFair float64 `json:"wait_to_fair"`
 }
 
 // Outage says what clients notice when the leader dies.
 type Outage struct {
-	NewLock  time.Duration `json:"new_lock_ns"` // time until every client has been granted a new lock
+	// time until every client has been granted a new lock
+	NewLock  time.Duration `json:"new_lock_ns"`
 	WarmGap  time.Duration `json:"warm_gap_ns"` // longest time without a grant of a cached lock
 	Failures int           `json:"failures"`    // failed calls
 }
 
 // News says how fast readers see a new value.
 type News struct {
-	Changes int    `json:"changes"`
-	P50     uint64 `json:"p50_ns"` // time from the beginning of the write to a client's first read of the value
-	Max     uint64 `json:"max_ns"`
+	Changes int `json:"changes"`
+	// time from the beginning of the write to a client's first read of the value
+	P50 uint64 `json:"p50_ns"`
+	Max uint64 `json:"max_ns"`
 }
 
 // summarize combines the results of the workers. It returns an error if their counts do not add up.
@@ -95,7 +99,8 @@ func summarize(j Job, outcomes []workerResult, a *arena) (Figures, error) {
 	return f, nil
 }
 
-// Median returns the median of several measurements: by operations a second, for W5 by the time to a new lock.
+// Median returns the median of several measurements: by operations a second, for W5 by the time to
+// a new lock.
 func Median(of []Figures) Figures {
 	by := func(f Figures) float64 {
 		if f.Outage != nil {

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onFile prepares a workload that repeats one system call on a file of the worker's own with a value of 64 bytes. fd
-// is a descriptor of the file without a lock.
+// onFile prepares a workload that repeats one system call on a file of the worker's own with a
+// value of 64 bytes. fd is a descriptor of the file without a lock.
 func (t *workerRound) onFile(call func(path *byte, fd uintptr) func() unix.Errno) (workloadSteps, error) {
 	c, ok := t.client.(*fileClient)
 	if !ok {

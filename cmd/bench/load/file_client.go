@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/sysmon"
 )
 
-// Files returns a client of locks that are files in a directory. For "open:DIR" it opens and closes the file, as with
-// lockfs; for "flock:DIR" it calls flock(2) on a descriptor that stays open.
+// Files returns a client of locks that are files in a directory. For "open:DIR" it opens and closes
+// the file, as with lockfs; for "flock:DIR" it calls flock(2) on a descriptor that stays open.
 func Files(address string) (Client, error) {
 	by, dir, _ := strings.Cut(address, ":")
 	switch by {
@@ -28,11 +28,12 @@ func Files(address string) (Client, error) {
 	return nil, fmt.Errorf("%q: expected open:DIR or flock:DIR", address)
 }
 
-// PrepareProcess prepares a process for being a worker of Files. The calls bypass the scheduler of the Go runtime
-// (RawSyscall), because a worker runs nothing else meanwhile and only the kernel and the daemon are to be measured.
-// Garbage is collected between the rounds (CollectGarbage). With one processor and no goroutine locked to a thread,
-// the runtime continues in the same thread after a long call. With more processors it woke other threads, which took
-// a tenth of the machine with 64 workers. The monitor threads of 64 workers take a twentieth, and have nothing to do here.
+// PrepareProcess prepares a process for being a worker of Files. The calls bypass the scheduler of
+// the Go runtime (RawSyscall), because a worker runs nothing else meanwhile and only the kernel and
+// the daemon are to be measured. Garbage is collected between the rounds (CollectGarbage). With one
+// processor and no goroutine locked to a thread, the runtime continues in the same thread after a
+// long call. With more processors it woke other threads, which took a tenth of the machine with 64
+// workers. The monitor threads of 64 workers take a twentieth, and have nothing to do here.
 func PrepareProcess() {
 	debug.SetGCPercent(-1)
 	runtime.GOMAXPROCS(1)
@@ -154,8 +155,8 @@ func (l *openLock) Release() error {
 	return nil
 }
 
-// A flockLock is acquired and released by flock(2). If it is fresh, Acquire opens the descriptor and Release closes
-// it.
+// A flockLock is acquired and released by flock(2). If it is fresh, Acquire opens the descriptor
+// and Release closes it.
 type flockLock struct {
 	fileName
 	fd    uintptr

@@ -4,10 +4,11 @@ import "math/bits"
 
 // A histogram counts durations in nanoseconds with a precision of 1/64.
 type histogram struct {
-	Count  [buckets]uint32 `json:"-"`
-	Sparse []uint32        `json:"hist"` // pairs of bucket and count, for the transfer to the parent
-	Ops    uint64          `json:"ops"`
-	Max    uint64          `json:"max"`
+	Count [buckets]uint32 `json:"-"`
+	// pairs of bucket and count, for the transfer to the parent
+	Sparse []uint32 `json:"hist"`
+	Ops    uint64   `json:"ops"`
+	Max    uint64   `json:"max"`
 }
 
 const (
@@ -15,8 +16,8 @@ const (
 	buckets = (64 - subBits) << subBits
 )
 
-// bucket returns the bucket of a duration. Durations below 2^subBits have a bucket each, longer ones are rounded to
-// subBits significant bits.
+// bucket returns the bucket of a duration. Durations below 2^subBits have a bucket each, longer
+// ones are rounded to subBits significant bits.
 func bucket(ns uint64) int {
 	shift := max(0, bits.Len64(ns)-subBits-1)
 	return shift<<subBits + int(ns>>shift)
@@ -43,7 +44,8 @@ func (h *histogram) merge(o *histogram) {
 	h.Max = max(h.Max, o.Max)
 }
 
-// quantile returns the duration that the fraction q of all durations does not exceed, or 0 if there are none.
+// quantile returns the duration that the fraction q of all durations does not exceed, or 0 if there
+// are none.
 func (h *histogram) quantile(q float64) uint64 {
 	rank := uint64(q * float64(h.Ops))
 	var seen uint64

@@ -13,10 +13,11 @@ type Job struct {
 	Clients   int
 	Addresses []string      // addresses of the hosts; the clients are distributed over them in turn
 	For       time.Duration // duration of the measurement
-	Locks     int           // W4: locks held at once by all clients together, rounded up to the same number for each
-	Unlocked  bool          // the service has no locks; only the calls are measured
-	Outage    func() error  // W5: kills the leader
-	Held      func() error  // W4: called while the locks are held; may be nil
+	// W4: locks held at once by all clients together, rounded up to the same number for each
+	Locks    int
+	Unlocked bool         // the service has no locks; only the calls are measured
+	Outage   func() error // W5: kills the leader
+	Held     func() error // W4: called while the locks are held; may be nil
 }
 
 // Workers returns the number of workers that a job needs.
@@ -51,7 +52,8 @@ func (p *Pool) Measure(j Job) (Figures, error) {
 	if _, err := runStep(workers, limit, func(i int) any { return j.round(i, n, name, path) }); err != nil {
 		return Figures{}, err
 	}
-	os.Remove(path) // all workers have mapped it; removed now, it is not left behind if this process is killed
+	// all workers have mapped it; removed now, it is not left behind if this process is killed
+	os.Remove(path)
 	outage := make(chan error, 1)
 	if j.Outage != nil {
 		stop := time.AfterFunc(j.For, func() { outage <- killLeader(shared, j.Outage) })

@@ -188,7 +188,8 @@ func TestBroken(t *testing.T) {
 	} {
 		t.Run(c.workload, func(t *testing.T) {
 			var err error
-			for end := time.Now().Add(time.Minute); err == nil && time.Now().Before(end); { // a single run may miss the flaw
+			// a single run may miss the flaw
+			for end := time.Now().Add(time.Minute); err == nil && time.Now().Before(end); {
 				s := newService()
 				c.flaw(s)
 				_, err = measure(t, s, job(c.workload))
@@ -229,8 +230,8 @@ func TestArena(t *testing.T) {
 	}
 }
 
-// TestFiles runs the workloads on a plain directory, where flock(2) excludes and open(2) does not, and checks that they
-// remove their files.
+// TestFiles runs the workloads on a plain directory, where flock(2) excludes and open(2) does not,
+// and checks that they remove their files.
 func TestFiles(t *testing.T) {
 	c, err := StartProcesses(5, "worker")
 	if err != nil {
@@ -238,7 +239,8 @@ func TestFiles(t *testing.T) {
 	}
 	dir := t.TempDir()
 	for _, w := range Workloads {
-		if w.Name == "W5" || w.Name == "kept" { // a plain file's ctime may be the same after two commits
+		// a plain file's ctime may be the same after two commits
+		if w.Name == "W5" || w.Name == "kept" {
 			continue
 		}
 		for _, by := range []string{"flock", "open"} {

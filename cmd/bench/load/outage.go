@@ -5,16 +5,17 @@ import (
 	"time"
 )
 
-// outageLimit limits the wait for a new lock in W5. retryAfter is the pause after a new lock, and after a failed
-// call.
+// outageLimit limits the wait for a new lock in W5. retryAfter is the pause after a new lock, and
+// after a failed call.
 const (
 	outageLimit = 45 * time.Second
 	retryAfter  = 2 * time.Millisecond
 )
 
-// prepareOutage prepares W5. Clients with an even number acquire and release a lock of their own over and over; the
-// others acquire new locks. The parent kills the leader after the duration For. Each client continues until For has
-// passed again after the first new lock that was requested after the outage. Failed calls are repeated.
+// prepareOutage prepares W5. Clients with an even number acquire and release a lock of their own
+// over and over; the others acquire new locks. The parent kills the leader after the duration For.
+// Each client continues until For has passed again after the first new lock that was requested
+// after the outage. Failed calls are repeated.
 func prepareOutage(t *workerRound) (workloadSteps, error) {
 	if t.Worker%2 == 1 {
 		return prepareNewLocks(t), t.makeOwnDir()
@@ -64,7 +65,8 @@ func prepareOutage(t *workerRound) (workloadSteps, error) {
 	}, nil
 }
 
-// outageEnded reports whether a worker of W5 is done, and whether it has waited too long for a new lock.
+// outageEnded reports whether a worker of W5 is done, and whether it has waited too long for a new
+// lock.
 func (t *workerRound) outageEnded(now int64) (done, late bool) {
 	down, granted := t.arena.outage[1].Load(), t.arena.firstNewLock.Load()
 	return granted != 0 && now > granted+int64(t.For), down != 0 && now > down+int64(t.For+outageLimit)

@@ -68,8 +68,8 @@ func preparePairs(t *workerRound) (workloadSteps, error) {
 	return a, nil
 }
 
-// numberedName returns the name of lock i of a worker that uses many. Each worker has its own directory, because a
-// kernel creates the files of one directory one after the other.
+// numberedName returns the name of lock i of a worker that uses many. Each worker has its own
+// directory, because a kernel creates the files of one directory one after the other.
 func (t *workerRound) numberedName(worker, i int) string {
 	return fmt.Sprintf("%s/%d", t.ownName(worker), i)
 }

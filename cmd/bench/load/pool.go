@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// stepLimit is how long a step of the workers may take in addition to the duration of the round. lockLimit is added
-// for each lock of W4. A step that takes longer is taken for a lock that is never granted.
+// stepLimit is how long a step of the workers may take in addition to the duration of the round.
+// lockLimit is added for each lock of W4. A step that takes longer is taken for a lock that is
+// never granted.
 const (
 	stepLimit = 3 * time.Minute
 	lockLimit = time.Millisecond
@@ -32,7 +33,8 @@ type workerHandle struct {
 	wait func() // waits until the worker has ended
 }
 
-// StartProcesses starts n processes of this program with the given arguments. Each must call RunWorker.
+// StartProcesses starts n processes of this program with the given arguments. Each must call
+// RunWorker.
 func StartProcesses(n int, args ...string) (*Pool, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -42,7 +44,8 @@ func StartProcesses(n int, args ...string) (*Pool, error) {
 	for range n {
 		cmd := exec.Command(self, args...)
 		cmd.Stderr = os.Stderr
-		// The Go runtime's signals to its own threads would interrupt a waiting open and withdraw its request.
+		// The Go runtime's signals to its own threads would interrupt a waiting open and withdraw
+		// its request.
 		cmd.Env = append(os.Environ(), "GODEBUG=asyncpreemptoff=1")
 		in, err1 := cmd.StdinPipe()
 		out, err2 := cmd.StdoutPipe()
@@ -98,7 +101,8 @@ func (p *Pool) Close() {
 	}
 }
 
-// runStep sends each worker a line and collects their answers, so that all workers take a step together.
+// runStep sends each worker a line and collects their answers, so that all workers take a step
+// together.
 func runStep(workers []*workerHandle, limit time.Duration, line func(i int) any) ([]workerResult, error) {
 	late := time.AfterFunc(limit, func() {
 		for _, w := range workers {

@@ -9,14 +9,16 @@ import (
 // valueSize is the size of W7's value: its number, the time of the write, and padding.
 const valueSize = 64
 
-// changeEvery is the time between two writes of W7. newsLimit limits the wait of a reader for the second value.
+// changeEvery is the time between two writes of W7. newsLimit limits the wait of a reader for the
+// second value.
 const (
 	changeEvery = 100 * time.Millisecond
 	newsLimit   = 30 * time.Second
 )
 
-// prepareReaders prepares W7. The last worker writes a growing number. The others read it, check that it never
-// decreases, and measure the time from the beginning of the write to their first read of each number.
+// prepareReaders prepares W7. The last worker writes a growing number. The others read it, check
+// that it never decreases, and measure the time from the beginning of the write to their first read
+// of each number.
 func prepareReaders(t *workerRound) (workloadSteps, error) {
 	v, err := t.client.Value(t.Name)
 	if err != nil {

@@ -12,32 +12,37 @@ import (
 
 // A round is the task of a worker for one measurement.
 type round struct {
-	Workload string        `json:"workload"`
-	Name     string        `json:"name"`     // prefix of the names of the round's locks
-	Address  string        `json:"address"`  // address of the service for this worker
-	Beside   string        `json:"beside"`   // address of the service for the next worker: another host, if there are several
-	Worker   int           `json:"worker"`   // number of this worker, from 0
-	Workers  int           `json:"workers"`  // number of workers
-	For      time.Duration `json:"for"`      // duration
-	Locks    int           `json:"locks"`    // W4: locks to hold by this worker
-	Arena    string        `json:"arena"`    // the file to map
-	Unlocked bool          `json:"unlocked"` // the service has no locks; only the calls are measured
+	Workload string `json:"workload"`
+	Name     string `json:"name"`    // prefix of the names of the round's locks
+	Address  string `json:"address"` // address of the service for this worker
+	// address of the service for the next worker: another host, if there are several
+	Beside  string        `json:"beside"`
+	Worker  int           `json:"worker"`  // number of this worker, from 0
+	Workers int           `json:"workers"` // number of workers
+	For     time.Duration `json:"for"`     // duration
+	Locks   int           `json:"locks"`   // W4: locks to hold by this worker
+	Arena   string        `json:"arena"`   // the file to map
+	// the service has no locks; only the calls are measured
+	Unlocked bool `json:"unlocked"`
 }
 
 // A workerResult is the answer of a worker after a step.
 type workerResult struct {
-	Error        string        `json:"error,omitempty"`
-	Elapsed      time.Duration `json:"elapsed,omitempty"`
-	histogram                  // times of what the workload counts: pairs, waits or reads
-	Second       histogram     `json:"second"`             // W3, W8: times from release to grant; W7: from write to first read
-	Changes      int           `json:"changes,omitempty"`  // W7: writes of the value
-	NewLockAfter time.Duration `json:"until,omitempty"`    // W5: time from the outage to the first new lock
-	WarmGap      time.Duration `json:"gap,omitempty"`      // W5: longest time without a grant of the cached lock
-	Failures     int           `json:"failures,omitempty"` // W5: failed calls
+	Error     string        `json:"error,omitempty"`
+	Elapsed   time.Duration `json:"elapsed,omitempty"`
+	histogram               // times of what the workload counts: pairs, waits or reads
+	// W3, W8: times from release to grant; W7: from write to first read
+	Second  histogram `json:"second"`
+	Changes int       `json:"changes,omitempty"` // W7: writes of the value
+	// W5: time from the outage to the first new lock
+	NewLockAfter time.Duration `json:"until,omitempty"`
+	// W5: longest time without a grant of the cached lock
+	WarmGap  time.Duration `json:"gap,omitempty"`
+	Failures int           `json:"failures,omitempty"` // W5: failed calls
 }
 
-// workloadSteps are the steps of a workload for one worker. All workers take each step together. A nil step does
-// nothing.
+// workloadSteps are the steps of a workload for one worker. All workers take each step together. A
+// nil step does nothing.
 type workloadSteps struct {
 	run     func(o *workerResult) error
 	hold    func() error // take the lock that another worker checks
@@ -85,7 +90,8 @@ func (w worker) readLine(v any) error {
 	return json.Unmarshal(line, v)
 }
 
-// runRound runs one round. An error ends the round and is sent in place of the answer to the failed step.
+// runRound runs one round. An error ends the round and is sent in place of the answer to the failed
+// step.
 func (w worker) runRound(r round, dial Dial) error {
 	load, ok := find(r.Workload)
 	if !ok {

@@ -19,7 +19,8 @@ type Workload struct {
 	prepare func(*workerRound) (workloadSteps, error)
 }
 
-// Workloads are all workloads. W1 to W8 can be measured with every service, the others only with a file system.
+// Workloads are all workloads. W1 to W8 can be measured with every service, the others only with a
+// file system.
 var Workloads = []Workload{
 	{Name: "W1", Description: "one client takes and releases one lock", Clients: []int{1}, Beside: true, Default: true, prepare: preparePairs},
 	{Name: "W2", Description: "clients each take and release a lock of their own", Clients: []int{16, 64}, Beside: true, Default: true,
@@ -59,8 +60,8 @@ func Find(name string) (Workload, bool) { return find(name) }
 // ownName returns the name of a lock or value that only one worker uses in this round.
 func (t *workerRound) ownName(worker int) string { return fmt.Sprintf("%s%d", t.Name, worker) }
 
-// neighbor returns the worker whose lock this one tries to take, to check that the lock excludes. A single worker
-// checks its own lock from a second client.
+// neighbor returns the worker whose lock this one tries to take, to check that the lock excludes. A
+// single worker checks its own lock from a second client.
 func (t *workerRound) neighbor() int { return (t.Worker + 1) % t.Workers }
 
 // checkExclusion checks that a held lock is not granted to a new client on the next host.

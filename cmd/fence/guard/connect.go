@@ -56,7 +56,8 @@ func start(dataDir, logFormat string) error {
 	process.Args = []string{processName, logFormat}
 	process.Dir, process.Env = dataDir, []string{"PATH=" + commandPath, "GOMAXPROCS=4"}
 	process.Stdout, process.Stderr = w, os.Stderr
-	process.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that a closed terminal does not end it
+	// so that a closed terminal does not end it
+	process.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	err = process.Start()
 	w.Close()
 	if err != nil {

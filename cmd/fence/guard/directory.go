@@ -36,7 +36,8 @@ func (d directory) create() error {
 	return nil
 }
 
-// lock makes this process the only guard until it ends. It returns unix.EWOULDBLOCK if there is another.
+// lock makes this process the only guard until it ends. It returns unix.EWOULDBLOCK if there is
+// another.
 func (d directory) lock() error {
 	if err := d.create(); err != nil {
 		return err
@@ -140,8 +141,8 @@ func bootID() string {
 	return strings.TrimSpace(string(id))
 }
 
-// A recordWriter keeps the file armed up to date. It skips the records that are outdated by the time
-// the disk is free.
+// A recordWriter keeps the file armed up to date. It skips the records that are outdated by the
+// time the disk is free.
 type recordWriter struct {
 	dir       directory
 	disk      *worker

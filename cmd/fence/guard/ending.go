@@ -41,8 +41,8 @@ func (g *guard) end(h *holder, reason string, deadline time.Duration) {
 	go g.awaitDeath(h, g.attemptAll(h))
 }
 
-// awaitDeath repeats the attempts and the commands of a holder until they succeed. It gives up after
-// a session, unless the watchdog is about to reset the machine.
+// awaitDeath repeats the attempts and the commands of a holder until they succeed. It gives up
+// after a session, unless the watchdog is about to reset the machine.
 func (g *guard) awaitDeath(h *holder, attempts []*attempt) {
 	began, commands := boottime.Now(), h.Commands
 	e := Ending{ID: h.ID, HasKilled: len(commands) > 0}
@@ -142,7 +142,8 @@ func formatKill(h *Holder, reason string) []byte {
 	return append(line, '\n')
 }
 
-// runCommands runs commands of a holder at the same time. It returns those that have failed, and how.
+// runCommands runs commands of a holder at the same time. It returns those that have failed, and
+// how.
 func runCommands(h *holder, commands []string) (failed, failures []string) {
 	results := make([]error, len(commands))
 	var running sync.WaitGroup

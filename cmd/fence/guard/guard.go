@@ -138,7 +138,8 @@ func (g *guard) update(change func()) bool {
 	return true
 }
 
-// endDueHolders ends the holders whose lease is about to end, and returns when the next ones are due.
+// endDueHolders ends the holders whose lease is about to end, and returns when the next ones are
+// due.
 func (g *guard) endDueHolders() (next time.Duration) {
 	next = boottime.Never
 	for key, group := range g.groups {

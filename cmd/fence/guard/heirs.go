@@ -207,7 +207,8 @@ func (s *search) pickHeirs(references []process.Reference) (pids []int) {
 		}
 	}
 	for _, r := range suspects {
-		// A mount that answers is served by the next daemon, or is another one with the same number.
+		// A mount that answers is served by the next daemon, or is another one with the same
+		// number.
 		if r.IsAmong(s.bystanders) || !r.IsDisconnected() {
 			s.bystanders = append(s.bystanders, r)
 		} else {
@@ -217,8 +218,9 @@ func (s *search) pickHeirs(references []process.Reference) (pids []int) {
 	return pids
 }
 
-// isBystander reports whether the age of a process shows that its descriptor does not have the lock.
-// A process that was there at the first pass can be compared with the members, unless these had ended.
+// isBystander reports whether the age of a process shows that its descriptor does not have the
+// lock. A process that was there at the first pass can be compared with the members, unless these
+// had ended.
 func (s *search) isBystander(r process.Reference) bool {
 	if !process.MayHaveStartedSince(r.PID, s.opened) {
 		return true

@@ -41,10 +41,11 @@ func init() {
 
 // runProcess returns when the guard is no longer needed.
 func runProcess(logFormat string) error {
-	// A service manager may send SIGTERM to all processes of a service. The signals are caught, since
-	// the commands of holders would inherit that they are ignored.
+	// A service manager may send SIGTERM to all processes of a service. The signals are caught,
+	// since the commands of holders would inherit that they are ignored.
 	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGPIPE)
-	_ = os.WriteFile("/proc/self/comm", []byte(processName), 0) // else lists of processes show "exe"
+	// else lists of processes show "exe"
+	_ = os.WriteFile("/proc/self/comm", []byte(processName), 0)
 	dir := directoryIn(".")
 	if err := dir.lock(); errors.Is(err, unix.EWOULDBLOCK) { // another guard starts or ends
 		time.Sleep(10 * time.Millisecond)
@@ -85,7 +86,8 @@ func discardOutput() error { return unix.Dup3(unix.Stdin, unix.Stdout, 0) }
 func lockMemory() error {
 	// With a limit the runtime would crash when it needs more.
 	unlimited := unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY}
-	if err := unix.Setrlimit(unix.RLIMIT_MEMLOCK, &unlimited); err != nil && os.Geteuid() != 0 { // root has none, or a tiny one
+	// root has none, or a tiny one
+	if err := unix.Setrlimit(unix.RLIMIT_MEMLOCK, &unlimited); err != nil && os.Geteuid() != 0 {
 		return fmt.Errorf("it cannot lock its memory, which needs LimitMEMLOCK=infinity: %w", err)
 	}
 	if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT); err != nil {
@@ -98,7 +100,8 @@ func lockMemory() error {
 	maps, err := self.ProcMaps()
 	for _, m := range maps {
 		if m.Inode != 0 && m.Perms.Read {
-			_, _, _ = unix.Syscall(unix.SYS_MLOCK, m.StartAddr, m.EndAddr-m.StartAddr, 0) // fails for pages beyond the end of a file
+			// fails for pages beyond the end of a file
+			_, _, _ = unix.Syscall(unix.SYS_MLOCK, m.StartAddr, m.EndAddr-m.StartAddr, 0)
 		}
 	}
 	return err
@@ -106,8 +109,10 @@ func lockMemory() error {
 
 // raisePriority makes the kernel prefer the guard when it lacks processors or memory.
 func raisePriority() error {
-	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("-1000"), 0) // in a container the daemon's value stays
-	_ = os.WriteFile("/proc/self/autogroup", []byte("-20"), 0)       // some kernels share the processors out by session
+	// in a container the daemon's value stays
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("-1000"), 0)
+	// some kernels share the processors out by session
+	_ = os.WriteFile("/proc/self/autogroup", []byte("-20"), 0)
 	threads, err := os.ReadDir("/proc/self/task")
 	for _, thread := range threads { // later ones inherit it
 		tid, _ := strconv.Atoi(thread.Name())
@@ -130,6 +135,7 @@ type logWriter struct{ lines *worker }
 
 func (w logWriter) Write(line []byte) (int, error) {
 	line = bytes.Clone(line)
-	w.lines.add(func() { _, _ = os.Stderr.Write(line) }) // the reader may have ended with the daemon
+	// the reader may have ended with the daemon
+	w.lines.add(func() { _, _ = os.Stderr.Write(line) })
 	return len(line), nil
 }

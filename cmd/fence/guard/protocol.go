@@ -10,8 +10,8 @@ import (
 // The messages go through a socket.Conn. A guard may be of an older version than its daemon, so
 // fields may be added, but none may change its meaning. All times are those of package boottime.
 
-// A Request gets one Answer, in the order of the requests. Its parts are carried out in the order of
-// the fields. A request may be repeated.
+// A Request gets one Answer, in the order of the requests. Its parts are carried out in the order
+// of the fields. A request may be repeated.
 type Request struct {
 	Lease  *Lease
 	Hello  *Hello
@@ -24,7 +24,8 @@ type Request struct {
 	ReadMaintenance bool // see SetMaintenance
 }
 
-// A Lease says when the holders of a session must be dead. An earlier end than the known one is ignored.
+// A Lease says when the holders of a session must be dead. An earlier end than the known one is
+// ignored.
 type Lease struct {
 	Session uint64
 	End     time.Duration

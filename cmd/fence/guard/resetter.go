@@ -88,8 +88,8 @@ func (r *resetter) inherit(w Watchdog) {
 	}
 }
 
-// update feeds, closes or stops the device. due is nil if no holder needs it. update returns when it
-// must be called again.
+// update feeds, closes or stops the device. due is nil if no holder needs it. update returns when
+// it must be called again.
 func (r *resetter) update(now time.Duration, due *resetDue) (next time.Duration) {
 	if due == nil || r.isDisarmed || due.holder.Watchdog.Device == "" {
 		if err := r.stop(); err != nil {

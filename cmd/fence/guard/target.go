@@ -60,7 +60,8 @@ func (g *guard) findProcess(pid int) (*target, error) {
 		return nil, err
 	}
 	key := targetKey{pid: pid}
-	if t := g.targets[key]; t != nil && !t.process.IsDead() { // else the number may be that of a new process
+	// else the number may be that of a new process
+	if t := g.targets[key]; t != nil && !t.process.IsDead() {
 		return t, nil
 	}
 	p, err := kill.Open(pid)

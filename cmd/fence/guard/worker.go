@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A worker does jobs in their order, so that their caller need not wait. It has a goroutine while it
-// has jobs.
+// A worker does jobs in their order, so that their caller need not wait. It has a goroutine while
+// it has jobs.
 type worker struct {
 	mu        sync.Mutex
 	jobs      []func()

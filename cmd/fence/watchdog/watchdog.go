@@ -39,7 +39,8 @@ func Open(path string) (*Device, error) {
 // SetTimeout asks for a timeout of whole seconds, and returns the one that the device has then. It
 // feeds the device.
 func (d *Device) SetTimeout(wanted time.Duration) (time.Duration, error) {
-	_ = unix.IoctlSetPointerInt(d.fd, unix.WDIOC_SETTIMEOUT, int(wanted/time.Second)) // the timeout that is read back counts
+	// the timeout that is read back counts
+	_ = unix.IoctlSetPointerInt(d.fd, unix.WDIOC_SETTIMEOUT, int(wanted/time.Second))
 	seconds, err := unix.IoctlGetUint32(d.fd, unix.WDIOC_GETTIMEOUT)
 	if err != nil {
 		return 0, fmt.Errorf("read its timeout: %w", err)

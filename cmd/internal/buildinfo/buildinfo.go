@@ -1,4 +1,5 @@
-// Package buildinfo names the commit that the running program was built from, as the Go tool recorded it.
+// Package buildinfo names the commit that the running program was built from, as the Go tool
+// recorded it.
 package buildinfo
 
 import (
@@ -40,7 +41,8 @@ func Read() Commit {
 // pseudoVersion matches the version that `go install` gives to a commit without a tag.
 var pseudoVersion = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{12})(\+dirty)?$`)
 
-// commitOf returns the commit from the settings of a build in a checkout, else from the version of the module.
+// commitOf returns the commit from the settings of a build in a checkout, else from the version of
+// the module.
 func commitOf(info *debug.BuildInfo) (c Commit) {
 	for _, s := range info.Settings {
 		switch s.Key {

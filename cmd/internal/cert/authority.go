@@ -28,7 +28,8 @@ const (
 	MaxDays  Days = 36500
 )
 
-// clockSkew is how far the clocks of hosts may be behind the clock of the machine that makes a certificate.
+// clockSkew is how far the clocks of hosts may be behind the clock of the machine that makes a
+// certificate.
 const clockSkew = time.Hour
 
 func (d Days) endingFrom(now time.Time) time.Time { return now.Add(time.Duration(d) * 24 * time.Hour) }
@@ -82,8 +83,8 @@ func ParseAuthority(p Pair) (*Authority, error) {
 	return &Authority{ca, key}, nil
 }
 
-// NewHostCert makes the certificate of a host for the addresses that other hosts connect to, IP addresses or DNS
-// names. It ends no later than the certificate of the authority.
+// NewHostCert makes the certificate of a host for the addresses that other hosts connect to, IP
+// addresses or DNS names. It ends no later than the certificate of the authority.
 func (a *Authority) NewHostCert(name string, addresses []string, days Days, now time.Time) (Pair, error) {
 	if now.After(a.cert.NotAfter) {
 		return Pair{}, fmt.Errorf("the CA's certificate expired on %s", formatDay(a.cert.NotAfter))

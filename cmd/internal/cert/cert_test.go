@@ -104,7 +104,8 @@ func (k *kit) load(host string) (*Source, error) {
 	return loadAt(k.files, host, slog.New(slog.NewTextHandler(&k.log, nil)), func() time.Time { return k.clock })
 }
 
-// TestHandshake checks that two hosts accept each other if their certificates are of one CA, and only then.
+// TestHandshake checks that two hosts accept each other if their certificates are of one CA, and
+// only then.
 func TestHandshake(t *testing.T) {
 	k := newKit(t)
 	a, err := k.load("127.0.0.1")
@@ -157,7 +158,8 @@ func handshake(t *testing.T, client, server *tls.Config) error {
 	return errors.Join(err, <-accepted)
 }
 
-// TestRenewed checks that the next handshake uses a new certificate, but not an invalid one or one without its key.
+// TestRenewed checks that the next handshake uses a new certificate, but not an invalid one or one
+// without its key.
 func TestRenewed(t *testing.T) {
 	k := newKit(t)
 	s, err := k.load("127.0.0.1")
@@ -193,8 +195,8 @@ func TestRenewed(t *testing.T) {
 	}
 }
 
-// TestNewCA replaces the CA of two hosts as an operator does: both are trusted, then the hosts get new certificates, then the old one
-// is trusted no more. The hosts accept each other all the time.
+// TestNewCA replaces the CA of two hosts as an operator does: both are trusted, then the hosts get
+// new certificates, then the old one is trusted no more. The hosts accept each other all the time.
 func TestNewCA(t *testing.T) {
 	a, b := newKit(t), newKit(t)
 	b.ca = a.ca

@@ -33,8 +33,8 @@ func ReadSecret(name string) ([]byte, error) {
 	return text, nil
 }
 
-// WriteNew creates a file with the given permissions, regardless of the umask, and syncs it to disk. It fails if the
-// file exists.
+// WriteNew creates a file with the given permissions, regardless of the umask, and syncs it to
+// disk. It fails if the file exists.
 func WriteNew(name string, text []byte, mode os.FileMode) (err error) {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {

@@ -23,8 +23,8 @@ type Own struct {
 	GossipKey []byte
 }
 
-// NewKeyring derives the keys of the secrets, and makes a certificate for host, which is the IP address
-// or name that other hosts connect to.
+// NewKeyring derives the keys of the secrets, and makes a certificate for host, which is the IP
+// address or name that other hosts connect to.
 func NewKeyring(secrets Secrets, host string, own Own) (_ *Keyring, err error) {
 	if slices.Contains(secrets, OwnCertificates) && (own.Source == nil || len(own.GossipKey) == 0) {
 		return nil, errors.New(`its line "` + ownCertificatesLine + `" stands for --tls-ca, --tls-cert, --tls-key and --gossip-key-file; ` +

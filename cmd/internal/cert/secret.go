@@ -20,8 +20,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/input"
 )
 
-// A Secret is all that the hosts of a cluster share. Each host derives the gossip key and the key of
-// a CA from it. The derivation is part of the protocol between hosts, and must never change.
+// A Secret is all that the hosts of a cluster share. Each host derives the gossip key and the key
+// of a CA from it. The derivation is part of the protocol between hosts, and must never change.
 type Secret [keyBytes]byte
 
 // OwnCertificates stands in a secret file for the host's own certificates and gossip key, while a
@@ -81,8 +81,8 @@ var (
 	lastTime  = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 )
 
-// authority returns the CA of the secret. Its key and its subject are the same on all hosts. The key
-// is Ed25519, since package ecdsa makes no key from a seed.
+// authority returns the CA of the secret. Its key and its subject are the same on all hosts. The
+// key is Ed25519, since package ecdsa makes no key from a seed.
 func (s Secret) authority() (*x509.Certificate, ed25519.PrivateKey, error) {
 	key := ed25519.NewKeyFromSeed(s.derive("certificate authority"))
 	template := &x509.Certificate{

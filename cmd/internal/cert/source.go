@@ -20,16 +20,17 @@ type Files struct {
 	Key  string // private key of Cert
 }
 
-// warnBefore is how long before the end of a certificate the warnings begin, warnInterval the time between two of
-// them. checkInterval is the time between two checks of the files; they are also checked for each connection.
+// warnBefore is how long before the end of a certificate the warnings begin, warnInterval the time
+// between two of them. checkInterval is the time between two checks of the files; they are also
+// checked for each connection.
 const (
 	warnBefore    = 30 * 24 * time.Hour
 	warnInterval  = 24 * time.Hour
 	checkInterval = time.Hour
 )
 
-// A Source provides a host's certificate and CA for TLS connections. It follows the files on disk, so a renewed
-// certificate takes effect without a restart.
+// A Source provides a host's certificate and CA for TLS connections. It follows the files on disk,
+// so a renewed certificate takes effect without a restart.
 type Source struct {
 	files Files
 	host  string // host name or address that other hosts connect to
@@ -54,8 +55,9 @@ type fileStamps [3]struct {
 	size int64
 }
 
-// Load reads and verifies the files. The certificate must be signed by the CA, match the key, permit both uses, and
-// be valid now and for host, which is what other hosts connect to. Only the owner may have access to the key.
+// Load reads and verifies the files. The certificate must be signed by the CA, match the key,
+// permit both uses, and be valid now and for host, which is what other hosts connect to. Only the
+// owner may have access to the key.
 func Load(f Files, host string, log *slog.Logger) (*Source, error) {
 	return loadAt(f, host, log, time.Now)
 }
@@ -83,8 +85,8 @@ func (s *Source) TLS() *tls.Config {
 // Expires returns the time at which the current certificate expires.
 func (s *Source) Expires() time.Time { return s.refresh().cert.Leaf.NotAfter }
 
-// Watch checks the certificate until ctx ends, so that warnings appear even if the host makes no new connections for
-// a long time.
+// Watch checks the certificate until ctx ends, so that warnings appear even if the host makes no
+// new connections for a long time.
 func (s *Source) Watch(ctx context.Context) {
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
@@ -98,8 +100,8 @@ func (s *Source) Watch(ctx context.Context) {
 	}
 }
 
-// refresh reads the files again if they have changed, and returns the credentials for a handshake. If the new files
-// are not valid, the old credentials stay in use.
+// refresh reads the files again if they have changed, and returns the credentials for a handshake.
+// If the new files are not valid, the old credentials stay in use.
 func (s *Source) refresh() credentials {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -210,7 +212,8 @@ func (s *Source) verify(certs []*x509.Certificate, roots *x509.CertPool) error {
 	return nil
 }
 
-// warnOfExpiry logs a warning if the certificate ends soon. The caller holds mu, unless no other goroutine has s.
+// warnOfExpiry logs a warning if the certificate ends soon. The caller holds mu, unless no other
+// goroutine has s.
 func (s *Source) warnOfExpiry() {
 	now, end := s.now(), s.current.cert.Leaf.NotAfter
 	hasEnded := now.After(end)

@@ -6,8 +6,8 @@ import (
 	"github.com/lockfs/lockfs/fs"
 )
 
-// IsAlias reports whether a path in a mount is an alias such as a@ex: the view of the mount has aliases, and no file
-// has this name.
+// IsAlias reports whether a path in a mount is an alias such as a@ex: the view of the mount has
+// aliases, and no file has this name.
 func IsAlias(path string) bool {
 	dir, name := filepath.Split(path)
 	if fs.Resource(name) == name {
@@ -21,7 +21,8 @@ func IsAlias(path string) bool {
 	return err == nil && fs.IsAlias(st.Ino)
 }
 
-// IsLockFile reports whether a path in a mount is the lock file of a directory. DIR/.lock is, except in the view posix.
+// IsLockFile reports whether a path in a mount is the lock file of a directory. DIR/.lock is,
+// except in the view posix.
 func IsLockFile(path string) bool {
 	if filepath.Base(path) != ".lock" {
 		return false

@@ -8,7 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestMountsOfOneDaemon checks that several mounts of one daemon count as one: a daemon has a mount for each view.
+// TestMountsOfOneDaemon checks that several mounts of one daemon count as one: a daemon has a mount
+// for each view.
 func TestMountsOfOneDaemon(t *testing.T) {
 	mount := func(pid string) Mount {
 		m := Mount{Point: t.TempDir()}
@@ -88,7 +89,8 @@ func TestParseWords(t *testing.T) {
 	}
 }
 
-// TestFieldsNotUTF8 checks that a program can tell names apart that are not UTF-8, and that all others have no second field.
+// TestFieldsNotUTF8 checks that a program can tell names apart that are not UTF-8, and that all
+// others have no second field.
 func TestFieldsNotUTF8(t *testing.T) {
 	out, err := json.Marshal(Fields{{"path", "/a\xff"}, {"to", "/\u202eä"}, {"pid", "7"}})
 	if want := `{"path":"/a\ufffd","path-bytes":"L2H/","to":"/` + "\u202e" + `ä","pid":7}`; err != nil || string(out) != want {

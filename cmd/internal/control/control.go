@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// Command sends a command to the daemon through .lockfs/control and returns its answer. If the daemon ends before it
-// answers, the error says so.
+// Command sends a command to the daemon through .lockfs/control and returns its answer. If the
+// daemon ends before it answers, the error says so.
 func (m Mount) Command(op, line string) (answer string, err error) { return m.ask(op, "control", line) }
 
 // ask writes a line to a control file and returns the answer.
@@ -63,8 +63,8 @@ func writeCommand(f *os.File, line string) error {
 	return cmp.Or(closeErr, err)
 }
 
-// History asks all hosts what happened to the locks of a path, and of all below it. Each line begins with its time. A line that begins with #
-// says what is missing.
+// History asks all hosts what happened to the locks of a path, and of all below it. Each line
+// begins with its time. A line that begins with # says what is missing.
 func (m Mount) History(op string, since time.Time, path string) (lines []string, err error) {
 	answer, err := m.ask(op, "history", since.UTC().Format(time.RFC3339Nano)+" "+string(lockd.AppendEscaped(nil, path)))
 	if answer == "" || err != nil {
@@ -73,7 +73,8 @@ func (m Mount) History(op string, since time.Time, path string) (lines []string,
 	return strings.Split(strings.TrimSuffix(answer, "\n"), "\n"), nil
 }
 
-// privateFileError returns the error for a control file that only root and the daemon's own user may open.
+// privateFileError returns the error for a control file that only root and the daemon's own user
+// may open.
 func (m Mount) privateFileError(op string, err error) error {
 	e := &exit.Error{Op: op, Path: m.Point, Err: err}
 	if errors.Is(err, unix.EACCES) {
@@ -86,7 +87,8 @@ func (m Mount) privateFileError(op string, err error) error {
 	return e
 }
 
-// OpenSnapshot opens a snapshot of the whole state. The caller reads it once, from the beginning to the end.
+// OpenSnapshot opens a snapshot of the whole state. The caller reads it once, from the beginning to
+// the end.
 func (m Mount) OpenSnapshot(op string) (*os.File, error) {
 	f, err := os.Open(m.Control("snapshot"))
 	if err != nil {

@@ -9,8 +9,10 @@ import (
 
 // Deadlock is one entry of .lockfs/deadlocks.
 type Deadlock struct {
-	Fields Fields   `json:"deadlock"`
-	Waits  []Fields `json:"waits"` // the victim's first; each wait is blocked by the process of the next one, the last by the victim
+	Fields Fields `json:"deadlock"`
+	// the victim's first; each wait is blocked by the process of the next one, the last by the
+	// victim
+	Waits []Fields `json:"waits"`
 }
 
 // Deadlocks reads .lockfs/deadlocks, the newest last.

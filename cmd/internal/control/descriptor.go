@@ -13,7 +13,8 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// Descriptor parses the number of a descriptor that the calling shell has open, and returns the state of its lock.
+// Descriptor parses the number of a descriptor that the calling shell has open, and returns the
+// state of its lock.
 func Descriptor(op, arg string) (fd int, info ioc.Info, err error) {
 	fd, err = strconv.Atoi(arg)
 	if err != nil || fd < 0 {
@@ -31,8 +32,8 @@ func Descriptor(op, arg string) (fd int, info ioc.Info, err error) {
 	return fd, info, nil
 }
 
-// DescriptorsOfDaemon returns those descriptors that are files of this mount, or of another mount of its daemon. It sends no request to
-// other file systems.
+// DescriptorsOfDaemon returns those descriptors that are files of this mount, or of another mount
+// of its daemon. It sends no request to other file systems.
 func (m Mount) DescriptorsOfDaemon(op string, descriptors []int) []int {
 	mounts, _ := lockfile.Mounts() // without them only this mount counts
 	return slices.DeleteFunc(slices.Clone(descriptors), func(fd int) bool {

@@ -51,8 +51,8 @@ func (fs Fields) Get(key string) string {
 	return ""
 }
 
-// NonUTF8 returns the bytes of a text that JSON cannot hold because it is not UTF-8, and nil for all others. An object has them in base64,
-// as a second field: path-bytes beside path.
+// NonUTF8 returns the bytes of a text that JSON cannot hold because it is not UTF-8, and nil for
+// all others. An object has them in base64, as a second field: path-bytes beside path.
 func NonUTF8(s string) []byte {
 	if utf8.ValidString(s) {
 		return nil
@@ -66,7 +66,8 @@ var textKeys = map[string]bool{
 	"comm": true, "of-comm": true, "command": true,
 }
 
-// MarshalJSON writes the fields as one object in their order, whole numbers as numbers. See NonUTF8 for a value that is not UTF-8.
+// MarshalJSON writes the fields as one object in their order, whole numbers as numbers. See NonUTF8
+// for a value that is not UTF-8.
 func (fs Fields) MarshalJSON() ([]byte, error) {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)

@@ -17,15 +17,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// An openListing is an open directory of .lockfs/held or .lockfs/waiting. Its entries are opened from its descriptor: the kernel caches no
-// name there, so a whole path would cost two requests to the daemon for each of its names.
+// An openListing is an open directory of .lockfs/held or .lockfs/waiting. Its entries are opened
+// from its descriptor: the kernel caches no name there, so a whole path would cost two requests to
+// the daemon for each of its names.
 type openListing struct {
 	file  *os.File
 	path  string // in the tree, beginning with "/"
 	isOwn bool   // it is the `.lock` of a directory, with the locks of that directory
 }
 
-// listingDir returns the directory of a listing for a path of the tree. A last name `.lock` stands for the locks of its directory.
+// listingDir returns the directory of a listing for a path of the tree. A last name `.lock` stands
+// for the locks of its directory.
 func (m Mount) listingDir(list, path string) string {
 	names := strings.Split(filepath.Join("/", path), "/")
 	for i, name := range names[:len(names)-1] {
@@ -72,7 +74,8 @@ func (d openListing) appendLocks(locks []Lock, below bool) ([]Lock, error) {
 		} else if below {
 			locks, err = d.appendLocksBelow(locks, e.Name())
 			isGone := errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ESTALE)
-			if err != nil && !isGone && !errors.Is(err, fs.ErrPermission) { // the caller may not see these locks
+			// the caller may not see these locks
+			if err != nil && !isGone && !errors.Is(err, fs.ErrPermission) {
 				return locks, err
 			}
 		}
@@ -135,7 +138,8 @@ func (d openListing) readEntry(name string) (Lock, bool) {
 	return d.newLock(name, ParseLines(string(text)))
 }
 
-// newLock returns the lock of an entry with these contents. The entry may be in the subdirectory of a file.
+// newLock returns the lock of an entry with these contents. The entry may be in the subdirectory of
+// a file.
 func (d openListing) newLock(entry string, fields Fields) (Lock, bool) {
 	file, name := filepath.Split(entry)
 	l, ok := parseEntry(name)
@@ -146,7 +150,8 @@ func (d openListing) newLock(entry string, fields Fields) (Lock, bool) {
 		l.Path = filepath.Join(d.path, file)
 	}
 	l.Fields = make(Fields, len(fields))
-	for i, f := range fields { // a lock keeps neither the text nor a copy of its path, which can have many KiB
+	// a lock keeps neither the text nor a copy of its path, which can have many KiB
+	for i, f := range fields {
 		l.Fields[i] = Field{unique.Make(f.Key).Value(), share(l.Path, f.Value)}
 	}
 	l.Owner = l.Fields.Get("uid")

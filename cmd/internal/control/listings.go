@@ -26,10 +26,12 @@ func (m Mount) Status(op string) (Fields, error) {
 	return ParseLines(string(text)), nil
 }
 
-// IsDir reports whether a path of the tree is a directory. It returns an error if the path does not exist or is not visible to the caller.
+// IsDir reports whether a path of the tree is a directory. It returns an error if the path does not
+// exist or is not visible to the caller.
 func (m Mount) IsDir(path string) (bool, error) {
 	st, err := statLongPath(m.PathInMount(path))
-	if errors.Is(err, unix.ENOTDIR) { // the view may hide a directory on the path, as one named .lock; the listings hide none
+	// the view may hide a directory on the path, as one named .lock; the listings hide none
+	if errors.Is(err, unix.ENOTDIR) {
 		if _, hidden := statLongPath(m.listingDir("held", path)); hidden == nil {
 			_, noLockFile := statLongPath(m.listingDir("held", path+"/"+state.LockName))
 			return noLockFile == nil, nil
@@ -58,10 +60,12 @@ func (m Mount) Hosts(op string) ([]Fields, error) {
 	return hosts, nil
 }
 
-// Held returns the held locks at path and below it, sorted by path. The path is in the tree, "" for its root.
+// Held returns the held locks at path and below it, sorted by path. The path is in the tree, "" for
+// its root.
 func (m Mount) Held(path string) ([]Lock, error) { return m.readListing("held", path, true) }
 
-// Waiting returns the waiting requests at path and below it, sorted by path and in the order of each queue.
+// Waiting returns the waiting requests at path and below it, sorted by path and in the order of
+// each queue.
 func (m Mount) Waiting(path string) ([]Lock, error) { return m.readListing("waiting", path, true) }
 
 // HeldHere returns the held locks at path only, not below it.
@@ -70,7 +74,8 @@ func (m Mount) HeldHere(path string) ([]Lock, error) { return m.readListing("hel
 // WaitingHere returns the waiting requests at path only, not below it.
 func (m Mount) WaitingHere(path string) ([]Lock, error) { return m.readListing("waiting", path, false) }
 
-// RequestOf returns the first waiting request of a process at path, on any host. It reads no other entry.
+// RequestOf returns the first waiting request of a process at path, on any host. It reads no other
+// entry.
 func (m Mount) RequestOf(path string, pid int) (Lock, bool) {
 	dir, err := m.openListing("waiting", path)
 	if err != nil {
@@ -86,7 +91,8 @@ func (m Mount) RequestOf(path string, pid int) (Lock, bool) {
 	return Lock{}, false
 }
 
-// readListing reads .lockfs/held or .lockfs/waiting. A path without locks gives an empty list, not an error.
+// readListing reads .lockfs/held or .lockfs/waiting. A path without locks gives an empty list, not
+// an error.
 func (m Mount) readListing(list, path string, below bool) ([]Lock, error) {
 	locks := []Lock{} // not nil: JSON shows it
 	dir, err := m.openListing(list, path)
@@ -103,7 +109,8 @@ func (m Mount) readListing(list, path string, below bool) ([]Lock, error) {
 	return locks, nil
 }
 
-// MergeQueues puts the requests of each resource behind its holders. Both lists must be sorted by path.
+// MergeQueues puts the requests of each resource behind its holders. Both lists must be sorted by
+// path.
 func MergeQueues(held, waiting []Lock) []Lock {
 	all := append(slices.Clone(held), waiting...)
 	slices.SortStableFunc(all, func(a, b Lock) int {
@@ -112,8 +119,8 @@ func MergeQueues(held, waiting []Lock) []Lock {
 	return all
 }
 
-// ParseTime parses the times of listings: RFC 3339, or seconds since 1970 with a fraction. It returns the zero time
-// for other texts.
+// ParseTime parses the times of listings: RFC 3339, or seconds since 1970 with a fraction. It
+// returns the zero time for other texts.
 func ParseTime(s string) time.Time {
 	if t, err := time.Parse(time.RFC3339Nano, s); err == nil {
 		return t

@@ -10,13 +10,15 @@ import (
 
 // A Lock is one entry of .lockfs/held or .lockfs/waiting.
 type Lock struct {
-	Path   string // path of the resource in the tree, beginning with "/"
-	Place  int    // place in the queue, from 1; 0 for a held lock
-	Mode   queue.Mode
-	Range  string // bytes of a byte-range lock, as "0-99" or "100-"; empty for other locks
-	Host   string
-	PID    int
-	Unseen string    // number of a process whose PID is 0 because it is in another PID namespace than the daemon; empty for others
+	Path  string // path of the resource in the tree, beginning with "/"
+	Place int    // place in the queue, from 1; 0 for a held lock
+	Mode  queue.Mode
+	Range string // bytes of a byte-range lock, as "0-99" or "100-"; empty for other locks
+	Host  string
+	PID   int
+	// number of a process whose PID is 0 because it is in another PID namespace than the daemon;
+	// empty for others
+	Unseen string
 	Owner  string    // user ID of the process; empty if unknown
 	Since  time.Time // time of the grant, or of a waiting request
 	Fields Fields    // contents of the entry
@@ -27,7 +29,8 @@ type Lock struct {
 // Waiting reports whether the lock is requested and not granted.
 func (l Lock) Waiting() bool { return l.Place > 0 }
 
-// HolderName returns HOST:PID of the process, or HOST:0#NUMBER if its PID is not known. "blocked-by" names processes in the same way.
+// HolderName returns HOST:PID of the process, or HOST:0#NUMBER if its PID is not known.
+// "blocked-by" names processes in the same way.
 func (l Lock) HolderName() string {
 	name := l.Host + ":" + strconv.Itoa(l.PID)
 	if l.Unseen != "" {
@@ -67,8 +70,9 @@ func (l Lock) ModeText() string {
 	return l.Mode.String() + " " + l.Range
 }
 
-// parseEntry parses the name of an entry: EX@host1:4711, 001.EX@host2:99 for a waiting request, PR.0-99@host1:4711
-// for a byte range, EX@host1:0#7 for a process in another PID namespace. A second entry with the same name ends in #2.
+// parseEntry parses the name of an entry: EX@host1:4711, 001.EX@host2:99 for a waiting request,
+// PR.0-99@host1:4711 for a byte range, EX@host1:0#7 for a process in another PID namespace. A
+// second entry with the same name ends in #2.
 func parseEntry(name string) (l Lock, ok bool) {
 	if place, rest, found := strings.Cut(name, "."); found && len(place) >= 3 && strings.Trim(place, "0123456789") == "" {
 		l.Place, _ = strconv.Atoi(place)

@@ -20,10 +20,12 @@ func (l Lock) State() string {
 	return "held"
 }
 
-// IsOrphan reports whether the lock has outlived its process. Since is then the time at which it was left.
+// IsOrphan reports whether the lock has outlived its process. Since is then the time at which it
+// was left.
 func (l Lock) IsOrphan() bool { return l.Fields.Get("orphan") != "" }
 
-// StateText returns State, or "orphan" for an orphan lock. Programs that ask for State see such a lock as held.
+// StateText returns State, or "orphan" for an orphan lock. Programs that ask for State see such a
+// lock as held.
 func (l Lock) StateText() string {
 	if l.IsOrphan() {
 		return "orphan"
@@ -31,8 +33,9 @@ func (l Lock) StateText() string {
 	return l.State()
 }
 
-// Command returns the command line of the process, or its program name if the caller may not see the command line. For a
-// process that the daemon cannot see it says so, and "-" if nothing is known.
+// Command returns the command line of the process, or its program name if the caller may not see
+// the command line. For a process that the daemon cannot see it says so, and "-" if nothing is
+// known.
 func (l Lock) Command() string {
 	for _, key := range []string{"command", "comm"} {
 		if c := l.Fields.Get(key); c != "" {
@@ -54,7 +57,8 @@ func shorten(s string) string {
 	return s
 }
 
-// User returns the name of the process's user, or the user ID if it has no name, or "-" if it is unknown.
+// User returns the name of the process's user, or the user ID if it has no name, or "-" if it is
+// unknown.
 func (l Lock) User() string {
 	if l.Owner == "" {
 		return "-"

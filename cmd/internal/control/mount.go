@@ -23,9 +23,10 @@ func (m Mount) Control(elem ...string) string { return lockfile.Tree{Point: m.Po
 // PathInMount returns the path below the mount point for a path of the tree.
 func (m Mount) PathInMount(path string) string { return filepath.Join(m.Point, path) }
 
-// Find returns the mount that contains path, and the path within the tree: "" for its root, and that of the file for
-// an alias such as a@ex. An empty path stands for LOCKFS_MOUNT; without it, for the mount that contains the working
-// directory; else for the only daemon on this host. Find fails if only a part of the tree is mounted there.
+// Find returns the mount that contains path, and the path within the tree: "" for its root, and
+// that of the file for an alias such as a@ex. An empty path stands for LOCKFS_MOUNT; without it,
+// for the mount that contains the working directory; else for the only daemon on this host. Find
+// fails if only a part of the tree is mounted there.
 func Find(op, path string) (Mount, string, error) {
 	m, rel, err := Locate(op, path)
 	if err == nil && m.Root != "/" {
@@ -35,8 +36,8 @@ func Find(op, path string) (Mount, string, error) {
 	return m, rel, err
 }
 
-// Locate is Find for callers that can do without .lockfs: if only a part of the tree is mounted, as in a container,
-// it returns that mount.
+// Locate is Find for callers that can do without .lockfs: if only a part of the tree is mounted, as
+// in a container, it returns that mount.
 func Locate(op, path string) (Mount, string, error) {
 	all, err := lockfile.Mounts()
 	if err != nil {
@@ -99,8 +100,8 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 		Do: "give a path below the mount point of lockfs mount, or set LOCKFS_MOUNT", Code: exit.Unavailable}
 }
 
-// PreferUnrestricted chooses among the mounts of one daemon: the first one that is neither read-only
-// nor squashed, since only such a mount takes all commands, or else the first of all.
+// PreferUnrestricted chooses among the mounts of one daemon: the first one that is neither
+// read-only nor squashed, since only such a mount takes all commands, or else the first of all.
 func PreferUnrestricted(op string, mounts []Mount) Mount {
 	if len(mounts) > 1 {
 		for _, m := range mounts {
@@ -120,7 +121,8 @@ func haveOneDaemon(op string, mounts []Mount) bool {
 		if errors.Is(err, syscall.ENOMEM) { // a squashed mount, whose user is at its limit
 			continue
 		}
-		daemon := status.Get("pid") + " " + status.Get("cluster") // daemons in containers may have the same PID
+		// daemons in containers may have the same PID
+		daemon := status.Get("pid") + " " + status.Get("cluster")
 		if err != nil || status.Get("pid") == "" || first != "" && daemon != first {
 			return false
 		}
@@ -148,8 +150,8 @@ func resolvePath(path string) (string, error) {
 	}
 }
 
-// innermostMount returns the innermost mount above an absolute path. If two are on the same mount point, it returns
-// the later one.
+// innermostMount returns the innermost mount above an absolute path. If two are on the same mount
+// point, it returns the later one.
 func innermostMount(mounts []Mount, path string) (m Mount, rel string, ok bool) {
 	for _, c := range mounts {
 		r, err := filepath.Rel(c.Point, path)

@@ -7,7 +7,8 @@ import (
 )
 
 // A Revoker takes held locks from their processes, by the removal of their entries. It keeps the
-// directory of the last entry open, for the reason given at openListing. The zero value is ready to use.
+// directory of the last entry open, for the reason given at openListing. The zero value is ready to
+// use.
 type Revoker struct{ dir *os.File }
 
 // Revoke takes one lock away. The error is os.ErrNotExist if the entry is gone.

@@ -1,5 +1,6 @@
-// Package exit has the exit codes of the lockfs commands and the common form of their error messages:
-// `lockfs: COMMAND PATH: problem; advice`. The codes are those of flock(1) and sysexits.h.
+// Package exit has the exit codes of the lockfs commands and the common form of their error
+// messages: `lockfs: COMMAND PATH: problem; advice`. The codes are those of flock(1) and
+// sysexits.h.
 package exit
 
 import (
@@ -45,7 +46,8 @@ func Usagef(op, format string, args ...any) *Error {
 		Code: Usage}
 }
 
-// FlagText returns the text of a flag's error for the user. The flags of whole numbers have errors that name functions of Go.
+// FlagText returns the text of a flag's error for the user. The flags of whole numbers have errors
+// that name functions of Go.
 func FlagText(err error) string {
 	number := (*strconv.NumError)(nil)
 	if !errors.As(err, &number) {
@@ -61,7 +63,8 @@ func FlagText(err error) string {
 // Of wraps the error of a system call on path.
 func Of(op, path string, err error) *Error { return &Error{Op: op, Path: path, Err: err} }
 
-// LevelTooLow returns the error for a request that needs a higher format level than the cluster has.
+// LevelTooLow returns the error for a request that needs a higher format level than the cluster
+// has.
 func LevelTooLow(op, path string) *Error {
 	return &Error{Op: op, Path: path, What: "the format level of the cluster is too low for this",
 		Do: "lockfs upgrade shows what keeps it from rising", Code: Refused}
@@ -174,7 +177,8 @@ func Code(err error) int {
 	return Software
 }
 
-// Report prints err to w for the user, with the control characters of its names as text, and returns the exit code.
+// Report prints err to w for the user, with the control characters of its names as text, and
+// returns the exit code.
 func Report(w io.Writer, err error) int {
 	var status Status
 	if err != nil && !errors.As(err, &status) {

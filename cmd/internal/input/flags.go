@@ -25,7 +25,8 @@ func AcceptAsTyped(flags *pflag.FlagSet) {
 		if normalize := normalizerOf(f); normalize != nil {
 			f.Value = typedValue{f.Value, normalize}
 			if f.DefValue == "0s" {
-				f.DefValue = "0" // the help leaves this default out, but knows 0s for its own type only
+				// the help leaves this default out, but knows 0s for its own type only
+				f.DefValue = "0"
 			}
 		}
 	})
@@ -46,7 +47,8 @@ func (v typedValue) Set(text string) error {
 }
 
 func normalizerOf(f *pflag.Flag) func(string) (string, error) {
-	_, isBool := f.Value.(interface{ IsBoolFlag() bool }) // a flag that only calls its type bool has further values
+	// a flag that only calls its type bool has further values
+	_, isBool := f.Value.(interface{ IsBoolFlag() bool })
 	switch kind := f.Value.Type(); {
 	case kind == "duration":
 		return func(text string) (string, error) {
@@ -98,7 +100,8 @@ func wholeNumber(text string) (string, error) {
 	if n, err := strconv.ParseFloat(text, 64); err == nil && exponentForm.MatchString(text) && n == math.Trunc(n) {
 		return strconv.FormatFloat(n, 'f', 0, 64), nil
 	}
-	if n, err := strconv.ParseInt(text, 10, 64); err == nil { // also +3 and -0, for an unsigned flag
+	// also +3 and -0, for an unsigned flag
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return strconv.FormatInt(n, 10), nil
 	}
 	return leadingZeros.ReplaceAllString(text, "$1$2"), nil

@@ -28,10 +28,12 @@ func (s *Size) String() string {
 	return strconv.FormatInt(int64(*s), 10)
 }
 
-// sizeSyntax matches a size in lower case: the number, the prefix of its unit, and the rest of the unit.
+// sizeSyntax matches a size in lower case: the number, the prefix of its unit, and the rest of the
+// unit.
 var sizeSyntax = regexp.MustCompile(`^\+?([0-9][0-9_]*(?:\.[0-9]+)?(?:e\+?[0-9]+)?)\s*(?:([kmgt])(i|ib|b)?|b|bytes)?$`)
 
-// Set parses a number with a unit, in any case, as coreutils do: K and KiB are 1024 bytes, KB is 1000.
+// Set parses a number with a unit, in any case, as coreutils do: K and KiB are 1024 bytes, KB
+// is 1000.
 func (s *Size) Set(text string) error {
 	errSize := errors.New("expected a number of bytes, as 65536, 64KiB or 1GB")
 	m := sizeSyntax.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))

@@ -20,9 +20,9 @@ func Value(text string) string {
 	return text
 }
 
-// FileText returns the contents of a text file in UTF-8, with lines that end in \n. It decodes UTF-16
-// that has a byte order mark, as PowerShell writes it. It removes all byte order marks, since cat(1)
-// leaves one in the middle.
+// FileText returns the contents of a text file in UTF-8, with lines that end in \n. It decodes
+// UTF-16 that has a byte order mark, as PowerShell writes it. It removes all byte order marks,
+// since cat(1) leaves one in the middle.
 func FileText(contents []byte) []byte {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		if len(contents) >= 2 && order.Uint16(contents) == 0xfeff {

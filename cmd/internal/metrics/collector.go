@@ -29,10 +29,12 @@ type Sources struct {
 	Expires func() time.Time // returns when the host's certificate expires; nil without TLS
 }
 
-// A Collector collects the metrics of a daemon. sources returns the parts that have started, or nil.
+// A Collector collects the metrics of a daemon. sources returns the parts that have started, or
+// nil.
 type Collector struct{ sources func() *Sources }
 
-// NewRegistry returns a registry with the metrics of a daemon, of the Go runtime and of the process.
+// NewRegistry returns a registry with the metrics of a daemon, of the Go runtime and of the
+// process.
 func NewRegistry(sources func() *Sources) *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(Collector{sources}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -78,7 +80,8 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	g.sendLog(s)
 	g.sendFencing(s.Fence.Status())
 	for i, m := range s.Mounts {
-		// Anyone may read metrics, so they contain the number of the mount point on the command line, not its path.
+		// Anyone may read metrics, so they contain the number of the mount point on the command
+		// line, not its path.
 		at, view := strconv.Itoa(i+1), m.FS().MountView().String()
 		for op, n := range m.Requests() {
 			g.send(fuseRequests, float64(n), at, view, op)
@@ -151,7 +154,8 @@ func (g collection) sendLocks(s lockd.Status) {
 	g.sendHistogram(commit, c.Proposal)
 }
 
-// sendHistogram sends a distribution in the form of Prometheus, where each bucket includes all lower ones.
+// sendHistogram sends a distribution in the form of Prometheus, where each bucket includes all
+// lower ones.
 func (g collection) sendHistogram(desc *prometheus.Desc, l lockd.Latency) {
 	buckets, sum := make(map[float64]uint64, len(lockd.LatencyBounds)), uint64(0)
 	for i, bound := range lockd.LatencyBounds {

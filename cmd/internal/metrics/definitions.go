@@ -73,7 +73,8 @@ var (
 	commit   = describe("commit_duration_seconds", "Time from the proposal of an entry by this host until it is known to be committed.")
 )
 
-// Metrics of the replicated state. They are the same on all hosts that have applied the same entries.
+// Metrics of the replicated state. They are the same on all hosts that have applied the same
+// entries.
 var (
 	stateNodes     = gauge("nodes", "Files and directories of the cluster.")
 	stateNodesMax  = gauge("nodes_limit", "Limit of files and directories of the cluster.")
@@ -88,8 +89,8 @@ var (
 	hosts          = gauge("hosts", "Hosts of the cluster, by role and state.", "role", "state")
 )
 
-// Metrics of what users share. A resource is nodes, bytes, persistent-locks or ranges of the cluster, or locks, waiters or client-memory
-// of this host.
+// Metrics of what users share. A resource is nodes, bytes, persistent-locks or ranges of the
+// cluster, or locks, waiters or client-memory of this host.
 var (
 	userUsage  = gauge("user_usage", "What a user has of a resource, if anything.", "uid", "resource")
 	userLimit  = gauge("user_limit", "What each user but root may have of a resource, if that is limited.", "resource")

@@ -37,7 +37,8 @@ func TableLines(rows [][]string) []string { return slices.Collect(tableLines(row
 func tableLines(rows [][]string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		widths := ColumnWidths(rows)
-		above := make([]struct{ cell, text, padding string }, len(widths)) // many rows may have the same long path
+		// many rows may have the same long path
+		above := make([]struct{ cell, text, padding string }, len(widths))
 		for n, row := range rows {
 			var b strings.Builder
 			for i, cell := range row {

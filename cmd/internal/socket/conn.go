@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Conn is a connection between a daemon and another process. One goroutine at a time may send, and one may receive.
+// Conn is a connection between a daemon and another process. One goroutine at a time may send, and
+// one may receive.
 type Conn struct {
 	socket  *net.UnixConn
 	peer    *unix.Ucred
@@ -71,7 +72,8 @@ func (c *Conn) Send(value any, files ...int) error {
 // Receive receives a value.
 func (c *Conn) Receive(value any) error { return c.decoder.Decode(value) }
 
-// TakeFiles returns the descriptors of the files that came with the values so far. The caller closes them.
+// TakeFiles returns the descriptors of the files that came with the values so far. The caller
+// closes them.
 func (c *Conn) TakeFiles() []int {
 	files := c.files
 	c.files = nil

@@ -16,8 +16,9 @@ const Name = "daemon.sock"
 // ErrNoDaemon says that no daemon listens in a data directory.
 var ErrNoDaemon = errors.New("no daemon answers there")
 
-// address returns the address of the socket in a directory. The path of a socket has at most 107 bytes, and that of the directory may be
-// longer, so the address leads through an open descriptor of the directory. The caller closes it after the use of the address.
+// address returns the address of the socket in a directory. The path of a socket has at most 107
+// bytes, and that of the directory may be longer, so the address leads through an open descriptor
+// of the directory. The caller closes it after the use of the address.
 func address(dir string) (a *net.UnixAddr, open *os.File, err error) {
 	open, err = os.Open(dir)
 	if err != nil {
@@ -29,7 +30,8 @@ func address(dir string) (a *net.UnixAddr, open *os.File, err error) {
 // Listener accepts connections to the daemon.
 type Listener struct{ listener *net.UnixListener }
 
-// Listen makes the socket. The caller has locked the data directory, so no other daemon listens there.
+// Listen makes the socket. The caller has locked the data directory, so no other daemon listens
+// there.
 func Listen(dir string) (*Listener, error) {
 	if err := os.Remove(filepath.Join(dir, Name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// TestSlowDown checks that the thread with the new slack is the monitor. The monitor wakes up repeatedly while a goroutine
-// runs; all other threads of this process sleep.
+// TestSlowDown checks that the thread with the new slack is the monitor. The monitor wakes up
+// repeatedly while a goroutine runs; all other threads of this process sleep.
 func TestSlowDown(t *testing.T) {
 	if err := SlowDown(time.Millisecond); errors.Is(err, os.ErrPermission) {
 		t.Log("not permitted here, so nothing was changed:", err)

@@ -35,7 +35,8 @@ type descriptor struct {
 	Annotations map[string]string `json:"annotations,omitempty"`
 }
 
-// object is a JSON object. Its keys are written in alphabetical order, so that equal images have equal bytes.
+// object is a JSON object. Its keys are written in alphabetical order, so that equal images have
+// equal bytes.
 type object = map[string]any
 
 // Write writes the image as a tar archive. Equal images give equal bytes.
@@ -54,7 +55,8 @@ func (i Image) Write(w io.Writer) error {
 	manifest := a.addJSON(manifestType, object{"schemaVersion": 2, "mediaType": manifestType, "config": config, "layers": []descriptor{layerBlob}})
 	manifest.Annotations = map[string]string{
 		"org.opencontainers.image.ref.name": i.Name,
-		"io.containerd.image.name":          "docker.io/library/" + i.Name, // what Kubernetes takes a name without a registry for
+		// what Kubernetes takes a name without a registry for
+		"io.containerd.image.name": "docker.io/library/" + i.Name,
 	}
 	a.addFile("index.json", toJSON(object{"schemaVersion": 2, "mediaType": indexType, "manifests": []descriptor{manifest}}))
 	a.addFile("oci-layout", toJSON(object{"imageLayoutVersion": "1.0.0"}))

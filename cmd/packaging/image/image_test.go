@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// TestImageLeadsToTheProgram follows the digests from the index to the program, as a container engine does.
+// TestImageLeadsToTheProgram follows the digests from the index to the program, as a container
+// engine does.
 func TestImageLeadsToTheProgram(t *testing.T) {
 	i := Image{Name: "lockfs:1.2.3", Arch: "arm64", Time: time.Unix(1766000000, 0).UTC(), Program: []byte("the program")}
 	var first, second bytes.Buffer

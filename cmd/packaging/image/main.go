@@ -1,6 +1,8 @@
-// Image writes an image for containers that has the program lockfs and nothing else. It needs no container engine.
+// Image writes an image for containers that has the program lockfs and nothing else. It needs no
+// container engine.
 //
-// The file is an OCI image layout, as podman load reads it, and has the list of contents that docker load wants as well.
+// The file is an OCI image layout, as podman load reads it, and has the list of contents that
+// docker load wants as well.
 //
 //	image --arch amd64 --name lockfs:0.4.0 --time 1766000000 --out lockfs.tar build/lockfs
 package main

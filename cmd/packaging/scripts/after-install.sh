@@ -1,8 +1,9 @@
 #!/bin/sh
-# Runs when the files of a package are in place. It starts no daemon. After an upgrade the installed version takes over from the running
-# daemon, and no program loses a lock.
+# Runs when the files of a package are in place. It starts no daemon. After an upgrade the installed
+# version takes over from the running daemon, and no program loses a lock.
 #
-# dpkg calls it with "configure" and the version before, if there was one; rpm with the number of versions that are installed by then.
+# dpkg calls it with "configure" and the version before, if there was one; rpm with the number of
+# versions that are installed by then.
 set -e
 case "$1:$2" in
 configure:?* | [2-9]:*) upgraded=yes ;;

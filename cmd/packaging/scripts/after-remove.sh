@@ -1,7 +1,8 @@
 #!/bin/sh
-# Runs after the files of a package were removed. The log, the snapshots and the identity of this host stay in /var/lib/lockfs until the
-# package is purged, which only dpkg can do. So do the secret and the settings of lockfs invite and join. A purge fails while a daemon
-# uses them, and can then be repeated.
+# Runs after the files of a package were removed. The log, the snapshots and the identity of this
+# host stay in /var/lib/lockfs until the package is purged, which only dpkg can do. So do the secret
+# and the settings of lockfs invite and join. A purge fails while a daemon uses them, and can then
+# be repeated.
 set -e
 data=/var/lib/lockfs
 [ "$1" != purge ] || rm -f /etc/systemd/system/multi-user.target.wants/lockfs.service

@@ -1,5 +1,5 @@
-// Package alias is the grammar of aliases. An alias is the name of a file with a suffix that asks for
-// something of that file, as in orders@ex,wait=5s or orders@token.
+// Package alias is the grammar of aliases. An alias is the name of a file with a suffix that asks
+// for something of that file, as in orders@ex,wait=5s or orders@token.
 package alias
 
 import (
@@ -13,7 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Alias is the request in the part of a name behind its last "@": a lock in some mode, or a text about the file.
+// Alias is the request in the part of a name behind its last "@": a lock in some mode, or a text
+// about the file.
 type Alias struct {
 	Kind  Kind
 	Mode  queue.Mode    // of Lock
@@ -50,9 +51,9 @@ var words = map[string]Alias{
 	"sequencer": {Kind: Sequencer},
 }
 
-// Parse splits a name at its last "@". If one of words follows, and then a comma or the end, it returns the part before as
-// base. The error is EINVAL if base is empty or the options behind the comma are invalid. Any other name is plain: then a.kind is 0 and
-// base is the name.
+// Parse splits a name at its last "@". If one of words follows, and then a comma or the end, it
+// returns the part before as base. The error is EINVAL if base is empty or the options behind the
+// comma are invalid. Any other name is plain: then a.kind is 0 and base is the name.
 func Parse(name string) (base string, a Alias, errno syscall.Errno) {
 	at := strings.LastIndexByte(name, '@')
 	if at < 0 {
@@ -71,7 +72,8 @@ func Parse(name string) (base string, a Alias, errno syscall.Errno) {
 	return name[:at], a, 0
 }
 
-// parseOptions parses the options behind the first comma: wait=DURATION and flagOptions, each at most once, for lock modes only.
+// parseOptions parses the options behind the first comma: wait=DURATION and flagOptions, each at
+// most once, for lock modes only.
 func (a *Alias) parseOptions(options string) bool {
 	if a.Kind != Lock {
 		return false
@@ -95,7 +97,8 @@ func (a *Alias) parseOptions(options string) bool {
 	return true
 }
 
-// parseWait parses a duration ("5", "1m30s", "250ms") without a sign. For zero it returns a negative duration: no wait.
+// parseWait parses a duration ("5", "1m30s", "250ms") without a sign. For zero it returns a
+// negative duration: no wait.
 func parseWait(s string) (time.Duration, bool) {
 	if s == "" || s[0] == '+' || s[0] == '-' {
 		return 0, false
@@ -110,7 +113,8 @@ func parseWait(s string) (time.Duration, bool) {
 	return d, true
 }
 
-// Resource returns the name of the file or directory behind an alias. It returns any other name unchanged.
+// Resource returns the name of the file or directory behind an alias. It returns any other name
+// unchanged.
 func Resource(name string) string {
 	if base, _, _ := Parse(name); base != "" {
 		return base

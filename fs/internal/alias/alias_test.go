@@ -63,7 +63,8 @@ func TestParseAlias(t *testing.T) {
 	}
 }
 
-// FuzzAlias checks the grammar against its wording: the last @, exactly a known word, then the end or a comma.
+// FuzzAlias checks the grammar against its wording: the last @, exactly a known word, then the end
+// or a comma.
 func FuzzAlias(f *testing.F) {
 	for _, s := range []string{"a", "a@ex", "a@ex,wait=5s", "a@ex,async", "a@ex,wait=soon", "@", "@@", "a@events,", "a@zz,x"} {
 		f.Add(s)

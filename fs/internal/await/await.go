@@ -1,7 +1,7 @@
 // Package await has the means by which the handler of a request waits for other requests: for a
-// channel, at a [Turnstile], or for the [Operations] on a file. A handler parks its request before it
-// waits, so that the loop of the mount goes on with other requests. The wait for a lock is not here,
-// but in package lockd.
+// channel, at a [Turnstile], or for the [Operations] on a file. A handler parks its request before
+// it waits, so that the loop of the mount goes on with other requests. The wait for a lock is not
+// here, but in package lockd.
 package await
 
 import "github.com/lockfs/lockfs/lockd"

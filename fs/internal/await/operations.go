@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 )
 
-// Operations counts, for each file, the operations that continue after a program's call has returned,
-// such as the last commit of a closed descriptor. To the program they are complete, so later requests
-// for the file wait for them. The zero value has none.
+// Operations counts, for each file, the operations that continue after a program's call has
+// returned, such as the last commit of a closed descriptor. To the program they are complete, so
+// later requests for the file wait for them. The zero value has none.
 type Operations struct {
 	count atomic.Int64 // operations in progress
 	mu    sync.Mutex
@@ -50,7 +50,8 @@ func (c *Operations) Begin(ino uint64) (end func()) {
 	}
 }
 
-// DoneOf returns a channel that is closed when no operation on the file is in progress. It returns nil if there is none now.
+// DoneOf returns a channel that is closed when no operation on the file is in progress. It returns
+// nil if there is none now.
 func (c *Operations) DoneOf(ino uint64) <-chan struct{} {
 	if c.count.Load() == 0 {
 		return nil
@@ -63,7 +64,8 @@ func (c *Operations) DoneOf(ino uint64) <-chan struct{} {
 	return nil
 }
 
-// AllDone returns a channel that is closed when no operation on any file is in progress. It returns nil if there is none now.
+// AllDone returns a channel that is closed when no operation on any file is in progress. It returns
+// nil if there is none now.
 func (c *Operations) AllDone() <-chan struct{} {
 	if c.count.Load() == 0 {
 		return nil

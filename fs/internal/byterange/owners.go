@@ -1,6 +1,7 @@
-// Package byterange remembers the owners of the fcntl(2) byte-range locks of one mount, and the requests
-// for such locks that are in progress. The locks themselves are in the replicated state. The mount needs
-// these records to end the locks at a close, and to tell a program that its locks are lost.
+// Package byterange remembers the owners of the fcntl(2) byte-range locks of one mount, and the
+// requests for such locks that are in progress. The locks themselves are in the replicated state.
+// The mount needs these records to end the locks at a close, and to tell a program that its locks
+// are lost.
 package byterange
 
 import (

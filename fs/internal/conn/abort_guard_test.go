@@ -37,7 +37,8 @@ func guardOf(t *testing.T, server int) (pid int) {
 // isRunning reports whether a process runs.
 func isRunning(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	return err == nil && !strings.Contains(string(stat), ") Z ") // its new parent may not wait(2) for it
+	// its new parent may not wait(2) for it
+	return err == nil && !strings.Contains(string(stat), ") Z ")
 }
 
 // until waits until a condition holds.
@@ -50,7 +51,8 @@ func until(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// TestAbortGuard checks which descriptors of the daemon the guard has, and that it ends with the daemon.
+// TestAbortGuard checks which descriptors of the daemon the guard has, and that it ends with the
+// daemon.
 func TestAbortGuard(t *testing.T) {
 	needRoot(t)
 	for _, end := range []string{"close", "unmount", "kill"} {
@@ -68,7 +70,8 @@ func TestAbortGuard(t *testing.T) {
 			if !strings.HasPrefix(has("fd/0"), "pipe:") || !strings.HasSuffix(has("fd/1"), "/abort") || has("fd/2") != "/dev/null" || has("cwd") != "/" {
 				t.Errorf("it has %s, %s, %s; in %s", has("fd/0"), has("fd/1"), has("fd/2"), has("cwd"))
 			}
-			descriptors, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid)) // some may come from the process that started the test
+			// some may come from the process that started the test
+			descriptors, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 			for _, fd := range descriptors {
 				if has("fd/"+fd.Name()) == "/dev/fuse" {
 					t.Error("the guard has the device")

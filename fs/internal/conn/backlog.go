@@ -13,13 +13,14 @@ type Request struct {
 	Bytes       []byte // as read from the device
 	Interrupted bool   // the kernel has sent an INTERRUPT for it, which it does only once
 
-	// Waited says that the request still has its place in a queue. Only earlier versions read it: they
-	// begin no later request until this one is idle again.
+	// Waited says that the request still has its place in a queue. Only earlier versions read it:
+	// they begin no later request until this one is idle again.
 	Waited bool
 }
 
-// mayWaitLong reports whether the handler of a request may wait for a lock, or for notifications to the kernel. The kernel holds no lock
-// for such a request that a notification may need. A READ for a mapping names no lock owner, and the kernel holds a page for it.
+// mayWaitLong reports whether the handler of a request may wait for a lock, or for notifications to
+// the kernel. The kernel holds no lock for such a request that a notification may need. A READ for
+// a mapping names no lock owner, and the kernel holds a page for it.
 func mayWaitLong(request []byte) bool {
 	switch header(request).Opcode {
 	case opOpen, opOpendir, opSetlk, opSetlkw, opIoctl:
@@ -30,8 +31,9 @@ func mayWaitLong(request []byte) bool {
 	return false
 }
 
-// isUrgent reports whether a request is served until the reader stops. A RELEASE may end what another request waits for, and no other
-// request of its handle can be in the backlog. The others change nothing.
+// isUrgent reports whether a request is served until the reader stops. A RELEASE may end what
+// another request waits for, and no other request of its handle can be in the backlog. The others
+// change nothing.
 func isUrgent(request []byte) bool {
 	switch header(request).Opcode {
 	case opForget, opBatchForget, opRelease, opReleasedir, opInterrupt, opNotifyReply, opStatfs, opDestroy:
@@ -42,7 +44,8 @@ func isUrgent(request []byte) bool {
 
 func isAnyRequest([]byte) bool { return true }
 
-// putAside adds a request to the backlog if the stage demands that, or if there is a backlog that must come before it.
+// putAside adds a request to the backlog if the stage demands that, or if there is a backlog that
+// must come before it.
 func (s *suspension) putAside(r Request, isOwn bool) bool {
 	request := r.Bytes
 	s.mu.Lock()
@@ -57,7 +60,8 @@ func (s *suspension) putAside(r Request, isOwn bool) bool {
 	return true
 }
 
-// interrupt notes an INTERRUPT for a request in the backlog. It returns false if the request is not there.
+// interrupt notes an INTERRUPT for a request in the backlog. It returns false if the request is not
+// there.
 func (s *suspension) interrupt(unique uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,7 +74,8 @@ func (s *suspension) interrupt(unique uint64) bool {
 	return false
 }
 
-// takeRequest removes the first request of the backlog. It returns false if there is none, or if the loop is suspended.
+// takeRequest removes the first request of the backlog. It returns false if there is none, or if
+// the loop is suspended.
 func (s *suspension) takeRequest() (r Request, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,8 +95,8 @@ func (s *suspension) takeRequest() (r Request, ok bool) {
 	return Request{}, false
 }
 
-// serveSuspended handles a request that was read while the loop is suspended, or while it has a backlog. The results are those of
-// serveRequest.
+// serveSuspended handles a request that was read while the loop is suspended, or while it has a
+// backlog. The results are those of serveRequest.
 func (l *Loop) serveSuspended(r Request) (holdsRole bool) {
 	s := &l.suspension
 	if !s.putAside(r, l.isOwnThread != nil && l.isOwnThread(header(r.Bytes).Pid)) {
@@ -119,9 +124,10 @@ func (l *Loop) pauseReader() {
 	l.role.busyPoll.reset(l.device.fd)
 }
 
-// serveBacklog handles the requests of the backlog, unless the loop is suspended. The results are those of serveRequest. After one has
-// parked the next holder of the reading role continues. So a handler that takes its place in a queue before it parks
-// keeps its order, and no handler can stop the backlog.
+// serveBacklog handles the requests of the backlog, unless the loop is suspended. The results are
+// those of serveRequest. After one has parked the next holder of the reading role continues. So a
+// handler that takes its place in a queue before it parks keeps its order, and no handler can stop
+// the backlog.
 func (l *Loop) serveBacklog() (holdsRole bool) {
 	for l.suspension.isOn.Load() {
 		r, ok := l.suspension.takeRequest()
@@ -146,7 +152,8 @@ func (l *Loop) awaitBacklog(ctx context.Context) error {
 	}
 }
 
-// CaughtUp returns a channel that is closed when each request from before the last suspension has ended or has parked.
+// CaughtUp returns a channel that is closed when each request from before the last suspension has
+// ended or has parked.
 func (l *Loop) CaughtUp() <-chan struct{} {
 	s := &l.suspension
 	s.mu.Lock()

@@ -28,13 +28,15 @@ import (
 //	server    go-fuse's own Server over the same testFS
 //	loopback  go-fuse's loopback file system (its fs bridge) over a directory in memory
 //
-// Each server is a process, and so is the client, whose calls are raw and on a thread of its own. A figure is the
-// median of a call in µs, or with several threads the mean time from one call to the next. For handoff it is the time
-// from the unlock of one thread to the lock of another that has been waiting for it.
+// Each server is a process, and so is the client, whose calls are raw and on a thread of its own. A
+// figure is the median of a call in µs, or with several threads the mean time from one call to the
+// next. For handoff it is the time from the unlock of one thread to the lock of another that has
+// been waiting for it.
 
 var benchServers = []string{"conn", "server", "loopback"}
 
-// benchOps are what the client can measure. stat and read reach the server each time: nothing is cached.
+// benchOps are what the client can measure. stat and read reach the server each time: nothing is
+// cached.
 var benchOps = []string{"stat", "open+close", "flock+unlock", "read"}
 
 func init() {
@@ -128,7 +130,8 @@ func benchClient([]string) error {
 	return nil
 }
 
-// benchHandoff measures from the unlock of one thread to the lock of another that has been waiting for it.
+// benchHandoff measures from the unlock of one thread to the lock of another that has been waiting
+// for it.
 func benchHandoff(path string, times int) error {
 	var fds [2]int
 	var err error
@@ -259,8 +262,9 @@ func (p *piped) line(b *testing.B) string {
 	return p.out.Text()
 }
 
-// BenchmarkCalls prints for each call and number of threads what it costs with each server, and the ratios of the
-// others' time to ours. b.N is the number of rounds, in each of which every server has its turn.
+// BenchmarkCalls prints for each call and number of threads what it costs with each server, and the
+// ratios of the others' time to ours. b.N is the number of rounds, in each of which every server
+// has its turn.
 func BenchmarkCalls(b *testing.B) {
 	needRoot(b)
 	memory := b.TempDir()
@@ -315,7 +319,8 @@ func benchRounds(b *testing.B, client *piped, dirs map[string]string, op string,
 	}
 }
 
-// BenchmarkHandle is a request without the kernel: what go-fuse and the file system cost, and what the loop adds.
+// BenchmarkHandle is a request without the kernel: what go-fuse and the file system cost, and what
+// the loop adds.
 func BenchmarkHandle(b *testing.B) {
 	fsys := newTestFS()
 	l := newLoop(-1, 128<<10, fsys, fsys, Options{})

@@ -7,13 +7,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// busyPoll reads the next request from the device. It may poll the device for a moment before it sleeps in read(2).
+// busyPoll reads the next request from the device. It may poll the device for a moment before it
+// sleeps in read(2).
 //
-// A thread that takes and releases a lock, or reads a value, sends its next request some microseconds after the reply. Sleeping and being
-// woken takes longer than that. So if one thread is the only client, the reader polls first.
+// A thread that takes and releases a lock, or reads a value, sends its next request some
+// microseconds after the reply. Sleeping and being woken takes longer than that. So if one thread
+// is the only client, the reader polls first.
 //
-// After a poll without result the next ones are skipped, twice as many each time, like the halt polling of KVM. So polling costs next to
-// nothing if requests are rare, or if the client needs this very processor to make the next request.
+// After a poll without result the next ones are skipped, twice as many each time, like the halt
+// polling of KVM. So polling costs next to nothing if requests are rare, or if the client needs
+// this very processor to make the next request.
 //
 // A busyPoll belongs to the reading role. The zero value is ready to use.
 type busyPoll struct {
@@ -27,13 +30,13 @@ type busyPoll struct {
 }
 
 const (
-	// pollTime is how long a poll lasts. The client must be woken before it can send its next request. In a virtual machine that takes 20 to
-	// 40 µs if its processor was idle.
+	// pollTime is how long a poll lasts. The client must be woken before it can send its next
+	// request. In a virtual machine that takes 20 to 40 µs if its processor was idle.
 	pollTime = 50 * time.Microsecond
 	// maxPenalty is how many polls are skipped at most.
 	maxPenalty = 63
-	// soleClientStreak is how many requests in a row make a thread count as the only client. Two or three in a row are common among many
-	// clients too.
+	// soleClientStreak is how many requests in a row make a thread count as the only client. Two or
+	// three in a row are common among many clients too.
 	soleClientStreak = 16
 )
 
@@ -48,7 +51,8 @@ func (p *busyPoll) noteRequest(thread uint32) {
 	}
 }
 
-// notePark records that the last request has parked: its thread sends no other one before the reply.
+// notePark records that the last request has parked: its thread sends no other one before the
+// reply.
 func (p *busyPoll) notePark() { p.thread = 0 }
 
 // read reads a request. It returns the results of read(2).
@@ -72,7 +76,8 @@ func (p *busyPoll) isSoleClient(thread uint32) bool {
 	return thread != 0 && thread == p.thread && p.streak >= soleClientStreak
 }
 
-// shouldPoll decides whether to poll before the reader sleeps. It counts down the polls to be skipped.
+// shouldPoll decides whether to poll before the reader sleeps. It counts down the polls to be
+// skipped.
 func (p *busyPoll) shouldPoll() bool {
 	if !p.isSoleClient(p.thread) || p.isForbidden != nil && p.isForbidden() {
 		return false
@@ -90,7 +95,8 @@ func (p *busyPoll) notePollFailed() {
 	p.skip = p.penalty
 }
 
-// poll reads a request that comes within a time, else it returns EAGAIN. Its system calls never sleep, so they are raw.
+// poll reads a request that comes within a time, else it returns EAGAIN. Its system calls never
+// sleep, so they are raw.
 func (p *busyPoll) poll(fd int, buf []byte, limit time.Duration) (int, error) {
 	if err := p.setNonBlocking(fd, true); err != nil {
 		return 0, err

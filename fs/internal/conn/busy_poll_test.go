@@ -55,7 +55,8 @@ func TestPollsOnlyWhileThatIsPermitted(t *testing.T) {
 	}
 }
 
-// TestBusyPollSetsTheMode reads from a pipe with and without data, and checks in which mode the pipe is left.
+// TestBusyPollSetsTheMode reads from a pipe with and without data, and checks in which mode the
+// pipe is left.
 func TestBusyPollSetsTheMode(t *testing.T) {
 	var pipe [2]int
 	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// catchUpMarks are requests that the loop made the kernel send. When such a mark arrives, the loop has read all requests that the kernel
-// sent before it.
+// catchUpMarks are requests that the loop made the kernel send. When such a mark arrives, the loop
+// has read all requests that the kernel sent before it.
 type catchUpMarks struct {
 	last    atomic.Uint64
 	pending sync.Map // marks that have not arrived yet: unique → chan struct{}
@@ -16,14 +16,15 @@ type catchUpMarks struct {
 // firstMark is larger than any unique of the kernel's own requests, which counts up from 1.
 const firstMark = 1 << 63
 
-// CatchUp waits until all requests that the kernel sent before the call are answered or have parked. This includes each RELEASE, for which
-// close(2) does not wait. file must be the inode of a regular file.
+// CatchUp waits until all requests that the kernel sent before the call are answered or have
+// parked. This includes each RELEASE, for which close(2) does not wait. file must be the inode of a
+// regular file.
 //
-// CatchUp returns false after the timeout, when cancel is closed, when the connection has ended, and if the kernel does not have the file.
-// A request handler must park before it calls CatchUp.
+// CatchUp returns false after the timeout, when cancel is closed, when the connection has ended,
+// and if the kernel does not have the file. A request handler must park before it calls CatchUp.
 //
-// The mark is a NOTIFY_RETRIEVE, which asks the kernel for cached data of a file. The kernel answers by a request behind all others.
-// CatchUp asks for 0 bytes.
+// The mark is a NOTIFY_RETRIEVE, which asks the kernel for cached data of a file. The kernel
+// answers by a request behind all others. CatchUp asks for 0 bytes.
 func (l *Loop) CatchUp(file uint64, cancel <-chan struct{}, timeout time.Duration) bool {
 	mark, arrived := firstMark+l.marks.last.Add(1), make(chan struct{})
 	l.marks.pending.Store(mark, arrived)

@@ -8,11 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrAborted says that the connection was aborted while its file system was still mounted: by a process, or by the kernel. The mount point
-// then answers ENOTCONN.
+// ErrAborted says that the connection was aborted while its file system was still mounted: by a
+// process, or by the kernel. The mount point then answers ENOTCONN.
 var ErrAborted = errors.New("its connection was aborted")
 
-// endReason returns why the connection has ended: nil after Close and after an unmount, else an ErrAborted.
+// endReason returns why the connection has ended: nil after Close and after an unmount, else an
+// ErrAborted.
 func (l *Loop) endReason() error {
 	if l.closing.Load() || l.mount.AwaitUnmount() {
 		return nil
@@ -25,12 +26,12 @@ func (l *Loop) endReason() error {
 	return fmt.Errorf("mount %s: %w", l.mount.MountPoint(), ErrAborted)
 }
 
-// Close unmounts and ends the connection, even if programs have files open there, and returns when Serve has. It cancels the handlers that
-// wait; requests that have not been read fail. Open files answer ENOTCONN from then on. A request handler must not call Close. A suspension
-// ends first.
+// Close unmounts and ends the connection, even if programs have files open there, and returns when
+// Serve has. It cancels the handlers that wait; requests that have not been read fail. Open files
+// answer ENOTCONN from then on. A request handler must not call Close. A suspension ends first.
 //
-// Close fails if the mount point was unmounted by another process before, files are still open and Abort is not permitted. Serve then ends
-// with the next request.
+// Close fails if the mount point was unmounted by another process before, files are still open and
+// Abort is not permitted. Serve then ends with the next request.
 func (l *Loop) Close() error {
 	l.Resume()
 	root, reachable := l.mount.OpenRoot()
@@ -42,16 +43,17 @@ func (l *Loop) Close() error {
 		l.closeDevice()
 		return err
 	}
-	// The queue of invalidations must not hang in a write when the reading stops: the write may wait for a directory that the kernel holds
-	// for a request which no goroutine would read.
+	// The queue of invalidations must not hang in a write when the reading stops: the write may
+	// wait for a directory that the kernel holds for a request which no goroutine would read.
 	l.parked.cancelAll()
 	l.invalidations.Close()
 	l.closing.Store(true)
 	if !reachable {
 		return errors.Join(err, l.closeUnreachable())
 	}
-	// The reader sleeps in a read(2) that only a request ends. Closing the descriptor does not end it, nor does a signal, since Go installs
-	// its handlers with SA_RESTART. So this statfs is that request. (NOTIFY_RETRIEVE would cause one too, but only for regular files.)
+	// The reader sleeps in a read(2) that only a request ends. Closing the descriptor does not end
+	// it, nor does a signal, since Go installs its handlers with SA_RESTART. So this statfs is that
+	// request. (NOTIFY_RETRIEVE would cause one too, but only for regular files.)
 	awake := make(chan struct{})
 	go func() {
 		defer close(awake)
@@ -64,11 +66,13 @@ func (l *Loop) Close() error {
 	return err
 }
 
-// abortTimeout is how long Close waits for the end of a connection that it can neither wake nor abort.
+// abortTimeout is how long Close waits for the end of a connection that it can neither wake nor
+// abort.
 const abortTimeout = time.Second
 
-// closeUnreachable is Close for a mount that another process has unmounted already or has covered by another mount. If no file is open
-// there, the connection has ended. Otherwise only an abort ends it.
+// closeUnreachable is Close for a mount that another process has unmounted already or has covered
+// by another mount. If no file is open there, the connection has ended. Otherwise only an abort
+// ends it.
 func (l *Loop) closeUnreachable() error {
 	abortErr := l.mount.Abort()
 	if abortErr == nil {

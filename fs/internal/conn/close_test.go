@@ -60,7 +60,8 @@ func TestCloseWhileParked(t *testing.T) {
 	if out, err := holder.wait(); err == nil || !strings.Contains(holder.stderr.String(), "not connected") {
 		t.Errorf("a descriptor of a mount that is gone: %v %q %q", err, out, holder.stderr.String())
 	}
-	if first, second := m.loop.Alive(), m.loop.Alive(); !first || !second { // the second asks what the first began
+	// the second asks what the first began
+	if first, second := m.loop.Alive(), m.loop.Alive(); !first || !second {
 		t.Error("a loop that has ended is alive")
 	}
 }
@@ -106,7 +107,8 @@ func TestAbortWithoutFusectl(t *testing.T) {
 	}
 }
 
-// TestCloseUnmounted closes a mount that another process has unmounted, while a program has a file open.
+// TestCloseUnmounted closes a mount that another process has unmounted, while a program has a file
+// open.
 func TestCloseUnmounted(t *testing.T) {
 	m := serveTest(t, nil)
 	holder := m.shell("exec 8<file-a; echo open; read x; cat <&8")
@@ -136,7 +138,8 @@ func abort(t *testing.T) {
 	}
 }
 
-// TestForcedUnmount: umount -f aborts the connection before the mount ends, but Serve reports an unmount.
+// TestForcedUnmount: umount -f aborts the connection before the mount ends, but Serve reports an
+// unmount.
 func TestForcedUnmount(t *testing.T) {
 	m := serveTest(t, nil)
 	if err := unix.Unmount(m.dir, unix.MNT_FORCE); err != nil {
@@ -145,7 +148,8 @@ func TestForcedUnmount(t *testing.T) {
 	m.awaitEnd()
 }
 
-// TestOpenFailed: the file system is told of an open that succeeds after the connection was aborted.
+// TestOpenFailed: the file system is told of an open that succeeds after the connection was
+// aborted.
 func TestOpenFailed(t *testing.T) {
 	m := serveTest(t, nil)
 	m.end = ErrAborted
@@ -163,7 +167,8 @@ func TestOpenFailed(t *testing.T) {
 	}
 }
 
-// TestCloseDuringInvalidation: an invalidation waits for a directory that the kernel has locked for a MKNOD, whose handler waits.
+// TestCloseDuringInvalidation: an invalidation waits for a directory that the kernel has locked for
+// a MKNOD, whose handler waits.
 func TestCloseDuringInvalidation(t *testing.T) {
 	m := serveTest(t, nil)
 	c := m.start("poll", "poll", m.dir+"/poll-a", "1")
@@ -198,7 +203,8 @@ func TestCloseDuringInvalidation(t *testing.T) {
 	_, _ = maker.wait()
 }
 
-// TestInvalidations: the kernel requests data and names again after Wait has returned, and not before.
+// TestInvalidations: the kernel requests data and names again after Wait has returned, and not
+// before.
 func TestInvalidations(t *testing.T) {
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.valid = time.Hour })
 	n := m.loop.Invalidations()
@@ -254,8 +260,8 @@ func TestInvalidations(t *testing.T) {
 	}
 }
 
-// TestCacheEndsWithAttributes: pages are served no longer than the attributes are valid, without any invalidation; with
-// ExplicitDataCache they are.
+// TestCacheEndsWithAttributes: pages are served no longer than the attributes are valid, without
+// any invalidation; with ExplicitDataCache they are.
 func TestCacheEndsWithAttributes(t *testing.T) {
 	for _, explicit := range []bool{false, true} {
 		m := serveTest(t, func(fs *testFS, o *Options) {

@@ -7,10 +7,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// device is the open descriptor of /dev/fuse: the kernel's end of it holds the requests of one mount.
+// device is the open descriptor of /dev/fuse: the kernel's end of it holds the requests of one
+// mount.
 type device struct {
 	fd int
-	// users is 1 while the device is open, plus 1 for each notification that is being written. The descriptor is closed at 0.
+	// users is 1 while the device is open, plus 1 for each notification that is being written. The
+	// descriptor is closed at 0.
 	users atomic.Int64
 }
 
@@ -20,8 +22,8 @@ func newDevice(fd int) *device {
 	return d
 }
 
-// notify writes a notification, which may block. It may be called at any time: after close it returns ENODEV, and never writes into another
-// file that has got the number of the descriptor.
+// notify writes a notification, which may block. It may be called at any time: after close it
+// returns ENODEV, and never writes into another file that has got the number of the descriptor.
 func (d *device) notify(message []byte) error {
 	if !d.acquire() {
 		return unix.ENODEV
@@ -35,8 +37,9 @@ func (d *device) notify(message []byte) error {
 	}
 }
 
-// reply writes the reply to a request. It must not be called after Serve has ended. Unlike a notification it never sleeps, so a raw system
-// call does: it does not tell Go's scheduler, which would cost 0.1 µs.
+// reply writes the reply to a request. It must not be called after Serve has ended. Unlike a
+// notification it never sleeps, so a raw system call does: it does not tell Go's scheduler, which
+// would cost 0.1 µs.
 func (d *device) reply(message []byte) error {
 	_, _, errno := unix.RawSyscall(unix.SYS_WRITE, uintptr(d.fd), uintptr(unsafe.Pointer(unsafe.SliceData(message))),
 		uintptr(len(message)))
@@ -65,6 +68,7 @@ func (d *device) release() {
 	}
 }
 
-// close closes the device as soon as no notification is being written. This ends the connection: files that clients have open answer
-// ECONNABORTED or ENOTCONN. It must be called once, when no goroutine reads or replies.
+// close closes the device as soon as no notification is being written. This ends the connection:
+// files that clients have open answer ECONNABORTED or ENOTCONN. It must be called once, when no
+// goroutine reads or replies.
 func (d *device) close() { d.release() }

@@ -8,14 +8,16 @@ import (
 
 // directHandler answers one kind of request by a call of the file system.
 //
-// The calls stat, open, close, flock and read cause most of all requests. For them the loop calls the file system itself, with the same
-// arguments as go-fuse's ProtocolServer, which would allocate about 1 KiB for each request. All other kinds go through that server.
+// The calls stat, open, close, flock and read cause most of all requests. For them the loop calls
+// the file system itself, with the same arguments as go-fuse's ProtocolServer, which would allocate
+// about 1 KiB for each request. All other kinds go through that server.
 type directHandler struct {
 	requestSize int  // of the fixed part, with the header; a request is at least so long
 	replySize   int  // of the fixed part, without the header
 	mayWait     bool // the call needs a cancel channel; other calls get nil
 
-	// call writes the reply without its header into body, and returns its length. The first replySize bytes of body are 0 before the call.
+	// call writes the reply without its header into body, and returns its length. The first
+	// replySize bytes of body are 0 before the call.
 	call func(fs fuse.RawFileSystem, f *frame, body []byte) (length int, status fuse.Status)
 }
 
@@ -92,7 +94,8 @@ func findDirectHandler(f *frame) *directHandler {
 // answer calls the file system and returns the reply.
 func (h *directHandler) answer(fs fuse.RawFileSystem, f *frame) []byte {
 	if h.mayWait {
-		// The channel of an earlier request cannot be used again: its handler may have left it to a goroutine.
+		// The channel of an earlier request cannot be used again: its handler may have left it to a
+		// goroutine.
 		f.cancel = make(chan struct{})
 	}
 	out := f.out[0]
@@ -107,7 +110,8 @@ func (h *directHandler) answer(fs fuse.RawFileSystem, f *frame) []byte {
 	return out[:length]
 }
 
-// placeResult moves the data of a Read to the start of buf, where it already is in most cases. It returns the length of the data.
+// placeResult moves the data of a Read to the start of buf, where it already is in most cases. It
+// returns the length of the data.
 func placeResult(result fuse.ReadResult, status fuse.Status, buf []byte) (int, fuse.Status) {
 	defer result.Done()
 	if status != fuse.OK {

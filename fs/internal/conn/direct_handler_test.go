@@ -10,7 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// echoFS answers every request with what it was asked, so that one byte of a request that goes astray shows.
+// echoFS answers every request with what it was asked, so that one byte of a request that goes
+// astray shows.
 type echoFS struct {
 	fuse.RawFileSystem
 	status fuse.Status
@@ -74,8 +75,8 @@ func (e *echoFS) SetLk(_ <-chan struct{}, in *fuse.LkIn) fuse.Status { return e.
 
 func (e *echoFS) SetLkw(_ <-chan struct{}, in *fuse.LkIn) fuse.Status { return e.ask("setlkw", *in) }
 
-// TestDirectAsGoFuse sends any requests of the kinds that are answered directly both ways: the file system is asked the
-// same, and the reply is the same.
+// TestDirectAsGoFuse sends any requests of the kinds that are answered directly both ways: the file
+// system is asked the same, and the reply is the same.
 func TestDirectAsGoFuse(t *testing.T) {
 	var ops []uint32
 	for op, d := range directHandlers {

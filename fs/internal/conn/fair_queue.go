@@ -73,8 +73,8 @@ func (q *fairQueue) interrupt(unique uint64) bool {
 	return r != nil
 }
 
-// nextRequest puts the request that is to be begun next into the large buffer. It returns the results
-// of read(2). While the loop is suspended it empties the fair queue before it reads again.
+// nextRequest puts the request that is to be begun next into the large buffer. It returns the
+// results of read(2). While the loop is suspended it empties the fair queue before it reads again.
 func (l *Loop) nextRequest() (r Request, err error) {
 	q, buf := &l.role.queue, *l.frames.in
 	for {

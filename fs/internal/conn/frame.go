@@ -4,8 +4,8 @@ import "sync"
 
 // frame is the memory of one request in flight.
 //
-// A request that parks keeps its frame. Of the large buffers, which belong to the reading role, it keeps only those that it uses. Most
-// requests use none, so many may be parked.
+// A request that parks keeps its frame. Of the large buffers, which belong to the reading role, it
+// keeps only those that it uses. Most requests use none, so many may be parked.
 type frame struct {
 	unique, node uint64
 	opcode       uint32
@@ -39,7 +39,8 @@ func (f *frame) size() int {
 
 // framePool provides the frames and the large buffers.
 type framePool struct {
-	in, out *[]byte   // large buffers for the next request and its reply; they belong to the reading role
+	// large buffers for the next request and its reply; they belong to the reading role
+	in, out *[]byte
 	frames  sync.Pool // *frame
 	buffers sync.Pool // *[]byte, each large enough for any request and reply
 }

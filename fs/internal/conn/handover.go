@@ -11,8 +11,9 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 )
 
-// Handover is what the next Loop of a mount needs of the one before, which may run another version of the program. It is encoded by
-// encoding/gob, so fields may be added, but none may change its meaning.
+// Handover is what the next Loop of a mount needs of the one before, which may run another version
+// of the program. It is encoded by encoding/gob, so fields may be added, but none may change its
+// meaning.
 type Handover struct {
 	Init           []byte // the request INIT
 	Capabilities   uint64 // fuse.CAP_ bits that were agreed on in INIT
@@ -40,8 +41,9 @@ func (l *Loop) Export() Handover {
 // maxLateMarks is larger than the number of marks that the Loop before may still send.
 const maxLateMarks = 1 << 32
 
-// TakeOver returns the loop of a mount that another Loop has served. It neither answers the kernel nor sends it anything before Serve, which
-// first does the requests of the Handover: see CaughtUp. If it is not to be served after all, Abandon ends it.
+// TakeOver returns the loop of a mount that another Loop has served. It neither answers the kernel
+// nor sends it anything before Serve, which first does the requests of the Handover: see CaughtUp.
+// If it is not to be served after all, Abandon ends it.
 func TakeOver(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Options, h Handover) (*Loop, error) {
 	l := NewLoop(m, fs, poller, o)
 	err := l.repeatHandshake(h)
@@ -65,8 +67,8 @@ func TakeOver(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Option
 // minInitSize is the size of INIT before Linux 5.17, which has no second word of flags.
 const minInitSize = inHeaderSize + 16
 
-// repeatHandshake gives go-fuse's server the INIT request again. The server gets only the capabilities that were agreed on then, since the
-// kernel keeps to these.
+// repeatHandshake gives go-fuse's server the INIT request again. The server gets only the
+// capabilities that were agreed on then, since the kernel keeps to these.
 func (l *Loop) repeatHandshake(h Handover) error {
 	if len(h.Init) < minInitSize {
 		return errors.New("the daemon before handed over no INIT request")

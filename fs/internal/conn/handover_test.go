@@ -19,7 +19,8 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 )
 
-// scene is a mount with clients in the middle of their calls. A client that waits prints a line when its call returns.
+// scene is a mount with clients in the middle of their calls. A client that waits prints a line
+// when its call returns.
 type scene struct {
 	*mounted
 	interrupted *child   // waits for gate-a, and is interrupted during the suspension
@@ -44,7 +45,8 @@ func newScene(m *mounted) *scene {
 	return s
 }
 
-// duringSuspension is what happens while requests for locks are put aside, and those for names are not.
+// duringSuspension is what happens while requests for locks are put aside, and those for names are
+// not.
 func (s *scene) duringSuspension(context.Context) error {
 	s.late = s.start("open", s.dir+"/file-late")
 	until(s.T, "its OPEN is put aside", func() bool {
@@ -147,7 +149,8 @@ func TestResumeAfterSuspend(t *testing.T) {
 	s.finish()
 }
 
-// TestKilledSuccessorLeavesTheMount kills a process that has taken over a mount and does not serve it yet.
+// TestKilledSuccessorLeavesTheMount kills a process that has taken over a mount and does not serve
+// it yet.
 func TestKilledSuccessorLeavesTheMount(t *testing.T) {
 	m := serveTest(t, nil)
 	identity, err := m.loop.mount.Export()
@@ -230,7 +233,8 @@ func TestTakeOver(t *testing.T) {
 	s.finish()
 }
 
-// prepareNext returns the next Loop of the mount, with a new file system that has the files and handles of this one.
+// prepareNext returns the next Loop of the mount, with a new file system that has the files and
+// handles of this one.
 func (s *scene) prepareNext() (*Loop, *testFS) {
 	s.Helper()
 	before := s.loop
@@ -299,8 +303,8 @@ func (t *testFS) copy() *testFS {
 	return next
 }
 
-// TestTakeOverUnderLoad suspends a loop again and again while many threads open, lock, interrupt each other and make files. Each second time
-// another loop takes over.
+// TestTakeOverUnderLoad suspends a loop again and again while many threads open, lock, interrupt
+// each other and make files. Each second time another loop takes over.
 func TestTakeOverUnderLoad(t *testing.T) {
 	s := &scene{mounted: serveTest(t, nil)}
 	clients := []*child{
@@ -333,7 +337,8 @@ func TestTakeOverUnderLoad(t *testing.T) {
 	})
 }
 
-// TestHandshakeOfOlderKernels takes a mount of a kernel over that sends a short INIT, as Linux does before 5.17.
+// TestHandshakeOfOlderKernels takes a mount of a kernel over that sends a short INIT, as Linux does
+// before 5.17.
 func TestHandshakeOfOlderKernels(t *testing.T) {
 	init := make([]byte, minInitSize)
 	*header(init) = fuse.InHeader{Length: uint32(len(init)), Opcode: opInit, Unique: 2}

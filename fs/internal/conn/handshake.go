@@ -12,26 +12,30 @@ import (
 //
 //   - ATOMIC_O_TRUNC: OPEN carries O_TRUNC. Without it a SETATTR without a handle follows the OPEN.
 //   - DIRECT_IO_ALLOW_MMAP: permits mmap(MAP_SHARED) of files opened with FOPEN_DIRECT_IO.
-//   - ASYNC_DIO: a read by io_uring(7) ends at the end of the value. Without it the kernel returns the short read at once and leaves the
-//     file position unchanged, and io_uring fills the rest of the buffer from there, with the beginning of the value again.
-//   - READDIRPLUS_AUTO: the kernel sends READDIRPLUS, which go-fuse requests, only if the program looks at the listed files.
+//   - ASYNC_DIO: a read by io_uring(7) ends at the end of the value. Without it the kernel returns
+//     the short read at once and leaves the file position unchanged, and io_uring fills the rest of
+//     the buffer from there, with the beginning of the value again.
+//   - READDIRPLUS_AUTO: the kernel sends READDIRPLUS, which go-fuse requests, only if the program
+//     looks at the listed files.
 //   - REQUEST_TIMEOUT: see requestTimeouts.
 //
 // Two capabilities of go-fuse's choice matter as well:
 //
 //   - PARALLEL_DIROPS: LOOKUP and READDIR of one directory may run at the same time.
-//   - AUTO_INVAL_DATA (off with Options.ExplicitDataCache): before a cached read the kernel makes sure that the attributes are valid. So
-//     cached pages are served no longer than attributes are, and they are dropped when mtime or size has changed. Without it a page stays
-//     for ever, even after the lease has expired.
+//   - AUTO_INVAL_DATA (off with Options.ExplicitDataCache): before a cached read the kernel makes
+//     sure that the attributes are valid. So cached pages are served no longer than attributes are,
+//     and they are dropped when mtime or size has changed. Without it a page stays for ever, even
+//     after the lease has expired.
 const wantedCapabilities = fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_ASYNC_DIO | fuse.CAP_READDIRPLUS_AUTO |
 	fuse.CAP_REQUEST_TIMEOUT
 
 // unwantedCapabilities would be requested by go-fuse.
 const unwantedCapabilities = fuse.CAP_PASSTHROUGH | fuse.CAP_NO_OPEN_SUPPORT | fuse.CAP_NO_OPENDIR_SUPPORT
 
-// maxBackground is how many background requests the kernel may have in flight. It is the largest possible number: RELEASE is a background
-// request, and those above the limit wait in a queue of their own, where a later lock request overtakes them. A process that closes
-// 100 descriptors and then tries one of their locks would find it held.
+// maxBackground is how many background requests the kernel may have in flight. It is the largest
+// possible number: RELEASE is a background request, and those above the limit wait in a queue of
+// their own, where a later lock request overtakes them. A process that closes 100 descriptors and
+// then tries one of their locks would find it held.
 const maxBackground = 1<<16 - 1
 
 // protocolOptions returns the options of go-fuse's ProtocolServer.
@@ -45,16 +49,18 @@ func protocolOptions(o Options, maxWrite int) *fuse.MountOptions {
 		ExtraCapabilities:        wantedCapabilities,
 		DisabledCapabilities:     unwantedCapabilities,
 		Logger:                   slog.NewLogLogger(o.Logger.Handler(), slog.LevelDebug),
-		PanicHandler:             func(v any) fuse.Status { panic(v) }, // a broken invariant ends the daemon
+		// a broken invariant ends the daemon
+		PanicHandler: func(v any) fuse.Status { panic(v) },
 	}
 }
 
 // handshake is the result of INIT, the first request of a connection.
 type handshake struct {
-	settingsDir    string        // directory of the kernel's FUSE settings
-	request        []byte        // INIT, for the next daemon
-	capabilities   atomic.Uint64 // fuse.CAP_ bits that both sides support; 0 before INIT
-	requestTimeout time.Duration // the kernel aborts the connection if a request is not answered in this time; 0: never
+	settingsDir  string        // directory of the kernel's FUSE settings
+	request      []byte        // INIT, for the next daemon
+	capabilities atomic.Uint64 // fuse.CAP_ bits that both sides support; 0 before INIT
+	// the kernel aborts the connection if a request is not answered in this time; 0: never
+	requestTimeout time.Duration
 }
 
 // complete reads the capabilities from the reply to INIT, and adds to it what go-fuse leaves out.
@@ -68,8 +74,8 @@ func (h *handshake) complete(reply []byte) {
 	h.capabilities.Store(capabilities)
 }
 
-// SharesDirectFiles reports whether the kernel permits shared mappings of files that are opened with FOPEN_DIRECT_IO, as it does since
-// Linux 6.6.
+// SharesDirectFiles reports whether the kernel permits shared mappings of files that are opened
+// with FOPEN_DIRECT_IO, as it does since Linux 6.6.
 func (l *Loop) SharesDirectFiles() bool {
 	return l.handshake.capabilities.Load()&fuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
 }

@@ -20,14 +20,14 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 )
 
-// Tests touch a mount only from child processes: the test binary runs itself with childKey set, and TestMain calls
-// the function of that name. A child that hangs in the mount is killed and the connection aborted: every test has a
-// hard limit.
+// Tests touch a mount only from child processes: the test binary runs itself with childKey set, and
+// TestMain calls the function of that name. A child that hangs in the mount is killed and the
+// connection aborted: every test has a hard limit.
 
 const childKey = "LOCKFS_CONN_TEST_CHILD"
 
-// children are the programs that tests run as their clients (and servers), by name. Their error is printed and makes
-// them exit with 1; what they print on stdout is theirs.
+// children are the programs that tests run as their clients (and servers), by name. Their error is
+// printed and makes them exit with 1; what they print on stdout is theirs.
 var children = map[string]func(args []string) error{}
 
 func TestMain(m *testing.M) {
@@ -86,7 +86,8 @@ func serveTest(t *testing.T, set func(*testFS, *Options)) *mounted {
 			t.Error("OnUnmount was not called")
 		}
 		err := goleak.Find(before)
-		for end := time.Now().Add(limit); err != nil && time.Now().Before(end); { // by itself it gives them less than half a second
+		// by itself it gives them less than half a second
+		for end := time.Now().Add(limit); err != nil && time.Now().Before(end); {
 			err = goleak.Find(before)
 		}
 		if err != nil {

@@ -9,13 +9,16 @@ import (
 	"slices"
 )
 
-// idleRequests is the part of parkedRequests that a suspension needs. The mutex of parkedRequests guards it.
+// idleRequests is the part of parkedRequests that a suspension needs. The mutex of parkedRequests
+// guards it.
 type idleRequests struct {
 	lastPlace uint64              // of idleWait
 	idle      map[uint64]idleWait // by unique
-	gate      chan struct{}       // closed at the end of the suspension; nil: idle handlers may go on
-	abandoned bool                // handlers that reach the gate end there
-	changed   chan struct{}       // closed when a request ends, or is idle; nil: nothing waits for that
+	// closed at the end of the suspension; nil: idle handlers may go on
+	gate      chan struct{}
+	abandoned bool // handlers that reach the gate end there
+	// closed when a request ends, or is idle; nil: nothing waits for that
+	changed chan struct{}
 
 	nextInterrupted uint64 // unique of the last interrupted request that was taken from the backlog
 }
@@ -26,9 +29,10 @@ type idleWait struct {
 	over  bool   // the handler was woken and is held back by the gate
 }
 
-// SetIdle notes that the handler of a request begins or ends to be idle. An idle handler waits for something that may take for ever, such as
-// the release of a lock, and has changed nothing: its request can be done again from the beginning. Any goroutine may call SetIdle, also
-// under a mutex. When the handler itself goes on it calls Park.
+// SetIdle notes that the handler of a request begins or ends to be idle. An idle handler waits for
+// something that may take for ever, such as the release of a lock, and has changed nothing: its
+// request can be done again from the beginning. Any goroutine may call SetIdle, also under a mutex.
+// When the handler itself goes on it calls Park.
 //
 // An idle request for which its user got no memory is cancelled, and fails with ENOMEM.
 func (l *Loop) SetIdle(unique uint64, idle bool) {
@@ -57,7 +61,8 @@ func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 	return f != nil && f.isOverLimit
 }
 
-// awaitResume holds back a handler that was idle while the loop is suspended. After Abandon it ends the goroutine.
+// awaitResume holds back a handler that was idle while the loop is suspended. After Abandon it ends
+// the goroutine.
 func (l *Loop) awaitResume(unique uint64) {
 	if l.suspension.isOn.Load() {
 		l.parked.awaitGate(unique)
@@ -100,7 +105,8 @@ func (p *parkedRequests) nextChange() <-chan struct{} {
 	return p.changed
 }
 
-// awaitHandlers waits until the handlers of all parked requests of a kind are idle or have ended. From then on the idle ones do not go on.
+// awaitHandlers waits until the handlers of all parked requests of a kind are idle or have ended.
+// From then on the idle ones do not go on.
 func (l *Loop) awaitHandlers(ctx context.Context, isKind func(request []byte) bool) error {
 	p := &l.parked
 	for {
@@ -124,8 +130,8 @@ func (l *Loop) awaitHandlers(ctx context.Context, isKind func(request []byte) bo
 	}
 }
 
-// findBusy returns a parked request of a kind whose handler is not idle, or nil. Handlers for which the kernel may hold the lock of a
-// directory count as busy until they end. The caller holds mu.
+// findBusy returns a parked request of a kind whose handler is not idle, or nil. Handlers for which
+// the kernel may hold the lock of a directory count as busy until they end. The caller holds mu.
 func (p *parkedRequests) findBusy(isKind func(request []byte) bool) *frame {
 	for unique, f := range p.byUnique {
 		if _, isIdle := p.idle[unique]; isKind(f.in[0]) && (!isIdle || !mayWaitLong(f.in[0])) {

@@ -6,8 +6,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// interruptRetryDelay is how long the EAGAIN reply to an INTERRUPT is held back. The kernel sends the INTERRUPT again as soon as it gets
-// that reply: without a delay 190 times in 4 ms.
+// interruptRetryDelay is how long the EAGAIN reply to an INTERRUPT is held back. The kernel sends
+// the INTERRUPT again as soon as it gets that reply: without a delay 190 times in 4 ms.
 const interruptRetryDelay = 200 * time.Microsecond
 
 // Interrupt closes the cancel channel of a request that has parked, as a signal to its caller does.
@@ -16,9 +16,10 @@ func (l *Loop) Interrupt(unique uint64) { l.parked.cancel(unique) }
 
 // answerInterrupt cancels the request that an INTERRUPT names, and returns the reply.
 //
-// That request has parked in most cases: while a handler that does not park runs, no INTERRUPT is read. If the request is not among the
-// parked ones, its handler has just returned and its reply is being written. The kernel then gets EAGAIN, after a delay, and sends the
-// INTERRUPT again. While the loop is suspended there is no delay, and the request may be in the backlog.
+// That request has parked in most cases: while a handler that does not park runs, no INTERRUPT is
+// read. If the request is not among the parked ones, its handler has just returned and its reply is
+// being written. The kernel then gets EAGAIN, after a delay, and sends the INTERRUPT again. While
+// the loop is suspended there is no delay, and the request may be in the backlog.
 func (l *Loop) answerInterrupt(request, out []byte) []byte {
 	unique := header(request).Unique
 	if len(request) < interruptSize {
@@ -40,7 +41,8 @@ func (l *Loop) answerInterrupt(request, out []byte) []byte {
 		defer l.goroutines.Done()
 		defer l.delayedReplies.Done()
 		var b [outHeaderSize]byte
-		_ = l.device.reply(errorReply(b[:], fuse.EAGAIN, unique)) // ENOENT: the request has been answered meanwhile
+		// ENOENT: the request has been answered meanwhile
+		_ = l.device.reply(errorReply(b[:], fuse.EAGAIN, unique))
 	})
 	return nil
 }

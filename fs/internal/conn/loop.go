@@ -24,34 +24,37 @@ import (
 type Options struct {
 	Logger *slog.Logger // nil: slog.Default()
 
-	// ExplicitDataCache turns off that the kernel checks the attributes before a cached read. Cached pages then live until they are
-	// invalidated, even if the attributes expired long ago.
+	// ExplicitDataCache turns off that the kernel checks the attributes before a cached read.
+	// Cached pages then live until they are invalidated, even if the attributes expired long ago.
 	ExplicitDataCache bool
 
-	// ReplaceUser may change the user and group of a request before it is handled. nil: all stay as they are. It may be called several times
-	// for one request, also by the next daemon.
+	// ReplaceUser may change the user and group of a request before it is handled. nil: all stay as
+	// they are. It may be called several times for one request, also by the next daemon.
 	ReplaceUser func(*fuse.InHeader)
 
-	// IsOwnThread reports whether a thread is one by which the file system makes system calls in its
-	// mount. Their requests never wait, and Suspend serves them until it has called endNotifications.
-	// nil: there are none.
+	// IsOwnThread reports whether a thread is one by which the file system makes system calls in
+	// its mount. Their requests never wait, and Suspend serves them until it has called
+	// endNotifications. nil: there are none.
 	IsOwnThread func(thread uint32) bool
 
-	// SparesProcessor reports whether other work needs the processor urgently. The loop then does not
-	// poll the device. It is called for each request of a sole client, and must be quick. nil: never.
+	// SparesProcessor reports whether other work needs the processor urgently. The loop then does
+	// not poll the device. It is called for each request of a sole client, and must be quick. nil:
+	// never.
 	SparesProcessor func() bool
 
-	// Memory is charged for the requests that wait. A request that is beyond the limit of its user fails
-	// with ENOMEM as soon as it is idle: see [Loop.SetIdle]. nil: there is no limit.
+	// Memory is charged for the requests that wait. A request that is beyond the limit of its user
+	// fails with ENOMEM as soon as it is idle: see [Loop.SetIdle]. nil: there is no limit.
 	Memory *memory.Ledger
 
 	settingsDir string // for tests; "": defaultSettingsDir
 }
 
-// OpenObserver is implemented by a fuse.RawFileSystem that must release handles which no program got.
+// OpenObserver is implemented by a fuse.RawFileSystem that must release handles which no program
+// got.
 type OpenObserver interface {
-	// OpenFailed is called when the reply to an OPEN, OPENDIR or CREATE cannot be delivered, mostly because the connection has ended. No
-	// RELEASE follows for fh. The goroutine that handled the request calls it.
+	// OpenFailed is called when the reply to an OPEN, OPENDIR or CREATE cannot be delivered, mostly
+	// because the connection has ended. No RELEASE follows for fh. The goroutine that handled the
+	// request calls it.
 	OpenFailed(node, fh uint64)
 }
 
@@ -87,7 +90,8 @@ type Loop struct {
 	closeOnce  sync.Once      // of closeDevice
 }
 
-// NewLoop returns the loop of a mount. fs answers the requests. Its Init is not called; its OnUnmount is called at the end of Serve.
+// NewLoop returns the loop of a mount. fs answers the requests. Its Init is not called; its
+// OnUnmount is called at the end of Serve.
 func NewLoop(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Options) *Loop {
 	l := newLoop(m.Device(), m.MaxWrite(), fs, poller, o)
 	l.mount = m
@@ -128,13 +132,14 @@ func newLoop(fd, maxWrite int, fs fuse.RawFileSystem, poller Poller, o Options) 
 // Invalidations returns the queue of the mount's invalidations.
 func (l *Loop) Invalidations() *invalidation.Queue { return l.invalidations }
 
-// Ready returns a channel that is closed when INIT has been answered: from then on this process may use the mount. It stays open if the
-// connection ends before.
+// Ready returns a channel that is closed when INIT has been answered: from then on this process may
+// use the mount. It stays open if the connection ends before.
 func (l *Loop) Ready() <-chan struct{} { return l.ready }
 
-// Serve reads and answers requests until the mount has ended or Close is called. Then it cancels the handlers that wait, waits for them,
-// stops the invalidations, closes the device and calls OnUnmount. It returns nil after an unmount, Close or Abandon, ErrAborted after an
-// abort, and otherwise the error of the device. It must be called at most once.
+// Serve reads and answers requests until the mount has ended or Close is called. Then it cancels
+// the handlers that wait, waits for them, stops the invalidations, closes the device and calls
+// OnUnmount. It returns nil after an unmount, Close or Abandon, ErrAborted after an abort, and
+// otherwise the error of the device. It must be called at most once.
 func (l *Loop) Serve() error {
 	if l.serving.Swap(true) {
 		panic("conn: Serve called twice")
@@ -162,8 +167,8 @@ func (l *Loop) Serve() error {
 	return l.role.err
 }
 
-// readRequests reads and answers requests. The caller holds the reading role. readRequests returns true when a handler has parked, which
-// passes the role on, and false when the reading ends.
+// readRequests reads and answers requests. The caller holds the reading role. readRequests returns
+// true when a handler has parked, which passes the role on, and false when the reading ends.
 func (l *Loop) readRequests() (parked bool) {
 	if !l.serveBacklog() {
 		return true
@@ -187,8 +192,10 @@ func (l *Loop) readRequests() (parked bool) {
 			} else if !l.serveRequest(r) {
 				return true
 			}
-		case unix.EINTR, unix.EAGAIN, unix.ENOENT: // ENOENT: the request was withdrawn while it was being read
-		case unix.ENODEV, unix.ECONNABORTED: // ECONNABORTED: the connection ended while a request was being read
+		case unix.EINTR, unix.EAGAIN, unix.ENOENT:
+			// ENOENT: the request was withdrawn while it was being read
+		case unix.ENODEV, unix.ECONNABORTED:
+			// ECONNABORTED: the connection ended while a request was being read
 			close(l.role.ended)
 			l.parked.cancelAll()
 			l.role.err = l.endReason()
@@ -202,7 +209,8 @@ func (l *Loop) readRequests() (parked bool) {
 	}
 }
 
-// serveRequest answers one request. It returns false if the handler has parked, so that this goroutine does not hold the reading role.
+// serveRequest answers one request. It returns false if the handler has parked, so that this
+// goroutine does not hold the reading role.
 func (l *Loop) serveRequest(r Request) (holdsRole bool) {
 	if r.Interrupted {
 		l.parked.noteInterrupted(header(r.Bytes).Unique)
@@ -223,7 +231,8 @@ func (l *Loop) serveRequest(r Request) (holdsRole bool) {
 	return holdsRole
 }
 
-// writeParkedReply writes the reply to a request that had parked, unless the loop is suspended: then it waits for Resume.
+// writeParkedReply writes the reply to a request that had parked, unless the loop is suspended:
+// then it waits for Resume.
 func (l *Loop) writeParkedReply(f *frame, reply []byte) {
 	l.parked.count.Add(-1)
 	l.awaitResume(f.unique)
@@ -234,11 +243,13 @@ func (l *Loop) writeParkedReply(f *frame, reply []byte) {
 	l.parked.remove(f)
 }
 
-// mayWake are the requests that may release what a parked handler waits for. After such a request the reader lets other goroutines run
-// before it sleeps in read(2). The handler that was woken then goes on at once, on this thread. Otherwise it would stay in the run queue of
-// a thread that is in a system call, until another thread has been woken to steal it.
+// mayWake are the requests that may release what a parked handler waits for. After such a request
+// the reader lets other goroutines run before it sleeps in read(2). The handler that was woken then
+// goes on at once, on this thread. Otherwise it would stay in the run queue of a thread that is in
+// a system call, until another thread has been woken to steal it.
 //
-// This saves 60 of the 105 µs from one process's unlock to the other's lock. It costs 0.2 to 0.4 µs if no handler was woken.
+// This saves 60 of the 105 µs from one process's unlock to the other's lock. It costs 0.2 to 0.4 µs
+// if no handler was woken.
 var mayWake = [opcodes]bool{
 	opWrite: true, opRelease: true, opFsync: true, opFlush: true, opSetlk: true, opSetlkw: true, opInterrupt: true,
 	opIoctl: true,
@@ -309,14 +320,15 @@ func (l *Loop) writeReply(f *frame, reply []byte) {
 	}
 }
 
-// handleUndelivered handles a reply that the kernel did not accept. ENOENT means that the request was interrupted, so no process waits for
-// it.
+// handleUndelivered handles a reply that the kernel did not accept. ENOENT means that the request
+// was interrupted, so no process waits for it.
 func (l *Loop) handleUndelivered(f *frame, reply []byte, err error) {
 	succeeded := native.Uint32(reply[4:]) == 0
 	if !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENODEV) {
 		l.logger.Error("the kernel refused a reply", "opcode", f.opcode, "node", f.node, "err", err)
 		var eio [outHeaderSize]byte
-		_ = l.device.reply(errorReply(eio[:], fuse.EIO, f.unique)) // so that the caller does not wait for ever
+		// so that the caller does not wait for ever
+		_ = l.device.reply(errorReply(eio[:], fuse.EIO, f.unique))
 	}
 	observer, ok := l.fs.(OpenObserver)
 	if !succeeded || !ok {

@@ -72,7 +72,8 @@ func TestParkedOpen(t *testing.T) {
 			t.Errorf("beside parked opens: %q", got)
 		}
 	}
-	if first, second := m.loop.Alive(), m.loop.Alive(); !first || !second { // the second asks what the first began
+	// the second asks what the first began
+	if first, second := m.loop.Alive(), m.loop.Alive(); !first || !second {
 		t.Error("the loop is idle, which is alive")
 	}
 	for _, c := range parked {
@@ -157,8 +158,8 @@ func TestInterrupt(t *testing.T) {
 	m.shell("flock file-c true").must()
 }
 
-// TestInterruptStorm interrupts opens that are granted at the very same time: every one is answered once, and none of
-// the handles stays behind.
+// TestInterruptStorm interrupts opens that are granted at the very same time: every one is answered
+// once, and none of the handles stays behind.
 func TestInterruptStorm(t *testing.T) {
 	m := serveTest(t, nil)
 	m.start("storm", m.dir).must()
@@ -220,7 +221,8 @@ func init() {
 	}
 }
 
-// TestReleaseOrder: a try-lock right after the close of a descriptor never meets the lock of that descriptor.
+// TestReleaseOrder: a try-lock right after the close of a descriptor never meets the lock of that
+// descriptor.
 func TestReleaseOrder(t *testing.T) {
 	rounds := 20000
 	if testing.Short() {
@@ -232,9 +234,10 @@ func TestReleaseOrder(t *testing.T) {
 	}
 }
 
-// TestReleaseCrowd has many threads close and try at once. RELEASE is a background request, of which the kernel would
-// hold back all but 12 while it sends the lock requests that come after them. The file system is made to stall after
-// FLUSH, as a busy machine would have it, so that they pile up.
+// TestReleaseCrowd has many threads close and try at once. RELEASE is a background request, of
+// which the kernel would hold back all but 12 while it sends the lock requests that come after
+// them. The file system is made to stall after FLUSH, as a busy machine would have it, so that they
+// pile up.
 func TestReleaseCrowd(t *testing.T) {
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.stallFlush = 100 })
 	if got := m.start("crowd", m.dir, "100", "40").must(); got != "spurious 0\n" {

@@ -21,7 +21,8 @@ import (
 )
 
 func init() {
-	// serve DIR mounts a testFS, prints whether other users may use it, and serves until it is killed or stdin ends.
+	// serve DIR mounts a testFS, prints whether other users may use it, and serves until it is
+	// killed or stdin ends.
 	children["serve"] = func(args []string) error {
 		c, err := fusemount.New(fusemount.Options{MountPoint: args[0], AllowOther: true, FSName: hostileName})
 		if err != nil {
@@ -110,7 +111,8 @@ func client(t *testing.T, dir, script string, uid uint32) (string, error) {
 	return string(out), err
 }
 
-// TestRemountAfterKill kills a server while it handles a request, and mounts again at the same place.
+// TestRemountAfterKill kills a server while it handles a request, and mounts again at the same
+// place.
 func TestRemountAfterKill(t *testing.T) {
 	needRoot(t)
 	dir := t.TempDir()
@@ -149,8 +151,9 @@ func TestRemountAfterKill(t *testing.T) {
 	}
 }
 
-// TestUnprivileged mounts by fusermount3 as an ordinary user. It runs in a mount namespace of its own, in which /dev/fuse is open to all
-// users, as udev configures it. The namespace ends with the test, and with it all mounts that should be left.
+// TestUnprivileged mounts by fusermount3 as an ordinary user. It runs in a mount namespace of its
+// own, in which /dev/fuse is open to all users, as udev configures it. The namespace ends with the
+// test, and with it all mounts that should be left.
 func TestUnprivileged(t *testing.T) {
 	const nobody = 65534
 	if _, err := exec.LookPath("fusermount3"); err != nil {
@@ -205,7 +208,8 @@ func TestUnprivileged(t *testing.T) {
 	}
 }
 
-// inNamespace runs the test again, in a process with a mount namespace of its own, and reports whether this is that one.
+// inNamespace runs the test again, in a process with a mount namespace of its own, and reports
+// whether this is that one.
 func inNamespace(t *testing.T) bool {
 	t.Helper()
 	needRoot(t)
@@ -245,7 +249,8 @@ func openDevice(t *testing.T) {
 	t.Cleanup(func() { _ = unix.Unmount("/dev/fuse", unix.MNT_DETACH); _ = unix.Unmount(dir, unix.MNT_DETACH) })
 }
 
-// permitsAllowOther reports whether the fuse.conf of this machine, or namespace, lets ordinary users mount with allow_other.
+// permitsAllowOther reports whether the fuse.conf of this machine, or namespace, lets ordinary
+// users mount with allow_other.
 func permitsAllowOther(t *testing.T) bool {
 	t.Helper()
 	conf, err := os.ReadFile("/etc/fuse.conf")

@@ -17,23 +17,27 @@ type notificationWriter struct {
 	logger        *slog.Logger
 }
 
-// ValueObserver is implemented by a file system that tracks which files the kernel may have an outdated size of.
+// ValueObserver is implemented by a file system that tracks which files the kernel may have an
+// outdated size of.
 type ValueObserver interface {
-	// ValueUnknown is called if the kernel has not cached a file whose value has changed. It will request the current attributes.
+	// ValueUnknown is called if the kernel has not cached a file whose value has changed. It will
+	// request the current attributes.
 	ValueUnknown(ino uint64)
 }
 
-// NotifyPoll wakes all programs that poll the open file kh, because its events have changed. It is one write(2) of a few µs that never
-// blocks, so any goroutine may call it, but not under a mutex. If kh is closed it does nothing.
+// NotifyPoll wakes all programs that poll the open file kh, because its events have changed. It is
+// one write(2) of a few µs that never blocks, so any goroutine may call it, but not under a mutex.
+// If kh is closed it does nothing.
 func (w *notificationWriter) NotifyPoll(kh uint64) {
 	var b [outHeaderSize + 8]byte
 	native.PutUint64(b[outHeaderSize:], kh)
 	_ = w.notify(codePoll, b[:]) // fails only after the connection has ended
 }
 
-// InvalInode drops from the kernel's cache the attributes of an inode, and its pages from an offset on for length bytes (0: to the end).
-// Offset -1 leaves the pages. With pages it blocks while a cached READ of the inode is unanswered, so callers should use
-// Loop.Invalidations if they can. If the kernel has not cached the inode, InvalInode does nothing.
+// InvalInode drops from the kernel's cache the attributes of an inode, and its pages from an offset
+// on for length bytes (0: to the end). Offset -1 leaves the pages. With pages it blocks while a
+// cached READ of the inode is unanswered, so callers should use Loop.Invalidations if they can. If
+// the kernel has not cached the inode, InvalInode does nothing.
 func (w *notificationWriter) InvalInode(ino uint64, offset, length int64) error {
 	var b [outHeaderSize + 24]byte
 	return w.notify(codeInvalInode, putInvalInode(b[:], ino, offset, length))
@@ -48,8 +52,8 @@ func putInvalInode(message []byte, ino uint64, offset, length int64) []byte {
 	return message
 }
 
-// HasInode reports whether the kernel has cached an inode. It stores 0 bytes in the pages of the inode, which changes nothing. A directory
-// has no pages: then the kernel answers EINVAL.
+// HasInode reports whether the kernel has cached an inode. It stores 0 bytes in the pages of the
+// inode, which changes nothing. A directory has no pages: then the kernel answers EINVAL.
 func (w *notificationWriter) HasInode(ino uint64) bool {
 	var b [outHeaderSize + 24]byte
 	native.PutUint64(b[outHeaderSize:], ino)
@@ -58,7 +62,8 @@ func (w *notificationWriter) HasInode(ino uint64) bool {
 	return err == nil || errors.Is(err, unix.EINVAL)
 }
 
-// dropAttributes drops the attributes of an inode. It returns ENOENT if the kernel has not cached the inode.
+// dropAttributes drops the attributes of an inode. It returns ENOENT if the kernel has not cached
+// the inode.
 func (w *notificationWriter) dropAttributes(ino uint64) error {
 	var b [outHeaderSize + 24]byte
 	message := putInvalInode(b[:], ino, -1, 0)
@@ -66,9 +71,11 @@ func (w *notificationWriter) dropAttributes(ino uint64) error {
 	return w.device.notify(message)
 }
 
-// InvalEntry drops a name of a directory from the kernel's cache, whether it is cached as present or as absent. flags is 0 or ExpireOnly.
-// It blocks while the kernel holds the directory's lock for a request that is unanswered (LOOKUP of a new name, MKNOD, UNLINK, …), so
-// callers should use Loop.Invalidations if they can. If the kernel has not cached the name or the directory, InvalEntry does nothing.
+// InvalEntry drops a name of a directory from the kernel's cache, whether it is cached as present
+// or as absent. flags is 0 or ExpireOnly. It blocks while the kernel holds the directory's lock for
+// a request that is unanswered (LOOKUP of a new name, MKNOD, UNLINK, …), so callers should use
+// Loop.Invalidations if they can. If the kernel has not cached the name or the directory,
+// InvalEntry does nothing.
 func (w *notificationWriter) InvalEntry(parent uint64, name string, flags uint32) error {
 	b := make([]byte, outHeaderSize+16+len(name)+1)
 	body := b[outHeaderSize:]
@@ -89,7 +96,8 @@ func (w *notificationWriter) notify(code int32, message []byte) error {
 	return ignoreNotCached(w.device.notify(message))
 }
 
-// ignoreNotCached returns the error of a notification, or nil if it only says that the kernel has not cached the inode or name.
+// ignoreNotCached returns the error of a notification, or nil if it only says that the kernel has
+// not cached the inode or name.
 func ignoreNotCached(err error) error {
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
 		return nil
@@ -97,11 +105,13 @@ func ignoreNotCached(err error) error {
 	return err
 }
 
-// isConnected reports whether the kernel accepts notifications. Before INIT and after the end of the connection, recent kernels answer each
-// notification with EINVAL, as if it were malformed. So isConnected sends one that is well-formed and changes nothing: no node has the ID 0.
+// isConnected reports whether the kernel accepts notifications. Before INIT and after the end of
+// the connection, recent kernels answer each notification with EINVAL, as if it were malformed. So
+// isConnected sends one that is well-formed and changes nothing: no node has the ID 0.
 func (w *notificationWriter) isConnected() bool { return errors.Is(w.dropAttributes(0), unix.ENOENT) }
 
-// invalidate writes an invalidation of the queue. Without a connection the kernel has no cache, so a failure does not matter then.
+// invalidate writes an invalidation of the queue. Without a connection the kernel has no cache, so
+// a failure does not matter then.
 func (w *notificationWriter) invalidate(v *invalidation.Invalidation) {
 	var err error
 	switch v.Kind {
@@ -122,9 +132,10 @@ func (w *notificationWriter) invalidate(v *invalidation.Invalidation) {
 
 // invalidateValue drops the pages and attributes of a file.
 //
-// The reply to a LOOKUP from before the change may still be on its way. The kernel has not cached the file then, and would afterwards take
-// the old size from that reply. It holds the directory's lock until it has done so, and the invalidation of an entry waits for that lock.
-// So after such an invalidation the file is either cached, or the kernel will get it from a later LOOKUP.
+// The reply to a LOOKUP from before the change may still be on its way. The kernel has not cached
+// the file then, and would afterwards take the old size from that reply. It holds the directory's
+// lock until it has done so, and the invalidation of an entry waits for that lock. So after such an
+// invalidation the file is either cached, or the kernel will get it from a later LOOKUP.
 func (w *notificationWriter) invalidateValue(v *invalidation.Invalidation) error {
 	var b [outHeaderSize + 24]byte
 	message := putInvalInode(b[:], v.Ino, 0, 0)

@@ -10,7 +10,8 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 )
 
-// TestInvalidationAfterUnmountIsNoError writes invalidations when the connection has ended but its descriptor is still open.
+// TestInvalidationAfterUnmountIsNoError writes invalidations when the connection has ended but its
+// descriptor is still open.
 func TestInvalidationAfterUnmountIsNoError(t *testing.T) {
 	m := serveTest(t, nil)
 	var log strings.Builder

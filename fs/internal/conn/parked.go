@@ -10,7 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/memory"
 )
 
-// parkedRequests are the requests whose handlers have given up the reading role, so that they may wait.
+// parkedRequests are the requests whose handlers have given up the reading role, so that they may
+// wait.
 type parkedRequests struct {
 	server *fuse.ProtocolServer // has the cancel channels of the requests that it answers
 	memory *memory.Ledger
@@ -22,13 +23,16 @@ type parkedRequests struct {
 	idleRequests
 }
 
-// Park gives up the reading role, so that the calling request handler may wait. It takes the unique of the handler's request. A handler
-// must call it before it blocks, while it holds no lock that another handler may need. From then on the handler must obey its cancel
-// channel, which is closed by an INTERRUPT and when the connection ends.
+// Park gives up the reading role, so that the calling request handler may wait. It takes the unique
+// of the handler's request. A handler must call it before it blocks, while it holds no lock that
+// another handler may need. From then on the handler must obey its cancel channel, which is closed
+// by an INTERRUPT and when the connection ends.
 //
-// A handler that was idle (see SetIdle) calls Park again when it goes on, without a lock and before it does anything else. While the loop is
-// suspended that call returns only after [Loop.Resume]. After [Loop.Abandon] it ends the goroutine. In normal operation further calls for
-// one request do nothing. Park panics for a RELEASE: requests that the kernel sent after the close would overtake it.
+// A handler that was idle (see SetIdle) calls Park again when it goes on, without a lock and before
+// it does anything else. While the loop is suspended that call returns only after [Loop.Resume].
+// After [Loop.Abandon] it ends the goroutine. In normal operation further calls for one request do
+// nothing. Park panics for a RELEASE: requests that the kernel sent after the close would overtake
+// it.
 func (l *Loop) Park(unique uint64) {
 	if unique == 0 || l.role.current.Load() != unique {
 		l.awaitResume(unique)
@@ -53,13 +57,14 @@ func (l *Loop) Park(unique uint64) {
 // ParkedCount returns how many requests have parked and are not answered yet.
 func (l *Loop) ParkedCount() int { return int(l.parked.count.Load()) }
 
-// add reports whether the caller must cancel the request: the connection ends, the request was interrupted before, or it is
-// idle and beyond the limit of its user.
+// add reports whether the caller must cancel the request: the connection ends, the request was
+// interrupted before, or it is idle and beyond the limit of its user.
 func (p *parkedRequests) add(f *frame) (mustCancel bool) {
 	p.count.Add(1)
 	uid := header(f.in[0]).Uid
 	if f.isOverLimit = p.memory.Take(uid, f.size()) != nil; f.isOverLimit {
-		p.memory.Add(uid, f.size()) // a request that is not idle ends soon, and must not be cut short
+		// a request that is not idle ends soon, and must not be cut short
+		p.memory.Add(uid, f.size())
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,8 +96,8 @@ func (p *parkedRequests) remove(f *frame) {
 	p.noteChange()
 }
 
-// cancel closes the cancel channel of a request. It returns false if the request has not parked. A second call for one request does
-// nothing.
+// cancel closes the cancel channel of a request. It returns false if the request has not parked. A
+// second call for one request does nothing.
 func (p *parkedRequests) cancel(unique uint64) bool {
 	p.mu.Lock()
 	f := p.byUnique[unique]
@@ -109,8 +114,8 @@ func (p *parkedRequests) cancel(unique uint64) bool {
 	return !isFirst || !isServers || p.cancelInServer(unique)
 }
 
-// cancelInServer closes the cancel channel of a request that go-fuse's server answers. The server does not export these channels, so it
-// gets an INTERRUPT that the kernel did not send.
+// cancelInServer closes the cancel channel of a request that go-fuse's server answers. The server
+// does not export these channels, so it gets an INTERRUPT that the kernel did not send.
 func (p *parkedRequests) cancelInServer(unique uint64) bool {
 	var request [interruptSize]byte
 	var reply [outHeaderSize]byte

@@ -7,35 +7,40 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Poller answers POLL requests, so that programs can wait for files by poll(2), select(2) and epoll(7).
+// Poller answers POLL requests, so that programs can wait for files by poll(2), select(2) and
+// epoll(7).
 //
-// Poll returns the current events of an open file as bits of poll(2): all of them, since the kernel selects the requested ones. It runs on
-// the reading goroutine and must not block.
+// Poll returns the current events of an open file as bits of poll(2): all of them, since the kernel
+// selects the requested ones. It runs on the reading goroutine and must not block.
 //
-// kh identifies the open file in NotifyPoll. It is the same in every POLL of an fh. Once a POLL had PollScheduleNotify in its flags,
-// NotifyPoll must follow every later change of the events, not only the first one: an edge-triggered epoll sends one POLL and then relies
-// on that. Poll must store kh before it reads the state, or a change in between is lost. PollWaiters stores it.
+// kh identifies the open file in NotifyPoll. It is the same in every POLL of an fh. Once a POLL had
+// PollScheduleNotify in its flags, NotifyPoll must follow every later change of the events, not
+// only the first one: an edge-triggered epoll sends one POLL and then relies on that. Poll must
+// store kh before it reads the state, or a change in between is lost. PollWaiters stores it.
 type Poller interface {
 	Poll(fh, kh uint64, flags, events uint32) (revents uint32)
 }
 
-// PollWaiters records whether programs wait for events of an open file. The zero value has none. Several goroutines may use it.
+// PollWaiters records whether programs wait for events of an open file. The zero value has none.
+// Several goroutines may use it.
 type PollWaiters struct {
 	kh atomic.Uint64 // 0: no program waits
 }
 
-// NotePoll records a POLL request. It must be called before the state that answers the request is read.
+// NotePoll records a POLL request. It must be called before the state that answers the request is
+// read.
 func (w *PollWaiters) NotePoll(kh uint64, flags uint32) {
 	if flags&PollScheduleNotify != 0 && w.kh.Load() != kh {
 		w.kh.Store(kh)
 	}
 }
 
-// Key returns the kh of the programs that wait, 0 if there are none. NotePoll with PollScheduleNotify restores it.
+// Key returns the kh of the programs that wait, 0 if there are none. NotePoll with
+// PollScheduleNotify restores it.
 func (w *PollWaiters) Key() uint64 { return w.kh.Load() }
 
-// Wake wakes the programs that wait, if there are any. It must be called after each change of the events, but not under a mutex. It is one
-// write(2) that never blocks.
+// Wake wakes the programs that wait, if there are any. It must be called after each change of the
+// events, but not under a mutex. It is one write(2) that never blocks.
 func (w *PollWaiters) Wake(l *Loop) {
 	if kh := w.kh.Load(); kh != 0 {
 		l.NotifyPoll(kh)

@@ -28,7 +28,8 @@ func TestPollWakes(t *testing.T) {
 	}
 }
 
-// TestPollEveryChange wakes an edge-triggered epoll, which asks once and then relies on being told, again and again.
+// TestPollEveryChange wakes an edge-triggered epoll, which asks once and then relies on being told,
+// again and again.
 func TestPollEveryChange(t *testing.T) {
 	const times = 200
 	m := serveTest(t, nil)

@@ -8,8 +8,9 @@ type readingRole struct {
 	spares   atomic.Int32  // readers that wait for the role
 	ended    chan struct{} // closed when the reading has ended
 
-	// current is the unique of the request that the holder of the role is handling; 0 while it reads or writes. Only the holder sets it to
-	// 0: the reader after the handler has returned, or Park before that.
+	// current is the unique of the request that the holder of the role is handling; 0 while it
+	// reads or writes. Only the holder sets it to 0: the reader after the handler has returned, or
+	// Park before that.
 	current     atomic.Uint64
 	lastCurrent atomic.Uint64 // current at the last call of Alive
 
@@ -20,11 +21,12 @@ type readingRole struct {
 	err      error  // why the reading has ended
 }
 
-// maxSpares is how many goroutines without the role are kept to take it over later. A new goroutine has to grow its stack first, which is a
-// twelfth of the cost of a request that parks.
+// maxSpares is how many goroutines without the role are kept to take it over later. A new goroutine
+// has to grow its stack first, which is a twelfth of the cost of a request that parks.
 const maxSpares = 64
 
-// await waits for the role as a spare reader. It returns false if there are enough spare readers or the reading has ended.
+// await waits for the role as a spare reader. It returns false if there are enough spare readers or
+// the reading has ended.
 func (r *readingRole) await() bool {
 	defer r.spares.Add(-1)
 	if r.spares.Add(1) > maxSpares {
@@ -48,16 +50,17 @@ func (l *Loop) handOverRole() {
 	}
 }
 
-// runReader is the body of a goroutine that starts with the reading role. The caller has added it to l.goroutines.
+// runReader is the body of a goroutine that starts with the reading role. The caller has added it
+// to l.goroutines.
 func (l *Loop) runReader() {
 	defer l.goroutines.Done()
 	for l.readRequests() && l.role.await() {
 	}
 }
 
-// Alive reports whether the loop makes progress: since the last call it has waited for the kernel or started another request. False means
-// that one handler has held the reading role all the time, so no other request is served. A loop that has ended is alive. Only one
-// goroutine may call Alive.
+// Alive reports whether the loop makes progress: since the last call it has waited for the kernel
+// or started another request. False means that one handler has held the reading role all the time,
+// so no other request is served. A loop that has ended is alive. Only one goroutine may call Alive.
 func (l *Loop) Alive() bool {
 	current := l.role.current.Load()
 	return l.role.lastCurrent.Swap(current) != current || current == 0

@@ -17,12 +17,14 @@ var opcodeNames = [opcodes]string{
 	47: "copy_file_range", opTmpfile: "tmpfile", 52: "statx",
 }
 
-// requestCounts counts the requests that were read, by opcode. The last element counts all higher opcodes.
+// requestCounts counts the requests that were read, by opcode. The last element counts all higher
+// opcodes.
 type requestCounts [opcodes]atomic.Uint64
 
 func (c *requestCounts) add(opcode uint32) { c[min(opcode, opcodes-1)].Add(1) }
 
-// RequestCounts returns how many requests of each kind were read. A kind is the kernel's name of the opcode in small letters, or "other".
+// RequestCounts returns how many requests of each kind were read. A kind is the kernel's name of
+// the opcode in small letters, or "other".
 func (l *Loop) RequestCounts() iter.Seq2[string, uint64] {
 	return func(yield func(string, uint64) bool) {
 		var other uint64

@@ -15,12 +15,12 @@ import (
 // defaultSettingsDir contains the kernel's settings for all FUSE connections.
 const defaultSettingsDir = "/proc/sys/fs/fuse"
 
-// requestTimeouts are two settings of the kernel (Linux 6.16 and later), in seconds; 0 means none. With them the kernel aborts a connection
-// on which a request stays unanswered for too long. A request that waits for a lock counts too, and the abort releases all locks of the
-// mount.
+// requestTimeouts are two settings of the kernel (Linux 6.16 and later), in seconds; 0 means none.
+// With them the kernel aborts a connection on which a request stays unanswered for too long. A
+// request that waits for a lock counts too, and the abort releases all locks of the mount.
 //
-// standard applies to a daemon that requests no timeout in INIT, so lockfs requests the longest possible one. maximum bounds what a daemon
-// can request.
+// standard applies to a daemon that requests no timeout in INIT, so lockfs requests the longest
+// possible one. maximum bounds what a daemon can request.
 type requestTimeouts struct{ standard, maximum uint64 }
 
 func readRequestTimeouts(dir string) requestTimeouts {
@@ -43,7 +43,8 @@ func (t requestTimeouts) longest() uint16 {
 	return 0
 }
 
-// setRequestTimeout writes the longest possible timeout into the body of the reply to INIT, if the kernel has such timeouts.
+// setRequestTimeout writes the longest possible timeout into the body of the reply to INIT, if the
+// kernel has such timeouts.
 func (h *handshake) setRequestTimeout(capabilities uint64, body []byte) {
 	const field = 40 // offset of request_timeout in fuse_init_out
 	if capabilities&fuse.CAP_REQUEST_TIMEOUT == 0 || len(body) < field+2 {

@@ -25,7 +25,8 @@ func writeSettings(t *testing.T, standard, longest string) (dir string) {
 	return dir
 }
 
-// TestAskedTimeout checks that the mount requests the longest timeout that the settings allow, and none if they set none.
+// TestAskedTimeout checks that the mount requests the longest timeout that the settings allow, and
+// none if they set none.
 func TestAskedTimeout(t *testing.T) {
 	for _, c := range []struct {
 		standard, longest string
@@ -37,8 +38,8 @@ func TestAskedTimeout(t *testing.T) {
 	}
 }
 
-// TestRequestTimeout: where the kernel ends the connection since a lock is awaited for too long, the user was told before, and Serve says
-// so.
+// TestRequestTimeout: where the kernel ends the connection since a lock is awaited for too long,
+// the user was told before, and Serve says so.
 func TestRequestTimeout(t *testing.T) {
 	var log strings.Builder
 	m := serveTest(t, func(_ *testFS, o *Options) {

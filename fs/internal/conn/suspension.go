@@ -11,13 +11,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Suspend stops the loops of several mounts in such a way that they can go on, in this process or in another one. Programs notice nothing
-// but a pause. After it the loops write no reply, whatever their handlers do, until [Loop.Resume]. If it fails, all loops go on, and the
-// error names the request that did not end before the context.
+// Suspend stops the loops of several mounts in such a way that they can go on, in this process or
+// in another one. Programs notice nothing but a pause. After it the loops write no reply, whatever
+// their handlers do, until [Loop.Resume]. If it fails, all loops go on, and the error names the
+// request that did not end before the context.
 //
-// Suspend calls endNotifications when no request waits for a notification to the kernel any more. The function ends what else uses the
-// mounts from this process, until the loops go on; the invalidations are paused after it. A notification may wait in the kernel for the lock
-// of a directory, which the kernel holds for a request, so requests for names are answered until then.
+// Suspend calls endNotifications when no request waits for a notification to the kernel any more.
+// The function ends what else uses the mounts from this process, until the loops go on; the
+// invalidations are paused after it. A notification may wait in the kernel for the lock of a
+// directory, which the kernel holds for a request, so requests for names are answered until then.
 func Suspend(ctx context.Context, loops []*Loop, endNotifications func(context.Context) error) (err error) {
 	each := func(step func(*Loop) error) {
 		for i := 0; err == nil && i < len(loops); i++ {
@@ -53,7 +55,9 @@ const (
 
 // suspension is the state of a Loop that is being suspended, or that still has requests from then.
 type suspension struct {
-	isOn atomic.Bool // the stage is not serveAll, or there is a backlog; all that a request looks at in normal operation
+	// the stage is not serveAll, or there is a backlog; all that a request looks at in normal
+	// operation
+	isOn atomic.Bool
 
 	mu        sync.Mutex
 	stage     stage
@@ -64,7 +68,8 @@ type suspension struct {
 	abandoned bool
 }
 
-// beginStage sets the stage. It returns when the reader has handled all requests from before that, or they have parked.
+// beginStage sets the stage. It returns when the reader has handled all requests from before that,
+// or they have parked.
 func (l *Loop) beginStage(ctx context.Context, next stage) error {
 	s := &l.suspension
 	s.mu.Lock()
@@ -97,12 +102,13 @@ func (l *Loop) stopReader(ctx context.Context) error {
 	return nil
 }
 
-// AwaitEarlier waits until all requests that the kernel sent before the call are answered or have parked, as CatchUp does for those of a
-// file. It fails if the mount is not at its mount point.
+// AwaitEarlier waits until all requests that the kernel sent before the call are answered or have
+// parked, as CatchUp does for those of a file. It fails if the mount is not at its mount point.
 func (l *Loop) AwaitEarlier(ctx context.Context) error { return l.sendMarker(ctx, func(uint32) {}) }
 
-// sendMarker makes the kernel send a STATFS and waits for its answer. The reader has then handled all requests before it, or they have
-// parked. announce is called with the thread of the STATFS before that is sent.
+// sendMarker makes the kernel send a STATFS and waits for its answer. The reader has then handled
+// all requests before it, or they have parked. announce is called with the thread of the STATFS
+// before that is sent.
 func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) error {
 	root, ok := l.mount.OpenRoot()
 	if !ok {
@@ -129,17 +135,19 @@ func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) err
 	}
 }
 
-// Resume ends a suspension in this process. The handlers go on, and the requests that were put aside follow in their order. Without a
-// suspension it does nothing.
+// Resume ends a suspension in this process. The handlers go on, and the requests that were put
+// aside follow in their order. Without a suspension it does nothing.
 func (l *Loop) Resume() {
 	if l.endSuspension(false) {
 		l.invalidations.Resume()
-		go func() { _ = l.sendMarker(context.Background(), func(uint32) {}) }() // wakes a reader that has not stopped, for the backlog
+		// wakes a reader that has not stopped, for the backlog
+		go func() { _ = l.sendMarker(context.Background(), func(uint32) {}) }()
 	}
 }
 
-// Abandon leaves the mount to another process. The Loop is suspended, or comes from TakeOver and was never served. The handlers that wait end
-// where they are: only their deferred functions run. Serve then returns nil and does not call OnUnmount.
+// Abandon leaves the mount to another process. The Loop is suspended, or comes from TakeOver and
+// was never served. The handlers that wait end where they are: only their deferred functions run.
+// Serve then returns nil and does not call OnUnmount.
 func (l *Loop) Abandon() {
 	l.closeDevice()
 	if !l.serving.Load() && l.directories != nil {

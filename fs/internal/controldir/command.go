@@ -43,18 +43,21 @@ func (commandFile) open(f *FS, _ *lockd.Call, flags uint32) (virtualfile.File, s
 	return &CommandStream{fs: f, block: flags&syscall.O_NONBLOCK == 0, run: f.options.Control}, 0
 }
 
-// CommandStream is an open .lockfs/control or .lockfs/history. A program writes a command, which is one line, and reads the answer through the same
-// descriptor. Both may take several calls, and offsets do not matter:
+// CommandStream is an open .lockfs/control or .lockfs/history. A program writes a command, which is
+// one line, and reads the answer through the same descriptor. Both may take several calls, and
+// offsets do not matter:
 //
 //	exec 9<>/locks/.lockfs/control; echo "remove host2" >&9; cat <&9
 //
-// The first word of the answer is `ok`, or `error` with the reason behind it. More lines may follow.
+// The first word of the answer is `ok`, or `error` with the reason behind it. More lines may
+// follow.
 //
-// The command starts when its newline is written. Neither a signal nor a close stops it. A READ waits for the answer; with O_NONBLOCK it
-// fails with EAGAIN, and poll(2) reports when the answer is there. While a command runs, a further write is EBUSY. The next command
-// replaces the answer.
+// The command starts when its newline is written. Neither a signal nor a close stops it. A READ
+// waits for the answer; with O_NONBLOCK it fails with EAGAIN, and poll(2) reports when the answer
+// is there. While a command runs, a further write is EBUSY. The next command replaces the answer.
 //
-// A write fails with EINVAL if it is not a line of text, with E2BIG if the line is too long, and with EAGAIN if too many commands run.
+// A write fails with EINVAL if it is not a line of text, with E2BIG if the line is too long, and
+// with EAGAIN if too many commands run.
 type CommandStream struct {
 	fs      *FS
 	block   bool // reads wait

@@ -12,9 +12,10 @@ import (
 
 // deadlocksFile is .lockfs/deadlocks: the last deadlocks that were found, the newest last.
 //
-// Each begins with a line `deadlock`, which names the victim. A line for each wait of the cycle follows, the victim's first. It says what
-// the wait is blocked by and the process that has that, which is the process of the next line. A reader sees the deadlocks of which it
-// could stat(2) every resource.
+// Each begins with a line `deadlock`, which names the victim. A line for each wait of the cycle
+// follows, the victim's first. It says what the wait is blocked by and the process that has that,
+// which is the process of the next line. A reader sees the deadlocks of which it could stat(2)
+// every resource.
 type deadlocksFile struct{ publicFile }
 
 // causeNames are the values of blocked waits' `held-up-by`.

@@ -14,7 +14,8 @@ import (
 // maxEntryLooks is the number of names and locks after which one call of ioc.CmdEntries returns.
 const maxEntryLooks = 1024
 
-// DescribeEntries answers ioc.CmdEntries for an open directory, of which List has returned the entries.
+// DescribeEntries answers ioc.CmdEntries for an open directory, of which List has returned the
+// entries.
 func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, payload, reply []byte) syscall.Errno {
 	node, _ := f.nodes.Get(id)
 	dir, isLockDir := node.(locksDir)
@@ -50,8 +51,8 @@ func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, 
 	return 0
 }
 
-// locksOfName returns the lock that has a name in d, or the locks below a name that stands for a file.
-// prefix leads from d to their names. The kernel has not checked that the user may search d.
+// locksOfName returns the lock that has a name in d, or the locks below a name that stands for a
+// file. prefix leads from d to their names. The kernel has not checked that the user may search d.
 func (d locksDir) locksOfName(f *FS, visible rights.Visibility, lister *lockd.Lister, name string) (prefix string, locks []namedLock) {
 	v := f.host.View()
 	n := v.Node(d.ino)

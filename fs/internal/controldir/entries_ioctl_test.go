@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// readEntries returns the text of all calls of ioc.CmdEntries on a directory of .lockfs, and their number.
+// readEntries returns the text of all calls of ioc.CmdEntries on a directory of .lockfs, and their
+// number.
 func (r *rig) readEntries(uid uint32, path string) (text string, calls int) {
 	r.t.Helper()
 	node := r.lookup(r.plain, path)
@@ -32,7 +33,8 @@ func (r *rig) readEntries(uid uint32, path string) (text string, calls int) {
 	return text, calls
 }
 
-// lockInNewDirectory makes a directory with a file for each count, named f0, f1 and so on, which has so many locks.
+// lockInNewDirectory makes a directory with a file for each count, named f0, f1 and so on, which
+// has so many locks.
 func (r *rig) lockInNewDirectory(name string, perm uint32, counts ...int) {
 	r.t.Helper()
 	dir := r.makeNode(state.Root, name, perm, true)
@@ -67,7 +69,8 @@ func TestEntriesAreTheContentsOfTheFiles(t *testing.T) {
 	}
 }
 
-// withoutTimes removes the lines with the time of a grant, which differs a little between two listings.
+// withoutTimes removes the lines with the time of a grant, which differs a little between two
+// listings.
 func withoutTimes(text string) (rest string) {
 	for line := range strings.Lines(text) {
 		if !strings.HasPrefix(line, "since=") {

@@ -44,7 +44,8 @@ func TestHostFiles(t *testing.T) {
 	r.wantStatus("stat of a host that left", f.GetAttr(node, new(fuse.AttrOut)), fuse.Status(syscall.ESTALE))
 }
 
-// TestDigest checks that equal states have equal digests, and that only root and the daemon's own user can read them.
+// TestDigest checks that equal states have equal digests, and that only root and the daemon's own
+// user can read them.
 func TestDigest(t *testing.T) {
 	r := newRig(t)
 	r.makeFile("a")
@@ -199,8 +200,8 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// TestListedLocksKeepTheirNames checks that after a long listing each waiting request is found under its listed name, though its position
-// in the queue has changed.
+// TestListedLocksKeepTheirNames checks that after a long listing each waiting request is found
+// under its listed name, though its position in the queue has changed.
 func TestListedLocksKeepTheirNames(t *testing.T) {
 	r := newRig(t)
 	ino := r.makeFile("a")

@@ -87,8 +87,8 @@ func New(o Options) *FS {
 
 // Lookup answers LOOKUP of a name in a directory of .lockfs, and of .lockfs itself.
 //
-// The lock files below .lockfs/tree are nodes of the tree. For such a name Lookup leaves out as it is,
-// and returns the inode number of the directory whose lock file it is.
+// The lock files below .lockfs/tree are nodes of the tree. For such a name Lookup leaves out as it
+// is, and returns the inode number of the directory whose lock file it is.
 func (f *FS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) (lockFileDir uint64, err error) {
 	var node controlNode = rootDir{}
 	if nodeid.IsControl(h.NodeId) {
@@ -151,8 +151,8 @@ func (f *FS) Open(c *lockd.Call, id uint64, flags uint32) (virtualfile.File, sys
 }
 
 // List answers OPENDIR: it passes all entries of a directory to reply, and returns its result. A
-// listing can take as long as there are locks. So the request parks, and a user gets one listing at a
-// time, until reply has returned.
+// listing can take as long as there are locks. So the request parks, and a user gets one listing at
+// a time, until reply has returned.
 func (f *FS) List(c *lockd.Call, id uint64, reply func([]fuse.DirEntry) fuse.Status) fuse.Status {
 	node, ok := f.nodes.Get(id)
 	if !ok {
@@ -194,8 +194,8 @@ func (f *FS) IsAdministrative(id uint64) bool {
 	return false
 }
 
-// Resource returns the inode number of the resource that a node below held, waiting or tree stands for.
-// It returns false for any other node.
+// Resource returns the inode number of the resource that a node below held, waiting or tree stands
+// for. It returns false for any other node.
 func (f *FS) Resource(id uint64) (ino uint64, ok bool) {
 	switch node, _ := f.nodes.Get(id); node := node.(type) {
 	case locksDir:
@@ -208,5 +208,6 @@ func (f *FS) Resource(id uint64) (ino uint64, ok bool) {
 	return 0, false
 }
 
-// CommandsDone returns a channel that is closed when no command runs. It returns nil if none runs now.
+// CommandsDone returns a channel that is closed when no command runs. It returns nil if none runs
+// now.
 func (f *FS) CommandsDone() <-chan struct{} { return f.commands.AllDone() }

@@ -14,13 +14,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// locksDir is a directory of .lockfs/held, which shows locks, or of .lockfs/waiting, which shows waiting requests. Both repeat the
-// directories of the tree, so held/db/orders is the locksDir of the resource db/orders.
+// locksDir is a directory of .lockfs/held, which shows locks, or of .lockfs/waiting, which shows
+// waiting requests. Both repeat the directories of the tree, so held/db/orders is the locksDir of
+// the resource db/orders.
 //
 //   - The locksDir of a file contains a lockInfoFile for each lock of the file.
-//   - The locksDir of a directory contains a locksDir for each entry that has locks at or below it, and `.lock` with the directory's own
-//     locks, and those of a file with this name. A lookup also finds the entries without locks.
-//   - If the entry named `.lock` is a directory, its locksDir is `.lock/dir` instead: see HiddenDirName.
+//   - The locksDir of a directory contains a locksDir for each entry that has locks at or below it,
+//     and `.lock` with the directory's own locks, and those of a file with this name. A lookup also
+//     finds the entries without locks.
+//   - If the entry named `.lock` is a directory, its locksDir is `.lock/dir` instead: see
+//     HiddenDirName.
 type locksDir struct {
 	ino     uint64 // of the resource
 	waiting bool   // part of .lockfs/waiting
@@ -35,7 +38,8 @@ func (d locksDir) hiddenDir(v *state.View) *state.Node {
 	return nil
 }
 
-// attr gives the directory of a directory its permissions, so that readers see what they could stat(2) in the tree.
+// attr gives the directory of a directory its permissions, so that readers see what they could
+// stat(2) in the tree.
 func (d locksDir) attr(f *FS, a *fuse.Attr) bool {
 	n := f.host.View().Node(d.ino)
 	if n == nil {
@@ -115,9 +119,9 @@ type namedLock struct {
 	lockd.LockInfo
 }
 
-// locks returns the locks or waiting requests of the directory's resource, with their file names: `EX@host1:4711`, in waiting
-// `001.EX@host2:99`, for a byte-range lock `PR.0-99@host1:4711`, for an unseen process (see package lockd) `EX@host1:0#7`. Equal names get
-// "#2", "#3" and so on.
+// locks returns the locks or waiting requests of the directory's resource, with their file names:
+// `EX@host1:4711`, in waiting `001.EX@host2:99`, for a byte-range lock `PR.0-99@host1:4711`, for an
+// unseen process (see package lockd) `EX@host1:0#7`. Equal names get "#2", "#3" and so on.
 func (d locksDir) locks(f *FS, lister *lockd.Lister) []namedLock {
 	var list []namedLock
 	count := make(map[string]int)
@@ -152,7 +156,8 @@ func (d locksDir) locks(f *FS, lister *lockd.Lister) []namedLock {
 	return list
 }
 
-// rangeSuffix follows the mode in the file name of a byte-range lock: `.0-99`, or `.100-` if the range reaches to the end of the file.
+// rangeSuffix follows the mode in the file name of a byte-range lock: `.0-99`, or `.100-` if the
+// range reaches to the end of the file.
 func rangeSuffix(r *lockd.ByteRange) string {
 	if r == nil {
 		return ""
@@ -160,7 +165,8 @@ func rangeSuffix(r *lockd.ByteRange) string {
 	return "." + r.String()
 }
 
-// processID returns the ID of the lock's process or, if that has ended, of the thread that requested the lock.
+// processID returns the ID of the lock's process or, if that has ended, of the thread that
+// requested the lock.
 func processID(l lockd.LockInfo) uint32 {
 	if l.Tgid != 0 {
 		return l.Tgid
@@ -175,7 +181,8 @@ type lockInfoFile struct {
 	name string
 }
 
-// attr shows the user of the lock's process as owner, and the time of the grant or request as all times.
+// attr shows the user of the lock's process as owner, and the time of the grant or request as all
+// times.
 func (l lockInfoFile) attr(f *FS, a *fuse.Attr) bool {
 	lock, ok := l.find(f)
 	if !ok {
@@ -199,7 +206,8 @@ func (l lockInfoFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, sy
 	return &virtualfile.Text{Bytes: t}, 0
 }
 
-// describeLock adds the contents of a lockInfoFile. Only the lock's owner and root see the command line of the process.
+// describeLock adds the contents of a lockInfoFile. Only the lock's owner and root see the command
+// line of the process.
 func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister, lock *lockd.LockInfo) {
 	t.add("path", f.host.View().Path(lock.Ino))
 	t.add("host", lock.Host)

@@ -23,13 +23,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// historyFile is .lockfs/history, which answers questions for what happened to locks. A question is a time, or how long ago that is, and a
-// path, escaped as in notices:
+// historyFile is .lockfs/history, which answers questions for what happened to locks. A question is
+// a time, or how long ago that is, and a path, escaped as in notices:
 //
 //	exec 9<>/locks/.lockfs/history; echo "2h /db/orders" >&9; cat <&9
 //
-// After the line `ok` come the notices of all hosts, each behind its time, in the order of their clocks. A line that begins with # says what is
-// missing. Users see what they could stat(2) today.
+// After the line `ok` come the notices of all hosts, each behind its time, in the order of their
+// clocks. A line that begins with # says what is missing. Users see what they could stat(2) today.
 type historyFile struct{}
 
 func (historyFile) attr(_ *FS, a *fuse.Attr) bool {
@@ -108,7 +108,8 @@ func seesNotice(v rights.Visibility, line []byte, parent uint64) bool {
 	}
 	_, word, hasPath := strings.Cut(string(line), " path=")
 	if !hasPath {
-		return !bytes.Contains(line, []byte(" mode=")) // else it is about the lock of a removed file
+		// else it is about the lock of a removed file
+		return !bytes.Contains(line, []byte(" mode="))
 	}
 	word, _, _ = strings.Cut(strings.TrimSpace(word), " ")
 	resource, ok := mountinfo.UnescapeStrictly(word)

@@ -64,8 +64,8 @@ type namedHost struct {
 	HostFacts
 }
 
-// namedHosts returns the hosts of the cluster that have a name. In the name of the file "/" becomes "_", as do the dots of "." and "..",
-// and equal names get "#2", "#3" and so on.
+// namedHosts returns the hosts of the cluster that have a name. In the name of the file "/" becomes
+// "_", as do the dots of "." and "..", and equal names get "#2", "#3" and so on.
 func (f *FS) namedHosts() []namedHost {
 	hosts := f.options.Hosts()
 	list := make([]namedHost, 0, len(hosts))
@@ -88,7 +88,8 @@ func (f *FS) namedHosts() []namedHost {
 }
 
 func (f *FS) findHost(fileName string) (namedHost, bool) {
-	if !strings.ContainsAny(fileName, "_#") { // no name was changed into this one, so the names of thousands of other files are not needed
+	// no name was changed into this one, so the names of thousands of other files are not needed
+	if !strings.ContainsAny(fileName, "_#") {
 		for _, h := range f.options.Hosts() {
 			if h.Name == fileName {
 				return namedHost{fileName, h}, true

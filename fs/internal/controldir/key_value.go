@@ -11,7 +11,8 @@ import (
 // keyValueLines is text with one `key=value` on each line, as most control files have it.
 type keyValueLines []byte
 
-// add appends a line, unless the value is empty. Spaces stay as they are; all else is escaped as in notices.
+// add appends a line, unless the value is empty. Spaces stay as they are; all else is escaped as in
+// notices.
 func (l *keyValueLines) add(key, value string) {
 	if value == "" {
 		return
@@ -46,8 +47,8 @@ func modeName(m queue.Mode) string {
 	return m.String()
 }
 
-// formatParties lists processes as host:pid, or host:pid/comm, separated by commas. A process chooses its comm, so a comma in that
-// is shown as an underscore.
+// formatParties lists processes as host:pid, or host:pid/comm, separated by commas. A process
+// chooses its comm, so a comma in that is shown as an underscore.
 func formatParties(list []lockd.Party) string {
 	names := make([]string, len(list))
 	for i, p := range list {

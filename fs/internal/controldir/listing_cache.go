@@ -17,8 +17,9 @@ type listingCache struct {
 const (
 	// minLockListing is the number of locks from which on a listing is kept.
 	minLockListing = 64
-	// manyLocks is the number of locks from which on an answer may be a little old: by reuseFactor times
-	// the time that it took to compute it. So no more than a tenth of the time goes into that.
+	// manyLocks is the number of locks from which on an answer may be a little old: by reuseFactor
+	// times the time that it took to compute it. So no more than a tenth of the time goes into
+	// that.
 	manyLocks   = 1024
 	reuseFactor = 10
 )

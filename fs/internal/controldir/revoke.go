@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Revoke answers UNLINK below .lockfs. The removal of the file of a held lock takes the lock from its process. Root, the daemon's own user
-// and the owner of the resource may do this.
+// Revoke answers UNLINK below .lockfs. The removal of the file of a held lock takes the lock from
+// its process. Root, the daemon's own user and the owner of the resource may do this.
 func (f *FS) Revoke(c *lockd.Call, dir uint64, name string) error {
 	node, _ := f.nodes.Get(dir)
 	locks, ok := node.(locksDir)
@@ -36,8 +36,9 @@ func (f *FS) Revoke(c *lockd.Call, dir uint64, name string) error {
 	return f.host.Revoke(c, &lock.LockInfo, "revoked by "+user+" on "+f.host.Name())
 }
 
-// mayKillHolder reports whether the caller may revoke a lock as far as its fence is concerned. A fenced
-// holder is killed, which only root and its own user may cause. Owning the file is not enough.
+// mayKillHolder reports whether the caller may revoke a lock as far as its fence is concerned. A
+// fenced holder is killed, which only root and its own user may cause. Owning the file is not
+// enough.
 func (f *FS) mayKillHolder(c *lockd.Call, l *lockd.LockInfo) bool {
 	return c.UID == 0 || c.UID == l.UID || f.host.View().FenceOf(l.Ino, l.Mode) == state.NoFence
 }

@@ -19,7 +19,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// rig is a host with a log in memory. There is no kernel: tests call the methods as package fs would.
+// rig is a host with a log in memory. There is no kernel: tests call the methods as package fs
+// would.
 type rig struct {
 	t      *testing.T
 	host   *lockd.Host

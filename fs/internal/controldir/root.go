@@ -20,7 +20,8 @@ const (
 	waitingName = "waiting"
 )
 
-// HiddenDirName is the name below .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock that stands for a directory DIR/.lock of the tree.
+// HiddenDirName is the name below .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock that stands
+// for a directory DIR/.lock of the tree.
 const HiddenDirName = "dir"
 
 // rootEntry is an entry of .lockfs.
@@ -33,23 +34,31 @@ type rootEntry struct {
 // rootEntries returns the entries of .lockfs in the order of its listing.
 func rootEntries(o *Options) []rootEntry {
 	entries := []rootEntry{
-		{"control", commandFile{}, o.Control != nil},                  // commands to the daemon
-		{"deadlocks", deadlocksFile{}, true},                          // the last deadlocks, each in full
-		{"digest", digestFile{}, true},                                // a hash of the whole state
-		{"events", eventsFile{}, true},                                // the notices of the whole tree
-		{heldName, locksDir{ino: state.Root}, true},                   // held/PATH…/: one file for each lock
-		{"history", historyFile{}, true},                              // questions for what happened to locks
-		{hostsName, hostsDir{}, o.Hosts != nil},                       // hosts/NAME: one file for each host of the cluster
-		{"metrics", metricsFile{}, o.Metrics != nil},                  // the metrics of the daemon
-		{"snapshot", snapshotFile{}, o.Snapshot != nil},               // the whole state
-		{"status", statusFile{}, true},                                // the state of this host
-		{treeName, treeDir{ino: state.Root}, o.HasTree},               // tree/DIR…/.lock: the lock files of the directories
-		{waitingName, locksDir{ino: state.Root, waiting: true}, true}, // waiting/PATH…/: one file for each waiting request
+		{"control", commandFile{}, o.Control != nil}, // commands to the daemon
+		// the last deadlocks, each in full
+		{"deadlocks", deadlocksFile{}, true},
+		{"digest", digestFile{}, true}, // a hash of the whole state
+		// the notices of the whole tree
+		{"events", eventsFile{}, true},
+		// held/PATH…/: one file for each lock
+		{heldName, locksDir{ino: state.Root}, true},
+		// questions for what happened to locks
+		{"history", historyFile{}, true},
+		// hosts/NAME: one file for each host of the cluster
+		{hostsName, hostsDir{}, o.Hosts != nil},
+		{"metrics", metricsFile{}, o.Metrics != nil},    // the metrics of the daemon
+		{"snapshot", snapshotFile{}, o.Snapshot != nil}, // the whole state
+		{"status", statusFile{}, true},                  // the state of this host
+		// tree/DIR…/.lock: the lock files of the directories
+		{treeName, treeDir{ino: state.Root}, o.HasTree},
+		// waiting/PATH…/: one file for each waiting request
+		{waitingName, locksDir{ino: state.Root, waiting: true}, true},
 	}
 	return slices.DeleteFunc(entries, func(e rootEntry) bool { return !e.exists })
 }
 
-// attr makes the daemon's user the owner, so that the daemon's own calls may change names there; see fs/daemon_requests.go.
+// attr makes the daemon's user the owner, so that the daemon's own calls may change names there;
+// see fs/daemon_requests.go.
 func (rootDir) attr(_ *FS, a *fuse.Attr) bool {
 	a.Mode, a.Uid = syscall.S_IFDIR|0o755, DaemonUID
 	return true

@@ -15,18 +15,23 @@ import (
 )
 
 const (
-	maxSnapshotReaders = 2         // descriptors of .lockfs/snapshot that a mount has at once: each keeps a whole state in memory
-	snapshotBuffer     = 256 << 10 // bytes of a snapshot that are written before a reader asks for them
-	maxHandedOver      = 64 << 20  // bytes of a snapshot that are kept in memory for the next daemon
+	// descriptors of .lockfs/snapshot that a mount has at once: each keeps a whole state in memory
+	maxSnapshotReaders = 2
+	// bytes of a snapshot that are written before a reader asks for them
+	snapshotBuffer = 256 << 10
+	// bytes of a snapshot that are kept in memory for the next daemon
+	maxHandedOver = 64 << 20
 )
 
 var errLargeSnapshot = errors.New("a large snapshot is being read; try again when it is saved")
 
-// snapshotFile is .lockfs/snapshot: the whole state of the cluster, as a file that `lockfs snapshot restore` takes.
+// snapshotFile is .lockfs/snapshot: the whole state of the cluster, as a file that
+// `lockfs snapshot restore` takes.
 type snapshotFile struct{ privateFile }
 
-// SnapshotStream is an open .lockfs/snapshot: the state at the time of the OPEN. It is written as fast as it is read, so it has to be read
-// in order: a READ at another offset than the end of the last one is ESPIPE. If the snapshot cannot be completed, the READ fails with EIO.
+// SnapshotStream is an open .lockfs/snapshot: the state at the time of the OPEN. It is written as
+// fast as it is read, so it has to be read in order: a READ at another offset than the end of the
+// last one is ESPIPE. If the snapshot cannot be completed, the READ fails with EIO.
 type SnapshotStream struct {
 	fs     *FS
 	pieces chan []byte   // closed by the writer at the end
@@ -103,7 +108,8 @@ func (s *SnapshotStream) Read(c *lockd.Call, off uint64, buf []byte) (int, sysca
 	return n, 0
 }
 
-// ReadAhead reads the rest of the snapshot into memory, so that the next daemon can continue the stream. No program reads meanwhile.
+// ReadAhead reads the rest of the snapshot into memory, so that the next daemon can continue the
+// stream. No program reads meanwhile.
 func (s *SnapshotStream) ReadAhead(ctx context.Context) error {
 	if len(s.rest) > maxHandedOver {
 		return errLargeSnapshot

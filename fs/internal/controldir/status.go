@@ -60,7 +60,8 @@ func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscal
 	return &virtualfile.Text{Bytes: t}, 0
 }
 
-// addUsage adds a line for each user that has anything. Only root and the daemon's own user see those of others.
+// addUsage adds a line for each user that has anything. Only root and the daemon's own user see
+// those of others.
 func (f *FS) addUsage(t *keyValueLines, c *lockd.Call) {
 	byUser := f.host.UsageByUser()
 	for _, uid := range slices.Sorted(maps.Keys(byUser)) {
@@ -71,7 +72,8 @@ func (f *FS) addUsage(t *keyValueLines, c *lockd.Call) {
 	}
 }
 
-// digestFile is .lockfs/digest: a hash of the whole state. Hosts that show the same index there must show the same digest.
+// digestFile is .lockfs/digest: a hash of the whole state. Hosts that show the same index there
+// must show the same digest.
 type digestFile struct{ privateFile }
 
 func (digestFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
@@ -103,7 +105,8 @@ func (eventsFile) open(f *FS, c *lockd.Call, flags uint32) (virtualfile.File, sy
 	return f.notices.Subscribe(c, 0, flags), 0
 }
 
-// digest returns the hash of a view in hexadecimal digits. The time it takes grows with the state, except for the view of the last call.
+// digest returns the hash of a view in hexadecimal digits. The time it takes grows with the state,
+// except for the view of the last call.
 func (s *Shared) digest(v *state.View) string {
 	s.digestMu.Lock()
 	defer s.digestMu.Unlock()

@@ -9,11 +9,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// treeDir is a directory of .lockfs/tree. It repeats a directory of the tree: its subdirectories and, as `.lock`, its lock file. In the view
-// posix there is no other way to that file, because DIR/.lock is an ordinary name there.
+// treeDir is a directory of .lockfs/tree. It repeats a directory of the tree: its subdirectories
+// and, as `.lock`, its lock file. In the view posix there is no other way to that file, because
+// DIR/.lock is an ordinary name there.
 type treeDir struct{ ino uint64 }
 
-// attr gives the directory the permissions of the tree's directory, so that a program reaches the same lock files as in another view.
+// attr gives the directory the permissions of the tree's directory, so that a program reaches the
+// same lock files as in another view.
 func (d treeDir) attr(f *FS, a *fuse.Attr) bool {
 	n := f.host.View().Node(d.ino)
 	if n == nil {
@@ -44,7 +46,8 @@ func (d treeDir) list(f *FS) []fuse.DirEntry {
 	return entries
 }
 
-// dirLockFile is the lock file of a directory. It is the only file below .lockfs that is a node of the tree.
+// dirLockFile is the lock file of a directory. It is the only file below .lockfs that is a node of
+// the tree.
 type dirLockFile struct{ ino uint64 }
 
 // attr is never asked: see [FS.Lookup].

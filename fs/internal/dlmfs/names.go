@@ -1,21 +1,25 @@
 // Package dlmfs keeps the names that a host has through its mounts of the view dlmfs.
 //
-// With the kernel's dlmfs each host has names of its own. To remove a name gives up this host's part in the resource, and the resource is
-// deleted when no host has the name. Here all hosts have one tree. So a host holds an NL lock on a resource whose name it has: that
-// excludes nothing but the removal of the resource.
+// With the kernel's dlmfs each host has names of its own. To remove a name gives up this host's
+// part in the resource, and the resource is deleted when no host has the name. Here all hosts have
+// one tree. So a host holds an NL lock on a resource whose name it has: that excludes nothing but
+// the removal of the resource.
 //
 //	LOOKUP, MKNOD, MKDIR ──► the host takes NL
 //	UNLINK, RMDIR        ──► it releases NL ──┬─ no other host has a lock: the resource is deleted, with its value
 //	                                          └─ else it remains, and on this host the name is absent until a program makes it again
 //
-// A listing shows the names that this host has. A program that looks up a name of another host finds it. If the program may write
-// there, this host has the name too from then on. The NL lock counts against the limits of that program's user. Beyond them the host
-// has the name without a lock.
+// A listing shows the names that this host has. A program that looks up a name of another host
+// finds it. If the program may write there, this host has the name too from then on. The NL lock
+// counts against the limits of that program's user. Beyond them the host has the name without a
+// lock.
 //
-// The NL locks of a host end with its session. So a host has no names after a crash or restart. Resources whose name only this host had
-// remain in the tree, with their values, until a host looks the name up and removes it.
+// The NL locks of a host end with its session. So a host has no names after a crash or restart.
+// Resources whose name only this host had remain in the tree, with their values, until a host looks
+// the name up and removes it.
 //
-// The other views show the whole tree. There a name can be removed if no other host has it and no program of this host uses it.
+// The other views show the whole tree. There a name can be removed if no other host has it and no
+// program of this host uses it.
 package dlmfs
 
 import (
@@ -31,7 +35,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Names are the names that a host has through its mounts of the view dlmfs: domains, and locks in them.
+// Names are the names that a host has through its mounts of the view dlmfs: domains, and locks in
+// them.
 type Names struct {
 	host *lockd.Host
 
@@ -49,8 +54,9 @@ type nameEntry struct {
 	removals uint64          // number of removals on this host; guarded by Names.mu
 }
 
-// acquireNameTimeout bounds the wait for the lock of a name, during which the kernel holds the lock of the directory. Without the lock
-// the name is safe as long as the cluster has no quorum, since then no host can remove it.
+// acquireNameTimeout bounds the wait for the lock of a name, during which the kernel holds the lock
+// of the directory. Without the lock the name is safe as long as the cluster has no quorum, since
+// then no host can remove it.
 const acquireNameTimeout = time.Second
 
 // NewNames returns the names of a host that has not been started yet. There are none.
@@ -61,7 +67,8 @@ func NewNames(host *lockd.Host) *Names {
 	return d
 }
 
-// IsInDomain reports whether a node is a domain or a lock in one. Programs can make other nodes through the other views.
+// IsInDomain reports whether a node is a domain or a lock in one. Programs can make other nodes
+// through the other views.
 func IsInDomain(view *state.View, n *state.Node) bool {
 	if n.Dir {
 		return n.Parent == state.Root
@@ -70,7 +77,8 @@ func IsInDomain(view *state.View, n *state.Node) bool {
 	return parent != nil && parent.Parent == state.Root && !n.Symlink
 }
 
-// applyChanges drops the names of removed resources, whose inode numbers are not reused. It releases those that were moved out of a domain.
+// applyChanges drops the names of removed resources, whose inode numbers are not reused. It
+// releases those that were moved out of a domain.
 func (d *Names) applyChanges(changes []state.Change) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -104,7 +112,8 @@ func (d *Names) releaseIfOutside(ino uint64) {
 	}
 }
 
-// ReleaseAll releases all names, when the host shuts down or its last mount of the view ends. The resources remain.
+// ReleaseAll releases all names, when the host shuts down or its last mount of the view ends. The
+// resources remain.
 func (d *Names) ReleaseAll() {
 	d.mu.Lock()
 	names := slices.Collect(maps.Values(d.names))
@@ -143,8 +152,8 @@ func (d *Names) IsInUse(ino uint64) bool {
 	return d.host.IsLocked(ino, &n.lock)
 }
 
-// Generation returns a number, from 1, that grows with each removal of a name on this host. The kernel needs it when the name is made
-// again, because it never uses a removed node again.
+// Generation returns a number, from 1, that grows with each removal of a name on this host. The
+// kernel needs it when the name is made again, because it never uses a removed node again.
 func (d *Names) Generation(ino uint64) uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -154,8 +163,8 @@ func (d *Names) Generation(ino uint64) uint64 {
 	return 1
 }
 
-// ensureEntry returns the entry of a name, which it makes if necessary. It returns nil if the name is removed on this host, unless made says
-// that a program is making it.
+// ensureEntry returns the entry of a name, which it makes if necessary. It returns nil if the name
+// is removed on this host, unless made says that a program is making it.
 func (d *Names) ensureEntry(ino uint64, made bool) *nameEntry {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -172,8 +181,8 @@ func (d *Names) ensureEntry(ino uint64, made bool) *nameEntry {
 	return n
 }
 
-// Acquire gives this host a name that is in the tree. It returns false if the resource was removed, or if the name is removed on this
-// host and made does not say that a program is making it.
+// Acquire gives this host a name that is in the tree. It returns false if the resource was removed,
+// or if the name is removed on this host and made does not say that a program is making it.
 func (d *Names) Acquire(c *lockd.Call, ino uint64, made bool) bool {
 	n := d.ensureEntry(ino, made)
 	if n == nil {
@@ -203,10 +212,12 @@ func (d *Names) Acquire(c *lockd.Call, ino uint64, made bool) bool {
 		d.host.Release(&n.lock)
 		return false
 	}
-	if !d.isCurrent(ino, n) { // the name was released before its lock was requested, so nothing else would release that lock
+	// the name was released before its lock was requested, so nothing else would release that lock
+	if !d.isCurrent(ino, n) {
 		d.host.Release(&n.lock)
 	}
-	d.releaseIfOutside(ino) // the node may have been made there, or moved before the host had the name
+	// the node may have been made there, or moved before the host had the name
+	d.releaseIfOutside(ino)
 	return true
 }
 
@@ -217,8 +228,8 @@ func (d *Names) isCurrent(ino uint64, n *nameEntry) bool {
 	return d.names[ino] == n
 }
 
-// ReleaseUnused releases those of the names that no program of this host uses, so that a program can remove or move them through another
-// view. It reports whether there were any.
+// ReleaseUnused releases those of the names that no program of this host uses, so that a program
+// can remove or move them through another view. It reports whether there were any.
 func (d *Names) ReleaseUnused(inos []uint64) (any bool) {
 	for _, ino := range inos {
 		if d.Has(ino) && !d.IsInUse(ino) {

@@ -11,25 +11,30 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Draft holds the uncommitted writes of one handle. It begins with O_TRUNC or the first write, on the value of that
-// moment, and ends with a commit, a failure or a discard. The zero value is no draft.
+// Draft holds the uncommitted writes of one handle. It begins with O_TRUNC or the first write, on
+// the value of that moment, and ends with a commit, a failure or a discard. The zero value is no
+// draft.
 //
 //	          O_TRUNC                write                      commit
 //	none ───────────────► truncated ───────► dirty ──────────────────────► none
 //	  └───────────────── write ────────────────▲ │ refused write, failed commit
 //	                                             └──────────► failed ── FLUSH ──► none
 //
-// A truncated draft counts as unwritten: it is committed together with the first write, or at the RELEASE.
+// A truncated draft counts as unwritten: it is committed together with the first write, or at the
+// RELEASE.
 type Draft struct {
-	state         State
-	base          uint64        // generation of the value at the begin
-	baseHash      uint64        // of that value; 0: unknown
-	beforeLock    bool          // O_TRUNC came before the grant of the lock: the first write sets base
-	data          []byte        // the whole new value
-	failure       syscall.Errno // in state Failed
-	mtime         *int64        // set by utimensat(2) after the last write; nil: the file gets the time of the commit
-	writers       []uint64      // lock owners of the WRITEs since the last commit
-	unknownWriter bool          // there was also a WRITE without a lock owner, that is from a mapping
+	state    State
+	base     uint64 // generation of the value at the begin
+	baseHash uint64 // of that value; 0: unknown
+	// O_TRUNC came before the grant of the lock: the first write sets base
+	beforeLock bool
+	data       []byte        // the whole new value
+	failure    syscall.Errno // in state Failed
+	// set by utimensat(2) after the last write; nil: the file gets the time of the commit
+	mtime   *int64
+	writers []uint64 // lock owners of the WRITEs since the last commit
+	// there was also a WRITE without a lock owner, that is from a mapping
+	unknownWriter bool
 }
 
 // State is the state of a draft. Its values are handed over to the next daemon.
@@ -80,8 +85,9 @@ func (d *Draft) Begin(value []byte, generation uint64) {
 	}
 }
 
-// FollowGeneration bases the draft on the present generation if the value is still that of its begin.
-// A rename or a link raises the generation without a new value, and must not cost the writes.
+// FollowGeneration bases the draft on the present generation if the value is still that of its
+// begin. A rename or a link raises the generation without a new value, and must not cost the
+// writes.
 func (d *Draft) FollowGeneration(value []byte, generation uint64) {
 	if generation != d.base && hashValue(value) == d.baseHash {
 		d.base = generation
@@ -97,8 +103,8 @@ func (d *Draft) Truncate(value []byte, generation uint64, granted bool) {
 	*d = Draft{state: Truncated, base: generation, baseHash: hashValue(value), beforeLock: !granted}
 }
 
-// Write writes p at off, or at the end, and fills a gap with zeros. The draft must have begun. A write beyond the limit writes nothing and
-// makes the draft fail.
+// Write writes p at off, or at the end, and fills a gap with zeros. The draft must have begun. A
+// write beyond the limit writes nothing and makes the draft fail.
 func (d *Draft) Write(p []byte, off uint64, atEnd bool, limit Limit) syscall.Errno {
 	if d.state == Failed {
 		return d.failure
@@ -130,14 +136,16 @@ func (d *Draft) Resize(size uint64, limit Limit) syscall.Errno {
 	return 0
 }
 
-// SetTime is utimensat(2). cp -p and tar call it before the close, so the file must get this time instead of that of the commit.
+// SetTime is utimensat(2). cp -p and tar call it before the close, so the file must get this time
+// instead of that of the commit.
 func (d *Draft) SetTime(mtime int64) {
 	if d.state == Truncated || d.state == Dirty {
 		d.mtime = &mtime
 	}
 }
 
-// Replace replaces the draft by one with a whole new value for that generation. The draft owns v from then on.
+// Replace replaces the draft by one with a whole new value for that generation. The draft owns v
+// from then on.
 func (d *Draft) Replace(v []byte, generation uint64) {
 	*d = Draft{state: Dirty, base: generation, data: v}
 }
@@ -157,7 +165,8 @@ func (d *Draft) HasWriter(owner uint64) bool {
 	return d.unknownWriter || slices.Contains(d.writers, owner)
 }
 
-// Fail makes every later write, fsync and close return errno, until a FLUSH discards the draft. It returns errno.
+// Fail makes every later write, fsync and close return errno, until a FLUSH discards the draft. It
+// returns errno.
 func (d *Draft) Fail(errno syscall.Errno) syscall.Errno {
 	d.state, d.failure, d.data = Failed, errno, nil
 	return errno

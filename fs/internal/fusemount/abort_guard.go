@@ -14,21 +14,25 @@ import (
 
 // abortGuard is a process that aborts the connection if the daemon is killed.
 //
-// The kernel ends a connection when its last device descriptor is closed. A killed daemon may never get there. One of its threads may be
-// waiting in the kernel for the lock of a directory, to tell the kernel that a name in it is stale, while clients queue up for the same
-// lock. Each client that gets the lock sends a request that no process reads, so the next one waits for good, and with it that thread,
-// which keeps the device open. Neither the clients nor the daemon can then be killed. Only an abort from another process ends this.
+// The kernel ends a connection when its last device descriptor is closed. A killed daemon may never
+// get there. One of its threads may be waiting in the kernel for the lock of a directory, to tell
+// the kernel that a name in it is stale, while clients queue up for the same lock. Each client that
+// gets the lock sends a request that no process reads, so the next one waits for good, and with it
+// that thread, which keeps the device open. Neither the clients nor the daemon can then be killed.
+// Only an abort from another process ends this.
 //
-// The process runs the program of the daemon: see guard_process.go. It waits for the end of a pipe. The other end belongs to a thread of the
-// daemon that does nothing else, so it ends at once with the daemon, whatever the other threads wait for. Before arm the end of the pipe
-// ends the process alone.
+// The process runs the program of the daemon: see guard_process.go. It waits for the end of a pipe.
+// The other end belongs to a thread of the daemon that does nothing else, so it ends at once with
+// the daemon, whatever the other threads wait for. Before arm the end of the pipe ends the process
+// alone.
 type abortGuard struct {
 	process  *exec.Cmd
 	lifeline *thread.Thread // has the other end of the pipe
 	pipe     int            // that end
 }
 
-// guardAgainstKill opens the switch that aborts the connection and starts an abortGuard. If it cannot, it logs a warning.
+// guardAgainstKill opens the switch that aborts the connection and starts an abortGuard. If it
+// cannot, it logs a warning.
 func (m *Mount) guardAgainstKill() {
 	var err error
 	if m.abort, err = fusectl.OpenAbortSwitch(m.connection); err == nil {
@@ -39,7 +43,8 @@ func (m *Mount) guardAgainstKill() {
 	}
 }
 
-// startAbortGuard starts the process. The mount point is an argument only to show in lists of processes.
+// startAbortGuard starts the process. The mount point is an argument only to show in lists of
+// processes.
 func startAbortGuard(mountPoint string, abort *os.File) (*abortGuard, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -51,7 +56,8 @@ func startAbortGuard(mountPoint string, abort *os.File) (*abortGuard, error) {
 	g.process.Args = []string{guardName, mountPoint}
 	g.process.Stdin, g.process.Stdout = r, abort
 	g.process.Dir, g.process.Env = "/", []string{}
-	g.process.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that a closed terminal does not end it
+	// so that a closed terminal does not end it
+	g.process.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if g.lifeline, err = thread.New(g.pipe); err != nil {
 		return nil, fmt.Errorf("a thread that ends with the daemon: %w", err)
 	}
@@ -64,26 +70,28 @@ func startAbortGuard(mountPoint string, abort *os.File) (*abortGuard, error) {
 
 // arm makes the process abort the connection when the daemon ends.
 func (g *abortGuard) arm() {
-	g.lifeline.Do(func() { _, _ = unix.Write(g.pipe, []byte("\n")) }) // fails only if the process was killed
+	// fails only if the process was killed
+	g.lifeline.Do(func() { _, _ = unix.Write(g.pipe, []byte("\n")) })
 }
 
-// ArmGuard makes the guard of a mount that was taken over abort the connection if this process is killed. Until then the process before
-// serves the mount, and the end of this one must not harm it.
+// ArmGuard makes the guard of a mount that was taken over abort the connection if this process is
+// killed. Until then the process before serves the mount, and the end of this one must not harm it.
 func (m *Mount) ArmGuard() {
 	if m.guard != nil {
 		m.guard.arm()
 	}
 }
 
-// DisarmGuard lets this process be killed without an effect on the connection. It is the first thing to do when another process serves the
-// mount; StopGuard follows.
+// DisarmGuard lets this process be killed without an effect on the connection. It is the first
+// thing to do when another process serves the mount; StopGuard follows.
 func (m *Mount) DisarmGuard() {
 	if m.guard != nil {
 		_ = m.guard.process.Process.Kill() // fails only if the process has ended
 	}
 }
 
-// stop ends the process, then the thread: in the other order the process would abort the connection.
+// stop ends the process, then the thread: in the other order the process would abort the
+// connection.
 func (g *abortGuard) stop() {
 	_ = g.process.Process.Kill() // fails only if the process has ended
 	_ = g.process.Wait()         // reports the kill
@@ -91,8 +99,8 @@ func (g *abortGuard) stop() {
 	<-g.lifeline.Gone()
 }
 
-// StopGuard ends the process that would abort the connection if this process were killed, and makes Abort do nothing. The caller has
-// closed the device. It must be called once.
+// StopGuard ends the process that would abort the connection if this process were killed, and makes
+// Abort do nothing. The caller has closed the device. It must be called once.
 func (m *Mount) StopGuard() {
 	if m.guard != nil {
 		m.guard.stop()

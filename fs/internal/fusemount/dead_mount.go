@@ -13,7 +13,8 @@ import (
 // maxDeadMounts is how many dead mounts may be stacked at one mount point.
 const maxDeadMounts = 16
 
-// clearMountPoint unmounts dead mounts of the same subtype from the mount point. It returns the mount point without symbolic links.
+// clearMountPoint unmounts dead mounts of the same subtype from the mount point. It returns the
+// mount point without symbolic links.
 func clearMountPoint(o Options) (string, error) {
 	for range maxDeadMounts {
 		p, err := mountinfo.Find(o.MountPoint)
@@ -45,8 +46,8 @@ func clearMountPoint(o Options) (string, error) {
 // probeTimeout is how long probeDaemon waits for an answer.
 const probeTimeout = 2 * time.Second
 
-// probeDaemon requests the attributes of a FUSE mount's root. It returns ENOTCONN or ECONNABORTED if the daemon is dead. A daemon that does
-// not answer in time counts as alive.
+// probeDaemon requests the attributes of a FUSE mount's root. It returns ENOTCONN or ECONNABORTED
+// if the daemon is dead. A daemon that does not answer in time counts as alive.
 func probeDaemon(path string) error {
 	answer := make(chan error, 1)
 	go func() {

@@ -11,8 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mountByHelper mounts by fusermount3, which is setuid root. It opens the device and sends the descriptor back through a
-// socket. fusermount3 refuses the option allow_other to an ordinary user unless fuse.conf permits it, so it is passed only then.
+// mountByHelper mounts by fusermount3, which is setuid root. It opens the device and sends the
+// descriptor back through a socket. fusermount3 refuses the option allow_other to an ordinary user
+// unless fuse.conf permits it, so it is passed only then.
 func (m *Mount) mountByHelper() error {
 	helper, err := findHelper()
 	if err != nil {
@@ -31,8 +32,8 @@ func (m *Mount) mountByHelper() error {
 	return nil
 }
 
-// helperOptions returns the argument of fusermount3's -o. It escapes commas and backslashes in the source name: a comma would start another
-// option.
+// helperOptions returns the argument of fusermount3's -o. It escapes commas and backslashes in the
+// source name: a comma would start another option.
 func (m *Mount) helperOptions(allowOther bool) string {
 	options := []string{"nosuid", "nodev"}
 	if !m.options.AllowAll {
@@ -97,7 +98,8 @@ func helperError(helper string, err error, stderr *bytes.Buffer) error {
 	return fmt.Errorf("%s: %w", helper, err)
 }
 
-// findHelper returns the path of fusermount3. It looks where distributions install it, then in $PATH.
+// findHelper returns the path of fusermount3. It looks where distributions install it, then in
+// $PATH.
 func findHelper() (string, error) {
 	for _, path := range []string{"/usr/bin/fusermount3", "/bin/fusermount3", "/usr/local/bin/fusermount3",
 		"/run/wrappers/bin/fusermount3"} {
@@ -125,8 +127,8 @@ func permitsAllowOther(path string) bool {
 	return false
 }
 
-// unmountLazily unmounts the topmost mount at a path, as umount -l does. If helper is "" it uses umount2(2), or fusermount3 if that is not
-// permitted.
+// unmountLazily unmounts the topmost mount at a path, as umount -l does. If helper is "" it uses
+// umount2(2), or fusermount3 if that is not permitted.
 func unmountLazily(path, helper string) error {
 	if helper == "" {
 		err := unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)

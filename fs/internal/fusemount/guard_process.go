@@ -7,12 +7,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guardName is the name under which the program of the daemon is an abortGuard. The name of the daemon is no part of it, so that
-// `pkill -KILL lockfs` leaves the guard alone.
+// guardName is the name under which the program of the daemon is an abortGuard. The name of the
+// daemon is no part of it, so that `pkill -KILL lockfs` leaves the guard alone.
 const guardName = "mount-guard"
 
-// init turns a process that startAbortGuard started into the guard, in every program that has this package. So a guard needs no other
-// program, which an image for containers may not have.
+// init turns a process that startAbortGuard started into the guard, in every program that has this
+// package. So a guard needs no other program, which an image for containers may not have.
 func init() {
 	if os.Args[0] == guardName {
 		waitForDaemonEnd()
@@ -20,8 +20,9 @@ func init() {
 	}
 }
 
-// waitForDaemonEnd waits for the end of the pipe at standard input, and then aborts the connection through standard output if the guard was
-// armed. It ignores the SIGTERM that a service manager sends to all processes of a service.
+// waitForDaemonEnd waits for the end of the pipe at standard input, and then aborts the connection
+// through standard output if the guard was armed. It ignores the SIGTERM that a service manager
+// sends to all processes of a service.
 func waitForDaemonEnd() {
 	signal.Ignore(unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM)
 	_ = os.WriteFile("/proc/self/comm", []byte(guardName), 0) // else lists of processes show "exe"

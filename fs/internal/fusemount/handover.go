@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// Handover identifies a mount for the next process that serves it. It is encoded by encoding/gob, so fields may be added, but none may
-// change its meaning.
+// Handover identifies a mount for the next process that serves it. It is encoded by encoding/gob,
+// so fields may be added, but none may change its meaning.
 type Handover struct {
 	MountPoint      string
 	ID              uint64 // in mountinfo of MountNamespace
@@ -22,11 +22,13 @@ type Handover struct {
 	FSName, Subtype string
 	MaxWrite        int
 
-	// The links in /proc/self/ns. The kernel translates the thread IDs of requests for the PID namespace of the process that mounted.
+	// The links in /proc/self/ns. The kernel translates the thread IDs of requests for the PID
+	// namespace of the process that mounted.
 	PIDNamespace, MountNamespace string
 }
 
-// Export returns the identity of the mount. Its device, with the same open file description, goes over beside it.
+// Export returns the identity of the mount. Its device, with the same open file description, goes
+// over beside it.
 func (m *Mount) Export() (Handover, error) {
 	h := Handover{
 		MountPoint: m.point, ID: m.id, Connection: m.connection, AllowOther: m.allowOther, AllowAll: m.options.AllowAll, Helper: m.helper,
@@ -44,10 +46,12 @@ func ownNamespaces() (pid, mount string, err error) {
 	return pid, mount, err
 }
 
-// TakeOver returns a mount that another process serves until now. The device belongs to the Mount from then on; after an error it is closed.
-// ArmGuard must follow when this process begins to serve the mount.
+// TakeOver returns a mount that another process serves until now. The device belongs to the Mount
+// from then on; after an error it is closed. ArmGuard must follow when this process begins to serve
+// the mount.
 //
-// The two processes may be in different mount namespaces, for example in two containers, if both have the mount at the same mount point.
+// The two processes may be in different mount namespaces, for example in two containers, if both
+// have the mount at the same mount point.
 func TakeOver(h Handover, device int, logger *slog.Logger) (*Mount, error) {
 	o, err := Options{
 		MountPoint: h.MountPoint, FSName: h.FSName, Subtype: h.Subtype, AllowOther: h.AllowOther, AllowAll: h.AllowAll, MaxWrite: h.MaxWrite,
@@ -67,7 +71,8 @@ func TakeOver(h Handover, device int, logger *slog.Logger) (*Mount, error) {
 	return m, nil
 }
 
-// checkHandover checks that this process can serve a mount. It returns the ID of the mount in this mount namespace.
+// checkHandover checks that this process can serve a mount. It returns the ID of the mount in this
+// mount namespace.
 func checkHandover(h Handover, device int) (id uint64, err error) {
 	pid, mount, err := ownNamespaces()
 	if err != nil {

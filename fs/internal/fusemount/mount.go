@@ -13,15 +13,19 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// Options are the options of a mount. MountPoint is required; the zero value of every other field works.
+// Options are the options of a mount. MountPoint is required; the zero value of every other field
+// works.
 type Options struct {
-	MountPoint string       // an existing directory
-	FSName     string       // the source shown in mount tables; "": lockfs
-	Subtype    string       // shown after "fuse." as the type; New recognises dead mounts by it; "": lockfs
-	AllowOther bool         // let other users use the mount, if the host permits it: see Mount.AllowOther
-	AllowAll   bool         // the kernel checks no permissions: the server of the requests does
-	MaxWrite   int          // bytes of the largest READ and WRITE, a multiple of 4096 up to 1 MiB; 0: 128 KiB
-	Logger     *slog.Logger // nil: slog.Default()
+	MountPoint string // an existing directory
+	FSName     string // the source shown in mount tables; "": lockfs
+	// shown after "fuse." as the type; New recognises dead mounts by it; "": lockfs
+	Subtype string
+	// let other users use the mount, if the host permits it: see Mount.AllowOther
+	AllowOther bool
+	AllowAll   bool // the kernel checks no permissions: the server of the requests does
+	// bytes of the largest READ and WRITE, a multiple of 4096 up to 1 MiB; 0: 128 KiB
+	MaxWrite int
+	Logger   *slog.Logger // nil: slog.Default()
 }
 
 func (o Options) withDefaults() (Options, error) {
@@ -74,10 +78,12 @@ type Mount struct {
 	guard      *abortGuard // nil if it could not be started
 }
 
-// New mounts a file system. It uses mount(2) as root, and fusermount3 otherwise or if root may not mount. It first unmounts a dead mount of
-// the same subtype from the mount point; if that mount is alive, it fails with EBUSY.
+// New mounts a file system. It uses mount(2) as root, and fusermount3 otherwise or if root may not
+// mount. It first unmounts a dead mount of the same subtype from the mount point; if that mount is
+// alive, it fails with EBUSY.
 //
-// The caller serves the requests of Device, and closes it at the end. This process must not use the mount before INIT is answered.
+// The caller serves the requests of Device, and closes it at the end. This process must not use the
+// mount before INIT is answered.
 func New(o Options) (*Mount, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -98,7 +104,8 @@ func New(o Options) (*Mount, error) {
 		return nil, err
 	}
 	if err := m.identify(); err != nil {
-		_ = m.Unmount() // if something else was mounted over it, it stays until the device is closed
+		// if something else was mounted over it, it stays until the device is closed
+		_ = m.Unmount()
 		_ = unix.Close(m.device)
 		return nil, err
 	}
@@ -154,7 +161,8 @@ func (m *Mount) MountPoint() string { return m.point }
 // ConnectionNumber returns the number of the connection below /sys/fs/fuse/connections.
 func (m *Mount) ConnectionNumber() uint32 { return m.connection }
 
-// AllowOther reports whether other users may use the mount: Options.AllowOther was set, and the host permits it.
+// AllowOther reports whether other users may use the mount: Options.AllowOther was set, and the
+// host permits it.
 func (m *Mount) AllowOther() bool { return m.allowOther }
 
 // OpenRoot opens the root directory of the mount with O_PATH, which sends no request to the daemon.

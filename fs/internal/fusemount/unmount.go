@@ -12,9 +12,10 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// Unmount unmounts lazily: programs keep the files that they have open there, and these must be served until the last one is closed. It
-// does nothing if this mount is not at its mount point, or if another file system covers it. Bind mounts of this one that
-// cover it are unmounted too, since they would be dead afterwards.
+// Unmount unmounts lazily: programs keep the files that they have open there, and these must be
+// served until the last one is closed. It does nothing if this mount is not at its mount point, or
+// if another file system covers it. Bind mounts of this one that cover it are unmounted too, since
+// they would be dead afterwards.
 func (m *Mount) Unmount() error {
 	for range maxDeadMounts {
 		p, err := mountinfo.Find(m.point)
@@ -31,23 +32,26 @@ func (m *Mount) Unmount() error {
 	return nil
 }
 
-// Abort ends the connection by force: all its requests fail with ECONNABORTED, and reads of the device with ENODEV. Root can always abort,
-// other users only where fusectl is mounted.
+// Abort ends the connection by force: all its requests fail with ECONNABORTED, and reads of the
+// device with ENODEV. Root can always abort, other users only where fusectl is mounted.
 func (m *Mount) Abort() error {
 	if m.abort == nil {
 		return fmt.Errorf("abort %s: only root may where fusectl is not mounted: %w", m.point, unix.EPERM)
 	}
-	if _, err := m.abort.WriteString("1"); err != nil && !errors.Is(err, os.ErrClosed) { // closed: the connection has ended
+	// closed: the connection has ended
+	if _, err := m.abort.WriteString("1"); err != nil && !errors.Is(err, os.ErrClosed) {
 		return fmt.Errorf("abort %s: %w", m.point, err)
 	}
 	return nil
 }
 
-// forcedUnmountTime bounds the time that umount -f takes from the abort of the connection, which comes first, to the end of the mount.
+// forcedUnmountTime bounds the time that umount -f takes from the abort of the connection, which
+// comes first, to the end of the mount.
 const forcedUnmountTime = time.Second
 
-// AwaitUnmount reports whether the mount has ended. If it has not, AwaitUnmount waits a second for that. The connection must have ended: a
-// mount that outlives its connection was aborted, not unmounted.
+// AwaitUnmount reports whether the mount has ended. If it has not, AwaitUnmount waits a second for
+// that. The connection must have ended: a mount that outlives its connection was aborted, not
+// unmounted.
 func (m *Mount) AwaitUnmount() bool {
 	changes, err := unix.Open("/proc/self/mountinfo", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -59,8 +63,8 @@ func (m *Mount) AwaitUnmount() bool {
 		if left <= 0 {
 			return false
 		}
-		// The kernel reports any change of this process's mounts since the file was opened or last polled. After an error the loop looks
-		// again.
+		// The kernel reports any change of this process's mounts since the file was opened or last
+		// polled. After an error the loop looks again.
 		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(changes), Events: unix.POLLPRI}}, int(left/time.Millisecond)+1)
 	}
 	return true

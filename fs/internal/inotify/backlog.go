@@ -7,16 +7,16 @@ import (
 )
 
 const (
-	// maxExact is the length of a Backlog from which on changes of one name are merged. So many steps
-	// take about a second.
+	// maxExact is the length of a Backlog from which on changes of one name are merged. So many
+	// steps take about a second.
 	maxExact = 1024
 	// maxPending is the length from which on changes are dropped. The kernel queues as many events
 	// for a watcher (fs.inotify.max_queued_events).
 	maxPending = 16384
 )
 
-// A Backlog holds the steps that watchers have not been shown, in the order of the log. It is a pure
-// data structure. The zero value is empty.
+// A Backlog holds the steps that watchers have not been shown, in the order of the log. It is a
+// pure data structure. The zero value is empty.
 //
 // A short backlog has one step for each change of a name. In a long one a name that comes and goes
 // has none, and its directory gets IN_ATTRIB. A name that a program has found still gets an event
@@ -136,8 +136,8 @@ func (b *Backlog) EndStep() { b.current = nil }
 // CurrentStep returns the step that has begun and not ended, or nil.
 func (b *Backlog) CurrentStep() *Step { return b.current }
 
-// cancelArrival drops the step that gave a name to a node which loses it now, if the backlog is long
-// and no watcher needs the two. events are the pending ones of the node under that name.
+// cancelArrival drops the step that gave a name to a node which loses it now, if the backlog is
+// long and no watcher needs the two. events are the pending ones of the node under that name.
 func (b *Backlog) cancelArrival(n Name, e Entry) (events Events, ok bool) {
 	last := b.lastChange(n)
 	if !b.isLong() || last == nil || !last.arrivesAt(n) || last.Replaces {

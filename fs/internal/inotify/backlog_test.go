@@ -13,9 +13,9 @@ import (
 // tree maps the names of a tree to their entries.
 type tree map[Name]Entry
 
-// TestStepsLeadToTheActualTree changes a tree at random and takes steps in between. Each step must be possible in the tree as shown so far,
-// and in the end the shown tree is the actual one. Each name that a program has found gets an event
-// after it has gone.
+// TestStepsLeadToTheActualTree changes a tree at random and takes steps in between. Each step must
+// be possible in the tree as shown so far, and in the end the shown tree is the actual one. Each
+// name that a program has found gets an event after it has gone.
 func TestStepsLeadToTheActualTree(t *testing.T) { rapid.Check(t, checkSteps) }
 
 func checkSteps(t *rapid.T) {

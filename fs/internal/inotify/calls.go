@@ -14,7 +14,8 @@ var errUnmounted = errors.New("the mount is not at its mount point")
 // maxDepth is larger than the depth of any tree.
 const maxDepth = 1024
 
-// pathTo returns the names on the way from the root to a directory, the last one first. A removed directory is reached by its number.
+// pathTo returns the names on the way from the root to a directory, the last one first. A removed
+// directory is reached by its number.
 func (r *Raiser) pathTo(dir uint64) (names []string) {
 	for range maxDepth {
 		if dir == r.tree.Root() {
@@ -43,7 +44,8 @@ func (r *Raiser) placeOf(n Name) place {
 	return place{r.pathTo(n.Parent), n.Name}
 }
 
-// callAt runs a function on the Raiser's thread, with descriptors of the root and of the directory of a place.
+// callAt runs a function on the Raiser's thread, with descriptors of the root and of the directory
+// of a place.
 func (r *Raiser) callAt(p place, call func(root, dir int) error) (err error) {
 	r.thread.Do(func() {
 		root, ok := r.mount.OpenRoot()
@@ -68,7 +70,8 @@ func (r *Raiser) hasCurrentStep() bool {
 	return r.backlog.CurrentStep() != nil
 }
 
-// maxAttempts is how often a step is tried. It fails if another program uses the same name in between.
+// maxAttempts is how often a step is tried. It fails if another program uses the same name in
+// between.
 const maxAttempts = 3
 
 // show makes the system call of a step.
@@ -98,10 +101,12 @@ func (r *Raiser) show(s *Step) (err error) {
 }
 
 // movesActualDir reports whether the call of a step is to move the directory itself. Nothing else
-// raises IN_MOVE_SELF for it: the kernel knows a directory by one name only, so it has none by its number.
+// raises IN_MOVE_SELF for it: the kernel knows a directory by one name only, so it has none by its
+// number.
 //
-// The call must not take the directory back to a parent that it has left, since ".." would lead there
-// again. In a move between two directories the kernel refuses that itself with ESTALE (__d_unalias).
+// The call must not take the directory back to a parent that it has left, since ".." would lead
+// there again. In a move between two directories the kernel refuses that itself with ESTALE
+// (__d_unalias).
 func (r *Raiser) movesActualDir(s *Step) bool {
 	if s.Kind != Move || !s.Entry.Dir || s.Name.isNone() || s.To.isNone() || !r.mount.HasNode(s.Entry.Ino) {
 		return false
@@ -110,7 +115,8 @@ func (r *Raiser) movesActualDir(s *Step) bool {
 	return exists && (s.Name.Parent == s.To.Parent) == (s.Name.Parent == now.Parent)
 }
 
-// lookUpMoved makes the kernel look up a directory under its new name: a process whose working directory it is may call getcwd(2).
+// lookUpMoved makes the kernel look up a directory under its new name: a process whose working
+// directory it is may call getcwd(2).
 func (r *Raiser) lookUpMoved(s *Step) {
 	r.mu.Lock()
 	r.backlog.EndStep() // the name must lead to the actual entry
@@ -120,7 +126,8 @@ func (r *Raiser) lookUpMoved(s *Step) {
 	})
 }
 
-// callFor makes the system call of a step. It runs on the Raiser's thread. dir is the directory of its Name.
+// callFor makes the system call of a step. It runs on the Raiser's thread. dir is the directory of
+// its Name.
 func (r *Raiser) callFor(s *Step, root, dir int, to place) error {
 	switch {
 	case s.Kind == DeleteSelf:
@@ -167,7 +174,8 @@ func openDir(root int, names []string) (fd int, err error) {
 	return fd, nil
 }
 
-// joinPath joins names, the last one first, to a path. It returns the path in pieces that are short enough for a system call.
+// joinPath joins names, the last one first, to a path. It returns the path in pieces that are short
+// enough for a system call.
 func joinPath(names []string) (pieces []string) {
 	if len(names) == 0 {
 		return []string{"."}

@@ -5,8 +5,8 @@ import "time"
 // EntryChanges adds the changes of one log entry to a Raiser: see [Raiser.AddChanges].
 type EntryChanges struct{ r *Raiser }
 
-// AddChanges calls a function that adds the changes of one log entry. The Raiser shows none of them before the function has returned.
-// AddChanges does not block.
+// AddChanges calls a function that adds the changes of one log entry. The Raiser shows none of them
+// before the function has returned. AddChanges does not block.
 func (r *Raiser) AddChanges(index uint64, add func(c *EntryChanges)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -61,8 +61,9 @@ func (c *EntryChanges) AddValue(n Name, node uint64) {
 // quietTime is how long a file must stay unchanged after a write to count as closed.
 const quietTime = 100 * time.Millisecond
 
-// AddWrite adds a change of a file that more may follow. The log does not say when its writer closes
-// the file. So IN_CLOSE_WRITE comes after quietTime without a write, or before the file loses its name.
+// AddWrite adds a change of a file that more may follow. The log does not say when its writer
+// closes the file. So IN_CLOSE_WRITE comes after quietTime without a write, or before the file
+// loses its name.
 func (c *EntryChanges) AddWrite(n Name, node uint64, e Events) {
 	r, n := c.r, c.nameOr(n, node)
 	if timer := r.writtenFiles[node]; timer != nil {

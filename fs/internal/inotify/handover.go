@@ -5,15 +5,16 @@ import (
 	"fmt"
 )
 
-// Handover is what a Raiser still has to raise, for the next one of the mount. It is encoded by encoding/gob.
+// Handover is what a Raiser still has to raise, for the next one of the mount. It is encoded by
+// encoding/gob.
 type Handover struct {
 	Names  []Difference
 	Events []NodeEvents
 	Index  uint64 // of the newest log entry in it
 }
 
-// Difference is a change of a name, from Shown to Actual. Without a Name it is a node that has ended:
-// Shown. A move is two of them, so that version 0.3 understands it.
+// Difference is a change of a name, from Shown to Actual. Without a Name it is a node that has
+// ended: Shown. A move is two of them, so that version 0.3 understands it.
 type Difference struct {
 	Name          Name
 	Shown, Actual Entry
@@ -30,7 +31,8 @@ type NodeEvents struct {
 	Before int  // they come before so many of the last Differences
 }
 
-// Pause stops the Raiser after the system call that is under way. If that does not end before the context, the Raiser goes on.
+// Pause stops the Raiser after the system call that is under way. If that does not end before the
+// context, the Raiser goes on.
 func (r *Raiser) Pause(ctx context.Context) error {
 	if err := r.gate.Pause(ctx); err != nil {
 		return fmt.Errorf("inotify: a system call in the mount does not return: %w", err)
@@ -41,7 +43,8 @@ func (r *Raiser) Pause(ctx context.Context) error {
 // Resume ends a Pause. Without one it does nothing.
 func (r *Raiser) Resume() { r.gate.Resume() }
 
-// Export returns what a paused Raiser has not raised. The blocking locks are not in it: see RaiseIfStillBlocking.
+// Export returns what a paused Raiser has not raised. The blocking locks are not in it: see
+// RaiseIfStillBlocking.
 func (r *Raiser) Export() Handover {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -58,8 +61,8 @@ func (r *Raiser) Import(h Handover) {
 	r.AddChanges(h.Index, func(*EntryChanges) { r.backlog.Import(h) })
 }
 
-// Export returns the steps in their order, but the events of nodes apart. A step that has begun counts
-// as not shown.
+// Export returns the steps in their order, but the events of nodes apart. A step that has begun
+// counts as not shown.
 func (b *Backlog) Export() (h Handover) {
 	if b.current != nil {
 		h.add(b.current)

@@ -45,7 +45,8 @@ func (r *Raiser) touchOnce(s *Step, events Events, cached cachedNodes) error {
 	return nil
 }
 
-// raiseAtFormerName raises events of a name that its file has lost since. The name leads to a staged node.
+// raiseAtFormerName raises events of a name that its file has lost since. The name leads to a
+// staged node.
 func (r *Raiser) raiseAtFormerName(n Name, events Events) error {
 	setStaged := func(is bool) {
 		r.mu.Lock()
@@ -58,8 +59,9 @@ func (r *Raiser) raiseAtFormerName(n Name, events Events) error {
 	return r.raiseAt(r.placeOf(n), events)
 }
 
-// moveSelf raises IN_MOVE_SELF and IN_ATTRIB for watches on a file. It moves the file from its number
-// to a place without watchers. That fails for a directory, which the kernel knows by one name only.
+// moveSelf raises IN_MOVE_SELF and IN_ATTRIB for watches on a file. It moves the file from its
+// number to a place without watchers. That fails for a directory, which the kernel knows by one
+// name only.
 func (r *Raiser) moveSelf(node uint64) error {
 	return r.callAt(place{}, func(root, _ int) error {
 		path := r.mount.PathByNumber(node)
@@ -77,8 +79,9 @@ func (r *Raiser) raiseAt(p place, events Events) error {
 	return r.callAt(p, func(_, dir int) error { return raiseEvents(dir, p.name, events) })
 }
 
-// raiseEvents raises events of a name in a directory. It runs on the Raiser's thread. The kernel raises
-// IN_ATTRIB if both times are set, and IN_MODIFY if only that of the last change is (fsnotify_change).
+// raiseEvents raises events of a name in a directory. It runs on the Raiser's thread. The kernel
+// raises IN_ATTRIB if both times are set, and IN_MODIFY if only that of the last change is
+// (fsnotify_change).
 func raiseEvents(dir int, name string, events Events) (err error) {
 	now, omit := unix.Timespec{Nsec: unix.UTIME_NOW}, unix.Timespec{Nsec: unix.UTIME_OMIT}
 	if events&Modify != 0 {

@@ -1,6 +1,7 @@
 package inotify
 
-// Here are the functions by which package fs answers the requests of the Raiser's own thread. None of these requests changes anything.
+// Here are the functions by which package fs answers the requests of the Raiser's own thread. None
+// of these requests changes anything.
 
 // ThreadID returns the ID of the Raiser's thread. Its requests carry it.
 func (r *Raiser) ThreadID() uint32 { return r.thread.ID() }
@@ -15,7 +16,8 @@ const (
 	Moved                      // with the directory that the call moves, under its former name
 )
 
-// NoteLookup records that the kernel looks up a name in the current call, and returns the answer. e is the entry of a staged or moved node.
+// NoteLookup records that the kernel looks up a name in the current call, and returns the answer. e
+// is the entry of a staged or moved node.
 func (r *Raiser) NoteLookup(n Name) (answer LookupAnswer, e Entry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -44,7 +46,8 @@ func (r *Raiser) NoteLookup(n Name) (answer LookupAnswer, e Entry) {
 	return Actual, Entry{}
 }
 
-// PermitsMake returns the entry of the name that the current call creates. It returns false if the call must not create that name.
+// PermitsMake returns the entry of the name that the current call creates. It returns false if the
+// call must not create that name.
 func (r *Raiser) PermitsMake(n Name, isDir bool) (Entry, bool) {
 	s := r.permittedStep(Create, n)
 	if s == nil || s.Entry.Dir != isDir {
@@ -53,8 +56,9 @@ func (r *Raiser) PermitsMake(n Name, isDir bool) (Entry, bool) {
 	return s.Entry, true
 }
 
-// PermitsRemove reports whether the current call removes a name. The request does not say which node the kernel has under that name. It is
-// the staged one only if the kernel has looked the name up in this very call.
+// PermitsRemove reports whether the current call removes a name. The request does not say which
+// node the kernel has under that name. It is the staged one only if the kernel has looked the name
+// up in this very call.
 func (r *Raiser) PermitsRemove(n Name, isDir bool) bool {
 	s := r.permittedStep(Delete, n)
 	return s != nil && s.Entry.Dir == isDir
@@ -74,8 +78,8 @@ func (r *Raiser) PermitsEnd(node uint64, isDir bool) bool {
 	return s != nil && s.Kind == DeleteSelf && s.Entry.Ino == node && s.Entry.Dir == isDir
 }
 
-// RemovedEntry returns the entry of a removed node that the current call needs: the node that it ends, or a directory in which it changes a
-// name.
+// RemovedEntry returns the entry of a removed node that the current call needs: the node that it
+// ends, or a directory in which it changes a name.
 func (r *Raiser) RemovedEntry(node uint64) (e Entry, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -89,8 +93,8 @@ func (r *Raiser) RemovedEntry(node uint64) (e Entry, ok bool) {
 	return Entry{Ino: node, Dir: true}, s.Name.Parent == node || s.Kind == Move && s.To.Parent == node
 }
 
-// PermitsTouch reports whether the current call raises events of a node: it sets its times, opens it,
-// or moves it from its number to the zero Name.
+// PermitsTouch reports whether the current call raises events of a node: it sets its times, opens
+// it, or moves it from its number to the zero Name.
 func (r *Raiser) PermitsTouch(node uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -98,7 +102,8 @@ func (r *Raiser) PermitsTouch(node uint64) bool {
 	return s != nil && s.Kind == Touch && s.Entry.Ino == node
 }
 
-// permittedStep returns the current step if it has that kind and name, and the kernel has looked up all its names in the current call.
+// permittedStep returns the current step if it has that kind and name, and the kernel has looked up
+// all its names in the current call.
 func (r *Raiser) permittedStep(kind Kind, n Name) *Step {
 	r.mu.Lock()
 	defer r.mu.Unlock()

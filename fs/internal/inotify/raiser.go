@@ -13,24 +13,28 @@ import (
 
 // Mount is the mount on which events are raised.
 type Mount interface {
-	// OpenRoot opens the root directory with O_PATH, by raw system calls. It returns false if the mount is not at its mount point.
+	// OpenRoot opens the root directory with O_PATH, by raw system calls. It returns false if the
+	// mount is not at its mount point.
 	OpenRoot() (fd int, ok bool)
-	// PathByNumber returns the path, relative to the root, by which the Raiser's thread reaches a node that has no name.
+	// PathByNumber returns the path, relative to the root, by which the Raiser's thread reaches a
+	// node that has no name.
 	PathByNumber(node uint64) string
-	// UnwatchedPath returns a path, relative to the root, that no other thread can use. The file system
-	// takes it for the zero Name.
+	// UnwatchedPath returns a path, relative to the root, that no other thread can use. The file
+	// system takes it for the zero Name.
 	UnwatchedPath() string
 	// HasNode reports whether the kernel has cached a node.
 	HasNode(node uint64) bool
 	// DropName drops a name from the kernel's cache.
 	DropName(parent uint64, name string)
-	// AwaitInvalidations waits until the kernel's cache reflects the log up to an index, or stop is closed.
+	// AwaitInvalidations waits until the kernel's cache reflects the log up to an index, or stop is
+	// closed.
 	AwaitInvalidations(index uint64, stop <-chan struct{})
 }
 
 // Tree is the actual tree.
 type Tree interface {
-	// NameOf returns the name of a node. It returns the zero Name and false if the node has none, like the root.
+	// NameOf returns the name of a node. It returns the zero Name and false if the node has none,
+	// like the root.
 	NameOf(node uint64) (Name, bool)
 	// Root returns the node of the root directory.
 	Root() uint64
@@ -43,8 +47,8 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-// Raiser raises the inotify events of one mount, from a goroutine of its own. Functions that add changes only record them, so they never
-// block.
+// Raiser raises the inotify events of one mount, from a goroutine of its own. Functions that add
+// changes only record them, so they never block.
 type Raiser struct {
 	mount  Mount
 	tree   Tree
@@ -63,11 +67,14 @@ type Raiser struct {
 	writtenFiles  map[uint64]*time.Timer   // by node: see AddWrite
 	blockingLocks map[uint64][]func() bool // by node: see RaiseIfStillBlocking
 	index         uint64                   // of the newest log entry whose changes were added
-	lookedUp      [2]bool                  // whether the kernel has looked up Name and To of the current step in the current call
-	touchesStaged bool                     // the current call of a Touch is for a name that its node has lost
-	movesActual   bool                     // the current call of a Move is for the directory itself: see movesActualDir
-	started       bool
-	closed        bool
+	// whether the kernel has looked up Name and To of the current step in the current call
+	lookedUp [2]bool
+	// the current call of a Touch is for a name that its node has lost
+	touchesStaged bool
+	// the current call of a Move is for the directory itself: see movesActualDir
+	movesActual bool
+	started     bool
+	closed      bool
 }
 
 // New returns a Raiser. It records changes, but raises no events before Start.
@@ -83,7 +90,8 @@ func New(o Options) (*Raiser, error) {
 	}, nil
 }
 
-// Start starts the goroutine that raises events. The requests of the mount must be answered. After Close it does nothing.
+// Start starts the goroutine that raises events. The requests of the mount must be answered. After
+// Close it does nothing.
 func (r *Raiser) Start() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -93,11 +101,12 @@ func (r *Raiser) Start() {
 	}
 }
 
-// closeTimeout is how long Close waits for a system call that hangs. None should hang after the connection has ended.
+// closeTimeout is how long Close waits for a system call that hangs. None should hang after the
+// connection has ended.
 const closeTimeout = 10 * time.Second
 
-// Close stops the Raiser and waits for its current system call. So the requests of the mount must still be answered, or the connection must
-// have ended. A second call is harmless.
+// Close stops the Raiser and waits for its current system call. So the requests of the mount must
+// still be answered, or the connection must have ended. A second call is harmless.
 func (r *Raiser) Close() {
 	r.mu.Lock()
 	wasClosed, started := r.closed, r.started
@@ -119,8 +128,9 @@ func (r *Raiser) Close() {
 	}
 }
 
-// RaiseIfStillBlocking raises IN_ATTRIB of a node if a lock of it still blocks a request a moment later: most locks are released as soon as
-// they block one. isBlocking reports whether the lock does.
+// RaiseIfStillBlocking raises IN_ATTRIB of a node if a lock of it still blocks a request a moment
+// later: most locks are released as soon as they block one. isBlocking reports whether the lock
+// does.
 func (r *Raiser) RaiseIfStillBlocking(node uint64, isBlocking func() bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -130,8 +140,8 @@ func (r *Raiser) RaiseIfStillBlocking(node uint64, isBlocking func() bool) {
 	}
 }
 
-// After its work the Raiser rests for restFactor times as long as the work took, within these bounds. The upper one is there because the
-// work may have been waiting.
+// After its work the Raiser rests for restFactor times as long as the work took, within these
+// bounds. The upper one is there because the work may have been waiting.
 const (
 	minRest    = 5 * time.Millisecond
 	maxRest    = 100 * time.Millisecond
@@ -212,8 +222,8 @@ func (r *Raiser) work(index uint64, do func()) bool {
 // cachedNodes are the nodes that the kernel was found to have cached since the last rest.
 type cachedNodes map[uint64]bool
 
-// isCached reports whether the kernel has cached a node. It asks the kernel again until the node is cached, because a process may look it
-// up at any time.
+// isCached reports whether the kernel has cached a node. It asks the kernel again until the node is
+// cached, because a process may look it up at any time.
 func (r *Raiser) isCached(cached cachedNodes, node uint64) bool {
 	if !cached[node] && r.mount.HasNode(node) {
 		cached[node] = true
@@ -247,7 +257,8 @@ func (r *Raiser) raiseNext(cached cachedNodes) bool {
 	})
 }
 
-// isWatchable reports whether the kernel has cached a node that gets an event from a step. A node that is not cached has no watchers.
+// isWatchable reports whether the kernel has cached a node that gets an event from a step. A node
+// that is not cached has no watchers.
 func (r *Raiser) isWatchable(s *Step, cached cachedNodes) bool {
 	if s.Kind == DeleteSelf {
 		return r.mount.HasNode(s.Entry.Ino)

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// uncachedMount is a mount of which the kernel has cached no node. It records the arguments of HasNode.
+// uncachedMount is a mount of which the kernel has cached no node. It records the arguments of
+// HasNode.
 type uncachedMount struct{ nodes []uint64 }
 
 func (m *uncachedMount) OpenRoot() (int, bool)                      { return -1, false }
@@ -25,8 +26,8 @@ type namelessTree struct{}
 func (namelessTree) NameOf(uint64) (Name, bool) { return Name{}, false }
 func (namelessTree) Root() uint64               { return 1 }
 
-// TestBlockingLocksOfOneFile: two locks of a file block a request. One of them is released at once, the other one is not. The file gets an
-// event, whichever lock was reported first.
+// TestBlockingLocksOfOneFile: two locks of a file block a request. One of them is released at once,
+// the other one is not. The file gets an event, whichever lock was reported first.
 func TestBlockingLocksOfOneFile(t *testing.T) {
 	for _, blocking := range [][]bool{{true, false}, {false, true}} {
 		synctest.Test(t, func(t *testing.T) {

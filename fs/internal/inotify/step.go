@@ -35,7 +35,8 @@ const (
 	Modify     Events = 1 << iota // IN_MODIFY
 	Attrib                        // IN_ATTRIB
 	CloseWrite                    // IN_OPEN and IN_CLOSE_WRITE
-	MoveSelf                      // IN_MOVE_SELF and IN_ATTRIB of a file, IN_ATTRIB of a directory: see Raiser.movesActualDir
+	// IN_MOVE_SELF and IN_ATTRIB of a file, IN_ATTRIB of a directory: see Raiser.movesActualDir
+	MoveSelf
 )
 
 // Step is a change that is shown to watchers at once.

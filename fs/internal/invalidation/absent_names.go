@@ -13,14 +13,16 @@ import (
 // Names share a slot by their hash, so the memory is fixed, and a name may be found that was never
 // added. As with KnownDirs, a name is added before the view is read for the last time.
 type AbsentNames struct {
-	mu       sync.Mutex
-	ends     []uint32      // by slot: the second of the host's clock until which a name may be cached
+	mu sync.Mutex
+	// by slot: the second of the host's clock until which a name may be cached
+	ends     []uint32
 	allUntil time.Duration // see AddAll
 }
 
 const (
 	absentSlots = 1 << 16
-	// absentMargin is added to the time for which the kernel keeps a name, which begins with the reply.
+	// absentMargin is added to the time for which the kernel keeps a name, which begins with the
+	// reply.
 	absentMargin = 10 * time.Second
 )
 

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// ChangedDirs collects the directories in which requests of this mount change names, for changedDirsTime.
+// ChangedDirs collects the directories in which requests of this mount change names, for
+// changedDirsTime.
 type ChangedDirs struct {
 	mu   sync.Mutex
 	dirs map[uint64]struct{}

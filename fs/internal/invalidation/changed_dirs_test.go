@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// TestChangedDirs changes names in two directories again and again. Each directory is invalidated once in changedDirsTime, and also after
-// the last change.
+// TestChangedDirs changes names in two directories again and again. Each directory is invalidated
+// once in changedDirsTime, and also after the last change.
 func TestChangedDirs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dirs ChangedDirs

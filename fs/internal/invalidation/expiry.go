@@ -6,12 +6,14 @@ import (
 	"time"
 )
 
-// The kernel keeps a name or attributes only for the time that the reply has given them. A queue that
-// cannot write its invalidations in time, or has no room for them, relies on that. It permits no more
-// caching until it has caught up, and lets its waits last until all that was cached has expired.
+// The kernel keeps a name or attributes only for the time that the reply has given them. A queue
+// that cannot write its invalidations in time, or has no room for them, relies on that. It permits
+// no more caching until it has caught up, and lets its waits last until all that was cached has
+// expired.
 
 const (
-	// MaxLen is the length of the queue from which on invalidations of names and attributes are dropped.
+	// MaxLen is the length of the queue from which on invalidations of names and attributes are
+	// dropped.
 	MaxLen = 1 << 16
 	// replyMargin is added to the time for which the kernel keeps something, since that time begins
 	// only when the requesting thread has taken the reply.
@@ -42,8 +44,8 @@ func (q *Queue) CacheTime(most time.Duration) time.Duration {
 // expires reports whether the kernel drops by itself, in time, all that v invalidates.
 func (v *Invalidation) expires() bool { return v.Kind == Entry || v.Kind == Inode && v.Offset < 0 }
 
-// fallBehind notes that a wait for an index has taken too long. It returns the time until the kernel's
-// cache has expired.
+// fallBehind notes that a wait for an index has taken too long. It returns the time until the
+// kernel's cache has expired.
 func (q *Queue) fallBehind(index uint64) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -80,8 +82,9 @@ func (q *Queue) forgetDropped() {
 	q.endWaits()
 }
 
-// MarkOverdue notes that a reply has overtaken the invalidations up to an index. Nothing may be cached
-// until they are written. It returns the inodes of all unwritten ones: for a name its directory.
+// MarkOverdue notes that a reply has overtaken the invalidations up to an index. Nothing may be
+// cached until they are written. It returns the inodes of all unwritten ones: for a name its
+// directory.
 func (q *Queue) MarkOverdue(index uint64) []uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()

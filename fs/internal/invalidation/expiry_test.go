@@ -9,8 +9,8 @@ import (
 
 const cacheTime = 10 * time.Second
 
-// overflowedQueue returns a queue that has dropped the invalidations of the entries 2 and 3, while the
-// kernel has cached a name.
+// overflowedQueue returns a queue that has dropped the invalidations of the entries 2 and 3, while
+// the kernel has cached a name.
 func overflowedQueue(t *testing.T) *Queue {
 	q := New(func(*Invalidation) {})
 	t.Cleanup(q.Close)
@@ -70,7 +70,8 @@ func TestWaitForBlockedWriteLastsUntilTheCacheHasExpired(t *testing.T) {
 		defer q.Close()
 		q.CacheTime(cacheTime)
 		q.Entry(1, 1, "a", 0)
-		for _, want := range []time.Duration{cacheTime + replyMargin, time.Second} { // nothing is cached at the second wait
+		// nothing is cached at the second wait
+		for _, want := range []time.Duration{cacheTime + replyMargin, time.Second} {
 			began := time.Now()
 			if q.Wait(1, nil, time.Second); time.Since(began) != want {
 				t.Errorf("the wait took %v, want %v", time.Since(began), want)

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// Pause stops the writes. It returns when the one that is under way has ended. If that does not happen before the context ends, the queue
-// goes on. While it is paused, invalidations can be queued.
+// Pause stops the writes. It returns when the one that is under way has ended. If that does not
+// happen before the context ends, the queue goes on. While it is paused, invalidations can be
+// queued.
 func (q *Queue) Pause(ctx context.Context) error {
 	if err := q.gate.Pause(ctx); err != nil {
 		return fmt.Errorf("the kernel does not take in an invalidation: %w", err)
@@ -43,7 +44,8 @@ func (q *Queue) Resume() {
 	q.gate.Resume()
 }
 
-// Pending is an invalidation that is not written yet, for another Queue of the same mount. See [Invalidation] for the fields.
+// Pending is an invalidation that is not written yet, for another Queue of the same mount. See
+// [Invalidation] for the fields.
 type Pending struct {
 	Kind           Kind
 	Ino            uint64
@@ -52,7 +54,8 @@ type Pending struct {
 	Flags          uint32
 	At             Name
 	Index          uint64
-	ExpiresIn      time.Duration // for dropped invalidations: the time until the kernel's cache has expired
+	// for dropped invalidations: the time until the kernel's cache has expired
+	ExpiresIn time.Duration
 }
 
 // Pending returns what a paused queue has not written, in order.

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 )
 
-// TestPauseKeepsTheRest pauses a queue while it writes what it has taken. What is left is written once: by another queue, and by this one after
-// Resume.
+// TestPauseKeepsTheRest pauses a queue while it writes what it has taken. What is left is written
+// once: by another queue, and by this one after Resume.
 func TestPauseKeepsTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})

@@ -2,11 +2,13 @@ package invalidation
 
 import "sync"
 
-// KnownDirs are the directories that the kernel may have cached. The kernel has no names and no watches in any other directory, so changes
-// there cost this mount nothing. Most hosts use a small part of the tree.
+// KnownDirs are the directories that the kernel may have cached. The kernel has no names and no
+// watches in any other directory, so changes there cost this mount nothing. Most hosts use a small
+// part of the tree.
 //
-// A directory is added before the reply that gives it to the kernel, and the host shows a change before it asks here. So if a change finds
-// its directory unknown, every LOOKUP in that directory sees the change.
+// A directory is added before the reply that gives it to the kernel, and the host shows a change
+// before it asks here. So if a change finds its directory unknown, every LOOKUP in that directory
+// sees the change.
 type KnownDirs struct {
 	mu   sync.Mutex
 	inos map[uint64]struct{}

@@ -1,11 +1,12 @@
-// Package invalidation queues the invalidations of one mount: the notifications by which a FUSE daemon makes the kernel drop what it has
-// cached of a file, or of a name in a directory.
+// Package invalidation queues the invalidations of one mount: the notifications by which a FUSE
+// daemon makes the kernel drop what it has cached of a file, or of a name in a directory.
 //
-// Some of them block in the kernel: that of a name while the kernel holds the directory's lock for a request of the daemon, that of pages
-// while a cached READ of the file is unanswered. So a [Queue] writes them from a goroutine of its own, and a reply that must not overtake
-// them waits for it. If the queue falls behind, the reply waits until the kernel's cache has expired
-// instead: see expiry.go. [KnownDirs], [AbsentNames] and [ChangedDirs] let a mount leave out
-// invalidations that are not needed.
+// Some of them block in the kernel: that of a name while the kernel holds the directory's lock for
+// a request of the daemon, that of pages while a cached READ of the file is unanswered. So a
+// [Queue] writes them from a goroutine of its own, and a reply that must not overtake them waits
+// for it. If the queue falls behind, the reply waits until the kernel's cache has expired instead:
+// see expiry.go. [KnownDirs], [AbsentNames] and [ChangedDirs] let a mount leave out invalidations
+// that are not needed.
 package invalidation
 
 import (
@@ -17,11 +18,13 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/pause"
 )
 
-// Queue writes the invalidations of one mount in the order in which they were queued, from a goroutine of its own. Queueing never blocks,
-// so it may be done under a mutex and by the goroutine that applies the log. The queue holds at most one invalidation for each inode and
-// each name: a later one is merged into it. Those of names and attributes have a limit: see [MaxLen].
+// Queue writes the invalidations of one mount in the order in which they were queued, from a
+// goroutine of its own. Queueing never blocks, so it may be done under a mutex and by the goroutine
+// that applies the log. The queue holds at most one invalidation for each inode and each name: a
+// later one is merged into it. Those of names and attributes have a limit: see [MaxLen].
 //
-// Each invalidation carries the index of the log entry that caused it, or 0. Wait waits until all those up to an index have been written.
+// Each invalidation carries the index of the log entry that caused it, or 0. Wait waits until all
+// those up to an index have been written.
 type Queue struct {
 	write func(*Invalidation) // writes one; may block
 
@@ -30,15 +33,17 @@ type Queue struct {
 
 	mu           sync.Mutex
 	queue        []*Invalidation
-	lowestQueued uint64                    // the lowest index in queue, or noIndex
-	bySubject    map[subject]*Invalidation // the invalidations in queue, without the taken ones, which are being written
-	waiters      []waiter
-	closed       bool
-	paused       chan struct{}   // see Paused; nil: there was no call since the last Resume
-	unwritten    []*Invalidation // the taken invalidations whose write has not begun
-	writing      *Invalidation   // the one that is being written, or nil
-	lowestTaken  uint64          // the lowest index of a taken invalidation that is not written yet, or noIndex
-	expiry       expiry
+	lowestQueued uint64 // the lowest index in queue, or noIndex
+	// the invalidations in queue, without the taken ones, which are being written
+	bySubject map[subject]*Invalidation
+	waiters   []waiter
+	closed    bool
+	paused    chan struct{}   // see Paused; nil: there was no call since the last Resume
+	unwritten []*Invalidation // the taken invalidations whose write has not begun
+	writing   *Invalidation   // the one that is being written, or nil
+	// the lowest index of a taken invalidation that is not written yet, or noIndex
+	lowestTaken uint64
+	expiry      expiry
 
 	gate pause.Gate    // passed before each write
 	wake chan struct{} // capacity 1
@@ -70,12 +75,14 @@ type subject struct {
 // Invalidation is one notification to the kernel.
 type Invalidation struct {
 	subject
-	Offset, Length int64  // for Inode: the range of pages; Offset -1: only the attributes; Length 0: to the end
+	// for Inode: the range of pages; Offset -1: only the attributes; Length 0: to the end
+	Offset, Length int64
 	Flags          uint32 // for Entry
 	At             Name   // for Value: a name of the file
 
-	index      uint64 // of the log entry that caused it, or 0
-	lowestNext uint64 // the lowest index of those that were taken with it and come after it, or noIndex
+	index uint64 // of the log entry that caused it, or 0
+	// the lowest index of those that were taken with it and come after it, or noIndex
+	lowestNext uint64
 }
 
 // Name is a name in a directory.
@@ -105,14 +112,16 @@ func New(write func(*Invalidation)) *Queue {
 	return q
 }
 
-// Inode queues the invalidation of an inode's attributes, and of its pages from an offset on for length bytes (0: to the end). Offset -1
-// leaves the pages. Two different ranges of one inode become the whole file.
+// Inode queues the invalidation of an inode's attributes, and of its pages from an offset on for
+// length bytes (0: to the end). Offset -1 leaves the pages. Two different ranges of one inode
+// become the whole file.
 func (q *Queue) Inode(index, ino uint64, offset, length int64) {
 	q.add(&Invalidation{subject: subject{Kind: Inode, Ino: ino}, index: index, Offset: offset, Length: length})
 }
 
-// Value queues the invalidation of the pages and attributes of a file whose value was changed by another host or through another mount. at
-// is a name of the file: a LOOKUP of it may be under way, whose reply carries the attributes before the change.
+// Value queues the invalidation of the pages and attributes of a file whose value was changed by
+// another host or through another mount. at is a name of the file: a LOOKUP of it may be under way,
+// whose reply carries the attributes before the change.
 func (q *Queue) Value(index, ino uint64, at Name) {
 	q.add(&Invalidation{subject: subject{Kind: Value, Ino: ino}, index: index, At: at})
 }
@@ -139,9 +148,10 @@ func (q *Queue) IsWritten(index uint64) bool {
 // It returns false when cancel is closed, or when the timeout is over and all names and attributes
 // that the kernel had cached have expired. Pages do not expire.
 //
-// A request handler whose reply shows a change of the log calls Wait with the index of that change. If IsWritten is false it must call
-// conn.Loop.Park first. A handler must not call Wait if the kernel holds a directory's lock for its request (LOOKUP, MKNOD, MKDIR, UNLINK,
-// RMDIR, RENAME, SETATTR), nor for a cached READ: the invalidation may be waiting for that very reply.
+// A request handler whose reply shows a change of the log calls Wait with the index of that change.
+// If IsWritten is false it must call conn.Loop.Park first. A handler must not call Wait if the
+// kernel holds a directory's lock for its request (LOOKUP, MKNOD, MKDIR, UNLINK, RMDIR, RENAME,
+// SETATTR), nor for a cached READ: the invalidation may be waiting for that very reply.
 func (q *Queue) Wait(index uint64, cancel <-chan struct{}, timeout time.Duration) bool {
 	if q.IsWritten(index) {
 		return true
@@ -261,8 +271,8 @@ func (q *Queue) run() {
 	}
 }
 
-// takeAll empties the queue. An invalidation that is queued from then on is never merged into one of the taken ones: it may be of a change
-// that came after the write has begun.
+// takeAll empties the queue. An invalidation that is queued from then on is never merged into one
+// of the taken ones: it may be of a change that came after the write has begun.
 func (q *Queue) takeAll() []*Invalidation {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -327,7 +337,8 @@ func (q *Queue) Start() {
 	q.done.Go(q.run)
 }
 
-// Close drops what is queued and ends all calls of Wait. It returns when the write that is under way has ended. A second call is harmless.
+// Close drops what is queued and ends all calls of Wait. It returns when the write that is under
+// way has ended. A second call is harmless.
 func (q *Queue) Close() {
 	q.mu.Lock()
 	if !q.closed {

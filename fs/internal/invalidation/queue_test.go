@@ -137,8 +137,8 @@ func TestWaitEndsWithTheWrite(t *testing.T) {
 	})
 }
 
-// TestWaitCoversAllQueuedBefore queues and waits at random. Wait never returns before the invalidation was written once more after
-// it was queued, and always returns in the end.
+// TestWaitCoversAllQueuedBefore queues and waits at random. Wait never returns before the
+// invalidation was written once more after it was queued, and always returns in the end.
 func TestWaitCoversAllQueuedBefore(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	rapid.Check(t, func(t *rapid.T) {

@@ -11,8 +11,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Table assigns node ids to nodes that are not in the tree: aliases and control nodes. A node keeps its id for as long as the kernel
-// knows it. The kernel forgets unused nodes only when the machine lacks memory, so it is made to drop the oldest ones: see DropOldNames.
+// Table assigns node ids to nodes that are not in the tree: aliases and control nodes. A node keeps
+// its id for as long as the kernel knows it. The kernel forgets unused nodes only when the machine
+// lacks memory, so it is made to drop the oldest ones: see DropOldNames.
 type Table[T comparable] struct {
 	FileOf func(T) uint64 // the file that a node belongs to; nil if OfFile is not needed
 	Memory *memory.Ledger
@@ -22,7 +23,8 @@ type Table[T comparable] struct {
 	ids    map[T]uint64
 	nodes  map[uint64]*countedNode[T]
 	byFile map[uint64][]uint64 // ids by the result of FileOf
-	names  []nodeName          // of the first LOOKUPs, the oldest first; the kernel may have forgotten some
+	// of the first LOOKUPs, the oldest first; the kernel may have forgotten some
+	names []nodeName
 }
 
 // nodeBytes is the client memory of a node that the kernel knows, without its name.
@@ -42,8 +44,8 @@ type countedNode[T comparable] struct {
 	charge  memory.Charge // to the user that looked it up first
 }
 
-// Add counts a LOOKUP of a node and returns its id, which has the given bit. It fails if the node is new and the user
-// gets no memory for it.
+// Add counts a LOOKUP of a node and returns its id, which has the given bit. It fails if the node
+// is new and the user gets no memory for it.
 func (t *Table[T]) Add(bit uint64, node T, h *fuse.InHeader, name string) (uint64, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -76,8 +78,8 @@ func (t *Table[T]) CountOpen(id uint64, by int) {
 }
 
 const (
-	// maxKeptNames is how many names of one table the kernel may keep without using them. Under a low
-	// limit of client memory they are fewer, so that they take at most an eighth of a user's.
+	// maxKeptNames is how many names of one table the kernel may keep without using them. Under a
+	// low limit of client memory they are fewer, so that they take at most an eighth of a user's.
 	maxKeptNames = 1 << 16
 	// dropsPerLookup is how many old names a LOOKUP looks at.
 	dropsPerLookup = 4
@@ -86,8 +88,9 @@ const (
 	shortQueue = 16
 )
 
-// DropOldNames follows each LOOKUP. If there are too many names, it makes the kernel drop some of the
-// oldest, and so forget their nodes. The name of a handle stays, since programs find it in /proc.
+// DropOldNames follows each LOOKUP. If there are too many names, it makes the kernel drop some of
+// the oldest, and so forget their nodes. The name of a handle stays, since programs find it in
+// /proc.
 func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
 	kept := min(maxKeptNames, int(t.Memory.Limit().PerUser/nodeBytes/8))
 	t.mu.Lock()
@@ -158,7 +161,8 @@ func (t *Table[T]) Get(id uint64) (node T, ok bool) {
 	return node, ok
 }
 
-// AddLookup counts one more LOOKUP of an id. It returns false if the kernel does not know the id any longer.
+// AddLookup counts one more LOOKUP of an id. It returns false if the kernel does not know the id
+// any longer.
 func (t *Table[T]) AddLookup(id uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

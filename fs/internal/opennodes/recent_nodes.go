@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// recentNodes keeps nodes that were removed a moment ago: each for one to two times recentTime, unless there are too many.
+// recentNodes keeps nodes that were removed a moment ago: each for one to two times recentTime,
+// unless there are too many.
 type recentNodes struct {
 	mu         sync.Mutex
 	young, old map[uint64]EndedNode // by inode

@@ -1,5 +1,5 @@
-// Package opennodes knows which nodes of the tree are open through one mount, and keeps copies of those
-// that were removed meanwhile.
+// Package opennodes knows which nodes of the tree are open through one mount, and keeps copies of
+// those that were removed meanwhile.
 package opennodes
 
 import (
@@ -10,11 +10,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Table counts the descriptors of each node. It also keeps removed nodes as they were while they are open here: a program that reads a
-// file, with read(2) or through a mapping, must not fail because another file was moved in its place, on whatever host. It keeps other
-// removed nodes for a moment, because a program may have looked the name up before the removal and open the file after it.
+// Table counts the descriptors of each node. It also keeps removed nodes as they were while they
+// are open here: a program that reads a file, with read(2) or through a mapping, must not fail
+// because another file was moved in its place, on whatever host. It keeps other removed nodes for a
+// moment, because a program may have looked the name up before the removal and open the file after
+// it.
 //
-// The first opener of a removed node is charged for it. If that user gets no memory, the node is not kept, and reads fail with ESTALE.
+// The first opener of a removed node is charged for it. If that user gets no memory, the node is
+// not kept, and reads fail with ESTALE.
 type Table struct {
 	Memory *memory.Ledger
 
@@ -30,8 +33,8 @@ type openCount struct {
 	uid  uint32 // of the first opener
 }
 
-// hadWriter marks a node of which one descriptor is or was open for writing. A field of its own would
-// make each count half as large again.
+// hadWriter marks a node of which one descriptor is or was open for writing. A field of its own
+// would make each count half as large again.
 const hadWriter = 1 << 31
 
 func (c openCount) descriptors() uint32 { return c.uses &^ hadWriter }
@@ -43,8 +46,10 @@ type removedNode struct {
 
 // EndedNode is a node as it was when it ended in the state.
 type EndedNode struct {
-	Node  *state.Node
-	Index uint64 // of the log entry; 0: not known, because the host has missed that entry, and the node may have been changed before
+	Node *state.Node
+	// of the log entry; 0: not known, because the host has missed that entry, and the node may have
+	// been changed before
+	Index uint64
 }
 
 // Add counts one more descriptor.
@@ -151,7 +156,8 @@ func (o *Table) Ended(ino uint64) EndedNode {
 	return o.removed[ino].EndedNode
 }
 
-// RemovedOrRecent returns a removed node that is open here or was removed a moment ago, or nil. If it is open now, it is kept from here on.
+// RemovedOrRecent returns a removed node that is open here or was removed a moment ago, or nil. If
+// it is open now, it is kept from here on.
 func (o *Table) RemovedOrRecent(ino uint64) *state.Node {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -165,7 +171,8 @@ func (o *Table) RemovedOrRecent(ino uint64) *state.Node {
 	return e.Node
 }
 
-// Truncate is O_TRUNC for a removed file of which this host cannot become a keeper. It returns ESTALE if there is no copy.
+// Truncate is O_TRUNC for a removed file of which this host cannot become a keeper. It returns
+// ESTALE if there is no copy.
 func (o *Table) Truncate(ino uint64) syscall.Errno {
 	o.mu.Lock()
 	defer o.mu.Unlock()

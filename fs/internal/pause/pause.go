@@ -1,5 +1,5 @@
-// Package pause lets a goroutine be paused between two pieces of its work. The goroutine calls [Gate.Enter] before each piece and
-// [Gate.Leave] after it.
+// Package pause lets a goroutine be paused between two pieces of its work. The goroutine calls
+// [Gate.Enter] before each piece and [Gate.Leave] after it.
 package pause
 
 import (
@@ -45,8 +45,8 @@ func (g *Gate) Leave() {
 	}
 }
 
-// Pause closes the gate, and waits for the end of the work that is under way. If the context ends before, it opens the gate again and
-// returns the error of the context.
+// Pause closes the gate, and waits for the end of the work that is under way. If the context ends
+// before, it opens the gate again and returns the error of the context.
 func (g *Gate) Pause(ctx context.Context) error {
 	g.mu.Lock()
 	if g.resumed == nil {

@@ -1,7 +1,8 @@
 // Package rights decides what a user may do with the files of the tree. The kernel checks the
 // permission bits for an open(2), but it knows nothing of locks, and it never sees the paths that
 // notices and the files of .lockfs show. A [Set] says which locks an open file may take, and a
-// [Visibility] which nodes a user may hear of. A [Checker] computes both for the caller of a request.
+// [Visibility] which nodes a user may hear of. A [Checker] computes both for the caller of a
+// request.
 package rights
 
 import (
@@ -75,7 +76,8 @@ type ownership struct {
 
 func ownershipOf(n *state.Node) ownership { return ownership{perm: n.Perm, uid: n.UID, gid: n.GID} }
 
-// classRights returns the rights of one class of users: shift is 6 for the owner, 3 for the group and 0 for all others.
+// classRights returns the rights of one class of users: shift is 6 for the owner, 3 for the group
+// and 0 for all others.
 func (o ownership) classRights(shift uint) (r Set) {
 	if o.perm>>shift&4 != 0 {
 		r |= Read
@@ -89,7 +91,8 @@ func (o ownership) classRights(shift uint) (r Set) {
 // User is the user of a request.
 type User struct {
 	UID, GID uint32
-	Groups   func() []uint32 // looks up the supplementary groups; that costs 13 µs, so it is called only if they decide
+	// looks up the supplementary groups; that costs 13 µs, so it is called only if they decide
+	Groups func() []uint32
 }
 
 // NewUser returns a user whose supplementary groups are known.
@@ -108,8 +111,8 @@ func (o User) ListGroups() []uint32 {
 // IsInGroup reports whether a group is the user's own one or a supplementary one.
 func (o User) IsInGroup(gid uint32) bool { return o.GID == gid || slices.Contains(o.Groups(), gid) }
 
-// rightsOf returns the rights of a user on a file. The kernel has checked those in proven already. They can be more than the permission
-// bits grant, because of capabilities.
+// rightsOf returns the rights of a user on a file. The kernel has checked those in proven already.
+// They can be more than the permission bits grant, because of capabilities.
 func rightsOf(file ownership, user User, proven Set) Set {
 	switch {
 	case user.UID == 0 || proven == All:
@@ -126,8 +129,8 @@ func rightsOf(file ownership, user User, proven Set) Set {
 	return other
 }
 
-// AliasPerm returns the permission bits of an alias that needs one right. Classes of users with that right on the file may open the alias
-// with any access mode, the others not at all.
+// AliasPerm returns the permission bits of an alias that needs one right. Classes of users with
+// that right on the file may open the alias with any access mode, the others not at all.
 func AliasPerm(perm uint32, need Set) (bits uint32) {
 	file := ownership{perm: perm}
 	for _, shift := range []uint{0, 3, 6} {

@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Visibility tells which nodes a user could stat(2): those where the user may search every directory above. Control files and notices show
-// only these.
+// Visibility tells which nodes a user could stat(2): those where the user may search every
+// directory above. Control files and notices show only these.
 type Visibility struct {
 	Host *lockd.Host
 	User User
@@ -17,8 +17,8 @@ type Visibility struct {
 // everybody stands for all users at once. It is not the ID of any user.
 const everybody = 1<<32 - 1
 
-// CanStat reports whether the user may search every directory above a node. The rights on a removed node are not known, so only root
-// sees it.
+// CanStat reports whether the user may search every directory above a node. The rights on a removed
+// node are not known, so only root sees it.
 func (v Visibility) CanStat(ino uint64) bool {
 	if v.User.UID == 0 {
 		return true
@@ -36,8 +36,8 @@ func (v Visibility) CanStat(ino uint64) bool {
 	return true
 }
 
-// Resolve returns the node of a path in the tree, nil if there is none. isHidden is true if the user
-// may not search a directory on the way; it does not depend on what is below that directory.
+// Resolve returns the node of a path in the tree, nil if there is none. isHidden is true if the
+// user may not search a directory on the way; it does not depend on what is below that directory.
 func (v Visibility) Resolve(path string) (n *state.Node, isHidden bool) {
 	view := v.Host.View()
 	n = view.Node(state.Root)
@@ -62,8 +62,8 @@ func (v Visibility) CanStatAll(c *state.DeadlockRecord) bool {
 	return true
 }
 
-// CanSearchAll reports whether the user may search all of these directories, which are those above a resource. A resource without any has no
-// name, and only root sees it.
+// CanSearchAll reports whether the user may search all of these directories, which are those above
+// a resource. A resource without any has no name, and only root sees it.
 func (v Visibility) CanSearchAll(dirs []*state.Node) bool {
 	for _, d := range dirs {
 		if !v.User.MaySearch(d) {

@@ -12,8 +12,8 @@ import (
 
 const version = "lockfs1"
 
-// Sequencer names a lock, for a third party to check (Chubby, section 2.4). Its text is one word with version, mode, token and path. The
-// path is escaped as in notices:
+// Sequencer names a lock, for a third party to check (Chubby, section 2.4). Its text is one word
+// with version, mode, token and path. The path is escaped as in notices:
 //
 //	lockfs1:EX:123456:/db/orders
 type Sequencer struct {
@@ -27,7 +27,8 @@ func (s Sequencer) String() string {
 	return string(lockd.AppendEscaped(b, s.Path))
 }
 
-// Parse parses what String returns. Blanks and line ends may be around it: those of the path are escaped.
+// Parse parses what String returns. Blanks and line ends may be around it: those of the path are
+// escaped.
 func Parse(text string) (s Sequencer, ok bool) {
 	fields := strings.SplitN(strings.Trim(text, " \t\r\n"), ":", 4)
 	if len(fields) != 4 || fields[0] != version {

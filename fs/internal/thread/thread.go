@@ -1,5 +1,6 @@
-// Package thread makes system calls on a thread that ends when the daemon is killed, even if the call waits for an answer of the daemon
-// itself. [New] starts a [Thread], [Thread.Do] runs a function on it.
+// Package thread makes system calls on a thread that ends when the daemon is killed, even if the
+// call waits for an answer of the daemon itself. [New] starts a [Thread], [Thread.Do] runs a
+// function on it.
 package thread
 
 import (
@@ -14,15 +15,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Thread is a thread of this process with a table of descriptors of its own. The table has none of the process's descriptors, except those
-// that were passed to New.
+// Thread is a thread of this process with a table of descriptors of its own. The table has none of
+// the process's descriptors, except those that were passed to New.
 //
-// A thread cannot be killed while it waits in the kernel for the answer to a FUSE request, or for a lock whose holder waits for such an
-// answer. If its own process should give the answer and is killed, the answer never comes. A normal thread shares the process's
-// descriptors, so it keeps the FUSE device open. Then the connection does not end, which would end the request, and only an abort by
-// another process helps.
+// A thread cannot be killed while it waits in the kernel for the answer to a FUSE request, or for a
+// lock whose holder waits for such an answer. If its own process should give the answer and is
+// killed, the answer never comes. A normal thread shares the process's descriptors, so it keeps the
+// FUSE device open. Then the connection does not end, which would end the request, and only an
+// abort by another process helps.
 //
-// A Thread does not have the device. It is closed when the other threads end, the unanswered requests fail, and the Thread ends too.
+// A Thread does not have the device. It is closed when the other threads end, the unanswered
+// requests fail, and the Thread ends too.
 type Thread struct {
 	id   uint32
 	jobs chan func()
@@ -30,9 +33,11 @@ type Thread struct {
 	gone chan struct{} // closed when the thread ends
 }
 
-// New starts a thread, which Close ends. The thread gets copies of the given descriptors, with the same numbers.
+// New starts a thread, which Close ends. The thread gets copies of the given descriptors, with the
+// same numbers.
 func New(descriptors ...int) (*Thread, error) {
-	// The thread also needs the descriptors of Go's poller, since any thread may have to wake it. The first timer creates the poller.
+	// The thread also needs the descriptors of Go's poller, since any thread may have to wake it.
+	// The first timer creates the poller.
 	time.AfterFunc(time.Hour, func() {}).Stop()
 	own, err := pollerDescriptors()
 	if err != nil {
@@ -54,8 +59,9 @@ func New(descriptors ...int) (*Thread, error) {
 // ID returns the ID of the thread. FUSE requests of its system calls carry it.
 func (t *Thread) ID() uint32 { return t.id }
 
-// Do runs a function on the thread and returns when it has returned. The function may only use raw calls of package unix, and descriptors
-// that were opened on the thread or passed to New. Only one goroutine at a time may call Do.
+// Do runs a function on the thread and returns when it has returned. The function may only use raw
+// calls of package unix, and descriptors that were opened on the thread or passed to New. Only one
+// goroutine at a time may call Do.
 func (t *Thread) Do(f func()) {
 	t.jobs <- f
 	<-t.done
@@ -67,13 +73,14 @@ func (t *Thread) Close() { close(t.jobs) }
 // Gone returns a channel that is closed when the thread has ended after Close.
 func (t *Thread) Gone() <-chan struct{} { return t.gone }
 
-// run is the goroutine of the thread. It stays locked to the thread, so the thread ends with it, and Go creates no other threads from this
-// one.
+// run is the goroutine of the thread. It stays locked to the thread, so the thread ends with it,
+// and Go creates no other threads from this one.
 func (t *Thread) run(own []uint, began chan<- error) {
 	runtime.LockOSThread()
 	if unix.Gettid() == unix.Getpid() {
-		// This is the main thread of the process. It cannot end, and /proc shows its table of descriptors as that of the process. While it
-		// is locked, the new goroutine gets another thread.
+		// This is the main thread of the process. It cannot end, and /proc shows its table of
+		// descriptors as that of the process. While it is locked, the new goroutine gets another
+		// thread.
 		inner := make(chan error, 1)
 		go t.run(own, inner)
 		began <- <-inner
@@ -96,8 +103,8 @@ func (t *Thread) run(own []uint, began chan<- error) {
 // firstNonStandard is the first descriptor after the three standard ones.
 const firstNonStandard = 3
 
-// unshareDescriptors gives the calling thread a table of its own, with copies of the standard descriptors and of those in keep, which is
-// sorted.
+// unshareDescriptors gives the calling thread a table of its own, with copies of the standard
+// descriptors and of those in keep, which is sorted.
 func unshareDescriptors(keep []uint) error {
 	first, flags := uint(firstNonStandard), uint(unix.CLOSE_RANGE_UNSHARE)
 	for _, fd := range append(keep, ^uint(0)>>32) {

@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestDescriptorsAreSeparate: the thread does not have the descriptors of the process, and the process does not have those of the thread.
+// TestDescriptorsAreSeparate: the thread does not have the descriptors of the process, and the
+// process does not have those of the thread.
 func TestDescriptorsAreSeparate(t *testing.T) {
 	file, err := os.Open(t.TempDir())
 	if err != nil {
@@ -31,7 +32,8 @@ func TestDescriptorsAreSeparate(t *testing.T) {
 		}
 		own, err = unix.Open("/proc", unix.O_PATH|unix.O_CLOEXEC, 0)
 		fired := make(chan struct{})
-		time.AfterFunc(time.Millisecond, func() { close(fired) }) // this wakes Go's poller from the thread
+		// this wakes Go's poller from the thread
+		time.AfterFunc(time.Millisecond, func() { close(fired) })
 		<-fired
 	})
 	if err != nil {

@@ -1,6 +1,6 @@
-// Package virtualfile has the open files whose contents the daemon generates: the files of .lockfs, and
-// name@events, name@token and name@sequencer. It defines what a mount needs of such a file, and has the two
-// kinds that both .lockfs and the aliases use: a [Text] and a [NoticeStream].
+// Package virtualfile has the open files whose contents the daemon generates: the files of .lockfs,
+// and name@events, name@token and name@sequencer. It defines what a mount needs of such a file, and
+// has the two kinds that both .lockfs and the aliases use: a [Text] and a [NoticeStream].
 package virtualfile
 
 import (
@@ -15,7 +15,8 @@ import (
 // File is an open file whose contents the daemon generates.
 type File interface {
 	Read(c *lockd.Call, off uint64, buf []byte) (int, syscall.Errno)
-	// Poll returns the events that poll(2) reports. See [conn.PollWaiters.NotePoll] for its arguments.
+	// Poll returns the events that poll(2) reports. See [conn.PollWaiters.NotePoll] for its
+	// arguments.
 	Poll(kh uint64, flags uint32) uint32
 	// Release closes the file.
 	Release()
@@ -28,7 +29,8 @@ type Waker interface {
 	Wake(w *conn.PollWaiters)
 }
 
-// WritableFile is a File that programs also write to. A write does not wait, and its offset does not matter.
+// WritableFile is a File that programs also write to. A write does not wait, and its offset does
+// not matter.
 type WritableFile interface {
 	File
 	Write(data []byte) (int, syscall.Errno)
@@ -37,8 +39,9 @@ type WritableFile interface {
 // BlockSize is the size of a block that stat(2) shows for every file of a mount.
 const BlockSize = 4096
 
-// ShowSize sets the size that stat(2) shows of a virtual file. As in sysfs it is one block, whatever the file contains. If it were 0,
-// sendfile(2) would report the end of the file at once, and cat(1) of busybox would print nothing.
+// ShowSize sets the size that stat(2) shows of a virtual file. As in sysfs it is one block,
+// whatever the file contains. If it were 0, sendfile(2) would report the end of the file at once,
+// and cat(1) of busybox would print nothing.
 func ShowSize(a *fuse.Attr) { a.Size, a.Blocks = BlockSize, BlockSize/512 }
 
 // Text is a File whose text was made at the OPEN.

@@ -16,8 +16,8 @@ type NoticeSource struct {
 	Waker  Waker
 }
 
-// NoticeStream is an open name@events or .lockfs/events: the notices since its OPEN, one on each line. A READ consumes what it returns,
-// and its offset does not matter.
+// NoticeStream is an open name@events or .lockfs/events: the notices since its OPEN, one on each
+// line. A READ consumes what it returns, and its offset does not matter.
 type NoticeStream struct {
 	source       *NoticeSource
 	ino          uint64      // of the resource; 0: the whole tree
@@ -35,7 +35,8 @@ const streamBytes = lockd.UnchargedNotices + 16<<10
 
 var _ File = (*NoticeStream)(nil)
 
-// Subscribe opens a stream of notices. It contains those of resources that the caller could stat(2).
+// Subscribe opens a stream of notices. It contains those of resources that the caller could
+// stat(2).
 func (n *NoticeSource) Subscribe(c *lockd.Call, ino uint64, flags uint32) *NoticeStream {
 	s := &NoticeStream{source: n, ino: ino, reader: n.Rights.VisibilityOf(c).User, block: flags&syscall.O_NONBLOCK == 0}
 	s.subscription = n.Host.Subscribe(s.filter())

@@ -16,16 +16,19 @@ type Result struct {
 	Session    uint64 // in which the command was answered
 }
 
-// Command is a command that the state has not answered yet. L is the caller's type for a lock, which this package only stores.
+// Command is a command that the state has not answered yet. L is the caller's type for a lock,
+// which this package only stores.
 type Command[L any] struct {
-	Body      []byte           // the command as EncodeCommand returns it
-	Unencoded *statepb.Command // the command, to be encoded before its first proposal; nil: Body is set
-	Seq       uint64           // its number in the session, 0: none yet
-	Internal  bool             // no caller asked for it, and it makes sense in this session only
-	Lock      L                // the lock under which it commits a value, if any
-	Origin    any              // identifies the caller
-	Session   uint64           // the only session in which it makes sense; 0: any
-	// OnLateAnswer is called with an answer that comes after its caller gave up. It is not called if the host missed the answer.
+	Body []byte // the command as EncodeCommand returns it
+	// the command, to be encoded before its first proposal; nil: Body is set
+	Unencoded *statepb.Command
+	Seq       uint64 // its number in the session, 0: none yet
+	Internal  bool   // no caller asked for it, and it makes sense in this session only
+	Lock      L      // the lock under which it commits a value, if any
+	Origin    any    // identifies the caller
+	Session   uint64 // the only session in which it makes sense; 0: any
+	// OnLateAnswer is called with an answer that comes after its caller gave up. It is not called
+	// if the host missed the answer.
 	OnLateAnswer func(Result)
 
 	done   chan struct{} // closed with the answer; nil: no caller waits
@@ -33,7 +36,8 @@ type Command[L any] struct {
 	err    error
 }
 
-// Await makes the command one that a caller waits for, and returns a channel that is closed when it is finished.
+// Await makes the command one that a caller waits for, and returns a channel that is closed when it
+// is finished.
 func (c *Command[L]) Await() <-chan struct{} {
 	c.done = make(chan struct{})
 	return c.done
@@ -58,7 +62,8 @@ func (c *Command[L]) Finish(res Result, err error) {
 	c.done = nil
 }
 
-// Answer returns the answer of a finished command. If the state refused the command, the error is its code.
+// Answer returns the answer of a finished command. If the state refused the command, the error is
+// its code.
 func (c *Command[L]) Answer() (Result, error) {
 	if c.err != nil {
 		return c.result, c.err

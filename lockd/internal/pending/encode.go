@@ -7,8 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A command is encoded once, by the goroutine of its caller. Each proposal puts the session and the number in front of the encoded body. So
-// the caller may reuse its statepb.Command while the body is still under way, and nothing large is encoded twice or under a mutex.
+// A command is encoded once, by the goroutine of its caller. Each proposal puts the session and the
+// number in front of the encoded body. So the caller may reuse its statepb.Command while the body
+// is still under way, and nothing large is encoded twice or under a mutex.
 
 // Field numbers of Batch and Command in state.proto.
 const (
@@ -22,7 +23,8 @@ const (
 func EncodeCommand(cmd *statepb.Command) []byte {
 	body, err := proto.Marshal(&statepb.Command{TimeUnixNs: cmd.TimeUnixNs, Op: cmd.Op})
 	if err != nil {
-		panic("lockd: encode a command: " + err.Error()) // names and values are byte strings, so every command can be encoded
+		// names and values are byte strings, so every command can be encoded
+		panic("lockd: encode a command: " + err.Error())
 	}
 	return body
 }

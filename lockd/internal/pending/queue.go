@@ -22,8 +22,8 @@ const (
 	maxEntries   = 4
 )
 
-// maxUnanswered is the number of proposed commands from which on the next entry waits for answers. A
-// host may apply entries more slowly than a majority stores them, and its renewals wait behind
+// maxUnanswered is the number of proposed commands from which on the next entry waits for answers.
+// A host may apply entries more slowly than a majority stores them, and its renewals wait behind
 // them.
 const maxUnanswered = maxEntries * maxCommands
 
@@ -48,8 +48,9 @@ type Queue[L any] struct {
 // NewQueue returns the empty queue of a new session.
 func NewQueue[L any](session uint64) *Queue[L] { return &Queue[L]{session: session, next: 1} }
 
-// ContinueQueue returns a queue for a session that another run of the daemon began. next is the number of the next command. The commands in
-// the list have their numbers, and are all proposed again.
+// ContinueQueue returns a queue for a session that another run of the daemon began. next is the
+// number of the next command. The commands in the list have their numbers, and are all proposed
+// again.
 func ContinueQueue[L any](session, next uint64, list []*Command[L]) *Queue[L] {
 	return &Queue[L]{session: session, next: next, list: list}
 }
@@ -89,7 +90,8 @@ func (q *Queue[L]) Add(c *Command[L]) {
 	q.list = append(q.list, c)
 }
 
-// Replace puts another command in the place of an unanswered one, with the same number. It does nothing if old is not in the queue.
+// Replace puts another command in the place of an unanswered one, with the same number. It does
+// nothing if old is not in the queue.
 func (q *Queue[L]) Replace(old, c *Command[L]) {
 	if i := slices.Index(q.list, old); i >= 0 {
 		c.Seq = old.Seq
@@ -130,7 +132,8 @@ func (q *Queue[L]) CanPropose() bool {
 	return waiting > 0 && q.entries < most && q.sent < maxUnanswered && !q.failed && !q.pausing
 }
 
-// TakeForEntry returns the commands for the next entry. EntryDone must be called when the proposal of that entry has ended.
+// TakeForEntry returns the commands for the next entry. EntryDone must be called when the proposal
+// of that entry has ended.
 func (q *Queue[L]) TakeForEntry() (commands []*Command[L]) {
 	size := 0
 	for q.sent < len(q.list) && len(commands) < maxCommands {

@@ -42,7 +42,8 @@ const (
 	withdrawalsPerReport = 1024
 )
 
-// waitsOfOneProcess lets one process wait many times for a file for which another host waits too, and end.
+// waitsOfOneProcess lets one process wait many times for a file for which another host waits too,
+// and end.
 func waitsOfOneProcess(c *cluster, size int) {
 	holder, waiter, other := c.open("holder"), c.open("waiter"), c.open("other")
 	file := c.makeFiles(holder, state.Root, 1)[0]
@@ -103,7 +104,8 @@ func persistentLocks(c *cluster, size int) {
 	c.requireNoLocks()
 }
 
-// rangesOfManyFiles has a byte range and a wait for it on each of many files, until the session ends.
+// rangesOfManyFiles has a byte range and a wait for it on each of many files, until the session
+// ends.
 func rangesOfManyFiles(c *cluster, size int) {
 	host := c.open("host")
 	files := c.makeFiles(host, state.Root, size)
@@ -113,7 +115,8 @@ func rangesOfManyFiles(c *cluster, size int) {
 	c.requireNoLocks()
 }
 
-// rangesOfOneFile has a lock and a wait for each of many bytes of a file, and unlocks them one by one.
+// rangesOfOneFile has a lock and a wait for each of many bytes of a file, and unlocks them one by
+// one.
 func rangesOfOneFile(c *cluster, size int) {
 	host := c.open("host")
 	file := c.makeFiles(host, state.Root, 1)[0]
@@ -163,7 +166,8 @@ func semaphores(c *cluster, size int) {
 	})...)
 }
 
-// hosts lets many hosts join and lock a file each, below the same root. Then all sessions expire at once.
+// hosts lets many hosts join and lock a file each, below the same root. Then all sessions expire at
+// once.
 func hosts(c *cluster, size int) {
 	sessions := each(size, func(i int) uint64 {
 		name := fmt.Sprint("host", i)
@@ -176,8 +180,8 @@ func hosts(c *cluster, size int) {
 	c.requireNoLocks()
 }
 
-// hostsInQueue lets half of the hosts read a file, and the others wait to write it. Each one releases
-// the file in its turn.
+// hostsInQueue lets half of the hosts read a file, and the others wait to write it. Each one
+// releases the file in its turn.
 func hostsInQueue(c *cluster, size int) {
 	sessions := each(size, func(i int) uint64 { return c.open(fmt.Sprint("host", i)) })
 	file := c.makeFiles(sessions[0], state.Root, 1)[0]

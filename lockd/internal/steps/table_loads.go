@@ -53,7 +53,8 @@ func tableWithMoves(c *cluster, size int) {
 	})
 }
 
-// tableWithConversion releases the locks below a directory whose conversion they block, beside the crowd.
+// tableWithConversion releases the locks below a directory whose conversion they block, beside the
+// crowd.
 func tableWithConversion(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)

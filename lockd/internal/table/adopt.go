@@ -11,9 +11,9 @@ import (
 // Adopt takes over an orphan lock of l's resource. The answer is an event, Granted or Refused;
 // until then the caller must not use l. The lock stays persistent only if flags say so.
 //
-// An adoption passes no queue, since the requests there may wait for this very lock. The state raises the host locks of its path at once.
-// Until the state has answered, the table grants nothing from that raise, and proposes no other
-// change of these host locks.
+// An adoption passes no queue, since the requests there may wait for this very lock. The state
+// raises the host locks of its path at once. Until the state has answered, the table grants nothing
+// from that raise, and proposes no other change of these host locks.
 func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) {
 	defer t.processChanges()
 	r := t.findResource(l.Ino)
@@ -46,7 +46,8 @@ func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) 
 // maxAdoptions limits the adoptions under way, so that resource.adoptions is small.
 const maxAdoptions = 1<<16 - 1
 
-// checkAdoption returns why l cannot adopt a lock of a resource, which may be nil, at the moment, or 0.
+// checkAdoption returns why l cannot adopt a lock of a resource, which may be nil, at the moment,
+// or 0.
 func (t *Table) checkAdoption(l *Lock, r *resource) Reason {
 	if r == nil {
 		return NotFound
@@ -95,7 +96,8 @@ func (t *Table) finishAdoption(g *unrecordedGrant, steps []commandStep, code sta
 	t.announceGrant(l, false)
 }
 
-// refuseAdoptions refuses the adoptions of a session that ends. A lock that was adopted all the same becomes an orphan lock again.
+// refuseAdoptions refuses the adoptions of a session that ends. A lock that was adopted all the
+// same becomes an orphan lock again.
 func (t *Table) refuseAdoptions() {
 	for _, pending := range t.unanswered {
 		if g := pending.grant; g != nil && g.isAdoption {

@@ -6,13 +6,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// AltPR and AltCW request another mode if the one wanted is not available at once. That depends on other hosts, too. So
-// a request with alternates tries each mode in turn, and then waits for the first one unless it is a try itself.
+// AltPR and AltCW request another mode if the one wanted is not available at once. That depends on
+// other hosts, too. So a request with alternates tries each mode in turn, and then waits for the
+// first one unless it is a try itself.
 
-// waitAfterAlternates, in waitState.alternates, means that the request waits for its own mode after all alternates.
+// waitAfterAlternates, in waitState.alternates, means that the request waits for its own mode after
+// all alternates.
 const waitAfterAlternates queue.Flags = 1 << 15
 
-// tryNextAlternate tries the next alternate mode of a request whose attempt failed, and reports whether there was one.
+// tryNextAlternate tries the next alternate mode of a request whose attempt failed, and reports
+// whether there was one.
 func (t *Table) tryNextAlternate(l *Lock) bool {
 	var mode queue.Mode
 	last := false

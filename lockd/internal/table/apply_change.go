@@ -5,8 +5,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// ApplyChange processes one change of the state, in order, also one of another session. The caller applies all changes
-// of an entry before it takes the output.
+// ApplyChange processes one change of the state, in order, also one of another session. The caller
+// applies all changes of an entry before it takes the output.
 func (t *Table) ApplyChange(c state.Change) {
 	switch c.Kind {
 	case state.NodeRemoved:

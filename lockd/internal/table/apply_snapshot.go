@@ -7,9 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// RestoreView replaces the effect of missed changes by a whole state. The host needs it when it was so far behind that
-// it received a snapshot. The answers to its pending commands are lost, but their effect is in the state. Config.Tree
-// must answer by the new view already.
+// RestoreView replaces the effect of missed changes by a whole state. The host needs it when it was
+// so far behind that it received a snapshot. The answers to its pending commands are lost, but
+// their effect is in the state. Config.Tree must answer by the new view already.
 func (t *Table) RestoreView(v *state.View) {
 	session, ok := v.Session(t.session)
 	if !ok {
@@ -55,8 +55,8 @@ func (t *Table) RestoreView(v *state.View) {
 	}
 }
 
-// dropAnswered drops the pending commands that the state has applied. It returns those for which a grant waits, with their steps
-// still counted.
+// dropAnswered drops the pending commands that the state has applied. It returns those for which a
+// grant waits, with their steps still counted.
 func (t *Table) dropAnswered(seq uint64) (grants []pendingCommand) {
 	for len(t.unanswered) > 0 && t.unanswered[0].command.Seq != 0 && t.unanswered[0].command.Seq <= seq {
 		pending := t.unanswered[0]
@@ -83,8 +83,8 @@ func (t *Table) dropAnswered(seq uint64) (grants []pendingCommand) {
 	return grants
 }
 
-// rebuildTree brings the tree of resources in line with the state: first it moves nodes, then it removes missing ones
-// from the leaves up.
+// rebuildTree brings the tree of resources in line with the state: first it moves nodes, then it
+// removes missing ones from the leaves up.
 func (t *Table) rebuildTree() {
 	var known, missing []*resource
 	for r := t.firstResource; r != nil; r = r.next {

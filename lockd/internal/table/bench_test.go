@@ -43,7 +43,8 @@ func grantAll(t *Table, seq *uint64) (events []Event) {
 	}
 }
 
-// newCachedTable returns a table with a cached host lock in EX on an inode that many levels below the root.
+// newCachedTable returns a table with a cached host lock in EX on an inode that many levels below
+// the root.
 func newCachedTable(tb testing.TB, depth int) (*Table, *Lock) {
 	tree := fakeTree{1: 0}
 	for i := range uint64(depth) {
@@ -80,8 +81,8 @@ func TestTryRequestAllocatesNothing(t *testing.T) {
 	}
 }
 
-// TestIdleLocksAreReleasedInParts checks that a part of the idle locks over the limit is released at a time, and the
-// next part only after the answers.
+// TestIdleLocksAreReleasedInParts checks that a part of the idle locks over the limit is released
+// at a time, and the next part only after the answers.
 func TestIdleLocksAreReleasedInParts(t *testing.T) {
 	const files, most = 2000, 100
 	tree := fakeTree{1: 0}
@@ -125,7 +126,8 @@ func BenchmarkOpenRelease(b *testing.B) {
 			b.ReportAllocs()
 			seq := uint64(100)
 			for b.Loop() {
-				if !tab.TryRequest(l, queue.EX, 0) { // once in a million times, when the token's counter is full
+				// once in a million times, when the token's counter is full
+				if !tab.TryRequest(l, queue.EX, 0) {
 					tab.Request(l, queue.EX, 0, nil)
 					grantAll(tab, &seq)
 				}
@@ -168,8 +170,8 @@ func BenchmarkHandOff(b *testing.B) {
 	}
 }
 
-// BenchmarkWaitReported measures the report of one more waiting process of another host, for a directory with 10,000
-// locks below it.
+// BenchmarkWaitReported measures the report of one more waiting process of another host, for a
+// directory with 10,000 locks below it.
 func BenchmarkWaitReported(b *testing.B) {
 	const n = 10_000
 	tree := fakeTree{1: 0, 2: 1}

@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file emits the blocking notices (VMS: blocking ASTs): the events that tell a lock which request it blocks.
+// This file emits the blocking notices (VMS: blocking ASTs): the events that tell a lock which
+// request it blocks.
 
 // maxNotifiedAgain limits repeated notices. If at most so many locks block a request, they get a
 // notice for every such request. If more locks do, they get one only for the first request in each
@@ -42,8 +43,9 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 	}
 }
 
-// notifyOfRecall notifies the locks that block a request of another host. There may be many below a directory. They get
-// a notice only for the first request in each mode, not for those that wait behind it.
+// notifyOfRecall notifies the locks that block a request of another host. There may be many below a
+// directory. They get a notice only for the first request in each mode, not for those that wait
+// behind it.
 func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 	isFirst := r.recall.details != nil && !r.recall.details.notifiedModes[wanted]
 	if isFirst || r.q.ConflictCount(wanted) <= maxNotifiedAgain {
@@ -69,20 +71,21 @@ func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 	}
 }
 
-// NotifyBlocking repeats the notices that l had at its grant, for a process that takes the lock over.
+// NotifyBlocking repeats the notices that l had at its grant, for a process that takes the lock
+// over.
 func (t *Table) NotifyBlocking(l *Lock) { t.notifyFirstBlocked(l) }
 
-// NotifyOfReportedWaits notifies a lock of the waits on other hosts that were reported before its grant.
-// A recall names only the first request. The caller lets some time pass after the grant, since the
-// report of a wait that has ended is withdrawn a moment later.
+// NotifyOfReportedWaits notifies a lock of the waits on other hosts that were reported before its
+// grant. A recall names only the first request. The caller lets some time pass after the grant,
+// since the report of a wait that has ended is withdrawn a moment later.
 func (t *Table) NotifyOfReportedWaits(l *Lock, v *state.View) {
 	for mode, w := range t.ReportedWaitsBlockedBy(l, v) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: mode, Requester: Requester{Session: w.Session, PID: w.PID, Comm: w.Comm}, Ino: w.WaitsAt})
 	}
 }
 
-// ReportedWaitsBlockedBy returns waits on other hosts that l blocks, at its resource or above: one for
-// each resource and mode, with that mode.
+// ReportedWaitsBlockedBy returns waits on other hosts that l blocks, at its resource or above: one
+// for each resource and mode, with that mode.
 func (t *Table) ReportedWaitsBlockedBy(l *Lock, v *state.View) iter.Seq2[queue.Mode, *state.Report] {
 	return func(yield func(queue.Mode, *state.Report) bool) {
 		for r, held := l.resource, l.Mode; r != nil && held > queue.NL; r, held = r.parent, l.Mode.Intent() {
@@ -95,7 +98,8 @@ func (t *Table) ReportedWaitsBlockedBy(l *Lock, v *state.View) iter.Seq2[queue.M
 	}
 }
 
-// notifyFirstBlocked notifies a lock that was just granted of the first request that it blocks at each resource.
+// notifyFirstBlocked notifies a lock that was just granted of the first request that it blocks at
+// each resource.
 func (t *Table) notifyFirstBlocked(l *Lock) {
 	if w := l.resource; w.recall.mode != queue.None && !queue.Compatible(l.Mode, w.recall.mode) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.recall.mode, Requester: w.recall.details.requester, Ino: w.ino})
@@ -107,7 +111,8 @@ func (t *Table) notifyFirstBlocked(l *Lock) {
 	t.notifyFirstBlockedAbove(l)
 }
 
-// notifyFirstBlockedAbove does so for the ancestors of the lock's resource, where its intents block.
+// notifyFirstBlockedAbove does so for the ancestors of the lock's resource, where its intents
+// block.
 func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 	intent := l.Mode.Intent()
 	if intent == queue.None {

@@ -15,7 +15,8 @@ import "github.com/lockfs/lockfs/lockd/queue"
 type usage uint8
 
 const (
-	oftenUsed usage = 3 // uses are counted up to this number; a script that reads and then writes makes two
+	// uses are counted up to this number; a script that reads and then writes makes two
+	oftenUsed usage = 3
 	useCount  usage = 3 // the bits of that count
 	written   usage = 4 // the bit that says that a process has committed a value under its lock
 )

@@ -51,8 +51,9 @@ func (t *Table) removeIdle(r *resource) {
 	t.idleCount--
 }
 
-// minReleasesAtOnce is the least number of idle locks that are released at once, if so many are due. More are released in
-// parts: a log that has to release a hundred thousand locks at once has no room for renewals.
+// minReleasesAtOnce is the least number of idle locks that are released at once, if so many are
+// due. More are released in parts: a log that has to release a hundred thousand locks at once has
+// no room for renewals.
 const minReleasesAtOnce = 256
 
 // ReleaseIdle makes the next Ticks release all locks that are idle at this time.
@@ -64,8 +65,8 @@ func (t *Table) NeedsTick() bool {
 	return t.session != 0 && (t.firstRecentIdle != nil || t.lowerChecksLeft > 0 || t.firstIdle != nil && t.isIdleExpired(t.firstIdle))
 }
 
-// releaseExpiredIdle releases a part of the idle locks that are too many or idle for too long. It releases none while
-// the commands of the last part have no answer. See NeedsTick.
+// releaseExpiredIdle releases a part of the idle locks that are too many or idle for too long. It
+// releases none while the commands of the last part have no answer. See NeedsTick.
 func (t *Table) releaseExpiredIdle() {
 	room := max(minReleasesAtOnce, (t.idleCount-t.cfg.MaxIdle)/minReleasesAtOnce)
 	if len(t.unanswered) >= room {
@@ -91,9 +92,9 @@ func (t *Table) isIdleExpired(r *resource) bool {
 // Config.ShortIdleTimeout are released. So a busy host needs few entries for them.
 const releasesPerTimeout = 4
 
-// releaseRarelyUsed releases host locks that were rarely used, or are not to be cached, and have been
-// idle for Config.ShortIdleTimeout. Each Tick releases a part of them, and none while minReleasesAtOnce
-// commands have no answer.
+// releaseRarelyUsed releases host locks that were rarely used, or are not to be cached, and have
+// been idle for Config.ShortIdleTimeout. Each Tick releases a part of them, and none while
+// minReleasesAtOnce commands have no answer.
 func (t *Table) releaseRarelyUsed() {
 	timeout := int64(t.cfg.ShortIdleTimeout)
 	dueSince := t.now - t.now%max(timeout/releasesPerTimeout, 1) - timeout

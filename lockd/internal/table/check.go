@@ -9,7 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// Check returns an error if an invariant is broken. It is for tests and simulations, which call it between inputs.
+// Check returns an error if an invariant is broken. It is for tests and simulations, which call it
+// between inputs.
 func (t *Table) Check() error {
 	if len(t.passedLocks)+len(t.dirtyResources) > 0 {
 		return fmt.Errorf("table: %d passed locks and %d changed resources were not processed", len(t.passedLocks), len(t.dirtyResources))
@@ -33,15 +34,16 @@ func (t *Table) Check() error {
 
 // checker computes from the locks what the resources and the table should contain.
 type checker struct {
-	t               *Table
-	seen, waits     quota.Counter
-	tries           int
-	owners          int
-	idles           int
-	recalls         int
-	ownRefs         map[*Lock]int
-	intents         map[*resource]*[2]int
-	unansweredSteps map[*resource][2]uint32 // unanswered commands that lower the host lock, and those of them that raise it
+	t           *Table
+	seen, waits quota.Counter
+	tries       int
+	owners      int
+	idles       int
+	recalls     int
+	ownRefs     map[*Lock]int
+	intents     map[*resource]*[2]int
+	// unanswered commands that lower the host lock, and those of them that raise it
+	unansweredSteps map[*resource][2]uint32
 	err             error
 }
 
@@ -93,7 +95,8 @@ func (c *checker) checkLocks() {
 	c.require(last == c.t.lastWaiting, "the end of the list of waiting locks is wrong")
 }
 
-// checkWriteCounts checks that each lock held in CW, PW or EX is counted. More may be counted, see RequireLoggedGrant.
+// checkWriteCounts checks that each lock held in CW, PW or EX is counted. More may be counted, see
+// RequireLoggedGrant.
 func (c *checker) checkWriteCounts() {
 	w := c.t.cfg.WriteCounts
 	if w == nil {

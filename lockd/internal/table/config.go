@@ -8,30 +8,38 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// Tree answers questions about the tree as of the last change applied. The caller answers them from the state's view.
+// Tree answers questions about the tree as of the last change applied. The caller answers them from
+// the state's view.
 type Tree interface {
-	// Parent returns the directory of a node: 0 for the root and for an unlinked file. ok is false if there is no such node.
+	// Parent returns the directory of a node: 0 for the root and for an unlinked file. ok is false
+	// if there is no such node.
 	Parent(ino uint64) (parent uint64, ok bool)
-	// Ephemeral reports whether the files in a directory are removed with their last lock. It is false for a file.
+	// Ephemeral reports whether the files in a directory are removed with their last lock. It is
+	// false for a file.
 	Ephemeral(ino uint64) bool
 }
 
 // Config holds the limits of a table. The zero value of each field but Tree means its default.
 type Config struct {
-	Tree               Tree
-	WriteCounts        *WriteCounts  // kept up to date by the table; nil: not kept
-	MaxLocks           int           // locks held and waiting; default 1<<20
-	MaxWaiters         int           // locks waiting; default 1<<16
-	MaxUserLocks       int           // MaxLocks for each user but root; default none
-	MaxUserWaiters     int           // MaxWaiters for each user but root; default none
-	MaxGrants          uint8         // waiting requests that pass in one part, see deferred_grants.go; default 255
-	CohortSize         int           // local grants after a recall; default 4, negative: none
-	CohortTime         time.Duration // time for these grants; default 50 ms
-	MaxIdle            int           // cached locks; default 10,000
-	IdleTimeout        time.Duration // time for which an unused host lock stays cached; default 10 s
-	ShortIdleTimeout   time.Duration // the same for one that was rarely used, see cache_usage.go; default 1 s
-	UnusedWriteTimeout time.Duration // time for which an unused PW or EX stays cached, see unused_modes.go; default 3 s
-	TryTimeout         time.Duration // time for which a try waits for the answer to a recall; default 1 s
+	Tree           Tree
+	WriteCounts    *WriteCounts // kept up to date by the table; nil: not kept
+	MaxLocks       int          // locks held and waiting; default 1<<20
+	MaxWaiters     int          // locks waiting; default 1<<16
+	MaxUserLocks   int          // MaxLocks for each user but root; default none
+	MaxUserWaiters int          // MaxWaiters for each user but root; default none
+	// waiting requests that pass in one part, see deferred_grants.go; default 255
+	MaxGrants  uint8
+	CohortSize int           // local grants after a recall; default 4, negative: none
+	CohortTime time.Duration // time for these grants; default 50 ms
+	MaxIdle    int           // cached locks; default 10,000
+	// time for which an unused host lock stays cached; default 10 s
+	IdleTimeout time.Duration
+	// the same for one that was rarely used, see cache_usage.go; default 1 s
+	ShortIdleTimeout time.Duration
+	// time for which an unused PW or EX stays cached, see unused_modes.go; default 3 s
+	UnusedWriteTimeout time.Duration
+	// time for which a try waits for the answer to a recall; default 1 s
+	TryTimeout time.Duration
 }
 
 // LockLimit returns the limit of locks, held and waiting.
@@ -59,7 +67,9 @@ func (c Config) withDefaults() Config {
 	orInt(&c.MaxLocks, 1<<20)
 	orInt(&c.MaxWaiters, 1<<16)
 	c.MaxGrants = cmp.Or(c.MaxGrants, math.MaxUint8)
-	orInt(&c.CohortSize, 4) // with 16, busy hosts would pass the lock on more often, but the longest wait would be 7 fair turns and not 5
+	// with 16, busy hosts would pass the lock on more often, but the longest wait would be 7 fair
+	// turns and not 5
+	orInt(&c.CohortSize, 4)
 	c.CohortSize = max(c.CohortSize, 0)
 	orTime(&c.CohortTime, 50*time.Millisecond)
 	orInt(&c.MaxIdle, 10_000)

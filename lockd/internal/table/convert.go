@@ -6,8 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Convert changes the mode of a held lock that does not wait. A mode that the present one covers is granted at once.
-// Otherwise the lock keeps its mode while the conversion waits. The answer is an event.
+// Convert changes the mode of a held lock that does not wait. A mode that the present one covers is
+// granted at once. Otherwise the lock keeps its mode while the conversion waits. The answer is an
+// event.
 func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock) {
 	t.mustBeConvertible(l)
 	oldMode, needsRecord := l.Mode, l.needsRecord(mode, flags)
@@ -29,7 +30,8 @@ func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock
 	t.processChanges()
 }
 
-// TryConvert converts a lock at once, or changes nothing and returns false. The only event that it emits is Blocking.
+// TryConvert converts a lock at once, or changes nothing and returns false. The only event that it
+// emits is Blocking.
 func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	t.mustBeConvertible(l)
 	if l.needsRecord(mode, flags) {

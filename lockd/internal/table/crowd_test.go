@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestCrowdIsNotifiedOnceForEachMode lets requests wait for many locks of a file, and for their directory.
+// TestCrowdIsNotifiedOnceForEachMode lets requests wait for many locks of a file, and for their
+// directory.
 func TestCrowdIsNotifiedOnceForEachMode(t *testing.T) {
 	const dir, file, crowd = 2, 3, maxNotifiedAgain + 1
 	for _, target := range []uint64{dir, file} {

@@ -2,10 +2,10 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// One release can make tens of thousands of requests grantable, and the renewal of the session waits
-// for the caller's mutex. So the queues let about Config.MaxGrants requests pass between two calls of
-// TakeOutput. A queue with further requests is deferred: its ceiling is None until its turn in
-// GrantDeferred. Its requests keep their places.
+// One release can make tens of thousands of requests grantable, and the renewal of the session
+// waits for the caller's mutex. So the queues let about Config.MaxGrants requests pass between two
+// calls of TakeOutput. A queue with further requests is deferred: its ceiling is None until its
+// turn in GrantDeferred. Its requests keep their places.
 
 // HasDeferredGrants reports whether GrantDeferred has something to do.
 func (t *Table) HasDeferredGrants() bool { return len(t.deferred) > 0 && !t.isTakingOver }

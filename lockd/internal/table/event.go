@@ -19,25 +19,29 @@ const (
 	// keeps the mode that it had. If the refusal follows Recording, the lock keeps only the part of
 	// that mode which the requested mode covers.
 	Refused
-	// Blocking means that Lock blocks a request for Mode: that of Waiter on this host, or of Requester on another.
+	// Blocking means that Lock blocks a request for Mode: that of Waiter on this host, or of
+	// Requester on another.
 	Blocking
-	// Waiting means that Lock, which waited elsewhere on its path, has moved on and waits at Ino, which other locks
-	// use. The caller then looks for rivals of the same owner and names them with SetOwnLocks.
+	// Waiting means that Lock, which waited elsewhere on its path, has moved on and waits at Ino,
+	// which other locks use. The caller then looks for rivals of the same owner and names them with
+	// SetOwnLocks.
 	Waiting
-	// Deadlock means that the requests in Cycle, Lock first, can never be granted unless another thread of an owner
-	// releases a lock. A cycle of Lock and one granted lock of its own owner is a self-deadlock. The caller chooses the
-	// victim and cancels its request.
+	// Deadlock means that the requests in Cycle, Lock first, can never be granted unless another
+	// thread of an owner releases a lock. A cycle of Lock and one granted lock of its own owner is
+	// a self-deadlock. The caller chooses the victim and cancels its request.
 	Deadlock
 	// Lost means that Lock was taken away. It is no longer in the table.
 	Lost
-	// Jeopardy means that half of the lease has passed. Nothing is granted until Safe. The event has no Lock.
+	// Jeopardy means that half of the lease has passed. Nothing is granted until Safe. The event
+	// has no Lock.
 	Jeopardy
 	// Safe ends Jeopardy. The event has no Lock.
 	Safe
-	// Recording means that the request of Lock waits in no queue any more, only for its record in the state. Granted, Refused or Lost
-	// follows.
+	// Recording means that the request of Lock waits in no queue any more, only for its record in
+	// the state. Granted, Refused or Lost follows.
 	Recording
-	// Left means that Lock, a substitute (see Leave), is out of the table and the state is about to make it an orphan lock.
+	// Left means that Lock, a substitute (see Leave), is out of the table and the state is about to
+	// make it an orphan lock.
 	Left
 )
 
@@ -62,7 +66,8 @@ const (
 	NoLocks                    // a limit of locks or waiters was reached, here or in the cluster
 	NotFound                   // the resource does not exist
 	NoLease                    // a try while the host may grant nothing
-	Overlap                    // a persistent lock would exclude another persistent lock of its owner
+	// a persistent lock would exclude another persistent lock of its owner
+	Overlap
 )
 
 var reasonNames = [...]string{
@@ -108,8 +113,9 @@ func requesterOf(c *state.Change) Requester {
 
 // Output is the result of the inputs since the last [Table.TakeOutput].
 type Output struct {
-	// Proposals are the commands to propose, in this order. The caller sets Session and Seq of each command in place
-	// before its next call of ApplyChange: the table recognizes the answers by them.
+	// Proposals are the commands to propose, in this order. The caller sets Session and Seq of each
+	// command in place before its next call of ApplyChange: the table recognizes the answers by
+	// them.
 	Proposals []*statepb.Command
 	Events    []Event
 }

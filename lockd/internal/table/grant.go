@@ -6,8 +6,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TryRequest grants a new lock at once from the host lock, or changes nothing and returns false. It is the hot path: it
-// does not allocate, and the only event that it emits for l is Blocking.
+// TryRequest grants a new lock at once from the host lock, or changes nothing and returns false. It
+// is the hot path: it does not allocate, and the only event that it emits for l is Blocking.
 func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	r := t.resources[l.Ino]
 	if r == nil || t.grantsFrozen || !t.hasRoomForLock(l) || flags&queue.Persistent != 0 {
@@ -82,8 +82,8 @@ func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 	t.recheckOwnersWaits(l)
 }
 
-// replaceGrant makes mode the granted mode of l, and replaces the intents of the old mode by those of the new one.
-// taken means that l has the new intents already.
+// replaceGrant makes mode the granted mode of l, and replaces the intents of the old mode by those
+// of the new one. taken means that l has the new intents already.
 //
 // The order of the steps matters to waiting requests of the same owner. These are not blocked by
 // the intents of l, because the queue subtracts their number, the exemptions, from its count. So a

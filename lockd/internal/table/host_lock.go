@@ -7,19 +7,25 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// hostLock is what the host has of a resource in the replicated state, and what it has proposed to change about that.
+// hostLock is what the host has of a resource in the replicated state, and what it has proposed to
+// change about that.
 type hostLock struct {
-	mode     queue.Mode // granted by the state, as of the last change applied
-	keptMode queue.Mode // the mode to keep of the last command that lowers the lock; it counts while pendingLowers > 0
+	mode queue.Mode // granted by the state, as of the last change applied
+	// the mode to keep of the last command that lowers the lock; it counts while pendingLowers > 0
+	keptMode queue.Mode
 
-	raiseMode         queue.Mode // of the raise that is proposed or waits in the state; None: no raise
+	// of the raise that is proposed or waits in the state; None: no raise
+	raiseMode         queue.Mode
 	raiseIsTry        bool
 	raiseIsConversion bool
-	nullRequested     bool  // a request for NL is proposed in addition to the waiting raise
-	ignoredRaises     uint8 // raises that do not reset tokenCount, since they may have been under way at the last RequireLoggedGrant
-	inUnusedModes     bool  // the resource is in Table.unusedModes
+	nullRequested     bool // a request for NL is proposed in addition to the waiting raise
+	// raises that do not reset tokenCount, since they may have been under way at the last
+	// RequireLoggedGrant
+	ignoredRaises uint8
+	inUnusedModes bool // the resource is in Table.unusedModes
 
-	pendingLowers uint32 // unanswered commands that lower the lock to keptMode or more; raises do so, too
+	// unanswered commands that lower the lock to keptMode or more; raises do so, too
+	pendingLowers uint32
 	pendingRaises uint32 // those of them that are raises
 	tokenCount    uint32 // grants of PW and EX since the last raise, part of the token
 	grantCount    uint32 // locks and intents granted since the last raise
@@ -27,11 +33,12 @@ type hostLock struct {
 	grantSeq    uint64 // number of the last raise
 	raiseWaiter *Lock  // the waiting lock for which the raise was proposed
 	futileFor   *Lock  // the waiting lock for which the last raise was futile, see raiseIsFutile
-	lastModeUse int64  // time of the last local use of PW, EX or the host lock's own mode, or of the last raise
+	// time of the last local use of PW, EX or the host lock's own mode, or of the last raise
+	lastModeUse int64
 }
 
-// effectiveMode returns the host lock as it will be after all proposed commands, without their raises. The table may
-// grant no more than this.
+// effectiveMode returns the host lock as it will be after all proposed commands, without their
+// raises. The table may grant no more than this.
 func (h *hostLock) effectiveMode() queue.Mode {
 	if h.pendingLowers > 0 {
 		return queue.Meet(h.mode, h.keptMode)
@@ -39,8 +46,8 @@ func (h *hostLock) effectiveMode() queue.Mode {
 	return h.mode
 }
 
-// reconcileHostLock brings a resource in line with its queue: it sets the ceiling, proposes a raise that the first
-// waiter needs, and lowers or caches a host lock that is not needed.
+// reconcileHostLock brings a resource in line with its queue: it sets the ceiling, proposes a raise
+// that the first waiter needs, and lowers or caches a host lock that is not needed.
 func (t *Table) reconcileHostLock(r *resource) {
 	t.deferQueueIfPartIsFull(r)
 	n := len(t.passedLocks)
@@ -129,8 +136,8 @@ func (t *Table) raiseIsFutile(r *resource, next queue.Entry[*Lock], unused bool)
 	return r.host.futileFor == next.Holder && t.isBlockedByHolder(next.Holder, r)
 }
 
-// nextToRaiseFor returns the waiter that needs a raise: the first one, or one that may overtake it because it has the
-// same owner as the locks that block the first.
+// nextToRaiseFor returns the waiter that needs a raise: the first one, or one that may overtake it
+// because it has the same owner as the locks that block the first.
 func (t *Table) nextToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock], bool) {
 	if t.isPaused {
 		if e, ok := t.firstUnpausedToRaiseFor(r, has); ok {
@@ -149,8 +156,8 @@ func (t *Table) nextToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock],
 	return head, true
 }
 
-// dropStaleRaise forgets a raise that is not the one needed, and reports whether it did: the caller replaces or
-// withdraws it. It leaves an unanswered raise alone.
+// dropStaleRaise forgets a raise that is not the one needed, and reports whether it did: the caller
+// replaces or withdraws it. It leaves an unanswered raise alone.
 func (t *Table) dropStaleRaise(r *resource, use queue.Mode, next queue.Entry[*Lock], waiting bool) (stale bool) {
 	switch {
 	case r.host.raiseMode == queue.None:
@@ -214,15 +221,18 @@ func (t *Table) requestNull(r *resource) {
 	}
 }
 
-// cacheOrRelease caches the host lock of an unused resource or gives it back, and removes a resource without one.
+// cacheOrRelease caches the host lock of an unused resource or gives it back, and removes a
+// resource without one.
 func (t *Table) cacheOrRelease(r *resource) {
-	// An unanswered raise may stop at an ancestor, and then leaves the host lock that it was to replace.
+	// An unanswered raise may stop at an ancestor, and then leaves the host lock that it was to
+	// replace.
 	if !r.q.Empty() || r.host.raiseMode != queue.None || r.host.pendingRaises > 0 || r.pins > 0 {
 		t.removeIdle(r)
 		return
 	}
 	has := r.host.effectiveMode()
-	if has != queue.None && t.isUncacheable(r) && r.host.grantCount > 0 { // without a grant so far, a process is about to take it
+	// without a grant so far, a process is about to take it
+	if has != queue.None && t.isUncacheable(r) && r.host.grantCount > 0 {
 		t.proposeLower(r, queue.None)
 		has = queue.None
 	}

@@ -8,8 +8,8 @@ import (
 
 // A queue only counts the intents on its resource. This file finds the locks that they belong to.
 
-// locksBelow returns every lock of the resources strictly below r, and the requests for them that wait strictly below
-// r.
+// locksBelow returns every lock of the resources strictly below r, and the requests for them that
+// wait strictly below r.
 func (t *Table) locksBelow(r *resource) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) { walkLocksBelow(r, yield) }
 }
@@ -19,7 +19,8 @@ func walkLocksBelow(r *resource, yield func(*Lock) bool) bool {
 	for c := r.firstChild; c != nil; c = c.nextSibling {
 		for e := range c.q.All() {
 			l := e.Holder
-			if (l.resource == c || l.Mode == queue.None) && !yield(l) { // a conversion that waits here is found at its resource
+			// a conversion that waits here is found at its resource
+			if (l.resource == c || l.Mode == queue.None) && !yield(l) {
 				return false
 			}
 		}

@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// LocksOf returns the locks of one resource: first those held, then requests in the order in which they will be
-// granted, and last requests that still wait for an intent on an ancestor. The table must not change during the
-// iteration.
+// LocksOf returns the locks of one resource: first those held, then requests in the order in which
+// they will be granted, and last requests that still wait for an intent on an ancestor. The table
+// must not change during the iteration.
 func (t *Table) LocksOf(ino uint64) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		if r := t.resources[ino]; r != nil {
@@ -26,8 +26,8 @@ func (t *Table) HeldLocks(ino uint64) iter.Seq[*Lock] {
 	}
 }
 
-// ConflictingLocks returns the held locks of one resource that are incompatible with a mode. The table
-// must not change during the iteration.
+// ConflictingLocks returns the held locks of one resource that are incompatible with a mode. The
+// table must not change during the iteration.
 func (t *Table) ConflictingLocks(ino uint64, mode queue.Mode) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		if r := t.resources[ino]; r != nil {
@@ -44,8 +44,8 @@ func (t *Table) HeldCount(ino uint64) int {
 	return 0
 }
 
-// AllLocks returns all locks by resource, in order of the first use of each resource on this host. The table must not
-// change during the iteration.
+// AllLocks returns all locks by resource, in order of the first use of each resource on this host.
+// The table must not change during the iteration.
 func (t *Table) AllLocks() iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		for r := t.firstResource; r != nil; r = r.next {
@@ -96,8 +96,8 @@ func (t *Table) yieldLocks(r *resource, yield func(*Lock) bool) {
 	}
 }
 
-// Place returns the position of a waiting lock where it waits: first reports whether it is among the conversions, which
-// are granted first, and rank orders it within its kind.
+// Place returns the position of a waiting lock where it waits: first reports whether it is among
+// the conversions, which are granted first, and rank orders it within its kind.
 func (t *Table) Place(l *Lock) (first bool, rank int64) {
 	if l.waitResource() == nil {
 		return false, 0
@@ -114,8 +114,8 @@ type Blocker struct {
 	Ino     uint64     // the resource where the lock blocks
 }
 
-// Blockers returns what blocks a waiting lock at the resource where it waits: local locks of the resource, local locks
-// below it by their intents, and the host lock.
+// Blockers returns what blocks a waiting lock at the resource where it waits: local locks of the
+// resource, local locks below it by their intents, and the host lock.
 func (t *Table) Blockers(l *Lock) iter.Seq[Blocker] {
 	return func(yield func(Blocker) bool) {
 		r := l.waitResource()
@@ -149,7 +149,8 @@ type HostLockInfo struct {
 	Cached   bool       // no process uses the lock
 }
 
-// HostLockOf returns the host lock of one resource. All fields but Ino are zero if the host has none.
+// HostLockOf returns the host lock of one resource. All fields but Ino are zero if the host has
+// none.
 func (t *Table) HostLockOf(ino uint64) HostLockInfo {
 	if r := t.resources[ino]; r != nil {
 		return r.info()
@@ -171,7 +172,8 @@ func (t *Table) HostLocks() iter.Seq[HostLockInfo] {
 // CachedCount returns the number of host locks that no process uses.
 func (t *Table) CachedCount() (n int) {
 	for r := t.firstIdle; r != nil; r = r.nextIdle {
-		if r.host.effectiveMode() != queue.None { // otherwise the resource is only kept for its usage and its count of recalls
+		// otherwise the resource is only kept for its usage and its count of recalls
+		if r.host.effectiveMode() != queue.None {
 			n++
 		}
 	}

@@ -2,16 +2,19 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// Lock is the lock of one open descriptor, or its request. The caller allocates it, usually inside its handle, and sets
-// the first five fields before the first request. It does not change or move the Lock until that is released, since the
-// pointer is its identity. The mutex that guards the [Table] guards the fields, too.
+// Lock is the lock of one open descriptor, or its request. The caller allocates it, usually inside
+// its handle, and sets the first five fields before the first request. It does not change or move
+// the Lock until that is released, since the pointer is its identity. The mutex that guards the
+// [Table] guards the fields, too.
 type Lock struct {
 	Ino  uint64 // of the resource
 	PID  uint32 // of the requesting thread, for listings and owners
 	UID  uint32
 	User any // for the caller's use
 
-	OutlivesName bool // the lock goes on if its file is removed; false: it stands for the name, and forbids the removal
+	// the lock goes on if its file is removed; false: it stands for the name, and forbids the
+	// removal
+	OutlivesName bool
 
 	isRecording, isLeaving bool // see persistent.go
 
@@ -19,8 +22,10 @@ type Lock struct {
 	Mode   queue.Mode  // granted, or None
 	Wanted queue.Mode  // requested by the waiting request, or None
 	Flags  queue.Flags // of the last request
-	Since  int64       // time of the grant, or of the request while nothing is granted: in ns, as given to Tick; the caller may refine it
-	Token  uint64      // of the last grant; below PW a lower bound of the next token
+	// time of the grant, or of the request while nothing is granted: in ns, as given to Tick; the
+	// caller may refine it
+	Since int64
+	Token uint64 // of the last grant; below PW a lower bound of the next token
 
 	resource *resource  // nil: the lock is not in the table
 	waiting  *waitState // nil: no request is under way
@@ -32,12 +37,14 @@ type Lock struct {
 
 // waitState is the state of a request or conversion until it is granted or withdrawn.
 type waitState struct {
-	resource     *resource // where it waits: the lock's resource or an ancestor; nil: it does not wait
-	rank         uint64    // order of arrival among all requests
-	place        int64     // order in the queue where it waits, which it may have reached late, see Place
-	ownLocks     []*Lock   // other locks of the same owner, as far as the caller knows
-	tryDeadline  int64     // for a try: time at which it is refused
-	prev         *Lock     // list of waiting locks, by rank
+	// where it waits: the lock's resource or an ancestor; nil: it does not wait
+	resource *resource
+	rank     uint64 // order of arrival among all requests
+	// order in the queue where it waits, which it may have reached late, see Place
+	place        int64
+	ownLocks     []*Lock // other locks of the same owner, as far as the caller knows
+	tryDeadline  int64   // for a try: time at which it is refused
+	prev         *Lock   // list of waiting locks, by rank
 	next         *Lock
 	prevSame     *Lock // ring of the waiting locks of the same Ino, by rank
 	nextSame     *Lock
@@ -56,7 +63,8 @@ func (l *Lock) Waits() bool { return l.waitResource() != nil }
 // Converts reports whether a conversion of the lock is waiting.
 func (l *Lock) Converts() bool { return l.waitResource() != nil && l.isConversion() }
 
-// WaitsAt returns the inode where the request waits, its own or an ancestor's, and 0 if it does not wait.
+// WaitsAt returns the inode where the request waits, its own or an ancestor's, and 0 if it does not
+// wait.
 func (l *Lock) WaitsAt() uint64 {
 	if l.waitResource() == nil {
 		return 0

@@ -12,8 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestTableAgainstModel drives one host whose state grants every request after a random time. It compares the grants
-// with plain rules: they look at pairs of locks in the tree, without queues, counts of intents or ceilings.
+// TestTableAgainstModel drives one host whose state grants every request after a random time. It
+// compares the grants with plain rules: they look at pairs of locks in the tree, without queues,
+// counts of intents or ceilings.
 func TestTableAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &tableModel{t: t, tree: fakeTree{1: 0, 2: 1, 3: 1, 4: 2, 5: 2, 6: 4}}
@@ -73,8 +74,8 @@ func (m *tableModel) openLock(t *rapid.T) {
 }
 
 func (m *tableModel) convertLock(t *rapid.T) {
-	// A process with a waiting thread may convert a lock past it. The waiting thread's request is not checked again
-	// then.
+	// A process with a waiting thread may convert a lock past it. The waiting thread's request is
+	// not checked again then.
 	waits := func(l *Lock) bool {
 		return slices.ContainsFunc(m.locks, func(o *Lock) bool { return o.PID == l.PID && o.Waits() })
 	}
@@ -182,7 +183,8 @@ func (m *tableModel) applyCommand(cmd *statepb.Command) {
 	m.tab.ApplyChange(state.Change{Kind: state.CommandDone, Session: 7, Seq: cmd.Seq})
 }
 
-// modeAt returns what a lock in a mode means at a node: the mode itself, its intent on an ancestor, or None elsewhere.
+// modeAt returns what a lock in a mode means at a node: the mode itself, its intent on an ancestor,
+// or None elsewhere.
 func (m *tableModel) modeAt(l *Lock, mode queue.Mode, node uint64) queue.Mode {
 	if node == l.Ino {
 		return mode
@@ -211,8 +213,8 @@ func (m *tableModel) isExcluded(a *Lock, mode queue.Mode, b *Lock) bool {
 	return false
 }
 
-// checkLocks checks that no two held locks exclude each other. If no command is under way, each waiting request must be
-// excluded by a held lock, or wait behind a request that is.
+// checkLocks checks that no two held locks exclude each other. If no command is under way, each
+// waiting request must be excluded by a held lock, or wait behind a request that is.
 func (m *tableModel) checkLocks(t *rapid.T) {
 	if err := m.tab.Check(); err != nil {
 		t.Fatal(err)
@@ -234,7 +236,8 @@ func (m *tableModel) checkLocks(t *rapid.T) {
 	}
 }
 
-// mayWait reports whether a held lock blocks l, or blocks another request that waits at the same resource.
+// mayWait reports whether a held lock blocks l, or blocks another request that waits at the same
+// resource.
 func (m *tableModel) mayWait(l *Lock) bool {
 	return slices.ContainsFunc(m.locks, func(o *Lock) bool {
 		return m.isBlockedBy(l, o) || o != l && o.Waits() && o.WaitsAt() == l.WaitsAt() &&
@@ -242,8 +245,8 @@ func (m *tableModel) mayWait(l *Lock) bool {
 	})
 }
 
-// isBlockedBy reports whether o blocks l: by its lock, or by the intents that it has while it waits, unless l counts as
-// a conversion.
+// isBlockedBy reports whether o blocks l: by its lock, or by the intents that it has while it
+// waits, unless l counts as a conversion.
 func (m *tableModel) isBlockedBy(l, o *Lock) bool {
 	return m.isExcluded(l, l.Wanted, o) || o.Waits() && (m.ownerHoldsAt(o, l.WaitsAt()) || !l.Converts() && !m.ownerHoldsAt(l, l.WaitsAt())) && m.isBlockedByIntentOf(l, o)
 }
@@ -258,8 +261,8 @@ func (m *tableModel) isBlockedByIntentOf(l, o *Lock) bool {
 	return false
 }
 
-// ownerHoldsAt reports whether l's owner holds something at a node. Its request there then counts as a conversion, and
-// waits for other conversions but not for intents of waiting requests.
+// ownerHoldsAt reports whether l's owner holds something at a node. Its request there then counts
+// as a conversion, and waits for other conversions but not for intents of waiting requests.
 func (m *tableModel) ownerHoldsAt(l *Lock, node uint64) bool {
 	return slices.ContainsFunc(m.locks, func(o *Lock) bool {
 		return o.PID == l.PID && m.modeAt(o, o.Mode, node) >= queue.CR && (o == l || o.Ino != node || l.Ino != node)

@@ -7,9 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// OwnersMatter reports whether a request of l for mode (a conversion if l is held) depends on the owners of other
-// locks. It does if the request would have to wait at a resource on its path that other locks of this host use or wait
-// for.
+// OwnersMatter reports whether a request of l for mode (a conversion if l is held) depends on the
+// owners of other locks. It does if the request would have to wait at a resource on its path that
+// other locks of this host use or wait for.
 //
 // The owners matter even where only the host lock blocks the request. If another host waits for EX
 // on db, and a process here that has db/x requests db/y, each would otherwise wait for the other.
@@ -56,7 +56,8 @@ func (t *Table) RivalCount(l *Lock, mode queue.Mode) int {
 	return 0
 }
 
-// RivalsAmong returns those Rivals that are in waiting or among the candidates. It looks at no other lock.
+// RivalsAmong returns those Rivals that are in waiting or among the candidates. It looks at no
+// other lock.
 func (t *Table) RivalsAmong(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock], candidates []*Lock) (rivals []*Lock) {
 	r := t.contestedResource(l, mode)
 	if r == nil {
@@ -155,8 +156,8 @@ func (t *Table) replaceOwnLocks(l *Lock, own []*Lock) {
 	}
 }
 
-// addMutualOwnLocks adds l to the list of each of its own locks that waits: what l is granted from here on does not
-// block them.
+// addMutualOwnLocks adds l to the list of each of its own locks that waits: what l is granted from
+// here on does not block them.
 func (t *Table) addMutualOwnLocks(l *Lock) {
 	for _, o := range l.ownLocks() {
 		if _, isListed := t.ownLockUsers[l][o]; o.waitResource() == nil || isListed {
@@ -180,7 +181,8 @@ func (t *Table) recheckWaiting(l *Lock) {
 		t.noteGrants(r, r.q.SetOwn(l, own, intents))
 		return
 	}
-	// The owner holds something here. So the request counts as a conversion of that, ahead of new requests.
+	// The owner holds something here. So the request counts as a conversion of that, ahead of new
+	// requests.
 	grants, _ := r.q.Cancel(l)
 	t.noteGrants(r, grants)
 	if t.requestAt(l, r) {
@@ -199,8 +201,9 @@ func (l *Lock) ownerHoldsAt(r *resource) bool {
 	})
 }
 
-// findExemptions returns what does not block l at r although it conflicts: locks of its owner on an ancestor, and
-// intents of its owner's locks below r. Other locks of the same owner on l's own resource do block it.
+// findExemptions returns what does not block l at r although it conflicts: locks of its owner on an
+// ancestor, and intents of its owner's locks below r. Other locks of the same owner on l's own
+// resource do block it.
 func (t *Table) findExemptions(l *Lock, r *resource) (own []*Lock, intents [2]uint32) {
 	if l.isConversion() {
 		intents = l.intentsAt(r)
@@ -219,7 +222,8 @@ func (t *Table) findExemptions(l *Lock, r *resource) (own []*Lock, intents [2]ui
 	return own, intents
 }
 
-// ownerCoversIntent reports whether l's owner has a lock or an intent at r that covers the intent mode.
+// ownerCoversIntent reports whether l's owner has a lock or an intent at r that covers the intent
+// mode.
 func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
 	for _, o := range l.ownLocks() {
 		if o.resource == r && o.Mode.Covers(mode) {

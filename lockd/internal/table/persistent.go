@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A persistent lock is a lock of this table like any other, of which the state has a record. The table proposes each change of the record
-// before any command that lowers a host lock, so the host locks always cover it.
+// A persistent lock is a lock of this table like any other, of which the state has a record. The
+// table proposes each change of the record before any command that lowers a host lock, so the host
+// locks always cover it.
 //
 //	granted by the queues ── Persist ──► Recording ── answer ──► Granted ──┬─ Release ── EndPersistence
 //	                                                                       └─ Leave ──── LeaveLock ──► Left
@@ -27,13 +28,15 @@ type unrecordedGrant struct {
 // IsPersistent reports whether the lock outlives its process.
 func (l *Lock) IsPersistent() bool { return l.persistentID != 0 }
 
-// IsRecording reports whether the lock's request waits for nothing but its record in the state. It cannot be cancelled then.
+// IsRecording reports whether the lock's request waits for nothing but its record in the state. It
+// cannot be cancelled then.
 func (l *Lock) IsRecording() bool { return l.isRecording }
 
 // IsLeaving reports whether the lock has no process and is about to become an orphan lock.
 func (l *Lock) IsLeaving() bool { return l.isLeaving }
 
-// setFlags sets the flags of a held lock. Persistent is among them exactly if the lock is persistent.
+// setFlags sets the flags of a held lock. Persistent is among them exactly if the lock is
+// persistent.
 func (l *Lock) setFlags(flags queue.Flags) {
 	if l.Flags = flags &^ queue.Persistent; l.IsPersistent() {
 		l.Flags |= queue.Persistent
@@ -64,7 +67,8 @@ func (t *Table) beginRecording(l *Lock, oldMode queue.Mode) {
 	t.emit(Event{Kind: Recording, Lock: l})
 }
 
-// proposePersist proposes to record the present mode and token of a lock. g is nil if no request waits for that.
+// proposePersist proposes to record the present mode and token of a lock. g is nil if no request
+// waits for that.
 func (t *Table) proposePersist(l *Lock, g *unrecordedGrant) {
 	op := &statepb.Persist{Ino: l.Ino, Id: l.persistentID, Mode: uint32(l.Mode), Token: l.Token, Holder: &statepb.Holder{Pid: l.PID, Uid: l.UID}}
 	t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_Persist{Persist: op}}, grant: g, changesRecord: true})
@@ -148,9 +152,9 @@ func (t *Table) Leave(l, substitute *Lock) {
 	t.substitute(l, substitute, true)
 }
 
-// Substitute takes l out of the table, and lets an unused Lock of the same resource hold the lock in
-// its place, with its token and its record. So the lock can outlast its descriptor until its holder is
-// dead. No process can release it, so it is in no deadlock.
+// Substitute takes l out of the table, and lets an unused Lock of the same resource hold the lock
+// in its place, with its token and its record. So the lock can outlast its descriptor until its
+// holder is dead. No process can release it, so it is in no deadlock.
 func (t *Table) Substitute(l, substitute *Lock) { t.substitute(l, substitute, false) }
 
 func (t *Table) substitute(l, substitute *Lock, isLeaving bool) {
@@ -192,7 +196,8 @@ func (t *Table) proposeLeave(l *Lock) {
 	for r, mode := range l.resource.modesOnPath(l.Mode) {
 		r.host.keptMode = queue.Meet(r.host.effectiveMode(), mode.StrongestCompatible())
 		r.host.pendingLowers++
-		r.q.SetCeiling(queue.Meet(r.q.Ceiling(), r.host.keptMode)) // grants nothing: the ceiling falls
+		// grants nothing: the ceiling falls
+		r.q.SetCeiling(queue.Meet(r.q.Ceiling(), r.host.keptMode))
 		t.markDirty(r)
 		pending.steps = append(pending.steps, commandStep{resource: r})
 	}
@@ -202,7 +207,8 @@ func (t *Table) proposeLeave(l *Lock) {
 	t.emit(Event{Kind: Left, Lock: l})
 }
 
-// IsChangingRecords reports whether a command about a persistent lock has no answer yet. Another table cannot take over then.
+// IsChangingRecords reports whether a command about a persistent lock has no answer yet. Another
+// table cannot take over then.
 func (t *Table) IsChangingRecords() bool {
 	return slices.ContainsFunc(t.unanswered, func(p pendingCommand) bool { return p.changesRecord })
 }

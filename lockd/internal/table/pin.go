@@ -2,8 +2,8 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// Pin freezes a resource and all below it while the caller removes or renames it: requests wait until Unpin. It fails
-// if a lock there is held or waited for on this host.
+// Pin freezes a resource and all below it while the caller removes or renames it: requests wait
+// until Unpin. It fails if a lock there is held or waited for on this host.
 func (t *Table) Pin(ino uint64) bool {
 	r := t.findResource(ino)
 	if r == nil {

@@ -18,8 +18,10 @@ type pendingCommand struct {
 
 // commandStep is what a pending command changes on one resource.
 type commandStep struct {
-	resource      *resource
-	lock          *Lock // the waiting lock that needs the raise; nil: the command only lowers, or another table proposed it
+	resource *resource
+	// the waiting lock that needs the raise; nil: the command only lowers, or another table
+	// proposed it
+	lock          *Lock
 	isRaise       bool
 	isNullRequest bool // it requests NL in addition to a waiting raise
 	setsRemovable bool // see removal_permission.go
@@ -31,8 +33,8 @@ func (t *Table) propose(pending pendingCommand) {
 	t.output.Proposals = append(t.output.Proposals, pending.command)
 }
 
-// proposeRaise proposes to raise the host lock of r for the waiter head, and in the same command those that it needs
-// further down its path.
+// proposeRaise proposes to raise the host lock of r for the waiter head, and in the same command
+// those that it needs further down its path.
 func (t *Table) proposeRaise(r *resource, use, need queue.Mode, head queue.Entry[*Lock]) {
 	l := head.Holder
 	var builder acquireBuilder
@@ -46,8 +48,8 @@ func (t *Table) proposeRaise(r *resource, use, need queue.Mode, head queue.Entry
 	}
 }
 
-// addNextSteps adds the host locks that l needs below r, up to the first resource where a local lock or waiter blocks
-// it.
+// addNextSteps adds the host locks that l needs below r, up to the first resource where a local
+// lock or waiter blocks it.
 func (t *Table) addNextSteps(l *Lock, r *resource, a *acquireBuilder) {
 	below := false
 	for _, s := range t.requestPath(l) {

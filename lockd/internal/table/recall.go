@@ -6,7 +6,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file records recalls and answers tries of other hosts. host_lock.go decides what the host gives up for a recall.
+// This file records recalls and answers tries of other hosts. host_lock.go decides what the host
+// gives up for a recall.
 
 // recallState describes the recalls of a host lock, and what they say about its use by other hosts.
 type recallState struct {
@@ -16,15 +17,17 @@ type recallState struct {
 	bounces       uint8      // recalls without a second local use, see maxBounces
 	isListed      bool       // the resource is in Table.recalled
 
-	removable           bool  // the host has permitted the removal of the file, and grants nothing before it has taken that back
+	// the host has permitted the removal of the file, and grants nothing before it has taken that
+	// back
+	removable           bool
 	isTakingBack        bool  // the last SetRemovable takes it back
 	unansweredRemovable uint8 // commands SetRemovable without an answer
 
 	details *recallDetails // nil: no request on another host is blocked
 }
 
-// recallDetails describes the requests on other hosts that a resource blocks. It is allocated apart, since few
-// resources need it.
+// recallDetails describes the requests on other hosts that a resource blocks. It is allocated
+// apart, since few resources need it.
 type recallDetails struct {
 	requester     Requester          // of the request that waits
 	startedAt     int64              // time of its recall
@@ -40,7 +43,8 @@ type tryRecall struct {
 	isForUnlink bool // it asks to remove a file that lives on without its name
 }
 
-// maxBounces is the number of recalls without a second local use after which a host lock is not cached.
+// maxBounces is the number of recalls without a second local use after which a host lock is not
+// cached.
 const maxBounces = 3
 
 // ensureDetails returns the details of the recalls, to be changed.
@@ -144,8 +148,10 @@ func (t *Table) countGrant(r *resource, mode queue.Mode) {
 	}
 	if r.recall.details.cohortLeft--; r.recall.details.cohortLeft <= 0 {
 		r.recall.cohortEnded = true
-		t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r))) // the ceiling falls, unless an answer has just raised the host lock
-		t.markDirty(r)                                  // requests that only wait below may retreat now
+		// the ceiling falls, unless an answer has just raised the host lock
+		t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r)))
+		// requests that only wait below may retreat now
+		t.markDirty(r)
 	}
 }
 
@@ -162,7 +168,8 @@ func (t *Table) answerRecalls() {
 			switch {
 			case r.host.effectiveMode() == queue.None: // a proposed command releases it
 			case try.wanted != queue.EX && r.host.raiseMode == queue.None && queue.Compatible(r.host.effectiveMode(), try.wanted):
-				// A proposed command lowers it enough. EX may be for a removal, which even NL forbids.
+				// A proposed command lowers it enough. EX may be for a removal, which even NL
+				// forbids.
 			case try.isForUnlink && r.outlivesName():
 				t.permitRemoval(r)
 			default:

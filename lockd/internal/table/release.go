@@ -2,8 +2,8 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// Release releases a lock, also a persistent one, and withdraws its waiting request. It does nothing
-// for a lock that is not in the table.
+// Release releases a lock, also a persistent one, and withdraws its waiting request. It does
+// nothing for a lock that is not in the table.
 func (t *Table) Release(l *Lock) {
 	if l.resource == nil {
 		return

@@ -7,8 +7,8 @@ import "github.com/lockfs/lockfs/lockd/state/statepb"
 //	Recall (Try, Unlinked) ─┬─ all locks here outlive the name ──► SetRemovable ──► it is removed
 //	                        └─ a lock stands for the name ───────► InUse
 //
-// After SetRemovable this host grants nothing on the file, because the next lock may stand for the name. When a request needs a grant, the host
-// first takes the permission back.
+// After SetRemovable this host grants nothing on the file, because the next lock may stand for the
+// name. When a request needs a grant, the host first takes the permission back.
 
 // outlivesName reports whether all locks that are held of a resource go on if its file is removed.
 func (r *resource) outlivesName() bool {
@@ -52,13 +52,15 @@ func (t *Table) proposeRemovable(r *resource, removable bool) {
 	})
 }
 
-// noteRemovable follows the proposal of a SetRemovable. The permission begins with the proposal, and ends with the answer.
+// noteRemovable follows the proposal of a SetRemovable. The permission begins with the proposal,
+// and ends with the answer.
 func (s *recallState) noteRemovable(removable bool) {
 	s.removable, s.isTakingBack = true, !removable
 	s.unansweredRemovable++
 }
 
-// removableAnswered follows the answer to a SetRemovable. The host grants locks again once the last one took the permission back.
+// removableAnswered follows the answer to a SetRemovable. The host grants locks again once the last
+// one took the permission back.
 func (s *recallState) removableAnswered() {
 	s.unansweredRemovable--
 	if s.unansweredRemovable == 0 && s.isTakingBack {

@@ -13,9 +13,10 @@ type passedLock struct {
 	resource *resource
 }
 
-// Request requests a new lock, which may have to wait. own are other locks of the same owner, see [Table.Rivals]. The
-// answer is an event, Granted or Refused, in the next TakeOutput or a later one. With NoQueue or Try in flags the
-// request waits only for the recall of locks that other hosts have cached, and at most for Config.TryTimeout.
+// Request requests a new lock, which may have to wait. own are other locks of the same owner, see
+// [Table.Rivals]. The answer is an event, Granted or Refused, in the next TakeOutput or a later
+// one. With NoQueue or Try in flags the request waits only for the recall of locks that other hosts
+// have cached, and at most for Config.TryTimeout.
 func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock) {
 	if l.resource != nil {
 		panic(fmt.Sprintf("table: request of inode %d: the lock is in use", l.Ino))
@@ -35,8 +36,9 @@ func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock
 	t.processChanges()
 }
 
-// Cancel withdraws a waiting request. After a conversion the lock keeps its mode. Cancel reports whether the lock holds
-// something: that is so too if the request was granted just before, and then Cancel changes nothing.
+// Cancel withdraws a waiting request. After a conversion the lock keeps its mode. Cancel reports
+// whether the lock holds something: that is so too if the request was granted just before, and then
+// Cancel changes nothing.
 func (t *Table) Cancel(l *Lock) (granted bool) {
 	if l.waitResource() != nil {
 		t.withdrawRequest(l)
@@ -72,8 +74,8 @@ func (t *Table) startAttempt(l *Lock, mode queue.Mode, try bool) {
 	t.advanceRequest(l, nil)
 }
 
-// requestPath returns the resources that a request has to pass, in order: the ancestors where the lock still needs an
-// intent, then its own resource. The slice is reused by the next call.
+// requestPath returns the resources that a request has to pass, in order: the ancestors where the
+// lock still needs an intent, then its own resource. The slice is reused by the next call.
 func (t *Table) requestPath(l *Lock) []*resource {
 	path := t.pathBuffer[:0]
 	intent := l.Wanted.Intent()
@@ -96,8 +98,8 @@ func (l *Lock) modeAt(r *resource) queue.Mode {
 	return l.Wanted.Intent()
 }
 
-// advanceRequest takes a request on from the resource that let it pass (nil: from the start) until it has to wait or is
-// granted.
+// advanceRequest takes a request on from the resource that let it pass (nil: from the start) until
+// it has to wait or is granted.
 func (t *Table) advanceRequest(l *Lock, from *resource) {
 	path := t.requestPath(l)
 	i := 0
@@ -115,7 +117,8 @@ func (t *Table) advanceRequest(l *Lock, from *resource) {
 	t.completeRequest(l)
 }
 
-// requestAt puts the request to the queue of r, a resource on its path, and reports whether it may go on.
+// requestAt puts the request to the queue of r, a resource on its path, and reports whether it may
+// go on.
 func (t *Table) requestAt(l *Lock, r *resource) bool {
 	t.removeIdle(r)
 	if r.recall.cohortEnded {
@@ -155,7 +158,8 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 		t.refuseRequest(l, Busy)
 		return
 	}
-	if hasPassed && (blocked || r.q.GroupMode() != queue.None || r.q.WaiterCount() > 1) { // as in contestedResource
+	// as in contestedResource
+	if hasPassed && (blocked || r.q.GroupMode() != queue.None || r.q.WaiterCount() > 1) {
 		t.emit(Event{Kind: Waiting, Lock: l, Ino: r.ino})
 	}
 	if !blocked {
@@ -173,8 +177,8 @@ func (t *Table) assignPlace(l *Lock, r *resource) {
 	}
 }
 
-// isBlockedHere reports whether something on this host blocks l at r: a held lock, or a waiter ahead that is not about
-// to pass itself. The host lock alone does not count.
+// isBlockedHere reports whether something on this host blocks l at r: a held lock, or a waiter
+// ahead that is not about to pass itself. The host lock alone does not count.
 func (t *Table) isBlockedHere(l *Lock, r *resource) bool {
 	mode := l.modeAt(r)
 	if !r.q.WaitersConflict(mode) {
@@ -227,7 +231,8 @@ func (t *Table) announceGrant(l *Lock, wasConversion bool) {
 	t.notifyFirstBlocked(l)
 }
 
-// withdrawRequest takes a waiting request out of its queue and releases the intents that it has so far.
+// withdrawRequest takes a waiting request out of its queue and releases the intents that it has so
+// far.
 func (t *Table) withdrawRequest(l *Lock) {
 	at := l.waitResource()
 	t.removeWaiting(l)
@@ -260,8 +265,8 @@ func (t *Table) withdrawRequest(l *Lock) {
 	}
 }
 
-// refuseRequest withdraws a waiting request and reports the reason. A try continues with its next alternate mode if it
-// has one.
+// refuseRequest withdraws a waiting request and reports the reason. A try continues with its next
+// alternate mode if it has one.
 func (t *Table) refuseRequest(l *Lock, reason Reason) {
 	if reason == Busy && t.tryNextAlternate(l) {
 		return

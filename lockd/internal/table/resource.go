@@ -2,8 +2,9 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// resource is one resource as this host knows it: the queue of its local locks, its host lock, and its place in the
-// tree. There is one for each file that is locked or cached, so it is one allocation without unused space.
+// resource is one resource as this host knows it: the queue of its local locks, its host lock, and
+// its place in the tree. There is one for each file that is locked or cached, so it is one
+// allocation without unused space.
 type resource struct {
 	ino uint64
 	q   queue.Queue[*Lock]
@@ -22,8 +23,8 @@ type resource struct {
 	prev, next *resource // all resources, in order of creation
 }
 
-// findResource returns the resource of a node. It creates the resource and its ancestors if they are missing, and
-// returns nil if the node is not in the tree.
+// findResource returns the resource of a node. It creates the resource and its ancestors if they
+// are missing, and returns nil if the node is not in the tree.
 func (t *Table) findResource(ino uint64) *resource {
 	if r := t.resources[ino]; r != nil {
 		return r

@@ -31,7 +31,8 @@ func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool 
 	return !request.ownerHoldsAt(r)
 }
 
-// countRetreatingIntents returns how many of the CR and CW intents at r belong to requests that would retreat.
+// countRetreatingIntents returns how many of the CR and CW intents at r belong to requests that
+// would retreat.
 func (t *Table) countRetreatingIntents(r *resource, conversion *Lock) (n [2]uint32) {
 	for request := t.firstWaiting; request != nil; request = request.waiting.next {
 		if t.wouldRetreat(request, r, conversion) {
@@ -106,7 +107,8 @@ func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool
 			retreating = append(retreating, request)
 		}
 	}
-	for _, request := range retreating { // stop the grants below r, until reconcileHostLock restores the ceilings
+	// stop the grants below r, until reconcileHostLock restores the ceilings
+	for _, request := range retreating {
 		for a := request.waitResource(); a != r; a = a.parent {
 			a.q.SetCeiling(queue.None)
 			t.markDirty(a)
@@ -116,7 +118,8 @@ func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool
 		t.retreatTo(request, r)
 	}
 	slices.SortFunc(retreating, func(a, b *Lock) int { return int(b.waiting.rank - a.waiting.rank) })
-	for _, request := range retreating { // each is put at the head, the oldest last, so that it comes first
+	// each is put at the head, the oldest last, so that it comes first
+	for _, request := range retreating {
 		t.waitAfterRetreat(request, r)
 	}
 	return len(retreating) > 0
@@ -150,9 +153,9 @@ func (t *Table) retreatTo(request *Lock, r *resource) {
 	}
 }
 
-// waitAfterRetreat queues a request at r after its retreat. It waits there as a new request behind the conversions,
-// even if its owner holds something there. The caller may not have looked for own locks at r yet,
-// and does so after the event Waiting.
+// waitAfterRetreat queues a request at r after its retreat. It waits there as a new request behind
+// the conversions, even if its owner holds something there. The caller may not have looked for own
+// locks at r yet, and does so after the event Waiting.
 func (t *Table) waitAfterRetreat(request *Lock, r *resource) {
 	t.lastPlace++
 	request.waiting.place = -t.lastPlace

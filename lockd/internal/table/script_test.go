@@ -14,9 +14,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestScripts runs the golden scripts of testdata, with several hosts over one state. A lock is named OWNER or
-// OWNER.NAME; locks with the same OWNER belong to one process. Proposals are applied by `run`, or at once after `auto
-// on`.
+// TestScripts runs the golden scripts of testdata, with several hosts over one state. A lock is
+// named OWNER or OWNER.NAME; locks with the same OWNER belong to one process. Proposals are applied
+// by `run`, or at once after `auto on`.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		w := newWorld(t)
@@ -547,7 +547,8 @@ func (w *world) flags(args []string) (mode queue.Mode, flags queue.Flags) {
 	return mode, flags
 }
 
-// lock runs the command lock as lockd does: HOST NAME PATH MODE [FLAGS…]. With lock-posix the lock outlives the name of its file.
+// lock runs the command lock as lockd does: HOST NAME PATH MODE [FLAGS…]. With lock-posix the lock
+// outlives the name of its file.
 func (w *world) lock(args []string, outlivesName bool) {
 	h := w.host(args[0])
 	mode, flags := w.flags(args[3:])

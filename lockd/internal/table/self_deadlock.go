@@ -9,8 +9,8 @@ func (t *Table) reportDeadlock(l *Lock, r *resource) {
 	}
 }
 
-// Cycle returns the cycle of waits that contains l at the resource where it waits, as in a Deadlock event, or nil if
-// there is none.
+// Cycle returns the cycle of waits that contains l at the resource where it waits, as in a Deadlock
+// event, or nil if there is none.
 func (t *Table) Cycle(l *Lock) []*Lock {
 	if l.waitResource() == nil || l.Flags&queue.NoDlckWt != 0 {
 		return nil
@@ -21,7 +21,8 @@ func (t *Table) Cycle(l *Lock) []*Lock {
 	return l.waitResource().q.Cycle(l)
 }
 
-// SelfDeadlock returns a lock of l's own owner that l waits for, or nil. Only this host can find such a cycle.
+// SelfDeadlock returns a lock of l's own owner that l waits for, or nil. Only this host can find
+// such a cycle.
 func (t *Table) SelfDeadlock(l *Lock) *Lock {
 	r := l.waitResource()
 	if r == nil || r != l.resource || l.Flags&queue.NoDlckWt != 0 {

@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// BeginSession begins a session with its ID and the state's token base, and proposes what the waiting requests need.
-// The lease has no end before the first [Table.RenewLease].
+// BeginSession begins a session with its ID and the state's token base, and proposes what the
+// waiting requests need. The lease has no end before the first [Table.RenewLease].
 func (t *Table) BeginSession(id, tokenBase uint64) {
 	t.EndSession()
 	t.session, t.tokenBase = id, tokenBase
@@ -21,12 +21,12 @@ func (t *Table) BeginSession(id, tokenBase uint64) {
 	t.processChanges()
 }
 
-// InSession reports whether there is a session: there is none before [Table.BeginSession] and after the end of the
-// lease.
+// InSession reports whether there is a session: there is none before [Table.BeginSession] and after
+// the end of the lease.
 func (t *Table) InSession() bool { return t.session != 0 }
 
-// EndSession ends the session. Every held lock is lost, and with it its conversion. New requests go on waiting for the
-// next session, but tries are refused.
+// EndSession ends the session. Every held lock is lost, and with it its conversion. New requests go
+// on waiting for the next session, but tries are refused.
 func (t *Table) EndSession() {
 	if t.session == 0 {
 		return
@@ -83,8 +83,8 @@ func resetLock(l *Lock) {
 	*l = Lock{Ino: l.Ino, PID: l.PID, UID: l.UID, User: l.User, OutlivesName: l.OutlivesName}
 }
 
-// RenewLease extends the lease: jeopardy begins at halfway, and the session ends at end. Both are in ns on the clock of
-// Tick.
+// RenewLease extends the lease: jeopardy begins at halfway, and the session ends at end. Both are
+// in ns on the clock of Tick.
 func (t *Table) RenewLease(halfway, end int64) {
 	if t.session == 0 {
 		return
@@ -94,9 +94,9 @@ func (t *Table) RenewLease(halfway, end int64) {
 	t.processChanges()
 }
 
-// Deadline returns the time at which the lease next needs a Tick: when jeopardy begins, or when the lease ends. Only
-// Tick acts on the time, so the caller calls it before any other input once the deadline has passed. Deadline is
-// MaxInt64 without a lease.
+// Deadline returns the time at which the lease next needs a Tick: when jeopardy begins, or when the
+// lease ends. Only Tick acts on the time, so the caller calls it before any other input once the
+// deadline has passed. Deadline is MaxInt64 without a lease.
 func (t *Table) Deadline() int64 {
 	switch {
 	case t.session == 0 || t.leaseEnd == 0:

@@ -12,9 +12,10 @@ type Table struct {
 
 	firstResource, lastResource *resource // all resources, in order of creation
 	firstIdle, lastIdle         *resource // resources in the idle list, least recently used first
-	firstRecentIdle             *resource // from here on that list awaits Config.ShortIdleTimeout; nil: none does
-	idleCount                   int
-	releaseIdleBefore           int64 // resources idle since before this time are to be released
+	// from here on that list awaits Config.ShortIdleTimeout; nil: none does
+	firstRecentIdle   *resource
+	idleCount         int
+	releaseIdleBefore int64 // resources idle since before this time are to be released
 
 	firstWaiting, lastWaiting *Lock            // waiting locks, by rank
 	firstWaitingFor           map[uint64]*Lock // the first of them for each Ino
@@ -29,10 +30,13 @@ type Table struct {
 	unusedModes               []*resource // the mode of their host lock may be unused
 	nextLowering              int64       // time of the next check of unusedModes
 	lowerChecksLeft           int         // entries of unusedModes still to be checked this time
-	recalled                  []*resource // every recalled resource, and some whose recall has ended
+	// every recalled resource, and some whose recall has ended
+	recalled []*resource
 
-	ownLockUsers map[*Lock]map[*Lock]struct{} // for each lock, the locks that have it in their ownLocks
-	waitIntents  map[*resource][2]int         // CR and CW intents of waiting locks that have no other intent
+	// for each lock, the locks that have it in their ownLocks
+	ownLockUsers map[*Lock]map[*Lock]struct{}
+	// CR and CW intents of waiting locks that have no other intent
+	waitIntents map[*resource][2]int
 
 	lastPersistentID uint32
 	leaving          []*Lock // see Leave
@@ -47,10 +51,11 @@ type Table struct {
 	grantsFrozen  bool // nothing may be granted: no session, or in jeopardy
 	isPaused      bool // see SetPaused
 
-	unanswered     []pendingCommand // proposed commands without an answer, in order
-	passedLocks    []passedLock     // locks that a queue let pass and that go on down their path
-	passCount      int              // locks that have passed since the last TakeOutput or GrantDeferred
-	deferred       []*resource      // see deferred_grants.go
+	unanswered  []pendingCommand // proposed commands without an answer, in order
+	passedLocks []passedLock     // locks that a queue let pass and that go on down their path
+	// locks that have passed since the last TakeOutput or GrantDeferred
+	passCount      int
+	deferred       []*resource // see deferred_grants.go
 	dirtyResources []*resource
 	isTakingOver   bool        // no resource is reconciled until FinishTakeOver
 	pathBuffer     []*resource // reused by requestPath
@@ -76,8 +81,8 @@ func (t *Table) CountsByUser() (locks, waiting map[uint32]int) {
 	return t.lockCount.ByUser(), t.waitCount.ByUser()
 }
 
-// hasRoomForLock reports whether the user of l may have one more lock. The requests that a take-over
-// makes again have room, also if the limits were lowered.
+// hasRoomForLock reports whether the user of l may have one more lock. The requests that a
+// take-over makes again have room, also if the limits were lowered.
 func (t *Table) hasRoomForLock(l *Lock) bool {
 	return t.isTakingOver || t.lockCount.Check(t.cfg.LockLimit(), l.UID, 1) == nil
 }
@@ -132,7 +137,8 @@ func (t *Table) markDirty(r *resource) {
 	}
 }
 
-// processChanges completes all that the last input caused: the passed locks first, in order, then the dirty resources.
+// processChanges completes all that the last input caused: the passed locks first, in order, then
+// the dirty resources.
 func (t *Table) processChanges() {
 	if t.isTakingOver {
 		t.advancePassedLocks() // a passed lock is in no queue, so it could not be cancelled

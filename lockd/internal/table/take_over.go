@@ -10,14 +10,16 @@ import (
 //
 //	ExportHostLocks ──► TakeOver ── RestoreLock for each held lock ── Request for each waiting one ──► FinishTakeOver
 //
-// Between TakeOver and FinishTakeOver the new table proposes nothing. Otherwise it would withdraw the raises that its waiting requests
-// still need, and the host would lose its place in the queues of the state.
+// Between TakeOver and FinishTakeOver the new table proposes nothing. Otherwise it would withdraw
+// the raises that its waiting requests still need, and the host would lose its place in the queues
+// of the state.
 
 // HostLockHandover is what a table knows of a host lock beyond the replicated state.
 type HostLockHandover struct {
-	Ino           uint64
-	GrantSeq      uint64 // of the last raise
-	TokenCount    uint32 // the next token must be higher than all that were given out under this raise
+	Ino      uint64
+	GrantSeq uint64 // of the last raise
+	// the next token must be higher than all that were given out under this raise
+	TokenCount    uint32
 	GrantCount    uint32
 	IgnoredRaises uint8
 	Bounces       uint8
@@ -38,8 +40,9 @@ func (t *Table) ExportHostLocks() (list []HostLockHandover) {
 	return list
 }
 
-// TakeOver continues a session that another table had. v is the state as that table has applied it, and unanswered are the commands of the
-// session that have no answer in it. The table must be empty.
+// TakeOver continues a session that another table had. v is the state as that table has applied it,
+// and unanswered are the commands of the session that have no answer in it. The table must be
+// empty.
 func (t *Table) TakeOver(session uint64, v *state.View, locks []HostLockHandover, unanswered []*statepb.Command) {
 	t.session, t.tokenBase = session, v.TokenBase()
 	t.resetWriteCounts(session)
@@ -95,7 +98,8 @@ func (t *Table) restoreUnanswered(cmd *statepb.Command) {
 		lower(op.Release.Ino, op.Release.Keep, nil)
 	case *statepb.Command_Acquire:
 		for _, s := range op.Acquire.Steps {
-			if queue.Flags(s.Flags)&queue.Expedite == 0 { // else it requests NL in addition to a raise
+			// else it requests NL in addition to a raise
+			if queue.Flags(s.Flags)&queue.Expedite == 0 {
 				lower(s.Ino, s.Keep, s)
 			}
 		}
@@ -115,8 +119,8 @@ func (t *Table) restoreUnanswered(cmd *statepb.Command) {
 	t.unanswered = append(t.unanswered, pending)
 }
 
-// RestoreLock takes over a lock that was held in the other table. Ino, PID, UID and User of l are set. It returns false if the host does not
-// have the lock: then l is not in the table.
+// RestoreLock takes over a lock that was held in the other table. Ino, PID, UID and User of l are
+// set. It returns false if the host does not have the lock: then l is not in the table.
 func (t *Table) RestoreLock(l *Lock, held HeldLock) bool {
 	r := t.findResource(l.Ino)
 	if r == nil || !r.host.effectiveMode().Covers(held.Mode) {

@@ -6,8 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A view still has the wait of a host while its Cancel is under way. A table that begins with that view must not take the wait for the raise
-// of a request that needs the same mode: the request would wait for ever.
+// A view still has the wait of a host while its Cancel is under way. A table that begins with that
+// view must not take the wait for the raise of a request that needs the same mode: the request
+// would wait for ever.
 func TestWithdrawnWaitOfAViewIsNoRaise(t *testing.T) {
 	for name, begin := range map[string]func(w *world, h *host){
 		"take-over": func(w *world, h *host) {

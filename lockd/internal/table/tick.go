@@ -1,8 +1,8 @@
 package table
 
-// Tick sets the time, in ns on a clock that runs on while the machine is suspended. It ends the leases, cohorts, tries
-// and cached locks that are due, and answers tries of other hosts. The host ends its session in
-// lockd/session_loss.go.
+// Tick sets the time, in ns on a clock that runs on while the machine is suspended. It ends the
+// leases, cohorts, tries and cached locks that are due, and answers tries of other hosts. The host
+// ends its session in lockd/session_loss.go.
 func (t *Table) Tick(now int64) {
 	t.now = now
 	t.checkLease()

@@ -27,7 +27,8 @@ func (t *Table) assignToken(l *Lock, mode queue.Mode) {
 		r.host.tokenCount++
 		l.Token = t.currentToken(r)
 		if r.host.tokenCount >= MaxTokenCount {
-			t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r))) // usually lower than before; testdata/retreat_after_cohort has the exception
+			// usually lower than before; testdata/retreat_after_cohort has the exception
+			t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r)))
 		}
 	} else if !mode.Writes() {
 		l.Token = t.currentToken(r)
@@ -53,17 +54,19 @@ func (t *Table) isTokenCountFull(r *resource, mode queue.Mode) bool {
 	return r.host.tokenCount >= MaxTokenCount && !queue.CR.Covers(mode)
 }
 
-// RequireLoggedGrant makes the next grant of l's resource go through the log, behind all commands proposed so far, as
-// if the token's counter were full. The caller uses it when it cannot know whether a commit of the value is still to be
-// applied.
+// RequireLoggedGrant makes the next grant of l's resource go through the log, behind all commands
+// proposed so far, as if the token's counter were full. The caller uses it when it cannot know
+// whether a commit of the value is still to be applied.
 func (t *Table) RequireLoggedGrant(l *Lock) {
 	r := l.resource
 	if r == nil {
 		return
 	}
-	t.updateWriteCounts(r.ino, queue.None, queue.EX) // counted until the session ends: the value may be about to become invalid
+	// counted until the session ends: the value may be about to become invalid
+	t.updateWriteCounts(r.ino, queue.None, queue.EX)
 	r.host.tokenCount, r.host.ignoredRaises = MaxTokenCount, uint8(min(r.host.pendingRaises, math.MaxUint8-1))
-	if r.host.raiseMode != queue.None || len(t.unanswered) > 0 { // a raise may wait in the state, which may grant it before it learns of this
+	// a raise may wait in the state, which may grant it before it learns of this
+	if r.host.raiseMode != queue.None || len(t.unanswered) > 0 {
 		r.host.ignoredRaises++
 	}
 	t.markDirty(r)

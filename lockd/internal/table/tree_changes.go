@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// applyRemoved removes the resource of a removed node, or takes it out of the tree if the node lives on as an unlinked file.
+// applyRemoved removes the resource of a removed node, or takes it out of the tree if the node
+// lives on as an unlinked file.
 func (t *Table) applyRemoved(c state.Change) {
 	r := t.resources[c.Ino]
 	if r == nil {
@@ -42,7 +43,8 @@ func (t *Table) applyRemoved(c state.Change) {
 	}
 }
 
-// unlinkResource takes a file out of the tree. Its locks give up their intents. Requests that stand for the name are refused.
+// unlinkResource takes a file out of the tree. Its locks give up their intents. Requests that stand
+// for the name are refused.
 func (t *Table) unlinkResource(r *resource) {
 	r.recall.removable, r.recall.isTakingBack = false, false
 	t.markDirty(r)
@@ -60,7 +62,8 @@ func (t *Table) unlinkResource(r *resource) {
 	t.markDirty(parent)
 }
 
-// applyMoved moves a renamed node to its new directory. A new name in the same directory changes nothing for its locks.
+// applyMoved moves a renamed node to its new directory. A new name in the same directory changes
+// nothing for its locks.
 func (t *Table) applyMoved(c state.Change) {
 	r := t.resources[c.Ino]
 	if r == nil || c.Parent == c.NewParent {
@@ -68,7 +71,8 @@ func (t *Table) applyMoved(c state.Change) {
 	}
 	oldParent := r.parent
 	var newParent *resource
-	if ino, ok := t.cfg.Tree.Parent(r.ino); ok { // Tree is as of the end of the entry, which may have moved the node again
+	// Tree is as of the end of the entry, which may have moved the node again
+	if ino, ok := t.cfg.Tree.Parent(r.ino); ok {
 		newParent = t.findResource(ino)
 	}
 	if newParent == oldParent {
@@ -81,8 +85,8 @@ func (t *Table) applyMoved(c state.Change) {
 	t.processChanges()
 }
 
-// moveSubtree moves r and all below it to another parent, or to none if to is nil. Waiting requests start again on
-// their new path. Held locks get intents on it.
+// moveSubtree moves r and all below it to another parent, or to none if to is nil. Waiting requests
+// start again on their new path. Held locks get intents on it.
 func (t *Table) moveSubtree(r *resource, to *resource) {
 	type request struct {
 		mode  queue.Mode
@@ -127,7 +131,8 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 	if to != nil {
 		r.link(to)
 		t.dropUncovered(held, to)
-		t.recheckOwnersWaitsOf(held) // not before: a request would pass by an intent that is dropped
+		// not before: a request would pass by an intent that is dropped
+		t.recheckOwnersWaitsOf(held)
 		t.announceNewRivals(held, to)
 	}
 	if t.pinCount > 0 {
@@ -136,15 +141,17 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 	for _, l := range waiting {
 		if a, ok := requests[l]; ok && l.resource != nil {
 			t.beginRequest(l, a.mode, a.flags, a.own, a.conv)
-			if l.waitResource() != nil { // the new path may have rivals of the same owner, which the caller has yet to find
+			// the new path may have rivals of the same owner, which the caller has yet to find
+			if l.waitResource() != nil {
 				t.emit(Event{Kind: Waiting, Lock: l, Ino: l.waitResource().ino})
 			}
 		}
 	}
 }
 
-// dropUncovered takes moved locks away if the host has no intent for them on the new path, or if a local lock there
-// excludes them. A process that moves locked files has the directory locked, so this does not happen in practice.
+// dropUncovered takes moved locks away if the host has no intent for them on the new path, or if a
+// local lock there excludes them. A process that moves locked files has the directory locked, so
+// this does not happen in practice.
 func (t *Table) dropUncovered(held []*Lock, to *resource) {
 	intent := queue.None
 	for _, l := range held {
@@ -165,8 +172,8 @@ func (t *Table) dropUncovered(held []*Lock, to *resource) {
 	}
 }
 
-// announceNewRivals emits a Waiting event for each request that waits at or above the directory to: the locks that
-// moved there may belong to its owner, and then do not block it.
+// announceNewRivals emits a Waiting event for each request that waits at or above the directory to:
+// the locks that moved there may belong to its owner, and then do not block it.
 func (t *Table) announceNewRivals(held []*Lock, to *resource) {
 	if !slices.ContainsFunc(held, func(l *Lock) bool { return l.Mode.Intent() != queue.None }) {
 		return
@@ -182,7 +189,8 @@ func (t *Table) announceNewRivals(held []*Lock, to *resource) {
 	}
 }
 
-// conflictsWithIntent reports whether a lock of r itself is held in a mode that is incompatible with an intent.
+// conflictsWithIntent reports whether a lock of r itself is held in a mode that is incompatible
+// with an intent.
 func (r *resource) conflictsWithIntent(intent queue.Mode) bool {
 	for l := range r.q.Holders() {
 		if !queue.Compatible(r.q.GrantedMode(l), intent) {

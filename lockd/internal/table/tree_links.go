@@ -14,7 +14,9 @@ type treeLinks struct {
 	nextSibling *resource
 	pins        uint32 // see Pin
 	adoptions   uint16 // under way here or below, see Adopt
-	ephemeral   bool   // the directory's files are removed with their last lock: their host locks are not cached after use
+	// the directory's files are removed with their last lock: their host locks are not cached after
+	// use
+	ephemeral bool
 }
 
 // link enters r as the first child of its directory p.
@@ -61,7 +63,8 @@ func (n *treeLinks) depth() (count int) {
 	return count
 }
 
-// modesOnPath returns r with the mode of a lock, and then each ancestor with the intent of that lock, if it has one.
+// modesOnPath returns r with the mode of a lock, and then each ancestor with the intent of that
+// lock, if it has one.
 func (r *resource) modesOnPath(mode queue.Mode) iter.Seq2[*resource, queue.Mode] {
 	return func(yield func(*resource, queue.Mode) bool) {
 		for a, m := r, mode; a != nil && m != queue.None && yield(a, m); {

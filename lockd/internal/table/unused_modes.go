@@ -2,10 +2,11 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// When a session ends without leaving, the value of every resource becomes invalid that its host has in PW or EX: as
-// far as the cluster knows, a process may have been about to write it. So a host does not keep these modes for long
-// without a process that uses them. It lowers the host lock to PR, which serves the next readers from the cache, or to
-// CW for a directory, which serves requests below it. A lock that is used again and again is never lowered.
+// When a session ends without leaving, the value of every resource becomes invalid that its host
+// has in PW or EX: as far as the cluster knows, a process may have been about to write it. So a
+// host does not keep these modes for long without a process that uses them. It lowers the host lock
+// to PR, which serves the next readers from the cache, or to CW for a directory, which serves
+// requests below it. A lock that is used again and again is never lowered.
 //
 // This does not help in the last seconds before a crash. A value still becomes invalid if its
 // writer closed it within Config.UnusedWriteTimeout, plus one or two ticks, before the end of the
@@ -13,19 +14,19 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // mode.
 
 // Any other mode above the one in use is lowered to that one after Config.IdleTimeout. Otherwise a
-// lasting NL would keep the mode of a lock that was released long ago, which blocks other hosts for a
-// session if this one fails.
+// lasting NL would keep the mode of a lock that was released long ago, which blocks other hosts for
+// a session if this one fails.
 
-// The table checks for unused modes loweringsPerTimeout times in Config.UnusedWriteTimeout. That is rare, so that a
-// busy host lowers many locks in few entries. One Tick makes at most lowerChecksPerTick checks, since other inputs wait
-// for it.
+// The table checks for unused modes loweringsPerTimeout times in Config.UnusedWriteTimeout. That is
+// rare, so that a busy host lowers many locks in few entries. One Tick makes at most
+// lowerChecksPerTick checks, since other inputs wait for it.
 const (
 	loweringsPerTimeout = 3
 	lowerChecksPerTick  = 4096
 )
 
-// noteUnusedMode records a host lock whose mode may be unused from here on. It is on the hot path and
-// leaves the lowering to lowerUnusedModes.
+// noteUnusedMode records a host lock whose mode may be unused from here on. It is on the hot path
+// and leaves the lowering to lowerUnusedModes.
 func (t *Table) noteUnusedMode(r *resource) {
 	if !r.host.inUnusedModes && r.hasUnusedMode() {
 		r.host.inUnusedModes, r.host.lastModeUse = true, t.now
@@ -77,14 +78,15 @@ func (t *Table) lowerUnusedModes() {
 	}
 }
 
-// isHostLockChanging reports whether the host lock is about to change for another reason, or a local request waits for
-// it.
+// isHostLockChanging reports whether the host lock is about to change for another reason, or a
+// local request waits for it.
 func (r *resource) isHostLockChanging() bool {
 	return r.host.raiseMode != queue.None || r.host.pendingLowers > 0 || r.pins > 0 || r.recall.mode != queue.None ||
 		len(r.recall.tries()) > 0 || r.q.WaiterCount() > 0
 }
 
-// modeWithoutWrites returns the mode below PW that covers use and serves most of the likely requests.
+// modeWithoutWrites returns the mode below PW that covers use and serves most of the likely
+// requests.
 func (r *resource) modeWithoutWrites(use queue.Mode) queue.Mode {
 	first, second := queue.PR, queue.CW
 	if r.firstChild != nil {

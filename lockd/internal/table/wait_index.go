@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A host can have tens of thousands of waiting requests, so a release or a move must not look at all
-// of them. This file finds the ones that such an input concerns.
+// A host can have tens of thousands of waiting requests, so a release or a move must not look at
+// all of them. This file finds the ones that such an input concerns.
 
 // sortByRank sorts waiting locks by their arrival.
 func sortByRank(locks []*Lock) []*Lock {
@@ -16,7 +16,8 @@ func sortByRank(locks []*Lock) []*Lock {
 	return locks
 }
 
-// waitsWithin returns the waiting requests for r and for the resources below it, wherever they wait.
+// waitsWithin returns the waiting requests for r and for the resources below it, wherever they
+// wait.
 func (t *Table) waitsWithin(r *resource) []*Lock { return sortByRank(t.appendWaitsWithin(nil, r)) }
 
 func (t *Table) appendWaitsWithin(waits []*Lock, r *resource) []*Lock {
@@ -68,7 +69,8 @@ func (t *Table) setWaitResource(l *Lock, r *resource) {
 	countWaitIntents(t.waitIntents, l, 1)
 }
 
-// countWaitIntents counts the intents that a waiting request has on the directories which it has passed.
+// countWaitIntents counts the intents that a waiting request has on the directories which it has
+// passed.
 func countWaitIntents(counts map[*resource][2]int, l *Lock, by int) {
 	intent := l.Wanted.Intent()
 	if l.waitResource() == nil || intent == queue.None || l.Mode.Intent() != queue.None {

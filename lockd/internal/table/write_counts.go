@@ -2,9 +2,10 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// WriteCounts records which resources a process holds in CW, PW or EX: those whose host lock cannot be lowered to PR. A
-// [Table] keeps it up to date in memory that the caller provides and that may outlive the process. The next run of the
-// same host then knows for which resources the former run merely cached the lock.
+// WriteCounts records which resources a process holds in CW, PW or EX: those whose host lock cannot
+// be lowered to PR. A [Table] keeps it up to date in memory that the caller provides and that may
+// outlive the process. The next run of the same host then knows for which resources the former run
+// merely cached the lock.
 //
 // Inode numbers share the counts modulo their number. So a resource that is not held may be taken
 // for a held one, but a held one is never missed.
@@ -30,7 +31,8 @@ func (t *Table) updateWriteCounts(ino uint64, from, to queue.Mode) {
 	}
 }
 
-// resetWriteCounts clears the counts for a new session, 0 for none. Session is 0 while the counts are incomplete.
+// resetWriteCounts clears the counts for a new session, 0 for none. Session is 0 while the counts
+// are incomplete.
 func (t *Table) resetWriteCounts(session uint64) {
 	w := t.cfg.WriteCounts
 	if w == nil {

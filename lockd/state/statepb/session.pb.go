@@ -72,8 +72,8 @@ func (EndReason) EnumDescriptor() ([]byte, []int) {
 	return file_session_proto_rawDescGZIP(), []int{0}
 }
 
-// OpenSession opens the session of a host. The change SessionOpened has the session's ID and the nonce. A repetition with the host
-// and nonce of a live session returns that session again.
+// OpenSession opens the session of a host. The change SessionOpened has the session's ID and the
+// nonce. A repetition with the host and nonce of a live session returns that session again.
 type OpenSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
@@ -166,7 +166,8 @@ func (x *OpenSession) GetTtl() int64 {
 	return 0
 }
 
-// EndSession ends a session. With EXPIRED it does nothing if a renewal after renewed_index was applied.
+// EndSession ends a session. With EXPIRED it does nothing if a renewal after renewed_index was
+// applied.
 type EndSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -227,15 +228,15 @@ func (x *EndSession) GetReason() EndReason {
 	return EndReason_EXPIRED
 }
 
-// Renew is a command of the leader, with the renewals of several hosts. It carries the time by which lock delays end, of a clock of
-// the leader that nothing can set.
+// Renew is a command of the leader, with the renewals of several hosts. It carries the time by
+// which lock delays end, of a clock of the leader that nothing can set.
 type Renew struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Renewals []*Renewal             `protobuf:"bytes,1,rep,name=renewals,proto3" json:"renewals,omitempty"`
 	Clock    uint64                 `protobuf:"varint,2,opt,name=clock,proto3" json:"clock,omitempty"` // identifies the clock; each daemon has its own
 	Now      int64                  `protobuf:"varint,3,opt,name=now,proto3" json:"now,omitempty"`     // its time in ns
-	// From format level 3 on, renewals come in batches and have no stamps. The leader uses the shorter one of two forms: all_up_to with
-	// except, or sessions.
+	// From format level 3 on, renewals come in batches and have no stamps. The leader uses the
+	// shorter one of two forms: all_up_to with except, or sessions.
 	Batch         uint64   `protobuf:"varint,4,opt,name=batch,proto3" json:"batch,omitempty"`                      // counts the batches of the daemon with this clock, from 1 on; 0: the fields below have no effect
 	AllUpTo       uint64   `protobuf:"varint,5,opt,name=all_up_to,json=allUpTo,proto3" json:"all_up_to,omitempty"` // all sessions up to this ID are renewed,
 	Except        []uint64 `protobuf:"varint,6,rep,packed,name=except,proto3" json:"except,omitempty"`             // but not these, in ascending order
@@ -375,8 +376,9 @@ func (x *Renewal) GetStamp() int64 {
 	return 0
 }
 
-// SetHost is a command of the leader. It adds a host to the list of the cluster's hosts or replaces its entry. It is refused without
-// any change if another host has the name. It may be applied repeatedly.
+// SetHost is a command of the leader. It adds a host to the list of the cluster's hosts or replaces
+// its entry. It is refused without any change if another host has the name. It may be applied
+// repeatedly.
 type SetHost struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`            // as in raft's configuration; never used again for another host
@@ -461,7 +463,8 @@ func (x *SetHost) GetVersion() string {
 	return ""
 }
 
-// RemoveHost is a command of the leader. It removes a host from the list. A session of the host continues.
+// RemoveHost is a command of the leader. It removes a host from the list. A session of the host
+// continues.
 type RemoveHost struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`

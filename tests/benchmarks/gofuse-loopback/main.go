@@ -1,5 +1,6 @@
-// Command loopback is go-fuse's own loopback file system, example/loopback, with the one option that the comparison
-// needs: locks are passed on to it, as lockfs has to have them, instead of being the kernel's own affair.
+// Command loopback is go-fuse's own loopback file system, example/loopback, with the one option
+// that the comparison needs: locks are passed on to it, as lockfs has to have them, instead of
+// being the kernel's own affair.
 //
 //	loopback MOUNTPOINT ORIGINAL
 package main

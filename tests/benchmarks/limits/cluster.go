@@ -32,8 +32,8 @@ const gcSetting = "GOGC=50"
 // phaseLimit ends a phase that would take hours.
 const phaseLimit = 30 * time.Minute
 
-// cluster is two daemons and the processes that hold locks on them. After the first error its methods
-// do nothing.
+// cluster is two daemons and the processes that hold locks on them. After the first error its
+// methods do nothing.
 type cluster struct {
 	program string
 	crowd   int // holders or callers that share a load; the same for a tenth and the whole

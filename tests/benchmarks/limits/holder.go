@@ -23,8 +23,8 @@ const (
 	filesPerDir = 1000
 	// rangesPerFile is the most that one file can have.
 	rangesPerFile = 4094
-	// parallelCalls is how many system calls are made at once, so that they share entries of the log.
-	// With more, each takes so long that it is reported as a wait.
+	// parallelCalls is how many system calls are made at once, so that they share entries of the
+	// log. With more, each takes so long that it is reported as a wait.
 	parallelCalls = 64
 )
 
@@ -124,7 +124,8 @@ func wrapPath(path string, err error) error {
 	return nil
 }
 
-// inParallel calls f with the numbers below count, in so many goroutines. Each stops at its first error.
+// inParallel calls f with the numbers below count, in so many goroutines. Each stops at its first
+// error.
 func inParallel(calls, count int, f func(i int) error) error {
 	var next atomic.Int64
 	var callers sync.WaitGroup

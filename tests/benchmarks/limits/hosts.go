@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hosts lets more hosts join, each of which then holds a lock of one file. Each host has processors of
-// its own, so only the CPU time of the leader and the worker counts.
+// hosts lets more hosts join, each of which then holds a lock of one file. Each host has processors
+// of its own, so only the CPU time of the leader and the worker counts.
 func hosts(c *cluster, size int) {
 	c.makeTree("tree", 1)
 	file := func(host int) string { return treeFile(c.path(host, "tree"), 0) }

@@ -95,7 +95,8 @@ func waitersForCrowd(c *cluster, size int) {
 	waitBehindHolders(c, file, size)
 }
 
-// waitersAboveCrowd lets requests wait for a directory below which their own host has as many locks.
+// waitersAboveCrowd lets requests wait for a directory below which their own host has as many
+// locks.
 func waitersAboveCrowd(c *cluster, size int) {
 	c.makeTree("tree", size)
 	c.hold(treeFiles, c.path(worker, "tree"), "@pr", size)
@@ -227,8 +228,8 @@ func (c *cluster) makeTree(name string, size int) {
 }
 
 // eachFile calls f for the files of a tree, with a descriptor of the directory, the name and the
-// number. Calls at the same time are for different directories, since the kernel changes the names of
-// one directory one after the other.
+// number. Calls at the same time are for different directories, since the kernel changes the names
+// of one directory one after the other.
 func (c *cluster) eachFile(top string, size int, f func(dir int, name string, i int) error) {
 	c.try(func() error {
 		return inParallel(c.crowd, (size+filesPerDir-1)/filesPerDir, func(d int) error {

@@ -1,7 +1,7 @@
-// Command limits measures whether work grows faster than its job. For each limit of lockfs it builds
-// a load up, lists it and tears it down, at a tenth of the limit and at the limit, on two real
-// daemons. It prints the CPU time of each phase, and fails if ten times the size costs more than
-// fifteen times as much, or if a host loses its session. make limits runs it, as root.
+// Command limits measures whether work grows faster than its job. For each limit of lockfs it
+// builds a load up, lists it and tears it down, at a tenth of the limit and at the limit, on two
+// real daemons. It prints the CPU time of each phase, and fails if ten times the size costs more
+// than fifteen times as much, or if a host loses its session. make limits runs it, as root.
 //
 // Usage: limits [-v] [-divide N] PROGRAM [LOAD…]
 package main
@@ -18,11 +18,11 @@ import (
 
 const (
 	maxGrowth = 15
-	// noise is the least cost that is assumed for a phase at a tenth of the limit. Daemons use about as
-	// much for renewals and garbage collection.
+	// noise is the least cost that is assumed for a phase at a tenth of the limit. Daemons use
+	// about as much for renewals and garbage collection.
 	noise = 30 * time.Millisecond
-	// A run whose phases together take less CPU time than longRun is made shortRuns times: one garbage
-	// collection more or less changes a short phase by much.
+	// A run whose phases together take less CPU time than longRun is made shortRuns times: one
+	// garbage collection more or less changes a short phase by much.
 	longRun   = 20 * time.Second
 	shortRuns = 3
 )

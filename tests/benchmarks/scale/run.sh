@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# make scale: measures the cost of many hosts, files and waiting processes on this machine, as root. It prints the figures, and fails if something is lost.
+# make scale: measures the cost of many hosts, files and waiting processes on this machine, as root.
+# It prints the figures, and fails if something is lost.
 #
 #   tests/benchmarks/scale/run.sh [hosts|files|waiters|model]…
 #
@@ -156,7 +157,8 @@ waiters() {
 	[ "$(cat "$dir/count")" = $((3 * per)) ] || fail "$((3 * per)) processes have counted to $(cat "$dir/count")"
 }
 
-# sample HOSTS measures what a cluster of this size costs its leader, host 1, and prints a line for model.go.
+# sample HOSTS measures what a cluster of this size costs its leader, host 1, and prints a line for
+# model.go.
 sample() {
 	local n=$1 i began at idle small large latency relay relay_at entries
 	cpu() { cat "/proc/${pid[$1]}"/task/*/schedstat | awk '{s += $1} END {printf "%.6f", s / 1e9}'; } # HOST: its CPU time so far, in s

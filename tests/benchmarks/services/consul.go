@@ -96,7 +96,8 @@ func consulCall(method, address, path string, body []byte, answer any) error {
 	return err
 }
 
-// consulCallIndex is consulCall, and also returns the index of the answer. After a 404 it leaves answer unchanged.
+// consulCallIndex is consulCall, and also returns the index of the answer. After a 404 it leaves
+// answer unchanged.
 func consulCallIndex(method, address, path string, body []byte, answer any) (index string, err error) {
 	q, err := http.NewRequest(method, address+path, bytes.NewReader(body))
 	if err != nil {

@@ -146,7 +146,8 @@ func (etcd *etcdCluster) await(i int) error {
 	})
 }
 
-// serveEtcd runs a node until SIGTERM. Its arguments are NAME DIR PEER-URL CLIENT-URL CLUSTER ADVERTISED-PEER-URL.
+// serveEtcd runs a node until SIGTERM. Its arguments are NAME DIR PEER-URL CLIENT-URL CLUSTER
+// ADVERTISED-PEER-URL.
 func serveEtcd(args []string) error {
 	c := embed.NewConfig()
 	c.Name, c.Dir, c.LogLevel = args[0], args[1], "error"
@@ -310,7 +311,8 @@ type etcdValue struct {
 	key string
 }
 
-// Read is a serializable read, the fastest one of etcd: it returns the value that the connected node has.
+// Read is a serializable read, the fastest one of etcd: it returns the value that the connected
+// node has.
 func (v etcdValue) Read(p []byte) (int, error) {
 	r, err := v.c.Get(context.Background(), v.key, clientv3.WithSerializable())
 	if err != nil || len(r.Kvs) == 0 {

@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// A measurement begins when the machine is idle: else services that still start, or clean up after the last workload, would slow the next
-// one down. The machine is idle if its processors are busy for less than idleShare of an idleStep.
+// A measurement begins when the machine is idle: else services that still start, or clean up after
+// the last workload, would slow the next one down. The machine is idle if its processors are busy
+// for less than idleShare of an idleStep.
 const (
 	idleStep  = 250 * time.Millisecond
 	idleShare = 0.1

@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// withoutLockWorkloads excludes all workloads but W1 and flock, for a service whose open(2) takes no lock.
+// withoutLockWorkloads excludes all workloads but W1 and flock, for a service whose open(2) takes
+// no lock.
 func withoutLockWorkloads(reason string) map[string]string {
 	return map[string]string{"W2": reason, "W3": reason, "W4": reason, "W5": reason, "W6": reason, "W7": reason, "W8": reason, "kept": reason}
 }

@@ -76,7 +76,8 @@ func main() {
 	}
 }
 
-// missingPackage is the error for a service that is not installed, with the name of its Debian package.
+// missingPackage is the error for a service that is not installed, with the name of its Debian
+// package.
 type missingPackage struct{ name string }
 
 func (m *missingPackage) Error() string { return m.name + " is not installed" }
@@ -135,7 +136,8 @@ func (o options) measureWorkloads(ctx context.Context, list []*service) error {
 	})
 }
 
-// withServices starts those of the services that are wanted and installed, calls use, and stops them.
+// withServices starts those of the services that are wanted and installed, calls use, and stops
+// them.
 func (o options) withServices(ctx context.Context, list []*service, use func([]*service) error) (err error) {
 	dir, err := os.MkdirTemp(o.dir, "peers.")
 	if err != nil {
@@ -174,7 +176,8 @@ func (o options) withServices(ctx context.Context, list []*service, use func([]*
 	return use(all)
 }
 
-// measureAll measures every workload on every service. Each round measures all services in turn, beginning with another one.
+// measureAll measures every workload on every service. Each round measures all services in turn,
+// beginning with another one.
 func (o options) measureAll(ctx context.Context, r *results, all []*service) error {
 	began := time.Now()
 	for _, name := range strings.Split(o.workloads, ",") {
@@ -224,7 +227,8 @@ func (o options) measureAll(ctx context.Context, r *results, all []*service) err
 	return nil
 }
 
-// unsupportedReason returns the reason why a workload is not measured on a service, if there is one.
+// unsupportedReason returns the reason why a workload is not measured on a service, if there is
+// one.
 func (s *service) unsupportedReason(w load.Workload) (reason string, not bool) {
 	if reason, not = s.unsupported[w.Name]; not {
 		return reason, true

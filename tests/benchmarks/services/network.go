@@ -15,13 +15,14 @@ import (
 
 // topology describes the cluster of a replicated service.
 type topology struct {
-	voters    int
-	relayed   int           // further hosts of lockfs, which follow a relay
-	roundTrip time.Duration // between two servers; 0: that of loopback. A client is on the machine of its server.
+	voters  int
+	relayed int // further hosts of lockfs, which follow a relay
+	// between two servers; 0: that of loopback. A client is on the machine of its server.
+	roundTrip time.Duration
 }
 
-// expose returns the port at which the other servers reach a port of a server: that of a proxy which
-// adds the round trip time. The proxy runs as long as this program.
+// expose returns the port at which the other servers reach a port of a server: that of a proxy
+// which adds the round trip time. The proxy runs as long as this program.
 func (t topology) expose(port int) (int, error) {
 	if t.roundTrip == 0 {
 		return port, nil
@@ -55,9 +56,9 @@ func sleepExactly(d time.Duration) {
 	}
 }
 
-// delaySyncs makes each fsync(2) and fdatasync(2) of the servers that start from here on take longer.
-// They inherit a seccomp filter from the main thread, which passes these calls to this program first.
-// So it must be called on the main goroutine, and cannot be undone.
+// delaySyncs makes each fsync(2) and fdatasync(2) of the servers that start from here on take
+// longer. They inherit a seccomp filter from the main thread, which passes these calls to this
+// program first. So it must be called on the main goroutine, and cannot be undone.
 func delaySyncs(delay time.Duration) error {
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the system call
@@ -80,7 +81,8 @@ func delaySyncs(delay time.Duration) error {
 			switch {
 			case errno == 0:
 				go continueCall(fd, call[0], delay)
-			case !errors.Is(errno, unix.EINTR) && !errors.Is(errno, unix.ENOENT): // ENOENT: the call was interrupted
+			case !errors.Is(errno, unix.EINTR) && !errors.Is(errno, unix.ENOENT):
+				// ENOENT: the call was interrupted
 				panic(fmt.Sprint("receive an fsync of a server: ", errno))
 			}
 		}

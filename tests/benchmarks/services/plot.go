@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// The plot has a line for each row of the table, with a dot for each service at the ratio of lockfs to this service. The scale is
-// logarithmic; right of 1 lockfs is better.
+// The plot has a line for each row of the table, with a dot for each service at the ratio of lockfs
+// to this service. The scale is logarithmic; right of 1 lockfs is better.
 
 const (
 	plotLeft   = 250.0

@@ -118,7 +118,8 @@ func (c *redisClient) Close() error {
 	return errors.Join(errs...)
 }
 
-// callAll calls do for all servers at once. It returns the number of servers that did it, and all errors.
+// callAll calls do for all servers at once. It returns the number of servers that did it, and all
+// errors.
 func (c *redisClient) callAll(do func(*redis.Client) (bool, error)) (n int, err error) {
 	if len(c.servers) == 1 {
 		done, err := do(c.servers[0])
@@ -165,7 +166,8 @@ func (l redisLock) Acquire() error {
 		if got || err != nil {
 			return err
 		}
-		// The random part keeps two clients that each hold one of three servers from trying at the same moments.
+		// The random part keeps two clients that each hold one of three servers from trying at the
+		// same moments.
 		time.Sleep(wait/2 + time.Duration(time.Now().UnixNano())%wait)
 	}
 }

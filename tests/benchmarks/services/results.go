@@ -17,7 +17,8 @@ import (
 type measurement struct {
 	load.Figures
 	BytesPerLock float64 `json:"bytes_per_lock,omitempty"` // W4: additional memory of the servers
-	StolenShare  float64 `json:"stolen_share"`             // of the busy time of the processors, see processorTime
+	// of the busy time of the processors, see processorTime
+	StolenShare float64 `json:"stolen_share"`
 }
 
 // cell has the rounds of one workload on one service.
@@ -68,7 +69,8 @@ func (r *results) findCell(workload string, clients int, service string) *cell {
 	return nil
 }
 
-// disturbedShare is the StolenShare above which a round says more about the machine than about a service.
+// disturbedShare is the StolenShare above which a round says more about the machine than about a
+// service.
 const disturbedShare = 0.1
 
 // countDisturbed returns how many rounds were disturbed, and how many there are.
@@ -92,7 +94,8 @@ func (r *results) skip(workload string, clients int, s *service, reason string) 
 	r.cell(workload, clients, s).SkippedBecause = reason
 }
 
-// fail records an error, which replaces all rounds: the figures of a lock that does not exclude are worthless.
+// fail records an error, which replaces all rounds: the figures of a lock that does not exclude are
+// worthless.
 func (r *results) fail(workload string, clients int, s *service, err error) {
 	r.skip(workload, clients, s, "failed: "+strings.SplitN(err.Error(), "\n", 2)[0])
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// exampleResults returns results of lockfs and three other services: W1 of all, and W3 of two replicated ones, of which one is not fair.
+// exampleResults returns results of lockfs and three other services: W1 of all, and W3 of two
+// replicated ones, of which one is not fair.
 func exampleResults() *results {
 	r := &results{Rounds: 3}
 	us, fair, unfair, memory := &service{Name: "lockfs", Kind: ownService}, &service{Name: "fair", Kind: replicated},
@@ -29,7 +30,8 @@ func exampleResults() *results {
 	return r
 }
 
-// TestTable checks lines of the table: figures, a failed workload, and goals that are met and missed.
+// TestTable checks lines of the table: figures, a failed workload, and goals that are met and
+// missed.
 func TestTable(t *testing.T) {
 	r := exampleResults()
 	r.fail("W3", 16, &service{Name: "memory"}, errors.New("the lock does not exclude"))
@@ -74,7 +76,8 @@ func TestPlot(t *testing.T) {
 			circles++
 		}
 	}
-	// W1: 3 ratios; W3: 2 of hand-offs, 2 of waits, none of shares, which are 0; and 3 in the legend.
+	// W1: 3 ratios; W3: 2 of hand-offs, 2 of waits, none of shares, which are 0; and 3 in the
+	// legend.
 	if circles != 3+2+2+3 {
 		t.Errorf("%d dots, want 10:\n%s", circles, plot)
 	}

@@ -15,11 +15,12 @@ import (
 	"github.com/lockfs/lockfs/tests/benchmarks/trips"
 )
 
-// tripCounts has the round trips of a service: for each of trips.Operations those on the leader, on a
-// follower and, for lockfs, on a relayed host.
+// tripCounts has the round trips of a service: for each of trips.Operations those on the leader, on
+// a follower and, for lockfs, on a relayed host.
 type tripCounts [][]float64
 
-// measureRoundTrips counts the round trips with three and with five voters, and writes round-trips.md.
+// measureRoundTrips counts the round trips with three and with five voters, and writes
+// round-trips.md.
 func (o options) measureRoundTrips(ctx context.Context) error {
 	text := fmt.Sprintf("Round trips of %v on the leader / a follower / a relayed host; the other host is a follower.\n", o.roundTrip)
 	for _, voters := range []int{3, 5} {
@@ -48,8 +49,8 @@ func (o options) measureRoundTrips(ctx context.Context) error {
 	return os.WriteFile(filepath.Join(o.out, "round-trips.md"), []byte(text), 0o644)
 }
 
-// chooseHosts returns the addresses of the hosts to measure, in the order of tripCounts, and that of
-// one more follower.
+// chooseHosts returns the addresses of the hosts to measure, in the order of tripCounts, and that
+// of one more follower.
 func (s *service) chooseHosts(t topology) (here []string, other string, err error) {
 	_, others, err := s.findLeader(s)
 	if err != nil {
@@ -115,8 +116,8 @@ func formatTrips(voters int, all []*service, counts []tripCounts) string {
 	return b.String()
 }
 
-// mountClient uses the files of a directory. The clients of package load cannot serve in this process:
-// their raw system calls would stop the proxies at a garbage collection.
+// mountClient uses the files of a directory. The clients of package load cannot serve in this
+// process: their raw system calls would stop the proxies at a garbage collection.
 type mountClient string
 
 func (dir mountClient) Lock(name string) (trips.Lock, error) {

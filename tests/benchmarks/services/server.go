@@ -31,8 +31,9 @@ const (
 	callLimit  = 10 * time.Second // for a short command or call
 )
 
-// startServer starts a server, with its output in the file NAME.log in dir. When the benchmark ends, the server gets the signal end. So
-// this function must be called on the main goroutine, which is locked to a thread that exists as long as the program.
+// startServer starts a server, with its output in the file NAME.log in dir. When the benchmark
+// ends, the server gets the signal end. So this function must be called on the main goroutine,
+// which is locked to a thread that exists as long as the program.
 func startServer(dir, name string, end syscall.Signal, args ...string) (*server, error) {
 	s := &server{name: name, args: args, logPath: filepath.Join(dir, name+".log")}
 	return s, s.start(end)
@@ -105,7 +106,8 @@ func (s *server) residentBytes() (int64, error) {
 	return 0, fmt.Errorf("%s: no VmRSS", s.name)
 }
 
-// waitForAnswer calls answers until it succeeds. It fails if the server exits or takes longer than startLimit.
+// waitForAnswer calls answers until it succeeds. It fails if the server exits or takes longer than
+// startLimit.
 func waitForAnswer(s *server, answers func() error) error {
 	var err error
 	for began := time.Now(); time.Since(began) < startLimit; time.Sleep(50 * time.Millisecond) {
@@ -121,7 +123,8 @@ func waitForAnswer(s *server, answers func() error) error {
 	return fmt.Errorf("%s does not answer: %w\n%s", s.name, err, log[max(0, len(log)-4000):])
 }
 
-// runCommand runs a short command and returns its output. Everything that touches a mount runs so, since it could hang.
+// runCommand runs a short command and returns its output. Everything that touches a mount runs so,
+// since it could hang.
 func runCommand(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), callLimit)
 	defer cancel()

@@ -12,13 +12,15 @@ type service struct {
 	What string // description for the table
 	Kind kind
 
-	// start starts the servers, with their data in a directory, and returns when they answer. It must be called on the main goroutine.
+	// start starts the servers, with their data in a directory, and returns when they answer. It
+	// must be called on the main goroutine.
 	start func(s *service, dir string) error
 	// dial creates a client. nil: the clients are processes that use files.
 	dial load.Dial
 	// unsupported has the reason for each workload that cannot be measured.
 	unsupported map[string]string
-	// findLeader returns a function that kills the leading server, and the addresses of the others. nil: the service has no leader.
+	// findLeader returns a function that kills the leading server, and the addresses of the others.
+	// nil: the service has no leader.
 	findLeader func(s *service) (outage func() error, others []string, err error)
 	// restartLeader starts the killed leader again and returns when it answers.
 	restartLeader func(s *service) error
@@ -73,9 +75,10 @@ func replicatedServices(bin string, t topology) []*service {
 	return []*service{lockfsService(filepath.Join(bin, "lockfs"), t), etcd.mutexService(), etcd.transactionService(), zookeeper(t)}
 }
 
-// impatient at the end of an address tells the client to give up a call that takes long, and to repeat it. W5 needs this to measure the
-// service and not its client: a request that etcd has forwarded to a dead leader is answered after seven seconds, and ZooKeeper's recipe
-// can wait for itself.
+// impatient at the end of an address tells the client to give up a call that takes long, and to
+// repeat it. W5 needs this to measure the service and not its client: a request that etcd has
+// forwarded to a dead leader is answered after seven seconds, and ZooKeeper's recipe can wait for
+// itself.
 const impatient = "#impatient"
 
 // markImpatient adds impatient to the addresses.

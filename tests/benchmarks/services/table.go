@@ -16,7 +16,8 @@ type row struct {
 	goals         []goal
 }
 
-// goal is a target for lockfs: it must be factor times as good as the best one of some other services.
+// goal is a target for lockfs: it must be factor times as good as the best one of some other
+// services.
 type goal struct {
 	reference string // name of the best other service in the table
 	includes  func(*service) bool
@@ -67,7 +68,8 @@ var rows = []row{
 	{"flock", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the loopback", isLoopback, 1 / 0.7, false}}},
 }
 
-// comparedWith has the workloads that only lockfs has, each with the workload of the other services to compare with.
+// comparedWith has the workloads that only lockfs has, each with the workload of the other services
+// to compare with.
 var comparedWith = map[string]string{"kept": "W7"}
 
 // hasFigures reports whether a row has a figure of any service.
@@ -117,7 +119,8 @@ func (r *results) bestOf(w row, g goal) (name string, value float64, ok bool) {
 	return name, value, ok
 }
 
-// isFair reports whether no client of a service waited much longer than its turn for a contended lock.
+// isFair reports whether no client of a service waited much longer than its turn for a contended
+// lock.
 func (r *results) isFair(s *service) bool {
 	m, ok := r.findCell("W3", 16, s.Name).median()
 	return ok && m.HandOff != nil && m.HandOff.WaitToFair <= fairWait

@@ -17,10 +17,12 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// classpath is the archive in which Debian installs ZooKeeper. It names the other archives that it needs.
+// classpath is the archive in which Debian installs ZooKeeper. It names the other archives that it
+// needs.
 const classpath = "/usr/share/java/zookeeper.jar"
 
-// zkConfig is the configuration of a node. forceSync, which syncs the log to disk, is on by default.
+// zkConfig is the configuration of a node. forceSync, which syncs the log to disk, is on by
+// default.
 const zkConfig = `tickTime=500
 initLimit=20
 syncLimit=10
@@ -232,9 +234,10 @@ func (l *zkLock) Release() error {
 // zkTimeout is the limit for a call of an impatient client.
 const zkTimeout = time.Second
 
-// callWithTimeout makes a call and returns its error. If the call of an impatient client fails or takes too long, the client begins a new
-// session; err is the error of that. This is necessary since the recipe can leave a node in the queue when a leader dies, and then waits
-// for this node as long as its own session lives.
+// callWithTimeout makes a call and returns its error. If the call of an impatient client fails or
+// takes too long, the client begins a new session; err is the error of that. This is necessary
+// since the recipe can leave a node in the queue when a leader dies, and then waits for this node
+// as long as its own session lives.
 func (l *zkLock) callWithTimeout(call func() error) (failed, err error) {
 	if !l.z.impatient {
 		return call(), nil

@@ -1,6 +1,6 @@
 // Package trips counts the round trips that common operations need on a slow network. It has the
-// operations, and a line that delays bytes. TestRoundTrips in package cluster runs them in simulated
-// time, and `make bench-peers` on real mounts and on other lock services.
+// operations, and a line that delays bytes. TestRoundTrips in package cluster runs them in
+// simulated time, and `make bench-peers` on real mounts and on other lock services.
 package trips
 
 import (
@@ -56,8 +56,8 @@ var Operations = []Operation{
 // settleTrips is the number of round trips after which all hosts know the effect of a call.
 const settleTrips = 4
 
-// Count returns the round trips of an operation: the median of some rounds, each with a new name that
-// begins with prefix.
+// Count returns the round trips of an operation: the median of some rounds, each with a new name
+// that begins with prefix.
 func (o Operation) Count(s Setting, prefix string, rounds int) (float64, error) {
 	times := make([]time.Duration, rounds)
 	for i := range times {

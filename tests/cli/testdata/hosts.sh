@@ -1,4 +1,5 @@
-# For scripts with several hosts: each has a directory with its data, its mount and its log. Ports are this script's own.
+# For scripts with several hosts: each has a directory with its data, its mount and its log. Ports
+# are this script's own.
 port=$((10000 + 2 * ($$ % 10000))) gossip=$((port + 1))
 declare -A pid
 trap 'end 2>/dev/null' EXIT

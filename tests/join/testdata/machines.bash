@@ -10,7 +10,8 @@ export PATH=$dir/bin:$PWD/testdata/bin:$PATH dir
 cd "$dir"
 trap 'echo "${BASH_SOURCE[0]:-}:$LINENO: this has failed: $BASH_COMMAND; called from lines ${BASH_LINENO[*]}"' ERR
 trap '[ $? = 0 ] || tail -n 25 "$dir"/*.log' EXIT
-# This namespace has copies of the mounts of other tests, whose daemons lockfs status would find too.
+# This namespace has copies of the mounts of other tests, whose daemons lockfs status would find
+# too.
 awk '$3 == "fuse.lockfs" {print $2}' /proc/mounts | while read -r point; do umount --lazy --no-canonicalize "$point" || true; done # one may have ended
 ip link add name switch type bridge
 ip link set switch up
@@ -42,7 +43,8 @@ describe() {
 	ssh "$1" 'sha256sum /etc/lockfs/*; echo /var/lib/lockfs/old-*; systemctl show lockfs; lockfs status 2>&1 | sed -n "/^cluster/p"'
 }
 
-# changes_nothing HOST COMMAND… checks that a machine is the same after a command, with the same daemon.
+# changes_nothing HOST COMMAND… checks that a machine is the same after a command, with the same
+# daemon.
 changes_nothing() {
 	local before
 	before=$(describe "$1")

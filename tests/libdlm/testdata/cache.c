@@ -1,6 +1,7 @@
-/* cache owner TIMES keeps an exclusive lock as its cache, with a loop of its own around poll(2). When another host wants the lock, it
-   publishes the data in the value block and gives the lock up; then it asks for it again. After so many times it publishes "end".
-   cache reader reads until then. */
+/* cache owner TIMES keeps an exclusive lock as its cache, with a loop of its own around poll(2).
+   When another host wants the lock, it publishes the data in the value block and gives the lock up;
+   then it asks for it again. After so many times it publishes "end". cache reader reads until
+   then. */
 #include <poll.h>
 
 #include "check.h"

@@ -105,7 +105,8 @@ static void check_requests(dlm_lshandle_t ls)
 	deliver(ls, 1);
 	CHECK(b.sb_status == EUNLOCK);
 
-	/* A conversion that is cancelled leaves the lock as it was; two that wait for each other deadlock. */
+	/* A conversion that is cancelled leaves the lock as it was; two that wait for each other
+	   deadlock. */
 	CHECK(lock(ls, LKM_PRMODE, &b, 0, "r") == 0);
 	CHECK(dlm_ls_lock(ls, LKM_EXMODE, &b, LKF_CONVERT, NULL, 0, 0, count, NULL, NULL, NULL) == 0);
 	CHECK(dlm_ls_unlock_wait(ls, b.sb_lkid, LKF_CANCEL, &c) == 0 && c.sb_status == ECANCEL);
@@ -169,8 +170,8 @@ static void write_byte(void *fd)
 	CHECK(write(*(int *)fd, "", 1) == 1);
 }
 
-/* check_implicit_thread checks that lock_resource starts the thread for ASTs, and that a program can
-   still ask for one, or deliver ASTs itself. */
+/* check_implicit_thread checks that lock_resource starts the thread for ASTs, and that a program
+   can still ask for one, or deliver ASTs itself. */
 static void check_implicit_thread(void)
 {
 	CHECK(dlm_pthread_cleanup() == 0);

@@ -1,5 +1,6 @@
-/* counter ROUNDS counts in a value block, as a cluster's volume managers do: a thread of the library delivers ASTs, each resource keeps a
-   lock in mode NL, and conversions with value blocks do the rest. It prints the last count. */
+/* counter ROUNDS counts in a value block, as a cluster's volume managers do: a thread of the
+   library delivers ASTs, each resource keeps a lock in mode NL, and conversions with value blocks
+   do the rest. It prints the last count. */
 #include "check.h"
 
 int main(int argc, char **argv)

@@ -1,4 +1,5 @@
-/* hosts MOUNT MOUNT MOUNT makes calls on three hosts, and checks that the answers are those of Linux. */
+/* hosts MOUNT MOUNT MOUNT makes calls on three hosts, and checks that the answers are those of
+   Linux. */
 #include "check.h"
 
 #include <poll.h>
@@ -87,7 +88,8 @@ static void check_steps_down(int host)
 	unlock(&waiter);
 }
 
-/* check_added_bast adds a blocking AST by a conversion to a mode, after the request has begun to wait. */
+/* check_added_bast adds a blocking AST by a conversion to a mode, after the request has begun to
+   wait. */
 static void check_added_bast(int mode, const char *name)
 {
 	struct lock holder = {.name = name}, witness = {.name = name}, waiter = {.host = 1, .name = name};
@@ -111,7 +113,8 @@ static void *release_at_bast(void *holder)
 	return NULL;
 }
 
-/* check_waits checks LKF_WAIT, a time-out of 0, and a cancel with a status block and argument of its own. */
+/* check_waits checks LKF_WAIT, a time-out of 0, and a cancel with a status block and argument of
+   its own. */
 static void check_waits(void)
 {
 	struct lock holder = {.name = "w"}, waiter = {.host = 1, .name = "w"}, canceller = {0};
@@ -222,7 +225,8 @@ static void cross(struct lock l[4], const char *first, const char *second)
 	}
 }
 
-/* convert_crosswise converts and waits. After a deadlock it releases the lock that the other host waits for. */
+/* convert_crosswise converts and waits. After a deadlock it releases the lock that the other host
+   waits for. */
 static void *convert_crosswise(void *lock)
 {
 	struct lock *l = lock;
@@ -233,8 +237,9 @@ static void *convert_crosswise(void *lock)
 	return NULL;
 }
 
-/* check_deadlocks checks that asynchronous conversions of several resources wait for each other beyond
-   --deadlock-wait. That time has passed when calls of another process that wait are refused. */
+/* check_deadlocks checks that asynchronous conversions of several resources wait for each other
+   beyond --deadlock-wait. That time has passed when calls of another process that wait are
+   refused. */
 static void check_deadlocks(void)
 {
 	struct lock l[4], first = {.name = "d"}, second = {.host = 1, .name = "d"};

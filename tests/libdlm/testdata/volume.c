@@ -1,5 +1,6 @@
-/* volume STEP… locks one volume with the calls of lvmlockd, without threads: a lock in NL is converted with LKF_PERSISTENT, and adopted after
-   a crash. It prints a word for each step that fails or returns something. */
+/* volume STEP… locks one volume with the calls of lvmlockd, without threads: a lock in NL is
+   converted with LKF_PERSISTENT, and adopted after a crash. It prints a word for each step that
+   fails or returns something. */
 #include "check.h"
 
 #include <poll.h>
@@ -27,7 +28,8 @@ static int adopt(int mode)
 	return dlm_ls_lockx(ls, mode, &lksb, LKF_PERSISTENT | LKF_ORPHAN | LKF_VALBLK, "lv", 2, 0, never, (void *)1, never, NULL, NULL);
 }
 
-/* abandon asks for a persistent lock and ends the request before its AST: when the answer has come, or after timeout ms. */
+/* abandon asks for a persistent lock and ends the request before its AST: when the answer has come,
+   or after timeout ms. */
 static int abandon(int timeout)
 {
 	struct dlm_lksb other = {0};

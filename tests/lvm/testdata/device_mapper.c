@@ -1,5 +1,6 @@
 /* Stands in for the kernel's device-mapper, preloaded into lvmlockd, which asks it for the active
-   volumes when it adopts locks. The file /run/active has the UUID of the one volume that is active. */
+   volumes when it adopts locks. The file /run/active has the UUID of the one volume that is
+   active. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <linux/dm-ioctl.h>

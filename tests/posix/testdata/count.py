@@ -1,4 +1,5 @@
-# count.py KIND DIR N: takes a lock as some program does, N times, and adds one to a number each time.
+# count.py KIND DIR N: takes a lock as some program does, N times, and adds one to a number each
+# time.
 import errno, fcntl, os, sys, time
 
 kind, dir, n = sys.argv[1], sys.argv[2], int(sys.argv[3])

@@ -1,4 +1,5 @@
-# Four processes commit into one repository, each its own file, and try again when git's own lock is taken.
+# Four processes commit into one repository, each its own file, and try again when git's own lock is
+# taken.
 set -e
 export GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_NOSYSTEM=1
 export GIT_AUTHOR_NAME=a GIT_AUTHOR_EMAIL=a@b GIT_COMMITTER_NAME=a GIT_COMMITTER_EMAIL=a@b
@@ -8,8 +9,8 @@ cd repo
 git commit -q --allow-empty -m root
 worker() {
 	for i in 1 2 3 4 5 6 7; do
-		# a new file each time: git takes one that was rewritten within a second for the old one, and another's commit
-		# would read one that is being rewritten
+		# a new file each time: git takes one that was rewritten within a second for the old one,
+		# and another's commit would read one that is being rewritten
 		echo "$1 $i" > "../new$1"
 		mv "../new$1" "file$1"
 		# git reads the index before it locks it, so that one process's add can undo another's

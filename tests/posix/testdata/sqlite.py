@@ -1,5 +1,6 @@
-# sqlite.py DATABASE JOURNAL ROWS PAGES: two processes insert rows and count them in one row, transactions and rollbacks
-# mixed; a write-ahead log is checkpointed every so many pages. Exits 1 if a writer failed, and 2 if anything is lost.
+# sqlite.py DATABASE JOURNAL ROWS PAGES: two processes insert rows and count them in one row,
+# transactions and rollbacks mixed; a write-ahead log is checkpointed every so many pages. Exits 1
+# if a writer failed, and 2 if anything is lost.
 import os, sqlite3, sys
 
 path, journal, rows, pages = sys.argv[1], sys.argv[2], int(sys.argv[3]), sys.argv[4]

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ExecuteFile calls start for a file. If the file is neither a binary nor a script with #!, it starts
-// /bin/sh with it, as execvp(3) and so flock(1) do.
+// ExecuteFile calls start for a file. If the file is neither a binary nor a script with #!, it
+// starts /bin/sh with it, as execvp(3) and so flock(1) do.
 func ExecuteFile(binary string, argv []string, start func(binary string, argv []string) error) error {
 	err := start(binary, argv)
 	if errors.Is(err, unix.ENOEXEC) {
@@ -19,8 +19,8 @@ func ExecuteFile(binary string, argv []string, start func(binary string, argv []
 	return err
 }
 
-// forwardedSignals are the signals that both processes forward to the command. The value is true for
-// signals that end a process: they go to the whole process group, as from a terminal.
+// forwardedSignals are the signals that both processes forward to the command. The value is true
+// for signals that end a process: they go to the whole process group, as from a terminal.
 var forwardedSignals = map[os.Signal]bool{
 	unix.SIGHUP: true, unix.SIGINT: true, unix.SIGQUIT: true, unix.SIGTERM: true,
 	unix.SIGUSR1: false, unix.SIGUSR2: false, unix.SIGALRM: false, unix.SIGWINCH: false,
@@ -65,8 +65,8 @@ func (c command) signalGroup(sig unix.Signal) {
 	}
 }
 
-// signalProcess sends a signal to a process, or to the group -pid if pid is negative, or to this process's own group if
-// it is 0. It ignores errors: the process may already have ended.
+// signalProcess sends a signal to a process, or to the group -pid if pid is negative, or to this
+// process's own group if it is 0. It ignores errors: the process may already have ended.
 func signalProcess(pid int, sig unix.Signal) { _ = unix.Kill(pid, sig) }
 
 // awaitChild is wait4(2) for one child.
@@ -86,11 +86,13 @@ func newProcessGroup() (leader int, err error) {
 	for i := range all.Val {
 		all.Val[i] = ^all.Val[i]
 	}
-	if err := unix.PthreadSigmask(unix.SIG_BLOCK, &all, &before); err != nil { // the leader must run no handler
+	// the leader must run no handler
+	if err := unix.PthreadSigmask(unix.SIG_BLOCK, &all, &before); err != nil {
 		return 0, err
 	}
 	pid, errno := forkAndExit()
-	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil) // cannot fail: it is what was set before
+	// cannot fail: it is what was set before
+	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
 	if errno != 0 {
 		return 0, errno
 	}

@@ -6,10 +6,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A groupGuard has the kernel kill a process group if this process is killed. That ends most of a command whose supervisor and
-// reaper are killed together.
+// A groupGuard has the kernel kill a process group if this process is killed. That ends most of a
+// command whose supervisor and reaper are killed together.
 //
-// The guard is a pipe with signal-driven I/O. When this process ends, the kernel closes one end first, and the other end signals the group.
+// The guard is a pipe with signal-driven I/O. When this process ends, the kernel closes one end
+// first, and the other end signals the group.
 type groupGuard struct{ ends [2]int }
 
 // newGroupGuard returns a guard without a group.

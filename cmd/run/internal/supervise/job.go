@@ -65,8 +65,8 @@ const errLostBeforeStart = unix.ENOLCK
 // renewalPause is the time between two readings of a lease that is about to end.
 const renewalPause = 20 * time.Millisecond
 
-// awaitLease returns when the command can start without being ended at once. If the lease is about to
-// end, it waits for its renewal or its loss.
+// awaitLease returns when the command can start without being ended at once. If the lease is about
+// to end, it waits for its renewal or its loss.
 func (j *Job) awaitLease() (err error) {
 	for isFirst := true; j.OnLoss != 0; isFirst = false {
 		switch {
@@ -137,7 +137,8 @@ func (p peer) receive() <-chan message {
 		defer close(messages)
 		for text := make([]byte, 32); ; {
 			n, err := unix.Read(int(p), text)
-			if errors.Is(err, unix.EINTR) || errors.Is(err, unix.ECONNRESET) { // it has left a message unread; its own ones follow
+			// it has left a message unread; its own ones follow
+			if errors.Is(err, unix.EINTR) || errors.Is(err, unix.ECONNRESET) {
 				continue
 			} else if n <= 0 {
 				return

@@ -87,7 +87,8 @@ func (r *reaper) run() {
 		case status := <-results:
 			r.guard.close()
 			r.supervisor.send(ended, int(status))
-			if status.Signaled() && status.Signal() == unix.SIGKILL { // both may have been stopped, and the lock would stay
+			// both may have been stopped, and the lock would stay
+			if status.Signaled() && status.Signal() == unix.SIGKILL {
 				signalProcess(os.Getppid(), unix.SIGCONT)
 			}
 			return
@@ -180,10 +181,12 @@ func (r *reaper) checkEnd(status syscall.WaitStatus, results chan<- syscall.Wait
 	isKilled := status.Signaled() && status.Signal() == unix.SIGKILL
 	switch {
 	case r.job.OnLoss == 0:
-	case (r.job.IsJoined || isKilled) && isLost(r.job.FD, 0): // the enclosing run or a fence has learned of the loss first
+	case (r.job.IsJoined || isKilled) && isLost(r.job.FD, 0):
+		// the enclosing run or a fence has learned of the loss first
 		lose(reported)
 		return
-	case !r.job.IsJoined && hasChildren(): // they may have the descriptor, and no other process will end them
+	case !r.job.IsJoined && hasChildren():
+		// they may have the descriptor, and no other process will end them
 		_, _ = lease.Read(r.job.FD, ioc.NoGrace) // after an error a revocation takes one session
 	}
 	results <- status
@@ -263,7 +266,8 @@ func closedAfter(d time.Duration) <-chan struct{} {
 	return limit
 }
 
-// reapReparented removes the reparented processes that have exited. Only the main thread may call it.
+// reapReparented removes the reparented processes that have exited. Only the main thread may call
+// it.
 func reapReparented() {
 	for {
 		if pid, err := syscall.Wait4(-1, nil, unix.WNOHANG|unix.WNOTHREAD, nil); pid <= 0 && !errors.Is(err, unix.EINTR) {

@@ -54,7 +54,8 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 	s := &supervisor{job: job, lock: lock, tty: openTerminal()}
 	notifyForwarded(signals)
 	signal.Notify(signals, unix.SIGCONT)
-	// A command that has the terminal gets SIGTSTP from it. commandStopped then sends the signal to this process, which must stop.
+	// A command that has the terminal gets SIGTSTP from it. commandStopped then sends the signal to
+	// this process, which must stop.
 	if s.tty.fd >= 0 && !s.tty.lendsAtStart && !signal.Ignored(unix.SIGTSTP) {
 		signal.Notify(signals, unix.SIGTSTP)
 	}
@@ -96,7 +97,8 @@ func (s *supervisor) startReaper() error {
 			return err
 		}
 	}
-	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil { // for the case that the reaper dies
+	// for the case that the reaper dies
+	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return err
 	}
 	s.tree = descendants()
@@ -111,7 +113,8 @@ func (s *supervisor) startReaper() error {
 		var err error
 		s.reaperPID, err = syscall.ForkExec("/proc/self/exe", s.job.reaperArgs(ends[1]), &syscall.ProcAttr{
 			Env: s.job.Env, Files: []uintptr{0, 1, 2},
-			Sys: &syscall.SysProcAttr{Setpgid: true, Pdeathsig: unix.SIGCONT}, // a stopped reaper must act then
+			// a stopped reaper must act then
+			Sys: &syscall.SysProcAttr{Setpgid: true, Pdeathsig: unix.SIGCONT},
 		})
 		if result <- err; err == nil {
 			s.job.actAlone()
@@ -122,13 +125,14 @@ func (s *supervisor) startReaper() error {
 		return err
 	}
 	if reaper, err := kill.Open(s.reaperPID); err == nil && self != nil && slices.Contains(self[0].Children(), reaper.PID) {
-		s.tree.Parents = append([]*kill.Process{reaper}, self...) // else it is killed with the command
+		// else it is killed with the command
+		s.tree.Parents = append([]*kill.Process{reaper}, self...)
 	}
 	return nil
 }
 
-// stopBeforeKill is how long the job goes on after SIGSTOP has stopped the command. A fence or another
-// run stops the processes that it is about to kill, which is no reason to stop their job.
+// stopBeforeKill is how long the job goes on after SIGSTOP has stopped the command. A fence or
+// another run stops the processes that it is about to kill, which is no reason to stop their job.
 const stopBeforeKill = time.Second
 
 // supervise is the loop of the supervisor.
@@ -151,7 +155,8 @@ func (s *supervisor) supervise(signals <-chan os.Signal) (isStarted bool, err er
 				s.command, forwarded = command(m.number), signals
 				s.tty.commandStarted(s.command)
 				kill.DeclareWatcher()
-				if s.job.OnBlocking != 0 { // otherwise the notices are left for the command, which shares the descriptor
+				// otherwise the notices are left for the command, which shares the descriptor
+				if s.job.OnBlocking != 0 {
 					blocked = s.lock.Blocked()
 				}
 			case m.kind == stopped && unix.Signal(m.number) == unix.SIGSTOP:
@@ -161,7 +166,8 @@ func (s *supervisor) supervise(signals <-chan os.Signal) (isStarted bool, err er
 			case m.kind == losing:
 				s.loss.cause = cmp.Or(s.loss.cause, lossCause(m.number))
 				lose(s.loss.cause)
-			case m.kind == killed && m.number == 0: // a second look may catch a dead process in the last steps of its exit
+			case m.kind == killed && m.number == 0:
+				// a second look may catch a dead process in the last steps of its exit
 				return true, s.reportLoss(nil)
 			case m.kind == killed:
 				return true, s.reportLoss(s.tree.Survivors())
@@ -196,8 +202,8 @@ func (s *supervisor) forward(sig os.Signal) {
 	}
 }
 
-// handleLoss has the reaper send the signal of --on-loss. It returns a channel that is closed at the
-// kill time, or nil.
+// handleLoss has the reaper send the signal of --on-loss. It returns a channel that is closed at
+// the kill time, or nil.
 func (s *supervisor) handleLoss(l loss) <-chan struct{} {
 	if s.job.OnLoss == 0 {
 		go func() {
@@ -270,7 +276,8 @@ func (s *supervisor) awaitReaper() syscall.WaitStatus {
 	return status
 }
 
-// commandEnded returns the exit status of the command. If SIGINT ended it, this process ends by it, too.
+// commandEnded returns the exit status of the command. If SIGINT ended it, this process ends by it,
+// too.
 func (s *supervisor) commandEnded(status syscall.WaitStatus) error {
 	hadTerminal := s.tty.takeBack()
 	s.awaitReaper()
@@ -288,7 +295,8 @@ func (s *supervisor) commandEnded(status syscall.WaitStatus) error {
 	return nil
 }
 
-// exitCode returns the exit code of an ended process as a shell reports it: 128+N if signal N ended it.
+// exitCode returns the exit code of an ended process as a shell reports it: 128+N if signal N ended
+// it.
 func exitCode(status syscall.WaitStatus) int {
 	if status.Signaled() {
 		return 128 + int(status.Signal())

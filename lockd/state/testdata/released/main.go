@@ -1,6 +1,7 @@
-// Command released runs the state machine of a released version, for the test that compares the present version with it. It is built
-// with that version's package state, never with the present one, and with the file names_VERSION.go, which has the names that
-// differ between versions. It answers requests on its standard input.
+// Command released runs the state machine of a released version, for the test that compares the
+// present version with it. It is built with that version's package state, never with the present
+// one, and with the file names_VERSION.go, which has the names that differ between versions. It
+// answers requests on its standard input.
 package main
 
 import (
@@ -14,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Request asks for one of three things: to apply Entry, if Index is not 0; otherwise to continue from Snapshot or, without one, from the
-// state before the first entry.
+// Request asks for one of three things: to apply Entry, if Index is not 0; otherwise to continue
+// from Snapshot or, without one, from the state before the first entry.
 type Request struct {
 	Index    uint64
 	Entry    []byte

@@ -1,15 +1,18 @@
-// Command model predicts the cost of many hosts for their leader from measurements with few hosts. run.sh measures and runs it. It is a
-// simulation of events in the order of their times, without a clock or random numbers:
+// Command model predicts the cost of many hosts for their leader from measurements with few hosts.
+// run.sh measures and runs it. It is a simulation of events in the order of their times, without a
+// clock or random numbers:
 //
 //	requests for new locks ──► queue ──► CPU: one batch after the other, to be sent to each host
 //	renewals of all hosts ───►   │                    │
 //	                             │                    └──► network ──► half of the hosts have it: committed and answered
 //	heartbeats ──────────────────┘
 //
-// New locks are requested so often that 93% of all requests are keep-alives, which is the share in Chubby's cells.
+// New locks are requested so often that 93% of all requests are keep-alives, which is the share in
+// Chubby's cells.
 //
-// Without relays the leader serves every host, and two samples show what one more host costs. With relays it serves the same few hosts in every
-// sample. What still grows is its work for the sessions. That is too little to show with 60 hosts, so the flags give it, from a benchmark with
+// Without relays the leader serves every host, and two samples show what one more host costs. With
+// relays it serves the same few hosts in every sample. What still grows is its work for the
+// sessions. That is too little to show with 60 hosts, so the flags give it, from a benchmark with
 // 10,000 sessions. Gossip counts as it was in the samples.
 package main
 
@@ -77,7 +80,8 @@ type costs struct {
 	renewalCPU float64 // with relays: of each session in a round of renewals
 }
 
-// sessionCosts is the CPU time that each session adds to a round of renewals, and to any other entry.
+// sessionCosts is the CPU time that each session adds to a round of renewals, and to any other
+// entry.
 type sessionCosts struct{ renewal, entry float64 }
 
 // fitRelayCosts derives the costs of a cluster with relays from the mean of two samples.
@@ -125,7 +129,8 @@ func (c *costs) entryCost(hosts, bytes float64) cost {
 	}
 }
 
-// event happens at a time. Of two events at the same time the one that was scheduled first happens first.
+// event happens at a time. Of two events at the same time the one that was scheduled first happens
+// first.
 type event struct {
 	at    float64
 	order int
@@ -185,7 +190,8 @@ func (l *leaderModel) addRequest(r request) {
 	l.startBatch()
 }
 
-// startBatch sends the next batch, unless one is being sent. It is committed when half of the hosts have it.
+// startBatch sends the next batch, unless one is being sent. It is committed when half of the hosts
+// have it.
 func (l *leaderModel) startBatch() {
 	if l.working || len(l.queue) == 0 {
 		return
@@ -210,7 +216,8 @@ func (l *leaderModel) startBatch() {
 	})
 }
 
-// useResources adds work to the queues of the CPU and the network. It returns the time until this work is done.
+// useResources adds work to the queues of the CPU and the network. It returns the time until this
+// work is done.
 func (l *leaderModel) useResources(c cost) (took float64) {
 	l.cpuFree = max(l.cpuFree, l.now) + c.cpu/cores
 	l.networkFree = max(l.networkFree, l.now) + c.bytes/linkSpeed
@@ -282,7 +289,8 @@ func simulate(c costs, hosts, ttl float64) (o forecast) {
 	}
 	l.runEvents()
 	o.maxLocks = float64(done) / simulatedSeconds
-	o.succession = c.succession + 2*c.entryCPU.forHosts(hosts)/cores // the first entry of the new leader, and that of the lock
+	// the first entry of the new leader, and that of the lock
+	o.succession = c.succession + 2*c.entryCPU.forHosts(hosts)/cores
 	return o
 }
 

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestCostsArePredicted derives the costs from two clusters that follow the model. The prediction for any other size is then exact.
+// TestCostsArePredicted derives the costs from two clusters that follow the model. The prediction
+// for any other size is then exact.
 func TestCostsArePredicted(t *testing.T) {
 	real := costs{
 		entryCPU: linearCost{0.0003, 0.0001}, entryBytes: linearCost{500, 300}, byteCPU: 1e-9, byteBytes: 1, idleCPU: linearCost{0.001, 0.0004},
@@ -34,7 +35,8 @@ func TestCostsArePredicted(t *testing.T) {
 	}
 }
 
-// TestRelayCostsGrowWithSessionsOnly has two samples that differ by noise. It must not be multiplied by the hosts.
+// TestRelayCostsGrowWithSessionsOnly has two samples that differ by noise. It must not be
+// multiplied by the hosts.
 func TestRelayCostsGrowWithSessionsOnly(t *testing.T) {
 	c := fitRelayCosts(
 		sample{hosts: 10, idle: cost{0.004, 3000}, small: cost{0.0004, 2000}},
