@@ -52,7 +52,13 @@ func countByLink(p *process) error {
 	if err := withFile(own, unix.O_RDONLY|unix.O_CREAT|unix.O_SYNC, func(fd int) error { return unix.Fstat(fd, &mine) }); err != nil {
 		return err
 	}
-	err := []func(string, string) error{unix.Link, unix.Symlink}[p.steps%2](own, lock)
+	var err error
+	if p.steps%2 == 0 {
+		err = unix.Link(own, lock)
+	} else {
+		// The whole path would lead the workers of other hosts through the mount of this one.
+		err = unix.Symlink(filepath.Base(own), lock)
+	}
 	switch {
 	case errors.Is(err, unix.EPERM):
 		return unix.EOPNOTSUPP // at this format level
