@@ -18,8 +18,8 @@
 //     the locked file. All hosts see it.
 //   - [HeldLock.Convert] changes the mode, for example from EX to PR, without releasing the lock.
 //   - [Update] changes several values of a directory. Either all of them change or none.
-//   - [Campaign] elects a leader, and [Observe] tells other processes who leads.
-//   - [Watch] reports what happens to locks, values and names on any host.
+//   - [Campaign] elects a leader, and [Observe] names the leader to other processes.
+//   - [Watch] reports the events of locks, values and names on any host.
 //
 // # When a lock is lost
 //
