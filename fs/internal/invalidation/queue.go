@@ -44,6 +44,7 @@ type Queue struct {
 	// the lowest index of a taken invalidation that is not written yet, or noIndex
 	lowestTaken uint64
 	expiry      expiry
+	unused      []Name // see DropUnused
 
 	gate pause.Gate    // passed before each write
 	wake chan struct{} // capacity 1
@@ -138,6 +139,20 @@ func (q *Queue) Len() int {
 	return len(q.queue) + len(q.unwritten)
 }
 
+// DropUnused makes the kernel drop a name that is right, but takes memory. Such names are written
+// between the other invalidations, each of which waits for one of them at most. DropUnused returns
+// false if there is no room for the name.
+func (q *Queue) DropUnused(name Name) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.closed || len(q.unused) >= MaxLen {
+		return false
+	}
+	q.unused = append(q.unused, name)
+	q.wakeWriter()
+	return true
+}
+
 // IsWritten reports whether every invalidation up to index has been written, or was dropped and is
 // not needed any more. It costs one atomic load.
 func (q *Queue) IsWritten(index uint64) bool {
@@ -220,6 +235,10 @@ func (q *Queue) push(v *Invalidation) {
 		q.lowestQueued = min(q.lowestQueued, v.index)
 		q.lowestUnwritten.Store(min(q.lowestUnwritten.Load(), v.index))
 	}
+	q.wakeWriter()
+}
+
+func (q *Queue) wakeWriter() {
 	select {
 	case q.wake <- struct{}{}:
 	default:
@@ -271,12 +290,19 @@ func (q *Queue) run() {
 	}
 }
 
-// takeAll empties the queue. An invalidation that is queued from then on is never merged into one
-// of the taken ones: it may be of a change that came after the write has begun.
+// takeAll empties the queue, and takes one unused name after it. An invalidation that is queued
+// from then on is never merged into one of the taken ones: it may be of a change that came after
+// the write has begun.
 func (q *Queue) takeAll() []*Invalidation {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	taken := q.queue
+	if len(q.unused) > 0 {
+		name := q.unused[0]
+		q.unused = q.unused[1:]
+		taken = append(taken, &Invalidation{subject: subject{Kind: Entry, Ino: name.Parent, Name: name.Name}})
+		q.wakeWriter() // for the next one
+	}
 	q.queue, q.unwritten, q.lowestTaken, q.lowestQueued = nil, taken, q.lowestQueued, noIndex
 	clear(q.bySubject)
 	lowest := uint64(noIndex)

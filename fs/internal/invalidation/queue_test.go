@@ -67,6 +67,23 @@ func TestMergesInvalidationsOfOneSubject(t *testing.T) {
 	})
 }
 
+func TestInvalidationWaitsForOneUnusedNameAtMost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		gate := make(chan struct{})
+		r := newRecorder(gate)
+		defer r.Close()
+		r.Start()
+		for _, name := range []string{"a", "b", "c"} {
+			r.DropUnused(Name{Parent: 1, Name: name})
+		}
+		synctest.Wait()
+		r.Inode(5, 7, -1, 0)
+		close(gate)
+		synctest.Wait()
+		r.mustEqual(t, "entry 1/a 0", "inode 7 -1+0", "entry 1/b 0", "entry 1/c 0")
+	})
+}
+
 func TestWaitEndsWithTheWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})

@@ -83,9 +83,6 @@ const (
 	maxKeptNames = 1 << 16
 	// dropsPerLookup is how many old names a LOOKUP looks at.
 	dropsPerLookup = 4
-	// shortQueue is the number of queued invalidations from which on no name is dropped, so that
-	// those that a grant waits for are not delayed.
-	shortQueue = 16
 )
 
 // DropOldNames follows each LOOKUP. If there are too many names, it makes the kernel drop some of
@@ -100,10 +97,8 @@ func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
 		case n == nil:
 		case n.opens > 0:
 			t.names = append(t.names, old)
-		case q.Len() >= shortQueue:
+		case !q.DropUnused(invalidation.Name{Parent: old.parent, Name: old.name}):
 			return
-		default:
-			q.Entry(0, old.parent, old.name, 0)
 		}
 		t.names = t.names[1:]
 	}

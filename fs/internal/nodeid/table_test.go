@@ -1,10 +1,13 @@
 package nodeid
 
 import (
+	"strconv"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/invalidation"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/quota"
 )
@@ -34,4 +37,26 @@ func TestNodeIDsAreForgotten(t *testing.T) {
 		t.Fatalf("id %#x was given out again", a)
 	}
 	table.Forget(1<<61|99, 5) // unknown: nothing happens
+}
+
+// A reader answers many lookups in a row before the queue gets its turn.
+func TestOldNamesAreDroppedAfterBurstOfLookups(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const kept, lookups = 10, 500
+		table := Table[string]{Memory: memory.NewLedger(quota.Limit{Total: 1 << 20, PerUser: 8 * kept * nodeBytes})}
+		dropped := 0
+		q := invalidation.New(func(*invalidation.Invalidation) { dropped++ })
+		defer q.Close()
+		for i := range lookups {
+			if _, err := table.Add(ControlBit, strconv.Itoa(i), &fuse.InHeader{}, strconv.Itoa(i)); err != nil {
+				t.Fatal(err)
+			}
+			table.DropOldNames(q)
+		}
+		q.Start()
+		synctest.Wait()
+		if dropped != lookups-kept {
+			t.Errorf("%d of %d names were dropped, want all but %d", dropped, lookups, kept)
+		}
+	})
 }
