@@ -1,6 +1,8 @@
 package run
 
 import (
+	"strings"
+
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
@@ -103,7 +105,7 @@ func newCommand() (*cobra.Command, *options) {
 			o.hasGrace = cmd.Flags().Changed("grace")
 			o.catchSignals(o.isPersistent() || o.isAdoption())
 			if argv == nil {
-				return o.endIfCancelled(o.lockDescriptor(args[0]))
+				return o.endIfCancelled(o.lockDescriptor(strings.TrimSpace(args[0])))
 			}
 			return o.endIfCancelled(o.runCommand(args[0], argv))
 		},

@@ -159,9 +159,9 @@ func (f waitFlag) String() string {
 
 func (f waitFlag) Set(s string) error {
 	d, err := parseWait(s)
-	if seconds, isNumber := parseLikeC(s); err != nil && isNumber && seconds >= 0 {
-		// Scripts write 9999999999 for no limit.
-		d, err = time.Duration(min(seconds, longestWait.Seconds())*float64(time.Second)), nil
+	if seconds, isNumber := parseLikeC(s); err != nil && isNumber && seconds > -1e-6 {
+		// Scripts write 9999999999 for no limit. flock(1) rounds to microseconds, towards zero.
+		d, err = time.Duration(min(max(seconds, 0), longestWait.Seconds())*float64(time.Second)), nil
 	}
 	if err != nil {
 		return err

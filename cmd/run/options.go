@@ -3,6 +3,7 @@ package run
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -64,7 +65,7 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 	if len(rest) > 0 && rest[0] == "--" {
 		rest = rest[1:]
 	}
-	_, err := strconv.Atoi(args[0])
+	_, err := strconv.Atoi(strings.TrimSpace(args[0]))
 	isNumber := err == nil
 	switch {
 	case o.shell != nil && len(rest) > 0:
