@@ -1,11 +1,16 @@
 package fs
 
 import (
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/await"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -23,35 +28,59 @@ const emptyCloseInterval = time.Second
 type emptyFiles struct {
 	justMade [64]atomic.Uint64 // files that were made here and not opened since, by inode modulo 64
 
-	mu          sync.Mutex
-	closedAgain map[uint64]bool // by inode, while announceEmptyCloses runs for it
+	mu     sync.Mutex
+	closes map[uint64]heldClose // by inode, while announceEmptyCloses runs for it
+}
+
+// heldClose is a close of which the log has not been told yet.
+type heldClose struct {
+	exists bool
+	origin any // for lockd.Call
 }
 
 func (e *emptyFiles) madeSlot(ino uint64) *atomic.Uint64 {
 	return &e.justMade[ino%uint64(len(e.justMade))]
 }
 
-// noteClose reports whether the caller must start announceEmptyCloses.
-func (e *emptyFiles) noteClose(ino uint64) (isFirst bool) {
+// noteClose holds a close back, and reports whether the caller must start announceEmptyCloses.
+func (e *emptyFiles) noteClose(ino uint64, origin any) (isFirst bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.closedAgain == nil {
-		e.closedAgain = map[uint64]bool{}
+	if e.closes == nil {
+		e.closes = map[uint64]heldClose{}
 	}
-	_, isRunning := e.closedAgain[ino]
-	e.closedAgain[ino] = isRunning
+	_, isRunning := e.closes[ino]
+	e.closes[ino] = heldClose{exists: true, origin: origin}
 	return !isRunning
 }
 
-// takeClose reports whether the file was closed again. If not, announceEmptyCloses must end.
-func (e *emptyFiles) takeClose(ino uint64) bool {
+// takeClose takes the close of a file that is held back. If there is none, announceEmptyCloses
+// must end.
+func (e *emptyFiles) takeClose(ino uint64) heldClose {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	again := e.closedAgain[ino]
-	if e.closedAgain[ino] = false; !again {
-		delete(e.closedAgain, ino)
+	held := e.closes[ino]
+	if e.closes[ino] = (heldClose{}); !held.exists {
+		delete(e.closes, ino)
 	}
-	return again
+	return held
+}
+
+// takeCloseEarly takes the close of a file that is held back, before its interval is over.
+func (e *emptyFiles) takeCloseEarly(ino uint64) heldClose {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	held := e.closes[ino]
+	if held.exists {
+		e.closes[ino] = heldClose{}
+	}
+	return held
+}
+
+func (e *emptyFiles) closedFiles() []uint64 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return slices.Collect(maps.Keys(e.closes))
 }
 
 // touchEmptyFile is O_TRUNC for a file without a value, in a mount view that truncates at once.
@@ -67,18 +96,24 @@ func (f *FS) touchEmptyFile(c *lockd.Call, ino uint64) syscall.Errno {
 	}), forTree)
 }
 
-// noteEmptyClose has the log told of the close of a descriptor that has truncated a file without a
+// marksFile reports whether the flags of open(2) are those of a program that makes a marker. Plain
+// O_RDWR is the usual way to take a lock, and its close must stay out of the log.
+func marksFile(flags uint32) bool {
+	access := flags & syscall.O_ACCMODE
+	return access == syscall.O_WRONLY || access == syscall.O_RDWR && flags&syscall.O_TRUNC != 0
+}
+
+// noteEmptyClose has the log told of the close of a descriptor that has marked a file without a
 // value. It does not wait.
 func (h *handle) noteEmptyClose() {
 	f, ino := h.fs, h.ino
-	if !f.isEmptyMarker(ino) || !f.emptyFiles.noteClose(ino) {
-		return
-	}
 	var origin any
 	if !nodeid.IsAlias(h.nodeID()) {
 		origin = f
 	}
-	f.background.Go(func() { f.announceEmptyCloses(ino, origin) })
+	if f.isEmptyMarker(ino) && f.emptyFiles.noteClose(ino, origin) {
+		f.background.Go(func() { f.announceEmptyCloses(ino) })
+	}
 }
 
 // isEmptyMarker reports whether a file has never had a value, and the log can tell of its close.
@@ -89,18 +124,52 @@ func (f *FS) isEmptyMarker(ino uint64) bool {
 }
 
 // announceEmptyCloses tells the log of a close, and after each interval of the closes in it.
-func (f *FS) announceEmptyCloses(ino uint64, origin any) {
-	for isDue := true; isDue; isDue = f.emptyFiles.takeClose(ino) {
-		if f.ctx.Err() != nil || !f.isEmptyMarker(ino) {
-			continue
-		}
-		op := &statepb.Command_SetAttr{SetAttr: &statepb.SetAttr{Ino: ino, ByWriter: true}}
-		if _, err := f.host.Execute(&lockd.Call{Origin: origin}, &statepb.Command{Op: op}); err != nil {
-			f.log.Debug("cannot tell watchers of a close", "ino", ino, "err", err)
-		}
+func (f *FS) announceEmptyCloses(ino uint64) {
+	for held := f.emptyFiles.takeClose(ino); held.exists; held = f.emptyFiles.takeClose(ino) {
+		f.announceClose(ino, held)
 		select {
 		case <-time.After(emptyCloseInterval):
 		case <-f.ctx.Done():
+		}
+	}
+}
+
+func (f *FS) announceClose(ino uint64, held heldClose) {
+	if f.ctx.Err() != nil || !f.isEmptyMarker(ino) {
+		return
+	}
+	op := &statepb.Command_SetAttr{SetAttr: &statepb.SetAttr{Ino: ino, ByWriter: true}}
+	if _, err := f.host.Execute(&lockd.Call{Origin: held.origin}, &statepb.Command{Op: op}); err != nil {
+		f.log.Debug("cannot tell watchers of a close", "ino", ino, "err", err)
+	}
+}
+
+// announceHeldClose tells the log of a close that is held back, before a request takes the name of
+// the file away.
+func (f *FS) announceHeldClose(h *fuse.InHeader, ino uint64) {
+	if held := f.emptyFiles.takeCloseEarly(ino); held.exists {
+		f.park(h)
+		f.announceClose(ino, held)
+	}
+}
+
+// announceHeldCloses tells the log of all closes that are held back, before the daemon leaves the
+// mount. It waits for one interval at most.
+func (f *FS) announceHeldCloses() {
+	var announcing await.Operations
+	for _, ino := range f.emptyFiles.closedFiles() {
+		if held := f.emptyFiles.takeCloseEarly(ino); held.exists {
+			done := announcing.Begin(ino)
+			go func() {
+				defer done()
+				f.announceClose(ino, held)
+			}()
+		}
+	}
+	if done := announcing.AllDone(); done != nil {
+		select {
+		case <-done:
+		case <-time.After(emptyCloseInterval):
 		}
 	}
 }

@@ -54,7 +54,7 @@ type openKind uint8
 
 const (
 	openedSync  openKind = 1 << iota // with O_SYNC
-	openedEmpty                      // with O_TRUNC, when the file had never had a value
+	openedEmpty                      // to mark a file that had never had a value
 )
 
 // openKindOf returns what the flags of an open alone say.

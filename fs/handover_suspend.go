@@ -50,6 +50,7 @@ func Suspend(ctx context.Context, mounts []*Mounted) (err error) {
 		return err
 	}
 	return each(func(f *FS) error {
+		f.announceHeldCloses()
 		if err := awaitOperations(ctx, f.control.CommandsDone(), "a command to the daemon still runs"); err != nil {
 			return err
 		}

@@ -218,6 +218,7 @@ func (f *FS) removeNode(h *fuse.InHeader, name string, dir bool) error {
 	if f.takesFenceAway(h, n) {
 		return syscall.EPERM
 	}
+	f.announceHeldClose(h, n.Ino)
 	op := &statepb.Remove{Parent: parent, Name: []byte(name), Dir: dir, Ino: n.Ino}
 	removal, done, errno := f.planRemoval(n)
 	if errno != 0 {
@@ -274,6 +275,7 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 	if !n.Dir && n != target && f.rules.hasUnlinkedFiles && f.host.IsNameLocked(n.Ino) {
 		return syscall.EBUSY
 	}
+	f.announceHeldClose(&in.InHeader, n.Ino)
 	op := &statepb.Rename{
 		Parent: from.Parent, Name: []byte(from.Name), NewParent: to.Parent, NewName: []byte(to.Name),
 		Noreplace: in.Flags&unix.RENAME_NOREPLACE != 0, Ino: n.Ino,

@@ -80,7 +80,7 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 		// since
 		h.refreshSize()
 	}
-	if in.Flags&syscall.O_TRUNC != 0 && in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY && n != nil && n.Generation == 0 {
+	if marksFile(in.Flags) && n != nil && n.Generation == 0 {
 		h.openKind |= openedEmpty
 	}
 	out.Fh = f.handles.add(h, in.Uid)

@@ -24,6 +24,7 @@ func TestInotify(t *testing.T) {
 	t.Run("events", func(t *testing.T) { testEventKinds(t, c) })
 	t.Run("disk", func(t *testing.T) { testEventsAsOnDisk(t, c) })
 	t.Run("self", func(t *testing.T) { testEventsOfWatchedFile(t, c) })
+	t.Run("markers", func(t *testing.T) { testEmptyMarkers(t, c) })
 	t.Run("once", func(t *testing.T) { testEventsArriveOnce(t, c) })
 	t.Run("moving", func(t *testing.T) { testWatchedDirectoryAndLink(t, c) })
 	t.Run("unseen", func(t *testing.T) { testUnwatchedDirectoryIsFree(t, c) })
@@ -146,6 +147,32 @@ func testEventsOfWatchedFile(t *testing.T, c *harness.Cluster) {
 		a.MustRunScript(t, step[0])
 		here.waitForEvents(t, step[1])
 		there.waitForEvents(t, step[1])
+	}
+}
+
+// testEmptyMarkers closes files that have no value. A second close is held back, but it comes
+// before the file is moved and before the daemon leaves.
+func testEmptyMarkers(t *testing.T, c *harness.Cluster) {
+	makeDirOnAllHosts(t, c, "markers")
+	a, b := c.Hosts[0], c.Hosts[1]
+	w := startInotify(t, b.LockMount+"/markers")
+	a.MustRunScript(t, `cp /dev/null $M/markers/copied`)
+	w.waitForEvents(t, "CLOSE_WRITE copied")
+	a.MustRunScript(t, `: >> $P/markers/appended`)
+	w.waitForEvents(t, "CLOSE_WRITE appended")
+
+	a.MustRunScript(t, `: > $M/markers/old`)
+	w.waitForEvents(t, "CLOSE_WRITE old")
+	a.MustRunScript(t, `cd $M/markers; : > old; mv old new`)
+	w.waitForEvents(t, "MOVED_TO new")
+
+	a.MustRunScript(t, `: > $M/markers/last`)
+	w.waitForEvents(t, "CLOSE_WRITE last")
+	a.MustRunScript(t, `: > $M/markers/last`)
+	a.TakeOver()
+	w.waitForEvents(t, "CLOSE_WRITE last")
+	if n := w.countEvents("CLOSE_WRITE new"); n > 0 {
+		t.Errorf("the close of a file came under the name that it got later")
 	}
 }
 
