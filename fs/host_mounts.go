@@ -44,10 +44,12 @@ func NewHostMounts(host *lockd.Host) *HostMounts {
 		m.previousView = host.View()
 	})
 	host.OnConfirm(m.awaitClosed)
-	host.OnRangesRevoked(func(ino, owner uint64) {
+	host.OnRangesRevoked(func(ino, owner uint64) (descriptors []*lockd.Lock) {
 		for _, f := range m.all() {
 			f.rangeOwners.MarkLost(byterange.Owner{Ino: ino, ID: owner})
+			descriptors = append(descriptors, f.locksOfRangeOwner(ino, owner)...)
 		}
+		return descriptors
 	})
 	host.OnLost(func() {
 		for _, f := range m.all() {

@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"slices"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -129,6 +130,16 @@ func (h *handle) rangeOwnersWith(owners ...uint64) []uint64 {
 		owners = append(owners, h.work.rangeOwners...)
 	}
 	return owners
+}
+
+// locksOfRangeOwner returns the locks of the handles through which an owner has taken byte ranges.
+func (f *FS) locksOfRangeOwner(ino, owner uint64) (locks []*lockd.Lock) {
+	for _, file := range f.handles.all() {
+		if h, ok := file.(*handle); ok && h.ino == ino && slices.Contains(h.rangeOwnersWith(), owner) {
+			locks = append(locks, &h.lock)
+		}
+	}
+	return locks
 }
 
 // testRange answers F_GETLK. It returns the process of the lock if that is on this host, else 0.

@@ -1,22 +1,27 @@
 // The byte ranges of a fenced file. The guard knows one holder for each owner that has any. The
-// ranges stay in the state until that holder is dead.
+// ranges stay in the state until that holder is dead. An owner whose descriptor has a grace becomes
+// such a holder when its ranges are taken away, but the guard does not know it.
 
 package lockd
 
 import (
+	"slices"
+
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
 type rangeHolderKey struct{ ino, owner uint64 }
 
-// rangeHolder is the owner of byte ranges of one fenced file.
+// rangeHolder is the owner of byte ranges of one file. Its ID is 0 if it is not fenced.
 type rangeHolder struct {
 	FencedHolder
 	// closed when Guard.Hold has returned, or the holder's end is over; nil: neither is under way
 	busy   chan struct{}
 	end    *holderEnd // nil: the holder is not being ended
 	isGone bool       // its ranges ended during Guard.Hold
+	// the holder has a grace, which ends when it closes the descriptor
+	awaitsClose bool
 }
 
 // isHeld reports whether the guard knows the holder, and it is not being ended.
@@ -35,23 +40,29 @@ func (h *Host) describeRangeHolder(c *Call, ino uint64, r Range) FencedHolder {
 }
 
 // checkRangeFence returns the error for a request for a byte range whose holder this host cannot
-// fence. The kernel may give the number of a dead owner to a new one, which must not share its
-// ranges. So the request also waits for the end of a holder with that number.
-func (h *Host) checkRangeFence(c *Call, ino uint64, r Range, wait bool) error {
+// fence.
+func (h *Host) checkRangeFence(c *Call, ino uint64, r Range) error {
 	if !h.View().IsFenced(ino) {
 		return nil
 	}
 	x := h.describeRangeHolder(c, ino, r)
 	h.mu.Lock()
+	defer h.unlock()
+	return h.refuseHolder(&x, askGuard(h.cfg.Guard.Check, x))
+}
+
+// awaitFormerOwner waits for the end of a holder with the number of a request's owner. The kernel
+// may give the number of a dead owner to a new one, which must not share its ranges.
+func (h *Host) awaitFormerOwner(c *Call, key rangeHolderKey, wait bool) error {
+	h.mu.Lock()
 	var ended <-chan struct{}
-	if old := h.holders.ranges[rangeHolderKey{ino, r.Owner}]; old != nil && old.end != nil {
+	if old := h.holders.ranges[key]; old != nil && old.end != nil {
 		ended = old.busy
 	}
-	err := h.refuseHolder(&x, askGuard(h.cfg.Guard.Check, x))
-	h.unlock()
+	h.mu.Unlock()
 	switch {
-	case err != nil || ended == nil:
-		return err
+	case ended == nil:
+		return nil
 	case !wait:
 		return ErrBusy
 	}
@@ -142,12 +153,17 @@ func (h *Host) beginRangeHolderEnd(key rangeHolderKey, x *rangeHolder) *holderEn
 	return x.end
 }
 
-// loseRangeHolder ends the owner of fenced byte ranges, and then unlocks these. It reports whether
-// the owner is fenced. The caller holds the mutex.
-func (h *Host) loseRangeHolder(key rangeHolderKey, why string) bool {
+// loseRangeHolder waits for the end of an owner of byte ranges, and then unlocks these. It does so,
+// and returns true, if the owner is fenced, or if one of the descriptors through which it took the
+// ranges has a lock with a grace. The caller holds the mutex.
+func (h *Host) loseRangeHolder(key rangeHolderKey, why string, descriptors ...*Lock) bool {
 	x := h.holders.ranges[key]
 	if x == nil {
-		return false
+		if !slices.ContainsFunc(descriptors, (*Lock).isEndableOrEnding) || !holdsRange(h.View(), key, h.session.id()) {
+			return false
+		}
+		x = &rangeHolder{FencedHolder: FencedHolder{Session: h.session.id()}, awaitsClose: true}
+		h.holders.ranges[key] = x
 	}
 	if e := h.beginRangeHolderEnd(key, x); e != nil {
 		h.endLostHolder(e, why)

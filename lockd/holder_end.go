@@ -66,6 +66,9 @@ func (l *Lock) isEndable() bool {
 	return l.rare != nil && (l.rare.fenced != nil || l.rare.grace > 0 && l.Mode() != 0)
 }
 
+// isEndableOrEnding is isEndable for a lock that may be lost already.
+func (l *Lock) isEndableOrEnding() bool { return l.isEndable() || l.holderEnd() != nil }
+
 // beginHolderEnd returns the end of a lock's holder. If the lock is in the table, a substitute
 // takes its place.
 func (h *Host) beginHolderEnd(l *Lock) *holderEnd {
@@ -156,20 +159,22 @@ func (h *Host) freeLock(e *holderEnd) {
 }
 
 // LoseUnclosed is called before Release for a descriptor that its process has not closed, because
-// the mount has ended. A holder that is sure to be ended loses its lock, which stays until it is
-// dead.
+// the mount has ended. A holder that is sure to be ended loses its lock and its byte ranges, which
+// stay until it is dead.
 func (h *Host) LoseUnclosed(l *Lock, ino uint64, rangeOwners []uint64) {
 	const why = "its mount has ended"
 	h.lockAndUpdateTime()
 	defer h.unlock()
+	for _, owner := range rangeOwners {
+		if key := (rangeHolderKey{ino, owner}); h.loseRangeHolder(key, why, l) {
+			h.holders.ranges[key].awaitsClose = false // DropRanges follows, without a close
+		}
+	}
 	if l.isEndable() {
 		h.revokeLock(l, why)
 	}
 	if l.holderEnd() != nil {
 		l.rare.end = nil // the Release that follows does not mean that the holder has ended
-	}
-	for _, owner := range rangeOwners {
-		h.loseRangeHolder(rangeHolderKey{ino, owner}, why)
 	}
 }
 

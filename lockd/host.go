@@ -38,7 +38,7 @@ type Host struct {
 	onLost          []func()
 	onDrain         []func()
 	onConfirm       []func(ctx context.Context, ino uint64) error
-	onRangesRevoked []func(ino, owner uint64)
+	onRangesRevoked []func(ino, owner uint64) []*Lock
 	revocations     int // values of revoked locks that are being marked invalid; guarded by core.mu
 
 	// held while an entry or snapshot is handled, and by Suspend; locked before all others

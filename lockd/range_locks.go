@@ -76,7 +76,10 @@ func (r *rangeWait) isAnswered() bool { return r.command.Seq != 0 && !r.command.
 // ErrNoLocks and ErrCannotFence. A request that waits outlasts the loss of the session; a lock does
 // not.
 func (h *Host) LockRange(c *Call, ino uint64, r Range, wait bool) (session uint64, err error) {
-	if err := h.checkRangeFence(c, ino, r, wait); err != nil {
+	if err := h.checkRangeFence(c, ino, r); err != nil {
+		return 0, err
+	}
+	if err := h.awaitFormerOwner(c, rangeHolderKey{ino, r.Owner}, wait); err != nil {
 		return 0, err
 	}
 	for {
@@ -338,7 +341,10 @@ func (h *Host) DropRanges(ino, owner uint64) (has bool) {
 	h.mu.Lock()
 	key := rangeHolderKey{ino, owner}
 	if x := h.holders.ranges[key]; x != nil {
-		if e := h.beginRangeHolderEnd(key, x); e != nil {
+		if x.awaitsClose {
+			x.awaitsClose = false
+			close(x.end.closed)
+		} else if e := h.beginRangeHolderEnd(key, x); e != nil {
 			h.endReleasedHolder(e)
 			return has
 		}

@@ -179,8 +179,9 @@ func (h *Host) holdUntilApplied(l *Lock, cmd *statepb.Command) {
 }
 
 // OnRangesRevoked adds a function that is called when the byte-range locks of an owner are taken
-// away. It must be called before Start.
-func (h *Host) OnRangesRevoked(f func(ino, owner uint64)) {
+// away. That function returns the locks of the descriptors through which the owner took them.
+// OnRangesRevoked must be called before Start.
+func (h *Host) OnRangesRevoked(f func(ino, owner uint64) []*Lock) {
 	h.onRangesRevoked = append(h.onRangesRevoked, f)
 }
 
@@ -189,13 +190,14 @@ func (h *Host) revokeRanges(r Revocation) (held bool) {
 		if x.Owner != r.RangeOwner || x.Session != h.Session() {
 			continue
 		}
+		var descriptors []*Lock
 		for _, f := range h.onRangesRevoked { // first, so that the owner writes nothing more
-			f(r.Ino, r.RangeOwner)
+			descriptors = append(descriptors, f(r.Ino, r.RangeOwner)...)
 		}
 		h.mu.Lock()
 		defer h.unlock()
 		h.publishRevokedRange(r)
-		if !h.loseRangeHolder(rangeHolderKey{r.Ino, r.RangeOwner}, r.Reason) {
+		if !h.loseRangeHolder(rangeHolderKey{r.Ino, r.RangeOwner}, r.Reason, descriptors...) {
 			h.unlockAllRanges(r.Ino, r.RangeOwner)
 		}
 		return true

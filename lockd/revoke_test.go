@@ -149,7 +149,10 @@ func TestRevokeRanges(t *testing.T) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
 		var told []uint64
-		r.h.OnRangesRevoked(func(_, owner uint64) { told = append(told, owner) })
+		r.h.OnRangesRevoked(func(_, owner uint64) []*lockd.Lock {
+			told = append(told, owner)
+			return nil
+		})
 		for owner := uint64(1); owner <= 2; owner++ {
 			_, err := r.h.LockRange(call(uint32(owner)), ino, lockd.Range{Owner: owner, Write: true, Start: owner, End: owner, PID: uint32(owner)}, false)
 			r.must(err)
@@ -160,4 +163,42 @@ func TestRevokeRanges(t *testing.T) {
 			t.Errorf("left: %+v; told: %v", locks, told)
 		}
 	})
+}
+
+// TestRangesStayForTheGrace takes byte ranges from an owner whose descriptor has a grace. They pass
+// on at its close, or after one session if the mount has ended and no close can come.
+func TestRangesStayForTheGrace(t *testing.T) {
+	for _, isUnmounted := range []bool{false, true} {
+		bubble(t, func(r *rig) {
+			ino := r.make("/a")
+			l := r.lock(ino, queue.NL, 1)
+			r.h.OnRangesRevoked(func(_, _ uint64) []*lockd.Lock { return []*lockd.Lock{l} })
+			try := func(owner uint64, want error) {
+				t.Helper()
+				synctest.Wait()
+				_, err := r.h.LockRange(call(1), ino, lockd.Range{Owner: owner, Write: true, PID: 1}, false)
+				if !errors.Is(err, want) {
+					t.Errorf("unmounted: %v; owner %d: %v, want %v", isUnmounted, owner, err, want)
+				}
+			}
+			r.must(r.h.SetGrace(l, time.Second))
+			try(1, nil)
+			if isUnmounted {
+				r.h.LoseUnclosed(l, ino, []uint64{1})
+				r.h.DropRanges(ino, 1)
+				r.h.Release(l)
+			} else {
+				r.h.RevokeHere(lockd.Revocation{HeldLock: lockd.HeldLock{Ino: ino}, RangeOwner: 1})
+			}
+			time.Sleep(r.h.SessionTTL() - time.Second)
+			try(2, lockd.ErrBusy)
+			try(1, lockd.ErrBusy) // the end of the former owner would unlock this range
+			if isUnmounted {
+				time.Sleep(time.Second)
+			} else {
+				r.h.DropRanges(ino, 1)
+			}
+			try(2, nil)
+		})
+	}
 }

@@ -54,8 +54,8 @@ With --slots and --persistent the slot stays with this host, for example through
 if it asks again, it gets that one at once, or as soon as no other process has it. With --slots, --adopt takes only the slot of
 this host. lockfs leave frees the slots of the host that it removes.
 
-With --fcntl, --start or --length, run takes a byte-range lock of the open file instead, as F_OFD_SETLK does. It has no
-token, and after lockfs revoke the next holder does not wait for the grace.
+With --fcntl, --start or --length, run takes a byte-range lock of the open file instead, as F_OFD_SETLK does.
+It has no token.
 
 To lock a descriptor that the calling shell has open, give its number instead of PATH, and no CMD. If the descriptor already
 holds a lock, run converts it.`

@@ -115,6 +115,26 @@ func TestNextHolderWaitsForTheGrace(t *testing.T) {
 	}
 }
 
+// TestNextHolderOfARangeWaitsForTheGrace takes a byte range from a command that ignores the first
+// signal.
+func TestNextHolderOfARangeWaitsForTheGrace(t *testing.T) {
+	t.Parallel()
+	c, s := harness.StartCluster(t, harness.ClusterOptions{TTL: 5 * time.Second}), newSite(t)
+	hosts := c.OtherHosts(c.Leader())
+	old, next := s.shell(c.Hosts[hosts[0]]), s.shell(c.Hosts[hosts[1]])
+	for _, fault := range []struct{ name, harm string }{
+		{"revoked", "$BIN revoke --all $M/$n"},
+		{"aborted", "umount -f $M"}, // it fails, because the mount is busy
+	} {
+		old.MustRun("export n=" + fault.name + `; $BIN run --fcntl $M/$n bash -c "$WRITER" $n 2>$n.out & job=$!; await test -s $n`)
+		next.MustRun("n=" + fault.name + `; $BIN run -q --fcntl $M/$n -c "echo new >>$n; sleep 0.2" & next=$!`)
+		next.MustRun("waits() { $BIN ls $M/$n | grep -q waiting; }; await waits")
+		old.MustExit(74, fault.harm+"; wait $job")
+		next.MustRun("wait $next")
+		s.mustNotOverlap(fault.name)
+	}
+}
+
 // TestProcessOfAnotherUser checks a descendant that run may not signal. It is killed if run may
 // make cgroups, and else named.
 func TestProcessOfAnotherUser(t *testing.T) {
