@@ -32,6 +32,9 @@ type SessionExpirer struct {
 	tracker *expiry.Tracker
 	timer   *time.Timer // runs while something will be due
 	stopped bool
+	// The sessions whose end this host has proposed. It may have lost the lead without knowing it,
+	// so it logs an end only when that is applied.
+	expiring map[uint64]expiry.ExpiredSession
 
 	// For batches (renewal_batches.go).
 	hostView    *state.View                            // the last view that the host got
@@ -45,7 +48,7 @@ type SessionExpirer struct {
 func NewSessionExpirer(log *ratelog.Log, propose func([]*statepb.Command), wakeStream func()) *SessionExpirer {
 	return &SessionExpirer{
 		log: log, propose: propose, wakeStream: wakeStream, start: time.Now(), tracker: expiry.New(rand.Uint64()),
-		senders: map[expiry.Sender]func(expiry.Receipt){},
+		senders: map[expiry.Sender]func(expiry.Receipt){}, expiring: map[uint64]expiry.ExpiredSession{},
 	}
 }
 
@@ -57,7 +60,23 @@ func (e *SessionExpirer) Applied(changes []state.Change, view *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.tracker.Applied(e.now(), changes, view)
+	e.logExpired(changes)
 	e.proposeDue()
+}
+
+// logExpired logs the sessions that have ended as this host proposed. The caller holds mu.
+func (e *SessionExpirer) logExpired(changes []state.Change) {
+	for i := range changes {
+		c := &changes[i]
+		if c.Kind != state.SessionEnded {
+			continue
+		}
+		if x, ok := e.expiring[c.Session]; ok && c.Reason == state.ReasonExpired {
+			e.log.Warn("session "+strconv.FormatUint(x.Session, 10), "session expired: its host did not renew it in time; its locks are released",
+				"host", x.Host, "session", x.Session, "ttl", x.TTL)
+		}
+		delete(e.expiring, c.Session)
+	}
 }
 
 // StartLeading gives every session a full TTL from now. It calls view when Applied cannot come
@@ -83,6 +102,7 @@ func (e *SessionExpirer) StopLeading() {
 func (e *SessionExpirer) Restored(view *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	clear(e.expiring)
 	if e.tracker.Leading() {
 		e.tracker.StartLeading(e.now(), view)
 		e.proposeDue()
@@ -138,8 +158,7 @@ func (e *SessionExpirer) proposeDue() {
 		}
 		cmds, ended := e.tracker.TakeDue(now, time.Now().UnixNano())
 		for _, x := range ended {
-			e.log.Warn("session "+strconv.FormatUint(x.Session, 10), "session expired: its host did not renew it in time; its locks are released",
-				"host", x.Host, "session", x.Session, "ttl", x.TTL)
+			e.expiring[x.Session] = x
 		}
 		e.propose(cmds)
 	}

@@ -24,11 +24,13 @@ type expirerTest struct {
 	index uint64
 	lines []string
 	lost  atomic.Bool // proposals go nowhere
+
+	logText strings.Builder
 }
 
 func newExpirerTest() *expirerTest {
 	d := &expirerTest{start: time.Now(), state: state.New()}
-	d.SessionExpirer = NewSessionExpirer(ratelog.New(slog.New(slog.DiscardHandler)), func(cmds []*statepb.Command) {
+	d.SessionExpirer = NewSessionExpirer(ratelog.New(slog.New(slog.NewTextHandler(&d.logText, nil))), func(cmds []*statepb.Command) {
 		for _, c := range cmds {
 			switch op := c.Op.(type) {
 			case *statepb.Command_Renew:
@@ -123,5 +125,23 @@ func TestSessionsExpire(t *testing.T) {
 		time.Sleep(time.Minute)
 		d.want(t, "97.0 end 2 renewed 3", "97.0 end 5 renewed 5")
 		d.Stop()
+	})
+}
+
+// A leader that wakes from a pause proposes to end all sessions, but it does not lead any more.
+func TestExpiryIsLoggedOnlyWhenItIsApplied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newExpirerTest()
+		defer d.Stop()
+		d.open("a", 1)
+		for _, isLost := range []bool{true, false} {
+			d.lost.Store(isLost)
+			d.StartLeading(d.state.View)
+			time.Sleep(13 * time.Second)
+			d.StopLeading()
+			if text := d.logText.String(); strings.Contains(text, "session expired") == isLost {
+				t.Errorf("the proposal is lost: %v; the log has %q", isLost, text)
+			}
+		}
 	})
 }
