@@ -103,6 +103,9 @@ type Limits struct {
 	Notices    int           // notices kept for one slow subscriber; default 1024
 }
 
+// ClientMemory returns Memory, or its default.
+func (l Limits) ClientMemory() int { return cmp.Or(l.Memory, max(l.Locks, 1<<20)<<10) }
+
 func (c Config) withDefaults() Config {
 	setDefault := func(p *time.Duration, def time.Duration) {
 		if *p == 0 {
@@ -118,7 +121,7 @@ func (c Config) withDefaults() Config {
 	if c.Limits.Notices <= 0 {
 		c.Limits.Notices = 1024
 	}
-	c.Limits.Memory = cmp.Or(c.Limits.Memory, max(c.Limits.Locks, 1<<20)<<10)
+	c.Limits.Memory = c.Limits.ClientMemory()
 	c.Limits.UserMemory = cmp.Or(c.Limits.UserMemory, c.Limits.Memory/2)
 	if c.Limits.Pending <= 0 {
 		c.Limits.Pending = 128 << 20

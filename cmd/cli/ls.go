@@ -26,14 +26,14 @@ A lock in the state orphan has outlived its process. The line names that process
 
 If a lock is fenced, the column FENCE says what ends its holder at a loss: kill or reset.`,
 		Args: argumentCount(0, 1, "PATH"),
-		Annotations: exitCodes("0   listed, even if there was none", "64  several mounts and no PATH",
+		Annotations: exitCodes("0   listed, even if there was none", "64  several mounts and no PATH", "65  the caller may not see the locks of PATH",
 			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon does not run"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		locks, fault, err := listLocks("ls", firstArgument(args))
 		if err != nil {
-			return err
+			return explainDenial(err)
 		}
 		if fault != "" {
 			output.Linef(cmd.ErrOrStderr(), "lockfs: ls: %s; it lists the locks of then", fault)

@@ -1,9 +1,12 @@
 package cli
 
 import (
+	"errors"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
@@ -51,4 +54,13 @@ func (r resource) holders() ([]control.Lock, error) {
 func (r resource) ownLocks(locks []control.Lock) []control.Lock {
 	dir := filepath.Dir("/" + r.listing())
 	return slices.DeleteFunc(locks, func(l control.Lock) bool { return (l.Fields.Get("path") == dir) != r.isDir })
+}
+
+// explainDenial gives the advice for a command that lists locks to an error EACCES, whose usual
+// advice is about the modes of a request. It returns any other error as it is.
+func explainDenial(err error) error {
+	if e := (*exit.Error)(nil); errors.As(err, &e) && e.What == "" && errors.Is(err, unix.EACCES) {
+		e.Do = "to see locks you need search permission for all directories above them, and for a directory also read and search permission for itself"
+	}
+	return err
 }

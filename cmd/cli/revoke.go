@@ -25,6 +25,7 @@ func revokeCommand() *cobra.Command {
 the process. The process learns that its lock is lost: lockfs run ends its command, and reading and writing the descriptor
 fails with EIO. What it has written and not committed is dropped, and a value that it could write becomes invalid.
 revoke also ends persistent locks, and the orphan locks that they become.
+For a directory it takes only the lock of the directory itself. The last example takes all locks below one.
 
 HOLDER is needed if several processes hold the lock: HOST:PID as lockfs ls shows it, or HOST for all of that host.
 Other hosts learn of a holder about 50 ms after its grant. Until then revoke on these hosts says that PATH is free.
@@ -32,7 +33,8 @@ Other hosts learn of a holder about 50 ms after its grant. Until then revoke on 
 If the host of the holder does not answer, revoke waits for the end of its session, after which the host has no lock.
 Root and the owner of PATH may do this.`,
 		Example: `  lockfs revoke /locks/db/orders
-  lockfs revoke /locks/db/orders host2:4711`,
+  lockfs revoke /locks/db/orders host2:4711
+  find /locks/.lockfs/held/db -type f -exec rm -f {} +`,
 		Args: argumentCount(1, 2, "PATH"),
 		Annotations: exitCodes("0   HOLDER does not hold the lock any more", "64  several processes hold the lock: name one",
 			"65  the caller may not do this", "66  PATH cannot be opened, or HOLDER does not hold its lock",
@@ -42,21 +44,35 @@ Root and the owner of PATH may do this.`,
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		r, err := findResource("revoke", args[0])
 		if err != nil {
-			return err
+			return explainDenial(err)
 		}
 		held, err := r.holders()
 		if err != nil {
-			return exit.Of("revoke", args[0], err)
+			return explainDenial(exit.Of("revoke", args[0], err))
 		}
 		if held, err = chooseHolders(held, args, *all); err != nil {
 			return err
 		}
 		if len(held) == 0 {
-			output.Linef(cmd.OutOrStdout(), "/%s is free", r.path)
+			printUnlocked(cmd.OutOrStdout(), args[0], r)
 		}
 		return r.revokeLocks(cmd, held)
 	}
 	return cmd
+}
+
+// printUnlocked says that a resource has no lock to take. It is free only if the directories above
+// it and the files below it have none either.
+func printUnlocked(w io.Writer, path string, r resource) {
+	switch s, err := findBlockers("revoke", path); {
+	case err != nil:
+		output.Linef(w, "/%s has no lock of its own", r.path)
+	case len(s.Above)+len(s.Below) > 0:
+		output.Linef(w, "/%s has no lock of its own; revoke leaves the locks above it (%d) and below it (%d), which lockfs why shows",
+			r.path, len(s.Above), len(s.Below))
+	default:
+		output.Linef(w, "/%s is free", r.path)
+	}
 }
 
 // maxNamedHolders is the number of holders that an error message names.

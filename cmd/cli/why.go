@@ -28,15 +28,15 @@ it waits for, and so on to the end of the chain. A host without contact to its c
 For a persistent slot, why names the host that has left it, and says if that host is no longer in the cluster.`,
 		Example: `  lockfs why /locks/db/orders`,
 		Args:    argumentCount(1, 1, "PATH"),
-		Annotations: exitCodes("0   PATH is held or requested", "1   PATH is free", "66  PATH cannot be opened",
-			"69  PATH is not in a lockfs mount, or its daemon does not run",
+		Annotations: exitCodes("0   PATH is held or requested", "1   PATH is free", "65  the caller may not see the locks of PATH",
+			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon does not run",
 			"74  no lock is known, and this host has no contact with its cluster"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		r, err := findBlockers(args[0])
+		r, err := findBlockers("why", args[0])
 		if err != nil {
-			return err
+			return explainDenial(err)
 		}
 		isFree := r.isFree()
 		switch {
@@ -79,8 +79,8 @@ func (r lockSituation) isFree() bool {
 }
 
 // findBlockers reads the locks and requests that concern a path.
-func findBlockers(path string) (r lockSituation, err error) {
-	about, err := findResource("why", path)
+func findBlockers(op, path string) (r lockSituation, err error) {
+	about, err := findResource(op, path)
 	if err != nil {
 		return r, err
 	}
@@ -89,7 +89,7 @@ func findBlockers(path string) (r lockSituation, err error) {
 	r.mount = m
 	if about.isDir {
 		if r.Below, err = m.Held(rel); err != nil {
-			return r, exit.Of("why", path, err)
+			return r, exit.Of(op, path, err)
 		}
 		// the listing DIR/.lock also has the locks of DIR
 		r.Below = slices.DeleteFunc(r.Below, func(l control.Lock) bool {
@@ -98,20 +98,20 @@ func findBlockers(path string) (r lockSituation, err error) {
 		})
 	}
 	if r.Held, err = about.holders(); err != nil {
-		return r, exit.Of("why", path, err)
+		return r, exit.Of(op, path, err)
 	}
 	if r.Waiting, err = m.WaitingHere(about.listing()); err != nil {
-		return r, exit.Of("why", path, err)
+		return r, exit.Of(op, path, err)
 	}
 	r.Waiting = about.ownLocks(r.Waiting)
 	if r.allWaiting, err = m.Waiting(""); err != nil {
-		return r, exit.Of("why", path, err)
+		return r, exit.Of(op, path, err)
 	}
 	for up := rel; up != ""; {
 		up = strings.TrimPrefix(filepath.Dir("/"+up), "/")
 		above, err := resource{mount: m, path: up, isDir: true}.holders()
 		if err != nil {
-			return r, exit.Of("why", path, err)
+			return r, exit.Of(op, path, err)
 		}
 		r.Above = append(r.Above, above...)
 	}

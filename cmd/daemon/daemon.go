@@ -138,9 +138,11 @@ func serve(o *Options, out, logTo io.Writer) error {
 		fmt.Fprintf(out, "took over; the longest pause was %v, for requests that need the cluster %v\n", d.pause.Round(time.Millisecond),
 			d.logPause.Round(time.Millisecond))
 	}
-	for _, warning := range d.takeOverWarnings {
+	for _, warning := range append(o.uselessUserLimits(), d.takeOverWarnings...) {
 		d.log.Warn(warning)
-		fmt.Fprintln(out, "warning:", warning)
+		if d.tookOver { // for lockfs reload; mount.lockfs takes any such line for a failure
+			fmt.Fprintln(out, "warning:", warning)
+		}
 	}
 	fmt.Fprintln(out, readyLine)
 	if o.Witness {

@@ -56,6 +56,23 @@ func (o *Options) hostLimits() lockd.Limits {
 	}
 }
 
+// uselessUserLimits returns a warning for each limit of a user that is above the limit of the host.
+// An equal limit is the way to turn one off.
+func (o *Options) uselessUserLimits() (warnings []string) {
+	l := o.hostLimits()
+	for _, x := range []struct {
+		name       string
+		user, host int
+	}{
+		{"locks", l.UserLocks, l.Locks}, {"waiters", l.UserWaiters, l.Waiters}, {"client-memory", l.UserMemory, l.ClientMemory()},
+	} {
+		if x.user > x.host {
+			warnings = append(warnings, fmt.Sprintf("--max-user-%s is above --max-%[1]s, so one user can use up the limit of this host", x.name))
+		}
+	}
+	return warnings
+}
+
 // minClientMemory is the least limit of client memory. Below it even lockfs status could fail.
 const minClientMemory = 1 << 20
 

@@ -220,16 +220,15 @@ func (d *daemon) serveTakenOver() {
 // keepSessionSettings keeps the settings with which the session was opened, and warns if others
 // are given.
 func (d *daemon) keepSessionSettings() {
-	warn := func(flag string, kept, wanted any) {
-		d.takeOverWarnings = append(d.takeOverWarnings,
-			fmt.Sprintf("%s is still %v; stop the daemon and start it again to change it to %v", flag, kept, wanted))
-	}
 	if name := d.host.Name(); name != d.o.Name {
-		warn("--name", name, d.o.Name)
+		d.takeOverWarnings = append(d.takeOverWarnings,
+			fmt.Sprintf("--name is still %s; stop the daemon and start it again to change it to %s", name, d.o.Name))
 		d.clusterConfig.Name = name
 	}
 	if ttl := d.host.SessionTTL(); ttl != d.o.SessionTTL {
-		warn("--session-ttl", ttl, d.o.SessionTTL)
+		d.takeOverWarnings = append(d.takeOverWarnings, fmt.Sprintf(
+			"--session-ttl is still %v; %v counts from the next session, which begins when the daemon is restarted or this host loses its session",
+			ttl, d.o.SessionTTL))
 	}
 }
 
