@@ -6,29 +6,33 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// checkBlockingNotices checks that each holder that blocks a request has had a blocking notice
-// since its last grant. The request is one of this host, or the one for which the host lock is
-// recalled.
+// checkBlockingNotices checks that each holder that blocks a request has had a blocking notice for
+// its mode since its last grant. The request is one of this host, or the one for which the host
+// lock is recalled.
 func (h *host) checkBlockingNotices() {
-	var untold, waiting []*lock
+	var held, waiting []*lock
 	for l := range h.table.AllLocks() {
 		k := l.User.(*lock)
-		if k.Mode > queue.NL && !k.isTold && !k.ended && !k.IsRecording() {
-			untold = append(untold, k)
+		if k.Mode > queue.NL && !k.ended && !k.IsRecording() {
+			held = append(held, k)
 		}
 		if k.Waits() {
 			waiting = append(waiting, k)
 		}
 	}
-	for _, k := range untold {
+	for _, k := range held {
 		path := h.view.Ancestors(nil, k.Ino)
 		for _, ino := range path {
-			if wanted := h.table.HostLockOf(ino).Wanted; wanted != queue.None && !queue.Compatible(k.modeAt(ino), wanted) {
+			if wanted := h.table.HostLockOf(ino).Wanted; !k.toldModes[wanted] && !queue.Compatible(k.modeAt(ino), wanted) {
 				h.s.failf("%s: %v has %v and was not told that another host wants %v of inode %d", h.name, k, k.Mode, wanted, ino)
 			}
 		}
 		for _, w := range waiting {
-			if at := w.WaitsAt(); slices.Contains(path, at) && w.isExcludedAt(k, []uint64{at}, path) {
+			at, wanted := w.WaitsAt(), w.Wanted
+			if at != w.Ino {
+				wanted = wanted.Intent()
+			}
+			if !k.toldModes[wanted] && slices.Contains(path, at) && w.isExcludedAt(k, []uint64{at}, path) {
 				h.s.failf("%s: %v has %v and was not told that %v wants %v and waits at inode %d", h.name, k, k.Mode, w, w.Wanted, at)
 			}
 		}

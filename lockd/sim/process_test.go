@@ -35,11 +35,11 @@ type lock struct {
 	ended        bool       // released or lost
 	committing   bool       // a commit is under way
 	isAdopted    bool
-	isTold       bool    // it has had a blocking notice since its last grant
-	isPausable   bool    // its request is not granted during a pause of the table
-	slotPath     string  // its path, if it is one of a directory with slots
-	writer       *writer // nil: the guard does not know the holder
-	onGrant      func()  // of a lock of the daemon itself; nil: a process has the lock
+	toldModes    [queue.EX + 1]bool // of the blocking notices since its last grant
+	isPausable   bool               // its request is not granted during a pause of the table
+	slotPath     string             // its path, if it is one of a directory with slots
+	writer       *writer            // nil: the guard does not know the holder
+	onGrant      func()             // of a lock of the daemon itself; nil: a process has the lock
 }
 
 func (k *lock) String() string { return fmt.Sprintf("p%d:%s", k.proc.owner, k.name) }
@@ -387,7 +387,7 @@ func (k *lock) handleEvent(e table.Event) {
 		k.ended = k.Mode == queue.None
 		k.waitEnded()
 	case table.Blocking:
-		k.isTold = true
+		k.toldModes[e.Mode] = true
 	case table.Left:
 		h.s.Left++
 	case table.Waiting:
@@ -413,7 +413,7 @@ func (k *lock) handleEvent(e table.Event) {
 func (k *lock) checkGrant() {
 	s := k.proc.h.s
 	s.Grants++
-	k.isTold = false
+	clear(k.toldModes[:])
 	s.grantsSinceCheck = true
 	if v := k.proc.h.view; v.Node(k.Ino) != nil && v.HasSlots(v.Node(k.Ino)) {
 		k.slotPath = v.Path(k.Ino)

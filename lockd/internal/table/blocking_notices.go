@@ -98,15 +98,14 @@ func (t *Table) ReportedWaitsBlockedBy(l *Lock, v *state.View) iter.Seq2[queue.M
 	}
 }
 
-// notifyFirstBlocked notifies a lock that was just granted of the first request that it blocks at
-// each resource.
+// notifyFirstBlocked notifies a lock that was just granted of the requests that it blocks at each
+// resource: the one of the recall, and the first local one in each mode.
 func (t *Table) notifyFirstBlocked(l *Lock) {
 	if w := l.resource; w.recall.mode != queue.None && !queue.Compatible(l.Mode, w.recall.mode) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.recall.mode, Requester: w.recall.details.requester, Ino: w.ino})
 	}
-	for w := range l.resource.q.BlockedBy(l) {
-		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.modeAt(l.resource), Waiter: w, Ino: l.resource.ino})
-		break
+	if r := l.resource; r.q.WaiterCount() > 0 {
+		t.notifyOfEachMode(l, r, r.q.BlockedBy(l))
 	}
 	t.notifyFirstBlockedAbove(l)
 }
@@ -122,9 +121,28 @@ func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 		if a.recall.mode != queue.None && !queue.Compatible(intent, a.recall.mode) {
 			t.emit(Event{Kind: Blocking, Lock: l, Mode: a.recall.mode, Requester: a.recall.details.requester, Ino: a.ino})
 		}
-		for w := range a.q.BlockedByIntents(intent) {
-			t.emit(Event{Kind: Blocking, Lock: l, Mode: w.modeAt(a), Waiter: w, Ino: a.ino})
-			break
+		if a.q.WaiterCount() > 0 {
+			t.notifyOfEachMode(l, a, a.q.BlockedByIntents(intent))
+		}
+	}
+}
+
+// maxBlockedChecks limits the blocked requests that a grant looks at. Otherwise the time to serve a
+// long queue would grow with the square of its length.
+const maxBlockedChecks = 64
+
+// notifyOfEachMode notifies l of the first request in each mode among those that it blocks at r.
+func (t *Table) notifyOfEachMode(l *Lock, r *resource, blocked iter.Seq[*Lock]) {
+	var isNotified [queue.EX + 1]bool
+	checks, inOtherModes := 0, r.q.WaiterCount()
+	for w := range blocked {
+		if mode := w.modeAt(r); !isNotified[mode] {
+			isNotified[mode] = true
+			inOtherModes -= r.q.WantedCount(mode)
+			t.emit(Event{Kind: Blocking, Lock: l, Mode: mode, Waiter: w, Ino: r.ino})
+		}
+		if checks++; checks == maxBlockedChecks || inOtherModes == 0 {
+			return
 		}
 	}
 }
