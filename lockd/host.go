@@ -219,3 +219,5 @@ func (t viewTree) Ephemeral(ino uint64) bool {
 	n := t.View().Node(ino)
 	return n != nil && n.Ephemeral
 }
+
+func (t viewTree) HasAskInUse() bool { return t.View().HasAskInUse() }

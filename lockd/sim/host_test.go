@@ -100,6 +100,8 @@ func (h *host) Ephemeral(ino uint64) bool {
 	return n != nil && n.Ephemeral
 }
 
+func (h *host) HasAskInUse() bool { return h.view.HasAskInUse() }
+
 // start begins a life of the host's daemon.
 func (h *host) start() {
 	s := h.s

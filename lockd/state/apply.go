@@ -138,6 +138,8 @@ func (s *State) runOperation(c *statepb.Command, done *Change) {
 		s.cancelWait(op.Cancel, done)
 	case *statepb.Command_InUse:
 		s.refuseTry(op.InUse, done)
+	case *statepb.Command_AskInUse:
+		s.askInUse(op.AskInUse, done)
 	case *statepb.Command_SetRemovable:
 		s.setRemovable(op.SetRemovable, done)
 	case *statepb.Command_Persist:

@@ -50,7 +50,7 @@ const (
 	HostLowered
 	// HostRefused says that a waiting try was refused, because session OtherSession answered its
 	// recall with InUse: Session, Ino, Wanted. The session of a Remove or Rename that was answered
-	// Recalling receives it too.
+	// Recalling receives it too, and so does that of an AskInUse, whose request goes on waiting.
 	HostRefused
 	// Recall asks the holder, Session, to lower its host lock on Ino, which blocks a request of
 	// OtherSession for Wanted. PID and Name are those of the requesting thread (0 and empty:

@@ -67,6 +67,9 @@ func (v *View) HasLinks() bool { return v.level >= 4 }
 // of their own: see Usage.
 func (v *View) HasUserLimits() bool { return v.level >= 4 }
 
+// HasAskInUse reports whether a waiting session can ask if the locks that block it are in use.
+func (v *View) HasAskInUse() bool { return v.level >= 4 }
+
 // carriesUserLimit reports whether a command has a field that only a state with HasUserLimits
 // knows.
 func carriesUserLimit(c *statepb.Command) bool {
@@ -87,6 +90,8 @@ func levelOf(c *statepb.Command) uint32 {
 	case *statepb.Command_Persist, *statepb.Command_EndPersistence, *statepb.Command_LeaveLock, *statepb.Command_Adopt,
 		*statepb.Command_RevokeOrphanLock, *statepb.Command_Update:
 		return 3
+	case *statepb.Command_AskInUse:
+		return 4
 	case *statepb.Command_Make:
 		if op.Make.Link != 0 || len(op.Make.Target) > 0 {
 			return 4

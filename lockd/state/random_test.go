@@ -59,6 +59,8 @@ func newCommand(op any) *statepb.Command {
 		c.Op = &statepb.Command_Release{Release: op}
 	case *statepb.Cancel:
 		c.Op = &statepb.Command_Cancel{Cancel: op}
+	case *statepb.AskInUse:
+		c.Op = &statepb.Command_AskInUse{AskInUse: op}
 	case *statepb.InUse:
 		c.Op = &statepb.Command_InUse{InUse: op}
 	case *statepb.Commit:
@@ -287,6 +289,9 @@ func (g *commandGenerator) randomOperation() any {
 	case 21, 22:
 		return &statepb.Cancel{Ino: g.busyNode()}
 	case 23, 24:
+		if g.state.View().HasAskInUse() && g.chance("ask") {
+			return &statepb.AskInUse{Ino: g.busyNode()}
+		}
 		return &statepb.InUse{Ino: g.busyNode(), Waiter: g.randomSession()}
 	case 25, 26:
 		ino := g.randomNode()

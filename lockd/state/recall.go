@@ -145,12 +145,36 @@ func (s *State) refuseTry(op *statepb.InUse, done *Change) {
 		return
 	}
 	s.spend(l.contended.holders.Len())
-	if !l.contended.findWaiter(op.Waiter).try || !lockBlocks(l.contended, done.Session, op.Waiter) {
+	isTry := l.contended.findWaiter(op.Waiter).try
+	if !isTry && !s.cur.HasAskInUse() || !lockBlocks(l.contended, done.Session, op.Waiter) {
 		return // it is not a try any longer, or another lock blocks it
 	}
 	refused.Wanted = l.contended.q.WantedMode(op.Waiter)
 	s.emit(refused)
-	s.withdrawWait(op.Ino, op.Waiter)
+	if isTry {
+		s.withdrawWait(op.Ino, op.Waiter)
+	}
+}
+
+// askInUse recalls the locks that block the session's waiting request, as for a try. The state does
+// not record these recalls, so a host that skips them by a snapshot gives no answer.
+func (s *State) askInUse(op *statepb.AskInUse, done *Change) {
+	done.Ino = op.Ino
+	l, _ := s.cur.locks.Get(op.Ino)
+	c := l.contended
+	if c == nil || c.findWaiter(done.Session) == nil {
+		return
+	}
+	if s.mustRefuseTry(c, done.Session) {
+		done.Code = Busy
+		return
+	}
+	try := recall{waiter: done.Session, wanted: c.q.WantedMode(done.Session)}
+	for b := range c.q.Blockers(done.Session) {
+		if !b.Waiting {
+			s.emit(c.recallChange(op.Ino, b.Holder, recallTry, try))
+		}
+	}
 }
 
 // lockBlocks reports whether a holder's lock blocks a waiting request.

@@ -88,7 +88,11 @@ func (t *Table) applyHostGranted(c state.Change) {
 // applyHostRefused refuses a try that waited in the state for the answer to its recall.
 func (t *Table) applyHostRefused(c state.Change) {
 	r := t.resources[c.Ino]
-	if r == nil || r.host.pendingRaises > 0 || !r.host.raiseIsTry || r.host.raiseMode == queue.None {
+	if r == nil || r.host.pendingRaises > 0 || r.host.raiseMode == queue.None {
+		return
+	}
+	if !r.host.raiseIsTry {
+		t.refuseAskedTries(r)
 		return
 	}
 	l := r.host.raiseWaiter

@@ -16,6 +16,7 @@ type fakeTree map[uint64]uint64
 
 func (s fakeTree) Parent(ino uint64) (uint64, bool) { p, ok := s[ino]; return p, ok }
 func (s fakeTree) Ephemeral(uint64) bool            { return false }
+func (s fakeTree) HasAskInUse() bool                { return true }
 
 // grantAll answers all proposals as the state does if there is no other host.
 func grantAll(t *Table, seq *uint64) (events []Event) {

@@ -17,6 +17,8 @@ type Tree interface {
 	// Ephemeral reports whether the files in a directory are removed with their last lock. It is
 	// false for a file.
 	Ephemeral(ino uint64) bool
+	// HasAskInUse reports whether the format level of the state has the command AskInUse.
+	HasAskInUse() bool
 }
 
 // Config holds the limits of a table. The zero value of each field but Tree means its default.

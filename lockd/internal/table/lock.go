@@ -50,6 +50,7 @@ type waitState struct {
 	nextSame     *Lock
 	alternates   queue.Flags // modes to try after the present attempt
 	mainMode     queue.Mode  // the mode requested, while an alternate is tried
+	ask          askState    // for a try, at the resource where it waits
 	isConversion bool
 	isTry        bool // refused if the lock is in use
 }

@@ -14,6 +14,7 @@ type pendingCommand struct {
 
 	changesRecord bool             // it is about a persistent lock
 	grant         *unrecordedGrant // that waits for the answer, or nil
+	try           *Lock            // for which an AskInUse was proposed, or nil
 }
 
 // commandStep is what a pending command changes on one resource.
@@ -152,6 +153,9 @@ func (t *Table) applyAnswer(c state.Change) {
 	}
 	if pending.grant != nil {
 		t.finishRecording(pending, c.Code)
+	}
+	if pending.try != nil {
+		t.applyAskAnswer(pending.try, pending.command.GetAskInUse().Ino, c.Code == state.Busy)
 	}
 	t.processChanges()
 }

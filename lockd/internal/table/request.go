@@ -163,6 +163,8 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 		t.emit(Event{Kind: Waiting, Lock: l, Ino: r.ino})
 	}
 	if !blocked {
+		l.waiting.ask = notAsked
+		t.askInUse(l)
 		return
 	}
 	t.notifyBlockers(l, r)

@@ -93,6 +93,8 @@ func (w *world) Ephemeral(ino uint64) bool {
 	return n != nil && n.Ephemeral
 }
 
+func (w *world) HasAskInUse() bool { return w.view.HasAskInUse() }
+
 func (w *world) printf(format string, args ...any) { fmt.Fprintf(&w.out, format, args...) }
 
 func (w *world) fatalf(format string, args ...any) {
@@ -247,6 +249,8 @@ func (w *world) describe(cmd *statepb.Command) string {
 		return "leave " + w.path(op.LeaveLock.Ino)
 	case *statepb.Command_Adopt:
 		return "adopt " + w.path(op.Adopt.Path[len(op.Adopt.Path)-1])
+	case *statepb.Command_AskInUse:
+		return "ask-in-use " + w.path(op.AskInUse.Ino)
 	case *statepb.Command_InUse:
 		return "in-use " + w.path(op.InUse.Ino)
 	case *statepb.Command_SetRemovable:

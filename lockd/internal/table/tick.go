@@ -6,7 +6,7 @@ package table
 func (t *Table) Tick(now int64) {
 	t.now = now
 	t.checkLease()
-	t.expireTries()
+	t.checkTries()
 	if t.session != 0 {
 		t.answerRecalls()
 		t.releaseExpiredIdle()
@@ -19,22 +19,3 @@ func (t *Table) Tick(now int64) {
 
 // SetTime sets the time and does nothing else. The time never goes back.
 func (t *Table) SetTime(now int64) { t.now = max(t.now, now) }
-
-// expireTries refuses tries whose recall was not answered in time.
-func (t *Table) expireTries() {
-	if t.tryCount == 0 {
-		return
-	}
-	var expired []*Lock
-	for l := t.firstWaiting; l != nil; l = l.waiting.next {
-		if l.isTry() && t.now >= l.waiting.tryDeadline {
-			expired = append(expired, l)
-		}
-	}
-	for _, l := range expired {
-		if l.waitResource() != nil && l.isTry() {
-			t.refuseRequest(l, Busy)
-			t.processChanges()
-		}
-	}
-}

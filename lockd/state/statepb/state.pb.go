@@ -113,6 +113,7 @@ type Command struct {
 	//	*Command_Cancel
 	//	*Command_InUse
 	//	*Command_SetRemovable
+	//	*Command_AskInUse
 	//	*Command_Commit
 	//	*Command_Invalidate
 	//	*Command_Update
@@ -365,6 +366,15 @@ func (x *Command) GetSetRemovable() *SetRemovable {
 	return nil
 }
 
+func (x *Command) GetAskInUse() *AskInUse {
+	if x != nil {
+		if x, ok := x.Op.(*Command_AskInUse); ok {
+			return x.AskInUse
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetCommit() *Commit {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Commit); ok {
@@ -607,6 +617,10 @@ type Command_SetRemovable struct {
 	SetRemovable *SetRemovable `protobuf:"bytes,34,opt,name=set_removable,json=setRemovable,proto3,oneof"` // from level 2 on
 }
 
+type Command_AskInUse struct {
+	AskInUse *AskInUse `protobuf:"bytes,35,opt,name=ask_in_use,json=askInUse,proto3,oneof"` // from level 4 on
+}
+
 type Command_Commit struct {
 	Commit *Commit `protobuf:"bytes,40,opt,name=commit,proto3,oneof"`
 }
@@ -717,6 +731,8 @@ func (*Command_Cancel) isCommand_Op() {}
 func (*Command_InUse) isCommand_Op() {}
 
 func (*Command_SetRemovable) isCommand_Op() {}
+
+func (*Command_AskInUse) isCommand_Op() {}
 
 func (*Command_Commit) isCommand_Op() {}
 
@@ -2111,6 +2127,52 @@ func (x *InUse) GetWaiter() uint64 {
 	return 0
 }
 
+// AskInUse recalls the locks that block the session's waiting request, as for a try. It is answered
+// Busy if a try would be refused at once. The request keeps its place, also after an InUse.
+type AskInUse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AskInUse) Reset() {
+	*x = AskInUse{}
+	mi := &file_state_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AskInUse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AskInUse) ProtoMessage() {}
+
+func (x *AskInUse) ProtoReflect() protoreflect.Message {
+	mi := &file_state_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AskInUse.ProtoReflect.Descriptor instead.
+func (*AskInUse) Descriptor() ([]byte, []int) {
+	return file_state_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *AskInUse) GetIno() uint64 {
+	if x != nil {
+		return x.Ino
+	}
+	return 0
+}
+
 // SetRemovable says whether the session's host lock of a file permits a posix Remove or Rename,
 // after which the file lives on as an unlinked file. It does if all locks that processes of this
 // host hold on the file outlive its name. The host sends it with removable as an answer to a
@@ -2125,7 +2187,7 @@ type SetRemovable struct {
 
 func (x *SetRemovable) Reset() {
 	*x = SetRemovable{}
-	mi := &file_state_proto_msgTypes[20]
+	mi := &file_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2137,7 +2199,7 @@ func (x *SetRemovable) String() string {
 func (*SetRemovable) ProtoMessage() {}
 
 func (x *SetRemovable) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[20]
+	mi := &file_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2150,7 +2212,7 @@ func (x *SetRemovable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemovable.ProtoReflect.Descriptor instead.
 func (*SetRemovable) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{20}
+	return file_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SetRemovable) GetIno() uint64 {
@@ -2188,7 +2250,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_state_proto_msgTypes[21]
+	mi := &file_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2200,7 +2262,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[21]
+	mi := &file_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2213,7 +2275,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{21}
+	return file_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Commit) GetIno() uint64 {
@@ -2325,7 +2387,7 @@ type Write struct {
 
 func (x *Write) Reset() {
 	*x = Write{}
-	mi := &file_state_proto_msgTypes[22]
+	mi := &file_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2337,7 +2399,7 @@ func (x *Write) String() string {
 func (*Write) ProtoMessage() {}
 
 func (x *Write) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[22]
+	mi := &file_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2350,7 +2412,7 @@ func (x *Write) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Write.ProtoReflect.Descriptor instead.
 func (*Write) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{22}
+	return file_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Write) GetOffset() uint64 {
@@ -2382,7 +2444,7 @@ type Update struct {
 
 func (x *Update) Reset() {
 	*x = Update{}
-	mi := &file_state_proto_msgTypes[23]
+	mi := &file_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2394,7 +2456,7 @@ func (x *Update) String() string {
 func (*Update) ProtoMessage() {}
 
 func (x *Update) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[23]
+	mi := &file_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2407,7 +2469,7 @@ func (x *Update) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Update.ProtoReflect.Descriptor instead.
 func (*Update) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{23}
+	return file_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Update) GetDir() uint64 {
@@ -2457,7 +2519,7 @@ type FileUpdate struct {
 
 func (x *FileUpdate) Reset() {
 	*x = FileUpdate{}
-	mi := &file_state_proto_msgTypes[24]
+	mi := &file_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2469,7 +2531,7 @@ func (x *FileUpdate) String() string {
 func (*FileUpdate) ProtoMessage() {}
 
 func (x *FileUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[24]
+	mi := &file_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2482,7 +2544,7 @@ func (x *FileUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileUpdate.ProtoReflect.Descriptor instead.
 func (*FileUpdate) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{24}
+	return file_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *FileUpdate) GetName() []byte {
@@ -2524,7 +2586,7 @@ type Invalidate struct {
 
 func (x *Invalidate) Reset() {
 	*x = Invalidate{}
-	mi := &file_state_proto_msgTypes[25]
+	mi := &file_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2536,7 +2598,7 @@ func (x *Invalidate) String() string {
 func (*Invalidate) ProtoMessage() {}
 
 func (x *Invalidate) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[25]
+	mi := &file_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2549,7 +2611,7 @@ func (x *Invalidate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invalidate.ProtoReflect.Descriptor instead.
 func (*Invalidate) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{25}
+	return file_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Invalidate) GetIno() uint64 {
@@ -2580,7 +2642,7 @@ type RangeLock struct {
 
 func (x *RangeLock) Reset() {
 	*x = RangeLock{}
-	mi := &file_state_proto_msgTypes[26]
+	mi := &file_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2592,7 +2654,7 @@ func (x *RangeLock) String() string {
 func (*RangeLock) ProtoMessage() {}
 
 func (x *RangeLock) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[26]
+	mi := &file_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2605,7 +2667,7 @@ func (x *RangeLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLock.ProtoReflect.Descriptor instead.
 func (*RangeLock) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{26}
+	return file_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RangeLock) GetIno() uint64 {
@@ -2708,7 +2770,7 @@ type RangeUnlock struct {
 
 func (x *RangeUnlock) Reset() {
 	*x = RangeUnlock{}
-	mi := &file_state_proto_msgTypes[27]
+	mi := &file_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2720,7 +2782,7 @@ func (x *RangeUnlock) String() string {
 func (*RangeUnlock) ProtoMessage() {}
 
 func (x *RangeUnlock) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[27]
+	mi := &file_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2733,7 +2795,7 @@ func (x *RangeUnlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeUnlock.ProtoReflect.Descriptor instead.
 func (*RangeUnlock) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{27}
+	return file_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RangeUnlock) GetIno() uint64 {
@@ -2789,7 +2851,7 @@ type RangeCancel struct {
 
 func (x *RangeCancel) Reset() {
 	*x = RangeCancel{}
-	mi := &file_state_proto_msgTypes[28]
+	mi := &file_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2801,7 +2863,7 @@ func (x *RangeCancel) String() string {
 func (*RangeCancel) ProtoMessage() {}
 
 func (x *RangeCancel) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[28]
+	mi := &file_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2814,7 +2876,7 @@ func (x *RangeCancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeCancel.ProtoReflect.Descriptor instead.
 func (*RangeCancel) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{28}
+	return file_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RangeCancel) GetId() uint64 {
@@ -2842,7 +2904,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_state_proto_msgTypes[29]
+	mi := &file_state_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2854,7 +2916,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_state_proto_msgTypes[29]
+	mi := &file_state_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2867,7 +2929,7 @@ func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLevel.ProtoReflect.Descriptor instead.
 func (*RaiseLevel) Descriptor() ([]byte, []int) {
-	return file_state_proto_rawDescGZIP(), []int{29}
+	return file_state_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RaiseLevel) GetLevel() uint32 {
@@ -2884,7 +2946,7 @@ const file_state_proto_rawDesc = "" +
 	"\vstate.proto\x12\x0flockfs.state.v1\x1a\x10persistent.proto\x1a\freport.proto\x1a\rsession.proto\x1a\vwatch.proto\"W\n" +
 	"\x05Batch\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x124\n" +
-	"\bcommands\x18\x02 \x03(\v2\x18.lockfs.state.v1.CommandR\bcommands\"\x9a\x11\n" +
+	"\bcommands\x18\x02 \x03(\v2\x18.lockfs.state.v1.CommandR\bcommands\"\xd5\x11\n" +
 	"\aCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12 \n" +
@@ -2911,7 +2973,9 @@ const file_state_proto_rawDesc = "" +
 	"\arelease\x18\x1f \x01(\v2\x18.lockfs.state.v1.ReleaseH\x00R\arelease\x121\n" +
 	"\x06cancel\x18  \x01(\v2\x17.lockfs.state.v1.CancelH\x00R\x06cancel\x12/\n" +
 	"\x06in_use\x18! \x01(\v2\x16.lockfs.state.v1.InUseH\x00R\x05inUse\x12D\n" +
-	"\rset_removable\x18\" \x01(\v2\x1d.lockfs.state.v1.SetRemovableH\x00R\fsetRemovable\x121\n" +
+	"\rset_removable\x18\" \x01(\v2\x1d.lockfs.state.v1.SetRemovableH\x00R\fsetRemovable\x129\n" +
+	"\n" +
+	"ask_in_use\x18# \x01(\v2\x19.lockfs.state.v1.AskInUseH\x00R\baskInUse\x121\n" +
 	"\x06commit\x18( \x01(\v2\x17.lockfs.state.v1.CommitH\x00R\x06commit\x12=\n" +
 	"\n" +
 	"invalidate\x18) \x01(\v2\x1b.lockfs.state.v1.InvalidateH\x00R\n" +
@@ -3056,7 +3120,9 @@ const file_state_proto_rawDesc = "" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\"1\n" +
 	"\x05InUse\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x16\n" +
-	"\x06waiter\x18\x02 \x01(\x04R\x06waiter\">\n" +
+	"\x06waiter\x18\x02 \x01(\x04R\x06waiter\"\x1c\n" +
+	"\bAskInUse\x12\x10\n" +
+	"\x03ino\x18\x01 \x01(\x04R\x03ino\">\n" +
 	"\fSetRemovable\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x1c\n" +
 	"\tremovable\x18\x02 \x01(\bR\tremovable\"\x88\x02\n" +
@@ -3135,7 +3201,7 @@ func file_state_proto_rawDescGZIP() []byte {
 	return file_state_proto_rawDescData
 }
 
-var file_state_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_state_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_state_proto_goTypes = []any{
 	(*Batch)(nil),            // 0: lockfs.state.v1.Batch
 	(*Command)(nil),          // 1: lockfs.state.v1.Command
@@ -3157,37 +3223,38 @@ var file_state_proto_goTypes = []any{
 	(*Release)(nil),          // 17: lockfs.state.v1.Release
 	(*Cancel)(nil),           // 18: lockfs.state.v1.Cancel
 	(*InUse)(nil),            // 19: lockfs.state.v1.InUse
-	(*SetRemovable)(nil),     // 20: lockfs.state.v1.SetRemovable
-	(*Commit)(nil),           // 21: lockfs.state.v1.Commit
-	(*Write)(nil),            // 22: lockfs.state.v1.Write
-	(*Update)(nil),           // 23: lockfs.state.v1.Update
-	(*FileUpdate)(nil),       // 24: lockfs.state.v1.FileUpdate
-	(*Invalidate)(nil),       // 25: lockfs.state.v1.Invalidate
-	(*RangeLock)(nil),        // 26: lockfs.state.v1.RangeLock
-	(*RangeUnlock)(nil),      // 27: lockfs.state.v1.RangeUnlock
-	(*RangeCancel)(nil),      // 28: lockfs.state.v1.RangeCancel
-	(*RaiseLevel)(nil),       // 29: lockfs.state.v1.RaiseLevel
-	(*OpenSession)(nil),      // 30: lockfs.state.v1.OpenSession
-	(*EndSession)(nil),       // 31: lockfs.state.v1.EndSession
-	(*Renew)(nil),            // 32: lockfs.state.v1.Renew
-	(*SetHost)(nil),          // 33: lockfs.state.v1.SetHost
-	(*RemoveHost)(nil),       // 34: lockfs.state.v1.RemoveHost
-	(*Report)(nil),           // 35: lockfs.state.v1.Report
-	(*Confirm)(nil),          // 36: lockfs.state.v1.Confirm
-	(*Watch)(nil),            // 37: lockfs.state.v1.Watch
-	(*Tell)(nil),             // 38: lockfs.state.v1.Tell
-	(*Persist)(nil),          // 39: lockfs.state.v1.Persist
-	(*EndPersistence)(nil),   // 40: lockfs.state.v1.EndPersistence
-	(*LeaveLock)(nil),        // 41: lockfs.state.v1.LeaveLock
-	(*Adopt)(nil),            // 42: lockfs.state.v1.Adopt
-	(*RevokeOrphanLock)(nil), // 43: lockfs.state.v1.RevokeOrphanLock
+	(*AskInUse)(nil),         // 20: lockfs.state.v1.AskInUse
+	(*SetRemovable)(nil),     // 21: lockfs.state.v1.SetRemovable
+	(*Commit)(nil),           // 22: lockfs.state.v1.Commit
+	(*Write)(nil),            // 23: lockfs.state.v1.Write
+	(*Update)(nil),           // 24: lockfs.state.v1.Update
+	(*FileUpdate)(nil),       // 25: lockfs.state.v1.FileUpdate
+	(*Invalidate)(nil),       // 26: lockfs.state.v1.Invalidate
+	(*RangeLock)(nil),        // 27: lockfs.state.v1.RangeLock
+	(*RangeUnlock)(nil),      // 28: lockfs.state.v1.RangeUnlock
+	(*RangeCancel)(nil),      // 29: lockfs.state.v1.RangeCancel
+	(*RaiseLevel)(nil),       // 30: lockfs.state.v1.RaiseLevel
+	(*OpenSession)(nil),      // 31: lockfs.state.v1.OpenSession
+	(*EndSession)(nil),       // 32: lockfs.state.v1.EndSession
+	(*Renew)(nil),            // 33: lockfs.state.v1.Renew
+	(*SetHost)(nil),          // 34: lockfs.state.v1.SetHost
+	(*RemoveHost)(nil),       // 35: lockfs.state.v1.RemoveHost
+	(*Report)(nil),           // 36: lockfs.state.v1.Report
+	(*Confirm)(nil),          // 37: lockfs.state.v1.Confirm
+	(*Watch)(nil),            // 38: lockfs.state.v1.Watch
+	(*Tell)(nil),             // 39: lockfs.state.v1.Tell
+	(*Persist)(nil),          // 40: lockfs.state.v1.Persist
+	(*EndPersistence)(nil),   // 41: lockfs.state.v1.EndPersistence
+	(*LeaveLock)(nil),        // 42: lockfs.state.v1.LeaveLock
+	(*Adopt)(nil),            // 43: lockfs.state.v1.Adopt
+	(*RevokeOrphanLock)(nil), // 44: lockfs.state.v1.RevokeOrphanLock
 }
 var file_state_proto_depIdxs = []int32{
 	1,  // 0: lockfs.state.v1.Batch.commands:type_name -> lockfs.state.v1.Command
 	2,  // 1: lockfs.state.v1.Command.format:type_name -> lockfs.state.v1.Format
-	30, // 2: lockfs.state.v1.Command.open_session:type_name -> lockfs.state.v1.OpenSession
-	31, // 3: lockfs.state.v1.Command.end_session:type_name -> lockfs.state.v1.EndSession
-	32, // 4: lockfs.state.v1.Command.renew:type_name -> lockfs.state.v1.Renew
+	31, // 2: lockfs.state.v1.Command.open_session:type_name -> lockfs.state.v1.OpenSession
+	32, // 3: lockfs.state.v1.Command.end_session:type_name -> lockfs.state.v1.EndSession
+	33, // 4: lockfs.state.v1.Command.renew:type_name -> lockfs.state.v1.Renew
 	3,  // 5: lockfs.state.v1.Command.barrier:type_name -> lockfs.state.v1.Barrier
 	4,  // 6: lockfs.state.v1.Command.set_limits:type_name -> lockfs.state.v1.SetLimits
 	5,  // 7: lockfs.state.v1.Command.make:type_name -> lockfs.state.v1.Make
@@ -3202,35 +3269,36 @@ var file_state_proto_depIdxs = []int32{
 	17, // 16: lockfs.state.v1.Command.release:type_name -> lockfs.state.v1.Release
 	18, // 17: lockfs.state.v1.Command.cancel:type_name -> lockfs.state.v1.Cancel
 	19, // 18: lockfs.state.v1.Command.in_use:type_name -> lockfs.state.v1.InUse
-	20, // 19: lockfs.state.v1.Command.set_removable:type_name -> lockfs.state.v1.SetRemovable
-	21, // 20: lockfs.state.v1.Command.commit:type_name -> lockfs.state.v1.Commit
-	25, // 21: lockfs.state.v1.Command.invalidate:type_name -> lockfs.state.v1.Invalidate
-	23, // 22: lockfs.state.v1.Command.update:type_name -> lockfs.state.v1.Update
-	26, // 23: lockfs.state.v1.Command.range_lock:type_name -> lockfs.state.v1.RangeLock
-	27, // 24: lockfs.state.v1.Command.range_unlock:type_name -> lockfs.state.v1.RangeUnlock
-	28, // 25: lockfs.state.v1.Command.range_cancel:type_name -> lockfs.state.v1.RangeCancel
-	33, // 26: lockfs.state.v1.Command.set_host:type_name -> lockfs.state.v1.SetHost
-	34, // 27: lockfs.state.v1.Command.remove_host:type_name -> lockfs.state.v1.RemoveHost
-	29, // 28: lockfs.state.v1.Command.raise_level:type_name -> lockfs.state.v1.RaiseLevel
-	35, // 29: lockfs.state.v1.Command.report:type_name -> lockfs.state.v1.Report
-	36, // 30: lockfs.state.v1.Command.confirm:type_name -> lockfs.state.v1.Confirm
-	37, // 31: lockfs.state.v1.Command.watch:type_name -> lockfs.state.v1.Watch
-	38, // 32: lockfs.state.v1.Command.tell:type_name -> lockfs.state.v1.Tell
-	39, // 33: lockfs.state.v1.Command.persist:type_name -> lockfs.state.v1.Persist
-	40, // 34: lockfs.state.v1.Command.end_persistence:type_name -> lockfs.state.v1.EndPersistence
-	41, // 35: lockfs.state.v1.Command.leave_lock:type_name -> lockfs.state.v1.LeaveLock
-	42, // 36: lockfs.state.v1.Command.adopt:type_name -> lockfs.state.v1.Adopt
-	43, // 37: lockfs.state.v1.Command.revoke_orphan_lock:type_name -> lockfs.state.v1.RevokeOrphanLock
-	13, // 38: lockfs.state.v1.Keep.ended:type_name -> lockfs.state.v1.EndedFile
-	14, // 39: lockfs.state.v1.EndedFile.xattrs:type_name -> lockfs.state.v1.SavedXattr
-	16, // 40: lockfs.state.v1.Acquire.steps:type_name -> lockfs.state.v1.Step
-	22, // 41: lockfs.state.v1.Commit.write:type_name -> lockfs.state.v1.Write
-	24, // 42: lockfs.state.v1.Update.files:type_name -> lockfs.state.v1.FileUpdate
-	43, // [43:43] is the sub-list for method output_type
-	43, // [43:43] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	21, // 19: lockfs.state.v1.Command.set_removable:type_name -> lockfs.state.v1.SetRemovable
+	20, // 20: lockfs.state.v1.Command.ask_in_use:type_name -> lockfs.state.v1.AskInUse
+	22, // 21: lockfs.state.v1.Command.commit:type_name -> lockfs.state.v1.Commit
+	26, // 22: lockfs.state.v1.Command.invalidate:type_name -> lockfs.state.v1.Invalidate
+	24, // 23: lockfs.state.v1.Command.update:type_name -> lockfs.state.v1.Update
+	27, // 24: lockfs.state.v1.Command.range_lock:type_name -> lockfs.state.v1.RangeLock
+	28, // 25: lockfs.state.v1.Command.range_unlock:type_name -> lockfs.state.v1.RangeUnlock
+	29, // 26: lockfs.state.v1.Command.range_cancel:type_name -> lockfs.state.v1.RangeCancel
+	34, // 27: lockfs.state.v1.Command.set_host:type_name -> lockfs.state.v1.SetHost
+	35, // 28: lockfs.state.v1.Command.remove_host:type_name -> lockfs.state.v1.RemoveHost
+	30, // 29: lockfs.state.v1.Command.raise_level:type_name -> lockfs.state.v1.RaiseLevel
+	36, // 30: lockfs.state.v1.Command.report:type_name -> lockfs.state.v1.Report
+	37, // 31: lockfs.state.v1.Command.confirm:type_name -> lockfs.state.v1.Confirm
+	38, // 32: lockfs.state.v1.Command.watch:type_name -> lockfs.state.v1.Watch
+	39, // 33: lockfs.state.v1.Command.tell:type_name -> lockfs.state.v1.Tell
+	40, // 34: lockfs.state.v1.Command.persist:type_name -> lockfs.state.v1.Persist
+	41, // 35: lockfs.state.v1.Command.end_persistence:type_name -> lockfs.state.v1.EndPersistence
+	42, // 36: lockfs.state.v1.Command.leave_lock:type_name -> lockfs.state.v1.LeaveLock
+	43, // 37: lockfs.state.v1.Command.adopt:type_name -> lockfs.state.v1.Adopt
+	44, // 38: lockfs.state.v1.Command.revoke_orphan_lock:type_name -> lockfs.state.v1.RevokeOrphanLock
+	13, // 39: lockfs.state.v1.Keep.ended:type_name -> lockfs.state.v1.EndedFile
+	14, // 40: lockfs.state.v1.EndedFile.xattrs:type_name -> lockfs.state.v1.SavedXattr
+	16, // 41: lockfs.state.v1.Acquire.steps:type_name -> lockfs.state.v1.Step
+	23, // 42: lockfs.state.v1.Commit.write:type_name -> lockfs.state.v1.Write
+	25, // 43: lockfs.state.v1.Update.files:type_name -> lockfs.state.v1.FileUpdate
+	44, // [44:44] is the sub-list for method output_type
+	44, // [44:44] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_state_proto_init() }
@@ -3262,6 +3330,7 @@ func file_state_proto_init() {
 		(*Command_Cancel)(nil),
 		(*Command_InUse)(nil),
 		(*Command_SetRemovable)(nil),
+		(*Command_AskInUse)(nil),
 		(*Command_Commit)(nil),
 		(*Command_Invalidate)(nil),
 		(*Command_Update)(nil),
@@ -3282,20 +3351,20 @@ func file_state_proto_init() {
 		(*Command_RevokeOrphanLock)(nil),
 	}
 	file_state_proto_msgTypes[8].OneofWrappers = []any{}
-	file_state_proto_msgTypes[21].OneofWrappers = []any{
+	file_state_proto_msgTypes[22].OneofWrappers = []any{
 		(*Commit_Whole)(nil),
 		(*Commit_Write)(nil),
 		(*Commit_Truncate)(nil),
 		(*Commit_Append)(nil),
 	}
-	file_state_proto_msgTypes[24].OneofWrappers = []any{}
+	file_state_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_proto_rawDesc), len(file_state_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   30,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
