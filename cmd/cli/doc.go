@@ -10,7 +10,7 @@
 //	mount.lockfs    cmd/fstab
 //
 // All commands but mount, invite, join, init and snapshot restore use a running daemon, through its
-// mount alone (package client). arguments.go has the functions that the commands share.
+// mount alone (package control). arguments.go has the functions that the commands share.
 //
 // The help text of a command says what it does, gives examples and lists the exit codes.
 // `lockfs man DIR` makes manual pages from the same texts.

@@ -13,11 +13,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// Context returns a copy of a context for the work under the lock. It ends when the lock is lost,
-// and 2 seconds before the deadline of Lost, or a fifth of the session if that is less. So the work
-// has time to stop before another host can get the lock. context.Cause then matches ErrLost. The
-// context stays ended even if the lease is renewed at the last moment. It also ends with Unlock,
-// with the cause ErrUnlocked.
+// Context returns a copy of a context for the work under the lock. The copy ends when the lock is
+// lost. It also ends a short time before the deadline of Lost: 2 seconds, or a fifth of the session
+// if that is less. So the work has time to stop before another host can get the lock. context.Cause
+// then matches ErrLost. The context stays ended even if the lease is renewed at the last moment. It
+// also ends with Unlock, with the cause ErrUnlocked.
 func (l *HeldLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, end := context.WithCancelCause(parent)
 	l.Lost()
@@ -40,8 +40,8 @@ func (l *HeldLock) Context(parent context.Context) (context.Context, context.Can
 // A deadlineKey is the same for all alarms that are due at the same time.
 type deadlineKey struct {
 	device  [2]uint32
-	session uint64 // 0: the daemon was too old to tell
-	isEarly bool   // the alarms are due a grace before the deadline
+	session uint64 // 0 if the daemon is too old to report its session
+	isEarly bool   // the alarms are due one grace period before the deadline
 }
 
 // A deadlineWatch asks one daemon for its lease, for any number of locks. It exists while it has
@@ -64,8 +64,8 @@ var deadlines = struct {
 	watches map[deadlineKey]*deadlineWatch
 }{watches: map[deadlineKey]*deadlineWatch{}}
 
-// setAlarm has ring called at the deadline of the lock, or a grace before it. It does not wait for
-// the daemon.
+// setAlarm arranges for ring to be called at the deadline of the lock or, with isEarly, one grace
+// period before it. It does not wait for the daemon.
 func (l *HeldLock) setAlarm(isEarly bool, ring func(error)) (stop func()) {
 	done, err := l.use()
 	if err != nil {
@@ -139,7 +139,8 @@ func (w *deadlineWatch) read() (lease.Reading, error) {
 	return r, err
 }
 
-// useAnyLock calls use for one of the locks. It returns nil if all are being unlocked.
+// useAnyLock returns one of the watched locks, and keeps its descriptor open until done is called.
+// It returns nil if all of them are being unlocked.
 func (w *deadlineWatch) useAnyLock() (l *HeldLock, done func()) {
 	deadlines.mu.Lock()
 	defer deadlines.mu.Unlock()

@@ -14,10 +14,11 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// Campaign waits until this process leads, and returns the lock by which it does. The leader of an
-// election is the holder of EX on path, and value, such as its address, is what Observe returns on
-// all hosts. Candidates lead in the order in which they came. The leadership ends with Unlock,
-// which also empties the value, with a loss of the lock, and with the process.
+// Campaign waits until this process is the leader of an election, and returns its lock. The leader
+// is the holder of EX on path. Campaign stores value, such as the leader's address, and Observe
+// returns that value on all hosts. Candidates lead in the order in which they came. The leadership
+// ends when Unlock is called, when the lock is lost, or when the process ends. Unlock also empties
+// the value.
 func Campaign(ctx context.Context, path string, value []byte) (*HeldLock, error) {
 	l, err := Lock(ctx, path, EX)
 	if err != nil {
@@ -31,8 +32,8 @@ func Campaign(ctx context.Context, path string, value []byte) (*HeldLock, error)
 	return l, nil
 }
 
-// Observe returns the value of the leader of an election, then that of each later one, and nil
-// whenever there is none.
+// Observe yields the value of the leader of an election, and then the value of each later leader.
+// It yields nil whenever there is no leader.
 //
 //	for leader, err := range client.Observe(ctx, "/locks/leader") {
 //		if err != nil {
@@ -41,11 +42,12 @@ func Campaign(ctx context.Context, path string, value []byte) (*HeldLock, error)
 //		connect(string(leader))
 //	}
 //
-// The directory of the file must exist. Observers learn of a change after the fact, so that only
-// the leader's token protects other systems.
+// The directory of the file must exist. An observer learns of a change only after it has happened.
+// So only the leader's token can protect other systems from a former leader.
 //
-// A leader that ends without Unlock leaves its value behind. So Observe begins with a try for CR,
-// which fails as long as there is a leader. If the caller may not lock the file, the value counts.
+// A leader that ends without Unlock leaves its value behind. So Observe first tries to lock the
+// file in CR, which fails as long as there is a leader. If the caller may not lock the file,
+// Observe takes the stored value for that of a living leader.
 func Observe(ctx context.Context, path string) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		o := observer{path: path, yield: yield}
@@ -64,15 +66,15 @@ func Observe(ctx context.Context, path string) iter.Seq2[[]byte, error] {
 var errLoopEnded = errors.New("the loop has ended")
 
 // An observer follows the leader of an election. A value that it reads may be newer than the event
-// that made it read. Events from before that value are then still to come, and say nothing of its
-// leader.
+// that made it read. Events that are older than that value may then still arrive. They say nothing
+// about the leader that wrote the value.
 type observer struct {
 	path       string
 	yield      func([]byte, error) bool
 	hasYielded bool
 	leader     leader
-	// generation of the newest value that an event told of, or that was there before the first
-	// event
+	// told is the generation of the newest value that an event has reported. Before the first event
+	// it is the generation that the file had when the watch began.
 	told uint64
 }
 
@@ -113,8 +115,8 @@ func (o *observer) follow(ctx context.Context) error {
 	return nil
 }
 
-// awaitFile says that there is no leader, and returns when the file exists or a directory has
-// been removed or renamed.
+// awaitFile yields nil, since a missing file has no leader. It returns when the file exists or a
+// directory has been removed or renamed.
 func (o *observer) awaitFile(ctx context.Context) error {
 	dir := filepath.Dir(o.path)
 	if err := lockfile.CheckMounted(dir); err != nil {
@@ -167,7 +169,7 @@ func (o *observer) setLeader(now leader) error {
 	return nil
 }
 
-// isVacant reports whether it is sure that no process has EX on a file.
+// isVacant reports whether no process has EX on a file. It returns false if it cannot find out.
 func isVacant(path string) bool {
 	fd, err := lockfile.OpenExisting(path, unix.O_NONBLOCK)
 	if err != nil {

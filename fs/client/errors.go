@@ -13,20 +13,22 @@ import (
 // Every error of this package is an *fs.PathError and matches one of these, the error of the
 // context, or an errno.
 var (
-	// a try would have to wait
+	// ErrBusy says that a request which may not wait would have to wait.
 	ErrBusy = errors.New("held by another process")
-	// release a lock and try again
+	// ErrDeadlock says that the wait would never end. Release a lock and try again.
 	ErrDeadlock = errors.New("waiting would deadlock")
 	ErrLost     = errors.New("the lock was lost") // see HeldLock.Lost
-	// a method was called after Unlock
+	// ErrUnlocked says that a method was called after Unlock.
 	ErrUnlocked = errors.New("the lock was released")
-	// or its daemon has ended
+	// ErrDisconnected says that this host has no contact with its cluster, or that its daemon has
+	// ended.
 	ErrDisconnected = errors.New("this host has no contact with its cluster")
-	// the path is not in a lockfs mount
+	// ErrNotMounted says that the path is not in a lockfs mount.
 	ErrNotMounted = lockfile.ErrNotMounted
-	// only the owner of the directory and root can set it
+	// ErrSlotsNotSet says that the directory has no number of slots yet. Only its owner and root
+	// can set that number.
 	ErrSlotsNotSet = errors.New("the number of slots is not set")
-	// the mount has the view dlmfs, which this package does not support
+	// ErrView says that the mount has the view dlmfs, which this package does not support.
 	ErrView         = lockfile.ErrView
 	ErrNoOrphanLock = errors.New("there is no orphan lock")               // for ioc.Adopt
 	ErrChanged      = errors.New("the value changed after it was read")   // see Update
@@ -34,8 +36,8 @@ var (
 	errRequest      = errors.New("the flags do not apply to the requested mode")
 )
 
-// requestErrors are the meanings of an errno for a request, heldErrors those for a lock that is
-// held, updateErrors those for Update.
+// These tables say what an errno means: requestErrors for a request, heldErrors for a lock that is
+// held, and updateErrors for Update.
 var (
 	requestErrors = map[unix.Errno]error{
 		unix.EAGAIN: ErrBusy, unix.EDEADLK: ErrDeadlock, unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected,
@@ -52,7 +54,8 @@ var (
 	}
 )
 
-// pathError returns the error of an operation. An errno with a meaning matches both.
+// pathError returns the error of an operation. If meanings has an entry for the errno, the result
+// matches both that entry and the errno.
 func pathError(op, path string, err error, meanings map[unix.Errno]error) error {
 	if err == nil || errors.As(err, new(*fs.PathError)) {
 		return err

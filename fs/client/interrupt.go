@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// unlessEnded makes a call that cannot be interrupted, as the making of a name without a majority.
-// If ctx ends first, the call goes on in the background, and discard gets its result.
+// unlessEnded makes a call that cannot be interrupted, such as creating a file while the cluster
+// has no majority. If ctx ends first, the call goes on in the background, and discard gets its
+// result.
 func unlessEnded[T any](ctx context.Context, call func() (T, error), discard func(T)) (v T, err error) {
 	if ctx.Done() == nil {
 		return call()
@@ -44,13 +45,13 @@ func openUnlessEnded(ctx context.Context, open func() (int, error)) (int, error)
 	return unlessEnded(ctx, open, func(fd int) { unix.Close(fd) })
 }
 
-// signalInterval is the time between two signals to a thread whose call is to end. One that arrives
-// just before the call has no effect.
+// signalInterval is the time between two signals to a thread whose system call must be interrupted.
+// The signal is repeated, because one that arrives just before the call has no effect.
 const signalInterval = 5 * time.Millisecond
 
 // callInterruptibly makes a system call that may wait, and interrupts it when ctx ends. The signal
 // is SIGURG, which the Go runtime itself sends to its threads, and which programs therefore ignore.
-// A call that succeeds at that very moment counts.
+// If the call succeeds just as ctx ends, its result is returned.
 func callInterruptibly[T any](ctx context.Context, call func() (T, error)) (v T, err error) {
 	if err := ctx.Err(); err != nil {
 		return v, err
@@ -63,7 +64,8 @@ func callInterruptibly[T any](ctx context.Context, call func() (T, error)) (v T,
 		tick := time.NewTicker(signalInterval)
 		defer tick.Stop()
 		for {
-			// the thread exists, as the goroutine keeps it
+			// This cannot fail: the calling goroutine is locked to the thread, so the thread
+			// exists.
 			_ = unix.Tgkill(os.Getpid(), thread, unix.SIGURG)
 			select {
 			case <-returned:

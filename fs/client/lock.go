@@ -26,7 +26,7 @@ type HeldLock struct {
 
 	isAdopted bool // it was an orphan lock
 
-	isPersistent atomic.Bool // this process has made it so, and Unlock ends that
+	isPersistent atomic.Bool // this process made it persistent, and Unlock must undo that
 	isShared     atomic.Bool // other processes may have the descriptor on purpose
 
 	unlocking context.Context // ends with Unlock
@@ -44,7 +44,7 @@ type HeldLock struct {
 
 	watching sync.Mutex // held while the watch changes
 	watch    *watch     // nil: neither Lost nor Blocked was called
-	events   uint32     // that the watch reports
+	events   uint32     // the epoll events that the watch reports
 }
 
 // Lock waits for a lock on path and returns it. If ctx ends first, the request is withdrawn, and
@@ -52,7 +52,7 @@ type HeldLock struct {
 //
 // A missing file is created. If path is a directory, the lock is on the directory: EX then excludes
 // all locks below it. The caller needs permission to read the file, and for CW, PW and EX also to
-// write it. The flags are those of package ioc, as ioc.HeadQue.
+// write it. The flags are those of package ioc, such as ioc.HeadQue.
 func Lock(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (*HeldLock, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
@@ -80,8 +80,8 @@ func TryLock(path string, mode Mode, flags ...ioc.Flags) (*HeldLock, error) {
 }
 
 // Inherited returns the lock of a descriptor that this process was started with, such as LOCKFS_FD
-// of `lockfs run`. Its Unlock closes the descriptor. The lock is released when all processes that
-// have it have closed it, unless it is persistent.
+// of `lockfs run`. Its Unlock closes the descriptor. Unless the lock is persistent, it is released
+// when every process that has the descriptor has closed it.
 func Inherited(fd int) (*HeldLock, error) {
 	info, err := retryInterrupted(func() (ioc.Info, error) { return ioc.InfoOf(fd) })
 	if err == nil && info.State != ioc.Held && info.State != ioc.Converting {
@@ -115,12 +115,13 @@ func newHeldLock(fd int, path string, g grant) *HeldLock {
 	return l
 }
 
-// Unlock releases the lock. If the lock was lost before, Err says so also afterwards: then another
-// process may have had it at the same time. A persistent lock is released too, unless Err says
-// otherwise; see Leave. Calls after the first do nothing.
+// Unlock releases the lock. If the lock was lost before, Err still reports that after Unlock:
+// another process may then have held it at the same time. Unlock also releases a persistent lock,
+// and Err reports it if that fails. Use Leave to keep such a lock. Calls after the first do
+// nothing.
 func (l *HeldLock) Unlock() {
 	if l.leads {
-		_ = l.SetValue(nil) // fails if the lock was lost, which is noted below, or released
+		_ = l.SetValue(nil) // fails if the lock was released or lost; close notes a loss
 	}
 	l.close()
 }
@@ -176,8 +177,8 @@ func (l *HeldLock) IsAdopted() bool { return l.isAdopted }
 
 // FD returns the descriptor of the lock, for the calls of package ioc and for child processes that
 // are to share the lock. It is valid until Unlock. After a call of FD the lock lasts until every
-// copy of the descriptor is closed, also that of a program which another goroutine is just
-// starting.
+// copy of the descriptor is closed. A program that another goroutine is just starting has such a
+// copy too.
 func (l *HeldLock) FD() int {
 	l.isShared.Store(true)
 	return l.fd
@@ -186,9 +187,9 @@ func (l *HeldLock) FD() int {
 // Mode returns the mode of the lock.
 func (l *HeldLock) Mode() Mode { return l.lastGrant().mode }
 
-// Token returns the fencing token of the lock. Each grant of PW or EX has a higher one than all
-// grants of the same file before. Send it with each request to another system, which refuses a
-// token that is lower than the highest it has seen.
+// Token returns the fencing token of the lock. Each grant of PW or EX has a higher token than all
+// earlier grants of the same file. Send the token with each request to another system, and let that
+// system refuse a token that is lower than the highest it has seen.
 func (l *HeldLock) Token() uint64 { return l.lastGrant().token }
 
 func (l *HeldLock) lastGrant() grant {
@@ -197,8 +198,8 @@ func (l *HeldLock) lastGrant() grant {
 	return l.grant
 }
 
-// Convert changes the mode of the lock without releasing it. A weaker mode is granted at once.
-// While a stronger one waits, and if ctx ends first, the lock stays as it is.
+// Convert changes the mode of the lock without releasing it. A weaker mode is granted at once. The
+// lock keeps its old mode while the request for a stronger one waits, and also if ctx ends first.
 func (l *HeldLock) Convert(ctx context.Context, mode Mode, flags ...ioc.Flags) error {
 	done, err := l.use()
 	if err != nil {

@@ -16,9 +16,9 @@ import (
 // Err then says why. The process must stop its work, as another one may get the lock. Unlock does
 // not close the channel.
 //
-// The channel is closed at the deadline at the latest, just before the host's lease ends, also if
-// the daemon is stopped. Context gives notice earlier. A daemon before version 0.4 tells no
-// deadline.
+// Each lock has a deadline just before the end of the host's lease. The channel is closed at that
+// deadline at the latest, even if the daemon is stopped. The context of [HeldLock.Context] ends
+// earlier. A daemon before version 0.4 does not report a deadline.
 func (l *HeldLock) Lost() <-chan struct{} {
 	l.watchLoss.Do(func() {
 		context.AfterFunc(l.unlocking, l.setAlarm(false, l.markLost))
@@ -36,8 +36,8 @@ func (l *HeldLock) Blocked() <-chan struct{} {
 
 // Err returns nil unless the lock was lost. Then the error matches ErrLost and says why. It asks
 // the daemon, so it tells of a loss before the channel of Lost does. After Unlock it tells whether
-// the lock was held until then. If the daemon is stopped, Err waits for it, or until the channel of
-// an earlier call of Lost is closed.
+// the lock was held until then. If the daemon is stopped, Err waits until it answers. If Lost was
+// called before, Err waits only until that channel is closed.
 func (l *HeldLock) Err() error {
 	if l.losing.Err() != nil {
 		return context.Cause(l.losing)

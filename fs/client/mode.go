@@ -25,5 +25,5 @@ func (m Mode) String() string {
 	return "unknown"
 }
 
-// covers reports whether a lock in mode m excludes all that one in mode n does.
+// covers reports whether a lock in mode m excludes every mode that a lock in mode n excludes.
 func (m Mode) covers(n Mode) bool { return m >= n && (m != PR || n != CW) }

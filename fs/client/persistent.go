@@ -15,8 +15,8 @@ import (
 const persistenceFlags = ioc.Persistent | ioc.Adopt
 
 // Leave gives up a persistent lock without releasing it, as the end of the process would: it stays
-// as an orphan lock. For other locks Leave is Unlock. A later Unlock does nothing, so that one can
-// be deferred.
+// as an orphan lock. For other locks Leave is Unlock. A later Unlock does nothing, so a deferred
+// Unlock is harmless.
 func (l *HeldLock) Leave() {
 	if !l.isPersistent.Swap(false) {
 		l.Unlock()
@@ -25,7 +25,7 @@ func (l *HeldLock) Leave() {
 	l.close()
 }
 
-// endPersistence lets the lock of a descriptor end when that is closed.
+// endPersistence makes a persistent lock an ordinary one, which ends when its descriptor is closed.
 func endPersistence(fd int) error {
 	_, err := retryInterrupted(func() (any, error) { return nil, ioc.EndPersistence(fd) })
 	return err

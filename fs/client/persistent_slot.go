@@ -28,7 +28,8 @@ import (
 // has. No request can wait for a lock to become an orphan lock.
 const ownSlotPause = 100 * time.Millisecond
 
-// lockPersistentSlot returns the persistent slot of this host, which it takes if there is none.
+// lockPersistentSlot returns the persistent slot of this host. If the host has none, it waits for a
+// free slot and makes that one persistent.
 func lockPersistentSlot(ctx context.Context, dir string, n int, flags ioc.Flags) (*HeldLock, error) {
 	for {
 		turn, err := awaitTurnOnHost(ctx, dir, flags&ioc.NoQueue)
@@ -55,7 +56,7 @@ func lockNewPersistentSlot(ctx context.Context, dir string, n int, flags ioc.Fla
 	}
 	if turn.checkLoss(); turn.Err() != nil {
 		err = errTurnLost
-	} else { // without ctx, since the caller must learn of a grant that outlasts it
+	} else { // ctx must not interrupt this: the caller has to learn that the slot is persistent
 		err = l.Convert(context.Background(), EX, flags&^(ioc.HeadQue|ioc.NoQueue))
 	}
 	if err != nil {
@@ -98,7 +99,8 @@ func hostName(dir string) (string, error) {
 	return "", fmt.Errorf("%s names no host", tree.Control("status"))
 }
 
-// awaitOwnSlot is adoptOwnSlot for a caller that waits while another process has the slot.
+// awaitOwnSlot adopts the slot of this host, as adoptOwnSlot does. While another process of this
+// host has the slot, it waits, unless the flags forbid that.
 func awaitOwnSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, error) {
 	for {
 		l, slot, err := adoptOwnSlot(dir, flags)

@@ -9,10 +9,10 @@ import (
 )
 
 // A poller waits for events of all descriptors that this package watches, with one goroutine and
-// one thread. It exists while there are any.
+// one thread. It exists only while a descriptor is watched.
 //
-// The Go runtime could poll these descriptors as well. But a poll is a request to the daemon: if
-// that hangs, so would every goroutine.
+// The Go runtime could poll these descriptors as well. But a poll is a request to the daemon, so a
+// daemon that hangs would make every goroutine hang.
 type poller struct {
 	epoll, wake int
 
@@ -86,7 +86,7 @@ func startPoller() (*poller, error) {
 	}
 	wake, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	if err == nil {
-		// watch number 0
+		// This event has the number 0, which no watch has. It ends run.
 		err = unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, wake, &unix.EpollEvent{Events: unix.EPOLLIN})
 	}
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 type ReentrantLock struct {
 	lock    *HeldLock
 	outer   *ReentrantLock // the next share in the context, of any file; may be nil
-	turn    chan struct{}  // full while a call has joined this share of a lock in PW or EX
+	turn    chan struct{}  // for a lock in PW or EX: full while a call has joined this share
 	release func()         // called when users falls to 0
 
 	mu         sync.Mutex
@@ -40,8 +40,8 @@ type reentrantKey struct{}
 //
 // A join needs a lock whose mode covers the requested one, as EX covers PR. Otherwise the error
 // matches ErrDeadlock; if the lock was lost, it matches ErrLost. Of the flags only ioc.NoQueue
-// applies to a join, and ioc.Persistent and ioc.Adopt are refused. With an error the context is
-// returned as it was.
+// applies to a join, and ioc.Persistent and ioc.Adopt are refused. After an error, the returned
+// context is ctx itself.
 func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (context.Context, *ReentrantLock, error) {
 	for outer := innermostShare(ctx); outer != nil && ctx.Err() == nil; outer = outer.outer {
 		if outer.isUnlocked.Load() || !outer.lock.isLockOf(path) {
@@ -133,8 +133,8 @@ func (r *ReentrantLock) SetValue(value []byte) error {
 	return r.lock.SetValue(value)
 }
 
-// enter joins this share until leave is called. It returns neither that function nor an error if
-// the share was unlocked meanwhile.
+// enter joins this share until leave is called. If the share was unlocked meanwhile, both results
+// are nil.
 func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (leave func(), err error) {
 	if mode < NL || mode > EX || flags&persistenceFlags != 0 {
 		return nil, unix.EINVAL
@@ -153,8 +153,8 @@ func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (
 	return func() { endTurn(); r.removeUser() }, nil
 }
 
-// takeTurn waits until no other call has joined this share. Below PW it does not wait, because
-// locks of those modes go with each other.
+// takeTurn waits until no other call has joined this share. Below PW it does not wait, because two
+// locks in such a mode are compatible.
 func (r *ReentrantLock) takeTurn(ctx context.Context, flags ioc.Flags) (end func(), err error) {
 	if r.Mode() < PW {
 		return func() {}, nil

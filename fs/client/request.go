@@ -20,8 +20,9 @@ type grant struct {
 
 func grantOf(r ioc.Request) grant { return grant{Mode(r.Mode), r.Token, r.Valid} }
 
-// requestLock opens a lock file and waits for its lock. The context ends the wait. It begins again
-// if the file was removed or replaced meanwhile: the lock would exclude nobody.
+// requestLock opens a lock file and waits for its lock. The context ends the wait. If the file was
+// removed or replaced meanwhile, requestLock begins again, because a lock on the old file would
+// exclude no other process.
 func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, error) {
 	if r.Flags&ioc.Adopt != 0 {
 		return adoptLock(file, r)
@@ -51,7 +52,7 @@ func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, e
 // release ends the lock or the request of a descriptor, and closes it. A close alone would not do:
 // a program that another goroutine starts has a copy of the descriptor until it executes.
 func release(fd int) {
-	// else the close does it
+	// If this call fails, the close releases the lock.
 	_, _ = retryInterrupted(func() (any, error) { return nil, ioc.Release(fd) })
 	unix.Close(fd)
 }
@@ -88,7 +89,8 @@ func lockDescriptor(ctx context.Context, fd int, r ioc.Request) (grant, error) {
 			if r.Flags&ioc.Persistent == 0 || withdrawRequest(fd) {
 				return grant{}, ctx.Err()
 			}
-			// the grant counts, because closing the descriptor now would leave an orphan lock
+			// The request could not be withdrawn, so wait for its answer. Closing the descriptor
+			// now would leave an orphan lock.
 			ended = nil
 		case events := <-answered:
 			if g, err := readAnswer(fd, events); !errors.Is(err, errWaiting) {
@@ -98,7 +100,8 @@ func lockDescriptor(ctx context.Context, fd int, r ioc.Request) (grant, error) {
 	}
 }
 
-// sendRequest requests a lock without waiting for it, if the flags say so.
+// sendRequest sends the daemon a request for a lock. With ioc.Async it returns at once, and the
+// mode in the result is 0 if the request waits.
 func sendRequest(fd int, r ioc.Request) (ioc.Request, error) {
 	granted, err := retryInterrupted(func() (ioc.Request, error) { return ioc.Lock(fd, r) })
 	if errors.Is(err, unix.EINVAL) && r.Task != 0 { // the daemon may be older than version 0.4
@@ -123,15 +126,15 @@ var errWaiting = errors.New("the request waits")
 // readAnswer returns the answer to an asynchronous request after some events of its descriptor.
 func readAnswer(fd int, events uint32) (grant, error) {
 	if events&pollFailed != 0 {
-		// fails with the reason
+		// The read fails, and its error says why the request has failed.
 		_, err := retryInterrupted(func() (int, error) { return unix.Read(fd, make([]byte, 1)) })
 		if err == nil {
 			err = unix.ENOLCK
 		}
 		return grant{}, err
 	}
-	// A request that waits may have other notices, as of a deadlock. Those behind the notice of the
-	// grant belong to the lock.
+	// A request that waits may get other notices, for example of a deadlock. They are discarded.
+	// The notices after that of the grant belong to the lock, so they stay.
 	for {
 		n, err := retryInterrupted(func() (ioc.Notice, error) { return ioc.TakeNotice(fd) })
 		if err != nil || n.Kind == ioc.Granted {

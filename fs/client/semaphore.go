@@ -17,10 +17,10 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// A directory is a semaphore with N slots. A lock in EX on the file DIR/k is slot k. Requests that
-// wait queue for EX on DIR/.queue. Only the first in the queue requests slots: in the end all of
-// them at once. It keeps the first slot that is granted, withdraws the other requests and leaves
-// the queue.
+// A directory is a semaphore with N slots. A lock in EX on the file DIR/k is slot k. A process that
+// waits for a slot first waits for EX on DIR/.queue. Only the first process in that queue requests
+// slots. It requests more and more of them, until it waits for all at once. It keeps the first slot
+// that is granted, withdraws the other requests and leaves the queue.
 //
 //	LockSlot ──► DIR/.queue EX ──► DIR/1 … DIR/N EX, asynchronous ──► one is granted ──► release DIR/.queue and
 //	             first come,       ignored by the search for                             withdraw the others
@@ -50,8 +50,8 @@ func (e *SlotCountError) Error() string {
 }
 
 // LockSlot waits for one of the n slots of a directory, so that at most n processes work at a time
-// on all hosts together. It is `lockfs run --slots`, and both may use the same directory. The lock
-// is on the file named after the number of the slot.
+// on all hosts together. It does the same as `lockfs run --slots`, and both may use the same
+// directory. The lock is on the file named after the number of the slot.
 //
 // The first caller creates the directory and sets its number of slots; a call with another number
 // gets a SlotCountError. Waits are served first come, first served. If ctx ends first, nothing is

@@ -16,9 +16,9 @@ import (
 
 const (
 	// placeTTL is the time to live of the first place in the queue, and of a granted slot until the
-	// process has confirmed it. A slow process that loses them requests them again.
+	// process has confirmed it. A slow process that loses such a lock requests it again.
 	placeTTL = 3 * time.Second
-	// groupInterval is the time for the requested slots to be granted before more are requested. A
+	// groupInterval is how long the search waits for the requested slots before it requests more. A
 	// free slot is granted in less time. So the other files need not be created, and other hosts
 	// keep the slots in their caches.
 	groupInterval = 10 * time.Millisecond
@@ -33,10 +33,11 @@ type slotSearch struct {
 	idle     []int       // not requested yet, and free as far as this host knows
 	taken    []int       // not requested yet, and held
 	pending  map[int]*slotRequest
-	answered chan slotAnswer // has room for one of each slot
+	answered chan slotAnswer // has room for one answer for each slot
 }
 
-// slotAnswer are events of the request for a slot, which was probably granted or refused.
+// A slotAnswer has the epoll events of the request for a slot. They mean that the request was
+// probably granted or refused.
 type slotAnswer struct {
 	slot   int
 	events uint32
@@ -48,8 +49,8 @@ type slotRequest struct {
 	watch *watch
 }
 
-// run requests one free slot, then more in groups that double, at last also those that are held. It
-// returns the first slot that is granted.
+// run requests one free slot, and then further free slots in groups that double in size. At last it
+// also requests the slots that are held. It returns the first slot that is granted.
 func (s *slotSearch) run(ctx context.Context) (*HeldLock, error) {
 	renewal := time.NewTicker(placeTTL / 3)
 	defer renewal.Stop()
@@ -126,7 +127,7 @@ func (s *slotSearch) requestSlot(ctx context.Context, slot int) (*HeldLock, erro
 	}
 }
 
-// await has the answer to a request reported to answered.
+// await watches a request that waits. Its events are sent to s.answered.
 func (s *slotSearch) await(slot, fd int) error {
 	w, err := newWatch(fd, func(events uint32) { s.answered <- slotAnswer{slot, events} })
 	if err != nil {
@@ -164,7 +165,7 @@ func (s *slotSearch) takeAnswer(ctx context.Context, a slotAnswer) (*HeldLock, e
 
 // confirm makes a granted slot the caller's: it removes the time to live of the request. It returns
 // ESTALE if the file was renamed between its open and the grant, so that another file is the slot.
-// From the grant on, nobody can rename the file.
+// After the grant the file cannot be renamed.
 func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 	r := ioc.Request{Mode: uint32(EX), TTL: ioc.Forever, Flags: s.flags &^ (ioc.HeadQue | ioc.NoQueue)}
 	granted, err := retryInterrupted(func() (ioc.Request, error) { return ioc.Convert(fd, r) })
@@ -182,8 +183,8 @@ func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 func (s *slotSearch) path(slot int) string { return filepath.Join(s.dir, strconv.Itoa(slot)) }
 
 // shouldRetry reports whether to request a slot or the first place again: the file was removed or
-// renamed, or the time to live of the grant ended before this process could act on it, as during a
-// slow reload.
+// renamed, or the time to live of the grant ended before this process could act on it. That can
+// happen during a slow reload.
 func shouldRetry(err error) bool { return errors.Is(err, unix.ESTALE) || errors.Is(err, unix.EIO) }
 
 // refusal returns the error of a refused request, or nil if a try found the slot busy.

@@ -15,8 +15,9 @@ func taskOf(ctx context.Context) uint32 {
 			return share.lock.task
 		}
 	}
-	// Lock has no argument that tells a nested call from that of another goroutine, and Go tells
-	// the number of a goroutine only in the first line of its stack: "goroutine 7 [running]:".
+	// No argument of Lock shows whether a call is nested or comes from another goroutine. So the
+	// number of the goroutine is used. Go shows that number only in the first line of its stack:
+	// "goroutine 7 [running]:".
 	var stack [32]byte
 	text := bytes.TrimPrefix(stack[:runtime.Stack(stack[:], false)], []byte("goroutine "))
 	number, _, _ := bytes.Cut(text, []byte(" "))

@@ -16,22 +16,22 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// A Tx reads and sets values of the files of one directory, for [Update]. It is for one goroutine,
-// until the function that got it returns.
+// A Tx reads and sets values of the files of one directory, for [Update]. Only one goroutine may
+// use it, and only until the function that got it returns.
 type Tx struct {
 	dir   string
 	files map[string]ioc.FileUpdate // Value is also kept for a file that was only read
 }
 
 // Update changes several values of a directory as one. It waits for EX on the directory, or joins
-// that lock as [LockReentrant] does, and calls change once. If that returns nil and ctx has not
-// ended, it stores all values that were set, or none of them. An error of change is returned as it
-// is. A reader that needs values which belong together takes PR on the directory.
+// that lock as [LockReentrant] does, and calls change once. If change returns nil and ctx has not
+// ended, Update stores all values that were set, or none of them. An error of change is returned as
+// it is. A reader that needs values which belong together takes PR on the directory.
 //
 // The lock does not stop writes in the view posix, nor locks that change itself takes below the
 // directory. If such a write has changed a value that was read, nothing is stored and the error
 // matches ErrChanged. After ErrLost the values may have been stored or not. The limits and other
-// errors are those of ioc.Update; files that were read count too.
+// errors are those of ioc.Update. Files that were only read count towards those limits too.
 func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 	dir, err := lockfile.Abs(dir)
 	if err != nil {
@@ -77,8 +77,8 @@ func (tx *Tx) Generation(name string) (uint64, error) {
 	return tx.files[name].Generation, err
 }
 
-// Set gives a file a copy of a value. A missing file is created. Update reports a name that no file
-// can have.
+// Set gives a file a copy of a value. A missing file is created. If the name is not valid for a
+// file, Update returns an error.
 func (tx *Tx) Set(name string, value []byte) {
 	f := tx.files[name]
 	f.SetsValue, f.Value = true, bytes.Clone(value)

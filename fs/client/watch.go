@@ -25,12 +25,14 @@ type Event struct {
 	Line string // the whole event as text
 }
 
-// Field returns another field of the event, as "by" or "token", and "" if it has none of this name.
+// Field returns a field of the event, such as "by" or "token". It returns "" if the event has no
+// such field.
 func (e Event) Field(name string) string { return ioc.Field(e.Line, name) }
 
-// Watch returns what happens to a file or, for a directory, to everything below it, from the call
-// on. With the mount point it also returns the events of the hosts. A slow reader loses events and
-// gets one of the kind overflow. The watch ends with the loop, or with ctx.
+// Watch yields the events of a file, or of a directory and everything below it. The events begin at
+// the moment of the call. If path is the mount point, Watch also yields the events of the hosts. A
+// slow reader loses events and gets one of the kind overflow. The watch ends with the loop, or with
+// ctx.
 //
 //	for event, err := range client.Watch(ctx, "/locks/db") {
 //		if err != nil {
@@ -39,7 +41,7 @@ func (e Event) Field(name string) string { return ioc.Field(e.Line, name) }
 //		fmt.Println(event.Kind, event.Path)
 //	}
 //
-// In the view posix it needs a mount of the whole tree.
+// In the view posix, Watch needs a mount of the whole tree.
 func Watch(ctx context.Context, path string) iter.Seq2[Event, error] {
 	s, err := openEvents(path)
 	forget := func() bool { return true }
@@ -70,9 +72,9 @@ func Watch(ctx context.Context, path string) iter.Seq2[Event, error] {
 // eventStream reads events line by line, from NAME@events or, where the view has no such names,
 // from .lockfs/events.
 type eventStream struct {
-	only  *subtree // nil: all
+	only  *subtree // the filter; nil lets all events pass
 	watch *watch
-	ready chan struct{} // receives a token when there is something to read
+	ready chan struct{} // receives a value when there is something to read
 
 	mu       sync.Mutex // guards fd against close
 	fd       int        // -1: closed
@@ -97,8 +99,8 @@ func openEvents(path string) (*eventStream, error) {
 	return s, nil
 }
 
-// eventsFile returns the file with the events of a path, and a filter for them if it has those of
-// the whole tree.
+// eventsFile returns the file that has the events of a path. If that file has events of other paths
+// too, eventsFile also returns a filter.
 func eventsFile(path string) (name string, only *subtree, err error) {
 	if path, err = lockfile.Abs(path); err != nil {
 		return "", nil, err
@@ -174,8 +176,8 @@ func (s *eventStream) next(ctx context.Context) (string, error) {
 	}
 }
 
-// read reads what there is. If there is nothing, it returns EAGAIN, and ready receives a token once
-// there is something.
+// read appends the available bytes to s.buffered. If there are none, it returns EAGAIN, and ready
+// receives a value as soon as there are some.
 func (s *eventStream) read() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,14 +13,15 @@ type Request struct {
 	Bytes       []byte // as read from the device
 	Interrupted bool   // the kernel has sent an INTERRUPT for it, which it does only once
 
-	// Waited says that the request still has its place in a queue. Only earlier versions read it:
-	// they begin no later request until this one is idle again.
+	// Waited says that the request still has its place in a queue. Only earlier versions of the
+	// program read this field. They do not begin a later request until this one is idle again.
 	Waited bool
 }
 
 // mayWaitLong reports whether the handler of a request may wait for a lock, or for notifications to
-// the kernel. The kernel holds no lock for such a request that a notification may need. A READ for
-// a mapping names no lock owner, and the kernel holds a page for it.
+// the kernel. During such a request the kernel holds no lock that a notification may need. A READ
+// for a memory mapping is not such a request, because the kernel holds a page for it. That READ is
+// recognised by its missing lock owner.
 func mayWaitLong(request []byte) bool {
 	switch header(request).Opcode {
 	case opOpen, opOpendir, opSetlk, opSetlkw, opIoctl:
@@ -31,9 +32,9 @@ func mayWaitLong(request []byte) bool {
 	return false
 }
 
-// isUrgent reports whether a request is served until the reader stops. A RELEASE may end what
-// another request waits for, and no other request of its handle can be in the backlog. The others
-// change nothing.
+// isUrgent reports whether a request is still served during a suspension, until the reader stops. A
+// RELEASE is urgent because it may end what another request waits for. It may overtake the backlog,
+// since no other request of its handle can be there. The other urgent requests change nothing.
 func isUrgent(request []byte) bool {
 	switch header(request).Opcode {
 	case opForget, opBatchForget, opRelease, opReleasedir, opInterrupt, opNotifyReply, opStatfs, opDestroy:
@@ -44,8 +45,8 @@ func isUrgent(request []byte) bool {
 
 func isAnyRequest([]byte) bool { return true }
 
-// putAside adds a request to the backlog if the stage demands that, or if there is a backlog that
-// must come before it.
+// putAside adds a request to the backlog if the stage demands that, or if the requests in the
+// backlog must be served first. It reports whether it has added the request.
 func (s *suspension) putAside(r Request, isOwn bool) bool {
 	request := r.Bytes
 	s.mu.Lock()
@@ -125,9 +126,9 @@ func (l *Loop) pauseReader() {
 }
 
 // serveBacklog handles the requests of the backlog, unless the loop is suspended. The results are
-// those of serveRequest. After one has parked the next holder of the reading role continues. So a
-// handler that takes its place in a queue before it parks keeps its order, and no handler can stop
-// the backlog.
+// those of serveRequest. When a handler parks, the next holder of the reading role continues with
+// the backlog. So handlers that enter a queue before they park enter it in the order of their
+// requests, and no handler can hold up the backlog.
 func (l *Loop) serveBacklog() (holdsRole bool) {
 	for l.suspension.isOn.Load() {
 		r, ok := l.suspension.takeRequest()

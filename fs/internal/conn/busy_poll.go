@@ -26,7 +26,7 @@ type busyPoll struct {
 	streak      int    // how many requests in a row it has sent
 	nonBlocking bool   // mode of the device
 	skip        int    // how many polls are still to be skipped
-	penalty     int    // how many were to be skipped after the last poll without result
+	penalty     int    // the value of skip after the last poll without result
 }
 
 const (
@@ -40,7 +40,8 @@ const (
 	soleClientStreak = 16
 )
 
-// noteRequest records which thread has sent a request. 0 is none, as in a RELEASE.
+// noteRequest records which thread has sent a request. The thread is 0 if the request names none,
+// as a RELEASE does.
 func (p *busyPoll) noteRequest(thread uint32) {
 	switch thread {
 	case 0:
@@ -95,8 +96,8 @@ func (p *busyPoll) notePollFailed() {
 	p.skip = p.penalty
 }
 
-// poll reads a request that comes within a time, else it returns EAGAIN. Its system calls never
-// sleep, so they are raw.
+// poll reads a request if one arrives within the limit, and otherwise returns EAGAIN. Its system
+// calls never sleep, so they need not tell Go's scheduler.
 func (p *busyPoll) poll(fd int, buf []byte, limit time.Duration) (int, error) {
 	if err := p.setNonBlocking(fd, true); err != nil {
 		return 0, err
@@ -112,10 +113,11 @@ func (p *busyPoll) poll(fd int, buf []byte, limit time.Duration) (int, error) {
 	}
 }
 
-// reset forgets what is known of clients and device: another process has read from the device.
+// reset forgets what is known of the clients and of the mode of the device. It is called when
+// another process may have read from the device.
 func (p *busyPoll) reset(fd int) {
 	*p = busyPoll{isForbidden: p.isForbidden, nonBlocking: true}
-	_ = p.setNonBlocking(fd, false) // else read sets it, or fails
+	_ = p.setNonBlocking(fd, false) // after an error, read tries again and reports it
 }
 
 // setNonBlocking sets the mode of the device, if it is not set yet.

@@ -13,7 +13,8 @@ type catchUpMarks struct {
 	pending sync.Map // marks that have not arrived yet: unique → chan struct{}
 }
 
-// firstMark is larger than any unique of the kernel's own requests, which counts up from 1.
+// firstMark is larger than the unique (the ID) of any of the kernel's own requests. The kernel
+// counts these up from 1.
 const firstMark = 1 << 63
 
 // CatchUp waits until all requests that the kernel sent before the call are answered or have
@@ -24,7 +25,7 @@ const firstMark = 1 << 63
 // and if the kernel does not have the file. A request handler must park before it calls CatchUp.
 //
 // The mark is a NOTIFY_RETRIEVE, which asks the kernel for cached data of a file. The kernel
-// answers by a request behind all others. CatchUp asks for 0 bytes.
+// answers with a request, which it queues behind all others. CatchUp asks for 0 bytes.
 func (l *Loop) CatchUp(file uint64, cancel <-chan struct{}, timeout time.Duration) bool {
 	mark, arrived := firstMark+l.marks.last.Add(1), make(chan struct{})
 	l.marks.pending.Store(mark, arrived)

@@ -28,7 +28,8 @@ func (l *Loop) endReason() error {
 
 // Close unmounts and ends the connection, even if programs have files open there, and returns when
 // Serve has. It cancels the handlers that wait; requests that have not been read fail. Open files
-// answer ENOTCONN from then on. A request handler must not call Close. A suspension ends first.
+// answer ENOTCONN from then on. A request handler must not call Close. If the loop is suspended,
+// Close resumes it first.
 //
 // Close fails if the mount point was unmounted by another process before, files are still open and
 // Abort is not permitted. Serve then ends with the next request.
@@ -52,8 +53,8 @@ func (l *Loop) Close() error {
 		return errors.Join(err, l.closeUnreachable())
 	}
 	// The reader sleeps in a read(2) that only a request ends. Closing the descriptor does not end
-	// it, nor does a signal, since Go installs its handlers with SA_RESTART. So this statfs is that
-	// request. (NOTIFY_RETRIEVE would cause one too, but only for regular files.)
+	// it, nor does a signal, since Go installs its handlers with SA_RESTART. So this statfs makes
+	// the kernel send a request. (NOTIFY_RETRIEVE would cause one too, but only for regular files.)
 	awake := make(chan struct{})
 	go func() {
 		defer close(awake)

@@ -38,8 +38,8 @@ func (d *device) notify(message []byte) error {
 }
 
 // reply writes the reply to a request. It must not be called after Serve has ended. Unlike a
-// notification it never sleeps, so a raw system call does: it does not tell Go's scheduler, which
-// would cost 0.1 µs.
+// notification it never sleeps, so a raw system call is enough. Such a call does not tell Go's
+// scheduler, which saves 0.1 µs.
 func (d *device) reply(message []byte) error {
 	_, _, errno := unix.RawSyscall(unix.SYS_WRITE, uintptr(d.fd), uintptr(unsafe.Pointer(unsafe.SliceData(message))),
 		uintptr(len(message)))

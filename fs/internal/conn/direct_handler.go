@@ -12,7 +12,7 @@ import (
 // the file system itself, with the same arguments as go-fuse's ProtocolServer, which would allocate
 // about 1 KiB for each request. All other kinds go through that server.
 type directHandler struct {
-	requestSize int  // of the fixed part, with the header; a request is at least so long
+	requestSize int  // of the fixed part, with the header: the least size of a request
 	replySize   int  // of the fixed part, without the header
 	mayWait     bool // the call needs a cancel channel; other calls get nil
 
@@ -21,7 +21,7 @@ type directHandler struct {
 	call func(fs fuse.RawFileSystem, f *frame, body []byte) (length int, status fuse.Status)
 }
 
-// directHandlers are indexed by opcode. An element without a call is no handler.
+// directHandlers are indexed by opcode. An opcode whose element has no call has no direct handler.
 var directHandlers = [opSetlkw + 1]directHandler{
 	opLookup: {inHeaderSize + 1, sizeOf[fuse.EntryOut](), false,
 		func(fs fuse.RawFileSystem, f *frame, body []byte) (int, fuse.Status) {

@@ -60,8 +60,8 @@ func (d *directoryNotifier) notify(message []byte) (err error) {
 	return err
 }
 
-// close closes the device descriptor, without which the connection does not end. It waits for a
-// notification that is being written.
+// close closes the device descriptor. The connection does not end while that is open. close waits
+// for a notification that is being written.
 func (d *directoryNotifier) close() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

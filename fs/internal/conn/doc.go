@@ -45,17 +45,17 @@
 // # Handing over
 //
 // A Loop of another process can go on with a mount, while programs have files open and wait for
-// locks. [Suspend] stops the loops of a host, one kind of requests after the other, since a
-// notification may wait in the kernel for a request:
+// locks. [Suspend] stops the loops of a host. It stops one kind of requests after the other, since
+// a notification may wait in the kernel for a request:
 //
 //	requests for locks are put aside ─► those begun before have ended or are idle ─► no notification begins any more
 //	  ─► all requests are put aside ─► the last handlers end ─► the reader stops
 //
-// An idle handler waits for a lock or the like and has changed nothing, so its request can be done
-// again from its bytes: see [Loop.SetIdle]. The file system must see to it that nothing is given to
-// such a handler during a suspension. Then either [Loop.Resume] lets the loop go on, or
-// [Loop.Export] describes it, [TakeOver] makes the next one from that, and [Loop.Abandon] ends the
-// old one.
+// An idle handler waits for something such as a lock, and has changed nothing. So its request can
+// be handled again from the beginning: see [Loop.SetIdle]. The file system must see to it that
+// nothing is given to such a handler during a suspension. Then either [Loop.Resume] lets the loop
+// go on, or [Loop.Export] describes it, [TakeOver] makes the next one from that, and [Loop.Abandon]
+// ends the old one.
 //
 // # Ending
 //

@@ -20,7 +20,7 @@ type fairQueue struct {
 	memory    *memory.Ledger
 	byUser    map[uint32][]*Request
 	byUnique  map[uint64]*Request
-	users     []uint32 // that have requests, in the order of their turns
+	users     []uint32 // the users that have requests, in the order of their turns
 	readCount int      // requests that were read since one was taken
 }
 
@@ -33,7 +33,8 @@ func newFairQueue(m *memory.Ledger) fairQueue {
 
 func (q *fairQueue) isEmpty() bool { return len(q.users) == 0 }
 
-// add queues a copy of a request. It returns false if its user gets no memory for that.
+// add queues a copy of a request. It returns false if the copy would exceed its user's limit of
+// memory.
 func (q *fairQueue) add(request []byte) bool {
 	h := header(request)
 	if q.memory.Take(h.Uid, len(request)) != nil {
@@ -101,8 +102,9 @@ func (l *Loop) nextRequest() (r Request, err error) {
 	}
 }
 
-// mustQueue reports whether a request that was just read takes turns with those of other users. The
-// only client of a mount is spared the cost of that, and so is root while no other user waits.
+// mustQueue reports whether a request that was just read takes turns with those of other users.
+// Taking turns has a cost. So while the queue is empty, the requests of root and of the only client
+// of a mount do not enter it.
 func (l *Loop) mustQueue(request []byte) bool {
 	if len(request) < inHeaderSize || l.suspension.isOn.Load() {
 		return false
@@ -111,7 +113,7 @@ func (l *Loop) mustQueue(request []byte) bool {
 	if l.replaceUser != nil {
 		l.replaceUser(h)
 	}
-	if isUrgent(request) && h.Opcode != opStatfs { // programs can repeat only a STATFS without end
+	if isUrgent(request) && h.Opcode != opStatfs { // of the urgent requests, only STATFS can be repeated without end
 		return false
 	}
 	return !l.role.queue.isEmpty() || h.Uid != quota.Root && !l.role.busyPoll.isSoleClient(h.Pid)

@@ -4,15 +4,16 @@ import "sync"
 
 // frame is the memory of one request in flight.
 //
-// A request that parks keeps its frame. Of the large buffers, which belong to the reading role, it
-// keeps only those that it uses. Most requests use none, so many may be parked.
+// A request that parks keeps its frame. The large buffers belong to the reading role, and a request
+// that parks keeps only those that it uses. Most requests use none, so many requests can be parked
+// with little memory.
 type frame struct {
 	unique, node uint64
 	opcode       uint32
 	in, out      [1][]byte     // the request; room for the reply
 	cancel       chan struct{} // for a request that a directHandler answers
 	interrupted  bool          // cancel is closed; guarded by parkedRequests.mu
-	isOverLimit  bool          // its user got no memory for it when it parked
+	isOverLimit  bool          // it exceeded its user's limit of memory when it parked
 
 	largeIn, largeOut bool    // in, out are in the large buffers of the reading role
 	keptIn, keptOut   *[]byte // these buffers, after the request has parked

@@ -11,9 +11,9 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 )
 
-// Handover is what the next Loop of a mount needs of the one before, which may run another version
-// of the program. It is encoded by encoding/gob, so fields may be added, but none may change its
-// meaning.
+// Handover is what the next Loop of a mount needs from the previous Loop. The two may run different
+// versions of the program. It is encoded by encoding/gob, so fields may be added, but none may
+// change its meaning.
 type Handover struct {
 	Init           []byte // the request INIT
 	Capabilities   uint64 // fuse.CAP_ bits that were agreed on in INIT
@@ -38,12 +38,12 @@ func (l *Loop) Export() Handover {
 	}
 }
 
-// maxLateMarks is larger than the number of marks that the Loop before may still send.
+// maxLateMarks is larger than the number of marks that the previous Loop may still send.
 const maxLateMarks = 1 << 32
 
-// TakeOver returns the loop of a mount that another Loop has served. It neither answers the kernel
-// nor sends it anything before Serve, which first does the requests of the Handover: see CaughtUp.
-// If it is not to be served after all, Abandon ends it.
+// TakeOver returns the loop of a mount that another Loop has served. The new loop sends the kernel
+// nothing until Serve is called. Serve first handles the requests of the Handover: see CaughtUp. A
+// caller that decides not to call Serve must call Abandon.
 func TakeOver(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Options, h Handover) (*Loop, error) {
 	l := NewLoop(m, fs, poller, o)
 	err := l.repeatHandshake(h)

@@ -29,7 +29,7 @@ import (
 const wantedCapabilities = fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_ASYNC_DIO | fuse.CAP_READDIRPLUS_AUTO |
 	fuse.CAP_REQUEST_TIMEOUT
 
-// unwantedCapabilities would be requested by go-fuse.
+// unwantedCapabilities are turned off, because go-fuse would otherwise request them.
 const unwantedCapabilities = fuse.CAP_PASSTHROUGH | fuse.CAP_NO_OPEN_SUPPORT | fuse.CAP_NO_OPENDIR_SUPPORT
 
 // maxBackground is how many background requests the kernel may have in flight. It is the largest

@@ -12,12 +12,13 @@ import (
 // idleRequests is the part of parkedRequests that a suspension needs. The mutex of parkedRequests
 // guards it.
 type idleRequests struct {
-	lastPlace uint64              // of idleWait
+	lastPlace uint64              // the place of the newest idleWait
 	idle      map[uint64]idleWait // by unique
-	// closed at the end of the suspension; nil: idle handlers may go on
+	// gate holds back idle handlers, and is closed at the end of the suspension. It is nil while
+	// they may go on.
 	gate      chan struct{}
 	abandoned bool // handlers that reach the gate end there
-	// closed when a request ends, or is idle; nil: nothing waits for that
+	// changed is closed when a request ends or becomes idle. It is nil if nothing waits for that.
 	changed chan struct{}
 
 	nextInterrupted uint64 // unique of the last interrupted request that was taken from the backlog
@@ -29,12 +30,12 @@ type idleWait struct {
 	over  bool   // the handler was woken and is held back by the gate
 }
 
-// SetIdle notes that the handler of a request begins or ends to be idle. An idle handler waits for
-// something that may take for ever, such as the release of a lock, and has changed nothing: its
-// request can be done again from the beginning. Any goroutine may call SetIdle, also under a mutex.
-// When the handler itself goes on it calls Park.
+// SetIdle notes that the handler of a request becomes idle, or stops being idle. An idle handler
+// waits for something that may take for ever, such as the release of a lock, and has changed
+// nothing: its request can be done again from the beginning. Any goroutine may call SetIdle, also
+// under a mutex. When the handler itself goes on it calls Park.
 //
-// An idle request for which its user got no memory is cancelled, and fails with ENOMEM.
+// An idle request that exceeds its user's limit of memory is cancelled, and fails with ENOMEM.
 func (l *Loop) SetIdle(unique uint64, idle bool) {
 	if isOverLimit := l.parked.setIdle(unique, idle); idle && isOverLimit {
 		l.parked.cancel(unique)
@@ -61,8 +62,8 @@ func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 	return f != nil && f.isOverLimit
 }
 
-// awaitResume holds back a handler that was idle while the loop is suspended. After Abandon it ends
-// the goroutine.
+// awaitResume blocks a handler that was idle, for as long as the loop is suspended. After Abandon
+// it ends the goroutine.
 func (l *Loop) awaitResume(unique uint64) {
 	if l.suspension.isOn.Load() {
 		l.parked.awaitGate(unique)
@@ -153,7 +154,7 @@ func (p *parkedRequests) release(abandon bool) {
 	maps.DeleteFunc(p.idle, func(_ uint64, wait idleWait) bool { return wait.over })
 }
 
-// listIdle returns the requests whose handlers are idle, in the order in which they began to be.
+// listIdle returns the requests whose handlers are idle, in the order in which they became idle.
 func (p *parkedRequests) listIdle() []Request {
 	p.mu.Lock()
 	defer p.mu.Unlock()

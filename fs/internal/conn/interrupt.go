@@ -7,7 +7,8 @@ import (
 )
 
 // interruptRetryDelay is how long the EAGAIN reply to an INTERRUPT is held back. The kernel sends
-// the INTERRUPT again as soon as it gets that reply: without a delay 190 times in 4 ms.
+// the INTERRUPT again as soon as it gets that reply. Without a delay that happens 190 times in 4
+// ms.
 const interruptRetryDelay = 200 * time.Microsecond
 
 // Interrupt closes the cancel channel of a request that has parked, as a signal to its caller does.

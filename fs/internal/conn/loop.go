@@ -24,26 +24,27 @@ import (
 type Options struct {
 	Logger *slog.Logger // nil: slog.Default()
 
-	// ExplicitDataCache turns off that the kernel checks the attributes before a cached read.
-	// Cached pages then live until they are invalidated, even if the attributes expired long ago.
+	// ExplicitDataCache stops the kernel from checking the attributes before a cached read. Cached
+	// pages then live until they are invalidated, even if the attributes expired long ago.
 	ExplicitDataCache bool
 
-	// ReplaceUser may change the user and group of a request before it is handled. nil: all stay as
-	// they are. It may be called several times for one request, also by the next daemon.
+	// ReplaceUser may change the user and group of a request before it is handled. It may be called
+	// several times for one request, also by the next daemon. If it is nil, no request is changed.
 	ReplaceUser func(*fuse.InHeader)
 
 	// IsOwnThread reports whether a thread is one by which the file system makes system calls in
 	// its mount. Their requests never wait, and Suspend serves them until it has called
-	// endNotifications. nil: there are none.
+	// endNotifications. If it is nil, there are no such threads.
 	IsOwnThread func(thread uint32) bool
 
 	// SparesProcessor reports whether other work needs the processor urgently. The loop then does
-	// not poll the device. It is called for each request of a sole client, and must be quick. nil:
-	// never.
+	// not poll the device. It is called for each request of a sole client, and must be quick. If it
+	// is nil, the loop may always poll.
 	SparesProcessor func() bool
 
 	// Memory is charged for the requests that wait. A request that is beyond the limit of its user
-	// fails with ENOMEM as soon as it is idle: see [Loop.SetIdle]. nil: there is no limit.
+	// fails with ENOMEM as soon as it is idle: see [Loop.SetIdle]. If Memory is nil, there is no
+	// limit.
 	Memory *memory.Ledger
 
 	settingsDir string // for tests; "": defaultSettingsDir
@@ -80,7 +81,7 @@ type Loop struct {
 	suspension suspension
 
 	interruptRetries atomic.Uint64  // INTERRUPTs that were answered EAGAIN
-	delayedReplies   sync.WaitGroup // to INTERRUPTs
+	delayedReplies   sync.WaitGroup // replies to INTERRUPTs that are held back
 
 	goroutines sync.WaitGroup // readers, parked handlers, delayed replies
 	ready      chan struct{}  // closed when INIT has been answered
@@ -151,7 +152,7 @@ func (l *Loop) Serve() error {
 		l.beginNotifications()
 	}
 	l.goroutines.Add(1)
-	go l.runReader() // not by this goroutine: Abandon ends those of readers and handlers
+	go l.runReader() // in a new goroutine, because Abandon ends the goroutines of readers
 	l.goroutines.Wait()
 	for !l.role.queue.isEmpty() { // gives their memory back
 		l.role.queue.take()
@@ -231,8 +232,8 @@ func (l *Loop) serveRequest(r Request) (holdsRole bool) {
 	return holdsRole
 }
 
-// writeParkedReply writes the reply to a request that had parked, unless the loop is suspended:
-// then it waits for Resume.
+// writeParkedReply writes the reply to a request that had parked. If the loop is suspended and the
+// handler was idle, it first waits for Resume.
 func (l *Loop) writeParkedReply(f *frame, reply []byte) {
 	l.parked.count.Add(-1)
 	l.awaitResume(f.unique)
@@ -327,7 +328,7 @@ func (l *Loop) handleUndelivered(f *frame, reply []byte, err error) {
 	if !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENODEV) {
 		l.logger.Error("the kernel refused a reply", "opcode", f.opcode, "node", f.node, "err", err)
 		var eio [outHeaderSize]byte
-		// so that the caller does not wait for ever
+		// Answer EIO instead, so that the caller does not wait for ever.
 		_ = l.device.reply(errorReply(eio[:], fuse.EIO, f.unique))
 	}
 	observer, ok := l.fs.(OpenObserver)

@@ -17,11 +17,11 @@ type notificationWriter struct {
 	logger        *slog.Logger
 }
 
-// ValueObserver is implemented by a file system that tracks which files the kernel may have an
-// outdated size of.
+// ValueObserver is implemented by a file system that tracks the files whose size in the kernel may
+// be outdated.
 type ValueObserver interface {
-	// ValueUnknown is called if the kernel has not cached a file whose value has changed. It will
-	// request the current attributes.
+	// ValueUnknown is called if the kernel has not cached a file whose value has changed. The
+	// kernel will request the current attributes.
 	ValueUnknown(ino uint64)
 }
 
@@ -34,10 +34,11 @@ func (w *notificationWriter) NotifyPoll(kh uint64) {
 	_ = w.notify(codePoll, b[:]) // fails only after the connection has ended
 }
 
-// InvalInode drops from the kernel's cache the attributes of an inode, and its pages from an offset
-// on for length bytes (0: to the end). Offset -1 leaves the pages. With pages it blocks while a
-// cached READ of the inode is unanswered, so callers should use Loop.Invalidations if they can. If
-// the kernel has not cached the inode, InvalInode does nothing.
+// InvalInode drops the attributes of an inode from the kernel's cache. It also drops length bytes
+// of its pages, beginning at offset. A length of 0 means up to the end, and an offset of -1 leaves
+// the pages. If it drops pages, it blocks while a cached READ of the inode is unanswered, so
+// callers should use Loop.Invalidations if they can. If the kernel has not cached the inode,
+// InvalInode does nothing.
 func (w *notificationWriter) InvalInode(ino uint64, offset, length int64) error {
 	var b [outHeaderSize + 24]byte
 	return w.notify(codeInvalInode, putInvalInode(b[:], ino, offset, length))

@@ -57,8 +57,9 @@ func (l *Loop) Park(unique uint64) {
 // ParkedCount returns how many requests have parked and are not answered yet.
 func (l *Loop) ParkedCount() int { return int(l.parked.count.Load()) }
 
-// add reports whether the caller must cancel the request: the connection ends, the request was
-// interrupted before, or it is idle and beyond the limit of its user.
+// add records a request that parks. It reports whether the caller must cancel the request. That is
+// so if the connection ends, the request was interrupted before, or it is idle and beyond the limit
+// of its user.
 func (p *parkedRequests) add(f *frame) (mustCancel bool) {
 	p.count.Add(1)
 	uid := header(f.in[0]).Uid
@@ -86,7 +87,7 @@ func replaceInterruption(f *frame, reply []byte) {
 	}
 }
 
-// remove follows the reply to a parked request.
+// remove forgets a parked request after its reply was written.
 func (p *parkedRequests) remove(f *frame) {
 	p.memory.Add(header(f.in[0]).Uid, -f.size())
 	p.mu.Lock()

@@ -10,8 +10,8 @@ import (
 // Poller answers POLL requests, so that programs can wait for files by poll(2), select(2) and
 // epoll(7).
 //
-// Poll returns the current events of an open file as bits of poll(2): all of them, since the kernel
-// selects the requested ones. It runs on the reading goroutine and must not block.
+// Poll returns the current events of an open file as bits of poll(2). It returns all events, since
+// the kernel selects the requested ones. It runs on the reading goroutine and must not block.
 //
 // kh identifies the open file in NotifyPoll. It is the same in every POLL of an fh. Once a POLL had
 // PollScheduleNotify in its flags, NotifyPoll must follow every later change of the events, not
@@ -35,8 +35,8 @@ func (w *PollWaiters) NotePoll(kh uint64, flags uint32) {
 	}
 }
 
-// Key returns the kh of the programs that wait, 0 if there are none. NotePoll with
-// PollScheduleNotify restores it.
+// Key returns the kh of the programs that wait, 0 if there are none. To restore it, pass it to
+// NotePoll with PollScheduleNotify.
 func (w *PollWaiters) Key() uint64 { return w.kh.Load() }
 
 // Wake wakes the programs that wait, if there are any. It must be called after each change of the

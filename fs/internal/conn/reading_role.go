@@ -9,8 +9,8 @@ type readingRole struct {
 	ended    chan struct{} // closed when the reading has ended
 
 	// current is the unique of the request that the holder of the role is handling; 0 while it
-	// reads or writes. Only the holder sets it to 0: the reader after the handler has returned, or
-	// Park before that.
+	// reads or writes. Only the holder sets it to 0, either in Park or after the handler has
+	// returned.
 	current     atomic.Uint64
 	lastCurrent atomic.Uint64 // current at the last call of Alive
 

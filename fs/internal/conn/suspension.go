@@ -17,9 +17,10 @@ import (
 // request that did not end before the context.
 //
 // Suspend calls endNotifications when no request waits for a notification to the kernel any more.
-// The function ends what else uses the mounts from this process, until the loops go on; the
-// invalidations are paused after it. A notification may wait in the kernel for the lock of a
-// directory, which the kernel holds for a request, so requests for names are answered until then.
+// That function must stop everything else in this process from using the mounts, until the loops go
+// on. Suspend pauses the invalidations after it. A notification may wait in the kernel for the lock
+// of a directory, which the kernel holds for a request, so requests for names are answered until
+// then.
 func Suspend(ctx context.Context, loops []*Loop, endNotifications func(context.Context) error) (err error) {
 	each := func(step func(*Loop) error) {
 		for i := 0; err == nil && i < len(loops); i++ {
@@ -53,10 +54,11 @@ const (
 	serveUrgent              // those of isUrgent
 )
 
-// suspension is the state of a Loop that is being suspended, or that still has requests from then.
+// suspension is the state of a Loop that is being suspended, or that still has a backlog from a
+// suspension.
 type suspension struct {
-	// the stage is not serveAll, or there is a backlog; all that a request looks at in normal
-	// operation
+	// isOn says that the stage is not serveAll, or that there is a backlog. In normal operation a
+	// request looks at no other field.
 	isOn atomic.Bool
 
 	mu        sync.Mutex
@@ -107,8 +109,8 @@ func (l *Loop) stopReader(ctx context.Context) error {
 func (l *Loop) AwaitEarlier(ctx context.Context) error { return l.sendMarker(ctx, func(uint32) {}) }
 
 // sendMarker makes the kernel send a STATFS and waits for its answer. The reader has then handled
-// all requests before it, or they have parked. announce is called with the thread of the STATFS
-// before that is sent.
+// all requests before it, or they have parked. Before the STATFS is sent, announce is called with
+// the ID of the thread that sends it.
 func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) error {
 	root, ok := l.mount.OpenRoot()
 	if !ok {
@@ -140,14 +142,15 @@ func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) err
 func (l *Loop) Resume() {
 	if l.endSuspension(false) {
 		l.invalidations.Resume()
-		// wakes a reader that has not stopped, for the backlog
+		// A reader that has not stopped may sleep in read(2). This request wakes it, so that it
+		// serves the backlog.
 		go func() { _ = l.sendMarker(context.Background(), func(uint32) {}) }()
 	}
 }
 
-// Abandon leaves the mount to another process. The Loop is suspended, or comes from TakeOver and
-// was never served. The handlers that wait end where they are: only their deferred functions run.
-// Serve then returns nil and does not call OnUnmount.
+// Abandon leaves the mount to another process. The Loop must be suspended, or must come from
+// TakeOver and never have been served. The handlers that wait end where they are: only their
+// deferred functions run. Serve then returns nil and does not call OnUnmount.
 func (l *Loop) Abandon() {
 	l.closeDevice()
 	if !l.serving.Load() && l.directories != nil {

@@ -21,14 +21,14 @@ import (
 // that thread, which keeps the device open. Neither the clients nor the daemon can then be killed.
 // Only an abort from another process ends this.
 //
-// The process runs the program of the daemon: see guard_process.go. It waits for the end of a pipe.
-// The other end belongs to a thread of the daemon that does nothing else, so it ends at once with
-// the daemon, whatever the other threads wait for. Before arm the end of the pipe ends the process
-// alone.
+// The process runs the program of the daemon: see guard_process.go. It waits until the writing end
+// of a pipe is closed. That end belongs to a thread of the daemon that does nothing else. So it is
+// closed as soon as the daemon is killed, whatever the other threads wait for. If that happens
+// before arm was called, the process exits without aborting the connection.
 type abortGuard struct {
 	process  *exec.Cmd
-	lifeline *thread.Thread // has the other end of the pipe
-	pipe     int            // that end
+	lifeline *thread.Thread // owns the writing end of the pipe
+	pipe     int            // the descriptor of that end
 }
 
 // guardAgainstKill opens the switch that aborts the connection and starts an abortGuard. If it
@@ -43,8 +43,8 @@ func (m *Mount) guardAgainstKill() {
 	}
 }
 
-// startAbortGuard starts the process. The mount point is an argument only to show in lists of
-// processes.
+// startAbortGuard starts the process. The process gets the mount point as an argument only so that
+// lists of processes show it.
 func startAbortGuard(mountPoint string, abort *os.File) (*abortGuard, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -56,7 +56,7 @@ func startAbortGuard(mountPoint string, abort *os.File) (*abortGuard, error) {
 	g.process.Args = []string{guardName, mountPoint}
 	g.process.Stdin, g.process.Stdout = r, abort
 	g.process.Dir, g.process.Env = "/", []string{}
-	// so that a closed terminal does not end it
+	// The process gets a session of its own, so that closing the terminal does not end it.
 	g.process.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if g.lifeline, err = thread.New(g.pipe); err != nil {
 		return nil, fmt.Errorf("a thread that ends with the daemon: %w", err)
@@ -75,7 +75,8 @@ func (g *abortGuard) arm() {
 }
 
 // ArmGuard makes the guard of a mount that was taken over abort the connection if this process is
-// killed. Until then the process before serves the mount, and the end of this one must not harm it.
+// killed. Until this call the previous process serves the mount, and the end of this process must
+// not harm the mount.
 func (m *Mount) ArmGuard() {
 	if m.guard != nil {
 		m.guard.arm()

@@ -13,7 +13,7 @@ import (
 
 // mountByHelper mounts by fusermount3, which is setuid root. It opens the device and sends the
 // descriptor back through a socket. fusermount3 refuses the option allow_other to an ordinary user
-// unless fuse.conf permits it, so it is passed only then.
+// unless fuse.conf permits it. So the option is passed only if it is permitted.
 func (m *Mount) mountByHelper() error {
 	helper, err := findHelper()
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guardName is the name under which the program of the daemon is an abortGuard. The name of the
-// daemon is no part of it, so that `pkill -KILL lockfs` leaves the guard alone.
+// The program of the daemon acts as an abortGuard if it is started under guardName. That name does
+// not contain the name of the daemon, so that `pkill -KILL lockfs` leaves the guard alone.
 const guardName = "mount-guard"
 
 // init turns a process that startAbortGuard started into the guard, in every program that has this
@@ -20,9 +20,9 @@ func init() {
 	}
 }
 
-// waitForDaemonEnd waits for the end of the pipe at standard input, and then aborts the connection
-// through standard output if the guard was armed. It ignores the SIGTERM that a service manager
-// sends to all processes of a service.
+// waitForDaemonEnd waits until the pipe at standard input is closed. If the guard was armed, it
+// then aborts the connection: standard output is the switch for that. It ignores the SIGTERM that a
+// service manager sends to all processes of a service.
 func waitForDaemonEnd() {
 	signal.Ignore(unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM)
 	_ = os.WriteFile("/proc/self/comm", []byte(guardName), 0) // else lists of processes show "exe"

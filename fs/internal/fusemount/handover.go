@@ -22,13 +22,13 @@ type Handover struct {
 	FSName, Subtype string
 	MaxWrite        int
 
-	// The links in /proc/self/ns. The kernel translates the thread IDs of requests for the PID
-	// namespace of the process that mounted.
+	// These are the targets of the links in /proc/self/ns. The kernel translates the thread IDs of
+	// requests for the PID namespace of the process that mounted.
 	PIDNamespace, MountNamespace string
 }
 
-// Export returns the identity of the mount. Its device, with the same open file description, goes
-// over beside it.
+// Export returns the identity of the mount. The caller must also pass the device to the next
+// process, as the same open file description.
 func (m *Mount) Export() (Handover, error) {
 	h := Handover{
 		MountPoint: m.point, ID: m.id, Connection: m.connection, AllowOther: m.allowOther, AllowAll: m.options.AllowAll, Helper: m.helper,
@@ -94,7 +94,8 @@ func checkHandover(h Handover, device int) (id uint64, err error) {
 	return findCopy(h)
 }
 
-// findCopy returns the ID of a mount of another mount namespace in this one.
+// findCopy looks in this mount namespace for a mount that was made in another one, and returns its
+// ID here.
 func findCopy(h Handover) (id uint64, err error) {
 	mounts, err := mountinfo.Read()
 	if err != nil {

@@ -18,12 +18,14 @@ import (
 type Options struct {
 	MountPoint string // an existing directory
 	FSName     string // the source shown in mount tables; "": lockfs
-	// shown after "fuse." as the type; New recognises dead mounts by it; "": lockfs
+	// Subtype follows "fuse." in the type of the mount. New recognises dead mounts by it. The
+	// default is lockfs.
 	Subtype string
-	// let other users use the mount, if the host permits it: see Mount.AllowOther
+	// AllowOther lets other users use the mount, if the host permits it: see Mount.AllowOther.
 	AllowOther bool
 	AllowAll   bool // the kernel checks no permissions: the server of the requests does
-	// bytes of the largest READ and WRITE, a multiple of 4096 up to 1 MiB; 0: 128 KiB
+	// MaxWrite is the size of the largest READ and WRITE in bytes, a multiple of 4096 up to 1 MiB.
+	// The default is 128 KiB.
 	MaxWrite int
 	Logger   *slog.Logger // nil: slog.Default()
 }
@@ -74,7 +76,7 @@ type Mount struct {
 	allowOther bool
 	helper     string      // path of the fusermount3 that mounted it; "": mount(2) did
 	device     int         // descriptor of /dev/fuse
-	abort      *os.File    // see fusectl.Abort; nil if this process may not abort the connection
+	abort      *os.File    // see fusectl.OpenAbortSwitch; nil if this process may not abort
 	guard      *abortGuard // nil if it could not be started
 }
 
@@ -104,7 +106,7 @@ func New(o Options) (*Mount, error) {
 		return nil, err
 	}
 	if err := m.identify(); err != nil {
-		// if something else was mounted over it, it stays until the device is closed
+		// If another file system covers the mount, it stays until the device is closed.
 		_ = m.Unmount()
 		_ = unix.Close(m.device)
 		return nil, err

@@ -38,15 +38,15 @@ func (m *Mount) Abort() error {
 	if m.abort == nil {
 		return fmt.Errorf("abort %s: only root may where fusectl is not mounted: %w", m.point, unix.EPERM)
 	}
-	// closed: the connection has ended
+	// If the switch is closed, the connection has ended already.
 	if _, err := m.abort.WriteString("1"); err != nil && !errors.Is(err, os.ErrClosed) {
 		return fmt.Errorf("abort %s: %w", m.point, err)
 	}
 	return nil
 }
 
-// forcedUnmountTime bounds the time that umount -f takes from the abort of the connection, which
-// comes first, to the end of the mount.
+// umount -f first aborts the connection, and then ends the mount. forcedUnmountTime bounds the time
+// between the two.
 const forcedUnmountTime = time.Second
 
 // AwaitUnmount reports whether the mount has ended. If it has not, AwaitUnmount waits a second for

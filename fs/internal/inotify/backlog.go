@@ -7,29 +7,30 @@ import (
 )
 
 const (
-	// maxExact is the length of a Backlog from which on changes of one name are merged. So many
-	// steps take about a second.
+	// A Backlog with at least maxExact steps is long, and merges the changes of one name. Showing
+	// that many steps takes about a second.
 	maxExact = 1024
-	// maxPending is the length from which on changes are dropped. The kernel queues as many events
-	// for a watcher (fs.inotify.max_queued_events).
+	// A Backlog with maxPending steps drops further changes. The kernel queues the same number of
+	// events for a watcher (fs.inotify.max_queued_events).
 	maxPending = 16384
 )
 
 // A Backlog holds the steps that watchers have not been shown, in the order of the log. It is a
 // pure data structure. The zero value is empty.
 //
-// A short backlog has one step for each change of a name. In a long one a name that comes and goes
-// has none, and its directory gets IN_ATTRIB. A name that a program has found still gets an event
-// when it goes, and a file that was moved to its name still gets IN_MOVED_TO. No step ever moves
-// towards the end, so a name that changes all the time is shown too.
+// A short backlog has one step for each change of a name. In a long backlog, a name that is created
+// and removed again has no step, and its directory gets IN_ATTRIB instead. A name that a program
+// has found still gets an event when it is removed, and a file that was moved to its name still
+// gets IN_MOVED_TO. No step ever moves towards the end of the backlog, so a name that changes all
+// the time is shown too.
 type Backlog struct {
 	steps   list.List // of *pendingStep
 	byName  map[Name][]*pendingStep
 	touches map[uint64]*pendingStep // the last Touch of each node
 
 	current   *Step // the step that is being shown
-	isRaised  bool  // the kernel raises the events of current, whatever comes now
-	mergeFrom int   // in place of maxExact; 0: maxExact
+	isRaised  bool  // the call for current was permitted, so its events cannot be dropped
+	mergeFrom int   // tests set it to replace maxExact; 0 means maxExact
 }
 
 // pendingStep is a step in a Backlog.
@@ -44,17 +45,18 @@ func (b *Backlog) Len() int { return b.steps.Len() }
 
 func (b *Backlog) isLong() bool { return b.Len() >= cmp.Or(b.mergeFrom, maxExact) }
 
-// AddName adds that a name was created.
+// AddName records that a name was created.
 func (b *Backlog) AddName(n Name, e Entry) { b.add(Step{Kind: Create, Name: n, Entry: e}) }
 
-// RemoveName adds that a name was removed.
+// RemoveName records that a name was removed.
 func (b *Backlog) RemoveName(n Name, e Entry) {
 	if _, isMerged := b.cancelArrival(n, e); !isMerged {
 		b.add(Step{Kind: Delete, Name: n, Entry: e})
 	}
 }
 
-// MoveName adds that a name was moved. replaces says that the new name has led to another node.
+// MoveName records that a name was moved. replaces says that the new name led to another node
+// before.
 func (b *Backlog) MoveName(from, to Name, e Entry, replaces bool) {
 	events, isMerged := b.cancelArrival(from, e)
 	if isMerged {
@@ -73,11 +75,12 @@ func (b *Backlog) MoveName(from, to Name, e Entry, replaces bool) {
 	}
 }
 
-// EndNode adds that a node has ended for good.
+// EndNode records that a node has ended for good.
 func (b *Backlog) EndNode(e Entry) { b.add(Step{Kind: DeleteSelf, Entry: e}) }
 
-// AddEvents adds events of a node that has a name now; zero: they are raised for the name that it
-// has by then. They join those that are pending for the node, unless the name has changed since.
+// AddEvents records events of a node, which has the name n at this moment. If n is zero, the events
+// are raised for the name that the node has when they are shown. They are merged with the pending
+// events of the node, unless its name has changed since those.
 func (b *Backlog) AddEvents(n Name, node uint64, events Events) {
 	last := b.touches[node]
 	switch {
@@ -91,7 +94,8 @@ func (b *Backlog) AddEvents(n Name, node uint64, events Events) {
 	}
 }
 
-// NoteFound notes that a program has found a name. It may wait for the name to go.
+// NoteFound notes that a program has found a name. That program may now wait for the removal of the
+// name.
 func (b *Backlog) NoteFound(n Name) {
 	if last := b.lastChange(n); last != nil {
 		last.wasFound = true
@@ -136,8 +140,9 @@ func (b *Backlog) EndStep() { b.current = nil }
 // CurrentStep returns the step that has begun and not ended, or nil.
 func (b *Backlog) CurrentStep() *Step { return b.current }
 
-// cancelArrival drops the step that gave a name to a node which loses it now, if the backlog is
-// long and no watcher needs the two. events are the pending ones of the node under that name.
+// cancelArrival is called when a node loses a name. It drops the pending step that gave the node
+// this name, if the backlog is long and no watcher needs to see either change. It also drops the
+// pending events of the node under that name, and returns them.
 func (b *Backlog) cancelArrival(n Name, e Entry) (events Events, ok bool) {
 	last := b.lastChange(n)
 	if !b.isLong() || last == nil || !last.arrivesAt(n) || last.Replaces {
@@ -165,7 +170,7 @@ func (b *Backlog) lastChange(n Name) *pendingStep {
 	return nil
 }
 
-// add adds a step that is no Touch. If there is no room, it adds IN_ATTRIB instead.
+// add adds a step of any kind but Touch. If there is no room, it adds IN_ATTRIB instead.
 func (b *Backlog) add(s Step) {
 	if b.Len()-len(b.touches) < maxPending {
 		b.push(s)

@@ -78,7 +78,7 @@ const maxAttempts = 3
 func (r *Raiser) show(s *Step) (err error) {
 	first := 0
 	if r.movesActualDir(s) {
-		first = -1 // if that attempt fails, a staged node gives the events of the names
+		first = -1 // one more attempt; if it fails, the others move a staged node
 	}
 	for attempt := first; attempt < maxAttempts; attempt++ {
 		if (s.Kind == Delete || s.Kind == Move) && !s.Name.isNone() {
@@ -101,8 +101,8 @@ func (r *Raiser) show(s *Step) (err error) {
 }
 
 // movesActualDir reports whether the call of a step is to move the directory itself. Nothing else
-// raises IN_MOVE_SELF for it: the kernel knows a directory by one name only, so it has none by its
-// number.
+// raises IN_MOVE_SELF for a directory. The kernel knows a directory by one name only, so it cannot
+// be moved by its number as a file can.
 //
 // The call must not take the directory back to a parent that it has left, since ".." would lead
 // there again. In a move between two directories the kernel refuses that itself with ESTALE
@@ -121,7 +121,7 @@ func (r *Raiser) lookUpMoved(s *Step) {
 	r.mu.Lock()
 	r.backlog.EndStep() // the name must lead to the actual entry
 	r.mu.Unlock()
-	_ = r.callAt(r.placeOf(s.To), func(_, dir int) error { // for its LOOKUP alone
+	_ = r.callAt(r.placeOf(s.To), func(_, dir int) error { // only the LOOKUP of this call matters
 		return unix.Fstatat(dir, s.To.Name, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW)
 	})
 }

@@ -12,15 +12,16 @@
 //
 // # Programs that use the same names
 //
-// Other programs may use a name while the Raiser's call is under way, and the kernel believes what
-// it is answered. So a name that such a call creates, removes or moves leads to a staged node,
+// Other programs may use a name while the Raiser's call is under way, and the kernel believes every
+// answer that it gets. So a name that such a call creates, removes or moves leads to a staged node,
 // which no other process ever gets. Other programs that use the name wait for the lock of the
 // directory, as for any call. Then the kernel looks the name up again for them and gets the real
 // answer. The most that a call does to a living node is that the kernel looks its name up once
 // more. During that time getcwd(2) may fail in a directory that was just created or moved.
 //
-// The one exception is a directory that the kernel has cached. Its move is made with the directory
-// itself, for IN_MOVE_SELF. Its former name is valid for no time, so no other process finds it.
+// The one exception is a directory that the kernel has cached. The call moves that directory
+// itself, so that the kernel raises IN_MOVE_SELF. The kernel may not cache its former name, so no
+// other process finds it there.
 //
 // mknod(2) needs a name that does not exist, unlink(2) one that exists. So the call of a [Step]
 // sees its names as they were before the change. On the way to a directory the Raiser sees the
@@ -41,6 +42,6 @@
 //
 // A thread that waits for an answer from its own process cannot be killed. If the process is
 // killed, the thread would keep the device open for ever: see package thread. A call waits for the
-// lock of its directory like any client, so at most for the operations of others there. No other
-// goroutine waits for the Raiser.
+// lock of its directory like any client. So it waits at most for the operations of other programs
+// in that directory. No other goroutine waits for the Raiser.
 package inotify

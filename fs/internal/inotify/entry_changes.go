@@ -15,23 +15,24 @@ func (r *Raiser) AddChanges(index uint64, add func(c *EntryChanges)) {
 	r.wakeIfPending()
 }
 
-// AddName adds that a name was created, by a request that did not come from this mount.
+// AddName records that a name was created, by a request that did not come from this mount.
 func (c *EntryChanges) AddName(n Name, e Entry) { c.r.backlog.AddName(n, e) }
 
-// RemoveName adds that a name was removed.
+// RemoveName records that a name was removed.
 func (c *EntryChanges) RemoveName(n Name, e Entry) {
 	c.EndWrites(n, e.Ino)
 	c.r.backlog.RemoveName(n, e)
 }
 
-// MoveName adds that a name was moved. replaces says that the new name has led to another node.
+// MoveName records that a name was moved. replaces says that the new name led to another node
+// before.
 func (c *EntryChanges) MoveName(from, to Name, e Entry, replaces bool) {
 	c.EndWrites(from, e.Ino)
 	c.r.backlog.MoveName(from, to, e, replaces)
 	c.r.backlog.AddEvents(to, e.Ino, MoveSelf)
 }
 
-// EndNode adds that a node has ended. No descriptor of this mount may be open on it.
+// EndNode records that a node has ended. No descriptor of this mount may be open on it.
 func (c *EntryChanges) EndNode(e Entry) { c.r.backlog.EndNode(e) }
 
 // MarkShown drops the pending changes of a name: the kernel has raised its events by itself.
@@ -43,7 +44,7 @@ func (c *EntryChanges) AddEvent(node uint64, e Events) {
 	c.r.backlog.AddEvents(n, node, e)
 }
 
-// nameOr returns a name, or for the zero Name the one that a node has now.
+// nameOr returns n. If n is zero, it returns the present name of the node instead.
 func (c *EntryChanges) nameOr(n Name, node uint64) Name {
 	if n.isNone() {
 		n, _ = c.r.tree.NameOf(node)
@@ -51,7 +52,8 @@ func (c *EntryChanges) nameOr(n Name, node uint64) Name {
 	return n
 }
 
-// AddValue adds that a file has got a new value as a whole, under a name; zero: its present one.
+// AddValue records that the whole value of a file was replaced while it had the name n. The zero
+// Name stands for its present name.
 func (c *EntryChanges) AddValue(n Name, node uint64) {
 	n = c.nameOr(n, node)
 	c.EndWrites(n, node)
@@ -61,9 +63,9 @@ func (c *EntryChanges) AddValue(n Name, node uint64) {
 // quietTime is how long a file must stay unchanged after a write to count as closed.
 const quietTime = 100 * time.Millisecond
 
-// AddWrite adds a change of a file that more may follow. The log does not say when its writer
-// closes the file. So IN_CLOSE_WRITE comes after quietTime without a write, or before the file
-// loses its name.
+// AddWrite records a write to a file, which more writes may follow. The log does not say when its
+// writer closes the file. So IN_CLOSE_WRITE comes after quietTime without a write, or before the
+// file loses its name.
 func (c *EntryChanges) AddWrite(n Name, node uint64, e Events) {
 	r, n := c.r, c.nameOr(n, node)
 	if timer := r.writtenFiles[node]; timer != nil {

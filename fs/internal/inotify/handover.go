@@ -5,21 +5,21 @@ import (
 	"fmt"
 )
 
-// Handover is what a Raiser still has to raise, for the next one of the mount. It is encoded by
-// encoding/gob.
+// Handover has the events that a Raiser has not raised yet, for the next Raiser of the mount. It is
+// encoded by encoding/gob.
 type Handover struct {
 	Names  []Difference
 	Events []NodeEvents
 	Index  uint64 // of the newest log entry in it
 }
 
-// Difference is a change of a name, from Shown to Actual. Without a Name it is a node that has
-// ended: Shown. A move is two of them, so that version 0.3 understands it.
+// Difference is a change of a name, from Shown to Actual. If Name is zero, it says that the node
+// Shown has ended. A move is written as two Differences, so that version 0.3 understands it.
 type Difference struct {
 	Name          Name
 	Shown, Actual Entry
 	IsMove        bool // Actual was moved here
-	HasSource     bool // of a move: it came from the name of the Difference before
+	HasSource     bool // of a move: the previous Difference has the former name
 	Replaces      bool // of a move
 }
 
@@ -27,8 +27,8 @@ type Difference struct {
 type NodeEvents struct {
 	Node   uint64
 	Events Events
-	Name   Name // under which they happened; zero: the present one
-	Before int  // they come before so many of the last Differences
+	Name   Name // the node's name at the time of the events; zero means its present name
+	Before int  // how many Differences of the Handover come after these events
 }
 
 // Pause stops the Raiser after the system call that is under way. If that does not end before the
@@ -56,13 +56,14 @@ func (r *Raiser) Export() Handover {
 	return h
 }
 
-// Import adds what the Raiser before has not raised. It must be called before all changes.
+// Import adds what the previous Raiser has not raised. It must be called before any change is
+// added.
 func (r *Raiser) Import(h Handover) {
 	r.AddChanges(h.Index, func(*EntryChanges) { r.backlog.Import(h) })
 }
 
-// Export returns the steps in their order, but the events of nodes apart. A step that has begun
-// counts as not shown.
+// Export returns the steps in their order: changes of names in Names, and events of nodes in
+// Events. A step that has begun counts as not shown.
 func (b *Backlog) Export() (h Handover) {
 	if b.current != nil {
 		h.add(b.current)
@@ -107,7 +108,7 @@ func (b *Backlog) Import(h Handover) {
 			from = Name{}
 		case d.Name.isNone():
 			b.EndNode(d.Shown)
-		default: // version 0.3 may have both
+		default: // a Difference of version 0.3 may have both Shown and Actual
 			if !d.Shown.isNone() {
 				b.push(Step{Kind: Delete, Name: d.Name, Entry: d.Shown})
 			}

@@ -80,7 +80,7 @@ func (r *Raiser) raiseAt(p place, events Events) error {
 }
 
 // raiseEvents raises events of a name in a directory. It runs on the Raiser's thread. The kernel
-// raises IN_ATTRIB if both times are set, and IN_MODIFY if only that of the last change is
+// raises IN_ATTRIB if both times are set, and IN_MODIFY if only the modification time is set
 // (fsnotify_change).
 func raiseEvents(dir int, name string, events Events) (err error) {
 	now, omit := unix.Timespec{Nsec: unix.UTIME_NOW}, unix.Timespec{Nsec: unix.UTIME_OMIT}

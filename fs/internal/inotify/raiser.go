@@ -90,8 +90,8 @@ func New(o Options) (*Raiser, error) {
 	}, nil
 }
 
-// Start starts the goroutine that raises events. The requests of the mount must be answered. After
-// Close it does nothing.
+// Start starts the goroutine that raises events. The mount must already answer requests. After
+// Close, Start does nothing.
 func (r *Raiser) Start() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -128,9 +128,9 @@ func (r *Raiser) Close() {
 	}
 }
 
-// RaiseIfStillBlocking raises IN_ATTRIB of a node if a lock of it still blocks a request a moment
-// later: most locks are released as soon as they block one. isBlocking reports whether the lock
-// does.
+// RaiseIfStillBlocking raises IN_ATTRIB of a node if one of its locks still blocks a request a
+// moment later. It waits for that moment because most locks are released as soon as they block a
+// request. isBlocking reports whether the lock still blocks one.
 func (r *Raiser) RaiseIfStillBlocking(node uint64, isBlocking func() bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -141,7 +141,7 @@ func (r *Raiser) RaiseIfStillBlocking(node uint64, isBlocking func() bool) {
 }
 
 // After its work the Raiser rests for restFactor times as long as the work took, within these
-// bounds. The upper one is there because the work may have been waiting.
+// bounds. There is an upper bound because the work may have spent its time waiting.
 const (
 	minRest    = 5 * time.Millisecond
 	maxRest    = 100 * time.Millisecond

@@ -25,7 +25,7 @@ const (
 	Delete                 // IN_DELETE of Name
 	Move                   // IN_MOVED_FROM of Name and IN_MOVED_TO of To
 	DeleteSelf             // IN_DELETE_SELF of the node itself, which has no name
-	Touch                  // Events of the node, which had the name Name; zero: its present name
+	Touch                  // Events of the node under Name, or under its present name if Name is zero
 )
 
 // Events is a set of events of a node. The values are part of a [Handover].
@@ -39,13 +39,13 @@ const (
 	MoveSelf
 )
 
-// Step is a change that is shown to watchers at once.
+// Step is one change, which is shown to watchers as a whole.
 type Step struct {
 	Kind     Kind
 	Name, To Name
 	Entry    Entry
 	Events   Events // of a Touch
-	Replaces bool   // of a Move: To has led to another node
+	Replaces bool   // of a Move: To led to another node before
 }
 
 // arrivesAt reports whether the step gives a name to its node.
@@ -56,8 +56,9 @@ func (s *Step) arrivesAt(n Name) bool {
 // leaves reports whether the step takes a name from its node.
 func (s *Step) leaves(n Name) bool { return (s.Kind == Delete || s.Kind == Move) && s.Name == n }
 
-// without returns what is left of the step if it raises no event of a name. It returns false if
-// nothing is left. The other half of a move stays, and so do the events for watches on a node.
+// without returns what is left of the step when its events of the name n are taken out. It returns
+// false if nothing is left. The other half of a move stays, and so do the events for watches on a
+// node.
 func (s Step) without(n Name) (Step, bool) {
 	switch {
 	case s.Kind == Move && s.To == n:
