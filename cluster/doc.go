@@ -1,9 +1,9 @@
 // Package cluster is a host's part in its cluster: membership, votes, the election of a leader, and
 // the leader's work for all hosts.
 //
-//	lockd ── Propose, Renew ──► Node ──► replication ──► raft ──► storage      entries, log and snapshots on disk
+//	lockd ── Propose, Renew ──► Node ──► replication ──► raft ──► storage      on disk
 //	lockd ◄─ Applied, Restored ───────────────┘            │
-//	                                      wire, gossip ◄───┘                   connections, other hosts
+//	                                      wire, gossip ◄───┘                   other hosts
 //
 // A [Node] is opened in two steps. [Open] locks and verifies the data directory and takes the port.
 // It answers whether this host can run at all, and changes nothing if not. [Node.Start] applies the
@@ -25,8 +25,9 @@
 //	placement         whether this host needs a relay          relay_placement.go
 //
 //	elector           starts an election                       election.go, election_tally.go
-//	leadershipKeeper  begins, ends and transfers a leadership  leadership.go, leadership_transfer.go,
-//	                                                           unreached_leader.go, witness.go
+//	leadershipKeeper  begins, ends and transfers a leadership  leadership.go, witness.go,
+//	                                                           leadership_transfer.go,
+//	                                                           unreached_leader.go
 //	uplink            links this host to the leader or a relay leader_link.go, relay_link.go
 //	leaderService     serves the links to the leader           leader_service.go
 //	relayService      serves the links to a relay              relay_service.go, relay_refusal.go
@@ -49,6 +50,7 @@
 //	save an operator's snapshot   operator_snapshot.go
 //	pass on to the next run       next_run.go
 //	check settings beforehand     next_run_check.go, join_check.go
+//	the kinds of its errors       errors.go
 //
 // Package storage keeps the log and the snapshots on disk. Package replication carries entries to
 // the log, and ends the sessions that were not renewed. Package raftadapter corrects raft, and

@@ -24,9 +24,10 @@ import (
 // miss it too, and how long their logs are. An election starts once a majority misses the leader.
 // Of these voters the one with the longest log is the candidate, and all vote for it.
 //
-//	          a leads          a fails
-//	b ───────────●──────────────────── misses a ── asks c: no ────────── is asked by c, has a longer log; asks c: yes ── is the candidate
-//	c ─────────────────●─────────────────────────── misses a ── asks b: yes ──┘
+//  1. The leader a fails.
+//  2. b misses a, and asks c. c still hears a, and says no.
+//  3. c misses a too, and asks b. b says yes.
+//  4. b has the longer log, so it asks c again. c says yes, and b is the candidate.
 //
 // A voter that lost only its own link to the leader learns that the others hear it, and does
 // nothing. If only the daemon of the leader has ended, the others notice at once: the link breaks,

@@ -6,7 +6,8 @@ import "github.com/lockfs/lockfs/lockd/state"
 // for the log to be read again:
 //
 //	this run:  PrepareForNextRun ── EntriesAfter ──► CloseForNextRun
-//	next run:  Open waits for the data directory, with Config.Continue ──► Start continues with that state
+//	next run:  Open waits for the data directory, with Config.Continue
+//	           ──► Start continues with that state
 //
 // To the other hosts it looks like a restart that takes some tenths of a second.
 

@@ -2,11 +2,11 @@
 // of the host (lockd/internal/table) and the replicated state (lockd/state), which it changes
 // through the log that package cluster keeps.
 //
-//	fs ── Lock Convert Release Commit … ──► Host ──► table            the locks of this host's processes
+//	fs ── Lock Convert Release Commit … ──► Host ──► table   the locks of this host's processes
 //	 ▲                                       │  ▲
-//	 │                                       │  └── Applied ◄── cluster ◄──┐   changes of the state, and its new view
+//	 │                                       │  └── Applied ◄── cluster ◄──┐  changes of the state
 //	 └── grants, answers, notices ───────────┤                             │
-//	                                         └── Log.Propose ──► cluster ──┘   commands, in entries of the log
+//	                                         └── Log.Propose ──► cluster ──┘  commands for the log
 //
 // # Main types
 //

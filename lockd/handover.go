@@ -2,8 +2,10 @@
 // no process notices a new version. The next run gets the state, the unanswered commands, and what
 // this package and its table know beyond the state:
 //
-//	present run   AwaitFreshLease ── PauseGrants ── Suspend ── Export, Lock.Export, … ──► Abandon      or Resume, ResumeGrants
-//	next run      TakeOver ── ImportLock … ── FinishImport ── the waiting requests again ── FinishTakeOver ──► StartProposing
+//	present run   AwaitFreshLease ── PauseGrants ── Suspend ── Export, Lock.Export, …
+//	              ──► Abandon, or Resume and ResumeGrants
+//	next run      TakeOver ── ImportLock … ── FinishImport ── the waiting requests again
+//	              ── FinishTakeOver ──► StartProposing
 //
 // A request that waits is not handed over itself. Package fs makes it again with the next run, from
 // the bytes of the kernel's request. Its FormerWait then gives the request back its place, its age

@@ -3,7 +3,8 @@
 // processes without an entry. But after a barrier the state shows which hosts may have the lock.
 // These hosts are asked, and the lock is confirmed only if one of them says that it has it:
 //
-//	the host lock is gone or weaker        the lock is released: a host lock is never lowered below the locks that are in use
+//	the host lock is gone or weaker        the lock is released: a host lock is never lowered
+//	                                       below the locks that are in use
 //	the host has it and says yes           the lock was held at some moment since the question
 //	the host has it and says no            the lock is released
 //	the host has it and does not answer    not known: an error, until the end of its session decides

@@ -18,7 +18,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // entryCodec encodes an entry of the log as:
 //
-//	CRC-32C of the rest (u32)  number of bytes (u32)  index  term  type  time of the append (ns)  len(extensions)  extensions  data
+//	CRC-32C of the rest (u32)  number of bytes (u32)  index  term  type  time of the append (ns)
+//	len(extensions)  extensions  data
 //
 // The two u32 are little-endian, the other numbers varints. The data goes to the end. raft-wal
 // itself checks only the CRC of the last batch, when it opens a log. With this codec every entry is

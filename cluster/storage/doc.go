@@ -2,9 +2,10 @@
 // snapshots of the state, and the small file lockfs.db. It belongs to package cluster, which runs
 // raft on top of it.
 //
-//	Lock ──► LockedDirectory ──► Open ──► Directory ── Log        DiskLog, raft's log store        log/*.wal
-//	verifies, changes nothing                       ├─ Snapshots  SnapshotStore, raft's too        snapshots/*
-//	                                                └─ Store      term, vote, identity and others  lockfs.db
+//	Lock ──► LockedDirectory ──► Open ──► Directory
+//	verifies, changes nothing               ├─ Log        DiskLog, raft's log store      log/*.wal
+//	                                        ├─ Snapshots  SnapshotStore, raft's too      snapshots/*
+//	                                        └─ Store      term, vote, identity and more  lockfs.db
 //
 // [Lock] locks a data directory against other daemons and verifies everything in it. [Open] opens
 // it for use. [Restore] makes a new data directory from an operator's snapshot, which
@@ -13,8 +14,9 @@
 // # What is on disk
 //
 //	lock         flock of the running daemon, and its pid
-//	lockfs.db    the host's identity, raft's term and vote, the list of the log's segments, the mounts of the last run, addresses
-//	             of other hosts, whether the log is in memory, and the snapshot that last replaced the log
+//	lockfs.db    the host's identity, raft's term and vote, the list of the log's segments, the
+//	             mounts of the last run, addresses of other hosts, whether the log is in memory,
+//	             and the snapshot that last replaced the log
 //	log/         the log's segments, 4 MiB each, and a reserve of two more
 //	snapshots/   the newest snapshot
 //	init         RequestInit asks for a new cluster; init.answer says why there is none

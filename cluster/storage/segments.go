@@ -21,10 +21,12 @@ import (
 //
 // Layout of a segment (raft-wal v0.4.0, segment/format.go), all little-endian:
 //
-//	header   magic u32, reserved, version u8 @7, base index u64 @8, segment id u64 @16, codec u64 @24
+//	header   magic u32, reserved, version u8 @7, base index u64 @8, segment id u64 @16,
+//	         codec u64 @24
 //	frames   kind u8, 0 0 0, length u32 (or the CRC, in a commit), payload, zeros to a multiple of 8
-//	batch    entry frames, an index frame if the segment is full (offset u32 of each entry), a commit frame with the
-//	         CRC-32C of all since the last commit (the first one's includes the header)
+//	batch    entry frames, an index frame if the segment is full (offset u32 of each entry),
+//	         a commit frame with the CRC-32C of all since the last commit (the first one's
+//	         includes the header)
 const (
 	segMagic  = 0x58eb6b0d
 	segHeader = 32

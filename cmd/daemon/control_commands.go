@@ -11,8 +11,10 @@ import (
 // runControlCommand executes a command that was written to .lockfs/control:
 //
 //	leave                  this host leaves its cluster, and the daemon ends
-//	remove NAME [force]    remove a dead host from the cluster; the answer names each slot that this has freed
-//	upgrade [now]          show the format level of the cluster as JSON; with now, raise it first if all hosts read the next one
+//	remove NAME [force]    remove a dead host from the cluster; the answer names each slot
+//	                       that this has freed
+//	upgrade [now]          show the format level of the cluster as JSON; with now, raise it
+//	                       first if all hosts read the next one
 func (d *daemon) runControlCommand(ctx context.Context, line string) (string, error) {
 	if !d.hasLog() {
 		return "", errNotOpen

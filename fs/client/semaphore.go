@@ -22,9 +22,9 @@ import (
 // slots. It requests more and more of them, until it waits for all at once. It keeps the first slot
 // that is granted, withdraws the other requests and leaves the queue.
 //
-//	LockSlot ──► DIR/.queue EX ──► DIR/1 … DIR/N EX, asynchronous ──► one is granted ──► release DIR/.queue and
-//	             first come,       ignored by the search for                             withdraw the others
-//	             first served      deadlocks: any slot will do
+//	LockSlot ──► DIR/.queue EX ──► DIR/1 … DIR/N EX, asynchronous ──► one is granted:
+//	             first come,       ignored by the search for          release DIR/.queue and
+//	             first served      deadlocks: any slot will do        withdraw the others
 //
 // So a free slot wakes one waiter only, and N slots with W waiters cost N+W requests, not N·W. A
 // try cannot overtake the queue, because the first in the queue already waits for each slot. When a

@@ -9,7 +9,7 @@
 // and every flag bit not named here must be zero (EINVAL), so that later versions can give them a
 // meaning.
 //
-//	program ── ioctl(fd, cmd, &struct) ──► kernel ── FUSE_IOCTL ──► fs: ioc.DecodeX(in) … x.Encode(out)
+//	program ─ ioctl(fd, cmd, &struct) ─► kernel ─ FUSE_IOCTL ─► fs: ioc.DecodeX(in) … x.Encode(out)
 //	   └─ ioc.Lock, Convert, Token … (this package's user side)
 //
 // Modes are numbered 1 NL, 2 CR, 3 CW, 4 PR, 5 PW, 6 EX, and 0 none, as in lockd/queue. Durations

@@ -3,9 +3,13 @@
 // time. It also continues the work and the searches for deadlocks that an entry deferred, even if
 // no host proposes anything.
 //
-//	renewals of all hosts ── Renew ──────►┌─────────┐──► TakeDue       commands to propose: one Renew, some EndSession, a Barrier
-//	applied changes ──────── Applied ────►│ Tracker │──► Next          when TakeDue will return something
-//	leadership ─── Start-, StopLeading ──►└─────────┘──► TakeRenewals  renewals to forward to the present leader
+//	renewals of all hosts ── Renew ──────►┌─────────┐──► TakeDue
+//	applied changes ──────── Applied ────►│ Tracker │──► Next
+//	leadership ─── Start-, StopLeading ──►└─────────┘──► TakeRenewals
+//
+//	TakeDue       commands to propose: one Renew, some EndSession, a Barrier
+//	Next          when TakeDue will return something
+//	TakeRenewals  renewals to forward to the present leader
 //
 // [Tracker] is pure: the caller passes the time. Package cluster/internal/replication gives it a
 // clock and timers, lockd/sim a simulated clock.

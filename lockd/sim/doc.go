@@ -2,9 +2,10 @@
 // table (lockd/internal/table), its own tracker of sessions (lockd/expiry) and its own copy of the
 // replicated state (lockd/state), over one simulated log. The package contains only tests.
 //
-//	processes ── request, convert, write, release ──► table ── commands ──► network ──► leader ──► expiry, raft
-//	    ▲                                               ▲      lost, late,                            │
-//	    └──────────── grants, losses ───────────────────┴───── repeated, reordered ◄────── log ◄──────┘
+//	processes ── request, convert, write, release ──► table ── commands ──► network ──► leader
+//	    ▲                                               ▲      lost, late,                │
+//	    │                                               │      repeated,            expiry, raft
+//	    └──────────── grants, losses ───────────────────┴───── reordered ◄────── log ◄────┘
 //
 // All events of a run follow from one seed: the requests, the delays of the network, the clocks and
 // the faults (faults_test.go). Hosts crash, lose their network, are stopped as by SIGSTOP, sleep,
@@ -15,7 +16,8 @@
 // may be slow (relay_test.go). So the seed of a failure repeats it:
 //
 //	LOCKFS_SIM_SEED=42 go test ./lockd/sim -run TestSim -v    one seed, with a line for each event
-//	LOCKFS_SIM_SEEDS=10000 go test ./lockd/sim -timeout 0     many seeds (make sim-long); LOCKFS_SIM_FROM is the first
+//	LOCKFS_SIM_SEEDS=10000 go test ./lockd/sim -timeout 0     many seeds (make sim-long);
+//	                                                          LOCKFS_SIM_FROM is the first
 //
 // After each event, the simulation checks what the event may have changed:
 //

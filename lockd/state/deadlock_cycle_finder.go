@@ -8,11 +8,12 @@ import (
 
 // The search follows the dependencies between waits:
 //
-//	a wait ──► a conflicting lock, on the resource or (by its intent) below it ──► the waits of its owner and heirs
+//	a wait ──► a conflicting lock, on the resource or (by its intent) below it
+//	           ──► the waits of its owner and heirs
 //	       ──► a wait below the resource that has passed it and keeps an intent there
 //	           (of another host only if its process has a lock there)
-//	       ──► the waits ahead in the queue of its host; the first wait there depends on the first waits of other hosts
-//	           that are ahead in the state's queue
+//	       ──► the waits ahead in the queue of its host; the first wait there depends on the
+//	           first waits of other hosts that are ahead in the state's queue
 //	       ──► a conflicting byte range that was locked or requested earlier
 //
 // The search visits the waits ahead in a queue once for the whole queue and not once for each wait,

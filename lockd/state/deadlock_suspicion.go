@@ -13,12 +13,15 @@ import (
 // cycle must confirm, in one round, that its links are correct and that none of its processes in
 // the cycle can release the lock concerned:
 //
-//	cycle found ──► CycleSuspected ──┬─ all hosts answer "stuck" ──► DeadlockFound: the youngest wait is the victim
-//	                                 ├─ a host answers "not stuck" ──► the suspicion stays, and the search looks for other cycles,
-//	                                 │    │                            without that host's locks or, if they are wrong, queue positions
-//	                                 │    └─ the same host answers "stuck" later ──► CycleSuspected again, with a new round
-//	                                 ├─ a host whose wait is behind another host's gains a lock ──► CycleSuspected again, with a new round
-//	                                 └─ one of its waits or locks ends ──► the suspicion ends
+//	cycle found ──► CycleSuspected
+//	  ├─ all hosts answer "stuck" ──► DeadlockFound: the youngest wait is the victim
+//	  ├─ a host answers "not stuck" ──► the suspicion stays, and the search looks for other
+//	  │    │                            cycles, without that host's locks or, if they are wrong,
+//	  │    │                            queue positions
+//	  │    └─ the same host answers "stuck" later ──► CycleSuspected again, with a new round
+//	  ├─ a host whose wait is behind another host's gains a lock
+//	  │    ──► CycleSuspected again, with a new round
+//	  └─ one of its waits or locks ends ──► the suspicion ends
 //
 // A wait or lock that existed before the suspicion and still exists when its host confirms it
 // existed all the time in between. So there was a moment at which the whole cycle existed.

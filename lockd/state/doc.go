@@ -5,7 +5,8 @@
 //	log entry ──► State.Apply ──► []Change   the results in order: grants, recalls, answers, events
 //	                  │
 //	                  ▼
-//	                State ──► State.View     an immutable copy in O(1), for reads, listings and snapshots
+//	                State ──► State.View     an immutable copy in O(1), for reads, listings and
+//	                                         snapshots
 //
 // Every host applies the same entries in the same order, so every host reaches the same state and
 // the same changes. Therefore the package uses no clock, randomness, goroutine or map order, and no

@@ -10,8 +10,10 @@ import (
 // A host looks up the fence of a lock when it grants the lock, and ends the holder before the lock
 // passes on. The state makes sure that no held lock gains a fence, which its host might never see:
 //
-//	SetXattr, RemoveXattr   the session holds the node in EX, and there is no byte range at or below it
-//	Rename                  nothing that moves is locked; a fence moves only below unlocked directories
+//	SetXattr, RemoveXattr   the session holds the node in EX, and there is no byte range at or
+//	                        below it
+//	Rename                  nothing that moves is locked; a fence moves only below unlocked
+//	                        directories
 //	Remove, Rename          a fenced name is never taken from a locked file, see KeepsName
 
 // Fence says how the holder of a lock is ended when it loses the lock. A higher value is stronger.

@@ -11,7 +11,8 @@ import (
 // had there:
 //
 //	a lock or byte range of a file   nothing but NL is granted, and no byte range
-//	PR, PW or EX of a directory      likewise, for the longest delay of the directory and the nodes below
+//	PR, PW or EX of a directory      likewise, for the longest delay of the directory and the nodes
+//	                                 below
 //	an intent for one of these       the modes that are compatible with the intent are granted
 //
 // So a process cannot get around the delay by locking a directory above the resource. The other

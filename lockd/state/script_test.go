@@ -22,16 +22,22 @@ import (
 //	HOST mkdir|make PATH [perm=] [uid=] [lock]
 //	HOST ln PATH NEW-PATH    HOST symlink PATH TARGET [uid=]
 //	HOST rm|rmdir PATH [posix] [drop] [ino=]       HOST mv PATH PATH [noreplace] [posix] [drop]
-//	HOST attr PATH [perm= uid= gid= mtime=]        HOST xattr PATH NAME VALUE [create|replace]   HOST rmxattr PATH NAME
-//	HOST acquire PATH=WANT|PATH=KEEP:WANT... [noqueue|try|headque|quecvt|altpr|altcw|expedite] [convert]
+//	HOST attr PATH [perm= uid= gid= mtime=]        HOST xattr PATH NAME VALUE [create|replace]
+//	HOST rmxattr PATH NAME
+//	HOST acquire PATH=WANT|PATH=KEEP:WANT... [noqueue|try|headque|quecvt|altpr|altcw|expedite]
+//	    [convert]
 //	HOST release PATH [KEEP]    HOST cancel PATH    HOST inuse PATH WAITER
 //	HOST removable|fixed PATH    HOST forget PATH    HOST keep PATH [copy=INDEX]
-//	HOST commit PATH VALUE [base=]    HOST write PATH OFFSET BYTES    HOST append PATH BYTES    HOST truncate PATH SIZE
+//	HOST commit PATH VALUE [base=]    HOST write PATH OFFSET BYTES    HOST append PATH BYTES
+//	HOST truncate PATH SIZE
 //	HOST invalidate PATH    HOST update PATH NAME[@GENERATION][:VALUE]…
 //	HOST persist|adopt PATH id= mode=    HOST unpersist|close PATH id=    HOST revoke PATH
-//	HOST lock PATH OWNER r|w START-END [wait=ID] [ofd]   HOST unlock PATH OWNER START-END|all   HOST rcancel ID
-//	HOST held PATH ID MODE [pid=] [nodlckblk]    HOST gone PATH ID    HOST confirm NUMBER [stuck|wrong] [round=]
-//	HOST waits PATH ID MODE [pid=] [at=PATH] [rank=] [first] [holds=PATH:ID,…] [convert] [range=ID] [nodlckwt] [nodlckblk]
+//	HOST lock PATH OWNER r|w START-END [wait=ID] [ofd]   HOST unlock PATH OWNER START-END|all
+//	HOST rcancel ID
+//	HOST held PATH ID MODE [pid=] [nodlckblk]    HOST gone PATH ID
+//	HOST confirm NUMBER [stuck|wrong] [round=]
+//	HOST waits PATH ID MODE [pid=] [at=PATH] [rank=] [first] [holds=PATH:ID,…] [convert] [range=ID]
+//	    [nodlckwt] [nodlckblk]
 //	HOST watch INO…      HOST tell EVENT PATH MODE [wanted=MODE] [pid=] [comm=] [token=] [lost=]
 //	- limits NAME=N...   - format uid gid    - barrier
 //	- host ID NAME [ADDRESS] [durable]    - unhost ID    - level to=LEVEL

@@ -11,7 +11,7 @@ import (
 // An unlinked file is a removed file that is still open. It has no name, but its value, attributes
 // and locks work as before. Its keepers are the sessions whose hosts may lock and change it:
 //
-//	Remove, Rename ──► unlinked ── Forget of the last keeper ──► ended ── Keep with a copy ──► unlinked
+//	Remove, Rename ──► unlinked ─ Forget of the last keeper ─► ended ─ Keep with a copy ─► unlinked
 //	                    ▲ Keep
 //
 // The state does not know on which hosts a file is open. So a host that has it open without a lock

@@ -11,7 +11,8 @@ import (
 
 // This file has the messages of a connection for wire.Appends. All numbers are big-endian.
 //
-//	message  bytes after this (u32)  wants an answer (u8)  raft's protocol (u8)  leader's ID  leader's address
+//	message  bytes after this (u32)  wants an answer (u8)  raft's protocol (u8)
+//	         leader's ID  leader's address
 //	         term  index of the previous entry  its term  commit index (u64 each)  entry …
 //	entry    term (u64)  type (u8)  time of the append (u64, ns)  extensions  data
 //	answer   success (u8)  term (u64)  last index of the log (u64)

@@ -27,10 +27,12 @@ import (
 // two addresses only:
 //
 //	stored by       for a candidate of    asked by a candidate of
-//	this version    either                either                     two IDs, or an ID and an address: refused
+//	this version    either                either                     two IDs, or an ID and an
+//	                                                                 address: refused
 //	2620714         this version          either                     likewise
 //	2620714         2620714               this version               an address and an ID: refused
-//	2620714         2620714               2620714                    two addresses: as unsafe as without this version
+//	2620714         2620714               2620714                    two addresses: as unsafe as
+//	                                                                 without this version
 //
 // Another version may read the vote than the one that stored it. This version takes an address for
 // a vote for an unknown host: it gives no other vote in that term. It needs none, since a host asks

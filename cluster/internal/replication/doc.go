@@ -1,7 +1,7 @@
 // Package replication carries entries between this host and the cluster's log. It belongs to
 // package cluster, which decides on members and leaders.
 //
-//	lockd ── entries ──► EntryRouter ──────┬─ this host leads ─────► raft ──► Transport ──► followers
+//	lockd ── entries ──► EntryRouter ──────┬─ this host leads ─────► raft ─► Transport ─► followers
 //	      ── renewals ─► SessionExpirer ───┤                          │
 //	                                       └─ LeaderStream ──► leader's FollowerStream
 //	lockd ◄─ changes ─── StateMachine ◄───────────────────────────────┘  committed entries

@@ -74,14 +74,16 @@ func (id Identity) validate() error {
 //
 // The dialer sends a preface. Every version of the protocol must keep the first two fields:
 //
-//	magic "lockfs"  version (u8)  purpose (u8)  bytes after this (u8)  len (u8) cluster  len (u8) host  run (u64)
+//	magic "lockfs"  version (u8)  purpose (u8)  bytes after this (u8)
+//	len (u8) cluster  len (u8) host  run (u64)
 //
 // run is a random number of the dialer's Port. If the acceptor has the same host ID and the same
 // run, the dialer is the acceptor itself.
 //
 // The acceptor sends an answer. Every version of the protocol must keep all of it:
 //
-//	magic "lockfs"  version (u8)  code (u8)  bytes after this (u16)  len (u8) cluster  len (u8) host  text
+//	magic "lockfs"  version (u8)  code (u8)  bytes after this (u16)
+//	len (u8) cluster  len (u8) host  text
 const magic = "lockfs"
 
 const (

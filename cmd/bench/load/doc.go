@@ -3,7 +3,8 @@
 // workloads.
 //
 //	Pool ─► workers: round                                  (one JSON line in)
-//	     ◄─ prepared, ran, held, checked, cleaned up        (one JSON line out each; all workers take a step together)
+//	     ◄─ prepared, ran, held, checked, cleaned up        (one JSON line out each;
+//	                                                         all workers take a step together)
 //
 // A worker is a process (for file systems, whose calls block a thread) or a goroutine (for services
 // with a client library). All workers run on one machine. When they contend for a lock, they share

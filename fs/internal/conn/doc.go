@@ -48,8 +48,9 @@
 // locks. [Suspend] stops the loops of a host. It stops one kind of requests after the other, since
 // a notification may wait in the kernel for a request:
 //
-//	requests for locks are put aside ─► those begun before have ended or are idle ─► no notification begins any more
-//	  ─► all requests are put aside ─► the last handlers end ─► the reader stops
+//	requests for locks are put aside ─► those begun before have ended or are idle
+//	  ─► no notification begins any more ─► all requests are put aside
+//	  ─► the last handlers end ─► the reader stops
 //
 // An idle handler waits for something such as a lock, and has changed nothing. So its request can
 // be handled again from the beginning: see [Loop.SetIdle]. The file system must see to it that

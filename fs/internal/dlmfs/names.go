@@ -6,8 +6,10 @@
 // the removal of the resource.
 //
 //	LOOKUP, MKNOD, MKDIR ──► the host takes NL
-//	UNLINK, RMDIR        ──► it releases NL ──┬─ no other host has a lock: the resource is deleted, with its value
-//	                                          └─ else it remains, and on this host the name is absent until a program makes it again
+//	UNLINK, RMDIR        ──► it releases NL ──┬─ no other host has a lock: the resource is deleted,
+//	                                          │  with its value
+//	                                          └─ else it remains, and on this host the name is
+//	                                             absent until a program makes it again
 //
 // A listing shows the names that this host has. A program that looks up a name of another host
 // finds it. If the program may write there, this host has the name too from then on. The NL lock

@@ -6,9 +6,9 @@
 //	changes of the log ──► Raiser: a Backlog of steps that watchers have not been shown yet
 //	                          │ a goroutine, after the invalidations of these changes
 //	                          ▼
-//	          thread.Thread: mknod mkdir unlink rmdir rename open utimensat ──► kernel: IN_CREATE, IN_DELETE, …
-//	                                                                               │ LOOKUP MKNOD UNLINK RENAME SETATTR
-//	              Raiser.NoteLookup, Raiser.Permits… ◄── package fs ◄──────────────┘ of that thread
+//	thread.Thread: mknod mkdir unlink rmdir rename open utimensat ──► kernel: IN_CREATE, …
+//	                                                                     │ LOOKUP MKNOD UNLINK …
+//	    Raiser.NoteLookup, Raiser.Permits… ◄── package fs ◄──────────────┘ of that thread
 //
 // # Programs that use the same names
 //

@@ -4,7 +4,8 @@
 //
 //	Add ──► waiting ── TakeForEntry, EncodeEntry ──► proposed ── TakeAnswered ──► Command.Finish
 //	           ▲                                     │
-//	           └──────────── ResendAll ──────────────┘  a proposal failed, or the state reported a gap in the numbers
+//	           └──────────── ResendAll ──────────────┘  a proposal failed, or the state
+//	                                                    reported a gap in the numbers
 //
 // The state applies the commands of a session in the order of their numbers, and each number once.
 // So it is harmless to propose a command twice, and after a failure a [Queue] proposes everything

@@ -6,7 +6,8 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // decides how long the host lock stays cached:
 //
 //	usage                           the idle host lock is released
-//	once, and a value was written   at once: the next process that wants it is likely on another host
+//	once, and a value was written   at once: the next process that wants it is likely on
+//	                                another host
 //	less than oftenUsed times       after Config.ShortIdleTimeout
 //	more                            after Config.IdleTimeout
 //

@@ -2,10 +2,12 @@
 // shares the locks of its host out to the open descriptors of its processes. It decides when to ask
 // the cluster for more, what to keep cached, and when to release it.
 //
-//	TryRequest, Request, Convert, Cancel, Release ──►┌───────┐──► Events     granted, refused, blocking,
-//	ApplyChange(change), RestoreView(view) ─────────►│ Table │               waiting, deadlock, lost …
-//	Tick(now), RenewLease, BeginSession, EndSession ►└───────┘──► Proposals  Acquire, Release, Cancel,
-//	                                                                         InUse: in this order
+//	TryRequest, Request, Convert, Cancel, Release ──►┌───────┐──► Events
+//	ApplyChange(change), RestoreView(view) ─────────►│ Table │
+//	Tick(now), RenewLease, BeginSession, EndSession ►└───────┘──► Proposals
+//
+//	Events     granted, refused, blocking, waiting, deadlock, lost …
+//	Proposals  Acquire, Release, Cancel, InUse: in this order
 //
 // The table is pure: it has no clock, no goroutine and no I/O, and its output never depends on the
 // order of a map. Its caller, package lockd, makes all calls under one mutex and takes the output

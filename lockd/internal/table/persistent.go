@@ -12,8 +12,10 @@ import (
 // table proposes each change of the record before any command that lowers a host lock, so the host
 // locks always cover it.
 //
-//	granted by the queues ── Persist ──► Recording ── answer ──► Granted ──┬─ Release ── EndPersistence
-//	                                                                       └─ Leave ──── LeaveLock ──► Left
+//	granted by the queues ── Persist ──► Recording ── answer ──► Granted
+//
+//	Granted ──┬─ Release ── EndPersistence
+//	          └─ Leave ──── LeaveLock ──► Left
 
 // unrecordedGrant is a grant that the caller learns of when the state has recorded it.
 type unrecordedGrant struct {

@@ -8,7 +8,8 @@ import (
 
 // The next run of a daemon can take over the session of the present one, with a table of its own:
 //
-//	ExportHostLocks ──► TakeOver ── RestoreLock for each held lock ── Request for each waiting one ──► FinishTakeOver
+//	ExportHostLocks ──► TakeOver ── RestoreLock for each held lock
+//	                ── Request for each waiting one ──► FinishTakeOver
 //
 // Between TakeOver and FinishTakeOver the new table proposes nothing. Otherwise it would withdraw
 // the raises that its waiting requests still need, and the host would lose its place in the queues

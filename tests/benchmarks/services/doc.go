@@ -1,15 +1,19 @@
 // Command services compares lockfs with other lock services, on one machine and in one run: make
 // bench-peers.
 //
-//	services ─► three lockfs daemons (real mounts), etcd, ZooKeeper, Redis, Consul if there is one: on loopback, with fsync
-//	      ─► the workloads of `lockfs bench` (cmd/bench/load), round by round, each round on every service in turn
+//	services ─► three lockfs daemons (real mounts), etcd, ZooKeeper, Redis, Consul if there is one:
+//	            on loopback, with fsync
+//	      ─► the workloads of `lockfs bench` (cmd/bench/load), round by round, each round
+//	         on every service in turn
 //	      ─► results.json, table.md, ratios.svg
 //
 // That is the part loopback. Two more parts put proxies that delay each byte between the servers of
 // lockfs, etcd and ZooKeeper:
 //
-//	trips    the round trips of the operations of package trips, with 3 and 5 voters ─► round-trips.md
-//	network  W3, W6 and W8, with 1 ms more for each round trip and each fsync        ─► network/table.md
+//	trips    the round trips of the operations of package trips, with 3 and 5 voters
+//	         ─► round-trips.md
+//	network  W3, W6 and W8, with 1 ms more for each round trip and each fsync
+//	         ─► network/table.md
 //
 // It is a module of its own, so that the libraries of the other services are no dependencies of
 // lockfs.

@@ -5,7 +5,8 @@
 //	supervisor   the process that the user started: terminal, messages, exit code
 //	   │ ▲       a socket; its end tells each of the other one's death
 //	   ▼ │
-//	 reaper      this program again: the parent of the command, and of descendants that lose their parents
+//	 reaper      this program again: the parent of the command, and of descendants that lose
+//	   │         their parents
 //	   │
 //	 command     in a third group, which it does not lead, so that it can call setsid(2)
 //

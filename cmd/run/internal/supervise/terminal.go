@@ -19,7 +19,8 @@ import (
 // the script that calls run, or the other processes of its pipeline.
 //
 //	run alone, or called by a script   run lends the terminal from the start
-//	run in a pipeline, or with &       run lends it when the command needs it (SIGTTIN, SIGTTOU): until then the rest of the job may
+//	run in a pipeline, or with &       run lends it when the command needs it (SIGTTIN, SIGTTOU):
+//	                                   until then the rest of the job may use it
 type terminal struct {
 	fd           int  // -1 without a terminal; then all methods do nothing
 	lendsAtStart bool // lend the terminal when the command starts

@@ -4,7 +4,8 @@
 //
 //	requests for new locks ──► queue ──► CPU: one batch after the other, to be sent to each host
 //	renewals of all hosts ───►   │                    │
-//	                             │                    └──► network ──► half of the hosts have it: committed and answered
+//	                             │                    └──► network ──► half of the hosts have it:
+//	                             │                                         committed and answered
 //	heartbeats ──────────────────┘
 //
 // New locks are requested so often that 93% of all requests are keep-alives, which is the share in
