@@ -19,6 +19,7 @@
 //     waits.
 //   - Table.reconcileHostLock (host_lock.go) decides on the host lock of a resource after every
 //     change.
+//   - cached_lock_release.go decides when the host gives up a lock that it has cached.
 //   - Table.ApplyChange (apply_change.go) receives the decisions of the cluster.
 //   - Table.assignToken (token.go) makes the token of a grant.
 //   - persistent.go and adopt.go have the locks that outlive their process.

@@ -180,32 +180,6 @@ func (t *Table) dropStaleRaise(r *resource, use queue.Mode, next queue.Entry[*Lo
 	return stale
 }
 
-// shouldLower reports whether the host lock is to be lowered to the mode in use.
-func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*Lock], waiting bool) bool {
-	if use == has {
-		return false
-	}
-	wouldUnblock := func(wanted queue.Mode) bool {
-		return !queue.Compatible(has, wanted) && queue.Compatible(use, wanted)
-	}
-	// The host lock is not lowered for a try while a local conversion waits for it. The same
-	// command would request the mode again and get it, since conversions go first. If the try is
-	// behind another request, that would repeat for ever. Instead, the next Tick answers the try
-	// that the lock is in use.
-	converts := waiting && next.Convert && has.Covers(next.Wanted)
-	for _, try := range r.recall.tries() {
-		if use == queue.None || wouldUnblock(try.wanted) && !converts { // even NL blocks a removal
-			return true
-		}
-	}
-	if r.recall.mode == queue.None || !wouldUnblock(r.recall.mode) {
-		return false
-	}
-	// While the cohort lasts, a request that waits only for a local lock goes ahead of the recall.
-	cohort := waiting && !r.recall.cohortEnded && !t.grantsFrozen && !t.isPinned(r) && has.Covers(next.Wanted)
-	return !cohort
-}
-
 // requestNull requests NL while a raise for an earlier waiter waits in the state. NL never waits.
 func (t *Table) requestNull(r *resource) {
 	if r.host.raiseMode == queue.None || r.host.pendingRaises > 0 || r.host.nullRequested || r.host.effectiveMode() != queue.None {
@@ -219,38 +193,4 @@ func (t *Table) requestNull(r *resource) {
 			steps:   []commandStep{{resource: r, lock: l, isNullRequest: true}},
 		})
 	}
-}
-
-// cacheOrRelease caches the host lock of an unused resource or gives it back, and removes a
-// resource without one.
-func (t *Table) cacheOrRelease(r *resource) {
-	// An unanswered raise may stop at an ancestor, and then leaves the host lock that it was to
-	// replace.
-	if !r.q.Empty() || r.host.raiseMode != queue.None || r.host.pendingRaises > 0 || r.pins > 0 {
-		t.removeIdle(r)
-		return
-	}
-	has := r.host.effectiveMode()
-	// without a grant so far, a process is about to take it
-	if has != queue.None && t.isUncacheable(r) && r.host.grantCount > 0 {
-		t.proposeLower(r, queue.None)
-		has = queue.None
-	}
-	if has != queue.None || r.recall.bounces > 0 || r.usage != 0 {
-		t.addIdle(r)
-		return
-	}
-	t.removeIdle(r)
-	if r.host.pendingLowers == 0 && r.host.mode == queue.None && r.firstChild == nil && r.lockCount == 0 {
-		p := r.parent
-		t.removeResource(r)
-		if p != nil {
-			t.markDirty(p)
-		}
-	}
-}
-
-// isUncacheable reports whether the host lock is released as soon as it is unused.
-func (t *Table) isUncacheable(r *resource) bool {
-	return r.recall.bounces >= maxBounces || r.usage.isWrittenOnce() || r.parent != nil && r.parent.ephemeral
 }

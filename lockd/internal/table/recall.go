@@ -6,8 +6,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file records recalls and answers tries of other hosts. host_lock.go decides what the host
-// gives up for a recall.
+// This file records recalls and answers tries of other hosts. cached_lock_release.go decides what
+// the host gives up for a recall.
 
 // recallState describes the recalls of a host lock, and what they say about its use by other hosts.
 type recallState struct {

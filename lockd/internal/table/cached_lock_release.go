@@ -2,6 +2,69 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
+// This file decides when the host gives up a host lock that it has cached: when another host
+// recalls it, when it is not worth caching, and when it has been idle for too long.
+
+// shouldLower reports whether the host lock is to be lowered to the mode in use.
+func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*Lock], waiting bool) bool {
+	if use == has {
+		return false
+	}
+	wouldUnblock := func(wanted queue.Mode) bool {
+		return !queue.Compatible(has, wanted) && queue.Compatible(use, wanted)
+	}
+	// The host lock is not lowered for a try while a local conversion waits for it. The same
+	// command would request the mode again and get it, since conversions go first. If the try is
+	// behind another request, that would repeat for ever. Instead, the next Tick answers the try
+	// that the lock is in use.
+	converts := waiting && next.Convert && has.Covers(next.Wanted)
+	for _, try := range r.recall.tries() {
+		if use == queue.None || wouldUnblock(try.wanted) && !converts { // even NL blocks a removal
+			return true
+		}
+	}
+	if r.recall.mode == queue.None || !wouldUnblock(r.recall.mode) {
+		return false
+	}
+	// While the cohort lasts, a request that waits only for a local lock goes ahead of the recall.
+	cohort := waiting && !r.recall.cohortEnded && !t.grantsFrozen && !t.isPinned(r) && has.Covers(next.Wanted)
+	return !cohort
+}
+
+// cacheOrRelease caches the host lock of an unused resource or gives it back, and removes a
+// resource without one.
+func (t *Table) cacheOrRelease(r *resource) {
+	// An unanswered raise may stop at an ancestor, and then leaves the host lock that it was to
+	// replace.
+	if !r.q.Empty() || r.host.raiseMode != queue.None || r.host.pendingRaises > 0 || r.pins > 0 {
+		t.removeIdle(r)
+		return
+	}
+	has := r.host.effectiveMode()
+	// without a grant so far, a process is about to take it
+	if has != queue.None && t.isUncacheable(r) && r.host.grantCount > 0 {
+		t.proposeLower(r, queue.None)
+		has = queue.None
+	}
+	if has != queue.None || r.recall.bounces > 0 || r.usage != 0 {
+		t.addIdle(r)
+		return
+	}
+	t.removeIdle(r)
+	if r.host.pendingLowers == 0 && r.host.mode == queue.None && r.firstChild == nil && r.lockCount == 0 {
+		p := r.parent
+		t.removeResource(r)
+		if p != nil {
+			t.markDirty(p)
+		}
+	}
+}
+
+// isUncacheable reports whether the host lock is released as soon as it is unused.
+func (t *Table) isUncacheable(r *resource) bool {
+	return r.recall.bounces >= maxBounces || r.usage.isWrittenOnce() || r.parent != nil && r.parent.ephemeral
+}
+
 // idleEntry is the entry of a resource in the idle list, which has the resources that no process
 // uses. The least recently used one is first.
 type idleEntry struct {
