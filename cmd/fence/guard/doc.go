@@ -16,4 +16,5 @@
 //   - the holders and their deadlines: guard.go; how they are ended: ending.go, attempt.go
 //   - their processes and cgroups: target.go; those that no daemon has named: heirs.go
 //   - the watchdog: resetter.go; the files beside the socket: directory.go
+//   - the goroutine for work that may wait: worker.go
 package guard

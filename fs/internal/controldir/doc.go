@@ -16,6 +16,7 @@
 //	status, digest, metrics, events      status.go
 //	deadlocks, history, snapshot         deadlocks.go, history.go, snapshot.go
 //	hosts/, tree/                        hosts.go, tree.go
+//	the key=value format of the files    key_value.go
 //	what the next daemon takes over      handover.go
 //
 // To add a file, write a type that embeds publicFile or privateFile (node.go) and has an open
