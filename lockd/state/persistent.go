@@ -20,7 +20,7 @@ import (
 //	               Persist                LeaveLock, end of the session
 //	ordinary lock ────────► persistent ──────────────────────────────► orphan lock
 //	              ◄────────    lock    ◄──────────────────────────────   │ RevokeOrphanLock
-//	            EndPersistence                       Adopt                ▼ ends
+//	            EndPersistence                       Adopt               ▼ ends
 
 // OrphanHolder stands in the place of a session for all orphan locks. Its host lock of a resource
 // is the join of the orphan locks there and the intents of those below, so the queues treat them

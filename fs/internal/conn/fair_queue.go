@@ -113,7 +113,8 @@ func (l *Loop) mustQueue(request []byte) bool {
 	if l.replaceUser != nil {
 		l.replaceUser(h)
 	}
-	if isUrgent(request) && h.Opcode != opStatfs { // of the urgent requests, only STATFS can be repeated without end
+	// of the urgent requests, only STATFS can be repeated without end
+	if isUrgent(request) && h.Opcode != opStatfs {
 		return false
 	}
 	return !l.role.queue.isEmpty() || h.Uid != quota.Root && !l.role.busyPoll.isSoleClient(h.Pid)

@@ -25,7 +25,8 @@ const (
 	Delete                 // IN_DELETE of Name
 	Move                   // IN_MOVED_FROM of Name and IN_MOVED_TO of To
 	DeleteSelf             // IN_DELETE_SELF of the node itself, which has no name
-	Touch                  // Events of the node under Name, or under its present name if Name is zero
+	// Events of the node under Name, or under its present name if Name is zero
+	Touch
 )
 
 // Events is a set of events of a node. The values are part of a [Handover].
