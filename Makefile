@@ -34,7 +34,7 @@ demo: ## a tour that checks itself; mounts in this directory and leaves nothing 
 	@examples/demo.sh
 
 .PHONY: test
-test: ## every check and test there is, as CI: installs what they need (as root), allows no skips
+test: ## the checks and tests, as CI: installs what they need (as root), allows no skips
 	@tests/all.sh
 
 .PHONY: check
@@ -44,8 +44,8 @@ check: build ## the tests alone, with what is installed
 	LOCKFS_BIN=build/lockfs examples/run.sh
 
 .PHONY: race
-race: ## the packages with goroutines, under the race detector
-	$(GO) test -race ./lockd/... ./fs/... ./cluster/... ./cmd/...
+race: ## the packages with goroutines, under the race detector, with more rounds and cases than in make test
+	$(GO) test -race -timeout 0 ./lockd/... ./fs/... ./cluster/... ./cmd/...
 
 .PHONY: lint
 lint: ## golangci-lint with .golangci.yml: go vet, staticcheck, gofmt and unhandled errors, in tests too
@@ -138,8 +138,12 @@ test-containers: ## the daemons of examples/kubernetes in containers, as root wi
 test-systemd: ## the manual's commands in a Debian that boots with systemd, as root: upgrade, reload, crash, stop and reboot while a lock is held
 	@tests/systemd/run.sh
 
+.PHONY: test-manifests
+test-manifests: ## the manifests of examples/kubernetes against the types of the Kubernetes API
+	$(GO) test -C tests/kubernetes -count=1 ./...
+
 .PHONY: test-kubernetes
-test-kubernetes: ## the commands of examples/kubernetes on a real node, as root with micromamba: updates, undo, crash and reboot; FAMILY=6 for IPv6
+test-kubernetes: test-manifests ## the commands of examples/kubernetes on a real node, as root with micromamba: updates, undo, crash and reboot; FAMILY=6 for IPv6
 	@tests/kubernetes/cluster.sh
 
 .PHONY: man
@@ -168,8 +172,12 @@ install: ## into PREFIX (/usr/local), and mount.lockfs into SBIN (/sbin), where 
 dist: ## packages for Debian and Fedora, archives and images, for amd64 and arm64, into build/dist
 	@cmd/packaging/build.sh
 
+.PHONY: test-dist
+test-dist: ## what make dist writes for this architecture: its contents, and that two builds are equal
+	@tests/packages/run.sh quick
+
 .PHONY: test-packages
-test-packages: ## install, upgrade and remove the packages in a fresh Debian, as root
+test-packages: ## the same for both architectures; then install, upgrade and remove the packages in a fresh Debian, as root
 	@tests/packages/run.sh
 
 .PHONY: clean

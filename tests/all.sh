@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # make test, on a fresh Debian as root with Go installed: installs what the tests need, builds,
-# checks, and runs every test, those on real mounts, the examples and the demo included. A skipped
+# checks, and runs the tests, those on real mounts, the examples and the demo included. A skipped
 # test is a failure here. The last line counts.
 #
 #   tests/all.sh            all of it
@@ -9,9 +9,9 @@ set -u
 cd "$(dirname "$0")/.." || exit 1
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
 export PATH=$PATH:/usr/local/go/bin:/root/go/bin:$PWD/build/tools
-# These are the settings of the packages and of the released versions, so each library is compiled
-# once for all of them.
-GOFLAGS="$(go env GOFLAGS) -trimpath"
+# All steps have the same settings, so each library is compiled twice: with the race detector and
+# without. No debugger is used, and the linter runs go vet.
+GOFLAGS="$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off"
 export GOFLAGS CGO_ENABLED=0
 export GOGC=400 # compiling takes half of the time. The tests run without it.
 
@@ -53,13 +53,16 @@ joined() {
 	passed=$((passed + p)) failed=$((failed + f)) skipped=$((skipped + s))
 }
 
+# idly COMMAND…: within beside, gives a command only what the other steps leave of the processors.
+idly() { renice -n 19 -p $BASHPID >/dev/null; "$@"; }
+
 # tests NAME ARGUMENTS…: go test -v with these arguments; its tests are counted one by one, subtests
 # too.
 tests() {
 	local name=$1 began=$SECONDS status p f s
 	shift
 	[ "$only" = "  " ] || [[ $only == *" $name "* ]] || return 0
-	go test -v -exec 'env -u GOGC CGO_ENABLED=0' "$@" >"$out/$name.log" 2>&1
+	go test -v -count=1 -timeout 20m -exec 'env -u GOGC CGO_ENABLED=0' "$@" >"$out/$name.log" 2>&1
 	status=$?
 	p=$(grep -cE '^ *--- PASS' "$out/$name.log")
 	f=$(grep -cE '^ *--- FAIL' "$out/$name.log")
@@ -87,13 +90,12 @@ tests() {
 }
 
 # race_tests is tests under the race detector, which needs cgo. The programs that these tests build
-# do not.
-race_tests() { CGO_ENABLED=1 tests "$1" -race "${@:2}"; }
+# do not. It makes them slow, so they repeat less and try fewer cases here than in make race.
+race_tests() { CGO_ENABLED=1 tests "$1" -race -short "${@:2}"; }
 
 packages() {
 	local want=(make gcc libc6-dev git fuse3 attr sqlite3 ocfs2-tools-dev comerr-dev libdlm-dev inotify-tools util-linux iproute2 procps python3 perl dash chromium)
 	local missing=() p
-	[ "$(uname -m)" = aarch64 ] || want+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross) # for libdlm
 	for p in "${want[@]}"; do dpkg -s "$p" 2>/dev/null | grep -q '^Status: .* installed$' || missing+=("$p"); done
 	[ ${#missing[@]} = 0 ] || { apt-get update -q && apt-get install -q -y --no-install-recommends "${missing[@]}"; } || return 1
 	[ -e /dev/fuse ] || modprobe fuse || mknod /dev/fuse c 10 229 || return 1
@@ -120,31 +122,30 @@ clean() {
 
 mounts() { grep ' fuse\.lockfs ' /proc/mounts | cut -d' ' -f2; }
 
-step packages packages
+beside packages step packages packages # waits for the network most of its time
+step compile go build -buildvcs=false -o /dev/null ./cmd/lockfs
+joined packages
 step build make build
-beside lint step lint nice -n 19 make lint # takes what the tests leave of the processors, as the next one does
-beside dist step dist nice -n 19 tests/packages/run.sh quick
+beside lint idly step lint make lint
 before=$(git status --porcelain) mounted=$(mounts)
 # Each test runs once. Packages with goroutines run under the race detector; those that tests/layout
 # keeps pure have none.
-pure='/lockd/(queue|state|internal/(table|propose|steps)|expiry|sim)$'
-beside cluster race_tests cluster -count=1 -timeout 20m -vet=off ./cluster # waits most of its time
+pure='/lockd/(queue|state|internal/(table|pending|steps)|expiry|sim)$'
+beside pure idly tests pure $(go list ./lockd/... | grep -E "$pure")
+beside cluster race_tests cluster ./cluster # waits most of its time
 chmod 755 "$out" && cp build/lockfs "$out" && export LOCKFS_TEST_BINARY=$out/lockfs # other users run it too
 # The tests that cut hosts off from their log, or have several hosts in one process, use the daemon
 # in the test binary, all others the program.
 own=$(awk '/^func / {name = $2; sub(/\(.*/, "", name)} /harness\.Start(Hosts|Short)\(/ {print name}' tests/mount/*_test.go | sort -u | paste -sd'|')
-tests hosts -count=1 -timeout 20m -vet=off -p 3 -parallel 4 $(go list ./tests/... | grep -v /tests/mount$)
-tests mounts -count=1 -timeout 20m -vet=off -parallel 4 -skip "^($own)\$" ./tests/mount
+tests hosts -p 3 -parallel 4 $(go list ./tests/... | grep -v /tests/mount$)
+tests mounts -parallel 4 -skip "^($own)\$" ./tests/mount
 unset LOCKFS_TEST_BINARY
-tests memory -count=1 -timeout 20m -vet=off -parallel 4 -run "^($own)\$" ./tests/mount
-tests pure -count=1 -timeout 20m -vet=off $(go list ./lockd/... | grep -E "$pure")
-# The race detector makes the random models slow, so they try fewer cases here than in make race.
-RAPID_CHECKS=40 race_tests race -count=1 -timeout 20m -vet=off $(go list ./lockd/... ./fs/... ./cmd/... ./cluster/... | grep -vE "$pure|/cluster$")
+tests memory -parallel 4 -run "^($own)\$" ./tests/mount
+race_tests race $(go list ./lockd/... ./fs/... ./cmd/... ./cluster/... | grep -vE "$pure|/cluster$")
 step sim-cluster make sim-cluster CLUSTER_SEEDS=40
-step manifests env --chdir=tests/kubernetes go test -count=1 ./...
 joined cluster
+joined pure
 joined lint
-joined dist
 step examples env LOCKFS_BIN=build/lockfs examples/run.sh
 step demo make demo
 [ -n "$before" ] || step clean clean

@@ -4,7 +4,7 @@
 #   tests/packages/run.sh         make test-packages: all steps, as root on Debian with podman and runc. Types the commands of the page on
 #                                 installing: the packages in a fresh Debian below build/packages, which has a network, processes and mounts of
 #                                 its own, the image in a container, and go install from this commit
-#   tests/packages/run.sh quick   only the steps that need neither root nor the package server, for this architecture
+#   tests/packages/run.sh quick   make test-dist: only the steps for this architecture that install nothing but a missing compiler
 #   LIMIT=SECONDS                 time limit for the steps in the fresh Debian (default: 900)
 set -u
 cd "$(dirname "$0")/../.." || exit 1
@@ -17,6 +17,7 @@ built=(amd64 arm64)
 
 main() {
 	mkdir -p "$dir" || exit 1
+	step compiler install_compiler
 	step build build_first
 	step reproducible build_elsewhere
 	step contents check_contents
@@ -29,6 +30,11 @@ main() {
 	step installed run_inside
 	step container with_podman container
 	step go install_with_go
+}
+
+# install_compiler installs what libdlm for arm64 needs on another architecture.
+install_compiler() {
+	command -v aarch64-linux-gnu-gcc || install_packages gcc-aarch64-linux-gnu libc6-dev-arm64-cross
 }
 
 build_first() { OUT=$dir/first cmd/packaging/build.sh "${built[@]}"; }

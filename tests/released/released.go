@@ -68,7 +68,7 @@ func extract(t testing.TB, commit string) string {
 
 // build builds a main package. Without the paths of the temporary directory in the result, the go
 // command finds the packages in its cache at the next run. It is not optimized, which would take
-// longer than its tests do.
+// longer than its tests do. GOFLAGS applies, so the libraries are those compiled for the tests.
 func build(t testing.TB, dir, main string) string {
 	t.Helper()
 	mustRun(t, dir, "go", "build", "-trimpath", "-buildvcs=false", "-mod=readonly", "-ldflags=-s -w",
@@ -89,7 +89,7 @@ func copyFile(t testing.TB, from, to string) {
 
 func run(dir, name string, args ...string) (string, error) {
 	cmd := exec.Command(name, args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "GOFLAGS=")
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off")
 	out, err := cmd.CombinedOutput()
 	return strings.TrimSpace(string(out)), err
 }
