@@ -170,9 +170,9 @@ func (s *State) askInUse(op *statepb.AskInUse, done *Change) {
 		return
 	}
 	try := recall{waiter: done.Session, wanted: c.q.WantedMode(done.Session)}
-	for b := range c.q.Blockers(done.Session) {
-		if !b.Waiting {
-			s.emit(c.recallChange(op.Ino, b.Holder, recallTry, try))
+	for h := range c.holders.Values { // the order in the queue is another one after a snapshot
+		if h.session != done.Session && !queue.Compatible(h.mode, try.wanted) {
+			s.emit(c.recallChange(op.Ino, h.session, recallTry, try))
 		}
 	}
 }
