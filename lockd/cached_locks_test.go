@@ -12,19 +12,21 @@ import (
 // that has held the lock for long ticks rarely, so the release must wake its ticker.
 func TestIdleLockDoesNotOutliveItsUse(t *testing.T) {
 	for _, c := range []struct {
+		mode             queue.Mode
 		uses             int
 		held, kept, gone time.Duration
 	}{
-		{1, 0, 900 * time.Millisecond, 1300 * time.Millisecond},
-		{1, 20100 * time.Millisecond, 900 * time.Millisecond, 1300 * time.Millisecond},
-		{1, 21900 * time.Millisecond, 900 * time.Millisecond, 1300 * time.Millisecond},
-		{3, 0, 9900 * time.Millisecond, 12100 * time.Millisecond},
+		{queue.EX, 1, 0, 900 * time.Millisecond, 1300 * time.Millisecond},
+		{queue.EX, 1, 20100 * time.Millisecond, 900 * time.Millisecond, 1300 * time.Millisecond},
+		{queue.EX, 1, 21900 * time.Millisecond, 900 * time.Millisecond, 1300 * time.Millisecond},
+		{queue.EX, 3, 0, 2900 * time.Millisecond, 5100 * time.Millisecond},
+		{queue.PR, 3, 0, 9900 * time.Millisecond, 12100 * time.Millisecond},
 	} {
 		bubble(t, func(r *rig) {
 			ino := r.make("/job")
 			hosts, _ := r.hosts(2)
 			for range c.uses {
-				l := r.lock(ino, queue.EX, 1)
+				l := r.lock(ino, c.mode, 1)
 				time.Sleep(c.held)
 				r.h.Release(l)
 			}
@@ -41,4 +43,30 @@ func TestIdleLockDoesNotOutliveItsUse(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A host writes once below a directory, and then fails. Its weaker locks, which it holds or takes
+// again and again, must not have kept the stronger modes cached.
+func TestWeakerLockDoesNotKeepStrongerMode(t *testing.T) {
+	bubble(t, func(r *rig) {
+		read, written := r.make("/d/read"), r.make("/d/written")
+		hosts, _ := r.hosts(2)
+		r.lock(written, queue.NL, 1)
+		r.h.Release(r.lock(written, queue.EX, 1))
+		for range 13 {
+			r.h.Release(r.lock(read, queue.PR, 1))
+			time.Sleep(100 * time.Millisecond)
+		}
+		if mode := r.h.View().HostLock(read, r.h.Session()); mode != queue.PR {
+			r.Errorf("the host has %v of the file that it reads often", mode)
+		}
+		r.m.SetCut(true)
+		defer r.m.SetCut(false)
+		for _, ino := range []uint64{r.h.View().Node(read).Parent, written} {
+			try := lockd.Request{Ino: ino, Mode: queue.PR, Flags: queue.NoQueue}
+			if err := hosts[1].Lock(call(2), new(lockd.Lock), try); err != nil {
+				r.Errorf("%s: %v", r.h.View().Path(ino), err)
+			}
+		}
+	})
 }

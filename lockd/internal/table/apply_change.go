@@ -24,7 +24,7 @@ func (t *Table) ApplyChange(c state.Change) {
 	}
 	if c.Session != t.session {
 		if c.Kind == state.HostGranted {
-			t.applyGrantElsewhere(c.Ino)
+			t.applyGrantElsewhere(c.Ino, c.Mode)
 		}
 		if c.Kind == state.WaitReported {
 			if r := t.resources[c.Ino]; r != nil {
@@ -81,7 +81,7 @@ func (t *Table) applyHostGranted(c state.Change) {
 	if r.recall.mode != queue.None {
 		t.startCohort(r)
 	}
-	r.host.lastModeUse = t.now // a PW or EX lock is about to be used
+	t.noteNeed(r, c.Mode, t.now) // a process is about to use it
 	t.markDirty(r)
 }
 

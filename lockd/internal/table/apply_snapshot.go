@@ -128,6 +128,9 @@ func (t *Table) restoreHostLock(h state.HostLock) {
 	if h.GrantSeq != r.host.grantSeq {
 		r.host.recordRaise(h.GrantSeq)
 		t.removeIdle(r) // its idle time begins again
+		if h.Mode != queue.None {
+			t.noteNeed(r, h.Mode, t.now)
+		}
 		r.recall.usedElsewhere = true
 	}
 	if r.host.pendingRaises == 0 && h.Wanted != queue.None {

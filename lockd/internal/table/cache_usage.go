@@ -1,53 +1,107 @@
 package table
 
-import "github.com/lockfs/lockfs/lockd/queue"
+import (
+	"time"
 
-// usage says how much the processes of this host have used a resource since another host had it. It
-// decides how long the host lock stays cached:
-//
-//	usage                           the idle host lock is released
-//	once, and a value was written   at once: the next process that wants it is likely on
-//	                                another host
-//	less than oftenUsed times       after Config.ShortIdleTimeout
-//	more                            after Config.IdleTimeout
-//
-// The resource stays in the idle list without a host lock until Config.IdleTimeout, so its usage
-// also grows by uses that are seconds apart.
-type usage uint8
-
-const (
-	// uses are counted up to this number; a script that reads and then writes makes two
-	oftenUsed usage = 3
-	useCount  usage = 3 // the bits of that count
-	written   usage = 4 // the bit that says that a process has committed a value under its lock
+	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// countUse counts the release of a lock or intent.
-func (u *usage) countUse() {
-	if !u.isOften() {
-		*u++
+// usage says for each mode when and how often the processes of this host have used a resource in
+// it, as a lock or as an intent. It decides how long that mode stays cached, see unused_modes.go.
+//
+// A resource stays in the idle list without a host lock until Config.IdleTimeout, so its usage also
+// grows by uses that are seconds apart.
+type usage [queue.EX]modeUsage
+
+// modeUsage is the usage of one mode; 0: none. It is packed, since each resource has six. Its time
+// is in ms and wraps after three days. So a very old use can look recent for some seconds, which
+// only delays a release.
+type modeUsage uint32
+
+const (
+	// uses are counted up to this number; two may still be the work of one script
+	oftenUsed modeUsage = 3
+	useCount  modeUsage = 3 // the bits of that count
+	written   modeUsage = 4 // a process has committed a value under a lock in this mode
+	hasTime   modeUsage = 8 // the bits from timeShift on have the time of the last use
+	timeShift           = 4
+)
+
+// packTime returns a time as in modeUsage.
+func packTime(ns int64) modeUsage { return modeUsage(ns/int64(time.Millisecond))<<timeShift | hasTime }
+
+// age returns the time since the last use. It is longer than any timeout if there was none.
+func (m modeUsage) age(now int64) time.Duration {
+	if m&hasTime == 0 {
+		return 1 << 62
 	}
+	return time.Duration((packTime(now)-m&^(useCount|written))>>timeShift) * time.Millisecond
 }
 
-func (u usage) isOften() bool       { return u&useCount == oftenUsed }
-func (u usage) isWrittenOnce() bool { return u == written|1 }
+func (m modeUsage) isOften() bool { return m&useCount == oftenUsed }
+
+// of returns the usage of a mode from NL to EX.
+func (u *usage) of(mode queue.Mode) *modeUsage { return &u[mode-queue.NL] }
+
+// age returns the time since the last use of any mode.
+func (u *usage) age(now int64) time.Duration {
+	age := u[0].age(now)
+	for _, m := range u[1:] {
+		age = min(age, m.age(now))
+	}
+	return age
+}
+
+// count returns the number of uses that are counted for a mode and those after it.
+func (u *usage) count(from queue.Mode) (n int) {
+	for mode := from; mode <= queue.EX; mode++ {
+		n += int(*u.of(mode) & useCount)
+	}
+	return n
+}
+
+// isWrittenOnce reports whether the only use above NL has committed a value. The next process that
+// wants such a resource is likely on another host.
+func (u *usage) isWrittenOnce() bool {
+	return (*u.of(queue.PW)|*u.of(queue.EX))&written != 0 && u.count(queue.CR) == 1
+}
+
+// noteNeed records that a mode of r was needed from the time since until now. The count of its uses
+// begins again after a pause of Config.IdleTimeout.
+func (t *Table) noteNeed(r *resource, mode queue.Mode, since int64) {
+	m := r.usage.of(mode)
+	if m.age(t.now)-time.Duration(t.now-since) >= t.cfg.IdleTimeout {
+		*m = 0
+	}
+	*m = packTime(t.now) | *m&(useCount|written)
+}
+
+// countUse records the end of a lock or intent that was granted at the time since.
+func (t *Table) countUse(r *resource, mode queue.Mode, since int64) {
+	t.noteNeed(r, mode, since)
+	if m := r.usage.of(mode); !m.isOften() {
+		*m++
+	}
+}
 
 // applyOwnCommit records that this host has committed the value of a node.
 func (t *Table) applyOwnCommit(ino uint64) {
 	if r := t.resources[ino]; r != nil && r.q.GroupMode().Writes() {
-		r.usage |= written
+		*r.usage.of(r.q.GroupMode()) |= written
 	}
 }
 
-// applyGrantElsewhere records that another host was granted a node. If this host keeps its own lock
-// meanwhile, the usage is kept too.
-func (t *Table) applyGrantElsewhere(ino uint64) {
+// applyGrantElsewhere records that another host was granted a node. The uses of the modes that
+// conflict with that grant are counted anew.
+func (t *Table) applyGrantElsewhere(ino uint64, granted queue.Mode) {
 	r := t.resources[ino]
 	if r == nil {
 		return
 	}
 	r.recall.usedElsewhere = true
-	if r.host.mode == queue.None {
-		r.usage = 0
+	for mode := queue.CR; mode <= queue.EX; mode++ {
+		if !queue.Compatible(mode, granted) {
+			*r.usage.of(mode) &^= useCount | written
+		}
 	}
 }

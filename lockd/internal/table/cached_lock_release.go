@@ -1,6 +1,10 @@
 package table
 
-import "github.com/lockfs/lockfs/lockd/queue"
+import (
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
 
 // This file decides when the host gives up a host lock that it has cached: when another host
 // recalls it, when it is not worth caching, and when it has been idle for too long.
@@ -46,7 +50,7 @@ func (t *Table) cacheOrRelease(r *resource) {
 		t.proposeLower(r, queue.None)
 		has = queue.None
 	}
-	if has != queue.None || r.recall.bounces > 0 || r.usage != 0 {
+	if has != queue.None || r.recall.bounces > 0 || r.usage.count(queue.NL) > 0 {
 		t.addIdle(r)
 		return
 	}
@@ -68,9 +72,8 @@ func (t *Table) isUncacheable(r *resource) bool {
 // idleEntry is the entry of a resource in the idle list, which has the resources that no process
 // uses. The least recently used one is first.
 type idleEntry struct {
-	idleSince int64
-	prevIdle  *resource
-	nextIdle  *resource
+	prevIdle *resource
+	nextIdle *resource
 }
 
 // addIdle appends a resource to the idle list.
@@ -78,7 +81,7 @@ func (t *Table) addIdle(r *resource) {
 	if r.isIdle {
 		return
 	}
-	r.isIdle, r.idleSince = true, t.now
+	r.isIdle = true
 	r.prevIdle, r.nextIdle = t.lastIdle, nil
 	if t.lastIdle != nil {
 		t.lastIdle.nextIdle = r
@@ -86,9 +89,6 @@ func (t *Table) addIdle(r *resource) {
 		t.firstIdle = r
 	}
 	t.lastIdle = r
-	if t.firstRecentIdle == nil {
-		t.firstRecentIdle = r
-	}
 	t.idleCount++
 }
 
@@ -96,9 +96,6 @@ func (t *Table) addIdle(r *resource) {
 func (t *Table) removeIdle(r *resource) {
 	if !r.isIdle {
 		return
-	}
-	if t.firstRecentIdle == r {
-		t.firstRecentIdle = r.nextIdle
 	}
 	if r.prevIdle != nil {
 		r.prevIdle.nextIdle = r.nextIdle
@@ -120,12 +117,12 @@ func (t *Table) removeIdle(r *resource) {
 const minReleasesAtOnce = 256
 
 // ReleaseIdle makes the next Ticks release all locks that are idle at this time.
-func (t *Table) ReleaseIdle() { t.releaseIdleBefore = t.now + 1 }
+func (t *Table) ReleaseIdle() { t.releaseIdleBefore = t.now + int64(time.Millisecond) }
 
 // NeedsTick reports whether host locks may have to be released or lowered within
 // Config.ShortIdleTimeout, so that the next Tick should come soon.
 func (t *Table) NeedsTick() bool {
-	return t.session != 0 && (t.firstRecentIdle != nil || t.lowerChecksLeft > 0 || t.firstIdle != nil && t.isIdleExpired(t.firstIdle))
+	return t.session != 0 && (t.isLoweringNear() || t.firstIdle != nil && t.isIdleExpired(t.firstIdle))
 }
 
 // releaseExpiredIdle releases a part of the idle locks that are too many or idle for too long. It
@@ -137,7 +134,7 @@ func (t *Table) releaseExpiredIdle() {
 	}
 	for r := t.firstIdle; r != nil && t.isIdleExpired(r) && room > 0; r = t.firstIdle {
 		t.removeIdle(r)
-		r.recall.bounces, r.usage = 0, 0
+		r.recall.bounces, r.usage = 0, usage{}
 		if r.host.effectiveMode() != queue.None {
 			t.proposeLower(r, queue.None)
 		}
@@ -148,30 +145,6 @@ func (t *Table) releaseExpiredIdle() {
 
 // isIdleExpired reports whether r, the first of the idle list, is to be released.
 func (t *Table) isIdleExpired(r *resource) bool {
-	return t.idleCount > t.cfg.MaxIdle || t.now-r.idleSince >= int64(t.cfg.IdleTimeout) || r.idleSince < t.releaseIdleBefore
-}
-
-// releasesPerTimeout is the number of steps in which the rarely used locks of one
-// Config.ShortIdleTimeout are released. So a busy host needs few entries for them.
-const releasesPerTimeout = 4
-
-// releaseRarelyUsed releases host locks that were rarely used, or are not to be cached, and have
-// been idle for Config.ShortIdleTimeout. Each Tick releases a part of them, and none while
-// minReleasesAtOnce commands have no answer.
-func (t *Table) releaseRarelyUsed() {
-	timeout := int64(t.cfg.ShortIdleTimeout)
-	dueSince := t.now - t.now%max(timeout/releasesPerTimeout, 1) - timeout
-	room := minReleasesAtOnce - len(t.unanswered)
-	for n := 0; n < lowerChecksPerTick && room > 0; n++ {
-		r := t.firstRecentIdle
-		if r == nil || r.idleSince > dueSince {
-			return
-		}
-		t.firstRecentIdle = r.nextIdle
-		if r.host.effectiveMode() != queue.None && (!r.usage.isOften() || t.isUncacheable(r)) {
-			t.proposeLower(r, queue.None)
-			t.markDirty(r)
-			room--
-		}
-	}
+	age := r.usage.age(t.now)
+	return t.idleCount > t.cfg.MaxIdle || age >= t.cfg.IdleTimeout || t.now-int64(age) < t.releaseIdleBefore
 }

@@ -24,7 +24,6 @@ func (t *Table) Check() error {
 		c.checkResource(r)
 	}
 	c.require(n == len(t.resources), "%d resources in the list, but %d in the map", n, len(t.resources))
-	c.checkIdleList()
 	c.checkTotals()
 	if c.err != nil {
 		return fmt.Errorf("table: %w", c.err)
@@ -218,16 +217,6 @@ func (c *checker) checkHead(r *resource) {
 		c.require(false, "inode %d: a request for %v waits for nothing (host %v, ceiling %v)", r.ino, head.Wanted, r.host.effectiveMode(),
 			r.q.Ceiling())
 	}
-}
-
-// checkIdleList checks that no rarely used host lock stays cached beyond Config.ShortIdleTimeout.
-func (c *checker) checkIdleList() {
-	r := c.t.firstIdle
-	for ; r != nil && r != c.t.firstRecentIdle; r = r.nextIdle {
-		c.require(r.usage.isOften() || r.host.effectiveMode() == queue.None,
-			"inode %d: %v was rarely used, and nothing would release it soon", r.ino, r.host.effectiveMode())
-	}
-	c.require(r == c.t.firstRecentIdle, "the first recent idle resource is not in the idle list")
 }
 
 // checkTotals compares the table's counters.

@@ -34,11 +34,11 @@ type Config struct {
 	CohortSize int           // local grants after a recall; default 4, negative: none
 	CohortTime time.Duration // time for these grants; default 50 ms
 	MaxIdle    int           // cached locks; default 10,000
-	// time for which an unused host lock stays cached; default 10 s
+	// time for which an unused mode stays cached, see unused_modes.go; default 10 s
 	IdleTimeout time.Duration
-	// the same for one that was rarely used, see cache_usage.go; default 1 s
+	// the same for one that was rarely used; default 1 s
 	ShortIdleTimeout time.Duration
-	// time for which an unused PW or EX stays cached, see unused_modes.go; default 3 s
+	// the longest such time for PW and EX; default 3 s
 	UnusedWriteTimeout time.Duration
 	// time for which a try waits for the answer to a recall; default 1 s
 	TryTimeout time.Duration

@@ -80,7 +80,6 @@ func (t *Table) convertDown(l *Lock, mode queue.Mode) bool {
 		return false
 	}
 	r := l.resource
-	t.noteModeUse(r, l.Mode)
 	t.replaceGrant(l, mode, false)
 	if l.IsPersistent() {
 		t.proposePersist(l, nil)

@@ -65,13 +65,11 @@
 // A try on another host needs an answer. The table releases the lock, or answers InUse at the next
 // Tick: before that, a release may still be on its way from the kernel.
 //
-// An idle host lock is released after Config.IdleTimeout, and sooner if it was rarely used: see
-// cache_usage.go. If more than Config.MaxIdle are idle, the least recently used ones are released.
-// A host lock that is recalled three times without a second local use is not cached until it
-// returns without another host having had it. Files below an ephemeral directory are not cached
-// after their first use. PW and EX are lowered after Config.UnusedWriteTimeout, so that a crash
-// leaves the value valid, and other modes above the one in use after Config.IdleTimeout: see
-// unused_modes.go.
+// Without a recall, each mode stays cached for a time after its last use: see unused_modes.go. If
+// more than Config.MaxIdle host locks are idle, the least recently used ones are released. A host
+// lock that is recalled three times without a second local use is not cached until it returns
+// without another host having had it. Files below an ephemeral directory are not cached after their
+// first use, and neither is a file whose only use has committed a value.
 //
 // The recall for a posix removal may have another answer, since locks of the mount view posix go on
 // without the name of their file: see removal_permission.go.

@@ -90,7 +90,10 @@ func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 // new intent must be counted before it is exempted, and an old one must stop being exempted before
 // it is released. Otherwise the queue would subtract another owner's intent.
 func (t *Table) replaceGrant(l *Lock, mode queue.Mode, taken bool) {
-	old, now := l.Mode.Intent(), mode.Intent()
+	old, now, since := l.Mode.Intent(), mode.Intent(), l.Since
+	if l.Mode != queue.None {
+		t.countUse(l.resource, l.Mode, since)
+	}
 	if old != now && now != queue.None && !taken {
 		for a := l.resource.parent; a != nil; a = a.parent {
 			a.q.AddIntent(now)
@@ -102,6 +105,7 @@ func (t *Table) replaceGrant(l *Lock, mode queue.Mode, taken bool) {
 	}
 	for a := l.resource.parent; a != nil; a = a.parent {
 		t.noteGrants(a, a.q.ReleaseIntent(old))
+		t.countUse(a, old, since)
 		t.afterRelease(a)
 	}
 }

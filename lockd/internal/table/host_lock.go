@@ -33,8 +33,6 @@ type hostLock struct {
 	grantSeq    uint64 // number of the last raise
 	raiseWaiter *Lock  // the waiting lock for which the raise was proposed
 	futileFor   *Lock  // the waiting lock for which the last raise was futile, see raiseIsFutile
-	// time of the last local use of PW, EX or the host lock's own mode, or of the last raise
-	lastModeUse int64
 }
 
 // effectiveMode returns the host lock as it will be after all proposed commands, without their

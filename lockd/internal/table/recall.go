@@ -142,7 +142,6 @@ func (t *Table) startCohort(r *resource) {
 // countGrant counts a grant on r, and ends the cohort after its last one.
 func (t *Table) countGrant(r *resource, mode queue.Mode) {
 	r.host.grantCount++
-	t.noteUnusedMode(r)
 	if r.recall.mode == queue.None || r.recall.cohortEnded || queue.Compatible(mode, r.recall.mode) {
 		return
 	}

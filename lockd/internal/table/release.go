@@ -26,14 +26,12 @@ func (t *Table) releaseGrant(l *Lock) {
 	if mode != queue.None {
 		t.updateWriteCounts(r.ino, mode, queue.None)
 		t.noteGrants(r, r.q.Lower(l, queue.None))
-		r.usage.countUse()
-		t.noteModeUse(r, mode)
+		t.countUse(r, mode, l.Since)
 		t.afterRelease(r)
 		if intent := mode.Intent(); intent != queue.None {
 			for a := r.parent; a != nil; a = a.parent {
 				t.noteGrants(a, a.q.ReleaseIntent(intent))
-				a.usage.countUse()
-				t.noteModeUse(a, intent)
+				t.countUse(a, intent, l.Since)
 				t.afterRelease(a)
 			}
 		}

@@ -263,6 +263,7 @@ func (t *Table) withdrawRequest(l *Lock) {
 	}
 	for _, a := range path[:i] {
 		t.noteGrants(a, a.q.ReleaseIntent(intent))
+		t.noteNeed(a, intent, l.Since)
 		t.markDirty(a)
 	}
 }

@@ -11,10 +11,10 @@ type resource struct {
 	treeLinks
 	host   hostLock
 	recall recallState
+	usage  usage
 	idleEntry
 
 	lockCount  int32 // locks and requests for this resource, wherever they wait
-	usage      usage // by the processes of this host
 	isIdle     bool  // in the idle list; kept here since idleEntry would need 8 bytes for it
 	isDirty    bool  // in Table.dirtyResources
 	isDeferred bool  // in Table.deferred

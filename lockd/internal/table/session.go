@@ -58,7 +58,7 @@ func (t *Table) EndSession() {
 	clear(t.waitIntents)
 	t.firstResource, t.lastResource, t.firstIdle, t.lastIdle, t.idleCount = nil, nil, nil, nil, 0
 	t.unanswered, t.passedLocks, t.deferred, t.dirtyResources, t.recalled = nil, nil, nil, nil, nil
-	t.firstRecentIdle, t.unusedModes, t.lowerChecksLeft = nil, nil, 0
+	t.unusedModes, t.lowerChecksLeft = nil, 0
 	t.recallCount, t.pinCount, t.tryCount, t.waitsWithOwn = 0, 0, 0, 0
 	t.output.Proposals = nil
 	for _, l := range lost {

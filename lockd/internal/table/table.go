@@ -12,10 +12,9 @@ type Table struct {
 
 	firstResource, lastResource *resource // all resources, in order of creation
 	firstIdle, lastIdle         *resource // resources in the idle list, least recently used first
-	// from here on that list awaits Config.ShortIdleTimeout; nil: none does
-	firstRecentIdle   *resource
-	idleCount         int
-	releaseIdleBefore int64 // resources idle since before this time are to be released
+	idleCount                   int
+	// idle resources last used before this time are to be released
+	releaseIdleBefore int64
 
 	firstWaiting, lastWaiting *Lock            // waiting locks, by rank
 	firstWaitingFor           map[uint64]*Lock // the first of them for each Ino
@@ -28,7 +27,8 @@ type Table struct {
 	tryCount                  int         // waiting locks that are tries
 	waitsWithOwn              int         // waiting locks that list other locks of their owner
 	unusedModes               []*resource // the mode of their host lock may be unused
-	nextLowering              int64       // time of the next check of unusedModes
+	lastLowering              int64       // time at which the last check of unusedModes began
+	lastModeChange            int64       // last time at which a mode may have become unused
 	lowerChecksLeft           int         // entries of unusedModes still to be checked this time
 	// every recalled resource, and some whose recall has ended
 	recalled []*resource

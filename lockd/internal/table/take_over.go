@@ -60,7 +60,9 @@ func (t *Table) TakeOver(session uint64, v *state.View, locks []HostLockHandover
 		}
 		if r.host.grantSeq == x.GrantSeq {
 			r.host.tokenCount, r.host.grantCount = x.TokenCount, x.GrantCount
-			r.usage = usage(min(x.GrantCount, uint32(oftenUsed)))
+			if r.host.mode != queue.None {
+				*r.usage.of(r.host.mode) |= min(modeUsage(x.GrantCount), oftenUsed)
+			}
 		}
 		r.host.ignoredRaises, r.recall.bounces, r.recall.usedElsewhere = x.IgnoredRaises, x.Bounces, x.UsedElsewhere
 		t.markDirty(r)
@@ -69,7 +71,6 @@ func (t *Table) TakeOver(session uint64, v *state.View, locks []HostLockHandover
 		t.restoreUnanswered(cmd)
 	}
 	for r := t.firstResource; r != nil; r = r.next {
-		r.host.lastModeUse = t.now
 		r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: no request waits
 	}
 }
@@ -137,7 +138,6 @@ func (t *Table) RestoreLock(l *Lock, held HeldLock) bool {
 	r.q.RestoreGrant(queue.Request[*Lock]{Holder: l, Mode: held.Mode, Flags: held.Flags & queue.TableGrantMask})
 	for a := r.parent; a != nil && intent != queue.None; a = a.parent {
 		a.q.AddIntent(intent)
-		t.noteUnusedMode(a)
 		t.removeIdle(a)
 	}
 	t.updateWriteCounts(l.Ino, queue.None, held.Mode)

@@ -4,13 +4,12 @@ package table
 // leases, cohorts, tries and cached locks that are due, and answers tries of other hosts. The host
 // ends its session in lockd/session_loss.go.
 func (t *Table) Tick(now int64) {
-	t.now = now
+	t.SetTime(now)
 	t.checkLease()
 	t.checkTries()
 	if t.session != 0 {
 		t.answerRecalls()
 		t.releaseExpiredIdle()
-		t.releaseRarelyUsed()
 		t.lowerUnusedModes()
 	}
 	t.processChanges()

@@ -120,7 +120,6 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 		}
 		for a := to; a != nil; a = a.parent {
 			a.q.AddIntent(intent)
-			t.noteUnusedMode(a)
 			t.removeIdle(a)
 		}
 		for a := old; a != nil; a = a.parent {

@@ -1,58 +1,57 @@
 package table
 
-import "github.com/lockfs/lockfs/lockd/queue"
+import (
+	"time"
 
-// When a session ends without leaving, the value of every resource becomes invalid that its host
-// has in PW or EX: as far as the cluster knows, a process may have been about to write it. So a
-// host does not keep these modes for long without a process that uses them. It lowers the host lock
-// to PR, which serves the next readers from the cache, or to CW for a directory, which serves
-// requests below it. A lock that is used again and again is never lowered.
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// A cached mode blocks other hosts for a whole session if this one fails. So each mode stays cached
+// only for a time after its own last use, whatever happens in other modes meanwhile:
 //
-// This does not help in the last seconds before a crash. A value still becomes invalid if its
-// writer closed it within Config.UnusedWriteTimeout, plus one or two ticks, before the end of the
-// session. It also becomes invalid if a process here waits for PW or EX while the host has that
-// mode.
+//	uses of the mode      it stays cached for
+//	less than oftenUsed   Config.ShortIdleTimeout
+//	more                  Config.IdleTimeout; PW and EX for Config.UnusedWriteTimeout
+//
+// The host lock is lowered to the weakest mode that covers all modes that are in use or cached.
+//
+// PW and EX have a shorter time because of values. When a session ends without leaving, the value
+// of every resource becomes invalid that its host has in PW or EX: as far as the cluster knows, a
+// process may have been about to write it. So a value becomes invalid even if its writer closed it
+// shortly before, or if a process here waits for PW or EX while the host has that mode.
 
-// Any other mode above the one in use is lowered to that one after Config.IdleTimeout. Otherwise a
-// lasting NL would keep the mode of a lock that was released long ago, which blocks other hosts for
-// a session if this one fails.
-
-// The table checks for unused modes loweringsPerTimeout times in Config.UnusedWriteTimeout. That is
-// rare, so that a busy host lowers many locks in few entries. One Tick makes at most
+// The table checks for unused modes loweringsPerTimeout times in the shortest of these times. That
+// is rare, so that a busy host lowers many locks in few entries. One Tick makes at most
 // lowerChecksPerTick checks, since other inputs wait for it.
 const (
-	loweringsPerTimeout = 3
+	loweringsPerTimeout = 4
 	lowerChecksPerTick  = 4096
 )
 
 // noteUnusedMode records a host lock whose mode may be unused from here on. It is on the hot path
 // and leaves the lowering to lowerUnusedModes.
 func (t *Table) noteUnusedMode(r *resource) {
+	t.lastModeChange = t.now
 	if !r.host.inUnusedModes && r.hasUnusedMode() {
-		r.host.inUnusedModes, r.host.lastModeUse = true, t.now
+		r.host.inUnusedModes = true
 		t.unusedModes = append(t.unusedModes, r)
 	}
 }
 
-// hasUnusedMode reports whether the host lock is stronger than needed, and the idle list does not
-// lower it in time.
-func (r *resource) hasUnusedMode() bool {
-	use, has := r.q.GroupMode(), r.host.effectiveMode()
-	return !use.Covers(has) && (use != queue.None || has.Writes())
-}
+// hasUnusedMode reports whether the host lock is stronger than the mode in use.
+func (r *resource) hasUnusedMode() bool { return !r.q.GroupMode().Covers(r.host.effectiveMode()) }
 
-// noteModeUse records that a process has used a resource in a mode until this time.
-func (t *Table) noteModeUse(r *resource, mode queue.Mode) {
-	if mode == r.host.mode || mode.Writes() {
-		r.host.lastModeUse = t.now
-	}
+// isLoweringNear reports whether a check is under way, or a rarely used mode may still be cached.
+func (t *Table) isLoweringNear() bool {
+	return t.lowerChecksLeft > 0 || len(t.unusedModes) > 0 && t.lastLowering-t.lastModeChange < int64(t.cfg.ShortIdleTimeout)
 }
 
 // lowerUnusedModes lowers the host locks whose mode has been unused for long enough.
 // Each Tick lowers a part of them, and none while minReleasesAtOnce commands have no answer.
 func (t *Table) lowerUnusedModes() {
-	if t.lowerChecksLeft == 0 && t.now >= t.nextLowering {
-		t.lowerChecksLeft, t.nextLowering = len(t.unusedModes), t.now+int64(t.cfg.UnusedWriteTimeout)/loweringsPerTimeout
+	period := max(int64(min(t.cfg.ShortIdleTimeout, t.cfg.UnusedWriteTimeout))/loweringsPerTimeout, 1)
+	if t.lowerChecksLeft == 0 && t.now/period > t.lastLowering/period {
+		t.lowerChecksLeft, t.lastLowering = len(t.unusedModes), t.now
 	}
 	room := minReleasesAtOnce - len(t.unanswered)
 	for n := 0; n < lowerChecksPerTick && t.lowerChecksLeft > 0 && room > 0; n++ {
@@ -60,40 +59,44 @@ func (t *Table) lowerUnusedModes() {
 		t.unusedModes[0] = nil
 		t.unusedModes = t.unusedModes[1:]
 		t.lowerChecksLeft--
-		keep, timeout := r.q.GroupMode(), t.cfg.IdleTimeout
-		if r.host.effectiveMode().Writes() && !keep.Writes() {
-			keep, timeout = r.modeWithoutWrites(keep), t.cfg.UnusedWriteTimeout
-		}
-		switch {
-		case r.isRemoved || !r.hasUnusedMode():
-			r.host.inUnusedModes = false // recorded again when that changes
-		case t.now-r.host.lastModeUse < int64(timeout) || r.adoptions > 0 || r.isHostLockChanging():
-			t.unusedModes = append(t.unusedModes, r)
-		default:
-			r.host.inUnusedModes = false
+		if keep := t.modeToKeep(r); !r.isRemoved && keep != r.host.effectiveMode() && !r.isHostLockChanging() {
 			t.proposeLower(r, keep)
-			t.noteUnusedMode(r)
+			t.markDirty(r)
 			room--
 		}
+		if r.host.inUnusedModes = !r.isRemoved && r.hasUnusedMode(); r.host.inUnusedModes {
+			t.unusedModes = append(t.unusedModes, r)
+		}
 	}
+}
+
+// modeToKeep returns the join of the modes of r that are in use or stay cached.
+func (t *Table) modeToKeep(r *resource) queue.Mode {
+	keep, has := r.q.GroupMode(), r.host.effectiveMode()
+	for mode := queue.EX; mode >= queue.NL && keep != has; mode-- {
+		m, joined := *r.usage.of(mode), queue.Join(keep, mode)
+		if has.Covers(mode) && m.age(t.now) < t.cacheTime(r, m, joined) {
+			keep = joined
+		}
+	}
+	return keep
+}
+
+// cacheTime returns for how long a usage justifies a host lock in a mode.
+func (t *Table) cacheTime(r *resource, m modeUsage, hostMode queue.Mode) time.Duration {
+	d := t.cfg.IdleTimeout
+	if !m.isOften() || r.isIdle && t.isUncacheable(r) {
+		d = min(d, t.cfg.ShortIdleTimeout)
+	}
+	if hostMode.Writes() { // also the join of CW and PR
+		d = min(d, t.cfg.UnusedWriteTimeout)
+	}
+	return d
 }
 
 // isHostLockChanging reports whether the host lock is about to change for another reason, or a
 // local request waits for it.
 func (r *resource) isHostLockChanging() bool {
-	return r.host.raiseMode != queue.None || r.host.pendingLowers > 0 || r.pins > 0 || r.recall.mode != queue.None ||
+	return r.host.raiseMode != queue.None || r.host.pendingLowers > 0 || r.pins > 0 || r.adoptions > 0 ||
 		len(r.recall.tries()) > 0 || r.q.WaiterCount() > 0
-}
-
-// modeWithoutWrites returns the mode below PW that covers use and serves most of the likely
-// requests.
-func (r *resource) modeWithoutWrites(use queue.Mode) queue.Mode {
-	first, second := queue.PR, queue.CW
-	if r.firstChild != nil {
-		first, second = second, first
-	}
-	if first.Covers(use) {
-		return first
-	}
-	return second
 }

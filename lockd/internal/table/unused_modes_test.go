@@ -9,21 +9,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestManyUnusedWritesAreLoweredInParts checks that a hundred thousand unused locks in EX are
-// lowered in parts, so that a request never waits behind more than one part.
-func TestManyUnusedWritesAreLoweredInParts(t *testing.T) { lowerInParts(t, time.Hour, queue.PR) }
-
-func TestManyRarelyUsedLocksAreReleasedInParts(t *testing.T) {
-	lowerInParts(t, time.Second, queue.None)
-}
-
-func lowerInParts(t *testing.T, shortIdleTimeout time.Duration, keep queue.Mode) {
+// TestManyUnusedLocksAreReleasedInParts checks that a hundred thousand unused locks are released in
+// parts, so that a request never waits behind more than one part.
+func TestManyUnusedLocksAreReleasedInParts(t *testing.T) {
 	const locks = 100_000
 	tree := fakeTree{1: 0}
 	for ino := range uint64(locks) {
 		tree[ino+2] = 1
 	}
-	tab := New(Config{Tree: tree, MaxIdle: 2 * locks, IdleTimeout: time.Hour, ShortIdleTimeout: shortIdleTimeout})
+	tab := New(Config{Tree: tree, MaxIdle: 2 * locks})
 	tab.BeginSession(7, 0)
 	var seq uint64
 	for ino := range uint64(locks) {
@@ -43,7 +37,7 @@ func lowerInParts(t *testing.T, shortIdleTimeout time.Duration, keep queue.Mode)
 			t.Fatalf("%d commands at once, then %d", len(waiting), n)
 		}
 		for _, cmd := range waiting {
-			if op, ok := cmd.Op.(*statepb.Command_Release); !ok || op.Release.Keep != uint32(keep) {
+			if op, ok := cmd.Op.(*statepb.Command_Release); !ok || op.Release.Keep != uint32(queue.None) {
 				t.Fatalf("proposed %v", cmd)
 			}
 		}
