@@ -48,6 +48,23 @@ type LockInfo struct {
 // place.
 func (l *LockInfo) IsCurrent() bool { return l.isCurrent != nil && l.isCurrent() }
 
+// A LockIdentity tells apart the held locks of one resource, in all its listings.
+type LockIdentity struct {
+	host                           string
+	lock                           *Lock
+	reportID, orphanID, rangeOwner uint64
+	byteRange                      ByteRange
+}
+
+// Identity returns the identity of a held lock.
+func (l *LockInfo) Identity() LockIdentity {
+	id := LockIdentity{host: l.Host, lock: l.lock, reportID: l.reportID, orphanID: l.orphanID, rangeOwner: l.rangeOwner}
+	if l.Range != nil {
+		id.byteRange = *l.Range
+	}
+	return id
+}
+
 // Locks is [Lister.Locks] for one resource, with the names of all processes.
 func (h *Host) Locks(ino uint64) []LockInfo {
 	lister := h.NewLister()

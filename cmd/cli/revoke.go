@@ -34,7 +34,7 @@ If the host of the holder does not answer, revoke waits for the end of its sessi
 Root and the owner of PATH may do this.`,
 		Example: `  lockfs revoke /locks/db/orders
   lockfs revoke /locks/db/orders host2:4711
-  find /locks/.lockfs/held/db -type f -exec rm -f {} +`,
+  find /locks/.lockfs/held/db -type f -delete`,
 		Args: argumentCount(1, 2, "PATH"),
 		Annotations: exitCodes("0   HOLDER does not hold the lock any more", "64  several processes hold the lock: name one",
 			"65  the caller may not do this", "66  PATH cannot be opened, or HOLDER does not hold its lock",

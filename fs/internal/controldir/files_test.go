@@ -207,7 +207,11 @@ func TestListedLocksKeepTheirNames(t *testing.T) {
 	ino := r.makeFile("a")
 	locks := make([]lockd.Lock, 2*minLockListing)
 	for i := range locks {
-		if err := r.host.LockAsync(&lockd.Call{PID: uint32(1<<30 + i)}, &locks[i], lockd.Request{Ino: ino, Mode: queue.EX}); err != nil {
+		request := r.host.LockAsync
+		if i == 0 { // the holder must have its lock before the listing
+			request = r.host.Lock
+		}
+		if err := request(&lockd.Call{PID: uint32(1<<30 + i)}, &locks[i], lockd.Request{Ino: ino, Mode: queue.EX}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -90,8 +90,7 @@ func (d locksDir) list(f *FS) (entries []fuse.DirEntry) {
 		for _, l := range locks {
 			entries = append(entries, dirEntry(l.fileName, false, d.ino))
 		}
-		f.listings.listed.Store(newLockListing(d, locks))
-		f.listings.looked.Store(nil) // it may lack locks of this listing
+		f.listings.noteListing(d, locks)
 		if hidden := d.hiddenDir(v); hidden != nil {
 			entries = append(entries, dirEntry(HiddenDirName, true, hidden.Ino))
 		}
@@ -115,7 +114,8 @@ func (d locksDir) list(f *FS) (entries []fuse.DirEntry) {
 
 // namedLock is a lock with the name of its file.
 type namedLock struct {
-	fileName string
+	fileName  string
+	hasNumber bool // the name ends in "#2", "#3" and so on
 	lockd.LockInfo
 }
 
@@ -148,10 +148,11 @@ func (d locksDir) locks(f *FS, lister *lockd.Lister) []namedLock {
 			name += "#" + strconv.FormatUint(l.Unseen, 10)
 		}
 		count[name]++
-		if n := count[name]; n > 1 {
+		n := count[name]
+		if n > 1 {
 			name += "#" + strconv.Itoa(n)
 		}
-		list = append(list, namedLock{name, l})
+		list = append(list, namedLock{name, n > 1, l})
 	}
 	return list
 }

@@ -1,15 +1,18 @@
 package controldir
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/lockfs/lockfs/lockd"
 )
 
 // listingCache keeps what is expensive to compute for .lockfs/held and .lockfs/waiting. A program
 // that walks them makes several requests for each lock, and none of these may look at all locks.
 type listingCache struct {
-	listed    atomic.Pointer[lockListing] // of the last long directory that was read; nil: none
+	listed    atomic.Pointer[lockListing] // the last one that was read and kept; nil: none
 	looked    atomic.Pointer[lockListing] // that a lookup has made; nil: none that is recent
 	lockedSet atomic.Pointer[lockedTree]  // nil: none that is recent
 }
@@ -28,18 +31,44 @@ const (
 type lockListing struct {
 	dir   locksDir
 	locks map[string]namedLock // by file name
+	// the names of held locks that got a number because an equal lock was listed before them
+	numbered map[lockd.LockIdentity]string
 }
 
-// newLockListing returns the listing to keep, nil if it is too short.
+// newLockListing returns the listing to keep: one that is long, or has held locks whose numbers
+// would change with the end of another lock. For any other it returns nil.
 func newLockListing(d locksDir, locks []namedLock) *lockListing {
-	if len(locks) < minLockListing {
+	isNumbered := func(l namedLock) bool { return l.hasNumber && !d.waiting }
+	if len(locks) < minLockListing && !slices.ContainsFunc(locks, isNumbered) {
 		return nil
 	}
-	l := &lockListing{dir: d, locks: make(map[string]namedLock, len(locks))}
+	l := &lockListing{dir: d, locks: make(map[string]namedLock, len(locks)), numbered: map[lockd.LockIdentity]string{}}
 	for _, lock := range locks {
-		l.locks[lock.fileName] = lock
+		if l.locks[lock.fileName] = lock; isNumbered(lock) {
+			l.numbered[lock.Identity()] = lock.fileName
+		}
 	}
 	return l
+}
+
+// noteListing keeps the listing of a directory that was read. A listing that is not worth keeping
+// leaves that of another directory in place.
+func (c *listingCache) noteListing(d locksDir, locks []namedLock) {
+	if l, last := newLockListing(d, locks), c.listed.Load(); l != nil || last != nil && last.dir == d {
+		c.listed.Store(l)
+	}
+	c.looked.Store(nil) // it may lack locks of this listing
+}
+
+// hasOtherName reports whether the listing has a lock of a directory under another number. The
+// listing may be nil.
+func (l *lockListing) hasOtherName(d locksDir, lock *namedLock) bool {
+	if l == nil || l.dir != d {
+		return false
+	}
+	name, ok := l.numbered[lock.Identity()]
+	listed := l.locks[name]
+	return ok && name != lock.fileName && listed.IsCurrent()
 }
 
 // find returns a lock of the listing that is still as it was. The listing may be nil.
@@ -51,12 +80,19 @@ func (l *lockListing) find(file lockInfoFile) (namedLock, bool) {
 	return lock, ok && lock.IsCurrent()
 }
 
-// find returns the lock. A lock of the last long listing keeps its name for as long as it exists,
-// though its position in the queue changes.
+// find returns the lock. A lock of the kept listing has its name for as long as it exists, though
+// its position in the queue changes. It does not get the name of an equal lock that has ended.
 func (l lockInfoFile) find(f *FS) (namedLock, bool) {
-	if lock, ok := f.listings.listed.Load().find(l); ok {
+	listed := f.listings.listed.Load()
+	if lock, ok := listed.find(l); ok {
 		return lock, true
 	}
+	lock, ok := l.findByPresentName(f)
+	return lock, ok && !listed.hasOtherName(l.dir, &lock)
+}
+
+// findByPresentName returns the lock that would have the name in a new listing.
+func (l lockInfoFile) findByPresentName(f *FS) (namedLock, bool) {
 	if looked := f.listings.looked.Load(); looked != nil && looked.dir == l.dir {
 		return looked.find(l)
 	}
