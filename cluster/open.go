@@ -75,6 +75,9 @@ func open(c Config) (_ *Node, err error) {
 		if err := dir.Create(c.newIdentity()); err != nil {
 			return nil, err
 		}
+		if c.joins == "" && !c.awaitsCluster() {
+			c.Logger.Info("created a cluster of this host alone; it shares no locks with other hosts until lockfs invite or lockfs join")
+		}
 	}
 	return openNode(c, dir, listener, g)
 }

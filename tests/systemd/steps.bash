@@ -101,7 +101,10 @@ test_install() {
 	hold
 }
 
-test_upgrade() { replaces_daemon install_version present; }
+test_upgrade() {
+	replaces_daemon install_version present
+	prints lockfs.service show locks.mount Wants
+}
 
 # test_stop_drains stops a daemon that has taken over. It must wait for the holder.
 test_stop_drains() {

@@ -14,6 +14,10 @@ esac
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload || true
 fi
+# A version without locks.mount has enabled the service for the boot only.
+if [ "$(systemctl is-enabled lockfs.service 2>/dev/null)" = enabled ]; then
+	systemctl --quiet enable lockfs.service || true
+fi
 [ -n "$upgraded" ] || exit 0
 if [ -d /run/systemd/system ] && systemctl --quiet is-active lockfs.service; then # a witness has no mount
 	reload='systemctl reload lockfs'

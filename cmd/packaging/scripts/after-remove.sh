@@ -5,7 +5,8 @@
 # be repeated.
 set -e
 data=/var/lib/lockfs
-[ "$1" != purge ] || rm -f /etc/systemd/system/multi-user.target.wants/lockfs.service
+[ "$1" != purge ] || rm -f /etc/systemd/system/multi-user.target.wants/lockfs.service \
+	/etc/systemd/system/locks.mount.wants/lockfs.service
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload || true
 fi
