@@ -42,15 +42,25 @@ func (r *roster) joinError() string {
 
 // describeCaller returns a JoinError for a cluster of one host, which may have taken the place of a
 // member of another cluster. This host has no address of the other cluster. It learns of that
-// cluster only when one of its hosts tries to join this host's gossip.
+// cluster only when one of its hosts connects to this host, or tries to join its gossip.
 func (r *roster) describeCaller() string {
-	ip := r.gossip.CallerWithOtherKey()
-	if ip == "" || r.replica.view().HostCount() != 1 {
+	text := ""
+	if ip := r.gossip.CallerWithOtherKey(); ip != "" {
+		text = "the host at " + ip + " looks for its cluster here, with another secret or gossip key; if this host was a member of that " +
+			"cluster, both grant the same locks: remove it there with lockfs leave, and run lockfs join --reset here"
+	} else if c := r.port.LastForeignCaller(); c != nil && time.Since(c.Time) < foreignCallerLifetime {
+		text = "the host at " + c.IP.String() + " runs in another cluster and looks for a member here, so two clusters may grant the same locks; " +
+			"after a restore stop all daemons of the old cluster, else remove this host there with lockfs leave, and run lockfs join --reset here"
+	}
+	if text == "" || r.replica.view().HostCount() != 1 {
 		return ""
 	}
-	return "the host at " + ip + " looks for its cluster here, with another secret or gossip key; if this host was a member of that " +
-		"cluster, both grant the same locks: remove it there with lockfs leave, and run lockfs join --reset here"
+	return text
 }
+
+// foreignCallerLifetime is how long a connection from another cluster counts. It is longer than the
+// pause between two attempts of that cluster's leader.
+const foreignCallerLifetime = 30 * time.Second
 
 // WrongCluster returns the JoinError if Config.Join leads to another cluster and to no other host
 // of this one, else "". This host should not grant locks then. Valid after Start.

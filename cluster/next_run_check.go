@@ -69,6 +69,10 @@ func CheckNextRun(ctx context.Context, config Config, running RunningHost, view 
 		return &kindError{ErrRefused, fmt.Sprintf("%s %s: the other hosts of the cluster cannot connect "+
 			"to a loopback address; give an address that they reach", flag, address)}
 	}
+	if g, err := net.ResolveUDPAddr("udp", c.Gossip); err == nil && g.IP.IsLoopback() && slices.ContainsFunc(others, isRemoteAddress) {
+		return &kindError{ErrRefused, fmt.Sprintf("--gossip %s: the other hosts of the cluster cannot send "+
+			"to a loopback address; give an address that they reach", c.Gossip)}
+	}
 	port, err := c.newGuestPort("")
 	if err != nil {
 		return err

@@ -23,7 +23,8 @@ func hostsCommand() *cobra.Command {
   SESSION   number of the session that holds its locks, or -
   LOG       place of its copy of the log: disk or memory; a voter always has it on disk.
             "(disk full)" follows if the disk with its data directory is full
-  VOTE      whether it should be a voter: never, if-needed or prefer; witness: it only votes, and has no mount
+  VOTE      whether it should be a voter: never, if-needed or prefer; witness: it only votes, and has no mount.
+            A witness says so itself, so one that is down may be listed like any other host
   ZONE      where it is: the votes are spread over the zones
   FENCE     the strongest fence that it grants: none, kill or reset; log: it grants reset, but only logs in place of one
   SECRET    fingerprints of its secrets, if a host has one: it uses the first, and accepts both

@@ -24,6 +24,11 @@ func Main() int {
 	if filepath.Base(os.Args[0]) == fstab.Name {
 		return fstab.Main(os.Args[1:], os.Stdout, os.Stderr)
 	}
+	// mount.fuse calls the program in this way if locks.mount finds no mount in place
+	if args := os.Args; len(args) == 5 && args[1] == "lockfs" && args[3] == "-o" {
+		return exit.Report(os.Stderr, &exit.Error{Op: "mount", Path: args[2], What: "no daemon has mounted it; a witness mounts nothing", Code: exit.Usage,
+			Do: "see systemctl status lockfs; in /etc/fstab the type is lockfs, not fuse.lockfs"})
+	}
 	if daemon.IsIdle() {
 		return exit.Report(os.Stderr, daemon.WaitIdle())
 	}

@@ -90,6 +90,9 @@ func (j *joiner) chooseSettings() error {
 				Do: "remove the setting", Code: exit.Usage}
 		}
 	}
+	if own, isGiven := s.Own["join"]; isGiven && own.Value != j.settings["join"] {
+		j.note(fmt.Sprintf("%s takes precedence over the hosts of the invitation; remove the setting unless it leads to that cluster", own.Source))
+	}
 	if own, isGiven := s.Own["secret-file"]; isGiven {
 		if secrets, err := readSecrets(s); err != nil {
 			return err

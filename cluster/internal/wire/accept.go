@@ -158,6 +158,9 @@ func (p *Port) handshake(ctx context.Context, raw net.Conn) (*Conn, error) {
 		return nil, err
 	}
 	if code := p.checkPreface(pre, self); code != accepted {
+		if code == OtherCluster {
+			p.foreignCaller.Store(&ForeignCaller{IP: ipOf(raw.RemoteAddr()), Time: time.Now()})
+		}
 		return nil, p.refuse(conn, code, pre, self)
 	}
 	c := &Conn{Conn: conn, port: p, purpose: pre.purpose, peer: pre.from}
@@ -251,3 +254,13 @@ func (p *Port) logFailure(c net.Conn, err error) {
 		p.log.Warn("broken "+ipOf(c.RemoteAddr()).String(), "connection failed during the handshake", "from", c.RemoteAddr(), "err", err)
 	}
 }
+
+// A ForeignCaller is a host of another cluster that has connected with credentials that this host
+// accepts.
+type ForeignCaller struct {
+	IP   netip.Addr
+	Time time.Time
+}
+
+// LastForeignCaller returns the last such host, or nil if there was none.
+func (p *Port) LastForeignCaller() *ForeignCaller { return p.foreignCaller.Load() }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockfs/lockfs/cluster/internal/ratelog"
@@ -70,6 +71,8 @@ type Port struct {
 
 	// by host ID, a bool: Conn.offersAppends of the last connection that raft made to the host
 	appendOffers sync.Map
+	// the last dialer that was refused because it belongs to another cluster
+	foreignCaller atomic.Pointer[ForeignCaller]
 
 	stop   context.Context // done when the port is closed
 	cancel context.CancelFunc

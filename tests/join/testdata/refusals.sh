@@ -54,6 +54,7 @@ start host2
 before=$(describe host2 | grep -v MainPID)
 add_setting host2 "join = '10.0.0.2:1'"
 exits 75 ssh host2 lockfs join --reset --timeout 1s invitation 2>said
+prints 'join takes precedence over the hosts of the invitation' cat said
 prints 'this host is as it was before' cat said
 remove_setting host2
 await ssh host2 lockfs ready

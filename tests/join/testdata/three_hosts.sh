@@ -18,6 +18,12 @@ await counts 3 ' (leader|voter) +alive' host1
 [ "$(stat --format %a host[123]/etc/lockfs/lockfs.secret | sort -u)" = 600 ]
 cmp host1/etc/lockfs/lockfs.toml host4/etc/lockfs/lockfs.toml
 
+echo "- a reload does not move gossip to loopback"
+echo "gossip = '127.0.0.1:7421'" >>host3/etc/lockfs/lockfs.toml
+exits 65 ssh host3 lockfs reload 2>said
+prints 'cannot send to a loopback address' cat said
+sed -i '$d' host3/etc/lockfs/lockfs.toml
+
 echo "- again, and with --reset, nothing changes"
 changes_nothing host1 changes_nothing host2 type_line 2
 changes_nothing host2 ssh host2 'ssh host3 lockfs invite | lockfs join --reset'
@@ -41,7 +47,7 @@ lockfs keygen early
 exits 65 round early present 2>said
 prints 'finish each round' cat said
 round present
-eval "$(block_of '(umask 077')"
+eval "$(block_of 'lockfs keygen new')"
 fails ls old new
 [ "$(status host1 secret)" != "$before" ]
 await counts 3 " alive .* $(status host1 secret)( |\$)" host3
@@ -68,3 +74,10 @@ await prints 'looks for its cluster here' status host1 join-error
 echo "- a host that has left says so"
 ssh host4 lockfs leave
 await prints 'this host left its cluster' ssh host4 lockfs status
+
+echo "- a host that starts anew, as after a restore, warns that its old cluster still runs"
+ssh host2 systemctl stop lockfs
+ssh host2 'find /var/lib/lockfs -mindepth 1 -delete'
+ssh host2 "$(sed -n 's/^ *sudo \(sed -i .*cluster.toml\)$/\1/p' "$top/cluster/README.md" | grep .)"
+start host2
+await prints 'two clusters may grant the same locks' ssh host2 lockfs hosts
