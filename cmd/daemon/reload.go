@@ -160,7 +160,8 @@ func Reload(dir string) (string, error) {
 	c, err := socket.Dial(dir)
 	if err != nil {
 		return "", &exit.Error{Op: "reload", Path: dir, What: err.Error(),
-			Do: "give the daemon's --data-dir or --config; a daemon of an older version must be stopped and started again", Code: exit.Unavailable}
+			Do: "give the daemon's --data-dir or --config; during another reload, try again; " +
+				"a daemon of an older version must be stopped and started again", Code: exit.Unavailable}
 	}
 	defer c.Close()
 	// an error comes with the next call, too

@@ -110,7 +110,7 @@ func (d *daemon) noDaemon(err error) error {
 		return &exit.Error{Op: "mount", Path: "--take-over", What: err.Error(), Code: exit.NoInput}
 	}
 	return notTakenOver("no daemon that can hand its mounts over uses "+d.o.DataDir,
-		"if another reload is under way, try again; otherwise start without --take-over, and first stop a daemon of an older version that runs there")
+		"start without --take-over; if a daemon runs there, try again after its reload, or stop it first if it is of an older version")
 }
 
 // requestTakeOver announces this run, loads the state and checks the settings, while the running
