@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -62,7 +62,7 @@ func reload(r *round, host int) {
 	d := r.cluster.Hosts[host]
 	began := time.Now()
 	for !d.TryTakeOver() {
-		r.t.Logf("a reload gave up: %s", client.LastLine(strings.Split(strings.TrimSpace(d.Log()), "\n")))
+		r.t.Logf("a reload gave up: %s", clientproc.LastLine(strings.Split(strings.TrimSpace(d.Log()), "\n")))
 		if r.givenUp++; r.givenUp > 2+r.reloads/50 {
 			r.t.Fatalf("%d reloads gave up and %d did not:\n%s", r.givenUp, r.reloads, lastLines(d.Log()))
 		}

@@ -12,7 +12,7 @@ import (
 
 	lockfs "github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/ioc"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 )
 
 // This file has the works that take locks.
@@ -25,7 +25,7 @@ func countByOpen(p *process) error { return withFile(p.lockPath(), unix.O_RDWR, 
 func countByTry(p *process) error {
 	err := withFile(p.lockPath(), unix.O_RDWR|unix.O_NONBLOCK, addOne)
 	if errors.Is(err, unix.EAGAIN) {
-		client.Print(doneLine)
+		clientproc.Print(doneLine)
 		return nil
 	}
 	return err
@@ -93,7 +93,7 @@ func countByPersistentLock(p *process) error {
 		return err
 	}
 	err = withFile(p.lockPath()+"@ex,adopt", unix.O_RDWR, func(int) error {
-		client.Print(adoptedLine)
+		clientproc.Print(adoptedLine)
 		return nil
 	})
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EAGAIN) {
@@ -151,7 +151,7 @@ func addOneToLock(l *lockfs.HeldLock) error {
 		err = l.SetValue(value)
 	}
 	if err == nil {
-		client.Print("%s%s %s", storedPrefix, filepath.Base(l.Path()), value)
+		clientproc.Print("%s%s %s", storedPrefix, filepath.Base(l.Path()), value)
 	}
 	return err
 }
@@ -174,7 +174,7 @@ func countByUpdate(p *process) error {
 		return err
 	})
 	if err == nil {
-		client.Print("%s%s %s", storedPrefix, countFile, next)
+		clientproc.Print("%s%s %s", storedPrefix, countFile, next)
 	}
 	return err
 }
@@ -182,7 +182,7 @@ func countByUpdate(p *process) error {
 // keepLock takes one lock, and checks in each step that it still has that very lock.
 func keepLock(p *process) (err error) {
 	if p.fd == 0 {
-		if p.fd, err = client.Open(filepath.Join(p.lockDir, p.name), unix.O_RDWR|unix.O_CREAT); err != nil {
+		if p.fd, err = clientproc.Open(filepath.Join(p.lockDir, p.name), unix.O_RDWR|unix.O_CREAT); err != nil {
 			return os.NewSyscallError("open", err)
 		}
 	}
@@ -194,6 +194,6 @@ func keepLock(p *process) (err error) {
 		return fmt.Errorf("%sthe token is %d, and was %d", wrongPrefix, t.Token, p.token)
 	}
 	p.token = t.Token
-	client.Print(doneLine)
+	clientproc.Print(doneLine)
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 )
 
 // This file has the works that change names and watch them.
@@ -26,7 +26,7 @@ func moveNames(p *process) error {
 	if err := unix.Rmdir(path + ".done"); err != nil {
 		return os.NewSyscallError("rmdir", err)
 	}
-	client.Print(doneLine)
+	clientproc.Print(doneLine)
 	return nil
 }
 
@@ -39,7 +39,7 @@ func useLockFile(p *process) error {
 	if err := unix.Unlink(path); err != nil && !errors.Is(err, unix.EBUSY) && !errors.Is(err, unix.ENOENT) {
 		return os.NewSyscallError("unlink", err)
 	}
-	client.Print(doneLine)
+	clientproc.Print(doneLine)
 	return nil
 }
 
@@ -67,7 +67,7 @@ func countByLink(p *process) error {
 			return os.NewSyscallError("stat", err)
 		}
 		if holder.Ino != mine.Ino {
-			client.Print(doneLine)
+			clientproc.Print(doneLine)
 			return nil
 		}
 	case err != nil:
@@ -102,7 +102,7 @@ func awaitNotice(p *process) (err error) {
 		if err := unix.Mkdir(filepath.Join(p.lockDir, p.name), 0o755); err != nil {
 			return os.NewSyscallError("mkdir", err)
 		}
-		if p.fd, err = client.Open(filepath.Join(p.lockDir, p.name+"@events"), unix.O_RDONLY); err != nil {
+		if p.fd, err = clientproc.Open(filepath.Join(p.lockDir, p.name+"@events"), unix.O_RDONLY); err != nil {
 			return os.NewSyscallError("open", err)
 		}
 	}
@@ -136,7 +136,7 @@ func (p *process) makeNameAndAwait(end string) error {
 	if err := unix.Unlink(path); err != nil {
 		return os.NewSyscallError("unlink", err)
 	}
-	client.Print(doneLine)
+	clientproc.Print(doneLine)
 	return nil
 }
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -33,7 +33,7 @@ type round struct {
 
 // worker is a process that does one work on one host.
 type worker struct {
-	*client.Process
+	*clientproc.Process
 	workerPlace
 	work        *work
 	formerLines []string // of the processes before it, which have ended with an error
@@ -101,13 +101,13 @@ func (r *round) start(w *worker) {
 	d := r.cluster.Hosts[w.host]
 	lockDir, posixDir := filepath.Join(d.LockMount, w.work.name), filepath.Join(d.PosixMount, w.work.name)
 	if w.work.program == "" {
-		w.Process = client.Start(r.t, "work", w.work.name, lockDir, posixDir, strconv.Itoa(w.uid),
+		w.Process = clientproc.Start(r.t, "work", w.work.name, lockDir, posixDir, strconv.Itoa(w.uid),
 			harness.HostName(w.host), filepath.Join(r.journals, w.work.name))
 		return
 	}
 	cmd := exec.Command(filepath.Join(r.programs, w.work.program), w.work.name)
 	cmd.Env = []string{"LOCKFS_MOUNT=" + filepath.Dir(lockDir)}
-	w.Process = client.StartCommand(r.t, cmd)
+	w.Process = clientproc.StartCommand(r.t, cmd)
 }
 
 // expectLoss permits errors on a host until all workers have made progress again.

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	lockfs "github.com/lockfs/lockfs/fs/client"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 )
 
 // work is something that programs do on a mount, again and again. Most works add one to a count
@@ -98,18 +98,18 @@ func workProgram(args []string) int {
 		err = errors.Join(syscall.Setgid(uid), syscall.Setuid(uid))
 	}
 	if err == nil {
-		p.dirFD, err = client.Open(p.lockDir, unix.O_PATH)
+		p.dirFD, err = clientproc.Open(p.lockDir, unix.O_PATH)
 	}
 	if err != nil {
-		client.PrintError(err)
+		clientproc.PrintError(err)
 		return 0
 	}
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		sleepAbout(w.rest)
 		p.steps++
 		switch err := w.step(p); {
 		case errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, lockfs.ErrFormatLevel):
-			client.Print(refusedLine)
+			clientproc.Print(refusedLine)
 		case err != nil:
 			// the whole text, not only its errno
 			return errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
@@ -120,7 +120,7 @@ func workProgram(args []string) int {
 
 // withFile opens a file, calls use and closes the file.
 func withFile(path string, flags int, use func(fd int) error) error {
-	fd, err := client.Open(path, flags)
+	fd, err := clientproc.Open(path, flags)
 	if err != nil {
 		return os.NewSyscallError("open", err)
 	}
@@ -154,6 +154,6 @@ func addOne(fd int) error {
 	if err := unix.Fsync(fd); err != nil {
 		return os.NewSyscallError("fsync", err)
 	}
-	client.Print("%s%s %s", storedPrefix, countFile, value)
+	clientproc.Print("%s%s %s", storedPrefix, countFile, value)
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/fixture"
 	"github.com/lockfs/lockfs/tests/harness"
 )
@@ -39,7 +39,7 @@ func (p *process) write(locker ...string) error {
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%w: %s", err, &messages)
 	}
-	client.Print(doneLine)
+	clientproc.Print(doneLine)
 	return nil
 }
 

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -28,7 +28,7 @@ func TestHolderSeesTheWholeFile(t *testing.T) {
 			dir := "whole-" + view
 			makeDirOnAllHosts(t, c, dir)
 			c.Hosts[0].Shell(t).MustRun(fmt.Sprintf(`: > $M/%s/log`, dir))
-			var appending, disturbing []*client.Process
+			var appending, disturbing []*clientproc.Process
 			for i, d := range c.Hosts {
 				at := d.LockMount
 				if view == "posix" {
@@ -36,8 +36,8 @@ func TestHolderSeesTheWholeFile(t *testing.T) {
 				}
 				at = filepath.Join(at, dir)
 				startInotify(t, at)
-				appending = append(appending, client.Start(t, "append", view, at, harness.HostName(i), fmt.Sprint(harness.Rounds(20))))
-				disturbing = append(disturbing, client.StartCommand(t, exec.Command("bash", "-c", disturbFile, at, harness.HostName(i))))
+				appending = append(appending, clientproc.Start(t, "append", view, at, harness.HostName(i), fmt.Sprint(harness.Rounds(20))))
+				disturbing = append(disturbing, clientproc.StartCommand(t, exec.Command("bash", "-c", disturbFile, at, harness.HostName(i))))
 			}
 			for _, p := range appending {
 				p.MustEnd("done")
@@ -85,18 +85,18 @@ func appendProgram(args []string) int {
 	view, path, host, left := args[0], filepath.Join(args[1], "log"), args[2], int(parseNumber(args[3]))
 	copies, err := openCopyTargets(args[1], host)
 	if err != nil {
-		client.Print("%v", err)
+		clientproc.Print("%v", err)
 		return 1
 	}
 	// in the view posix one descriptor for all records: the kernel may remember an old size for it
 	kept := -1
 	if view == "posix" {
-		if kept, err = client.Open(path, unix.O_RDWR); err != nil {
-			client.Print("%v", err)
+		if kept, err = clientproc.Open(path, unix.O_RDWR); err != nil {
+			clientproc.Print("%v", err)
 			return 1
 		}
 	}
-	return client.Run(func() (err error) {
+	return clientproc.Run(func() (err error) {
 		if left--; left < 0 {
 			return io.EOF
 		}
@@ -104,7 +104,7 @@ func appendProgram(args []string) int {
 		if fd < 0 {
 			// both take the lock; the kernel remembers a size for each
 			names := []string{path, path + "@ex"}
-			if fd, err = client.Open(names[left%2], unix.O_RDWR); err != nil {
+			if fd, err = clientproc.Open(names[left%2], unix.O_RDWR); err != nil {
 				return err
 			}
 			defer unix.Close(fd)
@@ -142,7 +142,7 @@ func openCopyTargets(dir, host string) (c copyTargets, err error) {
 	if c.local, err = unix.Dup(int(local.Fd())); err != nil {
 		return c, err
 	}
-	c.mounted, err = client.Open(filepath.Join(dir, "copy-"+host), unix.O_RDWR|unix.O_CREAT)
+	c.mounted, err = clientproc.Open(filepath.Join(dir, "copy-"+host), unix.O_RDWR|unix.O_CREAT)
 	return c, err
 }
 

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -25,14 +25,14 @@ func TestCachedValueIsNotOld(t *testing.T) {
 		r := c.Hosts[1].RunScript(t, `cat $M/number`, 0)
 		return r.Out, r.Out == "0\n"
 	})
-	var readers []*client.Process
+	var readers []*clientproc.Process
 	for _, d := range c.Hosts {
-		readers = append(readers, client.Start(t, "read-cached", d.LockMount))
+		readers = append(readers, clientproc.Start(t, "read-cached", d.LockMount))
 	}
-	client.WaitForMoreLines(t, 1, readers...)
+	clientproc.WaitForMoreLines(t, 1, readers...)
 	steps := harness.Rounds(60)
 	for _, d := range c.Hosts {
-		client.Start(t, "increment", d.LockMount, fmt.Sprint(steps)).MustEnd("done")
+		clientproc.Start(t, "increment", d.LockMount, fmt.Sprint(steps)).MustEnd("done")
 	}
 	for _, r := range readers {
 		harness.WaitUntil(t, limit, "the cached number is the last one", func() (string, bool) {
@@ -84,13 +84,13 @@ func readNumberAt(fd int) (int, error) {
 // cachedValueProgram DIR compares the cached value of DIR/number with the file, and ends if the
 // cached one is older. It prints the value after every thousand comparisons.
 func cachedValueProgram(args []string) int {
-	fd, err := client.Open(filepath.Join(args[0], "number"), unix.O_RDONLY)
+	fd, err := clientproc.Open(filepath.Join(args[0], "number"), unix.O_RDONLY)
 	if err != nil {
-		client.Print("%v", err)
+		clientproc.Print("%v", err)
 		return 1
 	}
 	k, n := &cachedValue{fd: fd}, 0
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		newest, err := readNumberAt(fd)
 		if err != nil {
 			return err
@@ -103,7 +103,7 @@ func cachedValueProgram(args []string) int {
 			return fmt.Errorf("the cached number is %d after %d was read", value, newest)
 		}
 		if n++; n%1000 == 0 {
-			client.Print("%d after %d comparisons and %d reads", value, n, k.reads)
+			clientproc.Print("%d after %d comparisons and %d reads", value, n, k.reads)
 		}
 		return nil
 	})
@@ -112,11 +112,11 @@ func cachedValueProgram(args []string) int {
 // incrementProgram DIR N adds one to the number in DIR/number, N times.
 func incrementProgram(args []string) int {
 	n := int(parseNumber(args[1]))
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		if n--; n < 0 {
 			return io.EOF
 		}
-		fd, err := client.Open(filepath.Join(args[0], "number"), unix.O_RDWR)
+		fd, err := clientproc.Open(filepath.Join(args[0], "number"), unix.O_RDWR)
 		if err != nil {
 			return err
 		}

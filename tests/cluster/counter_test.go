@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/ioc"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -19,8 +19,8 @@ import (
 // EX lock. It prints "> N" before it commits N, and "< N TOKEN" after.
 func countProgram(args []string) int {
 	path := filepath.Join(args[0], args[1])
-	return client.Run(func() error {
-		fd, err := client.Open(path, unix.O_RDWR|unix.O_CREAT)
+	return clientproc.Run(func() error {
+		fd, err := clientproc.Open(path, unix.O_RDWR|unix.O_CREAT)
 		if err != nil {
 			return err
 		}
@@ -31,7 +31,7 @@ func countProgram(args []string) int {
 		if err != nil {
 			return err
 		}
-		client.Print("< %d %d", n, token)
+		clientproc.Print("< %d %d", n, token)
 		return nil
 	})
 }
@@ -49,7 +49,7 @@ func increment(fd int) (token uint64, n int, err error) {
 	}
 	n, _ = strconv.Atoi(strings.TrimSpace(string(text[:length]))) // a new file is empty: 0
 	n++
-	client.Print("> %d", n)
+	clientproc.Print("> %d", n)
 	_, err = unix.Pwrite(fd, fmt.Appendf(nil, "%d\n", n), 0)
 	return t.Token, n, err
 }
@@ -85,7 +85,7 @@ func (h *counterHistory) record(t *testing.T, counter string, lines []string) st
 			h.acknowledged[counter][n] = parseNumber(f[2])
 		}
 	}
-	return client.LastLine(lines)
+	return clientproc.LastLine(lines)
 }
 
 // check compares the history with the counters as a host shows them: no acknowledged step is lost,

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/tests/actor"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
@@ -118,7 +118,7 @@ func TestJeopardy(t *testing.T) {
 	holder.MustReturn("ok", "open f rdwr,creat held", "write f one", "fsync f")
 	// the host keeps PR
 	other.MustReturn("ok", "open f rdwr,creat cached", "close f", "open g rdonly cached@pr")
-	w := &noticeWatcher{Process: client.Start(t, "notices", "block", filepath.Join(d.LockMount, ".lockfs/events")), host: "alone"}
+	w := &noticeWatcher{Process: clientproc.Start(t, "notices", "block", filepath.Join(d.LockMount, ".lockfs/events")), host: "alone"}
 	w.waitForNotices(t, "ready")
 	for _, i := range c.OtherHosts(alone) {
 		c.Hosts[i].Pause(t)

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -29,7 +29,7 @@ func TestNamesOfAnotherHost(t *testing.T) {
 			if name == "linearizable" {
 				here = c.Hosts[2]
 			}
-			client.Start(t, "names-after", name, c.Hosts[0].PosixMount, here.PosixMount, fmt.Sprint(harness.Rounds(40)), here.LockMount).MustEnd("done")
+			clientproc.Start(t, "names-after", name, c.Hosts[0].PosixMount, here.PosixMount, fmt.Sprint(harness.Rounds(40)), here.LockMount).MustEnd("done")
 		})
 	}
 }
@@ -78,7 +78,7 @@ var freshnessCases = map[string]func(there, here, beside string) error{
 		return checkMoved(here)
 	},
 	"fsync": func(there, here, _ string) error {
-		dir, err := client.Open(here, unix.O_RDONLY)
+		dir, err := clientproc.Open(here, unix.O_RDONLY)
 		if err != nil {
 			return err
 		}
@@ -92,7 +92,7 @@ var freshnessCases = map[string]func(there, here, beside string) error{
 		if err := errors.Join(os.WriteFile(there+"/new", []byte("new"), 0o644), unix.Rename(there+"/new", there+"/old")); err != nil {
 			return err
 		}
-		fd, err := client.Open(here+"/old", unix.O_RDONLY|unix.O_SYNC)
+		fd, err := clientproc.Open(here+"/old", unix.O_RDONLY|unix.O_SYNC)
 		if err != nil {
 			return err
 		}
@@ -117,7 +117,7 @@ func checkMoved(dir string) error {
 // namesAfterProgram CASE THERE HERE N BESIDE runs one of freshnessCases N times, on these mounts.
 func namesAfterProgram(args []string) int {
 	n := int(parseNumber(args[3]))
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		if n--; n < 0 {
 			return io.EOF
 		}
@@ -125,7 +125,7 @@ func namesAfterProgram(args []string) int {
 		if err := errors.Join(unix.Mkdir(there, 0o755), os.WriteFile(there+"/old", []byte("old"), 0o644)); err != nil {
 			return err
 		}
-		root, err := client.Open(args[2], unix.O_RDONLY)
+		root, err := clientproc.Open(args[2], unix.O_RDONLY)
 		if err != nil {
 			return err
 		}

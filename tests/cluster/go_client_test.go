@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	locks "github.com/lockfs/lockfs/fs/client"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -25,47 +25,47 @@ func goClientProgram(args []string) int {
 	case "campaign":
 		err = leadUntilLost(ctx, args[1], args[2])
 	case "observe":
-		for leader, observeErr := range locks.Observe(ctx, args[1]) {
+		for leader, observeErr := range client.Observe(ctx, args[1]) {
 			if err = observeErr; err == nil && leader != nil {
-				client.Print("%s", leader)
+				clientproc.Print("%s", leader)
 			}
 		}
 	case "wait":
 		limit, _ := time.ParseDuration(args[2])
 		limited, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		_, err = locks.Lock(limited, args[1], locks.EX)
+		_, err = client.Lock(limited, args[1], client.EX)
 	case "both":
 		err = lockBoth(ctx, args[1], args[2])
 	}
-	for _, known := range []error{locks.ErrLost, locks.ErrDeadlock, context.DeadlineExceeded} {
+	for _, known := range []error{client.ErrLost, client.ErrDeadlock, context.DeadlineExceeded} {
 		if errors.Is(err, known) {
-			client.Print("%v", known)
+			clientproc.Print("%v", known)
 			return 0
 		}
 	}
-	client.Print("%v", err)
+	clientproc.Print("%v", err)
 	return 0
 }
 
 func leadUntilLost(ctx context.Context, path, address string) error {
-	l, err := locks.Campaign(ctx, path, []byte(address))
+	l, err := client.Campaign(ctx, path, []byte(address))
 	if err != nil {
 		return err
 	}
-	client.Print("leads")
+	clientproc.Print("leads")
 	<-l.Lost()
 	return l.Err()
 }
 
 // lockBoth takes the first lock, and the second one when the test calls Stop.
 func lockBoth(ctx context.Context, first, second string) error {
-	if _, err := locks.Lock(ctx, first, locks.EX); err != nil {
+	if _, err := client.Lock(ctx, first, client.EX); err != nil {
 		return err
 	}
-	client.Print("has the first")
+	clientproc.Print("has the first")
 	_, _ = io.Copy(io.Discard, os.Stdin)
-	_, err := locks.Lock(ctx, second, locks.EX)
+	_, err := client.Lock(ctx, second, client.EX)
 	return err
 }
 
@@ -76,10 +76,10 @@ func TestGoClientsElectLeader(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
 	path := func(host int) string { return c.Hosts[host].LockMount + "/leader" }
-	candidate := func(host int) *client.Process {
-		return client.Start(t, "go-client", "campaign", path(host), harness.HostName(host))
+	candidate := func(host int) *clientproc.Process {
+		return clientproc.Start(t, "go-client", "campaign", path(host), harness.HostName(host))
 	}
-	leads := func(p *client.Process) {
+	leads := func(p *clientproc.Process) {
 		t.Helper()
 		harness.WaitUntil(t, limit, fmt.Sprintf("%v leads", p), func() (string, bool) { return p.LastLine(), p.LastLine() == "leads" })
 	}
@@ -95,15 +95,15 @@ func TestGoClientsElectLeader(t *testing.T) {
 	leads(first)
 	second := candidate(1)
 	waiting(2, 1)
-	client.Start(t, "go-client", "wait", path(2), "300ms").MustEnd(context.DeadlineExceeded.Error())
+	clientproc.Start(t, "go-client", "wait", path(2), "300ms").MustEnd(context.DeadlineExceeded.Error())
 	for host := range c.Hosts {
 		waiting(host, 1)
 	}
 	third := candidate(2)
 	waiting(0, 2)
-	var observers []*client.Process
+	var observers []*clientproc.Process
 	for host := range c.Hosts {
-		observers = append(observers, client.Start(t, "go-client", "observe", path(host)))
+		observers = append(observers, clientproc.Start(t, "go-client", "observe", path(host)))
 	}
 	observed := func(want ...string) {
 		t.Helper()
@@ -122,11 +122,11 @@ func TestGoClientsElectLeader(t *testing.T) {
 		d.TakeOver()
 	}
 	c.Hosts[0].MustRunScript(t, `$BIN revoke $M/leader`)
-	second.MustEnd(locks.ErrLost.Error())
+	second.MustEnd(client.ErrLost.Error())
 	leads(third)
 	observed("a", "b", "c")
 	c.Hosts[2].Kill()
-	third.MustEnd(locks.ErrLost.Error())
+	third.MustEnd(client.ErrLost.Error())
 }
 
 // TestGoClientGetsDeadlock checks that one of two programs that wait for each other gets an error,
@@ -134,16 +134,16 @@ func TestGoClientsElectLeader(t *testing.T) {
 func TestGoClientGetsDeadlock(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, TTL: long, Args: func(int, string) []string { return []string{"--deadlock-wait", "1s"} }})
-	a := client.Start(t, "go-client", "both", c.Hosts[0].LockMount+"/a", c.Hosts[0].LockMount+"/b")
-	b := client.Start(t, "go-client", "both", c.Hosts[1].LockMount+"/b", c.Hosts[1].LockMount+"/a")
-	for _, p := range []*client.Process{a, b} {
+	a := clientproc.Start(t, "go-client", "both", c.Hosts[0].LockMount+"/a", c.Hosts[0].LockMount+"/b")
+	b := clientproc.Start(t, "go-client", "both", c.Hosts[1].LockMount+"/b", c.Hosts[1].LockMount+"/a")
+	for _, p := range []*clientproc.Process{a, b} {
 		harness.WaitUntil(t, limit, "each has its first lock", func() (string, bool) { return p.LastLine(), p.LineCount() == 1 })
 	}
 	a.Stop()
 	b.Stop()
-	got := []string{client.LastLine(a.Wait()), client.LastLine(b.Wait())}
+	got := []string{clientproc.LastLine(a.Wait()), clientproc.LastLine(b.Wait())}
 	slices.Sort(got)
-	if want := []string{"<nil>", locks.ErrDeadlock.Error()}; !slices.Equal(got, want) {
+	if want := []string{"<nil>", client.ErrDeadlock.Error()}; !slices.Equal(got, want) {
 		t.Errorf("the programs end with %q, want %q", got, want)
 	}
 }

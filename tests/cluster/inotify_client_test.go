@@ -14,21 +14,21 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
 // inotifyWatcher is a client that prints the inotify events of a directory, a line each: the
 // event's flag and the name.
 type inotifyWatcher struct {
-	*client.Process
+	*clientproc.Process
 	nextLine int // the first line that waitForEvents has not passed
 }
 
 // startInotify starts to watch an existing directory. Every later event is printed.
 func startInotify(t *testing.T, dir string) *inotifyWatcher {
 	t.Helper()
-	w := &inotifyWatcher{Process: client.Start(t, "inotify", dir)}
+	w := &inotifyWatcher{Process: clientproc.Start(t, "inotify", dir)}
 	w.waitForEvents(t, "watching")
 	return w
 }
@@ -95,12 +95,12 @@ func waitReadable(milliseconds int, fds ...int) {
 func inotifyProgram(args []string) int {
 	fd, err := newInotify(args[0], unix.IN_DONT_FOLLOW|unix.IN_ALL_EVENTS&^(unix.IN_ACCESS|unix.IN_OPEN|unix.IN_CLOSE_NOWRITE))
 	if err != nil {
-		client.PrintError(err)
+		clientproc.PrintError(err)
 		return 1
 	}
-	client.Print("watching")
+	clientproc.Print("watching")
 	buf := make([]byte, 64<<10)
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		waitReadable(200, fd)
 		n, err := unix.Read(fd, buf)
 		if err == unix.EAGAIN || err == unix.EINTR {
@@ -114,7 +114,7 @@ func inotifyProgram(args []string) int {
 			mask, name := binary.NativeEndian.Uint32(events[4:]), strings.TrimRight(string(events[unix.SizeofInotifyEvent:size]), "\x00")
 			for _, e := range inotifyFlags {
 				if mask&e.flag != 0 {
-					client.Print("%s %s", e.name, name)
+					clientproc.Print("%s %s", e.name, name)
 				}
 			}
 			events = events[size:]
@@ -128,18 +128,18 @@ func inotifyProgram(args []string) int {
 // another host.
 func inotifyDelayProgram(args []string) int {
 	n := int(parseNumber(args[2]))
-	file, err := client.Open(filepath.Join(args[0], "f"), unix.O_RDWR)
+	file, err := clientproc.Open(filepath.Join(args[0], "f"), unix.O_RDWR)
 	if err != nil {
-		client.PrintError(err)
+		clientproc.PrintError(err)
 		return 1
 	}
 	watch, err := newInotify(filepath.Join(args[1], "f"), unix.IN_MODIFY)
 	if err != nil {
-		client.PrintError(err)
+		clientproc.PrintError(err)
 		return 1
 	}
 	events := make([]byte, 4096)
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		if n--; n < 0 {
 			return io.EOF
 		}
@@ -154,7 +154,7 @@ func inotifyDelayProgram(args []string) int {
 			_, err := unix.Read(watch, events)
 			switch {
 			case err == nil:
-				client.Print("%d", time.Since(committed))
+				clientproc.Print("%d", time.Since(committed))
 				// otherwise the kernel may merge the next event with this one
 				time.Sleep(10 * time.Millisecond)
 				return nil
@@ -173,11 +173,11 @@ func inotifyDelayProgram(args []string) int {
 func followFileProgram(args []string) int {
 	watch, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
-		client.PrintError(err)
+		clientproc.PrintError(err)
 		return 1
 	}
 	events := make([]byte, 64<<10)
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		const flags = unix.IN_MODIFY | unix.IN_ATTRIB | unix.IN_CLOSE_WRITE | unix.IN_DELETE_SELF | unix.IN_MOVE_SELF
 		if _, err := unix.InotifyAddWatch(watch, args[0], flags); err != nil {
 			return fmt.Errorf("watch: %w", err)
@@ -186,7 +186,7 @@ func followFileProgram(args []string) int {
 		if err != nil {
 			return err
 		}
-		client.Print("%s", strings.TrimSpace(string(text)))
+		clientproc.Print("%s", strings.TrimSpace(string(text)))
 		for { // without a time limit: only an event may wake this program, or the end of the test
 			_, err := unix.Read(watch, events)
 			switch {
@@ -207,7 +207,7 @@ func followFileProgram(args []string) int {
 // here, replaces it there, adds a watch to the file that it found, and waits for IN_DELETE_SELF.
 func watchReplacedProgram(args []string) int {
 	there, here := args[0], args[1]
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		watch, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 		if err != nil {
 			return err
@@ -235,7 +235,7 @@ func addLateWatch(watch int, there, here string) error {
 	if err := replaceFile(there, here); err != nil {
 		return err
 	}
-	found, err := client.Open(here, unix.O_PATH)
+	found, err := clientproc.Open(here, unix.O_PATH)
 	if err != nil {
 		return err
 	}
@@ -272,7 +272,7 @@ func inputClosed() bool {
 func changeFilesProgram(args []string) int {
 	dir, prefix, n := args[0], args[1], int(parseNumber(args[2]))
 	next := time.Now()
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		time.Sleep(time.Until(next))
 		next = next.Add(30 * time.Millisecond)
 		if n--; n < 0 {

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/fusectl"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -288,12 +288,12 @@ func testEventDelay(t *testing.T, c *harness.Cluster) {
 	})
 	startInotify(t, c.Hosts[1].LockMount+"/latency") // a second watcher, which must not disturb
 	logDelays(t, "from a commit to another host's IN_MODIFY",
-		client.Start(t, "inotify-delay", c.Hosts[0].LockMount+"/latency", c.Hosts[1].LockMount+"/latency", "200"))
+		clientproc.Start(t, "inotify-delay", c.Hosts[0].LockMount+"/latency", c.Hosts[1].LockMount+"/latency", "200"))
 }
 
 // logDelays waits for the end of a client that prints delays in nanoseconds, and logs their median
 // and 99th percentile.
-func logDelays(t *testing.T, name string, p *client.Process) {
+func logDelays(t *testing.T, name string, p *clientproc.Process) {
 	t.Helper()
 	var delays []time.Duration
 	for _, line := range p.MustEnd("done") {
@@ -313,7 +313,7 @@ func testFollowReplacedFile(t *testing.T, c *harness.Cluster) {
 	for _, dir := range []string{c.Hosts[1].LockMount, c.Hosts[2].PosixMount} {
 		file := filepath.Join(dir, "replaced", "conf")
 		c.Hosts[1].Shell(t).WaitUntil("test -e " + file)
-		program := client.Start(t, "follow-file", file)
+		program := clientproc.Start(t, "follow-file", file)
 		for n := range harness.Rounds(40) {
 			a.MustRun(fmt.Sprintf(`for k in $(seq %d); do echo %d.$k > $M/replaced/new; mv $M/replaced/new $M/replaced/conf; done`, n%3+1, n))
 			want := fmt.Sprintf("%d.%d", n, n%3+1)
@@ -332,7 +332,7 @@ func testFollowReplacedFile(t *testing.T, c *harness.Cluster) {
 func testWatchOfReplacedFile(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "late")
 	for _, mount := range []string{c.Hosts[1].LockMount, c.Hosts[2].PosixMount} {
-		client.Start(t, "watch-replaced", c.Hosts[0].LockMount+"/late/conf", mount+"/late/conf").MustEnd("done")
+		clientproc.Start(t, "watch-replaced", c.Hosts[0].LockMount+"/late/conf", mount+"/late/conf").MustEnd("done")
 	}
 }
 
@@ -371,13 +371,13 @@ func testEventsUnderLoad(t *testing.T, c *harness.Cluster) {
 		changes = 2000 // a minute
 	}
 	var watchers []*inotifyWatcher
-	var shortWatches, changing []*client.Process
+	var shortWatches, changing []*clientproc.Process
 	for _, d := range c.Hosts {
 		watchers = append(watchers, startInotify(t, d.LockMount+"/load"), startInotify(t, d.PosixMount+"/load"))
-		shortWatches = append(shortWatches, client.StartCommand(t, exec.Command("bash", "-c", inotifywaitLoop, d.LockMount+"/load")))
+		shortWatches = append(shortWatches, clientproc.StartCommand(t, exec.Command("bash", "-c", inotifywaitLoop, d.LockMount+"/load")))
 	}
 	for i, d := range c.Hosts {
-		changing = append(changing, client.Start(t, "change-files", d.LockMount+"/load", harness.HostName(i), fmt.Sprint(changes)))
+		changing = append(changing, clientproc.Start(t, "change-files", d.LockMount+"/load", harness.HostName(i), fmt.Sprint(changes)))
 	}
 	for _, p := range changing {
 		select { // `make chaos` needs more than the usual limit on a busy machine
@@ -436,8 +436,8 @@ func testDaemonKilledUnderWatch(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	for range harness.Rounds(1) {
 		startInotify(t, b.LockMount+"/killed")
-		other := client.Start(t, "change-names", a.LockMount+"/killed", "1", "1000000")
-		own := client.Start(t, "change-names", b.LockMount+"/killed", "2", "1000000")
+		other := clientproc.Start(t, "change-names", a.LockMount+"/killed", "1", "1000000")
+		own := clientproc.Start(t, "change-names", b.LockMount+"/killed", "2", "1000000")
 		before := b.CountReplies()
 		harness.WaitUntil(t, limit, "the daemon has served 2000 requests", func() (string, bool) { return "", b.CountReplies() > before+2000 })
 		connections := b.MustRunScript(t, `stat -c %d $M $P`)
@@ -449,7 +449,7 @@ func testDaemonKilledUnderWatch(t *testing.T, c *harness.Cluster) {
 			abortConnections(t, connections)
 		}
 		b.Kill()
-		if reason := client.LastLine(own.Wait()); !strings.Contains(reason, "ECONNABORTED") && !strings.Contains(reason, "ENOTCONN") {
+		if reason := clientproc.LastLine(own.Wait()); !strings.Contains(reason, "ECONNABORTED") && !strings.Contains(reason, "ENOTCONN") {
 			t.Errorf("the client got %s", reason)
 		}
 		other.Stop()

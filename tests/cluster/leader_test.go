@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -23,15 +23,15 @@ func TestLeaderKilled(t *testing.T) {
 	counter := func(i int) string { return fmt.Sprint("n", i%4) }
 	var history counterHistory
 	for round := range harness.Rounds(1) {
-		running := make([][]*client.Process, len(c.Hosts))
+		running := make([][]*clientproc.Process, len(c.Hosts))
 		for host, d := range c.Hosts {
 			for i := range clients {
-				running[host] = append(running[host], client.Start(t, "count", d.LockMount, counter(i)))
+				running[host] = append(running[host], clientproc.Start(t, "count", d.LockMount, counter(i)))
 			}
 		}
 		leader := c.Leader()
 		rest := slices.Concat(running[c.OtherHosts(leader)[0]], running[c.OtherHosts(leader)[1]])
-		client.WaitForMoreLines(t, 4, slices.Concat(running...)...)
+		clientproc.WaitForMoreLines(t, 4, slices.Concat(running...)...)
 		c.Hosts[leader].Kill()
 		killed := time.Now()
 		t.Logf("round %d: %s leads %v after the kill", round, harness.HostName(c.Leader()), time.Since(killed).Round(time.Millisecond))
@@ -40,7 +40,7 @@ func TestLeaderKilled(t *testing.T) {
 				t.Errorf("a client of the killed leader got %s", errno)
 			}
 		}
-		client.WaitForMoreLines(t, 4, rest...)
+		clientproc.WaitForMoreLines(t, 4, rest...)
 		t.Logf("round %d: all clients of the other hosts have counted on %v after the kill", round, time.Since(killed).Round(time.Millisecond))
 		for _, p := range rest {
 			p.Stop()
@@ -73,28 +73,28 @@ func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 	})
 	d := c.Hosts[3]
 	d.MustRunScript(t, `mkdir $M/d && touch $M/d/{0,1,2}{0,1,2,3}`)
-	var running []*client.Process
+	var running []*clientproc.Process
 	for i, host := range c.Hosts[:3] {
 		harness.WaitUntil(t, limit, "the files are on another host", func() (string, bool) {
 			r := host.RunScript(t, `ls $M/d`, 0)
 			return r.Out, strings.Count(r.Out, "\n") == 12
 		})
 		for j := range 4 {
-			running = append(running, client.Start(t, "lock-repeatedly", host.LockMount, fmt.Sprintf("d/%d%d@cw", i, j)))
+			running = append(running, clientproc.Start(t, "lock-repeatedly", host.LockMount, fmt.Sprintf("d/%d%d@cw", i, j)))
 		}
 	}
 	for range 3 {
-		client.WaitForMoreLines(t, 1, running...)
+		clientproc.WaitForMoreLines(t, 1, running...)
 		if r := d.RunScript(t, `exec 9<$M/d@ex && sleep 0.1 && exec 9<&-`, limit); r.Code != 0 {
 			t.Fatalf("EX of the directory: %+v", r)
 		}
 	}
-	client.WaitForMoreLines(t, 1, running...)
+	clientproc.WaitForMoreLines(t, 1, running...)
 	for _, p := range running {
 		p.Stop()
 	}
 	for _, p := range running {
-		if errno := client.LastLine(p.Wait()); errno != "stopped" {
+		if errno := clientproc.LastLine(p.Wait()); errno != "stopped" {
 			t.Errorf("a client that takes CW got %s", errno)
 		}
 	}
@@ -104,13 +104,13 @@ func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 // It prints a line every hundred times.
 func lockRepeatedlyProgram(args []string) int {
 	n := 0
-	return client.Run(func() error {
-		fd, err := client.Open(filepath.Join(args[0], args[1]), unix.O_RDWR)
+	return clientproc.Run(func() error {
+		fd, err := clientproc.Open(filepath.Join(args[0], args[1]), unix.O_RDWR)
 		if err != nil {
 			return err
 		}
 		if n++; n%100 == 0 {
-			client.Print("%d", n)
+			clientproc.Print("%d", n)
 		}
 		return unix.Close(fd)
 	})

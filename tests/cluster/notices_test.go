@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/tests/actor"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -23,12 +23,12 @@ import (
 // how it waits for them: block for a read(2) that waits, or poll, or epoll (edge-triggered).
 func noticesProgram(args []string) int {
 	flags := map[string]int{"block": 0, "poll": unix.O_NONBLOCK, "epoll": unix.O_NONBLOCK}[args[0]]
-	fd, err := client.Open(args[1], flags)
-	for begin := time.Now(); err == unix.ENOENT && time.Since(begin) < limit; fd, err = client.Open(args[1], flags) {
+	fd, err := clientproc.Open(args[1], flags)
+	for begin := time.Now(); err == unix.ENOENT && time.Since(begin) < limit; fd, err = clientproc.Open(args[1], flags) {
 		time.Sleep(10 * time.Millisecond) // another host has just created it
 	}
 	if err != nil {
-		client.Print("%v", err)
+		clientproc.Print("%v", err)
 		return 1
 	}
 	ep, err := unix.EpollCreate1(0)
@@ -36,10 +36,10 @@ func noticesProgram(args []string) int {
 		err = unix.EpollCtl(ep, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLET})
 	}
 	if err != nil {
-		client.Print("%v", err)
+		clientproc.Print("%v", err)
 		return 1
 	}
-	client.Print("ready")
+	clientproc.Print("ready")
 	b := make([]byte, 4096)
 	for {
 		n, err := unix.Read(fd, b)
@@ -54,7 +54,7 @@ func noticesProgram(args []string) int {
 		case err == unix.EAGAIN:
 			_, _ = unix.EpollWait(ep, make([]unix.EpollEvent, 1), -1) // likewise
 		case err != unix.EINTR:
-			client.Print("end of the stream: %d %v", n, err)
+			clientproc.Print("end of the stream: %d %v", n, err)
 			return 0
 		}
 	}
@@ -62,7 +62,7 @@ func noticesProgram(args []string) int {
 
 // noticeWatcher is a client that prints the notices of a host.
 type noticeWatcher struct {
-	*client.Process
+	*clientproc.Process
 	host     string
 	nextLine int // the first line that no waitForNotices has returned
 }
@@ -73,7 +73,7 @@ func startWatchers(t *testing.T, c *harness.Cluster, path string) (list []*notic
 	for i, wait := range []string{"block", "poll", "epoll"} {
 		d := c.Hosts[i]
 		if d.IsRunning() {
-			list = append(list, &noticeWatcher{Process: client.Start(t, "notices", wait, filepath.Join(d.LockMount, path)), host: harness.HostName(i)})
+			list = append(list, &noticeWatcher{Process: clientproc.Start(t, "notices", wait, filepath.Join(d.LockMount, path)), host: harness.HostName(i)})
 		}
 	}
 	for _, w := range list {
@@ -348,7 +348,7 @@ func testNoticePermissions(t *testing.T, c *harness.Cluster) {
 	work.MustReturn("ok", "mkdir secret", "chmod 700 secret", "mkdir open")
 	cmd := exec.Command("cat", c.Hosts[1].LockMount+"/.lockfs/events")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
-	w := &noticeWatcher{Process: client.StartCommand(t, cmd), host: "b"}
+	w := &noticeWatcher{Process: clientproc.StartCommand(t, cmd), host: "b"}
 	// the first line shows that the watcher has begun
 	harness.WaitUntil(t, limit, "the user nobody reads notices", func() (string, bool) {
 		work.MustReturn("ok", "mknod open/x", "unlink open/x")

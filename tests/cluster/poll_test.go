@@ -10,7 +10,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/tests/actor"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -106,7 +106,7 @@ func TestPoll(t *testing.T) {
 		for _, holder := range []int{c.Leader(), c.OtherHosts(c.Leader())[0]} {
 			requester := c.OtherHosts(c.Leader())[1]
 			logDelays(t, "from the open on a follower to POLLPRI on host "+harness.HostName(holder),
-				client.Start(t, "poll-delay", c.Hosts[holder].LockMount, c.Hosts[requester].LockMount, "soon", "50"))
+				clientproc.Start(t, "poll-delay", c.Hosts[holder].LockMount, c.Hosts[requester].LockMount, "soon", "50"))
 		}
 	})
 
@@ -169,18 +169,18 @@ func TestPoll(t *testing.T) {
 // start of that open poll(2) of the first descriptor returned with POLLPRI.
 func pollDelayProgram(args []string) int {
 	n := int(parseNumber(args[3]))
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		if n--; n < 0 {
 			return io.EOF
 		}
-		fd, err := client.Open(filepath.Join(args[0], args[2]), unix.O_RDWR)
+		fd, err := clientproc.Open(filepath.Join(args[0], args[2]), unix.O_RDWR)
 		if err != nil {
 			return err
 		}
 		opened := make(chan error)
 		begin := time.Now()
 		go func() {
-			other, err := client.Open(filepath.Join(args[1], args[2]), unix.O_RDWR)
+			other, err := clientproc.Open(filepath.Join(args[1], args[2]), unix.O_RDWR)
 			if err == nil {
 				err = unix.Close(other)
 			}
@@ -197,7 +197,7 @@ func pollDelayProgram(args []string) int {
 		if err != nil {
 			return err
 		}
-		client.Print("%d", took)
+		clientproc.Print("%d", took)
 		if err := unix.Close(fd); err != nil {
 			return err
 		}

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/lockfs/lockfs/tests/actor"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -73,22 +73,22 @@ func TestRollingRestart(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
 	var history counterHistory
 	for host, d := range c.Hosts {
-		var running []*client.Process
+		var running []*clientproc.Process
 		for _, other := range c.OtherHosts(host) {
 			for i := range 2 {
-				running = append(running, client.Start(t, "count", c.Hosts[other].LockMount, fmt.Sprint("n", i)))
+				running = append(running, clientproc.Start(t, "count", c.Hosts[other].LockMount, fmt.Sprint("n", i)))
 			}
 		}
-		client.WaitForMoreLines(t, 2, running...)
+		clientproc.WaitForMoreLines(t, 2, running...)
 		begin := len(d.Log())
 		d.Terminate()
 		if code := d.WaitExit(limit); code != 0 {
 			t.Errorf("host %d exits %d:\n%s", host, code, d.Log()[begin:])
 		}
-		client.WaitForMoreLines(t, 2, running...)
+		clientproc.WaitForMoreLines(t, 2, running...)
 		d.Start()
 		c.WaitForMembers()
-		client.WaitForMoreLines(t, 2, running...)
+		clientproc.WaitForMoreLines(t, 2, running...)
 		for _, p := range running {
 			p.Stop()
 		}

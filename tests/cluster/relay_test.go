@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/lockfs/lockfs/tests/actor"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -40,8 +40,8 @@ func TestLeaderKilledAndRelaysFail(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 10, Voters: 3, TTL: 4 * long, Args: func(int, string) []string { return relayFlags }})
 	counter := func(host int) string { return fmt.Sprint("n", host%3) }
 	var history counterHistory
-	running := make([]*client.Process, len(c.Hosts))
-	start := func(host int) { running[host] = client.Start(t, "count", c.Hosts[host].LockMount, counter(host)) }
+	running := make([]*clientproc.Process, len(c.Hosts))
+	start := func(host int) { running[host] = clientproc.Start(t, "count", c.Hosts[host].LockMount, counter(host)) }
 	mustCommit := func(host int) { c.Hosts[host].MustRunScript(t, `until mktemp -p $M; do :; done`) }
 	kill := func(host, witness int) {
 		c.Hosts[host].Kill()
@@ -55,7 +55,7 @@ func TestLeaderKilledAndRelaysFail(t *testing.T) {
 	for host := range c.Hosts {
 		start(host)
 	}
-	client.WaitForMoreLines(t, 4, running...)
+	clientproc.WaitForMoreLines(t, 4, running...)
 	for range harness.Rounds(1) {
 		for _, fault := range []func(relay, follower int){
 			kill,
@@ -68,7 +68,7 @@ func TestLeaderKilledAndRelaysFail(t *testing.T) {
 			},
 		} {
 			fault(findInnerRelay(t, c))
-			client.WaitForMoreLines(t, 4, running...)
+			clientproc.WaitForMoreLines(t, 4, running...)
 		}
 	}
 	for host, p := range running {

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/ioc"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -46,13 +46,13 @@ func sequencersProgram(args []string) int {
 	for _, mount := range args[1:] {
 		fd, err := unix.Open(filepath.Join(mount, ".lockfs/status"), unix.O_RDONLY, 0)
 		if err != nil {
-			client.Print("%v", err)
+			clientproc.Print("%v", err)
 			return 1
 		}
 		hosts = append(hosts, fd)
 	}
 	lock := func(mount string) (fd int, sequencer string, err error) {
-		if fd, err = client.Open(filepath.Join(mount, "lock"), unix.O_RDWR|unix.O_CREAT); err != nil {
+		if fd, err = clientproc.Open(filepath.Join(mount, "lock"), unix.O_RDWR|unix.O_CREAT); err != nil {
 			return -1, "", err
 		}
 		named, err := ioc.SequencerOf(fd)
@@ -65,7 +65,7 @@ func sequencersProgram(args []string) int {
 		mount, first := args[1+i/2%len(hosts)], i%len(hosts)
 		fd, sequencer, err := lock(mount)
 		if err != nil {
-			client.Print("round %d: %v", i, err)
+			clientproc.Print("round %d: %v", i, err)
 			return 1
 		}
 		for at := range hosts {
@@ -78,17 +78,17 @@ func sequencersProgram(args []string) int {
 					continue
 				}
 				if answer, err := ioc.CheckSequencer(hosts[host], q.sequencer); err != nil || answer.Verdict != q.want {
-					client.Print("round %d: host %d answers %d, %v for %s, want %d, while %s is held", i, host, answer.Verdict, err, q.sequencer, q.want, sequencer)
+					clientproc.Print("round %d: host %d answers %d, %v for %s, want %d, while %s is held", i, host, answer.Verdict, err, q.sequencer, q.want, sequencer)
 					return 1
 				}
 			}
 		}
 		if err := unix.Close(fd); err != nil {
-			client.Print("round %d: %v", i, err)
+			clientproc.Print("round %d: %v", i, err)
 			return 1
 		}
 		if answer, err := ioc.CheckSequencer(hosts[first], sequencer); err != nil || answer.Verdict != ioc.Passed {
-			client.Print("round %d: host %d answers %d, %v for %s, which is released", i, first, answer.Verdict, err, sequencer)
+			clientproc.Print("round %d: host %d answers %d, %v for %s, which is released", i, first, answer.Verdict, err, sequencer)
 			return 1
 		}
 		former = sequencer

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -14,12 +14,12 @@ func TestTakenOverUnderLoadOfOtherHosts(t *testing.T) {
 	t.Parallel()
 	// a quarter of it limits a take-over
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: time.Minute})
-	var clients []*client.Process
+	var clients []*clientproc.Process
 	for _, d := range c.Hosts {
-		clients = append(clients, client.Start(t, "count", d.LockMount, "counter"))
+		clients = append(clients, clientproc.Start(t, "count", d.LockMount, "counter"))
 	}
 	for round := range harness.Rounds(9) {
-		client.WaitForMoreLines(t, 4, clients...)
+		clientproc.WaitForMoreLines(t, 4, clients...)
 		c.Hosts[round%len(c.Hosts)].TakeOver()
 	}
 	var history counterHistory

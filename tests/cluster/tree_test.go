@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -79,7 +79,7 @@ func testVisibilityDelay(t *testing.T, c *harness.Cluster) {
 		here, dir := c.Hosts[from], fmt.Sprintf("/lag%d", from)
 		here.MustRunScript(t, `mkdir $M`+dir)
 		there.Shell(t).WaitUntil(`test -d $M` + dir)
-		logDelays(t, "created on "+role+", seen on a follower", client.Start(t, "visibility-delay", here.LockMount+dir, there.LockMount+dir, "300"))
+		logDelays(t, "created on "+role+", seen on a follower", clientproc.Start(t, "visibility-delay", here.LockMount+dir, there.LockMount+dir, "300"))
 	}
 }
 
@@ -88,7 +88,7 @@ func testVisibilityDelay(t *testing.T, c *harness.Cluster) {
 // directory on another host.
 func visibilityDelayProgram(args []string) int {
 	n := int(parseNumber(args[2]))
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		if n--; n < 0 {
 			return io.EOF
 		}
@@ -101,7 +101,7 @@ func visibilityDelayProgram(args []string) int {
 		for {
 			err := unix.Stat(filepath.Join(args[1], file), &st)
 			if err == nil {
-				client.Print("%d", time.Since(created))
+				clientproc.Print("%d", time.Since(created))
 				return nil
 			}
 			if err != unix.ENOENT || time.Since(created) > limit {
@@ -174,18 +174,18 @@ func testConcurrentExclusiveCreate(t *testing.T, c *harness.Cluster, names int) 
 // the same tree, by their digests and by find(1).
 func testRandomNameChanges(t *testing.T, c *harness.Cluster, seed uint64, steps int) {
 	c.Hosts[0].MustRunScript(t, `rm -rf $M/storm && mkdir $M/storm`)
-	var running []*client.Process
+	var running []*clientproc.Process
 	for i, d := range c.Hosts {
 		d.Shell(t).WaitUntil(`test -d $M/storm`)
 		for j := range 2 {
-			running = append(running, client.Start(t, "change-names", d.LockMount+"/storm", fmt.Sprint(6*seed+uint64(1+2*i+j)), fmt.Sprint(steps)))
+			running = append(running, clientproc.Start(t, "change-names", d.LockMount+"/storm", fmt.Sprint(6*seed+uint64(1+2*i+j)), fmt.Sprint(steps)))
 		}
 	}
 	changes := 0
 	for _, p := range running {
 		lines := p.Wait()
 		changes += len(lines) - 1
-		if client.LastLine(lines) != "done" {
+		if clientproc.LastLine(lines) != "done" {
 			t.Errorf("a client got %v", lines[max(0, len(lines)-2):])
 		}
 	}
@@ -213,7 +213,7 @@ func changeNamesProgram(args []string) int {
 		}
 		return path
 	}
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		if n--; n == 0 {
 			return io.EOF
 		}
@@ -242,7 +242,7 @@ func changeNamesProgram(args []string) int {
 			// other file systems of several hosts.
 			return nil
 		}
-		client.Print("%d %s %s: %v", call, path, to, err)
+		clientproc.Print("%d %s %s: %v", call, path, to, err)
 		return err
 	})
 }

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/ioc"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 )
 
 // Kinds of change that a client makes. It prints "> KIND FILE N" before a change and "< KIND FILE N
@@ -32,12 +32,12 @@ func changesProgram(args []string) int {
 	id := args[0]
 	n, err := strconv.Atoi(args[1])
 	if err != nil {
-		client.PrintError(err)
+		clientproc.PrintError(err)
 		return 2
 	}
 	c := changer{lockMount: args[2], posixMount: args[3], created: map[string]int{}}
 	rnd := rand.New(rand.NewPCG(uint64(n), uint64(len(id))))
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		n++
 		name := id + strconv.Itoa(rnd.IntN(3))
 		switch rnd.IntN(5) {
@@ -59,15 +59,15 @@ type changer struct {
 	created               map[string]int // the newest N of each name
 }
 
-func printBegun(kind, file string, n int) { client.Print("> %s %s %d", kind, file, n) }
+func printBegun(kind, file string, n int) { clientproc.Print("> %s %s %d", kind, file, n) }
 
 func printDone(kind, file string, n int, token uint64) {
-	client.Print("< %s %s %d %d", kind, file, n, token)
+	clientproc.Print("< %s %s %d %d", kind, file, n, token)
 }
 
 // openLocked opens a file for EX and returns the token of the lock.
 func openLocked(path string) (fd int, token uint64, err error) {
-	if fd, err = client.Open(path, unix.O_RDWR|unix.O_CREAT); err != nil {
+	if fd, err = clientproc.Open(path, unix.O_RDWR|unix.O_CREAT); err != nil {
 		return -1, 0, err
 	}
 	t, err := ioc.TokenOf(fd)
@@ -131,7 +131,7 @@ func (c *changer) count() error {
 }
 
 func (c *changer) setPosixValue(name string, n int) error {
-	fd, err := client.Open(filepath.Join(c.posixMount, name), unix.O_WRONLY|unix.O_CREAT)
+	fd, err := clientproc.Open(filepath.Join(c.posixMount, name), unix.O_WRONLY|unix.O_CREAT)
 	if err != nil {
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/tests/actor"
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -34,12 +34,12 @@ func TestKilledUnderLoad(t *testing.T) {
 		if round > 0 {
 			history.check(t, d)
 		}
-		var clients []*client.Process
+		var clients []*clientproc.Process
 		for id := range 4 {
-			clients = append(clients, client.Start(t, "changes", harness.HostName(id), strconv.Itoa(history.lastN), d.LockMount, d.PosixMount))
+			clients = append(clients, clientproc.Start(t, "changes", harness.HostName(id), strconv.Itoa(history.lastN), d.LockMount, d.PosixMount))
 		}
 		// so that some changes are acknowledged, however busy the disk is
-		client.WaitForMoreLines(t, 4, clients...)
+		clientproc.WaitForMoreLines(t, 4, clients...)
 		time.Sleep(time.Duration(rnd.IntN(600)) * time.Millisecond)
 		d.Kill()
 		for _, p := range clients {

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -15,7 +15,7 @@ import (
 // it. It prints every eighth number.
 func changeNamesProgram(args []string) int {
 	id, dir, n := args[0], args[1], 0
-	return client.Run(func() error {
+	return clientproc.Run(func() error {
 		n++
 		path := filepath.Join(dir, fmt.Sprint(id, ".", n))
 		if err := unix.Mknod(path, unix.S_IFREG|0o644, 0); err != nil {
@@ -28,7 +28,7 @@ func changeNamesProgram(args []string) int {
 			return err
 		}
 		if n%8 == 0 {
-			client.Print("%d", n)
+			clientproc.Print("%d", n)
 		}
 		return nil
 	})
@@ -46,15 +46,15 @@ func TestKilledUnderNames(t *testing.T) {
 		d.Start()
 		name := fmt.Sprint("d", round)
 		d.MustRunScript(t, `mkdir $M/`+name)
-		var all []*client.Process
+		var all []*clientproc.Process
 		for i := range clients {
 			mount := []string{d.LockMount, d.PosixMount}[i%2]
-			all = append(all, client.Start(t, "change-names", string(rune('a'+i)), filepath.Join(mount, name)))
+			all = append(all, clientproc.Start(t, "change-names", string(rune('a'+i)), filepath.Join(mount, name)))
 		}
-		client.WaitForMoreLines(t, 3, all...)
+		clientproc.WaitForMoreLines(t, 3, all...)
 		d.Kill()
 		for _, p := range all {
-			if errno := client.LastLine(p.Wait()); errno != "ENOTCONN" && errno != "ECONNABORTED" {
+			if errno := clientproc.LastLine(p.Wait()); errno != "ENOTCONN" && errno != "ECONNABORTED" {
 				t.Errorf("a client of the dead mount got %s", errno)
 			}
 		}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockfs/lockfs/tests/client"
+	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -87,11 +87,11 @@ func TestTakenOverUnderLoad(t *testing.T) {
 	for round := range harness.Rounds(6) {
 		d.Start()
 		history.check(t, d)
-		var clients []*client.Process
+		var clients []*clientproc.Process
 		for id := range 4 {
-			clients = append(clients, client.Start(t, "changes", harness.HostName(id), strconv.Itoa(history.lastN), d.LockMount, d.PosixMount))
+			clients = append(clients, clientproc.Start(t, "changes", harness.HostName(id), strconv.Itoa(history.lastN), d.LockMount, d.PosixMount))
 		}
-		client.WaitForMoreLines(t, 4, clients...)
+		clientproc.WaitForMoreLines(t, 4, clients...)
 		before, next := d.LaunchTakeOver()
 		victim := []string{"none", "before", "next"}[round%3]
 		if victim != "none" {
@@ -126,7 +126,7 @@ func TestTakenOverUnderLoad(t *testing.T) {
 			}
 		}
 		if server != "nothing" {
-			ended := client.MoreLinesOrEnd(t, 4, clients...)
+			ended := clientproc.MoreLinesOrEnd(t, 4, clients...)
 			switch {
 			case ended == nil:
 				d.Kill()

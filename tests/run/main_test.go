@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	locks "github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -72,7 +72,7 @@ func mustContain(t *testing.T, text string, parts ...string) {
 // holderProgram takes a lock with the Go client, and writes to a file until it is told to stop:
 // holder lost|context LOCK FILE. It then prints why.
 func holderProgram(args []string) int {
-	l, err := locks.Lock(context.Background(), args[1], locks.EX)
+	l, err := client.Lock(context.Background(), args[1], client.EX)
 	if err != nil {
 		fmt.Println(err)
 		return 1
@@ -97,7 +97,7 @@ func holderProgram(args []string) int {
 		}
 	}
 	fmt.Println(err)
-	if !errors.Is(err, locks.ErrLost) {
+	if !errors.Is(err, client.ErrLost) {
 		return 1
 	}
 	return 0

@@ -1,4 +1,4 @@
-// Package client runs processes that work on a mount while a test does something else, such as
+// Package clientproc runs processes that work on a mount while a test does something else, such as
 // killing their daemon. An actor waits for each call of the test; a client works on its own and
 // prints a line for each step.
 //
@@ -6,4 +6,4 @@
 //	  Lines, Wait ◄── one line a step; the last line is the reason for its end
 //
 // process.go is the test's side, program.go the side of the client process.
-package client
+package clientproc
