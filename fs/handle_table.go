@@ -116,6 +116,12 @@ func (t *handleTable) all() []openFile {
 	return files
 }
 
+func (t *handleTable) len() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.count
+}
+
 // removeAll empties the table and returns its files.
 func (t *handleTable) removeAll() (files []openFile) {
 	var ids []uint64

@@ -124,6 +124,9 @@ func (m *Mounted) Requests() iter.Seq2[string, uint64] { return m.loop.RequestCo
 // Parked returns the number of requests that wait, for a lock or for the cluster.
 func (m *Mounted) Parked() int { return m.loop.ParkedCount() }
 
+// OpenFiles returns the number of files and directories that are open in the mount.
+func (m *Mounted) OpenFiles() int { return m.fs.handles.len() }
+
 // Done returns a channel that is closed when the mount has ended. Err then returns the reason.
 func (m *Mounted) Done() <-chan struct{} { return m.done }
 

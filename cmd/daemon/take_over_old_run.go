@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"time"
 
@@ -103,6 +104,9 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 	if err != nil {
 		d.host.Resume()
 		d.resumeMounts()
+		if errors.Is(err, os.ErrDeadlineExceeded) {
+			return fmt.Errorf("the pause took over %v, a quarter of the session: %w", limit, err)
+		}
 		return err
 	}
 	for _, m := range d.mounts {
@@ -172,8 +176,29 @@ func (d *daemon) answerTakeOver(r *takeOverRequest, pid int) takeOverAnswer {
 	case !slices.Equal(own, r.Mounts):
 		a.Refused = fmt.Sprintf("the running daemon serves %v, and not %v", own, r.Mounts)
 		a.Do = "give the same mount points in the same order; to change them, stop the daemon and start it again"
+	default:
+		files := 0
+		for _, m := range d.mounts {
+			files += m.OpenFiles()
+		}
+		a.Refused, a.Do = checkOpenFiles(files, d.host.SessionTTL())
 	}
 	return a
+}
+
+// sessionPerOpenFile is how long the session must be for each open file of a take-over. The host
+// renews nothing while it describes its files, and cannot break that off. It takes about a quarter
+// of this time.
+const sessionPerOpenFile = 20 * time.Microsecond
+
+// checkOpenFiles returns the refusal and its cure if a pause with so many open files could cost the
+// session.
+func checkOpenFiles(files int, session time.Duration) (refusal, cure string) {
+	if most := int(session / sessionPerOpenFile); files > most {
+		return fmt.Sprintf("%d files are open, and a session of %v lasts for a pause with %d at most", files, session, most),
+			"try again when fewer files are open, or stop the daemon and start it with a longer --session-ttl"
+	}
+	return "", ""
 }
 
 // firstLevelWithSecrets is the format level that the first version with secret-file reads.

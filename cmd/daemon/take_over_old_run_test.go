@@ -1,0 +1,22 @@
+package daemon
+
+import (
+	"testing"
+	"time"
+)
+
+func TestTakeOverIsRefusedWithTooManyOpenFilesForTheSession(t *testing.T) {
+	for _, c := range []struct {
+		files   int
+		session time.Duration
+		want    string
+	}{
+		{500_000, 10 * time.Second, ""},
+		{500_001, 10 * time.Second, "500001 files are open, and a session of 10s lasts for a pause with 500000 at most"},
+		{1 << 20, time.Minute, ""},
+	} {
+		if got, _ := checkOpenFiles(c.files, c.session); got != c.want {
+			t.Errorf("%d files in %v: %q, want %q", c.files, c.session, got, c.want)
+		}
+	}
+}
