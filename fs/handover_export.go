@@ -32,7 +32,7 @@ func (m *Mounted) Export() (h Handover, device int, err error) {
 		StaleCalls: f.staleCalls.export(),
 	}
 	for k, g := range f.rangeOwners.Grants() {
-		h.RangeOwners = append(h.RangeOwners, RangeOwnerHandover{k.Ino, k.ID, g.Session, g.PID})
+		h.RangeOwners = append(h.RangeOwners, RangeOwnerHandover{k.Ino, k.ID, g.Session, g.PID, g.Handle})
 	}
 	var found []uint64 // by the calls that the kernel repeats
 	for _, call := range h.StaleCalls {

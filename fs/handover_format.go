@@ -155,6 +155,7 @@ type NodeHandover struct {
 type RangeOwnerHandover struct {
 	Ino, Owner, Session uint64
 	PID                 uint32 // 0: unknown
+	Handle              uint64 // 0: unknown
 }
 
 // DlmfsNameHandover is a name that the host has through its mounts of the view dlmfs.

@@ -125,7 +125,8 @@ func (f *FS) importState(h Handover) {
 	}
 	f.control.ImportNodeCounter(h.LastControl)
 	for _, o := range h.RangeOwners {
-		f.rangeOwners.NoteGrant(byterange.Owner{Ino: o.Ino, ID: o.Owner}, byterange.Grant{Session: o.Session, PID: o.PID})
+		grant := byterange.Grant{Session: o.Session, PID: o.PID, Handle: o.Handle}
+		f.rangeOwners.NoteGrant(byterange.Owner{Ino: o.Ino, ID: o.Owner}, grant)
 	}
 	for _, x := range h.DlmfsNames {
 		f.hostMounts.dlmfsNames.Restore(dlmfs.NameHandover(x))

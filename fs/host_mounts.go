@@ -46,8 +46,10 @@ func NewHostMounts(host *lockd.Host) *HostMounts {
 	host.OnConfirm(m.awaitClosed)
 	host.OnRangesRevoked(func(ino, owner uint64) (descriptors []*lockd.Lock) {
 		for _, f := range m.all() {
-			f.rangeOwners.MarkLost(byterange.Owner{Ino: ino, ID: owner})
-			descriptors = append(descriptors, f.locksOfRangeOwner(ino, owner)...)
+			id := f.rangeOwners.MarkLost(byterange.Owner{Ino: ino, ID: owner})
+			if h, ok := f.handles.get(id).(*handle); ok {
+				descriptors = append(descriptors, &h.lock)
+			}
 		}
 		return descriptors
 	})

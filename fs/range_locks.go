@@ -1,7 +1,6 @@
 package fs
 
 import (
-	"slices"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -62,7 +61,8 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	if err != nil {
 		return status(err, forRange)
 	}
-	if !h.fs.rangeOwners.NoteGrant(byterange.Owner{Ino: h.ino, ID: in.Owner}, byterange.Grant{Session: session, PID: r.PID}) {
+	grant := byterange.Grant{Session: session, PID: r.PID, Handle: in.Fh}
+	if !h.fs.rangeOwners.NoteGrant(byterange.Owner{Ino: h.ino, ID: in.Owner}, grant) {
 		_ = h.fs.host.UnlockRange(c, h.ino, r) // whatever the answer, the range will be unlocked
 		return status(lockd.ErrLost, forRange)
 	}
@@ -130,16 +130,6 @@ func (h *handle) rangeOwnersWith(owners ...uint64) []uint64 {
 		owners = append(owners, h.work.rangeOwners...)
 	}
 	return owners
-}
-
-// locksOfRangeOwner returns the locks of the handles through which an owner has taken byte ranges.
-func (f *FS) locksOfRangeOwner(ino, owner uint64) (locks []*lockd.Lock) {
-	for _, file := range f.handles.all() {
-		if h, ok := file.(*handle); ok && h.ino == ino && slices.Contains(h.rangeOwnersWith(), owner) {
-			locks = append(locks, &h.lock)
-		}
-	}
-	return locks
 }
 
 // testRange answers F_GETLK. It returns the process of the lock if that is on this host, else 0.

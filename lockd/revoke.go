@@ -179,7 +179,7 @@ func (h *Host) holdUntilApplied(l *Lock, cmd *statepb.Command) {
 }
 
 // OnRangesRevoked adds a function that is called when the byte-range locks of an owner are taken
-// away. That function returns the locks of the descriptors through which the owner took them.
+// away. That function returns the locks of the descriptors through which the owner took the first.
 // OnRangesRevoked must be called before Start.
 func (h *Host) OnRangesRevoked(f func(ino, owner uint64) []*Lock) {
 	h.onRangesRevoked = append(h.onRangesRevoked, f)

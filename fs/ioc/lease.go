@@ -16,9 +16,9 @@ const NoGrace time.Duration = -1
 type Lease struct {
 	// Grace is in. A positive one announces that the holder ends its work within this time after a
 	// loss, and then closes the descriptor. If the lock is revoked, its time to live ends or the
-	// daemon stops, the next request waits for that close, at most for one session. That
-	// also holds for the byte ranges of the descriptor. The announcement ends with the lock.
-	// 0 changes nothing.
+	// daemon stops, the next request waits for that close, at most for one session. That also holds
+	// for the byte ranges that F_OFD_SETLK has given the descriptor. The announcement ends with the
+	// lock. 0 changes nothing.
 	Grace time.Duration
 
 	Left       time.Duration // out: 0 without a lease

@@ -30,6 +30,7 @@ type Owner struct{ Ino, ID uint64 }
 type Grant struct {
 	Session uint64
 	PID     uint32 // 0: unknown
+	Handle  uint64 // the id of the handle of that request; 0: unknown
 }
 
 // Process is a process on one file.
@@ -101,13 +102,16 @@ func (o *Owners) HasLost(checkSession func(uint64) error, processes ...Process) 
 	return false
 }
 
-// MarkLost makes all locks of an owner lost, if it is known.
-func (o *Owners) MarkLost(k Owner) {
+// MarkLost makes all locks of an owner lost, if it is known. It returns the Handle of their grant.
+func (o *Owners) MarkLost(k Owner) (handle uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if g, known := o.grants[k]; known {
-		o.set(k, Grant{lostSession, g.PID})
+	g, known := o.grants[k]
+	if known {
+		g.Session = lostSession
+		o.set(k, g)
 	}
+	return g.Handle
 }
 
 // Remove forgets an owner, and reports whether it was known.
