@@ -99,6 +99,8 @@ func (h *host) Parent(ino uint64) (uint64, bool) {
 
 func (h *host) Ephemeral(uint64) bool { return false }
 
+func (h *host) HasAskInUse() bool { return true }
+
 func (h *host) makeNode(dir uint64) uint64 {
 	ino := state.Root + uint64(len(h.parents))
 	h.parents[ino] = dir
