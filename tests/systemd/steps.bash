@@ -198,7 +198,7 @@ test_stop_order() {
 	install /dev/stdin "$root/usr/local/bin/job" <<-'END'
 		#!/bin/bash
 		trap 'sleep 3; lockfs value 3 --set finished; exit 0' TERM
-		lockfs value 3 --set "works $INVOCATION_ID"
+		lockfs value 3 --set "works $INVOCATION_ID" || exit # the daemon may be ending, if its mount was busy
 		sleep infinity & wait
 	END
 	on systemctl enable --now job # starts the daemon, too
