@@ -28,59 +28,67 @@ const emptyCloseInterval = time.Second
 type emptyFiles struct {
 	justMade [64]atomic.Uint64 // files that were made here and not opened since, by inode modulo 64
 
-	mu     sync.Mutex
-	closes map[uint64]heldClose // by inode, while announceEmptyCloses runs for it
+	mu      sync.Mutex
+	markers map[uint64]*marker // by inode, while announceEmptyCloses runs for it
 }
 
-// heldClose is a close of which the log has not been told yet.
-type heldClose struct {
-	exists bool
-	origin any // for lockd.Call
+// marker is a file without a value that was closed a moment ago.
+type marker struct {
+	ino        uint64
+	announcing sync.Mutex // held until the log has a close that was taken
+
+	// The close of which the log has not been told yet. emptyFiles.mu guards these.
+	hasClose bool
+	origin   any // for lockd.Call
 }
 
 func (e *emptyFiles) madeSlot(ino uint64) *atomic.Uint64 {
 	return &e.justMade[ino%uint64(len(e.justMade))]
 }
 
-// noteClose holds a close back, and reports whether the caller must start announceEmptyCloses.
-func (e *emptyFiles) noteClose(ino uint64, origin any) (isFirst bool) {
+// noteClose holds a close back. If the marker is new, the caller must start announceEmptyCloses.
+func (e *emptyFiles) noteClose(ino uint64, origin any) (m *marker, isNew bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.closes == nil {
-		e.closes = map[uint64]heldClose{}
+	if e.markers == nil {
+		e.markers = map[uint64]*marker{}
 	}
-	_, isRunning := e.closes[ino]
-	e.closes[ino] = heldClose{exists: true, origin: origin}
-	return !isRunning
+	if m = e.markers[ino]; m == nil {
+		m, isNew = &marker{ino: ino}, true
+		e.markers[ino] = m
+	}
+	m.hasClose, m.origin = true, origin
+	return m, isNew
 }
 
-// takeClose takes the close of a file that is held back. If there is none, announceEmptyCloses
-// must end.
-func (e *emptyFiles) takeClose(ino uint64) heldClose {
+// takeClose takes the close that is held back, if there is one.
+func (e *emptyFiles) takeClose(m *marker) (origin any, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	held := e.closes[ino]
-	if e.closes[ino] = (heldClose{}); !held.exists {
-		delete(e.closes, ino)
-	}
-	return held
+	ok, m.hasClose = m.hasClose, false
+	return m.origin, ok
 }
 
-// takeCloseEarly takes the close of a file that is held back, before its interval is over.
-func (e *emptyFiles) takeCloseEarly(ino uint64) heldClose {
+// forgetUnlessClosed reports whether it has forgotten a marker, because no close is held back.
+func (e *emptyFiles) forgetUnlessClosed(m *marker) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	held := e.closes[ino]
-	if held.exists {
-		e.closes[ino] = heldClose{}
+	if !m.hasClose {
+		delete(e.markers, m.ino)
 	}
-	return held
+	return !m.hasClose
 }
 
-func (e *emptyFiles) closedFiles() []uint64 {
+func (e *emptyFiles) findMarker(ino uint64) *marker {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return slices.Collect(maps.Keys(e.closes))
+	return e.markers[ino]
+}
+
+func (e *emptyFiles) allMarkers() []*marker {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return slices.Collect(maps.Values(e.markers))
 }
 
 // touchEmptyFile is O_TRUNC for a file without a value, in a mount view that truncates at once.
@@ -111,8 +119,11 @@ func (h *handle) noteEmptyClose() {
 	if !nodeid.IsAlias(h.nodeID()) {
 		origin = f
 	}
-	if f.isEmptyMarker(ino) && f.emptyFiles.noteClose(ino, origin) {
-		f.background.Go(func() { f.announceEmptyCloses(ino) })
+	if !f.isEmptyMarker(ino) {
+		return
+	}
+	if m, isNew := f.emptyFiles.noteClose(ino, origin); isNew {
+		f.background.Go(func() { f.announceEmptyCloses(m) })
 	}
 }
 
@@ -124,9 +135,9 @@ func (f *FS) isEmptyMarker(ino uint64) bool {
 }
 
 // announceEmptyCloses tells the log of a close, and after each interval of the closes in it.
-func (f *FS) announceEmptyCloses(ino uint64) {
-	for held := f.emptyFiles.takeClose(ino); held.exists; held = f.emptyFiles.takeClose(ino) {
-		f.announceClose(ino, held)
+func (f *FS) announceEmptyCloses(m *marker) {
+	for isOver := false; !isOver; isOver = f.emptyFiles.forgetUnlessClosed(m) {
+		f.announceClose(m)
 		select {
 		case <-time.After(emptyCloseInterval):
 		case <-f.ctx.Done():
@@ -134,22 +145,26 @@ func (f *FS) announceEmptyCloses(ino uint64) {
 	}
 }
 
-func (f *FS) announceClose(ino uint64, held heldClose) {
-	if f.ctx.Err() != nil || !f.isEmptyMarker(ino) {
+// announceClose returns when the log has been told of all closes of a marker so far.
+func (f *FS) announceClose(m *marker) {
+	m.announcing.Lock()
+	defer m.announcing.Unlock()
+	origin, ok := f.emptyFiles.takeClose(m)
+	if !ok || f.ctx.Err() != nil || !f.isEmptyMarker(m.ino) {
 		return
 	}
-	op := &statepb.Command_SetAttr{SetAttr: &statepb.SetAttr{Ino: ino, ByWriter: true}}
-	if _, err := f.host.Execute(&lockd.Call{Origin: held.origin}, &statepb.Command{Op: op}); err != nil {
-		f.log.Debug("cannot tell watchers of a close", "ino", ino, "err", err)
+	op := &statepb.Command_SetAttr{SetAttr: &statepb.SetAttr{Ino: m.ino, ByWriter: true}}
+	if _, err := f.host.Execute(&lockd.Call{Origin: origin}, &statepb.Command{Op: op}); err != nil {
+		f.log.Debug("cannot tell watchers of a close", "ino", m.ino, "err", err)
 	}
 }
 
 // announceHeldClose tells the log of a close that is held back, before a request takes the name of
 // the file away.
 func (f *FS) announceHeldClose(h *fuse.InHeader, ino uint64) {
-	if held := f.emptyFiles.takeCloseEarly(ino); held.exists {
+	if m := f.emptyFiles.findMarker(ino); m != nil {
 		f.park(h)
-		f.announceClose(ino, held)
+		f.announceClose(m)
 	}
 }
 
@@ -157,14 +172,12 @@ func (f *FS) announceHeldClose(h *fuse.InHeader, ino uint64) {
 // mount. It waits for one interval at most.
 func (f *FS) announceHeldCloses() {
 	var announcing await.Operations
-	for _, ino := range f.emptyFiles.closedFiles() {
-		if held := f.emptyFiles.takeCloseEarly(ino); held.exists {
-			done := announcing.Begin(ino)
-			go func() {
-				defer done()
-				f.announceClose(ino, held)
-			}()
-		}
+	for _, m := range f.emptyFiles.allMarkers() {
+		done := announcing.Begin(m.ino)
+		go func() {
+			defer done()
+			f.announceClose(m)
+		}()
 	}
 	if done := announcing.AllDone(); done != nil {
 		select {

@@ -154,6 +154,7 @@ func (f *FS) node(node uint64) *state.Node { return f.host.View().Node(nodeid.Re
 // waits for the last commits of descriptors that were closed before. No other method may be called
 // after it.
 func (f *FS) OnUnmount() {
+	f.announceHeldCloses()
 	for _, stop := range f.atUnmount {
 		stop()
 	}

@@ -116,7 +116,7 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 				replaced = nil
 			}
 		case c.Kind == state.AttrChanged && c.Closed:
-			t.AddEvent(f.fileOf(c.Ino), inotify.CloseWrite)
+			t.AddClose(former[i], f.fileOf(c.Ino))
 		case c.Kind == state.AttrChanged, c.Kind == state.XattrChanged:
 			f.raiseAttrChange(t, c)
 		case c.Kind == state.ValueInvalidated:
@@ -129,8 +129,9 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 	}
 }
 
-// formerNames returns the names that files had at the commits among some changes, by their index,
-// if later changes have taken these names. The tree has only the names after the last change.
+// formerNames returns the names that files had at the commits and closes among some changes, by
+// their index, if later changes have taken these names. The tree has only the names after the last
+// change.
 func formerNames(changes []state.Change) (names map[int]inotify.Name) {
 	var left map[uint64]inotify.Name // by inode
 	for i := len(changes) - 1; i >= 0; i-- {
@@ -140,7 +141,7 @@ func formerNames(changes []state.Change) (names map[int]inotify.Name) {
 				left, names = map[uint64]inotify.Name{}, map[int]inotify.Name{}
 			}
 			left[c.Ino] = inotify.Name{Parent: c.Parent, Name: c.Name}
-		case c.Kind == state.ValueCommitted && left != nil:
+		case (c.Kind == state.ValueCommitted || c.Closed) && left != nil:
 			names[i] = left[c.Ino]
 		}
 	}

@@ -140,7 +140,6 @@ func (m *Mounted) Unmount() error { return m.mount.Unmount() }
 // Close unmounts and ends the connection, even if files are open. Their locks are released. It
 // returns when the loop has ended.
 func (m *Mounted) Close() error {
-	m.fs.announceHeldCloses()
 	if m.fs.raiser != nil {
 		m.fs.raiser.Close() // while its calls are still answered
 	}

@@ -166,6 +166,8 @@ func testEmptyMarkers(t *testing.T, c *harness.Cluster) {
 	a.MustRunScript(t, `cd $M/markers; : > old; mv old new`)
 	w.waitForEvents(t, "MOVED_TO new")
 
+	a.MustRunScript(t, `cd $P/markers; perl -e 'for (1..50) { open F, ">t$_"; close F; rename "t$_", "new" or die }'`)
+
 	a.MustRunScript(t, `: > $M/markers/last`)
 	w.waitForEvents(t, "CLOSE_WRITE last")
 	a.MustRunScript(t, `: > $M/markers/last`)

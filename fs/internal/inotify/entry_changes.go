@@ -60,6 +60,12 @@ func (c *EntryChanges) AddValue(n Name, node uint64) {
 	c.r.backlog.AddEvents(n, node, Modify|CloseWrite)
 }
 
+// AddClose records that a writer has closed a file without a value while it had the name n, which
+// may be zero as for AddValue.
+func (c *EntryChanges) AddClose(n Name, node uint64) {
+	c.r.backlog.AddEvents(c.nameOr(n, node), node, CloseWrite)
+}
+
 // quietTime is how long a file must stay unchanged after a write to count as closed.
 const quietTime = 100 * time.Millisecond
 
