@@ -42,7 +42,7 @@ func (h *Host) Revoke(c *Call, l *LockInfo, reason string) error {
 	}
 	held := false
 	if l.Host == h.cfg.Name && (l.Here || l.Flags&queue.Persistent != 0) {
-		held = h.revokeHere(r, l.lock)
+		held = h.revokeHere(c, r, l.lock)
 	} else {
 		c.ParkOnce()
 		ctx, cancel := context.WithTimeout(context.Background(), revokeTimeout)
@@ -94,28 +94,41 @@ func findRecord(v *state.View, l *LockInfo) *state.PersistentLock {
 
 // RevokeHere is Revoke for a lock of this host. It reports whether the process had the lock. If the
 // reported lock is gone and the process has others that are alike, it loses one of them.
-func (h *Host) RevokeHere(r Revocation) (held bool) { return h.revokeHere(r, nil) }
+func (h *Host) RevokeHere(r Revocation) (held bool) { return h.revokeHere(nil, r, nil) }
 
-// revokeHere is RevokeHere for a caller that may know the lock.
-func (h *Host) revokeHere(r Revocation, listed *Lock) (held bool) {
+// revokeHere is RevokeHere for a caller that may know the lock. It waits a short time for the value
+// to be marked invalid, so that the caller's next try finds the lock free.
+func (h *Host) revokeHere(c *Call, r Revocation, listed *Lock) (held bool) {
 	if r.RangeOwner != 0 {
 		return h.revokeRanges(r)
 	}
+	marked, held := h.beginRevocation(r, listed)
+	if marked != nil {
+		c.ParkOnce()
+		select {
+		case <-marked:
+		case <-time.After(revokeTimeout / 2):
+		}
+	}
+	return held
+}
+
+// beginRevocation takes a lock from its holder. marked is the result of revokeAndInvalidate.
+func (h *Host) beginRevocation(r Revocation, listed *Lock) (marked <-chan struct{}, held bool) {
 	h.lockAndUpdateTime()
 	defer h.unlock()
 	l := h.findRevoked(&r, listed)
 	if l != nil {
-		h.revokeAndInvalidate(l, r.Reason)
-		return true
+		return h.revokeAndInvalidate(l, r.Reason), true
 	}
 	for t := range h.table.HeldLocks(r.Ino) { // the lock of a holder that is being ended
 		if l := t.User.(*Lock); l.holderEnd() != nil && t.Token == r.Token && (r.PID == t.PID || r.PID == l.tgid) {
 			h.table.EndPersistence(t)
 			h.revokeLock(l, r.Reason)
-			return true
+			return nil, true
 		}
 	}
-	return false
+	return nil, false
 }
 
 // findRevoked returns a lock that a revocation means, or nil. The caller holds the mutex.
@@ -146,26 +159,28 @@ func (h *Host) findRevoked(r *Revocation, listed *Lock) *Lock {
 
 // revokeAndInvalidate revokes a lock. If its holder could write the value, a substitute keeps the
 // lock until the value is marked invalid. So no process gets the lock before that, and the mark
-// cannot hit a value of the next holder.
-func (h *Host) revokeAndInvalidate(l *Lock, why string) {
+// cannot hit a value of the next holder. marked is closed then; it is nil without a substitute.
+func (h *Host) revokeAndInvalidate(l *Lock, why string) (marked <-chan struct{}) {
 	h.table.EndPersistence(&l.t)
 	if l.t.Mode.Writes() {
-		h.holdUntilApplied(l, &statepb.Command{Op: &statepb.Command_Invalidate{Invalidate: &statepb.Invalidate{Ino: l.t.Ino}}})
+		marked = h.holdUntilApplied(l, &statepb.Command{Op: &statepb.Command_Invalidate{Invalidate: &statepb.Invalidate{Ino: l.t.Ino}}})
 	}
 	h.revokeLock(l, why)
+	return marked
 }
 
 // holdUntilApplied proposes a command, and keeps a copy of a held lock in the table until that is
-// applied. The caller holds the mutex.
-func (h *Host) holdUntilApplied(l *Lock, cmd *statepb.Command) {
+// applied. It closes the channel when it has released the copy. The caller holds the mutex.
+func (h *Host) holdUntilApplied(l *Lock, cmd *statepb.Command) <-chan struct{} {
 	substitute := l.newSubstitute()
 	substitute.lost.Store(true)
 	if !h.table.RestoreLock(&substitute.t, table.HeldLock{Mode: l.t.Mode, Flags: l.t.Flags, Since: l.t.Since, Token: l.t.Token}) {
 		panic("lockfs: the host lock does not cover a lock that is held")
 	}
 	h.revocations++
-	session := h.session.id()
+	session, released := h.session.id(), make(chan struct{})
 	h.work.Go(func() {
+		defer close(released)
 		_, err := h.proposer.execute(nil, cmd, &pendingCommand{Session: session}, waitLimits{cancel: h.stopped, keep: true})
 		if err != nil { // the session is lost, and its end marks the value
 			h.log.Debug("the last command under a lock", "err", err)
@@ -176,6 +191,7 @@ func (h *Host) holdUntilApplied(l *Lock, cmd *statepb.Command) {
 		h.noteProgress()
 		h.table.Release(&substitute.t)
 	})
+	return released
 }
 
 // OnRangesRevoked adds a function that is called when the byte-range locks of an owner are taken

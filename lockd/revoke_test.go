@@ -202,3 +202,18 @@ func TestRangesStayForTheGrace(t *testing.T) {
 		})
 	}
 }
+
+func TestLockIsFreeWhenRevokeReturns(t *testing.T) {
+	bubble(t, func(r *rig) {
+		host2, _ := r.start(lockd.Config{Name: "host2"})
+		ino := r.make("/a")
+		for _, on := range []*lockd.Host{r.h, host2} {
+			holder := r.lock(ino, queue.EX, 1)
+			r.revoke(on, ino, nil)
+			var next lockd.Lock
+			r.must(r.h.Lock(&lockd.Call{PID: 2}, &next, lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue}))
+			r.h.Release(&next)
+			r.h.Release(holder)
+		}
+	})
+}
