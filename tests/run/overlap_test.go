@@ -123,7 +123,7 @@ func TestNextHolderOfARangeWaitsForTheGrace(t *testing.T) {
 	hosts := c.OtherHosts(c.Leader())
 	old, next := s.shell(c.Hosts[hosts[0]]), s.shell(c.Hosts[hosts[1]])
 	for _, fault := range []struct{ name, harm string }{
-		{"revoked", "$BIN revoke --all $M/$n"},
+		{"revoked", "$BIN revoke $M/$n " + harness.HostName(hosts[0])},
 		{"aborted", "umount -f $M"}, // it fails, because the mount is busy
 	} {
 		old.MustRun("export n=" + fault.name + `; $BIN run --fcntl $M/$n bash -c "$WRITER" $n 2>$n.out & job=$!; await test -s $n`)
