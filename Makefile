@@ -44,7 +44,7 @@ check: build ## the tests alone, with what is installed
 	LOCKFS_BIN=build/lockfs examples/run.sh
 
 .PHONY: race
-race: ## the packages with goroutines, under the race detector, with more rounds and cases than in make test
+race: ## the packages with goroutines, under the race detector: also cluster and cmd, and more rounds than in make test
 	$(GO) test -race -timeout 0 ./lockd/... ./fs/... ./cluster/... ./cmd/...
 
 .PHONY: lint

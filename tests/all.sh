@@ -122,17 +122,23 @@ clean() {
 
 mounts() { grep ' fuse\.lockfs ' /proc/mounts | cut -d' ' -f2; }
 
+# compile [-race] PACKAGE…: compiles packages and their tests. Two commands that need a package at
+# the same time would both compile it.
+compile() { go list -export -test -deps "$@" >/dev/null; }
+
 beside packages step packages packages # waits for the network most of its time
-step compile go build -buildvcs=false -o /dev/null ./cmd/lockfs
+step compile compile ./...
 joined packages
 step build make build
-beside lint idly step lint make lint
 before=$(git status --porcelain) mounted=$(mounts)
-# Each test runs once. Packages with goroutines run under the race detector; those that tests/layout
-# keeps pure have none.
+# Each test runs once. The goroutines of a host and of its mounts run under the race detector; the
+# packages that tests/layout keeps pure have none. make race also covers cluster and cmd.
 pure='/lockd/(queue|state|internal/(table|pending|steps)|expiry|sim)$'
+raced=$(go list ./lockd/... ./fs/... | grep -vE "$pure")
+CGO_ENABLED=1 beside compile-race idly step compile-race compile -race $raced
+beside lint idly step lint make lint
 beside pure idly tests pure $(go list ./lockd/... | grep -E "$pure")
-beside cluster race_tests cluster ./cluster # waits most of its time
+beside cluster tests cluster -short -p 2 ./cluster/... ./cmd/... # waits most of its time
 chmod 755 "$out" && cp build/lockfs "$out" && export LOCKFS_TEST_BINARY=$out/lockfs # other users run it too
 # The tests that cut hosts off from their log, or have several hosts in one process, use the daemon
 # in the test binary, all others the program.
@@ -141,13 +147,14 @@ tests hosts -p 3 -parallel 4 $(go list ./tests/... | grep -v /tests/mount$)
 tests mounts -parallel 4 -skip "^($own)\$" ./tests/mount
 unset LOCKFS_TEST_BINARY
 tests memory -parallel 4 -run "^($own)\$" ./tests/mount
-race_tests race $(go list ./lockd/... ./fs/... ./cmd/... ./cluster/... | grep -vE "$pure|/cluster$")
 step sim-cluster make sim-cluster CLUSTER_SEEDS=40
+joined compile-race
+race_tests race $raced
 joined cluster
-joined pure
-joined lint
 step examples env LOCKFS_BIN=build/lockfs examples/run.sh
 step demo make demo
+joined pure
+joined lint
 [ -n "$before" ] || step clean clean
 
 if [ $failed -gt 0 ] || [ $skipped -gt 0 ]; then

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	_ "github.com/tidwall/btree" // keeps a library in go.mod that only the released versions use
+	"golang.org/x/sys/unix"
 )
 
 // A Version is a release that hosts in a cluster may still run.
@@ -71,9 +72,24 @@ func extract(t testing.TB, commit string) string {
 // longer than its tests do. GOFLAGS applies, so the libraries are those compiled for the tests.
 func build(t testing.TB, dir, main string) string {
 	t.Helper()
+	defer takeTurn(t).Close()
 	mustRun(t, dir, "go", "build", "-trimpath", "-buildvcs=false", "-mod=readonly", "-ldflags=-s -w",
 		"-gcflags=github.com/lockfs/lockfs/...=-N -l -dwarf=false", "-o", "released", main)
 	return filepath.Join(dir, "released")
+}
+
+// takeTurn waits until no other test of this checkout builds a version, and returns the file whose
+// close ends the turn. Builds at the same time would each compile what is not in the cache yet.
+func takeTurn(t testing.TB) *os.File {
+	t.Helper()
+	file, err := os.Open(filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")))
+	if err == nil {
+		err = unix.Flock(int(file.Fd()), unix.LOCK_EX)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return file
 }
 
 func copyFile(t testing.TB, from, to string) {
