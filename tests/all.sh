@@ -11,9 +11,8 @@ export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
 export PATH=$PATH:/usr/local/go/bin:/root/go/bin:$PWD/build/tools
 # All steps have the same settings, so each library is compiled twice: with the race detector and
 # without. No debugger is used, and the linter runs go vet.
-GOFLAGS="$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off"
+GOFLAGS="$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off -p=$(nproc)"
 export GOFLAGS CGO_ENABLED=0
-export GOGC=400 # compiling takes half of the time. The tests run without it.
 
 out=$(mktemp -d)
 trap 'rm -rf "$out"' EXIT
@@ -56,13 +55,17 @@ joined() {
 # idly COMMAND…: within beside, gives a command only what the other steps leave of the processors.
 idly() { renice -n 19 -p $BASHPID >/dev/null; "$@"; }
 
+# compiling COMMAND…: runs a command that compiles, which takes half of the time. Compilers need
+# less CPU time if each has one thread and collects its garbage seldom.
+compiling() { GOMAXPROCS=1 GOGC=400 "$@"; }
+
 # tests NAME ARGUMENTS…: go test -v with these arguments; its tests are counted one by one, subtests
 # too.
 tests() {
 	local name=$1 began=$SECONDS status p f s
 	shift
 	[ "$only" = "  " ] || [[ $only == *" $name "* ]] || return 0
-	go test -v -count=1 -timeout 20m -exec 'env -u GOGC CGO_ENABLED=0' "$@" >"$out/$name.log" 2>&1
+	compiling go test -v -count=1 -timeout 20m -exec 'env -u GOGC -u GOMAXPROCS CGO_ENABLED=0' "$@" >"$out/$name.log" 2>&1
 	status=$?
 	p=$(grep -cE '^ *--- PASS' "$out/$name.log")
 	f=$(grep -cE '^ *--- FAIL' "$out/$name.log")
@@ -124,19 +127,19 @@ mounts() { grep ' fuse\.lockfs ' /proc/mounts | cut -d' ' -f2; }
 
 # compile [-race] PACKAGE…: compiles packages and their tests. Two commands that need a package at
 # the same time would both compile it.
-compile() { go list -export -test -deps "$@" >/dev/null; }
+compile() { compiling go list -export -test -deps "$@" >/dev/null; }
 
-beside packages step packages packages # waits for the network most of its time
-step compile compile ./...
-joined packages
-step build make build
-before=$(git status --porcelain) mounted=$(mounts)
+beside compile step compile compile ./...
+step packages packages # waits for the network most of its time
 # Each test runs once. The goroutines of a host and of its mounts run under the race detector; the
 # packages that tests/layout keeps pure have none. make race also covers cluster and cmd.
 pure='/lockd/(queue|state|internal/(table|pending|steps)|expiry|sim)$'
 raced=$(go list ./lockd/... ./fs/... | grep -vE "$pure")
 CGO_ENABLED=1 beside compile-race idly step compile-race compile -race $raced
-beside lint idly step lint make lint
+joined compile
+step build make build
+before=$(git status --porcelain) mounted=$(mounts)
+beside lint idly step lint compiling make lint
 beside pure idly tests pure $(go list ./lockd/... | grep -E "$pure")
 beside cluster tests cluster -short -p 2 ./cluster/... ./cmd/... # waits most of its time
 chmod 755 "$out" && cp build/lockfs "$out" && export LOCKFS_TEST_BINARY=$out/lockfs # other users run it too
@@ -148,11 +151,11 @@ tests mounts -parallel 4 -skip "^($own)\$" ./tests/mount
 unset LOCKFS_TEST_BINARY
 tests memory -parallel 4 -run "^($own)\$" ./tests/mount
 step sim-cluster make sim-cluster CLUSTER_SEEDS=40
+step examples env LOCKFS_BIN=build/lockfs examples/run.sh
+step demo make demo
 joined compile-race
 race_tests race $raced
 joined cluster
-step examples env LOCKFS_BIN=build/lockfs examples/run.sh
-step demo make demo
 joined pure
 joined lint
 [ -n "$before" ] || step clean clean
