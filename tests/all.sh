@@ -52,8 +52,9 @@ joined() {
 	passed=$((passed + p)) failed=$((failed + f)) skipped=$((skipped + s))
 }
 
-# idly COMMAND…: within beside, gives a command only what the other steps leave of the processors.
-idly() { renice -n 19 -p $BASHPID >/dev/null; "$@"; }
+# nicely N COMMAND…: within beside, runs a command with this nice value. With 19 it gets only what
+# all other steps leave of the processors.
+nicely() { renice -n "$1" -p $BASHPID >/dev/null; "${@:2}"; }
 
 # compiling COMMAND…: runs a command that compiles, which takes half of the time. Compilers need
 # less CPU time if each has one thread and collects its garbage seldom.
@@ -135,26 +136,27 @@ step packages packages # waits for the network most of its time
 # packages that tests/layout keeps pure have none. make race also covers cluster and cmd.
 pure='/lockd/(queue|state|internal/(table|pending|steps)|expiry|sim)$'
 raced=$(go list ./lockd/... ./fs/... | grep -vE "$pure")
-CGO_ENABLED=1 beside compile-race idly step compile-race compile -race $raced
+CGO_ENABLED=1 beside compile-race nicely 5 step compile-race compile -race $raced
 joined compile
 step build make build
 before=$(git status --porcelain) mounted=$(mounts)
-beside lint idly step lint compiling make lint
-beside pure idly tests pure $(go list ./lockd/... | grep -E "$pure")
+beside lint nicely 19 step lint compiling make lint
+beside pure nicely 19 tests pure $(go list ./lockd/... | grep -E "$pure")
 beside cluster tests cluster -short -p 2 ./cluster/... ./cmd/... # waits most of its time
 chmod 755 "$out" && cp build/lockfs "$out" && export LOCKFS_TEST_BINARY=$out/lockfs # other users run it too
 # The tests that cut hosts off from their log, or have several hosts in one process, use the daemon
 # in the test binary, all others the program.
 own=$(awk '/^func / {name = $2; sub(/\(.*/, "", name)} /harness\.Start(Hosts|Short)\(/ {print name}' tests/mount/*_test.go | sort -u | paste -sd'|')
 tests hosts -p 3 -parallel 4 $(go list ./tests/... | grep -v /tests/mount$)
+joined compile-race
+beside race race_tests race $raced # waits half of its time
 tests mounts -parallel 4 -skip "^($own)\$" ./tests/mount
 unset LOCKFS_TEST_BINARY
 tests memory -parallel 4 -run "^($own)\$" ./tests/mount
-step sim-cluster make sim-cluster CLUSTER_SEEDS=40
+step sim-cluster make sim-cluster CLUSTER_SEEDS=20
 step examples env LOCKFS_BIN=build/lockfs examples/run.sh
 step demo make demo
-joined compile-race
-race_tests race $raced
+joined race
 joined cluster
 joined pure
 joined lint

@@ -105,7 +105,7 @@ func copyFile(t testing.TB, from, to string) {
 
 func run(dir, name string, args ...string) (string, error) {
 	cmd := exec.Command(name, args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off")
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "GOGC=400")
 	out, err := cmd.CombinedOutput()
 	return strings.TrimSpace(string(out)), err
 }
