@@ -3,7 +3,6 @@
 package lockd
 
 import (
-	"slices"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -68,17 +67,7 @@ func orphanBlockers(v *state.View, w *state.Report) (list []Party) {
 	if w.WaitsAt != w.Ino {
 		needed = needed.Intent()
 	}
-	if queue.Compatible(v.HostLock(w.WaitsAt, state.OrphanHolder), needed) {
-		return nil
-	}
-	locks := v.OrphanLocks(w.WaitsAt)
-	if v.HasChildren(w.WaitsAt) {
-		locks = v.AllPersistentLocks()
-	}
-	for p := range locks {
-		if !p.IsOrphan() || queue.Compatible(p.ModeAt(w.WaitsAt), needed) || !slices.Contains(v.Ancestors(nil, p.Ino), w.WaitsAt) {
-			continue
-		}
+	for p := range v.BlockingOrphanLocks(w.WaitsAt, needed) {
 		if list = append(list, Party{Host: p.Host, PID: p.PID, Comm: p.Comm}); len(list) == maxBlockers {
 			break
 		}

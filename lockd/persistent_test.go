@@ -1,6 +1,7 @@
 package lockd_test
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -98,6 +99,39 @@ func TestPersistentLocksAreTakenOver(t *testing.T) {
 		r.h.Release(held)
 		r.mustHaveRecords(true, true)
 		r.mustBeEmpty()
+	})
+}
+
+// A listing describes each waiting request, so one description must not look at all persistent
+// locks. It still names the orphan lock, beside few others and beside many.
+func TestWaitForDirectoryNamesOrphanLockAmongOthers(t *testing.T) {
+	bubble(t, func(r *rig) {
+		r.raiseLevel()
+		leave := func(pid uint32, path string, mode queue.Mode) {
+			req := persistent(r.make(path))
+			req.Mode = mode
+			r.h.Release(r.request(pid, req).mustEnd(nil).l)
+		}
+		leave(1, "/d/sub/written", queue.EX)
+		leave(2, "/d/sub/read", queue.PR)
+		wait := r.request(3, lockd.Request{Ino: r.make("/d/"), Mode: queue.PR}).mustWait()
+		check := func() {
+			t.Helper()
+			synctest.Wait()
+			lister := r.h.NewLister()
+			info := lister.Locks(r.make("/d/"))[0]
+			var blockedBy []lockd.Party
+			allocations := testing.AllocsPerRun(1, func() { blockedBy, _ = lister.Blockers(&info) })
+			if len(blockedBy) != 1 || blockedBy[0].PID != 1 || allocations > 100 {
+				t.Errorf("blocked by %v, found with %v allocations; want process 1, with at most 100", blockedBy, allocations)
+			}
+		}
+		check()
+		for i := range 1100 {
+			leave(4, fmt.Sprint("/others/", i), queue.EX)
+		}
+		check()
+		r.h.Release(wait.l)
 	})
 }
 

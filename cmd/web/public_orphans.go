@@ -1,8 +1,6 @@
 package web
 
 import (
-	"slices"
-
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -41,21 +39,15 @@ func (p *publicReader) addOrphanBlockers(l *Lock, r *state.Report) {
 	if r.WaitsAt != r.Ino {
 		needed = needed.Intent()
 	}
-	if queue.Compatible(p.view.HostLock(r.WaitsAt, state.OrphanHolder), needed) {
-		return
-	}
-	locks := p.view.PersistentLocks(r.WaitsAt)
-	if n := p.view.Node(r.WaitsAt); n != nil && n.Dir {
-		locks = p.view.AllPersistentLocks()
-	}
-	for x := range locks {
+	isUnnamed := !queue.Compatible(p.view.HostLock(r.WaitsAt, state.OrphanHolder), needed)
+	for x := range p.view.BlockingOrphanLocks(r.WaitsAt, needed) {
 		if p.dirLocksRead++; p.dirLocksRead > dirLocksRead || len(l.BlockedBy) == pageBlockers {
 			l.MoreBlockers = true
 			return
 		}
-		if x.IsOrphan() && !queue.Compatible(x.ModeAt(r.WaitsAt), needed) && slices.Contains(p.view.Ancestors(nil, x.Ino), r.WaitsAt) &&
-			p.isPublicBlocker(l, x.Ino) {
+		if isUnnamed = false; p.isPublicBlocker(l, x.Ino) {
 			l.BlockedBy = append(l.BlockedBy, p.blocker(orphanReport(x), x.Host, false))
 		}
 	}
+	l.MoreBlockers = l.MoreBlockers || isUnnamed
 }
