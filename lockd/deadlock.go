@@ -11,6 +11,7 @@
 package lockd
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -219,7 +220,7 @@ func (d *deadlocks) isStillWaiting(v *state.View, l *state.CycleLink) bool {
 // isBlockedBy reports whether a lock waits for another lock of this host, and whether it waits for
 // other hosts.
 func (d *deadlocks) isBlockedBy(l *Lock, other *table.Lock) (byLock, byHost bool) {
-	for b := range d.table.Blockers(&l.t) {
+	for b := range d.table.Blockers(&l.t, math.MaxInt) {
 		byLock = byLock || b.Lock != nil && b.Lock == other
 		byHost = byHost || b.Host
 	}

@@ -12,9 +12,11 @@ import (
 
 // maxBlockers bounds the processes that the description of one request names, and maxBlockerLooks
 // the locks and requests that are looked at for that: they may all be of one process.
+// maxLooksBelow bounds the search for them among the locks below a directory.
 const (
 	maxBlockers     = 64
 	maxBlockerLooks = 4 * maxBlockers
+	maxLooksBelow   = 4096
 )
 
 // findBlockers returns the processes that block a request of this host, and those whose locks its
@@ -22,7 +24,7 @@ const (
 func (h *Host) findBlockers(l *Lock) (blockedBy, inherits []Party) {
 	h.lockAndUpdateTime()
 	looks := 0
-	for b := range h.table.Blockers(&l.t) {
+	for b := range h.table.Blockers(&l.t, maxLooksBelow) {
 		switch {
 		case b.Lock != nil:
 			p := Party{Host: h.cfg.Name, PID: descriptorOf(b.Lock).Opener, Unseen: b.Lock.User.(*Lock).unseenNumber()}

@@ -95,7 +95,7 @@ func (d *deadlocks) watchUnseenWait(l *Lock, w *waiter, before []blockingGrant, 
 // grantsBlockingUnseen returns the grants to unseen processes that block a wait.
 func (d *deadlocks) grantsBlockingUnseen(l *Lock) (found []blockingGrant) {
 	others := false
-	for b := range d.table.Blockers(&l.t) {
+	for b := range d.table.Blockers(&l.t, maxLooksBelow) {
 		others = others || b.Host
 		if b.Lock == nil || b.Waiting || b.Lock.PID != 0 || b.Lock.Flags&queue.NoDlckBlk != 0 {
 			continue

@@ -119,6 +119,9 @@ func (q *Queue[H]) WaiterCount() int {
 	return len(q.waitList.waiters) - int(q.waitList.start)
 }
 
+// HasOvertakers reports whether a waiter might be granted before one that is ahead of it.
+func (q *Queue[H]) HasOvertakers() bool { return q.waitList != nil && q.waitList.overtakers > 0 }
+
 // Empty reports whether nothing is granted, including intents, and nothing waits.
 func (q *Queue[H]) Empty() bool { return q.presentModes == 0 && q.WaiterCount() == 0 }
 
@@ -193,11 +196,10 @@ func (q *Queue[H]) ConflictingHolders(m Mode) iter.Seq[H] {
 // calls, or was restored from their result. The queue must not change during the iteration.
 func (q *Queue[H]) All() iter.Seq[Entry[H]] {
 	return func(yield func(Entry[H]) bool) {
-		places := q.waitersWithLock()
 		for i := range q.granted {
 			g := &q.granted[i]
 			e := Entry[H]{Holder: g.holder, Mode: g.mode, Flags: g.flags}
-			if j, ok := places[g.holder]; ok {
+			if j := q.waiterIndex(g.holder); j >= 0 {
 				e = q.entry(j)
 			}
 			if !yield(e) {
@@ -210,21 +212,6 @@ func (q *Queue[H]) All() iter.Seq[Entry[H]] {
 			}
 		}
 	}
-}
-
-// waitersWithLock returns the index of each waiter that has a lock.
-func (q *Queue[H]) waitersWithLock() map[H]int {
-	var places map[H]int
-	for j, w := range q.waiters() {
-		if q.lockIndex(w.holder) < 0 {
-			continue
-		}
-		if places == nil {
-			places = make(map[H]int)
-		}
-		places[w.holder] = j
-	}
-	return places
 }
 
 // isBlockedBy reports whether the granted mode m conflicts with the mode that w requests.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"math"
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -188,7 +189,7 @@ func (h *host) isWaitCurrent(l state.CycleLink) bool {
 			return false
 		}
 	}
-	for b := range h.table.Blockers(&w.lock.Lock) {
+	for b := range h.table.Blockers(&w.lock.Lock, math.MaxInt) {
 		if other != nil && b.Lock == &other.lock.Lock || other == nil && b.Host {
 			return true
 		}

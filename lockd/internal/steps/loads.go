@@ -33,6 +33,10 @@ var loads = map[string]load{
 	"table-with-owners":     {run: tableWithOwners, limit: 60_000, shortSize: 2000},
 	"table-with-moves":      {run: tableWithMoves, limit: 60_000, shortSize: 2000},
 	"table-with-conversion": {run: tableWithConversion, limit: 60_000, shortSize: 2000},
+	"table-with-own-wait":   {run: tableWithOwnWait, limit: 60_000, shortSize: 2000},
+	"table-with-null-locks": {run: tableWithNullLocks, limit: 60_000, shortSize: 2000},
+	"table-with-retreats":   {run: tableWithRetreats, limit: 60_000, shortSize: 2000},
+	"table-with-leaving":    {run: tableWithLeavingLocks, limit: 60_000, shortSize: 2000},
 }
 
 // Reports in one command, as a host sends them.

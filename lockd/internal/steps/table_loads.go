@@ -2,6 +2,7 @@ package main
 
 import (
 	"log"
+	"slices"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -71,6 +72,73 @@ func tableWithConversion(c *cluster, size int) {
 	})
 }
 
+// tableWithOwnWait lets the crowd line up while another process waits that has a lock.
+func tableWithOwnWait(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		dir := h.makeNode(state.Root)
+		h.request(h.makeNode(dir), queue.PR)
+		h.request(dir, queue.EX, h.request(h.makeNode(dir), queue.PR))
+		h.addCrowd(size)
+	})
+}
+
+// tableWithNullLocks lets requests wait for a directory in which one lock blocks them, and as many
+// do not.
+func tableWithNullLocks(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		dir := h.makeNode(state.Root)
+		h.request(h.makeNode(dir), queue.PR)
+		for range size {
+			h.request(h.makeNode(dir), queue.NL)
+		}
+		for range size {
+			h.request(dir, queue.EX)
+		}
+		h.requireWaits(size)
+	})
+}
+
+// tableWithRetreats lets processes lock a directory in which another one waits for their file,
+// beside the crowd.
+func tableWithRetreats(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		h.addCrowd(size)
+		for range size {
+			dir := h.makeNode(state.Root)
+			file := h.makeNode(dir)
+			own := h.request(file, queue.EX)
+			h.request(file, queue.EX)
+			if !h.request(dir, queue.EX, own).Held() {
+				log.Fatal("a request has not retreated")
+			}
+		}
+	})
+}
+
+// tableWithLeavingLocks closes persistent locks below a directory that their process holds. They
+// become orphan locks when it releases the directory.
+func tableWithLeavingLocks(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		dir := h.makeNode(state.Root)
+		above := h.request(dir, queue.EX)
+		substitutes := each(size, func(int) *table.Lock {
+			l := &table.Lock{Ino: h.makeNode(dir)}
+			h.table.Request(l, queue.EX, queue.Persistent, []*table.Lock{above})
+			h.answerCommands()
+			substitute := &table.Lock{Ino: l.Ino}
+			h.table.Leave(l, substitute)
+			return substitute
+		})
+		if !substitutes[0].IsLeaving() {
+			log.Fatal("a lock is left below a lock that excludes it")
+		}
+		h.table.Release(above)
+		if slices.ContainsFunc(substitutes, (*table.Lock).Held) {
+			log.Fatal("a lock is not left")
+		}
+	})
+}
+
 // host is a table whose cluster grants all that it asks for.
 type host struct {
 	table   *table.Table
@@ -116,11 +184,11 @@ func (h *host) request(ino uint64, mode queue.Mode, own ...*table.Lock) *table.L
 
 // addCrowd lets so many requests wait for a new file.
 func (h *host) addCrowd(size int) {
-	file := h.makeNode(state.Root)
+	file, before := h.makeNode(state.Root), h.table.WaitingCount()
 	for range size + 1 {
 		h.request(file, queue.EX)
 	}
-	h.requireWaits(size)
+	h.requireWaits(before + size)
 }
 
 func (h *host) requireWaits(want int) {

@@ -2,6 +2,7 @@ package table
 
 import (
 	"iter"
+	"math"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -32,7 +33,7 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 			for _, o := range l.ownLocks() {
 				isOwn[o] = true
 			}
-			for o := range t.locksBelow(r) {
+			for o := range r.intentHolders(math.MaxInt) {
 				if n := o.intentsAt(r); n[intentIndex(b.Mode)] > 0 && !isOwn[o] {
 					t.emit(Event{Kind: Blocking, Lock: o, Mode: mode, Waiter: l, Ino: r.ino})
 				}
@@ -63,7 +64,7 @@ func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 		if r.q.IntentCount(m) == 0 || queue.Compatible(m, wanted) {
 			continue
 		}
-		for o := range t.locksBelow(r) {
+		for o := range r.intentHolders(math.MaxInt) {
 			if o.intentsAt(r)[i] > 0 {
 				t.emit(Event{Kind: Blocking, Lock: o, Mode: wanted, Requester: by, Ino: r.ino})
 			}

@@ -3,6 +3,7 @@ package table
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -36,7 +37,6 @@ type checker struct {
 	t           *Table
 	seen, waits quota.Counter
 	tries       int
-	owners      int
 	idles       int
 	recalls     int
 	ownRefs     map[*Lock]int
@@ -72,9 +72,6 @@ func (c *checker) checkLocks() {
 		if l.isTry() {
 			c.tries++
 		}
-		if len(l.ownLocks()) > 0 {
-			c.owners++
-		}
 		if l.Mode == queue.None {
 			c.countLock(l)
 		}
@@ -91,7 +88,25 @@ func (c *checker) checkLocks() {
 	}
 	c.require(maps.Equal(c.t.waitIntents, waitIntents), "the counts of the intents of waiting locks are wrong")
 	c.checkWriteCounts()
+	c.checkIntentHolders()
 	c.require(last == c.t.lastWaiting, "the end of the list of waiting locks is wrong")
+}
+
+// checkIntentHolders checks that the short walk to the holders of intents finds the same locks as
+// the whole one.
+func (c *checker) checkIntentHolders() {
+	for r := c.t.firstResource; r != nil; r = r.next {
+		missed := 0
+		for l := range c.t.locksBelow(r) {
+			if l.intentsAt(r) != [2]uint32{} {
+				missed++
+			}
+		}
+		for range r.intentHolders(math.MaxInt) {
+			missed--
+		}
+		c.require(missed == 0, "inode %d: the walk misses %d holders of intents", r.ino, missed)
+	}
 }
 
 // checkWriteCounts checks that each lock held in CW, PW or EX is counted. More may be counted, see
@@ -119,7 +134,10 @@ func (c *checker) countLock(l *Lock) {
 	c.require(l.resource != nil && !l.resource.isRemoved && l.resource.ino == l.Ino, "inode %d: a lock belongs to a removed resource", l.Ino)
 	c.require(l.waiting == nil || l.waitResource() != nil, "inode %d: a lock has a wait state but does not wait", l.Ino)
 	c.require(l.IsPersistent() || !l.isRecording && !l.isLeaving, "inode %d: an ordinary lock is recorded or left", l.Ino)
-	c.require(!l.isLeaving || !l.canLeave(), "inode %d: a lock could be left, and stays", l.Ino)
+	if l.isLeaving {
+		_, isHindered := l.findObstacle()
+		c.require(isHindered, "inode %d: a lock could be left, and stays", l.Ino)
+	}
 	if c.err != nil {
 		return
 	}
@@ -226,7 +244,7 @@ func (c *checker) checkTotals() {
 		what      string
 		got, want int
 	}{
-		{"tries", t.tryCount, c.tries}, {"owners", t.waitsWithOwn, c.owners},
+		{"tries", t.tryCount, c.tries},
 		{"idle", t.idleCount, c.idles}, {"recalls", t.recallCount, c.recalls},
 	} {
 		c.require(x.got == x.want, "%s: %d counted, want %d", x.what, x.got, x.want)

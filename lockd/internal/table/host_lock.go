@@ -143,7 +143,7 @@ func (t *Table) nextToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock],
 		}
 	}
 	head, waiting := r.q.Head()
-	if t.waitsWithOwn == 0 || !waiting || r.q.WaiterCount() < 2 || !t.isBlockedHere(head.Holder, r) {
+	if !r.q.HasOvertakers() || !waiting || r.q.WaiterCount() < 2 || !t.isBlockedHere(head.Holder, r) {
 		return head, waiting
 	}
 	for e := range r.q.WaitingEntries() {

@@ -31,6 +31,76 @@ func walkLocksBelow(r *resource, yield func(*Lock) bool) bool {
 	return true
 }
 
+// intentHolders returns the locks and requests that have an intent at r. It ends when it has looked
+// at maxLooks resources and locks.
+//
+// A directory may have very many children whose locks are only cached, or in NL. So the walk stops
+// when it has found all intents, and moves the children that have some to the front of the list for
+// the next walk.
+func (r *resource) intentHolders(maxLooks int) iter.Seq[*Lock] {
+	return func(yield func(*Lock) bool) {
+		w := intentWalk{top: r, looksLeft: maxLooks, yield: yield}
+		w.below(r)
+	}
+}
+
+type intentWalk struct {
+	top       *resource
+	looksLeft int
+	yield     func(*Lock) bool
+}
+
+// below yields the holders below a directory, and reports whether the walk goes on.
+func (w *intentWalk) below(dir *resource) bool {
+	var lastMoved *resource
+	for c, left := dir.firstChild, dir.intentCount(); c != nil && left > 0; {
+		next := c.nextSibling
+		if w.looksLeft--; w.looksLeft < 0 {
+			return false
+		}
+		if c.q.GroupMode() > queue.NL || c.q.WaiterCount() > 0 {
+			c.moveBehind(lastMoved)
+			lastMoved = c
+			if !w.at(c) || !w.below(c) {
+				return false
+			}
+			left -= c.intentsAbove()
+		}
+		c = next
+	}
+	return true
+}
+
+// at yields the holders in the queue of a resource, and reports whether the walk goes on.
+func (w *intentWalk) at(r *resource) bool {
+	for e := range r.q.All() {
+		l := e.Holder
+		place := l.resource // a conversion may be in two queues
+		if l.Mode.Intent() == queue.None {
+			place = l.waitResource()
+		}
+		isHolder := place == r && l.intentsAt(w.top) != [2]uint32{}
+		if w.looksLeft--; w.looksLeft < 0 || isHolder && !w.yield(l) {
+			return false
+		}
+	}
+	return true
+}
+
+// intentsAbove returns the number of intents that the locks and requests at and below r have on its
+// directory.
+func (r *resource) intentsAbove() (n int) {
+	for m := queue.CR; m <= queue.EX; m++ {
+		n += r.q.GrantCount(m)
+	}
+	for e := range r.q.WaitingEntries() {
+		if m := e.Holder.Wanted.Intent(); m != queue.None && !e.Holder.Mode.Intent().Covers(m) {
+			n++
+		}
+	}
+	return n
+}
+
 // intentsAt returns the numbers of CR and CW intents that o has at r, an ancestor of its resource.
 func (o *Lock) intentsAt(r *resource) (n [2]uint32) {
 	if o.resource == nil || !o.resource.isBelow(r) {

@@ -73,12 +73,24 @@ type ResourceUse struct {
 // iteration. A resource that is in the table all the while is returned once.
 func (t *Table) Uses() iter.Seq[ResourceUse] {
 	return func(yield func(ResourceUse) bool) {
-		for ino, r := range t.resources {
-			if !yield(ResourceUse{Ino: ino, IsHeld: r.q.HolderCount() > 0, IsAwaited: t.firstWaitingFor[ino] != nil}) {
+		for _, r := range t.resources {
+			if !yield(t.useOf(r)) {
 				return
 			}
 		}
 	}
+}
+
+// UseOf returns the use of one resource.
+func (t *Table) UseOf(ino uint64) ResourceUse {
+	if r := t.resources[ino]; r != nil {
+		return t.useOf(r)
+	}
+	return ResourceUse{Ino: ino}
+}
+
+func (t *Table) useOf(r *resource) ResourceUse {
+	return ResourceUse{Ino: r.ino, IsHeld: r.q.HolderCount() > 0, IsAwaited: t.firstWaitingFor[r.ino] != nil}
 }
 
 // yieldLocks yields the locks of r in the order of LocksOf.
@@ -115,8 +127,9 @@ type Blocker struct {
 }
 
 // Blockers returns what blocks a waiting lock at the resource where it waits: local locks of the
-// resource, local locks below it by their intents, and the host lock.
-func (t *Table) Blockers(l *Lock) iter.Seq[Blocker] {
+// resource, local locks below it by their intents, and the host lock. It looks at no more than
+// maxLooks resources and locks below it for each kind of intent.
+func (t *Table) Blockers(l *Lock, maxLooks int) iter.Seq[Blocker] {
 	return func(yield func(Blocker) bool) {
 		r := l.waitResource()
 		if r == nil {
@@ -125,7 +138,7 @@ func (t *Table) Blockers(l *Lock) iter.Seq[Blocker] {
 		for b := range r.q.Blockers(l) {
 			switch {
 			case b.Intent:
-				for o := range t.locksBelow(r) {
+				for o := range r.intentHolders(maxLooks) {
 					if o.intentsAt(r)[intentIndex(b.Mode)] > 0 && !yield(Blocker{Lock: o, Mode: b.Mode, Ino: r.ino}) {
 						return
 					}

@@ -2,6 +2,7 @@ package table
 
 import (
 	"iter"
+	"math"
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -37,11 +38,8 @@ func (t *Table) Rivals(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock]) (rival
 			rivals = append(rivals, o)
 		}
 	}
-	if r.intentCount() == 0 {
-		return rivals
-	}
-	for o := range t.locksBelow(r) {
-		if o != l && o.waitResource() != r && o.intentsAt(r) != [2]uint32{} {
+	for o := range r.intentHolders(math.MaxInt) {
+		if o != l && o.waitResource() != r {
 			rivals = append(rivals, o)
 		}
 	}
@@ -136,9 +134,6 @@ func (t *Table) replaceOwnLocks(l *Lock, own []*Lock) {
 	if l.waiting == nil {
 		return
 	}
-	if len(l.waiting.ownLocks) > 0 {
-		t.waitsWithOwn--
-	}
 	for _, o := range l.ownLocks() {
 		t.removeOwnLockUser(o, l)
 	}
@@ -149,9 +144,7 @@ func (t *Table) replaceOwnLocks(l *Lock, own []*Lock) {
 			l.waiting.ownLocks = append(l.waiting.ownLocks, o)
 		}
 	}
-	if len(l.ownLocks()) > 0 {
-		t.waitsWithOwn++
-	} else {
+	if len(l.ownLocks()) == 0 {
 		l.waiting.ownLocks = nil
 	}
 }
@@ -162,9 +155,6 @@ func (t *Table) addMutualOwnLocks(l *Lock) {
 	for _, o := range l.ownLocks() {
 		if _, isListed := t.ownLockUsers[l][o]; o.waitResource() == nil || isListed {
 			continue
-		}
-		if len(o.ownLocks()) == 0 {
-			t.waitsWithOwn++
 		}
 		o.waiting.ownLocks = append(o.waiting.ownLocks, l)
 		t.addOwnLockUser(l, o)
@@ -250,9 +240,7 @@ func (t *Table) recheckOwnersWaits(o *Lock) {
 func (t *Table) removeFromOwnLocks(o *Lock) {
 	for _, l := range t.waitingOwnLockUsers(o) {
 		i := slices.Index(l.ownLocks(), o)
-		if l.waiting.ownLocks = slices.Delete(l.waiting.ownLocks, i, i+1); len(l.waiting.ownLocks) == 0 {
-			t.waitsWithOwn--
-		}
+		l.waiting.ownLocks = slices.Delete(l.waiting.ownLocks, i, i+1)
 		t.removeOwnLockUser(o, l)
 		if l.waitResource().q.WantedMode(l) != queue.None {
 			own, intents := t.findExemptions(l, l.waitResource())

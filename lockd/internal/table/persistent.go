@@ -172,24 +172,63 @@ func (t *Table) substitute(l, substitute *Lock, isLeaving bool) {
 	t.Release(l)
 }
 
-// leaveLocks proposes LeaveLock for the locks that are ready for it.
-func (t *Table) leaveLocks() {
-	t.leaving = slices.DeleteFunc(t.leaving, func(l *Lock) bool {
-		if l.isLeaving && l.canLeave() {
-			t.proposeLeave(l)
-		}
-		return !l.isLeaving
-	})
+// obstacle is the resource, and the mode there, that keeps locks from becoming orphan locks.
+type obstacle struct {
+	at   *resource
+	mode queue.Mode
 }
 
-// canLeave reports whether the host locks can be lowered until they are compatible with the lock.
-func (l *Lock) canLeave() bool {
+// holds reports whether the host lock cannot be lowered until it is compatible with the mode.
+func (o obstacle) holds() bool { return o.at.q.HasOverlap(o.mode) || o.at.adoptions > 0 }
+
+// findObstacle returns the first obstacle of a lock on the way to the root.
+func (l *Lock) findObstacle() (_ obstacle, ok bool) {
 	for r, mode := range l.resource.modesOnPath(l.Mode) {
-		if r.q.HasOverlap(mode) || r.adoptions > 0 {
-			return false
+		if o := (obstacle{r, mode}); o.holds() {
+			return o, true
 		}
 	}
-	return true
+	return obstacle{}, false
+}
+
+// leaveLocks proposes LeaveLock for the leaving locks that are ready for it. The others are not
+// looked at again until their obstacle has gone.
+func (t *Table) leaveLocks() {
+	for i := 0; i < len(t.leaving); i++ { // each lock that leaves may add others
+		l := t.leaving[i]
+		if !l.isLeaving {
+			continue
+		}
+		if o, ok := l.findObstacle(); ok {
+			t.hinder(l, o)
+		} else {
+			t.proposeLeave(l)
+		}
+	}
+	t.leaving = nil
+}
+
+// hinder lets a leaving lock wait behind an obstacle.
+func (t *Table) hinder(l *Lock, o obstacle) {
+	list := t.hindered[o]
+	if len(list) == cap(list) { // the time to forget those that were revoked meanwhile
+		list = slices.DeleteFunc(list, func(x *Lock) bool { return !x.isLeaving })
+		list = slices.Grow(list, len(list))
+	}
+	if t.hindered == nil {
+		t.hindered = make(map[obstacle][]*Lock)
+	}
+	t.hindered[o] = append(list, l)
+}
+
+// recheckObstacles gives the locks whose obstacle at r has gone back to leaveLocks.
+func (t *Table) recheckObstacles(r *resource) {
+	for mode := queue.NL; mode <= queue.EX && len(t.hindered) > 0; mode++ {
+		if o := (obstacle{r, mode}); !o.holds() {
+			t.leaving = append(t.leaving, t.hindered[o]...)
+			delete(t.hindered, o)
+		}
+	}
 }
 
 func (t *Table) proposeLeave(l *Lock) {

@@ -68,6 +68,7 @@ func (t *Table) dropLock(l *Lock) {
 // becomes idle and its host lock stays cached. All other cases are left to reconcileHostLock.
 func (t *Table) afterRelease(r *resource) {
 	t.noteUnusedMode(r)
+	t.recheckObstacles(r)
 	switch {
 	case r.recall.mode != queue.None || r.host.raiseMode != queue.None || len(r.recall.tries()) > 0 || r.q.WaiterCount() > 0:
 		t.markDirty(r)

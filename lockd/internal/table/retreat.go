@@ -34,7 +34,7 @@ func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool 
 // countRetreatingIntents returns how many of the CR and CW intents at r belong to requests that
 // would retreat.
 func (t *Table) countRetreatingIntents(r *resource, conversion *Lock) (n [2]uint32) {
-	for request := t.firstWaiting; request != nil; request = request.waiting.next {
+	for _, request := range t.waitsWithIntentAt(r) {
 		if t.wouldRetreat(request, r, conversion) {
 			m := request.intentsAt(r)
 			n[0] += m[0]
@@ -102,7 +102,7 @@ func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool
 		return false
 	}
 	var retreating []*Lock
-	for request := t.firstWaiting; request != nil; request = request.waiting.next {
+	for _, request := range t.waitsWithIntentAt(r) {
 		if n := request.intentsAt(r); t.wouldRetreat(request, r, conversion) && (blocking[0] && n[0] > 0 || blocking[1] && n[1] > 0) {
 			retreating = append(retreating, request)
 		}

@@ -34,7 +34,7 @@ func (t *Table) EndSession() {
 	t.resetWriteCounts(0)
 	t.session, t.grantsFrozen, t.inJeopardy = 0, true, false
 	t.refuseAdoptions()
-	t.leaving = nil
+	t.leaving, t.hindered = nil, nil
 	var lost, waiting []*Lock
 	for r := t.firstResource; r != nil; r = r.next {
 		for e := range r.q.All() {
@@ -59,7 +59,7 @@ func (t *Table) EndSession() {
 	t.firstResource, t.lastResource, t.firstIdle, t.lastIdle, t.idleCount = nil, nil, nil, nil, 0
 	t.unanswered, t.passedLocks, t.deferred, t.dirtyResources, t.recalled = nil, nil, nil, nil, nil
 	t.unusedModes, t.lowerChecksLeft = nil, 0
-	t.recallCount, t.pinCount, t.tryCount, t.waitsWithOwn = 0, 0, 0, 0
+	t.recallCount, t.pinCount, t.tryCount = 0, 0, 0
 	t.output.Proposals = nil
 	for _, l := range lost {
 		resetLock(l)

@@ -25,7 +25,6 @@ type Table struct {
 	lastPlace                 int64       // last place given to a waiting lock, see Place
 	recallCount               int         // resources recalled for a waiting request
 	tryCount                  int         // waiting locks that are tries
-	waitsWithOwn              int         // waiting locks that list other locks of their owner
 	unusedModes               []*resource // the mode of their host lock may be unused
 	lastLowering              int64       // time at which the last check of unusedModes began
 	lastModeChange            int64       // last time at which a mode may have become unused
@@ -39,7 +38,8 @@ type Table struct {
 	waitIntents map[*resource][2]int
 
 	lastPersistentID uint32
-	leaving          []*Lock // see Leave
+	leaving          []*Lock              // see Leave
+	hindered         map[obstacle][]*Lock // the leaving locks that have to wait
 	adoptionCount    int
 
 	session       uint64 // 0: none
@@ -155,6 +155,7 @@ func (t *Table) processChanges() {
 		}
 		r := t.dirtyResources[d]
 		r.isDirty = false
+		t.recheckObstacles(r)
 		if !r.isRemoved {
 			t.reconcileHostLock(r)
 		}

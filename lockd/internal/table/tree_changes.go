@@ -118,6 +118,9 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 		if intent == queue.None {
 			continue
 		}
+		if l.isLeaving { // its obstacle may be on the old path
+			t.leaving = append(t.leaving, l)
+		}
 		for a := to; a != nil; a = a.parent {
 			a.q.AddIntent(intent)
 			t.removeIdle(a)

@@ -29,6 +29,19 @@ func (r *resource) link(p *resource) {
 	p.firstChild = r
 }
 
+// moveBehind moves r behind another child of its directory, or with nil to the front.
+func (r *resource) moveBehind(sibling *resource) {
+	p := r.parent
+	if r.unlink(); sibling == nil {
+		r.link(p)
+		return
+	}
+	r.parent, r.prevSibling, r.nextSibling = p, sibling, sibling.nextSibling
+	if sibling.nextSibling = r; r.nextSibling != nil {
+		r.nextSibling.prevSibling = r
+	}
+}
+
 // unlink takes the resource out of its directory. Its children stay below it.
 func (n *treeLinks) unlink() {
 	if n.parent == nil {

@@ -2,6 +2,7 @@ package table
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -32,6 +33,25 @@ func (t *Table) appendWaitsWithin(waits []*Lock, r *resource) []*Lock {
 		waits = t.appendWaitsWithin(waits, c)
 	}
 	return waits
+}
+
+// waitsWithIntentAt returns the waiting locks that have an intent at r. It looks at all waiting
+// locks or at all intents, whichever are fewer.
+func (t *Table) waitsWithIntentAt(r *resource) (waits []*Lock) {
+	if r.intentCount() < t.WaitingCount() {
+		for l := range r.intentHolders(math.MaxInt) {
+			if l.waitResource() != nil {
+				waits = append(waits, l)
+			}
+		}
+		return sortByRank(waits)
+	}
+	for l := t.firstWaiting; l != nil; l = l.waiting.next {
+		if l.intentsAt(r) != [2]uint32{} {
+			waits = append(waits, l)
+		}
+	}
+	return sortByRank(waits)
 }
 
 // addOwnLockUser records that the request of l lists o among its own locks.
