@@ -2,7 +2,10 @@
 
 package lockd
 
-import "github.com/lockfs/lockfs/lockd/state"
+import (
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+)
 
 // publishChange sends the notices of one applied change.
 func (nf *notifier) publishChange(c *state.Change, at applyContext) {
@@ -74,16 +77,26 @@ func hostHasSession(host string, v *state.View) bool {
 	return false
 }
 
-// publishValue sends the notices of a new or invalid value: also to the locks of the resource on
-// this host, except the one that committed it.
+// maxValueWaiters is the number of waiting requests that get a notice of a value. If all got one, a
+// queue of writers would cost the square of its length.
+const maxValueWaiters = 64
+
+// publishValue sends the notices of a new or invalid value: also to the locks and the first waiting
+// requests of the resource on this host, except the lock that committed it.
 func (nf *notifier) publishValue(c *state.Change, at applyContext) {
-	var listening []*Lock
+	var listeners []Listener
+	author, waiters := nf.proposer.committingLock(c, at.rest), 0
 	for t := range nf.table.LocksOf(c.Ino) {
-		if l := t.User.(*Lock); l.Listener != nil {
-			listening = append(listening, l)
+		if t.Mode == queue.None {
+			if waiters++; waiters > maxValueWaiters {
+				break
+			}
+		}
+		if l := t.User.(*Lock); l.Listener != nil && l != author {
+			listeners = append(listeners, l.Listener)
 		}
 	}
-	if listening == nil && nf.subs.Len() == 0 {
+	if listeners == nil && nf.subs.Len() == 0 {
 		return
 	}
 	n := Notice{
@@ -96,12 +109,7 @@ func (nf *notifier) publishValue(c *state.Change, at applyContext) {
 	if c.Kind == state.ValueInvalidated {
 		n.Kind = NoticeInvalid
 	}
-	author := nf.proposer.committingLock(c, at.rest)
-	for _, l := range listening {
-		if l != author {
-			nf.notifyListener(l, n)
-		}
-	}
+	nf.notifyListeners(listeners, n)
 	nf.publish(n)
 }
 

@@ -166,8 +166,7 @@ func (nf *notifier) notifyListener(l *Lock, n Notice) {
 	}
 }
 
-// notifyAllListeners queues a notice for the listeners of all locks that are held. They share one
-// delivery, since a million copies of the notice would keep the mutex for seconds.
+// notifyAllListeners queues a notice for the listeners of all locks that are held.
 func (nf *notifier) notifyAllListeners(n Notice) {
 	listeners := make([]Listener, 0, nf.table.Len())
 	for t := range nf.table.AllLocks() {
@@ -175,6 +174,12 @@ func (nf *notifier) notifyAllListeners(n Notice) {
 			listeners = append(listeners, l.Listener)
 		}
 	}
+	nf.notifyListeners(listeners, n)
+}
+
+// notifyListeners queues a notice for several listeners. They share one delivery, since a million
+// copies of the notice would keep the mutex for seconds.
+func (nf *notifier) notifyListeners(listeners []Listener, n Notice) {
 	nf.sharedCalls += len(listeners)
 	nf.callLater(func() {
 		for _, to := range listeners {

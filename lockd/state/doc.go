@@ -25,9 +25,9 @@
 //	attributes               attr.go, xattr*.go, fence.go, lock_delay.go
 //	hosts and sessions       host_list.go, session*.go, remote_notices.go
 //	host locks               host_lock_*.go, recall.go, grant_sequence.go
-//	persistent locks         persistent.go, orphan_*.go
+//	persistent locks         persistent.go, orphan_lock.go
 //	byte-range locks         ranges.go, range_*.go
-//	deadlocks of processes   report*.go, deadlock_*.go
+//	deadlocks of processes   report*.go, deadlock_*.go, blockers_below.go
 //	snapshots                snapshot*.go
 //
 // # Sessions and locks

@@ -79,6 +79,12 @@ func (v *View) RangeWaits(ino uint64) iter.Seq[RangeWait] {
 	}
 }
 
+// RangeUse reports whether byte ranges of a file are held, and whether some are awaited.
+func (v *View) RangeUse(ino uint64) (isHeld, isAwaited bool) {
+	f, _ := v.ranges.Get(ino)
+	return f != nil && f.locks != nil, f != nil && f.waits != nil
+}
+
 // HasRange reports whether a file has exactly this lock.
 func (v *View) HasRange(ino uint64, r Range) bool {
 	f, _ := v.ranges.Get(ino)

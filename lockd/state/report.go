@@ -167,13 +167,6 @@ func (v *View) AllReports() iter.Seq[*Report] {
 	return func(yield func(*Report) bool) { v.reports.Scan(yield) }
 }
 
-// ReportsBelow returns the reports of a directory and of all nodes below it. It scans all reports.
-func (v *View) ReportsBelow(dir uint64) iter.Seq[*Report] {
-	return func(yield func(*Report) bool) {
-		v.reports.Scan(func(r *Report) bool { return !v.isWithin(r.Ino, dir) || yield(r) })
-	}
-}
-
 // applyReport stores and removes reports of a host's locks and waits.
 func (s *State) applyReport(op *statepb.Report, done *Change) {
 	for _, k := range op.Gone {
@@ -265,7 +258,8 @@ func (s *State) dropNodeReports(ino uint64) {
 
 // Blockers returns the reports of the locks and waits that block a wait: conflicting locks on its
 // resource or below, and requests of its own host that are ahead of it, or that have passed the
-// resource and keep an intent there. It omits requests of other hosts and byte ranges.
+// resource and keep an intent there. It omits requests of other hosts and byte ranges, and may
+// miss locks in a large directory: see maxLooksBelow.
 func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		n := v.Node(w.WaitsAt)
@@ -274,7 +268,7 @@ func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 		}
 		reports := v.locksAndOwnWaits(w)
 		if n.Dir && (!queue.Compatible(w.neededMode(), queue.CR) || !queue.Compatible(w.neededMode(), queue.CW)) {
-			reports = v.ReportsBelow(w.WaitsAt)
+			reports = v.reportsAtAndBelow(w)
 		}
 		for r := range reports {
 			mode := r.Mode

@@ -1,0 +1,52 @@
+package lockd_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+func TestValueIsAnnouncedToHoldersAndTheFirstWaiters(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		r.lock(ino, queue.EX, 1)
+		notices := make([]recorder, 200)
+		for i := range notices {
+			mode := []queue.Mode{queue.NL, queue.EX}[i/100]
+			r.must(r.h.LockAsync(call(uint32(2+i)), &lockd.Lock{Listener: &notices[i]}, lockd.Request{Ino: ino, Mode: mode}))
+		}
+		_, err := r.h.Execute(nil, appendTo(ino, "x"))
+		r.must(err)
+		for i := range notices {
+			got := slices.ContainsFunc(notices[i].take(), func(n lockd.Notice) bool { return n.Kind == lockd.NoticeValue })
+			if want := i < 100+64; got != want {
+				t.Errorf("descriptor %d has a notice of the value: %v, want %v", i, got, want)
+			}
+		}
+	})
+}
+
+// The cluster has too many locks for a look at all of them, and the directory has few.
+func TestWaitForDirectoryNamesHolderAmongManyOthers(t *testing.T) {
+	bubble(t, func(r *rig) {
+		hosts, _ := r.hosts(2)
+		for i := range 1100 {
+			r.lock(r.make(fmt.Sprint("/others/", i)), queue.EX, 1)
+		}
+		r.lock(r.make("/d/sub/read"), queue.PR, 2)
+		r.lock(r.make("/d/sub/written"), queue.EX, 3)
+		dir := r.make("/d/")
+		r.must(hosts[1].LockAsync(call(4), new(lockd.Lock), lockd.Request{Ino: dir, Mode: queue.PR}))
+		time.Sleep(5 * time.Second) // until all is reported
+		for i, h := range hosts {
+			lister := h.NewLister()
+			if blockedBy, _ := lister.Blockers(&lister.Locks(dir)[0]); len(blockedBy) != 1 || blockedBy[0].PID != 3 {
+				t.Errorf("host %d: blocked by %v, want process 3", i+1, blockedBy)
+			}
+		}
+	})
+}
