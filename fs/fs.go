@@ -137,7 +137,7 @@ func New(o Options) *FS {
 	f.rights = rights.Checker{Host: f.host, Logger: f.log, GroupsOf: f.options.Restrictions.groupsOf}
 	f.notices = virtualfile.NoticeSource{Host: f.host, Rights: &f.rights, Waker: kernelNotifier{f}}
 	f.control = f.newControlDir()
-	f.host.AddMount(f.eachLock)
+	f.host.AddMount(f.descriptorsOf)
 	return f
 }
 

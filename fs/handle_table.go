@@ -4,8 +4,8 @@ import (
 	"sync"
 
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
-	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/process"
 )
 
 // openFile is the value of a handle id: *handle, *dirHandle, virtualfile.File or *fixedListing.
@@ -20,12 +20,16 @@ type handleTable struct {
 	slots []handleSlot
 	free  []uint32 // slots without a file
 	count int
+	// by inode: 1 + the index of the first slot in the list of the resource's handles
+	firstOf map[uint64]uint32
 }
 
 type handleSlot struct {
 	uses uint32 // number of files so far: the upper half of the id
 	uid  uint32 // of the opener
 	file openFile
+	// in the list of a resource's handles: 1 + the index of a slot, or 0 at the end
+	prev, next uint32
 }
 
 // add returns a new id, which is not 0.
@@ -44,7 +48,53 @@ func (t *handleTable) add(file openFile, uid uint32) uint64 {
 	s.uses++
 	s.file, s.uid = file, uid
 	t.count++
+	t.link(index)
 	return uint64(s.uses)<<32 | uint64(index)
+}
+
+// link enters a slot into the list of its resource, if it has a handle. The caller holds mu.
+func (t *handleTable) link(index uint32) {
+	s := &t.slots[index]
+	h, ok := s.file.(*handle)
+	if !ok {
+		return
+	}
+	if t.firstOf == nil {
+		t.firstOf = make(map[uint64]uint32)
+	}
+	if s.prev, s.next = 0, t.firstOf[h.ino]; s.next != 0 {
+		t.slots[s.next-1].prev = index + 1
+	}
+	t.firstOf[h.ino] = index + 1
+}
+
+// unlink undoes link.
+func (t *handleTable) unlink(s *handleSlot) {
+	h, ok := s.file.(*handle)
+	if !ok {
+		return
+	}
+	switch {
+	case s.prev != 0:
+		t.slots[s.prev-1].next = s.next
+	case s.next != 0:
+		t.firstOf[h.ino] = s.next
+	default:
+		delete(t.firstOf, h.ino)
+	}
+	if s.next != 0 {
+		t.slots[s.next-1].prev = s.prev
+	}
+}
+
+// of returns the handles of a resource.
+func (t *handleTable) of(ino uint64) (handles []*handle) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for n := t.firstOf[ino]; n != 0; n = t.slots[n-1].next {
+		handles = append(handles, t.slots[n-1].file.(*handle))
+	}
+	return handles
 }
 
 // get returns the open file, or nil.
@@ -67,6 +117,7 @@ func (t *handleTable) remove(id uint64) openFile {
 	}
 	file := s.file
 	t.memory.Add(s.uid, -fixedBytes(file))
+	t.unlink(s)
 	s.file = nil
 	t.count--
 	t.free = append(t.free, uint32(id))
@@ -99,6 +150,7 @@ func (t *handleTable) restore(uses []uint32, files map[uint64]handleSlot) {
 		} else {
 			t.memory.Add(s.uid, fixedBytes(s.file))
 			t.count++
+			t.link(uint32(i))
 		}
 	}
 }
@@ -145,13 +197,18 @@ func (t *handleTable) slot(id uint64) *handleSlot {
 	return s
 }
 
-// eachLock yields the locks of all handles, held or not.
-func (f *FS) eachLock(yield func(*lockd.Lock) bool) {
-	for _, file := range f.handles.all() {
-		if h, ok := file.(*handle); ok && !yield(&h.lock) {
-			return
+// descriptorsOf returns the open files of an inode, whether they hold a lock or not. The inode may
+// be of another file system.
+func (f *FS) descriptorsOf(file process.File) (open []process.Descriptor) {
+	if file.Dev != f.dev {
+		return nil
+	}
+	for _, h := range f.handles.of(f.inoOf(file.Ino)) {
+		if h.lock.File == file { // not another alias
+			open = append(open, process.Descriptor{Opener: h.lock.Opener, File: file, Opened: h.lock.Opened})
 		}
 	}
+	return open
 }
 
 // closeFile closes an open file that is not in the table any longer.

@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"slices"
 	"testing"
 	"unsafe"
 
@@ -31,6 +32,30 @@ func TestHandles(t *testing.T) {
 	}
 	if len(table.all()) != 2 {
 		t.Errorf("%d files left", len(table.all()))
+	}
+}
+
+// The handles are closed in the middle, at the front and at the end of their list.
+func TestHandlesAreFoundByResource(t *testing.T) {
+	table := handleTable{memory: memory.NewLedger(quota.Limit{})}
+	other := &handle{ino: 8}
+	table.add(other, 0)
+	var ids []uint64
+	var open []*handle
+	for range 4 {
+		h := &handle{ino: 7}
+		ids, open = append(ids, table.add(h, 0)), slices.Insert(open, 0, h)
+	}
+	for _, i := range []int{1, 3, 0, 2} {
+		closed := table.remove(ids[i])
+		table.add("in the free slot", 0)
+		open = slices.DeleteFunc(open, func(h *handle) bool { return h == closed })
+		if !slices.Equal(table.of(7), open) || !slices.Equal(table.of(8), []*handle{other}) {
+			t.Fatalf("after the close of handle %d: %d handles, want %d", i, len(table.of(7)), len(open))
+		}
+	}
+	if len(table.firstOf) != 1 {
+		t.Errorf("%d resources have a list, want 1", len(table.firstOf))
 	}
 }
 

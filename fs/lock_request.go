@@ -161,9 +161,7 @@ func (h *handle) releaseLock() {
 	}
 	fileDone, dirDone := f.hostMounts.unfinished.Begin(n.Ino), f.hostMounts.unfinished.Begin(n.Parent)
 	f.host.Release(&h.lock)
-	used := false
-	f.host.LocksOf(n.Ino, func(mode, wanted queue.Mode, _ uint64) { used = used || mode != queue.None || wanted != queue.None })
-	if used {
+	if f.host.IsHeld(n.Ino) || f.host.IsAwaited(n.Ino) {
 		fileDone()
 		dirDone()
 		return

@@ -38,9 +38,8 @@ func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 // that it has opened. Inherited locks do not count: cat(1) of coreutils 9.1 crashes if fstat(2)
 // fails.
 func (f *FS) hasLostLock(ino uint64, pid uint32) bool {
-	for _, file := range f.handles.all() {
-		h, ok := file.(*handle)
-		if ok && h.ino == ino && f.host.CheckLock(&h.lock) != nil && f.host.ProcessOf(&h.lock, h.lock.Opener) == pid {
+	for _, h := range f.handles.of(ino) {
+		if f.host.CheckLock(&h.lock) != nil && f.host.ProcessOf(&h.lock, h.lock.Opener) == pid {
 			return true
 		}
 	}

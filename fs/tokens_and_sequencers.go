@@ -40,9 +40,8 @@ func (f *FS) ownLock(thread uint32, ino uint64) (own *handle, _ syscall.Errno) {
 		return nil, syscall.EINVAL
 	}
 	owner, lost := process.OwnerOf(thread, process.File{}), false
-	for _, file := range f.handles.all() {
-		h, ok := file.(*handle)
-		if !ok || h.ino != ino || h.lock.Mode() == queue.None && h.lock.Err() == nil {
+	for _, h := range f.handles.of(ino) {
+		if h.lock.Mode() == queue.None && h.lock.Err() == nil {
 			continue
 		}
 		if !owner.Has(process.Descriptor{Opener: h.lock.Opener, File: h.lock.File, Opened: h.lock.Opened}) {

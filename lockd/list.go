@@ -118,10 +118,9 @@ func (h *Host) LocksOf(ino uint64, f func(mode, wanted queue.Mode, token uint64)
 	}
 	for r := range v.Reports(ino) {
 		switch {
-		case r.Session == own || r.Kind == state.ReportRange:
+		case !isOfOtherHost(v, r, own):
 		case r.IsWait():
 			locks = append(locks, lock{wanted: r.Mode})
-		case isReleased(v, r):
 		default:
 			locks = append(locks, lock{mode: r.Mode, token: r.Token})
 		}
@@ -129,6 +128,41 @@ func (h *Host) LocksOf(ino uint64, f func(mode, wanted queue.Mode, token uint64)
 	for _, l := range locks {
 		f(l.mode, l.wanted, l.token)
 	}
+}
+
+// isOfOtherHost reports whether a report stands for a present lock or wait of another session, and
+// not for a byte range.
+func isOfOtherHost(v *state.View, r *state.Report, own uint64) bool {
+	return r.Session != own && r.Kind != state.ReportRange && !isReleased(v, r)
+}
+
+// IsHeld reports whether a process of any host, or an orphan lock, holds a resource, apart from its
+// byte ranges.
+func (h *Host) IsHeld(ino uint64) bool { return h.hasLock(ino, false) }
+
+// IsAwaited reports whether a request of any host waits for a resource, apart from its byte ranges.
+func (h *Host) IsAwaited(ino uint64) bool { return h.hasLock(ino, true) }
+
+// hasLock looks for the first held lock, or for the first waiting request.
+func (h *Host) hasLock(ino uint64, isWaiting bool) bool {
+	h.lockAndUpdateTime()
+	own, use := h.session.id(), h.table.UseOf(ino)
+	h.unlock()
+	if isWaiting && use.IsAwaited || !isWaiting && use.IsHeld {
+		return true
+	}
+	v := h.View()
+	if !isWaiting {
+		for range v.PersistentLocks(ino) {
+			return true
+		}
+	}
+	for r := range v.Reports(ino) {
+		if r.IsWait() == isWaiting && isOfOtherHost(v, r, own) {
+			return true
+		}
+	}
+	return false
 }
 
 // resourcesPerPart is the number of resources after which EachLockState releases the mutex.
@@ -159,7 +193,7 @@ func (h *Host) EachLockState(f func(ino uint64, held, waits bool)) {
 	flush()
 	v := h.View()
 	for r := range v.AllReports() {
-		if r.Session != own && r.Kind != state.ReportRange && !isReleased(v, r) {
+		if isOfOtherHost(v, r, own) {
 			f(r.Ino, !r.IsWait(), r.IsWait())
 		}
 	}
@@ -167,15 +201,7 @@ func (h *Host) EachLockState(f func(ino uint64, held, waits bool)) {
 		f(p.Ino, true, false)
 	}
 	for ino := range v.RangeFiles() {
-		held, waits := false, false
-		for range v.Ranges(ino) {
-			held = true
-			break
-		}
-		for range v.RangeWaits(ino) {
-			waits = true
-			break
-		}
+		held, waits := v.RangeUse(ino)
 		f(ino, held, waits)
 	}
 }
@@ -210,7 +236,7 @@ func (h *Host) IsNameLocked(ino uint64) bool {
 func (h *Host) WriterListener(ino uint64) Listener {
 	h.lockAndUpdateTime()
 	defer h.unlock()
-	for t := range h.table.LocksOf(ino) {
+	for t := range h.table.ConflictingLocks(ino, queue.PR) {
 		if t.Mode.Writes() {
 			return t.User.(*Lock).Listener
 		}

@@ -110,7 +110,7 @@ func (h *Host) HoldsLock(ctx context.Context, l HeldLock) (bool, error) {
 	}
 	h.lockAndUpdateTime()
 	defer h.unlock()
-	for t := range h.table.LocksOf(l.Ino) {
+	for t := range h.table.HeldLocks(l.Ino) {
 		if l.isHeldBy(t.User.(*Lock)) {
 			return true, nil
 		}

@@ -77,32 +77,26 @@ func (localProcesses) OpenerCanRelease(d []process.Descriptor, threads process.T
 	return process.OpenerCanRelease(d, threads)
 }
 
-// mounts holds, for each mount of this daemon, a function that yields the locks of its open files.
+// mounts holds, for each mount of this daemon, a function that finds its open files.
 type mounts struct {
 	mu   sync.Mutex
-	open []iter.Seq[*Lock]
+	open []func(process.File) []process.Descriptor
 }
 
-// AddMount adds a mount. open yields the locks of all its open files, also of those that hold no
-// lock.
-func (h *Host) AddMount(open iter.Seq[*Lock]) {
+// AddMount adds a mount. open returns its open files of an inode, also those that hold no lock.
+func (h *Host) AddMount(open func(process.File) []process.Descriptor) {
 	h.mounts.mu.Lock()
 	defer h.mounts.mu.Unlock()
 	h.mounts.open = append(h.mounts.open, open)
 }
 
-// openFiles yields the open files of all mounts.
-func (m *mounts) openFiles() iter.Seq[process.Descriptor] {
+// openFiles returns the open files of an inode of any mount.
+func (m *mounts) openFiles(file process.File) (all []process.Descriptor) {
 	m.mu.Lock()
 	mounts := m.open
 	m.mu.Unlock()
-	return func(yield func(process.Descriptor) bool) {
-		for _, open := range mounts {
-			for l := range open {
-				if !yield(process.Descriptor{Opener: l.Opener, File: l.File, Opened: l.Opened}) {
-					return
-				}
-			}
-		}
+	for _, open := range mounts {
+		all = append(all, open(file)...)
 	}
+	return all
 }

@@ -84,7 +84,7 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 func (h *Host) holdsLockOf(ino uint64) bool {
 	h.lockAndUpdateTime()
 	defer h.unlock()
-	for t := range h.table.LocksOf(ino) {
+	for t := range h.table.HeldLocks(ino) {
 		// else it is the lock that lockForMove has taken
 		if t.Mode > queue.NL && (t.Mode != queue.CW || t.User.(*Lock).Listener != nil) {
 			return true

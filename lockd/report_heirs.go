@@ -77,8 +77,8 @@ func (rp *reporter) locksOfEndedProcesses() map[*Lock]endedProcessLock {
 
 // otherFiles returns all other open files of the inode of a descriptor, with and without locks.
 func (rp *reporter) otherFiles(d process.Descriptor) (others []process.Descriptor) {
-	for x := range rp.mounts.openFiles() {
-		if x.File == d.File && (x.Opened != d.Opened || x.Opener != d.FallbackThread) {
+	for _, x := range rp.mounts.openFiles(d.File) {
+		if x.Opened != d.Opened || x.Opener != d.FallbackThread {
 			others = append(others, x)
 		}
 	}

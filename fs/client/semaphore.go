@@ -183,7 +183,11 @@ func slotOrder(dir string, n int) []int {
 
 // withoutSlots returns order without some of the slots.
 func withoutSlots(order, some []int) []int {
-	return slices.DeleteFunc(slices.Clone(order), func(slot int) bool { return slices.Contains(some, slot) })
+	sorted := slices.Sorted(slices.Values(some))
+	return slices.DeleteFunc(slices.Clone(order), func(slot int) bool {
+		_, isAmong := slices.BinarySearch(sorted, slot)
+		return isAmong
+	})
 }
 
 // inheritedSlots returns the slots of a directory that this process holds through inherited

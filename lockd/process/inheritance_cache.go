@@ -1,7 +1,8 @@
 package process
 
 import (
-	"iter"
+	"maps"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -15,9 +16,9 @@ import (
 // that may be inherited, and reads the others only once: a file that was opened after the process
 // began is not inherited. The zero value keeps nothing.
 type InheritanceCache struct {
-	// OpenFiles returns all open files that the daemon serves, with the time at which each was
-	// opened. If it is nil, nothing is cached.
-	OpenFiles func() iter.Seq[Descriptor]
+	// OpenFiles returns the open files of an inode that the daemon serves, with the time at which
+	// each was opened. If it is nil, nothing is cached.
+	OpenFiles func(File) []Descriptor
 
 	lookups atomic.Uint64 // number of descriptors read
 
@@ -58,19 +59,12 @@ func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[F
 			return
 		}
 		p.isPartial = true
-		var earlier []Descriptor
-		for d := range t.OpenFiles() {
-			if p.files[d.File] != nil && !startedBefore(start, d.Opened) {
-				earlier = append(earlier, d)
-			}
-		}
-		old := make(map[File][]uint32)
-		for _, d := range earlier {
-			if old[d.File] == nil && !t.isOtherOpenFile(pid, start, p.files[d.File], d) {
-				old[d.File] = p.files[d.File]
-			}
-		}
-		p.files = old
+		maps.DeleteFunc(p.files, func(file File, fds []uint32) bool {
+			return !slices.ContainsFunc(t.OpenFiles(file), func(d Descriptor) bool {
+				return !startedBefore(start, d.Opened) && !t.isOtherOpenFile(pid, start, fds, d)
+			})
+		})
+		p.files = maps.Collect(maps.All(p.files)) // a map does not shrink
 	})
 	return p.files, p.isPartial
 }

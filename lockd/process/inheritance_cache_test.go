@@ -1,7 +1,6 @@
 package process
 
 import (
-	"iter"
 	"os"
 	"slices"
 	"testing"
@@ -21,9 +20,7 @@ func TestInheritanceOfManyDescriptors(t *testing.T) {
 	child := parent.number()
 
 	held := Descriptor{Opener: parent.pid(), File: file, Opened: startTime(t, parent.pid())}
-	in := &InheritanceCache{OpenFiles: func() iter.Seq[Descriptor] {
-		return func(yield func(Descriptor) bool) { yield(held) }
-	}}
+	in := &InheritanceCache{OpenFiles: openFilesAmong(held)}
 	asks := func(want bool) (looked uint64) {
 		t.Helper()
 		before := in.lookups.Load()
@@ -71,7 +68,7 @@ func TestStrangerWithTheFilesOfAnOpener(t *testing.T) {
 	for file := range readDescriptors(parent.pid()) {
 		held = append(held, Descriptor{Opener: parent.pid(), File: file})
 	}
-	in := &InheritanceCache{OpenFiles: func() iter.Seq[Descriptor] { return slices.Values(held) }}
+	in := &InheritanceCache{OpenFiles: openFilesAmong(held...)}
 	owner, inherited := in.Owner(child, File{}), 0
 	for _, d := range held {
 		if owner.Has(d) {
@@ -83,5 +80,11 @@ func TestStrangerWithTheFilesOfAnOpener(t *testing.T) {
 	}
 	if n := len(slices.Collect(in.Owner(child, File{}).Files())); n != inherited {
 		t.Errorf("%d files may be inherited, want %d", n, inherited)
+	}
+}
+
+func openFilesAmong(all ...Descriptor) func(File) []Descriptor {
+	return func(file File) []Descriptor {
+		return slices.DeleteFunc(slices.Clone(all), func(d Descriptor) bool { return d.File != file })
 	}
 }

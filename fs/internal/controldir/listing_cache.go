@@ -133,6 +133,9 @@ type lockedTree struct {
 // lockedNodesFor returns the locked nodes for the listing of a directory. The second listing of a
 // directory begins a new walk, and is never old.
 func (f *FS) lockedNodesFor(d locksDir) lockedNodes {
+	if nodes, ok := f.findLockedFiles(d); ok {
+		return nodes
+	}
 	if t := f.listings.lockedSet.Load(); t != nil && t.waiting == d.waiting && t.nodes[d.ino] != 0 {
 		if _, again := t.listed.LoadOrStore(d.ino, true); !again {
 			return t.nodes
@@ -148,6 +151,25 @@ func (f *FS) lockedNodesFor(d locksDir) lockedNodes {
 	t.listed.Store(d.ino, true)
 	keepForWhile(&f.listings.lockedSet, t, began)
 	return t.nodes
+}
+
+// findLockedFiles returns the locked nodes for a directory without a look at any other. ok is false
+// if it has a subdirectory, or more than manyLocks files.
+func (f *FS) findLockedFiles(d locksDir) (_ lockedNodes, ok bool) {
+	v, inos := f.host.View(), []uint64{d.ino}
+	for _, child := range v.Entries(d.ino, "") {
+		if inos = append(inos, child.Ino); child.Dir || len(inos) > manyLocks {
+			return nil, false
+		}
+	}
+	nodes := lockedNodes{d.ino: lockedBelow}
+	for _, ino := range inos {
+		held, waits := v.RangeUse(ino)
+		if d.waiting && (waits || f.host.IsAwaited(ino)) || !d.waiting && (held || f.host.IsHeld(ino)) {
+			nodes[ino] |= lockedItself
+		}
+	}
+	return nodes, true
 }
 
 // findLockedNodes also returns the number of resources and reports that it has looked at.

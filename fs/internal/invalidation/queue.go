@@ -10,7 +10,9 @@
 package invalidation
 
 import (
+	"cmp"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,7 +38,7 @@ type Queue struct {
 	lowestQueued uint64 // the lowest index in queue, or noIndex
 	// the invalidations in queue, without the taken ones, which are being written
 	bySubject map[subject]*Invalidation
-	waiters   []waiter
+	waiters   []waiter // by index
 	closed    bool
 	paused    chan struct{}   // see Paused; nil: there was no call since the last Resume
 	unwritten []*Invalidation // the taken invalidations whose write has not begun
@@ -177,7 +179,7 @@ func (q *Queue) Wait(index uint64, cancel <-chan struct{}, timeout time.Duration
 		return true
 	}
 	w := waiter{index, make(chan struct{})}
-	q.waiters = append(q.waiters, w)
+	q.waiters = slices.Insert(q.waiters, q.waitersBefore(index+1), w)
 	q.mu.Unlock()
 
 	timer := time.NewTimer(timeout)
@@ -196,6 +198,12 @@ func (q *Queue) Wait(index uint64, cancel <-chan struct{}, timeout time.Duration
 		}
 		timer.Reset(left)
 	}
+}
+
+// waitersBefore returns the number of waiters with a lower index. The caller holds mu.
+func (q *Queue) waitersBefore(index uint64) int {
+	n, _ := slices.BinarySearchFunc(q.waiters, index, func(w waiter, index uint64) int { return cmp.Compare(w.index, index) })
+	return n
 }
 
 // removeWaiter reports whether the wait had not ended yet.
@@ -341,16 +349,11 @@ func (q *Queue) endWaits() {
 	if lowest == noIndex && len(q.queue)+len(q.unwritten) == 0 {
 		q.expiry.isBehind = false
 	}
-	kept := q.waiters[:0]
-	for _, w := range q.waiters {
-		if w.index < lowest {
-			close(w.done)
-		} else {
-			kept = append(kept, w)
-		}
+	ended := q.waitersBefore(lowest)
+	for _, w := range q.waiters[:ended] {
+		close(w.done)
 	}
-	clear(q.waiters[len(kept):])
-	q.waiters = kept
+	q.waiters = q.waiters[ended:]
 }
 
 // Start starts the goroutine that writes. After Close it does nothing.
