@@ -109,6 +109,9 @@ func (q *Queue[H]) checkWaitList() error {
 		case hasDuplicates(w.ownEntries) || slices.Contains(w.ownEntries, w.holder):
 			return fmt.Errorf("%v has an own entry twice, or itself", w.holder)
 		}
+		if modes[w.mode] == 0 && q.waitList.firstOrders[w.mode] != w.order {
+			return fmt.Errorf("%v is not known as the first waiter for %v", w.holder, w.mode)
+		}
 		seen[w.holder] = true
 		modes[w.mode]++
 		passers += w.overtakerCount()

@@ -22,7 +22,7 @@ func (q *Queue[H]) Cycle(h H) []H {
 		return nil
 	}
 	n := q.cyclicPrefix(start)
-	if start >= n {
+	if start >= n || start == n-1 && !q.mayBlockAhead(q.waiters()[start]) {
 		return nil
 	}
 	s := cycleSearch[H]{q: q, target: start, seen: make([]bool, n)}
@@ -53,6 +53,12 @@ func (q *Queue[H]) cyclicPrefix(start int) int {
 	return start
 }
 
+// mayBlockAhead reports whether a lock of w or of its owner might block a waiter ahead of it.
+func (q *Queue[H]) mayBlockAhead(w *waiter[H]) bool {
+	m := q.GrantedMode(w.holder)
+	return len(w.ownEntries) > 0 || w.ownIntents != [2]uint32{} || q.HasOverlap(m) || q.conflictsAhead(w, m)
+}
+
 // cycleSearch is a depth-first search from target back to it.
 type cycleSearch[H comparable] struct {
 	q      *Queue[H]
@@ -64,11 +70,12 @@ type cycleSearch[H comparable] struct {
 // visit reports whether the waiter at index i waits for target, directly or through others.
 func (s *cycleSearch[H]) visit(i int) bool {
 	s.seen[i] = true
+	if s.q.waitsFor(i, s.target) {
+		s.path = append(s.path, i)
+		return true
+	}
 	for j := range s.seen {
-		if j != s.target && s.seen[j] || !s.q.waitsFor(i, j) {
-			continue
-		}
-		if j == s.target || s.visit(j) {
+		if !s.seen[j] && s.q.waitsFor(i, j) && s.visit(j) {
 			s.path = append(s.path, i)
 			return true
 		}

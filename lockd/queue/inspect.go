@@ -277,21 +277,44 @@ func (q *Queue[H]) FirstNullWaiter() (h H, ok bool) {
 	if q.WantedCount(NL) == 0 {
 		return h, false
 	}
-	line := q.waiters()
-	i := slices.IndexFunc(line, func(w *waiter[H]) bool { return w.mode == NL })
-	if i < 0 {
-		return h, false
+	return q.waiters()[q.indexOfOrder(q.waitList.firstOrders[NL])].holder, true
+}
+
+// HasConflictAhead reports whether a waiter has one ahead of it whose mode is incompatible with its
+// own, and has no entries of its owner here. It takes no look at the other waiters.
+func (q *Queue[H]) HasConflictAhead(h H) bool {
+	j := q.waiterIndex(h)
+	if j < 0 {
+		return false
 	}
-	return line[i].holder, true
+	w := q.waiters()[j]
+	return len(w.ownEntries) == 0 && q.conflictsAhead(w, w.mode)
+}
+
+// conflictsAhead reports whether a waiter ahead of w requests a mode that is incompatible with m.
+func (q *Queue[H]) conflictsAhead(w *waiter[H], m Mode) bool {
+	for x := NL; x <= EX; x++ {
+		if q.WantedCount(x) > 0 && !Compatible(x, m) && q.waitList.firstOrders[x] < w.order {
+			return true
+		}
+	}
+	return false
 }
 
 // BlockedBy returns the waiting requests that conflict with the holder's granted lock, in their
 // order. The holder gets a blocking notice for them.
-func (q *Queue[H]) BlockedBy(h H) iter.Seq[H] {
+func (q *Queue[H]) BlockedBy(h H) iter.Seq[H] { return q.filterWaiters(q.blockedByLock(h)) }
+
+// FirstBlockedBy returns the first request among BlockedBy in each mode that conflicts with the
+// lock.
+func (q *Queue[H]) FirstBlockedBy(h H) []H { return q.firstOfEachMode(q.blockedByLock(h)) }
+
+// blockedByLock returns the granted mode of a holder, and a test for the waiters that it blocks.
+func (q *Queue[H]) blockedByLock(h H) (Mode, func(*waiter[H]) bool) {
 	m := q.GrantedMode(h)
-	return q.filterWaiters(m, func(w *waiter[H]) bool {
+	return m, func(w *waiter[H]) bool {
 		return m != None && w.holder != h && w.isBlockedBy(q.heldMode(w), m) && !slices.Contains(w.ownEntries, h)
-	})
+	}
 }
 
 // BlockedByMode returns the waiting requests that conflict with a granted mode, in their order,
@@ -300,25 +323,51 @@ func (q *Queue[H]) BlockedByMode(m Mode) iter.Seq[H] {
 	return q.filterWaiters(m, func(w *waiter[H]) bool { return w.isBlockedBy(q.heldMode(w), m) })
 }
 
-// BlockedByIntents returns the waiting requests that conflict with granted intents of mode CR or
-// CW, in their order. It leaves out a request whose owner has all these intents.
-func (q *Queue[H]) BlockedByIntents(m Mode) iter.Seq[H] {
+// FirstBlockedByIntents returns the first waiting request in each mode that conflicts with granted
+// intents of mode CR or CW. It leaves out a request whose owner has all these intents.
+func (q *Queue[H]) FirstBlockedByIntents(m Mode) []H {
 	i := intentIndex(m)
-	return q.filterWaiters(m, func(w *waiter[H]) bool { return q.intents[i] > w.ownIntents[i] && w.isBlockedBy(q.heldMode(w), m) })
+	return q.firstOfEachMode(m, func(w *waiter[H]) bool { return q.intents[i] > w.ownIntents[i] && w.isBlockedBy(q.heldMode(w), m) })
 }
 
 // filterWaiters returns the holders of the waiters that match. Only one that a granted lock or
 // intent in mode m blocks may match.
 func (q *Queue[H]) filterWaiters(m Mode, by func(*waiter[H]) bool) iter.Seq[H] {
 	return func(yield func(H) bool) {
-		line := q.waiters()
-		if len(line) == 0 || q.wantedModes()&conflictingModes[m] == 0 && !q.HasOverlap(m) {
+		if q.wantedModes()&conflictingModes[m] == 0 && !q.HasOverlap(m) {
 			return
 		}
-		for i := range line {
-			if w := line[i]; by(w) && !yield(w.holder) {
+		for _, w := range q.waiters() {
+			if by(w) && !yield(w.holder) {
 				return
 			}
 		}
 	}
+}
+
+// firstOfEachMode returns the first waiter that matches in each mode that conflicts with m, in
+// their order. It begins at the first waiter of each mode: a grant must not pass all those that it
+// does not block.
+func (q *Queue[H]) firstOfEachMode(m Mode, by func(*waiter[H]) bool) (holders []H) {
+	line, modes := q.waiters(), q.wantedModes()&conflictingModes[m]
+	found := make([]int, 0, modeCount)
+	for mode := NL; mode <= EX; mode++ {
+		if modes&mode.bit() == 0 {
+			continue
+		}
+		for i, left := q.indexOfOrder(q.waitList.firstOrders[mode]), q.WantedCount(mode); left > 0; i++ {
+			if line[i].mode != mode {
+				continue
+			}
+			if left--; by(line[i]) {
+				found = append(found, i)
+				break
+			}
+		}
+	}
+	slices.Sort(found)
+	for _, i := range found {
+		holders = append(holders, line[i].holder)
+	}
+	return holders
 }

@@ -144,7 +144,12 @@ func (q *Queue[H]) waiterIndex(h H) int {
 	if !ok {
 		return -1
 	}
-	i, _ := slices.BinarySearchFunc(line, order, func(w *waiter[H], order int64) int { return cmp.Compare(w.order, order) })
+	return q.indexOfOrder(order)
+}
+
+// indexOfOrder returns the index of the waiter with this order.
+func (q *Queue[H]) indexOfOrder(order int64) int {
+	i, _ := slices.BinarySearchFunc(q.waiters(), order, func(w *waiter[H], order int64) int { return cmp.Compare(w.order, order) })
 	return i
 }
 
@@ -214,7 +219,9 @@ func (q *Queue[H]) insertWaiter(request waiter[H]) {
 		l.conversions++
 	}
 	l.overtakers += w.overtakerCount()
-	l.modeCounts[w.mode]++
+	if l.modeCounts[w.mode]++; l.modeCounts[w.mode] == 1 || w.order < l.firstOrders[w.mode] {
+		l.firstOrders[w.mode] = w.order
+	}
 	switch {
 	case l.orders != nil:
 		l.orders[w.holder] = w.order
@@ -236,7 +243,10 @@ func (q *Queue[H]) removeWaiter(i int) {
 		l.conversions--
 	}
 	l.overtakers -= w.overtakerCount()
-	l.modeCounts[w.mode]--
+	if l.modeCounts[w.mode]--; l.modeCounts[w.mode] > 0 && w.order == l.firstOrders[w.mode] {
+		behind := l.waiters[at+1:]
+		l.firstOrders[w.mode] = behind[slices.IndexFunc(behind, func(x *waiter[H]) bool { return x.mode == w.mode })].order
+	}
 	delete(l.orders, w.holder)
 	switch {
 	case q.WaiterCount() == 1:

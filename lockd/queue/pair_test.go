@@ -379,12 +379,19 @@ func (p *pair) checkAll(t *rapid.T) {
 			t.Fatalf("entry %+v", e)
 		}
 		seen[e.Holder] = true
-		var blocked []int
+		var blocked, first []int
+		var modes modeSet
 		for _, a := range p.m.waiters() {
 			if g, ok := p.m.granted[e.Holder]; ok && a.Holder != e.Holder &&
 				!slices.Contains(a.OwnEntries, e.Holder) && !naiveCompatible(g, p.m.resultingMode(a, a.Mode)) {
 				blocked = append(blocked, a.Holder)
+				if modes&a.Mode.bit() == 0 && !naiveCompatible(g, a.Mode) {
+					first, modes = append(first, a.Holder), modes|a.Mode.bit()
+				}
 			}
+		}
+		if got := p.q.FirstBlockedBy(e.Holder); !slices.Equal(got, first) {
+			t.Fatalf("first in each mode blocked by %d: %v, want %v", e.Holder, got, first)
 		}
 		if got := slices.Collect(p.q.BlockedBy(e.Holder)); !slices.Equal(got, blocked) {
 			t.Fatalf("blocked by %d: %v, want %v", e.Holder, got, blocked)

@@ -75,6 +75,7 @@ type waitList[H comparable] struct {
 	// number of waiters that might overtake others, see overtakerCount
 	overtakers  uint32
 	modeCounts  [modeCount]uint32 // waiters by the mode that they request
+	firstOrders [modeCount]int64  // of the first waiter for each mode that has one
 	lastOrder   int64
 	orders      map[H]int64 // holder → order of its waiter; nil for a short list
 	firstRoom   [1]*waiter[H]

@@ -121,7 +121,7 @@ func (s *script) line(line string) (result string) {
 	case "blocked":
 		return fmt.Sprint(slices.Collect(q.BlockedBy(holder(f[1]))))
 	case "blocked-by-intent":
-		return fmt.Sprint(slices.Collect(q.BlockedByIntents(mustMode(f[1]))))
+		return fmt.Sprint(q.FirstBlockedByIntents(mustMode(f[1])))
 	case "cycle":
 		return fmt.Sprint(q.Cycle(holder(f[1])))
 	case "inuse":

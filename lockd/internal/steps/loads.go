@@ -36,6 +36,8 @@ var loads = map[string]load{
 	"table-with-own-wait":   {run: tableWithOwnWait, limit: 60_000, shortSize: 2000},
 	"table-with-null-locks": {run: tableWithNullLocks, limit: 60_000, shortSize: 2000},
 	"table-with-retreats":   {run: tableWithRetreats, limit: 60_000, shortSize: 2000},
+	"table-with-one-writer": {run: tableWithOneWriter, limit: 30_000, shortSize: 2000},
+	"table-with-converters": {run: tableWithConverters, limit: 60_000, shortSize: 2000},
 	"table-with-leaving":    {run: tableWithLeavingLocks, limit: 60_000, shortSize: 2000},
 }
 

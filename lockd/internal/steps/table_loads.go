@@ -82,6 +82,40 @@ func tableWithOwnWait(c *cluster, size int) {
 	})
 }
 
+// tableWithOneWriter lets readers line up before and behind a writer while the host lock is
+// missing, and then grants those before it.
+func tableWithOneWriter(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		file := h.makeNode(state.Root)
+		h.request(h.makeNode(state.Root), queue.EX) // so that the host has the intents
+		for i := range 2*size + 1 {
+			mode := queue.PR
+			if i == size {
+				mode = queue.EX
+			}
+			h.table.Request(&table.Lock{Ino: file}, mode, 0, nil)
+		}
+		h.requireWaits(2*size + 1)
+		for h.answerCommands(); h.table.HasDeferredGrants(); h.answerCommands() {
+			h.table.GrantDeferred()
+		}
+		h.requireWaits(size + 1)
+	})
+}
+
+// tableWithConverters lets readers wait to become writers, which is no deadlock.
+func tableWithConverters(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		file := h.makeNode(state.Root)
+		h.request(file, queue.PW)
+		for _, l := range each(size, func(int) *table.Lock { return h.request(file, queue.CR) }) {
+			h.table.Convert(l, queue.PW, 0, nil)
+			h.answerCommands()
+		}
+		h.requireWaits(size)
+	})
+}
+
 // tableWithNullLocks lets requests wait for a directory in which one lock blocks them, and as many
 // do not.
 func tableWithNullLocks(c *cluster, size int) {
@@ -115,12 +149,15 @@ func tableWithRetreats(c *cluster, size int) {
 	})
 }
 
-// tableWithLeavingLocks closes persistent locks below a directory that their process holds. They
-// become orphan locks when it releases the directory.
+// tableWithLeavingLocks closes persistent locks below a directory that their process holds, and
+// at which as many requests wait. They become orphan locks when it releases the directory.
 func tableWithLeavingLocks(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
 		above := h.request(dir, queue.EX)
+		for range size {
+			h.request(h.makeNode(dir), queue.PR)
+		}
 		substitutes := each(size, func(int) *table.Lock {
 			l := &table.Lock{Ino: h.makeNode(dir)}
 			h.table.Request(l, queue.EX, queue.Persistent, []*table.Lock{above})

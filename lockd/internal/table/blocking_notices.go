@@ -106,7 +106,7 @@ func (t *Table) notifyFirstBlocked(l *Lock) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.recall.mode, Requester: w.recall.details.requester, Ino: w.ino})
 	}
 	if r := l.resource; r.q.WaiterCount() > 0 {
-		t.notifyOfEachMode(l, r, r.q.BlockedBy(l))
+		t.notifyOfEachMode(l, r, r.q.FirstBlockedBy(l))
 	}
 	t.notifyFirstBlockedAbove(l)
 }
@@ -123,28 +123,15 @@ func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 			t.emit(Event{Kind: Blocking, Lock: l, Mode: a.recall.mode, Requester: a.recall.details.requester, Ino: a.ino})
 		}
 		if a.q.WaiterCount() > 0 {
-			t.notifyOfEachMode(l, a, a.q.BlockedByIntents(intent))
+			t.notifyOfEachMode(l, a, a.q.FirstBlockedByIntents(intent))
 		}
 	}
 }
 
-// maxBlockedChecks limits the blocked requests that a grant looks at. Otherwise the time to serve a
-// long queue would grow with the square of its length.
-const maxBlockedChecks = 64
-
-// notifyOfEachMode notifies l of the first request in each mode among those that it blocks at r.
-func (t *Table) notifyOfEachMode(l *Lock, r *resource, blocked iter.Seq[*Lock]) {
-	var isNotified [queue.EX + 1]bool
-	checks, inOtherModes := 0, r.q.WaiterCount()
-	for w := range blocked {
-		if mode := w.modeAt(r); !isNotified[mode] {
-			isNotified[mode] = true
-			inOtherModes -= r.q.WantedCount(mode)
-			t.emit(Event{Kind: Blocking, Lock: l, Mode: mode, Waiter: w, Ino: r.ino})
-		}
-		if checks++; checks == maxBlockedChecks || inOtherModes == 0 {
-			return
-		}
+// notifyOfEachMode notifies l of the requests that it blocks at r, the first one in each mode.
+func (t *Table) notifyOfEachMode(l *Lock, r *resource, blocked []*Lock) {
+	for _, w := range blocked {
+		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.modeAt(r), Waiter: w, Ino: r.ino})
 	}
 }
 
@@ -168,18 +155,15 @@ func (t *Table) IsBlocking(l *Lock) bool {
 	if l.resource == nil || l.Mode == queue.None {
 		return false
 	}
-	blocksAt := func(r *resource, m queue.Mode, waiting iter.Seq[*Lock]) bool {
-		for range waiting {
-			return true
-		}
-		return r.recall.mode != queue.None && !queue.Compatible(m, r.recall.mode)
+	blocksAt := func(r *resource, m queue.Mode, blocked []*Lock) bool {
+		return len(blocked) > 0 || r.recall.mode != queue.None && !queue.Compatible(m, r.recall.mode)
 	}
 	if intent := l.Mode.Intent(); intent != queue.None {
 		for a := l.resource.parent; a != nil; a = a.parent {
-			if blocksAt(a, intent, a.q.BlockedByIntents(intent)) {
+			if blocksAt(a, intent, a.q.FirstBlockedByIntents(intent)) {
 				return true
 			}
 		}
 	}
-	return blocksAt(l.resource, l.Mode, l.resource.q.BlockedBy(l))
+	return blocksAt(l.resource, l.Mode, l.resource.q.FirstBlockedBy(l))
 }

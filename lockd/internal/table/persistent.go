@@ -211,8 +211,13 @@ func (t *Table) leaveLocks() {
 // hinder lets a leaving lock wait behind an obstacle.
 func (t *Table) hinder(l *Lock, o obstacle) {
 	list := t.hindered[o]
-	if len(list) == cap(list) { // the time to forget those that were revoked meanwhile
-		list = slices.DeleteFunc(list, func(x *Lock) bool { return !x.isLeaving })
+	if len(list) == cap(list) { // forget the locks that were revoked, or came again after a move
+		isSeen := make(map[*Lock]bool, len(list))
+		list = slices.DeleteFunc(list, func(x *Lock) bool {
+			isNeedless := !x.isLeaving || isSeen[x]
+			isSeen[x] = true
+			return isNeedless
+		})
 		list = slices.Grow(list, len(list))
 	}
 	if t.hindered == nil {

@@ -186,6 +186,9 @@ func (t *Table) isBlockedHere(l *Lock, r *resource) bool {
 	if !r.q.WaitersConflict(mode) {
 		return false
 	}
+	if r.q.HasConflictAhead(l) {
+		return true
+	}
 	for b := range r.q.Blockers(l) {
 		switch {
 		case b.Ceiling:

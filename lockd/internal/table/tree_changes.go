@@ -135,7 +135,7 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 		t.dropUncovered(held, to)
 		// not before: a request would pass by an intent that is dropped
 		t.recheckOwnersWaitsOf(held)
-		t.announceNewRivals(held, to)
+		t.announceNewRivals(held, old, to)
 	}
 	if t.pinCount > 0 {
 		t.markTreeDirty(r) // it may have come from below a pinned directory, or be below one
@@ -174,14 +174,14 @@ func (t *Table) dropUncovered(held []*Lock, to *resource) {
 	}
 }
 
-// announceNewRivals emits a Waiting event for each request that waits at or above the directory to:
-// the locks that moved there may belong to its owner, and then do not block it.
-func (t *Table) announceNewRivals(held []*Lock, to *resource) {
+// announceNewRivals emits a Waiting event for each request that waits on the new path of moved
+// locks, and not on the old one: the locks may belong to its owner, and then do not block it.
+func (t *Table) announceNewRivals(held []*Lock, from, to *resource) {
 	if !slices.ContainsFunc(held, func(l *Lock) bool { return l.Mode.Intent() != queue.None }) {
 		return
 	}
 	var waiting []*Lock
-	for a := to; a != nil; a = a.parent {
+	for a := to; a != nil && a != from && (from == nil || !from.isBelow(a)); a = a.parent {
 		for e := range a.q.WaitingEntries() {
 			waiting = append(waiting, e.Holder)
 		}
@@ -194,10 +194,8 @@ func (t *Table) announceNewRivals(held []*Lock, to *resource) {
 // conflictsWithIntent reports whether a lock of r itself is held in a mode that is incompatible
 // with an intent.
 func (r *resource) conflictsWithIntent(intent queue.Mode) bool {
-	for l := range r.q.Holders() {
-		if !queue.Compatible(r.q.GrantedMode(l), intent) {
-			return true
-		}
+	for range r.q.ConflictingHolders(intent) {
+		return true
 	}
 	return false
 }
