@@ -153,8 +153,10 @@ func (h *Host) hasLock(ino uint64, isWaiting bool) bool {
 	}
 	v := h.View()
 	if !isWaiting {
-		for range v.PersistentLocks(ino) {
-			return true
+		for p := range v.PersistentLocks(ino) {
+			if p.Session != own { // the record of an own lock may be older than the table
+				return true
+			}
 		}
 	}
 	for r := range v.Reports(ino) {

@@ -17,9 +17,18 @@ import (
 
 // takeOver is the state of a take-over, from TakeOver to FinishTakeOver.
 type takeOver struct {
-	waits   []FormerWait // whose requests were not made again yet
-	waiting []*Lock      // requests that were made again and wait
+	waits   []FormerWait             // empty if the request was made again
+	waitsOf map[uint32][]*FormerWait // those that are not empty, by thread
+	waiting []*Lock                  // requests that were made again and wait
 	async   []asyncImport
+}
+
+func newTakeOver(waits []FormerWait) *takeOver {
+	t := &takeOver{waits: slices.Clone(waits), waitsOf: make(map[uint32][]*FormerWait)}
+	for i, w := range waits {
+		t.waitsOf[w.Thread] = append(t.waitsOf[w.Thread], &t.waits[i])
+	}
+	return t
 }
 
 // asyncImport is a lock with an asynchronous request or conversion of the run before.
@@ -68,7 +77,7 @@ func (h *Host) TakeOver(v *state.View, x Handover) error {
 
 	h.importRangeHolders(x.FencedRanges)
 
-	h.takingOver = &takeOver{waits: x.Waits}
+	h.takingOver = newTakeOver(x.Waits)
 	h.table.SetTime(now)
 	h.table.TakeOver(x.Session, v, x.HostLocks, cmds)
 	h.table.RenewLease(s.lease.halfway, s.lease.end)
@@ -183,14 +192,16 @@ func (h *Host) takeFormerWait(thread uint32, ino uint64, want *Range) *FormerWai
 	if h.takingOver == nil {
 		return nil
 	}
-	i := slices.IndexFunc(h.takingOver.waits, func(w FormerWait) bool {
-		return w.Thread == thread && w.Ino == ino && (w.Range == nil) == (want == nil) && (want == nil || w.Range.Want == *want)
+	waits := h.takingOver.waitsOf[thread]
+	i := slices.IndexFunc(waits, func(w *FormerWait) bool {
+		return w.Ino == ino && (w.Range == nil) == (want == nil) && (want == nil || w.Range.Want == *want)
 	})
 	if i < 0 {
 		return nil
 	}
-	w := h.takingOver.waits[i]
-	h.takingOver.waits = slices.Delete(h.takingOver.waits, i, i+1)
+	w := *waits[i]
+	*waits[i] = FormerWait{}
+	h.takingOver.waitsOf[thread] = slices.Delete(waits, i, i+1)
 	return &w
 }
 
@@ -203,8 +214,8 @@ func (h *Host) FormerRange(thread uint32, ino uint64, r Range) (former Range, ok
 	if h.takingOver == nil {
 		return r, false
 	}
-	for _, w := range h.takingOver.waits {
-		if w.Thread == thread && w.Ino == ino && w.Range != nil {
+	for _, w := range h.takingOver.waitsOf[thread] {
+		if w.Ino == ino && w.Range != nil {
 			if r.OFD = w.Range.Want.OFD; r == w.Range.Want {
 				return r, true
 			}

@@ -54,7 +54,7 @@ func (v *View) reportsAtAndBelow(wait *Report) iter.Seq[*Report] {
 		w := boundedWalk{view: v}
 		w.isInWay = func(child uint64) bool {
 			_, isLocked := v.locks.Get(child)
-			return isLocked
+			return isLocked || v.reports.Next(ReportKey{Ino: child}) != nil
 		}
 		w.visit = func(node uint64) {
 			v.reports.ScanResource(node, func(r *Report) bool {

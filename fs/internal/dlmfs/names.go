@@ -90,19 +90,23 @@ func (d *Names) applyChanges(changes []state.Change) {
 			return
 		case c.Kind == state.NodeRemoved:
 			delete(d.names, c.Ino)
-		case c.Kind == state.NodeMoved:
-			d.background.Go(d.releaseMoved)
+		case c.Kind == state.NodeMoved && c.Parent != c.NewParent:
+			ino, wasDomain := c.Ino, c.Dir && c.Parent == state.Root
+			if wasDomain || d.names[ino] != nil {
+				d.background.Go(func() { d.releaseMoved(ino, wasDomain) })
+			}
 		}
 	}
 }
 
-// releaseMoved releases the names of nodes that are not in a domain.
-func (d *Names) releaseMoved() {
-	d.mu.Lock()
-	inos := slices.Collect(maps.Keys(d.names))
-	d.mu.Unlock()
-	for _, ino := range inos {
-		d.releaseIfOutside(ino)
+// releaseMoved releases the name of a moved node if it is not in a domain, and for a former domain
+// also the names of its locks.
+func (d *Names) releaseMoved(ino uint64, wasDomain bool) {
+	d.releaseIfOutside(ino)
+	if wasDomain {
+		for n := range d.host.View().ReadDir(ino, "") {
+			d.releaseIfOutside(n.Ino)
+		}
 	}
 }
 

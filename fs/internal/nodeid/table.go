@@ -22,13 +22,14 @@ type Table[T comparable] struct {
 	last   uint64
 	ids    map[T]uint64
 	nodes  map[uint64]*countedNode[T]
-	byFile map[uint64][]uint64 // ids by the result of FileOf
+	byFile map[uint64][]uint64 // ids in ascending order, by the result of FileOf
 	// of the first LOOKUPs, the oldest first; the kernel may have forgotten some
-	names []nodeName
+	names   []nodeName
+	surplus []nodeName // see maxNamesOfFile
 }
 
 // nodeBytes is the client memory of a node that the kernel knows, without its name.
-const nodeBytes = 320
+const nodeBytes = 352
 
 // nodeName is a name under which the kernel has got a node.
 type nodeName struct {
@@ -39,6 +40,7 @@ type nodeName struct {
 // countedNode is a node that the kernel knows.
 type countedNode[T comparable] struct {
 	node    T
+	name    nodeName      // of the first LOOKUP; empty after a take-over
 	lookups uint64        // LOOKUPs that the kernel has not forgotten yet
 	opens   int           // handles
 	charge  memory.Charge // to the user that looked it up first
@@ -61,11 +63,26 @@ func (t *Table[T]) Add(bit uint64, node T, h *fuse.InHeader, name string) (uint6
 		t.set(id, node)
 		t.nodes[id].charge = charge
 		if name != state.ControlName { // the daemon's own calls use it
-			t.names = append(t.names, nodeName{id, h.NodeId, name})
+			t.nodes[id].name = nodeName{id, h.NodeId, name}
+			t.names = append(t.names, t.nodes[id].name)
 		}
+		t.noteSurplus(node)
 	}
 	t.nodes[id].lookups++
 	return id, nil
+}
+
+// noteSurplus notes the name that a new node has pushed out of the newest ones of its file. The
+// caller holds mu.
+func (t *Table[T]) noteSurplus(node T) {
+	if t.FileOf == nil {
+		return
+	}
+	if ids := t.byFile[t.FileOf(node)]; len(ids) > maxNamesOfFile {
+		if n := t.nodes[ids[len(ids)-maxNamesOfFile-1]]; n.opens == 0 && n.name.id != 0 {
+			t.surplus = append(t.surplus, n.name)
+		}
+	}
 }
 
 // CountOpen counts a handle of a node that is opened (1) or closed (-1).
@@ -81,6 +98,10 @@ const (
 	// maxKeptNames is how many names of one table the kernel may keep without using them. Under a
 	// low limit of client memory they are fewer, so that they take at most an eighth of a user's.
 	maxKeptNames = 1 << 16
+	// maxNamesOfFile is how many of them may belong to one file. Each change of the file
+	// invalidates them all, and a program that counts its time limit down makes a new alias each
+	// time.
+	maxNamesOfFile = 64
 	// dropsPerLookup is how many old names a LOOKUP looks at.
 	dropsPerLookup = 4
 )
@@ -92,6 +113,13 @@ func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
 	kept := min(maxKeptNames, int(t.Memory.Limit().PerUser/nodeBytes/8))
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	for _, old := range t.surplus {
+		if q != nil {
+			// or else when it is among the oldest
+			q.DropUnused(invalidation.Name{Parent: old.parent, Name: old.name})
+		}
+	}
+	t.surplus = nil
 	for i := 0; i < dropsPerLookup && len(t.names) > kept && q != nil; i++ {
 		switch old, n := t.names[0], t.nodes[t.names[0].id]; {
 		case n == nil:
@@ -120,7 +148,9 @@ func (t *Table[T]) set(id uint64, node T) {
 	if t.byFile == nil {
 		t.byFile = make(map[uint64][]uint64)
 	}
-	t.byFile[t.FileOf(node)] = append(t.byFile[t.FileOf(node)], id)
+	file := t.FileOf(node)
+	i, _ := slices.BinarySearch(t.byFile[file], id)
+	t.byFile[file] = slices.Insert(t.byFile[file], i, id)
 }
 
 // Each calls yield for every node. It returns the counter of the ids.
@@ -186,7 +216,8 @@ func (t *Table[T]) Forget(id, lookups uint64) {
 		return
 	}
 	file := t.FileOf(n.node)
-	if rest := slices.DeleteFunc(t.byFile[file], func(other uint64) bool { return other == id }); len(rest) > 0 {
+	i, _ := slices.BinarySearch(t.byFile[file], id)
+	if rest := slices.Delete(t.byFile[file], i, i+1); len(rest) > 0 {
 		t.byFile[file] = rest
 	} else {
 		delete(t.byFile, file)

@@ -60,3 +60,27 @@ func TestOldNamesAreDroppedAfterBurstOfLookups(t *testing.T) {
 		}
 	})
 }
+
+func TestOneFileKeepsFewNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const lookups = 500
+		table := Table[int]{Memory: memory.NewLedger(quota.Limit{Total: 1 << 30, PerUser: 1 << 30}), FileOf: func(int) uint64 { return 7 }}
+		var dropped []string
+		q := invalidation.New(func(v *invalidation.Invalidation) { dropped = append(dropped, v.Name) })
+		defer q.Close()
+		for i := range lookups {
+			id, err := table.Add(AliasBit, i, &fuse.InHeader{}, strconv.Itoa(i))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if table.DropOldNames(q); i == 0 {
+				table.CountOpen(id, 1)
+			}
+		}
+		q.Start()
+		synctest.Wait()
+		if want := lookups - maxNamesOfFile - 1; len(dropped) != want || dropped[0] != "1" {
+			t.Errorf("dropped %v, want %d names, and not the open one", dropped, want)
+		}
+	})
+}
