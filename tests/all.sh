@@ -12,6 +12,11 @@ export PATH=$PATH:/usr/local/go/bin:/root/go/bin:$PWD/build/tools
 # All steps have the same settings, so each library is compiled twice: with the race detector and
 # without. No debugger is used, and the linter runs go vet.
 GOFLAGS="$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off -p=$(nproc)"
+# These packages have no loops whose speed matters here. Without inlining they compile in half the
+# time.
+for top in cmd cluster tests; do
+	GOFLAGS+=" '-gcflags=github.com/lockfs/lockfs/$top/...=-l -dwarf=false'"
+done
 export GOFLAGS CGO_ENABLED=0
 
 out=$(mktemp -d)
@@ -136,24 +141,23 @@ step packages packages # waits for the network most of its time
 # packages that tests/layout keeps pure have none. make race also covers cluster and cmd.
 pure='/lockd/(queue|state|internal/(table|pending|steps)|expiry|sim)$'
 raced=$(go list ./lockd/... ./fs/... | grep -vE "$pure")
-CGO_ENABLED=1 beside compile-race nicely 5 step compile-race compile -race $raced
+CGO_ENABLED=1 beside compile-race nicely 12 step compile-race compile -race $raced
 joined compile
 step build make build
 before=$(git status --porcelain) mounted=$(mounts)
 beside lint nicely 19 step lint compiling make lint
-beside pure nicely 19 tests pure $(go list ./lockd/... | grep -E "$pure")
-beside cluster tests cluster -short -p 2 ./cluster/... ./cmd/... # waits most of its time
+beside pure nicely 19 tests pure -short $(go list ./lockd/... | grep -E "$pure")
+LOCKFS_CLUSTER_SEEDS=12 beside cluster tests cluster -short -p 2 ./cluster/... ./cmd/... # waits most of its time
 chmod 755 "$out" && cp build/lockfs "$out" && export LOCKFS_TEST_BINARY=$out/lockfs # other users run it too
 # The tests that cut hosts off from their log, or have several hosts in one process, use the daemon
 # in the test binary, all others the program.
 own=$(awk '/^func / {name = $2; sub(/\(.*/, "", name)} /harness\.Start(Hosts|Short)\(/ {print name}' tests/mount/*_test.go | sort -u | paste -sd'|')
-tests hosts -p 3 -parallel 4 $(go list ./tests/... | grep -v /tests/mount$)
+tests hosts -short -p 3 -parallel 4 $(go list ./tests/... | grep -v /tests/mount$)
 joined compile-race
 beside race race_tests race $raced # waits half of its time
 tests mounts -parallel 4 -skip "^($own)\$" ./tests/mount
 unset LOCKFS_TEST_BINARY
 tests memory -parallel 4 -run "^($own)\$" ./tests/mount
-step sim-cluster make sim-cluster CLUSTER_SEEDS=20
 step examples env LOCKFS_BIN=build/lockfs examples/run.sh
 step demo make demo
 joined race

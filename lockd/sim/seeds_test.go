@@ -22,7 +22,7 @@ func TestSim(t *testing.T) {
 	}
 	n := uint64(seeds)
 	if testing.Short() {
-		n /= 10
+		n /= 3
 	}
 	if many := os.Getenv("LOCKFS_SIM_SEEDS"); many != "" {
 		var err error

@@ -8,11 +8,18 @@ import (
 
 // orderedMap is a map that is copied in O(1), for keys that are too sparse for an inodeMap. Views
 // share its values, so a change needs a new value. The zero value is empty.
-type orderedMap[K cmp.Ordered, V any] struct{ tree *btree.BTreeG[mapItem[K, V]] }
+type orderedMap[K cmp.Ordered, V any] struct{ tree *btree.BTreeG[mapItem[K]] }
 
-type mapItem[K cmp.Ordered, V any] struct {
+// mapItem does not name the type of its value, because each package that uses a View compiles the
+// whole B-tree again for each type of item.
+type mapItem[K cmp.Ordered] struct {
 	key   K
-	value *V
+	value any // a *V, or nil if the tree has no such item
+}
+
+func valueOf[V any](value any) *V {
+	v, _ := value.(*V)
+	return v
 }
 
 // Fork returns a copy that may be changed. The original must not be changed afterwards.
@@ -37,17 +44,17 @@ func (m *orderedMap[K, V]) Get(key K) *V {
 	if m.tree == nil {
 		return nil
 	}
-	item, _ := m.tree.Get(mapItem[K, V]{key: key})
-	return item.value
+	item, _ := m.tree.Get(mapItem[K]{key: key})
+	return valueOf[V](item.value)
 }
 
 // Set stores the value of a key.
 func (m *orderedMap[K, V]) Set(key K, value V) {
 	if m.tree == nil {
-		less := func(a, b mapItem[K, V]) bool { return a.key < b.key }
-		m.tree = btree.NewWithFreeListG(treeDegree, less, btree.NewFreeListG[mapItem[K, V]](0))
+		less := func(a, b mapItem[K]) bool { return a.key < b.key }
+		m.tree = btree.NewWithFreeListG(treeDegree, less, btree.NewFreeListG[mapItem[K]](0))
 	}
-	m.tree.ReplaceOrInsert(mapItem[K, V]{key, &value})
+	m.tree.ReplaceOrInsert(mapItem[K]{key, &value})
 }
 
 // Delete removes a key and returns its value, or nil.
@@ -55,8 +62,8 @@ func (m *orderedMap[K, V]) Delete(key K) *V {
 	if m.tree == nil {
 		return nil
 	}
-	item, _ := m.tree.Delete(mapItem[K, V]{key: key})
-	return item.value
+	item, _ := m.tree.Delete(mapItem[K]{key: key})
+	return valueOf[V](item.value)
 }
 
 // Last returns the value of the highest key, or nil.
@@ -65,12 +72,12 @@ func (m *orderedMap[K, V]) Last() *V {
 		return nil
 	}
 	item, _ := m.tree.Max()
-	return item.value
+	return valueOf[V](item.value)
 }
 
 // Values yields the values in the order of their keys, until yield returns false.
 func (m *orderedMap[K, V]) Values(yield func(*V) bool) {
 	if m.tree != nil {
-		m.tree.Ascend(func(item mapItem[K, V]) bool { return yield(item.value) })
+		m.tree.Ascend(func(item mapItem[K]) bool { return yield(valueOf[V](item.value)) })
 	}
 }
