@@ -4,9 +4,11 @@
 package released
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -73,7 +75,7 @@ func extract(t testing.TB, commit string) string {
 func build(t testing.TB, dir, main string) string {
 	t.Helper()
 	defer takeTurn(t).Close()
-	mustRun(t, dir, "go", "build", "-trimpath", "-buildvcs=false", "-mod=readonly", "-ldflags=-s -w",
+	mustRun(t, dir, "go", "build", fmt.Sprint("-p=", runtime.NumCPU()), "-trimpath", "-buildvcs=false", "-mod=readonly", "-ldflags=-s -w",
 		"-gcflags=github.com/lockfs/lockfs/...=-N -l -dwarf=false", "-o", "released", main)
 	return filepath.Join(dir, "released")
 }
@@ -103,9 +105,10 @@ func copyFile(t testing.TB, from, to string) {
 	}
 }
 
+// run runs a command without a network. Compilers need least CPU time with its settings.
 func run(dir, name string, args ...string) (string, error) {
 	cmd := exec.Command(name, args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "GOGC=400")
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "GOGC=400", "GOMAXPROCS=1")
 	out, err := cmd.CombinedOutput()
 	return strings.TrimSpace(string(out)), err
 }
