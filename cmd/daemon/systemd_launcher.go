@@ -112,7 +112,7 @@ func hasEnded(pid int) bool {
 		return errors.Is(unix.Kill(pid, 0), unix.ESRCH)
 	}
 	defer p.Close()
-	return p.IsDead()
+	return p.IsDying()
 }
 
 // signalAndWait sends a signal to a process, which need not be a child, and waits for its end.

@@ -67,10 +67,14 @@ func (p *Process) Children() (pids []int) {
 	return pids
 }
 
+// IsDying reports whether the process has ended, has begun its exit, or has got SIGKILL. Its
+// threads may still run.
+func (p *Process) IsDying() bool { return p.status().isDying() }
+
 // IsDead reports whether the process has ended, or whether all its threads are dying and only wait
 // for a FUSE mount. A thread that still writes to another file system is not dead.
 func (p *Process) IsDead() bool {
-	if first := p.status(); !first.isDying() { // spares the list of the threads
+	if !p.IsDying() { // spares the list of the threads
 		return false
 	}
 	for _, thread := range p.threadDirs() {
