@@ -45,9 +45,10 @@ func (p *publicReader) addOrphanBlockers(l *Lock, r *state.Report) {
 			l.MoreBlockers = true
 			return
 		}
-		if isUnnamed = false; p.isPublicBlocker(l, x.Ino) {
+		isUnnamed = false
+		if p.isPublicBlocker(l, x.Ino) {
 			l.BlockedBy = append(l.BlockedBy, p.blocker(orphanReport(x), x.Host, false))
 		}
 	}
-	l.MoreBlockers = l.MoreBlockers || isUnnamed
+	l.MoreBlockers = l.MoreBlockers || isUnnamed // the search has a bound
 }
