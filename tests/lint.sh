@@ -5,6 +5,9 @@ set -u
 cd "$(dirname "$0")/.." || exit 1
 version=2.12.2
 prefix=$PWD/build/tools/linter-$version
+# The linter's cache keeps findings with their full paths, and applies the exclusions afterwards by
+# reading those files. With a shared cache, a checkout that is gone makes this one fail.
+export GOLANGCI_LINT_CACHE=$PWD/build/tools/linter-cache
 
 if [ ! -x "$prefix/bin/golangci-lint" ] && command -v micromamba >/dev/null; then
 	micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "golangci-lint=$version" ||
