@@ -91,7 +91,8 @@ func (q *Queue[H]) checkGranted() error {
 // checkWaitList checks the order and the counts of the waiting requests.
 func (q *Queue[H]) checkWaitList() error {
 	seen := make(map[H]bool)
-	var nconv, passers uint32
+	var nconv uint32
+	var owners ownerCounts
 	var modes [modeCount]uint32
 	for i := range q.waiters() {
 		w := q.waiters()[i]
@@ -114,7 +115,7 @@ func (q *Queue[H]) checkWaitList() error {
 		}
 		seen[w.holder] = true
 		modes[w.mode]++
-		passers += w.overtakerCount()
+		w.countOwner(&owners)
 		if w.isConversion {
 			nconv++
 		}
@@ -122,9 +123,14 @@ func (q *Queue[H]) checkWaitList() error {
 	if l := q.waitList; l != nil && (modes != l.modeCounts || l.orders != nil && len(l.orders) != len(seen)) {
 		return fmt.Errorf("waiters by mode are %v, want %v; the index has %d of %d", l.modeCounts, modes, len(l.orders), len(seen))
 	}
-	if l := q.waitList; l != nil && (nconv != l.conversions || passers != l.overtakers || int(l.start) >= len(l.waiters)) {
-		return fmt.Errorf("list of %d from %d: %d conversions, want %d; %d overtakers, want %d",
-			len(l.waiters), l.start, l.conversions, nconv, l.overtakers, passers)
+	l := q.waitList
+	if l == nil {
+		return nil
+	}
+	owners.mostEntries = max(owners.mostEntries, l.owners.mostEntries) // only a bound
+	if nconv != l.conversions || owners != l.owners || int(l.start) >= len(l.waiters) {
+		return fmt.Errorf("list of %d from %d: %d conversions, want %d; owners %+v, want %+v",
+			len(l.waiters), l.start, l.conversions, nconv, l.owners, owners)
 	}
 	return nil
 }

@@ -25,23 +25,14 @@ func (q *Queue[H]) Cycle(h H) []H {
 	if start >= n || start == n-1 && !q.mayBlockAhead(q.waiters()[start]) {
 		return nil
 	}
-	s := cycleSearch[H]{q: q, target: start, seen: make([]bool, n)}
-	if !s.visit(start) {
-		return nil
-	}
-	slices.Reverse(s.path)
-	cycle := make([]H, len(s.path))
-	for i, j := range s.path {
-		cycle[i] = q.waiters()[j].holder
-	}
-	return cycle
+	return q.newCycleSearch(n).findCycle(start)
 }
 
 // cyclicPrefix returns how many of the first waiters can be part of a cycle, or start if that is
 // more. The last waiter of a cycle blocks one ahead of it, so its owner holds something here.
 func (q *Queue[H]) cyclicPrefix(start int) int {
 	line := q.waiters()
-	if q.waitList.overtakers == 0 {
+	if q.waitList.owners.newRequests == 0 {
 		line = line[:q.conversionCount()]
 	}
 	for i := len(line) - 1; i >= start; i-- {
@@ -55,32 +46,102 @@ func (q *Queue[H]) cyclicPrefix(start int) int {
 
 // mayBlockAhead reports whether a lock of w or of its owner might block a waiter ahead of it.
 func (q *Queue[H]) mayBlockAhead(w *waiter[H]) bool {
-	m := q.GrantedMode(w.holder)
-	return len(w.ownEntries) > 0 || w.ownIntents != [2]uint32{} || q.HasOverlap(m) || q.conflictsAhead(w, m)
-}
-
-// cycleSearch is a depth-first search from target back to it.
-type cycleSearch[H comparable] struct {
-	q      *Queue[H]
-	target int
-	seen   []bool
-	path   []int // from the end of the cycle to target
-}
-
-// visit reports whether the waiter at index i waits for target, directly or through others.
-func (s *cycleSearch[H]) visit(i int) bool {
-	s.seen[i] = true
-	if s.q.waitsFor(i, s.target) {
-		s.path = append(s.path, i)
-		return true
-	}
-	for j := range s.seen {
-		if !s.seen[j] && s.q.waitsFor(i, j) && s.visit(j) {
-			s.path = append(s.path, i)
+	held := q.blockingModes(w)
+	for m := CR; m <= EX; m++ {
+		if held&m.bit() != 0 && (q.HasOverlap(m) || q.conflictsAhead(w, m)) {
 			return true
 		}
 	}
 	return false
+}
+
+// blockingModes returns the modes of the locks and intents that w and its owner keep while w waits.
+func (q *Queue[H]) blockingModes(w *waiter[H]) (modes modeSet) {
+	add := func(h H) {
+		if i := q.lockIndex(h); i >= 0 && q.granted[i].flags&NoDlckBlk == 0 {
+			modes |= q.granted[i].mode.bit()
+		}
+	}
+	if w.replacesMode {
+		add(w.holder)
+	}
+	for _, o := range w.ownEntries {
+		add(o)
+	}
+	for k, n := range w.ownIntents {
+		if n > 0 {
+			modes |= (CR + Mode(k)).bit()
+		}
+	}
+	return modes
+}
+
+// cycleSearch is a breadth-first search among the first waiters, which it names by their indexes.
+// A waiter leaves each list of candidates once it is reached, so the search takes linear time.
+type cycleSearch[H comparable] struct {
+	q         *Queue[H]
+	reachedBy []int            // for each waiter the one that waits for it, or -1
+	reached   []int            // in the order of the search
+	ahead     []int            // candidates before aheadEnd
+	aheadEnd  int              // the highest index that was visited
+	holding   [modeCount][]int // candidates by their blockingModes
+}
+
+// newCycleSearch prepares a search among the first n waiters.
+func (q *Queue[H]) newCycleSearch(n int) *cycleSearch[H] {
+	s := &cycleSearch[H]{q: q, reachedBy: slices.Repeat([]int{-1}, n)}
+	for i, w := range q.waiters()[:n] {
+		held := q.blockingModes(w)
+		for m := CR; m <= EX; m++ {
+			if held&m.bit() != 0 && w.flags&NoDlckBlk == 0 {
+				s.holding[m] = append(s.holding[m], i)
+			}
+		}
+	}
+	return s
+}
+
+// findCycle returns the holders of a shortest cycle that begins with the waiter at start, or nil.
+func (s *cycleSearch[H]) findCycle(start int) (cycle []H) {
+	s.visit(start)
+	for next := 0; next < len(s.reached) && s.reachedBy[start] < 0; next++ {
+		s.visit(s.reached[next])
+	}
+	for i := s.reachedBy[start]; i >= 0; i = s.reachedBy[i] {
+		if cycle = append(cycle, s.q.waiters()[i].holder); i == start {
+			break
+		}
+	}
+	slices.Reverse(cycle)
+	return cycle
+}
+
+// visit reaches all waiters for which the one at index i waits.
+func (s *cycleSearch[H]) visit(i int) {
+	line := s.q.waiters()
+	w := line[i]
+	if w.flags&NoDlckWt != 0 {
+		return
+	}
+	reach := func(j int) bool {
+		if s.reachedBy[j] < 0 && s.q.waitsFor(i, j) {
+			s.reachedBy[j], s.reached = i, append(s.reached, j)
+		}
+		return s.reachedBy[j] >= 0
+	}
+	if w.mode != NL {
+		for ; s.aheadEnd < i; s.aheadEnd++ {
+			if line[s.aheadEnd].flags&NoDlckBlk == 0 {
+				s.ahead = append(s.ahead, s.aheadEnd)
+			}
+		}
+		s.ahead = slices.DeleteFunc(s.ahead, reach)
+	}
+	for m := CR; m <= EX; m++ {
+		if w.isBlockedInAllModes(s.q.heldMode(w), m) {
+			s.holding[m] = slices.DeleteFunc(s.holding[m], reach)
+		}
+	}
 }
 
 // waitsFor reports whether the waiter at index i cannot go on before the one at j does.

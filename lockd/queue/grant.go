@@ -149,7 +149,7 @@ func (q *Queue[H]) grantLock(w *waiter[H], m Mode) {
 		own := q.presentModes&conflictingModes[m] != 0
 		q.granted = append(q.granted, grantedLock[H]{holder: w.holder, mode: m, overlapsOwn: own, flags: w.flags})
 		q.addToIndex(i)
-		q.countGrant(m)
+		q.countGrants(m, 1)
 		return
 	}
 	q.setMode(i, m)
@@ -166,6 +166,7 @@ func (q *Queue[H]) grantWaiters() (grants []Grant[H]) {
 	if q.WaiterCount() == 0 || q.ceiling == None {
 		return nil
 	}
+	passed := 0 // waiters before i that are not paused
 	for i := 0; i < q.WaiterCount() && (q.maxGrants == 0 || len(grants) < int(q.maxGrants)); {
 		w := q.waiters()[i]
 		had, m := q.heldMode(w), None
@@ -173,7 +174,10 @@ func (q *Queue[H]) grantWaiters() (grants []Grant[H]) {
 			m = q.firstPermittedMode(w, had)
 		}
 		if m == None {
-			if q.waitList.overtakers == 0 {
+			if !w.isPaused {
+				passed++
+			}
+			if !q.waitList.canBeOvertaken(passed) {
 				break
 			}
 			i++
@@ -182,7 +186,7 @@ func (q *Queue[H]) grantWaiters() (grants []Grant[H]) {
 		grants = append(grants, q.grantWaiter(i, had, m))
 		if !m.Covers(had) {
 			// a change between PR and CW releases something, too: the first waiter may be grantable
-			i = 0
+			i, passed = 0, 0
 		}
 	}
 	return grants

@@ -119,8 +119,17 @@ func (q *Queue[H]) WaiterCount() int {
 	return len(q.waitList.waiters) - int(q.waitList.start)
 }
 
-// HasOvertakers reports whether a waiter might be granted before one that is ahead of it.
-func (q *Queue[H]) HasOvertakers() bool { return q.waitList != nil && q.waitList.overtakers > 0 }
+// Overtakers returns the waiters with own entries, in their order. It may leave out one that has a
+// stranger ahead of it, unless it requests NL.
+func (q *Queue[H]) Overtakers() iter.Seq[Entry[H]] {
+	return func(yield func(Entry[H]) bool) {
+		for i, w := range q.waiters() {
+			if l := q.waitList; l.owners.withEntries == 0 || !l.canBeOvertaken(i) || len(w.ownEntries) > 0 && !yield(q.entry(i)) {
+				return
+			}
+		}
+	}
+}
 
 // Empty reports whether nothing is granted, including intents, and nothing waits.
 func (q *Queue[H]) Empty() bool { return q.presentModes == 0 && q.WaiterCount() == 0 }
@@ -183,8 +192,8 @@ func (q *Queue[H]) Holders() iter.Seq[H] {
 // queue must not change during the iteration.
 func (q *Queue[H]) ConflictingHolders(m Mode) iter.Seq[H] {
 	return func(yield func(H) bool) {
-		for i := q.nextConflict(0, m); i < len(q.granted); i = q.nextConflict(i+1, m) {
-			if !yield(q.granted[i].holder) {
+		for g := range q.conflictingLocks(m) {
+			if !yield(g.holder) {
 				return
 			}
 		}
@@ -251,8 +260,7 @@ func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []*waiter[H], yield func(Bl
 	if isAboveCeiling && !yield(Blocker[H]{Mode: q.ceiling, Ceiling: true}) {
 		return
 	}
-	for i := q.nextConflict(0, mode); i < len(q.granted); i = q.nextConflict(i+1, mode) {
-		g := &q.granted[i]
+	for g := range q.conflictingLocks(mode) {
 		if g.holder != w.holder && !slices.Contains(w.ownEntries, g.holder) && !yield(Blocker[H]{Holder: g.holder, Mode: g.mode}) {
 			return
 		}

@@ -2,6 +2,7 @@ package queue
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"slices"
 )
@@ -54,7 +55,7 @@ func (q *Queue[H]) removeLock(i int) {
 	q.granted[i] = q.granted[last]
 	q.granted[last] = grantedLock[H]{}
 	q.granted = q.granted[:last]
-	q.uncountGrant(gone.mode)
+	q.uncountGrants(gone.mode, 1)
 	if last == 0 {
 		q.index = nil
 		q.granted = reuseList(q.granted)
@@ -72,7 +73,7 @@ func reuseList[E any](emptied []E) []E {
 
 // setMode changes the mode of the lock at i.
 func (q *Queue[H]) setMode(i int, m Mode) {
-	q.uncountGrant(q.granted[i].mode)
+	q.uncountGrants(q.granted[i].mode, 1)
 	if q.index != nil {
 		q.index.remove(i, &q.granted[i])
 	}
@@ -80,7 +81,7 @@ func (q *Queue[H]) setMode(i int, m Mode) {
 	if q.index != nil {
 		q.index.add(i, &q.granted[i])
 	}
-	q.countGrant(m)
+	q.countGrants(m, 1)
 }
 
 // nextConflict returns the first index in granted, from i on, whose lock is incompatible with m.
@@ -99,15 +100,32 @@ func (q *Queue[H]) nextConflict(i int, m Mode) int {
 	return i
 }
 
-// countGrant adds a granted lock or intent in mode m to the counts.
-func (q *Queue[H]) countGrant(m Mode) {
-	q.modeCounts[m]++
+// conflictingLocks yields the listed locks that are incompatible with m. It ends at the last one.
+func (q *Queue[H]) conflictingLocks(m Mode) iter.Seq[*grantedLock[H]] {
+	return func(yield func(*grantedLock[H]) bool) {
+		left := q.ConflictCount(m)
+		for k, n := range q.intents {
+			if !Compatible(CR+Mode(k), m) {
+				left -= int(n)
+			}
+		}
+		for i := -1; left > 0; left-- {
+			if i = q.nextConflict(i+1, m); !yield(&q.granted[i]) {
+				return
+			}
+		}
+	}
+}
+
+// countGrants adds n granted locks or intents in mode m to the counts.
+func (q *Queue[H]) countGrants(m Mode, n uint32) {
+	q.modeCounts[m] += n
 	q.presentModes |= m.bit()
 }
 
-// uncountGrant removes a lock or intent in mode m from the counts.
-func (q *Queue[H]) uncountGrant(m Mode) {
-	q.modeCounts[m]--
+// uncountGrants removes n locks or intents in mode m from the counts.
+func (q *Queue[H]) uncountGrants(m Mode, n uint32) {
+	q.modeCounts[m] -= n
 	if q.modeCounts[m] == 0 {
 		q.presentModes &^= m.bit()
 	}
@@ -174,14 +192,35 @@ func (q *Queue[H]) insertionIndex(w *waiter[H]) int {
 	return q.WaiterCount()
 }
 
-// overtakerCount returns 1 if w might overtake other waiters, or block those ahead of it: if it
-// requests NL, which only the ceiling blocks, or has own entries or intents. A paused request
-// counts too, since others may overtake it.
-func (w *waiter[H]) overtakerCount() uint32 {
-	if w.mode == NL || w.isPaused || len(w.ownEntries) > 0 || w.ownIntents != [2]uint32{} {
-		return 1
+// hasOwner reports whether the owner of w has other entries or intents here.
+func (w *waiter[H]) hasOwner() bool { return len(w.ownEntries) > 0 || w.ownIntents != [2]uint32{} }
+
+// countOwner adds w to the counts.
+func (w *waiter[H]) countOwner(c *ownerCounts) {
+	if n := uint32(len(w.ownEntries)); n > 0 {
+		c.withEntries, c.mostEntries = c.withEntries+1, max(c.mostEntries, n)
 	}
-	return 0
+	if w.hasOwner() && !w.isConversion {
+		c.newRequests++
+	}
+}
+
+// uncountOwner undoes countOwner.
+func (w *waiter[H]) uncountOwner(c *ownerCounts) {
+	if len(w.ownEntries) > 0 {
+		if c.withEntries--; c.withEntries == 0 {
+			c.mostEntries = 0
+		}
+	}
+	if w.hasOwner() && !w.isConversion {
+		c.newRequests--
+	}
+}
+
+// canBeOvertaken reports whether any waiter might overtake so many others that are not paused. It
+// would have to request NL, or have them all among its own entries.
+func (l *waitList[H]) canBeOvertaken(count int) bool {
+	return l.modeCounts[NL] > 0 || count <= int(l.owners.mostEntries)
 }
 
 // nextOrder returns the order of a new waiter, which puts it at its insertionIndex.
@@ -218,7 +257,7 @@ func (q *Queue[H]) insertWaiter(request waiter[H]) {
 	if w.isConversion {
 		l.conversions++
 	}
-	l.overtakers += w.overtakerCount()
+	w.countOwner(&l.owners)
 	if l.modeCounts[w.mode]++; l.modeCounts[w.mode] == 1 || w.order < l.firstOrders[w.mode] {
 		l.firstOrders[w.mode] = w.order
 	}
@@ -242,7 +281,7 @@ func (q *Queue[H]) removeWaiter(i int) {
 	if w.isConversion {
 		l.conversions--
 	}
-	l.overtakers -= w.overtakerCount()
+	w.uncountOwner(&l.owners)
 	if l.modeCounts[w.mode]--; l.modeCounts[w.mode] > 0 && w.order == l.firstOrders[w.mode] {
 		behind := l.waiters[at+1:]
 		l.firstOrders[w.mode] = behind[slices.IndexFunc(behind, func(x *waiter[H]) bool { return x.mode == w.mode })].order

@@ -72,14 +72,21 @@ type waitList[H comparable] struct {
 	waiters     []*waiter[H]
 	start       uint32 // entries before it are free
 	conversions uint32 // number of conversions
-	// number of waiters that might overtake others, see overtakerCount
-	overtakers  uint32
+	owners      ownerCounts
 	modeCounts  [modeCount]uint32 // waiters by the mode that they request
 	firstOrders [modeCount]int64  // of the first waiter for each mode that has one
 	lastOrder   int64
 	orders      map[H]int64 // holder → order of its waiter; nil for a short list
 	firstRoom   [1]*waiter[H]
 	firstWaiter waiter[H] // the one that began the list, so that it needs no allocation of its own
+}
+
+// ownerCounts describes the waiters whose owners have other entries or intents in the queue. It
+// bounds how far a search for such a waiter must go.
+type ownerCounts struct {
+	withEntries uint32 // waiters with own entries
+	mostEntries uint32 // none of them has more
+	newRequests uint32 // waiters with own entries or intents that are no conversions
 }
 
 // grantedLock is a granted lock.
@@ -271,26 +278,32 @@ func (q *Queue[H]) Release(h H) []Grant[H] {
 
 // AddIntent counts one more intent (CR or CW) without any check: its owner already has an intent
 // that covers it.
-func (q *Queue[H]) AddIntent(m Mode) {
+func (q *Queue[H]) AddIntent(m Mode) { q.AddIntents(m, 1) }
+
+// AddIntents is AddIntent for n intents, at least one.
+func (q *Queue[H]) AddIntents(m Mode, n uint32) {
 	if q.presentModes&conflictingModes[m] != 0 {
 		q.overlappingIntents |= m.bit()
 	}
-	q.intents[intentIndex(m)]++
-	q.countGrant(m)
+	q.intents[intentIndex(m)] += n
+	q.countGrants(m, n)
 }
 
 // ReleaseIntent releases one intent. It panics if there is none. If the owner of the intent waits
 // here itself, the caller first lowers its OwnIntents with SetOwn.
-func (q *Queue[H]) ReleaseIntent(m Mode) []Grant[H] {
+func (q *Queue[H]) ReleaseIntent(m Mode) []Grant[H] { return q.ReleaseIntents(m, 1) }
+
+// ReleaseIntents is ReleaseIntent for n intents.
+func (q *Queue[H]) ReleaseIntents(m Mode, n uint32) []Grant[H] {
 	i := intentIndex(m)
-	if q.intents[i] == 0 {
+	if q.intents[i] < n {
 		panic(fmt.Sprintf("queue: release of an intent %v that nobody has", m))
 	}
-	q.intents[i]--
+	q.intents[i] -= n
 	if q.intents[i] == 0 {
 		q.overlappingIntents &^= m.bit()
 	}
-	q.uncountGrant(m)
+	q.uncountGrants(m, n)
 	return q.grantWaiters()
 }
 
@@ -321,9 +334,9 @@ func (q *Queue[H]) SetOwn(h H, own []H, shared [2]uint32) []Grant[H] {
 		return nil
 	}
 	w := q.waiters()[j]
-	q.waitList.overtakers -= w.overtakerCount()
+	w.uncountOwner(&q.waitList.owners)
 	w.ownEntries, w.ownIntents = slices.Clone(own), shared
-	q.waitList.overtakers += w.overtakerCount()
+	w.countOwner(&q.waitList.owners)
 	return q.grantWaiters()
 }
 
@@ -331,11 +344,8 @@ func (q *Queue[H]) SetOwn(h H, own []H, shared [2]uint32) []Grant[H] {
 // paused request keeps its place and is not granted. Compatible requests overtake it, since they
 // would be granted together with it.
 func (q *Queue[H]) SetPaused(isPaused func(H) bool) []Grant[H] {
-	for i := range q.waiters() {
-		w := q.waiters()[i]
-		q.waitList.overtakers -= w.overtakerCount()
+	for _, w := range q.waiters() {
 		w.isPaused = isPaused(w.holder)
-		q.waitList.overtakers += w.overtakerCount()
 	}
 	return q.grantWaiters()
 }

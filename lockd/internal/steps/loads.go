@@ -38,6 +38,10 @@ var loads = map[string]load{
 	"table-with-retreats":   {run: tableWithRetreats, limit: 60_000, shortSize: 2000},
 	"table-with-one-writer": {run: tableWithOneWriter, limit: 30_000, shortSize: 2000},
 	"table-with-converters": {run: tableWithConverters, limit: 60_000, shortSize: 2000},
+	"table-with-upgrades":   {run: tableWithUpgrades, limit: 30_000, shortSize: 1000},
+	"table-with-busy-owner": {run: tableWithBusyOwner, limit: 60_000, shortSize: 2000},
+	"table-with-busy-dir":   {run: tableWithBusyDirectory, limit: 60_000, shortSize: 2000},
+	"table-with-tries":      {run: tableWithTries, limit: 60_000, shortSize: 2000},
 	"table-with-leaving":    {run: tableWithLeavingLocks, limit: 60_000, shortSize: 2000},
 }
 

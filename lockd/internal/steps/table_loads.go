@@ -149,6 +149,69 @@ func tableWithRetreats(c *cluster, size int) {
 	})
 }
 
+// tableWithUpgrades lets readers below a directory that is locked in PR wait to become writers,
+// between as many requests for the directory.
+func tableWithUpgrades(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		dir := h.makeNode(state.Root)
+		h.request(dir, queue.PR)
+		for _, l := range each(size, func(int) *table.Lock { return h.request(h.makeNode(dir), queue.PR) }) {
+			h.table.Convert(l, queue.EX, 0, nil)
+			h.request(dir, queue.PR)
+		}
+		h.requireWaits(2 * size)
+	})
+}
+
+// tableWithBusyOwner lets a process wait for a directory, and convert and release its locks there.
+func tableWithBusyOwner(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		dir := h.makeNode(state.Root)
+		h.request(h.makeNode(dir), queue.PR)
+		own := each(size, func(int) *table.Lock { return h.request(h.makeNode(dir), queue.EX) })
+		h.request(dir, queue.EX, own...)
+		for _, l := range own {
+			h.table.Convert(l, queue.PR, 0, nil)
+			h.table.Release(l)
+			h.answerCommands()
+		}
+		h.requireWaits(1)
+	})
+}
+
+// tableWithBusyDirectory moves a directory with many locks back and forth, and changes its
+// attribute.
+func tableWithBusyDirectory(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		from, to := h.makeNode(state.Root), h.makeNode(state.Root)
+		h.request(from, queue.CW)
+		h.request(to, queue.CW)
+		dir := h.makeNode(from)
+		locks := each(size, func(int) *table.Lock { return h.request(h.makeNode(dir), queue.EX) })
+		for range size {
+			h.parents[dir] = to
+			h.table.ApplyChange(state.Change{Kind: state.NodeMoved, Ino: dir, Parent: from, NewParent: to})
+			h.table.ApplyChange(state.Change{Kind: state.XattrChanged, Ino: dir, Name: state.XattrEphemeral})
+			from, to = to, from
+		}
+		if !locks[0].Held() {
+			log.Fatal("a moved lock is lost")
+		}
+	})
+}
+
+// tableWithTries lets time pass while one try waits beside the crowd.
+func tableWithTries(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		h.addCrowd(size)
+		h.table.Request(&table.Lock{Ino: h.makeNode(state.Root)}, queue.EX, queue.NoQueue, nil)
+		for now := range int64(size) {
+			h.table.Tick(now)
+		}
+		h.requireWaits(size + 1)
+	})
+}
+
 // tableWithLeavingLocks closes persistent locks below a directory that their process holds, and
 // at which as many requests wait. They become orphan locks when it releases the directory.
 func tableWithLeavingLocks(c *cluster, size int) {

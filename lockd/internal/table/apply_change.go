@@ -110,8 +110,11 @@ func (t *Table) applyEphemeral(ino uint64) {
 		return
 	}
 	r.ephemeral = t.cfg.Tree.Ephemeral(ino)
-	for c := r.firstChild; c != nil; c = c.nextSibling {
-		t.markDirty(c)
+	// a lock that is in use is looked at when it is released
+	for c := t.firstIdle; c != nil && r.ephemeral; c = c.nextIdle {
+		if c.parent == r {
+			t.markDirty(c)
+		}
 	}
 	t.processChanges()
 }

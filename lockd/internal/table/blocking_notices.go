@@ -29,12 +29,8 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 			return // only waiters follow
 		case b.Intent && !isFirst && r.intentCount() > maxNotifiedAgain:
 		case b.Intent:
-			isOwn := make(map[*Lock]bool, len(l.ownLocks()))
-			for _, o := range l.ownLocks() {
-				isOwn[o] = true
-			}
 			for o := range r.intentHolders(math.MaxInt) {
-				if n := o.intentsAt(r); n[intentIndex(b.Mode)] > 0 && !isOwn[o] {
+				if n := o.intentsAt(r); n[intentIndex(b.Mode)] > 0 && !t.listsAsOwn(l, o) {
 					t.emit(Event{Kind: Blocking, Lock: o, Mode: mode, Waiter: l, Ino: r.ino})
 				}
 			}
@@ -139,7 +135,7 @@ func (t *Table) notifyOfEachMode(l *Lock, r *resource, blocked []*Lock) {
 // their new path.
 func (t *Table) notifyMovedLocks(move state.Change) {
 	r := t.resources[move.Ino]
-	if r == nil || move.Parent == move.NewParent {
+	if r == nil || move.Parent == move.NewParent || !r.parent.isWantedOnPath() {
 		return
 	}
 	for l := range r.q.Holders() {

@@ -70,6 +70,8 @@ func (c *checker) checkLocks() {
 		last = l
 		c.waits.Add(l.UID, 1)
 		if l.isTry() {
+			_, isListed := c.t.tries[l.waitResource()][l]
+			c.require(isListed, "inode %d: a try is not listed where it waits", l.Ino)
 			c.tries++
 		}
 		if l.Mode == queue.None {
@@ -79,9 +81,11 @@ func (c *checker) checkLocks() {
 			"inode %d: a request does not wait in the queue that it records", l.Ino)
 		c.require(l.isConversion() == (l.Mode != queue.None), "inode %d: isConversion is %v for a lock with mode %v", l.Ino,
 			l.isConversion(), l.Mode)
-		for _, o := range l.ownLocks() {
-			_, isLister := c.t.ownLockUsers[o][l]
-			c.require(isLister, "inode %d: a request is not among the listers of one of its own locks", l.Ino)
+		for i, o := range l.ownLocks() {
+			at, isLister := c.t.ownLockUsers[o][l]
+			c.require(isLister && at == i, "inode %d: a request is not among the listers of one of its own locks", l.Ino)
+			x := l.waiting.exemptions
+			c.require(x == nil || x.parts[i] == l.exemptionBy(o, x.at), "inode %d: an exemption of a request is out of date", l.Ino)
 			c.ownRefs[o]++
 		}
 		countWaitIntents(waitIntents, l, 1)
@@ -244,7 +248,7 @@ func (c *checker) checkTotals() {
 		what      string
 		got, want int
 	}{
-		{"tries", t.tryCount, c.tries},
+		{"tries", len(t.allTries()), c.tries},
 		{"idle", t.idleCount, c.idles}, {"recalls", t.recallCount, c.recalls},
 	} {
 		c.require(x.got == x.want, "%s: %d counted, want %d", x.what, x.got, x.want)

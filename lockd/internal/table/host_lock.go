@@ -143,11 +143,11 @@ func (t *Table) nextToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock],
 		}
 	}
 	head, waiting := r.q.Head()
-	if !r.q.HasOvertakers() || !waiting || r.q.WaiterCount() < 2 || !t.isBlockedHere(head.Holder, r) {
+	if r.q.WaiterCount() < 2 {
 		return head, waiting
 	}
-	for e := range r.q.WaitingEntries() {
-		if !has.Covers(e.Wanted) && len(e.OwnEntries) > 0 && !t.isBlockedHere(e.Holder, r) {
+	for e := range r.q.Overtakers() {
+		if !has.Covers(e.Wanted) && t.isBlockedHere(head.Holder, r) && !t.isBlockedHere(e.Holder, r) {
 			return e, true
 		}
 	}

@@ -42,9 +42,10 @@ type waitState struct {
 	rank     uint64 // order of arrival among all requests
 	// order in the queue where it waits, which it may have reached late, see Place
 	place        int64
-	ownLocks     []*Lock // other locks of the same owner, as far as the caller knows
-	tryDeadline  int64   // for a try: time at which it is refused
-	prev         *Lock   // list of waiting locks, by rank
+	ownLocks     []*Lock     // other locks of the same owner, as far as the caller knows
+	exemptions   *exemptions // by the own locks; nil: not known
+	tryDeadline  int64       // for a try: time at which it is refused
+	prev         *Lock       // list of waiting locks, by rank
 	next         *Lock
 	prevSame     *Lock // ring of the waiting locks of the same Ino, by rank
 	nextSame     *Lock

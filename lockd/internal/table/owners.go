@@ -137,15 +137,11 @@ func (t *Table) replaceOwnLocks(l *Lock, own []*Lock) {
 	for _, o := range l.ownLocks() {
 		t.removeOwnLockUser(o, l)
 	}
-	l.waiting.ownLocks = l.waiting.ownLocks[:0]
+	l.waiting.ownLocks, l.waiting.exemptions = nil, nil
 	for _, o := range own {
-		if _, isListed := t.ownLockUsers[o][l]; o != l && o.resource != nil && !isListed {
-			t.addOwnLockUser(o, l)
-			l.waiting.ownLocks = append(l.waiting.ownLocks, o)
+		if o != l && o.resource != nil {
+			t.addOwnLock(l, o)
 		}
-	}
-	if len(l.ownLocks()) == 0 {
-		l.waiting.ownLocks = nil
 	}
 }
 
@@ -153,11 +149,9 @@ func (t *Table) replaceOwnLocks(l *Lock, own []*Lock) {
 // here on does not block them.
 func (t *Table) addMutualOwnLocks(l *Lock) {
 	for _, o := range l.ownLocks() {
-		if _, isListed := t.ownLockUsers[l][o]; o.waitResource() == nil || isListed {
-			continue
+		if o.waitResource() != nil {
+			t.addOwnLock(o, l)
 		}
-		o.waiting.ownLocks = append(o.waiting.ownLocks, l)
-		t.addOwnLockUser(l, o)
 	}
 }
 
@@ -166,7 +160,7 @@ func (t *Table) addMutualOwnLocks(l *Lock) {
 func (t *Table) recheckWaiting(l *Lock) {
 	r := l.waitResource()
 	t.markDirty(r)
-	own, intents := t.findExemptions(l, r)
+	own, intents := l.exemptionsAt(r)
 	if !l.ownerHoldsAt(r) || r.q.IsConverting(l) {
 		t.noteGrants(r, r.q.SetOwn(l, own, intents))
 		return
@@ -191,27 +185,6 @@ func (l *Lock) ownerHoldsAt(r *resource) bool {
 	})
 }
 
-// findExemptions returns what does not block l at r although it conflicts: locks of its owner on an
-// ancestor, and intents of its owner's locks below r. Other locks of the same owner on l's own
-// resource do block it.
-func (t *Table) findExemptions(l *Lock, r *resource) (own []*Lock, intents [2]uint32) {
-	if l.isConversion() {
-		intents = l.intentsAt(r)
-	}
-	for _, o := range l.ownLocks() {
-		if o.resource == nil || o.resource == l.resource && r == l.resource {
-			continue
-		}
-		if o.resource == r || o.waitResource() == r {
-			own = append(own, o)
-		}
-		n := o.intentsAt(r)
-		intents[0] += n[0]
-		intents[1] += n[1]
-	}
-	return own, intents
-}
-
 // ownerCoversIntent reports whether l's owner has a lock or an intent at r that covers the intent
 // mode.
 func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
@@ -230,6 +203,7 @@ func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
 // recheckOwnersWaits rechecks the waiting locks that list o among their own locks.
 func (t *Table) recheckOwnersWaits(o *Lock) {
 	for _, l := range t.waitingOwnLockUsers(o) {
+		l.updateExemption(t.ownLockUsers[o][l])
 		if l.waitResource().q.WantedMode(l) != queue.None {
 			t.recheckWaiting(l)
 		}
@@ -239,11 +213,9 @@ func (t *Table) recheckOwnersWaits(o *Lock) {
 // removeFromOwnLocks removes o, which is no longer in the table, from all lists of own locks.
 func (t *Table) removeFromOwnLocks(o *Lock) {
 	for _, l := range t.waitingOwnLockUsers(o) {
-		i := slices.Index(l.ownLocks(), o)
-		l.waiting.ownLocks = slices.Delete(l.waiting.ownLocks, i, i+1)
-		t.removeOwnLockUser(o, l)
+		t.removeOwnLock(l, o)
 		if l.waitResource().q.WantedMode(l) != queue.None {
-			own, intents := t.findExemptions(l, l.waitResource())
+			own, intents := l.exemptionsAt(l.waitResource())
 			t.noteGrants(l.waitResource(), l.waitResource().q.SetOwn(l, own, intents))
 		}
 	}

@@ -126,7 +126,7 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 	}
 	mode := l.modeAt(r)
 	req := queue.Request[*Lock]{Holder: l, Mode: mode, Flags: l.Flags & queue.TableRequestMask}
-	req.OwnEntries, req.OwnIntents = t.findExemptions(l, r)
+	req.OwnEntries, req.OwnIntents = l.exemptionsAt(r)
 	req.Paused = t.isPausedAt(l, r)
 	if r != l.resource {
 		req.Intent, req.Flags = true, l.Flags&queue.IntentMask
@@ -302,9 +302,6 @@ func (t *Table) addWaiting(l *Lock) {
 		last.waiting.nextSame, first.waiting.prevSame = l, l
 	}
 	t.waitCount.Add(l.UID, 1)
-	if l.isTry() {
-		t.tryCount++
-	}
 }
 
 // removeWaiting removes l from the list of waiting locks.
@@ -328,7 +325,4 @@ func (t *Table) removeWaiting(l *Lock) {
 	}
 	l.waiting.prev, l.waiting.next, l.waiting.prevSame, l.waiting.nextSame = nil, nil, nil, nil
 	t.waitCount.Add(l.UID, -1)
-	if l.isTry() {
-		t.tryCount--
-	}
 }

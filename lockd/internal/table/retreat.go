@@ -25,7 +25,7 @@ import (
 // a lock that has an intent at r, or if its owner holds such a lock or r itself. The request then
 // counts as a conversion at r, too.
 func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool {
-	if request.Mode.Intent() != queue.None || request == conversion || conversion != nil && slices.Contains(conversion.ownLocks(), request) {
+	if request.Mode.Intent() != queue.None || request == conversion || conversion != nil && t.listsAsOwn(conversion, request) {
 		return false
 	}
 	return !request.ownerHoldsAt(r)

@@ -55,11 +55,12 @@ func (t *Table) EndSession() {
 	clear(t.resources)
 	clear(t.firstWaitingFor)
 	clear(t.ownLockUsers)
+	clear(t.tries)
 	clear(t.waitIntents)
 	t.firstResource, t.lastResource, t.firstIdle, t.lastIdle, t.idleCount = nil, nil, nil, nil, 0
 	t.unanswered, t.passedLocks, t.deferred, t.dirtyResources, t.recalled = nil, nil, nil, nil, nil
 	t.unusedModes, t.lowerChecksLeft = nil, 0
-	t.recallCount, t.pinCount, t.tryCount = 0, 0, 0
+	t.recallCount, t.pinCount = 0, 0
 	t.output.Proposals = nil
 	for _, l := range lost {
 		resetLock(l)

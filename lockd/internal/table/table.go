@@ -24,7 +24,6 @@ type Table struct {
 	lastRank                  uint64
 	lastPlace                 int64       // last place given to a waiting lock, see Place
 	recallCount               int         // resources recalled for a waiting request
-	tryCount                  int         // waiting locks that are tries
 	unusedModes               []*resource // the mode of their host lock may be unused
 	lastLowering              int64       // time at which the last check of unusedModes began
 	lastModeChange            int64       // last time at which a mode may have become unused
@@ -32,8 +31,10 @@ type Table struct {
 	// every recalled resource, and some whose recall has ended
 	recalled []*resource
 
-	// for each lock, the locks that have it in their ownLocks
-	ownLockUsers map[*Lock]map[*Lock]struct{}
+	// for each lock, the locks that have it in their ownLocks, with its index there
+	ownLockUsers map[*Lock]map[*Lock]int
+	// the waiting locks that are tries, by the resource where they wait
+	tries map[*resource]map[*Lock]struct{}
 	// CR and CW intents of waiting locks that have no other intent
 	waitIntents map[*resource][2]int
 
@@ -66,7 +67,8 @@ type Table struct {
 func New(cfg Config) *Table {
 	return &Table{
 		cfg: cfg.withDefaults(), resources: make(map[uint64]*resource), firstWaitingFor: make(map[uint64]*Lock),
-		ownLockUsers: make(map[*Lock]map[*Lock]struct{}), waitIntents: make(map[*resource][2]int), grantsFrozen: true,
+		ownLockUsers: make(map[*Lock]map[*Lock]int), tries: make(map[*resource]map[*Lock]struct{}),
+		waitIntents: make(map[*resource][2]int), grantsFrozen: true,
 	}
 }
 

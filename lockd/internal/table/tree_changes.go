@@ -103,40 +103,7 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 			t.advancePassedLocks()
 		}
 	}
-	var held []*Lock
-	for e := range r.q.All() {
-		held = append(held, e.Holder)
-	}
-	for l := range t.locksBelow(r) {
-		held = append(held, l)
-	}
-	old := r.parent
-	r.unlink()
-	t.recheckOwnersWaitsOf(held) // before the intents change, see replaceGrant
-	for _, l := range held {
-		intent := l.Mode.Intent()
-		if intent == queue.None {
-			continue
-		}
-		if l.isLeaving { // its obstacle may be on the old path
-			t.leaving = append(t.leaving, l)
-		}
-		for a := to; a != nil; a = a.parent {
-			a.q.AddIntent(intent)
-			t.removeIdle(a)
-		}
-		for a := old; a != nil; a = a.parent {
-			t.noteGrants(a, a.q.ReleaseIntent(intent))
-			t.afterRelease(a)
-		}
-	}
-	if to != nil {
-		r.link(to)
-		t.dropUncovered(held, to)
-		// not before: a request would pass by an intent that is dropped
-		t.recheckOwnersWaitsOf(held)
-		t.announceNewRivals(held, old, to)
-	}
+	t.moveHeldLocks(r, to)
 	if t.pinCount > 0 {
 		t.markTreeDirty(r) // it may have come from below a pinned directory, or be below one
 	}
@@ -151,22 +118,79 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 	}
 }
 
-// dropUncovered takes moved locks away if the host has no intent for them on the new path, or if a
-// local lock there excludes them. A process that moves locked files has the directory locked, so
-// this does not happen in practice.
-func (t *Table) dropUncovered(held []*Lock, to *resource) {
+// moveHeldLocks moves r, below which no request waits, and the intents of its locks. It looks at
+// the single locks only if a request on either path, or a leaving lock, may depend on them.
+func (t *Table) moveHeldLocks(r, to *resource) {
+	var counts [2]uint32
 	intent := queue.None
-	for _, l := range held {
-		intent = queue.Join(intent, l.Mode.Intent())
+	for m := queue.CR; m <= queue.EX; m++ {
+		if n := r.q.GrantCount(m); n > 0 {
+			counts[intentIndex(m.Intent())] += uint32(n)
+			intent = queue.Join(intent, m.Intent())
+		}
 	}
+	old := r.parent
+	var held []*Lock
+	if old.isWantedOnPath() || to.isWantedOnPath() || len(t.hindered) > 0 {
+		held = t.heldWithin(r)
+	}
+	r.unlink()
+	t.recheckOwnersWaitsOf(held) // before the intents change, see replaceGrant
+	for _, l := range held {
+		if l.isLeaving { // its obstacle may be on the old path
+			t.leaving = append(t.leaving, l)
+		}
+	}
+	for i, n := range counts {
+		m := queue.CR + queue.Mode(i)
+		for a := to; a != nil && n > 0; a = a.parent {
+			a.q.AddIntents(m, n)
+			t.removeIdle(a)
+		}
+		for a := old; a != nil && n > 0; a = a.parent {
+			t.noteGrants(a, a.q.ReleaseIntents(m, n))
+			t.afterRelease(a)
+		}
+	}
+	if to == nil {
+		return
+	}
+	r.link(to)
+	t.dropUncovered(r, intent)
+	// not before: a request would pass by an intent that is dropped
+	t.recheckOwnersWaitsOf(held)
+	if r.q.GroupMode().Intent() != queue.None {
+		t.announceNewRivals(old, to)
+	}
+}
+
+// heldWithin returns the locks at and below r, where no request waits.
+func (t *Table) heldWithin(r *resource) []*Lock {
+	return slices.AppendSeq(slices.Collect(r.q.Holders()), t.locksBelow(r))
+}
+
+// isWantedOnPath reports whether a request of any host waits at r or at an ancestor. r may be nil.
+func (r *resource) isWantedOnPath() bool {
+	for ; r != nil; r = r.parent {
+		if r.q.WaiterCount() > 0 || r.recall.mode != queue.None {
+			return true
+		}
+	}
+	return false
+}
+
+// dropUncovered takes the locks at and below a moved resource away if the host has no intent for
+// them on the new path, or if a local lock there excludes them. A process that moves locked files
+// has the directory locked, so this does not happen in practice.
+func (t *Table) dropUncovered(r *resource, intent queue.Mode) {
 	uncovered := false
-	for a := to; a != nil; a = a.parent {
+	for a := r.parent; a != nil; a = a.parent {
 		uncovered = uncovered || !a.host.effectiveMode().Covers(a.q.GroupMode()) || a.conflictsWithIntent(intent)
 	}
 	if !uncovered {
 		return
 	}
-	for _, l := range held {
+	for _, l := range t.heldWithin(r) {
 		if l.Mode.Intent() != queue.None {
 			t.dropLock(l)
 			t.emit(Event{Kind: Lost, Lock: l})
@@ -176,10 +200,7 @@ func (t *Table) dropUncovered(held []*Lock, to *resource) {
 
 // announceNewRivals emits a Waiting event for each request that waits on the new path of moved
 // locks, and not on the old one: the locks may belong to its owner, and then do not block it.
-func (t *Table) announceNewRivals(held []*Lock, from, to *resource) {
-	if !slices.ContainsFunc(held, func(l *Lock) bool { return l.Mode.Intent() != queue.None }) {
-		return
-	}
+func (t *Table) announceNewRivals(from, to *resource) {
 	var waiting []*Lock
 	for a := to; a != nil && a != from && (from == nil || !from.isBelow(a)); a = a.parent {
 		for e := range a.q.WaitingEntries() {

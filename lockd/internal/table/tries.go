@@ -1,6 +1,9 @@
 package table
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -50,32 +53,48 @@ func (t *Table) applyAskAnswer(l *Lock, ino uint64, isBusy bool) {
 
 // refuseAskedTries refuses the tries that have asked whether r is in use on another host.
 func (t *Table) refuseAskedTries(r *resource) {
-	t.refuseTries(func(l *Lock) bool {
-		return l.waitResource() == r && l.waiting.ask == askApplied && l.isTryBehindRaise()
-	})
+	tries := sortByRank(slices.Collect(maps.Keys(t.tries[r])))
+	t.refuseTries(tries, func(l *Lock) bool { return l.waiting.ask == askApplied && l.isTryBehindRaise() })
 }
 
 // checkTries refuses the tries that have no answer in time, and asks for those that came before the
 // raise ahead of them was answered.
 func (t *Table) checkTries() {
-	t.refuseTries(func(l *Lock) bool { return t.now >= l.waiting.tryDeadline })
-	for l := t.firstWaiting; l != nil && t.tryCount > 0; l = l.waiting.next {
+	t.refuseTries(t.allTries(), func(l *Lock) bool { return t.now >= l.waiting.tryDeadline })
+	for _, l := range t.allTries() {
 		t.askInUse(l)
 	}
 }
 
-// refuseTries refuses the waiting tries that match.
-func (t *Table) refuseTries(matches func(*Lock) bool) {
-	var tries []*Lock
-	for l := t.firstWaiting; l != nil && t.tryCount > 0; l = l.waiting.next {
-		if l.isTry() && matches(l) {
-			tries = append(tries, l)
-		}
+// allTries returns the waiting tries, in order of their arrival.
+func (t *Table) allTries() (tries []*Lock) {
+	for _, atResource := range t.tries {
+		tries = slices.AppendSeq(tries, maps.Keys(atResource))
 	}
-	for _, l := range tries {
+	return sortByRank(tries)
+}
+
+// refuseTries refuses those of the waiting tries that match.
+func (t *Table) refuseTries(tries []*Lock, matches func(*Lock) bool) {
+	for _, l := range slices.DeleteFunc(tries, func(l *Lock) bool { return !matches(l) }) {
 		if l.waitResource() != nil && l.isTry() {
 			t.refuseRequest(l, Busy)
 			t.processChanges()
 		}
 	}
+}
+
+// moveTry records that a try waits at r, or with nil that it has ended.
+func (t *Table) moveTry(l *Lock, r *resource) {
+	from := l.waitResource()
+	if delete(t.tries[from], l); len(t.tries[from]) == 0 {
+		delete(t.tries, from)
+	}
+	if r == nil {
+		return
+	}
+	if t.tries[r] == nil {
+		t.tries[r] = make(map[*Lock]struct{})
+	}
+	t.tries[r][l] = struct{}{}
 }

@@ -18,8 +18,18 @@ func sortByRank(locks []*Lock) []*Lock {
 }
 
 // waitsWithin returns the waiting requests for r and for the resources below it, wherever they
-// wait.
-func (t *Table) waitsWithin(r *resource) []*Lock { return sortByRank(t.appendWaitsWithin(nil, r)) }
+// wait. It looks at all waiting locks if they are fewer than the locks below r.
+func (t *Table) waitsWithin(r *resource) (waits []*Lock) {
+	if r.intentCount() < t.WaitingCount() {
+		return sortByRank(t.appendWaitsWithin(nil, r))
+	}
+	for l := t.firstWaiting; l != nil; l = l.waiting.next {
+		if l.resource == r || l.resource.isBelow(r) {
+			waits = append(waits, l)
+		}
+	}
+	return sortByRank(waits)
+}
 
 func (t *Table) appendWaitsWithin(waits []*Lock, r *resource) []*Lock {
 	first := t.firstWaitingFor[r.ino]
@@ -54,15 +64,7 @@ func (t *Table) waitsWithIntentAt(r *resource) (waits []*Lock) {
 	return sortByRank(waits)
 }
 
-// addOwnLockUser records that the request of l lists o among its own locks.
-func (t *Table) addOwnLockUser(o, l *Lock) {
-	if t.ownLockUsers[o] == nil {
-		t.ownLockUsers[o] = make(map[*Lock]struct{})
-	}
-	t.ownLockUsers[o][l] = struct{}{}
-}
-
-// removeOwnLockUser undoes addOwnLockUser.
+// removeOwnLockUser records that the request of l does not list o among its own locks any more.
 func (t *Table) removeOwnLockUser(o, l *Lock) {
 	if delete(t.ownLockUsers[o], l); len(t.ownLockUsers[o]) == 0 {
 		delete(t.ownLockUsers, o)
@@ -84,6 +86,9 @@ func (t *Table) waitingOwnLockUsers(o *Lock) (locks []*Lock) {
 
 // setWaitResource records that l waits at r, or with nil that it does not wait.
 func (t *Table) setWaitResource(l *Lock, r *resource) {
+	if l.isTry() {
+		t.moveTry(l, r)
+	}
 	countWaitIntents(t.waitIntents, l, -1)
 	l.waiting.resource = r
 	countWaitIntents(t.waitIntents, l, 1)
