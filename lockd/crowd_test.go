@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
@@ -25,6 +26,44 @@ func TestValueIsAnnouncedToHoldersAndTheFirstWaiters(t *testing.T) {
 			got := slices.ContainsFunc(notices[i].take(), func(n lockd.Notice) bool { return n.Kind == lockd.NoticeValue })
 			if want := i < 100+64; got != want {
 				t.Errorf("descriptor %d has a notice of the value: %v, want %v", i, got, want)
+			}
+		}
+	})
+}
+
+// gatedListener is a recorder that takes no notice of a value until its gate is closed.
+type gatedListener struct {
+	recorder
+	gate chan struct{}
+}
+
+func (l *gatedListener) Notice(n lockd.Notice) {
+	if n.Kind == lockd.NoticeValue {
+		<-l.gate
+	}
+	l.recorder.Notice(n)
+}
+
+func TestCrowdThatLagsIsToldOfTheNewestValue(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino, gate := r.make("/a"), make(chan struct{})
+		listeners := make([]gatedListener, 100)
+		for i := range listeners {
+			listeners[i].gate = gate
+			r.must(r.h.Lock(call(uint32(2+i)), &lockd.Lock{Listener: &listeners[i]}, lockd.Request{Ino: ino, Mode: queue.NL}))
+		}
+		var last lockd.Result
+		for range 10 {
+			var err error
+			last, err = r.h.Execute(nil, appendTo(ino, "x"))
+			r.must(err)
+			synctest.Wait()
+		}
+		close(gate)
+		synctest.Wait()
+		for i := range listeners {
+			if got := listeners[i].take(); len(got) != 2 || got[1].Generation != last.Generation {
+				t.Fatalf("descriptor %d has the notices %v, want the first value and generation %d", i, got, last.Generation)
 			}
 		}
 	})

@@ -116,9 +116,10 @@ func (h *Host) LocksOf(ino uint64, f func(mode, wanted queue.Mode, token uint64)
 			locks = append(locks, lock{mode: p.Mode, token: p.Token})
 		}
 	}
+	judge := reportJudge{view: v}
 	for r := range v.Reports(ino) {
 		switch {
-		case !isOfOtherHost(v, r, own):
+		case !judge.isOfOtherHost(r, own):
 		case r.IsWait():
 			locks = append(locks, lock{wanted: r.Mode})
 		default:
@@ -128,12 +129,6 @@ func (h *Host) LocksOf(ino uint64, f func(mode, wanted queue.Mode, token uint64)
 	for _, l := range locks {
 		f(l.mode, l.wanted, l.token)
 	}
-}
-
-// isOfOtherHost reports whether a report stands for a present lock or wait of another session, and
-// not for a byte range.
-func isOfOtherHost(v *state.View, r *state.Report, own uint64) bool {
-	return r.Session != own && r.Kind != state.ReportRange && !isReleased(v, r)
 }
 
 // IsHeld reports whether a process of any host, or an orphan lock, holds a resource, apart from its
@@ -159,8 +154,9 @@ func (h *Host) hasLock(ino uint64, isWaiting bool) bool {
 			}
 		}
 	}
+	judge := reportJudge{view: v}
 	for r := range v.Reports(ino) {
-		if r.IsWait() == isWaiting && isOfOtherHost(v, r, own) {
+		if r.IsWait() == isWaiting && judge.isOfOtherHost(r, own) {
 			return true
 		}
 	}
@@ -194,8 +190,9 @@ func (h *Host) EachLockState(f func(ino uint64, held, waits bool)) {
 	h.unlock()
 	flush()
 	v := h.View()
+	judge := reportJudge{view: v}
 	for r := range v.AllReports() {
-		if isOfOtherHost(v, r, own) {
+		if judge.isOfOtherHost(r, own) {
 			f(r.Ino, !r.IsWait(), r.IsWait())
 		}
 	}

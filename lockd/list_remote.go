@@ -17,12 +17,12 @@ import (
 func (h *Host) remoteLocks(reports iter.Seq[*state.Report]) (infos []LockInfo) {
 	v, own := h.View(), h.Session()
 	var waits []*state.Report
+	judge := reportJudge{view: v}
 	for r := range reports {
 		switch {
-		case r.Session == own || r.Kind == state.ReportRange:
+		case !judge.isOfOtherHost(r, own):
 		case r.IsWait():
 			waits = append(waits, r)
-		case isReleased(v, r):
 		default:
 			infos = append(infos, h.reportedLockInfo(v, r))
 		}
@@ -46,12 +46,13 @@ func (h *Host) remoteLocks(reports iter.Seq[*state.Report]) (infos []LockInfo) {
 }
 
 func (h *Host) reportedLockInfo(v *state.View, r *state.Report) LockInfo {
+	listedAt := v.Index()
 	info := LockInfo{
 		Ino: r.Ino, Host: v.HostOf(r.Session), Convert: r.Kind == state.ReportConversion, Flags: r.Flags, PID: r.PID, Tgid: r.Tgid,
 		Unseen: unseenNumber(r), UID: r.UID, Comm: r.Comm, Since: time.Unix(0, r.Since), Token: r.Token, reportID: r.ID,
 		isCurrent: func() bool {
-			v := h.View()
-			return v.Report(r.ReportKey) == r && !isReleased(v, r)
+			judge := reportJudge{view: h.View()}
+			return judge.view.Index() == listedAt || judge.view.Report(r.ReportKey) == r && !judge.isReleased(r)
 		},
 	}
 	if r.IsWait() {
@@ -70,20 +71,43 @@ func unseenNumber(r *state.Report) uint64 {
 	return r.Started
 }
 
+// reportJudge tells which reports of a view are out of date.
+type reportJudge struct {
+	view    *state.View
+	ino     uint64            // of the last report of a persistent lock
+	orphans map[leftLock]bool // of that resource
+}
+
+// leftLock is what an orphan lock has in common with the report of its last holder.
+type leftLock struct {
+	token uint64
+	pid   uint32
+}
+
 // isReleased reports whether a reported lock is released, since its host does not have that much of
 // the resource any more. The report is withdrawn later.
-func isReleased(v *state.View, r *state.Report) bool {
-	return !r.IsWait() && (!v.HostLock(r.Ino, r.Session).Covers(r.Mode) || r.Flags&queue.Persistent != 0 && wasLeft(v, r))
+func (j *reportJudge) isReleased(r *state.Report) bool {
+	return !r.IsWait() && (!j.view.HostLock(r.Ino, r.Session).Covers(r.Mode) || r.Flags&queue.Persistent != 0 && j.wasLeft(r))
 }
 
 // wasLeft reports whether a reported lock has become an orphan lock.
-func wasLeft(v *state.View, r *state.Report) bool {
-	for p := range v.OrphanLocks(r.Ino) {
-		if p.Token == r.Token && p.PID == r.PID {
-			return true
+func (j *reportJudge) wasLeft(r *state.Report) bool {
+	if j.ino != r.Ino {
+		j.ino, j.orphans = r.Ino, nil
+		for p := range j.view.OrphanLocks(r.Ino) {
+			if j.orphans == nil {
+				j.orphans = make(map[leftLock]bool)
+			}
+			j.orphans[leftLock{p.Token, p.PID}] = true
 		}
 	}
-	return false
+	return j.orphans[leftLock{r.Token, r.PID}]
+}
+
+// isOfOtherHost reports whether a report stands for a present lock or wait of another session, and
+// not for a byte range.
+func (j *reportJudge) isOfOtherHost(r *state.Report, own uint64) bool {
+	return r.Session != own && r.Kind != state.ReportRange && !j.isReleased(r)
 }
 
 // sortWaits sorts waits by resource, then by the place of their hosts in the state's queue, then by

@@ -26,12 +26,19 @@ type notifier struct {
 
 	// Guarded by core.mu.
 	outbox      []delivery
-	sharedCalls int        // listeners that share a delivery of the outbox
-	spare       []delivery // the outbox that was delivered last, to be used again
-	published   []Notice   // for the subscriptions
-	lostCount   uint64     // notices for which published had no room
-	delivering  bool       // a goroutine delivers the outbox
-	lastJoined  uint64     // the last session with a NoticeHostJoined
+	sharedCalls int                         // listeners that share a delivery of the outbox
+	crowds      map[crowdNotice]*[]Listener // the many listeners of a delivery in the outbox
+	spare       []delivery                  // the outbox that was delivered last, to be used again
+	published   []Notice                    // for the subscriptions
+	lostCount   uint64                      // notices for which published had no room
+	delivering  bool                        // a goroutine delivers the outbox
+	lastJoined  uint64                      // the last session with a NoticeHostJoined
+}
+
+// crowdNotice identifies the notices that replace each other, see notifyListeners.
+type crowdNotice struct {
+	kind NoticeKind
+	ino  uint64
 }
 
 // delivery is a notice for a lock's listener, or a function to be called.
@@ -79,7 +86,7 @@ func (nf *notifier) deliver(most int) {
 // deliverPart delivers the present outbox, and the first of the published notices.
 func (nf *notifier) deliverPart() {
 	outbox := nf.outbox
-	nf.outbox, nf.spare, nf.sharedCalls = nf.spare[:0], nil, 0
+	nf.outbox, nf.spare, nf.sharedCalls, nf.crowds = nf.spare[:0], nil, 0, nil
 	published := nf.takePublished(1 + maxOffersPerPart/max(nf.subs.Len(), 1))
 	nf.mu.Unlock()
 	names := make(map[uint32]string)
@@ -178,8 +185,17 @@ func (nf *notifier) notifyAllListeners(n Notice) {
 }
 
 // notifyListeners queues a notice for several listeners. They share one delivery, since a million
-// copies of the notice would keep the mutex for seconds.
+// copies of the notice would keep the mutex for seconds. A notice of a value for many listeners
+// replaces an older one that still waits, so that commits cannot fill the outbox.
 func (nf *notifier) notifyListeners(listeners []Listener, n Notice) {
+	if key := (crowdNotice{n.Kind, n.Ino}); len(listeners) > fewNotices && n.Ino != 0 {
+		if older := nf.crowds[key]; older != nil {
+			*older = nil
+		} else if nf.crowds == nil {
+			nf.crowds = make(map[crowdNotice]*[]Listener)
+		}
+		nf.crowds[key] = &listeners
+	}
 	nf.sharedCalls += len(listeners)
 	nf.callLater(func() {
 		for _, to := range listeners {

@@ -135,12 +135,9 @@ func (h *Host) Adopt(c *Call, l *Lock, a Adoption) error {
 
 func (h *Host) chooseOrphanLock(v *state.View, a *Adoption, uid uint32) (oldest *state.PersistentLock, err error) {
 	err = ErrNoOrphanLock
-	for p := range v.PersistentLocks(a.Ino) {
+	for p := range v.OrphanLocks(a.Ino) {
 		switch {
 		case a.OfThisHost && p.Host != h.cfg.Name:
-		case a.OfThisHost && !p.IsOrphan():
-			err = ErrBusy
-		case !p.IsOrphan():
 		case p.Mode != a.Mode:
 			err = ErrBusy
 		case !a.OfAnyUser && p.UID != uid:
@@ -151,10 +148,17 @@ func (h *Host) chooseOrphanLock(v *state.View, a *Adoption, uid uint32) (oldest 
 			oldest = p
 		}
 	}
-	if oldest == nil {
-		return nil, err
+	if oldest != nil {
+		return oldest, nil
 	}
-	return oldest, nil
+	if a.OfThisHost && err == ErrNoOrphanLock {
+		for p := range v.PersistentLocks(a.Ino) {
+			if p.Host == h.cfg.Name {
+				return nil, ErrBusy
+			}
+		}
+	}
+	return nil, err
 }
 
 // mayBeLeaving reports whether a persistent lock of the resource may be about to become an orphan

@@ -370,18 +370,7 @@ func (h *Host) HasRanges(ino, owner uint64) bool { return h.ranges.hasAny(ino, o
 
 // hasAny reports whether an owner has or awaits a lock of a file.
 func (rl *rangeLocks) hasAny(ino, owner uint64) bool {
-	v := rl.View()
-	for r := range v.Ranges(ino) {
-		if r.Owner == owner && r.Session == rl.session.currentID.Load() {
-			return true
-		}
-	}
-	for r := range v.RangeWaits(ino) {
-		if r.Owner == owner && r.Session == rl.session.currentID.Load() {
-			return true
-		}
-	}
-	return false
+	return rl.View().HasRangeOwner(ino, rl.session.currentID.Load(), owner)
 }
 
 // TestRange returns the first lock that conflicts with a range, and its host; ok is false if there

@@ -18,14 +18,28 @@ func matchDescriptors(pid uint32, fds []uint32, d Descriptor) (same []uint32, su
 	return matchAmong(pid, fds, opener, descriptorsOf(opener, d.File))
 }
 
-// matchAmong does the same, given the descriptors that the opener has of the file.
+// matchAmong does the same, given the descriptors that the opener has of the file, in their order.
 func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same []uint32, sure bool) {
 	for _, ours := range fds {
-		if slices.ContainsFunc(theirs, func(fd uint32) bool { return sameOpenFile(pid, ours, opener, fd) }) {
+		isSame := func(fd uint32) bool { return sameOpenFile(pid, ours, opener, fd) }
+		// an inherited descriptor keeps its number
+		if _, hasNumber := slices.BinarySearch(theirs, ours); hasNumber && isSame(ours) || slices.ContainsFunc(theirs, isSame) {
 			same = append(same, ours)
 		}
 	}
 	return same, len(theirs) == 1
+}
+
+// without returns the descriptors that are not among some of them. Both lists have the same order.
+func without(fds, some []uint32) (rest []uint32) {
+	for _, fd := range fds {
+		if len(some) > 0 && some[0] == fd {
+			some = some[1:]
+		} else {
+			rest = append(rest, fd)
+		}
+	}
+	return rest
 }
 
 // sameOpenFile compares two descriptors by kcmp(2).

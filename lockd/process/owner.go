@@ -41,6 +41,8 @@ type Owner struct {
 	threads     map[uint32]bool   // whether each thread belongs to the process
 	files       map[File][]uint32 // descriptors of the process by inode; nil: not read yet
 	unmatched   map[File][]uint32 // replaces entries of files of which some descriptors are matched
+	// the answers of Has for other processes, whenever they opened the file
+	inherited map[Descriptor]bool
 	// files come from the cache and contain only those that may be inherited
 	isPartial bool
 	// when the process began, in clock ticks since boot; 0: not read yet
@@ -79,6 +81,21 @@ func (o *Owner) Has(d Descriptor) bool {
 	if o.startedBefore(d) {
 		return false
 	}
+	d.Opened = 0
+	if has, isKnown := o.inherited[d]; isKnown {
+		return has
+	}
+	has, isOnlyOne := o.hasInherited(d)
+	if o.inherited == nil {
+		o.inherited = make(map[Descriptor]bool)
+	}
+	o.inherited[d] = has && !isOnlyOne // an open file has one lock
+	return has
+}
+
+// hasInherited reports whether the process shares an open file of d's inode with d's opener, and
+// whether the opener is known to have no other.
+func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	o.readFiles()
 	fds := o.unmatchedOf(d.File)
 	if o.isPartial && slices.ContainsFunc(fds, func(fd uint32) bool { return !o.cache.stillRefersTo(o.pid, fd, d.File) }) {
@@ -88,22 +105,22 @@ func (o *Owner) Has(d Descriptor) bool {
 		fds = o.unmatchedOf(d.File)
 	}
 	if len(fds) == 0 {
-		return false
+		return false, false
 	}
 	opener := d.holderProcess()
 	if opener == 0 {
-		return false
+		return false, false
 	}
 	// An inherited descriptor keeps its number, so try that before reading all descriptors of the
 	// opener.
 	if o.isPartial && slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, opener, fd) }) {
-		return true
+		return true, false
 	}
 	matched, sure := matchAmong(o.pid, fds, opener, o.cache.openerDescriptors(opener, d.File, o.startTick))
-	if sure { // these are matched: an open file has one lock
-		o.keepUnmatched(d.File, slices.DeleteFunc(slices.Clone(fds), func(fd uint32) bool { return slices.Contains(matched, fd) }))
+	if sure {
+		o.keepUnmatched(d.File, without(fds, matched))
 	}
-	return len(matched) > 0
+	return len(matched) > 0, sure
 }
 
 // startedBefore reports whether the process began before the file was opened. Then it cannot have

@@ -95,6 +95,13 @@ func (v *View) HasRange(ino uint64, r Range) bool {
 	return e != nil && e.Range == r
 }
 
+// HasRangeOwner reports whether an owner of a session has or awaits a lock of a file.
+func (v *View) HasRangeOwner(ino, session, owner uint64) bool {
+	f, _ := v.ranges.Get(ino)
+	o := (&Range{Session: session, Owner: owner}).owner()
+	return f != nil && (f.hasOwner(o) || f.hasOtherWait(o, nil))
+}
+
 // HasRangeWait reports whether a file has a wait of a session.
 func (v *View) HasRangeWait(ino uint64, w *RangeWait) bool {
 	f, _ := v.ranges.Get(ino)
