@@ -80,9 +80,9 @@ func (f *FS) outdateCaches(h *fuse.InHeader) {
 		}
 		f.park(h)
 		if !g.awaitAbsentNames(index, since) {
-			for _, node := range g.invalidations.MarkOverdue(index) {
+			g.invalidations.MarkOverdue(index, func(node uint64) {
 				_ = g.loop.InvalInode(node, -1, 0) // fails only after the mount has ended
-			}
+			})
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/opennodes"
+	"github.com/lockfs/lockfs/fs/internal/recent"
 	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
@@ -99,6 +100,7 @@ type FS struct {
 	rangeOwners    byterange.Owners
 	rangeRequests  byterange.Requests
 	emptyFiles     emptyFiles
+	summaries      recent.Results[uint64, lockSummary] // by inode number
 	// goroutines that finish the work of closed descriptors, of unlinked files and of control files
 	background sync.WaitGroup
 

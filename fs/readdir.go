@@ -122,6 +122,9 @@ func (f *FS) readEntries(in *fuse.ReadIn, add addEntry) fuse.Status {
 	}
 	switch d := f.handles.get(in.Fh).(type) {
 	case *dirHandle:
+		if d.isFarSeek(in.Offset) {
+			f.park(&in.InHeader)
+		}
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if d.isDropped && in.Offset > 0 {
@@ -243,6 +246,13 @@ func (d *dirHandle) close(f *FS) {
 	lockID := d.lockID
 	d.mu.Unlock()
 	f.closeFile(f.handles.remove(lockID))
+}
+
+// isFarSeek reports whether the handle must pass many entries to get to an offset.
+func (d *dirHandle) isFarSeek(offset uint64) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return offset > maxCachedEntries && d.copied == nil && (d.view == nil || offset != d.next)
 }
 
 // seek moves to the entry at an offset. If the program reads on in order, the handle is there

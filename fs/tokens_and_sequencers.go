@@ -92,5 +92,5 @@ func (f *FS) checkSequencer(c *lockd.Call, s sequencer.Sequencer) (held bool, ne
 		return false, 0, nil
 	}
 	held, err = f.host.ConfirmLock(c, lockd.HeldLock{Ino: n.Ino, Mode: s.Mode, Token: s.Token})
-	return held, f.newestToken(n.Ino), err
+	return held, f.summarizeLocks(n.Ino).token, err
 }

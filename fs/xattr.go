@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/recent"
 	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -30,40 +31,46 @@ type computedXattr struct {
 
 var computedXattrs = []computedXattr{
 	{"generation", func(f *FS, n *state.Node) string { return strconv.FormatUint(f.host.View().Generation(n), 10) }},
-	{"holders", func(f *FS, n *state.Node) string { return strconv.Itoa(f.countLocks(n.Ino, false)) }},
-	{"mode", func(f *FS, n *state.Node) string { return f.strongestMode(n.Ino).String() }},
-	{"token", func(f *FS, n *state.Node) string { return strconv.FormatUint(f.newestToken(n.Ino), 10) }},
+	{"holders", func(f *FS, n *state.Node) string { return strconv.Itoa(f.summarizeLocks(n.Ino).holders) }},
+	{"mode", func(f *FS, n *state.Node) string { return f.summarizeLocks(n.Ino).mode.String() }},
+	{"token", func(f *FS, n *state.Node) string { return strconv.FormatUint(f.summarizeLocks(n.Ino).token, 10) }},
 	{"valid", func(_ *FS, n *state.Node) string {
 		if n.Invalid {
 			return "0"
 		}
 		return "1"
 	}},
-	{"waiters", func(f *FS, n *state.Node) string { return strconv.Itoa(f.countLocks(n.Ino, true)) }},
+	{"waiters", func(f *FS, n *state.Node) string { return strconv.Itoa(f.summarizeLocks(n.Ino).waiters) }},
 }
 
-// countLocks returns the number of locks that are held on a resource or, with waiting, of requests
-// that wait for one.
-func (f *FS) countLocks(ino uint64, waiting bool) (n int) {
-	f.host.LocksOf(ino, func(mode, wanted queue.Mode, _ uint64) {
-		if waiting && wanted != queue.None || !waiting && mode != queue.None {
-			n++
+// lockSummary describes the locks of a resource on all hosts.
+type lockSummary struct {
+	holders, waiters int
+	mode             queue.Mode // the join of the granted modes
+	// the highest token that this host knows. The true one may be higher, since grants from the
+	// cache of another host are not in the log.
+	token uint64
+}
+
+// summarizeLocks returns the summary for a resource. With many locks it may be a little old.
+func (f *FS) summarizeLocks(ino uint64) *lockSummary {
+	if s := f.summaries.Get(ino); s != nil {
+		return s
+	}
+	s, began := new(lockSummary), time.Now()
+	f.host.LocksOf(ino, func(mode, wanted queue.Mode, token uint64) {
+		if mode != queue.None {
+			s.holders++
 		}
+		if wanted != queue.None {
+			s.waiters++
+		}
+		s.mode, s.token = queue.Join(s.mode, mode), max(s.token, token)
 	})
-	return n
-}
-
-// strongestMode returns the join of all modes in which a resource is locked.
-func (f *FS) strongestMode(ino uint64) (m queue.Mode) {
-	f.host.LocksOf(ino, func(mode, _ queue.Mode, _ uint64) { m = queue.Join(m, mode) })
-	return m
-}
-
-// newestToken returns the highest token of a resource that this host knows. The true one may be
-// higher, since grants from the cache of another host are not in the log.
-func (f *FS) newestToken(ino uint64) (newest uint64) {
-	f.host.LocksOf(ino, func(_, _ queue.Mode, token uint64) { newest = max(newest, token) })
-	return newest
+	if s.holders+s.waiters >= recent.ManyLocks {
+		f.summaries.Keep(ino, s, began)
+	}
+	return s
 }
 
 // xattrNode returns the node whose extended attributes a request means: for an alias those of its

@@ -112,7 +112,10 @@ func (m Mount) readListing(list, path string, below bool) ([]Lock, error) {
 // MergeQueues puts the requests of each resource behind its holders. Both lists must be sorted by
 // path.
 func MergeQueues(held, waiting []Lock) []Lock {
-	all := append(slices.Clone(held), waiting...)
+	if len(waiting) == 0 {
+		return held
+	}
+	all := slices.Concat(held, waiting)
 	slices.SortStableFunc(all, func(a, b Lock) int {
 		return cmp.Or(strings.Compare(a.Path, b.Path), cmp.Compare(a.Place, b.Place))
 	})

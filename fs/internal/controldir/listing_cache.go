@@ -1,31 +1,26 @@
 package controldir
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/lockfs/lockfs/fs/internal/recent"
 	"github.com/lockfs/lockfs/lockd"
 )
 
 // listingCache keeps what is expensive to compute for .lockfs/held and .lockfs/waiting. A program
 // that walks them makes several requests for each lock, and none of these may look at all locks.
 type listingCache struct {
-	listed    atomic.Pointer[lockListing] // the last one that was read and kept; nil: none
-	looked    atomic.Pointer[lockListing] // that a lookup has made; nil: none that is recent
-	lockedSet atomic.Pointer[lockedTree]  // nil: none that is recent
+	listed    atomic.Pointer[lockListing]           // the last one that was read and kept; nil: none
+	looked    recent.Results[locksDir, lockListing] // that lookups have made
+	lockedSet recent.Results[bool, lockedTree]      // by whether it is about waiting requests
 }
 
-const (
-	// minLockListing is the number of locks from which on a listing is kept.
-	minLockListing = 64
-	// manyLocks is the number of locks from which on an answer may be a little old: by reuseFactor
-	// times the time that it took to compute it. So no more than a tenth of the time goes into
-	// that.
-	manyLocks   = 1024
-	reuseFactor = 10
-)
+// minLockListing is the number of locks from which on a listing is kept.
+const minLockListing = 64
 
 // lockListing has the locks of a locksDir.
 type lockListing struct {
@@ -57,7 +52,7 @@ func (c *listingCache) noteListing(d locksDir, locks []namedLock) {
 	if l, last := newLockListing(d, locks), c.listed.Load(); l != nil || last != nil && last.dir == d {
 		c.listed.Store(l)
 	}
-	c.looked.Store(nil) // it may lack locks of this listing
+	c.looked.Forget(d) // it may lack locks of this listing
 }
 
 // hasOtherName reports whether the listing has a lock of a directory under another number. The
@@ -93,13 +88,13 @@ func (l lockInfoFile) find(f *FS) (namedLock, bool) {
 
 // findByPresentName returns the lock that would have the name in a new listing.
 func (l lockInfoFile) findByPresentName(f *FS) (namedLock, bool) {
-	if looked := f.listings.looked.Load(); looked != nil && looked.dir == l.dir {
+	if looked := f.listings.looked.Get(l.dir); looked != nil {
 		return looked.find(l)
 	}
 	began := time.Now()
 	locks := l.dir.locks(f, f.host.NewLister())
-	if len(locks) >= manyLocks {
-		keepForWhile(&f.listings.looked, newLockListing(l.dir, locks), began)
+	if len(locks) >= recent.ManyLocks {
+		f.listings.looked.Keep(l.dir, newLockListing(l.dir, locks), began)
 	}
 	for _, lock := range locks {
 		if lock.fileName == l.name {
@@ -107,12 +102,6 @@ func (l lockInfoFile) findByPresentName(f *FS) (namedLock, bool) {
 		}
 	}
 	return namedLock{}, false
-}
-
-// keepForWhile keeps a result whose computation began at a time, see manyLocks.
-func keepForWhile[T any](slot *atomic.Pointer[T], result *T, began time.Time) {
-	slot.Store(result)
-	time.AfterFunc(reuseFactor*time.Since(began), func() { slot.CompareAndSwap(result, nil) })
 }
 
 // lockedNodes says which nodes have locks, or waiting requests.
@@ -125,48 +114,52 @@ const (
 
 // lockedTree is the lockedNodes that one walk through the directories uses.
 type lockedTree struct {
-	waiting bool
-	nodes   lockedNodes
-	listed  sync.Map // the directories that were listed from it, by inode number
+	nodes  lockedNodes
+	listed sync.Map // the directories that were listed from it, by inode number
 }
 
 // lockedNodesFor returns the locked nodes for the listing of a directory. The second listing of a
 // directory begins a new walk, and is never old.
 func (f *FS) lockedNodesFor(d locksDir) lockedNodes {
-	if nodes, ok := f.findLockedFiles(d); ok {
+	if nodes, ok := f.findLockedBelow(d); ok {
 		return nodes
 	}
-	if t := f.listings.lockedSet.Load(); t != nil && t.waiting == d.waiting && t.nodes[d.ino] != 0 {
+	if t := f.listings.lockedSet.Get(d.waiting); t != nil && t.nodes[d.ino] != 0 {
 		if _, again := t.listed.LoadOrStore(d.ino, true); !again {
 			return t.nodes
 		}
 	}
 	began := time.Now()
 	nodes, locks := f.findLockedNodes(d.waiting)
-	t := &lockedTree{waiting: d.waiting, nodes: nodes}
-	if max(len(nodes), locks) < manyLocks {
-		f.listings.lockedSet.Store(nil)
+	t := &lockedTree{nodes: nodes}
+	if max(len(nodes), locks) < recent.ManyLocks {
+		f.listings.lockedSet.Forget(d.waiting)
 		return t.nodes
 	}
 	t.listed.Store(d.ino, true)
-	keepForWhile(&f.listings.lockedSet, t, began)
+	f.listings.lockedSet.Keep(d.waiting, t, began)
 	return t.nodes
 }
 
-// findLockedFiles returns the locked nodes for a directory without a look at any other. ok is false
-// if it has a subdirectory, or more than manyLocks files.
-func (f *FS) findLockedFiles(d locksDir) (_ lockedNodes, ok bool) {
-	v, inos := f.host.View(), []uint64{d.ino}
-	for _, child := range v.Entries(d.ino, "") {
-		if inos = append(inos, child.Ino); child.Dir || len(inos) > manyLocks {
-			return nil, false
+// findLockedBelow returns the locked nodes for a directory without a look at the rest of the tree.
+// ok is false if many nodes are below it.
+func (f *FS) findLockedBelow(d locksDir) (_ lockedNodes, ok bool) {
+	v := f.host.View()
+	type place struct{ ino, top uint64 } // top is the entry of d at or below which the node is
+	places := []place{{ino: d.ino}}
+	for i := 0; i < len(places); i++ {
+		for _, child := range v.Entries(places[i].ino, "") {
+			if places = append(places, place{child.Ino, cmp.Or(places[i].top, child.Ino)}); len(places) > recent.ManyLocks {
+				return nil, false
+			}
 		}
 	}
 	nodes := lockedNodes{d.ino: lockedBelow}
-	for _, ino := range inos {
-		held, waits := v.RangeUse(ino)
-		if d.waiting && (waits || f.host.IsAwaited(ino)) || !d.waiting && (held || f.host.IsHeld(ino)) {
-			nodes[ino] |= lockedItself
+	for _, p := range places {
+		held, waits := v.RangeUse(p.ino)
+		if d.waiting && (waits || f.host.IsAwaited(p.ino)) || !d.waiting && (held || f.host.IsHeld(p.ino)) {
+			nodes[p.ino] |= lockedItself
+			nodes[p.top] |= lockedBelow
 		}
 	}
 	return nodes, true

@@ -1,7 +1,6 @@
 package invalidation
 
 import (
-	"maps"
 	"slices"
 	"time"
 )
@@ -83,20 +82,35 @@ func (q *Queue) forgetDropped() {
 }
 
 // MarkOverdue notes that a reply has overtaken the invalidations up to an index. Nothing may be
-// cached until they are written. It returns the inodes of all unwritten ones: for a name its
-// directory.
-func (q *Queue) MarkOverdue(index uint64) []uint64 {
+// cached until they are written. It calls dropAttributes for the inodes of the unwritten ones: for
+// a name its directory. It leaves out those of an earlier call if nothing was cached since.
+func (q *Queue) MarkOverdue(index uint64, dropAttributes func(ino uint64)) {
+	q.marking.Lock()
+	defer q.marking.Unlock()
+	for ino := range q.takeUnmarked(index) {
+		dropAttributes(ino)
+	}
+}
+
+// takeUnmarked makes an index overdue, and returns the inodes for MarkOverdue.
+func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	inodes := q.unmarked
+	if inodes == nil {
+		inodes = make(map[uint64]bool)
+		for _, v := range slices.Concat(q.unwritten, q.queue) {
+			inodes[v.Ino] = true
+		}
+		if q.writing != nil {
+			inodes[q.writing.Ino] = true
+		}
+	}
 	q.overdue.Store(max(q.overdue.Load(), index))
-	inodes := make(map[uint64]bool)
-	for _, v := range slices.Concat(q.unwritten, q.queue) {
-		inodes[v.Ino] = true
+	if q.unmarked = nil; q.Overdue() != 0 {
+		q.unmarked = make(map[uint64]bool)
 	}
-	if q.writing != nil {
-		inodes[q.writing.Ino] = true
-	}
-	return slices.Collect(maps.Keys(inodes))
+	return inodes
 }
 
 // Overdue returns the highest index of MarkOverdue, or 0 if all invalidations up to it are written.

@@ -33,6 +33,8 @@ type Queue struct {
 	lowestUnwritten atomic.Uint64 // the lowest index that is not written yet, or noIndex
 	overdue         atomic.Uint64 // see MarkOverdue
 
+	marking sync.Mutex // held during MarkOverdue
+
 	mu           sync.Mutex
 	queue        []*Invalidation
 	lowestQueued uint64 // the lowest index in queue, or noIndex
@@ -46,13 +48,17 @@ type Queue struct {
 	// the lowest index of a taken invalidation that is not written yet, or noIndex
 	lowestTaken uint64
 	expiry      expiry
-	unused      []Name // see DropUnused
+	unused      []Name          // see DropUnused
+	unmarked    map[uint64]bool // inodes that were queued since MarkOverdue, while some are overdue
 
 	gate pause.Gate    // passed before each write
 	wake chan struct{} // capacity 1
 	stop chan struct{}
 	done sync.WaitGroup
 }
+
+// smallBatch is the number of invalidations up to which the queue uses its map again.
+const smallBatch = 64
 
 // noIndex stands for the lowest index of no invalidations.
 const noIndex = math.MaxUint64
@@ -238,6 +244,9 @@ func (q *Queue) push(v *Invalidation) {
 	} else {
 		q.bySubject[v.subject] = v
 		q.queue = append(q.queue, v)
+		if q.unmarked != nil {
+			q.unmarked[v.Ino] = true
+		}
 	}
 	if v.index != 0 {
 		q.lowestQueued = min(q.lowestQueued, v.index)
@@ -312,6 +321,9 @@ func (q *Queue) takeAll() []*Invalidation {
 		q.wakeWriter() // for the next one
 	}
 	q.queue, q.unwritten, q.lowestTaken, q.lowestQueued = nil, taken, q.lowestQueued, noIndex
+	if len(taken) > smallBatch {
+		q.bySubject = make(map[subject]*Invalidation) // clear takes as long as the map ever was large
+	}
 	clear(q.bySubject)
 	lowest := uint64(noIndex)
 	for i := len(taken) - 1; i >= 0; i-- {
@@ -346,6 +358,9 @@ func (q *Queue) endWaits() {
 	}
 	lowest := min(q.lowestTaken, q.lowestQueued, q.expiry.lowestDropped)
 	q.lowestUnwritten.Store(lowest)
+	if q.Overdue() == 0 {
+		q.unmarked = nil
+	}
 	if lowest == noIndex && len(q.queue)+len(q.unwritten) == 0 {
 		q.expiry.isBehind = false
 	}

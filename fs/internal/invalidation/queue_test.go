@@ -84,6 +84,33 @@ func TestInvalidationWaitsForOneUnusedNameAtMost(t *testing.T) {
 	})
 }
 
+func TestOverdueInodeIsDroppedOnceUntilItMayBeCachedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		gate := make(chan struct{})
+		r := newRecorder(gate)
+		defer r.Close()
+		defer close(gate)
+		r.Start()
+		mustDrop := func(index uint64, want ...uint64) {
+			t.Helper()
+			synctest.Wait()
+			var got []uint64
+			r.MarkOverdue(index, func(ino uint64) { got = append(got, ino) })
+			if slices.Sort(got); !slices.Equal(got, want) {
+				t.Errorf("index %d drops the attributes of %v, want %v", index, got, want)
+			}
+		}
+		r.Entry(1, 7, "a", 0)
+		r.Entry(2, 8, "b", 0)
+		mustDrop(1, 7, 8)
+		r.Entry(3, 9, "c", 0)
+		mustDrop(1, 9)
+		mustDrop(1)
+		gate <- struct{}{} // nothing is overdue after this write
+		mustDrop(3, 8, 9)
+	})
+}
+
 func TestWaitEndsWithTheWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})

@@ -1,0 +1,27 @@
+package recent
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestEachResultIsKeptForTenTimesItsCost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var results Results[string, int]
+		results.Keep("cheap", new(1), time.Now().Add(-time.Second))
+		results.Keep("replaced", new(2), time.Now().Add(-time.Second))
+		results.Keep("replaced", new(3), time.Now().Add(-2*time.Second))
+		time.Sleep(9 * time.Second)
+		if got := results.Get("cheap"); got == nil || *got != 1 {
+			t.Errorf("after 9 s the result of 1 s is %v, want 1", got)
+		}
+		time.Sleep(2 * time.Second)
+		if got := results.Get("cheap"); got != nil {
+			t.Errorf("after 11 s the result of 1 s is still %d", *got)
+		}
+		if got := results.Get("replaced"); got == nil || *got != 3 {
+			t.Errorf("after 11 s the result of 2 s is %v, want 3", got)
+		}
+	})
+}
