@@ -72,7 +72,8 @@ type Config struct {
 	// Fence returns a word for what this host can fence, which Hosts shows on all hosts. After a
 	// change call AnnounceFence. nil: unknown.
 	Fence func() string
-	// Reset moves the contents of the data directory to Dir/old-TIME and starts as a new host.
+	// Reset moves the contents of the data directory to Dir/old-TIME and starts as a new host. It
+	// does nothing with Continue, since the next run gets the flags of the first one.
 	Reset bool
 	// Continue, if not nil, makes this run continue where another run of this host is about to end.
 	// Open then waits for the data directory.

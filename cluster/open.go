@@ -35,7 +35,7 @@ func open(c Config) (_ *Node, err error) {
 	}
 	options := storage.LockOptions{Reset: c.Reset}
 	if c.Continue != nil {
-		options.Continued = c.Continue.State.View()
+		c.Reset, options = false, storage.LockOptions{Continued: c.Continue.State.View()}
 	}
 	dir, err := storage.Lock(c.Dir, options)
 	if err != nil {

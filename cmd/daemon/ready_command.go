@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -13,6 +14,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/input"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
+
+// socketHandoverTime is how long a daemon that has taken over may need to make its socket.
+const socketHandoverTime = 200 * time.Millisecond
 
 // readyRequest asks whether the daemon is ready for its instance.
 type readyRequest struct{ Instance string }
@@ -66,7 +70,11 @@ ready finds the daemon by its data directory.`,
 			return err
 		}
 		var a readyAnswer
-		err = ask(dir, request{Ready: &readyRequest{cmp.Or(*instance, input.Value(os.Getenv(envName("instance"))))}}, &a)
+		r := request{Ready: &readyRequest{cmp.Or(*instance, input.Value(os.Getenv(envName("instance"))))}}
+		if err = ask(dir, r, &a); err != nil {
+			time.Sleep(socketHandoverTime)
+			err = ask(dir, r, &a)
+		}
 		switch {
 		case errors.Is(err, socket.ErrNoDaemon):
 			return &exit.Error{Op: "ready", Path: dir, What: err.Error(), Do: "start it, or give its --data-dir or --config", Code: exit.Unavailable}

@@ -23,8 +23,7 @@ type request struct {
 	Command     *commandRequest
 }
 
-// listenSocket answers on the socket in the data directory until the daemon ends. The node and the
-// host have started.
+// listenSocket makes the socket in the data directory.
 func (d *daemon) listenSocket() {
 	l, err := socket.Listen(d.o.DataDir)
 	if err != nil {
@@ -32,15 +31,17 @@ func (d *daemon) listenSocket() {
 		return
 	}
 	d.socket = l
-	go func() {
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			go d.answerSocket(c)
+}
+
+// acceptRequests answers on the socket until the daemon ends. The node and the host have started.
+func (d *daemon) acceptRequests() {
+	for d.socket != nil {
+		c, err := d.socket.Accept()
+		if err != nil {
+			return
 		}
-	}()
+		go d.answerSocket(c)
+	}
 }
 
 // requestTimeout limits how long the first message of a connection may take.

@@ -53,6 +53,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	}
 	d.publishSources(false)
 	d.listenSocket()
+	go d.acceptRequests()
 	if err := d.awaitMembership(ctx); err != nil {
 		return err
 	}

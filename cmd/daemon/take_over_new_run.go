@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cluster"
@@ -26,7 +27,6 @@ import (
 // decision everything that could keep this run from serving, since nothing can be given back
 // afterwards.
 func (d *daemon) takeOver(ctx context.Context) error {
-	d.o.Reset = false // it was meant for the run that got it first
 	d.tookOver = true
 	log := new(futureLog)
 	s, since, err := d.obtainMounts(ctx, log)
@@ -80,6 +80,7 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.Sta
 		return nil, 0, notTakenOver(goesOn+": it took too long, or it failed", "see its log and try again")
 	}
 	serves = true
+	d.listenSocket() // requests wait there until the log is open
 	d.former = slices.DeleteFunc(h.Former, func(instance string) bool { return instance == d.o.Instance })
 	d.fence.Start(answer.Name, d.findSessionTTL(s.View(), answer.Name))
 	d.serveTakenOver()
@@ -147,11 +148,29 @@ func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeOverAnswer, 
 	if err := d.o.checkPorts(pid); err != nil {
 		return err
 	}
+	if err := d.o.checkPropagation(); err != nil {
+		return err
+	}
 	running := cluster.RunningHost{ID: a.Host, Cluster: a.Cluster, Secrets: a.Secrets}
 	if err := cluster.CheckNextRun(ctx, d.clusterConfig, running, v); err != nil {
 		return clusterError(err, exit.NoInput)
 	}
 	return d.prepareFencing(d.findSessionTTL(v, a.Name))
+}
+
+// checkPropagation returns an error if this run only receives a mount from another namespace. It
+// could serve that mount, but after a crash no program outside would see its next one.
+func (o *Options) checkPropagation() error {
+	mounts, _ := procfs.GetMounts() // without them nothing is known to be wrong
+	for _, m := range mounts {
+		_, receives := m.OptionalFields["master"]
+		_, passesOn := m.OptionalFields["shared"]
+		if receives && !passesOn && slices.ContainsFunc(o.Mounts, func(p MountPoint) bool { return p.Dir == m.MountPoint }) {
+			return notTakenOver("a mount that this daemon makes at "+m.MountPoint+" would not be seen outside its container; "+goesOn,
+				"give its volume mountPropagation: Bidirectional, or the option rshared")
+		}
+	}
+	return nil
 }
 
 // reportFailure tells the running daemon that it must go on, and returns the error.
@@ -257,11 +276,11 @@ func (d *daemon) continueLog(s *state.State, log *futureLog, since time.Duration
 	if d.o.TakeOver == takeOverIfRunning {
 		d.standbys.expect()
 	}
-	d.listenSocket()
 	if err := d.listenHTTP(); err != nil {
 		d.takeOverWarnings = append(d.takeOverWarnings, err.Error()+", and reload again")
 	}
 	d.publishSources(true)
+	go d.acceptRequests()
 	d.logPause = d.host.Now() - since
 	if err := d.setLimits(); err != nil {
 		d.takeOverWarnings = append(d.takeOverWarnings, err.Error()+"; reload again")

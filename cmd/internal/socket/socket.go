@@ -30,8 +30,8 @@ func address(dir string) (a *net.UnixAddr, open *os.File, err error) {
 // Listener accepts connections to the daemon.
 type Listener struct{ listener *net.UnixListener }
 
-// Listen makes the socket. The caller has locked the data directory, so no other daemon listens
-// there.
+// Listen makes the socket. The caller has locked the data directory, or has taken over from the
+// daemon that has, so no other daemon needs the socket.
 func Listen(dir string) (*Listener, error) {
 	if err := os.Remove(filepath.Join(dir, Name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
