@@ -15,8 +15,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// socketHandoverTime is how long a daemon that has taken over may need to make its socket.
-const socketHandoverTime = 200 * time.Millisecond
+// takeOverGap is how long it may take after a take-over until the new daemon has its socket and
+// knows the leader. So the command asks a second time before it fails.
+const takeOverGap = 200 * time.Millisecond
 
 // readyRequest asks whether the daemon is ready for its instance.
 type readyRequest struct{ Instance string }
@@ -71,8 +72,9 @@ ready finds the daemon by its data directory.`,
 		}
 		var a readyAnswer
 		r := request{Ready: &readyRequest{cmp.Or(*instance, input.Value(os.Getenv(envName("instance"))))}}
-		if err = ask(dir, r, &a); err != nil {
-			time.Sleep(socketHandoverTime)
+		if err = ask(dir, r, &a); err != nil || a.Reason != "" {
+			time.Sleep(takeOverGap)
+			a = readyAnswer{}
 			err = ask(dir, r, &a)
 		}
 		switch {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -148,7 +149,7 @@ func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeOverAnswer, 
 	if err := d.o.checkPorts(pid); err != nil {
 		return err
 	}
-	if err := d.o.checkPropagation(); err != nil {
+	if err := d.o.checkPropagation(pid); err != nil {
 		return err
 	}
 	running := cluster.RunningHost{ID: a.Host, Cluster: a.Cluster, Secrets: a.Secrets}
@@ -158,14 +159,18 @@ func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeOverAnswer, 
 	return d.prepareFencing(d.findSessionTTL(v, a.Name))
 }
 
-// checkPropagation returns an error if this run only receives a mount from another namespace. It
-// could serve that mount, but after a crash no program outside would see its next one.
-func (o *Options) checkPropagation() error {
+// checkPropagation returns an error if this run has a mount from the namespace of the running
+// daemon, and passes none back. It could serve that mount, but after a crash no program outside
+// would see its next one.
+func (o *Options) checkPropagation(running int) error {
+	own, _ := os.Readlink("/proc/self/ns/mnt")
+	if other, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/mnt", running)); err != nil || other == own {
+		return nil
+	}
 	mounts, _ := procfs.GetMounts() // without them nothing is known to be wrong
 	for _, m := range mounts {
-		_, receives := m.OptionalFields["master"]
 		_, passesOn := m.OptionalFields["shared"]
-		if receives && !passesOn && slices.ContainsFunc(o.Mounts, func(p MountPoint) bool { return p.Dir == m.MountPoint }) {
+		if !passesOn && slices.ContainsFunc(o.Mounts, func(p MountPoint) bool { return p.Dir == m.MountPoint }) {
 			return notTakenOver("a mount that this daemon makes at "+m.MountPoint+" would not be seen outside its container; "+goesOn,
 				"give its volume mountPropagation: Bidirectional, or the option rshared")
 		}
@@ -255,6 +260,10 @@ func (d *daemon) keepSessionSettings() {
 // cluster wait. It fails only if this host cannot continue the log, since an error costs all locks.
 func (d *daemon) continueLog(s *state.State, log *futureLog, since time.Duration) error {
 	d.keepSessionSettings()
+	if d.o.Reset && d.o.TakeOver == takeOverIfRunning {
+		d.takeOverWarnings = append(d.takeOverWarnings,
+			"--reset is ignored in a take-over, but would move the data aside when this container starts again; remove it")
+	}
 	if err := d.openNode(&cluster.Continuation{State: s}); err != nil {
 		return err
 	}
