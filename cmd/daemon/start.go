@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"os"
@@ -68,7 +69,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if err := d.checkManagerSeesMounts(); err != nil {
+	if err := cmp.Or(d.checkManagerSeesMounts(), o.checkNodeSeesMounts()); err != nil {
 		return err
 	}
 	d.publishSources(true)

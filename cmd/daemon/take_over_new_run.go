@@ -5,13 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cluster"
@@ -149,33 +147,14 @@ func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeOverAnswer, 
 	if err := d.o.checkPorts(pid); err != nil {
 		return err
 	}
-	if err := d.o.checkPropagation(pid); err != nil {
-		return err
+	if point := d.o.findUnsharedMount(); point != "" && isInOtherMountNamespace(pid) {
+		return notTakenOver(unsharedMount(point)+"; "+goesOn, shareMount)
 	}
 	running := cluster.RunningHost{ID: a.Host, Cluster: a.Cluster, Secrets: a.Secrets}
 	if err := cluster.CheckNextRun(ctx, d.clusterConfig, running, v); err != nil {
 		return clusterError(err, exit.NoInput)
 	}
 	return d.prepareFencing(d.findSessionTTL(v, a.Name))
-}
-
-// checkPropagation returns an error if this run has a mount from the namespace of the running
-// daemon, and passes none back. It could serve that mount, but after a crash no program outside
-// would see its next one.
-func (o *Options) checkPropagation(running int) error {
-	own, _ := os.Readlink("/proc/self/ns/mnt")
-	if other, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/mnt", running)); err != nil || other == own {
-		return nil
-	}
-	mounts, _ := procfs.GetMounts() // without them nothing is known to be wrong
-	for _, m := range mounts {
-		_, passesOn := m.OptionalFields["shared"]
-		if !passesOn && slices.ContainsFunc(o.Mounts, func(p MountPoint) bool { return p.Dir == m.MountPoint }) {
-			return notTakenOver("a mount that this daemon makes at "+m.MountPoint+" would not be seen outside its container; "+goesOn,
-				"give its volume mountPropagation: Bidirectional, or the option rshared")
-		}
-	}
-	return nil
 }
 
 // reportFailure tells the running daemon that it must go on, and returns the error.

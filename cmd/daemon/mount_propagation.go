@@ -1,0 +1,52 @@
+package daemon
+
+import (
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/prometheus/procfs"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+)
+
+// A container without shared mounts can serve a mount that it has taken over. But a mount that it
+// makes stays inside it, and programs outside would lock files of the bare mount point.
+
+const shareMount = "give its volume mountPropagation: Bidirectional, or the option rshared"
+
+func unsharedMount(point string) string {
+	return "a mount that this daemon makes at " + point + " would not be seen outside its container"
+}
+
+// findUnsharedMount returns a mount point of the options whose mount reaches no other namespace, or
+// "" if none is known.
+func (o *Options) findUnsharedMount() string {
+	mounts, _ := procfs.GetMounts()
+	for _, m := range mounts {
+		_, isShared := m.OptionalFields["shared"]
+		if !isShared && slices.ContainsFunc(o.Mounts, func(p MountPoint) bool { return p.Dir == m.MountPoint }) {
+			return m.MountPoint
+		}
+	}
+	return ""
+}
+
+// isInOtherMountNamespace reports whether a process is known to have other mounts than this one.
+func isInOtherMountNamespace(pid int) bool {
+	own, _ := os.Readlink("/proc/self/ns/mnt")
+	other, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/mnt", pid))
+	return err == nil && other != own
+}
+
+// checkNodeSeesMounts returns an error if this daemon serves a node of Kubernetes, and has made a
+// mount that the node does not get.
+func (o *Options) checkNodeSeesMounts() error {
+	if o.TakeOver != takeOverIfRunning || os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
+		return nil
+	}
+	if point := o.findUnsharedMount(); point != "" {
+		return &exit.Error{Op: "mount", What: unsharedMount(point), Do: shareMount, Code: exit.NoInput}
+	}
+	return nil
+}
