@@ -81,9 +81,9 @@ func TestDaemonRestarts(t *testing.T) {
 		t.Helper()
 		before := len(d.Log())
 		d.Start("--session-ttl", hour, "--log-level", "debug")
-		if strings.Contains(d.Log()[before:], "that this one may not look at") {
-			// Another test has copied the mounts to a namespace of its own. So they may be in use
-			// there.
+		if log := d.Log()[before:]; strings.Contains(log, "that this one may not look at") || strings.Contains(log, "(bash) may still work") {
+			// Another test has copied the mounts to a namespace of its own, or its shell uses a new
+			// mount with the same device number. So they may be in use.
 			waiter.MustReturn("EAGAIN", "open f rdwr,nonblock,creat "+file)
 			return
 		}

@@ -27,7 +27,9 @@ func open(name string, flags int, calls ...func(fd int) error) step {
 	return func(a *attempt) error {
 		fd, err := a.open(a.path(name), flags)
 		for i := 0; err == nil && i < len(calls); i++ {
-			err = calls[i](fd)
+			for err = calls[i](fd); errors.Is(err, unix.EINTR); { // the Go runtime sends signals
+				err = calls[i](fd)
+			}
 		}
 		return err
 	}
