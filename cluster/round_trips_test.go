@@ -124,7 +124,9 @@ func dialWithDelay(p *simnet.Process) func(context.Context, string) (net.Conn, e
 // distantHost makes the calls by which package fs answers open(2) and close(2) in the view lock.
 type distantHost struct{ *lockd.Host }
 
-func (h distantHost) Lock(name string) (trips.Lock, error) {
+func (h distantHost) Lock(name string) (trips.Lock, error) { return h.open(name, queue.EX) }
+
+func (h distantHost) open(name string, mode queue.Mode) (trips.Lock, error) {
 	if h.View().Lookup(state.Root, name) == nil {
 		op := &statepb.Make{Parent: state.Root, Name: []byte(name), Lock: true}
 		if _, err := h.Execute(nil, &statepb.Command{Op: &statepb.Command_Make{Make: op}}); err != nil {
@@ -132,11 +134,11 @@ func (h distantHost) Lock(name string) (trips.Lock, error) {
 		}
 	}
 	l := &distantLock{host: h.Host, ino: h.View().Lookup(state.Root, name).Ino}
-	return l, h.Host.Lock(nil, &l.lock, lockd.Request{Ino: l.ino, Mode: queue.EX})
+	return l, h.Host.Lock(nil, &l.lock, lockd.Request{Ino: l.ino, Mode: mode})
 }
 
 func (h distantHost) Set(name string, value []byte) error {
-	l, err := h.Lock(name)
+	l, err := h.open(name, queue.PW) // as O_WRONLY
 	if err != nil {
 		return err
 	}

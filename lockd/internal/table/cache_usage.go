@@ -86,8 +86,12 @@ func (t *Table) countUse(r *resource, mode queue.Mode, since int64) {
 
 // applyOwnCommit records that this host has committed the value of a node.
 func (t *Table) applyOwnCommit(ino uint64) {
-	if r := t.resources[ino]; r != nil && r.q.GroupMode().Writes() {
-		*r.usage.of(r.q.GroupMode()) |= written
+	for l := range t.ConflictingLocks(ino, queue.PR) {
+		if l.Mode.Writes() {
+			t.noteNeed(l.resource, l.Mode, l.Since) // else the release could begin a new count
+			*l.resource.usage.of(l.Mode) |= written
+		}
+		break // a writer has only readers in CR beside it
 	}
 }
 
