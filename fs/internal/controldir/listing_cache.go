@@ -14,7 +14,8 @@ import (
 // listingCache keeps what is expensive to compute for .lockfs/held and .lockfs/waiting. A program
 // that walks them makes several requests for each lock, and none of these may look at all locks.
 type listingCache struct {
-	listed    atomic.Pointer[lockListing]           // the last one that was read and kept; nil: none
+	// the last one that was read and kept; nil: none
+	listed    atomic.Pointer[lockListing]
 	looked    recent.Results[locksDir, lockListing] // that lookups have made
 	lockedSet recent.Results[bool, lockedTree]      // by whether it is about waiting requests
 }

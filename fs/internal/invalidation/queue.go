@@ -322,7 +322,8 @@ func (q *Queue) takeAll() []*Invalidation {
 	}
 	q.queue, q.unwritten, q.lowestTaken, q.lowestQueued = nil, taken, q.lowestQueued, noIndex
 	if len(taken) > smallBatch {
-		q.bySubject = make(map[subject]*Invalidation) // clear takes as long as the map ever was large
+		// clear takes as long as the map ever was large
+		q.bySubject = make(map[subject]*Invalidation)
 	}
 	clear(q.bySubject)
 	lowest := uint64(noIndex)
