@@ -38,6 +38,8 @@
 //     conversion queue, and the holder keeps its lock.
 //   - A waiting conversion is granted when it is first in its queue and compatible. A waiting new
 //     request is granted when no conversion waits and it is first and compatible.
+//   - A conversion does not wait behind one that its own lock blocks. The caller applies this rule
+//     with [Queue.Promote].
 //   - A conversion to a mode that the present one covers is always granted at once.
 //   - NL is compatible with every mode and overtakes every request. (In VMS a new NL request waits
 //     for its turn unless it is expedited.)

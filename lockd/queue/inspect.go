@@ -2,6 +2,7 @@ package queue
 
 import (
 	"iter"
+	"math"
 	"slices"
 )
 
@@ -301,12 +302,19 @@ func (q *Queue[H]) HasConflictAhead(h H) bool {
 
 // conflictsAhead reports whether a waiter ahead of w requests a mode that is incompatible with m.
 func (q *Queue[H]) conflictsAhead(w *waiter[H], m Mode) bool {
+	return q.firstConflictingOrder(m) < w.order
+}
+
+// firstConflictingOrder returns the order of the first waiter that requests a mode which is
+// incompatible with m. If there is none, it returns an order behind all waiters.
+func (q *Queue[H]) firstConflictingOrder(m Mode) int64 {
+	first := int64(math.MaxInt64)
 	for x := NL; x <= EX; x++ {
-		if q.WantedCount(x) > 0 && !Compatible(x, m) && q.waitList.firstOrders[x] < w.order {
-			return true
+		if q.WantedCount(x) > 0 && !Compatible(x, m) {
+			first = min(first, q.waitList.firstOrders[x])
 		}
 	}
-	return false
+	return first
 }
 
 // BlockedBy returns the waiting requests that conflict with the holder's granted lock, in their

@@ -155,6 +155,27 @@ func (m *model) enqueue(a modelRequest, conv bool) {
 	}
 }
 
+// promote moves a conversion to the head if the first conversion that its lock conflicts with waits
+// for it, and it waits for that one only because of their order.
+func (m *model) promote(h int) bool {
+	i := slices.IndexFunc(m.conv, func(a modelRequest) bool { return a.Holder == h })
+	j := slices.IndexFunc(m.conv, func(a modelRequest) bool { return !naiveCompatible(a.Mode, m.granted[h]) })
+	if j < 0 || j >= i || !m.conv[i].convert {
+		return false
+	}
+	a, ahead := m.conv[i], m.conv[j]
+	blocks := func(h int) bool { return m.granted[h] != None && !naiveCompatible(m.granted[h], a.Mode) }
+	isBlocked := ahead.convert && blocks(ahead.Holder) || slices.ContainsFunc(ahead.OwnEntries, blocks) ||
+		ahead.OwnIntents[0] > 0 && !naiveCompatible(CR, a.Mode) || ahead.OwnIntents[1] > 0 && !naiveCompatible(CW, a.Mode)
+	if isBlocked || slices.Contains(ahead.OwnEntries, h) || !m.blocksAllModes(ahead, m.granted[h]) {
+		return false
+	}
+	m.remove(h)
+	a.Flags |= HeadQue
+	m.enqueue(a, true)
+	return true
+}
+
 func (m *model) grantableMode(a modelRequest) Mode {
 	had := m.granted[a.Holder]
 	if r := m.resultingMode(a, a.Mode); !a.Intent && had != None && naiveCovers(had, r) {

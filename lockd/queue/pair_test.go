@@ -48,6 +48,7 @@ func TestQueueAgainstModel(t *testing.T) {
 			"request": p.request,
 			"try":     p.try,
 			"convert": p.convert,
+			"promote": p.promote,
 			"release": p.release,
 			"lower":   p.lower,
 			"intent":  p.intent,
@@ -154,6 +155,16 @@ func (p *pair) convert(t *rapid.T) {
 	out, mode, grants := p.q.Convert(a.Request)
 	if out != wantOut || mode != wantMode {
 		t.Fatalf("convert %+v: %v %v, want %v %v", a, out, mode, wantOut, wantMode)
+	}
+	p.compareGrants(t, grants)
+}
+
+func (p *pair) promote(t *rapid.T) {
+	h := p.holder(t)
+	want := p.m.promote(h)
+	grants, isMoved := p.q.Promote(h)
+	if isMoved != want {
+		t.Fatalf("promote %d: moved %v, want %v", h, isMoved, want)
 	}
 	p.compareGrants(t, grants)
 }

@@ -16,7 +16,7 @@ import (
 //	request HOLDER MODE [FLAG…] [shared] [own=H,H…] [intents=CR,CW]
 //	try | convert | why    likewise (why: BlockersOf; whyconvert: of a conversion)
 //	lower HOLDER MODE
-//	release | cancel | blockers | blocked | cycle HOLDER
+//	release | cancel | promote | blockers | blocked | cycle HOLDER
 //	intent MODE | release-intent MODE | blocked-by-intent MODE
 //	own HOLDER [own=…] [intents=…]
 //	ceiling MODE
@@ -106,6 +106,9 @@ func (s *script) line(line string) (result string) {
 	case "cancel":
 		g, was := q.Cancel(holder(f[1]))
 		return fmt.Sprint(was, grants(g))
+	case "promote":
+		g, isMoved := q.Promote(holder(f[1]))
+		return fmt.Sprint(isMoved, grants(g))
 	case "own":
 		r := request(append([]string{f[1], "NL"}, f[2:]...))
 		return grants(q.SetOwn(r.Holder, r.OwnEntries, r.OwnIntents))

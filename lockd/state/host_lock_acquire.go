@@ -147,6 +147,9 @@ func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest
 		s.recordGrant(op.Ino, c, session, mode, convert)
 	case queue.Waiting:
 		c.setWaiter(lockWaiter{session: session, since: s.entryIndex, try: try, convert: convert, pid: a.pid, comm: a.comm})
+		if convert && a.flags&queue.QueCvt == 0 {
+			s.promoteConversion(op.Ino, c, session)
+		}
 		s.scheduleSearchesAt(op.Ino, session)
 		if try && s.mustRefuseTry(c, session) {
 			c.dropWaiter(session)
@@ -161,6 +164,20 @@ func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest
 		return Busy
 	}
 	return code
+}
+
+// promoteConversion applies [queue.Queue.Promote] to the waiting conversion of a session, and
+// reports whether it was moved.
+func (s *State) promoteConversion(ino uint64, c *contendedLock, session uint64) bool {
+	if !s.cur.PromotesConversions() {
+		return false
+	}
+	grants, isMoved := c.q.Promote(session)
+	if isMoved {
+		c.noteChange(session)
+		s.recordGrants(ino, c, grants)
+	}
+	return isMoved
 }
 
 // grantNullLock grants NL to a session that waits for a lock and holds none. The wait continues.

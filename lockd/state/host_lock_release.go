@@ -38,6 +38,9 @@ func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, ke
 	}
 	s.emit(Change{Kind: HostLowered, Session: session, Ino: ino, Mode: keep})
 	w := c.findWaiter(session)
+	if w != nil && w.convert {
+		defer s.promoteBlockedBy(ino, c, have)
+	}
 	if keep != queue.None || w == nil || !w.convert {
 		s.recordGrants(ino, c, c.lower(session, keep))
 		return
@@ -54,6 +57,24 @@ func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, ke
 		s.recordGrant(ino, c, session, mode, false)
 	}
 	s.scheduleSearchesAt(ino, session)
+}
+
+// promoteBlockedBy is called when a host whose conversion waits has lowered its lock from a mode.
+// That lock may have been of another process, which had released it already. So a conversion that it
+// blocked gets another chance to be promoted.
+func (s *State) promoteBlockedBy(ino uint64, c *contendedLock, mode queue.Mode) {
+	if !s.cur.PromotesConversions() {
+		return
+	}
+	for e := range c.q.WaitingEntries() {
+		if s.spend(1); !e.Convert {
+			return
+		}
+		if !queue.Compatible(mode, e.Wanted) && s.promoteConversion(ino, c, e.Holder) {
+			s.scheduleSearchesAt(ino, e.Holder)
+			return
+		}
+	}
 }
 
 func (s *State) cancelWait(op *statepb.Cancel, done *Change) {

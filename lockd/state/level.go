@@ -70,6 +70,9 @@ func (v *View) HasUserLimits() bool { return v.level >= 4 }
 // HasAskInUse reports whether a waiting session can ask if the locks that block it are in use.
 func (v *View) HasAskInUse() bool { return v.level >= 4 }
 
+// PromotesConversions reports whether a conversion goes ahead of one that its own lock blocks.
+func (v *View) PromotesConversions() bool { return v.level >= 4 }
+
 // carriesUserLimit reports whether a command has a field that only a state with HasUserLimits
 // knows.
 func carriesUserLimit(c *statepb.Command) bool {

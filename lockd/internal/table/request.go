@@ -171,10 +171,17 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 	t.reportDeadlock(l, r)
 }
 
-// assignPlace records the place of l in the queue of r: last of its kind or, with HeadQue, first.
+// assignPlace records the place of l in the queue of r: last of its kind, or first if it has HeadQue
+// or is a conversion that the queue promotes.
 func (t *Table) assignPlace(l *Lock, r *resource) {
 	t.lastPlace++
-	if l.waiting.place = t.lastPlace; l.Flags&queue.HeadQue != 0 && r == l.resource {
+	isFirst := l.Flags&queue.HeadQue != 0 && r == l.resource
+	if !isFirst && l.Flags&queue.QueCvt == 0 {
+		var grants []queue.Grant[*Lock]
+		grants, isFirst = r.q.Promote(l)
+		t.noteGrants(r, grants)
+	}
+	if l.waiting.place = t.lastPlace; isFirst {
 		l.waiting.place = -t.lastPlace
 	}
 }

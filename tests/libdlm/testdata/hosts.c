@@ -216,6 +216,28 @@ static void check_order(void)
 	unlock(&holder);
 }
 
+/* check_conversion_past_waiter converts a lock while a conversion on a host waits for it. It cannot
+   be granted at once, since another lock is in its way. That lock may as well be a cached one. */
+static void check_conversion_past_waiter(int host)
+{
+	struct lock holder = {.name = host ? "far past" : "near past"};
+	struct lock waiter = {.host = host, .name = holder.name}, third = {.host = 2, .name = holder.name};
+	take(&holder, LKM_PRMODE, 0);
+	take(&third, LKM_CRMODE, 0);
+	take(&waiter, LKM_NLMODE, 0);
+	request(&waiter, LKM_PWMODE, 0);
+	AWAIT(holder.basts);
+	request(&holder, LKM_EXMODE, 0);
+	AWAIT(third.basts || holder.asts || waiter.asts);
+	unlock(&third);
+	AWAIT(holder.asts || waiter.asts);
+	CHECK(holder.lksb.sb_status == 0 && waiter.asts == 0);
+	unlock(&holder);
+	AWAIT(waiter.asts);
+	CHECK(waiter.lksb.sb_status == 0);
+	unlock(&waiter);
+}
+
 /* cross makes two hosts hold one resource each in EX, and the other one in NL. */
 static void cross(struct lock l[4], const char *first, const char *second)
 {
@@ -288,6 +310,8 @@ int main(int argc, char **argv)
 	check_waits();
 	check_values();
 	check_order();
+	check_conversion_past_waiter(0);
+	check_conversion_past_waiter(1);
 	check_deadlocks();
 	return 0;
 }
