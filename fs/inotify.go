@@ -63,6 +63,19 @@ func (t raiserTree) NameOf(node uint64) (inotify.Name, bool) {
 	return inotify.Name{Parent: n.Parent, Name: n.Name}, true
 }
 
+func (t raiserTree) LinksOf(node uint64) (names []inotify.Name) {
+	if n := t.fs.host.View().Node(nodeid.Resource(node)); n != nil {
+		for _, name := range n.Links {
+			if !t.fs.isLockName(name) {
+				names = append(names, inotify.Name{Parent: n.Parent, Name: name})
+			}
+		}
+	}
+	return names
+}
+
+func (t raiserTree) AwaitChanges() { t.fs.host.AwaitObservers(func() {}) }
+
 // noteFound tells the raiser that a program knows of a name.
 func (f *FS) noteFound(parent uint64, name string) {
 	if f.raiser != nil {
@@ -117,6 +130,8 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 			}
 		case c.Kind == state.AttrChanged && c.Closed:
 			t.AddClose(former[i], f.fileOf(c.Ino))
+		case c.Kind == state.AttrChanged && i > 0 && changesLinkCount(&changes[i-1], c.Ino):
+			t.AddLinkCount(c.Ino)
 		case c.Kind == state.AttrChanged, c.Kind == state.XattrChanged:
 			f.raiseAttrChange(t, c)
 		case c.Kind == state.ValueInvalidated:
@@ -127,6 +142,11 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 			t.AddValue(former[i], f.fileOf(c.Ino))
 		}
 	}
+}
+
+// changesLinkCount reports whether a change gives a name to a file, or takes one of several.
+func changesLinkCount(c *state.Change, ino uint64) bool {
+	return c.Ino == ino && (c.Kind == state.NodeMade || c.Kind == state.LinkRemoved)
 }
 
 // formerNames returns the names that files had at the commits and closes among some changes, by

@@ -27,6 +27,8 @@ func TestInotify(t *testing.T) {
 	t.Run("markers", func(t *testing.T) { testEmptyMarkers(t, c) })
 	t.Run("once", func(t *testing.T) { testEventsArriveOnce(t, c) })
 	t.Run("moving", func(t *testing.T) { testWatchedDirectoryAndLink(t, c) })
+	t.Run("overtaken", func(t *testing.T) { testOvertakenEvents(t, c) })
+	t.Run("links", func(t *testing.T) { testEventsOfHardLinks(t, c) })
 	t.Run("unseen", func(t *testing.T) { testUnwatchedDirectoryIsFree(t, c) })
 	t.Run("locks", func(t *testing.T) { testLockNoticesAsAttrib(t, c) })
 	t.Run("latency", func(t *testing.T) { testEventDelay(t, c) })
@@ -197,6 +199,45 @@ func testWatchedDirectoryAndLink(t *testing.T, c *harness.Cluster) {
 	}
 	a.MustRunScript(t, `ln -sfn other $P/moving/link`)
 	link.waitForEvents(t, "DELETE_SELF ")
+}
+
+// testOvertakenEvents moves watched files and directories, which are removed or looked up before the
+// events are raised. Many events of another directory come first, and keep the daemon busy.
+func testOvertakenEvents(t *testing.T, c *harness.Cluster) {
+	a, b := c.Hosts[0], c.Hosts[1]
+	makeDirOnAllHosts(t, c, "overtaken")
+	a.MustRunScript(t, `cd $P/overtaken; mkdir busy other removed found; touch file ready`)
+	sh, dir := b.Shell(t), b.PosixMount+"/overtaken/"
+	sh.WaitUntil(`test -e $P/overtaken/ready`)
+	startInotify(t, dir+"busy")
+	removed, found, file := startInotify(t, dir+"removed"), startInotify(t, dir+"found"), startInotify(t, dir+"file")
+	lookup := sh.Start(`until test -e $P/overtaken/other/found; do sleep 0.001; done`)
+	a.MustRunScript(t, `cd $P/overtaken; perl -e 'for (1..400) { mkdir "busy/$_" or die }
+		open F, ">file"; print F "x"; close F;
+		rename $_, "other/$_" or die for qw(removed file found); rmdir "other/removed" and unlink "other/file" or die'`)
+	lookup.WaitWithin(limit)
+	removed.waitForEvents(t, "MOVE_SELF ", "DELETE_SELF ")
+	file.waitForEvents(t, "CLOSE_WRITE ", "MOVE_SELF ", "DELETE_SELF ")
+	found.waitForEvents(t, "MOVE_SELF ")
+}
+
+// testEventsOfHardLinks changes a file by its second name. A watcher of the directory gets the
+// events under that name, and one of the file gets them once.
+func testEventsOfHardLinks(t *testing.T, c *harness.Cluster) {
+	a, b := c.Hosts[0], c.Hosts[1]
+	makeDirOnAllHosts(t, c, "links")
+	dir := startInotify(t, b.PosixMount+"/links")
+	a.MustRunScript(t, `cd $M/links; echo 1 > first; ln $P/links/first $P/links/second; mkdir ready`)
+	dir.waitForEvents(t, "CREATE second", "CREATE ready")
+	file := startInotify(t, b.PosixMount+"/links/second")
+	a.MustRunScript(t, `echo 2 > $M/links/second`)
+	dir.waitForEvents(t, "MODIFY second", "CLOSE_WRITE second")
+	a.MustRunScript(t, `chmod 600 $M/links/second`)
+	dir.waitForEvents(t, "ATTRIB second")
+	file.waitForEvents(t, "ATTRIB ")
+	if file.countEvents("CLOSE_WRITE ") != 1 || dir.countEvents("CLOSE_WRITE second") != 1 || dir.countEvents("ATTRIB second") != 1 {
+		t.Errorf("the file got %q, the directory %q", file.Lines(), dir.Lines())
+	}
 }
 
 // testEventsArriveOnce checks that each change is reported once: in the mount where it was made, in

@@ -13,6 +13,9 @@ const (
 	// A Backlog with maxPending steps drops further changes. The kernel queues the same number of
 	// events for a watcher (fs.inotify.max_queued_events).
 	maxPending = 16384
+	// So many nodes can have events that wait for room in a Backlog. It is the default limit of
+	// files.
+	maxOverflow = 1 << 20
 )
 
 // A Backlog holds the steps that watchers have not been shown, in the order of the log. It is a
@@ -27,6 +30,9 @@ type Backlog struct {
 	steps   list.List // of *pendingStep
 	byName  map[Name][]*pendingStep
 	touches map[uint64]*pendingStep // the last Touch of each node
+	ends    map[uint64]Entry        // the nodes that have a DeleteSelf
+	// the events of the nodes that came when touches was full; they become steps as it empties
+	overflow map[uint64]Events
 
 	current   *Step // the step that is being shown
 	isRaised  bool  // the call for current was permitted, so its events cannot be dropped
@@ -76,7 +82,10 @@ func (b *Backlog) MoveName(from, to Name, e Entry, replaces bool) {
 }
 
 // EndNode records that a node has ended for good.
-func (b *Backlog) EndNode(e Entry) { b.add(Step{Kind: DeleteSelf, Entry: e}) }
+func (b *Backlog) EndNode(e Entry) {
+	delete(b.overflow, e.Ino)
+	b.add(Step{Kind: DeleteSelf, Entry: e})
+}
 
 // AddEvents records events of a node, which has the name n at this moment. If n is zero, the events
 // are raised for the name that the node has when they are shown. They are merged with the pending
@@ -91,6 +100,34 @@ func (b *Backlog) AddEvents(n Name, node uint64, events Events) {
 		b.AddEvents(n, node, events|last.Events)
 	case len(b.touches) < maxPending:
 		b.push(Step{Kind: Touch, Name: n, Entry: Entry{Ino: node}, Events: events})
+	case len(b.overflow) < maxOverflow || b.overflow[node] != 0:
+		if b.overflow == nil {
+			b.overflow = make(map[uint64]Events)
+		}
+		b.overflow[node] |= events
+	}
+}
+
+// AddLinkEvents records events of a further name of a file, for the watchers of its directory.
+func (b *Backlog) AddLinkEvents(n Name, events Events) {
+	if steps := b.byName[n]; len(steps) > 0 && steps[len(steps)-1].Kind == TouchLink {
+		steps[len(steps)-1].Events |= events
+	} else {
+		b.add(Step{Kind: TouchLink, Name: n, Events: events})
+	}
+}
+
+// takeOverflow turns events that wait for room into steps, as far as there is room.
+func (b *Backlog) takeOverflow() {
+	if len(b.overflow) == 0 {
+		b.overflow = nil // a map keeps the memory of its largest size
+	}
+	for node, events := range b.overflow {
+		if len(b.touches) >= maxPending {
+			break
+		}
+		delete(b.overflow, node)
+		b.AddEvents(Name{}, node, events)
 	}
 }
 
@@ -130,6 +167,7 @@ func (b *Backlog) BeginStep() (Step, bool) {
 	}
 	p := b.steps.Front().Value.(*pendingStep)
 	b.remove(p)
+	b.takeOverflow()
 	b.current, b.isRaised = &p.Step, false
 	return p.Step, true
 }
@@ -151,7 +189,11 @@ func (b *Backlog) cancelArrival(n Name, e Entry) (events Events, ok bool) {
 	if last.wasFound && !slices.ContainsFunc(b.byName[n], func(p *pendingStep) bool { return p.leaves(n) }) {
 		return 0, false
 	}
-	b.dropName(last, n)
+	for _, p := range slices.Clone(b.byName[n][slices.Index(b.byName[n], last):]) {
+		if p.Kind != Touch { // last, and a TouchLink after it
+			b.dropName(p, n)
+		}
+	}
 	if touch := b.touches[e.Ino]; touch != nil && touch.Name == n {
 		events = touch.Events
 		b.remove(touch)
@@ -163,7 +205,7 @@ func (b *Backlog) cancelArrival(n Name, e Entry) (events Events, ok bool) {
 // lastChange returns the last step that creates, removes or moves a name, or nil.
 func (b *Backlog) lastChange(n Name) *pendingStep {
 	for _, p := range slices.Backward(b.byName[n]) {
-		if p.Kind != Touch {
+		if p.Kind != Touch && p.Kind != TouchLink {
 			return p
 		}
 	}
@@ -194,15 +236,18 @@ func (s *Step) names() []Name { return slices.DeleteFunc([]Name{s.Name, s.To}, N
 
 func (b *Backlog) push(s Step) {
 	if b.byName == nil {
-		b.byName, b.touches = make(map[Name][]*pendingStep), make(map[uint64]*pendingStep)
+		b.byName, b.touches, b.ends = make(map[Name][]*pendingStep), make(map[uint64]*pendingStep), make(map[uint64]Entry)
 	}
 	p := &pendingStep{Step: s}
 	p.element = b.steps.PushBack(p)
 	for _, n := range p.names() {
 		b.byName[n] = append(b.byName[n], p)
 	}
-	if s.Kind == Touch {
+	switch s.Kind {
+	case Touch:
 		b.touches[s.Entry.Ino] = p
+	case DeleteSelf:
+		b.ends[s.Entry.Ino] = s.Entry
 	}
 }
 
@@ -223,6 +268,9 @@ func (b *Backlog) remove(p *pendingStep) {
 	}
 	if b.touches[p.Entry.Ino] == p {
 		delete(b.touches, p.Entry.Ino)
+	}
+	if p.Kind == DeleteSelf {
+		delete(b.ends, p.Entry.Ino)
 	}
 }
 

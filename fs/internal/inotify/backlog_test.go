@@ -246,11 +246,43 @@ func TestBacklogIsBounded(t *testing.T) {
 	}
 }
 
+func TestFullBacklogLosesNoEventOfAFile(t *testing.T) {
+	const files = 3 * maxPending
+	var old, next Backlog
+	for node := range uint64(files) {
+		old.AddEvents(Name{1, fmt.Sprint(node)}, node+2, CloseWrite)
+	}
+	next.Import(old.Export())
+	for _, b := range []*Backlog{&old, &next} {
+		shown := map[uint64]bool{}
+		for s, ok := b.BeginStep(); ok; s, ok = b.BeginStep() {
+			if shown[s.Entry.Ino] = true; s.Events != CloseWrite || b.Len() > maxPending {
+				t.Fatalf("the step %+v, with %d more", s, b.Len())
+			}
+		}
+		if len(shown) != files {
+			t.Errorf("%d of %d files got their event", len(shown), files)
+		}
+	}
+}
+
+func TestLinkThatCameAndWentHasNoEvents(t *testing.T) {
+	b := Backlog{mergeFrom: 1}
+	link, file := Name{1, "link"}, Entry{Ino: 2}
+	b.AddName(link, file)
+	b.AddLinkEvents(link, Modify)
+	b.RemoveName(link, file)
+	if s, _ := b.BeginStep(); s != (Step{Kind: Touch, Entry: Entry{Ino: 1}, Events: Attrib}) || b.Len() > 0 {
+		t.Errorf("the step %+v and %d more, want only IN_ATTRIB of the directory", s, b.Len())
+	}
+}
+
 func TestHandoverKeepsEventsBeforeTheMoveOfTheirFile(t *testing.T) {
 	var old, next Backlog
 	from, to, file := Name{1, "from"}, Name{1, "to"}, Entry{Ino: 2}
 	old.AddName(from, file)
 	old.AddEvents(from, file.Ino, CloseWrite)
+	old.AddLinkEvents(Name{1, "link"}, CloseWrite)
 	old.MoveName(from, to, file, false)
 	old.AddEvents(to, file.Ino, MoveSelf)
 	next.Import(old.Export())

@@ -78,12 +78,17 @@ const maxAttempts = 3
 func (r *Raiser) show(s *Step) (err error) {
 	first := 0
 	if r.movesActualDir(s) {
-		first = -1 // one more attempt; if it fails, the others move a staged node
+		first = -maxAttempts // if these attempts fail, the others move a staged node
 	}
 	for attempt := first; attempt < maxAttempts; attempt++ {
 		if (s.Kind == Delete || s.Kind == Move) && !s.Name.isNone() {
 			// The kernel must look the name up in the call, and not use its cache.
 			r.mount.DropName(s.Name.Parent, s.Name.Name)
+		}
+		if attempt < 0 && s.Name.Parent != s.To.Parent {
+			// If a program has found the directory under its new name, the kernel refuses to find
+			// it under the old one. It forgets the new name unless that is still in use.
+			r.mount.DropName(s.To.Parent, s.To.Name)
 		}
 		from, to := r.placeOf(s.Name), r.placeOf(s.To)
 		r.mu.Lock()

@@ -40,8 +40,21 @@ func (c *EntryChanges) MarkShown(n Name) { c.r.backlog.MarkShown(n) }
 
 // AddEvent adds events of a node.
 func (c *EntryChanges) AddEvent(node uint64, e Events) {
-	n, _ := c.r.tree.NameOf(node)
+	c.addUnderAllNames(c.nameOr(Name{}, node), node, e)
+}
+
+// AddLinkCount records that a file has got or lost one of several names.
+func (c *EntryChanges) AddLinkCount(node uint64) {
+	c.r.backlog.AddEvents(c.nameOr(Name{}, node), node, Attrib)
+}
+
+// addUnderAllNames adds events of a node under the name n and under its further names. FUSE does not
+// say by which name a program has opened a file.
+func (c *EntryChanges) addUnderAllNames(n Name, node uint64, e Events) {
 	c.r.backlog.AddEvents(n, node, e)
+	for _, link := range c.r.tree.LinksOf(node) {
+		c.r.backlog.AddLinkEvents(link, e)
+	}
 }
 
 // nameOr returns n. If n is zero, it returns the present name of the node instead.
@@ -57,13 +70,13 @@ func (c *EntryChanges) nameOr(n Name, node uint64) Name {
 func (c *EntryChanges) AddValue(n Name, node uint64) {
 	n = c.nameOr(n, node)
 	c.EndWrites(n, node)
-	c.r.backlog.AddEvents(n, node, Modify|CloseWrite)
+	c.addUnderAllNames(n, node, Modify|CloseWrite)
 }
 
 // AddClose records that a writer has closed a file without a value while it had the name n, which
 // may be zero as for AddValue.
 func (c *EntryChanges) AddClose(n Name, node uint64) {
-	c.r.backlog.AddEvents(c.nameOr(n, node), node, CloseWrite)
+	c.addUnderAllNames(c.nameOr(n, node), node, CloseWrite)
 }
 
 // quietTime is how long a file must stay unchanged after a write to count as closed.
@@ -77,10 +90,10 @@ func (c *EntryChanges) AddWrite(n Name, node uint64, e Events) {
 	if timer := r.writtenFiles[node]; timer != nil {
 		timer.Stop()
 	} else if len(r.writtenFiles) >= maxPending {
-		r.backlog.AddEvents(n, node, e|CloseWrite)
+		c.addUnderAllNames(n, node, e|CloseWrite)
 		return
 	}
-	r.backlog.AddEvents(n, node, e)
+	c.addUnderAllNames(n, node, e)
 	var timer *time.Timer
 	timer = time.AfterFunc(quietTime, func() {
 		r.AddChanges(0, func(c *EntryChanges) {
@@ -98,7 +111,7 @@ func (c *EntryChanges) EndWrites(n Name, node uint64) {
 	if timer := c.r.writtenFiles[node]; timer != nil {
 		timer.Stop()
 		delete(c.r.writtenFiles, node)
-		c.r.backlog.AddEvents(n, node, CloseWrite)
+		c.addUnderAllNames(n, node, CloseWrite)
 	}
 }
 

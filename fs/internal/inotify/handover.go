@@ -25,7 +25,7 @@ type Difference struct {
 
 // NodeEvents are the pending events of a node.
 type NodeEvents struct {
-	Node   uint64
+	Node   uint64 // 0 for a TouchLink
 	Events Events
 	Name   Name // the node's name at the time of the events; zero means its present name
 	Before int  // how many Differences of the Handover come after these events
@@ -74,12 +74,15 @@ func (b *Backlog) Export() (h Handover) {
 	for i := range h.Events {
 		h.Events[i].Before += len(h.Names)
 	}
+	for node, events := range b.overflow {
+		h.Events = append(h.Events, NodeEvents{Node: node, Events: events})
+	}
 	return h
 }
 
 func (h *Handover) add(s *Step) {
 	switch s.Kind {
-	case Touch:
+	case Touch, TouchLink:
 		h.Events = append(h.Events, NodeEvents{Node: s.Entry.Ino, Events: s.Events, Name: s.Name, Before: -len(h.Names)})
 	case Create:
 		h.Names = append(h.Names, Difference{Name: s.Name, Actual: s.Entry})
@@ -98,7 +101,7 @@ func (b *Backlog) Import(h Handover) {
 	var from Name
 	for i, d := range h.Names {
 		for ; len(h.Events) > 0 && h.Events[0].Before >= len(h.Names)-i; h.Events = h.Events[1:] {
-			b.AddEvents(h.Events[0].Name, h.Events[0].Node, h.Events[0].Events)
+			b.importEvents(h.Events[0])
 		}
 		switch {
 		case i+1 < len(h.Names) && h.Names[i+1].HasSource:
@@ -121,6 +124,14 @@ func (b *Backlog) Import(h Handover) {
 		b.NoteFound(n) // it is not known which names programs have found
 	}
 	for _, e := range h.Events {
+		b.importEvents(e)
+	}
+}
+
+func (b *Backlog) importEvents(e NodeEvents) {
+	if e.Node == 0 {
+		b.AddLinkEvents(e.Name, e.Events)
+	} else {
 		b.AddEvents(e.Name, e.Node, e.Events)
 	}
 }

@@ -9,7 +9,7 @@ func (r *Raiser) touch(s *Step, cached cachedNodes) error {
 	node, events := s.Entry.Ino, s.Events
 	var err error
 	if events&MoveSelf != 0 {
-		if events &^= MoveSelf; r.mount.HasNode(node) && r.moveSelf(node) != nil {
+		if events &^= MoveSelf; r.mount.HasNode(node) && r.callByNumber(node, r.moveSelf) != nil {
 			events |= Attrib
 		}
 	}
@@ -24,7 +24,7 @@ func (r *Raiser) touch(s *Step, cached cachedNodes) error {
 func (r *Raiser) touchOnce(s *Step, events Events, cached cachedNodes) error {
 	node := s.Entry.Ino
 	name, hasName := r.tree.NameOf(node)
-	byNumber := place{name: r.mount.PathByNumber(node)}
+	raiseByNumber := func(node uint64) error { return r.raiseAt(place{name: r.mount.PathByNumber(node)}, events) }
 	switch {
 	case events == 0:
 		return nil
@@ -32,22 +32,33 @@ func (r *Raiser) touchOnce(s *Step, events Events, cached cachedNodes) error {
 		return r.raiseAt(place{name: "."}, events)
 	case !s.Name.isNone() && s.Name != name && events&(Modify|CloseWrite) != 0:
 		if r.mount.HasNode(node) {
-			_ = r.raiseAt(byNumber, events) // fails if the node has ended
+			_ = r.callByNumber(node, raiseByNumber) // fails if this mount has removed the node
 		}
 		if r.isCached(cached, s.Name.Parent) {
-			return r.raiseAtFormerName(s.Name, events)
+			return r.raiseAtStagedName(s.Name, events)
 		}
 	case hasName && (r.isCached(cached, name.Parent) || r.mount.HasNode(node)):
 		return r.raiseAt(r.placeOf(name), events)
 	case r.mount.HasNode(node):
-		_ = r.raiseAt(byNumber, events) // fails if the node has ended
+		_ = r.callByNumber(node, raiseByNumber) // likewise
 	}
 	return nil
 }
 
-// raiseAtFormerName raises events of a name that its file has lost since. The name leads to a
-// staged node.
-func (r *Raiser) raiseAtFormerName(n Name, events Events) error {
+// callByNumber makes a call that reaches a node by its number. A removed node is found only once its
+// end is in the backlog, which may be a moment after it has left the tree.
+func (r *Raiser) callByNumber(node uint64, call func(node uint64) error) error {
+	err := call(node)
+	if _, hasName := r.tree.NameOf(node); err != nil && !hasName {
+		r.tree.AwaitChanges()
+		err = call(node)
+	}
+	return err
+}
+
+// raiseAtStagedName raises events of a name for the watchers of its directory alone. The name leads
+// to a staged node, so its file may have lost it since.
+func (r *Raiser) raiseAtStagedName(n Name, events Events) error {
 	setStaged := func(is bool) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -60,8 +71,8 @@ func (r *Raiser) raiseAtFormerName(n Name, events Events) error {
 }
 
 // moveSelf raises IN_MOVE_SELF and IN_ATTRIB for watches on a file. It moves the file from its
-// number to a place without watchers. That fails for a directory, which the kernel knows by one
-// name only.
+// number to a place without watchers. That fails for a directory that still exists, since the kernel
+// knows it by one name only.
 func (r *Raiser) moveSelf(node uint64) error {
 	return r.callAt(place{}, func(root, _ int) error {
 		path := r.mount.PathByNumber(node)

@@ -27,9 +27,9 @@ func (r *Raiser) NoteLookup(n Name) (answer LookupAnswer, e Entry) {
 		return Actual, Entry{}
 	case s.Kind == Touch && n.isNone():
 		return Absent, Entry{}
-	case s.Kind == Touch && r.touchesStaged && n == s.Name:
+	case r.touchesStaged && n == s.Name:
 		return Staged, Entry{}
-	case s.Kind == Touch:
+	case s.Kind == Touch, s.Kind == TouchLink:
 	case n == s.Name:
 		r.lookedUp[0] = true
 		if s.Kind == Create {
@@ -79,7 +79,7 @@ func (r *Raiser) PermitsEnd(node uint64, isDir bool) bool {
 }
 
 // RemovedEntry returns the entry of a removed node that the current call needs: the node that it
-// ends, or a directory in which it changes a name.
+// ends, one whose events it raises before that, or a directory in which it changes a name.
 func (r *Raiser) RemovedEntry(node uint64) (e Entry, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -89,6 +89,9 @@ func (r *Raiser) RemovedEntry(node uint64) (e Entry, ok bool) {
 		return Entry{}, false
 	case s.Kind == DeleteSelf:
 		return s.Entry, s.Entry.Ino == node
+	case s.Kind == Touch && s.Entry.Ino == node:
+		e, ok = r.backlog.ends[node]
+		return e, ok
 	}
 	return Entry{Ino: node, Dir: true}, s.Name.Parent == node || s.Kind == Move && s.To.Parent == node
 }

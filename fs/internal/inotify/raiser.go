@@ -36,6 +36,10 @@ type Tree interface {
 	// NameOf returns the name of a node. It returns the zero Name and false if the node has none,
 	// like the root.
 	NameOf(node uint64) (Name, bool)
+	// LinksOf returns the names that a file has besides that of NameOf.
+	LinksOf(node uint64) []Name
+	// AwaitChanges waits until all changes that the tree shows have been added to the Raiser.
+	AwaitChanges()
 	// Root returns the node of the root directory.
 	Root() uint64
 }
@@ -69,7 +73,7 @@ type Raiser struct {
 	index         uint64                   // of the newest log entry whose changes were added
 	// whether the kernel has looked up Name and To of the current step in the current call
 	lookedUp [2]bool
-	// the current call of a Touch is for a name that its node has lost
+	// the current call is for a staged node: see raiseAtStagedName
 	touchesStaged bool
 	// the current call of a Move is for the directory itself: see movesActualDir
 	movesActual bool
@@ -242,7 +246,10 @@ func (r *Raiser) raiseNext(cached cachedNodes) bool {
 		switch {
 		case s.Kind == Touch:
 			err = r.touch(&s, cached)
-		case r.isWatchable(&s, cached):
+		case !r.isWatchable(&s, cached):
+		case s.Kind == TouchLink:
+			err = r.raiseAtStagedName(s.Name, s.Events)
+		default:
 			err = r.show(&s)
 		}
 		if err != nil {

@@ -24,6 +24,8 @@ func (m *uncachedMount) AwaitInvalidations(uint64, <-chan struct{}) {}
 type namelessTree struct{}
 
 func (namelessTree) NameOf(uint64) (Name, bool) { return Name{}, false }
+func (namelessTree) LinksOf(uint64) []Name      { return nil }
+func (namelessTree) AwaitChanges()              {}
 func (namelessTree) Root() uint64               { return 1 }
 
 // TestBlockingLocksOfOneFile: two locks of a file block a request. One of them is released at once,

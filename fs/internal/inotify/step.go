@@ -27,6 +27,8 @@ const (
 	DeleteSelf             // IN_DELETE_SELF of the node itself, which has no name
 	// Events of the node under Name, or under its present name if Name is zero
 	Touch
+	// Events of Name, a further name of a file, for the watchers of its directory alone
+	TouchLink
 )
 
 // Events is a set of events of a node. The values are part of a [Handover].
@@ -45,7 +47,7 @@ type Step struct {
 	Kind     Kind
 	Name, To Name
 	Entry    Entry
-	Events   Events // of a Touch
+	Events   Events // of a Touch or TouchLink
 	Replaces bool   // of a Move: To led to another node before
 }
 
