@@ -17,10 +17,11 @@ func (l *LockInfo) IsOrphan() bool { return l.orphanID != 0 }
 // that are missing because they are not reported yet or are about to be left. So a lock is in every
 // listing from its grant to its end.
 func (h *Host) withPersistentLocks(infos []LockInfo, ino uint64) []LockInfo {
-	var listed map[holderKey]bool
+	listed, isFirst := make(map[holderKey]bool), true // a small map needs no allocation
 	for p := range h.View().PersistentLocks(ino) {
-		if listed == nil {
-			listed = holderKeys(infos)
+		if isFirst {
+			addHolderKeys(listed, infos)
+			isFirst = false
 		}
 		if !p.IsOrphan() && (listed[holderKey{host: p.Host, pid: p.PID}] || listed[holderKey{host: p.Host, token: p.Token, isToken: true}]) {
 			continue
@@ -50,15 +51,13 @@ type holderKey struct {
 	isToken bool
 }
 
-// holderKeys returns both keys of each held lock.
-func holderKeys(infos []LockInfo) map[holderKey]bool {
-	keys := make(map[holderKey]bool)
+// addHolderKeys adds both keys of each held lock to a set.
+func addHolderKeys(keys map[holderKey]bool, infos []LockInfo) {
 	for i := range infos {
 		if l := &infos[i]; l.Mode != queue.None {
 			keys[holderKey{host: l.Host, pid: l.Tgid}], keys[holderKey{host: l.Host, token: l.Token, isToken: true}] = true, true
 		}
 	}
-	return keys
 }
 
 // orphanBlockers names the processes that left the orphan locks which block a wait.

@@ -139,9 +139,16 @@ func parseKeys(session uint64, list []*statepb.ReportKey) (keys []ReportKey) {
 
 // ToProto returns the report as a host sends it.
 func (r *Report) ToProto() *statepb.Reported {
-	p := &statepb.Reported{
+	p := new(statepb.Reported)
+	r.fillProto(p, []byte(r.Comm))
+	return p
+}
+
+// fillProto overwrites p with the report. comm has the bytes of r.Comm.
+func (r *Report) fillProto(p *statepb.Reported, comm []byte) {
+	*p = statepb.Reported{
 		Ino: r.Ino, Id: r.ID, Kind: uint32(r.Kind), Mode: uint32(r.Mode), Flags: uint32(r.Flags), Pid: r.PID, Tgid: r.Tgid,
-		Uid: r.UID, Comm: []byte(r.Comm), Since: r.Since, Token: r.Token, Started: r.Started,
+		Uid: r.UID, Comm: comm, Since: r.Since, Token: r.Token, Started: r.Started,
 		At: r.WaitsAt, First: r.AmongConversions, Rank: r.Rank, Range: r.RangeID,
 	}
 	toProto := func(keys []ReportKey) (list []*statepb.ReportKey) {
@@ -151,7 +158,6 @@ func (r *Report) ToProto() *statepb.Reported {
 		return list
 	}
 	p.Holds, p.Stalls = toProto(r.HeldLocks), toProto(r.HeldByParents)
-	return p
 }
 
 // Report returns the report with this key, or nil.

@@ -115,8 +115,10 @@ func (w *snapshotWriter) writeTrailer() {
 	w.write(binary.LittleEndian.AppendUint32(nil, w.sum.Sum32()))
 }
 
-// yieldRecords yields the records of a snapshot, until yield returns false.
+// yieldRecords yields the records of a snapshot, until yield returns false. A record is valid only
+// until yield returns.
 func (v *View) yieldRecords(yield func(*statepb.Record) bool) {
+	buffer := new(recordBuffer)
 	if !yield(v.header()) {
 		return
 	}
@@ -127,12 +129,12 @@ func (v *View) yieldRecords(yield func(*statepb.Record) bool) {
 	}
 	wantsMore := true
 	v.nodes.Scan(func(_ uint64, n *Node) bool {
-		wantsMore = yield(v.nodeRecord(n))
+		wantsMore = yield(buffer.nodeRecord(v, n))
 		return wantsMore
 	})
 	if wantsMore {
 		v.locks.Scan(func(ino uint64, l lock) bool {
-			wantsMore = yield(lockRecord(ino, l))
+			wantsMore = yield(buffer.lockRecord(ino, l))
 			return wantsMore
 		})
 	}
@@ -153,21 +155,14 @@ func (v *View) yieldRecords(yield func(*statepb.Record) bool) {
 		wantsMore = wantsMore && yield(&statepb.Record{Record: &statepb.Record_Host{Host: h.toProto()}})
 	}
 	if wantsMore {
-		v.yieldReportRecords(func(r *statepb.Record) bool {
+		v.yieldReportRecords(buffer, func(r *statepb.Record) bool {
 			wantsMore = yield(r)
 			return wantsMore
 		})
 	}
 	for p := range v.AllPersistentLocks() {
-		wantsMore = wantsMore && yield(persistentRecord(p))
+		wantsMore = wantsMore && yield(buffer.persistentRecord(p))
 	}
-}
-
-func persistentRecord(p *PersistentLock) *statepb.Record {
-	return &statepb.Record{Record: &statepb.Record_Persistent{Persistent: &statepb.SavedPersistentLock{
-		Ino: p.Ino, Session: p.Session, Id: p.ID, Mode: uint32(p.Mode), Token: p.Token, Since: p.Since, Host: p.Host,
-		Holder: &statepb.Holder{Pid: p.PID, Uid: p.UID, Comm: []byte(p.Comm)},
-	}}}
 }
 
 func (v *View) header() *statepb.Record {
@@ -191,33 +186,8 @@ func sessionRecord(x *session) *statepb.Record {
 	}}}
 }
 
-func (v *View) nodeRecord(n *Node) *statepb.Record {
-	s := &statepb.SavedNode{
-		Ino: n.Ino, Parent: n.Parent, Name: []byte(n.Name), Dir: n.Dir, Perm: n.Perm, Uid: n.UID, Gid: n.GID,
-		Atime: n.Atime, Mtime: n.Mtime, Ctime: n.Ctime, Generation: n.Generation, Invalid: n.Invalid, Value: n.Value,
-		Symlink: n.Symlink,
-	}
-	for _, name := range n.Links {
-		s.Links = append(s.Links, []byte(name))
-	}
-	if n.IsUnlinked() {
-		keepers := v.Keepers(n.Ino)
-		s.Orphan, s.Keepers = keepers[0], keepers[1:]
-	}
-	for _, x := range n.Xattrs {
-		s.Xattrs = append(s.Xattrs, &statepb.SavedXattr{Name: []byte(x.Name), Value: x.Value})
-	}
-	return &statepb.Record{Record: &statepb.Record_Node{Node: s}}
-}
-
-func lockRecord(ino uint64, l lock) *statepb.Record {
+func contendedLockRecord(ino uint64, c *contendedLock) *statepb.Record {
 	s := &statepb.SavedLock{Ino: ino}
-	r := &statepb.Record{Record: &statepb.Record_Lock{Lock: s}}
-	c := l.contended
-	if c == nil {
-		s.Holds = []*statepb.SavedHold{{Session: l.holder, Mode: uint32(l.mode), Raise: l.grantSeq, Removable: l.removable}}
-		return r
-	}
 	if s.Withheld = c.ceiling != queue.EX; s.Withheld && c.ceiling != lockDelayCeiling {
 		s.Ceiling = uint32(c.ceiling)
 	}
@@ -232,7 +202,7 @@ func lockRecord(ino uint64, l lock) *statepb.Record {
 			Flags: uint32(w.flags), Pid: w.pid, Comm: []byte(w.comm),
 		})
 	}
-	return r
+	return &statepb.Record{Record: &statepb.Record_Lock{Lock: s}}
 }
 
 // yieldRangeRecords yields the records of a file with byte ranges, first the locks, then the waits.

@@ -13,10 +13,10 @@ import (
 
 // yieldReportRecords yields the records of reports, suspicions, deadlocks and deferred searches,
 // until yield returns false.
-func (v *View) yieldReportRecords(yield func(*statepb.Record) bool) (wantsMore bool) {
+func (v *View) yieldReportRecords(buffer *recordBuffer, yield func(*statepb.Record) bool) (wantsMore bool) {
 	wantsMore = true
 	v.reports.Scan(func(r *Report) bool {
-		wantsMore = yield(&statepb.Record{Record: &statepb.Record_Report{Report: reportToProto(r)}})
+		wantsMore = yield(buffer.reportRecord(r))
 		return wantsMore
 	})
 	for _, x := range v.suspicions {

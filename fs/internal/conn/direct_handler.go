@@ -8,7 +8,7 @@ import (
 
 // directHandler answers one kind of request by a call of the file system.
 //
-// The calls stat, open, close, flock and read cause most of all requests. For them the loop calls
+// The calls stat, mknod, unlink, open, close, flock and read cause most of all requests. For them the loop calls
 // the file system itself, with the same arguments as go-fuse's ProtocolServer, which would allocate
 // about 1 KiB for each request. All other kinds go through that server.
 type directHandler struct {
@@ -42,6 +42,14 @@ var directHandlers = [opSetlkw + 1]directHandler{
 				return 0, fuse.EIO
 			}
 			return sizeOf[fuse.EntryOut](), fs.Mknod(f.cancel, viewAs[fuse.MknodIn](f.in[0]), name, viewAs[fuse.EntryOut](body))
+		}},
+	opUnlink: {inHeaderSize + 1, 0, true,
+		func(fs fuse.RawFileSystem, f *frame, _ []byte) (int, fuse.Status) {
+			name, ok := cutString(f.in[0][inHeaderSize:])
+			if !ok {
+				return 0, fuse.EIO
+			}
+			return 0, fs.Unlink(f.cancel, header(f.in[0]), name)
 		}},
 	opOpen: {sizeOf[fuse.OpenIn](), sizeOf[fuse.OpenOut](), true,
 		func(fs fuse.RawFileSystem, f *frame, body []byte) (int, fuse.Status) {

@@ -51,6 +51,10 @@ func (e *echoFS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fu
 	return e.ask("mknod "+name, *in)
 }
 
+func (e *echoFS) Unlink(_ <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
+	return e.ask("unlink "+name, *in)
+}
+
 func (e *echoFS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	fill(in, out)
 	return e.ask("open", *in)
@@ -95,7 +99,7 @@ func TestDirectAsGoFuse(t *testing.T) {
 			for i := range request {
 				request[i] = rapid.Byte().Draw(t, "byte")
 			}
-			if op == opLookup || op == opMknod {
+			if op == opLookup || op == opMknod || op == opUnlink {
 				request = append(request[:len(request)-1], rapid.StringMatching(`[a-z]{1,255}`).Draw(t, "name")+"\x00"...)
 			}
 			if op == opRead {

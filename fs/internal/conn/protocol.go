@@ -16,6 +16,7 @@ const (
 	opGetattr     = 3
 	opReadlink    = 5
 	opMknod       = 8
+	opUnlink      = 10
 	opOpen        = 14
 	opRead        = 15
 	opWrite       = 16

@@ -14,6 +14,9 @@ import (
 // maxEntryLooks is the number of names and locks after which one call of ioc.CmdEntries returns.
 const maxEntryLooks = 1024
 
+// usualEntrySize is more than the text of most locks has.
+const usualEntrySize = 1 << 10
+
 // DescribeEntries answers ioc.CmdEntries for an open directory, of which List has returned the
 // entries.
 func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, payload, reply []byte) syscall.Errno {
@@ -28,7 +31,7 @@ func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, 
 	}
 	c.ParkOnce() // a file can have as many locks as the host
 	visible, lister := f.options.Rights.VisibilityOf(c), f.host.NewLister()
-	var text keyValueLines
+	text := make(keyValueLines, 0, min(len(entries)*usualEntrySize, ioc.MaxEntriesText+usualEntrySize))
 	next := uint64(request.Next)
 	for looks := 0; next < uint64(len(entries)) && looks < maxEntryLooks; next++ {
 		prefix, locks := dir.locksOfName(f, visible, lister, entries[next].Name)

@@ -23,7 +23,7 @@ const (
 	noise = 30 * time.Millisecond
 	// A run whose phases together take less CPU time than longRun is made shortRuns times: one
 	// garbage collection more or less changes a short phase by much.
-	longRun   = 20 * time.Second
+	longRun   = 60 * time.Second
 	shortRuns = 3
 )
 
