@@ -160,11 +160,21 @@ func newBarrier() *statepb.Command {
 // executeUnderLock executes a command that makes sense only while a lock is held. The lock may be
 // nil.
 func (h *Host) executeUnderLock(c *Call, l *Lock, cmd *statepb.Command, wait waitLimits) (Result, error) {
-	res, err := h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, wait)
 	if l != nil {
-		h.mu.Lock()
-		h.revokeExpired(l)
-		h.unlock()
+		h.countCommit(l, 1)
+		defer h.countCommit(l, -1)
 	}
-	return res, err
+	return h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, wait)
+}
+
+// countCommit counts a command under a lock that begins (1) or ends (-1). After the last one, a lock
+// whose time to live is over is lost.
+func (h *Host) countCommit(l *Lock, by int) {
+	h.mu.Lock()
+	defer h.unlock()
+	counts := h.proposer.commitCounts
+	if counts[l] += by; counts[l] == 0 {
+		delete(counts, l)
+		h.revokeExpired(l)
+	}
 }

@@ -38,6 +38,7 @@ type proposer struct {
 	// commands that open or end sessions; they have no answer and are repeated until they work
 	control         []*statepb.Command
 	awaitingSession []*pendingCommand // commands for the next session
+	commitCounts    map[*Lock]int     // the running calls of Host.executeUnderLock
 }
 
 // run is the goroutine that proposes entries.
@@ -234,19 +235,6 @@ func (p *proposer) endFormerQueue() {
 // isFormerSession reports whether a session is lost here and still has unanswered commands.
 func (p *proposer) isFormerSession(id uint64) bool {
 	return p.formerQueue != nil && p.formerQueue.Session() == id
-}
-
-// isCommitting reports whether a commit under a lock waits for its answer.
-func (p *proposer) isCommitting(l *Lock) bool {
-	if p.queue == nil {
-		return false
-	}
-	for x := range p.queue.All() {
-		if x.Lock == l && x.IsAwaited() {
-			return true
-		}
-	}
-	return false
 }
 
 // queueNotices queues a Tell command and returns its number. Unlike other commands it is not

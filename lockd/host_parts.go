@@ -34,6 +34,8 @@ func (h *Host) connectParts(formerWrites *table.WriteCounts) {
 		session: &h.session,
 		remote:  &h.notifier.remote,
 		wake:    make(chan struct{}, 1),
+
+		commitCounts: make(map[*Lock]int),
 	}
 	h.reporter = reporter{
 		core:        &h.core,

@@ -39,7 +39,7 @@ func (h *Host) revokeExpired(l *Lock) {
 	if t := l.ttl(); t == nil || !t.over {
 		return
 	}
-	if !h.proposer.isCommitting(l) {
+	if h.proposer.commitCounts[l] == 0 {
 		h.revokeLock(l, "its time to live is over")
 	}
 }
