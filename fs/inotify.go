@@ -92,7 +92,7 @@ func isVisibleChange(c *state.Change) bool {
 // mount the kernel has raised the events itself, so the raiser only has to know the names.
 func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from []any) {
 	f.raiseSnapshotMoves(t, changes)
-	former := formerNames(changes)
+	former := formerNames(changes, f.presentNames)
 	var replaced *state.Change // the removal of the target of the next move
 	for i := range changes {
 		c, own := &changes[i], f.isOwnChange(i, from)
@@ -101,6 +101,9 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 		}
 		name, newName := inotify.Name{Parent: c.Parent, Name: c.Name}, inotify.Name{Parent: c.NewParent, Name: c.NewName}
 		entry := inotify.Entry{Ino: c.Ino, Dir: c.Dir}
+		if !own && changesNamesOfFile(changes, i) {
+			t.EndWrites(former[i], c.Ino)
+		}
 		switch {
 		case c.Kind == state.DeadlockFound:
 			f.raiseDeadlock(t, c.ID)
@@ -115,7 +118,6 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 		case c.Kind == state.NodeRemoved, c.Kind == state.LinkRemoved:
 			if isReplaced(c, changes[i+1:]) {
 				replaced = c
-				t.EndWrites(name, c.Ino)
 			} else {
 				f.raiseRemoved(t, c, false)
 			}
@@ -130,7 +132,7 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 			}
 		case c.Kind == state.AttrChanged && c.Closed:
 			t.AddClose(former[i], f.fileOf(c.Ino))
-		case c.Kind == state.AttrChanged && i > 0 && changesLinkCount(&changes[i-1], c.Ino):
+		case changesLinkCount(changes, i):
 			t.AddLinkCount(c.Ino)
 		case c.Kind == state.AttrChanged, c.Kind == state.XattrChanged:
 			f.raiseAttrChange(t, c)
@@ -144,30 +146,6 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 	}
 }
 
-// changesLinkCount reports whether a change gives a name to a file, or takes one of several.
-func changesLinkCount(c *state.Change, ino uint64) bool {
-	return c.Ino == ino && (c.Kind == state.NodeMade || c.Kind == state.LinkRemoved)
-}
-
-// formerNames returns the names that files had at the commits and closes among some changes, by
-// their index, if later changes have taken these names. The tree has only the names after the last
-// change.
-func formerNames(changes []state.Change) (names map[int]inotify.Name) {
-	var left map[uint64]inotify.Name // by inode
-	for i := len(changes) - 1; i >= 0; i-- {
-		switch c := &changes[i]; {
-		case (c.Kind == state.NodeMoved || c.Kind == state.NodeRemoved) && !c.Dir && c.Parent != 0 && c.Name != lockName:
-			if left == nil {
-				left, names = map[uint64]inotify.Name{}, map[int]inotify.Name{}
-			}
-			left[c.Ino] = inotify.Name{Parent: c.Parent, Name: c.Name}
-		case (c.Kind == state.ValueCommitted || c.Closed) && left != nil:
-			names[i] = left[c.Ino]
-		}
-	}
-	return names
-}
-
 // raiseAttrChange raises the events of new attributes. A writer that sets the times, as touch(1)
 // does, closes the file next.
 func (f *FS) raiseAttrChange(t *inotify.EntryChanges, c *state.Change) {
@@ -176,7 +154,7 @@ func (f *FS) raiseAttrChange(t *inotify.EntryChanges, c *state.Change) {
 		events |= inotify.Modify
 	}
 	if t.AddEvent(c.Ino, events); c.InPlace {
-		t.AddWrite(inotify.Name{}, f.fileOf(c.Ino), inotify.Attrib)
+		t.AddWrite(nil, f.fileOf(c.Ino), inotify.Attrib)
 	}
 }
 

@@ -1,22 +1,24 @@
 package fs
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/lockfs/lockfs/fs/internal/inotify"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-func TestCommitKeepsItsNameThroughLaterChanges(t *testing.T) {
-	commit := state.Change{Kind: state.ValueCommitted, Ino: 5}
-	names := formerNames([]state.Change{
+func TestCommitKeepsItsNamesThroughLaterChanges(t *testing.T) {
+	commit, count := state.Change{Kind: state.ValueCommitted, Ino: 5}, state.Change{Kind: state.AttrChanged, Ino: 5}
+	former := formerNames([]state.Change{
 		commit, {Kind: state.NodeMoved, Ino: 5, Parent: 1, Name: "a", NewParent: 1, NewName: "b"},
-		commit, {Kind: state.NodeRemoved, Ino: 5, Parent: 1, Name: "b"},
+		commit, {Kind: state.NodeMade, Ino: 5, Parent: 1, Name: "c"}, count,
+		commit, {Kind: state.LinkRemoved, Ino: 5, Parent: 1, Name: "b"}, count,
 		commit,
-	})
-	for i, want := range map[int]inotify.Name{0: {Parent: 1, Name: "a"}, 2: {Parent: 1, Name: "b"}, 4: {}} {
-		if names[i] != want {
-			t.Errorf("change %d: %v, want %v", i, names[i], want)
+	}, func(uint64) []inotify.Name { return []inotify.Name{{Parent: 1, Name: "c"}} })
+	for i, want := range map[int][]string{0: {"a"}, 2: {"b"}, 5: {"b", "c"}, 6: {"b", "c"}, 8: nil} {
+		if !slices.EqualFunc(former[i], want, func(n inotify.Name, name string) bool { return n == inotify.Name{Parent: 1, Name: name} }) {
+			t.Errorf("change %d: %v, want %v", i, former[i], want)
 		}
 	}
 }

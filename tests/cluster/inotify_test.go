@@ -238,6 +238,9 @@ func testEventsOfHardLinks(t *testing.T, c *harness.Cluster) {
 	if file.countEvents("CLOSE_WRITE ") != 1 || dir.countEvents("CLOSE_WRITE second") != 1 || dir.countEvents("ATTRIB second") != 1 {
 		t.Errorf("the file got %q, the directory %q", file.Lines(), dir.Lines())
 	}
+
+	a.MustRunScript(t, `cd $P/links; perl -e 'open F, ">second"; print F 3; close F; unlink "first" or die'`)
+	dir.waitForEvents(t, "CLOSE_WRITE second", "DELETE first")
 }
 
 // testEventsArriveOnce checks that each change is reported once: in the mount where it was made, in

@@ -131,6 +131,13 @@ func (b *Backlog) takeOverflow() {
 	}
 }
 
+// MarkMovedSelf notes that the call of a Move has raised IN_MOVE_SELF of its directory.
+func (b *Backlog) MarkMovedSelf(s *Step) {
+	if p := b.touches[s.Entry.Ino]; p != nil && p.Name == s.To && p.Events&MoveSelf != 0 {
+		p.Events = p.Events&^MoveSelf | Attrib
+	}
+}
+
 // NoteFound notes that a program has found a name. That program may now wait for the removal of the
 // name.
 func (b *Backlog) NoteFound(n Name) {

@@ -100,9 +100,24 @@ func (r *Raiser) show(s *Step) (err error) {
 		}
 	}
 	if err == nil && s.Kind == Move && s.Entry.Dir && r.mount.HasNode(s.Entry.Ino) {
-		r.lookUpMoved(s)
+		r.mu.Lock()
+		if r.movesActual {
+			r.backlog.MarkMovedSelf(s)
+		}
+		r.backlog.EndStep()
+		r.mu.Unlock()
+		if n, ok := r.tree.NameOf(s.Entry.Ino); ok && (n == s.To || r.isBehind()) {
+			r.lookUp(n)
+		}
 	}
 	return err
+}
+
+// isBehind reports whether a further move of a directory may be too far away to wait for.
+func (r *Raiser) isBehind() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.backlog.Len() > maxAheadOfMove
 }
 
 // movesActualDir reports whether the call of a step is to move the directory itself. Nothing else
@@ -120,15 +135,31 @@ func (r *Raiser) movesActualDir(s *Step) bool {
 	return exists && (s.Name.Parent == s.To.Parent) == (s.Name.Parent == now.Parent)
 }
 
-// lookUpMoved makes the kernel look up a directory under its new name: a process whose working
-// directory it is may call getcwd(2).
-func (r *Raiser) lookUpMoved(s *Step) {
-	r.mu.Lock()
-	r.backlog.EndStep() // the name must lead to the actual entry
-	r.mu.Unlock()
-	_ = r.callAt(r.placeOf(s.To), func(_, dir int) error { // only the LOOKUP of this call matters
-		return unix.Fstatat(dir, s.To.Name, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW)
+// lookUp makes the kernel look up a directory that was moved, under its new name. Until then
+// getcwd(2) fails in it, and ".." leads to its former parent. No step may be under way.
+func (r *Raiser) lookUp(n Name) {
+	_ = r.callAt(r.placeOf(n), func(_, dir int) error { // only the LOOKUP of this call matters
+		return unix.Fstatat(dir, n.Name, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW)
 	})
+}
+
+// maxAheadOfMove is the number of steps for which the lookup of a moved directory may wait. It
+// normally follows the events of the move, since it can prevent IN_MOVE_SELF.
+const maxAheadOfMove = 32
+
+// lookUpMovedDirs looks up the directories that cannot wait for their steps.
+func (r *Raiser) lookUpMovedDirs() {
+	r.mu.Lock()
+	dirs, index := r.movedDirs, r.index
+	r.movedDirs = nil
+	r.mu.Unlock()
+	for _, dir := range dirs {
+		r.work(index, func() {
+			if n, ok := r.tree.NameOf(dir); ok && r.mount.HasNode(dir) {
+				r.lookUp(n)
+			}
+		})
+	}
 }
 
 // callFor makes the system call of a step. It runs on the Raiser's thread. dir is the directory of

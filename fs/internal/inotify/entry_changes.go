@@ -19,15 +19,14 @@ func (r *Raiser) AddChanges(index uint64, add func(c *EntryChanges)) {
 func (c *EntryChanges) AddName(n Name, e Entry) { c.r.backlog.AddName(n, e) }
 
 // RemoveName records that a name was removed.
-func (c *EntryChanges) RemoveName(n Name, e Entry) {
-	c.EndWrites(n, e.Ino)
-	c.r.backlog.RemoveName(n, e)
-}
+func (c *EntryChanges) RemoveName(n Name, e Entry) { c.r.backlog.RemoveName(n, e) }
 
 // MoveName records that a name was moved. replaces says that the new name led to another node
 // before.
 func (c *EntryChanges) MoveName(from, to Name, e Entry, replaces bool) {
-	c.EndWrites(from, e.Ino)
+	if e.Dir && c.r.backlog.Len() > maxAheadOfMove && len(c.r.movedDirs) < maxPending {
+		c.r.movedDirs = append(c.r.movedDirs, e.Ino)
+	}
 	c.r.backlog.MoveName(from, to, e, replaces)
 	c.r.backlog.AddEvents(to, e.Ino, MoveSelf)
 }
@@ -39,79 +38,73 @@ func (c *EntryChanges) EndNode(e Entry) { c.r.backlog.EndNode(e) }
 func (c *EntryChanges) MarkShown(n Name) { c.r.backlog.MarkShown(n) }
 
 // AddEvent adds events of a node.
-func (c *EntryChanges) AddEvent(node uint64, e Events) {
-	c.addUnderAllNames(c.nameOr(Name{}, node), node, e)
-}
+func (c *EntryChanges) AddEvent(node uint64, e Events) { c.addUnderNames(nil, node, e) }
 
 // AddLinkCount records that a file has got or lost one of several names.
-func (c *EntryChanges) AddLinkCount(node uint64) {
-	c.r.backlog.AddEvents(c.nameOr(Name{}, node), node, Attrib)
-}
+func (c *EntryChanges) AddLinkCount(node uint64) { c.r.backlog.AddEvents(Name{}, node, LinkCount) }
 
-// addUnderAllNames adds events of a node under the name n and under its further names. FUSE does not
-// say by which name a program has opened a file.
-func (c *EntryChanges) addUnderAllNames(n Name, node uint64, e Events) {
-	c.r.backlog.AddEvents(n, node, e)
-	for _, link := range c.r.tree.LinksOf(node) {
+// addUnderNames adds events of a node under each of the names that it had at the time. nil stands
+// for its present names. FUSE does not say by which name a program has opened a file.
+func (c *EntryChanges) addUnderNames(names []Name, node uint64, e Events) {
+	first, links := c.r.splitNames(names, node)
+	c.r.backlog.AddEvents(first, node, e)
+	for _, link := range links {
 		c.r.backlog.AddLinkEvents(link, e)
 	}
 }
 
-// nameOr returns n. If n is zero, it returns the present name of the node instead.
-func (c *EntryChanges) nameOr(n Name, node uint64) Name {
-	if n.isNone() {
-		n, _ = c.r.tree.NameOf(node)
+// splitNames returns the first and the further ones of some names. Without any it returns those that
+// the node has.
+func (r *Raiser) splitNames(names []Name, node uint64) (first Name, links []Name) {
+	if len(names) > 0 {
+		return names[0], names[1:]
 	}
-	return n
+	first, _ = r.tree.NameOf(node)
+	return first, r.tree.LinksOf(node)
 }
 
-// AddValue records that the whole value of a file was replaced while it had the name n. The zero
-// Name stands for its present name.
-func (c *EntryChanges) AddValue(n Name, node uint64) {
-	n = c.nameOr(n, node)
-	c.EndWrites(n, node)
-	c.addUnderAllNames(n, node, Modify|CloseWrite)
+// AddValue records that the whole value of a file was replaced while it had some names. Here and
+// below, nil stands for its present names.
+func (c *EntryChanges) AddValue(names []Name, node uint64) {
+	c.EndWrites(names, node)
+	c.addUnderNames(names, node, Modify|CloseWrite)
 }
 
-// AddClose records that a writer has closed a file without a value while it had the name n, which
-// may be zero as for AddValue.
-func (c *EntryChanges) AddClose(n Name, node uint64) {
-	c.addUnderAllNames(c.nameOr(n, node), node, CloseWrite)
-}
+// AddClose records that a writer has closed a file without a value.
+func (c *EntryChanges) AddClose(names []Name, node uint64) { c.addUnderNames(names, node, CloseWrite) }
 
 // quietTime is how long a file must stay unchanged after a write to count as closed.
 const quietTime = 100 * time.Millisecond
 
 // AddWrite records a write to a file, which more writes may follow. The log does not say when its
-// writer closes the file. So IN_CLOSE_WRITE comes after quietTime without a write, or before the
-// file loses its name.
-func (c *EntryChanges) AddWrite(n Name, node uint64, e Events) {
-	r, n := c.r, c.nameOr(n, node)
+// writer closes the file. So IN_CLOSE_WRITE comes after quietTime without a write, or at EndWrites.
+func (c *EntryChanges) AddWrite(names []Name, node uint64, e Events) {
+	r := c.r
 	if timer := r.writtenFiles[node]; timer != nil {
 		timer.Stop()
 	} else if len(r.writtenFiles) >= maxPending {
-		c.addUnderAllNames(n, node, e|CloseWrite)
+		c.addUnderNames(names, node, e|CloseWrite)
 		return
 	}
-	c.addUnderAllNames(n, node, e)
+	c.addUnderNames(names, node, e)
 	var timer *time.Timer
 	timer = time.AfterFunc(quietTime, func() {
 		r.AddChanges(0, func(c *EntryChanges) {
 			if r.writtenFiles[node] == timer {
-				n, _ := r.tree.NameOf(node)
-				c.EndWrites(n, node)
+				c.EndWrites(nil, node)
 			}
 		})
 	})
 	r.writtenFiles[node] = timer
 }
 
-// EndWrites adds the IN_CLOSE_WRITE that AddWrite has put off, if there is one.
-func (c *EntryChanges) EndWrites(n Name, node uint64) {
+// EndWrites adds the IN_CLOSE_WRITE that AddWrite has put off, if there is one. It must be called
+// before a change of the file's names is added.
+func (c *EntryChanges) EndWrites(names []Name, node uint64) {
 	if timer := c.r.writtenFiles[node]; timer != nil {
 		timer.Stop()
 		delete(c.r.writtenFiles, node)
-		c.addUnderAllNames(n, node, CloseWrite)
+		c.addUnderNames(names, node, CloseWrite)
 	}
 }
 

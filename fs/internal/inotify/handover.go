@@ -52,6 +52,9 @@ func (r *Raiser) Export() Handover {
 	h.Index = r.index
 	for node := range r.writtenFiles {
 		h.Events = append(h.Events, NodeEvents{Node: node, Events: CloseWrite})
+		for _, link := range r.tree.LinksOf(node) {
+			h.Events = append(h.Events, NodeEvents{Name: link, Events: CloseWrite})
+		}
 	}
 	return h
 }

@@ -8,6 +8,11 @@ import (
 func (r *Raiser) touch(s *Step, cached cachedNodes) error {
 	node, events := s.Entry.Ino, s.Events
 	var err error
+	if events&LinkCount != 0 {
+		if events &^= LinkCount; r.mount.HasNode(node) {
+			_ = r.raiseByNumber(node, Attrib) // fails if this mount has removed the node
+		}
+	}
 	if events&MoveSelf != 0 {
 		if events &^= MoveSelf; r.mount.HasNode(node) && r.callByNumber(node, r.moveSelf) != nil {
 			events |= Attrib
@@ -24,7 +29,6 @@ func (r *Raiser) touch(s *Step, cached cachedNodes) error {
 func (r *Raiser) touchOnce(s *Step, events Events, cached cachedNodes) error {
 	node := s.Entry.Ino
 	name, hasName := r.tree.NameOf(node)
-	raiseByNumber := func(node uint64) error { return r.raiseAt(place{name: r.mount.PathByNumber(node)}, events) }
 	switch {
 	case events == 0:
 		return nil
@@ -32,7 +36,7 @@ func (r *Raiser) touchOnce(s *Step, events Events, cached cachedNodes) error {
 		return r.raiseAt(place{name: "."}, events)
 	case !s.Name.isNone() && s.Name != name && events&(Modify|CloseWrite) != 0:
 		if r.mount.HasNode(node) {
-			_ = r.callByNumber(node, raiseByNumber) // fails if this mount has removed the node
+			_ = r.raiseByNumber(node, events) // fails if this mount has removed the node
 		}
 		if r.isCached(cached, s.Name.Parent) {
 			return r.raiseAtStagedName(s.Name, events)
@@ -40,9 +44,14 @@ func (r *Raiser) touchOnce(s *Step, events Events, cached cachedNodes) error {
 	case hasName && (r.isCached(cached, name.Parent) || r.mount.HasNode(node)):
 		return r.raiseAt(r.placeOf(name), events)
 	case r.mount.HasNode(node):
-		_ = r.callByNumber(node, raiseByNumber) // likewise
+		_ = r.raiseByNumber(node, events) // likewise
 	}
 	return nil
+}
+
+// raiseByNumber raises events for the watches on a node alone.
+func (r *Raiser) raiseByNumber(node uint64, events Events) error {
+	return r.callByNumber(node, func(uint64) error { return r.raiseAt(place{name: r.mount.PathByNumber(node)}, events) })
 }
 
 // callByNumber makes a call that reaches a node by its number. A removed node is found only once its

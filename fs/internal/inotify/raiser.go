@@ -70,6 +70,7 @@ type Raiser struct {
 	backlog       Backlog
 	writtenFiles  map[uint64]*time.Timer   // by node: see AddWrite
 	blockingLocks map[uint64][]func() bool // by node: see RaiseIfStillBlocking
+	movedDirs     []uint64                 // see lookUpMovedDirs
 	index         uint64                   // of the newest log entry whose changes were added
 	// whether the kernel has looked up Name and To of the current step in the current call
 	lookedUp [2]bool
@@ -237,6 +238,7 @@ func (r *Raiser) isCached(cached cachedNodes, node uint64) bool {
 
 // raiseNext shows the next step to watchers. It returns false if there is none.
 func (r *Raiser) raiseNext(cached cachedNodes) bool {
+	r.lookUpMovedDirs()
 	r.mu.Lock()
 	s, ok := r.backlog.BeginStep()
 	index := r.index

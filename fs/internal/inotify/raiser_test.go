@@ -51,6 +51,54 @@ func TestBlockingLocksOfOneFile(t *testing.T) {
 	}
 }
 
+// linkedTree is a tree in which each file has one further name.
+type linkedTree struct{ namelessTree }
+
+func (linkedTree) LinksOf(uint64) []Name { return []Name{{1, "link"}} }
+
+func TestPendingCloseIsHandedOverForEachName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, err := New(Options{Mount: new(uncachedMount), Tree: linkedTree{}, Logger: slog.Default()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		r.AddChanges(1, func(c *EntryChanges) { c.AddWrite(nil, 2, Modify) })
+		events := r.Export().Events
+		if !slices.Contains(events, NodeEvents{Node: 2, Events: CloseWrite}) ||
+			!slices.Contains(events, NodeEvents{Name: Name{1, "link"}, Events: CloseWrite}) {
+			t.Errorf("handed over: %+v", events)
+		}
+	})
+}
+
+// namedTree is a tree in which each node has a name in the root.
+type namedTree struct{ namelessTree }
+
+func (namedTree) NameOf(uint64) (Name, bool) { return Name{1, "name"}, true }
+
+func TestMovedDirectoryIsLookedUpAheadOfManySteps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var m uncachedMount
+		r, err := New(Options{Mount: &m, Tree: namedTree{}, Logger: slog.Default()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.AddChanges(1, func(c *EntryChanges) {
+			for node := range uint64(2 * maxAheadOfMove) {
+				c.AddEvent(10+node, Attrib)
+			}
+			c.MoveName(Name{1, "old"}, Name{1, "name"}, Entry{Ino: 2, Dir: true}, false)
+		})
+		r.Start()
+		synctest.Wait()
+		r.Close()
+		if len(m.nodes) == 0 || m.nodes[0] != 2 {
+			t.Errorf("the nodes were looked for in the order %v, want the directory 2 first", m.nodes)
+		}
+	})
+}
+
 // laggingMount is a mount whose invalidations are never written.
 type laggingMount struct{ uncachedMount }
 

@@ -40,6 +40,7 @@ const (
 	CloseWrite                    // IN_OPEN and IN_CLOSE_WRITE
 	// IN_MOVE_SELF and IN_ATTRIB of a file, IN_ATTRIB of a directory: see Raiser.movesActualDir
 	MoveSelf
+	LinkCount // IN_ATTRIB for watches on the file alone
 )
 
 // Step is one change, which is shown to watchers as a whole.
