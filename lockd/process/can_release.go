@@ -63,25 +63,10 @@ func (s *stuckSearch) hasFreeHolder(wanted []Descriptor) bool {
 	if err != nil {
 		return true
 	}
-	for _, pid := range pids {
-		if stuck, known := s.stuck[pid]; known && stuck {
-			continue
-		}
-		if hasAnyOf(pid, wanted) && !s.isStuck(pid) {
+	search := newHolderSearch(wanted)
+	for _, pid := range slices.Backward(pids) { // an heir is mostly among the newest
+		if !s.stuck[pid] && search.isHolder(pid) && !s.isStuck(pid) {
 			return true
-		}
-	}
-	return false
-}
-
-// hasAnyOf reports whether a process has one of the descriptors.
-func hasAnyOf(pid uint32, wanted []Descriptor) bool {
-	files := readDescriptors(pid)
-	for _, d := range wanted {
-		if fds := files[d.File]; len(fds) > 0 {
-			if same, _ := matchDescriptors(pid, fds, d); len(same) > 0 {
-				return true
-			}
 		}
 	}
 	return false

@@ -8,17 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// matchDescriptors returns those of a process's descriptors that are the open file d. sure is false
-// if the opener has several descriptors of the file, since any of them could be d.
-func matchDescriptors(pid uint32, fds []uint32, d Descriptor) (same []uint32, sure bool) {
-	opener := d.holderProcess()
-	if opener == 0 {
-		return nil, false
-	}
-	return matchAmong(pid, fds, opener, descriptorsOf(opener, d.File))
-}
-
-// matchAmong does the same, given the descriptors that the opener has of the file, in their order.
+// matchAmong returns those of a process's descriptors that are an open file of an opener. theirs are
+// the descriptors that the opener has of the file, in their order. sure is false if there are
+// several, since any of them could be the one that is meant.
 func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same []uint32, sure bool) {
 	for _, ours := range fds {
 		isSame := func(fd uint32) bool { return sameOpenFile(pid, ours, opener, fd) }

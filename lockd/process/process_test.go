@@ -460,6 +460,19 @@ libc.posix_spawnp(ctypes.byref(pid), b"true", acts, None, argv, None)
 	}
 }
 
+func TestHolderSearchReadsFewDescriptorsOfACrowd(t *testing.T) {
+	const crowd = `for _ in $(seq 3000); do exec {n}</dev/null; done`
+	for prepare, want := range map[string]bool{`exec 8<&9 9<&-`: true, crowd: true, crowd + `; exec 9<&-`: false} {
+		path, file := newFile(t)
+		c := start(t, "bash", `ulimit -n 4096; exec 9<>"$1"; (`+prepare+`; echo $BASHPID; exec sleep 1000); true`, path)
+		child := c.number()
+		search := newHolderSearch([]Descriptor{{Opener: c.pid(), File: file}})
+		if got := search.isHolder(child); got != want || maxReadOfSearch-search.readsLeft > maxReadOfProcess+1 {
+			t.Errorf("after %s: a holder: %v, want %v; read %d descriptors", prepare, got, want, maxReadOfSearch-search.readsLeft)
+		}
+	}
+}
+
 // TestCanReleaseCountsAllThreads asks about this process, whose other threads wait neither for the
 // daemon nor for a child.
 func TestCanReleaseCountsAllThreads(t *testing.T) {
