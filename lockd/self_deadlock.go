@@ -69,7 +69,8 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 		}
 		old = old && !l.wait.ignoresDeadlockWait
 		var descs []process.Descriptor
-		if !own.convertsAsync() {
+		// a conversion that waits only for others ends, and the process can release the lock then
+		if !own.convertsAsync() || !own.t.WaitsFor(&l.t) {
 			descs = append(descs, descriptorOf(&own.t))
 		}
 		if l.t.Held() && !l.convertsAsync() {

@@ -78,6 +78,12 @@ func (q *Queue[H]) IsConverting(h H) bool {
 	return j >= 0 && j < q.conversionCount()
 }
 
+// HasHoldingConversion reports whether a conversion waits whose holder has CR or more, or whose owner
+// has other entries or intents here.
+func (q *Queue[H]) HasHoldingConversion() bool {
+	return q.waitList != nil && q.waitList.owners.holding > 0
+}
+
 // WaitersConflict reports whether the mode that some waiter requests is incompatible with m, or
 // with a granted lock or intent. It uses counts, so its cost does not depend on the number of
 // waiters.

@@ -195,6 +195,9 @@ func (q *Queue[H]) insertionIndex(w *waiter[H]) int {
 // hasOwner reports whether the owner of w has other entries or intents here.
 func (w *waiter[H]) hasOwner() bool { return len(w.ownEntries) > 0 || w.ownIntents != [2]uint32{} }
 
+// isHolding reports whether w is a conversion whose owner has more here than NL.
+func (w *waiter[H]) isHolding() bool { return w.isConversion && (w.keepsLock || w.hasOwner()) }
+
 // countOwner adds w to the counts.
 func (w *waiter[H]) countOwner(c *ownerCounts) {
 	if n := uint32(len(w.ownEntries)); n > 0 {
@@ -202,6 +205,9 @@ func (w *waiter[H]) countOwner(c *ownerCounts) {
 	}
 	if w.hasOwner() && !w.isConversion {
 		c.newRequests++
+	}
+	if w.isHolding() {
+		c.holding++
 	}
 }
 
@@ -214,6 +220,9 @@ func (w *waiter[H]) uncountOwner(c *ownerCounts) {
 	}
 	if w.hasOwner() && !w.isConversion {
 		c.newRequests--
+	}
+	if w.isHolding() {
+		c.holding--
 	}
 }
 
@@ -246,6 +255,7 @@ func (q *Queue[H]) insertWaiter(request waiter[H]) {
 		w = new(waiter[H])
 	}
 	*w = request
+	w.keepsLock = w.replacesMode && q.GrantedMode(w.holder) >= CR
 	l := q.waitList
 	if len(l.waiters) == cap(l.waiters) && int(l.start) > len(l.waiters)/4 {
 		n := copy(l.waiters, q.waiters())

@@ -87,6 +87,7 @@ type ownerCounts struct {
 	withEntries uint32 // waiters with own entries
 	mostEntries uint32 // none of them has more
 	newRequests uint32 // waiters with own entries or intents that are no conversions
+	holding     uint32 // see HasHoldingConversion
 }
 
 // grantedLock is a granted lock.
@@ -107,6 +108,7 @@ type waiter[H comparable] struct {
 	// a grant replaces the granted mode (Convert); otherwise it joins it (Request)
 	replacesMode bool
 	isPaused     bool // see SetPaused
+	keepsLock    bool // the holder had CR or more when its conversion began to wait
 	ownIntents   [2]uint32
 	ownEntries   []H
 	order        int64 // grows from each waiter to the next one

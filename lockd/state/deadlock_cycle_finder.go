@@ -322,10 +322,23 @@ func (f *cycleFinder) visitHostsAhead(w *Report) {
 		}
 		return
 	}
-	if h := c.findHolder(w.Session); h != nil && !w.AmongConversions && h.recalls[recallWait].waiter != 0 &&
+	if h := c.findHolder(w.Session); h != nil && f.state.cur.yieldsToRecall(w) && h.recalls[recallWait].waiter != 0 &&
 		!queue.Compatible(h.recalls[recallWait].wanted, w.neededMode()) {
 		f.visitHostQueue(w, h.recalls[recallWait].waiter)
 	}
+}
+
+// yieldsToRecall reports whether a wait lets another host go first that has recalled its host lock.
+// Of the conversions, only one from NL does that.
+func (v *View) yieldsToRecall(w *Report) bool {
+	if !w.AmongConversions {
+		return true
+	}
+	if !v.SeesConversionsFromNL() || w.Kind != ReportConversion || len(w.HeldLocks) == 0 {
+		return false
+	}
+	held := v.Report(w.HeldLocks[0])
+	return held != nil && held.Mode == queue.NL
 }
 
 // visitHostQueue visits the first wait of another host at the same resource.

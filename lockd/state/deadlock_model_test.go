@@ -98,7 +98,7 @@ func naiveEdge(v *View, w, to *Report, rejected map[waitEdge]bool) bool {
 		return theirs.Place > 0 && theirs.Place < mine.Place
 	}
 	l, _ := v.locks.Get(w.WaitsAt)
-	if l.contended == nil || l.contended.findHolder(w.Session) == nil || w.AmongConversions {
+	if l.contended == nil || l.contended.findHolder(w.Session) == nil || !v.yieldsToRecall(w) {
 		return false
 	}
 	r := l.contended.findHolder(w.Session).recalls[recallWait]

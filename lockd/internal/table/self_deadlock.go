@@ -35,3 +35,12 @@ func (t *Table) SelfDeadlock(l *Lock) *Lock {
 	}
 	return nil
 }
+
+// WaitsFor reports whether the conversion of l cannot be granted before another lock of its resource
+// is lowered, or has had its own conversion.
+func (l *Lock) WaitsFor(other *Lock) bool {
+	if other.Held() && !queue.Compatible(other.Mode, l.Wanted) {
+		return true
+	}
+	return other.Converts() && l.waitResource() == other.waitResource() && other.waiting.place < l.waiting.place
+}

@@ -238,6 +238,34 @@ static void check_conversion_past_waiter(int host)
 	unlock(&waiter);
 }
 
+/* check_conversion_behind_turn converts a lock behind a conversion from NL of the same host, which
+   lets another host go first. That host waits for the lock. */
+static void check_conversion_behind_turn(void)
+{
+	struct lock holder = {.name = "turn"}, beside = {.name = "turn"}, waiter = {.host = 1, .name = "turn"};
+	take(&holder, LKM_PRMODE, 0);
+	take(&beside, LKM_NLMODE, 0);
+	take(&waiter, LKM_NLMODE, 0);
+	request(&waiter, LKM_EXMODE, 0);
+	AWAIT(holder.basts);
+	for (int i = 0; i < 100; i++) { /* more than the host serves out of turn */
+		beside.asts = 0;
+		request(&beside, LKM_PRMODE, 0);
+		holder.asts = 0;
+		request(&holder, LKM_EXMODE, 0);
+		AWAIT(beside.asts);
+		CHECK(beside.lksb.sb_status == 0);
+		take(&beside, LKM_NLMODE, 0);
+		AWAIT(holder.asts);
+		CHECK(holder.lksb.sb_status == 0);
+		take(&holder, LKM_PRMODE, 0);
+	}
+	unlock(&holder);
+	AWAIT(waiter.asts);
+	unlock(&waiter);
+	unlock(&beside);
+}
+
 /* cross makes two hosts hold one resource each in EX, and the other one in NL. */
 static void cross(struct lock l[4], const char *first, const char *second)
 {
@@ -270,6 +298,13 @@ static void check_deadlocks(void)
 	request(&l[3], LKM_EXMODE, 0);
 	AWAIT(l[0].basts && l[1].basts);
 
+	/* A conversion waits for a lock of its own process, whose conversion waits for another host. */
+	struct lock near[3] = {{.host = 1, .name = "own"}, {.name = "own"}, {.name = "own"}};
+	for (int i = 0; i < 3; i++)
+		take(&near[i], i < 2 ? LKM_PRMODE : LKM_NLMODE, 0);
+	request(&near[1], LKM_EXMODE, 0);
+	request(&near[2], LKM_EXMODE, 0);
+
 	pid_t child = fork();
 	if (child == 0) {
 		pthread_t thread;
@@ -282,6 +317,12 @@ static void check_deadlocks(void)
 	}
 	int status;
 	CHECK(waitpid(child, &status, 0) == child && status == 0);
+
+	for (int i = 0; i < 3; i++) {
+		AWAIT(i == 0 || near[i].asts);
+		CHECK(near[i].lksb.sb_status == 0);
+		unlock(&near[i]);
+	}
 
 	/* Two conversions of one resource are a deadlock, also beside those. */
 	take(&first, LKM_PRMODE, 0);
@@ -312,6 +353,7 @@ int main(int argc, char **argv)
 	check_order();
 	check_conversion_past_waiter(0);
 	check_conversion_past_waiter(1);
+	check_conversion_behind_turn();
 	check_deadlocks();
 	return 0;
 }
