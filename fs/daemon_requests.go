@@ -184,6 +184,7 @@ func (d daemonFS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse
 	if d.control.IsRoot(h.NodeId) && name != unwatchedName {
 		return d.lookupNumber(name, out)
 	}
+	isCacheable := true
 	if d.raiser != nil && h.Pid == d.raiser.ThreadID() {
 		switch look, e := d.raiser.NoteLookup(d.raiserName(h.NodeId, name)); look {
 		case inotify.Absent:
@@ -191,6 +192,8 @@ func (d daemonFS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse
 		case inotify.Staged:
 			d.replyStaged(e.Dir, out)
 			return fuse.OK
+		case inotify.Uncached:
+			isCacheable = false
 		case inotify.Moved:
 			return d.replyMoved(e.Ino, out)
 		}
@@ -206,7 +209,7 @@ func (d daemonFS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse
 	d.fillEntry(out, node, n)
 	// see entryAttrTime: a program that has not asked must not get old attributes
 	out.SetAttrTimeout(0)
-	if isEphemeral(view, n) {
+	if !isCacheable || isEphemeral(view, n) {
 		out.SetEntryTimeout(0)
 	}
 	return fuse.OK

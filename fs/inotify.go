@@ -74,6 +74,8 @@ func (t raiserTree) LinksOf(node uint64) (names []inotify.Name) {
 	return names
 }
 
+func (t raiserTree) IsDir(node uint64) bool { return !nodeid.IsLockFile(node) && t.fs.isDir(node) }
+
 func (t raiserTree) AwaitChanges() { t.fs.host.AwaitObservers(func() {}) }
 
 // noteFound tells the raiser that a program knows of a name.
@@ -101,7 +103,7 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 		}
 		name, newName := inotify.Name{Parent: c.Parent, Name: c.Name}, inotify.Name{Parent: c.NewParent, Name: c.NewName}
 		entry := inotify.Entry{Ino: c.Ino, Dir: c.Dir}
-		if !own && changesNamesOfFile(changes, i) {
+		if !own && !c.Dir && changesNames(changes, i) {
 			t.EndWrites(former[i], c.Ino)
 		}
 		switch {
@@ -135,9 +137,9 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 		case changesLinkCount(changes, i):
 			t.AddLinkCount(c.Ino)
 		case c.Kind == state.AttrChanged, c.Kind == state.XattrChanged:
-			f.raiseAttrChange(t, c)
+			f.raiseAttrChange(t, c, former[i])
 		case c.Kind == state.ValueInvalidated:
-			t.AddEvent(f.fileOf(c.Ino), inotify.Attrib)
+			t.AddEventUnder(former[i], f.fileOf(c.Ino), inotify.Attrib)
 		case c.Kind == state.ValueCommitted && c.InPlace:
 			t.AddWrite(former[i], f.fileOf(c.Ino), inotify.Modify)
 		case c.Kind == state.ValueCommitted:
@@ -148,13 +150,16 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 
 // raiseAttrChange raises the events of new attributes. A writer that sets the times, as touch(1)
 // does, closes the file next.
-func (f *FS) raiseAttrChange(t *inotify.EntryChanges, c *state.Change) {
+func (f *FS) raiseAttrChange(t *inotify.EntryChanges, c *state.Change, names []inotify.Name) {
 	events := inotify.Attrib
 	if c.MtimeOnly {
 		events |= inotify.Modify
 	}
-	if t.AddEvent(c.Ino, events); c.InPlace {
-		t.AddWrite(nil, f.fileOf(c.Ino), inotify.Attrib)
+	t.AddEventUnder(names, c.Ino, events)
+	if file := f.fileOf(c.Ino); c.InPlace && file == c.Ino {
+		t.AddWrite(names, file, inotify.Attrib)
+	} else if c.InPlace {
+		t.AddWrite(nil, file, inotify.Attrib) // the .lock of a directory
 	}
 }
 

@@ -10,25 +10,31 @@ import (
 // An inotify event carries the name that its file had at the time. But several changes are applied
 // together, and the tree has only the names after the last one.
 
-// formerNames returns the names that files had before some changes, by the index of the change. It
-// leaves out the changes whose file still has these names.
+// formerNames returns the names that nodes had before some changes, by the index of the change. It
+// leaves out the changes whose node still has these names.
 func formerNames(changes []state.Change, presentNames func(ino uint64) []inotify.Name) (former map[int][]inotify.Name) {
-	var byFile map[uint64][]inotify.Name // before the changes from i on
+	type namedNode struct {
+		names []inotify.Name
+		isDir bool
+	}
+	var byNode map[uint64]namedNode // before the changes from i on
 	for i := len(changes) - 1; i >= 0; i-- {
 		c := &changes[i]
-		names, isKnown := byFile[c.Ino]
+		n, isKnown := byNode[c.Ino]
+		isOfValue := c.Kind == state.ValueCommitted || c.Kind == state.ValueInvalidated || c.Closed
 		switch {
-		case changesNamesOfFile(changes, i):
-			if byFile == nil {
-				byFile, former = map[uint64][]inotify.Name{}, map[int][]inotify.Name{}
+		case changesNames(changes, i):
+			if byNode == nil {
+				byNode, former = map[uint64]namedNode{}, map[int][]inotify.Name{}
 			}
 			if !isKnown {
-				names = presentNames(c.Ino)
+				n.names = presentNames(c.Ino)
 			}
-			byFile[c.Ino] = namesBefore(c, names)
-			former[i] = byFile[c.Ino]
-		case isKnown && (c.Kind == state.ValueCommitted || c.Closed):
-			former[i] = names
+			former[i] = namesBefore(c, n.names)
+			byNode[c.Ino] = namedNode{former[i], c.Dir}
+		case !isKnown, isOfValue && n.isDir: // the value of a directory has the name .lock in it
+		case isOfValue, c.Kind == state.AttrChanged, c.Kind == state.XattrChanged:
+			former[i] = n.names
 		}
 	}
 	return former
@@ -59,12 +65,12 @@ func namesBefore(c *state.Change, after []inotify.Name) (names []inotify.Name) {
 	return names
 }
 
-// changesNamesOfFile reports whether the change with an index gives a name to an existing file, or
-// takes one from it.
-func changesNamesOfFile(changes []state.Change, i int) bool {
+// changesNames reports whether the change with an index gives a name to an existing node, or takes
+// one from it.
+func changesNames(changes []state.Change, i int) bool {
 	switch c := &changes[i]; c.Kind {
 	case state.NodeMoved, state.NodeRemoved, state.LinkRemoved:
-		return !c.Dir && c.Parent != 0
+		return c.Parent != 0
 	case state.NodeMade:
 		return i+1 < len(changes) && changesLinkCount(changes, i+1)
 	}

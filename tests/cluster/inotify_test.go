@@ -28,6 +28,7 @@ func TestInotify(t *testing.T) {
 	t.Run("once", func(t *testing.T) { testEventsArriveOnce(t, c) })
 	t.Run("moving", func(t *testing.T) { testWatchedDirectoryAndLink(t, c) })
 	t.Run("overtaken", func(t *testing.T) { testOvertakenEvents(t, c) })
+	t.Run("lagging", func(t *testing.T) { testEventsOfLaggingHost(t, c) })
 	t.Run("links", func(t *testing.T) { testEventsOfHardLinks(t, c) })
 	t.Run("unseen", func(t *testing.T) { testUnwatchedDirectoryIsFree(t, c) })
 	t.Run("locks", func(t *testing.T) { testLockNoticesAsAttrib(t, c) })
@@ -219,6 +220,23 @@ func testOvertakenEvents(t *testing.T, c *harness.Cluster) {
 	removed.waitForEvents(t, "MOVE_SELF ", "DELETE_SELF ")
 	file.waitForEvents(t, "CLOSE_WRITE ", "MOVE_SELF ", "DELETE_SELF ")
 	found.waitForEvents(t, "MOVE_SELF ")
+}
+
+// testEventsOfLaggingHost makes changes while the watcher's daemon is stopped. So it raises each event
+// when the names are already different, also those on the way to the event's directory.
+func testEventsOfLaggingHost(t *testing.T, c *harness.Cluster) {
+	a, b := c.Hosts[0], c.Hosts[1]
+	makeDirOnAllHosts(t, c, "lagging")
+	w := startInotify(t, b.PosixMount+"/lagging")
+	a.MustRunScript(t, `cd $P/lagging; mkdir p q; echo > f; echo > g; $BIN commit $M/lagging f=1 g=1`)
+	w.waitForEvents(t, "CLOSE_WRITE g")
+	b.Signal(unix.SIGSTOP)
+	r := a.RunScript(t, `cd $P/lagging; mv p q/e; mv q p; chmod 600 f g; mv f x; rm g`, 0)
+	b.Signal(unix.SIGCONT)
+	if r.Code != 0 {
+		t.Fatalf("%+v", r)
+	}
+	w.waitForEvents(t, "MOVED_FROM p", "MOVED_FROM q", "MOVED_TO p", "ATTRIB f", "ATTRIB g", "MOVED_TO x", "DELETE g")
 }
 
 // testEventsOfHardLinks changes a file by its second name. A watcher of the directory gets the

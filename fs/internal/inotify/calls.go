@@ -92,7 +92,7 @@ func (r *Raiser) show(s *Step) (err error) {
 		}
 		from, to := r.placeOf(s.Name), r.placeOf(s.To)
 		r.mu.Lock()
-		r.lookedUp, r.movesActual = [2]bool{}, attempt < 0
+		r.lookedUp, r.movesActual, r.isRenaming = [2]bool{}, attempt < 0, false
 		r.mu.Unlock()
 		err = r.callAt(from, func(root, dir int) error { return r.callFor(s, root, dir, to) })
 		if err == nil || r.isStopped() || !r.hasCurrentStep() {
@@ -174,6 +174,9 @@ func (r *Raiser) callFor(s *Step, root, dir int, to place) error {
 			return err
 		}
 		defer unix.Close(target)
+		r.mu.Lock()
+		r.isRenaming = true
+		r.mu.Unlock()
 		return unix.Renameat(dir, cmp.Or(s.Name.Name, r.mount.UnwatchedPath()), target, to.name)
 	case s.Kind == Delete:
 		return unix.Unlinkat(dir, s.Name.Name, removeFlags(s.Entry.Dir))

@@ -38,14 +38,14 @@ func (c *EntryChanges) EndNode(e Entry) { c.r.backlog.EndNode(e) }
 func (c *EntryChanges) MarkShown(n Name) { c.r.backlog.MarkShown(n) }
 
 // AddEvent adds events of a node.
-func (c *EntryChanges) AddEvent(node uint64, e Events) { c.addUnderNames(nil, node, e) }
+func (c *EntryChanges) AddEvent(node uint64, e Events) { c.AddEventUnder(nil, node, e) }
 
 // AddLinkCount records that a file has got or lost one of several names.
 func (c *EntryChanges) AddLinkCount(node uint64) { c.r.backlog.AddEvents(Name{}, node, LinkCount) }
 
-// addUnderNames adds events of a node under each of the names that it had at the time. nil stands
+// AddEventUnder adds events of a node under each of the names that it had at the time. nil stands
 // for its present names. FUSE does not say by which name a program has opened a file.
-func (c *EntryChanges) addUnderNames(names []Name, node uint64, e Events) {
+func (c *EntryChanges) AddEventUnder(names []Name, node uint64, e Events) {
 	first, links := c.r.splitNames(names, node)
 	c.r.backlog.AddEvents(first, node, e)
 	for _, link := range links {
@@ -67,11 +67,11 @@ func (r *Raiser) splitNames(names []Name, node uint64) (first Name, links []Name
 // below, nil stands for its present names.
 func (c *EntryChanges) AddValue(names []Name, node uint64) {
 	c.EndWrites(names, node)
-	c.addUnderNames(names, node, Modify|CloseWrite)
+	c.AddEventUnder(names, node, Modify|CloseWrite)
 }
 
 // AddClose records that a writer has closed a file without a value.
-func (c *EntryChanges) AddClose(names []Name, node uint64) { c.addUnderNames(names, node, CloseWrite) }
+func (c *EntryChanges) AddClose(names []Name, node uint64) { c.AddEventUnder(names, node, CloseWrite) }
 
 // quietTime is how long a file must stay unchanged after a write to count as closed.
 const quietTime = 100 * time.Millisecond
@@ -83,10 +83,10 @@ func (c *EntryChanges) AddWrite(names []Name, node uint64, e Events) {
 	if timer := r.writtenFiles[node]; timer != nil {
 		timer.Stop()
 	} else if len(r.writtenFiles) >= maxPending {
-		c.addUnderNames(names, node, e|CloseWrite)
+		c.AddEventUnder(names, node, e|CloseWrite)
 		return
 	}
-	c.addUnderNames(names, node, e)
+	c.AddEventUnder(names, node, e)
 	var timer *time.Timer
 	timer = time.AfterFunc(quietTime, func() {
 		r.AddChanges(0, func(c *EntryChanges) {
@@ -104,7 +104,7 @@ func (c *EntryChanges) EndWrites(names []Name, node uint64) {
 	if timer := c.r.writtenFiles[node]; timer != nil {
 		timer.Stop()
 		delete(c.r.writtenFiles, node)
-		c.addUnderNames(names, node, CloseWrite)
+		c.AddEventUnder(names, node, CloseWrite)
 	}
 }
 

@@ -34,19 +34,27 @@ func (r *Raiser) touchOnce(s *Step, events Events, cached cachedNodes) error {
 		return nil
 	case node == r.tree.Root():
 		return r.raiseAt(place{name: "."}, events)
-	case !s.Name.isNone() && s.Name != name && events&(Modify|CloseWrite) != 0:
+	case !s.Name.isNone() && s.Name != name:
 		if r.mount.HasNode(node) {
-			_ = r.raiseByNumber(node, events) // fails if this mount has removed the node
+			_ = r.raiseByNumber(node, events) // fails for an existing directory, which has a Touch of its move
 		}
 		if r.isCached(cached, s.Name.Parent) {
-			return r.raiseAtStagedName(s.Name, events)
+			return r.raiseAtStagedName(s.Name, r.entryOf(node), events)
 		}
 	case hasName && (r.isCached(cached, name.Parent) || r.mount.HasNode(node)):
 		return r.raiseAt(r.placeOf(name), events)
 	case r.mount.HasNode(node):
-		_ = r.raiseByNumber(node, events) // likewise
+		_ = r.raiseByNumber(node, events) // fails if this mount has removed the node
 	}
 	return nil
+}
+
+// entryOf returns the entry of a node that exists, or whose end is pending.
+func (r *Raiser) entryOf(node uint64) Entry {
+	isDir := r.tree.IsDir(node)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return Entry{Ino: node, Dir: isDir || r.backlog.ends[node].Dir}
 }
 
 // raiseByNumber raises events for the watches on a node alone.
@@ -67,15 +75,15 @@ func (r *Raiser) callByNumber(node uint64, call func(node uint64) error) error {
 
 // raiseAtStagedName raises events of a name for the watchers of its directory alone. The name leads
 // to a staged node, so its file may have lost it since.
-func (r *Raiser) raiseAtStagedName(n Name, events Events) error {
-	setStaged := func(is bool) {
+func (r *Raiser) raiseAtStagedName(n Name, e Entry, events Events) error {
+	setStaged := func(e *Entry) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.touchesStaged = is
+		r.stagedEntry = e
 	}
 	r.mount.DropName(n.Parent, n.Name)
-	setStaged(true)
-	defer setStaged(false)
+	setStaged(&e)
+	defer setStaged(nil)
 	return r.raiseAt(r.placeOf(n), events)
 }
 

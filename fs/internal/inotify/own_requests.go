@@ -10,10 +10,11 @@ func (r *Raiser) ThreadID() uint32 { return r.thread.ID() }
 type LookupAnswer uint8
 
 const (
-	Actual LookupAnswer = iota // with the actual entry
-	Absent                     // as if the name did not exist
-	Staged                     // with a staged node, which no other process ever gets
-	Moved                      // with the directory that the call moves, under its former name
+	Actual   LookupAnswer = iota // with the actual entry
+	Absent                       // as if the name did not exist
+	Staged                       // with a staged node, which no other process ever gets
+	Uncached                     // with the actual entry, which the kernel must not cache
+	Moved                        // with the directory that the call moves, under its former name
 )
 
 // NoteLookup records that the kernel looks up a name in the current call, and returns the answer. e
@@ -27,9 +28,11 @@ func (r *Raiser) NoteLookup(n Name) (answer LookupAnswer, e Entry) {
 		return Actual, Entry{}
 	case s.Kind == Touch && n.isNone():
 		return Absent, Entry{}
-	case r.touchesStaged && n == s.Name:
-		return Staged, Entry{}
+	case r.stagedEntry != nil && n == s.Name:
+		return Staged, *r.stagedEntry
 	case s.Kind == Touch, s.Kind == TouchLink:
+	case s.Kind == Move && !r.isRenaming && (n == s.Name || n == s.To):
+		return Uncached, Entry{} // the way to one of its directories leads through this name by now
 	case n == s.Name:
 		r.lookedUp[0] = true
 		if s.Kind == Create {

@@ -38,6 +38,8 @@ type Tree interface {
 	NameOf(node uint64) (Name, bool)
 	// LinksOf returns the names that a file has besides that of NameOf.
 	LinksOf(node uint64) []Name
+	// IsDir reports whether a node exists and is a directory.
+	IsDir(node uint64) bool
 	// AwaitChanges waits until all changes that the tree shows have been added to the Raiser.
 	AwaitChanges()
 	// Root returns the node of the root directory.
@@ -74,8 +76,10 @@ type Raiser struct {
 	index         uint64                   // of the newest log entry whose changes were added
 	// whether the kernel has looked up Name and To of the current step in the current call
 	lookedUp [2]bool
-	// the current call is for a staged node: see raiseAtStagedName
-	touchesStaged bool
+	// not nil if the current call is for a staged node: see raiseAtStagedName
+	stagedEntry *Entry
+	// the current call of a Move has opened both directories
+	isRenaming bool
 	// the current call of a Move is for the directory itself: see movesActualDir
 	movesActual bool
 	started     bool
@@ -250,7 +254,7 @@ func (r *Raiser) raiseNext(cached cachedNodes) bool {
 			err = r.touch(&s, cached)
 		case !r.isWatchable(&s, cached):
 		case s.Kind == TouchLink:
-			err = r.raiseAtStagedName(s.Name, s.Events)
+			err = r.raiseAtStagedName(s.Name, Entry{}, s.Events)
 		default:
 			err = r.show(&s)
 		}

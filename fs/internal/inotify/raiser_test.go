@@ -25,6 +25,7 @@ type namelessTree struct{}
 
 func (namelessTree) NameOf(uint64) (Name, bool) { return Name{}, false }
 func (namelessTree) LinksOf(uint64) []Name      { return nil }
+func (namelessTree) IsDir(uint64) bool          { return false }
 func (namelessTree) AwaitChanges()              {}
 func (namelessTree) Root() uint64               { return 1 }
 
