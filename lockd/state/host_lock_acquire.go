@@ -127,9 +127,7 @@ func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest
 			s.storeRequest(op.Ino, c, session, had)
 			return code
 		}
-		c.dropWaiter(session)
-		gs, _ := c.q.Cancel(session)
-		s.recordGrants(op.Ino, c, gs)
+		s.cancelWaiter(op.Ino, c, session)
 	}
 	s.lowerLock(op.Ino, c, session, a.have, a.keep)
 	r := queue.Request[uint64]{Holder: session, Mode: a.want, Flags: a.flags & queue.StateRequestMask}

@@ -59,9 +59,9 @@ func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, ke
 	s.scheduleSearchesAt(ino, session)
 }
 
-// promoteBlockedBy is called when a host whose conversion waits has lowered its lock from a mode.
-// That lock may have been of another process, which had released it already. So a conversion that it
-// blocked gets another chance to be promoted.
+// promoteBlockedBy is called when a host with a lock in a mode has lowered that lock under its
+// waiting conversion, or has withdrawn the conversion. A conversion that the lock blocked was not
+// promoted past this one, and gets another chance.
 func (s *State) promoteBlockedBy(ino uint64, c *contendedLock, mode queue.Mode) {
 	if !s.cur.PromotesConversions() {
 		return
@@ -89,11 +89,20 @@ func (s *State) withdrawWait(ino, session uint64) {
 		return
 	}
 	c := s.writableLock(ino)
+	s.cancelWaiter(ino, c, session)
+	s.storeRequest(ino, c, session, true)
+	s.scheduleSearchesAt(ino, session) // other waits of this host may now be behind another host
+}
+
+// cancelWaiter takes the request of a session out of the queue.
+func (s *State) cancelWaiter(ino uint64, c *contendedLock, session uint64) {
+	wasConversion := c.findWaiter(session).convert
 	c.dropWaiter(session)
 	gs, _ := c.q.Cancel(session)
 	s.recordGrants(ino, c, gs)
-	s.storeRequest(ino, c, session, true)
-	s.scheduleSearchesAt(ino, session) // other waits of this host may now be behind another host
+	if wasConversion {
+		s.promoteBlockedBy(ino, c, c.q.GrantedMode(session))
+	}
 }
 
 // dropSessionLock ends the host lock and the wait of a session that ended, if it has any.
