@@ -167,8 +167,8 @@ func (h *Host) executeUnderLock(c *Call, l *Lock, cmd *statepb.Command, wait wai
 	return h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, wait)
 }
 
-// countCommit counts a command under a lock that begins (1) or ends (-1). After the last one, a lock
-// whose time to live is over is lost.
+// countCommit counts a command under a lock that begins (1) or ends (-1). After the last one, a
+// lock whose time to live is over is lost.
 func (h *Host) countCommit(l *Lock, by int) {
 	h.mu.Lock()
 	defer h.unlock()

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// matchAmong returns those of a process's descriptors that are an open file of an opener. theirs are
-// the descriptors that the opener has of the file, in their order. sure is false if there are
+// matchAmong returns those of a process's descriptors that are an open file of an opener. theirs
+// are the descriptors that the opener has of the file, in their order. sure is false if there are
 // several, since any of them could be the one that is meant.
 func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same []uint32, sure bool) {
 	for _, ours := range fds {

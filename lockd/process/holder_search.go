@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// Reading a descriptor takes some microseconds, and the processes of any user can have millions. So a
-// holderSearch reads all descriptors of a process only within these limits. In other processes it
+// Reading a descriptor takes some microseconds, and the processes of any user can have millions. So
+// a holderSearch reads all descriptors of a process only within these limits. In other processes it
 // looks at the numbers that the opener has, since an inherited descriptor keeps its number.
 const (
 	maxReadOfProcess = 1024

@@ -78,8 +78,8 @@ func (q *Queue[H]) IsConverting(h H) bool {
 	return j >= 0 && j < q.conversionCount()
 }
 
-// HasHoldingConversion reports whether a conversion waits whose holder has CR or more, or whose owner
-// has other entries or intents here.
+// HasHoldingConversion reports whether a conversion waits whose holder has CR or more, or whose
+// owner has other entries or intents here.
 func (q *Queue[H]) HasHoldingConversion() bool {
 	return q.waitList != nil && q.waitList.owners.holding > 0
 }

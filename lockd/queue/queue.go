@@ -192,13 +192,13 @@ func (q *Queue[H]) Convert(r Request[H]) (Outcome, Mode, []Grant[H]) {
 	return out, m, q.grantWaiters()
 }
 
-// Promote moves the holder's waiting conversion to the head of the queue if the holder's lock blocks
-// a conversion ahead of it, and reports whether it did. Neither could ever be granted otherwise.
-// Only the first such conversion counts. If its lock blocks the holder's conversion too, the order
-// stays, since no order ends that deadlock.
+// Promote moves the holder's waiting conversion to the head of the queue if the holder's lock
+// blocks a conversion ahead of it, and reports whether it did. Neither could ever be granted
+// otherwise. Only the first such conversion counts. If its lock blocks the holder's conversion too,
+// the order stays, since no order ends that deadlock.
 //
-// Linux has no such rule. It is needed here because a conversion may have to wait where Linux grants
-// it at once: for the ceiling, or for a lock that another host has only cached.
+// Linux has no such rule. It is needed here because a conversion may have to wait where Linux
+// grants it at once: for the ceiling, or for a lock that another host has only cached.
 func (q *Queue[H]) Promote(h H) (grants []Grant[H], isMoved bool) {
 	i := q.waiterIndex(h)
 	if i <= 0 || !q.waiters()[i].replacesMode {

@@ -73,8 +73,8 @@ func (v *View) HasAskInUse() bool { return v.level >= 4 }
 // PromotesConversions reports whether a conversion goes ahead of one that its own lock blocks.
 func (v *View) PromotesConversions() bool { return v.level >= 4 }
 
-// SeesConversionsFromNL reports whether the search for deadlocks knows that a conversion from NL waits
-// for the host that has recalled its host lock.
+// SeesConversionsFromNL reports whether the search for deadlocks knows that a conversion from NL
+// waits for the host that has recalled its host lock.
 func (v *View) SeesConversionsFromNL() bool { return v.level >= 4 }
 
 // carriesUserLimit reports whether a command has a field that only a state with HasUserLimits

@@ -2,8 +2,8 @@ package state
 
 import "github.com/lockfs/lockfs/lockd/state/statepb"
 
-// recordBuffer makes the records of which a snapshot can have a million. Each one overwrites the one
-// before, so that a snapshot of a large state causes no garbage collections.
+// recordBuffer makes the records of which a snapshot can have a million. Each one overwrites the
+// one before, so that a snapshot of a large state causes no garbage collections.
 type recordBuffer struct {
 	record statepb.Record
 	text   []byte

@@ -202,8 +202,8 @@ func testWatchedDirectoryAndLink(t *testing.T, c *harness.Cluster) {
 	link.waitForEvents(t, "DELETE_SELF ")
 }
 
-// testOvertakenEvents moves watched files and directories, which are removed or looked up before the
-// events are raised. Many events of another directory come first, and keep the daemon busy.
+// testOvertakenEvents moves watched files and directories, which are removed or looked up before
+// the events are raised. Many events of another directory come first, and keep the daemon busy.
 func testOvertakenEvents(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	makeDirOnAllHosts(t, c, "overtaken")
@@ -222,8 +222,8 @@ func testOvertakenEvents(t *testing.T, c *harness.Cluster) {
 	found.waitForEvents(t, "MOVE_SELF ")
 }
 
-// testEventsOfLaggingHost makes changes while the watcher's daemon is stopped. So it raises each event
-// when the names are already different, also those on the way to the event's directory.
+// testEventsOfLaggingHost makes changes while the watcher's daemon is stopped. So it raises each
+// event when the names are already different, also those on the way to the event's directory.
 func testEventsOfLaggingHost(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	makeDirOnAllHosts(t, c, "lagging")

@@ -8,9 +8,9 @@ import (
 
 // directHandler answers one kind of request by a call of the file system.
 //
-// The calls stat, mknod, unlink, open, close, flock and read cause most of all requests. For them the loop calls
-// the file system itself, with the same arguments as go-fuse's ProtocolServer, which would allocate
-// about 1 KiB for each request. All other kinds go through that server.
+// The calls stat, mknod, unlink, open, close, flock and read cause most of all requests. For them
+// the loop calls the file system itself, with the same arguments as go-fuse's ProtocolServer, which
+// would allocate about 1 KiB for each request. All other kinds go through that server.
 type directHandler struct {
 	requestSize int  // of the fixed part, with the header: the least size of a request
 	replySize   int  // of the fixed part, without the header

@@ -53,8 +53,8 @@ func (c *EntryChanges) AddEventUnder(names []Name, node uint64, e Events) {
 	}
 }
 
-// splitNames returns the first and the further ones of some names. Without any it returns those that
-// the node has.
+// splitNames returns the first and the further ones of some names. Without any it returns those
+// that the node has.
 func (r *Raiser) splitNames(names []Name, node uint64) (first Name, links []Name) {
 	if len(names) > 0 {
 		return names[0], names[1:]

@@ -36,7 +36,8 @@ func (r *Raiser) touchOnce(s *Step, events Events, cached cachedNodes) error {
 		return r.raiseAt(place{name: "."}, events)
 	case !s.Name.isNone() && s.Name != name:
 		if r.mount.HasNode(node) {
-			_ = r.raiseByNumber(node, events) // fails for an existing directory, which has a Touch of its move
+			// This fails for a directory that still exists. It gets IN_ATTRIB with its move.
+			_ = r.raiseByNumber(node, events)
 		}
 		if r.isCached(cached, s.Name.Parent) {
 			return r.raiseAtStagedName(s.Name, r.entryOf(node), events)
@@ -62,8 +63,8 @@ func (r *Raiser) raiseByNumber(node uint64, events Events) error {
 	return r.callByNumber(node, func(uint64) error { return r.raiseAt(place{name: r.mount.PathByNumber(node)}, events) })
 }
 
-// callByNumber makes a call that reaches a node by its number. A removed node is found only once its
-// end is in the backlog, which may be a moment after it has left the tree.
+// callByNumber makes a call that reaches a node by its number. A removed node is found only once
+// its end is in the backlog, which may be a moment after it has left the tree.
 func (r *Raiser) callByNumber(node uint64, call func(node uint64) error) error {
 	err := call(node)
 	if _, hasName := r.tree.NameOf(node); err != nil && !hasName {
@@ -88,8 +89,8 @@ func (r *Raiser) raiseAtStagedName(n Name, e Entry, events Events) error {
 }
 
 // moveSelf raises IN_MOVE_SELF and IN_ATTRIB for watches on a file. It moves the file from its
-// number to a place without watchers. That fails for a directory that still exists, since the kernel
-// knows it by one name only.
+// number to a place without watchers. That fails for a directory that still exists, since the
+// kernel knows it by one name only.
 func (r *Raiser) moveSelf(node uint64) error {
 	return r.callAt(place{}, func(root, _ int) error {
 		path := r.mount.PathByNumber(node)

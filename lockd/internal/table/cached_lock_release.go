@@ -31,8 +31,8 @@ func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*
 		return false
 	}
 	if !wouldUnblock(r.recall.mode) {
-		// The unused mode may still block a conversion of another host, which brings no recall of its
-		// own.
+		// The unused mode may still block a conversion of another host, which brings no recall of
+		// its own.
 		return r.recall.cohortEnded && !(waiting && has.Covers(next.Wanted))
 	}
 	// While the cohort lasts, a request that waits only for a local lock goes ahead of the recall.

@@ -109,9 +109,9 @@ func (t *Table) ceilingOf(r *resource) queue.Mode {
 
 // canConvertHead reports whether the first waiter is a conversion that the host lock covers. Such a
 // conversion goes ahead of a recall, since its holder releases nothing while it waits. A holder
-// that has only NL blocks no other host, so its conversion goes ahead only if that of another holder
-// waits behind it. Otherwise two processes that convert from NL in turn would keep the host lock for
-// ever.
+// that has only NL blocks no other host, so its conversion goes ahead only if that of another
+// holder waits behind it. Otherwise two processes that convert from NL in turn would keep the host
+// lock for ever.
 func (r *resource) canConvertHead(has queue.Mode) bool {
 	head, waiting := r.q.Head()
 	if !waiting || !head.Convert || !has.Covers(head.Wanted) {

@@ -171,8 +171,8 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 	t.reportDeadlock(l, r)
 }
 
-// assignPlace records the place of l in the queue of r: last of its kind, or first if it has HeadQue
-// or is a conversion that the queue promotes.
+// assignPlace records the place of l in the queue of r: last of its kind, or first if it has
+// HeadQue or is a conversion that the queue promotes.
 func (t *Table) assignPlace(l *Lock, r *resource) {
 	t.lastPlace++
 	isFirst := l.Flags&queue.HeadQue != 0 && r == l.resource

@@ -36,8 +36,8 @@ func (t *Table) SelfDeadlock(l *Lock) *Lock {
 	return nil
 }
 
-// WaitsFor reports whether the conversion of l cannot be granted before another lock of its resource
-// is lowered, or has had its own conversion.
+// WaitsFor reports whether the conversion of l cannot be granted before another lock of its
+// resource is lowered, or has had its own conversion.
 func (l *Lock) WaitsFor(other *Lock) bool {
 	if other.Held() && !queue.Compatible(other.Mode, l.Wanted) {
 		return true
