@@ -2,10 +2,31 @@ package fs
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/lockd"
 )
+
+func TestNoticesTakeNothingOfRootsReserve(t *testing.T) {
+	r := newRig(t)
+	ledger := r.host.Memory()
+	full := int(ledger.Limit().Total - ledger.Limit().Reserve())
+	ledger.Add(8, full)
+	for _, path := range []string{"/short", strings.Repeat("/long", 1000)} {
+		h := &handle{fs: r.lock, lock: lockd.Lock{OpenerUID: 7}}
+		h.Notice(lockd.Notice{Kind: lockd.NoticeValue, Path: path})
+		h.Notice(lockd.Notice{Kind: lockd.NoticeLost, Path: path, Reason: "revoked by root on another host"})
+		if more := ledger.Total() - full; more != 0 {
+			t.Errorf("with a path of %d bytes, %d bytes of the reserve are used", len(path), more)
+		}
+		if n, _ := h.takeNotice(); n.Kind != lockd.NoticeLost || n.dropped != 1 || path == "/short" && n.Path != path {
+			t.Errorf("the notice %+v, want the newest one", n)
+		}
+	}
+}
 
 func TestSlowListingKeepsItsEntriesAndNotTheState(t *testing.T) {
 	r := newRig(t)

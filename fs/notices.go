@@ -35,23 +35,30 @@ func (n *notices) add(notice lockd.Notice) {
 	n.queue = append(n.queue, notice)
 }
 
-// size returns the memory of the queue.
-func (n *notices) size() int {
+// unchargedBytes is the room for one usual notice that each handle has in any case. The newest
+// notice cannot be refused, so counting it would let one revoke or wait use up root's reserve.
+const unchargedBytes = 384
+
+// chargedBytes returns the memory of the queue that counts.
+func (n *notices) chargedBytes() int {
 	bytes := (cap(n.queue) - len(n.queue)) * int(unsafe.Sizeof(lockd.Notice{}))
 	for i := range n.queue {
 		bytes += n.queue[i].Size()
 	}
-	return bytes
+	return max(0, bytes-unchargedBytes)
 }
 
 // updateNoticesCharge charges the user for the notices. If it gets no memory, only the newest one
-// stays. The caller holds noticesMu.
+// stays, without its path if that is long. The caller holds noticesMu.
 func (h *handle) updateNoticesCharge() {
 	ledger, n := h.fs.host.Memory(), h.notices
-	if ledger.TrySet(&n.charge, n.size()) != nil {
+	if ledger.TrySet(&n.charge, n.chargedBytes()) != nil {
 		last := len(n.queue) - 1
 		n.queue, n.dropped = []lockd.Notice{n.queue[last]}, n.dropped+uint64(last)
-		ledger.Set(&n.charge, n.size())
+		if n.chargedBytes() > 0 {
+			n.queue[0].Path = ""
+		}
+		ledger.Set(&n.charge, n.chargedBytes())
 	}
 }
 
