@@ -33,7 +33,7 @@ func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*
 	if !wouldUnblock(r.recall.mode) {
 		// The unused mode may still block a conversion of another host, which brings no recall of
 		// its own.
-		return r.recall.cohortEnded && !(waiting && has.Covers(next.Wanted))
+		return r.recall.cohortEnded && (!waiting || !has.Covers(next.Wanted))
 	}
 	// While the cohort lasts, a request that waits only for a local lock goes ahead of the recall.
 	cohort := waiting && !r.recall.cohortEnded && !t.grantsFrozen && !t.isPinned(r) && has.Covers(next.Wanted)
