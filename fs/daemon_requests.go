@@ -209,7 +209,7 @@ func (d daemonFS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse
 	d.fillEntry(out, node, n)
 	// see entryAttrTime: a program that has not asked must not get old attributes
 	out.SetAttrTimeout(0)
-	if !isCacheable || isEphemeral(view, n) {
+	if !isCacheable || d.needsEachLookup(view, n) {
 		out.SetEntryTimeout(0)
 	}
 	return fuse.OK

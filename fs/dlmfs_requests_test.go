@@ -34,6 +34,17 @@ func (r *rig) makeDomain(perms ...uint32) (domain uint64) {
 	return domain
 }
 
+// TestDaemonsLookupLeavesNameUncached looks a name up as for an inotify event. If the kernel cached
+// it, a program would use the file without giving this host its name.
+func TestDaemonsLookupLeavesNameUncached(t *testing.T) {
+	r := newRig(t)
+	h, out := header(r.makeDomain(0o666), 0), fuse.EntryOut{}
+	r.wantStatus("lookup", daemonFS{r.dlmfs}.Lookup(&h, "666", &out), fuse.OK)
+	if out.EntryTimeout() != 0 {
+		t.Errorf("the kernel may cache the name for %v", out.EntryTimeout())
+	}
+}
+
 func TestOnlyWriterGivesTheHostAName(t *testing.T) {
 	r := newRig(t)
 	domain := r.makeDomain(0o600, 0o644, 0o666)

@@ -47,10 +47,16 @@ func (f *FS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *
 	}
 	f.staleCalls.noteLookup(h.Pid, inotify.Name{Parent: parent, Name: name}, n.Ino)
 	f.fillEntry(out, node, n)
-	if isEphemeral(view, n) || f.mayAcquireName(view, n) {
+	if f.needsEachLookup(view, n) {
 		out.SetEntryTimeout(0)
 	}
 	return fuse.OK
+}
+
+// needsEachLookup reports whether the kernel must not cache the name of a node, because a program's
+// lookup has an effect.
+func (f *FS) needsEachLookup(view *state.View, n *state.Node) bool {
+	return isEphemeral(view, n) || f.mayAcquireName(view, n)
 }
 
 // parseAliasIn parses a name in a directory as alias.Parse does, unless a file has exactly this

@@ -2,6 +2,7 @@ package dlmfs
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -95,7 +96,7 @@ func TestProgramOnTwoHosts(t *testing.T) {
 			s.MustRun("mkdir -p $D/mydomain; touch $D/mydomain/counter")
 		}
 		run := fmt.Sprintf("LD_PRELOAD=%s %s $D/ %d", preload, program, rounds)
-		highest := 0
+		var counts []int
 		for host, p := range []*harness.Pending{shells[0].Start(run), shells[1].Start(run)} {
 			r := p.WaitWithin(limit)
 			if r.Code != 0 {
@@ -105,10 +106,10 @@ func TestProgramOnTwoHosts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			highest = max(highest, count)
+			counts = append(counts, count)
 		}
-		if highest != 2*rounds {
-			t.Errorf("%d counts were lost", 2*rounds-highest)
+		if slices.Max(counts) != 2*rounds {
+			t.Errorf("the hosts ended at %v, want one of them at %d", counts, 2*rounds)
 		}
 		shells[0].WaitUntil("test -z \"$(ls $M)\"")
 	}
