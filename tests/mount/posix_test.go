@@ -17,14 +17,19 @@ git init -q $P/repo
 cd $P/repo
 for p in 1 2 3 4; do
 	(for i in 1 2 3 4 5; do
-		echo $p $i > file$p
-		until git add file$p 2>/dev/null && git commit -q -m "$p $i" -- file$p 2>/dev/null; do sleep 0.02; done
+		# git can miss a change that keeps the size, if others write the index in that second
+		seq -f "$p %g" $i > file$p
+		tries=0
+		until said=$({ git add file$p && git commit -q -m "$p $i" -- file$p; } 2>&1); do
+			[ $((tries += 1)) -lt 2000 ] || { echo "$said"; exit 1; }
+			sleep 0.02
+		done
 	done) &
 done
 wait
 git fsck --strict
 test $(git log --oneline | wc -l) -ge 5
-test "$(cat file1 file2 file3 file4)" = "$(printf '1 5\n2 5\n3 5\n4 5')"
+test "$(tail -qn 1 file1 file2 file3 file4)" = "$(printf '1 5\n2 5\n3 5\n4 5')"
 git status --porcelain
 `, 0)
 	if r.Code != 0 {
