@@ -98,7 +98,12 @@ func naiveEdge(v *View, w, to *Report, rejected map[waitEdge]bool) bool {
 		return theirs.Place > 0 && theirs.Place < mine.Place
 	}
 	l, _ := v.locks.Get(w.WaitsAt)
-	if l.contended == nil || l.contended.findHolder(w.Session) == nil || !v.yieldsToRecall(w) {
+	isFromNL := false
+	if v.Level() >= 4 && w.Kind == ReportConversion && len(w.HeldLocks) > 0 {
+		held := v.Report(w.HeldLocks[0])
+		isFromNL = held != nil && held.Mode == queue.NL
+	}
+	if l.contended == nil || l.contended.findHolder(w.Session) == nil || w.AmongConversions && !isFromNL {
 		return false
 	}
 	r := l.contended.findHolder(w.Session).recalls[recallWait]

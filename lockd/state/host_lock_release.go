@@ -61,7 +61,8 @@ func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, ke
 
 // promoteBlockedBy is called when a host with a lock in a mode has lowered that lock under its
 // waiting conversion, or has withdrawn the conversion. A conversion that the lock blocked was not
-// promoted past this one, and gets another chance.
+// promoted past this one, and gets another chance. That includes one with QueCvt, since snapshots
+// do not keep this flag.
 func (s *State) promoteBlockedBy(ino uint64, c *contendedLock, mode queue.Mode) {
 	if !s.cur.PromotesConversions() {
 		return

@@ -60,7 +60,8 @@
 // After the last local lock is released the host keeps the host lock, which is then idle. It is
 // recalled when it blocks another host. An idle host lock is released at once, and one in use as
 // soon as the modes in use no longer conflict with the recall. Until then the host may make up to
-// Config.CohortSize more local grants, but none after Config.CohortTime.
+// Config.CohortSize more local grants, but none after Config.CohortTime. From then on it also gives
+// up the modes that are not in use, unless a local request waits for one.
 //
 // A try on another host needs an answer. The table releases the lock, or answers InUse at the next
 // Tick: before that, a release may still be on its way from the kernel.
