@@ -42,7 +42,8 @@ type countedNode[T comparable] struct {
 	node    T
 	name    nodeName      // of the first LOOKUP; empty after a take-over
 	lookups uint64        // LOOKUPs that the kernel has not forgotten yet
-	opens   int           // handles
+	opens   int32         // handles
+	isAside bool          // its name has left Table.names until the last handle is closed
 	charge  memory.Charge // to the user that looked it up first
 }
 
@@ -89,8 +90,12 @@ func (t *Table[T]) noteSurplus(node T) {
 func (t *Table[T]) CountOpen(id uint64, by int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n := t.nodes[id]; n != nil {
-		n.opens += by
+	n := t.nodes[id]
+	if n == nil {
+		return
+	}
+	if n.opens += int32(by); n.opens == 0 && n.isAside {
+		t.names, n.isAside = append(t.names, n.name), false
 	}
 }
 
@@ -124,7 +129,7 @@ func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
 		switch old, n := t.names[0], t.nodes[t.names[0].id]; {
 		case n == nil:
 		case n.opens > 0:
-			t.names = append(t.names, old)
+			n.isAside = true
 		case !q.DropUnused(invalidation.Name{Parent: old.parent, Name: old.name}):
 			return
 		}

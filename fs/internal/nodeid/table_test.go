@@ -84,3 +84,41 @@ func TestOneFileKeepsFewNames(t *testing.T) {
 		}
 	})
 }
+
+// Open names are looked at once, however many lookups follow, and are dropped after their close.
+func TestOpenNamesAreSetAside(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const kept, opened = 10, 50
+		table := Table[int]{Memory: memory.NewLedger(quota.Limit{Total: 1 << 20, PerUser: 8 * kept * nodeBytes})}
+		dropped := 0
+		q := invalidation.New(func(*invalidation.Invalidation) { dropped++ })
+		defer q.Close()
+		q.Start()
+		lookUp := func(node int) uint64 {
+			id, err := table.Add(AliasBit, node, &fuse.InHeader{}, strconv.Itoa(node))
+			if err != nil {
+				t.Fatal(err)
+			}
+			table.DropOldNames(q)
+			synctest.Wait()
+			return id
+		}
+		ids := make([]uint64, opened)
+		for i := range ids {
+			ids[i] = lookUp(i)
+			table.CountOpen(ids[i], 1)
+		}
+		if dropped != 0 || len(table.names) != kept {
+			t.Fatalf("while all are open: %d dropped and %d to look at, want 0 and %d", dropped, len(table.names), kept)
+		}
+		for _, id := range ids {
+			table.CountOpen(id, -1)
+		}
+		for range opened {
+			lookUp(0)
+		}
+		if dropped != opened-kept {
+			t.Errorf("%d of %d closed names were dropped, want all but %d", dropped, opened, kept)
+		}
+	})
+}
