@@ -10,6 +10,7 @@
 package lockd
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -222,7 +223,9 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentRepo
 	if !rp.proposer.isAnswered(rp.reportSeq) || len(rp.withdrawn) > maxWithdrawals && !rp.urgent {
 		return withdrawn, nil
 	}
-	for _, l := range rp.locks.takeOlder(before, before+int64(reportAfter-reportTogetherAfter)) {
+	due := rp.locks.takeOlder(before, before+int64(reportAfter-reportTogetherAfter))
+	list = slices.Grow(list, len(due))
+	for _, l := range due {
 		if !l.t.Held() {
 			continue
 		}

@@ -99,13 +99,22 @@ func insertDigit[E any](list []E, i int, e E) []E {
 	return slices.Insert(list, i, e)
 }
 
+// cloneDigits is slices.Clone with room for one more element, so that an insertion does not copy the
+// list a second time.
+func cloneDigits[E any](list []E) []E {
+	if len(list) == 0 {
+		return nil
+	}
+	return append(make([]E, 0, min(len(list)+1, digitMask+1)), list...)
+}
+
 // makeWritable replaces a branch that is missing or is in a copy, and returns it.
 func (m *inodeMap[V]) makeWritable(link **inodeBranch[V]) *inodeBranch[V] {
 	switch b := *link; {
 	case b == nil:
 		*link = &inodeBranch[V]{epoch: m.epoch}
 	case b.epoch != m.epoch:
-		*link = &inodeBranch[V]{epoch: m.epoch, digits: b.digits, children: slices.Clone(b.children), values: slices.Clone(b.values)}
+		*link = &inodeBranch[V]{epoch: m.epoch, digits: b.digits, children: cloneDigits(b.children), values: cloneDigits(b.values)}
 	}
 	return *link
 }
