@@ -92,6 +92,7 @@ func serve(o *Options, out, logTo io.Writer) error {
 		d.log.Warn("a variable is ignored: no flag of lockfs mount has this name", "variable", name)
 	}
 	keepHeapRoom()
+	keepHeapInHugePages()
 	if err := sysmon.SlowDown(monitorSlack); err != nil {
 		d.log.Debug("cannot slow down the monitor thread of the Go runtime", "err", err)
 	}

@@ -33,6 +33,7 @@
 //	earlier_mounts.go        whether the session of the run before can end at once
 //	inherited_files.go       descriptors that the daemon must not keep
 //	garbage_collection.go    how often the Go runtime collects garbage
+//	huge_pages.go            huge pages for a large heap
 //	fence.go                 fenced locks, and `lockfs watchdog`
 //	witness.go               a daemon without mounts
 //	systemd.go               messages to the service manager

@@ -47,19 +47,27 @@ func keepHeapRoom() {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
-	type collected struct{ _ *byte } // its finalizer runs after each collection
-	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}}
 	current := defaultGCPercent
-	var adjust func(*collected)
-	adjust = func(c *collected) {
-		metrics.Read(heap)
-		percent := gcPercent(heap[0].Value.Uint64(), heap[1].Value.Uint64())
+	afterEachCollection(func(live, withPointers uint64) {
+		percent := gcPercent(live, withPointers)
 		// each change stops the program for a moment
 		if percent*5 < current*4 || percent*4 > current*5 {
 			current = percent
 			debug.SetGCPercent(percent)
 		}
-		runtime.SetFinalizer(c, adjust)
+	})
+}
+
+// afterEachCollection calls f at once and after each garbage collection, with the size of the heap
+// and the part of it that contains pointers. f must not take long.
+func afterEachCollection(f func(live, withPointers uint64)) {
+	type collected struct{ _ *byte } // its finalizer runs after each collection
+	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}}
+	var call func(*collected)
+	call = func(c *collected) {
+		metrics.Read(heap)
+		f(heap[0].Value.Uint64(), heap[1].Value.Uint64())
+		runtime.SetFinalizer(c, call)
 	}
-	adjust(new(collected))
+	call(new(collected))
 }
