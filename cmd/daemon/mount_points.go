@@ -36,6 +36,10 @@ func (o *Options) completeMounts(args []string) error {
 		if m.Dir == "" {
 			return &exit.Error{Op: "mount", Path: arg, What: "the mount point is empty", Do: "give a directory", Code: exit.Usage}
 		}
+		if o.MakeDirs && looksLikeSwitchValue(arg) {
+			return &exit.Error{Op: "mount", Path: arg, What: "this would be made as a mount point, and not be the value of the flag before it",
+				Do: "write --FLAG=" + arg + ", or ./" + arg + " for a directory", Code: exit.Usage}
+		}
 		dir, err := input.Path(m.Dir)
 		if err != nil {
 			return &exit.Error{Op: "mount", Path: arg, What: err.Error(), Code: exit.Usage}
@@ -56,6 +60,17 @@ func (o *Options) completeMounts(args []string) error {
 		o.Mounts = append(o.Mounts, m)
 	}
 	return nil
+}
+
+// looksLikeSwitchValue reports whether an argument is like the last word of `--insecure false`, and
+// names no directory.
+func looksLikeSwitchValue(arg string) bool {
+	switch strings.ToLower(arg) {
+	case "true", "false", "yes", "no", "on", "off":
+		_, err := os.Lstat(arg)
+		return os.IsNotExist(err)
+	}
+	return false
 }
 
 // checkMountPoints fails if a mount point is not a directory. With --mkdir it makes the missing
