@@ -98,7 +98,7 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 // checkFlock returns the error if the handle has no permission for a plain flock(2). In the view
 // posix any descriptor of a file may take either mode, as on other file systems.
 func (h *handle) checkFlock(mode queue.Mode) error {
-	if h.fs.rules.commitsAtOnce && !nodeid.IsLockFile(h.nodeID()) && !h.isBarredReader() && !h.wouldDeleteReadOnly() {
+	if h.fs.rules.commitsAtOnce && !nodeid.IsLockFile(h.nodeID()) && h.mayLockAsReader(mode) && !h.wouldDeleteReadOnly() {
 		return nil
 	}
 	return h.checkRequest(mode, 0)

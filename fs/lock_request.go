@@ -9,6 +9,7 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // requestLock requests a lock, with the retries of requestWithRetry and retryAsKeeper.
@@ -84,10 +85,16 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 		return syscall.EACCES
 	case h.lock.Mode() != queue.None && h.lock.Mode().Covers(mode):
 		// a holder may always convert to a weaker mode
-	case h.isBarredReader():
+	case !h.mayLockAsReader(mode), flags&ioc.AltPR != 0 && !h.mayLockAsReader(queue.PR):
 		return syscall.EACCES
 	}
 	return nil
+}
+
+// mayLockAsReader reports whether a lock that needs no write permission as such may be taken. A
+// fenced one does need it: the end of its holder can kill a cgroup, or reset the machine.
+func (h *handle) mayLockAsReader(mode queue.Mode) bool {
+	return !h.isBarredReader() && (h.rights.Include(rights.Write) || h.fs.host.View().FenceOf(h.ino, mode) == state.NoFence)
 }
 
 // isBarredReader reports whether the handle may not lock at all: it has no write permission, and an

@@ -9,6 +9,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -82,7 +83,7 @@ func (h *handle) mayLockRange(r lockd.Range) bool {
 	if r.Write {
 		return h.rights.Include(rights.Write)
 	}
-	return h.rights.Include(rights.Read) && !h.isBarredReader()
+	return h.rights.Include(rights.Read) && h.mayLockAsReader(queue.PR)
 }
 
 // unlockRange answers F_UNLCK. Lost locks need no unlocking. When the owner unlocks the whole file

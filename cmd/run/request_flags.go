@@ -121,6 +121,9 @@ var Modes = []string{"nl", "cr", "cw", "pr", "pw", "ex"}
 // permissionAdvice returns the rule by which a lock on a file was refused, if that is not the one
 // of the permission bits. Otherwise it returns "".
 func permissionAdvice(path string) string {
+	if dir, err := os.Stat(filepath.Dir(path)); err == nil && dir.Mode()&os.ModeSticky != 0 && control.IsLockFile(path) {
+		return "on a sticky directory itself others may take only NL, CR and PR, and no persistent lock; use a subdirectory"
+	}
 	for p := path; p != filepath.Dir(p); p = filepath.Dir(p) {
 		var value [1]byte
 		if _, err := unix.Getxattr(p, state.XattrReaderLocks, value[:]); err == nil && value[0] == '0' {
@@ -129,8 +132,9 @@ func permissionAdvice(path string) string {
 			break
 		}
 	}
-	if dir, err := os.Stat(filepath.Dir(path)); err == nil && dir.Mode()&os.ModeSticky != 0 && control.IsLockFile(path) {
-		return "on a sticky directory itself others may take only NL, CR and PR, and no persistent lock; use a subdirectory"
+	var fencing [256]byte
+	if n, err := unix.Getxattr(path, state.XattrPrefix+"fencing", fencing[:]); err == nil && string(fencing[:n]) != state.NoFence.String() {
+		return "the lock is fenced, so every mode but NL and CR needs write permission"
 	}
 	return ""
 }
