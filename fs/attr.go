@@ -108,7 +108,7 @@ func lockBitOf(n *state.Node) uint64 {
 // value may be dropped.
 func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if nodeid.IsControl(in.NodeId) {
-		return f.control.GetAttr(in.NodeId, out)
+		return f.control.GetAttr(f.call(&in.InHeader, nil), in.NodeId, out)
 	}
 	if st := f.checkStat(&in.InHeader); st != fuse.OK {
 		return st

@@ -51,7 +51,7 @@ func (k kernelNotifier) Invalidations() *invalidation.Queue { return k.fs.invali
 
 // lookupControl answers LOOKUP of a name in a directory of .lockfs, and of .lockfs itself.
 func (f *FS) lookupControl(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
-	dir, err := f.control.Lookup(h, name, out)
+	dir, err := f.control.Lookup(f.call(h, nil), h, name, out)
 	if dir == 0 {
 		return status(err, forTree)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/await"
 	"github.com/lockfs/lockfs/fs/internal/byterange"
 	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/fs/internal/controldir"
@@ -101,6 +102,8 @@ type FS struct {
 	rangeRequests  byterange.Requests
 	emptyFiles     emptyFiles
 	summaries      recent.Results[uint64, lockSummary] // by inode number
+	summaryMu      sync.Mutex                          // held while a crowd is summarized, so that many callers cause one pass
+	tokenTurns     await.UserTurns                     // see ownLock
 	// goroutines that finish the work of closed descriptors, of unlinked files and of control files
 	background sync.WaitGroup
 

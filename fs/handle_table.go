@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"math"
 	"sync"
 
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
@@ -88,10 +89,13 @@ func (t *handleTable) unlink(s *handleSlot) {
 }
 
 // of returns the handles of a resource.
-func (t *handleTable) of(ino uint64) (handles []*handle) {
+func (t *handleTable) of(ino uint64) []*handle { return t.firstOfResource(ino, math.MaxInt) }
+
+// firstOfResource returns at most so many handles of a resource.
+func (t *handleTable) firstOfResource(ino uint64, most int) (handles []*handle) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for n := t.firstOf[ino]; n != 0; n = t.slots[n-1].next {
+	for n := t.firstOf[ino]; n != 0 && len(handles) < most; n = t.slots[n-1].next {
 		handles = append(handles, t.slots[n-1].file.(*handle))
 	}
 	return handles

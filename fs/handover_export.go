@@ -60,8 +60,9 @@ func (m *Mounted) Export() (h Handover, device int, err error) {
 			h.DlmfsNames = append(h.DlmfsNames, DlmfsNameHandover(x))
 		}
 	}
+	noticesByUser := make(map[uint32]int)
 	h.FileUses = f.handles.each(func(id uint64, file openFile, uid uint32) {
-		x := f.exportFile(file)
+		x := f.exportFile(file, noticesByUser)
 		x.ID, x.UID = id, uid
 		h.Files = append(h.Files, x)
 	})
@@ -69,7 +70,7 @@ func (m *Mounted) Export() (h Handover, device int, err error) {
 }
 
 // exportFile returns an open file for the next daemon, without its id and its user.
-func (f *FS) exportFile(file openFile) FileHandover {
+func (f *FS) exportFile(file openFile, noticesByUser map[uint32]int) FileHandover {
 	switch file := file.(type) {
 	case *handle:
 		return FileHandover{Handle: file.export()}
@@ -80,7 +81,7 @@ func (f *FS) exportFile(file openFile) FileHandover {
 	case *virtualfile.Text:
 		return FileHandover{Text: &TextHandover{file.Bytes}}
 	case *virtualfile.NoticeStream:
-		return FileHandover{Stream: file.Export()}
+		return FileHandover{Stream: file.Export(noticesByUser)}
 	case *controldir.CommandStream:
 		return FileHandover{Command: file.Export()}
 	case *controldir.SnapshotStream:

@@ -18,7 +18,7 @@ import (
 // resource: see ownLock.
 func (f *FS) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]byte, syscall.Errno) {
 	c.ParkOnce() // ownLock reads files of /proc
-	h, errno := f.ownLock(c.PID, n.Ino)
+	h, errno := f.ownLock(c, n.Ino)
 	if errno != 0 {
 		return nil, errno
 	}
@@ -32,15 +32,39 @@ func (f *FS) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]b
 	return append([]byte(s.String()), '\n'), 0
 }
 
-// ownLock returns the handle with the lock that the process of a thread has on a resource, through
+// ownLock returns the handle with the lock that the caller's process has on a resource, through
 // its own descriptors or inherited ones. The error is EINVAL if there is no such lock or more than
 // one, and EIO if there was one and it is lost.
-func (f *FS) ownLock(thread uint32, ino uint64) (own *handle, _ syscall.Errno) {
-	if process.InOtherNamespace(thread) {
+//
+// In a crowd it looks at all handles only if the process has none of the likely locks.
+func (f *FS) ownLock(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
+	if process.InOtherNamespace(c.PID) {
 		return nil, syscall.EINVAL
 	}
-	owner, lost := process.OwnerOf(thread, process.File{}), false
-	for _, h := range f.handles.of(ino) {
+	if handles := f.handles.firstOfResource(ino, lockd.ManyLocks); len(handles) < lockd.ManyLocks {
+		return f.ownLockAmong(f.host.OwnerOf(c.PID), handles)
+	}
+	leave, errno := f.tokenTurns.Enter(c)
+	if errno != 0 {
+		return nil, errno
+	}
+	defer leave()
+	var likely []*handle
+	owner := f.host.OwnerOf(c.PID)
+	for listener := range f.host.LikelyListeners(owner, ino) {
+		if h, ok := listener.(*handle); ok && h.fs == f {
+			likely = append(likely, h)
+		}
+	}
+	if own, errno := f.ownLockAmong(owner, likely); errno == 0 {
+		return own, 0
+	}
+	return f.ownLockAmong(f.host.OwnerOf(c.PID), f.handles.of(ino))
+}
+
+func (f *FS) ownLockAmong(owner lockd.Owner, handles []*handle) (own *handle, _ syscall.Errno) {
+	lost := false
+	for _, h := range handles {
 		if h.lock.Mode() == queue.None && h.lock.Err() == nil {
 			continue
 		}
@@ -92,5 +116,5 @@ func (f *FS) checkSequencer(c *lockd.Call, s sequencer.Sequencer) (held bool, ne
 		return false, 0, nil
 	}
 	held, err = f.host.ConfirmLock(c, lockd.HeldLock{Ino: n.Ino, Mode: s.Mode, Token: s.Token})
-	return held, f.summarizeLocks(n.Ino).token, err
+	return held, f.summarizeLocks(c, n.Ino).token, err
 }

@@ -61,7 +61,7 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 	d.Begin(n.Value, n.Generation)
 	d.AddWriter(in.LockOwner, in.WriteFlags&fuse.WRITE_LOCKOWNER != 0)
 	errno := d.Write(data, off, atEnd, limit)
-	if err := h.fs.host.CheckSpace(n, d.Len()); errno == 0 && err != nil {
+	if err := h.fs.host.CheckSpace(in.Uid, n, d.Len()); errno == 0 && err != nil {
 		errno = d.Fail(commitErrno(err)) // at once, because shells ignore an error of the close
 	}
 	if errno = h.chargeDraft(errno); errno != 0 {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/recent"
 	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -26,21 +25,29 @@ const userPrefix = "user."
 // mv, rsync -X and tar --xattrs try to set all listed attributes on the copy.
 type computedXattr struct {
 	name  string
-	value func(f *FS, n *state.Node) string
+	value func(f *FS, c *lockd.Call, n *state.Node) string
 }
 
 var computedXattrs = []computedXattr{
-	{"generation", func(f *FS, n *state.Node) string { return strconv.FormatUint(f.host.View().Generation(n), 10) }},
-	{"holders", func(f *FS, n *state.Node) string { return strconv.Itoa(f.summarizeLocks(n.Ino).holders) }},
-	{"mode", func(f *FS, n *state.Node) string { return f.summarizeLocks(n.Ino).mode.String() }},
-	{"token", func(f *FS, n *state.Node) string { return strconv.FormatUint(f.summarizeLocks(n.Ino).token, 10) }},
-	{"valid", func(_ *FS, n *state.Node) string {
+	{"generation", func(f *FS, _ *lockd.Call, n *state.Node) string {
+		return strconv.FormatUint(f.host.View().Generation(n), 10)
+	}},
+	{"holders", func(f *FS, c *lockd.Call, n *state.Node) string {
+		return strconv.Itoa(f.summarizeLocks(c, n.Ino).holders)
+	}},
+	{"mode", func(f *FS, c *lockd.Call, n *state.Node) string { return f.summarizeLocks(c, n.Ino).mode.String() }},
+	{"token", func(f *FS, c *lockd.Call, n *state.Node) string {
+		return strconv.FormatUint(f.summarizeLocks(c, n.Ino).token, 10)
+	}},
+	{"valid", func(_ *FS, _ *lockd.Call, n *state.Node) string {
 		if n.Invalid {
 			return "0"
 		}
 		return "1"
 	}},
-	{"waiters", func(f *FS, n *state.Node) string { return strconv.Itoa(f.summarizeLocks(n.Ino).waiters) }},
+	{"waiters", func(f *FS, c *lockd.Call, n *state.Node) string {
+		return strconv.Itoa(f.summarizeLocks(c, n.Ino).waiters)
+	}},
 }
 
 // lockSummary describes the locks of a resource on all hosts.
@@ -53,7 +60,12 @@ type lockSummary struct {
 }
 
 // summarizeLocks returns the summary for a resource. With many locks it may be a little old.
-func (f *FS) summarizeLocks(ino uint64) *lockSummary {
+func (f *FS) summarizeLocks(c *lockd.Call, ino uint64) *lockSummary {
+	if f.summaries.Get(ino) == nil && f.host.IsCrowded(ino) {
+		c.ParkOnce()
+		f.summaryMu.Lock()
+		defer f.summaryMu.Unlock()
+	}
 	if s := f.summaries.Get(ino); s != nil {
 		return s
 	}
@@ -67,7 +79,7 @@ func (f *FS) summarizeLocks(ino uint64) *lockSummary {
 		}
 		s.mode, s.token = queue.Join(s.mode, mode), max(s.token, token)
 	})
-	if s.holders+s.waiters >= recent.ManyLocks {
+	if s.holders+s.waiters >= lockd.ManyLocks {
 		f.summaries.Keep(ino, s, began)
 	}
 	return s
@@ -126,7 +138,7 @@ func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []b
 				if f.host.CheckLease() != nil {
 					return 0, fuse.EIO // the fact may be out of date
 				}
-				return replyXattr(dest, []byte(x.value(f, n)))
+				return replyXattr(dest, []byte(x.value(f, f.call(h, nil), n)))
 			}
 		}
 	}

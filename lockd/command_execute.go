@@ -47,6 +47,11 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 		if !awaitAdmission(c, ticket, timeout) {
 			return Result{}, ErrNoQuorum
 		}
+		v := p.View()
+		n, more := v.GrowthBy(cmd)
+		if err := v.CheckReserve(c.UID, n, more).Err(); err != nil {
+			return Result{}, err
+		}
 	}
 	x.Body, x.Origin = pending.EncodeCommand(cmd), c.origin()
 	size := int64(len(x.Body))

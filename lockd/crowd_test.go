@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -86,6 +87,150 @@ func TestWaitForDirectoryNamesHolderAmongManyOthers(t *testing.T) {
 			if blockedBy, _ := lister.Blockers(&lister.Locks(dir)[0]); len(blockedBy) != 1 || blockedBy[0].PID != 3 {
 				t.Errorf("host %d: blocked by %v, want process 3", i+1, blockedBy)
 			}
+		}
+	})
+}
+
+// crowdSize is large enough for all that is done in parts.
+const crowdSize = lockd.ManyLocks + 100
+
+func TestEachLockOfACrowdGetsOneBlockingNotice(t *testing.T) {
+	for _, path := range []string{"/d/sub/a", "/d/"} {
+		for host := range 2 {
+			bubble(t, func(r *rig) {
+				hosts, _ := r.hosts(2)
+				ino, notices := r.make("/d/sub/a"), make([]recorder, crowdSize)
+				for i := range notices {
+					mode := []queue.Mode{queue.NL, queue.CR, queue.CW}[min(i, 2)]
+					r.must(r.h.Lock(call(1), &lockd.Lock{Listener: &notices[i]}, lockd.Request{Ino: ino, Mode: mode}))
+				}
+				r.must(hosts[host].LockAsync(call(2), new(lockd.Lock), lockd.Request{Ino: r.make(path), Mode: queue.PR}))
+				time.Sleep(time.Second) // until the wait is reported too
+				for i := range notices {
+					if got, want := notices[i].kinds(), []string{"", "", "blocking:PR"}[min(i, 2)]; got != want {
+						t.Fatalf("host %d waits for %s: lock %d has the notices %q, want %q", host+1, path, i, got, want)
+					}
+				}
+			})
+		}
+	}
+}
+
+func TestCrowdIsListedAndItsTokensAreConfirmed(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		var locks []*lockd.Lock
+		for range crowdSize {
+			r.h.Release(r.lock(ino, queue.PW, 2)) // so that each lock has a token of its own
+			locks = append(locks, r.lock(ino, queue.CR, 1))
+		}
+		if got := len(r.h.Locks(ino)); got != crowdSize || !r.h.IsCrowded(ino) {
+			t.Errorf("%d locks are listed, want a crowd of %d", got, crowdSize)
+		}
+		for i, l := range locks {
+			named := lockd.HeldLock{Ino: ino, Mode: queue.CR, Token: l.Token()}
+			for _, want := range []bool{true, false} {
+				if held, err := r.h.ConfirmLock(nil, named); held != want || err != nil {
+					t.Fatalf("lock %d is confirmed: %v, %v; want %v", i, held, err, want)
+				}
+				r.h.Release(l)
+			}
+		}
+	})
+}
+
+// littleMemory is enough for one list of 200 own locks.
+var littleMemory = lockd.Config{Limits: lockd.Limits{UserMemory: 30_000}}
+
+func TestWaitsBehindManyOwnLocksKeepOnlyASample(t *testing.T) {
+	bubbleWith(t, littleMemory, func(r *rig) {
+		ino := r.make("/a")
+		r.procs.set(func(p *processes) { p.busy[1] = true })
+		var held []*lockd.Lock
+		for range 500 {
+			held = append(held, r.lock(ino, queue.PR, 1))
+		}
+		req := lockd.Request{Ino: ino, Mode: queue.EX, Wait: time.Minute}
+		// only the first one has to wait for the intent of its host too
+		first, second := r.request(1, req).mustWait(), r.request(1, req).mustWait()
+		for _, l := range held[:len(held)-1] {
+			r.h.Release(l)
+		}
+		r.procs.set(func(p *processes) { p.busy[1] = false })
+		first.mustEnd(lockd.ErrDeadlock) // with the one lock that is left
+		second.mustEnd(lockd.ErrDeadlock)
+	})
+}
+
+func TestOwnerOfManyLocksPassesAwaitedDirectories(t *testing.T) {
+	bubbleWith(t, littleMemory, func(r *rig) {
+		for _, path := range []string{"/d/a", "/d/sub/a"} {
+			for range 300 {
+				r.lock(r.make(path), queue.PR, 1)
+			}
+		}
+		for i, dir := range []string{"/d/sub/", "/d/"} {
+			r.must(r.h.LockAsync(call(uint32(2+i)), new(lockd.Lock), lockd.Request{Ino: r.make(dir), Mode: queue.EX}))
+		}
+		ino := r.make("/d/sub/b")
+		r.lock(ino, queue.PR, 1)
+		r.request(4, lockd.Request{Ino: ino, Mode: queue.PR, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
+	})
+}
+
+func TestOwnLocksBelowADirectoryCountAsClientMemory(t *testing.T) {
+	bubbleWith(t, littleMemory, func(r *rig) {
+		ino, req := r.make("/d/a"), lockd.Request{Ino: r.make("/d/"), Mode: queue.EX}
+		for range 200 {
+			r.lock(ino, queue.PR, 1)
+		}
+		stranger := r.lock(ino, queue.PR, 2)
+		first := r.request(1, req).mustWait()
+		r.request(1, req).mustEnd(memory.ErrLimit)
+		r.h.Release(stranger)
+		first.mustEnd(nil)
+		if left := r.h.Memory().Total(); left != 0 {
+			t.Errorf("%d bytes still count", left)
+		}
+	})
+}
+
+func TestHeirIsFoundInACrowd(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/d/a")
+		for i := range uint32(crowdSize) {
+			r.lock(ino, queue.PR, 10+i)
+		}
+		r.procs.set(func(p *processes) { p.heirs[500] = []uint32{1} })
+		r.must(r.h.LockAsync(call(2), new(lockd.Lock), lockd.Request{Ino: r.make("/d/"), Mode: queue.EX}))
+		time.Sleep(time.Second) // until all is reported
+		try := lockd.Request{Ino: r.make("/d/b"), Mode: queue.PR, Flags: queue.NoQueue}
+		r.request(3, try).mustEnd(lockd.ErrBusy)
+		r.request(1, try).mustEnd(nil)
+	})
+}
+
+func TestHandOverKeepsFewNoticesOfAUserWithManyStreams(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		streams := make([]*lockd.Subscription, 101)
+		for i := range streams {
+			streams[i] = r.h.Subscribe(lockd.Filter{Ino: ino, UID: uint32(1 + i/100)})
+			defer streams[i].Close()
+		}
+		for range 100 {
+			r.h.Release(r.lock(ino, queue.EX, 1))
+		}
+		synctest.Wait()
+		counts := make(map[uint32]int)
+		for i, s := range streams {
+			x := s.Export(counts)
+			if last := x.Notices[len(x.Notices)-1].Notice; len(x.Notices)+int(x.Lost) != 200 || last.Kind != lockd.NoticeReleased {
+				t.Fatalf("stream %d keeps %d notices up to %v, and has lost %d", i, len(x.Notices), last, x.Lost)
+			}
+		}
+		if counts[1] > 17_000 || counts[2] != 200 {
+			t.Errorf("notices by user: %v", counts)
 		}
 	})
 }

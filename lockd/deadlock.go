@@ -44,6 +44,9 @@ type deadlocks struct {
 	suspicions map[uint64]chan struct{} // by ID; a send wakes the goroutine that confirms it
 	count      uint64                   // waits that were ended
 	unseen     unseenCounts
+
+	recentChecks map[processCheck]bool
+	nextBatch    *cycleBatch // nil: no check of a cycle waits
 }
 
 // startConfirming starts a goroutine that looks after a suspicion, or wakes the one that does. The
@@ -91,13 +94,13 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 		if confirmed < x.Round {
 			old := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
 			stuck := stands && d.processesUnchanged(part) &&
-				(old && !part.ignoresDeadlockWait || d.isStuck(d.cfg.Processes.CanRelease, part.descriptors))
+				(old && !part.ignoresDeadlockWait || d.isCycleStuck(id, part.descriptors))
 			d.mu.Lock()
 			if stuck {
 				_, stuck = d.localPartOf(x) // check again
 			}
 			switch {
-			case d.session.id() != session:
+			case d.session.id() != session, d.View().Suspicion(id) == nil:
 			case stuck:
 				confirmed = x.Round
 				d.answerSuspicion(x, true, false)
@@ -114,20 +117,6 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 		case <-d.stopped:
 			return
 		}
-	}
-}
-
-// isStuck reports whether no process can release one of the descriptors, according to canRelease.
-// That function looks at all threads of some processes, and a thousand calls at once would leave no
-// processor for the renewal of the lease. So the calls take turns. The caller does not hold the
-// mutex.
-func (d *deadlocks) isStuck(canRelease func([]process.Descriptor, process.Threads) bool, descriptors []process.Descriptor) bool {
-	select {
-	case d.processCheckTurn <- struct{}{}:
-		defer func() { <-d.processCheckTurn }()
-		return !canRelease(descriptors, d.threads)
-	case <-d.stopped:
-		return false
 	}
 }
 

@@ -297,3 +297,19 @@ func TestSelfDeadlockWithHeir(t *testing.T) {
 		r.mustBeEmpty()
 	})
 }
+
+func TestTwoConversionsOfOneProcessEndAfterTheDeadlockWait(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		r.procs.set(func(p *processes) { p.of[2], p.of[3], p.busy[1] = 1, 1, true })
+		a, b := r.lock(ino, queue.PR, 2), r.lock(ino, queue.PR, 3)
+		toEX := func(c *lockd.Call, l *lockd.Lock) error {
+			return r.h.Convert(c, l, lockd.Request{Mode: queue.EX, Wait: time.Minute})
+		}
+		older, younger := r.callAsync(2, a, toEX), r.callAsync(3, b, toEX)
+		time.Sleep(9 * time.Second)
+		younger.mustWait().mustEnd(lockd.ErrDeadlock)
+		r.h.Release(b)
+		older.mustEnd(nil)
+	})
+}

@@ -183,12 +183,22 @@ type SubscriptionHandover struct {
 	Lost    uint64
 }
 
-// Export returns the notices that were not read yet. The host must be suspended.
-func (s *Subscription) Export() SubscriptionHandover {
+// All programs wait while notices are handed over. So once maxUserNotices of one user are, each
+// further subscription of that user keeps only its newest minNotices.
+const (
+	maxUserNotices = 1 << 14
+	minNotices     = 4
+)
+
+// Export returns the notices that were not read yet. The host must be suspended. countByUser has
+// those of earlier calls, and Export adds to it.
+func (s *Subscription) Export(countByUser map[uint32]int) SubscriptionHandover {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	x := SubscriptionHandover{Lost: s.lost}
-	for i := range s.count {
+	kept := min(s.count, max(minNotices, maxUserNotices-countByUser[s.filter.UID]))
+	countByUser[s.filter.UID] += kept
+	x := SubscriptionHandover{Lost: s.lost + uint64(s.count-kept)}
+	for i := s.count - kept; i < s.count; i++ {
 		x.Notices = append(x.Notices, s.ring[(s.start+i)%len(s.ring)].Export())
 	}
 	return x

@@ -20,19 +20,19 @@ import (
 // Host is one host's part of the lock manager. Any goroutine may call its methods.
 type Host struct {
 	core
-	session   session        // the session, its lease and its renewals
-	ticker    ticker         // tells the host the time
-	proposer  proposer       // sends commands to the log, and gives the answers to their callers
-	notifier  notifier       // delivers notices
-	recorder  recorder       // writes the history of the locks
-	reporter  reporter       // reports locks and waits to the cluster
-	ranges    rangeLocks     // byte-range locks
-	threads   threads        // which threads wait here
-	deadlocks deadlocks      // confirms and ends deadlocks
-	observers observers      // the OnChange functions
-	mounts    mounts         // the open files
-	deferred  deferredWork   // the work for a crowd that is done in parts
-	holders   endableHolders // the holders that are sure to be ended
+	session         session        // the session, its lease and its renewals
+	ticker          ticker         // tells the host the time
+	proposer        proposer       // sends commands to the log, and gives the answers to their callers
+	notifier        notifier       // delivers notices
+	recorder        recorder       // writes the history of the locks
+	reporter        reporter       // reports locks and waits to the cluster
+	ranges          rangeLocks     // byte-range locks
+	threads         threads        // which threads wait here
+	deadlocks       deadlocks      // confirms and ends deadlocks
+	observers       observers      // the OnChange functions
+	mounts          mounts         // the open files
+	isPartScheduled bool           // a goroutine is about to do a part of the deferred work
+	holders         endableHolders // the holders that are sure to be ended
 
 	// Set before Start.
 	onLost          []func()
@@ -50,6 +50,9 @@ type Host struct {
 	// searchTurn limits the calls of searchOwnLocks that look at processes at a time. A take-over
 	// begins one for each waiting request, and thousands of them would starve the lease.
 	searchTurn chan struct{}
+	// longSearchTurn admits one search among many own locks at a time, so that the renewal of the
+	// session does not wait for the mutex behind a thousand of them.
+	longSearchTurn chan struct{}
 
 	hasLostLeader atomic.Bool
 
@@ -76,7 +79,7 @@ func New(cfg Config) *Host {
 		recalls: make(map[*recallWatch]struct{}),
 		holders: endableHolders{ranges: make(map[rangeHolderKey]*rangeHolder)},
 
-		searchTurn: make(chan struct{}, 2),
+		searchTurn: make(chan struct{}, 2), longSearchTurn: make(chan struct{}, 1),
 	}
 	h.host = h
 	h.memory = memory.NewLedger(quota.Limit{Total: uint64(cfg.Limits.Memory), PerUser: uint64(cfg.Limits.UserMemory)})

@@ -69,7 +69,7 @@ func (h *Host) connectParts(formerWrites *table.WriteCounts) {
 		notifier:         &h.notifier,
 		reporter:         &h.reporter,
 		threads:          &h.threads,
-		processCheckTurn: make(chan struct{}, 1),
-		suspicions:       make(map[uint64]chan struct{}),
+		processCheckTurn: make(chan struct{}, 1), recentChecks: make(map[processCheck]bool),
+		suspicions: make(map[uint64]chan struct{}),
 	}
 }

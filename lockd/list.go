@@ -92,42 +92,26 @@ func (h *Host) DescribeLock(l *Lock) (info LockInfo, ok bool) {
 
 // LocksOf calls f with the granted mode, the requested mode and the token of each lock of a
 // resource, for other hosts as they have reported. A host lock, perhaps only cached, comes without
-// modes: its token is a lower bound of the next. It looks at no process.
+// modes: its token is a lower bound of the next. It looks at no process. f must not call the Host.
 func (h *Host) LocksOf(ino uint64, f func(mode, wanted queue.Mode, token uint64)) {
-	type lock struct {
-		mode, wanted queue.Mode
-		token        uint64
-	}
-	var locks []lock
-	h.lockAndUpdateTime()
-	own := h.session.id()
-	for t := range h.table.LocksOf(ino) {
-		locks = append(locks, lock{t.Mode, t.Wanted, t.Token})
-	}
-	h.unlock()
-	v := h.View()
+	h.visitInParts(h.table.LocksOf(ino), func(int) {}, func(t *table.Lock) { f(t.Mode, t.Wanted, t.Token) })
+	v, own := h.View(), h.Session()
 	for x := range v.HostLocks(ino) {
 		if x.Session != state.OrphanHolder {
-			locks = append(locks, lock{token: x.Token(v.TokenBase())})
+			f(queue.None, queue.None, x.Token(v.TokenBase()))
 		}
 	}
-	for p := range v.PersistentLocks(ino) {
-		if p.IsOrphan() {
-			locks = append(locks, lock{mode: p.Mode, token: p.Token})
-		}
+	for p := range v.OrphanLocks(ino) {
+		f(p.Mode, queue.None, p.Token)
 	}
-	judge := reportJudge{view: v}
 	for r := range v.Reports(ino) {
 		switch {
-		case !judge.isOfOtherHost(r, own):
+		case !isOfOtherHost(v, r, own):
 		case r.IsWait():
-			locks = append(locks, lock{wanted: r.Mode})
+			f(queue.None, r.Mode, 0)
 		default:
-			locks = append(locks, lock{mode: r.Mode, token: r.Token})
+			f(r.Mode, queue.None, r.Token)
 		}
-	}
-	for _, l := range locks {
-		f(l.mode, l.wanted, l.token)
 	}
 }
 
@@ -154,9 +138,8 @@ func (h *Host) hasLock(ino uint64, isWaiting bool) bool {
 			}
 		}
 	}
-	judge := reportJudge{view: v}
 	for r := range v.Reports(ino) {
-		if r.IsWait() == isWaiting && judge.isOfOtherHost(r, own) {
+		if r.IsWait() == isWaiting && isOfOtherHost(v, r, own) {
 			return true
 		}
 	}
@@ -190,9 +173,8 @@ func (h *Host) EachLockState(f func(ino uint64, held, waits bool)) {
 	h.unlock()
 	flush()
 	v := h.View()
-	judge := reportJudge{view: v}
 	for r := range v.AllReports() {
-		if judge.isOfOtherHost(r, own) {
+		if isOfOtherHost(v, r, own) {
 			f(r.Ino, !r.IsWait(), r.IsWait())
 		}
 	}

@@ -4,7 +4,6 @@ package lockd
 
 import (
 	"cmp"
-	"iter"
 	"slices"
 	"time"
 
@@ -12,35 +11,30 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// remoteLocks lists the reported locks and waits of other hosts. The waits come in the order of the
-// queues, as far as that is known.
-func (h *Host) remoteLocks(reports iter.Seq[*state.Report]) (infos []LockInfo) {
+// withRemoteLocks adds the reported waits of other hosts for a resource, and with withHeld their
+// locks. The waits come in the order of the queues, as far as that is known.
+func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []LockInfo {
 	v, own := h.View(), h.Session()
-	var waits []*state.Report
-	judge := reportJudge{view: v}
-	for r := range reports {
+	var held, waits []*state.Report
+	for r := range v.Reports(ino) {
 		switch {
-		case !judge.isOfOtherHost(r, own):
+		case !withHeld && !r.IsWait() || !isOfOtherHost(v, r, own):
 		case r.IsWait():
 			waits = append(waits, r)
 		default:
-			infos = append(infos, h.reportedLockInfo(v, r))
+			held = append(held, r)
 		}
+	}
+	infos = slices.Grow(infos, len(held)+len(waits))
+	for _, r := range held {
+		infos = append(infos, h.reportedLockInfo(v, r))
 	}
 	sortWaits(v, waits)
-	for _, r := range waits {
+	for i, r := range waits {
 		info := h.reportedLockInfo(v, r)
+		info.Place = i + 1
 		info.findBlockers = func() (blockedBy, inherits []Party) { return reportedBlockers(v, r, 0), findParents(v, r) }
 		infos = append(infos, info)
-	}
-	for i := range infos {
-		if infos[i].Wanted == queue.None {
-			continue
-		}
-		infos[i].Place = 1
-		if i > 0 && infos[i-1].Ino == infos[i].Ino {
-			infos[i].Place += infos[i-1].Place
-		}
 	}
 	return infos
 }
@@ -51,8 +45,8 @@ func (h *Host) reportedLockInfo(v *state.View, r *state.Report) LockInfo {
 		Ino: r.Ino, Host: v.HostOf(r.Session), Convert: r.Kind == state.ReportConversion, Flags: r.Flags, PID: r.PID, Tgid: r.Tgid,
 		Unseen: unseenNumber(r), UID: r.UID, Comm: r.Comm, Since: time.Unix(0, r.Since), Token: r.Token, reportID: r.ID,
 		isCurrent: func() bool {
-			judge := reportJudge{view: h.View()}
-			return judge.view.Index() == listedAt || judge.view.Report(r.ReportKey) == r && !judge.isReleased(r)
+			now := h.View()
+			return now.Index() == listedAt || now.Report(r.ReportKey) == r && !isReleased(now, r)
 		},
 	}
 	if r.IsWait() {
@@ -71,43 +65,20 @@ func unseenNumber(r *state.Report) uint64 {
 	return r.Started
 }
 
-// reportJudge tells which reports of a view are out of date.
-type reportJudge struct {
-	view    *state.View
-	ino     uint64            // of the last report of a persistent lock
-	orphans map[leftLock]bool // of that resource
-}
-
-// leftLock is what an orphan lock has in common with the report of its last holder.
-type leftLock struct {
-	token uint64
-	pid   uint32
-}
-
 // isReleased reports whether a reported lock is released, since its host does not have that much of
-// the resource any more. The report is withdrawn later.
-func (j *reportJudge) isReleased(r *state.Report) bool {
-	return !r.IsWait() && (!j.view.HostLock(r.Ino, r.Session).Covers(r.Mode) || r.Flags&queue.Persistent != 0 && j.wasLeft(r))
-}
-
-// wasLeft reports whether a reported lock has become an orphan lock.
-func (j *reportJudge) wasLeft(r *state.Report) bool {
-	if j.ino != r.Ino {
-		j.ino, j.orphans = r.Ino, nil
-		for p := range j.view.OrphanLocks(r.Ino) {
-			if j.orphans == nil {
-				j.orphans = make(map[leftLock]bool)
-			}
-			j.orphans[leftLock{p.Token, p.PID}] = true
-		}
+// the resource any more, or it has become an orphan lock. The report is withdrawn later.
+func isReleased(v *state.View, r *state.Report) bool {
+	if r.IsWait() {
+		return false
 	}
-	return j.orphans[leftLock{r.Token, r.PID}]
+	return !v.HostLock(r.Ino, r.Session).Covers(r.Mode) ||
+		r.Flags&queue.Persistent != 0 && v.FindOrphanLock(r.Ino, r.Mode, r.Token, r.PID) != nil
 }
 
 // isOfOtherHost reports whether a report stands for a present lock or wait of another session, and
 // not for a byte range.
-func (j *reportJudge) isOfOtherHost(r *state.Report, own uint64) bool {
-	return r.Session != own && r.Kind != state.ReportRange && !j.isReleased(r)
+func isOfOtherHost(v *state.View, r *state.Report, own uint64) bool {
+	return r.Session != own && r.Kind != state.ReportRange && !isReleased(v, r)
 }
 
 // sortWaits sorts waits by resource, then by the place of their hosts in the state's queue, then by

@@ -2,7 +2,14 @@
 
 package lockd
 
-import "cmp"
+import (
+	"cmp"
+	"iter"
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
 
 // A Lister describes locks for one request. A look at a process takes some 10 µs, and one process
 // may have all of the locks, so a Lister looks at each process once. Only one goroutine may use it.
@@ -23,21 +30,30 @@ func (h *Host) NewLister() *Lister {
 // The locks of this host lack the names of their processes, see [Lister.Comm].
 func (ls *Lister) Locks(ino uint64) []LockInfo {
 	h := ls.host
-	h.lockAndUpdateTime()
-	var infos []LockInfo
+	infos := h.withRemoteLocks(ls.localLocks(h.table.LocksOf(ino)), ino, true)
+	return append(h.withPersistentLocks(infos, ino), h.rangeInfos(ino)...)
+}
+
+// Requests returns those of Locks that wait.
+func (ls *Lister) Requests(ino uint64) []LockInfo {
+	h := ls.host
+	infos := append(h.withRemoteLocks(ls.localLocks(h.table.RequestsOf(ino)), ino, false), h.rangeInfos(ino)...)
+	return slices.DeleteFunc(infos, func(l LockInfo) bool { return l.Wanted == queue.None })
+}
+
+func (ls *Lister) localLocks(locks iter.Seq[*table.Lock]) (infos []LockInfo) {
+	h := ls.host
 	base, place := h.bootWallTime(), 0
-	for t := range h.table.LocksOf(ino) {
+	h.visitInParts(locks, func(count int) { infos = slices.Grow(infos, count) }, func(t *table.Lock) {
 		info := h.lockInfo(t, base)
 		if t.Waits() {
 			place++
 			info.Place = place
 		}
 		infos = append(infos, info)
-	}
-	h.unlock()
+	})
 	ls.addProcesses(infos)
-	infos = append(infos, h.remoteLocks(h.View().Reports(ino))...)
-	return append(h.withPersistentLocks(infos, ino), h.rangeInfos(ino)...)
+	return infos
 }
 
 // addProcesses replaces the process in each description by the one that lives. The caller does not

@@ -56,8 +56,6 @@ type rareFields struct {
 	unclaimed       *interruptedWait
 	ttl             *ttl
 	blockingNotices []blockingNotice // sent since the grant
-	// when it was last checked whether a process can release the lock (self_deadlock.go)
-	processesCheckedAt int64
 	// number of the unseen process that requested the lock first; 0: none did
 	unseen uint64
 	// process that opened the descriptor, if it is not the requester; 0: the same, or not reported

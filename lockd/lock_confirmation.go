@@ -33,10 +33,8 @@ type HeldLock struct {
 // The caller must have passed a [Host.Barrier]. It waits for the answers of other hosts for at most
 // Config.OpTimeout, and then returns ErrNoAnswer. Like a Barrier it is not interrupted.
 func (h *Host) ConfirmLock(c *Call, l HeldLock) (held bool, err error) {
-	for p := range h.View().PersistentLocks(l.Ino) {
-		if p.IsOrphan() && p.Mode == l.Mode && p.Token == l.Token {
-			return true, nil
-		}
+	if h.View().FindOrphanLock(l.Ino, l.Mode, l.Token, 0) != nil {
+		return true, nil
 	}
 	c.ParkOnce()
 	ctx, cancel := context.WithTimeout(context.Background(), h.cfg.OpTimeout)
@@ -110,12 +108,7 @@ func (h *Host) HoldsLock(ctx context.Context, l HeldLock) (bool, error) {
 	}
 	h.lockAndUpdateTime()
 	defer h.unlock()
-	for t := range h.table.HeldLocks(l.Ino) {
-		if l.isHeldBy(t.User.(*Lock)) {
-			return true, nil
-		}
-	}
-	return false, nil
+	return h.table.HasLock(l.Ino, l.Mode, l.Token, func(t *table.Lock) bool { return l.isHeldBy(t.User.(*Lock)) }), nil
 }
 
 // isHeldBy reports whether a lock in the table is the named one, and a process has it.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -23,6 +24,7 @@ type waiter struct {
 	noteIdle func(bool) // see Call.Idle; nil for an asynchronous request
 
 	mode        queue.Mode // requested
+	flags       queue.Flags
 	ttl         time.Duration
 	convert     bool
 	bounded     bool             // the wait ends by itself after a time
@@ -43,6 +45,8 @@ type waiter struct {
 
 	searching   bool // a goroutine searches the locks of the same process
 	searchAgain bool // and has to do so again
+	hasSample   bool // the last search has named only some of them, see table.SampleRivals
+	ownLocks    memory.Charge
 }
 
 // queueRequest lets a request wait that could not be granted at once. The caller holds the mutex,
@@ -55,7 +59,7 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 	l.async = async
 	convert := l.t.Held()
 	w := &waiter{convert: convert, mode: r.Mode, ttl: r.TTL, bounded: r.Wait > 0, opens: r.Opens, isPersistent: l.t.IsPersistent()}
-	w.ignoresDeadlockWait = r.IgnoresDeadlockWait
+	w.flags, w.ignoresDeadlockWait = r.Flags, r.IgnoresDeadlockWait
 	if convert && c != nil {
 		w.converter = c.PID
 	}

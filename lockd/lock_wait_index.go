@@ -73,7 +73,11 @@ func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, p
 			count += w.byFile[file].Len()
 		}
 		for _, file := range files {
+			left := maxOwnWaits
 			for o := range w.byFile[file].All {
+				if left--; left < 0 {
+					break
+				}
 				if count > fewWaits && !isAbove(v, o.t.Ino, l.t.Ino) && !isAbove(v, l.t.Ino, o.t.Ino) {
 					break // the others request the same resource
 				}

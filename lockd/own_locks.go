@@ -4,9 +4,10 @@
 package lockd
 
 import (
-	"slices"
+	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -16,6 +17,9 @@ import (
 // looks at processes.
 const maxLookups = 3
 
+// ownLockBytes is the client memory for each own lock of a request that has more than fewRivals.
+const ownLockBytes = 128
+
 // rival is a lock that may block a request, and its descriptor.
 type rival struct {
 	lock *table.Lock
@@ -23,7 +27,8 @@ type rival struct {
 }
 
 // findOwnLocks returns the locks that block a request and belong to its own process. While it looks
-// at processes, after Park, it releases the mutex; it holds it again on return.
+// at processes, after Park, it releases the mutex; it holds it again on return. It ends the wait if
+// the user gets no memory for the list.
 func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Lock) {
 	if l.t.PID == 0 || !h.table.OwnersMatter(&l.t, mode) {
 		return nil
@@ -33,6 +38,8 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Loc
 	if c != nil && c.PID != 0 {
 		pid = c.PID
 	}
+	w.hasSample = false
+	needsTurn := h.table.RivalCount(&l.t, mode) >= ManyLocks
 	seen := make(map[*table.Lock]bool)
 	rivals := h.newRivals(l, mode, nil, seen)
 	for range maxLookups {
@@ -44,7 +51,12 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Loc
 				own = append(own, r.lock)
 			}
 		}
-		by := &requester{process: owner.Process(), files: slices.Collect(owner.Files())}
+		by := h.reporter.lookAtRequester(owner)
+		if needsTurn && by.hasMany {
+			needsTurn = false
+			h.longSearchTurn <- struct{}{}
+			defer func(began time.Duration) { h.endLongSearch(len(seen), began) }(h.Now())
+		}
 		h.mu.Lock()
 		if l.wait != w {
 			break // finished or withdrawn meanwhile
@@ -53,19 +65,52 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Loc
 			break
 		}
 	}
+	if l.wait == w && len(own) > fewRivals {
+		return h.limitOwnLocks(l, own)
+	}
 	return own
+}
+
+// limitOwnLocks shortens a long list of own locks if it can, and charges the user for the rest.
+func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
+	w := l.wait
+	if !h.View().HasChildren(l.t.Ino) {
+		own, w.hasSample = h.table.SampleOwnLocks(&l.t, own), true
+	}
+	if w.ownLocks.UID = l.t.UID; h.memory.TrySet(&w.ownLocks, len(own)*ownLockBytes) != nil {
+		h.withdrawLock(l, w, memory.ErrLimit)
+	}
+	return own
+}
+
+// longSearchPause is how many times as long as a long search the next one waits. The table needs
+// about as much time as the search to take the locks in, and again to forget them.
+const longSearchPause = 4
+
+// endLongSearch passes Host.longSearchTurn on.
+func (h *Host) endLongSearch(rivals int, began time.Duration) {
+	pass := func() { <-h.longSearchTurn }
+	if rivals < ManyLocks {
+		pass()
+		return
+	}
+	time.AfterFunc(longSearchPause*(h.Now()-began), pass)
 }
 
 // newRivals returns the rivals of findRivals that are not in seen, and adds them to it.
 func (h *Host) newRivals(l *Lock, mode queue.Mode, by *requester, seen map[*table.Lock]bool) (rivals []rival) {
 	for _, t := range h.findRivals(l, mode, by) {
-		if !seen[t] && !waitsForSameResource(&l.t, t) && !t.IsLeaving() && t.User.(*Lock).holderEnd() == nil &&
-			!h.areRivalTasks(l, mode, t.User.(*Lock)) {
+		if !seen[t] && h.mayBeOwn(l, mode, t.User.(*Lock)) {
 			seen[t] = true
 			rivals = append(rivals, rival{lock: t, desc: descriptorOf(t)})
 		}
 	}
 	return rivals
+}
+
+// mayBeOwn reports whether a rival counts as an own lock of a request if one process has both.
+func (h *Host) mayBeOwn(l *Lock, mode queue.Mode, rival *Lock) bool {
+	return !waitsForSameResource(&l.t, &rival.t) && !rival.t.IsLeaving() && rival.holderEnd() == nil && !h.areRivalTasks(l, mode, rival)
 }
 
 // areRivalTasks reports whether two tasks of one process exclude each other through a directory:

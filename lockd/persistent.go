@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -118,6 +119,9 @@ func (h *Host) Adopt(c *Call, l *Lock, a Adoption) error {
 		v := h.View()
 		orphan, err := h.chooseOrphanLock(v, &a, c.UID)
 		if err == nil {
+			if a.Flags&queue.Persistent != 0 && orphan.UID != c.UID && !h.hasRoomForPersistent(v, c.UID) {
+				return ErrNoLocks
+			}
 			// else another process was faster
 			if err := h.adoptLock(c, l, orphan, &a); err != state.NotFound {
 				return err
@@ -133,18 +137,24 @@ func (h *Host) Adopt(c *Call, l *Lock, a Adoption) error {
 	}
 }
 
+// hasRoomForPersistent reports whether a user is below its own limit of persistent locks.
+func (h *Host) hasRoomForPersistent(v *state.View, uid uint32) bool {
+	limit := h.cfg.Limits.UserLocks
+	return uid == quota.Root || limit == 0 || v.UsageOf(uid).PersistentLocks < limit
+}
+
 func (h *Host) chooseOrphanLock(v *state.View, a *Adoption, uid uint32) (oldest *state.PersistentLock, err error) {
 	err = ErrNoOrphanLock
-	for p := range v.OrphanLocks(a.Ino) {
-		switch {
-		case a.OfThisHost && p.Host != h.cfg.Name:
+	for p := range v.OldestOrphanLocks(a.Ino) {
+		switch isHere := p.Host == h.cfg.Name; {
+		case a.OfThisHost && !isHere:
 		case p.Mode != a.Mode:
-			err = ErrBusy
+			if err == ErrNoOrphanLock {
+				err = ErrBusy
+			}
 		case !a.OfAnyUser && p.UID != uid:
 			err = ErrOtherUser
-		case p.Host == h.cfg.Name:
-			return p, nil
-		case oldest == nil:
+		case oldest == nil, isHere && oldest.Host != p.Host, p.ID < oldest.ID && (isHere || oldest.Host != h.cfg.Name):
 			oldest = p
 		}
 	}
@@ -152,7 +162,7 @@ func (h *Host) chooseOrphanLock(v *state.View, a *Adoption, uid uint32) (oldest 
 		return oldest, nil
 	}
 	if a.OfThisHost && err == ErrNoOrphanLock {
-		for p := range v.PersistentLocks(a.Ino) {
+		for p := range v.FirstPersistentLocks(a.Ino, 1) {
 			if p.Host == h.cfg.Name {
 				return nil, ErrBusy
 			}
@@ -161,16 +171,19 @@ func (h *Host) chooseOrphanLock(v *state.View, a *Adoption, uid uint32) (oldest 
 	return nil, err
 }
 
+// maxLeavingLooks is the number of locks about which mayBeLeaving asks each host.
+const maxLeavingLooks = 64
+
 // mayBeLeaving reports whether a persistent lock of the resource may be about to become an orphan
 // lock: the state has its record, but its host does not confirm that a process has it. close(2)
 // does not wait for the daemon, so a program may know that the lock was left before the log has
 // that entry.
 func (h *Host) mayBeLeaving(ctx context.Context, v *state.View, a *Adoption) bool {
-	for p := range v.PersistentLocks(a.Ino) {
+	for p := range v.FirstPersistentLocks(a.Ino, maxLeavingLooks) {
 		if a.OfThisHost && p.Host != h.cfg.Name {
 			continue
 		}
-		if !p.IsOrphan() && h.confirmOn(ctx, p.Host, HeldLock{Ino: p.Ino, Mode: p.Mode, Token: p.Token}) != nil {
+		if h.confirmOn(ctx, p.Host, HeldLock{Ino: p.Ino, Mode: p.Mode, Token: p.Token}) != nil {
 			return true
 		}
 	}

@@ -157,3 +157,53 @@ func TestUnansweredUpdateExcludesLaterLocks(t *testing.T) {
 		}
 	})
 }
+
+func TestRevokeEndsOneOfEqualPersistentLocks(t *testing.T) {
+	bubble(t, func(r *rig) {
+		hosts, _ := r.hosts(2)
+		r.raiseLevel()
+		req := lockd.Request{Ino: r.make("/a"), Mode: queue.PR, Flags: queue.Persistent}
+		for range 3 {
+			r.request(1, req).mustEnd(nil)
+		}
+		r.revoke(hosts[0], req.Ino, nil)
+		r.mustHaveRecords(false, false)
+		r.revoke(hosts[1], req.Ino, nil)
+		r.mustHaveRecords(false)
+	})
+}
+
+func TestAdoptionTakesTheOldestOrphanLockOfItsHostFirst(t *testing.T) {
+	bubble(t, func(r *rig) {
+		hosts, _ := r.hosts(2)
+		r.raiseLevel()
+		ino := r.make("/a")
+		for _, pid := range []uint32{5, 4, 3, 2, 1, 6} { // each of another user
+			h, l := hosts[pid%2], new(lockd.Lock)
+			r.must(h.Lock(call(pid), l, lockd.Request{Ino: ino, Mode: queue.PR, Flags: queue.Persistent}))
+			h.Release(l)
+			synctest.Wait()
+		}
+		for _, want := range []uint32{4, 2, 6, 5, 3, 1} {
+			r.must(r.h.Adopt(call(9), new(lockd.Lock), lockd.Adoption{Request: lockd.Request{Ino: ino, Mode: queue.PR}, OfAnyUser: true}))
+			for p := range r.h.View().OrphanLocks(ino) {
+				if p.PID == want || r.h.View().FindOrphanLock(ino, p.Mode, p.Token, p.PID) != p {
+					t.Fatalf("the lock of %d was to be adopted; that of %d is left, or is not found by its token", want, p.PID)
+				}
+			}
+		}
+	})
+}
+
+func TestAdoptionCountsAgainstTheLimitOfItsUser(t *testing.T) {
+	bubbleWith(t, lockd.Config{Limits: lockd.Limits{UserLocks: 1}}, func(r *rig) {
+		r.raiseLevel()
+		own, other := persistent(r.make("/a")), persistent(r.make("/b"))
+		r.h.Release(r.request(1, own).mustEnd(nil).l)
+		r.h.Release(r.request(2, other).mustEnd(nil).l)
+		if err := r.h.Adopt(call(1), new(lockd.Lock), lockd.Adoption{Request: other, OfAnyUser: true}); err != lockd.ErrNoLocks {
+			t.Errorf("a second persistent lock: %v, want ErrNoLocks", err)
+		}
+		r.must(r.h.Adopt(call(1), new(lockd.Lock), lockd.Adoption{Request: own}))
+	})
+}

@@ -43,6 +43,8 @@ type Owner interface {
 	Files() iter.Seq[process.File]
 	// Process returns the process, 0 if it has ended.
 	Process() uint32
+	// Lineage returns the process and its ancestors.
+	Lineage() []uint32
 	// Complete reports whether Files yields all that it has open, except the descriptor of the
 	// look-up.
 	Complete() bool

@@ -178,7 +178,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 	}
 	var locks []candidate
 	owner := rp.cfg.Processes.Owner(of.process, requestFile)
-	files := slices.Collect(owner.Files())
+	by := rp.lookAtRequester(owner)
 	rp.mu.Lock()
 	add := func(from iter.Seq[*Lock], most int) {
 		for l := range from {
@@ -190,9 +190,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 			}
 		}
 	}
-	for _, file := range files {
-		add(rp.openOn(file), math.MaxInt)
-	}
+	add(rp.openIn(by), math.MaxInt)
 	if !owner.Complete() {
 		add(rp.byOpener[owner.Process()].All, maxDelayedLocks)
 		if of.except == 0 {

@@ -55,10 +55,13 @@ func (h *Host) Revoke(c *Call, l *LockInfo, reason string) error {
 			return fmt.Errorf("%w: %s", ErrNoAnswer, l.Host)
 		}
 	}
-	if l.Flags&queue.Persistent != 0 {
+	switch isPersistent := l.Flags&queue.Persistent != 0; {
+	case isPersistent && held && (l.Host == h.cfg.Name || h.View().RevokesRecordsAtOnce()):
+		_, err := h.Barrier(c)
+		return err
+	case isPersistent:
 		return h.finishRevocation(c, l, reason)
-	}
-	if !held {
+	case !held:
 		return ErrNotHeld
 	}
 	return nil
@@ -84,6 +87,9 @@ func (h *Host) finishRevocation(c *Call, l *LockInfo, reason string) error {
 
 // findRecord returns the record of a listed persistent lock, or nil.
 func findRecord(v *state.View, l *LockInfo) *state.PersistentLock {
+	if p := v.FindOrphanLock(l.Ino, l.Mode, l.Token, l.Tgid); p != nil && p.PID == l.Tgid && p.Host == l.Host {
+		return p
+	}
 	for p := range v.PersistentLocks(l.Ino) {
 		if p.Token == l.Token && p.Mode == l.Mode && (p.PID == l.Tgid || p.PID == l.PID) && p.Host == l.Host {
 			return p
@@ -97,12 +103,24 @@ func findRecord(v *state.View, l *LockInfo) *state.PersistentLock {
 func (h *Host) RevokeHere(r Revocation) (held bool) { return h.revokeHere(nil, r, nil) }
 
 // revokeHere is RevokeHere for a caller that may know the lock. It waits a short time for the value
-// to be marked invalid, so that the caller's next try finds the lock free.
+// to be marked invalid, so that the caller's next try finds the lock free. A persistent lock counts
+// as held only if the state has dropped its record: otherwise it may become an orphan lock.
 func (h *Host) revokeHere(c *Call, r Revocation, listed *Lock) (held bool) {
 	if r.RangeOwner != 0 {
 		return h.revokeRanges(r)
 	}
-	marked, held := h.beginRevocation(r, listed)
+	h.lockAndUpdateTime()
+	l := h.findRevoked(&r, listed)
+	if l == nil {
+		l = h.findEnding(&r)
+	}
+	if l == nil {
+		h.unlock()
+		return false
+	}
+	wasPersistent, session := l.t.IsPersistent(), h.session.id()
+	marked := h.revokeAndInvalidate(l, r.Reason)
+	h.unlock()
 	if marked != nil {
 		c.ParkOnce()
 		select {
@@ -110,25 +128,22 @@ func (h *Host) revokeHere(c *Call, r Revocation, listed *Lock) (held bool) {
 		case <-time.After(revokeTimeout / 2):
 		}
 	}
-	return held
+	if !wasPersistent {
+		return true
+	}
+	_, err := h.proposer.execute(c, newBarrier(), &pendingCommand{Session: session}, waitLimits{timeout: revokeTimeout / 2})
+	return err == nil
 }
 
-// beginRevocation takes a lock from its holder. marked is the result of revokeAndInvalidate.
-func (h *Host) beginRevocation(r Revocation, listed *Lock) (marked <-chan struct{}, held bool) {
-	h.lockAndUpdateTime()
-	defer h.unlock()
-	l := h.findRevoked(&r, listed)
-	if l != nil {
-		return h.revokeAndInvalidate(l, r.Reason), true
-	}
-	for t := range h.table.HeldLocks(r.Ino) { // the lock of a holder that is being ended
+// findEnding returns the lock that a revocation means among those whose holder is being ended, or
+// nil. The caller holds the mutex.
+func (h *Host) findEnding(r *Revocation) *Lock {
+	for t := range h.table.HeldLocks(r.Ino) {
 		if l := t.User.(*Lock); l.holderEnd() != nil && t.Token == r.Token && (r.PID == t.PID || r.PID == l.tgid) {
-			h.table.EndPersistence(t)
-			h.revokeLock(l, r.Reason)
-			return nil, true
+			return l
 		}
 	}
-	return nil, false
+	return nil
 }
 
 // findRevoked returns a lock that a revocation means, or nil. The caller holds the mutex.
@@ -162,7 +177,7 @@ func (h *Host) findRevoked(r *Revocation, listed *Lock) *Lock {
 // cannot hit a value of the next holder. marked is closed then; it is nil without a substitute.
 func (h *Host) revokeAndInvalidate(l *Lock, why string) (marked <-chan struct{}) {
 	h.table.EndPersistence(&l.t)
-	if l.t.Mode.Writes() {
+	if l.t.Mode.Writes() && l.holderEnd() == nil {
 		marked = h.holdUntilApplied(l, &statepb.Command{Op: &statepb.Command_Invalidate{Invalidate: &statepb.Invalidate{Ino: l.t.Ino}}})
 	}
 	h.revokeLock(l, why)

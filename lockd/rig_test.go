@@ -302,6 +302,18 @@ func (o owner) Has(d process.Descriptor) bool {
 func (o owner) Process() uint32 { return o.p.Tgid(o.tid) }
 func (o owner) Complete() bool  { return true }
 
+func (o owner) Lineage() []uint32 {
+	pids := []uint32{o.Process()}
+	o.p.mu.Lock()
+	defer o.p.mu.Unlock()
+	for parent, heirs := range o.p.heirs {
+		if slices.Contains(heirs, pids[0]) {
+			pids = append(pids, parent)
+		}
+	}
+	return pids
+}
+
 func (o owner) Files() iter.Seq[process.File] {
 	// as all locks have it here
 	return func(yield func(process.File) bool) { yield(process.File{}) }

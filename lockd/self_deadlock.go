@@ -48,7 +48,7 @@ func (d *deadlocks) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint64) {
 // that is over. The request gets ErrDeadlock once no thread of any process with the descriptor can
 // release the lock, however long that takes. It is no deadlock if one thread works under a lock for
 // a long time while another thread waits for it. If only heirs of the descriptor can release it,
-// they get Config.DeadlockWait for that.
+// they get Config.DeadlockWait for that. So do other threads if two conversions wait for each other.
 func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 	defer d.work.Done()
 	timer := time.NewTimer(0)
@@ -63,11 +63,15 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 		}
 		old := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
 		if own == nil {
-			l.selfDeadlock = false
+			if l.selfDeadlock = false; l.wait != nil && l.wait.hasSample {
+				d.host.searchOwnLocks(l)
+			}
 			d.unlock()
 			return
 		}
 		old = old && !l.wait.ignoresDeadlockWait
+		isOldCycle := old && own.t.Converts() && own.t.WaitsFor(&l.t) && own.t.Flags&queue.NoDlckWt == 0 &&
+			own.wait != nil && !own.wait.ignoresDeadlockWait
 		var descs []process.Descriptor
 		// a conversion that waits only for others ends, and the process can release the lock then
 		if !own.convertsAsync() || !own.t.WaitsFor(&l.t) {
@@ -76,20 +80,23 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 		if l.t.Held() && !l.convertsAsync() {
 			descs = append(descs, descriptorOf(&l.t))
 		}
-		looks := l.t.Held() || d.isProcessCheckDue(own)
+		waits := d.host.waiting.byProcess[l.wait.process].Len()
+		shared := processCheck{lock: own}
+		if waits > fewWaits {
+			shared = processCheck{process: l.wait.process}
+		}
+		looks := l.t.Held() && waits <= fewWaits || d.isProcessCheckDue(shared)
 		d.unlock()
 
-		if looks && (d.isStuck(d.cfg.Processes.CanRelease, descs) || old && d.isStuck(d.cfg.Processes.OpenerCanRelease, descs)) {
+		if isOldCycle || looks && (d.isStuck(d.cfg.Processes.CanRelease, descs) || old && d.isStuck(d.cfg.Processes.OpenerCanRelease, descs)) {
 			d.mu.Lock()
-			if own.rare != nil {
-				own.rare.processesCheckedAt = 0 // other waits for this lock may be deadlocks too
-			}
+			delete(d.recentChecks, shared) // the other waits may be deadlocks too
 			if again, now := d.findSelfDeadlock(l); again == own && now == orders {
 				d.endYoungerWait(l, own)
 			}
 			d.unlock()
 		}
-		timer.Reset(suspicionTick)
+		timer.Reset(suspicionTick * time.Duration(1+waits/waitsPerTick))
 		select {
 		case <-timer.C:
 		case <-d.stopped:
@@ -98,18 +105,8 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 	}
 }
 
-// isProcessCheckDue reports whether it is time to check which processes can release a lock. If so,
-// it notes that the caller does it. Many threads of a process may wait for the lock of another
-// thread, and one check serves them all. The caller holds the mutex.
-func (d *deadlocks) isProcessCheckDue(own *Lock) bool {
-	now := d.cfg.Now()
-	x := own.ensureRare()
-	if x.processesCheckedAt != 0 && now < x.processesCheckedAt+int64(suspicionTick)*9/10 {
-		return false
-	}
-	x.processesCheckedAt = now
-	return true
-}
+// waitsPerTick is about how many waits of one process are looked at in a suspicionTick.
+const waitsPerTick = 256
 
 // endYoungerWait ends the younger wait of two locks of one process.
 func (d *deadlocks) endYoungerWait(l, own *Lock) {

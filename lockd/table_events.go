@@ -33,7 +33,9 @@ func (h *Host) handleTableEvent(e *table.Event) {
 			h.finishWait(l, refusalError(e.Reason))
 		}
 	case table.Blocking:
-		h.handleBlocking(l, e)
+		if !l.isFencing() {
+			h.notifier.notifyBlocking(l, e)
+		}
 	case table.Waiting:
 		h.searchOwnLocks(l)
 	case table.Deadlock:

@@ -3,17 +3,20 @@
 package lockd
 
 import (
+	"cmp"
+
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// CheckSpace returns an error if a node cannot get a value of this size now. So a write can be
+// CheckSpace returns an error if a user cannot give a node a value of this size. So a write can be
 // refused that would otherwise fail at its commit, where many programs do not check.
-func (h *Host) CheckSpace(n *state.Node, size int) error {
+func (h *Host) CheckSpace(uid uint32, n *state.Node, size int) error {
 	if h.cfg.Log.Room() != nil {
 		return ErrNoSpace
 	}
-	return h.View().CheckRoom(n.UID, 0, size-len(n.Value)).Err()
+	v, more := h.View(), size-len(n.Value)
+	return cmp.Or(v.CheckRoom(n.UID, 0, more).Err(), v.CheckReserve(uid, n, state.Usage{Bytes: more}).Err())
 }
 
 // Commit stores or changes a value and returns its new generation. The lock is that of the

@@ -127,6 +127,9 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 	chains := newChainPrinter(b, now, r)
 	for _, l := range r.Waiting {
 		fmt.Fprintf(b, "%s waits for %s on %s%s\n", describe(l), l.ModeText(), path, heldSince(now, l))
+		if at := l.Fields.Get("lock-delay"); at != "" {
+			fmt.Fprintf(b, "  %s is in a lock delay after the failure of a host\n", output.Printable(at))
+		}
 		chains.printBlockers(l)
 	}
 	for _, l := range r.Above {

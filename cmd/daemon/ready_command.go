@@ -50,7 +50,7 @@ func ReadyCommand() *cobra.Command {
 		Long: `ready tells a script or a service manager whether locks are available on this host. With --instance, or LOCKFS_INSTANCE in the
 environment, it fails until the daemon of that instance has taken over.
 
-ready finds the daemon by its data directory.`,
+ready finds the daemon by its data directory, so it is for root and the daemon's own user. Other users have lockfs status.`,
 		Example: `  until lockfs ready; do sleep 1; done`,
 		Annotations: map[string]string{"exit": `  0    locks are available
   1    the daemon runs, and they are not

@@ -105,7 +105,7 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 		d.host.Resume()
 		d.resumeMounts()
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			return fmt.Errorf("the pause took over %v, a quarter of the session: %w", limit, err)
+			return fmt.Errorf("the pause took over %v, a quarter of the session; lockfs status shows which users have much open: %w", limit, err)
 		}
 		return err
 	}

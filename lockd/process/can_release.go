@@ -56,6 +56,10 @@ type stuckSearch struct {
 	stuck          map[uint32]bool
 }
 
+// fewWanted is the number of descriptors above which it is cheaper to see that a process is stuck
+// than to see that it has none of them.
+const fewWanted = 8
+
 // hasFreeHolder reports whether any process of the host has one of the descriptors and is not
 // stuck.
 func (s *stuckSearch) hasFreeHolder(wanted []Descriptor) bool {
@@ -65,6 +69,9 @@ func (s *stuckSearch) hasFreeHolder(wanted []Descriptor) bool {
 	}
 	search := newHolderSearch(wanted)
 	for _, pid := range slices.Backward(pids) { // an heir is mostly among the newest
+		if len(wanted) > fewWanted && s.isStuck(pid) {
+			continue
+		}
 		if !s.stuck[pid] && search.isHolder(pid) && !s.isStuck(pid) {
 			return true
 		}

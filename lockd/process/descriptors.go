@@ -8,14 +8,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// maxComparisons is the number of pairs of descriptors above which matchAmong compares only those
+// with equal numbers, unless one of the processes has a single one.
+const maxComparisons = 4096
+
 // matchAmong returns those of a process's descriptors that are an open file of an opener. theirs
 // are the descriptors that the opener has of the file, in their order. sure is false if there are
 // several, since any of them could be the one that is meant.
 func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same []uint32, sure bool) {
+	comparesAll := min(len(fds), len(theirs)) == 1 || len(fds)*len(theirs) <= maxComparisons
 	for _, ours := range fds {
 		isSame := func(fd uint32) bool { return sameOpenFile(pid, ours, opener, fd) }
 		// an inherited descriptor keeps its number
-		if _, hasNumber := slices.BinarySearch(theirs, ours); hasNumber && isSame(ours) || slices.ContainsFunc(theirs, isSame) {
+		if _, hasNumber := slices.BinarySearch(theirs, ours); hasNumber && isSame(ours) || comparesAll && slices.ContainsFunc(theirs, isSame) {
 			same = append(same, ours)
 		}
 	}

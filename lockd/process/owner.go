@@ -145,6 +145,17 @@ func (o *Owner) findStart() bool {
 // Process returns the process, or 0 if it has ended.
 func (o *Owner) Process() uint32 { return o.pid }
 
+// maxLineage is the number of processes that Lineage returns at most.
+const maxLineage = 64
+
+// Lineage returns the process and its nearest ancestors.
+func (o *Owner) Lineage() (pids []uint32) {
+	for pid := o.pid; pid != 0 && len(pids) < maxLineage; pid = Parent(pid) {
+		pids = append(pids, pid)
+	}
+	return pids
+}
+
 // Complete reports whether Files returns all open files. It does not for a process with many
 // descriptors.
 func (o *Owner) Complete() bool {

@@ -1,7 +1,5 @@
 package queue
 
-import "slices"
-
 // This file contains the rules: which requests are grantable, and in which order.
 
 // grantableMode returns the mode in which the new request w can be granted at once, or None.
@@ -36,9 +34,9 @@ func (q *Queue[H]) canOvertake(w *waiter[H], ahead []*waiter[H]) bool {
 	if w.isPaused {
 		return false
 	}
-	for i := range ahead {
-		a := ahead[i]
-		if !slices.Contains(w.ownEntries, a.holder) && (!a.isPaused || !compatibleModes[a.mode][w.mode]) {
+	own := ownEntrySet[H]{list: w.ownEntries}
+	for _, a := range ahead {
+		if !own.has(a.holder) && (!a.isPaused || !compatibleModes[a.mode][w.mode]) {
 			return false
 		}
 	}
@@ -169,10 +167,7 @@ func (q *Queue[H]) grantWaiters() (grants []Grant[H]) {
 	passed := 0 // waiters before i that are not paused
 	for i := 0; i < q.WaiterCount() && (q.maxGrants == 0 || len(grants) < int(q.maxGrants)); {
 		w := q.waiters()[i]
-		had, m := q.heldMode(w), None
-		if i == 0 || w.mode == NL || q.canOvertake(w, q.waiters()[:i]) {
-			m = q.firstPermittedMode(w, had)
-		}
+		had, m := q.heldMode(w), q.grantableModeAt(i)
 		if m == None {
 			if !w.isPaused {
 				passed++
@@ -190,6 +185,15 @@ func (q *Queue[H]) grantWaiters() (grants []Grant[H]) {
 		}
 	}
 	return grants
+}
+
+// grantableModeAt returns the mode in which the waiter at index i can be granted, or None.
+func (q *Queue[H]) grantableModeAt(i int) Mode {
+	w := q.waiters()[i]
+	if i > 0 && w.mode != NL && !q.canOvertake(w, q.waiters()[:i]) {
+		return None
+	}
+	return q.firstPermittedMode(w, q.heldMode(w))
 }
 
 // grantWaiter grants the waiter at index i in mode m. had is its mode before, or None.

@@ -184,7 +184,8 @@ func (q *Queue[H]) WaitingEntries() iter.Seq[Entry[H]] {
 	}
 }
 
-// Holders returns the holders of listed locks. The queue must not change during the iteration.
+// Holders returns the holders of listed locks. A new lock comes last, and only ever moves toward
+// the front. The queue must not change during the iteration.
 func (q *Queue[H]) Holders() iter.Seq[H] {
 	return func(yield func(H) bool) {
 		for i := range q.granted {
@@ -267,8 +268,9 @@ func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []*waiter[H], yield func(Bl
 	if isAboveCeiling && !yield(Blocker[H]{Mode: q.ceiling, Ceiling: true}) {
 		return
 	}
+	own := ownEntrySet[H]{list: w.ownEntries}
 	for g := range q.conflictingLocks(mode) {
-		if g.holder != w.holder && !slices.Contains(w.ownEntries, g.holder) && !yield(Blocker[H]{Holder: g.holder, Mode: g.mode}) {
+		if g.holder != w.holder && !own.has(g.holder) && !yield(Blocker[H]{Holder: g.holder, Mode: g.mode}) {
 			return
 		}
 	}
@@ -280,19 +282,40 @@ func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []*waiter[H], yield func(Bl
 	}
 	for i := range ahead {
 		a := ahead[i]
-		if w.mode != NL && !slices.Contains(w.ownEntries, a.holder) &&
+		if w.mode != NL && !own.has(a.holder) &&
 			!yield(Blocker[H]{Holder: a.holder, Mode: a.mode, Waiting: true}) {
 			return
 		}
 	}
 }
 
-// FirstNullWaiter returns the first waiter for NL. Only the ceiling blocks it.
-func (q *Queue[H]) FirstNullWaiter() (h H, ok bool) {
-	if q.WantedCount(NL) == 0 {
+// ownEntrySet looks holders up among the own entries of a request. It builds a map once it has been
+// asked often.
+type ownEntrySet[H comparable] struct {
+	list    []H
+	lookups int
+	index   map[H]bool
+}
+
+func (s *ownEntrySet[H]) has(h H) bool {
+	if s.lookups++; min(s.lookups, len(s.list)) <= indexAbove {
+		return slices.Contains(s.list, h)
+	}
+	if s.index == nil {
+		s.index = make(map[H]bool, len(s.list))
+		for _, o := range s.list {
+			s.index[o] = true
+		}
+	}
+	return s.index[h]
+}
+
+// FirstWaiterFor returns the first waiter that requests m.
+func (q *Queue[H]) FirstWaiterFor(m Mode) (h H, ok bool) {
+	if q.WantedCount(m) == 0 {
 		return h, false
 	}
-	return q.waiters()[q.indexOfOrder(q.waitList.firstOrders[NL])].holder, true
+	return q.waiters()[q.indexOfOrder(q.waitList.firstOrders[m])].holder, true
 }
 
 // HasConflictAhead reports whether a waiter has one ahead of it whose mode is incompatible with its

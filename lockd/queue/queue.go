@@ -367,6 +367,9 @@ func (q *Queue[H]) SetOwn(h H, own []H, shared [2]uint32) []Grant[H] {
 	w.uncountOwner(&q.waitList.owners)
 	w.ownEntries, w.ownIntents = slices.Clone(own), shared
 	w.countOwner(&q.waitList.owners)
+	if q.grantableModeAt(j) == None {
+		return nil // nothing has changed for the other waiters
+	}
 	return q.grantWaiters()
 }
 

@@ -14,7 +14,7 @@ func (s *State) Check() error {
 	if err := s.cur.check(); err != nil {
 		return err
 	}
-	return cmp.Or(s.checkQueues(), s.checkReportIndex(), s.checkPersistentModes(), s.cur.checkUsage(), s.checkSessionIndex(), s.checkRangeIndex(),
+	return cmp.Or(s.checkQueues(), s.checkReportIndex(), s.checkPersistentIndexes(), s.cur.checkUsage(), s.checkSessionIndex(), s.checkRangeIndex(),
 		s.checkEndProgress(), s.cur.checkProtections(), s.checkSubtrees(), s.cur.checkSlotDirectories())
 }
 

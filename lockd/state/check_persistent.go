@@ -32,9 +32,22 @@ func (v *View) checkPersistentLocks() error {
 	return nil
 }
 
-func (s *State) checkPersistentModes() error {
+func (s *State) checkPersistentIndexes() error {
 	if !maps.Equal(s.persistentModes, countPersistentModes(&s.cur)) {
 		return errors.New("the modes of persistent locks are miscounted")
+	}
+	v, indexed := &s.cur, 0
+	for p := range v.AllPersistentLocks() {
+		switch {
+		case !p.IsOrphan():
+		case v.orphans.byKind.Has(p) && v.orphans.byToken.Has(p):
+			indexed++
+		case p != v.firstPersistentLock(p.Ino, OrphanHolder):
+			return fmt.Errorf("orphan lock %+v is not in the index", *p)
+		}
+	}
+	if v.orphans.byKind.Len() != indexed || v.orphans.byToken.Len() != indexed {
+		return errors.New("the index has orphan locks that have ended")
 	}
 	return nil
 }

@@ -67,6 +67,10 @@ func (v *View) HasLinks() bool { return v.level >= 4 }
 // of their own: see Usage.
 func (v *View) HasUserLimits() bool { return v.level >= 4 }
 
+// RevokesRecordsAtOnce reports whether every host answers the revocation of a persistent lock only
+// after the state has dropped its record.
+func (v *View) RevokesRecordsAtOnce() bool { return v.level >= 4 }
+
 // HasAskInUse reports whether a waiting session can ask if the locks that block it are in use.
 func (v *View) HasAskInUse() bool { return v.level >= 4 }
 

@@ -38,6 +38,22 @@ func parseLockDelay(value []byte) time.Duration {
 // for the lock delay of a node below it.
 func (v *View) InLockDelay(ino uint64) bool { return v.ceilingOf(ino) != queue.EX }
 
+// FindLockDelay returns the resource, or the nearest directory above it, whose lock delay blocks a
+// request for a mode. It returns 0 if there is none.
+func (v *View) FindLockDelay(ino uint64, mode queue.Mode) uint64 {
+	for ; mode != queue.None && v.delays.Len() > 0; mode = mode.Intent() {
+		n := v.Node(ino)
+		if n == nil {
+			break
+		}
+		if !v.ceilingOf(ino).Covers(mode) {
+			return ino
+		}
+		ino = n.Parent
+	}
+	return 0
+}
+
 // IsWithheld reports whether a lock delay keeps all locks but NL from a resource, and all byte
 // ranges.
 func (v *View) IsWithheld(ino uint64) bool { return v.ceilingOf(ino) == lockDelayCeiling }

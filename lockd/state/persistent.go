@@ -82,6 +82,27 @@ func (v *View) OrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
 	return v.persistentFrom(PersistentKey{Ino: ino, Session: OrphanHolder})
 }
 
+// FirstPersistentLocks returns so many persistent locks of each session on a resource, without the
+// orphan locks.
+func (v *View) FirstPersistentLocks(ino uint64, count int) iter.Seq[*PersistentLock] {
+	return func(yield func(*PersistentLock) bool) {
+		from, seen := PersistentKey{Ino: ino}, 0
+		for {
+			p := findNext(v.persistent, PersistentLock{PersistentKey: from})
+			if p == nil || p.IsOrphan() || !yield(p) {
+				return
+			}
+			if p.Session != from.Session {
+				seen = 0
+			}
+			from = PersistentKey{Ino: ino, Session: p.Session, ID: p.ID + 1}
+			if seen++; seen == count {
+				from.ID = math.MaxUint64
+			}
+		}
+	}
+}
+
 // persistentFrom returns the locks of the key's resource from the key on.
 func (v *View) persistentFrom(k PersistentKey) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) {
@@ -160,6 +181,9 @@ func (m persistentModes) neededMode(ino, session uint64) (needed queue.Mode) {
 }
 
 func (s *State) addPersistent(p *PersistentLock) {
+	if p.IsOrphan() && s.persistentModes.neededMode(p.Ino, OrphanHolder) != queue.None {
+		s.cur.orphans.add(p)
+	}
 	s.cur.persistent.ReplaceOrInsert(p)
 	s.persistentModes.add(&s.cur, p, 1)
 	s.cur.addUsage(p.UID, Usage{PersistentLocks: 1}, 1)
@@ -174,6 +198,9 @@ func (s *State) takePersistent(k PersistentKey) (p PersistentLock, ok bool) {
 	old, ok := s.cur.persistent.Delete(&PersistentLock{PersistentKey: k})
 	if !ok {
 		return p, false
+	}
+	if old.IsOrphan() {
+		s.cur.orphans.remove(old)
 	}
 	s.persistentModes.add(&s.cur, old, -1)
 	s.cur.addUsage(old.UID, Usage{PersistentLocks: 1}, -1)

@@ -64,7 +64,7 @@ func New() *State {
 func (s *State) buildIndexes() {
 	v := &s.cur
 	s.reportIndex, s.rangeIndex, s.sessionIndex = buildReportIndex(v), buildRangeIndex(v), buildSessionIndex(v)
-	s.persistentModes = countPersistentModes(v)
+	s.persistentModes, v.orphans = countPersistentModes(v), buildOrphanIndex(v)
 	s.subtreeMarks, s.subtreeHeights, v.slotDirectories = buildSubtreeMarks(v), buildSubtreeHeights(v), v.countSlotDirectories()
 	v.protectionsBelow = v.buildProtections()
 	s.sessionIDs = v.liveSessionIDs()
@@ -98,9 +98,9 @@ func (s *State) View() *View {
 		v.reports = s.cur.reports.Copy()
 	}
 	if old != nil && s.changedParts&partPersistent == 0 {
-		v.persistent = old.persistent
+		v.persistent, v.orphans = old.persistent, old.orphans
 	} else {
-		v.persistent = s.cur.persistent.Clone()
+		v.persistent, v.orphans = s.cur.persistent.Clone(), s.cur.orphans.clone()
 	}
 	s.lastView, s.changedParts = v, 0
 	s.cur.ended = nil

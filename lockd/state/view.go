@@ -35,6 +35,7 @@ type View struct {
 	protectionsBelow inodeMap[[]protectionCount]
 	reports          reportTree
 	persistent       *btree.BTreeG[*PersistentLock]
+	orphans          orphanIndex        // derived from persistent
 	sessions         inodeMap[*session] // by ID
 	// the number of directories with slots at or below each directory; derived
 	slotDirectories inodeMap[int]

@@ -49,6 +49,45 @@ func TestUsersShareEachLimitAndRootKeepsAReserve(t *testing.T) {
 	}
 }
 
+func TestWritableFileOfRootDoesNotLeadToTheReserve(t *testing.T) {
+	t.Parallel()
+	d := startDaemon(t, "--max-nodes", "60", "--max-bytes", "300KiB")
+	got := d.MustRunScript(t, fmt.Sprintf(`cd %s; mkdir -m 777 open; install -m 666 /dev/null open/f
+		setpriv --reuid %d --regid %[2]d --clear-groups bash -c '
+			while ln open/f open/$((++i)); do :; done
+			while printf %%1000s >>open/f; do :; done
+			setfattr -n user.a -v "$(printf %%1000s)" open/f' 2>&1 | grep -c 'No space left'
+		head -c 10000 /dev/zero >new`, d.PosixMount, userA))
+	if strings.TrimSpace(got) != "3" {
+		t.Errorf("%s of 3 ways to fill the file end with ENOSPC", got)
+	}
+}
+
+func TestTokenAndListingInACrowd(t *testing.T) {
+	t.Parallel()
+	got := startDaemon(t).MustRunScript(t, `cd $M; ulimit -n 2000
+		coproc { for i in {1..1100}; do exec {fd}<job@pr; done; echo; read _; }
+		read _ <&${COPROC[0]}
+		cat job@token 2>/dev/null || echo none
+		exec 9<job@pr; $BIN check "$(cat job@sequencer)" --mount $M >/dev/null && echo valid
+		test -e .lockfs/held/job/EX@nobody:1 || $BIN ls job | wc -l`)
+	if got := strings.Join(strings.Fields(got), " "); got != "none valid 1102" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestWhyNamesALockDelay(t *testing.T) {
+	t.Parallel()
+	d := startDaemon(t)
+	d.Shell(t).MustRun(`mkdir $M/d; touch $M/d/f; setfattr -n user.lockfs.lockdelay -v 60 $M/d; exec 9<$M/d@pr`)
+	d.Kill()
+	d.Start()
+	harness.WaitUntil(t, time.Minute, "why names the delay", func() (string, bool) {
+		got := d.MustRunScript(t, `exec 9<$M/d/f@ex,async; $BIN why $M/d/f`)
+		return got, strings.Contains(got, "/d is in a lock delay")
+	})
+}
+
 func TestLimitOfEachUserStaysUntilItIsSetTo0(t *testing.T) {
 	d := startDaemon(t)
 	for _, c := range []struct{ args, want string }{{"--max-user-nodes 7", "7"}, {"", "7"}, {"--max-user-nodes 0", ""}} {

@@ -32,7 +32,7 @@ const (
 // commandFile is .lockfs/control, which takes commands to the daemon.
 type commandFile struct{}
 
-func (commandFile) attr(_ *FS, a *fuse.Attr) bool {
+func (commandFile) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	a.Mode, a.Uid = syscall.S_IFREG|0o600, DaemonUID
 	return true
 }

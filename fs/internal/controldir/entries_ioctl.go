@@ -29,17 +29,21 @@ func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, 
 	if err != nil || len(reply) < ioc.ValueSize {
 		return syscall.EINVAL
 	}
-	c.ParkOnce() // a file can have as many locks as the host
+	leave, errno := f.options.Shared.listingTurns.Enter(c)
+	if errno != 0 {
+		return errno
+	}
+	defer leave()
 	visible, lister := f.options.Rights.VisibilityOf(c), f.host.NewLister()
 	text := make(keyValueLines, 0, min(len(entries)*usualEntrySize, ioc.MaxEntriesText+usualEntrySize))
 	next := uint64(request.Next)
 	for looks := 0; next < uint64(len(entries)) && looks < maxEntryLooks; next++ {
-		prefix, locks := dir.locksOfName(f, visible, lister, entries[next].Name)
+		prefix, locks := dir.locksOfName(f, c, visible, lister, entries[next].Name)
 		looks += 1 + len(locks)
 		start := len(text)
 		for i := 0; i < len(locks) && len(text) <= ioc.MaxEntriesText; i++ {
 			text.add("entry", prefix+locks[i].fileName)
-			f.describeLock(&text, c, lister, &locks[i].LockInfo)
+			f.describeLock(&text, c, lister, locks[i].LockInfo)
 		}
 		if len(text) > ioc.MaxEntriesText {
 			if text = text[:start]; start > 0 {
@@ -56,19 +60,20 @@ func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, 
 
 // locksOfName returns the lock that has a name in d, or the locks below a name that stands for a
 // file. prefix leads from d to their names. The kernel has not checked that the user may search d.
-func (d locksDir) locksOfName(f *FS, visible rights.Visibility, lister *lockd.Lister, name string) (prefix string, locks []namedLock) {
+func (d locksDir) locksOfName(f *FS, c *lockd.Call, visible rights.Visibility, lister *lockd.Lister, name string) (prefix string, locks []namedLock) {
 	v := f.host.View()
 	n := v.Node(d.ino)
 	if n == nil || name == "." || name == ".." || name == state.LockName {
 		return "", nil
 	}
 	if !n.Dir || d.own {
-		if lock, ok := (lockInfoFile{dir: d, name: name}).find(f); ok {
+		if lock, ok := (lockInfoFile{dir: d, name: name}).find(f, c); ok {
 			locks = append(locks, lock)
 		}
 		return "", locks
 	}
-	if child := v.Lookup(d.ino, name); child != nil && !child.Dir && visible.CanStat(child.Ino) {
+	// a crowd would not fit into the answer
+	if child := v.Lookup(d.ino, name); child != nil && !child.Dir && visible.CanStat(child.Ino) && !f.host.IsCrowded(child.Ino) {
 		return name + "/", locksDir{ino: child.Ino, waiting: d.waiting}.locks(f, lister)
 	}
 	return "", nil

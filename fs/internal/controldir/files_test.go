@@ -41,7 +41,7 @@ func TestHostFiles(t *testing.T) {
 	hosts = hosts[1:]
 	_, errno := f.Open(callOf(0), node, syscall.O_RDONLY)
 	r.wantStatus("open of a host that left", fuse.Status(errno), fuse.ENOENT)
-	r.wantStatus("stat of a host that left", f.GetAttr(node, new(fuse.AttrOut)), fuse.Status(syscall.ESTALE))
+	r.wantStatus("stat of a host that left", f.GetAttr(callOf(0), node, new(fuse.AttrOut)), fuse.Status(syscall.ESTALE))
 }
 
 // TestDigest checks that equal states have equal digests, and that only root and the daemon's own

@@ -53,7 +53,9 @@ type Kernel interface {
 
 // Shared is what the directories .lockfs of all mounts of one host share. The zero value is ready.
 type Shared struct {
-	listingTurns [16]await.Turnstile // by user: see List
+	listingTurns await.UserTurns // see List
+	// held while the locks of a crowded resource are listed, which takes much memory
+	crowdMu sync.Mutex
 
 	digestMu    sync.Mutex // held during the computation, so that several readers cause only one
 	digestIndex uint64     // the applied index of the last digest
@@ -89,7 +91,7 @@ func New(o Options) *FS {
 //
 // The lock files below .lockfs/tree are nodes of the tree. For such a name Lookup leaves out as it
 // is, and returns the inode number of the directory whose lock file it is.
-func (f *FS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) (lockFileDir uint64, err error) {
+func (f *FS) Lookup(c *lockd.Call, h *fuse.InHeader, name string, out *fuse.EntryOut) (lockFileDir uint64, err error) {
 	var node controlNode = rootDir{}
 	if nodeid.IsControl(h.NodeId) {
 		parent, ok := f.nodes.Get(h.NodeId)
@@ -107,7 +109,7 @@ func (f *FS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) (lockFile
 	if l, ok := node.(dirLockFile); ok {
 		return l.ino, nil
 	}
-	if !f.fillAttr(node, &out.Attr) {
+	if !f.fillAttr(c, node, &out.Attr) {
 		return 0, syscall.ENOENT
 	}
 	id, err := f.nodes.Add(nodeid.ControlBit, node, h, name)
@@ -125,9 +127,9 @@ func (f *FS) Lookup(h *fuse.InHeader, name string, out *fuse.EntryOut) (lockFile
 func (f *FS) Forget(id, lookups uint64) { f.nodes.Forget(id, lookups) }
 
 // GetAttr answers GETATTR.
-func (f *FS) GetAttr(id uint64, out *fuse.AttrOut) fuse.Status {
+func (f *FS) GetAttr(c *lockd.Call, id uint64, out *fuse.AttrOut) fuse.Status {
 	node, ok := f.nodes.Get(id)
-	if !ok || !f.fillAttr(node, &out.Attr) {
+	if !ok || !f.fillAttr(c, node, &out.Attr) {
 		return fuse.Status(syscall.ESTALE)
 	}
 	out.Ino = id
@@ -162,13 +164,11 @@ func (f *FS) List(c *lockd.Call, id uint64, reply func([]fuse.DirEntry) fuse.Sta
 	if !ok {
 		return fuse.ENOTDIR
 	}
-	turns := &f.options.Shared.listingTurns
-	turn := &turns[c.UID%uint32(len(turns))]
-	c.ParkOnce()
-	if errno := turn.Enter(c, false); errno != 0 {
+	leave, errno := f.options.Shared.listingTurns.Enter(c)
+	if errno != 0 {
 		return fuse.Status(errno)
 	}
-	defer turn.Leave()
+	defer leave()
 	entries := append([]fuse.DirEntry{dirEntry(".", true, 0), dirEntry("..", true, state.Root)}, dir.list(f)...)
 	for i := range entries {
 		if entries[i].Ino == 0 {

@@ -38,9 +38,26 @@ func (d locksDir) hiddenDir(v *state.View) *state.Node {
 	return nil
 }
 
+// hiddenFile returns the file that has the name of d in the tree, or nil.
+func (d locksDir) hiddenFile(v *state.View) *state.Node {
+	if !d.own {
+		return nil
+	}
+	if entry := v.Lookup(d.ino, state.LockName); entry != nil && !entry.Dir {
+		return entry
+	}
+	return nil
+}
+
+// isCrowded reports whether listing the locks of d takes long.
+func (d locksDir) isCrowded(f *FS) bool {
+	file := d.hiddenFile(f.host.View())
+	return f.host.IsCrowded(d.ino) || file != nil && f.host.IsCrowded(file.Ino)
+}
+
 // attr gives the directory of a directory its permissions, so that readers see what they could
 // stat(2) in the tree.
-func (d locksDir) attr(f *FS, a *fuse.Attr) bool {
+func (d locksDir) attr(f *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	n := f.host.View().Node(d.ino)
 	if n == nil {
 		return false
@@ -86,7 +103,12 @@ func (d locksDir) list(f *FS) (entries []fuse.DirEntry) {
 		return nil
 	}
 	if !n.Dir || d.own {
+		if d.isCrowded(f) {
+			f.options.Shared.crowdMu.Lock()
+			defer f.options.Shared.crowdMu.Unlock()
+		}
 		locks := d.locks(f, f.host.NewLister())
+		entries = make([]fuse.DirEntry, 0, len(locks))
 		for _, l := range locks {
 			entries = append(entries, dirEntry(l.fileName, false, d.ino))
 		}
@@ -116,21 +138,26 @@ func (d locksDir) list(f *FS) (entries []fuse.DirEntry) {
 type namedLock struct {
 	fileName  string
 	hasNumber bool // the name ends in "#2", "#3" and so on
-	lockd.LockInfo
+	*lockd.LockInfo
 }
 
 // locks returns the locks or waiting requests of the directory's resource, with their file names:
 // `EX@host1:4711`, in waiting `001.EX@host2:99`, for a byte-range lock `PR.0-99@host1:4711`, for an
 // unseen process (see package lockd) `EX@host1:0#7`. Equal names get "#2", "#3" and so on.
 func (d locksDir) locks(f *FS, lister *lockd.Lister) []namedLock {
-	var list []namedLock
+	describe := lister.Locks
+	if d.waiting {
+		describe = lister.Requests
+	}
+	locks := describe(d.ino)
+	if file := d.hiddenFile(f.host.View()); file != nil {
+		locks = append(locks, describe(file.Ino)...)
+	}
+	list := make([]namedLock, 0, len(locks))
 	count := make(map[string]int)
 	position := 0
-	locks := lister.Locks(d.ino)
-	if entry := f.host.View().Lookup(d.ino, state.LockName); d.own && entry != nil && !entry.Dir {
-		locks = append(locks, lister.Locks(entry.Ino)...)
-	}
-	for _, l := range locks {
+	for i := range locks {
+		l := &locks[i]
 		mode, prefix := l.Mode, ""
 		if d.waiting {
 			mode = l.Wanted
@@ -168,7 +195,7 @@ func rangeSuffix(r *lockd.ByteRange) string {
 
 // processID returns the ID of the lock's process or, if that has ended, of the thread that
 // requested the lock.
-func processID(l lockd.LockInfo) uint32 {
+func processID(l *lockd.LockInfo) uint32 {
 	if l.Tgid != 0 {
 		return l.Tgid
 	}
@@ -184,8 +211,8 @@ type lockInfoFile struct {
 
 // attr shows the user of the lock's process as owner, and the time of the grant or request as all
 // times.
-func (l lockInfoFile) attr(f *FS, a *fuse.Attr) bool {
-	lock, ok := l.find(f)
+func (l lockInfoFile) attr(f *FS, c *lockd.Call, a *fuse.Attr) bool {
+	lock, ok := l.find(f, c)
 	if !ok {
 		return false
 	}
@@ -198,12 +225,12 @@ func (l lockInfoFile) attr(f *FS, a *fuse.Attr) bool {
 }
 
 func (l lockInfoFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
-	lock, ok := l.find(f)
+	lock, ok := l.find(f, c)
 	if !ok {
 		return nil, syscall.ENOENT
 	}
 	var t keyValueLines
-	f.describeLock(&t, c, f.host.NewLister(), &lock.LockInfo)
+	f.describeLock(&t, c, f.host.NewLister(), lock.LockInfo)
 	return &virtualfile.Text{Bytes: t}, 0
 }
 
@@ -212,7 +239,7 @@ func (l lockInfoFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, sy
 func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister, lock *lockd.LockInfo) {
 	t.add("path", f.host.View().Path(lock.Ino))
 	t.add("host", lock.Host)
-	t.add("pid", strconv.FormatUint(uint64(processID(*lock)), 10))
+	t.add("pid", strconv.FormatUint(uint64(processID(lock)), 10))
 	if lock.Unseen != 0 {
 		t.add("unseen", strconv.FormatUint(lock.Unseen, 10))
 	}
@@ -243,6 +270,10 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 		t.add("fence", fence.String())
 	}
 	t.add("options", lock.Flags.String())
+	// a byte range has no intents, so only the delay of its file blocks it
+	if at := f.host.View().FindLockDelay(lock.Ino, lock.Wanted); at == lock.Ino || at != 0 && lock.Range == nil {
+		t.add("lock-delay", f.host.View().Path(at))
+	}
 	blockedBy, inherits := lister.Blockers(lock)
 	t.add("blocked-by", formatParties(blockedBy))
 	t.add("inherits", formatParties(inherits))

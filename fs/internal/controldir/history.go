@@ -32,7 +32,7 @@ import (
 // clocks. A line that begins with # says what is missing. Users see what they could stat(2) today.
 type historyFile struct{}
 
-func (historyFile) attr(_ *FS, a *fuse.Attr) bool {
+func (historyFile) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	a.Mode = syscall.S_IFREG | 0o666
 	return true
 }

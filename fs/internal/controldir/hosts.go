@@ -20,7 +20,7 @@ type HostFacts struct {
 // hostsDir is .lockfs/hosts: a file for each host of the cluster.
 type hostsDir struct{}
 
-func (hostsDir) attr(_ *FS, a *fuse.Attr) bool {
+func (hostsDir) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	a.Mode = syscall.S_IFDIR | 0o555
 	return true
 }
@@ -40,7 +40,7 @@ type hostFile struct {
 	name string
 }
 
-func (h hostFile) attr(f *FS, _ *fuse.Attr) bool {
+func (h hostFile) attr(f *FS, _ *lockd.Call, _ *fuse.Attr) bool {
 	_, ok := f.findHost(h.name)
 	return ok
 }

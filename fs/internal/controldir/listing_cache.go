@@ -38,13 +38,21 @@ func newLockListing(d locksDir, locks []namedLock) *lockListing {
 	if len(locks) < minLockListing && !slices.ContainsFunc(locks, isNumbered) {
 		return nil
 	}
-	l := &lockListing{dir: d, locks: make(map[string]namedLock, len(locks)), numbered: map[lockd.LockIdentity]string{}}
+	l := &lockListing{dir: d, locks: byFileName(locks), numbered: map[lockd.LockIdentity]string{}}
 	for _, lock := range locks {
-		if l.locks[lock.fileName] = lock; isNumbered(lock) {
+		if isNumbered(lock) {
 			l.numbered[lock.Identity()] = lock.fileName
 		}
 	}
 	return l
+}
+
+func byFileName(locks []namedLock) map[string]namedLock {
+	m := make(map[string]namedLock, len(locks))
+	for _, lock := range locks {
+		m[lock.fileName] = lock
+	}
+	return m
 }
 
 // noteListing keeps the listing of a directory that was read. A listing that is not worth keeping
@@ -78,24 +86,32 @@ func (l *lockListing) find(file lockInfoFile) (namedLock, bool) {
 
 // find returns the lock. A lock of the kept listing has its name for as long as it exists, though
 // its position in the queue changes. It does not get the name of an equal lock that has ended.
-func (l lockInfoFile) find(f *FS) (namedLock, bool) {
+func (l lockInfoFile) find(f *FS, c *lockd.Call) (namedLock, bool) {
 	listed := f.listings.listed.Load()
 	if lock, ok := listed.find(l); ok {
 		return lock, true
 	}
-	lock, ok := l.findByPresentName(f)
+	lock, ok := l.findByPresentName(f, c)
 	return lock, ok && !listed.hasOtherName(l.dir, &lock)
 }
 
 // findByPresentName returns the lock that would have the name in a new listing.
-func (l lockInfoFile) findByPresentName(f *FS) (namedLock, bool) {
-	if looked := f.listings.looked.Get(l.dir); looked != nil {
+func (l lockInfoFile) findByPresentName(f *FS, c *lockd.Call) (namedLock, bool) {
+	looked := f.listings.looked.Get(l.dir)
+	isCrowded := looked == nil && l.dir.isCrowded(f)
+	if isCrowded {
+		c.ParkOnce()
+		f.options.Shared.crowdMu.Lock()
+		defer f.options.Shared.crowdMu.Unlock()
+		looked = f.listings.looked.Get(l.dir)
+	}
+	if looked != nil {
 		return looked.find(l)
 	}
 	began := time.Now()
 	locks := l.dir.locks(f, f.host.NewLister())
-	if len(locks) >= recent.ManyLocks {
-		f.listings.looked.Keep(l.dir, newLockListing(l.dir, locks), began)
+	if isCrowded || len(locks) >= lockd.ManyLocks {
+		f.listings.looked.Keep(l.dir, &lockListing{dir: l.dir, locks: byFileName(locks)}, began)
 	}
 	for _, lock := range locks {
 		if lock.fileName == l.name {
@@ -133,7 +149,7 @@ func (f *FS) lockedNodesFor(d locksDir) lockedNodes {
 	began := time.Now()
 	nodes, locks := f.findLockedNodes(d.waiting)
 	t := &lockedTree{nodes: nodes}
-	if max(len(nodes), locks) < recent.ManyLocks {
+	if max(len(nodes), locks) < lockd.ManyLocks {
 		f.listings.lockedSet.Forget(d.waiting)
 		return t.nodes
 	}
@@ -150,7 +166,7 @@ func (f *FS) findLockedBelow(d locksDir) (_ lockedNodes, ok bool) {
 	places := []place{{ino: d.ino}}
 	for i := 0; i < len(places); i++ {
 		for _, child := range v.Entries(places[i].ino, "") {
-			if places = append(places, place{child.Ino, cmp.Or(places[i].top, child.Ino)}); len(places) > recent.ManyLocks {
+			if places = append(places, place{child.Ino, cmp.Or(places[i].top, child.Ino)}); len(places) > lockd.ManyLocks {
 				return nil, false
 			}
 		}

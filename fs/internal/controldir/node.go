@@ -16,7 +16,7 @@ type controlNode interface {
 	// attr fills in the permissions, the owner and the times. It returns false if the thing that
 	// the node shows does not exist any longer. The caller has filled in the attributes of a file
 	// that every user may read.
-	attr(f *FS, a *fuse.Attr) bool
+	attr(f *FS, c *lockd.Call, a *fuse.Attr) bool
 }
 
 // controlFile is a file of .lockfs. Its contents are those of the moment of the open.
@@ -39,7 +39,7 @@ type controlDir interface {
 // publicFile is embedded in the types of control files that every user may read.
 type publicFile struct{}
 
-func (publicFile) attr(*FS, *fuse.Attr) bool { return true }
+func (publicFile) attr(*FS, *lockd.Call, *fuse.Attr) bool { return true }
 
 func (publicFile) checkOpen(_ *lockd.Call, flags uint32) syscall.Errno {
 	return virtualfile.CheckReadOnly(flags)
@@ -49,7 +49,7 @@ func (publicFile) checkOpen(_ *lockd.Call, flags uint32) syscall.Errno {
 // may read.
 type privateFile struct{}
 
-func (privateFile) attr(_ *FS, a *fuse.Attr) bool {
+func (privateFile) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	a.Mode, a.Uid = syscall.S_IFREG|0o400, DaemonUID
 	return true
 }
@@ -76,9 +76,9 @@ func checkDaemonUser(c *lockd.Call) syscall.Errno {
 
 // fillAttr writes the attributes of a node, except its inode number. It returns false if the node
 // does not exist any longer.
-func (f *FS) fillAttr(node controlNode, a *fuse.Attr) bool {
+func (f *FS) fillAttr(c *lockd.Call, node controlNode, a *fuse.Attr) bool {
 	*a = fuse.Attr{Nlink: 1, Blksize: virtualfile.BlockSize, Mode: syscall.S_IFREG | 0o444}
-	if !node.attr(f, a) {
+	if !node.attr(f, c, a) {
 		return false
 	}
 	if a.Mode&syscall.S_IFMT == syscall.S_IFREG {

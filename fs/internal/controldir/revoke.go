@@ -16,7 +16,7 @@ func (f *FS) Revoke(c *lockd.Call, dir uint64, name string) error {
 	if !ok || locks.waiting {
 		return syscall.EPERM
 	}
-	lock, ok := lockInfoFile{dir: locks, name: name}.find(f)
+	lock, ok := lockInfoFile{dir: locks, name: name}.find(f, c)
 	if !ok {
 		return syscall.ENOENT
 	}
@@ -26,14 +26,14 @@ func (f *FS) Revoke(c *lockd.Call, dir uint64, name string) error {
 	if n := f.host.View().Node(lock.Ino); checkDaemonUser(c) != 0 && (n == nil || c.UID != n.UID) {
 		return syscall.EPERM
 	}
-	if !f.mayKillHolder(c, &lock.LockInfo) {
+	if !f.mayKillHolder(c, lock.LockInfo) {
 		return syscall.EPERM
 	}
 	user := "root"
 	if c.UID != 0 {
 		user = fmt.Sprintf("user %d", c.UID)
 	}
-	return f.host.Revoke(c, &lock.LockInfo, "revoked by "+user+" on "+f.host.Name())
+	return f.host.Revoke(c, lock.LockInfo, "revoked by "+user+" on "+f.host.Name())
 }
 
 // mayKillHolder reports whether the caller may revoke a lock as far as its fence is concerned. A

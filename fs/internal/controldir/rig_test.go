@@ -87,7 +87,7 @@ func (r *rig) makeFile(name string) uint64 { return r.makeNode(state.Root, name,
 func (r *rig) lookupIn(f *FS, dir uint64, name string, want fuse.Status) uint64 {
 	r.t.Helper()
 	var out fuse.EntryOut
-	_, err := f.Lookup(&fuse.InHeader{NodeId: dir}, name, &out)
+	_, err := f.Lookup(callOf(0), &fuse.InHeader{NodeId: dir}, name, &out)
 	r.wantStatus("lookup of "+name, fuse.ToStatus(err), want)
 	return out.NodeId
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -59,7 +60,7 @@ func rootEntries(o *Options) []rootEntry {
 
 // attr makes the daemon's user the owner, so that the daemon's own calls may change names there;
 // see fs/daemon_requests.go.
-func (rootDir) attr(_ *FS, a *fuse.Attr) bool {
+func (rootDir) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	a.Mode, a.Uid = syscall.S_IFDIR|0o755, DaemonUID
 	return true
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -16,7 +17,7 @@ type treeDir struct{ ino uint64 }
 
 // attr gives the directory the permissions of the tree's directory, so that a program reaches the
 // same lock files as in another view.
-func (d treeDir) attr(f *FS, a *fuse.Attr) bool {
+func (d treeDir) attr(f *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	n := f.host.View().Node(d.ino)
 	if n == nil {
 		return false
@@ -51,4 +52,4 @@ func (d treeDir) list(f *FS) []fuse.DirEntry {
 type dirLockFile struct{ ino uint64 }
 
 // attr is never asked: see [FS.Lookup].
-func (dirLockFile) attr(*FS, *fuse.Attr) bool { return false }
+func (dirLockFile) attr(*FS, *lockd.Call, *fuse.Attr) bool { return false }

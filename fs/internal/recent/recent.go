@@ -8,9 +8,6 @@ import (
 	"time"
 )
 
-// ManyLocks is the number of locks from which on a result about them is worth keeping.
-const ManyLocks = 1024
-
 const reuseFactor = 10
 
 // Results has the kept result for each key. The zero value is empty. It is safe for concurrent use.

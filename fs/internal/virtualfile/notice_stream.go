@@ -121,11 +121,11 @@ type StreamHandover struct {
 	Subscription lockd.SubscriptionHandover
 }
 
-// Export returns the stream for the next daemon.
-func (s *NoticeStream) Export() *StreamHandover {
+// Export returns the stream for the next daemon. For noticesByUser see lockd.Subscription.Export.
+func (s *NoticeStream) Export(noticesByUser map[uint32]int) *StreamHandover {
 	return &StreamHandover{
 		Ino: s.ino, UID: s.reader.UID, GID: s.reader.GID, NonBlocking: !s.block, PollKey: s.waiters.Key(), Rest: s.rest,
-		Groups: s.reader.ListGroups(), Subscription: s.subscription.Export(),
+		Groups: s.reader.ListGroups(), Subscription: s.subscription.Export(noticesByUser),
 	}
 }
 

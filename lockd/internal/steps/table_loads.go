@@ -239,6 +239,40 @@ func tableWithLeavingLocks(c *cluster, size int) {
 	})
 }
 
+// tableWithImpatientWriter makes and withdraws requests for a file with many readers, and for its
+// directory. It also asks for a token that none of them has.
+func tableWithImpatientWriter(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		dir := h.makeNode(state.Root)
+		file := h.makeNode(dir)
+		for range size {
+			h.request(file, queue.PR)
+		}
+		for i := range size / 10 {
+			h.table.Release(h.request([]uint64{file, dir}[i%2], queue.EX))
+			h.table.NotifyDeferred()
+			if h.table.HasLock(file, queue.PR, 1, (*table.Lock).Held) || h.table.HasDeferredNotices() {
+				log.Fatal("a wrong token is confirmed, or notices are due for no request")
+			}
+		}
+	})
+}
+
+// tableWithNullReaders lets requests wait for a directory whose only file has one lock in PR, and
+// as many in NL.
+func tableWithNullReaders(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		dir := h.makeNode(state.Root)
+		file := h.makeNode(dir)
+		h.request(file, queue.PR)
+		for range size {
+			h.request(file, queue.NL)
+			h.request(dir, queue.EX)
+		}
+		h.requireWaits(size)
+	})
+}
+
 // host is a table whose cluster grants all that it asks for.
 type host struct {
 	table   *table.Table

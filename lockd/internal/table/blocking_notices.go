@@ -23,6 +23,9 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 	if !isFirst && r.q.ConflictCount(mode) > maxNotifiedAgain {
 		return
 	}
+	if isFirst && t.notices.deferIfMany(r.noticeLooks(mode), noticeCause{top: r, wanted: mode}, Requester{}) {
+		return
+	}
 	for b := range r.q.Blockers(l) {
 		switch {
 		case b.Waiting:
@@ -40,19 +43,32 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 	}
 }
 
+// noticeLooks returns the number of locks among which the blockers of a request for a mode are.
+func (r *resource) noticeLooks(mode queue.Mode) int {
+	looks := r.q.ConflictCount(mode)
+	if r.q.IntentCount(queue.CW) > 0 && !queue.Compatible(queue.CW, mode) {
+		return max(looks, r.intentCount())
+	}
+	return looks
+}
+
 // notifyOfRecall notifies the locks that block a request of another host. There may be many below a
 // directory. They get a notice only for the first request in each mode, not for those that wait
 // behind it.
 func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 	isFirst := r.recall.details != nil && !r.recall.details.notifiedModes[wanted]
+	if isFirst {
+		r.recall.details.notifiedModes[wanted] = true
+		if t.notices.deferIfMany(r.noticeLooks(wanted), noticeCause{top: r, wanted: wanted, isRemote: true}, by) {
+			return
+		}
+	}
 	if isFirst || r.q.ConflictCount(wanted) <= maxNotifiedAgain {
 		for l := range r.q.ConflictingHolders(wanted) {
 			t.emit(Event{Kind: Blocking, Lock: l, Mode: wanted, Requester: by, Ino: r.ino})
 		}
 	}
-	if isFirst {
-		r.recall.details.notifiedModes[wanted] = true
-	} else if r.recall.details != nil || r.intentCount() > maxNotifiedAgain {
+	if !isFirst && (r.recall.details != nil || r.intentCount() > maxNotifiedAgain) {
 		return
 	}
 	for i := range 2 {
@@ -136,6 +152,9 @@ func (t *Table) notifyOfEachMode(l *Lock, r *resource, blocked []*Lock) {
 func (t *Table) notifyMovedLocks(move state.Change) {
 	r := t.resources[move.Ino]
 	if r == nil || move.Parent == move.NewParent || !r.parent.isWantedOnPath() {
+		return
+	}
+	if t.notices.deferIfMany(r.q.HolderCount()+r.intentCount(), noticeCause{top: r}, Requester{}) {
 		return
 	}
 	for l := range r.q.Holders() {

@@ -138,6 +138,8 @@ func (c *checker) countLock(l *Lock) {
 	c.require(l.resource != nil && !l.resource.isRemoved && l.resource.ino == l.Ino, "inode %d: a lock belongs to a removed resource", l.Ino)
 	c.require(l.waiting == nil || l.waitResource() != nil, "inode %d: a lock has a wait state but does not wait", l.Ino)
 	c.require(l.IsPersistent() || !l.isRecording && !l.isLeaving, "inode %d: an ordinary lock is recorded or left", l.Ino)
+	c.require(!l.Held() || c.t.HasLock(l.Ino, l.Mode, l.Token, func(o *Lock) bool { return o == l }),
+		"inode %d: a lock is not found by its token", l.Ino)
 	if l.isLeaving {
 		_, isHindered := l.findObstacle()
 		c.require(isHindered, "inode %d: a lock could be left, and stays", l.Ino)

@@ -95,6 +95,7 @@
 //     the view after that entry before the first of them.
 //   - Call Tick every 10 ms or so, and before any other input if the clock is past
 //     [Table.Deadline].
-//   - Call GrantDeferred soon while [Table.HasDeferredGrants].
+//   - Call GrantDeferred soon while [Table.HasDeferredGrants], and NotifyDeferred while
+//     [Table.HasDeferredNotices].
 //   - Begin a new session after the end of one. Waiting requests go on in it.
 package table

@@ -77,8 +77,10 @@ func (t *Table) addLock(l *Lock, r *resource) {
 // recordGrant records that l was granted mode, and sets its token.
 func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 	t.updateWriteCounts(l.Ino, l.Mode, mode)
+	t.byToken.remove(l)
 	t.assignToken(l, mode)
 	l.Mode, l.Since = mode, t.now
+	t.byToken.add(l)
 	t.recheckOwnersWaits(l)
 }
 

@@ -184,7 +184,7 @@ func (t *Table) requestNull(r *resource) {
 	if r.host.raiseMode == queue.None || r.host.pendingRaises > 0 || r.host.nullRequested || r.host.effectiveMode() != queue.None {
 		return
 	}
-	if l, ok := r.q.FirstNullWaiter(); ok {
+	if l, ok := r.q.FirstWaiterFor(queue.NL); ok { // only the ceiling blocks it
 		r.host.nullRequested = true
 		s := &statepb.Step{Ino: r.ino, Want: uint32(queue.NL), Flags: uint32(queue.Expedite)}
 		t.propose(pendingCommand{

@@ -73,18 +73,28 @@ func (w *intentWalk) below(dir *resource) bool {
 
 // at yields the holders in the queue of a resource, and reports whether the walk goes on.
 func (w *intentWalk) at(r *resource) bool {
-	for e := range r.q.All() {
-		l := e.Holder
-		place := l.resource // a conversion may be in two queues
-		if l.Mode.Intent() == queue.None {
-			place = l.waitResource()
+	for l := range r.q.ConflictingHolders(queue.EX) { // all but those in NL
+		if !w.look(l, r) {
+			return false
 		}
-		isHolder := place == r && l.intentsAt(w.top) != [2]uint32{}
-		if w.looksLeft--; w.looksLeft < 0 || isHolder && !w.yield(l) {
+	}
+	for e := range r.q.WaitingEntries() {
+		if e.Mode <= queue.NL && !w.look(e.Holder, r) {
 			return false
 		}
 	}
 	return true
+}
+
+// look yields a lock in the queue of r if it is a holder, and reports whether the walk goes on.
+func (w *intentWalk) look(l *Lock, r *resource) bool {
+	place := l.resource // a conversion may be in two queues
+	if l.Mode.Intent() == queue.None {
+		place = l.waitResource()
+	}
+	isHolder := place == r && l.intentsAt(w.top) != [2]uint32{}
+	w.looksLeft--
+	return w.looksLeft >= 0 && (!isHolder || w.yield(l))
 }
 
 // intentsAbove returns the number of intents that the locks and requests at and below r have on its

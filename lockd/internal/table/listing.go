@@ -11,10 +11,47 @@ import (
 // must not change during the iteration.
 func (t *Table) LocksOf(ino uint64) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
-		if r := t.resources[ino]; r != nil {
-			t.yieldLocks(r, yield)
+		for l := range t.HeldLocks(ino) {
+			if !yield(l) {
+				return
+			}
+		}
+		for l := range t.RequestsOf(ino) {
+			if !l.Held() && !yield(l) {
+				return
+			}
 		}
 	}
+}
+
+// RequestsOf returns the locks of one resource whose request or conversion waits: first those in
+// its queue, then those that wait on an ancestor. The table must not change during the iteration.
+func (t *Table) RequestsOf(ino uint64) iter.Seq[*Lock] {
+	return func(yield func(*Lock) bool) {
+		first := t.firstWaitingFor[ino]
+		if first == nil {
+			return
+		}
+		r := first.resource
+		for e := range r.q.WaitingEntries() {
+			if e.Holder.resource == r && !yield(e.Holder) {
+				return
+			}
+		}
+		for l := first; ; l = l.waiting.nextSame {
+			if l.waitResource() != r && !yield(l) || l.waiting.nextSame == first {
+				return
+			}
+		}
+	}
+}
+
+// LockCount returns the number of locks in LocksOf.
+func (t *Table) LockCount(ino uint64) int {
+	if r := t.resources[ino]; r != nil {
+		return int(r.lockCount)
+	}
+	return 0
 }
 
 // HeldLocks returns the held locks of one resource. The table must not change during the iteration.
@@ -91,21 +128,6 @@ func (t *Table) UseOf(ino uint64) ResourceUse {
 
 func (t *Table) useOf(r *resource) ResourceUse {
 	return ResourceUse{Ino: r.ino, IsHeld: r.q.HolderCount() > 0, IsAwaited: t.firstWaitingFor[r.ino] != nil}
-}
-
-// yieldLocks yields the locks of r in the order of LocksOf.
-func (t *Table) yieldLocks(r *resource, yield func(*Lock) bool) {
-	for e := range r.q.All() {
-		if e.Holder.resource == r && !yield(e.Holder) {
-			return
-		}
-	}
-	first := t.firstWaitingFor[r.ino]
-	for l := first; l != nil; l = l.waiting.nextSame {
-		if l.waitResource() != r && l.Mode == queue.None && !yield(l) || l.waiting.nextSame == first {
-			return
-		}
-	}
 }
 
 // Place returns the position of a waiting lock where it waits: first reports whether it is among

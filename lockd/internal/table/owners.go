@@ -96,14 +96,26 @@ func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 	probe := *l
 	probe.resource, probe.Wanted = r, mode
 	for _, s := range t.requestPath(&probe) {
-		req := queue.Request[*Lock]{Holder: l, Mode: probe.modeAt(s), Intent: s != r}
-		for b := range s.q.BlockersOf(req, l.Mode != queue.None && s == r) {
-			if !b.Ceiling || !s.q.Empty() {
-				return s
-			}
+		if s.isContested(l, mode) {
+			return s
 		}
 	}
 	return nil
+}
+
+// isContested reports whether other locks use or await r, a resource on the path of a request, and
+// the request would wait there.
+func (r *resource) isContested(l *Lock, mode queue.Mode) bool {
+	req := queue.Request[*Lock]{Holder: l, Mode: mode}
+	if r.ino != l.Ino {
+		req.Mode, req.Intent = mode.Intent(), true
+	}
+	for b := range r.q.BlockersOf(req, l.Mode != queue.None && !req.Intent) {
+		if !b.Ceiling || !r.q.Empty() {
+			return true
+		}
+	}
+	return false
 }
 
 // SetOwnLocks sets which Rivals of the waiting lock l have the same owner. It keeps the own locks

@@ -20,6 +20,7 @@ func (t *Table) releaseGrant(l *Lock) {
 	t.EndPersistence(l)
 	r := l.resource
 	mode := l.Mode
+	t.byToken.remove(l)
 	l.Mode, l.Token = queue.None, 0
 	t.removeLock(l)
 	t.removeFromOwnLocks(l)

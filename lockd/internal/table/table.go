@@ -57,6 +57,8 @@ type Table struct {
 	// locks that have passed since the last TakeOutput or GrantDeferred
 	passCount      int
 	deferred       []*resource // see deferred_grants.go
+	notices        deferredNotices
+	byToken        tokenIndex
 	dirtyResources []*resource
 	isTakingOver   bool        // no resource is reconciled until FinishTakeOver
 	pathBuffer     []*resource // reused by requestPath
@@ -69,6 +71,7 @@ func New(cfg Config) *Table {
 		cfg: cfg.withDefaults(), resources: make(map[uint64]*resource), firstWaitingFor: make(map[uint64]*Lock),
 		ownLockUsers: make(map[*Lock]map[*Lock]int), tries: make(map[*resource]map[*Lock]struct{}),
 		waitIntents: make(map[*resource][2]int), grantsFrozen: true,
+		notices: deferredNotices{requesters: make(map[noticeCause]Requester)}, byToken: make(tokenIndex),
 	}
 }
 
@@ -108,14 +111,17 @@ func (t *Table) HasOutput() bool { return len(t.output.Proposals)+len(t.output.E
 // TakeOutput returns the output of all inputs since its last call.
 func (t *Table) TakeOutput() Output {
 	out := t.output
-	t.output, t.passCount = Output{}, 0
+	t.output, t.passCount, t.notices.count = Output{}, 0, 0
 	return out
 }
 
 // emit adds an event to the output.
 func (t *Table) emit(e Event) {
-	if e.Kind == Blocking && e.Lock.isRecording {
-		return // it comes after Granted, see announceGrant
+	if e.Kind == Blocking {
+		if e.Lock.isRecording {
+			return // it comes after Granted, see announceGrant
+		}
+		t.notices.count++
 	}
 	t.output.Events = append(t.output.Events, e)
 }

@@ -142,6 +142,7 @@ func (t *Table) RestoreLock(l *Lock, held HeldLock) bool {
 	}
 	t.updateWriteCounts(l.Ino, queue.None, held.Mode)
 	l.Mode, l.Flags, l.Since, l.Token = held.Mode, held.Flags, held.Since, held.Token
+	t.byToken.add(l)
 	l.persistentID, t.lastPersistentID = held.PersistentID, max(t.lastPersistentID, held.PersistentID)
 	if l.isLeaving = held.IsLeaving; l.isLeaving {
 		t.leaving = append(t.leaving, l)

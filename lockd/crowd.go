@@ -1,0 +1,161 @@
+// A resource can have as many locks as the host. This file keeps such a crowd from holding the
+// mutex, and finds the locks of one process in it.
+
+package lockd
+
+import (
+	"iter"
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/process"
+)
+
+// ManyLocks is the number of locks from which on they are a crowd.
+const ManyLocks = 1024
+
+// IsCrowded reports whether a resource has many locks or requests of one kind, on any host.
+func (h *Host) IsCrowded(ino uint64) bool {
+	h.mu.Lock()
+	count := h.table.LockCount(ino)
+	h.mu.Unlock()
+	v := h.View()
+	return count >= ManyLocks || hasMany(v.Reports(ino)) || hasMany(v.PersistentLocks(ino)) ||
+		hasMany(v.Ranges(ino)) || hasMany(v.RangeWaits(ino))
+}
+
+func hasMany[T any](locks iter.Seq[T]) bool {
+	count := 0
+	for range locks {
+		if count++; count == ManyLocks {
+			return true
+		}
+	}
+	return false
+}
+
+// visitInParts calls begin with the number of some locks of the table, and then visit for each of
+// them, under the mutex. In a crowd it releases the mutex now and then, and leaves out the locks
+// that have ended meanwhile.
+func (h *Host) visitInParts(locks iter.Seq[*table.Lock], begin func(count int), visit func(*table.Lock)) {
+	h.lockAndUpdateTime()
+	defer h.unlock()
+	list := slices.Collect(locks)
+	if len(list) < ManyLocks {
+		begin(len(list))
+	} else {
+		h.unlock()
+		begin(len(list))
+		h.mu.Lock()
+	}
+	for i, t := range list {
+		if i > 0 && i%ManyLocks == 0 {
+			h.unlock()
+			h.mu.Lock()
+		}
+		if t.Held() || t.Waits() {
+			visit(t)
+		}
+	}
+}
+
+// requester is the process that makes a request.
+type requester struct {
+	process uint32
+	files   []process.File // see Owner.Files
+	lineage []uint32       // see Owner.Lineage; nil if none of the files has a crowd
+	hasMany bool           // it may have many locks
+}
+
+// lookAtRequester reads what is needed to find the locks of a process. The caller does not hold the
+// mutex.
+func (rp *reporter) lookAtRequester(owner Owner) *requester {
+	by := &requester{process: owner.Process(), files: slices.Collect(owner.Files())}
+	rp.mu.Lock()
+	hasCrowd := slices.ContainsFunc(by.files, rp.hasCrowdOn)
+	by.hasMany = hasCrowd || len(by.files)+rp.byRequester[by.process].Len()+rp.byOpener[by.process].Len() >= ManyLocks
+	rp.mu.Unlock()
+	if hasCrowd {
+		by.lineage = owner.Lineage()
+	}
+	return by
+}
+
+func (rp *reporter) hasCrowdOn(file process.File) bool {
+	return rp.table.HeldCount(file.Ino)+rp.byOtherFile[file].Len() >= ManyLocks
+}
+
+// openIn returns the held locks whose descriptors are open on the files of a process. Of a crowd it
+// returns only the reported locks of the process and its ancestors. The caller holds the mutex.
+func (rp *reporter) openIn(by *requester) iter.Seq[*Lock] {
+	return func(yield func(*Lock) bool) {
+		crowded := make(map[process.File]bool)
+		for _, file := range by.files {
+			if by.lineage != nil && rp.hasCrowdOn(file) {
+				crowded[file] = true
+				continue
+			}
+			for l := range rp.openOn(file) {
+				if !yield(l) {
+					return
+				}
+			}
+		}
+		for l := range rp.reportedBy(by.lineage) {
+			if crowded[l.File] && !yield(l) {
+				return
+			}
+		}
+	}
+}
+
+// reportedBy returns the reported locks that some processes have requested or opened, each once.
+func (rp *reporter) reportedBy(pids []uint32) iter.Seq[*Lock] {
+	return func(yield func(*Lock) bool) {
+		for _, pid := range pids {
+			for l := range rp.byRequester[pid].All {
+				if !yield(l) {
+					return
+				}
+			}
+			for l := range rp.byOpener[pid].All {
+				if !slices.Contains(pids, l.tgid) && !yield(l) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// newestLocks yields the locks that may be missing in the indexes of reported locks.
+func (rp *reporter) newestLocks(yield func(*Lock) bool) {
+	for l := rp.locks.first; l != nil; l = l.next {
+		if !yield(l) {
+			return
+		}
+	}
+	for i := range rp.unsent {
+		if l := rp.unsent[i].lock; l != nil && !yield(l) {
+			return
+		}
+	}
+}
+
+// OwnerOf returns the Owner for the process of a thread.
+func (h *Host) OwnerOf(thread uint32) Owner { return h.cfg.Processes.Owner(thread, process.File{}) }
+
+// LikelyListeners returns the listeners of those held locks of a resource that a process is likely
+// to have: the locks of its lineage, and the newest ones.
+func (h *Host) LikelyListeners(owner Owner, ino uint64) map[Listener]struct{} {
+	lineage, listeners := owner.Lineage(), make(map[Listener]struct{})
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, locks := range [...]iter.Seq[*Lock]{h.reporter.reportedBy(lineage), h.reporter.newestLocks} {
+		for l := range locks {
+			if l.t.Ino == ino && l.Listener != nil {
+				listeners[l.Listener] = struct{}{}
+			}
+		}
+	}
+	return listeners
+}

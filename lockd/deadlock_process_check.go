@@ -1,0 +1,90 @@
+// A cycle of waits is a deadlock if no process can release one of its locks. That check reads all
+// processes of the machine, so the checks take turns, and many waits share one.
+
+package lockd
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/process"
+)
+
+// isStuck reports whether no process can release one of the descriptors, according to canRelease.
+// That function looks at all threads of some processes, and a thousand calls at once would leave no
+// processor for the renewal of the lease. So the calls take turns. The caller does not hold the
+// mutex.
+func (d *deadlocks) isStuck(canRelease func([]process.Descriptor, process.Threads) bool, descriptors []process.Descriptor) bool {
+	select {
+	case d.processCheckTurn <- struct{}{}:
+		defer func() { <-d.processCheckTurn }()
+		return !canRelease(descriptors, d.threads)
+	case <-d.stopped:
+		return false
+	}
+}
+
+// cycleBatch has the suspicions that have waited for their turn together. If all their processes are
+// stuck, as when a thousand readers convert to EX, one check serves them all.
+type cycleBatch struct {
+	descriptors map[uint64][]process.Descriptor // by suspicion
+
+	isChecked, isStuck bool // guarded by deadlocks.processCheckTurn
+}
+
+// isCycleStuck is isStuck for the descriptors of a suspicion. It returns false if that has ended.
+func (d *deadlocks) isCycleStuck(id uint64, descriptors []process.Descriptor) bool {
+	d.mu.Lock()
+	if d.nextBatch == nil {
+		d.nextBatch = &cycleBatch{descriptors: make(map[uint64][]process.Descriptor)}
+	}
+	b := d.nextBatch
+	b.descriptors[id] = descriptors
+	d.mu.Unlock()
+	return d.isStuck(func(descriptors []process.Descriptor, threads process.Threads) bool {
+		if !b.isChecked {
+			b.isChecked, b.isStuck = true, d.checkNextBatch()
+		}
+		return d.View().Suspicion(id) == nil || !b.isStuck && d.cfg.Processes.CanRelease(descriptors, threads)
+	}, descriptors)
+}
+
+// checkNextBatch closes the batch, and reports whether it has several suspicions and all are stuck.
+func (d *deadlocks) checkNextBatch() bool {
+	d.mu.Lock()
+	b := d.nextBatch
+	d.nextBatch = nil
+	d.mu.Unlock()
+	all := make(map[process.Descriptor]bool)
+	for id, descriptors := range b.descriptors {
+		if d.View().Suspicion(id) == nil {
+			continue
+		}
+		for _, x := range descriptors {
+			all[x] = true
+		}
+	}
+	return len(b.descriptors) > 1 && !d.cfg.Processes.CanRelease(slices.Collect(maps.Keys(all)), d.threads)
+}
+
+// processCheck identifies the waits that share one check of the processes: those for one lock, or
+// all of a process that has many.
+type processCheck struct {
+	lock    *Lock
+	process uint32
+}
+
+// isProcessCheckDue reports whether it is time to check which processes can release a lock. If so,
+// it notes that the caller does it. The caller holds the mutex.
+func (d *deadlocks) isProcessCheckDue(check processCheck) bool {
+	if d.recentChecks[check] {
+		return false
+	}
+	d.recentChecks[check] = true
+	d.runAfter(suspicionTick*9/10, func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		delete(d.recentChecks, check)
+	})
+	return true
+}

@@ -1,0 +1,129 @@
+package table
+
+import (
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// A million locks can block one request, and a program can make and withdraw that request again and
+// again. So a crowd gets its blocking notices from a walk that goes on in parts. One walk serves all
+// requests for a mode that came before its start, and it ends as soon as none waits any more.
+
+const (
+	// maxNoticesAtOnce is the number of Blocking events in one Output from which on walks are used.
+	maxNoticesAtOnce = 1024
+	// looksPerPart is the number of locks and resources that one call of NotifyDeferred looks at.
+	looksPerPart = 256
+)
+
+// noticeCause is the reason for a walk over the locks at and below a resource.
+type noticeCause struct {
+	top      *resource
+	wanted   queue.Mode // requested at top; None: top was moved below a request
+	isRemote bool       // the request is of another host
+}
+
+// deferredNotices are the walks that are due, and the one under way.
+type deferredNotices struct {
+	due        []noticeCause
+	requesters map[noticeCause]Requester // the latest one of each cause in due
+	count      int                       // Blocking events since the last TakeOutput
+
+	cause     noticeCause
+	requester Requester
+	resources []*resource // still to be looked at
+	locks     []*Lock     // of the last resource, still to be looked at
+}
+
+// deferIfMany notes that a walk is due if so many locks cannot be notified at once, and reports
+// whether it did.
+func (d *deferredNotices) deferIfMany(locks int, cause noticeCause, by Requester) bool {
+	if locks <= maxNotifiedAgain || d.count+locks <= maxNoticesAtOnce {
+		return false
+	}
+	if _, isDue := d.requesters[cause]; !isDue {
+		d.due = append(d.due, cause)
+	}
+	d.requesters[cause] = by
+	return true
+}
+
+// HasDeferredNotices reports whether NotifyDeferred has something to do.
+func (t *Table) HasDeferredNotices() bool {
+	d := &t.notices
+	return len(d.due)+len(d.resources)+len(d.locks) > 0 && !t.isTakingOver
+}
+
+// NotifyDeferred emits the next part of the deferred Blocking events.
+func (t *Table) NotifyDeferred() {
+	d := &t.notices
+	for looks := 0; looks < looksPerPart && t.HasDeferredNotices(); looks++ {
+		switch {
+		case len(d.resources)+len(d.locks) == 0 || !d.cause.isAwaited():
+			d.beginNextWalk()
+		case len(d.locks) > 0:
+			t.notifyOfCause(d.locks[0])
+			d.locks = d.locks[1:]
+		default:
+			d.enterNextResource()
+		}
+	}
+	if len(d.resources)+len(d.locks) == 0 {
+		d.resources, d.locks = nil, nil
+	}
+}
+
+func (d *deferredNotices) beginNextWalk() {
+	if d.resources, d.locks = nil, nil; len(d.due) == 0 {
+		return
+	}
+	d.cause, d.due = d.due[0], d.due[1:]
+	d.requester, d.resources = d.requesters[d.cause], []*resource{d.cause.top}
+	delete(d.requesters, d.cause)
+}
+
+// enterNextResource copies the locks and the children of a resource, since both lists can change
+// between two parts. A lock that is granted or moved there later has notices of its own.
+func (d *deferredNotices) enterNextResource() {
+	last := len(d.resources) - 1
+	r := d.resources[last]
+	d.resources = d.resources[:last]
+	d.locks = slices.AppendSeq(make([]*Lock, 0, r.q.HolderCount()), r.q.Holders())
+	for c := r.firstChild; c != nil && r.intentCount() > 0; c = c.nextSibling {
+		d.resources = append(d.resources, c)
+	}
+}
+
+// isAwaited reports whether a request may still wait because of which the walk is made.
+func (c noticeCause) isAwaited() bool {
+	switch {
+	case c.wanted == queue.None:
+		return c.top.parent.isWantedOnPath()
+	case c.isRemote:
+		return c.top.recall.details != nil
+	}
+	return c.top.q.WantedCount(c.wanted) > 0
+}
+
+// notifyOfCause notifies a lock of the walk, if it still blocks the request.
+func (t *Table) notifyOfCause(l *Lock) {
+	c := t.notices.cause
+	held := l.Mode
+	if l.resource != c.top {
+		held = held.Intent()
+	}
+	switch {
+	case held == queue.None || l.resource != c.top && !l.resource.isBelow(c.top):
+	case c.wanted == queue.None:
+		t.notifyFirstBlockedAbove(l)
+	case queue.Compatible(held, c.wanted):
+	case c.isRemote:
+		t.emit(Event{Kind: Blocking, Lock: l, Mode: c.wanted, Requester: t.notices.requester, Ino: c.top.ino})
+	default:
+		w, _ := c.top.q.FirstWaiterFor(c.wanted)
+		if isExempt := t.listsAsOwn(w, l) && w.exemptionBy(l, c.top) != (exemption{}); w != l && !isExempt {
+			t.emit(Event{Kind: Blocking, Lock: l, Mode: c.wanted, Waiter: w, Ino: c.top.ino})
+		}
+	}
+}

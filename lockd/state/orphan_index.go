@@ -1,0 +1,93 @@
+package state
+
+import (
+	"cmp"
+	"iter"
+	"math"
+
+	"github.com/google/btree"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// orphanIndex finds an orphan lock among the many of one resource. It has every orphan lock that is
+// not the oldest of its resource, and perhaps the oldest too. So it is empty in most clusters.
+type orphanIndex struct {
+	byKind, byToken *btree.BTreeG[*PersistentLock]
+}
+
+func buildOrphanIndex(v *View) orphanIndex {
+	x := orphanIndex{
+		byKind: btree.NewG(treeDegree, func(a, b *PersistentLock) bool {
+			return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Mode, b.Mode), cmp.Compare(a.Host, b.Host),
+				cmp.Compare(a.UID, b.UID), cmp.Compare(a.ID, b.ID)) < 0
+		}),
+		byToken: btree.NewG(treeDegree, func(a, b *PersistentLock) bool {
+			return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Token, b.Token), cmp.Compare(a.Mode, b.Mode),
+				cmp.Compare(a.PID, b.PID), cmp.Compare(a.ID, b.ID)) < 0
+		}),
+	}
+	last := new(PersistentLock)
+	for p := range v.AllPersistentLocks() {
+		if last.IsOrphan() && last.Ino == p.Ino {
+			x.add(p)
+		}
+		last = p
+	}
+	return x
+}
+
+func (x orphanIndex) clone() orphanIndex { return orphanIndex{x.byKind.Clone(), x.byToken.Clone()} }
+
+func (x orphanIndex) add(p *PersistentLock) {
+	x.byKind.ReplaceOrInsert(p)
+	x.byToken.ReplaceOrInsert(p)
+}
+
+func (x orphanIndex) remove(p *PersistentLock) {
+	x.byKind.Delete(p)
+	x.byToken.Delete(p)
+}
+
+// findNext returns the first lock of the same resource that is not before a given one, or nil.
+func findNext(tree *btree.BTreeG[*PersistentLock], from PersistentLock) (next *PersistentLock) {
+	tree.AscendGreaterOrEqual(&from, func(p *PersistentLock) bool {
+		if p.Ino == from.Ino {
+			next = p
+		}
+		return false
+	})
+	return next
+}
+
+// OldestOrphanLocks returns, for each mode, host and user, the oldest orphan lock of a resource. It
+// may return one more.
+func (v *View) OldestOrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
+	return func(yield func(*PersistentLock) bool) {
+		oldest := v.firstPersistentLock(ino, OrphanHolder)
+		if oldest == nil || !yield(oldest) {
+			return
+		}
+		for from := (PersistentLock{PersistentKey: PersistentKey{Ino: ino}}); ; from.ID = math.MaxUint64 {
+			p := findNext(v.orphans.byKind, from)
+			if p == nil || !yield(p) {
+				return
+			}
+			from = *p
+		}
+	}
+}
+
+// FindOrphanLock returns an orphan lock of a resource with a mode and a token, or nil. If pid is
+// not 0, that process must have left it.
+func (v *View) FindOrphanLock(ino uint64, mode queue.Mode, token uint64, pid uint32) *PersistentLock {
+	isMeant := func(p *PersistentLock) bool { return p.Mode == mode && p.Token == token && (pid == 0 || p.PID == pid) }
+	if oldest := v.firstPersistentLock(ino, OrphanHolder); oldest == nil || isMeant(oldest) {
+		return oldest
+	}
+	from := PersistentLock{PersistentKey: PersistentKey{Ino: ino}, Mode: mode, Token: token, PID: pid}
+	if p := findNext(v.orphans.byToken, from); p != nil && isMeant(p) {
+		return p
+	}
+	return nil
+}
