@@ -35,7 +35,7 @@ var loads = map[string]load{
 	"table-with-conversion": {run: tableWithConversion, limit: 60_000, shortSize: 2000},
 	"table-with-own-wait":   {run: tableWithOwnWait, limit: 60_000, shortSize: 2000},
 	"table-with-null-locks": {run: tableWithNullLocks, limit: 60_000, shortSize: 2000},
-	"table-with-retreats":   {run: tableWithRetreats, limit: 60_000, shortSize: 2000},
+	"table-with-retreats":   {run: tableWithRetreats, limit: 30_000, shortSize: 2000},
 	"table-with-one-writer": {run: tableWithOneWriter, limit: 30_000, shortSize: 2000},
 	"table-with-converters": {run: tableWithConverters, limit: 60_000, shortSize: 2000},
 	"table-with-upgrades":   {run: tableWithUpgrades, limit: 30_000, shortSize: 1000},
