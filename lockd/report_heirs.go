@@ -15,6 +15,21 @@ const heirInterval = 2 * time.Second
 // maxHeirs limits the search for heirs: each takes milliseconds. The next ones follow later.
 const maxHeirs = 16
 
+// watchHeirs is the goroutine that calls reportHeirs. A search can read millions of descriptors, so
+// no report waits for it.
+func (rp *reporter) watchHeirs() {
+	ticker := time.NewTicker(heirInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-rp.stopped:
+			return
+		case <-ticker.C:
+			rp.reportHeirs()
+		}
+	}
+}
+
 // reportHeirs finds the processes that have inherited reported locks, and has these locks reported
 // again.
 func (rp *reporter) reportHeirs() {

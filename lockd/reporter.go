@@ -163,15 +163,11 @@ func (rp *reporter) reset() {
 // run is the goroutine that sends the reports. It looks at processes, which may block.
 func (rp *reporter) run() {
 	defer rp.work.Done()
-	heirs := time.NewTicker(heirInterval)
-	defer heirs.Stop()
+	rp.work.Go(rp.watchHeirs)
 	for {
 		select {
 		case <-rp.stopped:
 			return
-		case <-heirs.C:
-			rp.reportHeirs()
-			continue
 		case <-rp.wake:
 		}
 		for rp.sendDueReports() {

@@ -123,7 +123,7 @@ func FindUsers(mounts []Mount) (Users, error) {
 			left = append(left, m)
 		}
 	}
-	users, err := scanProcesses(left)
+	users, err := scanProcesses(left, maxReads)
 	if err == nil && !users.exist() {
 		// checked again: the last file may have been closed meanwhile
 		users.Unseen = slices.ContainsFunc(left, stillExists)

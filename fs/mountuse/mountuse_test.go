@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -64,7 +65,7 @@ func TestScanProcesses(t *testing.T) {
 			m, err := MountOf(dir)
 			fixture.Must(t, err)
 			mounts := []Mount{m}
-			before, err := scanProcesses(mounts)
+			before, err := scanProcesses(mounts, math.MaxInt)
 			if err != nil || len(before.PIDs) > 0 {
 				t.Fatalf("nobody has it open yet: %+v %v", before, err)
 			}
@@ -75,7 +76,7 @@ func TestScanProcesses(t *testing.T) {
 			args := x.args(dir)
 			pid, release := hold(t, args[0], args[1:]...)
 			for _, step := range []string{"mounted", "detached"} {
-				use, err := scanProcesses(mounts)
+				use, err := scanProcesses(mounts, math.MaxInt)
 				if err != nil || !slices.Equal(use.PIDs, []int{pid}) || use.Hidden > before.Hidden {
 					t.Errorf("%s: %+v %v, want %d", step, use, err, pid)
 				}
@@ -87,7 +88,7 @@ func TestScanProcesses(t *testing.T) {
 				}
 			}
 			release()
-			if use, err := scanProcesses(mounts); err != nil || len(use.PIDs) > 0 {
+			if use, err := scanProcesses(mounts, math.MaxInt); err != nil || len(use.PIDs) > 0 {
 				t.Errorf("it was released: %+v %v", use, err)
 			}
 		})
@@ -125,5 +126,14 @@ func TestCanEndSessions(t *testing.T) {
 		if gone != x.gone || !strings.Contains(why, x.why) || len(stay) != x.stay {
 			t.Errorf("%s: %v, %q, stay %v", x.name, gone, why, stay)
 		}
+	}
+}
+
+func TestSearchThatGivesUpLetsTheSessionExpire(t *testing.T) {
+	hold(t, "sh", "-c", "echo held; read x")
+	record := Record{BootID: "boot", Mounts: []Mount{{Path: "/locks", Dev: math.MaxUint64}}}
+	canEnd, reason, _ := CanEndSessions(record, "boot", func(m []Mount) (Users, error) { return scanProcesses(m, 1) })
+	if canEnd || !strings.Contains(reason, errTooMany.Error()) {
+		t.Errorf("the session can end: %v, since %s", canEnd, reason)
 	}
 }

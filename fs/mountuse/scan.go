@@ -14,15 +14,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// maxReads is the number of descriptors and mappings after which a search gives up. Each takes some
+// 10 µs, the daemon's start waits for them, and the processes of any user can have millions.
+const maxReads = 1 << 17
+
+var errTooMany = errors.New("the processes of this machine have too many open files")
+
 // scanProcesses finds the processes that have files of these mounts open or mapped, other than this
 // process. It recognises the files by their device number, so it finds them in any mount namespace
-// and in detached mounts (umount -l).
-func scanProcesses(mounts []Mount) (Users, error) {
+// and in detached mounts (umount -l). It looks at no more than so many descriptors and mappings.
+func scanProcesses(mounts []Mount, reads int) (Users, error) {
 	var users Users
 	if len(mounts) == 0 {
 		return users, nil
 	}
-	s := scan{mounts: mounts}
+	s := scan{mounts: mounts, readsLeft: reads}
 	procs, err := os.ReadDir("/proc")
 	if err != nil {
 		return users, err
@@ -36,6 +42,8 @@ func scanProcesses(mounts []Mount) (Users, error) {
 		switch {
 		case uses:
 			users.PIDs = append(users.PIDs, pid)
+		case errors.Is(err, errTooMany):
+			return users, err
 		case err == nil, errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ESRCH):
 			// the last two: the process ended meanwhile
 		case s.mayUse(p.Name()):
@@ -46,7 +54,10 @@ func scanProcesses(mounts []Mount) (Users, error) {
 }
 
 // scan is a search for files of some mounts.
-type scan struct{ mounts []Mount }
+type scan struct {
+	mounts    []Mount
+	readsLeft int
+}
 
 // usedBy reports whether a process has a file of the mounts open or mapped. dir is its directory in
 // /proc.
@@ -56,6 +67,9 @@ func (s *scan) usedBy(dir string) (bool, error) {
 		return false, err
 	}
 	for _, fd := range fds {
+		if s.readsLeft--; s.readsLeft < 0 {
+			return false, errTooMany
+		}
 		var st unix.Statx_t
 		// follows the link to the file, without a request to its daemon
 		flags := unix.AT_STATX_DONT_SYNC | unix.AT_NO_AUTOMOUNT
@@ -90,6 +104,9 @@ func (s *scan) mappedBy(dir string) (bool, error) {
 	lines := bufio.NewScanner(h)
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() { // address perms offset major:minor inode path
+		if s.readsLeft--; s.readsLeft < 0 {
+			return false, errTooMany
+		}
 		if slices.ContainsFunc(devices, func(d []byte) bool { return bytes.Contains(lines.Bytes(), d) }) {
 			return true, nil
 		}

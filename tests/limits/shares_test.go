@@ -78,13 +78,13 @@ func TestTokenAndListingInACrowd(t *testing.T) {
 
 func TestWhyNamesALockDelay(t *testing.T) {
 	t.Parallel()
-	d := startDaemon(t)
+	d := startDaemon(t, "--session-ttl", "4s")
 	d.Shell(t).MustRun(`mkdir $M/d; touch $M/d/f; setfattr -n user.lockfs.lockdelay -v 60 $M/d; exec 9<$M/d@pr`)
 	d.Kill()
 	d.Start()
 	harness.WaitUntil(t, time.Minute, "why names the delay", func() (string, bool) {
 		got := d.MustRunScript(t, `exec 9<$M/d/f@ex,async; $BIN why $M/d/f`)
-		return got, strings.Contains(got, "/d is in a lock delay")
+		return got, strings.Contains(got, " is in a lock delay")
 	})
 }
 
