@@ -116,6 +116,35 @@ func TestEachLockOfACrowdGetsOneBlockingNotice(t *testing.T) {
 	}
 }
 
+// releasingListener releases another lock when its own one blocks a request.
+type releasingListener struct {
+	recorder
+	release func()
+}
+
+func (l *releasingListener) Notice(n lockd.Notice) {
+	l.recorder.Notice(n)
+	l.release()
+}
+
+func TestCrowdThatShrinksMissesNoBlockingNotice(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino, listeners := r.make("/a"), make([]releasingListener, 3*crowdSize)
+		var others []*lockd.Lock
+		for i := range listeners {
+			listeners[i].release = func() { r.h.Release(others[len(others)-1-i]) }
+			r.must(r.h.Lock(call(1), &lockd.Lock{Listener: &listeners[i]}, lockd.Request{Ino: ino, Mode: queue.PR}))
+			others = append(others, r.lock(ino, queue.PR, 1))
+		}
+		r.must(r.h.LockAsync(call(2), new(lockd.Lock), lockd.Request{Ino: ino, Mode: queue.EX}))
+		for i := range listeners {
+			if got := listeners[i].kinds(); got != "blocking:EX" {
+				t.Fatalf("lock %d has the notices %q", i, got)
+			}
+		}
+	})
+}
+
 func TestCrowdIsListedAndItsTokensAreConfirmed(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

@@ -196,6 +196,9 @@ func (q *Queue[H]) Holders() iter.Seq[H] {
 	}
 }
 
+// HolderAt returns the holder at an index of Holders.
+func (q *Queue[H]) HolderAt(i int) H { return q.granted[i].holder }
+
 // ConflictingHolders returns the holders of the listed locks that are incompatible with m. The
 // queue must not change during the iteration.
 func (q *Queue[H]) ConflictingHolders(m Mode) iter.Seq[H] {

@@ -41,7 +41,7 @@ var loads = map[string]load{
 	"table-with-upgrades":   {run: tableWithUpgrades, limit: 30_000, shortSize: 1000},
 	"table-with-busy-owner": {run: tableWithBusyOwner, limit: 60_000, shortSize: 2000},
 	"table-with-busy-dir":   {run: tableWithBusyDirectory, limit: 60_000, shortSize: 2000},
-	"table-with-impatience": {run: tableWithImpatientWriter, limit: 900_000, shortSize: 11_000},
+	"table-with-impatience": {run: tableWithImpatientWriter, limit: 200_000, shortSize: 11_000},
 	"table-with-null-crowd": {run: tableWithNullReaders, limit: 60_000, shortSize: 2000},
 	"table-with-tries":      {run: tableWithTries, limit: 60_000, shortSize: 2000},
 	"table-with-leaving":    {run: tableWithLeavingLocks, limit: 60_000, shortSize: 2000},

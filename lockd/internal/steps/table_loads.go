@@ -249,7 +249,9 @@ func tableWithImpatientWriter(c *cluster, size int) {
 			h.request(file, queue.PR)
 		}
 		for i := range size / 10 {
-			h.table.Release(h.request([]uint64{file, dir}[i%2], queue.EX))
+			writer := h.request([]uint64{file, dir}[i%2], queue.EX)
+			h.table.NotifyDeferred()
+			h.table.Release(writer)
 			h.table.NotifyDeferred()
 			if h.table.HasLock(file, queue.PR, 1, (*table.Lock).Held) || h.table.HasDeferredNotices() {
 				log.Fatal("a wrong token is confirmed, or notices are due for no request")

@@ -1,10 +1,6 @@
 package table
 
-import (
-	"slices"
-
-	"github.com/lockfs/lockfs/lockd/queue"
-)
+import "github.com/lockfs/lockfs/lockd/queue"
 
 // A million locks can block one request, and a program can make and withdraw that request again and
 // again. So a crowd gets its blocking notices from a walk that goes on in parts. One walk serves all
@@ -33,7 +29,10 @@ type deferredNotices struct {
 	cause     noticeCause
 	requester Requester
 	resources []*resource // still to be looked at
-	locks     []*Lock     // of the last resource, still to be looked at
+	// The holders of current before the index locksLeft are still to be looked at. They only move
+	// toward the front, so a walk from the back misses none. It may meet one twice.
+	current   *resource
+	locksLeft int
 }
 
 // deferIfMany notes that a walk is due if so many locks cannot be notified at once, and reports
@@ -52,7 +51,7 @@ func (d *deferredNotices) deferIfMany(locks int, cause noticeCause, by Requester
 // HasDeferredNotices reports whether NotifyDeferred has something to do.
 func (t *Table) HasDeferredNotices() bool {
 	d := &t.notices
-	return len(d.due)+len(d.resources)+len(d.locks) > 0 && !t.isTakingOver
+	return len(d.due)+len(d.resources)+d.locksLeft > 0 && !t.isTakingOver
 }
 
 // NotifyDeferred emits the next part of the deferred Blocking events.
@@ -60,22 +59,24 @@ func (t *Table) NotifyDeferred() {
 	d := &t.notices
 	for looks := 0; looks < looksPerPart && t.HasDeferredNotices(); looks++ {
 		switch {
-		case len(d.resources)+len(d.locks) == 0 || !d.cause.isAwaited():
+		case len(d.resources)+d.locksLeft == 0 || !d.cause.isAwaited():
 			d.beginNextWalk()
-		case len(d.locks) > 0:
-			t.notifyOfCause(d.locks[0])
-			d.locks = d.locks[1:]
+		case d.locksLeft > 0:
+			if d.locksLeft = min(d.locksLeft, d.current.q.HolderCount()); d.locksLeft > 0 {
+				d.locksLeft--
+				t.notifyOfCause(d.current.q.HolderAt(d.locksLeft))
+			}
 		default:
 			d.enterNextResource()
 		}
 	}
-	if len(d.resources)+len(d.locks) == 0 {
-		d.resources, d.locks = nil, nil
+	if len(d.resources) == 0 {
+		d.resources = nil
 	}
 }
 
 func (d *deferredNotices) beginNextWalk() {
-	if d.resources, d.locks = nil, nil; len(d.due) == 0 {
+	if d.resources, d.locksLeft = nil, 0; len(d.due) == 0 {
 		return
 	}
 	d.cause, d.due = d.due[0], d.due[1:]
@@ -83,13 +84,13 @@ func (d *deferredNotices) beginNextWalk() {
 	delete(d.requesters, d.cause)
 }
 
-// enterNextResource copies the locks and the children of a resource, since both lists can change
-// between two parts. A lock that is granted or moved there later has notices of its own.
+// enterNextResource copies the children of a resource, since their order can change between two
+// parts. A lock that is granted or moved there later has notices of its own.
 func (d *deferredNotices) enterNextResource() {
 	last := len(d.resources) - 1
 	r := d.resources[last]
 	d.resources = d.resources[:last]
-	d.locks = slices.AppendSeq(make([]*Lock, 0, r.q.HolderCount()), r.q.Holders())
+	d.current, d.locksLeft = r, r.q.HolderCount()
 	for c := r.firstChild; c != nil && r.intentCount() > 0; c = c.nextSibling {
 		d.resources = append(d.resources, c)
 	}
