@@ -293,6 +293,10 @@ func (s *State) hasWaitsAbove(ino uint64, itself bool) bool {
 // findCycle returns a shortest cycle through a wait, or nil. It ignores rejected dependencies and
 // releasable locks. A search that reaches the limit of steps is not complete.
 func (s *State) findCycle(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool, limit int) (links []CycleLink, isComplete bool) {
+	if links := s.findConversionPair(w, rejected, releasable); links != nil {
+		s.searchSteps -= 2 * stepWait
+		return links, true
+	}
 	f := s.newCycleFinder(w)
 	f.rejected, f.releasable, f.stepsLeft = rejected, releasable, limit
 	f.expandWait(w)
@@ -319,6 +323,9 @@ func (s *State) isLinkStillValid(l *CycleLink, next *Report) bool {
 	w := s.cur.Report(l.Wait)
 	if w == nil || next == nil {
 		return false
+	}
+	if s.cur.BoundsEntryWork() && s.cur.convertedBlocker(w, next) != nil {
+		return true
 	}
 	f := s.newCycleFinder(next)
 	f.expandWait(w)
