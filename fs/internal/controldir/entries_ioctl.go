@@ -29,11 +29,7 @@ func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, 
 	if err != nil || len(reply) < ioc.ValueSize {
 		return syscall.EINVAL
 	}
-	leave, errno := f.options.Shared.listingTurns.Enter(c)
-	if errno != 0 {
-		return errno
-	}
-	defer leave()
+	c.ParkOnce() // it takes no turn, since reading the command line of a process can hang
 	visible, lister := f.options.Rights.VisibilityOf(c), f.host.NewLister()
 	text := make(keyValueLines, 0, min(len(entries)*usualEntrySize, ioc.MaxEntriesText+usualEntrySize))
 	next := uint64(request.Next)
