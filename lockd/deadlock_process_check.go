@@ -24,8 +24,8 @@ func (d *deadlocks) isStuck(canRelease func([]process.Descriptor, process.Thread
 	}
 }
 
-// cycleBatch has the suspicions that have waited for their turn together. If all their processes are
-// stuck, as when a thousand readers convert to EX, one check serves them all.
+// cycleBatch has the suspicions that have waited for their turn together. If all their processes
+// are stuck, as when a thousand readers convert to EX, one check serves them all.
 type cycleBatch struct {
 	descriptors map[uint64][]process.Descriptor // by suspicion
 

@@ -20,19 +20,18 @@ import (
 // Host is one host's part of the lock manager. Any goroutine may call its methods.
 type Host struct {
 	core
-	session         session        // the session, its lease and its renewals
-	ticker          ticker         // tells the host the time
-	proposer        proposer       // sends commands to the log, and gives the answers to their callers
-	notifier        notifier       // delivers notices
-	recorder        recorder       // writes the history of the locks
-	reporter        reporter       // reports locks and waits to the cluster
-	ranges          rangeLocks     // byte-range locks
-	threads         threads        // which threads wait here
-	deadlocks       deadlocks      // confirms and ends deadlocks
-	observers       observers      // the OnChange functions
-	mounts          mounts         // the open files
-	isPartScheduled bool           // a goroutine is about to do a part of the deferred work
-	holders         endableHolders // the holders that are sure to be ended
+	session   session        // the session, its lease and its renewals
+	ticker    ticker         // tells the host the time
+	proposer  proposer       // sends commands to the log, and gives the answers to their callers
+	notifier  notifier       // delivers notices
+	recorder  recorder       // writes the history of the locks
+	reporter  reporter       // reports locks and waits to the cluster
+	ranges    rangeLocks     // byte-range locks
+	threads   threads        // which threads wait here
+	deadlocks deadlocks      // confirms and ends deadlocks
+	observers observers      // the OnChange functions
+	mounts    mounts         // the open files
+	holders   endableHolders // the holders that are sure to be ended
 
 	// Set before Start.
 	onLost          []func()
@@ -45,7 +44,8 @@ type Host struct {
 	applying   sync.Mutex
 	takingOver *takeOver // nil: no take-over is under way; guarded by core.mu
 
-	isSuspending bool // Suspend holds core.mu, which guards this
+	isSuspending    bool // Suspend holds core.mu, which guards this
+	isPartScheduled bool // a goroutine is about to do a part of the deferred work
 
 	// searchTurn limits the calls of searchOwnLocks that look at processes at a time. A take-over
 	// begins one for each waiting request, and thousands of them would starve the lease.

@@ -43,10 +43,10 @@ type waiter struct {
 	isPersistent bool   // before the conversion, or after the adoption
 	converter    uint32 // the thread that requested the conversion
 
-	searching   bool // a goroutine searches the locks of the same process
-	searchAgain bool // and has to do so again
-	hasSample   bool // the last search has named only some of them, see table.SampleRivals
-	ownLocks    memory.Charge
+	searching   bool          // a goroutine searches the locks of the same process
+	searchAgain bool          // and has to do so again
+	hasSample   bool          // the last search has named only some of them, see table.SampleRivals
+	charge      memory.Charge // for a long list of them
 }
 
 // queueRequest lets a request wait that could not be granted at once. The caller holds the mutex,

@@ -29,7 +29,7 @@ type waitTarget struct {
 // A request and the waiting requests of its process list each other as own locks, so the cost grows
 // with the square of their number. If a process has more than fewWaits of them, a request lists
 // only those that could block it: the requests for a directory above its resource, or for a node
-// below it. It lists at most maxOwnWaits.
+// below it. It lists at most maxOwnWaits, and as many for each file that it may have inherited.
 const (
 	fewWaits    = 16
 	maxOwnWaits = 128

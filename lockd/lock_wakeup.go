@@ -55,7 +55,7 @@ func (h *Host) withdrawLock(l *Lock, w *waiter, err error) {
 func (h *Host) finishWait(l *Lock, err error) {
 	w := l.wait
 	h.waiting.drop(l)
-	h.memory.Set(&w.ownLocks, 0)
+	h.memory.Set(&w.charge, 0)
 	l.wait = nil
 	if w.isBeyondLimit {
 		l.t.Flags &^= queue.NoQueue

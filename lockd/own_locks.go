@@ -77,7 +77,7 @@ func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 	if !h.View().HasChildren(l.t.Ino) {
 		own, w.hasSample = h.table.SampleOwnLocks(&l.t, own), true
 	}
-	if w.ownLocks.UID = l.t.UID; h.memory.TrySet(&w.ownLocks, len(own)*ownLockBytes) != nil {
+	if w.charge.UID = l.t.UID; h.memory.TrySet(&w.charge, len(own)*ownLockBytes) != nil {
 		h.withdrawLock(l, w, memory.ErrLimit)
 	}
 	return own

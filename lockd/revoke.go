@@ -56,7 +56,8 @@ func (h *Host) Revoke(c *Call, l *LockInfo, reason string) error {
 		}
 	}
 	switch isPersistent := l.Flags&queue.Persistent != 0; {
-	case isPersistent && held && (l.Host == h.cfg.Name || h.View().RevokesRecordsAtOnce()):
+	case held && l.Host == h.cfg.Name:
+	case held && isPersistent && h.View().RevokesRecordsAtOnce():
 		_, err := h.Barrier(c)
 		return err
 	case isPersistent:

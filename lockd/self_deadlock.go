@@ -48,7 +48,8 @@ func (d *deadlocks) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint64) {
 // that is over. The request gets ErrDeadlock once no thread of any process with the descriptor can
 // release the lock, however long that takes. It is no deadlock if one thread works under a lock for
 // a long time while another thread waits for it. If only heirs of the descriptor can release it,
-// they get Config.DeadlockWait for that. So do other threads if two conversions wait for each other.
+// they get Config.DeadlockWait for that. So do other threads if two conversions wait for each
+// other.
 func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 	defer d.work.Done()
 	timer := time.NewTimer(0)

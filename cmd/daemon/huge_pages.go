@@ -15,8 +15,8 @@ import (
 // nearly each of them misses the processor's cache of addresses. So a daemon with a large heap has
 // the kernel move it into huge pages, unless the kernel does that by itself or has them turned off.
 //
-// It uses MADV_COLLAPSE. MADV_HUGEPAGE would let any goroutine wait in a page fault while the kernel
-// compacts memory, also the one that renews the lease.
+// It uses MADV_COLLAPSE. MADV_HUGEPAGE would let any goroutine wait in a page fault while the
+// kernel compacts memory, also the one that renews the lease.
 
 const (
 	hugePageSize = 2 << 20

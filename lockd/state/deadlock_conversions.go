@@ -4,8 +4,8 @@ import "github.com/lockfs/lockfs/lockd/queue"
 
 // If a thousand readers convert to EX, each pair of them is a cycle. A search would pass all their
 // locks for each wait. It could also lead every cycle through one young wait, whose end as the
-// victim would start all searches again. So a conversion is first paired with the oldest wait of its
-// host for the resource, and is then the victim of a cycle of its own.
+// victim would start all searches again. So a conversion is first paired with the oldest wait of
+// its host for the resource, and is then the victim of a cycle of its own.
 
 // findConversionPair returns the cycle of a conversion with that oldest wait, or nil.
 func (s *State) findConversionPair(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool) (links []CycleLink) {
@@ -27,8 +27,8 @@ func (s *State) findConversionPair(w *Report, rejected map[waitEdge]bool, releas
 	return links
 }
 
-// convertedBlocker returns the lock that another wait converts, if it blocks w. Otherwise it returns
-// nil.
+// convertedBlocker returns the lock that another wait converts, if it blocks w. Otherwise it
+// returns nil.
 func (v *View) convertedBlocker(w, other *Report) *Report {
 	if w.Kind == ReportRange || other.Kind != ReportConversion || len(other.HeldLocks) == 0 || (w.Flags|other.Flags)&queue.NoDlckWt != 0 {
 		return nil

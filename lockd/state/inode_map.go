@@ -99,8 +99,8 @@ func insertDigit[E any](list []E, i int, e E) []E {
 	return slices.Insert(list, i, e)
 }
 
-// cloneDigits is slices.Clone with room for one more element, so that an insertion does not copy the
-// list a second time.
+// cloneDigits is slices.Clone with room for one more element, so that an insertion does not copy
+// the list a second time.
 func cloneDigits[E any](list []E) []E {
 	if len(list) == 0 {
 		return nil

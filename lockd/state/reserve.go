@@ -6,8 +6,9 @@ import (
 )
 
 // Nodes and bytes count for the owner of a file, and commands do not say which user writes. So the
-// state would let any user fill root's reserve through a file of root. The user's host prevents that
-// before it proposes a command. Only the few commands that are under way can get past its check.
+// state would let any user fill root's reserve through a file of root. The user's host prevents
+// that before it proposes a command. Only the few commands that are under way can get past its
+// check.
 
 // CheckReserve returns NoSpace if a user would take some of root's reserve by adding names or bytes
 // to a node of root, and otherwise OK. n may be nil.

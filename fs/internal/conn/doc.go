@@ -24,7 +24,8 @@
 // Since only the holder of the role reads, a handler that does not park has returned before the
 // next request is read. RELEASE relies on this: close(2) does not wait for it, and a try-lock right
 // after a close must not find the lock that was closed. So a handler of RELEASE must not park.
-// Handlers of LOOKUP and GETATTR get a nil cancel channel and must not wait either.
+// Handlers of LOOKUP and GETATTR get a nil cancel channel, so they may wait only for what ends by
+// itself.
 //
 // # Users take turns
 //

@@ -3,8 +3,8 @@ package table
 import "github.com/lockfs/lockfs/lockd/queue"
 
 // A million locks can block one request, and a program can make and withdraw that request again and
-// again. So a crowd gets its blocking notices from a walk that goes on in parts. One walk serves all
-// requests for a mode that came before its start, and it ends as soon as none waits any more.
+// again. So a crowd gets its blocking notices from a walk that goes on in parts. One walk serves
+// all requests for a mode that came before its start, and it ends as soon as none waits any more.
 
 const (
 	// maxNoticesAtOnce is the number of Blocking events in one Output from which on walks are used.

@@ -51,9 +51,9 @@ func (t *Table) SampleRivals(l *Lock, mode queue.Mode, flags queue.Flags, own it
 	return append(sample, onPath...)
 }
 
-// SampleOwnLocks returns those own locks of a request that stand for all: a sample for each mode and
-// each place at which the paths part, and all that wait or hold a directory above. It is for the
-// cases that SampleRivals leaves, under the same conditions. It changes own.
+// SampleOwnLocks returns those own locks of a request that stand for all: a sample for each mode
+// and each place at which the paths part, and all that wait or hold a directory above. It is for
+// the cases that SampleRivals leaves, under the same conditions. It changes own.
 func (t *Table) SampleOwnLocks(l *Lock, own []*Lock) []*Lock {
 	isOnPath := make(map[uint64]bool)
 	for ino := l.Ino; ino != 0; ino, _ = t.cfg.Tree.Parent(ino) {
