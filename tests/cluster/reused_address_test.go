@@ -31,12 +31,14 @@ func TestHostComesBackAtTheLeadersAddress(t *testing.T) {
 	before := voter.Status()["term"]
 	away.Terminate()
 	away.WaitExit(limit)
-	voter.Terminate() // it transfers leadership to the only other host, with its vote
-	voter.WaitExit(limit)
-	voter.Start()
-	if leader := c.Leader(); c.Hosts[leader] != next {
-		t.Fatalf("host %d leads, want the one that did not stop", leader)
-	}
+	// after a slow start the new leader has stepped down, and either host may win the election
+	harness.WaitUntil(t, limit, "the host that did not stop leads", func() (string, bool) {
+		voter.Terminate() // it transfers leadership to the only other host, with its vote
+		voter.WaitExit(limit)
+		voter.Start()
+		leader := c.Leader()
+		return fmt.Sprint("host ", leader, " leads"), c.Hosts[leader] == next
+	})
 	term := next.Status()["term"]
 	next.MustRunScript(t, `echo precious > $M/f`)
 	if r := voter.RunScript(t, `cat $M/f`, 0); r.Out != "precious\n" {
