@@ -117,7 +117,8 @@ func TestContextEndsCallsThatCannotBeInterrupted(t *testing.T) {
 	waitUntil(t, "the daemon is stopped", func() bool {
 		threads, _ := filepath.Glob("/proc/" + strconv.Itoa(daemon) + "/task/*/status")
 		for _, thread := range threads {
-			if text, _ := os.ReadFile(thread); !regexp.MustCompile(`State:\s+T`).Match(text) {
+			// a thread that raises an inotify event may wait in the kernel (D) for the daemon itself
+			if text, _ := os.ReadFile(thread); !regexp.MustCompile(`State:\s+[TD]`).Match(text) {
 				return false
 			}
 		}
