@@ -284,6 +284,7 @@ func (*valueList) Restore(io.ReadCloser) error         { return errors.New("ther
 type releasedTransport struct {
 	*raft.NetworkTransport
 	requests chan raft.RPC
+	running  context.Context
 	stop     context.CancelFunc
 }
 
@@ -291,7 +292,7 @@ func newReleasedTransport(c TransportConfig) releasedTransport {
 	running, stop := context.WithCancel(context.Background())
 	r := releasedTransport{raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		ServerAddressProvider: c.Book, Stream: c.Port.StreamLayer(c.Book.Addresses), MaxPool: transportPool, Timeout: c.Timeout, Logger: c.Logger,
-	}), make(chan raft.RPC), stop}
+	}), make(chan raft.RPC), running, stop}
 	go func() {
 		for running.Err() == nil {
 			select {
@@ -308,6 +309,16 @@ func newReleasedTransport(c TransportConfig) releasedTransport {
 }
 
 func (r releasedTransport) Consumer() <-chan raft.RPC { return r.requests }
+
+// AppendEntriesPipeline returns raft's own pipeline, and closes it with the transport. raft takes
+// no answers after a refusal, so a later send can block for ever, and Shutdown would wait for it.
+func (r releasedTransport) AppendEntriesPipeline(id raft.ServerID, at raft.ServerAddress) (raft.AppendPipeline, error) {
+	p, err := r.NetworkTransport.AppendEntriesPipeline(id, at)
+	if err == nil {
+		context.AfterFunc(r.running, func() { _ = p.Close() }) // raft may have closed it
+	}
+	return p, err
+}
 
 func (r releasedTransport) Close() error {
 	r.stop()
