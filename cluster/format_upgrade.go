@@ -148,7 +148,7 @@ func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
 	case f.Next == 0 || f.Wait > 0 && !now:
 		return nil
 	}
-	if err := u.membership.proposeLevel(ctx, f.Next); err != nil {
+	if err := u.membership.proposeLevel(f.Next); err != nil {
 		return err
 	}
 	u.log.Info("raised the format level of the cluster: no host can go back to a version of lockfs that does not read it", "level", f.Next)
@@ -157,16 +157,16 @@ func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
 
 // proposeLevel proposes the entry that raises the level. The caller has begun a change of the
 // members.
-func (m *membership) proposeLevel(ctx context.Context, level uint32) error {
-	return m.replica.proposeAndWait(ctx, &statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: level}}})
+func (m *membership) proposeLevel(level uint32) error {
+	return m.replica.proposeAndWait(&statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: level}}})
 }
 
 // raiseNewCluster raises a new cluster to the format level that the data directory of its first
 // host records. It does nothing in an older cluster, whose directories never record a higher level
 // than the state has. The caller has begun a change of the members.
-func (m *membership) raiseNewCluster(ctx context.Context) error {
+func (m *membership) raiseNewCluster() error {
 	if format := m.Identity().Format; m.replica.view().Level() < format {
-		return m.proposeLevel(ctx, format)
+		return m.proposeLevel(format)
 	}
 	return nil
 }

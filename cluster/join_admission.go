@@ -49,7 +49,7 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 		return refuse(replication.EncodeError(err))
 	}
 	defer done()
-	if err := m.raiseNewCluster(ctx); err != nil {
+	if err := m.raiseNewCluster(); err != nil {
 		return refuse(replication.EncodeError(err))
 	}
 	if e := m.checkReads(req); e != nil {
@@ -68,7 +68,7 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	m.roster.book.NoteAddress(req.Host, req.Address)
 	h := state.Host{ID: req.Host, Name: req.Name, Address: req.Address, Gossip: req.Gossip, Version: req.Version, Durable: req.Durable}
 	wasMember := m.roster.isMember(req.Host)
-	if err := m.listHost(ctx, h); err != nil {
+	if err := m.listHost(h); err != nil {
 		return refuse(replication.EncodeError(err))
 	}
 	id := raft.ServerID(req.Host)

@@ -192,7 +192,7 @@ func TestAdmittedAndNothingCame(t *testing.T) {
 		t.Fatal(id)
 	}
 	h := state.Host{ID: n.id(), Name: "w", Address: "127.0.11.11:9"}
-	must(t, a.membership.listHost(testContext(t), h))
+	must(t, a.membership.listHost(h))
 	must(t, a.membership.addNonvoter(raft.ServerID(h.ID), raft.ServerAddress(h.Address)))
 	w.start().ready()
 	fixture.Eventually(t, "the host notes that it has log entries", func() bool { return w.Identity().Founded })

@@ -36,7 +36,7 @@ func (m *membership) removeMember(ctx context.Context, from string, req *cluster
 		return refuse(err)
 	}
 	if _, listed := m.replica.view().Host(string(id)); listed {
-		err := m.replica.proposeAndWait(ctx, &statepb.Command{Op: &statepb.Command_RemoveHost{RemoveHost: &statepb.RemoveHost{Id: string(id)}}})
+		err := m.replica.proposeAndWait(&statepb.Command{Op: &statepb.Command_RemoveHost{RemoveHost: &statepb.RemoveHost{Id: string(id)}}})
 		if err != nil {
 			return refuse(err)
 		}

@@ -54,12 +54,12 @@ func (m *membership) beginMemberChange(ctx context.Context) (done func(), err er
 
 // listHost puts a host on the list in the state, or changes its entry there. It returns when that
 // is applied.
-func (m *membership) listHost(ctx context.Context, h state.Host) error {
+func (m *membership) listHost(h state.Host) error {
 	was, listed := m.replica.view().Host(h.ID)
 	if listed && was == h {
 		return nil
 	}
-	err := m.replica.proposeAndWait(ctx, &statepb.Command{Op: &statepb.Command_SetHost{SetHost: &statepb.SetHost{
+	err := m.replica.proposeAndWait(&statepb.Command{Op: &statepb.Command_SetHost{SetHost: &statepb.SetHost{
 		Id: h.ID, Name: h.Name, Address: h.Address, Gossip: h.Gossip, Version: h.Version,
 		Durable: h.Durable,
 	}}})

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -55,8 +54,10 @@ func (r *replica) logEnd() (end logEnd) {
 	return end
 }
 
-// proposeAndWait proposes a command as the leader and waits until it is applied.
-func (r *replica) proposeAndWait(ctx context.Context, c *statepb.Command) error {
+// proposeAndWait proposes a command as the leader and waits until it is applied, or until the
+// leadership ends. The caller cannot give up earlier: the next change of the members would then be
+// decided by a state that lacks this command.
+func (r *replica) proposeAndWait(c *statepb.Command) error {
 	done := make(chan error, 1)
 	if err := r.router.ProposeAsLeader(state.EncodeEntry([]*statepb.Command{c}), func(err error) { done <- err }); err != nil {
 		return err
@@ -64,8 +65,8 @@ func (r *replica) proposeAndWait(ctx context.Context, c *statepb.Command) error 
 	select {
 	case err := <-done:
 		return err
-	case <-ctx.Done():
-		return ctx.Err()
+	case <-r.stop:
+		return replication.ErrClosed
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/lockfs/lockfs/cluster/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/storage"
 )
@@ -219,6 +220,25 @@ func TestHostThatHasLeftIsNotNeeded(t *testing.T) {
 		h[0].disk.setTrouble(diskWorks)
 		h[0].start()
 		s.awaitCommit(commitLimit)
+	})
+}
+
+// A removal that was left half done would let the leader give the vote back to a host that stops.
+func TestRemovalIsCompletedAfterItsCallerGaveUp(t *testing.T) {
+	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
+		leader, id := h[0].node(), h[2].id
+		ctx, giveUp := context.WithCancel(context.Background())
+		defer giveUp()
+		h[0].disk.setTrap(&diskTrap{func(op storage.Operation) bool { return hasField("Suffrage")(op.Data) }, giveUp})
+		isMember := make(chan bool, 1)
+		s.goroutines.Go(func() {
+			leader.membership.removeMember(ctx, string(id), &clusterpb.LeaveRequest{Host: string(id)})
+			isMember <- leader.roster.isMember(string(id))
+		})
+		s.within(commitLimit, "the end of the change", func() bool { return len(isMember) > 0 })
+		if ctx.Err() == nil || <-isMember {
+			s.fail("the change has ended before the removal; its caller: %v", ctx.Err())
+		}
 	})
 }
 

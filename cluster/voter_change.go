@@ -50,7 +50,8 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 		return err
 	}
 	s, configured := m.roster.configured(id)
-	if !configured || m.isRemoved(string(id)) {
+	h, listed := m.replica.view().Host(string(id))
+	if !configured || !listed {
 		return fmt.Errorf("host %s is no longer a member", st.Name)
 	}
 	if !m.replica.raft.AwaitWriters(1, []raft.ServerID{id}, writerTimeout) {
@@ -60,9 +61,9 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 		return explainChangeError(err)
 	}
 	m.log.Info("gave a host a vote", "host", st.Name)
-	if h, listed := m.replica.view().Host(string(id)); listed && !h.Durable {
+	if !h.Durable {
 		h.Durable = true
-		return m.listHost(ctx, h)
+		return m.listHost(h)
 	}
 	return nil
 }
