@@ -61,10 +61,11 @@ func (h *Host) visitInParts(locks iter.Seq[*table.Lock], begin func(count int), 
 
 // requester is the process that makes a request.
 type requester struct {
-	process uint32
-	files   []process.File // see Owner.Files
-	lineage []uint32       // see Owner.Lineage; nil if none of the files has a crowd
-	hasMany bool           // it may have many locks
+	process   uint32
+	files     []process.File // see Owner.Files
+	hasCrowd  bool           // on one of the files
+	ancestors []uint32       // see Owner.Lineage; nil without a crowd
+	tally     *table.Tally   // of its request; may be nil
 }
 
 // lookAtRequester reads what is needed to find the locks of a process. The caller does not hold the
@@ -72,11 +73,10 @@ type requester struct {
 func (rp *reporter) lookAtRequester(owner Owner) *requester {
 	by := &requester{process: owner.Process(), files: slices.Collect(owner.Files())}
 	rp.mu.Lock()
-	hasCrowd := slices.ContainsFunc(by.files, rp.hasCrowdOn)
-	by.hasMany = hasCrowd || len(by.files)+rp.byRequester[by.process].Len()+rp.byOpener[by.process].Len() >= ManyLocks
+	by.hasCrowd = slices.ContainsFunc(by.files, rp.hasCrowdOn)
 	rp.mu.Unlock()
-	if hasCrowd {
-		by.lineage = owner.Lineage()
+	if by.hasCrowd {
+		by.ancestors = slices.DeleteFunc(owner.Lineage(), func(pid uint32) bool { return pid == by.process })
 	}
 	return by
 }
@@ -86,12 +86,12 @@ func (rp *reporter) hasCrowdOn(file process.File) bool {
 }
 
 // openIn returns the held locks whose descriptors are open on the files of a process. Of a crowd it
-// returns only the reported locks of the process and its ancestors. The caller holds the mutex.
+// returns only the reported locks of the process's ancestors. The caller holds the mutex.
 func (rp *reporter) openIn(by *requester) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		crowded := make(map[process.File]bool)
 		for _, file := range by.files {
-			if by.lineage != nil && rp.hasCrowdOn(file) {
+			if by.hasCrowd && rp.hasCrowdOn(file) {
 				crowded[file] = true
 				continue
 			}
@@ -101,7 +101,7 @@ func (rp *reporter) openIn(by *requester) iter.Seq[*Lock] {
 				}
 			}
 		}
-		for l := range rp.reportedBy(by.lineage) {
+		for l := range rp.reportedBy(by.ancestors) {
 			if crowded[l.File] && !yield(l) {
 				return
 			}

@@ -207,12 +207,13 @@ func TestOwnerOfManyLocksPassesAwaitedDirectories(t *testing.T) {
 	})
 }
 
-func TestOwnLocksBelowADirectoryCountAsClientMemory(t *testing.T) {
+func TestInheritedLocksBelowADirectoryCountAsClientMemory(t *testing.T) {
 	bubbleWith(t, littleMemory, func(r *rig) {
 		ino, req := r.make("/d/a"), lockd.Request{Ino: r.make("/d/"), Mode: queue.EX}
 		for range 200 {
-			r.lock(ino, queue.PR, 1)
+			r.lock(ino, queue.PR, 3)
 		}
+		r.procs.set(func(p *processes) { p.heirs[3] = []uint32{1} })
 		stranger := r.lock(ino, queue.PR, 2)
 		first := r.request(1, req).mustWait()
 		r.request(1, req).mustEnd(memory.ErrLimit)

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -204,7 +205,7 @@ func (h *Host) undoGrant(l *Lock, err error) {
 	if !wasPersistent {
 		h.table.EndPersistence(&l.t)
 	}
-	h.table.Convert(&l.t, queue.Meet(held, l.t.Mode), l.t.Flags&^queue.QueCvt, nil)
+	h.table.Convert(&l.t, queue.Meet(held, l.t.Mode), l.t.Flags&^queue.QueCvt, table.Own{})
 }
 
 // dropUnneededFence lets the guard forget a holder whose lock was converted to a mode without a

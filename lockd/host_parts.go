@@ -47,6 +47,7 @@ func (h *Host) connectParts(formerWrites *table.WriteCounts) {
 		delays:      delayBudget{byUser: make(map[uint32]int)},
 		wake:        make(chan struct{}, 1),
 		waitsByID:   make(map[uint64]*waitReport),
+		tallies:     tallies{memory: h.memory, byProcess: make(map[uint32]*processTally), missing: make(locksByProcess)},
 		byRequester: make(locksByProcess),
 		byOpener:    make(locksByProcess),
 		byOtherFile: make(locksByFile),

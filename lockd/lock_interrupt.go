@@ -16,6 +16,7 @@ package lockd
 import (
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -66,7 +67,7 @@ func (h *Host) endInterrupted(l *Lock, g *interruptedWait) {
 		h.table.Release(&l.t)
 	default:
 		l.claimGrant()
-		h.table.Convert(&l.t, g.heldMode, 0, nil)
+		h.table.Convert(&l.t, g.heldMode, 0, table.Own{})
 	}
 }
 

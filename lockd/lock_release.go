@@ -93,6 +93,7 @@ func (h *Host) clearLock(l *Lock) {
 		g.timer.Stop()
 	}
 	h.reporter.locks.drop(l)
+	h.reporter.tallies.dropLock(l)
 	if l.reportID != 0 {
 		h.reporter.withdraw(l.t.Ino, l.reportID)
 		h.reporter.byOtherFile.drop(l.File, l)

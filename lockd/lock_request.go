@@ -224,16 +224,18 @@ func (h *Host) beginRequest(l *Lock, c *Call, ino uint64) {
 // end as soon as it has the lock. Then the owner of the lock would not be known, nor the deadlocks
 // that it is part of.
 func (h *Host) setRequester(l *Lock, c *Call) {
+	var thread, process uint32
 	switch {
 	case c == nil || c.IsDaemon:
-		l.t.PID, l.tgid = 0, 0
 	case c.PID == l.t.PID && l.tgid != 0:
+		return
 	case c.PID == 0:
-		l.t.PID, l.tgid = 0, 0
-		h.deadlocks.noteUnseen(l)
+		defer h.deadlocks.noteUnseen(l)
 	default:
-		l.t.PID, l.tgid = c.PID, h.cfg.Processes.Tgid(c.PID)
+		thread, process = c.PID, h.cfg.Processes.Tgid(c.PID)
 	}
+	l.t.PID = thread
+	h.reporter.tallies.setProcess(l, process)
 }
 
 // ProcessOf returns the process of a thread that has the lock's descriptor, 0 if it has ended. The
@@ -258,6 +260,7 @@ func (h *Host) noteGrant(l *Lock, expires time.Duration, convert bool) {
 	}
 	h.counts.Grants++
 	h.reporter.locks.add(l)
+	h.reporter.tallies.addLock(l)
 	if l.t.Since >= h.ticker.fastUntil {
 		h.ticker.tickFast() // so that it is reported in time
 	}

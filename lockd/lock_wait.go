@@ -45,7 +45,7 @@ type waiter struct {
 
 	searching   bool          // a goroutine searches the locks of the same process
 	searchAgain bool          // and has to do so again
-	hasSample   bool          // the last search has named only some of them, see table.SampleRivals
+	hasSample   bool          // the last search has named only some of them, see table.SampleOwnLocks
 	charge      memory.Charge // for a long list of them
 }
 
@@ -77,7 +77,7 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 		h.unlock()
 		return w.err
 	}
-	var own []*table.Lock
+	var own table.Own
 	// else the request must be in its queue before the next one is made, and its own locks are
 	// searched later
 	if h.takingOver == nil {

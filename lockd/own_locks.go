@@ -29,9 +29,9 @@ type rival struct {
 // findOwnLocks returns the locks that block a request and belong to its own process. While it looks
 // at processes, after Park, it releases the mutex; it holds it again on return. It ends the wait if
 // the user gets no memory for the list.
-func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Lock) {
+func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.Own) {
 	if l.t.PID == 0 || !h.table.OwnersMatter(&l.t, mode) {
-		return nil
+		return own
 	}
 	w := l.wait
 	pid := l.t.PID
@@ -39,7 +39,8 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Loc
 		pid = c.PID
 	}
 	w.hasSample = false
-	needsTurn := h.table.RivalCount(&l.t, mode) >= ManyLocks
+	count := h.table.RivalCount(&l.t, mode)
+	isCrowd, needsTurn := count > fewRivals, count >= ManyLocks
 	seen := make(map[*table.Lock]bool)
 	rivals := h.newRivals(l, mode, nil, seen)
 	for range maxLookups {
@@ -48,16 +49,24 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Loc
 		owner := h.cfg.Processes.Owner(pid, w.file(l))
 		for _, r := range rivals {
 			if owner.Has(r.desc) {
-				own = append(own, r.lock)
+				own.Locks = append(own.Locks, r.lock)
 			}
 		}
 		by := h.reporter.lookAtRequester(owner)
-		if needsTurn && by.hasMany {
+		h.mu.Lock()
+		if isCrowd && (l.t.Task == 0 || l.tgid == by.process) {
+			h.updateTally(by.process, l.t.UID)
+			if y := h.reporter.tallies.byProcess[by.process]; y != nil {
+				by.tally, own.Tally, w.hasSample = &y.Tally, &y.Tally, true
+			}
+		}
+		if needsTurn && l.wait == w && h.mayListMany(l, mode, by) {
 			needsTurn = false
+			h.unlock()
 			h.longSearchTurn <- struct{}{}
 			defer func(began time.Duration) { h.endLongSearch(len(seen), began) }(h.Now())
+			h.mu.Lock()
 		}
-		h.mu.Lock()
 		if l.wait != w {
 			break // finished or withdrawn meanwhile
 		}
@@ -65,8 +74,8 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own []*table.Loc
 			break
 		}
 	}
-	if l.wait == w && len(own) > fewRivals {
-		return h.limitOwnLocks(l, own)
+	if l.wait == w && len(own.Locks) > fewRivals {
+		own.Locks = h.limitOwnLocks(l, own.Locks)
 	}
 	return own
 }
@@ -110,8 +119,11 @@ func (h *Host) newRivals(l *Lock, mode queue.Mode, by *requester, seen map[*tabl
 
 // mayBeOwn reports whether a rival counts as an own lock of a request if one process has both.
 func (h *Host) mayBeOwn(l *Lock, mode queue.Mode, rival *Lock) bool {
-	return !waitsForSameResource(&l.t, &rival.t) && !rival.t.IsLeaving() && rival.holderEnd() == nil && !h.areRivalTasks(l, mode, rival)
+	return !waitsForSameResource(&l.t, &rival.t) && !rival.isEnding() && !h.areRivalTasks(l, mode, rival)
 }
+
+// isEnding reports whether a lock has outlasted its descriptor, and so belongs to no process.
+func (l *Lock) isEnding() bool { return l.t.IsLeaving() || l.holderEnd() != nil }
 
 // areRivalTasks reports whether two tasks of one process exclude each other through a directory:
 // one has or wants the directory in a mode that conflicts with the lock of the other one below it.

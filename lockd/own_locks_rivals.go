@@ -24,42 +24,65 @@ func (h *Host) findRivals(l *Lock, mode queue.Mode, by *requester) []*table.Lock
 		return h.table.Rivals(&l.t, mode, noLocks)
 	}
 	waiting := h.waiting.ofProcess(h.View(), l, by.files, by.process)
-	if count > fewRivals && !h.View().HasChildren(l.t.Ino) {
-		sample := h.table.SampleRivals(&l.t, mode, l.wait.flags|l.t.Flags, h.requestedBy(by.process, l, mode))
-		if sample != nil {
-			l.wait.hasSample = true
-			return h.table.RivalsAmong(&l.t, mode, waiting, sample)
-		}
+	passing, passingCount := h.findPassing(l, by.process)
+	var rivals []*table.Lock
+	if count <= max(fewRivals, passingCount+h.untalliedLocks(by).Len()) {
+		rivals = h.table.Rivals(&l.t, mode, waiting)
+	} else {
+		rivals = h.table.RivalsAmong(&l.t, mode, waiting, h.findCandidates(by, passing))
 	}
-	// they have intents on the directories that they have passed
-	passing := h.waiting.byProcess[by.process]
-	if passing.Len() == h.waiting.byTarget[waitTarget{by.process, l.t.Ino}].Len() {
-		passing = lockSet{}
+	if by.tally == nil {
+		return rivals
 	}
-	if count <= max(fewRivals, passing.Len()+h.reporter.byRequester[by.process].Len()) {
-		return h.table.Rivals(&l.t, mode, waiting)
-	}
-	return h.table.RivalsAmong(&l.t, mode, waiting, h.findCandidates(by, passing))
+	return h.table.OmitTallied(by.tally, &l.t, mode, l.wait.flags, rivals)
 }
 
-// requestedBy returns the held locks that a process has requested, if they count as its own for a
-// request.
-func (h *Host) requestedBy(process uint32, l *Lock, mode queue.Mode) iter.Seq[*table.Lock] {
-	return func(yield func(*table.Lock) bool) {
-		for _, set := range [...]iter.Seq[*Lock]{h.reporter.byRequester[process].All, h.reporter.newestLocks} {
-			for o := range set {
-				if o.tgid == process && o.t.Held() && h.mayBeOwn(l, mode, o) && !yield(&o.t) {
-					return
-				}
+// findPassing returns the waiting requests of a process that may have intents on the path of l, and
+// about their number. A request without nodes below it needs only some of them.
+func (h *Host) findPassing(l *Lock, process uint32) (_ iter.Seq[*Lock], count int) {
+	all := h.waiting.byProcess[process]
+	switch count = all.Len(); {
+	case count == h.waiting.byTarget[waitTarget{process, l.t.Ino}].Len():
+		count = 0
+	case !h.View().HasChildren(l.t.Ino):
+		count = min(count, fewRivals)
+	}
+	return func(yield func(*Lock) bool) {
+		left := count
+		for o := range all.All {
+			if left--; left < 0 || o.t.Ino != l.t.Ino && !yield(o) {
+				return
 			}
 		}
-	}
+	}, count
 }
 
-// findCandidates returns the requests, and all locks that a process may hold. It may repeat a lock.
-func (h *Host) findCandidates(by *requester, requests lockSet) (list []*table.Lock) {
+// untalliedLocks returns the locks that a process has requested and that are not in its tally. It
+// may lack the newest ones.
+func (h *Host) untalliedLocks(by *requester) lockSet {
+	if by.tally != nil {
+		return h.reporter.tallies.missing[by.process]
+	}
+	return h.reporter.byRequester[by.process]
+}
+
+// mayListMany reports whether findRivals may return many locks.
+func (h *Host) mayListMany(l *Lock, mode queue.Mode, by *requester) bool {
+	own := h.untalliedLocks(by).Len() + h.reporter.byOpener[by.process].Len()
+	if by.tally != nil {
+		own += len(h.table.TalliedOnPath(by.tally, &l.t, mode, l.wait.flags))
+	}
+	for _, ancestor := range by.ancestors {
+		own += h.reporter.byRequester[ancestor].Len() + h.reporter.byOpener[ancestor].Len()
+	}
+	return own+len(by.files) >= ManyLocks
+}
+
+// findCandidates returns the requests, and all locks that a process may hold outside its tally. It
+// may repeat a lock.
+func (h *Host) findCandidates(by *requester, requests iter.Seq[*Lock]) (list []*table.Lock) {
 	rp := &h.reporter
-	for _, set := range [...]iter.Seq[*Lock]{requests.All, rp.reportedBy([]uint32{by.process}), rp.openIn(by), rp.newestLocks} {
+	for _, set := range [...]iter.Seq[*Lock]{requests, h.untalliedLocks(by).All, rp.byOpener[by.process].All, rp.openIn(by), rp.newestLocks} {
 		for l := range set {
 			list = append(list, &l.t)
 		}

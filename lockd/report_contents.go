@@ -123,7 +123,7 @@ func (rp *reporter) noteOwners(list []unsentReport) {
 	for i := range list {
 		if l := list[i].lock; l != nil && l.reportID == list[i].report.Id {
 			rp.byRequester.drop(l.tgid, l)
-			l.tgid = list[i].report.Tgid
+			rp.tallies.setProcess(l, list[i].report.Tgid)
 			rp.byRequester.add(l.tgid, l)
 			if opener := list[i].opener; opener != 0 && opener != l.tgid {
 				l.ensureRare().opener = opener

@@ -155,6 +155,11 @@ func (rp *reporter) locksOfParents(parents []uint32) (keys []*statepb.ReportKey)
 	for _, pid := range parents {
 		keys = append(keys, rp.locksOfProcess(processLockQuery{process: pid}, process.File{})...)
 	}
+	return sortKeys(keys)
+}
+
+// sortKeys orders keys by their IDs, and removes repeated ones.
+func sortKeys(keys []*statepb.ReportKey) []*statepb.ReportKey {
 	slices.SortFunc(keys, compareReportIDs)
 	return slices.CompactFunc(keys, func(a, b *statepb.ReportKey) bool { return a.Id == b.Id })
 }
@@ -191,7 +196,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 		}
 	}
 	add(rp.openIn(by), math.MaxInt)
-	if !owner.Complete() {
+	if !owner.Complete() || by.hasCrowd {
 		add(rp.byOpener[owner.Process()].All, maxDelayedLocks)
 		if of.except == 0 {
 			add(rp.byRequester[owner.Process()].All, maxDelayedLocks)
@@ -203,8 +208,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 			keys = append(keys, l.key)
 		}
 	}
-	slices.SortFunc(keys, compareReportIDs)
-	return keys
+	return sortKeys(keys)
 }
 
 // openOn returns the held locks whose descriptors are open on a file. The caller holds the mutex.

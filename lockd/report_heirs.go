@@ -26,6 +26,9 @@ func (rp *reporter) watchHeirs() {
 			return
 		case <-ticker.C:
 			rp.reportHeirs()
+			rp.mu.Lock()
+			rp.tallies.sweepEnded()
+			rp.mu.Unlock()
 		}
 	}
 }
@@ -43,7 +46,7 @@ func (rp *reporter) reportHeirs() {
 		if l.reportID == x.reportID {
 			rp.byRequester.drop(l.tgid, l) // so a lock without an heir is not searched for again
 			if heir != 0 {
-				l.tgid = heir
+				rp.tallies.setProcess(l, heir)
 				rp.byRequester.add(heir, l)
 				rp.locks.add(l)
 				rp.ticker.tickFast()

@@ -81,6 +81,8 @@ type reporter struct {
 	// by the open file, if its number is not the resource's: an alias, or the .lock of a directory
 	byOtherFile locksByFile
 
+	tallies tallies
+
 	// those of crowded resources, see findHeld; entries may be out of date
 	byReportID map[uint64]*Lock
 }

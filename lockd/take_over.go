@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/pending"
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -139,9 +140,9 @@ func (h *Host) FinishImport() {
 			h.boundWait(l, w, max(1, time.Until(a.End)))
 		}
 		if w.convert {
-			h.table.Convert(&l.t, a.Mode, a.Flags, nil)
+			h.table.Convert(&l.t, a.Mode, a.Flags, table.Own{})
 		} else {
-			h.table.Request(&l.t, a.Mode, a.Flags, nil)
+			h.table.Request(&l.t, a.Mode, a.Flags, table.Own{})
 		}
 		h.takingOver.waiting = append(h.takingOver.waiting, l)
 	}

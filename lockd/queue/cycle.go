@@ -37,7 +37,7 @@ func (q *Queue[H]) cyclicPrefix(start int) int {
 	}
 	for i := len(line) - 1; i >= start; i-- {
 		w := line[i]
-		if w.replacesMode && q.GrantedMode(w.holder) >= CR || q.ownerHoldsLock(&Request[H]{OwnEntries: w.ownEntries, OwnIntents: w.ownIntents}) {
+		if w.replacesMode && q.GrantedMode(w.holder) >= CR || q.ownerHoldsLock(w) {
 			return i + 1
 		}
 	}
@@ -68,7 +68,7 @@ func (q *Queue[H]) blockingModes(w *waiter[H]) (modes modeSet) {
 	for _, o := range w.ownEntries {
 		add(o)
 	}
-	for k, n := range w.ownIntents {
+	for k, n := range w.ownIntents() {
 		if n > 0 {
 			modes |= (CR + Mode(k)).bit()
 		}
@@ -158,8 +158,8 @@ func (q *Queue[H]) waitsFor(i, j int) bool {
 	if x.replacesMode && q.isBlockedByLockOf(w, had, x.holder) {
 		return true
 	}
-	for k, n := range x.ownIntents {
-		if n > 0 && q.intents[k] > w.ownIntents[k] && w.isBlockedInAllModes(had, CR+Mode(k)) {
+	for k, n := range x.ownIntents() {
+		if n > 0 && q.intents[k] > w.ownIntents()[k] && w.isBlockedInAllModes(had, CR+Mode(k)) {
 			return true
 		}
 	}

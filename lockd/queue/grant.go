@@ -122,7 +122,7 @@ func (q *Queue[H]) countExempt(w *waiter[H], had Mode, bad modeSet) (n uint32) {
 	if had.bit()&bad != 0 && had != None {
 		n++
 	}
-	for i, c := range w.ownIntents {
+	for i, c := range w.ownIntents() {
 		if bad&(CR+Mode(i)).bit() != 0 {
 			n += min(c, q.intents[i])
 		}

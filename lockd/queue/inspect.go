@@ -164,7 +164,7 @@ func (q *Queue[H]) entry(i int) Entry[H] {
 	w := q.waiters()[i]
 	e := Entry[H]{
 		Holder: w.holder, Wanted: w.mode, Flags: w.flags, Place: i + 1,
-		Convert: w.isConversion, ReplacesMode: w.replacesMode, Intent: w.intent, OwnEntries: w.ownEntries, OwnIntents: w.ownIntents,
+		Convert: w.isConversion, ReplacesMode: w.replacesMode, Intent: w.intent, OwnEntries: w.ownEntries, OwnIntents: w.ownIntents(),
 	}
 	if j := q.lockIndex(w.holder); j >= 0 {
 		e.Mode = q.granted[j].mode
@@ -278,7 +278,7 @@ func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []*waiter[H], yield func(Bl
 		}
 	}
 	for i, n := range q.intents {
-		n -= min(n, w.ownIntents[i])
+		n -= min(n, w.ownIntents()[i])
 		if m := CR + Mode(i); n > 0 && w.isBlockedBy(had, m) && !yield(Blocker[H]{Mode: m, Intent: true, Count: n}) {
 			return
 		}
@@ -375,7 +375,7 @@ func (q *Queue[H]) BlockedByMode(m Mode) iter.Seq[H] {
 // intents of mode CR or CW. It leaves out a request whose owner has all these intents.
 func (q *Queue[H]) FirstBlockedByIntents(m Mode) []H {
 	i := intentIndex(m)
-	return q.firstOfEachMode(m, func(w *waiter[H]) bool { return q.intents[i] > w.ownIntents[i] && w.isBlockedBy(q.heldMode(w), m) })
+	return q.firstOfEachMode(m, func(w *waiter[H]) bool { return q.intents[i] > w.ownIntents()[i] && w.isBlockedBy(q.heldMode(w), m) })
 }
 
 // filterWaiters returns the holders of the waiters that match. Only one that a granted lock or

@@ -192,18 +192,18 @@ func (q *Queue[H]) insertionIndex(w *waiter[H]) int {
 	return q.WaiterCount()
 }
 
-// hasOwner reports whether the owner of w has other entries or intents here.
-func (w *waiter[H]) hasOwner() bool { return len(w.ownEntries) > 0 || w.ownIntents != [2]uint32{} }
+// noteOwner sets hasOwner. w must not be in the counts.
+func (w *waiter[H]) noteOwner() { w.hasOwner = len(w.ownEntries) > 0 || w.ownIntents() != [2]uint32{} }
 
 // isHolding reports whether w is a conversion whose owner has more here than NL.
-func (w *waiter[H]) isHolding() bool { return w.isConversion && (w.keepsLock || w.hasOwner()) }
+func (w *waiter[H]) isHolding() bool { return w.isConversion && (w.keepsLock || w.hasOwner) }
 
 // countOwner adds w to the counts.
 func (w *waiter[H]) countOwner(c *ownerCounts) {
 	if n := uint32(len(w.ownEntries)); n > 0 {
 		c.withEntries, c.mostEntries = c.withEntries+1, max(c.mostEntries, n)
 	}
-	if w.hasOwner() && !w.isConversion {
+	if w.hasOwner && !w.isConversion {
 		c.newRequests++
 	}
 	if w.isHolding() {
@@ -218,7 +218,7 @@ func (w *waiter[H]) uncountOwner(c *ownerCounts) {
 			c.mostEntries = 0
 		}
 	}
-	if w.hasOwner() && !w.isConversion {
+	if w.hasOwner && !w.isConversion {
 		c.newRequests--
 	}
 	if w.isHolding() {
@@ -255,6 +255,7 @@ func (q *Queue[H]) insertWaiter(request waiter[H]) {
 		w = new(waiter[H])
 	}
 	*w = request
+	w.noteOwner()
 	w.keepsLock = w.replacesMode && q.GrantedMode(w.holder) >= CR
 	l := q.waitList
 	if len(l.waiters) == cap(l.waiters) && int(l.start) > len(l.waiters)/4 {

@@ -252,7 +252,7 @@ func (p *pair) setOwn(t *rapid.T) {
 			}
 		}
 	}
-	p.compareGrants(t, p.q.SetOwn(h, own, shared))
+	p.compareGrants(t, p.q.SetOwn(Request[int]{Holder: h, OwnEntries: own, OwnIntents: shared}))
 }
 
 func (p *pair) ceiling(t *rapid.T) {
@@ -434,7 +434,7 @@ func TestRequestCopiesOwn(t *testing.T) {
 		t.Fatal(e.OwnEntries)
 	}
 	own[0] = 1
-	q.SetOwn(4, own, [2]uint32{})
+	q.SetOwn(Request[int]{Holder: 4, OwnEntries: own})
 	own[0] = 3
 	if grants := q.Release(3); len(grants) != 1 {
 		t.Fatal(grants)

@@ -37,6 +37,9 @@ type Request[H comparable] struct {
 	// OwnIntents are the numbers of granted CR and CW intents that belong to the same owner and do
 	// not block this request.
 	OwnIntents [2]uint32
+	// MoreOwnIntents returns further ones; it may be nil. The queue asks each time, so many waiting
+	// requests can share one count. The caller calls Recheck when the result has grown.
+	MoreOwnIntents func() [2]uint32
 	// Paused makes the request wait even if it could be granted, see [Queue.SetPaused].
 	Paused bool
 }
@@ -109,7 +112,9 @@ type waiter[H comparable] struct {
 	replacesMode bool
 	isPaused     bool // see SetPaused
 	keepsLock    bool // the holder had CR or more when its conversion began to wait
-	ownIntents   [2]uint32
+	hasOwner     bool // its owner had other entries or intents here when they were set
+	fixedIntents [2]uint32
+	moreIntents  func() [2]uint32
 	ownEntries   []H
 	order        int64 // grows from each waiter to the next one
 }
@@ -224,8 +229,9 @@ func (q *Queue[H]) Promote(h H) (grants []Grant[H], isMoved bool) {
 func (q *Queue[H]) waiter(r *Request[H]) waiter[H] {
 	w := waiter[H]{
 		holder: r.Holder, mode: r.Mode, flags: r.Flags, intent: r.Intent, isPaused: r.Paused,
-		ownEntries: r.OwnEntries, ownIntents: r.OwnIntents, isConversion: q.ownerHoldsLock(r),
+		ownEntries: r.OwnEntries, fixedIntents: r.OwnIntents, moreIntents: r.MoreOwnIntents,
 	}
+	w.isConversion = q.ownerHoldsLock(&w)
 	q.mustBeRequestable(&w)
 	return w
 }
@@ -237,12 +243,21 @@ func (q *Queue[H]) mustBeRequestable(w *waiter[H]) {
 	}
 }
 
-// ownerHoldsLock reports whether the owner of r has a lock of CR or more here.
-func (q *Queue[H]) ownerHoldsLock(r *Request[H]) bool {
-	if r.OwnIntents != [2]uint32{} {
+// ownIntents returns the numbers of CR and CW intents that do not block w.
+func (w *waiter[H]) ownIntents() [2]uint32 {
+	if w.moreIntents == nil {
+		return w.fixedIntents
+	}
+	more := w.moreIntents()
+	return [2]uint32{w.fixedIntents[0] + more[0], w.fixedIntents[1] + more[1]}
+}
+
+// ownerHoldsLock reports whether the owner of w has a lock of CR or more here.
+func (q *Queue[H]) ownerHoldsLock(w *waiter[H]) bool {
+	if w.ownIntents() != [2]uint32{} {
 		return true
 	}
-	for _, h := range r.OwnEntries {
+	for _, h := range w.ownEntries {
 		if q.GrantedMode(h) >= CR {
 			return true
 		}
@@ -358,20 +373,24 @@ func (q *Queue[H]) Cancel(h H) ([]Grant[H], bool) {
 
 // SetOwn replaces the own entries and intents of a waiting request, which keeps its place. It does
 // nothing if the holder does not wait.
-func (q *Queue[H]) SetOwn(h H, own []H, shared [2]uint32) []Grant[H] {
-	j := q.waiterIndex(h)
+func (q *Queue[H]) SetOwn(r Request[H]) []Grant[H] {
+	j := q.waiterIndex(r.Holder)
 	if j < 0 {
 		return nil
 	}
 	w := q.waiters()[j]
 	w.uncountOwner(&q.waitList.owners)
-	w.ownEntries, w.ownIntents = slices.Clone(own), shared
+	w.ownEntries, w.fixedIntents, w.moreIntents = slices.Clone(r.OwnEntries), r.OwnIntents, r.MoreOwnIntents
+	w.noteOwner()
 	w.countOwner(&q.waitList.owners)
 	if q.grantableModeAt(j) == None {
 		return nil // nothing has changed for the other waiters
 	}
 	return q.grantWaiters()
 }
+
+// Recheck grants the requests that more own intents have made grantable.
+func (q *Queue[H]) Recheck() []Grant[H] { return q.grantWaiters() }
 
 // SetPaused pauses the waiting requests for which isPaused returns true, and resumes the others. A
 // paused request keeps its place and is not granted. Compatible requests overtake it, since they

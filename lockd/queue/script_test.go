@@ -111,7 +111,7 @@ func (s *script) line(line string) (result string) {
 		return fmt.Sprint(isMoved, grants(g))
 	case "own":
 		r := request(append([]string{f[1], "NL"}, f[2:]...))
-		return grants(q.SetOwn(r.Holder, r.OwnEntries, r.OwnIntents))
+		return grants(q.SetOwn(r))
 	case "intent":
 		q.AddIntent(mustMode(f[1]))
 		return ""

@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -142,7 +143,7 @@ func (p *proc) changeFence() {
 		})
 	}
 	k.startWaiting(queue.EX)
-	h.table.Request(&k.Lock, queue.EX, queue.NoQueue, nil)
+	h.table.Request(&k.Lock, queue.EX, queue.NoQueue, table.Own{})
 }
 
 // mayEndSession reports whether a daemon ends a former session of its host, or lets it expire. A

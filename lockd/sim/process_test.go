@@ -19,9 +19,11 @@ type proc struct {
 	owner        int
 	isPosix      bool // its locks outlive the name of their file, as in the mount view posix
 	locks        []*lock
-	openFiles    []uint64 // files that it has locked before and has still open
-	waitingLock  *lock    // the lock for which it waits, or nil
-	awaitsAnswer bool     // it waits for the answer to a command
+	tally        *table.Tally
+	tallyTable   *table.Table // that has the tally; a take-over brings another one
+	openFiles    []uint64     // files that it has locked before and has still open
+	waitingLock  *lock        // the lock for which it waits, or nil
+	awaitsAnswer bool         // it waits for the answer to a command
 }
 
 // lock is one open descriptor.
@@ -190,18 +192,32 @@ func (p *proc) requestLockOf(n *state.Node) {
 		return
 	}
 	h.s.tracef("%s: %v asks for %v %v of inode %d", h.name, k, mode, flags, k.Ino)
-	own := k.ownLocks(h.table.Rivals(&k.Lock, mode, h.table.AllLocks()))
+	own := k.findOwn(mode)
 	k.startWaiting(mode)
 	k.isPausable = !table.IsShort(mode, flags)
 	h.table.Request(&k.Lock, mode, flags, own)
 }
 
-// ownLocks returns the rivals that belong to the same process.
-func (k *lock) ownLocks(rivals []*table.Lock) []*table.Lock {
-	return slices.DeleteFunc(rivals, func(l *table.Lock) bool {
+// findOwn returns the rivals that belong to the same process. Every second process has a tally.
+func (k *lock) findOwn(mode queue.Mode) (own table.Own) {
+	p, t := k.proc, k.proc.h.table
+	isStranger := func(l *table.Lock) bool {
 		rival := l.User.(*lock)
-		return rival.proc != k.proc || rival.ended || rival.onGrant != nil || k.onGrant != nil
-	})
+		return rival.proc != p || rival.ended || rival.onGrant != nil || k.onGrant != nil
+	}
+	own.Locks = slices.DeleteFunc(t.Rivals(&k.Lock, mode, t.AllLocks()), isStranger)
+	if p.owner%2 == 0 || len(own.Locks) == 0 {
+		return own
+	}
+	if p.tallyTable != t {
+		p.tally, p.tallyTable = new(table.Tally), t
+	}
+	for _, l := range own.Locks {
+		if l.Held() && t.TallyOf(l) == nil {
+			t.AddToTally(p.tally, l)
+		}
+	}
+	return table.Own{Locks: t.OmitTallied(p.tally, &k.Lock, mode, 0, own.Locks), Tally: p.tally}
 }
 
 // startWaiting records that the process waits, and schedules the end of its patience.
@@ -260,7 +276,7 @@ func (k *lock) convert() {
 		k.checkGrant()
 		return
 	}
-	own := k.ownLocks(h.table.Rivals(&k.Lock, mode, h.table.AllLocks()))
+	own := k.findOwn(mode)
 	k.startWaiting(mode)
 	k.isPausable = !table.IsShort(mode, flags) && !k.Mode.Covers(mode)
 	h.table.Convert(&k.Lock, mode, flags, own)
@@ -392,7 +408,7 @@ func (k *lock) handleEvent(e table.Event) {
 		h.s.Left++
 	case table.Waiting:
 		if k.proc.waitingLock == k && k.Waits() {
-			h.table.SetOwnLocks(&k.Lock, k.ownLocks(h.table.Rivals(&k.Lock, k.Wanted, h.table.AllLocks())))
+			h.table.SetOwnLocks(&k.Lock, k.findOwn(k.Wanted))
 		}
 	case table.Deadlock:
 		h.s.Deadlocks++

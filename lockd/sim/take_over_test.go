@@ -95,7 +95,7 @@ func (h *host) takeOver() {
 		if !x.converts {
 			x.Lock = table.Lock{Ino: x.Ino, PID: x.PID, UID: x.UID, User: x.lock, OutlivesName: x.OutlivesName}
 		}
-		own := x.ownLocks(h.table.Rivals(&x.Lock, x.wantedMode, h.table.AllLocks()))
+		own := x.findOwn(x.wantedMode)
 		if x.converts {
 			h.table.Convert(&x.Lock, x.wantedMode, x.flags, own)
 		} else {

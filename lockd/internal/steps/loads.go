@@ -31,6 +31,7 @@ var loads = map[string]load{
 	"hosts":                 {run: hosts, limit: 1 << 14, shortSize: 1000},
 	"hosts-in-a-queue":      {run: hostsInQueue, limit: 1 << 14, shortSize: 1000},
 	"table-with-owners":     {run: tableWithOwners, limit: 60_000, shortSize: 2000},
+	"table-with-tally":      {run: tableWithTally, limit: 60_000, shortSize: 2000},
 	"table-with-moves":      {run: tableWithMoves, limit: 60_000, shortSize: 2000},
 	"table-with-conversion": {run: tableWithConversion, limit: 60_000, shortSize: 2000},
 	"table-with-own-wait":   {run: tableWithOwnWait, limit: 60_000, shortSize: 2000},

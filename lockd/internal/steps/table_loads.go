@@ -27,10 +27,33 @@ func tableWithOwners(c *cluster, size int) {
 		h.requireWaits(size)
 		for i := range own {
 			l := own[len(own)-1-i]
-			h.table.Convert(l, queue.CR, 0, nil)
+			h.table.Convert(l, queue.CR, 0, table.Own{})
 			h.table.Release(l)
 			h.answerCommands()
 		}
+	})
+}
+
+// tableWithTally lets an owner of many locks request their directory as often, behind a stranger.
+// Then it releases the locks.
+func tableWithTally(c *cluster, size int) {
+	c.onTable(func(h *host) {
+		dir, tally := h.makeNode(state.Root), new(table.Tally)
+		stranger := h.request(h.makeNode(dir), queue.EX)
+		held := each(size, func(int) *table.Lock { return h.request(h.makeNode(dir), queue.EX) })
+		for _, l := range held {
+			h.table.AddToTally(tally, l)
+		}
+		for range size {
+			h.table.Request(&table.Lock{Ino: dir}, queue.EX, 0, table.Own{Tally: tally})
+			h.answerCommands()
+		}
+		for _, l := range append(held[1:], stranger) {
+			h.requireWaits(size)
+			h.table.Release(l)
+			h.answerCommands()
+		}
+		h.requireWaits(size - 1)
 	})
 }
 
@@ -62,7 +85,7 @@ func tableWithConversion(c *cluster, size int) {
 		dir := h.makeNode(state.Root)
 		converting := h.request(dir, queue.CR)
 		below := each(size, func(int) *table.Lock { return h.request(h.makeNode(dir), queue.PR) })
-		h.table.Convert(converting, queue.EX, 0, nil)
+		h.table.Convert(converting, queue.EX, 0, table.Own{})
 		h.requireWaits(size + 1)
 		for _, l := range below {
 			h.table.Release(l)
@@ -93,7 +116,7 @@ func tableWithOneWriter(c *cluster, size int) {
 			if i == size {
 				mode = queue.EX
 			}
-			h.table.Request(&table.Lock{Ino: file}, mode, 0, nil)
+			h.table.Request(&table.Lock{Ino: file}, mode, 0, table.Own{})
 		}
 		h.requireWaits(2*size + 1)
 		for h.answerCommands(); h.table.HasDeferredGrants(); h.answerCommands() {
@@ -109,7 +132,7 @@ func tableWithConverters(c *cluster, size int) {
 		file := h.makeNode(state.Root)
 		h.request(file, queue.PW)
 		for _, l := range each(size, func(int) *table.Lock { return h.request(file, queue.CR) }) {
-			h.table.Convert(l, queue.PW, 0, nil)
+			h.table.Convert(l, queue.PW, 0, table.Own{})
 			h.answerCommands()
 		}
 		h.requireWaits(size)
@@ -156,7 +179,7 @@ func tableWithUpgrades(c *cluster, size int) {
 		dir := h.makeNode(state.Root)
 		h.request(dir, queue.PR)
 		for _, l := range each(size, func(int) *table.Lock { return h.request(h.makeNode(dir), queue.PR) }) {
-			h.table.Convert(l, queue.EX, 0, nil)
+			h.table.Convert(l, queue.EX, 0, table.Own{})
 			h.request(dir, queue.PR)
 		}
 		h.requireWaits(2 * size)
@@ -171,7 +194,7 @@ func tableWithBusyOwner(c *cluster, size int) {
 		own := each(size, func(int) *table.Lock { return h.request(h.makeNode(dir), queue.EX) })
 		h.request(dir, queue.EX, own...)
 		for _, l := range own {
-			h.table.Convert(l, queue.PR, 0, nil)
+			h.table.Convert(l, queue.PR, 0, table.Own{})
 			h.table.Release(l)
 			h.answerCommands()
 		}
@@ -204,7 +227,7 @@ func tableWithBusyDirectory(c *cluster, size int) {
 func tableWithTries(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)
-		h.table.Request(&table.Lock{Ino: h.makeNode(state.Root)}, queue.EX, queue.NoQueue, nil)
+		h.table.Request(&table.Lock{Ino: h.makeNode(state.Root)}, queue.EX, queue.NoQueue, table.Own{})
 		for now := range int64(size) {
 			h.table.Tick(now)
 		}
@@ -223,7 +246,7 @@ func tableWithLeavingLocks(c *cluster, size int) {
 		}
 		substitutes := each(size, func(int) *table.Lock {
 			l := &table.Lock{Ino: h.makeNode(dir)}
-			h.table.Request(l, queue.EX, queue.Persistent, []*table.Lock{above})
+			h.table.Request(l, queue.EX, queue.Persistent, table.Own{Locks: []*table.Lock{above}})
 			h.answerCommands()
 			substitute := &table.Lock{Ino: l.Ino}
 			h.table.Leave(l, substitute)
@@ -313,7 +336,7 @@ func (h *host) makeNode(dir uint64) uint64 {
 
 func (h *host) request(ino uint64, mode queue.Mode, own ...*table.Lock) *table.Lock {
 	l := &table.Lock{Ino: ino}
-	h.table.Request(l, mode, 0, own)
+	h.table.Request(l, mode, 0, table.Own{Locks: own})
 	h.answerCommands()
 	return l
 }

@@ -1,10 +1,6 @@
 package table
 
-import (
-	"slices"
-
-	"github.com/lockfs/lockfs/lockd/queue"
-)
+import "github.com/lockfs/lockfs/lockd/queue"
 
 // AltPR and AltCW request another mode if the one wanted is not available at once. That depends on
 // other hosts, too. So a request with alternates tries each mode in turn, and then waits for the
@@ -32,7 +28,7 @@ func (t *Table) tryNextAlternate(l *Lock) bool {
 	if !last && (mode == l.waiting.mainMode || !mode.Covers(l.Mode)) {
 		return t.tryNextAlternate(l)
 	}
-	was, own := l.waiting, slices.Clone(l.waiting.ownLocks)
+	was, own := l.waiting, l.copyOwn()
 	t.withdrawRequest(l)
 	l.waiting = &waitState{rank: was.rank, isConversion: was.isConversion, mainMode: was.mainMode, alternates: was.alternates}
 	t.replaceOwnLocks(l, own)

@@ -54,7 +54,7 @@ func newCachedTable(tb testing.TB, depth int) (*Table, *Lock) {
 	t := New(Config{Tree: tree})
 	t.BeginSession(7, 0)
 	l := &Lock{Ino: uint64(depth) + 1}
-	t.Request(l, queue.EX, 0, nil)
+	t.Request(l, queue.EX, 0, Own{})
 	var seq uint64
 	grantAll(t, &seq)
 	if l.Mode != queue.EX {
@@ -96,7 +96,7 @@ func TestIdleLocksAreReleasedInParts(t *testing.T) {
 	locks := make([]Lock, files)
 	for i := range locks {
 		locks[i].Ino = uint64(i) + 2
-		tab.Request(&locks[i], queue.EX, 0, nil)
+		tab.Request(&locks[i], queue.EX, 0, Own{})
 		grantAll(tab, &seq)
 	}
 	for i := range locks {
@@ -129,7 +129,7 @@ func BenchmarkOpenRelease(b *testing.B) {
 			for b.Loop() {
 				// once in a million times, when the token's counter is full
 				if !tab.TryRequest(l, queue.EX, 0) {
-					tab.Request(l, queue.EX, 0, nil)
+					tab.Request(l, queue.EX, 0, Own{})
 					grantAll(tab, &seq)
 				}
 				tab.Release(l)
@@ -146,7 +146,7 @@ func BenchmarkConvert(b *testing.B) {
 	tab.TryRequest(l, queue.PR, 0)
 	for b.Loop() {
 		if !tab.TryConvert(l, queue.EX, 0) {
-			tab.Convert(l, queue.EX, 0, nil)
+			tab.Convert(l, queue.EX, 0, Own{})
 			grantAll(tab, &seq)
 		}
 		tab.TryConvert(l, queue.PR, 0)
@@ -161,7 +161,7 @@ func BenchmarkHandOff(b *testing.B) {
 	seq := uint64(100)
 	tab.TryRequest(first, queue.EX, 0)
 	for b.Loop() {
-		tab.Request(second, queue.EX, 0, nil)
+		tab.Request(second, queue.EX, 0, Own{})
 		tab.Release(first)
 		grantAll(tab, &seq)
 		if second.Mode != queue.EX {
@@ -185,7 +185,7 @@ func BenchmarkWaitReported(b *testing.B) {
 	var seq uint64
 	for i := range locks {
 		locks[i].Ino = uint64(i) + 3
-		tab.Request(&locks[i], queue.EX, 0, nil)
+		tab.Request(&locks[i], queue.EX, 0, Own{})
 		grantAll(tab, &seq)
 	}
 	tab.ApplyChange(state.Change{Kind: state.Recall, Session: 7, Ino: 2, OtherSession: 8, Wanted: queue.EX})
@@ -219,7 +219,7 @@ func BenchmarkManyLocks(b *testing.B) {
 		var seq uint64
 		for i := range locks {
 			locks[i].Ino = uint64(i) + 3
-			tab.Request(&locks[i], queue.EX, 0, nil)
+			tab.Request(&locks[i], queue.EX, 0, Own{})
 			grantAll(tab, &seq)
 		}
 		runtime.GC()

@@ -33,7 +33,7 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 		case b.Intent && !isFirst && r.intentCount() > maxNotifiedAgain:
 		case b.Intent:
 			for o := range r.intentHolders(math.MaxInt) {
-				if n := o.intentsAt(r); n[intentIndex(b.Mode)] > 0 && !t.listsAsOwn(l, o) {
+				if n := o.intentsAt(r); n[intentIndex(b.Mode)] > 0 && !t.isExemptFrom(l, o, r) {
 					t.emit(Event{Kind: Blocking, Lock: o, Mode: mode, Waiter: l, Ino: r.ino})
 				}
 			}

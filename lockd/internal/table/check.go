@@ -85,7 +85,7 @@ func (c *checker) checkLocks() {
 			at, isLister := c.t.ownLockUsers[o][l]
 			c.require(isLister && at == i, "inode %d: a request is not among the listers of one of its own locks", l.Ino)
 			x := l.waiting.exemptions
-			c.require(x == nil || x.parts[i] == l.exemptionBy(o, x.at), "inode %d: an exemption of a request is out of date", l.Ino)
+			c.require(x == nil || x.parts[i] == c.t.exemptionBy(l, o, x.at), "inode %d: an exemption of a request is out of date", l.Ino)
 			c.ownRefs[o]++
 		}
 		countWaitIntents(waitIntents, l, 1)
@@ -93,6 +93,7 @@ func (c *checker) checkLocks() {
 	c.require(maps.Equal(c.t.waitIntents, waitIntents), "the counts of the intents of waiting locks are wrong")
 	c.checkWriteCounts()
 	c.checkIntentHolders()
+	c.checkTallies()
 	c.require(last == c.t.lastWaiting, "the end of the list of waiting locks is wrong")
 }
 
@@ -110,6 +111,33 @@ func (c *checker) checkIntentHolders() {
 			missed--
 		}
 		c.require(missed == 0, "inode %d: the walk misses %d holders of intents", r.ino, missed)
+	}
+}
+
+// checkTallies checks that the tallies hold granted locks, and count exactly their intents.
+func (c *checker) checkTallies() {
+	want, sizes := make(map[*resource]intentCounts), make(map[*Tally]int)
+	for l, place := range c.t.tallyPlaces {
+		list := place.tally.locks[heldKind{l.resource, l.Mode}]
+		if c.require(l.Held() && slices.Index(list, l) == place.index, "inode %d: a lock is not at its place in a tally", l.Ino); c.err != nil {
+			return
+		}
+		sizes[place.tally]++
+		for a := l.resource.parent; a != nil && l.Mode != queue.NL; a = a.parent {
+			if want[a] == nil {
+				want[a] = make(intentCounts)
+			}
+			for _, part := range [...]tallyPart{{place.tally, allTasks}, {place.tally, uint64(l.Task)}} {
+				if want[a][part] == [2]uint32{} {
+					sizes[part.tally]++
+				}
+				want[a][part] = addIntents(want[a][part], intentsOf(l.Mode), 1)
+			}
+		}
+	}
+	c.require(maps.EqualFunc(c.t.talliedIntents, want, maps.Equal), "the tallies count the wrong intents")
+	for y, size := range sizes {
+		c.require(y.Size() == size, "a tally has the size %d, want %d", y.Size(), size)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 // Convert changes the mode of a held lock that does not wait. A mode that the present one covers is
 // granted at once. Otherwise the lock keeps its mode while the conversion waits. The answer is an
 // event.
-func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock) {
+func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own Own) {
 	t.mustBeConvertible(l)
 	oldMode, needsRecord := l.Mode, l.needsRecord(mode, flags)
 	if l.IsPersistent() {

@@ -15,7 +15,7 @@ func TestCrowdIsNotifiedOnceForEachMode(t *testing.T) {
 		tab, _ := newCachedTable(t, 2)
 		seq := uint64(100)
 		countNotices := func(ino uint64, mode queue.Mode) int {
-			tab.Request(&Lock{Ino: ino}, mode, 0, nil)
+			tab.Request(&Lock{Ino: ino}, mode, 0, Own{})
 			return len(slices.DeleteFunc(grantAll(tab, &seq), func(e Event) bool { return e.Kind != Blocking }))
 		}
 		for range crowd {

@@ -123,7 +123,7 @@ func (t *Table) notifyOfCause(l *Lock) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: c.wanted, Requester: t.notices.requester, Ino: c.top.ino})
 	default:
 		w, _ := c.top.q.FirstWaiterFor(c.wanted)
-		if isExempt := t.listsAsOwn(w, l) && w.exemptionBy(l, c.top) != (exemption{}); w != l && !isExempt {
+		if w != l && !t.isExemptFrom(w, l, c.top) {
 			t.emit(Event{Kind: Blocking, Lock: l, Mode: c.wanted, Waiter: w, Ino: c.top.ino})
 		}
 	}

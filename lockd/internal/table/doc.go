@@ -79,7 +79,7 @@
 //
 // An owner is a process. Only the caller can tell which locks have the same owner, and it looks
 // only when a request would wait: it asks for [Table.Rivals], and names those of the same owner to
-// Request, Convert or SetOwnLocks.
+// Request, Convert or SetOwnLocks. The locks of an owner that has many go into a [Tally].
 //
 //   - An owner's lock on a directory does not block its requests below, and its intents do not
 //     block its requests above.

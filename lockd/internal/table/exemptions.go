@@ -1,6 +1,10 @@
 package table
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
 
 // A request is exempt from the locks and intents of its owner, with one exception: another lock on
 // the request's own resource does block it. An owner may have a million locks below a directory, so
@@ -21,40 +25,70 @@ type exemptions struct {
 }
 
 // exemptionBy returns how its own lock o does not block l at r.
-func (l *Lock) exemptionBy(o *Lock, r *resource) exemption {
+func (t *Table) exemptionBy(l, o *Lock, r *resource) exemption {
 	if o.resource == nil || o.resource == l.resource && r == l.resource {
 		return exemption{}
 	}
-	return exemption{isEntry: o.resource == r || o.waitResource() == r, intents: o.intentsAt(r)}
+	return exemption{isEntry: o.resource == r || o.waitResource() == r, intents: t.untalliedIntents(l, o, r)}
 }
 
-// exemptionsAt returns what does not block l at r although it conflicts: locks of its owner on an
-// ancestor, and intents of its owner's locks below r. The caller must not keep the list.
-func (l *Lock) exemptionsAt(r *resource) (own []*Lock, intents [2]uint32) {
+// untalliedIntents returns the intents of o at r, without those that the tally of l's request has.
+func (t *Table) untalliedIntents(l, o *Lock, r *resource) [2]uint32 {
+	n := o.intentsAt(r)
+	if n != [2]uint32{} && t.isTalliedFor(l, o) {
+		return addIntents(n, intentsOf(o.Mode), -1)
+	}
+	return n
+}
+
+// isExemptFrom reports whether l is not blocked by o, which conflicts with it at r.
+func (t *Table) isExemptFrom(l, o *Lock, r *resource) bool {
+	if o.resource == l.resource && r == l.resource {
+		return false
+	}
+	return t.listsAsOwn(l, o) || o.resource != r && t.isTalliedFor(l, o) && (l.Task == 0 || o.Task == 0 || l.Task == o.Task)
+}
+
+// updateQueuedExemptions gives the exemptions of l to the queue where it waits, if it does.
+func (t *Table) updateQueuedExemptions(l *Lock) {
+	if r := l.waitResource(); r != nil && r.q.WantedMode(l) != queue.None {
+		t.noteGrants(r, r.q.SetOwn(t.exemptionsAt(l, r)))
+	}
+}
+
+// exemptionsAt returns a request with what does not block l at r although it conflicts: locks of
+// its owner on an ancestor, and intents of its owner's locks below r. The caller must not keep the
+// list.
+func (t *Table) exemptionsAt(l *Lock, r *resource) queue.Request[*Lock] {
+	req := queue.Request[*Lock]{Holder: l}
 	if l.isConversion() {
-		intents = l.intentsAt(r)
+		req.OwnIntents = t.untalliedIntents(l, l, r)
+	}
+	if l.namedTally() != nil {
+		req.MoreOwnIntents = func() [2]uint32 { return t.talliedIntentsAt(l, r) }
 	}
 	if len(l.ownLocks()) == 0 {
-		return nil, intents
+		return req
 	}
 	x := l.waiting.exemptions
 	if x == nil || x.at != r {
 		x = &exemptions{at: r, parts: make([]exemption, len(l.ownLocks()))}
 		l.waiting.exemptions = x
 		for i := range x.parts {
-			l.updateExemption(i)
+			t.updateExemption(l, i)
 		}
 	}
-	return x.entries, [2]uint32{intents[0] + x.intents[0], intents[1] + x.intents[1]}
+	req.OwnEntries, req.OwnIntents = x.entries, addIntents(req.OwnIntents, x.intents, 1)
+	return req
 }
 
 // updateExemption updates the part of the own lock at index i. It does not update the queue.
-func (l *Lock) updateExemption(i int) {
+func (t *Table) updateExemption(l *Lock, i int) {
 	x, o := l.waiting.exemptions, l.ownLocks()[i]
 	if x == nil {
 		return
 	}
-	was, now := x.parts[i], l.exemptionBy(o, x.at)
+	was, now := x.parts[i], t.exemptionBy(l, o, x.at)
 	x.parts[i] = now
 	for k := range x.intents {
 		x.intents[k] += now.intents[k] - was.intents[k]
@@ -86,7 +120,7 @@ func (t *Table) addOwnLock(l, o *Lock) {
 	w.ownLocks = append(w.ownLocks, o)
 	if x := w.exemptions; x != nil {
 		x.parts = append(x.parts, exemption{})
-		l.updateExemption(len(x.parts) - 1)
+		t.updateExemption(l, len(x.parts)-1)
 	}
 }
 
@@ -95,7 +129,7 @@ func (t *Table) addOwnLock(l, o *Lock) {
 func (t *Table) removeOwnLock(l, o *Lock) {
 	w := l.waiting
 	i, last := t.ownLockUsers[o][l], len(w.ownLocks)-1
-	l.updateExemption(i)
+	t.updateExemption(l, i)
 	t.ownLockUsers[w.ownLocks[last]][l] = i
 	t.removeOwnLockUser(o, l)
 	w.ownLocks[i] = w.ownLocks[last]

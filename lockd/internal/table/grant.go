@@ -78,10 +78,15 @@ func (t *Table) addLock(l *Lock, r *resource) {
 func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 	t.updateWriteCounts(l.Ino, l.Mode, mode)
 	t.byToken.remove(l)
+	tally := t.leaveTally(l)
 	t.assignToken(l, mode)
 	l.Mode, l.Since = mode, t.now
 	t.byToken.add(l)
-	t.recheckOwnersWaits(l)
+	if tally != nil {
+		t.enterTally(tally, l)
+	} else {
+		t.recheckOwnersWaits(l)
+	}
 }
 
 // replaceGrant makes mode the granted mode of l, and replaces the intents of the old mode by those

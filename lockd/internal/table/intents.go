@@ -116,14 +116,25 @@ func (o *Lock) intentsAt(r *resource) (n [2]uint32) {
 	if o.resource == nil || !o.resource.isBelow(r) {
 		return n
 	}
-	if m := o.Mode.Intent(); m != queue.None {
-		n[intentIndex(m)]++
-	}
+	n = intentsOf(o.Mode)
 	if m := o.Wanted.Intent(); m != queue.None && o.waitResource() != nil && o.waitResource() != r && o.waitResource().isBelow(r) &&
 		!o.Mode.Intent().Covers(m) {
 		n[intentIndex(m)]++ // the request has passed r already
 	}
 	return n
+}
+
+// intentsOf returns the numbers of CR and CW intents that a lock in a mode has at each ancestor.
+func intentsOf(mode queue.Mode) (n [2]uint32) {
+	if m := mode.Intent(); m != queue.None {
+		n[intentIndex(m)] = 1
+	}
+	return n
+}
+
+// addIntents returns a + sign × b.
+func addIntents(a, b [2]uint32, sign int) [2]uint32 {
+	return [2]uint32{a[0] + uint32(sign)*b[0], a[1] + uint32(sign)*b[1]}
 }
 
 // intentCount returns the number of intents on r.

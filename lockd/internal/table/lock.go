@@ -32,7 +32,7 @@ type Lock struct {
 
 	persistentID uint32 // of its record in the state; 0: an ordinary lock
 
-	Task uint32 // the part of the process that requested the lock; for the caller's use
+	Task uint32 // the part of the process that requested the lock; 0: the whole process
 }
 
 // waitState is the state of a request or conversion until it is granted or withdrawn.
@@ -43,6 +43,7 @@ type waitState struct {
 	// order in the queue where it waits, which it may have reached late, see Place
 	place        int64
 	ownLocks     []*Lock     // other locks of the same owner, as far as the caller knows
+	tally        *Tally      // more of them; may be nil
 	exemptions   *exemptions // by the own locks; nil: not known
 	tryDeadline  int64       // for a try: time at which it is refused
 	prev         *Lock       // list of waiting locks, by rank
@@ -88,6 +89,14 @@ func (l *Lock) ownLocks() []*Lock {
 		return nil
 	}
 	return l.waiting.ownLocks
+}
+
+// namedTally returns the tally that the present request names, or nil.
+func (l *Lock) namedTally() *Tally {
+	if l.waiting == nil {
+		return nil
+	}
+	return l.waiting.tally
 }
 
 // isConversion reports whether the present request is a conversion.

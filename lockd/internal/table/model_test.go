@@ -37,6 +37,7 @@ type tableModel struct {
 	locks   []*Lock // in the table
 	waiting []*Lock // waiting requests, in order of arrival
 	pinned  uint64
+	tallies [5]Tally // by PID
 }
 
 var someModes = rapid.SampledFrom([]queue.Mode{queue.NL, queue.CR, queue.CW, queue.PR, queue.PW, queue.EX})
@@ -54,9 +55,30 @@ func (m *tableModel) pick(t *rapid.T, what string, ok func(*Lock) bool) *Lock {
 	return rapid.SampledFrom(some).Draw(t, what)
 }
 
-// withSameOwner returns the rivals with the same PID, which stands for the owner.
-func withSameOwner(l *Lock, rivals []*Lock) []*Lock {
-	return slices.DeleteFunc(rivals, func(r *Lock) bool { return r.PID != l.PID })
+// findOwn returns the own locks of a request. The PID stands for the owner.
+func (m *tableModel) findOwn(l *Lock, mode queue.Mode) Own {
+	var tally *Tally
+	if rapid.Bool().Draw(m.t, "with tally") {
+		tally = &m.tallies[l.PID]
+	}
+	return findOwn(m.tab, l, mode, tally, func(o *Lock) bool { return o.PID == l.PID })
+}
+
+// findOwn returns the own locks of a request. If there is a tally, the held ones go into it.
+func findOwn(t *Table, l *Lock, mode queue.Mode, tally *Tally, isOwn func(*Lock) bool) Own {
+	if !t.OwnersMatter(l, mode) {
+		return Own{}
+	}
+	for _, o := range slices.Collect(t.AllLocks()) {
+		if tally != nil && isOwn(o) && o.Held() && t.TallyOf(o) == nil {
+			t.AddToTally(tally, o)
+		}
+	}
+	rivals := t.Rivals(l, mode, t.AllLocks())
+	if tally != nil {
+		rivals = t.OmitTallied(tally, l, mode, 0, rivals)
+	}
+	return Own{slices.DeleteFunc(rivals, func(o *Lock) bool { return !isOwn(o) }), tally}
 }
 
 func (m *tableModel) openLock(t *rapid.T) {
@@ -68,7 +90,7 @@ func (m *tableModel) openLock(t *rapid.T) {
 		flags := rapid.SampledFrom([]queue.Flags{0, 0, 0, queue.NoQueue, queue.AltPR}).Draw(t, "flags")
 		m.locks = append(m.locks, l)
 		m.waiting = append(m.waiting, l)
-		m.tab.Request(l, mode, flags, withSameOwner(l, m.tab.Rivals(l, mode, m.tab.AllLocks())))
+		m.tab.Request(l, mode, flags, m.findOwn(l, mode))
 	}
 	m.processOutput()
 }
@@ -83,7 +105,7 @@ func (m *tableModel) convertLock(t *rapid.T) {
 	mode := someModes.Draw(t, "mode")
 	if !m.tab.TryConvert(l, mode, 0) {
 		m.waiting = append(m.waiting, l)
-		m.tab.Convert(l, mode, 0, withSameOwner(l, m.tab.Rivals(l, mode, m.tab.AllLocks())))
+		m.tab.Convert(l, mode, 0, m.findOwn(l, mode))
 	}
 	m.processOutput()
 }
@@ -153,7 +175,7 @@ func (m *tableModel) handleEvent(e Event) {
 		}
 	case Waiting:
 		if i >= 0 && e.Lock.Waits() {
-			m.tab.SetOwnLocks(e.Lock, withSameOwner(e.Lock, m.tab.Rivals(e.Lock, e.Lock.Wanted, m.tab.AllLocks())))
+			m.tab.SetOwnLocks(e.Lock, m.findOwn(e.Lock, e.Lock.Wanted))
 		}
 	}
 }

@@ -1,12 +1,22 @@
 package table
 
 import (
+	"cmp"
 	"iter"
 	"math"
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 )
+
+// Own names the other locks of a request's owner. A lock may be both in the list and in the tally.
+type Own struct {
+	Locks []*Lock // see [Table.Rivals]
+	Tally *Tally  // see [Table.OmitTallied]; may be nil
+}
+
+// copyOwn returns the own locks of a request, for a later one.
+func (l *Lock) copyOwn() Own { return Own{slices.Clone(l.ownLocks()), l.namedTally()} }
 
 // OwnersMatter reports whether a request of l for mode (a conversion if l is held) depends on the
 // owners of other locks. It does if the request would have to wait at a resource on its path that
@@ -121,15 +131,15 @@ func (r *resource) isContested(l *Lock, mode queue.Mode) bool {
 // SetOwnLocks sets which Rivals of the waiting lock l have the same owner. It keeps the own locks
 // that l knows from other resources, since l may have passed a directory because of them. Without
 // them, l would retreat to that directory for another host, and would pass it again at once.
-func (t *Table) SetOwnLocks(l *Lock, own []*Lock) {
+func (t *Table) SetOwnLocks(l *Lock, own Own) {
 	at := l.waitResource()
 	if at == nil {
 		return
 	}
-	own = slices.Clip(own)
+	own = Own{slices.Clip(own.Locks), cmp.Or(own.Tally, l.namedTally())}
 	for _, o := range l.ownLocks() {
 		if o.resource != nil && o.resource != at && !o.resource.isBelow(at) {
-			own = append(own, o)
+			own.Locks = append(own.Locks, o)
 		}
 	}
 	t.replaceOwnLocks(l, own)
@@ -142,15 +152,15 @@ func (t *Table) SetOwnLocks(l *Lock, own []*Lock) {
 }
 
 // replaceOwnLocks replaces the list of own locks of l. It does not update the queues.
-func (t *Table) replaceOwnLocks(l *Lock, own []*Lock) {
+func (t *Table) replaceOwnLocks(l *Lock, own Own) {
 	if l.waiting == nil {
 		return
 	}
 	for _, o := range l.ownLocks() {
 		t.removeOwnLockUser(o, l)
 	}
-	l.waiting.ownLocks, l.waiting.exemptions = nil, nil
-	for _, o := range own {
+	l.waiting.ownLocks, l.waiting.exemptions, l.waiting.tally = nil, nil, own.Tally
+	for _, o := range own.Locks {
 		if o != l && o.resource != nil {
 			t.addOwnLock(l, o)
 		}
@@ -172,9 +182,8 @@ func (t *Table) addMutualOwnLocks(l *Lock) {
 func (t *Table) recheckWaiting(l *Lock) {
 	r := l.waitResource()
 	t.markDirty(r)
-	own, intents := l.exemptionsAt(r)
-	if !l.ownerHoldsAt(r) || r.q.IsConverting(l) {
-		t.noteGrants(r, r.q.SetOwn(l, own, intents))
+	if !t.ownerHoldsAt(l, r) || r.q.IsConverting(l) {
+		t.updateQueuedExemptions(l)
 		return
 	}
 	// The owner holds something here. So the request counts as a conversion of that, ahead of new
@@ -191,8 +200,8 @@ func (t *Table) recheckWaiting(l *Lock) {
 // ownerHoldsAt reports whether the owner of l holds another lock that has an intent at r, or that
 // holds r itself in CR or more while l requests something below r. Waiting requests do not count,
 // since they would retreat.
-func (l *Lock) ownerHoldsAt(r *resource) bool {
-	return slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
+func (t *Table) ownerHoldsAt(l *Lock, r *resource) bool {
+	return t.talliedIntentsAt(l, r) != [2]uint32{} || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
 		return o.resource == r && l.resource != r && o.Mode >= queue.CR || o.Mode.Intent() != queue.None && o.resource.isBelow(r)
 	})
 }
@@ -200,12 +209,20 @@ func (l *Lock) ownerHoldsAt(r *resource) bool {
 // ownerCoversIntent reports whether l's owner has a lock or an intent at r that covers the intent
 // mode.
 func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
-	for _, o := range l.ownLocks() {
-		if o.resource == r && o.Mode.Covers(mode) {
-			return true
-		}
-		n := o.intentsAt(r)
-		if n[intentIndex(queue.CW)] > 0 || mode == queue.CR && n[intentIndex(queue.CR)] > 0 {
+	covers := func(n [2]uint32) bool { return n[intentIndex(queue.CW)] > 0 || n[intentIndex(mode)] > 0 }
+	return covers(t.talliedIntentsAt(l, r)) || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
+		return o.resource == r && o.Mode.Covers(mode) || covers(o.intentsAt(r))
+	})
+}
+
+// isBlockedByOtherTask reports whether another task holds the directory r against l. The locks of
+// that task below r are own locks of l, but l must not pass by their intents.
+func (t *Table) isBlockedByOtherTask(l *Lock, r *resource) bool {
+	if l.Task == 0 {
+		return false
+	}
+	for o := range r.q.ConflictingHolders(l.Wanted.Intent()) {
+		if o.Task != 0 && o.Task != l.Task && !t.listsAsOwn(l, o) {
 			return true
 		}
 	}
@@ -215,7 +232,7 @@ func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
 // recheckOwnersWaits rechecks the waiting locks that list o among their own locks.
 func (t *Table) recheckOwnersWaits(o *Lock) {
 	for _, l := range t.waitingOwnLockUsers(o) {
-		l.updateExemption(t.ownLockUsers[o][l])
+		t.updateExemption(l, t.ownLockUsers[o][l])
 		if l.waitResource().q.WantedMode(l) != queue.None {
 			t.recheckWaiting(l)
 		}
@@ -226,9 +243,6 @@ func (t *Table) recheckOwnersWaits(o *Lock) {
 func (t *Table) removeFromOwnLocks(o *Lock) {
 	for _, l := range t.waitingOwnLockUsers(o) {
 		t.removeOwnLock(l, o)
-		if l.waitResource().q.WantedMode(l) != queue.None {
-			own, intents := l.exemptionsAt(l.waitResource())
-			t.noteGrants(l.waitResource(), l.waitResource().q.SetOwn(l, own, intents))
-		}
+		t.updateQueuedExemptions(l)
 	}
 }

@@ -21,6 +21,7 @@ func (t *Table) releaseGrant(l *Lock) {
 	r := l.resource
 	mode := l.Mode
 	t.byToken.remove(l)
+	t.leaveTally(l)
 	l.Mode, l.Token = queue.None, 0
 	t.removeLock(l)
 	t.removeFromOwnLocks(l)
@@ -44,7 +45,7 @@ func (t *Table) removeLock(l *Lock) {
 	l.resource.lockCount--
 	l.resource, l.Flags = nil, 0
 	if l.ownLocks() != nil {
-		t.replaceOwnLocks(l, nil)
+		t.replaceOwnLocks(l, Own{})
 	}
 	t.lockCount.Add(l.UID, -1)
 }

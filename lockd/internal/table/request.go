@@ -13,11 +13,10 @@ type passedLock struct {
 	resource *resource
 }
 
-// Request requests a new lock, which may have to wait. own are other locks of the same owner, see
-// [Table.Rivals]. The answer is an event, Granted or Refused, in the next TakeOutput or a later
-// one. With NoQueue or Try in flags the request waits only for the recall of locks that other hosts
-// have cached, and at most for Config.TryTimeout.
-func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock) {
+// Request requests a new lock, which may have to wait. The answer is an event, Granted or Refused,
+// in the next TakeOutput or a later one. With NoQueue or Try in flags the request waits only for
+// the recall of locks that other hosts have cached, and at most for Config.TryTimeout.
+func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own Own) {
 	if l.resource != nil {
 		panic(fmt.Sprintf("table: request of inode %d: the lock is in use", l.Ino))
 	}
@@ -52,7 +51,7 @@ func (t *Table) Cancel(l *Lock) (granted bool) {
 }
 
 // beginRequest begins a request, or a conversion if conv is set.
-func (t *Table) beginRequest(l *Lock, mode queue.Mode, flags queue.Flags, own []*Lock, conv bool) {
+func (t *Table) beginRequest(l *Lock, mode queue.Mode, flags queue.Flags, own Own, conv bool) {
 	t.lastRank++
 	l.Flags = flags
 	alts := flags & queue.AlternateFlags
@@ -125,12 +124,11 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 		t.markDirty(r) // the ceiling may depend on the first waiter
 	}
 	mode := l.modeAt(r)
-	req := queue.Request[*Lock]{Holder: l, Mode: mode, Flags: l.Flags & queue.TableRequestMask}
-	req.OwnEntries, req.OwnIntents = l.exemptionsAt(r)
-	req.Paused = t.isPausedAt(l, r)
+	req := t.exemptionsAt(l, r)
+	req.Mode, req.Flags, req.Paused = mode, l.Flags&queue.TableRequestMask, t.isPausedAt(l, r)
 	if r != l.resource {
 		req.Intent, req.Flags = true, l.Flags&queue.IntentMask
-		if !t.grantsFrozen && r.pins == 0 && t.ownerCoversIntent(l, r, mode) {
+		if !t.grantsFrozen && r.pins == 0 && t.ownerCoversIntent(l, r, mode) && !t.isBlockedByOtherTask(l, r) {
 			r.q.AddIntent(mode)
 			return true
 		}
@@ -225,7 +223,7 @@ func (t *Table) completeRequest(l *Lock) {
 	}
 	l.Wanted, l.waiting.isConversion, l.waiting.isTry = queue.None, false, false
 	t.replaceGrant(l, mode, !l.Mode.Intent().Covers(mode.Intent()))
-	t.replaceOwnLocks(l, nil)
+	t.replaceOwnLocks(l, Own{})
 	l.waiting = nil
 	if wasConversion {
 		t.markDirty(l.resource) // the new mode may need less of the host lock
@@ -262,7 +260,7 @@ func (t *Table) withdrawRequest(l *Lock) {
 	}
 	t.noteGrants(at, grants)
 	l.Wanted = queue.None
-	t.replaceOwnLocks(l, nil)
+	t.replaceOwnLocks(l, Own{})
 	l.waiting = nil
 	t.recheckOwnersWaits(l) // before its intents are released, see replaceGrant
 	for _, r := range path[i:] {

@@ -28,7 +28,7 @@ func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool 
 	if request.Mode.Intent() != queue.None || request == conversion || conversion != nil && t.listsAsOwn(conversion, request) {
 		return false
 	}
-	return !request.ownerHoldsAt(r)
+	return !t.ownerHoldsAt(request, r)
 }
 
 // countRetreatingIntents returns how many of the CR and CW intents at r belong to requests that

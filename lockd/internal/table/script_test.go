@@ -17,9 +17,16 @@ import (
 // TestScripts runs the golden scripts of testdata, with several hosts over one state. A lock is
 // named OWNER or OWNER.NAME; locks with the same OWNER belong to one process. Proposals are applied
 // by `run`, or at once after `auto on`.
-func TestScripts(t *testing.T) {
+func TestScripts(t *testing.T) { runScripts(t, false) }
+
+func TestTalliesChangeNoScript(t *testing.T) { runScripts(t, true) }
+
+func runScripts(t *testing.T, hasTallies bool) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		w := newWorld(t)
+		if hasTallies {
+			w.tallies = make(map[string]*Tally)
+		}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			w.t, w.out = t, strings.Builder{}
 			for _, line := range strings.Split(strings.TrimSpace(d.Cmd+" "+argLine(d)+"\n"+d.Input), "\n") {
@@ -45,15 +52,16 @@ func argLine(d *datadriven.TestData) string {
 
 // world contains some hosts and the state that they share.
 type world struct {
-	t     *testing.T
-	out   strings.Builder
-	state *state.State
-	view  *state.View
-	index uint64
-	hosts []*host
-	locks map[string]*namedLock
-	auto  bool
-	now   int64
+	t       *testing.T
+	out     strings.Builder
+	state   *state.State
+	view    *state.View
+	index   uint64
+	hosts   []*host
+	locks   map[string]*namedLock
+	tallies map[string]*Tally // by host and owner; nil: own locks are listed
+	auto    bool
+	now     int64
 }
 
 type host struct {
@@ -287,7 +295,7 @@ func (w *world) printEvent(h *host, e Event) {
 		w.printf("  %s waits at %s\n", name(e.Lock), w.path(e.Ino))
 		if h.findsOwners {
 			l := e.Lock
-			h.table.SetOwnLocks(l, w.withSameOwner(l, h.table.Rivals(l, l.Wanted, h.table.AllLocks())))
+			h.table.SetOwnLocks(l, w.findOwn(h, l, l.Wanted))
 		}
 	case Deadlock:
 		var cycle []string
@@ -302,13 +310,18 @@ func (w *world) printEvent(h *host, e Event) {
 	}
 }
 
-// withSameOwner returns the rivals with the same owner as l.
-func (w *world) withSameOwner(l *Lock, rivals []*Lock) []*Lock {
+// findOwn returns the rivals with the same owner as l.
+func (w *world) findOwn(h *host, l *Lock, mode queue.Mode) Own {
 	byLock := map[*Lock]*namedLock{}
 	for _, n := range w.locks {
 		byLock[&n.Lock] = n
 	}
-	return slices.DeleteFunc(rivals, func(r *Lock) bool { return byLock[r].owner() != byLock[l].owner() })
+	owner := byLock[l].owner()
+	key := h.name + " " + owner
+	if w.tallies != nil && w.tallies[key] == nil {
+		w.tallies[key] = new(Tally)
+	}
+	return findOwn(h.table, l, mode, w.tallies[key], func(o *Lock) bool { return byLock[o] != nil && byLock[o].owner() == owner })
 }
 
 // applyAll applies proposed commands until there are none.
@@ -563,7 +576,7 @@ func (w *world) lock(args []string, outlivesName bool) {
 		w.printf("  %s has %v from the cache\n", n.name, mode)
 		return
 	}
-	h.table.Request(l, mode, flags, w.withSameOwner(l, h.table.Rivals(l, mode, h.table.AllLocks())))
+	h.table.Request(l, mode, flags, w.findOwn(h, l, mode))
 }
 
 // convert runs the command convert: NAME MODE [FLAGS…].
@@ -575,7 +588,7 @@ func (w *world) convert(args []string) {
 		w.printf("  %s converted to %v from the cache\n", n.name, mode)
 		return
 	}
-	n.host.table.Convert(l, mode, flags, w.withSameOwner(l, n.host.table.Rivals(l, mode, n.host.table.AllLocks())))
+	n.host.table.Convert(l, mode, flags, w.findOwn(n.host, l, mode))
 }
 
 // show runs the command show: HOST.

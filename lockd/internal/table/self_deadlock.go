@@ -9,6 +9,10 @@ func (t *Table) reportDeadlock(l *Lock, r *resource) {
 	}
 }
 
+// maxCycleWaiters is the length of the longest queue that each of its requests searches for a
+// cycle. The replicated state finds the cycles of a longer one when the waits are reported.
+const maxCycleWaiters = 64
+
 // Cycle returns the cycle of waits that contains l at the resource where it waits, as in a Deadlock
 // event, or nil if there is none.
 func (t *Table) Cycle(l *Lock) []*Lock {
@@ -17,6 +21,9 @@ func (t *Table) Cycle(l *Lock) []*Lock {
 	}
 	if own := t.SelfDeadlock(l); own != nil {
 		return []*Lock{l, own}
+	}
+	if l.waitResource().q.WaiterCount() > maxCycleWaiters {
+		return nil
 	}
 	return l.waitResource().q.Cycle(l)
 }

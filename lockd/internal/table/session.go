@@ -63,6 +63,7 @@ func (t *Table) EndSession() {
 	t.recallCount, t.pinCount = 0, 0
 	t.output.Proposals = nil
 	for _, l := range lost {
+		t.leaveTally(l)
 		resetLock(l)
 		t.emit(Event{Kind: Lost, Lock: l})
 	}
@@ -74,14 +75,14 @@ func (t *Table) EndSession() {
 			t.emit(Event{Kind: Refused, Lock: l, Reason: Busy})
 			continue
 		}
-		t.Request(l, mode, flags, nil)
+		t.Request(l, mode, flags, Own{})
 		l.Since = since
 	}
 }
 
 // resetLock clears all fields that the table has set.
 func resetLock(l *Lock) {
-	*l = Lock{Ino: l.Ino, PID: l.PID, UID: l.UID, User: l.User, OutlivesName: l.OutlivesName}
+	*l = Lock{Ino: l.Ino, PID: l.PID, UID: l.UID, Task: l.Task, User: l.User, OutlivesName: l.OutlivesName}
 }
 
 // RenewLease extends the lease: jeopardy begins at halfway, and the session ends at end. Both are

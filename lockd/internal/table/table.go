@@ -32,7 +32,9 @@ type Table struct {
 	recalled []*resource
 
 	// for each lock, the locks that have it in their ownLocks, with its index there
-	ownLockUsers map[*Lock]map[*Lock]int
+	ownLockUsers   map[*Lock]map[*Lock]int
+	tallyPlaces    map[*Lock]tallyPlace
+	talliedIntents map[*resource]intentCounts
 	// the waiting locks that are tries, by the resource where they wait
 	tries map[*resource]map[*Lock]struct{}
 	// CR and CW intents of waiting locks that have no other intent
@@ -70,6 +72,7 @@ func New(cfg Config) *Table {
 	return &Table{
 		cfg: cfg.withDefaults(), resources: make(map[uint64]*resource), firstWaitingFor: make(map[uint64]*Lock),
 		ownLockUsers: make(map[*Lock]map[*Lock]int), tries: make(map[*resource]map[*Lock]struct{}),
+		tallyPlaces: make(map[*Lock]tallyPlace), talliedIntents: make(map[*resource]intentCounts),
 		waitIntents: make(map[*resource][2]int), grantsFrozen: true,
 		notices: deferredNotices{requesters: make(map[noticeCause]Requester)}, byToken: make(tokenIndex),
 	}

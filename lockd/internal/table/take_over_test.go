@@ -15,12 +15,12 @@ func TestWithdrawnWaitOfAViewIsNoRaise(t *testing.T) {
 			old := h.table
 			h.table = New(old.cfg)
 			h.table.TakeOver(h.session, w.view, old.ExportHostLocks(), h.queued)
-			h.table.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, nil)
+			h.table.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, Own{})
 			h.table.FinishTakeOver(w.view)
 		},
 		"snapshot": func(w *world, h *host) {
 			w.runLine("pin h1 x") // the next request waits without a raise
-			h.table.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, nil)
+			h.table.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, Own{})
 			h.table.RestoreView(w.view)
 			w.runLine("unpin h1 x")
 		},
@@ -53,7 +53,7 @@ func TestCancelAfterAReleaseDuringATakeOver(t *testing.T) {
 	next := New(h.table.cfg)
 	next.TakeOver(h.session, w.view, h.table.ExportHostLocks(), nil)
 	next.RestoreLock(held, w.locks["H"].Export())
-	next.Request(waiting, queue.EX, 0, nil)
+	next.Request(waiting, queue.EX, 0, Own{})
 	next.Release(held)
 	if !next.Cancel(waiting) {
 		t.Error("the request is not granted")
@@ -76,10 +76,10 @@ func TestTakeOverKeepsRequestsBeyondALoweredLimit(t *testing.T) {
 	next.TakeOver(h.session, w.view, h.table.ExportHostLocks(), nil)
 	next.RestoreLock(&Lock{Ino: w.ino("x")}, w.locks["H"].Export())
 	for range 3 {
-		next.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, nil)
+		next.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, Own{})
 	}
 	next.FinishTakeOver(w.view)
-	next.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, nil)
+	next.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, Own{})
 	if n := next.WaitingCount(); n != 3 {
 		t.Errorf("%d requests wait, want the 3 of the run before", n)
 	}

@@ -92,13 +92,13 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 		mode  queue.Mode
 		flags queue.Flags
 		conv  bool
-		own   []*Lock
+		own   Own
 	}
 	waiting := t.waitsWithin(r)
 	requests := make(map[*Lock]request)
 	for _, l := range waiting {
 		if l.waitResource() != nil { // it was not granted in the meantime
-			requests[l] = request{l.waiting.mainMode, l.Flags, l.isConversion(), slices.Clone(l.ownLocks())}
+			requests[l] = request{l.waiting.mainMode, l.Flags, l.isConversion(), l.copyOwn()}
 			t.withdrawRequest(l)
 			t.advancePassedLocks()
 		}
@@ -134,6 +134,7 @@ func (t *Table) moveHeldLocks(r, to *resource) {
 	if old.isWantedOnPath() || to.isWantedOnPath() || len(t.hindered) > 0 {
 		held = t.heldWithin(r)
 	}
+	t.countTalliedWithin(r, -1)
 	r.unlink()
 	t.recheckOwnersWaitsOf(held) // before the intents change, see replaceGrant
 	for _, l := range held {
@@ -156,9 +157,11 @@ func (t *Table) moveHeldLocks(r, to *resource) {
 		return
 	}
 	r.link(to)
+	t.countTalliedWithin(r, 1)
 	t.dropUncovered(r, intent)
 	// not before: a request would pass by an intent that is dropped
 	t.recheckOwnersWaitsOf(held)
+	t.recheckQueuesAbove(r)
 	if r.q.GroupMode().Intent() != queue.None {
 		t.announceNewRivals(old, to)
 	}

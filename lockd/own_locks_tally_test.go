@@ -1,0 +1,72 @@
+package lockd_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// lockFiles lets a task of process 1 lock new files in /db.
+func (r *rig) lockFiles(task uint32, count int) (locks []*lockd.Lock) {
+	for i := range count {
+		ino := r.make(fmt.Sprint("/db/", task, ".", i))
+		l := &lockd.Lock{File: process.File{Ino: ino}}
+		r.must(r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.EX, Task: task}))
+		locks = append(locks, l)
+	}
+	return locks
+}
+
+func (r *rig) releaseAll(locks []*lockd.Lock) {
+	for _, l := range locks {
+		r.h.Release(l)
+	}
+}
+
+func TestRequestForADirectoryDoesNotListItsOwnLocks(t *testing.T) {
+	for _, age := range []time.Duration{0, time.Second} { // before and after their reports
+		procs := &countingProcesses{processes: newProcesses()}
+		bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {
+			dir, held := r.make("/db/"), r.lockFiles(0, 200)
+			r.h.Release(r.lock(dir, queue.EX, 1))
+			held = append(held, r.lockFiles(1, 200)...) // the tally exists already
+			stranger := r.lock(r.make("/db/other"), queue.EX, 2)
+			time.Sleep(age)
+			request := r.request(1, lockd.Request{Ino: dir, Mode: queue.EX}).mustWait()
+			r.releaseAll(held[1:])
+			request.mustWait()
+			r.h.Release(stranger)
+			request.mustEnd(nil)
+			if n := procs.count.Load(); n > 10 {
+				t.Errorf("the host has looked at %d descriptors", n)
+			}
+			withLock := r.h.Memory().Total()
+			if r.h.Release(held[0]); withLock == 0 || r.h.Memory().Total() != 0 {
+				t.Errorf("%d bytes count with the last lock, and %d without it", withLock, r.h.Memory().Total())
+			}
+		})
+	}
+}
+
+func TestTasksExcludeEachOtherThroughADirectory(t *testing.T) {
+	for _, count := range []int{1, 100} { // listed, and in a tally
+		bubble(t, func(r *rig) {
+			try := func(task uint32, path string, want error) {
+				t.Helper()
+				r.request(1, lockd.Request{Ino: r.make(path), Mode: queue.EX, Flags: queue.NoQueue, Task: task}).mustEnd(want)
+			}
+			r.lockFiles(0, count)
+			r.lockFiles(1, count)
+			ofOtherTask := r.lockFiles(2, count)
+			try(1, "/db/", lockd.ErrBusy)
+			r.releaseAll(ofOtherTask)
+			try(1, "/db/", nil)
+			try(2, "/db/new", lockd.ErrBusy) // although the process has intents on /db
+			try(1, "/db/new", nil)
+		})
+	}
+}
