@@ -36,6 +36,7 @@ type cycleFinder struct {
 	// conflicting locks not yet visited, because they were the waiting process's own
 	skippedLocks  map[resourceMode][]*Report
 	searchedBelow map[resourceMode]bool
+	firstLocks    map[processAt]*Report // see firstBlockingLock
 	queues        map[resourceSession]*queueProgress
 	chargedFiles  map[uint64]bool // see rangeWaitReport
 }
@@ -50,6 +51,7 @@ func (s *State) newCycleFinder(target *Report) *cycleFinder {
 		deadEnds:      make(map[uint64]bool),
 		skippedLocks:  make(map[resourceMode][]*Report),
 		searchedBelow: make(map[resourceMode]bool),
+		firstLocks:    make(map[processAt]*Report),
 		queues:        make(map[resourceSession]*queueProgress),
 		chargedFiles:  make(map[uint64]bool),
 	}
@@ -179,67 +181,6 @@ func (f *cycleFinder) visitLocks(w *Report) {
 		return f.canContinue()
 	})
 	f.skippedLocks[p] = left
-}
-
-// visitLocksBelow visits waits whose processes have conflicting intents at a directory: by a lock
-// below it, or by a wait below it that keeps the intents of the directories that it has passed. It
-// scans the waits, because there are fewer waits than locks and the locks of processes without a
-// wait do not matter.
-func (f *cycleFinder) visitLocksBelow(w *Report) {
-	p := resourceMode{w.WaitsAt, w.neededMode()}
-	n := f.state.cur.Node(p.ino)
-	if f.searchedBelow[p] || n == nil || !n.Dir || queue.Compatible(queue.CR, p.mode) && queue.Compatible(queue.CW, p.mode) {
-		return
-	}
-	all := true
-	visit := func(to *Report) bool {
-		f.stepsLeft--
-		if to.hasBlockingIntent(&f.state.cur, p) {
-			if w.Tgid != 0 && isSameProcess(w, to) || f.rejected[waitEdge{w.ReportKey, to.ReportKey}] || !f.keepsIntent(w, to, p.ino) {
-				all = false
-			} else {
-				f.visitWait(w, to, CycleLink{Cause: CauseWait, Blocker: to.ReportKey})
-			}
-		}
-		f.state.reportIndex.eachDelayedLock(&f.state.cur, to, func(h *Report) bool {
-			f.stepsLeft--
-			intent := h.Mode.Intent()
-			switch {
-			case h.Ino == p.ino || intent == queue.None || h.Flags&queue.NoDlckBlk != 0 || queue.Compatible(intent, p.mode):
-			case !f.state.cur.isWithin(h.Ino, p.ino):
-			case isOwnLock(w, h):
-				all = false
-			default:
-				f.visitWait(w, to, CycleLink{Cause: CauseLock, Blocker: h.ReportKey})
-			}
-			return f.canContinue()
-		})
-		return f.canContinue()
-	}
-	if f.state.cur.BoundsEntryWork() {
-		f.state.reportIndex.allWaits.Ascend(func(to *Report) bool { return f.canContinue() && visit(to) })
-	} else {
-		f.state.reportIndex.waits.Ascend(visit)
-		for ino := range f.state.cur.RangeFiles() {
-			f.eachRangeWait(ino, visit)
-		}
-	}
-	f.searchedBelow[p] = all
-}
-
-// keepsIntent reports whether a wait below a directory keeps its intent there while another wait
-// needs the directory. If the other wait belongs to another host, the request retreats and gives
-// the intent back (table/retreat.go), unless its owner has a lock of the directory or below it.
-func (f *cycleFinder) keepsIntent(w, to *Report, dir uint64) bool {
-	keeps := to.Session == w.Session
-	if !keeps {
-		f.state.reportIndex.eachDelayedLock(&f.state.cur, to, func(h *Report) bool {
-			f.stepsLeft--
-			keeps = isOwnLock(to, h) && h.Mode >= queue.CR && f.state.cur.isWithin(h.Ino, dir)
-			return !keeps
-		})
-	}
-	return keeps
 }
 
 // visitWaitsAhead visits the waits ahead in the queue of the host. If there are none, it visits the

@@ -252,21 +252,34 @@ func (g *reportIndex) waitsOfProcess(session uint64, tgid uint32) iter.Seq[*Repo
 // eachDelayedLock calls f with each lock whose release the wait delays, until f returns false:
 // those of its process, and those of delayedKeys.
 func (g *reportIndex) eachDelayedLock(v *View, w *Report, f func(*Report) bool) {
-	more := true
-	if w.Tgid != 0 {
-		// Not processKey: f may call it, and the tree reads the key again in each of its nodes.
-		first := &Report{ReportKey: ReportKey{Session: w.Session}, ReportDetails: &ReportDetails{Process: w.Process, Kind: ReportHeld}}
-		g.byProcess.AscendGreaterOrEqual(first, func(r *Report) bool {
-			if r.Session != w.Session || r.Tgid != w.Tgid || r.IsWait() {
-				return false
-			}
-			more = f(r)
-			return more
-		})
+	if g.eachAcquiredLock(w, f) {
+		eachNamedLock(v, w, f)
 	}
+}
+
+// eachAcquiredLock is eachDelayedLock for the locks of the wait's process. It reports whether f
+// wants more.
+func (g *reportIndex) eachAcquiredLock(w *Report, f func(*Report) bool) (more bool) {
+	if more = true; w.Tgid == 0 {
+		return more
+	}
+	// Not processKey: f may call it, and the tree reads the key again in each of its nodes.
+	first := &Report{ReportKey: ReportKey{Session: w.Session}, ReportDetails: &ReportDetails{Process: w.Process, Kind: ReportHeld}}
+	g.byProcess.AscendGreaterOrEqual(first, func(r *Report) bool {
+		if r.Session != w.Session || r.Tgid != w.Tgid || r.IsWait() {
+			return false
+		}
+		more = f(r)
+		return more
+	})
+	return more
+}
+
+// eachNamedLock is eachDelayedLock for the other locks.
+func eachNamedLock(v *View, w *Report, f func(*Report) bool) {
 	for k := range w.delayedKeys() {
-		if h := v.Report(k); more && h != nil && !h.IsWait() && (h.Tgid != w.Tgid || w.Tgid == 0) {
-			more = f(h)
+		if h := v.Report(k); h != nil && !h.IsWait() && (h.Tgid != w.Tgid || w.Tgid == 0) && !f(h) {
+			return
 		}
 	}
 }
