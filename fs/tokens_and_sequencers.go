@@ -32,6 +32,9 @@ func (f *FS) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]b
 	return append([]byte(s.String()), '\n'), 0
 }
 
+// fewHandles is the number of handles up to which ownLock needs no turn.
+const fewHandles = 64
+
 // ownLock returns the handle with the lock that the caller's process has on a resource, through
 // its own descriptors or inherited ones. The error is EINVAL if there is no such lock or more than
 // one, and EIO if there was one and it is lost.
@@ -41,7 +44,7 @@ func (f *FS) ownLock(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
 	if process.InOtherNamespace(c.PID) {
 		return nil, syscall.EINVAL
 	}
-	if handles := f.handles.firstOfResource(ino, lockd.ManyLocks); len(handles) < lockd.ManyLocks {
+	if handles := f.handles.firstOfResource(ino, fewHandles+1); len(handles) <= fewHandles {
 		return f.ownLockAmong(f.host.OwnerOf(c.PID), handles)
 	}
 	leave, errno := f.tokenTurns.Enter(c)
@@ -49,6 +52,9 @@ func (f *FS) ownLock(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
 		return nil, errno
 	}
 	defer leave()
+	if handles := f.handles.firstOfResource(ino, lockd.ManyLocks); len(handles) < lockd.ManyLocks {
+		return f.ownLockAmong(f.host.OwnerOf(c.PID), handles)
+	}
 	var likely []*handle
 	owner := f.host.OwnerOf(c.PID)
 	for listener := range f.host.LikelyListeners(owner, ino) {

@@ -11,7 +11,6 @@
 package lockd
 
 import (
-	"math"
 	"slices"
 	"time"
 
@@ -195,25 +194,10 @@ func (d *deadlocks) isStillWaiting(v *state.View, l *state.CycleLink) bool {
 		return true // two incompatible locks are incompatible in every queue
 	}
 	if l.Blocker.Session != d.session.id() {
-		_, byHost := d.isBlockedBy(waits.lock, nil)
-		return byHost
+		return w.WaitsForHostLock()
 	}
 	_, other := d.reporter.find(l.Blocker)
-	if other == nil || other.lock == nil {
-		return false
-	}
-	byLock, _ := d.isBlockedBy(waits.lock, &other.lock.t)
-	return byLock
-}
-
-// isBlockedBy reports whether a lock waits for another lock of this host, and whether it waits for
-// other hosts.
-func (d *deadlocks) isBlockedBy(l *Lock, other *table.Lock) (byLock, byHost bool) {
-	for b := range d.table.Blockers(&l.t, math.MaxInt) {
-		byLock = byLock || b.Lock != nil && b.Lock == other
-		byHost = byHost || b.Host
-	}
-	return byLock, byHost
+	return other != nil && other.lock != nil && d.table.IsBlockedBy(w, &other.lock.t)
 }
 
 // processesUnchanged reports whether the IDs in the reports still belong to the same processes,

@@ -3,6 +3,8 @@
 
 package lockd
 
+import "time"
+
 // maxQueuedNotices is the number of undelivered notices from which on the next part of the deferred
 // ones has to wait. That bounds their memory.
 const maxQueuedNotices = 1024
@@ -12,7 +14,7 @@ func (h *Host) hasDeferredWork() bool {
 }
 
 func (h *Host) canNotifyDeferred() bool {
-	return h.table.HasDeferredNotices() && len(h.notifier.outbox) < maxQueuedNotices
+	return h.table.HasDeferredNotices() && !h.isNoticePause && len(h.notifier.outbox) < maxQueuedNotices
 }
 
 // scheduleDeferredWork starts a goroutine for the next part, if work is left. The caller is about
@@ -32,7 +34,26 @@ func (h *Host) runDeferredWork() {
 	}
 	h.updateTime()
 	if h.canNotifyDeferred() {
-		h.table.NotifyDeferred()
+		h.notifyDeferred()
 	}
 	h.table.GrantDeferred()
 }
+
+// notifyDeferred sends a part of the deferred notices. A user can cause them again and again, so
+// pauses leave most of the time to the others.
+func (h *Host) notifyDeferred() {
+	began := time.Now()
+	h.table.NotifyDeferred()
+	h.collectTableOutput()
+	if pause := h.noticePacer.PauseAfter(began); pause > 0 && h.mayPause() {
+		h.isNoticePause = true
+		h.runAfter(pause, func() {
+			h.mu.Lock()
+			defer h.unlock()
+			h.isNoticePause = false
+		})
+	}
+}
+
+// mayPause reports whether long work is paced. It is not while a hand-over waits for its end.
+func (h *Host) mayPause() bool { return h.suspender.Load() == nil }

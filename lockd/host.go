@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/pace"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -46,13 +47,10 @@ type Host struct {
 
 	isSuspending    bool // Suspend holds core.mu, which guards this
 	isPartScheduled bool // a goroutine is about to do a part of the deferred work
+	isNoticePause   bool // no deferred notices are sent at present
+	noticePacer     pace.Pacer
 
-	// searchTurn limits the calls of searchOwnLocks that look at processes at a time. A take-over
-	// begins one for each waiting request, and thousands of them would starve the lease.
-	searchTurn chan struct{}
-	// longSearchTurn admits one search among many own locks at a time, so that the renewal of the
-	// session does not wait for the mutex behind a thousand of them.
-	longSearchTurn chan struct{}
+	searchTurns pace.Turns // see awaitSearchTurn
 
 	hasLostLeader atomic.Bool
 
@@ -78,8 +76,6 @@ func New(cfg Config) *Host {
 		waiting: waitingLocks{byFile: make(locksByFile), byProcess: make(locksByProcess), byTarget: make(locksBy[waitTarget])},
 		recalls: make(map[*recallWatch]struct{}),
 		holders: endableHolders{ranges: make(map[rangeHolderKey]*rangeHolder)},
-
-		searchTurn: make(chan struct{}, 2), longSearchTurn: make(chan struct{}, 1),
 	}
 	h.host = h
 	h.memory = memory.NewLedger(quota.Limit{Total: uint64(cfg.Limits.Memory), PerUser: uint64(cfg.Limits.UserMemory)})

@@ -4,7 +4,7 @@
 package lockd
 
 import (
-	"time"
+	"cmp"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/memory"
@@ -29,18 +29,39 @@ type rival struct {
 // findOwnLocks returns the locks that block a request and belong to its own process. While it looks
 // at processes, after Park, it releases the mutex; it holds it again on return. It ends the wait if
 // the user gets no memory for the list.
-func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.Own) {
+func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) table.Own {
 	if l.t.PID == 0 || !h.table.OwnersMatter(&l.t, mode) {
-		return own
+		return table.Own{}
 	}
+	if w := l.wait; h.table.RivalCount(&l.t, mode) >= ManyLocks {
+		defer h.awaitSearchTurn(c, l.t.UID)()
+		if l.wait != w {
+			return table.Own{}
+		}
+	}
+	return h.lookUpOwnLocks(c, l, mode)
+}
+
+// awaitSearchTurn waits, without the mutex, until a user may search own locks. Otherwise the
+// requests of other users, and the renewal of the session, would wait for the mutex behind a
+// thousand searches.
+func (h *Host) awaitSearchTurn(c *Call, uid uint32) (leave func()) {
+	h.unlock()
+	c.ParkOnce()
+	turn := h.searchTurns.Enter(uid, func(free <-chan struct{}) bool { <-free; return true })
+	h.mu.Lock()
+	return func() { turn.Leave(h.mayPause()) }
+}
+
+// lookUpOwnLocks is findOwnLocks without its turn.
+func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.Own) {
 	w := l.wait
-	pid := l.t.PID
+	pid := cmp.Or(l.tgid, l.t.PID) // the thread of an asynchronous request may have ended
 	if c != nil && c.PID != 0 {
 		pid = c.PID
 	}
 	w.hasSample = false
-	count := h.table.RivalCount(&l.t, mode)
-	isCrowd, needsTurn := count > fewRivals, count >= ManyLocks
+	hasManyRivals := h.table.RivalCount(&l.t, mode) > fewRivals
 	seen := make(map[*table.Lock]bool)
 	rivals := h.newRivals(l, mode, nil, seen)
 	for range maxLookups {
@@ -54,18 +75,11 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.Own) {
 		}
 		by := h.reporter.lookAtRequester(owner)
 		h.mu.Lock()
-		if isCrowd && (l.t.Task == 0 || l.tgid == by.process) {
+		if hasManyRivals && (l.t.Task == 0 || l.tgid == by.process) {
 			h.updateTally(by.process, l.t.UID)
 			if y := h.reporter.tallies.byProcess[by.process]; y != nil {
 				by.tally, own.Tally, w.hasSample = &y.Tally, &y.Tally, true
 			}
-		}
-		if needsTurn && l.wait == w && h.mayListMany(l, mode, by) {
-			needsTurn = false
-			h.unlock()
-			h.longSearchTurn <- struct{}{}
-			defer func(began time.Duration) { h.endLongSearch(len(seen), began) }(h.Now())
-			h.mu.Lock()
 		}
 		if l.wait != w {
 			break // finished or withdrawn meanwhile
@@ -90,20 +104,6 @@ func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 		h.withdrawLock(l, w, memory.ErrLimit)
 	}
 	return own
-}
-
-// longSearchPause is how many times as long as a long search the next one waits. The table needs
-// about as much time as the search to take the locks in, and again to forget them.
-const longSearchPause = 4
-
-// endLongSearch passes Host.longSearchTurn on.
-func (h *Host) endLongSearch(rivals int, began time.Duration) {
-	pass := func() { <-h.longSearchTurn }
-	if rivals < ManyLocks {
-		pass()
-		return
-	}
-	time.AfterFunc(longSearchPause*(h.Now()-began), pass)
 }
 
 // newRivals returns the rivals of findRivals that are not in seen, and adds them to it.
@@ -188,13 +188,12 @@ func (h *Host) searchOwnLocks(l *Lock) {
 	h.work.Add(1)
 	go func() {
 		defer h.work.Done()
-		h.searchTurn <- struct{}{}
-		defer func() { <-h.searchTurn }()
 		h.mu.Lock()
 		defer h.unlock()
-		for l.wait == w && w.searchAgain {
+		defer h.awaitSearchTurn(nil, l.t.UID)() // a take-over begins a search for each request
+		for l.wait == w && w.searchAgain && l.t.Waits() {
 			w.searchAgain = false
-			own := h.findOwnLocks(nil, l, l.t.Wanted)
+			own := h.lookUpOwnLocks(nil, l, l.t.Wanted)
 			if l.wait == w {
 				h.table.SetOwnLocks(&l.t, own)
 				h.collectTableOutput()

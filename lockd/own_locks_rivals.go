@@ -66,18 +66,6 @@ func (h *Host) untalliedLocks(by *requester) lockSet {
 	return h.reporter.byRequester[by.process]
 }
 
-// mayListMany reports whether findRivals may return many locks.
-func (h *Host) mayListMany(l *Lock, mode queue.Mode, by *requester) bool {
-	own := h.untalliedLocks(by).Len() + h.reporter.byOpener[by.process].Len()
-	if by.tally != nil {
-		own += len(h.table.TalliedOnPath(by.tally, &l.t, mode, l.wait.flags))
-	}
-	for _, ancestor := range by.ancestors {
-		own += h.reporter.byRequester[ancestor].Len() + h.reporter.byOpener[ancestor].Len()
-	}
-	return own+len(by.files) >= ManyLocks
-}
-
 // findCandidates returns the requests, and all locks that a process may hold outside its tally. It
 // may repeat a lock.
 func (h *Host) findCandidates(by *requester, requests iter.Seq[*Lock]) (list []*table.Lock) {

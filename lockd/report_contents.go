@@ -62,6 +62,9 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 	if l.wait.tid != 0 {
 		r.Pid = l.wait.tid
 	}
+	if r.Pid == l.t.PID {
+		r.Tgid = l.tgid // the thread may have ended
+	}
 	if l.t.Converts() {
 		r.Kind = uint32(state.ReportConversion)
 		if l.reportID != 0 {
@@ -92,7 +95,7 @@ func (rp *reporter) addProcesses(list []unsentReport) {
 		if x.lock != nil && x.lock.Opener != r.Pid {
 			x.opener = rp.cfg.Processes.Tgid(x.lock.Opener)
 		}
-		if x.lock != nil && r.Tgid != 0 {
+		if r.Kind != uint32(state.ReportRange) && r.Tgid != 0 {
 			r.Pid = r.Tgid
 		}
 		if p.Tgid == 0 {

@@ -234,6 +234,12 @@ func (q *Queue[H]) All() iter.Seq[Entry[H]] {
 	}
 }
 
+// IsAhead reports whether two holders wait, the first one ahead of the second.
+func (q *Queue[H]) IsAhead(first, second H) bool {
+	i := q.waiterIndex(first)
+	return i >= 0 && i < q.waiterIndex(second)
+}
+
 // isBlockedBy reports whether the granted mode m conflicts with the mode that w requests.
 func (w *waiter[H]) isBlockedBy(had, m Mode) bool {
 	return !compatibleModes[w.resultingMode(had, w.mode)][m]

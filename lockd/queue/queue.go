@@ -380,7 +380,7 @@ func (q *Queue[H]) SetOwn(r Request[H]) []Grant[H] {
 	}
 	w := q.waiters()[j]
 	w.uncountOwner(&q.waitList.owners)
-	w.ownEntries, w.fixedIntents, w.moreIntents = slices.Clone(r.OwnEntries), r.OwnIntents, r.MoreOwnIntents
+	w.ownEntries, w.fixedIntents, w.moreIntents = append(w.ownEntries[:0], r.OwnEntries...), r.OwnIntents, r.MoreOwnIntents
 	w.noteOwner()
 	w.countOwner(&q.waitList.owners)
 	if q.grantableModeAt(j) == None {

@@ -133,8 +133,8 @@ func takeProgram(args []string) int {
 // floods make one request each. thread is the number of the calling thread.
 var floods = map[string]func(thread int) error{
 	"lookups":  func(int) error { return unix.Access("job@pr", unix.F_OK) },
-	"locks":    func(int) error { return open("job@pr", unix.O_RDONLY, unix.Close) },
-	"status":   func(int) error { return open(".lockfs/status", unix.O_RDONLY, unix.Close) },
+	"locks":    openAndClose("job@pr"),
+	"status":   openAndClose(".lockfs/status"),
 	"listings": func(int) error { return open(".lockfs/held", unix.O_RDONLY|unix.O_DIRECTORY, unix.Close) },
 	"commits":  func(thread int) error { return open(ownName(thread), create|unix.O_TRUNC, thenClose(writeBytes(100))) },
 	"values": func(thread int) error {
@@ -142,31 +142,86 @@ var floods = map[string]func(thread int) error{
 	},
 }
 
-// floodProgram makes requests from many threads for a minute. It prints a line when all have begun.
+// crowdFloods are made beside the locks of holdCrowd, by a process that has some of them.
+var crowdFloods = map[string]func(thread int) error{
+	"shared-locks":    openAndClose("crowd/shared@pr"),
+	"tries":           openAndClose("crowd/shared@ex,wait=0"),
+	"waits":           openAndClose("crowd/shared@ex,async"),
+	"timed-waits":     openAndClose("crowd/shared@ex,wait=100ms"),
+	"directory-tries": openAndClose("crowd@ex,wait=0"),
+	"directory-waits": openAndClose("crowd@ex,async"),
+	"tokens":          openAndClose("crowd/shared@token"),
+	"holder-lists":    openAndClose(".lockfs/held/crowd/shared"),
+	"file-lists":      openAndClose(".lockfs/held/crowd"),
+	"removals":        func(int) error { return unix.Unlink("crowd/shared") },
+	"moves":           func(int) error { return unix.Rename("crowd", "0/crowd") },
+	"holder-attributes": func(int) error {
+		_, err := unix.Getxattr("crowd/shared", "user.lockfs.holders", make([]byte, 1<<16))
+		return err
+	},
+}
+
+func openAndClose(path string) func(int) error {
+	return func(int) error { return open(path, unix.O_RDONLY, unix.Close) }
+}
+
+// holdCrowd takes 5,000 locks on one file, and as many on other files of its directory.
+func holdCrowd(name string) {
+	var threads sync.WaitGroup
+	for thread := range 20 {
+		threads.Go(func() {
+			for i := range 500 {
+				path := [2]string{"crowd/shared", fmt.Sprintf("crowd/%s.%d.%d", name, thread, i)}[i%2]
+				_ = unix.Mknod(path, unix.S_IFREG|0o644, 0) // it may exist
+				if err := open(path+"@pr", unix.O_RDONLY, nil); err != nil && !errors.Is(err, unix.EINTR) {
+					panic(err)
+				}
+			}
+		})
+	}
+	threads.Wait()
+}
+
+// crowdProgram calls holdCrowd, prints a line, and keeps the locks.
+func crowdProgram(args []string) int {
+	becomeUser(args)
+	holdCrowd(args[1])
+	fmt.Println("held")
+	time.Sleep(time.Hour)
+	return 0
+}
+
+// floodProgram makes requests from many threads for ten minutes. It prints a line when all have
+// begun and one has its answer.
 func floodProgram(args []string) int {
 	becomeUser(args)
+	request := floods[args[1]]
+	if request == nil {
+		request = crowdFloods[args[1]]
+		holdCrowd("flood")
+	}
 	var begun sync.WaitGroup
+	begun.Add(1)
+	noteAnswer := sync.OnceFunc(begun.Done)
 	for thread := range 256 {
 		begun.Add(1)
 		go func() {
-			_ = floods[args[1]](thread) // a refused request is part of a flood, too
-			begun.Done()
-			for {
-				_ = floods[args[1]](thread)
+			for begun.Done(); ; noteAnswer() {
+				_ = request(thread) // a refused request is part of a flood, too
 			}
 		}()
 	}
 	begun.Wait()
 	fmt.Println("begun")
-	time.Sleep(time.Minute)
+	time.Sleep(10 * time.Minute)
 	return 0
 }
 
-// latencyProgram prints the median time of a lock in nanoseconds. A cached lock is always that of
-// one file. For a cold one it locks a byte range, which always goes through the log.
+// latencyProgram prints the median and the longest time of a lock in nanoseconds. A cached lock is
+// always that of one file. For a cold one it locks a byte range, which always goes through the log.
 func latencyProgram(args []string) int {
 	becomeUser(args)
-	times := make([]time.Duration, 201)
+	times := make([]time.Duration, 1001)
 	for i := range times {
 		time.Sleep(time.Millisecond) // as a program that works between its locks
 		begin := time.Now()
@@ -182,6 +237,6 @@ func latencyProgram(args []string) int {
 		}
 	}
 	slices.Sort(times)
-	fmt.Println(int64(times[len(times)/2]))
+	fmt.Println(int64(times[len(times)/2]), int64(times[len(times)-1]))
 	return 0
 }

@@ -2,8 +2,6 @@ package limits
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -97,36 +95,6 @@ func TestLimitOfEachUserStaysUntilItIsSetTo0(t *testing.T) {
 		harness.WaitUntil(t, time.Minute, "the limit is "+c.want, func() (string, bool) {
 			got := d.Status()["max-user-nodes"]
 			return got, got == c.want
-		})
-	}
-}
-
-// BenchmarkFlood compares the latency of a user's locks on an idle mount with that while another
-// user floods the mount. It fails above a factor of ten, or if the host loses its session.
-func BenchmarkFlood(b *testing.B) {
-	for _, flood := range slices.Sorted(maps.Keys(floods)) {
-		b.Run(flood, func(b *testing.B) {
-			d := startDaemon(b)
-			d.MustRunScript(b, makeDirs)
-			measure := func(kind string) (ns float64) {
-				if _, err := fmt.Sscan(d.MustRunScript(b, fmt.Sprintf(`$C latency %d %s $M`, userB, kind)), &ns); err != nil {
-					b.Fatal(err)
-				}
-				return ns
-			}
-			idle := map[string]float64{"cached": measure("cached"), "cold": measure("cold")}
-			d.Shell(b).MustRun(fmt.Sprintf(`exec 9< <(exec $C flood %d %s $M); head -1 <&9`, userA, flood))
-			for kind, ns := range idle {
-				factor := measure(kind) / ns
-				b.ReportMetric(ns/1000, kind+"-idle-µs")
-				b.ReportMetric(factor, kind+"-factor")
-				if factor > 10 {
-					b.Errorf("a %s lock takes %.1f times its %.0f µs", kind, factor, ns/1000)
-				}
-			}
-			if s := d.Status(); s["sessions-lost"] != "0" || s["state"] != "safe" {
-				b.Errorf("the host is %s and has lost %s sessions", s["state"], s["sessions-lost"])
-			}
 		})
 	}
 }

@@ -172,6 +172,30 @@ func (t *Table) Blockers(l *Lock, maxLooks int) iter.Seq[Blocker] {
 	}
 }
 
+// WaitsForHostLock reports whether the host lock is among the Blockers of a waiting lock.
+func (l *Lock) WaitsForHostLock() bool {
+	for b := range l.waitResource().q.Blockers(l) {
+		return b.Ceiling // it comes first
+	}
+	return false
+}
+
+// IsBlockedBy reports whether another lock blocks a waiting one where it waits. It looks at no
+// third lock.
+func (t *Table) IsBlockedBy(l, other *Lock) bool {
+	r := l.waitResource()
+	mode := l.modeAt(r)
+	if l == other || mode == queue.NL || t.isExemptFrom(l, other, r) {
+		return false
+	}
+	for i, n := range other.intentsAt(r) {
+		if n > 0 && !queue.Compatible(queue.CR+queue.Mode(i), mode) {
+			return true
+		}
+	}
+	return other.resource == r && !queue.Compatible(other.Mode, mode) || r.q.IsAhead(other, l)
+}
+
 // HostLockInfo describes the host lock of a resource.
 type HostLockInfo struct {
 	Ino      uint64

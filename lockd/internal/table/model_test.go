@@ -248,12 +248,28 @@ func (m *tableModel) checkLocks(t *rapid.T) {
 			}
 		}
 	}
+	for _, l := range m.waiting {
+		m.checkBlockers(l)
+	}
 	if len(m.queued) > 0 || m.pinned != 0 || m.tab.isPaused {
 		return
 	}
 	for _, l := range m.waiting {
 		if !m.mayWait(l) {
 			t.Fatalf("%s waits for nothing", describe(l))
+		}
+	}
+}
+
+// checkBlockers compares the list of a request's blockers with the answers about single strangers.
+func (m *tableModel) checkBlockers(l *Lock) {
+	isListed := make(map[*Lock]bool)
+	for b := range m.tab.Blockers(l, 1000) {
+		isListed[b.Lock] = true
+	}
+	for _, o := range m.locks {
+		if o.PID != l.PID && m.tab.IsBlockedBy(l, o) != isListed[o] || l.WaitsForHostLock() != isListed[nil] {
+			m.t.Fatalf("%s lists %s: %v, and the host lock: %v", describe(l), describe(o), isListed[o], isListed[nil])
 		}
 	}
 }

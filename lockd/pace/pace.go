@@ -1,0 +1,87 @@
+// Package pace keeps long work from taking all of a daemon's time. Work that is done in short parts
+// still delays every other request if the parts follow each other without a pause. A [Pacer] says
+// how long to pause, and [Turns] has one for each user.
+package pace
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// slowdown is how many times as long as the work itself it takes together with its pauses.
+	slowdown = 5
+	// credit is the length of the pauses that are left out after a quiet time.
+	credit = 50 * time.Millisecond
+	// maxPause bounds the effect of a part that has waited for something else.
+	maxPause = time.Second
+)
+
+// A Pacer limits one series of work to a fifth of the time. The zero value is ready.
+type Pacer struct {
+	paidUntil time.Time // the end of the work so far, with all its pauses
+}
+
+// PauseAfter returns the pause after a part of the work that has just ended.
+func (p *Pacer) PauseAfter(began time.Time) time.Duration {
+	now := time.Now()
+	owed := max(p.paidUntil.Sub(began), 0) + (slowdown-1)*now.Sub(began)
+	owed = min(owed, credit+maxPause)
+	p.paidUntil = now.Add(owed)
+	return max(owed-credit, 0)
+}
+
+// Turns admits one request of each user at a time, in their order. So a user gets no more time or
+// memory by making long requests in many threads. The zero value is ready.
+type Turns struct {
+	byUser sync.Map // to *Turn
+}
+
+// A Turn is the right to make the next request of one user.
+type Turn struct {
+	free    chan struct{} // holds a token while no request is admitted
+	waiting atomic.Int32
+
+	// These belong to the admitted request.
+	began time.Time
+	pacer Pacer
+}
+
+// Enter returns the turn of a user, which the caller must leave. If the turn is taken, it calls
+// wait, which receives from the channel and returns true, or gives up. Enter then returns nil.
+func (t *Turns) Enter(uid uint32, wait func(<-chan struct{}) bool) *Turn {
+	stored, isKnown := t.byUser.LoadOrStore(uid, &Turn{free: make(chan struct{}, 1)})
+	turn := stored.(*Turn)
+	if isKnown && !turn.await(wait) {
+		return nil
+	}
+	turn.began = time.Now()
+	return turn
+}
+
+func (t *Turn) await(wait func(<-chan struct{}) bool) bool {
+	select {
+	case <-t.free:
+		return true
+	default:
+	}
+	t.waiting.Add(1)
+	defer t.waiting.Add(-1)
+	return wait(t.free)
+}
+
+// Waiting returns the number of requests that wait for the turn.
+func (t *Turn) Waiting() int { return int(t.waiting.Load()) }
+
+// Leave admits the next request: at once, or after the pause of a Pacer. It does not block.
+func (t *Turn) Leave(isPaced bool) {
+	admit := func() { t.free <- struct{}{} }
+	if !isPaced {
+		admit()
+	} else if pause := t.pacer.PauseAfter(t.began); pause == 0 {
+		admit()
+	} else {
+		time.AfterFunc(pause, admit)
+	}
+}
