@@ -61,17 +61,24 @@ func (h *Host) visitInParts(locks iter.Seq[*table.Lock], begin func(count int), 
 
 // requester is the process that makes a request.
 type requester struct {
-	process   uint32
-	files     []process.File // see Owner.Files
-	hasCrowd  bool           // on one of the files
-	ancestors []uint32       // see Owner.Lineage; nil without a crowd
-	tally     *table.Tally   // of its request; may be nil
+	process      uint32
+	files        []process.File // see Owner.Files
+	hasMoreFiles bool           // files is not complete
+	hasCrowd     bool           // on one of the files
+	ancestors    []uint32       // see Owner.Lineage; nil without a crowd
+	tally        *table.Tally   // of its request; may be nil
 }
 
-// lookAtRequester reads what is needed to find the locks of a process. The caller does not hold the
-// mutex.
-func (rp *reporter) lookAtRequester(owner Owner) *requester {
-	by := &requester{process: owner.Process(), files: slices.Collect(owner.Files())}
+// lookAtRequester reads what is needed to find the locks of a process, with at most maxFiles of its
+// files. The caller does not hold the mutex.
+func (rp *reporter) lookAtRequester(owner Owner, maxFiles int) *requester {
+	by := &requester{process: owner.Process()}
+	for file := range owner.Files() {
+		if by.hasMoreFiles = len(by.files) == maxFiles; by.hasMoreFiles {
+			return by
+		}
+		by.files = append(by.files, file)
+	}
 	rp.mu.Lock()
 	by.hasCrowd = slices.ContainsFunc(by.files, rp.hasCrowdOn)
 	rp.mu.Unlock()

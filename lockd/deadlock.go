@@ -92,7 +92,7 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 
 		if confirmed < x.Round {
 			old := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
-			stuck := stands && d.processesUnchanged(part) &&
+			stuck := stands && !part.isSearching && d.processesUnchanged(part) &&
 				(old && !part.ignoresDeadlockWait || d.isCycleStuck(id, part.descriptors))
 			d.mu.Lock()
 			if stuck {
@@ -135,6 +135,8 @@ type localPart struct {
 	// however long it lasts. A request has asked for that, or a lock is not held by a waiting
 	// process but by a parent that waits for the end of that process.
 	ignoresDeadlockWait bool
+	// isSearching says that a request has yet to get its own locks, by which it may pass others.
+	isSearching bool
 }
 
 // localPartOf returns this host's part of a cycle, and whether all of it still exists. The caller
@@ -147,8 +149,9 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 			if !d.isStillWaiting(v, l) {
 				return p, false
 			}
-			if _, waits := d.reporter.find(l.Wait); waits.lock != nil && waits.lock.wait != nil && waits.lock.wait.ignoresDeadlockWait {
-				p.ignoresDeadlockWait = true
+			if _, waits := d.reporter.find(l.Wait); waits.lock != nil && waits.lock.wait != nil {
+				p.ignoresDeadlockWait = p.ignoresDeadlockWait || waits.lock.wait.ignoresDeadlockWait
+				p.isSearching = p.isSearching || waits.lock.wait.endSearch != nil
 			}
 		}
 		if l.Blocker.Session != d.session.id() {

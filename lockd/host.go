@@ -50,7 +50,7 @@ type Host struct {
 	isNoticePause   bool // no deferred notices are sent at present
 	noticePacer     pace.Pacer
 
-	searchTurns pace.Turns // see awaitSearchTurn
+	searchTurns searchTurns
 
 	hasLostLeader atomic.Bool
 

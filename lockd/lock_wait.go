@@ -43,10 +43,13 @@ type waiter struct {
 	isPersistent bool   // before the conversion, or after the adoption
 	converter    uint32 // the thread that requested the conversion
 
-	searching   bool          // a goroutine searches the locks of the same process
-	searchAgain bool          // and has to do so again
-	hasSample   bool          // the last search has named only some of them, see table.SampleOwnLocks
-	charge      memory.Charge // for a long list of them
+	// For the search for the locks of the same process.
+	owner         uint32        // that process, as the last search has found it; 0: not known
+	endSearch     chan struct{} // closed when finished; nil: no goroutine searches
+	searchAgain   bool          // the goroutine has to do so again
+	hasLongSearch bool          // and a short search is not enough
+	hasSample     bool          // the last search has named only some of them, see table.SampleOwnLocks
+	charge        memory.Charge // for a long list of them
 }
 
 // queueRequest lets a request wait that could not be granted at once. The caller holds the mutex,
@@ -81,7 +84,9 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 	// else the request must be in its queue before the next one is made, and its own locks are
 	// searched later
 	if h.takingOver == nil {
-		own = h.findOwnLocks(c, l, r.Mode)
+		var isComplete bool
+		own, isComplete = h.findOwnLocks(c, l, &r)
+		w.hasLongSearch = !isComplete
 	}
 	if !w.finished && h.phase != running && (!convert || h.phase != draining) {
 		h.finishWait(l, ErrDraining)
@@ -106,6 +111,9 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 	}
 	h.resumeWait(l, &r)
 	h.collectTableOutput()
+	if w.hasLongSearch {
+		h.searchOwnLocks(l)
+	}
 	w.report.seq = h.proposer.lastSeq()
 	h.deadlocks.limitUnseenWait(l, r.Flags)
 	w.accepted = true

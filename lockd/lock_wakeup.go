@@ -65,6 +65,9 @@ func (h *Host) finishWait(l *Lock, err error) {
 	}
 	w.finished, w.err = true, err
 	w.endIdle()
+	if w.endSearch != nil {
+		close(w.endSearch)
+	}
 	if w.timeout != nil {
 		w.timeout.Stop()
 	}

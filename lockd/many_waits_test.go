@@ -3,6 +3,7 @@ package lockd_test
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -53,6 +54,23 @@ func TestWaitsBelowDirectoryNeedLittleMemory(t *testing.T) {
 		testing.AllocsPerRun(50, request)
 		if late := testing.AllocsPerRun(9, request); late > early+2 {
 			t.Errorf("a request makes %v allocations behind 20 others of its process, and %v behind 80", early, late)
+		}
+	})
+}
+
+// A wait without a process would count as that of a stranger in the search for deadlocks.
+func TestWaitOfAnEndedThreadIsReportedWithItsProcess(t *testing.T) {
+	bubble(t, func(r *rig) {
+		const p, thread = 10, 11
+		hosts, _ := r.hosts(2)
+		ino := r.make("/a")
+		r.lock(ino, queue.EX, 20)
+		r.procs.set(func(procs *processes) { procs.of[thread] = p })
+		r.must(r.h.LockAsync(call(thread), new(lockd.Lock), lockd.Request{Ino: ino, Mode: queue.EX}))
+		r.procs.set(func(procs *processes) { procs.gone[thread] = true })
+		time.Sleep(time.Second) // until all is reported
+		if locks := hosts[1].Locks(ino); len(locks) != 2 || locks[1].Tgid != p {
+			t.Errorf("the other host lists %+v, want a wait of process %d", locks, p)
 		}
 	})
 }

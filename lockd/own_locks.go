@@ -5,6 +5,8 @@ package lockd
 
 import (
 	"cmp"
+	"maps"
+	"slices"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/memory"
@@ -17,7 +19,8 @@ import (
 // looks at processes.
 const maxLookups = 3
 
-// ownLockBytes is the client memory for each own lock of a request that has more than fewRivals.
+// ownLockBytes is the client memory for each own lock of a request that has more than fewRivals,
+// and for each lock and each count in a tally.
 const ownLockBytes = 128
 
 // rival is a lock that may block a request, and its descriptor.
@@ -26,42 +29,17 @@ type rival struct {
 	desc process.Descriptor
 }
 
-// findOwnLocks returns the locks that block a request and belong to its own process. While it looks
-// at processes, after Park, it releases the mutex; it holds it again on return. It ends the wait if
-// the user gets no memory for the list.
-func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) table.Own {
-	if l.t.PID == 0 || !h.table.OwnersMatter(&l.t, mode) {
-		return table.Own{}
-	}
-	if w := l.wait; h.table.RivalCount(&l.t, mode) >= ManyLocks {
-		defer h.awaitSearchTurn(c, l.t.UID)()
-		if l.wait != w {
-			return table.Own{}
-		}
-	}
-	return h.lookUpOwnLocks(c, l, mode)
-}
-
-// awaitSearchTurn waits, without the mutex, until a user may search own locks. Otherwise the
-// requests of other users, and the renewal of the session, would wait for the mutex behind a
-// thousand searches.
-func (h *Host) awaitSearchTurn(c *Call, uid uint32) (leave func()) {
-	h.unlock()
-	c.ParkOnce()
-	turn := h.searchTurns.Enter(uid, func(free <-chan struct{}) bool { <-free; return true })
-	h.mu.Lock()
-	return func() { turn.Leave(h.mayPause()) }
-}
-
-// lookUpOwnLocks is findOwnLocks without its turn.
-func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.Own) {
+// lookUpOwnLocks returns the locks that block a request and belong to its own process. It gives up
+// if it would have to look at more than maxRivals at once. While it looks at processes, after Park,
+// it releases the mutex; it holds it again on return. It ends the wait if the user gets no memory
+// for the list.
+func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) (own table.Own, isComplete bool) {
 	w := l.wait
-	pid := cmp.Or(l.tgid, l.t.PID) // the thread of an asynchronous request may have ended
+	pid := cmp.Or(w.owner, l.tgid, l.t.PID) // the thread of an asynchronous request may have ended
 	if c != nil && c.PID != 0 {
 		pid = c.PID
 	}
 	w.hasSample = false
-	hasManyRivals := h.table.RivalCount(&l.t, mode) > fewRivals
 	seen := make(map[*table.Lock]bool)
 	rivals := h.newRivals(l, mode, nil, seen)
 	for range maxLookups {
@@ -73,25 +51,38 @@ func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.Own)
 				own.Locks = append(own.Locks, r.lock)
 			}
 		}
-		by := h.reporter.lookAtRequester(owner)
+		by := h.reporter.lookAtRequester(owner, maxRivals)
 		h.mu.Lock()
-		if hasManyRivals && (l.t.Task == 0 || l.tgid == by.process) {
-			h.updateTally(by.process, l.t.UID)
-			if y := h.reporter.tallies.byProcess[by.process]; y != nil {
-				by.tally, own.Tally, w.hasSample = &y.Tally, &y.Tally, true
-			}
-		}
 		if l.wait != w {
 			break // finished or withdrawn meanwhile
 		}
+		w.owner = by.process
+		hasManyRivals := h.table.RivalCount(&l.t, mode) > fewRivals
+		if hasManyRivals && (l.t.Task == 0 || l.tgid == by.process) {
+			by.tally = h.updateTally(by.process, l.t.UID)
+			own.Tally, w.hasSample = cmp.Or(by.tally, own.Tally), true
+		}
+		if l.wait != w {
+			break
+		}
+		if !hasManyRivals && by.hasMoreFiles && len(h.waiting.byFile) <= maxRivals {
+			// among few rivals, the files serve only to find waiting requests
+			by.files, by.hasMoreFiles = slices.Collect(maps.Keys(h.waiting.byFile)), false
+		}
+		if by.hasMoreFiles || hasManyRivals && h.mayInheritMore(by, maxRivals) {
+			return own, false
+		}
 		if rivals = h.newRivals(l, mode, by, seen); len(rivals) == 0 {
 			break
+		}
+		if len(rivals) > maxRivals {
+			return own, false
 		}
 	}
 	if l.wait == w && len(own.Locks) > fewRivals {
 		own.Locks = h.limitOwnLocks(l, own.Locks)
 	}
-	return own
+	return own, true
 }
 
 // limitOwnLocks shortens a long list of own locks if it can, and charges the user for the rest.
@@ -171,34 +162,4 @@ func descriptorOf(t *table.Lock) process.Descriptor {
 		d.Opener = l.tgid // the process, since the thread may have ended
 	}
 	return d
-}
-
-// searchOwnLocks starts a goroutine that searches the locks of the same process where a request
-// waits now.
-func (h *Host) searchOwnLocks(l *Lock) {
-	w := l.wait
-	if w == nil || h.phase == closed || l.t.PID == 0 {
-		return
-	}
-	w.searchAgain = true
-	if w.searching {
-		return
-	}
-	w.searching = true
-	h.work.Add(1)
-	go func() {
-		defer h.work.Done()
-		h.mu.Lock()
-		defer h.unlock()
-		defer h.awaitSearchTurn(nil, l.t.UID)() // a take-over begins a search for each request
-		for l.wait == w && w.searchAgain && l.t.Waits() {
-			w.searchAgain = false
-			own := h.lookUpOwnLocks(nil, l, l.t.Wanted)
-			if l.wait == w {
-				h.table.SetOwnLocks(&l.t, own)
-				h.collectTableOutput()
-			}
-		}
-		w.searching = false
-	}()
 }

@@ -66,6 +66,20 @@ func (h *Host) untalliedLocks(by *requester) lockSet {
 	return h.reporter.byRequester[by.process]
 }
 
+// mayInheritMore reports whether other processes have more than so many locks on the files of a
+// process.
+func (h *Host) mayInheritMore(by *requester, most int) bool {
+	for l := range h.reporter.openIn(by) {
+		if l.tgid == by.process {
+			continue
+		}
+		if most--; most < 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // findCandidates returns the requests, and all locks that a process may hold outside its tally. It
 // may repeat a lock.
 func (h *Host) findCandidates(by *requester, requests iter.Seq[*Lock]) (list []*table.Lock) {

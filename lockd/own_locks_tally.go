@@ -9,9 +9,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/memory"
 )
 
-// tallyEntryBytes is the client memory for each lock and each count in a tally.
-const tallyEntryBytes = 192
-
 // processTally holds the locks that one process has requested.
 type processTally struct {
 	table.Tally
@@ -69,7 +66,7 @@ func (t *tallies) sweepEnded() {
 	})
 }
 
-func (t *tallies) updateCharge(y *processTally) { t.memory.Set(&y.charge, y.Size()*tallyEntryBytes) }
+func (t *tallies) updateCharge(y *processTally) { t.memory.Set(&y.charge, y.Size()*ownLockBytes) }
 
 // beginTally gives a process a tally if it has many locks, and returns it, or nil.
 func (rp *reporter) beginTally(process, uid uint32) *processTally {
@@ -94,12 +91,13 @@ func (rp *reporter) beginTally(process, uid uint32) *processTally {
 }
 
 // updateTally adds the locks of a process to its tally, as long as that leaves the user as much
-// memory as it takes. The caller holds the mutex, which updateTally releases now and then.
-func (h *Host) updateTally(process, uid uint32) {
+// memory as it takes. It returns the tally, or nil. The caller holds the mutex, which updateTally
+// releases now and then.
+func (h *Host) updateTally(process, uid uint32) *table.Tally {
 	t, y := &h.reporter.tallies, h.reporter.beginTally(process, uid)
 	count := 0
 	for l := range t.missing[process].All { // a map may change while it is ranged over
-		if t.byProcess[process] != y || h.memory.Check(y.charge.UID, (y.Size()+1)*tallyEntryBytes) != nil {
+		if t.byProcess[process] != y || h.memory.Check(y.charge.UID, (y.Size()+1)*ownLockBytes) != nil {
 			break
 		}
 		if l.tgid == process && l.t.Held() && h.table.TallyOf(&l.t) == nil && !l.isEnding() {
@@ -115,4 +113,8 @@ func (h *Host) updateTally(process, uid uint32) {
 		}
 	}
 	h.collectTableOutput()
+	if y = t.byProcess[process]; y == nil {
+		return nil
+	}
+	return &y.Tally
 }

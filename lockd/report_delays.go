@@ -183,7 +183,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 	}
 	var locks []candidate
 	owner := rp.cfg.Processes.Owner(of.process, requestFile)
-	by := rp.lookAtRequester(owner)
+	by := rp.lookAtRequester(owner, math.MaxInt)
 	rp.mu.Lock()
 	add := func(from iter.Seq[*Lock], most int) {
 		for l := range from {

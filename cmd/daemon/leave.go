@@ -62,7 +62,7 @@ func (d *daemon) leaveCluster(l *leaveRequest, hurry <-chan struct{}) error {
 		err = d.node.Leave(ctx)
 	}
 	if err != nil {
-		err = fmt.Errorf("this host could not leave and is still a member; start it again: %w", err)
+		err = fmt.Errorf("this host could not leave and is still a member; start it again: %w", trimPrefix(err))
 	} else {
 		d.log.Info("this host left its cluster", "cluster", d.node.Identity().Cluster)
 	}

@@ -15,7 +15,7 @@ const (
 	// credit is the length of the pauses that are left out after a quiet time.
 	credit = 50 * time.Millisecond
 	// maxPause bounds the effect of a part that has waited for something else.
-	maxPause = time.Second
+	maxPause = 500 * time.Millisecond
 )
 
 // A Pacer limits one series of work to a fifth of the time. The zero value is ready.
@@ -48,9 +48,18 @@ type Turn struct {
 	pacer Pacer
 }
 
+// A Wait receives from the channel and returns true, or gives up and returns false.
+type Wait func(free <-chan struct{}) bool
+
+// IsTaken reports whether a request of a user would have to wait.
+func (t *Turns) IsTaken(uid uint32) bool {
+	turn, isKnown := t.byUser.Load(uid)
+	return isKnown && len(turn.(*Turn).free) == 0
+}
+
 // Enter returns the turn of a user, which the caller must leave. If the turn is taken, it calls
-// wait, which receives from the channel and returns true, or gives up. Enter then returns nil.
-func (t *Turns) Enter(uid uint32, wait func(<-chan struct{}) bool) *Turn {
+// wait, and returns nil if that gives up.
+func (t *Turns) Enter(uid uint32, wait Wait) *Turn {
 	stored, isKnown := t.byUser.LoadOrStore(uid, &Turn{free: make(chan struct{}, 1)})
 	turn := stored.(*Turn)
 	if isKnown && !turn.await(wait) {
@@ -60,7 +69,7 @@ func (t *Turns) Enter(uid uint32, wait func(<-chan struct{}) bool) *Turn {
 	return turn
 }
 
-func (t *Turn) await(wait func(<-chan struct{}) bool) bool {
+func (t *Turn) await(wait Wait) bool {
 	select {
 	case <-t.free:
 		return true

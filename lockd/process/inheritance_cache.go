@@ -123,8 +123,14 @@ func countDescriptors(files map[File][]uint32) (n int) {
 func (t *InheritanceCache) stillRefersTo(pid, fd uint32, file File) bool {
 	t.lookups.Add(1)
 	var st unix.Statx_t
-	path := "/proc/" + strconv.FormatUint(uint64(pid), 10) + "/fd/" + strconv.FormatUint(uint64(fd), 10)
-	err := unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_INO, &st)
+	stat := func(thread uint32) error {
+		path := "/proc/" + strconv.FormatUint(uint64(thread), 10) + "/fd/" + strconv.FormatUint(uint64(fd), 10)
+		return unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_INO, &st)
+	}
+	err := stat(pid)
+	if err != nil { // the first thread has no descriptors once it has ended
+		err = stat(liveThread(pid))
+	}
 	return err == nil && file == File{Dev: unix.Mkdev(st.Dev_major, st.Dev_minor), Ino: st.Ino}
 }
 

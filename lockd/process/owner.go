@@ -43,8 +43,12 @@ type Owner struct {
 	unmatched   map[File][]uint32 // replaces entries of files of which some descriptors are matched
 	// the answers of Has for other processes, whenever they opened the file
 	inherited map[Descriptor]bool
+	holders   map[[2]uint32]uint32 // the results of holderProcess, by the threads of the descriptor
+	verified  map[File]bool        // all their descriptors in files are still open
 	// files come from the cache and contain only those that may be inherited
 	isPartial bool
+	// they were out of date; once is enough, however many descriptors the process goes on to close
+	isReadAgain bool
 	// when the process began, in clock ticks since boot; 0: not read yet
 	startTick uint64
 }
@@ -75,7 +79,7 @@ func (o *Owner) Has(d Descriptor) bool {
 	if o.pid == 0 || d.Opener == 0 {
 		return false
 	}
-	if o.hasThread(d.Opener) || d.FallbackThread != 0 && o.hasThread(d.FallbackThread) && d.holderProcess() == o.pid {
+	if o.hasThread(d.Opener) || d.FallbackThread != 0 && o.hasThread(d.FallbackThread) && o.holderOf(d) == o.pid {
 		return true
 	}
 	if o.startedBefore(d) {
@@ -85,10 +89,10 @@ func (o *Owner) Has(d Descriptor) bool {
 	if has, isKnown := o.inherited[d]; isKnown {
 		return has
 	}
-	has, isOnlyOne := o.hasInherited(d)
 	if o.inherited == nil {
-		o.inherited = make(map[Descriptor]bool)
+		o.inherited, o.verified = make(map[Descriptor]bool), make(map[File]bool)
 	}
+	has, isOnlyOne := o.hasInherited(d)
 	o.inherited[d] = has && !isOnlyOne // an open file has one lock
 	return has
 }
@@ -98,29 +102,45 @@ func (o *Owner) Has(d Descriptor) bool {
 func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	o.readFiles()
 	fds := o.unmatchedOf(d.File)
-	if o.isPartial && slices.ContainsFunc(fds, func(fd uint32) bool { return !o.cache.stillRefersTo(o.pid, fd, d.File) }) {
-		o.cache.forget(o.pid, nil) // the process has closed or replaced the descriptor
-		o.files, o.unmatched = nil, nil
-		o.readFiles()
-		fds = o.unmatchedOf(d.File)
-	}
 	if len(fds) == 0 {
 		return false, false
 	}
-	opener := d.holderProcess()
+	opener := o.holderOf(d)
 	if opener == 0 {
 		return false, false
 	}
+	isStale := func(fd uint32) bool { return !o.cache.stillRefersTo(o.pid, fd, d.File) }
 	// An inherited descriptor keeps its number, so try that before reading all descriptors of the
 	// opener.
-	if o.isPartial && slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, opener, fd) }) {
+	if o.isPartial && slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, opener, fd) && !isStale(fd) }) {
 		return true, false
 	}
+	if o.isPartial && !o.isReadAgain && !o.verified[d.File] && slices.ContainsFunc(fds, isStale) {
+		o.cache.forget(o.pid, nil) // the process has closed or replaced the descriptor
+		o.files, o.unmatched, o.isReadAgain = nil, nil, true
+		o.readFiles()
+		fds = o.unmatchedOf(d.File)
+	}
+	o.verified[d.File] = true
 	matched, sure := matchAmong(o.pid, fds, opener, o.cache.openerDescriptors(opener, d.File, o.startTick))
 	if sure {
 		o.keepUnmatched(d.File, without(fds, matched))
 	}
 	return len(matched) > 0, sure
+}
+
+// holderOf is holderProcess, which it calls once for all descriptors of an opener.
+func (o *Owner) holderOf(d Descriptor) uint32 {
+	threads := [2]uint32{d.Opener, d.FallbackThread}
+	pid, isKnown := o.holders[threads]
+	if !isKnown {
+		if o.holders == nil {
+			o.holders = make(map[[2]uint32]uint32)
+		}
+		pid = d.holderProcess()
+		o.holders[threads] = pid
+	}
+	return pid
 }
 
 // startedBefore reports whether the process began before the file was opened. Then it cannot have

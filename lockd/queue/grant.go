@@ -1,7 +1,5 @@
 package queue
 
-import "slices"
-
 // This file contains the rules: which requests are grantable, and in which order.
 
 // grantableMode returns the mode in which the new request w can be granted at once, or None.
@@ -35,9 +33,6 @@ func (q *Queue[H]) waitersAhead(w *waiter[H]) []*waiter[H] {
 func (q *Queue[H]) canOvertake(w *waiter[H], ahead []*waiter[H]) bool {
 	if w.isPaused {
 		return false
-	}
-	if n := len(w.ownEntries); n < len(ahead) && !slices.ContainsFunc(ahead[:n+1], func(a *waiter[H]) bool { return a.isPaused }) {
-		return false // one of these is a stranger
 	}
 	own := ownEntrySet[H]{list: w.ownEntries}
 	for _, a := range ahead {

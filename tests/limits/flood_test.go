@@ -43,7 +43,7 @@ func startProgram(b *testing.B, d *harness.Daemon, program, kind, line string) (
 	if got := strings.TrimSpace(shell.Start(script).WaitWithin(5 * time.Minute).Out); got != line {
 		b.Fatalf("%s %s says %q", program, kind, got)
 	}
-	return func() { shell.Start(`kill $pid; wait $pid`).WaitWithin(5 * time.Minute) }
+	return func() { shell.Start(`kill $pid; wait $pid; cat <&9`).WaitWithin(5 * time.Minute) }
 }
 
 // latency is the time of a lock in nanoseconds.

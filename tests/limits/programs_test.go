@@ -4,8 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
+	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -142,7 +145,8 @@ var floods = map[string]func(thread int) error{
 	},
 }
 
-// crowdFloods are made beside the locks of holdCrowd, by a process that has some of them.
+// crowdFloods are made beside the locks of holdCrowd, by a process that has some of them. An heir
+// has inherited these.
 var crowdFloods = map[string]func(thread int) error{
 	"shared-locks":    openAndClose("crowd/shared@pr"),
 	"tries":           openAndClose("crowd/shared@ex,wait=0"),
@@ -150,6 +154,8 @@ var crowdFloods = map[string]func(thread int) error{
 	"timed-waits":     openAndClose("crowd/shared@ex,wait=100ms"),
 	"directory-tries": openAndClose("crowd@ex,wait=0"),
 	"directory-waits": openAndClose("crowd@ex,async"),
+	"heir-tries":      openAndClose("crowd@ex,wait=0"),
+	"heir-waits":      openAndClose("crowd@ex,wait=10ms"),
 	"tokens":          openAndClose("crowd/shared@token"),
 	"holder-lists":    openAndClose(".lockfs/held/crowd/shared"),
 	"file-lists":      openAndClose(".lockfs/held/crowd"),
@@ -198,7 +204,11 @@ func floodProgram(args []string) int {
 	request := floods[args[1]]
 	if request == nil {
 		request = crowdFloods[args[1]]
-		holdCrowd("flood")
+	}
+	if isHeir := len(args) > 3; crowdFloods[args[1]] != nil && !isHeir {
+		if holdCrowd("flood"); strings.HasPrefix(args[1], "heir-") {
+			return runHeir()
+		}
 	}
 	var begun sync.WaitGroup
 	begun.Add(1)
@@ -215,6 +225,15 @@ func floodProgram(args []string) int {
 	fmt.Println("begun")
 	time.Sleep(10 * time.Minute)
 	return 0
+}
+
+// runHeir runs this program again as a child, with one more argument and all open locks.
+func runHeir() int {
+	runtime.LockOSThread() // the child ends with this thread
+	child := exec.Command("/proc/self/exe", append(os.Args[1:], "heir")...)
+	child.Stdout, child.Stderr, child.SysProcAttr = os.Stdout, os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	fmt.Println("the heir has ended:", child.Run())
+	return 1
 }
 
 // latencyProgram prints the median and the longest time of a lock in nanoseconds. A cached lock is

@@ -100,8 +100,10 @@ func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 		if r = t.findResource(l.Ino); r == nil {
 			return nil
 		}
-		t.markDirty(r) // it may be new and unused
-		defer t.processChanges()
+		if r.q.Empty() { // it may be new and unused
+			t.markDirty(r)
+			defer t.processChanges()
+		}
 	}
 	probe := *l
 	probe.resource, probe.Wanted = r, mode

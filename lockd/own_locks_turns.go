@@ -1,0 +1,112 @@
+// When a request looks for its own locks. A thousand searches at once would make other users, and
+// the renewal of the session, wait for the mutex and the processors. So each user has two turns:
+//
+//	few rivals ────────────────────► short search ──► done
+//	a crowd ──► turn for short ones ──┘      └─ many candidates ──► turn for long ones ──► done
+//
+// A request does not wait for the second turn. It enters its queue, where a signal, its time limit
+// or a hand-over can end it, and gets its own locks later. Only a try has to wait.
+
+package lockd
+
+import (
+	"math"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/pace"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// searchTurns are the turns of the searches for own locks.
+type searchTurns struct{ short, long pace.Turns }
+
+// findOwnLocks is lookUpOwnLocks for a request that is not in the table yet. If the result is not
+// complete, the caller calls searchOwnLocks once the request waits.
+func (h *Host) findOwnLocks(c *Call, l *Lock, r *Request) (own table.Own, isComplete bool) {
+	if l.t.PID == 0 || !h.table.OwnersMatter(&l.t, r.Mode) {
+		return own, true
+	}
+	short := func() { own, isComplete = h.lookUpOwnLocks(c, l, r.Mode, fewRivals) }
+	w, count := l.wait, h.table.RivalCount(&l.t, r.Mode)
+	if count >= ManyLocks || count > fewRivals && h.searchTurns.long.IsTaken(l.t.UID) {
+		h.runInTurn(c, l, &h.searchTurns.short, awaitTurnUntil[struct{}](nil), short)
+	} else {
+		short()
+	}
+	if isComplete || l.wait != w {
+		return own, true
+	}
+	wait := func(<-chan struct{}) bool { return false }
+	if r.Flags&(queue.TryFlags|queue.AlternateFlags) != 0 {
+		wait = awaitTurnUntil(time.After(h.cfg.TryTimeout))
+	}
+	h.runInTurn(c, l, &h.searchTurns.long, wait, func() { own, isComplete = h.lookUpOwnLocks(c, l, r.Mode, math.MaxInt) })
+	return own, isComplete
+}
+
+// searchOwnLocks starts a goroutine that searches the locks of the same process where a request
+// waits.
+func (h *Host) searchOwnLocks(l *Lock) {
+	w := l.wait
+	if w == nil || h.phase == closed || l.t.PID == 0 {
+		return
+	}
+	if w.searchAgain = true; w.endSearch != nil {
+		return
+	}
+	w.endSearch = make(chan struct{})
+	wait := awaitTurnUntil(w.endSearch)
+	isWaiting := func() bool { return l.wait == w && l.t.Waits() && h.phase != closed }
+	search := func(maxRivals int) {
+		if w.searchAgain = false; !isWaiting() {
+			return
+		}
+		own, isComplete := h.lookUpOwnLocks(nil, l, l.t.Wanted, maxRivals)
+		if w.searchAgain = w.searchAgain || !isComplete; isComplete && isWaiting() {
+			h.table.SetOwnLocks(&l.t, own)
+			h.collectTableOutput()
+		}
+		w.hasLongSearch = !isComplete
+	}
+	h.work.Go(func() {
+		h.mu.Lock()
+		defer h.unlock()
+		for w.searchAgain && isWaiting() {
+			if w.hasLongSearch {
+				h.runInTurn(nil, l, &h.searchTurns.long, wait, func() { search(math.MaxInt) })
+			} else { // in turn, since a take-over begins a search for each request
+				h.runInTurn(nil, l, &h.searchTurns.short, wait, func() { search(fewRivals) })
+			}
+		}
+		w.endSearch = nil
+	})
+}
+
+// runInTurn waits for the turn of a request's user, without the mutex, and then calls search. It
+// does not if wait has given up, or if the request has ended meanwhile.
+func (h *Host) runInTurn(c *Call, l *Lock, turns *pace.Turns, wait pace.Wait, search func()) {
+	w, uid := l.wait, l.t.UID
+	h.unlock()
+	c.ParkOnce()
+	turn := turns.Enter(uid, wait)
+	if h.mu.Lock(); turn == nil {
+		return
+	}
+	if l.wait == w {
+		search()
+	}
+	turn.Leave(h.mayPause())
+}
+
+// awaitTurnUntil returns a wait that gives up when a channel is ready.
+func awaitTurnUntil[T any](end <-chan T) pace.Wait {
+	return func(free <-chan struct{}) bool {
+		select {
+		case <-free:
+			return true
+		case <-end:
+			return false
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package lockd_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// slowProcesses answers no question about the descriptors of one process until its gate is closed.
+// The reports of its waits would hang too, so it must have none meanwhile.
+type slowProcesses struct {
+	*processes
+	slow uint32
+	gate chan struct{}
+}
+
+func (p *slowProcesses) Owner(tid uint32, file process.File) lockd.Owner {
+	if tid != p.slow {
+		return p.processes.Owner(tid, file)
+	}
+	return slowOwner{p.processes.Owner(tid, file), p.gate}
+}
+
+type slowOwner struct {
+	lockd.Owner
+	gate chan struct{}
+}
+
+func (o slowOwner) Has(d process.Descriptor) bool {
+	<-o.gate
+	return o.Owner.Has(d)
+}
+
+// The heir is behind a stranger that waits for its locks. That looks like a deadlock until the
+// search has its turn.
+func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
+	const parent, slowHeir, heir, stranger = 1, 2, 3, 4
+	procs := &slowProcesses{processes: newProcesses(), slow: slowHeir}
+	procs.heirs[parent] = []uint32{slowHeir, heir}
+	bubbleWith(t, lockd.Config{Processes: procs, DeadlockWait: time.Second}, func(r *rig) {
+		procs.gate = make(chan struct{})
+		for range 100 {
+			r.lock(r.make("/d/a"), queue.PR, parent)
+		}
+		r.must(r.h.LockAsync(call(stranger), new(lockd.Lock), lockd.Request{Ino: r.make("/d/"), Mode: queue.EX}))
+		time.Sleep(time.Second) // until all is reported
+		ino := r.make("/d/b")
+		request := func(pid uint32, req lockd.Request) *pendingCall {
+			return r.callAsync(pid, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
+				c.UID = 1000 // both heirs have one user, and so one turn
+				return r.h.Lock(c, l, req)
+			})
+		}
+		first := request(slowHeir, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
+		patient := request(heir, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
+		request(heir, lockd.Request{Ino: ino, Mode: queue.PR, Wait: time.Second}).mustEnd(lockd.ErrTimeout)
+		request(heir, lockd.Request{Ino: ino, Mode: queue.PR, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
+		time.Sleep(5 * time.Second)
+		patient.mustWait()
+		close(procs.gate)
+		first.mustEnd(nil)
+		patient.mustEnd(nil)
+	})
+}
