@@ -73,7 +73,7 @@ func New(cfg Config) *Host {
 	cfg = cfg.withDefaults()
 	h := &Host{
 		core:    core{cfg: cfg, log: cfg.Logger, stopped: make(chan struct{})},
-		waiting: waitingLocks{byFile: make(locksByFile), byProcess: make(locksByProcess), byTarget: make(locksBy[waitTarget])},
+		waiting: waitingLocks{byFile: make(locksByFile), byProcess: make(locksByProcess), cutLists: make(map[uint32]bool), byTarget: make(locksBy[waitTarget])},
 		recalls: make(map[*recallWatch]struct{}),
 		holders: endableHolders{ranges: make(map[rangeHolderKey]*rangeHolder)},
 	}

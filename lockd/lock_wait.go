@@ -48,7 +48,7 @@ type waiter struct {
 	endSearch     chan struct{} // closed when finished; nil: no goroutine searches
 	searchAgain   bool          // the goroutine has to do so again
 	hasLongSearch bool          // and a short search is not enough
-	hasSample     bool          // the last search has named only some of them, see table.SampleOwnLocks
+	hasSample     bool          // the last search has named a sample, see table.SampleOwnLocks
 	charge        memory.Charge // for a long list of them
 }
 
@@ -85,7 +85,7 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 	// searched later
 	if h.takingOver == nil {
 		var isComplete bool
-		own, isComplete = h.findOwnLocks(c, l, &r)
+		own, isComplete = h.findOwnLocks(c, l, r.Mode)
 		w.hasLongSearch = !isComplete
 	}
 	if !w.finished && h.phase != running && (!convert || h.phase != draining) {

@@ -18,6 +18,8 @@ type waitingLocks struct {
 	byFile    locksByFile
 	byProcess locksByProcess // the process of the requester
 	byTarget  locksBy[waitTarget]
+	// the processes with a request that has met maxOwnWaits; true: searchAgainAfterGrant is due
+	cutLists map[uint32]bool
 }
 
 // waitTarget is a process with the resource that it requests.
@@ -48,6 +50,16 @@ func (w *waitingLocks) drop(l *Lock) {
 	w.byFile.drop(l.File, l)
 	w.byProcess.drop(l.wait.process, l)
 	w.byTarget.drop(waitTarget{l.wait.process, l.t.Ino}, l)
+	if w.byProcess[l.wait.process].Len() == 0 {
+		delete(w.cutLists, l.wait.process)
+	}
+}
+
+// noteCutList notes that a request of a process does not list all its other ones.
+func (w *waitingLocks) noteCutList(process uint32) {
+	if _, isKnown := w.cutLists[process]; !isKnown && process != 0 {
+		w.cutLists[process] = false
+	}
 }
 
 // ofProcess yields the waiting locks that may be of the process that requests l. It may have
@@ -61,6 +73,7 @@ func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, p
 		count := 0
 		for o := range own {
 			if count++; process == 0 || count > maxOwnWaits {
+				w.noteCutList(process)
 				break
 			}
 			if !yield(&o.t) {

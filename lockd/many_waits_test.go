@@ -74,3 +74,27 @@ func TestWaitOfAnEndedThreadIsReportedWithItsProcess(t *testing.T) {
 		}
 	})
 }
+
+// The requests are too many to list each other.
+func TestHundredsOfWaitsBelowAnAwaitedDirectoryAreAllGranted(t *testing.T) {
+	for _, dirPlace := range []int{0, 200, 400} {
+		bubble(t, func(r *rig) {
+			dir, locks := r.make("/db/"), make([]lockd.Lock, 401)
+			blocker := r.lock(dir, queue.EX, 20)
+			for i := range locks {
+				req := lockd.Request{Ino: dir, Mode: queue.EX, Opens: true}
+				if i != dirPlace {
+					req.Ino = r.make(fmt.Sprint("/db/", i))
+				}
+				r.must(r.h.LockAsync(call(10), &locks[i], req))
+			}
+			r.h.Release(blocker)
+			time.Sleep(time.Second)
+			for i := range locks {
+				if locks[i].Mode() != queue.EX {
+					t.Fatalf("with the directory at place %d, request %d still waits", dirPlace, i)
+				}
+			}
+		})
+	}
+}

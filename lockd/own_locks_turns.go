@@ -4,8 +4,8 @@
 //	few rivals ────────────────────► short search ──► done
 //	a crowd ──► turn for short ones ──┘      └─ many candidates ──► turn for long ones ──► done
 //
-// A request does not wait for the second turn. It enters its queue, where a signal, its time limit
-// or a hand-over can end it, and gets its own locks later. Only a try has to wait.
+// A request waits for the second turn only for Config.TryTimeout. Then it enters its queue, where a
+// signal, its time limit or a hand-over can end it, and gets its own locks later.
 
 package lockd
 
@@ -23,12 +23,12 @@ type searchTurns struct{ short, long pace.Turns }
 
 // findOwnLocks is lookUpOwnLocks for a request that is not in the table yet. If the result is not
 // complete, the caller calls searchOwnLocks once the request waits.
-func (h *Host) findOwnLocks(c *Call, l *Lock, r *Request) (own table.Own, isComplete bool) {
-	if l.t.PID == 0 || !h.table.OwnersMatter(&l.t, r.Mode) {
+func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.Own, isComplete bool) {
+	if l.t.PID == 0 || !h.table.OwnersMatter(&l.t, mode) {
 		return own, true
 	}
-	short := func() { own, isComplete = h.lookUpOwnLocks(c, l, r.Mode, fewRivals) }
-	w, count := l.wait, h.table.RivalCount(&l.t, r.Mode)
+	short := func() { own, isComplete = h.lookUpOwnLocks(c, l, mode, fewRivals) }
+	w, count := l.wait, h.table.RivalCount(&l.t, mode)
 	if count >= ManyLocks || count > fewRivals && h.searchTurns.long.IsTaken(l.t.UID) {
 		h.runInTurn(c, l, &h.searchTurns.short, awaitTurnUntil[struct{}](nil), short)
 	} else {
@@ -37,11 +37,8 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, r *Request) (own table.Own, isComp
 	if isComplete || l.wait != w {
 		return own, true
 	}
-	wait := func(<-chan struct{}) bool { return false }
-	if r.Flags&(queue.TryFlags|queue.AlternateFlags) != 0 {
-		wait = awaitTurnUntil(time.After(h.cfg.TryTimeout))
-	}
-	h.runInTurn(c, l, &h.searchTurns.long, wait, func() { own, isComplete = h.lookUpOwnLocks(c, l, r.Mode, math.MaxInt) })
+	wait := awaitTurnUntil(time.After(h.cfg.TryTimeout))
+	h.runInTurn(c, l, &h.searchTurns.long, wait, func() { own, isComplete = h.lookUpOwnLocks(c, l, mode, math.MaxInt) })
 	return own, isComplete
 }
 
@@ -80,6 +77,26 @@ func (h *Host) searchOwnLocks(l *Lock) {
 			}
 		}
 		w.endSearch = nil
+	})
+}
+
+// searchAgainAfter is the time in which the grants to one process share their searches.
+const searchAgainAfter = 50 * time.Millisecond
+
+// searchAgainAfterGrant repeats the searches of a process whose requests do not all list each
+// other. The lock that it was granted would otherwise block some of them for ever.
+func (h *Host) searchAgainAfterGrant(process uint32) {
+	if isDue, hasCutLists := h.waiting.cutLists[process]; isDue || !hasCutLists {
+		return
+	}
+	h.waiting.cutLists[process] = true
+	h.runAfter(searchAgainAfter, func() {
+		h.mu.Lock()
+		defer h.unlock()
+		for l := range h.waiting.byProcess[process].All {
+			h.waiting.cutLists[process] = false
+			h.searchOwnLocks(l)
+		}
 	})
 }
 

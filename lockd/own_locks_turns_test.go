@@ -56,7 +56,7 @@ func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 		}
 		first := request(slowHeir, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
 		patient := request(heir, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
-		request(heir, lockd.Request{Ino: ino, Mode: queue.PR, Wait: time.Second}).mustEnd(lockd.ErrTimeout)
+		request(heir, lockd.Request{Ino: ino, Mode: queue.PR, Wait: time.Millisecond}).mustEnd(lockd.ErrTimeout)
 		request(heir, lockd.Request{Ino: ino, Mode: queue.PR, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
 		time.Sleep(5 * time.Second)
 		patient.mustWait()

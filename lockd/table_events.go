@@ -18,6 +18,7 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	switch e.Kind {
 	case table.Granted:
 		h.handleGrant(l, e)
+		h.searchAgainAfterGrant(l.tgid)
 	case table.Recording:
 		if l.wait != nil {
 			h.reporter.endWait(&l.wait.report)

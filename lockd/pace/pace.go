@@ -13,7 +13,7 @@ const (
 	// slowdown is how many times as long as the work itself it takes together with its pauses.
 	slowdown = 5
 	// credit is the length of the pauses that are left out after a quiet time.
-	credit = 50 * time.Millisecond
+	credit = 2 * time.Second
 	// maxPause bounds the effect of a part that has waited for something else.
 	maxPause = 500 * time.Millisecond
 )
