@@ -48,7 +48,7 @@ type waiter struct {
 	endSearch     chan struct{} // closed when finished; nil: no goroutine searches
 	searchAgain   bool          // the goroutine has to do so again
 	hasLongSearch bool          // and a short search is not enough
-	hasSample     bool          // the last search has named a sample, see table.SampleOwnLocks
+	hasSample     bool          // the last search may have listed only a sample of them
 	charge        memory.Charge // for a long list of them
 }
 

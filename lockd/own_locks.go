@@ -63,7 +63,7 @@ func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) 
 			own.Tally, w.hasSample = cmp.Or(by.tally, own.Tally), true
 		}
 		if l.wait != w {
-			break
+			break // updateTally releases the mutex too
 		}
 		if !hasManyRivals && by.hasMoreFiles && len(h.waiting.byFile) <= maxRivals {
 			// among few rivals, the files serve only to find waiting requests

@@ -14,7 +14,7 @@ func (t *Table) reportDeadlock(l *Lock, r *resource) {
 const maxCycleWaiters = 64
 
 // Cycle returns the cycle of waits that contains l at the resource where it waits, as in a Deadlock
-// event, or nil if there is none.
+// event, or nil if there is none or the queue is too long for a search.
 func (t *Table) Cycle(l *Lock) []*Lock {
 	if l.waitResource() == nil || l.Flags&queue.NoDlckWt != 0 {
 		return nil

@@ -12,9 +12,9 @@ import (
 // nor the release of one of the locks costs more if the owner has a million of them. A lock stays
 // in its tally until it is released. The zero value is an empty tally.
 type Tally struct {
-	locks      map[heldKind][]*Lock
-	lockCount  int
-	countCount int // its entries in Table.talliedIntents
+	locks     map[heldKind][]*Lock
+	lockCount int
+	partCount int // its entries in Table.talliedIntents
 }
 
 // heldKind is a resource with a mode in which it is held.
@@ -41,7 +41,7 @@ const allTasks = math.MaxUint64
 type intentCounts map[tallyPart][2]uint32
 
 // Size returns the number of locks and counts in the tally. It is 0 for an empty one.
-func (y *Tally) Size() int { return y.lockCount + y.countCount }
+func (y *Tally) Size() int { return y.lockCount + y.partCount }
 
 // TallyOf returns the tally of a lock, or nil.
 func (t *Table) TallyOf(l *Lock) *Tally { return t.tallyPlaces[l].tally }
@@ -111,7 +111,7 @@ func (t *Table) countTallied(dir *resource, part tallyPart, intents [2]uint32, s
 		if counts[part] = addIntents(counts[part], intents, sign); counts[part] == [2]uint32{} {
 			delete(counts, part)
 		}
-		if part.tally.countCount += len(counts) - before; len(counts) == 0 {
+		if part.tally.partCount += len(counts) - before; len(counts) == 0 {
 			delete(t.talliedIntents, dir)
 		}
 	}
