@@ -93,15 +93,16 @@ func (s *Shell) readOutput(r io.ReadCloser) {
 	}
 }
 
-// shellEnv returns the environment of the daemon's shells, see Shell.
+// shellEnv returns the environment of the daemon's shells, see Shell. The clients get no signals
+// from their runtime, which would interrupt system calls.
 func (d *Daemon) shellEnv() []string {
 	d.t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	return append(os.Environ(), "M="+d.LockMount, "P="+d.PosixMount, "D="+d.DlmfsMount, "T="+d.Dir, "C="+self+" client", "BIN="+Binary(),
-		"LC_ALL=C")
+	return append(os.Environ(), "M="+d.LockMount, "P="+d.PosixMount, "D="+d.DlmfsMount, "T="+d.Dir, "BIN="+Binary(),
+		"C=env GODEBUG=asyncpreemptoff=1 "+self+" client", "LC_ALL=C")
 }
 
 // PID returns the process ID of the shell.

@@ -148,7 +148,8 @@ func (m *mounted) shell(script string) *child {
 
 func selfCommand(name string, args ...string) *exec.Cmd {
 	cmd := exec.Command("/proc/self/exe", args...)
-	cmd.Env = append(os.Environ(), childKey+"="+name)
+	// the runtime's signals would interrupt system calls
+	cmd.Env = append(os.Environ(), childKey+"="+name, "GODEBUG=asyncpreemptoff=1")
 	return cmd
 }
 
