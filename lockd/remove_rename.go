@@ -152,9 +152,7 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 			unpin()
 		}
 	}()
-	deadline := time.NewTimer(maxRecallWait)
-	defer deadline.Stop()
-	pause := time.Millisecond
+	deadline, pause := time.Now().Add(maxRecallWait), time.Millisecond
 	// the only session for the command; 0 in the first attempt, which may go to the next session
 	var only uint64
 	for {
@@ -174,14 +172,12 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 		session, only = res.Session, res.Session
 		retry := time.NewTimer(pause)
 		select {
-		case <-answered.refused:
-			err = ErrBusy
-		case <-deadline.C:
+		case <-time.After(time.Until(deadline)):
 			err = ErrBusy
 		case <-h.stopped:
 			err = ErrClosed
-		case <-answered.lowered:
-			err = nil
+		case <-answered.ended:
+			err = answered.err
 		case <-retry.C:
 			err = nil
 		}
@@ -196,20 +192,26 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 
 // recallWatch waits for the result of the recalls for a command.
 type recallWatch struct {
-	h       *Host
-	inos    []uint64
-	refused chan struct{} // closed when a host uses a lock
-	lowered chan struct{} // closed when a host has lowered its lock, or permits the removal
-	done    bool
+	h     *Host
+	inos  []uint64
+	ended chan struct{} // closed when a host has answered
+	err   error         // ErrBusy if that host uses a lock; nil if it has lowered it or permits the removal
 }
 
 // awaitRecall begins to watch the recalls of some resources and of everything below them.
 func (h *Host) awaitRecall(inos []uint64) *recallWatch {
-	w := &recallWatch{h: h, inos: inos, refused: make(chan struct{}), lowered: make(chan struct{})}
+	w := &recallWatch{h: h, inos: inos, ended: make(chan struct{})}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.recalls[w] = struct{}{}
 	return w
+}
+
+// end records the answer. The caller holds the host's mutex.
+func (w *recallWatch) end(err error) {
+	w.err = err
+	close(w.ended)
+	delete(w.h.recalls, w)
 }
 
 func (w *recallWatch) stop() {
@@ -227,14 +229,12 @@ func (h *Host) recallAnswered(c *state.Change, v *state.View) {
 	above := v.Ancestors(nil, c.Ino)
 	for w := range h.recalls {
 		switch {
-		case w.done || !slices.ContainsFunc(w.inos, func(ino uint64) bool { return slices.Contains(above, ino) }):
+		case !slices.ContainsFunc(w.inos, func(ino uint64) bool { return slices.Contains(above, ino) }):
 		case c.Kind != state.HostRefused:
-			w.done = true
-			close(w.lowered)
+			w.end(nil)
 		case c.Session == h.session.id() && c.Wanted == queue.None:
 			// else a try for the lock was refused
-			w.done = true
-			close(w.refused)
+			w.end(ErrBusy)
 		}
 	}
 }
