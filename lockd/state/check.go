@@ -96,10 +96,10 @@ func (v *View) checkNode(ino uint64, n *Node) error {
 	if n.IsUnlinked() {
 		return v.checkUnlinkedFile(n)
 	}
-	if e, ok := v.names.Get(n); !ok || e.Ino != ino || e != n && (!n.Dir || e.size() > 0) {
-		return fmt.Errorf("node %d: %d/%q leads to %+v", ino, n.Parent, n.Name, e)
+	if found := v.names.Get(n.Parent, n.Name); found != ino {
+		return fmt.Errorf("node %d: %d/%q leads to node %d", ino, n.Parent, n.Name, found)
 	}
-	if p := v.Node(n.Parent); p == nil || !p.Dir || v.checkStoredName(n) != OK {
+	if p := v.Node(n.Parent); p == nil || !p.Dir || v.checkStoredName(n.Parent, n.Name) != OK {
 		return fmt.Errorf("node %d: %q is not a valid name below %d", ino, n.Name, n.Parent)
 	}
 	return nil
@@ -139,9 +139,9 @@ func (v *View) checkUnlinkedFile(n *Node) error {
 
 // checkStoredName checks a name against the largest possible limit, because the limit may have been
 // lowered since.
-func (v *View) checkStoredName(n *Node) Code {
+func (v *View) checkStoredName(dir uint64, name string) Code {
 	w := View{level: v.level, limits: Limits{NameLen: maxNameLen}}
-	return w.checkName(n.Parent, []byte(n.Name))
+	return w.checkName(dir, []byte(name))
 }
 
 func (n *Node) checkXattrs() error {
@@ -168,14 +168,10 @@ func (v *View) checkTree() error {
 		}
 		var next []uint64
 		for _, dir := range level {
-			v.names.AscendGreaterOrEqual(&Node{Parent: dir}, func(e *Node) bool {
-				if e.Parent != dir {
-					return false
-				}
+			for e := range v.names.After(dir, "") {
 				seen++
-				next = append(next, e.Ino)
-				return true
-			})
+				next = append(next, e.ino)
+			}
 		}
 		level = next
 	}

@@ -10,9 +10,6 @@ import (
 // A file may have several names, its hard links. They are all in one directory. So the file has one
 // parent, and its intents, inherited attributes and permissions are the same by every name.
 //
-//	View.names    (dir, "a") ──► the node: Name "a", Links ["b", "c"]
-//	              (dir, "b"), (dir, "c") ──► entries that have only its inode number
-//
 // The state does not know by which name a process has locked a file. So the locks that forbid the
 // removal of a file forbid that of each of its names.
 //
@@ -34,11 +31,6 @@ func (n *Node) Names() []string {
 
 // HasName reports whether a name in the node's directory leads to the node.
 func (n *Node) HasName(name string) bool { return n.Name == name || slices.Contains(n.Links, name) }
-
-// linkEntry returns the element of View.names for one of Links.
-func (n *Node) linkEntry(name string) *Node {
-	return &Node{Ino: n.Ino, Parent: n.Parent, Name: name, Contents: &noContents}
-}
 
 // linkNode gives a file the name of a Make, which is valid and free.
 func (s *State) linkNode(op *statepb.Make, done *Change) {
@@ -88,13 +80,11 @@ func (s *State) setNames(old *Node, parent uint64, names []string) *Node {
 		s.spend(stepLookup * len(names))
 	}
 	n.advanceCtime(s.commandTime)
-	s.deleteName(old)
-	for _, name := range old.Links {
-		s.deleteName(old.linkEntry(name))
+	for _, name := range old.Names() {
+		s.deleteName(old, name)
 	}
-	s.setName(&n)
-	for _, name := range n.Links {
-		s.setName(n.linkEntry(name))
+	for _, name := range names {
+		s.addName(&n, name)
 	}
 	s.setNode(&n)
 	return &n
@@ -119,8 +109,8 @@ func (v *View) checkLinks(n *Node) error {
 		return fmt.Errorf("symbolic link %d has the target %q in generation %d", n.Ino, n.Value, n.Generation)
 	}
 	for _, name := range n.Links {
-		if e, ok := v.names.Get(n.linkEntry(name)); !ok || e.Ino != n.Ino || v.checkStoredName(e) != OK {
-			return fmt.Errorf("node %d: its name %q is not valid, or leads to %+v", n.Ino, name, e)
+		if ino := v.names.Get(n.Parent, name); ino != n.Ino || v.checkStoredName(n.Parent, name) != OK {
+			return fmt.Errorf("node %d: its name %q is not valid, or leads to node %d", n.Ino, name, ino)
 		}
 	}
 	return nil

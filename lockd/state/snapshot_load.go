@@ -53,7 +53,7 @@ func (v *View) loadNode(x *statepb.SavedNode) error {
 	for _, name := range x.Links {
 		links = append(links, string(name))
 		// checkLinks finds a name that two nodes have
-		v.names.ReplaceOrInsert(n.linkEntry(string(name)))
+		v.names.Add(n.Parent, links[len(links)-1], n.Ino)
 	}
 	n.SetContents(Contents{Generation: x.Generation, Value: x.Value, Xattrs: xattrsFromProto(x.Xattrs), Links: links})
 	if e, _ := n.Xattr(XattrEphemeral); string(e) == "1" {
@@ -65,7 +65,7 @@ func (v *View) loadNode(x *statepb.SavedNode) error {
 	case x.Orphan != 0 || len(x.Keepers) > 0:
 		v.unlinked.Set(n.Ino, append([]uint64{x.Orphan}, x.Keepers...))
 	case n.Ino != Root:
-		if _, twice := v.names.ReplaceOrInsert(n); twice {
+		if !v.names.Add(n.Parent, n.Name, n.Ino) {
 			return fmt.Errorf("%w: node %d has the name of another node", ErrCorrupt, n.Ino)
 		}
 	}

@@ -1,7 +1,5 @@
 package state
 
-import "github.com/google/btree"
-
 // State is the replicated state machine. Only one goroutine may use it; other goroutines read a
 // [View].
 type State struct {
@@ -50,7 +48,7 @@ func New() *State {
 		level:   FirstLevel,
 		nextIno: Root + 1,
 		limits:  DefaultLimits(),
-		names:   btree.NewG(treeDegree, nameLess),
+		names:   newNameIndex(),
 		reports: newReportTree(),
 
 		persistent: newPersistentTree(),
@@ -90,7 +88,7 @@ func (s *State) View() *View {
 	if old != nil && s.changedParts&partNames == 0 {
 		v.names = old.names
 	} else {
-		v.names = s.cur.names.Clone()
+		v.names = s.cur.names.Copy()
 	}
 	if old != nil && s.changedParts&partReports == 0 {
 		v.reports = old.reports
@@ -116,17 +114,10 @@ func (s *State) emit(c Change) {
 
 // setNode stores a node in place of an earlier one with the same inode number, and updates the byte
 // count.
-//
-// The tree of names needs only Ino, Parent and Name. It still gets the new node, so that the
-// earlier one can be freed. For a directory without contents that is not worth the time, since it
-// changes with each new file.
 func (s *State) setNode(n *Node) {
 	old, _ := s.cur.nodes.Set(n.Ino, n)
 	if old != nil {
 		s.cur.bytes -= old.size()
-		if n.Parent != 0 && (!n.Dir || old.size() > 0) {
-			s.setName(n)
-		}
 	}
 	s.cur.bytes += n.size()
 	s.cur.replaceNodeUsage(old, n)
@@ -148,14 +139,14 @@ func (s *State) deleteNode(ino uint64) {
 	}
 }
 
-// setName enters a node in its directory.
-func (s *State) setName(n *Node) {
-	s.cur.names.ReplaceOrInsert(n)
+// addName enters a name of a node in its directory.
+func (s *State) addName(n *Node, name string) {
+	s.cur.names.Add(n.Parent, name, n.Ino)
 	s.changedParts |= partNames
 }
 
-func (s *State) deleteName(n *Node) {
-	s.cur.names.Delete(n)
+func (s *State) deleteName(n *Node, name string) {
+	s.cur.names.Delete(n.Parent, name)
 	s.changedParts |= partNames
 }
 

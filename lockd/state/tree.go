@@ -99,7 +99,7 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 	}
 	s.cur.nextIno++
 	s.setNode(n)
-	s.setName(n)
+	s.addName(n, name)
 	s.countEntry(n.Parent, 0, 1)
 	s.touchDirectory(op.Parent)
 	s.emit(Change{Kind: NodeMade, Session: done.Session, Parent: op.Parent, Name: name, Ino: n.Ino, Dir: n.Dir})
@@ -210,7 +210,7 @@ func (s *State) removeEntry(n *Node) {
 	}
 	s.setHasSlots(n, false)
 	s.countEntry(n.Parent, 0, -1)
-	s.deleteName(n)
+	s.deleteName(n, n.Name)
 }
 
 // destroyNode ends an unlinked file, or an ephemeral file that lost its last lock, with all its

@@ -18,7 +18,11 @@ type namedTree struct {
 
 func treeOf(v *View) namedTree {
 	t := namedTree{map[dirent]bool{}, map[uint64]string{}}
-	v.names.Ascend(func(n *Node) bool { t.names[dirent{n.Parent, n.Ino, n.Name}] = true; return true })
+	for dir := range v.nodes.Scan {
+		for name, n := range v.Entries(dir, "") {
+			t.names[dirent{dir, n.Ino, name}] = true
+		}
+	}
 	v.nodes.Scan(func(ino uint64, n *Node) bool {
 		if !n.IsUnlinked() {
 			t.nodes[ino] = describeNode(n)

@@ -25,8 +25,8 @@ type View struct {
 	rangeWaits   uint64
 
 	nodes    inodeMap[*Node]
-	names    *btree.BTreeG[*Node] // by directory and name, see setNode and link.go
-	usage    inodeMap[Usage]      // by user
+	names    nameIndex
+	usage    inodeMap[Usage] // by user
 	locks    lockTree
 	ranges   inodeMap[*fileRanges]
 	unlinked inodeMap[[]uint64] // keepers, in ascending order; views share the slices
@@ -55,10 +55,6 @@ type View struct {
 
 	// nodes that ended after the previous view, by inode number; not a part of snapshots
 	ended map[uint64]endedNode
-}
-
-func nameLess(a, b *Node) bool {
-	return a.Parent < b.Parent || a.Parent == b.Parent && a.Name < b.Name
 }
 
 // Session is one run of a host's daemon. All its locks end with it.
@@ -118,11 +114,7 @@ func (v *View) Node(ino uint64) *Node {
 
 // Lookup returns the node with this name in a directory, or nil.
 func (v *View) Lookup(parent uint64, name string) *Node {
-	e, ok := v.names.Get(&Node{Parent: parent, Name: name})
-	if !ok {
-		return nil
-	}
-	return v.Node(e.Ino)
+	return v.Node(v.names.Get(parent, name))
 }
 
 // ReadDir returns the nodes in a directory whose Name follows `after`, in byte order of the names.
@@ -140,15 +132,7 @@ func (v *View) ReadDir(parent uint64, after string) iter.Seq[*Node] {
 // Entries returns the names in a directory that follow `after`, in byte order, with their nodes.
 func (v *View) Entries(parent uint64, after string) iter.Seq2[string, *Node] {
 	return func(yield func(string, *Node) bool) {
-		v.names.AscendGreaterOrEqual(&Node{Parent: parent, Name: after}, func(e *Node) bool {
-			if e.Parent != parent {
-				return false
-			}
-			if e.Name == after { // the first one if after is not ""
-				return true
-			}
-			return yield(e.Name, v.Node(e.Ino))
-		})
+		v.names.After(parent, after)(func(e nameEntry) bool { return yield(e.name, v.Node(e.ino)) })
 	}
 }
 
@@ -219,14 +203,7 @@ func (v *View) findSession(id uint64) *session {
 }
 
 // HasChildren reports whether a directory has an entry.
-func (v *View) HasChildren(dir uint64) bool {
-	found := false
-	v.names.AscendGreaterOrEqual(&Node{Parent: dir}, func(e *Node) bool {
-		found = e.Parent == dir
-		return false
-	})
-	return found
-}
+func (v *View) HasChildren(dir uint64) bool { return v.names.blockFrom(dir, "") != nil }
 
 // depth returns the number of names in the path of a node.
 func (v *View) depth(ino uint64) uint64 {

@@ -1,0 +1,175 @@
+package state
+
+import (
+	"encoding/binary"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/google/btree"
+)
+
+// nameIndex leads from a directory and a name to an inode number. It is copied in O(1).
+//
+// It packs neighbouring names into blocks. A pointer for each name would double the time of a
+// garbage collection, since the order of the names is not that of their nodes in memory.
+type nameIndex struct {
+	blocks *btree.BTreeG[*nameBlock]
+	count  int
+}
+
+// nameBlock has some names of one directory, in order. It is immutable and never empty.
+type nameBlock struct {
+	dir  uint64
+	last string
+	// For each name a byte with its length, the name, and the inode number. The length longName
+	// stands for the next one of longNames, which share their bytes with the nodes.
+	packed    string
+	longNames []string
+}
+
+const (
+	namesPerBlock = 24
+	longName      = 48
+	inoBytes      = 8
+)
+
+type nameEntry struct {
+	name string
+	ino  uint64
+}
+
+func (e nameEntry) compare(name string) int { return strings.Compare(e.name, name) }
+
+func newNameIndex() nameIndex {
+	return nameIndex{blocks: btree.NewG(treeDegree/2, func(a, b *nameBlock) bool {
+		return a.dir < b.dir || a.dir == b.dir && a.last < b.last
+	})}
+}
+
+// Len returns the number of names.
+func (x *nameIndex) Len() int { return x.count }
+
+// Copy returns a copy that must not be changed.
+func (x *nameIndex) Copy() nameIndex { return nameIndex{x.blocks.Clone(), x.count} }
+
+// Get returns the inode number of a name, or 0.
+func (x *nameIndex) Get(dir uint64, name string) uint64 {
+	for e := range x.blockFrom(dir, name).entries {
+		if e.name == name {
+			return e.ino
+		}
+	}
+	return 0
+}
+
+// After returns the entries of a directory that follow a name, in byte order.
+func (x *nameIndex) After(dir uint64, name string) iter.Seq[nameEntry] {
+	return func(yield func(nameEntry) bool) {
+		x.blocks.AscendGreaterOrEqual(&nameBlock{dir: dir, last: name}, func(b *nameBlock) bool {
+			for e := range b.entries {
+				if b.dir != dir || e.name > name && !yield(e) {
+					return false
+				}
+			}
+			return true
+		})
+	}
+}
+
+// Add enters a name. It returns false if the directory has that name already.
+func (x *nameIndex) Add(dir uint64, name string, ino uint64) bool {
+	old := x.blockFrom(dir, name)
+	if old == nil {
+		x.blocks.DescendLessOrEqual(&nameBlock{dir: dir, last: name}, takeBlockOf(dir, &old))
+	}
+	list := old.appendEntries(make([]nameEntry, 0, namesPerBlock+1))
+	i, exists := slices.BinarySearchFunc(list, name, nameEntry.compare)
+	if !exists {
+		x.replaceBlock(dir, old, slices.Insert(list, i, nameEntry{name, ino}))
+		x.count++
+	}
+	return !exists
+}
+
+// Delete removes a name, if the directory has it.
+func (x *nameIndex) Delete(dir uint64, name string) {
+	old := x.blockFrom(dir, name)
+	list := old.appendEntries(make([]nameEntry, 0, namesPerBlock))
+	if i, exists := slices.BinarySearchFunc(list, name, nameEntry.compare); exists {
+		x.replaceBlock(dir, old, slices.Delete(list, i, i+1))
+		x.count--
+	}
+}
+
+// blockFrom returns the first block of a directory that has a name or a later one, or nil.
+func (x *nameIndex) blockFrom(dir uint64, name string) (b *nameBlock) {
+	x.blocks.AscendGreaterOrEqual(&nameBlock{dir: dir, last: name}, takeBlockOf(dir, &b))
+	return b
+}
+
+// takeBlockOf returns an iterator that stores the first block, if that belongs to a directory.
+func takeBlockOf(dir uint64, found **nameBlock) btree.ItemIteratorG[*nameBlock] {
+	return func(b *nameBlock) bool {
+		if b.dir == dir {
+			*found = b
+		}
+		return false
+	}
+}
+
+// replaceBlock stores entries in place of a block, which may be nil.
+func (x *nameIndex) replaceBlock(dir uint64, old *nameBlock, list []nameEntry) {
+	if old != nil && (len(list) == 0 || list[len(list)-1].name != old.last) {
+		x.blocks.Delete(old)
+	}
+	if len(list) > namesPerBlock {
+		x.blocks.ReplaceOrInsert(packNames(dir, list[:len(list)/2]))
+		list = list[len(list)/2:]
+	}
+	if len(list) > 0 {
+		x.blocks.ReplaceOrInsert(packNames(dir, list))
+	}
+}
+
+func packNames(dir uint64, list []nameEntry) *nameBlock {
+	packed, long := make([]byte, 0, namesPerBlock*(longName+inoBytes)), make([]string, 0, namesPerBlock)
+	for _, e := range list {
+		if packed = append(packed, byte(min(len(e.name), longName))); len(e.name) < longName {
+			packed = append(packed, e.name...)
+		} else {
+			long = append(long, e.name)
+		}
+		packed = binary.LittleEndian.AppendUint64(packed, e.ino)
+	}
+	b := &nameBlock{dir: dir, last: list[len(list)-1].name, packed: string(packed), longNames: append([]string(nil), long...)}
+	if end := len(packed) - inoBytes; len(b.last) < longName {
+		b.last = b.packed[end-len(b.last) : end] // the name in list would keep the old block alive
+	}
+	return b
+}
+
+// entries yields the entries of a block, which may be nil.
+func (b *nameBlock) entries(yield func(nameEntry) bool) {
+	if b == nil {
+		return
+	}
+	for rest, long := b.packed, b.longNames; rest != ""; rest = rest[inoBytes:] {
+		var name string
+		if length := rest[0]; length == longName {
+			name, long, rest = long[0], long[1:], rest[1:]
+		} else {
+			name, rest = rest[1:1+length], rest[1+length:]
+		}
+		if !yield(nameEntry{name, binary.LittleEndian.Uint64([]byte(rest[:inoBytes]))}) {
+			return
+		}
+	}
+}
+
+func (b *nameBlock) appendEntries(list []nameEntry) []nameEntry {
+	for e := range b.entries {
+		list = append(list, e)
+	}
+	return list
+}
