@@ -24,9 +24,9 @@ type memberWatcher struct {
 }
 
 // A round of watchMembers looks at all hosts, and each host that starts or stops causes several
-// events of gossip. So in a cluster of more than fewHosts, events of gossip wait for a pause after
-// each round. The pause is pausePerHost for each host, and at most reviewPeriod. Changes of the
-// state never wait.
+// events. So in a cluster of more than fewHosts, events of gossip and news of hosts that follow
+// relays wait for a pause after each round. The pause is pausePerHost for each host, and at most
+// reviewPeriod. Removals, and news of this host, a voter or a spare, never wait.
 const (
 	fewHosts     = 8
 	pausePerHost = 10 * time.Millisecond
@@ -42,26 +42,29 @@ func (w *memberWatcher) watchMembers() {
 	review := time.NewTicker(reviewPeriod)
 	review.Stop()
 	votes, disks := voteReviewer{membership: w.membership}, diskReporter{roster: w.roster}
-	var pause <-chan time.Time // nil: gossip causes a round at once
+	var pause <-chan time.Time // nil: all news cause a round at once
 	for {
-		heard := changed
+		heard, followers := changed, w.wakeups.followersChanged
 		if pause != nil {
-			heard = nil
+			heard, followers = nil, nil
 		}
 		select {
 		case <-pause:
 			pause = nil
 			continue
 		case <-heard:
+		case <-followers:
 		case <-w.wakeups.reviewMembers:
 		case <-review.C:
 		case <-w.stop:
 			review.Stop()
 			return
 		}
-		select {
-		case <-changed: // this round sees that news
-		default:
+		for _, news := range [...]<-chan struct{}{changed, w.wakeups.followersChanged} {
+			select {
+			case <-news: // this round sees it
+			default:
+			}
 		}
 		others := w.roster.otherHosts()
 		if len(others) > fewHosts {
@@ -134,6 +137,9 @@ func (w *memberWatcher) noteChanges(changes []state.Change) {
 			}
 		case state.HostSet:
 			w.noteListed(c.Host)
+			if h, isListed := w.replica.view().Host(c.Host); isListed {
+				w.roster.book.NoteListed(h)
+			}
 		case state.SessionEnded:
 			signal(w.wakeups.sessionEnded)
 			if c.Reason == state.ReasonLeft {
@@ -145,8 +151,18 @@ func (w *memberWatcher) noteChanges(changes []state.Change) {
 		default:
 			continue
 		}
-		signal(w.wakeups.reviewMembers)
+		if w.isUrgent(&c) {
+			signal(w.wakeups.reviewMembers)
+		} else {
+			signal(w.wakeups.followersChanged)
+		}
 	}
+}
+
+// isUrgent reports whether a change of the members must not wait for a pause.
+func (w *memberWatcher) isUrgent(c *state.Change) bool {
+	_, isConfigured := w.roster.configured(raft.ServerID(c.Host))
+	return isConfigured || c.Host == w.id() || c.Kind == state.HostRemoved || c.Kind == state.LevelRaised
 }
 
 // releaseIdleLocks is called when another host has ended its session. If the voters that still have

@@ -9,6 +9,8 @@ type wakeups struct {
 	linkChanged   chan raft.Observation
 	peersChanged  chan struct{} // for announce: gossip or the list of hosts changed
 	reviewMembers chan struct{} // for watchMembers: the members or their sessions changed
+	// for watchMembers: a host that follows a relay, or its session, changed
+	followersChanged chan struct{}
 	// for announce: the leader may not know this host as it is
 	reannounce   chan struct{}
 	checkLeader  chan struct{} // for watchLeader: the leader may be gone
@@ -22,7 +24,7 @@ func newWakeups() wakeups {
 	return wakeups{
 		linkChanged: make(chan raft.Observation, 1), peersChanged: newSignal(),
 		reviewMembers: newSignal(), reannounce: newSignal(), checkLeader: newSignal(),
-		sessionEnded: newSignal(), programsChanged: newSignal(),
+		sessionEnded: newSignal(), programsChanged: newSignal(), followersChanged: newSignal(),
 	}
 }
 

@@ -76,6 +76,18 @@ func (a *AddressBook) Update(heard []gossip.Member, view *state.View) {
 	a.sources = sources
 }
 
+// NoteListed takes over the address of one host from the list, until the next Update.
+func (a *AddressBook) NoteListed(h state.Host) {
+	if h.ID == a.Self {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	s := a.sources[h.ID]
+	s.listed = h.Address
+	a.sources[h.ID] = s
+}
+
 // NoteAddress records the address that a host tells of itself. In this way the others find a voter
 // that has moved, before the list of hosts has its new address. That is needed because an election
 // may depend on its vote, and the entry that lists the new address may depend on its log.
