@@ -96,6 +96,9 @@ func (f *cycleFinder) visitWait(w, to *Report, l CycleLink) {
 // canContinue reports whether the search goes on: it has not reached the target and has steps left.
 func (f *cycleFinder) canContinue() bool { return !f.reachedTarget && f.stepsLeft > 0 }
 
+// mustStop is the opposite of canContinue for the loops that run to their end below format level 4.
+func (f *cycleFinder) mustStop() bool { return f.state.cur.BoundsEntryWork() && !f.canContinue() }
+
 // expandWait visits all waits on which a wait depends.
 func (f *cycleFinder) expandWait(w *Report) {
 	f.stepsLeft -= stepWait
@@ -130,7 +133,7 @@ func (f *cycleFinder) visitHolders(w, h *Report) {
 	for to := range f.state.reportIndex.waitsOfHolders(h) {
 		f.stepsLeft--
 		f.visitWait(w, to, CycleLink{Cause: CauseLock, Blocker: h.ReportKey})
-		if f.state.cur.BoundsEntryWork() && !f.canContinue() {
+		if f.mustStop() {
 			return
 		}
 	}
@@ -220,7 +223,7 @@ func (f *cycleFinder) visitWaitsAhead(w *Report) {
 			if !visit(a) {
 				ln.skip(a)
 			}
-			return a != ln.last
+			return a != ln.last && !f.mustStop()
 		})
 		ln.last = w
 	}

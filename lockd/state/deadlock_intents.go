@@ -112,7 +112,7 @@ func (f *cycleFinder) keepsIntent(w, to *Report, dir uint64) bool {
 		f.state.reportIndex.eachDelayedLock(&f.state.cur, to, func(h *Report) bool {
 			f.stepsLeft--
 			keeps = isOwnLock(to, h) && h.Mode >= queue.CR && f.state.cur.isWithin(h.Ino, dir)
-			return !keeps
+			return !keeps && !f.mustStop()
 		})
 	}
 	return keeps

@@ -2,6 +2,7 @@ package state
 
 import (
 	"flag"
+	"maps"
 	"slices"
 	"testing"
 
@@ -302,6 +303,7 @@ func TestDeadlockModel(t *testing.T) {
 					}
 				}
 			}
+			checkFilter(t, s)
 			if s.cur.HasDeferredSearch() && n("the leader is late", 1) == 0 {
 				continue
 			}
@@ -311,6 +313,28 @@ func TestDeadlockModel(t *testing.T) {
 			compareSuspicions(t, s)
 		}
 	})
+}
+
+// releasableEdges returns the dependencies on releasable locks, which the search does not follow.
+func releasableEdges(s *State) map[waitEdge]bool {
+	edges := map[waitEdge]bool{}
+	for lock := range s.releasableLocks() {
+		for w := range s.View().AllReports() {
+			edges[waitEdge{lock, w.ReportKey}] = true
+		}
+	}
+	return edges
+}
+
+// checkFilter checks that no search from a wait in a cycle would be dropped.
+func checkFilter(t *rapid.T, s *State) {
+	kept, _ := s.waitsThatMayBeInCycles()
+	edges := naiveEdges(s, releasableEdges(s))
+	for w := range onCycles(edges) {
+		if !slices.Contains(kept, w) {
+			t.Fatalf("the filter keeps %v, but not %v of\n%v", kept, w, edges)
+		}
+	}
 }
 
 func compareSuspicions(t *rapid.T, s *State) {
@@ -330,12 +354,8 @@ func compareSuspicions(t *rapid.T, s *State) {
 			t.Fatalf("suspicion %+v is no cycle of\n%v", *x, edges)
 		}
 	}
-	without := s.rejectedEdges()
-	for lock := range s.releasableLocks() { // the search does not follow these
-		for w := range s.View().AllReports() {
-			without[waitEdge{lock, w.ReportKey}] = true
-		}
-	}
+	without := releasableEdges(s)
+	maps.Copy(without, s.rejectedEdges())
 	for _, rejected := range []map[waitEdge]bool{nil, without} {
 		edges := naiveEdges(s, rejected)
 		for w, part := range onCycles(edges) {

@@ -19,7 +19,8 @@ import (
 // lock or wait, and schedules a search only then. If too many searches are due all the same, the
 // state stops listing them and makes a sweep over all waits. The commands of hosts only get short
 // searches. Long and deferred ones are left to Barriers of the leader, which pauses between them.
-// So one user's crowd does not slow every entry.
+// So one user's crowd does not slow every entry. Most of its searches are never made, see
+// deadlock_filter.go.
 
 // Steps measure the cost of a search: one step for each report, and stepWait steps (some 4 µs) for
 // each wait from which the search continues. No search begins once the entry has used maxSteps, and
@@ -183,6 +184,9 @@ func (s *State) resumeSearches(mayBeLong, wasDeferred bool) {
 	}
 	s.searchQueue = append(s.searchQueue, s.cur.deferredSearches...)
 	if mayBeLong {
+		if s.cur.BoundsEntryWork() && (len(s.searchQueue) > 1 || s.cur.sweep.passes > 0) {
+			s.dropNeedlessSearches()
+		}
 		s.runSearches(true)
 		s.continueSweep()
 	}

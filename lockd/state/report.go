@@ -175,6 +175,7 @@ func (v *View) AllReports() iter.Seq[*Report] {
 
 // applyReport stores and removes reports of a host's locks and waits.
 func (s *State) applyReport(op *statepb.Report, done *Change) {
+	s.spend(stepChange * (len(op.Gone) + len(op.Set)))
 	for _, k := range op.Gone {
 		s.dropReport(ReportKey{Ino: k.GetIno(), Session: done.Session, ID: k.GetId()})
 	}

@@ -21,6 +21,9 @@ type load struct {
 var loads = map[string]load{
 	"waits-of-one-process":  {run: waitsOfOneProcess, limit: 1 << 16},
 	"waits-for-directory":   {run: waitsForDirectory, limit: 1 << 16},
+	"queue-behind-readers":  {run: queueBehindReaders, limit: 1<<16 - 2},
+	"queue-above-own-locks": {run: queueAboveOwnLocks, limit: 1 << 16},
+	"chain-of-processes":    {run: chainOfProcesses, limit: 1<<16 - 2},
 	"session-with-locks":    {run: sessionWithLocks, limit: 1<<20 - 2},
 	"persistent-locks":      {run: persistentLocks, limit: 1<<20 - 2},
 	"ranges-of-many-files":  {run: rangesOfManyFiles, limit: 1<<15 - 2},

@@ -3,7 +3,8 @@
 // them. Unlike time, steps do not depend on the machine, and no loop can escape them. The test
 // beside it builds it with the counters and judges the figures.
 //
-// Usage: steps LOAD SIZE. It prints the steps of all entries and those of the most expensive one.
+// Usage: steps LOAD SIZE. It prints the steps of all entries, those of the most expensive one that
+// only continues searches for deadlocks, and those of the most expensive other one.
 package main
 
 import (
@@ -28,7 +29,7 @@ func main() {
 	c := &cluster{state: state.New(), seqs: map[uint64]uint64{}}
 	c.send(0, &statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: state.NewestLevel}}})
 	loads[os.Args[1]].run(c, size)
-	fmt.Println(c.totalSteps, c.mostSteps)
+	fmt.Println(c.totalSteps, c.mostSearchSteps, c.mostSteps)
 }
 
 // cluster stands for the hosts and their leader: it numbers commands, sends them again, and
@@ -41,7 +42,7 @@ type cluster struct {
 
 	expected state.Code // a further answer that is no failure
 
-	totalSteps, mostSteps uint64
+	totalSteps, mostSearchSteps, mostSteps uint64
 }
 
 // commandsPerEntry is the largest number of commands that a host puts into an entry.
@@ -82,6 +83,10 @@ func (c *cluster) renewal() *statepb.Command {
 func (c *cluster) apply(cmds []*statepb.Command) (changes []state.Change) {
 	entry := state.EncodeEntry(cmds)
 	c.index++
+	most := &c.mostSteps
+	if cmds[0].GetBarrier() != nil && !c.state.View().HasDeferredWork() {
+		most = &c.mostSearchSteps
+	}
 	steps, err := countSteps(func() {
 		var err error
 		if changes, err = c.state.Apply(c.index, entry); err != nil {
@@ -97,6 +102,6 @@ func (c *cluster) apply(cmds []*statepb.Command) (changes []state.Change) {
 			log.Fatalf("entry %d: %v", c.index, x)
 		}
 	}
-	c.totalSteps, c.mostSteps = c.totalSteps+steps, max(c.mostSteps, steps)
+	c.totalSteps, *most = c.totalSteps+steps, max(*most, steps)
 	return changes
 }

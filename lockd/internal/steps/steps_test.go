@@ -16,6 +16,10 @@ const (
 	// maxEntrySteps is what one entry may cost, whatever the size of the state.
 	maxEntrySteps = 12_000_000
 
+	// maxSearchSteps is that for an entry by which the leader continues searches for deadlocks. One
+	// search is never divided, and may pass all waits of a host.
+	maxSearchSteps = 48_000_000
+
 	// maxGrowth is how many times the steps of a load ten times as large may take.
 	maxGrowth = 15
 
@@ -39,9 +43,13 @@ func TestStepsAreBounded(t *testing.T) {
 			if os.Getenv("LOCKFS_LIMITS") == "" {
 				size = min(size, cmp.Or(load.shortSize, defaultShortSize))
 			}
-			tenth, _ := runLoad(t, program, name, size/10)
-			whole, most := runLoad(t, program, name, size)
-			t.Logf("size %d: %d steps, %.1f times those of a tenth; at most %d in an entry", size, whole, float64(whole)/float64(tenth), most)
+			tenth, _, _ := runLoad(t, program, name, size/10)
+			whole, search, most := runLoad(t, program, name, size)
+			t.Logf("size %d: %d steps, %.1f times those of a tenth; at most %d in an entry, %d in one that searches",
+				size, whole, float64(whole)/float64(tenth), most, search)
+			if search > maxSearchSteps {
+				t.Errorf("a part of the searches takes %d steps, want at most %d", search, maxSearchSteps)
+			}
 			if most > maxEntrySteps {
 				t.Errorf("an entry takes %d steps, want at most %d", most, maxEntrySteps)
 			}
@@ -52,8 +60,8 @@ func TestStepsAreBounded(t *testing.T) {
 	}
 }
 
-// runLoad returns the steps of all entries of a load, and those of the most expensive one.
-func runLoad(t *testing.T, program, name string, size int) (total, most uint64) {
+// runLoad returns the figures that the program prints.
+func runLoad(t *testing.T, program, name string, size int) (total, search, most uint64) {
 	t.Helper()
 	cmd := exec.Command(program, name, strconv.Itoa(size))
 	cmd.Env = append(os.Environ(), "GOCOVERDIR="+t.TempDir())
@@ -61,8 +69,8 @@ func runLoad(t *testing.T, program, name string, size int) (total, most uint64) 
 	if err != nil {
 		t.Fatalf("size %d: %v: %s", size, err, out)
 	}
-	if _, err := fmt.Sscan(string(out), &total, &most); err != nil || most == 0 {
+	if _, err := fmt.Sscan(string(out), &total, &search, &most); err != nil || most == 0 {
 		t.Fatalf("size %d: no steps in %q: %v", size, out, err)
 	}
-	return total, most
+	return total, search, most
 }

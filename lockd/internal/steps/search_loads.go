@@ -1,0 +1,65 @@
+package main
+
+import (
+	"log"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// In these loads each wait may block another one, so each needs a search for deadlocks.
+
+// queueBehindReaders lets many processes wait for a file with as many readers, while a request
+// waits for the directory. At last a reader waits for a lock of the last process.
+func queueBehindReaders(c *cluster, size int) {
+	host := c.open("host")
+	dir := c.makeDirectories(host, 1)[0]
+	file, other := c.makeFiles(host, dir, 1)[0], c.makeFiles(host, state.Root, 1)[0]
+	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported {
+		r := reported(state.ReportHeld, file, i+1, i+1)
+		r.Mode = uint32(queue.PR)
+		return r
+	}))
+	c.report(host, 1, []*statepb.Reported{reported(state.ReportWait, dir, 1, 3*size), reported(state.ReportHeld, other, 1, 2*size)})
+	c.reportInOneGo(host, each(size, func(i int) *statepb.Reported { return reported(state.ReportWait, file, size+i+1, size+i+1) }))
+	c.requireSuspicions(0)
+	c.report(host, 1, []*statepb.Reported{reported(state.ReportWait, other, 2, size)})
+	c.requireSuspicions(1)
+}
+
+// queueAboveOwnLocks lets one process wait many times for a directory, below which it has as many
+// locks.
+func queueAboveOwnLocks(c *cluster, size int) {
+	host := c.open("host")
+	files := c.makeFiles(host, state.Root, size)
+	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return reported(state.ReportHeld, files[i], i+1, 1) }))
+	c.reportInOneGo(host, each(size, func(i int) *statepb.Reported { return reported(state.ReportWait, state.Root, i+1, 1) }))
+	c.requireSuspicions(0)
+}
+
+// chainOfProcesses lets each of many processes wait for a lock of the next one. One more wait
+// then needs a search along the whole chain.
+func chainOfProcesses(c *cluster, size int) {
+	host := c.open("host")
+	files := c.makeFiles(host, state.Root, size+1)
+	c.report(host, locksPerReport, each(size+1, func(i int) *statepb.Reported { return reported(state.ReportHeld, files[i], 1, i+1) }))
+	c.report(host, 1, []*statepb.Reported{reported(state.ReportWait, state.Root, 1, 2*size)})
+	c.reportInOneGo(host, each(size, func(i int) *statepb.Reported { return reported(state.ReportWait, files[i], 2, i+2) }))
+	c.report(host, 1, []*statepb.Reported{reported(state.ReportWait, files[size], 2, size+2)})
+	c.requireSuspicions(0)
+}
+
+// reportInOneGo reports waits faster than the leader continues the searches.
+func (c *cluster) reportInOneGo(session uint64, waits []*statepb.Reported) {
+	c.send(session, each((len(waits)+waitsPerReport-1)/waitsPerReport, func(i int) *statepb.Command {
+		part := waits[i*waitsPerReport : min((i+1)*waitsPerReport, len(waits))]
+		return &statepb.Command{Op: &statepb.Command_Report{Report: &statepb.Report{Set: part}}}
+	})...)
+}
+
+func (c *cluster) requireSuspicions(count int) {
+	if got := len(c.state.View().Suspicions()); got != count {
+		log.Fatalf("%d suspicions, want %d", got, count)
+	}
+}
