@@ -4,7 +4,7 @@
 //	few rivals ────────────────────► short search ──► done
 //	a crowd ──► turn for short ones ──┘      └─ many candidates ──► turn for long ones ──► done
 //
-// A request waits for the second turn only for Config.TryTimeout. Then it enters its queue, where a
+// A request waits for its turns only for Config.TryTimeout. Then it enters its queue, where a
 // signal, its time limit or a hand-over can end it, and gets its own locks later.
 
 package lockd
@@ -28,16 +28,19 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.Own, i
 		return own, true
 	}
 	short := func() { own, isComplete = h.lookUpOwnLocks(c, l, mode, fewRivals) }
+	began := time.Now()
+	wait := func(free <-chan struct{}) bool {
+		return awaitTurnUntil(time.After(h.cfg.TryTimeout - time.Since(began)))(free)
+	}
 	w, count := l.wait, h.table.RivalCount(&l.t, mode)
 	if count >= ManyLocks || count > fewRivals && h.searchTurns.long.IsTaken(l.t.UID) {
-		h.runInTurn(c, l, &h.searchTurns.short, awaitTurnUntil[struct{}](nil), short)
+		h.runInTurn(c, l, &h.searchTurns.short, wait, short)
 	} else {
 		short()
 	}
 	if isComplete || l.wait != w {
 		return own, true
 	}
-	wait := awaitTurnUntil(time.After(h.cfg.TryTimeout))
 	h.runInTurn(c, l, &h.searchTurns.long, wait, func() { own, isComplete = h.lookUpOwnLocks(c, l, mode, math.MaxInt) })
 	return own, isComplete
 }

@@ -65,3 +65,30 @@ func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 		patient.mustEnd(nil)
 	})
 }
+
+// Even a short search takes long if it must first read thousands of descriptors.
+func TestRequestDoesNotWaitLongForAShortSearch(t *testing.T) {
+	const slow, other = 1, 2
+	procs := &slowProcesses{processes: newProcesses(), slow: slow}
+	bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {
+		procs.gate = make(chan struct{})
+		ino := r.make("/a")
+		r.lock(ino, queue.PR, slow)
+		for i := range uint32(crowdSize) {
+			r.lock(ino, queue.PR, 10+i)
+		}
+		time.Sleep(time.Second) // until all is reported
+		request := func(pid uint32) *pendingCall {
+			return r.callAsync(pid, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
+				c.UID = 1000
+				return r.h.Lock(c, l, lockd.Request{Ino: ino, Mode: queue.EX, Wait: time.Millisecond})
+			})
+		}
+		first := request(slow)
+		time.Sleep(time.Second)
+		request(other).mustEnd(lockd.ErrTimeout)
+		first.mustWait()
+		close(procs.gate)
+		first.mustEnd(lockd.ErrDeadlock) // with its own lock
+	})
+}

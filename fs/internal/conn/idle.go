@@ -125,8 +125,8 @@ func (l *Loop) awaitHandlers(ctx context.Context, isKind func(request []byte) bo
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("mount %s: the request %s of thread %d does not end: %w", l.mount.MountPoint(),
-				opcodeName(h.Opcode), h.Pid, ctx.Err())
+			return fmt.Errorf("mount %s: the request %s of thread %d (user %d) does not end: %w", l.mount.MountPoint(),
+				opcodeName(h.Opcode), h.Pid, h.Uid, ctx.Err())
 		}
 	}
 }
