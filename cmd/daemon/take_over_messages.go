@@ -26,7 +26,7 @@ import (
 // handoverFormat is the format of these messages, and of everything in them. Both sides use the
 // highest that both know. Fields may be added within a format, since encoding/gob ignores those
 // that the other side does not know.
-const handoverFormat = 1
+const handoverFormat = 2
 
 // takeOverRequest describes the next run.
 type takeOverRequest struct {
@@ -78,7 +78,7 @@ type statePart struct {
 type takeOverReport struct{ Failed string }
 
 // handover is all that the next run needs beside the state that was sent before. The devices of the
-// mounts come with it, in the order of Mounts.
+// mounts come with it, in the order of Mounts. Its long lists follow it: see take_over_lists.go.
 type handover struct {
 	Failed  string          // why there is none; the running daemon goes on
 	Entries []cluster.Entry // since the state that was sent

@@ -56,7 +56,7 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.Sta
 		return nil, 0, err
 	}
 	var h handover
-	if err := c.Receive(&h); err != nil {
+	if err := h.receive(c, answer.Format); err != nil {
 		return nil, 0, notTakenOver("the running daemon has ended the take-over: "+err.Error(), "see its log")
 	}
 	if h.Failed != "" {

@@ -94,7 +94,7 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 		_ = c.Send(handover{Failed: err.Error()})         // err is the reason
 		return err
 	}
-	err := d.sendHandover(c, sent, since)
+	err := d.sendHandover(c, answer.Format, sent, since)
 	if err == nil {
 		err = awaitReport(c)
 	}
@@ -266,7 +266,7 @@ func awaitReport(c *socket.Conn) error {
 }
 
 // sendHandover sends what is suspended, and the changes of the state since the one that was sent.
-func (d *daemon) sendHandover(c *socket.Conn, sent *state.View, since int64) error {
+func (d *daemon) sendHandover(c *socket.Conn, format uint32, sent *state.View, since int64) error {
 	now := d.host.View()
 	h := handover{Host: d.host.Export(), PausedSince: since, Former: d.formerInstances()}
 	h.MemoryLimit, h.Memory = d.host.Memory().Limit(), d.host.Memory().ByUser()
@@ -290,7 +290,7 @@ func (d *daemon) sendHandover(c *socket.Conn, sent *state.View, since int64) err
 		}
 		h.Mounts, devices = append(h.Mounts, x), append(devices, device)
 	}
-	return c.Send(h, devices...)
+	return h.send(c, format, devices)
 }
 
 // endAfterHandover closes the log and the ports, which the next run is waiting for.

@@ -53,19 +53,31 @@ func (c *Conn) Close() error {
 
 // Send sends a value, with open files if there are any: at most 200.
 func (c *Conn) Send(value any, files ...int) error {
-	c.out.Reset()
 	if err := c.encoder.Encode(value); err != nil {
 		return err
 	}
-	message := c.out.Bytes()
 	if len(files) > 0 { // they go with the first byte, so the receiver has them before the value
-		n, _, err := c.socket.WriteMsgUnix(message[:1], unix.UnixRights(files...), nil)
-		if err != nil {
+		if _, _, err := c.socket.WriteMsgUnix(c.out.Next(1), unix.UnixRights(files...), nil); err != nil {
 			return err
 		}
-		message = message[n:]
 	}
-	_, err := c.socket.Write(message)
+	return c.Flush()
+}
+
+// maxQueued is the number of bytes from which queued values are sent.
+const maxQueued = 64 << 10
+
+// Queue sends a value together with later ones, at the latest by the next Send or Flush.
+func (c *Conn) Queue(value any) error {
+	if err := c.encoder.Encode(value); err != nil || c.out.Len() < maxQueued {
+		return err
+	}
+	return c.Flush()
+}
+
+// Flush sends the queued values.
+func (c *Conn) Flush() error {
+	_, err := c.out.WriteTo(c.socket)
 	return err
 }
 
