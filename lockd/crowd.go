@@ -64,23 +64,30 @@ type requester struct {
 	process      uint32
 	files        []process.File // see Owner.Files
 	hasMoreFiles bool           // files is not complete
+	crowdSize    int            // the number of locks from which a file has a crowd
 	hasCrowd     bool           // on one of the files
 	ancestors    []uint32       // see Owner.Lineage; nil without a crowd
 	tally        *table.Tally   // of its request; may be nil
 }
 
-// lookAtRequester reads what is needed to find the locks of a process, with at most maxFiles of its
-// files. The caller does not hold the mutex.
-func (rp *reporter) lookAtRequester(owner Owner, maxFiles int) *requester {
-	by := &requester{process: owner.Process()}
+// lookLimits bound the look at a process.
+type lookLimits struct {
+	files     int // the most that are read
+	crowdSize int // see requester
+}
+
+// lookAtRequester reads what is needed to find the locks of a process. The caller does not hold the
+// mutex.
+func (rp *reporter) lookAtRequester(owner Owner, limits lookLimits) *requester {
+	by := &requester{process: owner.Process(), crowdSize: limits.crowdSize}
 	for file := range owner.Files() {
-		if by.hasMoreFiles = len(by.files) == maxFiles; by.hasMoreFiles {
+		if by.hasMoreFiles = len(by.files) == limits.files; by.hasMoreFiles {
 			return by
 		}
 		by.files = append(by.files, file)
 	}
 	rp.mu.Lock()
-	by.hasCrowd = slices.ContainsFunc(by.files, rp.hasCrowdOn)
+	by.hasCrowd = slices.ContainsFunc(by.files, func(file process.File) bool { return rp.lockCountOn(file) >= by.crowdSize })
 	rp.mu.Unlock()
 	if by.hasCrowd {
 		by.ancestors = slices.DeleteFunc(owner.Lineage(), func(pid uint32) bool { return pid == by.process })
@@ -88,8 +95,8 @@ func (rp *reporter) lookAtRequester(owner Owner, maxFiles int) *requester {
 	return by
 }
 
-func (rp *reporter) hasCrowdOn(file process.File) bool {
-	return rp.table.HeldCount(file.Ino)+rp.byOtherFile[file].Len() >= ManyLocks
+func (rp *reporter) lockCountOn(file process.File) int {
+	return rp.table.HeldCount(file.Ino) + rp.byOtherFile[file].Len()
 }
 
 // openIn returns the held locks whose descriptors are open on the files of a process. Of a crowd it
@@ -98,7 +105,7 @@ func (rp *reporter) openIn(by *requester) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		crowded := make(map[process.File]bool)
 		for _, file := range by.files {
-			if by.hasCrowd && rp.hasCrowdOn(file) {
+			if by.hasCrowd && rp.lockCountOn(file) >= by.crowdSize {
 				crowded[file] = true
 				continue
 			}

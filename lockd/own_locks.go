@@ -51,7 +51,7 @@ func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) 
 				own.Locks = append(own.Locks, r.lock)
 			}
 		}
-		by := h.reporter.lookAtRequester(owner, maxRivals)
+		by := h.reporter.lookAtRequester(owner, lookLimits{files: maxRivals, crowdSize: ManyLocks})
 		h.mu.Lock()
 		if l.wait != w {
 			break // finished or withdrawn meanwhile

@@ -22,6 +22,10 @@ const (
 	delayedLockBudget = 1 << 17
 )
 
+// reportedCrowd is the number of locks of a file from which a report names only those of the
+// waiting process's ancestors. Each reader that waits would otherwise be compared with all others.
+const reportedCrowd = 32
+
 // delayedLocks are the reported locks whose release a wait delays, ordered by ID. Waits share the
 // lists.
 type delayedLocks struct {
@@ -183,7 +187,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 	}
 	var locks []candidate
 	owner := rp.cfg.Processes.Owner(of.process, requestFile)
-	by := rp.lookAtRequester(owner, math.MaxInt)
+	by := rp.lookAtRequester(owner, lookLimits{files: math.MaxInt, crowdSize: reportedCrowd})
 	rp.mu.Lock()
 	add := func(from iter.Seq[*Lock], most int) {
 		for l := range from {

@@ -74,3 +74,21 @@ func TestCrowdOfWaitsNamesBoundedLocks(t *testing.T) {
 		again.mustEnd(nil)
 	})
 }
+
+func TestWaitingReadersAreNotComparedWithEachOther(t *testing.T) {
+	const readers = 200
+	procs := &countingProcesses{processes: newProcesses()}
+	bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {
+		shared, gate := r.make("/shared"), r.make("/gate")
+		r.lock(gate, queue.EX, 1)
+		for i := range uint32(readers) {
+			r.lock(shared, queue.PR, 10+i)
+			r.must(r.h.LockAsync(call(10+i), new(lockd.Lock), lockd.Request{Ino: gate, Mode: queue.EX}))
+		}
+		before := procs.count.Load()
+		time.Sleep(time.Second) // until all is reported
+		if n := procs.count.Load() - before; n > readers {
+			t.Errorf("%d questions about descriptors for the reports of %d waits", n, readers)
+		}
+	})
+}

@@ -37,10 +37,12 @@ type processFiles struct {
 }
 
 // fewDescriptors is the greatest number of descriptors for which a process is read each time.
-// maxProcesses is the number of processes in the cache.
+// maxProcesses is the number of processes in the cache. An inode with more than maxComparedFiles
+// open files stays in the cache without a comparison with each.
 const (
-	fewDescriptors = 64
-	maxProcesses   = 1024
+	maxComparedFiles = 32
+	fewDescriptors   = 64
+	maxProcesses     = 1024
 )
 
 // inheritedFiles returns the descriptors by which a process may have inherited open files. For a
@@ -60,8 +62,9 @@ func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[F
 		}
 		p.isPartial = true
 		maps.DeleteFunc(p.files, func(file File, fds []uint32) bool {
-			return !slices.ContainsFunc(t.OpenFiles(file), func(d Descriptor) bool {
-				return !startedBefore(start, d.Opened) && !t.isOtherOpenFile(pid, start, fds, d)
+			others := t.OpenFiles(file)
+			return !slices.ContainsFunc(others, func(d Descriptor) bool {
+				return !startedBefore(start, d.Opened) && (len(others) > maxComparedFiles || !t.isOtherOpenFile(pid, start, fds, d))
 			})
 		})
 		p.files = maps.Collect(maps.All(p.files)) // a map does not shrink

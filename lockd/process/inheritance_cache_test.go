@@ -88,3 +88,25 @@ func openFilesAmong(all ...Descriptor) func(File) []Descriptor {
 		return slices.DeleteFunc(slices.Clone(all), func(d Descriptor) bool { return d.File != file })
 	}
 }
+
+// TestHeirAmongManyReaders asks about many processes that have opened a file for themselves, and
+// then about the parent, whose descriptor the child has under another number.
+func TestHeirAmongManyReaders(t *testing.T) {
+	path, file := newFile(t)
+	parent := start(t, "bash", `exec 9<"$1"; bash -c 'exec 7<&9 9<&-; echo $$; read x'; true`, path)
+	in := new(InheritanceCache)
+	owner := in.Owner(parent.number(), File{})
+	for i := range 2 * fewOpeners {
+		reader := start(t, "bash", `exec 7<"$1"; echo $$; read x`, path).number()
+		before := in.lookups.Load()
+		if owner.Has(Descriptor{Opener: reader, File: file}) {
+			t.Errorf("the descriptor of reader %d counts as inherited", i)
+		}
+		if i >= fewOpeners && in.lookups.Load() != before {
+			t.Errorf("the descriptors of reader %d were read", i)
+		}
+	}
+	if !owner.Has(Descriptor{Opener: parent.pid(), File: file}) {
+		t.Error("the parent's descriptor does not count as inherited")
+	}
+}

@@ -45,6 +45,7 @@ type Owner struct {
 	inherited map[Descriptor]bool
 	holders   map[[2]uint32]uint32 // the results of holderProcess, by the threads of the descriptor
 	verified  map[File]bool        // all their descriptors in files are still open
+	lineage   []uint32             // nil: not read yet
 	// files come from the cache and contain only those that may be inherited
 	isPartial bool
 	// they were out of date; once is enough, however many descriptors the process goes on to close
@@ -102,7 +103,7 @@ func (o *Owner) Has(d Descriptor) bool {
 func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	o.readFiles()
 	fds := o.unmatchedOf(d.File)
-	if len(fds) == 0 {
+	if len(fds) == 0 || len(o.holders) >= fewOpeners && !o.isLikelyHeir(d, fds) {
 		return false, false
 	}
 	opener := o.holderOf(d)
@@ -127,6 +128,19 @@ func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 		o.keepUnmatched(d.File, without(fds, matched))
 	}
 	return len(matched) > 0, sure
+}
+
+// fewOpeners is the number of other processes whose descriptors are read without a sign that they
+// share one.
+const fewOpeners = 8
+
+// isLikelyHeir reports whether d's opener is an ancestor, or has one of the process's descriptors
+// under the same number. It takes a few µs.
+func (o *Owner) isLikelyHeir(d Descriptor, fds []uint32) bool {
+	return slices.ContainsFunc(slices.Compact([]uint32{d.Opener, d.FallbackThread}), func(thread uint32) bool {
+		return slices.ContainsFunc(o.Lineage(), func(pid uint32) bool { return isInGroup(pid, thread) }) ||
+			slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, thread, fd) })
+	})
 }
 
 // holderOf is holderProcess, which it calls once for all descriptors of an opener.
@@ -169,11 +183,13 @@ func (o *Owner) Process() uint32 { return o.pid }
 const maxLineage = 64
 
 // Lineage returns the process and its nearest ancestors.
-func (o *Owner) Lineage() (pids []uint32) {
-	for pid := o.pid; pid != 0 && len(pids) < maxLineage; pid = Parent(pid) {
-		pids = append(pids, pid)
+func (o *Owner) Lineage() []uint32 {
+	if o.lineage == nil {
+		for pid := o.pid; pid != 0 && len(o.lineage) < maxLineage; pid = Parent(pid) {
+			o.lineage = append(o.lineage, pid)
+		}
 	}
-	return pids
+	return slices.Clone(o.lineage)
 }
 
 // Complete reports whether Files returns all open files. It does not for a process with many
