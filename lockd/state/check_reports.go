@@ -99,3 +99,24 @@ func (s *State) checkReportIndex() error {
 	}
 	return nil
 }
+
+// maxCheckedWaits is the number of waits up to which checkSearchFilter searches from each one.
+const maxCheckedWaits = 16
+
+// checkSearchFilter checks that dropNeedlessSearches would drop no search that finds a cycle.
+func (s *State) checkSearchFilter() (err error) {
+	if n := s.reportIndex.allWaits.Len(); n == 0 || n > maxCheckedWaits {
+		return nil
+	}
+	kept, isComplete := s.waitsThatMayBeInCycles()
+	s.reportIndex.allWaits.Ascend(func(w *Report) bool {
+		if !isComplete || slices.Contains(kept, w.ReportKey) {
+			return true
+		}
+		if links, _ := s.findCycle(w, nil, s.releasableLocks(), maxSearch); links != nil {
+			err = fmt.Errorf("the filter drops the search that finds the cycle %v", links)
+		}
+		return err == nil
+	})
+	return err
+}
