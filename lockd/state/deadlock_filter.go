@@ -249,7 +249,7 @@ func (g *waitGraph) addLock(h *Report, to vertex) bool {
 	return g.spend(1)
 }
 
-// addBlocker leads those sets to a vertex that conflict with a mode, which a lock or wait has there.
+// addBlocker leads each set to a vertex if it conflicts with the mode of a lock or wait there.
 func (g *waitGraph) addBlocker(sets []*blockerSet, r *Report, mode queue.Mode, to vertex) {
 	g.spend(len(sets) / 4)
 	owner := hostProcess{r.Session, r.Tgid}
