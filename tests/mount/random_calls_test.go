@@ -82,11 +82,12 @@ func TestRandomCalls(t *testing.T) {
 	s.MustRun("mkdir -p $M/d/e; touch $M/{a,b} $M/d/{a,b} $M/d/e/a")
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
+	// Without --foreground, timeout(1) kills itself too, and does not wait for the client.
 	r := d.RunScript(t, fmt.Sprintf(`end=$((SECONDS+8)); n=0
 while test $SECONDS -lt $end; do
 	n=$((n+1))
 	for p in 1 2 3 4 5 6; do
-		timeout -s KILL 0.$((RANDOM%%8+1)) $C random-calls %d $n $p 2>/dev/null &
+		timeout --foreground -s KILL 0.$((RANDOM%%8+1)) $C random-calls %d $n $p 2>/dev/null &
 	done
 	wait
 done 2>/dev/null
@@ -94,7 +95,8 @@ done 2>/dev/null
 	if r.Code != 0 {
 		t.Fatalf("%d %s", r.Code, r.Out)
 	}
-	d.RunScript(t, "rm -f $D/*/*; rmdir $D/*", 0) // these files keep their locks in the view dlmfs
+	// these files keep their locks in the view dlmfs
+	t.Log(d.RunScript(t, "rm -f $D/*/* $D/*/.lock; rmdir $D/*", 0).Out)
 	r = d.RunScript(t, "for i in {1..600}; do grep -qx locks=0 $M/.lockfs/status && exit 0; sleep 0.05; done; cat $M/.lockfs/status; find $M/.lockfs/held $M/.lockfs/waiting; exit 1", 0)
 	if r.Code != 0 {
 		t.Errorf("locks without a holder are left:\n%s", r.Out)
