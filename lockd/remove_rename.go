@@ -195,7 +195,7 @@ type recallWatch struct {
 	h     *Host
 	inos  []uint64
 	ended chan struct{} // closed when a host has answered
-	err   error         // ErrBusy if that host uses a lock; nil if it has lowered it or permits the removal
+	err   error         // ErrBusy: it uses a lock; nil: it lowered it, or permits the removal
 }
 
 // awaitRecall begins to watch the recalls of some resources and of everything below them.

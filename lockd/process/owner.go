@@ -69,7 +69,8 @@ func (t *InheritanceCache) Owner(thread uint32, requestFile File) *Owner {
 
 // Has reports whether the descriptor d counts as the process's own. That is so if one of its
 // threads opened it, or if the process has inherited the same open file, which kcmp(2) tells. For
-// most strangers it takes less than 1 µs.
+// most strangers it takes less than 1 µs. After fewOpeners other processes it looks only at those
+// for which isLikelyHeir holds.
 //
 // There is nothing to compare with once Opener and FallbackThread have ended or closed the file.
 // The answer is then false, and their other heirs count as strangers. (The daemon could identify

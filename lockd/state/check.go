@@ -9,7 +9,7 @@ import (
 )
 
 // Check returns an error for a broken invariant. Simulations and tests call it after every step,
-// and [ReadSnapshot] at the end. Its cost grows with the size of the state.
+// and [ReadSnapshot] checks a part of them. Its cost grows with the size of the state.
 func (s *State) Check() error {
 	if err := s.cur.check(); err != nil {
 		return err

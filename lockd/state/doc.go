@@ -20,14 +20,14 @@
 //	data                     state.go, view.go, limits.go, usage.go
 //	invariants               check*.go
 //	tree                     node.go, tree*.go, link.go, rename.go, removal_check.go,
-//	                         unlinked_file.go, slots.go, subtree_*.go
+//	                         unlinked_file.go, slots.go, subtree_*.go, name_index.go
 //	values                   value_*.go, generation*.go
 //	attributes               attr.go, xattr*.go, fence.go, lock_delay.go
 //	hosts and sessions       host_list.go, session*.go, remote_notices.go
 //	host locks               host_lock_*.go, recall.go, grant_sequence.go
 //	persistent locks         persistent.go, orphan_lock.go
 //	byte-range locks         ranges.go, range_*.go
-//	deadlocks of processes   report*.go, deadlock_*.go, blockers_below.go
+//	deadlocks of processes   report*.go, deadlock_*.go, blockers_below.go, digraph.go
 //	snapshots                snapshot*.go
 //
 // # Sessions and locks

@@ -2,6 +2,7 @@ package main
 
 import (
 	"log"
+	"slices"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -52,10 +53,11 @@ func chainOfProcesses(c *cluster, size int) {
 
 // reportInOneGo reports waits faster than the leader continues the searches.
 func (c *cluster) reportInOneGo(session uint64, waits []*statepb.Reported) {
-	c.send(session, each((len(waits)+waitsPerReport-1)/waitsPerReport, func(i int) *statepb.Command {
-		part := waits[i*waitsPerReport : min((i+1)*waitsPerReport, len(waits))]
-		return &statepb.Command{Op: &statepb.Command_Report{Report: &statepb.Report{Set: part}}}
-	})...)
+	var cmds []*statepb.Command
+	for part := range slices.Chunk(waits, waitsPerReport) {
+		cmds = append(cmds, &statepb.Command{Op: &statepb.Command_Report{Report: &statepb.Report{Set: part}}})
+	}
+	c.send(session, cmds...)
 }
 
 func (c *cluster) requireSuspicions(count int) {
