@@ -138,7 +138,8 @@ func formatOutcome(err error, what ...any) string {
 	return strings.TrimSpace(fmt.Sprintln(what...))
 }
 
-func (s *comparedDir) path(name string) string { return filepath.Join(s.root, name) }
+// path keeps the name ".", so that no call removes the directory or makes a name beside it.
+func (s *comparedDir) path(name string) string { return s.root + "/" + name }
 
 // do makes a call and returns everything of its result that must be the same on every file system.
 func (s *comparedDir) do(c randomCall) string {
