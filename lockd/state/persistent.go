@@ -5,8 +5,7 @@ import (
 	"iter"
 	"math"
 	"slices"
-
-	"github.com/google/btree"
+	"unique"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/quota"
@@ -56,19 +55,24 @@ func (p *PersistentLock) ModeAt(ino uint64) queue.Mode {
 }
 
 func (p *PersistentLock) setHolder(host string, h *statepb.Holder) {
-	p.Host, p.PID, p.UID, p.Comm = host, h.GetPid(), h.GetUid(), string(h.GetComm())
+	p.PID, p.UID = h.GetPid(), h.GetUid()
+	// shared texts spare the garbage collector a cache miss for each lock
+	p.Host, p.Comm = unique.Make(host).Value(), unique.Make(string(h.GetComm())).Value()
 }
 
-func newPersistentTree() *btree.BTreeG[*PersistentLock] {
-	return btree.NewG(treeDegree, func(a, b *PersistentLock) bool {
-		return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Session, b.Session), cmp.Compare(a.ID, b.ID)) < 0
-	})
+func (p *PersistentLock) key() ReportKey { return ReportKey(p.PersistentKey) }
+
+func (*PersistentLock) withKey(k ReportKey) *PersistentLock {
+	return &PersistentLock{PersistentKey: PersistentKey(k)}
+}
+
+func newPersistentTree() keyedTree[*PersistentLock] {
+	return newKeyedTree(func(a, b *PersistentLock) bool { return a.key().compare(b.key()) < 0 })
 }
 
 // PersistentLock returns the lock with this key, or nil. It is immutable.
 func (v *View) PersistentLock(k PersistentKey) *PersistentLock {
-	p, _ := v.persistent.Get(&PersistentLock{PersistentKey: k})
-	return p
+	return v.persistent.Get(ReportKey(k))
 }
 
 // PersistentLocks returns the persistent locks of a resource, and then its orphan locks, the oldest
@@ -88,7 +92,7 @@ func (v *View) FirstPersistentLocks(ino uint64, count int) iter.Seq[*PersistentL
 	return func(yield func(*PersistentLock) bool) {
 		from, seen := PersistentKey{Ino: ino}, 0
 		for {
-			p := findNext(v.persistent, PersistentLock{PersistentKey: from})
+			p := v.persistent.Next(ReportKey(from))
 			if p == nil || p.IsOrphan() || !yield(p) {
 				return
 			}
@@ -105,41 +109,32 @@ func (v *View) FirstPersistentLocks(ino uint64, count int) iter.Seq[*PersistentL
 
 // persistentFrom returns the locks of the key's resource from the key on.
 func (v *View) persistentFrom(k PersistentKey) iter.Seq[*PersistentLock] {
-	return func(yield func(*PersistentLock) bool) {
-		if v.persistent.Len() > 0 {
-			v.persistent.AscendGreaterOrEqual(&PersistentLock{PersistentKey: k}, func(p *PersistentLock) bool { return p.Ino == k.Ino && yield(p) })
-		}
-	}
+	return func(yield func(*PersistentLock) bool) { v.persistent.ScanFrom(ReportKey(k), yield) }
 }
 
 // AllPersistentLocks returns the persistent locks and orphan locks of all resources.
 func (v *View) AllPersistentLocks() iter.Seq[*PersistentLock] {
-	return func(yield func(*PersistentLock) bool) { v.persistent.Ascend(yield) }
+	return v.persistent.Scan
 }
 
 // firstPersistentLock returns the first persistent lock of a session on a resource, or nil.
 func (v *View) firstPersistentLock(ino, session uint64) *PersistentLock {
-	for p := range v.persistentFrom(PersistentKey{Ino: ino, Session: session}) {
-		if p.Session != session {
-			break
-		}
+	if p := v.persistent.Next(ReportKey{Ino: ino, Session: session}); p != nil && p.Session == session {
 		return p
 	}
 	return nil
 }
 
 func (v *View) hasPersistentLock(ino uint64) bool {
-	for range v.PersistentLocks(ino) {
-		return true
-	}
-	return false
+	return v.persistent.Next(ReportKey{Ino: ino}) != nil
 }
 
 // modesOnPath returns the resources at which a lock has an intent, from the root on, and then its
 // own, each with the mode there.
 func (v *View) modesOnPath(p *PersistentLock) iter.Seq2[uint64, queue.Mode] {
 	return func(yield func(uint64, queue.Mode) bool) {
-		for _, ino := range v.Ancestors(nil, p.Ino) {
+		var buf [8]uint64
+		for _, ino := range v.Ancestors(buf[:0], p.Ino) {
 			if mode := p.ModeAt(ino); mode != queue.None && !yield(ino, mode) {
 				return
 			}
@@ -184,7 +179,7 @@ func (s *State) addPersistent(p *PersistentLock) {
 	if p.IsOrphan() && s.persistentModes.neededMode(p.Ino, OrphanHolder) != queue.None {
 		s.cur.orphans.add(p)
 	}
-	s.cur.persistent.ReplaceOrInsert(p)
+	s.cur.persistent.Set(p)
 	s.persistentModes.add(&s.cur, p, 1)
 	s.cur.addUsage(p.UID, Usage{PersistentLocks: 1}, 1)
 	s.sessionIndex.add(p.Session, p.Ino, 1)
@@ -195,8 +190,8 @@ func (s *State) addPersistent(p *PersistentLock) {
 // takePersistent removes the record of a lock and returns a copy of it. ok is false if there is
 // none.
 func (s *State) takePersistent(k PersistentKey) (p PersistentLock, ok bool) {
-	old, ok := s.cur.persistent.Delete(&PersistentLock{PersistentKey: k})
-	if !ok {
+	old, _ := s.cur.persistent.Delete(ReportKey(k))
+	if old == nil {
 		return p, false
 	}
 	if old.IsOrphan() {

@@ -9,17 +9,19 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// reportTree has reports in the order of their keys. Most resources have one report. It is found by
-// the inode number alone, which takes half the memory of a B-tree and reads no other report.
+// reportTree has reports in the order of their keys.
 type reportTree struct {
-	first  inodeMap[*Report]      // the report with the lowest key of each resource
-	others *btree.BTreeG[*Report] // all further reports
+	keyedTree[*Report]
 
 	// otherLocks are the locks among others, so that ScanLocks need not pass thousands of waits.
 	otherLocks *btree.BTreeG[*Report]
 
 	waits *btree.BTreeG[waitByMode] // the waits for locks, see View.WaitsBlockedBy
 }
+
+func (r *Report) key() ReportKey { return r.ReportKey }
+
+func (*Report) withKey(k ReportKey) *Report { return &Report{ReportKey: k} }
 
 // waitByMode orders the waits at a resource by the mode that they need there.
 type waitByMode struct {
@@ -60,33 +62,12 @@ func (v *View) WaitsBlockedBy(ino, session uint64, held queue.Mode) iter.Seq2[qu
 
 func newReportTree() reportTree {
 	less := func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 }
-	return reportTree{others: btree.NewG(treeDegree, less), otherLocks: btree.NewG(treeDegree, less), waits: btree.NewG(treeDegree, waitByMode.less)}
+	return reportTree{keyedTree: newKeyedTree(less), otherLocks: btree.NewG(treeDegree, less), waits: btree.NewG(treeDegree, waitByMode.less)}
 }
-
-// Len returns the number of reports.
-func (t *reportTree) Len() int { return t.first.Len() + t.others.Len() }
 
 // Copy returns a copy that must not be changed, in O(1).
 func (t *reportTree) Copy() reportTree {
-	return reportTree{first: t.first.Copy(), others: t.others.Clone(), otherLocks: t.otherLocks.Clone(), waits: t.waits.Clone()}
-}
-
-// Get returns the report with a key, or nil.
-func (t *reportTree) Get(k ReportKey) *Report {
-	r, _ := t.first.Get(k.Ino)
-	if r != nil && r.ReportKey != k {
-		r, _ = t.others.Get(&Report{ReportKey: k})
-	}
-	return r
-}
-
-// Next returns the first report of the key's resource from the key on, or nil.
-func (t *reportTree) Next(k ReportKey) (next *Report) {
-	t.ScanFrom(k, func(r *Report) bool {
-		next = r
-		return false
-	})
-	return next
+	return reportTree{keyedTree: t.keyedTree.Copy(), otherLocks: t.otherLocks.Clone(), waits: t.waits.Clone()}
 }
 
 // Set stores a report in place of one with the same key.
@@ -94,39 +75,23 @@ func (t *reportTree) Set(r *Report) {
 	if t.unlistWait(r.ReportKey); r.Kind == ReportWait {
 		t.waits.ReplaceOrInsert(r.byMode())
 	}
-	switch first, _ := t.first.Get(r.Ino); {
-	case first == nil || first.ReportKey == r.ReportKey:
-		t.first.Set(r.Ino, r)
-	case first.compare(r.ReportKey) < 0:
-		t.setOther(r)
-	default:
-		t.setOther(first)
-		t.first.Set(r.Ino, r)
+	switch other := t.keyedTree.Set(r); {
+	case other == nil:
+	case !other.IsWait():
+		t.otherLocks.ReplaceOrInsert(other)
+	case t.otherLocks.Has(other): // a wait has replaced a lock
+		t.otherLocks.Delete(other)
 	}
 }
 
 // Delete removes the report with a key and returns it, or nil if there is none.
 func (t *reportTree) Delete(k ReportKey) *Report {
 	t.unlistWait(k)
-	first, _ := t.first.Get(k.Ino)
-	if first == nil {
-		return nil
+	old, other := t.keyedTree.Delete(k)
+	if other != nil && !other.IsWait() {
+		t.otherLocks.Delete(other)
 	}
-	if first.ReportKey != k {
-		return t.deleteOther(&Report{ReportKey: k})
-	}
-	var next *Report
-	t.others.AscendGreaterOrEqual(first, func(r *Report) bool {
-		next = r
-		return false
-	})
-	if next == nil || next.Ino != k.Ino {
-		t.first.Delete(k.Ino)
-	} else {
-		t.deleteOther(next)
-		t.first.Set(k.Ino, next)
-	}
-	return first
+	return old
 }
 
 // unlistWait takes the report with a key out of waits.
@@ -139,61 +104,9 @@ func (t *reportTree) unlistWait(k ReportKey) {
 	}
 }
 
-func (t *reportTree) setOther(r *Report) {
-	if old, _ := t.others.ReplaceOrInsert(r); !r.IsWait() {
-		t.otherLocks.ReplaceOrInsert(r)
-	} else if old != nil {
-		t.otherLocks.Delete(old)
-	}
-}
-
-func (t *reportTree) deleteOther(key *Report) *Report {
-	t.otherLocks.Delete(key)
-	r, _ := t.others.Delete(key)
-	return r
-}
-
 // ScanLocks is ScanResource without the waits.
 func (t *reportTree) ScanLocks(ino uint64, yield func(*Report) bool) {
 	if first, ok := t.first.Get(ino); ok && (first.IsWait() || yield(first)) {
 		t.otherLocks.AscendGreaterOrEqual(first, func(r *Report) bool { return r.Ino == ino && yield(r) })
 	}
-}
-
-// ScanFrom yields the reports of the key's resource from the key on, until yield returns false.
-func (t *reportTree) ScanFrom(k ReportKey, yield func(*Report) bool) {
-	from, _ := t.first.Get(k.Ino)
-	switch {
-	case from == nil:
-		return
-	case from.compare(k) < 0:
-		from = &Report{ReportKey: k}
-	case !yield(from):
-		return
-	}
-	t.others.AscendGreaterOrEqual(from, func(r *Report) bool { return r.Ino == k.Ino && yield(r) })
-}
-
-// ScanResource yields the reports of a resource in order, until yield returns false.
-func (t *reportTree) ScanResource(ino uint64, yield func(*Report) bool) {
-	t.ScanFrom(ReportKey{Ino: ino}, yield)
-}
-
-// Scan yields all reports in order, until yield returns false.
-func (t *reportTree) Scan(yield func(*Report) bool) {
-	next, _ := t.others.Min() // saves a search for each resource with one report
-	t.first.Scan(func(ino uint64, first *Report) bool {
-		wantsMore := yield(first)
-		if wantsMore && next != nil && next.Ino == ino {
-			t.others.AscendGreaterOrEqual(first, func(r *Report) bool {
-				if r.Ino != ino {
-					next = r
-					return false
-				}
-				wantsMore = yield(r)
-				return wantsMore
-			})
-		}
-		return wantsMore
-	})
 }

@@ -219,8 +219,9 @@ func (v *View) loadPersistentLock(x *statepb.SavedPersistentLock) error {
 		PersistentKey: PersistentKey{Ino: x.Ino, Session: x.Session, ID: x.Id}, Mode: queue.Mode(min(x.Mode, 255)), Token: x.Token, Since: x.Since,
 	}
 	p.setHolder(x.Host, x.Holder)
-	if _, twice := v.persistent.ReplaceOrInsert(p); twice || !p.Mode.Valid() || len(p.Comm) > maxComm {
+	if v.PersistentLock(p.PersistentKey) != nil || !p.Mode.Valid() || len(p.Comm) > maxComm {
 		return corruptLock(x.Ino)
 	}
+	v.persistent.Set(p)
 	return nil
 }

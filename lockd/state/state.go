@@ -98,7 +98,7 @@ func (s *State) View() *View {
 	if old != nil && s.changedParts&partPersistent == 0 {
 		v.persistent, v.orphans = old.persistent, old.orphans
 	} else {
-		v.persistent, v.orphans = s.cur.persistent.Clone(), s.cur.orphans.clone()
+		v.persistent, v.orphans = s.cur.persistent.Copy(), s.cur.orphans.clone()
 	}
 	s.lastView, s.changedParts = v, 0
 	s.cur.ended = nil

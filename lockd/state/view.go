@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/google/btree"
 )
 
 // View is the state after one entry. It is immutable: any goroutine may read it while further
@@ -34,7 +32,7 @@ type View struct {
 	// by directory, see xattr_inheritance.go; views share the slices
 	protectionsBelow inodeMap[[]protectionCount]
 	reports          reportTree
-	persistent       *btree.BTreeG[*PersistentLock]
+	persistent       keyedTree[*PersistentLock]
 	orphans          orphanIndex        // derived from persistent
 	sessions         inodeMap[*session] // by ID
 	// the number of directories with slots at or below each directory; derived

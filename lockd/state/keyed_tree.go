@@ -1,0 +1,133 @@
+package state
+
+import (
+	"github.com/google/btree"
+)
+
+// keyed is a pointer to an immutable record that a session has at a resource.
+type keyed[T any] interface {
+	comparable
+	key() ReportKey
+	// withKey returns a new record with only a key, for searches. It does not use its receiver.
+	withKey(ReportKey) T
+}
+
+// keyedTree has records in the order of their keys. Most resources have one record. It is found by
+// the inode number alone, which takes half the memory of a B-tree and reads no other record.
+type keyedTree[T keyed[T]] struct {
+	first  inodeMap[T]      // the record with the lowest key of each resource
+	others *btree.BTreeG[T] // all further records
+}
+
+// newKeyedTree returns an empty tree. less compares the keys: a generic function would need two
+// more calls for that.
+func newKeyedTree[T keyed[T]](less func(a, b T) bool) keyedTree[T] {
+	return keyedTree[T]{others: btree.NewG(treeDegree, less)}
+}
+
+// Len returns the number of records.
+func (t *keyedTree[T]) Len() int { return t.first.Len() + t.others.Len() }
+
+// Copy returns a copy that must not be changed, in O(1).
+func (t *keyedTree[T]) Copy() keyedTree[T] { return keyedTree[T]{t.first.Copy(), t.others.Clone()} }
+
+// Get returns the record with a key, or nil.
+func (t *keyedTree[T]) Get(k ReportKey) T {
+	r, ok := t.first.Get(k.Ino)
+	if ok && r.key() != k {
+		r, _ = t.others.Get(r.withKey(k))
+	}
+	return r
+}
+
+// Next returns the first record of the key's resource from the key on, or nil.
+func (t *keyedTree[T]) Next(k ReportKey) (next T) {
+	t.ScanFrom(k, func(r T) bool {
+		next = r
+		return false
+	})
+	return next
+}
+
+// Set stores a record in place of one with the same key. It returns the record that it has put into
+// others, or nil.
+func (t *keyedTree[T]) Set(r T) (other T) {
+	k := r.key()
+	switch first, ok := t.first.Get(k.Ino); {
+	case !ok || first.key() == k:
+		t.first.Set(k.Ino, r)
+		return other
+	case first.key().compare(k) < 0:
+		other = r
+	default:
+		other = first
+		t.first.Set(k.Ino, r)
+	}
+	t.others.ReplaceOrInsert(other)
+	return other
+}
+
+// Delete removes the record with a key. It returns this record, and the one that it has taken out
+// of others. Both may be nil.
+func (t *keyedTree[T]) Delete(k ReportKey) (old, other T) {
+	first, ok := t.first.Get(k.Ino)
+	if !ok {
+		return old, other
+	}
+	if first.key() != k {
+		old, _ = t.others.Delete(first.withKey(k))
+		return old, old
+	}
+	hasOther := false
+	t.others.AscendGreaterOrEqual(first, func(r T) bool {
+		if hasOther = r.key().Ino == k.Ino; hasOther {
+			other = r
+		}
+		return false
+	})
+	if hasOther {
+		t.others.Delete(other)
+		t.first.Set(k.Ino, other)
+	} else {
+		t.first.Delete(k.Ino)
+	}
+	return first, other
+}
+
+// ScanFrom yields the records of the key's resource from the key on, until yield returns false.
+func (t *keyedTree[T]) ScanFrom(k ReportKey, yield func(T) bool) {
+	from, ok := t.first.Get(k.Ino)
+	switch {
+	case !ok:
+		return
+	case from.key().compare(k) < 0:
+		from = from.withKey(k)
+	case !yield(from):
+		return
+	}
+	t.others.AscendGreaterOrEqual(from, func(r T) bool { return r.key().Ino == k.Ino && yield(r) })
+}
+
+// ScanResource yields the records of a resource in order, until yield returns false.
+func (t *keyedTree[T]) ScanResource(ino uint64, yield func(T) bool) {
+	t.ScanFrom(ReportKey{Ino: ino}, yield)
+}
+
+// Scan yields all records in order, until yield returns false.
+func (t *keyedTree[T]) Scan(yield func(T) bool) {
+	next, hasOthers := t.others.Min() // saves a search for each resource with one record
+	t.first.Scan(func(ino uint64, first T) bool {
+		wantsMore := yield(first)
+		if wantsMore && hasOthers && next.key().Ino == ino {
+			t.others.AscendGreaterOrEqual(first, func(r T) bool {
+				if r.key().Ino != ino {
+					next = r
+					return false
+				}
+				wantsMore = yield(r)
+				return wantsMore
+			})
+		}
+		return wantsMore
+	})
+}
