@@ -196,6 +196,7 @@ func (h *Host) collectTableOutput() {
 		for i := range out.Events {
 			h.handleTableEvent(&out.Events[i])
 		}
+		h.table.ReuseOutput(out)
 	}
 	if h.idle != nil && h.table.Len() == 0 {
 		close(h.idle)

@@ -96,13 +96,12 @@ func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 		return nil // the request was granted or withdrawn in the meantime
 	}
 	r := l.resource
-	if r == nil {
-		if r = t.findResource(l.Ino); r == nil {
-			return nil
-		}
-		if r.q.Empty() { // it may be new and unused
-			t.markDirty(r)
-			defer t.processChanges()
+	// Nobody uses a node that has no resource, so the path ends at the nearest one above it.
+	for ino := l.Ino; r == nil; {
+		if r = t.resources[ino]; r == nil {
+			if ino, _ = t.cfg.Tree.Parent(ino); ino == 0 || mode.Intent() == queue.None {
+				return nil
+			}
 		}
 	}
 	probe := *l

@@ -118,6 +118,17 @@ func (t *Table) TakeOutput() Output {
 	return out
 }
 
+// maxReusedEvents bounds the memory that ReuseOutput keeps.
+const maxReusedEvents = 1024
+
+// ReuseOutput takes back the memory of an output that the caller does not need any more.
+func (t *Table) ReuseOutput(out Output) {
+	if len(t.output.Events) == 0 && cap(out.Events) <= maxReusedEvents {
+		clear(out.Events)
+		t.output.Events = out.Events[:0]
+	}
+}
+
 // emit adds an event to the output.
 func (t *Table) emit(e Event) {
 	if e.Kind == Blocking {
