@@ -130,10 +130,16 @@ func (c *cluster) killHost(host int) {
 	_ = unix.Unmount(c.path(host), unix.MNT_DETACH) // the daemon may not have mounted it
 }
 
-// endSession kills the worker and waits until its session has expired.
-func (c *cluster) endSession() {
-	c.killHost(worker)
-	c.awaitSessionEnd(worker)
+// measureSessionEnd kills the worker, and measures until the last lock of its session has ended. A
+// quiet log does not show that: one part of the work may be late. Locks end in the order of their
+// inode numbers, so that of the newest file is the last.
+func (c *cluster) measureSessionEnd() {
+	c.try(func() error { return os.WriteFile(c.path(worker, "newest"), nil, 0o644) })
+	c.hold(sameFile, c.path(worker, "newest"), "@pr", 1)
+	c.measure("session end", func() {
+		c.killHost(worker)
+		c.run(0, "run", "-w", phaseLimit.String(), c.path(leader, "newest"), "true")
+	})
 }
 
 func (c *cluster) awaitSessionEnd(host int) {

@@ -63,7 +63,7 @@ func waitersForFile(c *cluster, size int) {
 	})
 	c.killHolders()
 	build()
-	c.measure("session end", c.endSession)
+	c.measureSessionEnd()
 }
 
 // waitersBelowDirectory lets requests for different files wait for a locked directory.
@@ -84,7 +84,7 @@ func waitersBelowDirectory(c *cluster, size int) {
 	c.killHolders()
 	c.awaitStatus("locks", 0)
 	build()
-	c.measure("session end", c.endSession)
+	c.measureSessionEnd()
 }
 
 // waitersForCrowd lets requests wait for a file that as many locks of their own host hold.
@@ -160,7 +160,7 @@ func holdAndTearDown(c *cluster, size int, build, revoke func()) {
 	})
 	c.killHolders()
 	build()
-	c.measure("session end", c.endSession)
+	c.measureSessionEnd()
 }
 
 // persistentLocks leaves an orphan lock on each file of a tree.
@@ -176,7 +176,7 @@ func persistentLocks(c *cluster, size int) {
 	})
 	c.measure("revoke", func() { c.revokeTree("tree", "EX", size, pidOf) })
 	build()
-	c.measure("session end", c.endSession)
+	c.measureSessionEnd()
 	last := treeFile(c.path(leader, "tree"), size-1)
 	c.run(2, "ls", last) // the heading and the orphan lock
 }
@@ -215,7 +215,7 @@ func watchers(c *cluster, size int) {
 	})
 	c.measure("exit", c.killHolders)
 	build()
-	c.measure("session end", c.endSession)
+	c.measureSessionEnd()
 }
 
 // makeTree makes so many files, through the worker.
