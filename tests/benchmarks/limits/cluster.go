@@ -138,7 +138,7 @@ func (c *cluster) measureSessionEnd() {
 	c.hold(sameFile, c.path(worker, "newest"), "@pr", 1)
 	c.measure("session end", func() {
 		c.killHost(worker)
-		c.run(0, "run", "-w", phaseLimit.String(), c.path(leader, "newest"), "true")
+		c.run(0, "run", "-q", "-w", phaseLimit.String(), c.path(leader, "newest"), "true")
 	})
 }
 
