@@ -67,10 +67,10 @@
 //
 // # Views and memory
 //
-// The trees are copy-on-write: tries (inode_map.go, keyed_tree.go) where the key is or begins with
-// a number, interval trees for byte ranges, and B-trees (google/btree, ordered_map.go) for all
-// else. A copy is O(1), and the next change copies only the tree nodes on its path, so a view after
-// every entry costs little.
+// The trees are copy-on-write: tries (inode_map.go) where the key is a number, interval trees for
+// byte ranges, and B-trees (google/btree, ordered_map.go) for all else. Reports and persistent
+// locks use a trie and a B-tree together (keyed_tree.go). A copy is O(1), and the next change
+// copies only the tree nodes on its path, so a view after every entry costs little.
 //
 // TestMemory has the bytes of a file. A B-tree whose split nodes share an array, as tidwall/btree,
 // would keep replaced values in memory.

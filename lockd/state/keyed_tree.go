@@ -4,7 +4,8 @@ import (
 	"github.com/google/btree"
 )
 
-// keyed is a pointer to an immutable record that a session has at a resource.
+// keyed is a pointer to an immutable record that a session has at a resource: a Report, or a
+// PersistentLock, whose key has the same fields.
 type keyed[T any] interface {
 	comparable
 	key() ReportKey
