@@ -65,15 +65,16 @@ type requester struct {
 	files        []process.File // see Owner.Files
 	hasMoreFiles bool           // files is not complete
 	crowdSize    int            // the number of locks from which a file has a crowd
-	hasCrowd     bool           // on one of the files
+	hasCrowd     bool           // on one of the files, and it is not looked at as a whole
 	ancestors    []uint32       // see Owner.Lineage; nil without a crowd
 	tally        *table.Tally   // of its request; may be nil
 }
 
 // lookLimits bound the look at a process.
 type lookLimits struct {
-	files     int // the most that are read
-	crowdSize int // see requester
+	files     int    // the most that are read
+	crowdSize int    // see requester
+	uid       uint32 // whose allowance pays for a look at a whole crowd
 }
 
 // lookAtRequester reads what is needed to find the locks of a process. The caller does not hold the
@@ -89,8 +90,12 @@ func (rp *reporter) lookAtRequester(owner Owner, limits lookLimits) *requester {
 	rp.mu.Lock()
 	by.hasCrowd = slices.ContainsFunc(by.files, func(file process.File) bool { return rp.lockCountOn(file) >= by.crowdSize })
 	rp.mu.Unlock()
-	if by.hasCrowd {
-		by.ancestors = slices.DeleteFunc(owner.Lineage(), func(pid uint32) bool { return pid == by.process })
+	if !by.hasCrowd {
+		return by
+	}
+	lineage := owner.Lineage()
+	if by.hasCrowd = !rp.payForWholeCrowds(by, lineage, limits.uid); by.hasCrowd {
+		by.ancestors = slices.DeleteFunc(lineage, func(pid uint32) bool { return pid == by.process })
 	}
 	return by
 }

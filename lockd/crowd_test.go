@@ -231,12 +231,13 @@ func TestHeirIsFoundInACrowd(t *testing.T) {
 		for i := range uint32(crowdSize) {
 			r.lock(ino, queue.PR, 10+i)
 		}
-		r.procs.set(func(p *processes) { p.heirs[500] = []uint32{1} })
+		r.procs.set(func(p *processes) { p.heirs[500] = []uint32{1, firstDetached} })
 		r.must(r.h.LockAsync(call(2), new(lockd.Lock), lockd.Request{Ino: r.make("/d/"), Mode: queue.EX}))
 		time.Sleep(time.Second) // until all is reported
 		try := lockd.Request{Ino: r.make("/d/b"), Mode: queue.PR, Flags: queue.NoQueue}
 		r.request(3, try).mustEnd(lockd.ErrBusy)
 		r.request(1, try).mustEnd(nil)
+		r.request(firstDetached, try).mustEnd(nil)
 	})
 }
 

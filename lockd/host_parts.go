@@ -6,6 +6,8 @@ package lockd
 import (
 	"math/rand/v2"
 
+	"golang.org/x/time/rate"
+
 	"github.com/lockfs/lockfs/lockd/internal/table"
 )
 
@@ -45,6 +47,7 @@ func (h *Host) connectParts(formerWrites *table.WriteCounts) {
 		proposer:    &h.proposer,
 		mounts:      &h.mounts,
 		delays:      delayBudget{byUser: make(map[uint32]int)},
+		allowances:  make(map[uint32]*rate.Limiter),
 		wake:        make(chan struct{}, 1),
 		waitsByID:   make(map[uint64]*waitReport),
 		tallies:     tallies{memory: h.memory, byProcess: make(map[uint32]*processTally), missing: make(locksByProcess)},

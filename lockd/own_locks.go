@@ -40,6 +40,7 @@ func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) 
 		pid = c.PID
 	}
 	w.hasSample = false
+	limits := lookLimits{files: maxRivals, crowdSize: ManyLocks, uid: l.t.UID}
 	seen := make(map[*table.Lock]bool)
 	rivals := h.newRivals(l, mode, nil, seen)
 	for range maxLookups {
@@ -51,7 +52,7 @@ func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) 
 				own.Locks = append(own.Locks, r.lock)
 			}
 		}
-		by := h.reporter.lookAtRequester(owner, lookLimits{files: maxRivals, crowdSize: ManyLocks})
+		by := h.reporter.lookAtRequester(owner, limits)
 		h.mu.Lock()
 		if l.wait != w {
 			break // finished or withdrawn meanwhile

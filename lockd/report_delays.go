@@ -22,8 +22,8 @@ const (
 	delayedLockBudget = 1 << 17
 )
 
-// reportedCrowd is the number of locks of a file from which a report names only those of the
-// waiting process's ancestors. Each reader that waits would otherwise be compared with all others.
+// reportedCrowd is the number of locks of a file from which they are a crowd for a report. Each
+// reader that waits would otherwise be compared with all others.
 const reportedCrowd = 32
 
 // delayedLocks are the reported locks whose release a wait delays, ordered by ID. Waits share the
@@ -128,7 +128,7 @@ func (rp *reporter) findDelayedLocks(list []unsentReport) {
 			continue
 		}
 		pid := cmp.Or(r.Tgid, r.Pid)
-		query := processLockQuery{process: pid, except: r.Tgid}
+		query := processLockQuery{process: pid, except: r.Tgid, uid: r.Uid}
 		if r.Kind == uint32(state.ReportConversion) {
 			query.converted = x.file
 		}
@@ -139,7 +139,7 @@ func (rp *reporter) findDelayedLocks(list []unsentReport) {
 		}
 		if parents := getOrCompute(parentsOf, pid, func() []uint32 { return rp.cfg.Processes.WaitingParents(pid) }); len(parents) > 0 {
 			x.delayed.parents = parents
-			x.delayed.ofParents = getOrCompute(ofParents, parents[0], func() []*statepb.ReportKey { return rp.locksOfParents(parents) })
+			x.delayed.ofParents = getOrCompute(ofParents, parents[0], func() []*statepb.ReportKey { return rp.locksOfParents(parents, r.Uid) })
 		}
 	}
 }
@@ -155,9 +155,9 @@ func getOrCompute[K comparable, V any](known map[K]V, key K, compute func() V) V
 }
 
 // locksOfParents returns the reported locks that some processes have, each once.
-func (rp *reporter) locksOfParents(parents []uint32) (keys []*statepb.ReportKey) {
+func (rp *reporter) locksOfParents(parents []uint32, uid uint32) (keys []*statepb.ReportKey) {
 	for _, pid := range parents {
-		keys = append(keys, rp.locksOfProcess(processLockQuery{process: pid}, process.File{})...)
+		keys = append(keys, rp.locksOfProcess(processLockQuery{process: pid, uid: uid}, process.File{})...)
 	}
 	return sortKeys(keys)
 }
@@ -174,6 +174,7 @@ type processLockQuery struct {
 	process   uint32       // or one of its threads
 	converted process.File // of the descriptor whose lock it converts; this lock is left out
 	except    uint32       // the process whose own requests are left out; 0: none
+	uid       uint32       // of the request that waits
 }
 
 // locksOfProcess returns the reported locks that a process has. It looks at the files that the
@@ -187,7 +188,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 	}
 	var locks []candidate
 	owner := rp.cfg.Processes.Owner(of.process, requestFile)
-	by := rp.lookAtRequester(owner, lookLimits{files: math.MaxInt, crowdSize: reportedCrowd})
+	by := rp.lookAtRequester(owner, lookLimits{files: math.MaxInt, crowdSize: reportedCrowd, uid: of.uid})
 	rp.mu.Lock()
 	add := func(from iter.Seq[*Lock], most int) {
 		for l := range from {

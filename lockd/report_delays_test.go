@@ -92,3 +92,33 @@ func TestWaitingReadersAreNotComparedWithEachOther(t *testing.T) {
 		}
 	})
 }
+
+func TestDetachedHeirsHaveAnAllowanceForEachUser(t *testing.T) {
+	const locks, allowance, flooder, other = 256, 16384, 1, 2
+	bubble(t, func(r *rig) {
+		shared, gate := r.make("/shared"), r.make("/gate")
+		r.lock(gate, queue.EX, 1)
+		for i := range uint32(locks - 1) { // all locks of the rig are open on one file
+			r.lock(shared, queue.PR, 10+i)
+		}
+		r.namedLocks()
+		heir := uint32(firstDetached)
+		wait := func(uid uint32) {
+			heir++
+			r.procs.set(func(p *processes) { p.heirs[10] = append(p.heirs[10], heir) })
+			c := call(heir)
+			c.UID = uid
+			r.must(r.h.LockAsync(c, new(lockd.Lock), lockd.Request{Ino: gate, Mode: queue.EX}))
+		}
+		for range 2 * allowance / locks {
+			wait(flooder)
+		}
+		wait(other)
+		if named := r.namedLocks(); named[flooder] != allowance/locks || named[other] != 1 {
+			t.Errorf("the users have inherited %d and %d locks, want %d and 1", named[flooder], named[other], allowance/locks)
+		}
+		if wait(flooder); r.namedLocks()[flooder] != allowance/locks+1 {
+			t.Error("the allowance does not come back")
+		}
+	})
+}

@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -81,7 +83,8 @@ type reporter struct {
 	// by the open file, if its number is not the resource's: an alias, or the .lock of a directory
 	byOtherFile locksByFile
 
-	tallies tallies
+	tallies    tallies
+	allowances map[uint32]*rate.Limiter // by user, see payForWholeCrowds
 
 	// those of crowded resources, see findHeld; entries may be out of date
 	byReportID map[uint64]*Lock

@@ -302,12 +302,15 @@ func (o owner) Has(d process.Descriptor) bool {
 func (o owner) Process() uint32 { return o.p.Tgid(o.tid) }
 func (o owner) Complete() bool  { return true }
 
+// Processes from firstDetached on have left their parents.
+const firstDetached = 1 << 20
+
 func (o owner) Lineage() []uint32 {
 	pids := []uint32{o.Process()}
 	o.p.mu.Lock()
 	defer o.p.mu.Unlock()
 	for parent, heirs := range o.p.heirs {
-		if slices.Contains(heirs, pids[0]) {
+		if slices.Contains(heirs, pids[0]) && pids[0] < firstDetached {
 			pids = append(pids, parent)
 		}
 	}

@@ -1,0 +1,45 @@
+// A process that has left its parents, as a daemon does, may have inherited any lock of a crowd.
+// Only a comparison with each of them tells. If every process of the crowd did that, the work would
+// grow with the square of their number, so each user has an allowance of such comparisons.
+
+package lockd
+
+import (
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/lockfs/lockfs/lockd/process"
+)
+
+// The allowance of one user. A comparison takes a few µs.
+const (
+	comparisonsAtOnce    = 16384
+	comparisonsPerSecond = 1024
+)
+
+// payForWholeCrowds reports whether a process is to be compared with all locks of its crowded
+// files, and takes that from the allowance of its user. There is no need if its lineage has a lock
+// on each of them. The caller does not hold the mutex.
+func (rp *reporter) payForWholeCrowds(by *requester, lineage []uint32, uid uint32) bool {
+	rp.mu.Lock()
+	defer rp.mu.Unlock()
+	cost, unexplained := 0, make(map[process.File]bool)
+	for _, file := range by.files {
+		if count := rp.lockCountOn(file); count >= by.crowdSize {
+			cost += count
+			unexplained[file] = true
+		}
+	}
+	left := fewRivals // the lineage may have a million locks
+	for l := range rp.reportedBy(lineage) {
+		if delete(unexplained, l.File); len(unexplained) == 0 {
+			return false
+		}
+		if left--; left == 0 {
+			break
+		}
+	}
+	allowance := getOrCompute(rp.allowances, uid, func() *rate.Limiter { return rate.NewLimiter(comparisonsPerSecond, comparisonsAtOnce) })
+	return allowance.AllowN(time.Now(), cost)
+}
