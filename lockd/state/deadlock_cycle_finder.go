@@ -35,10 +35,13 @@ type cycleFinder struct {
 	deadEnds map[uint64]bool // resources for which isDeadEnd was determined
 	// conflicting locks not yet visited, because they were the waiting process's own
 	skippedLocks  map[resourceMode][]*Report
+	skippedBelow  map[lockAt]bool // those of them that are below the resource
 	searchedBelow map[resourceMode]bool
 	firstLocks    map[processAt]*Report // see firstBlockingLock
 	queues        map[resourceSession]*queueProgress
-	chargedFiles  map[uint64]bool // see rangeWaitReport
+	chargedFiles  map[uint64]bool    // see rangeWaitReport
+	heldLocks     map[ReportKey]bool // the HeldLocks of heldBy, see ownsLock
+	heldBy        *Report
 }
 
 func (s *State) newCycleFinder(target *Report) *cycleFinder {
@@ -50,6 +53,7 @@ func (s *State) newCycleFinder(target *Report) *cycleFinder {
 		stepsLeft:     maxSearch,
 		deadEnds:      make(map[uint64]bool),
 		skippedLocks:  make(map[resourceMode][]*Report),
+		skippedBelow:  make(map[lockAt]bool),
 		searchedBelow: make(map[resourceMode]bool),
 		firstLocks:    make(map[processAt]*Report),
 		queues:        make(map[resourceSession]*queueProgress),
@@ -146,6 +150,30 @@ func isOwnLock(w, h *Report) bool {
 	return w.Session == h.Session && (w.Tgid != 0 && w.Tgid == h.Tgid || slices.Contains(w.HeldLocks, h.ReportKey))
 }
 
+// fewHeldLocks is the length up to which a list is faster than a map.
+const fewHeldLocks = 64
+
+// ownsLock is isOwnLock for a series of questions about one wait, which may name thousands of
+// locks.
+func (f *cycleFinder) ownsLock(w, h *Report) bool {
+	if len(w.HeldLocks) <= fewHeldLocks {
+		return isOwnLock(w, h)
+	}
+	if f.heldBy != w && (f.heldBy == nil || !slices.Equal(f.heldBy.HeldLocks, w.HeldLocks)) {
+		f.heldLocks = keySet(w.HeldLocks)
+	}
+	f.heldBy = w
+	return w.Tgid != 0 && isSameProcess(w, h) || f.heldLocks[h.ReportKey]
+}
+
+func keySet(keys []ReportKey) map[ReportKey]bool {
+	set := make(map[ReportKey]bool, len(keys))
+	for _, k := range keys {
+		set[k] = true
+	}
+	return set
+}
+
 // isSameProcess reports whether two waits belong to the same process.
 func isSameProcess(a, b *Report) bool { return a.Session == b.Session && a.Tgid == b.Tgid }
 
@@ -163,7 +191,7 @@ func (f *cycleFinder) visitLocks(w *Report) {
 	if left, seen := f.skippedLocks[p]; seen {
 		f.stepsLeft -= len(left)
 		f.skippedLocks[p] = slices.DeleteFunc(left, func(h *Report) bool {
-			if isOwnLock(w, h) {
+			if f.ownsLock(w, h) {
 				return false
 			}
 			f.visitHolders(w, h)
@@ -176,7 +204,7 @@ func (f *cycleFinder) visitLocks(w *Report) {
 		f.stepsLeft--
 		switch {
 		case h.Flags&queue.NoDlckBlk != 0 || queue.Compatible(h.Mode, p.mode):
-		case isOwnLock(w, h):
+		case f.ownsLock(w, h):
 			left = append(left, h)
 		default:
 			f.visitHolders(w, h)

@@ -40,15 +40,27 @@ type waitGraph struct {
 	fronts    map[resourceSession]vertex
 	blockers  map[uint64][]*blockerSet // by resource
 	setsAbove map[uint64][]*blockerSet // see setsOfPath
-	isWaiting map[processAt]bool
+	isWaiting map[processInSet]bool
+	setOfWait []*blockerSet // by vertex; nil for a byte range
+}
+
+// processInSet is a process, and the set on which one of its waits depends.
+type processInSet struct {
+	hostProcess
+	set *blockerSet
 }
 
 // blockerSet leads to the waits on which the waits for one mode at one resource depend.
 //
 // A process does not depend on itself. So the first process that is among both the blockers and the
 // waiting ones is exempt from a part of the set. If there is a second one, the two are in a cycle.
+//
+// Nor does a wait depend on a lock that it has inherited. So heirs of the same locks get a set of
+// their own, which leaves these out.
 type blockerSet struct {
 	resourceMode
+	inherited   []ReportKey // the HeldLocks of each of its waits, or none
+	isInherited map[ReportKey]bool
 	all, others vertex      // others leaves out the exempt process
 	exempt      hostProcess // zero: none
 	lastOwner   hostProcess // of the last blocker
@@ -81,7 +93,7 @@ func (s *State) waitsThatMayBeInCycles() (keys []ReportKey, isComplete bool) {
 	g := &waitGraph{
 		state: s, stepsLeft: maxSearch - count*stepGraphWait, releasable: s.releasableLocks(),
 		vertices: make(map[*Report]vertex, count), processes: map[hostProcess]vertex{}, fronts: map[resourceSession]vertex{},
-		blockers: map[uint64][]*blockerSet{}, setsAbove: map[uint64][]*blockerSet{}, isWaiting: map[processAt]bool{},
+		blockers: map[uint64][]*blockerSet{}, setsAbove: map[uint64][]*blockerSet{}, isWaiting: map[processInSet]bool{},
 	}
 	g.addWaits()
 	g.addQueues()
@@ -112,13 +124,8 @@ func (g *waitGraph) addWaits() {
 		return true
 	})
 	for i, w := range g.waits {
-		p, wanted := hostProcess{w.Session, w.Tgid}, resourceMode{w.WaitsAt, w.neededMode()}
-		if w.Kind != ReportRange && g.blockersOf(w) == nil {
-			set := &blockerSet{resourceMode: wanted, all: g.addVertex(), others: g.addVertex()}
-			set.last = set.all
-			g.addEdge(set.all, set.others)
-			g.blockers[w.WaitsAt] = append(g.blockers[w.WaitsAt], set)
-		}
+		p, set := hostProcess{w.Session, w.Tgid}, g.findOrAddSet(w)
+		g.setOfWait = append(g.setOfWait, set)
 		if w.Tgid == 0 {
 			continue
 		}
@@ -126,18 +133,36 @@ func (g *waitGraph) addWaits() {
 			g.processes[p], g.firstWaits = g.addVertex(), append(g.firstWaits, w)
 		}
 		g.addEdge(g.processes[p], vertex(i))
-		g.isWaiting[processAt{p, wanted}] = true
+		g.isWaiting[processInSet{p, set}] = true
 	}
 }
 
-// blockersOf returns the set of a wait for a lock, or nil.
-func (g *waitGraph) blockersOf(w *Report) *blockerSet {
-	for _, set := range g.blockers[w.WaitsAt] {
-		if set.mode == w.neededMode() {
-			return set
-		}
+// maxSets is the number of sets of a resource from which further heirs get none of their own.
+const maxSets = 8
+
+// findOrAddSet returns the set of a wait, or nil if it is for a byte range.
+func (g *waitGraph) findOrAddSet(w *Report) *blockerSet {
+	if w.Kind == ReportRange {
+		return nil
 	}
-	return nil
+	sets, inherited := g.blockers[w.WaitsAt], w.HeldLocks
+	fits := func(set *blockerSet) bool {
+		return set.mode == w.neededMode() && slices.Equal(set.inherited, inherited)
+	}
+	if w.Kind == ReportConversion || len(sets) >= maxSets && !slices.ContainsFunc(sets, fits) {
+		inherited = nil
+	}
+	if i := slices.IndexFunc(sets, fits); i >= 0 {
+		return sets[i]
+	}
+	set := &blockerSet{resourceMode: resourceMode{w.WaitsAt, w.neededMode()}, all: g.addVertex(), others: g.addVertex()}
+	if len(inherited) > 0 && g.spend(len(inherited)/4) {
+		set.inherited, set.isInherited = inherited, keySet(inherited)
+	}
+	set.last = set.all
+	g.addEdge(set.all, set.others)
+	g.blockers[w.WaitsAt] = append(sets, set)
+	return set
 }
 
 // addQueues leads each wait for a lock to the waits ahead of it, also on other hosts.
@@ -257,8 +282,11 @@ func (g *waitGraph) addBlocker(sets []*blockerSet, r *Report, mode queue.Mode, t
 		if mode == queue.None || queue.Compatible(mode, set.mode) || set.last == to && set.lastOwner == owner {
 			continue
 		}
+		if !r.IsWait() && set.isInherited[r.ReportKey] {
+			continue
+		}
 		set.last, set.lastOwner = to, owner
-		if set.exempt == (hostProcess{}) && g.isWaiting[processAt{owner, set.resourceMode}] {
+		if set.exempt == (hostProcess{}) && g.isWaiting[processInSet{owner, set}] {
 			set.exempt = owner
 		}
 		if owner == set.exempt {
@@ -290,7 +318,7 @@ func (g *waitGraph) linkWaitsToBlockers() {
 		if w.Kind == ReportRange || w.Flags&queue.NoDlckWt != 0 {
 			continue
 		}
-		if set := g.blockersOf(w); set.exempt == (hostProcess{w.Session, w.Tgid}) {
+		if set := g.setOfWait[i]; set.exempt == (hostProcess{w.Session, w.Tgid}) {
 			g.addEdge(vertex(i), set.others)
 		} else {
 			g.addEdge(vertex(i), set.all)

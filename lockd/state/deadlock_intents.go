@@ -42,22 +42,29 @@ func (f *cycleFinder) visitLocksBelow(w *Report) {
 // It reports whether it has left out such a lock as an own lock of w.
 //
 // A process may have thousands of waits and thousands of locks. With [View.BoundsEntryWork], one of
-// its locks stands for the others, unless the dependency by that one does not count.
+// its locks stands for the others, unless the dependency by that one does not count. And
+// an inherited lock is left to visitLocks, so that its heirs do not each scan all waits.
 func (f *cycleFinder) visitByLocksBelow(w, to *Report, p resourceMode) (hasSkipped bool) {
 	v := &f.state.cur
 	visit := func(h *Report) bool {
 		switch f.stepsLeft--; {
 		case !h.blocksByIntent(v, p):
-		case isOwnLock(w, h):
-			hasSkipped = true
-		default:
+		case !f.ownsLock(w, h):
 			f.visitWait(w, to, CycleLink{Cause: CauseLock, Blocker: h.ReportKey})
+		case !v.BoundsEntryWork() || isSameProcess(w, h):
+			hasSkipped = true
+		case !f.skippedBelow[lockAt{h, p}]:
+			f.skippedBelow[lockAt{h, p}] = true
+			f.skippedLocks[p] = append(f.skippedLocks[p], h)
 		}
 		return f.canContinue() && (!v.BoundsEntryWork() || !f.seen[to])
 	}
 	if !v.BoundsEntryWork() {
 		f.state.reportIndex.eachDelayedLock(v, to, visit)
 		return hasSkipped
+	}
+	if f.seen[to] {
+		return false
 	}
 	switch first := f.firstBlockingLock(to, p); {
 	case to.Flags&queue.NoDlckWt != 0, first != nil && !visit(first):
@@ -67,6 +74,12 @@ func (f *cycleFinder) visitByLocksBelow(w, to *Report, p resourceMode) (hasSkipp
 		f.state.reportIndex.eachDelayedLock(v, to, visit)
 	}
 	return hasSkipped
+}
+
+// lockAt is a lock, with a directory and the mode requested there.
+type lockAt struct {
+	lock *Report
+	resourceMode
 }
 
 // processAt is a process, with a directory and the mode requested there.
@@ -111,7 +124,7 @@ func (f *cycleFinder) keepsIntent(w, to *Report, dir uint64) bool {
 	if !keeps {
 		f.state.reportIndex.eachDelayedLock(&f.state.cur, to, func(h *Report) bool {
 			f.stepsLeft--
-			keeps = isOwnLock(to, h) && h.Mode >= queue.CR && f.state.cur.isWithin(h.Ino, dir)
+			keeps = f.ownsLock(to, h) && h.Mode >= queue.CR && f.state.cur.isWithin(h.Ino, dir)
 			return !keeps && !f.mustStop()
 		})
 	}

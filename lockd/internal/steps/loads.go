@@ -23,6 +23,7 @@ var loads = map[string]load{
 	"waits-for-directory":   {run: waitsForDirectory, limit: 1 << 16},
 	"queue-behind-readers":  {run: queueBehindReaders, limit: 1<<16 - 2},
 	"queue-above-own-locks": {run: queueAboveOwnLocks, limit: 1 << 16},
+	"heirs-above-locks":     {run: heirsAboveTheirLocks, limit: 1 << 14, shortSize: 3000},
 	"chain-of-processes":    {run: chainOfProcesses, limit: 1<<16 - 2},
 	"session-with-locks":    {run: sessionWithLocks, limit: 1<<20 - 2},
 	"persistent-locks":      {run: persistentLocks, limit: 1<<20 - 2},

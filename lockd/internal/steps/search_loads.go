@@ -29,6 +29,26 @@ func queueBehindReaders(c *cluster, size int) {
 	c.requireSuspicions(1)
 }
 
+// heirsAboveTheirLocks lets many processes wait for a directory, below which they have inherited
+// the same locks. At last another reader there waits for a lock of the last one.
+func heirsAboveTheirLocks(c *cluster, size int) {
+	const parent, reader, firstHeir, locks = 1, 2, 3, 4
+	host := c.open("host")
+	dir := c.makeDirectories(host, 1)[0]
+	files, other := c.makeFiles(host, dir, locks+1), c.makeFiles(host, state.Root, 1)[0]
+	c.report(host, locks, each(locks, func(i int) *statepb.Reported { return reported(state.ReportHeld, files[i], 1, parent) }))
+	c.report(host, 1, []*statepb.Reported{reported(state.ReportHeld, files[locks], 1, reader), reported(state.ReportHeld, other, 1, firstHeir+size-1)})
+	inherited := each(locks, func(i int) *statepb.ReportKey { return &statepb.ReportKey{Ino: files[i], Id: 1} })
+	c.reportInOneGo(host, each(size, func(i int) *statepb.Reported {
+		w := reported(state.ReportWait, dir, i+1, firstHeir+i)
+		w.Holds = inherited
+		return w
+	}))
+	c.requireSuspicions(0)
+	c.report(host, 1, []*statepb.Reported{reported(state.ReportWait, other, 2, reader)})
+	c.requireSuspicions(1)
+}
+
 // queueAboveOwnLocks lets one process wait many times for a directory, below which it has as many
 // locks.
 func queueAboveOwnLocks(c *cluster, size int) {
