@@ -66,6 +66,7 @@ type requester struct {
 	hasMoreFiles bool           // files is not complete
 	crowdSize    int            // the number of locks from which a file has a crowd
 	hasCrowd     bool           // on one of the files, and it is not looked at as a whole
+	unpaid       int            // the comparisons with its crowds, if the allowance was too small
 	ancestors    []uint32       // see Owner.Lineage; nil without a crowd
 	tally        *table.Tally   // of its request; may be nil
 }
@@ -96,6 +97,8 @@ func (rp *reporter) lookAtRequester(owner Owner, limits lookLimits) *requester {
 	lineage := owner.Lineage()
 	if by.hasCrowd = !rp.payForWholeCrowds(by, lineage, limits.uid); by.hasCrowd {
 		by.ancestors = slices.DeleteFunc(lineage, func(pid uint32) bool { return pid == by.process })
+	} else {
+		owner.CompareWithAll()
 	}
 	return by
 }

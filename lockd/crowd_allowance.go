@@ -12,7 +12,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// The allowance of one user. A comparison takes a few µs.
+// The allowance of one user. A comparison takes some 25 µs.
 const (
 	comparisonsAtOnce    = 16384
 	comparisonsPerSecond = 1024
@@ -40,6 +40,27 @@ func (rp *reporter) payForWholeCrowds(by *requester, lineage []uint32, uid uint3
 			break
 		}
 	}
-	allowance := getOrCompute(rp.allowances, uid, func() *rate.Limiter { return rate.NewLimiter(comparisonsPerSecond, comparisonsAtOnce) })
-	return allowance.AllowN(time.Now(), cost)
+	if !rp.allowanceOf(uid).AllowN(time.Now(), cost) {
+		by.unpaid = cost
+	}
+	return by.unpaid == 0
+}
+
+// promiseAllowance reports whether the report of a wait lacks comparisons for which its user can
+// pay by now. promised has, by user, what other waits are about to take. The caller holds the
+// mutex.
+func (rp *reporter) promiseAllowance(t *waitReport, promised map[uint32]int) bool {
+	if t.unpaid == 0 {
+		return false
+	}
+	uid := t.uid()
+	if rp.allowanceOf(uid).Tokens() < float64(promised[uid]+t.unpaid) {
+		return false
+	}
+	promised[uid] += t.unpaid
+	return true
+}
+
+func (rp *reporter) allowanceOf(uid uint32) *rate.Limiter {
+	return getOrCompute(rp.allowances, uid, func() *rate.Limiter { return rate.NewLimiter(comparisonsPerSecond, comparisonsAtOnce) })
 }

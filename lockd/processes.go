@@ -38,6 +38,8 @@ type Processes interface {
 // Owner says which descriptors belong to one process.
 type Owner interface {
 	Has(process.Descriptor) bool
+	// CompareWithAll makes Has thorough and slow: see process.Owner.
+	CompareWithAll()
 	// Files yields the files whose descriptors it may have inherited, and perhaps others: see
 	// process.Owner.
 	Files() iter.Seq[process.File]

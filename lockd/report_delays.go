@@ -24,7 +24,7 @@ const (
 
 // reportedCrowd is the number of locks of a file from which they are a crowd for a report. Each
 // reader that waits would otherwise be compared with all others.
-const reportedCrowd = 32
+const reportedCrowd = 9
 
 // delayedLocks are the reported locks whose release a wait delays, ordered by ID. Waits share the
 // lists.
@@ -32,6 +32,7 @@ type delayedLocks struct {
 	inherited []*statepb.ReportKey
 	ofParents []*statepb.ReportKey
 	parents   []uint32
+	unpaid    int // see requester; inherited may lack locks unless it is 0
 }
 
 // delayBudget counts the locks that reported waits name beyond fewDelayedLocks. It is guarded by
@@ -87,7 +88,7 @@ func (b *delayBudget) giveBack(share *delayShare) {
 func (rp *reporter) nameDelayedLocks(x *unsentReport) {
 	r, share := x.report, &x.wait.share
 	rp.delays.giveBack(share)
-	share.uid = r.Uid
+	share.uid, x.wait.unpaid = r.Uid, x.delayed.unpaid
 	converted := r.Holds
 	r.Holds = slices.Concat(converted, rp.delays.take(share, x.delayed.inherited, r.Ino))
 	r.Holds = r.Holds[:min(len(r.Holds), maxDelayedLocks)]
@@ -118,7 +119,7 @@ func compareReportIDs(a, b *statepb.ReportKey) int { return cmp.Compare(a.Id, b.
 // findDelayedLocks adds the delayed locks to the unsent reports of waits. It looks at each process
 // once. The caller does not hold the mutex.
 func (rp *reporter) findDelayedLocks(list []unsentReport) {
-	inherited := make(map[processLockQuery][]*statepb.ReportKey)
+	inherited := make(map[processLockQuery]delayedLocks)
 	parentsOf := make(map[uint32][]uint32)
 	// by the first parent, which determines the others
 	ofParents := make(map[uint32][]*statepb.ReportKey)
@@ -132,7 +133,10 @@ func (rp *reporter) findDelayedLocks(list []unsentReport) {
 		if r.Kind == uint32(state.ReportConversion) {
 			query.converted = x.file
 		}
-		x.delayed.inherited = getOrCompute(inherited, query, func() []*statepb.ReportKey { return rp.locksOfProcess(query, x.file) })
+		x.delayed = getOrCompute(inherited, query, func() (d delayedLocks) {
+			d.inherited, d.unpaid = rp.locksOfProcess(query, x.file)
+			return d
+		})
 		if x.bounded {
 			// the wait has a time limit, so it delays the locks of its parents only until then
 			continue
@@ -157,7 +161,8 @@ func getOrCompute[K comparable, V any](known map[K]V, key K, compute func() V) V
 // locksOfParents returns the reported locks that some processes have, each once.
 func (rp *reporter) locksOfParents(parents []uint32, uid uint32) (keys []*statepb.ReportKey) {
 	for _, pid := range parents {
-		keys = append(keys, rp.locksOfProcess(processLockQuery{process: pid, uid: uid}, process.File{})...)
+		locks, _ := rp.locksOfProcess(processLockQuery{process: pid, uid: uid}, process.File{})
+		keys = append(keys, locks...)
 	}
 	return sortKeys(keys)
 }
@@ -180,8 +185,8 @@ type processLockQuery struct {
 // locksOfProcess returns the reported locks that a process has. It looks at the files that the
 // process has open, however many locks the host has. If the process has many descriptors, it finds
 // only the locks that the process may have inherited, and those that the host knows to be its own.
-// For requestFile see process.OwnerOf.
-func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) (keys []*statepb.ReportKey) {
+// For requestFile see process.OwnerOf, and for unpaid see requester.
+func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) (keys []*statepb.ReportKey, unpaid int) {
 	type candidate struct {
 		key  *statepb.ReportKey
 		desc process.Descriptor
@@ -213,7 +218,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 			keys = append(keys, l.key)
 		}
 	}
-	return sortKeys(keys)
+	return sortKeys(keys), by.unpaid
 }
 
 // openOn returns the held locks whose descriptors are open on a file. The caller holds the mutex.

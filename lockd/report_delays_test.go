@@ -2,6 +2,7 @@ package lockd_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -114,11 +115,32 @@ func TestDetachedHeirsHaveAnAllowanceForEachUser(t *testing.T) {
 			wait(flooder)
 		}
 		wait(other)
-		if named := r.namedLocks(); named[flooder] != allowance/locks || named[other] != 1 {
-			t.Errorf("the users have inherited %d and %d locks, want %d and 1", named[flooder], named[other], allowance/locks)
+		const perSecond = 1024 / locks
+		if named := r.namedLocks(); named[flooder] < allowance/locks || named[flooder] > allowance/locks+perSecond || named[other] != 1 {
+			t.Errorf("the users have inherited %d and %d locks, want about %d and 1", named[flooder], named[other], allowance/locks)
 		}
-		if wait(flooder); r.namedLocks()[flooder] != allowance/locks+1 {
-			t.Error("the allowance does not come back")
+		time.Sleep(time.Minute)
+		if n := r.namedLocks()[flooder]; n != 2*allowance/locks {
+			t.Errorf("after a minute %d waits name their lock, want all", n)
+		}
+	})
+}
+
+func TestUsersTakeTurnsWithTheirReports(t *testing.T) {
+	const flooder, other = 2, 3
+	bubble(t, func(r *rig) {
+		gate := r.make("/gate")
+		r.lock(gate, queue.EX, 1)
+		for _, pid := range append(slices.Repeat([]uint32{flooder}, 200), other) {
+			r.must(r.h.LockAsync(call(pid), new(lockd.Lock), lockd.Request{Ino: gate, Mode: queue.EX}))
+		}
+		time.Sleep(time.Second) // until all is reported
+		ids := make(map[uint32]uint64)
+		for w := range r.h.View().AllReports() {
+			ids[w.Tgid] = w.ID
+		}
+		if ids[other] != 3 {
+			t.Errorf("the other user has report %d, want the one after the lock and the first wait", ids[other])
 		}
 	})
 }

@@ -2,6 +2,8 @@
 
 package lockd
 
+import "slices"
+
 // unreportedLocks is a list of the locks that are not reported yet, in the order of their grants.
 // It is guarded by core.mu.
 type unreportedLocks struct{ first, last *Lock }
@@ -66,14 +68,56 @@ type waitReport struct {
 
 	since int64 // when the wait began
 	// the last command that was queued then; the wait is not reported before its answer
-	seq   uint64
-	id    uint64 // of the report; 0: not reported yet
-	share delayShare
+	seq    uint64
+	id     uint64 // of the report; 0: not reported yet
+	share  delayShare
+	unpaid int // see requester; the wait is reported again when the allowance suffices
 
 	// What was last reported of its place:
 	at    uint64 // resource at which it waits
 	first bool
 	rank  int64
+}
+
+func (t *waitReport) uid() uint32 {
+	if t.lock != nil {
+		return t.lock.t.UID
+	}
+	return t.wait.uid
+}
+
+// unreportedWaits has a list of waits for each user. The users take turns, since a report can take
+// milliseconds and no deadlock is found without it. It is guarded by core.mu.
+type unreportedWaits struct {
+	lists []*waitReportList // in the order of their turns; any user may take an empty one
+}
+
+func (u *unreportedWaits) add(t *waitReport) {
+	i := slices.IndexFunc(u.lists, func(w *waitReportList) bool { return w.first != nil && w.first.uid() == t.uid() })
+	if i < 0 {
+		i = slices.IndexFunc(u.lists, func(w *waitReportList) bool { return w.first == nil })
+	}
+	if i < 0 {
+		i, u.lists = len(u.lists), append(u.lists, new(waitReportList))
+	}
+	u.lists[i].add(t)
+}
+
+// hasOlder reports whether the first wait of any user began at or before a time.
+func (u *unreportedWaits) hasOlder(before int64) bool {
+	return slices.ContainsFunc(u.lists, func(w *waitReportList) bool { return w.first != nil && w.first.since <= before })
+}
+
+// take removes and returns the first wait of the next user for which that is due, or nil.
+func (u *unreportedWaits) take(isDue func(*waitReport) bool) *waitReport {
+	for i, w := range u.lists {
+		if t := w.first; t != nil && isDue(t) {
+			t.drop()
+			u.lists = append(slices.Delete(u.lists, i, i+1), w)
+			return t
+		}
+	}
+	return nil
 }
 
 // waitReportList is a list of waits in the order in which they began. It is guarded by core.mu.

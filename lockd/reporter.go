@@ -10,6 +10,7 @@
 package lockd
 
 import (
+	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -33,8 +34,9 @@ const (
 
 // Limits of one entry of reports, and of its parts.
 const (
-	maxLockReports = 256
-	maxWaitReports = 64
+	maxLockReports   = 256
+	maxWaitReports   = 64
+	maxOutdatedWaits = 56 // of these; the rest is room for new waits
 	// no more are sent until these are applied, since a process with a hundred thousand locks may
 	// end
 	maxWithdrawals = 1024
@@ -60,7 +62,7 @@ type reporter struct {
 
 	// Guarded by core.mu.
 	locks         unreportedLocks
-	waits         waitReportList // not reported yet
+	waits         unreportedWaits
 	reportedWaits waitReportList
 	waitsByID     map[uint64]*waitReport // of these
 	// when the last check of all reported waits for another place began
@@ -92,14 +94,14 @@ type reporter struct {
 
 // hasUnreported reports whether something is to be reported soon.
 func (rp *reporter) hasUnreported() bool {
-	return rp.locks.first != nil || rp.waits.first != nil || len(rp.withdrawn) > 0
+	return rp.locks.first != nil || rp.waits.hasOlder(math.MaxInt64) || len(rp.withdrawn) > 0
 }
 
 // isDue reports whether something may have to be reported now.
 func (rp *reporter) isDue(now int64) bool {
 	before := now - int64(reportAfter)
 	return rp.urgent || len(rp.withdrawn) > 0 || rp.reportedWaits.first != nil ||
-		rp.locks.first != nil && rp.locks.first.t.Since <= before || rp.waits.first != nil && rp.waits.first.since <= before
+		rp.locks.first != nil && rp.locks.first.t.Since <= before || rp.waits.hasOlder(before)
 }
 
 // beginWait adds a wait that has just begun.
@@ -126,11 +128,16 @@ func (rp *reporter) endWait(t *waitReport) {
 	t.id = 0
 }
 
+// waitLists returns the lists of all waits, first that of the reported ones.
+func (rp *reporter) waitLists() []*waitReportList {
+	return append([]*waitReportList{&rp.reportedWaits}, rp.waits.lists...)
+}
+
 // longestWait returns the age of the oldest wait, 0 if there is none. It looks at all waits, since
 // those of a former run are not in order.
 func (rp *reporter) longestWait(now int64) time.Duration {
 	oldest := now
-	for _, list := range []*waitReportList{&rp.reportedWaits, &rp.waits} {
+	for _, list := range rp.waitLists() {
 		for t := list.first; t != nil; t = t.next {
 			oldest = min(oldest, t.since)
 		}
@@ -152,7 +159,7 @@ func (rp *reporter) reset() {
 	rp.withdrawn, rp.withdrawalSeq, rp.reportSeq = nil, 0, 0
 	clear(rp.waitsByID)
 	var waits []*waitReport
-	for _, y := range []*waitReportList{&rp.reportedWaits, &rp.waits} {
+	for _, y := range rp.waitLists() {
 		for t := y.first; t != nil; t = y.first {
 			t.drop()
 			t.id, t.seq = 0, 0
@@ -213,9 +220,8 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentRepo
 		before += int64(reportAfter)
 	}
 	base := rp.bootWallTime()
-	n := 0
 	if rp.proposer.isAnswered(rp.withdrawalSeq) {
-		n = min(len(rp.withdrawn), maxWithdrawals)
+		n := min(len(rp.withdrawn), maxWithdrawals)
 		withdrawn, rp.withdrawn = rp.withdrawn[:n:n], rp.withdrawn[n:]
 	}
 	// After a grant to many requests, the reports of their waits are withdrawn before their locks
@@ -233,33 +239,52 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentRepo
 		list = append(list, rp.newLockReport(l, base))
 		rp.table.NotifyOfReportedWaits(&l.t, rp.View())
 	}
-	n = 0
+	outdated := rp.findOutdatedWaits(now)
+	for _, t := range append(outdated, rp.takeNewWaits(before, maxWaitReports-len(outdated))...) {
+		list = append(list, rp.newWaitReport(t, base))
+	}
+	rp.urgent = rp.urgent && (len(list) >= maxOutdatedWaits)
+	return withdrawn, list
+}
+
+// findOutdatedWaits returns the next reported waits that need another report.
+func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 	checked := &rp.reportedWaits
 	pause := int64(recheckTick) * int64(max(1, len(rp.waitsByID)/fewRechecks))
 	if checked.cursor == nil && (rp.urgent || now-rp.checkedAt >= pause) {
 		checked.cursor, rp.checkedAt = checked.first, now
 	}
-	for ; checked.cursor != nil && n < maxWaitReports; checked.cursor = checked.cursor.next {
-		if t := checked.cursor; t.lock != nil && t.lock.t.Waits() && rp.hasMoved(t) {
-			n++
-			list = append(list, rp.newWaitReport(t, base))
+	promised := make(map[uint32]int)
+	for ; checked.cursor != nil && len(waits) < maxOutdatedWaits; checked.cursor = checked.cursor.next {
+		t := checked.cursor
+		if t.lock != nil && !t.lock.t.Waits() {
+			continue
+		}
+		if t.lock != nil && rp.hasMoved(t) || rp.promiseAllowance(t, promised) {
+			waits = append(waits, t)
 		}
 	}
-	for t := rp.waits.first; t != nil && n < maxWaitReports && t.since <= before; t = rp.waits.first {
-		if !rp.proposer.isAnswered(t.seq) && !rp.urgent {
-			// the wait may be caused only by a slow log, which a report would slow down further
+	return waits
+}
+
+// takeNewWaits gives IDs to some waits that began at or before a time, and returns them.
+func (rp *reporter) takeNewWaits(before int64, most int) (waits []*waitReport) {
+	isDue := func(t *waitReport) bool {
+		// the wait may be caused only by a slow log, which a report would slow down further
+		return t.since <= before && (rp.urgent || rp.proposer.isAnswered(t.seq))
+	}
+	for len(waits) < most {
+		t := rp.waits.take(isDue)
+		if t == nil {
 			break
 		}
-		t.drop()
 		rp.reportedWaits.add(t)
 		rp.lastID++
 		t.id = rp.lastID
 		rp.waitsByID[t.id] = t
-		n++
-		list = append(list, rp.newWaitReport(t, base))
+		waits = append(waits, t)
 	}
-	rp.urgent = rp.urgent && (len(list) >= maxWaitReports)
-	return withdrawn, list
+	return waits
 }
 
 // queueReports proposes the reports that are still true. The caller holds the mutex.

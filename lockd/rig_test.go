@@ -300,6 +300,7 @@ func (o owner) Has(d process.Descriptor) bool {
 }
 
 func (o owner) Process() uint32 { return o.p.Tgid(o.tid) }
+func (o owner) CompareWithAll() {}
 func (o owner) Complete() bool  { return true }
 
 // Processes from firstDetached on have left their parents.

@@ -52,6 +52,8 @@ type Owner struct {
 	isReadAgain bool
 	// when the process began, in clock ticks since boot; 0: not read yet
 	startTick uint64
+	// all openers are compared until the cache has read this many descriptors
+	thoroughUntil uint64
 }
 
 // OwnerOf returns the Owner for the process of a thread. requestFile is the file on whose
@@ -70,7 +72,7 @@ func (t *InheritanceCache) Owner(thread uint32, requestFile File) *Owner {
 // Has reports whether the descriptor d counts as the process's own. That is so if one of its
 // threads opened it, or if the process has inherited the same open file, which kcmp(2) tells. For
 // most strangers it takes less than 1 µs. After fewOpeners other processes it looks only at those
-// for which isLikelyHeir holds.
+// for which isLikelyHeir holds, unless CompareWithAll was called.
 //
 // There is nothing to compare with once Opener and FallbackThread have ended or closed the file.
 // The answer is then false, and their other heirs count as strangers. (The daemon could identify
@@ -104,7 +106,7 @@ func (o *Owner) Has(d Descriptor) bool {
 func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	o.readFiles()
 	fds := o.unmatchedOf(d.File)
-	if len(fds) == 0 || len(o.holders) >= fewOpeners && !o.isLikelyHeir(d, fds) {
+	if len(fds) == 0 || len(o.holders) >= fewOpeners && o.cache.lookups.Load() >= o.thoroughUntil && !o.isLikelyHeir(d, fds) {
 		return false, false
 	}
 	opener := o.holderOf(d)
@@ -134,6 +136,13 @@ func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 // fewOpeners is the number of other processes whose descriptors are read without a sign that they
 // share one.
 const fewOpeners = 8
+
+// maxThoroughLookups is the number of descriptors that CompareWithAll may cost.
+const maxThoroughLookups = 1 << 15
+
+// CompareWithAll lets Has read the descriptors of more than fewOpeners. So it also finds a
+// descriptor that the process has moved to another number after it left its parents.
+func (o *Owner) CompareWithAll() { o.thoroughUntil = o.cache.lookups.Load() + maxThoroughLookups }
 
 // isLikelyHeir reports whether d's opener is an ancestor, or has one of the process's descriptors
 // under the same number. It takes a few µs.

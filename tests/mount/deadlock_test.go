@@ -84,6 +84,25 @@ func TestNestedFlocksDeadlock(t *testing.T) {
 	}
 }
 
+// TestDetachedHeirInACrowd lets a process wait that has left its parents, and has moved an
+// inherited descriptor to another number. Many other processes have locked that file.
+func TestDetachedHeirInACrowd(t *testing.T) {
+	t.Parallel()
+	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
+	opener, other := hosts[0].Shell(t), hosts[1].Shell(t)
+	other.MustRun("touch $M/a $M/b; exec 8<$M/b@ex")
+	opener.WaitUntil("test -e $M/b")
+	for range 12 {
+		hosts[0].Shell(t).MustRun("exec 6<$M/a@pr 7<$M/a@pr 8<$M/a@pr")
+	}
+	opener.MustRun("exec 9<$M/a@pr")
+	other.WaitUntil("test $(ls $M/.lockfs/held/a | wc -l) = 37")
+	opener.MustRun("setsid --fork flock $M/b touch $M/done 5<&9 9<&-")
+	other.WaitUntil("cat $M/.lockfs/waiting/b/* | grep -q ^inherits=")
+	other.MustRun("exec 8<&-")
+	other.WaitUntil("test -e $M/done")
+}
+
 // TestWaitsAreListedOnAllHosts lets processes wait for locks of another host. Each host lists the
 // waits, the process that blocks each, and the locks that a waiting process has inherited.
 func TestWaitsAreListedOnAllHosts(t *testing.T) {
