@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"runtime/debug"
+	"slices"
 	"testing"
 
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -144,13 +146,16 @@ func BenchmarkMakeLocked(b *testing.B) {
 // TestNewLockedFileAllocatesLittle counts what every host pays for a first lock, and the encoding
 // of its entry.
 func TestNewLockedFileAllocatesLittle(t *testing.T) {
-	const limit = 56
+	limit := 56
+	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		limit += 4 // the race detector turns some optimizations off
+	}
 	s, q := newFilledState(t, 10_000, true)
 	n := testing.AllocsPerRun(1000, func() {
 		q.apply(t, s, 1, &statepb.Make{Parent: Root, Name: fmt.Appendf(nil, "new%d", q.index), Lock: true})
 		s.View()
 	})
-	if n > limit {
+	if int(n) > limit {
 		t.Errorf("%v allocations, want at most %d", n, limit)
 	}
 }
