@@ -26,10 +26,13 @@ func (rp *reporter) payForWholeCrowds(by *requester, lineage []uint32, uid uint3
 	defer rp.mu.Unlock()
 	cost, unexplained := 0, make(map[process.File]bool)
 	for _, file := range by.files {
-		if count := rp.lockCountOn(file); count >= by.crowdSize {
+		if count := rp.lockCountOn(file); count >= by.crowdSize && rp.devices[file.Dev] {
 			cost += count
 			unexplained[file] = true
 		}
+	}
+	if cost == 0 {
+		return false // a file of another file system has the number of a crowded one
 	}
 	left := fewRivals // the lineage may have a million locks
 	for l := range rp.reportedBy(lineage) {

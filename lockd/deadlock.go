@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/pace"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -38,6 +39,7 @@ type deadlocks struct {
 	threads  *threads
 
 	processCheckTurn chan struct{} // holds one token, see isStuck
+	userCheckTurns   pace.Turns
 
 	// Guarded by core.mu.
 	suspicions map[uint64]chan struct{} // by ID; a send wakes the goroutine that confirms it
@@ -45,7 +47,7 @@ type deadlocks struct {
 	unseen     unseenCounts
 
 	recentChecks map[processCheck]bool
-	nextBatch    *cycleBatch // nil: no check of a cycle waits
+	nextBatches  map[uint32]*cycleBatch // by user, if a check of a cycle waits
 }
 
 // startConfirming starts a goroutine that looks after a suspicion, or wakes the one that does. The
@@ -90,10 +92,11 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 		every := suspicionTick * time.Duration(1+len(d.suspicions)/fewSuspicions)
 		d.mu.Unlock()
 
-		if confirmed < x.Round {
-			old := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
-			stuck := stands && !part.isSearching && d.processesUnchanged(part) &&
-				(old && !part.ignoresDeadlockWait || d.isCycleStuck(id, part.descriptors))
+		if confirmed < x.Round && (!stands || !part.isSearching) {
+			isOld := func() bool {
+				return !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
+			}
+			stuck := stands && d.processesUnchanged(part) && (isOld() || d.isCycleStuck(id, part, isOld))
 			d.mu.Lock()
 			if stuck {
 				_, stuck = d.localPartOf(x) // check again
@@ -131,11 +134,13 @@ func (d *deadlocks) answerSuspicion(x *state.Suspicion, stuck, wrong bool) {
 type localPart struct {
 	descriptors []process.Descriptor
 	reports     []*state.Report // of these locks
+	uid         uint32          // of one of the waits
 	// ignoresDeadlockWait says that the cycle is a deadlock only if no thread can release a lock,
 	// however long it lasts. A request has asked for that, or a lock is not held by a waiting
 	// process but by a parent that waits for the end of that process.
 	ignoresDeadlockWait bool
 	// isSearching says that a request has yet to get its own locks, by which it may pass others.
+	// The answer waits for that, since a denial would make all hosts search for other cycles.
 	isSearching bool
 }
 
@@ -149,6 +154,7 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 			if !d.isStillWaiting(v, l) {
 				return p, false
 			}
+			p.uid = v.Report(l.Wait).UID
 			if _, waits := d.reporter.find(l.Wait); waits.lock != nil && waits.lock.wait != nil {
 				p.ignoresDeadlockWait = p.ignoresDeadlockWait || waits.lock.wait.ignoresDeadlockWait
 				p.isSearching = p.isSearching || waits.lock.wait.endSearch != nil

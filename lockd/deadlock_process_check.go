@@ -12,9 +12,14 @@ import (
 
 // isStuck reports whether no process can release one of the descriptors, according to canRelease.
 // That function looks at all threads of some processes, and a thousand calls at once would leave no
-// processor for the renewal of the lease. So the calls take turns. The caller does not hold the
-// mutex.
-func (d *deadlocks) isStuck(canRelease func([]process.Descriptor, process.Threads) bool, descriptors []process.Descriptor) bool {
+// processor for the renewal of the lease. So the calls take turns, and each waits for only one of
+// every other user. The caller does not hold the mutex.
+func (d *deadlocks) isStuck(uid uint32, canRelease func([]process.Descriptor, process.Threads) bool, descriptors []process.Descriptor) bool {
+	turn := d.userCheckTurns.Enter(uid, awaitTurnUntil(d.stopped))
+	if turn == nil {
+		return false
+	}
+	defer turn.Leave(true) // during a pause the next batch grows
 	select {
 	case d.processCheckTurn <- struct{}{}:
 		defer func() { <-d.processCheckTurn }()
@@ -24,36 +29,35 @@ func (d *deadlocks) isStuck(canRelease func([]process.Descriptor, process.Thread
 	}
 }
 
-// cycleBatch has the suspicions that have waited for their turn together. If all their processes
-// are stuck, as when a thousand readers convert to EX, one check serves them all.
+// cycleBatch has the suspicions of a user that have waited for their turn together. If all their
+// processes are stuck, as when a thousand readers convert to EX, one check serves them all.
 type cycleBatch struct {
 	descriptors map[uint64][]process.Descriptor // by suspicion
 
 	isChecked, isStuck bool // guarded by deadlocks.processCheckTurn
 }
 
-// isCycleStuck is isStuck for the descriptors of a suspicion. It returns false if that has ended.
-func (d *deadlocks) isCycleStuck(id uint64, descriptors []process.Descriptor) bool {
+// isCycleStuck is isStuck for the descriptors of a suspicion. It returns false if that has ended,
+// and true without a check if isOld holds when its turn comes.
+func (d *deadlocks) isCycleStuck(id uint64, part localPart, isOld func() bool) bool {
 	d.mu.Lock()
-	if d.nextBatch == nil {
-		d.nextBatch = &cycleBatch{descriptors: make(map[uint64][]process.Descriptor)}
-	}
-	b := d.nextBatch
-	b.descriptors[id] = descriptors
+	b := getOrCompute(d.nextBatches, part.uid, func() *cycleBatch { return &cycleBatch{descriptors: make(map[uint64][]process.Descriptor)} })
+	b.descriptors[id] = part.descriptors
 	d.mu.Unlock()
-	return d.isStuck(func(descriptors []process.Descriptor, threads process.Threads) bool {
+	return d.isStuck(part.uid, func(descriptors []process.Descriptor, threads process.Threads) bool {
 		if !b.isChecked {
-			b.isChecked, b.isStuck = true, d.checkNextBatch()
+			b.isChecked, b.isStuck = true, d.checkNextBatch(part.uid)
 		}
-		return d.View().Suspicion(id) == nil || !b.isStuck && d.cfg.Processes.CanRelease(descriptors, threads)
-	}, descriptors)
+		return d.View().Suspicion(id) == nil || !b.isStuck && !isOld() && d.cfg.Processes.CanRelease(descriptors, threads)
+	}, part.descriptors)
 }
 
-// checkNextBatch closes the batch, and reports whether it has several suspicions and all are stuck.
-func (d *deadlocks) checkNextBatch() bool {
+// checkNextBatch closes the batch of a user, and reports whether it has several suspicions and all
+// are stuck.
+func (d *deadlocks) checkNextBatch(uid uint32) bool {
 	d.mu.Lock()
-	b := d.nextBatch
-	d.nextBatch = nil
+	b := d.nextBatches[uid]
+	delete(d.nextBatches, uid)
 	d.mu.Unlock()
 	all := make(map[process.Descriptor]bool)
 	for id, descriptors := range b.descriptors {

@@ -47,6 +47,7 @@ func (h *Host) connectParts(formerWrites *table.WriteCounts) {
 		proposer:    &h.proposer,
 		mounts:      &h.mounts,
 		delays:      delayBudget{byUser: make(map[uint32]int)},
+		devices:     make(map[uint64]bool),
 		allowances:  make(map[uint32]*rate.Limiter),
 		wake:        make(chan struct{}, 1),
 		waitsByID:   make(map[uint64]*waitReport),
@@ -74,6 +75,7 @@ func (h *Host) connectParts(formerWrites *table.WriteCounts) {
 		reporter:         &h.reporter,
 		threads:          &h.threads,
 		processCheckTurn: make(chan struct{}, 1), recentChecks: make(map[processCheck]bool),
-		suspicions: make(map[uint64]chan struct{}),
+		nextBatches: make(map[uint32]*cycleBatch),
+		suspicions:  make(map[uint64]chan struct{}),
 	}
 }

@@ -32,14 +32,20 @@ func (rp *reporter) newLockReport(l *Lock, base time.Time) unsentReport {
 	old := l.reportID
 	rp.lastID++
 	l.reportID = rp.lastID
-	if l.File.Ino != l.t.Ino {
-		rp.byOtherFile.add(l.File, l)
-	}
+	rp.indexOpenFile(l)
 	return unsentReport{lock: l, replaces: old, report: &statepb.Reported{
 		Ino: l.t.Ino, Id: l.reportID, Kind: uint32(state.ReportHeld), Mode: uint32(l.t.Mode), Flags: uint32(l.t.Flags),
 		Pid: l.t.PID, Tgid: l.tgid, Uid: l.t.UID, Since: base.Add(time.Duration(l.t.Since)).UnixNano(), Token: l.t.Token,
 		Started: l.unseenNumber(),
 	}}
+}
+
+// indexOpenFile notes the file on which the descriptor of a reported lock is open.
+func (rp *reporter) indexOpenFile(l *Lock) {
+	rp.devices[l.File.Dev] = true
+	if l.File.Ino != l.t.Ino {
+		rp.byOtherFile.add(l.File, l)
+	}
 }
 
 // newWaitReport describes a wait.

@@ -84,6 +84,7 @@ type reporter struct {
 	byOpener    locksByProcess // by the process that opened the descriptor, if it is another one
 	// by the open file, if its number is not the resource's: an alias, or the .lock of a directory
 	byOtherFile locksByFile
+	devices     map[uint64]bool // of their open files
 
 	tallies    tallies
 	allowances map[uint32]*rate.Limiter // by user, see payForWholeCrowds

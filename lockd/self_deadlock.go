@@ -87,9 +87,10 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 			shared = processCheck{process: l.wait.process}
 		}
 		looks := l.t.Held() && waits <= fewWaits || d.isProcessCheckDue(shared)
+		uid := l.t.UID
 		d.unlock()
 
-		if isOldCycle || looks && (d.isStuck(d.cfg.Processes.CanRelease, descs) || old && d.isStuck(d.cfg.Processes.OpenerCanRelease, descs)) {
+		if isOldCycle || looks && (d.isStuck(uid, d.cfg.Processes.CanRelease, descs) || old && d.isStuck(uid, d.cfg.Processes.OpenerCanRelease, descs)) {
 			d.mu.Lock()
 			delete(d.recentChecks, shared) // the other waits may be deadlocks too
 			if again, now := d.findSelfDeadlock(l); again == own && now == orders {

@@ -163,9 +163,7 @@ func (h *Host) importHeld(l *Lock, x LockHandover) {
 		h.reporter.locks.add(l)
 	} else {
 		h.reporter.byRequester.add(l.tgid, l)
-		if l.File.Ino != l.t.Ino {
-			h.reporter.byOtherFile.add(l.File, l)
-		}
+		h.reporter.indexOpenFile(l)
 	}
 	if !x.TTLEnd.IsZero() {
 		h.setTTL(l, max(1, time.Until(x.TTLEnd)))

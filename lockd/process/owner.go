@@ -148,9 +148,16 @@ func (o *Owner) CompareWithAll() { o.thoroughUntil = o.cache.lookups.Load() + ma
 // under the same number. It takes a few µs.
 func (o *Owner) isLikelyHeir(d Descriptor, fds []uint32) bool {
 	return slices.ContainsFunc(slices.Compact([]uint32{d.Opener, d.FallbackThread}), func(thread uint32) bool {
-		return slices.ContainsFunc(o.Lineage(), func(pid uint32) bool { return isInGroup(pid, thread) }) ||
-			slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, thread, fd) })
+		return o.isOfLineage(thread) || slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, thread, fd) })
 	})
+}
+
+// isOfLineage reports whether a thread belongs to the process or to an ancestor.
+func (o *Owner) isOfLineage(thread uint32) bool {
+	if Exists(thread) {
+		return slices.Contains(o.Lineage(), thread)
+	}
+	return slices.ContainsFunc(o.Lineage(), func(pid uint32) bool { return isInGroup(pid, thread) })
 }
 
 // holderOf is holderProcess, which it calls once for all descriptors of an opener.

@@ -140,6 +140,7 @@ func (s *State) searchLimit(mayBeLong bool) int {
 func (s *State) runSearches(mayBeLong bool) {
 	var rejected map[waitEdge]bool
 	var releasable map[ReportKey]bool
+	var shares userSuspicions
 	i, knowsAnswers := 0, false
 	for ; i < len(s.searchQueue) && s.searchLimit(mayBeLong) > 0; i++ {
 		limit := s.searchLimit(mayBeLong)
@@ -151,6 +152,10 @@ func (s *State) runSearches(mayBeLong bool) {
 		if !knowsAnswers {
 			rejected, releasable, knowsAnswers = s.rejectedEdges(), s.releasableLocks(), true
 			s.searchSteps -= s.cur.stepsIfBounded(len(s.cur.suspicions) + len(rejected))
+		}
+		if !shares.hasRoom(&s.cur, w.UID) {
+			s.startSweep()
+			continue
 		}
 		links, isComplete := s.findCycle(w, rejected, releasable, limit)
 		if links == nil && len(rejected) > 0 && (isComplete || mayBeLong) {
@@ -179,18 +184,20 @@ func (v *View) stepsIfBounded(steps int) int {
 // resumeSearches continues the searches that earlier entries deferred, after all new ones, and
 // defers those for which this entry has no steps left.
 func (s *State) resumeSearches(mayBeLong, wasDeferred bool) {
-	if !mayBeLong && len(s.searchQueue) == 0 {
+	if !mayBeLong && len(s.searchQueue) == 0 && wasDeferred == s.cur.HasDeferredSearch() {
 		return
 	}
 	s.searchQueue = append(s.searchQueue, s.cur.deferredSearches...)
 	if mayBeLong {
-		if s.cur.BoundsEntryWork() && (len(s.searchQueue) > 1 || s.cur.sweep.passes > 0) {
+		if s.cur.BoundsEntryWork() && (len(s.searchQueue) > 1 || s.cur.isSweeping() && !s.isSweepAtPair()) {
 			s.dropNeedlessSearches()
+			s.orderSearchesByUser()
 		}
 		s.runSearches(true)
 		s.continueSweep()
 	}
 	if s.cur.BoundsEntryWork() && len(s.searchQueue) > s.queueLimit {
+		s.orderSearchesByUser()
 		s.searchQueue = s.searchQueue[:s.queueLimit]
 		s.startSweep()
 	}
@@ -213,7 +220,7 @@ const sweepWaitsAtOnce = 64
 
 // continueSweep searches from further waits while the entry has steps.
 func (s *State) continueSweep() {
-	for sweep := &s.cur.sweep; sweep.passes > 0 && s.searchSteps > 0; {
+	for sweep := &s.cur.sweep; s.cur.isSweeping() && s.searchSteps > 0; {
 		from := &Report{ReportKey: sweep.next}
 		sweep.next = ReportKey{}
 		s.reportIndex.allWaits.AscendGreaterOrEqual(from, func(w *Report) bool {
@@ -297,7 +304,7 @@ func (s *State) hasWaitsAbove(ino uint64, itself bool) bool {
 // findCycle returns a shortest cycle through a wait, or nil. It ignores rejected dependencies and
 // releasable locks. A search that reaches the limit of steps is not complete.
 func (s *State) findCycle(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool, limit int) (links []CycleLink, isComplete bool) {
-	if links := s.findConversionPair(w, rejected, releasable); links != nil {
+	if links := s.findPair(w, rejected, releasable); links != nil {
 		s.searchSteps -= 2 * stepWait
 		return links, true
 	}
@@ -328,7 +335,7 @@ func (s *State) isLinkStillValid(l *CycleLink, next *Report) bool {
 	if w == nil || next == nil {
 		return false
 	}
-	if s.cur.BoundsEntryWork() && s.cur.convertedBlocker(w, next) != nil {
+	if s.cur.BoundsEntryWork() && s.findBlocker(w, next) != nil {
 		return true
 	}
 	f := s.newCycleFinder(next)

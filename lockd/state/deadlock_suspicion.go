@@ -71,7 +71,7 @@ const (
 func (v *View) Suspicions() []*Suspicion { return v.suspicions }
 
 // HasDeferredSearch reports whether a search for deadlocks waits for an entry of the leader.
-func (v *View) HasDeferredSearch() bool { return len(v.deferredSearches) > 0 || v.sweep.passes > 0 }
+func (v *View) HasDeferredSearch() bool { return len(v.deferredSearches) > 0 || v.isSweeping() }
 
 // Suspicion returns the suspicion with this ID, or nil if it has ended.
 func (v *View) Suspicion(id uint64) *Suspicion {

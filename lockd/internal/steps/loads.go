@@ -24,6 +24,7 @@ var loads = map[string]load{
 	"queue-behind-readers":  {run: queueBehindReaders, limit: 1<<16 - 2},
 	"queue-above-own-locks": {run: queueAboveOwnLocks, limit: 1 << 16},
 	"heirs-above-locks":     {run: heirsAboveTheirLocks, limit: 1 << 14, shortSize: 3000},
+	"crowd-in-deadlock":     {run: crowdInDeadlock, limit: 1 << 14},
 	"chain-of-processes":    {run: chainOfProcesses, limit: 1<<16 - 2},
 	"session-with-locks":    {run: sessionWithLocks, limit: 1<<20 - 2},
 	"persistent-locks":      {run: persistentLocks, limit: 1<<20 - 2},

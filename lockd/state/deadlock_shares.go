@@ -1,0 +1,61 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+)
+
+// One user can make thousands of deadlocks at once. With [View.BoundsEntryWork], that of another
+// user neither waits for their searches, nor finds the list of suspicions full.
+
+const (
+	// Beyond this many suspicions, the room is for users with fewer than fewUserSuspicions.
+	commonSuspicions  = maxSuspicions * 3 / 4
+	fewUserSuspicions = 32
+)
+
+// isSweeping reports whether a sweep is due and has room for what it may find. A sweep also makes
+// up for the searches that had no room.
+func (v *View) isSweeping() bool {
+	return v.sweep.passes > 0 && len(v.suspicions)+sweepWaitsAtOnce <= commonSuspicions
+}
+
+// userSuspicions counts the suspicions of each user during a series of searches, in which none
+// ends.
+type userSuspicions struct {
+	counted int
+	byUser  map[uint32]int
+}
+
+// hasRoom reports whether a user may have another suspicion.
+func (u *userSuspicions) hasRoom(v *View, uid uint32) bool {
+	if !v.BoundsEntryWork() || len(v.suspicions) < commonSuspicions {
+		return true
+	}
+	if u.byUser == nil {
+		u.byUser = make(map[uint32]int)
+	}
+	for _, x := range v.suspicions[u.counted:] {
+		// the two ends stand for a cycle, which may be long
+		first, last := v.Report(x.Links[0].Wait).UID, v.Report(x.Links[len(x.Links)-1].Wait).UID
+		if u.byUser[first]++; last != first {
+			u.byUser[last]++
+		}
+	}
+	u.counted = len(v.suspicions)
+	return u.byUser[uid] < fewUserSuspicions && len(v.suspicions) < maxSuspicions
+}
+
+// orderSearchesByUser puts the searches of users with few of them first.
+func (s *State) orderSearchesByUser() {
+	users, counts := make(map[ReportKey]uint32, len(s.searchQueue)), make(map[uint32]int)
+	for _, k := range s.searchQueue {
+		if w := s.cur.Report(k); w != nil {
+			users[k] = w.UID
+			counts[w.UID]++
+		}
+	}
+	if len(counts) > 1 {
+		slices.SortStableFunc(s.searchQueue, func(a, b ReportKey) int { return cmp.Compare(counts[users[a]], counts[users[b]]) })
+	}
+}
