@@ -199,6 +199,11 @@ func (d *deadlocks) isStillWaiting(v *state.View, l *state.CycleLink) bool {
 	if !w.Waits() || w.WaitsAt() != r.WaitsAt || w.Wanted != r.Mode {
 		return false
 	}
+	if l.Cause == state.CauseLock && l.Blocker.Session == d.session.id() {
+		// the process may have inherited the lock, although its report had no room to name it
+		held, _ := d.reporter.find(l.Blocker)
+		return held != nil && d.table.IsBlockedBy(w, &held.t)
+	}
 	if l.Cause != state.CauseWait {
 		return true // two incompatible locks are incompatible in every queue
 	}

@@ -144,3 +144,29 @@ func TestUsersTakeTurnsWithTheirReports(t *testing.T) {
 		}
 	})
 }
+
+// TestUnnamedInheritedLockIsNoDeadlock lets two heirs wait for the directory above their locks. The
+// report of the first one has room for only some of these.
+func TestUnnamedInheritedLockIsNoDeadlock(t *testing.T) {
+	const parent, stranger, first, second, threads, locks = 1, 2, 3, 4, 150, 600
+	bubble(t, func(r *rig) {
+		dir, file, gate := r.make("/d/"), r.make("/d/a"), r.make("/gate")
+		for range locks {
+			r.lock(file, queue.PR, parent)
+		}
+		held := r.lock(r.make("/d/b"), queue.PR, stranger)
+		r.lock(gate, queue.EX, stranger)
+		r.procs.set(func(p *processes) { p.heirs[parent] = []uint32{first, second} })
+		r.namedLocks()
+		for range threads { // these use up the budget of the first heir's user
+			r.must(r.h.LockAsync(call(first), new(lockd.Lock), lockd.Request{Ino: gate, Mode: queue.PR}))
+		}
+		r.namedLocks()
+		one := r.request(first, lockd.Request{Ino: dir, Mode: queue.EX}).mustWait()
+		two := r.request(second, lockd.Request{Ino: dir, Mode: queue.EX}).mustWait()
+		time.Sleep(20 * time.Second) // longer than DeadlockWait
+		r.h.Release(held)
+		r.h.Release(one.mustEnd(nil).l)
+		two.mustEnd(nil)
+	})
+}
