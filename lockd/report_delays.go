@@ -23,7 +23,8 @@ const (
 )
 
 // reportedCrowd is the number of locks of a file from which they are a crowd for a report. Each
-// reader that waits would otherwise be compared with all others.
+// reader that waits would otherwise be compared with all others. Below it, process.Owner reads all
+// their openers even without CompareWithAll.
 const reportedCrowd = 9
 
 // delayedLocks are the reported locks whose release a wait delays, ordered by ID. Waits share the
