@@ -141,6 +141,7 @@ func (s *State) runSearches(mayBeLong bool) {
 	var rejected map[waitEdge]bool
 	var releasable map[ReportKey]bool
 	var shares userSuspicions
+	found := make(longCycles)
 	i, knowsAnswers := 0, false
 	for ; i < len(s.searchQueue) && s.searchLimit(mayBeLong) > 0; i++ {
 		limit := s.searchLimit(mayBeLong)
@@ -152,14 +153,24 @@ func (s *State) runSearches(mayBeLong bool) {
 		if !knowsAnswers {
 			rejected, releasable, knowsAnswers = s.rejectedEdges(), s.releasableLocks(), true
 			s.searchSteps -= s.cur.stepsIfBounded(len(s.cur.suspicions) + len(rejected))
+			if mayBeLong {
+				found.addDenied(&s.cur)
+				s.searchSteps -= len(found)
+			}
 		}
 		if !shares.hasRoom(&s.cur, w.UID) {
 			s.startSweep()
 			continue
 		}
+		isUndenied, isFound := found[w.ReportKey]
+		if isUndenied {
+			continue
+		}
 		links, isComplete := s.findCycle(w, rejected, releasable, limit)
-		if links == nil && len(rejected) > 0 && (isComplete || mayBeLong) {
+		found.add(&s.cur, links, true)
+		if links == nil && !isFound && len(rejected) > 0 && (isComplete || mayBeLong) {
 			links, isComplete = s.findCycle(w, nil, releasable, limit)
+			found.add(&s.cur, links, false)
 		}
 		if links != nil {
 			s.addSuspicion(links)
@@ -169,6 +180,9 @@ func (s *State) runSearches(mayBeLong bool) {
 	}
 	if i > 0 {
 		s.searchQueue = append(s.searchQueue[:0], s.searchQueue[i:]...)
+	}
+	if len(found) > 0 {
+		s.searchQueue = slices.DeleteFunc(s.searchQueue, func(k ReportKey) bool { return found[k] })
 	}
 }
 
@@ -189,9 +203,11 @@ func (s *State) resumeSearches(mayBeLong, wasDeferred bool) {
 	}
 	s.searchQueue = append(s.searchQueue, s.cur.deferredSearches...)
 	if mayBeLong {
-		if s.cur.BoundsEntryWork() && (len(s.searchQueue) > 1 || s.cur.isSweeping() && !s.isSweepAtPair()) {
-			s.dropNeedlessSearches()
-			s.orderSearchesByUser()
+		if s.cur.BoundsEntryWork() && (len(s.searchQueue) > 1 || s.cur.isSweeping()) {
+			if s.orderSearchesByUser(); !s.canGuessNext() {
+				s.dropNeedlessSearches()
+				s.orderSearchesByUser()
+			}
 		}
 		s.runSearches(true)
 		s.continueSweep()
@@ -301,11 +317,11 @@ func (s *State) hasWaitsAbove(ino uint64, itself bool) bool {
 	return false
 }
 
-// findCycle returns a shortest cycle through a wait, or nil. It ignores rejected dependencies and
-// releasable locks. A search that reaches the limit of steps is not complete.
+// findCycle returns a guessed or a shortest cycle through a wait, or nil. It ignores rejected
+// dependencies and releasable locks. A search that reaches the limit of steps is not complete.
 func (s *State) findCycle(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool, limit int) (links []CycleLink, isComplete bool) {
-	if links := s.findPair(w, rejected, releasable); links != nil {
-		s.searchSteps -= 2 * stepWait
+	if links := s.guessCycle(w, rejected, releasable); links != nil {
+		s.searchSteps -= len(links) * stepWait
 		return links, true
 	}
 	f := s.newCycleFinder(w)

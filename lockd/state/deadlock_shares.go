@@ -14,6 +14,22 @@ const (
 	fewUserSuspicions = 32
 )
 
+// HasManySuspicions reports whether the waits of a user are in a crowd of suspected cycles.
+func (v *View) HasManySuspicions(uid uint32) bool {
+	count := 0
+	return slices.ContainsFunc(v.suspicions, func(x *Suspicion) bool {
+		if first, last := v.usersOf(x); first == uid || last == uid {
+			count++
+		}
+		return count == fewUserSuspicions
+	})
+}
+
+// usersOf returns the users at the two ends of a cycle. They stand for all, since it may be long.
+func (v *View) usersOf(x *Suspicion) (first, last uint32) {
+	return v.Report(x.Links[0].Wait).UID, v.Report(x.Links[len(x.Links)-1].Wait).UID
+}
+
 // isSweeping reports whether a sweep is due and has room for what it may find. A sweep also makes
 // up for the searches that had no room.
 func (v *View) isSweeping() bool {
@@ -36,8 +52,7 @@ func (u *userSuspicions) hasRoom(v *View, uid uint32) bool {
 		u.byUser = make(map[uint32]int)
 	}
 	for _, x := range v.suspicions[u.counted:] {
-		// the two ends stand for a cycle, which may be long
-		first, last := v.Report(x.Links[0].Wait).UID, v.Report(x.Links[len(x.Links)-1].Wait).UID
+		first, last := v.usersOf(x)
 		if u.byUser[first]++; last != first {
 			u.byUser[last]++
 		}

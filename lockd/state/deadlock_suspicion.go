@@ -61,6 +61,8 @@ type Answer struct {
 	Wrong bool // a link of the host is not correct, such as the order in a queue
 }
 
+func (a Answer) canRelease() bool { return !a.Stuck && !a.Wrong }
+
 const (
 	maxSuspicions = 1024
 	maxDeadlocks  = 32  // records that the state keeps
@@ -212,7 +214,7 @@ func (x *Suspicion) selfWaitLock() (lock ReportKey, ok bool) {
 // wait.
 func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
 	for _, x := range s.cur.suspicions {
-		if lock, ok := x.selfWaitLock(); ok && slices.ContainsFunc(x.Answers, func(a Answer) bool { return !a.Stuck && !a.Wrong }) {
+		if lock, ok := x.selfWaitLock(); ok && slices.ContainsFunc(x.Answers, Answer.canRelease) {
 			if releasable == nil {
 				releasable = make(map[ReportKey]bool)
 			}

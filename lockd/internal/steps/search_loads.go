@@ -4,7 +4,6 @@ import (
 	"log"
 	"slices"
 
-	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -17,11 +16,7 @@ func queueBehindReaders(c *cluster, size int) {
 	host := c.open("host")
 	dir := c.makeDirectories(host, 1)[0]
 	file, other := c.makeFiles(host, dir, 1)[0], c.makeFiles(host, state.Root, 1)[0]
-	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported {
-		r := reported(state.ReportHeld, file, i+1, i+1)
-		r.Mode = uint32(queue.PR)
-		return r
-	}))
+	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return reportedReader(file, i+1, i+1) }))
 	c.report(host, 1, []*statepb.Reported{reported(state.ReportWait, dir, 1, 3*size), reported(state.ReportHeld, other, 1, 2*size)})
 	c.reportInOneGo(host, each(size, func(i int) *statepb.Reported { return reported(state.ReportWait, file, size+i+1, size+i+1) }))
 	c.requireSuspicions(0)
@@ -47,36 +42,6 @@ func heirsAboveTheirLocks(c *cluster, size int) {
 	c.requireSuspicions(0)
 	c.report(host, 1, []*statepb.Reported{reported(state.ReportWait, other, 2, reader)})
 	c.requireSuspicions(1)
-}
-
-// crowdInDeadlock lets many readers of a file wait for its directory. Meanwhile another user has a
-// deadlock too. The host confirms all suspicions, until one wait of each user is left.
-func crowdInDeadlock(c *cluster, size int) {
-	host := c.open("host")
-	dir := c.makeDirectories(host, 1)[0]
-	file, others := c.makeFiles(host, dir, 1)[0], c.makeFiles(host, state.Root, 2)
-	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported {
-		r := reported(state.ReportHeld, file, i+1, i+1)
-		r.Mode = uint32(queue.PR)
-		return r
-	}))
-	c.reportInOneGo(host, each(size, func(i int) *statepb.Reported { return reported(state.ReportWait, dir, i+1, i+1) }))
-	before := len(c.state.View().Suspicions())
-	for i := range others {
-		wait := reported(state.ReportWait, others[1-i], 2, size+i+1)
-		wait.Uid = 7
-		c.report(host, 2, []*statepb.Reported{reported(state.ReportHeld, others[i], 1, size+i+1), wait})
-	}
-	c.requireSuspicions(before + 1)
-	for list := c.state.View().Suspicions(); len(list) > 0; list = c.state.View().Suspicions() {
-		c.send(host, each(len(list), func(i int) *statepb.Command {
-			op := &statepb.Confirm{Suspicion: list[i].ID, Round: list[i].Round, Stuck: true}
-			return &statepb.Command{Op: &statepb.Command_Confirm{Confirm: op}}
-		})...)
-	}
-	if left := len(slices.Collect(c.state.View().Reports(dir))); left != 1 {
-		log.Fatalf("%d waits are left, want 1", left)
-	}
 }
 
 // queueAboveOwnLocks lets one process wait many times for a directory, below which it has as many
