@@ -24,7 +24,7 @@ func (s strangers) Owner(tid uint32, _ process.File) lockd.Owner {
 
 type stranger struct{ owner }
 
-func (stranger) Files() iter.Seq[process.File] { return func(func(process.File) bool) {} }
+func (stranger) Files() iter.Seq2[process.File, int] { return func(func(process.File, int) bool) {} }
 
 // startBench starts a host with files at /d/0, /d/1 … and returns their inodes.
 func startBench(b testing.TB, files int) (*lockd.Host, []uint64) {

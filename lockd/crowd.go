@@ -63,6 +63,7 @@ func (h *Host) visitInParts(locks iter.Seq[*table.Lock], begin func(count int), 
 type requester struct {
 	process      uint32
 	files        []process.File // see Owner.Files
+	descriptors  []int          // their number for each file
 	hasMoreFiles bool           // files is not complete
 	crowdSize    int            // the number of locks from which a file has a crowd
 	hasCrowd     bool           // on one of the files, and it is not looked at as a whole
@@ -75,6 +76,7 @@ type requester struct {
 type lookLimits struct {
 	files     int    // the most that are read
 	crowdSize int    // see requester
+	freeSize  int    // a look at a whole crowd is free below this number of locks
 	uid       uint32 // whose allowance pays for a look at a whole crowd
 }
 
@@ -82,11 +84,11 @@ type lookLimits struct {
 // mutex.
 func (rp *reporter) lookAtRequester(owner Owner, limits lookLimits) *requester {
 	by := &requester{process: owner.Process(), crowdSize: limits.crowdSize}
-	for file := range owner.Files() {
+	for file, count := range owner.Files() {
 		if by.hasMoreFiles = len(by.files) == limits.files; by.hasMoreFiles {
 			return by
 		}
-		by.files = append(by.files, file)
+		by.files, by.descriptors = append(by.files, file), append(by.descriptors, count)
 	}
 	rp.mu.Lock()
 	by.hasCrowd = slices.ContainsFunc(by.files, func(file process.File) bool { return rp.lockCountOn(file) >= by.crowdSize })
@@ -95,7 +97,7 @@ func (rp *reporter) lookAtRequester(owner Owner, limits lookLimits) *requester {
 		return by
 	}
 	lineage := owner.Lineage()
-	if by.hasCrowd = !rp.payForWholeCrowds(by, lineage, limits.uid); by.hasCrowd {
+	if by.hasCrowd = !rp.payForWholeCrowds(by, lineage, limits); by.hasCrowd {
 		by.ancestors = slices.DeleteFunc(lineage, func(pid uint32) bool { return pid == by.process })
 	} else {
 		owner.CompareWithAll()

@@ -19,34 +19,63 @@ const (
 )
 
 // payForWholeCrowds reports whether a process is to be compared with all locks of its crowded
-// files, and takes that from the allowance of its user. There is no need if its lineage has a lock
-// on each of them. The caller does not hold the mutex.
-func (rp *reporter) payForWholeCrowds(by *requester, lineage []uint32, uid uint32) bool {
+// files, and takes that from the allowance of its user. It raises by.crowdSize if the process needs
+// the comparisons that are free. The caller does not hold the mutex.
+func (rp *reporter) payForWholeCrowds(by *requester, lineage []uint32, limits lookLimits) bool {
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
-	cost, unexplained := 0, make(map[process.File]bool)
+	largest := rp.largestUnexplainedCrowd(by, lineage)
+	if largest > 0 {
+		by.crowdSize = max(by.crowdSize, limits.freeSize)
+	}
+	if largest < by.crowdSize {
+		return false
+	}
+	cost := 0
 	for _, file := range by.files {
-		if count := rp.lockCountOn(file); count >= by.crowdSize && rp.devices[file.Dev] {
-			cost += count
-			unexplained[file] = true
+		if rp.isCrowdFor(by, file) {
+			cost += rp.lockCountOn(file)
 		}
 	}
-	if cost == 0 {
-		return false // a file of another file system has the number of a crowded one
-	}
-	left := fewRivals // the lineage may have a million locks
-	for l := range rp.reportedBy(lineage) {
-		if delete(unexplained, l.File); len(unexplained) == 0 {
-			return false
-		}
-		if left--; left == 0 {
-			break
-		}
-	}
-	if !rp.allowanceOf(uid).AllowN(time.Now(), cost) {
+	if !rp.allowanceOf(limits.uid).AllowN(time.Now(), cost) {
 		by.unpaid = cost
 	}
 	return by.unpaid == 0
+}
+
+// largestUnexplainedCrowd looks for crowded files of which a process has more descriptors than its
+// lineage has locks. It returns the most locks that one of them has, or 0.
+func (rp *reporter) largestUnexplainedCrowd(by *requester, lineage []uint32) (largest int) {
+	unexplained := make(map[process.File]int)
+	for i, file := range by.files {
+		if rp.isCrowdFor(by, file) {
+			unexplained[file] = min(by.descriptors[i], fewRivals)
+		}
+	}
+	left := fewRivals // the lineage may have a million other locks
+	for l := range rp.reportedBy(lineage) {
+		switch unexplained[l.File] {
+		case 0:
+			left--
+		case 1:
+			delete(unexplained, l.File)
+		default:
+			unexplained[l.File]--
+		}
+		if left == 0 || len(unexplained) == 0 {
+			break
+		}
+	}
+	for file := range unexplained {
+		largest = max(largest, rp.lockCountOn(file))
+	}
+	return largest
+}
+
+// isCrowdFor reports whether a file of a process is crowded. A file of another file system may have
+// the number of a crowded one.
+func (rp *reporter) isCrowdFor(by *requester, file process.File) bool {
+	return rp.devices[file.Dev] && rp.lockCountOn(file) >= by.crowdSize
 }
 
 // promiseAllowance reports whether the report of a wait lacks comparisons for which its user can

@@ -241,6 +241,23 @@ func TestHeirIsFoundInACrowd(t *testing.T) {
 	})
 }
 
+func TestReaderIsNotComparedWithAllOtherReaders(t *testing.T) {
+	const readers = lockd.ManyLocks / 2
+	procs := &countingProcesses{processes: newProcesses()}
+	bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {
+		dir, file := r.make("/d/"), r.make("/d/a")
+		for i := range uint32(readers) {
+			r.lock(file, queue.PR, 10+i)
+		}
+		time.Sleep(time.Second) // until all is reported
+		before := procs.count.Load()
+		r.must(r.h.LockAsync(call(10), new(lockd.Lock), lockd.Request{Ino: dir, Mode: queue.EX}))
+		if n := procs.count.Load() - before; n > 1 {
+			t.Errorf("%d questions about descriptors for a process that has one", n)
+		}
+	})
+}
+
 func TestHandOverKeepsFewNoticesOfAUserWithManyStreams(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

@@ -93,10 +93,13 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 		d.mu.Unlock()
 
 		if confirmed < x.Round && (!stands || !part.isSearching) {
-			isOld := func() bool {
-				return !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
-			}
-			stuck := stands && d.processesUnchanged(part) && (isOld() || d.isCycleStuck(id, part, isOld))
+			hasTimeLimit := !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0
+			isOld := func() bool { return hasTimeLimit && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait) }
+			isCycle := stands && d.processesUnchanged(part)
+			stuck := isCycle && (isOld() || d.isCycleStuck(id, part, isOld))
+			// A denial makes all hosts search for other cycles, and in a crowd each of these would be
+			// denied too. So the host waits for the time limit there.
+			delaysDenial := !stuck && isCycle && hasTimeLimit && d.View().HasManySuspicions(part.uid)
 			d.mu.Lock()
 			if stuck {
 				_, stuck = d.localPartOf(x) // check again
@@ -106,7 +109,7 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 			case stuck:
 				confirmed = x.Round
 				d.answerSuspicion(x, true, false)
-			case denied < x.Round:
+			case denied < x.Round && !delaysDenial:
 				denied = x.Round
 				d.answerSuspicion(x, false, !stands)
 			}

@@ -25,7 +25,15 @@ type many struct {
 // hosts runs a test with n hosts in fake time.
 func hosts(t *testing.T, n int, f func(m *many)) {
 	t.Helper()
-	bubble(t, func(r *rig) {
+	hostsAtFirstLevel(t, n, func(m *many) {
+		m.raiseLevel()
+		f(m)
+	})
+}
+
+func hostsAtFirstLevel(t *testing.T, n int, f func(m *many)) {
+	t.Helper()
+	bubbleAtFirstLevel(t, lockd.Config{}, func(r *rig) {
 		m := &many{rig: r, hosts: []*lockd.Host{r.h}, members: []*lockdtest.Member{r.m}, procs: []*processes{r.procs}}
 		r.procs.strict = true
 		for i := 1; i < n; i++ {

@@ -365,7 +365,10 @@ func (c *crowd) describe() (text string) {
 // randomRun runs a crowd for half a minute and returns the number of deadlocks.
 func randomRun(t *testing.T, seed uint64, ordered bool) (found int) {
 	rng := rand.New(rand.NewPCG(seed, 0))
-	hosts(t, 1+int(seed%3), func(m *many) {
+	hostsAtFirstLevel(t, 1+int(seed%3), func(m *many) {
+		if seed%4 != 0 {
+			m.raiseLevel()
+		}
 		c := &crowd{many: m, ordered: ordered, end: time.Now().Add(20 * time.Second), stuck: map[int]time.Time{}, over: make(chan struct{})}
 		c.dir = m.make("/d/")
 		c.inos = append(c.inos, c.dir, m.make("/d/a"), m.make("/d/b"), m.make("/d/c"), m.make("/y"), m.make("/r"))

@@ -313,3 +313,37 @@ func TestTwoConversionsOfOneProcessEndAfterTheDeadlockWait(t *testing.T) {
 		older.mustEnd(nil)
 	})
 }
+
+// TestCrowdWithThreadsEndsAfterOneDeadlockWait lets the readers of one user convert one after the
+// other. Only their first cycles are denied, since each denial costs all hosts a search.
+func TestCrowdWithThreadsEndsAfterOneDeadlockWait(t *testing.T) {
+	const readers, user = 200, 7
+	bubble(t, func(r *rig) {
+		ino, locks := r.make("/a"), make([]lockd.Lock, readers)
+		for i := range uint32(readers) {
+			r.must(r.h.Lock(&lockd.Call{PID: i + 1, UID: user}, &locks[i], lockd.Request{Ino: ino, Mode: queue.PR}))
+			r.procs.set(func(p *processes) { p.busy[i+1] = true })
+		}
+		var waits []*pendingCall
+		for i := range uint32(readers) {
+			waits = append(waits, r.converting(&locks[i], i+1, queue.EX, 0))
+			time.Sleep(10 * time.Millisecond)
+		}
+		time.Sleep(7 * time.Second)
+		denials := 0
+		for _, x := range r.h.View().Suspicions() {
+			denials += len(x.Answers)
+		}
+		if n := r.h.Status().Deadlocks; n > 0 || denials == 0 || denials > 32 {
+			t.Errorf("%d verdicts and %d denials before the time limit, want only a few denials", n, denials)
+		}
+		time.Sleep(6 * time.Second)
+		if n := r.h.Status().Deadlocks; n != readers-1 {
+			t.Errorf("%d verdicts after the time limit, want %d", n, readers-1)
+		}
+		for _, w := range waits[1:] {
+			r.h.Release(w.mustEnd(lockd.ErrDeadlock).l)
+		}
+		waits[0].mustEnd(nil)
+	})
+}

@@ -101,7 +101,6 @@ func fenceBubbleWith(t *testing.T, cfg lockd.Config, f func(r *fenceRig)) {
 	bubbleWith(t, cfg, func(base *rig) {
 		g.dead = make(chan struct{}) // a channel of the bubble
 		r := &fenceRig{rig: base, g: g}
-		r.raiseLevel()
 		r.log.Lead()
 		r.other, _ = r.start(lockd.Config{Name: "host2", Guard: newFakeGuard()})
 		r.dir, r.file = r.make("/vms/"), r.make("/vms/a")

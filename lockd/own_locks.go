@@ -40,7 +40,7 @@ func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) 
 		pid = c.PID
 	}
 	w.hasSample = false
-	limits := lookLimits{files: maxRivals, crowdSize: ManyLocks, uid: l.t.UID}
+	limits := lookLimits{files: maxRivals, crowdSize: fewRivals + 1, freeSize: ManyLocks, uid: l.t.UID}
 	seen := make(map[*table.Lock]bool)
 	rivals := h.newRivals(l, mode, nil, seen)
 	for range maxLookups {

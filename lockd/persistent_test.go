@@ -36,7 +36,7 @@ func (r *rig) mustHaveRecords(areOrphans ...bool) {
 }
 
 func TestPersistentLockNeedsItsLevelAndNoTTL(t *testing.T) {
-	bubble(t, func(r *rig) {
+	bubbleAtFirstLevel(t, lockd.Config{}, func(r *rig) {
 		req := persistent(r.make("/a"))
 		r.request(1, req).mustEnd(lockd.ErrFormatLevel)
 		r.raiseLevel()
@@ -50,7 +50,6 @@ func TestPersistentLockNeedsItsLevelAndNoTTL(t *testing.T) {
 // meanwhile.
 func TestPersistentGrantWaitsForItsRecord(t *testing.T) {
 	bubble(t, func(r *rig) {
-		r.raiseLevel()
 		req := persistent(r.make("/a"))
 		r.h.Release(r.lock(req.Ino, queue.EX, 1))
 		r.m.SetDeaf(true)
@@ -69,7 +68,6 @@ func TestPersistentGrantWaitsForItsRecord(t *testing.T) {
 
 func TestRequestClosedBeforeItsRecordLeavesNothing(t *testing.T) {
 	bubble(t, func(r *rig) {
-		r.raiseLevel()
 		ino, notices := r.make("/a"), new(recorder)
 		r.h.Release(r.lock(ino, queue.EX, 1))
 		r.m.SetDeaf(true)
@@ -87,7 +85,6 @@ func TestRequestClosedBeforeItsRecordLeavesNothing(t *testing.T) {
 // One of the locks is closed, and stays in the table because its process has the directory.
 func TestPersistentLocksAreTakenOver(t *testing.T) {
 	bubble(t, func(r *rig) {
-		r.raiseLevel()
 		dir := r.lock(r.make("/d/"), queue.EX, 1)
 		closed := r.request(1, persistent(r.make("/d/f"))).mustEnd(nil).l
 		held := r.request(2, persistent(r.make("/a"))).mustEnd(nil).l
@@ -106,7 +103,6 @@ func TestPersistentLocksAreTakenOver(t *testing.T) {
 // locks. It still names the orphan lock, beside few others and beside many.
 func TestWaitForDirectoryNamesOrphanLockAmongOthers(t *testing.T) {
 	bubble(t, func(r *rig) {
-		r.raiseLevel()
 		leave := func(pid uint32, path string, mode queue.Mode) {
 			req := persistent(r.make(path))
 			req.Mode = mode
@@ -139,7 +135,6 @@ func TestWaitForDirectoryNamesOrphanLockAmongOthers(t *testing.T) {
 // unknown.
 func TestUnansweredUpdateExcludesLaterLocks(t *testing.T) {
 	bubbleWith(t, lockd.Config{OpTimeout: time.Second}, func(r *rig) {
-		r.raiseLevel()
 		dirIno, ino := r.make("/d/"), r.make("/d/f")
 		r.h.Release(r.lock(ino, queue.PR, 2))
 		dir := r.lock(dirIno, queue.EX, 1)
@@ -161,7 +156,6 @@ func TestUnansweredUpdateExcludesLaterLocks(t *testing.T) {
 func TestRevokeEndsOneOfEqualPersistentLocks(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, _ := r.hosts(2)
-		r.raiseLevel()
 		req := lockd.Request{Ino: r.make("/a"), Mode: queue.PR, Flags: queue.Persistent}
 		for range 3 {
 			r.request(1, req).mustEnd(nil)
@@ -176,7 +170,6 @@ func TestRevokeEndsOneOfEqualPersistentLocks(t *testing.T) {
 func TestAdoptionTakesTheOldestOrphanLockOfItsHostFirst(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, _ := r.hosts(2)
-		r.raiseLevel()
 		ino := r.make("/a")
 		for _, pid := range []uint32{5, 4, 3, 2, 1, 6} { // each of another user
 			h, l := hosts[pid%2], new(lockd.Lock)
@@ -197,7 +190,6 @@ func TestAdoptionTakesTheOldestOrphanLockOfItsHostFirst(t *testing.T) {
 
 func TestAdoptionCountsAgainstTheLimitOfItsUser(t *testing.T) {
 	bubbleWith(t, lockd.Config{Limits: lockd.Limits{UserLocks: 1}}, func(r *rig) {
-		r.raiseLevel()
 		own, other := persistent(r.make("/a")), persistent(r.make("/b"))
 		r.h.Release(r.request(1, own).mustEnd(nil).l)
 		r.h.Release(r.request(2, other).mustEnd(nil).l)

@@ -42,7 +42,7 @@ type Owner interface {
 	CompareWithAll()
 	// Files yields the files whose descriptors it may have inherited, and perhaps others: see
 	// process.Owner.
-	Files() iter.Seq[process.File]
+	Files() iter.Seq2[process.File, int]
 	// Process returns the process, 0 if it has ended.
 	Process() uint32
 	// Lineage returns the process and its ancestors.

@@ -306,7 +306,6 @@ func TestConvertedLockHearsOfWaiterBehindAnother(t *testing.T) {
 func TestLockedDirectoryKeepsItsName(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
-		r.raiseLevel()
 		file := r.make("/d/a")
 		dir := r.h.View().Node(file).Parent
 		rename := func(h *lockd.Host) error {

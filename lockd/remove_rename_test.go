@@ -143,8 +143,6 @@ func TestRemovalOfFileLockedOnThisHost(t *testing.T) {
 func TestLocksOfOtherHostOutliveName(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/x")
-		_, err := r.h.Execute(nil, &statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: state.NewestLevel}}})
-		r.must(err)
 		other, _ := r.start(lockd.Config{Name: "host2"})
 		l, named := &lockd.Lock{OutlivesName: true}, new(lockd.Lock)
 		r.must(other.Lock(call(9), l, lockd.Request{Ino: ino, Mode: queue.PR}))

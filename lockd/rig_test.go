@@ -40,6 +40,15 @@ func bubble(t *testing.T, f func(r *rig)) { bubbleWith(t, lockd.Config{}, f) }
 
 func bubbleWith(t *testing.T, cfg lockd.Config, f func(r *rig)) {
 	t.Helper()
+	bubbleAtFirstLevel(t, cfg, func(r *rig) {
+		r.raiseLevel()
+		f(r)
+	})
+}
+
+// bubbleAtFirstLevel is bubbleWith for a cluster that has not raised its format level.
+func bubbleAtFirstLevel(t *testing.T, cfg lockd.Config, f func(r *rig)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{T: t, log: lockdtest.New(), procs: newProcesses()}
 		t.Cleanup(r.log.Close)
@@ -318,9 +327,9 @@ func (o owner) Lineage() []uint32 {
 	return pids
 }
 
-func (o owner) Files() iter.Seq[process.File] {
+func (o owner) Files() iter.Seq2[process.File, int] {
 	// as all locks have it here
-	return func(yield func(process.File) bool) { yield(process.File{}) }
+	return func(yield func(process.File, int) bool) { yield(process.File{}, 1) }
 }
 
 // who returns a thread that has a descriptor, 0 if there is none.

@@ -1,6 +1,7 @@
 package process
 
 import (
+	"maps"
 	"os"
 	"slices"
 	"testing"
@@ -78,7 +79,7 @@ func TestStrangerWithTheFilesOfAnOpener(t *testing.T) {
 	if n := in.lookups.Load(); len(held) < count || inherited != len(held)-count || n > 20*count {
 		t.Errorf("%d of %d files are inherited, and %d descriptors were read", inherited, len(held), n)
 	}
-	if n := len(slices.Collect(in.Owner(child, File{}).Files())); n != inherited {
+	if n := len(maps.Collect(in.Owner(child, File{}).Files())); n != inherited {
 		t.Errorf("%d files may be inherited, want %d", n, inherited)
 	}
 }

@@ -218,15 +218,16 @@ func (o *Owner) Complete() bool {
 	return !o.isPartial
 }
 
-// Files returns the files that the process has open, except the descriptor on which it makes its
-// request. For a process with many descriptors these are only the ones that it may have inherited.
-func (o *Owner) Files() iter.Seq[File] {
+// Files returns the files that the process has open and its number of descriptors for each. It
+// leaves out a file if the only one is that of its request. For a process with many descriptors
+// these are only the ones that it may have inherited.
+func (o *Owner) Files() iter.Seq2[File, int] {
 	if o.pid != 0 {
 		o.readFiles()
 	}
-	return func(yield func(File) bool) {
-		for file := range o.files {
-			if len(o.unmatchedOf(file)) > 0 && !yield(file) {
+	return func(yield func(File, int) bool) {
+		for file, fds := range o.files {
+			if len(o.unmatchedOf(file)) > 0 && !yield(file, len(fds)) {
 				return
 			}
 		}

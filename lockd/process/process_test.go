@@ -3,6 +3,7 @@ package process
 import (
 	"bufio"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -356,7 +357,7 @@ func TestOwnerIgnoresRequestFile(t *testing.T) {
 	path, file := newFile(t)
 	parent := start(t, "bash", `exec 9<>"$1"; ( exec 8<>"$1"; echo $BASHPID; exec sleep 1000 ) & wait`, path)
 	child := parent.number() // it has the inherited descriptor 9, and 8
-	has := func(o *Owner) bool { return slices.Contains(slices.Collect(o.Files()), file) }
+	has := func(o *Owner) bool { return maps.Collect(o.Files())[file] > 0 }
 	if !has(OwnerOf(parent.pid(), File{})) || has(OwnerOf(parent.pid(), file)) {
 		t.Error("one descriptor: it must count unless the request is made on it")
 	}

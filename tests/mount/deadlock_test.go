@@ -85,7 +85,8 @@ func TestNestedFlocksDeadlock(t *testing.T) {
 }
 
 // TestDetachedHeirInACrowd lets a process wait that has left its parents, and has moved an
-// inherited descriptor to another number. Many other processes have locked that file.
+// inherited descriptor to another number. Many other processes have locked that file, and so has
+// the heir itself.
 func TestDetachedHeirInACrowd(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
@@ -97,7 +98,7 @@ func TestDetachedHeirInACrowd(t *testing.T) {
 	}
 	opener.MustRun("exec 9<$M/a@pr")
 	other.WaitUntil("test $(ls $M/.lockfs/held/a | wc -l) = 37")
-	opener.MustRun("setsid --fork flock $M/b touch $M/done 5<&9 9<&-")
+	opener.MustRun(`setsid --fork sh -c "exec flock $M/b touch $M/done 4<$M/a@pr" 5<&9 9<&-`)
 	other.WaitUntil("cat $M/.lockfs/waiting/b/* | grep -q ^inherits=")
 	other.MustRun("exec 8<&-")
 	other.WaitUntil("test -e $M/done")
