@@ -67,6 +67,7 @@ type requester struct {
 	hasMoreFiles bool           // files is not complete
 	crowdSize    int            // the number of locks from which a file has a crowd
 	hasCrowd     bool           // on one of the files, and it is not looked at as a whole
+	hasPaid      bool           // for a look at the whole crowds
 	unpaid       int            // the comparisons with its crowds, if the allowance was too small
 	ancestors    []uint32       // see Owner.Lineage; nil without a crowd
 	tally        *table.Tally   // of its request; may be nil
@@ -100,6 +101,7 @@ func (rp *reporter) lookAtRequester(owner Owner, limits lookLimits) *requester {
 	if by.hasCrowd = !rp.payForWholeCrowds(by, lineage, limits); by.hasCrowd {
 		by.ancestors = slices.DeleteFunc(lineage, func(pid uint32) bool { return pid == by.process })
 	} else {
+		by.hasPaid = true
 		owner.CompareWithAll()
 	}
 	return by

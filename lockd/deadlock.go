@@ -93,25 +93,22 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 		d.mu.Unlock()
 
 		if confirmed < x.Round && (!stands || !part.isSearching) {
-			hasTimeLimit := !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0
-			isOld := func() bool { return hasTimeLimit && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait) }
-			isCycle := stands && d.processesUnchanged(part)
-			stuck := isCycle && (isOld() || d.isCycleStuck(id, part, isOld))
-			// A denial makes all hosts search for other cycles, and in a crowd each of these would be
-			// denied too. So the host waits for the time limit there.
-			delaysDenial := !stuck && isCycle && hasTimeLimit && d.View().HasManySuspicions(part.uid)
+			answer := &statepb.Confirm{Wrong: true}
+			if stands {
+				answer = d.judgeCycle(x, part, begin, denied < x.Round)
+			}
 			d.mu.Lock()
-			if stuck {
-				_, stuck = d.localPartOf(x) // check again
+			if answer.GetStuck() {
+				_, answer.Stuck = d.localPartOf(x) // check again
 			}
 			switch {
-			case d.session.id() != session, d.View().Suspicion(id) == nil:
-			case stuck:
+			case answer == nil, d.session.id() != session, d.View().Suspicion(id) == nil:
+			case answer.Stuck:
 				confirmed = x.Round
-				d.answerSuspicion(x, true, false)
-			case denied < x.Round && !delaysDenial:
+				d.answerSuspicion(x, answer)
+			case denied < x.Round:
 				denied = x.Round
-				d.answerSuspicion(x, false, !stands)
+				d.answerSuspicion(x, answer)
 			}
 			d.unlock()
 		}
@@ -125,17 +122,39 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 	}
 }
 
+// judgeCycle looks at the processes of a cycle that the host has known since begin. It returns the
+// answer, or nil if none is due. The caller does not hold the mutex.
+func (d *deadlocks) judgeCycle(x *state.Suspicion, part localPart, begin int64, mayDeny bool) *statepb.Confirm {
+	hasTimeLimit := !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0
+	isOld := func() bool { return hasTimeLimit && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait) }
+	switch {
+	case !d.processesUnchanged(part):
+		return &statepb.Confirm{}
+	case isOld() || d.isCycleStuck(x.ID, part, isOld):
+		return &statepb.Confirm{Stuck: true}
+	case !mayDeny || d.View().Suspicion(x.ID) == nil:
+		return nil
+	case hasTimeLimit && d.View().HasManySuspicions(part.uid):
+		// A denial makes all hosts search for other cycles, and in a crowd each of these would be
+		// denied too. So the host waits for the time limit.
+		return nil
+	case len(x.Links) > state.MaxNamedLinks || !d.View().BoundsEntryWork():
+		return &statepb.Confirm{}
+	}
+	return &statepb.Confirm{FreeLinks: d.findFreeLinks(part)}
+}
+
 // answerSuspicion tells the state whether this host's part of a cycle is stuck, or wrong because a
 // wait or lock is over. The caller holds the mutex.
-func (d *deadlocks) answerSuspicion(x *state.Suspicion, stuck, wrong bool) {
-	d.proposer.queueInternal(&statepb.Command{Op: &statepb.Command_Confirm{Confirm: &statepb.Confirm{
-		Suspicion: x.ID, Round: x.Round, Stuck: stuck, Wrong: wrong,
-	}}})
+func (d *deadlocks) answerSuspicion(x *state.Suspicion, answer *statepb.Confirm) {
+	answer.Suspicion, answer.Round = x.ID, x.Round
+	d.proposer.queueInternal(&statepb.Command{Op: &statepb.Command_Confirm{Confirm: answer}})
 }
 
 // localPart is this host's part of a cycle: the locks that its processes would have to release.
 type localPart struct {
 	descriptors []process.Descriptor
+	links       []int           // the place of each descriptor in the cycle
 	reports     []*state.Report // of these locks
 	uid         uint32          // of one of the waits
 	// ignoresDeadlockWait says that the cycle is a deadlock only if no thread can release a lock,
@@ -174,14 +193,14 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 				return p, false
 			}
 			if !held.convertsAsync() {
-				p.descriptors = append(p.descriptors, descriptorOf(&held.t))
+				p.descriptors, p.links = append(p.descriptors, descriptorOf(&held.t)), append(p.links, i)
 			}
 			p.reports = append(p.reports, r)
 			if next := v.Report(x.Links[(i+1)%len(x.Links)].Wait); next != nil && slices.Contains(next.HeldByParents, l.Blocker) {
 				p.ignoresDeadlockWait = true
 			}
 		case state.CauseRange:
-			p.descriptors = append(p.descriptors, process.Descriptor{Opener: l.BlockerPID})
+			p.descriptors, p.links = append(p.descriptors, process.Descriptor{Opener: l.BlockerPID}), append(p.links, i)
 		}
 	}
 	return p, true

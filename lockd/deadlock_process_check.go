@@ -71,6 +71,28 @@ func (d *deadlocks) checkNextBatch(uid uint32) bool {
 	return len(b.descriptors) > 1 && !d.cfg.Processes.CanRelease(slices.Collect(maps.Keys(all)), d.threads)
 }
 
+// findFreeLinks returns state.Answer.FreeLinks for a part of a cycle that is not stuck. Its other
+// locks may still be in a deadlock. It looks for heirs only if no opener can release its lock.
+func (d *deadlocks) findFreeLinks(part localPart) (free uint64) {
+	if len(part.links) == 1 {
+		return 0 // there is no other
+	}
+	d.isStuck(part.uid, func(descriptors []process.Descriptor, threads process.Threads) bool {
+		for i, link := range part.links {
+			if d.cfg.Processes.OpenerCanRelease(descriptors[i:i+1], threads) {
+				free |= 1 << link
+			}
+		}
+		return free != 0
+	}, part.descriptors)
+	for i, link := range part.links {
+		if free == 0 && !d.isStuck(part.uid, d.cfg.Processes.CanRelease, part.descriptors[i:i+1]) {
+			free = 1 << link
+		}
+	}
+	return free
+}
+
 // processCheck identifies the waits that share one check of the processes: those for one lock, or
 // all of a process that has many.
 type processCheck struct {

@@ -347,3 +347,18 @@ func TestCrowdWithThreadsEndsAfterOneDeadlockWait(t *testing.T) {
 		waits[0].mustEnd(nil)
 	})
 }
+
+func TestProcessWithThreadsHidesNoDeadlockOfOthers(t *testing.T) {
+	bubbleWith(t, lockd.Config{DeadlockWait: -1}, func(r *rig) {
+		ino := r.make("/a")
+		locks := []*lockd.Lock{r.lock(ino, queue.PR, 1), r.lock(ino, queue.PR, 2), r.lock(ino, queue.PR, 3)}
+		r.procs.set(func(p *processes) { p.busy[1] = true })
+		first := r.converting(locks[0], 1, queue.EX, 0).mustWait()
+		second := r.converting(locks[1], 2, queue.EX, 0).mustWait()
+		time.Sleep(time.Second) // until their cycle is denied
+		r.h.Release(r.converting(locks[2], 3, queue.EX, 0).mustEnd(lockd.ErrDeadlock).l)
+		close(first.mustWait().cancel)
+		r.h.Release(first.mustEnd(lockd.ErrInterrupted).l)
+		second.mustEnd(nil)
+	})
+}

@@ -48,6 +48,7 @@ type waiter struct {
 	endSearch     chan struct{} // closed when finished; nil: no goroutine searches
 	searchAgain   bool          // the goroutine has to do so again
 	hasLongSearch bool          // and a short search is not enough
+	isDetached    bool          // see searchAsDetachedHeir
 	hasSample     bool          // the last search may have listed only a sample of them
 	charge        memory.Charge // for a long list of them
 }

@@ -41,12 +41,15 @@ func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) 
 	}
 	w.hasSample = false
 	limits := lookLimits{files: maxRivals, crowdSize: fewRivals + 1, freeSize: ManyLocks, uid: l.t.UID}
-	seen := make(map[*table.Lock]bool)
+	seen, isDetached := make(map[*table.Lock]bool), w.isDetached
 	rivals := h.newRivals(l, mode, nil, seen)
 	for range maxLookups {
 		h.unlock()
 		c.ParkOnce()
 		owner := h.cfg.Processes.Owner(pid, w.file(l))
+		if isDetached {
+			owner.CompareWithAll()
+		}
 		for _, r := range rivals {
 			if owner.Has(r.desc) {
 				own.Locks = append(own.Locks, r.lock)

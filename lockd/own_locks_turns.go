@@ -83,6 +83,15 @@ func (h *Host) searchOwnLocks(l *Lock) {
 	})
 }
 
+// searchAsDetachedHeir repeats the search of a request once, after its report has found inherited
+// locks in a crowd. The first search was cheaper, and has missed descriptors with new numbers.
+func (h *Host) searchAsDetachedHeir(l *Lock) {
+	if w := l.wait; w != nil && !w.isDetached {
+		w.isDetached = true
+		h.searchOwnLocks(l)
+	}
+}
+
 // searchAgainAfter is the time in which the grants to one process share their searches.
 const searchAgainAfter = 50 * time.Millisecond
 

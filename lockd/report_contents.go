@@ -25,6 +25,8 @@ type unsentReport struct {
 	bounded bool         // the wait ends by itself after a time
 	file    process.File // of the descriptor for which the process waits
 	delayed delayedLocks
+	// its user has had maxLookTime, so it is left to a later entry
+	isPostponed bool
 }
 
 // newLockReport describes a lock that is held, under a new ID.

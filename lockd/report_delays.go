@@ -9,6 +9,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -27,6 +28,10 @@ const (
 // their openers even without CompareWithAll.
 const reportedCrowd = 9
 
+// maxLookTime is the time for the waits of one user in one entry of reports, apart from the last
+// wait. The reports of all other users wait meanwhile.
+const maxLookTime = 100 * time.Millisecond
+
 // delayedLocks are the reported locks whose release a wait delays, ordered by ID. Waits share the
 // lists.
 type delayedLocks struct {
@@ -34,6 +39,8 @@ type delayedLocks struct {
 	ofParents []*statepb.ReportKey
 	parents   []uint32
 	unpaid    int // see requester; inherited may lack locks unless it is 0
+	// a comparison with a whole crowd has found inherited locks
+	isDetached bool
 }
 
 // delayBudget counts the locks that reported waits name beyond fewDelayedLocks. It is guarded by
@@ -124,27 +131,33 @@ func (rp *reporter) findDelayedLocks(list []unsentReport) {
 	parentsOf := make(map[uint32][]uint32)
 	// by the first parent, which determines the others
 	ofParents := make(map[uint32][]*statepb.ReportKey)
-	for i := range list {
-		x, r := &list[i], list[i].report
-		if x.wait == nil || r.Pid == 0 {
-			continue
-		}
+	look := func(x *unsentReport) {
+		r := x.report
 		pid := cmp.Or(r.Tgid, r.Pid)
 		query := processLockQuery{process: pid, except: r.Tgid, uid: r.Uid}
 		if r.Kind == uint32(state.ReportConversion) {
 			query.converted = x.file
 		}
-		x.delayed = getOrCompute(inherited, query, func() (d delayedLocks) {
-			d.inherited, d.unpaid = rp.locksOfProcess(query, x.file)
-			return d
-		})
+		x.delayed = getOrCompute(inherited, query, func() delayedLocks { return rp.locksOfProcess(query, x.file) })
 		if x.bounded {
 			// the wait has a time limit, so it delays the locks of its parents only until then
-			continue
+			return
 		}
 		if parents := getOrCompute(parentsOf, pid, func() []uint32 { return rp.cfg.Processes.WaitingParents(pid) }); len(parents) > 0 {
 			x.delayed.parents = parents
 			x.delayed.ofParents = getOrCompute(ofParents, parents[0], func() []*statepb.ReportKey { return rp.locksOfParents(parents, r.Uid) })
+		}
+	}
+	spent := make(map[uint32]time.Duration) // by user
+	for i := range list {
+		x, uid := &list[i], list[i].report.Uid
+		if x.wait == nil || x.report.Pid == 0 {
+			continue
+		}
+		if x.isPostponed = spent[uid] >= maxLookTime; !x.isPostponed {
+			begin := time.Now()
+			look(x)
+			spent[uid] += time.Since(begin)
 		}
 	}
 }
@@ -162,8 +175,7 @@ func getOrCompute[K comparable, V any](known map[K]V, key K, compute func() V) V
 // locksOfParents returns the reported locks that some processes have, each once.
 func (rp *reporter) locksOfParents(parents []uint32, uid uint32) (keys []*statepb.ReportKey) {
 	for _, pid := range parents {
-		locks, _ := rp.locksOfProcess(processLockQuery{process: pid, uid: uid}, process.File{})
-		keys = append(keys, locks...)
+		keys = append(keys, rp.locksOfProcess(processLockQuery{process: pid, uid: uid}, process.File{}).inherited...)
 	}
 	return sortKeys(keys)
 }
@@ -186,8 +198,8 @@ type processLockQuery struct {
 // locksOfProcess returns the reported locks that a process has. It looks at the files that the
 // process has open, however many locks the host has. If the process has many descriptors, it finds
 // only the locks that the process may have inherited, and those that the host knows to be its own.
-// For requestFile see process.OwnerOf, and for unpaid see requester.
-func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) (keys []*statepb.ReportKey, unpaid int) {
+// For requestFile see process.OwnerOf. The result says nothing of its parents.
+func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) delayedLocks {
 	type candidate struct {
 		key  *statepb.ReportKey
 		desc process.Descriptor
@@ -214,12 +226,13 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 		}
 	}
 	rp.mu.Unlock()
+	var keys []*statepb.ReportKey
 	for _, l := range locks {
 		if len(keys) < maxDelayedLocks && owner.Has(l.desc) {
 			keys = append(keys, l.key)
 		}
 	}
-	return sortKeys(keys), by.unpaid
+	return delayedLocks{inherited: sortKeys(keys), unpaid: by.unpaid, isDetached: by.hasPaid && len(keys) > 0}
 }
 
 // openOn returns the held locks whose descriptors are open on a file. The caller holds the mutex.

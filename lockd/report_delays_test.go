@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // namedLocks returns how many locks the reports of waits name, by user.
@@ -141,6 +142,28 @@ func TestUsersTakeTurnsWithTheirReports(t *testing.T) {
 		}
 		if ids[other] != 3 {
 			t.Errorf("the other user has report %d, want the one after the lock and the first wait", ids[other])
+		}
+	})
+}
+
+func TestSlowReportsOfOneUserDoNotDelayThoseOfAnother(t *testing.T) {
+	const flooder, other, waits = 7, 2, 200
+	bubble(t, func(r *rig) {
+		gate := r.make("/gate")
+		r.lock(gate, queue.EX, 1)
+		for i := range uint32(waits) {
+			r.must(r.h.LockAsync(&lockd.Call{PID: 10 + i, UID: flooder}, new(lockd.Lock), lockd.Request{Ino: gate, Mode: queue.EX}))
+		}
+		r.procs.set(func(p *processes) { p.during = func() { time.Sleep(100 * time.Millisecond) } })
+		time.Sleep(time.Second)
+		r.must(r.h.LockAsync(call(other), new(lockd.Lock), lockd.Request{Ino: gate, Mode: queue.EX}))
+		time.Sleep(time.Second)
+		if !slices.ContainsFunc(slices.Collect(r.h.View().Reports(gate)), func(w *state.Report) bool { return w.Tgid == other }) {
+			t.Error("the wait of the other user is not reported")
+		}
+		time.Sleep(time.Minute)
+		if n := len(slices.Collect(r.h.View().Reports(gate))); n != waits+2 {
+			t.Errorf("%d reports in the end, want %d", n, waits+2)
 		}
 	})
 }

@@ -72,6 +72,8 @@ type waitReport struct {
 	id     uint64 // of the report; 0: not reported yet
 	share  delayShare
 	unpaid int // see requester; the wait is reported again when the allowance suffices
+	// the state lacks the present report, although the wait has an ID
+	isOutdated bool
 
 	// What was last reported of its place:
 	at    uint64 // resource at which it waits

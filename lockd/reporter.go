@@ -261,7 +261,7 @@ func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 		if t.lock != nil && !t.lock.t.Waits() {
 			continue
 		}
-		if t.lock != nil && rp.hasMoved(t) || rp.promiseAllowance(t, promised) {
+		if t.isOutdated || t.lock != nil && rp.hasMoved(t) || rp.promiseAllowance(t, promised) {
 			waits = append(waits, t)
 		}
 	}
@@ -305,8 +305,15 @@ func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []unsentRe
 			rp.reportCost += lockReportCost
 		case x.wait.id != id:
 			continue
+		case x.isPostponed:
+			x.wait.isOutdated = true
+			continue
 		default:
+			x.wait.isOutdated = false
 			rp.nameDelayedLocks(x)
+			if x.delayed.isDetached && x.wait.lock != nil {
+				rp.host.searchAsDetachedHeir(x.wait.lock)
+			}
 			rp.reportCost += fewDelayedLocks + int(x.wait.share.locks)
 		}
 		op.Set = append(op.Set, x.report)

@@ -5,7 +5,6 @@ package lockd
 import (
 	"cmp"
 	"log/slog"
-	"math"
 	"os"
 	"slices"
 	"time"
@@ -295,7 +294,7 @@ func (rp *reporter) resumeReport(t *waitReport, w *FormerWait) {
 		rp.waits.add(t)
 		return
 	}
-	t.rank = math.MinInt64 // it is reported again, with its place here
+	t.isOutdated = true // it is reported again, with its place here
 	rp.reportedWaits.add(t)
 	rp.waitsByID[t.id] = t
 }

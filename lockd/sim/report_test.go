@@ -135,14 +135,14 @@ func (h *host) answerSuspicions() {
 			continue
 		}
 		a := h.answers[x.ID]
-		stands, stuck := h.checkLinks(x)
-		stuck = stuck && stands
+		stands, free := h.checkLinks(x)
+		stuck := stands && free == 0
 		if a.stuck < x.Round && (stuck || a.denied < x.Round) {
 			if a.denied = x.Round; stuck {
 				a.stuck = x.Round
 			}
 			h.propose(&statepb.Command{Op: &statepb.Command_Confirm{Confirm: &statepb.Confirm{
-				Suspicion: x.ID, Round: x.Round, Stuck: stuck, Wrong: !stands,
+				Suspicion: x.ID, Round: x.Round, Stuck: stuck, Wrong: !stands, FreeLinks: free,
 			}}}, nil)
 			h.sendFrom(h.seq)
 		}
@@ -155,24 +155,25 @@ func (h *host) answerSuspicions() {
 // "not stuck".
 type answeredRounds struct{ stuck, denied uint64 }
 
-// checkLinks reports whether the host's links of a cycle exist, and whether the holders of its
-// locks all wait.
-func (h *host) checkLinks(x *state.Suspicion) (stands, stuck bool) {
-	stuck = true
-	for _, l := range x.Links {
+// checkLinks reports whether the host's links of a cycle exist, and has a bit for each whose
+// holder does not wait.
+func (h *host) checkLinks(x *state.Suspicion) (stands bool, free uint64) {
+	for i, l := range x.Links {
 		if l.Wait.Session == h.session && !h.isWaitCurrent(l) {
-			return false, false
+			return false, 0
 		}
 		if l.Blocker.Session != h.session || l.Cause != state.CauseLock {
 			continue
 		}
 		held, r := h.findReported(l.Blocker.ID), h.view.Report(l.Blocker)
 		if held == nil || r == nil || held.mode != r.Mode {
-			return false, false
+			return false, 0
 		}
-		stuck = stuck && held.lock.proc.waitingLock != nil
+		if held.lock.proc.waitingLock == nil {
+			free |= 1 << min(i, state.MaxNamedLinks-1)
+		}
 	}
-	return true, stuck
+	return true, free
 }
 
 func (h *host) isWaitCurrent(l state.CycleLink) bool {

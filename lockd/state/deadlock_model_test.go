@@ -260,7 +260,8 @@ func TestDeadlockModel(t *testing.T) {
 				}
 				x := rapid.SampledFrom(s.cur.suspicions).Draw(t, "suspicion")
 				session = rapid.SampledFrom(x.sessions()).Draw(t, "who")
-				op = &statepb.Confirm{Suspicion: x.ID, Round: x.Round, Stuck: n("stuck", 2) > 0, Wrong: n("wrong", 2) == 0}
+				op = &statepb.Confirm{Suspicion: x.ID, Round: x.Round, Stuck: n("stuck", 2) > 0, Wrong: n("wrong", 2) == 0,
+					FreeLinks: uint64(n("free links", 3))}
 			case 12:
 				op = &statepb.Acquire{Steps: []*statepb.Step{{Ino: ino, Want: p.Mode}}}
 				if s.cur.HostLock(ino, session) != queue.None {

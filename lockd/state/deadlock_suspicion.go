@@ -16,7 +16,7 @@ import (
 //	cycle found ──► CycleSuspected
 //	  ├─ all hosts answer "stuck" ──► DeadlockFound: the youngest wait is the victim
 //	  ├─ a host answers "not stuck" ──► the suspicion stays, and the search looks for other
-//	  │    │                            cycles, without that host's locks or, if they are wrong,
+//	  │    │                            cycles, without the denied locks or, if they are wrong,
 //	  │    │                            queue positions
 //	  │    └─ the same host answers "stuck" later ──► CycleSuspected again, with a new round
 //	  ├─ a host whose wait is behind another host's gains a lock
@@ -59,7 +59,12 @@ type Answer struct {
 	// lock
 	Stuck bool
 	Wrong bool // a link of the host is not correct, such as the order in a queue
+	// Bit i is set if the lock of link i can be released. With 0, any lock of the host may be.
+	FreeLinks uint64
 }
+
+// MaxNamedLinks is the length of the longest cycle for which a host sets FreeLinks.
+const MaxNamedLinks = 64
 
 func (a Answer) canRelease() bool { return !a.Stuck && !a.Wrong }
 
@@ -195,7 +200,11 @@ func (s *State) rejectedEdges() (rejected map[waitEdge]bool) {
 				rejected = make(map[waitEdge]bool)
 			}
 			for _, i := range x.rejectedLinks(a) {
-				rejected[x.edge(i)] = true
+				edge := x.edge(i)
+				if rejected[edge] = true; a.FreeLinks != 0 {
+					// else the cycle would return by a place in the queue, and be ended at once
+					rejected[waitEdge{x.Links[i].Wait, edge.to}] = true
+				}
 			}
 		}
 	}
@@ -247,16 +256,18 @@ func (x *Suspicion) edge(i int) waitEdge {
 // takes the first of these groups that is not empty:
 //
 //  1. if the host answered Wrong, the links from its waits to the waits ahead of them
-//  2. the links to its locks and byte ranges
-//  3. all links with its waits, of which the host will soon send new reports
+//  2. the links that it has named
+//  3. the links to its locks and byte ranges
+//  4. all links with its waits, of which the host will soon send new reports
 func (x *Suspicion) rejectedLinks(a Answer) (links []int) {
-	for _, denies := range []func(l *CycleLink) bool{
-		func(l *CycleLink) bool { return a.Wrong && l.Cause == CauseWait && l.Wait.Session == a.Session },
-		func(l *CycleLink) bool { return l.Cause != CauseWait && l.Blocker.Session == a.Session },
-		func(l *CycleLink) bool { return l.Wait.Session == a.Session || l.Blocker.Session == a.Session },
+	for _, denies := range []func(i int, l *CycleLink) bool{
+		func(_ int, l *CycleLink) bool { return a.Wrong && l.Cause == CauseWait && l.Wait.Session == a.Session },
+		func(i int, _ *CycleLink) bool { return a.FreeLinks>>i&1 != 0 },
+		func(_ int, l *CycleLink) bool { return l.Cause != CauseWait && l.Blocker.Session == a.Session },
+		func(_ int, l *CycleLink) bool { return l.Wait.Session == a.Session || l.Blocker.Session == a.Session },
 	} {
 		for i := range x.Links {
-			if denies(&x.Links[i]) {
+			if denies(i, &x.Links[i]) {
 				links = append(links, i)
 			}
 		}
@@ -288,6 +299,9 @@ func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 	}
 	x := *old
 	answer := Answer{Session: done.Session, Stuck: op.Stuck, Wrong: op.Wrong && !op.Stuck}
+	if answer.canRelease() && s.cur.BoundsEntryWork() {
+		answer.FreeLinks = op.FreeLinks
+	}
 	if given {
 		x.Round++
 		x.Answers = []Answer{answer}

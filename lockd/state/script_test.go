@@ -595,7 +595,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 	case "held", "waits", "gone":
 		c.Op = &statepb.Command_Report{Report: r.parseReport(verb, args, opt)}
 	case "confirm":
-		op := &statepb.Confirm{Suspicion: 999, Round: num("round"), Stuck: is("stuck"), Wrong: is("wrong")}
+		op := &statepb.Confirm{Suspicion: 999, Round: num("round"), Stuck: is("stuck"), Wrong: is("wrong"), FreeLinks: num("free")}
 		if list := r.state.cur.suspicions; integer(0) < uint64(len(list)) {
 			op.Suspicion = list[integer(0)].ID
 			if !is("round") {

@@ -46,7 +46,7 @@ func (x *Suspicion) toProto() *statepb.SavedSuspicion {
 		})
 	}
 	for _, a := range x.Answers {
-		p.Answers = append(p.Answers, &statepb.SavedAnswer{Session: a.Session, Stuck: a.Stuck, Wrong: a.Wrong})
+		p.Answers = append(p.Answers, &statepb.SavedAnswer{Session: a.Session, Stuck: a.Stuck, Wrong: a.Wrong, FreeLinks: a.FreeLinks})
 	}
 	return p
 }
@@ -137,7 +137,7 @@ func (v *View) loadSuspicion(p *statepb.SavedSuspicion) error {
 		})
 	}
 	for _, a := range p.Answers {
-		x.Answers = append(x.Answers, Answer{Session: a.Session, Stuck: a.Stuck, Wrong: a.Wrong})
+		x.Answers = append(x.Answers, Answer{Session: a.Session, Stuck: a.Stuck, Wrong: a.Wrong, FreeLinks: a.FreeLinks})
 	}
 	v.suspicions = append(v.suspicions, x)
 	return nil

@@ -104,6 +104,24 @@ func TestDetachedHeirInACrowd(t *testing.T) {
 	other.WaitUntil("test -e $M/done")
 }
 
+// TestDetachedHeirPassesAnAwaitedDirectory lets such a process ask for a second file of a
+// directory, for which a stranger waits.
+func TestDetachedHeirPassesAnAwaitedDirectory(t *testing.T) {
+	t.Parallel()
+	host := harness.StartHosts(t, 1, neverExpires, "lock")[0]
+	opener := host.Shell(t)
+	opener.MustRun("mkdir $M/d; touch $M/d/a $M/d/b")
+	for i := range 24 {
+		if host.Shell(t).MustRun("exec 6<$M/d/a@pr"); i == 12 {
+			opener.MustRun("exec 9<$M/d/a@pr")
+		}
+	}
+	host.Shell(t).MustRun("exec 6<$M/d@ex,async")
+	opener.WaitUntil("test $(ls $M/.lockfs/held/d/a | wc -l) = 25")
+	opener.MustRun(`setsid --fork sh -c "cat $M/d/b@pr && mkdir $M/done" 5<&9 9<&-`)
+	opener.WaitUntil("test -e $M/done")
+}
+
 // TestWaitsAreListedOnAllHosts lets processes wait for locks of another host. Each host lists the
 // waits, the process that blocks each, and the locks that a waiting process has inherited.
 func TestWaitsAreListedOnAllHosts(t *testing.T) {

@@ -318,11 +318,13 @@ func (x *Reported) GetStalls() []*ReportKey {
 // this host is correct, and no process there can release its lock. With wrong, something is not
 // correct, such as the order in the host's queues.
 type Confirm struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Suspicion     uint64                 `protobuf:"varint,1,opt,name=suspicion,proto3" json:"suspicion,omitempty"`
-	Round         uint64                 `protobuf:"varint,2,opt,name=round,proto3" json:"round,omitempty"`
-	Stuck         bool                   `protobuf:"varint,3,opt,name=stuck,proto3" json:"stuck,omitempty"`
-	Wrong         bool                   `protobuf:"varint,4,opt,name=wrong,proto3" json:"wrong,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Suspicion uint64                 `protobuf:"varint,1,opt,name=suspicion,proto3" json:"suspicion,omitempty"`
+	Round     uint64                 `protobuf:"varint,2,opt,name=round,proto3" json:"round,omitempty"`
+	Stuck     bool                   `protobuf:"varint,3,opt,name=stuck,proto3" json:"stuck,omitempty"`
+	Wrong     bool                   `protobuf:"varint,4,opt,name=wrong,proto3" json:"wrong,omitempty"`
+	// From level 4 on: bit i is set if the lock of link i can be released. 0: not known.
+	FreeLinks     uint64 `protobuf:"varint,5,opt,name=free_links,json=freeLinks,proto3" json:"free_links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -383,6 +385,13 @@ func (x *Confirm) GetWrong() bool {
 		return x.Wrong
 	}
 	return false
+}
+
+func (x *Confirm) GetFreeLinks() uint64 {
+	if x != nil {
+		return x.FreeLinks
+	}
+	return 0
 }
 
 type SavedReport struct {
@@ -618,6 +627,7 @@ type SavedAnswer struct {
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
 	Stuck         bool                   `protobuf:"varint,2,opt,name=stuck,proto3" json:"stuck,omitempty"`
 	Wrong         bool                   `protobuf:"varint,3,opt,name=wrong,proto3" json:"wrong,omitempty"`
+	FreeLinks     uint64                 `protobuf:"varint,4,opt,name=free_links,json=freeLinks,proto3" json:"free_links,omitempty"` // from level 4 on
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -671,6 +681,13 @@ func (x *SavedAnswer) GetWrong() bool {
 		return x.Wrong
 	}
 	return false
+}
+
+func (x *SavedAnswer) GetFreeLinks() uint64 {
+	if x != nil {
+		return x.FreeLinks
+	}
+	return 0
 }
 
 type SavedDeadlock struct {
@@ -916,12 +933,14 @@ const file_report_proto_rawDesc = "" +
 	"\x04rank\x18\x0f \x01(\x12R\x04rank\x120\n" +
 	"\x05holds\x18\x10 \x03(\v2\x1a.lockfs.state.v1.ReportKeyR\x05holds\x12\x14\n" +
 	"\x05range\x18\x11 \x01(\x04R\x05range\x122\n" +
-	"\x06stalls\x18\x12 \x03(\v2\x1a.lockfs.state.v1.ReportKeyR\x06stalls\"i\n" +
+	"\x06stalls\x18\x12 \x03(\v2\x1a.lockfs.state.v1.ReportKeyR\x06stalls\"\x88\x01\n" +
 	"\aConfirm\x12\x1c\n" +
 	"\tsuspicion\x18\x01 \x01(\x04R\tsuspicion\x12\x14\n" +
 	"\x05round\x18\x02 \x01(\x04R\x05round\x12\x14\n" +
 	"\x05stuck\x18\x03 \x01(\bR\x05stuck\x12\x14\n" +
-	"\x05wrong\x18\x04 \x01(\bR\x05wrong\"n\n" +
+	"\x05wrong\x18\x04 \x01(\bR\x05wrong\x12\x1d\n" +
+	"\n" +
+	"free_links\x18\x05 \x01(\x04R\tfreeLinks\"n\n" +
 	"\vSavedReport\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04born\x18\x02 \x01(\x04R\x04born\x121\n" +
@@ -940,11 +959,13 @@ const file_report_proto_rawDesc = "" +
 	"by_session\x18\x05 \x01(\x04R\tbySession\x12\x15\n" +
 	"\x06by_ino\x18\x06 \x01(\x04R\x05byIno\x12\x13\n" +
 	"\x05by_id\x18\a \x01(\x04R\x04byId\x12\x15\n" +
-	"\x06by_pid\x18\b \x01(\rR\x05byPid\"S\n" +
+	"\x06by_pid\x18\b \x01(\rR\x05byPid\"r\n" +
 	"\vSavedAnswer\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05stuck\x18\x02 \x01(\bR\x05stuck\x12\x14\n" +
-	"\x05wrong\x18\x03 \x01(\bR\x05wrong\"\x9b\x01\n" +
+	"\x05wrong\x18\x03 \x01(\bR\x05wrong\x12\x1d\n" +
+	"\n" +
+	"free_links\x18\x04 \x01(\x04R\tfreeLinks\"\x9b\x01\n" +
 	"\rSavedDeadlock\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
