@@ -33,7 +33,7 @@ func (noOwner) Process() uint32                                                 
 func (noOwner) CompareWithAll()                                                 {}
 func (noOwner) Lineage() []uint32                                               { return nil }
 func (noOwner) Complete() bool                                                  { return true }
-func (noOwner) Files() iter.Seq[process.File]                                   { return func(func(process.File) bool) {} }
+func (noOwner) Files() iter.Seq2[process.File, int]                             { return func(func(process.File, int) bool) {} }
 func (noProcesses) Look(uint32) (process.Info, error)                           { return process.Info{}, errors.New("unknown") }
 func (noProcesses) Tgid(uint32) uint32                                          { return 0 }
 func (noProcesses) Cmdline(uint32) string                                       { return "" }

@@ -6,6 +6,7 @@ package lockd
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
@@ -42,13 +43,19 @@ func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) 
 	w.hasSample = false
 	limits := lookLimits{files: maxRivals, crowdSize: fewRivals + 1, freeSize: ManyLocks, uid: l.t.UID}
 	seen, isDetached := make(map[*table.Lock]bool), w.isDetached
+	// a try gets no report, which would tell whether its process is a detached heir
+	mayBeDetached := !isDetached && w.flags&queue.NoQueue != 0 && h.table.RivalCount(&l.t, mode) >= reportedCrowd
 	rivals := h.newRivals(l, mode, nil, seen)
-	for range maxLookups {
+	for i := range maxLookups {
 		h.unlock()
 		c.ParkOnce()
 		owner := h.cfg.Processes.Owner(pid, w.file(l))
+		if i == 0 && mayBeDetached {
+			isDetached = h.reporter.lookAtRequester(owner, lookLimits{files: maxRivals, crowdSize: reportedCrowd, uid: limits.uid}).hasPaid
+		}
 		if isDetached {
 			owner.CompareWithAll()
+			limits.freeSize = math.MaxInt // it has paid
 		}
 		for _, r := range rivals {
 			if owner.Has(r.desc) {
@@ -60,7 +67,7 @@ func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) 
 		if l.wait != w {
 			break // finished or withdrawn meanwhile
 		}
-		w.owner = by.process
+		w.owner, w.isDetached = by.process, w.isDetached || isDetached
 		hasManyRivals := h.table.RivalCount(&l.t, mode) > fewRivals
 		if hasManyRivals && (l.t.Task == 0 || l.tgid == by.process) {
 			by.tally = h.updateTally(by.process, l.t.UID)

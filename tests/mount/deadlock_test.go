@@ -118,7 +118,7 @@ func TestDetachedHeirPassesAnAwaitedDirectory(t *testing.T) {
 	}
 	host.Shell(t).MustRun("exec 6<$M/d@ex,async")
 	opener.WaitUntil("test $(ls $M/.lockfs/held/d/a | wc -l) = 25")
-	opener.MustRun(`setsid --fork sh -c "cat $M/d/b@pr && mkdir $M/done" 5<&9 9<&-`)
+	opener.MustRun(`setsid --fork sh -c "cat $M/d/b@pr $M/d/b@pr,wait=0 && mkdir $M/done" 5<&9 9<&-`)
 	opener.WaitUntil("test -e $M/done")
 }
 
