@@ -31,6 +31,7 @@ type noOwner struct{}
 func (noOwner) Has(process.Descriptor) bool                                     { return false }
 func (noOwner) Process() uint32                                                 { return 0 }
 func (noOwner) CompareWithAll()                                                 {}
+func (noOwner) AddFormerParents()                                               {}
 func (noOwner) Lineage() []uint32                                               { return nil }
 func (noOwner) Complete() bool                                                  { return true }
 func (noOwner) Files() iter.Seq2[process.File, int]                             { return func(func(process.File, int) bool) {} }

@@ -50,6 +50,9 @@ func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) 
 		h.unlock()
 		c.ParkOnce()
 		owner := h.cfg.Processes.Owner(pid, w.file(l))
+		if mayBeDetached {
+			owner.AddFormerParents()
+		}
 		if i == 0 && mayBeDetached {
 			isDetached = h.reporter.lookAtRequester(owner, lookLimits{files: maxRivals, crowdSize: reportedCrowd, uid: limits.uid}).hasPaid
 		}

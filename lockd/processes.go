@@ -40,6 +40,8 @@ type Owner interface {
 	Has(process.Descriptor) bool
 	// CompareWithAll makes Has thorough and slow: see process.Owner.
 	CompareWithAll()
+	// AddFormerParents extends Lineage by what CompareWithAll has found earlier.
+	AddFormerParents()
 	// Files yields the files whose descriptors it may have inherited, and perhaps others: see
 	// process.Owner.
 	Files() iter.Seq2[process.File, int]

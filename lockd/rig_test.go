@@ -310,6 +310,8 @@ func (o owner) Has(d process.Descriptor) bool {
 
 func (o owner) Process() uint32 { return o.p.Tgid(o.tid) }
 func (o owner) CompareWithAll() {}
+
+func (o owner) AddFormerParents() {}
 func (o owner) Complete() bool  { return true }
 
 // Processes from firstDetached on have left their parents.

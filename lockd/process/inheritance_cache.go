@@ -14,10 +14,10 @@ import (
 // InheritanceCache finds the open files that processes have inherited. Reading a process's
 // descriptors takes some 3 µs each. So for a process with many descriptors the cache keeps those
 // that may be inherited, and reads the others only once: a file that was opened after the process
-// began is not inherited. The zero value keeps nothing.
+// began is not inherited. The zero value keeps no such lists.
 type InheritanceCache struct {
 	// OpenFiles returns the open files of an inode that the daemon serves, with the time at which
-	// each was opened. If it is nil, nothing is cached.
+	// each was opened. If it is nil, descriptors are read each time.
 	OpenFiles func(File) []Descriptor
 
 	lookups atomic.Uint64 // number of descriptors read
@@ -26,6 +26,7 @@ type InheritanceCache struct {
 	// by process ID: processes with many descriptors, and those that are being read
 	processes map[uint32]*processFiles
 	openers   map[uint32]*openerFiles // by process ID
+	origins   map[File][]origin       // the lists are replaced, never changed
 }
 
 // processFiles are the open files that a process may have inherited.

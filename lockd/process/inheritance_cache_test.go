@@ -111,3 +111,27 @@ func TestHeirAmongManyReaders(t *testing.T) {
 		t.Error("the parent's descriptor does not count as inherited")
 	}
 }
+
+func TestOnlyAnHeirGetsAFormerParent(t *testing.T) {
+	path, file := newFile(t)
+	opener := start(t, "bash", `exec 9<"$1" 8<&0; (read x <&8 & echo $!) 7<&9 9<&-; echo left; read x`, path)
+	heir := opener.number()
+	opener.line()
+	stranger := start(t, "bash", `exec 7<"$1"; echo $$; read x`, path).number()
+	in := new(InheritanceCache)
+	hasFormerParent := func(pid uint32) bool {
+		owner := in.Owner(pid, File{})
+		owner.AddFormerParents()
+		return slices.Contains(owner.Lineage(), opener.pid())
+	}
+	if hasFormerParent(heir) {
+		t.Fatal("the heir has not left its parents")
+	}
+	owner := in.Owner(heir, File{})
+	if owner.CompareWithAll(); !owner.Has(Descriptor{Opener: opener.pid(), File: file}) {
+		t.Fatal("the descriptor does not count as inherited")
+	}
+	if ofHeir, ofStranger := hasFormerParent(heir), hasFormerParent(stranger); !ofHeir || ofStranger {
+		t.Errorf("the opener is a former parent of the heir: %v, of the stranger: %v", ofHeir, ofStranger)
+	}
+}

@@ -126,7 +126,11 @@ func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 		fds = o.unmatchedOf(d.File)
 	}
 	o.verified[d.File] = true
-	matched, sure := matchAmong(o.pid, fds, opener, o.cache.openerDescriptors(opener, d.File, o.startTick))
+	theirs := o.cache.openerDescriptors(opener, d.File, o.startTick)
+	matched, sure := matchAmong(o.pid, fds, opener, theirs)
+	if len(matched) > 0 && o.thoroughUntil != 0 && !o.isOfLineage(opener) {
+		o.noteOrigin(d.File, matched[0], opener, theirs)
+	}
 	if sure {
 		o.keepUnmatched(d.File, without(fds, matched))
 	}
@@ -196,7 +200,7 @@ func (o *Owner) findStart() bool {
 // Process returns the process, or 0 if it has ended.
 func (o *Owner) Process() uint32 { return o.pid }
 
-// maxLineage is the number of processes that Lineage returns at most.
+// maxLineage is the number of processes that Lineage reads at most.
 const maxLineage = 64
 
 // Lineage returns the process and its nearest ancestors.

@@ -105,12 +105,12 @@ func TestDetachedHeirInACrowd(t *testing.T) {
 }
 
 // TestDetachedHeirPassesAnAwaitedDirectory lets such a process ask for a second file of a
-// directory, for which a stranger waits.
+// directory, for which a stranger waits. It makes more tries than its allowance could pay for.
 func TestDetachedHeirPassesAnAwaitedDirectory(t *testing.T) {
 	t.Parallel()
 	host := harness.StartHosts(t, 1, neverExpires, "lock")[0]
 	opener := host.Shell(t)
-	opener.MustRun("mkdir $M/d; touch $M/d/a $M/d/b")
+	opener.MustRun("mkdir $M/d; touch $M/d/a $M/d/b; GO=" + t.TempDir() + "/go; mkfifo $GO")
 	for i := range 24 {
 		if host.Shell(t).MustRun("exec 6<$M/d/a@pr"); i == 12 {
 			opener.MustRun("exec 9<$M/d/a@pr")
@@ -118,8 +118,10 @@ func TestDetachedHeirPassesAnAwaitedDirectory(t *testing.T) {
 	}
 	host.Shell(t).MustRun("exec 6<$M/d@ex,async")
 	opener.WaitUntil("test $(ls $M/.lockfs/held/d/a | wc -l) = 25")
-	opener.MustRun(`setsid --fork sh -c "cat $M/d/b@pr $M/d/b@pr,wait=0 && mkdir $M/done" 5<&9 9<&-`)
-	opener.WaitUntil("test -e $M/done")
+	for _, files := range []string{"$M/d/b@pr,wait=0", "$M/d/b@pr", "$(yes $M/d/b@pr,wait=0 | head -3000)"} {
+		// the substitution waits for the heir, since that has the pipe
+		opener.MustRun(`test "$(setsid --fork sh -c 'read x <$0; cat "$@" && echo done' $GO ` + files + ` 5<&9 9<&-; echo >$GO)" = done`)
+	}
 }
 
 // TestWaitsAreListedOnAllHosts lets processes wait for locks of another host. Each host lists the
