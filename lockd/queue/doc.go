@@ -49,7 +49,7 @@
 // A host can grant no more than its host lock covers. This limit is the ceiling of a queue. A
 // request whose mode the ceiling does not cover waits in order until [Queue.SetCeiling] raises it.
 // In the replicated state the ceiling is always EX. Locks that are granted stay when the ceiling
-// falls below them.
+// falls below them. [Queue.YieldTo] gives new requests a lower ceiling than conversions.
 //
 // # Intents
 //

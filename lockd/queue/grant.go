@@ -100,7 +100,7 @@ func (w *waiter[H]) alternates(had Mode) (alt [2]Mode) {
 // isPermitted reports whether the ceiling covers m and m is compatible with all granted locks
 // except w's own entries. It uses counts, so its cost does not depend on the number of holders.
 func (q *Queue[H]) isPermitted(w *waiter[H], had, m Mode) bool {
-	if !q.ceiling.Covers(m) {
+	if !q.ceilingFor(w).Covers(m) {
 		return false
 	}
 	bad := q.presentModes & conflictingModes[m]

@@ -273,8 +273,8 @@ func (q *Queue[H]) BlockersOf(r Request[H], convert bool) iter.Seq[Blocker[H]] {
 func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []*waiter[H], yield func(Blocker[H]) bool) {
 	had := q.heldMode(w)
 	mode := w.resultingMode(had, w.mode)
-	isAboveCeiling := w.isPaused || !q.ceiling.Covers(mode)
-	if isAboveCeiling && !yield(Blocker[H]{Mode: q.ceiling, Ceiling: true}) {
+	isAboveCeiling := w.isPaused || !q.ceilingFor(w).Covers(mode)
+	if isAboveCeiling && !yield(Blocker[H]{Mode: q.ceilingFor(w), Ceiling: true}) {
 		return
 	}
 	own := ownEntrySet[H]{list: w.ownEntries}

@@ -11,11 +11,12 @@ import (
 // instead of counts, derives its tables from the meaning of the modes, and after each step searches
 // all waiting requests for the first grantable one.
 type model struct {
-	ceiling Mode
-	granted map[int]Mode
-	intents map[Mode]int
-	conv    []modelRequest
-	wait    []modelRequest
+	ceiling  Mode
+	yieldsTo Mode
+	granted  map[int]Mode
+	intents  map[Mode]int
+	conv     []modelRequest
+	wait     []modelRequest
 }
 
 // modelRequest is a waiting request.
@@ -52,9 +53,18 @@ func (m *model) foreignIntents(a modelRequest, mode Mode) int {
 	return max(0, m.intents[mode]-int(a.OwnIntents[mode-CR]))
 }
 
+func (m *model) isAboveCeiling(a modelRequest, mode Mode) bool {
+	isNew := !m.countsAsConversion(a)
+	if _, waits := m.waits(a.Holder); waits {
+		isNew = slices.ContainsFunc(m.wait, func(b modelRequest) bool { return b.Holder == a.Holder })
+	}
+	mustYield := isNew && len(m.waiters()) > 0 && m.yieldsTo != None && !naiveCompatible(m.yieldsTo, mode)
+	return mustYield || !naiveCovers(m.ceiling, mode)
+}
+
 // isPermitted reports whether the ceiling and all granted locks permit a in the given mode.
 func (m *model) isPermitted(a modelRequest, mode Mode) bool {
-	if !naiveCovers(m.ceiling, mode) {
+	if m.isAboveCeiling(a, mode) {
 		return false
 	}
 	for h, g := range m.granted {
@@ -144,6 +154,9 @@ func (m *model) countsAsConversion(a modelRequest) bool {
 
 // enqueue adds a to the queue in which it has to wait.
 func (m *model) enqueue(a modelRequest, conv bool) {
+	if len(m.waiters()) == 0 {
+		m.yieldsTo = None
+	}
 	list := &m.wait
 	if conv {
 		list = &m.conv
@@ -210,7 +223,7 @@ func (m *model) request(a modelRequest) (Outcome, Mode) {
 func (m *model) blockers(a modelRequest, ahead []modelRequest) map[string]bool {
 	set := map[string]bool{}
 	mode := m.resultingMode(a, a.Mode)
-	if !naiveCovers(m.ceiling, mode) {
+	if m.isAboveCeiling(a, mode) {
 		set["ceiling"] = true
 	}
 	for h, g := range m.granted {

@@ -257,6 +257,8 @@ func (p *pair) setOwn(t *rapid.T) {
 
 func (p *pair) ceiling(t *rapid.T) {
 	p.m.ceiling = rapid.SampledFrom([]Mode{None, NL, CR, CW, PR, PW, EX, EX, EX}).Draw(t, "ceiling")
+	p.m.yieldsTo = rapid.SampledFrom([]Mode{None, None, None, CR, CW, PR, PW, EX}).Draw(t, "yields to")
+	p.q.YieldTo(p.m.yieldsTo)
 	p.compareGrants(t, p.q.SetCeiling(p.m.ceiling))
 }
 

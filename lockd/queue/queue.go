@@ -74,6 +74,7 @@ type waitList[H comparable] struct {
 	// from start on: first conversions, then new requests; pointers, since a removal moves many
 	waiters     []*waiter[H]
 	start       uint32 // entries before it are free
+	yieldsTo    Mode   // see YieldTo
 	conversions uint32 // number of conversions
 	owners      ownerCounts
 	modeCounts  [modeCount]uint32 // waiters by the mode that they request
@@ -132,6 +133,31 @@ func (q *Queue[H]) Ceiling() Mode { return q.ceiling }
 func (q *Queue[H]) SetCeiling(m Mode) []Grant[H] {
 	q.ceiling = m
 	return q.grantWaiters()
+}
+
+// YieldTo tells the queue of a request elsewhere that comes after the conversions and before the
+// new requests; None: there is none. The caller calls SetCeiling next, which returns the grants.
+// The queue forgets the mode when no request waits.
+func (q *Queue[H]) YieldTo(m Mode) {
+	if q.waitList != nil {
+		q.waitList.yieldsTo = m
+	}
+}
+
+// YieldedMode returns the mode of YieldTo.
+func (q *Queue[H]) YieldedMode() Mode {
+	if q.waitList == nil {
+		return None
+	}
+	return q.waitList.yieldsTo
+}
+
+// ceilingFor returns the strongest mode that w may be granted.
+func (q *Queue[H]) ceilingFor(w *waiter[H]) Mode {
+	if m := q.YieldedMode(); m != None && !w.isConversion {
+		return Meet(q.ceiling, m.StrongestCompatible())
+	}
+	return q.ceiling
 }
 
 // SetMaxGrants limits the grants that one call returns. After a call that has returned so many,

@@ -66,6 +66,7 @@ func (t *Table) applyHostGranted(c state.Change) {
 	if r == nil {
 		return
 	}
+	isNewTurn := r.recall.mode != queue.None && !r.overtakesRecall(c.Mode)
 	r.host.mode = c.Mode
 	r.host.recordRaise(c.GrantSeq)
 	t.removeIdle(r) // its idle time begins again
@@ -78,7 +79,7 @@ func (t *Table) applyHostGranted(c state.Change) {
 		}
 		r.recall.usedElsewhere = false
 	}
-	if r.recall.mode != queue.None {
+	if isNewTurn {
 		t.startCohort(r)
 	}
 	t.noteNeed(r, c.Mode, t.now) // a process is about to use it

@@ -216,6 +216,8 @@ func (c *checker) checkResource(r *resource) {
 	}
 	c.require(t.resources[r.ino] == r && !r.isRemoved, "inode %d is not in the map", r.ino)
 	c.require(r.q.Ceiling() == t.ceilingOf(r), "inode %d: ceiling is %v, want %v", r.ino, r.q.Ceiling(), t.ceilingOf(r))
+	c.require(r.q.WaiterCount() == 0 || r.q.YieldedMode() == r.recall.dueMode(),
+		"inode %d: new requests yield to %v, want %v", r.ino, r.q.YieldedMode(), r.recall.dueMode())
 	use := r.q.GroupMode()
 	c.require(r.host.effectiveMode().Covers(use),
 		"inode %d: %v is granted to local locks, but the host has %v (%v before pending commands)",

@@ -49,6 +49,7 @@ func (h *hostLock) effectiveMode() queue.Mode {
 func (t *Table) reconcileHostLock(r *resource) {
 	t.deferQueueIfPartIsFull(r)
 	n := len(t.passedLocks)
+	r.q.YieldTo(r.recall.dueMode())
 	t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r)))
 	if len(t.passedLocks) > n {
 		t.markDirty(r) // again after these locks have gone on

@@ -207,6 +207,11 @@ func (t *Table) ownerHoldsAt(l *Lock, r *resource) bool {
 	})
 }
 
+// convertsAt reports whether a request will count as a conversion at r, a resource on its path.
+func (t *Table) convertsAt(l *Lock, r *resource) bool {
+	return r == l.resource && l.isConversion() || l.Mode.Intent() != queue.None || t.ownerHoldsAt(l, r)
+}
+
 // ownerCoversIntent reports whether l's owner has a lock or an intent at r that covers the intent
 // mode.
 func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {

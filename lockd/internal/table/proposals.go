@@ -67,7 +67,7 @@ func (t *Table) addNextSteps(l *Lock, r *resource, a *acquireBuilder) {
 			return
 		}
 		t.removeIdle(s)
-		a.addStep(s, l, use, queue.Join(use, mode), s == l.resource && l.isConversion())
+		a.addStep(s, l, use, queue.Join(use, mode), t.convertsAt(l, s))
 	}
 }
 

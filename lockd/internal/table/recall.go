@@ -63,6 +63,14 @@ func (s *recallState) tries() []tryRecall {
 	return s.details.tries
 }
 
+// dueMode returns the mode of the request on another host once the cohort has ended, or else None.
+func (s *recallState) dueMode() queue.Mode {
+	if s.cohortEnded {
+		return s.mode
+	}
+	return queue.None
+}
+
 // clearTries forgets the recalls that wanted an answer.
 func (s *recallState) clearTries() {
 	switch {
@@ -130,6 +138,14 @@ func (t *Table) endRecall(r *resource) {
 			r.recall.details = nil
 		}
 	}
+}
+
+// overtakesRecall reports whether a raise to a mode serves a holder that blocks the recall. That is
+// no new turn of the host. With a new cohort, each holder that converts would let the next one in.
+func (r *resource) overtakesRecall(mode queue.Mode) bool {
+	l := r.host.raiseWaiter
+	isInAdvance := r.host.raiseIsConversion && l != nil && l.waitResource() != r
+	return !queue.Compatible(r.q.GroupMode(), r.recall.mode) && (isInAdvance || r.canConvertHead(mode))
 }
 
 // startCohort begins the time in which local requests may still be granted.

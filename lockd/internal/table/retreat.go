@@ -25,10 +25,10 @@ import (
 // a lock that has an intent at r, or if its owner holds such a lock or r itself. The request then
 // counts as a conversion at r, too.
 func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool {
-	if request.Mode.Intent() != queue.None || request == conversion || conversion != nil && t.listsAsOwn(conversion, request) {
+	if request == conversion || conversion != nil && t.listsAsOwn(conversion, request) {
 		return false
 	}
-	return !t.ownerHoldsAt(request, r)
+	return !t.convertsAt(request, r)
 }
 
 // countRetreatingIntents returns how many of the CR and CW intents at r belong to requests that
