@@ -158,6 +158,9 @@ reload finds the daemon by its data directory.`,
 // returns what the new daemon has printed.
 func Reload(dir string) (string, error) {
 	c, err := socket.Dial(dir)
+	if errors.Is(err, os.ErrPermission) {
+		return "", &exit.Error{Op: "reload", Path: dir, What: "no permission", Do: "run it as root or as the daemon's user", Code: exit.Unavailable}
+	}
 	if err != nil {
 		return "", &exit.Error{Op: "reload", Path: dir, What: err.Error(),
 			Do: "give the daemon's --data-dir or --config; during another reload, try again; " +

@@ -122,7 +122,8 @@ var Modes = []string{"nl", "cr", "cw", "pr", "pw", "ex"}
 // of the permission bits. Otherwise it returns "".
 func permissionAdvice(path string) string {
 	if dir, err := os.Stat(filepath.Dir(path)); err == nil && dir.Mode()&os.ModeSticky != 0 && control.IsLockFile(path) {
-		return "on a sticky directory itself others may take only NL, CR and PR, and no persistent lock; use a subdirectory"
+		return "on a sticky directory itself others count as readers: at most NL, CR and PR, no persistent lock, and none at all if " +
+			state.XattrReaderLocks + " is 0; use a subdirectory"
 	}
 	for p := path; p != filepath.Dir(p); p = filepath.Dir(p) {
 		var value [1]byte
