@@ -82,9 +82,9 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 		return w.err
 	}
 	var own table.Own
-	// else the request must be in its queue before the next one is made, and its own locks are
-	// searched later
-	if h.takingOver == nil {
+	// During a take-over a request must be in its queue before the next one is made, so its own
+	// locks are searched later. A try has no place to keep, and would be refused before that.
+	if h.takingOver == nil || r.Flags&queue.TryFlags != 0 {
 		var isComplete bool
 		own, isComplete = h.findOwnLocks(c, l, r.Mode)
 		w.hasLongSearch = !isComplete

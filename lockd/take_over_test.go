@@ -93,6 +93,20 @@ func TestTakeOverAsync(t *testing.T) {
 	})
 }
 
+func TestHoldersTryPassesAnAwaitedDirectoryDuringATakeOver(t *testing.T) {
+	bubble(t, func(r *rig) {
+		dir, a, b := r.make("/d/"), r.make("/d/a"), r.make("/d/b")
+		r.h.Release(r.lock(b, queue.EX, 1)) // cached, since the host proposes nothing meanwhile
+		held, waiting := r.lock(a, queue.PR, 1), new(lockd.Lock)
+		r.must(r.h.LockAsync(call(2), waiting, lockd.Request{Ino: dir, Mode: queue.EX}))
+		r.takeOver([]*lockd.Lock{held, waiting}, func() {
+			if err := r.h.Lock(call(1), new(lockd.Lock), lockd.Request{Ino: b, Mode: queue.PR, Flags: queue.NoQueue}); err != nil {
+				t.Errorf("the try for a free file: %v", err)
+			}
+		})
+	})
+}
+
 // TestTakeOver hands a session over while its locks are held, awaited here and on another host, and
 // wanted by both.
 func TestTakeOver(t *testing.T) {
