@@ -312,7 +312,7 @@ func (o owner) Process() uint32 { return o.p.Tgid(o.tid) }
 func (o owner) CompareWithAll() {}
 
 func (o owner) AddFormerParents() {}
-func (o owner) Complete() bool  { return true }
+func (o owner) Complete() bool    { return true }
 
 // Processes from firstDetached on have left their parents.
 const firstDetached = 1 << 20
