@@ -23,6 +23,20 @@ func BenchmarkFlood(b *testing.B) {
 	}
 }
 
+// BenchmarkFloodWithoutMemory is BenchmarkFlood by a user that has used up its client memory.
+func BenchmarkFloodWithoutMemory(b *testing.B) {
+	for _, flood := range []string{"lookups", "locks"} {
+		b.Run(flood, func(b *testing.B) {
+			d := startDaemon(b, "--max-user-client-memory", "1MiB")
+			idle := measureLatencies(b, d)
+			if got := take(b, d, userA, "descriptors"); got.errno != "ENOMEM" {
+				b.Fatalf("the user's descriptors end with %s", got.errno)
+			}
+			measureFlood(b, d, flood, idle)
+		})
+	}
+}
+
 // BenchmarkFloodInACrowd is BenchmarkFlood with requests that meet 100,000 locks.
 func BenchmarkFloodInACrowd(b *testing.B) {
 	d := startDaemon(b)

@@ -17,30 +17,43 @@ import (
 //
 // A fairQueue belongs to the reading role.
 type fairQueue struct {
-	memory    *memory.Ledger
-	byUser    map[uint32][]*Request
-	byUnique  map[uint64]*Request
-	users     []uint32 // the users that have requests, in the order of their turns
-	readCount int      // requests that were read since one was taken
+	memory      *memory.Ledger
+	byUser      map[uint32][]*queuedRequest
+	byUnique    map[uint64]*queuedRequest
+	users       []uint32 // the users that have requests, in the order of their turns
+	readCount   int      // requests that were read since one was taken
+	unpaidBytes int      // of the requests for which their users had no memory
 }
+
+type queuedRequest struct {
+	Request
+	isPaid bool // with its user's memory
+}
+
+// maxUnpaidBytes is the room for the requests of users that have no memory left. A request that
+// cannot be queued is begun at once, ahead of all other users.
+const maxUnpaidBytes = 16 << 20
 
 // maxReadAhead is how many requests are read at most before one of the queue is begun.
 const maxReadAhead = 256
 
 func newFairQueue(m *memory.Ledger) fairQueue {
-	return fairQueue{memory: m, byUser: make(map[uint32][]*Request), byUnique: make(map[uint64]*Request)}
+	return fairQueue{memory: m, byUser: make(map[uint32][]*queuedRequest), byUnique: make(map[uint64]*queuedRequest)}
 }
 
 func (q *fairQueue) isEmpty() bool { return len(q.users) == 0 }
 
-// add queues a copy of a request. It returns false if the copy would exceed its user's limit of
-// memory.
+// add queues a copy of a request. It returns false if there is no memory for it.
 func (q *fairQueue) add(request []byte) bool {
 	h := header(request)
-	if q.memory.Take(h.Uid, len(request)) != nil {
-		return false
+	isPaid := q.memory.Take(h.Uid, len(request)) == nil
+	if !isPaid {
+		if q.unpaidBytes+len(request) > maxUnpaidBytes {
+			return false
+		}
+		q.unpaidBytes += len(request)
 	}
-	r := &Request{Bytes: slices.Clone(request)}
+	r := &queuedRequest{Request{Bytes: slices.Clone(request)}, isPaid}
 	if len(q.byUser[h.Uid]) == 0 {
 		q.users = append(q.users, h.Uid)
 	}
@@ -61,8 +74,12 @@ func (q *fairQueue) take() Request {
 		q.byUser[uid], q.users = list[1:], append(q.users, uid)
 	}
 	delete(q.byUnique, header(r.Bytes).Unique)
-	q.memory.Add(uid, -len(r.Bytes))
-	return r
+	if r.isPaid {
+		q.memory.Add(uid, -len(r.Bytes))
+	} else {
+		q.unpaidBytes -= len(r.Bytes)
+	}
+	return r.Request
 }
 
 // interrupt notes an INTERRUPT for a request. It returns false if the request is not in the queue.

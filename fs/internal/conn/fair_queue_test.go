@@ -68,6 +68,25 @@ func TestRequestWaitsForOneRequestOfAFloodingUser(t *testing.T) {
 	}
 }
 
+func TestUserWithoutMemoryTakesTurnsToo(t *testing.T) {
+	const limit = 1 << 20
+	l := newQueuedLoop(t, quota.Limit{Total: limit})
+	l.ledger.Add(7, limit)
+	for i := range uint64(100) {
+		l.send(1+i, 7, opOpen)
+	}
+	l.send(300, 8, opOpen)
+	if got, want := l.take(101)[:3], []uint64{1, 300, 2}; !slices.Equal(got, want) {
+		t.Errorf("begun in the order %v, want %v", got, want)
+	}
+	if got := l.ledger.Total(); got != limit {
+		t.Errorf("%d bytes are charged, want %d", got, limit)
+	}
+	if q := &l.role.queue; !q.add(make([]byte, maxUnpaidBytes)) || q.add(make([]byte, inHeaderSize)) {
+		t.Errorf("the room for such requests is not %d bytes", maxUnpaidBytes)
+	}
+}
+
 func TestQueuedRequestKeepsItsInterruptAndPrecedesASuspension(t *testing.T) {
 	l := newQueuedLoop(t, quota.Limit{Total: 1 << 20})
 	l.send(1, 7, opOpen)
