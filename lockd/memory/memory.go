@@ -7,6 +7,7 @@
 package memory
 
 import (
+	"cmp"
 	"errors"
 	"sync"
 
@@ -20,15 +21,17 @@ var ErrLimit = errors.New("the daemon keeps no more for this user; close files, 
 type Ledger struct {
 	limit quota.Limit
 
-	mu    sync.Mutex
-	bytes quota.Counter
+	mu      sync.Mutex
+	bytes   quota.Counter
+	notices quota.Counter // those of the bytes that are for notices
 }
 
 // Charge is the memory of one thing whose size changes. The mutex of that thing guards it. The
 // holder sets UID before the first use, and sets the charge to 0 when the thing ends.
 type Charge struct {
-	UID   uint32
-	bytes int
+	UID          uint32
+	IsForNotices bool // see hasRoomForNotices; set together with UID
+	bytes        int
 }
 
 // NewLedger returns a ledger with a limit in bytes.
@@ -67,22 +70,42 @@ func (l *Ledger) Add(uid uint32, bytes int) {
 }
 
 // TrySet is Take for the new size of a charge.
-func (l *Ledger) TrySet(c *Charge, bytes int) (err error) {
-	if bytes == c.bytes {
+func (l *Ledger) TrySet(c *Charge, bytes int) error {
+	more := bytes - c.bytes
+	if more == 0 {
 		return nil
 	}
-	if err = l.Take(c.UID, bytes-c.bytes); err == nil {
-		c.bytes = bytes
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if more > 0 && (l.bytes.Check(l.limit, c.UID, more) != nil || c.IsForNotices && !l.hasRoomForNotices(c.UID, more)) {
+		return ErrLimit
 	}
-	return err
+	l.setLocked(c, bytes)
+	return nil
+}
+
+// hasRoomForNotices limits unread notices to a quarter of a user's limit, also for root, and to
+// half of all memory. Other users cause them, and must not use up the memory of the receiver.
+func (l *Ledger) hasRoomForNotices(uid uint32, more int) bool {
+	return uint64(l.notices.Of(uid)+more) <= min(cmp.Or(l.limit.PerUser, l.limit.Total), l.limit.Total)/4 &&
+		uint64(l.notices.Total()+more) <= l.limit.Total/2
 }
 
 // Set is Add for the new size of a charge.
 func (l *Ledger) Set(c *Charge, bytes int) {
 	if bytes != c.bytes {
-		l.Add(c.UID, bytes-c.bytes)
-		c.bytes = bytes
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.setLocked(c, bytes)
 	}
+}
+
+func (l *Ledger) setLocked(c *Charge, bytes int) {
+	l.bytes.Add(c.UID, bytes-c.bytes)
+	if c.IsForNotices {
+		l.notices.Add(c.UID, bytes-c.bytes)
+	}
+	c.bytes = bytes
 }
 
 // Total returns the bytes of all users.

@@ -76,6 +76,9 @@ func (c *Counter) Add(uid uint32, n int) {
 // Total returns the sum over all users.
 func (c *Counter) Total() int { return c.total }
 
+// Of returns the count of one user.
+func (c *Counter) Of(uid uint32) int { return c.byUser[uid] }
+
 // ByUser returns a copy of the counts that are not 0.
 func (c *Counter) ByUser() map[uint32]int { return maps.Clone(c.byUser) }
 

@@ -95,3 +95,15 @@ func TestFullLimitsFitIntoTheMemoryOfTheManual(t *testing.T) {
 		t.Fail()
 	}
 }
+
+func TestWaitsOfAStrangerDoNotUseUpTheMemoryOfAHolder(t *testing.T) {
+	t.Parallel()
+	d := startDaemon(t, "--max-user-client-memory", "1MiB", "--max-user-locks", "200")
+	defer take(t, d, userA, "readers").end()
+	d.MustRunScript(t, `for i in {1..70}; do : <$M/job@ex,async; done`)
+	streams := take(t, d, userA, "streams")
+	defer streams.end()
+	if streams.count < 8 {
+		t.Errorf("the holder gets only %d streams of 64 KiB, and then %s", streams.count, streams.errno)
+	}
+}

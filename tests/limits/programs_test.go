@@ -77,6 +77,7 @@ var things = map[string]func(i int) error{
 	"writes":      func(i int) error { return open(fmt.Sprint("w", os.Getuid(), ".", i), create, writeBytes(100_000)) },
 	"threads":     func(int) error { return open("held@pr", unix.O_RDONLY, nil) },
 	"locks":       func(int) error { return open("job@nl", unix.O_RDONLY, nil) },
+	"readers":     func(int) error { return open("job@pr", unix.O_RDONLY, nil) },
 	"waiters":     func(int) error { return open("held@pr,async", unix.O_RDONLY, nil) },
 	"orphans":     func(int) error { return open("shared@pr,persistent", unix.O_RDONLY, unix.Close) },
 	"files":       func(i int) error { return unix.Mknod(ownName(i), unix.S_IFREG|0o644, 0) },
