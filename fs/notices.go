@@ -88,7 +88,7 @@ func (n *notices) take() (t takenNotice, ok bool) {
 // ensureNotices returns the handle's notices, to change them. The caller holds noticesMu.
 func (h *handle) ensureNotices() *notices {
 	if h.notices == nil {
-		h.notices = &notices{charge: memory.Charge{UID: h.lock.OpenerUID, IsForNotices: true}}
+		h.notices = &notices{charge: memory.Charge{UID: h.lock.OpenerUID, Kind: memory.Notices}}
 	}
 	return h.notices
 }

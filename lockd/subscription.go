@@ -62,7 +62,7 @@ func (h *Host) Subscribe(f Filter) *Subscription {
 	if f.Limit <= 0 {
 		f.Limit = h.cfg.Limits.Notices
 	}
-	s := &Subscription{host: h, filter: f, charge: memory.Charge{UID: f.UID, IsForNotices: true}, ready: make(chan struct{})}
+	s := &Subscription{host: h, filter: f, charge: memory.Charge{UID: f.UID, Kind: memory.Notices}, ready: make(chan struct{})}
 	n := &h.notifier
 	n.subs.add(s)
 	n.updateWatches()

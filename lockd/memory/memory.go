@@ -21,17 +21,27 @@ var ErrLimit = errors.New("the daemon keeps no more for this user; close files, 
 type Ledger struct {
 	limit quota.Limit
 
-	mu      sync.Mutex
-	bytes   quota.Counter
-	notices quota.Counter // those of the bytes that are for notices
+	mu     sync.Mutex
+	bytes  quota.Counter
+	byKind [kindCount]quota.Counter // those of the bytes that are in a Charge
 }
 
+// Kind tells apart the things that other users can make a user pay for.
+type Kind uint8
+
+const (
+	Requested     Kind = iota // by the user itself
+	Notices                   // that are not read
+	RemovedValues             // of files that are still open
+	kindCount
+)
+
 // Charge is the memory of one thing whose size changes. The mutex of that thing guards it. The
-// holder sets UID before the first use, and sets the charge to 0 when the thing ends.
+// holder sets UID and Kind before the first use, and sets the charge to 0 when the thing ends.
 type Charge struct {
-	UID          uint32
-	IsForNotices bool // see hasRoomForNotices; set together with UID
-	bytes        int
+	UID   uint32
+	Kind  Kind
+	bytes int
 }
 
 // NewLedger returns a ledger with a limit in bytes.
@@ -77,18 +87,20 @@ func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if more > 0 && (l.bytes.Check(l.limit, c.UID, more) != nil || c.IsForNotices && !l.hasRoomForNotices(c.UID, more)) {
+	if more > 0 && (l.bytes.Check(l.limit, c.UID, more) != nil || !l.hasRoomForKind(c, more)) {
 		return ErrLimit
 	}
 	l.setLocked(c, bytes)
 	return nil
 }
 
-// hasRoomForNotices limits unread notices to a quarter of a user's limit, also for root, and to
-// half of all memory. Other users cause them, and must not use up the memory of the receiver.
-func (l *Ledger) hasRoomForNotices(uid uint32, more int) bool {
-	return uint64(l.notices.Of(uid)+more) <= min(cmp.Or(l.limit.PerUser, l.limit.Total), l.limit.Total)/4 &&
-		uint64(l.notices.Total()+more) <= l.limit.Total/2
+// hasRoomForKind limits each kind that others can cause to a quarter of a user's limit, also for
+// root, and to a third of all memory. It gets nothing of root's reserve.
+func (l *Ledger) hasRoomForKind(c *Charge, more int) bool {
+	used, perUser := &l.byKind[c.Kind], min(cmp.Or(l.limit.PerUser, l.limit.Total), l.limit.Total)
+	sparesReserve := uint64(l.bytes.Total()+more) <= l.limit.Total-l.limit.Reserve()
+	return c.Kind == Requested ||
+		sparesReserve && uint64(used.Of(c.UID)+more) <= perUser/4 && uint64(used.Total()+more) <= l.limit.Total/3
 }
 
 // Set is Add for the new size of a charge.
@@ -102,9 +114,7 @@ func (l *Ledger) Set(c *Charge, bytes int) {
 
 func (l *Ledger) setLocked(c *Charge, bytes int) {
 	l.bytes.Add(c.UID, bytes-c.bytes)
-	if c.IsForNotices {
-		l.notices.Add(c.UID, bytes-c.bytes)
-	}
+	l.byKind[c.Kind].Add(c.UID, bytes-c.bytes)
 	c.bytes = bytes
 }
 

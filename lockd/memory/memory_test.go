@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-func TestNoticesGetAPartOfEachLimit(t *testing.T) {
-	l := NewLedger(quota.Limit{Total: 1000, PerUser: 800})
+func TestWhatOthersCauseGetsAPartOfEachLimit(t *testing.T) {
+	l := NewLedger(quota.Limit{Total: 1500, PerUser: 800})
 	fill := func(c *Charge) int {
 		for bytes := 0; ; bytes++ {
 			if l.TrySet(c, bytes+1) != nil {
@@ -16,11 +16,13 @@ func TestNoticesGetAPartOfEachLimit(t *testing.T) {
 			}
 		}
 	}
-	ofRoot, last := &Charge{IsForNotices: true}, &Charge{UID: 2, IsForNotices: true}
-	got := []int{fill(ofRoot), fill(&Charge{UID: 1, IsForNotices: true}), fill(last)}
+	ofRoot, last := &Charge{Kind: Notices}, &Charge{UID: 2, Kind: Notices}
+	got := []int{fill(ofRoot), fill(&Charge{UID: 1, Kind: Notices}), fill(last)}
 	l.Set(ofRoot, 0)
-	got = append(got, fill(last), fill(&Charge{UID: 1}))
-	if want := []int{200, 200, 100, 200, 550}; !slices.Equal(got, want) {
+	got = append(got, fill(last), fill(&Charge{UID: 1, Kind: RemovedValues}), fill(&Charge{UID: 1}))
+	l.Add(3, 400)
+	got = append(got, fill(ofRoot), fill(&Charge{}))
+	if want := []int{200, 200, 100, 200, 200, 400, 25, 75}; !slices.Equal(got, want) {
 		t.Errorf("the charges have grown to %v, want %v", got, want)
 	}
 }

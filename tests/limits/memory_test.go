@@ -20,7 +20,7 @@ func TestUserIsRefusedAtItsLimitOfMemoryAndOthersGoOn(t *testing.T) {
 		most         int
 	}{
 		{"descriptors", "ENOMEM", 2048}, {"streams", "ENOMEM", 16}, {"texts", "ENOMEM", 1024},
-		{"listings", "ENOMEM", 2048}, {"reads", "ENOMEM", 10}, {"writes", "ENOMEM", 10}, {"removed", "ENOMEM", 10}, {"threads", "ENOMEM", 0},
+		{"listings", "ENOMEM", 2048}, {"reads", "ENOMEM", 10}, {"writes", "ENOMEM", 10}, {"removed", "ESTALE", 2}, {"threads", "ENOMEM", 0},
 		{"aliases", "ENOMEM", 3200},
 	} {
 		x := take(t, d, userA, c.thing)

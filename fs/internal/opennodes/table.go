@@ -139,8 +139,11 @@ func (o *Table) keepRemoved(e EndedNode) {
 	if o.removed == nil {
 		o.removed = make(map[uint64]removedNode)
 	}
-	charge := o.removed[e.Node.Ino].charge
-	charge.UID = o.counts[e.Node.Ino].uid
+	kept, isKept := o.removed[e.Node.Ino]
+	charge := kept.charge
+	if !isKept {
+		charge = memory.Charge{UID: o.counts[e.Node.Ino].uid, Kind: memory.RemovedValues}
+	}
 	if o.Memory.TrySet(&charge, int(e.Node.Size())) == nil {
 		o.removed[e.Node.Ino] = removedNode{e, charge}
 	}
