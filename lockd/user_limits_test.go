@@ -45,7 +45,7 @@ func TestUnreadNoticesStayWithinTheMemoryOfTheirUser(t *testing.T) {
 			r.make(fmt.Sprint("/", strings.Repeat("x", 200), i))
 		}
 		synctest.Wait()
-		if used := r.h.Memory().ByUser(); used[7] == 0 || used[7] > limit || used[0] <= limit {
+		if used := r.h.Memory().ByUser(); used[7] == 0 || used[7] > limit/4 || used[0] <= limit {
 			t.Errorf("charged: %v", used)
 		}
 		if n, _ := root.Next(); n.Kind != lockd.NoticeCreated {

@@ -7,7 +7,6 @@
 package memory
 
 import (
-	"cmp"
 	"errors"
 	"sync"
 
@@ -94,10 +93,13 @@ func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	return nil
 }
 
-// hasRoomForKind limits each kind that others can cause to a quarter of a user's limit, also for
-// root, and to a third of all memory. It gets nothing of root's reserve.
+// hasRoomForKind limits each kind that others can cause to a quarter of what a user may have, and
+// to a third of all memory. It gets nothing of root's reserve.
 func (l *Ledger) hasRoomForKind(c *Charge, more int) bool {
-	used, perUser := &l.byKind[c.Kind], min(cmp.Or(l.limit.PerUser, l.limit.Total), l.limit.Total)
+	used, perUser := &l.byKind[c.Kind], l.limit.Total
+	if c.UID != quota.Root && l.limit.PerUser != 0 {
+		perUser = min(perUser, l.limit.PerUser)
+	}
 	sparesReserve := uint64(l.bytes.Total()+more) <= l.limit.Total-l.limit.Reserve()
 	return c.Kind == Requested ||
 		sparesReserve && uint64(used.Of(c.UID)+more) <= perUser/4 && uint64(used.Total()+more) <= l.limit.Total/3

@@ -8,7 +8,7 @@ import (
 )
 
 func TestWhatOthersCauseGetsAPartOfEachLimit(t *testing.T) {
-	l := NewLedger(quota.Limit{Total: 1500, PerUser: 800})
+	l := NewLedger(quota.Limit{Total: 2400, PerUser: 600})
 	fill := func(c *Charge) int {
 		for bytes := 0; ; bytes++ {
 			if l.TrySet(c, bytes+1) != nil {
@@ -20,9 +20,9 @@ func TestWhatOthersCauseGetsAPartOfEachLimit(t *testing.T) {
 	got := []int{fill(ofRoot), fill(&Charge{UID: 1, Kind: Notices}), fill(last)}
 	l.Set(ofRoot, 0)
 	got = append(got, fill(last), fill(&Charge{UID: 1, Kind: RemovedValues}), fill(&Charge{UID: 1}))
-	l.Add(3, 400)
+	l.Add(3, 1500)
 	got = append(got, fill(ofRoot), fill(&Charge{}))
-	if want := []int{200, 200, 100, 200, 200, 400, 25, 75}; !slices.Equal(got, want) {
+	if want := []int{600, 150, 50, 150, 150, 300, 30, 120}; !slices.Equal(got, want) {
 		t.Errorf("the charges have grown to %v, want %v", got, want)
 	}
 }
