@@ -22,7 +22,7 @@ type Ledger struct {
 
 	mu     sync.Mutex
 	bytes  quota.Counter
-	byKind [kindCount]quota.Counter // those of the bytes that are in a Charge
+	byKind [kindCount]quota.Counter // those of the bytes that are not Requested
 }
 
 // Kind tells apart the things that other users can make a user pay for.
@@ -86,7 +86,7 @@ func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if more > 0 && (l.bytes.Check(l.limit, c.UID, more) != nil || !l.hasRoomForKind(c, more)) {
+	if more > 0 && (l.bytes.Check(l.limit, c.UID, more) != nil || c.Kind != Requested && !l.hasRoomForKind(c, more)) {
 		return ErrLimit
 	}
 	l.setLocked(c, bytes)
@@ -101,8 +101,7 @@ func (l *Ledger) hasRoomForKind(c *Charge, more int) bool {
 		perUser = min(perUser, l.limit.PerUser)
 	}
 	sparesReserve := uint64(l.bytes.Total()+more) <= l.limit.Total-l.limit.Reserve()
-	return c.Kind == Requested ||
-		sparesReserve && uint64(used.Of(c.UID)+more) <= perUser/4 && uint64(used.Total()+more) <= l.limit.Total/3
+	return sparesReserve && uint64(used.Of(c.UID)+more) <= perUser/4 && uint64(used.Total()+more) <= l.limit.Total/3
 }
 
 // Set is Add for the new size of a charge.
@@ -116,7 +115,9 @@ func (l *Ledger) Set(c *Charge, bytes int) {
 
 func (l *Ledger) setLocked(c *Charge, bytes int) {
 	l.bytes.Add(c.UID, bytes-c.bytes)
-	l.byKind[c.Kind].Add(c.UID, bytes-c.bytes)
+	if c.Kind != Requested {
+		l.byKind[c.Kind].Add(c.UID, bytes-c.bytes)
+	}
 	c.bytes = bytes
 }
 
