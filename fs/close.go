@@ -153,7 +153,7 @@ func (h *handle) close() {
 	if !commit && !invalidates {
 		h.releaseLock()
 		h.releaseMemory()
-		h.fs.noteClose(h.ino)
+		h.fs.noteClose(h.ino, h.lock.OpenerUID)
 		if h.openKind&openedEmpty != 0 {
 			h.noteEmptyClose()
 		}
@@ -176,6 +176,6 @@ func (h *handle) close() {
 		}
 		h.releaseLock()
 		h.releaseMemory()
-		h.fs.noteClose(h.ino)
+		h.fs.noteClose(h.ino, h.lock.OpenerUID)
 	})
 }

@@ -118,7 +118,7 @@ func (f *FS) countOpen(cancel <-chan struct{}, in *fuse.OpenIn, ino uint64) fuse
 		if done == nil {
 			return fuse.OK
 		}
-		f.openNodes.Remove(ino)
+		f.openNodes.Remove(ino, in.Uid)
 		if st := f.await(&in.InHeader, cancel, done); st != fuse.OK {
 			return st
 		}

@@ -95,8 +95,8 @@ func (f *FS) becomeKeeper(c *lockd.Call, ino uint64) bool {
 
 // noteClose counts the close of a descriptor. If that was the last one that could use an unlinked
 // file, the host stops being its keeper.
-func (f *FS) noteClose(ino uint64) {
-	if f.openNodes.Remove(ino) {
+func (f *FS) noteClose(ino uint64, uid uint32) {
+	if f.openNodes.Remove(ino, uid) {
 		view := f.host.View()
 		// else the log brings the end of the file
 		if n := view.Node(ino); n == nil || n.IsUnlinked() && len(view.Keepers(ino)) > 1 {

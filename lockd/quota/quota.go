@@ -10,6 +10,7 @@ package quota
 
 import (
 	"errors"
+	"iter"
 	"maps"
 )
 
@@ -78,6 +79,9 @@ func (c *Counter) Total() int { return c.total }
 
 // Of returns the count of one user.
 func (c *Counter) Of(uid uint32) int { return c.byUser[uid] }
+
+// Users returns the users whose count is not 0, in no order.
+func (c *Counter) Users() iter.Seq[uint32] { return maps.Keys(c.byUser) }
 
 // ByUser returns a copy of the counts that are not 0.
 func (c *Counter) ByUser() map[uint32]int { return maps.Clone(c.byUser) }

@@ -58,7 +58,7 @@ var mayImport = map[string][]string{
 	"fs/internal/byterange":    {},
 	"fs/internal/draft":        {"lockd/state"},
 	"fs/internal/nodeid":       {"fs/internal/invalidation", "lockd/state", "lockd/memory"},
-	"fs/internal/opennodes":    {"lockd/state", "lockd/memory"},
+	"fs/internal/opennodes":    {"lockd/state", "lockd/memory", "lockd/quota"},
 	"fs/internal/rights":       {"fs/ioc", "lockd", "lockd/state", "lockd/queue", "lockd/process"},
 	"fs/internal/alias":        {"fs/internal/rights", "fs/ioc", "fs/duration", "lockd/queue"},
 	"fs/internal/dlmfs":        {"fs/internal/await", "lockd", "lockd/state", "lockd/queue"},

@@ -7,6 +7,7 @@ import (
 	"syscall"
 
 	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -16,16 +17,17 @@ import (
 // moment, because a program may have looked the name up before the removal and open the file after
 // it.
 //
-// The first opener of a removed node is charged for it. If that user gets no memory, the node is
-// not kept, and reads fail with ESTALE.
+// One of the users that have a removed node open is charged for it. If none of them gets the
+// memory, the node is not kept, and reads fail with ESTALE.
 type Table struct {
 	Memory *memory.Ledger
 
 	mu      sync.Mutex
-	counts  map[uint64]openCount   // by inode
-	barred  map[uint64]uint32      // by inode: the descriptors that can neither lock nor write
-	removed map[uint64]removedNode // removed nodes that are open
-	recent  recentNodes            // removed nodes that are not
+	counts  map[uint64]openCount     // by inode
+	others  map[uint64]quota.Counter // by inode: the descriptors of users other than the first opener
+	barred  map[uint64]uint32        // by inode: the descriptors that can neither lock nor write
+	removed map[uint64]removedNode   // removed nodes that are open
+	recent  recentNodes              // removed nodes that are not
 }
 
 type openCount struct {
@@ -57,7 +59,7 @@ func (o *Table) Add(ino uint64, uid uint32, isWriter bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.counts == nil {
-		o.counts = make(map[uint64]openCount)
+		o.counts, o.others = make(map[uint64]openCount), make(map[uint64]quota.Counter)
 	}
 	c, isOpen := o.counts[ino]
 	if !isOpen {
@@ -67,22 +69,46 @@ func (o *Table) Add(ino uint64, uid uint32, isWriter bool) {
 		c.uses |= hadWriter
 	}
 	o.counts[ino] = c
+	if uid != c.uid {
+		o.countOther(ino, uid, 1)
+	}
 }
 
-// Remove counts one descriptor less, and reports whether it was the last one.
-func (o *Table) Remove(ino uint64) (last bool) {
+// countOther counts descriptors of a user that is not the first opener. The caller holds mu.
+func (o *Table) countOther(ino uint64, uid uint32, by int) {
+	others := o.others[ino]
+	if others.Add(uid, by); others.Total() > 0 {
+		o.others[ino] = others
+	} else {
+		delete(o.others, ino)
+	}
+}
+
+// isOpenBy reports whether a user has a descriptor of a node. The caller holds mu.
+func (o *Table) isOpenBy(ino uint64, uid uint32) bool {
+	c, others := o.counts[ino], o.others[ino]
+	return others.Of(uid) > 0 || uid == c.uid && int(c.descriptors()) > others.Total()
+}
+
+// Remove counts one descriptor of a user less, and reports whether it was the last one of all.
+func (o *Table) Remove(ino uint64, uid uint32) (last bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if c := o.counts[ino]; c.descriptors() > 1 {
+	c := o.counts[ino]
+	if uid != c.uid {
+		o.countOther(ino, uid, -1)
+	}
+	if c.descriptors() > 1 {
 		c.uses--
 		o.counts[ino] = c
+		if e, ok := o.removed[ino]; ok && !o.isOpenBy(ino, e.charge.UID) {
+			o.keepRemoved(e.EndedNode)
+		}
 		return false
 	}
 	delete(o.counts, ino)
-	if e, ok := o.removed[ino]; ok {
-		delete(o.removed, ino)
-		o.Memory.Set(&e.charge, 0)
-		o.recent.add(e.EndedNode)
+	if e := o.dropRemoved(ino); e.Node != nil {
+		o.recent.add(e)
 	}
 	return true
 }
@@ -134,19 +160,41 @@ func (o *Table) NoteEnd(e EndedNode) {
 	}
 }
 
-// keepRemoved keeps a removed node for as long as it is open. The caller holds mu.
+// keepRemoved keeps a removed node for as long as it is open, in place of an earlier copy. The
+// caller holds mu.
 func (o *Table) keepRemoved(e EndedNode) {
 	if o.removed == nil {
 		o.removed = make(map[uint64]removedNode)
 	}
-	kept, isKept := o.removed[e.Node.Ino]
-	charge := kept.charge
-	if !isKept {
-		charge = memory.Charge{UID: o.counts[e.Node.Ino].uid, Kind: memory.RemovedValues}
+	ino := e.Node.Ino
+	o.dropRemoved(ino)
+	if o.keepFor(o.counts[ino].uid, e) {
+		return
 	}
-	if o.Memory.TrySet(&charge, int(e.Node.Size())) == nil {
-		o.removed[e.Node.Ino] = removedNode{e, charge}
+	others := o.others[ino]
+	for uid := range others.Users() {
+		if o.keepFor(uid, e) {
+			return
+		}
 	}
+}
+
+// keepFor keeps a removed node if the user has it open and can pay for it. The caller holds mu.
+func (o *Table) keepFor(uid uint32, e EndedNode) (isKept bool) {
+	charge := memory.Charge{UID: uid, Kind: memory.RemovedValues}
+	if !o.isOpenBy(e.Node.Ino, uid) || o.Memory.TrySet(&charge, int(e.Node.Size())) != nil {
+		return false
+	}
+	o.removed[e.Node.Ino] = removedNode{e, charge}
+	return true
+}
+
+// dropRemoved forgets the copy of a node, if there is one, and returns it. The caller holds mu.
+func (o *Table) dropRemoved(ino uint64) EndedNode {
+	e := o.removed[ino]
+	delete(o.removed, ino)
+	o.Memory.Set(&e.charge, 0)
+	return e.EndedNode
 }
 
 // Removed returns a removed node that is open here, or nil.

@@ -1,0 +1,70 @@
+package opennodes
+
+import (
+	"maps"
+	"testing"
+
+	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/quota"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+const (
+	ino       = 7
+	userLimit = 4000
+)
+
+// openedBy returns a table in which each of the users has opened the file, in their order.
+func openedBy(uids ...uint32) *Table {
+	o := &Table{Memory: memory.NewLedger(quota.Limit{Total: 1 << 20, PerUser: userLimit})}
+	for _, uid := range uids {
+		o.Add(ino, uid, false)
+	}
+	return o
+}
+
+func endedWith(bytes int) EndedNode {
+	n := &state.Node{Ino: ino}
+	n.SetContents(state.Contents{Value: make([]byte, bytes)})
+	return EndedNode{Node: n}
+}
+
+func expect(t *testing.T, o *Table, kept *state.Node, charges map[uint32]int) {
+	t.Helper()
+	if got := o.Memory.ByUser(); o.Removed(ino) != kept || !maps.Equal(got, charges) {
+		t.Errorf("kept %p with the charges %v, want %p with %v", o.Removed(ino), got, kept, charges)
+	}
+}
+
+func TestUserWithoutMemoryDoesNotCostAnotherReaderItsCopy(t *testing.T) {
+	o, e := openedBy(1, 2), endedWith(100)
+	o.Memory.Add(1, userLimit)
+	o.NoteEnd(e)
+	expect(t, o, e.Node, map[uint32]int{1: userLimit, 2: 100})
+	o.Remove(ino, 2)
+	expect(t, o, nil, map[uint32]int{1: userLimit})
+}
+
+func TestUserPaysOnlyWhileItHasTheFileOpen(t *testing.T) {
+	o, e := openedBy(1, 2, 2), endedWith(100)
+	o.Remove(ino, 1)
+	o.NoteEnd(e)
+	o.Add(ino, 3, false)
+	o.Remove(ino, 2)
+	expect(t, o, e.Node, map[uint32]int{2: 100})
+	o.Remove(ino, 2)
+	expect(t, o, e.Node, map[uint32]int{3: 100})
+	o.Remove(ino, 3)
+	expect(t, o, nil, nil)
+	if len(o.counts)+len(o.others) != 0 {
+		t.Errorf("after the last close there are the counts %v and %v", o.counts, o.others)
+	}
+}
+
+// A keeper can bring a file back and change it, after which it ends a second time.
+func TestOldCopyIsDroppedIfTheNewOneDoesNotFit(t *testing.T) {
+	o := openedBy(1)
+	o.NoteEnd(endedWith(100))
+	o.NoteEnd(endedWith(userLimit))
+	expect(t, o, nil, nil)
+}
