@@ -5,6 +5,7 @@ package lockd
 
 import (
 	"context"
+	"log/slog"
 	"os"
 	"slices"
 	"time"
@@ -40,7 +41,11 @@ func (h *Host) Drain(ctx context.Context) {
 	case <-h.stopped:
 	}
 	h.mu.Lock()
+	lostBefore := h.counts.LocksLost
 	h.loseLocks("the host shuts down")
+	if lost := h.counts.LocksLost - lostBefore; lost > 0 {
+		h.notifier.logLater(slog.LevelWarn, "processes have lost their locks and may still work; stop them before the daemon", "locks", lost)
+	}
 	h.unlock()
 	// each holder has its own limit of one session
 	h.awaitHoldersWithin(h.SessionTTL() + h.SessionTTL()/marginPart)

@@ -198,7 +198,7 @@ test_stop_order() {
 	install /dev/stdin "$root/usr/local/bin/job" <<-'END'
 		#!/bin/bash
 		trap 'sleep 3; lockfs value 3 --set finished; exit 0' TERM
-		lockfs value 3 --set "works $INVOCATION_ID" || exit # the daemon may be ending, if its mount was busy
+		lockfs value 3 --set "works $INVOCATION_ID" || exit # the daemon may have died
 		sleep infinity & wait
 	END
 	on systemctl enable --now job # starts the daemon, too
@@ -253,6 +253,8 @@ test_path_unit() {
 	on systemd-run --unit busy sh -c 'cd /locks && touch /run/busy && exec sleep infinity'
 	await on test -e /run/busy
 	job_starts_again on systemctl restart lockfs
+	has job NRestarts 0 # it was not started while the old daemon ran
+	is_held job
 	path_unit_fires busy
 	on systemctl stop busy
 	job_starts_again on systemctl restart lockfs
