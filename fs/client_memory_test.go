@@ -3,6 +3,7 @@ package fs
 import (
 	"fmt"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -58,4 +59,21 @@ func TestSlowListingKeepsItsEntriesAndNotTheState(t *testing.T) {
 	if left := r.host.Memory().Total(); left != 0 {
 		t.Errorf("%d bytes are charged after the close", left)
 	}
+}
+
+func TestListingThatDoesNotFitFailsAfterAHandoverToo(t *testing.T) {
+	r := newRig(t)
+	r.makeFile(r.lock, "f")
+	var out fuse.OpenOut
+	r.wantStatus("opendir", r.lock.OpenDir(nil, &fuse.OpenIn{InHeader: header(rootIno, 7)}, &out), fuse.OK)
+	list := func(fh, offset uint64) fuse.Status {
+		return r.lock.readEntries(&fuse.ReadIn{Fh: fh, Offset: offset}, func(fuse.DirEntry) bool { return true })
+	}
+	r.host.Memory().Add(7, int(r.host.Memory().Limit().PerUser))
+	r.wantStatus("the first part", list(out.Fh, 0), fuse.OK)
+	x := r.lock.handles.get(out.Fh).(*dirHandle).export(r.lock)
+	next := r.lock.handles.add(r.lock.importDir(x, 7), 7)
+	r.wantStatus("the rest", list(next, firstEntry), fuse.Status(syscall.ENOMEM))
+	r.wantStatus("a new listing", list(next, 0), fuse.OK)
+	r.lock.ReleaseDir(&fuse.ReleaseIn{Fh: next})
 }

@@ -122,8 +122,18 @@ func (h *handle) export() *HandleHandover {
 
 func (d *dirHandle) export(f *FS) *DirHandover {
 	d.mu.Lock()
+	view := d.view
+	d.mu.Unlock()
+	if view != nil {
+		d.dropView(f, view)
+	}
+	d.mu.Lock()
 	defer d.mu.Unlock()
-	return &DirHandover{Ino: d.ino, Entries: d.entries(f), Thread: d.opener, Opened: d.opened, LockID: d.lockID}
+	x := &DirHandover{Ino: d.ino, IsDropped: d.isDropped, Thread: d.opener, Opened: d.opened, LockID: d.lockID}
+	if d.copied != nil {
+		x.Entries = d.copied.entries
+	}
+	return x
 }
 
 func (s *staleSizes) export() []uint64 {

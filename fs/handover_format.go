@@ -108,6 +108,8 @@ type DirHandover struct {
 	Thread  uint32
 	Opened  time.Duration
 	LockID  uint64 // of the file that has the lock of the directory; 0: none
+
+	IsDropped bool // the listing cannot go on, since its user had no memory for the entries
 }
 
 // TextHandover is an open file whose text was made at the open.

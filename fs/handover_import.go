@@ -54,7 +54,7 @@ func TakeOver(o MountOptions, h Handover, device int) (*Mounted, error) {
 		m.Abandon()
 		return nil, err
 	}
-	m.fs.importState(h)
+	m.fs.host.Memory().Restore(func() { m.fs.importState(h) })
 	return m, nil
 }
 
@@ -216,6 +216,7 @@ func (f *FS) importHandle(x *HandleHandover, uid uint32) *handle {
 
 func (f *FS) importDir(x *DirHandover, uid uint32) *dirHandle {
 	d := &dirHandle{ino: x.Ino, opener: x.Thread, opened: x.Opened, lockID: x.LockID, charge: memory.Charge{UID: uid}}
+	d.isDropped = x.IsDropped
 	if x.Entries != nil {
 		d.copied = &fixedListing{x.Entries}
 		f.host.Memory().Set(&d.charge, d.copied.size())

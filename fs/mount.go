@@ -79,6 +79,7 @@ func (f *FS) loopOptions() conn.Options {
 	return conn.Options{
 		Logger: f.log, Memory: f.host.Memory(), ReplaceUser: f.userReplacer(), IsOwnThread: f.isOwnThread,
 		SparesProcessor: f.host.HasLostLeader, // polls would delay the election
+		ServesAllWrites: !f.rules.commitsAtOnce,
 	}
 }
 

@@ -179,22 +179,17 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 	}
 }
 
-// entries returns the listing that a program is reading, nil if there is none. An entry is at its
-// offset, and one that was left out has no name. The caller holds mu.
-func (d *dirHandle) entries(f *FS) (list []fuse.DirEntry) {
-	switch {
-	case d.copied != nil:
-		return d.copied.entries
-	case d.view == nil:
-		return nil
-	}
-	all := dirHandle{ino: d.ino, view: d.view, next: firstEntry}
+// copyListing returns the listing of a directory. An entry is at its offset, and one that was left
+// out has no name.
+func (f *FS) copyListing(view *state.View, dir uint64) *fixedListing {
+	var list []fuse.DirEntry
+	all := dirHandle{ino: dir, view: view, next: firstEntry}
 	all.list(f, 1, func(e fuse.DirEntry) bool {
 		list = append(list, make([]fuse.DirEntry, int(e.Off)-1-len(list))...)
 		list = append(list, e)
 		return true
 	})
-	return list
+	return &fixedListing{list}
 }
 
 // dropView replaces the view of a listing by a copy of the entries. It holds no mutex meanwhile,
@@ -205,7 +200,7 @@ func (d *dirHandle) dropView(f *FS, view *state.View) {
 	d.mu.Unlock()
 	var copied *fixedListing
 	if chargeListing(f.host.Memory(), &charge, view, d.ino) == nil {
-		copied = &fixedListing{(&dirHandle{ino: d.ino, view: view}).entries(f)}
+		copied = f.copyListing(view, d.ino)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -90,6 +90,13 @@ func (h *handover) checkMemory(limit quota.Limit) error {
 				"--max-user-client-memory; give more, or end its programs first", used>>10, uid)
 		}
 	}
+	ledger = memory.NewLedger(limit)
+	for _, uid := range slices.Sorted(maps.Keys(h.RemovedValues)) {
+		if used := h.RemovedValues[uid]; ledger.TrySet(&memory.Charge{UID: uid, Kind: memory.RemovedValues}, used) != nil {
+			return fmt.Errorf("the %d KiB of removed files that user %d has open do not fit into their share of the new "+
+				"--max-client-memory and --max-user-client-memory; give more, or end its programs first", used>>10, uid)
+		}
+	}
 	return nil
 }
 

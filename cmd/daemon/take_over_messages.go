@@ -90,8 +90,9 @@ type handover struct {
 	PausedSince int64 // CLOCK_BOOTTIME
 	Former      []string
 
-	MemoryLimit quota.Limit    // of client memory
-	Memory      map[uint32]int // in use, by user; nil before version 0.4
+	MemoryLimit   quota.Limit    // of client memory
+	Memory        map[uint32]int // in use, by user; nil before version 0.4
+	RemovedValues map[uint32]int // the client memory for removed files, by user
 }
 
 // decision makes the next run the one that serves.

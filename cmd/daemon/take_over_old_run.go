@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 	"github.com/lockfs/lockfs/fs"
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -269,7 +270,6 @@ func awaitReport(c *socket.Conn) error {
 func (d *daemon) sendHandover(c *socket.Conn, format uint32, sent *state.View, since int64) error {
 	now := d.host.View()
 	h := handover{Host: d.host.Export(), PausedSince: since, Former: d.formerInstances()}
-	h.MemoryLimit, h.Memory = d.host.Memory().Limit(), d.host.Memory().ByUser()
 	var err error
 	if h.Fence, err = d.fence.Export(); err != nil {
 		return err
@@ -290,6 +290,8 @@ func (d *daemon) sendHandover(c *socket.Conn, format uint32, sent *state.View, s
 		}
 		h.Mounts, devices = append(h.Mounts, x), append(devices, device)
 	}
+	ledger := d.host.Memory() // after the export, which charges for listings
+	h.MemoryLimit, h.Memory, h.RemovedValues = ledger.Limit(), ledger.ByUser(), ledger.KindByUser(memory.RemovedValues)
 	return h.send(c, format, devices)
 }
 

@@ -9,6 +9,7 @@ package memory
 import (
 	"errors"
 	"sync"
+	"sync/atomic"
 
 	"github.com/lockfs/lockfs/lockd/quota"
 )
@@ -18,12 +19,17 @@ var ErrLimit = errors.New("the daemon keeps no more for this user; close files, 
 
 // Ledger counts the client memory of one host. Any goroutine may use it, also under a mutex.
 type Ledger struct {
-	limit quota.Limit
+	limit       quota.Limit
+	isRestoring atomic.Bool
 
 	mu     sync.Mutex
 	bytes  quota.Counter
 	byKind [kindCount]quota.Counter // those of the bytes that are not Requested
+	debts  quota.Counter            // see AddDebt; they are no part of the bytes
 }
+
+// maxDebt is the debt from which on CheckCredit refuses a user.
+const maxDebt = 1 << 20
 
 // Kind tells apart the things that other users can make a user pay for.
 type Kind uint8
@@ -78,6 +84,25 @@ func (l *Ledger) Add(uid uint32, bytes int) {
 	l.bytes.Add(uid, bytes)
 }
 
+// AddDebt counts the bytes of a request that Take has refused, but that is under way and ends soon.
+// They count against no limit, so other users lose nothing by them. A negative number ends a debt.
+func (l *Ledger) AddDebt(uid uint32, bytes int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.debts.Add(uid, bytes)
+}
+
+// CheckCredit is Check for a request that is not begun yet, and whose bytes could become a debt. A
+// user without memory can still make a few such requests at a time.
+func (l *Ledger) CheckCredit(uid uint32, bytes int) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.debts.Of(uid) >= maxDebt && l.bytes.Check(l.limit, uid, bytes) != nil {
+		return ErrLimit
+	}
+	return nil
+}
+
 // TrySet is Take for the new size of a charge.
 func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	more := bytes - c.bytes
@@ -86,11 +111,20 @@ func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if more > 0 && (l.bytes.Check(l.limit, c.UID, more) != nil || c.Kind != Requested && !l.hasRoomForKind(c, more)) {
+	if more > 0 && !l.isRestoring.Load() &&
+		(l.bytes.Check(l.limit, c.UID, more) != nil || c.Kind != Requested && !l.hasRoomForKind(c, more)) {
 		return ErrLimit
 	}
 	l.setLocked(c, bytes)
 	return nil
+}
+
+// Restore calls a function that charges for what the daemon before has kept. TrySet refuses nothing
+// meanwhile: what fits in one order need not fit in another, because of root's reserve.
+func (l *Ledger) Restore(charge func()) {
+	l.isRestoring.Store(true)
+	defer l.isRestoring.Store(false)
+	charge()
 }
 
 // hasRoomForKind limits each kind that others can cause to a quarter of what a user may have, and
@@ -133,4 +167,11 @@ func (l *Ledger) ByUser() map[uint32]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.bytes.ByUser()
+}
+
+// KindByUser is ByUser for one kind other than Requested.
+func (l *Ledger) KindByUser(k Kind) map[uint32]int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.byKind[k].ByUser()
 }

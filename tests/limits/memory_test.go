@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -49,6 +50,37 @@ func TestUserIsRefusedAtItsLimitOfMemoryAndOthersGoOn(t *testing.T) {
 			return strconv.Itoa(left), left <= cached
 		})
 	}
+}
+
+func TestReloadWithFullMemoryKeepsWaitsAndRemovedFiles(t *testing.T) {
+	d := startDaemon(t, "--max-client-memory", "4MiB")
+	holder := d.Shell(t)
+	holder.MustRun(`exec 9<>$M/job; head -c 200000 /dev/zero | tee $M/a >$M/b`)
+	waiter := d.Shell(t).Start(fmt.Sprintf(`cd $M; setpriv --reuid %d --regid %[1]d --clear-groups bash -c '
+		exec 3<a 4<b
+		cat job@pr & flock -s job true && wait $! && cat <&3 | wc -c'`, userB))
+	harness.WaitUntil(t, time.Minute, "both requests wait", func() (string, bool) { return "", usage(d, userB, "waiters") == 2 })
+	holder.MustRun(`rm $M/a $M/b`)
+	if d.TryTakeOver("--max-user-client-memory", "1MiB") || !strings.Contains(d.Log(), "of removed files that user") {
+		t.Fatalf("a reload has left no room for the removed files:\n%s", d.Log())
+	}
+
+	ofRoot := take(t, d, 0, "descriptors")
+	if !d.TryTakeOver() {
+		t.Fatal(d.Log())
+	}
+	if out := d.MustRunScript(t, `cd /; LOCKFS_MOUNT= $BIN status 2>&1 || true`); strings.Contains(out, "several") {
+		t.Errorf("status without memory: %s", out)
+	}
+	ofRoot.end()
+	holder.MustRun(`exec 9<&-`)
+	if out := waiter.Wait().Out; strings.TrimSpace(out) != "200000" {
+		t.Errorf("the waiter has printed %q", out)
+	}
+	harness.WaitUntil(t, time.Minute, "the memory is given back", func() (string, bool) {
+		left := usage(d, userB, "client-memory")
+		return strconv.Itoa(left), 0 <= left && left <= 2048
+	})
 }
 
 // The figures of the manual: what a daemon needs by itself, and what the default limits add.

@@ -84,6 +84,9 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 			return Mount{}, "", &exit.Error{Op: op, What: "no lockfs mount on this host",
 				Do: "start one with lockfs mount DIR; if its daemon runs, lockfs status says what it waits for", Code: exit.Unavailable}
 		case len(mounts) > 1 && !haveOneDaemon(op, mounts):
+			if _, err := mounts[0].Status(op); errors.Is(err, syscall.ENOMEM) {
+				return Mount{}, "", err
+			}
 			return Mount{}, "", &exit.Error{Op: op, What: "mounts of several lockfs daemons on this host",
 				Do: "give a path in one of them, or set LOCKFS_MOUNT", Code: exit.Usage}
 		}

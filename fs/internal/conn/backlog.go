@@ -16,6 +16,10 @@ type Request struct {
 	// Waited says that the request still has its place in a queue. Only earlier versions of the
 	// program read this field. They do not begin a later request until this one is idle again.
 	Waited bool
+
+	// PaidBytes is the memory that the user had for the wait of the request in the daemon before.
+	// The request keeps it, whatever is left of the limits.
+	PaidBytes int
 }
 
 // mayWaitLong reports whether the handler of a request may wait for a lock, or for notifications to
@@ -45,6 +49,20 @@ func isUrgent(request []byte) bool {
 
 func isAnyRequest([]byte) bool { return true }
 
+// maxBacklogBytes limits the requests that one suspension puts aside. No user pays for them, and
+// none of them may fail because of the suspension. So beyond the limit the suspension fails.
+const maxBacklogBytes = 64 << 20
+
+var errLargeBacklog = fmt.Errorf("programs have sent over %d MiB of requests during the pause; try again when they write less",
+	maxBacklogBytes>>20)
+
+// limitBacklog sets the function that is called if the coming suspension exceeds maxBacklogBytes.
+func (s *suspension) limitBacklog(giveUp context.CancelCauseFunc) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.backlogBytes, s.giveUp = 0, giveUp
+}
+
 // putAside adds a request to the backlog if the stage demands that, or if the requests in the
 // backlog must be served first. It reports whether it has added the request.
 func (s *suspension) putAside(r Request, isOwn bool) bool {
@@ -58,6 +76,9 @@ func (s *suspension) putAside(r Request, isOwn bool) bool {
 		return false
 	}
 	s.backlog = append(s.backlog, Request{Bytes: slices.Clone(request), Interrupted: r.Interrupted})
+	if s.backlogBytes += len(request); s.backlogBytes > maxBacklogBytes && s.giveUp != nil {
+		s.giveUp(errLargeBacklog)
+	}
 	return true
 }
 

@@ -13,6 +13,8 @@ type frame struct {
 	in, out      [1][]byte     // the request; room for the reply
 	cancel       chan struct{} // for a request that a directHandler answers
 	interrupted  bool          // cancel is closed; guarded by parkedRequests.mu
+	size         int           // the memory of the request if it parks
+	isPrepaid    bool          // see Request.PaidBytes
 	isOverLimit  bool          // it exceeded its user's limit of memory when it parked
 
 	largeIn, largeOut bool    // in, out are in the large buffers of the reading role
@@ -26,17 +28,6 @@ type frame struct {
 // parkedBytes is the memory of a parked request without large buffers: its frame, the stack of its
 // goroutine, and what its handler has allocated.
 const parkedBytes = 12 << 10
-
-// size returns the memory of a request that has parked.
-func (f *frame) size() int {
-	size := parkedBytes
-	for _, b := range [...]*[]byte{f.keptIn, f.keptOut} {
-		if b != nil {
-			size += len(*b)
-		}
-	}
-	return size
-}
 
 // framePool provides the frames and the large buffers.
 type framePool struct {
@@ -59,16 +50,18 @@ func (p *framePool) largeBuffer() *[]byte { return p.buffers.Get().(*[]byte) }
 func (p *framePool) take(request []byte) *frame {
 	h := header(request)
 	f := p.frames.Get().(*frame)
-	f.unique, f.node, f.opcode = h.Unique, h.NodeId, h.Opcode
+	f.unique, f.node, f.opcode, f.size = h.Unique, h.NodeId, h.Opcode, parkedBytes
 	if len(request) <= len(f.smallIn) {
 		f.in[0] = f.smallIn[:copy(f.smallIn[:], request)]
 	} else {
 		f.in[0], f.largeIn = request, true
+		f.size += len(*p.in)
 	}
 	if outHeaderSize+maxOutStruct+payloadSize(f.opcode, request) <= len(f.smallOut) {
 		f.out[0] = f.smallOut[:]
 	} else {
 		f.out[0], f.largeOut = *p.out, true
+		f.size += len(*p.out)
 	}
 	return f
 }

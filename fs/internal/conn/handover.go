@@ -56,12 +56,21 @@ func TakeOver(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Option
 		l.Abandon()
 		return nil, fmt.Errorf("mount %s: %w", m.MountPoint(), err)
 	}
+	for _, r := range h.Requests {
+		l.parked.memory.Add(header(r.Bytes).Uid, r.PaidBytes)
+	}
 	l.openDirectoryNotifier()
 	l.marks.last.Store(h.LastMark + maxLateMarks)
 	l.invalidations.Add(h.Invalidations)
 	l.suspension.backlog, l.suspension.caughtUp = h.Requests, make(chan struct{})
 	l.suspension.isOn.Store(true)
 	return l, nil
+}
+
+// IsPrepaid reports whether a request has waited in the daemon before, so that it must not fail for
+// lack of memory. Its handler may ask until it parks.
+func (l *Loop) IsPrepaid(unique uint64) bool {
+	return unique != 0 && l.role.current.Load() == unique && l.role.frame.isPrepaid
 }
 
 // minInitSize is the size of INIT before Linux 5.17, which has no second word of flags.

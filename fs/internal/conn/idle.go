@@ -169,6 +169,9 @@ func (p *parkedRequests) listIdle() []Request {
 	for i, unique := range uniques {
 		f := p.byUnique[unique]
 		requests[i] = Request{Bytes: slices.Clone(f.in[0]), Interrupted: f.interrupted, Waited: !p.idle[unique].over}
+		if !f.isOverLimit {
+			requests[i].PaidBytes = f.size
+		}
 	}
 	return requests
 }

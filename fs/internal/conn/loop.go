@@ -43,9 +43,13 @@ type Options struct {
 	SparesProcessor func() bool
 
 	// Memory is charged for the requests that wait. A request that is beyond the limit of its user
-	// fails with ENOMEM as soon as it is idle: see [Loop.SetIdle]. If Memory is nil, there is no
-	// limit.
+	// fails with ENOMEM as soon as it is idle: see [Loop.SetIdle]. Of many large ones at a time,
+	// all but a few fail at once. If Memory is nil, there is no limit.
 	Memory *memory.Ledger
+
+	// ServesAllWrites leaves it to the file system to refuse a WRITE for lack of memory. One that
+	// commits at the close must know that a part of the value is missing.
+	ServesAllWrites bool
 
 	settingsDir string // for tests; "": defaultSettingsDir
 }
@@ -69,8 +73,9 @@ type Loop struct {
 	poller        Poller               // nil: every file is always ready
 	invalidations *invalidation.Queue
 
-	replaceUser func(*fuse.InHeader)
-	isOwnThread func(uint32) bool
+	replaceUser     func(*fuse.InHeader)
+	isOwnThread     func(uint32) bool
+	servesAllWrites bool
 
 	role       readingRole
 	frames     framePool
@@ -124,6 +129,7 @@ func newLoop(fd, maxWrite int, fs fuse.RawFileSystem, poller Poller, o Options) 
 	}
 	l.notificationWriter = notificationWriter{device: newDevice(fd), logger: o.Logger}
 	l.valueObserver, _ = fs.(ValueObserver)
+	l.servesAllWrites = o.ServesAllWrites
 	l.role.busyPoll.isForbidden = o.SparesProcessor
 	l.frames.init(maxWrite)
 	l.invalidations = invalidation.New(l.invalidate)
@@ -216,7 +222,11 @@ func (l *Loop) serveRequest(r Request) (holdsRole bool) {
 	if r.Interrupted {
 		l.parked.noteInterrupted(header(r.Bytes).Unique)
 	}
+	if r.PaidBytes != 0 {
+		defer l.parked.memory.Add(header(r.Bytes).Uid, -r.PaidBytes)
+	}
 	f := l.beginRequest(r.Bytes)
+	f.isPrepaid = r.PaidBytes != 0
 	reply := l.handleRequest(f)
 	holdsRole = l.role.current.CompareAndSwap(f.unique, 0)
 	opcode := f.opcode
@@ -282,6 +292,8 @@ func (l *Loop) handleRequest(f *frame) []byte {
 		return nil
 	case f.opcode == opLookup && f.node == 1 && string(request[inHeaderSize:]) == reservedName:
 		return errorReply(out, fuse.ENOENT, f.unique)
+	case l.refusesForMemory(f):
+		return errorReply(out, fuse.Status(unix.ENOMEM), f.unique)
 	}
 	if h := findDirectHandler(f); h != nil {
 		return h.answer(l.fs, f)

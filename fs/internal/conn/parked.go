@@ -54,6 +54,16 @@ func (l *Loop) Park(unique uint64) {
 	}
 }
 
+// refusesForMemory reports whether a request fails before it is begun, because its user could not
+// pay for the large buffers with which it may park. Small requests are never refused: they include
+// all those by which a program gives something back.
+func (l *Loop) refusesForMemory(f *frame) bool {
+	if f.size == parkedBytes || f.isPrepaid || isUrgent(f.in[0]) || f.opcode == opWrite && l.servesAllWrites {
+		return false
+	}
+	return l.parked.memory.CheckCredit(header(f.in[0]).Uid, f.size) != nil
+}
+
 // ParkedCount returns how many requests have parked and are not answered yet.
 func (l *Loop) ParkedCount() int { return int(l.parked.count.Load()) }
 
@@ -63,9 +73,9 @@ func (l *Loop) ParkedCount() int { return int(l.parked.count.Load()) }
 func (p *parkedRequests) add(f *frame) (mustCancel bool) {
 	p.count.Add(1)
 	uid := header(f.in[0]).Uid
-	if f.isOverLimit = p.memory.Take(uid, f.size()) != nil; f.isOverLimit {
+	if f.isOverLimit = !f.isPrepaid && p.memory.Take(uid, f.size) != nil; f.isOverLimit {
 		// a request that is not idle ends soon, and must not be cut short
-		p.memory.Add(uid, f.size())
+		p.memory.AddDebt(uid, f.size)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -89,7 +99,11 @@ func replaceInterruption(f *frame, reply []byte) {
 
 // remove forgets a parked request after its reply was written.
 func (p *parkedRequests) remove(f *frame) {
-	p.memory.Add(header(f.in[0]).Uid, -f.size())
+	if uid := header(f.in[0]).Uid; f.isOverLimit {
+		p.memory.AddDebt(uid, -f.size)
+	} else if !f.isPrepaid {
+		p.memory.Add(uid, -f.size)
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.byUnique, f.unique)

@@ -27,6 +27,11 @@ func Suspend(ctx context.Context, loops []*Loop, endNotifications func(context.C
 			err = step(loops[i])
 		}
 	}
+	ctx, giveUp := context.WithCancelCause(ctx)
+	defer giveUp(nil)
+	for _, l := range loops {
+		l.suspension.limitBacklog(giveUp)
+	}
 	each(func(l *Loop) error { return l.awaitBacklog(ctx) })
 	each(func(l *Loop) error { return l.beginStage(ctx, serveShort) })
 	each(func(l *Loop) error { return l.awaitHandlers(ctx, mayWaitLong) })
@@ -40,6 +45,9 @@ func Suspend(ctx context.Context, loops []*Loop, endNotifications func(context.C
 	if err != nil {
 		for _, l := range loops {
 			l.Resume()
+		}
+		if errors.Is(context.Cause(ctx), errLargeBacklog) {
+			return errLargeBacklog
 		}
 	}
 	return err
@@ -68,6 +76,9 @@ type suspension struct {
 	resumed   chan struct{} // closed by Resume and Abandon; nil: the loop is not suspended
 	stopper   uint32        // thread whose STATFS stops the reader; 0: none
 	abandoned bool
+
+	backlogBytes int                     // that were put aside since limitBacklog
+	giveUp       context.CancelCauseFunc // makes Suspend fail; nil before the first suspension
 }
 
 // beginStage sets the stage. It returns when the reader has handled all requests from before that,

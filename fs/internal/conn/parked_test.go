@@ -1,0 +1,66 @@
+package conn
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/quota"
+)
+
+func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
+	const limit = 1 << 20
+	l := newQueuedLoop(t, quota.Limit{Total: 2 * limit, PerUser: limit})
+	var parked []*frame
+	// isBegun sends a WRITE, which parks unless it is refused.
+	isBegun := func(uid uint32, bytes int) bool {
+		request := make([]byte, bytes)
+		h := header(request)
+		h.Length, h.Opcode, h.Unique, h.Uid = uint32(bytes), opWrite, uint64(len(parked)+1), uid
+		f := l.beginRequest(request)
+		if -native.Uint32(l.handleRequest(f)[4:]) == uint32(unix.ENOMEM) {
+			return false
+		}
+		l.parked.add(f)
+		parked = append(parked, f)
+		return true
+	}
+	for range 100 {
+		isBegun(7, 4096)
+	}
+	if kept := len(parked) * parked[0].size; kept <= limit || kept > 3*limit || l.ledger.Total() > limit {
+		t.Errorf("%d bytes are kept and %d are charged, with a limit of %d", kept, l.ledger.Total(), limit)
+	}
+	if !isBegun(7, 100) || !isBegun(8, 4096) {
+		t.Error("a small request, or that of another user, is refused")
+	}
+	if l.servesAllWrites = true; !isBegun(7, 4096) {
+		t.Error("a write to a draft is refused without the file system")
+	}
+	for _, f := range parked {
+		l.parked.remove(f)
+	}
+	if l.ledger.Total() != 0 || l.ledger.CheckCredit(7, 2*limit) != nil {
+		t.Errorf("%d bytes are still charged, or a debt is left", l.ledger.Total())
+	}
+}
+
+func TestSuspendGivesUpWithALargeBacklog(t *testing.T) {
+	m := serveTest(t, nil)
+	var opener *child
+	err := Suspend(t.Context(), []*Loop{m.loop}, func(ctx context.Context) error {
+		s := &m.loop.suspension
+		s.mu.Lock()
+		s.backlogBytes = maxBacklogBytes
+		s.mu.Unlock()
+		opener = m.start("open", m.dir+"/file-late")
+		until(t, "its OPEN ends the suspension", func() bool { return ctx.Err() != nil })
+		return ctx.Err()
+	})
+	if !errors.Is(err, errLargeBacklog) {
+		t.Fatalf("Suspend: %v", err)
+	}
+	opener.must()
+}
