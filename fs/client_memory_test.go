@@ -5,10 +5,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 func TestNoticesTakeNothingOfRootsReserve(t *testing.T) {
@@ -76,4 +79,19 @@ func TestListingThatDoesNotFitFailsAfterAHandoverToo(t *testing.T) {
 	r.wantStatus("the rest", list(next, firstEntry), fuse.Status(syscall.ENOMEM))
 	r.wantStatus("a new listing", list(next, 0), fuse.OK)
 	r.lock.ReleaseDir(&fuse.ReleaseIn{Fh: next})
+}
+
+func TestDirectoryThatWasTooLargeIsNotMeasuredAgain(t *testing.T) {
+	r := newRig(t)
+	r.makeFile(r.lock, "f")
+	r.host.Memory().Add(7, int(r.host.Memory().Limit().PerUser))
+	for _, view := range []*state.View{r.host.View(), nil} { // a use of the second one would panic
+		if r.lock.chargeListing(&memory.Charge{UID: 7}, view, rootIno) == nil {
+			t.Error("a user without memory gets a copy")
+		}
+		r.lock.listingCopies.until += time.Hour
+	}
+	if err := r.lock.chargeListing(&memory.Charge{UID: 8}, r.host.View(), rootIno); err != nil {
+		t.Errorf("another user: %v", err)
+	}
 }

@@ -96,6 +96,7 @@ type FS struct {
 	handles        handleTable
 	aliases        nodeid.Table[aliasNode]
 	openNodes      opennodes.Table
+	listingCopies  listingCopies
 	staleCalls     staleCalls
 	writingHandles writingHandles
 	rangeOwners    byterange.Owners

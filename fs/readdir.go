@@ -179,53 +179,6 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 	}
 }
 
-// copyListing returns the listing of a directory. An entry is at its offset, and one that was left
-// out has no name.
-func (f *FS) copyListing(view *state.View, dir uint64) *fixedListing {
-	var list []fuse.DirEntry
-	all := dirHandle{ino: dir, view: view, next: firstEntry}
-	all.list(f, 1, func(e fuse.DirEntry) bool {
-		list = append(list, make([]fuse.DirEntry, int(e.Off)-1-len(list))...)
-		list = append(list, e)
-		return true
-	})
-	return &fixedListing{list}
-}
-
-// dropView replaces the view of a listing by a copy of the entries. It holds no mutex meanwhile,
-// since a READDIR would wait for it with the reading role.
-func (d *dirHandle) dropView(f *FS, view *state.View) {
-	d.mu.Lock()
-	charge := memory.Charge{UID: d.charge.UID}
-	d.mu.Unlock()
-	var copied *fixedListing
-	if chargeListing(f.host.Memory(), &charge, view, d.ino) == nil {
-		copied = f.copyListing(view, d.ino)
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.view == view {
-		d.view, d.copied, d.isDropped = nil, copied, copied == nil
-		if copied != nil {
-			d.charge = charge
-			return
-		}
-	}
-	f.host.Memory().Set(&charge, 0)
-}
-
-// chargeListing sets a charge to the size of a directory's listing. It stops at the user's limit.
-func chargeListing(ledger *memory.Ledger, charge *memory.Charge, view *state.View, dir uint64) error {
-	bytes := 0
-	for name := range view.Entries(dir, "") {
-		bytes += entryBytes(name)
-		if err := ledger.TrySet(charge, bytes); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // endListing drops what the handle keeps of a listing. The caller holds mu.
 func (d *dirHandle) endListing(f *FS) {
 	if d.viewTimer != nil {
