@@ -41,6 +41,16 @@ func (l *fixedListing) size() (bytes int) {
 // entryBytes returns the memory of one entry of a listing, with room for the growth of its slice.
 func entryBytes(name string) int { return int(unsafe.Sizeof(fuse.DirEntry{}))*5/4 + len(name) }
 
+// isAdmitted reports whether an OPEN had the memory for its file already: in the daemon before, or
+// at the MKNOD that has just made the file.
+func (f *FS) isAdmitted(in *fuse.OpenIn, ino uint64) bool {
+	if f.loop != nil && f.loop.IsPrepaid(in.Unique) {
+		return true
+	}
+	n := f.node(ino)
+	return n != nil && n.UID == in.Uid && f.emptyFiles.madeSlot(ino).Load() == ino
+}
+
 // addFile answers an OPEN or OPENDIR with a file, or closes the file if its opener gets no memory.
 func (f *FS) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Status {
 	if err := f.host.Memory().Check(in.Uid, fixedBytes(file)); err != nil {

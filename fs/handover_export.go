@@ -39,7 +39,7 @@ func (m *Mounted) Export() (h Handover, device int, err error) {
 		found = append(found, call.Lookups[1].Ino)
 	}
 	for _, e := range f.openNodes.Export(found) {
-		h.Removed = append(h.Removed, RemovedHandover{exportNode(e.Node), e.Index})
+		h.Removed = append(h.Removed, RemovedHandover{exportNode(e.Node), e.Index, e.Payer})
 	}
 	if f.raiser != nil {
 		h.Inotify = f.raiser.Export()

@@ -137,6 +137,7 @@ type LookupHandover struct {
 type RemovedHandover struct {
 	Node  *NodeHandover
 	Index uint64 // of the log entry; 0: not known
+	Payer uint32 // the user for whose client memory it counts
 }
 
 // NodeHandover is a state.Node with all fields at one level, as daemons of every version encode it.

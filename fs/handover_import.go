@@ -137,7 +137,8 @@ func (f *FS) importState(h Handover) {
 	}
 	f.handles.restore(h.FileUses, files)
 	for _, x := range h.Removed {
-		f.openNodes.NoteEnd(opennodes.EndedNode{Node: importNode(x.Node), Index: x.Index})
+		ended := opennodes.EndedNode{Node: importNode(x.Node), Index: x.Index}
+		f.openNodes.Import(opennodes.ExportedNode{EndedNode: ended, Payer: x.Payer})
 	}
 	f.staleCalls.restore(f.host, h.StaleCalls)
 	for _, node := range h.StaleSizes {

@@ -10,7 +10,9 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/inotify"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -28,10 +30,27 @@ func (f *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.E
 	if in.Mode&syscall.S_IFMT != syscall.S_IFREG && in.Mode&syscall.S_IFMT != 0 {
 		return fuse.EPERM
 	}
+	if err := f.checkRoomForOpen(&in.InHeader); err != nil {
+		return status(err, forLock)
+	}
 	if f.rules.hasDomains {
 		return f.makeDlmfsName(&in.InHeader, name, in.Mode&07777, false, out)
 	}
 	return f.makeName(&in.InHeader, name, &statepb.Make{Perm: in.Mode & 0o7777}, out)
+}
+
+// checkRoomForOpen refuses a new file if a limit would refuse the OPEN that follows. The caller
+// would not know of the file, which would then block all programs that lock by O_EXCL.
+func (f *FS) checkRoomForOpen(h *fuse.InHeader) error {
+	if err := f.host.Memory().Check(h.Uid, fileBytes); err != nil || f.host.HasRoomForLock(h.Uid) {
+		return err
+	}
+	f.park(h)
+	flags, known := process.OpenFlags(h.Pid)
+	if access := flags & unix.O_ACCMODE; known && access <= unix.O_RDWR && f.rules.openModes[access] != queue.None {
+		return lockd.ErrNoLocks
+	}
+	return nil
 }
 
 // Mkdir makes a directory.

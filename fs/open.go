@@ -50,7 +50,7 @@ func (f *FS) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fu
 		o.mode = f.rules.openModes[access]
 		o.proven = [...]rights.Set{rights.Read, rights.Write, rights.All}[access]
 	}
-	if err := f.host.Memory().Check(in.Uid, fileBytes); err != nil && (f.loop == nil || !f.loop.IsPrepaid(in.Unique)) {
+	if err := f.host.Memory().Check(in.Uid, fileBytes); err != nil && !f.isAdmitted(in, o.ino) {
 		return status(err, forLock)
 	}
 	if st := f.countOpen(cancel, in, o.ino); st != fuse.OK {

@@ -95,16 +95,18 @@ func (h *handle) readValue(buf []byte, off uint64) (int, fuse.Status) {
 		v = h.fs.rules.shownValue(n.Value, n.Invalid)
 	}
 	n := copyFrom(buf, v, off)
-	h.endPartialRead()
-	if n > 0 && !h.fs.rules.commitsAtOnce {
-		*reading = partialRead{value: v, next: off + uint64(n)}
-		if reading.next == uint64(len(v)) {
-			reading.value = finishedValue
-		}
-		if errno := h.chargeWork(); errno != 0 {
-			h.endPartialRead()
-			return 0, fuse.Status(errno)
-		}
+	if n == 0 || h.fs.rules.commitsAtOnce {
+		h.endPartialRead()
+		return n, fuse.OK
+	}
+	// only the first part makes the charge grow, so no later one is refused
+	*reading = partialRead{value: v, next: off + uint64(n)}
+	if reading.next == uint64(len(v)) {
+		reading.value = finishedValue
+	}
+	if errno := h.chargeWork(); errno != 0 {
+		h.endPartialRead()
+		return 0, fuse.Status(errno)
 	}
 	return n, fuse.OK
 }

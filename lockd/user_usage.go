@@ -40,6 +40,13 @@ func (h *Host) UsageByUser() map[uint32]*Usage {
 	return byUser
 }
 
+// HasRoomForLock reports whether the limits of this host let a user have one more lock.
+func (h *Host) HasRoomForLock(uid uint32) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.table.HasRoomForLock(uid)
+}
+
 // SharedLimit is a limit that users share.
 type SharedLimit struct {
 	Name string // as in the flags --max-NAME and --max-user-NAME

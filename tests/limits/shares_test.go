@@ -47,6 +47,20 @@ func TestUsersShareEachLimitAndRootKeepsAReserve(t *testing.T) {
 	}
 }
 
+func TestOpenThatALimitRefusesMakesNoFile(t *testing.T) {
+	t.Parallel()
+	for thing, want := range map[string]string{"descriptors": "", "locks": "new-posix new-read"} {
+		d := startDaemon(t, "--max-user-client-memory", "1MiB", "--max-user-locks", "10")
+		take(t, d, userA, thing)
+		got := d.MustRunScript(t, fmt.Sprintf(`setpriv --reuid %d --regid %[1]d --clear-groups bash -C -c '
+			: >$M/new-lock; : >$P/new-posix; flock $M/new-read true; true' 2>/dev/null
+			cd $P; echo $(ls | grep ^new)`, userA))
+		if strings.TrimSpace(got) != want {
+			t.Errorf("without more %s, the user has made %q, want %q", thing, got, want)
+		}
+	}
+}
+
 func TestWritableFileOfRootDoesNotLeadToTheReserve(t *testing.T) {
 	t.Parallel()
 	d := startDaemon(t, "--max-nodes", "60", "--max-bytes", "300KiB")

@@ -53,8 +53,7 @@ func isAnyRequest([]byte) bool { return true }
 // none of them may fail because of the suspension. So beyond the limit the suspension fails.
 const maxBacklogBytes = 64 << 20
 
-var errLargeBacklog = fmt.Errorf("programs have sent over %d MiB of requests during the pause; try again when they write less",
-	maxBacklogBytes>>20)
+var errLargeBacklog = fmt.Errorf("programs have sent over %d MiB of requests during the pause", maxBacklogBytes>>20)
 
 // limitBacklog sets the function that is called if the coming suspension exceeds maxBacklogBytes.
 func (s *suspension) limitBacklog(giveUp context.CancelCauseFunc) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/lockd/quota"
@@ -35,6 +36,14 @@ func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
 	}
 	if !isBegun(7, 100) || !isBegun(8, 4096) {
 		t.Error("a small request, or that of another user, is refused")
+	}
+	for offset, want := range map[uint64]bool{0: true, 124 << 10: false} {
+		request := make([]byte, sizeOf[fuse.ReadIn]())
+		*viewAs[fuse.ReadIn](request) = fuse.ReadIn{InHeader: fuse.InHeader{Opcode: opRead}, Offset: offset, Size: 4096}
+		header(request).Uid = 7
+		if got := l.refusesForMemory(l.beginRequest(request)); got != want {
+			t.Errorf("a READ at %d is refused: %v", offset, got)
+		}
 	}
 	if l.servesAllWrites = true; !isBegun(7, 4096) {
 		t.Error("a write to a draft is refused without the file system")

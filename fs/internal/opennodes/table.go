@@ -60,6 +60,7 @@ func (o *Table) Add(ino uint64, uid uint32, isWriter bool) {
 	defer o.mu.Unlock()
 	if o.counts == nil {
 		o.counts, o.others = make(map[uint64]openCount), make(map[uint64]quota.Counter)
+		o.removed = make(map[uint64]removedNode)
 	}
 	c, isOpen := o.counts[ino]
 	if !isOpen {
@@ -163,9 +164,6 @@ func (o *Table) NoteEnd(e EndedNode) {
 // keepRemoved keeps a removed node for as long as it is open, in place of an earlier copy. The
 // caller holds mu.
 func (o *Table) keepRemoved(e EndedNode) {
-	if o.removed == nil {
-		o.removed = make(map[uint64]removedNode)
-	}
 	ino := e.Node.Ino
 	o.dropRemoved(ino)
 	if o.keepFor(o.counts[ino].uid, e) {
@@ -237,17 +235,33 @@ func (o *Table) Truncate(ino uint64) syscall.Errno {
 	return 0
 }
 
+// ExportedNode is a removed node on its way to the next daemon.
+type ExportedNode struct {
+	EndedNode
+	Payer uint32 // the user that is charged for it, if it is open
+}
+
+// Import keeps a node of the daemon before, for the same user. The descriptors must be counted.
+func (o *Table) Import(x ExportedNode) {
+	o.mu.Lock()
+	isKept := x.Node != nil && (o.removed[x.Node.Ino].Node != nil || o.keepFor(x.Payer, x.EndedNode))
+	o.mu.Unlock()
+	if !isKept {
+		o.NoteEnd(x.EndedNode)
+	}
+}
+
 // Export returns the removed nodes that the next daemon needs: those that are open, and those among
 // some further inodes that were removed a moment ago.
-func (o *Table) Export(further []uint64) (list []EndedNode) {
+func (o *Table) Export(further []uint64) (list []ExportedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range o.removed {
-		list = append(list, e.EndedNode)
+		list = append(list, ExportedNode{e.EndedNode, e.charge.UID})
 	}
 	for _, ino := range further {
 		if e := o.recent.get(ino); e.Node != nil {
-			list = append(list, e)
+			list = append(list, ExportedNode{EndedNode: e})
 		}
 	}
 	return list

@@ -41,6 +41,9 @@ func TestUserWithoutMemoryDoesNotCostAnotherReaderItsCopy(t *testing.T) {
 	o.Memory.Add(1, userLimit)
 	o.NoteEnd(e)
 	expect(t, o, e.Node, map[uint32]int{1: userLimit, 2: 100})
+	next := openedBy(1, 2)
+	next.Import(o.Export(nil)[0])
+	expect(t, next, e.Node, map[uint32]int{2: 100})
 	o.Remove(ino, 2)
 	expect(t, o, nil, map[uint32]int{1: userLimit})
 }

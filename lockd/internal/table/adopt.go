@@ -56,7 +56,7 @@ func (t *Table) checkAdoption(l *Lock, r *resource) Reason {
 	switch {
 	case t.grantsFrozen:
 		return NoLease
-	case !t.hasRoomForLock(l) || t.adoptionCount == maxAdoptions:
+	case !t.HasRoomForLock(l.UID) || t.adoptionCount == maxAdoptions:
 		return NoLocks
 	case t.isPinned(r) || t.isTakingOver:
 		return Busy
