@@ -42,7 +42,11 @@ func (f *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.E
 // checkRoomForOpen refuses a new file if a limit would refuse the OPEN that follows. The caller
 // would not know of the file, which would then block all programs that lock by O_EXCL.
 func (f *FS) checkRoomForOpen(h *fuse.InHeader) error {
-	if err := f.host.Memory().Check(h.Uid, fileBytes); err != nil || f.host.HasRoomForLock(h.Uid) {
+	locks := 1
+	if f.rules.hasDomains {
+		locks++ // for the name
+	}
+	if err := f.host.Memory().Check(h.Uid, fileBytes); err != nil || f.host.HasRoomForLocks(h.Uid, locks) {
 		return err
 	}
 	f.park(h)

@@ -76,10 +76,10 @@ func (o *Options) uselessUserLimits() (warnings []string) {
 // minClientMemory is the least limit of client memory. Below it even lockfs status could fail.
 const minClientMemory = 1 << 20
 
-// checkMemory returns an error if a new limit of client memory is below what programs use at
-// present. The next run repeats their waiting requests, which would then fail.
+// checkMemory returns an error if a limit of client memory is lowered below what programs use at
+// present. They would keep it, and could leave nothing to the others or to root.
 func (h *handover) checkMemory(limit quota.Limit) error {
-	if limit == h.MemoryLimit {
+	if limit.Total >= h.MemoryLimit.Total && limit.PerUser >= h.MemoryLimit.PerUser {
 		return nil
 	}
 	ledger := memory.NewLedger(limit)

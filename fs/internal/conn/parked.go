@@ -61,9 +61,13 @@ func (l *Loop) refusesForMemory(f *frame) bool {
 	if f.size == parkedBytes || f.isPrepaid || isUrgent(f.in[0]) || f.opcode == opWrite && l.servesAllWrites {
 		return false
 	}
-	// If a later part of a long read(2) fails, the kernel returns the earlier ones without an error.
-	if f.opcode == opRead && viewAs[fuse.ReadIn](f.in[0]).Offset >= uint64(len(*l.frames.out)/2) {
-		return false
+	if f.opcode == opRead {
+		// The error of a READ for a mapping is SIGBUS. If a later part of a long read(2) fails, the
+		// kernel returns the earlier ones without an error.
+		in := viewAs[fuse.ReadIn](f.in[0])
+		if in.ReadFlags&fuse.READ_LOCKOWNER == 0 || in.Offset >= uint64(len(*l.frames.out)/2) {
+			return false
+		}
 	}
 	return l.parked.memory.CheckCredit(header(f.in[0]).Uid, f.size) != nil
 }

@@ -37,12 +37,13 @@ func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
 	if !isBegun(7, 100) || !isBegun(8, 4096) {
 		t.Error("a small request, or that of another user, is refused")
 	}
-	for offset, want := range map[uint64]bool{0: true, 124 << 10: false} {
+	const byCall = fuse.READ_LOCKOWNER
+	for in, want := range map[fuse.ReadIn]bool{{ReadFlags: byCall}: true, {ReadFlags: byCall, Offset: 124 << 10}: false, {}: false} {
+		in.Opcode, in.Uid, in.Size = opRead, 7, 4096
 		request := make([]byte, sizeOf[fuse.ReadIn]())
-		*viewAs[fuse.ReadIn](request) = fuse.ReadIn{InHeader: fuse.InHeader{Opcode: opRead}, Offset: offset, Size: 4096}
-		header(request).Uid = 7
+		*viewAs[fuse.ReadIn](request) = in
 		if got := l.refusesForMemory(l.beginRequest(request)); got != want {
-			t.Errorf("a READ at %d is refused: %v", offset, got)
+			t.Errorf("a READ at %d with the flags %d is refused: %v", in.Offset, in.ReadFlags, got)
 		}
 	}
 	if l.servesAllWrites = true; !isBegun(7, 4096) {

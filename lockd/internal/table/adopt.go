@@ -56,7 +56,7 @@ func (t *Table) checkAdoption(l *Lock, r *resource) Reason {
 	switch {
 	case t.grantsFrozen:
 		return NoLease
-	case !t.HasRoomForLock(l.UID) || t.adoptionCount == maxAdoptions:
+	case !t.HasRoomForLocks(l.UID, 1) || t.adoptionCount == maxAdoptions:
 		return NoLocks
 	case t.isPinned(r) || t.isTakingOver:
 		return Busy

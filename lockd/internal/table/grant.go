@@ -10,7 +10,7 @@ import (
 // is the hot path: it does not allocate, and the only event that it emits for l is Blocking.
 func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	r := t.resources[l.Ino]
-	if r == nil || t.grantsFrozen || !t.HasRoomForLock(l.UID) || flags&queue.Persistent != 0 {
+	if r == nil || t.grantsFrozen || !t.HasRoomForLocks(l.UID, 1) || flags&queue.Persistent != 0 {
 		return false
 	}
 	if l.resource != nil {

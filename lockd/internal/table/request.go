@@ -21,7 +21,7 @@ func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own Own) {
 		panic(fmt.Sprintf("table: request of inode %d: the lock is in use", l.Ino))
 	}
 	var r *resource
-	if !t.HasRoomForLock(l.UID) || !t.HasRoomForWait(l, mode, flags) {
+	if !t.HasRoomForLocks(l.UID, 1) || !t.HasRoomForWait(l, mode, flags) {
 		t.emit(Event{Kind: Refused, Lock: l, Reason: NoLocks})
 		return
 	}

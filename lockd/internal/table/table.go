@@ -89,10 +89,10 @@ func (t *Table) CountsByUser() (locks, waiting map[uint32]int) {
 	return t.lockCount.ByUser(), t.waitCount.ByUser()
 }
 
-// HasRoomForLock reports whether a user may have one more lock. The requests that a
+// HasRoomForLocks reports whether a user may have n more locks. The requests that a
 // take-over makes again have room, also if the limits were lowered.
-func (t *Table) HasRoomForLock(uid uint32) bool {
-	return t.isTakingOver || t.lockCount.Check(t.cfg.LockLimit(), uid, 1) == nil
+func (t *Table) HasRoomForLocks(uid uint32, n int) bool {
+	return t.isTakingOver || t.lockCount.Check(t.cfg.LockLimit(), uid, n) == nil
 }
 
 // HasRoomForWait reports whether the user of l may have one more waiting request. A short request
