@@ -327,6 +327,9 @@ func (f *FS) dropSetIDBits(c *lockd.Call, ino uint64) syscall.Errno {
 	if perm == n.Perm {
 		return 0
 	}
+	if errno := f.checkWriteMayWait(c.UID); errno != 0 {
+		return errno
+	}
 	command := &statepb.Command{Op: &statepb.Command_SetAttr{SetAttr: &statepb.SetAttr{Ino: ino, Perm: &perm}}}
 	err := f.retryAsKeeper(c, ino, func() error {
 		_, err := f.host.Execute(c, command)

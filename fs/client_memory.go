@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/lockd/memory"
 )
 
 // This file has the sizes that users are charged in the host's client memory (package memory). The
@@ -49,6 +50,13 @@ func (f *FS) isAdmitted(in *fuse.OpenIn, ino uint64) bool {
 	}
 	n := f.node(ino)
 	return n != nil && n.UID == in.Uid && f.emptyFiles.madeSlot(ino).Load() == ino
+}
+
+// checkWriteMayWait returns ENOMEM if a user has used up its last credit. The loop refuses no write
+// to a draft, so the few that must wait, each with a large buffer, are limited here.
+func (f *FS) checkWriteMayWait(uid uint32) syscall.Errno {
+	const maxRequestBytes = 1 << 20
+	return errno(f.host.Memory().CheckCredit(uid, maxRequestBytes, memory.LastCredit), forTree)
 }
 
 // addFile answers an OPEN or OPENDIR with a file, or closes the file if its opener gets no memory.

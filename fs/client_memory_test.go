@@ -95,3 +95,22 @@ func TestDirectoryThatWasTooLargeIsNotMeasuredAgain(t *testing.T) {
 		t.Errorf("another user: %v", err)
 	}
 }
+
+func TestUserWithoutMemoryReadsAMappingAndCannotWaitToWrite(t *testing.T) {
+	r := newRig(t)
+	fh := r.open(r.lock, r.makeFile(r.lock, "f"), syscall.O_RDWR, 0, fuse.OK)
+	r.write(r.lock, fh, 0, "value", 1, fuse.OK)
+	r.flush(r.lock, fh, 1, fuse.OK)
+	r.host.Memory().Add(0, int(r.host.Memory().Limit().Total))
+	const refused = fuse.Status(syscall.ENOMEM)
+	for flags, want := range map[uint32]fuse.Status{0: fuse.OK, fuse.READ_LOCKOWNER: refused} {
+		_, st := r.lock.Read(nil, &fuse.ReadIn{Fh: fh, Size: 2, ReadFlags: flags}, make([]byte, 2))
+		r.wantStatus("a partial read", st, want)
+	}
+
+	r.host.Memory().AddDebt(0, int(memory.LastCredit))
+	h, cancel := r.lock.handles.get(fh).(*handle), make(chan struct{})
+	close(cancel)
+	h.work.committing = make(chan struct{})
+	r.wantStatus("a write during a commit", h.lockToWrite(&fuse.InHeader{}, cancel, 0), refused)
+}

@@ -59,7 +59,7 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 			return 0, status(err, forTree)
 		}
 	}
-	n, st := h.readValue(buf, in.Offset)
+	n, st := h.readValue(buf, in)
 	if st == fuse.Status(syscall.ESTALE) {
 		if removed := h.fs.removedNode(&in.InHeader, h.ino); removed != nil {
 			n, st = copyFrom(buf, h.fs.rules.shownValue(removed.Value, removed.Invalid), in.Offset), fuse.OK
@@ -74,7 +74,8 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 
 // readValue reads from the draft, else from the value of the read in progress, else from the newest
 // value.
-func (h *handle) readValue(buf []byte, off uint64) (int, fuse.Status) {
+func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
+	off := in.Offset
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if v, ok := h.work.uncommittedValue(); ok {
@@ -106,7 +107,9 @@ func (h *handle) readValue(buf []byte, off uint64) (int, fuse.Status) {
 	}
 	if errno := h.chargeWork(); errno != 0 {
 		h.endPartialRead()
-		return 0, fuse.Status(errno)
+		if in.ReadFlags&fuse.READ_LOCKOWNER != 0 { // a mapping would get SIGBUS
+			return 0, fuse.Status(errno)
+		}
 	}
 	return n, fuse.OK
 }

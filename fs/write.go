@@ -116,6 +116,9 @@ func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, owner ui
 			return fuse.OK
 		}
 		h.mu.Unlock()
+		if errno := h.fs.checkWriteMayWait(in.Uid); errno != 0 {
+			return fuse.Status(errno)
+		}
 		if st := h.fs.await(in, cancel, committing); st != fuse.OK {
 			return st
 		}

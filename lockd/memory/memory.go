@@ -28,8 +28,14 @@ type Ledger struct {
 	debts  quota.Counter            // see AddDebt; they are no part of the bytes
 }
 
-// maxDebt is the debt from which on CheckCredit refuses a user.
-const maxDebt = 1 << 20
+// Credit is the debt from which on a request is refused.
+type Credit int
+
+const (
+	UsualCredit Credit = 1 << 20
+	// LastCredit is for a request whose failure the program cannot see as a plain error.
+	LastCredit Credit = 32 << 20
+)
 
 // Kind tells apart the things that other users can make a user pay for.
 type Kind uint8
@@ -94,10 +100,10 @@ func (l *Ledger) AddDebt(uid uint32, bytes int) {
 
 // CheckCredit is Check for a request that is not begun yet, and whose bytes could become a debt. A
 // user without memory can still make a few such requests at a time.
-func (l *Ledger) CheckCredit(uid uint32, bytes int) error {
+func (l *Ledger) CheckCredit(uid uint32, bytes int, c Credit) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.debts.Of(uid) >= maxDebt && l.bytes.Check(l.limit, uid, bytes) != nil {
+	if l.debts.Of(uid) >= int(c) && l.bytes.Check(l.limit, uid, bytes) != nil {
 		return ErrLimit
 	}
 	return nil

@@ -61,15 +61,16 @@ func (l *Loop) refusesForMemory(f *frame) bool {
 	if f.size == parkedBytes || f.isPrepaid || isUrgent(f.in[0]) || f.opcode == opWrite && l.servesAllWrites {
 		return false
 	}
+	credit := memory.UsualCredit
 	if f.opcode == opRead {
 		// The error of a READ for a mapping is SIGBUS. If a later part of a long read(2) fails, the
 		// kernel returns the earlier ones without an error.
 		in := viewAs[fuse.ReadIn](f.in[0])
 		if in.ReadFlags&fuse.READ_LOCKOWNER == 0 || in.Offset >= uint64(len(*l.frames.out)/2) {
-			return false
+			credit = memory.LastCredit
 		}
 	}
-	return l.parked.memory.CheckCredit(header(f.in[0]).Uid, f.size) != nil
+	return l.parked.memory.CheckCredit(header(f.in[0]).Uid, f.size, credit) != nil
 }
 
 // ParkedCount returns how many requests have parked and are not answered yet.

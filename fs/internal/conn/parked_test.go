@@ -8,6 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
@@ -45,6 +46,11 @@ func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
 		if got := l.refusesForMemory(l.beginRequest(request)); got != want {
 			t.Errorf("a READ at %d with the flags %d is refused: %v", in.Offset, in.ReadFlags, got)
 		}
+		l.ledger.AddDebt(7, int(memory.LastCredit))
+		if !l.refusesForMemory(l.beginRequest(request)) {
+			t.Errorf("a READ at %d with the flags %d goes past the last credit", in.Offset, in.ReadFlags)
+		}
+		l.ledger.AddDebt(7, -int(memory.LastCredit))
 	}
 	if l.servesAllWrites = true; !isBegun(7, 4096) {
 		t.Error("a write to a draft is refused without the file system")
@@ -52,7 +58,7 @@ func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
 	for _, f := range parked {
 		l.parked.remove(f)
 	}
-	if l.ledger.Total() != 0 || l.ledger.CheckCredit(7, 2*limit) != nil {
+	if l.ledger.Total() != 0 || l.ledger.CheckCredit(7, 2*limit, memory.UsualCredit) != nil {
 		t.Errorf("%d bytes are still charged, or a debt is left", l.ledger.Total())
 	}
 }
