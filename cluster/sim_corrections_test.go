@@ -39,7 +39,7 @@ var removals = []removal{
 	{"later term", adapter + "append_entries.go", []string{"if term > t.raft().CurrentTerm() {", "if false {"}},
 	{"vote taken early", adapter + "append_entries.go", []string{"t.takesVoteEarly(to, req);", "false;"}},
 	{"follower behind", adapter + "pipeline.go", []string{"len(req.Entries) == MaxAppendEntries", "false"}},
-	{"broken pipeline", adapter + "pipeline.go", []string{"r.Barrier(time.Millisecond)", ""}},
+	{"broken pipeline", adapter + "pipeline.go", []string{"r.Barrier(p.trans.config.Timeout)", ""}},
 	{"heartbeats", adapter + "heartbeat.go", []string{
 		"SetHeartbeatHandler(func(raft.RPC)) {}", "SetHeartbeatHandler(f func(raft.RPC)) { go func() { t.pause(1); t.NetworkTransport.SetHeartbeatHandler(f) }() }"}},
 	{"vote by address", adapter + "vote.go", []string{"r.Addr, r.ID = r.ID, nil", "r.Addr, r.ID = (*voteRequest)(r).Candidate, nil"}},

@@ -150,9 +150,6 @@ func (t *Transport) awaitSendable(to raft.ServerID, req *raft.AppendEntriesReque
 // receiver. If the message were sent and the leader then failed, the other hosts might need the
 // receiver's vote. The receiver would refuse its vote, since its log is longer. Nor could it become
 // the leader, since raft never lets a host without a vote stand for election.
-//
-// If the leader failed then, the other hosts might need the receiver's vote. It would refuse that,
-// since its log is longer, and raft never lets a host without a vote stand for election.
 func (t *Transport) takesVoteEarly(to raft.ServerID, req *raft.AppendEntriesRequest) bool {
 	for _, l := range slices.Backward(req.Entries) {
 		if l == nil || !isConfiguration(l) {

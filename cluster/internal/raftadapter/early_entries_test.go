@@ -26,7 +26,8 @@ func startIdleCluster(t *testing.T, size int) (e *electorate, leader *elector) {
 		fixture.Eventually(t, "an idle pipeline", func() bool {
 			p.writing.Lock()
 			defer p.writing.Unlock()
-			return p.last != nil && lastIndex(p.last) == leader.raft.LastIndex() && p.countUnanswered() == 0
+			return p.last != nil && lastIndex(p.last) == leader.raft.LastIndex() && p.countUnanswered() == 0 &&
+				len(p.early) == 0 // else the next offer finds no room
 		})
 	}
 	return e, leader
@@ -99,13 +100,13 @@ func TestEntryThatTheVoterFailedToStoreIsNotCommitted(t *testing.T) {
 	e, leader := startIdleCluster(t, 2)
 	index := leader.raft.LastIndex() + 1
 	_, endLeader := leader.hangNextAppend()
-	began, endVoter := e.hosts[1].hangNextAppend()
+	awaitAppend, endVoter := e.hosts[1].hangNextAppend()
 	proposal := leader.raft.Apply([]byte("early"), 0)
-	<-began
-	repeated, endRepeated := e.hosts[1].hangNextAppend()
+	awaitAppend()
+	awaitRepeated, endRepeated := e.hosts[1].hangNextAppend()
 	endVoter(errors.New("the disk is full"))
 	endLeader(nil)
-	<-repeated
+	awaitRepeated()
 	for _, h := range e.hosts {
 		if h.raft.CommitIndex() >= index {
 			t.Errorf("host %s takes an entry for committed that only the leader has", h.id)

@@ -373,16 +373,21 @@ func (l faultyLog) StoreLogs(entries []*raft.Log) error {
 	return l.LogStore.StoreLogs(entries)
 }
 
-// hangNextAppend lets the host's next append wait until end gives it a result. began is closed when
-// it waits.
-func (h *elector) hangNextAppend() (began <-chan struct{}, end func(error)) {
-	waits, result := make(chan struct{}), make(chan error, 1)
+// hangNextAppend lets the host's next append wait until end gives it a result. await returns when
+// that append has begun.
+func (h *elector) hangNextAppend() (await func(), end func(error)) {
+	t, result := h.all.t, make(chan error, 1)
+	var hasBegun atomic.Bool
 	hang := func() error {
 		h.beforeAppend.Store(nil)
-		close(waits)
+		hasBegun.Store(true)
 		return <-result
 	}
 	h.beforeAppend.Store(&hang)
-	h.all.t.Cleanup(func() { close(result) })
-	return waits, func(err error) { result <- err }
+	t.Cleanup(func() { close(result) })
+	await = func() {
+		t.Helper()
+		fixture.Eventually(t, "an append", hasBegun.Load)
+	}
+	return await, func(err error) { result <- err }
 }

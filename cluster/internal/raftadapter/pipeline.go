@@ -247,7 +247,9 @@ func (p *pipeline) Close() error {
 		}
 	}
 	if r := p.trans.raft(); r.State() == raft.Leader && p.stored < r.LastIndex() && p.trans.book.isConfigured(p.to) {
-		r.Barrier(time.Millisecond) // if raft has no room for it, an append is coming anyway
+		// This waits only for room in raft's queue. A short limit could pass while this goroutine
+		// has no processor, and raft would then drop the entry although there is room.
+		r.Barrier(p.trans.config.Timeout)
 	}
 	return err
 }

@@ -145,12 +145,12 @@ func TestHeartbeatsWaitForRaftsMainGoroutine(t *testing.T) {
 	leader.start(leader.ip, patient)
 	follower.start(follower.ip, patient)
 	e.tell(leader)
-	began, end := follower.hangNextAppend()
+	awaitAppend, end := follower.hangNextAppend()
 	appended := make(chan error, 1)
 	go func() {
 		appended <- leader.trans.AppendEntries(follower.id, at(follower.ip), leader.messageAfter(1, 1), new(raft.AppendEntriesResponse))
 	}()
-	<-began
+	awaitAppend()
 	leader.sendHeartbeat(follower, 5)
 	if term := follower.raft.CurrentTerm(); term != 2 {
 		t.Errorf("the term has become %d while raft's main goroutine appends in term 2", term)
@@ -192,9 +192,9 @@ func TestLeaderWithHangingDiskStepsDown(t *testing.T) {
 	e := newElectorate(t, 3)
 	old, successor := e.startWithLeader(), e.hosts[1]
 	term := old.raft.CurrentTerm()
-	began, end := old.hangNextAppend()
+	awaitAppend, end := old.hangNextAppend()
 	proposal := old.raft.Apply([]byte("slow"), 0)
-	<-began
+	awaitAppend()
 	successor.sendHeartbeat(old, term+1)
 	if role := old.adapted.State(); role != raft.Follower {
 		t.Errorf("after the heartbeat of its successor the host is %v", role)
