@@ -30,8 +30,8 @@ func TestRandomFaults(t *testing.T) {
 	}
 	first, count := numberOf(t, "LOCKFS_CLUSTER_FIRST", 1), numberOf(t, "LOCKFS_CLUSTER_SEEDS", 3)
 	runSeeds(t.Context(), os.Args[0], first, count, func(seed uint64, log []byte) {
-		t.Errorf("seed %d: %s\nThe log is in %s. Run it again: %s=%d go test ./cluster -run TestRandomFaults", seed, firstFailure(log),
-			keepLog(t, fmt.Sprint("seed-", seed), log), seedVariable, seed)
+		t.Errorf("seed %d: %s\n%sThe log is in %s. Run it again: %s=%d go test ./cluster -run TestRandomFaults", seed, firstFailure(log),
+			busyGoroutines(log), keepLog(t, fmt.Sprint("seed-", seed), log), seedVariable, seed)
 	})
 }
 
@@ -44,8 +44,9 @@ func numberOf(t *testing.T, variable string, unset uint64) uint64 {
 	return n
 }
 
-// seedTimeout is the real time after which a seed counts as hanging. It takes about a second.
-const seedTimeout = time.Minute
+// seedTimeout is the real time after which a seed counts as hanging. A seed takes up to some
+// seconds, and more than ten times as long beside the other steps of make test.
+const seedTimeout = 5 * time.Minute
 
 // runSeeds runs seeds with a test program, as many at a time as there are processors. Each has a
 // process of its own, since raft may panic. It starts no further seed when ctx has ended.
@@ -84,6 +85,17 @@ func runSeed(program string, seed uint64) (log []byte, err error) {
 func firstFailure(log []byte) string {
 	line := regexp.MustCompile(`(?m)FAILED: .*|^panic: .*|^fatal error: .*|DATA RACE|^ +\w+_test.go:\d+: .*`).Find(log)
 	return strings.TrimSuffix(string(line), `"`)
+}
+
+// busyGoroutines returns the stacks of the goroutines that kept the simulated time from passing
+// when a seed ran out of real time. CI keeps no files, and they tell a hang from a slow run.
+func busyGoroutines(log []byte) (stacks string) {
+	for stack := range strings.SplitAfterSeq(string(log), "\n\n") {
+		if head, _, _ := strings.Cut(stack, "\n"); strings.Contains(head, "synctest bubble") && !strings.Contains(head, "(durable)") {
+			stacks += stack
+		}
+	}
+	return stacks
 }
 
 // keepLog writes a log to build/sim and returns its path.
