@@ -133,7 +133,14 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 	asked := map[string]bool{an.roster.book.Own: true}
 	outcomes := make(chan admitOutcome)
 	var followers []string // the hosts that have answered that they do not lead
-	for pending := 0; pending+len(targets) > 0 && !an.replica.isLeading(); {
+	for pending := 0; !an.replica.isLeading(); {
+		// A host that has just started hears of the leader only during the attempt.
+		if leader := string(an.replica.leader().Address); req.Cluster != "" && leader != "" && !asked[leader] {
+			targets = slices.Insert(targets, 0, leader)
+		}
+		if pending+len(targets) == 0 {
+			break
+		}
 		if len(targets) > 0 {
 			address := targets[0]
 			if targets = targets[1:]; asked[address] {
@@ -198,16 +205,13 @@ func (an *announcer) stopIfRefused(o admitOutcome) bool {
 // maxTargets is how many hosts a member asks in one attempt, beside the leader and the roots.
 const maxTargets = 16
 
-// admissionTargets returns addresses of members, the leader's first. For a waiting host it also
-// returns the ID of their cluster.
+// admissionTargets returns addresses of members. For a waiting host it also returns the ID of their
+// cluster.
 func (an *announcer) admissionTargets() (cluster string, addresses []string) {
 	if an.Identity().Cluster != "" {
-		if l := an.replica.leader(); l.Address != "" && string(l.ID) != an.id() {
-			addresses = append(addresses, string(l.Address))
-		}
 		others := an.roster.book.Others()
 		shuffle(others)
-		return "", slices.Concat(addresses, others[:min(len(others), maxTargets)], *an.placement.savedRoots.Load())
+		return "", slices.Concat(others[:min(len(others), maxTargets)], *an.placement.savedRoots.Load())
 	}
 	if an.roster.gossip == nil {
 		return "", nil

@@ -65,18 +65,19 @@ func (s *relayService) proposeRelayed(entry []byte, done func(error)) error {
 
 // route returns the way from the leader to this host, and the leader's name.
 func (s *relayService) route() (_ relay.Route, leaderName string) {
+	// A host whose log fails or hangs has no entries to pass on. But it still hears the leader, or
+	// takes itself for the leader: raft cannot step down while it waits for the disk.
+	logWorks := s.data.WriteError() == nil && !s.replica.raft.IsLogFailing(0)
 	if s.replica.isLeading() {
-		return relay.Route{HasContact: true}.Extend(s.id()), s.Name()
+		return relay.Route{HasContact: logWorks}.Extend(s.id()), s.Name()
 	}
 	upstream, leaderName := s.relaying.position()
 	if upstream == nil {
 		upstream = &relay.Route{HasContact: leaderName != ""}
 	}
 	route := upstream.Extend(s.id())
-	// A host that cannot write its log still hears the leader, but has no entries to pass on.
-	route.HasContact = route.HasContact &&
-		time.Since(s.replica.raft.LastContact()) < s.config.leaderTimeout &&
-		s.data.WriteError() == nil
+	route.HasContact = route.HasContact && logWorks &&
+		time.Since(s.replica.raft.LastContact()) < s.config.leaderTimeout
 	return route, leaderName
 }
 

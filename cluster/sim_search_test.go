@@ -1,0 +1,50 @@
+package cluster
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// These tests let simulated hosts search for a relay or for the leader, among hosts that cannot
+// help them.
+
+// raft cannot end a leadership while it waits for the disk. If the old leader claimed a contact, it
+// would be the only host to do so during the election, and would get the hosts that search.
+func TestRelayedHostsLeaveALeaderWhoseDiskHangs(t *testing.T) {
+	relayed := func(o *simOptions) { o.spares, o.ttl = NoSpares, hangTTL }
+	simulateFault(t, 7, relayed, func(s *simulation, h []*simHost) {
+		if !hangLeadersDisk(s) {
+			s.t.Fatal("the cluster does not suit the check")
+		}
+		// Only the old leader is left for this host.
+		s.split(h[6:], h[1:6])
+		s.pause(20 * time.Second)
+		if followers := h[0].node().relaying.followerIDs(); len(followers) > 0 {
+			s.t.Errorf("the old leader is the relay of %v", followers)
+		}
+		s.network.Heal()
+		s.awaitCatchUp(commitLimit, h[1:]...)
+	})
+}
+
+// Nothing answers at most of the addresses that the host knows. The leader calls it soon after its
+// start, and it must ask that one before the remaining addresses.
+func TestStartingHostAsksTheLeaderOnceItKnowsIt(t *testing.T) {
+	simulateFault(t, 7, func(o *simOptions) { o.spares = 4 }, func(s *simulation, hosts []*simHost) {
+		(&randomRun{simulation: s}).moveAll(nil)
+		s.awaitCommit(movedCommitLimit)
+		leader, followers := s.settle()
+		for _, h := range hosts {
+			if h != leader && !slices.Contains(followers, h) {
+				h.powerOff()
+			}
+		}
+		for range 10 {
+			followers[0].kill()
+			s.awaitCommit(commitLimit)
+			followers[0].start()
+			s.awaitCatchUp(s.promptly(3*nextTargetDelay), followers[0])
+		}
+	})
+}
