@@ -133,6 +133,7 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 	asked := map[string]bool{an.roster.book.Own: true}
 	outcomes := make(chan admitOutcome)
 	var followers []string // the hosts that have answered that they do not lead
+	var lastRequest time.Time
 	for pending := 0; !an.replica.isLeading(); {
 		// A host that has just started hears of the leader only during the attempt.
 		if leader := string(an.replica.leader().Address); req.Cluster != "" && leader != "" && !asked[leader] {
@@ -146,7 +147,7 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 			if targets = targets[1:]; asked[address] {
 				continue
 			}
-			asked[address], pending = true, pending+1
+			asked[address], pending, lastRequest = true, pending+1, time.Now()
 			requests.Go(func() {
 				answer, err := an.sendAdmitRequest(ctx, address, cluster, req)
 				select {
@@ -168,12 +169,19 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 				targets = slices.Insert(targets, 0, leader)
 			}
 		case <-time.After(nextTargetDelay):
-			// The silent host may be a leader that has failed.
-			if len(targets) == 0 && an.isAnnouncementUrgent() {
-				for _, address := range followers {
-					delete(asked, address)
-				}
-				targets, followers = followers, nil
+			// The silent host may be a leader that has failed, and the others know the next one. It
+			// may also be busy with many hosts that start, so these ask seldom, and only one host.
+			isUrgent := an.isAnnouncementUrgent()
+			if len(targets) > 0 || !isUrgent && time.Since(lastRequest) < an.config.leaderTimeout {
+				continue
+			}
+			for _, address := range followers {
+				delete(asked, address)
+			}
+			if targets, followers = followers, nil; !isUrgent {
+				_, known := an.admissionTargets() // gossip may have found more hosts
+				known = slices.DeleteFunc(known, func(address string) bool { return asked[address] })
+				targets = known[:min(len(known), 1)]
 			}
 		case <-ctx.Done():
 			return false

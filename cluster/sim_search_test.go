@@ -48,3 +48,12 @@ func TestStartingHostAsksTheLeaderOnceItKnowsIt(t *testing.T) {
 		}
 	})
 }
+
+// The old leader takes the request and never answers. The host must find the next leader.
+func TestHostJoinsWhileTheLeadersDiskHangs(t *testing.T) {
+	simulateFault(t, 3, nil, func(s *simulation, _ []*simHost) {
+		leader, _ := s.settle()
+		leader.disk.setTrouble(diskHangs)
+		s.awaitCatchUp(requestTimeout-time.Second, s.addHost())
+	})
+}
