@@ -119,7 +119,11 @@ func (s *stuckSearch) isThreadStuck(pid, tid uint32) bool {
 	}
 	switch readWaitKind(tid) {
 	case waitChild:
-		return s.waitsForStuckChild(pid, tid)
+		isStuck := func() bool { return s.waitsForStuckChild(pid, tid) }
+		if s.isLongStanding {
+			return isStuck()
+		}
+		return holdsDuringWait(tid, waitChild, isStuck)
 	case waitVfork:
 		return s.isVforkChildStuck(pid)
 	case waitSignal:

@@ -58,6 +58,20 @@ func readWaitKind(tid uint32) waitKind {
 	return parseWaitKind(runtime.GOARCH, text)
 }
 
+// holdsDuringWait reports whether a condition holds, and a thread was in one and the same wait all
+// the time that it took to find that out. The files of /proc show different moments. A shell that
+// was seen in wait(2) may have reaped its command when its children are listed, and would seem to
+// wait for those in the background.
+func holdsDuringWait(tid uint32, kind waitKind, condition func() bool) bool {
+	const sleeps = "voluntary_ctxt_switches:"
+	before, _ := readStatusField(tid, sleeps) // a thread that has ended is in no wait
+	if readWaitKind(tid) != kind || !condition() || readWaitKind(tid) != kind {
+		return false
+	}
+	after, _ := readStatusField(tid, sleeps)
+	return after == before
+}
+
 // parseWaitKind returns what a thread waits for by its /proc/TID/syscall.
 func parseWaitKind(arch string, text []byte) waitKind {
 	word, _, _ := bytes.Cut(text, []byte(" "))
