@@ -66,6 +66,8 @@ type rareFields struct {
 	end        *holderEnd    // see Lock.holderEnd
 	isInternal bool          // the daemon itself holds the lock
 	isAdopting bool          // the lock was an orphan lock, and its adoption waits for the guard
+
+	keepsReportID bool // see reportAgain
 }
 
 // ensureRare returns the extra fields of a lock, to be changed. The caller holds core.mu.

@@ -255,7 +255,7 @@ func (h *Host) noteGrant(l *Lock, expires time.Duration, convert bool) {
 	l.mode.Store(uint32(l.t.Mode))
 	l.token.Store(l.t.Token)
 	if l.rare != nil {
-		l.rare.blockingNotices = nil
+		l.rare.blockingNotices, l.rare.keepsReportID = nil, false
 		h.dropUnneededFence(l)
 	}
 	h.counts.Grants++

@@ -63,7 +63,7 @@ func (h *Host) EndPersistence(c *Call, l *Lock) error {
 	isPersistent, waits := l.t.IsPersistent(), l.wait != nil
 	if isPersistent && !waits {
 		h.table.EndPersistence(&l.t)
-		h.reporter.locks.add(l) // its flags
+		h.reporter.reportAgain(l) // its flags
 	}
 	h.unlock()
 	switch {

@@ -29,11 +29,23 @@ type unsentReport struct {
 	isPostponed bool
 }
 
-// newLockReport describes a lock that is held, under a new ID.
+// reportAgain has a lock reported whose process or flags have changed. It keeps its ID, by which
+// waits and verdicts name it. The caller holds the mutex.
+func (rp *reporter) reportAgain(l *Lock) {
+	if !l.unreported {
+		l.ensureRare().keepsReportID = l.reportID != 0
+		rp.locks.add(l)
+		rp.ticker.tickFast()
+	}
+}
+
+// newLockReport describes a lock that is held. Each grant gets a new ID.
 func (rp *reporter) newLockReport(l *Lock, base time.Time) unsentReport {
-	old := l.reportID
-	rp.lastID++
-	l.reportID = rp.lastID
+	var old uint64
+	if l.rare == nil || !l.rare.keepsReportID {
+		rp.lastID++
+		old, l.reportID = l.reportID, rp.lastID
+	}
 	rp.indexOpenFile(l)
 	return unsentReport{lock: l, replaces: old, report: &statepb.Reported{
 		Ino: l.t.Ino, Id: l.reportID, Kind: uint32(state.ReportHeld), Mode: uint32(l.t.Mode), Flags: uint32(l.t.Flags),

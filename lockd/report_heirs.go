@@ -48,8 +48,7 @@ func (rp *reporter) reportHeirs() {
 			if heir != 0 {
 				rp.tallies.setProcess(l, heir)
 				rp.byRequester.add(heir, l)
-				rp.locks.add(l)
-				rp.ticker.tickFast()
+				rp.reportAgain(l)
 			}
 		}
 		rp.unlock()

@@ -32,3 +32,25 @@ func TestHeirIsNamed(t *testing.T) {
 		}
 	})
 }
+
+// A shell has locked its descriptor with flock(1), which has ended. One of its children is named as
+// the heir while another one waits. The first could release the lock, so the time limit decides.
+func TestDeadlockIsFoundAfterAnHeirWasNamed(t *testing.T) {
+	const shell, flock, heir, waiter, other = 1, 2, 3, 4, 5
+	hosts(t, 2, func(m *many) {
+		a, b := m.make("/a"), m.make("/b")
+		m.must(m.h.Lock(call(flock), &lockd.Lock{Opener: shell}, lockd.Request{Ino: a, Mode: queue.EX}))
+		m.has(1, other, b, queue.EX)
+		time.Sleep(time.Second)
+		m.procs[0].set(func(p *processes) {
+			p.gone[flock], p.heirs[flock], p.heirs[shell] = true, []uint32{heir}, []uint32{heir, waiter}
+		})
+		m.stands(m.requestFrom(0, waiter, lockd.Request{Ino: b, Mode: queue.EX}))
+		if locks := m.hosts[1].Locks(a); len(locks) != 1 || locks[0].Tgid != heir {
+			t.Fatalf("the other host lists %+v", locks)
+		}
+		last := m.requestFrom(1, other, lockd.Request{Ino: a, Mode: queue.EX})
+		time.Sleep(time.Minute)
+		m.oneVictim(last)
+	})
+}
