@@ -94,7 +94,10 @@ tests() {
 			/^ *--- / {next}
 			/^(# |[^ ]+\.go:[0-9]+:[0-9]+: )/ {print; next}
 			dying {print; next}
-			{said[who] = said[who] $0 "\n"}' "$out/$name.log" | tail -n 400
+			{said[who] = said[who] $0 "\n"}' "$out/$name.log" >"$out/$name.failed"
+		# Both ends, since the stacks of a daemon may follow the reason.
+		head -n 200 "$out/$name.failed"
+		tail -n +201 "$out/$name.failed" | tail -n 300
 	fi
 }
 
