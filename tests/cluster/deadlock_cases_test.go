@@ -49,6 +49,14 @@ const (
 	threadedHolder   = `python3 $W/holder.py a b %s & until [ -e $W/has ]; do sleep 0.02; done`
 	letPythonRequest = `touch $W/go; wait $!`
 
+	// lockByLastingChild locks descriptor 8 in a child, which ends once the file $W/go exists.
+	lockByLastingChild = `python3 -c 'import fcntl, os; fcntl.flock(8, fcntl.LOCK_EX); os.system("touch $W/has; ` +
+		`until [ -e $W/go ]; do sleep 0.02; done")' & until [ -e $W/has ]; do sleep 0.02; done`
+
+	// replaceChildByHeir, on another host, ends that child and waits until an heir is listed instead.
+	replaceChildByHeir = `isListed() { sleep 0.1; $BIN ls $K/a | grep -q python; }; ` +
+		`until isListed; do :; done; touch $W/go; while isListed; do :; done; `
+
 	// killWaiterLater runs the command before it in the background and kills it 4 s after its
 	// request for b is listed as waiting.
 	killWaiterLater = ` & until ls ${K/$M/$M/.lockfs/waiting}/b 2>/dev/null | grep -q @; do sleep 0.02; done; sleep 4; kill $!; wait $!`
@@ -133,6 +141,11 @@ var deadlockCases = []struct {
 		{host: 1, setup: "exec 8<$K/a", request: "flock 8", release: closeAll},
 		{host: 2, setup: "exec 8<$K/b 9<$K/a; flock 8", request: "flock -s 9", release: waitNoticeThenClose},
 		{host: 0, setup: "exec 8<$K/a 9<$K/b; flock -s 8", request: "flock 9", release: waitNoticeThenClose},
+	}, false},
+	// the heir could release the lock, so the cycle lasts for the 1 s of this host
+	{"after an heir is named", []participant{
+		{host: 1, setup: "exec 8<$K/a 9<$K/b; sleep 1000 9<&- & " + lockByLastingChild, request: "flock 9", release: waitNoticeThenClose},
+		{host: 0, setup: lockBThenA, request: replaceChildByHeir + "flock 9", release: waitNoticeThenClose},
 	}, false},
 	// another thread could release the lock, but does not within the 1 s that this host waits
 	{"by time", []participant{
