@@ -252,8 +252,9 @@ func TestReaderIsNotComparedWithAllOtherReaders(t *testing.T) {
 		time.Sleep(time.Second) // until all is reported
 		before := procs.count.Load()
 		r.must(r.h.LockAsync(call(10), new(lockd.Lock), lockd.Request{Ino: dir, Mode: queue.EX}))
-		if n := procs.count.Load() - before; n > 1 {
-			t.Errorf("%d questions about descriptors for a process that has one", n)
+		synctest.Wait() // the request searches again when it has got the intent at the top directory
+		if n := procs.count.Load() - before; n > 2 {
+			t.Errorf("%d questions about descriptors in two searches for a process that has one", n)
 		}
 	})
 }
