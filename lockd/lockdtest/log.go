@@ -409,9 +409,12 @@ func (m *Member) run() {
 
 func (m *Member) deliverNext() bool {
 	m.mu.Lock()
-	delay, wait := m.delay, m.delay > 0 && !m.deaf && len(m.outbox) > 0
+	delay, hasEntry := m.delay, !m.deaf && len(m.outbox) > 0
 	m.mu.Unlock()
-	if wait {
+	if !hasEntry {
+		return false // an entry that comes after this look must get its delay too
+	}
+	if delay > 0 {
 		select {
 		case <-time.After(delay):
 		case <-m.log.stopped:
