@@ -319,10 +319,11 @@ var noticeKinds = map[lockd.NoticeKind]ioc.Kind{
 	lockd.NoticeHostLeft: ioc.HostLeft, lockd.NoticeOverflow: ioc.Overflow, lockd.NoticeFailed: ioc.Failed,
 }
 
-func (h *handle) ioctlNotice(_ *lockd.Call, payload, reply []byte) syscall.Errno {
+func (h *handle) ioctlNotice(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeNotice(payload); err != nil {
 		return syscall.EINVAL
 	}
+	h.awaitLossNotice(c)
 	n, ok := h.takeNotice()
 	if !ok {
 		return syscall.EAGAIN

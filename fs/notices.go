@@ -16,6 +16,7 @@ type notices struct {
 	queue   []lockd.Notice
 	dropped uint64 // notices dropped since the last one was taken
 	charge  memory.Charge
+	hasLoss bool // the notice of a loss was delivered; it may have been taken since
 
 	// view dlmfs: there was a blocking notice, and the lock may still block a request
 	blocking bool
@@ -116,6 +117,9 @@ func (h *handle) Notice(n lockd.Notice) {
 		h.notices.blocking = true
 		h.notices.add(n)
 		h.fs.hostMounts.raiseBlocking(h)
+	case lockd.NoticeLost:
+		h.notices.hasLoss = true
+		h.notices.add(n)
 	default:
 		h.notices.add(n)
 	}
@@ -129,7 +133,11 @@ func (h *handle) Notice(n lockd.Notice) {
 func (h *handle) dropBlockingNotices() {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
-	if h.notices == nil || len(h.notices.queue) == 0 {
+	if h.notices == nil {
+		return
+	}
+	h.notices.hasLoss = false // the next lock of the handle can be lost too
+	if len(h.notices.queue) == 0 {
 		return
 	}
 	mode := h.lock.Mode() // under the mutex, so that no notice of a later mode is in the queue
@@ -137,6 +145,17 @@ func (h *handle) dropBlockingNotices() {
 		return n.Kind == lockd.NoticeBlocking && (mode == queue.None || n.Mode != mode)
 	})
 	h.updateNoticesCharge()
+}
+
+// awaitLossNotice waits if the lock is lost and the notice of that is still on its way. So a
+// program that has got POLLERR or EIO finds the reason.
+func (h *handle) awaitLossNotice(c *lockd.Call) {
+	h.noticesMu.Lock()
+	hasAnswer := h.notices != nil && (h.notices.hasLoss || len(h.notices.queue) > 0)
+	h.noticesMu.Unlock()
+	if !hasAnswer && h.fs.host.CheckLock(&h.lock) != nil {
+		h.fs.host.AwaitNotices(c)
+	}
 }
 
 // takeNotice removes the oldest notice of the handle. ok is false if there is none.

@@ -1,11 +1,14 @@
 package fs
 
 import (
+	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -41,5 +44,42 @@ func TestBlockedAfterConversion(t *testing.T) {
 	h.dropBlockingNotices()
 	if n, ok := h.takeNotice(); !ok || n.left != 0 || n.Mode != queue.PR || n.Wanted != queue.EX {
 		t.Errorf("notice %v, and %d more", n.Notice, n.left)
+	}
+}
+
+// lateListener passes the notice of a loss on only after its gate is closed.
+type lateListener struct {
+	lockd.Listener
+	lost, gate chan struct{}
+}
+
+func (l lateListener) Notice(n lockd.Notice) {
+	if n.Kind == lockd.NoticeLost {
+		close(l.lost)
+		<-l.gate
+	}
+	l.Listener.Notice(n)
+}
+
+func TestProgramThatSeesALossGetsItsNotice(t *testing.T) {
+	r := newRig(t)
+	h := r.lock.handles.get(r.open(r.lock, r.makeFile(r.lock, "a"), syscall.O_RDWR, 0, fuse.OK)).(*handle)
+	for range 2 { // a descriptor can lose one lock after the other
+		late := lateListener{Listener: h, lost: make(chan struct{}), gate: make(chan struct{})}
+		deliver := sync.OnceFunc(func() { close(late.gate) })
+		t.Cleanup(deliver)
+		h.releaseLock()
+		h.lock.Listener = late
+		if err := r.host.Lock(nil, &h.lock, lockd.Request{Ino: h.ino, Mode: queue.EX, TTL: time.Millisecond}); err != nil {
+			t.Fatal(err)
+		}
+		<-late.lost
+		reply := make([]byte, ioc.TextSize)
+		if errno := h.ioctlNotice(&lockd.Call{Park: deliver}, make([]byte, ioc.TextSize), reply); errno != 0 {
+			t.Fatalf("the lock is lost, and the request for a notice fails: %v", errno)
+		}
+		if n, err := ioc.DecodeNotice(reply); err != nil || n.Kind != ioc.Lost {
+			t.Errorf("got %+v, %v; want the notice of the loss", n, err)
+		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"log/slog"
 	"math"
+	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -60,7 +61,28 @@ const (
 	// maxOffersPerPart is how many times deliverPart offers a notice to a subscription. The
 	// listeners wait for no more than that, however many subscriptions there are.
 	maxOffersPerPart = 1024
+	// maxDeliveryWait limits AwaitNotices, since a delivery can hang in the daemon's log output.
+	maxDeliveryWait = time.Second
 )
+
+// AwaitNotices waits until the listeners have the notices of all that has happened so far, for at
+// most a second. CheckLock reports a loss before its notice is delivered.
+func (h *Host) AwaitNotices(c *Call) {
+	delivered := make(chan struct{})
+	h.lockAndUpdateTime()
+	h.collectTableOutput()
+	if h.notifier.queuedCount() == 0 && !h.notifier.delivering {
+		h.unlock()
+		return
+	}
+	h.notifier.callLater(func() { close(delivered) })
+	h.unlock()
+	c.ParkOnce()
+	select {
+	case <-delivered:
+	case <-time.After(maxDeliveryWait):
+	}
+}
 
 // queuedCount returns the number of deliveries and published notices that wait.
 func (nf *notifier) queuedCount() int { return len(nf.outbox) + len(nf.published) }

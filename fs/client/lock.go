@@ -36,6 +36,9 @@ type HeldLock struct {
 	losing   context.Context // ends when the lock is lost; its cause says why
 	markLost context.CancelCauseFunc
 
+	taking     sync.Mutex // held while notices are taken
+	lossReason string     // from the notice of the loss, which only one goroutine gets
+
 	mu    sync.Mutex
 	grant grant
 

@@ -189,6 +189,20 @@ func TestRevokedLockIsLost(t *testing.T) {
 	})
 }
 
+func TestLossDuringAnotherEventKeepsItsReason(t *testing.T) {
+	onViews(t, func(t *testing.T, dir string) {
+		file := filepath.Join(dir, "a")
+		l := mustLock(t, file, client.EX)
+		defer l.Unlock()
+		waitUntil(t, "the lock is listed", func() bool { return len(listing(t, "held", file)) == 1 })
+		must(t, os.Remove(listing(t, "held", file)[0]), nil)
+		client.TakeNotices(l)
+		if err := l.Err(); !errors.Is(err, client.ErrLost) || err.Error() == client.ErrLost.Error() {
+			t.Errorf("got %v, want a loss with its reason", err)
+		}
+	})
+}
+
 func TestConvert(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		file := filepath.Join(dir, "a")

@@ -121,18 +121,20 @@ func (l *HeldLock) handleEvents(events uint32) {
 }
 
 // takeNotices takes all notices of the lock. It reports whether a request waits for the lock, and
-// the reason of a loss.
+// the reason of a loss, also if an earlier call has taken that notice.
 func (l *HeldLock) takeNotices() (blocking bool, reason string) {
+	l.taking.Lock()
+	defer l.taking.Unlock()
 	for {
 		n, err := retryInterrupted(func() (ioc.Notice, error) { return ioc.TakeNotice(l.fd) })
 		if err != nil {
-			return blocking, reason
+			return blocking, l.lossReason
 		}
 		switch n.Kind {
 		case ioc.Blocking:
 			blocking = true
 		case ioc.Lost:
-			reason = ioc.Field(n.Line, "reason")
+			l.lossReason = ioc.Field(n.Line, "reason")
 		}
 	}
 }
