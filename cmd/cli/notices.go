@@ -31,7 +31,7 @@ share the queue: each notice goes to one of them.`,
   lockfs notices 9 -w 60 && exec 9>&-    # release when another request waits`,
 		Args: argumentCount(1, 1, "FD"),
 		Annotations: exitCodes("0   at least one notice was printed", "1   there was none", "64  wrong usage, or FD is not open",
-			"69  FD is not a file of a lockfs mount", "74  the lock was lost, and no notices are left"),
+			"69  FD is not a file of a lockfs mount", "74  the lock was lost during the wait, or earlier and no notices are left"),
 	}
 	cmd.Flags().VarP(&wait, "wait", "w", "wait up to `SECONDS` for the first notice (also 0.5, 5s, 2m)")
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "wait for more until the lock is lost")
@@ -55,6 +55,9 @@ share the queue: each notice goes to one of them.`,
 				return nil
 			}
 			if ready, err := waitNotice(fd, limit); err != nil {
+				if follow { // the last notice says why; the exit code tells of the loss in any case
+					_, _ = printNotices(cmd.OutOrStdout(), fd, *asJSON)
+				}
 				return exit.Of("notices", exit.FD(fd), err)
 			} else if !ready {
 				return exit.Status(exit.Busy)
@@ -92,7 +95,7 @@ func noticeObject(line string) control.Fields {
 }
 
 // waitNotice waits for a notice, for up to millis milliseconds, or without limit if millis is
-// negative. If the lock is lost and no notice is left, it returns EIO.
+// negative. If the lock is lost, it returns EIO.
 func waitNotice(fd int, millis int) (ready bool, err error) {
 	poll := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLPRI}}
 	for {
