@@ -28,8 +28,8 @@ func clearMountPoint(o Options) (string, error) {
 			return "", fmt.Errorf("mount %s: it lies inside the %s mount %s; choose a directory outside", o.MountPoint,
 				o.Subtype, p.Mount.Point)
 		}
-		switch err := probeDaemon(p.Path); {
-		case errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED):
+		switch {
+		case isDead(p.Path):
 			o.Logger.Warn("unmounting the mount of a dead daemon", "mountpoint", p.Path)
 			if err := unmountLazily(p.Path, ""); err != nil {
 				return "", fmt.Errorf("mount %s: cannot unmount the dead %s mount there: %w; try umount -l %s",
@@ -43,12 +43,12 @@ func clearMountPoint(o Options) (string, error) {
 	return "", fmt.Errorf("mount %s: too many dead mounts there", o.MountPoint)
 }
 
-// probeTimeout is how long probeDaemon waits for an answer.
+// probeTimeout is how long isDead waits for an answer.
 const probeTimeout = 2 * time.Second
 
-// probeDaemon requests the attributes of a FUSE mount's root. It returns ENOTCONN or ECONNABORTED
-// if the daemon is dead. A daemon that does not answer in time counts as alive.
-func probeDaemon(path string) error {
+// isDead requests the attributes of a mount's root, and reports whether its FUSE connection has
+// ended. A daemon that does not answer in time counts as alive.
+func isDead(path string) bool {
 	answer := make(chan error, 1)
 	go func() {
 		var st unix.Statx_t
@@ -56,8 +56,8 @@ func probeDaemon(path string) error {
 	}()
 	select {
 	case err := <-answer:
-		return err
+		return errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED)
 	case <-time.After(probeTimeout):
-		return unix.ETIMEDOUT
+		return false
 	}
 }

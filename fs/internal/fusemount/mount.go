@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"strings"
+	"sync/atomic"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -78,6 +79,7 @@ type Mount struct {
 	device     int         // descriptor of /dev/fuse
 	abort      *os.File    // see fusectl.OpenAbortSwitch; nil if this process may not abort
 	guard      *abortGuard // nil if it could not be started
+	hasEnded   atomic.Bool // AwaitUnmount has seen that; another mount may have its numbers
 }
 
 // New mounts a file system. It uses mount(2) as root, and fusermount3 otherwise or if root may not

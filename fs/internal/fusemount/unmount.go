@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -17,6 +16,9 @@ import (
 // if another file system covers it. Bind mounts of this one that cover it are unmounted too, since
 // they would be dead afterwards.
 func (m *Mount) Unmount() error {
+	if m.hasEnded.Load() {
+		return nil
+	}
 	for range maxDeadMounts {
 		p, err := mountinfo.Find(m.point)
 		if err != nil || m.id != 0 && p.Mount.Dev != unix.Mkdev(0, m.connection) {
@@ -53,12 +55,18 @@ const forcedUnmountTime = time.Second
 // that. The connection must have ended: a mount that outlives its connection was aborted, not
 // unmounted.
 func (m *Mount) AwaitUnmount() bool {
+	m.hasEnded.Store(m.awaitUnlisted() || m.isReplaced())
+	return m.hasEnded.Load()
+}
+
+// awaitUnlisted reports whether mountinfo ceases to list the mount within forcedUnmountTime.
+func (m *Mount) awaitUnlisted() bool {
 	changes, err := unix.Open("/proc/self/mountinfo", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return false
 	}
 	defer unix.Close(changes)
-	for end := time.Now().Add(forcedUnmountTime); m.isMounted(); {
+	for end := time.Now().Add(forcedUnmountTime); m.listedPoint() != ""; {
 		left := time.Until(end)
 		if left <= 0 {
 			return false
@@ -70,10 +78,26 @@ func (m *Mount) AwaitUnmount() bool {
 	return true
 }
 
-// isMounted reports whether the mount still exists, even if another one covers it.
-func (m *Mount) isMounted() bool {
-	mounts, err := mountinfo.Read()
-	return err == nil && slices.ContainsFunc(mounts, func(other mountinfo.Mount) bool {
-		return other.ID == m.id && other.Dev == unix.Mkdev(0, m.connection)
-	})
+// isReplaced reports whether the listed mount is another one: the kernel gives the ID and the
+// device number of an ended mount to the next one. This mount would be dead. The probe uses the
+// mount, so it would make a concurrent umount -f fail.
+func (m *Mount) isReplaced() bool {
+	point := m.listedPoint()
+	if point == "" {
+		return true
+	}
+	p, err := mountinfo.Find(point)
+	return err == nil && p.Mount.ID == m.id && !isDead(point)
+}
+
+// listedPoint returns the mount point of the mount with the numbers of this one, even if another
+// mount covers it. It returns "" if there is none.
+func (m *Mount) listedPoint() string {
+	mounts, _ := mountinfo.Read() // none after an error
+	for _, other := range mounts {
+		if other.ID == m.id && other.Dev == unix.Mkdev(0, m.connection) {
+			return other.Point
+		}
+	}
+	return ""
 }

@@ -1,0 +1,36 @@
+package fusemount
+
+import (
+	"os"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/mountinfo"
+)
+
+func TestSuccessorWithTheSameNumbersIsAnotherMount(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	dir := t.TempDir()
+	if err := unix.Mount("successor", dir, "tmpfs", 0, ""); err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
+			t.Errorf("the successor was unmounted: %v", err)
+		}
+	}()
+	p, err := mountinfo.Find(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := &Mount{point: p.Path, id: p.Mount.ID, connection: unix.Minor(p.Mount.Dev)}
+	if !ended.AwaitUnmount() {
+		t.Error("the mount counts as aborted")
+	}
+	if err := ended.Unmount(); err != nil {
+		t.Error(err)
+	}
+}
