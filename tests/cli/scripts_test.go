@@ -6,15 +6,20 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/lockfs/lockfs/cmd/cli"
+	"github.com/lockfs/lockfs/tests/harness"
 )
 
 func TestMain(m *testing.M) {
+	if strings.HasSuffix(os.Args[0], ".test") { // else this binary runs as lockfs
+		harness.EnterMountNamespace()
+	}
 	main := func() { os.Exit(cli.Main()) }
 	testscript.Main(m, map[string]func(){"lockfs": main, "mount.lockfs": main})
 }
