@@ -5,6 +5,8 @@ GO         ?= go
 PREFIX     ?= /usr/local
 SBIN       ?= /sbin
 FUZZTIME   ?= 1m
+HISTORIES  ?= 30m
+OLDER      ?= 5m
 SEEDS      ?= 20000
 CLUSTER_SEEDS ?= 2000
 REMOVE     ?= .
@@ -59,6 +61,10 @@ fuzz: ## every fuzz target for FUZZTIME (1m)
 			$(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) $$pkg || exit 1; \
 		done; \
 	done
+
+.PHONY: histories
+histories: ## random logs through the state machine, for HISTORIES (30m) at the newest format level and OLDER (5m) at each other; then the statements that none has reached
+	@tests/histories.sh $(HISTORIES) $(OLDER)
 
 .PHONY: sim-long
 sim-long: sim-cluster ## both simulations: that of the cluster, and that of the locks with SEEDS (20000) seeds

@@ -3,6 +3,7 @@ package state
 import (
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -12,16 +13,33 @@ import (
 // new locked file makes three.
 const changesPerCommand = 3
 
+// A Crash is the error of an entry that made this package panic. The entry is half applied, so the
+// state must not be used any further. Earlier views stay valid.
+type Crash struct {
+	Index uint64 // of the entry
+	Cause any    // the argument of the panic
+	Stack []byte
+}
+
+func (c *Crash) Error() string {
+	return fmt.Sprintf("lockfs: entry %d of the log meets a fault in this version of lockfs (%v)", c.Index, c.Cause)
+}
+
 // Apply applies a log entry and returns its changes in order. The index must grow from entry to
-// entry. After an error the state is as before, but this program cannot apply the entry and the
-// daemon must stop.
+// entry. After an error this program cannot apply the entry, and the daemon must stop. The state is
+// then as before, unless the error is a [*Crash].
 func (s *State) Apply(index uint64, entry []byte) ([]Change, error) {
 	return s.AppendApplied(nil, index, entry)
 }
 
 // AppendApplied is Apply, but appends the changes to a list. The changes are most of the memory
 // that an entry needs, so a caller that applies many entries uses one list again and again.
-func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) ([]Change, error) {
+func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) (_ []Change, err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = &Crash{Index: index, Cause: cause, Stack: debug.Stack()}
+		}
+	}()
 	if index <= s.cur.index {
 		return nil, fmt.Errorf("lockfs: apply entry %d: entry %d is applied already; the log and the state do not match: "+
 			"restore this host from a snapshot, or reset it and join again", index, s.cur.index)

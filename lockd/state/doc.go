@@ -81,7 +81,11 @@
 //
 // # Caveats
 //
-// After an error of [State.Apply], this program does not understand the log: the state must not be
-// used any further and the daemon must stop. Slices in a [Node] or [Change] are shared with the
-// state and must not be written to.
+// After an error of [State.Apply], this program cannot follow the log: the state must not be used
+// any further and the daemon must stop. Slices in a [Node] or [Change] are shared with the state
+// and must not be written to.
+//
+// The steps that an entry spends decide when its commands apply, and so which host gets a lock.
+// Therefore every charge of steps, and the whole search for deadlocks, belongs to the format level.
+// They may be moved and renamed, but never tuned. A panic is no result, so its cure needs no level.
 package state

@@ -40,7 +40,7 @@ func (s *State) hasSteps() bool { return s.workSteps > 0 || !s.cur.BoundsEntryWo
 
 // continueWork does the next part of the work that earlier commands have left.
 func (s *State) continueWork() {
-	s.workSteps = s.stepsPerEntry
+	s.commandSteps, s.workSteps = s.stepsPerEntry-s.workSteps, s.stepsPerEntry
 	s.continueSessionEnds()
 	if s.cur.HasDeferredWork() {
 		s.emit(Change{Kind: WorkDeferred})

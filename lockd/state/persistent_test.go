@@ -1,11 +1,8 @@
 package state
 
 import (
-	"slices"
 	"strconv"
 	"strings"
-
-	"pgregory.net/rapid"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -53,36 +50,4 @@ func (r *script) parseUpdate(dir uint64, files []string) *statepb.Update {
 		op.Files = append(op.Files, f)
 	}
 	return op
-}
-
-// randomPersistence draws an update, or a command about persistent locks. It may choose another
-// sender.
-func (g *commandGenerator) randomPersistence() any {
-	v := &g.state.cur
-	all, id := slices.Collect(v.AllPersistentLocks()), uint32(g.number("id", 3))
-	if len(all) == 0 || g.chance("new") {
-		ino, mode := g.busyNode(), g.randomMode()
-		for h := range v.HostLocks(ino) {
-			if h.Session != OrphanHolder {
-				g.sender, mode = h.Session, uint32(queue.Meet(h.Mode, queue.EX-queue.Mode(mode)))
-			}
-		}
-		if g.chance("update") {
-			return &statepb.Update{Dir: ino, Files: []*statepb.FileUpdate{{Name: g.name(), Value: g.name()}, {Name: g.name(), Value: g.name()}}}
-		}
-		return &statepb.Persist{Ino: ino, Id: 3 - id, Mode: mode}
-	}
-	p := rapid.SampledFrom(all).Draw(g.t, "persistent")
-	if !p.IsOrphan() {
-		g.sender = p.Session
-	}
-	switch ends := g.chance("end"); {
-	case p.IsOrphan() && ends:
-		return &statepb.RevokeOrphanLock{Ino: p.Ino, OrphanId: p.ID}
-	case p.IsOrphan():
-		return &statepb.Adopt{Path: v.Ancestors(nil, p.Ino), OrphanId: p.ID, Mode: uint32(p.Mode), Id: 3 - id}
-	case ends:
-		return &statepb.EndPersistence{Ino: p.Ino, Id: uint32(p.ID)}
-	}
-	return &statepb.LeaveLock{Ino: p.Ino, Id: uint32(p.ID)}
 }

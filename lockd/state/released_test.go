@@ -3,12 +3,13 @@ package state
 import (
 	"bytes"
 	"encoding/gob"
+	"flag"
+	"fmt"
 	"os"
 	"os/exec"
 	"testing"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"pgregory.net/rapid"
 
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/tests/released"
@@ -27,18 +28,35 @@ type releasedRequest struct {
 	Entry    []byte
 	Snapshot []byte
 	Save     bool
+	Budget   int
 }
 
 type releasedReply struct {
 	Refused  string
+	Crashed  bool
 	Digest   [32]byte
+	Steps    [3]int
 	Snapshot []byte
+}
+
+// stepEdits make a version tell the steps that an entry has spent, as spentSteps does.
+var stepEdits = map[released.Version][]released.Edit{
+	released.V04: {
+		{File: "lockd/state/entry_steps.go", Old: "s.workSteps = s.stepsPerEntry", New: "commandSteps, s.workSteps = s.stepsPerEntry-s.workSteps, s.stepsPerEntry"},
+		{File: "lockd/state/entry_steps.go", Old: "// spend counts", New: `var commandSteps int
+			func (s *State) SpentSteps() [3]int { return [3]int{commandSteps, s.stepsPerEntry - s.workSteps, maxSteps - s.searchSteps} }
+			// spend counts`},
+	},
 }
 
 // startReleased builds and starts the state machine of the released version.
 func startReleased(t *testing.T, v released.Version) *releasedState {
 	t.Helper()
-	cmd := exec.Command(v.BuildMain(t, "testdata/released/main.go", "testdata/released/names_"+v.Name+".go"))
+	names := "testdata/released/names_later.go"
+	if v == released.V01 {
+		names = "testdata/released/names_0.1.go"
+	}
+	cmd := exec.Command(v.BuildMain(t, []string{"testdata/released/main.go", names}, stepEdits[v]...))
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -60,7 +78,7 @@ func startReleased(t *testing.T, v released.Version) *releasedState {
 	return &releasedState{in: gob.NewEncoder(in), out: gob.NewDecoder(out)}
 }
 
-func (r *releasedState) send(t rapid.TB, q releasedRequest) releasedReply {
+func (r *releasedState) send(t testing.TB, q releasedRequest) releasedReply {
 	var a releasedReply
 	if err := r.in.Encode(q); err != nil {
 		t.Fatal(err)
@@ -72,16 +90,23 @@ func (r *releasedState) send(t rapid.TB, q releasedRequest) releasedReply {
 }
 
 // apply applies an entry to a state and to the state of the released version. Both versions must
-// accept it or both must refuse it, and the digests must be equal afterwards. With swap, each
-// version then continues from the snapshot of the other one. It returns the state, and whether the
-// entry was refused.
-func (r *releasedState) apply(t rapid.TB, s *State, index uint64, entry []byte, swap bool) (*State, bool) {
+// accept it or both must refuse it. They must spend the same steps, and the digests must be equal
+// afterwards. With swap, each version then continues from the snapshot of the other one. It returns
+// the state, and whether the entry was refused. The state is nil if the entry has crashed the
+// released version: that is no result, so the present one may have any.
+func (r *releasedState) apply(t testing.TB, s *State, index uint64, entry []byte, swap bool) (*State, bool) {
 	_, err := s.Apply(index, entry)
-	a := r.send(t, releasedRequest{Index: index, Entry: entry, Save: swap})
-	if (err != nil) != (a.Refused != "") {
+	a := r.send(t, releasedRequest{Index: index, Entry: entry, Save: swap, Budget: s.stepsPerEntry})
+	switch {
+	case stackOf(err) != nil:
+		t.Fatalf("%v\n%s", err, stackOf(err))
+	case a.Crashed:
+		return nil, false
+	case (err != nil) != (a.Refused != ""):
 		t.Fatalf("entry %d: this version says %v, the released one %q", index, err, a.Refused)
-	}
-	if s.View().Digest() != a.Digest {
+	case err == nil && s.cur.BoundsEntryWork() && s.spentSteps() != a.Steps:
+		t.Fatalf("entry %d spends the steps %v, and %v in the released version", index, s.spentSteps(), a.Steps)
+	case s.View().Digest() != a.Digest:
 		t.Fatalf("entry %d leads to another state than with the released version", index)
 	}
 	if !swap {
@@ -91,6 +116,7 @@ func (r *releasedState) apply(t rapid.TB, s *State, index uint64, entry []byte, 
 	if _, err := s.View().WriteTo(&b); err != nil {
 		t.Fatal(err)
 	}
+	budget := s.stepsPerEntry
 	s, readErr := ReadSnapshot(bytes.NewReader(a.Snapshot))
 	if readErr != nil {
 		t.Fatalf("entry %d: this version does not read the snapshot of the released one: %v", index, readErr)
@@ -98,25 +124,25 @@ func (r *releasedState) apply(t rapid.TB, s *State, index uint64, entry []byte, 
 	if a := r.send(t, releasedRequest{Snapshot: b.Bytes()}); a.Refused != "" || a.Digest != s.View().Digest() {
 		t.Fatalf("entry %d: the released version does not read the snapshot of this one, or reads another state: %s", index, a.Refused)
 	}
+	s.stepsPerEntry = budget
 	return s, err != nil
 }
 
 // damage changes an entry, so that it may be invalid or have another meaning.
 func (g *commandGenerator) damage(entry []byte) []byte {
 	b := bytes.Clone(entry)
-	switch g.number("damage", 3) {
+	switch g.number(3) {
 	case 0:
-		return b[:g.number("cut", len(b))]
+		return b[:g.number(len(b))]
 	case 1:
-		b[g.number("at", len(b)-1)] = byte(g.number("byte", 255))
+		b[g.number(len(b)-1)] = byte(g.number(255))
 		return b
 	}
-	return append(b, byte(g.number("field", 255)), byte(g.number("byte", 255)))
+	return append(b, byte(g.number(255)), byte(g.number(255)))
 }
 
 // TestReleasedVersionComesToSameDigests applies the same logs with this version and with each
-// released one: the seed history and random ones. Hosts of both versions may be in one cluster,
-// which would not notice if their states differed.
+// released one: the seed history and random ones. Hosts of both versions may be in one cluster.
 func TestReleasedVersionComesToSameDigests(t *testing.T) {
 	for _, v := range released.All {
 		t.Run(v.Name, func(t *testing.T) { compareWithReleased(t, v) })
@@ -132,38 +158,62 @@ func compareWithReleased(t *testing.T, v released.Version) {
 		s, _ = released.apply(t, s, uint64(i+1), entry, true)
 	}
 	drawn := map[protoreflect.Name]int{}
-	refused := 0
-	rapid.Check(t, func(t *rapid.T) {
+	var refused, outOfSteps, outOfSearchSteps int
+	for seed := range uint64(*releasedSeeds) {
 		released.send(t, releasedRequest{})
-		g := &commandGenerator{t: t, state: New()}
-		for index := uint64(1); index <= 100; index++ {
+		g := &commandGenerator{draw: drawnFromBytes(fmt.Append(nil, seed)), state: New(), hasCrowds: v.Level >= 4 || seed%4 == 0}
+		g.state.stepsPerEntry = pick(g, maxWorkSteps, 20*stepChange, stepChange)
+		firstLevel := pick(g, v.Level, v.Level, 1+g.small(int(v.Level-1)))
+		g.lastLevel = v.Level
+		for index, searchSteps := uint64(1), 0; index <= 100 && searchSteps < maxSearch && g.state != nil; index++ {
 			cmds := g.drawEntry(index)
-			raises := g.state.Level() < v.Level && g.number("raise", 20) == 0
-			if raises {
-				cmds = append(cmds, newCommand(&statepb.RaiseLevel{Level: g.state.Level() + 1}))
+			if index == 1 && firstLevel > FirstLevel {
+				cmds = append(cmds, newCommand(&statepb.RaiseLevel{Level: firstLevel}))
 			}
 			for _, c := range cmds {
 				drawn[c.ProtoReflect().WhichOneof(operationField).Name()]++
 			}
 			entry := EncodeEntry(cmds)
 			// the present version rightly accepts a higher level
-			if !raises && g.number("damaged", 30) == 0 {
+			if cmds[len(cmds)-1].GetRaiseLevel() == nil && g.oneIn(30) {
 				entry = g.damage(entry)
 			}
-			t.Logf("entry %d: %v", index, cmds)
-			var isRefused bool
-			if g.state, isRefused = released.apply(t, g.state, index, entry, g.chance("swap")); isRefused {
+			s, isRefused := g.state, false
+			if g.state, isRefused = released.apply(seededTest{t, seed}, s, index, entry, g.oneIn(8)); isRefused {
 				refused++
 			}
+			steps := s.spentSteps()
+			if searchSteps += steps[2]; steps[0] >= s.stepsPerEntry {
+				outOfSteps++
+			}
+			if steps[2] >= maxSteps {
+				outOfSearchSteps++
+			}
 		}
-	})
+	}
+	if v.Level >= 4 && min(outOfSteps, outOfSearchSteps) == 0 {
+		t.Errorf("%d entries have used up the steps for commands, and %d those for searches; want some of each", outOfSteps, outOfSearchSteps)
+	}
 	for i := range operationField.Fields().Len() {
 		op := operationField.Fields().Get(i)
 		if drawn[op.Name()] == 0 && isKnownTo(v, op) && !t.Failed() {
 			t.Errorf("the random logs have no %s", op.Name())
 		}
 	}
-	t.Logf("%d entries refused; commands: %v", refused, drawn)
+	t.Logf("%d entries refused, %d and %d out of steps; commands: %v", refused, outOfSteps, outOfSearchSteps, drawn)
+}
+
+var releasedSeeds = flag.Int("released-seeds", 40, "compare so many random logs with each released version")
+
+// seededTest adds the seed of a log to a failure.
+type seededTest struct {
+	*testing.T
+	seed uint64
+}
+
+func (t seededTest) Fatalf(format string, args ...any) {
+	t.Helper()
+	t.T.Fatalf("seed %d: %s", t.seed, fmt.Sprintf(format, args...))
 }
 
 // isKnownTo reports whether a released version has a kind of command.

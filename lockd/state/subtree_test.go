@@ -17,7 +17,7 @@ import (
 func TestMoveFindsWhatWalkFinds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()
-		g := &commandGenerator{t: t, state: s}
+		g := &commandGenerator{draw: drawnByRapid(t), state: s}
 		start := []*statepb.Command{
 			newCommand(&statepb.RaiseLevel{Level: NewestLevel}), newCommand(&statepb.OpenSession{Host: "planter"}),
 		}
@@ -30,7 +30,7 @@ func TestMoveFindsWhatWalkFinds(t *testing.T) {
 			if _, err := s.Apply(index, EncodeEntry(cmds)); err != nil {
 				t.Fatal(err)
 			}
-			if err := cmp.Or(s.Check(), compareWithWalk(s, g.randomSession(), g.chance("lives"))); err != nil {
+			if err := cmp.Or(s.Check(), compareWithWalk(s, g.randomSession(), g.chance())); err != nil {
 				t.Fatalf("%v: %v", cmds, err)
 			}
 		}

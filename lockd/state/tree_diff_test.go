@@ -70,14 +70,14 @@ func TestChangesSinceLeadToSameTree(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()
 		s.cur.level = rapid.SampledFrom([]uint32{NewestLevel, FirstLevel}).Draw(t, "level")
-		g := &commandGenerator{t: t, state: s}
+		g := &commandGenerator{draw: drawnByRapid(t), state: s}
 		old := s.View()
 		for index := uint64(1); index <= 40; index++ {
 			cmds := g.drawEntry(index)
 			if _, err := s.Apply(index, EncodeEntry(cmds)); err != nil {
 				t.Fatal(err)
 			}
-			if !g.chance("look") {
+			if !g.chance() {
 				continue
 			}
 			var snap bytes.Buffer

@@ -52,7 +52,7 @@ func TestEveryWorkUnderEveryFault(t *testing.T) {
 func runRound(t *testing.T, kind faultKind) {
 	founder := ""
 	if kind == needsOldLevel {
-		founder = released.Last.BuildProgram(t)
+		founder = released.V03.BuildProgram(t)
 	}
 	r := startRound(t, startCluster(t, founder), kind)
 	r.awaitProgress()

@@ -32,7 +32,7 @@ type faultKind int
 const (
 	keepsLocks faultKind = iota
 	losesLocks
-	needsOldLevel // the cluster begins with the format level of the last release; no lock is lost
+	needsOldLevel // the cluster begins with the format level before the newest; no lock is lost
 )
 
 var kindNames = [...]string{keepsLocks: "no loss", losesLocks: "loss", needsOldLevel: "older level"}

@@ -28,8 +28,9 @@ var (
 	V01 = Version{Name: "0.1", Level: 1, commit: "2620714c47979eda3e4e92de91129873a85f590c"}
 	V02 = Version{Name: "0.2", Level: 2, commit: "3864c2886658f17d4468662775d0788e85595e9c"}
 	V03 = Version{Name: "0.3", Level: 3, commit: "35918027f20fb16d475dd489ffb05072b082993d"}
+	V04 = Version{Name: "0.4", Level: 4, commit: "80f718877719d4d1b2131cff6c7704f2ebb705d2"}
 
-	All  = []Version{V01, V02, V03} // the oldest first
+	All  = []Version{V01, V02, V03, V04} // the oldest first
 	Last = All[len(All)-1]
 )
 
@@ -41,15 +42,29 @@ func (v Version) BuildProgram(t testing.TB) string {
 }
 
 // BuildMain builds a main package from files of the present version, with the packages of the
-// released one. It returns the path of the program, which is removed at the end of the test.
-func (v Version) BuildMain(t testing.TB, files ...string) string {
+// released one. Each edit changes a source file of that version first. It returns the path of the
+// program, which is removed at the end of the test.
+func (v Version) BuildMain(t testing.TB, files []string, edits ...Edit) string {
 	t.Helper()
 	dir := extract(t, v.commit)
 	for _, file := range files {
 		copyFile(t, file, filepath.Join(dir, filepath.Base(file)))
 	}
+	for _, e := range edits {
+		path := filepath.Join(dir, e.File)
+		text, err := os.ReadFile(path)
+		if err != nil || strings.Count(string(text), e.Old) != 1 {
+			t.Fatalf("%s of version %s must have %q once (%v)", e.File, v.Name, e.Old, err)
+		}
+		if err := os.WriteFile(path, []byte(strings.Replace(string(text), e.Old, e.New, 1)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
 	return build(t, dir, ".")
 }
+
+// An Edit replaces a text that a file has once.
+type Edit struct{ File, Old, New string }
 
 // extract writes the sources of a commit to a new directory, with the module files of the present
 // version.

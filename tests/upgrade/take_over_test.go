@@ -74,18 +74,20 @@ func takeOverFromEachOther(t *testing.T, v released.Version) {
 		}
 	}
 
-	t.Log("at the next format level the release cannot take over")
-	a.MustRunScript(t, "$BIN upgrade --now --mount $M")
-	waitForLevel(t, a, state.NewestLevel)
-	for _, command := range newCommands {
-		a.MustRunScript(t, command)
+	if v.Level < state.NewestLevel {
+		t.Log("at the next format level the release cannot take over")
+		a.MustRunScript(t, "$BIN upgrade --now --mount $M")
+		waitForLevel(t, a, state.NewestLevel)
+		for _, command := range newCommands {
+			a.MustRunScript(t, command)
+		}
+		a.SetProgram(old)
+		before, _ := a.LaunchTakeOver()
+		if code := a.WaitExit(exitTime); code == 0 || !strings.Contains(a.Log(), fmt.Sprint("the cluster has level ", state.NewestLevel)) {
+			t.Errorf("exit code %d:\n%s", code, a.Log())
+		}
+		a.Follow(before)
 	}
-	a.SetProgram(old)
-	before, _ := a.LaunchTakeOver()
-	if code := a.WaitExit(exitTime); code == 0 || !strings.Contains(a.Log(), fmt.Sprint("the cluster has level ", state.NewestLevel)) {
-		t.Errorf("exit code %d:\n%s", code, a.Log())
-	}
-	a.Follow(before)
 	mustHold("last")
 	holder.MustRun("exec 9>&-")
 	if r := waiter.Wait(); r.Code != 0 || strings.TrimSpace(r.Out) != "last" {

@@ -107,6 +107,9 @@ func changeVersionOneByOne(t *testing.T, v released.Version) {
 	fifth.Start()
 	works(fifth, "y")
 	compareStates(t, a, fifth)
+	if v.Level == state.NewestLevel {
+		return
+	}
 
 	t.Log("the format level waits for them")
 	upgrade := a.RunScript(t, "$BIN upgrade --now --mount $M", 0)

@@ -1,6 +1,6 @@
 // Command released runs the state machine of a released version, for the test that compares the
 // present version with it. It is built with that version's package state, never with the present
-// one, and with the file names_VERSION.go, which has the names that differ between versions. It
+// one, and with a file names_*.go, which has the names that differ between versions. It
 // answers requests on its standard input.
 package main
 
@@ -22,13 +22,33 @@ type Request struct {
 	Entry    []byte
 	Snapshot []byte
 	Save     bool // the reply must have a snapshot
+	Budget   int  // the steps that Entry may spend
 }
 
 // Reply describes the state after a request.
 type Reply struct {
 	Refused  string // the error, if the entry or snapshot was refused
+	Crashed  bool   // the entry has caused a panic; nothing else is set
 	Digest   [32]byte
+	Steps    [3]int // that the entry has spent
 	Snapshot []byte
+}
+
+// stepCounter is a state of format level 4 or higher, see stepEdits in released_test.go.
+type stepCounter interface {
+	SetStepsPerEntry(int)
+	SpentSteps() [3]int
+}
+
+func apply(s *state.State, q Request, r *Reply) error {
+	defer func() { r.Crashed = recover() != nil }()
+	counter, countsSteps := any(s).(stepCounter)
+	if countsSteps {
+		counter.SetStepsPerEntry(q.Budget)
+		defer func() { r.Steps = counter.SpentSteps() }()
+	}
+	_, err := s.Apply(q.Index, q.Entry)
+	return err
 }
 
 func main() {
@@ -42,16 +62,18 @@ func main() {
 		case err != nil:
 			log.Fatal(err)
 		}
+		var r Reply
 		var err error
 		switch {
 		case q.Index != 0:
-			_, err = s.Apply(q.Index, q.Entry)
+			if err = apply(s, q, &r); r.Crashed {
+				s = nil
+			}
 		case q.Snapshot != nil:
 			s, err = readSnapshot(bytes.NewReader(q.Snapshot))
 		default:
 			s = state.New()
 		}
-		var r Reply
 		if err != nil {
 			r.Refused = err.Error()
 		}

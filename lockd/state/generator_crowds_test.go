@@ -1,0 +1,200 @@
+package state
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// A crowd is many processes or files that do the same. Crowds use up the steps of an entry, and
+// reach the rules for long cycles, long queues and full lists.
+type crowd struct {
+	*commandGenerator
+	size     int
+	sessions []uint64 // its members are on these hosts, in turns
+	first    uint64   // the number of its first process and report; another crowd may have it too
+	uid      uint32
+}
+
+func (g *commandGenerator) addCrowd() {
+	c := crowd{commandGenerator: g, size: pick(g, 2, 3, 5, 5, 20, 20, 20, 70), first: 10 + 1000*g.number(2), uid: g.small(2)}
+	if g.oneIn(40) {
+		c.size = pick(g, 300, 300, 1100, maxFileRanges+1)
+	}
+	for range 1 + g.draw(2) {
+		c.sessions = append(c.sessions, g.randomSession())
+	}
+	pick(g, crowd.addFiles, crowd.addDirectory, crowd.addRing, crowd.addRing, crowd.addQueue, crowd.addHeirs, crowd.addRanges,
+		crowd.addAnswers, crowd.addBarriers, crowd.addHosts)(c)
+}
+
+func (c crowd) session(i int) uint64 { return c.sessions[i%len(c.sessions)] }
+
+// report returns a report of a member's process.
+func (c crowd) report(i int, kind ReportKind, ino uint64, mode queue.Mode) *statepb.Reported {
+	process := c.first + uint64(i)
+	return &statepb.Reported{
+		Ino: ino, At: ino, Id: 4*process + uint64(kind), Kind: uint32(kind), Mode: uint32(mode), Tgid: uint32(process), Uid: c.uid,
+		Rank: int64(process), Range: process,
+	}
+}
+
+// addFiles makes nodes in one directory or each in the one before, and may lock or link them.
+func (c crowd) addFiles() {
+	parent, kind, link := c.randomDirectory(), c.draw(4), c.busyNode()
+	for i := range c.size {
+		op := &statepb.Make{Parent: parent, Name: fmt.Append(nil, c.first+uint64(i)), Uid: c.uid, Dir: kind == 2, Lock: kind < 2}
+		if kind == 3 {
+			op.Parent, op.Link = c.state.cur.Node(link).Parent, link
+		}
+		c.add(c.session(i), op)
+		ino := c.state.cur.nextIno + uint64(i)
+		if kind == 1 {
+			c.add(c.session(i), &statepb.Persist{Ino: ino, Id: 1, Mode: uint32(queue.EX)})
+		} else if kind == 2 {
+			parent = ino
+		}
+	}
+}
+
+// addDirectory makes a directory with its lock, and gives it a fence or many values. It may move it.
+func (c crowd) addDirectory() {
+	parent, name, ino, session := c.randomDirectory(), fmt.Append(nil, "dir", c.state.cur.nextIno), c.state.cur.nextIno, c.session(0)
+	c.add(session, &statepb.Make{Parent: parent, Name: name, Dir: true, Lock: true})
+	if c.oneIn(2) {
+		c.add(session, &statepb.SetXattr{Ino: ino, Name: []byte(XattrFence), Value: []byte("kill"), HoldsLock: true})
+	}
+	update := &statepb.Update{Dir: ino, Uid: c.uid}
+	for i := range c.size {
+		update.Files = append(update.Files, &statepb.FileUpdate{Name: fmt.Append(nil, i), Value: bytes.Repeat(c.name(), c.draw(3))})
+	}
+	if c.chance() {
+		c.distort(update.ProtoReflect())
+	}
+	c.add(session, update)
+	c.add(session, pick[any](c.commandGenerator, &statepb.Barrier{}, &statepb.SetAttr{Ino: ino, Uid: new(c.uid)},
+		&statepb.RemoveXattr{Ino: ino, Name: []byte(XattrFence), HoldsLock: !c.chance()},
+		&statepb.Rename{Parent: parent, Name: name, NewParent: c.randomDirectory(), NewName: c.name()}))
+}
+
+// addRing lets each process hold a node and wait for the next one. The nodes may be new.
+func (c crowd) addRing() {
+	nodes := c.state.cur.nodes.keys()
+	if c.oneIn(2) {
+		nodes = nil
+		for i := range uint64(c.size) {
+			nodes = append(nodes, c.state.cur.nextIno+i)
+			c.add(c.session(0), &statepb.Make{Parent: Root, Name: fmt.Append(nil, "ring", nodes[i])})
+		}
+	} else {
+		nodes = nodes[c.draw(min(2, len(nodes)-1)):]
+		nodes = nodes[:min(len(nodes), pick(c.commandGenerator, c.size, 2, 3))]
+	}
+	held, waitsAbove := pick(c.commandGenerator, queue.EX, queue.PR), c.chance()
+	for i := range c.size {
+		wait := c.report(i, ReportWait, nodes[(i+1)%len(nodes)], queue.EX)
+		if waitsAbove && i%3 == 0 {
+			wait.At = Root
+		}
+		c.addReports(i, c.report(i, ReportHeld, nodes[i%len(nodes)], held), wait)
+	}
+}
+
+// addReports adds reports of a member, to the last command if that is a report of its host.
+func (c crowd) addReports(i int, reports ...*statepb.Reported) {
+	if n := len(c.commands); n > 0 && c.commands[n-1].Session == c.session(i) && c.commands[n-1].GetReport() != nil {
+		last := c.commands[n-1].GetReport()
+		last.Set = append(last.Set, reports...)
+	} else {
+		c.add(c.session(i), &statepb.Report{Set: reports})
+	}
+}
+
+// addHeirs lets waiting processes name many locks that they have inherited.
+func (c crowd) addHeirs() {
+	ino, other := c.busyNode(), c.busyNode()
+	var inherited []*statepb.ReportKey
+	for i := range min(c.size, maxHolds) {
+		lock := c.report(-1, ReportHeld, ino, queue.PR)
+		lock.Id = 1<<20 + uint64(i)
+		c.addReports(0, lock)
+		inherited = append(inherited, &statepb.ReportKey{Ino: ino, Id: lock.Id})
+	}
+	for i := range min(c.size, 130) {
+		wait := c.report(i, ReportWait, pick(c.commandGenerator, other, ino), queue.EX)
+		wait.Holds = inherited[i%2:]
+		c.addReports(0, wait)
+	}
+}
+
+// addQueue lets readers convert, wait for another node, or wait for a lock of their parent. It may
+// also give one process all the locks.
+func (c crowd) addQueue() {
+	ino, other, kind, mode := c.busyNode(), c.busyNode(), c.draw(4), pick(c.commandGenerator, queue.EX, queue.PR, queue.CW)
+	for i := range c.size {
+		lock, wait := c.report(i, ReportHeld, ino, queue.PR), c.report(i, ReportWait, other, mode)
+		switch kind {
+		case 0:
+			wait = c.report(i, ReportConversion, ino, queue.EX)
+			wait.First, wait.Holds = true, []*statepb.ReportKey{{Ino: ino, Id: lock.Id}}
+		case 1:
+			lock = c.report(-1, ReportHeld, other, queue.EX)
+			wait.Stalls = []*statepb.ReportKey{{Ino: other, Id: lock.Id}}
+		case 2:
+			lock.Ino, lock.Tgid = c.randomNode(), uint32(c.first)
+		}
+		c.addReports(i, lock, wait)
+	}
+}
+
+// addRanges lets each process lock a byte, and may let it wait for that of the next one or for all.
+func (c crowd) addRanges() {
+	ino, kind, isOFD := c.busyNode(), c.draw(2), c.oneIn(2)
+	lock := func(i int, start, end uint64) {
+		process := c.first + uint64(i)
+		c.add(c.session(i), &statepb.RangeLock{
+			Ino: ino, Owner: process, Pid: uint32(process), Uid: c.uid, Write: true, Start: start, End: end, Id: process, Wait: true, Ofd: isOFD,
+		})
+	}
+	for i := range c.size {
+		lock(i, uint64(2*i), uint64(2*i))
+	}
+	for i := range min(c.size, 300) * min(kind, 1) {
+		if next := uint64(2 * ((i + 1) % c.size)); kind == 1 {
+			lock(i, next, next)
+		} else {
+			lock(i, 0, MaxOffset)
+		}
+		c.addReports(i, c.report(i, ReportRange, ino, queue.EX))
+	}
+}
+
+// addAnswers lets all hosts give the same answer to the first suspicions.
+func (c crowd) addAnswers() {
+	isStuck, isWrong, list := c.oneIn(2), c.chance(), c.state.cur.suspicions
+	for _, x := range list[:min(c.size, len(list))] {
+		for _, session := range x.sessions() {
+			c.add(session, &statepb.Confirm{Suspicion: x.ID, Round: x.Round, Stuck: isStuck, Wrong: isWrong})
+		}
+	}
+}
+
+// addBarriers continues deferred searches, as the leader does.
+func (c crowd) addBarriers() { c.add(0, &statepb.Barrier{}) }
+
+// addHosts lets all sessions ask for one lock, and adds hosts and sessions.
+func (c crowd) addHosts() {
+	ino, mode := c.busyNode(), pick(c.commandGenerator, queue.EX, queue.PR, queue.CR)
+	for _, session := range c.state.cur.sessions.Keys() {
+		keep := c.state.cur.HostLock(ino, session)
+		c.add(session, &statepb.Acquire{Steps: []*statepb.Step{{Ino: ino, Keep: uint32(keep), Want: uint32(queue.Join(keep, mode))}}})
+	}
+	for i := range c.size {
+		name := fmt.Sprint("crowd", i)
+		if c.add(0, &statepb.SetHost{Id: name, Name: name}); i < 20 {
+			c.add(0, &statepb.OpenSession{Host: name})
+		}
+	}
+}

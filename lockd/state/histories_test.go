@@ -1,0 +1,141 @@
+package state
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"hash/crc64"
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+// This file has the fast form of TestRandomHistories. It checks the invariants only at the end of a
+// history, and takes its decisions from bytes, so that the fuzzer can follow the coverage. go test
+// runs the seeds; `make histories` runs the fuzzer, and lists the statements that it has not reached.
+
+func FuzzHistoriesAtLevel1(f *testing.F) { fuzzHistories(f, 1, 30) }
+func FuzzHistoriesAtLevel2(f *testing.F) { fuzzHistories(f, 2, 30) }
+func FuzzHistoriesAtLevel3(f *testing.F) { fuzzHistories(f, 3, 30) }
+func FuzzHistoriesAtLevel4(f *testing.F) { fuzzHistories(f, 4, 300) }
+
+// The most entries and steps of searches in one history. They bound its time.
+const (
+	maxHistoryEntries  = 300
+	maxHistorySearches = 2 * maxSearch
+)
+
+func fuzzHistories(f *testing.F, level uint32, seeds int) {
+	for seed := range seeds {
+		f.Add(seededHistory(uint64(level)<<32 | uint64(seed)))
+	}
+	f.Fuzz(func(t *testing.T, history []byte) {
+		if err := runHistory(level, history); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
+// seededHistory returns the bytes of a history.
+func seededHistory(seed uint64) (history []byte) {
+	random := rand.New(rand.NewPCG(seed, 0))
+	for range 120 {
+		for range 8 {
+			history = append(history, byte(random.IntN(entrySeparator)))
+		}
+		history = append(history, entrySeparator)
+	}
+	return history
+}
+
+// entrySeparator ends the decisions of an entry. So a change of the bytes leaves most entries alone.
+const entrySeparator = 0xff
+
+var historyTable = crc64.MakeTable(crc64.ECMA)
+
+// drawnFromBytes returns a draw function that takes each number from one byte. After the last byte
+// it goes on with random numbers, for which the bytes are the seed.
+func drawnFromBytes(b []byte) func(int) int {
+	random := rand.NewPCG(crc64.Checksum(b, historyTable), 0)
+	return func(most int) int {
+		if len(b) == 0 || most >= entrySeparator {
+			return int(random.Uint64() % uint64(most+1))
+		}
+		n := int(b[0]) % (most + 1)
+		b = b[1:]
+		return n
+	}
+}
+
+// runHistory applies a history that begins at a format level. From one entry on, a replica that was
+// read from a snapshot applies it too, and must make the same changes in the same steps.
+func runHistory(level uint32, history []byte) error {
+	entries := bytes.SplitN(history, []byte{entrySeparator}, maxHistoryEntries)
+	g := &commandGenerator{draw: drawnFromBytes(entries[0]), state: New()}
+	s, replica := g.state, (*State)(nil)
+	s.cur.level, g.lastLevel, g.hasCrowds = level, pick(g, level, level, NewestLevel), g.oneIn(3)
+	s.stepsPerEntry, s.queueLimit = pick(g, maxWorkSteps, 20*stepChange, stepChange), pick(g, maxQueuedSearches, 8, 1)
+	copiesAt := uint64(g.draw(2 * len(entries)))
+	var changes, again []Change
+	for index, searchSteps := uint64(1), 0; index < uint64(len(entries)) && searchSteps < maxHistorySearches; index++ {
+		g.draw = drawnFromBytes(entries[index])
+		commands := g.drawEntry(index)
+		entry := EncodeEntry(commands)
+		var err error
+		if changes, err = s.AppendApplied(changes[:0], index, entry); err != nil {
+			return fmt.Errorf("%w\n%.2000v\n%s", err, fmt.Sprint(commands), stackOf(err))
+		}
+		if searchSteps += maxSteps - s.searchSteps; replica != nil {
+			if again, err = replica.AppendApplied(again[:0], index, entry); err != nil {
+				return err
+			}
+			if !slices.Equal(changes, again) || s.spentSteps() != replica.spentSteps() {
+				return fmt.Errorf("entry %d has another effect after the snapshot of entry %d: %.2000v\nsteps %v and %v\n%.2000v\n%.2000v",
+					index, copiesAt, fmt.Sprint(commands), s.spentSteps(), replica.spentSteps(), fmt.Sprint(changes), fmt.Sprint(again))
+			}
+		}
+		if g.noteEnded(); g.oneIn(2) {
+			s.View()
+		}
+		if index == copiesAt {
+			if replica, err = copyBySnapshot(s); err != nil {
+				return err
+			}
+		}
+	}
+	if replica != nil && replica.View().Digest() != s.View().Digest() {
+		return fmt.Errorf("the state differs after the snapshot of entry %d", copiesAt)
+	}
+	if err := s.Check(); err != nil {
+		return err
+	}
+	s.ResetForRestore()
+	return s.Check()
+}
+
+// stackOf returns the stack of a Crash, and nil for any other error.
+func stackOf(err error) []byte {
+	if crash, ok := errors.AsType[*Crash](err); ok {
+		return crash.Stack
+	}
+	return nil
+}
+
+// copyBySnapshot returns the state of a host that has read a snapshot of s.
+func copyBySnapshot(s *State) (*State, error) {
+	var b bytes.Buffer
+	if _, err := s.View().WriteTo(&b); err != nil {
+		return nil, err
+	}
+	replica, err := ReadSnapshot(&b)
+	if err != nil {
+		return nil, err
+	}
+	replica.stepsPerEntry, replica.queueLimit = s.stepsPerEntry, s.queueLimit
+	return replica, nil
+}
+
+// spentSteps returns the steps of the last entry: of its commands, of deferred work and of searches.
+func (s *State) spentSteps() [3]int {
+	return [3]int{s.commandSteps, s.stepsPerEntry - s.workSteps, maxSteps - s.searchSteps}
+}
