@@ -93,6 +93,7 @@ type Config struct {
 	fault         storage.Fault  // nil: the disk is the real one
 	goneAfter     time.Duration  // 0: goneAfter
 	raiseAfter    time.Duration  // 0: raiseAfter
+	comparePeriod time.Duration  // 0: comparePeriod
 	leaderTimeout time.Duration  // 0: defaultLeaderTimeout
 	raftTimeout   time.Duration  // 0: defaultRaftTimeout
 	fastGossip    bool           // gossip notices failures at once
@@ -125,6 +126,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.raiseAfter == 0 {
 		c.raiseAfter = raiseAfter
+	}
+	if c.comparePeriod == 0 {
+		c.comparePeriod = comparePeriod
 	}
 	if c.leaderTimeout == 0 {
 		c.leaderTimeout, c.raftTimeout = defaultLeaderTimeout, defaultRaftTimeout

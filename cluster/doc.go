@@ -40,6 +40,7 @@
 //	announcer         asks the leader to admit this host       join_announcer.go
 //	leaver            asks the leader to remove a host         leave.go
 //	upgrader          raises the format level                  format_upgrade.go, format_level.go
+//	stateComparer     notices a host whose state differs       state_comparison.go
 //	hostCaller        asks another host about its locks        host_calls.go, lock_*.go
 //
 // The Node itself has the rest:

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"errors"
-	"fmt"
 	"io"
 
 	"github.com/lockfs/lockfs/cluster/storage"
@@ -22,41 +21,43 @@ func (r *replica) viewWithHosts() *state.View {
 	if cached := r.hostsAtLogEnd.Load(); cached != nil {
 		return cached
 	}
-	if end, _, err := r.viewAtLogEnd(); err == nil {
-		r.hostsAtLogEnd.Store(end)
-		return end
+	if end, err := r.replayLog(); err == nil {
+		r.hostsAtLogEnd.Store(end.View)
+		return end.View
 	}
 	return view
 }
 
-// viewAtLogEnd returns the state with every entry of this host's log. The log must not change
+// replayLog returns the state with every entry of this host's log. The log must not change
 // meanwhile, which only a leader can cause.
-func (r *replica) viewAtLogEnd() (*state.View, *storage.LogPosition, error) {
+func (r *replica) replayLog() (*storage.Replay, error) {
 	snapshot := r.data.Stats().SnapshotIndex // before the view, which has at least its entries
 	view, end := r.machine.View(), r.logEnd()
 	if end.index == 0 {
-		return nil, nil, storage.ErrNothingStored
+		return nil, storage.ErrNothingStored
 	}
 	entries, err := r.entriesAfter(max(snapshot, view.Index()), end.index)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
+	position := storage.LogPosition{Term: end.term, Index: end.index}
+	replay := &storage.Replay{View: view, End: position}
 	if len(entries) > 0 {
 		s, err := copyState(view)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
-		for _, e := range entries {
-			if _, err := s.Apply(e.Index, e.Data); err != nil {
-				return nil, nil, fmt.Errorf("lockfs: apply entry %d: %w", e.Index, err)
-			}
+		replay = storage.NewReplay(s, position)
+	}
+	for _, e := range entries {
+		if err := replay.Apply(e.Index, e.Data); err != nil {
+			return nil, err
 		}
-		view = s.View()
 	}
 	if r.contactLost().IsZero() {
-		return nil, nil, errors.New("lockfs: the cluster has a leader again; try once more")
+		return nil, errors.New("lockfs: the cluster has a leader again; try once more")
 	}
-	return view, &storage.LogPosition{Term: end.term, Index: end.index}, nil
+	return replay, nil
 }
 
 // copyState returns a state that can be changed without an effect on the one that the view is of.

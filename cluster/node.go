@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -46,6 +47,7 @@ type Node struct {
 	announcer     *announcer
 	leaver        *leaver
 	upgrader      *upgrader
+	comparer      *stateComparer
 	hostCaller    *hostCaller
 
 	start         *storage.Contents // of the data directory, until Start
@@ -99,6 +101,7 @@ func newNode(c Config, was *storage.Contents) *Node {
 	}
 	n.leaver = &leaver{localHost: h, replica: replica, roster: roster, membership: n.membership}
 	n.upgrader = &upgrader{localHost: h, replica: replica, roster: roster, membership: n.membership}
+	n.comparer = &stateComparer{localHost: h, replica: replica, roster: roster, differing: map[string]bool{}}
 	n.hostCaller = &hostCaller{replica: replica, roster: roster}
 	return n
 }
@@ -119,7 +122,7 @@ func (n *Node) Start(host Host) error {
 	r.machine = replication.NewStateMachine(replication.StateEvents{
 		Host: host, Committed: n.noteCommit, Applied: n.applied, Restored: n.restored,
 		Published: r.expirer.Published, Raised: n.data.RaiseFormat,
-		Installed: n.data.SnapshotInstalled, Fail: n.fail,
+		Installed: n.data.SnapshotInstalled, Kept: n.comparer.hash, Fail: n.failToApply,
 	})
 	first := state.New()
 	if n.start.Snapshot != nil && n.start.Snapshot.State != nil {
@@ -157,7 +160,7 @@ func (n *Node) Start(host Host) error {
 	for _, f := range []func(){
 		n.keeper.watchLeadership, r.takeSnapshots, n.uplink.linkToLeaders,
 		n.memberWatcher.watchMembers, n.announcer.announce, n.elector.watchLeader,
-		n.upgrader.watchFormatLevel,
+		n.upgrader.watchFormatLevel, n.comparer.compareStates,
 	} {
 		n.goroutines.Go(f)
 	}
@@ -182,8 +185,20 @@ func (n *Node) applied(b replication.AppliedEntries) {
 		n.wakeups.reviewLink()
 	}
 	n.memberWatcher.noteChanges(b.Changes)
+	n.comparer.noteChanges(b.Changes)
 	n.replica.expirer.Applied(b.Changes, n.replica.view())
 	n.replica.appliedWaiters.Wake(n.replica.stateIndex())
+}
+
+// failToApply stops the node at an entry or snapshot that it cannot apply. It never skips one,
+// since its state would then differ from that of the other hosts.
+func (n *Node) failToApply(err error) {
+	if crash, ok := errors.AsType[*state.Crash](err); ok {
+		n.log.Error("please report this fault", "entry", crash.Index, "stack", string(crash.Stack))
+		err = fmt.Errorf("%w; the data is unharmed: install a version in which the fault is mended; if there is none, "+
+			"save the data with lockfs snapshot save --data-dir %s FILE, and make a new cluster of it", crash, n.config.Dir)
+	}
+	n.fail(err)
 }
 
 // restored handles a whole new state, before the host does.

@@ -26,20 +26,19 @@ func (n *Node) SaveSnapshot(w io.Writer) error {
 	if ready {
 		n.awaitCommitted()
 	}
-	var end *storage.LogPosition
-	view := n.replica.machine.View()
 	switch {
 	case !n.replica.contactLost().IsZero():
-		var err error
-		if view, end, err = n.replica.viewAtLogEnd(); err != nil {
+		replay, err := n.replica.replayLog()
+		if err != nil {
 			return err
 		}
+		return replay.Save(w, n.Identity())
 	case !ready:
 		return errors.New("lockfs: this host is not up to date yet: try again when it is ready")
 	}
+	view := n.replica.view()
 	return storage.SaveSnapshot(w, view, storage.SnapshotInfo{
-		Cluster: n.Identity().Cluster, Host: n.Name(), Index: view.Index(),
-		Created: time.Now().UTC(), LogEnd: end,
+		Cluster: n.Identity().Cluster, Host: n.Name(), Index: view.Index(), Created: time.Now().UTC(),
 	})
 }
 

@@ -142,6 +142,10 @@ const statusTimeout = 3 * time.Second
 
 // askStatus asks another member for its status.
 func (r *roster) askStatus(ctx context.Context, id string) (*clusterpb.StatusAnswer, error) {
+	return r.requestStatus(ctx, id, &clusterpb.StatusRequest{})
+}
+
+func (r *roster) requestStatus(ctx context.Context, id string, request *clusterpb.StatusRequest) (*clusterpb.StatusAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	c, err := r.connect(ctx, id)
@@ -149,7 +153,7 @@ func (r *roster) askStatus(ctx context.Context, id string) (*clusterpb.StatusAns
 		return nil, err
 	}
 	defer c.Close()
-	return clusterpb.NewClusterClient(c).Status(ctx, &clusterpb.StatusRequest{})
+	return clusterpb.NewClusterClient(c).Status(ctx, request)
 }
 
 // askHosts asks some hosts for their status, all at once. It leaves out this host. The returned

@@ -46,7 +46,11 @@ func (s *service) Vacant(ctx context.Context, req *clusterpb.VacantRequest) (*cl
 }
 
 // Status returns the state of this host's part in the cluster.
-func (s *service) Status(context.Context, *clusterpb.StatusRequest) (*clusterpb.StatusAnswer, error) {
+func (s *service) Status(ctx context.Context, req *clusterpb.StatusRequest) (*clusterpb.StatusAnswer, error) {
+	var digest *clusterpb.StateDigest
+	if from, _ := wire.PeerOf(ctx); s.node.checkMember(ctx) == nil {
+		digest = s.node.comparer.answer(from.Host, req)
+	}
 	st := s.node.Status()
 	id := s.node.replica.leader().ID
 	return &clusterpb.StatusAnswer{
@@ -54,7 +58,7 @@ func (s *service) Status(context.Context, *clusterpb.StatusRequest) (*clusterpb.
 		Term: st.Term, Leader: st.Leader, LeaderHost: string(id), Version: s.node.config.Version,
 		Commands: state.FirstLevel, Reads: state.NewestLevel,
 		Running: int64(time.Since(s.node.startTime)), First: st.First, Last: st.Last,
-		Committed: st.Committed, Applied: st.Applied, Durable: st.Durable,
+		Committed: st.Committed, Applied: st.Applied, Durable: st.Durable, StateDigest: digest,
 	}, nil
 }
 

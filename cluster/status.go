@@ -26,6 +26,7 @@ type Status struct {
 	LogBytes    int64 // of entries since the snapshot
 	Free        int64 // bytes by which the state may still grow; 0: growth is refused
 	DiskError   string
+	DiffersFrom []string // names of the hosts whose state was found to differ from this one
 
 	// Since the start:
 	Appended     uint64 // entries that this host gave to its own raft
@@ -51,7 +52,7 @@ func (n *Node) Status() Status {
 		Committed: r.raft.CommitIndex(), Applied: r.machine.AppliedIndex(), First: disk.FirstIndex,
 		Last: disk.LastIndex, LogBytes: disk.LogBytes, Snapshot: disk.SnapshotIndex,
 		SnapBytes: disk.SnapshotBytes, Snapshots: disk.Snapshots, Durable: n.data.IsLogOnDisk(),
-		Free: max(0, n.room.left.Load()),
+		Free: max(0, n.room.left.Load()), DiffersFrom: n.comparer.differingHosts(),
 	}
 	s.Appended, s.Forwarded = r.router.Counts()
 	s.Received = n.leaderService.received.Load()

@@ -2083,8 +2083,11 @@ func (x *HistoryAnswer) GetCut() bool {
 	return false
 }
 
+// StatusRequest has fields only if the leader compares the states of the hosts.
 type StatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	HashAt        uint64                 `protobuf:"varint,1,opt,name=hash_at,json=hashAt,proto3" json:"hash_at,omitempty"` // if not 0, the called host hashes its state after the first command entry from this index on
+	Digest        *StateDigest           `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`                // the leader's last one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2119,6 +2122,72 @@ func (*StatusRequest) Descriptor() ([]byte, []int) {
 	return file_cluster_proto_rawDescGZIP(), []int{30}
 }
 
+func (x *StatusRequest) GetHashAt() uint64 {
+	if x != nil {
+		return x.HashAt
+	}
+	return 0
+}
+
+func (x *StatusRequest) GetDigest() *StateDigest {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
+}
+
+type StateDigest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of the last entry in the state
+	Sum           []byte                 `protobuf:"bytes,2,opt,name=sum,proto3" json:"sum,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StateDigest) Reset() {
+	*x = StateDigest{}
+	mi := &file_cluster_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StateDigest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StateDigest) ProtoMessage() {}
+
+func (x *StateDigest) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StateDigest.ProtoReflect.Descriptor instead.
+func (*StateDigest) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *StateDigest) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *StateDigest) GetSum() []byte {
+	if x != nil {
+		return x.Sum
+	}
+	return nil
+}
+
 type StatusAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"` // empty: none yet
@@ -2136,16 +2205,16 @@ type StatusAnswer struct {
 	Committed     uint64                 `protobuf:"varint,13,opt,name=committed,proto3" json:"committed,omitempty"`
 	Applied       uint64                 `protobuf:"varint,14,opt,name=applied,proto3" json:"applied,omitempty"`
 	Durable       bool                   `protobuf:"varint,15,opt,name=durable,proto3" json:"durable,omitempty"`
-	Digest        []byte                 `protobuf:"bytes,16,opt,name=digest,proto3" json:"digest,omitempty"`    // of the state at index applied; empty if not requested
-	Reads         uint32                 `protobuf:"varint,17,opt,name=reads,proto3" json:"reads,omitempty"`     // newest format level that its program reads; absent: 1
-	Running       int64                  `protobuf:"varint,18,opt,name=running,proto3" json:"running,omitempty"` // ns since this run of the program began
+	Reads         uint32                 `protobuf:"varint,17,opt,name=reads,proto3" json:"reads,omitempty"`                               // newest format level that its program reads; absent: 1
+	Running       int64                  `protobuf:"varint,18,opt,name=running,proto3" json:"running,omitempty"`                           // ns since this run of the program began
+	StateDigest   *StateDigest           `protobuf:"bytes,19,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // its last one, see StatusRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusAnswer) Reset() {
 	*x = StatusAnswer{}
-	mi := &file_cluster_proto_msgTypes[31]
+	mi := &file_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2157,7 +2226,7 @@ func (x *StatusAnswer) String() string {
 func (*StatusAnswer) ProtoMessage() {}
 
 func (x *StatusAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[31]
+	mi := &file_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2170,7 +2239,7 @@ func (x *StatusAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusAnswer.ProtoReflect.Descriptor instead.
 func (*StatusAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{31}
+	return file_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StatusAnswer) GetCluster() string {
@@ -2278,13 +2347,6 @@ func (x *StatusAnswer) GetDurable() bool {
 	return false
 }
 
-func (x *StatusAnswer) GetDigest() []byte {
-	if x != nil {
-		return x.Digest
-	}
-	return nil
-}
-
 func (x *StatusAnswer) GetReads() uint32 {
 	if x != nil {
 		return x.Reads
@@ -2299,6 +2361,13 @@ func (x *StatusAnswer) GetRunning() int64 {
 	return 0
 }
 
+func (x *StatusAnswer) GetStateDigest() *StateDigest {
+	if x != nil {
+		return x.StateDigest
+	}
+	return nil
+}
+
 type UpgradeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2307,7 +2376,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_cluster_proto_msgTypes[32]
+	mi := &file_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2319,7 +2388,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[32]
+	mi := &file_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2332,7 +2401,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{32}
+	return file_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 type UpgradeAnswer struct {
@@ -2345,7 +2414,7 @@ type UpgradeAnswer struct {
 
 func (x *UpgradeAnswer) Reset() {
 	*x = UpgradeAnswer{}
-	mi := &file_cluster_proto_msgTypes[33]
+	mi := &file_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2357,7 +2426,7 @@ func (x *UpgradeAnswer) String() string {
 func (*UpgradeAnswer) ProtoMessage() {}
 
 func (x *UpgradeAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[33]
+	mi := &file_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2370,7 +2439,7 @@ func (x *UpgradeAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeAnswer.ProtoReflect.Descriptor instead.
 func (*UpgradeAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{33}
+	return file_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UpgradeAnswer) GetError() *Error {
@@ -2395,7 +2464,7 @@ type HostsRequest struct {
 
 func (x *HostsRequest) Reset() {
 	*x = HostsRequest{}
-	mi := &file_cluster_proto_msgTypes[34]
+	mi := &file_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2407,7 +2476,7 @@ func (x *HostsRequest) String() string {
 func (*HostsRequest) ProtoMessage() {}
 
 func (x *HostsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[34]
+	mi := &file_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2420,7 +2489,7 @@ func (x *HostsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostsRequest.ProtoReflect.Descriptor instead.
 func (*HostsRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{34}
+	return file_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 type HostsAnswer struct {
@@ -2435,7 +2504,7 @@ type HostsAnswer struct {
 
 func (x *HostsAnswer) Reset() {
 	*x = HostsAnswer{}
-	mi := &file_cluster_proto_msgTypes[35]
+	mi := &file_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2447,7 +2516,7 @@ func (x *HostsAnswer) String() string {
 func (*HostsAnswer) ProtoMessage() {}
 
 func (x *HostsAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[35]
+	mi := &file_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2460,7 +2529,7 @@ func (x *HostsAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostsAnswer.ProtoReflect.Descriptor instead.
 func (*HostsAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{35}
+	return file_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *HostsAnswer) GetError() *Error {
@@ -2508,7 +2577,7 @@ type HostStatus struct {
 
 func (x *HostStatus) Reset() {
 	*x = HostStatus{}
-	mi := &file_cluster_proto_msgTypes[36]
+	mi := &file_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2520,7 +2589,7 @@ func (x *HostStatus) String() string {
 func (*HostStatus) ProtoMessage() {}
 
 func (x *HostStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[36]
+	mi := &file_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2533,7 +2602,7 @@ func (x *HostStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostStatus.ProtoReflect.Descriptor instead.
 func (*HostStatus) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{36}
+	return file_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *HostStatus) GetHost() string {
@@ -2608,7 +2677,7 @@ type ReachRequest struct {
 
 func (x *ReachRequest) Reset() {
 	*x = ReachRequest{}
-	mi := &file_cluster_proto_msgTypes[37]
+	mi := &file_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2620,7 +2689,7 @@ func (x *ReachRequest) String() string {
 func (*ReachRequest) ProtoMessage() {}
 
 func (x *ReachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[37]
+	mi := &file_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2633,7 +2702,7 @@ func (x *ReachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReachRequest.ProtoReflect.Descriptor instead.
 func (*ReachRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{37}
+	return file_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReachRequest) GetAddress() string {
@@ -2652,7 +2721,7 @@ type ReachAnswer struct {
 
 func (x *ReachAnswer) Reset() {
 	*x = ReachAnswer{}
-	mi := &file_cluster_proto_msgTypes[38]
+	mi := &file_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2664,7 +2733,7 @@ func (x *ReachAnswer) String() string {
 func (*ReachAnswer) ProtoMessage() {}
 
 func (x *ReachAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[38]
+	mi := &file_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2677,7 +2746,7 @@ func (x *ReachAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReachAnswer.ProtoReflect.Descriptor instead.
 func (*ReachAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{38}
+	return file_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ReachAnswer) GetError() string {
@@ -2834,8 +2903,13 @@ const file_cluster_proto_rawDesc = "" +
 	"\rHistoryAnswer\x12\x14\n" +
 	"\x05lines\x18\x01 \x01(\fR\x05lines\x12\"\n" +
 	"\rfirst_unix_ns\x18\x02 \x01(\x03R\vfirstUnixNs\x12\x10\n" +
-	"\x03cut\x18\x03 \x01(\bR\x03cut\"\x0f\n" +
-	"\rStatusRequest\"\xc5\x03\n" +
+	"\x03cut\x18\x03 \x01(\bR\x03cut\"`\n" +
+	"\rStatusRequest\x12\x17\n" +
+	"\ahash_at\x18\x01 \x01(\x04R\x06hashAt\x126\n" +
+	"\x06digest\x18\x02 \x01(\v2\x1e.lockfs.cluster.v1.StateDigestR\x06digest\"5\n" +
+	"\vStateDigest\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x10\n" +
+	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xf6\x03\n" +
 	"\fStatusAnswer\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x12\n" +
@@ -2853,10 +2927,10 @@ const file_cluster_proto_rawDesc = "" +
 	"\x04last\x18\f \x01(\x04R\x04last\x12\x1c\n" +
 	"\tcommitted\x18\r \x01(\x04R\tcommitted\x12\x18\n" +
 	"\aapplied\x18\x0e \x01(\x04R\aapplied\x12\x18\n" +
-	"\adurable\x18\x0f \x01(\bR\adurable\x12\x16\n" +
-	"\x06digest\x18\x10 \x01(\fR\x06digest\x12\x14\n" +
+	"\adurable\x18\x0f \x01(\bR\adurable\x12\x14\n" +
 	"\x05reads\x18\x11 \x01(\rR\x05reads\x12\x18\n" +
-	"\arunning\x18\x12 \x01(\x03R\arunning\"\x10\n" +
+	"\arunning\x18\x12 \x01(\x03R\arunning\x12A\n" +
+	"\fstate_digest\x18\x13 \x01(\v2\x1e.lockfs.cluster.v1.StateDigestR\vstateDigestJ\x04\b\x10\x10\x11\"\x10\n" +
 	"\x0eUpgradeRequest\"U\n" +
 	"\rUpgradeAnswer\x12.\n" +
 	"\x05error\x18\x01 \x01(\v2\x18.lockfs.cluster.v1.ErrorR\x05error\x12\x14\n" +
@@ -2937,7 +3011,7 @@ func file_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_cluster_proto_goTypes = []any{
 	(ErrorKind)(0),             // 0: lockfs.cluster.v1.ErrorKind
 	(Suffrage)(0),              // 1: lockfs.cluster.v1.Suffrage
@@ -2972,14 +3046,15 @@ var file_cluster_proto_goTypes = []any{
 	(*HistoryRequest)(nil),     // 30: lockfs.cluster.v1.HistoryRequest
 	(*HistoryAnswer)(nil),      // 31: lockfs.cluster.v1.HistoryAnswer
 	(*StatusRequest)(nil),      // 32: lockfs.cluster.v1.StatusRequest
-	(*StatusAnswer)(nil),       // 33: lockfs.cluster.v1.StatusAnswer
-	(*UpgradeRequest)(nil),     // 34: lockfs.cluster.v1.UpgradeRequest
-	(*UpgradeAnswer)(nil),      // 35: lockfs.cluster.v1.UpgradeAnswer
-	(*HostsRequest)(nil),       // 36: lockfs.cluster.v1.HostsRequest
-	(*HostsAnswer)(nil),        // 37: lockfs.cluster.v1.HostsAnswer
-	(*HostStatus)(nil),         // 38: lockfs.cluster.v1.HostStatus
-	(*ReachRequest)(nil),       // 39: lockfs.cluster.v1.ReachRequest
-	(*ReachAnswer)(nil),        // 40: lockfs.cluster.v1.ReachAnswer
+	(*StateDigest)(nil),        // 33: lockfs.cluster.v1.StateDigest
+	(*StatusAnswer)(nil),       // 34: lockfs.cluster.v1.StatusAnswer
+	(*UpgradeRequest)(nil),     // 35: lockfs.cluster.v1.UpgradeRequest
+	(*UpgradeAnswer)(nil),      // 36: lockfs.cluster.v1.UpgradeAnswer
+	(*HostsRequest)(nil),       // 37: lockfs.cluster.v1.HostsRequest
+	(*HostsAnswer)(nil),        // 38: lockfs.cluster.v1.HostsAnswer
+	(*HostStatus)(nil),         // 39: lockfs.cluster.v1.HostStatus
+	(*ReachRequest)(nil),       // 40: lockfs.cluster.v1.ReachRequest
+	(*ReachAnswer)(nil),        // 41: lockfs.cluster.v1.ReachAnswer
 }
 var file_cluster_proto_depIdxs = []int32{
 	5,  // 0: lockfs.cluster.v1.ForwardIn.entries:type_name -> lockfs.cluster.v1.ForwardEntry
@@ -3002,43 +3077,45 @@ var file_cluster_proto_depIdxs = []int32{
 	11, // 17: lockfs.cluster.v1.AdmitAnswer.roots:type_name -> lockfs.cluster.v1.Peer
 	17, // 18: lockfs.cluster.v1.LeaveAnswer.error:type_name -> lockfs.cluster.v1.Error
 	17, // 19: lockfs.cluster.v1.PrepareAnswer.error:type_name -> lockfs.cluster.v1.Error
-	17, // 20: lockfs.cluster.v1.UpgradeAnswer.error:type_name -> lockfs.cluster.v1.Error
-	17, // 21: lockfs.cluster.v1.HostsAnswer.error:type_name -> lockfs.cluster.v1.Error
-	38, // 22: lockfs.cluster.v1.HostsAnswer.hosts:type_name -> lockfs.cluster.v1.HostStatus
-	1,  // 23: lockfs.cluster.v1.HostStatus.suffrage:type_name -> lockfs.cluster.v1.Suffrage
-	2,  // 24: lockfs.cluster.v1.Cluster.Forward:input_type -> lockfs.cluster.v1.ForwardIn
-	8,  // 25: lockfs.cluster.v1.Cluster.Follow:input_type -> lockfs.cluster.v1.FollowRequest
-	2,  // 26: lockfs.cluster.v1.Cluster.Relay:input_type -> lockfs.cluster.v1.ForwardIn
-	18, // 27: lockfs.cluster.v1.Cluster.Admit:input_type -> lockfs.cluster.v1.AdmitRequest
-	20, // 28: lockfs.cluster.v1.Cluster.Leave:input_type -> lockfs.cluster.v1.LeaveRequest
-	22, // 29: lockfs.cluster.v1.Cluster.Prepare:input_type -> lockfs.cluster.v1.PrepareRequest
-	24, // 30: lockfs.cluster.v1.Cluster.Vacant:input_type -> lockfs.cluster.v1.VacantRequest
-	26, // 31: lockfs.cluster.v1.Cluster.ConfirmLock:input_type -> lockfs.cluster.v1.ConfirmLockRequest
-	28, // 32: lockfs.cluster.v1.Cluster.RevokeLock:input_type -> lockfs.cluster.v1.RevokeLockRequest
-	30, // 33: lockfs.cluster.v1.Cluster.History:input_type -> lockfs.cluster.v1.HistoryRequest
-	34, // 34: lockfs.cluster.v1.Cluster.Upgrade:input_type -> lockfs.cluster.v1.UpgradeRequest
-	32, // 35: lockfs.cluster.v1.Cluster.Status:input_type -> lockfs.cluster.v1.StatusRequest
-	36, // 36: lockfs.cluster.v1.Cluster.Hosts:input_type -> lockfs.cluster.v1.HostsRequest
-	39, // 37: lockfs.cluster.v1.Cluster.Reach:input_type -> lockfs.cluster.v1.ReachRequest
-	7,  // 38: lockfs.cluster.v1.Cluster.Forward:output_type -> lockfs.cluster.v1.ForwardOut
-	9,  // 39: lockfs.cluster.v1.Cluster.Follow:output_type -> lockfs.cluster.v1.Feed
-	7,  // 40: lockfs.cluster.v1.Cluster.Relay:output_type -> lockfs.cluster.v1.ForwardOut
-	19, // 41: lockfs.cluster.v1.Cluster.Admit:output_type -> lockfs.cluster.v1.AdmitAnswer
-	21, // 42: lockfs.cluster.v1.Cluster.Leave:output_type -> lockfs.cluster.v1.LeaveAnswer
-	23, // 43: lockfs.cluster.v1.Cluster.Prepare:output_type -> lockfs.cluster.v1.PrepareAnswer
-	25, // 44: lockfs.cluster.v1.Cluster.Vacant:output_type -> lockfs.cluster.v1.VacantAnswer
-	27, // 45: lockfs.cluster.v1.Cluster.ConfirmLock:output_type -> lockfs.cluster.v1.ConfirmLockAnswer
-	29, // 46: lockfs.cluster.v1.Cluster.RevokeLock:output_type -> lockfs.cluster.v1.RevokeLockAnswer
-	31, // 47: lockfs.cluster.v1.Cluster.History:output_type -> lockfs.cluster.v1.HistoryAnswer
-	35, // 48: lockfs.cluster.v1.Cluster.Upgrade:output_type -> lockfs.cluster.v1.UpgradeAnswer
-	33, // 49: lockfs.cluster.v1.Cluster.Status:output_type -> lockfs.cluster.v1.StatusAnswer
-	37, // 50: lockfs.cluster.v1.Cluster.Hosts:output_type -> lockfs.cluster.v1.HostsAnswer
-	40, // 51: lockfs.cluster.v1.Cluster.Reach:output_type -> lockfs.cluster.v1.ReachAnswer
-	38, // [38:52] is the sub-list for method output_type
-	24, // [24:38] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	33, // 20: lockfs.cluster.v1.StatusRequest.digest:type_name -> lockfs.cluster.v1.StateDigest
+	33, // 21: lockfs.cluster.v1.StatusAnswer.state_digest:type_name -> lockfs.cluster.v1.StateDigest
+	17, // 22: lockfs.cluster.v1.UpgradeAnswer.error:type_name -> lockfs.cluster.v1.Error
+	17, // 23: lockfs.cluster.v1.HostsAnswer.error:type_name -> lockfs.cluster.v1.Error
+	39, // 24: lockfs.cluster.v1.HostsAnswer.hosts:type_name -> lockfs.cluster.v1.HostStatus
+	1,  // 25: lockfs.cluster.v1.HostStatus.suffrage:type_name -> lockfs.cluster.v1.Suffrage
+	2,  // 26: lockfs.cluster.v1.Cluster.Forward:input_type -> lockfs.cluster.v1.ForwardIn
+	8,  // 27: lockfs.cluster.v1.Cluster.Follow:input_type -> lockfs.cluster.v1.FollowRequest
+	2,  // 28: lockfs.cluster.v1.Cluster.Relay:input_type -> lockfs.cluster.v1.ForwardIn
+	18, // 29: lockfs.cluster.v1.Cluster.Admit:input_type -> lockfs.cluster.v1.AdmitRequest
+	20, // 30: lockfs.cluster.v1.Cluster.Leave:input_type -> lockfs.cluster.v1.LeaveRequest
+	22, // 31: lockfs.cluster.v1.Cluster.Prepare:input_type -> lockfs.cluster.v1.PrepareRequest
+	24, // 32: lockfs.cluster.v1.Cluster.Vacant:input_type -> lockfs.cluster.v1.VacantRequest
+	26, // 33: lockfs.cluster.v1.Cluster.ConfirmLock:input_type -> lockfs.cluster.v1.ConfirmLockRequest
+	28, // 34: lockfs.cluster.v1.Cluster.RevokeLock:input_type -> lockfs.cluster.v1.RevokeLockRequest
+	30, // 35: lockfs.cluster.v1.Cluster.History:input_type -> lockfs.cluster.v1.HistoryRequest
+	35, // 36: lockfs.cluster.v1.Cluster.Upgrade:input_type -> lockfs.cluster.v1.UpgradeRequest
+	32, // 37: lockfs.cluster.v1.Cluster.Status:input_type -> lockfs.cluster.v1.StatusRequest
+	37, // 38: lockfs.cluster.v1.Cluster.Hosts:input_type -> lockfs.cluster.v1.HostsRequest
+	40, // 39: lockfs.cluster.v1.Cluster.Reach:input_type -> lockfs.cluster.v1.ReachRequest
+	7,  // 40: lockfs.cluster.v1.Cluster.Forward:output_type -> lockfs.cluster.v1.ForwardOut
+	9,  // 41: lockfs.cluster.v1.Cluster.Follow:output_type -> lockfs.cluster.v1.Feed
+	7,  // 42: lockfs.cluster.v1.Cluster.Relay:output_type -> lockfs.cluster.v1.ForwardOut
+	19, // 43: lockfs.cluster.v1.Cluster.Admit:output_type -> lockfs.cluster.v1.AdmitAnswer
+	21, // 44: lockfs.cluster.v1.Cluster.Leave:output_type -> lockfs.cluster.v1.LeaveAnswer
+	23, // 45: lockfs.cluster.v1.Cluster.Prepare:output_type -> lockfs.cluster.v1.PrepareAnswer
+	25, // 46: lockfs.cluster.v1.Cluster.Vacant:output_type -> lockfs.cluster.v1.VacantAnswer
+	27, // 47: lockfs.cluster.v1.Cluster.ConfirmLock:output_type -> lockfs.cluster.v1.ConfirmLockAnswer
+	29, // 48: lockfs.cluster.v1.Cluster.RevokeLock:output_type -> lockfs.cluster.v1.RevokeLockAnswer
+	31, // 49: lockfs.cluster.v1.Cluster.History:output_type -> lockfs.cluster.v1.HistoryAnswer
+	36, // 50: lockfs.cluster.v1.Cluster.Upgrade:output_type -> lockfs.cluster.v1.UpgradeAnswer
+	34, // 51: lockfs.cluster.v1.Cluster.Status:output_type -> lockfs.cluster.v1.StatusAnswer
+	38, // 52: lockfs.cluster.v1.Cluster.Hosts:output_type -> lockfs.cluster.v1.HostsAnswer
+	41, // 53: lockfs.cluster.v1.Cluster.Reach:output_type -> lockfs.cluster.v1.ReachAnswer
+	40, // [40:54] is the sub-list for method output_type
+	26, // [26:40] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_cluster_proto_init() }
@@ -3052,7 +3129,7 @@ func file_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_proto_rawDesc), len(file_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

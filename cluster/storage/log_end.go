@@ -11,8 +11,10 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/segment"
 	"golang.org/x/sys/unix"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // SaveLogEnd writes an operator's snapshot of a data directory that no daemon uses. It has every
@@ -29,13 +31,53 @@ func SaveLogEnd(w io.Writer, dir string) error {
 	if err != nil {
 		return err
 	}
-	s, end, err := c.stateAtLogEnd(filepath.Join(dir, logName))
+	r, err := c.replayLog(filepath.Join(dir, logName))
 	if err != nil {
 		return err
 	}
-	view := s.View()
-	return SaveSnapshot(w, view, SnapshotInfo{Cluster: c.Identity.Cluster, Host: c.Identity.Name, Index: view.Index(), Created: time.Now().UTC(),
-		LogEnd: &end})
+	return r.Save(w, c.Identity)
+}
+
+// A Replay applies the entries of a log outside of raft, committed or not. If one of them crashes
+// the state, it keeps the state before that entry and only counts the rest.
+type Replay struct {
+	View *state.View // after the last entry that was applied
+	End  LogPosition // of the last entry that it was given
+
+	state   *state.State
+	leftOut *LeftOut
+}
+
+// NewReplay begins with a state that has all entries up to a position.
+func NewReplay(s *state.State, at LogPosition) *Replay {
+	return &Replay{View: s.View(), End: at, state: s}
+}
+
+// Apply applies the next command entry.
+func (r *Replay) Apply(index uint64, entry []byte) error {
+	if r.leftOut == nil {
+		_, err := r.state.Apply(index, entry)
+		if _, hasCrashed := errors.AsType[*state.Crash](err); !hasCrashed {
+			r.View = r.state.View()
+			return err
+		}
+		r.leftOut = &LeftOut{Index: index}
+	}
+	var batch statepb.Batch
+	err := proto.Unmarshal(entry, &batch)
+	for _, c := range batch.Commands {
+		if c.Session != 0 {
+			r.leftOut.Commands++
+		}
+	}
+	return err
+}
+
+// Save writes an operator's snapshot of the result.
+func (r *Replay) Save(w io.Writer, id Identity) error {
+	return SaveSnapshot(w, r.View, SnapshotInfo{
+		Cluster: id.Cluster, Host: id.Name, Index: r.View.Index(), Created: time.Now().UTC(), LogEnd: &r.End, LeftOut: r.leftOut,
+	})
 }
 
 // lockForReading keeps daemons from using a data directory until the result is closed.
@@ -66,38 +108,36 @@ func lockForReading(dir string) (io.Closer, error) {
 		describeHolder(h))}
 }
 
-// stateAtLogEnd applies the log to the snapshot.
-func (c *Contents) stateAtLogEnd(dir string) (*state.State, LogPosition, error) {
-	s, end := state.New(), LogPosition{}
+// replayLog applies the log to the snapshot.
+func (c *Contents) replayLog(dir string) (*Replay, error) {
+	r := NewReplay(state.New(), LogPosition{})
 	if c.Snapshot != nil {
-		s, end = c.Snapshot.State, LogPosition{c.Snapshot.Term, c.Snapshot.Index}
+		r = NewReplay(c.Snapshot.State, LogPosition{c.Snapshot.Term, c.Snapshot.Index})
 	}
-	if c.Last > end.Index {
+	if c.Last > r.End.Index {
 		for _, info := range c.list.Segments {
 			path := filepath.Join(dir, segment.FileName(info))
 			b, err := os.ReadFile(path)
 			if err != nil {
-				return nil, end, err
+				return nil, err
 			}
 			_, err = scanSegment(b, info, func(l *raft.Log) error {
 				// in the snapshot, or cut off
-				if l.Index <= end.Index || !info.SealTime.IsZero() && l.Index > info.MaxIndex {
+				if l.Index <= r.End.Index || !info.SealTime.IsZero() && l.Index > info.MaxIndex {
 					return nil
 				}
-				end = LogPosition{l.Term, l.Index}
-				if l.Type != raft.LogCommand {
+				if r.End = (LogPosition{l.Term, l.Index}); l.Type != raft.LogCommand {
 					return nil
 				}
-				_, err := s.Apply(l.Index, l.Data)
-				return err
+				return r.Apply(l.Index, l.Data)
 			})
 			if err != nil {
-				return nil, end, fmt.Errorf("%s: %w", path, err)
+				return nil, fmt.Errorf("%s: %w", path, err)
 			}
 		}
 	}
-	if end.Index == 0 {
-		return nil, end, ErrNothingStored
+	if r.End.Index == 0 {
+		return nil, ErrNothingStored
 	}
-	return s, end, nil
+	return r, nil
 }

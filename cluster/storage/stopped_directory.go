@@ -28,14 +28,14 @@ func ReadStopped(dir string) (Identity, *state.View, error) {
 	if err != nil {
 		return Identity{}, nil, err
 	}
-	s, _, err := c.stateAtLogEnd(filepath.Join(dir, logName))
+	r, err := c.replayLog(filepath.Join(dir, logName))
 	switch {
 	case errors.Is(err, ErrNothingStored):
 		return c.Identity, empty, nil
 	case err != nil:
 		return Identity{}, nil, err
 	}
-	return c.Identity, s.View(), nil
+	return c.Identity, r.View, nil
 }
 
 // RemovedText is the message for a host that is no member of its cluster any more.

@@ -79,7 +79,10 @@ reads the log to its end, and says so: everything is there that the host had rec
 			return output.JSON(cmd.OutOrStdout(), info)
 		}
 		output.Linef(cmd.OutOrStdout(), "%s: entry %d of cluster %s, %d files and directories", args[0], info.Index, info.Cluster, info.Nodes)
-		if end := info.LogEnd; end != nil {
+		if rest := info.LeftOut; rest != nil {
+			fmt.Fprintf(cmd.OutOrStdout(), "It ends before entry %d, which meets a fault in this version of lockfs. Commands left out: %d.\n"+
+				"A host that did not meet the fault may have confirmed them to its programs.\n", rest.Index, rest.Commands)
+		} else if end := info.LogEnd; end != nil {
 			fmt.Fprintf(cmd.OutOrStdout(), "It has the log of this host to its end: entry %d of term %d. Without a majority the host cannot\n"+
 				"tell whether its cluster has accepted the last changes.\n", end.Index, end.Term)
 		}

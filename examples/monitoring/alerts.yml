@@ -67,6 +67,16 @@ groups:
             The host takes no part in the cluster until its disk works again. The line disk-error of lockfs status has the reason. See
             the page Failures of the manual.
 
+      - alert: LockfsStateDiffers
+        expr: lockfs_state_differs > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The state of {{ $labels.instance }} differs from that of another host'
+          description: >-
+            Both may grant the same lock. The line differs-from of lockfs status names the other host. See the page Failures of the
+            manual.
+
       - alert: LockfsTreeNearlyFull
         expr: >-
           max by (job) (lockfs_nodes / lockfs_nodes_limit) > 0.9

@@ -179,6 +179,27 @@ tests:
                   The host takes no part in the cluster until its disk works again. The line disk-error of lockfs status has the reason. See
                   the page Failures of the manual.
 
+  - name: LockfsStateDiffers
+    interval: 1m
+    input_series:
+      - series: lockfs_state_differs{job="lockfs", instance="10.0.0.1:7422"}
+        values: 0x10
+      - series: lockfs_state_differs{job="lockfs", instance="10.0.0.2:7422"}
+        values: 0 1x10
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: LockfsStateDiffers
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: 10.0.0.2:7422
+              job: lockfs
+            exp_annotations:
+                summary: 'The state of 10.0.0.2:7422 differs from that of another host'
+                description: >-
+                  Both may grant the same lock. The line differs-from of lockfs status names the other host. See the page Failures of the
+                  manual.
+
   - name: LockfsTreeNearlyFull
     interval: 1m
     input_series:

@@ -51,20 +51,34 @@ func (v Version) BuildMain(t testing.TB, files []string, edits ...Edit) string {
 		copyFile(t, file, filepath.Join(dir, filepath.Base(file)))
 	}
 	for _, e := range edits {
-		path := filepath.Join(dir, e.File)
-		text, err := os.ReadFile(path)
-		if err != nil || strings.Count(string(text), e.Old) != 1 {
-			t.Fatalf("%s of version %s must have %q once (%v)", e.File, v.Name, e.Old, err)
-		}
-		if err := os.WriteFile(path, []byte(strings.Replace(string(text), e.Old, e.New, 1)), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		e.apply(t, dir)
 	}
 	return build(t, dir, ".")
 }
 
 // An Edit replaces a text that a file has once.
 type Edit struct{ File, Old, New string }
+
+func (e Edit) apply(t testing.TB, dir string) {
+	t.Helper()
+	path := filepath.Join(dir, e.File)
+	text, err := os.ReadFile(path)
+	if err != nil || strings.Count(string(text), e.Old) != 1 {
+		t.Fatalf("%s must have %q once (%v)", e.File, e.Old, err)
+	}
+	if err := os.WriteFile(path, []byte(strings.Replace(string(text), e.Old, e.New, 1)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// BuildFaulty builds the present program with a fault that the edit plants, and returns its path.
+func BuildFaulty(t testing.TB, e Edit) string {
+	t.Helper()
+	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), t.TempDir()
+	mustRun(t, top, "cp", "-r", "cluster", "cmd", "fs", "lockd", "go.mod", "go.sum", dir)
+	e.apply(t, dir)
+	return build(t, dir, "./cmd/lockfs")
+}
 
 // extract writes the sources of a commit to a new directory, with the module files of the present
 // version.

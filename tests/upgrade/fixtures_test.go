@@ -42,7 +42,9 @@ echo in >"dir/$(printf '\303\266\377')"
 chmod 640 text; chmod 1777 dir; chown 12:34 bytes; touch -d @1700000000.123456789 empty
 setfattr -n user.note -v kept text
 setfattr -n user.lockfs.slots -v 3 dir/below
-mkdir gone; rmdir gone; mv dir/below/'a name with blanks' dir/moved`
+mkdir gone; rmdir gone; mv dir/below/'a name with blanks' dir/moved
+ln -s ../text dir/symbolic; ln bytes linked
+setfattr -n user.lockfs.readerlocks -v 1 dir`
 
 // showTree prints all that makeTree has made. The times of other files than empty are those of the
 // run.

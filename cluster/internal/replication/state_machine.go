@@ -32,6 +32,7 @@ type StateMachine struct {
 	changes []state.Change // of the entries that are being applied
 	applied atomic.Uint64
 	view    atomic.Pointer[state.View]
+	keepsAt atomic.Uint64 // see KeepViewAt; 0: no view is wanted
 
 	// skipUntil is the last entry that the state had when this run began, or when raft offered an
 	// older snapshot. raft delivers the entries up to that one again, and they are skipped. It is 0
@@ -46,6 +47,7 @@ type StateEvents struct {
 	Applied   func(AppliedEntries)     // after that, before Host.Applied
 	Restored  func(*state.View)        // before Host.Restored
 	Published func(*state.View)        // after the host has got the view; may be nil
+	Kept      func(*state.View)        // see KeepViewAt
 	Installed func()                   // after Host.Restored, if the snapshot came from the leader
 	// an entry raises the format level; before that entry is published
 	Raised func(level uint32) error
@@ -69,6 +71,10 @@ func (m *StateMachine) View() *state.View { return m.view.Load() }
 // AppliedIndex returns the last entry that raft has had applied, whether it changed the state or
 // not.
 func (m *StateMachine) AppliedIndex() uint64 { return m.applied.Load() }
+
+// KeepViewAt asks for one call of StateEvents.Kept, with the state after the first command entry
+// from an index on. It replaces an earlier request.
+func (m *StateMachine) KeepViewAt(index uint64) { m.keepsAt.Store(index) }
 
 // Apply applies one entry, as ApplyBatch.
 func (m *StateMachine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
@@ -129,6 +135,9 @@ func (m *StateMachine) applyEntry(l *raft.Log) (err error) {
 	level := m.state.Level()
 	if m.changes, err = m.state.AppendApplied(m.changes, l.Index, l.Data); err != nil {
 		return fmt.Errorf("%w (this host stops here, so as not to diverge from the others)", err)
+	}
+	if at := m.keepsAt.Load(); at != 0 && l.Index >= at && m.keepsAt.CompareAndSwap(at, 0) {
+		m.events.Kept(m.state.View())
 	}
 	if raised := m.state.Level(); raised > level {
 		return m.events.Raised(raised)

@@ -231,7 +231,7 @@ func (g collection) sendLog(s *Sources) {
 	}{
 		{term, n.Term}, {committed, n.Committed}, {applied, n.Applied}, {logFirst, n.First}, {logLast, n.Last}, {snapshotIndex, n.Snapshot},
 		{snapshots, n.Snapshots}, {appended, n.Appended}, {forwarded, n.Forwarded}, {received, n.Received},
-		{followers, uint64(n.Followers)}, {relayChanges, n.RelayChanges},
+		{followers, uint64(n.Followers)}, {relayChanges, n.RelayChanges}, {stateDiffers, uint64(len(n.DiffersFrom))},
 	} {
 		g.sendCount(x.f, x.n)
 	}

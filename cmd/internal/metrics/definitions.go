@@ -114,6 +114,7 @@ var (
 	diskLeft      = gauge("disk_left_bytes", "Space for values and the log on the disk of the data directory.")
 	diskFull      = gauge("disk_full", "1 while the disk with the data directory of a host of the cluster is full.", "host")
 	diskError     = gauge("disk_error", "1 while the log cannot be written.")
+	stateDiffers  = gauge("state_differs", "Hosts whose state was found to differ from that of this host.")
 	appended      = counter("entries_appended", "Entries that this host appended to the log as the leader.")
 	forwarded     = counter("entries_forwarded", "Entries that this host forwarded to the leader.")
 	received      = counter("entries_received", "Entries that this host received from other hosts as the leader.")
