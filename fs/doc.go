@@ -44,7 +44,8 @@
 //
 //	look a name or an alias up            lookup.go
 //	list a directory                      readdir.go, readdir_copy.go
-//	make, remove and rename               make_remove_rename.go, link.go, dlmfs_requests.go
+//	make, remove and rename               make_remove_rename.go, link.go, dlmfs_requests.go,
+//	                                      rename_race.go
 //	stat(2), chmod(2), setxattr(2)        attr.go, xattr.go
 //	removed files that are still open     unlinked_files.go
 //	files that end with their last lock   ephemeral.go

@@ -53,6 +53,19 @@ func parseOpenFlags(arch string, words [][]byte) (flags int, known bool) {
 	return int(uint32(parseHex(words[1+at]))), true
 }
 
+// renamingCalls are the system calls of the family of rename(2), by architecture.
+var renamingCalls = map[string][]uint64{"amd64": {82, 264, 316}, "arm64": {38, 276}}
+
+// Renames reports whether a thread is known to be in rename(2). The goroutine that reads the FUSE
+// device must not call it.
+func Renames(tid uint32) bool {
+	if tid == 0 {
+		return false
+	}
+	nr, _, _ := parseSystemCall(readCallerCall(tid))
+	return slices.Contains(renamingCalls[runtime.GOARCH], uint64(nr))
+}
+
 // lookingCalls are the system calls that look a path up and change nothing, by architecture: those
 // of the families of stat(2), access(2) and readlink(2), chdir(2), execve(2) and
 // inotify_add_watch(2).

@@ -31,6 +31,7 @@ func TestMain(m *testing.M) {
 		"inotify":          inotifyProgram,
 		"inotify-delay":    inotifyDelayProgram,
 		"lock-repeatedly":  lockRepeatedlyProgram,
+		"claim":            claimProgram,
 		"names-after":      namesAfterProgram,
 		"notices":          noticesProgram,
 		"poll-delay":       pollDelayProgram,

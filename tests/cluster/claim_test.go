@@ -1,0 +1,84 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/tests/clientproc"
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// TestOnlyOneHostClaimsAJob lets three hosts make the same rename at nearly the same time, as
+// workers do. One must succeed, and be able to go on with the new name. Host c has --linearizable.
+func TestOnlyOneHostClaimsAJob(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
+		return []string{fmt.Sprintf("--linearizable=%t", host == 2)}
+	}})
+	c.Hosts[0].MustRunScript(t, "mkdir $M/todo $M/doing")
+	for _, job := range [][]string{
+		{"file", "todo/", "doing/"}, {"file", "todo/a", "todo/b"}, {"directory", "todo/c", "doing/c"}, {"directory", "todo/d", "todo/e"},
+	} {
+		args := append(job, fmt.Sprint(harness.Rounds(60)), c.Hosts[0].PosixMount, c.Hosts[1].LockMount, c.Hosts[2].PosixMount)
+		clientproc.Start(t, "claim", args...).MustEnd("done")
+	}
+}
+
+// claimProgram has the arguments: file or directory, the beginnings of the old and the new paths,
+// the number of jobs, and the mounts.
+func claimProgram(args []string) int {
+	n, mounts := parseNumber(args[3]), args[4:]
+	return clientproc.Run(func() (err error) {
+		if n--; n == 0 {
+			return io.EOF
+		}
+		from, to := fmt.Sprint("/", args[1], n), fmt.Sprint("/", args[2], n)
+		began := time.Now()
+		if args[0] == "file" {
+			err = unix.Mknod(mounts[0]+from, unix.S_IFREG|0o644, 0)
+		} else {
+			err = unix.Mkdir(mounts[0]+from, 0o755)
+		}
+		commitTime := time.Since(began)
+		for _, m := range mounts {
+			err = errors.Join(err, syncDirectory(m), unix.Access(m+from, unix.F_OK))
+		}
+		results := make(chan error)
+		for _, m := range mounts {
+			go func() {
+				time.Sleep(rand.N(commitTime))
+				err := unix.Rename(m+from, m+to)
+				if err == nil {
+					err = unix.Access(m+to, unix.F_OK)
+				}
+				results <- err
+			}()
+		}
+		winners := 0
+		for range mounts {
+			if result := <-results; result == nil {
+				winners++
+			} else if result != unix.ENOENT {
+				err = errors.Join(err, result)
+			}
+		}
+		if winners != 1 {
+			return errors.Join(err, fmt.Errorf("%d hosts have moved %s", winners, from))
+		}
+		return err
+	})
+}
+
+func syncDirectory(path string) error {
+	fd, err := clientproc.Open(path, unix.O_RDONLY)
+	if err != nil {
+		return err
+	}
+	return errors.Join(unix.Fsync(fd), unix.Close(fd))
+}
