@@ -7,9 +7,10 @@
 //
 //	former run ──► /dev/shm/lockfs-writes-ID ──► this run ──► Release … EndSession
 //
-// This is not possible after a power failure, for a host that was isolated, or if no daemon starts
-// again before the session expires. Then a value is also invalid if its last writer closed it in
-// the seconds before (see table.Config.UnusedWriteTimeout).
+// The counts are only a hint. They spare values their mark, and never decide about a lock: they are
+// used only if the whole session ends with the releases. If the session must expire, because a
+// process may still work under it or no daemon starts again, a value is also invalid if its last
+// writer closed it in the seconds before (see table.Config.UnusedWriteTimeout).
 
 package lockd
 
@@ -50,6 +51,16 @@ func openWrites(run string) (former, now *table.WriteCounts, file *os.File, err 
 	defer removeStaleWrites() // afterwards, since the file of a long run is old too
 	now, file, err = createWrites(path)
 	return former, now, file, err
+}
+
+// takeOverWrites returns memory in which a run that takes over notes its locks. It first removes
+// the file of the run before. That file has the same session, and is wrong from the first grant of
+// this run on, whether this run has found room for its own or not.
+func takeOverWrites(run string) (*table.WriteCounts, *os.File, error) {
+	if err := os.Remove(writesPath(run)); err != nil && !os.IsNotExist(err) {
+		return nil, nil, err
+	}
+	return createWrites(nextWritesPath(run))
 }
 
 // createWrites returns memory in which a run notes its locks. The memory is never unmapped, since
@@ -119,9 +130,8 @@ func readWrites(path string) *table.WriteCounts {
 }
 
 // lowerFormerLocks proposes to lower the host locks that a former session has in PW or EX and that
-// no process held when its daemon ended. If ends is false the session is not ended next, and its
-// other locks remain until it expires.
-func (s *session) lowerFormerLocks(former state.Session, v *state.View, ends bool) {
+// no process held when its daemon ended. The caller ends the session next.
+func (s *session) lowerFormerLocks(former state.Session, v *state.View) {
 	if s.formerWrites == nil || s.formerWrites.Session != former.ID {
 		return
 	}
@@ -129,9 +139,6 @@ func (s *session) lowerFormerLocks(former state.Session, v *state.View, ends boo
 	for l := range v.AllHostLocks() {
 		if l.Session != former.ID || !l.Mode.Writes() || s.formerWrites.MayBeHeld(l.Ino) || seq == last {
 			continue
-		}
-		if !ends && v.Node(l.Ino).Dir {
-			continue // a process may still work below it
 		}
 		seq++
 		s.proposer.queueControl(&statepb.Command{

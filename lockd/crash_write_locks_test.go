@@ -12,7 +12,8 @@ import (
 )
 
 // TestCrashInvalidatesOnlyWhatWasHeld checks that after a crash of the daemon the next run knows
-// which locks were released just before, and keeps their values valid.
+// which locks were released just before, and keeps their values valid. While a process may still
+// work under the former session, that knowledge must not lower any lock.
 func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 	for _, gone := range []bool{true, false} {
 		t.Run(fmt.Sprintf("mounts in use %v", !gone), func(t *testing.T) {
@@ -35,7 +36,7 @@ func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 					t.Errorf("the former session lives: %v", lives)
 				}
 				if !gone { // the locks of processes stand until their session expires
-					for ino, want := range map[uint64]queue.Mode{closed: queue.PR, held: queue.PW, read: queue.PR, shared: queue.EX} {
+					for ino, want := range map[uint64]queue.Mode{closed: queue.EX, held: queue.PW, read: queue.EX, shared: queue.EX} {
 						if mode := h.View().HostLock(ino, former); mode != want {
 							t.Errorf("inode %d: the former session has %v, want %v", ino, mode, want)
 						}
@@ -43,7 +44,7 @@ func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 					r.log.EndSession(former)
 					synctest.Wait()
 				}
-				for ino, want := range map[uint64]bool{closed: false, held: true, read: false, other: false} {
+				for ino, want := range map[uint64]bool{closed: !gone, held: true, read: !gone, other: !gone} {
 					if invalid := h.View().Node(ino).Invalid; invalid != want {
 						t.Errorf("inode %d: invalid %v, want %v", ino, invalid, want)
 					}

@@ -100,9 +100,9 @@ func (s *session) endFormerSessions() {
 		if former.Host != s.cfg.Name || former.ID == s.id() {
 			continue
 		}
-		ends := s.cfg.FormerSessionsUnused && !v.HasFencedLocks(former.ID) || former.BootID != s.cfg.BootID
-		s.lowerFormerLocks(former, v, ends)
-		if ends {
+		hasBooted := former.BootID != s.cfg.BootID && former.BootID != "" && s.cfg.BootID != ""
+		if hasBooted || s.cfg.FormerSessionsUnused && !v.HasFencedLocks(former.ID) {
+			s.lowerFormerLocks(former, v)
 			s.proposeEnd(former.ID, statepb.EndReason_RESTART)
 		}
 	}

@@ -87,10 +87,10 @@ func (u Users) String() string {
 // reason either way, and the mounts that are still in use. bootID is the current one; findUsers is
 // FindUsers, or a replacement in tests.
 func CanEndSessions(r Record, bootID string, findUsers func([]Mount) (Users, error)) (canEnd bool, reason string, inUse []Mount) {
-	if r.BootID == "" {
+	if r.BootID == "" && len(r.Mounts) == 0 {
 		return true, "it had no mount yet", nil
 	}
-	if r.BootID != bootID {
+	if r.BootID != bootID && r.BootID != "" && bootID != "" { // an ID that was not readable proves nothing
 		return true, "the machine was booted since", nil
 	}
 	for _, m := range r.Mounts {

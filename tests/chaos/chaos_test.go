@@ -50,6 +50,7 @@ func TestEveryWorkUnderEveryFault(t *testing.T) {
 
 // runRound runs all works on a new cluster, under one fault of a kind after the other.
 func runRound(t *testing.T, kind faultKind) {
+	harness.UseOwnSharedMemory(t)
 	founder := ""
 	if kind == needsOldLevel {
 		founder = released.V03.BuildProgram(t)

@@ -40,10 +40,12 @@ var kindNames = [...]string{keepsLocks: "no loss", losesLocks: "loss", needsOldL
 var faults = []fault{
 	{name: "reload", cause: reload, short: 6, whole: 1000, isInARow: true},
 	{name: "reload that fails", cause: failReload, short: 3, whole: 30, isInARow: true},
+	{name: "reload with a full /dev/shm", cause: reloadWithoutSharedMemory, short: 1, whole: 6},
 	{name: "short pause", cause: pauseBriefly, short: 1, whole: 6},
 	{name: "short cut", cause: cutBriefly, short: 1, whole: 6},
 	{name: "next daemon killed", cause: killNext, kind: losesLocks, short: 1, whole: 12},
 	{name: "daemon before killed", cause: killBefore, kind: losesLocks, short: 1, whole: 12},
+	{name: "killed after a full /dev/shm", cause: killWithoutSharedMemory, kind: losesLocks, short: 1, whole: 6},
 	{name: "leader killed", cause: killLeader, kind: losesLocks, short: 1, whole: 6},
 	{name: "long pause", cause: pauseForLong, kind: losesLocks, whole: 3},
 	{name: "long cut", cause: cutForLong, kind: losesLocks, whole: 3},
@@ -79,6 +81,18 @@ func failReload(r *round, host int) {
 	if r.cluster.Hosts[host].TryTakeOver("--squash-all") {
 		r.t.Fatal("a daemon with other restrictions has taken over")
 	}
+}
+
+// reloadWithoutSharedMemory reloads a daemon that finds no room in /dev/shm.
+func reloadWithoutSharedMemory(r *round, host int) {
+	harness.FillSharedMemory(r.t, func() { reload(r, host) })
+}
+
+func killWithoutSharedMemory(r *round, host int) {
+	reloadWithoutSharedMemory(r, host)
+	r.awaitProgress()
+	r.expectLoss(host)
+	r.cluster.Hosts[host].Kill()
 }
 
 // briefTime is the length of a pause or cut that costs no lock. It is enough for an election.

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"syscall"
+	"testing"
 
 	"golang.org/x/sys/unix"
 )
@@ -52,6 +54,37 @@ func EnterMountNamespace() {
 	case errors.As(err, &exited):
 		os.Exit(max(exited.ExitCode(), 1))
 	}
+}
+
+// UseOwnSharedMemory puts a small file system on /dev/shm until the end of the test, so that
+// FillSharedMemory harms no other program. It needs EnterMountNamespace, and no parallel tests.
+func UseOwnSharedMemory(t testing.TB) {
+	if os.Getenv(namespaceEnv) == "" {
+		t.Skip("needs root, for a mount namespace of its own")
+	}
+	if err := unix.Mount("own", "/dev/shm", "tmpfs", 0, fmt.Sprint("size=", sharedMemorySize)); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = unix.Unmount("/dev/shm", unix.MNT_DETACH) }) // the namespace ends anyway
+}
+
+const sharedMemorySize = 1 << 20
+
+// FillSharedMemory keeps the /dev/shm of UseOwnSharedMemory full while a function runs, even if
+// files are removed there.
+func FillSharedMemory(t testing.TB, during func()) {
+	const filler = "/dev/shm/filler"
+	defer os.Remove(filler)
+	others, _ := filepath.Glob("/dev/shm/*")
+	for _, name := range others {
+		if f, err := os.Open(name); err == nil {
+			defer f.Close()
+		}
+	}
+	if err := os.WriteFile(filler, make([]byte, sharedMemorySize+1), 0o600); !errors.Is(err, unix.ENOSPC) {
+		t.Fatalf("/dev/shm is not full: %v", err)
+	}
+	during()
 }
 
 func exitWith(err error) {

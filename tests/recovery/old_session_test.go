@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/tests/actor"
+	"github.com/lockfs/lockfs/tests/harness"
 )
 
 // TestOldSessionKeepsLocksInUse kills the daemon while a process holds a lock, and starts it again.
@@ -78,6 +79,30 @@ func TestOldSessionEndsWithoutProcesses(t *testing.T) {
 	b.MustReturn(`"one"`, "pread g 0 10")
 	b.MustReturn("0", "xattr held user.lockfs.valid")
 	b.MustReturn("1", "xattr a user.lockfs.valid")
+}
+
+// TestCountsOfEarlierRunDecideNothing reloads a daemon while /dev/shm is full, and kills it while a
+// process holds EX. The first run has noted there that no process does.
+func TestCountsOfEarlierRunDecideNothing(t *testing.T) {
+	harness.UseOwnSharedMemory(t)
+	for _, holderLives := range []bool{true, false} {
+		d := prepareDaemon(t, "--session-ttl", hour)
+		d.Start()
+		harness.FillSharedMemory(t, d.TakeOver)
+		holder := actor.Start(t, d.LockMount)
+		holder.MustReturn("ok", "open f rdwr,creat a", "write f one", "fsync f")
+		if d.Kill(); !holderLives {
+			holder.Kill()
+		}
+		d.Start()
+		next := actor.Start(t, d.LockMount)
+		if next.MustReturn("ok", "open f rdonly a"); holderLives {
+			next.MustReturn("EAGAIN", "flock f sh,nb")
+		} else {
+			next.MustReturn("ok", "flock f sh")
+			next.MustReturn("0", "xattr a user.lockfs.valid")
+		}
+	}
 }
 
 // TestWaitingCallsEndWithTheDaemon kills the daemon while calls of each kind wait for it. Each
