@@ -17,6 +17,7 @@ var (
 	ErrInUse   = storage.ErrInUse
 	ErrRemoved = errors.New("removed") // the host was removed from its cluster
 	ErrRefused = errors.New("refused") // the cluster refuses the host as it is
+	ErrCopied  = errors.New("copied")  // another host has the same ID
 	ErrDamaged = storage.ErrDamaged
 
 	// this machine does not have an address, or a name is not known; later it may be

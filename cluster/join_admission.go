@@ -148,8 +148,7 @@ func describeTakenName(name, address string) string {
 
 // copiedHostText is the message for a host that runs already, at an address.
 const copiedHostText = "the host that has its host id runs already, at %s: one of the two data directories is " +
-	"a copy of the other; remove the copy, " +
-	"and join with an empty --data-dir"
+	"a copy of the other; let the copy join as a new host, with --reset"
 
 // findRunningCopy handles a host that announces itself at a new address. It returns the old address
 // if a daemon with the same ID still runs there, and otherwise "". Such a daemon means that the
@@ -158,21 +157,23 @@ const copiedHostText = "the host that has its host id runs already, at %s: one o
 // one as its own.
 func (m *membership) findRunningCopy(ctx context.Context, req *clusterpb.AdmitRequest) (address string) {
 	was, listed := m.replica.view().Host(req.Host)
-	if !listed || was.Address == req.Address || req.Host == m.id() {
-		return ""
+	if listed && was.Address != req.Address && req.Host != m.id() && runsAt(ctx, m.roster.port, req.Host, was.Address) {
+		return was.Address
 	}
+	return ""
+}
+
+// runsAt reports whether a daemon with a host ID answers at an address, and names it as its own.
+func runsAt(ctx context.Context, port *wire.Port, id, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, oldAddressTimeout)
 	defer cancel()
-	c, err := m.roster.port.Connect(ctx, was.Address)
+	c, err := port.Connect(ctx, address)
 	if err != nil {
-		return ""
+		return false
 	}
 	defer c.Close()
 	st, err := clusterpb.NewClusterClient(c).Status(ctx, &clusterpb.StatusRequest{})
-	if err != nil || c.Peer().Host != req.Host || st.Address != was.Address {
-		return ""
-	}
-	return was.Address
+	return err == nil && c.Peer().Host == id && st.Address == address
 }
 
 // oldAddressTimeout limits the wait for an answer from the old address of a host that has moved.

@@ -36,10 +36,16 @@ func (n *Node) Peers() []Peer {
 	return peers
 }
 
+// A Returner is a host that has joined a cluster before. The zero value stands for a new host.
+type Returner struct {
+	ID      string
+	Address string // of its daemon, if that runs
+}
+
 // CheckJoin returns an error if a host with this configuration could not join the cluster of
-// Config.ClusterID, of which peers are members. id is the ID of the host if it has joined that
-// cluster before; then ErrRemoved says that it is no member any more. CheckJoin changes nothing.
-func CheckJoin(ctx context.Context, config Config, id string, peers []Peer) error {
+// Config.ClusterID, of which peers are members. For a Returner, ErrRemoved says that it is no member
+// any more, and ErrCopied that another daemon runs with its ID. CheckJoin changes nothing.
+func CheckJoin(ctx context.Context, config Config, self Returner, peers []Peer) error {
 	c := config.withDefaults()
 	c.Logger = slog.New(slog.DiscardHandler)
 	port, err := c.newGuestPort(c.ClusterID)
@@ -51,7 +57,8 @@ func CheckJoin(ctx context.Context, config Config, id string, peers []Peer) erro
 	if err != nil {
 		return err
 	}
-	if err := c.checkJoinsAs(id, members); err != nil {
+	id := self.ID
+	if err := cmp.Or(checkIsNoCopy(ctx, port, self, members), c.checkJoinsAs(id, members)); err != nil {
 		return err
 	}
 	var alive, gossipAddresses []string
@@ -142,6 +149,17 @@ func explainJoinDial(address string, err error) error {
 		return &kindError{ErrRefused, "the host at " + address + " belongs to another cluster than that of the invitation" + inviteAgain}
 	}
 	return &kindError{ErrRefused, refused.Error()}
+}
+
+// checkIsNoCopy returns an error if another daemon than this host's own answers with its ID.
+func checkIsNoCopy(ctx context.Context, port *wire.Port, self Returner, members *clusterpb.HostsAnswer) error {
+	for _, h := range members.Hosts {
+		if h.Host == self.ID && h.Address != self.Address && runsAt(ctx, port, h.Host, h.Address) {
+			return &kindError{ErrCopied, fmt.Sprintf("the data directory is a copy of that of the host %s, which runs at %s; "+
+				"give --reset to join as a new host", printable(h.Name), printable(h.Address))}
+		}
+	}
+	return nil
 }
 
 // checkJoinsAs returns an error if the leader would refuse the host's ID or its name.

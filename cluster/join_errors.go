@@ -4,6 +4,10 @@ import (
 	"cmp"
 	"context"
 	"time"
+
+	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
 // A lastRefusal is the reason why an attempt of this host to announce itself has failed, if an
@@ -56,6 +60,24 @@ func (r *roster) describeCaller() string {
 		return ""
 	}
 	return text
+}
+
+// confirmCopy reports whether this host is the only member of its cluster, although the host at an
+// address has its ID, or follows another leader in a cluster with the same ID.
+func (r *roster) confirmCopy(address string) bool {
+	members := r.replica.raft.GetConfiguration().Configuration().Servers
+	if len(members) != 1 || string(members[0].ID) != r.id() || raftadapter.CheckAddress(address) != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
+	defer cancel()
+	c, err := r.port.Connect(ctx, address)
+	if err != nil {
+		return wire.IsRefusal(err, wire.SameHost)
+	}
+	defer c.Close()
+	s, err := clusterpb.NewClusterClient(c).Status(ctx, &clusterpb.StatusRequest{})
+	return err == nil && s.Cluster == r.Identity().Cluster && s.LeaderHost != "" && s.LeaderHost != r.id()
 }
 
 // foreignCallerLifetime is how long a connection from another cluster counts. It is longer than the

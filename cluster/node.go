@@ -143,6 +143,7 @@ func (n *Node) Start(host Host) error {
 	}
 	err := n.startRaft()
 	if err == nil && roster.gossip != nil {
+		roster.gossip.ConfirmCopy = roster.confirmCopy
 		err = roster.gossip.Start(roster.gossipMember(), n.memberWatcher.joinAddresses)
 	}
 	if err != nil {

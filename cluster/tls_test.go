@@ -1,19 +1,26 @@
 package cluster
 
 import (
+	"bytes"
+	"cmp"
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"log/slog"
 	"math/big"
+	mathrand "math/rand/v2"
 	"net"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/lockfs/lockfs/cluster/internal/wire"
+	"github.com/lockfs/lockfs/tests/fixture"
 )
 
 // TestClusterWithTLS forms a cluster whose every connection is TLS, and shuts out a host without.
@@ -71,4 +78,65 @@ func (a *testCA) issue(t *testing.T, at string) *tls.Config {
 	pool := x509.NewCertPool()
 	pool.AddCert(a.cert)
 	return &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, RootCAs: pool}
+}
+
+// TestDamagedTrafficCostsOnlyItsConnection changes bits in the traffic between hosts with TLS, and
+// cuts it off. No host may stop, and all must get each entry as it was sent.
+func TestDamagedTrafficCostsOnlyItsConnection(t *testing.T) {
+	authority := newTestCA(t)
+	var toDamage atomic.Int32
+	c := newTestCluster(t, 3, testOptions{config: func(i int, c *Config) {
+		own, dial := authority.issue(t, c.Bind), c.dial
+		c.TLS = func() *tls.Config { return own }
+		c.dial = func(ctx context.Context, address string) (net.Conn, error) {
+			conn, err := dial(ctx, address)
+			return damagedConn{conn, &toDamage}, err
+		}
+	}})
+	n := c.leader()
+	s, files := session(t, n.Node, n.host.(*testHost), 1), uint64(0)
+	for toDamage.Store(30); toDamage.Load() > 0; {
+		files++
+		fixture.Eventually(t, "the file is made", func() bool { return propose(n.Node, makeFile(s, files, fmt.Sprint(files))) == nil })
+	}
+	c.agree()
+	for _, n := range c.nodes {
+		if nodes, _ := n.view().Counts(); n.Err() != nil || nodes != files+1 {
+			t.Errorf("%s has %d of %d files, and the error %v", n.name(), nodes-1, files, n.Err())
+		}
+	}
+}
+
+// damagedConn damages some reads and writes, as long as a count is above 0.
+type damagedConn struct {
+	net.Conn
+	toDamage *atomic.Int32
+}
+
+func (c damagedConn) damage(b []byte) []byte {
+	if len(b) == 0 || mathrand.IntN(20) != 0 || c.toDamage.Add(-1) < 0 {
+		return b
+	}
+	at := mathrand.IntN(len(b))
+	if b[at] ^= 1 << mathrand.IntN(8); at%2 == 0 {
+		return b[:at]
+	}
+	return b
+}
+
+func (c damagedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if rest := c.damage(b[:n]); len(rest) < n {
+		return len(rest), c.Close()
+	}
+	return n, err
+}
+
+func (c damagedConn) Write(b []byte) (int, error) {
+	sent := c.damage(bytes.Clone(b))
+	n, err := c.Conn.Write(sent)
+	if len(sent) < len(b) {
+		return n, cmp.Or(c.Close(), net.ErrClosed)
+	}
+	return n, err
 }

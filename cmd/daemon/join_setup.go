@@ -98,9 +98,9 @@ func readSetup(args []string) (Setup, error) {
 type JoinPlan struct {
 	Settings map[string]string // to be stored
 	Secrets  cert.Secrets
-	Peers    []cluster.Peer // members of the cluster
-	HostID   string         // of this host, if it has joined that cluster before
-	PID      int            // of the daemon that runs until then; 0: none
+	Peers    []cluster.Peer   // members of the cluster
+	Returner cluster.Returner // this host, if it has joined that cluster before
+	PID      int              // of the daemon that runs until then; 0: none
 }
 
 // CheckJoin returns an error if a daemon with this setup and plan could not start, or could not
@@ -126,7 +126,7 @@ func (s Setup) CheckJoin(ctx context.Context, p JoinPlan) error {
 	if err != nil {
 		return err
 	}
-	if err := cluster.CheckJoin(ctx, o.clusterConfig(c), p.HostID, p.Peers); err != nil {
+	if err := cluster.CheckJoin(ctx, o.clusterConfig(c), p.Returner, p.Peers); err != nil {
 		return clusterError(err, exit.Unavailable)
 	}
 	return nil

@@ -6,7 +6,6 @@ import (
 	"log"
 	"log/slog"
 	"net"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -54,17 +53,22 @@ const (
 
 // Gossip is this host's part in the gossip.
 type Gossip struct {
+	// ConfirmCopy calls the host at a Member.Address, and reports whether that proves this host to
+	// be a copy with a cluster of its own. It may be set before Start.
+	ConfirmCopy func(address string) bool
+
 	config    Config
 	log       *slog.Logger
 	ratelog   *ratelog.Log
 	libLog    *log.Logger // for serf and memberlist: see logWriter
-	transport memberlist.Transport
+	transport *checkedTransport
 	advertise net.IP
 	port      int
 
 	self         atomic.Pointer[Member]
 	joinError    atomic.Pointer[string] // see JoinError
 	lastOtherKey atomic.Pointer[otherKeyMessage]
+	twin         atomic.Pointer[Member] // the last one with this host's ID and another address
 	lastAttempt  atomic.Pointer[joinAttempt]
 	named        atomic.Pointer[[]string] // Config.Join, resolved
 	// a host of Config.Join has answered, or it names no other host
@@ -114,7 +118,7 @@ func Listen(c Config) (*Gossip, error) {
 	}
 	g.libLog = log.New(logWriter{g}, "", 0)
 	if c.Transport != nil {
-		g.transport, g.port = c.Transport, int(number)
+		g.transport, g.port = newCheckedTransport(c.Transport, c, g.ratelog), int(number)
 		return g, nil
 	}
 	transport, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{
@@ -123,10 +127,7 @@ func Listen(c Config) (*Gossip, error) {
 	if err != nil {
 		return nil, bindError(ip.IP, int(number), err)
 	}
-	g.transport, g.port = transport, transport.GetAutoBindPort()
-	if c.OwnUserOnly {
-		g.transport = newOwnUserTransport(transport, g.ratelog)
-	}
+	g.transport, g.port = newCheckedTransport(transport, c, g.ratelog), transport.GetAutoBindPort()
 	return g, nil
 }
 
@@ -187,19 +188,25 @@ func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(s.Memberlist().Members(), func(n *memberlist.Node) bool { return n.Name == self.ID }) {
-		// A message about the previous run of this host arrived just as memberlist started.
-		// Memberlist then takes this host for dead, forgets it, and panics when it leaves. Setting
-		// the tags adds this host again.
-		if err := s.SetTags(c.Tags); err != nil {
-			g.log.Debug("gossip", "err", err) // no other host has received the tags yet
-		}
-	}
+	// memberlist uses its delegate again only when it has a message or knows another host
+	m.Delegate = membershipOnly{m.Delegate}
+	g.transport.open()
 	g.serf, g.joinAddresses = s, joinAddresses
 	g.goroutines.Go(g.handleEvents)
 	// Close does not wait for it: a join takes tcpTimeout if the other host is silent
 	go g.keepJoined()
 	return nil
+}
+
+// membershipOnly gives serf only the messages that a host joins or leaves. Among the others are
+// queries, by which any member could list and change the keys of this host.
+type membershipOnly struct{ memberlist.Delegate }
+
+func (d membershipOnly) NotifyMsg(message []byte) {
+	const leave, join = 0, 1
+	if len(message) > 0 && (message[0] == leave || message[0] == join) {
+		d.Delegate.NotifyMsg(message)
+	}
 }
 
 // UpdateSelf sends the other hosts the new properties of this one, if they have changed.

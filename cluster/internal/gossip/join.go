@@ -84,7 +84,7 @@ func (g *Gossip) keepJoined() {
 	pause, ended := minJoinPause, make(chan struct{})
 	for {
 		named, known := g.resolveAll(g.config.Join), g.resolveAll(g.joinAddresses())
-		if g.namesOwnCluster(slices.Concat(named...), slices.Concat(known...)) {
+		if g.namesOwnCluster(slices.Concat(named...), slices.Concat(known...)) && !g.mayBeCopy() {
 			g.check.finish() // a host that is down does not delay the start
 		}
 		g.named.Store(new(slices.Concat(named...)))

@@ -113,6 +113,11 @@ func (g *Gossip) NotifyMerge(members []*serf.Member) error {
 		return nil
 	}
 	for _, m := range members {
+		if self := g.self.Load(); m.Name == self.ID && m.Tags["addr"] != self.Address {
+			g.twin.Store(new(memberOf(*m)))
+		}
+	}
+	for _, m := range members {
 		if !g.isOtherCluster(m.Tags["cluster"]) {
 			return nil
 		}

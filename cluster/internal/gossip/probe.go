@@ -26,6 +26,7 @@ func (g *Gossip) Probe(addresses []string) error {
 		_ = g.Close() // err is the reason
 		return err
 	}
+	g.transport.open()
 	defer func() { _ = list.Shutdown() }() // it never fails
 	for _, address := range addresses {
 		conn, err := g.transport.DialTimeout(address, tcpTimeout)

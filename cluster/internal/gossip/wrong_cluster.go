@@ -9,6 +9,10 @@ import (
 // A host is in the wrong cluster if Config.Join leads to a host of another cluster, and to no other
 // host of its own cluster. If Config.Join also leads to a member of its own cluster, the host is in
 // the right one. The foreign host is then the one that is misplaced.
+//
+// Machines that were made from one image may each have a cluster of one host, all with the same
+// IDs. Such a copy is in the wrong cluster too if Config.Join leads to another one. Gossip only
+// raises that suspicion, since it also has the former addresses of this host.
 
 // A stranger is a host that answers at a join address, and cannot be joined.
 type stranger struct {
@@ -23,6 +27,7 @@ const (
 	otherUser strangerKind = iota
 	otherKey
 	otherCluster
+	original // this host is a copy of it, or of a host of its cluster
 )
 
 // clusterCheck is what the rounds of joins have shown about Config.Join.
@@ -62,14 +67,49 @@ func (g *Gossip) namesOwnCluster(named, known []string) bool {
 	return slices.ContainsFunc(named, func(address string) bool { return slices.Contains(known, address) })
 }
 
+// mayBeCopy reports whether this host has a cluster without other members, and looks for others.
+func (g *Gossip) mayBeCopy() bool {
+	return g.ConfirmCopy != nil && g.self.Load().Cluster != "" && len(g.config.Join) > 0 && len(g.joinAddresses()) == 0
+}
+
+// findOriginal returns a host that proves this one to be a copy, or nil.
+func (g *Gossip) findOriginal() *stranger {
+	if !g.mayBeCopy() {
+		return nil
+	}
+	suspects := slices.DeleteFunc(g.Members(), func(m Member) bool { return m.Cluster == "" || m.State != Alive })
+	if twin := g.twin.Load(); twin != nil {
+		suspects = slices.Insert(suspects, 0, *twin)
+	}
+	for _, m := range suspects[:min(len(suspects), maxSuspects)] {
+		if g.ConfirmCopy(m.Address) {
+			return &stranger{m.Gossip, original, "this host and the one at " + m.Gossip + " come from copies of one data directory, as when " +
+				"machines are made from one image, and each would grant the same locks by itself; keep the data of one host, " +
+				"and start the others once with --reset"}
+		}
+	}
+	return nil
+}
+
+// maxSuspects is how many hosts findOriginal calls at most.
+const maxSuspects = 4
+
 // checkCluster updates WrongCluster with the strangers of a round of joins. Another key counts only
 // for a host that is alone, because the members of a cluster change their key one after the other.
 func (g *Gossip) checkCluster(named, known []string, strangers []stranger) {
 	defer g.check.finish()
+	if s := g.findOriginal(); s != nil {
+		g.check.stranger.Store(s)
+		g.ratelog.Warn("copy", s.text)
+		return
+	}
 	was := g.check.stranger.Load()
 	hasJoined := was != nil && slices.ContainsFunc(g.Members(), func(m Member) bool { return m.Gossip == was.address })
 	if hasJoined {
 		g.check.stranger.Store(nil)
+	}
+	if was != nil && was.kind == original && g.mayBeCopy() && !hasJoined {
+		return
 	}
 	if g.namesOwnCluster(named, known) {
 		g.check.stranger.Store(nil)

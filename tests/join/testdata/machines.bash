@@ -60,6 +60,7 @@ refuses() {
 
 # hold HOST starts a process that holds a lock on the file held, until release.
 hold() {
+	rm -f holds releases
 	mkfifo holds releases
 	ssh "$1" "exec 9<>/run/locks/held; echo >$dir/holds; read _ <$dir/releases; lockfs value 9 --set released" &
 	holder=$!

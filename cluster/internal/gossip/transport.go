@@ -1,0 +1,195 @@
+package gossip
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"github.com/lockfs/lockfs/cluster/internal/peeruser"
+	"github.com/lockfs/lockfs/cluster/internal/ratelog"
+)
+
+const (
+	// strangers that are being told of their refusal; more are only closed
+	maxRefusals    = 16
+	refusalTimeout = time.Second // how long a stranger has to read the reason
+	refusalBytes   = 64 << 10    // how much it may send in that time
+)
+
+// refusedPrefix begins the text of a refused connection, on both sides. memberlist passes errors on
+// as text only.
+const refusedPrefix = "refused: "
+
+// checkedTransport keeps from memberlist what it must not get:
+//
+//   - everything before open is called
+//   - encrypted messages of version 0. No host sends them, but the version is not authenticated,
+//     so one changed bit makes one. memberlist then removes a padding that is not there, and panics.
+//   - with ownUserOnly, TCP connections whose other end is not a process of this user or of root.
+//     UDP packets have no owner that could be checked.
+type checkedTransport struct {
+	memberlist.Transport
+	isEncrypted, ownUserOnly bool
+
+	log        *ratelog.Log
+	packets    chan *memberlist.Packet // those that have passed the check
+	streams    chan net.Conn           // the accepted connections that have passed the check
+	refusals   chan struct{}           // has a value for each stranger that is being told
+	opened     chan struct{}
+	closing    chan struct{} // closed when Shutdown begins
+	closed     chan struct{} // closed when the inner transport delivers nothing more
+	shutdown   func() error
+	goroutines sync.WaitGroup
+}
+
+func newCheckedTransport(inner memberlist.Transport, c Config, log *ratelog.Log) *checkedTransport {
+	t := &checkedTransport{
+		Transport: inner, isEncrypted: len(c.Keys) > 0, ownUserOnly: c.OwnUserOnly && c.Transport == nil, log: log,
+		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), refusals: make(chan struct{}, maxRefusals),
+		opened: make(chan struct{}), closing: make(chan struct{}), closed: make(chan struct{}),
+	}
+	t.shutdown = sync.OnceValue(func() error {
+		close(t.closing)
+		err := inner.Shutdown()
+		close(t.closed)
+		t.goroutines.Wait()
+		return err
+	})
+	t.goroutines.Go(t.checkPackets)
+	t.goroutines.Go(t.checkStreams)
+	return t
+}
+
+func (t *checkedTransport) open()                               { close(t.opened) }
+func (t *checkedTransport) PacketCh() <-chan *memberlist.Packet { return t.packets }
+func (t *checkedTransport) StreamCh() <-chan net.Conn           { return t.streams }
+func (t *checkedTransport) Shutdown() error                     { return t.shutdown() }
+
+func (t *checkedTransport) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	c, err := t.Transport.DialTimeout(address, timeout)
+	if err != nil {
+		return nil, err
+	}
+	if t.ownUserOnly {
+		err = peeruser.CheckDialed(ctx, c)
+	}
+	if err != nil {
+		_ = c.Close() // it was not used
+		if stranger, ok := errors.AsType[*peeruser.Stranger](err); ok {
+			return nil, errors.New(refusedPrefix + stranger.Error())
+		}
+		return nil, err
+	}
+	return &checkedStream{Conn: c}, nil
+}
+
+// awaitOpen waits until the transport is open, or is shut down.
+func (t *checkedTransport) awaitOpen() {
+	select {
+	case <-t.opened:
+	case <-t.closing:
+	}
+}
+
+// checkPackets is the goroutine that checks the packets of the inner transport.
+func (t *checkedTransport) checkPackets() {
+	for t.awaitOpen(); ; {
+		select {
+		case p := <-t.Transport.PacketCh():
+			if t.isEncrypted && bytes.HasPrefix(p.Buf, []byte{paddedVersion}) {
+				continue
+			}
+			select {
+			case t.packets <- p:
+			case <-t.closing:
+			}
+		case <-t.closed:
+			return
+		}
+	}
+}
+
+// checkStreams is the goroutine that checks the connections of the inner transport.
+func (t *checkedTransport) checkStreams() {
+	for t.awaitOpen(); ; {
+		select {
+		case c := <-t.Transport.StreamCh():
+			if t.ownUserOnly {
+				if err := peeruser.CheckAccepted(c); err != nil {
+					t.refuse(c, err)
+					continue
+				}
+			}
+			select {
+			case t.streams <- &checkedStream{Conn: c}:
+			case <-t.closing:
+				_ = c.Close() // it was not used
+			}
+		case <-t.closed:
+			return
+		}
+	}
+}
+
+// An encrypted packet begins with its version. On a connection, which carries one message in each
+// direction, the type encryptedMessage and four bytes of length come first.
+const (
+	paddedVersion    = 0
+	encryptedMessage = 10
+	versionOffset    = 5
+)
+
+// checkedStream is a connection whose reads fail at a message with paddedVersion.
+type checkedStream struct {
+	net.Conn
+	head []byte // the bytes up to the version
+}
+
+func (c *checkedStream) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.head = append(c.head, b[:min(n, versionOffset+1-len(c.head))]...)
+	if len(c.head) > versionOffset && c.head[0] == encryptedMessage && c.head[versionOffset] == paddedVersion {
+		return 0, errors.New("the message is damaged")
+	}
+	return n, err
+}
+
+// refuse closes a connection that has failed the check. A stranger is told the reason first.
+func (t *checkedTransport) refuse(c net.Conn, reason error) {
+	if !errors.Is(reason, peeruser.ErrClosed) {
+		t.log.Warn("stranger", "a gossip connection is refused: "+reason.Error(), "from", c.RemoteAddr())
+	}
+	stranger, ok := errors.AsType[*peeruser.Stranger](reason)
+	if !ok || len(t.refusals) == cap(t.refusals) {
+		_ = c.Close()
+		return
+	}
+	t.refusals <- struct{}{}
+	t.goroutines.Go(func() {
+		// The stranger may be gone, so errors mean nothing. The connection stays open until the
+		// stranger hangs up, since it checks the user of this end before it reads.
+		_ = c.SetDeadline(time.Now().Add(refusalTimeout))
+		_, _ = c.Write(encodeRemoteError(refusedPrefix + stranger.Answer()))
+		_, _ = io.CopyN(io.Discard, c, refusalBytes)
+		_ = c.Close()
+		<-t.refusals
+	})
+}
+
+// encodeRemoteError returns the message by which memberlist answers a request with an error: its
+// type, and the MessagePack map {"Error": text}.
+func encodeRemoteError(text string) []byte {
+	const errMsg, mapOfOne, stringOfFive, string16 = 13, 0x81, 0xa5, 0xda
+	b := append([]byte{errMsg, mapOfOne, stringOfFive}, "Error"...)
+	b = binary.BigEndian.AppendUint16(append(b, string16), uint16(len(text)))
+	return append(b, text...)
+}

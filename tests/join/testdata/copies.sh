@@ -1,0 +1,56 @@
+# Machines that are made from one image never become two clusters, and never replace each other.
+boot 1 2 3 4 5
+
+# copy FROM TO gives a machine the data directory and the settings of one whose daemon is stopped.
+copy() {
+	ssh "$1" tar -C / -c var/lib/lockfs etc/lockfs | ssh "$2" 'rm -rf /var/lib/lockfs; tar -C / -x'
+}
+
+start host1
+ssh host1 systemctl stop lockfs
+for n in 2 3 4; do copy host1 "host$n"; done
+
+echo "- copies of a lone host join by invitation, whether they run or not"
+start host1
+start host2
+ssh host1 lockfs invite >invitation
+changes_nothing host1 ssh host1 lockfs join invitation
+ssh host2 lockfs join invitation
+ssh host3 lockfs join invitation
+counts 3 alive host1
+hold host1
+release host2
+
+echo "- a copy with files needs --reset"
+start host4
+ssh host4 touch /run/locks/mine
+refuses 65 'has a tree of its own' host4 'lockfs join invitation'
+ssh host4 systemctl stop lockfs
+
+# waits_as_copy ADDRESS starts host4 as configuration management would, with one address to join.
+waits_as_copy() {
+	cp host1/etc/lockfs/lockfs.secret host4/etc/lockfs
+	printf '%s\n' "bind = '10.0.0.4'" "join = '$1'" "secret-file = '/etc/lockfs/lockfs.secret'" \
+		"cluster-id = '$(status host2 cluster)'" >host4/etc/lockfs/lockfs.cluster.toml
+	ssh host4 systemctl start --no-block lockfs
+	await prints 'copies of one data directory' status host4 waits-for
+	fails ssh host4 mountpoint -q /run/locks
+	ssh host4 systemctl stop lockfs
+}
+
+echo "- a copy waits if --join leads to its original, or to the cluster of that"
+waits_as_copy 10.0.0.1
+waits_as_copy 10.0.0.2
+ssh host1 lockfs ready
+
+echo "- the copy of a member joins with --reset, and its original stays"
+ssh host3 systemctl stop lockfs
+copy host3 host5
+exits 65 ssh host5 lockfs join --reset invitation 2>said
+prints 'if this machine is a copy of that member, start the original' cat said
+start host3
+refuses 65 'a copy of that of the host host3' host5 'lockfs join invitation'
+ssh host5 lockfs join --reset invitation
+await counts 4 alive host1
+hold host3
+release host5
