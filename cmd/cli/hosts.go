@@ -75,8 +75,8 @@ func hostWarnings(d *foundDaemon, hosts []control.Fields) (warnings []string) {
 	if text := d.waitText(); text != "" {
 		return []string{text}
 	}
-	if status, err := d.status("hosts"); err == nil && status.Get("join-error") != "" {
-		warnings = append(warnings, status.Get("join-error"))
+	if status, err := d.status("hosts"); err == nil {
+		warnings = slices.DeleteFunc([]string{status.Get("address-error"), status.Get("join-error")}, func(text string) bool { return text == "" })
 	}
 	voters, hasCandidate := 0, false
 	for _, h := range hosts {

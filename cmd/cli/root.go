@@ -13,6 +13,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/fstab"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/input"
+	"github.com/lockfs/lockfs/cmd/internal/systemd"
 	"github.com/lockfs/lockfs/cmd/invite"
 	"github.com/lockfs/lockfs/cmd/run"
 	"github.com/lockfs/lockfs/cmd/top"
@@ -53,7 +54,7 @@ func New() *cobra.Command {
 		run.Command(daemon.Version), convertCommand(), valueCommand(), commitCommand(), noticesCommand(), tokenCommand(), checkCommand(),
 		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), statusCommand(), hostsCommand(),
 		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
-		invite.Command(), invite.JoinCommand(printHosts), keygenCommand(), daemon.WatchdogCommand(),
+		invite.Command(), invite.JoinCommand(printHosts), keygenCommand(), daemon.WatchdogCommand(), systemd.DependentsCommand(),
 		bench.Command(), versionCommand(), manCommand(),
 	)
 }

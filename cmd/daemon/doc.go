@@ -29,6 +29,7 @@
 //	start.go                 the start of all parts
 //	cluster_node.go          this host's part of the cluster, and the wait for its admission
 //	start_obstacle.go        what a daemon waits for before it can mount
+//	missing_address.go       an address that the machine does not have yet, or any more
 //	awaited_start.go         the output for a parent process that waits for the start
 //	earlier_mounts.go        whether the session of the run before can end at once
 //	inherited_files.go       descriptors that the daemon must not keep

@@ -49,6 +49,8 @@ func (d *daemon) Ready() error {
 	switch s := a.Host.Status(); {
 	case s.Draining:
 		return errors.New("draining")
+	case (s.Session == 0 || s.Jeopardy || s.Leader == "") && d.addressProblem() != "":
+		return errors.New(d.addressProblem())
 	case s.Session == 0:
 		return errors.New("no session: the cluster does not answer, or this host has not joined it yet" + missing)
 	case s.Jeopardy:
@@ -78,8 +80,10 @@ func (d *daemon) Warning() string {
 	if full := a.Node.FullDisks(); len(full) > 0 {
 		warnings = append(warnings, "new files and larger values may be refused: the disk is full on "+strings.Join(full, ", "))
 	}
-	if text := a.Node.JoinError(); text != "" {
-		warnings = append(warnings, text)
+	for _, text := range []string{a.Node.JoinError(), d.addressProblem()} {
+		if text != "" {
+			warnings = append(warnings, text)
+		}
 	}
 	return strings.Join(warnings, "; ")
 }

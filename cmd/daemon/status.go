@@ -38,7 +38,7 @@ func (d *daemon) statusFacts() []fs.Fact {
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
 	facts := []fs.Fact{
 		{Key: "cluster", Value: s.Cluster}, {Key: "role", Value: s.Role}, {Key: "witness", Value: witnessMark[d.o.Witness]},
-		{Key: "address", Value: s.Address},
+		{Key: "address", Value: s.Address}, {Key: "address-error", Value: d.addressProblem()},
 		{Key: "contact-lost", Value: timeText(contact.Lost)}, {Key: "missing", Value: contact.String()},
 		{Key: "join-error", Value: d.node.JoinError()}, {Key: "secret", Value: d.secrets.Fingerprints()},
 		{Key: "certificate-ends", Value: d.certificateExpiryText()},

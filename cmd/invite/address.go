@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
@@ -40,15 +39,6 @@ func listLocalAddresses() (all []localAddress, err error) {
 		}
 	}
 	return all, nil
-}
-
-// lacksAddress reports whether this machine does not have the IP address in the value of a setting.
-func lacksAddress(value string) bool {
-	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(ipOfSetting(value), 0)))
-	if err == nil {
-		_ = c.Close() // it was not used
-	}
-	return errors.Is(err, syscall.EADDRNOTAVAIL)
 }
 
 // guestBridge matches the devices that lead only to the containers and virtual machines of this

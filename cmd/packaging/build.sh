@@ -102,13 +102,14 @@ package() {
 # directory.
 stage() {
 	local usr=$2/usr page
-	mkdir -p "$usr"/{bin,sbin,include,lib/systemd/system,share/doc/lockfs,share/man/man1,share/man/man8} \
+	mkdir -p "$usr"/{bin,sbin,include,lib/systemd/system,lib/systemd/system-generators,share/doc/lockfs,share/man/man1,share/man/man8} \
 		"$usr"/share/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
 	build "$1" "$usr/bin/lockfs"
 	ln -s ../bin/lockfs "$usr/sbin/mount.lockfs"
 	install -m 644 fs/ioc/lockfs.h "$usr/include"
 	sed 's,/usr/local/bin/,/usr/bin/,' examples/lockfs.service >"$usr/lib/systemd/system/lockfs.service"
-	install -m 644 examples/locks.mount "$usr/lib/systemd/system"
+	install -m 644 examples/{locks.mount,wait-for-lockfs.service} "$usr/lib/systemd/system"
+	install -m 755 examples/lockfs-path-generator "$usr/lib/systemd/system-generators"
 
 	"$work/lockfs" man "$2/man"
 	for page in "$2"/man/*; do gzip -9n <"$page" >"$usr/share/man/man${page##*.}/${page##*/}.gz"; done

@@ -5,8 +5,8 @@ systemd_page=cmd/daemon/SYSTEMD.md
 run_steps() {
 	local name
 	for name in install upgrade stop_drains reload stop_in_reload bad_settings from_a_shell going_back \
-		policy sandboxes private_mount stop_order restart own_end path_unit crash hang reboot path_after_reboot no_majority removal \
-		invite failed_join join reboot_in_turn witness; do
+		policy released_units sandboxes private_mount stop_order slow_stop restart own_end failed_start path_unit crash hang reboot \
+		after_reboot no_majority removal invite failed_join join late_address changed_address reboot_in_turn witness; do
 		step "$name" eval "set -x; test_$name"
 	done
 }
@@ -164,6 +164,31 @@ test_policy() {
 	release
 }
 
+# test_released_units runs the present program under the units of each release.
+test_released_units() {
+	local commit
+	for commit in $(grep -oE '[0-9a-f]{40}' tests/released/released.go); do
+		on systemctl stop lockfs
+		git show "$commit:examples/lockfs.service" | sed 's,/usr/local/bin/,/usr/bin/,' >"$root/etc/systemd/system/lockfs.service"
+		git show "$commit:examples/locks.mount" >"$root/etc/systemd/system/locks.mount" || true # an empty file masks the unit
+		on systemctl daemon-reload
+		on systemctl start lockfs
+		hold
+		if grep -q ^ExecReload "$root/etc/systemd/system/lockfs.service"; then replaces_daemon on systemctl reload lockfs; fi
+		on systemctl stop --no-block lockfs
+		await has lockfs StatusText draining
+		release
+		await has lockfs ActiveState inactive
+		has lockfs Result success
+	done
+	rm "$root"/etc/systemd/system/{lockfs.service,locks.mount}
+	on systemctl daemon-reload
+	on systemctl start lockfs
+}
+
+# unit_of_page NAME [COMMIT] prints a unit of the page on systemd, as it is or as a release had it.
+unit_of_page() { { [ $# = 1 ] && cat $systemd_page || git show "$2:cmd/daemon/SYSTEMD.md"; } | sed -n "/^# $1\$/,/^\`\`\`\$/p" | sed '$d'; }
+
 # sandboxed SETTING… runs a service that makes a file and locks it.
 sandboxed() {
 	on systemd-run --wait --pipe --collect --property RequiresMountsFor=/locks "${@/#/--property=}" \
@@ -191,20 +216,53 @@ test_private_mount() {
 	on systemctl daemon-reload
 }
 
-# The service of the manual runs a job that needs longer for its end than the daemon drains.
+# The service of the manual of 0.4 runs a job that needs longer for its end than the daemon drains.
+# The service old is written for 0.3, and the service today is that of the present manual.
 test_stop_order() {
 	sed -i "s/^drain = .*/drain = '0s'/" "$root/etc/lockfs/lockfs.toml"
-	sed -n '/^# job.service$/,/^```$/p' $systemd_page | sed '$d' >"$root/etc/systemd/system/job.service"
+	unit_of_page job.service 80f71887 >"$root/etc/systemd/system/job.service"
+	unit_of_page job.service | sed 's,/locks/job .*,/locks/today sleep infinity,' >"$root/etc/systemd/system/today.service"
+	printf '%s\n' '[Unit]' RequiresMountsFor=/locks '[Service]' 'ExecStart=lockfs run /locks/old sleep infinity' Restart=always \
+		>"$root/etc/systemd/system/old.service"
 	install /dev/stdin "$root/usr/local/bin/job" <<-'END'
 		#!/bin/bash
-		trap 'sleep 3; lockfs value 3 --set finished; exit 0' TERM
+		trap 'sleep $(cat /run/stop-time || echo 3); lockfs value 3 --set finished; exit 0' TERM
 		lockfs value 3 --set "works $INVOCATION_ID" || exit # the daemon may have died
 		sleep infinity & wait
 	END
 	on systemctl enable --now job # starts the daemon, too
+	on systemctl start old today
+	on systemd-run --unit once --no-block --service-type=oneshot --property RequiresMountsFor=/locks sh -c 'echo >>/run/once; sleep infinity'
+	await is_held old
+	await on test -e /run/once
 	job_finishes type_from $systemd_page 'systemctl stop'
 	has job ActiveState inactive
-	on systemctl start job
+	has old ActiveState inactive
+	on systemctl start lockfs
+	await job_works
+	await is_held old
+	await is_held today
+	[ "$(on cat /run/once | wc -l)" = 1 ]
+	on systemctl stop old today
+	job_starts_again on systemctl restart lockfs
+	has old ActiveState inactive # the operator has stopped it
+}
+
+# test_slow_stop has a job that needs longer for its end than TimeoutStopSec of the daemon.
+test_slow_stop() {
+	on sh -c 'echo 45 >/run/stop-time'
+	job_starts_again job_finishes on systemctl restart lockfs
+	on rm /run/stop-time
+}
+
+# test_failed_start lets the first start of the daemon fail, while the job waits for it.
+test_failed_start() {
+	on systemctl stop job lockfs
+	on systemd-run --unit port perl -MIO::Socket -e '$s = IO::Socket::INET->new(LocalAddr => "127.0.0.1:7420", Listen => 1, ReuseAddr => 1); sleep'
+	await prints :7420 ss -ltn src 127.0.0.1
+	fails on systemctl start job
+	on systemctl stop port
+	await job_works
 }
 
 # job_works succeeds if the present run of the job has its lock.
@@ -242,13 +300,20 @@ test_restart() {
 test_own_end() {
 	on kill -TERM "$(daemon_pid)"
 	await has job ActiveState inactive
-	on systemctl start job
+	on systemctl start lockfs
+	await job_works
 }
 
+# test_path_unit has the path unit of the manual of 0.4, and an ordinary one.
 test_path_unit() {
-	sed -n '/^# conf.path$/,/^```$/p' $systemd_page | sed '$d' >"$root/etc/systemd/system/conf.path"
-	printf '[Unit]\nStartLimitIntervalSec=0\n[Service]\nType=oneshot\nExecStart=cp /locks/conf /run/conf\n' >"$root/etc/systemd/system/conf.service"
-	on systemctl enable --now conf.path
+	local name
+	unit_of_page conf.path 80f71887 >"$root/etc/systemd/system/conf.path"
+	printf '%s\n' '[Path]' PathChanged=/locks/conf '[Install]' WantedBy=paths.target >"$root/etc/systemd/system/plain.path"
+	for name in conf plain; do
+		printf '%s\n' '[Unit]' StartLimitIntervalSec=0 '[Service]' Type=oneshot "ExecStart=cp /locks/conf /run/$name" >"$root/etc/systemd/system/$name.service"
+	done
+	on systemctl enable --now conf.path plain.path
+	fails prints 'ordering cycle' on systemd-analyze verify --man=no default.target
 	path_unit_fires first
 	on systemd-run --unit busy sh -c 'cd /locks && touch /run/busy && exec sleep infinity'
 	await on test -e /run/busy
@@ -266,14 +331,17 @@ test_path_unit() {
 # path_unit_fires VALUE checks that the path unit sees a value of another host.
 path_unit_fires() {
 	await has conf.path SubState waiting
+	await has plain.path SubState waiting
 	echo "$1" >/run/host2/conf.new
 	mv /run/host2/conf.new /run/host2/conf
 	await prints "$1" on cat /run/conf
+	await prints "$1" on cat /run/plain
 }
 
-test_path_after_reboot() {
+test_after_reboot() {
+	fails prints 'ordering cycle' on journalctl --boot
 	path_unit_fires booted
-	on systemctl disable --now conf.path
+	on systemctl disable --now conf.path plain.path
 }
 
 test_crash() {
@@ -307,7 +375,10 @@ test_reboot() {
 test_no_majority() {
 	on mkdir /etc/systemd/system/job.service.d
 	printf '[Unit]\nAfter=multi-user.target\n' >"$root/etc/systemd/system/job.service.d/late.conf"
+	mkdir "$root/etc/systemd/system/wait-for-lockfs.service.d"
+	printf '[Unit]\nJobTimeoutSec=10\n' >"$root/etc/systemd/system/wait-for-lockfs.service.d/short.conf"
 	kill -STOP $(cat "$dir"/peers/*.pid)
+	await prints 'not ready: ' show lockfs StatusText
 	prints 'majority' on lockfs reload
 	prints 'the version before goes on' install_version present
 	reboot_machine
@@ -316,6 +387,7 @@ test_no_majority() {
 	has job ActiveState inactive
 	kill -CONT $(cat "$dir"/peers/*.pid)
 	await has job ActiveState active
+	rm -r "$root"/etc/systemd/system/{wait-for-lockfs,job}.service.d
 }
 
 test_removal() {
@@ -399,6 +471,48 @@ test_join() {
 	keeps_daemon join_peer
 	reboot_machine
 	await prints shared on cat /locks/value
+}
+
+# test_late_address boots a machine whose address comes late. Its services must wait for the daemon,
+# also the one that only comes after multi-user.target.
+test_late_address() {
+	local before
+	printf '%s\n' '[Unit]' After=multi-user.target '[Service]' Type=oneshot 'ExecStart=cp /locks/value /run/late' '[Install]' \
+		WantedBy=multi-user.target >"$root/etc/systemd/system/late.service"
+	on systemctl enable late today
+	before=$(init_pid)
+	on systemctl stop lockfs
+	ip address del 10.0.0.1/24 dev eth0
+	on systemctl reboot || true # the reboot may end the command
+	await fails kill -0 "$before"
+	await prints 'no such address: 10.0.0.1' show lockfs StatusText
+	prints 'lockfs.cluster.toml' on lockfs status
+	on systemctl start --no-block job old
+	ip address add 10.0.0.1/24 dev eth0
+	await prints shared on cat /run/late
+	await job_works
+	await is_held old
+	await is_held today
+	has lockfs NRestarts 0
+	on systemctl disable --now late today
+	on systemctl stop job old
+}
+
+# test_changed_address gives the machine another address, while it runs and then during a reboot.
+test_changed_address() {
+	ip address del 10.0.0.1/24 dev eth0
+	ip address add 10.0.0.11/24 dev eth0
+	await prints 'no longer has the address 10.0.0.1:' show lockfs StatusText
+	on sed -i 's/"10.0.0.1"/"10.0.0.11"/' /etc/lockfs/lockfs.cluster.toml
+	on systemctl restart lockfs
+	await on_peer ready
+	on systemctl stop lockfs
+	ip address del 10.0.0.11/24 dev eth0
+	ip address add 10.0.0.1/24 dev eth0
+	on systemctl start --no-block lockfs
+	await prints 'no such address: 10.0.0.11' on lockfs ready
+	on sed -i 's/"10.0.0.11"/"10.0.0.1"/' /etc/lockfs/lockfs.cluster.toml
+	on systemctl restart lockfs
 }
 
 # test_reboot_in_turn types the recipe for reboots. The other host sees the slot until the machine

@@ -81,8 +81,12 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 		}
 		switch {
 		case len(mounts) == 0:
+			advice := "if its daemon runs, lockfs status says what it waits for"
+			if op == "status" {
+				advice = "for the service, see systemctl status lockfs"
+			}
 			return Mount{}, "", &exit.Error{Op: op, What: "no lockfs mount on this host",
-				Do: "start one with lockfs mount DIR; if its daemon runs, lockfs status says what it waits for", Code: exit.Unavailable}
+				Do: "start one with lockfs mount DIR; " + advice, Code: exit.Unavailable}
 		case len(mounts) > 1 && !haveOneDaemon(op, mounts):
 			if _, err := mounts[0].Status(op); errors.Is(err, syscall.ENOMEM) {
 				return Mount{}, "", err

@@ -23,7 +23,7 @@ echo "- join, before it changes anything"
 refuses 65 'cut off' host2 'head -c 150 invitation | lockfs join'
 refuses 64 'cannot be an argument' host2 'lockfs join $(cat invitation)'
 refuses 65 'the name host1 is taken' host2 'lockfs join --name host1 invitation'
-refuses 75 'give a free port of an address of this host' host2 'lockfs join --address 10.0.0.9 invitation'
+refuses 75 'this machine has no such address' host2 'lockfs join --address 10.0.0.9 invitation'
 ssh host2 touch /run/no-systemd
 exits 69 ssh host2 lockfs join invitation 2>said
 prints 'give --no-start' cat said

@@ -1,0 +1,181 @@
+package systemd
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// A unit that needs the mount must stop before the daemon, and run again with the next one. systemd
+// can do the first by itself, but then forgets the unit. It also forgets the units that wait for a
+// daemon whose start fails once. So lockfs.service does both, and keeps their names in between.
+
+// stoppedFile has the names of the units to start again, one on each line.
+const stoppedFile = "/run/lockfs-dependents"
+
+// DependentsCommand returns `lockfs dependents`, which is for lockfs.service alone.
+func DependentsCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "dependents", Short: "stop and start the units that need a mount, for lockfs.service", Hidden: true}
+	cmd.AddCommand(&cobra.Command{
+		Use: "stop MOUNTUNIT…", Short: "stop them, and remember those that should run", Args: cobra.MinimumNArgs(1), Hidden: true,
+		RunE: func(_ *cobra.Command, mounts []string) error { return stopDependents(mounts) },
+	}, &cobra.Command{
+		Use: "start", Short: "start those that were remembered", Args: cobra.NoArgs, Hidden: true,
+		RunE: func(*cobra.Command, []string) error { return startDependents() },
+	})
+	return cmd
+}
+
+// A unit has the properties that systemctl shows.
+type unit map[string]string
+
+// dependencyKinds are the properties with the units that systemd stops together with a unit.
+var dependencyKinds = []string{"RequiredBy", "RequisiteOf", "BoundBy", "ConsistsOf"}
+
+func (u unit) isUp() bool { return u["ActiveState"] != "inactive" && u["ActiveState"] != "failed" }
+
+// shouldRun reports whether the unit runs or is about to, and may be started again. A job of the
+// type oneshot may not, once it has begun: it would do a part of its work twice.
+func (u unit) shouldRun(isWaiting bool) bool {
+	switch state := u["ActiveState"]; {
+	case state == "failed" && strings.HasSuffix(u["Id"], ".path"): // on the mount of a dead daemon
+		return true
+	case !u.isUp(), state == "deactivating":
+		return isWaiting
+	}
+	return u["Type"] != "oneshot" || u["ActiveState"] == "active" || u["SubState"] == "auto-restart"
+}
+
+func stopDependents(mounts []string) error {
+	defer extendTimeout()()
+	units, err := findDependents(mounts)
+	if err != nil || len(units) == 0 {
+		return err
+	}
+	jobs, err := systemctl("list-jobs", "--no-legend", "--plain", "--full")
+	if err != nil {
+		return err
+	}
+	jobOf := map[string]string{}
+	for line := range strings.Lines(jobs) {
+		if words := strings.Fields(line); len(words) > 2 {
+			jobOf[words[1]] = words[2]
+		}
+	}
+	var remembered string
+	var up []string
+	for _, u := range units {
+		if job := jobOf[u["Id"]]; job != "stop" && u.shouldRun(job == "start" || job == "restart") {
+			remembered += u["Id"] + "\n"
+		}
+		if u.isUp() {
+			up = append(up, u["Id"])
+		}
+	}
+	err = appendToFile(stoppedFile, remembered)
+	if len(up) > 0 {
+		_, stopErr := systemctl(slices.Concat([]string{"stop", "--"}, up)...)
+		err = errors.Join(err, stopErr)
+	}
+	return err
+}
+
+// findDependents returns the units that need one of the mounts, directly or through others.
+func findDependents(mounts []string) (found []unit, err error) {
+	seen := append([]string{"lockfs.service"}, mounts...)
+	for next := mounts; len(next) > 0; {
+		properties := "--property=Id,ActiveState,SubState,Type," + strings.Join(dependencyKinds, ",")
+		text, err := systemctl(slices.Concat([]string{"show", properties, "--"}, next)...)
+		if err != nil {
+			return nil, err
+		}
+		next = nil
+		for _, u := range parseUnits(text) {
+			if !slices.Contains(mounts, u["Id"]) {
+				found = append(found, u)
+			}
+			for _, kind := range dependencyKinds {
+				for _, name := range strings.Fields(u[kind]) {
+					if name = unquote(name); !slices.Contains(seen, name) {
+						seen, next = append(seen, name), append(next, name)
+					}
+				}
+			}
+		}
+	}
+	return found, nil
+}
+
+// unquote returns a name from a list of units. systemctl quotes those with a backslash.
+func unquote(name string) string { return strings.ReplaceAll(strings.Trim(name, `"`), `\\`, `\`) }
+
+func parseUnits(text string) (units []unit) {
+	for block := range strings.SplitSeq(strings.TrimSpace(text), "\n\n") {
+		u := unit{}
+		for line := range strings.SplitSeq(block, "\n") {
+			key, value, _ := strings.Cut(line, "=")
+			u[key] = value
+		}
+		units = append(units, u)
+	}
+	return units
+}
+
+// extendTimeout keeps systemd from ending this command until stop is called. Each unit has a time
+// limit of its own for its stop, and keeps its locks for that long.
+func extendTimeout() (stop func()) {
+	const step = 10 * time.Second
+	stopped := make(chan struct{})
+	go func() {
+		for tick := time.Tick(step); ; {
+			select {
+			case <-tick:
+				_ = Notify(fmt.Sprint("EXTEND_TIMEOUT_USEC=", (3 * step).Microseconds())) // else TimeoutStopSec holds
+			case <-stopped:
+				return
+			}
+		}
+	}()
+	return func() { close(stopped) }
+}
+
+func startDependents() error {
+	text, err := os.ReadFile(stoppedFile)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	// One by one, since a unit may be gone. A unit whose stop is under way stays stopped.
+	for _, name := range slices.Compact(slices.Sorted(strings.FieldsSeq(string(text)))) {
+		_, startErr := systemctl("start", "--no-block", "--job-mode=fail", "--", name)
+		err = errors.Join(err, startErr)
+	}
+	return errors.Join(err, os.Remove(stoppedFile))
+}
+
+func appendToFile(path, text string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(text)
+	return errors.Join(err, f.Close())
+}
+
+func systemctl(args ...string) (string, error) {
+	cmd := exec.Command("systemctl", args...)
+	cmd.Stderr = os.Stderr
+	cmd.Env = append(os.Environ(), "NOTIFY_SOCKET=") // systemctl would report its own exit code
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("systemctl %s: %w", strings.Join(args, " "), err)
+	}
+	return string(out), err
+}
