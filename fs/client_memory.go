@@ -69,9 +69,9 @@ func (f *FS) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Sta
 	return fuse.OK
 }
 
-// size returns the memory of the values that a handle writes and reads.
+// size returns the memory of the values that a handle writes.
 func (w *handleWork) size() int {
-	bytes := w.draft.Memory() + len(w.reading.value)
+	bytes := w.draft.Memory()
 	for i := range w.pieces {
 		bytes += cap(w.pieces[i].Bytes)
 	}
@@ -107,7 +107,8 @@ func (h *handle) releaseMemory() {
 	h.countAliasOpen(-1)
 	h.mu.Lock()
 	if w := h.work; w != nil {
-		w.draft, w.reading, w.pieces = draft.Draft{}, partialRead{}, nil
+		w.draft, w.pieces = draft.Draft{}, nil
+		h.endPartialRead()
 		h.updateWorkCharge()
 	}
 	h.mu.Unlock()

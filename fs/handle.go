@@ -73,7 +73,8 @@ type handleWork struct {
 	draft      draft.Draft
 	committing chan struct{} // closed at the end of the commit in progress; nil if there is none
 	pieces     partialValues
-	charge     memory.Charge // for the three values above
+	charge     memory.Charge // for draft and pieces
+	share      memory.Share  // for reading
 	// owners that took byte-range locks through this handle and have not closed it yet
 	rangeOwners []uint64
 

@@ -88,6 +88,7 @@ type HandleHandover struct {
 	NewValue    []byte // in place of Pieces, for version 0.2
 	RangeOwners []uint64
 	Reading     []byte // the value that the program is reading in parts
+	ReadsNewest bool   // in place of Reading, if that is the value in the tree
 	ReadTo      uint64
 
 	InvalidatesAtClose bool

@@ -54,6 +54,16 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 	return errno
 }
 
+// isBriefLockForUpdate reports whether a request is that of a user that needs EX on a sticky
+// directory of another user, to update files there. It gets that lock only for a short time, and
+// only where it could exclude all writers with PR anyway.
+func (h *handle) isBriefLockForUpdate(c *lockd.Call, r lockd.Request, flags ioc.Flags) bool {
+	v := h.fs.host.View()
+	dir := v.Node(h.ino)
+	return r.Mode == queue.EX && flags&^(ioc.NoQueue|ioc.Async) == 0 && r.TTL > 0 && r.TTL <= ioc.UpdateTTL && rights.IsSticky(dir) &&
+		h.checkRequest(queue.PR, 0) == nil && v.FenceOf(h.ino, queue.EX) == state.NoFence && h.fs.rights.MayMakeFilesIn(c, dir)
+}
+
 // commitUpdate commits an update. position is that of the file to which an error is due, from 1; 0:
 // none.
 func (h *handle) commitUpdate(c *lockd.Call, u ioc.Update) (position int, e syscall.Errno) {
@@ -136,11 +146,16 @@ func (f *FS) prepareFileUpdate(c *lockd.Call, v *state.View, dir *state.Node, fi
 	if file.ChecksGeneration {
 		part.Generation = &file.Generation
 	}
-	decisive := dir // the node whose permissions count
-	if n := v.Lookup(dir.Ino, file.Name); n != nil {
-		part.Ino, decisive = n.Ino, n
+	var isPermitted bool
+	switch n := v.Lookup(dir.Ino, file.Name); {
+	case n != nil:
+		part.Ino, isPermitted = n.Ino, f.rights.OnFile(c, n, 0).Include(needed)
+	case file.SetsValue:
+		isPermitted = f.rights.MayMakeFilesIn(c, dir)
+	default:
+		isPermitted = f.rights.OnFile(c, dir, 0).Include(needed)
 	}
-	if f.rights.OnFile(c, decisive, 0)&needed == 0 {
+	if !isPermitted {
 		return nil, syscall.EACCES
 	}
 	return part, errno(v.CheckFileUpdate(dir.Ino, part).Err(), forTree)

@@ -81,7 +81,7 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	if v, ok := h.work.uncommittedValue(); ok {
 		return copyFrom(buf, h.fs.rules.shownValue(v, false), off), fuse.OK
 	}
-	reading := &h.ensureWork().reading
+	reading := h.ensureWork().reading
 	v := reading.value
 	if off == 0 || off != reading.next || off >= uint64(len(v)) {
 		// the end of the value of the read in progress
@@ -100,26 +100,36 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 		h.endPartialRead()
 		return n, fuse.OK
 	}
-	// only the first part makes the charge grow, so no later one is refused
-	*reading = partialRead{value: v, next: off + uint64(n)}
-	if reading.next == uint64(len(v)) {
-		reading.value = finishedValue
+	next := partialRead{value: v, next: off + uint64(n)}
+	if next.next == uint64(len(v)) {
+		next.value = finishedValue
 	}
-	if errno := h.chargeWork(); errno != 0 {
-		h.endPartialRead()
-		if in.ReadFlags&fuse.READ_LOCKOWNER != 0 { // a mapping would get SIGBUS
-			return 0, fuse.Status(errno)
-		}
+	// only the first part can be refused; a mapping would get SIGBUS
+	if errno := h.setPartialRead(next); errno != 0 && in.ReadFlags&fuse.READ_LOCKOWNER != 0 {
+		return 0, fuse.Status(errno)
 	}
 	return n, fuse.OK
+}
+
+// setPartialRead keeps a value for the next READ. If the user gets no memory for it, the handle
+// keeps none. The caller holds mu.
+func (h *handle) setPartialRead(r partialRead) syscall.Errno {
+	w, kept := h.ensureWork(), r.value
+	if len(kept) <= len(finishedValue) {
+		kept = nil
+	}
+	err := h.fs.host.Memory().Share(&w.share, h.lock.OpenerUID, kept)
+	if w.reading = r; err != nil {
+		w.reading = partialRead{}
+	}
+	return errno(err, forTree)
 }
 
 // endPartialRead makes the next READ return the newest value, whatever its offset. The caller holds
 // mu.
 func (h *handle) endPartialRead() {
 	if h.work != nil {
-		h.work.reading = partialRead{}
-		h.updateWorkCharge()
+		_ = h.setPartialRead(partialRead{}) // it needs no memory
 	}
 }
 

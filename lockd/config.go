@@ -93,7 +93,7 @@ type Limits struct {
 	Waiters     int // the waiting ones of these; default 1<<16
 	UserLocks   int // Locks for each user but root; default none
 	UserWaiters int // Waiters for each user but root; default none
-	// bytes of client memory; default 1 KiB for each of Locks, at least 1 GiB
+	// bytes of client memory; default 1 KiB for each of Locks, at least 4 GiB
 	Memory     int
 	UserMemory int           // Memory for each user but root; default half of it
 	CohortSize int           // local grants after a recall; default 4, negative: none
@@ -104,7 +104,7 @@ type Limits struct {
 }
 
 // ClientMemory returns Memory, or its default.
-func (l Limits) ClientMemory() int { return cmp.Or(l.Memory, max(l.Locks, 1<<20)<<10) }
+func (l Limits) ClientMemory() int { return cmp.Or(l.Memory, max(l.Locks, 4<<20)<<10) }
 
 func (c Config) withDefaults() Config {
 	setDefault := func(p *time.Duration, def time.Duration) {

@@ -25,7 +25,7 @@ type shareOptions struct {
 
 func (o *shareOptions) register(f *pflag.FlagSet) {
 	f.Var(&o.memory, "max-client-memory",
-		"keep at most `SIZE` for open files and waiting requests (default 1KiB for each of --max-locks, at least 1GiB)")
+		"keep at most `SIZE` for open files and waiting requests (default 1KiB for each of --max-locks, at least 4GiB)")
 	f.IntVar(&o.userNodes, "max-user-nodes", 0, "cluster: let each user but root own `N` files and directories; 0: no limit")
 	f.Var(&o.userBytes, "max-user-bytes", "cluster: let each user but root own `SIZE` of values and attributes; 0: no limit")
 	f.IntVar(&o.userLocks, "max-user-locks", 0, "let each user but root have `N` of --max-locks; 0: no limit")

@@ -12,7 +12,7 @@ func TestUserLimitAboveThatOfTheHostIsWarnedOf(t *testing.T) {
 		"--max-user-client-memory 1GiB":          "",
 		"--max-locks 100 --max-user-locks 101":   "--max-user-locks",
 		"--max-waiters 10 --max-user-waiters 11": "--max-user-waiters",
-		"--max-user-client-memory 2GiB":          "--max-user-client-memory",
+		"--max-user-client-memory 5GiB":          "--max-user-client-memory",
 	} {
 		o, f := settings()
 		if err := f.Parse(strings.Fields(args)); err != nil {

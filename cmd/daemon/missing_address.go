@@ -81,7 +81,7 @@ func (d *daemon) awaitAddress(ctx context.Context, open func() error) error {
 		if IsAwaited() || !systemd.IsListening() && time.Since(began) > addressPatience {
 			return err
 		}
-		if err.Error() != said {
+		if said == "" {
 			said = err.Error()
 			d.log.Warn("waiting for an address", "err", err)
 			d.notifyManager("STATUS=waiting for an address: " + said)

@@ -23,6 +23,12 @@ import (
 func JoinOrLock(op, path string, waiting WaitFlags) (fd int, err error) {
 	o := options{commandName: op, waiting: waiting}
 	h, err := o.joinOrAcquireLock(path)
+	if errors.Is(err, unix.EACCES) { // as on a sticky directory of another user
+		o.ttl = ioc.UpdateTTL
+		if brief, briefErr := o.acquireLock(path); !errors.Is(briefErr, unix.EACCES) {
+			h, err = brief, briefErr
+		}
+	}
 	if e, ok := errors.AsType[*exit.Error](err); ok {
 		e.Op = op
 	}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -57,6 +58,11 @@ type HeldLock struct {
 // all locks below it. The caller needs permission to read the file, and for CW, PW and EX also to
 // write it. The flags are those of package ioc, such as ioc.HeadQue.
 func Lock(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (*HeldLock, error) {
+	return lockFor(ctx, path, mode, 0, flags)
+}
+
+// lockFor is Lock for a lock that ends after a time, unless that is 0.
+func lockFor(ctx context.Context, path string, mode Mode, ttl time.Duration, flags []ioc.Flags) (*HeldLock, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
 	}
@@ -65,7 +71,7 @@ func Lock(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (*Hel
 	if err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
 	}
-	fd, g, err := requestLock(ctx, file, ioc.Request{Mode: uint32(mode), Flags: join(flags), Task: task})
+	fd, g, err := requestLock(ctx, file, ioc.Request{Mode: uint32(mode), Flags: join(flags), Task: task, TTL: ttl})
 	if err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
 	}

@@ -31,7 +31,8 @@ type Tx struct {
 // The lock does not stop writes in the view posix, nor locks that change itself takes below the
 // directory. If such a write has changed a value that was read, nothing is stored and the error
 // matches ErrChanged. After ErrLost the values may have been stored or not. The limits and other
-// errors are those of ioc.Update. Files that were only read count towards those limits too.
+// errors are those of ioc.Update. Files that were only read count towards those limits too. In a
+// sticky directory of another user the lock is lost after ioc.UpdateTTL.
 func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 	dir, err := lockfile.Abs(dir)
 	if err != nil {
@@ -43,6 +44,12 @@ func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 		return pathError("update", dir, unix.ENOTDIR, nil)
 	}
 	_, l, err := LockReentrant(ctx, dir, EX)
+	if errors.Is(err, unix.EACCES) {
+		var brief *HeldLock
+		if brief, err = lockFor(ctx, dir, EX, ioc.UpdateTTL, nil); err == nil {
+			_, l = brief.Reentrant(ctx)
+		}
+	}
 	if err != nil {
 		return err
 	}

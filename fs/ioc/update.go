@@ -1,10 +1,16 @@
 package ioc
 
+import "time"
+
 // Limits of one Update.
 const (
 	MaxUpdateFiles = 1024
 	MaxUpdateSize  = 4 << 20 // bytes of its encoding
 )
+
+// UpdateTTL is the longest time to live with which a user gets EX on a sticky directory of another
+// user. Without a time to live it gets at most PR there.
+const UpdateTTL = 10 * time.Second
 
 // Update stores the values of several files of a directory, all or none. The descriptor is one of
 // the directory (DIR/.lock, DIR@ex) and has a lock in EX.

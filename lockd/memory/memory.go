@@ -26,6 +26,7 @@ type Ledger struct {
 	bytes  quota.Counter
 	byKind [kindCount]quota.Counter // those of the bytes that are not Requested
 	debts  quota.Counter            // see AddDebt; they are no part of the bytes
+	shares map[Share]int            // the number of equal ones
 }
 
 // Credit is the debt from which on a request is refused.
@@ -56,7 +57,7 @@ type Charge struct {
 }
 
 // NewLedger returns a ledger with a limit in bytes.
-func NewLedger(limit quota.Limit) *Ledger { return &Ledger{limit: limit} }
+func NewLedger(limit quota.Limit) *Ledger { return &Ledger{limit: limit, shares: map[Share]int{}} }
 
 // Limit returns the limit in bytes.
 func (l *Ledger) Limit() quota.Limit { return l.limit }
@@ -180,4 +181,44 @@ func (l *Ledger) KindByUser(k Kind) map[uint32]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.byKind[k].ByUser()
+}
+
+// A Share is a user's part in a value that several of its open files keep. The user pays for the
+// value once. The zero Share has no value.
+type Share struct {
+	uid   uint32
+	first *byte // of the value, which identifies it
+	bytes int
+}
+
+// Share makes s a share of a value, which must not change, in place of its earlier one. A nil value
+// ends the share. After ErrLimit s has no value.
+func (l *Ledger) Share(s *Share, uid uint32, value []byte) error {
+	next := Share{}
+	if len(value) > 0 {
+		next = Share{uid, &value[0], len(value)}
+	}
+	if next == *s {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s.first != nil {
+		if l.shares[*s]--; l.shares[*s] == 0 {
+			delete(l.shares, *s)
+			l.bytes.Add(s.uid, -s.bytes)
+		}
+	}
+	if *s = (Share{}); next.first == nil {
+		return nil
+	}
+	if l.shares[next] == 0 {
+		if !l.isRestoring.Load() && l.bytes.Check(l.limit, uid, next.bytes) != nil {
+			return ErrLimit
+		}
+		l.bytes.Add(uid, next.bytes)
+	}
+	l.shares[next]++
+	*s = next
+	return nil
 }

@@ -25,7 +25,7 @@ import (
 // that begins with a line such as "# job.py" is there as a file of that name.
 func TestManual(t *testing.T) {
 	needFUSE(t)
-	pages := manualPages(t)
+	pages := manualPages(t, "../..")
 	if len(pages) < 5 {
 		t.Fatalf("only %d pages with console blocks", len(pages))
 	}
@@ -49,11 +49,11 @@ type page struct {
 	programs map[string]string // the text of each file
 }
 
-// manualPages returns each page that has steps.
-func manualPages(t *testing.T) map[string]page {
+// manualPages returns each page of a checkout that has steps.
+func manualPages(t *testing.T, dir string) map[string]page {
 	t.Helper()
 	pages := map[string]page{}
-	top := os.DirFS("../..")
+	top := os.DirFS(dir)
 	err := fs.WalkDir(top, ".", func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err

@@ -22,7 +22,7 @@ func TestUserIsRefusedAtItsLimitOfMemoryAndOthersGoOn(t *testing.T) {
 	}{
 		{"descriptors", "ENOMEM", 2048}, {"streams", "ENOMEM", 16}, {"texts", "ENOMEM", 1024},
 		{"listings", "ENOMEM", 2048}, {"reads", "ENOMEM", 10}, {"writes", "ENOMEM", 10}, {"removed", "ESTALE", 2}, {"threads", "ENOMEM", 0},
-		{"aliases", "ENOMEM", 3200},
+		{"reads-of-one", "ENOMEM", 2048}, {"aliases", "ENOMEM", 3200},
 	} {
 		x := take(t, d, userA, c.thing)
 		if x.errno != c.errno || x.count > c.most || x.count < c.most/4 {
@@ -49,6 +49,16 @@ func TestUserIsRefusedAtItsLimitOfMemoryAndOthersGoOn(t *testing.T) {
 			}
 			return strconv.Itoa(left), left <= cached
 		})
+	}
+}
+
+func TestUserCanLockAllRangesOfAFile(t *testing.T) {
+	t.Parallel()
+	d := startDaemon(t)
+	x := take(t, d, userA, "ranges")
+	defer x.end()
+	if x.count < 4090 || x.errno != "ENOLCK" {
+		t.Errorf("%s after %d byte ranges", x.errno, x.count)
 	}
 }
 
@@ -83,14 +93,15 @@ func TestReloadWithFullMemoryKeepsWaitsAndRemovedFiles(t *testing.T) {
 	})
 }
 
-// The figures of the manual: what a daemon needs by itself, and what the default limits add.
+// The figures of the manual: what a daemon needs by itself, and what the limits of the test add.
 const (
 	ownMemory    = 192 << 20
 	limitsMemory = 4608 << 20
 )
 
 // TestFullLimitsFitIntoTheMemoryOfTheManual fills all limits and saves a snapshot. The limits are
-// the defaults divided by LOCKFS_LIMITS_DIVISOR, which make memory sets to 1.
+// the defaults, with 1 GiB of client memory, divided by LOCKFS_LIMITS_DIVISOR, which make memory
+// sets to 1.
 func TestFullLimitsFitIntoTheMemoryOfTheManual(t *testing.T) {
 	divisor, err := strconv.Atoi(cmp.Or(os.Getenv("LOCKFS_LIMITS_DIVISOR"), "128"))
 	if err != nil {

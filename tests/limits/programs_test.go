@@ -68,22 +68,29 @@ const (
 
 // things take one more of something each.
 var things = map[string]func(i int) error{
-	"descriptors": func(int) error { return open("job", unix.O_RDONLY, nil) },
-	"aliases":     func(i int) error { return open(fmt.Sprintf("job@pr,wait=%ds", i+1), unix.O_PATH, nil) },
-	"streams":     func(int) error { return open(".lockfs/events", unix.O_RDONLY, nil) },
-	"texts":       func(int) error { return open(".lockfs/status", unix.O_RDONLY, nil) },
-	"listings":    func(int) error { return open(".lockfs/held", unix.O_RDONLY|unix.O_DIRECTORY, nil) },
-	"reads":       func(int) error { return open("large", unix.O_RDONLY, readByte) },
-	"writes":      func(i int) error { return open(fmt.Sprint("w", os.Getuid(), ".", i), create, writeBytes(100_000)) },
-	"threads":     func(int) error { return open("held@pr", unix.O_RDONLY, nil) },
-	"locks":       func(int) error { return open("job@nl", unix.O_RDONLY, nil) },
-	"readers":     func(int) error { return open("job@pr", unix.O_RDONLY, nil) },
-	"waiters":     func(int) error { return open("held@pr,async", unix.O_RDONLY, nil) },
-	"orphans":     func(int) error { return open("shared@pr,persistent", unix.O_RDONLY, unix.Close) },
-	"files":       func(i int) error { return unix.Mknod(ownName(i), unix.S_IFREG|0o644, 0) },
-	"file-locks":  func(i int) error { return open(ownName(i), unix.O_RDWR, nil) },
+	"descriptors":  func(int) error { return open("job", unix.O_RDONLY, nil) },
+	"aliases":      func(i int) error { return open(fmt.Sprintf("job@pr,wait=%ds", i+1), unix.O_PATH, nil) },
+	"streams":      func(int) error { return open(".lockfs/events", unix.O_RDONLY, nil) },
+	"texts":        func(int) error { return open(".lockfs/status", unix.O_RDONLY, nil) },
+	"listings":     func(int) error { return open(".lockfs/held", unix.O_RDONLY|unix.O_DIRECTORY, nil) },
+	"reads-of-one": func(int) error { return open("large", unix.O_RDONLY, readByte) },
+	"writes":       func(i int) error { return open(fmt.Sprint("w", os.Getuid(), ".", i), create, writeBytes(100_000)) },
+	"threads":      func(int) error { return open("held@pr", unix.O_RDONLY, nil) },
+	"locks":        func(int) error { return open("job@nl", unix.O_RDONLY, nil) },
+	"readers":      func(int) error { return open("job@pr", unix.O_RDONLY, nil) },
+	"waiters":      func(int) error { return open("held@pr,async", unix.O_RDONLY, nil) },
+	"orphans":      func(int) error { return open("shared@pr,persistent", unix.O_RDONLY, unix.Close) },
+	"files":        func(i int) error { return unix.Mknod(ownName(i), unix.S_IFREG|0o644, 0) },
+	"file-locks":   func(i int) error { return open(ownName(i), unix.O_RDWR, nil) },
 	// The allocator wastes the most with a value of this size.
 	"bytes": func(i int) error { return open(ownName(i), create, thenClose(writeBytes(32<<10+1))) },
+	"reads": func(i int) error {
+		name := fmt.Sprint("v", os.Getuid(), ".", i)
+		return errors.Join(open(name, create, thenClose(writeBytes(100_000))), open(name, unix.O_RDONLY, readByte))
+	},
+	"ranges": func(i int) error {
+		return unix.FcntlFlock(uintptr(records()), unix.F_SETLK, &unix.Flock_t{Type: unix.F_RDLCK, Start: int64(2 * i), Len: 1})
+	},
 	"removed": func(i int) error {
 		name := fmt.Sprint("r", os.Getuid(), ".", i)
 		if err := open(name, create, thenClose(writeBytes(100_000))); err != nil {
@@ -98,6 +105,12 @@ var things = map[string]func(i int) error{
 		})
 	},
 }
+
+// records returns the descriptor of the file whose byte ranges are locked, or -1.
+var records = sync.OnceValue(func() int {
+	fd, _ := unix.Open("job", unix.O_RDONLY, 0)
+	return fd
+})
 
 // threadCounts are the things that several threads take at once. Each of "threads" waits for ever.
 var threadCounts = map[string]int{"threads": 200, "files": dirs, "file-locks": 64, "bytes": 8}

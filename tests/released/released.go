@@ -38,7 +38,7 @@ var (
 // the test.
 func (v Version) BuildProgram(t testing.TB) string {
 	t.Helper()
-	return build(t, extract(t, v.commit), "./cmd/lockfs")
+	return build(t, v.sources(t), "./cmd/lockfs")
 }
 
 // BuildMain builds a main package from files of the present version, with the packages of the
@@ -46,7 +46,7 @@ func (v Version) BuildProgram(t testing.TB) string {
 // program, which is removed at the end of the test.
 func (v Version) BuildMain(t testing.TB, files []string, edits ...Edit) string {
 	t.Helper()
-	dir := extract(t, v.commit)
+	dir := v.sources(t)
 	for _, file := range files {
 		copyFile(t, file, filepath.Join(dir, filepath.Base(file)))
 	}
@@ -54,6 +54,21 @@ func (v Version) BuildMain(t testing.TB, files []string, edits ...Edit) string {
 		e.apply(t, dir)
 	}
 	return build(t, dir, ".")
+}
+
+// Checkout writes the files of the release that match the patterns of git to a new directory, and
+// returns it.
+func (v Version) Checkout(t testing.TB, patterns ...string) string {
+	t.Helper()
+	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), t.TempDir()
+	if out, err := run(top, "git", "cat-file", "-e", v.commit+"^{commit}"); err != nil {
+		t.Fatalf("the released version, commit %.7s, is not in the history of this checkout, so the present version cannot be compared "+
+			"with it; get the whole history with git fetch --unshallow (%s)", v.commit, out)
+	}
+	archive := filepath.Join(dir, "released.tar")
+	mustRun(t, top, "git", append([]string{"archive", "-o", archive, v.commit}, patterns...)...)
+	mustRun(t, dir, "tar", "-xf", archive)
+	return dir
 }
 
 // An Edit replaces a text that a file has once.
@@ -80,18 +95,11 @@ func BuildFaulty(t testing.TB, e Edit) string {
 	return build(t, dir, "./cmd/lockfs")
 }
 
-// extract writes the sources of a commit to a new directory, with the module files of the present
-// version.
-func extract(t testing.TB, commit string) string {
+// sources writes the sources of the release to a new directory, with the module files of the
+// present version.
+func (v Version) sources(t testing.TB) string {
 	t.Helper()
-	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), t.TempDir()
-	if out, err := run(top, "git", "cat-file", "-e", commit+"^{commit}"); err != nil {
-		t.Fatalf("the released version, commit %.7s, is not in the history of this checkout, so the present version cannot be compared "+
-			"with it; get the whole history with git fetch --unshallow (%s)", commit, out)
-	}
-	archive := filepath.Join(dir, "released.tar")
-	mustRun(t, top, "git", "archive", "-o", archive, commit, "cluster", "cmd", "fs", "lockd")
-	mustRun(t, dir, "tar", "-xf", archive)
+	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), v.Checkout(t, "cluster", "cmd", "fs", "lockd")
 	for _, name := range []string{"go.mod", "go.sum"} {
 		copyFile(t, filepath.Join(top, name), filepath.Join(dir, name))
 	}

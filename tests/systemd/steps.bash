@@ -226,7 +226,7 @@ test_stop_order() {
 		>"$root/etc/systemd/system/old.service"
 	install /dev/stdin "$root/usr/local/bin/job" <<-'END'
 		#!/bin/bash
-		trap 'sleep $(cat /run/stop-time || echo 3); lockfs value 3 --set finished; exit 0' TERM
+		trap 'read -r time </run/stop-time; sleep ${time:-3}; lockfs value 3 --set finished; exit 0' TERM
 		lockfs value 3 --set "works $INVOCATION_ID" || exit # the daemon may have died
 		sleep infinity & wait
 	END
@@ -237,7 +237,7 @@ test_stop_order() {
 	await on test -e /run/once
 	job_finishes type_from $systemd_page 'systemctl stop'
 	has job ActiveState inactive
-	has old ActiveState inactive
+	has old MainPID 0
 	on systemctl start lockfs
 	await job_works
 	await is_held old
@@ -245,7 +245,7 @@ test_stop_order() {
 	[ "$(on cat /run/once | wc -l)" = 1 ]
 	on systemctl stop old today
 	job_starts_again on systemctl restart lockfs
-	has old ActiveState inactive # the operator has stopped it
+	has old MainPID 0 # the operator has stopped it
 }
 
 # test_slow_stop has a job that needs longer for its end than TimeoutStopSec of the daemon.

@@ -19,7 +19,15 @@ type Checker struct {
 // OnFile computes the caller's rights on a file, or on the lock file of a directory. The kernel has
 // checked the rights in proven already.
 func (k *Checker) OnFile(c *lockd.Call, n *state.Node, proven Set) Set {
-	file := ownership{perm: ResourcePerm(n), uid: n.UID, gid: n.GID}
+	return k.on(c, ownership{perm: ResourcePerm(n), uid: n.UID, gid: n.GID}, proven)
+}
+
+// MayMakeFilesIn reports whether the caller has write permission for a directory itself.
+func (k *Checker) MayMakeFilesIn(c *lockd.Call, dir *state.Node) bool {
+	return k.on(c, ownershipOf(dir), 0).Include(Write)
+}
+
+func (k *Checker) on(c *lockd.Call, file ownership, proven Set) Set {
 	return rightsOf(file, User{UID: c.UID, GID: c.GID, Groups: func() []uint32 {
 		if process.InOtherNamespace(c.PID) {
 			return nil

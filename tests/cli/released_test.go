@@ -1,0 +1,92 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/released"
+)
+
+// A correction is a line of a released manual or example that the present program does not obey.
+type correction struct {
+	old, new string
+	reason   string // words of UPGRADE.md
+}
+
+var corrections = []correction{
+	{"has format level 2, the newest", "has format level 4, the newest", "A new cluster has the newest level"},
+	{"has format level 3, the newest", "has format level 4, the newest", "A new cluster has the newest level"},
+	{"/db/orders is awaited EX by …\n    held up by", "… waits for EX on /db/orders …\n    blocked by", "The sentences of `lockfs why`"},
+}
+
+func TestCorrectedResultsAreInTheManual(t *testing.T) {
+	text, err := os.ReadFile("../../cluster/UPGRADE.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range corrections {
+		if !strings.Contains(strings.Join(strings.Fields(string(text)), " "), c.reason) {
+			t.Errorf("UPGRADE.md does not say %q", c.reason)
+		}
+	}
+}
+
+// correctedCheckout returns a directory with files of a release, with the corrections.
+func correctedCheckout(t *testing.T, v released.Version, pattern string) string {
+	dir := v.Checkout(t, pattern)
+	err := filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
+		if err != nil || !entry.Type().IsRegular() {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		if err != nil {
+			return err
+		}
+		corrected := string(text)
+		for _, c := range corrections {
+			corrected = strings.ReplaceAll(corrected, c.old, c.new)
+		}
+		return os.WriteFile(path, []byte(corrected), 0)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// TestReleasedManuals is TestManual for the manual of each release, with the present program. A
+// page that several versions share runs once.
+func TestReleasedManuals(t *testing.T) {
+	needFUSE(t)
+	seen := map[string]bool{}
+	for _, p := range manualPages(t, "../..") {
+		seen[fmt.Sprint(p)] = true
+	}
+	for _, v := range slices.Backward(released.All) {
+		for name, p := range manualPages(t, correctedCheckout(t, v, "*.md")) {
+			if !seen[fmt.Sprint(p)] {
+				seen[fmt.Sprint(p)] = true
+				t.Run(v.Name+"/"+name, func(t *testing.T) { t.Parallel(); runPage(t, p) })
+			}
+		}
+	}
+}
+
+func TestReleasedExamples(t *testing.T) {
+	needFUSE(t)
+	for _, v := range released.All {
+		t.Run(v.Name, func(t *testing.T) {
+			t.Parallel()
+			run := exec.Command(filepath.Join(correctedCheckout(t, v, "examples"), "examples/run.sh"))
+			run.Env = append(os.Environ(), "LOCKFS_BIN="+filepath.Join(publicBinary(t), "lockfs"))
+			if out, err := run.CombinedOutput(); err != nil {
+				t.Errorf("%v\n%s", err, out)
+			}
+		})
+	}
+}
