@@ -59,6 +59,10 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	if _, listed := m.replica.view().Host(m.id()); !listed && req.Host != m.id() {
 		return refuse(replication.EncodeError(fmt.Errorf("%w: this host has just created the cluster", replication.ErrNoLeader)))
 	}
+	// The new host would take the other copy for this one. After NAME_TAKEN it asks again.
+	if g := m.roster.gossip; g != nil && g.IsCopy() && req.Host != m.id() {
+		return refuse(refusal(clusterpb.ErrorKind_NAME_TAKEN, "several hosts still have copies of one data directory; start all but one of them with --reset"))
+	}
 	if e := m.checkAdmissible(req); e != nil {
 		return refuse(e)
 	}

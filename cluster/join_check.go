@@ -44,7 +44,7 @@ type Returner struct {
 
 // CheckJoin returns an error if a host with this configuration could not join the cluster of
 // Config.ClusterID, of which peers are members. For a Returner, ErrRemoved says that it is no member
-// any more, and ErrCopied that another daemon runs with its ID. CheckJoin changes nothing.
+// any more, and ErrCopied that it is a copy of another host. CheckJoin changes nothing.
 func CheckJoin(ctx context.Context, config Config, self Returner, peers []Peer) error {
 	c := config.withDefaults()
 	c.Logger = slog.New(slog.DiscardHandler)
@@ -58,7 +58,7 @@ func CheckJoin(ctx context.Context, config Config, self Returner, peers []Peer) 
 		return err
 	}
 	id := self.ID
-	if err := cmp.Or(checkIsNoCopy(ctx, port, self, members), c.checkJoinsAs(id, members)); err != nil {
+	if err := cmp.Or(c.checkIsNoCopy(ctx, port, self, members), c.checkJoinsAs(id, members)); err != nil {
 		return err
 	}
 	var alive, gossipAddresses []string
@@ -151,10 +151,16 @@ func explainJoinDial(address string, err error) error {
 	return &kindError{ErrRefused, refused.Error()}
 }
 
-// checkIsNoCopy returns an error if another daemon than this host's own answers with its ID.
-func checkIsNoCopy(ctx context.Context, port *wire.Port, self Returner, members *clusterpb.HostsAnswer) error {
+// checkIsNoCopy returns an error if another daemon than this host's own answers with its ID,
+// or if the member with that ID has both another name and another address.
+func (c Config) checkIsNoCopy(ctx context.Context, port *wire.Port, self Returner, members *clusterpb.HostsAnswer) error {
 	for _, h := range members.Hosts {
-		if h.Host == self.ID && h.Address != self.Address && runsAt(ctx, port, h.Host, h.Address) {
+		switch {
+		case h.Host != self.ID || h.Address == self.Address:
+		case h.Name != c.Name && h.Address != cmp.Or(c.Advertise, c.Bind):
+			return &kindError{ErrCopied, fmt.Sprintf("the data directory is that of the host %s at %s; if this machine is a copy of it, "+
+				"give --reset to join as a new host; if it takes its place, give --name %[1]s", printable(h.Name), printable(h.Address))}
+		case runsAt(ctx, port, h.Host, h.Address):
 			return &kindError{ErrCopied, fmt.Sprintf("the data directory is a copy of that of the host %s, which runs at %s; "+
 				"give --reset to join as a new host", printable(h.Name), printable(h.Address))}
 		}

@@ -258,7 +258,7 @@ test_slow_stop() {
 # test_failed_start lets the first start of the daemon fail, while the job waits for it.
 test_failed_start() {
 	on systemctl stop job lockfs
-	on systemd-run --unit port perl -MIO::Socket -e '$s = IO::Socket::INET->new(LocalAddr => "127.0.0.1:7420", Listen => 1, ReuseAddr => 1); sleep'
+	on systemd-run --unit port perl -MIO::Socket -e '@s = IO::Socket::INET->new(LocalAddr => "127.0.0.1:7420", Listen => 1, ReuseAddr => 1); sleep'
 	await prints :7420 ss -ltn src 127.0.0.1
 	fails on systemctl start job
 	on systemctl stop port

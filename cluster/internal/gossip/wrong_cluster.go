@@ -49,6 +49,12 @@ func (g *Gossip) WrongCluster() string {
 	return ""
 }
 
+// IsCopy reports whether WrongCluster says that this host is a copy of another one.
+func (g *Gossip) IsCopy() bool {
+	s := g.check.stranger.Load()
+	return s != nil && s.kind == original
+}
+
 // Checked returns a channel that is closed once WrongCluster has its first result.
 func (g *Gossip) Checked() <-chan struct{} { return g.check.done }
 

@@ -46,11 +46,27 @@ ssh host1 lockfs ready
 echo "- the copy of a member joins with --reset, and its original stays"
 ssh host3 systemctl stop lockfs
 copy host3 host5
-exits 65 ssh host5 lockfs join --reset invitation 2>said
-prints 'if this machine is a copy of that member, start the original' cat said
+refuses 65 'that of the host host3 at' host5 'lockfs join invitation'
 start host3
-refuses 65 'a copy of that of the host host3' host5 'lockfs join invitation'
+refuses 65 'a copy of that of the host host3' host5 'lockfs join --name host3 invitation'
 ssh host5 lockfs join --reset invitation
 await counts 4 alive host1
 hold host3
 release host5
+
+echo "- copies that are reset one after the other end in one cluster"
+for n in 1 2 3 5; do ssh host$n systemctl stop lockfs; done
+for n in 1 2; do copy host4 host$n; done
+for n in 1 2 4; do
+	printf '%s\n' "bind = '10.0.0.$n'" "join = ['10.0.0.1', '10.0.0.2', '10.0.0.4']" "secret-file = '/etc/lockfs/lockfs.secret'" \
+		>host$n/etc/lockfs/lockfs.cluster.toml
+	ssh host$n systemctl start --no-block lockfs
+done
+for n in 1 2; do
+	for copy in $n 4; do await prints 'copies of one data directory' status host$copy join-error; done
+	ssh host$n 'systemctl stop lockfs; rm -rf /var/lib/lockfs/*; systemctl start --no-block lockfs'
+	[ $n = 2 ] || await prints 'still have copies' status host1 waits-for
+done
+await counts 3 alive host4
+hold host1
+release host4
