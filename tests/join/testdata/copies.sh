@@ -67,6 +67,7 @@ for n in 1 2; do
 	ssh host$n 'systemctl stop lockfs; rm -rf /var/lib/lockfs/*; systemctl start --no-block lockfs'
 	[ $n = 2 ] || await prints 'still have copies' status host1 waits-for
 done
+for n in 1 2 4; do await ssh host$n lockfs ready; done
 await counts 3 alive host4
 hold host1
 release host4
