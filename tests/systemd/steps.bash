@@ -226,7 +226,7 @@ test_stop_order() {
 		>"$root/etc/systemd/system/old.service"
 	install /dev/stdin "$root/usr/local/bin/job" <<-'END'
 		#!/bin/bash
-		trap 'read -r time </run/stop-time; sleep ${time:-3}; lockfs value 3 --set finished; exit 0' TERM
+		trap 'trap "" TERM; read -r time </run/stop-time; sleep ${time:-3}; lockfs value 3 --set finished; exit 0' TERM
 		lockfs value 3 --set "works $INVOCATION_ID" || exit # the daemon may have died
 		sleep infinity & wait
 	END
