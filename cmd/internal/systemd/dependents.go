@@ -154,7 +154,11 @@ func startDependents() error {
 	}
 	// One by one, since a unit may be gone. A unit whose stop is under way stays stopped.
 	for _, name := range slices.Compact(slices.Sorted(strings.FieldsSeq(string(text)))) {
-		_, startErr := systemctl("start", "--no-block", "--job-mode=fail", "--", name)
+		verb := "start"
+		if strings.HasSuffix(name, ".path") { // systemd may have started it on the mount of a dead daemon
+			verb = "restart"
+		}
+		_, startErr := systemctl(verb, "--no-block", "--job-mode=fail", "--", name)
 		err = errors.Join(err, startErr)
 	}
 	return errors.Join(err, os.Remove(stoppedFile))
