@@ -146,6 +146,7 @@ func (h *handle) close() {
 		owners, h.work.rangeOwners = h.work.rangeOwners, nil
 	}
 	h.mu.Unlock()
+	h.endKeeping()
 	h.fs.dropHandleRanges(h.ino, owners)
 	if h.rights.Include(rights.LocksBarred) {
 		h.fs.openNodes.CountBarred(h.ino, -1)

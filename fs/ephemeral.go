@@ -2,7 +2,10 @@ package fs
 
 import (
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -35,6 +38,46 @@ func isUnlockedEphemeral(v *state.View, n *state.Node) bool {
 		return false
 	}
 	return true
+}
+
+// precedesEphemeralFlock reports whether the flags of an open show a program that is about to lock
+// an ephemeral file by another call, as flock(1) does.
+func (f *FS) precedesEphemeralFlock(n *state.Node, flags int) bool {
+	v := f.host.View()
+	// a program that writes a file in the view posix may not want to lock it
+	return flags&unix.O_CREAT != 0 && isEphemeral(v, n) && !f.options.Restrictions.ReadOnly &&
+		(flags&unix.O_ACCMODE == unix.O_RDONLY || !isUnlockedEphemeral(v, n))
+}
+
+// keepForFlock keeps an ephemeral file from the open that makes it until its first lock. Otherwise
+// the end of another lock would delete it in between. It returns false if that has happened already.
+func (h *handle) keepForFlock(c *lockd.Call, in *fuse.OpenIn) bool {
+	n := h.currentNode()
+	if n == nil || !isEphemeral(h.fs.host.View(), n) || h.isBarredReader() {
+		return true
+	}
+	c.ParkOnce()
+	if flags, _ := process.OpenFlags(in.Pid); !h.fs.precedesEphemeralFlock(n, int(flags)) {
+		return true
+	}
+	kept, exists := h.fs.keepFile(c, h.ino)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.ensureWork().kept = kept
+	return exists
+}
+
+// endKeeping ends keepForFlock.
+func (h *handle) endKeeping() {
+	var kept *keptFile
+	h.mu.Lock()
+	if h.work != nil {
+		kept, h.work.kept = h.work.kept, nil
+	}
+	h.mu.Unlock()
+	if kept != nil {
+		kept.release()
+	}
 }
 
 // wouldDeleteReadOnly reports whether a lock through the handle would delete its file, though the

@@ -85,6 +85,7 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 		r.Flags, r.ResumeWithin = queue.NoQueue, 0
 	}
 	if h.hasOwnMode() {
+		h.warnOfFlockAfterWrite()
 		r.Mode = modes.convert
 		err := h.convert(c, r, false)
 		if err == nil && in.Lk.Typ == syscall.F_UNLCK {
@@ -93,6 +94,15 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 		return status(err, forFlock)
 	}
 	return status(h.flockPlain(c, r), forFlock)
+}
+
+// warnOfFlockAfterWrite names the cure for a script that was written for a disk, once for a mount.
+func (h *handle) warnOfFlockAfterWrite() {
+	if h.lock.Mode() == queue.PW && !nodeid.IsAlias(h.nodeID()) && !h.fs.rules.commitsAtOnce && !h.fs.hasWarnedOfFlock.Swap(true) {
+		h.fs.log.Warn("a program calls flock(2) on a file that it has opened for writing, as in `( flock -n 9 ) 9>FILE`; in the view lock "+
+			"the open has waited already, so -n and -w have no effect; use a mount of the view posix for it, or lockfs run",
+			"path", h.fs.host.View().Path(h.ino))
+	}
 }
 
 // checkFlock returns the error if the handle has no permission for a plain flock(2). In the view

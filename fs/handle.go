@@ -78,6 +78,8 @@ type handleWork struct {
 	// owners that took byte-range locks through this handle and have not closed it yet
 	rangeOwners []uint64
 
+	kept *keptFile // see keepForFlock
+
 	invalidatesAtClose bool // see ioc.IvClose
 }
 
@@ -152,6 +154,9 @@ func (h *handle) noteGrant() {
 	h.endPartialRead()
 	known := h.holder != 0
 	h.mu.Unlock()
+	if h.lock.Mode() != queue.None {
+		h.endKeeping()
+	}
 	if known || !writes {
 		return
 	}

@@ -285,23 +285,34 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 // the file in use. It returns false if the file was removed before. made says that the call has
 // made the file.
 func (f *FS) keepUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
-	// a lock would delete that file, even if its open is refused
-	if _, repeated := f.staleCalls.get(h.Pid); !repeated || n.Dir || !made && isUnlockedEphemeral(f.host.View(), n) {
+	if _, repeated := f.staleCalls.get(h.Pid); !repeated || n.Dir {
 		return true
 	}
 	flags, known := process.OpenFlags(h.Pid)
 	access := flags & unix.O_ACCMODE
-	if !known || flags&unix.O_EXCL != 0 && !made || access > unix.O_RDWR || f.rules.openModes[access] == queue.None {
+	if !known || flags&unix.O_EXCL != 0 && !made || access > unix.O_RDWR {
 		return true
 	}
-	kept := new(keptFile)
-	r := lockd.Request{Ino: n.Ino, Mode: queue.NL, Flags: queue.Expedite, Wait: staleCallTime}
-	if err := f.host.Lock(f.call(h, nil), &kept.lock, r); err != nil {
-		return !errors.Is(err, state.NotFound)
+	// a lock would delete that file, even if its open is refused
+	locks := f.rules.openModes[access] != queue.None && (made || !isUnlockedEphemeral(f.host.View(), n))
+	if !locks && !f.precedesEphemeralFlock(n, int(flags)) {
+		return true
+	}
+	kept, exists := f.keepFile(f.call(h, nil), n.Ino)
+	if kept != nil {
+		f.staleCalls.keepFile(h.Pid, kept)
+	}
+	return exists
+}
+
+// keepFile takes NL on a file, for staleCallTime at most. kept is nil if that fails.
+func (f *FS) keepFile(c *lockd.Call, ino uint64) (kept *keptFile, exists bool) {
+	kept = new(keptFile)
+	if err := f.host.Lock(c, &kept.lock, lockd.Request{Ino: ino, Mode: queue.NL, Flags: queue.Expedite, Wait: staleCallTime}); err != nil {
+		return nil, !errors.Is(err, state.NotFound)
 	}
 	kept.limitTime(f.host)
-	f.staleCalls.keepFile(h.Pid, kept)
-	return true
+	return kept, true
 }
 
 // checkKernelDirs checks that the kernel has the same directories under some names as the tree has

@@ -36,6 +36,7 @@ var computedXattrs = []computedXattr{
 		return strconv.Itoa(f.summarizeLocks(c, n.Ino).holders)
 	}},
 	{"mode", func(f *FS, c *lockd.Call, n *state.Node) string { return f.summarizeLocks(c, n.Ino).mode.String() }},
+	{"obstacles", func(f *FS, _ *lockd.Call, n *state.Node) string { return f.describeObstacles(n) }},
 	{"token", func(f *FS, c *lockd.Call, n *state.Node) string {
 		return strconv.FormatUint(f.summarizeLocks(c, n.Ino).token, 10)
 	}},
@@ -48,6 +49,28 @@ var computedXattrs = []computedXattr{
 	{"waiters", func(f *FS, c *lockd.Call, n *state.Node) string {
 		return strconv.Itoa(f.summarizeLocks(c, n.Ino).waiters)
 	}},
+}
+
+// maxObstacles bounds the hosts that describeObstacles names.
+const maxObstacles = 16
+
+// describeObstacles returns a line for each thing that a request for EX would wait for, apart from
+// processes: a lock delay, and the other hosts that have the resource or a directory above it.
+func (f *FS) describeObstacles(n *state.Node) (text string) {
+	v, count := f.host.View(), 0
+	if at := v.FindLockDelay(n.Ino, queue.EX); at != 0 {
+		text = "lock-delay=1\n"
+	}
+	for mode := queue.EX; n != nil; n, mode = v.Node(n.Parent), mode.Intent() {
+		for x := range v.HostLocks(n.Ino) {
+			if host := v.HostOf(x.Session); host != "" && x.Session != f.host.Session() && x.Mode != queue.None && !queue.Compatible(x.Mode, mode) {
+				if text, count = text+"host="+host+"\n", count+1; count == maxObstacles {
+					return text
+				}
+			}
+		}
+	}
+	return text
 }
 
 // lockSummary describes the locks of a resource on all hosts.

@@ -21,8 +21,13 @@ type waitLimits struct {
 	cancel  <-chan struct{} // then ErrInterrupted
 	// if the caller gives up, its lock excludes others until the fate of the command is known
 	holdsLock bool
-	keep      bool // the command stays in the queue when its caller gives up
+	// the wait ends with ErrInterrupted if the caller cannot exit because of it
+	endsWithCaller bool
+	keep           bool // the command stays in the queue when its caller gives up
 }
+
+// callerInterval is the time between two looks at a caller that waits.
+const callerInterval = 100 * time.Millisecond
 
 // execute proposes a command and waits for the answer. x says what else matters about the command,
 // such as its lock.
@@ -64,16 +69,26 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 		return Result{}, err
 	}
 	c.ParkOnce()
-	select {
-	case <-done:
-		return x.Answer()
-	case <-timeout:
-		err = ErrNoQuorum
-		if needsSpace(cmd) && p.cfg.Log.Room() != nil {
-			err = ErrNoSpace
+	for err == nil {
+		var look <-chan time.Time
+		if limits.endsWithCaller && c != nil && c.PID != 0 {
+			look = time.After(callerInterval)
 		}
-	case <-limits.cancel:
-		err = ErrInterrupted
+		select {
+		case <-done:
+			return x.Answer()
+		case <-timeout:
+			err = ErrNoQuorum
+			if needsSpace(cmd) && p.cfg.Log.Room() != nil {
+				err = ErrNoSpace
+			}
+		case <-limits.cancel:
+			err = ErrInterrupted
+		case <-look:
+			if caller, _ := p.cfg.Processes.Look(c.PID); caller.IsDoomed {
+				err = ErrInterrupted
+			}
+		}
 	}
 	p.mu.Lock()
 	defer p.unlock()
@@ -149,7 +164,12 @@ func needsSpace(cmd *statepb.Command) bool {
 // time of 0 means the present time. The caller may reuse the command as soon as Execute returns. If
 // the state refuses the command, the error is its state.Code, and the result is set even then.
 func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
-	return h.proposer.execute(c, cmd, &pendingCommand{}, waitLimits{timeout: h.cfg.OpTimeout})
+	limits := waitLimits{timeout: h.cfg.OpTimeout}
+	switch cmd.Op.(type) {
+	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_Barrier: // the steps before a request for a lock
+		limits.endsWithCaller = true
+	}
+	return h.proposer.execute(c, cmd, &pendingCommand{}, limits)
 }
 
 // Barrier waits until this host has applied all entries that a majority had stored before the call.

@@ -27,7 +27,7 @@ func noticesCommand() *cobra.Command {
 waits for the lock (the blocking AST of VMS), the lock was granted, lost or chosen to break a deadlock, or the value changed.
 When the lock is released or converted to a weaker mode, its blocking notices are dropped. Processes that share the descriptor
 share the queue: each notice goes to one of them.`,
-		Example: `  exec 9<>/locks/a
+		Example: `  exec 9<>/locks/a || exit
   lockfs notices 9 -w 60 && exec 9>&-    # release when another request waits`,
 		Args: argumentCount(1, 1, "FD"),
 		Annotations: exitCodes("0   at least one notice was printed", "1   there was none", "64  wrong usage, or FD is not open",

@@ -68,7 +68,7 @@ func newRoot(commands ...*cobra.Command) *cobra.Command {
 are the value block of the resource. Opening a file requests a lock, closing it releases the lock.
 
   lockfs mount /locks &              one host, no other set-up
-  exec 9<>/locks/orders              EX, waits until granted
+  exec 9<>/locks/orders || exit      EX, waits until granted
   flock -n /locks/nightly ./job.sh   the real flock(1)
   cat /locks/orders                  the value, never waits
 

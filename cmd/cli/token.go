@@ -21,7 +21,7 @@ func tokenCommand() *cobra.Command {
 on all hosts and across restarts. Send the token with each request to a third party, which refuses a request whose token
 is lower than the highest it has seen. With --sequencer, token prints the sequencer of the lock (path, mode and token in
 one word) for lockfs check.`,
-		Example: `  exec 9<>/locks/a
+		Example: `  exec 9<>/locks/a || exit
   curl -H "Lock-Token: $(lockfs token 9)" …
   lockfs check "$(lockfs token 9 --sequencer)"`,
 		Args: argumentCount(1, 1, "FD"),

@@ -25,7 +25,7 @@ func valueCommand() *cobra.Command {
 With --set it replaces the whole value and commits it at once; that needs PW or EX. VALUE is stored as it is, without a
 newline; with - the value is read from standard input. A value is invalid if its last writer died. value prints it too,
 with a warning.`,
-		Example: `  exec 9<>/locks/a
+		Example: `  exec 9<>/locks/a || exit
   lockfs value 9 --set v42
   lockfs value 9`,
 		Args: argumentCount(1, 1, "FD"),

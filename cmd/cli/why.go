@@ -62,12 +62,13 @@ For a persistent slot, why names the host that has left it, and says if that hos
 
 // A lockSituation is everything that can block a request for one resource.
 type lockSituation struct {
-	Path    string         `json:"path"`
-	Bytes   []byte         `json:"path-bytes,omitempty"` // see control.NonUTF8
-	Held    []control.Lock `json:"held"`
-	Waiting []control.Lock `json:"waiting"`
-	Above   []control.Lock `json:"above"` // locks on the directories above it
-	Below   []control.Lock `json:"below"` // locks below it, if it is a directory
+	Path     string         `json:"path"`
+	Bytes    []byte         `json:"path-bytes,omitempty"` // see control.NonUTF8
+	Held     []control.Lock `json:"held"`
+	Waiting  []control.Lock `json:"waiting"`
+	Above    []control.Lock `json:"above"` // locks on the directories above it
+	Below    []control.Lock `json:"below"` // locks below it, if it is a directory
+	Obstacle string         `json:"obstacle,omitempty"`
 
 	mount      control.Mount
 	allWaiting []control.Lock // all waiting requests of the tree
@@ -86,7 +87,7 @@ func findBlockers(op, path string) (r lockSituation, err error) {
 	}
 	m, rel := about.mount, about.path
 	r = lockSituation{Path: "/" + rel, Bytes: control.NonUTF8("/" + rel), fault: m.NoContact(), Above: []control.Lock{}, Below: []control.Lock{}}
-	r.mount = m
+	r.mount, r.Obstacle = m, m.Obstacle(m.PathInMount(rel), false)
 	if about.isDir {
 		if r.Below, err = m.Held(rel); err != nil {
 			return r, exit.Of(op, path, err)
@@ -138,7 +139,9 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 	for _, l := range r.Below {
 		fmt.Fprintf(b, "%s below it %s\n", output.Printable(l.Path), r.describeHeld(now, l))
 	}
-	if r.isFree() {
+	if r.isFree() && r.Obstacle != "" {
+		fmt.Fprintf(b, "%s is held by no process, but %s\n", path, r.Obstacle)
+	} else if r.isFree() {
 		fmt.Fprintf(b, "%s is free\n", path)
 	}
 	return b.Flush()

@@ -1,6 +1,7 @@
 package run
 
 import (
+	"errors"
 	"runtime"
 
 	"golang.org/x/sys/unix"
@@ -47,7 +48,9 @@ func WithSignalsBlocked[T any](f func() (T, error)) (v T, err error) {
 		if err = unix.PthreadSigmask(unix.SIG_BLOCK, &all, &before); err != nil {
 			return
 		}
-		v, err = f()
+		for v, err = f(); errors.Is(err, unix.EINTR); { // the process was stopped, as by Ctrl-Z
+			v, err = f()
+		}
 		// cannot fail: it is what was set before
 		_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
 	}()

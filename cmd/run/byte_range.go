@@ -1,6 +1,7 @@
 package run
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -71,8 +72,10 @@ func noBytesError(dir string) error {
 // openForRange returns a descriptor with a lock in NL, and with the access mode that fcntl(2)
 // demands.
 func (o *options) openForRange(file string) (int, error) {
-	fd, err := lockfile.Open(file, unix.O_NONBLOCK)
-	if err != nil {
+	fd, err := o.openInTime(func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
+	if errors.Is(err, errNoAnswer) {
+		return 0, o.requestError(file, err)
+	} else if err != nil {
 		return 0, fileError(file, err)
 	}
 	if o.requestedMode() == queue.EX {
@@ -81,14 +84,19 @@ func (o *options) openForRange(file string) (int, error) {
 		if control.IsAlias(file + "@nl") { // in this view an open for writing would take EX
 			name += "@nl"
 		}
-		if fd, err = WithSignalsBlocked(func() (int, error) { return unix.Open(name, unix.O_RDWR|unix.O_CLOEXEC, 0) }); err != nil {
+		fd, err = o.openInTime(func() (int, error) {
+			return WithSignalsBlocked(func() (int, error) { return unix.Open(name, unix.O_RDWR|unix.O_CLOEXEC, 0) })
+		})
+		if errors.Is(err, errNoAnswer) {
+			return 0, o.requestError(file, err)
+		} else if err != nil {
 			return 0, openError(file, err)
 		} else if name != file {
 			return fd, nil
 		}
 	}
 	if _, err := WithSignalsBlocked(func() (ioc.Request, error) {
-		return ioc.Lock(fd, ioc.Request{Mode: uint32(queue.NL), Flags: ioc.Expedite, Wait: o.waiting.Limit})
+		return ioc.Lock(fd, ioc.Request{Mode: uint32(queue.NL), Flags: ioc.Expedite, Wait: cmp.Or(o.waiting.left(), o.waiting.tryLimit())})
 	}); err != nil {
 		return 0, o.requestError(file, err)
 	}
@@ -107,7 +115,7 @@ func (o *options) lockRange(fd int, name string) error {
 	if o.waiting.NoWait {
 		command = unix.F_OFD_SETLK
 	} else if o.waiting.Limit > 0 {
-		o.timeLimit = time.After(o.waiting.Limit)
+		o.timeLimit = time.After(o.waiting.left())
 	}
 	if _, err := WithSignalsBlocked(cancellable(&o.cancellation, func() (any, error) {
 		return nil, unix.FcntlFlock(uintptr(fd), command, &lock)

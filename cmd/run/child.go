@@ -19,6 +19,8 @@ import (
 func (o *options) runCommand(path string, argv []string) error {
 	acquire := o.acquireLock
 	switch {
+	case o.oncePer != 0:
+		return o.runOncePer(path, argv)
 	case o.unlock:
 		return executeUnlocked(path, argv)
 	case o.byteRange.isWanted:

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/run/internal/period"
 	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -19,8 +20,10 @@ If PATH does not exist, run creates it. If PATH is a directory, run locks the di
 
 While run waits for the lock, it prints the holders to standard error, for the first time after one second.
 
-CMD runs in a process group of its own. run forwards HUP INT QUIT TERM CONT to the whole group and other signals to CMD.
-Ctrl-C and Ctrl-Z reach CMD and also the script that calls run. If the caller ignores HUP or INT, CMD ignores them too;
+With --once-per, CMD starts at most once in each PERIOD, on the host that asks first. The others exit with 0. The value of
+PATH records the start. A command that fails is not repeated.
+
+Ctrl-C and Ctrl-Z work as under flock(1). A signal to run reaches CMD once. If the caller ignores HUP or INT, CMD ignores them too;
 any other signal CMD must ignore by itself.
 
 If the lock is lost, run ends CMD and all its descendants before the next holder starts: it sends the signal of --on-loss,
@@ -77,6 +80,7 @@ func newCommand() (*cobra.Command, *options) {
 		Short: "run a command under a lock, as flock(1) does",
 		Long:  runHelp,
 		Example: `  lockfs run -n /locks/nightly ./nightly.sh             # as flock -n
+  lockfs run --once-per 1d /locks/backup -- backup      # in the crontab of every host
   lockfs run -m pr -w 5 /locks/db/orders -- report      # shared, waits at most 5 s
   lockfs run --on-blocking USR1 /locks/batch -- batch   # batch gets USR1 when another request waits
   lockfs run /locks/a -c 'echo $LOCKFS_TOKEN'
@@ -89,7 +93,7 @@ func newCommand() (*cobra.Command, *options) {
   69   CMD cannot be executed, or PATH is not in a lockfs mount
   71   out of memory or descriptors
   73   PATH cannot be created
-  74   the lock was lost and CMD was ended`},
+  74   the lock was lost and CMD was ended; with --once-per also: the cluster has no majority`},
 		Args: func(cmd *cobra.Command, args []string) error {
 			// a variable that is not set does not mean the working directory
 			if len(args) == 0 || args[0] == "" {
@@ -118,6 +122,10 @@ func newCommand() (*cobra.Command, *options) {
 	o.byteRange.register(f)
 	addFlockSpellings(cmd, o)
 	f.Var(slotsFlag{&o.slots}, "slots", "run at most `N` commands at a time under the directory DIR")
+	f.Func("once-per", "start CMD at most once in each `PERIOD` in the cluster: 5m, 1h, 1d, 1w, month", func(s string) (err error) {
+		o.oncePer, err = period.Parse(s)
+		return err
+	})
 	f.BoolVarP(&o.unlock, "unlock", "u", false, "with FD: release its lock; with CMD: take none")
 	f.BoolVar(&o.reentrant, "reentrant", false, "join the lock if the caller holds it already")
 	o.waiting.Register(f)

@@ -23,6 +23,7 @@ type cancellation struct {
 	isCatching bool
 	caught     os.Signal        // nil: none
 	timeLimit  <-chan time.Time // ends a wait that has no limit of its own; nil: none
+	isTimeOver bool
 }
 
 // errCancelled says that a signal has ended run before it started its command.
@@ -77,7 +78,7 @@ func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, erro
 		close(returned)
 		if <-ended; err != nil && c.isCancelled() {
 			err = errCancelled
-		} else if errors.Is(err, unix.EINTR) && c.timeLimit != nil {
+		} else if errors.Is(err, unix.EINTR) && c.isTimeOver {
 			err = unix.ETIMEDOUT
 		}
 		return v, err
@@ -125,6 +126,7 @@ func (c *cancellation) interruptAfterSignal(thread int, returned <-chan struct{}
 		case c.caught = <-signals:
 			signals = nil
 		case <-c.timeLimit:
+			c.isTimeOver = true
 		case <-again:
 		case <-returned:
 			return

@@ -2,7 +2,7 @@
 // command ends, as flock(1) does. It adds the six modes, request flags and tokens. It also reacts
 // to two events that flock(1) ignores: another request waits for the lock, and the lock is lost.
 //
-//	open PATH ─► request the lock ─► start CMD in its own process group ─► exit code of CMD
+//	open PATH ─► request the lock ─► start CMD ─► exit code of CMD
 //	                                    ▲
 //	signals to run ─────────────────────┤ forwarded
 //	poll(2) POLLPRI: a request waits ───┤ signal of --on-blocking
@@ -23,5 +23,6 @@
 //     internal/supervise
 //   - --reentrant: reentrant.go, enclosing_runs.go
 //   - --persistent, --adopt: persistent.go, delayed_signals.go
+//   - --once-per: once_per.go; the rules are in package internal/period
 //   - --slots: semaphore.go; the algorithm is in package fs/client
 package run

@@ -50,6 +50,9 @@ func describeBlockers(path string) string {
 	if fault := m.NoContact(); fault != "" {
 		return "but " + fault
 	}
+	if obstacle := m.Obstacle(path, false); obstacle != "" {
+		return "since " + obstacle
+	}
 	if !isCrowded(m) {
 		if l, ok := m.RequestOf(rel, os.Getpid()); ok && len(l.BlockedBy()) > 0 {
 			return "blocked by " + output.Printable(joinNames(l.BlockedBy())) + adviseOnOrphan(m, rel)
@@ -145,11 +148,35 @@ func joinNames(names []string) string {
 
 // noContact returns Mount.NoContact for a path, or for an inherited descriptor as exit.FD names it.
 func noContact(path string) string {
+	return askMount(path, func(m control.Mount, _ string) string { return m.NoContact() })
+}
+
+// explainRefusal says why a lock was not granted, or returns "" if that is due to a holder.
+func explainRefusal(path string, isUnanswered bool) string {
+	return askMount(path, func(m control.Mount, path string) string {
+		if fault := m.NoContact(); fault != "" {
+			return fault
+		}
+		return m.Obstacle(path, isUnanswered)
+	})
+}
+
+// askTime limits askMount. Its lookups wait while the cluster is asked for a new name.
+const askTime = 500 * time.Millisecond
+
+// askMount returns what ask says of a name as noContact takes it.
+func askMount(path string, ask func(m control.Mount, path string) string) string {
 	if fd, is := strings.CutPrefix(path, "FD "); is {
 		path, _ = os.Readlink("/proc/self/fd/" + fd) // "" if it is closed
 	}
-	if m, _, err := control.Locate("run", path); path != "" && err == nil {
-		return m.NoContact()
+	text, err := within(askTime, func() (string, error) {
+		if m, _, err := control.Locate("run", path); path != "" && err == nil {
+			return ask(m, path), nil
+		}
+		return "", nil
+	})
+	if err != nil {
+		return control.NoAnswer
 	}
-	return ""
+	return text
 }

@@ -101,7 +101,7 @@ func (o *options) lockByFlock(fd int, info ioc.Info) (ioc.Request, error) {
 	if o.waiting.NoWait {
 		how |= unix.LOCK_NB
 	} else if o.waiting.Limit > 0 {
-		o.timeLimit = time.After(o.waiting.Limit)
+		o.timeLimit = time.After(o.waiting.left())
 	}
 	return WithSoloThread(fd, cancellable(&o.cancellation, func() (ioc.Request, error) {
 		if info.State == ioc.Held && queue.Mode(info.Mode) != queue.EX {

@@ -48,7 +48,6 @@ func (o *options) acquireLock(path string) (heldLock, error) {
 	if err != nil {
 		return heldLock{}, err
 	}
-	began := time.Now()
 	stop := o.reportHolders(path, func() string {
 		if blockers := describeBlockers(path); blockers != "" {
 			return fmt.Sprintf("%v, %s", o.requestedMode(), blockers)
@@ -107,8 +106,8 @@ func (o *options) tryOpenAndLock(path string) (int, ioc.Request, error) {
 	if o.isAdoption() {
 		open = lockfile.OpenExisting
 	}
-	fd, err := open(path, 0)
-	if o.isAdoption() && errors.Is(err, unix.ENOENT) {
+	fd, err := o.openInTime(func() (int, error) { return open(path, 0) })
+	if o.isAdoption() && errors.Is(err, unix.ENOENT) || errors.Is(err, errNoAnswer) {
 		return 0, ioc.Request{}, o.requestError(path, err)
 	}
 	if isRefusedOpen(err) && (o.requestedMode().Writes() || o.requestedMode() == queue.CW) {
@@ -166,7 +165,7 @@ func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	case o.waiting.NoWait:
 		flags |= unix.O_NONBLOCK
 	case o.waiting.Limit > 0:
-		name += ",wait=" + o.waiting.Limit.String()
+		name += ",wait=" + o.waiting.left().Round(time.Microsecond).String()
 	}
 	fd, err := WithSignalsBlocked(cancellable(&o.cancellation, func() (int, error) { return unix.Open(name, flags, 0) }))
 	if err != nil {

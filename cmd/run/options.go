@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/run/internal/period"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -24,6 +25,9 @@ type options struct {
 	request     RequestFlags
 	ttl         time.Duration
 	slots       int // --slots; 0 if it is not given
+
+	oncePer       period.Period // 0 if --once-per is not given
+	isQuietIfBusy bool          // the caller reports a lock that is not granted
 
 	reentrant bool
 	byteRange byteRange
@@ -64,6 +68,9 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 	}
 	if len(rest) > 0 && rest[0] == "--" {
 		rest = rest[1:]
+	}
+	if err := o.checkOncePer(o.shell != nil || len(rest) > 0); err != nil {
+		return nil, err
 	}
 	_, err := strconv.Atoi(strings.TrimSpace(args[0]))
 	isNumber := err == nil
@@ -108,7 +115,7 @@ func (o *options) requestedMode() queue.Mode {
 
 // lockRequest returns the request for the lock.
 func (o *options) lockRequest() ioc.Request {
-	r := ioc.Request{Mode: uint32(o.requestedMode()), Flags: o.request.Bits(), Wait: o.waiting.Limit, TTL: o.ttl}
+	r := ioc.Request{Mode: uint32(o.requestedMode()), Flags: o.request.Bits(), Wait: o.waiting.left(), TTL: o.ttl}
 	if o.waiting.NoWait {
 		r.Flags, r.Wait = r.Flags|ioc.NoQueue, 0
 	}

@@ -34,7 +34,7 @@ func (o *options) checkPersistence() error {
 func (o *options) requestError(path string, err error) error {
 	e := exit.Of("run", path, err)
 	switch {
-	case errors.Is(err, errCancelled):
+	case errors.Is(err, errCancelled), o.isQuietIfBusy && isBusy(err):
 		return err
 	case o.isAdoption() && errors.Is(err, unix.ENOENT):
 		e.What, e.Do = "there is no orphan lock to adopt", "omit --adopt to take a new lock"

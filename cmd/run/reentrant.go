@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -21,6 +22,7 @@ import (
 // JoinOrLock returns a descriptor with EX on path, as `lockfs run --reentrant` gets it. Messages
 // name the command op.
 func JoinOrLock(op, path string, waiting WaitFlags) (fd int, err error) {
+	began = time.Now() // the command may have read its input for long
 	o := options{commandName: op, waiting: waiting}
 	h, err := o.joinOrAcquireLock(path)
 	if errors.Is(err, unix.EACCES) { // as on a sticky directory of another user

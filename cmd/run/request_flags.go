@@ -2,6 +2,7 @@ package run
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"time"
@@ -23,6 +24,60 @@ type WaitFlags struct {
 	ConflictCode uint8         // -E
 }
 
+// began is when the command has started. Its waits count from then.
+var began = time.Now()
+
+// tryTime is about how long the daemon waits for other hosts to answer a try.
+const tryTime = 950 * time.Millisecond
+
+// left returns how long a request may still wait. 0 means no limit.
+func (w WaitFlags) left() time.Duration {
+	if w.Limit == 0 {
+		return 0
+	}
+	return max(w.Limit-time.Since(began), min(w.Limit, minWait))
+}
+
+// tryLimit returns the time of a try under -n, and otherwise 0.
+func (w WaitFlags) tryLimit() time.Duration {
+	if w.NoWait {
+		return tryTime
+	}
+	return 0
+}
+
+// minWait is left to a request whose earlier steps have used up -w.
+const minWait = 100 * time.Millisecond
+
+// errNoAnswer ends a step before the request for the lock, under -n or -w.
+var errNoAnswer = fmt.Errorf("%s: %w", control.NoAnswer, unix.ETIMEDOUT)
+
+// openInTime limits the making of a file, which needs the cluster, by -n and -w. It always gives it
+// the time of a try. The call goes on until the process exits.
+func (o *options) openInTime(open func() (int, error)) (int, error) {
+	if !o.waiting.NoWait && o.waiting.Limit == 0 {
+		return open()
+	}
+	return within(max(o.waiting.left(), tryTime), open)
+}
+
+// within returns errNoAnswer if a call takes longer than a time.
+func within[T any](limit time.Duration, call func() (T, error)) (none T, err error) {
+	var v T
+	result := make(chan error, 1)
+	go func() {
+		var err error
+		v, err = call()
+		result <- err
+	}()
+	select {
+	case err := <-result:
+		return v, err
+	case <-time.After(limit):
+		return none, errNoAnswer
+	}
+}
+
 // Register adds the flags to fs.
 func (w *WaitFlags) Register(fs *pflag.FlagSet) {
 	fs.BoolVarP(&w.NoWait, "nonblock", "n", false, "fail at once instead of waiting")
@@ -38,7 +93,8 @@ func (w *WaitFlags) Register(fs *pflag.FlagSet) {
 // the exit code is that of -E.
 func (w WaitFlags) Error(op, path string, err error) error {
 	if isBusy(err) {
-		if fault := noContact(path); fault != "" {
+		isUnanswered := errors.Is(err, errNoAnswer) || w.NoWait && time.Since(began) > tryTime
+		if fault := explainRefusal(path, isUnanswered); fault != "" {
 			output.Linef(os.Stderr, "lockfs: %s %s: not granted: %s", op, path, fault)
 			return exit.Status(int(w.ConflictCode))
 		}

@@ -24,13 +24,18 @@ func (o *options) acquireSlot(dir string) (heldLock, error) {
 	if err != nil {
 		return heldLock{}, err
 	}
-	ctx := context.Background()
-	if o.waiting.Limit > 0 {
-		limited, cancel := context.WithTimeout(ctx, o.waiting.Limit)
-		defer cancel()
-		ctx = limited
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	if o.waiting.NoWait {
+		// The tries of many slots may take longer, if their last holders do not answer.
+		defer time.AfterFunc(tryTime, func() {
+			if _, err := within(askTime, func() (int, error) { return unix.Getxattr(dir, state.XattrSlots, nil) }); err != nil || noContact(dir) != "" {
+				cancel()
+			}
+		}).Stop()
+	} else if o.waiting.Limit > 0 {
+		defer time.AfterFunc(o.waiting.left(), cancel).Stop()
 	}
-	began := time.Now()
 	stop := o.reportHolders(dir, func() string { return fmt.Sprintf("one of %d slots, %s", o.slots, describeSlotHolders(dir)) })
 	ctx, stopWatching := o.withCancellation(ctx)
 	l, err := client.LockSlot(ctx, dir, o.slots, o.lockRequest().Flags)
@@ -74,7 +79,7 @@ func (o *options) slotError(dir string, err error) error {
 			Do: fmt.Sprintf("its owner or root can set it: setfattr -n %s -v %d %s", state.XattrSlots, o.slots, dir)}
 	case errors.Is(err, client.ErrView):
 		return exit.Usagef("run", "--slots needs a mount with the view lock or posix; %s is in a mount with the view dlmfs", dir)
-	case errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, context.Canceled):
 		return o.waiting.Error("run", dir, unix.ETIMEDOUT)
 	case o.isAdoption() && isFileError(err) && !errors.Is(err, unix.ENOENT):
 		// The exit code of a failed open would say that this host has no slot.

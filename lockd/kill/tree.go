@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -59,6 +60,18 @@ func (t *Tree) Signal(sig unix.Signal) {
 	// first, since a parent that dies of the signal hides its children
 	t.walk(nil, nil)
 	t.walk(func(p *Process) { _ = p.signal(sig) }, nil) // Survivors tells of refusals
+}
+
+// SignalOwnGroup is Signal for the members that are in the process group of the caller.
+func (t *Tree) SignalOwnGroup(sig unix.Signal) {
+	groupIn := func(status fields) string { return strings.Split(status.text("NSpgid"), "\t")[0] }
+	own := groupIn(readFields(unix.AT_FDCWD, "/proc/self/status"))
+	t.walk(nil, nil)
+	t.walk(func(p *Process) {
+		if groupIn(p.status()) == own {
+			_ = p.signal(sig) // as kill(2) does for a group
+		}
+	}, nil)
 }
 
 // End kills the members and waits until all are dead, all others refuse the signal, or ctx ends. It

@@ -16,6 +16,7 @@ type stat struct {
 	ppid     uint32
 	flags    uint64
 	start    uint64 // clock ticks since boot
+	pending  uint64 // signals of this thread
 	exitCode uint64
 }
 
@@ -25,6 +26,7 @@ const (
 	fieldPPID     = 4
 	fieldFlags    = 9
 	fieldStart    = 22
+	fieldPending  = 31
 	fieldExitCode = 52
 )
 
@@ -71,6 +73,8 @@ func (st *stat) parse(text []byte) error {
 			st.flags, _ = parseNumber(word)
 		case fieldStart:
 			st.start, _ = parseNumber(word)
+		case fieldPending:
+			st.pending, _ = parseNumber(word)
 		case fieldExitCode:
 			st.exitCode, _ = parseNumber(word)
 		}

@@ -15,13 +15,14 @@ import (
 // A correction is a line of a released manual or example that the present program does not obey.
 type correction struct {
 	old, new string
-	reason   string // words of UPGRADE.md
+	reason   string // words of UPGRADE.md; empty for a mistake of the page
 }
 
 var corrections = []correction{
 	{"has format level 2, the newest", "has format level 4, the newest", "A new cluster has the newest level"},
 	{"has format level 3, the newest", "has format level 4, the newest", "A new cluster has the newest level"},
 	{"/db/orders is awaited EX by …\n    held up by", "… waits for EX on /db/orders …\n    blocked by", "The sentences of `lockfs why`"},
+	{"$ exec 9<&-; wait\n", "$ exec 9<&-; wait $!\n", ""}, // with every version that waits for the daemon too
 }
 
 func TestCorrectedResultsAreInTheManual(t *testing.T) {

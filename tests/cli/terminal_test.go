@@ -178,14 +178,12 @@ func TestTerminal(t *testing.T) {
 	w.exitShell(d)
 }
 
-// TestTerminalFollowsTheCommand checks commands that leave the process group that they were given.
-func TestTerminalFollowsTheCommand(t *testing.T) {
+// TestCtrlCFollowsTheCommand checks commands that leave the process group of the terminal.
+func TestCtrlCFollowsTheCommand(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	for _, wrapper := range []string{" timeout 1000", " setsid"} {
-		w.typeText("lockfs run " + lock + wrapper + lineReader + "\r")
+		w.typeText("lockfs run " + lock + wrapper + ` sh -c 'echo now he""re; exec sleep 1000'` + "\r")
 		w.awaitText("now here\r\n")
-		w.typeText("hello\r")
-		w.awaitText("got hello\r\n")
 		w.typeText("\x03") // Ctrl-C
 		w.awaitText("prompt> ")
 		w.typeText("echo code $?\r")
@@ -229,8 +227,7 @@ func TestTerminalInBackground(t *testing.T) {
 func TestTerminalAfterStopAndKill(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	pidFile := filepath.Join(t.TempDir(), "pid")
-	// run may continue it at its start
-	w.typeText("lockfs run " + lock + " sh -c 'echo $$ >" + pidFile + "; while :; do kill -STOP $$; done'\r")
+	w.typeText("lockfs run " + lock + " sh -c 'echo $$ >" + pidFile + "; kill -STOP 0'\r")
 	w.awaitText("Stopped")
 	w.awaitText("prompt> ")
 	w.typeText("kill -KILL $(<" + pidFile + "); flock " + lock + " echo is fr''ee\r")
@@ -244,7 +241,6 @@ func TestTerminalAfterStopAndKill(t *testing.T) {
 // command.
 func TestTerminalOfScript(t *testing.T) {
 	w, lock, d := promptWithLock(t)
-	// with and without the terminal lent to the command
 	for _, end := range []string{"", " | cat"} {
 		w.typeText("bash -c 'for i in 1 2; do lockfs run " + lock + ` bash -c "echo now he""re; sleep 60"; echo went "on"; done'` + end + "\r")
 		w.awaitText("now here\r\n")

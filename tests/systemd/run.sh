@@ -15,7 +15,7 @@ arch=$(go env GOHOSTARCH) || exit 1
 main() {
 	mkdir -p "$dir" || exit 1
 	step tools install_packages systemd-container
-	step debian make_debian "$dir/root.tar" dbus,e2fsprogs,iproute2,mount,procps,systemd,systemd-sysv
+	step debian make_debian "$dir/root.tar" cron,dbus,e2fsprogs,iproute2,mount,procps,systemd,systemd-sysv
 	step packages build_versions
 	step root unpack_root
 	trap 'remove_cgroup "lockfs-systemd-$$"; rm -rf "$root"' EXIT

@@ -6,7 +6,7 @@ run_steps() {
 	local name
 	for name in install upgrade stop_drains reload stop_in_reload bad_settings from_a_shell going_back \
 		policy released_units sandboxes private_mount stop_order slow_stop restart own_end failed_start path_unit crash hang reboot \
-		after_reboot no_majority removal invite failed_join join late_address changed_address reboot_in_turn witness; do
+		after_reboot no_majority removal invite failed_join join late_address changed_address once_per reboot_in_turn witness; do
 		step "$name" eval "set -x; test_$name"
 	done
 }
@@ -513,6 +513,21 @@ test_changed_address() {
 	await prints 'no such address: 10.0.0.11' on lockfs ready
 	on sed -i 's/"10.0.0.11"/"10.0.0.1"/' /etc/lockfs/lockfs.cluster.toml
 	on systemctl restart lockfs
+}
+
+# test_once_per lets cron, a timer and the other host ask for one job in two minutes. The line for
+# cron is that of the README, with a shorter period.
+test_once_per() {
+	local job=/usr/local/bin/backup
+	printf '#!/bin/sh\necho "$1 $(date +%%R)" >>/run/backups\n' | install /dev/stdin "$root$job"
+	sed -n 's/^0 3 \(.*--once-per\) 1d\(.*\)/* * \1 1m\2 cron/p' README.md | grep . | on crontab -
+	await prints cron on cat /run/backups
+	[ -z "$(on_peer run --once-per 1m /run/host2/backup echo twice)" ]
+	on crontab -r
+	on systemd-run --unit backup --on-calendar '*:*:0/5' --timer-property AccuracySec=1 lockfs run --once-per 1m /locks/backup -- $job timer
+	await prints timer on cat /run/backups
+	on systemctl stop backup.timer
+	[ "$(on cat /run/backups | cut -d' ' -f2 | uniq | wc -l)$(on cat /run/backups | wc -l)" = 22 ]
 }
 
 # test_reboot_in_turn types the recipe for reboots. The other host sees the slot until the machine

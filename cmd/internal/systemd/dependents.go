@@ -16,7 +16,8 @@ import (
 // can do the first by itself, but then forgets the unit. It also forgets the units that wait for a
 // daemon whose start fails once. So lockfs.service does both, and keeps their names in between.
 
-// stoppedFile has the names of the units to start again, one on each line.
+// stoppedFile has the names of the units to start again, one on each line, with its
+// UnitFileState.
 const stoppedFile = "/run/lockfs-dependents"
 
 // DependentsCommand returns `lockfs dependents`, which is for lockfs.service alone.
@@ -72,7 +73,7 @@ func stopDependents(mounts []string) error {
 	var up []string
 	for _, u := range units {
 		if job := jobOf[u["Id"]]; job != "stop" && u.shouldRun(job == "start" || job == "restart") {
-			remembered += u["Id"] + "\n"
+			remembered += u["Id"] + " " + u["UnitFileState"] + "\n"
 		}
 		if u.isUp() {
 			up = append(up, u["Id"])
@@ -90,7 +91,7 @@ func stopDependents(mounts []string) error {
 func findDependents(mounts []string) (found []unit, err error) {
 	seen := append([]string{"lockfs.service"}, mounts...)
 	for next := mounts; len(next) > 0; {
-		properties := "--property=Id,ActiveState,SubState,Type," + strings.Join(dependencyKinds, ",")
+		properties := "--property=Id,ActiveState,SubState,Type,UnitFileState," + strings.Join(dependencyKinds, ",")
 		text, err := systemctl(slices.Concat([]string{"show", properties, "--"}, next)...)
 		if err != nil {
 			return nil, err
@@ -153,7 +154,11 @@ func startDependents() error {
 		return err
 	}
 	// One by one, since a unit may be gone. A unit whose stop is under way stays stopped.
-	for _, name := range slices.Compact(slices.Sorted(strings.FieldsSeq(string(text)))) {
+	for _, line := range slices.Compact(slices.Sorted(strings.Lines(string(text)))) {
+		name, was, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if state, _ := systemctl("show", "--value", "--property=UnitFileState", "--", name); was == "enabled" && state == "disabled\n" {
+			continue // the operator has done that since
+		}
 		verb := "start"
 		if strings.HasSuffix(name, ".path") { // systemd may have started it on the mount of a dead daemon
 			verb = "restart"

@@ -2,8 +2,6 @@ package supervise
 
 import (
 	"errors"
-	"os"
-	"os/signal"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -19,60 +17,14 @@ func ExecuteFile(binary string, argv []string, start func(binary string, argv []
 	return err
 }
 
-// forwardedSignals are the signals that both processes forward to the command. The value is true
-// for signals that end a process: they go to the whole process group, as from a terminal.
-var forwardedSignals = map[os.Signal]bool{
-	unix.SIGHUP: true, unix.SIGINT: true, unix.SIGQUIT: true, unix.SIGTERM: true,
-	unix.SIGUSR1: false, unix.SIGUSR2: false, unix.SIGALRM: false, unix.SIGWINCH: false,
-}
-
-// notifyForwarded relays the forwarded signals to a channel, except those that the caller ignores.
-func notifyForwarded(signals chan<- os.Signal) {
-	for sig := range forwardedSignals {
-		if !signal.Ignored(sig) {
-			signal.Notify(signals, sig)
-		}
-	}
-}
-
-// A command is the PID of the command.
-type command int
-
-// forward sends a signal that this process received to the command.
-func (c command) forward(sig os.Signal) {
-	if toGroup, isListed := forwardedSignals[sig]; toGroup || !isListed {
-		c.signalGroup(sig.(unix.Signal))
-	} else {
-		signalProcess(int(c), sig.(unix.Signal))
-	}
-}
-
-// group returns the present process group of the command, which may have made its own one. It
-// returns 0 if the command has ended, or has joined the group of this process.
-func (c command) group() int {
-	if group, err := unix.Getpgid(int(c)); err == nil && group != unix.Getpgrp() {
-		return group
-	}
-	return 0
-}
-
-// signalGroup sends a signal to the process group of the command.
-func (c command) signalGroup(sig unix.Signal) {
-	if group := c.group(); group != 0 {
-		signalProcess(-group, sig)
-	} else {
-		signalProcess(int(c), sig)
-	}
-}
-
-// signalProcess sends a signal to a process, or to the group -pid if pid is negative, or to this
-// process's own group if it is 0. It ignores errors: the process may already have ended.
+// signalProcess sends a signal to a process, or to the group -pid if pid is negative. It ignores
+// errors: the process may already have ended.
 func signalProcess(pid int, sig unix.Signal) { _ = unix.Kill(pid, sig) }
 
 // awaitChild is wait4(2) for one child.
-func awaitChild(pid, options int) (status syscall.WaitStatus) {
+func awaitChild(pid int) (status syscall.WaitStatus) {
 	for {
-		if _, err := syscall.Wait4(pid, &status, options, nil); !errors.Is(err, syscall.EINTR) {
+		if _, err := syscall.Wait4(pid, &status, 0, nil); !errors.Is(err, syscall.EINTR) {
 			return status
 		}
 	}

@@ -3,6 +3,7 @@ package supervise
 import (
 	"errors"
 	"fmt"
+	"os"
 	"strconv"
 	"syscall"
 	"time"
@@ -28,7 +29,8 @@ type Job struct {
 	OnBlocking   unix.Signal   // 0: none
 	Grace        time.Duration // DefaultGrace, or the time between OnLoss and SIGKILL
 
-	lease lease.Reading // before the start
+	lease       lease.Reading // before the start
+	sharesGroup bool          // the command stays in the process group of the caller
 }
 
 // DefaultGrace is the Grace that depends on the session.
@@ -84,8 +86,8 @@ func (j *Job) awaitLease() (err error) {
 
 // reaperArgs returns the command line of the reaper. Its environment is that of the command.
 func (j *Job) reaperArgs(socket int) []string {
-	numbers := fmt.Sprintln(socket, j.FD, j.ClosesFD, j.IsJoined, j.EndsChildren, int(j.OnLoss), int(j.OnBlocking), int64(j.Grace),
-		int64(j.lease.Asked), int64(j.lease.Deadline), int64(j.lease.SessionTTL))
+	numbers := fmt.Sprintln(socket, j.FD, j.ClosesFD, j.IsJoined, j.EndsChildren, j.sharesGroup, int(j.OnLoss), int(j.OnBlocking),
+		int64(j.Grace), int64(j.lease.Asked), int64(j.lease.Deadline), int64(j.lease.SessionTTL))
 	return append([]string{reaperName, numbers[:len(numbers)-1], j.Binary}, j.Argv...)
 }
 
@@ -95,8 +97,8 @@ func parseReaperArgs(args []string) (j *Job, socket int, err error) {
 		return nil, 0, errors.New("only lockfs run starts this process")
 	}
 	j = &Job{Binary: args[2], Argv: args[3:]}
-	_, err = fmt.Sscan(args[1], &socket, &j.FD, &j.ClosesFD, &j.IsJoined, &j.EndsChildren, &j.OnLoss, &j.OnBlocking, &j.Grace,
-		&j.lease.Asked, &j.lease.Deadline, &j.lease.SessionTTL)
+	_, err = fmt.Sscan(args[1], &socket, &j.FD, &j.ClosesFD, &j.IsJoined, &j.EndsChildren, &j.sharesGroup, &j.OnLoss, &j.OnBlocking,
+		&j.Grace, &j.lease.Asked, &j.lease.Deadline, &j.lease.SessionTTL)
 	return j, socket, err
 }
 
@@ -111,7 +113,7 @@ type messageKind byte
 const (
 	started    messageKind = 'b' // the command has started, with this PID
 	notStarted messageKind = 'f' // with this errno
-	stopped    messageKind = 's' // the command was stopped by this signal
+	signalled  messageKind = 's' // the sender has had this signal
 	ended      messageKind = 'e' // the command has ended by itself, with this wait status
 	losing     messageKind = 'l' // the grace begins, for this lossCause; the only one to the reaper
 	killed     messageKind = 'k' // the reaper has done its killing, and this many processes survive
@@ -123,10 +125,17 @@ type peer int
 // send sends a message. It ignores errors: receive tells of the end of the other process.
 func (p peer) send(kind messageKind, number int) {
 	flags := unix.MSG_NOSIGNAL
-	if kind == losing {
+	if kind == losing || kind == signalled {
 		flags |= unix.MSG_DONTWAIT // nothing may delay the killing
 	}
 	for errors.Is(unix.Send(int(p), strconv.AppendInt([]byte{byte(kind)}, int64(number), 10), flags), unix.EINTR) {
+	}
+}
+
+// sendSignals tells the other process of each signal of a channel.
+func (p peer) sendSignals(signals <-chan os.Signal) {
+	for sig := range signals {
+		p.send(signalled, int(sig.(unix.Signal)))
 	}
 }
 

@@ -25,8 +25,12 @@ import (
 // `pkill -KILL lockfs` leaves a process that ends the command.
 const reaperName = "run-reaper"
 
-// init turns a process that Run started into the reaper.
+// init turns a process that Run started into the reaper or the listener.
 func init() {
+	if os.Args[0] == listenerName {
+		listen()
+		os.Exit(0)
+	}
 	if os.Args[0] != reaperName {
 		return
 	}
@@ -43,7 +47,6 @@ func init() {
 type reaper struct {
 	job        *Job
 	supervisor peer
-	command    command
 	guard      *groupGuard
 
 	signals    chan os.Signal
@@ -62,6 +65,7 @@ func (r *reaper) run() {
 		r.supervisor.send(notStarted, int(errno))
 		return
 	}
+	go r.supervisor.sendSignals(r.signals)
 	kill.DeclareWatcher()
 	r.messages = r.supervisor.receive()
 	var losses <-chan loss
@@ -72,10 +76,6 @@ func (r *reaper) run() {
 	results := make(chan syscall.WaitStatus, 1)
 	for {
 		select {
-		case sig := <-r.signals:
-			if r.commandEnd != nil {
-				r.command.forward(sig)
-			}
 		case <-r.childExits:
 			reapReparented()
 		case status := <-r.commandEnd:
@@ -108,7 +108,7 @@ func (r *reaper) run() {
 
 // start starts the command, and the thread that waits for it.
 func (r *reaper) start() (err error) {
-	_ = os.WriteFile("/proc/self/comm", []byte(reaperName), 0) // else lists of processes show "exe"
+	setProcessName(reaperName)
 	unix.CloseOnExec(int(r.supervisor))
 	if r.job.ClosesFD {
 		unix.CloseOnExec(r.job.FD)
@@ -126,46 +126,44 @@ func (r *reaper) start() (err error) {
 	r.commandEnd = end
 	go func() {
 		runtime.LockOSThread()
-		err := r.forkCommand()
+		pid, err := r.forkCommand()
 		if result <- err; err == nil {
-			end <- r.awaitCommand()
+			r.job.actAlone()
+			end <- awaitChild(pid)
 		}
 	}()
 	return <-result
 }
 
-// forkCommand starts the command in a new process group.
-func (r *reaper) forkCommand() error {
-	group, err := newProcessGroup()
-	if err != nil {
-		return err
-	}
-	defer awaitChild(group, 0)
-	r.guard.setGroup(group)
-	attr := &syscall.ProcAttr{
-		Env: os.Environ(), Files: []uintptr{0, 1, 2},
-		Sys: &syscall.SysProcAttr{Setpgid: true, Pgid: group, Pdeathsig: unix.SIGKILL},
-	}
-	return ExecuteFile(r.job.Binary, r.job.Argv, func(binary string, argv []string) error {
-		pid, err := syscall.ForkExec(binary, argv, attr)
-		if err == nil {
-			r.command = command(pid)
-			r.supervisor.send(started, pid)
+// forkCommand starts the command, in another process group than the one that the reaper then has.
+func (r *reaper) forkCommand() (pid int, err error) {
+	sys := &syscall.SysProcAttr{Setpgid: !r.job.sharesGroup, Pdeathsig: unix.SIGKILL}
+	if sys.Setpgid {
+		if sys.Pgid, err = newProcessGroup(); err != nil {
+			return 0, err
 		}
+		defer awaitChild(sys.Pgid)
+		r.guard.setGroup(sys.Pgid)
+	}
+	early := len(r.signals) // too early for the command
+	err = ExecuteFile(r.job.Binary, r.job.Argv, func(binary string, argv []string) (err error) {
+		pid, err = syscall.ForkExec(binary, argv, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: sys})
 		return err
 	})
-}
-
-// awaitCommand tells the supervisor of each stop of the command, and returns its end.
-func (r *reaper) awaitCommand() syscall.WaitStatus {
-	r.job.actAlone()
-	for {
-		status := awaitChild(int(r.command), unix.WUNTRACED)
-		if !status.Stopped() {
-			return status
-		}
-		r.supervisor.send(stopped, int(status.StopSignal()))
+	if err != nil {
+		return 0, err
 	}
+	for range early {
+		sig := (<-r.signals).(unix.Signal)
+		signalProcess(pid, sig)
+		r.supervisor.send(signalled, int(sig))
+	}
+	if r.job.sharesGroup {
+		// A group of its own in this session would let Ctrl-Z stop a run that leads the session.
+		_, _ = unix.Setsid() // cannot fail, as this process leads no group
+	}
+	r.supervisor.send(started, pid)
+	return pid, nil
 }
 
 // actAlone tells the daemon that this process releases nothing while the calling thread waits for
@@ -222,10 +220,6 @@ func (r *reaper) askAllToEnd(limit <-chan struct{}) *kill.Tree {
 func (r *reaper) awaitAll(limit <-chan struct{}) {
 	for reapReparented(); hasChildren(); reapReparented() {
 		select {
-		case sig := <-r.signals:
-			if r.commandEnd != nil {
-				r.command.forward(sig)
-			}
 		case <-r.childExits:
 		case <-r.commandEnd:
 			r.commandEnd = nil

@@ -27,21 +27,24 @@ type Lock interface {
 	LossReason() string
 }
 
-// A supervisor starts the reaper, forwards signals, lends the command the terminal, and kills the
-// command if the reaper does not.
+// A supervisor starts the reaper, forwards signals, and kills the command if the reaper does not.
 type supervisor struct {
 	job  *Job
 	lock Lock
-	tty  *terminal
 
 	reaper     peer
 	reaperPID  int
 	reaperExit chan syscall.WaitStatus
 	tree       *kill.Tree
-	command    command // 0: not started yet
+	command    int // PID; 0: not started yet
 
-	loss        loss // zero: none
-	interrupted bool // this process received SIGINT
+	signals  chan os.Signal
+	listener listener
+	filter   signalFilter
+
+	loss         loss // zero: none
+	interrupted  bool // this process received SIGINT
+	endsBySIGINT bool
 }
 
 // Run runs a job and returns its exit status as an error. If isStarted is false, the command has
@@ -51,19 +54,28 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 	if err := job.prepare(); err != nil {
 		return false, err
 	}
-	s := &supervisor{job: job, lock: lock, tty: openTerminal()}
+	job.sharesGroup = hasTerminal()
+	s := &supervisor{job: job, lock: lock, signals: signals, filter: signalFilter{due: make(chan *receipt)}}
 	notifyForwarded(signals)
-	signal.Notify(signals, unix.SIGCONT)
-	// A command that has the terminal gets SIGTSTP from it. commandStopped then sends the signal to
-	// this process, which must stop.
-	if s.tty.fd >= 0 && !s.tty.lendsAtStart && !signal.Ignored(unix.SIGTSTP) {
-		signal.Notify(signals, unix.SIGTSTP)
+	if job.sharesGroup {
+		s.listener, err = startListener()
 	}
-	if err := s.startReaper(); err != nil {
+	if err == nil {
+		err = s.startReaper()
+	}
+	if err != nil {
+		s.listener.stop()
 		return false, &exit.Error{Op: "run", Path: job.Path, What: "cannot start the process that watches the command: " + err.Error(),
 			Code: exit.OS, Err: err}
 	}
-	return s.supervise(signals)
+	isStarted, err = s.supervise()
+	s.listener.stop()
+	if s.endsBySIGINT {
+		signal.Reset(unix.SIGINT)
+		signalProcess(os.Getpid(), unix.SIGINT)
+		select {}
+	}
+	return isStarted, err
 }
 
 // prepare announces the grace, and waits until there is time to start the command.
@@ -104,7 +116,7 @@ func (s *supervisor) startReaper() error {
 	s.tree = descendants()
 	self := s.tree.Parents
 	if hasChildren() && self != nil {
-		s.tree.Spared = self[0].Children() // of the program that this process was before execve(2)
+		s.tree.Spared = self[0].Children() // the listener, and those from before execve(2)
 	}
 	s.reaper, s.reaperExit = peer(ends[0]), make(chan syscall.WaitStatus, 1)
 	result := make(chan error)
@@ -114,11 +126,11 @@ func (s *supervisor) startReaper() error {
 		s.reaperPID, err = syscall.ForkExec("/proc/self/exe", s.job.reaperArgs(ends[1]), &syscall.ProcAttr{
 			Env: s.job.Env, Files: []uintptr{0, 1, 2},
 			// a stopped reaper must act then
-			Sys: &syscall.SysProcAttr{Setpgid: true, Pdeathsig: unix.SIGCONT},
+			Sys: &syscall.SysProcAttr{Setpgid: !s.job.sharesGroup, Pdeathsig: unix.SIGCONT},
 		})
 		if result <- err; err == nil {
 			s.job.actAlone()
-			s.reaperExit <- awaitChild(s.reaperPID, 0)
+			s.reaperExit <- awaitChild(s.reaperPID)
 		}
 	}()
 	if err := <-result; err != nil {
@@ -131,17 +143,12 @@ func (s *supervisor) startReaper() error {
 	return nil
 }
 
-// stopBeforeKill is how long the job goes on after SIGSTOP has stopped the command. A fence or
-// another run stops the processes that it is about to kill, which is no reason to stop their job.
-const stopBeforeKill = time.Second
-
 // supervise is the loop of the supervisor.
-func (s *supervisor) supervise(signals <-chan os.Signal) (isStarted bool, err error) {
+func (s *supervisor) supervise() (isStarted bool, err error) {
 	messages := s.reaper.receive()
 	losses, lose := s.job.watchLoss()
-	var forwarded <-chan os.Signal
+	var signals <-chan os.Signal
 	var blocked, killTime <-chan struct{}
-	var staysStopped <-chan time.Time
 	for {
 		select {
 		case m, isAlive := <-messages:
@@ -152,17 +159,14 @@ func (s *supervisor) supervise(signals <-chan os.Signal) (isStarted bool, err er
 				s.awaitReaper()
 				return false, s.job.startError(unix.Errno(m.number))
 			case m.kind == started:
-				s.command, forwarded = command(m.number), signals
-				s.tty.commandStarted(s.command)
+				s.command, signals = m.number, s.signals
 				kill.DeclareWatcher()
 				// otherwise the notices are left for the command, which shares the descriptor
 				if s.job.OnBlocking != 0 {
 					blocked = s.lock.Blocked()
 				}
-			case m.kind == stopped && unix.Signal(m.number) == unix.SIGSTOP:
-				staysStopped = time.After(stopBeforeKill)
-			case m.kind == stopped && s.loss.cause == 0:
-				s.tty.commandStopped(unix.Signal(m.number))
+			case m.kind == signalled:
+				s.filter.add(byReaper, unix.Signal(m.number))
 			case m.kind == losing:
 				s.loss.cause = cmp.Or(s.loss.cause, lossCause(m.number))
 				lose(s.loss.cause)
@@ -174,16 +178,19 @@ func (s *supervisor) supervise(signals <-chan os.Signal) (isStarted bool, err er
 			case m.kind == ended:
 				return true, s.commandEnded(syscall.WaitStatus(m.number))
 			}
-		case <-staysStopped:
-			if s.loss.cause == 0 {
-				s.tty.commandStopped(unix.SIGSTOP)
+		case sig := <-signals:
+			s.interrupted = s.interrupted || sig == unix.SIGINT
+			s.filter.add(bySupervisor, sig.(unix.Signal))
+		case m, isAlive := <-s.listener.messages:
+			if isAlive {
+				s.filter.add(byListener, unix.Signal(m.number))
+			} else {
+				s.listener.messages = nil
 			}
-		case sig := <-forwarded:
-			s.forward(sig)
+		case r := <-s.filter.due:
+			s.forward(r)
 		case <-blocked:
-			signalProcess(int(s.command), s.job.OnBlocking)
-		case <-s.tty.checkTime:
-			s.tty.followCommand()
+			signalProcess(s.command, s.job.OnBlocking)
 		case l := <-losses:
 			killTime = s.handleLoss(l)
 		case <-killTime:
@@ -192,13 +199,18 @@ func (s *supervisor) supervise(signals <-chan os.Signal) (isStarted bool, err er
 	}
 }
 
-// forward sends a signal that this process received to the command.
-func (s *supervisor) forward(sig os.Signal) {
-	s.interrupted = s.interrupted || sig == unix.SIGINT
-	if sig == unix.SIGCONT {
-		s.tty.continueCommand()
-	} else {
-		s.command.forward(sig)
+// forward sends a signal to the command, unless that has had it. No signal goes to the caller.
+func (s *supervisor) forward(r *receipt) {
+	group, err := unix.Getpgid(s.command)
+	isInOwnGroup := group == unix.Getpgrp()
+	switch {
+	case !s.filter.settle(r, isInOwnGroup) || err != nil || s.command == 0:
+	case !forwardedSignals[r.sig]:
+		signalProcess(s.command, r.sig)
+	case isInOwnGroup:
+		s.tree.SignalOwnGroup(r.sig)
+	default:
+		signalProcess(-group, r.sig)
 	}
 }
 
@@ -238,7 +250,6 @@ func (s *supervisor) describe(cause lossCause) string {
 // reportLoss prints that the command was ended. It does so before it waits for the reaper, whose
 // exit hangs while the daemon is stopped.
 func (s *supervisor) reportLoss(survivors []kill.Survivor) error {
-	s.tty.takeBack()
 	outcome := " was ended"
 	if survivors != nil {
 		outcome = " was not ended completely"
@@ -261,7 +272,9 @@ func (s *supervisor) reaperDied() error {
 	if s.loss.cause != 0 {
 		return s.reportLoss(survivors)
 	}
-	s.tty.takeBack()
+	if s.noteInterrupt(status); s.endsBySIGINT { // Ctrl-C during its start
+		return nil
+	}
 	code := cmp.Or(exitCode(status), exit.Software)
 	exit.Report(os.Stderr, &exit.Error{Op: "run", Path: s.job.Path,
 		What: fmt.Sprintf("its process %s has died with status %d, so %s was killed", reaperName, code, s.job.Argv[0])})
@@ -276,19 +289,25 @@ func (s *supervisor) awaitReaper() syscall.WaitStatus {
 	return status
 }
 
-// commandEnded returns the exit status of the command. If SIGINT ended it, this process ends by it,
-// too.
-func (s *supervisor) commandEnded(status syscall.WaitStatus) error {
-	hadTerminal := s.tty.takeBack()
-	s.awaitReaper()
-	if status.Signaled() && status.Signal() == unix.SIGINT {
-		switch {
-		case s.interrupted:
-			s.tty.endBySIGINT(os.Getpid())
-		case hadTerminal:
-			s.tty.endBySIGINT(0)
-		}
+// noteInterrupt decides whether this process ends by SIGINT, as flock(1) does after Ctrl-C. bash
+// goes on with its script after a command that merely exits. So a script in this process group gets
+// no exit code of a command that has failed after Ctrl-C.
+func (s *supervisor) noteInterrupt(status syscall.WaitStatus) {
+	if !s.job.sharesGroup || exitCode(status) == 0 {
+		return
 	}
+	signal.Stop(s.signals) // it waits for the signals that are on their way
+	for range len(s.signals) {
+		s.interrupted = <-s.signals == unix.SIGINT || s.interrupted
+	}
+	callersGroup, _ := unix.Getpgid(os.Getppid())
+	s.endsBySIGINT = s.interrupted && (status.Signal() == unix.SIGINT || callersGroup == unix.Getpgrp())
+}
+
+// commandEnded returns the exit status of the command.
+func (s *supervisor) commandEnded(status syscall.WaitStatus) error {
+	s.awaitReaper()
+	s.noteInterrupt(status)
 	if code := exitCode(status); code != 0 {
 		return exit.Status(code)
 	}

@@ -1,0 +1,52 @@
+package daemon
+
+import (
+	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// These warnings are about states in which a lock would silently be none, or could not be made.
+
+// warnOfMountPoint looks at a directory before it is mounted. While no daemon runs, programs lock
+// ordinary files there, which exclude no other host.
+func (d *daemon) warnOfMountPoint(dir string) {
+	var st unix.Statx_t
+	if unix.Statx(unix.AT_FDCWD, dir, unix.AT_STATX_DONT_SYNC, 0, &st) != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+		return // the mount of a former daemon may not answer
+	}
+	if f, err := os.Open(dir); err == nil {
+		defer f.Close()
+		if names, _ := f.Readdirnames(5); len(names) > 0 {
+			d.log.Warn("the mount covers local files; if programs have locked them while no daemon ran, that excluded no other host",
+				"mount", dir, "files", strings.Join(names, " "))
+		}
+	}
+	var fs unix.Statfs_t
+	isProtected := st.Attributes&unix.STATX_ATTR_IMMUTABLE != 0 || unix.Statfs(dir, &fs) == nil && fs.Flags&unix.ST_RDONLY != 0
+	if !isProtected && (len(d.o.Join) > 0 || d.host.View().HostCount() > 1) {
+		d.log.Warn("while no daemon runs, programs can lock local files in the mount point; before the next start run chattr +i on it", "mount", dir)
+	}
+}
+
+// A warning of a full tree is due at fullPercent of a limit, and again once the tree has been below
+// emptyPercent.
+const fullPercent, emptyPercent = 75, 70
+
+// warnOfFullTree is called with every applied entry.
+func (d *daemon) warnOfFullTree(uint64, []state.Change, []any) {
+	v := d.host.View()
+	nodes, bytes := v.Counts()
+	l := v.Limits()
+	switch percent := max(nodes*100/max(l.Nodes, 1), bytes*100/max(l.Bytes, 1)); {
+	case percent < emptyPercent:
+		d.isTreeFull.Store(false)
+	case percent >= fullPercent && !d.isTreeFull.Swap(true):
+		d.log.Warn("the tree is filling up, and no new lock can be made once it is full; remove unused files, keep names with the ID of a job "+
+			"in a directory with "+state.XattrEphemeral+"=1, or raise --max-nodes and --max-bytes",
+			"files", nodes, "max-nodes", l.Nodes, "bytes", bytes, "max-bytes", l.Bytes)
+	}
+}

@@ -1,0 +1,86 @@
+package supervise
+
+import (
+	"os"
+	"os/signal"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// A signal that is sent to run must reach the command exactly once. It may have got there by
+// itself: a service manager signals every process, and a terminal the whole process group. No
+// process can see that from the signal. So the supervisor waits a moment, to learn which other
+// processes of run have had it too.
+
+// forwardedSignals are the signals that run forwards to the command. The value is true for those
+// that go to its whole process group, as from a terminal.
+var forwardedSignals = map[unix.Signal]bool{
+	unix.SIGHUP: true, unix.SIGINT: true, unix.SIGQUIT: true, unix.SIGTERM: true, unix.SIGCONT: true,
+	unix.SIGUSR1: false, unix.SIGUSR2: false, unix.SIGALRM: false, unix.SIGWINCH: false,
+}
+
+// notifyForwarded relays the forwarded signals to a channel, except those that the caller ignores.
+func notifyForwarded(signals chan<- os.Signal) {
+	for sig := range forwardedSignals {
+		if !signal.Ignored(sig) {
+			signal.Notify(signals, sig)
+		}
+	}
+}
+
+// A receiver is one of the processes of run.
+type receiver int
+
+const (
+	bySupervisor receiver = iota
+	byReaper
+	byListener
+)
+
+// receiverDelays say how long a signal waits for the same one at the other receivers.
+var receiverDelays = [...]time.Duration{bySupervisor: 50 * time.Millisecond, byReaper: 500 * time.Millisecond, byListener: 500 * time.Millisecond}
+
+// A receipt says that a process has had a signal.
+type receipt struct {
+	by  receiver
+	sig unix.Signal
+}
+
+// A signalFilter decides which signals are forwarded.
+type signalFilter struct {
+	open []*receipt
+	due  chan *receipt // gets each one after its delay
+}
+
+func (f *signalFilter) add(by receiver, sig unix.Signal) {
+	r := &receipt{by, sig}
+	f.open = append(f.open, r)
+	time.AfterFunc(receiverDelays[by], func() { f.due <- r })
+}
+
+// settle removes a receipt that is due, and those of other processes for the same signal. It
+// reports whether the command still needs the signal.
+func (f *signalFilter) settle(r *receipt, isInListenersGroup bool) bool {
+	if !f.take(func(other *receipt) bool { return other == r }) {
+		return false
+	}
+	had := func(by receiver) bool {
+		return r.by == by || f.take(func(other *receipt) bool { return *other == receipt{by, r.sig} })
+	}
+	supervisor, reaper, listener := had(bySupervisor), had(byReaper), had(byListener)
+	if !supervisor {
+		return reaper && r.sig != unix.SIGCONT // the supervisor wakes the reaper with that
+	}
+	return !reaper && (!listener || !isInListenersGroup)
+}
+
+// take removes the oldest receipt that matches, and reports whether there was one.
+func (f *signalFilter) take(matches func(*receipt) bool) bool {
+	i := slices.IndexFunc(f.open, matches)
+	if i >= 0 {
+		f.open = slices.Delete(f.open, i, i+1)
+	}
+	return i >= 0
+}

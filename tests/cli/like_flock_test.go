@@ -1,0 +1,92 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// signalCounter is a command that says how many signals it gets, and then exits with its argument.
+const signalCounter = `import signal, sys
+wanted = [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]
+signal.pthread_sigmask(signal.SIG_BLOCK, wanted)
+open("started", "w").close()
+print("working", flush=True)
+got = [signal.sigwait(wanted)]
+while more := signal.sigtimedwait(wanted, 0.7):
+    got.append(more.si_signo)
+print("command got", *map(int, got), file=open("seen", "a"))
+print("cleaned up", flush=True)
+sys.exit(int(sys.argv[1]))
+`
+
+// A scenario is typed at the prompt of a shell. $L is flock(1) or lockfs run with its path. Each
+// step is a text to type and one to wait for. What the programs see goes to the file seen.
+type scenario struct {
+	name  string
+	steps [][2]string
+	seen  string
+}
+
+const ctrlC, ctrlZ = "\x03", "\x1a"
+
+// detached starts the counter without a terminal, and runs a command when that works.
+func detached(command string) [][2]string {
+	return [][2]string{{`setsid -w sh -c 'echo $$ >pid; exec $L python3 counter.py 0' </dev/null & ` +
+		`until [ -e started ]; do sleep 0.05; done; ` + command + "\r", "cleaned up"}}
+}
+
+var scenarios = []scenario{
+	{"exit code", [][2]string{{"$L sh -c 'exit 7'; echo code $? >>seen\r", ""}}, "code 7"},
+	{"Ctrl-C ends a script of dash", [][2]string{{"dash -c '$L python3 counter.py 20; echo went on >>seen'\r", "working"}, {ctrlC, "cleaned up"}}, "command got 2"},
+	{"Ctrl-C ends a script of bash", [][2]string{{"bash -c '$L python3 counter.py 20; echo went on >>seen'\r", "working"}, {ctrlC, "cleaned up"}}, "command got 2"},
+	{"the shell kills the job", [][2]string{{"$L python3 counter.py 0 &\r", "working"}, {"kill %%\r", "cleaned up"}}, "command got 15"},
+	{"Ctrl-Z and fg", [][2]string{{"$L sh -c 'echo a\"\"sks; read l; echo $l >>seen'\r", "asks"}, {ctrlZ, "Stopped"}, {"", "prompt> "},
+		{"fg\r", ">>seen'"}, {"answer\r", "prompt> "}}, "answer"},
+	{"Ctrl-Z and fg during the wait", [][2]string{{"exec 9<$FILE; flock 9; echo he''ld\r", "held"},
+		{"(exec 9<&-; echo wa''its; exec $L sh -c 'echo ran >>seen')\r", "waits"}, {ctrlZ, "Stopped"}, {"exec 9<&-; fg; echo code $? >>seen\r", ""}}, "ran code 0"},
+	{"the caller prompts after a kill", [][2]string{
+		{`bash -c '$L sh -c ": >started; exec sleep 5" & until [ -e started ]; do sleep 0.05; done; kill -9 $!; echo a""sks; read l; echo $l >>seen'` + "\r", "asks"},
+		{"answer\r", "prompt> "}}, "answer"},
+	{"the job outlives its caller", [][2]string{
+		{`bash -c '$L sh -c ": >started; until [ -e end ]; do sleep 0.05; done" <&0 & until [ -e started ]; do sleep 0.05; done'; echo ba""ck` + "\r", "back"},
+		{": >end; flock $FILE echo fr''ee\r", "free"}, {"echo alive >>seen\r", ""}}, "alive"},
+	{"both ends of a pipeline read the terminal", [][2]string{
+		{`$L sh -c 'echo fi""rst >&2; read l; echo $l' | sh -c 'read a; echo sec""ond; read b </dev/tty; echo $a $b >>seen'` + "\r", "first"},
+		{"one\r", "second"}, {"two\r", "prompt> "}}, "one two"},
+	{"no terminal, a signal to the group", detached("kill -HUP -- -$(<pid)"), "command got 1"},
+	{"no terminal, a signal to every process", detached("p=$(<pid); c=$(pgrep -P $p); kill $p $c $(pgrep -P $c)"), "command got 15"},
+	{"no terminal, input and exit code", [][2]string{{"echo text | setsid -w $L sh -c 'cat >>seen; exit 3'; echo code $? >>seen\r", ""}}, "text code 3"},
+}
+
+// TestRunLooksLikeFlock compares what the command, its caller and the shell see under flock(1) on a
+// disk and under lockfs run.
+func TestRunLooksLikeFlock(t *testing.T) {
+	first, lock, d := promptWithLock(t)
+	for _, s := range scenarios {
+		for _, wrapper := range []string{"flock", "lockfs run -q"} {
+			t.Run(s.name+"/"+wrapper, func(t *testing.T) {
+				dir, file := t.TempDir(), lock
+				if wrapper == "flock" {
+					file = filepath.Join(dir, "lock")
+				}
+				if err := os.WriteFile(filepath.Join(dir, "counter.py"), []byte(signalCounter), 0o600); err != nil {
+					t.Fatal(err)
+				}
+				env := append(os.Environ(), "PATH="+d.path, "PS1=prompt> ", "TERM=dumb", "COLUMNS=1000", "DIR="+dir, "FILE="+file, "L="+wrapper+" "+file)
+				w := inTerminal(t, env, "bash", "--norc", "--noprofile", "-i")
+				steps := append([][2]string{{"cd \"$DIR\"; touch $FILE; echo rea''dy\r", "ready"}}, s.steps...)
+				for _, step := range append(steps, [2]string{"flock $FILE echo do''ne\r", "done\r\n"}) {
+					w.typeText(step[0])
+					w.awaitText(step[1])
+				}
+				seen, err := os.ReadFile(filepath.Join(dir, "seen"))
+				if got := strings.Join(strings.Fields(string(seen)), " "); got != s.seen {
+					t.Errorf("got %q (%v), want %q", got, err, s.seen)
+				}
+			})
+		}
+	}
+	first.exitShell(d)
+}
