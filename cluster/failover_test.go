@@ -28,23 +28,21 @@ type noProcesses struct{}
 
 type noOwner struct{}
 
-func (noOwner) Has(process.Descriptor) bool                                     { return false }
-func (noOwner) Process() uint32                                                 { return 0 }
-func (noOwner) CompareWithAll()                                                 {}
-func (noOwner) AddFormerParents()                                               {}
-func (noOwner) Lineage() []uint32                                               { return nil }
-func (noOwner) Complete() bool                                                  { return true }
-func (noOwner) Files() iter.Seq2[process.File, int]                             { return func(func(process.File, int) bool) {} }
-func (noProcesses) Look(uint32) (process.Info, error)                           { return process.Info{}, errors.New("unknown") }
-func (noProcesses) Tgid(uint32) uint32                                          { return 0 }
-func (noProcesses) Cmdline(uint32) string                                       { return "" }
-func (noProcesses) Comm(uint32) string                                          { return "" }
-func (noProcesses) Owner(uint32, process.File) lockd.Owner                      { return noOwner{} }
-func (noProcesses) WaitingParents(uint32) []uint32                              { return nil }
-func (noProcesses) CanRelease([]process.Descriptor, process.Threads) bool       { return true }
-func (noProcesses) Heir(process.Descriptor, []process.Descriptor) uint32        { return 0 }
-func (noProcesses) OpenerCanRelease([]process.Descriptor, process.Threads) bool { return true }
-func hostOf(n *testNode) *lockd.Host                                            { return n.host.(*lockd.Host) }
+func (noOwner) Has(process.Descriptor) bool                 { return false }
+func (noOwner) Process() uint32                             { return 0 }
+func (noOwner) CompareWithAll()                             {}
+func (noOwner) AddFormerParents()                           {}
+func (noOwner) Lineage() []uint32                           { return nil }
+func (noOwner) Complete() bool                              { return true }
+func (noOwner) Files() iter.Seq2[process.File, int]         { return func(func(process.File, int) bool) {} }
+func (noProcesses) Look(uint32) (process.Info, error)       { return process.Info{}, errors.New("unknown") }
+func (noProcesses) Tgid(uint32) uint32                      { return 0 }
+func (noProcesses) Cmdline(uint32) string                   { return "" }
+func (noProcesses) Comm(uint32) string                      { return "" }
+func (noProcesses) Owner(uint32, process.File) lockd.Owner  { return noOwner{} }
+func (noProcesses) Ancestors(uint32) []uint32               { return nil }
+func (noProcesses) IsStuck(process.Question) (bool, uint64) { return false, 0 }
+func hostOf(n *testNode) *lockd.Host                        { return n.host.(*lockd.Host) }
 
 // withLockd puts a lockd.Host on each node.
 func withLockd(o testOptions) testOptions {
@@ -324,3 +322,4 @@ func TestFollowerDiskFails(t *testing.T) {
 		c.agree()
 	}
 }
+func (noProcesses) Heir(process.Descriptor, []process.Descriptor) uint32 { return 0 }

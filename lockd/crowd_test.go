@@ -179,7 +179,7 @@ func TestWaitsBehindManyOwnLocksKeepOnlyASample(t *testing.T) {
 		for range 500 {
 			held = append(held, r.lock(ino, queue.PR, 1))
 		}
-		req := lockd.Request{Ino: ino, Mode: queue.EX, Wait: time.Minute}
+		req := lockd.Request{Ino: ino, Mode: queue.EX}
 		// only the first one has to wait for the intent of its host too
 		first, second := r.request(1, req).mustWait(), r.request(1, req).mustWait()
 		for _, l := range held[:len(held)-1] {

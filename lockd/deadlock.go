@@ -1,7 +1,7 @@
 // Deadlocks between processes, also of several hosts. The state finds cycles of waits in the
 // reports of the hosts (reporter.go). It asks each host of a cycle to confirm its part: that the
-// reported waits and locks still exist, and that no process can release one of the locks, since all
-// its threads wait here, or in wait(2) for a process that does. If a process could release one, the
+// reported waits and locks still exist, and that no process can release one of the locks
+// (deadlock_process_check.go). If that is not certain, the
 // cycle must last for Config.DeadlockWait. Once all hosts have confirmed, the state names the
 // victim, and its host ends that wait.
 //
@@ -17,6 +17,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/pace"
 	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -47,7 +48,6 @@ type deadlocks struct {
 	unseen     unseenCounts
 
 	recentChecks map[processCheck]bool
-	nextBatches  map[uint32]*cycleBatch // by user, if a check of a cycle waits
 }
 
 // startConfirming starts a goroutine that looks after a suspicion, or wakes the one that does. The
@@ -103,6 +103,7 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 			}
 			switch {
 			case answer == nil, d.session.id() != session, d.View().Suspicion(id) == nil:
+			case answer.Stuck && d.endsByPassing(x):
 			case answer.Stuck:
 				confirmed = x.Round
 				d.answerSuspicion(x, answer)
@@ -126,22 +127,60 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 // answer, or nil if none is due. The caller does not hold the mutex.
 func (d *deadlocks) judgeCycle(x *state.Suspicion, part localPart, begin int64, mayDeny bool) *statepb.Confirm {
 	hasTimeLimit := !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0
-	isOld := func() bool { return hasTimeLimit && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait) }
+	isOld := hasTimeLimit && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
 	switch {
 	case !d.processesUnchanged(part):
 		return &statepb.Confirm{}
-	case isOld() || d.isCycleStuck(x.ID, part, isOld):
+	case part.hasVerdict,
+		isOld && d.isStuck(part.uid, process.Likely, part.ofAncestors, x.Links),
+		!isOld && !part.endsByItself && d.isStuck(part.uid, process.Certain, part.descriptors, x.Links):
 		return &statepb.Confirm{Stuck: true}
 	case !mayDeny || d.View().Suspicion(x.ID) == nil:
 		return nil
-	case hasTimeLimit && d.View().HasManySuspicions(part.uid):
+	case hasTimeLimit && len(part.ofAncestors) == 0 && d.View().HasManySuspicions(part.uid):
 		// A denial makes all hosts search for other cycles, and in a crowd each of these would be
 		// denied too. So the host waits for the time limit.
 		return nil
 	case len(x.Links) > state.MaxNamedLinks || !d.View().BoundsEntryWork():
 		return &statepb.Confirm{}
 	}
-	return &statepb.Confirm{FreeLinks: d.findFreeLinks(part)}
+	return &statepb.Confirm{FreeLinks: d.findFreeLinks(x, part)}
+}
+
+// endsByPassing reports whether this host ends a cycle without a victim. It does if its request
+// waits only because of the order of a queue, as a reader behind a writer. A disk grants that. The
+// request passes once all other hosts have confirmed the cycle. The caller holds the mutex.
+func (d *deadlocks) endsByPassing(x *state.Suspicion) bool {
+	v := d.View()
+	i := slices.IndexFunc(x.Links, func(l state.CycleLink) bool {
+		w := v.Report(l.Wait)
+		if l.Cause != state.CauseWait || w == nil || w.Kind != state.ReportWait || w.WaitsAt != w.Ino || w.Flags&queue.HeadQue != 0 {
+			return false
+		}
+		for r := range v.Blockers(w) {
+			if !r.IsWait() {
+				return false
+			}
+		}
+		return true
+	})
+	if i < 0 || x.Links[i].Wait.Session != d.session.id() {
+		return false
+	}
+	_, t := d.reporter.find(x.Links[i].Wait)
+	if t.lock.async || t.lock.t.Flags&queue.HeadQue != 0 {
+		return !t.lock.async // its report follows
+	}
+	hasConfirmed := func(session uint64) bool {
+		return session == d.session.id() || slices.ContainsFunc(x.Answers, func(a state.Answer) bool { return a.Session == session && a.Stuck })
+	}
+	if !slices.ContainsFunc(x.Links, func(l state.CycleLink) bool { return !hasConfirmed(l.Wait.Session) }) {
+		t.isOutdated = true
+		d.table.SetTime(d.cfg.Now())
+		d.table.LetPass(&t.lock.t)
+		d.host.collectTableOutput()
+	}
+	return true
 }
 
 // answerSuspicion tells the state whether this host's part of a cycle is stuck, or wrong because a
@@ -157,10 +196,12 @@ type localPart struct {
 	links       []int           // the place of each descriptor in the cycle
 	reports     []*state.Report // of these locks
 	uid         uint32          // of one of the waits
-	// ignoresDeadlockWait says that the cycle is a deadlock only if no thread can release a lock,
-	// however long it lasts. A request has asked for that, or a lock is not held by a waiting
-	// process but by a parent that waits for the end of that process.
-	ignoresDeadlockWait bool
+	// those of the descriptors that no waiting process has, but one of its ancestors. Time alone does
+	// not make a deadlock of these.
+	ofAncestors         []process.Descriptor
+	ignoresDeadlockWait bool // a request has asked for that
+	endsByItself        bool // a wait has a time limit, or a lock a time to live
+	hasVerdict          bool // see waiter.selfVerdict
 	// isSearching says that a request has yet to get its own locks, by which it may pass others.
 	// The answer waits for that, since a denial would make all hosts search for other cycles.
 	isSearching bool
@@ -178,8 +219,11 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 			}
 			p.uid = v.Report(l.Wait).UID
 			if _, waits := d.reporter.find(l.Wait); waits.lock != nil && waits.lock.wait != nil {
-				p.ignoresDeadlockWait = p.ignoresDeadlockWait || waits.lock.wait.ignoresDeadlockWait
-				p.isSearching = p.isSearching || waits.lock.wait.endSearch != nil
+				w := waits.lock.wait
+				p.ignoresDeadlockWait, p.endsByItself = p.ignoresDeadlockWait || w.ignoresDeadlockWait, p.endsByItself || w.bounded
+				p.isSearching, p.hasVerdict = p.isSearching || w.endSearch != nil, w.selfVerdict != 0 && len(x.Links) == 1
+			} else if waits.wait != nil {
+				p.ignoresDeadlockWait = p.ignoresDeadlockWait || waits.wait.ignoresDeadlockWait
 			}
 		}
 		if l.Blocker.Session != d.session.id() {
@@ -195,9 +239,9 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 			if !held.convertsAsync() {
 				p.descriptors, p.links = append(p.descriptors, descriptorOf(&held.t)), append(p.links, i)
 			}
-			p.reports = append(p.reports, r)
+			p.reports, p.endsByItself = append(p.reports, r), p.endsByItself || held.ttl() != nil
 			if next := v.Report(x.Links[(i+1)%len(x.Links)].Wait); next != nil && slices.Contains(next.HeldByParents, l.Blocker) {
-				p.ignoresDeadlockWait = true
+				p.ofAncestors = append(p.ofAncestors, descriptorOf(&held.t))
 			}
 		case state.CauseRange:
 			p.descriptors, p.links = append(p.descriptors, process.Descriptor{Opener: l.BlockerPID}), append(p.links, i)
@@ -322,6 +366,10 @@ func (d *deadlocks) restore(v *state.View) {
 		if k := x.Parties[0].Wait.ReportKey; k.Session == d.session.id() && d.session.id() != 0 {
 			d.endVictimWait(k)
 		}
+	}
+	// The state keeps only the last verdicts. It finds the cycle of an older one again.
+	for id, t := range d.reporter.waitsByID {
+		t.isOutdated = t.isOutdated || v.Report(state.ReportKey{Ino: t.ino(), Session: d.session.id(), ID: id}) == nil
 	}
 	for _, x := range v.Suspicions() {
 		d.startConfirming(x.ID)

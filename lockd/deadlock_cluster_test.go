@@ -384,30 +384,29 @@ func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 	})
 }
 
-// TestBehindWaiterDeadlock has a request of host 3 for PR that is compatible with the lock of host
+// TestReaderPassesToEndACycle has a request of host 3 for PR that is compatible with the lock of host
 // 1 but waits behind a request of host 2 for EX. (It would not if 1 and 2 were the same host, which
 // soon gives PR to the other host.)
-func TestBehindWaiterDeadlock(t *testing.T) {
+func TestReaderPassesToEndACycle(t *testing.T) {
 	for _, on := range [][3]int{{0, 0, 0}, {0, 1, 2}, {0, 1, 1}, {0, 1, 0}} {
 		t.Run(fmt.Sprint(on), func(t *testing.T) {
 			hosts(t, 3, func(m *many) {
 				a, b := m.make("/a"), m.make("/b")
 				held := m.has(on[0], 1, a, queue.PR)
-				m.has(on[2], 3, b, queue.EX)
+				other := m.has(on[2], 3, b, queue.EX)
 				x := m.requestFrom(on[1], 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 				time.Sleep(time.Second)
 				y := m.requestFrom(on[2], 3, lockd.Request{Ino: a, Mode: queue.PR})
 				time.Sleep(time.Second)
 				y.mustWait()
-				z := m.requestFrom(on[0], 1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
-				if victim, _ := m.oneVictim(x, y, z); victim != z {
-					t.Errorf("%d was ended, not the youngest", victim.c.PID)
-				}
+				z := m.requestFrom(on[0], 1, lockd.Request{Ino: b, Mode: queue.EX})
+				y.mustEnd(nil)
+				m.hosts[on[2]].Release(y.l)
+				m.hosts[on[2]].Release(other)
+				z.mustEnd(nil)
 				m.hosts[on[0]].Release(held)
 				x.mustEnd(nil)
-				m.hosts[on[1]].Release(x.l)
-				y.mustEnd(nil)
-				if n := m.verdicts(); n != 1 {
+				if n := m.verdicts(); n != 0 {
 					t.Errorf("%d deadlocks", n)
 				}
 			})
@@ -614,6 +613,40 @@ func TestReportInTime(t *testing.T) {
 				t.Fatalf("after the release %+v", list)
 			}
 			time.Sleep(3 * time.Second)
+		}
+	})
+}
+
+// The state keeps only its last verdicts, so a snapshot may lack that of a host.
+func TestVerdictThatASnapshotLacksIsFoundAgain(t *testing.T) {
+	hosts(t, 2, func(m *many) {
+		a, b := m.make("/a"), m.make("/b")
+		var files []uint64
+		for i := range 80 {
+			files = append(files, m.make(fmt.Sprint("/f", i)))
+			m.has(0, uint32(100+i), files[i], queue.EX)
+		}
+		m.has(0, 1, a, queue.EX)
+		m.has(1, 2, b, queue.EX)
+		m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
+		victim := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
+		m.members[1].SetDelay(100 * time.Millisecond)
+		for len(m.hosts[0].View().Deadlocks()) == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		m.members[1].SetDeaf(true)
+		for i := range files {
+			m.requestFrom(0, uint32(100+i), lockd.Request{Ino: files[i^1], Mode: queue.EX})
+		}
+		time.Sleep(time.Second)
+		m.members[1].SetDelay(0)
+		m.members[1].Restore()
+		time.Sleep(5 * time.Second)
+		select {
+		case <-victim.done:
+			victim.mustEnd(lockd.ErrDeadlock)
+		default:
+			t.Error("the victim still waits")
 		}
 	})
 }

@@ -1,96 +1,116 @@
-// A cycle of waits is a deadlock if no process can release one of its locks. That check reads all
-// processes of the machine, so the checks take turns, and many waits share one.
+// A cycle of waits is a deadlock if no process can release one of its locks: see process.Look. That
+// check may read all processes of the machine, so the checks take turns.
 
 package lockd
 
 import (
-	"maps"
 	"slices"
+	"time"
 
 	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// isStuck reports whether no process can release one of the descriptors, according to canRelease.
-// That function looks at all threads of some processes, and a thousand calls at once would leave no
-// processor for the renewal of the lease. So the calls take turns, and each waits for only one of
-// every other user. The caller does not hold the mutex.
-func (d *deadlocks) isStuck(uid uint32, canRelease func([]process.Descriptor, process.Threads) bool, descriptors []process.Descriptor) bool {
-	turn := d.userCheckTurns.Enter(uid, awaitTurnUntil(d.stopped))
-	if turn == nil {
+// scanAge is the age up to which a first look uses the list of descriptors of an earlier one.
+const scanAge = suspicionTick / 2
+
+// isStuck reports whether two looks find that no process can release one of the descriptors. The
+// waits of cycle count as stuck. The caller does not hold the mutex.
+func (d *deadlocks) isStuck(uid uint32, rule process.Rule, descriptors []process.Descriptor, cycle []state.CycleLink) bool {
+	if len(descriptors) == 0 {
+		return true
+	}
+	q := d.newQuestion(rule, descriptors, cycle)
+	isStuck, first := d.look(uid, q)
+	if q.Since = time.Now(); !isStuck {
 		return false
 	}
-	defer turn.Leave(true) // during a pause the next batch grows
+	isStuck, second := d.look(uid, q)
+	return isStuck && first == second
+}
+
+func (d *deadlocks) newQuestion(rule process.Rule, descriptors []process.Descriptor, cycle []state.CycleLink) process.Question {
+	return process.Question{Descriptors: descriptors, Waits: cycleWaits{d.threads, d, rule, cycle}, Rule: rule, Since: time.Now().Add(-scanAge)}
+}
+
+// look is one look at the processes. A thousand at once would leave no processor for the renewal of
+// the lease. So they take turns, and each waits for only one of every other user.
+func (d *deadlocks) look(uid uint32, q process.Question) (isStuck bool, sleeps uint64) {
+	turn := d.userCheckTurns.Enter(uid, awaitTurnUntil(d.stopped))
+	if turn == nil {
+		return false, 0
+	}
+	defer turn.Leave(true)
 	select {
 	case d.processCheckTurn <- struct{}{}:
 		defer func() { <-d.processCheckTurn }()
-		return !canRelease(descriptors, d.threads)
+		return d.cfg.Processes.IsStuck(q)
 	case <-d.stopped:
-		return false
+		return false, 0
 	}
-}
-
-// cycleBatch has the suspicions of a user that have waited for their turn together. If all their
-// processes are stuck, as when a thousand readers convert to EX, one check serves them all.
-type cycleBatch struct {
-	descriptors map[uint64][]process.Descriptor // by suspicion
-
-	isChecked, isStuck bool // guarded by deadlocks.processCheckTurn
-}
-
-// isCycleStuck is isStuck for the descriptors of a suspicion. It returns false if that has ended,
-// and true without a check if isOld holds when its turn comes.
-func (d *deadlocks) isCycleStuck(id uint64, part localPart, isOld func() bool) bool {
-	d.mu.Lock()
-	b := getOrCompute(d.nextBatches, part.uid, func() *cycleBatch { return &cycleBatch{descriptors: make(map[uint64][]process.Descriptor)} })
-	b.descriptors[id] = part.descriptors
-	d.mu.Unlock()
-	return d.isStuck(part.uid, func(descriptors []process.Descriptor, threads process.Threads) bool {
-		if !b.isChecked {
-			b.isChecked, b.isStuck = true, d.checkNextBatch(part.uid)
-		}
-		return d.View().Suspicion(id) == nil || !b.isStuck && !isOld() && d.cfg.Processes.CanRelease(descriptors, threads)
-	}, part.descriptors)
-}
-
-// checkNextBatch closes the batch of a user, and reports whether it has several suspicions and all
-// are stuck.
-func (d *deadlocks) checkNextBatch(uid uint32) bool {
-	d.mu.Lock()
-	b := d.nextBatches[uid]
-	delete(d.nextBatches, uid)
-	d.mu.Unlock()
-	all := make(map[process.Descriptor]bool)
-	for id, descriptors := range b.descriptors {
-		if d.View().Suspicion(id) == nil {
-			continue
-		}
-		for _, x := range descriptors {
-			all[x] = true
-		}
-	}
-	return len(b.descriptors) > 1 && !d.cfg.Processes.CanRelease(slices.Collect(maps.Keys(all)), d.threads)
 }
 
 // findFreeLinks returns state.Answer.FreeLinks for a part of a cycle that is not stuck. Its other
 // locks may still be in a deadlock. It looks for heirs only if no opener can release its lock.
-func (d *deadlocks) findFreeLinks(part localPart) (free uint64) {
-	if len(part.links) == 1 {
-		return 0 // there is no other
-	}
-	d.isStuck(part.uid, func(descriptors []process.Descriptor, threads process.Threads) bool {
-		for i, link := range part.links {
-			if d.cfg.Processes.OpenerCanRelease(descriptors[i:i+1], threads) {
-				free |= 1 << link
+func (d *deadlocks) findFreeLinks(x *state.Suspicion, part localPart) (free uint64) {
+	for _, rule := range []process.Rule{process.OpenerOnly, process.Certain} {
+		for i := 0; i < len(part.links) && len(part.links) > 1; i++ {
+			if isStuck, _ := d.look(part.uid, d.newQuestion(rule, part.descriptors[i:i+1], x.Links)); !isStuck {
+				free |= 1 << part.links[i]
 			}
 		}
-		return free != 0
-	}, part.descriptors)
-	for i, link := range part.links {
-		if free == 0 && !d.isStuck(part.uid, d.cfg.Processes.CanRelease, part.descriptors[i:i+1]) {
-			free = 1 << link
+		if free != 0 {
+			break
 		}
 	}
 	return free
+}
+
+// cycleWaits is the process.Waits for one check.
+type cycleWaits struct {
+	*threads
+	deadlocks *deadlocks
+	rule      process.Rule
+	cycle     []state.CycleLink
+}
+
+// maxWaitBlockers is how many of the locks in the way of a wait are looked at.
+const maxWaitBlockers = 4
+
+// WaitOf describes a wait as stuck if it is in the cycle, or waits for one of its locks. The hosts
+// of these locks confirm that they stay. Of all other locks, only those of this host are known.
+func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	t, v, session := c.waits[tid].last, c.View(), c.deadlocks.session.id()
+	if t == nil || t.lock != nil && (t.lock.wait == nil || t.lock.wait.bounded && c.rule != process.OpenerOnly) {
+		return w
+	}
+	l := t.lock
+	isOwn := func(link state.CycleLink) bool { return link.Wait.Session == session && link.Wait.ID == t.id }
+	isInWay := func(link state.CycleLink) bool {
+		r := v.Report(link.Blocker)
+		return l != nil && link.Cause == state.CauseLock && r != nil && r.Ino == l.t.Ino && !queue.Compatible(r.Mode, l.t.Wanted) &&
+			(r.Session != session || r.ID != l.reportID)
+	}
+	isSuspected := func(x *state.Suspicion) bool { return slices.ContainsFunc(x.Links, isOwn) }
+	w.IsStuck = slices.ContainsFunc(c.cycle, isOwn) || slices.ContainsFunc(c.cycle, isInWay) ||
+		c.rule != process.Certain && slices.ContainsFunc(v.Suspicions(), isSuspected)
+	if w.IsStuck || l == nil {
+		return w
+	}
+	if own := c.deadlocks.table.SelfDeadlock(&l.t); own != nil {
+		w.Blockers = append(w.Blockers, descriptorOf(own))
+	}
+	for b := range c.deadlocks.table.ConflictingLocks(l.t.Ino, l.t.Wanted) {
+		if len(w.Blockers) == maxWaitBlockers {
+			break
+		} else if b != &l.t {
+			w.Blockers = append(w.Blockers, descriptorOf(b))
+		}
+	}
+	return w
 }
 
 // processCheck identifies the waits that share one check of the processes: those for one lock, or

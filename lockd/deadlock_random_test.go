@@ -69,6 +69,7 @@ type stay struct {
 	ino        uint64
 	mode       queue.Mode
 	ranged     bool
+	isBounded  bool // a wait with a time limit is in no deadlock
 	lock       *lockd.Lock
 	begin, end time.Time // no end: still
 }
@@ -195,6 +196,9 @@ func (c *crowd) take(p *person) {
 	if p.rng.IntN(4) == 0 {
 		r.Wait = time.Duration(p.rng.Int64N(int64(3 * time.Second)))
 	}
+	c.mu.Lock()
+	w.isBounded = r.Wait > 0
+	c.mu.Unlock()
 	if p.rng.IntN(10) == 0 {
 		r.Flags = queue.NoQueue
 	}
@@ -211,9 +215,13 @@ func (c *crowd) convert(p *person, s *stay) {
 	if s.ranged || mode == s.mode {
 		return
 	}
-	w := &stay{ino: s.ino, mode: mode, lock: s.lock}
+	w := &stay{ino: s.ino, mode: mode, lock: s.lock, isBounded: p.rng.IntN(2) == 0}
+	r := lockd.Request{Mode: mode}
+	if w.isBounded {
+		r.Wait = 3 * time.Second
+	}
 	c.begins(p, w)
-	err := c.hosts[p.host].Convert(&lockd.Call{PID: p.pid, UID: 1000}, s.lock, lockd.Request{Mode: mode, Wait: 3 * time.Second})
+	err := c.hosts[p.host].Convert(&lockd.Call{PID: p.pid, UID: 1000}, s.lock, r)
 	if err == nil {
 		c.mu.Lock()
 		s.end = time.Now()
@@ -248,7 +256,7 @@ func (c *crowd) look() {
 	for i, p := range c.people {
 		for j, q := range c.people {
 			holdsUp := func(h *stay) bool { return c.conflict(p.waits, h) && (h.ino != p.waits.ino || !c.above(p)) }
-			if i != j && p.waits != nil && slices.ContainsFunc(q.held, holdsUp) {
+			if i != j && p.waits != nil && !p.waits.isBounded && slices.ContainsFunc(q.held, holdsUp) {
 				edges[i] = append(edges[i], j)
 			}
 		}
@@ -331,6 +339,8 @@ func (c *crowd) judge(x *state.DeadlockRecord) {
 		switch {
 		case wait == nil || key == nil:
 			c.fail("party %d of %+v did not stand: %+v, %+v", i, *x, *p.Wait, *p.Blocker)
+		case wait.isBounded:
+			c.fail("%+v has a time limit", *wait)
 		case p.Cause == state.CauseLock && !c.conflict(wait, key):
 			c.fail("%+v is not held up by %+v", *wait, *key)
 		case p.Blocker.Tgid != next.Tgid || p.BlockerHost != x.Parties[(i+1)%len(x.Parties)].Host:

@@ -43,7 +43,7 @@ func (h *Host) reportedLockInfo(v *state.View, r *state.Report) LockInfo {
 	listedAt := v.Index()
 	info := LockInfo{
 		Ino: r.Ino, Host: v.HostOf(r.Session), Convert: r.Kind == state.ReportConversion, Flags: r.Flags, PID: r.PID, Tgid: r.Tgid,
-		Unseen: unseenNumber(r), UID: r.UID, Comm: r.Comm, Since: time.Unix(0, r.Since), Token: r.Token, reportID: r.ID,
+		Unseen: unseenNumber(r), UID: r.UID, Comm: r.Comm, Since: time.Unix(0, r.Since), Token: r.Token, reportID: r.ID, session: r.Session,
 		isCurrent: func() bool {
 			now := h.View()
 			return now.Index() == listedAt || now.Report(r.ReportKey) == r && !isReleased(now, r)

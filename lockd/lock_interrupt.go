@@ -101,7 +101,7 @@ func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) 
 	w.interrupted, w.done, w.ttl = nil, make(chan struct{}), r.TTL
 	if c != nil {
 		w.tid = c.PID
-		h.threads.beginWait(w.tid)
+		h.threads.beginWait(w.tid, &w.report)
 	}
 	w.beginIdle(c, l)
 	return w, false

@@ -89,6 +89,6 @@ func TestRequestDoesNotWaitLongForAShortSearch(t *testing.T) {
 		request(other).mustEnd(lockd.ErrTimeout)
 		first.mustWait()
 		close(procs.gate)
-		first.mustEnd(lockd.ErrDeadlock) // with its own lock
+		first.mustEnd(lockd.ErrTimeout)
 	})
 }

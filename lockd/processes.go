@@ -27,12 +27,10 @@ type Processes interface {
 	// Heir returns a process that has inherited an open file whose process has ended: see
 	// process.FindHeir.
 	Heir(lost process.Descriptor, strangers []process.Descriptor) uint32
-	// WaitingParents returns the processes that wait for the end of a thread's process.
-	WaitingParents(tid uint32) []uint32
-	// CanRelease: see process.CanRelease.
-	CanRelease(descriptors []process.Descriptor, threads process.Threads) bool
-	// OpenerCanRelease: see process.OpenerCanRelease.
-	OpenerCanRelease(descriptors []process.Descriptor, threads process.Threads) bool
+	// Ancestors returns the parent of a thread's process, the parent of that, and so on.
+	Ancestors(tid uint32) []uint32
+	// IsStuck: see process.Machine.Look. One goroutine at a time calls it.
+	IsStuck(q process.Question) (isStuck bool, sleeps uint64)
 }
 
 // Owner says which descriptors belong to one process.
@@ -55,7 +53,10 @@ type Owner interface {
 }
 
 // localProcesses looks at the processes of this machine.
-type localProcesses struct{ inheritance *process.InheritanceCache }
+type localProcesses struct {
+	inheritance *process.InheritanceCache
+	machine     *process.Machine
+}
 
 func (localProcesses) Look(tid uint32) (process.Info, error) { return process.ReadInfo(tid) }
 
@@ -73,15 +74,9 @@ func (localProcesses) Heir(lost process.Descriptor, strangers []process.Descript
 	return process.FindHeir(lost, strangers)
 }
 
-func (localProcesses) WaitingParents(tid uint32) []uint32 { return process.WaitingParents(tid) }
+func (localProcesses) Ancestors(tid uint32) []uint32 { return process.Ancestors(tid) }
 
-func (localProcesses) CanRelease(d []process.Descriptor, threads process.Threads) bool {
-	return process.CanRelease(d, threads)
-}
-
-func (localProcesses) OpenerCanRelease(d []process.Descriptor, threads process.Threads) bool {
-	return process.OpenerCanRelease(d, threads)
-}
+func (m localProcesses) IsStuck(q process.Question) (bool, uint64) { return m.machine.Look(q) }
 
 // mounts holds, for each mount of this daemon, a function that finds its open files.
 type mounts struct {

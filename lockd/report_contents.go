@@ -22,7 +22,6 @@ type unsentReport struct {
 	opener uint32
 
 	wait    *waitReport
-	bounded bool         // the wait ends by itself after a time
 	file    process.File // of the descriptor for which the process waits
 	delayed delayedLocks
 	// its user has had maxLookTime, so it is left to a later entry
@@ -76,7 +75,7 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 		return x
 	}
 	l := t.lock
-	x.bounded, x.file = l.wait.bounded, l.wait.file(l)
+	x.file = l.wait.file(l)
 	r.Ino, r.Kind, r.Mode, r.Flags = l.t.Ino, uint32(state.ReportWait), uint32(l.t.Wanted), uint32(l.t.Flags)
 	r.Pid, r.Uid, r.Started = l.t.PID, l.t.UID, l.unseenNumber()
 	if l.wait.tid != 0 {

@@ -1,5 +1,5 @@
-// The locks that the report of a wait names: those that its process inherited, and those of the
-// parents that wait for the process to exit. A thousand waits can each delay the same thousand
+// The locks that the report of a wait names: those that its process inherited, and those of its
+// ancestors, which may wait for it. A thousand waits can each delay the same thousand
 // locks, and every host would keep the product. So all waits of a host share a budget.
 
 package lockd
@@ -36,8 +36,7 @@ const maxLookTime = 100 * time.Millisecond
 // lists.
 type delayedLocks struct {
 	inherited []*statepb.ReportKey
-	ofParents []*statepb.ReportKey
-	parents   []uint32
+	ancestors []uint32
 	unpaid    int // see requester; inherited may lack locks unless it is 0
 	// a comparison with a whole crowd has found inherited locks
 	isDetached bool
@@ -100,14 +99,64 @@ func (rp *reporter) nameDelayedLocks(x *unsentReport) {
 	converted := r.Holds
 	r.Holds = slices.Concat(converted, rp.delays.take(share, x.delayed.inherited, r.Ino))
 	r.Holds = r.Holds[:min(len(r.Holds), maxDelayedLocks)]
-	r.Stalls = rp.delays.take(share, x.delayed.ofParents, r.Ino)
-	if k := rp.parentLockOn(r.Ino, x.delayed.parents); k != nil && (len(r.Stalls) == 0 || r.Stalls[0].Ino != r.Ino) {
+	x.wait.ancestors, x.wait.named = x.delayed.ancestors, rp.cfg.Now()
+	r.Stalls = rp.delays.take(share, rp.locksOfAncestors(x.delayed.ancestors), r.Ino)
+	if k := rp.parentLockOn(r.Ino, x.delayed.ancestors); k != nil && (len(r.Stalls) == 0 || r.Stalls[0].Ino != r.Ino) {
 		r.Stalls = slices.Insert(r.Stalls[:min(len(r.Stalls), maxDelayedLocks-1)], 0, k)
 	}
 	r.Stalls = slices.DeleteFunc(r.Stalls, func(k *statepb.ReportKey) bool {
 		_, isInherited := slices.BinarySearchFunc(x.delayed.inherited, k, compareReportIDs)
 		return isInherited || len(converted) > 0 && converted[0].Id == k.Id
 	})
+	// The state ignores a process's own lock. So it gets the lock as that of another process.
+	if l := x.wait.lock; l != nil && l.wait.selfVerdict != 0 {
+		if own := rp.table.SelfDeadlock(&l.t); own != nil {
+			r.Tgid, r.Holds, r.Stalls = 0, converted, []*statepb.ReportKey{{Ino: own.Ino, Id: own.User.(*Lock).reportID}}
+		}
+	}
+}
+
+// ancestorLocks yields the reported locks that some processes have opened or requested, up to
+// maxDelayedLocks. The caller holds the mutex.
+func (rp *reporter) ancestorLocks(pids []uint32) iter.Seq[*Lock] {
+	return func(yield func(*Lock) bool) {
+		left := maxDelayedLocks
+		for _, pid := range pids {
+			for _, set := range [...]lockSet{rp.byRequester[pid], rp.byOpener[pid]} {
+				for l := range set.All {
+					if left--; left < 0 || l.reportID != 0 && !yield(l) {
+						return
+					}
+				}
+			}
+		}
+	}
+}
+
+// locksOfAncestors returns ancestorLocks in the order of their IDs.
+func (rp *reporter) locksOfAncestors(pids []uint32) (keys []*statepb.ReportKey) {
+	for l := range rp.ancestorLocks(pids) {
+		keys = append(keys, &statepb.ReportKey{Ino: l.t.Ino, Id: l.reportID})
+	}
+	return sortKeys(keys)
+}
+
+// ancestorInterval is the least time between two reports of a wait because of new locks.
+const ancestorInterval = time.Second
+
+// hasNewAncestorLocks reports whether an ancestor of a wait's process has got a lock since its
+// report. It looks only at ancestors with few locks. The caller holds the mutex.
+func (rp *reporter) hasNewAncestorLocks(t *waitReport, now int64) bool {
+	if now-t.named < int64(ancestorInterval) {
+		return false
+	}
+	looks := 0
+	for l := range rp.ancestorLocks(t.ancestors) {
+		if looks++; looks > fewDelayedLocks || l.t.Since > t.named-2*int64(reportAfter) {
+			return looks <= fewDelayedLocks
+		}
+	}
+	return false
 }
 
 // parentLockOn returns the first reported lock of a resource if one of the parents has requested
@@ -128,9 +177,7 @@ func compareReportIDs(a, b *statepb.ReportKey) int { return cmp.Compare(a.Id, b.
 // once. The caller does not hold the mutex.
 func (rp *reporter) findDelayedLocks(list []unsentReport) {
 	inherited := make(map[processLockQuery]delayedLocks)
-	parentsOf := make(map[uint32][]uint32)
-	// by the first parent, which determines the others
-	ofParents := make(map[uint32][]*statepb.ReportKey)
+	ancestors := make(map[uint32][]uint32)
 	look := func(x *unsentReport) {
 		r := x.report
 		pid := cmp.Or(r.Tgid, r.Pid)
@@ -139,14 +186,7 @@ func (rp *reporter) findDelayedLocks(list []unsentReport) {
 			query.converted = x.file
 		}
 		x.delayed = getOrCompute(inherited, query, func() delayedLocks { return rp.locksOfProcess(query, x.file) })
-		if x.bounded {
-			// the wait has a time limit, so it delays the locks of its parents only until then
-			return
-		}
-		if parents := getOrCompute(parentsOf, pid, func() []uint32 { return rp.cfg.Processes.WaitingParents(pid) }); len(parents) > 0 {
-			x.delayed.parents = parents
-			x.delayed.ofParents = getOrCompute(ofParents, parents[0], func() []*statepb.ReportKey { return rp.locksOfParents(parents, r.Uid) })
-		}
+		x.delayed.ancestors = getOrCompute(ancestors, pid, func() []uint32 { return rp.cfg.Processes.Ancestors(pid) })
 	}
 	spent := make(map[uint32]time.Duration) // by user
 	for i := range list {
@@ -170,14 +210,6 @@ func getOrCompute[K comparable, V any](known map[K]V, key K, compute func() V) V
 		known[key] = v
 	}
 	return v
-}
-
-// locksOfParents returns the reported locks that some processes have, each once.
-func (rp *reporter) locksOfParents(parents []uint32, uid uint32) (keys []*statepb.ReportKey) {
-	for _, pid := range parents {
-		keys = append(keys, rp.locksOfProcess(processLockQuery{process: pid, uid: uid}, process.File{}).inherited...)
-	}
-	return sortKeys(keys)
 }
 
 // sortKeys orders keys by their IDs, and removes repeated ones.

@@ -79,6 +79,16 @@ type waitReport struct {
 	at    uint64 // resource at which it waits
 	first bool
 	rank  int64
+
+	ancestors []uint32 // of its process
+	named     int64    // when the locks of these were last named
+}
+
+func (t *waitReport) ino() uint64 {
+	if t.lock != nil {
+		return t.lock.t.Ino
+	}
+	return t.wait.ino
 }
 
 func (t *waitReport) uid() uint32 {

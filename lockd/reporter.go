@@ -118,13 +118,7 @@ func (rp *reporter) endWait(t *waitReport) {
 	if t.id == 0 {
 		return
 	}
-	ino := uint64(0)
-	if t.lock != nil {
-		ino = t.lock.t.Ino
-	} else {
-		ino = t.wait.ino
-	}
-	rp.withdraw(ino, t.id)
+	rp.withdraw(t.ino(), t.id)
 	delete(rp.waitsByID, t.id)
 	t.id = 0
 }
@@ -261,7 +255,7 @@ func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 		if t.lock != nil && !t.lock.t.Waits() {
 			continue
 		}
-		if t.isOutdated || t.lock != nil && rp.hasMoved(t) || rp.promiseAllowance(t, promised) {
+		if t.isOutdated || t.lock != nil && rp.hasMoved(t) || rp.promiseAllowance(t, promised) || rp.hasNewAncestorLocks(t, now) {
 			waits = append(waits, t)
 		}
 	}
@@ -381,7 +375,7 @@ func (rp *reporter) indexCrowd(ino uint64) {
 	}
 }
 
-// reportNow has all locks and waits reported at once, since some of them are in a deadlock already.
+// reportNow has all locks and waits reported at once, since one of them is in a deadlock.
 func (rp *reporter) reportNow() {
 	rp.urgent = true
 	rp.ticker.wakeDue = true

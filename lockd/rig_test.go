@@ -345,7 +345,7 @@ func (p *processes) who(d process.Descriptor) uint32 {
 	return 0
 }
 
-func (p *processes) WaitingParents(tid uint32) (pids []uint32) {
+func (p *processes) Ancestors(tid uint32) (pids []uint32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for pid, child := range p.child {
@@ -356,22 +356,21 @@ func (p *processes) WaitingParents(tid uint32) (pids []uint32) {
 	return pids
 }
 
-func (p *processes) CanRelease(ds []process.Descriptor, threads process.Threads) bool {
+func (p *processes) IsStuck(q process.Question) (bool, uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.asked++
-	for _, d := range ds {
+	for _, d := range q.Descriptors {
 		opener := p.process(p.who(d))
-		if opener == 0 {
-			return true
+		if q.Rule == process.OpenerOnly && !p.busy[opener] && p.stuck(opener, q.Waits) {
+			continue
 		}
-		for _, pid := range append([]uint32{opener}, p.heirs[opener]...) {
-			if p.busy[pid] || p.strict && !p.stuck(pid, threads) {
-				return true
-			}
+		holders := append([]uint32{opener}, p.heirs[opener]...)
+		if opener == 0 || slices.ContainsFunc(holders, func(pid uint32) bool { return p.busy[pid] || p.strict && !p.stuck(pid, q.Waits) }) {
+			return false, 0
 		}
 	}
-	return false
+	return true, 0
 }
 
 func (p *processes) Heir(lost process.Descriptor, _ []process.Descriptor) uint32 {
@@ -385,23 +384,15 @@ func (p *processes) Heir(lost process.Descriptor, _ []process.Descriptor) uint32
 	return 0
 }
 
-func (p *processes) OpenerCanRelease(ds []process.Descriptor, threads process.Threads) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.ContainsFunc(ds, func(d process.Descriptor) bool {
-		opener := p.process(p.who(d))
-		return opener == 0 || p.busy[opener] || !p.stuck(opener, threads)
-	})
-}
-
 // stuck reports whether a process with one thread waits in a request, or for a child that does.
-func (p *processes) stuck(pid uint32, threads process.Threads) bool {
+func (p *processes) stuck(pid uint32, threads process.Waits) bool {
 	if child := p.child[pid]; child != 0 {
 		return p.stuck(child, threads)
 	}
 	p.mu.Unlock()
 	defer p.mu.Lock()
-	return threads.IsWaiting(pid)
+	w := threads.WaitOf(pid)
+	return w.IsStuck || len(w.Blockers) > 0
 }
 
 // ctx returns a context that ends after a time.

@@ -9,17 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// handleCycle handles a cycle that the table found in one queue. If the locks belong to several
-// processes, the state finds it too as soon as it is reported.
-func (d *deadlocks) handleCycle(l *Lock) {
-	if d.phase == closed {
-		return
-	}
-	if d.table.SelfDeadlock(&l.t) == nil {
-		d.reporter.reportNow()
-		return
-	}
-	if !l.selfDeadlock {
+// handleSelfDeadlock begins to look after a request that waits for a lock of its own process.
+func (d *deadlocks) handleSelfDeadlock(l *Lock) {
+	if d.phase != closed && !l.selfDeadlock {
 		l.selfDeadlock = true
 		d.work.Add(1)
 		go d.watchSelfDeadlock(l)
@@ -61,6 +53,9 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 		own, orders := d.findSelfDeadlock(l)
 		if own != before {
 			before, begin = own, d.cfg.Now()
+			if l.wait != nil {
+				l.wait.selfVerdict = 0
+			}
 		}
 		old := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
 		if own == nil {
@@ -87,14 +82,19 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 			shared = processCheck{process: l.wait.process}
 		}
 		looks := l.t.Held() && waits <= fewWaits || d.isProcessCheckDue(shared)
-		uid := l.t.UID
+		uid, rule := l.t.UID, process.Certain
+		if old {
+			rule = process.OpenerOnly
+		} else if l.wait.bounded || own.ttl() != nil {
+			looks = false
+		}
 		d.unlock()
 
-		if isOldCycle || looks && (d.isStuck(uid, d.cfg.Processes.CanRelease, descs) || old && d.isStuck(uid, d.cfg.Processes.OpenerCanRelease, descs)) {
+		if isOldCycle || looks && d.isStuck(uid, rule, descs, nil) {
 			d.mu.Lock()
 			delete(d.recentChecks, shared) // the other waits may be deadlocks too
 			if again, now := d.findSelfDeadlock(l); again == own && now == orders {
-				d.endYoungerWait(l, own)
+				d.endSelfDeadlock(l, own)
 			}
 			d.unlock()
 		}
@@ -110,12 +110,32 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 // waitsPerTick is about how many waits of one process are looked at in a suspicionTick.
 const waitsPerTick = 256
 
+// recordTime is how long a deadlock of a process with itself is left to the state.
+const recordTime = time.Second
+
+// endSelfDeadlock has the state end a wait, so that every host lists the deadlock. If that takes too
+// long, as without a majority or in a crowd, the host ends the wait itself.
+func (d *deadlocks) endSelfDeadlock(l, own *Lock) {
+	switch victim := youngerWait(l, own); {
+	case victim.wait.selfVerdict == 0 && d.table.SelfDeadlock(&victim.t) != nil && len(d.suspicions) < fewSuspicions:
+		victim.wait.selfVerdict, victim.wait.report.isOutdated = max(d.cfg.Now(), 1), true
+		d.reporter.reportNow()
+	case victim.wait.selfVerdict == 0 || d.cfg.Now()-victim.wait.selfVerdict >= int64(recordTime):
+		d.endYoungerWait(l, own)
+	}
+}
+
+// youngerWait returns the one of two locks of a process that began to wait later.
+func youngerWait(l, own *Lock) *Lock {
+	if own.wait != nil && own.t.Flags&queue.NoDlckWt == 0 && own.wait.order > l.wait.order {
+		return own
+	}
+	return l
+}
+
 // endYoungerWait ends the younger wait of two locks of one process.
 func (d *deadlocks) endYoungerWait(l, own *Lock) {
-	victim := l
-	if own.wait != nil && own.t.Flags&queue.NoDlckWt == 0 && own.wait.order > l.wait.order {
-		victim = own
-	}
+	victim := youngerWait(l, own)
 	by, wanted := d.partyOf(victim), victim.wait.mode
 	for _, x := range []*Lock{l, own} {
 		n := d.lockNotice(NoticeDeadlock, x)

@@ -40,7 +40,7 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	case table.Waiting:
 		h.searchOwnLocks(l)
 	case table.Deadlock:
-		h.deadlocks.handleCycle(l)
+		h.deadlocks.handleSelfDeadlock(l)
 	case table.Lost:
 		if l.lost.Load() { // it is a substitute: see holdUntilApplied and beginHolderEnd
 			h.clearLock(l)

@@ -6,15 +6,13 @@ package lockd
 import (
 	"sync"
 	"time"
-
-	"github.com/lockfs/lockfs/lockd/process"
 )
 
 // threads knows which threads wait in a request to this host, and which act alone for their
-// processes. The search for deadlocks uses it as a [process.Threads].
+// processes.
 type threads struct {
 	*core
-	waits map[uint32]int // number of requests in which a thread waits; guarded by core.mu
+	waits map[uint32]threadWaits // guarded by core.mu
 
 	aloneMu sync.Mutex
 	// when each thread that acts alone began, since its ID may be used again
@@ -23,31 +21,28 @@ type threads struct {
 	limit int
 }
 
-var _ process.Threads = (*threads)(nil)
+// threadWaits are the requests in which a thread waits. There are several only while the daemon has
+// yet to notice that one was interrupted.
+type threadWaits struct {
+	count int
+	last  *waitReport
+}
 
 // beginWait notes that a thread waits in a request to this host. The caller holds core.mu, as that
 // of endWait.
-func (t *threads) beginWait(tid uint32) {
+func (t *threads) beginWait(tid uint32, w *waitReport) {
 	if tid != 0 {
-		t.waits[tid]++
+		t.waits[tid] = threadWaits{t.waits[tid].count + 1, w}
 	}
 }
 
 // endWait notes the end of one wait.
 func (t *threads) endWait(tid uint32) {
-	if tid == 0 {
-		return
-	}
-	if t.waits[tid]--; t.waits[tid] == 0 {
+	if w := t.waits[tid]; w.count > 1 {
+		t.waits[tid] = threadWaits{w.count - 1, w.last}
+	} else {
 		delete(t.waits, tid)
 	}
-}
-
-// IsWaiting reports whether a thread waits in a request to this host.
-func (t *threads) IsWaiting(tid uint32) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.waits[tid] > 0
 }
 
 // ActsAlone reports whether a thread acts alone for its process, see Host.ActAlone.

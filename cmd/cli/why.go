@@ -132,6 +132,9 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 			fmt.Fprintf(b, "  %s is in a lock delay after the failure of a host\n", output.Printable(at))
 		}
 		chains.printBlockers(l)
+		if circle := l.DescribeCircle(); circle != "" {
+			fmt.Fprintf(b, "    %s\n", circle)
+		}
 	}
 	for _, l := range r.Above {
 		fmt.Fprintf(b, "%s above it %s\n", output.Printable(l.Path), r.describeHeld(now, l))

@@ -33,7 +33,7 @@ func LacksAddress(value string) bool {
 // missingAddress returns the error for a setting with an address that this machine does not have.
 func (o *Options) missingAddress(flag, address string) *exit.Error {
 	return &exit.Error{Op: "mount", Path: cmp.Or(o.sources[flag], "--"+flag), What: "this machine has no such address: " + address,
-		Do:   "during a boot it may still come; if it has changed, correct this setting and restart the daemon",
+		Do:   "during a boot it may still come; if it has changed, correct this setting and restart the daemon, or run lockfs join again",
 		Code: exit.TryLater, Err: cluster.ErrNoAddress}
 }
 

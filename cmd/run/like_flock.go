@@ -103,7 +103,11 @@ func (o *options) lockByFlock(fd int, info ioc.Info) (ioc.Request, error) {
 	} else if o.waiting.Limit > 0 {
 		o.timeLimit = time.After(o.waiting.left())
 	}
-	return WithSoloThread(fd, cancellable(&o.cancellation, func() (ioc.Request, error) {
+	wait := func(f func() (ioc.Request, error)) (ioc.Request, error) { return WithSoloThread(fd, f) }
+	if o.timeLimit != nil { // another thread ends the wait
+		wait = WithSignalsBlocked
+	}
+	return wait(cancellable(&o.cancellation, func() (ioc.Request, error) {
 		if info.State == ioc.Held && queue.Mode(info.Mode) != queue.EX {
 			if err := ioc.Release(fd); err != nil {
 				return ioc.Request{}, err

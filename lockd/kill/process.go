@@ -185,9 +185,14 @@ func (f fields) state() byte { return (f.text("State") + "\x00")[0] }
 
 // isDying reports whether a thread has given up its memory, or has SIGKILL pending.
 func (f fields) isDying() bool {
-	pending := f.text("SigPnd")
-	low, _ := strconv.ParseUint(pending[max(0, len(pending)-8):], 16, 32)
-	return f.text("VmSize") == "" || low&(1<<(unix.SIGKILL-1)) != 0
+	return f.text("VmSize") == "" || f.hasSignal("SigPnd", unix.SIGKILL)
+}
+
+// hasSignal reports whether a field with a set of signals has one of the first 32.
+func (f fields) hasSignal(name string, sig unix.Signal) bool {
+	set := f.text(name)
+	low, _ := strconv.ParseUint(set[max(0, len(set)-8):], 16, 32)
+	return low&(1<<(sig-1)) != 0
 }
 
 // readFile returns the contents of a file, or "" if it cannot be read.

@@ -74,6 +74,16 @@ func (t *Tree) SignalOwnGroup(sig unix.Signal) {
 	}, nil)
 }
 
+// HasHandler reports whether a living member in one of some process groups catches a signal.
+func (t *Tree) HasHandler(sig unix.Signal, groups []int) (has bool) {
+	t.walk(func(p *Process) {
+		status := p.status()
+		group, _ := unix.Getpgid(p.PID) // 0 if it has ended
+		has = has || status.hasSignal("SigCgt", sig) && !status.isDying() && slices.Contains(groups, group)
+	}, nil)
+	return has
+}
+
 // End kills the members and waits until all are dead, all others refuse the signal, or ctx ends. It
 // returns the survivors.
 func (t *Tree) End(ctx context.Context) (survivors []Survivor) {

@@ -5,7 +5,7 @@
 //	FUSE header ──► thread ID ──► Tgid, Killed, Groups, ReadInfo
 //	                   │
 //	lock's opener ─────┴──► Owner.Has   (thread group, or kcmp(2) on the descriptors of one inode)
-//	                   └──► CanRelease  (every thread of every process that has the descriptor)
+//	                   └──► Machine.Look (every thread of every process that has the descriptor)
 //
 // The answers come from /proc, kcmp(2) and tgkill(2) with signal 0. Any of them can be outdated by
 // the time it is used. It is no error if a process ends during a call.
@@ -16,7 +16,7 @@
 //     its memory. Any goroutine may call them.
 //   - Cmdline reads the memory of the process, which may be mapped from a file that this daemon
 //     serves.
-//   - Owner, Reference, FindSharers, CanRelease, WaitingParents, OpenFlags, AddsWatch and
+//   - Owner, Reference, FindSharers, Machine.Look, OpenFlags, AddsWatch and
 //     WaitsForOFD use kcmp(2) or /proc/TID/syscall, for which the kernel takes the exec_update_lock
 //     of the process. A process in execve(2) holds this lock while it closes its close-on-exec
 //     descriptors, and such a close may itself wait for this daemon (FLUSH).

@@ -389,7 +389,12 @@ func TestOwnerThreads(t *testing.T) {
 // knownThreads are the threads that a daemon knows. A nil function answers false.
 type knownThreads struct{ waits, alone func(tid uint32) bool }
 
-func (k knownThreads) IsWaiting(tid uint32) bool { return k.waits != nil && k.waits(tid) }
+func canRelease(d []Descriptor, k knownThreads) bool {
+	isStuck, _ := new(Machine).Look(Question{Descriptors: d, Waits: k})
+	return !isStuck
+}
+
+func (k knownThreads) WaitOf(tid uint32) Wait    { return Wait{IsStuck: k.waits != nil && k.waits(tid)} }
 func (k knownThreads) ActsAlone(tid uint32) bool { return k.alone != nil && k.alone(tid) }
 
 // TestCanRelease uses a read of a FIFO without a writer in place of a request to the daemon.
@@ -409,6 +414,13 @@ func TestCanRelease(t *testing.T) {
 		{"heir in the background runs", "bash", `exec 9<>"$1"; sleep 1000 & (echo $BASHPID; read x <"$2"); true`, 1, true},
 		{"stranger's child without it runs beside", "bash", `exec 9<>"$1"; sleep 1000 9>&- & wait_for=$!; (echo $BASHPID; read x <"$2"); true`, 1, true},
 		{"two children both wait", "bash", `exec 9<>"$1"; (echo $BASHPID; read x <"$2") & (echo $BASHPID; read x <"$2"); wait`, 2, false},
+		{"shell reads its child", "bash", `exec 9<>"$1" 8>&1; v=$(echo $BASHPID >&8; read x <"$2")`, 1, false},
+		{"pipeline", "bash", `exec 9<>"$1"; (echo $BASHPID; read x <"$2") | cat; true`, 1, false},
+		{"the pipe has another writer", "bash", `exec 9<>"$1" 8>&1; v=$(sleep 1000 9<&- & echo $BASHPID >&8; read x <"$2")`, 1, true},
+		{"alarm", "bash", `exec 9<>"$1"; trap exit ALRM; echo $$; read x <"$2"`, 1, true},
+		{"gives way on a signal", "bash", `exec 9<>"$1"; trap 'exec 9<&-' USR1; (echo $BASHPID; read x <"$2") & wait`, 1, true},
+		{"cleans up at its exit", "bash", `exec 9<>"$1"; trap : EXIT; (echo $BASHPID; read x <"$2"); true`, 1, false},
+		{"has left the lock to a child", "bash", `exec 9<>"$1"; sleep 1000 & exec 9<"$1"; echo $$; read x <"$2"`, 1, true},
 		{"vfork", "python3", `
 import os, subprocess, sys, ctypes
 f = os.open(sys.argv[2], os.O_RDWR); os.set_inheritable(f, True)
@@ -450,12 +462,17 @@ libc.posix_spawnp(ctypes.byref(pid), b"true", acts, None, argv, None)
 					t.Fatal(err)
 				}
 				pid = st.ppid
-				waitUntil(t, "its parent waits", func() bool { w := wchan(pid); return w == "do_wait" || w == "kernel_clone" })
+				waitUntil(t, "its parent waits", func() bool {
+					w := wchan(pid)
+					return w == "do_wait" || w == "kernel_clone" || strings.HasSuffix(w, "pipe_read")
+				})
 			}
 			d := []Descriptor{{Opener: c.pid(), File: file}}
 			waiting := func(tid uint32) bool { return wait[tid] }
-			if got := CanRelease(d, knownThreads{waits: waiting}); got != test.want {
-				t.Errorf("CanRelease = %v, want %v", got, test.want)
+			if !test.want { // others may still be on their way to sleep
+				waitUntil(t, "the lock is stuck", func() bool { return !canRelease(d, knownThreads{waits: waiting}) })
+			} else if !canRelease(d, knownThreads{waits: waiting}) {
+				t.Error("the lock counts as stuck")
 			}
 		})
 	}
@@ -467,9 +484,10 @@ func TestHolderSearchReadsFewDescriptorsOfACrowd(t *testing.T) {
 		path, file := newFile(t)
 		c := start(t, "bash", `ulimit -n 4096; exec 9<>"$1"; (`+prepare+`; echo $BASHPID; exec sleep 1000); true`, path)
 		child := c.number()
-		search := newHolderSearch([]Descriptor{{Opener: c.pid(), File: file}})
-		if got := search.isHolder(child); got != want || maxReadOfSearch-search.readsLeft > maxReadOfProcess+1 {
-			t.Errorf("after %s: a holder: %v, want %v; read %d descriptors", prepare, got, want, maxReadOfSearch-search.readsLeft)
+		scan := scanDescriptors()
+		heirs, _ := scan.heirsOf(Descriptor{Opener: c.pid(), File: file})
+		if got := slices.Contains(heirs, child); got != want || slices.Contains(scan.unread, child) != strings.HasPrefix(prepare, crowd) {
+			t.Errorf("after %s: a holder: %v, want %v; not read: %v", prepare, got, want, scan.unread)
 		}
 	}
 }
@@ -481,7 +499,7 @@ func TestCanReleaseCountsAllThreads(t *testing.T) {
 	defer runtime.UnlockOSThread()
 	_, file := newFile(t)
 	self := uint32(unix.Gettid())
-	d := []Descriptor{{Opener: self, File: file}}
+	d := []Descriptor{{Opener: self}}
 	all := func(uint32) bool { return true }
 	this := func(tid uint32) bool { return tid == self }
 	for _, c := range []struct {
@@ -496,29 +514,21 @@ func TestCanReleaseCountsAllThreads(t *testing.T) {
 		{"this one acts alone, and does not wait", knownThreads{alone: this}, true},
 		{"this one waits, and another acts alone too", knownThreads{waits: this, alone: all}, true},
 	} {
-		if got := CanRelease(d, c.knownThreads); got != c.want {
+		if got := canRelease(d, c.knownThreads); got != c.want {
 			t.Errorf("%s: CanRelease = %v, want %v", c.name, got, c.want)
 		}
 	}
 	gone := []Descriptor{{Opener: 1 << 30, File: file}}
-	if !CanRelease(gone, knownThreads{waits: all}) {
+	if !canRelease(gone, knownThreads{waits: all}) {
 		t.Error("an opener that has ended counts as stuck")
 	}
 }
 
-func TestWaitingParents(t *testing.T) {
-	c := start(t, "bash", `(echo $BASHPID; (echo $BASHPID; read x; true); true); sleep 1000 & echo $!; read x`)
+func TestAncestors(t *testing.T) {
+	c := start(t, "bash", `(echo $BASHPID; (echo $BASHPID; read x; true); true); true`)
 	outer, inner := c.number(), c.number()
-	waitUntil(t, "both wait", func() bool {
-		got := WaitingParents(inner)
-		return len(got) >= 2 && got[0] == outer && got[1] == c.pid()
-	})
-	if got := WaitingParents(uint32(os.Getpid())); slices.Contains(got, c.pid()) {
-		t.Errorf("processes waiting for the parent: %v", got)
-	}
-	c.send("go on\n")
-	if got := WaitingParents(c.number()); len(got) > 0 {
-		t.Errorf("%v wait for a background process", got)
+	if got := Ancestors(inner); len(got) < 3 || !slices.Equal(got[:3], []uint32{outer, c.pid(), uint32(os.Getpid())}) {
+		t.Errorf("got %v", got)
 	}
 }
 

@@ -12,12 +12,13 @@ const clockTick = time.Second / 100
 
 // stat contains the fields of /proc/TID/stat that are used here.
 type stat struct {
-	state    byte
-	ppid     uint32
-	flags    uint64
-	start    uint64 // clock ticks since boot
-	pending  uint64 // signals of this thread
-	exitCode uint64
+	state           byte
+	ppid            uint32
+	flags           uint64
+	start           uint64 // clock ticks since boot
+	pending         uint64 // signals of this thread
+	ignored, caught uint64 // signals
+	exitCode        uint64
 }
 
 // Positions in /proc/TID/stat, see proc_pid_stat(5). The first field after the name is 3.
@@ -27,6 +28,8 @@ const (
 	fieldFlags    = 9
 	fieldStart    = 22
 	fieldPending  = 31
+	fieldIgnored  = 33
+	fieldCaught   = 34
 	fieldExitCode = 52
 )
 
@@ -75,6 +78,10 @@ func (st *stat) parse(text []byte) error {
 			st.start, _ = parseNumber(word)
 		case fieldPending:
 			st.pending, _ = parseNumber(word)
+		case fieldIgnored:
+			st.ignored, _ = parseNumber(word)
+		case fieldCaught:
+			st.caught, _ = parseNumber(word)
 		case fieldExitCode:
 			st.exitCode, _ = parseNumber(word)
 		}

@@ -16,6 +16,7 @@ const (
 	waitVfork          // in vfork(2), for a child to execute a program or end
 	// in sigsuspend(2) or pause(2), for a signal, such as that of a child that ends
 	waitSignal
+	waitPipe // in read(2) or write(2), perhaps of a pipe
 )
 
 // waitKindByCall maps the numbers of system calls to what a thread waits for in them, by
@@ -25,14 +26,16 @@ var waitKindByCall = map[string]map[int64]waitKind{
 		61: waitChild, 247: waitChild, // wait4, waitid
 		58: waitVfork, 56: waitVfork, 435: waitVfork, // vfork, clone, clone3
 		130: waitSignal, 34: waitSignal, // rt_sigsuspend, pause
+		0: waitPipe, 1: waitPipe, 19: waitPipe, 20: waitPipe, // read, write, readv, writev
 	},
-	"arm64": {260: waitChild, 95: waitChild, 220: waitVfork, 435: waitVfork, 133: waitSignal},
+	"arm64": {260: waitChild, 95: waitChild, 220: waitVfork, 435: waitVfork, 133: waitSignal, 63: waitPipe, 64: waitPipe, 65: waitPipe, 66: waitPipe},
 }
 
 // waitKindByFunction maps kernel functions to what a thread that sleeps in them waits for.
 var waitKindByFunction = map[string]waitKind{
 	"do_wait": waitChild, "kernel_clone": waitVfork, "_do_fork": waitVfork, "wait_for_vfork_done": waitVfork,
 	"sigsuspend": waitSignal, "__do_sys_pause": waitSignal, "__x64_sys_pause": waitSignal,
+	"pipe_read": waitPipe, "pipe_write": waitPipe, "anon_pipe_read": waitPipe, "anon_pipe_write": waitPipe,
 }
 
 // readWaitKind returns what a thread waits for. It first reads the kernel function, which an
@@ -56,20 +59,6 @@ func readWaitKind(tid uint32) waitKind {
 		return 0
 	}
 	return parseWaitKind(runtime.GOARCH, text)
-}
-
-// holdsDuringWait reports whether a condition holds, and a thread was in one and the same wait all
-// the time that it took to find that out. The files of /proc show different moments. A shell that
-// was seen in wait(2) may have reaped its command when its children are listed, and would seem to
-// wait for those in the background.
-func holdsDuringWait(tid uint32, kind waitKind, condition func() bool) bool {
-	const sleeps = "voluntary_ctxt_switches:"
-	before, _ := readStatusField(tid, sleeps) // a thread that has ended is in no wait
-	if readWaitKind(tid) != kind || !condition() || readWaitKind(tid) != kind {
-		return false
-	}
-	after, _ := readStatusField(tid, sleeps)
-	return after == before
 }
 
 // parseWaitKind returns what a thread waits for by its /proc/TID/syscall.

@@ -15,7 +15,7 @@ func TestParseWaitKind(t *testing.T) {
 		{"amd64", "435" + args, waitVfork}, {"arm64", "435" + args, waitVfork}, // clone3
 		{"amd64", "130" + args, waitSignal}, {"arm64", "133" + args, waitSignal}, // rt_sigsuspend
 		{"amd64", "34" + args, waitSignal}, // pause
-		{"amd64", "0" + args, 0}, {"arm64", "61" + args, 0}, {"arm64", "63" + args, 0},
+		{"amd64", "0" + args, waitPipe}, {"arm64", "61" + args, 0}, {"arm64", "63" + args, waitPipe},
 		{"amd64", "-1 0x7ffc1a8 0x7f12\n", 0}, {"amd64", "running\n", 0}, {"amd64", "", 0}, {"riscv64", "260" + args, 0},
 	} {
 		if got := parseWaitKind(test.arch, []byte(test.call)); got != test.want {

@@ -123,28 +123,6 @@ func BenchmarkBlockedRelease(b *testing.B) {
 	}
 }
 
-// BenchmarkCycle searches for a deadlock after a conversion that causes none, while many new
-// requests wait.
-func BenchmarkCycle(b *testing.B) {
-	for _, n := range []int{0, 1000} {
-		b.Run(fmt.Sprintf("waiters=%d", n), func(b *testing.B) {
-			q := New[int](EX)
-			q.Request(Request[int]{Holder: 1, Mode: PR})
-			q.Request(Request[int]{Holder: 2, Mode: PR})
-			q.Convert(Request[int]{Holder: 1, Mode: EX})
-			for i := range n {
-				q.Request(Request[int]{Holder: 10 + i, Mode: EX})
-			}
-			b.ReportAllocs()
-			for b.Loop() {
-				if q.Cycle(1) != nil {
-					b.Fatal("cycle")
-				}
-			}
-		})
-	}
-}
-
 // BenchmarkClone measures the copy that the state makes before it changes a queue: two hosts with
 // intents, and one that waits.
 func BenchmarkClone(b *testing.B) {

@@ -425,3 +425,38 @@ func (q *Queue[H]) firstOfEachMode(m Mode, by func(*waiter[H]) bool) (holders []
 	}
 	return holders
 }
+
+// isBlockedInAllModes reports whether the granted mode m conflicts with the mode that w requests
+// and with each of its alternates.
+func (w *waiter[H]) isBlockedInAllModes(had, m Mode) bool {
+	if !w.isBlockedBy(had, m) {
+		return false
+	}
+	for _, alt := range w.alternates(had) {
+		if alt != None && compatibleModes[alt][m] {
+			return false
+		}
+	}
+	return true
+}
+
+// blockingModes returns the modes of the locks and intents that w and its owner keep while w waits.
+func (q *Queue[H]) blockingModes(w *waiter[H]) (modes modeSet) {
+	add := func(h H) {
+		if i := q.lockIndex(h); i >= 0 && q.granted[i].flags&NoDlckBlk == 0 {
+			modes |= q.granted[i].mode.bit()
+		}
+	}
+	if w.replacesMode {
+		add(w.holder)
+	}
+	for _, o := range w.ownEntries {
+		add(o)
+	}
+	for k, n := range w.ownIntents() {
+		if n > 0 {
+			modes |= (CR + Mode(k)).bit()
+		}
+	}
+	return modes
+}

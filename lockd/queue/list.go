@@ -256,7 +256,7 @@ func (q *Queue[H]) insertWaiter(request waiter[H]) {
 	}
 	*w = request
 	w.noteOwner()
-	w.keepsLock = w.replacesMode && q.GrantedMode(w.holder) >= CR
+	w.keepsLock = w.keepsLock || w.replacesMode && q.GrantedMode(w.holder) >= CR
 	l := q.waitList
 	if len(l.waiters) == cap(l.waiters) && int(l.start) > len(l.waiters)/4 {
 		n := copy(l.waiters, q.waiters())

@@ -254,47 +254,6 @@ func (m *model) blocksAllModes(a modelRequest, g Mode) bool {
 	return true
 }
 
-// waitsFor reports whether waiter i waits for waiter j, as in the search for cycles.
-func (m *model) waitsFor(i, j int) bool {
-	a, b := m.waiters()[i], m.waiters()[j]
-	switch {
-	case i == j || slices.Contains(a.OwnEntries, b.Holder):
-		return false
-	case j < i && a.Mode != NL:
-		return true
-	}
-	stuck := func(h int) bool {
-		g, ok := m.granted[h]
-		return ok && h != a.Holder && !slices.Contains(a.OwnEntries, h) && m.blocksAllModes(a, g)
-	}
-	if b.convert && stuck(b.Holder) || slices.ContainsFunc(b.OwnEntries, stuck) {
-		return true
-	}
-	for _, i := range []Mode{CR, CW} {
-		if b.OwnIntents[i-CR] > 0 && m.foreignIntents(a, i) > 0 && m.blocksAllModes(a, i) {
-			return true
-		}
-	}
-	return false
-}
-
-// isOnCycle reports whether waiter i waits for itself through others, by the closure of waitsFor.
-func (m *model) isOnCycle(i int) bool {
-	n := len(m.waiters())
-	reach := map[int]bool{}
-	for grown := true; grown; {
-		grown = false
-		for j := range n {
-			for k := range n {
-				if (j == i || reach[j]) && !reach[k] && m.waitsFor(j, k) {
-					reach[k], grown = true, true
-				}
-			}
-		}
-	}
-	return reach[i]
-}
-
 // checkCompatible checks that no two granted locks exclude each other.
 func (m *model) checkCompatible(t *rapid.T) {
 	for h, a := range m.granted {

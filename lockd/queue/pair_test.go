@@ -355,11 +355,6 @@ func (p *pair) checkLine(t *rapid.T) {
 		if got, want := names(p.q.Blockers(a.Holder)), p.m.blockers(a, line[:i]); !maps.Equal(got, want) {
 			t.Fatalf("blockers of %+v: %v, want %v", a, got, want)
 		}
-		cycle := p.q.Cycle(a.Holder)
-		if (cycle != nil) != p.m.isOnCycle(i) {
-			t.Fatalf("cycle of %+v: %v", a, cycle)
-		}
-		p.checkCycle(t, cycle)
 		i++
 	}
 	if i != len(line) || p.q.WaiterCount() != i {
@@ -367,20 +362,6 @@ func (p *pair) checkLine(t *rapid.T) {
 	}
 	if e, ok := p.q.Head(); ok != (i > 0) || ok && e.Holder != line[0].Holder {
 		t.Fatalf("head %+v", e)
-	}
-}
-
-// checkCycle checks that the model has each wait of a cycle.
-func (p *pair) checkCycle(t *rapid.T, cycle []int) {
-	place := map[int]int{}
-	for i, a := range p.m.waiters() {
-		place[a.Holder] = i
-	}
-	for k, h := range cycle {
-		next := cycle[(k+1)%len(cycle)]
-		if !p.m.waitsFor(place[h], place[next]) {
-			t.Fatalf("cycle %v: %d does not wait for %d", cycle, h, next)
-		}
 	}
 }
 

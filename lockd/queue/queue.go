@@ -40,6 +40,8 @@ type Request[H comparable] struct {
 	// MoreOwnIntents returns further ones; it may be nil. The queue asks each time, so many waiting
 	// requests can share one count. The caller calls Recheck when the result has grown.
 	MoreOwnIntents func() [2]uint32
+	// IsOfHolder lets the request count as a conversion, like one whose owner holds a lock here.
+	IsOfHolder bool
 	// Paused makes the request wait even if it could be granted, see [Queue.SetPaused].
 	Paused bool
 }
@@ -112,7 +114,7 @@ type waiter[H comparable] struct {
 	// a grant replaces the granted mode (Convert); otherwise it joins it (Request)
 	replacesMode bool
 	isPaused     bool // see SetPaused
-	keepsLock    bool // the holder had CR or more when its conversion began to wait
+	keepsLock    bool // the holder had CR or more when its conversion began to wait, or IsOfHolder
 	hasOwner     bool // its owner had other entries or intents here when they were set
 	fixedIntents [2]uint32
 	moreIntents  func() [2]uint32
@@ -254,10 +256,10 @@ func (q *Queue[H]) Promote(h H) (grants []Grant[H], isMoved bool) {
 // waiter returns the entry under which a request would wait.
 func (q *Queue[H]) waiter(r *Request[H]) waiter[H] {
 	w := waiter[H]{
-		holder: r.Holder, mode: r.Mode, flags: r.Flags, intent: r.Intent, isPaused: r.Paused,
+		holder: r.Holder, mode: r.Mode, flags: r.Flags, intent: r.Intent, isPaused: r.Paused, keepsLock: r.IsOfHolder,
 		ownEntries: r.OwnEntries, fixedIntents: r.OwnIntents, moreIntents: r.MoreOwnIntents,
 	}
-	w.isConversion = q.ownerHoldsLock(&w)
+	w.isConversion = r.IsOfHolder || q.ownerHoldsLock(&w)
 	q.mustBeRequestable(&w)
 	return w
 }

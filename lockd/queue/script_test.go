@@ -125,8 +125,6 @@ func (s *script) line(line string) (result string) {
 		return fmt.Sprint(slices.Collect(q.BlockedBy(holder(f[1]))))
 	case "blocked-by-intent":
 		return fmt.Sprint(q.FirstBlockedByIntents(mustMode(f[1])))
-	case "cycle":
-		return fmt.Sprint(q.Cycle(holder(f[1])))
 	case "inuse":
 		return q.GroupMode().String()
 	case "head":

@@ -57,6 +57,8 @@ var scenarios = []scenario{
 		{"one\r", "second"}, {"two\r", "prompt> "}}, "one two"},
 	{"no terminal, a signal to the group", detached("kill -HUP -- -$(<pid)"), "command got 1"},
 	{"no terminal, a signal to every process", detached("p=$(<pid); c=$(pgrep -P $p); kill $p $c $(pgrep -P $c)"), "command got 15"},
+	{"a shell dies of the signal, and its child cleans up", [][2]string{{"$L sh -c 'python3 counter.py 0; echo went on >>seen' &\r", "working"},
+		{"kill %%\r", "cleaned up"}}, "command got 15"},
 	{"no terminal, input and exit code", [][2]string{{"echo text | setsid -w $L sh -c 'cat >>seen; exit 3'; echo code $? >>seen\r", ""}}, "text code 3"},
 }
 

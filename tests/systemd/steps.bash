@@ -345,7 +345,11 @@ test_after_reboot() {
 }
 
 test_crash() {
+	on systemd-run --unit no-restart --property RequiresMountsFor=/locks lockfs run /locks/no-restart sleep infinity
+	await is_held no-restart
 	job_starts_again on kill -KILL "$(daemon_pid)"
+	await has no-restart ActiveState active
+	on systemctl stop no-restart
 	hold # keeps the dead mount busy
 	job_starts_again on kill -KILL "$(daemon_pid)"
 	await fails is_held held

@@ -62,6 +62,14 @@ func (l Lock) AllFields() Fields {
 // MarshalJSON writes AllFields as one object.
 func (l Lock) MarshalJSON() ([]byte, error) { return l.AllFields().MarshalJSON() }
 
+// DescribeCircle says why a request may wait for ever, or returns "".
+func (l Lock) DescribeCircle() string {
+	return map[string]string{
+		"ancestor": "the holder is an ancestor of the waiting process, and may be waiting for it",
+		"cycle":    "the holder waits for it in a circle, which is a deadlock unless one of them gives way",
+	}[l.Fields.Get("circle")]
+}
+
 // ModeText returns the mode, and for a byte-range lock also the range.
 func (l Lock) ModeText() string {
 	if l.Range == "" {

@@ -6,10 +6,13 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
 // A unit that needs the mount must stop before the daemon, and run again with the next one. systemd
@@ -42,15 +45,17 @@ var dependencyKinds = []string{"RequiredBy", "RequisiteOf", "BoundBy", "Consists
 func (u unit) isUp() bool { return u["ActiveState"] != "inactive" && u["ActiveState"] != "failed" }
 
 // shouldRun reports whether the unit runs or is about to, and may be started again. A job of the
-// type oneshot may not, once it has begun: it would do a part of its work twice.
+// type oneshot may not, once it has begun: it would do its work twice, unless its stop undoes that.
 func (u unit) shouldRun(isWaiting bool) bool {
 	switch state := u["ActiveState"]; {
 	case state == "failed" && strings.HasSuffix(u["Id"], ".path"): // on the mount of a dead daemon
 		return true
+	case state != "inactive" && u["Type"] != "oneshot" && u["ExecMainStatus"] == strconv.Itoa(exit.Lost): // lockfs run was faster
+		return true
 	case !u.isUp(), state == "deactivating":
 		return isWaiting
 	}
-	return u["Type"] != "oneshot" || u["ActiveState"] == "active" || u["SubState"] == "auto-restart"
+	return u["Type"] != "oneshot" || u["ActiveState"] == "active" && u["ExecStop"] != "" || u["SubState"] == "auto-restart"
 }
 
 func stopDependents(mounts []string) error {
@@ -91,7 +96,7 @@ func stopDependents(mounts []string) error {
 func findDependents(mounts []string) (found []unit, err error) {
 	seen := append([]string{"lockfs.service"}, mounts...)
 	for next := mounts; len(next) > 0; {
-		properties := "--property=Id,ActiveState,SubState,Type,UnitFileState," + strings.Join(dependencyKinds, ",")
+		properties := "--property=Id,ActiveState,SubState,Type,UnitFileState,ExecMainStatus,ExecStop," + strings.Join(dependencyKinds, ",")
 		text, err := systemctl(slices.Concat([]string{"show", properties, "--"}, next)...)
 		if err != nil {
 			return nil, err
@@ -163,6 +168,7 @@ func startDependents() error {
 		if strings.HasSuffix(name, ".path") { // systemd may have started it on the mount of a dead daemon
 			verb = "restart"
 		}
+		fmt.Fprintln(os.Stderr, "lockfs: starting", name, "again")
 		_, startErr := systemctl(verb, "--no-block", "--job-mode=fail", "--", name)
 		err = errors.Join(err, startErr)
 	}

@@ -276,6 +276,9 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 	}
 	blockedBy, inherits := lister.Blockers(lock)
 	t.add("blocked-by", formatParties(blockedBy))
+	if lock.Wanted != queue.None {
+		t.add("circle", lister.Circle(lock))
+	}
 	t.add("inherits", formatParties(inherits))
 }
 

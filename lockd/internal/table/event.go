@@ -26,9 +26,8 @@ const (
 	// which other locks use. The caller then looks for rivals of the same owner and names them with
 	// SetOwnLocks.
 	Waiting
-	// Deadlock means that the requests in Cycle, Lock first, can never be granted unless another
-	// thread of an owner releases a lock. A cycle of Lock and one granted lock of its own owner is
-	// a self-deadlock. The caller chooses the victim and cancels its request.
+	// Deadlock means that Lock waits for a lock of its own owner, see SelfDeadlock. The caller decides
+	// whether another thread can release that.
 	Deadlock
 	// Lost means that Lock was taken away. It is no longer in the table.
 	Lost
@@ -93,7 +92,6 @@ type Event struct {
 	Ino       uint64    // for Waiting and Blocking: the resource where the request waits
 	Token     uint64    // for Granted
 	Converted bool      // for Granted: it was a conversion
-	Cycle     []*Lock   // for Deadlock
 }
 
 // Requester is the origin of a request on another host.

@@ -54,6 +54,7 @@ type waitState struct {
 	mainMode     queue.Mode  // the mode requested, while an alternate is tried
 	ask          askState    // for a try, at the resource where it waits
 	isConversion bool
+	passes       bool // see LetPass
 	isTry        bool // refused if the lock is in use
 }
 

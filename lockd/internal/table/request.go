@@ -50,6 +50,19 @@ func (t *Table) Cancel(l *Lock) (granted bool) {
 	return l.Mode != queue.None
 }
 
+// LetPass makes a new request that waits again, as if its owner held a lock of the resource: at the
+// head of the queue, and before the request of another host to which the queue yields.
+func (t *Table) LetPass(l *Lock) {
+	mode, flags, own := l.Wanted, l.Flags|queue.HeadQue, l.copyOwn()
+	t.withdrawRequest(l)
+	l.waiting = &waitState{rank: t.lastRank, mainMode: mode, passes: true}
+	t.replaceOwnLocks(l, own)
+	t.addMutualOwnLocks(l)
+	l.Flags = flags
+	t.startAttempt(l, mode, false)
+	t.processChanges()
+}
+
 // beginRequest begins a request, or a conversion if conv is set.
 func (t *Table) beginRequest(l *Lock, mode queue.Mode, flags queue.Flags, own Own, conv bool) {
 	t.lastRank++
@@ -126,6 +139,7 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 	mode := l.modeAt(r)
 	req := t.exemptionsAt(l, r)
 	req.Mode, req.Flags, req.Paused = mode, l.Flags&queue.TableRequestMask, t.isPausedAt(l, r)
+	req.IsOfHolder = l.waiting.passes
 	if r != l.resource {
 		req.Intent, req.Flags = true, l.Flags&queue.IntentMask
 		if !t.grantsFrozen && r.pins == 0 && t.ownerCoversIntent(l, r, mode) && !t.isBlockedByOtherTask(l, r) {

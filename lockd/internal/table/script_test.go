@@ -298,11 +298,7 @@ func (w *world) printEvent(h *host, e Event) {
 			h.table.SetOwnLocks(l, w.findOwn(h, l, l.Wanted))
 		}
 	case Deadlock:
-		var cycle []string
-		for _, l := range e.Cycle {
-			cycle = append(cycle, name(l))
-		}
-		w.printf("  deadlock: %s\n", strings.Join(cycle, " → "))
+		w.printf("  deadlock: %s → %s\n", name(e.Lock), name(h.table.SelfDeadlock(e.Lock)))
 	case Lost, Recording, Left:
 		w.printf("  %s %v\n", name(e.Lock), e.Kind)
 	default:

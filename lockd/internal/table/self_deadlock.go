@@ -2,30 +2,11 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// reportDeadlock emits a Deadlock event if l can never be granted at r.
+// reportDeadlock emits a Deadlock event if l waits at r for a lock of its own owner.
 func (t *Table) reportDeadlock(l *Lock, r *resource) {
-	if cycle := t.Cycle(l); cycle != nil {
-		t.emit(Event{Kind: Deadlock, Lock: l, Ino: r.ino, Cycle: cycle})
+	if t.SelfDeadlock(l) != nil {
+		t.emit(Event{Kind: Deadlock, Lock: l, Ino: r.ino})
 	}
-}
-
-// maxCycleWaiters is the length of the longest queue that each of its requests searches for a
-// cycle. The replicated state finds the cycles of a longer one when the waits are reported.
-const maxCycleWaiters = 64
-
-// Cycle returns the cycle of waits that contains l at the resource where it waits, as in a Deadlock
-// event, or nil if there is none or the queue is too long for a search.
-func (t *Table) Cycle(l *Lock) []*Lock {
-	if l.waitResource() == nil || l.Flags&queue.NoDlckWt != 0 {
-		return nil
-	}
-	if own := t.SelfDeadlock(l); own != nil {
-		return []*Lock{l, own}
-	}
-	if l.waitResource().q.WaiterCount() > maxCycleWaiters {
-		return nil
-	}
-	return l.waitResource().q.Cycle(l)
 }
 
 // SelfDeadlock returns a lock of l's own owner that l waits for, or nil. Only this host can find

@@ -10,6 +10,9 @@ import (
 	"fmt"
 	"strings"
 	"time"
+	"unicode"
+
+	"github.com/lockfs/lockfs/fs/duration"
 )
 
 // A Period is a length that divides the calendar. The zero value is none.
@@ -26,16 +29,15 @@ var errSyntax = errors.New("expected a time that divides an hour (10s, 5m), whol
 
 // Parse parses a period as the command line has it.
 func Parse(text string) (Period, error) {
-	switch text = strings.ToLower(strings.TrimSpace(text)); text {
-	case "1d":
-		return Period(day), nil
+	switch strings.ToLower(strings.TrimSpace(text)) {
 	case "1w":
 		return week, nil
 	case "month":
 		return month, nil
 	}
-	d, err := time.ParseDuration(text)
-	if err != nil || d <= 0 || (d%time.Second != 0 || time.Hour%d != 0) && (d%time.Hour != 0 || day%d != 0) {
+	d, err := duration.Parse(text)
+	hasUnit := strings.ContainsFunc(text, unicode.IsLetter)
+	if err != nil || d <= 0 || !hasUnit || (d%time.Second != 0 || time.Hour%d != 0) && (d%time.Hour != 0 || day%d != 0) {
 		return 0, errSyntax
 	}
 	return Period(d), nil

@@ -14,7 +14,7 @@ func TestParse(t *testing.T) {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
-	for _, text := range []string{"", "0", "0s", "-1h", "5", "7m", "500ms", "90m", "5h", "48h", "168h", "744h", "2d", "2w"} {
+	for _, text := range []string{"", "0", "0s", "-1h", "5", "7m", "500ms", "90m", "5h", "48h", "168h", "744h", "2d", "1M", "2w"} {
 		if _, err := Parse(text); err == nil {
 			t.Errorf("%q is accepted", text)
 		}

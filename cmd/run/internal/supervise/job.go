@@ -115,7 +115,7 @@ const (
 	notStarted messageKind = 'f' // with this errno
 	signalled  messageKind = 's' // the sender has had this signal
 	ended      messageKind = 'e' // the command has ended by itself, with this wait status
-	losing     messageKind = 'l' // the grace begins, for this lossCause; the only one to the reaper
+	losing     messageKind = 'l' // the grace begins, for this lossCause
 	killed     messageKind = 'k' // the reaper has done its killing, and this many processes survive
 )
 

@@ -48,6 +48,10 @@ type reaper struct {
 	job        *Job
 	supervisor peer
 	guard      *groupGuard
+	groups     []int // the process group of the command, and the one that it may make
+
+	stopSignal unix.Signal // the last one that the supervisor has had, of those that end a process
+	stopCount  int
 
 	signals    chan os.Signal
 	childExits chan os.Signal
@@ -81,6 +85,10 @@ func (r *reaper) run() {
 		case status := <-r.commandEnd:
 			r.commandEnd = nil
 			if reapReparented(); r.job.endsChildrenAfter(status) && hasChildren() {
+				if l, isLost := r.awaitCleanUp(status.Signal(), losses, lose); isLost {
+					r.handleLoss(l)
+					return
+				}
 				r.endChildren()
 			}
 			go r.checkEnd(status, results, lose)
@@ -98,10 +106,47 @@ func (r *reaper) run() {
 				r.killAll(descendants(), r.job.lease.SessionTTL)
 				return
 			}
-			lose(lossCause(m.number))
+			r.handleMessage(m, lose)
 		case l := <-losses:
 			r.handleLoss(l)
 			return
+		}
+	}
+}
+
+func (r *reaper) handleMessage(m message, lose func(lossCause)) {
+	if m.kind == losing {
+		lose(lossCause(m.number))
+	} else if sig := unix.Signal(m.number); forwardedSignals[sig] && sig != unix.SIGCONT {
+		r.stopSignal, r.stopCount = sig, r.stopCount+1
+	}
+}
+
+// cleanUpInterval is the time between two looks at processes that clean up.
+const cleanUpInterval = 50 * time.Millisecond
+
+// awaitCleanUp follows the death of the command by a signal. If that was sent to run, the command's
+// process group has had it too. Its processes with a handler get the time that they need, as under
+// flock(1). A further signal or a loss ends that time.
+func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(lossCause)) (l loss, isLost bool) {
+	tree, tick, count := descendants(), time.Tick(cleanUpInterval), -1
+	defer tree.Close()
+	for {
+		select {
+		case l := <-losses:
+			return l, true
+		case m, isAlive := <-r.messages:
+			if !isAlive {
+				return l, false
+			}
+			r.handleMessage(m, lose)
+		case <-tick:
+			if reapReparented(); count < 0 {
+				count = r.stopCount
+			}
+			if r.stopSignal != sig || r.stopCount != count || !tree.HasHandler(sig, r.groups) {
+				return l, false
+			}
 		}
 	}
 }
@@ -158,6 +203,7 @@ func (r *reaper) forkCommand() (pid int, err error) {
 		signalProcess(pid, sig)
 		r.supervisor.send(signalled, int(sig))
 	}
+	r.groups = []int{cmp.Or(sys.Pgid, unix.Getpgrp()), pid}
 	if r.job.sharesGroup {
 		// A group of its own in this session would let Ctrl-Z stop a run that leads the session.
 		_, _ = unix.Setsid() // cannot fail, as this process leads no group
@@ -242,6 +288,9 @@ const exitTime = time.Second
 func (r *reaper) killAll(tree *kill.Tree, patience time.Duration) {
 	survivors := endTree(tree, patience)
 	r.supervisor.send(killed, len(survivors))
+	if r.messages != nil {
+		signalProcess(os.Getppid(), unix.SIGCONT) // it keeps the lock while it is stopped
+	}
 	if r.messages == nil {
 		nameSurvivorsInBackground(survivors)
 	} else if survivors == nil {

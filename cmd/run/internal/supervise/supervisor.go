@@ -181,6 +181,7 @@ func (s *supervisor) supervise() (isStarted bool, err error) {
 		case sig := <-signals:
 			s.interrupted = s.interrupted || sig == unix.SIGINT
 			s.filter.add(bySupervisor, sig.(unix.Signal))
+			s.reaper.send(signalled, int(sig.(unix.Signal)))
 		case m, isAlive := <-s.listener.messages:
 			if isAlive {
 				s.filter.add(byListener, unix.Signal(m.number))

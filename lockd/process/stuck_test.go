@@ -13,7 +13,7 @@ func TestShellThatRunsCommandsBesideAWaitingChildCanRelease(t *testing.T) {
 	waiter := c.number()
 	threads := knownThreads{waits: func(tid uint32) bool { return tid == waiter }}
 	for i := range 10000 {
-		if !CanRelease([]Descriptor{{Opener: c.pid(), File: file}}, threads) {
+		if !canRelease([]Descriptor{{Opener: c.pid(), File: file}}, threads) {
 			t.Fatalf("the shell counts as stuck at look %d", i)
 		}
 	}
@@ -37,8 +37,7 @@ func TestShellThatWakesDuringTheSearchIsNotStuck(t *testing.T) {
 		}
 		return tid == waiter
 	}}
-	s := stuckSearch{threads: threads, stuck: map[uint32]bool{}}
-	if s.isStuck(c.pid()) || other == 0 {
+	if isStuck, _ := new(Machine).Look(Question{Descriptors: []Descriptor{{Opener: c.pid()}}, Waits: threads, Rule: Likely}); isStuck || other == 0 {
 		t.Errorf("the shell counts as stuck, or has no second child: %d", other)
 	}
 }

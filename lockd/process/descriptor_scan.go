@@ -1,0 +1,102 @@
+package process
+
+import (
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Reading a descriptor takes some microseconds, and the processes of any user can have millions. So
+// a scan reads all descriptors of a process only within these limits. In other processes it looks at
+// the numbers that the opener has, since an inherited descriptor keeps its number.
+const (
+	maxReadOfProcess = 1024
+	maxReadOfScan    = 1 << 15
+	maxNumbers       = 16 // of one opener and file
+)
+
+// A descriptorScan has the descriptors of the processes of the machine.
+type descriptorScan struct {
+	began     time.Time
+	byFile    map[File]map[uint32][]uint32 // the descriptors of each process
+	unread    []uint32                     // processes beyond the limits
+	ancestors map[uint32][]uint32          // of those processes for which they were needed
+}
+
+func scanDescriptors() *descriptorScan {
+	s := &descriptorScan{began: time.Now(), byFile: map[File]map[uint32][]uint32{}, ancestors: map[uint32][]uint32{}}
+	readsLeft := maxReadOfScan
+	for _, pid := range slices.Backward(List()) { // an heir is mostly among the newest
+		if readsLeft > 0 {
+			n := countScanned(pid)
+			if readsLeft -= n; n <= maxReadOfProcess {
+				s.add(pid)
+				continue
+			}
+		}
+		s.unread = append(s.unread, pid)
+	}
+	return s
+}
+
+// countScanned counts up to one more than maxReadOfProcess.
+func countScanned(pid uint32) int {
+	dir, err := os.Open(processPath(pid, "/fd"))
+	if err != nil {
+		return 0
+	}
+	defer dir.Close()
+	names, _ := dir.Readdirnames(maxReadOfProcess + 1) // none if the process has ended
+	return len(names)
+}
+
+func (s *descriptorScan) add(pid uint32) {
+	for file, fds := range readDescriptors(pid) {
+		if s.byFile[file] == nil {
+			s.byFile[file] = map[uint32][]uint32{}
+		}
+		s.byFile[file][pid] = fds
+	}
+}
+
+// heirsOf returns the other processes that may have a descriptor. The opener may have closed its
+// copy and opened the file again, so every descendant with the file counts. isKnown is false if the
+// opener does not have the file.
+func (s *descriptorScan) heirsOf(d Descriptor) (heirs []uint32, isKnown bool) {
+	opener := d.holderProcess()
+	if i := slices.Index(s.unread, opener); i >= 0 {
+		s.unread = slices.Delete(s.unread, i, i+1)
+		s.add(opener)
+	}
+	theirs := s.byFile[d.File][opener]
+	for pid, fds := range s.byFile[d.File] {
+		if s.ancestors[pid] == nil {
+			s.ancestors[pid] = Ancestors(pid)
+		}
+		if same, _ := matchAmong(pid, fds, opener, theirs); len(same) > 0 || slices.Contains(s.ancestors[pid], opener) {
+			heirs = append(heirs, pid)
+		}
+	}
+	for _, pid := range s.unread {
+		if slices.ContainsFunc(theirs[:min(len(theirs), maxNumbers)], func(fd uint32) bool { return sameOpenFile(pid, fd, opener, fd) }) {
+			heirs = append(heirs, pid)
+		}
+	}
+	return heirs, len(theirs) > 0
+}
+
+// pipeEnds returns the processes that have a pipe open for writing, or else for reading.
+func (s *descriptorScan) pipeEnds(pipe File, forWriting bool) (pids []uint32) {
+	for pid, fds := range s.byFile[pipe] {
+		if slices.ContainsFunc(fds, func(fd uint32) bool {
+			var link unix.Stat_t // its permissions are the access mode
+			return unix.Lstat(processPath(pid, "/fd/"+strconv.FormatUint(uint64(fd), 10)), &link) == nil && link.Mode&unix.S_IWUSR != 0 == forWriting
+		}) {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
