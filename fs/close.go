@@ -5,6 +5,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/byterange"
 	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/rights"
@@ -30,6 +31,9 @@ func (f *FS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	}
 	if f.host.HasFencedHolders() {
 		f.host.NoteClose(f.call(&in.InHeader, cancel), &h.lock, h.ino, h.rangeOwnersWith(in.LockOwner))
+	}
+	if f.hostMounts.mappedCount.Load() > 0 && (h.lock.Mode().Writes() || f.rangeOwners.Session(byterange.Owner{Ino: h.ino, ID: in.LockOwner}) != 0) {
+		h.writeBack(f.call(&in.InHeader, cancel), in.NodeId) // the kernel has done it for that node
 	}
 	if f.rangeOwners.HasAny() {
 		f.dropRanges(f.call(&in.InHeader, cancel), h, in.LockOwner)

@@ -38,7 +38,8 @@
 //	commit several values as one          ioctl_update.go
 //	`: >FILE` on a file without a value   empty_markers.go
 //	the size that the kernel knows        kernel_size.go
-//	SQLite's write-ahead log              sqlite_wal.go
+//	stores to shared mappings             mappings.go
+//	the shared memory of SQLite and LMDB  shared_memory.go
 //
 // Names and attributes:
 //
@@ -115,7 +116,7 @@
 // changing between the two, and a WRITE to another descriptor's draft or an open with O_TRUNC
 // changes it at once. A program that reads to the end, such as cat(1), would append the rest of a
 // longer new value. So every descriptor is FOPEN_DIRECT_IO, with the one exception in
-// sqlite_wal.go. (Memory mappings use pages all the same.) A program that reads often can keep a
+// shared_memory.go. (Memory mappings use pages all the same.) A program that reads often can keep a
 // copy of the value: as long as the ctime, which is cached, is the same, so is the value (see
 // fillAttr).
 //

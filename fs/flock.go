@@ -116,6 +116,9 @@ func (h *handle) checkFlock(mode queue.Mode) error {
 
 // flockPlain is flock(2) with its usual meaning: to change a lock, it releases the old one first.
 func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
+	if h.lock.Mode().Writes() && !r.Mode.Writes() {
+		h.writeBack(c, 0)
+	}
 	if r.Mode == queue.None {
 		h.releaseLock()
 		return nil

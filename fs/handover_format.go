@@ -11,6 +11,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 	"github.com/lockfs/lockfs/fs/internal/inotify"
+	"github.com/lockfs/lockfs/fs/internal/pages"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
@@ -43,6 +44,8 @@ type Handover struct {
 	StaleSizes  []uint64 // node ids
 	DlmfsNames  []DlmfsNameHandover
 	StaleCalls  []StaleCallHandover
+	Pages       []pages.Entry
+	KnowsPages  bool // else any file that is open for writing may be mapped
 }
 
 // AliasHandover is an alias that the kernel knows.

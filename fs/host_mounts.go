@@ -24,6 +24,7 @@ type HostMounts struct {
 	// commits of closed descriptors (close(2) does not wait for RELEASE), ends of unlinked files,
 	// and removals.
 	unfinished   await.Operations
+	mappedCount  atomic.Int64 // see pages.Table
 	leaseReaders leaseReaders
 	control      controldir.Shared
 	previousView *state.View // before the changes that are being passed on

@@ -225,6 +225,7 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 		return syscall.EIO
 	}
 	if h.lock.Mode().Writes() {
+		h.writeBack(c, 0)
 		done, errno := h.commitExclusively(c)
 		defer done()
 		if errno != 0 {

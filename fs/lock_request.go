@@ -140,6 +140,7 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 		return syscall.EINVAL // an asynchronous request for the lock still waits
 	}
 	if h.lock.Mode().Writes() && !r.Mode.Writes() {
+		h.writeBack(c, 0)
 		done, errno := h.commitExclusively(c)
 		defer done()
 		if errno != 0 {

@@ -23,6 +23,9 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 		End:   in.Lk.End,
 		PID:   in.Lk.Pid,
 	}
+	if !r.Write && h.fs.rangeOwners.Session(byterange.Owner{Ino: h.ino, ID: in.Owner}) != 0 {
+		h.writeBack(c, 0)
+	}
 	if in.Lk.Typ == syscall.F_UNLCK {
 		return h.unlockRange(c, r)
 	}
@@ -35,7 +38,7 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	if _, err := h.checkRanges(in.Owner); err != nil {
 		return status(err, forRange)
 	}
-	if h.fs.hasWALConflict(h.ino, r) {
+	if h.fs.hasSharedMemoryConflict(h.ino, r) {
 		return fuse.EAGAIN
 	}
 	if wait {
@@ -68,7 +71,7 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 		return status(lockd.ErrLost, forRange)
 	}
 	// another host got its lock before or at the same time; in the latter case neither keeps it
-	if h.fs.hasWALConflict(h.ino, r) {
+	if h.fs.hasSharedMemoryConflict(h.ino, r) {
 		_ = h.fs.host.UnlockRange(c, h.ino, r)
 		return fuse.EAGAIN
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
 
@@ -26,7 +27,7 @@ var finishedValue = []byte{0}
 // it sendfile(2), because the kernel would stop at the size that stat(2) shows. Programs then go on
 // with read(2).
 func (f *FS) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
-	if in.ReadFlags&fuse.READ_LOCKOWNER != 0 {
+	if !isPageRead(in) {
 		defer f.awaitInvalidations(&in.InHeader, cancel)
 	}
 	switch file := f.handles.get(in.Fh).(type) {
@@ -34,7 +35,7 @@ func (f *FS) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.Rea
 		n, st := file.readAt(cancel, in, buf[:min(len(buf), int(in.Size))])
 		return fuse.ReadResultData(buf[:n]), st
 	case virtualfile.File:
-		if in.ReadFlags&fuse.READ_LOCKOWNER == 0 {
+		if isPageRead(in) {
 			return nil, fuse.EINVAL
 		}
 		n, errno := file.Read(f.call(&in.InHeader, cancel), in.Offset, buf[:min(len(buf), int(in.Size))])
@@ -45,10 +46,18 @@ func (f *FS) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.Rea
 
 func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (int, fuse.Status) {
 	var owner uint64
-	if in.ReadFlags&fuse.READ_LOCKOWNER != 0 {
+	if !isPageRead(in) {
 		owner = in.LockOwner
 	}
-	if errno := h.checkRead(owner); errno != 0 {
+	isMapped := isPageRead(in) && h.fs.mayBeMapped(h.ino)
+	check := func() syscall.Errno {
+		errno := h.checkRead(owner)
+		if errno == syscall.EACCES && isMapped && h.rights.Include(rights.Read) {
+			return 0 // under NL, a program that touches its mapping would get SIGBUS
+		}
+		return errno
+	}
+	if errno := check(); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
 	if st := h.fs.await(&in.InHeader, cancel, h.fs.hostMounts.unfinished.DoneOf(h.ino)); st != fuse.OK {
@@ -59,14 +68,18 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 			return 0, status(err, forTree)
 		}
 	}
-	n, st := h.readValue(buf, in)
+	read := h.readValue
+	if isMapped {
+		read = h.readPages
+	}
+	n, st := read(buf, in)
 	if st == fuse.Status(syscall.ESTALE) {
 		if removed := h.fs.removedNode(&in.InHeader, h.ino); removed != nil {
 			n, st = copyFrom(buf, h.fs.rules.shownValue(removed.Value, removed.Invalid), in.Offset), fuse.OK
 		}
 	}
 	// the daemon may have been stopped during the read, until after the end of the lease
-	if errno := h.checkRead(owner); errno != 0 {
+	if errno := check(); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
 	return n, st
@@ -105,7 +118,7 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 		next.value = finishedValue
 	}
 	// only the first part can be refused; a mapping would get SIGBUS
-	if errno := h.setPartialRead(next); errno != 0 && in.ReadFlags&fuse.READ_LOCKOWNER != 0 {
+	if errno := h.setPartialRead(next); errno != 0 && !isPageRead(in) {
 		return 0, fuse.Status(errno)
 	}
 	return n, fuse.OK

@@ -97,6 +97,9 @@ func (f *FS) becomeKeeper(c *lockd.Call, ino uint64) bool {
 // file, the host stops being its keeper.
 func (f *FS) noteClose(ino uint64, uid uint32) {
 	if f.openNodes.Remove(ino, uid) {
+		if f.hostMounts.mappedCount.Load() > 0 {
+			f.pages.Forget(ino, f.openNodes.IsOpen)
+		}
 		view := f.host.View()
 		// else the log brings the end of the file
 		if n := view.Node(ino); n == nil || n.IsUnlinked() && len(view.Keepers(ino)) > 1 {

@@ -23,6 +23,9 @@ func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint3
 	if !ok {
 		return 0, fuse.EBADF
 	}
+	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
+		return h.writePages(cancel, in, data)
+	}
 	if errno := h.checkWrite(writeOwner(in)); errno != 0 {
 		return 0, fuse.Status(errno)
 	}

@@ -2,11 +2,13 @@ package chaos
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 
 	"golang.org/x/sys/unix"
 
@@ -38,6 +40,44 @@ func countByFlock(p *process) error {
 		}
 		return errors.Join(addOne(fd), os.NewSyscallError("unlock", unix.Flock(fd, unix.LOCK_UN)))
 	})
+}
+
+// countByMapping stores the count through a shared mapping. Only the unlock commits it.
+func countByMapping(p *process) error {
+	return withFile(p.posixPath(), unix.O_RDWR, func(fd int) error {
+		if err := unix.Flock(fd, unix.LOCK_EX); err != nil {
+			return os.NewSyscallError("flock", err)
+		}
+		// this also gives the file its size
+		if err := addOne(fd); err != nil {
+			return err
+		}
+		page, err := unix.Mmap(fd, 0, 9, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+		if err != nil {
+			return os.NewSyscallError("mmap", err)
+		}
+		value, err := addOneInMemory(page)
+		if err == nil {
+			err = os.NewSyscallError("unlock", unix.Flock(fd, unix.LOCK_UN))
+		}
+		sleepAbout(holdTime) // munmap(2) would commit it too
+		if err = cmp.Or(err, unix.Munmap(page), os.NewSyscallError("fsync", unix.Fsync(fd))); err == nil {
+			clientproc.Print("%s%s %s", storedPrefix, countFile, value)
+		}
+		return err
+	})
+}
+
+func addOneInMemory(page []byte) (value []byte, err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if recover() != nil { // from SIGBUS
+			err = os.NewSyscallError("read", unix.EIO)
+		}
+	}()
+	value, err = nextCount(bytes.Clone(page))
+	copy(page, value)
+	return value, err
 }
 
 func countByRange(command int) func(*process) error {

@@ -35,6 +35,7 @@ var works = []work{
 	{name: "flock", step: countByFlock},
 	{name: "fcntl", step: countByRange(unix.F_SETLKW)},
 	{name: "ofd", step: countByRange(unix.F_OFD_SETLKW)},
+	{name: "mapped", step: countByMapping},
 	{name: "ioctl", step: countByIoctl},
 	{name: "async", step: countByAsyncOpen},
 	{name: "conversion", step: countByConversion},

@@ -3,7 +3,9 @@ package mount
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime/debug"
+	"strings"
 	"testing"
 	"time"
 
@@ -32,6 +34,58 @@ func TestSharedMapping(t *testing.T) {
 			want = "a value"
 		}
 		s.MustRun("test \"$(cat " + view + "/m)\" = '" + want + "'")
+	}
+}
+
+// storeUnderLocks is a program whose arguments are three paths of one file. It stores through
+// mappings of the first two, without msync(2), and prints what it then reads through the third.
+const storeUnderLocks = `
+import fcntl, mmap, os, subprocess, sys
+a, b = (os.open(path, os.O_RDWR | os.O_NONBLOCK) for path in sys.argv[1:3])
+try: x, y = mmap.mmap(a, 8192), mmap.mmap(b, 8192)
+except OSError as e: sys.exit(print(e.strerror, end="") or open(os.environ["T"] + "/pauses", "w").close())
+def read(at): return open(sys.argv[3], "rb").read()[at]
+for n, release in enumerate([fcntl.LOCK_UN, fcntl.LOCK_SH] * 2):
+    fd, page = (a, x) if n < 2 else (b, y)
+    fcntl.flock(fd, fcntl.LOCK_EX); page[0] += 1; page[5000] += 1
+    if n == 1: subprocess.run(": >$T/pauses; until [ -e $T/goes-on ]; do sleep 0.01; done", shell=True)
+    fcntl.flock(fd, release); print(read(0), read(5000), end=" "); fcntl.flock(fd, fcntl.LOCK_UN)
+if "@" not in sys.argv[2]:
+    fcntl.lockf(a, fcntl.LOCK_EX, 10, 100); fcntl.lockf(b, fcntl.LOCK_EX, 10, 200)
+    x[100], y[200] = 7, 8
+    fcntl.lockf(a, fcntl.LOCK_SH, 10, 100); fcntl.lockf(b, fcntl.LOCK_UN, 10, 200); print(read(100), read(200), end="")
+`
+
+// TestUnlockCommitsStores has a reload between a store and its unlock. Two mounts have pages of
+// their own, as two hosts have.
+func TestUnlockCommitsStores(t *testing.T) {
+	t.Parallel()
+	second := t.TempDir()
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: []string{"posix:" + second}})
+	d.Start()
+	program := filepath.Join(t.TempDir(), "store.py")
+	if err := os.WriteFile(program, []byte(storeUnderLocks), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	const counted = "1 1 2 2 3 3 4 4 "
+	for paths, want := range map[string]string{
+		"$P/m " + second + "/m $M/m":   counted + "7 8",
+		"$M/m@nl $M/m@nl $P/m":         counted,
+		"$M/m@nl $M/m@nl,wait=1h $P/m": counted,
+	} {
+		d.MustRunScript(t, "rm -f $T/pauses $T/goes-on; head -c 8192 /dev/zero >$M/m")
+		p := d.Shell(t).Start("python3 " + program + " " + paths)
+		d.Shell(t).WaitUntil("test -e $T/pauses")
+		if !d.TryTakeOver() {
+			t.Fatal(d.Log())
+		}
+		d.MustRunScript(t, ": >$T/goes-on")
+		if !harness.HasSharedMappings() {
+			want = "No such device"
+		}
+		if got := p.Wait().Out; strings.TrimSpace(got) != strings.TrimSpace(want) {
+			t.Errorf("%s: got %q, want %q", paths, got, want)
+		}
 	}
 }
 

@@ -160,6 +160,9 @@ func (d *Draft) AddWriter(owner uint64, known bool) {
 	}
 }
 
+// HasPages reports whether the kernel has written pages of a mapping to the draft.
+func (d *Draft) HasPages() bool { return d.unknownWriter }
+
 // HasWriter reports whether a lock owner may have written to the draft.
 func (d *Draft) HasWriter(owner uint64) bool {
 	return d.unknownWriter || slices.Contains(d.writers, owner)

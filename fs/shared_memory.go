@@ -10,10 +10,10 @@ import (
 
 // SQLite's processes share the index of a write-ahead log (WAL) in memory. Each maps the file
 // DATABASE-shm, which is beside DATABASE-wal, and holds a read lock on one byte of it as long as it
-// uses the map. Hosts cannot share memory, so only one host at a time may hold such a lock.
+// uses the map. LMDB does the same with lock.mdb. Hosts cannot share memory, so only one host at a time may hold such a lock.
 
-// isWALIndex reports whether a file is the index of a write-ahead log.
-func (f *FS) isWALIndex(ino uint64) bool {
+// isSharedMemory reports whether a file is one of these.
+func (f *FS) isSharedMemory(ino uint64) bool {
 	if !f.rules.commitsAtOnce {
 		return false
 	}
@@ -23,29 +23,32 @@ func (f *FS) isWALIndex(ino uint64) bool {
 		return false
 	}
 	database, ok := strings.CutSuffix(n.Name, "-shm")
-	return ok && v.Lookup(n.Parent, database+"-wal") != nil
+	return n.Name == "lock.mdb" || strings.HasSuffix(n.Name, "mdb-lock") || ok && v.Lookup(n.Parent, database+"-wal") != nil
 }
 
 // openFlags returns the flags for the reply to an OPEN. Before Linux 6.6 the kernel refuses shared
 // mappings of files with FOPEN_DIRECT_IO. So there the index goes through the page cache for
 // read(2) and write(2) too, and these see the pages that SQLite maps.
 func (f *FS) openFlags(ino uint64) uint32 {
-	if f.loop != nil && !f.loop.SharesDirectFiles() && f.isWALIndex(ino) {
+	if f.loop != nil && !f.loop.SharesDirectFiles() && f.isSharedMemory(ino) {
 		return 0
 	}
 	return fuse.FOPEN_DIRECT_IO
 }
 
-// hasWALConflict reports whether a read lock on the index of a write-ahead log overlaps a lock of
+// hasSharedMemoryConflict reports whether a read lock on such a file overlaps a lock of
 // another host. If both hosts continued, each would overwrite what the other commits to the
 // database.
-func (f *FS) hasWALConflict(ino uint64, r lockd.Range) bool {
-	if r.Write || !f.isWALIndex(ino) {
+func (f *FS) hasSharedMemoryConflict(ino uint64, r lockd.Range) bool {
+	if r.Write || !f.isSharedMemory(ino) {
 		return false
 	}
 	own := f.host.Session()
 	for held := range f.host.View().Ranges(ino) {
 		if held.Session != own && held.Start <= r.End && r.Start <= held.End {
+			f.mappingWarnings.Do(func() {
+				f.log.Warn("a lock is refused: another host uses this file as shared memory, which works on one host at a time", "path", f.host.View().Path(ino))
+			})
 			return true
 		}
 	}

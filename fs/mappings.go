@@ -1,0 +1,147 @@
+package fs
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/pages"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// Stores to a shared mapping stay in the kernel's pages until it writes them back. FUSE does not
+// announce a mapping, but each of its pages is read first. So a file whose pages were read while it
+// was open for writing counts as mapped, and its pages are written back before a lock is released.
+//
+// The kernel sends the requests for pages through any descriptor that has a mapping. They belong to
+// the one that holds the lock.
+
+// isPageRead reports whether a READ is for the kernel's pages, and not for read(2).
+func isPageRead(in *fuse.ReadIn) bool { return in.ReadFlags&fuse.READ_LOCKOWNER == 0 }
+
+// mayBeMapped reports whether pages that are read now can get stores that must be written back.
+func (f *FS) mayBeMapped(ino uint64) bool {
+	return f.openNodes.HasWriter(ino) && !f.isSharedMemory(ino)
+}
+
+// writeBack makes the kernel write back the stores to a file, at all mounts of the host, and waits
+// for that. The kernel keeps an error for the next close(2) or fsync(2). It leaves out the node
+// except of this mount. The handle must not be committing.
+func (h *handle) writeBack(c *lockd.Call, except uint64) {
+	if h.fs.hostMounts.mappedCount.Load() == 0 {
+		return
+	}
+	for _, f := range h.fs.hostMounts.all() {
+		for node, done := range f.pages.Cached(h.ino) {
+			if f != h.fs || node != except {
+				c.ParkOnce()
+				_ = f.loop.InvalInode(node, 0, 0) // fails only after the mount has ended
+				done()
+			}
+		}
+	}
+}
+
+// pageHolder returns the handle that stands for the pages of this one's file: the one with a lock
+// for writing, else one that has lost its lock, so that the pages are refused.
+func (h *handle) pageHolder() *handle {
+	all := append([]*handle{h}, h.fs.handles.of(h.ino)...)
+	for _, matches := range []func(*handle) bool{
+		func(o *handle) bool { return o.lock.Mode().Writes() },
+		func(o *handle) bool { session, err := o.checkRanges(0); return session != 0 && err == nil },
+		func(o *handle) bool { return o.isLost(0) },
+	} {
+		if i := slices.IndexFunc(all, matches); i >= 0 {
+			return all[i]
+		}
+	}
+	return h
+}
+
+// readPages answers a READ of pages that may get stores.
+func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
+	n, hasStores := h.pageHolder().readStores(buf, in.Offset)
+	st := fuse.OK
+	if !hasStores {
+		if in.Flags&syscall.O_ACCMODE == syscall.O_RDWR { // a reader may be in sendfile(2)
+			h.mu.Lock()
+			h.endPartialRead()
+			h.mu.Unlock()
+		}
+		n, st = h.readValue(buf, in)
+	}
+	if st == fuse.OK {
+		h.fs.pages.NoteRead(pages.File{Ino: h.ino, Node: in.NodeId, UID: h.lock.OpenerUID}, in.Offset, buf[:n])
+	}
+	return n, st
+}
+
+// readStores reads from the draft if it has pages that the kernel has written back.
+func (h *handle) readStores(buf []byte, off uint64) (n int, ok bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if v, ok := h.work.uncommittedValue(); ok && h.work.draft.HasPages() {
+		return copyFrom(buf, v, off), true
+	}
+	return 0, false
+}
+
+// writePages answers a WRITE of pages.
+func (h *handle) writePages(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (n uint32, st fuse.Status) {
+	holder := h.pageHolder()
+	switch errno := holder.checkWrite(0); {
+	case errno != 0:
+		st = fuse.Status(errno)
+	case h.fs.rules.commitsAtOnce:
+		n, st = uint32(len(data)), status(holder.commitStores(h.fs.call(&in.InHeader, cancel), in, data), forTree)
+	default:
+		in.Flags &^= syscall.O_APPEND
+		n, st = holder.write(cancel, in, data)
+	}
+	if st != fuse.OK {
+		h.fs.mappingWarnings.Do(func() {
+			h.fs.log.Warn("stores to a shared mapping are refused; in the view lock they need PW or EX through the same mount",
+				"path", h.fs.host.View().Path(h.ino), "err", syscall.Errno(st))
+		})
+	}
+	return n, st
+}
+
+// maxParallelStores is how many parts of a page are committed at a time.
+const maxParallelStores = 64
+
+// commitStores commits only the bytes of some pages that have changed. Another host may be storing
+// to other bytes of the same page, under a byte range of its own.
+func (h *handle) commitStores(c *lockd.Call, in *fuse.WriteIn, data []byte) error {
+	v, session := h.fs.host.View(), h.fs.host.Session()
+	hasRanges, _ := v.RangeUse(h.ino)
+	isOwn := func(gap pages.Span) bool {
+		for r := range v.Ranges(h.ino) {
+			if r.Session == session && r.Write && r.Start <= gap.Start && gap.End-1 <= r.End {
+				return true
+			}
+		}
+		return !hasRanges
+	}
+	file := pages.File{Ino: h.ino, Node: in.NodeId}
+	c.ParkOnce()
+	for spans := range slices.Chunk(h.fs.pages.Changes(file, in.Offset, data, isOwn), maxParallelStores) {
+		var commits sync.WaitGroup
+		errs := make([]error, len(spans))
+		for i, s := range spans {
+			call, write := *c, &statepb.Write{Offset: s.Start, Bytes: data[s.Start-in.Offset : s.End-in.Offset]}
+			commits.Go(func() {
+				errs[i] = h.commitAtOnce(&call, 0, &statepb.Commit{Change: &statepb.Commit_Write{Write: write}})
+			})
+		}
+		if commits.Wait(); errors.Join(errs...) != nil {
+			return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
+		}
+	}
+	h.fs.pages.NoteWrite(file, in.Offset, data)
+	return nil
+}
