@@ -48,8 +48,8 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 			r.OFD = process.WaitsForOFD(in.Pid)
 		}
 	}
-	if h.fs.host.View().IsFenced(h.ino) && (r.OFD || !wait && process.WaitsForOFD(in.Pid)) {
-		c.RangeFile = &h.lock
+	if h.fs.host.View().IsFenced(h.ino) {
+		c.RangeFile, c.IsOFD = &h.lock, r.OFD || !wait && process.WaitsForOFD(in.Pid)
 	}
 	// The owner is noted before the request. If its process is killed while it waits, the close
 	// then drops a lock that was granted.

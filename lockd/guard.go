@@ -63,11 +63,10 @@ type FencedHolder struct {
 
 	Ino    uint64
 	Parent uint64
-	Path   string // from the root of the tree, as "/vms/a"; empty for a removed file
-	// of the descriptor; zero, as Opener, for byte ranges that belong to a process
-	File  process.File
-	Mode  queue.Mode // of the first grant that was fenced; for byte ranges PR or EX
-	Token uint64     // likewise; 0 for byte ranges
+	Path   string       // from the root of the tree, as "/vms/a"; empty for a removed file
+	File   process.File // of the descriptor
+	Mode   queue.Mode   // of the first grant that was fenced; for byte ranges PR or EX
+	Token  uint64       // likewise; 0 for byte ranges
 
 	PID       uint32        // the process that requested the lock; never 0, but it may have ended
 	UID       uint32        // its user
@@ -78,6 +77,10 @@ type FencedHolder struct {
 	// 9>file; flock 9`.
 	Opener uint32
 	Opened time.Duration
+
+	// IsOfProcess says that the lock belongs to the requester, as with F_SETLK, and not to the
+	// descriptor. Of the other processes with that descriptor, only its descendants are the holder.
+	IsOfProcess bool
 
 	// MayBeDetached says that a process other than the opener may have closed the descriptor before
 	// the grant. The children of that process may still have the descriptor, although they descend

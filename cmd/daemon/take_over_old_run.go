@@ -73,6 +73,10 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 		_ = c.Send(handover{Failed: reason}) // err is the reason
 		return err
 	}
+	if err := d.fence.AwaitGuard(); err != nil {
+		_ = c.Send(handover{Failed: err.Error()}) // err is the reason
+		return err
+	}
 	d.pausing.Lock()
 	defer d.pausing.Unlock()
 	if d.ends {
@@ -85,7 +89,7 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 	}
 
 	// From here on callers wait.
-	limit := d.host.SessionTTL() / 4
+	limit := d.pauseLimit()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	_ = c.SetDeadline(time.Now().Add(limit))
@@ -124,6 +128,9 @@ func (d *daemon) handOver(c *socket.Conn, r *takeOverRequest) error {
 	close(d.handedOver)
 	return nil
 }
+
+// pauseLimit is the longest time for which a take-over makes programs wait.
+func (d *daemon) pauseLimit() time.Duration { return d.host.SessionTTL() / 4 }
 
 // awaitFreshLease waits until the lease is long enough for a pause. Programs do not wait meanwhile.
 func (d *daemon) awaitFreshLease() error {
@@ -271,7 +278,7 @@ func (d *daemon) sendHandover(c *socket.Conn, format uint32, sent *state.View, s
 	now := d.host.View()
 	h := handover{Host: d.host.Export(), PausedSince: since, Former: d.formerInstances()}
 	var err error
-	if h.Fence, err = d.fence.Export(); err != nil {
+	if h.Fence, err = d.fence.Export(d.pauseLimit() - (d.host.Now() - time.Duration(since))); err != nil {
 		return err
 	}
 	if h.Entries, err = d.node.EntriesAfter(sent.Index(), now.Index()); err != nil {

@@ -98,7 +98,7 @@ func (c *Client) watchdog() *guard.Watchdog {
 	if c.config.Watchdog == LogOnly {
 		return &guard.Watchdog{Timeout: c.watchdogTimeout}
 	}
-	return &guard.Watchdog{Device: c.config.Watchdog, Timeout: c.watchdogTimeout}
+	return &guard.Watchdog{Device: c.config.Watchdog, Timeout: c.watchdogTimeout, Delay: c.resetDelay}
 }
 
 // maxWatchdogTimeout is the timeout that is asked for if the session is long. A holder has that
@@ -115,18 +115,21 @@ func (c *Client) CheckWatchdog(sessionTTL time.Duration) error {
 		return c.obstacle
 	}
 	timeout := min(sessionTTL/4, maxWatchdogTimeout)
+	var delay time.Duration
 	if c.config.Watchdog != LogOnly {
+		driver := watchdog.FindDriver(c.config.Watchdog)
 		var err error
-		if timeout, err = c.checkDevice(max(timeout.Truncate(time.Second), time.Second)); err != nil {
+		if timeout, err = c.checkDevice(driver.TimeoutFor(timeout)); err != nil {
 			return err
 		}
+		delay = driver.Delay(timeout)
 	}
 	if timeout > sessionTTL/4 {
 		return fmt.Errorf("its timeout of %v is more than a quarter of the session of %v; give --session-ttl %v or more", timeout, sessionTTL, 4*timeout)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.watchdogTimeout = timeout
+	c.watchdogTimeout, c.resetDelay = timeout, delay
 	return nil
 }
 

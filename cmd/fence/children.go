@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockfs/lockfs/cmd/internal/kill"
 	"github.com/lockfs/lockfs/lockd/boottime"
-	"github.com/lockfs/lockfs/lockd/kill"
 	"github.com/lockfs/lockfs/lockd/process"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/lockfs/lockfs/cmd/internal/kill"
 	"github.com/lockfs/lockfs/lockd/boottime"
-	"github.com/lockfs/lockfs/lockd/kill"
 )
 
 func TestListOfChildrenIsCompletedWithoutAnotherReading(t *testing.T) {

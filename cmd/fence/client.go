@@ -20,6 +20,10 @@ type Config struct {
 	Watchdog  string  // a device or LogOnly; empty: reset locks are refused
 	LogFormat string  // of the guard: text or json
 	Logger    *slog.Logger
+
+	// IsServing reports whether the holders are this daemon's. Before and after a take-over another
+	// daemon renews their lease.
+	IsServing func() bool
 }
 
 // A Client is a daemon's connection to the guard of its data directory. It starts the guard at the
@@ -28,6 +32,7 @@ type Client struct {
 	config   Config
 	obstacle error         // why this host cannot fence at all
 	wake     chan struct{} // gets a token when there is a call to send
+	renewed  chan struct{} // gets a token when the lease has changed
 	closed   chan struct{}
 	children childLister
 
@@ -35,6 +40,7 @@ type Client struct {
 	host            string
 	lease           guard.Lease
 	watchdogTimeout time.Duration
+	resetDelay      time.Duration // see guard.Watchdog
 	isDisarmed      bool
 	holders         map[uint64]*holder
 	calls           []*call // not answered yet, the oldest first
@@ -62,8 +68,8 @@ const holdTimeout = 10 * time.Second
 // NewClient returns a client that tells the guard nothing until Start.
 func NewClient(config Config) *Client {
 	return &Client{
-		config: config, obstacle: findObstacle(), wake: make(chan struct{}, 1), closed: make(chan struct{}), holders: map[uint64]*holder{},
-		isDisarmed: guard.IsDisarmed(config.DataDir), warned: map[string]time.Time{},
+		config: config, obstacle: findObstacle(), wake: make(chan struct{}, 1), renewed: make(chan struct{}, 1), closed: make(chan struct{}),
+		holders: map[uint64]*holder{}, isDisarmed: guard.IsDisarmed(config.DataDir), warned: map[string]time.Time{},
 	}
 }
 
@@ -76,12 +82,13 @@ func (c *Client) Start(host string, sessionTTL time.Duration) {
 	defer c.mu.Unlock()
 	c.host, c.lease.TTL = host, sessionTTL
 	go c.keepLink()
+	go c.backGuardUp()
 }
 
 // Close sends what is left to send, and ends the connection. The guard goes on while it has
 // holders.
 func (c *Client) Close() {
-	if err := c.flush(); err != nil {
+	if err := c.flush(holdTimeout); err != nil {
 		c.config.Logger.Warn("the guard may kill processes that have released their locks", "err", err)
 	}
 	close(c.closed)
@@ -116,6 +123,9 @@ func (c *Client) describe(h *holder) guard.Holder {
 		ID: h.ID, Session: h.Session, PIDs: listPIDs(h.all()), Cgroups: c.config.Cgroups.of(h.Path), Commands: c.config.Commands.of(h.Path),
 		Host: c.host, Comm: h.Comm, Path: h.Path, PID: h.PID, Mode: h.Mode, Token: h.Token, Parent: h.Parent, File: h.File, Opened: h.Opened,
 	}
+	if h.HasStrangers {
+		g.File = process.File{}
+	}
 	if h.Fence == state.FenceReset {
 		g.Watchdog = c.watchdog()
 	}
@@ -141,9 +151,17 @@ func (c *Client) forget(id uint64) {
 func (c *Client) SetLeaseEnd(session uint64, end time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.lease.Session, c.lease.End = session, end
+	c.setLease(guard.Lease{Session: session, End: end, TTL: c.lease.TTL})
 	if len(c.holders) > 0 {
 		c.send(guard.Request{Lease: new(c.lease)})
+	}
+}
+
+func (c *Client) setLease(l guard.Lease) {
+	c.lease = l
+	select {
+	case c.renewed <- struct{}{}:
+	default:
 	}
 }
 

@@ -50,7 +50,7 @@ func (c *Client) send(r guard.Request) *call {
 }
 
 // flush waits until the guard has answered all requests so far.
-func (c *Client) flush() error {
+func (c *Client) flush(limit time.Duration) error {
 	c.mu.Lock()
 	if len(c.calls) == 0 {
 		c.mu.Unlock()
@@ -58,7 +58,7 @@ func (c *Client) flush() error {
 	}
 	last := c.send(guard.Request{})
 	c.mu.Unlock()
-	_, err := last.wait(holdTimeout)
+	_, err := last.wait(limit)
 	return err
 }
 
@@ -260,6 +260,9 @@ func (c *Client) awaitSilence(ctx context.Context, pid int, answers *atomic.Uint
 		}
 		c.mu.Lock()
 		isAwaited := len(c.calls) > 0
+		if !isAwaited && len(c.holders) > 0 { // a host that is cut off has no leases to send
+			c.send(guard.Request{})
+		}
 		c.mu.Unlock()
 		now := answers.Load()
 		if silent++; !isAwaited || now != before {

@@ -7,9 +7,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/cmd/internal/kill"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/boottime"
-	"github.com/lockfs/lockfs/lockd/kill"
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
@@ -20,6 +20,10 @@ type Processes struct {
 	Heirs   []Process // processes that these, or other heirs, may have left behind
 	Comm    string    // of the requester
 	HasDied bool      // see dependOn
+
+	// HasStrangers says that the descriptor is also in processes that are no part of the holder: the
+	// requester has inherited it, and the lock belongs to the requester alone.
+	HasStrangers bool
 }
 
 // A Process is the process that had a number at a time.
@@ -50,10 +54,10 @@ func findProcesses(f *lockd.FencedHolder) (p Processes) {
 		p.First, p.Comm = []Process{{f.PID, now}}, process.Comm(f.PID)
 	}
 	opener := Process{process.Tgid(f.Opener), f.Opened}
-	if f.File == (process.File{}) {
+	hasOpener := opener.PID == f.PID && opener.exists()
+	if p.HasStrangers = f.IsOfProcess && !hasOpener; p.HasStrangers || f.File == (process.File{}) {
 		return p
 	}
-	hasOpener := opener.PID == f.PID && opener.exists()
 	if !hasOpener {
 		var others []uint32
 		if hasOpener = opener.exists() && process.HasOpen(opener.PID, f.File); hasOpener {
@@ -81,6 +85,9 @@ var searchTurn sync.Mutex
 
 // findSharers returns the other processes of this machine that have the descriptor of a holder.
 func (p *Processes) findSharers(f *lockd.FencedHolder) (heirs []Process) {
+	if p.HasStrangers {
+		return nil
+	}
 	var known []uint32
 	for _, x := range p.all() {
 		known = append(known, x.PID)
@@ -97,16 +104,14 @@ func (p *Processes) findSharers(f *lockd.FencedHolder) (heirs []Process) {
 
 func (p *Processes) all() []Process { return slices.Concat(p.First, p.Heirs) }
 
-func (p *Processes) has(pid uint32) bool { return containsProcess(p.all(), pid) }
-
-func containsProcess(list []Process, pid uint32) bool {
-	return slices.ContainsFunc(list, func(p Process) bool { return p.PID == pid && p.exists() })
+func (p *Processes) has(pid uint32) bool {
+	return slices.ContainsFunc(p.all(), func(x Process) bool { return x.PID == pid && x.exists() })
 }
 
-// dependOn reports whether the death of a process means the death of the holder. An heir counts
-// only after the first processes have ended. Until then it is just their helper.
+// dependOn reports whether the death of a process means the death of the holder. It does not while
+// another of the first processes lives, such as the shell of a subshell that dies.
 func (p *Processes) dependOn(pid uint32) bool {
-	return containsProcess(p.First, pid) || containsProcess(p.Heirs, pid) && !slices.ContainsFunc(p.First, isAlive)
+	return p.has(pid) && !slices.ContainsFunc(p.First, func(x Process) bool { return x.PID != pid && isAlive(x) })
 }
 
 func isAlive(p Process) bool {
@@ -115,7 +120,7 @@ func isAlive(p Process) bool {
 		return false
 	}
 	defer open.Close()
-	return p.exists() && !open.IsDead()
+	return p.exists() && !open.IsDying()
 }
 
 // findHeirs is called when a process closes a descriptor of the lock. It returns the processes that
@@ -124,6 +129,9 @@ func isAlive(p Process) bool {
 // have the file open, as when a program becomes a daemon.
 func (p *Processes) findHeirs(children *childLister, closer uint32, f *lockd.FencedHolder, isKilled bool) (heirs []Process) {
 	if !isKilled && f.File == (process.File{}) {
+		return nil
+	}
+	if p.HasStrangers && !p.has(closer) && !slices.ContainsFunc(process.Ancestors(closer), p.has) {
 		return nil
 	}
 	for _, child := range children.list(closer) {

@@ -2,6 +2,7 @@ package fence
 
 import (
 	"errors"
+	"time"
 
 	"github.com/lockfs/lockfs/cmd/fence/guard"
 	"github.com/lockfs/lockfs/lockd"
@@ -16,9 +17,22 @@ type Handover struct {
 	Holders  map[uint64]Processes // by ID
 }
 
-// Export returns the holders of a host that is suspended, once the guard knows of each release.
-func (c *Client) Export() (Handover, error) {
-	if err := c.flush(); err != nil {
+// AwaitGuard returns when the guard, if there is one, has answered. A silent one is replaced
+// meanwhile. It comes before a pause, which has no time for that.
+func (c *Client) AwaitGuard() error {
+	c.mu.Lock()
+	if c.guardPID != 0 {
+		c.send(guard.Request{})
+	}
+	limit := holdTimeout + c.lease.TTL/2
+	c.mu.Unlock()
+	return c.flush(limit)
+}
+
+// Export returns the holders of a host that is suspended, once the guard knows of each release. It
+// waits for that at most for the limit.
+func (c *Client) Export(limit time.Duration) (Handover, error) {
+	if err := c.flush(limit); err != nil {
 		return Handover{}, err
 	}
 	c.mu.Lock()
@@ -43,7 +57,7 @@ func (c *Client) Import(x Handover) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.lease.Session != x.Lease.Session || c.lease.End < x.Lease.End {
-		c.lease = x.Lease
+		c.setLease(x.Lease)
 	}
 	for id, h := range c.holders {
 		h.Processes = x.Holders[id]

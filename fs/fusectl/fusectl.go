@@ -1,6 +1,6 @@
 // Package fusectl controls FUSE connections through the kernel's file system fusectl, which is
 // usually mounted at /sys/fs/fuse/connections. [OpenAbortSwitch] opens the switch that aborts a
-// connection, [Exists] looks for a connection.
+// connection, [Exists] looks for a connection, [IsIdle] for its requests.
 //
 // A connection lasts until the last mount of its file system has ended and the last file in it is
 // closed, in any process. Its number is the minor device number of the file system. The kernel uses
@@ -42,6 +42,24 @@ func Exists(number uint32) bool {
 	defer unix.Close(dir)
 	var st unix.Statx_t
 	return unix.Statx(dir, strconv.FormatUint(uint64(number), 10), 0, 0, &st) != unix.ENOENT
+}
+
+// IsIdle reports whether a connection is known to have no request under way. Only root and the user
+// who mounted can know that.
+func IsIdle(number uint32) bool {
+	dir, err := openDir()
+	if err != nil {
+		return false
+	}
+	defer unix.Close(dir)
+	fd, err := unix.Openat(dir, strconv.FormatUint(uint64(number), 10)+"/waiting", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(fd)
+	var text [2]byte
+	n, _ := unix.Read(fd, text[:])
+	return n == len(text) && string(text[:]) == "0\n"
 }
 
 // openDir opens the directory of connections where it is usually mounted. If it is not mounted

@@ -20,9 +20,6 @@ var (
 	ErrPartlyMounted = errors.New("only a part of the tree of locks is mounted here")
 )
 
-// fsType is the file system type of lockfs mounts.
-const fsType = "fuse.lockfs"
-
 // CheckMounted returns ErrNotMounted if an existing file or directory is not in a lockfs mount.
 func CheckMounted(path string) error {
 	_, err := unix.Getxattr(path, "user.lockfs.generation", nil) // every file of lockfs has it
@@ -35,7 +32,7 @@ func CheckMounted(path string) error {
 // Mounts returns all lockfs mounts that this process sees, in the order in which they were mounted.
 func Mounts() ([]mountinfo.Mount, error) {
 	all, err := mountinfo.Read()
-	return slices.DeleteFunc(all, func(m mountinfo.Mount) bool { return m.Type != fsType }), err
+	return slices.DeleteFunc(all, func(m mountinfo.Mount) bool { return m.Type != mountinfo.LockfsType }), err
 }
 
 // WholeMount returns m if it has the whole tree. If m is a bind mount of a part of the tree, it
@@ -70,7 +67,7 @@ func Locate(dir string) (Tree, error) {
 	if err != nil {
 		return Tree{}, err
 	}
-	if place.Mount.Type != fsType {
+	if place.Mount.Type != mountinfo.LockfsType {
 		return Tree{}, ErrNotMounted
 	}
 	below, err := filepath.Rel(place.Mount.Point, place.Path)

@@ -11,6 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// LockfsType is the Type of a mount of lockfs.
+const LockfsType = "fuse.lockfs"
+
 // Mount is one mount that this process sees.
 type Mount struct {
 	ID    uint64
@@ -26,11 +29,11 @@ func Read() ([]Mount, error) {
 	if err != nil {
 		return nil, err
 	}
-	return parse(string(text)), nil
+	return Parse(string(text)), nil
 }
 
-// parse reads the lines of mountinfo. It skips a line that is too short.
-func parse(text string) (mounts []Mount) {
+// Parse reads the lines of a file mountinfo. It skips a line that is too short.
+func Parse(text string) (mounts []Mount) {
 	for line := range strings.Lines(text) {
 		// id parent major:minor root point options [tags…] - type source options
 		mount, filesystem, _ := strings.Cut(line, " - ")

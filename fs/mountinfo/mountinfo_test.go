@@ -20,7 +20,7 @@ short line
 		{82, unix.Mkdev(0, 52), "/", "/mnt/with\u3000another", "fuse.sshfs"},
 		{83, unix.Mkdev(0, 51), "/db", "/srv/\xff", "fuse.lockfs"},
 	}
-	if got := parse(text); !slices.Equal(got, want) {
+	if got := Parse(text); !slices.Equal(got, want) {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -8,8 +8,11 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/tests/clientproc"
+	"github.com/lockfs/lockfs/tests/fixture"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -43,12 +46,14 @@ var faults = []fault{
 	{name: "reload with a full /dev/shm", cause: reloadWithoutSharedMemory, short: 1, whole: 6},
 	{name: "short pause", cause: pauseBriefly, short: 1, whole: 6},
 	{name: "short cut", cause: cutBriefly, short: 1, whole: 6},
+	{name: "guard stopped", cause: stopGuard, short: 1, whole: 6},
 	{name: "next daemon killed", cause: killNext, kind: losesLocks, short: 1, whole: 12},
 	{name: "daemon before killed", cause: killBefore, kind: losesLocks, short: 1, whole: 12},
 	{name: "killed after a full /dev/shm", cause: killWithoutSharedMemory, kind: losesLocks, short: 1, whole: 6},
 	{name: "leader killed", cause: killLeader, kind: losesLocks, short: 1, whole: 6},
 	{name: "long pause", cause: pauseForLong, kind: losesLocks, whole: 3},
 	{name: "long cut", cause: cutForLong, kind: losesLocks, whole: 3},
+	{name: "long cut with a stopped guard", cause: cutWithStoppedGuard, kind: losesLocks, whole: 3},
 	{name: "level raised", cause: raiseLevel, kind: needsOldLevel, whole: 1},
 }
 
@@ -125,6 +130,27 @@ func cutForLong(r *round, host int) {
 	r.expectLoss(host)
 	r.whileWritersStay(host, func() {
 		r.cluster.Network.CutLink(host)
+		awaitSessionEnd(r, host)
+	})
+	r.cluster.Network.RestoreLink(host)
+}
+
+// stopGuard stops the guard of a host. Nothing continues it: the daemon has to replace it.
+func stopGuard(r *round, host int) {
+	pid := 0
+	harness.WaitUntil(r.t, limit, "the host has a guard", func() (string, bool) {
+		pid, _ = strconv.Atoi(r.cluster.Hosts[host].Status()["guard-pid"])
+		return "", pid > 0
+	})
+	fixture.Must(r.t, unix.Kill(pid, unix.SIGSTOP))
+}
+
+func cutWithStoppedGuard(r *round, host int) {
+	r.expectLoss(host)
+	r.whileWritersStay(host, func() {
+		r.cluster.Network.CutLink(host)
+		time.Sleep(rand.N(sessionTTL * 3 / 4))
+		stopGuard(r, host)
 		awaitSessionEnd(r, host)
 	})
 	r.cluster.Network.RestoreLink(host)

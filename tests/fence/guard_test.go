@@ -44,6 +44,46 @@ func TestWritersEndWithAHolderThatIsKilled(t *testing.T) {
 	}
 }
 
+func TestThreadedCgroupIsFencedAndChildrenOutsideItAreNot(t *testing.T) {
+	t.Parallel()
+	cgroup := makeCgroup(t)
+	_, sh := startHost(t, func(d *harness.Daemon) []string {
+		return []string{"--fence-cgroup", d.LockMount + "=" + cgroup + "/emulator"}
+	})
+	sh.MustRun(`C=` + cgroup + `; mkdir $C/emulator; echo threaded >$C/emulator/cgroup.type`)
+	sh.MustRun(`sh -c 'sleep 1000 & echo $! >$0; wait' $T/outside &>/dev/null & writer=$!; disown; await test -s $T/outside`)
+	sh.MustRun(`echo $writer >$C/emulator/cgroup.procs; hold $M/kill/a; $BIN revoke $M/kill/a && flock $M/kill/a true`)
+	sh.MustRun(`gone $writer && grep -q sleeping /proc/$(<$T/outside)/status && kill $(<$T/outside) && await rmdir $C/emulator`)
+}
+
+func TestShellThatUnlocksAfterItsSubshellDiedLives(t *testing.T) {
+	t.Parallel()
+	_, sh := startHost(t, withArgs())
+	sh.MustRun(`bash -c 'exec 9>$0; (flock 9; while :; do echo line; done) | head -n 1; flock -u 9; flock $0 true; :' $P/kill/a`)
+}
+
+func TestValueOfAHolderThatIsEndedIsInvalid(t *testing.T) {
+	t.Parallel()
+	d, sh := startHost(t, withArgs("--drain", "10ms"))
+	sh.MustRun(`for f in ttl kill/ttl drain kill/drain; do echo value >$M/$f; done; hold $M/kill/drain`)
+	sh.MustExit(74, `$BIN run --ttl 100ms $M/ttl sleep 1000`)
+	sh.MustRun(`! $BIN run --ttl 100ms $M/kill/ttl sleep 1000`)
+	sh.MustRun(`$BIN run $M/drain sh -c 'touch $T/held; exec sleep 1000' &>/dev/null & disown; await test -e $T/held`)
+	d.Terminate()
+	d.WaitExit(time.Minute)
+	d.Start()
+	sh.MustRun(`for f in ttl kill/ttl drain kill/drain; do getfattr -n user.lockfs.valid $M/$f; done | grep -c '"0"' | grep -x 4`)
+}
+
+func TestStoppedGuardIsReplacedBeforeAReload(t *testing.T) {
+	t.Parallel()
+	d, sh := startHost(t, withArgs())
+	sh.MustRun(`hold $M/kill/a; guard=$(fact guard-pid); kill -STOP $guard`)
+	_, next := d.LaunchNext("--take-over")
+	<-next.Ready
+	sh.MustRun(`gone $guard && alive $child && $BIN revoke $M/kill/a && flock $M/kill/a true && gone $child`)
+}
+
 func TestGuardSparesTheDaemonInACgroup(t *testing.T) {
 	t.Parallel()
 	cgroup := makeCgroup(t)

@@ -39,3 +39,19 @@ func TestProcessThatLeavesAfterTheDaemonIsKilled(t *testing.T) {
 	sh.MustRun(`for name in $T/heir-*; do gone $(<$name) || echo $name is alive; done | (! grep .)`)
 	sh.MustRun(`for name in waiter child reader; do alive $(<$T/$name) && kill $(<$T/$name) || echo $name is dead; done | (! grep .)`)
 }
+
+func TestHeirsOfAHolderOfByteRanges(t *testing.T) {
+	t.Parallel()
+	_, sh := startHost(t, withArgs())
+	sh.MustRun(heirFunctions)
+	sh.MustRun(`export LOCK='import fcntl, os, sys
+fd = int(sys.argv[1]) if sys.argv[1].isdigit() else os.open(sys.argv[1], os.O_RDWR | os.O_CREAT)
+os.set_inheritable(fd, True)
+fcntl.lockf(fd, fcntl.LOCK_EX)
+os.execlp("bash", "bash", "-c", "detach heir-$0; stay holder-$0", sys.argv[2])'`)
+	sh.MustRun(`job 'exec python3 -SIc "$LOCK" $P/kill/a a'; started heir-a holder-a`)
+	// This lock belongs to one worker, not to the others that have the descriptor.
+	sh.MustRun(`job 'exec 9<>$P/kill/b; python3 -SIc "$LOCK" 9 b & started holder-b; detach sibling; stay parent'; started heir-b sibling parent`)
+	sh.MustRun(`for f in a b; do $BIN revoke $M/kill/$f && await gone $(<$T/heir-$f) && await gone $(<$T/holder-$f); done`)
+	sh.MustRun(`await eval 'test $(fact fence-holders) = 0'; alive $(<$T/sibling) && alive $(<$T/parent) && kill $(<$T/sibling) $(<$T/parent)`)
+}

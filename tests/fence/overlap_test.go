@@ -33,7 +33,13 @@ var holders = map[string]string{
 func TestNoWriteOfTheOldHolderFollowsOneOfTheNext(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]func(*testing.T, *harness.Cluster){
-		"cut off":        func(_ *testing.T, c *harness.Cluster) { c.Network.CutLink(1) },
+		"cut off": func(_ *testing.T, c *harness.Cluster) { c.Network.CutLink(1) },
+		"cut off, guard stopped late": func(t *testing.T, c *harness.Cluster) {
+			sh := c.Hosts[1].Shell(t)
+			c.Network.CutLink(1)
+			sh.MustRun(functions + `
+				await eval '! fact lease | grep -q "^[1-9][0-9.]*s"'; kill -STOP $(fact guard-pid)`)
+		},
 		"daemon killed":  func(_ *testing.T, c *harness.Cluster) { c.Hosts[1].Signal(syscall.SIGKILL) },
 		"daemon stopped": func(t *testing.T, c *harness.Cluster) { c.Hosts[1].Pause(t) },
 	} {

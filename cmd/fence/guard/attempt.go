@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/lockfs/lockfs/lockd/kill"
+	"github.com/lockfs/lockfs/cmd/internal/kill"
 )
 
 // An attempt is one try to end a target.

@@ -57,13 +57,16 @@ type groupKey struct {
 	hasWatchdog bool
 }
 
-// killMargin returns the time that the guard has to wake up and to kill, or to close the watchdog.
-func killMargin(ttl time.Duration) time.Duration { return min(ttl/40, time.Second) }
+// ReasonNotRenewed says why the holders are ended when their lease ends.
+const ReasonNotRenewed = "the session was not renewed in time"
+
+// KillMargin returns the time that the guard has to wake up and to kill, or to close the watchdog.
+func KillMargin(ttl time.Duration) time.Duration { return min(ttl/40, time.Second) }
 
 func (h *holder) groupKey() groupKey {
-	lead := killMargin(h.lease.TTL)
+	lead := KillMargin(h.lease.TTL)
 	if h.Watchdog != nil {
-		lead += h.Watchdog.Timeout
+		lead += h.Watchdog.resetTime()
 	}
 	if len(h.Commands) > 0 {
 		lead = max(lead, h.lease.TTL/5)
@@ -148,7 +151,7 @@ func (g *guard) endDueHolders() (next time.Duration) {
 			continue
 		}
 		for h := range group {
-			g.end(h, "the session was not renewed in time", key.lease.End)
+			g.end(h, ReasonNotRenewed, key.lease.End)
 		}
 	}
 	return next
@@ -158,7 +161,7 @@ func (g *guard) endDueHolders() (next time.Duration) {
 func (g *guard) findResetDue() (first *resetDue) {
 	note := func(h *holder, at time.Duration) {
 		if first == nil || at < first.at || at == first.at && h.isEnding() && h.ID < first.holder.ID {
-			first = &resetDue{at: at, margin: killMargin(h.lease.TTL), holder: h}
+			first = &resetDue{at: at, margin: KillMargin(h.lease.TTL), holder: h}
 		}
 	}
 	for h := range g.overdue {

@@ -68,7 +68,11 @@ type Holder struct {
 type Watchdog struct {
 	Device  string // empty: the guard only logs
 	Timeout time.Duration
+	Delay   time.Duration // how long after its timeout the device may reset the machine
 }
+
+// resetTime returns the longest time from the last feeding to the reset.
+func (w *Watchdog) resetTime() time.Duration { return w.Timeout + w.Delay }
 
 // Heirs are more processes of a holder.
 type Heirs struct {

@@ -16,7 +16,7 @@ var ErrDisarmed = errors.New("its watchdog is disarmed for maintenance; run lock
 
 // A resetter runs the watchdog while there are holders that need it.
 //
-//	────── feeds ──────┬─ margin ─┬────── timeout ──────┤ the lock may pass on
+//	────── feeds ──────┬─ margin ─┬── timeout, delay ──┤ the lock may pass on
 //	                   └ closes   └ too late to close
 //
 // The kernel feeds a device when it is closed, also by the death of its process. So the resetter
@@ -101,7 +101,7 @@ func (r *resetter) update(now time.Duration, due *resetDue) (next time.Duration)
 	if !r.isRunning { // the maintenance is over
 		r.settings = *due.holder.Watchdog
 	}
-	lastClose := due.at - r.settings.Timeout
+	lastClose := due.at - r.settings.resetTime()
 	if closeAt := lastClose - due.margin; now < closeAt {
 		if now >= r.nextFeed || r.device == nil {
 			r.nextFeed = now + r.settings.Timeout/4

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/lockd/kill"
+	"github.com/lockfs/lockfs/cmd/internal/kill"
 )
 
 // A target is a process with its descendants, or a cgroup. Holders share it, since one process may
@@ -61,7 +61,7 @@ func (g *guard) findProcess(pid int) (*target, error) {
 	}
 	key := targetKey{pid: pid}
 	// else the number may be that of a new process
-	if t := g.targets[key]; t != nil && !t.process.IsDead() {
+	if t := g.targets[key]; t != nil && !t.process.IsDying() {
 		return t, nil
 	}
 	p, err := kill.Open(pid)
@@ -82,7 +82,7 @@ func (g *guard) setCgroups(h *holder) {
 	for _, dir := range h.Cgroups {
 		key := targetKey{cgroup: dir}
 		if g.targets[key] == nil {
-			g.targets[key] = &target{key: key, tree: kill.Tree{Cgroups: []string{dir}, SparesWatchers: true}}
+			g.targets[key] = &target{key: key, tree: kill.Tree{Cgroup: dir, SparesWatchers: true}}
 		}
 		g.useTarget(h, g.targets[key])
 	}

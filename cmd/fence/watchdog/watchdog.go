@@ -37,10 +37,15 @@ func Open(path string) (*Device, error) {
 }
 
 // SetTimeout asks for a timeout of whole seconds, and returns the one that the device has then. It
-// feeds the device.
+// feeds the device. It turns the pretimeout off, which would panic a healthy kernel so many seconds
+// before the timeout.
 func (d *Device) SetTimeout(wanted time.Duration) (time.Duration, error) {
 	// the timeout that is read back counts
 	_ = unix.IoctlSetPointerInt(d.fd, unix.WDIOC_SETTIMEOUT, int(wanted/time.Second))
+	_ = unix.IoctlSetPointerInt(d.fd, unix.WDIOC_SETPRETIMEOUT, 0)
+	if kept, err := unix.IoctlGetUint32(d.fd, unix.WDIOC_GETPRETIMEOUT); err == nil && kept != 0 {
+		return 0, fmt.Errorf("it keeps a pretimeout of %d s, which may panic a healthy machine; load its driver without one", kept)
+	}
 	seconds, err := unix.IoctlGetUint32(d.fd, unix.WDIOC_GETTIMEOUT)
 	if err != nil {
 		return 0, fmt.Errorf("read its timeout: %w", err)

@@ -1,19 +1,27 @@
 package kill
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
-// A Tree is some processes with all their descendants. It remembers the processes that it has seen
-// until Close, so they stay members when their parents end. One goroutine at a time may use it.
+// A Tree is some processes with all their descendants, or the processes of a cgroup. It remembers
+// the processes that it has seen until Close, so they stay members when their parents end. One
+// goroutine at a time may use it. walk decides for all methods which processes are members:
+//
+//	a root                                   yes, unless it is the caller
+//	a child of a member or of a parent       yes, also if /proc hides it
+//	in the cgroup, with at least one thread  yes, but its children are not for that reason
+//	a member at an earlier pass              yes
+//	PID 1, Spared, their descendants         no
+//	a watcher, with SparesWatchers           no, but its children are
 type Tree struct {
 	// Roots are members. They stay the caller's to close. The calling process is never signalled:
 	// as a root it stands for its descendants.
@@ -21,25 +29,31 @@ type Tree struct {
 	// Parents are no members, but their descendants are. One that descends from another comes
 	// first.
 	Parents []*Process
-	// Cgroups are directories of cgroups. Their processes and those of the cgroups below are
-	// members.
-	Cgroups []string
+	// Cgroup is the directory of a cgroup, and covers those below it. A tree with a cgroup has
+	// neither roots nor parents.
+	Cgroup string
 	// Spared are PIDs that are left alone, with their descendants. PID 1 always is.
 	Spared []int
 	// SparesWatchers treats each process that has called DeclareWatcher as one of Parents.
 	SparesWatchers bool
 
-	seen map[int]*Process
+	seen      map[int]*Process
+	cgroupErr error // of the last pass
 }
 
 // A Survivor is a member that is not dead.
 type Survivor struct {
-	PID       int
+	PID       int    // 0: Name says why members may have been missed
 	Name      string // any bytes
 	IsRefused bool   // the caller may not signal it
 }
 
-func (s Survivor) String() string { return fmt.Sprintf("%d (%s)", s.PID, s.Name) }
+func (s Survivor) String() string {
+	if s.PID == 0 {
+		return s.Name
+	}
+	return fmt.Sprintf("%d (%s)", s.PID, cmp.Or(s.Name, "hidden"))
+}
 
 // spareDescriptors is how many descriptors a Tree leaves free when it remembers processes.
 const spareDescriptors = 256
@@ -92,10 +106,17 @@ func (t *Tree) End(ctx context.Context) (survivors []Survivor) {
 	return survivors
 }
 
-// Survivors returns the members that are not dead.
-func (t *Tree) Survivors() (left []Survivor) {
+// Survivors returns the members that can still write.
+func (t *Tree) Survivors() []Survivor {
+	left, _ := t.examine()
+	return left
+}
+
+// examine returns the survivors, and reports whether another member is still exiting.
+func (t *Tree) examine() (left []Survivor, isExiting bool) {
 	note := func(p *Process) {
-		if !p.IsDead() {
+		l := p.liveness()
+		if isExiting = isExiting || l == exiting; l == alive {
 			left = append(left, Survivor{p.PID, p.status().text("Name"), errors.Is(p.signal(0), unix.EPERM)})
 		}
 	}
@@ -108,7 +129,10 @@ func (t *Tree) Survivors() (left []Survivor) {
 		}
 		before = members
 	}
-	return left
+	if t.cgroupErr != nil {
+		left = append(left, Survivor{Name: fmt.Sprintf("of the cgroup %s, which cannot be read: %v", t.Cgroup, t.cgroupErr)})
+	}
+	return left, isExiting
 }
 
 // A pass visits each member once.
@@ -141,11 +165,11 @@ func (t *Tree) walk(before, after func(*Process)) map[int]bool {
 	for _, pid := range slices.Sorted(maps.Keys(t.seen)) {
 		w.visit(t.seen[pid])
 	}
-	for _, dir := range t.Cgroups {
-		for _, pid := range readCgroup(dir) {
-			if pid != ownPID() {
-				w.visitNumber(pid, nil)
-			}
+	if t.Cgroup != "" {
+		var pids []int
+		pids, t.cgroupErr = readCgroup(t.Cgroup)
+		for _, pid := range pids {
+			w.visitNumber(pid, nil)
 		}
 	}
 	return w.visited
@@ -161,8 +185,8 @@ func (w *pass) visit(p *Process) {
 	if w.before != nil && isMember {
 		w.before(p)
 	}
-	for _, child := range p.Children() {
-		if child != ownPID() {
+	if w.tree.Cgroup == "" {
+		for _, child := range p.Children() {
 			w.visitNumber(child, p)
 		}
 	}
@@ -175,24 +199,30 @@ func (w *pass) isSpared(pid int) bool { return pid == 1 || slices.Contains(w.tre
 
 // visitNumber visits the process that has a number, if it is a child of parent or parent is nil.
 func (w *pass) visitNumber(pid int, parent *Process) {
-	if w.visited[pid] || w.isSpared(pid) {
+	if w.visited[pid] || w.isSpared(pid) || pid == ownPID() {
 		return
 	}
 	p := w.tree.seen[pid]
 	if p == nil {
 		var err error
-		if p, err = Open(pid); err != nil {
-			return
+		if p, err = Open(pid); err != nil { // it has ended, /proc has hidepid, or no descriptor is left
+			p = &Process{PID: pid, dir: hiddenDir}
 		}
-		if parent != nil && (p.status().text("PPid") != strconv.Itoa(parent.PID) || !parent.exists()) {
+		if !p.exists() || parent != nil && !p.isChildOf(parent) {
 			p.Close() // the number may be that of another process by now
 			return
 		}
-		if p.dir < w.maxDescriptor {
+		if p.dir != hiddenDir && p.dir < w.maxDescriptor {
 			w.tree.seen[pid] = p
 		} else {
 			defer p.Close()
 		}
 	}
 	w.visit(p)
+}
+
+// isChildOf confirms that a process is the one that parent has just listed. A hidden one is.
+func (p *Process) isChildOf(parent *Process) bool {
+	status := p.status()
+	return status == "" || status.number("PPid") == parent.PID && parent.exists()
 }

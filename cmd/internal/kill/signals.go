@@ -23,7 +23,7 @@ const (
 // pass stops them all, in some 30 µs for each. The rest takes 50 ms at most, plus some 100 µs for
 // each. It reports for each tree whether a member was alive.
 func Kill(trees ...*Tree) (wasAlive []bool) {
-	stop(trees)
+	Stop(trees...)
 	wasAlive = make([]bool, len(trees))
 	var refused []int
 	for i, t := range trees {
@@ -54,10 +54,10 @@ func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survi
 			if isDone[i] {
 				continue
 			}
-			left := t.Survivors()
-			mayEnd := slices.ContainsFunc(left, func(s Survivor) bool { return !s.IsRefused })
+			left, isExiting := t.examine()
+			mayEnd := isExiting || slices.ContainsFunc(left, func(s Survivor) bool { return !s.IsRefused })
 			// A process that refuses signals may be dying in a cgroup.
-			if isDone[i] = ctx.Err() != nil || len(left) == 0 || !mayEnd && pause == lastPause; isDone[i] {
+			if isDone[i] = ctx.Err() != nil || !mayEnd && (len(left) == 0 || pause == lastPause); isDone[i] {
 				done(i, left)
 			} else {
 				alive = append(alive, t)
@@ -77,8 +77,9 @@ type stopping struct {
 	isStill bool         // in that pass no member may have been starting another
 }
 
-// stop stops the members until a pass finds no new one and none that may be starting one.
-func stop(trees []*Tree) {
+// Stop is the first step of Kill. It sends SIGSTOP to the members until a pass finds no new one and
+// none that may be starting one.
+func Stop(trees ...*Tree) {
 	var all []*stopping
 	for _, t := range trees {
 		t.walk(func(p *Process) { _ = p.signal(unix.SIGSTOP) }, nil) // Survivors tells of refusals

@@ -1,6 +1,8 @@
 package kill
 
 import (
+	"cmp"
+	"errors"
 	"os"
 	"strconv"
 	"strings"
@@ -8,17 +10,32 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readCgroup returns the processes of a cgroup and of those below it. It does without package
-// path/filepath, which is initialized late and would delay the start of each `lockfs run`.
-func readCgroup(dir string) []int {
-	pids := parseNumbers(strings.Fields(readFile(unix.AT_FDCWD, dir+"/cgroup.procs")))
-	entries, _ := os.ReadDir(dir) // a cgroup that is missing has no processes
+// readCgroup returns the processes that have a thread in a cgroup or in one below it. After an
+// error there may be more. A cgroup that is missing has none.
+func readCgroup(dir string) (pids []int, err error) {
+	text, err := tryReadFile(unix.AT_FDCWD, dir+"/cgroup.procs")
+	isThreaded := errors.Is(err, unix.EOPNOTSUPP)
+	if isThreaded {
+		text, err = tryReadFile(unix.AT_FDCWD, dir+"/cgroup.threads")
+	}
+	words := strings.Fields(text)
+	if pids = parseNumbers(words); len(pids) < len(words) {
+		err = errors.New("it has processes outside this PID namespace")
+	}
+	for i := 0; isThreaded && i < len(pids); i++ {
+		pids[i] = cmp.Or(readFields(unix.AT_FDCWD, "/proc/"+strconv.Itoa(pids[i])+"/status").number("Tgid"), pids[i])
+	}
+	entries, listErr := os.ReadDir(dir)
+	if err = cmp.Or(err, listErr); errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) {
+		return pids, nil
+	}
 	for _, entry := range entries {
 		if entry.IsDir() {
-			pids = append(pids, readCgroup(dir+"/"+entry.Name())...)
+			below, belowErr := readCgroup(dir + "/" + entry.Name())
+			pids, err = append(pids, below...), cmp.Or(err, belowErr)
 		}
 	}
-	return pids
+	return pids, err
 }
 
 // killInCgroup kills processes that the caller may not signal, if the caller's cgroup is delegated
@@ -27,7 +44,7 @@ func readCgroup(dir string) []int {
 //
 // The cgroup is made this late because a program looks for its limits in its own cgroup.
 func killInCgroup(pids []int) {
-	if len(pids) == 0 || ownPID() != os.Getpid() {
+	if len(pids) == 0 || !isOwnProc() {
 		return
 	}
 	own := ownCgroup()

@@ -46,10 +46,7 @@ func startScript(t *testing.T, text string) (s script, line string) {
 	must(t, err)
 	must(t, cmd.Start())
 	s.output = bufio.NewReader(out)
-	pidfd, err := unix.PidfdOpen(cmd.Process.Pid, 0)
-	must(t, err)
-	defer unix.Close(pidfd)
-	s.Process, err = OpenPidfd(pidfd)
+	s.Process, err = Open(cmd.Process.Pid)
 	must(t, err)
 	t.Cleanup(func() {
 		s.Close()
@@ -119,18 +116,30 @@ func TestCallerAndSparedProcessesLive(t *testing.T) {
 }
 
 func TestProcessesOfACgroupAreMembers(t *testing.T) {
-	s, _ := startScript(t, `sleep 1000 & echo started; wait`)
+	s, child := startScript(t, `sleep 1000 & echo $!; wait`)
 	dir := t.TempDir()
 	must(t, os.Mkdir(dir+"/below", 0o755))
+	must(t, os.WriteFile(dir+"/cgroup.procs", []byte(child), 0o644))
 	must(t, os.WriteFile(dir+"/below/cgroup.procs", fmt.Appendf(nil, "1\n%d\n", s.PID), 0o644))
-	s.end(t, &Tree{Cgroups: []string{dir, dir + "/missing"}})
+	s.end(t, &Tree{Cgroup: dir})
+}
+
+func TestCgroupThatCannotBeReadIsNotEmpty(t *testing.T) {
+	unreadable, unseen := t.TempDir(), t.TempDir()
+	must(t, os.Mkdir(unreadable+"/cgroup.procs", 0o755))
+	must(t, os.WriteFile(unseen+"/cgroup.procs", []byte("0\n"), 0o644))
+	for dir, want := range map[string]int{unreadable: 1, unseen: 1, unseen + "/missing": 0} {
+		if left := (&Tree{Cgroup: dir}).Survivors(); len(left) != want {
+			t.Errorf("%s: survivors: %v, want %d", dir, left, want)
+		}
+	}
 }
 
 func TestAllTreesAreStoppedBeforeOneIsKilled(t *testing.T) {
 	dir := t.TempDir()
 	must(t, unix.Mkfifo(dir+"/pipe", 0o600))
 	first, _ := startScript(t, `exec 3<>`+dir+`/pipe; echo started; exec sleep 1000`)
-	trees := []*Tree{{Roots: []*Process{first.Process}}, {Cgroups: []string{dir + "/missing"}}}
+	trees := []*Tree{{Roots: []*Process{first.Process}}, {Cgroup: dir + "/missing"}}
 	for range 20 { // each of these acts as soon as the first one is dead
 		s, _ := startScript(t, `exec 3<`+dir+`/pipe; echo started; read line <&3; : >`+dir+`/late; exec sleep 1000`)
 		trees = append(trees, &Tree{Roots: []*Process{s.Process}})

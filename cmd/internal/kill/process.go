@@ -18,10 +18,12 @@ import (
 // may wait for a stopped daemon.
 type Process struct {
 	PID int
-	dir int
+	dir int // hiddenDir: it cannot be opened, and the process is known by its number alone
 
 	hasDeclared bool // see isWatcher
 }
+
+const hiddenDir = -1
 
 // Open returns the process that has a number now. The caller must close it.
 func Open(pid int) (*Process, error) {
@@ -34,19 +36,6 @@ func Open(pid int) (*Process, error) {
 
 // OpenSelf is Open for the calling process.
 func OpenSelf() (*Process, error) { return Open(ownPID()) }
-
-// OpenPidfd is Open for the process of a pidfd, which stays open.
-func OpenPidfd(pidfd int) (*Process, error) {
-	readPID := func() int {
-		return readFields(unix.AT_FDCWD, "/proc/self/fdinfo/"+strconv.Itoa(pidfd)).number("Pid")
-	}
-	p, err := Open(readPID())
-	if err == nil && readPID() != p.PID { // it has ended, and another one has its number
-		p.Close()
-		return nil, fmt.Errorf("process %d: %w", p.PID, unix.ENOENT)
-	}
-	return p, err
-}
 
 // Close closes the directory and leaves the process alone.
 func (p *Process) Close() { unix.Close(p.dir) }
@@ -67,43 +56,6 @@ func (p *Process) Children() (pids []int) {
 	return pids
 }
 
-// IsDying reports whether the process has ended, has begun its exit, or has got SIGKILL. Its
-// threads may still run.
-func (p *Process) IsDying() bool { return p.status().isDying() }
-
-// IsDead reports whether the process has ended, or whether all its threads are dying and only wait
-// for a FUSE mount. A thread that still writes to another file system is not dead.
-func (p *Process) IsDead() bool {
-	if !p.IsDying() { // spares the list of the threads
-		return false
-	}
-	for _, thread := range p.threadDirs() {
-		status := readFields(p.dir, thread+"status")
-		switch status.state() {
-		case 0, 'Z', 'X':
-		case 'S', 'D':
-			if !status.isDying() || !waitsForMount(p.dir, thread) {
-				return false
-			}
-		default:
-			return false
-		}
-	}
-	return true
-}
-
-// waitsForMount reports whether a sleeping thread waits for a FUSE daemon, or may do so: Linux 5.10
-// on x86-64 tells only root where a thread sleeps.
-func waitsForMount(dir int, thread string) bool {
-	place := readFile(dir, thread+"wchan")
-	if place == "0" || place == "" {
-		if place = readFile(dir, thread+"stack"); place == "" {
-			return readFields(dir, thread+"status").state() != 'R' // that has no place either
-		}
-	}
-	return strings.Contains(place, "request_wait_answer") || strings.Contains(place, "fuse_")
-}
-
 // isRunning reports whether a thread of the process may be in the midst of fork(2).
 func (p *Process) isRunning() bool {
 	for _, thread := range p.threadDirs() {
@@ -117,20 +69,30 @@ func (p *Process) isRunning() bool {
 // signal sends a signal. It returns unix.ESRCH if the process has ended and was reaped.
 func (p *Process) signal(sig unix.Signal) error {
 	err := unix.PidfdSendSignal(p.dir, sig, nil, 0)
-	if err != nil && !errors.Is(err, unix.ESRCH) && ownPID() == os.Getpid() && p.exists() {
-		return unix.Kill(p.PID, sig) // the filter of a container may not know the call
+	if err == nil || errors.Is(err, unix.ESRCH) || !isOwnProc() {
+		return err
 	}
-	return err
+	// The process is hidden, or the filter of a container does not know the call.
+	if p.dir != hiddenDir && p.CountThreads() == 0 {
+		return err
+	}
+	return unix.Kill(p.PID, sig)
 }
 
-// status returns the file status, or "" if the process has ended and was reaped.
+// status returns the file status, or "" if the process was reaped or is hidden.
 func (p *Process) status() fields { return readFields(p.dir, "status") }
 
 // exists reports whether the process has not been reaped.
-func (p *Process) exists() bool { return p.CountThreads() > 0 }
+func (p *Process) exists() bool {
+	if p.CountThreads() > 0 {
+		return true
+	}
+	err := p.signal(0) // /proc may hide it
+	return err == nil || errors.Is(err, unix.EPERM)
+}
 
-// CountThreads returns the number of threads, or 0 if the process has ended and was reaped. It
-// reads no file.
+// CountThreads returns the number of threads, or 0 if the process was reaped or is hidden. It reads
+// no file.
 func (p *Process) CountThreads() int {
 	var st unix.Stat_t
 	if unix.Fstatat(p.dir, "task", &st, 0) != nil {
@@ -156,6 +118,9 @@ var ownPID = sync.OnceValue(func() int {
 	pid, _ := strconv.Atoi(link) // 0 without /proc, which Open refuses
 	return pid
 })
+
+// isOwnProc reports whether /proc has the numbers that kill(2) takes.
+func isOwnProc() bool { return ownPID() == os.Getpid() }
 
 // hasChildrenFiles reports whether the kernel was built with CONFIG_PROC_CHILDREN.
 var hasChildrenFiles = sync.OnceValue(func() bool {
@@ -197,9 +162,14 @@ func (f fields) hasSignal(name string, sig unix.Signal) bool {
 
 // readFile returns the contents of a file, or "" if it cannot be read.
 func readFile(dir int, name string) string {
+	text, _ := tryReadFile(dir, name)
+	return text
+}
+
+func tryReadFile(dir int, name string) (string, error) {
 	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return ""
+		return "", err
 	}
 	defer unix.Close(fd)
 	var text strings.Builder
@@ -207,7 +177,7 @@ func readFile(dir int, name string) string {
 	for {
 		n, err := unix.Read(fd, block[:])
 		if n <= 0 && !errors.Is(err, unix.EINTR) {
-			return text.String()
+			return text.String(), err
 		}
 		text.Write(block[:max(n, 0)])
 	}
