@@ -26,7 +26,7 @@ import (
 type movedNodes struct {
 	observed    atomic.Uint64 // the changes up to this entry are known here
 	lastIndex   atomic.Uint64 // the highest of indexes and takenOverAt
-	takenOverAt uint64        // up to this entry any node may have moved
+	takenOverAt uint64        // up to this entry any file may have moved
 
 	mu      sync.Mutex
 	indexes map[uint64]uint64 // of the last move, by inode number
@@ -51,7 +51,7 @@ func (f *FS) noteMove(index, ino uint64) {
 }
 
 // needsStandIn reports whether a LOOKUP that has found a node in a view gets a stand-in for it.
-func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, ino uint64) bool {
+func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	if f.invalidations == nil {
 		return false
 	}
@@ -63,8 +63,11 @@ func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, ino uint64) bool {
 		return false
 	}
 	m.mu.Lock()
-	index := max(m.indexes[ino], m.takenOverAt)
+	index := m.indexes[n.Ino]
 	m.mu.Unlock()
+	if !n.Dir { // else every path would be refused, also in a call that the kernel repeats no more
+		index = max(index, m.takenOverAt)
+	}
 	if index == 0 || f.invalidations.IsWritten(index) {
 		return false
 	}

@@ -148,8 +148,9 @@ func (d *deadlocks) judgeCycle(x *state.Suspicion, part localPart, begin int64, 
 }
 
 // endsByPassing reports whether this host ends a cycle without a victim. It does if its request
-// waits only because of the order of a queue, as a reader behind a writer. A disk grants that. The
-// request passes once all other hosts have confirmed the cycle. The caller holds the mutex.
+// waits only because of the order of a queue, as a reader behind a writer, which a disk grants. The
+// caller must expect a disk, or the writer must be waiting for the caller's own lock on that file.
+// The request passes once all other hosts have confirmed the cycle. The caller holds the mutex.
 func (d *deadlocks) endsByPassing(x *state.Suspicion) bool {
 	v := d.View()
 	i := slices.IndexFunc(x.Links, func(l state.CycleLink) bool {
@@ -168,6 +169,10 @@ func (d *deadlocks) endsByPassing(x *state.Suspicion) bool {
 		return false
 	}
 	_, t := d.reporter.find(x.Links[i].Wait)
+	isOwnLock := x.Links[(i+len(x.Links)-1)%len(x.Links)].Blocker.Ino == t.lock.t.Ino
+	if !isOwnLock && !t.lock.wait.expectsDisk {
+		return false
+	}
 	if t.lock.async || t.lock.t.Flags&queue.HeadQue != 0 {
 		return !t.lock.async // its report follows
 	}

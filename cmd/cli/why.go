@@ -127,14 +127,11 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 	}
 	chains := newChainPrinter(b, now, r)
 	for _, l := range r.Waiting {
-		fmt.Fprintf(b, "%s waits for %s on %s%s\n", describe(l), l.ModeText(), path, heldSince(now, l))
+		fmt.Fprintf(b, "%s waits for %s on %s%s%s\n", describe(l), l.ModeText(), path, heldSince(now, l), l.DescribeCircle())
 		if at := l.Fields.Get("lock-delay"); at != "" {
 			fmt.Fprintf(b, "  %s is in a lock delay after the failure of a host\n", output.Printable(at))
 		}
 		chains.printBlockers(l)
-		if circle := l.DescribeCircle(); circle != "" {
-			fmt.Fprintf(b, "    %s\n", circle)
-		}
 	}
 	for _, l := range r.Above {
 		fmt.Fprintf(b, "%s above it %s\n", output.Printable(l.Path), r.describeHeld(now, l))

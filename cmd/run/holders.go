@@ -55,7 +55,7 @@ func describeBlockers(path string) string {
 	}
 	if !isCrowded(m) {
 		if l, ok := m.RequestOf(rel, os.Getpid()); ok && len(l.BlockedBy()) > 0 {
-			return strings.TrimSuffix("blocked by "+output.Printable(joinNames(l.BlockedBy()))+"; "+l.DescribeCircle(), "; ") + adviseOnOrphan(m, rel)
+			return "blocked by " + output.Printable(joinNames(l.BlockedBy())) + l.DescribeCircle() + adviseOnOrphan(m, rel)
 		}
 	}
 	if locks, err := m.HeldHere(rel); err == nil && len(locks) > 0 {

@@ -36,25 +36,26 @@ func startResetHost(t *testing.T) (*harness.Daemon, *harness.Shell) {
 	return d, sh
 }
 
-// holdWithOtherMount starts a holder that has a file open in a mount of bindfs, which is $other.
-const holdWithOtherMount = `mkdir $T/source $T/other
-	unshare -m bash -c 'bindfs -f $T/source $T/other & echo $! >$T/other.pid; until mountpoint -q $T/other; do sleep 0.02; done
-		flock -F $M/reset/a sh -c "exec 8>$T/other/file; echo \$\$ >$T/holder; exec sleep 1000"; :' &>/dev/null & disown
-	await test -s $T/holder; other=$(<$T/other.pid)`
+// holdWithOtherMount starts a holder that opens the file value through a mount of bindfs, which is
+// the process $other.
+const holdWithOtherMount = `mkdir $T/other
+	unshare -m bash -c 'bindfs -f $M $T/other & echo $! >$T/other.pid; until mountpoint -q $T/other; do sleep 0.02; done
+		flock -F $M/reset/a sh -c "touch $T/held; exec <>$T/other/value; touch $T/read; exec sleep 1000"; :' &>/dev/null 9>&- & disown
+	await test -e $T/held; other=$(<$T/other.pid)`
 
 func TestHolderThatWaitsForAnotherFUSEMountIsAlive(t *testing.T) {
 	t.Parallel()
 	d, sh := startResetHost(t)
-	sh.MustRun(holdWithOtherMount)
-	defer sh.MustRun(`kill -KILL $other`)
-	sh.MustRun(`kill -STOP $other; $BIN revoke $M/reset/a`)
+	sh.MustRun(`exec 9<>$M/value; ` + holdWithOtherMount) // so bindfs cannot answer
+	defer sh.MustRun(`kill -KILL $other; exec 9>&-`)
+	sh.MustRun(`await eval 'ls $M/.lockfs/waiting/value | grep -q EX'; $BIN revoke $M/reset/a`)
 	awaitVerdict(t, d, survivedLine)
 }
 
 func TestHolderThatWaitsForOurStoppedDaemonIsDead(t *testing.T) {
 	t.Parallel()
 	d, sh := startResetHost(t)
-	sh.MustRun(holdWithOtherMount)
+	sh.MustRun(`touch $M/value; ` + holdWithOtherMount + `; await test -e $T/read`)
 	defer sh.MustRun(`kill -KILL $other`)
 	d.Pause(t)
 	defer d.Continue()

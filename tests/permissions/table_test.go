@@ -96,7 +96,7 @@ var operations = []operation{
 	{"read by ioctl", readers, notDlmfs, keeps, nil, open("job", read, getValue)},
 	{"write by ioctl", writers, "posix", changes, nil, open("job", read, setValue)},
 	{"invalidate", writers, "posix", changes, nil, open("job", read, flock(unix.LOCK_EX), ioc.Invalidate)},
-	{"commit", dirWriters, notDlmfs, changes, nil, command("commit", "./", "job=new")},
+	{"commit", writers, notDlmfs, changes, nil, command("commit", "./", "job=new")},
 
 	// A change of the value takes the set-user-ID and set-group-ID bits away.
 	{"set-ID: write", writers, all, changes, addSetID, dropsSetID(open("job", write, writeValue))},
@@ -106,7 +106,7 @@ var operations = []operation{
 	{"set-ID: ftruncate by an alias", writers, "lock", changes, addSetID, dropsSetID(open("job@ex", write, truncate))},
 	{"set-ID: truncate", writers, "posix", changes, addSetID, dropsSetID(truncatePath)},
 	{"set-ID: ioctl", writers, notDlmfs, changes, addSetID, dropsSetID(open("job", write, setValue))},
-	{"set-ID: commit", dirWriters, "lock", changes, addSetID, dropsSetID(command("commit", "./", "job=new"))},
+	{"set-ID: commit", writers, "lock", changes, addSetID, dropsSetID(command("commit", "./", "job=new"))},
 	{"set-ID: chmod for a foreign group", owner, notDlmfs, changes, giveForeignGroup, dropsSetID(chmod("job"))},
 	{"set-ID: new file of a foreign group", dirWriters, notDlmfs, changes, giveForeignGroup, dropsSetID(makeJobAgain)},
 

@@ -62,11 +62,11 @@ func (l Lock) AllFields() Fields {
 // MarshalJSON writes AllFields as one object.
 func (l Lock) MarshalJSON() ([]byte, error) { return l.AllFields().MarshalJSON() }
 
-// DescribeCircle says why a request may wait for ever, or returns "".
+// DescribeCircle says why a request may wait for ever, as the end of a sentence, or returns "".
 func (l Lock) DescribeCircle() string {
 	return map[string]string{
-		"ancestor": "the holder is an ancestor of the waiting process, and may be waiting for it",
-		"cycle":    "the holder waits for it in a circle, which is a deadlock unless one of them gives way",
+		"ancestor": "; its own ancestor holds the lock",
+		"cycle":    "; the holder waits for it in a circle",
 	}[l.Fields.Get("circle")]
 }
 

@@ -125,13 +125,16 @@ func (r *reaper) handleMessage(m message, lose func(lossCause)) {
 // cleanUpInterval is the time between two looks at processes that clean up.
 const cleanUpInterval = 50 * time.Millisecond
 
+// signalReportTime is how long a busy supervisor may take to report a signal that it has got.
+const signalReportTime = time.Second
+
 // awaitCleanUp follows the death of the command by a signal. If that was sent to run, the command's
 // process group has had it too. Its processes with a handler get the time that they need, as under
 // flock(1). A further signal or a loss ends that time.
 func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(lossCause)) (l loss, isLost bool) {
 	tree, tick, count := descendants(), time.Tick(cleanUpInterval), -1
 	defer tree.Close()
-	for {
+	for began := time.Now(); ; {
 		select {
 		case l := <-losses:
 			return l, true
@@ -141,10 +144,11 @@ func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(los
 			}
 			r.handleMessage(m, lose)
 		case <-tick:
-			if reapReparented(); count < 0 {
+			if reapReparented(); count < 0 && r.stopSignal == sig {
 				count = r.stopCount
 			}
-			if r.stopSignal != sig || r.stopCount != count || !tree.HasHandler(sig, r.groups) {
+			mayBeReported := count < 0 && time.Since(began) < signalReportTime
+			if r.stopCount != count && !mayBeReported || !tree.HasHandler(sig, r.groups) {
 				return l, false
 			}
 		}
