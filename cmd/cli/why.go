@@ -127,7 +127,7 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 	}
 	chains := newChainPrinter(b, now, r)
 	for _, l := range r.Waiting {
-		fmt.Fprintf(b, "%s waits for %s on %s%s%s\n", describe(l), l.ModeText(), path, heldSince(now, l), l.DescribeCircle())
+		fmt.Fprintf(b, "%s waits for %s on %s%s\n", describe(l), l.ModeText(), path, heldSince(now, l))
 		if at := l.Fields.Get("lock-delay"); at != "" {
 			fmt.Fprintf(b, "  %s is in a lock delay after the failure of a host\n", output.Printable(at))
 		}
@@ -147,13 +147,13 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 	return b.Flush()
 }
 
-// describe names the process of a lock, with its user and command.
+// describe names the process of a lock, with its user and command, and a circle in which it waits.
 func describe(l control.Lock) string {
 	who := l.HolderName() + " (" + l.User()
 	if c := l.Command(); c != "-" {
 		who += ", " + c
 	}
-	return who + ")"
+	return who + l.DescribeCircle() + ")"
 }
 
 // describeHeld returns what follows the path of a lock in a sentence.

@@ -51,9 +51,10 @@ func (c crowd) addFiles() {
 		}
 		c.add(c.session(i), op)
 		ino := c.state.cur.nextIno + uint64(i)
-		if kind == 1 {
+		switch kind {
+		case 1:
 			c.add(c.session(i), &statepb.Persist{Ino: ino, Id: 1, Mode: uint32(queue.EX)})
-		} else if kind == 2 {
+		case 2:
 			parent = ino
 		}
 	}

@@ -62,7 +62,7 @@ func (l Lock) AllFields() Fields {
 // MarshalJSON writes AllFields as one object.
 func (l Lock) MarshalJSON() ([]byte, error) { return l.AllFields().MarshalJSON() }
 
-// DescribeCircle says why a request may wait for ever, as the end of a sentence, or returns "".
+// DescribeCircle says why a request may wait for ever, as a further clause, or returns "".
 func (l Lock) DescribeCircle() string {
 	return map[string]string{
 		"ancestor": "; its own ancestor holds the lock",
