@@ -21,10 +21,7 @@ import (
 // the one that holds the lock.
 
 // isPageRead reports whether a READ is for the kernel's pages, and not for read(2).
-func isPageRead(in *fuse.ReadIn) bool {
-	const smallestPage = 4096
-	return in.ReadFlags&fuse.READ_LOCKOWNER == 0 && in.Size%smallestPage == 0
-}
+func isPageRead(in *fuse.ReadIn) bool { return in.ReadFlags&fuse.READ_LOCKOWNER == 0 }
 
 // mayBeMapped reports whether pages that are read now can get stores that must be written back.
 func (f *FS) mayBeMapped(ino uint64) bool {

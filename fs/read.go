@@ -52,7 +52,7 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	isMapped := isPageRead(in) && h.fs.mayBeMapped(h.ino)
 	check := func() syscall.Errno {
 		errno := h.checkRead(owner)
-		if errno == syscall.EACCES && isMapped && h.rights.Include(rights.Read) {
+		if errno == syscall.EACCES && isMapped && int(in.Size)%syscall.Getpagesize() == 0 && h.rights.Include(rights.Read) {
 			return 0 // under NL, a program that touches its mapping would get SIGBUS
 		}
 		return errno
