@@ -162,21 +162,25 @@ func (u *uplink) runLink(ctx context.Context, to raftadapter.Leader) (worked boo
 	u.log.Debug("sending entries to the leader", "leader", accepted.Name, "address", to.Address, "term", accepted.Term)
 	u.relaying.reportLeader(accepted.Name)
 	defer u.relaying.reportLeader("")
-	return true, u.forwardEntries(stream, first.Full, accepted.Index)
+	return true, u.forwardEntries(stream, first, accepted.Index)
 }
 
 // forwardEntries sends entries and renewals until a stream breaks that the leader or a relay has
 // accepted. This host is up to date once it has applied the entry with the index.
-func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, isLeaderFull bool, index uint64) error {
+func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, first *clusterpb.ForwardOut, index uint64) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	caughtUp := make(chan struct{})
 	go func() {
 		defer close(caughtUp)
 		u.catchUp(ctx, index)
 	}()
-	u.room.leaderFull.Store(isLeaderFull)
+	u.room.leaderFull.Store(first.Full)
 	u.replica.expirer.RepeatBatches()
-	err := replication.NewLeaderStream(u.replica.router, u.replica.expirer, &u.room.leaderFull).Run(stream)
+	s := replication.NewLeaderStream(u.replica.router, u.replica.expirer, &u.room.leaderFull)
+	if first.Accepted.GetAnswersReads() {
+		s.Term = u.replica.raft.CurrentTerm
+	}
+	err := s.Run(stream)
 	cancel()
 	<-caughtUp
 	return err

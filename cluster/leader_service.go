@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
@@ -42,8 +43,12 @@ func (s *leaderService) serveForward(stream clusterpb.Cluster_ForwardServer) err
 		return status.Error(codes.PermissionDenied, "the host is neither a voter nor a spare")
 	}
 	accepted := &clusterpb.Accepted{Term: l.term, Index: s.replica.stateIndex(), Name: s.Name()}
-	return s.replica.serveFollower(ctx, stream, l.over, accepted,
-		replication.FollowerStreamConfig{Propose: s.proposeForwarded, IsFull: func() bool { return s.room.check() != nil }})
+	return s.replica.serveFollower(ctx, stream, l.over, accepted, replication.FollowerStreamConfig{
+		Propose: s.proposeForwarded, IsFull: func() bool { return s.room.check() != nil },
+		Read: func(term uint64, done replication.ReadDone) {
+			s.replica.confirmRead(l, raftadapter.Asker{ID: raft.ServerID(from.Host), Term: term}, done)
+		},
+	})
 }
 
 // proposeForwarded proposes an entry of a follower.
@@ -57,10 +62,11 @@ func (s *leaderService) proposeForwarded(entry []byte, done func(error)) error {
 }
 
 // serveFollower accepts a stream and takes its entries and renewals, until ctx ends or over is
-// closed. c has Propose and IsFull.
+// closed. c has Propose, Read and IsFull.
 func (r *replica) serveFollower(ctx context.Context, stream clusterpb.Cluster_ForwardServer, over <-chan struct{}, accepted *clusterpb.Accepted,
 	c replication.FollowerStreamConfig) error {
 	full := c.IsFull()
+	accepted.AnswersReads = true
 	if err := stream.Send(&clusterpb.ForwardOut{Accepted: accepted, Full: full}); err != nil {
 		return err
 	}

@@ -92,6 +92,7 @@ func (k *leadershipKeeper) watchLeadership() {
 	reserveCheck := time.NewTicker(reserveCheckPeriod)
 	defer reserveCheck.Stop()
 	var barrier chan error // of the leadership that is about to begin
+	var term uint64        // from before the barrier: while it lasts, the barrier is of this term
 	for {
 		select {
 		case leads := <-k.leads:
@@ -102,12 +103,12 @@ func (k *leadershipKeeper) watchLeadership() {
 				continue
 			}
 			b := make(chan error, 1)
-			barrier = b
+			barrier, term = b, k.replica.raft.CurrentTerm()
 			k.goroutines.Go(func() { b <- k.replica.raft.Await(k.replica.raft.Barrier(0)) })
 		case err := <-barrier:
 			barrier = nil
 			if err == nil { // it fails only when raft steps down
-				k.startLeading()
+				k.startLeading(term)
 			}
 		case <-reserveCheck.C:
 			k.data.RefillReserve()
@@ -120,11 +121,11 @@ func (k *leadershipKeeper) watchLeadership() {
 
 // startLeading begins a leadership. From now on the leases of all sessions run, and entries go to
 // this host's raft.
-func (k *leadershipKeeper) startLeading() {
+func (k *leadershipKeeper) startLeading(term uint64) {
 	k.replica.hints.SetLeading(!k.config.noHints)
 	k.replica.expirer.StartLeading(k.replica.machine.View)
 	k.replica.router.SetLeading(true)
-	l := &leadership{term: k.replica.raft.CurrentTerm(), began: time.Now(), over: make(chan struct{})}
+	l := &leadership{term: term, began: time.Now(), over: make(chan struct{})}
 	k.replica.leadership.set(l)
 	k.goroutines.Go(func() { k.yieldIfUnreached(l) })
 	if k.config.Witness {

@@ -202,7 +202,7 @@ func (l *relayLink) forward(ctx context.Context, c *wire.Client) error {
 		return err
 	}
 	index := max(first.Accepted.GetIndex(), l.uplink.placement.admission.Load().GetIndex())
-	return l.uplink.forwardEntries(stream, first.Full, index)
+	return l.uplink.forwardEntries(stream, first, index)
 }
 
 // progress returns how far this host is, for the watch of its relay.

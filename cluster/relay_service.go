@@ -49,6 +49,7 @@ func (s *relayService) takeEntries(stream clusterpb.Cluster_RelayServer) error {
 	accepted := &clusterpb.Accepted{Index: s.replica.leaderIndex()}
 	err := s.replica.serveFollower(stream.Context(), stream, s.relaying.stop, accepted, replication.FollowerStreamConfig{
 		Propose: s.proposeRelayed,
+		Read:    func(_ uint64, done replication.ReadDone) { s.replica.findReadIndex(done) },
 		IsFull:  func() bool { return s.room.leaderFull.Load() || s.replica.isLeading() && s.room.check() != nil },
 	})
 	if errors.Is(err, replication.ErrNotLeading) {

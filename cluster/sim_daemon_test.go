@@ -22,7 +22,7 @@ import (
 )
 
 // simDaemon is the daemon of a simulated host, from its start over any number of take-overs to its
-// end. In place of lockd it keeps a session and writes.
+// end. In place of lockd it keeps a session, writes and reads.
 //
 // Goroutines cannot be killed. A killed daemon is cut off from the network and from the disk of
 // the next one, and stops in the background. Nothing counts that it does meanwhile.
@@ -33,12 +33,13 @@ type simDaemon struct {
 	disk    *simDisk
 	process *simnet.Process
 
-	node     atomic.Pointer[Node] // nil: it starts, or has ended
-	isKilled atomic.Bool
-	stop     context.CancelFunc
-	takeOver chan struct{} // capacity 1
-	ended    chan struct{}
-	nextIP   string // the address of the next run, if it is another; set before takeOver
+	node      atomic.Pointer[Node] // nil: it starts, or has ended
+	isKilled  atomic.Bool
+	readIndex atomic.Uint64 // of the last sure read that was answered
+	stop      context.CancelFunc
+	takeOver  chan struct{} // capacity 1
+	ended     chan struct{}
+	nextIP    string // the address of the next run, if it is another; set before takeOver
 
 	seen raftProgress // at the last checkRaft
 
@@ -114,8 +115,13 @@ func (d *simDaemon) serve(ctx context.Context, node *Node) (*Continuation, error
 	renew, write := time.NewTicker(d.sim.options.ttl/10), time.NewTimer(0)
 	defer renew.Stop()
 	defer write.Stop()
+	read := time.NewTimer(0)
+	defer read.Stop()
 	for {
 		select {
+		case <-read.C:
+			d.read(node)
+			read.Reset(rand.N(2 * readPause))
 		case <-renew.C:
 			d.keepSession(node)
 		case <-write.C:
@@ -210,6 +216,24 @@ func (d *simDaemon) write(node *Node, done func(error)) {
 		}
 		if done != nil {
 			done(err)
+		}
+	})
+}
+
+// readPause is the mean time between two sure reads of a daemon.
+const readPause = 200 * time.Millisecond
+
+// read checks that a sure read would wait for all that any host has applied, and so for every write
+// that was acknowledged.
+func (d *simDaemon) read(node *Node) {
+	applied, _ := d.sim.history.progress()
+	node.ReadIndex(func(index uint64, err error) {
+		switch {
+		case err != nil || d.isKilled.Load():
+		case index < applied:
+			d.sim.fail("stale: %s reads at entry %d, and entry %d was applied before", d.name, index, applied)
+		default:
+			d.readIndex.Store(index)
 		}
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -153,8 +154,7 @@ func (f *FS) FsyncDir(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 // the call. It ends within the timeout for operations. A signal does not end it, since programs
 // expect no EINTR here.
 func (f *FS) awaitLatestState(h *fuse.InHeader) fuse.Status {
-	_, err := f.host.Barrier(f.call(h, nil))
-	return status(err, forTree)
+	return status(f.host.AwaitLatest(f.call(h, nil)), forTree)
 }
 
 // awaitIfLinearizable is awaitLatestState on a mount with Options.Linearizable. .lockfs needs no
@@ -165,6 +165,21 @@ func (f *FS) awaitIfLinearizable(h *fuse.InHeader) fuse.Status {
 	}
 	return f.awaitLatestState(h)
 }
+
+// sureDirs has, for some threads, the directory whose GETATTR was their last sure read. On a mount
+// with Options.Linearizable the kernel keeps no attributes. It asks for those of a directory to check
+// the permission, right before each LOOKUP in it. Both requests are of one system call, so the
+// LOOKUP needs no sure read of its own.
+type sureDirs [256]atomic.Uint64
+
+func (s *sureDirs) note(h *fuse.InHeader) { s[h.Pid%uint32(len(s))].Store(sureDirKey(h)) }
+
+// take reports whether note was called for the thread and the directory of a LOOKUP, and undoes it.
+func (s *sureDirs) take(h *fuse.InHeader) bool {
+	return h.Pid != 0 && s[h.Pid%uint32(len(s))].CompareAndSwap(sureDirKey(h), 0)
+}
+
+func sureDirKey(h *fuse.InHeader) uint64 { return uint64(h.Pid)<<40 ^ h.NodeId }
 
 // settleTime bounds the wait for the kernel to take in notifications. The kernel takes longer only
 // if it waits for a program itself. The wait for invalidations then goes on until the names and

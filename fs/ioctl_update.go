@@ -82,7 +82,7 @@ func (h *handle) commitUpdate(c *lockd.Call, u ioc.Update) (position int, e sysc
 			}
 		} else if attempt > 0 {
 			return position, e
-		} else if _, err := h.fs.host.Barrier(c); err != nil {
+		} else if err := h.fs.host.AwaitLatest(c); err != nil {
 			return 0, errno(err, forTree)
 		}
 	}

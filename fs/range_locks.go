@@ -147,7 +147,7 @@ func (f *FS) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) f
 	if err := f.host.CheckLease(); err != nil {
 		return status(lockd.ErrLost, forRange)
 	}
-	if _, err := f.host.Barrier(f.call(&in.InHeader, cancel)); err != nil {
+	if err := f.host.AwaitLatest(f.call(&in.InHeader, cancel)); err != nil {
 		return status(err, forRange)
 	}
 	r := lockd.Range{Owner: in.Owner, Write: in.Lk.Typ == syscall.F_WRLCK, Start: in.Lk.Start, End: in.Lk.End}

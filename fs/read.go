@@ -63,8 +63,8 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	if st := h.fs.await(&in.InHeader, cancel, h.fs.hostMounts.unfinished.DoneOf(h.ino)); st != fuse.OK {
 		return 0, st
 	}
-	if h.isSync() || h.fs.options.Linearizable {
-		if _, err := h.fs.host.Barrier(h.fs.call(&in.InHeader, cancel)); err != nil {
+	if (h.isSync() || h.fs.options.Linearizable) && !h.continuesRead(in.Offset) {
+		if err := h.fs.host.AwaitLatest(h.fs.call(&in.InHeader, cancel)); err != nil {
 			return 0, status(err, forTree)
 		}
 	}
@@ -83,6 +83,14 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 		return 0, fuse.Status(errno)
 	}
 	return n, st
+}
+
+// continuesRead reports whether a READ gets the next part, or the end, of a value that the READ
+// before has chosen.
+func (h *handle) continuesRead(offset uint64) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return offset != 0 && h.work != nil && h.work.reading.value != nil && h.work.reading.next == offset
 }
 
 // readValue reads from the draft, else from the value of the read in progress, else from the newest

@@ -111,7 +111,7 @@ func (h *handle) sequencer() (sequencer.Sequencer, syscall.Errno) {
 // newest is the highest token of the resource that this host knows. The error is EACCES if the
 // caller could not stat(2) the path.
 func (f *FS) checkSequencer(c *lockd.Call, s sequencer.Sequencer) (held bool, newest uint64, err error) {
-	if _, err := f.host.Barrier(c); err != nil {
+	if err := f.host.AwaitLatest(c); err != nil {
 		return false, 0, err
 	}
 	n, isHidden := f.rights.VisibilityOf(c).Resolve(s.Path)

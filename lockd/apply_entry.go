@@ -19,6 +19,7 @@ func (h *Host) Applied(index uint64, changes []state.Change, view *state.View) {
 	clear(from)
 	h.mu.Lock()
 	if h.phase == fresh || h.phase == closed {
+		h.proposer.noteHandled(index)
 		h.mu.Unlock()
 		return
 	}
@@ -41,6 +42,7 @@ func (h *Host) Applied(index uint64, changes []state.Change, view *state.View) {
 			h.ticker.wakeDue = true
 		}
 	}
+	h.proposer.noteHandled(index)
 	h.unlock()
 }
 

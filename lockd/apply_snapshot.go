@@ -45,6 +45,7 @@ func (h *Host) Restored(view *state.View) {
 	h.table.RestoreView(view)
 	h.restoreSessions(own, applyContext{old: old, view: view})
 	h.deadlocks.restore(view)
+	h.proposer.noteHandled(view.Index())
 	h.notifier.remote.noteAnswer(h.notifier.remote.lastTell)
 	h.notifier.remote.updateWatched(view, h.session.id())
 	for i := range changes {

@@ -173,7 +173,8 @@ func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
 }
 
 // Barrier waits until this host has applied all entries that a majority had stored before the call.
-// A read from View after it is linearizable. The barrier passes through the log.
+// A read from View after it is linearizable. The barrier passes through the log, with the commands
+// that were queued just before it; a read should use AwaitLatest.
 func (h *Host) Barrier(c *Call) (Result, error) {
 	return h.Execute(c, newBarrier())
 }

@@ -39,6 +39,8 @@ type proposer struct {
 	control         []*statepb.Command
 	awaitingSession []*pendingCommand // commands for the next session
 	commitCounts    map[*Lock]int     // the running calls of Host.executeUnderLock
+	reads           []*sureRead       // that have their index
+	handledIndex    uint64            // see noteHandled
 }
 
 // run is the goroutine that proposes entries.

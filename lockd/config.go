@@ -25,6 +25,9 @@ type Log interface {
 	// Renew asks the leader to renew the session, and returns at once. stamp is the present time of
 	// Config.Now.
 	Renew(session uint64, stamp int64)
+	// ReadIndex calls done once, perhaps at once, and writes nothing. No host had applied a later
+	// entry than index when ReadIndex was called. After an error a read must propose an entry.
+	ReadIndex(done func(index uint64, err error))
 	// Room returns an error if the log and state cannot grow now, for instance because a disk is
 	// full. It returns at once.
 	Room() error

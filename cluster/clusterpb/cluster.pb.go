@@ -168,6 +168,7 @@ type ForwardIn struct {
 	Entries       []*ForwardEntry        `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	Renewals      []*ForwardRenewal      `protobuf:"bytes,2,rep,name=renewals,proto3" json:"renewals,omitempty"`
 	Batch         *RenewalBatch          `protobuf:"bytes,3,opt,name=batch,proto3" json:"batch,omitempty"` // from format level 3 on
+	Read          *ReadQuestion          `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`   // only if Accepted.answers_reads, and once the one before is answered
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -223,6 +224,110 @@ func (x *ForwardIn) GetBatch() *RenewalBatch {
 	return nil
 }
 
+func (x *ForwardIn) GetRead() *ReadQuestion {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+// ReadQuestion asks how far the log has come, for the sure reads that have begun so far.
+type ReadQuestion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Term          uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"` // of the caller
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadQuestion) Reset() {
+	*x = ReadQuestion{}
+	mi := &file_cluster_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadQuestion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadQuestion) ProtoMessage() {}
+
+func (x *ReadQuestion) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadQuestion.ProtoReflect.Descriptor instead.
+func (*ReadQuestion) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ReadQuestion) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+type ReadAnswer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	IsKnown       bool                   `protobuf:"varint,1,opt,name=is_known,json=isKnown,proto3" json:"is_known,omitempty"` // false: the reads must go through the log
+	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`                    // no host had applied a later entry when the question was sent
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadAnswer) Reset() {
+	*x = ReadAnswer{}
+	mi := &file_cluster_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadAnswer) ProtoMessage() {}
+
+func (x *ReadAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadAnswer.ProtoReflect.Descriptor instead.
+func (*ReadAnswer) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ReadAnswer) GetIsKnown() bool {
+	if x != nil {
+		return x.IsKnown
+	}
+	return false
+}
+
+func (x *ReadAnswer) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 // RenewalBatch is an expiry.Batch.
 type RenewalBatch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -235,7 +340,7 @@ type RenewalBatch struct {
 
 func (x *RenewalBatch) Reset() {
 	*x = RenewalBatch{}
-	mi := &file_cluster_proto_msgTypes[1]
+	mi := &file_cluster_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -247,7 +352,7 @@ func (x *RenewalBatch) String() string {
 func (*RenewalBatch) ProtoMessage() {}
 
 func (x *RenewalBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[1]
+	mi := &file_cluster_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -260,7 +365,7 @@ func (x *RenewalBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewalBatch.ProtoReflect.Descriptor instead.
 func (*RenewalBatch) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{1}
+	return file_cluster_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RenewalBatch) GetRun() uint64 {
@@ -296,7 +401,7 @@ type RenewalReceipt struct {
 
 func (x *RenewalReceipt) Reset() {
 	*x = RenewalReceipt{}
-	mi := &file_cluster_proto_msgTypes[2]
+	mi := &file_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -308,7 +413,7 @@ func (x *RenewalReceipt) String() string {
 func (*RenewalReceipt) ProtoMessage() {}
 
 func (x *RenewalReceipt) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[2]
+	mi := &file_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -321,7 +426,7 @@ func (x *RenewalReceipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewalReceipt.ProtoReflect.Descriptor instead.
 func (*RenewalReceipt) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{2}
+	return file_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RenewalReceipt) GetRun() uint64 {
@@ -355,7 +460,7 @@ type ForwardEntry struct {
 
 func (x *ForwardEntry) Reset() {
 	*x = ForwardEntry{}
-	mi := &file_cluster_proto_msgTypes[3]
+	mi := &file_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -367,7 +472,7 @@ func (x *ForwardEntry) String() string {
 func (*ForwardEntry) ProtoMessage() {}
 
 func (x *ForwardEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[3]
+	mi := &file_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -380,7 +485,7 @@ func (x *ForwardEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardEntry.ProtoReflect.Descriptor instead.
 func (*ForwardEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{3}
+	return file_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ForwardEntry) GetId() uint64 {
@@ -407,7 +512,7 @@ type ForwardRenewal struct {
 
 func (x *ForwardRenewal) Reset() {
 	*x = ForwardRenewal{}
-	mi := &file_cluster_proto_msgTypes[4]
+	mi := &file_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -419,7 +524,7 @@ func (x *ForwardRenewal) String() string {
 func (*ForwardRenewal) ProtoMessage() {}
 
 func (x *ForwardRenewal) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[4]
+	mi := &file_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -432,7 +537,7 @@ func (x *ForwardRenewal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardRenewal.ProtoReflect.Descriptor instead.
 func (*ForwardRenewal) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{4}
+	return file_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ForwardRenewal) GetSession() uint64 {
@@ -459,13 +564,14 @@ type ForwardOut struct {
 	Full          bool                   `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`         // the leader's disk has no room for entries that enlarge the state
 	Receipts      []*RenewalReceipt      `protobuf:"bytes,5,rep,name=receipts,proto3" json:"receipts,omitempty"`
 	Index         uint64                 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"` // the leader has applied this entry, and the answered ones are not after it; 0: not known
+	Read          *ReadAnswer            `protobuf:"bytes,7,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ForwardOut) Reset() {
 	*x = ForwardOut{}
-	mi := &file_cluster_proto_msgTypes[5]
+	mi := &file_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -477,7 +583,7 @@ func (x *ForwardOut) String() string {
 func (*ForwardOut) ProtoMessage() {}
 
 func (x *ForwardOut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[5]
+	mi := &file_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -490,7 +596,7 @@ func (x *ForwardOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardOut.ProtoReflect.Descriptor instead.
 func (*ForwardOut) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{5}
+	return file_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ForwardOut) GetAccepted() *Accepted {
@@ -535,6 +641,13 @@ func (x *ForwardOut) GetIndex() uint64 {
 	return 0
 }
 
+func (x *ForwardOut) GetRead() *ReadAnswer {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
 type FollowRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	After         uint64                 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"` // the caller has all committed entries up to this one
@@ -544,7 +657,7 @@ type FollowRequest struct {
 
 func (x *FollowRequest) Reset() {
 	*x = FollowRequest{}
-	mi := &file_cluster_proto_msgTypes[6]
+	mi := &file_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -556,7 +669,7 @@ func (x *FollowRequest) String() string {
 func (*FollowRequest) ProtoMessage() {}
 
 func (x *FollowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[6]
+	mi := &file_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -569,7 +682,7 @@ func (x *FollowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowRequest.ProtoReflect.Descriptor instead.
 func (*FollowRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{6}
+	return file_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *FollowRequest) GetAfter() uint64 {
@@ -595,7 +708,7 @@ type Feed struct {
 
 func (x *Feed) Reset() {
 	*x = Feed{}
-	mi := &file_cluster_proto_msgTypes[7]
+	mi := &file_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -607,7 +720,7 @@ func (x *Feed) String() string {
 func (*Feed) ProtoMessage() {}
 
 func (x *Feed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[7]
+	mi := &file_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -620,7 +733,7 @@ func (x *Feed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Feed.ProtoReflect.Descriptor instead.
 func (*Feed) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{7}
+	return file_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Feed) GetReferral() *Referral {
@@ -674,7 +787,7 @@ type Referral struct {
 
 func (x *Referral) Reset() {
 	*x = Referral{}
-	mi := &file_cluster_proto_msgTypes[8]
+	mi := &file_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -686,7 +799,7 @@ func (x *Referral) String() string {
 func (*Referral) ProtoMessage() {}
 
 func (x *Referral) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[8]
+	mi := &file_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -699,7 +812,7 @@ func (x *Referral) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Referral.ProtoReflect.Descriptor instead.
 func (*Referral) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{8}
+	return file_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Referral) GetFollowers() []*Peer {
@@ -719,7 +832,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_cluster_proto_msgTypes[9]
+	mi := &file_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -731,7 +844,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[9]
+	mi := &file_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -744,7 +857,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{9}
+	return file_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Peer) GetHost() string {
@@ -774,7 +887,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_cluster_proto_msgTypes[10]
+	mi := &file_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -786,7 +899,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[10]
+	mi := &file_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -799,7 +912,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{10}
+	return file_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Route) GetLeader() *Peer {
@@ -843,7 +956,7 @@ type FeedEntry struct {
 
 func (x *FeedEntry) Reset() {
 	*x = FeedEntry{}
-	mi := &file_cluster_proto_msgTypes[11]
+	mi := &file_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -855,7 +968,7 @@ func (x *FeedEntry) String() string {
 func (*FeedEntry) ProtoMessage() {}
 
 func (x *FeedEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[11]
+	mi := &file_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -868,7 +981,7 @@ func (x *FeedEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedEntry.ProtoReflect.Descriptor instead.
 func (*FeedEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{11}
+	return file_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *FeedEntry) GetIndex() uint64 {
@@ -919,7 +1032,7 @@ type FeedSnapshot struct {
 
 func (x *FeedSnapshot) Reset() {
 	*x = FeedSnapshot{}
-	mi := &file_cluster_proto_msgTypes[12]
+	mi := &file_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -931,7 +1044,7 @@ func (x *FeedSnapshot) String() string {
 func (*FeedSnapshot) ProtoMessage() {}
 
 func (x *FeedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[12]
+	mi := &file_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -944,7 +1057,7 @@ func (x *FeedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedSnapshot.ProtoReflect.Descriptor instead.
 func (*FeedSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{12}
+	return file_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *FeedSnapshot) GetIndex() uint64 {
@@ -987,13 +1100,14 @@ type Accepted struct {
 	Term          uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
 	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"` // applied index of the leader; a host that has applied it too is up to date
 	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`    // of the leader
+	AnswersReads  bool                   `protobuf:"varint,4,opt,name=answers_reads,json=answersReads,proto3" json:"answers_reads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Accepted) Reset() {
 	*x = Accepted{}
-	mi := &file_cluster_proto_msgTypes[13]
+	mi := &file_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1005,7 +1119,7 @@ func (x *Accepted) String() string {
 func (*Accepted) ProtoMessage() {}
 
 func (x *Accepted) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[13]
+	mi := &file_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1018,7 +1132,7 @@ func (x *Accepted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Accepted.ProtoReflect.Descriptor instead.
 func (*Accepted) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{13}
+	return file_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Accepted) GetTerm() uint64 {
@@ -1042,6 +1156,13 @@ func (x *Accepted) GetName() string {
 	return ""
 }
 
+func (x *Accepted) GetAnswersReads() bool {
+	if x != nil {
+		return x.AnswersReads
+	}
+	return false
+}
+
 type ForwardFailure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1052,7 +1173,7 @@ type ForwardFailure struct {
 
 func (x *ForwardFailure) Reset() {
 	*x = ForwardFailure{}
-	mi := &file_cluster_proto_msgTypes[14]
+	mi := &file_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1064,7 +1185,7 @@ func (x *ForwardFailure) String() string {
 func (*ForwardFailure) ProtoMessage() {}
 
 func (x *ForwardFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[14]
+	mi := &file_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1077,7 +1198,7 @@ func (x *ForwardFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardFailure.ProtoReflect.Descriptor instead.
 func (*ForwardFailure) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{14}
+	return file_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ForwardFailure) GetId() uint64 {
@@ -1105,7 +1226,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_cluster_proto_msgTypes[15]
+	mi := &file_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1117,7 +1238,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[15]
+	mi := &file_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1130,7 +1251,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{15}
+	return file_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Error) GetKind() ErrorKind {
@@ -1166,7 +1287,7 @@ type AdmitRequest struct {
 
 func (x *AdmitRequest) Reset() {
 	*x = AdmitRequest{}
-	mi := &file_cluster_proto_msgTypes[16]
+	mi := &file_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1299,7 @@ func (x *AdmitRequest) String() string {
 func (*AdmitRequest) ProtoMessage() {}
 
 func (x *AdmitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[16]
+	mi := &file_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1312,7 @@ func (x *AdmitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitRequest.ProtoReflect.Descriptor instead.
 func (*AdmitRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{16}
+	return file_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AdmitRequest) GetHost() string {
@@ -1289,7 +1410,7 @@ type AdmitAnswer struct {
 
 func (x *AdmitAnswer) Reset() {
 	*x = AdmitAnswer{}
-	mi := &file_cluster_proto_msgTypes[17]
+	mi := &file_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1301,7 +1422,7 @@ func (x *AdmitAnswer) String() string {
 func (*AdmitAnswer) ProtoMessage() {}
 
 func (x *AdmitAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[17]
+	mi := &file_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1314,7 +1435,7 @@ func (x *AdmitAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitAnswer.ProtoReflect.Descriptor instead.
 func (*AdmitAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{17}
+	return file_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AdmitAnswer) GetError() *Error {
@@ -1399,7 +1520,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_cluster_proto_msgTypes[18]
+	mi := &file_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1411,7 +1532,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[18]
+	mi := &file_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1424,7 +1545,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{18}
+	return file_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LeaveRequest) GetHost() string {
@@ -1465,7 +1586,7 @@ type LeaveAnswer struct {
 
 func (x *LeaveAnswer) Reset() {
 	*x = LeaveAnswer{}
-	mi := &file_cluster_proto_msgTypes[19]
+	mi := &file_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1477,7 +1598,7 @@ func (x *LeaveAnswer) String() string {
 func (*LeaveAnswer) ProtoMessage() {}
 
 func (x *LeaveAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[19]
+	mi := &file_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1490,7 +1611,7 @@ func (x *LeaveAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveAnswer.ProtoReflect.Descriptor instead.
 func (*LeaveAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{19}
+	return file_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LeaveAnswer) GetError() *Error {
@@ -1516,7 +1637,7 @@ type PrepareRequest struct {
 
 func (x *PrepareRequest) Reset() {
 	*x = PrepareRequest{}
-	mi := &file_cluster_proto_msgTypes[20]
+	mi := &file_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1649,7 @@ func (x *PrepareRequest) String() string {
 func (*PrepareRequest) ProtoMessage() {}
 
 func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[20]
+	mi := &file_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1662,7 @@ func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{20}
+	return file_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PrepareRequest) GetHost() string {
@@ -1561,7 +1682,7 @@ type PrepareAnswer struct {
 
 func (x *PrepareAnswer) Reset() {
 	*x = PrepareAnswer{}
-	mi := &file_cluster_proto_msgTypes[21]
+	mi := &file_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1573,7 +1694,7 @@ func (x *PrepareAnswer) String() string {
 func (*PrepareAnswer) ProtoMessage() {}
 
 func (x *PrepareAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[21]
+	mi := &file_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1586,7 +1707,7 @@ func (x *PrepareAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareAnswer.ProtoReflect.Descriptor instead.
 func (*PrepareAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{21}
+	return file_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PrepareAnswer) GetError() *Error {
@@ -1614,7 +1735,7 @@ type VacantRequest struct {
 
 func (x *VacantRequest) Reset() {
 	*x = VacantRequest{}
-	mi := &file_cluster_proto_msgTypes[22]
+	mi := &file_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1626,7 +1747,7 @@ func (x *VacantRequest) String() string {
 func (*VacantRequest) ProtoMessage() {}
 
 func (x *VacantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[22]
+	mi := &file_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1639,7 +1760,7 @@ func (x *VacantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VacantRequest.ProtoReflect.Descriptor instead.
 func (*VacantRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{22}
+	return file_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *VacantRequest) GetLastTerm() uint64 {
@@ -1674,7 +1795,7 @@ type VacantAnswer struct {
 
 func (x *VacantAnswer) Reset() {
 	*x = VacantAnswer{}
-	mi := &file_cluster_proto_msgTypes[23]
+	mi := &file_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1686,7 +1807,7 @@ func (x *VacantAnswer) String() string {
 func (*VacantAnswer) ProtoMessage() {}
 
 func (x *VacantAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[23]
+	mi := &file_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1699,7 +1820,7 @@ func (x *VacantAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VacantAnswer.ProtoReflect.Descriptor instead.
 func (*VacantAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{23}
+	return file_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *VacantAnswer) GetMissed() bool {
@@ -1734,7 +1855,7 @@ type ConfirmLockRequest struct {
 
 func (x *ConfirmLockRequest) Reset() {
 	*x = ConfirmLockRequest{}
-	mi := &file_cluster_proto_msgTypes[24]
+	mi := &file_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1746,7 +1867,7 @@ func (x *ConfirmLockRequest) String() string {
 func (*ConfirmLockRequest) ProtoMessage() {}
 
 func (x *ConfirmLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[24]
+	mi := &file_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1759,7 +1880,7 @@ func (x *ConfirmLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmLockRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmLockRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{24}
+	return file_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ConfirmLockRequest) GetIno() uint64 {
@@ -1792,7 +1913,7 @@ type ConfirmLockAnswer struct {
 
 func (x *ConfirmLockAnswer) Reset() {
 	*x = ConfirmLockAnswer{}
-	mi := &file_cluster_proto_msgTypes[25]
+	mi := &file_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1804,7 +1925,7 @@ func (x *ConfirmLockAnswer) String() string {
 func (*ConfirmLockAnswer) ProtoMessage() {}
 
 func (x *ConfirmLockAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[25]
+	mi := &file_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1817,7 +1938,7 @@ func (x *ConfirmLockAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmLockAnswer.ProtoReflect.Descriptor instead.
 func (*ConfirmLockAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{25}
+	return file_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ConfirmLockAnswer) GetHeld() bool {
@@ -1843,7 +1964,7 @@ type RevokeLockRequest struct {
 
 func (x *RevokeLockRequest) Reset() {
 	*x = RevokeLockRequest{}
-	mi := &file_cluster_proto_msgTypes[26]
+	mi := &file_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1855,7 +1976,7 @@ func (x *RevokeLockRequest) String() string {
 func (*RevokeLockRequest) ProtoMessage() {}
 
 func (x *RevokeLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[26]
+	mi := &file_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1868,7 +1989,7 @@ func (x *RevokeLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeLockRequest.ProtoReflect.Descriptor instead.
 func (*RevokeLockRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{26}
+	return file_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RevokeLockRequest) GetIno() uint64 {
@@ -1936,7 +2057,7 @@ type RevokeLockAnswer struct {
 
 func (x *RevokeLockAnswer) Reset() {
 	*x = RevokeLockAnswer{}
-	mi := &file_cluster_proto_msgTypes[27]
+	mi := &file_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1948,7 +2069,7 @@ func (x *RevokeLockAnswer) String() string {
 func (*RevokeLockAnswer) ProtoMessage() {}
 
 func (x *RevokeLockAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[27]
+	mi := &file_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1961,7 +2082,7 @@ func (x *RevokeLockAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeLockAnswer.ProtoReflect.Descriptor instead.
 func (*RevokeLockAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{27}
+	return file_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RevokeLockAnswer) GetHeld() bool {
@@ -1981,7 +2102,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_cluster_proto_msgTypes[28]
+	mi := &file_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1993,7 +2114,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[28]
+	mi := &file_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2006,7 +2127,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{28}
+	return file_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *HistoryRequest) GetSinceUnixNs() int64 {
@@ -2034,7 +2155,7 @@ type HistoryAnswer struct {
 
 func (x *HistoryAnswer) Reset() {
 	*x = HistoryAnswer{}
-	mi := &file_cluster_proto_msgTypes[29]
+	mi := &file_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2046,7 +2167,7 @@ func (x *HistoryAnswer) String() string {
 func (*HistoryAnswer) ProtoMessage() {}
 
 func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[29]
+	mi := &file_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2059,7 +2180,7 @@ func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
 func (*HistoryAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{29}
+	return file_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *HistoryAnswer) GetLines() []byte {
@@ -2094,7 +2215,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_cluster_proto_msgTypes[30]
+	mi := &file_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2106,7 +2227,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[30]
+	mi := &file_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2119,7 +2240,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{30}
+	return file_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StatusRequest) GetHashAt() uint64 {
@@ -2146,7 +2267,7 @@ type StateDigest struct {
 
 func (x *StateDigest) Reset() {
 	*x = StateDigest{}
-	mi := &file_cluster_proto_msgTypes[31]
+	mi := &file_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2158,7 +2279,7 @@ func (x *StateDigest) String() string {
 func (*StateDigest) ProtoMessage() {}
 
 func (x *StateDigest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[31]
+	mi := &file_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2171,7 +2292,7 @@ func (x *StateDigest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateDigest.ProtoReflect.Descriptor instead.
 func (*StateDigest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{31}
+	return file_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StateDigest) GetIndex() uint64 {
@@ -2214,7 +2335,7 @@ type StatusAnswer struct {
 
 func (x *StatusAnswer) Reset() {
 	*x = StatusAnswer{}
-	mi := &file_cluster_proto_msgTypes[32]
+	mi := &file_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2226,7 +2347,7 @@ func (x *StatusAnswer) String() string {
 func (*StatusAnswer) ProtoMessage() {}
 
 func (x *StatusAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[32]
+	mi := &file_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2239,7 +2360,7 @@ func (x *StatusAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusAnswer.ProtoReflect.Descriptor instead.
 func (*StatusAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{32}
+	return file_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StatusAnswer) GetCluster() string {
@@ -2376,7 +2497,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_cluster_proto_msgTypes[33]
+	mi := &file_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2388,7 +2509,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[33]
+	mi := &file_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2401,7 +2522,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{33}
+	return file_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 type UpgradeAnswer struct {
@@ -2414,7 +2535,7 @@ type UpgradeAnswer struct {
 
 func (x *UpgradeAnswer) Reset() {
 	*x = UpgradeAnswer{}
-	mi := &file_cluster_proto_msgTypes[34]
+	mi := &file_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2426,7 +2547,7 @@ func (x *UpgradeAnswer) String() string {
 func (*UpgradeAnswer) ProtoMessage() {}
 
 func (x *UpgradeAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[34]
+	mi := &file_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2439,7 +2560,7 @@ func (x *UpgradeAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeAnswer.ProtoReflect.Descriptor instead.
 func (*UpgradeAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{34}
+	return file_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UpgradeAnswer) GetError() *Error {
@@ -2464,7 +2585,7 @@ type HostsRequest struct {
 
 func (x *HostsRequest) Reset() {
 	*x = HostsRequest{}
-	mi := &file_cluster_proto_msgTypes[35]
+	mi := &file_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2476,7 +2597,7 @@ func (x *HostsRequest) String() string {
 func (*HostsRequest) ProtoMessage() {}
 
 func (x *HostsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[35]
+	mi := &file_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2489,7 +2610,7 @@ func (x *HostsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostsRequest.ProtoReflect.Descriptor instead.
 func (*HostsRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{35}
+	return file_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 type HostsAnswer struct {
@@ -2504,7 +2625,7 @@ type HostsAnswer struct {
 
 func (x *HostsAnswer) Reset() {
 	*x = HostsAnswer{}
-	mi := &file_cluster_proto_msgTypes[36]
+	mi := &file_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2516,7 +2637,7 @@ func (x *HostsAnswer) String() string {
 func (*HostsAnswer) ProtoMessage() {}
 
 func (x *HostsAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[36]
+	mi := &file_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2529,7 +2650,7 @@ func (x *HostsAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostsAnswer.ProtoReflect.Descriptor instead.
 func (*HostsAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{36}
+	return file_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *HostsAnswer) GetError() *Error {
@@ -2577,7 +2698,7 @@ type HostStatus struct {
 
 func (x *HostStatus) Reset() {
 	*x = HostStatus{}
-	mi := &file_cluster_proto_msgTypes[37]
+	mi := &file_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2589,7 +2710,7 @@ func (x *HostStatus) String() string {
 func (*HostStatus) ProtoMessage() {}
 
 func (x *HostStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[37]
+	mi := &file_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2602,7 +2723,7 @@ func (x *HostStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostStatus.ProtoReflect.Descriptor instead.
 func (*HostStatus) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{37}
+	return file_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *HostStatus) GetHost() string {
@@ -2677,7 +2798,7 @@ type ReachRequest struct {
 
 func (x *ReachRequest) Reset() {
 	*x = ReachRequest{}
-	mi := &file_cluster_proto_msgTypes[38]
+	mi := &file_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2689,7 +2810,7 @@ func (x *ReachRequest) String() string {
 func (*ReachRequest) ProtoMessage() {}
 
 func (x *ReachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[38]
+	mi := &file_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2702,7 +2823,7 @@ func (x *ReachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReachRequest.ProtoReflect.Descriptor instead.
 func (*ReachRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{38}
+	return file_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReachRequest) GetAddress() string {
@@ -2721,7 +2842,7 @@ type ReachAnswer struct {
 
 func (x *ReachAnswer) Reset() {
 	*x = ReachAnswer{}
-	mi := &file_cluster_proto_msgTypes[39]
+	mi := &file_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2733,7 +2854,7 @@ func (x *ReachAnswer) String() string {
 func (*ReachAnswer) ProtoMessage() {}
 
 func (x *ReachAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[39]
+	mi := &file_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2746,7 +2867,7 @@ func (x *ReachAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReachAnswer.ProtoReflect.Descriptor instead.
 func (*ReachAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{39}
+	return file_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReachAnswer) GetError() string {
@@ -2760,11 +2881,18 @@ var File_cluster_proto protoreflect.FileDescriptor
 
 const file_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\rcluster.proto\x12\x11lockfs.cluster.v1\"\xbc\x01\n" +
+	"\rcluster.proto\x12\x11lockfs.cluster.v1\"\xf1\x01\n" +
 	"\tForwardIn\x129\n" +
 	"\aentries\x18\x01 \x03(\v2\x1f.lockfs.cluster.v1.ForwardEntryR\aentries\x12=\n" +
 	"\brenewals\x18\x02 \x03(\v2!.lockfs.cluster.v1.ForwardRenewalR\brenewals\x125\n" +
-	"\x05batch\x18\x03 \x01(\v2\x1f.lockfs.cluster.v1.RenewalBatchR\x05batch\"R\n" +
+	"\x05batch\x18\x03 \x01(\v2\x1f.lockfs.cluster.v1.RenewalBatchR\x05batch\x123\n" +
+	"\x04read\x18\x04 \x01(\v2\x1f.lockfs.cluster.v1.ReadQuestionR\x04read\"\"\n" +
+	"\fReadQuestion\x12\x12\n" +
+	"\x04term\x18\x01 \x01(\x04R\x04term\"=\n" +
+	"\n" +
+	"ReadAnswer\x12\x19\n" +
+	"\bis_known\x18\x01 \x01(\bR\aisKnown\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"R\n" +
 	"\fRenewalBatch\x12\x10\n" +
 	"\x03run\x18\x01 \x01(\x04R\x03run\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x1a\n" +
@@ -2778,7 +2906,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x05entry\x18\x02 \x01(\fR\x05entry\"@\n" +
 	"\x0eForwardRenewal\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
-	"\x05stamp\x18\x02 \x01(\x03R\x05stamp\"\x85\x02\n" +
+	"\x05stamp\x18\x02 \x01(\x03R\x05stamp\"\xb8\x02\n" +
 	"\n" +
 	"ForwardOut\x127\n" +
 	"\baccepted\x18\x01 \x01(\v2\x1b.lockfs.cluster.v1.AcceptedR\baccepted\x12\x1a\n" +
@@ -2786,7 +2914,8 @@ const file_cluster_proto_rawDesc = "" +
 	"\x06failed\x18\x03 \x03(\v2!.lockfs.cluster.v1.ForwardFailureR\x06failed\x12\x12\n" +
 	"\x04full\x18\x04 \x01(\bR\x04full\x12=\n" +
 	"\breceipts\x18\x05 \x03(\v2!.lockfs.cluster.v1.RenewalReceiptR\breceipts\x12\x14\n" +
-	"\x05index\x18\x06 \x01(\x04R\x05index\"%\n" +
+	"\x05index\x18\x06 \x01(\x04R\x05index\x121\n" +
+	"\x04read\x18\a \x01(\v2\x1d.lockfs.cluster.v1.ReadAnswerR\x04read\"%\n" +
 	"\rFollowRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\"\x8c\x02\n" +
 	"\x04Feed\x127\n" +
@@ -2819,11 +2948,12 @@ const file_cluster_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12$\n" +
 	"\rconfiguration\x18\x03 \x01(\fR\rconfiguration\x12/\n" +
 	"\x13configuration_index\x18\x04 \x01(\x04R\x12configurationIndex\x12\x12\n" +
-	"\x04size\x18\x05 \x01(\x03R\x04size\"H\n" +
+	"\x04size\x18\x05 \x01(\x03R\x04size\"m\n" +
 	"\bAccepted\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"P\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12#\n" +
+	"\ranswers_reads\x18\x04 \x01(\bR\fanswersReads\"P\n" +
 	"\x0eForwardFailure\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12.\n" +
 	"\x05error\x18\x02 \x01(\v2\x18.lockfs.cluster.v1.ErrorR\x05error\"M\n" +
@@ -3011,111 +3141,115 @@ func file_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_cluster_proto_goTypes = []any{
 	(ErrorKind)(0),             // 0: lockfs.cluster.v1.ErrorKind
 	(Suffrage)(0),              // 1: lockfs.cluster.v1.Suffrage
 	(*ForwardIn)(nil),          // 2: lockfs.cluster.v1.ForwardIn
-	(*RenewalBatch)(nil),       // 3: lockfs.cluster.v1.RenewalBatch
-	(*RenewalReceipt)(nil),     // 4: lockfs.cluster.v1.RenewalReceipt
-	(*ForwardEntry)(nil),       // 5: lockfs.cluster.v1.ForwardEntry
-	(*ForwardRenewal)(nil),     // 6: lockfs.cluster.v1.ForwardRenewal
-	(*ForwardOut)(nil),         // 7: lockfs.cluster.v1.ForwardOut
-	(*FollowRequest)(nil),      // 8: lockfs.cluster.v1.FollowRequest
-	(*Feed)(nil),               // 9: lockfs.cluster.v1.Feed
-	(*Referral)(nil),           // 10: lockfs.cluster.v1.Referral
-	(*Peer)(nil),               // 11: lockfs.cluster.v1.Peer
-	(*Route)(nil),              // 12: lockfs.cluster.v1.Route
-	(*FeedEntry)(nil),          // 13: lockfs.cluster.v1.FeedEntry
-	(*FeedSnapshot)(nil),       // 14: lockfs.cluster.v1.FeedSnapshot
-	(*Accepted)(nil),           // 15: lockfs.cluster.v1.Accepted
-	(*ForwardFailure)(nil),     // 16: lockfs.cluster.v1.ForwardFailure
-	(*Error)(nil),              // 17: lockfs.cluster.v1.Error
-	(*AdmitRequest)(nil),       // 18: lockfs.cluster.v1.AdmitRequest
-	(*AdmitAnswer)(nil),        // 19: lockfs.cluster.v1.AdmitAnswer
-	(*LeaveRequest)(nil),       // 20: lockfs.cluster.v1.LeaveRequest
-	(*LeaveAnswer)(nil),        // 21: lockfs.cluster.v1.LeaveAnswer
-	(*PrepareRequest)(nil),     // 22: lockfs.cluster.v1.PrepareRequest
-	(*PrepareAnswer)(nil),      // 23: lockfs.cluster.v1.PrepareAnswer
-	(*VacantRequest)(nil),      // 24: lockfs.cluster.v1.VacantRequest
-	(*VacantAnswer)(nil),       // 25: lockfs.cluster.v1.VacantAnswer
-	(*ConfirmLockRequest)(nil), // 26: lockfs.cluster.v1.ConfirmLockRequest
-	(*ConfirmLockAnswer)(nil),  // 27: lockfs.cluster.v1.ConfirmLockAnswer
-	(*RevokeLockRequest)(nil),  // 28: lockfs.cluster.v1.RevokeLockRequest
-	(*RevokeLockAnswer)(nil),   // 29: lockfs.cluster.v1.RevokeLockAnswer
-	(*HistoryRequest)(nil),     // 30: lockfs.cluster.v1.HistoryRequest
-	(*HistoryAnswer)(nil),      // 31: lockfs.cluster.v1.HistoryAnswer
-	(*StatusRequest)(nil),      // 32: lockfs.cluster.v1.StatusRequest
-	(*StateDigest)(nil),        // 33: lockfs.cluster.v1.StateDigest
-	(*StatusAnswer)(nil),       // 34: lockfs.cluster.v1.StatusAnswer
-	(*UpgradeRequest)(nil),     // 35: lockfs.cluster.v1.UpgradeRequest
-	(*UpgradeAnswer)(nil),      // 36: lockfs.cluster.v1.UpgradeAnswer
-	(*HostsRequest)(nil),       // 37: lockfs.cluster.v1.HostsRequest
-	(*HostsAnswer)(nil),        // 38: lockfs.cluster.v1.HostsAnswer
-	(*HostStatus)(nil),         // 39: lockfs.cluster.v1.HostStatus
-	(*ReachRequest)(nil),       // 40: lockfs.cluster.v1.ReachRequest
-	(*ReachAnswer)(nil),        // 41: lockfs.cluster.v1.ReachAnswer
+	(*ReadQuestion)(nil),       // 3: lockfs.cluster.v1.ReadQuestion
+	(*ReadAnswer)(nil),         // 4: lockfs.cluster.v1.ReadAnswer
+	(*RenewalBatch)(nil),       // 5: lockfs.cluster.v1.RenewalBatch
+	(*RenewalReceipt)(nil),     // 6: lockfs.cluster.v1.RenewalReceipt
+	(*ForwardEntry)(nil),       // 7: lockfs.cluster.v1.ForwardEntry
+	(*ForwardRenewal)(nil),     // 8: lockfs.cluster.v1.ForwardRenewal
+	(*ForwardOut)(nil),         // 9: lockfs.cluster.v1.ForwardOut
+	(*FollowRequest)(nil),      // 10: lockfs.cluster.v1.FollowRequest
+	(*Feed)(nil),               // 11: lockfs.cluster.v1.Feed
+	(*Referral)(nil),           // 12: lockfs.cluster.v1.Referral
+	(*Peer)(nil),               // 13: lockfs.cluster.v1.Peer
+	(*Route)(nil),              // 14: lockfs.cluster.v1.Route
+	(*FeedEntry)(nil),          // 15: lockfs.cluster.v1.FeedEntry
+	(*FeedSnapshot)(nil),       // 16: lockfs.cluster.v1.FeedSnapshot
+	(*Accepted)(nil),           // 17: lockfs.cluster.v1.Accepted
+	(*ForwardFailure)(nil),     // 18: lockfs.cluster.v1.ForwardFailure
+	(*Error)(nil),              // 19: lockfs.cluster.v1.Error
+	(*AdmitRequest)(nil),       // 20: lockfs.cluster.v1.AdmitRequest
+	(*AdmitAnswer)(nil),        // 21: lockfs.cluster.v1.AdmitAnswer
+	(*LeaveRequest)(nil),       // 22: lockfs.cluster.v1.LeaveRequest
+	(*LeaveAnswer)(nil),        // 23: lockfs.cluster.v1.LeaveAnswer
+	(*PrepareRequest)(nil),     // 24: lockfs.cluster.v1.PrepareRequest
+	(*PrepareAnswer)(nil),      // 25: lockfs.cluster.v1.PrepareAnswer
+	(*VacantRequest)(nil),      // 26: lockfs.cluster.v1.VacantRequest
+	(*VacantAnswer)(nil),       // 27: lockfs.cluster.v1.VacantAnswer
+	(*ConfirmLockRequest)(nil), // 28: lockfs.cluster.v1.ConfirmLockRequest
+	(*ConfirmLockAnswer)(nil),  // 29: lockfs.cluster.v1.ConfirmLockAnswer
+	(*RevokeLockRequest)(nil),  // 30: lockfs.cluster.v1.RevokeLockRequest
+	(*RevokeLockAnswer)(nil),   // 31: lockfs.cluster.v1.RevokeLockAnswer
+	(*HistoryRequest)(nil),     // 32: lockfs.cluster.v1.HistoryRequest
+	(*HistoryAnswer)(nil),      // 33: lockfs.cluster.v1.HistoryAnswer
+	(*StatusRequest)(nil),      // 34: lockfs.cluster.v1.StatusRequest
+	(*StateDigest)(nil),        // 35: lockfs.cluster.v1.StateDigest
+	(*StatusAnswer)(nil),       // 36: lockfs.cluster.v1.StatusAnswer
+	(*UpgradeRequest)(nil),     // 37: lockfs.cluster.v1.UpgradeRequest
+	(*UpgradeAnswer)(nil),      // 38: lockfs.cluster.v1.UpgradeAnswer
+	(*HostsRequest)(nil),       // 39: lockfs.cluster.v1.HostsRequest
+	(*HostsAnswer)(nil),        // 40: lockfs.cluster.v1.HostsAnswer
+	(*HostStatus)(nil),         // 41: lockfs.cluster.v1.HostStatus
+	(*ReachRequest)(nil),       // 42: lockfs.cluster.v1.ReachRequest
+	(*ReachAnswer)(nil),        // 43: lockfs.cluster.v1.ReachAnswer
 }
 var file_cluster_proto_depIdxs = []int32{
-	5,  // 0: lockfs.cluster.v1.ForwardIn.entries:type_name -> lockfs.cluster.v1.ForwardEntry
-	6,  // 1: lockfs.cluster.v1.ForwardIn.renewals:type_name -> lockfs.cluster.v1.ForwardRenewal
-	3,  // 2: lockfs.cluster.v1.ForwardIn.batch:type_name -> lockfs.cluster.v1.RenewalBatch
-	15, // 3: lockfs.cluster.v1.ForwardOut.accepted:type_name -> lockfs.cluster.v1.Accepted
-	16, // 4: lockfs.cluster.v1.ForwardOut.failed:type_name -> lockfs.cluster.v1.ForwardFailure
-	4,  // 5: lockfs.cluster.v1.ForwardOut.receipts:type_name -> lockfs.cluster.v1.RenewalReceipt
-	10, // 6: lockfs.cluster.v1.Feed.referral:type_name -> lockfs.cluster.v1.Referral
-	12, // 7: lockfs.cluster.v1.Feed.route:type_name -> lockfs.cluster.v1.Route
-	13, // 8: lockfs.cluster.v1.Feed.entries:type_name -> lockfs.cluster.v1.FeedEntry
-	14, // 9: lockfs.cluster.v1.Feed.snapshot:type_name -> lockfs.cluster.v1.FeedSnapshot
-	11, // 10: lockfs.cluster.v1.Referral.followers:type_name -> lockfs.cluster.v1.Peer
-	11, // 11: lockfs.cluster.v1.Route.leader:type_name -> lockfs.cluster.v1.Peer
-	17, // 12: lockfs.cluster.v1.ForwardFailure.error:type_name -> lockfs.cluster.v1.Error
-	0,  // 13: lockfs.cluster.v1.Error.kind:type_name -> lockfs.cluster.v1.ErrorKind
-	1,  // 14: lockfs.cluster.v1.AdmitRequest.wanted:type_name -> lockfs.cluster.v1.Suffrage
-	17, // 15: lockfs.cluster.v1.AdmitAnswer.error:type_name -> lockfs.cluster.v1.Error
-	1,  // 16: lockfs.cluster.v1.AdmitAnswer.suffrage:type_name -> lockfs.cluster.v1.Suffrage
-	11, // 17: lockfs.cluster.v1.AdmitAnswer.roots:type_name -> lockfs.cluster.v1.Peer
-	17, // 18: lockfs.cluster.v1.LeaveAnswer.error:type_name -> lockfs.cluster.v1.Error
-	17, // 19: lockfs.cluster.v1.PrepareAnswer.error:type_name -> lockfs.cluster.v1.Error
-	33, // 20: lockfs.cluster.v1.StatusRequest.digest:type_name -> lockfs.cluster.v1.StateDigest
-	33, // 21: lockfs.cluster.v1.StatusAnswer.state_digest:type_name -> lockfs.cluster.v1.StateDigest
-	17, // 22: lockfs.cluster.v1.UpgradeAnswer.error:type_name -> lockfs.cluster.v1.Error
-	17, // 23: lockfs.cluster.v1.HostsAnswer.error:type_name -> lockfs.cluster.v1.Error
-	39, // 24: lockfs.cluster.v1.HostsAnswer.hosts:type_name -> lockfs.cluster.v1.HostStatus
-	1,  // 25: lockfs.cluster.v1.HostStatus.suffrage:type_name -> lockfs.cluster.v1.Suffrage
-	2,  // 26: lockfs.cluster.v1.Cluster.Forward:input_type -> lockfs.cluster.v1.ForwardIn
-	8,  // 27: lockfs.cluster.v1.Cluster.Follow:input_type -> lockfs.cluster.v1.FollowRequest
-	2,  // 28: lockfs.cluster.v1.Cluster.Relay:input_type -> lockfs.cluster.v1.ForwardIn
-	18, // 29: lockfs.cluster.v1.Cluster.Admit:input_type -> lockfs.cluster.v1.AdmitRequest
-	20, // 30: lockfs.cluster.v1.Cluster.Leave:input_type -> lockfs.cluster.v1.LeaveRequest
-	22, // 31: lockfs.cluster.v1.Cluster.Prepare:input_type -> lockfs.cluster.v1.PrepareRequest
-	24, // 32: lockfs.cluster.v1.Cluster.Vacant:input_type -> lockfs.cluster.v1.VacantRequest
-	26, // 33: lockfs.cluster.v1.Cluster.ConfirmLock:input_type -> lockfs.cluster.v1.ConfirmLockRequest
-	28, // 34: lockfs.cluster.v1.Cluster.RevokeLock:input_type -> lockfs.cluster.v1.RevokeLockRequest
-	30, // 35: lockfs.cluster.v1.Cluster.History:input_type -> lockfs.cluster.v1.HistoryRequest
-	35, // 36: lockfs.cluster.v1.Cluster.Upgrade:input_type -> lockfs.cluster.v1.UpgradeRequest
-	32, // 37: lockfs.cluster.v1.Cluster.Status:input_type -> lockfs.cluster.v1.StatusRequest
-	37, // 38: lockfs.cluster.v1.Cluster.Hosts:input_type -> lockfs.cluster.v1.HostsRequest
-	40, // 39: lockfs.cluster.v1.Cluster.Reach:input_type -> lockfs.cluster.v1.ReachRequest
-	7,  // 40: lockfs.cluster.v1.Cluster.Forward:output_type -> lockfs.cluster.v1.ForwardOut
-	9,  // 41: lockfs.cluster.v1.Cluster.Follow:output_type -> lockfs.cluster.v1.Feed
-	7,  // 42: lockfs.cluster.v1.Cluster.Relay:output_type -> lockfs.cluster.v1.ForwardOut
-	19, // 43: lockfs.cluster.v1.Cluster.Admit:output_type -> lockfs.cluster.v1.AdmitAnswer
-	21, // 44: lockfs.cluster.v1.Cluster.Leave:output_type -> lockfs.cluster.v1.LeaveAnswer
-	23, // 45: lockfs.cluster.v1.Cluster.Prepare:output_type -> lockfs.cluster.v1.PrepareAnswer
-	25, // 46: lockfs.cluster.v1.Cluster.Vacant:output_type -> lockfs.cluster.v1.VacantAnswer
-	27, // 47: lockfs.cluster.v1.Cluster.ConfirmLock:output_type -> lockfs.cluster.v1.ConfirmLockAnswer
-	29, // 48: lockfs.cluster.v1.Cluster.RevokeLock:output_type -> lockfs.cluster.v1.RevokeLockAnswer
-	31, // 49: lockfs.cluster.v1.Cluster.History:output_type -> lockfs.cluster.v1.HistoryAnswer
-	36, // 50: lockfs.cluster.v1.Cluster.Upgrade:output_type -> lockfs.cluster.v1.UpgradeAnswer
-	34, // 51: lockfs.cluster.v1.Cluster.Status:output_type -> lockfs.cluster.v1.StatusAnswer
-	38, // 52: lockfs.cluster.v1.Cluster.Hosts:output_type -> lockfs.cluster.v1.HostsAnswer
-	41, // 53: lockfs.cluster.v1.Cluster.Reach:output_type -> lockfs.cluster.v1.ReachAnswer
-	40, // [40:54] is the sub-list for method output_type
-	26, // [26:40] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	7,  // 0: lockfs.cluster.v1.ForwardIn.entries:type_name -> lockfs.cluster.v1.ForwardEntry
+	8,  // 1: lockfs.cluster.v1.ForwardIn.renewals:type_name -> lockfs.cluster.v1.ForwardRenewal
+	5,  // 2: lockfs.cluster.v1.ForwardIn.batch:type_name -> lockfs.cluster.v1.RenewalBatch
+	3,  // 3: lockfs.cluster.v1.ForwardIn.read:type_name -> lockfs.cluster.v1.ReadQuestion
+	17, // 4: lockfs.cluster.v1.ForwardOut.accepted:type_name -> lockfs.cluster.v1.Accepted
+	18, // 5: lockfs.cluster.v1.ForwardOut.failed:type_name -> lockfs.cluster.v1.ForwardFailure
+	6,  // 6: lockfs.cluster.v1.ForwardOut.receipts:type_name -> lockfs.cluster.v1.RenewalReceipt
+	4,  // 7: lockfs.cluster.v1.ForwardOut.read:type_name -> lockfs.cluster.v1.ReadAnswer
+	12, // 8: lockfs.cluster.v1.Feed.referral:type_name -> lockfs.cluster.v1.Referral
+	14, // 9: lockfs.cluster.v1.Feed.route:type_name -> lockfs.cluster.v1.Route
+	15, // 10: lockfs.cluster.v1.Feed.entries:type_name -> lockfs.cluster.v1.FeedEntry
+	16, // 11: lockfs.cluster.v1.Feed.snapshot:type_name -> lockfs.cluster.v1.FeedSnapshot
+	13, // 12: lockfs.cluster.v1.Referral.followers:type_name -> lockfs.cluster.v1.Peer
+	13, // 13: lockfs.cluster.v1.Route.leader:type_name -> lockfs.cluster.v1.Peer
+	19, // 14: lockfs.cluster.v1.ForwardFailure.error:type_name -> lockfs.cluster.v1.Error
+	0,  // 15: lockfs.cluster.v1.Error.kind:type_name -> lockfs.cluster.v1.ErrorKind
+	1,  // 16: lockfs.cluster.v1.AdmitRequest.wanted:type_name -> lockfs.cluster.v1.Suffrage
+	19, // 17: lockfs.cluster.v1.AdmitAnswer.error:type_name -> lockfs.cluster.v1.Error
+	1,  // 18: lockfs.cluster.v1.AdmitAnswer.suffrage:type_name -> lockfs.cluster.v1.Suffrage
+	13, // 19: lockfs.cluster.v1.AdmitAnswer.roots:type_name -> lockfs.cluster.v1.Peer
+	19, // 20: lockfs.cluster.v1.LeaveAnswer.error:type_name -> lockfs.cluster.v1.Error
+	19, // 21: lockfs.cluster.v1.PrepareAnswer.error:type_name -> lockfs.cluster.v1.Error
+	35, // 22: lockfs.cluster.v1.StatusRequest.digest:type_name -> lockfs.cluster.v1.StateDigest
+	35, // 23: lockfs.cluster.v1.StatusAnswer.state_digest:type_name -> lockfs.cluster.v1.StateDigest
+	19, // 24: lockfs.cluster.v1.UpgradeAnswer.error:type_name -> lockfs.cluster.v1.Error
+	19, // 25: lockfs.cluster.v1.HostsAnswer.error:type_name -> lockfs.cluster.v1.Error
+	41, // 26: lockfs.cluster.v1.HostsAnswer.hosts:type_name -> lockfs.cluster.v1.HostStatus
+	1,  // 27: lockfs.cluster.v1.HostStatus.suffrage:type_name -> lockfs.cluster.v1.Suffrage
+	2,  // 28: lockfs.cluster.v1.Cluster.Forward:input_type -> lockfs.cluster.v1.ForwardIn
+	10, // 29: lockfs.cluster.v1.Cluster.Follow:input_type -> lockfs.cluster.v1.FollowRequest
+	2,  // 30: lockfs.cluster.v1.Cluster.Relay:input_type -> lockfs.cluster.v1.ForwardIn
+	20, // 31: lockfs.cluster.v1.Cluster.Admit:input_type -> lockfs.cluster.v1.AdmitRequest
+	22, // 32: lockfs.cluster.v1.Cluster.Leave:input_type -> lockfs.cluster.v1.LeaveRequest
+	24, // 33: lockfs.cluster.v1.Cluster.Prepare:input_type -> lockfs.cluster.v1.PrepareRequest
+	26, // 34: lockfs.cluster.v1.Cluster.Vacant:input_type -> lockfs.cluster.v1.VacantRequest
+	28, // 35: lockfs.cluster.v1.Cluster.ConfirmLock:input_type -> lockfs.cluster.v1.ConfirmLockRequest
+	30, // 36: lockfs.cluster.v1.Cluster.RevokeLock:input_type -> lockfs.cluster.v1.RevokeLockRequest
+	32, // 37: lockfs.cluster.v1.Cluster.History:input_type -> lockfs.cluster.v1.HistoryRequest
+	37, // 38: lockfs.cluster.v1.Cluster.Upgrade:input_type -> lockfs.cluster.v1.UpgradeRequest
+	34, // 39: lockfs.cluster.v1.Cluster.Status:input_type -> lockfs.cluster.v1.StatusRequest
+	39, // 40: lockfs.cluster.v1.Cluster.Hosts:input_type -> lockfs.cluster.v1.HostsRequest
+	42, // 41: lockfs.cluster.v1.Cluster.Reach:input_type -> lockfs.cluster.v1.ReachRequest
+	9,  // 42: lockfs.cluster.v1.Cluster.Forward:output_type -> lockfs.cluster.v1.ForwardOut
+	11, // 43: lockfs.cluster.v1.Cluster.Follow:output_type -> lockfs.cluster.v1.Feed
+	9,  // 44: lockfs.cluster.v1.Cluster.Relay:output_type -> lockfs.cluster.v1.ForwardOut
+	21, // 45: lockfs.cluster.v1.Cluster.Admit:output_type -> lockfs.cluster.v1.AdmitAnswer
+	23, // 46: lockfs.cluster.v1.Cluster.Leave:output_type -> lockfs.cluster.v1.LeaveAnswer
+	25, // 47: lockfs.cluster.v1.Cluster.Prepare:output_type -> lockfs.cluster.v1.PrepareAnswer
+	27, // 48: lockfs.cluster.v1.Cluster.Vacant:output_type -> lockfs.cluster.v1.VacantAnswer
+	29, // 49: lockfs.cluster.v1.Cluster.ConfirmLock:output_type -> lockfs.cluster.v1.ConfirmLockAnswer
+	31, // 50: lockfs.cluster.v1.Cluster.RevokeLock:output_type -> lockfs.cluster.v1.RevokeLockAnswer
+	33, // 51: lockfs.cluster.v1.Cluster.History:output_type -> lockfs.cluster.v1.HistoryAnswer
+	38, // 52: lockfs.cluster.v1.Cluster.Upgrade:output_type -> lockfs.cluster.v1.UpgradeAnswer
+	36, // 53: lockfs.cluster.v1.Cluster.Status:output_type -> lockfs.cluster.v1.StatusAnswer
+	40, // 54: lockfs.cluster.v1.Cluster.Hosts:output_type -> lockfs.cluster.v1.HostsAnswer
+	43, // 55: lockfs.cluster.v1.Cluster.Reach:output_type -> lockfs.cluster.v1.ReachAnswer
+	42, // [42:56] is the sub-list for method output_type
+	28, // [28:42] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_cluster_proto_init() }
@@ -3129,7 +3263,7 @@ func file_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_proto_rawDesc), len(file_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   40,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -379,6 +379,18 @@ func (m *Member) attached() *lockd.Host {
 	return m.host
 }
 
+// ReadIndex implements lockd.Log.
+func (m *Member) ReadIndex(done func(index uint64, err error)) {
+	if m.isCut() {
+		done(0, errors.New("the host is cut off"))
+		return
+	}
+	m.log.mu.Lock()
+	index := m.log.state.View().Index()
+	m.log.mu.Unlock()
+	done(index, nil)
+}
+
 // Room implements lockd.Log.
 func (m *Member) Room() error {
 	m.log.mu.Lock()

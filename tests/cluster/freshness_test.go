@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -139,4 +140,25 @@ func namesAfterProgram(args []string) int {
 		}
 		return freshnessCases[args[0]](there, here, fmt.Sprintf("%s/%s%d", args[4], args[0], n))
 	})
+}
+
+// TestSureReadsWriteNothing reads on the leader, a follower and a relayed host, also after a reload.
+// Only renewals and cached locks may make entries meanwhile.
+func TestSureReadsWriteNothing(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 3, TTL: 4 * long, Args: func(int, string) []string {
+		return []string{"--spares", "0", "--linearizable"}
+	}})
+	c.Hosts[0].MustRunScript(t, `mkdir -p $M/a/b && echo value >$M/a/b/c`)
+	const rounds = 40
+	read := fmt.Sprintf(`for i in $(seq %d); do test $(<$M/a/b/c) = value && sync $M || exit; done`, rounds)
+	c.Hosts[3].TakeOver()
+	for host, d := range c.Hosts {
+		d.MustRunScript(t, read) // its link to the leader is up afterwards
+		before, _ := strconv.Atoi(d.Status()["index"])
+		d.MustRunScript(t, read)
+		if after, _ := strconv.Atoi(d.Status()["index"]); before == 0 || after-before >= rounds/2 {
+			t.Errorf("host %d: the log has grown from %d to %d entries", host, before, after)
+		}
+	}
 }

@@ -13,7 +13,7 @@ modules='fuse virtio virtio_ring virtio_pci_modern_dev virtio_pci_legacy_dev vir
 	watchdog'
 at=$dir/watchdog
 
-programs='awk bash cat flock fsfreeze grep insmod ip ls mkdir mount rm rmmod sed setfattr sh sleep sync tail timeout touch umount wdctl'
+programs='awk bash cat flock fsfreeze grep insmod ip ls mkdir mount rm rmmod sed setfattr sh sleep sync tail timeout touch umount'
 
 # prepare_watchdog makes a root file system of a few programs of this machine, and an unpacked
 # kernel: the machine boots seven times.

@@ -53,7 +53,7 @@ type Leadership interface {
 	GetConfiguration() raft.ConfigurationFuture
 }
 
-// commit is an entry that raft applies here, so it is committed.
+// commit names an entry, usually one that raft applies here.
 type commit struct{ index, term uint64 }
 
 // hintedFollower is a follower that gets hints.

@@ -31,6 +31,7 @@ type logStore struct {
 	appendStart atomic.Pointer[time.Time] // of the append under way; nil: there is none
 	failedAt    atomic.Pointer[time.Time] // of the last append, if that has failed
 	failing     atomic.Int32              // operations that are being repeated
+	lastCommand atomic.Pointer[commit]    // see Raft.LastCommand
 }
 
 var (
@@ -66,6 +67,7 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 		err := s.cache.StoreLogs(entries)
 		if err == nil {
 			s.failedAt.Store(nil)
+			s.noteLastCommand(entries)
 		} else {
 			s.failedAt.Store(new(time.Now()))
 		}
@@ -76,6 +78,15 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 		return nil
 	}
 	return store()
+}
+
+func (s *logStore) noteLastCommand(entries []*raft.Log) {
+	for _, l := range slices.Backward(entries) {
+		if l.Type == raft.LogCommand {
+			s.lastCommand.Store(&commit{l.Index, l.Term})
+			return
+		}
+	}
 }
 
 func isConfiguration(l *raft.Log) bool { return l.Type == raft.LogConfiguration }

@@ -16,6 +16,7 @@ type Raft struct {
 	trans *Transport
 
 	isTransferring atomic.Bool
+	confirmations  confirmations
 
 	mu      sync.Mutex
 	closed  chan struct{}  // closed by Shutdown, under mu
@@ -48,7 +49,7 @@ func Start(c *raft.Config, p Parts) (*Raft, error) {
 		return nil, err
 	}
 	t.start(r)
-	return &Raft{Raft: r, trans: t, closed: make(chan struct{})}, nil
+	return &Raft{Raft: r, trans: t, closed: make(chan struct{}), confirmations: confirmations{isAsked: map[raft.ServerID]bool{}}}, nil
 }
 
 // Log returns the log, for reading.

@@ -18,6 +18,7 @@ import (
 type FollowerStream struct {
 	stream  clusterpb.Cluster_ForwardServer
 	propose func(entry []byte, done func(error)) error
+	read    func(term uint64, done ReadDone)
 	expirer *SessionExpirer
 	index   func() uint64
 	isFull  func() bool
@@ -27,10 +28,11 @@ type FollowerStream struct {
 	wake     chan struct{} // capacity 1: the first of answers has arrived, or a receipt
 	slots    chan struct{} // has a value for each of answers; capacity maxInFlight
 
-	mu       sync.Mutex
-	sent     uint64                      // ID of the last entry whose answer was sent
-	answers  []answer                    // to the entries after it
-	receipts []*clusterpb.RenewalReceipt // not sent yet
+	mu         sync.Mutex
+	sent       uint64                      // ID of the last entry whose answer was sent
+	answers    []answer                    // to the entries after it
+	receipts   []*clusterpb.RenewalReceipt // not sent yet
+	readAnswer *clusterpb.ReadAnswer       // likewise
 }
 
 // answer is the outcome of an entry.
@@ -42,6 +44,7 @@ type answer struct {
 // FollowerStreamConfig has what a FollowerStream needs of the leader.
 type FollowerStreamConfig struct {
 	Propose func(entry []byte, done func(error)) error // as EntryRouter.ProposeAsLeader
+	Read    func(term uint64, done ReadDone)           // answers the follower, which is in that term
 	Expirer *SessionExpirer
 	Index   func() uint64 // returns the index of the leader's state, as far as it is known
 	IsFull  func() bool   // reports whether the leader's disk is full
@@ -52,7 +55,7 @@ type FollowerStreamConfig struct {
 // disk is full.
 func NewFollowerStream(stream clusterpb.Cluster_ForwardServer, full bool, c FollowerStreamConfig) *FollowerStream {
 	return &FollowerStream{
-		stream: stream, propose: c.Propose, expirer: c.Expirer, index: c.Index, isFull: c.IsFull, level: c.Level, toldFull: full,
+		stream: stream, propose: c.Propose, read: c.Read, expirer: c.Expirer, index: c.Index, isFull: c.IsFull, level: c.Level, toldFull: full,
 		wake: make(chan struct{}, 1), slots: make(chan struct{}, maxInFlight),
 	}
 }
@@ -70,6 +73,9 @@ func (f *FollowerStream) Receive(over <-chan struct{}) error {
 		in, err := f.stream.Recv()
 		if err != nil {
 			return err
+		}
+		if in.Read != nil {
+			f.read(in.Read.Term, f.queueReadAnswer)
 		}
 		for _, r := range in.Renewals {
 			f.expirer.Renew(r.GetSession(), r.GetStamp())
@@ -161,8 +167,8 @@ func (f *FollowerStream) Send() error {
 func (f *FollowerStream) takeAnswers() *clusterpb.ForwardOut {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out := &clusterpb.ForwardOut{Receipts: f.receipts}
-	f.receipts = nil
+	out := &clusterpb.ForwardOut{Receipts: f.receipts, Read: f.readAnswer}
+	f.receipts, f.readAnswer = nil, nil
 	for len(f.answers) > 0 && f.answers[0].arrived {
 		f.sent++
 		if err := f.answers[0].err; err != nil {

@@ -25,6 +25,10 @@ const (
 // When the stream ends, all entries without an answer fail. The leader may still apply them; lockd
 // sends their commands again.
 type LeaderStream struct {
+	// Term returns the term of this host, for the questions of reads. nil: the other end answers
+	// none. It must be set before Run.
+	Term func() uint64
+
 	router  *EntryRouter
 	expirer *SessionExpirer
 	full    *atomic.Bool  // the leader's disk is full
@@ -34,6 +38,9 @@ type LeaderStream struct {
 	inFlight []proposal // sent and not answered, in order
 	bytes    int        // of inFlight
 	answered uint64     // ID of the last entry answered; inFlight[0] has the next one
+
+	reads, askedReads []ReadDone // see reads.go
+	hasEnded          bool
 }
 
 // NewLeaderStream returns a stream that takes entries from p and renewals from e once it runs. It
@@ -61,6 +68,7 @@ func (s *LeaderStream) Run(stream clusterpb.Cluster_ForwardClient) error {
 	behind := s.router.detachStream(s, len(s.inFlight) > 0)
 	s.mu.Unlock()
 	sender.Wait()
+	s.failReads()
 	s.failAll(fmt.Errorf("%w: the connection to the leader ended (%w)", ErrNoLeader, err), behind)
 	return err
 }
@@ -104,7 +112,7 @@ func (s *LeaderStream) nextMessage() *clusterpb.ForwardIn {
 		}
 		s.inFlight = append(s.inFlight, batch...)
 	}
-	if len(in.Entries)+len(in.Renewals) == 0 && in.Batch == nil {
+	if s.askForReads(in); len(in.Entries)+len(in.Renewals) == 0 && in.Batch == nil && in.Read == nil {
 		return nil
 	}
 	return in
@@ -128,6 +136,9 @@ func (s *LeaderStream) handleAnswer(out *clusterpb.ForwardOut) error {
 	s.full.Store(out.Full)
 	s.router.leaderIndex.Store(max(out.Index, s.router.LeaderIndex()))
 	s.expirer.addReceipts(out.Receipts)
+	if out.Read != nil {
+		s.finishReads(out.Read)
+	}
 	s.mu.Lock()
 	n := int64(out.Answered - s.answered)
 	if n < 0 || n > int64(len(s.inFlight)) {
@@ -143,7 +154,9 @@ func (s *LeaderStream) handleAnswer(out *clusterpb.ForwardOut) error {
 		s.bytes -= len(e.entry)
 	}
 	s.mu.Unlock()
-	s.wakeSender()
+	if n > 0 {
+		s.wakeSender()
+	}
 	failed := out.Failed
 	for i, e := range done {
 		var err error

@@ -210,12 +210,17 @@ func (l *flockLock) Release() error {
 }
 
 // Value opens the file for reading, once. Each write opens it for writing, which takes the lock.
-func (f *fileClient) Value(name string) (Value, error) {
+func (f *fileClient) Value(name string) (Value, error) { return f.openValue(name, 0) }
+
+// SureValue implements SureClient.
+func (f *fileClient) SureValue(name string) (Value, error) { return f.openValue(name, unix.O_SYNC) }
+
+func (f *fileClient) openValue(name string, flags int) (Value, error) {
 	n, err := f.fresh(name)
 	if err != nil {
 		return nil, err
 	}
-	fd, errno := openFile(n.path, unix.O_RDONLY|unix.O_CREAT)
+	fd, errno := openFile(n.path, unix.O_RDONLY|unix.O_CREAT|flags)
 	if errno != 0 {
 		return nil, fmt.Errorf("open %s: %w", n.name, errno)
 	}

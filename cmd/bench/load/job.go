@@ -22,10 +22,11 @@ type Job struct {
 
 // Workers returns the number of workers that a job needs.
 func (j Job) Workers() int {
-	if w, _ := find(j.Workload); w.HasWriter {
+	w, _ := find(j.Workload)
+	if w.HasWriter {
 		return j.Clients + 1
 	}
-	return j.Clients
+	return j.Clients + w.SureReaders
 }
 
 // locksPerClient returns the number of locks that each client of W4 holds.

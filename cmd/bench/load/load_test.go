@@ -42,11 +42,12 @@ func newService() *service {
 	return s
 }
 
-func (s *service) dial(string) (Client, error)      { return s, nil }
-func (s *service) Close() error                     { return nil }
-func (s *service) Lock(name string) (Lock, error)   { return memoryLock{s, name}, nil }
-func (s *service) Fresh(name string) (Lock, error)  { return memoryLock{s, name}, nil }
-func (s *service) Value(name string) (Value, error) { return memoryValue{s, name}, nil }
+func (s *service) dial(string) (Client, error)          { return s, nil }
+func (s *service) Close() error                         { return nil }
+func (s *service) Lock(name string) (Lock, error)       { return memoryLock{s, name}, nil }
+func (s *service) Fresh(name string) (Lock, error)      { return memoryLock{s, name}, nil }
+func (s *service) Value(name string) (Value, error)     { return memoryValue{s, name}, nil }
+func (s *service) SureValue(name string) (Value, error) { return s.Value(name) }
 func (s *service) take(name string, wait bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,7 +163,7 @@ func TestMeasures(t *testing.T) {
 			if o := f.Outage; (o != nil) != (w.Name == "W5") || o != nil && (o.NewLock < 30*time.Millisecond || o.WarmGap < 30*time.Millisecond || o.Failures == 0) {
 				t.Errorf("outage: %+v", o)
 			}
-			if n := f.News; (n != nil) != (w.Name == "W7") || n != nil && (n.Changes < 2 || n.Max == 0) {
+			if n := f.News; (n != nil) != (w.HasWriter) || n != nil && (n.Changes < 2 || n.Max == 0) {
 				t.Errorf("news: %+v", n)
 			}
 		})
@@ -233,7 +234,7 @@ func TestArena(t *testing.T) {
 // TestFiles runs the workloads on a plain directory, where flock(2) excludes and open(2) does not,
 // and checks that they remove their files.
 func TestFiles(t *testing.T) {
-	c, err := StartProcesses(5, "worker")
+	c, err := StartProcesses(5+mixedReaders, "worker")
 	if err != nil {
 		t.Fatal(err)
 	}

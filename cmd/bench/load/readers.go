@@ -43,6 +43,48 @@ func prepareKeepers(t *workerRound) (workloadSteps, error) {
 	return t.readOrWrite(k.Keep()), nil
 }
 
+// A SureClient is a Client whose reads can be linearizable.
+type SureClient interface {
+	// SureValue is Value, but each Read sees every write that has returned before it.
+	SureValue(name string) (Value, error)
+}
+
+func (t *workerRound) sureValue(name string) (Value, error) {
+	c, ok := t.client.(SureClient)
+	if !ok {
+		return nil, fmt.Errorf("%T makes no sure reads", t.client)
+	}
+	return c.SureValue(name)
+}
+
+// prepareSureReaders prepares W7 with sure reads.
+func prepareSureReaders(t *workerRound) (workloadSteps, error) {
+	v, err := t.sureValue(t.Name)
+	if err != nil {
+		return workloadSteps{}, err
+	}
+	return t.readOrWrite(v), nil
+}
+
+const mixedReaders = 64
+
+// prepareMixed prepares W6. The last workers only make sure reads.
+func prepareMixed(t *workerRound) (workloadSteps, error) {
+	if t.Workers -= mixedReaders; t.Worker < t.Workers {
+		return prepareFresh(t)
+	}
+	v, err := t.sureValue(t.Name + "read")
+	if err != nil {
+		return workloadSteps{}, err
+	}
+	p := make([]byte, valueSize)
+	read := func() error {
+		_, err := v.Read(p)
+		return err
+	}
+	return workloadSteps{run: func(*workerResult) error { return t.repeat(new(workerResult), read) }, cleanUp: func() { _ = v.Remove() }}, nil
+}
+
 func (t *workerRound) readOrWrite(v Value) workloadSteps {
 	if t.Worker < t.Workers-1 {
 		return workloadSteps{run: func(o *workerResult) error { return t.readValue(o, v) }, cleanUp: func() {}}

@@ -15,12 +15,12 @@ type Workload struct {
 	Files        bool  // measures calls of a file system, which other services do not have
 	Default      bool  // measured by default
 	HasWriter    bool  // needs one more worker, which writes the value that the clients read
+	SureReaders  int   // so many more workers make sure reads meanwhile, which do not count
 
 	prepare func(*workerRound) (workloadSteps, error)
 }
 
-// Workloads are all workloads. W1 to W8 can be measured with every service, the others only with a
-// file system.
+// Workloads are all workloads. Those with Files can be measured only with a file system.
 var Workloads = []Workload{
 	{Name: "W1", Description: "one client takes and releases one lock", Clients: []int{1}, Beside: true, Default: true, prepare: preparePairs},
 	{Name: "W2", Description: "clients each take and release a lock of their own", Clients: []int{16, 64}, Beside: true, Default: true,
@@ -43,6 +43,10 @@ var Workloads = []Workload{
 	{Name: "stat", Description: "stat of a lock", Clients: []int{1, 8}, Beside: true, Files: true, Default: true, prepare: prepareStat},
 	{Name: "kept", Description: "W7 with copies that fstat(2) checks", Clients: []int{64}, Files: true, Default: true, HasWriter: true,
 		prepare: prepareKeepers},
+	{Name: "sure", Description: "W7 with sure reads: the file is open with O_SYNC", Clients: []int{1, 64}, HasWriter: true,
+		prepare: prepareSureReaders},
+	{Name: "mixed", Description: "W6 beside 64 clients that make sure reads", Clients: []int{1, 64}, SureReaders: mixedReaders,
+		prepare: prepareMixed},
 }
 
 func find(name string) (Workload, bool) {

@@ -209,7 +209,12 @@ func (c *etcdClient) context() (context.Context, context.CancelFunc) {
 func (c *etcdClient) Lock(name string) (load.Lock, error)  { return c.lock(c, name), nil }
 func (c *etcdClient) Fresh(name string) (load.Lock, error) { return c.lock(c, name), nil }
 func (c *etcdClient) Value(name string) (load.Value, error) {
-	return etcdValue{c, "/value/" + name}, nil
+	return etcdValue{c, "/value/" + name, []clientv3.OpOption{clientv3.WithSerializable()}}, nil
+}
+
+// SureValue has linearizable reads, which are etcd's default.
+func (c *etcdClient) SureValue(name string) (load.Value, error) {
+	return etcdValue{c, "/value/" + name, nil}, nil
 }
 
 func (c *etcdClient) Close() error { return errors.Join(c.session.Close(), c.Client.Close()) }
@@ -307,14 +312,13 @@ func (l *etcdTxnLock) Release() error {
 func (l *etcdTxnLock) Remove() error { return nil }
 
 type etcdValue struct {
-	c   *etcdClient
-	key string
+	c       *etcdClient
+	key     string
+	options []clientv3.OpOption // of a read; a serializable one returns what the connected node has
 }
 
-// Read is a serializable read, the fastest one of etcd: it returns the value that the connected
-// node has.
 func (v etcdValue) Read(p []byte) (int, error) {
-	r, err := v.c.Get(context.Background(), v.key, clientv3.WithSerializable())
+	r, err := v.c.Get(context.Background(), v.key, v.options...)
 	if err != nil || len(r.Kvs) == 0 {
 		return 0, err
 	}

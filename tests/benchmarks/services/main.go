@@ -58,7 +58,7 @@ func main() {
 	flag.StringVar(&o.parts, "parts", "loopback,trips,network", "measure these `PARTS`, separated by commas")
 	flag.DurationVar(&o.roundTrip, "round-trip", 40*time.Millisecond, "count round trips of `DURATION`, at most 200ms")
 	flag.DurationVar(&o.idle, "idle", 15*time.Second, "before a round, wait at most `DURATION` for an idle machine")
-	flag.StringVar(&o.workloads, "workloads", "W1,W2,W3,W4,W5,W6,W7,W8,flock,kept", "measure these `WORKLOADS` on loopback")
+	flag.StringVar(&o.workloads, "workloads", "W1,W2,W3,W4,W5,W6,W7,W8,flock,kept,sure,mixed", "measure these `WORKLOADS` on loopback")
 	flag.IntVar(&o.rounds, "rounds", 5, "make `N` rounds; what is shown is the one in the middle")
 	flag.IntVar(&o.outages, "outages", 3, "take each leader down `N` times (W5)")
 	flag.IntVar(&o.locks, "locks", 100000, "hold `N` locks (W4)")
@@ -232,6 +232,9 @@ func (o options) measureAll(ctx context.Context, r *results, all []*service) err
 func (s *service) unsupportedReason(w load.Workload) (reason string, not bool) {
 	if reason, not = s.unsupported[w.Name]; not {
 		return reason, true
+	}
+	if isSure := w.Name == "sure" || w.SureReaders > 0; isSure && s.Kind != ownService && s.Name != "etcd txn" {
+		return "sure reads are compared with etcd", true
 	}
 	if w.Files && s.dial != nil {
 		return "no file system", true

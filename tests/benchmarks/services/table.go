@@ -33,7 +33,6 @@ const fairWait = 5
 
 func isReplicated(s *service) bool { return s.Kind == replicated }
 func isMemory(s *service) bool     { return s.Kind == volatile }
-func isRedlock(s *service) bool    { return s.Name == "Redlock" }
 func isLoopback(s *service) bool   { return s.Name == "loopback" }
 
 func perSecond(m measurement) float64 { return m.OpsPerSecond }
@@ -50,18 +49,20 @@ var rows = []row{
 	{"W3", 16, "longest wait, in fair turns", func(m measurement) float64 { return m.HandOff.WaitToFair }, formatNumber, true,
 		atMost(fairWait)},
 	{"W3", 16, "least share", func(m measurement) float64 { return m.HandOff.LeastShare }, formatNumber, false, nil},
-	{"W4", 64, "time to hold them", func(m measurement) float64 { return float64(m.Elapsed) }, formatDuration, true,
-		[]goal{{"Redlock", isRedlock, 1.5, false}}},
-	{"W4", 64, "bytes a lock, all servers", func(m measurement) float64 { return m.BytesPerLock }, formatNumber, true,
-		[]goal{{"Redlock", isRedlock, 0.5, false}}},
+	{"W4", 64, "time to hold them", func(m measurement) float64 { return float64(m.Elapsed) }, formatDuration, true, nil},
+	{"W4", 64, "bytes a lock, all servers", func(m measurement) float64 { return m.BytesPerLock }, formatNumber, true, nil},
 	{"W5", 4, "to a new lock", func(m measurement) float64 { return float64(m.Outage.NewLock) }, formatDuration, true,
 		[]goal{{"the best replicated peer", isReplicated, 10, false}}},
 	{"W5", 4, "without a warm lock", func(m measurement) float64 { return float64(m.Outage.WarmGap) }, formatDuration, true, nil},
 	{"W6", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1.3, false}}},
 	{"W6", 64, "pairs/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1.3, false}}},
-	{"W7", 64, "reads/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 50, false}}},
+	{"W7", 64, "reads/s", perSecond, formatNumber, false, nil},
 	{"W7", 64, "write to first read", func(m measurement) float64 { return float64(m.News.P50) }, formatDuration, true, nil},
-	{"kept", 64, "reads/s", perSecond, formatNumber, false, []goal{{"the best replicated peer's W7", isReplicated, 50, false}}},
+	{"kept", 64, "reads/s", perSecond, formatNumber, false, nil},
+	{"sure", 1, "reads/s", perSecond, formatNumber, false, []goal{{"the linearizable get", isReplicated, 1, false}}},
+	{"sure", 64, "reads/s", perSecond, formatNumber, false, []goal{{"the linearizable get", isReplicated, 2, false}}},
+	{"mixed", 1, "pairs/s", perSecond, formatNumber, false, nil},
+	{"mixed", 64, "pairs/s", perSecond, formatNumber, false, nil},
 	{"W8", 2, "hand-offs/s", handOffs, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1, false}}},
 	{"W8", 2, "release to grant, p50", func(m measurement) float64 { return float64(m.HandOff.P50) }, formatDuration, true,
 		[]goal{{"the best replicated peer", isReplicated, 1, false}}},

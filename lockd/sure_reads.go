@@ -1,0 +1,83 @@
+// A sure read waits until the host has applied what the cluster had done when the read began.
+
+package lockd
+
+import (
+	"slices"
+	"time"
+)
+
+// A sureRead waits for an entry, and for the commands that this host had queued before it. Its
+// fields are guarded by core.mu.
+type sureRead struct {
+	index uint64
+	queue *commandQueue
+	seq   uint64
+	done  chan bool // gets whether the read is sure; holds one
+}
+
+// readIndexTime limits the wait for an index and its entry, which the next leader may have dropped.
+const readIndexTime = time.Second
+
+// AwaitLatest is Barrier without an entry in the log, unless the leader is new, old or lost.
+func (h *Host) AwaitLatest(c *Call) error {
+	began, limit := time.Now(), h.cfg.OpTimeout
+	if h.proposer.awaitReadIndex(c, min(readIndexTime, limit/2)) {
+		return nil
+	}
+	limit = max(limit-time.Since(began), limit/2)
+	_, err := h.proposer.execute(c, newBarrier(), &pendingCommand{}, waitLimits{timeout: limit, endsWithCaller: true})
+	return err
+}
+
+// awaitReadIndex reports whether a read has become sure within the limit.
+func (p *proposer) awaitReadIndex(c *Call, limit time.Duration) (isSure bool) {
+	p.mu.Lock()
+	r := &sureRead{queue: p.queue, seq: p.lastSeq(), done: make(chan bool, 1)}
+	p.mu.Unlock()
+	if r.queue == nil {
+		return false
+	}
+	p.cfg.Log.ReadIndex(func(index uint64, err error) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if r.index = index; err != nil || r.queue == nil {
+			r.done <- false
+		} else if !p.finishRead(r) {
+			p.reads = append(p.reads, r)
+		}
+	})
+	select {
+	case isSure = <-r.done:
+		return isSure
+	default:
+	}
+	c.ParkOnce()
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	select {
+	case isSure = <-r.done:
+		return isSure
+	case <-timer.C:
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r.queue, p.reads = nil, slices.DeleteFunc(p.reads, func(other *sureRead) bool { return other == r })
+	return false
+}
+
+// finishRead ends a read if it can, and reports whether it has.
+func (p *proposer) finishRead(r *sureRead) bool {
+	isSameSession := r.queue == p.queue
+	if isSameSession && (p.handledIndex < r.index || !p.isAnswered(r.seq)) {
+		return false
+	}
+	r.done <- isSameSession
+	return true
+}
+
+// noteHandled is called when the host has handled the changes up to an entry.
+func (p *proposer) noteHandled(index uint64) {
+	p.handledIndex = index
+	p.reads = slices.DeleteFunc(p.reads, p.finishRead)
+}

@@ -1,0 +1,34 @@
+package lockd_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+)
+
+func TestSureReadWaitsForTheEntryAndProposesNothing(t *testing.T) {
+	bubble(t, func(r *rig) {
+		slow, member := r.start(lockd.Config{Name: "slow"})
+		member.SetDelay(100 * time.Millisecond)
+		proposals := member.Proposals()
+		ino := r.make("new")
+		r.must(slow.AwaitLatest(nil))
+		if slow.View().Node(ino) == nil || member.Proposals() != proposals {
+			t.Errorf("the new file is %v, after %d proposals", slow.View().Node(ino), member.Proposals()-proposals)
+		}
+	})
+}
+
+func TestSureReadOfAHostThatHearsNothingFails(t *testing.T) {
+	bubble(t, func(r *rig) {
+		deaf, member := r.start(lockd.Config{Name: "deaf"})
+		member.SetDeaf(true)
+		r.make("new")
+		if err := deaf.AwaitLatest(nil); !errors.Is(err, lockd.ErrNoQuorum) {
+			t.Errorf("the read: %v", err)
+		}
+		member.SetDeaf(false)
+	})
+}
