@@ -196,7 +196,7 @@ func (r *randomRun) repair(except ...*simHost) {
 }
 
 // recover checks liveness. First a minority keeps its faults or gets new ones, and the others must
-// commit. Then all faults end, and every host must catch up.
+// commit. Then all faults end, and every host must catch up and read.
 func (r *randomRun) recover() {
 	limit := commitLimit
 	if r.hasMoved {
@@ -207,6 +207,12 @@ func (r *randomRun) recover() {
 	defer r.supervise(nil)()
 	r.logf("committed after %v", r.awaitCommit(limit))
 	r.logf("caught up after %v", r.awaitCatchUp(limit, r.hosts...))
+	index, _ := r.history.progress()
+	r.within(limit, "sure reads on all hosts", func() bool {
+		return !slices.ContainsFunc(r.hosts, func(h *simHost) bool {
+			return (h.daemon == nil || h.daemon.readIndex.Load() < index) && !h.isRemoved()
+		})
+	})
 	r.hasMoved, r.victims = false, nil
 }
 

@@ -222,14 +222,14 @@ func (s *simulation) commits() func() bool {
 }
 
 // awaitCatchUp waits until hosts are ready and have applied what any host had applied before the
-// call, and until their sure reads are answered.
+// call.
 func (s *simulation) awaitCatchUp(limit time.Duration, hosts ...*simHost) time.Duration {
 	s.t.Helper()
 	index, _ := s.history.progress()
 	return s.within(limit, fmt.Sprint(hosts, " at entry ", index), func() bool {
 		return !slices.ContainsFunc(hosts, func(h *simHost) bool {
 			n := h.node()
-			return (n == nil || !n.IsReady() || n.replica.stateIndex() < index || h.daemon.readIndex.Load() < index) && !h.isRemoved()
+			return (n == nil || !n.IsReady() || n.replica.stateIndex() < index) && !h.isRemoved()
 		})
 	})
 }
