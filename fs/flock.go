@@ -116,12 +116,15 @@ func (h *handle) checkFlock(mode queue.Mode) error {
 
 // flockPlain is flock(2) with its usual meaning: to change a lock, it releases the old one first.
 func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
+	var lost error
 	if h.lock.Mode().Writes() && !r.Mode.Writes() {
-		h.writeBack(c, 0)
+		lost = h.saveStores(c)
 	}
 	if r.Mode == queue.None {
 		h.releaseLock()
-		return nil
+	}
+	if r.Mode == queue.None || lost != nil {
+		return lost
 	}
 	if err := h.checkFlock(r.Mode); err != nil {
 		return err

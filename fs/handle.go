@@ -81,6 +81,7 @@ type handleWork struct {
 	kept *keptFile // see keepForFlock
 
 	invalidatesAtClose bool // see ioc.IvClose
+	hasLostStores      bool // see saveStores
 }
 
 // ensureWork returns the handle's work, to change it. The caller holds mu.

@@ -225,7 +225,9 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 		return syscall.EIO
 	}
 	if h.lock.Mode().Writes() {
-		h.writeBack(c, 0)
+		if failed, is := errors.AsType[commitFailure](h.saveStores(c)); is {
+			return failed.errno
+		}
 		done, errno := h.commitExclusively(c)
 		defer done()
 		if errno != 0 {

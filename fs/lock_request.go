@@ -140,7 +140,9 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 		return syscall.EINVAL // an asynchronous request for the lock still waits
 	}
 	if h.lock.Mode().Writes() && !r.Mode.Writes() {
-		h.writeBack(c, 0)
+		if err := h.saveStores(c); err != nil {
+			return err
+		}
 		done, errno := h.commitExclusively(c)
 		defer done()
 		if errno != 0 {

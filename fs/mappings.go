@@ -46,6 +46,41 @@ func (h *handle) writeBack(c *lockd.Call, except uint64) {
 	}
 }
 
+// saveStores commits the stores to the file before a lock of the handle is released. It returns an
+// error if stores were lost since its last call. Programs seldom see the error of the close, because
+// the first close of any duplicate takes it.
+func (h *handle) saveStores(c *lockd.Call) error {
+	if h.fs.hostMounts.mappedCount.Load() == 0 {
+		return nil
+	}
+	h.writeBack(c, 0)
+	h.mu.Lock()
+	w := h.ensureWork()
+	hasPages, hasLost := w.draft.HasPages(), w.hasLostStores
+	w.hasLostStores = false
+	h.mu.Unlock()
+	if hasPages {
+		if errno := h.commit(c); errno != 0 {
+			return commitFailure{errno}
+		}
+	}
+	if hasLost {
+		return commitFailure{syscall.EIO}
+	}
+	return nil
+}
+
+// noteLostStores tells the handles of a file, at all mounts, that stores were not committed.
+func (f *FS) noteLostStores(ino uint64) {
+	for _, g := range f.hostMounts.all() {
+		for _, h := range g.handles.of(ino) {
+			h.mu.Lock()
+			h.ensureWork().hasLostStores = true
+			h.mu.Unlock()
+		}
+	}
+}
+
 // pageHolder returns the handle that stands for the pages of this one's file: the one with a lock
 // for writing, else one that has lost its lock, so that the pages are refused.
 func (h *handle) pageHolder() *handle {
@@ -103,8 +138,9 @@ func (h *handle) writePages(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 		n, st = holder.write(cancel, in, data)
 	}
 	if st != fuse.OK {
+		h.fs.noteLostStores(h.ino)
 		h.fs.mappingWarnings.Do(func() {
-			h.fs.log.Warn("stores to a shared mapping are refused; in the view lock they need PW or EX through the same mount",
+			h.fs.log.Warn("stores to a shared mapping are lost; they need a majority, and in the view lock PW or EX through the same mount",
 				"path", h.fs.host.View().Path(h.ino), "err", syscall.Errno(st))
 		})
 	}

@@ -23,8 +23,11 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 		End:   in.Lk.End,
 		PID:   in.Lk.Pid,
 	}
-	if !r.Write && h.fs.rangeOwners.Session(byterange.Owner{Ino: h.ino, ID: in.Owner}) != 0 {
-		h.writeBack(c, 0)
+	if !r.Write && h.fs.rangeOwners.Session(byterange.Owner{Ino: h.ino, ID: in.Owner}) != 0 && h.saveStores(c) != nil {
+		if in.Lk.Typ == syscall.F_UNLCK {
+			h.unlockRange(c, r) // a program may ignore the error
+		}
+		return fuse.Status(syscall.ENOLCK)
 	}
 	if in.Lk.Typ == syscall.F_UNLCK {
 		return h.unlockRange(c, r)

@@ -1,16 +1,20 @@
 package fs
 
 import (
+	"bytes"
+	"encoding/binary"
 	"strings"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // SQLite's processes share the index of a write-ahead log (WAL) in memory. Each maps the file
 // DATABASE-shm, which is beside DATABASE-wal, and holds a read lock on one byte of it as long as it
-// uses the map. LMDB does the same with lock.mdb. Hosts cannot share memory, so only one host at a time may hold such a lock.
+// uses the map. LMDB does the same with lock.mdb, or with DATABASE-lock. Hosts cannot share memory,
+// so only one host at a time may hold such a lock.
 
 // isSharedMemory reports whether a file is one of these.
 func (f *FS) isSharedMemory(ino uint64) bool {
@@ -22,8 +26,18 @@ func (f *FS) isSharedMemory(ino uint64) bool {
 	if n == nil {
 		return false
 	}
+	if database, ok := strings.CutSuffix(n.Name, "-lock"); ok {
+		return strings.HasSuffix(database, "mdb") || isLMDB(v.Lookup(n.Parent, database))
+	}
 	database, ok := strings.CutSuffix(n.Name, "-shm")
-	return n.Name == "lock.mdb" || strings.HasSuffix(n.Name, "mdb-lock") || ok && v.Lookup(n.Parent, database+"-wal") != nil
+	return n.Name == "lock.mdb" || ok && v.Lookup(n.Parent, database+"-wal") != nil
+}
+
+// isLMDB reports whether a file has LMDB's magic number after the header of its first page, whose
+// size depends on the machine. n may be nil.
+func isLMDB(n *state.Node) bool {
+	const magic, longestHeader = 0xBEEFC0DE, 24
+	return n != nil && bytes.Contains(n.Value[:min(len(n.Value), longestHeader+4)], binary.NativeEndian.AppendUint32(nil, magic))
 }
 
 // openFlags returns the flags for the reply to an OPEN. Before Linux 6.6 the kernel refuses shared

@@ -147,3 +147,30 @@ func changeMappingProgram(args []string) int {
 	exitOnError(unix.Close(fd))
 	return 0
 }
+
+// storeInViewLock prints what a reader sees after each of three unlocks, or the error.
+const storeInViewLock = `
+import fcntl, mmap, os, sys
+fd = os.open(sys.argv[1], os.O_RDWR)
+try: page = mmap.mmap(fd, 1)
+except OSError as e: sys.exit(print(e.strerror, end=""))
+def show(): print(open(sys.argv[2], "rb").read()[0], end=" ")
+fcntl.lockf(fd, fcntl.LOCK_EX); page[0] = 1; fcntl.lockf(fd, fcntl.LOCK_UN); show()
+fcntl.flock(fd, fcntl.LOCK_UN)
+other = os.open(sys.argv[1], os.O_RDONLY)
+fcntl.flock(other, fcntl.LOCK_EX); page[0] = 2; fcntl.flock(other, fcntl.LOCK_UN); show()
+try: fcntl.lockf(fd, fcntl.LOCK_EX); page[0] = 3; fcntl.lockf(fd, fcntl.LOCK_UN); show()
+except OSError as e: print(e.strerror, end="")
+`
+
+func TestUnlockInTheViewLockCommitsStoresOrFails(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock", "posix")
+	want := "1 2 No locks available"
+	if !harness.HasSharedMappings() {
+		want = "No such device"
+	}
+	if got := d.Shell(t).MustRun("echo >$M/m; python3 -c '" + storeInViewLock + "' $M/m $P/m"); strings.TrimSpace(got) != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
