@@ -396,7 +396,10 @@ func TestReaderPassesToEndACycle(t *testing.T) {
 				other := m.has(on[2], 3, b, queue.EX)
 				x := m.requestFrom(on[1], 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 				time.Sleep(time.Second)
-				y := m.requestFrom(on[2], 3, lockd.Request{Ino: a, Mode: queue.PR})
+				y := m.callAsync(3, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
+					c.ExpectsDisk = true
+					return m.hosts[on[2]].Lock(c, l, lockd.Request{Ino: a, Mode: queue.PR})
+				})
 				time.Sleep(time.Second)
 				y.mustWait()
 				z := m.requestFrom(on[0], 1, lockd.Request{Ino: b, Mode: queue.EX})

@@ -248,6 +248,7 @@ func (h *Host) HasFencedHolders() bool { return h.holders.hasFenced.Load() }
 func (h *Host) NoteClose(c *Call, l *Lock, ino uint64, rangeOwners []uint64) {
 	var ids []uint64
 	h.mu.Lock()
+	h.loseIfGraceHasBegun(l, ino, rangeOwners)
 	if x := l.fencedHolder(); x != nil {
 		ids = append(ids, x.ID)
 	}
@@ -256,7 +257,7 @@ func (h *Host) NoteClose(c *Call, l *Lock, ino uint64, rangeOwners []uint64) {
 			ids = append(ids, x.ID)
 		}
 	}
-	h.mu.Unlock()
+	h.unlock()
 	for _, id := range ids {
 		c.ParkOnce()
 		h.cfg.Guard.NoteClose(id, c.PID)

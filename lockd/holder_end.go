@@ -158,6 +158,26 @@ func (h *Host) freeLock(e *holderEnd) {
 	e.free()
 }
 
+// loseIfGraceHasBegun is called at a close. A holder with a grace ends its work by itself when the
+// lease is about to end, as lockfs run does. That is no release: its other writers must be killed.
+// The caller holds the mutex.
+func (h *Host) loseIfGraceHasBegun(l *Lock, ino uint64, rangeOwners []uint64) {
+	const why = "the session was not renewed in time"
+	ttl := h.SessionTTL()
+	if l.rare == nil || l.rare.grace == 0 || !h.View().IsFenced(ino) || h.LeaseLeft() > min(l.rare.grace, ttl/5)+ttl/20 {
+		return
+	}
+	h.updateTime()
+	for _, owner := range rangeOwners {
+		if key := (rangeHolderKey{ino, owner}); h.holders.ranges[key] != nil {
+			h.loseRangeHolder(key, why)
+		}
+	}
+	if l.fencedHolder() != nil {
+		h.revokeLock(l, why)
+	}
+}
+
 // LoseUnclosed is called before Release for a descriptor that its process has not closed, because
 // the mount has ended. A holder that is sure to be ended loses its lock and its byte ranges, which
 // stay until it is dead.

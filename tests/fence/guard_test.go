@@ -84,6 +84,30 @@ func TestStoppedGuardIsReplacedBeforeAReload(t *testing.T) {
 	sh.MustRun(`gone $guard && alive $child && $BIN revoke $M/kill/a && flock $M/kill/a true && gone $child`)
 }
 
+func TestWritersEndWhenRunGivesUpOnAHostThatIsCutOff(t *testing.T) {
+	t.Parallel()
+	cgroups := map[string]string{"whole": makeCgroup(t), "range": makeCgroup(t)}
+	c := harness.StartCluster(t, harness.ClusterOptions{
+		Hosts: 2, Voters: 1, Network: true, Views: []string{"lock"},
+		Args: func(host int, _ string) []string {
+			return []string{"--insecure", "--session-ttl", []string{"30s", "5s"}[host]}
+		},
+	})
+	d := c.Hosts[1]
+	d.ExpectFenceGuard()
+	_, next := d.LaunchNext("--take-over", "--fence-cgroup", d.LockMount+"/kill/whole="+cgroups["whole"], "--fence-cgroup", d.LockMount+"/kill/range="+cgroups["range"])
+	<-next.Ready
+	sh := d.Shell(t)
+	sh.MustRun(functions + "\nfence kill")
+	for name, flag := range map[string]string{"whole": "-x", "range": "--fcntl"} {
+		sh.MustRun(`sleep 1000 & disown; writers+=" $!"; echo $! >` + cgroups[name] + `/cgroup.procs`)
+		sh.MustRun(`$BIN run ` + flag + ` $M/kill/` + name + ` sh -c 'touch $0; exec sleep 1000' $T/` + name + ` &>/dev/null & disown; await test -e $T/` + name)
+	}
+	c.Network.CutLink(1)
+	c.Hosts[0].MustRunScript(t, `flock $M/kill/whole true && $BIN run --fcntl $M/kill/range true`)
+	sh.MustRun(`for pid in $writers; do gone $pid || echo $pid lives; done | (! grep .)`)
+}
+
 func TestGuardSparesTheDaemonInACgroup(t *testing.T) {
 	t.Parallel()
 	cgroup := makeCgroup(t)

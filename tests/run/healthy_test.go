@@ -102,3 +102,11 @@ func TestSignalAtAPersistentGrant(t *testing.T) {
 	sh.MustExit(143, `wait $job`)
 	sh.MustRun(`test -e ran || flock -w 60 $M/a true`)
 }
+
+func TestChildrenOfACommandThatExitsGetTheirGrace(t *testing.T) {
+	t.Parallel()
+	sh := newSite(t).shell(harness.Start(t, "lock"))
+	sh.MustExit(7, `$BIN run --end-children $M/a sh -c '(trap "touch ended; exit" TERM; touch ready; sleep 1000 & wait) &
+		until test -e ready; do sleep 0.01; done; exit 7'`)
+	sh.MustRun(`test -e ended`)
+}

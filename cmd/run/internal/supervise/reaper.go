@@ -132,6 +132,9 @@ const signalReportTime = time.Second
 // process group has had it too. Its processes with a handler get the time that they need, as under
 // flock(1). A further signal or a loss ends that time.
 func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(lossCause)) (l loss, isLost bool) {
+	if sig <= 0 { // it has exited
+		return l, false
+	}
 	tree, tick, count := descendants(), time.Tick(cleanUpInterval), -1
 	defer tree.Close()
 	for began := time.Now(); ; {
