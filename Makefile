@@ -68,7 +68,7 @@ histories: ## random logs through the state machine, for HISTORIES (30m) at the 
 
 .PHONY: sim-long
 sim-long: sim-cluster ## both simulations: that of the cluster, and that of the locks with SEEDS (20000) seeds
-	LOCKFS_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -timeout 0 -run TestSim -v ./lockd/sim
+	LOCKFS_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -timeout 0 -run TestSim -v ./lockd/internal/sim
 
 .PHONY: sim-cluster
 sim-cluster: ## the real consensus code in simulated time, with CLUSTER_SEEDS (2000) seeds of random faults

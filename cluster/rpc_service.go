@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 	"github.com/lockfs/lockfs/lockd/state"

@@ -142,7 +142,7 @@ beside compile step compile compile ./...
 step packages packages # waits for the network most of its time
 # Each test runs once. The goroutines of a host and of its mounts run under the race detector; the
 # packages that tests/layout keeps pure have none. make race also covers cluster and cmd.
-pure='/lockd/(queue|state|internal/(table|pending|steps)|expiry|sim)$'
+pure='/lockd/(queue|state|internal/(table|pending|steps|sim)|expiry)$'
 raced=$(go list ./lockd/... ./fs/... | grep -vE "$pure")
 CGO_ENABLED=1 beside compile-race nicely 12 step compile-race compile -race $raced
 joined compile

@@ -20,5 +20,5 @@
 // lockd/expiry).
 //
 // The package is pure: the caller passes the time and the random order. Package cluster gives it
-// connections, lockd/sim simulated ones.
+// connections, lockd/internal/sim simulated ones.
 package relay

@@ -28,7 +28,7 @@ const (
 	socketName     = "daemon.sock" // of the running daemon, see cmd/internal/socket
 	historyName    = "history"     // of the locks, see lockd/history
 	oldHistoryName = "history.old"
-	guardName      = "guard" // see cmd/fence/guard
+	guardName      = "guard" // see cmd/internal/fence/guard
 
 	oldPrefix = "old-" // begins the names of directories with former contents, see moveAside
 )

@@ -2,12 +2,12 @@
 // Each small command is in the file of its name (`lockfs ls` in ls.go, `lockfs cert` in cert.go).
 // The larger commands are packages:
 //
-//	lockfs mount    cmd/daemon
-//	lockfs run      cmd/run
-//	lockfs invite   cmd/invite, with lockfs join
-//	lockfs bench    cmd/bench
-//	lockfs top      cmd/top
-//	mount.lockfs    cmd/fstab
+//	lockfs mount    cmd/internal/daemon
+//	lockfs run      cmd/internal/run
+//	lockfs invite   cmd/internal/invite, with lockfs join
+//	lockfs bench    cmd/internal/bench
+//	lockfs top      cmd/internal/top
+//	mount.lockfs    cmd/internal/fstab
 //
 // All commands but mount, invite, join, init and snapshot restore use a running daemon, through its
 // mount alone (package control). arguments.go has the functions that the commands share.

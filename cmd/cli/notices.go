@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
-	"github.com/lockfs/lockfs/cmd/run"
+	"github.com/lockfs/lockfs/cmd/internal/run"
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 

@@ -8,15 +8,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockfs/lockfs/cmd/bench"
-	"github.com/lockfs/lockfs/cmd/daemon"
-	"github.com/lockfs/lockfs/cmd/fstab"
+	"github.com/lockfs/lockfs/cmd/internal/bench"
+	"github.com/lockfs/lockfs/cmd/internal/daemon"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/fstab"
 	"github.com/lockfs/lockfs/cmd/internal/input"
+	"github.com/lockfs/lockfs/cmd/internal/invite"
+	"github.com/lockfs/lockfs/cmd/internal/run"
 	"github.com/lockfs/lockfs/cmd/internal/systemd"
-	"github.com/lockfs/lockfs/cmd/invite"
-	"github.com/lockfs/lockfs/cmd/run"
-	"github.com/lockfs/lockfs/cmd/top"
+	"github.com/lockfs/lockfs/cmd/internal/top"
 )
 
 // Main runs the command line of this process and returns its exit code. If the program is called as

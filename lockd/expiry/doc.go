@@ -12,7 +12,7 @@
 //	TakeRenewals  renewals to forward to the present leader
 //
 // [Tracker] is pure: the caller passes the time. Package cluster/internal/replication gives it a
-// clock and timers, lockd/sim a simulated clock.
+// clock and timers, lockd/internal/sim a simulated clock.
 //
 // # Why a lease ends before its session
 //

@@ -3,7 +3,7 @@ package replication
 import (
 	"errors"
 
-	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 )
 
 // This file carries the question of a sure read to the leader, and its answer back. A stream has one

@@ -3,7 +3,7 @@ package replication
 import (
 	"time"
 
-	"github.com/lockfs/lockfs/cluster/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/lockd/expiry"
 	"github.com/lockfs/lockfs/lockd/state"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/prometheus/common/expfmt"
 
 	"github.com/lockfs/lockfs/cluster"
-	"github.com/lockfs/lockfs/cmd/fence"
 	"github.com/lockfs/lockfs/cmd/internal/buildinfo"
+	"github.com/lockfs/lockfs/cmd/internal/fence"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"

@@ -1,0 +1,252 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cluster"
+	"github.com/lockfs/lockfs/cmd/internal/cert"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/fence"
+	"github.com/lockfs/lockfs/cmd/internal/metrics"
+	"github.com/lockfs/lockfs/cmd/internal/mountuse"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
+	"github.com/lockfs/lockfs/cmd/internal/sysmon"
+	"github.com/lockfs/lockfs/cmd/web"
+	"github.com/lockfs/lockfs/fs"
+	"github.com/lockfs/lockfs/lockd"
+)
+
+// A daemon is a running `lockfs mount`: its settings and the parts that start has started.
+type daemon struct {
+	o      *Options
+	log    *slog.Logger
+	out    io.Writer // standard output
+	node   *cluster.Node
+	host   *lockd.Host
+	mounts []*fs.Mounted
+	fence  *fence.Client
+
+	clusterConfig cluster.Config
+	secrets       cert.Secrets // nil without --secret-file
+
+	socket      *socket.Listener // nil: there is none
+	handingOver sync.Mutex       // held while another run takes over
+	decided     atomic.Bool      // another run serves from here on
+	handedOver  chan struct{}    // closed when this run has left everything to it
+	pausing     sync.Mutex       // held while the mounts are paused for another run
+	ends        bool             // no other run may take over; guarded by pausing
+	tookOver    bool             // this run took over
+	former      []string         // instances that have handed over, from one run to the next
+	reloads     sync.WaitGroup   // callers of lockfs reload that wait for the answer
+	startedRuns atomic.Int32     // that a reload has started, and that are not ready yet
+	commands    sync.RWMutex     // read-locked by each command that has come through the socket
+	pause       time.Duration    // the longest pause of a caller when this run took over
+	logPause    time.Duration    // the longest pause of a caller that needs the cluster
+
+	takeOverWarnings []string    // what has failed after the run before had let go
+	successor        int         // process that has taken over; read it after refuseTakeOvers
+	standbys         standbys    // idle processes of earlier containers
+	givesBack        atomic.Bool // one of them was called to take over
+
+	metrics    *prometheus.Registry
+	web        *web.Server // nil without --http
+	webSources atomic.Pointer[webSources]
+	leaseWatch leaseWatch // for the status page
+	hostList   hostListCache
+
+	leaveRequests  chan *leaveRequest
+	earlierMounts  earlierMounts
+	recordedMounts []mountuse.Mount // mounts of this run, as recorded for the next one
+	// returns when this host's certificate expires; nil without TLS
+	certificateExpiry func() time.Time
+
+	lastReset string // why the watchdog last reset this machine; empty: not known
+
+	userLimitsWait atomic.Bool // Options.userLimits wait for the format level
+	isTreeFull     atomic.Bool // see warnOfFullTree
+}
+
+// monitorSlack is how late the monitor thread of the Go runtime may wake up.
+const monitorSlack = time.Millisecond
+
+// serve starts a daemon and runs it until a signal, a failure, lockfs leave or umount ends it. Then
+// it stops the daemon.
+func serve(o *Options, out, logTo io.Writer) error {
+	closeInheritedFiles()
+	d := &daemon{o: o, log: newLogger(o, logTo), out: out, leaveRequests: make(chan *leaveRequest), handedOver: make(chan struct{})}
+	d.metrics = metrics.NewRegistry(d.metricsSources)
+	slog.SetDefault(d.log)
+	for _, name := range o.unknown {
+		d.log.Warn("a variable is ignored: no flag of lockfs mount has this name", "variable", name)
+	}
+	keepHeapRoom()
+	keepHeapInHugePages()
+	if err := sysmon.SlowDown(monitorSlack); err != nil {
+		d.log.Debug("cannot slow down the monitor thread of the Go runtime", "err", err)
+	}
+	signals := make(chan os.Signal, 4)
+	signal.Notify(signals, unix.SIGTERM, unix.SIGINT)
+	signal.Ignore(unix.SIGHUP, unix.SIGPIPE)
+	defer signal.Stop(signals)
+
+	starting, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	if err := d.loadClusterConfig(starting); err != nil {
+		return err
+	}
+	started := make(chan error, 1)
+	start := d.start
+	switch o.TakeOver {
+	case takeOverRequired:
+		start = d.takeOver
+	case takeOverIfRunning:
+		start = d.takeOverOrStart
+	}
+	go func() { started <- start(starting) }()
+	select {
+	case err := <-started:
+		if errors.Is(err, errSuperseded) {
+			return d.becomeIdle(signals)
+		}
+		if err != nil {
+			d.refuseTakeOvers()
+			return errors.Join(err, d.stop(closedChannel))
+		}
+	case sig := <-signals:
+		cancel()
+		if err := <-started; err != nil || !d.tookOver {
+			d.log.Info("ending before the mounts are ready", "signal", sig)
+			d.log.Debug("the start has ended", "err", err)
+			d.refuseTakeOvers()
+			return d.stop(closedChannel)
+		}
+		go func() { signals <- sig }() // processes hold locks, so this run ends like any other
+	}
+	d.log.Info("ready", "host", d.host.Name(), "data", o.DataDir, "mounts", len(d.mounts))
+	if d.tookOver {
+		fmt.Fprintf(out, "took over; the longest pause was %v, for requests that need the cluster %v\n", d.pause.Round(time.Millisecond),
+			d.logPause.Round(time.Millisecond))
+	}
+	for _, warning := range append(o.uselessUserLimits(), d.takeOverWarnings...) {
+		d.log.Warn(warning)
+		if d.tookOver { // for lockfs reload; mount.lockfs takes any such line for a failure
+			fmt.Fprintln(out, "warning:", warning)
+		}
+	}
+	fmt.Fprintln(out, readyLine)
+	d.notifyManager("READY=1\nSTATUS=" + d.servingStatus())
+
+	stopReports := d.reportToManager()
+	end := d.awaitEnd(signals)
+	stopReports()
+	idles := end.handedOver && o.TakeOver == takeOverIfRunning
+	if d.refuseTakeOvers() {
+		err := d.endAfterHandover()
+		if idles && err == nil {
+			err = d.becomeIdle(signals)
+		}
+		// the manager stops the service and knows this process only
+		if d.isService() && (end.signaled || len(signals) > 0) {
+			err = errors.Join(err, signalAndWait(d.successor, unix.SIGTERM))
+		} else if d.isService() && hasEnded(d.successor) { // the manager takes no dead main process, and goes by this exit code
+			err = &exit.Error{Op: "mount", What: "the next daemon has ended just after it took over", Do: "start it again", Code: exit.OS}
+		}
+		return err
+	}
+	d.notifyManager("STOPPING=1\nSTATUS=draining")
+	hurry := make(chan struct{})
+	if !end.drains {
+		close(hurry)
+	} else {
+		go func() {
+			<-signals
+			close(hurry)
+		}()
+	}
+	if end.leaver != nil {
+		end.err = d.leaveCluster(end.leaver, hurry)
+	}
+	return errors.Join(end.err, d.stop(hurry))
+}
+
+// readyLine is the line that a daemon prints when its mounts answer.
+const readyLine = "ready"
+
+// An ending says why and how a daemon ends.
+type ending struct {
+	err    error         // nil after a signal, umount or `lockfs leave`
+	leaver *leaveRequest // the request of `lockfs leave`, or nil
+	drains bool          // processes have time to release their locks
+
+	signaled   bool // a signal has ended the daemon
+	handedOver bool // another run of the program serves
+}
+
+// awaitEnd waits until a signal, `lockfs leave`, the end of the log or the end of a mount ends the
+// daemon.
+func (d *daemon) awaitEnd(signals chan os.Signal) ending {
+	var mountsEnded <-chan error
+	if !d.o.Witness {
+		mountsEnded = d.watchMounts()
+	}
+	select {
+	case sig := <-signals:
+		if d.giveBack(signals) {
+			return ending{signaled: true}
+		}
+		d.log.Info("ending: processes have time to release their locks; a second signal ends this time", "signal", sig, "drain", d.o.Drain)
+		return ending{signaled: true, drains: true}
+	case leaver := <-d.leaveRequests:
+		d.log.Info("leaving the cluster: processes have time to release their locks; a signal ends this time", "drain", d.o.Drain)
+		return ending{leaver: leaver, drains: true}
+	case <-d.node.Failed():
+		return ending{err: clusterError(d.node.Err(), exit.Software)}
+	case <-d.handedOver:
+		return ending{handedOver: true}
+	case err := <-mountsEnded:
+		if d.decided.Load() { // the mounts end here because another run serves them
+			<-d.handedOver
+			return ending{handedOver: true}
+		}
+		if err == nil {
+			d.log.Info("ending: everything is unmounted")
+		} else {
+			d.log.Error("ending because a mount failed; start the daemon again", "err", err, "drain", d.o.Drain)
+		}
+		return ending{err: err, drains: true}
+	}
+}
+
+var closedChannel = func() chan struct{} {
+	c := make(chan struct{})
+	close(c)
+	return c
+}()
+
+// newLogger returns a logger with the format and level of the options.
+func newLogger(o *Options, to io.Writer) *slog.Logger {
+	options := &slog.HandlerOptions{Level: o.LogLevel}
+	if o.LogFormat == "json" {
+		options.ReplaceAttr = func(_ []string, a slog.Attr) slog.Attr { // as in the text, "1.5s"
+			if a.Value.Kind() == slog.KindDuration {
+				a.Value = slog.StringValue(a.Value.Duration().String())
+			}
+			return a
+		}
+		return slog.New(slog.NewJSONHandler(output.JSONWriter{To: to}, options))
+	}
+	return slog.New(slog.NewTextHandler(to, options))
+}

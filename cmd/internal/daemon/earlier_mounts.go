@@ -1,0 +1,56 @@
+package daemon
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/lockfs/lockfs/cluster"
+	"github.com/lockfs/lockfs/cmd/internal/mountuse"
+)
+
+// earlierMounts says whether processes still use the mounts of earlier runs of this host's daemon.
+// If none does, no process can work under the locks of those runs, and their session can end at
+// once. Otherwise its lease must run out.
+type earlierMounts struct {
+	areUnused bool
+	reason    string // why they are unused, or why not
+	inUse     []mountuse.Mount
+	bootID    string // of this run
+}
+
+// checkEarlierMounts looks for the users of the mounts that a node has recorded. It must be called
+// before this run mounts anything. findUsers is mountuse.FindUsers, except in tests.
+func checkEarlierMounts(node *cluster.Node, bootID string, findUsers func([]mountuse.Mount) (mountuse.Users, error)) (earlierMounts, error) {
+	var record mountuse.Record
+	if stored := node.EarlierMounts(); stored != nil {
+		if err := json.Unmarshal(stored, &record); err != nil {
+			return earlierMounts{}, fmt.Errorf("read the record of earlier mounts: %w: %w", cluster.ErrDamaged, err)
+		}
+	}
+	e := earlierMounts{bootID: bootID}
+	e.areUnused, e.reason, e.inUse = mountuse.CanEndSessions(record, bootID, findUsers)
+	return e, nil
+}
+
+// recordWith records all mounts of this run for the next one, beside those of earlier runs that
+// were still in use at the start. It returns when they are on disk.
+func (e earlierMounts) recordWith(node *cluster.Node, mounts []mountuse.Mount) error {
+	record, err := json.Marshal(mountuse.Record{BootID: e.bootID, Mounts: slices.Concat(e.inUse, mounts)})
+	if err != nil {
+		return err
+	}
+	return node.SaveMounts(record)
+}
+
+// recordMount records a mount before any process can open a file in it. The next run of this host
+// then checks whether a process still uses it.
+func (d *daemon) recordMount(mountPoint string, others bool) error {
+	m, err := mountuse.MountOf(mountPoint)
+	if err != nil {
+		return err
+	}
+	m.Others = others
+	d.recordedMounts = append(d.recordedMounts, m)
+	return d.earlierMounts.recordWith(d.node, d.recordedMounts)
+}

@@ -1,0 +1,169 @@
+package daemon
+
+import (
+	"errors"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/fence"
+	"github.com/lockfs/lockfs/cmd/internal/fence/guard"
+	"github.com/lockfs/lockfs/cmd/internal/fence/watchdog"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
+	"github.com/lockfs/lockfs/fs"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// prepareFencing makes the client of the guard, and checks that the watchdog works with a session
+// of this length. The data directory must exist.
+func (d *daemon) prepareFencing(sessionTTL time.Duration) error {
+	o := &d.o.fence
+	d.reportLastReset() // first, since a guard replaces the record
+	d.fence = fence.NewClient(fence.Config{
+		DataDir: d.o.DataDir, Cgroups: fence.Writers(o.cgroups), Commands: fence.Writers(o.commands), Watchdog: o.watchdog,
+		LogFormat: d.o.LogFormat, Logger: d.log, IsServing: func() bool { return d.isServing() && !d.decided.Load() },
+	})
+	err := d.fence.CheckWatchdog(sessionTTL)
+	if err == nil {
+		return nil
+	}
+	e := &exit.Error{Op: "mount", Path: "--watchdog " + o.watchdog, What: err.Error(), Code: exit.NoInput}
+	if errors.Is(err, watchdog.ErrBusy) {
+		e.Code = exit.Unavailable
+	}
+	return e
+}
+
+// findSessionTTL returns the TTL of the session that this run continues, or that of --session-ttl
+// if it is shorter.
+func (d *daemon) findSessionTTL(v *state.View, host string) time.Duration {
+	ttl := d.o.SessionTTL
+	for s := range v.Sessions() {
+		if s.Host == host {
+			ttl = min(ttl, s.TTL)
+		}
+	}
+	return ttl
+}
+
+// reportLastReset logs, at the first start after a boot, that the watchdog was running before it.
+func (d *daemon) reportLastReset() {
+	r, isNew := guard.LastReset(d.o.DataDir)
+	if r == nil {
+		return
+	}
+	if d.lastReset = r.String(); isNew {
+		d.log.Error("this machine went down while its watchdog was armed for a fenced lock", "why", r.Reason, "path", r.Path, "pid", r.PID,
+			"comm", r.Comm, "recorded", timeText(r.Time), "device", r.Device, "driver_reports_reset", watchdog.HasReset(r.Device))
+	}
+}
+
+// fenceFacts returns the lines of .lockfs/status about fencing.
+func (d *daemon) fenceFacts() []fs.Fact {
+	s := d.fence.Status()
+	facts := []fs.Fact{
+		{Key: "fence", Value: s.Ability}, {Key: "fence-holders", Value: strconv.Itoa(s.Holders)},
+		{Key: "fence-kills", Value: strconv.FormatUint(s.Kills, 10)}, {Key: "last-reset", Value: d.lastReset},
+	}
+	if s.Ability == "none" {
+		facts = append(facts, fs.Fact{Key: "fence-obstacle", Value: s.Obstacle})
+	}
+	if missing := d.fence.MissingCgroups(); missing != nil {
+		facts = append(facts, fs.Fact{Key: "fence-missing-cgroups", Value: strings.Join(missing, ",")})
+	}
+	if s.GuardPID != 0 {
+		facts = append(facts, fs.Fact{Key: "guard-pid", Value: strconv.Itoa(s.GuardPID)})
+	}
+	if d.o.fence.watchdog == "" {
+		return facts
+	}
+	watchdogState := "idle"
+	if s.IsDisarmed {
+		watchdogState = "disarmed"
+	} else if s.IsArmed {
+		watchdogState = "armed"
+	}
+	return append(facts, fs.Fact{Key: "watchdog", Value: d.o.fence.watchdog}, fs.Fact{Key: "watchdog-state", Value: watchdogState},
+		fs.Fact{Key: "watchdog-timeout", Value: s.WatchdogTimeout.String()})
+}
+
+// fenceAbility returns the strongest fence that this host grants, or "" while that is not known.
+func (d *daemon) fenceAbility() string {
+	if d.fence == nil {
+		return ""
+	}
+	return d.fence.Status().Ability
+}
+
+// maintenanceRequest tells a daemon of guard.SetMaintenance. It is also the answer.
+type maintenanceRequest struct{ IsDisarmed bool }
+
+// noteMaintenance makes the daemon refuse or grant reset locks, and tells the other hosts.
+func (d *daemon) noteMaintenance(r *maintenanceRequest) {
+	d.fence.ReadMaintenance()
+	d.log.Info("the watchdog was changed by command", "disarmed", r.IsDisarmed)
+	d.node.AnnounceFence()
+}
+
+// WatchdogCommand returns `lockfs watchdog`.
+func WatchdogCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "watchdog [FLAGS] disarm|arm",
+		Short: "keep the watchdog from resetting this machine during maintenance",
+		Long: `watchdog disarm stops the watchdog of this host (lockfs mount --watchdog) until watchdog arm, also across restarts and boots.
+Meanwhile the host refuses new locks with the fence reset. The holders of those that it has are still killed when they lose
+their locks, but one that does not die goes on beside the next holder. lockfs status shows the state.
+
+watchdog finds the host by its data directory. It also works while the daemon is stopped or does not run.`,
+		Example: `  lockfs watchdog disarm
+  lockfs watchdog arm --config /etc/lockfs/lockfs.toml`,
+		Annotations: map[string]string{"exit": `  0    done
+  64   the command line, the environment or the file is wrong
+  66   the data directory cannot be used
+  69   the guard does not answer`},
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) != 1 || args[0] != "disarm" && args[0] != "arm" {
+				return exit.Usagef("watchdog", "expected disarm or arm")
+			}
+			return nil
+		},
+	}
+	data := DataDirFlags(cmd.Flags())
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		dir, err := data()
+		if err != nil {
+			return err
+		}
+		r := maintenanceRequest{IsDisarmed: args[0] == "disarm"}
+		if err := guard.SetMaintenance(dir, r.IsDisarmed); errors.Is(err, guard.ErrNoAnswer) {
+			return &exit.Error{Op: "watchdog", What: err.Error(), Do: "try again", Code: exit.Unavailable}
+		} else if err != nil {
+			return &exit.Error{Op: "watchdog", Path: dir, What: err.Error(), Do: "give the daemon's --data-dir or --config, as its user", Code: exit.NoInput}
+		}
+		if err := tellMaintenance(dir, &r); err != nil && !errors.Is(err, socket.ErrNoDaemon) {
+			output.Linef(cmd.ErrOrStderr(), "lockfs: watchdog: done, but the daemon does not answer: %v", err)
+		}
+		return nil
+	}
+	return cmd
+}
+
+// maintenanceTimeout limits the wait for a daemon that may be stopped. It reads the request later.
+const maintenanceTimeout = 2 * time.Second
+
+func tellMaintenance(dir string, r *maintenanceRequest) error {
+	c, err := socket.Dial(dir)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	_ = c.SetDeadline(time.Now().Add(maintenanceTimeout)) // an error comes with the next call, too
+	if err := c.Send(request{Maintenance: r}); err != nil {
+		return err
+	}
+	return c.Receive(new(maintenanceRequest))
+}

@@ -1,0 +1,108 @@
+package daemon
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/fence"
+)
+
+// fenceOptions are the settings for fenced locks.
+type fenceOptions struct {
+	cgroups  writersFlag
+	commands writersFlag
+	watchdog string
+}
+
+func (o *fenceOptions) register(f *pflag.FlagSet) {
+	f.Var(&o.cgroups, "fence-cgroup", "with the holder of a fenced lock at or below PATH, kill the cgroup DIR: `PATH=DIR`; may be repeated")
+	f.Var(&o.commands, "fence-command", "to end the holder of a fenced lock at or below PATH, also run COMMAND: `PATH=COMMAND`; may be repeated")
+	f.StringVar(&o.watchdog, "watchdog", "", "let the watchdog `DEVICE` reset this machine if the holder of a lock with the fence reset does "+
+		"not die; log: only log that (default: refuse such locks)")
+}
+
+// completeFence checks the settings, and turns their paths into those of the tree.
+func (o *Options) completeFence() error {
+	f := &o.fence
+	if f.watchdog != "" && f.watchdog != fence.LogOnly && !filepath.IsAbs(f.watchdog) {
+		return o.settingError("watchdog", f.watchdog, "expected a device, as /dev/watchdog0, or log")
+	}
+	for i := range f.cgroups {
+		w := &f.cgroups[i]
+		if w.Value = filepath.Clean(w.Value); !isBelowCgroupRoot(w.Value) {
+			return o.settingError("fence-cgroup", w.Value, "expected the directory of a cgroup below the top one, as /sys/fs/cgroup/machine.slice")
+		}
+	}
+	if err := o.resolveWriters("fence-cgroup", f.cgroups); err != nil {
+		return err
+	}
+	return o.resolveWriters("fence-command", f.commands)
+}
+
+// resolveWriters replaces each path of this machine by that in the tree.
+func (o *Options) resolveWriters(flag string, writers writersFlag) error {
+	for i, w := range writers {
+		writers[i].Path = ""
+		for _, m := range o.Mounts {
+			if below, err := filepath.Rel(m.Dir, w.Path); err == nil && filepath.IsLocal(below) {
+				writers[i].Path = filepath.Join("/", below)
+			}
+		}
+		if writers[i].Path == "" {
+			return o.settingError(flag, w.Path, "expected a path in a mount of this daemon, as %s", filepath.Join(o.Mounts[0].Dir, "vms"))
+		}
+	}
+	return nil
+}
+
+// isBelowCgroupRoot reports whether a directory is in a file system of cgroups, or would be if it
+// were made. The top cgroup has all processes of the machine, so it does not count.
+func isBelowCgroupRoot(dir string) bool {
+	if st, err := os.Stat(dir); err == nil && !st.IsDir() {
+		return false
+	}
+	for filepath.IsAbs(dir) && dir != "/" {
+		dir = filepath.Dir(dir)
+		if st := new(unix.Statfs_t); unix.Statfs(dir, st) == nil {
+			return st.Type == unix.CGROUP2_SUPER_MAGIC || st.Type == unix.CGROUP_SUPER_MAGIC
+		}
+	}
+	return false
+}
+
+// writersFlag is a flag for a list of PATH=VALUE.
+type writersFlag fence.Writers
+
+// nextWriter matches the comma between two entries. A command may have other commas.
+var nextWriter = regexp.MustCompile(`, *(/[^=,]*=)`)
+
+func (f *writersFlag) Type() string { return "PATH=VALUE" }
+
+func (f *writersFlag) String() string {
+	var entries []string
+	for _, w := range *f {
+		entries = append(entries, w.Path+"="+w.Value)
+	}
+	return strings.Join(entries, ",")
+}
+
+// Set adds entries. An empty list has none.
+func (f *writersFlag) Set(text string) error {
+	if text == "" {
+		return nil
+	}
+	for entry := range strings.SplitSeq(nextWriter.ReplaceAllString(text, "\x00$1"), "\x00") {
+		path, value, _ := strings.Cut(entry, "=")
+		if path, value = strings.TrimSpace(path), strings.TrimSpace(value); !filepath.IsAbs(path) || value == "" {
+			return errors.New("expected an absolute path in the mount, = and a value, as /locks/vms=…")
+		}
+		*f = append(*f, fence.Writer{Path: path, Value: value})
+	}
+	return nil
+}

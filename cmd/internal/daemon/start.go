@@ -1,0 +1,140 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/mountuse"
+	"github.com/lockfs/lockfs/fs"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/history"
+)
+
+// start starts all parts, from the log to the mounts. If it fails, stop must stop the parts that
+// have started. ctx ends when the daemon ends, which can be before it is ready.
+func (d *daemon) start(ctx context.Context) (err error) {
+	o := d.o
+	if err := o.checkMountPoints(); err != nil {
+		return err
+	}
+	open := []func() error{d.listenHTTP, func() error { return d.openNode(nil) }}
+	if o.TakeOver == takeOverIfRunning {
+		slices.Reverse(open) // another daemon that uses the data directory has the port, too
+	}
+	for _, f := range open {
+		if err := d.awaitAddress(ctx, f); err != nil {
+			return err
+		}
+	}
+	if err := d.prepareFencing(o.SessionTTL); err != nil {
+		return err
+	}
+	d.fence.Start(d.node.Name(), o.SessionTTL)
+	bootID, _ := mountuse.BootID()
+	if d.earlierMounts, err = checkEarlierMounts(d.node, bootID, mountuse.FindUsers); err != nil {
+		return clusterError(err, exit.NoInput)
+	}
+	gone, why := d.earlierMounts.areUnused, d.earlierMounts.reason
+	if d.fence.HasFormerHolders() {
+		gone, why = false, "the guard has not ended all holders of fenced locks"
+	}
+	d.log.Debug("checked whether the session of the previous run can end now", "can_end", gone, "why", why)
+	config := d.hostConfig(d.node.Name(), d.node.Identity().Host, d.node)
+	config.FormerSessionsUnused = gone
+	d.host = lockd.New(config)
+	d.host.OnChange(d.setWaitingLimits)
+	d.host.OnChange(d.warnOfFullTree)
+	shared := fs.NewHostMounts(d.host)
+	if err := d.node.Start(d.host); err != nil {
+		return err
+	}
+	d.publishSources(false)
+	d.listenSocket()
+	go d.acceptRequests()
+	if err := d.awaitMembership(ctx); err != nil {
+		return err
+	}
+	if err := d.host.Start(ctx); err != nil {
+		return err
+	}
+	if err := d.setLimits(); err != nil {
+		return err
+	}
+	for _, m := range o.Mounts {
+		if err := d.mount(shared, m); err != nil {
+			return err
+		}
+	}
+	if err := cmp.Or(d.checkManagerSeesMounts(), o.checkNodeSeesMounts()); err != nil {
+		return err
+	}
+	d.publishSources(true)
+	return nil
+}
+
+// hostConfig returns the configuration of the lock manager for a host with a name and ID.
+func (d *daemon) hostConfig(name, id string, log lockd.Log) lockd.Config {
+	o := d.o
+	return lockd.Config{
+		Name: name, Log: log, Version: Version, UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), Run: id, TakesOver: d.tookOver,
+		History: d.openHistory(), SessionTTL: o.SessionTTL, OpTimeout: o.OpTimeout, DeadlockWait: o.deadlockWait(), UnseenWait: o.unseenWait,
+		Limits: o.hostLimits(), Guard: d.fence, Logger: d.log,
+	}
+}
+
+// openHistory opens the history of the locks. The daemon works without it, too.
+func (d *daemon) openHistory() *history.Log {
+	l, err := history.Open(d.o.DataDir)
+	if err != nil {
+		d.log.Warn("what happens to locks is not kept for lockfs events --since", "err", err)
+		return nil
+	}
+	return l
+}
+
+// mount serves one mount point.
+func (d *daemon) mount(shared *fs.HostMounts, m MountPoint) error {
+	options := d.mountOptions(shared, m)
+	options.Mounted = d.recordMount
+	d.warnOfMountPoint(m.Dir)
+	mounted, err := fs.Mount(options)
+	if err != nil {
+		return mountError(m.Dir, err)
+	}
+	d.mounts = append(d.mounts, mounted)
+	return nil
+}
+
+func (d *daemon) mountOptions(shared *fs.HostMounts, m MountPoint) fs.MountOptions {
+	return fs.MountOptions{
+		Options: fs.Options{
+			Host: d.host, MountView: m.View, HostMounts: shared, Logger: d.log, Restrictions: d.o.restrictions.of(m.Dir),
+			Linearizable: d.o.restrictions.linearizable.has(m.Dir), HasDeadlockWait: d.o.unseenWait > 0,
+			Facts: d.statusFacts, Hosts: d.hostFacts, Snapshot: d.saveSnapshot, Control: d.runControlCommand, Metrics: d.writeMetrics,
+		},
+		MountPoint: m.Dir,
+		AllowOther: true,
+	}
+}
+
+// hasLog reports whether the log is open. While this run takes over, the mounts answer before it
+// is.
+func (d *daemon) hasLog() bool { return d.webSources.Load() != nil }
+
+// saveSnapshot writes the contents of .lockfs/snapshot.
+func (d *daemon) saveSnapshot(w io.Writer) error {
+	if !d.hasLog() {
+		return errNotOpen
+	}
+	return d.node.SaveSnapshot(w)
+}
+
+// mountError returns the error for a mount that the system refused or ended.
+func mountError(point string, err error) error {
+	return &exit.Error{Op: "mount", Path: point, What: strings.TrimPrefix(err.Error(), "mount "+point+": "), Code: exit.OS}
+}

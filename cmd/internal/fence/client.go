@@ -1,0 +1,260 @@
+package fence
+
+import (
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/lockfs/lockfs/cmd/internal/fence/guard"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// Config is the configuration of a Client.
+type Config struct {
+	DataDir   string
+	Cgroups   Writers // directories
+	Commands  Writers // for sh -c
+	Watchdog  string  // a device or LogOnly; empty: reset locks are refused
+	LogFormat string  // of the guard: text or json
+	Logger    *slog.Logger
+
+	// IsServing reports whether the holders are this daemon's. Before and after a take-over another
+	// daemon renews their lease.
+	IsServing func() bool
+}
+
+// A Client is a daemon's connection to the guard of its data directory. It starts the guard at the
+// first fenced lock. Any goroutine may call its methods.
+type Client struct {
+	config   Config
+	obstacle error         // why this host cannot fence at all
+	wake     chan struct{} // gets a token when there is a call to send
+	renewed  chan struct{} // gets a token when the lease has changed
+	closed   chan struct{}
+	children childLister
+
+	mu              sync.Mutex
+	host            string
+	lease           guard.Lease
+	watchdogTimeout time.Duration
+	resetDelay      time.Duration // see guard.Watchdog
+	isDisarmed      bool
+	holders         map[uint64]*holder
+	calls           []*call // not answered yet, the oldest first
+	mayBeArmed      bool    // at its last answer the guard ran the watchdog for this daemon
+	guardPID        int     // 0: not connected
+	counts          Counts
+	warned          map[string]time.Time // of each missing cgroup
+}
+
+// A holder is a lockd.FencedHolder as the guard knows it.
+type holder struct {
+	lockd.FencedHolder
+	Processes
+
+	isAdmitted bool          // the guard has accepted it
+	kill       *guard.Kill   // nil: it was not asked for
+	dead       chan struct{} // closed when the guard has ended it
+}
+
+var _ lockd.Guard = (*Client)(nil)
+
+// holdTimeout limits how long a grant waits for the guard, which may have to start.
+const holdTimeout = 10 * time.Second
+
+// NewClient returns a client that tells the guard nothing until Start.
+func NewClient(config Config) *Client {
+	return &Client{
+		config: config, obstacle: findObstacle(), wake: make(chan struct{}, 1), renewed: make(chan struct{}, 1), closed: make(chan struct{}),
+		holders: map[uint64]*holder{}, isDisarmed: guard.IsDisarmed(config.DataDir), warned: map[string]time.Time{},
+	}
+}
+
+// Start begins to talk to the guard. The daemon serves as this host, with a session of this length.
+func (c *Client) Start(host string, sessionTTL time.Duration) {
+	for _, dir := range c.MissingCgroups() {
+		c.config.Logger.Warn(missingCgroupWarning, "cgroup", dir)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.host, c.lease.TTL = host, sessionTTL
+	go c.keepLink()
+	go c.backGuardUp()
+}
+
+// Close sends what is left to send, and ends the connection. The guard goes on while it has
+// holders.
+func (c *Client) Close() {
+	if err := c.flush(holdTimeout); err != nil {
+		c.config.Logger.Warn("the guard may kill processes that have released their locks", "err", err)
+	}
+	close(c.closed)
+}
+
+// Hold implements lockd.Guard.
+func (c *Client) Hold(f lockd.FencedHolder) error {
+	if err := c.Check(f); err != nil {
+		return err
+	}
+	c.checkCgroups(f.Path)
+	h := &holder{FencedHolder: f, Processes: findProcesses(&f), dead: make(chan struct{})}
+	if len(h.First) == 0 {
+		return errors.New("the process that asked for it has ended")
+	}
+	c.mu.Lock()
+	c.holders[f.ID] = h
+	hold := c.send(guard.Request{Lease: new(c.lease), Hold: new(c.describe(h))})
+	c.mu.Unlock()
+	_, err := hold.wait(holdTimeout)
+	if err != nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.forget(f.ID)
+	}
+	return err
+}
+
+// describe returns a holder for the guard, with the settings of this daemon.
+func (c *Client) describe(h *holder) guard.Holder {
+	g := guard.Holder{
+		ID: h.ID, Session: h.Session, PIDs: listPIDs(h.all()), Cgroups: c.config.Cgroups.of(h.Path), Commands: c.config.Commands.of(h.Path),
+		Host: c.host, Comm: h.Comm, Path: h.Path, PID: h.PID, Mode: h.Mode, Token: h.Token, Parent: h.Parent, File: h.File, Opened: h.Opened,
+	}
+	if h.HasStrangers {
+		g.File = process.File{}
+	}
+	if h.Fence == state.FenceReset {
+		g.Watchdog = c.watchdog()
+	}
+	return g
+}
+
+// countResetHolders returns how many holders need the watchdog. The caller holds the mutex.
+func (c *Client) countResetHolders() (n int) {
+	for _, h := range c.holders {
+		if h.Fence == state.FenceReset {
+			n++
+		}
+	}
+	return n
+}
+
+func (c *Client) forget(id uint64) {
+	delete(c.holders, id)
+	c.send(guard.Request{Forget: id})
+}
+
+// SetLeaseEnd implements lockd.Guard.
+func (c *Client) SetLeaseEnd(session uint64, end time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.setLease(guard.Lease{Session: session, End: end, TTL: c.lease.TTL})
+	if len(c.holders) > 0 {
+		c.send(guard.Request{Lease: new(c.lease)})
+	}
+}
+
+func (c *Client) setLease(l guard.Lease) {
+	c.lease = l
+	select {
+	case c.renewed <- struct{}{}:
+	default:
+	}
+}
+
+// NoteClose implements lockd.Guard.
+func (c *Client) NoteClose(id uint64, thread uint32) {
+	c.addHeirs(id, func(h *holder, known *Processes) []Process {
+		pid, isKilled := process.Tgid(thread), process.Killed(thread)
+		if isKilled && known.dependOn(pid) {
+			c.mu.Lock()
+			h.HasDied = true
+			c.mu.Unlock()
+		}
+		return known.findHeirs(&c.children, pid, &h.FencedHolder, isKilled)
+	})
+}
+
+// NoteMissedClose implements lockd.Guard.
+func (c *Client) NoteMissedClose(id uint64) {
+	c.addHeirs(id, func(h *holder, known *Processes) []Process { return known.findSharers(&h.FencedHolder) })
+}
+
+// addHeirs calls find without the mutex, and returns when the guard knows of the result.
+func (c *Client) addHeirs(id uint64, find func(h *holder, known *Processes) []Process) {
+	c.mu.Lock()
+	h := c.holders[id]
+	if h == nil {
+		c.mu.Unlock()
+		return
+	}
+	known := h.Processes
+	c.mu.Unlock()
+	heirs := find(h, &known)
+
+	c.mu.Lock()
+	if len(heirs) == 0 || c.holders[id] != h {
+		c.mu.Unlock()
+		return
+	}
+	h.addHeirs(heirs)
+	add := c.send(guard.Request{Heirs: &guard.Heirs{ID: id, PIDs: listPIDs(heirs)}})
+	c.mu.Unlock()
+	if _, err := add.wait(holdTimeout); err != nil {
+		c.config.Logger.Error("the guard may miss a process that has inherited a fenced lock", "path", h.Path, "err", err)
+	}
+}
+
+// Release implements lockd.Guard.
+func (c *Client) Release(id uint64) (dead <-chan struct{}) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch h := c.holders[id]; {
+	case h == nil:
+		return nil
+	case h.kill != nil:
+		return h.dead
+	case h.HasDied:
+		return c.kill(h, "the holder was killed", c.lease.End)
+	}
+	c.forget(id)
+	return nil
+}
+
+// Kill implements lockd.Guard.
+func (c *Client) Kill(id uint64, reason string, deadline time.Duration) (dead <-chan struct{}) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if h := c.holders[id]; h != nil {
+		return c.kill(h, reason, deadline)
+	}
+	alreadyDead := make(chan struct{}) // the guard did not wait for the daemon
+	close(alreadyDead)
+	return alreadyDead
+}
+
+func (c *Client) kill(h *holder, reason string, deadline time.Duration) (dead <-chan struct{}) {
+	if h.kill != nil {
+		reason, deadline = h.kill.Reason, min(deadline, h.kill.Deadline)
+	}
+	h.kill = &guard.Kill{ID: h.ID, Reason: reason, Deadline: deadline}
+	c.send(guard.Request{Kill: h.kill})
+	return h.dead
+}
+
+// noteEnding handles the guard's report that it has finished with a holder.
+func (c *Client) noteEnding(e *guard.Ending) {
+	if e.HasKilled {
+		c.counts.Kills++
+	}
+	if e.HasSurvivors {
+		c.counts.LateKills++
+	}
+	if h := c.holders[e.ID]; h != nil {
+		delete(c.holders, e.ID)
+		close(h.dead)
+	}
+}

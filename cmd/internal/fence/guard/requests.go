@@ -1,0 +1,131 @@
+package guard
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/lockfs/lockfs/cmd/internal/fence/watchdog"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
+)
+
+// A peer is a daemon or a command that is connected to the guard.
+type peer struct {
+	conn     *socket.Conn
+	outgoing *worker
+	session  uint64 // of its last lease; guarded by guard.mu
+}
+
+// send sends a message without waiting: the peer may be stopped.
+func (p *peer) send(m Message) {
+	p.outgoing.add(func() { _ = p.conn.Send(m) }) // the next Receive fails, too
+}
+
+// accept serves the connections until the process ends.
+func (g *guard) accept(l *socket.Listener) {
+	for {
+		c, err := l.Accept()
+		if err != nil {
+			time.Sleep(retryPause) // no descriptor is left, or the process is ending
+			continue
+		}
+		go g.serve(&peer{conn: c, outgoing: newWorker()})
+	}
+}
+
+// serve carries out the requests of a peer. The end of its connection changes no deadline.
+func (g *guard) serve(p *peer) {
+	defer p.conn.Close()
+	if !g.update(func() { g.peers[p], g.isExpecting = true, false }) {
+		return
+	}
+	defer g.update(func() { delete(g.peers, p) })
+	for {
+		var r Request
+		if p.conn.Receive(&r) != nil {
+			return
+		}
+		if r.ReadMaintenance {
+			isDisarmed := g.dir.isDisarmed()
+			g.update(func() { g.resetter.isDisarmed = isDisarmed })
+		}
+		var a Answer
+		g.update(func() {
+			if err := g.carryOut(p, &r, &a); err != nil {
+				a.Refused, a.IsBusy = err.Error(), errors.Is(err, watchdog.ErrBusy)
+			}
+		})
+		g.mu.Lock()
+		a.Holders, a.IsArmed = len(g.holders), g.resetter.isRunning
+		g.mu.Unlock()
+		p.send(Message{Answer: &a})
+	}
+}
+
+func (g *guard) carryOut(p *peer, r *Request, a *Answer) (err error) {
+	if r.Lease != nil {
+		p.session = r.Lease.Session
+		g.extendLease(*r.Lease)
+	}
+	switch {
+	case r.Hello != nil:
+		a.Warning = g.warning
+		return g.greet(r.Hello)
+	case r.Hold != nil:
+		return g.admit(r.Hold)
+	case r.Heirs != nil:
+		if h := g.holders[r.Heirs.ID]; h != nil && !h.isEnding() {
+			return g.addProcesses(h, r.Heirs.PIDs)
+		}
+	case r.Forget != 0:
+		if h := g.holders[r.Forget]; h != nil && !h.isEnding() {
+			g.remove(h)
+		}
+	case r.Kill != nil:
+		g.kill(*r.Kill)
+	case r.Check != nil:
+		a.Timeout, err = g.resetter.check(*r.Check)
+	}
+	return err
+}
+
+// greet takes the holders that a daemon names in its hello. A daemon has some if it has taken over,
+// or if its earlier guard has ended.
+func (g *guard) greet(hello *Hello) error {
+	if own := PIDNamespace(); hello.PIDNamespace != own {
+		return fmt.Errorf("the guard of the data directory is in the PID namespace %s, and the daemon in %s", own, hello.PIDNamespace)
+	}
+	if hello.Watchdog != nil {
+		g.resetter.inherit(*hello.Watchdog)
+	}
+	for i := range hello.Holders {
+		if err := g.add(&hello.Holders[i]); err != nil {
+			g.log.Error("the guard cannot kill all processes of a holder", "path", hello.Holders[i].Path, "err", err)
+		}
+	}
+	for _, k := range hello.Kills {
+		g.kill(k)
+	}
+	return nil
+}
+
+// PIDNamespace names the PID namespace of this process.
+func PIDNamespace() string {
+	link, _ := os.Readlink("/proc/self/ns/pid") // a kernel without namespaces has none
+	return link
+}
+
+func (g *guard) kill(k Kill) {
+	if h := g.holders[k.ID]; h != nil {
+		g.end(h, k.Reason, k.Deadline)
+	} else {
+		g.tellPeers(Ending{ID: k.ID})
+	}
+}
+
+func (g *guard) tellPeers(e Ending) {
+	for p := range g.peers {
+		p.send(Message{Ending: &e})
+	}
+}

@@ -1,0 +1,183 @@
+package guard
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/lockfs/lockfs/cmd/internal/fence/watchdog"
+	"github.com/lockfs/lockfs/lockd/boottime"
+)
+
+// ErrDisarmed is the refusal of a reset lock during maintenance.
+var ErrDisarmed = errors.New("its watchdog is disarmed for maintenance; run lockfs watchdog arm")
+
+// A resetter runs the watchdog while there are holders that need it.
+//
+//	────── feeds ──────┬─ margin ─┬── timeout, delay ──┤ the lock may pass on
+//	                   └ closes   └ too late to close
+//
+// The kernel feeds a device when it is closed, also by the death of its process. So the resetter
+// closes it early: after that nothing can delay the reset. It opens the device again to stop it.
+type resetter struct {
+	log    *slog.Logger
+	open   func(path string) (device, error)
+	record func(*Reset) // keeps why the machine may be reset; nil: it will not be
+
+	settings   Watchdog
+	device     device // nil: it is closed
+	isRunning  bool
+	isDisarmed bool
+	nextFeed   time.Duration
+	recorded   string // the last reason that went to record
+}
+
+// A device is a watchdog.Device.
+type device interface {
+	SetTimeout(time.Duration) (time.Duration, error)
+	Feed() error
+	Abandon()
+	Stop() error
+}
+
+func openDevice(path string) (device, error) {
+	d, err := watchdog.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	return d, nil
+}
+
+// A resetDue says when the machine must have been reset, unless a holder is dead.
+type resetDue struct {
+	at, margin time.Duration
+	holder     *holder
+}
+
+// check is watchdog.Check, also for a device that the guard has armed.
+func (r *resetter) check(c WatchdogCheck) (time.Duration, error) {
+	if r.isRunning && r.settings.Device == c.Device {
+		return r.settings.Timeout, nil
+	}
+	return watchdog.Check(c.Device, c.Wanted)
+}
+
+// arm starts the device for a new holder.
+func (r *resetter) arm(w Watchdog) error {
+	switch {
+	case r.isDisarmed:
+		return ErrDisarmed
+	case r.isRunning && r.settings != w:
+		return fmt.Errorf("the watchdog %s is still armed with other settings", r.settings.Device)
+	case r.isRunning || w.Device == "":
+		return nil
+	}
+	r.settings = w
+	if err := r.feed(); err != nil {
+		return fmt.Errorf("the watchdog %s: %w", w.Device, err)
+	}
+	return nil
+}
+
+// inherit takes the place of a guard that may have left the device running.
+func (r *resetter) inherit(w Watchdog) {
+	if !r.isRunning && w.Device != "" {
+		r.settings, r.isRunning = w, true
+	}
+}
+
+// update feeds, closes or stops the device. due is nil if no holder needs it. update returns when
+// it must be called again.
+func (r *resetter) update(now time.Duration, due *resetDue) (next time.Duration) {
+	if due == nil || r.isDisarmed || due.holder.Watchdog.Device == "" {
+		if err := r.stop(); err != nil {
+			r.log.Error("cannot stop the watchdog, which may reset this machine", "device", r.settings.Device, "err", err)
+			return now + retryPause
+		}
+		return boottime.Never
+	}
+	if !r.isRunning { // the maintenance is over
+		r.settings = *due.holder.Watchdog
+	}
+	lastClose := due.at - r.settings.resetTime()
+	if closeAt := lastClose - due.margin; now < closeAt {
+		if now >= r.nextFeed || r.device == nil {
+			r.nextFeed = now + r.settings.Timeout/4
+			if err := r.feed(); err != nil {
+				r.log.Error("cannot feed the watchdog", "device", r.settings.Device, "err", err)
+			}
+		}
+		r.noteArmed(due.holder)
+		return min(r.nextFeed, closeAt)
+	}
+	if r.device != nil && now <= lastClose {
+		r.device.Abandon()
+		r.device = nil
+	}
+	r.noteExpiry(due.holder)
+	return boottime.Never
+}
+
+// feed feeds the device, and opens it if it is closed.
+func (r *resetter) feed() error {
+	if r.device != nil {
+		return r.device.Feed()
+	}
+	d, err := r.open(r.settings.Device)
+	if err != nil {
+		return err
+	}
+	r.device, r.isRunning = d, true
+	timeout, err := d.SetTimeout(r.settings.Timeout)
+	if err == nil && timeout != r.settings.Timeout {
+		err = fmt.Errorf("its timeout is %v, and was %v at the start", timeout, r.settings.Timeout)
+	}
+	return err
+}
+
+func (r *resetter) stop() (err error) {
+	if !r.isRunning {
+		return nil
+	}
+	if r.device == nil {
+		if r.device, err = r.open(r.settings.Device); err != nil {
+			return err
+		}
+	}
+	err, r.device = r.device.Stop(), nil
+	if err == nil {
+		r.isRunning, r.recorded = false, ""
+		r.record(nil)
+	}
+	return err
+}
+
+// armedReason explains a reset of which the guard knew nothing.
+const armedReason = "the guard did not feed the watchdog while the lock was held: it was killed or stopped, or the machine failed"
+
+func (r *resetter) noteArmed(h *holder) {
+	if r.recorded != armedReason {
+		r.note(h, armedReason)
+	}
+}
+
+func (r *resetter) noteExpiry(h *holder) {
+	reason := "the holder had to die (" + h.reason + "), and the guard did not see it dead in time"
+	if len(h.survivors) > 0 {
+		reason += "; alive: " + strings.Join(h.survivors, ", ")
+	}
+	if !r.isRunning || reason == r.recorded {
+		return
+	}
+	r.note(h, reason)
+	if len(h.survivors) > 0 {
+		r.log.Error("the watchdog is about to reset this machine", "path", h.Path, "pid", h.PID, "why", reason)
+	}
+}
+
+func (r *resetter) note(h *holder, reason string) {
+	r.recorded = reason
+	r.record(&Reset{Time: time.Now(), Device: r.settings.Device, Path: h.Path, PID: h.PID, Comm: h.Comm, Reason: reason})
+}

@@ -1,0 +1,275 @@
+package fence
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/fence/guard"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
+)
+
+// A call is a request to the guard. It is sent again on each new connection until it is answered.
+type call struct {
+	request guard.Request
+	isSent  bool // on the present connection; guarded by Client.mu
+
+	done   chan struct{}
+	answer guard.Answer
+	err    error
+}
+
+func newCall(r guard.Request) *call { return &call{request: r, done: make(chan struct{})} }
+
+func (c *call) wait(limit time.Duration) (guard.Answer, error) {
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	select {
+	case <-c.done:
+		return c.answer, c.err
+	case <-timer.C:
+		return guard.Answer{}, fmt.Errorf("the guard has not answered within %v", limit)
+	}
+}
+
+// send queues a request. The caller holds the mutex.
+func (c *Client) send(r guard.Request) *call {
+	next := newCall(r)
+	c.calls = append(c.calls, next)
+	select {
+	case c.wake <- struct{}{}:
+	default:
+	}
+	return next
+}
+
+// flush waits until the guard has answered all requests so far.
+func (c *Client) flush(limit time.Duration) error {
+	c.mu.Lock()
+	if len(c.calls) == 0 {
+		c.mu.Unlock()
+		return nil
+	}
+	last := c.send(guard.Request{})
+	c.mu.Unlock()
+	_, err := last.wait(limit)
+	return err
+}
+
+// reconnectPause is the least time between two connections, except for the first ones of a series.
+const reconnectPause = 500 * time.Millisecond
+
+// keepLink keeps a connection to the guard whenever the guard has work to do for this daemon. It
+// returns after Close.
+func (c *Client) keepLink() {
+	for failures := 0; c.awaitNeed(); {
+		began := time.Now()
+		conn, err := guard.Connect(c.config.DataDir, c.config.LogFormat)
+		if err == nil {
+			err = c.talk(conn)
+		} else {
+			c.failCalls(err)
+		}
+		select {
+		case <-c.closed:
+			return
+		default:
+		}
+		c.config.Logger.Warn("the guard of fenced locks does not answer; another one starts when it is needed", "err", err)
+		if failures++; time.Since(began) > reconnectPause {
+			failures = 0
+		} else if failures > 2 {
+			time.Sleep(reconnectPause)
+		}
+	}
+}
+
+// awaitNeed waits until a connection is needed. It returns false after Close.
+func (c *Client) awaitNeed() bool {
+	for {
+		c.mu.Lock()
+		isNeeded := len(c.calls) > 0 || len(c.holders) > 0 || c.mayBeArmed
+		c.mu.Unlock()
+		if isNeeded {
+			return true
+		}
+		select {
+		case <-c.wake:
+		case <-c.closed:
+			return false
+		}
+	}
+}
+
+// failCalls ends all calls. The next guard learns of their changes by the hello.
+func (c *Client) failCalls(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, call := range c.calls {
+		call.err = err
+		close(call.done)
+	}
+	c.calls = nil
+}
+
+// talk sends the calls and handles the answers until the connection ends, and returns why it has.
+func (c *Client) talk(conn *socket.Conn) error {
+	hello := newCall(c.makeHello())
+	c.mu.Lock()
+	c.calls = slices.DeleteFunc(c.calls, func(old *call) bool { return old.request.Hello != nil })
+	for _, call := range c.calls {
+		call.isSent = false
+	}
+	c.calls = slices.Insert(c.calls, 0, hello)
+	c.guardPID = conn.PeerPID()
+	ttl := c.lease.TTL
+	c.mu.Unlock()
+
+	ctx, cancel := context.WithCancel(context.Background())
+	var helpers sync.WaitGroup
+	var answers atomic.Uint64
+	helpers.Go(func() { c.sendCalls(ctx, conn) })
+	helpers.Go(func() {
+		c.awaitSilence(ctx, conn.PeerPID(), &answers, max(ttl/4, 2*time.Second))
+		_ = conn.SetDeadline(time.Now()) // ends Send and Receive
+	})
+	var err error
+	for err == nil {
+		var m guard.Message
+		if err = conn.Receive(&m); err == nil {
+			answers.Add(1)
+			err = c.handleMessage(&m)
+		}
+	}
+	cancel()
+	helpers.Wait()
+	conn.Close()
+	c.mu.Lock()
+	c.guardPID = 0
+	c.mu.Unlock()
+	if errors.Is(err, errHelloRefused) {
+		c.failCalls(err)
+	}
+	return err
+}
+
+// makeHello returns the first request of a connection. It repeats everything that earlier guards
+// have accepted.
+func (c *Client) makeHello() guard.Request {
+	hello := &guard.Hello{PIDNamespace: guard.PIDNamespace()}
+	var processes [][]Process
+	c.mu.Lock()
+	lease := c.lease
+	for _, h := range c.holders {
+		if h.isAdmitted {
+			hello.Holders, processes = append(hello.Holders, c.describe(h)), append(processes, h.all())
+		}
+		if h.isAdmitted && h.kill != nil {
+			hello.Kills = append(hello.Kills, *h.kill)
+		}
+	}
+	if c.mayBeArmed || c.countResetHolders() > 0 {
+		hello.Watchdog = c.watchdog()
+	}
+	c.mu.Unlock()
+	for i, list := range processes {
+		hello.Holders[i].PIDs = listPIDs(slices.DeleteFunc(list, func(p Process) bool { return !p.exists() }))
+	}
+	return guard.Request{Lease: &lease, Hello: hello}
+}
+
+func (c *Client) sendCalls(ctx context.Context, conn *socket.Conn) {
+	for {
+		c.mu.Lock()
+		first := len(c.calls)
+		for ; first > 0 && !c.calls[first-1].isSent; first-- {
+			c.calls[first-1].isSent = true
+		}
+		unsent := slices.Clone(c.calls[first:])
+		c.mu.Unlock()
+		for _, call := range unsent {
+			if conn.Send(call.request) != nil {
+				return // Receive fails, too
+			}
+		}
+		select {
+		case <-c.wake:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+var errHelloRefused = errors.New("the guard does not work for this daemon")
+
+func (c *Client) handleMessage(m *guard.Message) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if m.Ending != nil {
+		c.noteEnding(m.Ending)
+	}
+	if m.Answer == nil || len(c.calls) == 0 {
+		return nil
+	}
+	call := c.calls[0]
+	c.calls = c.calls[1:]
+	defer close(call.done)
+	if call.answer = *m.Answer; m.Answer.Refused != "" {
+		call.err = errors.New(m.Answer.Refused)
+	}
+	r := &call.request
+	isAdmitted := r.Hold != nil && call.err == nil
+	needsWatchdog := isAdmitted && r.Hold.Watchdog != nil || r.Hello != nil && r.Hello.Watchdog != nil
+	c.mayBeArmed = m.Answer.IsArmed && (c.mayBeArmed || needsWatchdog)
+	switch {
+	case r.Hello != nil && call.err != nil:
+		return fmt.Errorf("%w: %w", errHelloRefused, call.err)
+	case r.Hello != nil && m.Answer.Warning != "":
+		c.config.Logger.Warn("the guard of fenced locks may be late on a busy machine", "why", m.Answer.Warning)
+	case isAdmitted && c.holders[r.Hold.ID] != nil:
+		c.holders[r.Hold.ID].isAdmitted = true
+	}
+	return nil
+}
+
+// awaitSilence kills a guard that has answered no call for some time, and then returns. It also
+// returns after Close, or when ctx ends. It counts ticks instead of reading the clock, because this
+// process may have been stopped itself, and not the guard.
+func (c *Client) awaitSilence(ctx context.Context, pid int, answers *atomic.Uint64, limit time.Duration) {
+	const ticks = 4
+	// fails if the guard has ended, or is in another PID namespace
+	pidfd, err := unix.PidfdOpen(pid, 0)
+	if err == nil {
+		defer unix.Close(pidfd)
+	}
+	ticker := time.NewTicker(limit / ticks)
+	defer ticker.Stop()
+	for silent, before := 0, uint64(0); silent <= ticks; {
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return
+		case <-c.closed:
+			return
+		}
+		c.mu.Lock()
+		isAwaited := len(c.calls) > 0
+		if !isAwaited && len(c.holders) > 0 { // a host that is cut off has no leases to send
+			c.send(guard.Request{})
+		}
+		c.mu.Unlock()
+		now := answers.Load()
+		if silent++; !isAwaited || now != before {
+			silent, before = 0, now
+		}
+	}
+	if err == nil {
+		_ = unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0) // it may have ended
+	}
+}

@@ -1,0 +1,142 @@
+package invite
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/BurntSushi/toml"
+	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/cert"
+	"github.com/lockfs/lockfs/cmd/internal/daemon"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/socket"
+)
+
+// pollInterval is the time between two questions to a daemon that is not ready.
+const pollInterval = 100 * time.Millisecond
+
+// configFlag adds --config. The result is that file, else the one of the environment, else that of
+// the package if it exists, else "".
+func configFlag(f *pflag.FlagSet) func() string {
+	config := f.String("config", "", "the daemon's configuration is in the TOML `FILE` (default "+daemon.PackagedConfig+")")
+	return func() string {
+		if _, err := os.Stat(daemon.PackagedConfig); *config == "" && os.Getenv("LOCKFS_CONFIG") == "" && err == nil {
+			return daemon.PackagedConfig
+		}
+		return *config
+	}
+}
+
+// lockSettings waits until no other invite or join works on the files beside a configuration file.
+// The lock ends when the result is closed.
+func lockSettings(config string) (*os.File, error) {
+	dir, err := os.Open(filepath.Dir(config))
+	if err != nil {
+		return nil, err
+	}
+	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
+		err = unix.Flock(int(dir.Fd()), unix.LOCK_EX)
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("lock %s: %w", dir.Name(), err), dir.Close())
+	}
+	return dir, nil
+}
+
+// deferSignals keeps Ctrl-C and a lost terminal from ending the command in the middle of its
+// changes. They end the context instead.
+func deferSignals(ctx context.Context) (context.Context, context.CancelFunc) {
+	return signal.NotifyContext(ctx, unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGPIPE)
+}
+
+// askDaemon asks the daemon that uses a data directory. It returns nil if there is none.
+func askDaemon(dir string) (*daemon.Membership, error) {
+	m, err := daemon.AskMembership(dir)
+	switch {
+	case errors.Is(err, socket.ErrNoDaemon):
+		return nil, nil
+	case errors.Is(err, os.ErrPermission):
+		return nil, &exit.Error{Path: dir, What: "permission denied", Code: exit.Refused, Err: err}
+	case err != nil:
+		return nil, &exit.Error{Path: dir, What: err.Error(), Code: exit.Unavailable,
+			Do: "if it is of an older version than this program, let this one take over with lockfs reload"}
+	}
+	return &m, nil
+}
+
+// checkBind returns an error if the operator's setting bind contradicts the value of --address.
+func checkBind(s daemon.Setup, address netip.Addr) error {
+	own, isGiven := s.Own["bind"]
+	if !isGiven || !address.IsValid() || ipOfSetting(own.Value) == address {
+		return nil
+	}
+	return &exit.Error{Path: own.Source, What: fmt.Sprintf("this setting is %s, and --address is %s", own.Value, address),
+		Do: "remove one of them", Code: exit.Usage}
+}
+
+// secretFileOf returns the file that has the secret of a host, or will have it.
+func secretFileOf(s daemon.Setup) string {
+	return cmp.Or(s.Value("secret-file"), strings.TrimSuffix(s.ConfigFile, ".toml")+".secret")
+}
+
+// readSecrets reads the secret file of a host. It returns nil if there is none.
+func readSecrets(s daemon.Setup) (cert.Secrets, error) {
+	secrets, err := cert.ReadSecrets(secretFileOf(s))
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, &exit.Error{What: err.Error(), Code: exit.NoInput, Err: err}
+	}
+	return secrets, nil
+}
+
+// storeSettings adds settings to the stored ones, except those that the operator has given.
+func storeSettings(c *changeList, s daemon.Setup, settings map[string]string) error {
+	all := map[string]string{}
+	maps.Copy(all, s.Stored)
+	for key, value := range settings {
+		if _, isGiven := s.Own[key]; !isGiven {
+			all[key] = value
+		}
+	}
+	if maps.Equal(all, s.Stored) {
+		return nil
+	}
+	text, err := toml.Marshal(all)
+	if err != nil {
+		return err
+	}
+	head := "# Written by lockfs invite or lockfs join. The settings in " + filepath.Base(s.ConfigFile) + " take precedence.\n"
+	what := "the settings " + strings.Join(slices.Sorted(maps.Keys(all)), ", ")
+	return c.writeFile(what, daemon.StoredSettingsFile(s.ConfigFile), append([]byte(head), text...), 0o644)
+}
+
+// asExitError returns an error in the form that commands print.
+func asExitError(err error) *exit.Error {
+	if e, ok := errors.AsType[*exit.Error](err); ok {
+		return e
+	}
+	return &exit.Error{What: strings.TrimPrefix(err.Error(), "lockfs: "), Code: exit.OS, Err: err}
+}
+
+// commandError returns an error as that of a command.
+func commandError(command string, err error) error {
+	if err == nil {
+		return nil
+	}
+	e := *asExitError(err)
+	if e.Op = command; errors.Is(err, os.ErrPermission) && os.Geteuid() != 0 {
+		e.Do, e.Code = "run it as root, or as the user of the daemon", exit.Refused
+	}
+	return &e
+}

@@ -1,0 +1,103 @@
+package invite
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"net"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/lockfs/lockfs/cluster"
+	"github.com/lockfs/lockfs/cmd/internal/cert"
+	"github.com/lockfs/lockfs/cmd/internal/daemon"
+	"github.com/lockfs/lockfs/cmd/internal/input"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// An invitation has all that a host needs to join a cluster. Its line is
+//
+//	lockfs-invitation-FORMAT:BODY:SUM
+//
+// BODY is JSON in base64, and SUM the CRC-32 of BODY. A reader ignores fields that it does not
+// know.
+type invitation struct {
+	Cluster string         `json:"cluster"` // ID
+	Secrets cert.Secrets   `json:"secrets"`
+	Hosts   []cluster.Peer `json:"hosts"`
+	Level   uint32         `json:"level"`   // format level of the cluster
+	Version string         `json:"version"` // of the inviting host
+}
+
+const (
+	invitationPrefix = "lockfs-invitation-"
+	invitationFormat = "1"
+	maxInvitingHosts = 5 // whose addresses an invitation has
+)
+
+// line returns the invitation without a line end.
+func (v invitation) line() (string, error) {
+	text, err := json.Marshal(v)
+	body := base64.RawURLEncoding.EncodeToString(text)
+	return invitationPrefix + invitationFormat + ":" + body + ":" + checksum(body), err
+}
+
+func checksum(body string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(body))) }
+
+var (
+	invitationStart = regexp.MustCompile(invitationPrefix + `(?:([0-9]{1,4}):)?`)
+	invitationRest  = regexp.MustCompile(`^([\w-]+):([0-9a-f]{8})`)
+
+	errCutInvitation = errors.New("the invitation is cut off or was changed; copy its whole line, or use a pipe: " + pipeExample)
+)
+
+const pipeExample = "ssh HOST sudo lockfs invite | sudo lockfs join"
+
+// parseInvitation finds the invitation in a text. The text may have other lines, such as the
+// greeting of a login shell, and a mail program may have wrapped it. No error quotes the text.
+func parseInvitation(text []byte) (v invitation, err error) {
+	compact := strings.Join(strings.Fields(string(input.FileText(text))), "")
+	starts := invitationStart.FindAllStringSubmatch(compact, 2)
+	switch {
+	case len(starts) == 0:
+		return v, errors.New("there is no invitation in the input; if lockfs invite has failed, see its message: " + pipeExample)
+	case len(starts) > 1:
+		return v, errors.New("there are several invitations; give one")
+	case starts[0][1] == "":
+		return v, errCutInvitation
+	case starts[0][1] != invitationFormat:
+		return v, fmt.Errorf("the invitation is from a later version of lockfs than this one (%s); install that version here", daemon.Version)
+	}
+	_, rest, _ := strings.Cut(compact, starts[0][0])
+	parts := invitationRest.FindStringSubmatch(rest)
+	if parts == nil || checksum(parts[1]) != parts[2] {
+		return v, errCutInvitation
+	}
+	body, err := base64.RawURLEncoding.DecodeString(parts[1])
+	if err != nil || json.Unmarshal(body, &v) != nil || !v.isComplete() {
+		return v, errCutInvitation
+	}
+	if v.Level > state.NewestLevel {
+		return v, fmt.Errorf("the cluster has format level %d, which this version of lockfs (%s) cannot read; install version %s here",
+			v.Level, daemon.Version, v.Version)
+	}
+	return v, nil
+}
+
+func (v invitation) isComplete() bool {
+	isMalformed := func(p cluster.Peer) bool {
+		_, _, addressErr := net.SplitHostPort(p.Address)
+		_, _, gossipErr := net.SplitHostPort(p.Gossip)
+		return addressErr != nil || gossipErr != nil
+	}
+	return v.Cluster != "" && len(v.Secrets) > 0 && len(v.Secrets) <= 2 && !slices.Contains(v.Secrets, cert.OwnCertificates) &&
+		len(v.Hosts) > 0 && !slices.ContainsFunc(v.Hosts, isMalformed)
+}
+
+// sharesSecret reports whether a host with these secrets has one of the invitation.
+func (v invitation) sharesSecret(secrets cert.Secrets) bool {
+	return slices.ContainsFunc(secrets, func(s cert.Secret) bool { return slices.Contains(v.Secrets, s) })
+}

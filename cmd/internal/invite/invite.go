@@ -1,0 +1,234 @@
+package invite
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockfs/lockfs/cmd/internal/cert"
+	"github.com/lockfs/lockfs/cmd/internal/daemon"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+)
+
+// Command returns `lockfs invite`.
+func Command() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "invite [FLAGS]",
+		Short: "print the line with which another host joins this cluster",
+		Long: `invite prints an invitation for lockfs join: one line with the cluster's secret, its ID and some addresses. Any host of the
+cluster can invite. An invitation works for any number of hosts, until the secret is changed. It gives full control of the
+cluster, so pass it through a pipe or a private file.
+
+The first invite makes the daemon of a single host the first host of a cluster. It makes the secret, chooses the address of
+this machine, stores both beside the daemon's configuration file, and reloads the daemon. The tree and the locks stay.`,
+		Example: "  " + pipeExample + `
+  lockfs invite --address 10.0.0.1 > invitation`,
+		Annotations: map[string]string{"exit": `  0    printed
+  64   the command line or a setting is wrong, or this machine has several addresses and --address is missing
+  65   the cluster has no secret and cannot get one in this way, or this user may not use the daemon
+  66   the secret cannot be read
+  69   no daemon is ready, or a port is in use
+  73   the settings cannot be stored
+  75   this machine does not have the address`},
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return exit.Usagef("invite", "%q: there are no arguments; one invitation is for all hosts", args[0])
+			}
+			return nil
+		},
+	}
+	cmd.Flags().SortFlags = false
+	address := cmd.Flags().String("address", "", "other hosts reach this one at `IP` (default the only address of this machine)")
+	config := configFlag(cmd.Flags())
+	dataDir := cmd.Flags().String("data-dir", "", "the daemon's data directory is `DIR` (default as for lockfs mount)")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		ip, err := parseAddress(*address)
+		if err != nil {
+			return commandError("invite", err)
+		}
+		setup, err := daemon.ReadSetup(config(), *dataDir)
+		if err != nil {
+			return commandError("invite", err)
+		}
+		i := &inviter{dataDir: setup.DataDir, configFile: setup.ConfigFile, address: ip, notes: cmd.ErrOrStderr()}
+		return commandError("invite", i.run(cmd.Context(), cmd.OutOrStdout()))
+	}
+	return cmd
+}
+
+// An inviter is one run of `lockfs invite`.
+type inviter struct {
+	dataDir    string
+	configFile string     // empty: none was named or found
+	address    netip.Addr // zero: not given
+	notes      io.Writer
+	changes    changeList
+}
+
+// readyTimeout is how long invite waits for a daemon that has just started or taken over.
+const readyTimeout = 30 * time.Second
+
+func (i *inviter) run(ctx context.Context, out io.Writer) error {
+	if i.configFile != "" {
+		lock, err := lockSettings(i.configFile)
+		if err != nil {
+			return err
+		}
+		defer lock.Close()
+	}
+	m, err := i.awaitDaemon(ctx)
+	if err != nil {
+		return err
+	}
+	if err := checkCanInvite(m); err != nil {
+		return err
+	}
+	if i.mustOpenCluster(m) {
+		if m, err = i.openCluster(ctx, m); err != nil {
+			return err
+		}
+	}
+	line, err := invitation{
+		Cluster: m.Cluster, Secrets: m.Secrets, Hosts: m.Peers[:min(len(m.Peers), maxInvitingHosts)], Level: m.Level, Version: daemon.Version,
+	}.line()
+	if err == nil {
+		_, err = fmt.Fprintln(out, line)
+	}
+	return err
+}
+
+// awaitDaemon returns the answer of the daemon, once that is ready.
+func (i *inviter) awaitDaemon(ctx context.Context) (*daemon.Membership, error) {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	for {
+		m, err := askDaemon(i.dataDir)
+		switch {
+		case err != nil:
+			return nil, err
+		case m == nil:
+			return nil, &exit.Error{Path: i.dataDir, What: "no daemon answers there", Code: exit.Unavailable,
+				Do: "use sudo for the daemon of root; start it with systemctl enable --now lockfs, or give its --config or --data-dir"}
+		case m.WaitsFor == "":
+			return m, nil
+		case m.Cluster == "" || ctx.Err() != nil:
+			return nil, &exit.Error{What: "the daemon is not ready: " + m.WaitsFor, Code: exit.Unavailable}
+		}
+		time.Sleep(pollInterval)
+	}
+}
+
+// checkCanInvite returns an error if the cluster has no secret yet, and this host cannot give it
+// one on its own.
+func checkCanInvite(m *daemon.Membership) error {
+	switch {
+	case slices.Contains(m.Secrets, cert.OwnCertificates):
+		return &exit.Error{What: "this cluster is moving from its own certificates to a secret",
+			Do: "finish that first: the line certificates must be gone from the secret file", Code: exit.Refused}
+	case m.Secrets != nil:
+		return nil
+	case m.HasOwnCertificates:
+		return &exit.Error{What: "this cluster has certificates of its own, and no secret", Code: exit.Refused,
+			Do: `make a certificate for the new host with lockfs cert host, or see "Move to a secret" in the manual`}
+	case m.Tree.Hosts > 1:
+		return &exit.Error{What: "the hosts of this cluster have no secret, and a host with one could not talk to them", Code: exit.Refused,
+			Do: "stop all of them, give them the same --secret-file from lockfs keygen, and start them again"}
+	}
+	return nil
+}
+
+// mustOpenCluster reports whether the daemon needs other settings before it invites.
+func (i *inviter) mustOpenCluster(m *daemon.Membership) bool {
+	bind := ipOfSetting(m.Bind)
+	switch {
+	case m.Secrets == nil, i.address.IsValid() && i.address != bind:
+		return true
+	case len(m.Setup.Stored) > 0:
+		return m.Setup.Value("cluster-id") == "" // as after a restore
+	}
+	return bind.IsLoopback() && m.Tree.Hosts == 1 && !i.address.IsValid()
+}
+
+// openCluster gives the daemon a secret and an address that other hosts can reach. It returns the
+// answer of the daemon that has taken over.
+func (i *inviter) openCluster(ctx context.Context, m *daemon.Membership) (*daemon.Membership, error) {
+	switch {
+	case m.SetupError != "":
+		return nil, &exit.Error{What: "the daemon could not be reloaded: " + m.SetupError, Code: exit.Usage}
+	case m.Setup.ConfigFile == "":
+		return nil, &exit.Error{What: "the daemon has no configuration file, beside which its secret and address could be stored",
+			Do: "start it again with --config FILE, which may be empty, or with --secret-file and --bind", Code: exit.Usage}
+	}
+	settings := map[string]string{"cluster-id": m.Cluster, "secret-file": secretFileOf(m.Setup)}
+	bind, err := i.chooseBind(m.Setup)
+	if err != nil {
+		return nil, err
+	}
+	settings["bind"] = bind
+	ctx, stop := deferSignals(ctx)
+	defer stop()
+	if err := i.store(m.Setup, settings); err != nil {
+		return nil, i.changes.undo(err)
+	}
+	if _, err := daemon.Reload(i.dataDir); err != nil {
+		// else the next daemon may have the new settings
+		if now, _ := askDaemon(i.dataDir); now != nil && now.PID == m.PID {
+			err = i.changes.undo(err)
+		}
+		return nil, err
+	}
+	for _, report := range i.changes.reports {
+		output.Linef(i.notes, "lockfs: invite: %s", report)
+	}
+	if m, err = i.awaitDaemon(ctx); err != nil {
+		return nil, err
+	}
+	_, gossipPort, _ := net.SplitHostPort(m.Peers[0].Gossip)
+	output.Linef(i.notes, "lockfs: invite: reloaded the daemon: other hosts reach it at %s (TCP) and port %s (TCP and UDP)",
+		m.Peers[0].Address, gossipPort)
+	return m, nil
+}
+
+// chooseBind returns the value of the setting bind.
+func (i *inviter) chooseBind(s daemon.Setup) (string, error) {
+	if err := checkBind(s, i.address); err != nil {
+		return "", err
+	}
+	own, isGiven := s.Own["bind"]
+	switch {
+	case isGiven && ipOfSetting(own.Value).IsLoopback() && !i.address.IsValid():
+		return "", &exit.Error{Path: own.Source, What: "other machines cannot reach " + own.Value, Code: exit.Usage,
+			Do: "remove this setting; for a cluster on this machine alone give --address " + ipOfSetting(own.Value).String()}
+	case isGiven:
+		return own.Value, nil
+	case i.address.IsValid():
+		return i.address.String(), nil
+	case s.Stored["bind"] != "":
+		return s.Stored["bind"], nil
+	}
+	all, err := listLocalAddresses()
+	if err != nil {
+		return "", err
+	}
+	ip, err := chooseAddress(all)
+	return ip.String(), err
+}
+
+// store makes a secret unless its file exists, and stores the settings.
+func (i *inviter) store(s daemon.Setup, settings map[string]string) error {
+	secrets, err := readSecrets(s)
+	if err == nil && secrets == nil {
+		err = i.changes.writeFile("a new secret", secretFileOf(s), cert.Secrets{cert.NewSecret()}.FileText(), 0o600)
+	}
+	if err != nil {
+		return err
+	}
+	return storeSettings(&i.changes, s, settings)
+}

@@ -1,0 +1,322 @@
+package invite
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/cmd/internal/daemon"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/input"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+)
+
+// JoinCommand returns `lockfs join`. printHosts lists the hosts for the daemon with a data
+// directory.
+func JoinCommand(printHosts func(cmd *cobra.Command, dataDir string) error) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "join [FLAGS] [FILE]",
+		Short: "make this host a member of the cluster that has invited it",
+		Long: `join reads the line of lockfs invite from FILE or standard input. It checks that this host and the cluster reach each other,
+and stores the secret and the settings beside the daemon's configuration file. Then it enables and starts the service, waits
+until this host grants locks, and lists the hosts. If the host does not become a member, join takes its changes back. On a host
+that runs as a member already, it changes nothing.
+
+A host that has files or locks of its own, or belongs to another cluster, joins only with --reset.
+
+With --witness this host only votes and keeps the log, as the third voter beside two hosts. It mounts nothing.`,
+		Example: "  " + pipeExample + `
+  lockfs join --no-start --config /srv/lockfs.toml invitation`,
+		Annotations: map[string]string{"exit": `  0    this host is a member; with --no-start, its settings are stored
+  64   the command line or a setting is wrong
+  65   the invitation is missing or not valid, the cluster refuses this host, or the host needs --reset
+  66   FILE, the configuration file or the data directory cannot be used
+  69   the hosts cannot reach each other, a port is in use, or the service cannot be started
+  73   the settings cannot be stored
+  75   this machine does not have the address, or the daemon was not ready in time`},
+		Args: func(_ *cobra.Command, args []string) error {
+			if strings.Contains(strings.Join(args, " "), invitationPrefix+invitationFormat+":") {
+				return &exit.Error{Op: "join", What: "an invitation cannot be an argument, which other users can see",
+					Do: "give it on standard input or in a file", Code: exit.Usage}
+			}
+			if len(args) > 1 {
+				return exit.Usagef("join", "%q is one argument too many", args[1])
+			}
+			return nil
+		},
+	}
+	j, f := &joiner{}, cmd.Flags()
+	f.SortFlags = false
+	address := f.String("address", "", "other hosts reach this one at `IP` (default the address from which it reaches them)")
+	f.StringVar(&j.name, "name", "", "call this host `NAME` (default the name of the machine)")
+	f.BoolVar(&j.witness, "witness", false, "join as a witness, which votes and has no mount")
+	f.BoolVar(&j.reset, "reset", false, "give up this host's own tree or cluster; its data stays in the data directory as old-TIME")
+	f.BoolVar(&j.noStart, "no-start", false, "only check and store, for a daemon that systemd does not start")
+	f.DurationVar(&j.timeout, "timeout", time.Minute, "wait at most `DURATION` for the daemon")
+	config := configFlag(f)
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		j.notes = cmd.ErrOrStderr()
+		if j.address, err = parseAddress(*address); err == nil {
+			j.invitation, err = readInvitation(cmd, args)
+		}
+		if err == nil {
+			err = j.run(cmd.Context(), config())
+		}
+		if err != nil || j.running == nil {
+			return commandError("join", err)
+		}
+		return printHosts(cmd, j.setup.DataDir)
+	}
+	return cmd
+}
+
+// maxInput limits the text in which join looks for the invitation.
+const maxInput = 1 << 20
+
+// readInvitation reads the invitation from the file that is the argument, else from standard input.
+func readInvitation(cmd *cobra.Command, args []string) (v invitation, err error) {
+	source, in := "", cmd.InOrStdin()
+	if len(args) > 0 && args[0] != "-" {
+		if source, err = input.Path(args[0]); err != nil {
+			return v, exit.Usagef("join", "%q: %v", args[0], err)
+		}
+		file, err := os.Open(source)
+		if err != nil {
+			return v, &exit.Error{Path: source, What: errors.Unwrap(err).Error(), Code: exit.NoInput,
+				Do: "the argument is a file with the line of lockfs invite; without a file: " + pipeExample}
+		}
+		defer file.Close()
+		in = file
+	}
+	var text []byte
+	if file, isFile := in.(*os.File); isFile && term.IsTerminal(int(file.Fd())) {
+		fmt.Fprint(cmd.ErrOrStderr(), "Paste the line of lockfs invite: ")
+		text, err = bufio.NewReader(in).ReadBytes('\n')
+	} else {
+		text, err = io.ReadAll(io.LimitReader(in, maxInput))
+	}
+	if err != nil && !errors.Is(err, io.EOF) {
+		return v, &exit.Error{Path: source, What: err.Error(), Code: exit.NoInput}
+	}
+	if v, err = parseInvitation(text); err != nil {
+		return v, &exit.Error{Path: source, What: err.Error(), Code: exit.Refused}
+	}
+	return v, nil
+}
+
+// A joiner is one run of `lockfs join`.
+type joiner struct {
+	invitation invitation
+	address    netip.Addr // zero: not given
+	name       string     // empty: not given
+	witness    bool
+	reset      bool
+	noStart    bool
+	timeout    time.Duration
+	notes      io.Writer
+
+	setup   daemon.Setup
+	running *daemon.Membership // the daemon's last answer; nil: none runs
+	service serviceState       // before the changes
+	// the data directory belongs to a member of the inviting cluster, and stays
+	isMember bool
+	// it waits to join. It stays too, since the cluster may admit it at any moment
+	isWaiting bool
+	settings  map[string]string // to be stored
+	changes   changeList
+}
+
+func (j *joiner) run(ctx context.Context, config string) (err error) {
+	if j.setup, err = daemon.ReadSetup(config, ""); err != nil {
+		return err
+	}
+	if j.setup.ConfigFile == "" {
+		return &exit.Error{Path: daemon.PackagedConfig, What: "there is no such configuration file", Code: exit.NoInput,
+			Do: "install the package, or give the daemon's --config FILE, which may be empty"}
+	}
+	lock, err := lockSettings(j.setup.ConfigFile)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	// another command may have changed it before the lock
+	if j.setup, err = daemon.ReadSetup(config, ""); err != nil {
+		return err
+	}
+	if j.running, err = askDaemon(j.setup.DataDir); err != nil {
+		return err
+	}
+	if !j.runsAsMember() {
+		err = j.check(ctx)
+	}
+	// it may have joined during the checks, which then take it for another host
+	if j.isWaiting && j.running != nil {
+		if now, _ := askDaemon(j.setup.DataDir); now != nil {
+			j.running = now
+		}
+	}
+	switch {
+	case j.runsAsMember() && j.witness && !j.running.Witness:
+		return &exit.Error{What: "this host is a member of that cluster already, and no witness", Code: exit.Refused,
+			Do: "write witness = true into " + j.setup.ConfigFile + ", and restart the daemon"}
+	case j.runsAsMember():
+		j.note("this host is a member of that cluster already; nothing is changed")
+		return j.awaitReady(ctx, time.Time{})
+	case err != nil:
+		return err
+	}
+	ctx, stop := deferSignals(ctx)
+	defer stop()
+	return j.change(ctx)
+}
+
+// runsAsMember reports whether the running daemon is a member of the inviting cluster, with its secret
+// and at an address that the machine still has.
+func (j *joiner) runsAsMember() bool {
+	m := j.running
+	return m != nil && j.isOwnCluster(*m) && j.invitation.sharesSecret(m.Secrets) && !daemon.LacksAddress(m.Bind)
+}
+
+func (j *joiner) note(text string) { output.Linef(j.notes, "lockfs: join: %s", text) }
+
+// change makes all changes, or takes them back.
+func (j *joiner) change(ctx context.Context) error {
+	if err := j.store(); err != nil {
+		return j.changes.undo(err)
+	}
+	if j.noStart {
+		j.reportChanges()
+		command := "lockfs mount --config " + j.setup.ConfigFile
+		if !j.isWitness() {
+			command += " MOUNTPOINT"
+		}
+		j.note("start the daemon, and it joins: " + command)
+		return nil
+	}
+	started := time.Now()
+	if err := j.startService(); err != nil {
+		return j.changes.undo(err)
+	}
+	err := j.awaitReady(ctx, started)
+	if err != nil && !j.stopUnlessAdmitted() {
+		return j.changes.undo(err)
+	}
+	j.reportChanges()
+	if err != nil {
+		return withNote(err, "this host is a member and keeps its settings; see systemctl status lockfs")
+	}
+	return nil
+}
+
+func (j *joiner) reportChanges() {
+	for _, report := range j.changes.reports {
+		j.note(report)
+	}
+}
+
+// store stops the service, writes the files and moves the former data aside.
+func (j *joiner) store() error {
+	if j.service.isRunning {
+		if err := controlService("stop", "--job-mode=replace-irreversibly"); err != nil {
+			return err
+		}
+		j.running = nil
+		j.changes.add("", func() error { return controlService("start", "--no-block") })
+	}
+	// a damaged file is replaced
+	if secrets, _ := readSecrets(j.setup); !j.invitation.sharesSecret(secrets) {
+		if err := j.changes.writeFile("the secret", secretFileOf(j.setup), j.invitation.Secrets.FileText(), 0o600); err != nil {
+			return err
+		}
+	}
+	if err := storeSettings(&j.changes, j.setup, j.settings); err != nil || j.isMember || j.isWaiting {
+		return err
+	}
+	dir := j.setup.DataDir
+	former, err := storage.SetAside(dir)
+	if err != nil {
+		return &exit.Error{Path: dir, What: err.Error(), Code: exit.NoInput, Err: err}
+	}
+	report := ""
+	if former != "" {
+		report = "moved the former data to " + former
+	}
+	j.changes.add(report, func() error { return storage.PutBack(dir, former) })
+	return nil
+}
+
+// startService enables the service and starts it, without waiting for the daemon.
+func (j *joiner) startService() error {
+	if !j.service.isEnabled {
+		if err := controlService("enable"); err != nil {
+			return err
+		}
+		j.changes.add("enabled "+unit, func() error { return controlService("disable") })
+	}
+	// it fails for a unit that systemd has not loaded, which has no failure
+	_ = controlService("reset-failed")
+	if err := controlService("start", "--no-block"); err != nil {
+		return err
+	}
+	j.changes.add("started "+unit, func() error { return controlService("stop") })
+	return nil
+}
+
+// awaitReady waits until the daemon grants the locks of the inviting cluster. started is the time
+// at which join has started the service, or zero.
+func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, j.timeout)
+	defer cancel()
+	for said := ""; ; time.Sleep(pollInterval) {
+		waitsFor := "no daemon answers in " + j.setup.DataDir + "; the service must read " + j.setup.ConfigFile
+		j.running, _ = askDaemon(j.setup.DataDir) // an error comes from a daemon that ends
+		switch m := j.running; {
+		case m == nil && !started.IsZero():
+			if s, err := readService(); err == nil && s.hasFailed {
+				return serviceFailure(started)
+			}
+		case m == nil:
+		case m.Cluster != "" && m.Cluster != j.invitation.Cluster:
+			return &exit.Error{What: "the service does not read " + j.setup.ConfigFile, Do: "give its --config", Code: exit.Usage}
+		case m.WaitsFor == "":
+			return nil
+		default:
+			if waitsFor = m.WaitsFor; m.Refusal != "" && m.Refusal != said {
+				said = m.Refusal
+				j.note("waiting: " + said)
+			}
+		}
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			return &exit.Error{What: fmt.Sprintf("not ready after %v: %s", j.timeout, waitsFor), Code: exit.TryLater}
+		} else if ctx.Err() != nil {
+			return &exit.Error{What: "interrupted", Code: exit.TryLater}
+		}
+	}
+}
+
+// stopUnlessAdmitted reports whether the cluster has admitted this host. If it has not,
+// stopUnlessAdmitted stops the service, so that no admission can follow.
+func (j *joiner) stopUnlessAdmitted() bool {
+	if j.running != nil && j.running.Cluster == j.invitation.Cluster {
+		return true
+	}
+	if controlService("stop") != nil {
+		return false // the changeList reports it
+	}
+	id, _, err := storage.ReadStopped(j.setup.DataDir)
+	if err != nil || id.Cluster != j.invitation.Cluster {
+		return false
+	}
+	_ = controlService("start", "--no-block") // the caller refers to the status of the service
+	return true
+}

@@ -1,0 +1,185 @@
+package invite
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/lockfs/lockfs/cluster"
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/cmd/internal/daemon"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+)
+
+// check returns an error if this host cannot join, as far as that shows before a daemon starts. It
+// changes nothing on this host, and sets service, settings, isMember and isWaiting.
+func (j *joiner) check(ctx context.Context) error {
+	if err := j.checkService(); err != nil {
+		return err
+	}
+	if err := j.chooseSettings(); err != nil {
+		return err
+	}
+	self, err := j.checkData()
+	if err != nil {
+		return err
+	}
+	plan := daemon.JoinPlan{Settings: j.settings, Secrets: j.invitation.Secrets, Peers: j.invitation.Hosts, Returner: self, PID: j.service.pid}
+	err = j.setup.CheckJoin(ctx, plan)
+	if j.reset && (errors.Is(err, cluster.ErrRemoved) || errors.Is(err, cluster.ErrCopied)) {
+		plan.Returner = cluster.Returner{}
+		err = j.setup.CheckJoin(ctx, plan)
+	}
+	if j.isMember = plan.Returner.ID != ""; j.isMember && j.reset && err == nil {
+		return &exit.Error{What: "--reset makes a new host of this one, and the cluster still has it as a member", Code: exit.Refused,
+			Do: "to go on with its present data, omit --reset; if this machine is a copy of that member, start the original and try again; " +
+				"only if it is the member itself, remove it with lockfs leave NAME on another host first"}
+	}
+	return err
+}
+
+// isOwnCluster reports whether the invitation is for the cluster of this host. That is not so for
+// a host that is alone and is invited from another address: its machine was made from an image in
+// which the inviting cluster began.
+func (j *joiner) isOwnCluster(own daemon.Membership) bool {
+	inviter := j.invitation.Hosts[0]
+	isOwnInvitation := own.Tree.Names[inviter.Address] != "" || len(own.Peers) > 0 && own.Peers[0] == inviter
+	return own.Cluster == j.invitation.Cluster && (own.Tree.Hosts > 1 || isOwnInvitation)
+}
+
+// checkService returns an error unless join can stop and start the daemon, or need not.
+func (j *joiner) checkService() (err error) {
+	if !j.noStart {
+		if j.service, err = readService(); err != nil {
+			return err
+		}
+	}
+	switch m := j.running; {
+	case m != nil && m.PID != j.service.pid:
+		return &exit.Error{What: fmt.Sprintf("a daemon that join cannot stop uses %s (pid %d)", j.setup.DataDir, m.PID),
+			Do: "stop it first; if /etc/fstab or a script starts the daemon, then give --no-start", Code: exit.Unavailable}
+	case m == nil && j.service.pid != 0 && !daemon.LacksAddress(j.setup.Value("bind")): // else it waits for that address
+		return &exit.Error{What: unit + " runs, but does not answer in " + j.setup.DataDir, Do: "give its --config, or stop it first",
+			Code: exit.Unavailable}
+	case j.noStart, j.isWitness():
+		return nil
+	}
+	// This host may get a vote as soon as it joins. If it then failed to mount and ended, a cluster
+	// that had only one host would lose its majority.
+	device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
+	if err != nil {
+		return &exit.Error{What: "this machine cannot mount: " + err.Error(), Do: "run modprobe fuse, give the device to its container, or join with --witness",
+			Code: exit.Unavailable, Err: err}
+	}
+	return device.Close()
+}
+
+// chooseSettings sets the settings to be stored. It returns an error if those of the operator are
+// in the way.
+func (j *joiner) chooseSettings() error {
+	s, v := j.setup, j.invitation
+	var join []string
+	for _, h := range v.Hosts {
+		join = append(join, h.Gossip)
+	}
+	j.settings = map[string]string{"cluster-id": v.Cluster, "join": strings.Join(join, ","), "secret-file": secretFileOf(s)}
+	if j.name != "" {
+		j.settings["name"] = j.name
+	}
+	if j.witness || s.Stored["witness"] != "" && s.Own["witness"].Value == "" {
+		j.settings["witness"] = strconv.FormatBool(j.isWitness())
+	}
+	for _, key := range []string{"cluster-id", "name", "witness"} {
+		if own, isGiven := s.Own[key]; isGiven && j.settings[key] != "" && own.Value != j.settings[key] {
+			return &exit.Error{Path: own.Source, What: fmt.Sprintf("this setting is %s, and join needs %s", own.Value, j.settings[key]),
+				Do: "remove the setting", Code: exit.Usage}
+		}
+	}
+	if own, isGiven := s.Own["join"]; isGiven && own.Value != j.settings["join"] {
+		j.note(fmt.Sprintf("%s takes precedence over the hosts of the invitation; remove the setting unless it leads to that cluster", own.Source))
+	}
+	if own, isGiven := s.Own["secret-file"]; isGiven {
+		if secrets, err := readSecrets(s); err != nil {
+			return err
+		} else if secrets != nil && !v.sharesSecret(secrets) {
+			return &exit.Error{Path: own.Source, What: own.Value + " has another secret than the invitation",
+				Do: "if the inviting host was installed anew, invite it from this one instead; to change the cluster, remove this setting", Code: exit.Refused}
+		}
+	}
+	return j.chooseBind()
+}
+
+// isWitness reports whether this host is going to be a witness. With --reset, the choice that an
+// earlier join has stored does not count.
+func (j *joiner) isWitness() bool {
+	if j.reset {
+		return j.witness || j.setup.Own["witness"].Value == "true"
+	}
+	return j.witness || j.setup.Value("witness") == "true"
+}
+
+// chooseBind sets the setting bind. A member keeps its address, if the machine still has it.
+func (j *joiner) chooseBind() (err error) {
+	s, ip := j.setup, j.address
+	if err := checkBind(s, ip); err != nil {
+		return err
+	}
+	if ip.IsValid() && daemon.LacksAddress(ip.String()) {
+		return &exit.Error{Path: "--address " + ip.String(), What: "this machine has no such address", Do: "give one of its own", Code: exit.TryLater}
+	}
+	_, isGiven := s.Own["bind"]
+	if isGiven || !ip.IsValid() && s.Stored["bind"] != "" && s.Stored["cluster-id"] == j.invitation.Cluster && !daemon.LacksAddress(s.Stored["bind"]) {
+		return nil
+	}
+	if !ip.IsValid() {
+		ip, err = findAddressTowards(j.invitation.Hosts)
+	}
+	j.settings["bind"] = ip.String()
+	return err
+}
+
+// checkData returns an error if joining would give up a tree or a cluster without --reset. It
+// returns this host if its data directory belongs to the inviting cluster.
+func (j *joiner) checkData() (self cluster.Returner, err error) {
+	dir := j.setup.DataDir
+	var own daemon.Membership
+	if j.running != nil {
+		own = *j.running
+	} else if id, view, err := storage.ReadStopped(dir); err == nil {
+		own = daemon.Membership{Cluster: id.Cluster, HostID: id.Host, Tree: daemon.DescribeTree(view)}
+		if id.Joined { // its log may have been in memory
+			own.Tree.Hosts = max(own.Tree.Hosts, 2)
+		}
+	} else if !j.reset || errors.Is(err, storage.ErrInUse) || errors.Is(err, os.ErrPermission) {
+		return self, &exit.Error{Path: dir, What: err.Error(), Code: exit.NoInput, Err: err}
+	}
+	j.isWaiting = own.Cluster == "" && own.HostID != ""
+	const withReset = "give --reset, which keeps the old data in the data directory as old-TIME"
+	inviter := own.Tree.Names[j.invitation.Hosts[0].Address]
+	switch named := j.setup.Value("cluster-id"); {
+	case j.isOwnCluster(own):
+		if self.ID = own.HostID; len(own.Peers) > 0 {
+			self.Address = own.Peers[0].Address
+		}
+	case j.reset:
+	case own.Tree.Hosts > 1 && inviter != "":
+		return self, &exit.Error{Code: exit.Refused,
+			What: fmt.Sprintf("the invitation is for another cluster, but comes from the address of %s, a host of this one", inviter),
+			Do: fmt.Sprintf("if %s has lost its data, run lockfs leave --force %[1]s here, and let it join this cluster with --reset; "+
+				"to give this cluster up instead, as after a restore, %s", inviter, withReset)}
+	case own.Tree.Hosts > 1 || !slices.Contains([]string{"", j.invitation.Cluster}, named):
+		return self, &exit.Error{What: fmt.Sprintf("this host belongs to the cluster %s, and the invitation is for %s", cmp.Or(own.Cluster, named),
+			j.invitation.Cluster), Do: "to move it, run lockfs leave if that cluster has other hosts, and " + withReset, Code: exit.Refused}
+	case own.Tree.Files > 0 || own.Tree.Locks > 0:
+		return self, &exit.Error{Code: exit.Refused,
+			What: fmt.Sprintf("this host has a tree of its own (files and directories: %d, locks: %d), and two trees never merge",
+				own.Tree.Files, own.Tree.Locks),
+			Do: "to keep that tree, run lockfs invite here and lockfs join on the other host; to give it up, " + withReset}
+	}
+	return self, nil
+}

@@ -1,0 +1,115 @@
+package run
+
+import (
+	"os"
+	"os/signal"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+)
+
+// runCommand takes the lock and runs argv under it.
+func (o *options) runCommand(path string, argv []string) error {
+	acquire := o.acquireLock
+	switch {
+	case o.oncePer != 0:
+		return o.runOncePer(path, argv)
+	case o.unlock:
+		return executeUnlocked(path, argv)
+	case o.byteRange.isWanted:
+		acquire = o.acquireRange
+	case o.slots > 0:
+		acquire = o.acquireSlot
+	case o.reentrant:
+		permitNestedRuns()
+		acquire = o.joinOrAcquireLock
+	}
+	h, err := acquire(path)
+	if err != nil {
+		return err
+	}
+	if h.isJoined && isDirectory(h.fd) {
+		return &exit.Error{Op: "run", Path: path, What: "the lock to join is held by a descriptor of the directory, which does not report its loss",
+			Do: "take it with lockfs run DIR CMD instead", Code: exit.Refused}
+	}
+	binary, err := findProgram(argv[0]) // only now: the holder before may have installed it
+	if err != nil {
+		o.undoPersistence(h)
+		return err
+	}
+	return o.execute(h, binary, argv)
+}
+
+// execute runs the command under a lock.
+func (o *options) execute(h heldLock, binary string, argv []string) error {
+	if o.verbose {
+		output.Linef(os.Stderr, "lockfs: run: executing %s", argv[0])
+	}
+	env := commandEnvironment(h, !o.closeInChild)
+	if o.noFork {
+		signal.Stop(o.signals)
+	}
+	if o.isCancelled() {
+		o.undoPersistence(h)
+		return errCancelled
+	}
+	if o.noFork {
+		defer o.undoPersistence(h) // exec returns only if it fails
+		if _, err := unix.FcntlInt(uintptr(h.fd), unix.F_SETFD, 0); err != nil {
+			return exit.Of("run", h.path, err)
+		}
+		return replaceProcess(binary, argv, env)
+	}
+	job := &supervise.Job{
+		Binary: binary, Argv: argv, Env: env, Path: h.path, FD: h.fd, ClosesFD: o.closeInChild, IsJoined: h.isJoined,
+		EndsChildren: o.endsChildren, OnLoss: o.onLoss, OnBlocking: o.onBlocking, Grace: supervise.DefaultGrace,
+	}
+	if o.hasGrace {
+		job.Grace = o.grace
+	}
+	isStarted, err := supervise.Run(job, h, o.signals)
+	if !isStarted {
+		o.undoPersistence(h)
+	}
+	return err
+}
+
+// replaceProcess executes a program in place of this one. It returns only if that fails.
+func replaceProcess(binary string, argv, env []string) error {
+	return supervise.NotExecuted(argv[0], supervise.ExecuteFile(binary, argv, func(binary string, argv []string) error {
+		return syscall.Exec(binary, argv, env)
+	}))
+}
+
+// commandEnvironment returns the environment of CMD: that of this process with the variables
+// LOCKFS_… of the lock. Variables of an outer run are removed.
+func commandEnvironment(h heldLock, inherits bool) []string {
+	env := slices.DeleteFunc(os.Environ(), func(s string) bool {
+		name, _, _ := strings.Cut(s, "=")
+		return slices.Contains([]string{"LOCKFS_PATH", "LOCKFS_TOKEN", "LOCKFS_MODE", "LOCKFS_FD", "LOCKFS_SLOT", runsVariable}, name)
+	})
+	env = append(env, "LOCKFS_PATH="+h.path, "LOCKFS_TOKEN="+strconv.FormatUint(h.token, 10), "LOCKFS_MODE="+h.mode.String())
+	env = append(env, runsVariable+"="+enclosingRunsWith(h.fd))
+	if inherits {
+		env = append(env, "LOCKFS_FD="+strconv.Itoa(h.fd))
+	}
+	if h.slot != 0 {
+		env = append(env, "LOCKFS_SLOT="+strconv.Itoa(h.slot))
+	}
+	return env
+}
+
+// shellPath returns the shell for -c.
+func shellPath() string {
+	if s := os.Getenv("SHELL"); s != "" {
+		return s
+	}
+	return "/bin/sh"
+}

@@ -1,0 +1,69 @@
+package run
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+)
+
+// runsVariable names the runs that enclose a command, as words PID:FD. With it a nested run finds a
+// lock whose descriptor it has not inherited: after -o, or below a program that closes descriptors,
+// as Python's subprocess does.
+const runsVariable = "LOCKFS_RUNS"
+
+// enclosingRunsWith returns the value of runsVariable for the command of this run, whose lock has
+// the descriptor fd.
+func enclosingRunsWith(fd int) string {
+	return strings.TrimSpace(fmt.Sprintf("%s %d:%d", os.Getenv(runsVariable), os.Getpid(), fd))
+}
+
+// permitNestedRuns lets the descendants of this process copy its descriptors where the kernel's
+// module Yama would forbid that. The other rules of ptrace(2) still apply.
+func permitNestedRuns() {
+	_ = unix.Prctl(unix.PR_SET_PTRACER, uintptr(os.Getpid()), 0, 0, 0) // EINVAL without Yama
+}
+
+// copyEnclosingDescriptors returns copies of the descriptors of the enclosing runs, as far as the
+// kernel permits them. Only ancestors count: a daemon that a command has started keeps the
+// variable, but is no part of that command.
+func copyEnclosingDescriptors() (copies []int) {
+	ancestors := findAncestors()
+	for word := range strings.FieldsSeq(os.Getenv(runsVariable)) {
+		var pid, fd int
+		if _, err := fmt.Sscanf(word, "%d:%d", &pid, &fd); err != nil || !slices.Contains(ancestors, pid) {
+			continue
+		}
+		process, err := unix.PidfdOpen(pid, 0)
+		if err != nil {
+			continue
+		}
+		if c, err := unix.PidfdGetfd(process, fd, 0); err == nil {
+			copies = append(copies, c)
+		}
+		unix.Close(process)
+	}
+	return copies
+}
+
+// findAncestors returns the parent of this process, its parent, and so on. A run does not count as
+// the ancestor of a process that has become its child only because the real parent has ended.
+func findAncestors() (pids []int) {
+	for child, pid := os.Getpid(), os.Getppid(); pid > 0 && !slices.Contains(pids, pid) && !supervise.IsReparented(child, pid); {
+		pids, child = append(pids, pid), pid
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		if err != nil {
+			break
+		}
+		var state string
+		if _, err := fmt.Sscan(string(stat[bytes.LastIndexByte(stat, ')')+1:]), &state, &pid); err != nil {
+			break
+		}
+	}
+	return pids
+}

@@ -1,0 +1,136 @@
+package run
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/run/internal/period"
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// options are the parsed flags of `lockfs run`.
+type options struct {
+	commandName string // for messages: run, or the command that calls JoinOrLock
+
+	mode        queue.Mode
+	hasModeFlag bool // -m was given
+	unlock      bool
+	waiting     WaitFlags
+	request     RequestFlags
+	ttl         time.Duration
+	slots       int // --slots; 0 if it is not given
+
+	oncePer       period.Period // 0 if --once-per is not given
+	isQuietIfBusy bool          // the caller reports a lock that is not granted
+
+	reentrant bool
+	byteRange byteRange
+
+	closeInChild bool // -o
+	endsChildren bool
+	noFork       bool     // -F
+	shell        []string // command line for -c, else nil
+	verbose      bool
+	quiet        bool
+
+	onLoss     unix.Signal // 0: ignore
+	grace      time.Duration
+	hasGrace   bool // --grace was given
+	onBlocking unix.Signal
+
+	cancellation
+}
+
+// setShellCommand sets the string that the shell executes.
+func (o *options) setShellCommand(command string) {
+	o.shell = []string{shellPath(), "-c", command}
+}
+
+// parseArguments checks the flags and returns the command line of CMD: the arguments after PATH, or
+// the shell with the string of -c. It returns nil if args[0] is the number of a descriptor.
+func (o *options) parseArguments(args []string) ([]string, error) {
+	if err := o.checkPersistence(); err != nil {
+		return nil, err
+	}
+	rest := args[1:]
+	if len(rest) > 0 && (rest[0] == "-c" || rest[0] == "--command") {
+		if len(rest) != 2 {
+			return nil, exit.Usagef("run", "-c requires exactly one command argument")
+		}
+		o.setShellCommand(rest[1])
+		rest = nil
+	}
+	if len(rest) > 0 && rest[0] == "--" {
+		rest = rest[1:]
+	}
+	if err := o.checkOncePer(o.shell != nil || len(rest) > 0); err != nil {
+		return nil, err
+	}
+	_, err := strconv.Atoi(strings.TrimSpace(args[0]))
+	isNumber := err == nil
+	switch {
+	case o.shell != nil && len(rest) > 0:
+		return nil, exit.Usagef("run", "give either -c or CMD, not both")
+	case o.closeInChild && o.noFork:
+		return nil, exit.Usagef("run", "the --no-fork and --close options are incompatible")
+	case o.noFork && o.onBlocking != 0:
+		return nil, exit.Usagef("run", "--no-fork leaves no process that could send the signal of --on-blocking: omit one of them")
+	case o.endsChildren && (o.noFork || o.unlock):
+		return nil, exit.Usagef("run", "--no-fork and -u leave no process that could do --end-children: omit one of them")
+	case o.slots > 0 && (o.requestedMode() != queue.EX || o.unlock || o.request.Bits()&flagsRefusedForSlots != 0):
+		return nil, exit.Usagef("run", "a slot is always locked in EX: omit other modes, -u, --expedite, --altpr and --altcw")
+	case o.slots > 0 && o.shell == nil && len(rest) == 0:
+		return nil, exit.Usagef("run", "CMD is missing")
+	case o.reentrant && o.slots > 0:
+		return nil, exit.Usagef("run", "a slot cannot be joined: omit --reentrant or --slots")
+	case o.reentrant && o.shell == nil && len(rest) == 0:
+		return nil, exit.Usagef("run", "--reentrant needs PATH and CMD")
+	case o.byteRange.isWanted && !o.suitsByteRange():
+		return nil, exit.Usagef("run", "--fcntl, --start and --length go only with the options of flock(1), --on-loss, --grace and --end-children")
+	case o.grace < 0 || o.ttl < 0:
+		return nil, exit.Usagef("run", "--grace and --ttl must not be negative")
+	case o.shell != nil:
+		return o.shell, nil
+	case len(rest) > 0:
+		return rest, nil
+	case !isNumber:
+		return nil, exit.Usagef("run", "CMD is missing, and %q is not the number of a descriptor", args[0])
+	}
+	return nil, nil
+}
+
+// requestedMode returns the mode to request, by default EX.
+func (o *options) requestedMode() queue.Mode {
+	if o.mode == queue.None {
+		return queue.EX
+	}
+	return o.mode
+}
+
+// lockRequest returns the request for the lock.
+func (o *options) lockRequest() ioc.Request {
+	r := ioc.Request{Mode: uint32(o.requestedMode()), Flags: o.request.Bits(), Wait: o.waiting.left(), TTL: o.ttl}
+	if o.waiting.NoWait {
+		r.Flags, r.Wait = r.Flags|ioc.NoQueue, 0
+	}
+	return r
+}
+
+// setMode sets the mode. Of -s, -x and -u the last one counts, as in flock(1). Beside -m a second,
+// different mode is refused.
+func (o *options) setMode(m queue.Mode) error {
+	if o.hasModeFlag && o.mode != queue.None && o.mode != m {
+		return fmt.Errorf("the mode is already %v", o.mode)
+	}
+	o.mode, o.unlock = m, o.unlock && o.hasModeFlag
+	return nil
+}
+
+// flagsRefusedForSlots are the request flags that apply to other modes than EX.
+const flagsRefusedForSlots = ioc.Expedite | ioc.AltPR | ioc.AltCW

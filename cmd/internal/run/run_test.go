@@ -1,0 +1,188 @@
+package run
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+func TestParseWait(t *testing.T) {
+	for s, want := range map[string]time.Duration{
+		"0": 0, "5": 5 * time.Second, "0.25": 250 * time.Millisecond, "1e3": 1000 * time.Second, "5s": 5 * time.Second, "2m": 2 * time.Minute,
+	} {
+		if d, err := parseWait(s); err != nil || d != want {
+			t.Errorf("%s: %v, %v", s, d, err)
+		}
+	}
+	for _, s := range []string{"", "soon", "-1", "-5s", "NaN", "Inf", "1e300", "99999999999h"} {
+		if d, err := parseWait(s); err == nil {
+			t.Errorf("%q: %v", s, d)
+		}
+	}
+}
+
+func FuzzParseWait(f *testing.F) {
+	for _, s := range []string{"5", "0.5", "5s", "1e9", "0x10", "-0", "9223372036"} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, s string) {
+		if d, err := parseWait(s); err == nil && d < 0 {
+			t.Errorf("%q: %v", s, d)
+		}
+	})
+}
+
+func TestCommandLine(t *testing.T) {
+	for _, c := range []struct {
+		args  string
+		argv  string
+		mode  queue.Mode
+		never bool
+		fails bool
+	}{
+		{args: "/l/a true x -n", argv: "true x -n", mode: queue.EX},
+		{args: "-s /l/a -- true", argv: "true", mode: queue.PR},
+		{args: "-m cw -n /l/a true", argv: "true", mode: queue.CW, never: true},
+		{args: "-w 0 /l/a true", argv: "true", mode: queue.EX, never: true},
+		{args: "-xn -E 7 /l/a true", argv: "true", mode: queue.EX, never: true},
+		{args: "-x -m ex /l/a true", argv: "true", mode: queue.EX},
+		{args: "/l/a -c true", argv: "SHELL -c true", mode: queue.EX},
+		{args: "-c true /l/a", argv: "SHELL -c true", mode: queue.EX},
+		{args: "--command= /l/a", argv: "SHELL -c ", mode: queue.EX},
+		{args: "-m pr 9", mode: queue.PR},
+		{args: "-u 9", mode: queue.EX},
+		{args: "-s -x /l/a true", argv: "true", mode: queue.EX},
+		{args: "-e --sh /l/a true", argv: "true", mode: queue.PR},
+		{args: "-en /l/a true", argv: "true", mode: queue.EX, never: true},
+		{args: "--nonblocking --time 5 /l/a true", argv: "true", mode: queue.EX, never: true},
+		{args: "-w 0 -w 5 /l/a true", argv: "true", mode: queue.EX},
+		{args: "--no /l/a true", fails: true},
+		{args: "-s -m ex /l/a true", fails: true},
+		{args: "-m cw -x /l/a true", fails: true},
+		{args: "--start 1K --ttl 1s /l/a true", fails: true},
+		{args: "/l/a -c true more", fails: true},
+		{args: "-c true /l/a more", fails: true},
+		{args: "-F --on-blocking USR1 /l/a true", fails: true},
+		{args: "--ttl -1s /l/a true", fails: true},
+		{args: "/l/a", fails: true},
+		{args: "--slots 3 /l/d -- true", argv: "true", mode: queue.EX},
+		{args: "--slots 3 -x -w 0 /l/d -c true", argv: "SHELL -c true", mode: queue.EX, never: true},
+		{args: "--slots 3 -m pw /l/d true", fails: true},
+		{args: "--slots 3 --altpr /l/d true", fails: true},
+		{args: "--slots 3 9", fails: true},
+		{args: "--slots 3 -u 9", fails: true},
+	} {
+		t.Setenv("SHELL", "SHELL")
+		cmd, o := newCommand()
+		err := cmd.ParseFlags(strings.Fields(c.args))
+		var argv []string
+		if err == nil {
+			argv, err = o.parseArguments(cmd.Flags().Args())
+		}
+		if (err != nil) != c.fails {
+			t.Errorf("%s: %v", c.args, err)
+			continue
+		}
+		if err == nil && (strings.Join(argv, " ") != c.argv || o.requestedMode() != c.mode || o.waiting.NoWait != c.never) {
+			t.Errorf("%s: %q, %v, never %v", c.args, argv, o.requestedMode(), o.waiting.NoWait)
+		}
+	}
+}
+
+// fakeEvents are the events of a lock that only this test can lose.
+func TestEnvironment(t *testing.T) {
+	for _, s := range os.Environ() {
+		// variables of the caller
+		if name, _, _ := strings.Cut(s, "="); strings.HasPrefix(name, "LOCKFS_") {
+			t.Setenv(name, "")
+			os.Unsetenv(name)
+		}
+	}
+	t.Setenv("LOCKFS_TOKEN", "of an outer run")
+	t.Setenv("LOCKFS_FD", "99")
+	t.Setenv("LOCKFS_RUNS", "12:99")
+	h := heldLock{fd: 5, path: "/l/a", mode: queue.PR, token: 7}
+	always := fmt.Sprintf("LOCKFS_PATH=/l/a LOCKFS_TOKEN=7 LOCKFS_MODE=PR LOCKFS_RUNS=12:99 %d:5", os.Getpid())
+	for _, c := range []struct {
+		inherits bool
+		want     string
+	}{{true, always + " LOCKFS_FD=5"}, {false, always}} {
+		var ours []string
+		for _, s := range commandEnvironment(h, c.inherits) {
+			if strings.HasPrefix(s, "LOCKFS_") {
+				ours = append(ours, s)
+			}
+		}
+		if got := strings.Join(ours, " "); got != c.want {
+			t.Errorf("got %q", got)
+		}
+	}
+}
+
+func TestConflict(t *testing.T) {
+	for _, c := range []struct {
+		w    WaitFlags
+		err  error
+		code int
+	}{
+		{WaitFlags{NoWait: true, ConflictCode: 1}, unix.EAGAIN, 1},
+		{WaitFlags{ConflictCode: 1}, unix.ETIMEDOUT, 1},
+		{WaitFlags{ConflictCode: 9}, unix.ETIMEDOUT, 9},
+		{WaitFlags{ConflictCode: 9}, unix.EDEADLK, exit.Refused},
+		{WaitFlags{ConflictCode: 1}, unix.EIO, exit.Lost},
+	} {
+		err := c.w.Error("run", "/l/a", c.err)
+		if exit.Code(err) != c.code {
+			t.Errorf("%+v, %v: %v", c.w, c.err, err)
+		}
+		if c.w.NoWait && !errors.As(err, new(exit.Status)) {
+			t.Errorf("a try says %v", err)
+		}
+	}
+}
+
+func TestManualHasEveryOptionAndVariable(t *testing.T) {
+	page, err := os.ReadFile("../../run/README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	check := func(name string) {
+		if !regexp.MustCompile("`" + name + "[` ]").Match(page) {
+			t.Errorf("README.md does not have %s", name)
+		}
+	}
+	cmd, _ := newCommand()
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			check("--" + f.Name)
+		}
+	})
+	for _, variable := range commandEnvironment(heldLock{slot: 1}, true) {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "LOCKFS_") && os.Getenv(name) == "" {
+			check(name)
+		}
+	}
+}
+
+func TestParseSignal(t *testing.T) {
+	for _, s := range []string{"USR1", "SIGUSR1", "usr1", "10"} {
+		if sig, ok := parseSignal(s); !ok || sig != unix.SIGUSR1 {
+			t.Errorf("%s: %v, %v", s, sig, ok)
+		}
+	}
+	for _, s := range []string{"", "0", "65", "-1", "NOSUCH"} {
+		if sig, ok := parseSignal(s); ok {
+			t.Errorf("%s: %v", s, sig)
+		}
+	}
+}

@@ -1,0 +1,143 @@
+package sim
+
+import (
+	"fmt"
+	"os"
+	"reflect"
+	"strconv"
+	"testing"
+)
+
+// seeds is the number of seeds that a plain `go test` runs.
+const seeds = 150
+
+func TestSim(t *testing.T) {
+	if one := os.Getenv("LOCKFS_SIM_SEED"); one != "" {
+		seed, err := strconv.ParseUint(one, 10, 64)
+		if err != nil {
+			t.Fatalf("LOCKFS_SIM_SEED: %v", err)
+		}
+		runSeed(t, seed, true)
+		return
+	}
+	n := uint64(seeds)
+	if testing.Short() {
+		n /= 3
+	}
+	if many := os.Getenv("LOCKFS_SIM_SEEDS"); many != "" {
+		var err error
+		if n, err = strconv.ParseUint(many, 10, 64); err != nil {
+			t.Fatalf("LOCKFS_SIM_SEEDS: %v", err)
+		}
+	}
+	var total counts
+	var first uint64
+	if from := os.Getenv("LOCKFS_SIM_FROM"); from != "" {
+		first, _ = strconv.ParseUint(from, 10, 64)
+	}
+	for seed := first; seed < first+n; seed++ {
+		if os.Getenv("LOCKFS_SIM_PROGRESS") != "" {
+			fmt.Fprintln(os.Stderr, "seed", seed)
+		}
+		s := runSeed(t, seed, false)
+		if t.Failed() {
+			return
+		}
+		total.add(&s.counts)
+	}
+	t.Logf("%d seeds: %s", n, total.String())
+	if n >= seeds {
+		total.requireAll(t)
+	}
+}
+
+func runSeed(t *testing.T, seed uint64, verbose bool) *sim {
+	s := newSim(seed)
+	s.verbose = verbose
+	defer func() {
+		if p := recover(); p != nil {
+			failed, ok := p.(failure)
+			if !ok {
+				s.printTrace(t)
+				t.Logf("seed %d: panic at %s; LOCKFS_SIM_SEED=%d shows all", seed, s.formatTime(), seed)
+				panic(p)
+			}
+			s.printTrace(t)
+			t.Errorf("seed %d, at %s: %s\nrun it again: LOCKFS_SIM_SEED=%d go test ./lockd/internal/sim -run TestSim -v",
+				seed, s.formatTime(), failed, seed)
+		}
+	}()
+	s.run()
+	return s
+}
+
+// failure is the panic value of a broken invariant.
+type failure string
+
+func (s *sim) failf(format string, args ...any) { panic(failure(fmt.Sprintf(format, args...))) }
+
+// printTrace logs the last events.
+func (s *sim) printTrace(t *testing.T) {
+	if s.verbose {
+		return
+	}
+	for i := range len(s.trace) {
+		if line := s.trace[(s.traceNext+i)%len(s.trace)]; line != "" {
+			t.Log(line)
+		}
+	}
+}
+
+func (s *sim) formatTime() string { return fmt.Sprintf("%.6fs", float64(s.now)/1e9) }
+
+func (s *sim) tracef(format string, args ...any) {
+	line := s.formatTime() + " " + fmt.Sprintf(format, args...)
+	if s.verbose {
+		fmt.Println(line)
+		return
+	}
+	s.trace[s.traceNext%len(s.trace)] = line
+	s.traceNext = (s.traceNext + 1) % len(s.trace)
+}
+
+// counts are the numbers of events of each kind.
+type counts struct {
+	Events, Entries, Grants, Cached, Waits, Refused, Lost, Deadlocks, Cancels, Commits, GivenUp, Removals, Moves, Replaced int
+	SharedUnlinked, KeptUnlinked, MadeAgain, Removable, Links, LinkRemovals                                                int
+
+	Left, LeftLate, Adopted int // persistent locks
+
+	// what users but root had is summed over the checks
+	OverQuota, UserBytes, UserRanges, UserLocks int
+
+	Fenced, FenceChanges, Kills, LeftToExpire int
+
+	Crashes, Forgotten, Partitions, Pauses, LeaderPauses, LogsHeld, LeasesLost, Elections, Survived, Stale, Snapshots, TakeOvers int
+	Upgrades, Raises                                                                                                             int
+	Renewals, Expired, Delays, Digests, Suspicions, Verdicts, SelfDeadlocks                                                      int
+
+	Batches, RelayedLeases, Referrals, SilentRelays, CutOffRelays, LaggingRelays, SlowRelays, FeedGaps int
+}
+
+func (c *counts) add(d *counts) {
+	to, from := reflect.ValueOf(c).Elem(), reflect.ValueOf(d).Elem()
+	for i := range to.NumField() {
+		to.Field(i).SetInt(to.Field(i).Int() + from.Field(i).Int())
+	}
+}
+
+// requireAll fails the test for each kind of event that never happened, because the simulation then
+// tests less than it should.
+func (c *counts) requireAll(t *testing.T) {
+	v := reflect.ValueOf(c).Elem()
+	for i := range v.NumField() {
+		if v.Field(i).Int() == 0 {
+			t.Errorf("%s: none", v.Type().Field(i).Name)
+		}
+	}
+	if c.Events < 500_000 {
+		t.Errorf("only %d steps", c.Events)
+	}
+}
+
+func (c *counts) String() string { return fmt.Sprintf("%+v", *c) }
