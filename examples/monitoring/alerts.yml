@@ -1,4 +1,4 @@
-# Alert rules for lockfs. README.md says how to use them, and which ones to adapt.
+# Alert rules for lockfs. lockfs help monitoring says how to use them, and which ones to adapt.
 groups:
   - name: lockfs
     rules:
@@ -12,7 +12,8 @@ groups:
           description: >-
             The daemon or its machine is down, or the network is cut. Files that it has locked stay locked until its session ends.
             Without a majority of the voting hosts no lock is granted. Start the daemon. If the host is gone for good, run lockfs
-            leave NAME on another one. See the page Failures of the manual.
+            leave NAME on another one.
+            See the page Before production of the manual.
 
       - alert: LockfsNoLeader
         expr: max by (job) (lockfs_leader_known) == 0
@@ -23,7 +24,8 @@ groups:
           summary: 'The cluster {{ $labels.job }} has no leader'
           description: >-
             A majority of the voting hosts is down or cut off. No lock is granted, and held locks are lost when the sessions end.
-            Start the hosts that lockfs hosts shows as failed. See the page Failures of the manual.
+            Start the hosts that lockfs hosts shows as failed.
+            See the page Troubleshooting of the manual.
 
       - alert: LockfsHostInJeopardy
         expr: sum by (job, instance) (lockfs_session_state{state=~"jeopardy|lost"}) == 1
@@ -34,7 +36,8 @@ groups:
           summary: '{{ $labels.instance }} has no contact with its cluster'
           description: >-
             The host cannot renew its session. It grants no locks, and loses those that it has. Check its network, its disk and the
-            daemon's log. See the page Failures of the manual.
+            daemon's log.
+            See the page Troubleshooting of the manual.
 
       - alert: LockfsSessionLost
         expr: increase(lockfs_sessions_lost_total[15m]) > 0
@@ -44,7 +47,8 @@ groups:
           summary: '{{ $labels.instance }} has lost its session, and all its locks'
           description: >-
             The host was cut off, paused or too slow for longer than --session-ttl. Programs that held locks there got errors: check
-            that they run. See the page Failures of the manual.
+            that they run.
+            See the page Before production of the manual.
 
       - alert: LockfsDiskNearlyFull
         expr: lockfs_disk_left_bytes < 1024 * 1024 * 1024
@@ -55,7 +59,8 @@ groups:
           summary: 'The disk of {{ $labels.instance }} has room for {{ $value | humanize1024 }}B more'
           description: >-
             At 0 the host refuses new files and values (ENOSPC), and if it leads, so do all hosts. Free space on the disk of the data
-            directory. See the page Failures of the manual.
+            directory.
+            See the page Troubleshooting of the manual.
 
       - alert: LockfsDiskError
         expr: lockfs_disk_error == 1
@@ -64,8 +69,8 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot write its log'
           description: >-
-            The host takes no part in the cluster until its disk works again. The line disk-error of lockfs status has the reason. See
-            the page Failures of the manual.
+            The host takes no part in the cluster until its disk works again. The line disk-error of lockfs status has the reason.
+            See the page Troubleshooting of the manual.
 
       - alert: LockfsStateDiffers
         expr: lockfs_state_differs > 0
@@ -74,8 +79,8 @@ groups:
         annotations:
           summary: 'The state of {{ $labels.instance }} differs from that of another host'
           description: >-
-            Both may grant the same lock. The line differs-from of lockfs status names the other host. See the page Failures of the
-            manual.
+            Both may grant the same lock. The line differs-from of lockfs status names the other host.
+            See the page Upgrade, backup and recovery of the manual.
 
       - alert: LockfsTreeNearlyFull
         expr: >-
@@ -88,7 +93,8 @@ groups:
           summary: 'The tree of {{ $labels.job }} has reached {{ $value | humanizePercentage }} of a limit'
           description: >-
             From 95% on only root gets new files or larger values (ENOSPC). Remove files that are not needed, or start a host with a
-            higher --max-nodes or --max-bytes. See the page The daemon of the manual.
+            higher --max-nodes or --max-bytes.
+            See the page Security, permissions and limits of the manual.
 
       - alert: LockfsCertificateEnds
         expr: lockfs_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
@@ -98,7 +104,8 @@ groups:
           summary: 'The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}'
           description: >-
             After that the other hosts refuse this one. Make a certificate with lockfs cert host and put it in the place of the old
-            one. The daemon needs no restart. See the page A cluster of the manual, Renew certificates and keys.
+            one. The daemon needs no restart.
+            See the page Set up a cluster of the manual.
 
       - alert: LockfsLongWait
         expr: lockfs_longest_wait_seconds > 3600
@@ -108,7 +115,8 @@ groups:
           summary: 'A request on {{ $labels.instance }} has waited for {{ $value | humanizeDuration }}'
           description: >-
             The holder of the lock may hang, or the program may wait on purpose. On that host, lockfs ls shows the locks and requests,
-            and lockfs why PATH the holder. See the page Commands of the manual, Look at locks.
+            and lockfs why PATH the holder.
+            See the page Locks of the manual.
 
       - alert: LockfsDeadlocks
         expr: increase(lockfs_deadlocks_total[1h]) > 0
@@ -118,7 +126,8 @@ groups:
           summary: 'Processes on {{ $labels.instance }} got into a deadlock'
           description: >-
             lockfs has ended it: one request got EDEADLK. Programs that take several locks must take them in the same order. lockfs
-            deadlocks shows the files and processes. See the page Locks of the manual, Deadlocks.
+            deadlocks shows the files and processes.
+            See the page Locks of the manual.
 
       - alert: LockfsLateKill
         expr: increase(lockfs_fence_late_kills_total[1h]) > 0
@@ -128,7 +137,8 @@ groups:
           summary: 'The holder of a fenced lock on {{ $labels.instance }} was not dead in time'
           description: >-
             The guard did not see the holder or its writers dead when the lock could pass on, so two holders may have worked at once.
-            The log of that host names the lock and what was alive. See the page Fencing of the manual, Look at it.
+            The log of that host names the lock and what was alive.
+            See the page Fencing and the watchdog of the manual.
 
       - alert: LockfsUpgradeIncomplete
         expr: max by (job) (lockfs_format_level_readable - lockfs_format_level) > 0
@@ -139,4 +149,5 @@ groups:
           summary: 'An older version or a missing host holds the cluster {{ $labels.job }} back'
           description: >-
             Some hosts have a version of lockfs that can do more than the cluster allows. lockfs upgrade names the hosts that are in
-            the way. See the page Change the version of the manual.
+            the way.
+            See the page Upgrade, backup and recovery of the manual.

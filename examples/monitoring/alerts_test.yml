@@ -77,7 +77,8 @@ tests:
                 description: >-
                   The daemon or its machine is down, or the network is cut. Files that it has locked stay locked until its session ends.
                   Without a majority of the voting hosts no lock is granted. Start the daemon. If the host is gone for good, run lockfs
-                  leave NAME on another one. See the page Failures of the manual.
+                  leave NAME on another one.
+                  See the page Before production of the manual.
 
   - name: LockfsNoLeader
     interval: 1m
@@ -97,7 +98,8 @@ tests:
                 summary: 'The cluster lockfs has no leader'
                 description: >-
                   A majority of the voting hosts is down or cut off. No lock is granted, and held locks are lost when the sessions end.
-                  Start the hosts that lockfs hosts shows as failed. See the page Failures of the manual.
+                  Start the hosts that lockfs hosts shows as failed.
+                  See the page Troubleshooting of the manual.
 
   - name: LockfsHostInJeopardy
     interval: 1m
@@ -120,7 +122,8 @@ tests:
                 summary: '10.0.0.2:7422 has no contact with its cluster'
                 description: >-
                   The host cannot renew its session. It grants no locks, and loses those that it has. Check its network, its disk and the
-                  daemon's log. See the page Failures of the manual.
+                  daemon's log.
+                  See the page Troubleshooting of the manual.
 
   - name: LockfsSessionLost
     interval: 1m
@@ -139,7 +142,8 @@ tests:
                 summary: '10.0.0.2:7422 has lost its session, and all its locks'
                 description: >-
                   The host was cut off, paused or too slow for longer than --session-ttl. Programs that held locks there got errors: check
-                  that they run. See the page Failures of the manual.
+                  that they run.
+                  See the page Before production of the manual.
 
   - name: LockfsDiskNearlyFull
     interval: 1m
@@ -158,7 +162,8 @@ tests:
                 summary: 'The disk of 10.0.0.2:7422 has room for 512MiB more'
                 description: >-
                   At 0 the host refuses new files and values (ENOSPC), and if it leads, so do all hosts. Free space on the disk of the data
-                  directory. See the page Failures of the manual.
+                  directory.
+                  See the page Troubleshooting of the manual.
 
   - name: LockfsDiskError
     interval: 1m
@@ -176,8 +181,8 @@ tests:
             exp_annotations:
                 summary: '10.0.0.2:7422 cannot write its log'
                 description: >-
-                  The host takes no part in the cluster until its disk works again. The line disk-error of lockfs status has the reason. See
-                  the page Failures of the manual.
+                  The host takes no part in the cluster until its disk works again. The line disk-error of lockfs status has the reason.
+                  See the page Troubleshooting of the manual.
 
   - name: LockfsStateDiffers
     interval: 1m
@@ -197,8 +202,8 @@ tests:
             exp_annotations:
                 summary: 'The state of 10.0.0.2:7422 differs from that of another host'
                 description: >-
-                  Both may grant the same lock. The line differs-from of lockfs status names the other host. See the page Failures of the
-                  manual.
+                  Both may grant the same lock. The line differs-from of lockfs status names the other host.
+                  See the page Upgrade, backup and recovery of the manual.
 
   - name: LockfsTreeNearlyFull
     interval: 1m
@@ -222,7 +227,8 @@ tests:
                 summary: 'The tree of lockfs has reached 95% of a limit'
                 description: >-
                   From 95% on only root gets new files or larger values (ENOSPC). Remove files that are not needed, or start a host with a
-                  higher --max-nodes or --max-bytes. See the page The daemon of the manual.
+                  higher --max-nodes or --max-bytes.
+                  See the page Security, permissions and limits of the manual.
 
   - name: LockfsCertificateEnds
     interval: 1m
@@ -241,7 +247,8 @@ tests:
                 summary: 'The certificate of 10.0.0.2:7422 ends in 10d 0h 0m 0s'
                 description: >-
                   After that the other hosts refuse this one. Make a certificate with lockfs cert host and put it in the place of the old
-                  one. The daemon needs no restart. See the page A cluster of the manual, Renew certificates and keys.
+                  one. The daemon needs no restart.
+                  See the page Set up a cluster of the manual.
 
   - name: LockfsLongWait
     interval: 1m
@@ -260,7 +267,8 @@ tests:
                 summary: 'A request on 10.0.0.2:7422 has waited for 2h 0m 0s'
                 description: >-
                   The holder of the lock may hang, or the program may wait on purpose. On that host, lockfs ls shows the locks and requests,
-                  and lockfs why PATH the holder. See the page Commands of the manual, Look at locks.
+                  and lockfs why PATH the holder.
+                  See the page Locks of the manual.
 
   - name: LockfsDeadlocks
     interval: 1m
@@ -279,7 +287,8 @@ tests:
                 summary: 'Processes on 10.0.0.2:7422 got into a deadlock'
                 description: >-
                   lockfs has ended it: one request got EDEADLK. Programs that take several locks must take them in the same order. lockfs
-                  deadlocks shows the files and processes. See the page Locks of the manual, Deadlocks.
+                  deadlocks shows the files and processes.
+                  See the page Locks of the manual.
 
   - name: LockfsLateKill
     interval: 1m
@@ -300,7 +309,8 @@ tests:
                 summary: 'The holder of a fenced lock on 10.0.0.2:7422 was not dead in time'
                 description: >-
                   The guard did not see the holder or its writers dead when the lock could pass on, so two holders may have worked at once.
-                  The log of that host names the lock and what was alive. See the page Fencing of the manual, Look at it.
+                  The log of that host names the lock and what was alive.
+                  See the page Fencing and the watchdog of the manual.
 
   - name: LockfsUpgradeIncomplete
     interval: 1m
@@ -320,4 +330,5 @@ tests:
                 summary: 'An older version or a missing host holds the cluster lockfs back'
                 description: >-
                   Some hosts have a version of lockfs that can do more than the cluster allows. lockfs upgrade names the hosts that are in
-                  the way. See the page Change the version of the manual.
+                  the way.
+                  See the page Upgrade, backup and recovery of the manual.

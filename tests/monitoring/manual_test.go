@@ -12,11 +12,13 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
+// pagePath is the page of the manual that lists the metrics and the fields of the status.
+const pagePath = "cmd/manual/monitoring.md"
+
 // TestMetricsPage checks that the manual lists exactly the metrics of a daemon, with their labels.
 func TestMetricsPage(t *testing.T) {
 	t.Parallel()
-	page := readPage(t, "METRICS.md")
-	compareNames(t, "METRICS.md", listedNames(page), metricNames(scrapeDaemon(t)))
+	compareNames(t, listedNames(readPage(t).metrics), metricNames(scrapeDaemon(t)))
 }
 
 // TestStatusPage checks that the manual lists exactly the fields of .lockfs/status and
@@ -29,15 +31,14 @@ func TestStatusPage(t *testing.T) {
 		"--max-user-bytes", "1MiB", "--max-user-locks", "100", "--max-user-waiters", "100",
 	}})
 	d.Start()
-	page := readPage(t, "STATUS.md")
-	statusPart, hostsPart, _ := strings.Cut(page, "\n## The files of the hosts\n")
+	page := readPage(t)
 
 	fields := factKeysInSource(t)
 	userLine := regexp.MustCompile(`^user-\d+$`)
 	for _, file := range []struct {
 		name, part string
 		facts      map[string]string
-	}{{"status", statusPart, d.Status()}, {"hosts/a", hostsPart, d.HostFacts("a")}} {
+	}{{"status", page.status, d.Status()}, {"hosts/a", page.hosts, d.HostFacts("a")}} {
 		if len(file.facts) == 0 {
 			t.Fatalf(".lockfs/%s has no fields", file.name)
 		}
@@ -46,28 +47,41 @@ func TestStatusPage(t *testing.T) {
 			key = userLine.ReplaceAllString(key, "user-UID")
 			fields[key] = true
 			if !listed[key] {
-				t.Errorf("STATUS.md lacks %s in its part on .lockfs/%s", key, file.name)
+				t.Errorf("%s lacks %s in its part on .lockfs/%s", pagePath, key, file.name)
 			}
 		}
 	}
-	compareNames(t, "STATUS.md", listedNames(page), fields)
+	compareNames(t, listedNames(page.status+page.hosts), fields)
 }
 
-// readPage returns a page of the manual of the daemon.
-func readPage(t *testing.T, name string) string {
+// pageParts are the parts of the page that list names.
+type pageParts struct{ status, hosts, metrics string }
+
+// readPage reads the page, and cuts it at the headings of its parts.
+func readPage(t *testing.T) pageParts {
 	t.Helper()
-	text, err := os.ReadFile("../../cmd/daemon/" + name)
+	text, err := os.ReadFile("../../" + pagePath)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return string(text)
+	cut := func(text, heading string) (before, after string) {
+		before, after, found := strings.Cut(text, "\n## "+heading+"\n")
+		if !found {
+			t.Fatalf("%s lacks the heading %q", pagePath, heading)
+		}
+		return before, after
+	}
+	_, rest := cut(string(text), "The fields of status")
+	status, rest := cut(rest, "The files of the hosts")
+	hosts, metrics := cut(rest, "Metrics")
+	return pageParts{status: status, hosts: hosts, metrics: metrics}
 }
 
-// listedNames returns the names in the first column of the tables of a page.
-func listedNames(page string) map[string]bool {
+// listedNames returns the names with which the items of the lists in a part of the page begin.
+func listedNames(part string) map[string]bool {
 	names := map[string]bool{}
-	for _, row := range regexp.MustCompile("(?m)^\\| `([^|]+)` \\|").FindAllStringSubmatch(page, -1) {
-		for name := range strings.SplitSeq(row[1], "`, `") {
+	for _, item := range regexp.MustCompile("(?m)^- `([^:\n]+)`: ").FindAllStringSubmatch(part, -1) {
+		for name := range strings.SplitSeq(item[1], "`, `") {
 			names[name] = true
 		}
 	}
@@ -122,16 +136,16 @@ func factKeysInSource(t *testing.T) map[string]bool {
 }
 
 // compareNames reports each name that only the page or only the program has.
-func compareNames(t *testing.T, page string, listed, actual map[string]bool) {
+func compareNames(t *testing.T, listed, actual map[string]bool) {
 	t.Helper()
 	for _, name := range slices.Sorted(maps.Keys(actual)) {
 		if !listed[name] {
-			t.Errorf("%s lacks %s", page, name)
+			t.Errorf("%s lacks %s", pagePath, name)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(listed)) {
 		if !actual[name] {
-			t.Errorf("%s lists %s, which the program does not have", page, name)
+			t.Errorf("%s lists %s, which the program does not have", pagePath, name)
 		}
 	}
 }

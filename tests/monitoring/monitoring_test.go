@@ -1,5 +1,5 @@
 // Package monitoring tests the files of examples/monitoring with promtool. It compares them, and
-// the pages on metrics and on lockfs status, with a real daemon.
+// the page on monitoring, with a real daemon.
 package monitoring
 
 import (
