@@ -1,17 +1,18 @@
 #!/usr/bin/env bash
 # make dist: writes a release to build/dist, for each architecture an archive, a .deb, an .rpm, an
 # image for containers and the two packages of libdlm, and SHA256SUMS. One commit gives the same
-# bytes in every directory and at any time, if the compilers are the same.
+# bytes in every directory and at any time, if the compilers and the maintainer are the same.
 #
 #   cmd/packaging/build.sh [ARCH…]   as in GOARCH (default: amd64 arm64)
 #   OUT=DIR                          write there instead; what is there is replaced
 #   RELEASE=N                        the Nth packages of this version (default: 1)
+#   DEBFULLNAME=NAME                 the maintainer of the packages (default: git's user.name)
+#   DEBEMAIL=ADDRESS                 the maintainer's address (default: git's user.email)
 #
 # It needs git, GNU tar, Go, make, readelf, and gcc for each architecture.
 set -eu
 cd "$(dirname "$0")/../.."
 export LC_ALL=C TZ=UTC CGO_ENABLED=0 GOFLAGS=-trimpath GOAMD64=v1 GOARM64=v8.0 RELEASE=${RELEASE:-1}
-export MAINTAINER='The lockfs authors <lockfs@users.noreply.github.com>'
 umask 022
 nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 out=$(realpath -m "${OUT:-build/dist}")
@@ -21,6 +22,8 @@ trap 'rm -rf "$work"' EXIT
 main() {
 	local arch
 	[ $# -gt 0 ] || set -- amd64 arm64
+	MAINTAINER=$(maintainer)
+	export MAINTAINER
 	for arch; do compiler "$arch" >/dev/null; done
 	SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 	export SOURCE_DATE_EPOCH
@@ -39,6 +42,22 @@ main() {
 		release_libdlm "$arch"
 	done
 	(cd "$out" && sha256sum -- * >"$work/sums" && mv "$work/sums" SHA256SUMS && cat SHA256SUMS)
+}
+
+# maintainer prints the name and address of the person that builds the packages. As for Debian's own
+# tools, DEBEMAIL may have the form "NAME <ADDRESS>".
+maintainer() {
+	local name=${DEBFULLNAME:-} address=${DEBEMAIL:-} both='^(.*[^ ]) *<(.+)>$'
+	if [[ $address =~ $both ]]; then
+		name=${name:-${BASH_REMATCH[1]}} address=${BASH_REMATCH[2]}
+	fi
+	name=${name:-$(git config --default '' user.name)}
+	address=${address:-$(git config --default '' user.email)}
+	if [ -z "$name" ] || [ -z "$address" ]; then
+		echo "cannot build packages without the name and address of their maintainer: set DEBFULLNAME and DEBEMAIL, or git's user.name and user.email" >&2
+		return 1
+	fi
+	echo "$name <$address>"
 }
 
 # build makes the program for an architecture, or for this machine if that is empty.

@@ -42,7 +42,7 @@ until_ok() { # LIMIT COMMAND…: repeats the command until it succeeds
 step image
 mkdir "$work/tmp"
 arch=$(go env GOHOSTARCH)
-OUT=$work/dist cmd/packaging/build.sh "$arch" >/dev/null
+DEBEMAIL=$(git log -1 --format='%an <%ae>') OUT=$work/dist cmd/packaging/build.sh "$arch" >/dev/null
 "${podman[@]}" load --quiet --input "$work"/dist/*.image.tar
 tar -xzf "$work"/dist/*.tar.gz --directory="$work" --strip-components=2 --wildcards '*/bin/lockfs'
 lockfs=$work/lockfs

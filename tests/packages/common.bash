@@ -52,9 +52,16 @@ install_packages() {
 	apt-get update -q && apt-get install -q -y --no-install-recommends "$@"
 }
 
+# set_maintainer makes the author of the last commit the maintainer of the packages that a test
+# builds, so that the test needs no settings of git.
+set_maintainer() {
+	DEBFULLNAME=$(git log -1 --format=%an) && DEBEMAIL=$(git log -1 --format=%ae) && export DEBFULLNAME DEBEMAIL
+}
+
 # build_versions writes what make dist writes to $dir/present, and that of an earlier commit to
 # $dir/earlier. That version has no watchdog, and its idle container cannot take the mounts back.
 build_versions() {
+	set_maintainer
 	OUT=$dir/present cmd/packaging/build.sh "$arch"
 	[ ! -e "$dir/earlier/SHA256SUMS" ] || return 0
 	rm -rf "$dir/source"
