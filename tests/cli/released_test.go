@@ -15,7 +15,7 @@ import (
 // A correction is a line of a released manual or example that the present program does not obey.
 type correction struct {
 	old, new string
-	reason   string // words of UPGRADE.md; empty for a mistake of the page
+	reason   string // words of upgrading.md; empty for a mistake of the page
 }
 
 var corrections = []correction{
@@ -26,13 +26,13 @@ var corrections = []correction{
 }
 
 func TestCorrectedResultsAreInTheManual(t *testing.T) {
-	text, err := os.ReadFile("../../cluster/UPGRADE.md")
+	text, err := os.ReadFile("../../cmd/manual/upgrading.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range corrections {
 		if !strings.Contains(strings.Join(strings.Fields(string(text)), " "), c.reason) {
-			t.Errorf("UPGRADE.md does not say %q", c.reason)
+			t.Errorf("upgrading.md does not say %q", c.reason)
 		}
 	}
 }

@@ -9,15 +9,16 @@
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/packages/common.bash
-page=cmd/packaging/README.md
+page=cmd/manual/install.md
 dir=$PWD/build/packages
 arch=$(go env GOHOSTARCH) && commit=$(git rev-parse --short=12 HEAD) || exit 1
 built=(amd64 arm64)
 [ "${1:-}" != quick ] || built=("$arch")
 
 main() {
-	mkdir -p "$dir" || exit 1
+	mkdir -p "$dir" && set_maintainer || exit 1
 	step compiler install_compiler
+	step no_maintainer check_no_maintainer
 	step build build_first
 	step reproducible build_elsewhere
 	step contents check_contents
@@ -35,6 +36,11 @@ main() {
 # install_compiler installs what libdlm for arm64 needs on another architecture.
 install_compiler() {
 	command -v aarch64-linux-gnu-gcc || install_packages gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+}
+
+check_no_maintainer() {
+	DEBFULLNAME='' DEBEMAIL='' GIT_CONFIG=/dev/null OUT=$dir/refused prints 'set DEBFULLNAME and DEBEMAIL' cmd/packaging/build.sh "$arch"
+	[ ! -e "$dir/refused" ]
 }
 
 build_first() { OUT=$dir/first cmd/packaging/build.sh "${built[@]}"; }
@@ -72,6 +78,7 @@ check_contents() {
 	grep -q ' \./usr/share/man/man1/lockfs-run\.1\.gz$' <<<"$list" || return 1
 	grep -q ' \./usr/share/doc/lockfs/examples/cron-once\.sh$' <<<"$list" || return 1
 	[ "$(dpkg-deb --info "${package[0]}" conffiles)" = /etc/lockfs/lockfs.toml ] || return 1
+	[ "$(dpkg-deb --field "${package[0]}" Maintainer)" = "$DEBFULLNAME <$DEBEMAIL>" ] || return 1
 	# The page names the file, and the manifest the image.
 	grep -F "oci-archive:$(basename "${image[0]/$arch/amd64}")" "$page" || return 1
 	tar --to-stdout -xf "${image[0]}" index.json | grep -F "\"$(sed -n 's/^ *image: //p' examples/kubernetes/lockfs.yaml)\""

@@ -1,6 +1,6 @@
 # The steps of run.sh, which defines `on`. Each one continues where the one before has ended.
-install_page=cmd/packaging/README.md
-systemd_page=cmd/daemon/SYSTEMD.md
+install_page=cmd/manual/install.md
+cluster_page=cmd/manual/cluster.md
 
 run_steps() {
 	local name
@@ -93,9 +93,9 @@ test_install() {
 	has lockfs ActiveState inactive
 	{ settings 1; echo "drain = '2m'"; } >"$root/etc/lockfs/lockfs.toml"
 	start_peers
-	type_from $systemd_page 'systemctl enable'
+	type_from $install_page 'systemctl enable'
 	await prints 'waiting to join' show lockfs StatusText
-	type_from cluster/README.md 'lockfs init'
+	type_from $cluster_page 'lockfs init'
 	await has lockfs ActiveState active
 	await prints 2 on sh -c 'lockfs hosts | grep -c " voter "'
 	hold
@@ -120,7 +120,7 @@ test_stop_drains() {
 
 test_reload() {
 	local fed
-	replaces_daemon type_from $systemd_page 'systemctl reload'
+	replaces_daemon type_from $install_page 'systemctl reload'
 	replaces_daemon on lockfs reload
 	has lockfs WatchdogUSec 30s
 	fed=$(show lockfs WatchdogTimestampMonotonic)
@@ -139,11 +139,11 @@ test_stop_in_reload() {
 
 test_bad_settings() {
 	echo "gossip-key-file = '/missing'" >>"$root/etc/lockfs/lockfs.toml"
-	keeps_daemon fails type_from $systemd_page 'systemctl reload'
+	keeps_daemon fails type_from $install_page 'systemctl reload'
 	keeps_daemon prints 'lockfs: reload: mount --gossip-key-file' install_version present
 	keeps_daemon exits 66 on lockfs reload
 	sed -i '$d' "$root/etc/lockfs/lockfs.toml"
-	replaces_daemon type_from $systemd_page 'systemctl reload'
+	replaces_daemon type_from $install_page 'systemctl reload'
 }
 
 test_from_a_shell() {
@@ -186,8 +186,8 @@ test_released_units() {
 	on systemctl start lockfs
 }
 
-# unit_of_page NAME [COMMIT] prints a unit of the page on systemd, as it is or as a release had it.
-unit_of_page() { { [ $# = 1 ] && cat $systemd_page || git show "$2:cmd/daemon/SYSTEMD.md"; } | sed -n "/^# $1\$/,/^\`\`\`\$/p" | sed '$d'; }
+# unit_of_page NAME [COMMIT] prints a unit of the manual, as it is or as a release had it.
+unit_of_page() { { [ $# = 1 ] && cat $install_page || git show "$2:cmd/daemon/SYSTEMD.md"; } | sed -n "/^# $1\$/,/^\`\`\`\$/p" | sed '$d'; }
 
 # sandboxed SETTING… runs a service that makes a file and locks it.
 sandboxed() {
@@ -235,7 +235,7 @@ test_stop_order() {
 	on systemd-run --unit once --no-block --service-type=oneshot --property RequiresMountsFor=/locks sh -c 'echo >>/run/once; sleep infinity'
 	await is_held old
 	await on test -e /run/once
-	job_finishes type_from $systemd_page 'systemctl stop'
+	job_finishes type_from $install_page 'systemctl stop'
 	has job ActiveState inactive
 	has old MainPID 0
 	on systemctl start lockfs
@@ -433,7 +433,7 @@ test_invite() {
 	ip -n peer -batch - <<<$'address add 10.0.0.2/24 dev eth0\nlink set eth0 up\nlink set lo up'
 	new_peer
 	install_version present
-	on bash -c "$(sed -n 's/^host1$ sudo //p' cluster/README.md)"
+	on bash -c "$(sed -n 's/^host1$ sudo //p' $cluster_page)"
 	start_holder
 	await prints holds on cat /locks/held
 	local before

@@ -129,7 +129,7 @@ func TestSize(t *testing.T) {
 
 // TestReadmeSettings checks that a daemon accepts the configuration file in the manual.
 func TestReadmeSettings(t *testing.T) {
-	text, err := os.ReadFile("../../../cluster/README.md")
+	text, err := os.ReadFile("../../../cmd/manual/cluster.md")
 	if err != nil {
 		t.Fatal(err)
 	}

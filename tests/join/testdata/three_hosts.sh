@@ -2,7 +2,7 @@
 boot 1 2 3 4
 
 # type_line N types the Nth line of the page on its host.
-type_line() { ssh "host$1" "$(sed -n "s/^host$1\\$ //p" "$top/cluster/README.md" | head -n 1 | grep .)"; }
+type_line() { ssh "host$1" "$(sed -n "s/^host$1\\$ //p" "$top/cmd/manual/cluster.md" | head -n 1 | grep .)"; }
 
 type_line 1
 ssh host1 'echo kept >/run/locks/value'
@@ -78,6 +78,6 @@ await prints 'this host left its cluster' ssh host4 lockfs status
 echo "- a host that starts anew, as after a restore, warns that its old cluster still runs"
 ssh host2 systemctl stop lockfs
 ssh host2 'find /var/lib/lockfs -mindepth 1 -delete'
-ssh host2 "$(sed -n 's/^ *sudo \(sed -i .*cluster.toml\)$/\1/p' "$top/cluster/README.md" | grep .)"
+ssh host2 "$(sed -n 's/^ *sudo \(sed -i .*cluster.toml\)$/\1/p' "$top/cmd/manual/upgrading.md" | grep .)"
 start host2
 await prints 'two clusters may grant the same locks' ssh host2 lockfs hosts
