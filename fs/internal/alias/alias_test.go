@@ -101,7 +101,7 @@ func FuzzAlias(f *testing.F) {
 }
 
 func TestGrammarInManualHasTheWordsOfAliases(t *testing.T) {
-	page, err := os.ReadFile("../../ALIASES.md")
+	page, err := os.ReadFile("../../../cmd/manual/reference.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,6 +114,6 @@ func TestGrammarInManualHasTheWordsOfAliases(t *testing.T) {
 	slices.Sort(got)
 	slices.Sort(want)
 	if !slices.Equal(got, want) {
-		t.Errorf("the grammar in ALIASES.md has the words %q, want %q", got, want)
+		t.Errorf("the grammar in reference.md has the words %q, want %q", got, want)
 	}
 }
