@@ -152,13 +152,13 @@ func TestConflict(t *testing.T) {
 }
 
 func TestManualHasEveryOptionAndVariable(t *testing.T) {
-	page, err := os.ReadFile("../../run/README.md")
+	page, err := os.ReadFile("../../manual/running.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	check := func(name string) {
 		if !regexp.MustCompile("`" + name + "[` ]").Match(page) {
-			t.Errorf("README.md does not have %s", name)
+			t.Errorf("running.md does not have %s", name)
 		}
 	}
 	cmd, _ := newCommand()
