@@ -60,7 +60,7 @@ groups:
           description: >-
             At 0 the host refuses new files and values (ENOSPC), and if it leads, so do all hosts. Free space on the disk of the data
             directory.
-            See the page Troubleshooting of the manual.
+            See the page Before production of the manual.
 
       - alert: LockfsDiskError
         expr: lockfs_disk_error == 1
@@ -70,7 +70,7 @@ groups:
           summary: '{{ $labels.instance }} cannot write its log'
           description: >-
             The host takes no part in the cluster until its disk works again. The line disk-error of lockfs status has the reason.
-            See the page Troubleshooting of the manual.
+            See the page Before production of the manual.
 
       - alert: LockfsStateDiffers
         expr: lockfs_state_differs > 0

@@ -163,7 +163,7 @@ tests:
                 description: >-
                   At 0 the host refuses new files and values (ENOSPC), and if it leads, so do all hosts. Free space on the disk of the data
                   directory.
-                  See the page Troubleshooting of the manual.
+                  See the page Before production of the manual.
 
   - name: LockfsDiskError
     interval: 1m
@@ -182,7 +182,7 @@ tests:
                 summary: '10.0.0.2:7422 cannot write its log'
                 description: >-
                   The host takes no part in the cluster until its disk works again. The line disk-error of lockfs status has the reason.
-                  See the page Troubleshooting of the manual.
+                  See the page Before production of the manual.
 
   - name: LockfsStateDiffers
     interval: 1m
