@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,31 +15,20 @@ import (
 // loadClusterConfig reads the secrets, and sets d.clusterConfig. A certificate of the host's own is
 // watched until ctx ends.
 func (d *daemon) loadClusterConfig(ctx context.Context) error {
-	c, err := d.o.loadCredentials(d.log)
+	c, err := d.o.LoadCredentials(d.log)
 	if err != nil {
 		return err
 	}
-	d.secrets, d.clusterConfig = c.secrets, d.o.clusterConfig(c)
+	d.secrets, d.clusterConfig = c.Secrets, d.o.ClusterConfig(c, Version)
 	d.clusterConfig.Fence, d.clusterConfig.Logger = d.fenceAbility, d.log
 	if d.o.Witness {
 		d.clusterConfig.Fence = nil
 	}
-	if c.source != nil {
-		d.certificateExpiry = c.source.Expires
-		go c.source.Watch(ctx)
+	if c.Source != nil {
+		d.certificateExpiry = c.Source.Expires
+		go c.Source.Watch(ctx)
 	}
 	return nil
-}
-
-// clusterConfig returns the configuration of a host with these options and credentials.
-func (o *Options) clusterConfig(c credentials) cluster.Config {
-	return cluster.Config{
-		Dir: o.DataDir, Name: o.Name, Bind: o.Bind, Advertise: o.Advertise, Gossip: o.Gossip,
-		TLS: c.tls, GossipKeys: c.gossipKeys, Secrets: c.secrets.Fingerprints(), OwnUserOnly: c.tls == nil && !o.Insecure,
-		Join: o.Join, ClusterID: o.ClusterID, Voters: o.Voters, Vote: cluster.VoteWish(o.Vote), Zone: o.Zone, Reset: o.Reset,
-		Spares: cmp.Or(o.Spares, cluster.NoSpares), RelayFanout: o.RelayFanout, OpTimeout: o.OpTimeout, Version: Version,
-		Witness: o.Witness,
-	}
 }
 
 // openNode opens this host's part of the cluster. next is nil unless this run takes over.
@@ -78,8 +66,8 @@ const waitReportInterval = time.Minute
 // logs what the host waits for.
 func (d *daemon) awaitMembership(ctx context.Context) error {
 	if d.node.Identity().Cluster == "" {
-		d.notifyManager("STATUS=waiting to join " + d.o.joinGoal())
-		d.log.Info("waiting to join "+d.o.joinGoal(), "name", d.node.Name(), "asking", strings.Join(d.o.Join, ","), "data", d.o.DataDir)
+		d.notifyManager("STATUS=waiting to join " + joinGoal(d.o))
+		d.log.Info("waiting to join "+joinGoal(d.o), "name", d.node.Name(), "asking", strings.Join(d.o.Join, ","), "data", d.o.DataDir)
 	}
 	for wait := 5 * time.Second; ; wait = waitReportInterval {
 		round, cancel := context.WithTimeout(ctx, wait)

@@ -1,9 +1,9 @@
 package daemon
 
 import (
-	"os"
-
 	"github.com/spf13/cobra"
+
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 )
 
 // Version is the released version that the binary is built from.
@@ -11,7 +11,7 @@ const Version = "0.5.0-dev"
 
 // Command returns `lockfs mount`.
 func Command() *cobra.Command {
-	o := &Options{}
+	o := &settings.Options{}
 	cmd := &cobra.Command{
 		Use:   "mount [FLAGS] MOUNTPOINT [VIEW:MOUNTPOINT…]",
 		Short: "mount the tree of locks and serve it",
@@ -58,28 +58,14 @@ cluster.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, _ = ownProgram() // a reload reports the error
-			if o.launcher = takeLauncherPID(); o.needsLauncher() {
+			launcher := takeLauncherPID()
+			if launcher == 0 && needsLauncher(o) {
 				return launchNextRun()
 			}
-			var err error
-			if o.sources, err = loadSettings(cmd.Flags(), os.Getenv); err != nil {
+			if err := o.Load(cmd.Flags(), args); err != nil {
 				return err
 			}
-			o.unknown = unknownVariables(cmd.Flags(), os.Environ())
-			if args, err = o.mountArguments(args); err != nil {
-				return err
-			}
-			if err := o.complete(args); err != nil {
-				return err
-			}
-			if err := o.checkForgottenConfig(cmd.Flag("config").Value.String()); err != nil {
-				return err
-			}
-			o.limits, o.userLimits = o.clusterLimits(cmd.Flags().Changed), o.shares.clusterLimits(cmd.Flags().Changed)
-			if cmd.Flags().Changed("deadlock-wait") {
-				o.unseenWait = o.DeadlockWait
-			}
-			return serve(o, cmd.OutOrStdout(), cmd.ErrOrStderr())
+			return serve(o, launcher, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
 	cmd.Flags().SortFlags = false

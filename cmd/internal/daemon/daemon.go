@@ -22,6 +22,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/metrics"
 	"github.com/lockfs/lockfs/cmd/internal/mountuse"
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 	"github.com/lockfs/lockfs/cmd/internal/sysmon"
 	"github.com/lockfs/lockfs/cmd/web"
@@ -31,7 +32,7 @@ import (
 
 // A daemon is a running `lockfs mount`: its settings and the parts that start has started.
 type daemon struct {
-	o      *Options
+	o      *settings.Options
 	log    *slog.Logger
 	out    io.Writer // standard output
 	node   *cluster.Node
@@ -56,6 +57,7 @@ type daemon struct {
 	pause       time.Duration    // the longest pause of a caller when this run took over
 	logPause    time.Duration    // the longest pause of a caller that needs the cluster
 
+	launcher         int         // process ID of the launcher of this run; 0: none
 	takeOverWarnings []string    // what has failed after the run before had let go
 	successor        int         // process that has taken over; read it after refuseTakeOvers
 	standbys         standbys    // idle processes of earlier containers
@@ -75,7 +77,7 @@ type daemon struct {
 
 	lastReset string // why the watchdog last reset this machine; empty: not known
 
-	userLimitsWait atomic.Bool // Options.userLimits wait for the format level
+	userLimitsWait atomic.Bool // Options.UserLimits wait for the format level
 	isTreeFull     atomic.Bool // see warnOfFullTree
 }
 
@@ -83,13 +85,13 @@ type daemon struct {
 const monitorSlack = time.Millisecond
 
 // serve starts a daemon and runs it until a signal, a failure, lockfs leave or umount ends it. Then
-// it stops the daemon.
-func serve(o *Options, out, logTo io.Writer) error {
+// it stops the daemon. launcher is the process ID of the launcher of this run, or 0.
+func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	closeInheritedFiles()
-	d := &daemon{o: o, log: newLogger(o, logTo), out: out, leaveRequests: make(chan *leaveRequest), handedOver: make(chan struct{})}
+	d := &daemon{o: o, launcher: launcher, log: newLogger(o, logTo), out: out, leaveRequests: make(chan *leaveRequest), handedOver: make(chan struct{})}
 	d.metrics = metrics.NewRegistry(d.metricsSources)
 	slog.SetDefault(d.log)
-	for _, name := range o.unknown {
+	for _, name := range o.UnknownVariables {
 		d.log.Warn("a variable is ignored: no flag of lockfs mount has this name", "variable", name)
 	}
 	keepHeapRoom()
@@ -110,9 +112,9 @@ func serve(o *Options, out, logTo io.Writer) error {
 	started := make(chan error, 1)
 	start := d.start
 	switch o.TakeOver {
-	case takeOverRequired:
+	case settings.TakeOverRequired:
 		start = d.takeOver
-	case takeOverIfRunning:
+	case settings.TakeOverIfRunning:
 		start = d.takeOverOrStart
 	}
 	go func() { started <- start(starting) }()
@@ -140,7 +142,7 @@ func serve(o *Options, out, logTo io.Writer) error {
 		fmt.Fprintf(out, "took over; the longest pause was %v, for requests that need the cluster %v\n", d.pause.Round(time.Millisecond),
 			d.logPause.Round(time.Millisecond))
 	}
-	for _, warning := range append(o.uselessUserLimits(), d.takeOverWarnings...) {
+	for _, warning := range append(o.UselessUserLimits(), d.takeOverWarnings...) {
 		d.log.Warn(warning)
 		if d.tookOver { // for lockfs reload; mount.lockfs takes any such line for a failure
 			fmt.Fprintln(out, "warning:", warning)
@@ -152,7 +154,7 @@ func serve(o *Options, out, logTo io.Writer) error {
 	stopReports := d.reportToManager()
 	end := d.awaitEnd(signals)
 	stopReports()
-	idles := end.handedOver && o.TakeOver == takeOverIfRunning
+	idles := end.handedOver && o.TakeOver == settings.TakeOverIfRunning
 	if d.refuseTakeOvers() {
 		err := d.endAfterHandover()
 		if idles && err == nil {
@@ -237,7 +239,7 @@ var closedChannel = func() chan struct{} {
 }()
 
 // newLogger returns a logger with the format and level of the options.
-func newLogger(o *Options, to io.Writer) *slog.Logger {
+func newLogger(o *settings.Options, to io.Writer) *slog.Logger {
 	options := &slog.HandlerOptions{Level: o.LogLevel}
 	if o.LogFormat == "json" {
 		options.ReplaceAttr = func(_ []string, a slog.Attr) slog.Attr { // as in the text, "1.5s"

@@ -1,33 +1,19 @@
 // Package daemon is `lockfs mount`: it reads the settings, starts the host's part of the cluster,
 // its lock manager and one file system for each mount point, and stops them in the opposite order.
 //
-//	flag > LOCKFS_… > --config file > default ─► Options
-//	cluster.Open ─► lockd.Host ─► fs.Mount … ─► "ready", sd_notify
+//	settings.Options ─► cluster.Open ─► lockd.Host ─► fs.Mount … ─► "ready", sd_notify
 //	SIGTERM, SIGINT ─► refuse new requests, drain, unmount, end the session, close the log
 //
 // # Where things are
 //
-// The command and its settings:
-//
-//	command.go               the command and its help
-//	options.go               all flags, their defaults and their checks
-//	network_options.go       addresses, and the protection that they need
-//	fence_options.go         the watchdog and the writers
-//	limits.go                limits of the cluster, of each user and of memory
-//	restrictions.go          what programs may do through each mount
-//	mount_points.go          the mount points and their views
-//	flag_values.go           the flag for the level of the log
-//	settings.go              settings from the environment and from files
-//	data_dir.go              the data directory
-//	secrets.go               keys and certificates
-//	forgotten_config.go      the refusal to create a second cluster by mistake
-//	join_setup.go            the settings as `lockfs invite` and `lockfs join` read them
-//
 // The life of the daemon:
 //
+//	command.go               the command and its help
 //	daemon.go                serve, which runs a daemon from its start to its end
 //	start.go                 the start of all parts
 //	cluster_node.go          this host's part of the cluster, and the wait for its admission
+//	cluster_limits.go        the limits that this host sets for the cluster
+//	join_check.go            whether a host could join, for `lockfs join`
 //	start_obstacle.go        what a daemon waits for before it can mount
 //	missing_address.go       an address that the machine does not have yet, or any more
 //	awaited_start.go         the output for a parent process that waits for the start
@@ -35,6 +21,8 @@
 //	inherited_files.go       descriptors that the daemon must not keep
 //	garbage_collection.go    how often the Go runtime collects garbage
 //	huge_pages.go            huge pages for a large heap
+//	warnings.go              warnings of unprotected mount points and of a full tree
+//	mount_propagation.go     whether programs outside a container see its mounts
 //	fence.go                 fenced locks, and `lockfs watchdog`
 //	witness.go               a daemon without mounts
 //	systemd.go               messages to the service manager
@@ -64,7 +52,6 @@
 //	take_over_messages.go    the messages between the two runs
 //	take_over_old_run.go     the side of the daemon that hands over
 //	take_over_new_run.go     the side of the daemon that takes over
-//	take_over_ports.go       the check that the new run can open its ports
 //	take_over_if_running.go  the take-over from one container to the next
 //	idle_process.go          the old container's process, after it has handed over
 //	standbys.go              how the mounts go back to such a process

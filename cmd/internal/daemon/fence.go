@@ -13,6 +13,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/fence/guard"
 	"github.com/lockfs/lockfs/cmd/internal/fence/watchdog"
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -21,17 +22,17 @@ import (
 // prepareFencing makes the client of the guard, and checks that the watchdog works with a session
 // of this length. The data directory must exist.
 func (d *daemon) prepareFencing(sessionTTL time.Duration) error {
-	o := &d.o.fence
+	o := &d.o.Fence
 	d.reportLastReset() // first, since a guard replaces the record
 	d.fence = fence.NewClient(fence.Config{
-		DataDir: d.o.DataDir, Cgroups: fence.Writers(o.cgroups), Commands: fence.Writers(o.commands), Watchdog: o.watchdog,
+		DataDir: d.o.DataDir, Cgroups: o.Cgroups, Commands: o.Commands, Watchdog: o.Watchdog,
 		LogFormat: d.o.LogFormat, Logger: d.log, IsServing: func() bool { return d.isServing() && !d.decided.Load() },
 	})
 	err := d.fence.CheckWatchdog(sessionTTL)
 	if err == nil {
 		return nil
 	}
-	e := &exit.Error{Op: "mount", Path: "--watchdog " + o.watchdog, What: err.Error(), Code: exit.NoInput}
+	e := &exit.Error{Op: "mount", Path: "--watchdog " + o.Watchdog, What: err.Error(), Code: exit.NoInput}
 	if errors.Is(err, watchdog.ErrBusy) {
 		e.Code = exit.Unavailable
 	}
@@ -78,7 +79,7 @@ func (d *daemon) fenceFacts() []fs.Fact {
 	if s.GuardPID != 0 {
 		facts = append(facts, fs.Fact{Key: "guard-pid", Value: strconv.Itoa(s.GuardPID)})
 	}
-	if d.o.fence.watchdog == "" {
+	if d.o.Fence.Watchdog == "" {
 		return facts
 	}
 	watchdogState := "idle"
@@ -87,7 +88,7 @@ func (d *daemon) fenceFacts() []fs.Fact {
 	} else if s.IsArmed {
 		watchdogState = "armed"
 	}
-	return append(facts, fs.Fact{Key: "watchdog", Value: d.o.fence.watchdog}, fs.Fact{Key: "watchdog-state", Value: watchdogState},
+	return append(facts, fs.Fact{Key: "watchdog", Value: d.o.Fence.Watchdog}, fs.Fact{Key: "watchdog-state", Value: watchdogState},
 		fs.Fact{Key: "watchdog-timeout", Value: s.WatchdogTimeout.String()})
 }
 
@@ -132,7 +133,7 @@ watchdog finds the host by its data directory. It also works while the daemon is
 			return nil
 		},
 	}
-	data := DataDirFlags(cmd.Flags())
+	data := settings.DataDirFlags(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		dir, err := data()
 		if err != nil {

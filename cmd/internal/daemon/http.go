@@ -1,16 +1,14 @@
 package daemon
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"net"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/metrics"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/web"
 )
 
@@ -26,24 +24,11 @@ func (d *daemon) listenHTTP() error {
 		if inUse := storage.CheckUnused(d.o.DataDir); inUse != nil {
 			return clusterError(fmt.Errorf("open the data directory %s: %w", d.o.DataDir, inUse), exit.NoInput)
 		}
-		return port{"--http", "tcp", d.o.HTTP}.listenError(err)
+		return settings.ListenError("--http", d.o.HTTP, err)
 	}
 	d.log.Info("HTTP", "address", l.Addr().String())
 	d.web = web.Serve(l, d, d.metrics, d.log)
 	return nil
-}
-
-// addressErrorCode returns the exit code for an address that cannot be used. If the fault may be
-// temporary, the code is one after which the service manager starts the daemon again.
-func addressErrorCode(err error) int {
-	name := (*net.DNSError)(nil)
-	switch {
-	case errors.Is(err, unix.EADDRINUSE):
-		return exit.Unavailable
-	case errors.Is(err, unix.EADDRNOTAVAIL), errors.As(err, &name):
-		return exit.TryLater
-	}
-	return exit.NoInput
 }
 
 // webSources are the started parts of the daemon, for metrics, health checks and the status page.

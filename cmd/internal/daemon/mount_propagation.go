@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 )
 
 // A container without shared mounts can serve a mount that it has taken over. But a mount that it
@@ -21,11 +22,11 @@ func unsharedMount(point string) string {
 
 // findUnsharedMount returns a mount point of the options whose mount reaches no other namespace, or
 // "" if none is known.
-func (o *Options) findUnsharedMount() string {
+func findUnsharedMount(o *settings.Options) string {
 	mounts, _ := procfs.GetMounts()
 	for _, m := range mounts {
 		_, isShared := m.OptionalFields["shared"]
-		if !isShared && slices.ContainsFunc(o.Mounts, func(p MountPoint) bool { return p.Dir == m.MountPoint }) {
+		if !isShared && slices.ContainsFunc(o.Mounts, func(p settings.MountPoint) bool { return p.Dir == m.MountPoint }) {
 			return m.MountPoint
 		}
 	}
@@ -41,11 +42,11 @@ func isInOtherMountNamespace(pid int) bool {
 
 // checkNodeSeesMounts returns an error if this daemon serves a node of Kubernetes, and has made a
 // mount that the node does not get.
-func (o *Options) checkNodeSeesMounts() error {
-	if o.TakeOver != takeOverIfRunning || os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
+func checkNodeSeesMounts(o *settings.Options) error {
+	if o.TakeOver != settings.TakeOverIfRunning || os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
 		return nil
 	}
-	if point := o.findUnsharedMount(); point != "" {
+	if point := findUnsharedMount(o); point != "" {
 		return &exit.Error{Op: "mount", What: unsharedMount(point), Do: shareMount, Code: exit.NoInput}
 	}
 	return nil

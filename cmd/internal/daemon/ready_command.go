@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/input"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
@@ -63,7 +64,7 @@ ready finds the daemon by its data directory, so it is for root and the daemon's
 			return nil
 		},
 	}
-	data := DataDirFlags(cmd.Flags())
+	data := settings.DataDirFlags(cmd.Flags())
 	instance := cmd.Flags().String("instance", "", "the `ID` that the daemon was given with --instance")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		dir, err := data()
@@ -71,7 +72,7 @@ ready finds the daemon by its data directory, so it is for root and the daemon's
 			return err
 		}
 		var a readyAnswer
-		r := request{Ready: &readyRequest{cmp.Or(*instance, input.Value(os.Getenv(envName("instance"))))}}
+		r := request{Ready: &readyRequest{cmp.Or(*instance, input.Value(os.Getenv(settings.EnvName("instance"))))}}
 		if err = ask(dir, r, &a); err != nil || a.Reason != "" {
 			time.Sleep(takeOverGap)
 			a = readyAnswer{}
@@ -79,7 +80,7 @@ ready finds the daemon by its data directory, so it is for root and the daemon's
 		}
 		switch {
 		case errors.Is(err, socket.ErrNoDaemon):
-			return NoDaemonError("ready", dir, cmd.Flags())
+			return settings.NoDaemonError("ready", dir, cmd.Flags())
 		case err != nil:
 			return &exit.Error{Op: "ready", Path: dir, What: err.Error(), Do: "see its log", Code: exit.Unavailable}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
@@ -22,7 +23,7 @@ const reloadTimeout = loadTimeout + 30*time.Second
 // reload starts the installed program with the arguments of this daemon, so that it takes over, and
 // answers with the result.
 func (d *daemon) reload(c *socket.Conn) {
-	if d.o.TakeOver == takeOverIfRunning {
+	if d.o.TakeOver == settings.TakeOverIfRunning {
 		_ = c.Send(reloadAnswer{Code: exit.Unavailable, Failed: "the daemon runs with --take-over=if-running, and its container would end the next " +
 			"one with it; start the next container"}) // the asking process may have ended
 		return
@@ -138,7 +139,7 @@ reload finds the daemon by its data directory.`,
 			return nil
 		},
 	}
-	data := DataDirFlags(cmd.Flags())
+	data := settings.DataDirFlags(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		dir, err := data()
 		if err != nil {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/internal/cert"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -29,8 +30,8 @@ type Membership struct {
 	Secrets            cert.Secrets // nil without --secret-file
 	HasOwnCertificates bool
 
-	Setup      Setup  // that a reload would read
-	SetupError string // why there is none
+	Setup      settings.Setup // that a reload would read
+	SetupError string         // why there is none
 }
 
 // Tree says how much a host would give up with its data.
@@ -68,7 +69,7 @@ func (d *daemon) membershipAnswer() Membership {
 		m.WaitsFor = err.Error()
 	}
 	var err error
-	if m.Setup, err = readSetup(os.Args[1:]); err != nil {
+	if m.Setup, err = settings.ReadSetupOf(os.Args[1:]); err != nil {
 		m.SetupError = err.Error()
 	}
 	return m

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
@@ -81,7 +82,7 @@ func (s *standbys) find(instance string) *socket.Conn {
 // giveBack lets an idle process take over from a daemon that was told to end, and reports whether
 // one has. Another signal ends the wait, and stays in signals.
 func (d *daemon) giveBack(signals chan os.Signal) bool {
-	if d.o.TakeOver != takeOverIfRunning {
+	if d.o.TakeOver != settings.TakeOverIfRunning {
 		return false
 	}
 	c := d.standbys.find("")

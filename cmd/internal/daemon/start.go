@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/mountuse"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/history"
@@ -19,11 +20,11 @@ import (
 // have started. ctx ends when the daemon ends, which can be before it is ready.
 func (d *daemon) start(ctx context.Context) (err error) {
 	o := d.o
-	if err := o.checkMountPoints(); err != nil {
+	if err := o.CheckMountPoints(); err != nil {
 		return err
 	}
 	open := []func() error{d.listenHTTP, func() error { return d.openNode(nil) }}
-	if o.TakeOver == takeOverIfRunning {
+	if o.TakeOver == settings.TakeOverIfRunning {
 		slices.Reverse(open) // another daemon that uses the data directory has the port, too
 	}
 	for _, f := range open {
@@ -70,7 +71,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if err := cmp.Or(d.checkManagerSeesMounts(), o.checkNodeSeesMounts()); err != nil {
+	if err := cmp.Or(d.checkManagerSeesMounts(), checkNodeSeesMounts(o)); err != nil {
 		return err
 	}
 	d.publishSources(true)
@@ -82,8 +83,8 @@ func (d *daemon) hostConfig(name, id string, log lockd.Log) lockd.Config {
 	o := d.o
 	return lockd.Config{
 		Name: name, Log: log, Version: Version, UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), Run: id, TakesOver: d.tookOver,
-		History: d.openHistory(), SessionTTL: o.SessionTTL, OpTimeout: o.OpTimeout, DeadlockWait: o.deadlockWait(), UnseenWait: o.unseenWait,
-		Limits: o.hostLimits(), Guard: d.fence, Logger: d.log,
+		History: d.openHistory(), SessionTTL: o.SessionTTL, OpTimeout: o.OpTimeout, DeadlockWait: o.HostDeadlockWait(), UnseenWait: o.UnseenWait,
+		Limits: o.HostLimits(), Guard: d.fence, Logger: d.log,
 	}
 }
 
@@ -98,7 +99,7 @@ func (d *daemon) openHistory() *history.Log {
 }
 
 // mount serves one mount point.
-func (d *daemon) mount(shared *fs.HostMounts, m MountPoint) error {
+func (d *daemon) mount(shared *fs.HostMounts, m settings.MountPoint) error {
 	options := d.mountOptions(shared, m)
 	options.Mounted = d.recordMount
 	d.warnOfMountPoint(m.Dir)
@@ -110,11 +111,11 @@ func (d *daemon) mount(shared *fs.HostMounts, m MountPoint) error {
 	return nil
 }
 
-func (d *daemon) mountOptions(shared *fs.HostMounts, m MountPoint) fs.MountOptions {
+func (d *daemon) mountOptions(shared *fs.HostMounts, m settings.MountPoint) fs.MountOptions {
 	return fs.MountOptions{
 		Options: fs.Options{
-			Host: d.host, MountView: m.View, HostMounts: shared, Logger: d.log, Restrictions: d.o.restrictions.of(m.Dir),
-			Linearizable: d.o.restrictions.linearizable.has(m.Dir), HasDeadlockWait: d.o.unseenWait > 0,
+			Host: d.host, MountView: m.View, HostMounts: shared, Logger: d.log, Restrictions: d.o.RestrictionsAt(m.Dir),
+			Linearizable: d.o.IsLinearizableAt(m.Dir), HasDeadlockWait: d.o.UnseenWait > 0,
 			Facts: d.statusFacts, Hosts: d.hostFacts, Snapshot: d.saveSnapshot, Control: d.runControlCommand, Metrics: d.writeMetrics,
 		},
 		MountPoint: m.Dir,

@@ -6,6 +6,8 @@ import (
 	"net"
 	"slices"
 	"strings"
+
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 )
 
 // An obstacle is what a daemon waits for before it can mount.
@@ -31,7 +33,7 @@ func (o obstacle) String() string {
 const wrongCluster = "this host is not in the cluster of its --join: "
 
 // joinGoal returns the cluster that a new host waits for, with advice if it may create one.
-func (o *Options) joinGoal() string {
+func joinGoal(o *settings.Options) string {
 	if o.ClusterID != "" {
 		return "the cluster " + o.ClusterID
 	}
@@ -68,15 +70,15 @@ func (d *daemon) findObstacle() obstacle {
 			[]any{"cluster", id.Cluster, "name", id.Name, "address", status.Address, "missing", d.node.Contact().String(), "found", found}}
 	case found == "":
 		return obstacle{slog.LevelWarn, "for the hosts of --join", "found none of the hosts of --join: check that they run, that UDP and TCP " +
-			"reach them, and that they have the same " + d.o.gossipKeyFlag() + d.o.joinPortAdvice(),
+			"reach them, and that they have the same " + gossipKeyFlag(d.o) + joinPortAdvice(d.o),
 			[]any{"asking", strings.Join(d.o.Join, ",")}}
 	}
-	return obstacle{slog.LevelInfo, "to join a cluster", "still waiting to join " + d.o.joinGoal(),
+	return obstacle{slog.LevelInfo, "to join a cluster", "still waiting to join " + joinGoal(d.o),
 		[]any{"name", id.Name, "found", found, "data", d.o.DataDir}}
 }
 
 // gossipKeyFlag returns the flag from which the gossip key comes.
-func (o *Options) gossipKeyFlag() string {
+func gossipKeyFlag(o *settings.Options) string {
 	if o.SecretFile != "" {
 		return "--secret-file"
 	}
@@ -84,7 +86,7 @@ func (o *Options) gossipKeyFlag() string {
 }
 
 // joinPortAdvice returns a hint if an address of --join has the port that is usual for --bind.
-func (o *Options) joinPortAdvice() string {
+func joinPortAdvice(o *settings.Options) string {
 	_, bind, _ := net.SplitHostPort(o.Bind) // both were checked
 	_, gossip, _ := net.SplitHostPort(o.Gossip)
 	for _, a := range o.Join {

@@ -14,12 +14,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/systemd"
 )
 
 // isService reports whether this daemon and the runs after it are the main process of one service.
 // Each container is a service of its own.
-func (d *daemon) isService() bool { return systemd.IsListening() && d.o.TakeOver != takeOverIfRunning }
+func (d *daemon) isService() bool {
+	return systemd.IsListening() && d.o.TakeOver != settings.TakeOverIfRunning
+}
 
 // notifyManager reports the state to the service manager. A failure is logged only.
 func (d *daemon) notifyManager(state string) {

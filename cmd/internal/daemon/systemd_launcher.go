@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/kill"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/systemd"
 )
 
@@ -41,9 +42,9 @@ func takeLauncherPID() int {
 	return pid
 }
 
-// needsLauncher reports whether this process must start the next run instead of being it.
-func (o *Options) needsLauncher() bool {
-	return o.TakeOver == takeOverRequired && IsAwaited() && systemd.IsListening() && o.launcher == 0
+// needsLauncher reports whether this run must be started by a launcher.
+func needsLauncher(o *settings.Options) bool {
+	return o.TakeOver == settings.TakeOverRequired && IsAwaited() && systemd.IsListening()
 }
 
 // launchNextRun runs this program again, and returns when it ends or dismisses this process.

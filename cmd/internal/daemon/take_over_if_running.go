@@ -20,33 +20,6 @@ import (
 // update is undone, it gives the mounts back to the first one (standbys.go). So either container
 // may end.
 
-// takeOverMode is the value of --take-over.
-type takeOverMode string
-
-const (
-	takeOverNever     takeOverMode = ""
-	takeOverRequired  takeOverMode = "true"       // fail without a running daemon
-	takeOverIfRunning takeOverMode = "if-running" // start without a running daemon, too
-)
-
-// Type implements pflag.Value. Without a value the flag is like one of this type.
-func (m *takeOverMode) Type() string { return "bool" }
-
-func (m *takeOverMode) String() string { return string(*m) }
-
-// Set implements pflag.Value.
-func (m *takeOverMode) Set(text string) error {
-	switch mode := takeOverMode(text); mode {
-	case takeOverRequired, takeOverIfRunning:
-		*m = mode
-	case "false":
-		*m = takeOverNever
-	default:
-		return errors.New("expected if-running, or no value")
-	}
-	return nil
-}
-
 // These errors are the reason of a take-over that was refused.
 var (
 	errTryAgain   = errors.New("try again")

@@ -3,6 +3,7 @@ package daemon
 import (
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/internal/fence"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/quota"
@@ -45,7 +46,7 @@ type mountName struct{ View, Dir string }
 func (m mountName) String() string { return m.View + ":" + m.Dir }
 
 // mountNames returns the mounts of the options.
-func (o *Options) mountNames() (list []mountName) {
+func mountNames(o *settings.Options) (list []mountName) {
 	for _, m := range o.Mounts {
 		list = append(list, mountName{m.View.String(), m.Dir})
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,10 +15,13 @@ import (
 
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/history"
+	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -116,7 +120,7 @@ func (d *daemon) noDaemon(err error) error {
 // requestTakeOver announces this run, loads the state and checks the settings, while the running
 // daemon serves.
 func (d *daemon) requestTakeOver(ctx context.Context, c *socket.Conn) (a takeOverAnswer, s *state.State, err error) {
-	r := takeOverRequest{Version: Version, Format: handoverFormat, Level: state.NewestLevel, Mounts: d.o.mountNames(), Instance: d.o.Instance,
+	r := takeOverRequest{Version: Version, Format: handoverFormat, Level: state.NewestLevel, Mounts: mountNames(d.o), Instance: d.o.Instance,
 		FeedsWatchdog: true}
 	if err := c.Send(request{TakeOver: &r}); err != nil {
 		return a, nil, notTakenOver(err.Error(), "")
@@ -135,7 +139,7 @@ func (d *daemon) requestTakeOver(ctx context.Context, c *socket.Conn) (a takeOve
 		_ = c.Send(takeOverReport{Failed: err.Error()}) // the end of the connection says the same
 		return a, nil, err
 	}
-	if err := dismissLauncher(d.o.launcher); err != nil {
+	if err := dismissLauncher(d.launcher); err != nil {
 		return a, nil, d.reportFailure(c, err)
 	}
 	return a, s, c.Send(takeOverReport{})
@@ -144,10 +148,10 @@ func (d *daemon) requestTakeOver(ctx context.Context, c *socket.Conn) (a takeOve
 // checkSettings returns an error if this run could not continue for the running daemon, which has
 // this process ID and state, and has given this answer.
 func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeOverAnswer, v *state.View) error {
-	if err := d.o.checkPorts(pid); err != nil {
+	if err := d.o.CheckPorts(pid); err != nil {
 		return err
 	}
-	if point := d.o.findUnsharedMount(); point != "" && isInOtherMountNamespace(pid) {
+	if point := findUnsharedMount(d.o); point != "" && isInOtherMountNamespace(pid) {
 		return notTakenOver(unsharedMount(point)+"; "+goesOn, shareMount)
 	}
 	running := cluster.RunningHost{ID: a.Host, Cluster: a.Cluster, Secrets: a.Secrets}
@@ -240,7 +244,7 @@ func (d *daemon) keepSessionSettings() {
 // cluster wait. It fails only if this host cannot continue the log, since an error costs all locks.
 func (d *daemon) continueLog(s *state.State, log *futureLog, since time.Duration) error {
 	d.keepSessionSettings()
-	if d.o.Reset && d.o.TakeOver == takeOverIfRunning {
+	if d.o.Reset && d.o.TakeOver == settings.TakeOverIfRunning {
 		d.takeOverWarnings = append(d.takeOverWarnings,
 			"--reset is ignored in a take-over, but would move the data aside when this container starts again; remove it")
 	}
@@ -262,7 +266,7 @@ func (d *daemon) continueLog(s *state.State, log *futureLog, since time.Duration
 		d.takeOverWarnings = append(d.takeOverWarnings, "the cluster has not answered yet; see lockfs status")
 	}
 	d.host.StartProposing()
-	if d.o.TakeOver == takeOverIfRunning {
+	if d.o.TakeOver == settings.TakeOverIfRunning {
 		d.standbys.expect()
 	}
 	if err := d.listenHTTP(); err != nil {
@@ -327,4 +331,28 @@ func (l *futureLog) RevokeLock(ctx context.Context, host string, r lockd.Revocat
 		return n.RevokeLock(ctx, host, r)
 	}
 	return false, errNotOpen
+}
+
+// checkMemory returns an error if a limit of client memory is lowered below what programs use at
+// present. They would keep it, and could leave nothing to the others or to root.
+func (h *handover) checkMemory(limit quota.Limit) error {
+	if limit.Total >= h.MemoryLimit.Total && limit.PerUser >= h.MemoryLimit.PerUser {
+		return nil
+	}
+	ledger := memory.NewLedger(limit)
+	// root may use the reserve, so it comes last
+	for _, uid := range slices.Backward(slices.Sorted(maps.Keys(h.Memory))) {
+		if used := h.Memory[uid]; ledger.Take(uid, used) != nil {
+			return fmt.Errorf("the %d KiB of client memory that user %d has do not fit into the new --max-client-memory and "+
+				"--max-user-client-memory; give more, or end its programs first", used>>10, uid)
+		}
+	}
+	ledger = memory.NewLedger(limit)
+	for _, uid := range slices.Sorted(maps.Keys(h.RemovedValues)) {
+		if used := h.RemovedValues[uid]; ledger.TrySet(&memory.Charge{UID: uid, Kind: memory.RemovedValues}, used) != nil {
+			return fmt.Errorf("the %d KiB of removed files that user %d has open do not fit into their share of the new "+
+				"--max-client-memory and --max-user-client-memory; give more, or end its programs first", used>>10, uid)
+		}
+	}
+	return nil
 }

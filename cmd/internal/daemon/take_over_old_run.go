@@ -162,7 +162,7 @@ func (d *daemon) answerTakeOver(r *takeOverRequest, pid int) takeOverAnswer {
 	a := takeOverAnswer{Version: Version, Name: d.node.Name(), Host: d.node.Identity().Host, Format: min(handoverFormat, r.Format),
 		Cluster: d.node.Identity().Cluster, Secrets: d.clusterConfig.Secrets}
 	level := d.host.View().Level()
-	switch own := d.o.mountNames(); {
+	switch own := mountNames(d.o); {
 	case d.webSources.Load() == nil || !d.webSources.Load().mounted:
 		a.Refused, a.Do, a.TryAgain = "the running daemon is not ready yet", "try again when its mounts answer; to give it other settings before that, stop it and start it again", true
 	case r.Instance != "" && slices.Contains(d.former, r.Instance) && !d.givesBack.Load():

@@ -13,19 +13,6 @@ import (
 // A witness is a daemon without mounts. It has a session like every host, so that the others judge
 // it by the same rules. The commands reach it through the socket in its data directory.
 
-// mountArguments returns the mount points of the daemon. A witness ignores them, and the settings
-// that concern them, so that it can have the unit and the configuration of the other hosts.
-func (o *Options) mountArguments(args []string) ([]string, error) {
-	switch {
-	case o.Witness:
-		o.restrictions, o.fence = restrictionOptions{}, fenceOptions{}
-		return nil, nil
-	case len(args) == 0:
-		return nil, exit.Usagef("mount", "MOUNTPOINT is missing")
-	}
-	return args, nil
-}
-
 // witnessFacts returns the first lines of the status of a witness, which a mount has from package
 // fs.
 func (d *daemon) witnessFacts() []fs.Fact {

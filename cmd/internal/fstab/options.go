@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockfs/lockfs/cmd/internal/daemon"
 	"github.com/lockfs/lockfs/cmd/internal/input"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/fs"
 )
 
@@ -91,7 +91,7 @@ func parse(args []string) (r request, err error) {
 // mountFlags are the flags of lockfs mount.
 var mountFlags = func() *pflag.FlagSet {
 	f := pflag.NewFlagSet("mount", pflag.ContinueOnError)
-	(&daemon.Options{}).Register(f)
+	(&settings.Options{}).Register(f)
 	return f
 }()
 
@@ -140,7 +140,7 @@ func (r *request) addOption(option string) (err error) {
 		return nil
 	}
 	f := mountFlagOf(name)
-	switch meant := daemon.FlagMeantBy(name, mountFlags); {
+	switch meant := settings.FlagMeantBy(name, mountFlags); {
 	case f == nil && meant != nil && mountFlagOf(meant.Name) != nil:
 		return fmt.Errorf("%s: no such option; write %s", name, meant.Name)
 	case f == nil && input.CheckHost(option) == nil && strings.Contains(option, "."):

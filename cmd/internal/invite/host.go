@@ -21,6 +21,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/cert"
 	"github.com/lockfs/lockfs/cmd/internal/daemon"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
@@ -30,10 +31,10 @@ const pollInterval = 100 * time.Millisecond
 // configFlag adds --config. The result is that file, else the one of the environment, else that of
 // the package if it exists, else "".
 func configFlag(f *pflag.FlagSet) func() string {
-	config := f.String("config", "", "the daemon's configuration is in the TOML `FILE` (default "+daemon.PackagedConfig+")")
+	config := f.String("config", "", "the daemon's configuration is in the TOML `FILE` (default "+settings.PackagedConfig+")")
 	return func() string {
-		if _, err := os.Stat(daemon.PackagedConfig); *config == "" && os.Getenv("LOCKFS_CONFIG") == "" && err == nil {
-			return daemon.PackagedConfig
+		if _, err := os.Stat(settings.PackagedConfig); *config == "" && os.Getenv("LOCKFS_CONFIG") == "" && err == nil {
+			return settings.PackagedConfig
 		}
 		return *config
 	}
@@ -77,7 +78,7 @@ func askDaemon(dir string) (*daemon.Membership, error) {
 }
 
 // checkBind returns an error if the operator's setting bind contradicts the value of --address.
-func checkBind(s daemon.Setup, address netip.Addr) error {
+func checkBind(s settings.Setup, address netip.Addr) error {
 	own, isGiven := s.Own["bind"]
 	if !isGiven || !address.IsValid() || ipOfSetting(own.Value) == address {
 		return nil
@@ -87,12 +88,12 @@ func checkBind(s daemon.Setup, address netip.Addr) error {
 }
 
 // secretFileOf returns the file that has the secret of a host, or will have it.
-func secretFileOf(s daemon.Setup) string {
+func secretFileOf(s settings.Setup) string {
 	return cmp.Or(s.Value("secret-file"), strings.TrimSuffix(s.ConfigFile, ".toml")+".secret")
 }
 
 // readSecrets reads the secret file of a host. It returns nil if there is none.
-func readSecrets(s daemon.Setup) (cert.Secrets, error) {
+func readSecrets(s settings.Setup) (cert.Secrets, error) {
 	secrets, err := cert.ReadSecrets(secretFileOf(s))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, &exit.Error{What: err.Error(), Code: exit.NoInput, Err: err}
@@ -101,10 +102,10 @@ func readSecrets(s daemon.Setup) (cert.Secrets, error) {
 }
 
 // storeSettings adds settings to the stored ones, except those that the operator has given.
-func storeSettings(c *changeList, s daemon.Setup, settings map[string]string) error {
+func storeSettings(c *changeList, s settings.Setup, values map[string]string) error {
 	all := map[string]string{}
 	maps.Copy(all, s.Stored)
-	for key, value := range settings {
+	for key, value := range values {
 		if _, isGiven := s.Own[key]; !isGiven {
 			all[key] = value
 		}
@@ -118,7 +119,7 @@ func storeSettings(c *changeList, s daemon.Setup, settings map[string]string) er
 	}
 	head := "# Written by lockfs invite or lockfs join. The settings in " + filepath.Base(s.ConfigFile) + " take precedence.\n"
 	what := "the settings " + strings.Join(slices.Sorted(maps.Keys(all)), ", ")
-	return c.writeFile(what, daemon.StoredSettingsFile(s.ConfigFile), append([]byte(head), text...), 0o644)
+	return c.writeFile(what, settings.StoredSettingsFile(s.ConfigFile), append([]byte(head), text...), 0o644)
 }
 
 // asExitError returns an error in the form that commands print.

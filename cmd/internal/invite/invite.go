@@ -15,6 +15,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/daemon"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 )
 
 // Command returns `lockfs invite`.
@@ -53,7 +54,7 @@ this machine, stores both beside the daemon's configuration file, and reloads th
 		if err != nil {
 			return commandError("invite", err)
 		}
-		setup, err := daemon.ReadSetup(config(), *dataDir)
+		setup, err := settings.ReadSetup(config(), *dataDir)
 		if err != nil {
 			return commandError("invite", err)
 		}
@@ -166,15 +167,15 @@ func (i *inviter) openCluster(ctx context.Context, m *daemon.Membership) (*daemo
 		return nil, &exit.Error{What: "the daemon has no configuration file, beside which its secret and address could be stored",
 			Do: "start it again with --config FILE, which may be empty, or with --secret-file and --bind", Code: exit.Usage}
 	}
-	settings := map[string]string{"cluster-id": m.Cluster, "secret-file": secretFileOf(m.Setup)}
+	values := map[string]string{"cluster-id": m.Cluster, "secret-file": secretFileOf(m.Setup)}
 	bind, err := i.chooseBind(m.Setup)
 	if err != nil {
 		return nil, err
 	}
-	settings["bind"] = bind
+	values["bind"] = bind
 	ctx, stop := deferSignals(ctx)
 	defer stop()
-	if err := i.store(m.Setup, settings); err != nil {
+	if err := i.store(m.Setup, values); err != nil {
 		return nil, i.changes.undo(err)
 	}
 	if _, err := daemon.Reload(i.dataDir); err != nil {
@@ -197,7 +198,7 @@ func (i *inviter) openCluster(ctx context.Context, m *daemon.Membership) (*daemo
 }
 
 // chooseBind returns the value of the setting bind.
-func (i *inviter) chooseBind(s daemon.Setup) (string, error) {
+func (i *inviter) chooseBind(s settings.Setup) (string, error) {
 	if err := checkBind(s, i.address); err != nil {
 		return "", err
 	}
@@ -222,7 +223,7 @@ func (i *inviter) chooseBind(s daemon.Setup) (string, error) {
 }
 
 // store makes a secret unless its file exists, and stores the settings.
-func (i *inviter) store(s daemon.Setup, settings map[string]string) error {
+func (i *inviter) store(s settings.Setup, values map[string]string) error {
 	secrets, err := readSecrets(s)
 	if err == nil && secrets == nil {
 		err = i.changes.writeFile("a new secret", secretFileOf(s), cert.Secrets{cert.NewSecret()}.FileText(), 0o600)
@@ -230,5 +231,5 @@ func (i *inviter) store(s daemon.Setup, settings map[string]string) error {
 	if err != nil {
 		return err
 	}
-	return storeSettings(&i.changes, s, settings)
+	return storeSettings(&i.changes, s, values)
 }

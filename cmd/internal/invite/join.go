@@ -19,6 +19,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/input"
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 )
 
 // JoinCommand returns `lockfs join`. printHosts lists the hosts for the daemon with a data
@@ -125,7 +126,7 @@ type joiner struct {
 	timeout    time.Duration
 	notes      io.Writer
 
-	setup   daemon.Setup
+	setup   settings.Setup
 	running *daemon.Membership // the daemon's last answer; nil: none runs
 	service serviceState       // before the changes
 	// the data directory belongs to a member of the inviting cluster, and stays
@@ -137,11 +138,11 @@ type joiner struct {
 }
 
 func (j *joiner) run(ctx context.Context, config string) (err error) {
-	if j.setup, err = daemon.ReadSetup(config, ""); err != nil {
+	if j.setup, err = settings.ReadSetup(config, ""); err != nil {
 		return err
 	}
 	if j.setup.ConfigFile == "" {
-		return &exit.Error{Path: daemon.PackagedConfig, What: "there is no such configuration file", Code: exit.NoInput,
+		return &exit.Error{Path: settings.PackagedConfig, What: "there is no such configuration file", Code: exit.NoInput,
 			Do: "install the package, or give the daemon's --config FILE, which may be empty"}
 	}
 	lock, err := lockSettings(j.setup.ConfigFile)
@@ -150,7 +151,7 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 	}
 	defer lock.Close()
 	// another command may have changed it before the lock
-	if j.setup, err = daemon.ReadSetup(config, ""); err != nil {
+	if j.setup, err = settings.ReadSetup(config, ""); err != nil {
 		return err
 	}
 	if j.running, err = askDaemon(j.setup.DataDir); err != nil {
@@ -184,7 +185,7 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 // and at an address that the machine still has.
 func (j *joiner) runsAsMember() bool {
 	m := j.running
-	return m != nil && j.isOwnCluster(*m) && j.invitation.sharesSecret(m.Secrets) && !daemon.LacksAddress(m.Bind)
+	return m != nil && j.isOwnCluster(*m) && j.invitation.sharesSecret(m.Secrets) && !settings.LacksAddress(m.Bind)
 }
 
 func (j *joiner) note(text string) { output.Linef(j.notes, "lockfs: join: %s", text) }

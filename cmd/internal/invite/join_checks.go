@@ -14,6 +14,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cmd/internal/daemon"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/settings"
 )
 
 // check returns an error if this host cannot join, as far as that shows before a daemon starts. It
@@ -30,10 +31,10 @@ func (j *joiner) check(ctx context.Context) error {
 		return err
 	}
 	plan := daemon.JoinPlan{Settings: j.settings, Secrets: j.invitation.Secrets, Peers: j.invitation.Hosts, Returner: self, PID: j.service.pid}
-	err = j.setup.CheckJoin(ctx, plan)
+	err = daemon.CheckJoin(ctx, j.setup, plan)
 	if j.reset && (errors.Is(err, cluster.ErrRemoved) || errors.Is(err, cluster.ErrCopied)) {
 		plan.Returner = cluster.Returner{}
-		err = j.setup.CheckJoin(ctx, plan)
+		err = daemon.CheckJoin(ctx, j.setup, plan)
 	}
 	if j.isMember = plan.Returner.ID != ""; j.isMember && j.reset && err == nil {
 		return &exit.Error{What: "--reset makes a new host of this one, and the cluster still has it as a member", Code: exit.Refused,
@@ -63,7 +64,7 @@ func (j *joiner) checkService() (err error) {
 	case m != nil && m.PID != j.service.pid:
 		return &exit.Error{What: fmt.Sprintf("a daemon that join cannot stop uses %s (pid %d)", j.setup.DataDir, m.PID),
 			Do: "stop it first; if /etc/fstab or a script starts the daemon, then give --no-start", Code: exit.Unavailable}
-	case m == nil && j.service.pid != 0 && !daemon.LacksAddress(j.setup.Value("bind")): // else it waits for that address
+	case m == nil && j.service.pid != 0 && !settings.LacksAddress(j.setup.Value("bind")): // else it waits for that address
 		return &exit.Error{What: unit + " runs, but does not answer in " + j.setup.DataDir, Do: "give its --config, or stop it first",
 			Code: exit.Unavailable}
 	case j.noStart, j.isWitness():
@@ -129,11 +130,11 @@ func (j *joiner) chooseBind() (err error) {
 	if err := checkBind(s, ip); err != nil {
 		return err
 	}
-	if ip.IsValid() && daemon.LacksAddress(ip.String()) {
+	if ip.IsValid() && settings.LacksAddress(ip.String()) {
 		return &exit.Error{Path: "--address " + ip.String(), What: "this machine has no such address", Do: "give one of its own", Code: exit.TryLater}
 	}
 	_, isGiven := s.Own["bind"]
-	if isGiven || !ip.IsValid() && s.Stored["bind"] != "" && s.Stored["cluster-id"] == j.invitation.Cluster && !daemon.LacksAddress(s.Stored["bind"]) {
+	if isGiven || !ip.IsValid() && s.Stored["bind"] != "" && s.Stored["cluster-id"] == j.invitation.Cluster && !settings.LacksAddress(s.Stored["bind"]) {
 		return nil
 	}
 	if !ip.IsValid() {

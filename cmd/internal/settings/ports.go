@@ -1,16 +1,19 @@
-package daemon
+package settings
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
@@ -30,28 +33,28 @@ func (o *Options) ports() []port {
 	return list
 }
 
-// checkPorts returns an error unless this run can open all its ports once the running daemon, the
+// CheckPorts returns an error unless this run can open all its ports once the running daemon, the
 // process pid, has closed its own.
-func (o *Options) checkPorts(pid int) error {
+func (o *Options) CheckPorts(pid int) error {
 	ports := o.ports()
 	addresses := make([]*net.TCPAddr, len(ports))
 	for i, p := range ports {
 		a, err := net.ResolveTCPAddr("tcp", p.address)
 		if err != nil {
-			return p.listenError(err)
+			return ListenError(p.flag, p.address, err)
 		}
 		addresses[i] = a
 		for j, earlier := range ports[:i] {
 			if earlier.network == p.network && overlap(a, addresses[j]) {
-				return p.listenError(fmt.Errorf("%w by %s", unix.EADDRINUSE, earlier.flag))
+				return ListenError(p.flag, p.address, fmt.Errorf("%w by %s", unix.EADDRINUSE, earlier.flag))
 			}
 		}
 		err = tryListen(p.network, a.String())
 		if errors.Is(err, unix.EADDRNOTAVAIL) {
-			return o.missingAddress(strings.TrimPrefix(p.flag, "--"), p.address)
+			return o.MissingAddressError(strings.TrimPrefix(p.flag, "--"), p.address)
 		}
 		if err != nil && (!errors.Is(err, unix.EADDRINUSE) || isUsedByOthers(p.network, a, pid)) {
-			return p.listenError(err)
+			return ListenError(p.flag, p.address, err)
 		}
 	}
 	return o.checkAdvertisedPort(addresses[0], pid)
@@ -68,13 +71,14 @@ func (o *Options) checkAdvertisedPort(bind *net.TCPAddr, pid int) error {
 		Do: "change both settings", Code: exit.Refused}
 }
 
-// listenError returns the error for a port that cannot be opened.
-func (p port) listenError(err error) error {
+
+// ListenError returns the error for the address of a flag, as --http, that cannot be opened.
+func ListenError(flag, address string, err error) error {
 	code := addressErrorCode(err)
 	if op := (*net.OpError)(nil); errors.As(err, &op) {
 		err = op.Err
 	}
-	return &exit.Error{Op: "mount", Path: p.flag + " " + p.address, What: err.Error(),
+	return &exit.Error{Op: "mount", Path: flag + " " + address, What: err.Error(),
 		Do: "give a free port of an address of this host", Code: code}
 }
 
@@ -137,4 +141,35 @@ func findListeners(network string, a *net.TCPAddr) (sockets []string) {
 		}
 	}
 	return sockets
+}
+
+// addressErrorCode returns the exit code for an address that cannot be used. If the fault may be
+// temporary, the code is one after which the service manager starts the daemon again.
+func addressErrorCode(err error) int {
+	name := (*net.DNSError)(nil)
+	switch {
+	case errors.Is(err, unix.EADDRINUSE):
+		return exit.Unavailable
+	case errors.Is(err, unix.EADDRNOTAVAIL), errors.As(err, &name):
+		return exit.TryLater
+	}
+	return exit.NoInput
+}
+
+// LacksAddress reports whether this machine does not have the IP address in the value of a setting,
+// which may have a port. It returns false for a name.
+func LacksAddress(value string) bool {
+	if host, _, err := net.SplitHostPort(value); err == nil {
+		value = host
+	}
+	ip, err := netip.ParseAddr(value)
+	return err == nil && errors.Is(tryListen("udp", netip.AddrPortFrom(ip, 0).String()), unix.EADDRNOTAVAIL)
+}
+
+// MissingAddressError returns the error for a setting with an address that this machine does not
+// have.
+func (o *Options) MissingAddressError(flag, address string) *exit.Error {
+	return &exit.Error{Op: "mount", Path: cmp.Or(o.sources[flag], "--"+flag), What: "this machine has no such address: " + address,
+		Do:   "during a boot it may still come; if it has changed, correct this setting and restart the daemon, or run lockfs join again",
+		Code: exit.TryLater, Err: cluster.ErrNoAddress}
 }

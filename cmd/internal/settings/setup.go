@@ -1,16 +1,13 @@
-package daemon
+package settings
 
 import (
 	"cmp"
-	"context"
 	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockfs/lockfs/cluster"
-	"github.com/lockfs/lockfs/cmd/internal/cert"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/input"
 )
@@ -54,12 +51,12 @@ func ReadSetup(config, dataDir string) (Setup, error) {
 			args = append(args, flag[:]...)
 		}
 	}
-	return readSetup(args)
+	return ReadSetupOf(args)
 }
 
-// readSetup returns the setup of `lockfs mount` with these arguments, in the environment of this
+// ReadSetupOf returns the setup of `lockfs mount` with these arguments, in the environment of this
 // process.
-func readSetup(args []string) (Setup, error) {
+func ReadSetupOf(args []string) (Setup, error) {
 	s := Setup{Own: map[string]Setting{}, options: &Options{}, flags: pflag.NewFlagSet("mount", pflag.ContinueOnError)}
 	s.options.Register(s.flags)
 	input.AcceptAsTyped(s.flags)
@@ -94,40 +91,21 @@ func readSetup(args []string) (Setup, error) {
 	return s, nil
 }
 
-// A JoinPlan says how a host is going to join a cluster.
-type JoinPlan struct {
-	Settings map[string]string // to be stored
-	Secrets  cert.Secrets
-	Peers    []cluster.Peer   // members of the cluster
-	Returner cluster.Returner // this host, if it has joined that cluster before
-	PID      int              // of the daemon that runs until then; 0: none
-}
-
-// CheckJoin returns an error if a daemon with this setup and plan could not start, or could not
-// join. The setup is a result of ReadSetup.
-func (s Setup) CheckJoin(ctx context.Context, p JoinPlan) error {
-	for name, value := range p.Settings {
+// OptionsForJoin returns the checked options, without mounts, that a daemon would have once
+// `lockfs join` has stored these settings. The setup is a result of ReadSetup.
+func (s Setup) OptionsForJoin(stored map[string]string) (*Options, error) {
+	for name, value := range stored {
 		if _, isGiven := s.Own[name]; !isGiven {
 			if err := s.flags.Set(name, value); err != nil {
-				return exit.Usagef("join", "%s", exit.FlagText(err))
+				return nil, exit.Usagef("join", "%s", exit.FlagText(err))
 			}
 		}
 	}
 	o := *s.options
 	// they name mount points, which only the service knows
-	o.restrictions, o.fence = restrictionOptions{}, fenceOptions{}
+	o.restrictions, o.Fence = restrictionOptions{}, FenceOptions{}
 	if err := o.complete(nil); err != nil {
-		return err
+		return nil, err
 	}
-	if err := o.checkPorts(cmp.Or(p.PID, os.Getpid())); err != nil {
-		return err
-	}
-	c, err := o.deriveCredentials(p.Secrets, credentials{})
-	if err != nil {
-		return err
-	}
-	if err := cluster.CheckJoin(ctx, o.clusterConfig(c), p.Returner, p.Peers); err != nil {
-		return clusterError(err, exit.Unavailable)
-	}
-	return nil
+	return &o, nil
 }

@@ -1,4 +1,4 @@
-package daemon
+package settings
 
 import (
 	"bytes"
@@ -27,12 +27,12 @@ func loadSettings(flags *pflag.FlagSet, env func(string) string) (sources map[st
 	input.AcceptAsTyped(flags)
 	// setFromVariable reports whether the variable of a flag is set.
 	setFromVariable := func(name string) bool {
-		value := env(envName(name))
+		value := env(EnvName(name))
 		if input.Value(value) == "" {
 			return false
 		}
 		if err := setFlag(flags, name, value); err != nil {
-			failed = &exit.Error{Op: "mount", Path: fmt.Sprintf("%s=%q", envName(name), value), What: flagErrorText(err),
+			failed = &exit.Error{Op: "mount", Path: fmt.Sprintf("%s=%q", EnvName(name), value), What: flagErrorText(err),
 				Do: "see lockfs mount --help", Code: exit.Usage}
 		}
 		return true
@@ -58,7 +58,7 @@ func loadSettings(flags *pflag.FlagSet, env func(string) string) (sources map[st
 			return
 		}
 		if setFromVariable(f.Name) {
-			sources[f.Name] = envName(f.Name)
+			sources[f.Name] = EnvName(f.Name)
 			return
 		}
 		file := file
@@ -90,8 +90,8 @@ func isSetting(f *pflag.Flag) bool {
 	return f.Name != "help" && f.Name != "config" && f.Name != "reset" && f.Name != "take-over"
 }
 
-// envName returns the variable for a flag: LOCKFS_DATA_DIR for data-dir.
-func envName(flag string) string {
+// EnvName returns the variable for a flag: LOCKFS_DATA_DIR for data-dir.
+func EnvName(flag string) string {
 	return "LOCKFS_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
@@ -101,8 +101,8 @@ var otherVariables = regexp.MustCompile(`^LOCKFS_((MOUNT|PATH|TOKEN|MODE|FD|SLOT
 
 // unknownVariables returns the names of variables that look like settings, and are none.
 func unknownVariables(flags *pflag.FlagSet, environment []string) (names []string) {
-	settings := map[string]bool{envName("config"): true}
-	flags.VisitAll(func(f *pflag.Flag) { settings[envName(f.Name)] = settings[envName(f.Name)] || isSetting(f) })
+	settings := map[string]bool{EnvName("config"): true}
+	flags.VisitAll(func(f *pflag.Flag) { settings[EnvName(f.Name)] = settings[EnvName(f.Name)] || isSetting(f) })
 	for _, variable := range environment {
 		name, _, _ := strings.Cut(variable, "=")
 		if strings.HasPrefix(name, "LOCKFS_") && !settings[name] && !otherVariables.MatchString(name) {

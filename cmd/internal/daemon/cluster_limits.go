@@ -1,0 +1,49 @@
+package daemon
+
+import (
+	"fmt"
+
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// setLimits changes the given limits of the cluster. Those for each user may have to wait for the
+// format level: see setWaitingLimits.
+func (d *daemon) setLimits() error {
+	if err := d.proposeLimits(d.o.ClusterLimits); err != nil || d.o.UserLimits == nil {
+		return err
+	}
+	d.userLimitsWait.Store(true)
+	if !d.host.View().HasUserLimits() {
+		d.log.Warn("--max-user-nodes and --max-user-bytes count once the cluster has format level 4; see lockfs upgrade")
+	} else if d.userLimitsWait.Swap(false) {
+		return d.proposeLimits(d.o.UserLimits)
+	}
+	return nil
+}
+
+// setWaitingLimits is called with every applied entry. It sets the limits for each user as soon as
+// the cluster can have them. Its goroutine ends within --op-timeout.
+func (d *daemon) setWaitingLimits(uint64, []state.Change, []any) {
+	if d.userLimitsWait.Load() && d.host.View().HasUserLimits() && d.userLimitsWait.Swap(false) {
+		go func() {
+			if err := d.proposeLimits(d.o.UserLimits); err != nil {
+				d.log.Error("--max-user-nodes and --max-user-bytes are not set; run lockfs reload", "err", err)
+			}
+		}()
+	}
+}
+
+func (d *daemon) proposeLimits(l *statepb.SetLimits) error {
+	if l == nil {
+		return nil
+	}
+	before := d.host.View().Limits()
+	if _, err := d.host.Execute(nil, &statepb.Command{Op: &statepb.Command_SetLimits{SetLimits: l}}); err != nil {
+		return fmt.Errorf("set the cluster's limits: %w", err)
+	}
+	if now := d.host.View().Limits(); now != before {
+		d.log.Info("the settings of this host have changed the limits of the cluster", "before", before, "now", now)
+	}
+	return nil
+}

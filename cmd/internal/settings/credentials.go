@@ -1,0 +1,97 @@
+package settings
+
+import (
+	"cmp"
+	"crypto/tls"
+	"log/slog"
+	"slices"
+
+	"github.com/lockfs/lockfs/cluster"
+	"github.com/lockfs/lockfs/cmd/internal/cert"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+)
+
+// Credentials are what a host shows to other hosts, and what it accepts of them.
+type Credentials struct {
+	Secrets    cert.Secrets       // nil without --secret-file
+	Source     *cert.Source       // nil unless the host uses certificates of its own
+	tls        func() *tls.Config // nil without TLS
+	gossipKeys [][]byte
+}
+
+// LoadCredentials reads the secrets, the certificates and the gossip key.
+func (o *Options) LoadCredentials(log *slog.Logger) (c Credentials, err error) {
+	if o.SecretFile == "" {
+		c, err = o.loadOwnCertificates(log)
+		if err == nil && o.Insecure && (c.tls == nil || c.gossipKeys == nil && !isLoopback(o.Gossip)) {
+			log.Warn("--insecure: anyone who can connect to the ports of this host can take, break and read its locks", "bind", o.Bind,
+				"gossip", o.Gossip)
+		}
+		return c, err
+	}
+	secrets, err := cert.ReadSecrets(o.SecretFile)
+	if err != nil {
+		return c, fileError("--secret-file", err)
+	}
+	if slices.Contains(secrets, cert.OwnCertificates) {
+		if c, err = o.loadOwnCertificates(log); err != nil {
+			return c, err
+		}
+	} else if o.TLS != (cert.Files{}) || o.GossipKeyFile != "" {
+		log.Warn("--tls-ca, --tls-cert, --tls-key and --gossip-key-file are ignored: the secret takes their place", "secret", o.SecretFile)
+	}
+	return o.DeriveCredentials(secrets, c)
+}
+
+// DeriveCredentials returns the credentials of a host with these secrets. own are the credentials
+// that the entry cert.OwnCertificates among the secrets stands for.
+func (o *Options) DeriveCredentials(secrets cert.Secrets, own Credentials) (Credentials, error) {
+	host, err := o.dialedHost()
+	if err != nil {
+		return Credentials{}, err
+	}
+	keyring, err := cert.NewKeyring(secrets, host, cert.Own{Source: own.Source, GossipKey: slices.Concat(own.gossipKeys...)})
+	if err != nil {
+		return Credentials{}, fileError("--secret-file "+o.SecretFile, err)
+	}
+	return Credentials{Secrets: secrets, Source: own.Source, tls: keyring.TLS, gossipKeys: keyring.GossipKeys}, nil
+}
+
+// loadOwnCertificates reads those of the certificates and the gossip key that are given.
+func (o *Options) loadOwnCertificates(log *slog.Logger) (c Credentials, err error) {
+	if o.GossipKeyFile != "" {
+		key, err := cert.ReadGossipKey(o.GossipKeyFile)
+		if err != nil {
+			return c, fileError("--gossip-key-file", err)
+		}
+		c.gossipKeys = [][]byte{key}
+	}
+	if o.TLS != (cert.Files{}) {
+		host, err := o.dialedHost()
+		if err != nil {
+			return c, err
+		}
+		if c.Source, err = cert.Load(o.TLS, host, log); err != nil {
+			return c, fileError("TLS", err)
+		}
+		c.tls = c.Source.TLS
+	}
+	return c, nil
+}
+
+// fileError returns the error for a setting whose files cannot be used.
+func fileError(what string, err error) error {
+	return &exit.Error{Op: "mount", Path: what, What: err.Error(), Code: exit.NoInput}
+}
+
+// ClusterConfig returns the configuration of a host with these options and credentials, which runs
+// this version of lockfs.
+func (o *Options) ClusterConfig(c Credentials, version string) cluster.Config {
+	return cluster.Config{
+		Dir: o.DataDir, Name: o.Name, Bind: o.Bind, Advertise: o.Advertise, Gossip: o.Gossip,
+		TLS: c.tls, GossipKeys: c.gossipKeys, Secrets: c.Secrets.Fingerprints(), OwnUserOnly: c.tls == nil && !o.Insecure,
+		Join: o.Join, ClusterID: o.ClusterID, Voters: o.Voters, Vote: cluster.VoteWish(o.Vote), Zone: o.Zone, Reset: o.Reset,
+		Spares: cmp.Or(o.Spares, cluster.NoSpares), RelayFanout: o.RelayFanout, OpTimeout: o.OpTimeout, Version: version,
+		Witness: o.Witness,
+	}
+}
