@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -21,12 +22,12 @@ func TestNoticesTakeNothingOfRootsReserve(t *testing.T) {
 	ledger.Add(8, full)
 	for _, path := range []string{"/short", strings.Repeat("/long", 1000)} {
 		h := &handle{fs: r.lock, lock: lockd.Lock{OpenerUID: 7}}
-		h.Notice(lockd.Notice{Kind: lockd.NoticeValue, Path: path})
-		h.Notice(lockd.Notice{Kind: lockd.NoticeLost, Path: path, Reason: "revoked by root on another host"})
+		h.Notice(notice.Notice{Kind: notice.Value, Path: path})
+		h.Notice(notice.Notice{Kind: notice.Lost, Path: path, Reason: "revoked by root on another host"})
 		if more := ledger.Total() - full; more != 0 {
 			t.Errorf("with a path of %d bytes, %d bytes of the reserve are used", len(path), more)
 		}
-		if n, _ := h.takeNotice(); n.Kind != lockd.NoticeLost || n.dropped != 1 || path == "/short" && n.Path != path {
+		if n, _ := h.takeNotice(); n.Kind != notice.Lost || n.dropped != 1 || path == "/short" && n.Path != path {
 			t.Errorf("the notice %+v, want the newest one", n)
 		}
 	}

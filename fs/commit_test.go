@@ -11,6 +11,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/lockdtest"
+	"github.com/lockfs/lockfs/lockd/notice"
 )
 
 const (
@@ -234,8 +235,8 @@ func TestDlmfsWrites(t *testing.T) {
 // lossSignal is a listener that is closed when the lock is lost.
 type lossSignal chan struct{}
 
-func (c lossSignal) Notice(n lockd.Notice) {
-	if n.Kind == lockd.NoticeLost {
+func (c lossSignal) Notice(n notice.Notice) {
+	if n.Kind == notice.Lost {
 		close(c)
 	}
 }

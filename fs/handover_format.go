@@ -15,6 +15,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -96,7 +97,7 @@ type HandleHandover struct {
 
 	InvalidatesAtClose bool
 
-	Notices        []lockd.NoticeHandover
+	Notices        []notice.Handover
 	DroppedNotices uint64
 	Blocking       bool
 	FailedErrno    int // of an asynchronous request

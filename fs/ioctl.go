@@ -10,6 +10,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/sequencer"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -313,13 +314,13 @@ func (f *FS) ioctlAlone(c *lockd.Call, payload, reply []byte) syscall.Errno {
 }
 
 // noticeKinds are the kinds of notices as package ioc numbers them.
-var noticeKinds = map[lockd.NoticeKind]ioc.Kind{
-	lockd.NoticeGranted: ioc.Granted, lockd.NoticeBlocking: ioc.Blocking, lockd.NoticeConverted: ioc.Converted,
-	lockd.NoticeReleased: ioc.Released, lockd.NoticeDeadlock: ioc.Deadlock, lockd.NoticeLost: ioc.Lost,
-	lockd.NoticeValue: ioc.ValueChanged, lockd.NoticeInvalid: ioc.Invalid, lockd.NoticeCreated: ioc.Created,
-	lockd.NoticeRemoved: ioc.Removed, lockd.NoticeRenamed: ioc.Renamed, lockd.NoticeJeopardy: ioc.Jeopardy,
-	lockd.NoticeSafe: ioc.Safe, lockd.NoticeLeader: ioc.Leader, lockd.NoticeHostJoined: ioc.HostJoined,
-	lockd.NoticeHostLeft: ioc.HostLeft, lockd.NoticeOverflow: ioc.Overflow, lockd.NoticeFailed: ioc.Failed,
+var noticeKinds = map[notice.Kind]ioc.Kind{
+	notice.Granted: ioc.Granted, notice.Blocking: ioc.Blocking, notice.Converted: ioc.Converted,
+	notice.Released: ioc.Released, notice.Deadlock: ioc.Deadlock, notice.Lost: ioc.Lost,
+	notice.Value: ioc.ValueChanged, notice.Invalid: ioc.Invalid, notice.Created: ioc.Created,
+	notice.Removed: ioc.Removed, notice.Renamed: ioc.Renamed, notice.Jeopardy: ioc.Jeopardy,
+	notice.Safe: ioc.Safe, notice.Leader: ioc.Leader, notice.HostJoined: ioc.HostJoined,
+	notice.HostLeft: ioc.HostLeft, notice.Overflow: ioc.Overflow, notice.Failed: ioc.Failed,
 }
 
 func (h *handle) ioctlNotice(c *lockd.Call, payload, reply []byte) syscall.Errno {
@@ -336,7 +337,7 @@ func (h *handle) ioctlNotice(c *lockd.Call, payload, reply []byte) syscall.Errno
 		Lost: uint32(min(n.dropped, math.MaxUint32)), Left: uint32(n.left), Line: n.String(),
 		Errno: uint32(errno(n.Err, forLock)),
 	}
-	if n.Kind == lockd.NoticeBlocking && n.By.Host == h.fs.host.Name() {
+	if n.Kind == notice.Blocking && n.By.Host == h.fs.host.Name() {
 		a.PID = n.By.PID
 	}
 	a.Encode(reply)

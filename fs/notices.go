@@ -7,13 +7,14 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 // notices are the notices to the holder of one lock that the program has not taken yet, the oldest
 // first. If there are too many, the oldest are dropped.
 type notices struct {
-	queue   []lockd.Notice
+	queue   []notice.Notice
 	dropped uint64 // notices dropped since the last one was taken
 	charge  memory.Charge
 	hasLoss bool // the notice of a loss was delivered; it may have been taken since
@@ -28,12 +29,12 @@ type notices struct {
 // maxNotices is the number of notices that are kept for a handle.
 const maxNotices = 64
 
-func (n *notices) add(notice lockd.Notice) {
+func (n *notices) add(next notice.Notice) {
 	if len(n.queue) == maxNotices {
 		n.queue = slices.Delete(n.queue, 0, 1)
 		n.dropped++
 	}
-	n.queue = append(n.queue, notice)
+	n.queue = append(n.queue, next)
 }
 
 // unchargedBytes is the room for one usual notice that each handle has in any case. The newest
@@ -42,7 +43,7 @@ const unchargedBytes = 384
 
 // chargedBytes returns the memory of the queue that counts.
 func (n *notices) chargedBytes() int {
-	bytes := (cap(n.queue) - len(n.queue)) * int(unsafe.Sizeof(lockd.Notice{}))
+	bytes := (cap(n.queue) - len(n.queue)) * int(unsafe.Sizeof(notice.Notice{}))
 	for i := range n.queue {
 		bytes += n.queue[i].Size()
 	}
@@ -55,7 +56,7 @@ func (h *handle) updateNoticesCharge() {
 	ledger, n := h.fs.host.Memory(), h.notices
 	if ledger.TrySet(&n.charge, n.chargedBytes()) != nil {
 		last := len(n.queue) - 1
-		n.queue, n.dropped = []lockd.Notice{n.queue[last]}, n.dropped+uint64(last)
+		n.queue, n.dropped = []notice.Notice{n.queue[last]}, n.dropped+uint64(last)
 		if n.chargedBytes() > 0 {
 			n.queue[0].Path = ""
 		}
@@ -65,7 +66,7 @@ func (h *handle) updateNoticesCharge() {
 
 // takenNotice is a notice with what ioctl(2) tells about the others.
 type takenNotice struct {
-	lockd.Notice
+	notice.Notice
 	dropped uint64 // notices dropped before it
 	left    int    // notices after it
 }
@@ -77,7 +78,7 @@ func (n *notices) take() (t takenNotice, ok bool) {
 	}
 	t = takenNotice{Notice: n.queue[0], dropped: n.dropped, left: len(n.queue) - 1}
 	copy(n.queue, n.queue[1:])
-	n.queue[t.left] = lockd.Notice{}
+	n.queue[t.left] = notice.Notice{}
 	n.queue = n.queue[:t.left]
 	if t.left == 0 {
 		n.queue = nil
@@ -94,11 +95,11 @@ func (h *handle) ensureNotices() *notices {
 	return h.notices
 }
 
-var _ lockd.Listener = (*handle)(nil)
+var _ notice.Listener = (*handle)(nil)
 
 // Notice takes a notice of the Host on the handle's lock.
-func (h *handle) Notice(n lockd.Notice) {
-	if n.Kind == lockd.NoticeGranted || n.Kind == lockd.NoticeConverted {
+func (h *handle) Notice(n notice.Notice) {
+	if n.Kind == notice.Granted || n.Kind == notice.Converted {
 		h.noteGrant()
 	}
 	h.noticesMu.Lock()
@@ -108,16 +109,16 @@ func (h *handle) Notice(n lockd.Notice) {
 	}
 	h.ensureNotices()
 	switch n.Kind {
-	case lockd.NoticeFailed:
+	case notice.Failed:
 		if h.lock.Mode() == queue.None { // else a conversion failed
 			h.notices.failed = n.Err
 		}
 		h.notices.add(n)
-	case lockd.NoticeBlocking:
+	case notice.Blocking:
 		h.notices.blocking = true
 		h.notices.add(n)
 		h.fs.hostMounts.raiseBlocking(h)
-	case lockd.NoticeLost:
+	case notice.Lost:
 		h.notices.hasLoss = true
 		h.notices.add(n)
 	default:
@@ -141,8 +142,8 @@ func (h *handle) dropBlockingNotices() {
 		return
 	}
 	mode := h.lock.Mode() // under the mutex, so that no notice of a later mode is in the queue
-	h.notices.queue = slices.DeleteFunc(h.notices.queue, func(n lockd.Notice) bool {
-		return n.Kind == lockd.NoticeBlocking && (mode == queue.None || n.Mode != mode)
+	h.notices.queue = slices.DeleteFunc(h.notices.queue, func(n notice.Notice) bool {
+		return n.Kind == notice.Blocking && (mode == queue.None || n.Mode != mode)
 	})
 	h.updateNoticesCharge()
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -49,12 +50,12 @@ func TestBlockedAfterConversion(t *testing.T) {
 
 // lateListener passes the notice of a loss on only after its gate is closed.
 type lateListener struct {
-	lockd.Listener
+	notice.Listener
 	lost, gate chan struct{}
 }
 
-func (l lateListener) Notice(n lockd.Notice) {
-	if n.Kind == lockd.NoticeLost {
+func (l lateListener) Notice(n notice.Notice) {
+	if n.Kind == notice.Lost {
 		close(l.lost)
 		<-l.gate
 	}

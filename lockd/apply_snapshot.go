@@ -2,7 +2,10 @@
 
 package lockd
 
-import "github.com/lockfs/lockfs/lockd/state"
+import (
+	"github.com/lockfs/lockfs/lockd/notice"
+	"github.com/lockfs/lockfs/lockd/state"
+)
 
 // Restored replaces the state by that of a snapshot: at the start, or after the host was so far
 // behind that the entries are not available. The session continues if the snapshot has it. OnChange
@@ -31,7 +34,7 @@ func (h *Host) Restored(view *state.View) {
 	}
 	h.updateTime()
 	// notices of other hosts are not in the state
-	h.notifier.publishLocally(Notice{Kind: NoticeOverflow, Time: h.wallTime(), Index: view.Index()})
+	h.notifier.publishLocally(notice.Notice{Kind: notice.Overflow, Time: h.wallTime(), Index: view.Index()})
 	own := h.session.id()
 	for _, q := range []*commandQueue{h.proposer.queue, h.proposer.formerQueue} {
 		if q != nil && !h.proposer.restore(q, view) {
@@ -67,7 +70,7 @@ func (h *Host) restoreSessions(own uint64, at applyContext) {
 	for s := range old.Sessions() {
 		if _, lives := v.Session(s.ID); !lives {
 			// the reason is not known
-			h.notifier.publishLocally(Notice{Kind: NoticeHostLeft, Time: h.wallTime(), Index: v.Index(), By: Party{Host: s.Host}})
+			h.notifier.publishLocally(notice.Notice{Kind: notice.HostLeft, Time: h.wallTime(), Index: v.Index(), By: notice.Party{Host: s.Host}})
 			if s.ID != own {
 				h.notifier.publishReleasedWith(s, "", at)
 			}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -63,9 +64,9 @@ func TestRestoredTree(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		dir, moved, value, gone := r.make("/d/"), r.make("/d/moved"), r.make("/value"), r.make("/old/gone")
-		all := r.h.Subscribe(lockd.Filter{})
+		all := r.h.Subscribe(notice.Filter{})
 		defer all.Close()
-		below := r.h.Subscribe(lockd.Filter{Ino: dir})
+		below := r.h.Subscribe(notice.Filter{Ino: dir})
 		defer below.Close()
 		rec := &recorder{}
 		l := &lockd.Lock{Listener: rec}

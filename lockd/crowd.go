@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
@@ -172,8 +173,8 @@ func (h *Host) OwnerOf(thread uint32) Owner { return h.cfg.Processes.Owner(threa
 
 // LikelyListeners returns the listeners of those held locks of a resource that a process is likely
 // to have: the locks of its lineage, and the newest ones.
-func (h *Host) LikelyListeners(owner Owner, ino uint64) map[Listener]struct{} {
-	lineage, listeners := owner.Lineage(), make(map[Listener]struct{})
+func (h *Host) LikelyListeners(owner Owner, ino uint64) map[notice.Listener]struct{} {
+	lineage, listeners := owner.Lineage(), make(map[notice.Listener]struct{})
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, locks := range [...]iter.Seq[*Lock]{h.reporter.reportedBy(lineage), h.reporter.newestLocks} {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -24,7 +25,7 @@ func TestValueIsAnnouncedToHoldersAndTheFirstWaiters(t *testing.T) {
 		_, err := r.h.Execute(nil, appendTo(ino, "x"))
 		r.must(err)
 		for i := range notices {
-			got := slices.ContainsFunc(notices[i].take(), func(n lockd.Notice) bool { return n.Kind == lockd.NoticeValue })
+			got := slices.ContainsFunc(notices[i].take(), func(n notice.Notice) bool { return n.Kind == notice.Value })
 			if want := i < 100+64; got != want {
 				t.Errorf("descriptor %d has a notice of the value: %v, want %v", i, got, want)
 			}
@@ -38,8 +39,8 @@ type gatedListener struct {
 	gate chan struct{}
 }
 
-func (l *gatedListener) Notice(n lockd.Notice) {
-	if n.Kind == lockd.NoticeValue {
+func (l *gatedListener) Notice(n notice.Notice) {
+	if n.Kind == notice.Value {
 		<-l.gate
 	}
 	l.recorder.Notice(n)
@@ -122,7 +123,7 @@ type releasingListener struct {
 	release func()
 }
 
-func (l *releasingListener) Notice(n lockd.Notice) {
+func (l *releasingListener) Notice(n notice.Notice) {
 	l.recorder.Notice(n)
 	l.release()
 }
@@ -262,9 +263,9 @@ func TestReaderIsNotComparedWithAllOtherReaders(t *testing.T) {
 func TestHandOverKeepsFewNoticesOfAUserWithManyStreams(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
-		streams := make([]*lockd.Subscription, 101)
+		streams := make([]*notice.Subscription, 101)
 		for i := range streams {
-			streams[i] = r.h.Subscribe(lockd.Filter{Ino: ino, UID: uint32(1 + i/100)})
+			streams[i] = r.h.Subscribe(notice.Filter{Ino: ino, UID: uint32(1 + i/100)})
 			defer streams[i].Close()
 		}
 		for range 100 {
@@ -274,7 +275,7 @@ func TestHandOverKeepsFewNoticesOfAUserWithManyStreams(t *testing.T) {
 		counts := make(map[uint32]int)
 		for i, s := range streams {
 			x := s.Export(counts)
-			if last := x.Notices[len(x.Notices)-1].Notice; len(x.Notices)+int(x.Lost) != 200 || last.Kind != lockd.NoticeReleased {
+			if last := x.Notices[len(x.Notices)-1].Notice; len(x.Notices)+int(x.Lost) != 200 || last.Kind != notice.Released {
 				t.Fatalf("stream %d keeps %d notices up to %v, and has lost %d", i, len(x.Notices), last, x.Lost)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/pace"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -312,9 +313,9 @@ func (d *deadlocks) handleVerdict(c *state.Change, v *state.View) {
 // and to the subscriptions.
 func (d *deadlocks) notifyParties(x *state.DeadlockRecord, index uint64, v *state.View) {
 	victim := x.Parties[0]
-	n := Notice{
-		Kind: NoticeDeadlock, Time: d.wallTime(), Ino: victim.Wait.Ino, Path: v.Path(victim.Wait.Ino), Index: index,
-		By:     Party{Host: victim.Host, PID: victim.Wait.PID, Comm: victim.Wait.Comm},
+	n := notice.Notice{
+		Kind: notice.Deadlock, Time: d.wallTime(), Ino: victim.Wait.Ino, Path: v.Path(victim.Wait.Ino), Index: index,
+		By:     notice.Party{Host: victim.Host, PID: victim.Wait.PID, Comm: victim.Wait.Comm},
 		Wanted: victim.Wait.Mode, Reason: "victim",
 	}
 	if victim.Wait.Kind == state.ReportConversion && len(victim.Wait.HeldLocks) > 0 {
@@ -328,7 +329,7 @@ func (d *deadlocks) notifyParties(x *state.DeadlockRecord, index uint64, v *stat
 			return
 		}
 		notified = append(notified, l)
-		mine := d.lockNotice(NoticeDeadlock, l)
+		mine := d.lockNotice(notice.Deadlock, l)
 		mine.By, mine.Wanted, mine.Reason, mine.Index = n.By, n.Wanted, reason, index
 		d.notifier.notifyListener(l, mine)
 	}

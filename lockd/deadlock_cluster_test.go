@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/lockdtest"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -140,7 +141,7 @@ func TestTwoHostsDeadlock(t *testing.T) {
 		}
 		for _, l := range []*lockd.Lock{first, second, x.l, y.l} {
 			list := l.Listener.(*recorder).take()
-			i := slices.IndexFunc(list, func(n lockd.Notice) bool { return n.Kind == lockd.NoticeDeadlock })
+			i := slices.IndexFunc(list, func(n notice.Notice) bool { return n.Kind == notice.Deadlock })
 			if i < 0 || list[i].By.Host != "host2" || list[i].By.PID != 2 || list[i].Wanted != queue.EX || (list[i].Reason == "victim") != (l == y.l) {
 				t.Errorf("told %+v", list)
 			}

@@ -7,16 +7,17 @@ import (
 	"testing/synctest"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 // noticeCounter is a Listener that counts the notices of one kind.
 type noticeCounter struct {
-	kind  lockd.NoticeKind
+	kind  notice.Kind
 	count atomic.Int64
 }
 
-func (c *noticeCounter) Notice(n lockd.Notice) {
+func (c *noticeCounter) Notice(n notice.Notice) {
 	if n.Kind == c.kind {
 		c.count.Add(1)
 	}
@@ -26,7 +27,7 @@ func (c *noticeCounter) Notice(n lockd.Notice) {
 // them block a request. No time passes, so no tick does the later parts.
 func TestCrowdIsServedInPartsWithoutTicks(t *testing.T) {
 	const crowd = 1500
-	for _, kind := range []lockd.NoticeKind{lockd.NoticeGranted, lockd.NoticeBlocking} {
+	for _, kind := range []notice.Kind{notice.Granted, notice.Blocking} {
 		t.Run(fmt.Sprint(kind), func(t *testing.T) {
 			bubble(t, func(r *rig) {
 				ino, listener := r.make("/x"), &noticeCounter{kind: kind}

@@ -12,8 +12,8 @@
 //
 // A [Host] is the lock manager of this daemon; there is one for all its mounts. A [Lock] is the
 // lock of one open descriptor, allocated inside the handle that fs keeps for the descriptor. A
-// [Call] is the caller of an operation. A [Notice] is one line of an event stream; a lock's
-// [Listener] gets the notices of the lock.
+// [Call] is the caller of an operation. A [notice.Notice] is one line of an event stream; a lock's
+// [notice.Listener] gets the notices of the lock.
 //
 // # Where things are
 //
@@ -29,7 +29,7 @@
 //	a session is opened, renewed, and lost        session_*.go, ticker.go
 //	locks and waits are reported to the cluster   reporter.go, report_*.go
 //	a deadlock is confirmed and ended             deadlock.go, self_deadlock.go
-//	a program reads notices                       subscription.go, from notifier.go
+//	a program reads notices                       notifier.go, then package notice
 //	the next daemon takes over                    suspend.go, handover.go, take_over.go
 //	a host shuts down                             host_shutdown.go
 //	the parts of a Host are connected             host_parts.go
@@ -63,5 +63,5 @@
 // One mutex, core.mu, guards the table, the locks and all parts of a Host. It is held for
 // microseconds and never during I/O, a look at a process, a callback or a channel send. Notices go
 // out after it was released, by one goroutine at a time and in the order of the events.
-// observers.mu is locked before core.mu, and subscriptionIndex.mu after it.
+// observers.mu is locked before core.mu, and the mutex of notice.Hub after it.
 package lockd

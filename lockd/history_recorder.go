@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/history"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -41,8 +42,8 @@ type lockUseKey struct {
 
 // lockUse is what one process did with one resource since the last write.
 type lockUse struct {
-	first  Notice
-	last   Notice // of another kind, or later than the first one; zero: none
+	first  notice.Notice
+	last   notice.Notice // of another kind, or later than the first one; zero: none
 	grants uint64
 	uid    uint32
 	// the directory of the resource at the first notice; 0: it has none
@@ -52,7 +53,7 @@ type lockUse struct {
 
 // noteEvent notes that a lock was granted, converted, released or lost. The mode and token are
 // those that it had then.
-func (r *recorder) noteEvent(kind NoticeKind, l *Lock, mode queue.Mode, token uint64, reason string) {
+func (r *recorder) noteEvent(kind notice.Kind, l *Lock, mode queue.Mode, token uint64, reason string) {
 	if r.cfg.History == nil {
 		return
 	}
@@ -78,13 +79,13 @@ func (r *recorder) noteEvent(kind NoticeKind, l *Lock, mode queue.Mode, token ui
 		n = &u.last
 	}
 	n.Kind, n.Mode, n.Token, n.Reason = kind, mode, token, reason
-	if kind == NoticeGranted {
+	if kind == notice.Granted {
 		u.grants++
 	}
 }
 
 // beginUse adds a use.
-func (r *recorder) beginUse(key lockUseKey, n Notice) *lockUse {
+func (r *recorder) beginUse(key lockUseKey, n notice.Notice) *lockUse {
 	if r.uses == nil {
 		r.uses, r.comms = make(map[lockUseKey]*lockUse), make(map[uint32]*atomic.Pointer[string])
 	}
@@ -120,7 +121,7 @@ func (r *recorder) write() {
 func (r *recorder) takeLines() []byte {
 	lines := r.takeUses()
 	if r.dropped > 0 {
-		lines = appendRecord(lines, &Notice{Kind: NoticeOverflow, Time: r.wallTime(), Count: r.dropped, By: Party{Host: r.cfg.Name}}, 0)
+		lines = appendRecord(lines, &notice.Notice{Kind: notice.Overflow, Time: r.wallTime(), Count: r.dropped, By: notice.Party{Host: r.cfg.Name}}, 0)
 	}
 	r.dropped, r.isDue = 0, false
 	r.shares.beginInterval(r.cfg.Now())
@@ -130,7 +131,7 @@ func (r *recorder) takeLines() []byte {
 // takeUses returns the lines of the uses, and forgets them. The caller holds the mutex.
 func (r *recorder) takeUses() (lines []byte) {
 	type record struct {
-		*Notice
+		*notice.Notice
 		use *lockUse
 	}
 	all := make([]record, 0, 2*len(r.ordered))
@@ -161,7 +162,7 @@ func (r *recorder) takeUses() (lines []byte) {
 }
 
 // appendRecord appends the line of a notice whose resource is in the directory parent.
-func appendRecord(lines []byte, n *Notice, parent uint64) []byte {
+func appendRecord(lines []byte, n *notice.Notice, parent uint64) []byte {
 	lines = n.Append(append(history.AppendTime(lines, n.Time), ' '))
 	if parent > state.Root {
 		lines = history.AppendParent(lines, parent)
@@ -181,7 +182,7 @@ func (r *recorder) append(lines []byte) {
 // noteStart writes that this run of the daemon begins, without any lock.
 func (r *recorder) noteStart() {
 	if r.cfg.History != nil {
-		n := Notice{Kind: NoticeHostJoined, Time: r.wallTime(), By: Party{Host: r.cfg.Name}, Reason: "the daemon was started"}
+		n := notice.Notice{Kind: notice.HostJoined, Time: r.wallTime(), By: notice.Party{Host: r.cfg.Name}, Reason: "the daemon was started"}
 		r.append(appendRecord(nil, &n, 0))
 	}
 }

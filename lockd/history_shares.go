@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
@@ -34,7 +35,7 @@ func shortenPath(path string) string {
 	var escaped []byte
 	end := 0
 	for name := range strings.SplitAfterSeq(path, "/") {
-		if escaped = AppendEscaped(escaped, name); len(escaped) > maxRecordedPath {
+		if escaped = notice.AppendEscaped(escaped, name); len(escaped) > maxRecordedPath {
 			return path[:end] + "…"
 		}
 		end += len(name)

@@ -5,6 +5,7 @@ package lockd
 import (
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -61,13 +62,13 @@ func addHolderKeys(keys map[holderKey]bool, infos []LockInfo) {
 }
 
 // orphanBlockers names the processes that left the orphan locks which block a wait.
-func orphanBlockers(v *state.View, w *state.Report) (list []Party) {
+func orphanBlockers(v *state.View, w *state.Report) (list []notice.Party) {
 	needed := w.Mode
 	if w.WaitsAt != w.Ino {
 		needed = needed.Intent()
 	}
 	for p := range v.BlockingOrphanLocks(w.WaitsAt, needed) {
-		if list = append(list, Party{Host: p.Host, PID: p.PID, Comm: p.Comm}); len(list) == maxBlockers {
+		if list = append(list, notice.Party{Host: p.Host, PID: p.PID, Comm: p.Comm}); len(list) == maxBlockers {
 			break
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -43,7 +44,7 @@ func (h *Host) rangeInfos(ino uint64) (infos []LockInfo) {
 		info := rangeInfo(v, ino, w.Range, own)
 		info.Wanted, info.Place = rangeMode(w.Range), waits
 		info.isCurrent = func() bool { return h.View().HasRangeWait(ino, &w) }
-		info.findBlockers = func() (blockedBy, inherits []Party) {
+		info.findBlockers = func() (blockedBy, inherits []notice.Party) {
 			if r := reports()[rangeWaitKey{w.Session, w.ID}]; r != nil {
 				inherits = findParents(v, r)
 			}
@@ -80,14 +81,14 @@ func rangeMode(r state.Range) queue.Mode {
 
 // conflictingRanges names the processes that hold or requested before a range that conflicts with a
 // waiting one.
-func conflictingRanges(v *state.View, ino uint64, w state.RangeWait) (list []Party) {
+func conflictingRanges(v *state.View, ino uint64, w state.RangeWait) (list []notice.Party) {
 	add := func(r state.Range) {
 		own := r.Session == w.Session && r.Owner == w.Owner
 		apart := r.Start > w.End || w.Start > r.End || !r.Write && !w.Write
 		if own || apart || len(list) == maxBlockers {
 			return
 		}
-		if p := (Party{Host: v.HostOf(r.Session), PID: r.PID, Unseen: unseenOwner(r), Comm: r.Comm}); !slices.Contains(list, p) {
+		if p := (notice.Party{Host: v.HostOf(r.Session), PID: r.PID, Unseen: unseenOwner(r), Comm: r.Comm}); !slices.Contains(list, p) {
 			list = append(list, p)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -33,7 +34,7 @@ func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []Lo
 	for i, r := range waits {
 		info := h.reportedLockInfo(v, r)
 		info.Place = i + 1
-		info.findBlockers = func() (blockedBy, inherits []Party) { return reportedBlockers(v, r, 0), findParents(v, r) }
+		info.findBlockers = func() (blockedBy, inherits []notice.Party) { return reportedBlockers(v, r, 0), findParents(v, r) }
 		infos = append(infos, info)
 	}
 	return infos

@@ -7,14 +7,15 @@ import (
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // lockNotice returns a notice about a lock. Its party is the lock's owner; a blocking notice names
 // the requester instead.
-func (c *core) lockNotice(kind NoticeKind, l *Lock) Notice {
-	return Notice{
+func (c *core) lockNotice(kind notice.Kind, l *Lock) notice.Notice {
+	return notice.Notice{
 		Kind: kind, Time: c.wallTime(), Ino: l.t.Ino, Mode: l.t.Mode, Token: l.t.Token,
 		By:   c.partyOf(l),
 		Path: c.View().Path(l.t.Ino),
@@ -22,8 +23,8 @@ func (c *core) lockNotice(kind NoticeKind, l *Lock) Notice {
 }
 
 // partyOf returns the process that requested a lock of this host.
-func (c *core) partyOf(l *Lock) Party {
-	return Party{Host: c.cfg.Name, PID: cmp.Or(l.tgid, l.t.PID), Unseen: l.unseenNumber()}
+func (c *core) partyOf(l *Lock) notice.Party {
+	return notice.Party{Host: c.cfg.Name, PID: cmp.Or(l.tgid, l.t.PID), Unseen: l.unseenNumber()}
 }
 
 // notifyBlocking sends the blocking notices for one request that a lock blocks. Subscriptions get
@@ -37,13 +38,13 @@ func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 	if !request && !mode {
 		return
 	}
-	n := nf.lockNotice(NoticeBlocking, l)
+	n := nf.lockNotice(notice.Blocking, l)
 	n.Wanted = e.Mode
 	if e.Waiter != nil {
 		n.By = nf.partyOf(e.Waiter.User.(*Lock))
 	} else {
 		s, _ := nf.View().Session(e.Requester.Session)
-		n.By = Party{Host: s.Host, PID: e.Requester.PID, Comm: e.Requester.Comm}
+		n.By = notice.Party{Host: s.Host, PID: e.Requester.PID, Comm: e.Requester.Comm}
 	}
 	if mode && l.Listener != nil && l.t.Flags&queue.NoBAST == 0 {
 		nf.counts.Blocking++

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -553,7 +554,7 @@ func TestLockAsyncFails(t *testing.T) {
 		go r.h.Drain(r.ctx(time.Second))
 		synctest.Wait()
 		list := rec.take()
-		if len(list) != 1 || list[0].Kind != lockd.NoticeFailed || list[0].Err != lockd.ErrDraining || list[0].Wanted != queue.EX {
+		if len(list) != 1 || list[0].Kind != notice.Failed || list[0].Err != lockd.ErrDraining || list[0].Wanted != queue.EX {
 			t.Errorf("told %+v", list)
 		}
 	})
@@ -606,7 +607,7 @@ func TestConvertAsync(t *testing.T) {
 		convert(second, 2, lockd.Request{Mode: queue.EX})
 		time.Sleep(time.Second)
 		list := second.Listener.(*recorder).take()
-		if last := list[len(list)-1]; last.Kind != lockd.NoticeFailed || last.Err != lockd.ErrDeadlock {
+		if last := list[len(list)-1]; last.Kind != notice.Failed || last.Err != lockd.ErrDeadlock {
 			t.Errorf("after %v the younger conversion is told %v", time.Since(start), list)
 		}
 		check("blocking:EX deadlock:EX", queue.PR)
@@ -622,8 +623,8 @@ func TestListenerMayCall(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		l := new(lockd.Lock)
-		l.Listener = listenFunc(func(n lockd.Notice) {
-			if n.Kind == lockd.NoticeBlocking {
+		l.Listener = listenFunc(func(n notice.Notice) {
+			if n.Kind == notice.Blocking {
 				r.h.Release(l)
 			}
 		})
@@ -634,9 +635,9 @@ func TestListenerMayCall(t *testing.T) {
 	})
 }
 
-type listenFunc func(lockd.Notice)
+type listenFunc func(notice.Notice)
 
-func (f listenFunc) Notice(n lockd.Notice) { f(n) }
+func (f listenFunc) Notice(n notice.Notice) { f(n) }
 
 // TestInterruptsRaceGrants has many processes that request, convert and release locks at random,
 // with interrupts and timeouts. Two never hold incompatible modes, and at the end no lock is left.

@@ -6,6 +6,7 @@ package lockd
 
 import (
 	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -33,9 +34,9 @@ func (h *Host) handleGrant(l *Lock, e *table.Event) {
 func (h *Host) finishGrant(l *Lock, isConversion bool) {
 	h.noteGrant(l, l.wait.ttl, isConversion)
 	if l.async {
-		kind := NoticeGranted
+		kind := notice.Granted
 		if isConversion {
-			kind = NoticeConverted
+			kind = notice.Converted
 		}
 		h.notifier.notifyListener(l, h.lockNotice(kind, l))
 	}
@@ -86,7 +87,7 @@ func (h *Host) finishWait(l *Lock, err error) {
 		return
 	}
 	if err != nil && err != ErrLost && err != ErrInterrupted && w.accepted && w.interrupted == nil {
-		n := h.lockNotice(NoticeFailed, l)
+		n := h.lockNotice(notice.Failed, l)
 		n.Err, n.Wanted = err, w.mode
 		h.notifier.notifyListener(l, n)
 	}

@@ -9,64 +9,14 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-func TestNoticeText(t *testing.T) {
-	for _, test := range []struct {
-		n    lockd.Notice
-		want string
-	}{
-		{lockd.Notice{
-			Kind: lockd.NoticeBlocking, Mode: queue.EX, Wanted: queue.PR, By: lockd.Party{Host: "host2", PID: 4711, Comm: "backup"},
-			Path: "/db/orders", Token: 77,
-		}, "blocking mode=EX wanted=PR by=host2:4711 comm=backup path=/db/orders token=77"},
-		{lockd.Notice{Kind: lockd.NoticeOverflow, Count: 3}, "overflow n=3"},
-		{lockd.Notice{Kind: lockd.NoticeValue, Path: "/a", Generation: 9, By: lockd.Party{Host: "h"}}, "value by=h path=/a generation=9"},
-		{lockd.Notice{Kind: lockd.NoticeRenamed, Path: "/a b", To: "/c\n=d", Dir: true}, `renamed path=/a\040b to=/c\012=d dir=1`},
-		{lockd.Notice{Kind: lockd.NoticeLost, Path: "/ä\xff\\\x7f", Reason: "its time"}, `lost path=/ä\377\134\177 reason=its\040time`},
-		{lockd.Notice{Kind: lockd.NoticeCreated, Path: "/\u2028\u00a0"}, `created path=/\342\200\250\302\240`},
-		{lockd.Notice{Kind: lockd.NoticeHostLeft, By: lockd.Party{Host: "a b"}}, `host-left by=a\040b`},
-		{lockd.Notice{Kind: 99}, "kind-99"},
-	} {
-		if got := test.n.String(); got != test.want {
-			t.Errorf("got  %s\nwant %s", got, test.want)
-		}
-	}
-}
-
-func FuzzEscape(f *testing.F) {
-	f.Add("plain")
-	f.Add("a b\\\x00\xff\u2028=\n")
-	f.Fuzz(func(t *testing.T, s string) {
-		got := string(lockd.AppendEscaped(nil, s))
-		if strings.ContainsAny(got, " \n\t\x00") {
-			t.Errorf("%q", got)
-		}
-		if back := unescape(got); back != s {
-			t.Errorf("%q becomes %q and then %q", s, got, back)
-		}
-	})
-}
-
-// unescape decodes a value as readers do.
-func unescape(s string) string {
-	var b []byte
-	for i := 0; i < len(s); i++ {
-		if s[i] == '\\' && i+3 < len(s) {
-			b = append(b, (s[i+1]-'0')<<6|(s[i+2]-'0')<<3|(s[i+3]-'0'))
-			i += 3
-			continue
-		}
-		b = append(b, s[i])
-	}
-	return string(b)
-}
-
 // lines takes all notices of a subscription.
-func lines(s *lockd.Subscription) string {
+func lines(s *notice.Subscription) string {
 	synctest.Wait()
 	var b strings.Builder
 	for {
@@ -88,11 +38,11 @@ func expect(t *testing.T, got string, want ...string) {
 // TestEventStream shows every kind of notice that one host can cause.
 func TestEventStream(t *testing.T) {
 	bubble(t, func(r *rig) {
-		all := r.h.Subscribe(lockd.Filter{})
+		all := r.h.Subscribe(notice.Filter{})
 		defer all.Close()
 		file, dir := r.make("/db/orders"), r.make("/db/")
 		expect(t, lines(all), "created by=host1 path=/db dir=1", "created by=host1 path=/db/orders")
-		inDir := r.h.Subscribe(lockd.Filter{Ino: dir})
+		inDir := r.h.Subscribe(notice.Filter{Ino: dir})
 		defer inDir.Close()
 		other := r.make("/other")
 		lines(all)
@@ -153,7 +103,7 @@ func TestEventStream(t *testing.T) {
 func TestDeadlockAndLossNotices(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
-		s := r.h.Subscribe(lockd.Filter{Path: "/a"})
+		s := r.h.Subscribe(notice.Filter{Path: "/a"})
 		defer s.Close()
 		r.converting(first, 1, queue.EX, 0).mustWait()
 		r.converting(second, 2, queue.EX, 0).mustEnd(lockd.ErrDeadlock)
@@ -171,12 +121,12 @@ func TestDeadlockAndLossNotices(t *testing.T) {
 func TestFilters(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.make("/db/")
-		sub := map[string]*lockd.Subscription{
-			"/":    r.h.Subscribe(lockd.Filter{Path: "/"}),
-			"/db":  r.h.Subscribe(lockd.Filter{Path: "/db"}),
-			"/db/": r.h.Subscribe(lockd.Filter{Path: "/db/"}),
-			"/d":   r.h.Subscribe(lockd.Filter{Path: "/d"}),
-			"none": r.h.Subscribe(lockd.Filter{IsVisible: func([]*state.Node) bool { return false }}),
+		sub := map[string]*notice.Subscription{
+			"/":    r.h.Subscribe(notice.Filter{Path: "/"}),
+			"/db":  r.h.Subscribe(notice.Filter{Path: "/db"}),
+			"/db/": r.h.Subscribe(notice.Filter{Path: "/db/"}),
+			"/d":   r.h.Subscribe(notice.Filter{Path: "/d"}),
+			"none": r.h.Subscribe(notice.Filter{IsVisible: func([]*state.Node) bool { return false }}),
 		}
 		r.make("/db/x")
 		r.make("/dbx")
@@ -193,7 +143,7 @@ func TestFilters(t *testing.T) {
 func TestOverflow(t *testing.T) {
 	bubble(t, func(r *rig) {
 		wakes := 0
-		s := r.h.Subscribe(lockd.Filter{Limit: 3, Wake: func() { wakes++ }})
+		s := r.h.Subscribe(notice.Filter{Limit: 3, Wake: func() { wakes++ }})
 		for i := range 10 {
 			r.make(fmt.Sprintf("/f%d", i))
 		}
@@ -213,7 +163,7 @@ func TestOverflow(t *testing.T) {
 
 func TestSubscriptionWait(t *testing.T) {
 	bubble(t, func(r *rig) {
-		s := r.h.Subscribe(lockd.Filter{})
+		s := r.h.Subscribe(notice.Filter{})
 		wait := func() *pendingCall {
 			return r.callAsync(1, nil, func(c *lockd.Call, _ *lockd.Lock) error { return s.Wait(c) })
 		}
@@ -228,7 +178,7 @@ func TestSubscriptionWait(t *testing.T) {
 		a = wait().mustWait()
 		s.Close()
 		a.mustEnd(lockd.ErrClosed)
-		s = r.h.Subscribe(lockd.Filter{})
+		s = r.h.Subscribe(notice.Filter{})
 		a = wait().mustWait()
 		r.h.Close()
 		for s.Waiting() {
@@ -289,7 +239,7 @@ func TestBlockingOncePerMode(t *testing.T) {
 		}
 		r.h.Release(l)
 		r.must(r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoBAST}))
-		s := r.h.Subscribe(lockd.Filter{Ino: ino})
+		s := r.h.Subscribe(notice.Filter{Ino: ino})
 		r.request(7, lockd.Request{Ino: ino, Mode: queue.PR, Wait: time.Second}).mustEnd(lockd.ErrTimeout)
 		if got := rec.kinds(); got != "" {
 			t.Errorf("with nobast, told %q", got)
@@ -321,16 +271,16 @@ func TestLocksListing(t *testing.T) {
 			t.Fatalf("%d locks: %+v", len(list), list)
 		}
 		held, first, second := list[0], list[1], list[2]
-		blockers := func(l lockd.LockInfo) []lockd.Party {
+		blockers := func(l lockd.LockInfo) []notice.Party {
 			blockedBy, _ := r.h.NewLister().Blockers(&l)
 			return blockedBy
 		}
-		if held.Mode != queue.EX || held.PID != 1 || held.UID != 1001 || held.Token != l.Token() || held.Listener != lockd.Listener(rec) ||
+		if held.Mode != queue.EX || held.PID != 1 || held.UID != 1001 || held.Token != l.Token() || held.Listener != notice.Listener(rec) ||
 			!held.Since.Equal(start) || held.Comm != "commB" || r.h.NewLister().Cmdline(nil, &held) != "cmd line" || held.Tgid != 1 || held.Place != 0 {
 			t.Errorf("held: %+v", held)
 		}
 		if first.Wanted != queue.PR || first.Mode != queue.None || first.Place != 1 || !first.Since.Equal(start.Add(time.Second)) ||
-			len(blockers(first)) == 0 || blockers(first)[0] != (lockd.Party{Host: "host1", PID: 1, Comm: "commB"}) {
+			len(blockers(first)) == 0 || blockers(first)[0] != (notice.Party{Host: "host1", PID: 1, Comm: "commB"}) {
 			t.Errorf("first: %+v", first)
 		}
 		if second.Wanted != queue.CW || second.Place != 2 || len(blockers(second)) != 2 {
@@ -338,7 +288,7 @@ func TestLocksListing(t *testing.T) {
 		}
 		for _, x := range list[3:] {
 			if x.Here || x.Host != "host2" || x.Wanted != queue.PW || x.PID != 9 || x.UID != 1009 || x.Comm != "commJ" || x.Place != 1 ||
-				!x.Since.Equal(start.Add(time.Second)) || !slices.Contains(blockers(x), lockd.Party{Host: "host1", PID: 1, Comm: "commB"}) {
+				!x.Since.Equal(start.Add(time.Second)) || !slices.Contains(blockers(x), notice.Party{Host: "host1", PID: 1, Comm: "commB"}) {
 				t.Errorf("of another host: %+v", x)
 			}
 		}

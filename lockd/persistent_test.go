@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -116,7 +117,7 @@ func TestWaitForDirectoryNamesOrphanLockAmongOthers(t *testing.T) {
 			synctest.Wait()
 			lister := r.h.NewLister()
 			info := lister.Locks(r.make("/d/"))[0]
-			var blockedBy []lockd.Party
+			var blockedBy []notice.Party
 			allocations := testing.AllocsPerRun(1, func() { blockedBy, _ = lister.Blockers(&info) })
 			if len(blockedBy) != 1 || blockedBy[0].PID != 1 || allocations > 100 {
 				t.Errorf("blocked by %v, found with %v allocations; want process 1, with at most 100", blockedBy, allocations)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -34,7 +35,7 @@ func TestReaderGetsNoticesOfAnotherHost(t *testing.T) {
 			t.Errorf("%d commands for what nobody watches", now-commands)
 		}
 
-		s := r.h.Subscribe(lockd.Filter{Ino: dir})
+		s := r.h.Subscribe(notice.Filter{Ino: dir})
 		r.h.AwaitWatches(call(1))
 		synctest.Wait()
 		l := lock(host2, a, 2)
@@ -73,7 +74,7 @@ func TestNoticesNameProcesses(t *testing.T) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		r.procs.set(func(p *processes) { p.of[12], p.of[13] = 2, 3 })
 		a := r.make("/a")
-		here, there := r.h.Subscribe(lockd.Filter{Ino: a}), host2.Subscribe(lockd.Filter{Ino: a})
+		here, there := r.h.Subscribe(notice.Filter{Ino: a}), host2.Subscribe(notice.Filter{Ino: a})
 		defer here.Close()
 		defer there.Close()
 		host2.AwaitWatches(call(1))
@@ -87,7 +88,7 @@ func TestNoticesNameProcesses(t *testing.T) {
 		token := l.Token()
 		host2.Release(&l)
 		w.mustEnd(nil)
-		for _, s := range []*lockd.Subscription{here, there} {
+		for _, s := range []*notice.Subscription{here, there} {
 			expect(t, lines(s),
 				fmt.Sprintf("granted mode=EX by=host2:2 comm=commC path=/a token=%d", token),
 				fmt.Sprintf("blocking mode=EX wanted=EX by=host1:3 comm=commD path=/a token=%d", token),
@@ -107,9 +108,9 @@ func TestWatchInTheOrderOfTheLog(t *testing.T) {
 			hosts = append(hosts, h)
 		}
 		ino := r.make("/a")
-		var streams []*lockd.Subscription
+		var streams []*notice.Subscription
 		for _, h := range hosts {
-			streams = append(streams, h.Subscribe(lockd.Filter{Ino: ino}))
+			streams = append(streams, h.Subscribe(notice.Filter{Ino: ino}))
 		}
 		synctest.Wait()
 		const each = 20
@@ -158,7 +159,7 @@ func TestDroppedRemoteNoticesAreCounted(t *testing.T) {
 		warm := new(lockd.Lock)
 		r.must(host2.Lock(call(2), warm, lockd.Request{Ino: ino, Mode: queue.EX}))
 		host2.Release(warm)
-		s := r.h.Subscribe(lockd.Filter{Limit: 1 << 20})
+		s := r.h.Subscribe(notice.Filter{Limit: 1 << 20})
 		synctest.Wait()
 		m2.SetCut(true)
 		const times = 5000
@@ -192,7 +193,7 @@ func TestWatchEndOfSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
-		s := r.h.Subscribe(lockd.Filter{})
+		s := r.h.Subscribe(notice.Filter{})
 		synctest.Wait()
 		var l lockd.Lock
 		r.must(host2.Lock(call(2), &l, lockd.Request{Ino: ino, Mode: queue.EX}))
@@ -217,7 +218,7 @@ func TestWatchEndOfSession(t *testing.T) {
 // a host that has left.
 func TestEndOfDuplicateSessionIsNoHostLeft(t *testing.T) {
 	bubble(t, func(r *rig) {
-		s := r.h.Subscribe(lockd.Filter{})
+		s := r.h.Subscribe(notice.Filter{})
 		for i, op := range []*statepb.Command{
 			{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host1", Nonce: 77}}},
 			{Op: &statepb.Command_EndSession{EndSession: &statepb.EndSession{Reason: statepb.EndReason_LEAVE}}},
@@ -242,7 +243,7 @@ func TestEndOfDuplicateSessionIsNoHostLeft(t *testing.T) {
 // after a network failure. One of them causes a notice, and so does a new run of the daemon.
 func TestDuplicateSessionsCauseOneHostJoined(t *testing.T) {
 	bubble(t, func(r *rig) {
-		s := r.h.Subscribe(lockd.Filter{})
+		s := r.h.Subscribe(notice.Filter{})
 		open := func(nonce uint64) {
 			r.m.Propose(state.EncodeEntry([]*statepb.Command{{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host2", Nonce: nonce}}}}), func(error) {})
 			synctest.Wait()
@@ -262,7 +263,7 @@ func TestWatchesAreRepeatedInANewSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
-		s := r.h.Subscribe(lockd.Filter{Ino: ino})
+		s := r.h.Subscribe(notice.Filter{Ino: ino})
 		synctest.Wait()
 		r.log.EndSession(r.h.Session())
 		time.Sleep(2 * time.Second)
@@ -341,7 +342,7 @@ func TestBlockingBehindAnother(t *testing.T) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		host3, _ := r.start(lockd.Config{Name: "host3"})
 		ino := r.make("/a")
-		s := r.h.Subscribe(lockd.Filter{Ino: ino})
+		s := r.h.Subscribe(notice.Filter{Ino: ino})
 		rec := &recorder{}
 		l := &lockd.Lock{Listener: rec}
 		r.must(r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.EX}))
@@ -389,7 +390,7 @@ func TestMovesOutOfSight(t *testing.T) {
 		r.make("/secret/")
 		secret := r.make("/secret/")
 		r.make("/a")
-		s := r.h.Subscribe(lockd.Filter{IsVisible: func(dirs []*state.Node) bool {
+		s := r.h.Subscribe(notice.Filter{IsVisible: func(dirs []*state.Node) bool {
 			for _, d := range dirs {
 				if d.Ino == secret {
 					return false

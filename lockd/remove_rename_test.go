@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -37,7 +38,7 @@ func TestTwoHosts(t *testing.T) {
 		rec.take()
 		a := r.requestOn(host2, 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		list := rec.take()
-		if len(list) != 1 || list[0].Kind != lockd.NoticeBlocking || list[0].By.Host != "host2" || list[0].Wanted != queue.EX {
+		if len(list) != 1 || list[0].Kind != notice.Blocking || list[0].By.Host != "host2" || list[0].Wanted != queue.EX {
 			t.Errorf("told %+v", list)
 		}
 		if _, err := r.h.Commit(nil, l, &statepb.Commit{Ino: ino, Change: &statepb.Commit_Whole{Whole: []byte("v1")}}); err != nil {
@@ -231,7 +232,7 @@ func TestLostByMove(t *testing.T) {
 		}
 		synctest.Wait()
 		told := rec.take()
-		if len(told) != 1 || told[0].Kind != lockd.NoticeLost || !strings.Contains(told[0].Reason, "moved") || r.h.CheckLock(l) != lockd.ErrLost {
+		if len(told) != 1 || told[0].Kind != notice.Lost || !strings.Contains(told[0].Reason, "moved") || r.h.CheckLock(l) != lockd.ErrLost {
 			t.Errorf("the lock: %v, told %+v", r.h.CheckLock(l), told)
 		}
 		r.h.Release(l)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/lockdtest"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -193,17 +194,17 @@ func (r *rig) mode(l *lockd.Lock, want queue.Mode) {
 // recorder is a Listener that keeps its notices.
 type recorder struct {
 	mu   sync.Mutex
-	list []lockd.Notice
+	list []notice.Notice
 }
 
-func (r *recorder) Notice(n lockd.Notice) {
+func (r *recorder) Notice(n notice.Notice) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.list = append(r.list, n)
 }
 
 // take returns the notices since the last take.
-func (r *recorder) take() []lockd.Notice {
+func (r *recorder) take() []notice.Notice {
 	synctest.Wait()
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -5,6 +5,7 @@ package lockd
 import (
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -138,7 +139,7 @@ func (d *deadlocks) endYoungerWait(l, own *Lock) {
 	victim := youngerWait(l, own)
 	by, wanted := d.partyOf(victim), victim.wait.mode
 	for _, x := range []*Lock{l, own} {
-		n := d.lockNotice(NoticeDeadlock, x)
+		n := d.lockNotice(notice.Deadlock, x)
 		n.By, n.Wanted, n.Reason = by, wanted, "victim"
 		if x != victim {
 			n.Reason = "party"

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/lockdtest"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -56,7 +57,7 @@ func TestRenewalsKeepStep(t *testing.T) {
 // slowListener takes time for each notice.
 type slowListener struct{ heard atomic.Int32 }
 
-func (l *slowListener) Notice(lockd.Notice) {
+func (l *slowListener) Notice(notice.Notice) {
 	time.Sleep(time.Second)
 	l.heard.Add(1)
 }

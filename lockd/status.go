@@ -2,7 +2,11 @@
 
 package lockd
 
-import "time"
+import (
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/notice"
+)
 
 // Status describes a host, for `.lockfs/status` and the like.
 type Status struct {
@@ -101,7 +105,7 @@ func (h *Host) SetLeader(name string) {
 	if h.leader != name {
 		h.leader = name
 		h.hasLostLeader.Store(name == "")
-		h.notifier.publish(Notice{Kind: NoticeLeader, Time: h.wallTime(), By: Party{Host: name}})
+		h.notifier.publish(notice.Notice{Kind: notice.Leader, Time: h.wallTime(), By: notice.Party{Host: name}})
 	}
 	h.unlock()
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -51,7 +52,7 @@ func (h *Host) handleTableEvent(e *table.Event) {
 			l.claimGrant() // no process has it
 			return
 		}
-		n := h.lockNotice(NoticeLost, l)
+		n := h.lockNotice(notice.Lost, l)
 		n.Mode, n.Token = l.Mode(), l.Token()
 		why := h.session.lossReason
 		if h.session.id() != 0 {
@@ -69,15 +70,15 @@ func (h *Host) handleTableEvent(e *table.Event) {
 // session is renewed again.
 func (h *Host) setJeopardy(on bool) {
 	h.session.lease.jeopardy = on
-	kind := NoticeSafe
+	kind := notice.Safe
 	if on {
-		kind = NoticeJeopardy
+		kind = notice.Jeopardy
 		h.notifier.logLater(slog.LevelWarn, "lease in jeopardy: session not renewed for half its time to live; no grants from the cache",
 			"session", h.session.id())
 	} else {
 		h.notifier.logLater(slog.LevelInfo, "lease renewed: locks are granted from the cache again", "session", h.session.id())
 	}
-	n := Notice{Kind: kind, Time: h.wallTime(), By: Party{Host: h.cfg.Name}}
+	n := notice.Notice{Kind: kind, Time: h.wallTime(), By: notice.Party{Host: h.cfg.Name}}
 	h.notifier.notifyAllListeners(n)
 	h.notifier.publish(n)
 }

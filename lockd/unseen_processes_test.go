@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -123,7 +124,7 @@ func TestUnseenProcessesHaveNumbers(t *testing.T) {
 		for _, h := range []*lockd.Host{r.h, host2} {
 			var names []string
 			for _, l := range h.Locks(a) {
-				names = append(names, lockd.Party{Host: l.Host, PID: l.PID, Unseen: l.Unseen}.String())
+				names = append(names, notice.Party{Host: l.Host, PID: l.PID, Unseen: l.Unseen}.String())
 				if l.Wanted != queue.EX {
 					continue
 				}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 )
 
 func TestCommandDoesNotQueueBehindAllThoseOfAnotherUser(t *testing.T) {
@@ -40,7 +41,7 @@ func TestCommandDoesNotQueueBehindAllThoseOfAnotherUser(t *testing.T) {
 func TestUnreadNoticesStayWithinTheMemoryOfTheirUser(t *testing.T) {
 	const limit, files = 20 << 10, 300
 	bubbleWith(t, lockd.Config{Limits: lockd.Limits{UserMemory: limit}}, func(r *rig) {
-		user, root := r.h.Subscribe(lockd.Filter{UID: 7}), r.h.Subscribe(lockd.Filter{})
+		user, root := r.h.Subscribe(notice.Filter{UID: 7}), r.h.Subscribe(notice.Filter{})
 		for i := range files {
 			r.make(fmt.Sprint("/", strings.Repeat("x", 200), i))
 		}
@@ -48,7 +49,7 @@ func TestUnreadNoticesStayWithinTheMemoryOfTheirUser(t *testing.T) {
 		if used := r.h.Memory().ByUser(); used[7] == 0 || used[7] > limit/4 || used[0] <= limit {
 			t.Errorf("charged: %v", used)
 		}
-		if n, _ := root.Next(); n.Kind != lockd.NoticeCreated {
+		if n, _ := root.Next(); n.Kind != notice.Created {
 			t.Errorf("root reads %v first", n)
 		}
 		overflow, _ := user.Next()
@@ -56,7 +57,7 @@ func TestUnreadNoticesStayWithinTheMemoryOfTheirUser(t *testing.T) {
 		for _, ok := user.Next(); ok; _, ok = user.Next() {
 			count++
 		}
-		if overflow.Kind != lockd.NoticeOverflow || count != files {
+		if overflow.Kind != notice.Overflow || count != files {
 			t.Errorf("the user reads %v first, and learns of %d notices", overflow, count)
 		}
 		root.Close()

@@ -13,6 +13,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -204,7 +205,7 @@ func (p *publicReader) addRange(l *Lock, r *state.Report) {
 		l.Mode = rangeMode(w.Range)
 		if by, ok := p.view.RangeConflict(r.Ino, w.Range); ok {
 			s, _ := p.view.Session(by.Session)
-			holder := Process{Name: lockd.Party{Host: s.Host, PID: by.PID}.String(), Comm: output.Printable(by.Comm)}
+			holder := Process{Name: notice.Party{Host: s.Host, PID: by.PID}.String(), Comm: output.Printable(by.Comm)}
 			l.BlockedBy = []Blocker{{Path: l.Path, Process: holder, Mode: rangeMode(by), Deadlock: l.Deadlock}}
 		}
 	}
@@ -262,7 +263,7 @@ func (p *publicReader) hostOf(r *state.Report) string {
 
 // processOf names the process of a report, as listings do.
 func processOf(r *state.Report, host string) Process {
-	party := lockd.Party{Host: host, PID: cmp.Or(r.Tgid, r.PID)}
+	party := notice.Party{Host: host, PID: cmp.Or(r.Tgid, r.PID)}
 	if party.PID == 0 {
 		party.Unseen = r.Started
 	}

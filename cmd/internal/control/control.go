@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
-	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 )
 
 // Command sends a command to the daemon through .lockfs/control and returns its answer. If the
@@ -66,7 +66,7 @@ func writeCommand(f *os.File, line string) error {
 // History asks all hosts what happened to the locks of a path, and of all below it. Each line
 // begins with its time. A line that begins with # says what is missing.
 func (m Mount) History(op string, since time.Time, path string) (lines []string, err error) {
-	answer, err := m.ask(op, "history", since.UTC().Format(time.RFC3339Nano)+" "+string(lockd.AppendEscaped(nil, path)))
+	answer, err := m.ask(op, "history", since.UTC().Format(time.RFC3339Nano)+" "+string(notice.AppendEscaped(nil, path)))
 	if answer == "" || err != nil {
 		return nil, err
 	}

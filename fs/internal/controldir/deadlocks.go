@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -32,7 +33,7 @@ func (deadlocksFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, sys
 		victim := cycle.Parties[0]
 		w := keyValueWords("deadlock")
 		w.add("time", formatTime(time.Unix(0, cycle.Time)))
-		w.add("victim", lockd.Party{Host: victim.Host, PID: victim.Wait.Tgid}.String())
+		w.add("victim", notice.Party{Host: victim.Host, PID: victim.Wait.Tgid}.String())
 		w.add("comm", victim.Wait.Comm)
 		w.add("path", v.Path(victim.Wait.Ino))
 		w.add("waits", strconv.Itoa(len(cycle.Parties)+cycle.LeftOut))
@@ -47,14 +48,14 @@ func (deadlocksFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, sys
 // waitLine describes one wait of a deadlock.
 func waitLine(v *state.View, p state.Party) keyValueWords {
 	w := keyValueWords("wait")
-	w.add("by", lockd.Party{Host: p.Host, PID: p.Wait.Tgid}.String())
+	w.add("by", notice.Party{Host: p.Host, PID: p.Wait.Tgid}.String())
 	w.add("comm", p.Wait.Comm)
 	w.add("uid", strconv.FormatUint(uint64(p.Wait.UID), 10))
 	w.add("wanted", p.Wait.Mode.String())
 	w.add("path", v.Path(p.Wait.Ino))
 	w.add("since", formatTime(time.Unix(0, p.Wait.Since)))
 	w.add("held-up-by", causeNames[p.Cause])
-	w.add("of", lockd.Party{Host: p.BlockerHost, PID: p.Blocker.Tgid}.String())
+	w.add("of", notice.Party{Host: p.BlockerHost, PID: p.Blocker.Tgid}.String())
 	w.add("of-comm", p.Blocker.Comm)
 	w.add("of-mode", modeName(p.Blocker.Mode))
 	w.add("of-path", v.Path(p.Blocker.Ino))

@@ -20,6 +20,7 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/history"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -82,7 +83,7 @@ func (f *FS) answerHistory(line string, reader rights.Visibility) (string, error
 
 // missingHistory returns a line for what the answer of a host lacks, or nothing.
 func missingHistory(a *lockd.HostHistory, since time.Time) string {
-	host := lockd.AppendEscaped([]byte("# "), a.Host)
+	host := notice.AppendEscaped([]byte("# "), a.Host)
 	switch {
 	case errors.Is(a.Err, lockd.ErrOlderVersion):
 		return fmt.Sprintf("%s runs an older version of lockfs, which keeps no history\n", host)

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -19,7 +19,7 @@ func (l *keyValueLines) add(key, value string) {
 	}
 	*l = append(append(*l, key...), '=')
 	for word := range strings.SplitSeq(value, " ") {
-		*l = append(lockd.AppendEscaped(*l, word), ' ')
+		*l = append(notice.AppendEscaped(*l, word), ' ')
 	}
 	(*l)[len(*l)-1] = '\n'
 }
@@ -30,7 +30,7 @@ type keyValueWords []byte
 // add appends a word, unless the value is empty.
 func (w *keyValueWords) add(key, value string) {
 	if value != "" {
-		*w = lockd.AppendEscaped(append(append(append(*w, ' '), key...), '='), value)
+		*w = notice.AppendEscaped(append(append(append(*w, ' '), key...), '='), value)
 	}
 }
 
@@ -49,7 +49,7 @@ func modeName(m queue.Mode) string {
 
 // formatParties lists processes as host:pid, or host:pid/comm, separated by commas. A process
 // chooses its comm, so a comma in that is shown as an underscore.
-func formatParties(list []lockd.Party) string {
+func formatParties(list []notice.Party) string {
 	names := make([]string, len(list))
 	for i, p := range list {
 		names[i] = p.String()

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/lockfs/lockfs/fs/mountinfo"
-	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -24,7 +24,7 @@ type Sequencer struct {
 
 func (s Sequencer) String() string {
 	b := []byte(version + ":" + s.Mode.String() + ":" + strconv.FormatUint(s.Token, 10) + ":")
-	return string(lockd.AppendEscaped(b, s.Path))
+	return string(notice.AppendEscaped(b, s.Path))
 }
 
 // Parse parses what String returns. Blanks and line ends may be around it: those of the path are

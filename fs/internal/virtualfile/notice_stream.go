@@ -7,6 +7,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
 )
 
 // NoticeSource opens the streams of notices of one mount.
@@ -22,7 +23,7 @@ type NoticeStream struct {
 	source       *NoticeSource
 	ino          uint64      // of the resource; 0: the whole tree
 	reader       rights.User // that opened it
-	subscription *lockd.Subscription
+	subscription *notice.Subscription
 	block        bool // reads wait
 	waiters      conn.PollWaiters
 
@@ -31,7 +32,7 @@ type NoticeStream struct {
 }
 
 // streamBytes is the memory of a stream, with its ring and the first notices.
-const streamBytes = lockd.UnchargedNotices + 16<<10
+const streamBytes = notice.UnchargedNotices + 16<<10
 
 var _ File = (*NoticeStream)(nil)
 
@@ -45,8 +46,8 @@ func (n *NoticeSource) Subscribe(c *lockd.Call, ino uint64, flags uint32) *Notic
 }
 
 // filter returns the filter of the stream's subscription.
-func (s *NoticeStream) filter() lockd.Filter {
-	return lockd.Filter{Ino: s.ino, UID: s.reader.UID, IsVisible: rights.Visibility{Host: s.source.Host, User: s.reader}.CanSearchAll, Wake: s.WakePollers}
+func (s *NoticeStream) filter() notice.Filter {
+	return notice.Filter{Ino: s.ino, UID: s.reader.UID, IsVisible: rights.Visibility{Host: s.source.Host, User: s.reader}.CanSearchAll, Wake: s.WakePollers}
 }
 
 // Read returns as many whole lines as fit. It waits for the first one.
@@ -78,11 +79,11 @@ func (s *NoticeStream) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.E
 func (s *NoticeStream) readLines(buf []byte) (n int) {
 	for n < len(buf) {
 		if len(s.rest) == 0 {
-			notice, ok := s.subscription.Next()
+			next, ok := s.subscription.Next()
 			if !ok {
 				break
 			}
-			s.rest = append(notice.Append(s.rest[:0]), '\n')
+			s.rest = append(next.Append(s.rest[:0]), '\n')
 			if n > 0 && len(s.rest) > len(buf)-n {
 				break
 			}
@@ -118,10 +119,10 @@ type StreamHandover struct {
 	NonBlocking  bool
 	PollKey      uint64
 	Rest         []byte
-	Subscription lockd.SubscriptionHandover
+	Subscription notice.SubscriptionHandover
 }
 
-// Export returns the stream for the next daemon. For noticesByUser see lockd.Subscription.Export.
+// Export returns the stream for the next daemon. For noticesByUser see notice.Subscription.Export.
 func (s *NoticeStream) Export(noticesByUser map[uint32]int) *StreamHandover {
 	return &StreamHandover{
 		Ino: s.ino, UID: s.reader.UID, GID: s.reader.GID, NonBlocking: !s.block, PollKey: s.waiters.Key(), Rest: s.rest,

@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/boottime"
 	"github.com/lockfs/lockfs/lockd/history"
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -132,8 +132,8 @@ func (g *guard) finish(h *holder, e Ending) {
 
 // formatKill returns the line of the history for a kill.
 func formatKill(h *Holder, reason string) []byte {
-	n := lockd.Notice{
-		Kind: lockd.NoticeKilled, Mode: h.Mode, By: lockd.Party{Host: h.Host, PID: h.PID, Comm: h.Comm}, Path: h.Path, Token: h.Token, Reason: reason,
+	n := notice.Notice{
+		Kind: notice.Killed, Mode: h.Mode, By: notice.Party{Host: h.Host, PID: h.PID, Comm: h.Comm}, Path: h.Path, Token: h.Token, Reason: reason,
 	}
 	line := n.Append(append(history.AppendTime(nil, time.Now()), ' '))
 	if h.Parent > state.Root {
