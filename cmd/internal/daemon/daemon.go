@@ -25,6 +25,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 	"github.com/lockfs/lockfs/cmd/internal/sysmon"
+	"github.com/lockfs/lockfs/cmd/internal/takeover"
 	"github.com/lockfs/lockfs/cmd/web"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
@@ -44,24 +45,17 @@ type daemon struct {
 	secrets       cert.Secrets // nil without --secret-file
 
 	socket      *socket.Listener // nil: there is none
-	handingOver sync.Mutex       // held while another run takes over
-	decided     atomic.Bool      // another run serves from here on
-	handedOver  chan struct{}    // closed when this run has left everything to it
-	pausing     sync.Mutex       // held while the mounts are paused for another run
-	ends        bool             // no other run may take over; guarded by pausing
+	giver       *takeover.Giver  // hands over to the next run
 	tookOver    bool             // this run took over
-	former      []string         // instances that have handed over, from one run to the next
 	reloads     sync.WaitGroup   // callers of lockfs reload that wait for the answer
 	startedRuns atomic.Int32     // that a reload has started, and that are not ready yet
 	commands    sync.RWMutex     // read-locked by each command that has come through the socket
 	pause       time.Duration    // the longest pause of a caller when this run took over
 	logPause    time.Duration    // the longest pause of a caller that needs the cluster
 
-	launcher         int         // process ID of the launcher of this run; 0: none
-	takeOverWarnings []string    // what has failed after the run before had let go
-	successor        int         // process that has taken over; read it after refuseTakeOvers
-	standbys         standbys    // idle processes of earlier containers
-	givesBack        atomic.Bool // one of them was called to take over
+	launcher         int      // process ID of the launcher of this run; 0: none
+	takeOverWarnings []string // what has failed after the run before had let go
+	standbys         standbys // idle processes of earlier containers
 
 	metrics    *prometheus.Registry
 	web        *web.Server // nil without --http
@@ -88,7 +82,7 @@ const monitorSlack = time.Millisecond
 // it stops the daemon. launcher is the process ID of the launcher of this run, or 0.
 func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	closeInheritedFiles()
-	d := &daemon{o: o, launcher: launcher, log: newLogger(o, logTo), out: out, leaveRequests: make(chan *leaveRequest), handedOver: make(chan struct{})}
+	d := &daemon{o: o, launcher: launcher, log: newLogger(o, logTo), out: out, leaveRequests: make(chan *leaveRequest), giver: takeover.NewGiver()}
 	d.metrics = metrics.NewRegistry(d.metricsSources)
 	slog.SetDefault(d.log)
 	for _, name := range o.UnknownVariables {
@@ -120,7 +114,7 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	go func() { started <- start(starting) }()
 	select {
 	case err := <-started:
-		if errors.Is(err, errSuperseded) {
+		if errors.Is(err, takeover.ErrSuperseded) {
 			return d.becomeIdle(signals)
 		}
 		if err != nil {
@@ -162,8 +156,8 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 		}
 		// the manager stops the service and knows this process only
 		if d.isService() && (end.signaled || len(signals) > 0) {
-			err = errors.Join(err, signalAndWait(d.successor, unix.SIGTERM))
-		} else if d.isService() && hasEnded(d.successor) { // the manager takes no dead main process, and goes by this exit code
+			err = errors.Join(err, signalAndWait(d.giver.Successor(), unix.SIGTERM))
+		} else if d.isService() && hasEnded(d.giver.Successor()) { // the manager takes no dead main process, and goes by this exit code
 			err = &exit.Error{Op: "mount", What: "the next daemon has ended just after it took over", Do: "start it again", Code: exit.OS}
 		}
 		return err
@@ -216,11 +210,11 @@ func (d *daemon) awaitEnd(signals chan os.Signal) ending {
 		return ending{leaver: leaver, drains: true}
 	case <-d.node.Failed():
 		return ending{err: clusterError(d.node.Err(), exit.Software)}
-	case <-d.handedOver:
+	case <-d.giver.Done():
 		return ending{handedOver: true}
 	case err := <-mountsEnded:
-		if d.decided.Load() { // the mounts end here because another run serves them
-			<-d.handedOver
+		if d.giver.IsDecided() { // the mounts end here because another run serves them
+			<-d.giver.Done()
 			return ending{handedOver: true}
 		}
 		if err == nil {

@@ -49,8 +49,7 @@
 //	reload.go                `lockfs reload`, which starts the new run
 //	own_program.go           the path of the program to start
 //	systemd_launcher.go      how the new run becomes a child of systemd
-//	take_over_messages.go    the messages between the two runs
-//	take_over_old_run.go     the side of the daemon that hands over
+//	handover.go              what the daemon that hands over gives to package takeover
 //	take_over_new_run.go     the side of the daemon that takes over
 //	take_over_if_running.go  the take-over from one container to the next
 //	idle_process.go          the old container's process, after it has handed over

@@ -26,7 +26,7 @@ func (d *daemon) prepareFencing(sessionTTL time.Duration) error {
 	d.reportLastReset() // first, since a guard replaces the record
 	d.fence = fence.NewClient(fence.Config{
 		DataDir: d.o.DataDir, Cgroups: o.Cgroups, Commands: o.Commands, Watchdog: o.Watchdog,
-		LogFormat: d.o.LogFormat, Logger: d.log, IsServing: func() bool { return d.isServing() && !d.decided.Load() },
+		LogFormat: d.o.LogFormat, Logger: d.log, IsServing: func() bool { return d.isServing() && !d.giver.IsDecided() },
 	})
 	err := d.fence.CheckWatchdog(sessionTTL)
 	if err == nil {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -35,7 +34,7 @@ func (d *daemon) answerReady(r *readyRequest) readyAnswer {
 	}
 	switch {
 	case r.Instance == "" || r.Instance == d.o.Instance:
-	case !slices.Contains(d.former, r.Instance):
+	case !d.giver.IsFormer(r.Instance):
 		return readyAnswer{fmt.Sprintf("the instance %s has not taken over yet", r.Instance)}
 	case d.standbys.find(r.Instance) == nil:
 		return readyAnswer{fmt.Sprintf("the instance %s has handed over, and cannot take the mounts back", r.Instance)}

@@ -15,10 +15,21 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
+	"github.com/lockfs/lockfs/cmd/internal/takeover"
 )
 
 // reloadTimeout limits the time in which the next run must be ready.
-const reloadTimeout = loadTimeout + 30*time.Second
+const reloadTimeout = takeover.LoadTimeout + 30*time.Second
+
+// reloadRequest asks the daemon to start the installed program, which takes over.
+type reloadRequest struct{}
+
+// reloadAnswer is the result of a reload.
+type reloadAnswer struct {
+	Failed string
+	Code   int // exit code of the program that failed
+	Text   string
+}
 
 // reload starts the installed program with the arguments of this daemon, so that it takes over, and
 // answers with the result.
@@ -36,7 +47,7 @@ func (d *daemon) reload(c *socket.Conn) {
 	a := reloadAnswer{Text: text, Code: code}
 	if err != nil {
 		a.Failed = err.Error()
-		if !d.decided.Load() && !strings.Contains(a.Failed, goesOn) {
+		if !d.giver.IsDecided() && !strings.Contains(a.Failed, goesOn) {
 			a.Failed += "; " + goesOn
 		}
 	}
@@ -81,7 +92,7 @@ func (d *daemon) startNextRun() (text string, code int, err error) {
 		lines = append(lines, in.Text())
 	}
 	if in.Err() != nil {
-		if !d.decided.Load() {
+		if !d.giver.IsDecided() {
 			_ = next.Process.Kill() // it may have ended, or hang where it handles no signal
 		}
 		go func() { _ = next.Wait() }()

@@ -5,13 +5,14 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/internal/socket"
+	"github.com/lockfs/lockfs/cmd/internal/takeover"
 )
 
 // request is the first message of a connection to the socket in the data directory. One field is
 // set. A daemon of an older version ignores the fields that it does not know, and ends the
 // connection.
 type request struct {
-	TakeOver *takeOverRequest
+	TakeOver *takeover.Request
 	Reload   *reloadRequest
 	Ready    *readyRequest
 	Snapshot *snapshotRequest

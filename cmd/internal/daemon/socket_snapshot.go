@@ -15,22 +15,22 @@ type snapshotRequest struct{}
 const partTimeout = time.Minute
 
 // patientWriter gives each part its own time.
-type patientWriter struct{ partWriter }
+type patientWriter struct{ socket.PartWriter }
 
 func (w patientWriter) Write(p []byte) (int, error) {
-	if err := w.c.SetDeadline(time.Now().Add(partTimeout)); err != nil {
+	if err := w.Conn.SetDeadline(time.Now().Add(partTimeout)); err != nil {
 		return 0, err
 	}
-	return w.partWriter.Write(p)
+	return w.PartWriter.Write(p)
 }
 
 func (d *daemon) sendSnapshot(c *socket.Conn) {
-	w := bufio.NewWriterSize(patientWriter{partWriter{c}}, partSize)
+	w := bufio.NewWriterSize(patientWriter{socket.PartWriter{Conn: c}}, socket.PartSize)
 	err := d.saveSnapshot(w)
 	if err == nil {
 		err = w.Flush()
 	}
-	last := statePart{}
+	last := socket.Part{}
 	if err != nil {
 		last.Failed = trimPrefix(err).Error()
 	}
@@ -48,6 +48,6 @@ func SaveSnapshot(w io.Writer, dir string) error {
 	if err := c.Send(request{Snapshot: &snapshotRequest{}}); err != nil {
 		return err
 	}
-	_, err = io.Copy(w, &partReader{c: c})
+	_, err = io.Copy(w, &socket.PartReader{Conn: c})
 	return err
 }

@@ -90,12 +90,12 @@ func (d *daemon) giveBack(signals chan os.Signal) bool {
 		return false
 	}
 	d.log.Info("ending: an earlier container still runs, and takes the mounts back", "pid", c.PeerPID())
-	d.givesBack.Store(true)
+	d.giver.AdmitFormer()
 	if c.Send(standbyCall{TakeOver: true}) != nil {
 		return false
 	}
 	select {
-	case <-d.handedOver:
+	case <-d.giver.Done():
 		return true
 	case sig := <-signals:
 		go func() { signals <- sig }()

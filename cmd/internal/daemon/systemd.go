@@ -70,7 +70,7 @@ func (d *daemon) reportToManager() (stop func()) {
 		for tick, said := time.Tick(interval), d.servingStatus(); ; {
 			if err := d.Healthy(); err != nil && timeout > 0 {
 				d.log.Error("the daemon does not work; the service manager will end it", "err", err)
-			} else if timeout > 0 && !d.decided.Load() {
+			} else if timeout > 0 && !d.giver.IsDecided() {
 				d.notifyManager(fmt.Sprintf("WATCHDOG=1\nWATCHDOG_USEC=%d", timeout.Microseconds()))
 			}
 			select {
@@ -82,7 +82,7 @@ func (d *daemon) reportToManager() (stop func()) {
 			if err := d.Ready(); err != nil {
 				status = "not ready: " + err.Error()
 			}
-			if status != said && !d.decided.Load() {
+			if status != said && !d.giver.IsDecided() {
 				said = status
 				d.notifyManager("STATUS=" + status)
 			}

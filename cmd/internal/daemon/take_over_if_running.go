@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
+	"github.com/lockfs/lockfs/cmd/internal/takeover"
 )
 
 // With --take-over=if-running each daemon of a host is in a container of its own, and all have the
@@ -20,23 +21,6 @@ import (
 // update is undone, it gives the mounts back to the first one (standbys.go). So either container
 // may end.
 
-// These errors are the reason of a take-over that was refused.
-var (
-	errTryAgain   = errors.New("try again")
-	errSuperseded = errors.New("a later container serves the mounts")
-)
-
-// reason returns the error that a refusal wraps, or nil.
-func (a *takeOverAnswer) reason() error {
-	switch {
-	case a.Superseded:
-		return errSuperseded
-	case a.TryAgain:
-		return errTryAgain
-	}
-	return nil
-}
-
 // retryInterval is the time between two attempts while another daemon is starting or ending.
 const retryInterval = 200 * time.Millisecond
 
@@ -49,7 +33,7 @@ func (d *daemon) takeOverOrStart(ctx context.Context) error {
 		if isServed(d.o.DataDir) {
 			err = d.takeOver(ctx)
 			otherEnded := err != nil && !d.tookOver && !isServed(d.o.DataDir)
-			if !otherEnded && !errors.Is(err, errTryAgain) {
+			if !otherEnded && !errors.Is(err, takeover.ErrTryAgain) {
 				return err
 			}
 		} else if err = d.start(ctx); !errors.Is(err, cluster.ErrInUse) {
@@ -74,27 +58,4 @@ func isServed(dir string) bool {
 	}
 	_ = c.Close() // a socket
 	return true
-}
-
-// refuseTakeOvers lets no other run take over from here on. It reports whether one has done so.
-func (d *daemon) refuseTakeOvers() bool {
-	if d.socket != nil {
-		_ = d.socket.Close() // it only ends the listening
-	}
-	d.pausing.Lock()
-	defer d.pausing.Unlock()
-	d.ends = true
-	return d.decided.Load()
-}
-
-// maxFormer is how many former instances a daemon remembers.
-const maxFormer = 16
-
-// formerInstances returns the instances that have handed over when the next run serves.
-func (d *daemon) formerInstances() []string {
-	list := d.former
-	if d.o.Instance != "" {
-		list = append(list[:len(list):len(list)], d.o.Instance)
-	}
-	return list[max(0, len(list)-maxFormer):]
 }

@@ -1,11 +1,9 @@
 package daemon
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,11 +15,10 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
+	"github.com/lockfs/lockfs/cmd/internal/takeover"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/history"
-	"github.com/lockfs/lockfs/lockd/memory"
-	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -59,14 +56,14 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.Sta
 	if err != nil {
 		return nil, 0, err
 	}
-	var h handover
-	if err := h.receive(c, answer.Format); err != nil {
+	var h takeover.Handover
+	if err := h.Receive(c, answer.Format); err != nil {
 		return nil, 0, notTakenOver("the running daemon has ended the take-over: "+err.Error(), "see its log")
 	}
 	if h.Failed != "" {
 		return nil, 0, notTakenOver("the running daemon could not pause its mounts: "+h.Failed, "try again")
 	}
-	if s, err = h.applyEntries(s); err == nil {
+	if s, err = h.ApplyEntries(s); err == nil {
 		err = d.prepareTakeOver(c, answer, &h, s.View(), log)
 	}
 	if err != nil {
@@ -75,16 +72,16 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.Sta
 	if !keepOpen() { // after the report this run must hear the decision
 		return nil, 0, ctx.Err()
 	}
-	if err := c.Send(takeOverReport{}); err != nil {
+	if err := c.Send(takeover.Report{}); err != nil {
 		return nil, 0, notTakenOver("the running daemon has ended the take-over: "+err.Error(), "see its log")
 	}
-	var now decision
+	var now takeover.Decision
 	if err := c.Receive(&now); err != nil || !now.Serve {
 		return nil, 0, notTakenOver(goesOn+": it took too long, or it failed", "see its log and try again")
 	}
 	serves = true
 	d.listenSocket() // requests wait there until the log is open
-	d.former = slices.DeleteFunc(h.Former, func(instance string) bool { return instance == d.o.Instance })
+	d.giver.SetFormer(slices.DeleteFunc(h.Former, func(instance string) bool { return instance == d.o.Instance }))
 	d.fence.Start(answer.Name, d.findSessionTTL(s.View(), answer.Name))
 	d.serveTakenOver()
 	since = time.Duration(h.PausedSince)
@@ -119,8 +116,8 @@ func (d *daemon) noDaemon(err error) error {
 
 // requestTakeOver announces this run, loads the state and checks the settings, while the running
 // daemon serves.
-func (d *daemon) requestTakeOver(ctx context.Context, c *socket.Conn) (a takeOverAnswer, s *state.State, err error) {
-	r := takeOverRequest{Version: Version, Format: handoverFormat, Level: state.NewestLevel, Mounts: mountNames(d.o), Instance: d.o.Instance,
+func (d *daemon) requestTakeOver(ctx context.Context, c *socket.Conn) (a takeover.Answer, s *state.State, err error) {
+	r := takeover.Request{Version: Version, Format: takeover.Format, Level: state.NewestLevel, Mounts: takeover.MountNames(d.o), Instance: d.o.Instance,
 		FeedsWatchdog: true}
 	if err := c.Send(request{TakeOver: &r}); err != nil {
 		return a, nil, notTakenOver(err.Error(), "")
@@ -129,25 +126,24 @@ func (d *daemon) requestTakeOver(ctx context.Context, c *socket.Conn) (a takeOve
 		return a, nil, notTakenOver("the running daemon does not answer: "+err.Error(), "see its log")
 	}
 	if a.Refused != "" {
-		return a, nil, &exit.Error{Op: "mount", Path: "--take-over", What: a.Refused, Do: a.Do, Code: exit.Refused, Err: a.reason()}
+		return a, nil, &exit.Error{Op: "mount", Path: "--take-over", What: a.Refused, Do: a.Do, Code: exit.Refused, Err: a.Reason()}
 	}
-	parts := &partReader{c: c}
-	if s, err = state.ReadSnapshot(parts); err != nil {
+	if s, err = takeover.ReceiveState(c); err != nil {
 		return a, nil, d.reportFailure(c, err)
 	}
 	if err := d.checkSettings(ctx, c.PeerPID(), &a, s.View()); err != nil {
-		_ = c.Send(takeOverReport{Failed: err.Error()}) // the end of the connection says the same
+		_ = c.Send(takeover.Report{Failed: err.Error()}) // the end of the connection says the same
 		return a, nil, err
 	}
 	if err := dismissLauncher(d.launcher); err != nil {
 		return a, nil, d.reportFailure(c, err)
 	}
-	return a, s, c.Send(takeOverReport{})
+	return a, s, c.Send(takeover.Report{})
 }
 
 // checkSettings returns an error if this run could not continue for the running daemon, which has
 // this process ID and state, and has given this answer.
-func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeOverAnswer, v *state.View) error {
+func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeover.Answer, v *state.View) error {
 	if err := d.o.CheckPorts(pid); err != nil {
 		return err
 	}
@@ -163,25 +159,12 @@ func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeOverAnswer, 
 
 // reportFailure tells the running daemon that it must go on, and returns the error.
 func (d *daemon) reportFailure(c *socket.Conn, err error) error {
-	_ = c.Send(takeOverReport{Failed: err.Error()}) // the end of the connection says the same
+	_ = c.Send(takeover.Report{Failed: err.Error()}) // the end of the connection says the same
 	return notTakenOver(err.Error()+"; "+goesOn, "")
 }
 
-// applyEntries brings the state up to date.
-func (h *handover) applyEntries(s *state.State) (*state.State, error) {
-	if h.State != nil {
-		return state.ReadSnapshot(bytes.NewReader(h.State))
-	}
-	for _, e := range h.Entries {
-		if _, err := s.Apply(e.Index, e.Data); err != nil {
-			return nil, err
-		}
-	}
-	return s, nil
-}
-
 // prepareTakeOver makes the host and the mounts from what was handed over. They do nothing yet.
-func (d *daemon) prepareTakeOver(c *socket.Conn, a takeOverAnswer, h *handover, v *state.View, log *futureLog) error {
+func (d *daemon) prepareTakeOver(c *socket.Conn, a takeover.Answer, h *takeover.Handover, v *state.View, log *futureLog) error {
 	devices := c.TakeFiles()
 	defer func() {
 		for _, fd := range devices { // of mounts that were not made
@@ -192,7 +175,7 @@ func (d *daemon) prepareTakeOver(c *socket.Conn, a takeOverAnswer, h *handover, 
 		return fmt.Errorf("%d devices for %d of %d mounts", len(devices), len(h.Mounts), len(d.o.Mounts))
 	}
 	d.host = lockd.New(d.hostConfig(a.Name, a.Host, log))
-	if err := h.checkMemory(d.host.Memory().Limit()); err != nil {
+	if err := h.CheckMemory(d.host.Memory().Limit()); err != nil {
 		return err
 	}
 	d.host.OnChange(d.setWaitingLimits)
@@ -331,28 +314,4 @@ func (l *futureLog) RevokeLock(ctx context.Context, host string, r lockd.Revocat
 		return n.RevokeLock(ctx, host, r)
 	}
 	return false, errNotOpen
-}
-
-// checkMemory returns an error if a limit of client memory is lowered below what programs use at
-// present. They would keep it, and could leave nothing to the others or to root.
-func (h *handover) checkMemory(limit quota.Limit) error {
-	if limit.Total >= h.MemoryLimit.Total && limit.PerUser >= h.MemoryLimit.PerUser {
-		return nil
-	}
-	ledger := memory.NewLedger(limit)
-	// root may use the reserve, so it comes last
-	for _, uid := range slices.Backward(slices.Sorted(maps.Keys(h.Memory))) {
-		if used := h.Memory[uid]; ledger.Take(uid, used) != nil {
-			return fmt.Errorf("the %d KiB of client memory that user %d has do not fit into the new --max-client-memory and "+
-				"--max-user-client-memory; give more, or end its programs first", used>>10, uid)
-		}
-	}
-	ledger = memory.NewLedger(limit)
-	for _, uid := range slices.Sorted(maps.Keys(h.RemovedValues)) {
-		if used := h.RemovedValues[uid]; ledger.TrySet(&memory.Charge{UID: uid, Kind: memory.RemovedValues}, used) != nil {
-			return fmt.Errorf("the %d KiB of removed files that user %d has open do not fit into their share of the new "+
-				"--max-client-memory and --max-user-client-memory; give more, or end its programs first", used>>10, uid)
-		}
-	}
-	return nil
 }

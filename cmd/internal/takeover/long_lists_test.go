@@ -1,4 +1,4 @@
-package daemon
+package takeover
 
 import (
 	"errors"
@@ -16,12 +16,12 @@ func TestHandoverArrivesWithFewCopiesOfItsValues(t *testing.T) {
 		files[i] = fs.FileHandover{ID: uint64(i), Handle: &fs.HandleHandover{Batch: &fs.BatchHandover{Data: value}}}
 	}
 	sender, receiver := connectedPair(t)
-	for format := uint32(1); format <= handoverFormat; format++ {
+	for format := uint32(1); format <= Format; format++ {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		sent, got := make(chan error, 1), new(handover)
-		go func() { sent <- (&handover{Mounts: []fs.Handover{{}, {Files: files}}}).send(sender, format, nil) }()
-		if err := errors.Join(got.receive(receiver, format), <-sent); err != nil {
+		sent, got := make(chan error, 1), new(Handover)
+		go func() { sent <- (&Handover{Mounts: []fs.Handover{{}, {Files: files}}}).send(sender, format, nil) }()
+		if err := errors.Join(got.Receive(receiver, format), <-sent); err != nil {
 			t.Fatal(err)
 		}
 		runtime.ReadMemStats(&after)
@@ -29,7 +29,7 @@ func TestHandoverArrivesWithFewCopiesOfItsValues(t *testing.T) {
 			t.Errorf("format %d: other files have arrived", format)
 		}
 		// the receiver needs one copy for the messages, and one that it keeps
-		if copies := (after.TotalAlloc - before.TotalAlloc) / uint64(len(files)*len(value)); format == handoverFormat && copies > 2 {
+		if copies := (after.TotalAlloc - before.TotalAlloc) / uint64(len(files)*len(value)); format == Format && copies > 2 {
 			t.Errorf("the values were copied %d times", copies)
 		}
 	}

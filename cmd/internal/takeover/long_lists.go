@@ -1,4 +1,4 @@
-package daemon
+package takeover
 
 import "github.com/lockfs/lockfs/cmd/internal/socket"
 
@@ -14,7 +14,7 @@ type longList interface {
 }
 
 // longLists returns the fields that follow the handover in a format, in their order.
-func (h *handover) longLists(format uint32) (lists []longList) {
+func (h *Handover) longLists(format uint32) (lists []longList) {
 	if format < firstFormatWithLists || h.Failed != "" {
 		return nil
 	}
@@ -26,7 +26,7 @@ func (h *handover) longLists(format uint32) (lists []longList) {
 }
 
 // send sends the handover with the devices of its mounts. The handover is incomplete afterwards.
-func (h *handover) send(c *socket.Conn, format uint32, devices []int) error {
+func (h *Handover) send(c *socket.Conn, format uint32, devices []int) error {
 	var rest []func(*socket.Conn) error
 	for _, list := range h.longLists(format) {
 		rest = append(rest, list.detach())
@@ -42,7 +42,8 @@ func (h *handover) send(c *socket.Conn, format uint32, devices []int) error {
 	return c.Flush()
 }
 
-func (h *handover) receive(c *socket.Conn, format uint32) error {
+// Receive reads a handover in the format of the Answer. The devices of its mounts stay in c.
+func (h *Handover) Receive(c *socket.Conn, format uint32) error {
 	if err := c.Receive(h); err != nil {
 		return err
 	}

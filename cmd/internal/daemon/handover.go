@@ -1,0 +1,67 @@
+package daemon
+
+import (
+	"errors"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/socket"
+	"github.com/lockfs/lockfs/cmd/internal/takeover"
+	"github.com/lockfs/lockfs/fs"
+)
+
+// failureTime is the time in which a run that has not taken over says why, and ends.
+const failureTime = 10 * time.Second
+
+// answerNextRun hands over to another run. If the take-over fails during a reload and the other run
+// hangs, answerNextRun kills that run, so that the reload does not wait for ever.
+func (d *daemon) answerNextRun(c *socket.Conn, r *takeover.Request) {
+	next, openErr := unix.PidfdOpen(c.PeerPID(), 0)
+	if openErr == nil {
+		defer unix.Close(next)
+	}
+	err := d.giver.HandOver(d.describeRun(), c, r)
+	if err == nil || errors.Is(err, takeover.ErrTryAgain) {
+		return
+	}
+	d.log.Warn("another run of the program did not take over; this one goes on", "version", r.Version, "pid", c.PeerPID(), "err", err)
+	if c.Close(); openErr == nil && d.startedRuns.Load() > 0 {
+		killUnlessEnded(next, failureTime)
+	}
+}
+
+// describeRun returns what a handover needs of this daemon. The node and the host have started.
+func (d *daemon) describeRun() takeover.Daemon {
+	return takeover.Daemon{
+		Host: d.host, Node: d.node, Fence: d.fence, Log: d.log, Options: d.o, Version: Version, Secrets: d.clusterConfig.Secrets,
+		ReadyMounts: func() ([]*fs.Mounted, bool) {
+			if s := d.webSources.Load(); s == nil || !s.mounted {
+				return nil, false
+			}
+			return d.mounts, true
+		},
+		IsOutsideService:  func(pid int) bool { return d.isService() && isInOtherCgroup(pid) },
+		AnnounceSuccessor: func(pid int, feedsWatchdog bool) { d.notifyManager(successorState(pid, feedsWatchdog)) },
+	}
+}
+
+// refuseTakeOvers lets no other run take over from here on. It reports whether one has done so.
+func (d *daemon) refuseTakeOvers() bool {
+	if d.socket != nil {
+		_ = d.socket.Close() // it only ends the listening
+	}
+	return d.giver.Close()
+}
+
+// endAfterHandover closes the log and the ports, which the next run is waiting for.
+func (d *daemon) endAfterHandover() error {
+	var err error
+	if d.web != nil {
+		err = d.web.Close()
+	}
+	err = errors.Join(err, d.node.CloseForNextRun())
+	d.fence.Close()
+	d.reloads.Wait()
+	return err
+}

@@ -1,0 +1,200 @@
+package takeover
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/lockfs/lockfs/cmd/internal/socket"
+	"github.com/lockfs/lockfs/fs"
+	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// LoadTimeout limits how long the next run may take to load the state. Nothing waits for that.
+const LoadTimeout = 2 * time.Minute
+
+// failureTimeout limits the message which says that a pause has failed.
+const failureTimeout = 5 * time.Second
+
+// An attempt is the answer of the running daemon to one Request.
+type attempt struct {
+	Daemon
+	giver   *Giver
+	isReady bool          // all mounts answer
+	mounts  []*fs.Mounted // nil unless isReady
+}
+
+// handOver sends all messages of the running daemon.
+func (a *attempt) handOver(c *socket.Conn, r *Request) error {
+	answer := a.answerRequest(r, c.PeerPID())
+	_ = c.SetDeadline(time.Now().Add(LoadTimeout))
+	if err := c.Send(answer); err != nil {
+		return err
+	}
+	switch {
+	case answer.TryAgain:
+		return ErrTryAgain
+	case answer.Refused != "":
+		return errors.New(answer.Refused)
+	}
+	sent := a.Host.View()
+	if err := sendState(c, sent); err != nil {
+		return err
+	}
+	if err := awaitReport(c); err != nil {
+		return err
+	}
+	if _, err := a.Host.Barrier(nil); err != nil {
+		reason := "no majority of the cluster answers, and the next daemon would wait for one"
+		if slices.Contains(a.Node.FullDisks(), a.Node.Name()) {
+			reason = "the disk of this host is full, and the next daemon would wait for room"
+		}
+		_ = c.Send(Handover{Failed: reason}) // err is the reason
+		return err
+	}
+	if err := a.Fence.AwaitGuard(); err != nil {
+		_ = c.Send(Handover{Failed: err.Error()}) // err is the reason
+		return err
+	}
+	a.giver.pausing.Lock()
+	defer a.giver.pausing.Unlock()
+	if a.giver.isClosed {
+		return c.Send(Handover{Failed: "it is ending"})
+	}
+	a.Node.PrepareForNextRun()
+	if err := a.awaitFreshLease(); err != nil {
+		_ = c.Send(Handover{Failed: err.Error()}) // err is the reason
+		return err
+	}
+	return a.pauseAndDecide(c, r, answer.Format, sent)
+}
+
+// pauseAndDecide suspends everything, sends it, and lets the next run serve. After an error the
+// daemon has resumed. Programs wait meanwhile. sent is the state that the next run has.
+func (a *attempt) pauseAndDecide(c *socket.Conn, r *Request, format uint32, sent *state.View) error {
+	limit := a.pauseLimit()
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	_ = c.SetDeadline(time.Now().Add(limit))
+	since := int64(a.Host.Now())
+	if err := a.suspend(ctx); err != nil {
+		_ = c.SetDeadline(time.Now().Add(failureTimeout)) // the limit has usually passed
+		_ = c.Send(Handover{Failed: err.Error()})         // err is the reason
+		return err
+	}
+	err := a.sendHandover(c, format, sent, since)
+	if err == nil {
+		err = awaitReport(c)
+	}
+	if err == nil {
+		err = c.Send(Decision{Serve: true})
+	}
+	if err != nil {
+		a.Host.Resume()
+		a.resumeMounts()
+		if errors.Is(err, os.ErrDeadlineExceeded) {
+			return fmt.Errorf("the pause took over %v, a quarter of the session; lockfs status shows which users have much open: %w", limit, err)
+		}
+		return err
+	}
+	for _, m := range a.mounts {
+		m.DisarmGuard()
+	}
+	a.giver.decided.Store(true)
+	for _, m := range a.mounts {
+		m.Abandon()
+	}
+	a.Host.Abandon()
+	a.Log.Info("another run of the program has taken over; this one ends", "version", r.Version, "pid", c.PeerPID())
+	a.giver.successor = c.PeerPID()
+	a.AnnounceSuccessor(c.PeerPID(), r.FeedsWatchdog)
+	close(a.giver.done)
+	return nil
+}
+
+// pauseLimit is the longest time for which a take-over makes programs wait.
+func (a *attempt) pauseLimit() time.Duration { return a.Host.SessionTTL() / 4 }
+
+// awaitFreshLease waits until the lease is long enough for a pause. Programs do not wait meanwhile.
+func (a *attempt) awaitFreshLease() error {
+	ctx, cancel := context.WithTimeout(context.Background(), min(a.Host.SessionTTL()/2, LoadTimeout/2))
+	defer cancel()
+	return a.Host.AwaitFreshLease(ctx)
+}
+
+// suspend stops the mounts, then the host.
+func (a *attempt) suspend(ctx context.Context) error {
+	if err := fs.Suspend(ctx, a.mounts); err != nil {
+		return err
+	}
+	err := a.Host.Suspend(ctx)
+	if err != nil {
+		a.resumeMounts()
+	}
+	return err
+}
+
+func (a *attempt) resumeMounts() {
+	for _, m := range a.mounts {
+		m.Resume()
+	}
+}
+
+// sendState sends the state while the daemon serves.
+func sendState(c *socket.Conn, v *state.View) error {
+	if _, err := v.WriteTo(socket.PartWriter{Conn: c}); err != nil {
+		return err
+	}
+	return c.Send(socket.Part{})
+}
+
+// ReceiveState reads the state that follows an Answer.
+func ReceiveState(c *socket.Conn) (*state.State, error) {
+	return state.ReadSnapshot(&socket.PartReader{Conn: c})
+}
+
+// awaitReport waits until the next run has what was sent.
+func awaitReport(c *socket.Conn) error {
+	var r Report
+	if err := c.Receive(&r); err != nil {
+		return fmt.Errorf("it does not answer: %w", err)
+	}
+	if r.Failed != "" {
+		return errors.New(r.Failed)
+	}
+	return nil
+}
+
+// sendHandover sends what is suspended, and the changes of the state since the one that was sent.
+func (a *attempt) sendHandover(c *socket.Conn, format uint32, sent *state.View, since int64) error {
+	now := a.Host.View()
+	h := Handover{Host: a.Host.Export(), PausedSince: since, Former: a.giver.formerAfter(a.Options.Instance)}
+	var err error
+	if h.Fence, err = a.Fence.Export(a.pauseLimit() - (a.Host.Now() - time.Duration(since))); err != nil {
+		return err
+	}
+	if h.Entries, err = a.Node.EntriesAfter(sent.Index(), now.Index()); err != nil {
+		a.Log.Debug("sending the whole state", "err", err)
+		var b bytes.Buffer
+		if _, err := now.WriteTo(&b); err != nil {
+			return err
+		}
+		h.State = b.Bytes()
+	}
+	var devices []int
+	for _, m := range a.mounts {
+		x, device, err := m.Export()
+		if err != nil {
+			return err
+		}
+		h.Mounts, devices = append(h.Mounts, x), append(devices, device)
+	}
+	ledger := a.Host.Memory() // after the export, which charges for listings
+	h.MemoryLimit, h.Memory, h.RemovedValues = ledger.Limit(), ledger.ByUser(), ledger.KindByUser(memory.RemovedValues)
+	return h.send(c, format, devices)
+}
