@@ -1,6 +1,6 @@
 // How users share the history of a host, whose size is bounded.
 
-package lockd
+package recording
 
 import (
 	"maps"
@@ -43,16 +43,16 @@ func shortenPath(path string) string {
 	return path
 }
 
-// historyShares counts what each user has written to the history. The zero value has counted
+// userShares counts what each user has written to the history. The zero value has counted
 // nothing.
-type historyShares struct {
+type userShares struct {
 	uses       map[uint32]int   // in this interval
 	sharedUses int              // the sum of uses, without root
-	fullAt     map[uint32]int64 // when a user has all its shareBytes again, by Config.Now
+	fullAt     map[uint32]int64 // when a user has all its shareBytes again, by Recorder.Now
 }
 
 // admitUse counts a use, or returns false if the user has too many.
-func (s *historyShares) admitUse(uid uint32) bool {
+func (s *userShares) admitUse(uid uint32) bool {
 	if s.uses[uid] >= maxUses || uid != quota.Root && s.sharedUses >= maxSharedUses {
 		return false
 	}
@@ -67,7 +67,7 @@ func (s *historyShares) admitUse(uid uint32) bool {
 }
 
 // admitBytes counts a line, or returns false if the user has used up its share. Root has no limit.
-func (s *historyShares) admitBytes(uid uint32, bytes int, now int64) bool {
+func (s *userShares) admitBytes(uid uint32, bytes int, now int64) bool {
 	if uid == quota.Root {
 		return true
 	}
@@ -83,7 +83,7 @@ func (s *historyShares) admitBytes(uid uint32, bytes int, now int64) bool {
 }
 
 // beginInterval forgets the uses, and the users whose share is whole again.
-func (s *historyShares) beginInterval(now int64) {
+func (s *userShares) beginInterval(now int64) {
 	s.uses, s.sharedUses = nil, 0
 	maps.DeleteFunc(s.fullAt, func(_ uint32, fullAt int64) bool { return fullAt <= now })
 }
