@@ -27,7 +27,8 @@ func argumentCount(least, most int, names string) cobra.PositionalArgs {
 	}
 }
 
-// exitCodes returns the annotation with the exit codes of a command, one a line.
+// exitCodes returns the annotation with the exit codes of a command, one a line. A line that
+// begins with spaces continues the one before it.
 func exitCodes(lines ...string) map[string]string {
 	return map[string]string{"exit": "  " + strings.Join(lines, "\n  ")}
 }

@@ -21,9 +21,10 @@ func certCommand() *cobra.Command {
 	return commandGroup(&cobra.Command{
 		Use:   "cert",
 		Short: "make the certificates of a cluster's hosts",
-		Long: `cert makes the certificates by which hosts recognize each other (mutual TLS 1.3): once the certificate authority (CA) of the
-cluster, then one certificate for each host. A host with a certificate of the CA may join. Use a CA for one cluster only,
-and keep its key where only the operator can read it.`,
+		Long: `cert makes the certificates by which hosts recognize each other (mutual TLS 1.3): once the
+certificate authority (CA) of the cluster, then one certificate for each host. A host with a
+certificate of the CA may join. Use a CA for one cluster only, and keep its key where only the
+operator can read it.`,
 		Example: `  lockfs cert ca
   lockfs cert host host1 --address 10.0.0.1
   scp ca.pem host1.pem host1-key.pem host1:/etc/lockfs/`,
@@ -52,11 +53,12 @@ func certCACommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ca [FLAGS]",
 		Short: "make the certificate authority of a cluster: ca.pem and ca-key.pem",
-		Long: `ca makes the certificate ca.pem and its key ca-key.pem. Copy ca.pem to all hosts (--tls-ca). The key signs the certificates
-of hosts; copy it to none of them. Existing files are never overwritten.
+		Long: `ca makes the certificate ca.pem and its key ca-key.pem. Copy ca.pem to all hosts (--tls-ca). The key
+signs the certificates of hosts; copy it to none of them. Existing files are never overwritten.
 
-To replace a CA, first give every host both CA certificates in one file (cat ca.pem new/ca.pem), then host certificates of the
-new CA, then the new CA certificate alone. Daemons read new files without a restart.`,
+To replace a CA, first give every host both CA certificates in one file (cat ca.pem new/ca.pem),
+then host certificates of the new CA, then the new CA certificate alone. Daemons read new files
+without a restart.`,
 		Args:        argumentCount(0, 0, ""),
 		Annotations: exitCodes("0   made", "64  the command line is wrong", "73  a file already exists, or cannot be created"),
 	}
@@ -81,12 +83,12 @@ func certHostCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "host NAME --address ADDR [FLAGS]",
 		Short: "make a host's certificate: NAME.pem and NAME-key.pem",
-		Long: `host makes the certificate NAME.pem and the key NAME-key.pem of a host (--tls-cert, --tls-key), signed by the CA. ADDR is the
-address that other hosts connect to: the host in its --advertise or, without that, in its --bind. The certificate ends no
-later than that of the CA.
+		Long: `host makes the certificate NAME.pem and the key NAME-key.pem of a host (--tls-cert, --tls-key),
+signed by the CA. ADDR is the address that other hosts connect to: the host in its --advertise or,
+without that, in its --bind. The certificate ends no later than that of the CA.
 
-To renew a certificate, make it in another directory and replace both old files. The daemon reads the new files without a
-restart. It warns during the last 30 days of a certificate.`,
+To renew a certificate, make it in another directory and replace both old files. The daemon reads
+the new files without a restart. It warns during the last 30 days of a certificate.`,
 		Example: `  lockfs cert host host1 --address 10.0.0.1
   lockfs cert host host2 --address 10.0.0.2,host2.example.com --days 365`,
 		Args: argumentCount(1, 1, "NAME"),

@@ -19,12 +19,14 @@ func checkCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check SEQUENCER",
 		Short: "ask whether the lock of a sequencer is still held",
-		Long: `check asks the cluster and the host of the lock whether the lock that SEQUENCER names is still held with the same token.
-lockfs token FD --sequencer prints a sequencer, and NAME@sequencer contains one.
+		Long: `check asks the cluster and the host of the lock whether the lock that SEQUENCER names is still held
+with the same token. lockfs token FD --sequencer prints a sequencer, and NAME@sequencer contains
+one.
 
-Only the host that holds the lock knows whether it is still held. While that host does not answer, check exits with 74. When
-its session has ended, the lock is no longer held. Locks weaker than PW that one host grants in succession can have the same
-token; their sequencers are all valid while one of these locks is held.`,
+Only the host that holds the lock knows whether it is still held. While that host does not answer,
+check exits with 74. When its session has ended, the lock is no longer held. Locks weaker than PW
+that one host grants in succession can have the same token; their sequencers are all valid while one
+of these locks is held.`,
 		Example: `  lockfs check "$sequencer" && apply_change`,
 		Args:    argumentCount(1, 1, "SEQUENCER"),
 		Annotations: exitCodes("0   the lock is held", "1   the lock is not held", "64  not a sequencer",

@@ -22,14 +22,17 @@ func commitCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "commit [FLAGS] DIR NAME=VALUE…",
 		Short: "set several values of a directory, all or none",
-		Long: `commit sets the values of files in DIR as one: after any failure all of them are stored or none. It creates missing files.
-NAME ends at the first =, and VALUE is stored as it is, without a newline. One commit has at most 1024 files and 4 MiB.
+		Long: `commit sets the values of files in DIR as one: after any failure all of them are stored or none. It
+creates missing files. NAME ends at the first =, and VALUE is stored as it is, without a newline.
+One commit has at most 1024 files and 4 MiB.
 
-commit takes EX on DIR, so it waits for the locks of others in DIR. If its caller holds EX on DIR, it uses that lock.
-A reader that needs values which belong together takes PR on DIR: lockfs run -s DIR CMD.
+commit takes EX on DIR, so it waits for the locks of others in DIR. If its caller holds EX on DIR,
+it uses that lock. A reader that needs values which belong together takes PR on DIR: lockfs run -s
+DIR CMD.
 
-With --if nothing is stored unless a file has the given generation, a number that grows with each commit to its value:
-getfattr -n user.lockfs.generation FILE. A file that is missing or was never written has generation 0.`,
+With --if nothing is stored unless a file has the given generation, a number that grows with each
+commit to its value: getfattr -n user.lockfs.generation FILE. A file that is missing or was never
+written has generation 0.`,
 		Example: `  lockfs commit /locks/db host=db2 port=5433
   lockfs commit --if host=7 /locks/db host=db3             # only if host is still as it was read
   lockfs commit --file cert=new.pem --file key=- /locks/tls <new.key`,
@@ -40,7 +43,8 @@ getfattr -n user.lockfs.generation FILE. A file that is missing or was never wri
 			return nil
 		},
 		Annotations: exitCodes("0   all values are stored", "1   a condition does not hold; the lock was not granted in time (or the code of -E)",
-			"64  wrong usage", "65  no permission, too large, two names of one file, waiting would deadlock, or the format level is too low",
+			"64  wrong usage", "65  no permission, too large, two names of one file, waiting would deadlock, or the format level",
+			"    is too low",
 			"66  DIR or a FILE cannot be opened, or NAME cannot be a file", "69  DIR is not in a lockfs mount", "73  no space left, or read-only",
 			"74  the lock was lost or no answer came: all values are stored or none"),
 		RunE: func(cmd *cobra.Command, args []string) error {

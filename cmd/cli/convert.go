@@ -20,9 +20,10 @@ func convertCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "convert FD MODE [-w SECONDS|-n]",
 		Short: "change the mode of a descriptor's lock",
-		Long: `convert changes the mode of the lock on a descriptor that the calling shell has open. MODE is nl, cr, cw, pr, pw or ex.
-While the conversion waits, the lock keeps its mode. Conversions wait ahead of all new requests. A conversion to a weaker
-mode is granted at once. A conversion from PW or EX to another mode commits the written value.`,
+		Long: `convert changes the mode of the lock on a descriptor that the calling shell has open. MODE is nl,
+cr, cw, pr, pw or ex. While the conversion waits, the lock keeps its mode. Conversions wait ahead of
+all new requests. A conversion to a weaker mode is granted at once. A conversion from PW or EX to
+another mode commits the written value.`,
 		Example: `  exec 9<>/locks/a || exit      # EX
   lockfs convert 9 pr           # others may read now
   lockfs convert 9 ex -w 5      # back, or give up after 5 s and keep PR`,

@@ -16,9 +16,10 @@ func deadlocksCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "deadlocks [PATH]",
 		Short: "list the last deadlocks",
-		Long: `deadlocks lists the last deadlocks of the cluster, the newest last. For each it shows the request that was ended to break the
-deadlock, and the whole cycle: each process, its request, and what blocked it. It lists only deadlocks of which the caller
-may stat every file. A request that is blocked only by locks of its own process is refused at once and not listed.`,
+		Long: `deadlocks lists the last deadlocks of the cluster, the newest last. For each it shows the request
+that was ended to break the deadlock, and the whole cycle: each process, its request, and what
+blocked it. It lists only deadlocks of which the caller may stat every file. A request that is
+blocked only by locks of its own process is refused at once and not listed.`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   listed, even if there was none", "64  several mounts and no PATH",
 			"69  PATH is not in a lockfs mount, or its daemon does not run"),

@@ -9,9 +9,23 @@
 //	lockfs top      cmd/internal/top
 //	mount.lockfs    cmd/internal/fstab
 //
-// All commands but mount, invite, join, init and snapshot restore use a running daemon, through its
-// mount alone (package control). arguments.go has the functions that the commands share.
+// A command reaches the daemon of its host in one of three ways:
 //
-// The help text of a command says what it does, gives examples and lists the exit codes.
-// `lockfs man DIR` makes manual pages from the same texts.
+//   - The commands for locks and values use the mount: its files, the ioctls of fs/ioc, and .lockfs
+//     (package control). So any user may call them.
+//   - reload, ready, watchdog, invite and join use the socket in the daemon's data directory
+//     (package socket). So do status, hosts, leave, upgrade and snapshot save if the daemon has no
+//     mount, or if the command line names the directory (find_daemon.go).
+//   - init leaves a request in the data directory, and watchdog a mark. snapshot restore writes a
+//     new data directory, and snapshot save reads one that no daemon uses (package storage).
+//
+// cert, keygen, help, man and version need no daemon. arguments.go has the functions that the
+// commands share.
+//
+// The help text of a command says what it does, gives examples and lists the exit codes, in lines
+// of at most 100 columns. `lockfs man DIR` makes manual pages from the same texts. `lockfs help
+// TOPIC` prints a page of package manual, and help.go says which pages the help of a command refers
+// to.
+//
+// The package has no compatibility promise. It is outside of internal only because tests import it.
 package cli

@@ -25,19 +25,22 @@ func eventsCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "events [-f] [-n COUNT] [-w SECONDS] [--since TIME] [PATH]",
-		Short: "print the notices of a resource, or of all below a directory",
-		Long: `events prints the notices of PATH from now on, one a line. If PATH is a directory, it prints those of everything below it,
-and without PATH those of the whole tree and of the hosts. It ends after one notice, after COUNT of them, or with -f
-never. Notices of locks on other hosts come in the order of the log, beginning a moment after the start. Notices of files
-that the caller may not stat are left out.
+		Short: "print the notices of a file, or of all files below a directory",
+		Long: `events prints the notices of PATH from now on, one a line. If PATH is a directory, it prints those
+of everything below it, and without PATH those of the whole tree and of the hosts. It ends after one
+notice, after COUNT of them, or with -f never. Notices of locks on other hosts come in the order of
+the log, beginning a moment after the start. Notices of files that the caller may not stat are left
+out.
 
-Kinds: granted blocking converted released deadlock lost value invalid created removed renamed jeopardy safe leader
-host-joined host-left overflow. overflow n=N means that N notices were lost because they were not read in time. overflow
-without n means that an unknown number was lost, because this host lost its session or its place in the log.
+Kinds: granted blocking converted released deadlock lost value invalid created removed renamed
+jeopardy safe leader host-joined host-left overflow. overflow n=N means that N notices were lost
+because they were not read in time. overflow without n means that an unknown number was lost,
+because this host lost its session or its place in the log.
 
-With --since, events prints what has happened: who got, converted, released and lost the locks of PATH, on all hosts, and who had them
-at TIME. Each host keeps its last 16 MiB of this at least, also over restarts. If a process uses a lock several times in a second, there
-is one line with their number, n. Byte ranges are not kept.`,
+With --since, events prints what has happened: who got, converted, released and lost the locks of
+PATH, on all hosts, and who had them at TIME. Each host keeps its last 16 MiB of this at least, also
+over restarts. If a process uses a lock several times in a second, there is one line with their
+number, n. Byte ranges are not kept.`,
 		Example: `  lockfs events -f /locks/db
   lockfs events --since 03:00 /locks/nightly
   grep -m 1 '^value' /locks/orders@events`,

@@ -8,6 +8,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unicode/utf8"
+
+	"github.com/lockfs/lockfs/cmd/internal/fstab"
+	"github.com/lockfs/lockfs/cmd/manual"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden help texts")
@@ -16,7 +20,7 @@ var update = flag.Bool("update", false, "rewrite the golden help texts")
 func TestHelp(t *testing.T) {
 	for cmd := range allCommands(New()) {
 		words := strings.Fields(cmd.CommandPath())
-		if cmd.Name() == "help" || slices.Contains(words, "completion") {
+		if slices.Contains(words, "completion") {
 			continue
 		}
 		t.Run(cmd.CommandPath(), func(t *testing.T) {
@@ -47,11 +51,89 @@ func TestHelp(t *testing.T) {
 // TestEveryCommandIsDocumented checks that each command has a short text and exit codes.
 func TestEveryCommandIsDocumented(t *testing.T) {
 	for cmd := range allCommands(New()) {
-		if cmd.Hidden || !cmd.HasParent() || cmd.Name() == "help" || strings.Contains(cmd.CommandPath(), " completion") {
+		if cmd.Hidden || !cmd.HasParent() || strings.Contains(cmd.CommandPath(), " completion") {
 			continue
 		}
 		if cmd.Short == "" || cmd.Annotations["exit"] == "" {
 			t.Errorf("%s: no short text or no exit codes", cmd.CommandPath())
+		}
+	}
+}
+
+// outputOf runs lockfs with arguments that must succeed, and returns its standard output.
+func outputOf(t *testing.T, args ...string) string {
+	t.Helper()
+	root, out := New(), &bytes.Buffer{}
+	root.SetOut(out)
+	root.SetErr(&bytes.Buffer{})
+	root.SetArgs(args)
+	if err := root.Execute(); err != nil {
+		t.Fatalf("lockfs %v: %v", args, err)
+	}
+	return out.String()
+}
+
+// helpTexts returns all help texts by the command lines that they describe.
+func helpTexts(t *testing.T) map[string]string {
+	helper := &bytes.Buffer{}
+	fstab.Main([]string{"--help"}, helper, helper)
+	texts := map[string]string{fstab.Name: helper.String(), "the list of topics": outputOf(t, "help")}
+	for cmd := range allCommands(New()) {
+		texts[cmd.CommandPath()] = outputOf(t, append(strings.Fields(commandName(cmd)), "--help")...)
+	}
+	return texts
+}
+
+func TestHelpFitsTheWidth(t *testing.T) {
+	for name, text := range helpTexts(t) {
+		if slices.Contains([]string{"lockfs mount", "lockfs ready", "lockfs reload", "lockfs watchdog"}, name) {
+			_, text, _ = strings.Cut(text, "\nFlags:\n")
+			text, _, _ = strings.Cut(text, "\nExit codes:\n")
+		}
+		for line := range strings.SplitSeq(text, "\n") {
+			if columns := utf8.RuneCountInString(line); columns > manual.Width {
+				t.Errorf("%s: %d columns: %s", name, columns, line)
+			}
+		}
+	}
+}
+
+func TestHelpHasNoTermsOfTheCode(t *testing.T) {
+	for name, text := range helpTexts(t) {
+		for _, term := range []string{"resource", "value block"} {
+			if strings.Contains(strings.Join(strings.Fields(text), " "), term) {
+				t.Errorf("%s: %q is a term of the code", name, term)
+			}
+		}
+	}
+}
+
+func TestHelpCommandPrintsTheHelpOfACommand(t *testing.T) {
+	for cmd := range allCommands(New()) {
+		words := strings.Fields(commandName(cmd))
+		if cmd.HasParent() && outputOf(t, append([]string{"help"}, words...)...) != outputOf(t, append(words, "--help")...) {
+			t.Errorf("lockfs help %s differs from its --help", commandName(cmd))
+		}
+	}
+}
+
+func TestEveryTopicIsListedPrintedAndCompleted(t *testing.T) {
+	list := strings.Join(strings.Fields(outputOf(t, "help")), " ")
+	completions := outputOf(t, "__complete", "help", "")
+	for _, page := range manual.Pages() {
+		if cmd, _, _ := New().Find([]string{page.Topic}); cmd.HasParent() {
+			t.Errorf("the topic %s has the name of a command", page.Topic)
+		}
+		if !strings.Contains(list, page.Topic+" "+page.Title) {
+			t.Errorf("lockfs help does not list %s", page.Topic)
+		}
+		if !strings.Contains(completions, page.Topic+"\t"+page.Title) {
+			t.Errorf("the shell does not complete %s", page.Topic)
+		}
+		for _, word := range []string{page.Topic, strings.ToUpper(page.Topic), page.Topic + ".md"} {
+			if outputOf(t, "help", word) != page.Text() {
+				t.Errorf("lockfs help %s does not print its page", word)
+			}
 		}
 	}
 }

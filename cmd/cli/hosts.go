@@ -15,22 +15,26 @@ func hostsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "hosts [PATH]",
 		Short: "list the hosts of the cluster",
-		Long: `hosts lists the hosts of the cluster, as the daemon of the mount that contains PATH sees them (.lockfs/hosts).
+		Long: `hosts lists the hosts of the cluster, as the daemon of the mount that contains PATH sees them
+(.lockfs/hosts).
 
   ROLE      leader, voter or nonvoter; a nonvoter has no vote on what is committed
-  STATE     alive; suspect: does not answer, but its session has not ended; failed: does not answer, and has no session;
+  STATE     alive; suspect: does not answer, but its session has not ended;
+            failed: does not answer, and has no session;
             stopped: its daemon was stopped, and the host is still a member (left in --json)
   SESSION   number of the session that holds its locks, or -
   LOG       place of its copy of the log: disk or memory; a voter always has it on disk.
             "(disk full)" follows if the disk with its data directory is full
-  VOTE      whether it should be a voter: never, if-needed or prefer; witness: it only votes, and has no mount.
-            A witness says so itself, so one that is down may be listed like any other host
+  VOTE      whether it should be a voter: never, if-needed or prefer; witness: it only votes, and
+            has no mount. A witness says so itself, so one that is down may be listed like any
+            other host
   ZONE      where it is: the votes are spread over the zones
-  FENCE     the strongest fence that it grants: none, kill or reset; log: it grants reset, but only logs in place of one
+  FENCE     the strongest fence that it grants: none, kill or reset; log: it grants reset, but only
+            logs in place of one
   SECRET    fingerprints of its secrets, if a host has one: it uses the first, and accepts both
 
-hosts warns if only two hosts vote, or if a host of another cluster answers. It finds a witness, and a daemon that waits for
-its cluster, by its data directory.`,
+hosts warns if only two hosts vote, or if a host of another cluster answers. It finds a witness, and
+a daemon that waits for its cluster, by its data directory.`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   listed", "64  several mounts and no PATH",
 			"69  PATH is not in a lockfs mount, or its daemon does not run"),

@@ -20,21 +20,23 @@ func leaveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "leave [NAME] [FLAGS]",
 		Short: "remove this host, or a dead one, from the cluster",
-		Long: `leave removes this host from its cluster for good. Processes have the time of --drain to release their locks, another host
-takes over if this one is the leader, the number of voters is reduced, and the daemon ends. The data directory is then
-useless: to join again, start the daemon with lockfs mount --reset. To stop a host for a while, only stop its daemon; the
-host stays a member.
+		Long: `leave removes this host from its cluster for good. Processes have the time of --drain to release
+their locks, another host takes over if this one is the leader, the number of voters is reduced, and
+the daemon ends. The data directory is then useless: to join again, start the daemon with lockfs
+mount --reset. To stop a host for a while, only stop its daemon; the host stays a member.
 
-With NAME, leave removes another host, one that is dead and will not return. If it returns, the cluster refuses it. A host
-that is alive must leave by itself, unless --force is given.
+With NAME, leave removes another host, one that is dead and will not return. If it returns, the
+cluster refuses it. A host that is alive must leave by itself, unless --force is given.
 
-leave frees the slots that the host has kept with lockfs run --slots --persistent, also those of a host that was removed before.
-Its other orphan locks stay. Without a majority of the voters leave fails at once.`,
+leave frees the slots that the host has kept with lockfs run --slots --persistent, also those of a
+host that was removed before. Its other orphan locks stay. Without a majority of the voters leave
+fails at once.`,
 		Example: `  lockfs leave
   lockfs leave host3`,
 		Args: argumentCount(0, 1, "NAME"),
 		Annotations: exitCodes("0   the host is no longer a member", "64  the command line is wrong",
-			"65  refused: the cluster has no quorum or would lose it, the host is alive, or there is no such host",
+			"65  refused: the cluster has no quorum or would lose it, the host is alive, or there is no",
+			"    such host",
 			"69  no daemon answers"),
 	}
 	cmd.Flags().SortFlags = false

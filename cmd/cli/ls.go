@@ -17,12 +17,14 @@ func lsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ls [PATH]",
 		Short: "list held locks and waiting requests",
-		Long: `ls lists the held locks and waiting requests at PATH and below it, on all hosts, one a line. The requests of a resource follow
-its holders, in the order of the queue. Without PATH it lists all. It shows only files that the caller may stat, and command
-lines only to the owner of the process and root. If this host has no contact with its cluster, ls says so on standard error, and
-lists the locks that it knew of before.
+		Long: `ls lists the held locks and waiting requests at PATH and below it, on all hosts, one a line. The
+requests for a file follow its holders, in the order of the queue. Without PATH it lists all. It
+shows only files that the caller may stat, and command lines only to the owner of the process and
+root. If this host has no contact with its cluster, ls says so on standard error, and lists the
+locks that it knew of before.
 
-A lock in the state orphan has outlived its process. The line names that process, and says for how long the lock is left.
+A lock in the state orphan has outlived its process. The line names that process, and says for how
+long the lock is left.
 
 If a lock is fenced, the column FENCE says what ends its holder at a loss: kill or reset.`,
 		Args: argumentCount(0, 1, "PATH"),

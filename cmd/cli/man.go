@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -78,7 +79,8 @@ func manPage(c *cobra.Command, section int) []byte {
 	}
 	if codes := c.Annotations["exit"]; codes != "" {
 		b.WriteString(".SH EXIT STATUS\n")
-		for line := range strings.Lines(codes) {
+		// a line with a deeper indent continues the one before it
+		for line := range strings.Lines(regexp.MustCompile(`\n {3,}`).ReplaceAllString(codes, " ")) {
 			code, text, _ := strings.Cut(strings.TrimSpace(line), " ")
 			fmt.Fprintf(b, ".TP\n.B %s\n%s\n", escapeRoff(code), escapeRoff(strings.TrimSpace(text)))
 		}
@@ -91,6 +93,9 @@ func manPage(c *cobra.Command, section int) []byte {
 		b.WriteString(".BR lockfs (1),\n")
 	}
 	b.WriteString(".BR flock (1),\n.BR flock (2),\n.BR fcntl (2)\n")
+	if more := c.Annotations["more"]; more != "" {
+		fmt.Fprintf(b, ".PP\nMore: %s\n", escapeRoff(more))
+	}
 	return []byte(b.String())
 }
 

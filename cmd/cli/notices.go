@@ -23,10 +23,11 @@ func noticesCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "notices FD [-f] [-w SECONDS]",
 		Short: "print the queued notices of a descriptor's lock",
-		Long: `notices prints and removes the notices that are queued for the lock of a descriptor, oldest first, one a line: another request
-waits for the lock (the blocking AST of VMS), the lock was granted, lost or chosen to break a deadlock, or the value changed.
-When the lock is released or converted to a weaker mode, its blocking notices are dropped. Processes that share the descriptor
-share the queue: each notice goes to one of them.`,
+		Long: `notices prints and removes the notices that are queued for the lock of a descriptor, oldest first,
+one a line: another request waits for the lock (a blocking notice), the lock was granted, lost or
+chosen to break a deadlock, or the value changed. When the lock is released or converted to a weaker
+mode, its blocking notices are dropped. Processes that share the descriptor share the queue: each
+notice goes to one of them.`,
 		Example: `  exec 9<>/locks/a || exit
   lockfs notices 9 -w 60 && exec 9>&-    # release when another request waits`,
 		Args: argumentCount(1, 1, "FD"),

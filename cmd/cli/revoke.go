@@ -21,17 +21,19 @@ func revokeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "revoke PATH [HOLDER] [FLAGS]",
 		Short: "take a lock away from its holder",
-		Long: `revoke takes the lock of PATH from the process that holds it, on whatever host, so that the next request is served. It does not end
-the process. The process learns that its lock is lost: lockfs run ends its command, and reading and writing the descriptor
-fails with EIO. What it has written and not committed is dropped, and a value that it could write becomes invalid.
-revoke also ends persistent locks, and the orphan locks that they become.
-For a directory it takes only the lock of the directory itself. The last example takes all locks below one.
+		Long: `revoke takes the lock of PATH from the process that holds it, on whatever host, so that the next
+request is served. It does not end the process. The process learns that its lock is lost: lockfs run
+ends its command, and reading and writing the descriptor fails with EIO. What it has written and not
+committed is dropped, and a value that it could write becomes invalid. revoke also ends persistent
+locks, and the orphan locks that they become. For a directory it takes only the lock of the
+directory itself. The last example takes all locks below one.
 
-HOLDER is needed if several processes hold the lock: HOST:PID as lockfs ls shows it, or HOST for all of that host.
-Other hosts learn of a holder about 50 ms after its grant. Until then revoke on these hosts says that PATH is free.
+HOLDER is needed if several processes hold the lock: HOST:PID as lockfs ls shows it, or HOST for all
+of that host. Other hosts learn of a holder about 50 ms after its grant. Until then revoke on these
+hosts says that PATH is free.
 
-If the host of the holder does not answer, revoke waits for the end of its session, after which the host has no lock.
-Root and the owner of PATH may do this.`,
+If the host of the holder does not answer, revoke waits for the end of its session, after which the
+host has no lock. Root and the owner of PATH may do this.`,
 		Example: `  lockfs revoke /locks/db/orders
   lockfs revoke /locks/db/orders host2:4711
   find /locks/.lockfs/held/db -type f -delete`,

@@ -50,13 +50,16 @@ func Main() int {
 
 // New returns the root command with all others below it.
 func New() *cobra.Command {
-	return newRoot(
+	help := helpCommand()
+	root := newRoot(
 		run.Command(daemon.Version), convertCommand(), valueCommand(), commitCommand(), noticesCommand(), tokenCommand(), checkCommand(),
 		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), statusCommand(), hostsCommand(),
 		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
 		invite.Command(), invite.JoinCommand(printHosts), keygenCommand(), daemon.WatchdogCommand(), systemd.DependentsCommand(),
-		bench.Command(), versionCommand(), manCommand(),
+		bench.Command(), versionCommand(), manCommand(), help,
 	)
+	root.SetHelpCommand(help)
+	return root
 }
 
 // newRoot returns the root command with these commands below it.
@@ -64,19 +67,27 @@ func newRoot(commands ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "lockfs",
 		Short: "a distributed lock manager whose API is a file system",
-		Long: `lockfs mounts a tree of locks. A directory or file is a resource, and directories are its hierarchy. The contents of a file
-are the value block of the resource. Opening a file requests a lock, closing it releases the lock.
+		Long: `lockfs is a lock manager for a cluster of Linux hosts, and its locks are files. A process that opens
+a file for writing has locked it on every host, until it closes the file. The contents of the file
+are its value, which the next process finds there.
 
-  lockfs mount /locks &              one host, no other set-up
-  exec 9<>/locks/orders || exit      EX, waits until granted
-  flock -n /locks/nightly ./job.sh   the real flock(1)
-  cat /locks/orders                  the value, never waits
+With this line in the crontab of every host, the job runs once a day in the cluster:
 
-Commands that show locks find the daemon by the given path, by LOCKFS_MOUNT, or use the only one that runs. FD is the number
-of a descriptor that the calling shell has open.
+  0 3 * * *  lockfs run --once-per 1d /locks/backup -- /usr/local/bin/backup
 
-Several hosts that mount the same tree form a cluster. lockfs invite on one host and lockfs join on another one make it,
-lockfs hosts lists its hosts, and lockfs leave removes one.`,
+On a single host, the first of these lines is all the set-up:
+
+  lockfs mount /locks &                   start the daemon
+  lockfs run /locks/nightly -- ./job.sh   wait for the lock, and hold it while the job runs
+  exec 9<>/locks/orders || exit           take a lock in a script
+  cat /locks/orders                       read the value; this never waits
+  lockfs why /locks/orders                see which process has the lock
+
+Several hosts that mount the same tree form a cluster. lockfs invite on one host and lockfs join on
+another one make it, lockfs hosts lists its hosts, and lockfs leave removes one.
+
+Commands that show locks find the daemon by the given path, by LOCKFS_MOUNT, or use the only one
+that runs. FD is the number of a descriptor that the calling shell has open.`,
 		SilenceUsage:      true,
 		SilenceErrors:     true,
 		DisableAutoGenTag: true,
@@ -103,6 +114,7 @@ lockfs hosts lists its hosts, and lockfs leave removes one.`,
 	for cmd := range allCommands(root) {
 		cmd.DisableFlagsInUseLine = true
 		input.AcceptAsTyped(cmd.Flags())
+		referToManual(cmd)
 	}
 	return root
 }
@@ -153,7 +165,8 @@ func commandName(cmd *cobra.Command) string {
 	return strings.TrimPrefix(strings.TrimPrefix(cmd.CommandPath(), "lockfs"), " ")
 }
 
-// usageTemplate is cobra's template with a section for exit codes.
+// usageTemplate is cobra's template with the exit codes and the pages that say more. It wraps the
+// descriptions of flags at manual.Width.
 const usageTemplate = `Usage:{{if and .Runnable .HasParent}}
   {{.UseLine}}{{end}}{{if not .HasParent}}
   lockfs COMMAND [FLAGS] [ARGUMENTS]{{end}}{{if .HasExample}}
@@ -161,12 +174,14 @@ const usageTemplate = `Usage:{{if and .Runnable .HasParent}}
 Examples:
 {{.Example}}{{end}}{{if .HasAvailableSubCommands}}
 
-Commands:{{range .Commands}}{{if .IsAvailableCommand}}
+Commands:{{range .Commands}}{{if or .IsAvailableCommand (eq .Name "help")}}
   {{rpad .Name .NamePadding }} {{.Short}}{{end}}{{end}}{{end}}{{if .HasAvailableLocalFlags}}
 
 Flags:
-{{.LocalFlags.FlagUsages | trimTrailingWhitespaces}}{{end}}{{with index .Annotations "exit"}}
+{{.LocalFlags.FlagUsagesWrapped 100 | trimTrailingWhitespaces}}{{end}}{{with index .Annotations "exit"}}
 
 Exit codes:
-{{.}}{{end}}
+{{.}}{{end}}{{with index .Annotations "more"}}
+
+More: {{.}}{{end}}
 `

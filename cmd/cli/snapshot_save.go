@@ -25,15 +25,17 @@ func snapshotSaveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "save FILE [FLAGS]",
 		Short: "write a snapshot of the current state to FILE",
-		Long: `save writes a snapshot of the current state of this host, without stopping anything. It creates or replaces FILE only when the
-snapshot is complete, verified and on disk. Only the owner can read FILE. Only root and the daemon's own user may run save.
+		Long: `save writes a snapshot of the current state of this host, without stopping anything. It creates or
+replaces FILE only when the snapshot is complete, verified and on disk. Only the owner can read
+FILE. Only root and the daemon's own user may run save.
 
-With --data-dir or --config, save asks the daemon that uses the data directory, also one that waits for its cluster and has no
-mount yet. If no daemon uses the directory, save reads it and changes nothing in it. So the data of a stopped host, or of a dead
-machine's disk, can be saved.
+With --data-dir or --config, save asks the daemon that uses the data directory, also one that waits
+for its cluster and has no mount yet. If no daemon uses the directory, save reads it and changes
+nothing in it. So the data of a stopped host, or of a dead machine's disk, can be saved.
 
-A host without contact to a majority of its cluster does not know which of its last changes the cluster has accepted. save then
-reads the log to its end, and says so: everything is there that the host had received, and perhaps changes that failed.`,
+A host without contact to a majority of its cluster does not know which of its last changes the
+cluster has accepted. save then reads the log to its end, and says so: everything is there that the
+host had received, and perhaps changes that failed.`,
 		Example: `  lockfs snapshot save /backup/locks.snap
   lockfs snapshot save --data-dir /var/lib/lockfs /backup/locks.snap`,
 		Args: argumentCount(1, 1, "FILE"),

@@ -17,10 +17,10 @@ func tokenCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token FD",
 		Short: "print the fencing token of a descriptor's lock",
-		Long: `token prints the fencing token of the lock of a descriptor. The tokens of a resource grow with every grant of PW and EX,
-on all hosts and across restarts. Send the token with each request to a third party, which refuses a request whose token
-is lower than the highest it has seen. With --sequencer, token prints the sequencer of the lock (path, mode and token in
-one word) for lockfs check.`,
+		Long: `token prints the fencing token of the lock of a descriptor. The tokens of a file grow with every
+grant of PW and EX, on all hosts and across restarts. Send the token with each request to a third
+party, which refuses a request whose token is lower than the highest it has seen. With --sequencer,
+token prints the sequencer of the lock (path, mode and token in one word) for lockfs check.`,
 		Example: `  exec 9<>/locks/a || exit
   curl -H "Lock-Token: $(lockfs token 9)" …
   lockfs check "$(lockfs token 9 --sequencer)"`,

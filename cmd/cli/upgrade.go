@@ -18,12 +18,13 @@ func upgradeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "upgrade [FLAGS]",
 		Short: "show or end the time in which hosts can go back to an older version",
-		Long: `upgrade asks every host of the cluster which version of lockfs it runs, and says what the cluster waits for. It installs
-nothing: install the new version on the hosts one by one, and restart their daemons.
+		Long: `upgrade asks every host of the cluster which version of lockfs it runs, and says what the cluster
+waits for. It installs nothing: install the new version on the hosts one by one, and restart their
+daemons.
 
-The format level of the cluster says what its log may contain. It stays as it is while any host has a version that does not
-read the next level, and then for one more hour. Until then every host can go back to its older version, and none can
-afterwards. --now ends this hour at once.
+The format level of the cluster says what its log may contain. It stays as it is while any host has
+a version that does not read the next level, and then for one more hour. Until then every host can
+go back to its older version, and none can afterwards. --now ends this hour at once.
 
   READS     the newest format level that the host reads; ? if the host does not answer
   RUNNING   time since its daemon was started`,
@@ -31,7 +32,8 @@ afterwards. --now ends this hour at once.
   lockfs upgrade --now`,
 		Args: argumentCount(0, 0, ""),
 		Annotations: exitCodes("0   shown; with --now: the cluster has the newest level that its hosts read", "64  the command line is wrong",
-			"65  refused: a host does not answer or does not read the next level, there is no leader, or the daemon is an older one",
+			"65  refused: a host does not answer or does not read the next level, there is no leader, or the",
+			"    daemon is an older one",
 			"69  no daemon answers"),
 	}
 	cmd.Flags().SortFlags = false

@@ -21,10 +21,10 @@ func valueCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "value FD [--set VALUE|-]",
 		Short: "read or replace the whole value through a descriptor",
-		Long: `value prints the value of the file that a descriptor of the calling shell has open, regardless of the descriptor's offset.
-With --set it replaces the whole value and commits it at once; that needs PW or EX. VALUE is stored as it is, without a
-newline; with - the value is read from standard input. A value is invalid if its last writer died. value prints it too,
-with a warning.`,
+		Long: `value prints the value of the file that a descriptor of the calling shell has open, regardless of
+the descriptor's offset. With --set it replaces the whole value and commits it at once; that needs
+PW or EX. VALUE is stored as it is, without a newline; with - the value is read from standard input.
+A value is invalid if its last writer died. value prints it too, with a warning.`,
 		Example: `  exec 9<>/locks/a || exit
   lockfs value 9 --set v42
   lockfs value 9`,

@@ -22,10 +22,11 @@ func whyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "why PATH",
 		Short: "show what blocks the requests for a lock",
-		Long: `why prints the holders of PATH, the requests that wait for it, and what blocks each of them: locks of the resource itself,
-of the directories above it and, for a directory, of the files below it. If a blocking process waits too, why prints what
-it waits for, and so on to the end of the chain. A host without contact to its cluster cannot tell whether PATH is free.
-For a persistent slot, why names the host that has left it, and says if that host is no longer in the cluster.`,
+		Long: `why prints the holders of PATH, the requests that wait for it, and what blocks each of them: locks
+of PATH itself, of the directories above it and, for a directory, of the files below it. If a
+blocking process waits too, why prints what it waits for, and so on to the end of the chain. A host
+without contact to its cluster cannot tell whether PATH is free. For a persistent slot, why names
+the host that has left it, and says if that host is no longer in the cluster.`,
 		Example: `  lockfs why /locks/db/orders`,
 		Args:    argumentCount(1, 1, "PATH"),
 		Annotations: exitCodes("0   PATH is held or requested", "1   PATH is free", "65  the caller may not see the locks of PATH",

@@ -32,17 +32,19 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench [FLAGS] [WORKLOAD…] [DIR…]",
 		Short: "measure the speed of locks",
-		Long: `bench measures the speed of locks. It starts processes that use locks in a new directory below DIR, and prints how many
-operations they do a second and how long each takes. Give several DIRs to use several hosts: they must be the same directory,
-on mounts of different hosts; the processes are distributed over them. An argument that is the name of a workload selects it,
-any other is a DIR. Without a workload, bench runs all but W4 and W5.
+		Long: `bench measures the speed of locks. It starts processes that use locks in a new directory below DIR,
+and prints how many operations they do a second and how long each takes. Give several DIRs to use
+several hosts: they must be the same directory, on mounts of different hosts; the processes are
+distributed over them. An argument that is the name of a workload selects it, any other is a DIR.
+Without a workload, bench runs all but W4 and W5.
 
 ` + listWorkloads() + `
-If two processes ever hold one lock, or a value goes back to an older one, bench prints an error and no results. Times are
-of an acquire and release (W1, W2, W6), of the wait for the lock (W3, W4, W5, W8), or of one call. With --beside, bench
-also makes the calls in another directory, in alternation, and compares the times. That directory can be a tmpfs or
-another FUSE file system; bench expects no locks there. W5 needs --rounds 1 and --outage, a shell command that kills the
-leader; give DIRs of other hosts.`,
+If two processes ever hold one lock, or a value goes back to an older one, bench prints an error and
+no results. Times are of an acquire and release (W1, W2, W6), of the wait for the lock (W3, W4, W5,
+W8), or of one call. With --beside, bench also makes the calls in another directory, in alternation,
+and compares the times. That directory can be a tmpfs or another FUSE file system; bench expects no
+locks there. W5 needs --rounds 1 and --outage, a shell command that kills the leader; give DIRs of
+other hosts.`,
 		Example: `  lockfs bench /locks
   lockfs bench W3 W8 /mnt/host1 /mnt/host2 /mnt/host3
   lockfs bench W5 --rounds 1 --outage 'kill -9 4711' /mnt/host2 /mnt/host3
@@ -65,7 +67,7 @@ leader; give DIRs of other hosts.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.beside, "beside", "", "also make the calls in `DIR`, and compare")
-	f.IntSliceVar(&o.processes, "processes", nil, "use `N,…` processes instead of the numbers of each workload")
+	f.IntSliceVar(&o.processes, "processes", nil, "use `N,...` processes instead of the numbers of each workload")
 	f.DurationVar(&o.duration, "for", 500*time.Millisecond, "run each round for `DURATION`")
 	f.IntVar(&o.rounds, "rounds", 5, "run `N` rounds and print the median one")
 	f.IntVar(&o.locks, "locks", 100000, "W4: hold `N` locks at once")

@@ -28,24 +28,27 @@ func Command() *cobra.Command {
 	return &cobra.Command{
 		Use:   Name + " SOURCE DIR [-sfnv] [-o OPTIONS]",
 		Short: "mount a tree of locks for mount(8)",
-		Long: `mount.lockfs is the program that mount(8) runs for file systems of type lockfs, and so for lines of /etc/fstab. It starts
-lockfs mount in the background, waits until the mount answers, and returns. If the daemon does not start, it prints the
-error. SOURCE is only shown in listings; write lockfs. umount(8) ends the daemon.
+		Long: `mount.lockfs is the program that mount(8) runs for file systems of type lockfs, and so for lines of
+/etc/fstab. It starts lockfs mount in the background, waits until the mount answers, and returns. If
+the daemon does not start, it prints the error. SOURCE is only shown in listings; write lockfs.
+umount(8) ends the daemon.
 
 OPTIONS are the flags of lockfs-mount(1) without --, and these:
 
-  config=FILE       the configuration file; settings can also be options, as in name=host1,bind=10.0.0.1:7420
+  config=FILE       the configuration file; settings can also be options, as in
+                    name=host1,bind=10.0.0.1:7420
   view=VIEW         view of DIR: lock (default), posix or dlmfs
   also=VIEW:DIR     one more mount point of the same daemon; can be repeated
   log=FILE|journal  the daemon's log (default the journal; if there is none, /var/log/lockfs.log)
 
-The value of an option must not contain a comma. Repeat a list option (join=10.0.0.2,join=10.0.0.3), or set it in the
-configuration file. File names are absolute. Options of mount(8) and systemd (_netdev, nofail, x-systemd.…) are accepted,
-except remount. With ro programs can take locks on DIR, but not change names and values. noexec holds for DIR only.
+The value of an option must not contain a comma. Repeat a list option (join=10.0.0.2,join=10.0.0.3),
+or set it in the configuration file. File names are absolute. Options of mount(8) and systemd
+(_netdev, nofail, x-systemd.…) are accepted, except remount. With ro programs can take locks on DIR,
+but not change names and values. noexec holds for DIR only.
 
-A host with join waits until it is a member of a cluster, and a member until a majority answers. After five seconds
-mount.lockfs prints what the daemon waits for. Ctrl-C ends the wait and the daemon. With systemd, x-systemd.mount-timeout=
-limits this time; the default is 90 s.`,
+A host with join waits until it is a member of a cluster, and a member until a majority answers.
+After five seconds mount.lockfs prints what the daemon waits for. Ctrl-C ends the wait and the
+daemon. With systemd, x-systemd.mount-timeout= limits this time; the default is 90 s.`,
 		Example: `  lockfs /locks lockfs config=/etc/lockfs.toml,_netdev,nofail 0 0
   mount -t lockfs -o data-dir=/srv/lockfs,also=posix:/locks-posix lockfs /locks`,
 		Annotations: map[string]string{"exit": `  0    mounted

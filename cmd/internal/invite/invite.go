@@ -23,16 +23,19 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "invite [FLAGS]",
 		Short: "print the line with which another host joins this cluster",
-		Long: `invite prints an invitation for lockfs join: one line with the cluster's secret, its ID and some addresses. Any host of the
-cluster can invite. An invitation works for any number of hosts, until the secret is changed. It gives full control of the
-cluster, so pass it through a pipe or a private file.
+		Long: `invite prints an invitation for lockfs join: one line with the cluster's secret, its ID and some
+addresses. Any host of the cluster can invite. An invitation works for any number of hosts, until
+the secret is changed. It gives full control of the cluster, so pass it through a pipe or a private
+file.
 
-The first invite makes the daemon of a single host the first host of a cluster. It makes the secret, chooses the address of
-this machine, stores both beside the daemon's configuration file, and reloads the daemon. The tree and the locks stay.`,
+The first invite makes the daemon of a single host the first host of a cluster. It makes the secret,
+chooses the address of this machine, stores both beside the daemon's configuration file, and reloads
+the daemon. The tree and the locks stay.`,
 		Example: "  " + pipeExample + `
   lockfs invite --address 10.0.0.1 > invitation`,
 		Annotations: map[string]string{"exit": `  0    printed
-  64   the command line or a setting is wrong, or this machine has several addresses and --address is missing
+  64   the command line or a setting is wrong, or this machine has several addresses and --address
+       is missing
   65   the cluster has no secret and cannot get one in this way, or this user may not use the daemon
   66   the secret cannot be read
   69   no daemon is ready, or a port is in use

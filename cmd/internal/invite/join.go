@@ -28,19 +28,22 @@ func JoinCommand(printHosts func(cmd *cobra.Command, dataDir string) error) *cob
 	cmd := &cobra.Command{
 		Use:   "join [FLAGS] [FILE]",
 		Short: "make this host a member of the cluster that has invited it",
-		Long: `join reads the line of lockfs invite from FILE or standard input. It checks that this host and the cluster reach each other,
-and stores the secret and the settings beside the daemon's configuration file. Then it enables and starts the service, waits
-until this host grants locks, and lists the hosts. If the host does not become a member, join takes its changes back. On a host
-that runs as a member already, it changes nothing.
+		Long: `join reads the line of lockfs invite from FILE or standard input. It checks that this host and the
+cluster reach each other, and stores the secret and the settings beside the daemon's configuration
+file. Then it enables and starts the service, waits until this host grants locks, and lists the
+hosts. If the host does not become a member, join takes its changes back. On a host that runs as a
+member already, it changes nothing.
 
 A host that has files or locks of its own, or belongs to another cluster, joins only with --reset.
 
-With --witness this host only votes and keeps the log, as the third voter beside two hosts. It mounts nothing.`,
+With --witness this host only votes and keeps the log, as the third voter beside two hosts. It
+mounts nothing.`,
 		Example: "  " + pipeExample + `
   lockfs join --no-start --config /srv/lockfs.toml invitation`,
 		Annotations: map[string]string{"exit": `  0    this host is a member; with --no-start, its settings are stored
   64   the command line or a setting is wrong
-  65   the invitation is missing or not valid, the cluster refuses this host, or the host needs --reset
+  65   the invitation is missing or not valid, the cluster refuses this host, or the host
+       needs --reset
   66   FILE, the configuration file or the data directory cannot be used
   69   the hosts cannot reach each other, a port is in use, or the service cannot be started
   73   the settings cannot be stored

@@ -12,56 +12,67 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-const runHelp = `run takes a lock on PATH, runs CMD and releases the lock when CMD ends. Its options and exit codes are those of flock(1).
-If PATH does not exist, run creates it. If PATH is a directory, run locks the directory itself. CMD gets these variables:
+const runHelp = `run takes a lock on PATH, runs CMD and releases the lock when CMD ends. Its options and exit codes
+are those of flock(1). If PATH does not exist, run creates it. If PATH is a directory, run locks the
+directory itself. CMD gets these variables:
 
-  LOCKFS_PATH   absolute path of the lock file         LOCKFS_TOKEN  fencing token of the lock
-  LOCKFS_MODE   granted mode                           LOCKFS_FD     inherited descriptor of the lock (not with -o)
+  LOCKFS_PATH    absolute path of the lock file
+  LOCKFS_MODE    granted mode
+  LOCKFS_TOKEN   fencing token of the lock
+  LOCKFS_FD      inherited descriptor of the lock (not with -o)
 
-While run waits for the lock, it prints the holders to standard error, for the first time after one second.
+While run waits for the lock, it prints the holders to standard error, for the first time after one
+second.
 
-With --once-per, CMD starts at most once in each PERIOD, on the host that asks first. The others exit with 0. The value of
-PATH records the start. A command that fails is not repeated.
+With --once-per, CMD starts at most once in each PERIOD, on the host that asks first. The others
+exit with 0. The value of PATH records the start. A command that fails is not repeated.
 
-Ctrl-C and Ctrl-Z work as under flock(1). A signal to run reaches CMD once. If the caller ignores HUP or INT, CMD ignores them too;
-any other signal CMD must ignore by itself.
+Ctrl-C and Ctrl-Z work as under flock(1). A signal to run reaches CMD once. If the caller ignores
+HUP or INT, CMD ignores them too; any other signal CMD must ignore by itself.
 
-If the lock is lost, run ends CMD and all its descendants before the next holder starts: it sends the signal of --on-loss,
-and SIGKILL to the processes that are left after --grace. It names those that it may not signal. If the host has no contact
-with its cluster or the daemon hangs, the grace begins so early that it is over before the lease ends. That needs a --grace
-of at most a fifth of the daemon's --session-ttl. After lockfs revoke or the end of --ttl, the next holder waits for the
-grace. If run itself is killed, CMD and its descendants are killed at once. If CMD dies of a signal, the descendants
-that are left are ended as after a loss, and then the lock is released. If CMD exits by itself or by SIGPIPE, or with
---on-loss ignore, they are left alone, unless --end-children is given.
+If the lock is lost, run ends CMD and all its descendants before the next holder starts: it sends
+the signal of --on-loss, and SIGKILL to the processes that are left after --grace. It names those
+that it may not signal. If the host has no contact with its cluster or the daemon hangs, the grace
+begins so early that it is over before the lease ends. That needs a --grace of at most a fifth of
+the daemon's --session-ttl. After lockfs revoke or the end of --ttl, the next holder waits for the
+grace. If run itself is killed, CMD and its descendants are killed at once. If CMD dies of a signal,
+the descendants that are left are ended as after a loss, and then the lock is released. If CMD exits
+by itself or by SIGPIPE, or with --on-loss ignore, they are left alone, unless --end-children is
+given.
 
-With --on-blocking, CMD may release its lock when it gets the signal. A deadlock of CMD with others is therefore broken only
-after the daemon's --deadlock-wait.
+With --on-blocking, CMD may release its lock when it gets the signal. A deadlock of CMD with others
+is therefore broken only after the daemon's --deadlock-wait.
 
-With --slots N, at most N commands run under DIR at a time, on all hosts together. Each holds EX on one of the files
-DIR/1 … DIR/N, its slot; LOCKFS_SLOT is the number. run creates DIR and the files as needed, the files with the permissions
-of DIR, and leaves other names in DIR alone. Commands that wait are queued on DIR/.queue, first come, first served
-(lockfs why DIR/.queue shows the queue). A waiting command that is stopped (SIGSTOP) for some seconds is overtaken.
-The attribute user.lockfs.slots of DIR stores N. Only the owner of DIR and root can change it; --slots with another N is an
-error. The search for deadlocks ignores a wait for a slot, because any free slot ends it: limit the wait with -w.
+With --slots N, at most N commands run under DIR at a time, on all hosts together. Each holds EX on
+one of the files DIR/1 … DIR/N, its slot; LOCKFS_SLOT is the number. run creates DIR and the files
+as needed, the files with the permissions of DIR, and leaves other names in DIR alone. Commands that
+wait are queued on DIR/.queue, first come, first served (lockfs why DIR/.queue shows the queue). A
+waiting command that is stopped (SIGSTOP) for some seconds is overtaken. The attribute
+user.lockfs.slots of DIR stores N. Only the owner of DIR and root can change it; --slots with
+another N is an error. The search for deadlocks ignores a wait for a slot, because any free slot
+ends it: limit the wait with -w.
 
-With --reentrant, run joins a lock on PATH that it has inherited or that an enclosing run holds, if that lock's mode covers
-the requested one. CMD gets the token and mode of that lock and is ended if it is lost. The lock stays held after CMD, and
---ttl and request flags do not change it. Commands that have joined one lock do not exclude each other.
+With --reentrant, run joins a lock on PATH that it has inherited or that an enclosing run holds, if
+that lock's mode covers the requested one. CMD gets the token and mode of that lock and is ended if
+it is lost. The lock stays held after CMD, and --ttl and request flags do not change it. Commands
+that have joined one lock do not exclude each other.
 
-With --persistent the lock stays when CMD ends, whatever its exit code, and also if the host fails. It is then an orphan lock.
---adopt takes over an orphan lock of the same mode, on any host and without waiting, and releases it when CMD ends, unless
---persistent is given too. If CMD cannot be started, or HUP INT QUIT or TERM ends run before that, both leave things as they
-were. lockfs revoke also ends an orphan lock.
+With --persistent the lock stays when CMD ends, whatever its exit code, and also if the host fails.
+It is then an orphan lock. --adopt takes over an orphan lock of the same mode, on any host and
+without waiting, and releases it when CMD ends, unless --persistent is given too. If CMD cannot be
+started, or HUP INT QUIT or TERM ends run before that, both leave things as they were. lockfs revoke
+also ends an orphan lock.
 
-With --slots and --persistent the slot stays with this host, for example through a reboot. A host has one such slot under DIR:
-if it asks again, it gets that one at once, or as soon as no other process has it. With --slots, --adopt takes only the slot of
-this host. lockfs leave frees the slots of the host that it removes.
+With --slots and --persistent the slot stays with this host, for example through a reboot. A host
+has one such slot under DIR: if it asks again, it gets that one at once, or as soon as no other
+process has it. With --slots, --adopt takes only the slot of this host. lockfs leave frees the slots
+of the host that it removes.
 
-With --fcntl, --start or --length, run takes a byte-range lock of the open file instead, as F_OFD_SETLK does.
-It has no token.
+With --fcntl, --start or --length, run takes a byte-range lock of the open file instead, as
+F_OFD_SETLK does. It has no token.
 
-To lock a descriptor that the calling shell has open, give its number instead of PATH, and no CMD. If the descriptor already
-holds a lock, run converts it.`
+To lock a descriptor that the calling shell has open, give its number instead of PATH, and no CMD.
+If the descriptor already holds a lock, run converts it.`
 
 // Command returns `lockfs run`.
 func Command(version string) *cobra.Command {
@@ -82,7 +93,7 @@ func newCommand() (*cobra.Command, *options) {
 		Example: `  lockfs run -n /locks/nightly ./nightly.sh             # as flock -n
   lockfs run --once-per 1d /locks/backup -- backup      # in the crontab of every host
   lockfs run -m pr -w 5 /locks/db/orders -- report      # shared, waits at most 5 s
-  lockfs run --on-blocking USR1 /locks/batch -- batch   # batch gets USR1 when another request waits
+  lockfs run --on-blocking USR1 /locks/batch -- batch   # gets USR1 when another request waits
   lockfs run /locks/a -c 'echo $LOCKFS_TOKEN'
   lockfs run --slots 2 /locks/restart -- restart-me     # on every host: two at a time`,
 		Annotations: map[string]string{"exit": `  N    exit code of CMD; 128+N if signal N ended it

@@ -18,18 +18,21 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "top [FLAGS] [PATH]",
 		Short: "watch held locks and waiting requests",
-		Long: `top shows the held locks and waiting requests at PATH and below it, on all hosts, and refreshes every second. Without PATH it
-shows all. On a terminal these keys work:
+		Long: `top shows the held locks and waiting requests at PATH and below it, on all hosts, and refreshes
+every second. Without PATH it shows all. On a terminal these keys work:
 
-  a w p m      sort by age (oldest first), waiters (most first), path or mode (strongest first); r reverses the order
-  /            show only rows that contain a text, ignoring case; Enter keeps the filter, Esc removes it
+  a w p m      sort by age (oldest first), waiters (most first), path or mode (strongest first)
+  r            reverse the order
+  /            show only rows that contain a text, ignoring case; Enter keeps the filter,
+               Esc removes it
   arrows, PgUp, PgDn, Home, End
   q, Ctrl-C    quit
 
-If standard output is not a terminal, or with -n or --once, top prints a table every second; with --json, one object a
-line. WAITERS is the number of requests behind a lock or request. BLOCKED-BY is the first process that blocks a request;
-+N means N more. top shows only files that the caller may stat, and command lines only to the owner of the process and
-root. If reading the locks takes long, top refreshes less often.`,
+If standard output is not a terminal, or with -n or --once, top prints a table every second; with
+--json, one object a line. WAITERS is the number of requests behind a lock or request. BLOCKED-BY is
+the first process that blocks a request; +N means N more. top shows only files that the caller may
+stat, and command lines only to the owner of the process and root. If reading the locks takes long,
+top refreshes less often.`,
 		Example: `  lockfs top
   lockfs top --sort waiters --filter nightly /locks/db
   lockfs top --once --json | jq '.locks[] | select(.state == "waiting")'`,

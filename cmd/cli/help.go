@@ -1,0 +1,137 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/manual"
+)
+
+// helpCommand returns `lockfs help`, which prints the help of a command or a page of the manual.
+func helpCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "help [TOPIC | COMMAND [SUBCOMMAND]]",
+		Short: "print a page of the manual or the help of a command, or list the topics",
+		Long: `help prints the page of the manual for TOPIC, or the help of COMMAND. Without an argument it prints
+the general help and lists the topics. A word that stands in the title of only one page also selects
+that page. Paths in a page, such as examples/lvm, are those of the source tree of lockfs.`,
+		Example: `  lockfs help cron
+  lockfs help troubleshooting | less
+  lockfs help snapshot save`,
+		Annotations:       exitCodes("0   printed", "64  no such command or topic"),
+		ValidArgsFunction: completeHelp,
+		RunE:              runHelp,
+	}
+}
+
+func runHelp(help *cobra.Command, args []string) error {
+	cmd, _, err := help.Root().Find(args)
+	if err == nil && (cmd.HasParent() || len(args) == 0) {
+		cmd.InitDefaultHelpFlag()
+		cmd.InitDefaultVersionFlag()
+		if !cmd.HasParent() {
+			cmd.Annotations["more"] = "lockfs help TOPIC prints one of these pages of the manual.\n" + listTopics()
+		}
+		return cmd.Help()
+	}
+	page, ok := manual.Find(args[0])
+	switch {
+	case !ok:
+		return unknownTopicError(args[0])
+	case len(args) > 1:
+		return exit.Usagef("help", "%q is one argument too many", args[1])
+	}
+	_, err = io.WriteString(help.OutOrStdout(), page.Text())
+	return err
+}
+
+// listTopics returns the table of contents of the manual, with an empty line before each group.
+func listTopics() string {
+	var groups []string
+	for _, group := range manual.Groups() {
+		text := "\n" + group.Name + ":"
+		for _, page := range group.Pages {
+			text += fmt.Sprintf("\n  %-17s%s", page.Topic, page.Title)
+		}
+		groups = append(groups, text)
+	}
+	return strings.Join(groups, "\n")
+}
+
+// unknownTopicError returns the error for a word that selects neither a command nor a page.
+func unknownTopicError(word string) error {
+	advice := "lockfs help lists the topics"
+	var topics []string
+	for _, page := range manual.SearchHeadings(word) {
+		topics = append(topics, page.Topic)
+	}
+	if len(topics) > 0 {
+		advice = "a heading has this word in " + helpCalls(topics)
+	}
+	return &exit.Error{Op: "help", Path: word, What: "no such command or topic", Do: advice, Code: exit.Usage}
+}
+
+// completeHelp offers the commands below those that were typed, and as a first word the topics.
+func completeHelp(help *cobra.Command, args []string, prefix string) (words []cobra.Completion, _ cobra.ShellCompDirective) {
+	offer := func(word, description string) {
+		if strings.HasPrefix(word, prefix) {
+			words = append(words, cobra.CompletionWithDesc(word, description))
+		}
+	}
+	if cmd, rest, err := help.Root().Find(args); err == nil && len(rest) == 0 {
+		for _, below := range cmd.Commands() {
+			if below.IsAvailableCommand() {
+				offer(below.Name(), below.Short)
+			}
+		}
+	}
+	if len(args) == 0 {
+		for _, page := range manual.Pages() {
+			offer(page.Topic, page.Title)
+		}
+	}
+	return words, cobra.ShellCompDirectiveNoFileComp
+}
+
+// referToManual lets the help of a command end with the pages that say more, if it has any.
+func referToManual(cmd *cobra.Command) {
+	if !cmd.HasParent() {
+		cmd.Annotations = map[string]string{"more": "lockfs help lists the topics of the manual, and lockfs help COMMAND describes a command."}
+	} else if topics := topicsOf(cmd); topics != nil {
+		cmd.Annotations["more"] = helpCalls(topics)
+	}
+}
+
+// topicsOf returns the topics of the pages about a command. A subcommand has those of its parent.
+func topicsOf(cmd *cobra.Command) []string {
+	switch name, _, _ := strings.Cut(commandName(cmd), " "); name {
+	case "run":
+		return []string{"running", "cron"}
+	case "convert", "token", "check", "ls", "top", "why", "revoke", "deadlocks":
+		return []string{"locks"}
+	case "value", "commit", "notices", "events":
+		return []string{"values"}
+	case "mount":
+		return []string{"settings", "install"}
+	case "invite", "join", "init", "leave", "hosts", "cert", "keygen":
+		return []string{"cluster"}
+	case "upgrade", "reload", "snapshot":
+		return []string{"upgrading"}
+	case "status", "ready":
+		return []string{"monitoring"}
+	case "watchdog":
+		return []string{"fencing"}
+	case "bench":
+		return []string{"speed"}
+	}
+	return nil
+}
+
+// helpCalls returns the command lines that print the pages of topics.
+func helpCalls(topics []string) string {
+	return "lockfs help " + strings.Join(topics, ", lockfs help ")
+}

@@ -1,0 +1,90 @@
+package manual
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"unicode/utf8"
+)
+
+func TestEveryPageIsListedOnce(t *testing.T) {
+	entries, err := files.ReadDir(".")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var embedded, listed []string
+	for _, entry := range entries {
+		embedded = append(embedded, entry.Name())
+	}
+	for _, page := range Pages() {
+		listed = append(listed, page.Topic+".md")
+		if !strings.HasPrefix(page.markdown, "# ") {
+			t.Errorf("%s.md does not begin with its title", page.Topic)
+		}
+	}
+	if slices.Sort(listed); !slices.Equal(listed, embedded) {
+		t.Errorf("Groups lists %v, but the pages are %v", listed, embedded)
+	}
+}
+
+func TestWordOfOneTitleFindsItsPage(t *testing.T) {
+	byWord := map[string][]string{}
+	for _, page := range Pages() {
+		for _, word := range slices.Compact(slices.Sorted(slices.Values(splitWords(page.Title)))) {
+			byWord[word] = append(byWord[word], page.Topic)
+		}
+	}
+	for _, page := range Pages() {
+		byWord[page.Topic] = []string{page.Topic}
+		byWord[strings.TrimSuffix(page.Topic, "s")] = []string{page.Topic}
+	}
+	for word, topics := range byWord {
+		if page, ok := Find(word); ok != (len(topics) == 1) || ok && page.Topic != topics[0] {
+			t.Errorf("%q belongs to %v, and finds %q", word, topics, page.Topic)
+		}
+	}
+}
+
+func TestCommentInCodeIsNoHeading(t *testing.T) {
+	page := newPage("a", "# Title\n\ntext\n\n```sh\n# comment\n```\n\n## Second part\n")
+	if got, want := page.headings(), "# Title\n## Second part\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestText(t *testing.T) {
+	long := strings.Repeat("word ", 16)
+	for _, c := range []struct{ name, markdown, want string }{
+		{"page", "See [Fencing](fencing.md).", "See Fencing (lockfs help fencing)."},
+		{"part of a page", "[it](locks.md#modes)", "it (lockfs help locks)"},
+		{"part of this page", "see [below](#modes)", "see below"},
+		{"file", "[a recipe](../../examples/lvm/README.md)", "a recipe (examples/lvm/README.md)"},
+		{"label is the path", "[`cmd/cli`](../cli)", "`cmd/cli`"},
+		{"URL", "[Raft](https://raft.github.io/#a)", "Raft (https://raft.github.io/#a)"},
+		{"picture", "![the page](../web/page.png)", "the page (cmd/web/page.png)"},
+		{"label on two lines", "[two\nwords](cron.md)", "two words (lockfs help cron)"},
+		{"comment between paragraphs", "a\n\n<!-- b\nc -->\n\nd", "a\n\nd"},
+		{"comment in a table", "| a |\n<!-- b -->\n| c |", "| a |\n| c |"},
+		{"comments in a line", "<!-- a -->b <!-- c -->\nd", "b d"},
+		{"code in a line", "`f[T](x)` and `<!-- a -->`", "`f[T](x)` and `<!-- a -->`"},
+		{"block of code", "```\nf[T](x)\n\n\n<!-- a -->\n" + long + long + "\n```", "```\nf[T](x)\n\n\n<!-- a -->\n" + long + long + "\n```"},
+		{"code at the end of a line", long + "`lockfs run -n /locks/a cmd`.", strings.TrimSpace(long) + "\n`lockfs run -n /locks/a cmd`."},
+		{"table", "| " + long + long + "|", "| " + long + long + "|"},
+		{"item that grows", "- " + long + "[Jobs](cron.md)\n  end\n- next", "- " + long + "Jobs (lockfs help\n  cron) end\n- next"},
+	} {
+		if got := newPage("a", c.markdown+"\n").Text(); got != c.want+"\n" {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want+"\n")
+		}
+	}
+}
+
+func TestPagesAreReadableInATerminal(t *testing.T) {
+	for _, page := range Pages() {
+		for line, isCode := range markedLines(page.Text()) {
+			isTooLong := utf8.RuneCountInString(line) > Width && !strings.HasPrefix(strings.TrimSpace(line), "|")
+			if !isCode && (isTooLong || strings.Contains(line, "](") || strings.Contains(line, "<!--")) {
+				t.Errorf("%s: a line is too long, or has a link or a comment: %s", page.Topic, line)
+			}
+		}
+	}
+}
