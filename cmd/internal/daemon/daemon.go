@@ -19,6 +19,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/cert"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/fence"
+	"github.com/lockfs/lockfs/cmd/internal/heap"
 	"github.com/lockfs/lockfs/cmd/internal/metrics"
 	"github.com/lockfs/lockfs/cmd/internal/mountuse"
 	"github.com/lockfs/lockfs/cmd/internal/output"
@@ -75,7 +76,8 @@ type daemon struct {
 	isTreeFull     atomic.Bool // see warnOfFullTree
 }
 
-// monitorSlack is how late the monitor thread of the Go runtime may wake up.
+// monitorSlack is how late the monitor thread of the Go runtime may wake up. Without this slack
+// the workload W8 has 0.87 of the rate, and takes 1.33 times the processor time for each operation.
 const monitorSlack = time.Millisecond
 
 // serve starts a daemon and runs it until a signal, a failure, lockfs leave or umount ends it. Then
@@ -88,8 +90,7 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	for _, name := range o.UnknownVariables {
 		d.log.Warn("a variable is ignored: no flag of lockfs mount has this name", "variable", name)
 	}
-	keepHeapRoom()
-	keepHeapInHugePages()
+	heap.Tune()
 	if err := sysmon.SlowDown(monitorSlack); err != nil {
 		d.log.Debug("cannot slow down the monitor thread of the Go runtime", "err", err)
 	}

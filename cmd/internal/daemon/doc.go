@@ -19,8 +19,6 @@
 //	awaited_start.go         the output for a parent process that waits for the start
 //	earlier_mounts.go        whether the session of the run before can end at once
 //	inherited_files.go       descriptors that the daemon must not keep
-//	garbage_collection.go    how often the Go runtime collects garbage
-//	huge_pages.go            huge pages for a large heap
 //	warnings.go              warnings of unprotected mount points and of a full tree
 //	mount_propagation.go     whether programs outside a container see its mounts
 //	fence.go                 fenced locks, and `lockfs watchdog`
