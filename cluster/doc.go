@@ -49,8 +49,8 @@
 //	answer other hosts            rpc_service.go
 //	describe the cluster          status.go, host_list.go, majority_contact.go
 //	save an operator's snapshot   operator_snapshot.go
-//	pass on to the next run       next_run.go
-//	check settings beforehand     next_run_check.go, join_check.go
+//	pass on to the next run       handover.go
+//	check settings beforehand     take_over_check.go, join_check.go
 //	the kinds of its errors       errors.go
 //
 // Package storage keeps the log and the snapshots on disk. Package replication carries entries to

@@ -42,13 +42,15 @@
 //	socket_snapshot.go       an operator's snapshot, by that socket
 //	ready_command.go         `lockfs ready`
 //
-// The take-over, by which a new run replaces the old one without the loss of a lock:
+// The reload, by which a new run replaces the old one without the loss of a lock. In the names of
+// files, reload is the command, handover the side of the old run, and take_over that of the new
+// one:
 //
 //	reload.go                `lockfs reload`, which starts the new run
 //	own_program.go           the path of the program to start
 //	systemd_launcher.go      how the new run becomes a child of systemd
-//	handover.go              what the daemon that hands over gives to package takeover
-//	take_over_new_run.go     the side of the daemon that takes over
+//	handover.go              the old run's side; most of it is in package takeover
+//	take_over.go             the new run's side
 //	take_over_if_running.go  the take-over from one container to the next
 //	idle_process.go          the old container's process, after it has handed over
 //	standbys.go              how the mounts go back to such a process

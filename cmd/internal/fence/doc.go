@@ -7,6 +7,6 @@
 // Where to find what:
 //
 //   - what lockd calls: client.go; the processes of a holder: processes.go, children.go
-//   - the connection to the guard: guard_link.go; from one daemon to the next: take_over.go
+//   - the connection to the guard: guard_link.go; from one daemon to the next: handover.go
 //   - what this host can do: ability.go; its settings: writers.go; what it reports: status.go
 package fence
