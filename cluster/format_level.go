@@ -72,18 +72,18 @@ func (f *FormatLevel) findObstacle() string {
 		}
 	}
 	if len(older) > 0 {
-		all = append(all, "an older version of lockfs runs on "+joinNames(older)+": install a newer one there")
+		all = append(all, "an older version of lockfs runs on "+listHosts(older)+": install a newer one there")
 	}
 	if len(silent) > 0 {
-		all = append(all, "no answer comes from "+joinNames(silent)+": start such a host, or remove it with lockfs leave NAME")
+		all = append(all, "no answer comes from "+listHosts(silent)+": start such a host, or remove it with lockfs leave NAME")
 	}
 	return strings.Join(all, "; ")
 }
 
-// maxNames is the number of hosts that joinNames names.
+// maxNames is the number of hosts that listHosts names.
 const maxNames = 16
 
-func joinNames(hosts []string) string {
+func listHosts(hosts []string) string {
 	if more := len(hosts) - maxNames; more > 0 {
 		hosts = append(hosts[:maxNames:maxNames], fmt.Sprintf("%d more", more))
 	}

@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"os"
 	"slices"
-
-	"github.com/prometheus/procfs"
+	"strings"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/settings"
+	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
 // A container without shared mounts can serve a mount that it has taken over. But a mount that it
@@ -23,11 +23,16 @@ func unsharedMount(point string) string {
 // findUnsharedMount returns a mount point of the options whose mount reaches no other namespace, or
 // "" if none is known.
 func findUnsharedMount(o *settings.Options) string {
-	mounts, _ := procfs.GetMounts()
-	for _, m := range mounts {
-		_, isShared := m.OptionalFields["shared"]
-		if !isShared && slices.ContainsFunc(o.Mounts, func(p settings.MountPoint) bool { return p.Dir == m.MountPoint }) {
-			return m.MountPoint
+	text, _ := os.ReadFile("/proc/self/mountinfo")
+	for line := range strings.Lines(string(text)) {
+		// the tags stand before the dash, and the blanks of a path are escaped
+		if mount, _, _ := strings.Cut(line, " - "); strings.Contains(mount, " shared:") {
+			continue
+		}
+		for _, m := range mountinfo.Parse(line) {
+			if slices.ContainsFunc(o.Mounts, func(p settings.MountPoint) bool { return p.Dir == m.Point }) {
+				return m.Point
+			}
 		}
 	}
 	return ""

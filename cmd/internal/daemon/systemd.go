@@ -10,12 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/prometheus/procfs"
-	"golang.org/x/sys/unix"
-
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/systemd"
+	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
 // isService reports whether this daemon and the runs after it are the main process of one service.
@@ -113,13 +111,13 @@ func (d *daemon) checkManagerSeesMounts() error {
 	if !systemd.IsListening() {
 		return nil
 	}
-	seen, err := procfs.GetProcMounts(os.Getppid())
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/mountinfo", os.Getppid()))
 	if err != nil {
 		return nil // the manager is outside this container, or hidden
 	}
+	seen := mountinfo.Parse(string(text))
 	for _, m := range d.recordedMounts {
-		device := fmt.Sprintf("%d:%d", unix.Major(m.Dev), unix.Minor(m.Dev))
-		if !slices.ContainsFunc(seen, func(s *procfs.MountInfo) bool { return s.MajorMinorVer == device }) {
+		if !slices.ContainsFunc(seen, func(s mountinfo.Mount) bool { return s.Dev == m.Dev }) {
 			return &exit.Error{Op: "mount", Path: m.Path, Code: exit.NoInput,
 				What: "the service has a mount namespace of its own, so no other program would see the mount",
 				Do:   "remove PrivateTmp, PrivateMounts, ProtectSystem, ProtectHome and similar settings from its unit"}

@@ -8,10 +8,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/prometheus/procfs"
-
 	"github.com/lockfs/lockfs/cmd/internal/fence/guard"
 	"github.com/lockfs/lockfs/cmd/internal/fence/watchdog"
+	"github.com/lockfs/lockfs/fs/mountinfo"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -47,10 +46,10 @@ func isInOwnContainer() bool {
 
 // findRoot names the directory that is the root of a process, or returns "".
 func findRoot(pid int) (root string) {
-	mounts, _ := procfs.GetProcMounts(pid) // any user may read them
-	for _, m := range mounts {
-		if m.MountPoint == "/" {
-			root = m.MajorMinorVer + m.Root
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/mountinfo", pid)) // any user may read it
+	for _, m := range mountinfo.Parse(string(text)) {
+		if m.Point == "/" {
+			root = fmt.Sprintf("%d:%s", m.Dev, m.Root)
 		}
 	}
 	return root

@@ -1,7 +1,6 @@
 package run
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+	"github.com/lockfs/lockfs/lockd/process"
 )
 
 // runsVariable names the runs that enclose a command, as words PID:FD. With it a nested run finds a
@@ -39,14 +39,14 @@ func copyEnclosingDescriptors() (copies []int) {
 		if _, err := fmt.Sscanf(word, "%d:%d", &pid, &fd); err != nil || !slices.Contains(ancestors, pid) {
 			continue
 		}
-		process, err := unix.PidfdOpen(pid, 0)
+		pidfd, err := unix.PidfdOpen(pid, 0)
 		if err != nil {
 			continue
 		}
-		if c, err := unix.PidfdGetfd(process, fd, 0); err == nil {
+		if c, err := unix.PidfdGetfd(pidfd, fd, 0); err == nil {
 			copies = append(copies, c)
 		}
-		unix.Close(process)
+		unix.Close(pidfd)
 	}
 	return copies
 }
@@ -56,14 +56,7 @@ func copyEnclosingDescriptors() (copies []int) {
 func findAncestors() (pids []int) {
 	for child, pid := os.Getpid(), os.Getppid(); pid > 0 && !slices.Contains(pids, pid) && !supervise.IsReparented(child, pid); {
 		pids, child = append(pids, pid), pid
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		if err != nil {
-			break
-		}
-		var state string
-		if _, err := fmt.Sscan(string(stat[bytes.LastIndexByte(stat, ')')+1:]), &state, &pid); err != nil {
-			break
-		}
+		pid = int(process.Parent(uint32(pid)))
 	}
 	return pids
 }

@@ -55,7 +55,7 @@ func describeBlockers(path string) string {
 	}
 	if !isCrowded(m) {
 		if l, ok := m.RequestOf(rel, os.Getpid()); ok && len(l.BlockedBy()) > 0 {
-			return "blocked by " + output.Printable(joinNames(l.BlockedBy())) + l.DescribeCircle() + adviseOnOrphan(m, rel)
+			return "blocked by " + output.Printable(listHolders(l.BlockedBy())) + l.DescribeCircle() + adviseOnOrphan(m, rel)
 		}
 	}
 	if locks, err := m.HeldHere(rel); err == nil && len(locks) > 0 {
@@ -66,7 +66,7 @@ func describeBlockers(path string) string {
 			}
 			names = append(names, describeHolder(l))
 		}
-		return "held by " + joinNames(names) + adviseOnOrphan(m, rel)
+		return "held by " + listHolders(names) + adviseOnOrphan(m, rel)
 	}
 	return "behind earlier requests"
 }
@@ -123,7 +123,7 @@ func describeSlotHolders(dir string) string {
 			names = append(names, fmt.Sprintf("%s %s by %s", slot, verb, describeHolder(l)))
 		}
 	}
-	return joinNames(names)
+	return listHolders(names)
 }
 
 // describeHolder returns the host, PID and program of a lock's process.
@@ -135,8 +135,8 @@ func describeHolder(l control.Lock) string {
 	return strings.TrimSpace(l.HolderName() + " " + output.Printable(comm))
 }
 
-// joinNames joins the names of up to five holders.
-func joinNames(names []string) string {
+// listHolders joins the names of up to five holders.
+func listHolders(names []string) string {
 	if len(names) > 5 {
 		names = append(names[:5], fmt.Sprintf("and %d more", len(names)-5))
 	}
