@@ -4,10 +4,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"net/netip"
-	"os"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cluster/sockettable"
 )
 
 // socket is a TCP socket as the kernel describes it.
@@ -109,19 +109,11 @@ func callKernel(request []byte) ([]byte, error) {
 
 // searchProc reads the tables of all TCP sockets.
 func searchProc(local, remote netip.AddrPort) (socket, error) {
-	proc, err := procfs.NewDefaultFS()
+	table, err := sockettable.Read("tcp")
 	if err != nil {
 		return socket{}, err
 	}
-	v4, err := proc.NetTCP() //nolint:staticcheck // this is the way without netlink
-	if err != nil {
-		return socket{}, err
-	}
-	v6, err := proc.NetTCP6() //nolint:staticcheck // likewise
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return socket{}, err
-	}
-	for _, s := range append(v4, v6...) {
+	for _, s := range table {
 		if s.LocalPort == uint64(local.Port()) && s.LocalAddr.Equal(local.Addr().AsSlice()) &&
 			s.RemPort == uint64(remote.Port()) && s.RemAddr.Equal(remote.Addr().AsSlice()) {
 			return socket{state: uint8(s.St), uid: uint32(s.UID), inode: s.Inode}, nil

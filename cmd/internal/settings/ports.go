@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cluster"
+	"github.com/lockfs/lockfs/cluster/sockettable"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
@@ -71,7 +72,6 @@ func (o *Options) checkAdvertisedPort(bind *net.TCPAddr, pid int) error {
 		Do: "change both settings", Code: exit.Refused}
 }
 
-
 // ListenError returns the error for the address of a flag, as --http, that cannot be opened.
 func ListenError(flag, address string, err error) error {
 	code := addressErrorCode(err)
@@ -119,21 +119,7 @@ func isUsedByOthers(network string, a *net.TCPAddr, pid int) bool {
 
 // findListeners returns the sockets that listen on an address, named as in /proc/PID/fd.
 func findListeners(network string, a *net.TCPAddr) (sockets []string) {
-	proc, err := procfs.NewDefaultFS()
-	if err != nil {
-		return nil
-	}
-	// The tables for IPv6 are missing on a machine without it.
-	var table procfs.NetIPSocket
-	if network == "udp" {
-		v4, _ := proc.NetUDP()
-		v6, _ := proc.NetUDP6()
-		table = procfs.NetIPSocket(append(v4, v6...))
-	} else {
-		v4, _ := proc.NetTCP()  //nolint:staticcheck // netlink is faster, but this is read once
-		v6, _ := proc.NetTCP6() //nolint:staticcheck // likewise
-		table = procfs.NetIPSocket(append(v4, v6...))
-	}
+	table, _ := sockettable.Read(network) // without it none is known
 	for _, s := range table {
 		listens := network == "udp" || s.St == unix.BPF_TCP_LISTEN
 		if listens && overlap(a, &net.TCPAddr{IP: s.LocalAddr, Port: int(s.LocalPort)}) {

@@ -1,0 +1,37 @@
+// Package sockettable reads the sockets of this network namespace from /proc/net. The cost grows
+// with their number.
+//
+// This package is a part of the daemon and has no compatibility promise.
+package sockettable
+
+import (
+	"errors"
+	"os"
+
+	"github.com/prometheus/procfs"
+)
+
+// Read returns the sockets of IPv4 and IPv6 for a network, which is "tcp" or "udp". A machine
+// without IPv6 is no error.
+func Read(network string) (procfs.NetIPSocket, error) {
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return nil, err
+	}
+	if network == "udp" {
+		return readBoth(proc.NetUDP, proc.NetUDP6)
+	}
+	return readBoth(proc.NetTCP, proc.NetTCP6) //nolint:staticcheck // a kernel may lack sock_diag(7)
+}
+
+func readBoth[T procfs.NetTCP | procfs.NetUDP](readV4, readV6 func() (T, error)) (procfs.NetIPSocket, error) {
+	v4, err := readV4()
+	if err != nil {
+		return nil, err
+	}
+	v6, err := readV6()
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	return append(procfs.NetIPSocket(v4), procfs.NetIPSocket(v6)...), nil
+}
