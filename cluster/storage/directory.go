@@ -12,6 +12,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
 // Directory is a data directory in use.
@@ -77,7 +79,7 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 	if was.stopped != nil {
 		err = d.Store.delete(bucketDaemon, keyStopped)
 	} else { // the run before may have been killed before it synced what this run has just read
-		err = errors.Join(d.Store.db.Sync(), syncDir(filepath.Join(d.Path, snapsName)))
+		err = errors.Join(d.Store.db.Sync(), atomicfile.SyncDir(filepath.Join(d.Path, snapsName)))
 	}
 	if err != nil {
 		return nil, err

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
 // `lockfs init` and the daemon talk through two files in the data directory. RequestInit makes the
@@ -77,7 +79,7 @@ func (d *Directory) AnswerInit(reason error) (err error) {
 			err = fmt.Errorf("write the answer: %w", err)
 		}
 	}
-	return errors.Join(err, os.Remove(filepath.Join(d.Path, initName)), syncDir(d.Path))
+	return errors.Join(err, os.Remove(filepath.Join(d.Path, initName)), atomicfile.SyncDir(d.Path))
 }
 
 // clearInitRequest removes an old request at the start of a daemon.

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
 // The names in a data directory.
@@ -40,7 +42,7 @@ func makeDirs(dir string) error {
 			return err
 		}
 	}
-	return syncDir(dir)
+	return atomicfile.SyncDir(dir)
 }
 
 // isNew reports whether a data directory has yet to be filled. It is an error if lockfs.db is
@@ -164,13 +166,5 @@ func moveAside(dir string) (to string, err error) {
 			return "", fmt.Errorf("move the old data aside: %w", err)
 		}
 	}
-	return to, errors.Join(syncDir(to), syncDir(dir))
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return to, errors.Join(atomicfile.SyncDir(to), atomicfile.SyncDir(dir))
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
 // logFiles is the file system as raft-wal sees it (types.VFS). It makes the log's files so that
@@ -53,7 +55,7 @@ func (f *logFiles) prepare(info types.SegmentInfo) error {
 	if err != nil {
 		return fmt.Errorf("make the next segment of the log, %d bytes: %w", info.SizeLimit, err)
 	}
-	return syncDir(f.dir)
+	return atomicfile.SyncDir(f.dir)
 }
 
 // removeLeftover removes the file of a segment that is not listed yet, if a crash has left one.
@@ -119,7 +121,7 @@ func (f *logFiles) Delete(dir, name string) error {
 	if err := os.Remove(filepath.Join(dir, name)); err != nil {
 		return err
 	}
-	return syncDir(dir)
+	return atomicfile.SyncDir(dir)
 }
 
 // segmentFile is a segment that is open for writing.

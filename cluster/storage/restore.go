@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/lockfs/lockfs/cluster/atomicfile"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -108,7 +109,7 @@ func checkRestorable(dir string) (missing bool, err error) {
 // that was cut off.
 func fillRestored(dir, name string, s *state.State) error {
 	mark := filepath.Join(dir, restoreName)
-	if err := errors.Join(os.WriteFile(mark, nil, 0o600), syncDir(dir)); err != nil {
+	if err := errors.Join(os.WriteFile(mark, nil, 0o600), atomicfile.SyncDir(dir)); err != nil {
 		return err
 	}
 	for _, rest := range []string{logName, snapsName} {
@@ -134,7 +135,7 @@ func fillRestored(dir, name string, s *state.State) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.Remove(mark), syncDir(dir))
+	return errors.Join(os.Remove(mark), atomicfile.SyncDir(dir))
 }
 
 // placeholderAddress is the address of the only member in a restored snapshot. It is never used: a

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/cluster/atomicfile"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -147,7 +148,7 @@ func (s *snapshotSink) prepare() error {
 		return err
 	}
 	// raft syncs the files, but not their names
-	return syncDir(filepath.Join(s.store.dir, s.ID()+tmpSuffix))
+	return atomicfile.SyncDir(filepath.Join(s.store.dir, s.ID()+tmpSuffix))
 }
 
 // Cancel drops what was written.

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/lockfs/lockfs/cluster/atomicfile"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -79,5 +80,5 @@ func PutBack(dir, former string) error {
 			return err
 		}
 	}
-	return errors.Join(os.Remove(former), syncDir(d.Path))
+	return errors.Join(os.Remove(former), atomicfile.SyncDir(d.Path))
 }

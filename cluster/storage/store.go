@@ -14,6 +14,8 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 	"go.etcd.io/bbolt"
 	bbolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
 // Store is the file lockfs.db, a bbolt database of small values that rarely change: the host's
@@ -115,10 +117,7 @@ func createStore(dir string, id Identity, fill func(*Store) error) (err error) {
 	if err := extend(tmp, storeSize); err != nil {
 		return err
 	}
-	if err := os.Rename(tmp, path); err != nil {
-		return err
-	}
-	return syncDir(dir)
+	return atomicfile.Rename(tmp, path)
 }
 
 // extend allocates an existing file up to size.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockfs/lockfs/cluster/atomicfile"
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/daemon"
@@ -161,12 +162,5 @@ func saveSnapshot(name string, write snapshotSource) (info storage.SnapshotInfo,
 	if info, err = storage.VerifySnapshot(f); err != nil {
 		return info, err
 	}
-	if err := os.Rename(f.Name(), name); err != nil {
-		return info, err
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return info, err
-	}
-	return info, errors.Join(d.Sync(), d.Close())
+	return info, atomicfile.Rename(f.Name(), name)
 }

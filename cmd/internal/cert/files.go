@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
 // ReadSecret reads a key file. It refuses a file that other users may read.
@@ -46,16 +48,7 @@ func WriteNew(name string, text []byte, mode os.FileMode) (err error) {
 		}
 	}()
 	_, err = f.Write(text)
-	return errors.Join(err, f.Chmod(mode), f.Sync(), SyncDir(filepath.Dir(name)))
-}
-
-// SyncDir writes the names in a directory to disk.
-func SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return errors.Join(err, f.Chmod(mode), f.Sync(), atomicfile.SyncDir(filepath.Dir(name)))
 }
 
 // Write writes the certificate and its key to new files: both or none.

@@ -5,10 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 
-	"github.com/lockfs/lockfs/cmd/internal/cert"
+	"github.com/lockfs/lockfs/cluster/atomicfile"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
@@ -50,7 +49,7 @@ func withNote(err error, note string) error {
 // writeFile gives a file these contents, unless it has them. what names the contents for the user.
 func (c *changeList) writeFile(what, name string, text []byte, mode os.FileMode) error {
 	former, err := os.ReadFile(name)
-	undo := func() error { return replaceFile(name, former, mode) }
+	undo := func() error { return atomicfile.Write(name, former, mode) }
 	switch {
 	case errors.Is(err, os.ErrNotExist):
 		undo = func() error { return os.Remove(name) }
@@ -59,24 +58,9 @@ func (c *changeList) writeFile(what, name string, text []byte, mode os.FileMode)
 	case bytes.Equal(former, text):
 		return nil
 	}
-	if err := replaceFile(name, text, mode); err != nil {
+	if err := atomicfile.Write(name, text, mode); err != nil {
 		return &exit.Error{Path: name, What: "cannot store " + what + ": " + err.Error(), Code: exit.NoCreate, Err: err}
 	}
 	c.add(fmt.Sprintf("stored %s in %s", what, name), undo)
 	return nil
-}
-
-// replaceFile writes a file. After a crash it has the old contents or the new ones.
-func replaceFile(name string, text []byte, mode os.FileMode) error {
-	next := name + ".new"
-	if err := os.Remove(next); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	if err := cert.WriteNew(next, text, mode); err != nil {
-		return err
-	}
-	if err := os.Rename(next, name); err != nil {
-		return errors.Join(err, os.Remove(next))
-	}
-	return cert.SyncDir(filepath.Dir(name))
 }

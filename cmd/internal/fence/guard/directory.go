@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
 // A directory is the guard's part of a data directory. It has the socket and these files.
@@ -58,21 +60,12 @@ func (d directory) write(name string, contents []byte) error {
 		} else if err != nil {
 			return err
 		}
-		return syncFile(string(d))
+		return atomicfile.SyncDir(string(d))
 	}
-	err := errors.Join(d.create(), os.WriteFile(path+".tmp", contents, 0o600), syncFile(path+".tmp"))
-	if err != nil {
+	if err := d.create(); err != nil {
 		return err
 	}
-	return errors.Join(os.Rename(path+".tmp", path), syncFile(string(d)), syncFile(d.dataDir()))
-}
-
-func syncFile(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return errors.Join(atomicfile.Write(path, contents, 0o600), atomicfile.SyncDir(d.dataDir()))
 }
 
 func (d directory) isDisarmed() bool { return unix.Access(d.path(disarmedName), unix.F_OK) == nil }
