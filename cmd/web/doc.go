@@ -9,4 +9,6 @@
 // and only those that every user of the machine can see in .lockfs. The number, size and duration
 // of requests are limited. The status page reads many locks, so its contents are made at most once
 // a second.
+//
+// The package has no compatibility promise. It is outside of internal only because tests import it.
 package web

@@ -11,4 +11,6 @@
 // a page of memory, the arena, where each records itself as the holder. A workload fails, and gives
 // no figures, if two workers hold one lock, if a held lock is granted to another client, if the
 // counts of the clients do not add up, or if a reader sees an older value than before.
+//
+// The package has no compatibility promise. It is outside of internal only because tests import it.
 package load
