@@ -115,11 +115,13 @@ func WatchdogCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "watchdog [FLAGS] disarm|arm",
 		Short: "keep the watchdog from resetting this machine during maintenance",
-		Long: `watchdog disarm stops the watchdog of this host (lockfs mount --watchdog) until watchdog arm, also across restarts and boots.
-Meanwhile the host refuses new locks with the fence reset. The holders of those that it has are still killed when they lose
-their locks, but one that does not die goes on beside the next holder. lockfs status shows the state.
+		Long: `watchdog disarm stops the watchdog of this host (lockfs mount --watchdog) until watchdog arm, also
+across restarts and boots. Meanwhile the host refuses new locks with the fence reset. The holders of
+those that it has are still killed when they lose their locks, but one that does not die goes on
+beside the next holder. lockfs status shows the state.
 
-watchdog finds the host by its data directory. It also works while the daemon is stopped or does not run.`,
+watchdog finds the host by its data directory. It also works while the daemon is stopped or does not
+run.`,
 		Example: `  lockfs watchdog disarm
   lockfs watchdog arm --config /etc/lockfs/lockfs.toml`,
 		Annotations: map[string]string{"exit": `  0    done

@@ -47,10 +47,11 @@ func ReadyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ready [FLAGS]",
 		Short: "test whether the daemon of this host grants locks",
-		Long: `ready tells a script or a service manager whether locks are available on this host. With --instance, or LOCKFS_INSTANCE in the
-environment, it fails until the daemon of that instance has taken over.
+		Long: `ready tells a script or a service manager whether locks are available on this host. With --instance,
+or LOCKFS_INSTANCE in the environment, it fails until the daemon of that instance has taken over.
 
-ready finds the daemon by its data directory, so it is for root and the daemon's own user. Other users have lockfs status.`,
+ready finds the daemon by its data directory, so it is for root and the daemon's own user. Other
+users have lockfs status.`,
 		Example: `  until lockfs ready; do sleep 1; done`,
 		Annotations: map[string]string{"exit": `  0    locks are available
   1    the daemon runs, and they are not

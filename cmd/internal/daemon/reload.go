@@ -129,10 +129,11 @@ func ReloadCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "reload [FLAGS]",
 		Short: "let the installed version of lockfs take over from the running daemon",
-		Long: `reload replaces the daemon of this host by the version of lockfs that is installed now. No process notices: open files, locks and
-waiting requests go on, after a pause that reload prints. The new daemon has the arguments of the old one, and reads its configuration
-file again. If it cannot start, a setting cannot work, or no majority of the cluster answers, the old one goes on, and reload
-says why.
+		Long: `reload replaces the daemon of this host by the version of lockfs that is installed. No process
+notices: open files, locks and waiting requests go on, after a pause that reload prints. The new
+daemon has the arguments of the old one, and reads its configuration file again. If it cannot start,
+a setting cannot work, or no majority of the cluster answers, the old one goes on, and reload says
+why.
 
 reload finds the daemon by its data directory.`,
 		Example: `  lockfs reload
