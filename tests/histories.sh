@@ -15,7 +15,7 @@ for target in $targets; do
 done
 
 # The fuzzer keeps its logs in Go's cache. Plain tests read them from testdata.
-go test -c -cover -o "$work/test"
+go test -c -coverpkg=.,./internal/... -o "$work/test"
 mkdir "$work/testdata"
 ln -s "$(go env GOCACHE)/fuzz/$(go list)" "$work/testdata/fuzz"
 (cd "$work" && ./test -test.run '^FuzzHistories' -test.coverprofile cover)

@@ -20,7 +20,7 @@
 //	data                     state.go, view.go, limits.go, usage.go
 //	invariants               check*.go
 //	tree                     node.go, tree*.go, link.go, rename.go, removal_check.go,
-//	                         unlinked_file.go, slots.go, subtree_*.go, name_index.go
+//	                         unlinked_file.go, slots.go, subtree_*.go
 //	values                   value_*.go, generation*.go
 //	attributes               attr.go, xattr*.go, fence.go, lock_delay.go
 //	hosts and sessions       host_list.go, session*.go, remote_notices.go
@@ -67,10 +67,11 @@
 //
 // # Views and memory
 //
-// The trees are copy-on-write: tries (inode_map.go) where the key is a number, interval trees for
-// byte ranges, and B-trees (google/btree, ordered_map.go) for all else. Reports and persistent
-// locks use a trie and a B-tree together (keyed_tree.go). A copy is O(1), and the next change
-// copies only the tree nodes on its path, so a view after every entry costs little.
+// The trees are copy-on-write: tries (package internal/ordered) where the key is a number, interval
+// trees for byte ranges (package internal/byterange), and B-trees (google/btree) for all else.
+// Reports and persistent locks use a trie and a B-tree together (keyed_tree.go). A copy is O(1),
+// and the next change copies only the tree nodes on its path, so a view after every entry costs
+// little.
 //
 // TestMemory has the bytes of a file. A B-tree whose split nodes share an array, as tidwall/btree,
 // would keep replaced values in memory.

@@ -82,7 +82,7 @@ func (c crowd) addDirectory() {
 
 // addRing lets each process hold a node and wait for the next one. The nodes may be new.
 func (c crowd) addRing() {
-	nodes := c.state.cur.nodes.keys()
+	nodes := c.state.cur.nodes.Keys()
 	if c.oneIn(2) {
 		nodes = nil
 		for i := range uint64(c.size) {

@@ -8,6 +8,7 @@ import (
 	"github.com/google/btree"
 
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state/internal/ordered"
 )
 
 // orphanIndex finds an orphan lock among the many of one resource. It has every orphan lock that is
@@ -18,11 +19,11 @@ type orphanIndex struct {
 
 func buildOrphanIndex(v *View) orphanIndex {
 	x := orphanIndex{
-		byKind: btree.NewG(treeDegree, func(a, b *PersistentLock) bool {
+		byKind: btree.NewG(ordered.Degree, func(a, b *PersistentLock) bool {
 			return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Mode, b.Mode), cmp.Compare(a.Host, b.Host),
 				cmp.Compare(a.UID, b.UID), cmp.Compare(a.ID, b.ID)) < 0
 		}),
-		byToken: btree.NewG(treeDegree, func(a, b *PersistentLock) bool {
+		byToken: btree.NewG(ordered.Degree, func(a, b *PersistentLock) bool {
 			return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Token, b.Token), cmp.Compare(a.Mode, b.Mode),
 				cmp.Compare(a.PID, b.PID), cmp.Compare(a.ID, b.ID)) < 0
 		}),

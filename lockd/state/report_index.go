@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/google/btree"
+
+	"github.com/lockfs/lockfs/lockd/state/internal/ordered"
 )
 
 // reportIndex finds reports for the deadlock search. It is derived from the reports and is not part
@@ -46,13 +48,13 @@ type heir struct {
 func newReportIndex() reportIndex {
 	isAhead := func(a, b *Report) bool { return a.comparePlace(b) < 0 }
 	return reportIndex{
-		waits:      btree.NewG(treeDegree, isAhead),
-		blocking:   btree.NewG(treeDegree, isAhead),
-		runHeads:   btree.NewG(treeDegree, isAhead),
+		waits:      btree.NewG(ordered.Degree, isAhead),
+		blocking:   btree.NewG(ordered.Degree, isAhead),
+		runHeads:   btree.NewG(ordered.Degree, isAhead),
 		rangeWaits: map[rangeWaitAt][]*Report{},
-		allWaits:   btree.NewG(treeDegree, func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 }),
-		byProcess:  btree.NewG(treeDegree, func(a, b *Report) bool { return a.compareProcess(b) < 0 }),
-		heirs: btree.NewG(treeDegree, func(a, b heir) bool {
+		allWaits:   btree.NewG(ordered.Degree, func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 }),
+		byProcess:  btree.NewG(ordered.Degree, func(a, b *Report) bool { return a.compareProcess(b) < 0 }),
+		heirs: btree.NewG(ordered.Degree, func(a, b heir) bool {
 			return cmp.Or(a.lock.compare(b.lock), a.wait.compare(b.wait.ReportKey)) < 0
 		}),
 	}

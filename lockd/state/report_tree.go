@@ -7,6 +7,7 @@ import (
 	"github.com/google/btree"
 
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state/internal/ordered"
 )
 
 // reportTree has reports in the order of their keys.
@@ -62,7 +63,7 @@ func (v *View) WaitsBlockedBy(ino, session uint64, held queue.Mode) iter.Seq2[qu
 
 func newReportTree() reportTree {
 	less := func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 }
-	return reportTree{keyedTree: newKeyedTree(less), otherLocks: btree.NewG(treeDegree, less), waits: btree.NewG(treeDegree, waitByMode.less)}
+	return reportTree{keyedTree: newKeyedTree(less), otherLocks: btree.NewG(ordered.Degree, less), waits: btree.NewG(ordered.Degree, waitByMode.less)}
 }
 
 // Copy returns a copy that must not be changed, in O(1).

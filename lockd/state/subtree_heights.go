@@ -4,6 +4,8 @@ import (
 	"math"
 
 	"github.com/google/btree"
+
+	"github.com/lockfs/lockfs/lockd/state/internal/ordered"
 )
 
 // subtreeHeights counts the entries of each directory by their height, so that a move can check the
@@ -19,7 +21,7 @@ type heightCount struct {
 }
 
 func buildSubtreeHeights(v *View) subtreeHeights {
-	x := subtreeHeights{btree.NewG(treeDegree, func(a, b heightCount) bool {
+	x := subtreeHeights{btree.NewG(ordered.Degree, func(a, b heightCount) bool {
 		return a.dir < b.dir || a.dir == b.dir && a.height < b.height
 	})}
 	var countEntries func(dir uint64) int32

@@ -1,4 +1,4 @@
-package state
+package ordered
 
 import (
 	"encoding/binary"
@@ -9,11 +9,11 @@ import (
 	"github.com/google/btree"
 )
 
-// nameIndex leads from a directory and a name to an inode number. It is copied in O(1).
+// Names leads from a directory and a name to an inode number. It is copied in O(1).
 //
 // It packs neighbouring names into blocks. A pointer for each name would double the time of a
 // garbage collection, since the order of the names is not that of their nodes in memory.
-type nameIndex struct {
+type Names struct {
 	blocks *btree.BTreeG[*nameBlock]
 	count  int
 }
@@ -34,41 +34,46 @@ const (
 	inoBytes      = 8
 )
 
-type nameEntry struct {
-	name string
-	ino  uint64
+// NameEntry is a name in a directory, with its inode number.
+type NameEntry struct {
+	Name string
+	Ino  uint64
 }
 
-func (e nameEntry) compare(name string) int { return strings.Compare(e.name, name) }
+func (e NameEntry) compare(name string) int { return strings.Compare(e.Name, name) }
 
-func newNameIndex() nameIndex {
-	return nameIndex{blocks: btree.NewG(treeDegree/2, func(a, b *nameBlock) bool {
+// NewNames returns an index without names.
+func NewNames() Names {
+	return Names{blocks: btree.NewG(Degree/2, func(a, b *nameBlock) bool {
 		return a.dir < b.dir || a.dir == b.dir && a.last < b.last
 	})}
 }
 
 // Len returns the number of names.
-func (x *nameIndex) Len() int { return x.count }
+func (x *Names) Len() int { return x.count }
 
 // Copy returns a copy that must not be changed.
-func (x *nameIndex) Copy() nameIndex { return nameIndex{x.blocks.Clone(), x.count} }
+func (x *Names) Copy() Names { return Names{x.blocks.Clone(), x.count} }
 
 // Get returns the inode number of a name, or 0.
-func (x *nameIndex) Get(dir uint64, name string) uint64 {
+func (x *Names) Get(dir uint64, name string) uint64 {
 	for e := range x.blockFrom(dir, name).entries {
-		if e.name == name {
-			return e.ino
+		if e.Name == name {
+			return e.Ino
 		}
 	}
 	return 0
 }
 
+// HasAny reports whether a directory has any name.
+func (x *Names) HasAny(dir uint64) bool { return x.blockFrom(dir, "") != nil }
+
 // After returns the entries of a directory that follow a name, in byte order.
-func (x *nameIndex) After(dir uint64, name string) iter.Seq[nameEntry] {
-	return func(yield func(nameEntry) bool) {
+func (x *Names) After(dir uint64, name string) iter.Seq[NameEntry] {
+	return func(yield func(NameEntry) bool) {
 		x.blocks.AscendGreaterOrEqual(&nameBlock{dir: dir, last: name}, func(b *nameBlock) bool {
 			for e := range b.entries {
-				if b.dir != dir || e.name > name && !yield(e) {
+				if b.dir != dir || e.Name > name && !yield(e) {
 					return false
 				}
 			}
@@ -78,32 +83,32 @@ func (x *nameIndex) After(dir uint64, name string) iter.Seq[nameEntry] {
 }
 
 // Add enters a name. It returns false if the directory has that name already.
-func (x *nameIndex) Add(dir uint64, name string, ino uint64) bool {
+func (x *Names) Add(dir uint64, name string, ino uint64) bool {
 	old := x.blockFrom(dir, name)
 	if old == nil {
 		x.blocks.DescendLessOrEqual(&nameBlock{dir: dir, last: name}, takeBlockOf(dir, &old))
 	}
-	list := old.appendEntries(make([]nameEntry, 0, namesPerBlock+1))
-	i, exists := slices.BinarySearchFunc(list, name, nameEntry.compare)
+	list := old.appendEntries(make([]NameEntry, 0, namesPerBlock+1))
+	i, exists := slices.BinarySearchFunc(list, name, NameEntry.compare)
 	if !exists {
-		x.replaceBlock(dir, old, slices.Insert(list, i, nameEntry{name, ino}))
+		x.replaceBlock(dir, old, slices.Insert(list, i, NameEntry{name, ino}))
 		x.count++
 	}
 	return !exists
 }
 
 // Delete removes a name, if the directory has it.
-func (x *nameIndex) Delete(dir uint64, name string) {
+func (x *Names) Delete(dir uint64, name string) {
 	old := x.blockFrom(dir, name)
-	list := old.appendEntries(make([]nameEntry, 0, namesPerBlock))
-	if i, exists := slices.BinarySearchFunc(list, name, nameEntry.compare); exists {
+	list := old.appendEntries(make([]NameEntry, 0, namesPerBlock))
+	if i, exists := slices.BinarySearchFunc(list, name, NameEntry.compare); exists {
 		x.replaceBlock(dir, old, slices.Delete(list, i, i+1))
 		x.count--
 	}
 }
 
 // blockFrom returns the first block of a directory that has a name or a later one, or nil.
-func (x *nameIndex) blockFrom(dir uint64, name string) (b *nameBlock) {
+func (x *Names) blockFrom(dir uint64, name string) (b *nameBlock) {
 	x.blocks.AscendGreaterOrEqual(&nameBlock{dir: dir, last: name}, takeBlockOf(dir, &b))
 	return b
 }
@@ -119,8 +124,8 @@ func takeBlockOf(dir uint64, found **nameBlock) btree.ItemIteratorG[*nameBlock] 
 }
 
 // replaceBlock stores entries in place of a block, which may be nil.
-func (x *nameIndex) replaceBlock(dir uint64, old *nameBlock, list []nameEntry) {
-	if old != nil && (len(list) == 0 || list[len(list)-1].name != old.last) {
+func (x *Names) replaceBlock(dir uint64, old *nameBlock, list []NameEntry) {
+	if old != nil && (len(list) == 0 || list[len(list)-1].Name != old.last) {
 		x.blocks.Delete(old)
 	}
 	if len(list) > namesPerBlock {
@@ -132,17 +137,17 @@ func (x *nameIndex) replaceBlock(dir uint64, old *nameBlock, list []nameEntry) {
 	}
 }
 
-func packNames(dir uint64, list []nameEntry) *nameBlock {
+func packNames(dir uint64, list []NameEntry) *nameBlock {
 	packed, long := make([]byte, 0, namesPerBlock*(longName+inoBytes)), make([]string, 0, namesPerBlock)
 	for _, e := range list {
-		if packed = append(packed, byte(min(len(e.name), longName))); len(e.name) < longName {
-			packed = append(packed, e.name...)
+		if packed = append(packed, byte(min(len(e.Name), longName))); len(e.Name) < longName {
+			packed = append(packed, e.Name...)
 		} else {
-			long = append(long, e.name)
+			long = append(long, e.Name)
 		}
-		packed = binary.LittleEndian.AppendUint64(packed, e.ino)
+		packed = binary.LittleEndian.AppendUint64(packed, e.Ino)
 	}
-	b := &nameBlock{dir: dir, last: list[len(list)-1].name, packed: string(packed), longNames: append([]string(nil), long...)}
+	b := &nameBlock{dir: dir, last: list[len(list)-1].Name, packed: string(packed), longNames: append([]string(nil), long...)}
 	if end := len(packed) - inoBytes; len(b.last) < longName {
 		b.last = b.packed[end-len(b.last) : end] // the name in list would keep the old block alive
 	}
@@ -150,7 +155,7 @@ func packNames(dir uint64, list []nameEntry) *nameBlock {
 }
 
 // entries yields the entries of a block, which may be nil.
-func (b *nameBlock) entries(yield func(nameEntry) bool) {
+func (b *nameBlock) entries(yield func(NameEntry) bool) {
 	if b == nil {
 		return
 	}
@@ -161,13 +166,13 @@ func (b *nameBlock) entries(yield func(nameEntry) bool) {
 		} else {
 			name, rest = rest[1:1+length], rest[1+length:]
 		}
-		if !yield(nameEntry{name, binary.LittleEndian.Uint64([]byte(rest[:inoBytes]))}) {
+		if !yield(NameEntry{name, binary.LittleEndian.Uint64([]byte(rest[:inoBytes]))}) {
 			return
 		}
 	}
 }
 
-func (b *nameBlock) appendEntries(list []nameEntry) []nameEntry {
+func (b *nameBlock) appendEntries(list []NameEntry) []NameEntry {
 	for e := range b.entries {
 		list = append(list, e)
 	}

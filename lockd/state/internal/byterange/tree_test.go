@@ -1,4 +1,4 @@
-package state
+package byterange
 
 import (
 	"slices"
@@ -7,16 +7,16 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestRangeTreeAgreesWithList inserts and deletes waits, and compares each query with a sorted
+// TestTreeAgreesWithList inserts and deletes waits, and compares each query with a sorted
 // list.
-func TestRangeTreeAgreesWithList(t *testing.T) {
+func TestTreeAgreesWithList(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var tree *rangeTree[waitsByStart]
-		var list []*rangeEntry
-		draw := func(place uint64) *rangeEntry {
+		var tree *Tree[WaitsByStart]
+		var list []*Entry
+		draw := func(place uint64) *Entry {
 			start := rapid.Uint64Range(0, 40).Draw(t, "start")
-			e := lockEntry(Range{Start: start, End: start + rapid.Uint64Range(0, 9).Draw(t, "length"), Write: rapid.Bool().Draw(t, "write")})
-			e.place = place
+			e := NewLock(Range{Start: start, End: start + rapid.Uint64Range(0, 9).Draw(t, "length"), Write: rapid.Bool().Draw(t, "write")})
+			e.Place = place
 			return e
 		}
 		for place := uint64(1); place <= 80; place++ {
@@ -26,18 +26,18 @@ func TestRangeTreeAgreesWithList(t *testing.T) {
 				list = slices.Delete(list, i, i+1)
 			} else {
 				e := draw(place)
-				i, _ := slices.BinarySearchFunc(list, e, waitsByStart{}.compare)
+				i, _ := slices.BinarySearchFunc(list, e, WaitsByStart{}.Compare)
 				tree, list = tree.Insert(e), slices.Insert(list, i, e)
 			}
 			key := draw(rapid.Uint64Range(0, place).Draw(t, "before"))
-			rank, _ := slices.BinarySearchFunc(list, key, waitsByStart{}.compare)
-			q := rangeQuery{want: &key.Range, before: key.place}
-			var taken []*rangeEntry
-			rest := tree.Extract(&q, func(e *rangeEntry) bool {
+			rank, _ := slices.BinarySearchFunc(list, key, WaitsByStart{}.Compare)
+			q := Query{Want: &key.Range, Before: key.Place}
+			var taken []*Entry
+			rest := tree.Extract(&q, func(e *Entry) bool {
 				taken = append(taken, e)
 				return true
 			})
-			switch want := slices.DeleteFunc(slices.Clone(list), func(e *rangeEntry) bool { return !q.matches(e) }); {
+			switch want := slices.DeleteFunc(slices.Clone(list), func(e *Entry) bool { return !q.matches(e) }); {
 			case !isBalanced(tree):
 				t.Fatal("the tree is out of balance")
 			case tree.Rank(key) != rank || !slices.Equal(slices.Collect(tree.From(key)), list[rank:]):
@@ -51,7 +51,7 @@ func TestRangeTreeAgreesWithList(t *testing.T) {
 	})
 }
 
-func isBalanced[O rangeOrder](t *rangeTree[O]) bool {
+func isBalanced[O Order](t *Tree[O]) bool {
 	if t == nil {
 		return true
 	}

@@ -1,4 +1,4 @@
-package state
+package ordered
 
 import (
 	"fmt"
@@ -9,14 +9,15 @@ import (
 	"testing"
 )
 
-// TestNameIndexIsLikeSortedMaps fills and empties directories with short and long names. A copy
+// TestNamesAreLikeSortedMaps fills and empties directories with short and long names. A copy
 // must keep what it had.
-func TestNameIndexIsLikeSortedMaps(t *testing.T) {
+func TestNamesAreLikeSortedMaps(t *testing.T) {
+	const maxNameLen = 255
 	random := rand.New(rand.NewPCG(1, 2))
 	drawName := func() string {
 		return fmt.Sprint(random.IntN(60)) + strings.Repeat("x", []int{0, longName - 2, longName - 1, maxNameLen - 2}[random.IntN(4)])
 	}
-	x, dirs := newNameIndex(), []map[string]uint64{{}, {}, {}}
+	x, dirs := NewNames(), []map[string]uint64{{}, {}, {}}
 	for round := range 60 {
 		copied, before := x.Copy(), maps.Clone(dirs[1])
 		for range 300 {
@@ -35,10 +36,10 @@ func TestNameIndexIsLikeSortedMaps(t *testing.T) {
 			}
 		}
 		for _, after := range []string{"", drawName()} {
-			var want []nameEntry
+			var want []NameEntry
 			for _, name := range slices.Sorted(maps.Keys(before)) {
 				if name > after {
-					want = append(want, nameEntry{name, before[name]})
+					want = append(want, NameEntry{name, before[name]})
 				}
 			}
 			if got := slices.Collect(copied.After(1, after)); !slices.Equal(got, want) {

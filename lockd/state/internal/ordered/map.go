@@ -1,4 +1,8 @@
-package state
+// Package ordered has the ordered maps of the replicated state. Each is copied in O(1), and the
+// next change copies only the tree nodes on its path.
+//
+// Like package state, this package uses no clock, randomness, I/O or map order.
+package ordered
 
 import (
 	"cmp"
@@ -6,9 +10,13 @@ import (
 	"github.com/google/btree"
 )
 
-// orderedMap is a map that is copied in O(1), for keys that are too sparse for an inodeMap. Views
+// Degree is the degree of the state's B-trees. After each copy, the next change copies the tree
+// nodes on its path, so small ones are cheaper.
+const Degree = 16
+
+// Map is a map that is copied in O(1), for keys that are too sparse for an InodeMap. Views
 // share its values, so a change needs a new value. The zero value is empty.
-type orderedMap[K cmp.Ordered, V any] struct{ tree *btree.BTreeG[mapItem[K]] }
+type Map[K cmp.Ordered, V any] struct{ tree *btree.BTreeG[mapItem[K]] }
 
 // mapItem does not name the type of its value, because each package that uses a View compiles the
 // whole B-tree again for each type of item.
@@ -23,16 +31,16 @@ func valueOf[V any](value any) *V {
 }
 
 // Fork returns a copy that may be changed. The original must not be changed afterwards.
-func (m *orderedMap[K, V]) Fork() orderedMap[K, V] {
+func (m *Map[K, V]) Fork() Map[K, V] {
 	if m.Len() == 0 {
-		return orderedMap[K, V]{}
+		return Map[K, V]{}
 	}
 	tree := *m.tree // Clone writes to its receiver, which other goroutines may be reading
-	return orderedMap[K, V]{tree.Clone()}
+	return Map[K, V]{tree.Clone()}
 }
 
 // Len returns the number of elements.
-func (m *orderedMap[K, V]) Len() int {
+func (m *Map[K, V]) Len() int {
 	if m.tree == nil {
 		return 0
 	}
@@ -40,7 +48,7 @@ func (m *orderedMap[K, V]) Len() int {
 }
 
 // Get returns the value of a key, or nil.
-func (m *orderedMap[K, V]) Get(key K) *V {
+func (m *Map[K, V]) Get(key K) *V {
 	if m.tree == nil {
 		return nil
 	}
@@ -49,16 +57,16 @@ func (m *orderedMap[K, V]) Get(key K) *V {
 }
 
 // Set stores the value of a key.
-func (m *orderedMap[K, V]) Set(key K, value V) {
+func (m *Map[K, V]) Set(key K, value V) {
 	if m.tree == nil {
 		less := func(a, b mapItem[K]) bool { return a.key < b.key }
-		m.tree = btree.NewWithFreeListG(treeDegree, less, btree.NewFreeListG[mapItem[K]](0))
+		m.tree = btree.NewWithFreeListG(Degree, less, btree.NewFreeListG[mapItem[K]](0))
 	}
 	m.tree.ReplaceOrInsert(mapItem[K]{key, &value})
 }
 
 // Delete removes a key and returns its value, or nil.
-func (m *orderedMap[K, V]) Delete(key K) *V {
+func (m *Map[K, V]) Delete(key K) *V {
 	if m.tree == nil {
 		return nil
 	}
@@ -67,7 +75,7 @@ func (m *orderedMap[K, V]) Delete(key K) *V {
 }
 
 // Last returns the value of the highest key, or nil.
-func (m *orderedMap[K, V]) Last() *V {
+func (m *Map[K, V]) Last() *V {
 	if m.tree == nil {
 		return nil
 	}
@@ -76,7 +84,7 @@ func (m *orderedMap[K, V]) Last() *V {
 }
 
 // Values yields the values in the order of their keys, until yield returns false.
-func (m *orderedMap[K, V]) Values(yield func(*V) bool) {
+func (m *Map[K, V]) Values(yield func(*V) bool) {
 	if m.tree != nil {
 		m.tree.Ascend(func(item mapItem[K]) bool { return yield(valueOf[V](item.value)) })
 	}

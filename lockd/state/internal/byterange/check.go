@@ -1,0 +1,72 @@
+package byterange
+
+import "fmt"
+
+// Check returns an error if an invariant is broken. isDelayed says that the file is in its lock
+// delay, in which a request may wait without a blocker.
+func (f *File) Check(isDelayed bool) error {
+	last := map[OwnerKey]Range{}
+	var reach, writes ownersReach
+	for e := range f.Locks.All {
+		r := &e.Range
+		if r.Start > r.End || r.End > MaxOffset {
+			return fmt.Errorf("%+v is not a valid range", *r)
+		}
+		if l, ok := last[r.OwnerKey()]; ok && (r.Start <= l.End || r.Start == l.End+1 && r.Write == l.Write) {
+			return fmt.Errorf("%+v overlaps or continues %+v", *r, l)
+		}
+		last[r.OwnerKey()] = *r
+		if r.Write && reach.endOfOthers(r.OwnerKey()) > r.Start || writes.endOfOthers(r.OwnerKey()) > r.Start {
+			return fmt.Errorf("%+v conflicts with another", *r)
+		}
+		reach.add(r)
+		if r.Write {
+			writes.add(r)
+		}
+	}
+	overtakers := map[OwnerKey]bool{}
+	for w := range f.Waits.All {
+		blocker, _ := f.FindBlocker(&w.Range, w.Place)
+		if w.Start > w.End || w.End > MaxOffset || w.ID == 0 || f.FindWait(w.Session, w.ID) != w || blocker == nil && !isDelayed {
+			return fmt.Errorf("%+v is not a valid wait", *w)
+		}
+		if _, hasLock := last[w.OwnerKey()]; hasLock {
+			overtakers[w.OwnerKey()] = true
+		}
+	}
+	locks, waits := f.Locks.Len(), f.Waits.Len()
+	got := [...]int{f.locksByOwner.Len(), f.WaitsByStart.Len(), f.waitsByOwner.Len(), f.waitsByID.Len(), f.overtakers}
+	if want := [...]int{locks, waits, waits, waits, len(overtakers)}; got != want {
+		return fmt.Errorf("the trees and the overtakers count %v, want %v", got, want)
+	}
+	return nil
+}
+
+// ownersReach records how far a set of ranges reaches: the offset after the last byte, for the
+// owner that reaches furthest and for the next owner.
+type ownersReach struct {
+	first, second struct {
+		owner OwnerKey
+		end   uint64
+	}
+}
+
+func (f *ownersReach) add(r *Range) {
+	switch end := r.End + 1; {
+	case r.OwnerKey() == f.first.owner:
+		f.first.end = max(f.first.end, end)
+	case end > f.first.end:
+		f.second = f.first
+		f.first.owner, f.first.end = r.OwnerKey(), end
+	case end > f.second.end:
+		f.second.owner, f.second.end = r.OwnerKey(), end
+	}
+}
+
+// endOfOthers returns how far the ranges of other owners reach.
+func (f *ownersReach) endOfOthers(o OwnerKey) uint64 {
+	if f.first.owner == o {
+		return f.second.end
+	}
+	return f.first.end
+}
