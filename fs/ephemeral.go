@@ -4,6 +4,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/fs/internal/stalecall"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -60,7 +61,7 @@ func (h *handle) keepForFlock(c *lockd.Call, in *fuse.OpenIn) bool {
 	if flags, _ := process.OpenFlags(in.Pid); !h.fs.precedesEphemeralFlock(n, int(flags)) {
 		return true
 	}
-	kept, exists := h.fs.keepFile(c, h.ino)
+	kept, exists := stalecall.Keep(h.fs.host, c, h.ino)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.ensureWork().kept = kept
@@ -69,14 +70,14 @@ func (h *handle) keepForFlock(c *lockd.Call, in *fuse.OpenIn) bool {
 
 // endKeeping ends keepForFlock.
 func (h *handle) endKeeping() {
-	var kept *keptFile
+	var kept *stalecall.KeptFile
 	h.mu.Lock()
 	if h.work != nil {
 		kept, h.work.kept = h.work.kept, nil
 	}
 	h.mu.Unlock()
 	if kept != nil {
-		kept.release()
+		kept.Release()
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/stalecall"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/process"
@@ -78,7 +79,7 @@ type handleWork struct {
 	// owners that took byte-range locks through this handle and have not closed it yet
 	rangeOwners []uint64
 
-	kept *keptFile // see keepForFlock
+	kept *stalecall.KeptFile // see keepForFlock
 
 	invalidatesAtClose bool // see ioc.IvClose
 	hasLostStores      bool // see saveStores

@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 	"github.com/lockfs/lockfs/fs/internal/inotify"
 	"github.com/lockfs/lockfs/fs/internal/pages"
+	"github.com/lockfs/lockfs/fs/internal/stalecall"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
@@ -44,7 +45,7 @@ type Handover struct {
 	Removed     []RemovedHandover
 	StaleSizes  []uint64 // node ids
 	DlmfsNames  []DlmfsNameHandover
-	StaleCalls  []StaleCallHandover
+	StaleCalls  []stalecall.Handover
 	Pages       []pages.Entry
 	KnowsPages  bool // else any file that is open for writing may be mapped
 }
@@ -119,23 +120,6 @@ type DirHandover struct {
 
 // TextHandover is an open file whose text was made at the open.
 type TextHandover struct{ Text []byte }
-
-// StaleCallHandover is a system call that the kernel repeats after ESTALE. It does so once only, so
-// the next daemon must know that this is the second time.
-type StaleCallHandover struct {
-	Thread      uint32
-	Age         time.Duration
-	AwaitedName inotify.Name
-	Lookups     [2]LookupHandover
-	KeptIno     uint64 // of the file that is kept for the call; 0: none
-	KeptLock    lockd.LockHandover
-}
-
-// LookupHandover is the node that a name was found to be.
-type LookupHandover struct {
-	Name inotify.Name
-	Ino  uint64
-}
 
 // RemovedHandover is a removed node that is open or that a repeated call has found, as it was when
 // it ended in the state.

@@ -33,13 +33,13 @@ func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.Ent
 	}
 	// the file was removed; the kernel looks its name up again, once
 	if st == fuse.Status(syscall.ESTALE) {
-		if _, repeated := f.staleCalls.get(in.Pid); !repeated {
-			f.staleCalls.add(in.Pid)
+		if _, repeated := f.staleCalls.Get(in.Pid); !repeated {
+			f.staleCalls.Add(in.Pid)
 			return st
 		}
 		st = fuse.ENOENT
 	}
-	f.staleCalls.remove(in.Pid)()
+	f.staleCalls.Remove(in.Pid)()
 	return st
 }
 

@@ -95,7 +95,7 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 		f.expireName(parent, name)
 		return fuse.Status(errno)
 	}
-	f.staleCalls.noteLookup(h.Pid, inotify.Name{Parent: parent, Name: name}, n.Ino)
+	f.staleCalls.NoteLookup(h.Pid, inotify.Name{Parent: parent, Name: name}, n.Ino)
 	f.emptyFiles.madeSlot(n.Ino).Store(n.Ino)
 	f.fillEntry(out, n.Ino, n)
 	if in.Ephemeral && !dir {
@@ -123,7 +123,7 @@ func (f *FS) makeNode(h *fuse.InHeader, op *statepb.Make) (*state.Node, syscall.
 			return nil, f.errnoForExistingName(h)
 		case n == nil: // another process has removed it again
 		case err != nil && !f.mayOpenExisting(h, n):
-			f.staleCalls.add(h.Pid)
+			f.staleCalls.Add(h.Pid)
 			return nil, syscall.ESTALE
 		case f.keepUntilOpen(h, n, true):
 			return n, 0
@@ -142,11 +142,11 @@ func (f *FS) acceptsExisting(h *fuse.InHeader) bool {
 // errnoForExistingName returns the error for a caller that wants to make a name which exists: see
 // makeNode.
 func (f *FS) errnoForExistingName(h *fuse.InHeader) syscall.Errno {
-	if call, repeated := f.staleCalls.get(h.Pid); repeated && call.foundNoName() {
-		f.staleCalls.remove(h.Pid)()
+	if call, repeated := f.staleCalls.Get(h.Pid); repeated && call.FoundNoName() {
+		f.staleCalls.Remove(h.Pid)()
 		return syscall.EEXIST
 	}
-	f.staleCalls.add(h.Pid)
+	f.staleCalls.Add(h.Pid)
 	return syscall.ESTALE
 }
 
@@ -175,7 +175,7 @@ func (f *FS) Rmdir(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status
 		return f.removeDlmfsName(h, name, true)
 	}
 	st := f.retryBusy(h, []inotify.Name{{Parent: h.NodeId, Name: name}}, func() fuse.Status { return f.removeName(h, name, true) })
-	f.staleCalls.noteReply(h.Pid, st)
+	f.staleCalls.NoteReply(h.Pid, st)
 	return st
 }
 
@@ -260,7 +260,7 @@ func (f *FS) removeNode(h *fuse.InHeader, name string, dir bool) error {
 func (f *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName string) fuse.Status {
 	names := []inotify.Name{{Parent: in.NodeId, Name: oldName}, {Parent: in.Newdir, Name: newName}}
 	st := f.retryBusy(&in.InHeader, names, func() fuse.Status { return f.renameOnce(in, oldName, newName) })
-	f.staleCalls.noteReply(in.Pid, st)
+	f.staleCalls.NoteReply(in.Pid, st)
 	return st
 }
 

@@ -1,222 +1,21 @@
 package fs
 
 import (
-	"errors"
-	"sync"
-	"sync/atomic"
 	"syscall"
-	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/internal/inotify"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/fs/internal/stalecall"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// staleCalls are the threads whose system call got ESTALE, because another process changed a name
-// between the kernel's LOOKUP and the operation: the node was removed, or a name that the call
-// wanted to make exists.
-//
-// After ESTALE the kernel repeats the path walk once, with a new LOOKUP of each name. A second
-// ESTALE goes to the program. So the repeated call must not fail for the same reason again. If a
-// node was removed since the LOOKUP of the repeated call, the name meant this node during the call,
-// and the call gets it like a file that is removed while it is open. The first call does not get
-// it: the kernel may have cached that LOOKUP long ago, and the program may know of the removal.
-type staleCalls struct {
-	count atomic.Int64 // length of calls
-	mu    sync.Mutex
-	calls map[uint32]staleCall // by thread
-}
-
-// staleCall is a thread's call since its ESTALE.
-type staleCall struct {
-	since       time.Time
-	awaitedName inotify.Name // see expectLookup; zero: none
-	// the results of its last LOOKUPs and MKNODs of different names, the newest last
-	lookups   [2]lookupResult
-	kept      *keptFile // see keepUntilOpen; nil: none
-	isOpening bool      // see holdDuringOpen
-}
-
-// keptFile is a lock in NL that keeps a file from being removed.
-type keptFile struct {
-	lock    lockd.Lock
-	release func()
-	timer   *time.Timer
-}
-
-// limitTime arranges that the lock is released after staleCallTime at the latest.
-func (k *keptFile) limitTime(host *lockd.Host) {
-	k.release = sync.OnceFunc(func() { host.Release(&k.lock) })
-	k.timer = time.AfterFunc(staleCallTime, k.release)
-}
-
-// lookupResult is the node that a name was found to be. The zero value is no result.
-type lookupResult struct {
-	inotify.Name
-	ino uint64 // 0: the name does not exist
-}
-
-const (
-	// staleCallTime bounds the time that the kernel needs to repeat a path walk. After it the entry
-	// belongs to a call that has ended. The walk may wait for the lock of a directory during an
-	// election, or during a take-over.
-	staleCallTime = 5 * time.Second
-
-	// maxStaleCalls is the number of entries from which on expired ones are deleted.
-	maxStaleCalls = 64
-)
-
-// add notes that a thread's call gets ESTALE. It ignores threads of other PID namespaces, which
-// have no known ID.
-func (s *staleCalls) add(thread uint32) {
-	if thread == 0 {
-		return
-	}
-	s.remove(thread)()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.calls == nil {
-		s.calls = make(map[uint32]staleCall)
-	}
-	if len(s.calls) >= maxStaleCalls {
-		for thread, call := range s.calls {
-			if call.isExpired() {
-				delete(s.calls, thread)
-			}
-		}
-	}
-	s.calls[thread] = staleCall{since: time.Now()}
-	s.count.Store(int64(len(s.calls)))
-}
-
-// expectLookup lets the time of a thread's call begin again at its next LOOKUP of a name. For RMDIR
-// and RENAME the kernel first takes the lock of the directory, which other calls may hold for
-// longer than staleCallTime.
-func (s *staleCalls) expectLookup(thread uint32, name inotify.Name) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if call, ok := s.calls[thread]; ok {
-		call.awaitedName = name
-		s.calls[thread] = call
-	}
-}
-
-// noteLookup notes the answer to a LOOKUP or MKNOD of a thread.
-func (s *staleCalls) noteLookup(thread uint32, name inotify.Name, ino uint64) {
-	if s.count.Load() == 0 {
-		return
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if call, ok := s.calls[thread]; ok {
-		if call.awaitedName == name {
-			call.since, call.awaitedName = time.Now(), inotify.Name{}
-		}
-		// the kernel looks a name up twice if its meaning has changed
-		if call.lookups[1].Name != name {
-			call.lookups[0] = call.lookups[1]
-		}
-		call.lookups[1] = lookupResult{name, ino}
-		s.calls[thread] = call
-	}
-}
-
-// get returns the call of a thread if the kernel is repeating it after an ESTALE.
-func (s *staleCalls) get(thread uint32) (staleCall, bool) {
-	if s.count.Load() == 0 {
-		return staleCall{}, false
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	call, ok := s.calls[thread]
-	return call, ok && !call.isExpired()
-}
-
-// remove deletes the call of a thread. The caller calls releaseFile when the file that was kept for
-// it may be removed.
-func (s *staleCalls) remove(thread uint32) (releaseFile func()) {
-	if s.count.Load() == 0 {
-		return doNothing
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	call := s.calls[thread]
-	delete(s.calls, thread)
-	s.count.Store(int64(len(s.calls)))
-	if call.kept == nil {
-		return doNothing
-	}
-	return call.kept.release
-}
-
-// keepFile notes that a file is kept for a thread, in place of any other one.
-func (s *staleCalls) keepFile(thread uint32, kept *keptFile) {
-	s.mu.Lock()
-	call, ok := s.calls[thread]
-	former := call.kept
-	if ok {
-		call.kept, call.since = kept, time.Now()
-		s.calls[thread] = call
-	}
-	s.mu.Unlock()
-	if former != nil {
-		former.release()
-	}
-}
-
-// noteReply deletes the call of a thread unless the reply is ESTALE again.
-func (s *staleCalls) noteReply(thread uint32, st fuse.Status) {
-	if st != fuse.Status(syscall.ESTALE) {
-		s.remove(thread)()
-	}
-}
-
-// holdDuringOpen keeps the call of a thread, and its file, for as long as its OPEN waits for the
-// lock. The next daemon may have to go on with it. The caller calls opened at the end of the OPEN.
-func (s *staleCalls) holdDuringOpen(thread uint32) (opened func()) {
-	call, repeated := s.get(thread)
-	if !repeated {
-		return s.remove(thread)
-	}
-	if call.kept != nil {
-		call.kept.timer.Stop()
-	}
-	call.isOpening = true
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.calls[thread] = call
-	return func() {
-		// else the OPEN got ESTALE, which began another call
-		if call, _ := s.get(thread); call.isOpening {
-			s.remove(thread)()
-		}
-	}
-}
-
-// age returns the time since the call's ESTALE, or 0 during its OPEN.
-func (c staleCall) age() time.Duration {
-	if c.isOpening {
-		return 0
-	}
-	return time.Since(c.since)
-}
-
-func (c staleCall) isExpired() bool { return c.age() > staleCallTime }
-
-// isFor reports whether the call is about this resource: it found the resource by the last name, or
-// looked up no name at all, as by /proc/self/fd.
-func (c staleCall) isFor(ino uint64) bool {
-	return c.lookups[1].ino == ino || c.lookups[1] == lookupResult{}
-}
-
-// foundNoName reports whether the last name did not exist, so that the call is about to make it.
-func (c staleCall) foundNoName() bool { return c.lookups[1].ino == 0 }
+// This file answers the requests of system calls that meet a removed node, or that the kernel
+// repeats after ESTALE: see package stalecall.
 
 // removedNode returns a node that was removed, if the request may still use it: the node is open
 // here, or the caller's call is repeated and found it by name. Otherwise it returns nil and the
@@ -247,7 +46,7 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	if !process.AddsWatch(h.Pid) {
 		return nil, syscall.ESTALE
 	}
-	f.staleCalls.remove(h.Pid)()
+	f.staleCalls.Remove(h.Pid)()
 	if n := f.openNodes.RemovedOrRecent(ino); n != nil {
 		return n, 0
 	}
@@ -257,13 +56,13 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 // nodeOfStaleCall returns a node that was removed since the LOOKUP of the caller's repeated call.
 // Otherwise it returns nil, and the answer is ESTALE.
 func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
-	if call, repeated := f.staleCalls.get(h.Pid); repeated && call.isFor(ino) {
+	if call, repeated := f.staleCalls.Get(h.Pid); repeated && call.IsFor(ino) {
 		if n := f.node(ino); n != nil { // an unlinked file
 			return n
 		}
 		return f.openNodes.RemovedOrRecent(ino)
 	}
-	f.staleCalls.add(h.Pid)
+	f.staleCalls.Add(h.Pid)
 	return nil
 }
 
@@ -277,7 +76,7 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 			return nil, doNothing
 		}
 	}
-	return n, h.fs.staleCalls.holdDuringOpen(in.Pid)
+	return n, h.fs.staleCalls.HoldDuringOpen(in.Pid)
 }
 
 // keepUntilOpen protects a file from removal until a repeated call has opened it. It does so only
@@ -285,7 +84,7 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 // the file in use. It returns false if the file was removed before. made says that the call has
 // made the file.
 func (f *FS) keepUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
-	if _, repeated := f.staleCalls.get(h.Pid); !repeated || n.Dir {
+	if _, repeated := f.staleCalls.Get(h.Pid); !repeated || n.Dir {
 		return true
 	}
 	flags, known := process.OpenFlags(h.Pid)
@@ -298,21 +97,11 @@ func (f *FS) keepUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 	if !locks && !f.precedesEphemeralFlock(n, int(flags)) {
 		return true
 	}
-	kept, exists := f.keepFile(f.call(h, nil), n.Ino)
+	kept, exists := stalecall.Keep(f.host, f.call(h, nil), n.Ino)
 	if kept != nil {
-		f.staleCalls.keepFile(h.Pid, kept)
+		f.staleCalls.KeepFile(h.Pid, kept)
 	}
 	return exists
-}
-
-// keepFile takes NL on a file, for staleCallTime at most. kept is nil if that fails.
-func (f *FS) keepFile(c *lockd.Call, ino uint64) (kept *keptFile, exists bool) {
-	kept = new(keptFile)
-	if err := f.host.Lock(c, &kept.lock, lockd.Request{Ino: ino, Mode: queue.NL, Flags: queue.Expedite, Wait: staleCallTime}); err != nil {
-		return nil, !errors.Is(err, state.NotFound)
-	}
-	kept.limitTime(f.host)
-	return kept, true
 }
 
 // checkKernelDirs checks that the kernel has the same directories under some names as the tree has
@@ -336,20 +125,20 @@ func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...
 	if f.invalidations.IsWritten(view.Index()) {
 		return 0
 	}
-	call, repeated := f.staleCalls.get(h.Pid)
-	lookups := call.lookups[len(call.lookups)-len(names):]
+	call, repeated := f.staleCalls.Get(h.Pid)
+	lookups := call.Lookups[len(call.Lookups)-len(names):]
 	for i, name := range names {
 		// else the ESTALE was for an earlier call of this thread
 		repeated = repeated && lookups[i].Name == name
 	}
 	if !repeated {
-		f.staleCalls.add(h.Pid)
-		f.staleCalls.expectLookup(h.Pid, names[0])
+		f.staleCalls.Add(h.Pid)
+		f.staleCalls.ExpectLookup(h.Pid, names[0])
 		return syscall.ESTALE
 	}
 	for i, n := range current {
-		if known := view.Node(lookups[i].ino); known != nil && known.Dir && (n == nil || n.Ino != known.Ino) {
-			f.staleCalls.remove(h.Pid)()
+		if known := view.Node(lookups[i].Ino); known != nil && known.Dir && (n == nil || n.Ino != known.Ino) {
+			f.staleCalls.Remove(h.Pid)()
 			if i == 0 {
 				return syscall.ENOENT // the name was free between the one directory and the other
 			}

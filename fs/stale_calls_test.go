@@ -7,6 +7,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
+	"github.com/lockfs/lockfs/fs/internal/stalecall"
 )
 
 // TestRmdirAfterStaleCall removes a directory while the kernel has not been told of every change,
@@ -22,7 +23,7 @@ func TestRmdirAfterStaleCall(t *testing.T) {
 	r.posix.invalidations = invalidation.New(func(*invalidation.Invalidation) {})
 	r.posix.invalidations.Inode(1, rootIno, 0, 0)
 
-	r.posix.staleCalls.add(h.Pid)
+	r.posix.staleCalls.Add(h.Pid)
 	r.lookup(r.posix, rootIno, "other")
 	r.wantStatus("the first rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.Status(syscall.ESTALE))
 	r.lookup(r.posix, rootIno, "dir")
@@ -45,9 +46,9 @@ func newRigWithStaleRmdir(t *testing.T) (*rig, fuse.InHeader) {
 func TestRepeatedRmdirMayWaitForItsDirectory(t *testing.T) {
 	r, h := newRigWithStaleRmdir(t)
 
-	call := r.posix.staleCalls.calls[h.Pid]
-	call.since = call.since.Add(-2 * staleCallTime)
-	r.posix.staleCalls.calls[h.Pid] = call
+	calls := r.posix.staleCalls.Export()
+	calls[0].Age += 2 * stalecall.MaxTime
+	r.posix.staleCalls.Import(r.posix.host, calls)
 	r.lookup(r.posix, rootIno, "dir")
 	r.wantStatus("the repeated rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.OK)
 }
@@ -58,8 +59,8 @@ func TestRmdirIsRepeatedWithTheNextDaemon(t *testing.T) {
 	r, h := newRigWithStaleRmdir(t)
 	r.lookup(r.posix, rootIno, "dir")
 
-	calls := r.posix.staleCalls.export()
-	r.posix.staleCalls = staleCalls{}
-	r.posix.staleCalls.restore(r.posix.host, calls)
+	calls := r.posix.staleCalls.Export()
+	r.posix.staleCalls = stalecall.Table{}
+	r.posix.staleCalls.Import(r.posix.host, calls)
 	r.wantStatus("the repeated rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.OK)
 }

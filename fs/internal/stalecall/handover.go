@@ -1,0 +1,49 @@
+package stalecall
+
+import (
+	"time"
+
+	"github.com/lockfs/lockfs/fs/internal/inotify"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// Handover is a system call that the kernel repeats after ESTALE. It does so once only, so
+// the next daemon must know that this is the second time.
+type Handover struct {
+	Thread      uint32
+	Age         time.Duration
+	AwaitedName inotify.Name
+	Lookups     [2]Lookup
+	KeptIno     uint64 // of the file that is kept for the call; 0: none
+	KeptLock    lockd.LockHandover
+}
+
+// Export returns the calls for the next daemon.
+func (t *Table) Export() (list []Handover) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for thread, call := range t.calls {
+		x := Handover{Thread: thread, Age: call.age(), AwaitedName: call.awaitedName, Lookups: call.Lookups}
+		if k := call.kept; k != nil && k.lock.Mode() != queue.None {
+			x.KeptIno, x.KeptLock = k.lock.Ino(), k.lock.Export()
+		}
+		list = append(list, x)
+	}
+	return list
+}
+
+// Import takes over the calls of the daemon before.
+func (t *Table) Import(host *lockd.Host, list []Handover) {
+	t.calls = make(map[uint32]Call)
+	for _, x := range list {
+		call := Call{since: time.Now().Add(-x.Age), awaitedName: x.AwaitedName, Lookups: x.Lookups}
+		if x.KeptIno != 0 {
+			call.kept = new(KeptFile)
+			host.ImportLock(&call.kept.lock, x.KeptIno, x.KeptLock)
+			call.kept.limitTime(host)
+		}
+		t.calls[x.Thread] = call
+	}
+	t.count.Store(int64(len(t.calls)))
+}
