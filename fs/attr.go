@@ -30,10 +30,7 @@ const (
 // validFor returns for how long the kernel may keep the names and attributes of a reply: at most
 // for the rest of the lease.
 func (f *FS) validFor() time.Duration {
-	valid := min(max(f.host.LeaseLeft(), 0), maxValid)
-	if f.invalidations != nil {
-		valid = f.invalidations.CacheTime(valid)
-	}
+	valid := f.invalidations.CacheTime(min(max(f.host.LeaseLeft(), 0), maxValid))
 	if f.options.Linearizable {
 		return 0
 	}
@@ -207,9 +204,7 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 // does not block, so it suits a request that may not wait for invalidations.
 func (f *FS) dropCachedAttr(ino uint64) {
 	for _, g := range f.hostMounts.all() {
-		if g.loop != nil {
-			_ = g.loop.InvalInode(ino, -1, 0) // fails only after the mount has ended
-		}
+		_ = g.kernel.InvalInode(ino, -1, 0) // fails only after the mount has ended
 	}
 }
 

@@ -45,7 +45,7 @@ func entryBytes(name string) int { return int(unsafe.Sizeof(fuse.DirEntry{}))*5/
 // isAdmitted reports whether an OPEN had the memory for its file already: in the daemon before, or
 // at the MKNOD that has just made the file.
 func (f *FS) isAdmitted(in *fuse.OpenIn, ino uint64) bool {
-	if f.loop != nil && f.loop.IsPrepaid(in.Unique) {
+	if f.kernel.IsPrepaid(in.Unique) {
 		return true
 	}
 	n := f.node(ino)

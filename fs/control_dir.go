@@ -38,14 +38,10 @@ func (f *FS) newControlDir() *controldir.FS {
 	})
 }
 
-// kernelNotifier implements [controldir.Kernel]. It does nothing while the mount has no kernel.
+// kernelNotifier implements [controldir.Kernel].
 type kernelNotifier struct{ fs *FS }
 
-func (k kernelNotifier) Wake(w *conn.PollWaiters) {
-	if k.fs.loop != nil {
-		w.Wake(k.fs.loop)
-	}
-}
+func (k kernelNotifier) Wake(w *conn.PollWaiters) { w.Wake(k.fs.kernel) }
 
 func (k kernelNotifier) Invalidations() *invalidation.Queue { return k.fs.invalidations }
 

@@ -70,9 +70,6 @@ func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 
 // outdateCaches is awaitInvalidations for a request under the lock of a directory.
 func (f *FS) outdateCaches(h *fuse.InHeader) {
-	if f.invalidations == nil {
-		return
-	}
 	f.host.AwaitObservers(func() { f.park(h) })
 	index, since := f.host.View().Index(), kernelTime()
 	for _, g := range f.hostMounts.all() {
@@ -82,7 +79,7 @@ func (f *FS) outdateCaches(h *fuse.InHeader) {
 		f.park(h)
 		if !g.awaitAbsentNames(index, since) {
 			g.invalidations.MarkOverdue(index, func(node uint64) {
-				_ = g.loop.InvalInode(node, -1, 0) // fails only after the mount has ended
+				_ = g.kernel.InvalInode(node, -1, 0) // fails only after the mount has ended
 			})
 		}
 	}
@@ -92,7 +89,7 @@ func (f *FS) outdateCaches(h *fuse.InHeader) {
 // itself, so no other mount may say any longer that the name is absent.
 func (f *FS) outdateAbsentName(h *fuse.InHeader, name string) {
 	for _, g := range f.hostMounts.all() {
-		if g == f || g.invalidations == nil || !g.absentNames.Has(h.NodeId, name, f.host.Now()) {
+		if g == f || !g.absentNames.Has(h.NodeId, name, f.host.Now()) {
 			continue
 		}
 		if !g.invalidations.IsWritten(f.host.View().Index()) {
@@ -105,9 +102,6 @@ func (f *FS) outdateAbsentName(h *fuse.InHeader, name string) {
 // awaitOverdue lets a GETATTR wait for the invalidations that outdateCaches has left. A system call
 // that changes something may hold the lock that these need, so it waits only for a moment.
 func (f *FS) awaitOverdue(h *fuse.InHeader) {
-	if f.invalidations == nil {
-		return
-	}
 	index := f.invalidations.Overdue()
 	if index == 0 {
 		return
@@ -191,9 +185,6 @@ const settleTime = time.Second
 // kernel's caches. Requests that the kernel sends under a directory's lock must not call it
 // (package comment).
 func (f *FS) awaitInvalidations(h *fuse.InHeader, cancel <-chan struct{}) {
-	if f.invalidations == nil {
-		return
-	}
 	f.host.AwaitObservers(func() { f.park(h) })
 	index := f.host.View().Index()
 	for _, g := range f.hostMounts.all() {
@@ -220,7 +211,7 @@ func (f *FS) awaitOtherMounts(c *lockd.Call, inos ...uint64) (waited bool) {
 	for _, g := range f.hostMounts.all() {
 		for i := 0; g != f && i < len(inos); i++ {
 			c.ParkOnce()
-			if g.loop.CatchUp(g.fileOf(inos[i]), c.Cancel, settleTime) {
+			if g.kernel.CatchUp(g.fileOf(inos[i]), c.Cancel, settleTime) {
 				waited = true
 				break
 			}

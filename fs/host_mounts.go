@@ -107,8 +107,8 @@ func (m *HostMounts) raiseBlocking(h *handle) {
 func (m *HostMounts) awaitClosed(ctx context.Context, ino uint64) error {
 	for _, f := range m.all() {
 		// nothing is mounted there any more, but files may still be open
-		if f.loop.AwaitEarlier(ctx) != nil && ctx.Err() == nil {
-			f.loop.CatchUp(f.fileOf(ino), ctx.Done(), settleTime)
+		if f.kernel.AwaitEarlier(ctx) != nil && ctx.Err() == nil {
+			f.kernel.CatchUp(f.fileOf(ino), ctx.Done(), settleTime)
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()

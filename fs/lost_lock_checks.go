@@ -72,7 +72,7 @@ func (f *FS) unlessRangesLost(unique uint64, p byterange.Process, request func()
 func (f *FS) endLostRangeRequests() {
 	for unique, p := range f.rangeRequests.All() {
 		if f.hasLostRanges(p) && f.rangeRequests.Remove(unique) {
-			f.loop.Interrupt(unique)
+			f.kernel.Interrupt(unique)
 		}
 	}
 }

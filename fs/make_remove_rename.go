@@ -339,7 +339,5 @@ func (f *FS) checkName(parent uint64, name string) syscall.Errno {
 // expireName makes the kernel look a name up again. An earlier invalidation of the name may have
 // had no effect, because the kernel had a request for it in progress.
 func (f *FS) expireName(parent uint64, name string) {
-	if f.invalidations != nil {
-		f.invalidations.Entry(0, parent, name, 0)
-	}
+	f.invalidations.Entry(0, parent, name, 0)
 }

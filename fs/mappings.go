@@ -39,7 +39,7 @@ func (h *handle) writeBack(c *lockd.Call, except uint64) {
 		for node, done := range f.pages.Cached(h.ino) {
 			if f != h.fs || node != except {
 				c.ParkOnce()
-				_ = f.loop.InvalInode(node, 0, 0) // fails only after the mount has ended
+				_ = f.kernel.InvalInode(node, 0, 0) // fails only after the mount has ended
 				done()
 			}
 		}

@@ -32,8 +32,8 @@ func (h *handle) wakePollers() {
 	h.noticesMu.Lock()
 	n := h.notices
 	h.noticesMu.Unlock()
-	if n != nil && h.fs.loop != nil {
-		n.pollWaiters.Wake(h.fs.loop)
+	if n != nil {
+		n.pollWaiters.Wake(h.fs.kernel)
 	}
 }
 

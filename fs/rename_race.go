@@ -52,9 +52,6 @@ func (f *FS) noteMove(index, ino uint64) {
 
 // needsStandIn reports whether a LOOKUP that has found a node in a view gets a stand-in for it.
 func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, n *state.Node) bool {
-	if f.invalidations == nil {
-		return false
-	}
 	m := &f.movedNodes
 	if m.observed.Load() < view.Index() {
 		f.host.AwaitObservers(func() { f.park(h) })

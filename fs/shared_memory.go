@@ -44,7 +44,7 @@ func isLMDB(n *state.Node) bool {
 // mappings of files with FOPEN_DIRECT_IO. So there the index goes through the page cache for
 // read(2) and write(2) too, and these see the pages that SQLite maps.
 func (f *FS) openFlags(ino uint64) uint32 {
-	if f.loop != nil && !f.loop.SharesDirectFiles() && f.isSharedMemory(ino) {
+	if !f.kernel.SharesDirectFiles() && f.isSharedMemory(ino) {
 		return 0
 	}
 	return fuse.FOPEN_DIRECT_IO

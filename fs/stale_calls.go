@@ -117,9 +117,6 @@ func (f *FS) keepUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 // directory to remove or move, the second one the new name. current are the nodes that they lead
 // to.
 func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...*state.Node) syscall.Errno {
-	if f.invalidations == nil {
-		return 0
-	}
 	f.host.AwaitObservers(func() { f.park(h) })
 	view := f.host.View()
 	if f.invalidations.IsWritten(view.Index()) {

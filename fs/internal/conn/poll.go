@@ -41,11 +41,14 @@ func (w *PollWaiters) Key() uint64 { return w.kh.Load() }
 
 // Wake wakes the programs that wait, if there are any. It must be called after each change of the
 // events, but not under a mutex. It is one write(2) that never blocks.
-func (w *PollWaiters) Wake(l *Loop) {
+func (w *PollWaiters) Wake(l PollNotifier) {
 	if kh := w.kh.Load(); kh != 0 {
 		l.NotifyPoll(kh)
 	}
 }
+
+// PollNotifier is the part of a [Loop] that wakes polls.
+type PollNotifier interface{ NotifyPoll(kh uint64) }
 
 // answerPoll calls the Poller and returns the reply to a POLL request.
 func (l *Loop) answerPoll(request, reply []byte) []byte {

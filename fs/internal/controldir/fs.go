@@ -47,7 +47,7 @@ type Options struct {
 // Kernel sends the kernel the notifications of a mount.
 type Kernel interface {
 	virtualfile.Waker
-	// Invalidations returns the queue of invalidations of the mount, or nil if it has no kernel.
+	// Invalidations returns the queue of invalidations of the mount.
 	Invalidations() *invalidation.Queue
 }
 

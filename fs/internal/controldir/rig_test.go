@@ -47,7 +47,7 @@ func newRig(t *testing.T) *rig {
 type noKernel struct{}
 
 func (noKernel) Wake(*conn.PollWaiters)             {}
-func (noKernel) Invalidations() *invalidation.Queue { return nil }
+func (noKernel) Invalidations() *invalidation.Queue { return invalidation.NewClosed() }
 
 // newMount returns .lockfs of one more mount of the host, with the functions of the options.
 func (r *rig) newMount(o Options) *FS {

@@ -121,6 +121,13 @@ func New(write func(*Invalidation)) *Queue {
 	return q
 }
 
+// NewClosed returns a queue that drops each invalidation, for a file system without a kernel.
+func NewClosed() *Queue {
+	q := New(nil)
+	q.Close()
+	return q
+}
+
 // Inode queues the invalidation of an inode's attributes, and of its pages from an offset on for
 // length bytes (0: to the end). Offset -1 leaves the pages. Two different ranges of one inode
 // become the whole file.

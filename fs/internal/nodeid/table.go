@@ -119,13 +119,11 @@ func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, old := range t.surplus {
-		if q != nil {
-			// or else when it is among the oldest
-			q.DropUnused(invalidation.Name{Parent: old.parent, Name: old.name})
-		}
+		// or else when it is among the oldest
+		q.DropUnused(invalidation.Name{Parent: old.parent, Name: old.name})
 	}
 	t.surplus = nil
-	for i := 0; i < dropsPerLookup && len(t.names) > kept && q != nil; i++ {
+	for i := 0; i < dropsPerLookup && len(t.names) > kept; i++ {
 		switch old, n := t.names[0], t.nodes[t.names[0].id]; {
 		case n == nil:
 		case n.opens > 0:

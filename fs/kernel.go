@@ -1,0 +1,37 @@
+package fs
+
+import (
+	"context"
+	"time"
+
+	"github.com/lockfs/lockfs/fs/internal/conn"
+)
+
+// kernel is what the file system needs of its connection to the kernel. [conn.Loop] implements it
+// and describes the methods.
+type kernel interface {
+	conn.PollNotifier
+	Park(unique uint64)
+	SetIdle(unique uint64, idle bool)
+	Interrupt(unique uint64)
+	IsPrepaid(unique uint64) bool
+	AwaitEarlier(ctx context.Context) error
+	CatchUp(file uint64, cancel <-chan struct{}, timeout time.Duration) bool
+	InvalInode(node uint64, offset, length int64) error
+	HasInode(node uint64) bool
+	SharesDirectFiles() bool
+}
+
+// nullKernel is the kernel of a file system that is not mounted, as in tests and benchmarks.
+type nullKernel struct{}
+
+func (nullKernel) NotifyPoll(uint64)                                   {}
+func (nullKernel) Park(uint64)                                         {}
+func (nullKernel) SetIdle(uint64, bool)                                {}
+func (nullKernel) Interrupt(uint64)                                    {}
+func (nullKernel) IsPrepaid(uint64) bool                               { return false }
+func (nullKernel) AwaitEarlier(context.Context) error                  { return nil }
+func (nullKernel) CatchUp(uint64, <-chan struct{}, time.Duration) bool { return false }
+func (nullKernel) InvalInode(uint64, int64, int64) error               { return nil }
+func (nullKernel) HasInode(uint64) bool                                { return false }
+func (nullKernel) SharesDirectFiles() bool                             { return true }
