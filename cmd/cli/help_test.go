@@ -86,10 +86,6 @@ func helpTexts(t *testing.T) map[string]string {
 
 func TestHelpFitsTheWidth(t *testing.T) {
 	for name, text := range helpTexts(t) {
-		if slices.Contains([]string{"lockfs mount", "lockfs ready", "lockfs reload", "lockfs watchdog"}, name) {
-			_, text, _ = strings.Cut(text, "\nFlags:\n")
-			text, _, _ = strings.Cut(text, "\nExit codes:\n")
-		}
 		for line := range strings.SplitSeq(text, "\n") {
 			if columns := utf8.RuneCountInString(line); columns > manual.Width {
 				t.Errorf("%s: %d columns: %s", name, columns, line)
@@ -133,6 +129,16 @@ func TestEveryTopicIsListedPrintedAndCompleted(t *testing.T) {
 		for _, word := range []string{page.Topic, strings.ToUpper(page.Topic), page.Topic + ".md"} {
 			if outputOf(t, "help", word) != page.Text() {
 				t.Errorf("lockfs help %s does not print its page", word)
+			}
+		}
+	}
+}
+
+func TestHelpRefersToPagesThatExist(t *testing.T) {
+	for cmd := range allCommands(New()) {
+		for _, topic := range topicsOf(cmd) {
+			if page, _ := manual.Find(topic); page.Topic != topic {
+				t.Errorf("%s refers to %s, which is no topic", cmd.CommandPath(), topic)
 			}
 		}
 	}
