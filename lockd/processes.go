@@ -22,7 +22,7 @@ type Processes interface {
 	// Comm returns the name of a thread, empty if it has ended.
 	Comm(tid uint32) string
 	// Owner returns an Owner, which says of many descriptors whether they are the process's own:
-	// see process.OwnerOf.
+	// see process.InheritanceCache.Owner.
 	Owner(tid uint32, through process.File) Owner
 	// Heir returns a process that has inherited an open file whose process has ended: see
 	// process.FindHeir.

@@ -230,7 +230,7 @@ type processLockQuery struct {
 // locksOfProcess returns the reported locks that a process has. It looks at the files that the
 // process has open, however many locks the host has. If the process has many descriptors, it finds
 // only the locks that the process may have inherited, and those that the host knows to be its own.
-// For requestFile see process.OwnerOf. The result says nothing of its parents.
+// For requestFile see process.InheritanceCache.Owner. The result says nothing of its parents.
 func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) delayedLocks {
 	type candidate struct {
 		key  *statepb.ReportKey

@@ -37,7 +37,7 @@ type Owner struct {
 	cache       *InheritanceCache
 	thread      uint32
 	pid         uint32            // process of the thread; 0: it has ended or is not visible
-	requestFile File              // see OwnerOf
+	requestFile File              // see InheritanceCache.Owner
 	threads     map[uint32]bool   // whether each thread belongs to the process
 	files       map[File][]uint32 // descriptors of the process by inode; nil: not read yet
 	unmatched   map[File][]uint32 // replaces entries of files of which some descriptors are matched
@@ -56,15 +56,10 @@ type Owner struct {
 	thoroughUntil uint64
 }
 
-// OwnerOf returns the Owner for the process of a thread. requestFile is the file on whose
+// Owner returns the Owner for the process of a thread. requestFile is the file on whose
 // descriptor the thread makes its request, or zero if it has none yet. If the process has no other
 // descriptor of that file, every other open file of that inode belongs to a stranger, and the Owner
-// need not compare them.
-func OwnerOf(thread uint32, requestFile File) *Owner {
-	return new(InheritanceCache).Owner(thread, requestFile)
-}
-
-// Owner returns the same as OwnerOf, but uses the cache for a process with many descriptors.
+// need not compare them. The cache serves processes with many descriptors.
 func (t *InheritanceCache) Owner(thread uint32, requestFile File) *Owner {
 	return &Owner{cache: t, thread: thread, pid: Tgid(thread), requestFile: requestFile}
 }

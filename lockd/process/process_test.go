@@ -299,7 +299,7 @@ func TestOwner(t *testing.T) {
 		switch {
 		case count(pid) == 0:
 			closed = pid
-		case OwnerOf(pid, File{}).Has(Descriptor{Opener: parent.pid(), File: file}):
+		case ownerOf(pid, File{}).Has(Descriptor{Opener: parent.pid(), File: file}):
 			heir = pid
 		default:
 			anew = pid
@@ -336,7 +336,7 @@ func TestOwner(t *testing.T) {
 		{"foreign opener", heir, Descriptor{File: file}, false},
 	}
 	for _, test := range tests {
-		if got := OwnerOf(test.requester, File{}).Has(test.d); got != test.want {
+		if got := ownerOf(test.requester, File{}).Has(test.d); got != test.want {
 			t.Errorf("%s: %v, want %v", test.name, got, test.want)
 		}
 	}
@@ -358,10 +358,10 @@ func TestOwnerIgnoresRequestFile(t *testing.T) {
 	parent := start(t, "bash", `exec 9<>"$1"; ( exec 8<>"$1"; echo $BASHPID; exec sleep 1000 ) & wait`, path)
 	child := parent.number() // it has the inherited descriptor 9, and 8
 	has := func(o *Owner) bool { return maps.Collect(o.Files())[file] > 0 }
-	if !has(OwnerOf(parent.pid(), File{})) || has(OwnerOf(parent.pid(), file)) {
+	if !has(ownerOf(parent.pid(), File{})) || has(ownerOf(parent.pid(), file)) {
 		t.Error("one descriptor: it must count unless the request is made on it")
 	}
-	owner := OwnerOf(child, file)
+	owner := ownerOf(child, file)
 	if !has(owner) || !owner.Has(Descriptor{Opener: parent.pid(), File: file}) {
 		t.Error("two descriptors: one is inherited and must count")
 	}
@@ -379,7 +379,7 @@ func TestOwnerThreads(t *testing.T) {
 	}
 	for _, a := range tids {
 		for _, b := range tids {
-			if !OwnerOf(a, File{}).Has(Descriptor{Opener: b, File: file}) {
+			if !ownerOf(a, File{}).Has(Descriptor{Opener: b, File: file}) {
 				t.Errorf("%d and %d", a, b)
 			}
 		}
@@ -614,6 +614,11 @@ func BenchmarkOwnerStranger(b *testing.B) {
 	defer func() { _, _ = c.Process.Kill(), c.Wait() }()
 	pid, self := uint32(c.Process.Pid), uint32(os.Getpid())
 	for b.Loop() {
-		OwnerOf(pid, File{}).Has(Descriptor{Opener: self, File: File{1, 2}})
+		ownerOf(pid, File{}).Has(Descriptor{Opener: self, File: File{1, 2}})
 	}
+}
+
+// ownerOf returns an Owner with an empty cache.
+func ownerOf(thread uint32, requestFile File) *Owner {
+	return new(InheritanceCache).Owner(thread, requestFile)
 }

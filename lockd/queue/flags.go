@@ -98,16 +98,6 @@ func (f Flags) String() string {
 	return strings.Join(names, "|")
 }
 
-// ParseFlag returns the flag with the given name, as String spells it.
-func ParseFlag(name string) (Flags, bool) {
-	for i, n := range flagNames {
-		if n == name {
-			return 1 << i, true
-		}
-	}
-	return 0, false
-}
-
 // Errors of [Flags.Check].
 var (
 	ErrMode     = errors.New("no such lock mode")

@@ -170,11 +170,11 @@ func TestFlagsCheck(t *testing.T) {
 
 func TestFlagNames(t *testing.T) {
 	for f := NoQueue; f <= Try; f <<= 1 {
-		if got, ok := ParseFlag(f.String()); !ok || got != f {
-			t.Errorf("ParseFlag(%q) = %v, %v", f, got, ok)
+		if got, ok := parseFlag(f.String()); !ok || got != f {
+			t.Errorf("parseFlag(%q) = %v, %v", f, got, ok)
 		}
 	}
-	if _, ok := ParseFlag("nowait"); ok {
+	if _, ok := parseFlag("nowait"); ok {
 		t.Error("nowait is a flag")
 	}
 	if s := (NoQueue | Try | 1<<15).String(); s != "noqueue|try|0x8000" {

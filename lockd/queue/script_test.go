@@ -146,7 +146,7 @@ func request(f []string) Request[int] {
 	r := Request[int]{Holder: holder(f[0]), Mode: mustMode(f[1])}
 	for _, opt := range f[2:] {
 		name, list, _ := strings.Cut(opt, "=")
-		flag, isFlag := ParseFlag(name)
+		flag, isFlag := parseFlag(name)
 		switch {
 		case isFlag:
 			r.Flags |= flag
@@ -239,4 +239,10 @@ func (s *script) state() string {
 		}
 	}
 	return text
+}
+
+// parseFlag returns the flag with a name, as String spells it.
+func parseFlag(name string) (Flags, bool) {
+	i := slices.Index(flagNames[:], name)
+	return 1 << max(i, 0), i >= 0
 }

@@ -30,7 +30,7 @@ func (r *script) parseReport(verb string, args []string, opt map[string]string) 
 	}
 	for _, w := range []string{"nodlckwt", "nodlckblk"} {
 		if _, is := opt[w]; is {
-			f, _ := queue.ParseFlag(w)
+			f, _ := parseFlag(w)
 			p.Flags |= uint32(f)
 		}
 	}

@@ -532,7 +532,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 	case "acquire":
 		var flags queue.Flags
 		for _, w := range flagOptions {
-			if x, ok := queue.ParseFlag(w); ok && is(w) {
+			if x, ok := parseFlag(w); ok && is(w) {
 				flags |= x
 			}
 		}
@@ -635,3 +635,10 @@ func (r *script) parseCommand(line string) *statepb.Command {
 
 // flagOptions are the options without a value.
 var flagOptions = []string{"lock", "posix", "drop", "noreplace", "create", "replace", "noqueue", "try", "headque", "quecvt", "altpr", "altcw", "expedite", "convert", "ofd", "first", "stuck", "wrong", "nodlckwt", "nodlckblk", "durable", "held"}
+
+// parseFlag returns the flag with a name, as String spells it.
+func parseFlag(name string) (f queue.Flags, ok bool) {
+	for f = 1; f != 0 && f.String() != name; f <<= 1 {
+	}
+	return f, f != 0
+}

@@ -551,7 +551,7 @@ func (w *world) flags(args []string) (mode queue.Mode, flags queue.Flags) {
 		w.fatalf("no mode %s", args[0])
 	}
 	for _, a := range args[1:] {
-		f, ok := queue.ParseFlag(a)
+		f, ok := parseFlag(a)
 		if !ok {
 			w.fatalf("no flag %s", a)
 		}
@@ -618,4 +618,11 @@ func (w *world) show(args []string) {
 			w.printf("\n")
 		}
 	}
+}
+
+// parseFlag returns the flag with a name, as String spells it.
+func parseFlag(name string) (f queue.Flags, ok bool) {
+	for f = 1; f != 0 && f.String() != name; f <<= 1 {
+	}
+	return f, f != 0
 }
