@@ -1,3 +1,5 @@
+// Frozen: the results and steps of this file belong to the format level. See "Caveats" in doc.go.
+
 package state
 
 import "math"
