@@ -30,7 +30,7 @@
 //	locks and waits are reported to the cluster   reporter.go, report_*.go
 //	a deadlock is confirmed and ended             deadlock.go, self_deadlock.go
 //	a program reads notices                       notifier.go, then package notice
-//	the next daemon takes over                    suspend.go, handover.go, take_over.go
+//	the next daemon takes over                    handover.go, then handover_*.go
 //	a host shuts down                             host_shutdown.go
 //	the parts of a Host are connected             host_parts.go
 //

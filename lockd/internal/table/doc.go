@@ -24,7 +24,7 @@
 //   - Table.assignToken (token.go) makes the token of a grant.
 //   - persistent.go and adopt.go have the locks that outlive their process.
 //   - deferred_grants.go divides the grants to a crowd into parts.
-//   - pause.go and take_over.go have the way from one daemon to the next.
+//   - pause.go and handover.go have the way from one daemon to the next.
 //   - The scripts in testdata show each rule by an example.
 //
 // # Terms
