@@ -9,6 +9,8 @@
 // It answers whether this host can run at all, and changes nothing if not. [Node.Start] applies the
 // log and takes part in the cluster.
 //
+// The Go API of this package has no compatibility promise.
+//
 // # The parts of a Node
 //
 // A Node consists of parts, which node.go makes and connects. The first ones hold what this host

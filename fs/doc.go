@@ -7,6 +7,8 @@
 //	   │                                  │  └── handle (an open file: lock, rights, draft, notices)
 //	   └── INVAL_*, NOTIFY_POLL ◄─────────┴── invalidation.Queue ◄── Host.OnChange (the log)
 //
+// The Go API of this package has no compatibility promise.
+//
 // # Where it is
 //
 // Mounts:

@@ -8,6 +8,8 @@
 //	 └── grants, answers, notices ───────────┤                             │
 //	                                         └── Log.Propose ──► cluster ──┘  commands for the log
 //
+// The Go API of this package has no compatibility promise.
+//
 // # Main types
 //
 // A [Host] is the lock manager of this daemon; there is one for all its mounts. A [Lock] is the

@@ -1,7 +1,7 @@
 // Package atomicfile replaces a file so that it has either its old contents or the new ones after a
 // crash. Each function returns when its change is on disk.
 //
-// This package is a part of the daemon and has no compatibility promise.
+// The Go API of this package has no compatibility promise.
 package atomicfile
 
 import (

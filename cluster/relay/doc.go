@@ -21,4 +21,6 @@
 //
 // The package is pure: the caller passes the time and the random order. Package cluster gives it
 // connections, lockd/internal/sim simulated ones.
+//
+// The Go API of this package has no compatibility promise.
 package relay

@@ -1,7 +1,7 @@
 // Package sockettable reads the sockets of this network namespace from /proc/net. The cost grows
 // with their number.
 //
-// This package is a part of the daemon and has no compatibility promise.
+// The Go API of this package has no compatibility promise.
 package sockettable
 
 import (

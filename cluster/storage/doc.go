@@ -11,6 +11,8 @@
 // it for use. [Restore] makes a new data directory from an operator's snapshot, which
 // [SaveSnapshot] writes.
 //
+// The Go API of this package has no compatibility promise.
+//
 // # What is on disk
 //
 //	lock         flock of the running daemon, and its pid

@@ -1,5 +1,7 @@
 // Package duration parses a length of time as people write it. All flags, settings, aliases and
 // attributes use it.
+//
+// The Go API of this package has no compatibility promise.
 package duration
 
 import (

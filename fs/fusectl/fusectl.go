@@ -5,6 +5,8 @@
 // A connection lasts until the last mount of its file system has ended and the last file in it is
 // closed, in any process. Its number is the minor device number of the file system. The kernel uses
 // the number again for later connections.
+//
+// The Go API of this package has no compatibility promise.
 package fusectl
 
 import (

@@ -6,4 +6,6 @@
 //
 // The first margin is for ending the work, the second one for clocks that run at different rates.
 // `lockfs run` and package fs/client use this package.
+//
+// The Go API of this package has no compatibility promise.
 package lease

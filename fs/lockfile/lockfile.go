@@ -1,5 +1,7 @@
 // Package lockfile finds and opens the file that a lock is taken on, without locking it. It needs
 // only the mount: `lockfs run` and package client use it.
+//
+// The Go API of this package has no compatibility promise.
 package lockfile
 
 import (

@@ -2,6 +2,8 @@
 // package time it continues while the machine is suspended. It differs between time namespaces, so
 // a process that learns a deadline from another one asks for a duration and adds that to its own
 // clock.
+//
+// The Go API of this package has no compatibility promise.
 package boottime
 
 import (

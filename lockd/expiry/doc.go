@@ -14,6 +14,8 @@
 // [Tracker] is pure: the caller passes the time. Package cluster/internal/replication gives it a
 // clock and timers, lockd/internal/sim a simulated clock.
 //
+// The Go API of this package has no compatibility promise.
+//
 // # Why a lease ends before its session
 //
 // The leader times a session from the moment at which it applied the session's opening or renewal,

@@ -6,6 +6,8 @@
 //
 // The last word is the inode number of the resource's directory, whose permissions decide who may
 // see the line. It is missing for the top directory, and in lines of versions before 0.4.
+//
+// The Go API of this package has no compatibility promise.
 package history
 
 import (

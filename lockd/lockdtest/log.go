@@ -8,6 +8,8 @@
 //
 // Each host has a [Member]. A test can cut or delay the member's connection to the log, in each
 // direction, and make proposals fail.
+//
+// The Go API of this package has no compatibility promise.
 package lockdtest
 
 import (

@@ -4,6 +4,8 @@
 //
 // The holder of such a thing asks the [Ledger] before it keeps more. If that is refused, the
 // program gets ENOMEM, or loses its oldest notices. The sizes are estimates from above.
+//
+// The Go API of this package has no compatibility promise.
 package memory
 
 import (

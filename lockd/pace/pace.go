@@ -1,6 +1,8 @@
 // Package pace keeps long work from taking all of a daemon's time. Work that is done in short parts
 // still delays every other request if the parts follow each other without a pause. A [Pacer] says
 // how long to pause, and [Turns] has one for each user.
+//
+// The Go API of this package has no compatibility promise.
 package pace
 
 import (

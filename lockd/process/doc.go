@@ -10,6 +10,8 @@
 // The answers come from /proc, kcmp(2) and tgkill(2) with signal 0. Any of them can be outdated by
 // the time it is used. It is no error if a process ends during a call.
 //
+// The Go API of this package has no compatibility promise.
+//
 // # Which goroutine may call what
 //
 //   - Killed, Tgid, Parent, Groups, Comm and ReadInfo take no lock of the process and do not touch

@@ -24,6 +24,8 @@
 //	                      SetOwn check the waiting requests again:
 //	                      first the conversions, then the wait queue
 //
+// The Go API of this package has no compatibility promise.
+//
 // # Rules
 //
 // The rules are those of OpenVMS (System Services: $ENQ, "Programming Concepts", chapter

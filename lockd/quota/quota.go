@@ -6,6 +6,8 @@
 //	├── root ────────────────────────────────────────────────────┤
 //
 // The package has no clock, goroutine or I/O.
+//
+// The Go API of this package has no compatibility promise.
 package quota
 
 import (

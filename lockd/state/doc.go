@@ -12,6 +12,8 @@
 // the same changes. Therefore the package uses no clock, randomness, goroutine or map order, and no
 // I/O except to write and read snapshots. The only time is the one that a command carries.
 //
+// The Go API of this package has no compatibility promise.
+//
 // # Files
 //
 //	log entries              entry.go (encoding), entry_steps.go, level.go,
