@@ -117,7 +117,7 @@ func (g *reportIndex) add(r *Report) {
 		return
 	}
 	g.allWaits.ReplaceOrInsert(r)
-	if r.Kind == ReportRange { // its queue is in fileRanges
+	if r.Kind == ReportRange { // its queue is in byterange.File
 		at := rangeWaitAt{r.Ino, rangeWaitKey{r.Session, r.RangeID}}
 		g.rangeWaits[at] = append(g.rangeWaits[at], r)
 		slices.SortFunc(g.rangeWaits[at], func(a, b *Report) int { return a.compare(b.ReportKey) })
