@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	chosenTests = flag.Lookup("test.run").Value.String()
 	os.Args = append(os.Args, "-test.run=^TestOnMounts$") // the harness parses the flags again
-	harness.MainWithBinary(m, nil)
+	harness.Main(m, nil)
 }
 
 // enterRoot is a script that runs a command with a root directory like that of the machine, in

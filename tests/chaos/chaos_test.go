@@ -27,7 +27,7 @@ import (
 
 func TestMain(m *testing.M) {
 	harness.EnterPIDNamespace()
-	harness.MainWithBinary(m, map[string]harness.Program{"work": workProgram})
+	harness.Main(m, map[string]harness.Program{"work": workProgram})
 }
 
 const (

@@ -13,12 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/fusectl"
+	"github.com/lockfs/lockfs/tests/harness"
 )
 
 // TestAbort aborts one mount of a daemon. The daemon must report it and end with an exit code after
 // which examples/lockfs.service restarts it. The next daemon has all mounts.
 func TestAbort(t *testing.T) {
-	needFUSE(t)
+	harness.NeedMounts(t)
 	bin := publicBinary(t)
 	d := &daemon{dir: t.TempDir(), mounts: filepath.Join(bin, "mounts"), path: bin + ":" + os.Getenv("PATH")}
 	t.Cleanup(d.kill)

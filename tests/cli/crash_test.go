@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/harness"
 )
 
 // crashScript writes counters to one file for each of four writers. It notes each value after its
@@ -35,7 +37,7 @@ wait
 // the dead mount. Every value whose commit was confirmed must still exist, and tokens must always
 // have grown.
 func TestCrash(t *testing.T) {
-	needFUSE(t)
+	harness.NeedMounts(t)
 	rounds := 8
 	if testing.Short() {
 		rounds = 3

@@ -17,6 +17,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
+
+	"github.com/lockfs/lockfs/tests/harness"
 )
 
 // An httpClient sends HTTP requests to a daemon.
@@ -31,7 +33,7 @@ var httpAddress = regexp.MustCompile(`msg=HTTP address=(\S+)`)
 // startHTTP starts a daemon with --http on a free port.
 func startHTTP(t *testing.T, args ...string) (*daemon, *httpClient) {
 	t.Helper()
-	needFUSE(t)
+	harness.NeedMounts(t)
 	bin := publicBinary(t)
 	d := &daemon{dir: t.TempDir(), mounts: filepath.Join(bin, "mounts"), path: bin + ":" + os.Getenv("PATH")}
 	t.Cleanup(d.kill)

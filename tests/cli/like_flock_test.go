@@ -42,8 +42,9 @@ var scenarios = []scenario{
 	{"Ctrl-C ends a script of dash", [][2]string{{"dash -c '$L python3 counter.py 20; echo went on >>seen'\r", "working"}, {ctrlC, "cleaned up"}}, "command got 2"},
 	{"Ctrl-C ends a script of bash", [][2]string{{"bash -c '$L python3 counter.py 20; echo went on >>seen'\r", "working"}, {ctrlC, "cleaned up"}}, "command got 2"},
 	{"the shell kills the job", [][2]string{{"$L python3 counter.py 0 &\r", "working"}, {"kill %%\r", "cleaned up"}}, "command got 15"},
-	{"Ctrl-Z and fg", [][2]string{{"$L sh -c 'echo a\"\"sks; read l; echo $l >>seen'\r", "asks"}, {ctrlZ, "Stopped"}, {"", "prompt> "},
-		{"fg\r", ">>seen'"}, {"answer\r", "prompt> "}}, "answer"},
+	// A command that reads already can take a key before it stops, also under flock(1).
+	{"Ctrl-Z and fg", [][2]string{{"$L sh -c 'echo a\"\"sks; until [ -e go ]; do sleep 0.05; done; read l; echo $l >>seen'\r", "asks"},
+		{ctrlZ, "Stopped"}, {"", "prompt> "}, {": >go; fg\r", ">>seen'"}, {"answer\r", "prompt> "}}, "answer"},
 	{"Ctrl-Z and fg during the wait", [][2]string{{"exec 9<$FILE; flock 9; echo he''ld\r", "held"},
 		{"(exec 9<&-; echo wa''its; exec $L sh -c 'echo ran >>seen')\r", "waits"}, {ctrlZ, "Stopped"}, {"exec 9<&-; fg; echo code $? >>seen\r", ""}}, "ran code 0"},
 	{"the caller prompts after a kill", [][2]string{
@@ -57,6 +58,8 @@ var scenarios = []scenario{
 		{"one\r", "second"}, {"two\r", "prompt> "}}, "one two"},
 	{"no terminal, a signal to the group", detached("kill -HUP -- -$(<pid)"), "command got 1"},
 	{"no terminal, a signal to every process", detached("p=$(<pid); c=$(pgrep -P $p); kill $p $c $(pgrep -P $c)"), "command got 15"},
+	{"no terminal, a signal to every process, and the others are slow", detached("p=$(<pid); c=$(pgrep -P $p -x run-reaper); " +
+		"k=$(pgrep -P $p; [ -z $c ] || pgrep -P $c); kill -STOP $c 2>/dev/null; kill $p $k; sleep 0.3; kill -CONT $c 2>/dev/null"), "command got 15"},
 	{"a shell dies of the signal, and its child cleans up", [][2]string{{"$L sh -c 'python3 counter.py 0; echo went on >>seen' &\r", "working"},
 		{"kill %%\r", "cleaned up"}}, "command got 15"},
 	{"no terminal, input and exit code", [][2]string{{"echo text | setsid -w $L sh -c 'cat >>seen; exit 3'; echo code $? >>seen\r", ""}}, "text code 3"},

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/tests/harness"
 )
 
 // TestManual runs the console blocks of every page of the manual as a reader would type them, one
@@ -24,7 +26,7 @@ import (
 // does not mount the tree itself finds it mounted in all three views. A Python program of the page
 // that begins with a line such as "# job.py" is there as a file of that name.
 func TestManual(t *testing.T) {
-	needFUSE(t)
+	harness.NeedMounts(t)
 	pages := manualPages(t, "../..")
 	if len(pages) < 5 {
 		t.Fatalf("only %d pages with console blocks", len(pages))

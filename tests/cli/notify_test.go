@@ -9,12 +9,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/harness"
 )
 
 // TestNotify checks that the daemon notifies systemd when the mounts answer, when another process
 // takes over, and when it ends.
 func TestNotify(t *testing.T) {
-	needFUSE(t)
+	harness.NeedMounts(t)
 	bin := publicBinary(t)
 	socket := filepath.Join(bin, "notify")
 	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockfs/lockfs/tests/harness"
 	"github.com/lockfs/lockfs/tests/released"
 )
 
@@ -63,7 +64,7 @@ func correctedCheckout(t *testing.T, v released.Version, pattern string) string 
 // TestReleasedManuals is TestManual for the manual of each release, with the present program. A
 // page that several versions share runs once.
 func TestReleasedManuals(t *testing.T) {
-	needFUSE(t)
+	harness.NeedMounts(t)
 	seen := map[string]bool{}
 	for _, p := range manualPages(t, "../..") {
 		seen[fmt.Sprint(p)] = true
@@ -79,7 +80,7 @@ func TestReleasedManuals(t *testing.T) {
 }
 
 func TestReleasedExamples(t *testing.T) {
-	needFUSE(t)
+	harness.NeedMounts(t)
 	for _, v := range released.All {
 		t.Run(v.Name, func(t *testing.T) {
 			t.Parallel()

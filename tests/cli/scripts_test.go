@@ -19,6 +19,7 @@ import (
 func TestMain(m *testing.M) {
 	if strings.HasSuffix(os.Args[0], ".test") { // else this binary runs as lockfs
 		harness.EnterMountNamespace()
+		harness.UseLongSessions()
 	}
 	main := func() { os.Exit(cli.Main()) }
 	testscript.Main(m, map[string]func(){"lockfs": main, "mount.lockfs": main})
@@ -27,18 +28,10 @@ func TestMain(m *testing.M) {
 // scriptTimeout limits the duration of one script.
 const scriptTimeout = 5 * time.Minute
 
-// needFUSE skips a test if it cannot mount.
-func needFUSE(t *testing.T) {
-	t.Helper()
-	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
-		t.Skip("needs /dev/fuse and root")
-	}
-}
-
 // TestScripts runs testdata/*.txtar. `daemon start` mounts the views lock, posix and dlmfs at $M,
 // $P and $D; DATA is the data directory.
 func TestScripts(t *testing.T) {
-	needFUSE(t)
+	harness.NeedMounts(t)
 	bin := publicBinary(t)
 	hosts, err := filepath.Abs("testdata/hosts.sh") // for scripts with several hosts
 	if err != nil {

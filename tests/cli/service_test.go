@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/harness"
 )
 
 // listenAsManager sets NOTIFY_SOCKET. The function returns the next message that has a prefix.
@@ -40,7 +42,7 @@ func listenAsManager(t *testing.T, dir string) (await func(prefix string) string
 // startService starts a daemon with a watchdog, whose settings are in the file that it returns.
 func startService(t *testing.T) (d *daemon, config string, await func(prefix string) string) {
 	t.Helper()
-	needFUSE(t)
+	harness.NeedMounts(t)
 	bin := publicBinary(t)
 	await = listenAsManager(t, bin)
 	t.Setenv("WATCHDOG_USEC", "3600000000")
@@ -142,7 +144,7 @@ func TestStopDuringReloadDrains(t *testing.T) {
 
 // TestServiceRefusesAMountThatNobodySees starts the daemon as systemd does with PrivateTmp.
 func TestServiceRefusesAMountThatNobodySees(t *testing.T) {
-	needFUSE(t)
+	harness.NeedMounts(t)
 	bin := publicBinary(t)
 	listenAsManager(t, bin)
 	d := &daemon{dir: t.TempDir(), mounts: bin, path: bin + ":" + os.Getenv("PATH")}

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/tests/harness"
 )
 
 // A terminal is a pseudo-terminal with a program that runs in it.
@@ -114,7 +116,7 @@ func (w *terminal) awaitText(want string) {
 // lock.
 func promptWithLock(t *testing.T) (w *terminal, lock string, d *daemon) {
 	t.Helper()
-	needFUSE(t)
+	harness.NeedMounts(t)
 	bin := publicBinary(t)
 	d = &daemon{dir: t.TempDir(), mounts: filepath.Join(bin, "mounts"), path: bin + ":" + os.Getenv("PATH")}
 	t.Cleanup(d.kill)

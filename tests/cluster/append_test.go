@@ -22,7 +22,7 @@ import (
 // By every system call each holder finds what the last one has written, and no record is lost.
 func TestHolderSeesTheWholeFile(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix"}})
+	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}})
 	for _, view := range []string{"posix", "lock"} {
 		t.Run(view, func(t *testing.T) {
 			dir := "whole-" + view

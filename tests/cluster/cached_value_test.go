@@ -19,7 +19,7 @@ import (
 // the cached one must not pass for the present one.
 func TestCachedValueIsNotOld(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, TTL: long})
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2})
 	c.Hosts[0].MustRunScript(t, `echo 0 > $M/number`)
 	harness.WaitUntil(t, limit, "the number is on the other host", func() (string, bool) {
 		r := c.Hosts[1].RunScript(t, `cat $M/number`, 0)

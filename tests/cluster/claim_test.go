@@ -18,7 +18,7 @@ import (
 // workers do. One must succeed, and be able to go on with the new name. Host c has --linearizable.
 func TestOnlyOneHostClaimsAJob(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
+	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
 		return []string{fmt.Sprintf("--linearizable=%t", host == 2)}
 	}})
 	c.Hosts[0].MustRunScript(t, "mkdir $M/todo $M/doing")

@@ -22,7 +22,7 @@ func TestDeadlocks(t *testing.T) {
 	}
 	// how long each host waits for another thread or process to release a lock
 	deadlockWait := []string{"10s", "1s", "0"}
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
+	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
 		return []string{"--deadlock-wait", deadlockWait[host]}
 	}})
 	found := 0

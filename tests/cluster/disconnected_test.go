@@ -168,7 +168,7 @@ func TestHostWithoutEntriesLosesItsLease(t *testing.T) {
 // once the session of the host has ended.
 func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Network: true})
+	c := harness.StartCluster(t, harness.ClusterOptions{Network: true})
 	cut := c.OtherHosts(c.Leader())[0]
 	others := c.OtherHosts(cut)
 	away, a, b := actor.Start(t, c.Hosts[cut].LockMount), actor.Start(t, c.Hosts[others[0]].LockMount), actor.Start(t, c.Hosts[others[1]].LockMount)

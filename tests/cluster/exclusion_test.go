@@ -16,7 +16,7 @@ import (
 // descriptors, values, byte ranges, dlmfs and slots.
 func TestExclusion(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix", "dlmfs"}})
+	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix", "dlmfs"}})
 	a, b := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)
 
 	a.MustRun(`exec 9<>$M/a`)
@@ -178,7 +178,7 @@ func testSlots(t *testing.T, c *harness.Cluster) {
 // does that gets it from a client.
 func TestSequencerIsValidAtOnce(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
+	c := harness.StartCluster(t, harness.ClusterOptions{})
 	r := c.Hosts[0].RunScript(t, fmt.Sprintf(`for i in 1 2 3 4 5 6 7 8; do
 	exec 9<>$M/a
 	s=$(cat $M/a@sequencer)

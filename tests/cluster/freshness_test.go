@@ -18,7 +18,7 @@ import (
 // way that promises the newest state. Host c has --linearizable, also after a take-over.
 func TestNamesOfAnotherHost(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
+	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
 		return []string{fmt.Sprintf("--linearizable=%t", host == 2)}
 	}})
 	if !c.Hosts[2].TryTakeOver() {
@@ -146,7 +146,7 @@ func namesAfterProgram(args []string) int {
 // Only renewals and cached locks may make entries meanwhile.
 func TestSureReadsWriteNothing(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 3, TTL: 4 * long, Args: func(int, string) []string {
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 3, Args: func(int, string) []string {
 		return []string{"--spares", "0", "--linearizable"}
 	}})
 	c.Hosts[0].MustRunScript(t, `mkdir -p $M/a/b && echo value >$M/a/b/c`)

@@ -74,7 +74,7 @@ func lockBoth(ctx context.Context, first, second string) error {
 // taken over. All hosts observe the leaders. A candidate that gives up leaves no request behind.
 func TestGoClientsElectLeader(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
+	c := harness.StartCluster(t, harness.ClusterOptions{})
 	path := func(host int) string { return c.Hosts[host].LockMount + "/leader" }
 	candidate := func(host int) *clientproc.Process {
 		return clientproc.Start(t, "go-client", "campaign", path(host), harness.HostName(host))
@@ -133,7 +133,7 @@ func TestGoClientsElectLeader(t *testing.T) {
 // and the other one its lock.
 func TestGoClientGetsDeadlock(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, TTL: long, Args: func(int, string) []string { return []string{"--deadlock-wait", "1s"} }})
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Args: func(int, string) []string { return []string{"--deadlock-wait", "1s"} }})
 	a := clientproc.Start(t, "go-client", "both", c.Hosts[0].LockMount+"/a", c.Hosts[0].LockMount+"/b")
 	b := clientproc.Start(t, "go-client", "both", c.Hosts[1].LockMount+"/b", c.Hosts[1].LockMount+"/a")
 	for _, p := range []*clientproc.Process{a, b} {

@@ -20,7 +20,7 @@ import (
 // TestInotify checks that inotify(7) on one host reports the changes that other hosts make.
 func TestInotify(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix"}})
+	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}})
 	t.Run("events", func(t *testing.T) { testEventKinds(t, c) })
 	t.Run("disk", func(t *testing.T) { testEventsAsOnDisk(t, c) })
 	t.Run("self", func(t *testing.T) { testEventsOfWatchedFile(t, c) })

@@ -19,7 +19,7 @@ import (
 func TestLeaderKilled(t *testing.T) {
 	t.Parallel()
 	const clients = 8
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
+	c := harness.StartCluster(t, harness.ClusterOptions{})
 	counter := func(i int) string { return fmt.Sprint("n", i%4) }
 	var history counterHistory
 	for round := range harness.Rounds(1) {
@@ -61,7 +61,7 @@ func TestLeaderKilled(t *testing.T) {
 // granted each time: no cohort, cache or queue delays it for ever.
 func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 3, TTL: long})
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 3})
 	t.Run("roles", func(t *testing.T) {
 		roles := map[string]int{}
 		for i := range c.Hosts {

@@ -19,7 +19,7 @@ import (
 func TestMain(m *testing.M) {
 	// TestDaemonRestarts needs to see all processes that use its mounts
 	harness.EnterMountNamespace()
-	harness.MainWithBinary(m, map[string]harness.Program{
+	harness.Main(m, map[string]harness.Program{
 		"actor":            actor.Program,
 		"append":           appendProgram,
 		"change-files":     changeFilesProgram,
@@ -44,7 +44,6 @@ func TestMain(m *testing.M) {
 
 const (
 	ttl   = 4 * time.Second // time to live of sessions whose end a test waits for
-	long  = 8 * time.Second // time to live of sessions that must not end, also on a busy machine
 	limit = 3 * time.Minute // for every single wait
 )
 

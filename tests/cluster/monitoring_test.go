@@ -15,7 +15,7 @@ import (
 func startClusterWithHTTP(t *testing.T, views ...string) (c *harness.Cluster, addresses []string) {
 	t.Helper()
 	addresses = make([]string, 3)
-	c = harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: views, Args: func(host int, address string) []string {
+	c = harness.StartCluster(t, harness.ClusterOptions{Views: views, Args: func(host int, address string) []string {
 		addresses[host] = address + ":7422"
 		return []string{"--http", addresses[host]}
 	}})

@@ -115,7 +115,7 @@ func stripVariableFields(line string) string { return variableFields.ReplaceAllS
 // same notices in the same order.
 func TestEvents(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Args: func(int, string) []string {
+	c := harness.StartCluster(t, harness.ClusterOptions{Args: func(int, string) []string {
 		// an actor has idle threads, each of which could release its lock
 		return []string{"--deadlock-wait", "200ms"}
 	}})

@@ -18,7 +18,7 @@ import (
 // it, by each way to wait for events.
 func TestPoll(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "dlmfs"}})
+	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "dlmfs"}})
 	startActor := func(host int, view string) *actor.Actor {
 		if view == "dlmfs" {
 			return actor.Start(t, c.Hosts[host].DlmfsMount)

@@ -70,7 +70,7 @@ func TestQuorumLost(t *testing.T) {
 // clients of the other hosts count. They get no error, and no step is lost.
 func TestRollingRestart(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
+	c := harness.StartCluster(t, harness.ClusterOptions{})
 	var history counterHistory
 	for host, d := range c.Hosts {
 		var running []*clientproc.Process
@@ -115,7 +115,7 @@ func TestRollingRestart(t *testing.T) {
 // the same.
 func TestStoppedOneByOne(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
+	c := harness.StartCluster(t, harness.ClusterOptions{})
 	for i, d := range c.Hosts {
 		d.MustRunScript(t, fmt.Sprintf("for i in 1 2 3; do echo kept > $M/%d$i || exit; done", i))
 	}

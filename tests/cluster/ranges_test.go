@@ -12,7 +12,7 @@ import (
 // granted it.
 func TestRangeLocksAreVisibleAtOnce(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Views: []string{"lock", "posix"}})
+	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}})
 	var actors []*actor.Actor
 	for _, d := range c.Hosts {
 		actors = append(actors, actor.Start(t, d.PosixMount))

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/lockfs/lockfs/tests/actor"
 	"github.com/lockfs/lockfs/tests/clientproc"
@@ -37,7 +38,7 @@ func findInnerRelay(t *testing.T, c *harness.Cluster) (relay, follower int) {
 // the client of a killed host gets an error.
 func TestLeaderKilledAndRelaysFail(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 10, Voters: 3, TTL: 4 * long, Args: func(int, string) []string { return relayFlags }})
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 10, Voters: 3, Args: func(int, string) []string { return relayFlags }})
 	counter := func(host int) string { return fmt.Sprint("n", host%3) }
 	var history counterHistory
 	running := make([]*clientproc.Process, len(c.Hosts))
@@ -89,7 +90,7 @@ func TestRelayedHostKeepsLockUntilItIsCutOff(t *testing.T) {
 	key := filepath.Join(dir, "gossip.key")
 	runProgram(t, "cert", "ca", "--dir", dir)
 	runProgram(t, "keygen", key)
-	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 1, TTL: long, Network: true, Args: func(host int, address string) []string {
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 1, Network: true, Args: func(host int, address string) []string {
 		return slices.Concat(relayFlags, certify(t, dir, harness.HostName(host), address), []string{"--gossip-key-file", key})
 	}})
 	relay, host := findInnerRelay(t, c)
@@ -101,7 +102,7 @@ func TestRelayedHostKeepsLockUntilItIsCutOff(t *testing.T) {
 	holder.MustReturn("ok", "open f rdwr,creat a")
 	firstEnd := earliestLeaseEnd(t, d)
 	harness.WaitUntil(t, limit, "the lease is extended", func() (string, bool) {
-		return "", earliestLeaseEnd(t, d).After(firstEnd.Add(long / 10))
+		return "", earliestLeaseEnd(t, d).After(firstEnd.Add(time.Second))
 	})
 	c.Network.CutLink(host)
 	leaseEnd := earliestLeaseEnd(t, d)

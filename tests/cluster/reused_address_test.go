@@ -25,7 +25,7 @@ func TestHostComesBackAtTheLeadersAddress(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Args: func(int, string) []string { return key("old") }})
+	c := harness.StartCluster(t, harness.ClusterOptions{Args: func(int, string) []string { return key("old") }})
 	first := c.Leader()
 	voter, away, next := c.Hosts[first], c.Hosts[c.OtherHosts(first)[0]], c.Hosts[c.OtherHosts(first)[1]]
 	before := voter.Status()["term"]

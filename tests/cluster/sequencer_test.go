@@ -32,7 +32,7 @@ func mustAnswerCheck(t *testing.T, d *harness.Daemon, sequencer string, want int
 // host confirms it, whether the lock is free then or held again.
 func TestSequencerOfReleasedLockIsRefused(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
+	c := harness.StartCluster(t, harness.ClusterOptions{})
 	mounts := c.Hosts[0].LockMount + " " + c.Hosts[1].LockMount + " " + c.Hosts[2].LockMount
 	if r := c.Hosts[0].RunScript(t, fmt.Sprintf("$C sequencers %d %s", harness.Rounds(30), mounts), limit); r.Code != 0 {
 		t.Errorf("%s", r.Out)

@@ -11,7 +11,7 @@ import (
 // them all the same: from the log, or in a snapshot if the log has been truncated.
 func TestSlowLink(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long, Network: true})
+	c := harness.StartCluster(t, harness.ClusterOptions{Network: true})
 	leader := c.Leader()
 	slow := c.OtherHosts(leader)[0]
 	writer, reader := c.Hosts[leader], c.Hosts[slow]

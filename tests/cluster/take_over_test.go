@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"testing"
-	"time"
 
 	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/harness"
@@ -13,7 +12,7 @@ import (
 func TestTakenOverUnderLoadOfOtherHosts(t *testing.T) {
 	t.Parallel()
 	// a quarter of it limits a take-over
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: time.Minute})
+	c := harness.StartCluster(t, harness.ClusterOptions{})
 	var clients []*clientproc.Process
 	for _, d := range c.Hosts {
 		clients = append(clients, clientproc.Start(t, "count", d.LockMount, "counter"))

@@ -21,7 +21,7 @@ func manyNames() int { return harness.Rounds(200) }
 // TestTreeIsVisible creates names on one host and looks for them on another.
 func TestTreeIsVisible(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
+	c := harness.StartCluster(t, harness.ClusterOptions{})
 	t.Run("barrier", func(t *testing.T) { testNamesVisibleAfterBarrier(t, c) })
 	t.Run("delay", func(t *testing.T) { testVisibilityDelay(t, c) })
 }
@@ -29,7 +29,7 @@ func TestTreeIsVisible(t *testing.T) {
 // TestTreeCreateAtOnce creates the same names on three hosts at once.
 func TestTreeCreateAtOnce(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
+	c := harness.StartCluster(t, harness.ClusterOptions{})
 	t.Run("shared", func(t *testing.T) { testConcurrentCreate(t, c, manyNames()) })
 	t.Run("exclusive", func(t *testing.T) { testConcurrentExclusiveCreate(t, c, manyNames()) })
 }
@@ -38,7 +38,7 @@ func TestTreeCreateAtOnce(t *testing.T) {
 // names of the last one and creates them again.
 func TestTreeRandomChanges(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{TTL: long})
+	c := harness.StartCluster(t, harness.ClusterOptions{})
 	for round := range harness.Rounds(1) {
 		t.Run(fmt.Sprint("round ", round), func(t *testing.T) { testRandomNameChanges(t, c, uint64(round), manyNames()) })
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.MainWithBinary(m, map[string]harness.Program{"actor": actor.Program})
+	harness.Main(m, map[string]harness.Program{"actor": actor.Program})
 }
 
 // TestPlays runs each play on a mount of its own. They describe the behaviour of the kernel's

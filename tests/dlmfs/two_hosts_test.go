@@ -17,7 +17,7 @@ const limit = 3 * time.Minute
 // startHosts starts two hosts with the views dlmfs and lock.
 func startHosts(t *testing.T) (a, b *harness.Daemon) {
 	t.Helper()
-	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, TTL: 10 * time.Second, Views: []string{"dlmfs", "lock"}})
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Views: []string{"dlmfs", "lock"}})
 	return c.Hosts[0], c.Hosts[1]
 }
 

@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) {
 	harness.EnterPIDNamespace()
-	harness.MainWithBinary(m, nil)
+	harness.Main(m, nil)
 }
 
 // functions are those of the shells of these tests.

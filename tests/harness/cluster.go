@@ -2,7 +2,6 @@ package harness
 
 import (
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -25,7 +24,7 @@ type Cluster struct {
 type ClusterOptions struct {
 	Hosts   int           // number of hosts; 0: three
 	Voters  int           // wanted number of voters; 0: all hosts, up to the daemon's default
-	TTL     time.Duration // time to live of the sessions; 0: 3 s, and more on an emulated machine
+	TTL     time.Duration // time to live of the sessions; 0: LongTTL
 	Network bool          // each host has a network namespace, whose link can be cut
 	Views   []string      // default: lock
 	// host a gets --join like the others, so that no host creates a cluster before `lockfs init`
@@ -42,17 +41,18 @@ func HostName(host int) string { return string(rune('a' + host)) }
 // daemons are killed.
 func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 	t.Helper()
+	NeedMounts(t)
 	if o.Hosts == 0 {
 		o.Hosts = 3
 	}
 	if o.TTL == 0 {
-		o.TTL = min(3*time.Second*timeScale, 20*time.Second)
+		o.TTL = LongTTL
 	}
 	if o.Views == nil {
 		o.Views = []string{"lock"}
 	}
 	c := &Cluster{t: t, options: o}
-	if _, err := os.Stat("/dev/fuse"); err == nil && os.Geteuid() == 0 && o.Network {
+	if o.Network {
 		c.Network = NewNetwork(t, o.Hosts)
 	}
 	loopback := loopaddr.ReserveNet()

@@ -30,11 +30,12 @@ type Daemon struct {
 	mounts  []string // VIEW:DIR
 
 	// Only for a daemon that is this test binary, see StartHosts.
-	otherHosts  []*Daemon // the other hosts of the same process
-	hostNumber  int       // of this host in its process, from 1
-	sessionTTL  time.Duration
-	stdin       io.Writer     // takes commands
-	commandDone chan struct{} // receives a token for each command that was carried out
+	isTestBinary bool
+	otherHosts   []*Daemon // the other hosts of the same process
+	hostNumber   int       // of this host in its process, from 1
+	sessionTTL   time.Duration
+	stdin        io.Writer     // takes commands
+	commandDone  chan struct{} // receives a token for each command that was carried out
 
 	cmd         *exec.Cmd
 	log         *logBuffer
@@ -69,12 +70,18 @@ func Start(t testing.TB, views ...string) *Daemon {
 	return d
 }
 
-// Prepare creates the directories of a daemon but does not start it.
-func Prepare(t testing.TB, o Options) *Daemon {
+// NeedMounts skips a test that cannot mount.
+func NeedMounts(t testing.TB) {
 	t.Helper()
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
 		t.Skip("needs /dev/fuse and root")
 	}
+}
+
+// Prepare creates the directories of a daemon but does not start it.
+func Prepare(t testing.TB, o Options) *Daemon {
+	t.Helper()
+	NeedMounts(t)
 	dir, err := os.MkdirTemp("", "lockfs-test")
 	if err != nil {
 		t.Fatal(err)
@@ -178,8 +185,8 @@ func (d *Daemon) MustRefuse(args ...string) Result {
 // startProcess starts the daemon's process. The channel receives a token when the process is ready.
 func (d *Daemon) startProcess(args []string) (ready <-chan struct{}) {
 	d.t.Helper()
-	if binary := cmp.Or(d.options.Program, Binary()); binary != "" {
-		all := slices.Concat(d.options.CommandPrefix, []string{binary, "mount", "--data-dir", d.options.Data, "--bind", d.options.Bind},
+	if !d.isTestBinary {
+		all := slices.Concat(d.options.CommandPrefix, []string{cmp.Or(d.options.Program, Binary()), "mount", "--data-dir", d.options.Data, "--bind", d.options.Bind},
 			d.options.Args, args, d.mounts)
 		d.cmd = exec.Command(all[0], all[1:]...)
 	} else {

@@ -11,9 +11,8 @@
 //
 // There are two kinds of daemon:
 //
-//   - the lockfs program, in a package whose TestMain calls [MainWithBinary] or with
-//     LOCKFS_TEST_BINARY set;
-//   - otherwise this test binary, started again. It serves one or several hosts over a log in
+//   - the lockfs program, which [Main] builds unless LOCKFS_TEST_BINARY names one;
+//   - this test binary, started again by [StartHosts]. It serves one or several hosts over a log in
 //     memory, which a test can disconnect.
 //
 // Where to start reading: [Start] starts one daemon, [Daemon.Shell] a shell, and [Pending] is a

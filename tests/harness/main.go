@@ -15,8 +15,7 @@ import (
 // binaryEnv names the lockfs program to test.
 const binaryEnv = "LOCKFS_TEST_BINARY"
 
-// Binary returns the path of the lockfs program under test, see MainWithBinary. It is empty if the
-// test binary serves the mounts itself.
+// Binary returns the path of the lockfs program under test, see Main.
 func Binary() string { return os.Getenv(binaryEnv) }
 
 // Program is the main function of a client process. It returns the exit code.
@@ -24,7 +23,8 @@ type Program func(args []string) int
 
 // Main is the body of a package's TestMain. It runs the tests, except in two kinds of child
 // process: a daemon serves its mounts, and a client runs one of the programs. A shell starts a
-// client with "$C NAME ARGUMENT…".
+// client with "$C NAME ARGUMENT…". Main builds the lockfs program first, unless LOCKFS_TEST_BINARY
+// names one.
 func Main(m *testing.M, programs map[string]Program) {
 	if mounts := os.Getenv(mountsEnv); mounts != "" {
 		os.Exit(runDaemon(strings.Split(mounts, ";")))
@@ -41,14 +41,9 @@ func Main(m *testing.M, programs map[string]Program) {
 	if signal.Ignored(syscall.SIGINT) {
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGINT)
 	}
-	os.Exit(runTests(m))
-}
-
-// MainWithBinary is Main for tests of the lockfs program. It builds the program first, unless
-// LOCKFS_TEST_BINARY names one.
-func MainWithBinary(m *testing.M, programs map[string]Program) {
-	if isClient() || Binary() != "" {
-		Main(m, programs)
+	UseLongSessions()
+	if Binary() != "" {
+		os.Exit(runTests(m))
 	}
 	dir, err := os.MkdirTemp("", "lockfs-built")
 	if err != nil {

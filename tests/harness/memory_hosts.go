@@ -18,13 +18,10 @@ func StartShort(t testing.TB, ttl time.Duration, views ...string) *Daemon {
 // nothing from the host for ttl.
 func StartHosts(t testing.TB, n int, ttl time.Duration, views ...string) []*Daemon {
 	t.Helper()
-	if Binary() != "" {
-		t.Skip("needs a log that can be disconnected, which the lockfs program has not")
-	}
 	d := Prepare(t, Options{Views: views})
-	d.sessionTTL = ttl
+	d.isTestBinary, d.sessionTTL = true, ttl
 	for i := 2; i <= n; i++ {
-		p := &Daemon{Dir: d.Dir, t: t, options: d.options, hostNumber: i, log: d.log}
+		p := &Daemon{Dir: d.Dir, t: t, options: d.options, isTestBinary: true, hostNumber: i, log: d.log}
 		p.makeMountPoints(fmt.Sprint(i))
 		d.otherHosts = append(d.otherHosts, p)
 	}
@@ -78,7 +75,7 @@ func (d *Daemon) BeginTakeOver() {
 // TakeOver replaces the host and its mounts by others, as the start of another version of the
 // program does. Programs go on.
 func (d *Daemon) TakeOver() {
-	if Binary() != "" {
+	if !d.isTestBinary {
 		d.takeOverProgram()
 		return
 	}

@@ -17,11 +17,21 @@ var (
 	clusterTime = 3 * time.Minute * timeScale
 )
 
+// LongTTL is the time to live of a session that must not end, also on a busy machine.
+const LongTTL = time.Minute
+
+// UseLongSessions makes LongTTL the default of the daemons that this process starts.
+func UseLongSessions() {
+	if err := os.Setenv("LOCKFS_SESSION_TTL", LongTTL.String()); err != nil {
+		exitWith(err)
+	}
+}
+
 // soonTime is shorter than the sessions of the tests that use it: a command that ends within it did
 // not wait for the end of a session.
-var soonTime = 8 * time.Second * timeScale
+var soonTime = 20 * time.Second * timeScale
 
-// timeScale multiplies the limits. LOCKFS_TEST_PATIENCE sets it on emulated machines, which are
+// timeScale multiplies the limits of this file. LOCKFS_TEST_PATIENCE sets it on emulated machines, which are
 // many times slower.
 var timeScale = func() time.Duration {
 	n, _ := strconv.Atoi(os.Getenv("LOCKFS_TEST_PATIENCE")) // 0 if it is not set

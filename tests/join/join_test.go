@@ -15,16 +15,14 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-func TestMain(m *testing.M) { harness.MainWithBinary(m, nil) }
+func TestMain(m *testing.M) { harness.Main(m, nil) }
 
 // scriptTime ends a script that would never end by itself.
 const scriptTime = 10 * time.Minute
 
 // TestScripts runs each script of testdata in namespaces of its own, after machines.bash.
 func TestScripts(t *testing.T) {
-	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
-		t.Skip("needs root and /dev/fuse")
-	}
+	harness.NeedMounts(t)
 	scripts, err := filepath.Glob("testdata/*.sh")
 	if err != nil || len(scripts) == 0 {
 		t.Fatalf("scripts %v, %v", scripts, err)

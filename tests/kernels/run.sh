@@ -77,15 +77,8 @@ prepare_tests() {
 		mkdir "$to/tests/$p" && go test -c -o "$to/tests/$p/run" "./tests/$p" || return 1
 		[ ! -d "tests/$p/testdata" ] || cp -r "tests/$p/testdata" "$to/tests/$p" || return 1
 	done
-	own_daemon >"$to/tests/own-daemon"
 	printf 'RUN=%q\n' "${RUN:-}" >"$to/tests/settings"
 	install -m 755 tests/kernels/init "$to/init"
-}
-
-# own_daemon prints the tests that need the daemon in the test binary itself. tests/all.sh finds
-# them in the same way.
-own_daemon() {
-	awk '/^func / {name = $2; sub(/\(.*/, "", name)} /harness\.Start(Hosts|Short)\(/ {print name}' tests/mount/*_test.go | sort -u
 }
 
 # archive writes a directory as a cpio archive, which the kernel unpacks as its first file system.

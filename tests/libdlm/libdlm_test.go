@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-func TestMain(m *testing.M) { harness.MainWithBinary(m, nil) }
+func TestMain(m *testing.M) { harness.Main(m, nil) }
 
 const limit = 3 * time.Minute // for a single command
 
@@ -99,7 +99,6 @@ func testCalls(t *testing.T, dir string) {
 // calls on all three.
 func testThreeHosts(t *testing.T, dir string) {
 	c := harness.StartCluster(t, harness.ClusterOptions{
-		TTL:  10 * time.Second,
 		Args: func(int, string) []string { return []string{"--deadlock-wait", "200ms"} },
 	})
 	var shells []*harness.Shell

@@ -3,14 +3,13 @@ package libdlm
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
 // testPersistentLocks runs the program volume on three hosts, one run after the other.
 func testPersistentLocks(t *testing.T, dir string) {
-	cluster := harness.StartCluster(t, harness.ClusterOptions{TTL: 10 * time.Second})
+	cluster := harness.StartCluster(t, harness.ClusterOptions{})
 	a, b, c := cluster.Hosts[0], cluster.Hosts[1], cluster.Hosts[2]
 	volume := func(d *harness.Daemon, steps string) string {
 		t.Helper()

@@ -15,7 +15,7 @@ import (
 
 func TestMain(m *testing.M) {
 	harness.EnterMountNamespace()
-	harness.MainWithBinary(m, map[string]harness.Program{"take": takeProgram, "flood": floodProgram, "crowd": crowdProgram, "latency": latencyProgram})
+	harness.Main(m, map[string]harness.Program{"take": takeProgram, "flood": floodProgram, "crowd": crowdProgram, "latency": latencyProgram})
 }
 
 // Two ordinary users.

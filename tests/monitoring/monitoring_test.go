@@ -19,7 +19,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-func TestMain(m *testing.M) { harness.MainWithBinary(m, nil) }
+func TestMain(m *testing.M) { harness.Main(m, nil) }
 
 const examples = "../../examples/monitoring"
 

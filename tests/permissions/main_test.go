@@ -20,7 +20,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.MainWithBinary(m, map[string]harness.Program{"table": tableProgram})
+	harness.Main(m, map[string]harness.Program{"table": tableProgram})
 }
 
 // The users of the test. Each has the group with the same number.

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	if err != nil {
 		panic(err)
 	}
-	harness.MainWithBinary(m, map[string]harness.Program{
+	harness.Main(m, map[string]harness.Program{
 		"actor":           actor.Program,
 		"compare-calls":   compareCallsProgram,
 		"concurrent-task": concurrentTaskProgram,

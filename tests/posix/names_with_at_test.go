@@ -3,14 +3,13 @@ package posix
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
 // startHosts starts three hosts, each with the views posix and lock.
 func startHosts(t *testing.T) []*harness.Daemon {
-	return harness.StartCluster(t, harness.ClusterOptions{TTL: 8 * time.Second, Views: []string{"posix", "lock"}}).Hosts
+	return harness.StartCluster(t, harness.ClusterOptions{Views: []string{"posix", "lock"}}).Hosts
 }
 
 // TestNamesWithAt creates files with names such as site@nl, as git branches have them. In the view

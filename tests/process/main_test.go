@@ -10,5 +10,5 @@ import (
 
 func TestMain(m *testing.M) {
 	harness.EnterMountNamespace()
-	harness.MainWithBinary(m, nil)
+	harness.Main(m, nil)
 }

@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) {
 	harness.EnterMountNamespace()
-	harness.MainWithBinary(m, map[string]harness.Program{"actor": actor.Program, "changes": changesProgram, "change-names": changeNamesProgram})
+	harness.Main(m, map[string]harness.Program{"actor": actor.Program, "changes": changesProgram, "change-names": changeNamesProgram})
 }
 
 const (

@@ -57,12 +57,12 @@ func (v Version) BuildMain(t testing.TB, files []string, edits ...Edit) string {
 }
 
 // Checkout writes the files of the release that match the patterns of git to a new directory, and
-// returns it.
+// returns it. It skips the test in a checkout without that history.
 func (v Version) Checkout(t testing.TB, patterns ...string) string {
 	t.Helper()
 	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), t.TempDir()
 	if out, err := run(top, "git", "cat-file", "-e", v.commit+"^{commit}"); err != nil {
-		t.Fatalf("the released version, commit %.7s, is not in the history of this checkout, so the present version cannot be compared "+
+		t.Skipf("the released version, commit %.7s, is not in the history of this checkout, so the present version cannot be compared "+
 			"with it; get the whole history with git fetch --unshallow (%s)", v.commit, out)
 	}
 	archive := filepath.Join(dir, "released.tar")
@@ -86,12 +86,16 @@ func (e Edit) apply(t testing.TB, dir string) {
 	}
 }
 
-// BuildFaulty builds the present program with a fault that the edit plants, and returns its path.
-func BuildFaulty(t testing.TB, e Edit) string {
+// BuildFaulty builds the present program with a planted fault, and returns its path. Its state
+// machine panics with "planted" when it has made a node with the name "fatal".
+func BuildFaulty(t testing.TB) string {
 	t.Helper()
 	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), t.TempDir()
 	mustRun(t, top, "cp", "-r", "cluster", "cmd", "fs", "lockd", "go.mod", "go.sum", dir)
-	e.apply(t, dir)
+	Edit{
+		File: "lockd/state/apply.go", Old: "s.makeNode(op.Make, done)",
+		New: `s.makeNode(op.Make, done); if string(op.Make.Name) == "fatal" { panic("planted") }`,
+	}.apply(t, dir)
 	return build(t, dir, "./cmd/lockfs")
 }
 

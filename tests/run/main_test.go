@@ -18,7 +18,7 @@ import (
 
 func TestMain(m *testing.M) {
 	harness.EnterPIDNamespace()
-	harness.MainWithBinary(m, map[string]harness.Program{"holder": holderProgram})
+	harness.Main(m, map[string]harness.Program{"holder": holderProgram})
 }
 
 // prelude has what the scripts share. They run in a directory of the test.

@@ -48,10 +48,7 @@ func TestDirectoryThatCrashedTheLastVersionOpens(t *testing.T) {
 // each start, and save the state before it. The mended program must go on with all entries.
 func TestEntryThatCrashesLeavesAWayOut(t *testing.T) {
 	t.Parallel()
-	faulty := released.BuildFaulty(t, released.Edit{
-		File: "lockd/state/apply.go", Old: "s.makeNode(op.Make, done)",
-		New: `s.makeNode(op.Make, done); if string(op.Make.Name) == "fatal" { panic("planted") }`,
-	})
+	faulty := released.BuildFaulty(t)
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: faulty})
 	d.Start()
 	d.MustRunScript(t, "echo kept >$M/before; ! mkdir $M/fatal")

@@ -17,7 +17,7 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-func TestMain(m *testing.M) { harness.MainWithBinary(m, nil) }
+func TestMain(m *testing.M) { harness.Main(m, nil) }
 
 // exitTime is the limit for a daemon to exit. Its processes release their locks at once.
 const exitTime = time.Minute

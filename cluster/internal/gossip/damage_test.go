@@ -159,6 +159,9 @@ func TestDamagedMessagesCostOnlyThemselves(t *testing.T) {
 			if err := b.UpdateSelf(Member{ID: "b", Cluster: "x", Name: "two"}); err != nil {
 				t.Fatal(err)
 			}
+			if err := b.join(a.Addr()); err != nil {
+				t.Fatal(err)
+			}
 			packets, streams := tap.sent()
 			if len(packets) < 2 || len(streams) < 2 {
 				t.Fatalf("only %d packets and %d messages on connections were recorded", len(packets), len(streams))

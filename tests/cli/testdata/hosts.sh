@@ -18,7 +18,7 @@ config() { # NAME ADDRESS [ADVERTISED]: NAME.toml, with TLS and a key for gossip
 		echo "gossip = '$2:$gossip'"
 		echo "join = ['127.0.13.1:$gossip', '127.0.13.2:$gossip', '127.0.13.3:$gossip']"
 		echo "data-dir = '$PWD/$1/data'"
-		echo "session-ttl = '8s'"
+		echo "session-ttl = '${ttl:-1m}'" # a script that waits for the end of a session sets ttl
 		echo "drain = '1s'"
 		[ ! -e keys/$1.pem ] || echo "tls-ca = '$PWD/keys/ca.pem'"
 		[ ! -e keys/$1.pem ] || echo "tls-cert = '$PWD/keys/$1.pem'"

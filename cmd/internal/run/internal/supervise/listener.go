@@ -2,6 +2,7 @@ package supervise
 
 import (
 	"os"
+	"os/signal"
 	"strconv"
 	"syscall"
 
@@ -55,6 +56,7 @@ func listen() {
 	const supervisor peer = 0
 	signals := make(chan os.Signal, 16)
 	notifyForwarded(signals)
+	signal.Notify(signals, probeSignal)
 	go supervisor.sendSignals(signals)
 	setProcessName(listenerName)
 	// Else it would count as able to release the locks that the caller has passed on.

@@ -63,6 +63,7 @@ type reaper struct {
 func (r *reaper) run() {
 	r.signals, r.childExits = make(chan os.Signal, 16), make(chan os.Signal, 1)
 	notifyForwarded(r.signals)
+	signal.Notify(r.signals, probeSignal)
 	signal.Notify(r.childExits, unix.SIGCHLD)
 	if err := r.start(); err != nil {
 		errno, _ := errors.AsType[syscall.Errno](err)

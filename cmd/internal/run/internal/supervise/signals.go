@@ -11,8 +11,15 @@ import (
 
 // A signal that is sent to run must reach the command exactly once. It may have got there by
 // itself: a service manager signals every process, and a terminal the whole process group. No
-// process can see that from the signal. So the supervisor waits a moment, to learn which other
-// processes of run have had it too.
+// process can see that from the signal. So the supervisor waits a moment, and then asks the other
+// processes of run whether they have had it too.
+
+// probeSignal is that question. A process reports it like any other signal, and so after those that
+// it got before, however busy the machine is.
+const probeSignal unix.Signal = 60
+
+// probeTime limits the wait for the answer of a process that is stopped.
+const probeTime = 2 * time.Second
 
 // forwardedSignals are the signals that run forwards to the command. The value is true for those
 // that go to its whole process group, as from a terminal.
@@ -52,9 +59,43 @@ type receipt struct {
 type signalFilter struct {
 	open []*receipt
 	due  chan *receipt // gets each one after its delay
+
+	probed   []*receipt // of the supervisor; they wait for the answers to a probe
+	isSilent [byListener + 1]bool
 }
 
+// probe asks the processes with these PIDs for their signals, unless it has done so for this
+// receipt before. A PID of 0 stands for none. It reports whether the receipt is due again later.
+func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
+	if i := slices.Index(f.probed, r); i >= 0 {
+		f.probed = slices.Delete(f.probed, i, i+1)
+		return false
+	}
+	if r.by != bySupervisor || !slices.Contains(f.open, r) {
+		return false
+	}
+	for by, pid := range map[receiver]int{byReaper: reaper, byListener: listener} {
+		if f.isSilent[by] = pid != 0; pid != 0 {
+			signalProcess(pid, probeSignal)
+		}
+	}
+	f.probed = append(f.probed, r)
+	time.AfterFunc(probeTime, func() { f.due <- r })
+	return true
+}
+
+// add notes that a process has had a signal.
 func (f *signalFilter) add(by receiver, sig unix.Signal) {
+	if sig == probeSignal {
+		if f.isSilent[by] = false; !slices.Contains(f.isSilent[:], true) {
+			go func(probed []*receipt) {
+				for _, r := range probed {
+					f.due <- r
+				}
+			}(slices.Clone(f.probed))
+		}
+		return
+	}
 	r := &receipt{by, sig}
 	f.open = append(f.open, r)
 	time.AfterFunc(receiverDelays[by], func() { f.due <- r })

@@ -147,6 +147,7 @@ func (s *supervisor) startReaper() error {
 func (s *supervisor) supervise() (isStarted bool, err error) {
 	messages := s.reaper.receive()
 	losses, lose := s.job.watchLoss()
+	listenerPID := s.listener.pid
 	var signals <-chan os.Signal
 	var blocked, killTime <-chan struct{}
 	for {
@@ -186,10 +187,12 @@ func (s *supervisor) supervise() (isStarted bool, err error) {
 			if isAlive {
 				s.filter.add(byListener, unix.Signal(m.number))
 			} else {
-				s.listener.messages = nil
+				s.listener.messages, listenerPID = nil, 0
 			}
 		case r := <-s.filter.due:
-			s.forward(r)
+			if !s.filter.probe(r, s.reaperPID, listenerPID) {
+				s.forward(r)
+			}
 		case <-blocked:
 			signalProcess(s.command, s.job.OnBlocking)
 		case l := <-losses:
