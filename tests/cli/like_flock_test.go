@@ -11,6 +11,7 @@ import (
 const signalCounter = `import signal, sys
 wanted = [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]
 signal.pthread_sigmask(signal.SIG_BLOCK, wanted)
+signal.signal(signal.SIGTERM, lambda *_: None)
 open("started", "w").close()
 print("working", flush=True)
 got = [signal.sigwait(wanted)]

@@ -136,7 +136,8 @@ func (c *Client) talk(conn *socket.Conn) error {
 	var answers atomic.Uint64
 	helpers.Go(func() { c.sendCalls(ctx, conn) })
 	helpers.Go(func() {
-		c.awaitSilence(ctx, conn.PeerPID(), &answers, max(ttl/4, 2*time.Second))
+		// The next guard must be there before a request gives up.
+		c.awaitSilence(ctx, conn.PeerPID(), &answers, min(max(ttl/4, 2*time.Second), holdTimeout/2))
 		_ = conn.SetDeadline(time.Now()) // ends Send and Receive
 	})
 	var err error

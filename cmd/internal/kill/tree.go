@@ -88,12 +88,14 @@ func (t *Tree) SignalOwnGroup(sig unix.Signal) {
 	}, nil)
 }
 
-// HasHandler reports whether a living member in one of some process groups catches a signal.
+// HasHandler reports whether a living member in one of some process groups catches a signal, or
+// blocks it as a program with signalfd(2) does.
 func (t *Tree) HasHandler(sig unix.Signal, groups []int) (has bool) {
 	t.walk(func(p *Process) {
 		status := p.status()
 		group, _ := unix.Getpgid(p.PID) // 0 if it has ended
-		has = has || status.hasSignal("SigCgt", sig) && !status.isDying() && slices.Contains(groups, group)
+		handles := status.hasSignal("SigCgt", sig) || status.hasSignal("SigBlk", sig)
+		has = has || handles && !status.isDying() && slices.Contains(groups, group)
 	}, nil)
 	return has
 }
